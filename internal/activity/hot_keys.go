@@ -71,7 +71,6 @@ func (k *KeyTracker) RecordRead(key []byte) {
 	}
 }
 
-// recordSample records a sample that represents the given number of operations.
 func (k *KeyTracker) recordSample(key []byte, operations uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -90,7 +90,6 @@ func LatencySlot(latency time.Duration) int {
 	return min(8*octave+int(v>>octave), LatencySlots-1)
 }
 
-// slotMidpoint returns the latency in the middle of a slot.
 func slotMidpoint(slot int) time.Duration {
 	if slot < 8 {
 		return time.Duration(2*slot+1) << (slotShift - 1)

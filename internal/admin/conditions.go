@@ -81,7 +81,6 @@ var (
 	errIfMatch = httpError{api.CodePreconditionFailed, "the key's ETag does not match If-Match"}
 )
 
-// formatETag formats a CAS unique as an ETag.
 func formatETag(cas uint64) string { return `"` + strconv.FormatUint(cas, 10) + `"` }
 
 // setVersion sends the ETag, and repeats it in a header that proxies do not rewrite.

@@ -39,7 +39,6 @@ var statusByCode = map[api.Code]int{
 	api.CodeStoreFull:           http.StatusInsufficientStorage,
 }
 
-// httpError is an error response.
 type httpError struct {
 	code api.Code
 	text string

@@ -15,7 +15,6 @@ import (
 	"unkai/internal/store"
 )
 
-// writeGetResponse responds to GET and HEAD.
 func (s *Server) writeGetResponse(w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64) error {
 	it, h := &res.Item, w.Header()
 	explicitTerms, value := terms.SplitRawValue(it.Value)
@@ -114,7 +113,6 @@ func writeUpdateResponse(w http.ResponseWriter, op *unkai.Op, res *unkai.Result)
 	return httpError{api.CodePreconditionFailed, "no such key"}
 }
 
-// operationError returns the response for a failed operation.
 func operationError(op *unkai.Op, res *unkai.Result) error {
 	switch {
 	case op.Kind == unkai.Get:

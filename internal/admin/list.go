@@ -13,7 +13,6 @@ import (
 	"unkai/internal/api"
 )
 
-// handleListKeys serves /v1/keys.
 func (s *Server) handleListKeys(w http.ResponseWriter, r *http.Request) {
 	if err := s.serveKeyList(w, r); err != nil {
 		s.rejectRequest(w, r, toHTTPError(err))

@@ -39,7 +39,6 @@ func boolToInt(b bool) int64 {
 	return 0
 }
 
-// clientCount returns a getter for the memcached stat with the given name.
 func clientCount(name string) func(*api.Status) int64 {
 	return func(s *api.Status) int64 { return s.Clients.Counts[name] }
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// clusterMetrics are the unlabeled metrics about the cluster, its managers and its jobs.
 var clusterMetrics = []metric{
 	newGauge("buckets", "Number of buckets (partitions of the key space) in the cluster.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Buckets) }),
 	newGauge("buckets_moving", "Buckets that are migrating to other replicas.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Migrating) }),
@@ -44,7 +43,6 @@ var clusterMetrics = []metric{
 	newGauge("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown.", func(s *api.Status) float64 { return runningJob(s).SecondsLeft }),
 }
 
-// runningJob returns the running job, or an empty one.
 func runningJob(s *api.Status) *api.Job {
 	if s.Job == nil {
 		return &api.Job{}
@@ -64,7 +62,6 @@ type linkMetric struct {
 	value func(*api.Link) float64
 }
 
-// linkMetrics are exported for each peer.
 var linkMetrics = []linkMetric{
 	newLinkMetric("peer_up", "1 if the peer node is reachable, else 0. In a large cluster, it can be 1 without a direct connection.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(boolToInt(l.Up)) }),
 	newLinkMetric("peer_round_trip_seconds", "Mean round-trip time in seconds of recent pings to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),

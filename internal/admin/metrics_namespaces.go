@@ -20,7 +20,6 @@ const (
 	otherNamespaces = "all other namespaces"
 )
 
-// namespaceMetric is a metric of a namespace, labeled with its prefix.
 type namespaceMetric struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType

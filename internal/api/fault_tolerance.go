@@ -90,7 +90,6 @@ type ManagerQuorum struct {
 	Spare int `json:"spare"`
 }
 
-// maxListedBuckets limits the length of Tolerance.Buckets.
 const maxListedBuckets = 16
 
 // NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes.

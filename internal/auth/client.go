@@ -22,7 +22,6 @@ type Client struct {
 	authenticated bool
 }
 
-// startupGrant holds the permissions of clients before the users are known.
 var startupGrant = access.Grant{Permissions: access.Monitor}
 
 // NewClient returns the state of a new connection. tlsState is nil without TLS.

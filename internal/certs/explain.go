@@ -9,7 +9,6 @@ import (
 	"time"
 )
 
-// explainedError wraps an error with a clearer message.
 type explainedError struct {
 	text string
 	error

@@ -22,14 +22,12 @@ type Files struct {
 	CA string
 }
 
-// bundle is the parsed content of Files.
 type bundle struct {
 	digest [sha256.Size]byte // Of all the files
 	cert   *tls.Certificate  // nil without Files.Cert
 	roots  *x509.CertPool    // nil without Files.CA
 }
 
-// computeDigest hashes the files, to detect changes.
 func (f Files) computeDigest() ([sha256.Size]byte, error) {
 	hash := sha256.New()
 	for _, file := range []struct{ flag, path string }{{"tls-cert", f.Cert}, {"tls-key", f.Key}, {"tls-ca", f.CA}} {
@@ -46,7 +44,6 @@ func (f Files) computeDigest() ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(hash.Sum(nil)), nil
 }
 
-// load reads all files.
 func (f Files) load() (*bundle, error) {
 	if f.Cert == "" && f.Key != "" {
 		return nil, errors.New("tls-cert: required with --tls-key")

@@ -145,7 +145,6 @@ func (s *Store) checkTrust(old, next *bundle) error {
 	return nil
 }
 
-// verifyOwnCert verifies a certificate of this process against the CAs of b.
 func (b *bundle) verifyOwnCert(cert *tls.Certificate, use x509.ExtKeyUsage) error {
 	chain, err := x509.ParseCertificates(slices.Concat(cert.Certificate...))
 	if err != nil {

@@ -183,7 +183,6 @@ func (c adminClient) post(ctx context.Context, path string, v, resp any) ([]byte
 	return c.decodeResponse(r, resp)
 }
 
-// decodeResponse decodes a successful response into v, or returns an error for its status.
 func (c adminClient) decodeResponse(r response, v any) ([]byte, error) {
 	address, code, body := c.address, r.status, r.body
 	if code == http.StatusNotFound {

@@ -86,7 +86,6 @@ func checkHashes(s *backup.Settings) error {
 		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", render.Printable(strings.Join(names, ", ")))
 }
 
-// formatClusterSettings returns a summary line.
 func formatClusterSettings(s *backup.Settings) string {
 	indexes, auth := fmt.Sprint(len(s.Indexes), " indexes"), "authentication not required"
 	if len(s.Indexes) == 1 {

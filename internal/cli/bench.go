@@ -152,7 +152,6 @@ func writeJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// newProgressPrinter returns a callback that prints one line per progress report.
 func newProgressPrinter(w io.Writer) func(bench.Progress) {
 	return func(p bench.Progress) {
 		_, _ = fmt.Fprintf(w, "%4.0f s  %9.0f/s  mean %8s  %d done, %d misses, %d wrong, %d errors\n",

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/bench"
 )
 
-// compareFlags holds the flags of 'unkai bench compare'.
 type compareFlags struct {
 	scenarios, engines []string
 	rounds             int

@@ -24,7 +24,6 @@ type changeSpec struct {
 	canGiveUpLost             bool // Whether the command has --give-up-lost
 }
 
-// parseNodeArgs returns a parser for a change whose arguments are all nodes.
 func parseNodeArgs(kind string) func([]string) (api.JobRequest, error) {
 	return func(args []string) (api.JobRequest, error) { return api.JobRequest{Kind: kind, Nodes: args}, nil }
 }
@@ -126,7 +125,6 @@ func (e *changeSpec) addGiveUpFlag(cmd *cobra.Command, giveUp *bool) {
 	}
 }
 
-// newChangeCommands returns the commands that start jobs.
 func newChangeCommands(app *app) (out []*cobra.Command) {
 	for _, e := range changeSpecs {
 		out = append(out, newChangeCommand(app, e))

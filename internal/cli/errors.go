@@ -18,7 +18,6 @@ const (
 	exitSignal     = 128
 )
 
-// usageError reports an invalid argument, flag or setting.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }

@@ -47,7 +47,6 @@ func newExplainCommand(app *app) *cobra.Command {
 	})
 }
 
-// highestBallot returns the highest ballot that any replica has accepted.
 func highestBallot(states []api.ReplicaState) string {
 	var best string
 	var counter, seat uint64

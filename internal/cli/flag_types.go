@@ -38,7 +38,6 @@ func (c enumFlag) String() string {
 // Type implements pflag.Value.
 func (c enumFlag) Type() string { return strings.Join(c.allowed, "|") }
 
-// addEnumFlag adds an enumFlag to cmd, with shell completion.
 func addEnumFlag(cmd *cobra.Command, value *string, name, usage string, allowed ...string) {
 	cmd.Flags().Var(enumFlag{value, allowed}, name, usage)
 	err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp))

@@ -11,13 +11,11 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// commandGroup is a section of a command list.
 type commandGroup struct {
 	title string
 	names []string
 }
 
-// rootGroups orders the commands in 'unkai --help'.
 var rootGroups = []commandGroup{
 	{"Run", []string{"serve", "gateway", "dev"}},
 	{"Monitor", []string{"status", "nodes", "top", "slow", "locate", "explain"}},
@@ -85,7 +83,6 @@ func formatCommands(cmd *cobra.Command) string {
 	return b.String()
 }
 
-// formatFlags lists flags with their descriptions and defaults.
 func formatFlags(flags *pflag.FlagSet) string {
 	var b strings.Builder
 	flags.VisitAll(func(f *pflag.Flag) {

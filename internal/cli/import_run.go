@@ -85,7 +85,6 @@ func printRecords(app *app, from recordSource) error {
 	}
 }
 
-// loadRecords stores all records of a source and prints a summary.
 func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any) error, from recordSource, cfg loader.Config, limiter *backup.RateLimiter, asJSON bool) error {
 	cfg.Connections, cfg.RetryTimeout = importConnections, importRetryTimeout
 	to, err := loader.New(ctx, cfg)
@@ -142,7 +141,6 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	return summary.checkComplete()
 }
 
-// formatImportProgress formats the progress line.
 func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Duration) string {
 	line := fmt.Sprintf("%d keys, %.0f per second", c.Total(), float64(c.Total())/elapsed.Seconds())
 	done, all := from.Progress()
@@ -153,7 +151,6 @@ func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Durat
 	return fmt.Sprintf("%s  %s, %s left", render.ProgressBar(part), line, render.Duration(elapsed.Seconds()*(1-part)/part))
 }
 
-// formatImportSummary formats the summary as text.
 func formatImportSummary(summary *importSummary, rejections []loader.Rejection) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "stored %s, %s, in %s\n", render.Plural(int(summary.Stored), "key"), render.Bytes(summary.Bytes), render.Duration(summary.Seconds))

@@ -11,7 +11,6 @@ import (
 	"unkai/internal/migrate/records"
 )
 
-// recordSource is the input of an import.
 type recordSource interface {
 	// Read returns the next record, or io.EOF. It can continue after a *records.LineError.
 	Read() (*records.Record, error)

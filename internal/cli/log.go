@@ -8,7 +8,6 @@ import (
 	"unkai"
 )
 
-// logOptions holds --log-level and --log-format.
 type logOptions struct{ level, format string }
 
 // isText reports whether the log format is text rather than JSON.

@@ -44,7 +44,6 @@ func (l *login) connect(dial func() (net.Conn, error)) (net.Conn, error) {
 	return c, err
 }
 
-// dialWith opens a connection and runs a handshake on it.
 func dialWith(dial func() (net.Conn, error), handshake func(net.Conn) error) (net.Conn, error) {
 	c, err := dial()
 	if err != nil {
@@ -108,7 +107,6 @@ func (l *login) rejectionError(reply string) error {
 	return fmt.Errorf("authentication failed for user %s (%s): check the --login file and unkai user list", render.Printable(l.name), render.Printable(reply))
 }
 
-// sendSASLRequest sends one binary request and reads the response.
 func sendSASLRequest(c net.Conn, opcode byte, key, value string) (status uint16, reply string, err error) {
 	header := make([]byte, saslHeaderLen)
 	header[0], header[1] = saslRequestMagic, opcode

@@ -58,7 +58,6 @@ func newNodesCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// waitReportInterval is how often --wait reports what it is waiting for.
 const waitReportInterval = 10 * time.Second
 
 // waitForNodes waits until want nodes are ready, and periodically reports what is missing.

@@ -97,7 +97,6 @@ func (o *clientOptions) memcachedAccess(name string, endpoints []string) (*tls.C
 	return tlsConfig, o.client.login.connect, nil
 }
 
-// printResponse prints a node's response with --json, and otherwise text.
 func (o *clientOptions) printResponse(app *app, body []byte, text string) error {
 	if o.json {
 		text = string(body)

@@ -31,7 +31,6 @@ func (a *app) printJSON(v any) error {
 	return a.printf("%s\n", b)
 }
 
-// printNote prints a wrapped note on standard error.
 func (a *app) printNote(format string, args ...any) {
 	a.printErr("%s\n", render.Wrap("note: "+fmt.Sprintf(format, args...), "  "))
 }

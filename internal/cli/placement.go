@@ -69,7 +69,6 @@ func newSimulateCommand(app *app, defaults node.Config) *cobra.Command {
 	return cmd
 }
 
-// simulationStep is the JSON form of one step of a simulation.
 type simulationStep struct {
 	Step  string `json:"step"`
 	Moved int    `json:"replicas_moved"`

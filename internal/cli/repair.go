@@ -126,7 +126,6 @@ func waitForRepair(ctx context.Context, app *app, client adminClient, req api.Re
 	}
 }
 
-// hasPendingReports reports whether a live node has yet to report on the repair.
 func hasPendingReports(r *api.RepairRun) bool {
 	for _, s := range r.Unresponsive {
 		if s.Alive {

@@ -127,7 +127,6 @@ func openBackup(app *app, path string) (*backupSource, error) {
 	return &backupSource{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
 }
 
-// printBackupNotes prints the properties of a backup that may surprise the operator.
 func printBackupNotes(app *app, c *backup.Iterator) {
 	if len(c.Prefix) > 0 {
 		app.printNote("this backup contains only keys with prefix %q", c.Prefix)
@@ -143,7 +142,6 @@ func printBackupNotes(app *app, c *backup.Iterator) {
 	}
 }
 
-// backupSource is the source of a restore.
 type backupSource struct {
 	*backup.Iterator
 	path, prefix string
@@ -204,13 +202,11 @@ func (b *backupSource) Close() error {
 	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", render.Printable(b.path)))...)
 }
 
-// dryRunSummary is the JSON summary of a dry run.
 type dryRunSummary struct {
 	Keys     int              `json:"keys"` // readable, including expired ones
 	Problems []backup.Problem `json:"problems"`
 }
 
-// checkBackup reads a whole backup and prints a summary.
 func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool) (err error) {
 	result := dryRunSummary{Problems: []backup.Problem{}}
 	var lastProgress time.Time

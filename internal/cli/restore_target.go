@@ -149,7 +149,6 @@ func endpointDialer(ctx context.Context, endpoint string, tlsConfig *tls.Config)
 	}
 }
 
-// requestStats sends stats requests on a new connection, and returns the merged replies.
 func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[string]string, remote string, err error) {
 	c, err := dial()
 	if err != nil {

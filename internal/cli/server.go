@@ -19,7 +19,6 @@ import (
 	"unkai/internal/node"
 )
 
-// server is a running node or gateway.
 type server interface {
 	ClientAddr() net.Addr
 	HTTPAddr() net.Addr
@@ -30,7 +29,6 @@ type server interface {
 
 const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
 
-// serverFlags holds the flags that serve and gateway share.
 type serverFlags struct {
 	limits   *lifecycle.ClientLimits
 	maxValue byteSize // load copies it to limits
@@ -175,7 +173,6 @@ func notifySystemd(log *slog.Logger, state string) {
 	}
 }
 
-// addServerTLSFlags adds the TLS flags of a server that has these ports.
 func addServerTLSFlags(cmd *cobra.Command, s *certs.Settings, ports ...string) {
 	f := cmd.Flags()
 	f.StringVar(&s.Cert, "tls-cert", "", "PEM certificate file; enables TLS on the client and\nHTTP ports, and is reloaded when it changes")

@@ -56,7 +56,6 @@ func newSlowCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// formatMillis formats seconds, rounded to the millisecond.
 func formatMillis(seconds float64) string {
 	return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond).String()
 }
@@ -92,7 +91,6 @@ func formatSlowLog(s *api.SlowLog, names render.Names, now time.Time) string {
 	return b.String()
 }
 
-// formatSlowCause formats an operation's error and latency breakdown.
 func formatSlowCause(op *api.SlowOperation, names render.Names) string {
 	var parts []string
 	addPart := func(seconds float64, what string) {

@@ -16,7 +16,6 @@ import (
 	"unkai/internal/api"
 )
 
-// passwordFlags names the files that a new password is read from and saved to.
 type passwordFlags struct{ from, save string }
 
 func (p *passwordFlags) addFlags(cmd *cobra.Command) {

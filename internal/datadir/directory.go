@@ -42,7 +42,6 @@ type Directory struct {
 	formatMu sync.Mutex // guards identity.Format, the only field that changes
 }
 
-// identity is the content of identityFile.
 type identity struct {
 	Format int    `json:"format"`
 	Node   string `json:"node"`

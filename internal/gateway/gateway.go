@@ -87,7 +87,6 @@ func isHostPort(addr string) bool {
 	return err == nil
 }
 
-// isSocketPath reports whether an address is the path of a Unix socket.
 func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 
 // Gateway is a running gateway.

@@ -56,7 +56,6 @@ func (gw *Gateway) countReachableNodes() (n int) {
 	return n
 }
 
-// status returns the gateway's status for /v1/status and the metrics.
 func (gw *Gateway) status() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
 	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: addrOrOff(gw.httpListener)}

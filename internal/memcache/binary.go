@@ -82,7 +82,6 @@ var opcodes = [256]opcodeSpec{
 	opSASLStep:  {format: formatPlainPacket, hasKey: true, allowsValue: true},
 }
 
-// allowsLengths reports whether the lengths of the extras, key and value are valid for the opcode.
 func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
 	switch {
 	case o.format == formatLine: // Unknown opcode: the request is rejected and its body skipped
@@ -217,7 +216,6 @@ func (c *conn) addPacketReply(req request) {
 	c.requests = append(c.requests, req)
 }
 
-// rejectPacket adds an error reply and skips the request's body.
 func (c *conn) rejectPacket(req request, status status, body int) {
 	req.status = status
 	c.r += headerLen

@@ -23,7 +23,6 @@ const (
 	internalError status = 0x84
 )
 
-// statusTexts holds memcached's message for each status.
 var statusTexts = [256]string{
 	keyNotFound:   "Not found",
 	keyExists:     "Data exists for key.",
@@ -54,7 +53,6 @@ func (c *conn) appendTextPacket(req *request, s status, text string) {
 	c.out = append(c.out, text...)
 }
 
-// appendPacketReply appends the binary reply to one operation.
 func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) {
 	isGet := req.format == formatItemPacket
 	switch {

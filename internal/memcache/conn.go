@@ -244,7 +244,6 @@ func (c *conn) updateReadDeadline(partial bool) bool {
 	return !c.draining.Load() || c.setDrainDeadline(partial)
 }
 
-// transferTime returns the extra time allowed for transferring size bytes.
 func transferTime(size int) time.Duration {
 	return time.Duration(size) * (time.Second / minTransferRate)
 }

@@ -26,7 +26,6 @@ func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry
 	c.addListedKeys()
 }
 
-// addListedKeys adds as many keys from c.list as fit in the batch.
 func (c *conn) addListedKeys() {
 	l := &c.list
 	c.addRequest(l.format, false)

@@ -225,7 +225,6 @@ func (c *conn) parseMetaArithmetic(rest []byte) {
 	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
 }
 
-// rejectLastRequest replaces the last request and its operation with an error reply.
 func (c *conn) rejectLastRequest(text string) {
 	c.requests = c.requests[:len(c.requests)-1]
 	c.batch.Ops = c.batch.Ops[:len(c.batch.Ops)-1]

@@ -24,7 +24,6 @@ type request struct {
 	text    string // Fixed reply of a request without operations
 }
 
-// format is the kind of reply that a request gets.
 type format uint8
 
 const (
@@ -54,7 +53,6 @@ func (c *conn) addLineReply(text string) {
 	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.batch.Ops)})
 }
 
-// finishReply appends what follows the replies to a request's operations.
 func (c *conn) finishReply(req *request) {
 	switch req.format {
 	case formatLine:
@@ -248,7 +246,6 @@ func metaStatus(req *request, res *unkai.Result) string {
 	}
 }
 
-// isSuppressedByQuiet reports whether the q flag suppresses the reply for this result.
 func isSuppressedByQuiet(req *request, res *unkai.Result) bool {
 	if !req.quiet {
 		return false

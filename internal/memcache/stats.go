@@ -21,7 +21,6 @@ import (
 // maxSlabClass is the highest slab class that memcached accepts. All items here are in class 1.
 const maxSlabClass = 63
 
-// handleStats handles the text command "stats".
 func (c *conn) handleStats(request string) {
 	name, args := splitStats(request)
 	if name == "cachedump" {

@@ -79,5 +79,4 @@ func (d *detailStats) reset() {
 	d.prefixes = nil
 }
 
-// isValidToken reports whether a key can be one token of a reply line.
 func isValidToken(key []byte) bool { return len(key) > 0 && !bytes.ContainsAny(key, " \r\n\x00") }

@@ -95,7 +95,6 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	return nil, true
 }
 
-// addOp adds an operation for the current request to the batch.
 func (c *conn) addOp(key []byte) *unkai.Op {
 	op := c.batch.Add()
 	op.Key = key

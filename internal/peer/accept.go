@@ -76,7 +76,6 @@ func (t *Transport) isGateway(c net.Conn) bool {
 	return ok && t.cfg.IsGateway != nil && t.cfg.IsGateway(tlsConn.ConnectionState())
 }
 
-// acceptLoop accepts connections until the listener is closed.
 func (t *Transport) acceptLoop() {
 	for {
 		c, err := t.cfg.Listener.Accept()
@@ -293,7 +292,6 @@ func (t *Transport) releaseID(h *hello) {
 	}
 }
 
-// serveInbound serves requests on a connection until it closes.
 func (t *Transport) serveInbound(hc *establishedConn) {
 	defer t.releaseID(&hc.remoteHello)
 	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)

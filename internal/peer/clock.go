@@ -7,7 +7,6 @@ import (
 	"unkai/internal/wait"
 )
 
-// maxSleepTicks is the maximum time that the monitor goroutine sleeps.
 const maxSleepTicks = int64(250 * time.Millisecond / tick)
 
 // clock counts the ticks of a Transport. When no deadline is near, the monitor goroutine sleeps for

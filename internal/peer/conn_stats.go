@@ -57,14 +57,12 @@ func (r *remote) connStats() ConnStats {
 	return c
 }
 
-// trackConn includes o in r's statistics.
 func (r *remote) trackConn(o *outbound) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.counters.live = append(r.counters.live, o)
 }
 
-// untrackConn adds the final counters of o to r's totals.
 func (r *remote) untrackConn(o *outbound) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

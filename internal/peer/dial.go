@@ -11,7 +11,6 @@ import (
 	"unkai"
 )
 
-// establishedConn is a connection that has completed the handshake.
 type establishedConn struct {
 	net.Conn
 	localHello, remoteHello hello
@@ -81,7 +80,6 @@ func (t *Transport) clientTLS(addr string) *tls.Config {
 	return t.cfg.TLSForHost(host)
 }
 
-// handshakeTimeout limits the handshake of an inbound connection.
 const handshakeTimeout = 2 * time.Second
 
 // scaleTimeout extends d by up to a factor of 4 while this process has scheduling delays. Otherwise

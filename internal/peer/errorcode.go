@@ -20,7 +20,6 @@ func encodeRejection(err error) string {
 	return err.Error()
 }
 
-// decodeRejection reverses encodeRejection.
 func decodeRejection(rejection string) (text, code string) {
 	rest, closed := strings.CutSuffix(rejection, codeClose)
 	i := strings.LastIndex(rest, codeOpen)

@@ -42,7 +42,6 @@ func (d *failureDetector) recordGap(now, gap int64) {
 // slow. It counts as a gap of one heartbeat interval plus the delay.
 func (d *failureDetector) recordLocalDelay(now, delay int64) { d.recordGap(now, heartbeatTicks+delay) }
 
-// timeoutTicks returns the current timeout.
 func (d *failureDetector) timeoutTicks(now int64) int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

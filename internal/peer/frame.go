@@ -46,7 +46,6 @@ type frame struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendFrame appends a frame to b.
 func appendFrame(b []byte, f frame) []byte {
 	start := len(b)
 	b = append(b, make([]byte, frameHeaderLen)...)
@@ -83,7 +82,6 @@ func prepareBody(body []byte) (p preparedBody) {
 	return p
 }
 
-// finishFrame returns the encoded frame.
 func (p preparedBody) finishFrame(f frame) []byte {
 	b := f.appendTrailer(p.b)
 	putHeader(b, crc32.Update(p.checksum, castagnoli, b[len(p.b):]))

@@ -67,7 +67,6 @@ const (
 
 var magic = [4]byte{magicByte, 'u', 'n', 'k'}
 
-// helloStatus is the listener's decision about a connection.
 type helloStatus uint8
 
 const (
@@ -148,7 +147,6 @@ func commonVersion(a, b *hello) uint8 {
 	return v
 }
 
-// checkHello checks that two hellos are compatible.
 func checkHello(local, remote *hello) helloStatus {
 	switch {
 	case commonVersion(local, remote) == 0:
@@ -165,7 +163,6 @@ func checkHello(local, remote *hello) helloStatus {
 	return helloOK
 }
 
-// handshakeError converts a status to an error, worded from the local side.
 func handshakeError(status helloStatus, local, remote *hello) error {
 	switch status {
 	case helloOK:
@@ -194,7 +191,6 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 	return fmt.Errorf("handshake rejected with code %d", status)
 }
 
-// clientHandshake is the dialer's side of the handshake.
 func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (local, remote hello, err error) {
 	local = t.newHello()
 	local.lane, local.want = l, want

@@ -7,7 +7,6 @@ import (
 	"unkai"
 )
 
-// summaryCheckTicks is the interval between checks for due outage summaries.
 const summaryCheckTicks = int64(time.Second / tick)
 
 // monitorConns is the Transport's timer goroutine. On each wakeup it expires calls, sends pings and
@@ -102,7 +101,6 @@ func (t *Transport) pingInterval(out []*outbound) int64 {
 	return max(minPingInterval, pingIntervalPerNode*nodes)
 }
 
-// pingNode pings a node on all connections with it.
 func (t *Transport) pingNode(id unkai.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

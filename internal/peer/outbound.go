@@ -8,7 +8,6 @@ import (
 	"time"
 )
 
-// maxCalls limits the calls in flight on one connection.
 const maxCalls = 16 << 10
 
 // outbound is a connection dialed by this node. It carries this node's requests and their
@@ -86,7 +85,6 @@ func (o *outbound) startCall(c *Call) bool {
 // long poll.
 func (c *Call) expectsPromptResponse() bool { return c.Kind != MsgWatch }
 
-// completeCall sets c.Err and runs the callback.
 func (c *Call) completeCall(err error) {
 	c.Err = err
 	c.Done.CallDone(c)
@@ -123,7 +121,6 @@ func (o *outbound) freeSlot(index uint32) *Call {
 	return c
 }
 
-// handleResponse completes the call that f responds to.
 func (o *outbound) handleResponse(f frame) {
 	index, gen := uint32(f.id), uint32(f.id>>32)
 	o.mu.Lock()

@@ -53,7 +53,6 @@ func normalizeSecret(secret []byte) []byte {
 	return bytes.Clone(bytes.TrimSpace(secret))
 }
 
-// deriveKey derives a key pair for one purpose from a secret.
 func deriveKey(purpose string, secret []byte) (ed25519.PrivateKey, error) {
 	secret = bytes.TrimSpace(secret)
 	if len(secret) < minSecretLen {

@@ -327,7 +327,6 @@ func (t *Transport) registerOutbound(o *outbound, f func()) bool {
 	return true
 }
 
-// unregisterOutbound removes o and adds its counters to the totals.
 func (t *Transport) unregisterOutbound(o *outbound) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -58,7 +58,6 @@ func (g *writeGroup) release() {
 	g.w.Callback.WriteDone(g.w)
 }
 
-// groupMember is one write of a writeGroup.
 type groupMember struct {
 	Write
 	group     *writeGroup

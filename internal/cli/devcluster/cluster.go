@@ -58,7 +58,6 @@ type localCluster struct {
 	exited      chan *nodeProcess
 }
 
-// nodeProcess is one node of a localCluster.
 type nodeProcess struct {
 	number             int // Starts at 1
 	listen, peer, http string

@@ -31,7 +31,6 @@ func JobList(j *api.JobList, names Names, verbose bool) string {
 	return b.String()
 }
 
-// formatEndedJobs formats the job history as a table, newest first.
 func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 	t := NewTable()
 	if verbose {
@@ -88,7 +87,6 @@ func formatMigrationSize(a api.MigrationSize) string {
 	return fmt.Sprintf("%s, %s", Plural(a.Replicas, "replica"), Bytes(a.Bytes))
 }
 
-// formatPlanned formats the planned size and duration of a job.
 func formatPlanned(j *api.Job) string {
 	if j.ExpectedSeconds == 0 {
 		return formatMigrationSize(j.Planned)
@@ -101,7 +99,6 @@ func activeSeconds(j *api.Job) float64 {
 	return max(0, float64(j.EndedAt-j.StartedAt)/1000-j.PausedSeconds)
 }
 
-// formatElapsed formats the active and paused time of an ended job.
 func formatElapsed(j *api.Job) string {
 	s := Duration(activeSeconds(j))
 	if j.PausedSeconds > 0 {
@@ -145,7 +142,6 @@ func RunningJob(j *api.Job, names Names) string {
 	return Wrap(names.ReplaceIDs(b.String()), "    ")
 }
 
-// formatThrottledNode formats a node's transfer rate limit and the reason for it.
 func formatThrottledNode(s *api.ThrottledNode) string {
 	reason := "probing for the highest rate that does not raise client latency"
 	switch {

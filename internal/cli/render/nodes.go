@@ -55,7 +55,6 @@ func NodeList(n *api.NodeList, terminal bool) string {
 	return fmt.Sprintf("%s\n%s%s", b.String(), Grid(rows, 3, Columns), notes)
 }
 
-// sortByUrgency returns the nodes sorted by Urgency and then by name.
 func sortByUrgency(n *api.NodeList, names Names) []api.Node {
 	all := slices.Clone(n.Nodes)
 	slices.SortStableFunc(all, func(a, b api.Node) int {
@@ -232,7 +231,6 @@ func LinkStats(l *api.Link) (rtt, queue string) {
 	return rtt, queue
 }
 
-// formatStore formats a node's storage engine and sync mode.
 func formatStore(m *api.Node) string {
 	if m.Sync == "" {
 		return m.Store

@@ -14,10 +14,8 @@ import (
 // statusIndent is as wide as the label column of Status.
 const statusIndent = "                "
 
-// maxNamespaces limits the namespaces that Status lists.
 const maxNamespaces = 10
 
-// summarizeStatus returns the first lines of Status.
 func summarizeStatus(s *api.Status, names Names) string {
 	switch {
 	case !s.Ready:
@@ -203,7 +201,6 @@ func formatPurgeBlocker(w *api.PurgeBacklog) string {
 // maxUnverifiedSeconds is how long a bucket may go unverified before Status reports a problem.
 const maxUnverifiedSeconds = 60
 
-// formatLastVerified describes the bucket that repair verified least recently.
 func formatLastVerified(r *api.RepairStatus) string {
 	differ := ""
 	if r.Unreconciled > 0 {

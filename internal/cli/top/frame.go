@@ -13,7 +13,6 @@ import (
 	"unkai/internal/cli/render"
 )
 
-// frame is the content of one screen.
 type frame struct {
 	lines      []string
 	alarmLines int // Number of leading lines that report problems
@@ -214,7 +213,6 @@ func replaceUnprintable(r rune) rune {
 	return r
 }
 
-// formatTotals formats the sum of all known rates.
 func formatTotals(prev, cur *Sample) string {
 	sum, known, p99 := rates{}, 0, 0.0
 	for i := range cur.nodes.Nodes {

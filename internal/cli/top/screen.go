@@ -83,7 +83,6 @@ func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address str
 	}
 }
 
-// drawFrame builds a frame and shows it on the screen.
 func drawFrame(screen tcell.Screen, prev, cur *Sample, v view) frame {
 	width, height := screen.Size()
 	p := buildFrame(prev, cur, v, width, height)

@@ -28,7 +28,6 @@ const (
 // errNoChange aborts a topology change that is unnecessary or out of date.
 var errNoChange = errors.New("nothing to change")
 
-// changeTimeout limits an attempt to commit a topology change.
 const changeTimeout = 10 * time.Second
 
 // Controller advances the topology automatically. Every node runs one, but only the leader acts.
@@ -231,7 +230,6 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	})
 }
 
-// removeDrainedNodes removes nodes that have finished draining, and reports whether it did.
 func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Topology) bool {
 	if len(top.DrainedNodes()) == 0 {
 		return false

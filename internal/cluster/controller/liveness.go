@@ -68,7 +68,6 @@ func lastJob(top *topology.Topology) *topology.Job {
 	return &top.JobHistory[len(top.JobHistory)-1]
 }
 
-// unreachableFor returns the nodes that have been unreachable for longer than d.
 func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (ids []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		if since, ok := ctl.unreachableSince[m.ID]; ok && time.Since(since) > d {

@@ -18,7 +18,6 @@ const (
 	ProgressMethod rpc.Method[TransferProgress, *TransferProgress] = "settled"
 )
 
-// loadTimeout limits FetchLoads.
 const loadTimeout = time.Second
 
 // NodeReport is the state and load of one node.

@@ -121,7 +121,6 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 	return out
 }
 
-// formatJoining returns the phrase "n more nodes join".
 func formatJoining(n int) string {
 	if n == 1 {
 		return "1 more node joins"

@@ -61,7 +61,6 @@ func classifyIndexError(err error) error {
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), "topology: "))
 }
 
-// describeIndexes collects the index build progress of all nodes.
 func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) api.IndexList {
 	reports := indexesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
 	out := api.IndexList{Indexes: make([]api.Index, len(top.Indexes)), Unresponsive: []string{}}

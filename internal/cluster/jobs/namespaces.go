@@ -31,7 +31,6 @@ func (o *Operator) Namespaces(ctx context.Context) (api.NamespaceList, error) {
 	return o.describeNamespaces(ctx, top), nil
 }
 
-// describeNamespaces sums the namespace statistics of all nodes.
 func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topology) api.NamespaceList {
 	reports := namespacesMethod.CallAll(ctx, o.cfg.RPC, top.NodeIDs(), o.cfg.Nodes.IsReachable, reportTimeout, rpc.Empty{})
 	out, totals, oldest := api.NamespaceList{N: top.N, Unresponsive: []string{}}, map[string]nsstats.Stats{}, o.cfg.Now()
@@ -157,7 +156,6 @@ func (o *Operator) awaitPropagation(ctx context.Context, top *topology.Topology)
 	wg.Wait()
 }
 
-// parseNamespaceRequest returns the topology change that req describes.
 func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topology.Topology) (topology.Topology, error), error) {
 	prefix := []byte(req.Prefix)
 	switch {

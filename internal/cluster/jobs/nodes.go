@@ -8,7 +8,6 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// peerAddrs returns the last known peer address of each node.
 func (o *Operator) peerAddrs(list []unkai.NodeID) []string {
 	out := make([]string, len(list))
 	for i, id := range list {

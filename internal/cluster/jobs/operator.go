@@ -16,7 +16,6 @@ import (
 // MaxAutoReplace is the maximum delay before an unreachable node is replaced automatically.
 const MaxAutoReplace = 365 * 24 * time.Hour
 
-// changeTimeout limits an attempt to commit a topology change.
 const changeTimeout = 10 * time.Second
 
 // ErrNoTopology is returned by a node that has not joined a cluster yet.
@@ -33,7 +32,6 @@ type Operator struct {
 // New returns an Operator.
 func New(cfg Config) *Operator { return &Operator{Upgrades: cfg.Upgrades, cfg: cfg} }
 
-// parseJobRequest validates req and converts it to a topology.Change.
 func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (topology.Change, error) {
 	c := topology.Change{Kind: topology.ChangeKind(req.Kind), Weight: req.Weight, Zone: req.Zone, Replicas: req.Replicas, GiveUpLost: req.GiveUpLost}
 	if req.Weight < 0 || req.Weight > topology.MaxWeight {

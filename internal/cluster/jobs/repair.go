@@ -92,7 +92,6 @@ func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun
 	return o.collectRepairReports(ctx, top, msg)
 }
 
-// repairTimeout limits the wait for repair reports.
 const repairTimeout = time.Second
 
 // repairResult is one node's response. Report is nil if the node does not know the repair.

@@ -21,7 +21,6 @@ const (
 	indexesMethod    rpc.Method[rpc.Empty, *indexes.Report]                 = "indexes"
 )
 
-// reportTimeout limits the wait for namespace and index reports.
 const reportTimeout = time.Second
 
 var errStarting = errors.New("the node is starting")
@@ -53,7 +52,6 @@ func (o *Operator) RegisterHandlers() {
 	})
 }
 
-// fetchThrottledNodes returns the nodes whose transfers are rate limited.
 func (o *Operator) fetchThrottledNodes(ctx context.Context, top *topology.Topology) (out []api.ThrottledNode) {
 	ids := top.NodeIDs()
 	full := len(FullReceivers(top, o.cfg.Nodes.IsFull)) > 0 // a full receiver rejects transfers; its disk is not slow

@@ -54,7 +54,6 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 	return describeUsers(top), nil
 }
 
-// parseUserRequest returns the topology change that req describes.
 func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.Topology, error), error) {
 	u := topology.User{Name: req.Name}
 	var err error

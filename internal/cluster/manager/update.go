@@ -28,7 +28,6 @@ type update struct {
 // that of a snapshot.
 const maxHistory = 32
 
-// delta is the change from one topology to the next.
 type delta struct {
 	from    version
 	encoded []byte

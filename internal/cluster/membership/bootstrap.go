@@ -41,7 +41,6 @@ type bootstrapRequest struct {
 	Topology []byte       `json:"topology,omitempty"`
 }
 
-// bootstrapResponse is the reply of a node that takes part in the bootstrap.
 type bootstrapResponse struct {
 	Node  topology.Node `json:"node"`
 	OK    bool          `json:"ok"`

@@ -32,7 +32,6 @@ func (m *Membership) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) 
 	}
 }
 
-// updateClock recomputes the cluster time for the current members.
 func (m *Membership) updateClock() {
 	mgr := m.manager.Load()
 	m.cfg.Clock.SetMembers(m.cfg.Self.ID, mgr.Topology().NodeIDs())

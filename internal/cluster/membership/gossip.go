@@ -126,7 +126,6 @@ func (g *gossiper) run(ctx context.Context) {
 	}
 }
 
-// stepProtocol advances the gossip state and returns the messages to send.
 func (g *gossiper) stepProtocol(top *topology.Topology) []gossip.Message {
 	defer g.notifyChanges()
 	g.mu.Lock()
@@ -150,7 +149,6 @@ func (g *gossiper) isDead(id unkai.NodeID, bootID uint64) bool {
 	return bootID != 0 && g.active.Load() && (*g.dead.Load())[id] == bootID
 }
 
-// publishStatus gossips the status in this node's heartbeat.
 func (g *gossiper) publishStatus(h *heartbeat) {
 	g.mu.Lock()
 	ownAddr := h.AddressBook[g.m.cfg.Self.ID.String()]
@@ -244,7 +242,6 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 	}
 }
 
-// gossipCall is an outgoing gossip request.
 type gossipCall struct {
 	peer.Call
 	g  *gossiper

@@ -233,7 +233,6 @@ func (m *Membership) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, e
 	return resp, nil
 }
 
-// fullHeartbeat returns this node's heartbeat with the addresses of all members.
 func (m *Membership) fullHeartbeat() *heartbeat {
 	h := m.briefHeartbeat()
 	h.AddressBook, h.Brief = m.book.All(), false

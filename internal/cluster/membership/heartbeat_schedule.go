@@ -34,7 +34,6 @@ type plannedHeartbeat struct {
 	full bool
 }
 
-// planHeartbeats returns the heartbeats of one round in a large cluster.
 func (m *Membership) planHeartbeats(others []unkai.NodeID, round int, hasForecasts bool) (out []plannedHeartbeat) {
 	if targets := m.gossiper.gossipTargets(); len(targets) > 0 {
 		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})

@@ -163,7 +163,6 @@ func (m *Membership) checkWithPeer(ctx context.Context, locate peerLocator, full
 	return true
 }
 
-// unreachableHostnames returns the host names of the members that cannot be reached.
 func (m *Membership) unreachableHostnames() (out []string) {
 	top, known := m.Topology(), m.book.AllByID()
 	for _, id := range m.knownPeers() {

@@ -203,7 +203,6 @@ func (m *Membership) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	}
 }
 
-// serveManagers passes a request from another node's manager to the local one.
 func (m *Membership) serveManagers(from unkai.NodeID, request []byte) ([]byte, error) {
 	mgr := m.manager.Load()
 	if mgr == nil {
@@ -212,7 +211,6 @@ func (m *Membership) serveManagers(from unkai.NodeID, request []byte) ([]byte, e
 	return mgr.Serve(from, request), nil
 }
 
-// managerNetwork adapts the peer network to manager.Network.
 type managerNetwork struct{ m *Membership }
 
 // Call implements manager.Network.

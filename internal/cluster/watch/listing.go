@@ -134,7 +134,6 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 
 var errNoReachableNode = errors.New("no node of the cluster is reachable; try again")
 
-// invalidQueryError is a node's description of an invalid query.
 type invalidQueryError string
 
 func (e invalidQueryError) Error() string        { return string(e) }

@@ -194,7 +194,6 @@ func (w *Watcher) discoverSeeds(ctx context.Context) error {
 	return discoverErr
 }
 
-// pollNode sends one long poll to a node and applies the response.
 func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
 	top := w.Topology()
 	known, err := manager.EncodeVersion(top)

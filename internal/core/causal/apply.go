@@ -109,7 +109,6 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	}
 }
 
-// recordWithSiblings returns a record that holds winner and the given siblings.
 func (env *Env) recordWithSiblings(winner Version, seen Context, siblings []unkai.Item) Record {
 	versions := make([]Version, 0, len(siblings)+1)
 	for i := range siblings {

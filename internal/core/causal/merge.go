@@ -80,7 +80,6 @@ func (r *Record) isNewVersion(v *Version) bool {
 	return !r.Seen.Has(v.Dot) && (r.hasValue(v.ValueDot) || !r.Seen.Has(v.ValueDot))
 }
 
-// hasValue reports whether r holds any version of the value.
 func (r *Record) hasValue(value Dot) bool {
 	_, found := slices.BinarySearchFunc(r.Versions, value, func(v Version, d Dot) int { return cmp.Compare(v.ValueDot, d) })
 	return found

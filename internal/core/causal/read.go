@@ -17,7 +17,6 @@ type sibling struct {
 	counter   *Counter // Merged entries; nil if the value is not a counter
 }
 
-// hasVersion reports whether v belongs to the sibling.
 func (s *sibling) hasVersion(v *Version) bool {
 	return s.newest.ValueDot == v.ValueDot ||
 		s.counter != nil && v.Counter != nil && s.counter.Origin == v.Counter.Origin

@@ -139,7 +139,6 @@ func IsReadOnly(op *unkai.Op) bool {
 
 func reject(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }
 
-// newCAS returns the CAS unique for the item that op writes.
 func (env Env) newCAS(op *unkai.Op) uint64 {
 	if op.NewCAS != 0 {
 		return op.NewCAS

@@ -77,7 +77,6 @@ func (e Entry) mergedWith(o Entry) Entry {
 	return e
 }
 
-// digest returns the entry's contribution to the digest of the member table.
 func (e *Entry) digest() uint64 {
 	if e.Version == 0 {
 		return 0

@@ -20,7 +20,6 @@ type Member struct {
 // neighbours.
 type Ring []Member
 
-// minArcSize is the minimum average number of members in an arc.
 const minArcSize = 64
 
 // NewRing sorts members into monitoring order.

@@ -198,7 +198,6 @@ func (s *scanner) scanNumber() bool {
 	return true
 }
 
-// scanString scans a quoted string.
 func (s *scanner) scanString() bool {
 	for s.pos++; ; s.pos++ {
 		s.skipPlainText()
@@ -242,7 +241,6 @@ func (s *scanner) skipPlainText() {
 	}
 }
 
-// parseHex4 parses four hexadecimal digits.
 func parseHex4(b []byte) (r rune, ok bool) {
 	if len(b) < 4 {
 		return 0, false
@@ -261,7 +259,6 @@ func parseHex4(b []byte) (r rune, ok bool) {
 	return r, true
 }
 
-// equalsKey reports whether a valid quoted string decodes to key.
 func equalsKey(quoted []byte, key string) bool {
 	inner := quoted[1 : len(quoted)-1]
 	if string(inner) == key {

@@ -102,7 +102,6 @@ func (s *scalar) compare(o *scalar) int {
 // maxHashed is the number of bytes of a long text that are hashed.
 const maxHashed = 1024
 
-// toTerm returns the scalar's index term.
 func (s *scalar) toTerm() (v Term) {
 	v[0] = byte(s.kind)
 	pos, encoded := 1, 0 // encoded counts the bytes of s.text that fit in the prefix

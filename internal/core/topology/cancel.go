@@ -90,7 +90,6 @@ func (j *Job) isAttaching(id unkai.NodeID) bool {
 	return j.Kind == KindAttach || j.Kind == KindReplace && j.Nodes[1] == id
 }
 
-// maxAutoCancelTimeout is the upper bound of AutoCancelTimeout, in milliseconds.
 const maxAutoCancelTimeout = 5 * 60 * 1000
 
 // AutoCancelTimeout returns how many milliseconds an automatic job waits for an unresponsive node

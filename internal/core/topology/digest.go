@@ -46,7 +46,6 @@ func mix64(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// seatLists returns pointers to the set's seat lists, in encoding order.
 func (s *ReplicaSet) seatLists() [5]*[]unkai.Seat {
 	return [...]*[]unkai.Seat{&s.Replicas, &s.Joining, &s.Leaving, &s.Queued, &s.PendingDelete}
 }

@@ -255,7 +255,6 @@ func decodeHead(head []byte) (*Topology, error) {
 	return t, nil
 }
 
-// readSet reads the replica set of bucket b into t.
 func (r *decoder) readSet(t *Topology, b int) {
 	s := &t.ReplicaSets[b]
 	if n := r.readUvarint(uint64(len(r.literals))); n > 0 {

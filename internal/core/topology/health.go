@@ -78,7 +78,6 @@ type quorumGroup struct {
 	required int
 }
 
-// appendQuorumGroups appends the quorums that reads and writes of s require.
 func (t *Topology) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
 	r, w := t.quorumSizes(len(s.Replicas))
 	reads = append(reads, quorumGroup{s.Replicas, max(r, w)})
@@ -92,7 +91,6 @@ func (t *Topology) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup
 	return reads, writes
 }
 
-// healthCheck holds the working state of one call to Health.
 type healthCheck struct {
 	nodes []Node // By seat; the zero Node for a retired seat
 	alive []bool // By seat

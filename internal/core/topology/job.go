@@ -97,7 +97,6 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 	return next, nil
 }
 
-// finishJob moves the current job to the history.
 func (t *Topology) finishJob(now int64) {
 	j := t.Job
 	if j.Outcome == JobRunning {
@@ -255,7 +254,6 @@ func (j *Job) withSizeFallback(size func(unkai.Bucket) int64) func(unkai.Bucket)
 	}
 }
 
-// addPlannedSize adds the buckets that have a joining set to Job.Planned.
 func (t *Topology) addPlannedSize(size func(unkai.Bucket) int64) {
 	for b := range t.ReplicaSets {
 		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 {

@@ -297,7 +297,6 @@ func (t *Topology) quorumOf(ns *Namespace) (r, w int) {
 	return ns.R, ns.W
 }
 
-// checkNamespace validates a requested or existing namespace.
 func (t *Topology) checkNamespace(ns *Namespace) error {
 	switch {
 	case t.FeatureLevel() < namespaceLevel:

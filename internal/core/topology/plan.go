@@ -136,7 +136,6 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 	}
 }
 
-// countBlockedBuckets sets WaitingBuckets and BlockedBuckets.
 func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
 	for b := range t.ReplicaSets {
 		s := &p.next.ReplicaSets[b]

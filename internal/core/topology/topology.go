@@ -187,7 +187,6 @@ func (t *Topology) cloneNext() Topology {
 	return next
 }
 
-// maxRemoved is the maximum length of Topology.Removed.
 const maxRemoved = 64
 
 // SetQuorum changes N, R and W. Only a single-node cluster can do so, because in a larger one the

@@ -45,7 +45,6 @@ func (s *stripe) recordLineage(hash uint64, l register.Lineage) {
 	o.lineage = l
 }
 
-// lineageOf returns the key's recorded lineage, or the zero Lineage.
 func (s *stripe) lineageOf(hash uint64) register.Lineage {
 	if s.ownedKeys == nil {
 		return register.Lineage{}
@@ -75,7 +74,6 @@ func (s *stripe) ownsKey(hash uint64, e unkai.Epoch, local register.State) bool 
 	return o.ballot != 0 && o.hash == hash && o.ballot == local.Accepted && o.epoch == e && local.Promised == o.ballot.Heir()
 }
 
-// hasOtherCoordinator reports whether the record's latest ballot belongs to a different seat.
 func hasOtherCoordinator(rec *store.Record, seat unkai.Seat) bool {
 	last := max(rec.Ballot, rec.Promise)
 	return last != 0 && last.Seat() != seat

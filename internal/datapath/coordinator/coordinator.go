@@ -284,7 +284,6 @@ func (c *Coordinator) startTask(w *worker, t *task) {
 
 func (c *Coordinator) stripeFor(hash uint64) *stripe { return &c.stripes[hash%uint64(len(c.stripes))] }
 
-// hasRound reports whether a round is running for t's key.
 func (s *stripe) hasRound(t *task) bool {
 	s.Lock()
 	defer s.Unlock()
@@ -311,7 +310,6 @@ func (c *Coordinator) isAlive(id unkai.NodeID) bool {
 	return id != 0 && (c.cfg.Alive == nil || c.cfg.Alive(id))
 }
 
-// hasLiveQuorum reports whether the live members of a route form a write quorum.
 func (c *Coordinator) hasLiveQuorum(route *topology.Route) bool {
 	return route.Write.IsMet(c.liveMembers(route))
 }
@@ -347,7 +345,6 @@ func isFlushedItem(top *topology.Topology, r *store.Record) bool {
 	return r.Item.Exists() && !r.Tombstone && top.IsFlushed(r.Epoch)
 }
 
-// failureResult converts a failed replica call to a result.
 func failureResult(call *replica.Call) unkai.Result {
 	switch call.Status {
 	case replica.Unknown:
@@ -361,7 +358,6 @@ func failureResult(call *replica.Call) unkai.Result {
 	}
 }
 
-// tooFewReplicasError is an ErrTooFewReplicas with a cause.
 type tooFewReplicasError struct{ error }
 
 // Unwrap returns the cause.

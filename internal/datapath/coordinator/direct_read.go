@@ -84,7 +84,6 @@ func (w *worker) onSingleReplicaRead(call *replica.Call) {
 	w.fallBackToRound(t)
 }
 
-// fallBackToRound queues a direct read for a round.
 func (w *worker) fallBackToRound(t *task) {
 	t.state = taskQueued
 	if r := w.c.joinRound(w.c.stripeFor(t.hash), t); r != nil {

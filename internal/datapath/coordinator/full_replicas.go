@@ -43,7 +43,6 @@ type fullNodes struct {
 
 const fullNodesTTL = 50 // milliseconds
 
-// fullMembers returns the replicas of the round's key that report a full disk.
 func (c *Coordinator) fullMembers(r *round) (m quorum.Mask) {
 	if c.cfg.Full == nil {
 		return 0

@@ -47,7 +47,6 @@ func (c *Coordinator) startTrace(w *worker, r *round, q *quorumCall) bool {
 	return c.requestLineage(w, r)
 }
 
-// requestLineage requests the lineage from the proposer of the traced ballot.
 func (c *Coordinator) requestLineage(w *worker, r *round) bool {
 	t := r.trace
 	node, ok := r.top.NodeBySeat(t.ballot.Seat())

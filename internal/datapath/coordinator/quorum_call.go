@@ -232,7 +232,6 @@ func (q *quorumCall) awaitStragglers(w *worker, members quorum.Mask) (gotLate, m
 // highestResponse returns the first response with the highest version.
 func (q *quorumCall) highestResponse() *replica.Call { return &q.requests[q.votes.Holder].Call }
 
-// selfIndex returns this node's index in route.Members, or -1.
 func (c *Coordinator) selfIndex(route *topology.Route) int {
 	return slices.Index(route.Members, c.cfg.Self)
 }

@@ -10,7 +10,6 @@ import (
 	"unkai/internal/store"
 )
 
-// leadRound makes w the leader of a round and starts the round.
 func (c *Coordinator) leadRound(w *worker, r *round) {
 	w.roundsLed++
 	r.leader = w
@@ -18,7 +17,6 @@ func (c *Coordinator) leadRound(w *worker, r *round) {
 	c.runRound(w, r)
 }
 
-// resetForNewTasks clears the state left by the previous tasks.
 func (r *round) resetForNewTasks() {
 	clear(r.attempts)
 	r.step, r.tries, r.traces, r.deadline, r.maxRejected, r.attempts = stepStart, 0, 0, time.Time{}, 0, r.attempts[:0]
@@ -61,7 +59,6 @@ func (r *round) wakeLeader() {
 	}
 }
 
-// readLocal reads the key's state from the local replica.
 func (c *Coordinator) readLocal(w *worker, r *round) bool {
 	bucket := c.space.Bucket(r.hash)
 	r.step = stepLocalRead
@@ -293,7 +290,6 @@ func (c *Coordinator) sendAccept(w *worker, r *round) bool {
 	})
 }
 
-// onQuorumResult continues a round whose quorum call is decided.
 func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 	q, p := r.quorumCall, &r.proposer
 	q.mu.Lock()

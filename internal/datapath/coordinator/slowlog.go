@@ -20,12 +20,10 @@ type timings struct {
 // readPending is the value of readAt while the local read is in flight.
 const readPending = -1
 
-// recordRoundTrip counts a decided quorum call and records the node that decided it.
 func (tm *timings) recordRoundTrip(q *quorumCall) {
 	tm.lastNode, tm.roundTrips = q.route.Members[q.lastResponder], tm.roundTrips+1
 }
 
-// onTaskDone accounts for a completed task of w's batch.
 func (w *worker) onTaskDone(t *task) {
 	w.pendingTasks--
 	w.batch.Last = t.timings.lastNode

@@ -205,7 +205,6 @@ func (w *worker) handleEvent(e event) {
 	}
 }
 
-// onQuorumRead handles a direct read whose quorum call is decided.
 func (w *worker) onQuorumRead(q *quorumCall) {
 	t := q.task
 	if atomic.LoadUint32(&t.state) == taskAbandoned {

@@ -217,7 +217,6 @@ func (bt *batch) abandonRequests() {
 	bt.draining, bt.inFlight = false, 0
 }
 
-// processResponses handles the queued responses on the batch's goroutine.
 func (bt *batch) processResponses() {
 	bt.mu.Lock()
 	bt.processing, bt.completed = bt.completed, bt.processing[:0]
@@ -229,7 +228,6 @@ func (bt *batch) processResponses() {
 	bt.processing = bt.processing[:0]
 }
 
-// finishRequest passes a completed request to its task.
 func (bt *batch) finishRequest(req *request) {
 	bt.inFlight--
 	if req.task.handleResponse(req) {

@@ -73,7 +73,6 @@ type Coordinator struct {
 	counters counters
 }
 
-// bucketState is the coordinator's in-memory state for one bucket.
 type bucketState struct {
 	verifiedAt atomic.Uint64 // Stamp of the last comparison that found the replicas identical
 
@@ -196,5 +195,4 @@ func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.
 	return unkai.MakeBallot(n, seat), state.completeSince
 }
 
-// clockCounter converts Unix milliseconds to a ballot counter.
 func clockCounter(now int64) uint64 { return coordinator.ClockCounter(now) }

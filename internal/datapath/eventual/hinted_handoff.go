@@ -49,7 +49,6 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	}
 }
 
-// handOffBucket delivers the hints of one bucket.
 func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Local, b unkai.Bucket) {
 	route := c.cfg.Topology().Route(b)
 	if !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {

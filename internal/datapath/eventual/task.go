@@ -14,7 +14,6 @@ import (
 	"unkai/internal/store"
 )
 
-// task is the state of one operation in a batch.
 type task struct {
 	batch                   *batch
 	op                      *unkai.Op
@@ -45,7 +44,6 @@ type task struct {
 	pendingPreferred int            // The subset of pendingMerges for which isPreferred is true
 }
 
-// localState is the progress of a task's local read or update.
 type localState uint8
 
 const (
@@ -61,7 +59,6 @@ func newTask(bt *batch) *task {
 	return t
 }
 
-// startOp resets the task for a new operation.
 func (t *task) startOp(op *unkai.Op, result *unkai.Result) {
 	t.reset()
 	c := t.batch.coord
@@ -162,7 +159,6 @@ func (t *task) handleResponse(req *request) bool {
 	return false
 }
 
-// mergeFetched merges a Fetch response into t.peerRecord.
 func (t *task) mergeFetched(req *request) {
 	t.fetchResponses = append(t.fetchResponses, req)
 	if req.Status != replica.OK {
@@ -289,10 +285,8 @@ func (t *task) needsFetchForCAS() bool {
 	return t.op.Compare && !t.fetched && !t.batch.repairOnly && (s == unkai.Exists || s == unkai.Miss)
 }
 
-// maxRetries limits the retries of a failed local update.
 const maxRetries = 8
 
-// countFetched returns the number of successful fetches.
 func (t *task) countFetched() (n int) {
 	for _, req := range t.fetchResponses {
 		if req.Status == replica.OK {
@@ -397,7 +391,6 @@ func accessTime(op *unkai.Op, now int64) store.AccessTime {
 	return store.AccessTime(now / 1000)
 }
 
-// replicateWrite sends the new record to the other live replicas.
 func (t *task) replicateWrite() {
 	for _, id := range t.route.Members {
 		if t.batch.coord.isLivePeer(id) {
@@ -487,7 +480,6 @@ func (t *task) setFinalStatus() {
 // errStoreTimeout means that the local store did not confirm durability in time.
 var errStoreTimeout = errors.New("the local store timed out")
 
-// reset clears the task for reuse and releases its requests.
 func (t *task) reset() {
 	if t.op == nil {
 		return

@@ -246,7 +246,6 @@ func (s *watermarkState) finishRound() (epoch unkai.Epoch, w unkai.Watermark) {
 	return epoch, w
 }
 
-// setWatermarks sends the watermarks of completed rounds to the replicas.
 func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology, client WatermarkClient) {
 	type target struct {
 		node      unkai.NodeID

@@ -87,7 +87,6 @@ func (a *BulkInstall) installChunk(entries []store.Entry) {
 	}
 }
 
-// queueSingle queues a record to be installed individually.
 func (a *BulkInstall) queueSingle(t *store.Entry) {
 	c := &Call{
 		Epoch: a.epoch, Bucket: a.bucket, Hash: t.Hash, Key: t.Key,

@@ -123,7 +123,6 @@ func (c *Call) signalDone() {
 	}
 }
 
-// setStatus converts the result of the write to the call's Status and Err.
 func (c *Call) setStatus(operation string) {
 	switch {
 	case c.write.Err == nil:

@@ -132,7 +132,6 @@ func (r *Local) markRestored(c *Call) {
 	r.trees[c.Bucket].invalidate()
 }
 
-// clearCorruptBucket stops tracking the corrupt keys of a dropped bucket.
 func (r *Local) clearCorruptBucket(b unkai.Bucket) {
 	set := &r.corrupt
 	set.mu.Lock()

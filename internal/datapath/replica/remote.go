@@ -46,7 +46,6 @@ func (r *Remote) Merge(c *Call) bool { return r.sendRequest(msgMerge, c) }
 // Fetch calls Local.Fetch on the remote node.
 func (r *Remote) Fetch(c *Call) bool { return r.sendRequest(msgFetch, c) }
 
-// outboundCall is an in-flight RPC for a Call.
 type outboundCall struct {
 	peer.Call
 	msg  msgType
@@ -117,7 +116,6 @@ func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
 	return s.Replica // It responds with Fenced
 }
 
-// inboundCall is a Call received from another node.
 type inboundCall struct {
 	Call
 	msg     msgType

@@ -169,7 +169,6 @@ func (s *Sweeper) sweepBucket(ctx context.Context, b unkai.Bucket) (stalled bool
 	return w.numBlocked > 0 && w.numPurged == 0, err
 }
 
-// sweepPass is the state of one sweep of a bucket.
 type sweepPass struct {
 	*Sweeper
 	bucket       unkai.Bucket

@@ -69,7 +69,6 @@ func (r *Local) trimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch u
 	r.Update(c) // The next sweep retries after a failure
 }
 
-// ignoreDone is a DoneHandler that discards the result.
 type ignoreDone struct{}
 
 // OnCallDone implements DoneHandler.

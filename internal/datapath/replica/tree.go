@@ -51,7 +51,6 @@ func RecordVersion(r *store.Record) unkai.Ballot {
 	return r.Ballot
 }
 
-// applyChange updates the tree for a key whose version changed from old to next.
 func (t *tree) applyChange(hash uint64, key []byte, old, next unkai.Ballot) {
 	t.mu.Lock()
 	t.applyChangeLocked(hash, key, old, next)

@@ -310,7 +310,6 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	return nil
 }
 
-// remoteFullError is the error from a remote replica whose store is full.
 type remoteFullError string
 
 func (e remoteFullError) Error() string { return string(e) }

@@ -66,7 +66,6 @@ type remoteClock struct {
 	latency  time.Duration // Latency of that request
 }
 
-// remoteClockFor returns the estimate of a node's clock.
 func (r *Router) remoteClockFor(id unkai.NodeID) *remoteClock {
 	c, ok := r.clocks.Load(id)
 	if !ok {

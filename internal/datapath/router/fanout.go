@@ -330,7 +330,6 @@ func (gr *group) runLocally() (remaining []int) {
 	return remaining
 }
 
-// copyValues copies a result's values into the batch's memory.
 func (f *fanout) copyValues(i int) {
 	r := &f.batch.Results[i]
 	r.Item.Value = f.batch.Keep(r.Item.Value)
@@ -339,7 +338,6 @@ func (f *fanout) copyValues(i int) {
 	}
 }
 
-// sendRequest sends the group's remaining operations to its node.
 func (gr *group) sendRequest() {
 	gr.Kind, gr.Done = peer.MsgOperations, gr
 	gr.Body, gr.sentAt = append(gr.Body[:0], wireVersion), time.Now()

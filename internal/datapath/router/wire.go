@@ -93,10 +93,8 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	}
 }
 
-// maxOps limits the operations in one message.
 const maxOps = 1024
 
-// readOps reads all operations of a message into b.
 func readOps(msg []byte, b *unkai.Batch, c localClock) error {
 	r := wire.NewReader(msg)
 	if r.U8() != wireVersion {
@@ -224,7 +222,6 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	return ts
 }
 
-// remoteError is an error from another node.
 type remoteError struct {
 	text  string
 	flags uint64
@@ -249,7 +246,6 @@ func (e remoteError) Is(target error) bool {
 	return false
 }
 
-// remoteFullError is a remoteError from a full store.
 type remoteFullError struct{ remoteError }
 
 // MemcacheText returns the error text that memcached clients expect.

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/stats"
 )
 
-// storeStats extracts the values for "stats" from a node's status.
 func storeStats(s *api.Status) stats.Store {
 	out := stats.Store{
 		Items: s.Store.Items, Tombstones: s.Store.Tombstones, Bytes: s.Store.Bytes, Used: s.Store.Used, Limit: s.Store.Limit,

@@ -37,7 +37,6 @@ const (
 	lookupTimeout = time.Second
 )
 
-// handleQuery returns the candidate keys for a query from all buckets on this node.
 func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	q, err := readQueryRequest(in)
 	if err != nil {
@@ -82,7 +81,6 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	return resp.appendTo([]byte{byte(bucketrpc.StatusOK)}), nil
 }
 
-// hasBuiltIndexes reports whether all indexes that q needs are built on this node.
 func (l *Lister) hasBuiltIndexes(q *queryRequest) bool {
 	return l.Indexes != nil && !slices.ContainsFunc(q.conditions, func(c indexCondition) bool { return !l.Indexes.IsBuilt(c.index) })
 }

@@ -121,7 +121,6 @@ func (d *Digests) ChangedSince(since *Digests) (out []store.HashRange) {
 	return out
 }
 
-// sliceWidth returns the number of hashes in each of n slices.
 func (d *Digests) sliceWidth(n int) uint64 { return (d.Hashes.Last-d.Hashes.First)/uint64(n) + 1 }
 
 func (d *Digests) sliceIndex(hash uint64) int {

@@ -119,7 +119,6 @@ func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
 	return route.Epoch == e && slices.Contains(route.Members, l.Self)
 }
 
-// listScan builds the response to a listRequest.
 type listScan struct {
 	listRequest
 	top     *topology.Topology

@@ -47,7 +47,6 @@ const (
 	maxTermsLen = 2 * terms.MaxExplicitLen
 )
 
-// listRequest is a request to one replica for the records of a bucket.
 type listRequest struct {
 	hashes       store.HashRange
 	only         []store.HashRange // Restricts the scan to these ranges, unless empty
@@ -84,7 +83,6 @@ func readListRequest(in *wire.Reader) (q listRequest, flags byte, err error) {
 	return q, flags, in.Finish()
 }
 
-// record is one replica's state of a key.
 type record struct {
 	hash    uint64
 	version unkai.Ballot
@@ -167,7 +165,6 @@ func (r *record) decode(in *wire.Reader) {
 	}
 }
 
-// recordCursor iterates over the records in one replica's response.
 type recordCursor struct {
 	member  int
 	covered uint64

@@ -114,7 +114,6 @@ func clampLimit(n, fallback, limit int) int {
 	return min(n, limit)
 }
 
-// pager builds one page of a listing.
 type pager struct {
 	*Lister
 	query        unkai.List
@@ -123,7 +122,6 @@ type pager struct {
 	out          []unkai.Listed
 }
 
-// bucketResult holds the keys listed from one bucket.
 type bucketResult struct {
 	keys    []unkai.Listed
 	covered uint64 // keys is complete up to this hash

@@ -20,14 +20,12 @@ const (
 	readBatchSize = 64
 )
 
-// bucketListing merges the replicas' responses for one bucket.
 type bucketListing struct {
 	*quorumCall
 	query *unkai.List
 	last  uint64 // Last hash to list
 }
 
-// listBucket lists the matching keys of one bucket, up to the limits in q.
 func (l *Lister) listBucket(ctx context.Context, query *unkai.List, q *listRequest) (out bucketResult) {
 	out.err = withRetries(ctx, func(ctx context.Context) (err error) {
 		a := bucketListing{query: query, last: q.hashes.Last}
@@ -47,7 +45,6 @@ func (l *Lister) listBucket(ctx context.Context, query *unkai.List, q *listReque
 	return out
 }
 
-// mergeResult is the union of the replicas' responses.
 type mergeResult struct {
 	keys      []unkai.Listed // In hash order; uncertain keys have no item yet
 	uncertain []int          // Indexes of the keys that need a quorum read
@@ -126,7 +123,6 @@ func (r *record) compare(o *record) int {
 	return bytes.Compare(r.key, o.key)
 }
 
-// isAt reports whether the cursor's current record is for the given key.
 func (c *recordCursor) isAt(listed *unkai.Listed) bool {
 	return !c.ended && c.current.hash == listed.Hash && bytes.Equal(c.current.key, listed.Key)
 }

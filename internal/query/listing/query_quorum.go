@@ -15,7 +15,6 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// candidateSet is the union of the candidates that the nodes returned.
 type candidateSet struct {
 	keys    []candidate // Sorted, without duplicates
 	covered uint64      // keys is complete up to this hash

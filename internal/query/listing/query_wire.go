@@ -38,7 +38,6 @@ type queryRequest struct {
 	conditions   []indexCondition
 }
 
-// maxRanges limits the term ranges of one condition.
 const maxRanges = 16
 
 func (q *queryRequest) appendTo(b []byte) []byte {
@@ -81,14 +80,12 @@ func readQueryRequest(in *wire.Reader) (q queryRequest, err error) {
 	return q, in.Finish()
 }
 
-// candidate is a key that may match a query.
 type candidate struct {
 	hash uint64
 	size int // Approximate size of the record
 	key  []byte
 }
 
-// queryResponse holds one node's candidates from all its buckets.
 type queryResponse struct {
 	epoch    unkai.Epoch
 	covered  uint64

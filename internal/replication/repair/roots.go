@@ -9,7 +9,6 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
-// rootInfo is a replica's response to MsgRoots for one bucket.
 type rootInfo struct {
 	status  bucketrpc.Status
 	depth   int

@@ -13,7 +13,6 @@ import (
 // ReportMethod returns a node's Report. The request is an empty report.
 const ReportMethod rpc.Method[Report, *Report] = "pace"
 
-// reportTimeout limits FetchReports.
 const reportTimeout = 500 * time.Millisecond
 
 // Report is the wire form of a node's copy rate limit and its cause.
@@ -46,7 +45,6 @@ func FetchReceiverRatio(ctx context.Context, e *rpc.Endpoint, top *topology.Topo
 	return ratio
 }
 
-// receiversOf returns the nodes that receive buckets from a node.
 func receiversOf(top *topology.Topology, from unkai.NodeID) (to []unkai.NodeID) {
 	for i := range top.Buckets {
 		r := top.Route(unkai.Bucket(i))

@@ -27,7 +27,6 @@ func (s *sender) newBatcher() *batcher {
 // maxPooledBuffer is the capacity of the largest buffer that is returned to bufferPool.
 const maxPooledBuffer = 4 * maxBatchBytes
 
-// bufferPool reuses message buffers across buckets.
 var bufferPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // addRecord appends a record to the requests of the receivers. It reports whether a request is full

@@ -14,7 +14,6 @@ import (
 	"unkai/internal/store"
 )
 
-// minRecordLen is the length of the shortest encoded record.
 const minRecordLen = 1 + 1 + 1 + 18
 
 // appendRecord encodes a record for MsgTransfer. It omits the Paxos promise of a strong key.
@@ -51,7 +50,6 @@ func readRecords(in *wire.Reader, dst []store.Entry, space ring.Space, b unkai.B
 	return dst, in.Finish()
 }
 
-// handleTransferCompressed decompresses a request and passes it to handleTransfer.
 func (m *Migrator) handleTransferCompressed(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
 	buf := bufferPool.Get().(*[]byte)
 	defer bufferPool.Put(buf)
@@ -102,7 +100,6 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 	return append([]byte{byte(bucketrpc.StatusOK), failed}, digests...), err
 }
 
-// entryPool reuses the slices of decoded records.
 var entryPool = sync.Pool{New: func() any { return new([]store.Entry) }}
 
 // startDigests takes the bucket's digests at level, or at the deepest level that the tree has, and

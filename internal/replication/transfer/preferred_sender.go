@@ -133,7 +133,6 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 	return remaining
 }
 
-// bucketSummary is a replica's response to MsgSummary for one bucket.
 type bucketSummary struct {
 	valid     bool
 	root      uint64

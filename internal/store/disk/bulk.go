@@ -52,7 +52,6 @@ type keyProbe struct {
 	outcome probeOutcome
 }
 
-// probeOutcome is the state of one entry in a runBuilder.
 type probeOutcome uint8
 
 const (
@@ -62,7 +61,6 @@ const (
 	outcomeWritten                     // The entry is in a run
 )
 
-// runBuilder holds the scratch state for writing one run.
 type runBuilder struct {
 	e       *Engine
 	bucket  unkai.Bucket
@@ -122,7 +120,6 @@ func (rb *runBuilder) groupByShard() {
 	}
 }
 
-// shardEntries returns the indexes of the entries that belong to a shard.
 func (rb *runBuilder) shardEntries(shard int) []uint8 {
 	from := 0
 	if shard > 0 {

@@ -120,7 +120,6 @@ type keyID struct {
 	bucket unkai.Bucket
 }
 
-// entryMeta is the metadata that a cache entry stores with its record.
 type entryMeta struct {
 	ballot     unkai.Ballot
 	kind       store.Kind

@@ -25,7 +25,6 @@ type exclusiveOp struct {
 	done chan error
 }
 
-// writeList is a list of writes linked through Next.
 type writeList struct{ first, last *store.Write }
 
 // completeWrites runs each write's callback and returns the number of writes. A callback may reuse

@@ -112,7 +112,6 @@ func (b *compactionBackoff) onCompactionEnd(c *pebble.CompactionInfo) {
 
 func (b *compactionBackoff) reset() { b.delay, b.failedTables = 0, nil }
 
-// inputTables returns the file numbers of a compaction's input SSTables.
 func inputTables(c *pebble.CompactionInfo) map[uint64]struct{} {
 	out := map[uint64]struct{}{}
 	for _, l := range c.Input {

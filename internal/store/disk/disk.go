@@ -277,7 +277,6 @@ func (e *Engine) fenceWriters() {
 	e.mu.Unlock() //nolint:staticcheck // As above
 }
 
-// freeCaches releases the memory of the shards' caches.
 func (e *Engine) freeCaches() error {
 	var err error
 	for i := range e.shards {

@@ -148,7 +148,6 @@ func (e *Engine) onOutOfSpace() {
 // backgroundRetryDelay is short because onBackgroundError runs under Pebble's lock.
 const backgroundRetryDelay = 20 * time.Millisecond
 
-// reportCorrupt counts and logs a corrupt record, and returns the error for the caller.
 func (e *Engine) reportCorrupt(key []byte, err error) error {
 	e.corruptRecords.Add(1)
 	e.logWarning("found a corrupt record", "key", string(key), "err", err,

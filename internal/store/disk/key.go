@@ -34,7 +34,6 @@ var (
 
 func metaKey(name string) []byte { return append([]byte{metaSpace}, name...) }
 
-// minBallotKey returns the key of a bucket's minimum ballot.
 func minBallotKey(b unkai.Bucket) []byte {
 	return binary.BigEndian.AppendUint16(minBallotPrefix(), uint16(b))
 }
@@ -96,7 +95,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var errCorruptMeta = errors.New("checksum mismatch")
 
-// appendChecksum appends a checksum of key and value to a metadata value.
 func appendChecksum(key, value []byte) []byte {
 	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 	return binary.LittleEndian.AppendUint32(value, checksum)

@@ -74,7 +74,6 @@ func Open(cfg Config) (*Engine, error) {
 
 const slowDiskThreshold = 5 * time.Second
 
-// cleanUpFailedOpen releases the resources that a failed Open acquired.
 func (e *Engine) cleanUpFailedOpen() error {
 	var err error
 	if e.db != nil {
@@ -386,7 +385,6 @@ func (e *Engine) readMinBallots() error {
 	})
 }
 
-// forEachBucketMeta calls f for every key that consists of prefix and a bucket number.
 func (e *Engine) forEachBucketMeta(prefix []byte, f func(b unkai.Bucket, key, value []byte) error) error {
 	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
 	if err != nil {

@@ -110,7 +110,6 @@ func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	return &trackedFile{f, &g.reads}, nil
 }
 
-// trackedFile registers its reads with a readTracker.
 type trackedFile struct {
 	vfs.File
 	reads *readTracker

@@ -28,7 +28,6 @@ func sizesForCapacity(capacity uint64) sizes {
 	return s
 }
 
-// sizesForDir returns the sizes for the disk that holds dir.
 func sizesForDir(fs vfs.FS, dir string) sizes {
 	d, err := fs.GetDiskUsage(dir)
 	if err != nil {

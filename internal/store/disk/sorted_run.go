@@ -160,7 +160,6 @@ func (r *runSet) takeAll() []*sortedRun {
 	return out
 }
 
-// appendTo appends the records to a batch.
 func (r *sortedRun) appendTo(b *pebble.Batch) error {
 	for i := range r.entries {
 		x := &r.entries[i]

@@ -19,7 +19,6 @@ type termSet struct {
 	entries []store.TermEntry
 }
 
-// addRecord appends the index entries of a record.
 func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew bool) {
 	if ts.indexer == nil {
 		return
@@ -59,7 +58,6 @@ func (e *Engine) bumpTermVersions(entries []store.TermEntry) {
 	}
 }
 
-// appendTerms appends entries to a batch.
 func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
 	for i := range entries {
 		op := b.SetDeferred(termKeySize, 0)

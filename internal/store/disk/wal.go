@@ -79,7 +79,6 @@ func (s *walSet) syncAll() {
 	}
 }
 
-// syncLoop calls syncAll at every interval until done is closed.
 func (s *walSet) syncLoop(interval time.Duration, done <-chan struct{}) {
 	t := time.NewTicker(interval)
 	defer t.Stop()

@@ -38,7 +38,6 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, opPurgeEventual)
 }
 
-// writeOp is the type of change that a write makes.
 type writeOp uint8
 
 const (
@@ -167,7 +166,6 @@ func (e *Engine) checkCapacity(w *store.Write, old recordState) error {
 	}
 }
 
-// publishMinBallot raises a bucket's minimum ballot in memory.
 func (e *Engine) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
 	f := &e.minBallots[b]
 	for {

@@ -2,7 +2,6 @@ package memory
 
 import "unkai/internal/store"
 
-// counts holds the record statistics of a partition or shard.
 type counts struct {
 	items, tombstones, promises int64
 	bytes                       int64 // key and payload bytes of items

@@ -81,7 +81,6 @@ func (v *memoryView) tableEntries(t *table) []entry {
 	return unsafe.Slice((*entry)(unsafe.Pointer(&v.memoryAt(t.loc)[0])), int(t.size))
 }
 
-// recordRef locates a record and its table entry.
 type recordRef struct {
 	t      *table
 	index  int // of the entry in t
@@ -176,7 +175,6 @@ func putEntry(es []entry, t *table, e entry) {
 	t.used++
 }
 
-// replaceEntry points an entry to a new loc.
 func (s *shard) replaceEntry(p *partition, ref recordRef, tag, loc uint32, prio allocPriority) bool {
 	if !s.unshareTable(p, ref.t, prio) {
 		return false
@@ -328,7 +326,6 @@ func (s *shard) splitTable(p *partition, t *table, tag uint32, prio allocPriorit
 	return true
 }
 
-// forEachTable calls f for each table in dir, with the table's first tag.
 func forEachTable(dir []table, depth uint8, f func(t *table, first uint32)) {
 	for i := 0; i < len(dir); {
 		t := &dir[i]
@@ -337,7 +334,6 @@ func forEachTable(dir []table, depth uint8, f func(t *table, first uint32)) {
 	}
 }
 
-// clearTables releases the tables of an empty partition.
 func (s *shard) clearTables(p *partition) {
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) { s.releaseSlot(p, t.loc) })
 	p.dir, p.depth = nil, 0

@@ -108,14 +108,12 @@ func (e *Engine) splitHash(hash uint64) (part int, tag uint32) {
 	return int(m >> (64 - partitionBits)), uint32(m << partitionBits >> (64 - tagBits))
 }
 
-// locateKey returns the partition, shard and tag of a key.
 func (e *Engine) locateKey(b unkai.Bucket, hash uint64) (*partition, *shard, uint32) {
 	n, tag := e.splitHash(hash)
 	i := int(b)*e.partitionsPerBucket + n
 	return &e.partitions[i], &e.shards[i&(len(e.shards)-1)], tag
 }
 
-// bucketPartitions returns the partitions of a bucket and the index of the first.
 func (e *Engine) bucketPartitions(b unkai.Bucket) ([]partition, int) {
 	first := int(b) * e.partitionsPerBucket
 	return e.partitions[first : first+e.partitionsPerBucket], first
@@ -125,7 +123,6 @@ func (e *Engine) bucketPartitions(b unkai.Bucket) ([]partition, int) {
 // ascending order, which is the lock order.
 func (e *Engine) shardOf(i int) *shard { return &e.shards[i&(len(e.shards)-1)] }
 
-// lockBucket locks all shards of a bucket.
 func (e *Engine) lockBucket(b unkai.Bucket) {
 	parts, first := e.bucketPartitions(b)
 	for i := range parts {
@@ -189,7 +186,6 @@ func (e *Engine) Close() error {
 	return e.pool.close()
 }
 
-// corruptError returns an error that wraps store.ErrCorrupt.
 func corruptError(key []byte, reason string) error {
 	return fmt.Errorf("memory: key %q: %w: %s", key, store.ErrCorrupt, reason)
 }

@@ -24,7 +24,6 @@ const (
 	priorityUnlimited                      // may exceed the limit, for deletes that must not fail
 )
 
-// pagePool allocates pages outside the Go heap.
 type pagePool struct {
 	limit int64 // in bytes; 0 means unlimited
 
@@ -38,7 +37,6 @@ type pagePool struct {
 
 func newPool(limit int64) *pagePool { return &pagePool{limit: limit} }
 
-// pageLimit returns the number of pages that may be in use at a priority.
 func (p *pagePool) pageLimit(prio allocPriority) int64 {
 	pages := p.limit / pageSize
 	switch {
@@ -112,7 +110,6 @@ func (p *pagePool) close() error {
 	return errors.Join(errs...)
 }
 
-// pageOf returns the memory of a page.
 func pageOf(segments [][]byte, page uint32) []byte {
 	off := int(page%segmentPages) * pageSize
 	return segments[page/segmentPages][off : off+pageSize : off+pageSize]

@@ -19,14 +19,12 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 	return e.purgeRecord(b, hash, key, purgeTarget{ballot: at, promise: promised, eventual: true})
 }
 
-// purgeTarget identifies the version of a record to purge.
 type purgeTarget struct {
 	ballot   unkai.Ballot
 	promise  unkai.Ballot // compared only if eventual is set
 	eventual bool
 }
 
-// allowsCorrupt reports whether the purge may remove a corrupt record.
 func (target purgeTarget) allowsCorrupt() bool { return target.ballot == 0 && !target.eventual }
 
 func (target purgeTarget) matchesHeader(h *header) bool {
@@ -132,7 +130,6 @@ func (s *shard) findCorruptEntry(p *partition, tag uint32, b unkai.Bucket, hash 
 	return recordRef{}, false
 }
 
-// recountPartition recomputes a partition's counts from its intact records.
 func (s *shard) recountPartition(p *partition, b unkai.Bucket) {
 	var c counts
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) {

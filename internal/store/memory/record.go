@@ -131,7 +131,6 @@ func layoutOf(key []byte, r *store.Record) layout {
 // fragmentsOffset returns the offset of the payload checksum, which the fragment locs follow.
 func (l layout) fragmentsOffset() int { return fixedLen + int(optionalLen[l.fields]) }
 
-// headerChecksum returns the checksum of an n-byte header in bucket b.
 func headerChecksum(b unkai.Bucket, slot []byte, n int) uint32 {
 	return crc32.Update(uint32(b), castagnoli, slot[offChecksummed:n])
 }
@@ -225,7 +224,6 @@ func (h *header) parseFrom(mem []byte) bool {
 	return true
 }
 
-// isIntact reports whether the header's checksum matches.
 func (h *header) isIntact(b unkai.Bucket) bool {
 	return headerChecksum(b, h.slot, len(h.slot)) == binary.LittleEndian.Uint32(h.slot[offChecksum:])
 }

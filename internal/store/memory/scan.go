@@ -26,7 +26,6 @@ type scannedRecord struct {
 	err          error
 }
 
-// scanner holds the buffers of a scan.
 type scanner struct {
 	started bool // an earlier batch has reported the current table's corruption, if any
 	entries []entry
@@ -43,7 +42,6 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// position is a scan's location in a bucket.
 type position struct {
 	part int
 	tag  uint32
@@ -284,7 +282,6 @@ func (ps *partitionSnapshot) yieldRecords(b unkai.Bucket, sc *scanner, yield fun
 	return ok
 }
 
-// snapshot implements store.Snapshot for one bucket.
 type snapshot struct {
 	bucket unkai.Bucket
 	parts  []partitionSnapshot

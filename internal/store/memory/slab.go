@@ -122,7 +122,6 @@ func (s *shard) allocSlot(size int, prio allocPriority, allowLarger bool) (loc u
 	return 0, false
 }
 
-// addSlab allocates a page and divides it into slots of a class.
 func (s *shard) addSlab(class uint8, prio allocPriority) bool {
 	if len(s.freePageIDs) == 0 && len(s.pages) == 1<<(32-offsetBits) {
 		return false
@@ -150,7 +149,6 @@ func (s *shard) addSlab(class uint8, prio allocPriority) bool {
 	return true
 }
 
-// takeSlot allocates a slot from the first open slab of a class.
 func (s *shard) takeSlot(class uint8) uint32 {
 	i := s.openSlabs[class]
 	c := &s.slabs[i]
