@@ -97,8 +97,8 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 	health := top.Health(isAlive)
 	ft := &FaultTolerance{
 		HasEventual: top.HasMixedModes(), Writes: newTolerance(&health, &health.Writes), Reads: newTolerance(&health, &health.Reads), Zones: health.Zones, LostBuckets: health.LostBuckets,
-		Unavailable: health.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: formatNodeIDs(health.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
-		Managers: ManagerQuorum{Nodes: formatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare},
+		Unavailable: health.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: FormatNodeIDs(health.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
+		Managers: ManagerQuorum{Nodes: FormatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare},
 	}
 	for _, n := range top.Nodes {
 		if !isAlive(n.ID) {
@@ -112,7 +112,7 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 		growth := newTolerance(&withoutFull, &withoutFull.Writes)
 		ft.GrowingWrites = &growth
 		if growth.WithoutQuorum == 0 {
-			ft.CriticalNodes = formatNodeIDs(withoutFull.CriticalNodes)
+			ft.CriticalNodes = FormatNodeIDs(withoutFull.CriticalNodes)
 		}
 	}
 	for _, id := range top.HandoffPending() {
@@ -149,7 +149,8 @@ func newTolerance(health *topology.Health, src *topology.Tolerance) Tolerance {
 	return out
 }
 
-func formatNodeIDs(ids []unkai.NodeID) []string {
+// FormatNodeIDs returns the IDs in the form that the API uses.
+func FormatNodeIDs(ids []unkai.NodeID) []string {
 	out := make([]string, len(ids))
 	for i, id := range ids {
 		out[i] = id.String()

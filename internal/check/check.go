@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -165,11 +166,7 @@ func partitionByKey(ops []porcupine.Operation) [][]porcupine.Operation {
 		k := string(o.Input.(unkai.Op).Key)
 		byKey[k] = append(byKey[k], o)
 	}
-	out := make([][]porcupine.Operation, 0, len(byKey))
-	for _, part := range byKey {
-		out = append(out, part)
-	}
-	return out
+	return slices.Collect(maps.Values(byKey))
 }
 
 func isSameItem(a, b unkai.Item) bool {

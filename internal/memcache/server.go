@@ -1,6 +1,7 @@
 package memcache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,12 +104,8 @@ const DefaultMaxBufferBytes = 512 << 20
 
 // New returns a Server. Call Serve to accept connections.
 func New(cfg Config) *Server {
-	if cfg.MaxBufferBytes == 0 {
-		cfg.MaxBufferBytes = DefaultMaxBufferBytes
-	}
-	if cfg.MaxKeyLen == 0 {
-		cfg.MaxKeyLen = unkai.MaxKeyLen
-	}
+	cfg.MaxBufferBytes = cmp.Or(cfg.MaxBufferBytes, DefaultMaxBufferBytes)
+	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*conn]struct{}{}, replyQueues: newReplyQueues()}
 	s.budget.available.Store(cfg.MaxBufferBytes)
 	s.buffers.New = func() any { b := make([]byte, smallBuffer); return &b }

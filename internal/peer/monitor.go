@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -31,14 +32,9 @@ func (t *Transport) monitorConns() {
 			t.localDelay.recordLocalDelay(ticks, late)
 		}
 		cluster, minVersion := t.cfg.ClusterID(), t.minVersion()
-		out, in = out[:0], in[:0]
 		t.mu.Lock()
-		for o := range t.out {
-			out = append(out, o)
-		}
-		for i := range t.in {
-			in = append(in, i)
-		}
+		out = slices.AppendSeq(out[:0], maps.Keys(t.out))
+		in = slices.AppendSeq(in[:0], maps.Keys(t.in))
 		t.mu.Unlock()
 		interval, next := t.pingInterval(out), maxSleepTicks
 		for _, o := range out {

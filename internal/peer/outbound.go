@@ -14,7 +14,6 @@ const maxCalls = 16 << 10
 // responses. Calls may be queued on it before it is connected.
 type outbound struct {
 	framedConn
-	transport    *Transport
 	remote       *remote
 	bulk         bool
 	remoteBootID uint64 // Set before up
@@ -37,7 +36,7 @@ type slot struct {
 
 func newOutbound(to *remote) *outbound {
 	t := to.transport
-	o := &outbound{transport: t, remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick()}
+	o := &outbound{remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick()}
 	o.init(t, to.detector)
 	return o
 }

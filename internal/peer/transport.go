@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -106,9 +107,7 @@ func Open(cfg Config) (*Transport, error) {
 	if cfg.OnConnChange == nil {
 		cfg.OnConnChange = func() {}
 	}
-	if cfg.MaxIncoming == 0 {
-		cfg.MaxIncoming = 1024
-	}
+	cfg.MaxIncoming = cmp.Or(cfg.MaxIncoming, 1024)
 	var bootID [8]byte
 	if _, err := rand.Read(bootID[:]); err != nil {
 		return nil, fmt.Errorf("opening the peer port: %w", err)

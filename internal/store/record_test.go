@@ -256,15 +256,6 @@ func FuzzDecodeRecord(f *testing.F) {
 	})
 }
 
-func TestStatsAdd(t *testing.T) {
-	s := Stats{Items: 1, Tombstones: 2, Promises: 12, Bytes: 3, UsedBytes: 4, LimitBytes: 5, Corrupt: 6, Syncs: 7, Writes: 8, CacheHits: 9, CacheMisses: 10, CacheBytes: 11}
-	s.Add(Stats{Items: 10, Tombstones: 20, Promises: 120, Bytes: 30, UsedBytes: 40, LimitBytes: 50, Full: true, Corrupt: 60, Syncs: 70, Writes: 80, CacheHits: 90, CacheMisses: 100, CacheBytes: 110})
-	want := Stats{Items: 11, Tombstones: 22, Promises: 132, Bytes: 33, UsedBytes: 44, LimitBytes: 55, Full: true, Corrupt: 66, Syncs: 77, Writes: 88, CacheHits: 99, CacheMisses: 110, CacheBytes: 121}
-	if s != want {
-		t.Errorf("sum is %+v, want %+v", s, want)
-	}
-}
-
 // GuessCorruptRecord recovers the kind and length after one flipped bit or a corrupt value.
 func TestGuessCorruptRecord(t *testing.T) {
 	key := []byte("k")

@@ -314,20 +314,3 @@ type Stats struct {
 	CacheMisses int64
 	CacheBytes  int64
 }
-
-// Add adds o to s. Full is true if it is true in either.
-func (s *Stats) Add(o Stats) {
-	s.Items += o.Items
-	s.Tombstones += o.Tombstones
-	s.Promises += o.Promises
-	s.Bytes += o.Bytes
-	s.UsedBytes += o.UsedBytes
-	s.LimitBytes += o.LimitBytes
-	s.Full = s.Full || o.Full
-	s.Corrupt += o.Corrupt
-	s.Syncs += o.Syncs
-	s.Writes += o.Writes
-	s.CacheHits += o.CacheHits
-	s.CacheMisses += o.CacheMisses
-	s.CacheBytes += o.CacheBytes
-}

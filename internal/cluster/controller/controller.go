@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/wait"
 )
@@ -193,7 +194,7 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 		handoffPending = next.HandoffPending()
 		return next, nil
 	}) && len(handoffPending) > 0 {
-		ctl.cfg.Log.Warn("a drained node stays a member because it may store the only copy of some writes", "nodes", formatIDs(handoffPending),
+		ctl.cfg.Log.Warn("a drained node stays a member because it may store the only copy of some writes", "nodes", api.FormatNodeIDs(handoffPending),
 			"hint", "restart the node so that it hands off its always-writable keys, or discard those writes with 'unkai "+
 				"detach NODE --give-up-lost'")
 	}
@@ -251,7 +252,7 @@ func (ctl *Controller) removeDrainedNodes(ctx context.Context, top *topology.Top
 func (ctl *Controller) startAutoJob(ctx context.Context, top *topology.Topology, c topology.Change, loads []topology.NodeLoad) bool {
 	size := top.EstimateBucketSizes(loads)
 	if len(c.FullNodes) > 0 {
-		ctl.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", formatIDs(c.FullNodes),
+		ctl.cfg.Log.Info("the new job skips nodes that are full", "change", string(c.Kind), "nodes", api.FormatNodeIDs(c.FullNodes),
 			"hint", "free up space on them, then run 'unkai rebalance'")
 	}
 	return ctl.changeTopology(ctx, top, string(c.Kind)+" nodes", func(t *topology.Topology) (topology.Topology, error) {

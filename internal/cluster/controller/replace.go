@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 )
 
@@ -17,7 +18,7 @@ import (
 // the remaining nodes.
 func (ctl *Controller) replaceDeadNode(ctx context.Context, top *topology.Topology) {
 	if c, loads, ok := ctl.planReplacement(ctx, top); ok {
-		ctl.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", formatIDs(c.Nodes), "silent_for", time.Since(ctl.unreachableSince[c.Nodes[0]]).Round(time.Second))
+		ctl.cfg.Log.Warn("automatically replacing a dead node", "change", string(c.Kind), "nodes", api.FormatNodeIDs(c.Nodes), "silent_for", time.Since(ctl.unreachableSince[c.Nodes[0]]).Round(time.Second))
 		ctl.startAutoJob(ctx, top, c, loads)
 	}
 }
@@ -209,12 +210,4 @@ func checkReplacement(top *topology.Topology, c topology.Change, loads []topolog
 		return c, fmt.Errorf("node %v has too little free space for the data it would receive", plan.NoSpace[0])
 	}
 	return c, nil
-}
-
-func formatIDs(list []unkai.NodeID) []string {
-	out := make([]string, len(list))
-	for i, id := range list {
-		out[i] = id.String()
-	}
-	return out
 }

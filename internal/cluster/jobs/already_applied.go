@@ -14,7 +14,7 @@ import (
 // progress, and "" otherwise. Repeating a request, or requesting an attach that happened
 // automatically, is not an error.
 func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
-	subject := "node " + strings.Join(formatIDs(c.Nodes), ", ")
+	subject := "node " + strings.Join(api.FormatNodeIDs(c.Nodes), ", ")
 	switch {
 	case isAlreadyRemoved(t, c):
 		return subject + ": already removed; nothing to do"
@@ -64,7 +64,7 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 // newNoOpPlan returns an empty plan that gives the reason why c has no effect.
 func newNoOpPlan(t *topology.Topology, c topology.Change, reason string) api.Plan {
 	out := api.Plan{
-		Kind: string(c.Kind), Nodes: formatIDs(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, NoOpReason: reason,
+		Kind: string(c.Kind), Nodes: api.FormatNodeIDs(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, NoOpReason: reason,
 		Flows: []api.Flow{}, NodeChanges: []api.NodeChange{}, Warnings: []string{},
 	}
 	out.Quorum.Before.N, out.Quorum.Before.R, out.Quorum.Before.W = t.Quorum()
@@ -78,5 +78,5 @@ func (o *Operator) describeNoOpJob(t *topology.Topology, c topology.Change) api.
 	if isInProgress(t, c) {
 		return o.describeJob(t, t.Job)
 	}
-	return api.Job{Kind: string(c.Kind), Nodes: formatIDs(c.Nodes), State: api.JobDone, Progress: 1}
+	return api.Job{Kind: string(c.Kind), Nodes: api.FormatNodeIDs(c.Nodes), State: api.JobDone, Progress: 1}
 }

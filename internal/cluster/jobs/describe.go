@@ -11,17 +11,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
-func formatIDs(list []unkai.NodeID) []string {
-	out := make([]string, len(list))
-	for i, id := range list {
-		out[i] = id.String()
-	}
-	return out
-}
-
 func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) api.Plan {
 	out := api.Plan{
-		Kind: string(p.Kind), Nodes: formatIDs(p.Change.Nodes), Peers: o.peerAddrs(p.Change.Nodes), Weight: p.Weight, Zone: p.Zone, Replicas: p.Replicas, Epoch: uint32(p.Epoch),
+		Kind: string(p.Kind), Nodes: api.FormatNodeIDs(p.Change.Nodes), Peers: o.peerAddrs(p.Change.Nodes), Weight: p.Weight, Zone: p.Zone, Replicas: p.Replicas, Epoch: uint32(p.Epoch),
 		Moves: api.MigrationSize(p.Size), Throttle: top.Throttle, EstimatedSeconds: float64(p.ExpectedMillis) / 1000, EstimateBasis: string(p.EstimateBasis), GivenUpBuckets: p.GivenUpBuckets,
 		Flows: make([]api.Flow, len(p.Transfers)), NodeChanges: make([]api.NodeChange, len(p.Nodes)),
 	}
@@ -58,7 +50,7 @@ func describeGivenUp(p *topology.Plan) string {
 	if len(p.Change.Nodes) == 0 {
 		return "the lost data"
 	}
-	return strings.Join(formatIDs(p.Change.Nodes), " or ")
+	return strings.Join(api.FormatNodeIDs(p.Change.Nodes), " or ")
 }
 
 // explainUnevenShare returns why p leaves nodes with data out of proportion to their weights.
@@ -143,7 +135,7 @@ func (o *Operator) DescribeJobs(top *topology.Topology) api.JobList {
 
 func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job {
 	out := api.Job{
-		ID: j.ID, Kind: string(j.Kind), Nodes: formatIDs(j.Nodes), Peers: o.peerAddrs(j.Nodes), Weight: j.Weight, Zone: j.Zone, Replicas: j.Replicas, Auto: j.Auto, State: api.JobRunning,
+		ID: j.ID, Kind: string(j.Kind), Nodes: api.FormatNodeIDs(j.Nodes), Peers: o.peerAddrs(j.Nodes), Weight: j.Weight, Zone: j.Zone, Replicas: j.Replicas, Auto: j.Auto, State: api.JobRunning,
 		StartedAt: j.StartedAt, EndedAt: j.EndedAt, Planned: api.MigrationSize(j.Planned), Migrated: api.MigrationSize(j.Migrated),
 		ExpectedSeconds: float64(j.ExpectedMillis) / 1000, PausedSeconds: float64(j.PausedFor) / 1000,
 	}

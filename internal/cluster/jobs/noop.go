@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 )
 
@@ -28,7 +29,7 @@ func describeNoOp(t *topology.Topology, c topology.Change, loads []topology.Node
 		}
 	}
 	lost := t.CountLost()
-	switch subject := "node " + strings.Join(formatIDs(c.Nodes), ", "); {
+	switch subject := "node " + strings.Join(api.FormatNodeIDs(c.Nodes), ", "); {
 	case c.Kind == topology.KindRebalance && lost > 0:
 		return fmt.Sprintf("%d buckets have permanently lost their quorum and cannot move; 'unkai rebalance --give-up-lost' "+
 			"makes them available with the remaining data. All other buckets are already balanced", lost)

@@ -137,7 +137,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		return api.Job{}, err
 	}
 	if req.GiveUpLost {
-		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost", "job", next.Job.ID, "nodes", formatIDs(next.Job.Nodes))
+		o.cfg.Log.Warn("an operator discarded lost replicas; acknowledged writes may be lost", "job", next.Job.ID, "nodes", api.FormatNodeIDs(next.Job.Nodes))
 	}
 	return o.describeJob(next, next.Job), nil
 }

@@ -29,7 +29,7 @@ func (o *Operator) resolveNode(top *topology.Topology, name string) (unkai.NodeI
 	case len(byAddr) == 1:
 		return byAddr[0], nil
 	case len(byAddr) > 1: // a new node may have taken the address of a lost one
-		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s", api.ErrBadRequest, len(byAddr), name, strings.Join(formatIDs(byAddr), ", "))
+		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s", api.ErrBadRequest, len(byAddr), name, strings.Join(api.FormatNodeIDs(byAddr), ", "))
 	case len(byPrefix) == 1:
 		return byPrefix[0], nil
 	case len(byPrefix) > 1:

@@ -237,17 +237,6 @@ func (g *Gossip) Targets() []unkai.NodeID {
 	return out
 }
 
-// Entries returns the known entries of all other members.
-func (g *Gossip) Entries() []Entry {
-	out := make([]Entry, 0, len(g.ring))
-	for _, m := range g.ring {
-		if m.Version > 0 {
-			out = append(out, m.Entry)
-		}
-	}
-	return out
-}
-
 // PopNewerPeer returns a member that has reported a newer epoch since the last call, or 0.
 func (g *Gossip) PopNewerPeer() unkai.NodeID {
 	id := g.newerPeer

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"hash/fnv"
+	"slices"
 
 	"unkai"
 )
@@ -57,18 +58,7 @@ func (s *ReplicaSet) equal(o *ReplicaSet) bool {
 
 // equalSeats is slices.Equal with a fast path for the common case of a shared array.
 func equalSeats(a, b []unkai.Seat) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	if len(a) == 0 || &a[0] == &b[0] {
-		return true
-	}
-	for i := range a {
-		if a[i] != b[i] {
-			return false
-		}
-	}
-	return true
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
 
 // changedBuckets returns the buckets whose replica sets differ from base, which must have the same

@@ -35,14 +35,7 @@ func (t *Topology) Route(b unkai.Bucket) *Route { return t.routes[b] }
 func (r *Route) CurrentReplicas() []unkai.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
 
 // HasSeat reports whether seat s accepts writes for the bucket.
-func (r *Route) HasSeat(s unkai.Seat) bool {
-	for _, seat := range r.seats {
-		if seat == s {
-			return true
-		}
-	}
-	return false
-}
+func (r *Route) HasSeat(s unkai.Seat) bool { return slices.Contains(r.seats, s) }
 
 // IsChosen reports whether a value accepted in epoch e is certainly chosen, given the members that
 // hold exactly its ballot.

@@ -1,6 +1,7 @@
 package listing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,9 +81,7 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 		Lister: l, query: *q, space: l.Topology().Space(),
 		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
 	}
-	if p.query.Last == 0 {
-		p.query.Last = math.MaxUint64
-	}
+	p.query.Last = cmp.Or(p.query.Last, math.MaxUint64)
 	var page unkai.Page
 	if len(where) > 0 {
 		page, err = (&queryPager{pager: p, where: where}).buildPage(ctx)

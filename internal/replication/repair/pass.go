@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
@@ -78,9 +79,7 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 	v := &r.verified[c.bucket]
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.firstComparedAt == 0 {
-		v.firstComparedAt = now
-	}
+	v.firstComparedAt = cmp.Or(v.firstComparedAt, now)
 	v.differingKeys = c.differingKeys
 	if equal {
 		r.stats.compared.Add(1)

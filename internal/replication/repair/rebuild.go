@@ -56,7 +56,6 @@ func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 		case err != nil:
 			r.Log.Debug("failed to rebuild a bucket's Merkle tree; retrying", "bucket", b, "err", err)
 		}
-		r.stats.rebuilt.Add(1)
 		if worked += time.Since(start); worked < rebuildBatchTime {
 			continue
 		}

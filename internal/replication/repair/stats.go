@@ -26,14 +26,13 @@ func (v *verification) resetLeadership() {
 }
 
 type counters struct {
-	compared, differed, rebuilt atomic.Int64
+	compared, differed atomic.Int64
 }
 
 // Stats holds the repair statistics since startup.
 type Stats struct {
-	Compared     int64 // comparisons that found a bucket equal on all replicas
-	Differed     int64 // comparisons in which the roots differed
-	TreesRebuilt int64 // Merkle trees rebuilt
+	Compared int64 // comparisons that found a bucket equal on all replicas
+	Differed int64 // comparisons in which the roots differed
 	// Unreconciled is the number of keys that differed at the last comparison of the buckets that
 	// this node leads.
 	Unreconciled int64
@@ -46,7 +45,7 @@ type Stats struct {
 // Stats returns the current statistics.
 func (r *Repairer) Stats() Stats {
 	r.init()
-	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load(), TreesRebuilt: r.stats.rebuilt.Load()}
+	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load()}
 	top := r.Topology()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {

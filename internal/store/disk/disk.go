@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,9 +94,7 @@ const (
 )
 
 func (c *Config) setDefaults() {
-	if c.Buckets == 0 {
-		c.Buckets = unkai.DefaultBuckets
-	}
+	c.Buckets = cmp.Or(c.Buckets, unkai.DefaultBuckets)
 	if c.SyncInterval <= 0 {
 		c.SyncInterval = defaultSyncInterval
 	}

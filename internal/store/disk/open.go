@@ -400,10 +400,7 @@ func (e *Engine) forEachBucketMeta(prefix []byte, f func(b unkai.Bucket, key, va
 			break
 		}
 	}
-	if err := errors.Join(err, it.Error(), it.Close()); err != nil {
-		return err
-	}
-	return nil
+	return errors.Join(err, it.Error(), it.Close())
 }
 
 // samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending

@@ -2,6 +2,8 @@ package disk
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -69,10 +71,7 @@ func (s *walSet) diskUsage() (sum int64) {
 // syncAll fsyncs the open WAL files.
 func (s *walSet) syncAll() {
 	s.mu.Lock()
-	var open []*walFile
-	for l := range s.open {
-		open = append(open, l)
-	}
+	open := slices.Collect(maps.Keys(s.open))
 	s.mu.Unlock()
 	for _, l := range open {
 		_ = l.syncIfDirty() // guardFS has already handled the error
