@@ -13,40 +13,40 @@ import (
 // NewReader streams a text file as UTF-8. Unlike Decode, it does not validate UTF-8 input.
 func NewReader(file io.Reader) io.Reader {
 	r := bufio.NewReaderSize(file, 64<<10)
-	start, _ := r.Peek(len(mark8)) // an error comes again with the first read
+	start, _ := r.Peek(len(bomUTF8)) // The first Read returns the error again
 	switch {
-	case bytes.HasPrefix(start, mark8):
-		_, _ = r.Discard(len(mark8)) // it was peeked at
-	case bytes.HasPrefix(start, markLE):
-		_, _ = r.Discard(len(markLE))
-		return &wide{r: r, order: binary.LittleEndian}
-	case bytes.HasPrefix(start, markBE):
-		_, _ = r.Discard(len(markBE))
-		return &wide{r: r, order: binary.BigEndian}
+	case bytes.HasPrefix(start, bomUTF8):
+		_, _ = r.Discard(len(bomUTF8)) // Cannot fail after Peek
+	case bytes.HasPrefix(start, bomUTF16LE):
+		_, _ = r.Discard(len(bomUTF16LE))
+		return &utf16Reader{r: r, order: binary.LittleEndian}
+	case bytes.HasPrefix(start, bomUTF16BE):
+		_, _ = r.Discard(len(bomUTF16BE))
+		return &utf16Reader{r: r, order: binary.BigEndian}
 	}
 	return r
 }
 
-// wide reads UTF-16.
-type wide struct {
-	r     *bufio.Reader
-	order binary.ByteOrder
-	left  []byte // decoded and not read yet
-	first uint16 // half of a character, whose other half comes next
-	buf   [4096]byte
+// utf16Reader converts UTF-16 to UTF-8.
+type utf16Reader struct {
+	r             *bufio.Reader
+	order         binary.ByteOrder
+	decoded       []byte // Not yet returned by Read
+	highSurrogate uint16 // Awaits its low surrogate; 0 if none
+	buf           [4096]byte
 }
 
-var errHalf = errors.New("the file is UTF-16 and contains an incomplete character: save it as UTF-8")
+var errIncompleteChar = errors.New("the file is UTF-16 and contains an incomplete character: save it as UTF-8")
 
 // Read implements io.Reader.
-func (w *wide) Read(p []byte) (int, error) {
-	for len(w.left) == 0 {
-		if err := w.fill(); err != nil {
+func (u *utf16Reader) Read(p []byte) (int, error) {
+	for len(u.decoded) == 0 {
+		if err := u.decodeChunk(); err != nil {
 			return 0, err
 		}
 	}
-	n := copy(p, w.left)
-	w.left = w.left[n:]
+	n := copy(p, u.decoded)
+	u.decoded = u.decoded[n:]
 	return n, nil
 }
 
@@ -59,35 +59,35 @@ func appendStrict(b []byte, r rune) []byte {
 	return utf8.AppendRune(b, r)
 }
 
-func (w *wide) fill() error {
-	n, err := io.ReadAtLeast(w.r, w.buf[:], 2)
+func (u *utf16Reader) decodeChunk() error {
+	n, err := io.ReadAtLeast(u.r, u.buf[:], 2)
 	if n%2 != 0 {
-		last, more := w.r.ReadByte()
-		if more != nil {
-			return errHalf
+		last, readErr := u.r.ReadByte()
+		if readErr != nil {
+			return errIncompleteChar
 		}
-		w.buf[n] = last // the buffer is of an even length
+		u.buf[n] = last // In range, because n is odd and len(buf) is even
 		n++
 	}
 	if n == 0 {
-		if w.first != 0 && errors.Is(err, io.EOF) {
-			return errHalf
+		if u.highSurrogate != 0 && errors.Is(err, io.EOF) {
+			return errIncompleteChar
 		}
 		return err
 	}
-	w.left = w.left[:0]
+	u.decoded = u.decoded[:0]
 	for i := 0; i < n; i += 2 {
-		unit := w.order.Uint16(w.buf[i:])
+		unit := u.order.Uint16(u.buf[i:])
 		switch {
-		case w.first != 0:
-			w.left = appendStrict(w.left, utf16.DecodeRune(rune(w.first), rune(unit)))
-			w.first = 0
+		case u.highSurrogate != 0:
+			u.decoded = appendStrict(u.decoded, utf16.DecodeRune(rune(u.highSurrogate), rune(unit)))
+			u.highSurrogate = 0
 		case unit >= 0xd800 && unit < 0xdc00:
-			w.first = unit
+			u.highSurrogate = unit
 		case utf16.IsSurrogate(rune(unit)):
-			w.left = appendStrict(w.left, utf8.RuneError)
+			u.decoded = appendStrict(u.decoded, utf8.RuneError)
 		default:
-			w.left = utf8.AppendRune(w.left, rune(unit))
+			u.decoded = utf8.AppendRune(u.decoded, rune(unit))
 		}
 	}
 	return nil

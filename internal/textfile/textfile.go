@@ -10,23 +10,23 @@ import (
 	"unicode/utf8"
 )
 
-// The byte-order marks.
+// Byte-order marks.
 var (
-	mark8  = []byte("\xef\xbb\xbf")
-	markLE = []byte("\xff\xfe")
-	markBE = []byte("\xfe\xff")
+	bomUTF8    = []byte("\xef\xbb\xbf")
+	bomUTF16LE = []byte("\xff\xfe")
+	bomUTF16BE = []byte("\xfe\xff")
 )
 
 // Decode converts a text file to UTF-8.
 func Decode(file []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
-	case bytes.HasPrefix(file, markLE):
+	case bytes.HasPrefix(file, bomUTF16LE):
 		order = binary.LittleEndian
-	case bytes.HasPrefix(file, markBE):
+	case bytes.HasPrefix(file, bomUTF16BE):
 		order = binary.BigEndian
 	default:
-		file = bytes.TrimPrefix(file, mark8)
+		file = bytes.TrimPrefix(file, bomUTF8)
 		for i, line := range bytes.Split(file, []byte("\n")) {
 			if !utf8.Valid(line) {
 				return nil, fmt.Errorf("line %d is not UTF-8: save the file as UTF-8", i+1)
@@ -34,9 +34,9 @@ func Decode(file []byte) ([]byte, error) {
 		}
 		return file, nil
 	}
-	file = file[len(markLE):]
+	file = file[len(bomUTF16LE):]
 	if len(file)%2 != 0 {
-		return nil, errHalf
+		return nil, errIncompleteChar
 	}
 	units := make([]uint16, len(file)/2)
 	for i := range units {
@@ -47,7 +47,7 @@ func Decode(file []byte) ([]byte, error) {
 
 // AllEncodings returns a text in each supported encoding, for tests.
 func AllEncodings(text []byte) [][]byte {
-	files := [][]byte{text, append(bytes.Clone(mark8), text...), bytes.Clone(markLE), bytes.Clone(markBE)}
+	files := [][]byte{text, append(bytes.Clone(bomUTF8), text...), bytes.Clone(bomUTF16LE), bytes.Clone(bomUTF16BE)}
 	for _, unit := range utf16.Encode([]rune(string(text))) {
 		files[2] = binary.LittleEndian.AppendUint16(files[2], unit)
 		files[3] = binary.BigEndian.AppendUint16(files[3], unit)

@@ -19,14 +19,14 @@ func TestDecode(t *testing.T) {
 		"":                         "",
 		"\xff\xfea\x00\n\x00":      "a\n",
 		"\xfe\xff\x00a\x00\n":      "a\n",
-		"\xef\xbb\xbf\xef\xbb\xbf": "\ufeff", // the second one is text
+		"\xef\xbb\xbf\xef\xbb\xbf": "\ufeff", // Only the first BOM is removed
 	} {
 		if got, err := Decode([]byte(file)); err != nil || string(got) != want {
 			t.Errorf("%q: %q, %v", file, got, err)
 		}
 	}
-	for file, says := range map[string]string{"a\ngr\xf6\xdfer\n": "line 2 is not UTF-8", "\xff\xfea": "incomplete character"} {
-		if got, err := Decode([]byte(file)); err == nil || !strings.Contains(err.Error(), says) {
+	for file, wantErr := range map[string]string{"a\ngr\xf6\xdfer\n": "line 2 is not UTF-8", "\xff\xfea": "incomplete character"} {
+		if got, err := Decode([]byte(file)); err == nil || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%q: %q, %v", file, got, err)
 		}
 	}
@@ -42,12 +42,12 @@ func TestReader(t *testing.T) {
 			}
 		}
 	}
-	for _, half := range []string{"\xff\xfea", "\xff\xfea\x00b", "\xff\xfe\x35\xd8"} {
-		if got, err := io.ReadAll(NewReader(strings.NewReader(half))); err == nil {
-			t.Errorf("%q is %q", half, got)
+	for _, truncated := range []string{"\xff\xfea", "\xff\xfea\x00b", "\xff\xfe\x35\xd8"} {
+		if got, err := io.ReadAll(NewReader(strings.NewReader(truncated))); err == nil {
+			t.Errorf("%q: got %q, want an error", truncated, got)
 		}
 	}
 	if got, err := io.ReadAll(NewReader(strings.NewReader(""))); err != nil || len(got) > 0 {
-		t.Errorf("nothing is %q, %v", got, err)
+		t.Errorf("empty file: got %q, %v", got, err)
 	}
 }

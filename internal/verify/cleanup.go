@@ -6,12 +6,12 @@ import (
 	"unkai"
 )
 
-// cleanupFailures is how many deletes may fail at one address before the next one is tried.
-const cleanupFailures = 3
+// maxCleanupFailures is the number of failed deletes after which cleanup tries the next address.
+const maxCleanupFailures = 3
 
 // deleteKeys deletes keys with remove, and returns those that are left and the last error.
-func deleteKeys(keys []string, remove func(key string) unkai.Result) (left []string, err error) {
-	for failures := 0; len(keys) > 0 && failures < cleanupFailures; {
+func deleteKeys(keys []string, remove func(key string) unkai.Result) (remaining []string, err error) {
+	for failures := 0; len(keys) > 0 && failures < maxCleanupFailures; {
 		if err = remove(keys[0]).Err; err != nil {
 			failures++
 			continue
@@ -22,13 +22,13 @@ func deleteKeys(keys []string, remove func(key string) unkai.Result) (left []str
 }
 
 // deleteAtEndpoints deletes keys at the memcached endpoints, moving on when one fails.
-func (v *run) deleteAtEndpoints(keys []string, err error) error {
+func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 	for _, endpoint := range v.cfg.Endpoints {
 		if len(keys) == 0 {
 			break
 		}
-		c := &client{endpoint: endpoint, cfg: &v.cfg}
-		keys, err = deleteKeys(keys, func(key string) unkai.Result { return c.do(&unkai.Op{Kind: unkai.Delete, Key: []byte(key)}) })
+		c := &metaClient{endpoint: endpoint, cfg: &v.cfg}
+		keys, err = deleteKeys(keys, func(key string) unkai.Result { return c.execute(&unkai.Op{Kind: unkai.Delete, Key: []byte(key)}) })
 		c.close()
 	}
 	if len(keys) > 0 {
@@ -37,24 +37,24 @@ func (v *run) deleteAtEndpoints(keys []string, err error) error {
 	return nil
 }
 
-// clean deletes every key that the run may have written.
-func (v *run) clean() error {
+// deleteTestKeys deletes every key that Run may have written.
+func (v *verifier) deleteTestKeys() error {
 	var keys []string
-	for place := range v.used {
-		for age := range v.used[place].Load()/opsPerKey + 1 {
-			keys = append(keys, fmt.Sprintf("%s%d.%d", v.cfg.Prefix, place, age))
+	for slot := range v.slotOps {
+		for generation := range v.slotOps[slot].Load()/opsPerKey + 1 {
+			keys = append(keys, fmt.Sprintf("%s%d.%d", v.cfg.Prefix, slot, generation))
 		}
 	}
 	return v.deleteAtEndpoints(keys, nil)
 }
 
-// clean deletes every key that the run may have written.
-func (v *always) clean() (err error) {
-	keys := v.keys()
+// deleteTestKeys deletes every key that RunEventual may have written.
+func (v *eventualVerifier) deleteTestKeys() (err error) {
+	keys := v.allKeys()
 	for _, address := range v.cfg.HTTPAddrs {
-		d := newDoor(address, &v.cfg)
-		keys, err = deleteKeys(keys, func(key string) unkai.Result { return d.write(key, "", "") })
-		d.close()
+		hc := newHTTPClient(address, &v.cfg)
+		keys, err = deleteKeys(keys, func(key string) unkai.Result { return hc.writeKey(key, "", "") })
+		hc.close()
 	}
 	return v.deleteAtEndpoints(keys, err)
 }

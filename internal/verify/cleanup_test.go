@@ -15,12 +15,12 @@ func TestKeysAreDeletedWhenTheFirstEndpointIsDown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	up := serve(t)
+	up := startNode(t)
 	_ = closed.Close()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	r, err := verify.Run(ctx, verify.Config{
-		Endpoints: []string{closed.Addr().String(), up}, Duration: patience, Clients: 4, Prefix: "v-", Seed: 1, Timeout: patience,
+		Endpoints: []string{closed.Addr().String(), up}, Duration: testTimeout, Clients: 4, Prefix: "v-", Seed: 1, Timeout: testTimeout,
 		OnProgress: func(c verify.Counts) {
 			if c.Completed >= 100 {
 				interrupt()

@@ -1,5 +1,3 @@
-// Package verify asks a running cluster for operations of all kinds from many
-// clients at once, and judges whether it answered like one register for each key.
 package verify
 
 import (
@@ -17,127 +15,127 @@ import (
 
 	"unkai"
 	"unkai/internal/check"
+	"unkai/internal/wait"
 )
 
-// Config says what to ask.
+// Config configures Run and RunEventual.
 type Config struct {
-	// Endpoints are asked by the clients in turn, HOST:PORT.
+	// Endpoints are memcached addresses (HOST:PORT), assigned to the clients round-robin.
 	Endpoints []string
-	// HTTPAddrs are the addresses of nodes at which Always asks for values.
+	// HTTPAddrs are the nodes' HTTP addresses, used by RunEventual.
 	HTTPAddrs []string
-	// ConvergenceTimeout is how long they may take to agree when all is over.
+	// ConvergenceTimeout limits the wait for the nodes to agree after the last write.
 	ConvergenceTimeout time.Duration
 	Duration           time.Duration
 	Clients            int
-	// Prefix begins each key; nothing else should.
+	// Prefix starts every test key. No other key should have it.
 	Prefix string
 	Seed   uint64
-	// Timeout for one operation. One without an answer is in doubt.
+	// Timeout limits one operation. A write that times out is in doubt.
 	Timeout time.Duration
-	// TLS, if not nil, is how all addresses are talked to.
+	// TLS, if not nil, is used for all connections.
 	TLS *tls.Config
 	// Login, if not nil, opens an authenticated connection with dial.
 	Login func(dial func() (net.Conn, error)) (net.Conn, error)
 	// AddCredentials, if not nil, adds credentials to an HTTP request.
 	AddCredentials func(*http.Request)
-	// OnProgress, if not nil, is told the counts about once a second.
+	// OnProgress, if not nil, is called about once per second.
 	OnProgress func(Counts)
 }
 
-// Counts is how operations ended.
+// Counts holds the number of operations with each outcome.
 type Counts struct {
 	Completed  int64 `json:"answered"`
 	NotApplied int64 `json:"not_applied"`
 	InDoubt    int64 `json:"in_doubt"`
 }
 
-// Report is what Run found.
+// Report is the result of Run.
 type Report struct {
 	Counts
-	// LastErr is the last thing that went wrong with an operation.
+	// LastErr is the error of the last failed operation.
 	LastErr error
 	Result  check.Result
 	// CleanupErr is set if some test keys could not be deleted.
 	CleanupErr error
 }
 
-// Clients of one key, and operations on it before another takes its place: more
-// would take the judge too long.
+// These limits bound the history of each key, so that the linearizability check finishes in time.
+// After opsPerKey operations, a new key replaces the old one.
 const (
-	perKey    = 4
-	keysEach  = 8
-	opsPerKey = 1000
-	// Operations in doubt may have happened at any later moment, or never. Each costs the judge
-	// as much as many others, so that a key has at most about so many.
-	doubtsPerKey = 8
-	judgeTime    = 5 * time.Minute
+	clientsPerKey = 4
+	slotsPerGroup = 8
+	opsPerKey     = 1000
+	// An in-doubt operation may take effect at any later time, or never, which makes it expensive
+	// to check. A key is replaced after about maxInDoubtPerKey of them.
+	maxInDoubtPerKey = 8
+	checkTimeout     = 5 * time.Minute
 )
 
-// run is one verification.
-type run struct {
+// verifier holds the state of one Run call.
+type verifier struct {
 	cfg     Config
 	history check.History
-	counts  struct{ answered, notApplied, inDoubt atomic.Int64 }
-	used    []atomic.Int64 // operations so far on the keys of each place
+	counts  struct{ completed, notApplied, inDoubt atomic.Int64 }
+	slotOps []atomic.Int64 // Operations so far per slot; a slot has one key at a time
 	mu      sync.Mutex
-	failure error
+	lastErr error
 }
 
-// Run asks until the time is over or ctx ends, deletes its keys and judges.
+// Run sends random operations until Duration has passed or ctx is done. It then deletes its keys
+// and checks that the history is linearizable.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	if len(cfg.Endpoints) == 0 || cfg.Clients < 1 {
 		return Report{}, errors.New("verify: no endpoints or no clients")
 	}
-	if err := cfg.reach(ctx); err != nil {
+	if err := cfg.awaitEndpoint(ctx); err != nil {
 		return Report{}, err
 	}
-	groups := (cfg.Clients + perKey - 1) / perKey
-	v := &run{cfg: cfg, used: make([]atomic.Int64, groups*keysEach)}
+	groups := (cfg.Clients + clientsPerKey - 1) / clientsPerKey
+	v := &verifier{cfg: cfg, slotOps: make([]atomic.Int64, groups*slotsPerGroup)}
 	ctx, cancel := context.WithTimeout(ctx, cfg.Duration)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i := range cfg.Clients {
-		wg.Go(func() { v.client(ctx, i, i%groups) })
+		wg.Go(func() { v.runClient(ctx, i, i%groups) })
 	}
 	if cfg.OnProgress != nil {
-		wg.Go(func() { v.progress(ctx) })
+		wg.Go(func() { v.reportProgress(ctx) })
 	}
 	wg.Wait()
-	r := Report{Counts: v.now(), LastErr: v.failure, CleanupErr: v.clean()}
+	r := Report{Counts: v.loadCounts(), LastErr: v.lastErr, CleanupErr: v.deleteTestKeys()}
 	if r.Completed == 0 {
-		return r, fmt.Errorf("no operation completed: %w", v.failure)
+		return r, fmt.Errorf("no operation completed: %w", v.lastErr)
 	}
-	r.Result = v.history.Check(judgeTime)
+	r.Result = v.history.Check(checkTimeout)
 	return r, nil
 }
 
-// reach fails when nobody listens at any endpoint for as long as an answer may take: they may have
-// been started a moment ago.
-func (cfg *Config) reach(ctx context.Context) (err error) {
+// awaitEndpoint waits until an endpoint accepts a connection, for at most Timeout or Duration. The
+// nodes may still be starting.
+func (cfg *Config) awaitEndpoint(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, min(cfg.Timeout, cfg.Duration))
 	defer cancel()
 	for {
 		for _, endpoint := range cfg.Endpoints {
-			c := &client{endpoint: endpoint, cfg: cfg}
+			c := &metaClient{endpoint: endpoint, cfg: cfg}
 			if c.conn, err = c.dial(); err == nil {
 				c.close()
 				return nil
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryInterval) != nil {
 			return fmt.Errorf("no operation completed: %w", err)
-		case <-time.After(pauseAfterFailure):
 		}
 	}
 }
 
-func (v *run) now() Counts {
+func (v *verifier) loadCounts() Counts {
 	c := &v.counts
-	return Counts{c.answered.Load(), c.notApplied.Load(), c.inDoubt.Load()}
+	return Counts{c.completed.Load(), c.notApplied.Load(), c.inDoubt.Load()}
 }
 
-func (v *run) progress(ctx context.Context) {
+func (v *verifier) reportProgress(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -145,63 +143,60 @@ func (v *run) progress(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			v.cfg.OnProgress(v.now())
+			v.cfg.OnProgress(v.loadCounts())
 		}
 	}
 }
 
-func (v *run) key(place int) []byte {
-	age := v.used[place].Add(1) / opsPerKey
-	return fmt.Appendf(nil, "%s%d.%d", v.cfg.Prefix, place, age)
+func (v *verifier) nextKey(slot int) []byte {
+	generation := v.slotOps[slot].Add(1) / opsPerKey
+	return fmt.Appendf(nil, "%s%d.%d", v.cfg.Prefix, slot, generation)
 }
 
-// pauseAfterFailure keeps a client from asking a dead endpoint all the time.
-const pauseAfterFailure = 20 * time.Millisecond
+// retryInterval keeps a client from spinning on a dead endpoint.
+const retryInterval = 20 * time.Millisecond
 
-func (v *run) client(ctx context.Context, number, group int) {
-	c := &client{endpoint: v.cfg.Endpoints[number%len(v.cfg.Endpoints)], cfg: &v.cfg}
+func (v *verifier) runClient(ctx context.Context, id, group int) {
+	c := &metaClient{endpoint: v.cfg.Endpoints[id%len(v.cfg.Endpoints)], cfg: &v.cfg}
 	defer c.close()
-	r := rand.New(rand.NewPCG(v.cfg.Seed, uint64(number)))
-	seen := map[string]uint64{}
+	r := rand.New(rand.NewPCG(v.cfg.Seed, uint64(id)))
+	lastCAS := map[string]uint64{}
 	for ctx.Err() == nil {
-		place := group*keysEach + r.IntN(keysEach)
-		op := anyOp(r, v.key(place), seen)
-		end := v.history.StartOp(number, op)
-		res := c.do(&op)
-		end(res)
+		slot := group*slotsPerGroup + r.IntN(slotsPerGroup)
+		op := randomOp(r, v.nextKey(slot), lastCAS)
+		finishOp := v.history.StartOp(id, op)
+		res := c.execute(&op)
+		finishOp(res)
 		if res.Status == unkai.InDoubt {
-			v.used[place].Add(opsPerKey / doubtsPerKey)
+			v.slotOps[slot].Add(opsPerKey / maxInDoubtPerKey)
 		}
-		if v.count(ctx, &res) && res.Item.CAS != 0 {
-			clear(seen) // the latest only: older ones are of no use
-			seen[string(op.Key)] = res.Item.CAS
+		if v.recordOutcome(ctx, &res) && res.Item.CAS != 0 {
+			clear(lastCAS) // Only the latest CAS value is useful
+			lastCAS[string(op.Key)] = res.Item.CAS
 		}
 	}
 }
 
-// count notes how an operation ended, and reports whether it was answered. If not, it pauses.
-func (v *run) count(ctx context.Context, res *unkai.Result) bool {
+// recordOutcome counts a result and reports whether the operation completed. If it did not,
+// recordOutcome sleeps for retryInterval.
+func (v *verifier) recordOutcome(ctx context.Context, res *unkai.Result) bool {
 	switch res.Status {
 	case unkai.Failed:
 		v.counts.notApplied.Add(1)
 	case unkai.InDoubt:
 		v.counts.inDoubt.Add(1)
 	default:
-		v.counts.answered.Add(1)
+		v.counts.completed.Add(1)
 		return true
 	}
 	v.mu.Lock()
-	v.failure = res.Err
+	v.lastErr = res.Err
 	v.mu.Unlock()
-	select {
-	case <-ctx.Done():
-	case <-time.After(pauseAfterFailure):
-	}
+	_ = wait.Sleep(ctx, retryInterval) // The caller checks ctx
 	return false
 }
 
-// anyOp draws an operation.
-func anyOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
+func randomOp(r *rand.Rand, key []byte, lastCAS map[string]uint64) unkai.Op {
 	op := unkai.Op{Key: key, Meta: true}
 	op.Kind = []unkai.Kind{
 		unkai.Get, unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace,
@@ -213,7 +208,7 @@ func anyOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
 	case unkai.Increment, unkai.Decrement:
 		op.Delta = uint64(1 + r.IntN(5))
 	}
-	if cas := seen[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
+	if cas := lastCAS[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
 		op.Compare, op.CAS = true, cas
 	}
 	return op

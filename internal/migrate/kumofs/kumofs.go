@@ -16,16 +16,17 @@ import (
 )
 
 const (
-	hashSize  = 8 // before each key
-	clockSize = 8 // before each value, and all that is left of a deleted one
-	metaSize  = 2 // behind it, and not used
-	maxKey    = 1 << 20
-	maxValue  = unkai.MaxValueLen + 64
+	hashSize    = 8 // Precedes each key
+	clockSize   = 8 // Precedes each value; a tombstone consists of the clock alone
+	metaSize    = 2 // Follows the clock; unused
+	maxKeyLen   = 1 << 20
+	maxValueLen = unkai.MaxValueLen + 64
 )
 
 // Options are the settings of kumo-gateway, which the files do not record.
 type Options struct {
-	// HasFlags and Expire: the gateway stored client flags and expiration times with each value (-F and -E).
+	// HasFlags and HasExpiry are true if the gateway stored client flags (-F) and expiration times
+	// (-E) with each value.
 	HasFlags, HasExpiry bool
 	// Prefix is the gateway's key prefix (-k). It is removed from each key.
 	Prefix string
@@ -36,26 +37,26 @@ type Counts struct {
 	Deleted      int64 // the last change was a delete
 	Superseded   int64 // another file has the same or a newer version
 	Mismatched   int64 // not a kumofs record, or it does not match the Options
-	NoPrefix     int64 // those of Unlike that lack the prefix
+	NoPrefix     int64 // The mismatched records that lack the prefix
 	CorruptBytes int64 // bytes that could not be read
 }
 
 // Reader reads the files of several servers, which have replicas of the same keys.
 type Reader struct {
-	o      Options
-	files  []*os.File
-	tables []*table
-	file   int // that is read now
-	at     int64
-	done   int64 // records
-	Counts Counts
-	// Warning, if not empty, says that the values suggest other Options.
+	opts        Options
+	files       []*os.File
+	tables      []*table
+	fileIndex   int // The file being read
+	offset      int64
+	recordsRead int64
+	Counts      Counts
+	// Warning is set if the values suggest that the Options are wrong.
 	Warning string
 }
 
 // Open opens the files and checks a sample of each against the options.
-func Open(paths []string, o Options) (r *Reader, err error) {
-	r = &Reader{o: o}
+func Open(paths []string, opts Options) (r *Reader, err error) {
+	r = &Reader{opts: opts}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, r.Close())
@@ -75,13 +76,13 @@ func Open(paths []string, o Options) (r *Reader, err error) {
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", path, err)
 		}
-		warning, err := checkSample(t, o)
+		warning, err := checkSample(t, opts)
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", path, err)
 		}
 		r.Warning = cmp.Or(r.Warning, warning)
 		r.tables = append(r.tables, t)
-		r.Counts.CorruptBytes += t.missing
+		r.Counts.CorruptBytes += t.truncatedBytes
 	}
 	return r, nil
 }
@@ -95,34 +96,34 @@ func (r *Reader) Close() (err error) {
 }
 
 // Progress returns the numbers of records read and expected.
-func (r *Reader) Progress() (done, all int64) {
+func (r *Reader) Progress() (done, total int64) {
 	for _, t := range r.tables {
-		all += max(0, t.records)
+		total += max(0, t.records)
 	}
-	return r.done, max(all, r.done)
+	return r.recordsRead, max(total, r.recordsRead)
 }
 
 // Read returns the next item, or io.EOF. The caller owns the record.
 func (r *Reader) Read() (*records.Record, error) {
-	for r.file < len(r.tables) {
-		t := r.tables[r.file]
-		b, damaged, err := t.next(max(r.at, t.first))
-		r.Counts.CorruptBytes += damaged
+	for r.fileIndex < len(r.tables) {
+		t := r.tables[r.fileIndex]
+		b, corruptBytes, err := t.nextRecord(max(r.offset, t.firstOffset))
+		r.Counts.CorruptBytes += corruptBytes
 		if errors.Is(err, io.EOF) {
-			r.file, r.at = r.file+1, 0
+			r.fileIndex, r.offset = r.fileIndex+1, 0
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", r.files[r.file].Name(), err)
+			return nil, fmt.Errorf("%s: %w", r.files[r.fileIndex].Name(), err)
 		}
-		r.at = b.at + b.size
-		r.done++
-		rec, err := r.record(t, b)
+		r.offset = b.offset + b.size
+		r.recordsRead++
+		rec, err := r.decodeRecord(t, b)
 		switch {
-		case errors.Is(err, errDamaged):
+		case errors.Is(err, errCorrupt):
 			r.Counts.CorruptBytes += b.size
 		case err != nil:
-			return nil, fmt.Errorf("%s: %w", r.files[r.file].Name(), err)
+			return nil, fmt.Errorf("%s: %w", r.files[r.fileIndex].Name(), err)
 		case rec != nil:
 			return rec, nil
 		}
@@ -130,13 +131,13 @@ func (r *Reader) Read() (*records.Record, error) {
 	return nil, io.EOF
 }
 
-// record decodes a block. It returns nil for a block that it counted as skipped.
-func (r *Reader) record(t *table, b block) (*records.Record, error) {
-	if b.keyLen <= hashSize || b.keyLen > maxKey || b.valueLen < clockSize && !t.deflate {
+// decodeRecord decodes a block. If it skips the block, it updates Counts and returns nil.
+func (r *Reader) decodeRecord(t *table, b block) (*records.Record, error) {
+	if b.keyLen <= hashSize || b.keyLen > maxKeyLen || b.valueLen < clockSize && !t.deflate {
 		r.Counts.Mismatched++
 		return nil, nil
 	}
-	raw, err := t.ahead.read(b.key, b.keyLen)
+	raw, err := t.scanBuf.readAt(b.keyOffset, b.keyLen)
 	if err != nil {
 		return nil, err
 	}
@@ -145,21 +146,21 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 		r.Counts.Mismatched++
 		return nil, nil
 	}
-	key, ours := strings.CutPrefix(string(raw[hashSize:]), r.o.Prefix)
-	if !ours {
+	key, hasPrefix := strings.CutPrefix(string(raw[hashSize:]), r.opts.Prefix)
+	if !hasPrefix {
 		r.Counts.NoPrefix++
 		r.Counts.Mismatched++
 		return nil, nil
 	}
-	value, err := t.value(&t.ahead, b, maxValue)
+	value, err := t.readValue(&t.scanBuf, b, maxValueLen)
 	if err != nil {
 		return nil, err
 	}
-	if len(value) < clockSize || len(value) >= maxValue { // the latter was truncated
+	if len(value) < clockSize || len(value) >= maxValueLen { // A value of maxValueLen bytes was truncated
 		r.Counts.Mismatched++
 		return nil, nil
 	}
-	if !r.newest(raw, binary.BigEndian.Uint64(value)) {
+	if !r.hasNewestVersion(raw, binary.BigEndian.Uint64(value)) {
 		r.Counts.Superseded++
 		return nil, nil
 	}
@@ -169,15 +170,15 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	}
 	rec := &records.Record{Key: []byte(key)}
 	value = value[clockSize+metaSize:]
-	if r.o.HasExpiry {
-		if len(value) < 4 || impossibleExpiry(binary.BigEndian.Uint32(value)) {
+	if r.opts.HasExpiry {
+		if len(value) < 4 || isImpossibleExpiry(binary.BigEndian.Uint32(value)) {
 			r.Counts.Mismatched++
 			return nil, nil
 		}
 		rec.Expiry = int64(binary.BigEndian.Uint32(value)) * 1000
 		value = value[4:]
 	}
-	if r.o.HasFlags {
+	if r.opts.HasFlags {
 		if len(value) < 2 {
 			r.Counts.Mismatched++
 			return nil, nil
@@ -189,40 +190,41 @@ func (r *Reader) record(t *table, b block) (*records.Record, error) {
 	return rec, nil
 }
 
-// newest reports whether the file that is read now has the last change of a key. Each key has one
-// such file: kumofs' order of changes has circles, so all are compared in the order of the files.
-func (r *Reader) newest(key []byte, clock uint64) bool {
-	best, at := uint64(0), -1
+// hasNewestVersion reports whether the current file has the newest version of a key. The order of
+// kumofs clocks is not transitive, so the files are always compared in the same order. This selects
+// exactly one file for each key.
+func (r *Reader) hasNewestVersion(key []byte, clock uint64) bool {
+	bestClock, bestFile := uint64(0), -1
 	for i, t := range r.tables {
 		c := clock
-		if i != r.file {
-			b, found, err := t.find(key)
+		if i != r.fileIndex {
+			b, found, err := t.findRecord(key)
 			if err != nil || !found {
-				continue // what is damaged there is read here
+				continue // If the other copy is corrupt, use this one
 			}
-			value, err := t.value(&t.close, b, clockSize)
+			value, err := t.readValue(&t.lookupBuf, b, clockSize)
 			if err != nil || len(value) < clockSize {
 				continue
 			}
 			c = binary.BigEndian.Uint64(value)
 		}
-		if at < 0 || later(c, best) {
-			best, at = c, i
+		if bestFile < 0 || isClockAfter(c, bestClock) {
+			bestClock, bestFile = c, i
 		}
 	}
-	return at == r.file
+	return bestFile == r.fileIndex
 }
 
-// later reports whether a is the time of a later change than b, as kumofs has it: by a counter
-// where the seconds are close to each other, since clocks are not the same everywhere.
-func later(a, b uint64) bool {
-	const close = 5
+// isClockAfter reports whether kumofs orders clock a after clock b. A clock holds Unix seconds and
+// a counter. If the seconds are within maxSkew, the counter decides, because server clocks differ.
+func isClockAfter(a, b uint64) bool {
+	const maxSkew = 5
 	secondsA, secondsB := int64(a>>32), int64(b>>32)
-	if d := secondsA - secondsB; d >= close || d <= -close {
+	if d := secondsA - secondsB; d >= maxSkew || d <= -maxSkew {
 		return d > 0
 	}
 	countA, countB := uint32(a), uint32(b)
-	const low, high = 1 << 10, 1 << 22 // one of them has begun anew
+	const low, high = 1 << 10, 1 << 22 // Bounds for detecting counter wraparound
 	if countA < low && countB > high || countB < low && countA > high {
 		return countA < countB
 	}

@@ -16,10 +16,10 @@ import (
 	"unkai/internal/migrate/records"
 )
 
-// The files in testdata were written by Tokyo Cabinet 1.4.48 of Debian, as three servers of kumofs
-// leave them: with old replicas, deleted keys and free blocks. One has 64-bit offsets, one these
-// and compressed values.
-func servers(t testing.TB) (paths []string) {
+// serverFiles returns three files that Debian's Tokyo Cabinet 1.4.48 wrote. Like those of kumofs
+// servers, they contain stale replicas, deleted keys and free blocks. One has 64-bit offsets, and
+// another has 64-bit offsets and compressed values.
+func serverFiles(t testing.TB) (paths []string) {
 	paths, err := filepath.Glob("testdata/server*.tch")
 	if err != nil || len(paths) != 3 {
 		t.Fatal(paths, err)
@@ -27,9 +27,9 @@ func servers(t testing.TB) (paths []string) {
 	return paths
 }
 
-var kept = Options{HasFlags: true, HasExpiry: true}
+var testOptions = Options{HasFlags: true, HasExpiry: true}
 
-func read(t testing.TB, o Options, paths ...string) (map[string]records.Record, Counts) {
+func readAll(t testing.TB, o Options, paths ...string) (map[string]records.Record, Counts) {
 	t.Helper()
 	r, err := Open(paths, o)
 	if err != nil {
@@ -49,16 +49,16 @@ func read(t testing.TB, o Options, paths ...string) (map[string]records.Record, 
 		if err != nil {
 			t.Fatal(err)
 		}
-		// What is damaged may keep one file from finding what it still has.
+		// Corruption can make a lookup miss a record that a scan still returns.
 		if _, twice := out[string(rec.Key)]; twice && r.Counts.CorruptBytes == 0 {
-			t.Errorf("%q is there twice", rec.Key)
+			t.Errorf("%q was returned twice", rec.Key)
 		}
 		out[string(rec.Key)] = *rec
 	}
 }
 
-// latest is what the clients of those servers last knew.
-func latest() map[string]records.Record {
+// expectedRecords returns the newest version of each live key in serverFiles.
+func expectedRecords() map[string]records.Record {
 	out := map[string]records.Record{}
 	for i := range 40 {
 		key := fmt.Sprintf("key:%d", i)
@@ -76,29 +76,29 @@ func latest() map[string]records.Record {
 	return out
 }
 
-func TestServersTogether(t *testing.T) {
-	want := latest()
-	got, counts := read(t, kept, servers(t)...)
+func TestReadMergesReplicas(t *testing.T) {
+	want := expectedRecords()
+	got, counts := readAll(t, testOptions, serverFiles(t)...)
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%d items, want %d: %+v", len(got), len(want), got)
 	}
 	if counts.Deleted != 9 || counts.Superseded == 0 || counts.Mismatched != 0 || counts.CorruptBytes != 0 {
 		t.Errorf("%+v", counts)
 	}
-	prefixed := kept
+	prefixed := testOptions
 	prefixed.Prefix = "key:"
-	got, counts = read(t, prefixed, servers(t)...)
+	got, counts = readAll(t, prefixed, serverFiles(t)...)
 	if _, ok := got["1"]; !ok || len(got) != len(want)-1 || counts.Mismatched != 3 {
 		t.Errorf("without the prefix %d, %+v", len(got), counts)
 	}
-	got, _ = read(t, Options{}, servers(t)...)
+	got, _ = readAll(t, Options{}, serverFiles(t)...)
 	if v := got["key:2"].Value; !bytes.HasPrefix(v, []byte("\xee\x6b\x28\x02\x00\x02value of 2 ")) {
-		t.Errorf("as it is kept: %q", v)
+		t.Errorf("raw value = %q", v)
 	}
 }
 
-// swapped is a file as Tokyo Cabinet writes it where it does not swap its numbers.
-func swapped(t testing.TB, file []byte) []byte {
+// toLittleEndian converts a big-endian file to Tokyo Cabinet's default byte order.
+func toLittleEndian(t testing.TB, file []byte) []byte {
 	tb, err := openTable(bytes.NewReader(file), int64(len(file)))
 	if err != nil {
 		t.Fatal(err)
@@ -114,19 +114,19 @@ func swapped(t testing.TB, file []byte) []byte {
 		swap(at, 8)
 	}
 	for i := range int64(tb.buckets) {
-		swap(headerSize+i*int64(tb.width()), tb.width())
+		swap(headerSize+i*int64(tb.offsetSize()), tb.offsetSize())
 	}
-	for at := tb.first; at < tb.end; {
-		b, err := tb.block(&tb.ahead, at)
+	for at := tb.firstOffset; at < tb.end; {
+		b, err := tb.readBlock(&tb.scanBuf, at)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if b.free {
 			swap(at+1, 4)
 		} else {
-			swap(at+2, tb.width())
-			swap(at+2+int64(tb.width()), tb.width())
-			swap(at+2+2*int64(tb.width()), 2)
+			swap(at+2, tb.offsetSize())
+			swap(at+2+int64(tb.offsetSize()), tb.offsetSize())
+			swap(at+2+2*int64(tb.offsetSize()), 2)
 		}
 		at += b.size
 	}
@@ -135,72 +135,72 @@ func swapped(t testing.TB, file []byte) []byte {
 
 func TestLittleEndian(t *testing.T) {
 	var paths []string
-	for _, path := range servers(t) {
+	for _, path := range serverFiles(t) {
 		file, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		path = filepath.Join(t.TempDir(), filepath.Base(path))
-		if err := os.WriteFile(path, swapped(t, file), 0o600); err != nil {
+		if err := os.WriteFile(path, toLittleEndian(t, file), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		paths = append(paths, path)
 	}
-	if got, _ := read(t, kept, paths...); !reflect.DeepEqual(got, latest()) {
+	if got, _ := readAll(t, testOptions, paths...); !reflect.DeepEqual(got, expectedRecords()) {
 		t.Errorf("%+v", got)
 	}
 }
 
-// One file is damaged somewhere, or ends too early: the others have what it lacks, and what was
-// deleted does not come back.
-func TestDamaged(t *testing.T) {
-	paths := servers(t)
+// When one file is corrupt or truncated, the other files supply its keys. Truncation does not
+// resurrect deleted keys.
+func TestReadToleratesOneCorruptFile(t *testing.T) {
+	paths := serverFiles(t)
 	file, err := os.ReadFile(paths[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := latest()
+	want := expectedRecords()
 	first := int(binary.BigEndian.Uint64(file[64:]))
 	paths[0] = filepath.Join(t.TempDir(), "damaged.tch")
 	for at := first; at < len(file); at += 197 {
-		for what, damaged := range map[string][]byte{
+		for kind, corrupt := range map[string][]byte{
 			"cut":   file[:at],
 			"holed": append(append(bytes.Clone(file[:at]), make([]byte, min(40, len(file)-at))...), file[min(len(file), at+40):]...),
 		} {
-			if err := os.WriteFile(paths[0], damaged, 0o600); err != nil {
+			if err := os.WriteFile(paths[0], corrupt, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			got, counts := read(t, kept, paths...)
+			got, counts := readAll(t, testOptions, paths...)
 			for key := range got {
-				if _, ok := want[key]; !ok && what == "cut" {
-					t.Errorf("%s at %d: %q is back", what, at, key)
+				if _, ok := want[key]; !ok && kind == "cut" {
+					t.Errorf("%s at %d: deleted key %q reappeared", kind, at, key)
 				}
 			}
 			for key := range want {
 				if _, ok := got[key]; !ok {
-					t.Errorf("%s at %d: %q is lost", what, at, key)
+					t.Errorf("%s at %d: %q is lost", kind, at, key)
 				}
 			}
-			if what == "cut" && counts.CorruptBytes == 0 {
-				t.Errorf("%s at %d: nobody says so", what, at)
+			if kind == "cut" && counts.CorruptBytes == 0 {
+				t.Errorf("%s at %d: no corrupt bytes were reported", kind, at)
 			}
 		}
 	}
 }
 
-func TestOtherFiles(t *testing.T) {
-	file, err := os.ReadFile(servers(t)[0])
+func TestOpenRejectsUnsupportedFiles(t *testing.T) {
+	file, err := os.ReadFile(serverFiles(t)[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	with := func(at int, b byte) []byte {
+	withByte := func(at int, b byte) []byte {
 		other := bytes.Clone(file)
 		other[at] = b
 		return other
 	}
 	for want, file := range map[string][]byte{
-		"not a Tokyo Cabinet database": []byte("SQLite format 3\x00"), "not a hash database": with(32, 1),
-		"compressed by bzip2": with(36, optOther&4), "most of the file is missing": file[:300],
+		"not a Tokyo Cabinet database": []byte("SQLite format 3\x00"), "not a hash database": withByte(32, 1),
+		"compressed by bzip2": withByte(36, optOther&4), "most of the file is missing": file[:300],
 	} {
 		path := filepath.Join(t.TempDir(), "file")
 		if err := os.WriteFile(path, file, 0o600); err != nil {
@@ -212,39 +212,39 @@ func TestOtherFiles(t *testing.T) {
 	}
 }
 
-func TestLater(t *testing.T) {
+func TestIsClockAfter(t *testing.T) {
 	at := func(seconds, count uint64) uint64 { return seconds<<32 | count }
 	for _, x := range []struct {
 		a, b uint64
 		want bool
 	}{
 		{at(100, 1), at(90, 9), true},
-		{at(103, 1), at(100, 9), false}, // their clocks may differ
+		{at(103, 1), at(100, 9), false}, // Within the clock skew, the counter decides
 		{at(100, 9), at(103, 1), true},
-		{at(100, 5), at(100, 1<<23), true}, // it has begun anew
+		{at(100, 5), at(100, 1<<23), true}, // The counter wrapped around
 		{at(100, 5), at(100, 5), false},
 	} {
-		if later(x.a, x.b) != x.want {
+		if isClockAfter(x.a, x.b) != x.want {
 			t.Errorf("%x, %x", x.a, x.b)
 		}
 	}
 }
 
 func FuzzFile(f *testing.F) {
-	for _, path := range servers(f) {
+	for _, path := range serverFiles(f) {
 		file, err := os.ReadFile(path)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(file)
-		f.Add(swapped(f, file))
+		f.Add(toLittleEndian(f, file))
 	}
 	f.Fuzz(func(t *testing.T, file []byte) {
 		tb, err := openTable(bytes.NewReader(file), int64(len(file)))
 		if err != nil {
 			return
 		}
-		r := Reader{o: kept, files: []*os.File{nil}, tables: []*table{tb}}
+		r := Reader{opts: testOptions, files: []*os.File{nil}, tables: []*table{tb}}
 		for n := 0; ; n++ {
 			if _, err := r.Read(); errors.Is(err, io.EOF) {
 				return
@@ -252,7 +252,7 @@ func FuzzFile(f *testing.F) {
 				t.Fatal(err)
 			}
 			if n > len(file) {
-				t.Fatal("there is no end")
+				t.Fatal("Read never returns io.EOF")
 			}
 		}
 	})

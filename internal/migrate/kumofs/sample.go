@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// sampleSize records of each file are checked before anything is imported.
+	// sampleSize is the number of records per file that are checked before an import.
 	sampleSize = 1000
-	// minSample values are needed to conclude anything from what they look like.
+	// minSample is the minimum number of values needed to infer the options.
 	minSample = 5
 	// maxTTL is the largest number that kumo-gateway converts from a TTL to a time.
 	maxTTL = 30 * 24 * 60 * 60
@@ -29,10 +29,10 @@ func hashMatches(stored []byte) bool {
 	return bytes.Equal(stored[:hashSize], sum[:hashSize])
 }
 
-// impossibleExpiry reports whether an expiration time is before 2000, long before kumofs existed.
-func impossibleExpiry(seconds uint32) bool { return seconds != 0 && seconds < 946684800 }
+// isImpossibleExpiry reports whether an expiration time is before 2000, long before kumofs existed.
+func isImpossibleExpiry(seconds uint32) bool { return seconds != 0 && seconds < 946684800 }
 
-// sample counts what the first records of a file look like.
+// sample holds statistics about the first records of a file.
 type sample struct {
 	records, hashed, values int
 	badExpiry, textAsFlags  int
@@ -41,66 +41,66 @@ type sample struct {
 
 // checkSample returns an error if a file is not from kumofs, or if the options would cut bytes off
 // its values. It returns a warning if an option seems to be missing.
-func checkSample(t *table, o Options) (warning string, err error) {
+func checkSample(t *table, opts Options) (warning string, err error) {
 	var s sample
-	for at := t.first; s.records < sampleSize; s.records++ {
-		b, _, err := t.next(at)
+	for offset := t.firstOffset; s.records < sampleSize; s.records++ {
+		b, _, err := t.nextRecord(offset)
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err == nil {
-			err = s.add(t, b, o)
+			err = s.addRecord(t, b, opts)
 		}
-		if err != nil && !errors.Is(err, errDamaged) {
+		if err != nil && !errors.Is(err, errCorrupt) {
 			return "", err
 		}
-		at = b.at + b.size
+		offset = b.offset + b.size
 	}
-	most := func(n int) bool { return s.values >= minSample && 10*n >= 9*s.values }
+	isTypical := func(n int) bool { return s.values >= minSample && 10*n >= 9*s.values }
 	switch {
 	case s.records > 0 && s.hashed == 0:
 		return "", errors.New("not a kumofs file: it is a Tokyo Cabinet database, but its keys do not start with their hash")
-	case most(s.badExpiry):
+	case isTypical(s.badExpiry):
 		return "", errors.New("the values do not start with expiration times: omit --expire, because kumo-gateway did not run with -E")
-	case most(s.textAsFlags):
+	case isTypical(s.textAsFlags):
 		return "", errors.New("the values have text where --flags expects client flags: check --flags and --expire against -F and -E of kumo-gateway")
-	case most(s.leadingZero) && (!o.HasFlags || !o.HasExpiry):
+	case isTypical(s.leadingZero) && (!opts.HasFlags || !opts.HasExpiry):
 		return "most values start with a zero byte. If kumo-gateway ran with -F or -E, pass --flags or --expire.", nil
 	}
 	return "", nil
 }
 
-func (s *sample) add(t *table, b block, o Options) error {
-	if b.keyLen <= hashSize || b.keyLen > maxKey {
+func (s *sample) addRecord(t *table, b block, opts Options) error {
+	if b.keyLen <= hashSize || b.keyLen > maxKeyLen {
 		return nil
 	}
-	key, err := t.ahead.read(b.key, b.keyLen)
+	key, err := t.scanBuf.readAt(b.keyOffset, b.keyLen)
 	if err != nil || !hashMatches(key) {
 		return err
 	}
 	s.hashed++
-	if !bytes.HasPrefix(key[hashSize:], []byte(o.Prefix)) {
-		return nil // from another gateway, which may have had other options
+	if !bytes.HasPrefix(key[hashSize:], []byte(opts.Prefix)) {
+		return nil // Written by another gateway, which may have had other options
 	}
-	value, err := t.value(&t.ahead, b, clockSize+metaSize+8)
+	value, err := t.readValue(&t.scanBuf, b, clockSize+metaSize+8)
 	if err != nil || len(value) < clockSize+metaSize {
 		return err
 	}
 	s.values++
-	written, data := binary.BigEndian.Uint32(value), value[clockSize+metaSize:]
-	if o.HasExpiry {
+	writtenAt, data := binary.BigEndian.Uint32(value), value[clockSize+metaSize:]
+	if opts.HasExpiry {
 		if len(data) < 4 {
 			s.badExpiry++
 			return nil
 		}
-		// A real time can look like text, but then it is usually a TTL away from the write.
+		// A valid expiration time can look like text, but it is usually within maxTTL of the write.
 		expiry := binary.BigEndian.Uint32(data)
-		if impossibleExpiry(expiry) || isText(data[:4]) && expiry-written > maxTTL {
+		if isImpossibleExpiry(expiry) || isText(data[:4]) && expiry-writtenAt > maxTTL {
 			s.badExpiry++
 		}
 		data = data[4:]
 	}
-	if o.HasFlags {
+	if opts.HasFlags {
 		if len(data) < 2 || isText(data[:2]) {
 			s.textAsFlags++
 			return nil

@@ -12,22 +12,22 @@ import (
 // batch is a group of requests that are pipelined together.
 type batch struct {
 	bytes []byte
-	items []sent
+	items []request
 	keys  map[uint64]struct{} // hashes of the keys in it
 }
 
-// sent is one record, encoded as a request.
-type sent struct {
-	from, to int // in the bytes of the batch
-	size     int // of key and value
-	keyFrom  int
-	keyTo    int
-	encoded  bool  // the key is in base64
-	expiry   int64 // in milliseconds since 1970; 0: never
-	doubt    bool  // it may have been stored by an earlier request
-	several  int   // number of values, if the key has siblings
-	noTerms  bool  // the server cannot store the record's index terms
-	extended bool  // an expiration time was moved to afterGap
+// request describes one record that is encoded in a batch.
+type request struct {
+	from, to       int // Range in batch.bytes
+	size           int // Total size of the key and values
+	keyFrom        int
+	keyTo          int
+	base64Key      bool
+	expiry         int64 // in milliseconds since 1970; 0: never
+	inDoubt        bool  // An earlier attempt may have stored the record
+	valueCount     int   // 0 if the key has no siblings
+	termsDropped   bool  // the server cannot store the record's index terms
+	expiryExtended bool  // an expiration time was moved to afterGap
 }
 
 // The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap
@@ -37,48 +37,48 @@ const (
 	afterGap = 1 << 32
 )
 
-// add encodes as much of a record as the server supports.
-func (b *batch) add(r *records.Record, overwrite bool, takes support) {
-	s := sent{from: len(b.bytes), size: len(r.Key) + len(r.Value), expiry: r.Expiry}
+// addRecord encodes as much of a record as the server supports.
+func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) {
+	req := request{from: len(b.bytes), size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {
-		s.several = 1 + len(r.Siblings)
+		req.valueCount = 1 + len(r.Siblings)
 	}
-	given, value := terms.SplitRawValue(r.Value)
-	s.noTerms, s.extended = len(given) > 0, inGap(r.Expiry)
+	explicitTerms, value := terms.SplitRawValue(r.Value)
+	req.termsDropped, req.expiryExtended = len(explicitTerms) > 0, isInExpiryGap(r.Expiry)
 	for i := range r.Siblings {
-		given, _ := terms.SplitRawValue(r.Siblings[i].Value)
-		s.noTerms = s.noTerms || len(given) > 0
-		s.extended = s.extended || inGap(r.Siblings[i].Expiry)
+		explicitTerms, _ := terms.SplitRawValue(r.Siblings[i].Value)
+		req.termsDropped = req.termsDropped || len(explicitTerms) > 0
+		req.expiryExtended = req.expiryExtended || isInExpiryGap(r.Siblings[i].Expiry)
 	}
-	s.noTerms = s.noTerms && takes != givenTerms
-	several := takes > oneValue
-	if several {
-		value = block(r, takes == givenTerms)
-		never := r.Expiry == 0
+	req.termsDropped = req.termsDropped && support != supportTerms
+	multiValue := support > supportOneValue
+	if multiValue {
+		value = encodeValues(r, support == supportTerms)
+		neverExpires := r.Expiry == 0
 		for i := range r.Siblings {
-			s.size += len(r.Siblings[i].Value)
-			if s.expiry = max(s.expiry, r.Siblings[i].Expiry); r.Siblings[i].Expiry == 0 {
-				never = true
+			req.size += len(r.Siblings[i].Value)
+			if req.expiry = max(req.expiry, r.Siblings[i].Expiry); r.Siblings[i].Expiry == 0 {
+				neverExpires = true
 			}
 		}
-		if never {
-			s.expiry = 0
+		if neverExpires {
+			req.expiry = 0
 		}
 	}
 	out := b.bytes
 	out = append(out, "ms "...)
-	s.keyFrom = len(out)
-	if s.encoded = needsBase64(r.Key); s.encoded {
+	req.keyFrom = len(out)
+	if req.base64Key = needsBase64(r.Key); req.base64Key {
 		out = base64.StdEncoding.AppendEncode(out, r.Key)
 	} else {
 		out = append(out, r.Key...)
 	}
-	s.keyTo = len(out)
+	req.keyTo = len(out)
 	out = strconv.AppendInt(append(out, ' '), int64(len(value)), 10)
-	if s.encoded {
+	if req.base64Key {
 		out = append(out, " b"...)
 	}
-	if several {
+	if multiValue {
 		out = append(out, " V"...)
 	} else {
 		if r.Flags != 0 {
@@ -92,8 +92,8 @@ func (b *batch) add(r *records.Record, overwrite bool, takes support) {
 		out = append(out, " ME"...)
 	}
 	out = append(append(append(out, "\r\n"...), value...), "\r\n"...)
-	s.to = len(out)
-	b.bytes, b.items = out, append(b.items, s)
+	req.to = len(out)
+	b.bytes, b.items = out, append(b.items, req)
 }
 
 // wireSeconds converts an expiration time to the protocol's seconds, rounding up.
@@ -101,7 +101,7 @@ func wireSeconds(expiry int64) int64 {
 	switch seconds := (expiry-1)/1000 + 1; {
 	case expiry == 0:
 		return 0
-	case inGap(expiry):
+	case isInExpiryGap(expiry):
 		return afterGap
 	case seconds == gapStart: // a popular way to write "never"
 		return gapStart - 1
@@ -110,32 +110,33 @@ func wireSeconds(expiry int64) int64 {
 	}
 }
 
-func inGap(expiry int64) bool { return expiry > gapStart*1000 && expiry <= (afterGap-1)*1000 }
+func isInExpiryGap(expiry int64) bool { return expiry > gapStart*1000 && expiry <= (afterGap-1)*1000 }
 
-// block encodes all values of a key, and optionally their index terms, for ms with the flag V.
-func block(r *records.Record, withTerms bool) (out []byte) {
+// encodeValues encodes all values of a key, and optionally their index terms, for ms with the flag
+// V.
+func encodeValues(r *records.Record, withTerms bool) (out []byte) {
 	for i := -1; i < len(r.Siblings); i++ {
 		it := &r.Item
 		if i >= 0 {
 			it = &r.Siblings[i]
 		}
-		given, value := terms.SplitRawValue(it.Value)
+		explicitTerms, value := terms.SplitRawValue(it.Value)
 		if !withTerms {
-			given = nil
+			explicitTerms = nil
 		}
-		out = fmt.Appendf(out, "%d %d %d", len(given)+len(value), it.Flags, wireSeconds(it.Expiry))
-		if len(given) > 0 {
-			out = fmt.Appendf(out, " %d", len(given))
+		out = fmt.Appendf(out, "%d %d %d", len(explicitTerms)+len(value), it.Flags, wireSeconds(it.Expiry))
+		if len(explicitTerms) > 0 {
+			out = fmt.Appendf(out, " %d", len(explicitTerms))
 		}
-		out = append(append(append(append(out, "\r\n"...), given...), value...), "\r\n"...)
+		out = append(append(append(append(out, "\r\n"...), explicitTerms...), value...), "\r\n"...)
 	}
 	return out
 }
 
-func (b *batch) key(s *sent) []byte {
-	key := b.bytes[s.keyFrom:s.keyTo]
-	if s.encoded {
-		key, _ = base64.StdEncoding.AppendDecode(nil, key) // as it was encoded here
+func (b *batch) decodeKey(req *request) []byte {
+	key := b.bytes[req.keyFrom:req.keyTo]
+	if req.base64Key {
+		key, _ = base64.StdEncoding.AppendDecode(nil, key) // Cannot fail: addRecord encoded it
 	}
 	return key
 }
@@ -143,9 +144,9 @@ func (b *batch) key(s *sent) []byte {
 // dropExpired removes the expired records and returns their number.
 func (b *batch) dropExpired(clock ServerClock) int {
 	keep := b.items[:0]
-	for _, s := range b.items {
-		if !clock.expired(s.expiry) {
-			keep = append(keep, s)
+	for _, req := range b.items {
+		if !clock.hasExpired(req.expiry) {
+			keep = append(keep, req)
 		}
 	}
 	n := len(b.items) - len(keep)
@@ -156,7 +157,7 @@ func (b *batch) dropExpired(clock ServerClock) int {
 func (b *batch) reset() {
 	b.items = b.items[:0]
 	clear(b.keys)
-	if cap(b.bytes) > 4*batchBytes {
+	if cap(b.bytes) > 4*maxBatchBytes {
 		b.bytes = nil
 	}
 	b.bytes = b.bytes[:0]

@@ -13,14 +13,15 @@ import (
 // maxStatsLines limits the reply to stats.
 const maxStatsLines = 10000
 
-// ServerClock is a server's clock: one reading, advanced by the local monotonic clock. The wall clock of
-// the machine that runs an import may be wrong, so it decides no expiration time.
+// ServerClock tracks a server's clock from one reading and the local monotonic clock. The local
+// wall clock may be wrong, so it is not used to expire records.
 type ServerClock struct {
 	server time.Time // zero: the server does not report its time
 	readAt time.Time
 }
 
-// readClock reads the statistic "time". It has whole seconds, so the Clock is never ahead of the server.
+// readClock reads the statistic "time". It has whole seconds, so the result is never ahead of the
+// server.
 func readClock(conn net.Conn, r *bufio.Reader) (c ServerClock, err error) {
 	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return c, err
@@ -49,18 +50,19 @@ func readClock(conn net.Conn, r *bufio.Reader) (c ServerClock, err error) {
 	return c, fmt.Errorf("the reply to stats has more than %d lines", maxStatsLines)
 }
 
-func (c ServerClock) known() bool { return !c.server.IsZero() }
+func (c ServerClock) isKnown() bool { return !c.server.IsZero() }
 
 // now returns the server's time, or the local time if the server does not report one.
 func (c ServerClock) now() time.Time {
-	if !c.known() {
+	if !c.isKnown() {
 		return time.Now()
 	}
 	return c.server.Add(time.Since(c.readAt))
 }
 
-// expired reports whether an expiration time has certainly passed. In doubt, the server decides.
-func (c ServerClock) expired(expiry int64) bool {
+// hasExpired reports whether an expiration time has certainly passed. Uncertain cases are left to
+// the server.
+func (c ServerClock) hasExpired(expiry int64) bool {
 	const maxTTL = 30 * 24 * 60 * 60 // the server would read a smaller number as a TTL
-	return expiry != 0 && (wireSeconds(expiry) <= maxTTL || c.known() && expiry <= c.now().UnixMilli())
+	return expiry != 0 && (wireSeconds(expiry) <= maxTTL || c.isKnown() && expiry <= c.now().UnixMilli())
 }

@@ -1,5 +1,3 @@
-// Package loader bulk-loads records into a cluster over the memcached protocol, and reads all items
-// of a running memcached.
 package loader
 
 import (
@@ -17,9 +15,9 @@ import (
 )
 
 const (
-	batchItems = 128
-	batchBytes = 256 << 10
-	// maxExamples is how many rejected keys are remembered.
+	maxBatchItems = 128
+	maxBatchBytes = 256 << 10
+	// maxExamples is the maximum number of Rejections that a Loader keeps.
 	maxExamples = 10
 )
 
@@ -70,32 +68,32 @@ type Rejection struct {
 // Loader stores records. Records with the same key are stored in the order in which they were added.
 // A Loader is used by one goroutine.
 type Loader struct {
-	cfg     Config
-	ctx     context.Context
-	fail    context.CancelCauseFunc
-	clock   ServerClock
-	seed    maphash.Seed
-	workers []*worker // a key's hash selects its worker
-	free    sync.Pool
-	running sync.WaitGroup
+	cfg       Config
+	ctx       context.Context
+	fail      context.CancelCauseFunc
+	clock     ServerClock
+	seed      maphash.Seed
+	workers   []*worker // a key's hash selects its worker
+	batchPool sync.Pool
+	running   sync.WaitGroup
 
-	stored, kept, expired, bytes, several, noTerms, extended atomic.Int64
+	stored, existing, expired, bytes, withoutSiblings, withoutTerms, expiryExtended atomic.Int64
 
-	progress atomic.Int64 // time of the last success, as a duration since started
-	started  time.Time
-	known    support
+	lastSuccess atomic.Int64 // A duration since started
+	started     time.Time
+	support     serverSupport
 
 	mu       sync.Mutex
-	refused  int64
+	rejected int64
 	examples []Rejection
 }
 
 // New starts a Loader. It fails if no endpoint responds.
 func New(ctx context.Context, cfg Config) (*Loader, error) {
 	l := &Loader{cfg: cfg, seed: maphash.MakeSeed(), started: time.Now()}
-	l.free.New = func() any { return &batch{keys: map[uint64]struct{}{}} }
+	l.batchPool.New = func() any { return &batch{keys: map[uint64]struct{}{}} }
 	for i := range cfg.Connections {
-		l.workers = append(l.workers, &worker{l: l, at: i, queue: make(chan *batch, 1)})
+		l.workers = append(l.workers, &worker{l: l, endpointIndex: i, queue: make(chan *batch, 1)})
 	}
 	if err := l.workers[0].connect(ctx, &l.clock); err != nil {
 		return nil, err
@@ -114,37 +112,37 @@ func (l *Loader) Clock() ServerClock { return l.clock }
 func (l *Loader) Add(r *records.Record) error {
 	switch n := len(r.Key); {
 	case n == 0 || n > unkai.MaxKeyLen:
-		l.refuse(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
+		l.recordRejection(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
 		return l.err()
 	case len(r.Value) > unkai.MaxValueLen:
-		l.refuse(r.Key, "the value is too large")
+		l.recordRejection(r.Key, "the value is too large")
 		return l.err()
 	}
 	hash := maphash.Bytes(l.seed, r.Key)
 	w := l.workers[hash%uint64(len(l.workers))]
-	if w.filling != nil {
+	if w.pending != nil {
 		// A retry can reorder the records of a batch, so a batch has each key only once.
-		if _, repeated := w.filling.keys[hash]; repeated {
-			if err := l.flush(w); err != nil {
+		if _, repeated := w.pending.keys[hash]; repeated {
+			if err := l.flushBatch(w); err != nil {
 				return err
 			}
 		}
 	}
-	if w.filling == nil {
-		w.filling = l.free.Get().(*batch)
+	if w.pending == nil {
+		w.pending = l.batchPool.Get().(*batch)
 	}
-	w.filling.keys[hash] = struct{}{}
-	w.filling.add(r, l.cfg.Overwrite, l.supportFor(r))
-	if len(w.filling.items) < batchItems && len(w.filling.bytes) < batchBytes {
+	w.pending.keys[hash] = struct{}{}
+	w.pending.addRecord(r, l.cfg.Overwrite, l.supportFor(r))
+	if len(w.pending.items) < maxBatchItems && len(w.pending.bytes) < maxBatchBytes {
 		return l.err()
 	}
-	return l.flush(w)
+	return l.flushBatch(w)
 }
 
-// flush hands a worker the batch that was collected for it.
-func (l *Loader) flush(w *worker) error {
-	if b := w.filling; b != nil {
-		w.filling = nil
+// flushBatch queues the worker's pending batch, if it has one.
+func (l *Loader) flushBatch(w *worker) error {
+	if b := w.pending; b != nil {
+		w.pending = nil
 		select {
 		case w.queue <- b:
 		case <-l.ctx.Done():
@@ -156,7 +154,7 @@ func (l *Loader) flush(w *worker) error {
 // Close waits until every record has an outcome, or the Loader has failed.
 func (l *Loader) Close() error {
 	for _, w := range l.workers {
-		_ = l.flush(w) // l.err returns the error again below
+		_ = l.flushBatch(w) // l.err returns the error again below
 		close(w.queue)
 	}
 	l.running.Wait()
@@ -177,8 +175,8 @@ func (l *Loader) Counts() Counts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return Counts{
-		Stored: l.stored.Load(), Existing: l.kept.Load(), Expired: l.expired.Load(), Rejected: l.refused, Bytes: l.bytes.Load(),
-		WithoutSiblings: l.several.Load(), WithoutTerms: l.noTerms.Load(), ExpiryExtended: l.extended.Load(),
+		Stored: l.stored.Load(), Existing: l.existing.Load(), Expired: l.expired.Load(), Rejected: l.rejected, Bytes: l.bytes.Load(),
+		WithoutSiblings: l.withoutSiblings.Load(), WithoutTerms: l.withoutTerms.Load(), ExpiryExtended: l.expiryExtended.Load(),
 	}
 }
 
@@ -189,26 +187,26 @@ func (l *Loader) Rejections() []Rejection {
 	return l.examples
 }
 
-func (l *Loader) refuse(key []byte, why string) {
+func (l *Loader) recordRejection(key []byte, reason string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.refused++
+	l.rejected++
 	if len(l.examples) < maxExamples {
-		l.examples = append(l.examples, Rejection{append([]byte(nil), key...), why})
+		l.examples = append(l.examples, Rejection{append([]byte(nil), key...), reason})
 	}
 }
 
 // dial connects to a server and logs in.
-func (s *DialConfig) dial(ctx context.Context, endpoint string) (net.Conn, error) {
+func (cfg *DialConfig) dial(ctx context.Context, endpoint string) (net.Conn, error) {
 	dial := func() (net.Conn, error) {
 		d := &net.Dialer{Timeout: 5 * time.Second}
-		if s.TLS != nil {
-			return (&tls.Dialer{NetDialer: d, Config: s.TLS}).DialContext(ctx, "tcp", endpoint)
+		if cfg.TLS != nil {
+			return (&tls.Dialer{NetDialer: d, Config: cfg.TLS}).DialContext(ctx, "tcp", endpoint)
 		}
 		return d.DialContext(ctx, "tcp", endpoint)
 	}
-	if s.Login == nil {
+	if cfg.Login == nil {
 		return dial()
 	}
-	return s.Login(dial)
+	return cfg.Login(dial)
 }

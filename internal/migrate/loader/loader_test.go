@@ -19,19 +19,18 @@ import (
 	"unkai/internal/migrate/records"
 )
 
-// shelf is what servers share that store for each other.
-type shelf struct {
-	mu   sync.Mutex
-	held map[string]string // to the rest of the request, and the value
-	adds int
-	skew time.Duration // of the servers' clock
-	// answer may give another answer than is due to a request, by how many there were; stored
-	// says whether the item is stored all the same. "close" ends the connection.
-	answer func(n int, key string) (line string, stored bool)
+// fakeCluster is the state shared by a set of fake servers.
+type fakeCluster struct {
+	mu       sync.Mutex
+	items    map[string]string // Maps a key to "FLAGS|VALUE"
+	requests int
+	skew     time.Duration // Offset of the servers' clock
+	// override can replace the response to the nth request; stored is whether the item is stored
+	// anyway. The response "close" closes the connection.
+	override func(n int, key string) (line string, stored bool)
 }
 
-// serve has a server store there, until stop.
-func (s *shelf) serve(t *testing.T) (endpoint string, stop func()) {
+func (s *fakeCluster) startServer(t *testing.T) (endpoint string, stop func()) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +49,7 @@ func (s *shelf) serve(t *testing.T) (endpoint string, stop func()) {
 			mu.Unlock()
 			wg.Go(func() {
 				defer func() { _ = c.Close() }()
-				for r := bufio.NewReader(c); s.one(r, c); {
+				for r := bufio.NewReader(c); s.handleRequest(r, c); {
 				}
 			})
 		}
@@ -68,7 +67,7 @@ func (s *shelf) serve(t *testing.T) (endpoint string, stop func()) {
 	return l.Addr().String(), stop
 }
 
-func (s *shelf) one(r *bufio.Reader, w io.Writer) bool {
+func (s *fakeCluster) handleRequest(r *bufio.Reader, w io.Writer) bool {
 	line, err := r.ReadString('\n')
 	if line == "stats\r\n" {
 		_, err = fmt.Fprintf(w, "STAT time %d\r\nEND\r\n", time.Now().Add(s.skew).Unix())
@@ -96,27 +95,27 @@ func (s *shelf) one(r *bufio.Reader, w io.Writer) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.adds++
-	answer, store := "HD", true
-	if _, there := s.held[key]; there && strings.HasSuffix(rest, "ME") {
-		answer, store = "NS", false
+	s.requests++
+	response, store := "HD", true
+	if _, exists := s.items[key]; exists && strings.HasSuffix(rest, "ME") {
+		response, store = "NS", false
 	}
-	if s.answer != nil {
-		if other, stored := s.answer(s.adds, key); other != "" {
-			answer, store = other, store && stored
+	if s.override != nil {
+		if other, stored := s.override(s.requests, key); other != "" {
+			response, store = other, store && stored
 		}
 	}
 	if store {
-		s.held[key] = rest + "|" + string(value[:n])
+		s.items[key] = rest + "|" + string(value[:n])
 	}
-	if answer == "close" {
+	if response == "close" {
 		return false
 	}
-	_, err = fmt.Fprintf(w, "%s\r\n", answer)
+	_, err = fmt.Fprintf(w, "%s\r\n", response)
 	return err == nil
 }
 
-func load(t *testing.T, cfg Config, all ...*records.Record) (*Loader, error) {
+func loadRecords(t *testing.T, cfg Config, recs ...*records.Record) (*Loader, error) {
 	t.Helper()
 	cfg.Connections = 3
 	if cfg.RetryTimeout == 0 {
@@ -126,7 +125,7 @@ func load(t *testing.T, cfg Config, all ...*records.Record) (*Loader, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range all {
+	for _, r := range recs {
 		if err := l.Add(r); err != nil {
 			break
 		}
@@ -134,19 +133,19 @@ func load(t *testing.T, cfg Config, all ...*records.Record) (*Loader, error) {
 	return l, l.Close()
 }
 
-func record(key, value string) *records.Record {
+func newRecord(key, value string) *records.Record {
 	return &records.Record{Key: []byte(key), Item: unkai.Item{Value: []byte(value)}}
 }
 
-// Whatever goes wrong on the way, all is stored, and nothing that was there is touched.
-func TestFaults(t *testing.T) {
+// Despite errors and disconnects, every record is stored and existing keys are unchanged.
+func TestLoaderRetriesAfterFaults(t *testing.T) {
 	const n = 3000
-	s := &shelf{held: map[string]string{"k7": "|new", "k8": "|new"}}
+	s := &fakeCluster{items: map[string]string{"k7": "|new", "k8": "|new"}}
 	var stop func()
-	s.answer = func(n int, _ string) (string, bool) {
+	s.override = func(n int, _ string) (string, bool) {
 		switch {
 		case n == 900:
-			go stop() // for good
+			go stop() // The first server stays down
 			return "close", true
 		case n%101 == 0:
 			return "SERVER_ERROR not applied: busy", false
@@ -161,37 +160,37 @@ func TestFaults(t *testing.T) {
 		}
 		return "", false
 	}
-	first, end := s.serve(t)
+	first, end := s.startServer(t)
 	stop = end
-	second, _ := s.serve(t)
-	var all []*records.Record
+	second, _ := s.startServer(t)
+	var recs []*records.Record
 	for i := range n {
-		all = append(all, record(fmt.Sprint("k", i), fmt.Sprint("value ", i)))
+		recs = append(recs, newRecord(fmt.Sprint("k", i), fmt.Sprint("value ", i)))
 	}
-	l, err := load(t, Config{Endpoints: []string{first, second}}, all...)
+	l, err := loadRecords(t, Config{Endpoints: []string{first, second}}, recs...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.mu.Lock() // a server may not have noticed yet that it was hung up on
+	s.mu.Lock() // A server may still be handling a closed connection
 	defer s.mu.Unlock()
 	for i := range n {
 		want := fmt.Sprint("ME|value ", i)
 		if i == 7 || i == 8 {
 			want = "|new"
 		}
-		if got := s.held[fmt.Sprint("k", i)]; got != want {
+		if got := s.items[fmt.Sprint("k", i)]; got != want {
 			t.Errorf("k%d: %q", i, got)
 		}
 	}
-	// One that was there, and whose answer was lost, may count as stored.
+	// An existing key can be counted as stored if its response was lost.
 	if c := l.Counts(); c.Total() != n || c.Existing > 2 || c.Rejected != 0 || c.Expired != 0 {
 		t.Errorf("%+v", c)
 	}
 }
 
-func TestRequests(t *testing.T) {
-	s := &shelf{held: map[string]string{"old": "|1"}}
-	s.answer = func(_ int, key string) (string, bool) {
+func TestLoaderEncodesRequestsAndCountsRejections(t *testing.T) {
+	s := &fakeCluster{items: map[string]string{"old": "|1"}}
+	s.override = func(_ int, key string) (string, bool) {
 		switch key {
 		case "large":
 			return "SERVER_ERROR object too large for cache", false
@@ -200,49 +199,48 @@ func TestRequests(t *testing.T) {
 		}
 		return "", false
 	}
-	endpoint, _ := s.serve(t)
+	endpoint, _ := s.startServer(t)
 	soon := time.Now().Add(time.Hour).UnixMilli()
-	with := record("a b\n", "v\r\n")
-	with.Flags, with.Expiry = 7, soon
-	gone, far := record("gone", "v"), record("far", "v")
-	gone.Expiry, far.Expiry = 1, 9e12
-	l, err := load(t, Config{Endpoints: []string{endpoint}, Overwrite: true}, with, gone, far,
-		record("old", "2"), record("large", "v"), record("secret", "v"), record(strings.Repeat("k", 251), "v"), record("", "v"), record(strings.Repeat(" ", 250), "v"))
+	withFlags := newRecord("a b\n", "v\r\n")
+	withFlags.Flags, withFlags.Expiry = 7, soon
+	expired, far := newRecord("gone", "v"), newRecord("far", "v")
+	expired.Expiry, far.Expiry = 1, 9e12
+	l, err := loadRecords(t, Config{Endpoints: []string{endpoint}, Overwrite: true}, withFlags, expired, far,
+		newRecord("old", "2"), newRecord("large", "v"), newRecord("secret", "v"), newRecord(strings.Repeat("k", 251), "v"), newRecord("", "v"), newRecord(strings.Repeat(" ", 250), "v"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]string{"a b\n": fmt.Sprintf("b F7 T%d|v\r\n", (soon+999)/1000), "far": "T9000000000|v", "old": "|2", strings.Repeat(" ", 250): "b|v"}
-	if fmt.Sprint(s.held) != fmt.Sprint(want) {
-		t.Errorf("%q", s.held)
+	if fmt.Sprint(s.items) != fmt.Sprint(want) {
+		t.Errorf("%q", s.items)
 	}
 	if c := l.Counts(); c.Stored != 4 || c.Rejected != 4 || c.Expired != 1 || len(l.Rejections()) != 4 {
 		t.Errorf("%+v %+v", c, l.Rejections())
 	}
 }
 
-// What will not get better ends it, with the reason.
-func TestGivesUp(t *testing.T) {
-	for answer, want := range map[string]string{
+func TestLoaderFailsOnPermanentErrors(t *testing.T) {
+	for response, want := range map[string]string{
 		"ERROR":                             "does not support the command ms",
 		"CLIENT_ERROR unauthenticated":      "authentication is required",
 		"SERVER_ERROR not applied: no disk": "nothing could be stored for 1ms: ",
 		"close":                             "nothing could be stored for 1ms: ",
 	} {
-		s := &shelf{held: map[string]string{}, answer: func(int, string) (string, bool) { return answer, false }}
-		endpoint, _ := s.serve(t)
-		if _, err := load(t, Config{Endpoints: []string{endpoint}, RetryTimeout: time.Millisecond}, record("k", "v")); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), endpoint) {
-			t.Errorf("%s: %v", answer, err)
+		s := &fakeCluster{items: map[string]string{}, override: func(int, string) (string, bool) { return response, false }}
+		endpoint, _ := s.startServer(t)
+		if _, err := loadRecords(t, Config{Endpoints: []string{endpoint}, RetryTimeout: time.Millisecond}, newRecord("k", "v")); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), endpoint) {
+			t.Errorf("%s: %v", response, err)
 		}
 	}
 	_, err := New(t.Context(), Config{Endpoints: []string{"127.0.0.1:1"}, Connections: 1})
 	if err == nil {
-		t.Error("nobody is there")
+		t.Error("New succeeded without a reachable endpoint")
 	}
 }
 
-func TestStopped(t *testing.T) {
-	s := &shelf{held: map[string]string{}, answer: func(int, string) (string, bool) { return "SERVER_ERROR not applied: busy", false }}
-	endpoint, _ := s.serve(t)
+func TestLoaderStopsWhenCanceled(t *testing.T) {
+	s := &fakeCluster{items: map[string]string{}, override: func(int, string) (string, bool) { return "SERVER_ERROR not applied: busy", false }}
+	endpoint, _ := s.startServer(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	l, err := New(ctx, Config{Endpoints: []string{endpoint}, Connections: 2, RetryTimeout: time.Hour})
@@ -250,71 +248,71 @@ func TestStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := 0; err == nil; i++ {
-		if i == 300 { // fewer than there is room for
+		if i == 300 { // Before the queues are full
 			stop()
 		}
-		err = l.Add(record(fmt.Sprint(i), "v"))
+		err = l.Add(newRecord(fmt.Sprint(i), "v"))
 	}
 	if !errors.Is(err, context.Canceled) || !errors.Is(l.Close(), context.Canceled) {
 		t.Error(err)
 	}
 }
 
-// What a value is found by is stored with it where that can be, else the value alone.
-func TestGivenTerms(t *testing.T) {
-	r := record("k", string(terms.AppendExplicit(nil, []byte("user=joe")))+"one")
-	for answer, want := range map[string]string{
+func TestTermsAreStoredIfSupported(t *testing.T) {
+	r := newRecord("k", string(terms.AppendExplicit(nil, []byte("user=joe")))+"one")
+	for response, want := range map[string]string{
 		"CLIENT_ERROR bad values: LENGTH FLAGS EXPIRY TERMS": " V ME|11 0 0 8\r\nuser=joeone\r\n",
 		"CLIENT_ERROR bad values: LENGTH FLAGS EXPIRY":       " V ME|3 0 0\r\none\r\n",
 		"CLIENT_ERROR invalid flag":                          "ME|one",
 	} {
-		s := &shelf{held: map[string]string{}, answer: func(_ int, key string) (string, bool) {
+		s := &fakeCluster{items: map[string]string{}, override: func(_ int, key string) (string, bool) {
 			if key == "unkai-several-values" {
-				return answer, false
+				return response, false
 			}
 			return "HD", true
 		}}
-		endpoint, _ := s.serve(t)
-		l, err := load(t, Config{Endpoints: []string{endpoint}}, r)
+		endpoint, _ := s.startServer(t)
+		l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n := l.Counts(); n.Stored != 1 || s.held["k"] != strings.TrimPrefix(want, " ") {
-			t.Errorf("%s: %+v, %q", answer, n, s.held)
+		if n := l.Counts(); n.Stored != 1 || s.items["k"] != strings.TrimPrefix(want, " ") {
+			t.Errorf("%s: %+v, %q", response, n, s.items)
 		}
 	}
 }
 
-// All values of a key are stored where that can be, else the one that get answers, and that is said.
-func TestSeveralValues(t *testing.T) {
-	several := func(key string) *records.Record {
-		r := record(key, "one")
+// If the server cannot store siblings, the Loader stores the primary value and counts the record as
+// incomplete.
+func TestSiblingsAreStoredIfSupported(t *testing.T) {
+	withSiblings := func(key string) *records.Record {
+		r := newRecord(key, "one")
 		r.Flags = 5
 		r.Siblings = []unkai.Item{{Value: []byte("a\r\nb"), Expiry: 1893456000001}, {Value: []byte{}}}
 		return r
 	}
 	const all = " V ME|3 5 0\r\none\r\n4 0 1893456001\r\na\r\nb\r\n0 0 0\r\n\r\n"
 	for _, c := range []struct {
-		name, asked, answer, held string
-		several                   int64
+		name, probeResponse, response, stored string
+		withoutSiblings                       int64
 	}{
 		{"all", "CLIENT_ERROR bad values: each", "HD V3", all, 0},
 		{"a strong key", "CLIENT_ERROR bad values: each", "HD V1", all, 2},
 		{"an earlier release", "CLIENT_ERROR invalid flag", "HD", "F5 ME|one", 2},
 	} {
-		s := &shelf{held: map[string]string{}, answer: func(_ int, key string) (string, bool) {
+		s := &fakeCluster{items: map[string]string{}, override: func(_ int, key string) (string, bool) {
 			if key == "unkai-several-values" {
-				return c.asked, false
+				return c.probeResponse, false
 			}
-			return c.answer, true
+			return c.response, true
 		}}
-		endpoint, _ := s.serve(t)
-		l, err := load(t, Config{Endpoints: []string{endpoint}}, several("k1"), several("k2"))
+		endpoint, _ := s.startServer(t)
+		l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, withSiblings("k1"), withSiblings("k2"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n := l.Counts(); len(s.held) != 2 || s.held["k2"] != strings.TrimPrefix(c.held, " ") || n.Stored != 2 || n.WithoutSiblings != c.several {
-			t.Errorf("%s: %+v, %q", c.name, n, s.held)
+		if n := l.Counts(); len(s.items) != 2 || s.items["k2"] != strings.TrimPrefix(c.stored, " ") || n.Stored != 2 || n.WithoutSiblings != c.withoutSiblings {
+			t.Errorf("%s: %+v, %q", c.name, n, s.items)
 		}
 	}
 }

@@ -10,44 +10,44 @@ import (
 )
 
 func TestLastRecordOfAKeyWinsDespiteRetries(t *testing.T) {
-	s := &shelf{held: map[string]string{}, answer: func(n int, _ string) (string, bool) {
+	s := &fakeCluster{items: map[string]string{}, override: func(n int, _ string) (string, bool) {
 		if n%7 == 0 {
 			return "SERVER_ERROR not applied: busy", false
 		}
 		return "", false
 	}}
-	endpoint, _ := s.serve(t)
+	endpoint, _ := s.startServer(t)
 	const keys = 200
 	var all []*records.Record
 	for i := range keys {
-		all = append(all, record(fmt.Sprint("k", i), "first"))
+		all = append(all, newRecord(fmt.Sprint("k", i), "first"))
 	}
 	for i := range keys {
-		all = append(all, record(fmt.Sprint("k", i), "last"))
+		all = append(all, newRecord(fmt.Sprint("k", i), "last"))
 	}
 	for i := range 10 {
-		all = append(all, record(fmt.Sprint("adjacent", i), "first"), record(fmt.Sprint("adjacent", i), "last"))
+		all = append(all, newRecord(fmt.Sprint("adjacent", i), "first"), newRecord(fmt.Sprint("adjacent", i), "last"))
 	}
-	if _, err := load(t, Config{Endpoints: []string{endpoint}, Overwrite: true}, all...); err != nil {
+	if _, err := loadRecords(t, Config{Endpoints: []string{endpoint}, Overwrite: true}, all...); err != nil {
 		t.Fatal(err)
 	}
-	for key, value := range s.held {
+	for key, value := range s.items {
 		if value != "|last" {
 			t.Errorf("%s = %q", key, value)
 		}
 	}
-	if len(s.held) != keys+10 {
-		t.Errorf("%d keys were stored", len(s.held))
+	if len(s.items) != keys+10 {
+		t.Errorf("%d keys were stored", len(s.items))
 	}
 }
 
 func TestServerClockDecidesExpiry(t *testing.T) {
 	for skew, stored := range map[time.Duration]int64{-time.Hour: 2, 0: 1, time.Hour: 0} {
-		s := &shelf{held: map[string]string{}, skew: skew}
-		endpoint, _ := s.serve(t)
-		past, future := record("past", "v"), record("future", "v")
+		s := &fakeCluster{items: map[string]string{}, skew: skew}
+		endpoint, _ := s.startServer(t)
+		past, future := newRecord("past", "v"), newRecord("future", "v")
 		past.Expiry, future.Expiry = time.Now().Add(-30*time.Minute).UnixMilli(), time.Now().Add(30*time.Minute).UnixMilli()
-		l, err := load(t, Config{Endpoints: []string{endpoint}}, past, future)
+		l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, past, future)
 		if c := l.Counts(); err != nil || c.Stored != stored || c.Expired != 2-stored {
 			t.Errorf("server clock off by %v: %+v, %v", skew, c, err)
 		}
@@ -55,7 +55,7 @@ func TestServerClockDecidesExpiry(t *testing.T) {
 }
 
 func TestMemcachedKeysKeepTheirTTLOnAnotherClock(t *testing.T) {
-	m, err := OpenMemcached(t.Context(), DialConfig{}, old(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
+	m, err := OpenMemcached(t.Context(), DialConfig{}, startOldMemcached(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,10 +27,9 @@ func TestLineEndings(t *testing.T) {
 	}
 }
 
-// filler is an endless line.
-type filler struct{}
+type endlessLine struct{}
 
-func (filler) Read(p []byte) (int, error) {
+func (endlessLine) Read(p []byte) (int, error) {
 	for i := range p {
 		p[i] = 'x'
 	}
@@ -45,7 +44,7 @@ func TestLongLinesUseBoundedMemory(t *testing.T) {
 		"[": {32 << 20, 4 << 20, "JSON array"},
 		"{": {maxContent + 32<<20, maxContent + 8<<20, "too long"},
 	} {
-		r := NewReader(io.MultiReader(strings.NewReader(start), io.LimitReader(filler{}, test.size), strings.NewReader("\n"+`{"key":"k","value":"v"}`)))
+		r := NewReader(io.MultiReader(strings.NewReader(start), io.LimitReader(endlessLine{}, test.size), strings.NewReader("\n"+`{"key":"k","value":"v"}`)))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		_, err := r.Read()
@@ -61,8 +60,8 @@ func TestLongLinesUseBoundedMemory(t *testing.T) {
 
 func TestLongValueAndLastExpiryRoundTrip(t *testing.T) {
 	want := &Record{Key: []byte("k"), Item: unkai.Item{Value: bytes.Repeat([]byte(" \x01 "), 300<<10), Expiry: math.MaxInt64}}
-	got, errs := all(t, string(AppendJSON(nil, want)))
-	if len(got) != 1 || !bytes.Equal(got[0].Value, want.Value) || got[0].Expiry != lastDate {
+	got, errs := readAll(t, string(AppendJSON(nil, want)))
+	if len(got) != 1 || !bytes.Equal(got[0].Value, want.Value) || got[0].Expiry != maxExpiry {
 		t.Errorf("%d records, errors %q", len(got), errs)
 	}
 }
@@ -72,7 +71,7 @@ func TestUnpairedSurrogateInUTF16IsRejected(t *testing.T) {
 	for _, c := range `{"key":"k","value":"?"}` {
 		file += string(c) + "\x00"
 	}
-	if got, errs := all(t, strings.Replace(file, "?\x00", "\x00\xdc", 1)); len(got) != 0 || len(errs) != 1 {
+	if got, errs := readAll(t, strings.Replace(file, "?\x00", "\x00\xdc", 1)); len(got) != 0 || len(errs) != 1 {
 		t.Errorf("%d records, errors %q", len(got), errs)
 	}
 }

@@ -29,8 +29,8 @@ const (
 	maxLine = 6*unkai.MaxValueLen + 1<<20
 )
 
-// mark is the byte-order mark that editors put before UTF-8.
-var mark = []byte("\xef\xbb\xbf")
+// utf8BOM is the byte-order mark that some editors write at the start of a file.
+var utf8BOM = []byte("\xef\xbb\xbf")
 
 // Reader reads JSON Lines as editors and scripts save them: in UTF-8 or UTF-16, with LF, CRLF or CR.
 type Reader struct {
@@ -66,7 +66,7 @@ func (r *Reader) Read() (*Record, error) {
 			}
 			continue
 		}
-		rec, err := parse(text)
+		rec, err := parseLine(text)
 		if err != nil {
 			return nil, &LineError{r.lines, err}
 		}
@@ -95,8 +95,8 @@ func (e *LineError) Unwrap() error { return e.Err }
 
 var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB", unkai.MaxValueLen>>20)
 
-// readLine returns the next line without its leading space. The result is valid until the next call.
-// Of a long line that is no JSON object, it keeps only the start.
+// readLine returns the next line without its leading space. The result is valid until the next
+// call. If a long line is not a JSON object, only its start is returned.
 func (r *Reader) readLine() ([]byte, error) {
 	r.lines++
 	var parts [][]byte
@@ -104,7 +104,7 @@ func (r *Reader) readLine() ([]byte, error) {
 	for {
 		part, ended, err := r.readPart()
 		if size == 0 {
-			part = bytes.TrimLeft(bytes.TrimPrefix(part, mark), " \t") // concatenated files have one mark each
+			part = bytes.TrimLeft(bytes.TrimPrefix(part, utf8BOM), " \t") // Concatenated files each start with a BOM
 			if ended {
 				return part, err
 			}
@@ -128,7 +128,7 @@ func (r *Reader) readLine() ([]byte, error) {
 
 // readPart returns buffered bytes up to the end of the line, and whether the line ends there.
 func (r *Reader) readPart() (part []byte, ended bool, err error) {
-	if _, err := r.r.Peek(len(mark) + 1); err != nil && (r.r.Buffered() == 0 || !errors.Is(err, io.EOF)) {
+	if _, err := r.r.Peek(len(utf8BOM) + 1); err != nil && (r.r.Buffered() == 0 || !errors.Is(err, io.EOF)) {
 		return nil, true, err
 	}
 	buffered, _ := r.r.Peek(r.r.Buffered()) // cannot fail
@@ -146,23 +146,23 @@ func (r *Reader) readPart() (part []byte, ended bool, err error) {
 	return part, ended, err
 }
 
-// item is the JSON of one value.
-type item struct {
-	Value   *text   `json:"value"`
-	Value64 *string `json:"value_base64"`
-	Flags   number  `json:"flags"`
-	Expires moment  `json:"expires"`
-	Terms   string  `json:"terms"`
+// jsonItem is the JSON form of one value.
+type jsonItem struct {
+	Value   *jsonText  `json:"value"`
+	Value64 *string    `json:"value_base64"`
+	Flags   jsonFlags  `json:"flags"`
+	Expires jsonExpiry `json:"expires"`
+	Terms   string     `json:"terms"`
 }
 
-type line struct {
-	Key   *text   `json:"key"`
-	Key64 *string `json:"key_base64"`
-	item
-	Siblings []item `json:"siblings"`
+type jsonLine struct {
+	Key   *jsonText `json:"key"`
+	Key64 *string   `json:"key_base64"`
+	jsonItem
+	Siblings []jsonItem `json:"siblings"`
 }
 
-func parse(b []byte) (*Record, error) {
+func parseLine(b []byte) (*Record, error) {
 	switch {
 	case b[0] == '[':
 		return nil, errors.New("found a JSON array, expected one object per line: convert the file with jq -c '.[]'")
@@ -175,31 +175,31 @@ func parse(b []byte) (*Record, error) {
 	case !utf8.Valid(b):
 		return nil, errors.New("invalid UTF-8: save the file as UTF-8, and write other bytes as key_base64 and value_base64")
 	}
-	var l line
+	var l jsonLine
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&l); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
 			err = errors.New("the object does not end on this line: the file is truncated, or needs jq -c to put each object on one line")
 		}
-		return nil, plain(err)
+		return nil, simplifyJSONError(err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("unexpected text after the object: expected one object per line")
 	}
 	rec := &Record{}
 	var err error
-	if rec.Key, err = decode("key", l.Key, l.Key64); err != nil {
+	if rec.Key, err = decodeField("key", l.Key, l.Key64); err != nil {
 		return nil, err
 	}
 	if n := len(rec.Key); n == 0 || n > unkai.MaxKeyLen {
 		return nil, fmt.Errorf("key: has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen)
 	}
-	if rec.Item, err = l.read(); err != nil {
+	if rec.Item, err = l.toItem(); err != nil {
 		return nil, err
 	}
 	for i := range l.Siblings {
-		it, err := l.Siblings[i].read()
+		it, err := l.Siblings[i].toItem()
 		if err != nil {
 			return nil, fmt.Errorf("siblings: %w", err)
 		}
@@ -208,8 +208,8 @@ func parse(b []byte) (*Record, error) {
 	return rec, nil
 }
 
-func (i *item) read() (it unkai.Item, err error) {
-	it.Value, err = decode("value", i.Value, i.Value64)
+func (i *jsonItem) toItem() (it unkai.Item, err error) {
+	it.Value, err = decodeField("value", i.Value, i.Value64)
 	it.Flags, it.Expiry = uint32(i.Flags), int64(i.Expires)
 	if err == nil && len(it.Value) > unkai.MaxValueLen {
 		err = fmt.Errorf("value: larger than %d MiB", unkai.MaxValueLen>>20)
@@ -217,17 +217,17 @@ func (i *item) read() (it unkai.Item, err error) {
 	if err != nil {
 		return it, err
 	}
-	given, err := terms.ParseExplicit([]string{i.Terms})
+	explicitTerms, err := terms.ParseExplicit([]string{i.Terms})
 	if err != nil {
 		return it, fmt.Errorf("terms: %w", err)
 	}
-	if len(given) > 0 || terms.HasMagicPrefix(it.Value) {
-		it.Value = append(terms.AppendExplicit(nil, given), it.Value...)
+	if len(explicitTerms) > 0 || terms.HasMagicPrefix(it.Value) {
+		it.Value = append(terms.AppendExplicit(nil, explicitTerms), it.Value...)
 	}
 	return it, nil
 }
 
-func decode(name string, plain *text, encoded *string) ([]byte, error) {
+func decodeField(name string, plain *jsonText, encoded *string) ([]byte, error) {
 	switch {
 	case plain != nil && encoded != nil:
 		return nil, fmt.Errorf("%s: given twice, as %[1]s and %[1]s_base64", name)
@@ -248,11 +248,11 @@ func decode(name string, plain *text, encoded *string) ([]byte, error) {
 	return b, nil
 }
 
-// plain removes the names of Go types from an error.
-func plain(err error) error {
-	var kind *json.UnmarshalTypeError
-	if errors.As(err, &kind) {
-		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(kind.Field, "item."), kind.Value)
+// simplifyJSONError removes the names of Go types from an error.
+func simplifyJSONError(err error) error {
+	var typeErr *json.UnmarshalTypeError
+	if errors.As(err, &typeErr) {
+		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(typeErr.Field, "item."), typeErr.Value)
 	}
 	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
 		return fmt.Errorf("unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings", name)
@@ -260,57 +260,58 @@ func plain(err error) error {
 	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
 }
 
-// text is a JSON string, or a number taken literally.
-type text string
+// jsonText is a JSON string, or a number taken literally.
+type jsonText string
 
-func (t *text) UnmarshalJSON(b []byte) error {
+func (t *jsonText) UnmarshalJSON(b []byte) error {
 	switch {
 	case b[0] == '"':
 		if err := json.Unmarshal(b, (*string)(t)); err != nil {
 			return err
 		}
 		if n := strings.Count(string(*t), "\ufffd"); n > 0 && n > bytes.Count(b, []byte("\ufffd"))+bytes.Count(bytes.ToLower(b), []byte(`\ufffd`)) {
-			return fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64", clip(b))
+			return fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64", truncateInput(b))
 		}
 		return nil
 	case b[0] == '-' || b[0] >= '0' && b[0] <= '9':
-		*t = text(b)
+		*t = jsonText(b)
 		return nil
 	}
-	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", clip(b))
+	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", truncateInput(b))
 }
 
-// clip shortens input for an error message.
-func clip(b []byte) string {
+// truncateInput shortens input for an error message.
+func truncateInput(b []byte) string {
 	if r := []rune(string(b[:min(len(b), 21*utf8.UTFMax)])); len(r) > 20 {
 		return string(r[:20]) + "…"
 	}
 	return string(b)
 }
 
-// number is a 32-bit integer, with or without quotes.
-type number uint32
+// jsonFlags is a 32-bit integer, with or without quotes.
+type jsonFlags uint32
 
-func (n *number) UnmarshalJSON(b []byte) error {
+func (n *jsonFlags) UnmarshalJSON(b []byte) error {
 	s := strings.TrimSpace(strings.Trim(string(b), `"`))
 	if s == "null" || s == "" {
 		return nil
 	}
 	v, err := strconv.ParseUint(strings.TrimSuffix(s, ".0"), 10, 32)
 	if err != nil {
-		return fmt.Errorf("flags: %s must be an integer from 0 to %d", clip(b), uint32(math.MaxUint32))
+		return fmt.Errorf("flags: %s must be an integer from 0 to %d", truncateInput(b), uint32(math.MaxUint32))
 	}
-	*n = number(v)
+	*n = jsonFlags(v)
 	return nil
 }
 
-// moment is a time in milliseconds since 1970, written as a date or in seconds; 0: never.
-type moment int64
+// jsonExpiry is an expiration time in Unix milliseconds, or 0 for none. In JSON it is a date or
+// Unix seconds.
+type jsonExpiry int64
 
-// dates are the accepted layouts. Each has a time zone, because a local time is ambiguous.
-var dates = []string{time.RFC3339Nano, "2006-01-02 15:04:05.999999999Z07:00", "2006-01-02 15:04:05.999999999 Z07:00", "2006-01-02T15:04:05.999999999Z0700", "2006-01-02 15:04:05.999999999 Z0700"}
+// dateLayouts all include a time zone, because a local time is ambiguous.
+var dateLayouts = []string{time.RFC3339Nano, "2006-01-02 15:04:05.999999999Z07:00", "2006-01-02 15:04:05.999999999 Z07:00", "2006-01-02T15:04:05.999999999Z0700", "2006-01-02 15:04:05.999999999 Z0700"}
 
-func (m *moment) UnmarshalJSON(b []byte) error {
+func (m *jsonExpiry) UnmarshalJSON(b []byte) error {
 	s := strings.TrimSpace(strings.Trim(string(b), `"`))
 	if s == "null" || s == "" || s == "0" {
 		return nil
@@ -318,15 +319,15 @@ func (m *moment) UnmarshalJSON(b []byte) error {
 	var at time.Time
 	if seconds, err := strconv.ParseFloat(s, 64); err == nil {
 		if !(seconds > -1e11 && seconds < 1e11) {
-			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds", clip(b))
+			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds", truncateInput(b))
 		}
 		at = time.UnixMilli(int64(math.Round(seconds * 1000)))
-	} else if i := slices.IndexFunc(dates, func(layout string) bool { at, err = time.Parse(layout, s); return err == nil }); i < 0 {
-		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`, clip(b))
+	} else if i := slices.IndexFunc(dateLayouts, func(layout string) bool { at, err = time.Parse(layout, s); return err == nil }); i < 0 {
+		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`, truncateInput(b))
 	}
 	if y := at.UTC().Year(); y < 2000 || y > 9999 {
 		return fmt.Errorf("expires: %s is in the year %d: expected a date or seconds since 1970, not a TTL", s, y)
 	}
-	*m = moment(at.UnixMilli())
+	*m = jsonExpiry(at.UnixMilli())
 	return nil
 }

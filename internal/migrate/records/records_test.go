@@ -14,7 +14,7 @@ import (
 	"unkai/internal/textfile"
 )
 
-func all(t *testing.T, file string) (out []*Record, errs []string) {
+func readAll(t *testing.T, file string) (out []*Record, errs []string) {
 	t.Helper()
 	r := NewReader(strings.NewReader(file))
 	for {
@@ -33,7 +33,7 @@ func all(t *testing.T, file string) (out []*Record, errs []string) {
 	}
 }
 
-func TestLines(t *testing.T) {
+func TestRoundTripInAllEncodings(t *testing.T) {
 	expiry := int64(1893456000123)
 	want := []*Record{
 		{Key: []byte("cart:7"), Item: unkai.Item{Value: []byte("2 \"Äpfel\"\r\n\x00\u0085<&>")}},
@@ -45,7 +45,7 @@ func TestLines(t *testing.T) {
 	for _, r := range want {
 		b = AppendJSON(b, r)
 	}
-	// Programs read these names.
+	// Other programs depend on these field names.
 	const text = `{"key":"cart:7","value":"2 \"Äpfel\"\r\n\u0000\u0085<&>"}
 {"key_base64":"YSBi/w==","value_base64":"AP8=","flags":4294967295,"expires":"2030-01-01T00:00:00.123Z"}
 {"key":"c","value":"","siblings":[{"value":"x","flags":1},{"value_base64":"/g==","expires":"2030-01-01T00:00:00.123Z"}]}
@@ -55,14 +55,13 @@ func TestLines(t *testing.T) {
 		t.Errorf("%s", b)
 	}
 	for i, file := range textfile.AllEncodings(b) {
-		if got, errs := all(t, string(file)); !reflect.DeepEqual(got, want) || errs != nil {
+		if got, errs := readAll(t, string(file)); !reflect.DeepEqual(got, want) || errs != nil {
 			t.Errorf("form %d: %v %q", i, got, errs)
 		}
 	}
 }
 
-// What people write, and what comes out of their programs.
-func TestWrittenByHand(t *testing.T) {
+func TestReadAcceptsLenientInput(t *testing.T) {
 	const at = 1893456000000
 	for text, want := range map[string]unkai.Item{
 		"\r\n\n" + `{"key":"k","value":"v"}` + "\r\n\r\n":               {Value: []byte("v")},
@@ -81,14 +80,14 @@ func TestWrittenByHand(t *testing.T) {
 		`{"key":"k","value":"v","expires":"2030-01-01 00:00:00Z"}`:      {Value: []byte("v"), Expiry: at},
 		`{"key":"k","value":"v","expires":"2030-01-01 01:00:00 +0100"}`: {Value: []byte("v"), Expiry: at},
 	} {
-		got, errs := all(t, text)
+		got, errs := readAll(t, text)
 		if len(got) != 1 || string(got[0].Key) != "k" || !reflect.DeepEqual(got[0].Item, want) || errs != nil {
 			t.Errorf("%s: %+v %q", text, got, errs)
 		}
 	}
 }
 
-func TestWrongLines(t *testing.T) {
+func TestReadReportsAndSkipsInvalidLines(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{"key":"k","value":"v"}]`: "jq",
 		`k,v`:                       "expected an object",
@@ -118,7 +117,7 @@ func TestWrongLines(t *testing.T) {
 		`{"key":"k","value":"v","expires":"NaN"}`:                 "expires",
 		"{\"key\":\"k\",\"value\":\"\xff\"}":                      "UTF-8",
 	} {
-		got, errs := all(t, "\n"+text+"\n"+`{"key":"next","value":"v"}`)
+		got, errs := readAll(t, "\n"+text+"\n"+`{"key":"next","value":"v"}`)
 		if len(errs) != 1 || !strings.HasPrefix(errs[0], "line 2: ") || !strings.Contains(errs[0], want) || strings.Contains(errs[0], "Go ") || len(got) != 1 {
 			t.Errorf("%s: %q, and %d more", text, errs, len(got))
 		}
@@ -163,8 +162,9 @@ func FuzzAppend(f *testing.F) {
 	})
 }
 
-// What is wrong is shown, and does nothing to a terminal: 0x9b begins a command as ESC [ does.
-func TestErrorsCanBePrinted(t *testing.T) {
+// Errors quote the invalid input without its control characters. To a terminal, 0x9b means the same
+// as ESC [.
+func TestErrorsOmitControlCharacters(t *testing.T) {
 	for _, text := range []string{"{\"key\":[\"\u009b31m\"],\"value\":\"v\"}", "{\"key\":\"k\",\"value\":\"v\",\"expires\":\"\u009b31m\"}", "{\"key\":\"k\",\"\u009b31m\":1}"} {
 		if _, err := NewReader(strings.NewReader(text)).Read(); err == nil || strings.Contains(err.Error(), "\u009b") || !strings.Contains(err.Error(), "31m") {
 			t.Errorf("%q: %q", text, err)

@@ -10,8 +10,8 @@ import (
 	"unkai/internal/core/terms"
 )
 
-// lastDate is the end of the year 9999, the last time that RFC 3339 can express.
-const lastDate = 253402300799999
+// maxExpiry is the end of the year 9999, the last time that RFC 3339 can express.
+const maxExpiry = 253402300799999
 
 // AppendJSON appends a record as one line of JSON.
 func AppendJSON(b []byte, r *Record) []byte {
@@ -32,22 +32,23 @@ func AppendJSON(b []byte, r *Record) []byte {
 }
 
 func appendItem(b []byte, it *unkai.Item) []byte {
-	given, value := terms.SplitRawValue(it.Value)
+	explicitTerms, value := terms.SplitRawValue(it.Value)
 	b = appendText(b, "value", value)
-	if len(given) > 0 {
-		b = appendText(append(b, ','), "terms", given)
+	if len(explicitTerms) > 0 {
+		b = appendText(append(b, ','), "terms", explicitTerms)
 	}
 	if it.Flags != 0 {
 		b = strconv.AppendUint(append(b, `,"flags":`...), uint64(it.Flags), 10)
 	}
 	if it.Expiry != 0 {
 		b = append(b, `,"expires":"`...)
-		b = append(time.UnixMilli(min(it.Expiry, lastDate)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
+		b = append(time.UnixMilli(min(it.Expiry, maxExpiry)).UTC().AppendFormat(b, "2006-01-02T15:04:05.999Z07:00"), '"')
 	}
 	return b
 }
 
-// appendText adds a field whose name tells whether it is text or base64.
+// appendText appends a string field. If text is not UTF-8, it is encoded in base64 and the field
+// name gets the suffix _base64.
 func appendText(b []byte, name string, text []byte) []byte {
 	b = append(append(b, '"'), name...)
 	if !utf8.Valid(text) {
@@ -57,12 +58,12 @@ func appendText(b []byte, name string, text []byte) []byte {
 	b = append(b, `":"`...)
 	from := 0
 	for i, c := range text {
-		// A terminal acts on the control characters of Latin-1, too.
-		high := c >= 0x80 && c < 0xa0 && text[i-1] == 0xc2
-		if c >= ' ' && c != '"' && c != '\\' && c != 0x7f && !high {
+		// Escape C1 control characters (U+0080 to U+009F) too, because terminals interpret them.
+		isC1 := c >= 0x80 && c < 0xa0 && text[i-1] == 0xc2
+		if c >= ' ' && c != '"' && c != '\\' && c != 0x7f && !isC1 {
 			continue
 		}
-		if high {
+		if isC1 {
 			b = append(b, text[from:i-1]...)
 		} else {
 			b = append(b, text[from:i]...)

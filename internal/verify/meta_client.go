@@ -14,22 +14,23 @@ import (
 	"unkai"
 )
 
-// client asks one endpoint, by the meta protocol: its replies tell cas uniques.
-type client struct {
+// metaClient is a client of one endpoint. It uses the memcached meta protocol, whose replies
+// include CAS values.
+type metaClient struct {
 	endpoint string
 	cfg      *Config
 	conn     net.Conn
 	r        *bufio.Reader
 }
 
-func (c *client) close() {
+func (c *metaClient) close() {
 	if c.conn != nil {
-		_ = c.conn.Close() // whatever it says, a new one will be made
+		_ = c.conn.Close() // The next operation reconnects
 		c.conn = nil
 	}
 }
 
-func (c *client) dial() (net.Conn, error) {
+func (c *metaClient) dial() (net.Conn, error) {
 	dial := func() (net.Conn, error) {
 		d := &net.Dialer{Timeout: c.cfg.Timeout}
 		if c.cfg.TLS != nil {
@@ -43,9 +44,9 @@ func (c *client) dial() (net.Conn, error) {
 	return c.cfg.Login(dial)
 }
 
-// do asks for one operation. An answer that did not come leaves it in doubt, unless
-// nothing was sent or it is a read: a server closes the connection when one fails.
-func (c *client) do(op *unkai.Op) unkai.Result {
+// execute runs one operation. Without a reply, the operation is in doubt, unless the dial failed or
+// the operation is a read. A server closes the connection when a read fails.
+func (c *metaClient) execute(op *unkai.Op) unkai.Result {
 	if c.conn == nil {
 		conn, err := c.dial()
 		if err != nil {
@@ -55,11 +56,11 @@ func (c *client) do(op *unkai.Op) unkai.Result {
 	}
 	err := c.conn.SetDeadline(time.Now().Add(c.cfg.Timeout))
 	if err == nil {
-		_, err = io.WriteString(c.conn, request(op))
+		_, err = io.WriteString(c.conn, encodeRequest(op))
 	}
 	var res unkai.Result
 	if err == nil {
-		res, err = c.reply(op)
+		res, err = c.readReply(op)
 	}
 	if err != nil {
 		c.close()
@@ -71,8 +72,7 @@ func (c *client) do(op *unkai.Op) unkai.Result {
 	return res
 }
 
-// request is an operation in the meta protocol.
-func request(op *unkai.Op) string {
+func encodeRequest(op *unkai.Op) string {
 	cas := ""
 	if op.Compare {
 		cas = fmt.Sprintf(" C%d", op.CAS)
@@ -97,10 +97,9 @@ func request(op *unkai.Op) string {
 	return fmt.Sprintf("ms %s %d c M%s%s\r\n%s\r\n", op.Key, len(op.Value), mode, cas, op.Value)
 }
 
-var errReply = errors.New("unexpected reply")
+var errUnexpectedReply = errors.New("unexpected reply")
 
-// reply reads the answer to an operation.
-func (c *client) reply(op *unkai.Op) (res unkai.Result, err error) {
+func (c *metaClient) readReply(op *unkai.Op) (res unkai.Result, err error) {
 	line, err := c.r.ReadString('\n')
 	if err != nil {
 		return res, err
@@ -108,14 +107,14 @@ func (c *client) reply(op *unkai.Op) (res unkai.Result, err error) {
 	line = strings.TrimRight(line, "\r\n")
 	words := strings.Fields(line)
 	if len(words) == 0 {
-		return res, errReply
+		return res, errUnexpectedReply
 	}
 	switch words[0] {
 	case "HD":
 		res.Status = unkai.OK
-		return res, flags(&res, words[1:])
+		return res, parseFlags(&res, words[1:])
 	case "VA":
-		return c.value(op, words)
+		return c.readValue(op, words)
 	case "EN", "NF":
 		res.Status = unkai.Miss
 	case "NS":
@@ -124,7 +123,7 @@ func (c *client) reply(op *unkai.Op) (res unkai.Result, err error) {
 		res.Status = unkai.Exists
 	case "CLIENT_ERROR":
 		if !strings.Contains(line, "non-numeric") {
-			return res, fmt.Errorf("%w: %s", errReply, line)
+			return res, fmt.Errorf("%w: %s", errUnexpectedReply, line)
 		}
 		res.Status = unkai.NotNumber
 	case "SERVER_ERROR":
@@ -133,18 +132,18 @@ func (c *client) reply(op *unkai.Op) (res unkai.Result, err error) {
 			res.Status = unkai.Failed
 		}
 	default:
-		return res, fmt.Errorf("%w: %s", errReply, line)
+		return res, fmt.Errorf("%w: %s", errUnexpectedReply, line)
 	}
 	return res, nil
 }
 
-func (c *client) value(op *unkai.Op, words []string) (res unkai.Result, err error) {
+func (c *metaClient) readValue(op *unkai.Op, words []string) (res unkai.Result, err error) {
 	if len(words) < 2 {
-		return res, errReply
+		return res, errUnexpectedReply
 	}
 	n, err := strconv.Atoi(words[1])
 	if err != nil || n < 0 || n > unkai.MaxValueLen {
-		return res, fmt.Errorf("%w: a value of %s bytes", errReply, words[1])
+		return res, fmt.Errorf("%w: a value of %s bytes", errUnexpectedReply, words[1])
 	}
 	b := make([]byte, n+2)
 	if _, err := io.ReadFull(c.r, b); err != nil {
@@ -153,15 +152,15 @@ func (c *client) value(op *unkai.Op, words []string) (res unkai.Result, err erro
 	res.Status, res.Item.Value = unkai.OK, b[:n]
 	if op.Kind == unkai.Increment || op.Kind == unkai.Decrement {
 		if res.Number, err = strconv.ParseUint(strings.TrimSpace(string(b[:n])), 10, 64); err != nil {
-			return res, fmt.Errorf("%w: %w", errReply, err)
+			return res, fmt.Errorf("%w: %w", errUnexpectedReply, err)
 		}
 		res.Item.Value = nil
 	}
-	return res, flags(&res, words[2:])
+	return res, parseFlags(&res, words[2:])
 }
 
-// flags reads the flags of a meta reply that were asked for.
-func flags(res *unkai.Result, words []string) (err error) {
+// parseFlags stores the CAS value and client flags of a meta reply in res.
+func parseFlags(res *unkai.Result, words []string) (err error) {
 	for _, w := range words {
 		switch w[0] {
 		case 'c':
@@ -172,7 +171,7 @@ func flags(res *unkai.Result, words []string) (err error) {
 			res.Item.Flags = uint32(n)
 		}
 		if err != nil {
-			return fmt.Errorf("%w: flag %s", errReply, w)
+			return fmt.Errorf("%w: flag %s", errUnexpectedReply, w)
 		}
 	}
 	return nil

@@ -1,0 +1,22 @@
+// Package verify tests the consistency guarantees of a running cluster with concurrent clients.
+//
+// [Run] tests strong keys:
+//
+//  1. Groups of clients send random operations on shared keys, and record them in a history.
+//  2. The test keys are deleted.
+//  3. Package check tests whether each key behaved like a linearizable register.
+//
+// [RunEventual] tests always-writable keys:
+//
+//  1. Clients update shopping carts over HTTP and increment counters over the memcached protocol.
+//  2. The nodes are polled until they return the same values.
+//  3. Package check compares those values with the recorded writes.
+//  4. The test keys are deleted.
+//
+// A write that may have reached a server but got no response is in doubt. The checks allow it to
+// have taken effect or not.
+//
+// Each client is a goroutine with its own connections, and one more goroutine reports progress.
+// verifier.mu guards the last error and the recorded cart writes, and is never held during I/O.
+// The counters are atomic.
+package verify
