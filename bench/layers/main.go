@@ -1,8 +1,8 @@
-// Layers says which parts of Unkai the processor's time goes to, by CPU profiles of its nodes:
+// Layers breaks down CPU profiles of Unkai nodes by layer. For example,
 //
 //	go run ./layers --us 8.4 PROFILE...
 //
-// prints the µs of each layer where an operation takes 8.4 in all.
+// prints the microseconds spent in each layer, given a total of 8.4 per operation.
 package main
 
 import (
@@ -20,11 +20,11 @@ import (
 	"time"
 )
 
-// layers are looked for in this order at each function of a stack, from the innermost. So what the
-// runtime does for one counts as that one's.
+// layers are matched in this order against each frame of a stack, innermost frame first. Time in
+// the Go runtime is therefore attributed to the calling layer.
 var layers = []struct {
-	name  string
-	holds *regexp.Regexp
+	name    string
+	pattern *regexp.Regexp
 }{
 	{"syncs and the log", regexp.MustCompile(`pebble/v2/record\.\(\*LogWriter\)`)},
 	{"flushes, compactions", regexp.MustCompile(`pebble/v2\.\(\*DB\)\.(runCompaction|compact1|flush1)|internal/compact\.`)},
@@ -36,92 +36,93 @@ var layers = []struct {
 	{"operation", regexp.MustCompile(`^unkai`)},
 }
 
-const rest = "Go's runtime"
+const runtimeLayer = "Go's runtime"
 
-// layer is where the time of a stack belongs, whose innermost function is first.
-func layer(stack []string) string {
-	for _, l := range layers[:2] { // what runs beside operations is one thing
-		if slices.ContainsFunc(stack, l.holds.MatchString) {
+// classifyStack returns the layer of a stack that lists its innermost frame first.
+func classifyStack(stack []string) string {
+	for _, l := range layers[:2] { // Background work matches anywhere in the stack
+		if slices.ContainsFunc(stack, l.pattern.MatchString) {
 			return l.name
 		}
 	}
 	for _, f := range stack {
 		if strings.HasPrefix(f, "unkai/internal/socket.") {
-			continue // whose connection it is shows further out
+			continue // An outer frame identifies the kind of connection
 		}
 		for _, l := range layers[2:] {
-			if l.holds.MatchString(f) {
+			if l.pattern.MatchString(f) {
 				return l.name
 			}
 		}
 	}
-	return rest
+	return runtimeLayer
 }
 
-// read adds up what `go tool pprof -traces` prints.
-func read(r io.Reader, spent map[string]time.Duration) error {
+// sumTraces parses the output of `go tool pprof -traces` and adds each stack's time to its layer in
+// spent.
+func sumTraces(r io.Reader, spent map[string]time.Duration) error {
 	var stack []string
-	var took time.Duration
-	add := func() {
+	var stackTime time.Duration
+	flushStack := func() {
 		if len(stack) > 0 {
-			spent[layer(stack)] += took
+			spent[classifyStack(stack)] += stackTime
 		}
 		stack = stack[:0]
 	}
 	lines := bufio.NewScanner(r)
-	begun := false
+	pastHeader := false
 	for lines.Scan() {
 		line := lines.Text()
 		if strings.HasPrefix(line, "-----") {
-			add()
-			begun = true
+			flushStack()
+			pastHeader = true
 			continue
 		}
 		words := strings.Fields(line)
-		if !begun || len(words) == 0 || len(stack) == 0 && strings.HasSuffix(words[0], ":") {
+		if !pastHeader || len(words) == 0 || len(stack) == 0 && strings.HasSuffix(words[0], ":") {
 			continue // a label
 		}
 		if len(stack) == 0 {
 			var err error
-			if took, err = time.ParseDuration(words[0]); err != nil {
+			if stackTime, err = time.ParseDuration(words[0]); err != nil {
 				return fmt.Errorf("a stack without a time: %w", err)
 			}
 			words = words[1:]
 		}
 		stack = append(stack, strings.Join(words, " "))
 	}
-	add()
+	flushStack()
 	return lines.Err()
 }
 
 func run(args []string, out io.Writer) error {
 	f := flag.NewFlagSet("layers", flag.ContinueOnError)
-	us := f.Float64("us", 100, "µs of the processor that an operation takes in all; 100 prints percent")
+	us := f.Float64("us", 100, "total CPU time per operation in µs; 100 prints percentages")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
 	if f.NArg() == 0 {
-		return errors.New("want CPU profiles: `unkai bench compare --profile DIR` makes them, and /debug/pprof/profile of each node gives one")
+		return errors.New("expected CPU profiles: create them with `unkai bench compare --profile DIR`, or fetch /debug/pprof/profile from a node")
 	}
 	spent := map[string]time.Duration{}
 	for _, path := range f.Args() {
 		traces, err := exec.Command("go", "tool", "pprof", "-traces", path).Output()
 		if err == nil {
-			err = read(strings.NewReader(string(traces)), spent)
+			err = sumTraces(strings.NewReader(string(traces)), spent)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 	}
-	var all time.Duration
+	var total time.Duration
 	names := make([]string, 0, len(spent))
 	for name, d := range spent {
-		all += d
+		total += d
 		names = append(names, name)
 	}
 	slices.SortFunc(names, func(a, b string) int { return cmp.Or(cmp.Compare(spent[b], spent[a]), cmp.Compare(a, b)) })
 	for _, name := range names {
-		if _, err := fmt.Fprintf(out, "%-21s %6.2f\n", name, *us*float64(spent[name])/float64(all)); err != nil {
+		if _, err := fmt.Fprintf(out, "%-21s %6.2f\n", name, *us*float64(spent[name])/float64(total)); err != nil {
 			return err
 		}
 	}

@@ -29,12 +29,12 @@ func TestLayers(t *testing.T) {
 -----------+-------------------------------------------------------
 `
 	got := map[string]time.Duration{}
-	if err := read(strings.NewReader(traces), got); err != nil {
+	if err := sumTraces(strings.NewReader(traces), got); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]time.Duration{
 		"store": 20 * time.Millisecond, "clients' connections": 10 * time.Millisecond,
-		"flushes, compactions": 1500 * time.Millisecond, rest: 30 * time.Millisecond,
+		"flushes, compactions": 1500 * time.Millisecond, runtimeLayer: 30 * time.Millisecond,
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)

@@ -11,53 +11,53 @@ import (
 	"go.uber.org/zap"
 )
 
-func etcd() contestant {
+func etcdSpec() systemSpec {
 	const pkg = "go.etcd.io/etcd/server/v3"
-	return contestant{
-		name:   "etcd",
-		writes: "synced on 2 of 3 nodes",
-		reads:  "linearizable, from any node",
-		get:    "go build -o etcd " + pkg + ", in the directory bench",
+	return systemSpec{
+		name:        "etcd",
+		writes:      "synced on 2 of 3 nodes",
+		reads:       "linearizable, from any node",
+		installHint: "go build -o etcd " + pkg + ", in the directory bench",
 		find: func(ctx context.Context, bin string, _ settings) (string, error) {
-			return build(ctx, "", pkg, filepath.Join(bin, "etcd"))
+			return buildProgram(ctx, "", pkg, filepath.Join(bin, "etcd"))
 		},
 		start: func(ctx context.Context, program, dir string, s settings) (cluster, error) {
-			return startEtcd(ctx, program, dir, s.own)
+			return startEtcd(ctx, program, dir, s.ownConns)
 		},
 	}
 }
 
 type etcdCluster struct {
-	pack
-	listen []string
-	own    bool
-	shared [nodes]*clientv3.Client
+	processGroup
+	listen   []string
+	ownConns bool
+	shared   [numNodes]*clientv3.Client
 }
 
-func startEtcd(ctx context.Context, program, dir string, own bool) (cluster, error) {
-	e := &etcdCluster{pack: pack{dir: dir}, own: own}
-	addrs, err := addresses(ctx, 2*nodes)
+func startEtcd(ctx context.Context, program, dir string, ownConns bool) (cluster, error) {
+	e := &etcdCluster{processGroup: processGroup{dir: dir}, ownConns: ownConns}
+	addrs, err := freeAddrs(ctx, 2*numNodes)
 	if err != nil {
 		return nil, err
 	}
-	e.listen = addrs[:nodes]
-	var all []string
-	for i, peer := range addrs[nodes:] {
-		all = append(all, fmt.Sprintf("n%d=http://%s", i+1, peer))
+	e.listen = addrs[:numNodes]
+	var initialCluster []string
+	for i, peer := range addrs[numNodes:] {
+		initialCluster = append(initialCluster, fmt.Sprintf("n%d=http://%s", i+1, peer))
 	}
-	for i := range nodes {
-		self, peer := "http://"+e.listen[i], "http://"+addrs[nodes+i]
-		if err := e.start(program,
+	for i := range numNodes {
+		self, peer := "http://"+e.listen[i], "http://"+addrs[numNodes+i]
+		if err := e.startProcess(program,
 			"--name", fmt.Sprintf("n%d", i+1), "--data-dir", filepath.Join(dir, fmt.Sprint(i+1)),
 			"--listen-client-urls", self, "--advertise-client-urls", self,
 			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-			"--initial-cluster", strings.Join(all, ","), "--log-level", "error",
+			"--initial-cluster", strings.Join(initialCluster, ","), "--log-level", "error",
 		); err != nil {
 			return e, err
 		}
 	}
-	return e, until(ctx, "there is a leader", &e.pack, func(ctx context.Context) error {
-		n, err := e.dearest(ctx)
+	return e, waitUntil(ctx, "there is a leader", &e.processGroup, func(ctx context.Context) error {
+		n, err := e.findLeader(ctx)
 		if err == nil && n < 0 {
 			return errors.New("no leader yet")
 		}
@@ -65,12 +65,12 @@ func startEtcd(ctx context.Context, program, dir string, own bool) (cluster, err
 	})
 }
 
-func (e *etcdCluster) members() *pack { return &e.pack }
+func (e *etcdCluster) processes() *processGroup { return &e.processGroup }
 
-// dearest is the leader. All three have to agree.
-func (e *etcdCluster) dearest(ctx context.Context) (int, error) {
+// findLeader returns -1 unless all three nodes agree on the leader.
+func (e *etcdCluster) findLeader(ctx context.Context) (int, error) {
 	leader, found := uint64(0), -1
-	for node := range nodes {
+	for node := range numNodes {
 		c, err := e.dial(ctx, node)
 		if err != nil {
 			return -1, err
@@ -93,14 +93,14 @@ func (e *etcdCluster) dearest(ctx context.Context) (int, error) {
 
 func (e *etcdCluster) dial(ctx context.Context, node int) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{
-		Context: ctx, Endpoints: []string{e.listen[node]}, DialTimeout: patience, Logger: zap.NewNop(),
+		Context: ctx, Endpoints: []string{e.listen[node]}, DialTimeout: opTimeout, Logger: zap.NewNop(),
 	})
 }
 
-// connect gives all clients of a node one connection, which they share as its
-// makers recommend, unless each shall have its own.
+// connect shares one connection among the clients of a node, as etcd recommends, unless ownConns is
+// set.
 func (e *etcdCluster) connect(ctx context.Context, node int) (client, error) {
-	if !e.own && e.shared[node] != nil {
+	if !e.ownConns && e.shared[node] != nil {
 		return etcdClient{ctx, e.shared[node]}, nil
 	}
 	c, err := e.dial(ctx, node)
@@ -108,7 +108,7 @@ func (e *etcdCluster) connect(ctx context.Context, node int) (client, error) {
 		return nil, err
 	}
 	e.shared[node] = c
-	e.last = append(e.last, func() { _ = c.Close() })
+	e.cleanups = append(e.cleanups, func() { _ = c.Close() })
 	return etcdClient{ctx, c}, nil
 }
 
@@ -117,7 +117,7 @@ type etcdClient struct {
 	c   *clientv3.Client
 }
 
-func (e etcdClient) fetch(ctx context.Context, key string) (revision int64, err error) {
+func (e etcdClient) getRevision(ctx context.Context, key string) (revision int64, err error) {
 	r, err := e.c.Get(ctx, key)
 	if err != nil {
 		return 0, err
@@ -129,23 +129,23 @@ func (e etcdClient) fetch(ctx context.Context, key string) (revision int64, err 
 }
 
 func (e etcdClient) get(key string) error {
-	ctx, cancel := context.WithTimeout(e.ctx, patience)
+	ctx, cancel := context.WithTimeout(e.ctx, opTimeout)
 	defer cancel()
-	_, err := e.fetch(ctx, key)
+	_, err := e.getRevision(ctx, key)
 	return err
 }
 
 func (e etcdClient) put(key string, value []byte) error {
-	ctx, cancel := context.WithTimeout(e.ctx, patience)
+	ctx, cancel := context.WithTimeout(e.ctx, opTimeout)
 	defer cancel()
 	_, err := e.c.Put(ctx, key, string(value))
 	return err
 }
 
-func (e etcdClient) swap(key string, value []byte) (bool, error) {
-	ctx, cancel := context.WithTimeout(e.ctx, patience)
+func (e etcdClient) compareAndSwap(key string, value []byte) (bool, error) {
+	ctx, cancel := context.WithTimeout(e.ctx, opTimeout)
 	defer cancel()
-	revision, err := e.fetch(ctx, key)
+	revision, err := e.getRevision(ctx, key)
 	if err != nil {
 		return false, err
 	}
@@ -158,5 +158,5 @@ func (e etcdClient) swap(key string, value []byte) (bool, error) {
 	return r.Succeeded, nil
 }
 
-// close leaves the connection to the others.
+// close does nothing, because the connection is closed when the cluster stops.
 func (etcdClient) close() {}

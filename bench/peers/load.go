@@ -15,82 +15,83 @@ import (
 // valueLen is the length of all values.
 const valueLen = 100
 
-// plan says what is measured.
-type plan struct {
-	duration, after   time.Duration
-	connections, keys int
+type workload struct {
+	duration, afterKill time.Duration
+	connections, keys   int
 }
 
-// measured is what one system did in one round.
-type measured struct {
+// roundResult holds the results of one system in one round.
+type roundResult struct {
 	System string
 	Round  int
-	Reads  load
-	Writes load
-	Cas    load  // all on one key
-	Apart  load  // each client on a key of its own
-	Kill   *kill `json:",omitempty"`
+	Reads  loadResult
+	Writes loadResult
+	Cas    loadResult      // All clients on one key
+	Apart  loadResult      // Compare-and-swap with one key per client
+	Kill   *failoverResult `json:",omitempty"`
 }
 
-// load is what a closed loop of clients has seen. Times are in microseconds.
-type load struct {
+// loadResult is the result of one closed-loop phase. Times are in microseconds.
+type loadResult struct {
 	PerSecond           float64
 	Won                 int
 	P50, P99            float64
-	ServerCPU, Generate float64 // per operation
-	Lost                int     `json:",omitempty"` // cas that another client won
+	ServerCPU, Generate float64 // CPU time per operation of the servers and the load generator
+	Lost                int     `json:",omitempty"` // Compare-and-swap conflicts
 	Failed              int     `json:",omitempty"`
-	Error               string  `json:",omitempty"` // the first
+	Error               string  `json:",omitempty"` // The first error
 }
 
-// measure starts a system, measures it, and stops it.
-func (s settings) measure(ctx context.Context, c contestant, dir string, round int) (m measured, err error) {
+// measureSystem starts a system, runs all phases and stops it.
+func (s settings) measureSystem(ctx context.Context, c systemSpec, dir string, round int) (m roundResult, err error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
-		return m, fmt.Errorf("make a data directory: %w", err)
+		return m, fmt.Errorf("create a data directory: %w", err)
 	}
 	m.System = c.name
 	cl, err := c.start(ctx, c.program, dir, s)
 	if cl != nil {
-		defer func() { err = errors.Join(err, cl.members().stop()) }()
+		defer func() { err = errors.Join(err, cl.processes().stop()) }()
 	}
 	if err != nil {
 		return m, err
 	}
-	p := s.plan
-	clients, err := p.clients(ctx, cl, p.connections, func(int) bool { return true })
+	p := s.workload
+	clients, err := p.connectClients(ctx, cl, p.connections, func(int) bool { return true })
 	if err != nil {
 		return m, err
 	}
 	defer closeAll(clients)
-	if err := p.fill(clients); err != nil {
+	if err := p.preloadKeys(clients); err != nil {
 		return m, err
 	}
 	for _, phase := range []struct {
-		into *load
-		do   work
+		result *loadResult
+		op     opFunc
 	}{
-		{&m.Reads, func(c client, _ int, r *rand.Rand, _ []byte) (bool, error) { return true, c.get(p.key(r)) }},
-		{&m.Writes, func(c client, _ int, r *rand.Rand, v []byte) (bool, error) { return true, c.put(p.key(r), v) }},
-		{&m.Cas, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) { return c.swap(key(0), v) }},
-		{&m.Apart, func(c client, w int, _ *rand.Rand, v []byte) (bool, error) { return c.swap(key(w%p.keys), v) }},
+		{&m.Reads, func(c client, _ int, r *rand.Rand, _ []byte) (bool, error) { return true, c.get(p.randomKey(r)) }},
+		{&m.Writes, func(c client, _ int, r *rand.Rand, v []byte) (bool, error) { return true, c.put(p.randomKey(r), v) }},
+		{&m.Cas, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) { return c.compareAndSwap(keyName(0), v) }},
+		{&m.Apart, func(c client, clientID int, _ *rand.Rand, v []byte) (bool, error) {
+			return c.compareAndSwap(keyName(clientID%p.keys), v)
+		}},
 	} {
-		// Connections, caches and the scheduler find their places first.
-		if _, err := p.load(ctx, clients, cl.members(), phase.do, p.duration/5); err != nil {
+		// Warm up connections, caches and the scheduler.
+		if _, err := p.runPhase(ctx, clients, cl.processes(), phase.op, p.duration/5); err != nil {
 			return m, err
 		}
-		if *phase.into, err = p.load(ctx, clients, cl.members(), phase.do, p.duration); err != nil {
+		if *phase.result, err = p.runPhase(ctx, clients, cl.processes(), phase.op, p.duration); err != nil {
 			return m, err
 		}
 	}
-	if p.after > 0 {
-		m.Kill, err = p.kill(ctx, cl, round)
+	if p.afterKill > 0 {
+		m.Kill, err = p.measureFailover(ctx, cl, round)
 	}
 	return m, err
 }
 
-// clients are n, on the nodes that are allowed, in turn.
-func (p plan) clients(ctx context.Context, cl cluster, n int, allowed func(node int) bool) (out []client, err error) {
-	for node := 0; len(out) < n; node = (node + 1) % nodes {
+// connectClients connects n clients round-robin to the allowed nodes.
+func (p workload) connectClients(ctx context.Context, cl cluster, n int, allowed func(node int) bool) (out []client, err error) {
+	for node := 0; len(out) < n; node = (node + 1) % numNodes {
 		if !allowed(node) {
 			continue
 		}
@@ -110,33 +111,33 @@ func closeAll(clients []client) {
 	}
 }
 
-func key(i int) string { return fmt.Sprintf("key-%06d", i) }
+func keyName(i int) string { return fmt.Sprintf("key-%06d", i) }
 
-func (p plan) key(r *rand.Rand) string { return key(r.IntN(p.keys)) }
+func (p workload) randomKey(r *rand.Rand) string { return keyName(r.IntN(p.keys)) }
 
-// value is different each time, so that nobody compresses it away.
-func value(r *rand.Rand, into []byte) {
+// randomizeValue fills buf with random characters, to limit the benefit of compression.
+func randomizeValue(r *rand.Rand, buf []byte) {
 	const letters = "abcdefghijklmnopqrstuvwxyz012345"
-	for i := range into {
-		into[i] = letters[r.Uint32()%32]
+	for i := range buf {
+		buf[i] = letters[r.Uint32()%32]
 	}
 }
 
-// fill writes every key once.
-func (p plan) fill(clients []client) error {
+// preloadKeys writes every key once.
+func (p workload) preloadKeys(clients []client) error {
 	var next atomic.Int64
 	errs := make([]error, len(clients))
 	var wg sync.WaitGroup
-	for w, c := range clients {
+	for clientID, c := range clients {
 		wg.Go(func() {
-			r, v := rand.New(rand.NewPCG(uint64(w), 1)), make([]byte, valueLen)
-			for errs[w] == nil {
+			r, v := rand.New(rand.NewPCG(uint64(clientID), 1)), make([]byte, valueLen)
+			for errs[clientID] == nil {
 				i := int(next.Add(1)) - 1
 				if i >= p.keys {
 					return
 				}
-				value(r, v)
-				errs[w] = c.put(key(i), v)
+				randomizeValue(r, v)
+				errs[clientID] = c.put(keyName(i), v)
 			}
 		})
 	}
@@ -147,71 +148,70 @@ func (p plan) fill(clients []client) error {
 	return nil
 }
 
-// work is one operation of client w; it counts only when it has won.
-type work func(c client, w int, r *rand.Rand, v []byte) (won bool, err error)
+// opFunc runs one operation for a client. Only operations that return won count toward throughput.
+type opFunc func(c client, clientID int, r *rand.Rand, v []byte) (won bool, err error)
 
-// tally is what one client has seen.
-type tally struct {
-	took         []time.Duration
+type clientStats struct {
+	latencies    []time.Duration
 	lost, failed int
 	err          error
 }
 
-// load runs all clients in closed loops.
-func (p plan) load(ctx context.Context, clients []client, servers *pack, do work, d time.Duration) (out load, err error) {
-	tallies := make([]tally, len(clients))
-	before, err := servers.cpu()
+// runPhase runs all clients in closed loops for d.
+func (p workload) runPhase(ctx context.Context, clients []client, servers *processGroup, op opFunc, d time.Duration) (out loadResult, err error) {
+	stats := make([]clientStats, len(clients))
+	before, err := servers.cpuTime()
 	if err != nil {
-		return out, fmt.Errorf("%w\n%s", err, servers.tails())
+		return out, fmt.Errorf("%w\n%s", err, servers.logTails())
 	}
-	own, err := ownCPU()
+	selfBefore, err := selfCPUTime()
 	if err != nil {
 		return out, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	began := time.Now()
+	start := time.Now()
 	var wg sync.WaitGroup
-	for w, c := range clients {
-		wg.Go(func() { tallies[w].loop(ctx, c, w, do) })
+	for clientID, c := range clients {
+		wg.Go(func() { stats[clientID].runClosedLoop(ctx, c, clientID, op) })
 	}
 	wg.Wait()
-	elapsed := time.Since(began)
-	after, err := servers.cpu()
+	elapsed := time.Since(start)
+	after, err := servers.cpuTime()
 	if err != nil {
-		return out, fmt.Errorf("%w\n%s", err, servers.tails())
+		return out, fmt.Errorf("%w\n%s", err, servers.logTails())
 	}
-	ownAfter, err := ownCPU()
+	selfAfter, err := selfCPUTime()
 	if err != nil {
 		return out, err
 	}
 	if err := context.Cause(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		return out, fmt.Errorf("stopped: %w", err)
 	}
-	var took []time.Duration
-	for _, t := range tallies {
-		took = append(took, t.took...)
+	var latencies []time.Duration
+	for _, t := range stats {
+		latencies = append(latencies, t.latencies...)
 		out.Lost += t.lost
 		out.Failed += t.failed
 		if t.err != nil && out.Error == "" {
 			out.Error = t.err.Error()
 		}
 	}
-	slices.Sort(took)
-	n := float64(max(len(took), 1))
-	out.Won = len(took)
-	out.PerSecond = float64(len(took)) / elapsed.Seconds()
-	out.P50, out.P99 = micros(quantile(took, 0.5)), micros(quantile(took, 0.99))
-	out.ServerCPU, out.Generate = micros(after-before)/n, micros(ownAfter-own)/n
+	slices.Sort(latencies)
+	n := float64(max(len(latencies), 1))
+	out.Won = len(latencies)
+	out.PerSecond = float64(len(latencies)) / elapsed.Seconds()
+	out.P50, out.P99 = toMicros(quantile(latencies, 0.5)), toMicros(quantile(latencies, 0.99))
+	out.ServerCPU, out.Generate = toMicros(after-before)/n, toMicros(selfAfter-selfBefore)/n
 	return out, nil
 }
 
-func (t *tally) loop(ctx context.Context, c client, w int, do work) {
-	r, v := rand.New(rand.NewPCG(uint64(w), rand.Uint64())), make([]byte, valueLen)
+func (t *clientStats) runClosedLoop(ctx context.Context, c client, clientID int, op opFunc) {
+	r, v := rand.New(rand.NewPCG(uint64(clientID), rand.Uint64())), make([]byte, valueLen)
 	for ctx.Err() == nil {
-		value(r, v)
-		began := time.Now()
-		won, err := do(c, w, r, v)
+		randomizeValue(r, v)
+		start := time.Now()
+		won, err := op(c, clientID, r, v)
 		switch {
 		case err != nil:
 			t.failed++
@@ -219,14 +219,13 @@ func (t *tally) loop(ctx context.Context, c client, w int, do work) {
 				t.err = err
 			}
 		case won:
-			t.took = append(t.took, time.Since(began))
+			t.latencies = append(t.latencies, time.Since(start))
 		default:
 			t.lost++
 		}
 	}
 }
 
-// quantile of what is sorted.
 func quantile(sorted []time.Duration, q float64) time.Duration {
 	if len(sorted) == 0 {
 		return 0
@@ -234,4 +233,4 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 	return sorted[min(int(float64(len(sorted))*q), len(sorted)-1)]
 }
 
-func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
+func toMicros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

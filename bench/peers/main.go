@@ -1,6 +1,6 @@
-// Peers compares a cluster of three Unkai nodes with what people would take
-// instead: etcd, a NATS JetStream bucket, Redis. Each is started in turn on
-// this machine, loaded, robbed of a node and stopped, again and again. Linux only.
+// Peers compares a three-node Unkai cluster with etcd, a NATS JetStream key-value bucket and Redis.
+// In each round, it starts each system on this machine, measures it under load, kills one node and
+// stops it. It runs only on Linux.
 package main
 
 import (
@@ -31,74 +31,74 @@ func main() {
 	}
 }
 
-// settings are the flags.
+// settings holds the command-line flags.
 type settings struct {
-	plan
-	rounds           int
-	only, unkai, dir string
-	json, keep, own  bool
+	workload
+	rounds               int
+	only, unkai, dir     string
+	json, keep, ownConns bool
 }
 
-func parse(args []string) (s settings, err error) {
+func parseFlags(args []string) (s settings, err error) {
 	f := flag.NewFlagSet("peers", flag.ContinueOnError)
-	f.IntVar(&s.rounds, "rounds", 3, "how often each system has its turn")
+	f.IntVar(&s.rounds, "rounds", 3, "number of times to measure each system")
 	f.DurationVar(&s.duration, "duration", 3*time.Second, "length of each measurement")
-	f.DurationVar(&s.after, "after-kill", 12*time.Second, "how long to look on after a node was killed; 0: kill none")
-	f.IntVar(&s.connections, "connections", 64, "clients at once, spread over all nodes")
+	f.DurationVar(&s.afterKill, "after-kill", 12*time.Second, "how long to measure after killing a node; 0 skips the kill")
+	f.IntVar(&s.connections, "connections", 64, "number of concurrent clients, spread over all nodes")
 	f.IntVar(&s.keys, "keys", 5000, "keys that reads and writes choose from")
-	f.StringVar(&s.only, "only", "", "systems to compare, with commas between: "+strings.Join(names(), ","))
-	f.StringVar(&s.unkai, "unkai", "", "the unkai program; without it one is built from the parent directory")
-	f.StringVar(&s.dir, "dir", os.TempDir(), "where data directories are made; must be on a disk")
-	f.BoolVar(&s.own, "own-connections", false, "one connection for each client of etcd and NATS too, which is slower")
+	f.StringVar(&s.only, "only", "", "comma-separated systems to compare: "+strings.Join(systemNames(), ","))
+	f.StringVar(&s.unkai, "unkai", "", "path of the unkai binary; by default it is built from the parent directory")
+	f.StringVar(&s.dir, "dir", os.TempDir(), "parent of the data directories; must be on a disk")
+	f.BoolVar(&s.ownConns, "own-connections", false, "give each etcd and NATS client its own connection, which is slower")
 	f.BoolVar(&s.json, "json", false, "print everything that was measured as JSON")
 	f.BoolVar(&s.keep, "keep", false, "keep data and logs")
 	if err := f.Parse(args); err != nil {
 		return s, err
 	}
-	if f.NArg() > 0 || s.rounds < 1 || s.duration <= 0 || s.connections < nodes || s.keys < 1 {
-		return s, errors.New("want no arguments, and at least one round, some duration, 3 connections and one key")
+	if f.NArg() > 0 || s.rounds < 1 || s.duration <= 0 || s.connections < numNodes || s.keys < 1 {
+		return s, errors.New("expected no arguments, a positive duration, and at least 1 round, 3 connections and 1 key")
 	}
-	for _, name := range split(s.only) {
-		if !slices.Contains(names(), name) {
-			return s, fmt.Errorf("--only: there is no %q; there are %s", name, strings.Join(names(), ", "))
+	for _, name := range splitCommas(s.only) {
+		if !slices.Contains(systemNames(), name) {
+			return s, fmt.Errorf("--only: unknown system %q: choose from %s", name, strings.Join(systemNames(), ", "))
 		}
 	}
 	return s, nil
 }
 
-func split(s string) []string {
+func splitCommas(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' })
 }
 
 func run(ctx context.Context, args []string) (err error) {
-	s, err := parse(args)
+	s, err := parseFlags(args)
 	if err != nil {
 		return err
 	}
 	dir, err := os.MkdirTemp(s.dir, "peers-")
 	if err != nil {
-		return fmt.Errorf("make a data directory: %w", err)
+		return fmt.Errorf("create a data directory: %w", err)
 	}
 	defer func() {
 		if !s.keep {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	disk, err := diskUnder(dir)
+	disk, err := describeDisk(dir)
 	if err != nil {
 		return err
 	}
 	rep := report{Command: "go run ./peers " + strings.Join(args, " "), Disk: disk, LoadBefore: loadAverage()}
-	able, err := equip(ctx, s, filepath.Join(dir, "bin"), &rep)
+	available, err := prepareSystems(ctx, s, filepath.Join(dir, "bin"), &rep)
 	if err != nil {
 		return err
 	}
 	for round := range s.rounds {
-		for turn := range able {
-			// Another one is first each time.
-			c := able[(round+turn)%len(able)]
+		for turn := range available {
+			// Rotate the order in each round.
+			c := available[(round+turn)%len(available)]
 			fmt.Fprintf(os.Stderr, "round %d of %d: %s\n", round+1, s.rounds, c.name)
-			m, err := s.measure(ctx, c, filepath.Join(dir, fmt.Sprintf("%d-%s", round+1, c.name)), round)
+			m, err := s.measureSystem(ctx, c, filepath.Join(dir, fmt.Sprintf("%d-%s", round+1, c.name)), round)
 			if err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
 			}
@@ -107,37 +107,37 @@ func run(ctx context.Context, args []string) (err error) {
 		}
 	}
 	rep.LoadAfter = loadAverage()
-	rep.compare()
+	rep.computeRatios()
 	if s.json {
 		out := json.NewEncoder(os.Stdout)
 		out.SetIndent("", "  ")
 		return out.Encode(rep)
 	}
-	return rep.print(os.Stdout)
+	return rep.printTables(os.Stdout)
 }
 
-// equip finds or builds the programs. What cannot be had is said, and is an
-// error if it was asked for by name.
-func equip(ctx context.Context, s settings, bin string, rep *report) (able []contestant, err error) {
+// prepareSystems finds or builds each system's program. A missing system is added to the report, or
+// is an error if --only lists it.
+func prepareSystems(ctx context.Context, s settings, bin string, rep *report) (available []systemSpec, err error) {
 	if err := os.Mkdir(bin, 0o755); err != nil {
-		return nil, fmt.Errorf("make a directory for programs: %w", err)
+		return nil, fmt.Errorf("create a directory for programs: %w", err)
 	}
-	wanted := split(s.only)
-	for _, c := range contestants() {
-		if len(wanted) > 0 && !slices.Contains(wanted, c.name) || len(wanted) == 0 && c.extra {
+	wanted := splitCommas(s.only)
+	for _, c := range allSystems() {
+		if len(wanted) > 0 && !slices.Contains(wanted, c.name) || len(wanted) == 0 && c.optional {
 			continue
 		}
 		c.program, err = c.find(ctx, bin, s)
 		switch {
 		case err == nil:
-			able = append(able, c)
-			rep.Systems = append(rep.Systems, system{Name: c.name, Version: version(ctx, c.program), Writes: c.writes, Reads: c.reads})
+			available = append(available, c)
+			rep.Systems = append(rep.Systems, systemInfo{Name: c.name, Version: programVersion(ctx, c.program), Writes: c.writes, Reads: c.reads})
 		case len(wanted) > 0:
-			return nil, fmt.Errorf("%s is missing: %w\nget it: %s", c.name, err, c.get)
+			return nil, fmt.Errorf("%s is missing: %w\nget it: %s", c.name, err, c.installHint)
 		default:
-			rep.Missing = append(rep.Missing, missing{Name: c.name, Why: err.Error(), Get: c.get})
-			fmt.Fprintf(os.Stderr, "%s is MISSING: %v; get it: %s\n", c.name, err, c.get)
+			rep.Missing = append(rep.Missing, missingSystem{Name: c.name, Why: err.Error(), Get: c.installHint})
+			fmt.Fprintf(os.Stderr, "%s is MISSING: %v; get it: %s\n", c.name, err, c.installHint)
 		}
 	}
-	return able, nil
+	return available, nil
 }

@@ -14,67 +14,67 @@ import (
 
 const natsBucket = "peers"
 
-// nats is a key-value bucket with three replicas: with a sync for each write,
-// or lazy as it comes, with one every two minutes.
-func nats(name string) contestant {
+// natsSpec describes a key-value bucket with three replicas. "nats" fsyncs every write, and
+// "nats-lazy" keeps the default of one fsync every two minutes.
+func natsSpec(name string) systemSpec {
 	const pkg = "github.com/nats-io/nats-server/v2"
-	sync, writes, lazy := "always", "synced on 2 of 3 nodes (sync_interval: always)", name == "nats-lazy"
+	syncInterval, writes, lazy := "always", "synced on 2 of 3 nodes (sync_interval: always)", name == "nats-lazy"
 	if lazy {
-		sync, writes = "2m", "in memory on 2 of 3 nodes, synced every 2 minutes (its default)"
+		syncInterval, writes = "2m", "in memory on 2 of 3 nodes, synced every 2 minutes (its default)"
 	}
-	return contestant{
-		name:   name,
-		extra:  lazy,
-		writes: writes,
-		reads:  "from any replica, may be stale",
-		get:    "go build -o nats-server " + pkg + ", in the directory bench",
+	return systemSpec{
+		name:        name,
+		optional:    lazy,
+		writes:      writes,
+		reads:       "from any replica, may be stale",
+		installHint: "go build -o nats-server " + pkg + ", in the directory bench",
 		find: func(ctx context.Context, bin string, _ settings) (string, error) {
-			return build(ctx, "", pkg, filepath.Join(bin, "nats-server"))
+			return buildProgram(ctx, "", pkg, filepath.Join(bin, "nats-server"))
 		},
 		start: func(ctx context.Context, program, dir string, s settings) (cluster, error) {
-			return startNats(ctx, program, dir, sync, s.own)
+			return startNats(ctx, program, dir, syncInterval, s.ownConns)
 		},
 	}
 }
 
 type natsCluster struct {
-	pack
-	listen []string
-	own    bool
-	shared [nodes]jetstream.KeyValue
+	processGroup
+	listen   []string
+	ownConns bool
+	shared   [numNodes]jetstream.KeyValue
 }
 
-func startNats(ctx context.Context, program, dir, sync string, own bool) (cluster, error) {
-	n := &natsCluster{pack: pack{dir: dir}, own: own}
-	addrs, err := addresses(ctx, 2*nodes)
+func startNats(ctx context.Context, program, dir, syncInterval string, ownConns bool) (cluster, error) {
+	n := &natsCluster{processGroup: processGroup{dir: dir}, ownConns: ownConns}
+	addrs, err := freeAddrs(ctx, 2*numNodes)
 	if err != nil {
 		return nil, err
 	}
-	n.listen = addrs[:nodes]
-	routes := "nats-route://" + strings.Join(addrs[nodes:], ", nats-route://")
-	for i := range nodes {
+	n.listen = addrs[:numNodes]
+	routes := "nats-route://" + strings.Join(addrs[numNodes:], ", nats-route://")
+	for i := range numNodes {
 		file := filepath.Join(dir, fmt.Sprintf("%d.conf", i+1))
 		config := fmt.Sprintf(`
 server_name: n%d
 listen: "%s"
 jetstream { store_dir: "%s", sync_interval: %s }
 cluster { name: peers, listen: "%s", routes: [ %s ] }
-`, i+1, n.listen[i], filepath.Join(dir, fmt.Sprint(i+1)), sync, addrs[nodes+i], routes)
+`, i+1, n.listen[i], filepath.Join(dir, fmt.Sprint(i+1)), syncInterval, addrs[numNodes+i], routes)
 		if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 			return n, fmt.Errorf("write the configuration: %w", err)
 		}
-		if err := n.start(program, "-c", file); err != nil {
+		if err := n.startProcess(program, "-c", file); err != nil {
 			return n, err
 		}
 	}
-	return n, until(ctx, "there is a bucket on three nodes", &n.pack, func(ctx context.Context) error {
+	return n, waitUntil(ctx, "there is a bucket on three nodes", &n.processGroup, func(ctx context.Context) error {
 		conn, js, err := n.dial(0)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		_, err = js.CreateKeyValue(ctx, jetstream.KeyValueConfig{
-			Bucket: natsBucket, Replicas: nodes, Storage: jetstream.FileStorage, History: 1,
+			Bucket: natsBucket, Replicas: numNodes, Storage: jetstream.FileStorage, History: 1,
 		})
 		if err != nil && !errors.Is(err, jetstream.ErrBucketExists) {
 			return err
@@ -83,8 +83,8 @@ cluster { name: peers, listen: "%s", routes: [ %s ] }
 		if err != nil {
 			return err
 		}
-		if info.Cluster == nil || info.Cluster.Leader == "" || len(info.Cluster.Replicas) != nodes-1 {
-			return errors.New("not all replicas are there yet")
+		if info.Cluster == nil || info.Cluster.Leader == "" || len(info.Cluster.Replicas) != numNodes-1 {
+			return errors.New("some replicas are still missing")
 		}
 		for _, r := range info.Cluster.Replicas {
 			if r.Offline || !r.Current {
@@ -103,10 +103,10 @@ func streamInfo(ctx context.Context, js jetstream.JetStream) (*jetstream.StreamI
 	return s.Info(ctx)
 }
 
-func (n *natsCluster) members() *pack { return &n.pack }
+func (n *natsCluster) processes() *processGroup { return &n.processGroup }
 
-// dearest is the leader of the bucket's stream.
-func (n *natsCluster) dearest(ctx context.Context) (int, error) {
+// findLeader returns the leader of the bucket's stream.
+func (n *natsCluster) findLeader(ctx context.Context) (int, error) {
 	conn, js, err := n.dial(0)
 	if err != nil {
 		return -1, err
@@ -116,7 +116,7 @@ func (n *natsCluster) dearest(ctx context.Context) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	for i := range nodes {
+	for i := range numNodes {
 		if info.Cluster != nil && info.Cluster.Leader == fmt.Sprintf("n%d", i+1) {
 			return i, nil
 		}
@@ -125,7 +125,7 @@ func (n *natsCluster) dearest(ctx context.Context) (int, error) {
 }
 
 func (n *natsCluster) dial(node int) (*natsio.Conn, jetstream.JetStream, error) {
-	conn, err := natsio.Connect("nats://"+n.listen[node], natsio.Timeout(patience))
+	conn, err := natsio.Connect("nats://"+n.listen[node], natsio.Timeout(opTimeout))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -133,9 +133,9 @@ func (n *natsCluster) dial(node int) (*natsio.Conn, jetstream.JetStream, error) 
 	return conn, js, err
 }
 
-// connect gives all clients of a node one connection, unless each shall have its own.
+// connect shares one connection among the clients of a node, unless ownConns is set.
 func (n *natsCluster) connect(ctx context.Context, node int) (client, error) {
-	if !n.own && n.shared[node] != nil {
+	if !n.ownConns && n.shared[node] != nil {
 		return natsClient{ctx, n.shared[node]}, nil
 	}
 	conn, js, err := n.dial(node)
@@ -148,7 +148,7 @@ func (n *natsCluster) connect(ctx context.Context, node int) (client, error) {
 		return nil, err
 	}
 	n.shared[node] = kv
-	n.last = append(n.last, conn.Close)
+	n.cleanups = append(n.cleanups, conn.Close)
 	return natsClient{ctx, kv}, nil
 }
 
@@ -158,21 +158,21 @@ type natsClient struct {
 }
 
 func (n natsClient) get(key string) error {
-	ctx, cancel := context.WithTimeout(n.ctx, patience)
+	ctx, cancel := context.WithTimeout(n.ctx, opTimeout)
 	defer cancel()
 	_, err := n.kv.Get(ctx, key)
 	return err
 }
 
 func (n natsClient) put(key string, value []byte) error {
-	ctx, cancel := context.WithTimeout(n.ctx, patience)
+	ctx, cancel := context.WithTimeout(n.ctx, opTimeout)
 	defer cancel()
 	_, err := n.kv.Put(ctx, key, value)
 	return err
 }
 
-func (n natsClient) swap(key string, value []byte) (bool, error) {
-	ctx, cancel := context.WithTimeout(n.ctx, patience)
+func (n natsClient) compareAndSwap(key string, value []byte) (bool, error) {
+	ctx, cancel := context.WithTimeout(n.ctx, opTimeout)
 	defer cancel()
 	entry, err := n.kv.Get(ctx, key)
 	if err != nil {
@@ -185,5 +185,5 @@ func (n natsClient) swap(key string, value []byte) (bool, error) {
 	return err == nil, err
 }
 
-// close leaves the connection to the others.
+// close does nothing, because the connection is closed when the cluster stops.
 func (natsClient) close() {}

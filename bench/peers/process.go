@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// pack is the processes of one system, each with a directory and a log.
-type pack struct {
-	dir   string
-	procs []*process
-	last  []func() // what has to be closed before they are stopped
+// processGroup holds the processes of one system. Each has a log file in dir.
+type processGroup struct {
+	dir      string
+	procs    []*process
+	cleanups []func() // Run before the processes are stopped
 }
 
 type process struct {
@@ -28,12 +28,12 @@ type process struct {
 	done chan struct{}
 }
 
-// start starts one more process. It dies with this one, whatever happens.
-func (p *pack) start(program string, args ...string) error {
+// startProcess adds a process to the group. The kernel kills it if this process exits.
+func (p *processGroup) startProcess(program string, args ...string) error {
 	log := filepath.Join(p.dir, fmt.Sprintf("%d.log", len(p.procs)+1))
 	f, err := os.Create(log)
 	if err != nil {
-		return fmt.Errorf("make a log: %w", err)
+		return fmt.Errorf("create a log file: %w", err)
 	}
 	defer func() { _ = f.Close() }()
 	cmd := exec.Command(program, args...)
@@ -44,14 +44,14 @@ func (p *pack) start(program string, args ...string) error {
 	}
 	proc := &process{cmd: cmd, log: log, done: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // how it ended is in its log
+		_ = cmd.Wait() // The log shows why it exited
 		close(proc.done)
 	}()
 	p.procs = append(p.procs, proc)
 	return nil
 }
 
-// kill is kill -9.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() error {
 	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("kill: %w", err)
@@ -60,29 +60,29 @@ func (p *process) kill() error {
 	return nil
 }
 
-// stop ends all: politely, then not.
-func (p *pack) stop() error {
-	for _, f := range p.last {
+// stop sends SIGTERM to all processes and kills those that still run after five seconds.
+func (p *processGroup) stop() error {
+	for _, f := range p.cleanups {
 		f()
 	}
 	for _, proc := range p.procs {
-		_ = proc.cmd.Process.Signal(syscall.SIGTERM) // it may be dead already
+		_ = proc.cmd.Process.Signal(syscall.SIGTERM) // It may have exited already
 	}
-	polite := time.After(5 * time.Second)
+	deadline := time.After(5 * time.Second)
 	var errs []error
 	for _, proc := range p.procs {
 		select {
 		case <-proc.done:
-		case <-polite:
+		case <-deadline:
 			errs = append(errs, proc.kill())
-			polite = time.After(0)
+			deadline = time.After(0)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// tails are the ends of all logs.
-func (p *pack) tails() string {
+// logTails returns the last 1000 bytes of each log.
+func (p *processGroup) logTails() string {
 	var out strings.Builder
 	for _, proc := range p.procs {
 		b, err := os.ReadFile(proc.log)
@@ -94,8 +94,8 @@ func (p *pack) tails() string {
 	return out.String()
 }
 
-// cpu is the CPU time that all processes have used, user and system.
-func (p *pack) cpu() (sum time.Duration, err error) {
+// cpuTime returns the total user and system CPU time of the processes.
+func (p *processGroup) cpuTime() (sum time.Duration, err error) {
 	for _, proc := range p.procs {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", proc.cmd.Process.Pid))
 		if err != nil {
@@ -127,8 +127,8 @@ func parseStat(b []byte) (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// ownCPU is the CPU time that the load generator has used.
-func ownCPU() (time.Duration, error) {
+// selfCPUTime returns the CPU time of the load generator.
+func selfCPUTime() (time.Duration, error) {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0, fmt.Errorf("read own CPU time: %w", err)
@@ -136,8 +136,8 @@ func ownCPU() (time.Duration, error) {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()), nil
 }
 
-// addresses are free ones of 127.0.0.1, all different, chosen by the kernel.
-func addresses(ctx context.Context, n int) (out []string, err error) {
+// freeAddrs returns n distinct free addresses on 127.0.0.1.
+func freeAddrs(ctx context.Context, n int) (out []string, err error) {
 	for range n {
 		l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 		if err != nil {
@@ -149,5 +149,4 @@ func addresses(ctx context.Context, n int) (out []string, err error) {
 	return out, nil
 }
 
-// portOf is the port of an address.
 func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }

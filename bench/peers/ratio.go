@@ -5,63 +5,61 @@ import (
 	"slices"
 )
 
-// report is everything that one run has found.
+// report holds all results of one run.
 type report struct {
 	Command               string
 	Disk                  string
 	LoadBefore, LoadAfter string
-	Systems               []system
-	Missing               []missing
-	Measured              []measured
+	Systems               []systemInfo
+	Missing               []missingSystem
+	Measured              []roundResult
 	Ratios                []ratio
 }
 
-type system struct{ Name, Version, Writes, Reads string }
+type systemInfo struct{ Name, Version, Writes, Reads string }
 
-type missing struct{ Name, Why, Get string }
+type missingSystem struct{ Name, Why, Get string }
 
-// ratio is Unkai's rate by a peer's, of the same round.
+// ratio summarizes Unkai's throughput relative to a peer's in the same round.
 type ratio struct {
 	What, Peer       string
 	Median, Min, Max float64
 	Target           float64 `json:",omitempty"`
-	CPU              float64 // of the servers for each operation, median
+	CPU              float64 // Median ratio of server CPU time per operation
 }
 
-// targets are what Unkai wants to reach.
+// targets holds Unkai's minimum throughput ratio by phase and peer.
 var targets = map[[2]string]float64{
 	{"reads", "etcd"}: 4, {"writes", "etcd"}: 3,
 	{"reads", "nats"}: 1.5, {"writes", "nats"}: 1.8,
 	{"reads", "redis"}: 0.7, {"writes", "redis"}: 0.7,
 }
 
-// phases are the rates that are compared.
 var phases = []struct {
-	name string
-	of   func(m measured) load
+	name   string
+	result func(m roundResult) loadResult
 }{
-	{"reads", func(m measured) load { return m.Reads }},
-	{"writes", func(m measured) load { return m.Writes }},
-	{"cas", func(m measured) load { return m.Cas }},
-	{"cas apart", func(m measured) load { return m.Apart }},
+	{"reads", func(m roundResult) loadResult { return m.Reads }},
+	{"writes", func(m roundResult) loadResult { return m.Writes }},
+	{"cas", func(m roundResult) loadResult { return m.Cas }},
+	{"cas apart", func(m roundResult) loadResult { return m.Apart }},
 }
 
-// compare fills in the ratios.
-func (r *report) compare() {
+func (r *report) computeRatios() {
 	for _, ph := range phases {
 		for _, s := range r.Systems {
-			var got, cpu []float64
-			for _, ours := range r.Measured {
-				for _, theirs := range r.Measured {
-					if ours.System == "unkai" && s.Name != "unkai" && theirs.System == s.Name && ours.Round == theirs.Round {
-						us, them := ph.of(ours), ph.of(theirs)
-						got, cpu = append(got, us.PerSecond/them.PerSecond), append(cpu, us.ServerCPU/them.ServerCPU)
+			var ratios, cpu []float64
+			for _, unkaiRound := range r.Measured {
+				for _, peerRound := range r.Measured {
+					if unkaiRound.System == "unkai" && s.Name != "unkai" && peerRound.System == s.Name && unkaiRound.Round == peerRound.Round {
+						unkaiLoad, peerLoad := ph.result(unkaiRound), ph.result(peerRound)
+						ratios, cpu = append(ratios, unkaiLoad.PerSecond/peerLoad.PerSecond), append(cpu, unkaiLoad.ServerCPU/peerLoad.ServerCPU)
 					}
 				}
 			}
-			if len(got) > 0 {
+			if len(ratios) > 0 {
 				r.Ratios = append(r.Ratios, ratio{
-					What: ph.name, Peer: s.Name, Median: median(got), Min: slices.Min(got), Max: slices.Max(got), CPU: median(cpu),
+					What: ph.name, Peer: s.Name, Median: median(ratios), Min: slices.Min(ratios), Max: slices.Max(ratios), CPU: median(cpu),
 					Target: targets[[2]string{ph.name, s.Name}],
 				})
 			}
@@ -69,15 +67,15 @@ func (r *report) compare() {
 	}
 }
 
-// median leaves its argument sorted.
-func median(of []float64) float64 {
-	if len(of) == 0 {
+// median sorts samples in place.
+func median(samples []float64) float64 {
+	if len(samples) == 0 {
 		return math.NaN()
 	}
-	slices.Sort(of)
-	half := len(of) / 2
-	if len(of)%2 == 1 {
-		return of[half]
+	slices.Sort(samples)
+	half := len(samples) / 2
+	if len(samples)%2 == 1 {
+		return samples[half]
 	}
-	return (of[half-1] + of[half]) / 2
+	return (samples[half-1] + samples[half]) / 2
 }

@@ -11,60 +11,60 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-func unkai() contestant {
-	return contestant{
-		name:   "unkai",
-		writes: "synced on 2 of 3 nodes",
-		reads:  "linearizable, from any node",
-		get:    "go build -o unkai ./cmd/unkai",
+func unkaiSpec() systemSpec {
+	return systemSpec{
+		name:        "unkai",
+		writes:      "synced on 2 of 3 nodes",
+		reads:       "linearizable, from any node",
+		installHint: "go build -o unkai ./cmd/unkai",
 		find: func(ctx context.Context, bin string, s settings) (string, error) {
 			if s.unkai != "" {
 				return filepath.Abs(s.unkai)
 			}
-			mod, err := module(ctx)
+			mod, err := findModuleDir(ctx)
 			if err != nil {
 				return "", err
 			}
-			return build(ctx, filepath.Dir(mod), "./cmd/unkai", filepath.Join(bin, "unkai"))
+			return buildProgram(ctx, filepath.Dir(mod), "./cmd/unkai", filepath.Join(bin, "unkai"))
 		},
 		start: startUnkai,
 	}
 }
 
 type unkaiCluster struct {
-	pack
+	processGroup
 	listen []string
 }
 
 func startUnkai(ctx context.Context, program, dir string, _ settings) (cluster, error) {
-	u := &unkaiCluster{pack: pack{dir: dir}}
-	addrs, err := addresses(ctx, 3*nodes)
+	u := &unkaiCluster{processGroup: processGroup{dir: dir}}
+	addrs, err := freeAddrs(ctx, 3*numNodes)
 	if err != nil {
 		return nil, err
 	}
-	var peer, page []string
-	u.listen, peer, page = addrs[:nodes], addrs[nodes:2*nodes], addrs[2*nodes:]
-	for i := range nodes {
+	var peer, httpAddrs []string
+	u.listen, peer, httpAddrs = addrs[:numNodes], addrs[numNodes:2*numNodes], addrs[2*numNodes:]
+	for i := range numNodes {
 		args := []string{
 			"serve", "--data", filepath.Join(dir, fmt.Sprint(i+1)), "--log-level", "warn",
-			"--listen", u.listen[i], "--peer", peer[i], "--http", page[i],
+			"--listen", u.listen[i], "--peer", peer[i], "--http", httpAddrs[i],
 		}
 		if i > 0 {
 			args = append(args, "--join", peer[0])
 		}
-		if err := u.start(program, args...); err != nil {
+		if err := u.startProcess(program, args...); err != nil {
 			return u, err
 		}
-		// The others want somebody to join.
-		if err := until(ctx, "the node answers", &u.pack, func(ctx context.Context) error {
-			return settled(ctx, page[i], 1)
+		// Wait for each node, because the next one needs a running cluster to join.
+		if err := waitUntil(ctx, "the node responds", &u.processGroup, func(ctx context.Context) error {
+			return checkAttached(ctx, httpAddrs[i], 1)
 		}); err != nil {
 			return u, err
 		}
 	}
-	for _, p := range page {
-		if err := until(ctx, "three nodes are attached", &u.pack, func(ctx context.Context) error {
-			return settled(ctx, p, nodes)
+	for _, p := range httpAddrs {
+		if err := waitUntil(ctx, "three nodes are attached", &u.processGroup, func(ctx context.Context) error {
+			return checkAttached(ctx, p, numNodes)
 		}); err != nil {
 			return u, err
 		}
@@ -72,9 +72,10 @@ func startUnkai(ctx context.Context, program, dir string, _ settings) (cluster, 
 	return u, nil
 }
 
-// settled asks a node whether so many are attached, or more, and nothing moves.
-func settled(ctx context.Context, page string, want int) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+page+"/v1/nodes", nil)
+// checkAttached returns an error unless at least want nodes are attached. If want exceeds 1, no
+// bucket may be migrating.
+func checkAttached(ctx context.Context, httpAddr string, want int) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+httpAddr+"/v1/nodes", nil)
 	if err != nil {
 		return err
 	}
@@ -101,18 +102,18 @@ func settled(ctx context.Context, page string, want int) error {
 		}
 	}
 	if want > 1 && n.Moving > 0 || attached < want {
-		return fmt.Errorf("%d of %d nodes are attached, %d buckets move", attached, want, n.Moving)
+		return fmt.Errorf("%d of %d nodes are attached, %d buckets are migrating", attached, want, n.Moving)
 	}
 	return nil
 }
 
-func (u *unkaiCluster) members() *pack { return &u.pack }
+func (u *unkaiCluster) processes() *processGroup { return &u.processGroup }
 
-func (u *unkaiCluster) dearest(context.Context) (int, error) { return -1, nil }
+func (u *unkaiCluster) findLeader(context.Context) (int, error) { return -1, nil }
 
 func (u *unkaiCluster) connect(_ context.Context, node int) (client, error) {
 	c := memcache.New(u.listen[node])
-	c.Timeout, c.MaxIdleConns = patience, 1
+	c.Timeout, c.MaxIdleConns = opTimeout, 1
 	return unkaiClient{c}, c.Ping()
 }
 
@@ -127,7 +128,7 @@ func (u unkaiClient) put(key string, value []byte) error {
 	return u.c.Set(&memcache.Item{Key: key, Value: value})
 }
 
-func (u unkaiClient) swap(key string, value []byte) (bool, error) {
+func (u unkaiClient) compareAndSwap(key string, value []byte) (bool, error) {
 	item, err := u.c.Get(key)
 	if err != nil {
 		return false, err

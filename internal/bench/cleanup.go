@@ -14,26 +14,27 @@ import (
 )
 
 const (
-	// keyMarker follows Load.Prefix in every key of a load on a shared server.
+	// keyMarker follows Workload.Prefix in every key on a shared server.
 	keyMarker = "unkai-bench-"
-	// keyTTL is how long keys outlive the load if nothing deletes them.
+	// keyTTL is how long keys outlive the run if cleanup fails or is disabled.
 	keyTTL = 24 * time.Hour
 	// maxTTL is the longest relative expiration time of the memcached protocol.
 	maxTTL = 30 * 24 * time.Hour
 
-	cleanupConns = 16 // per endpoint
-	cleanupTries = 3  // per batch
+	cleanupConns    = 16 // per endpoint
+	cleanupAttempts = 3  // per batch
 )
 
-// isolate moves the keys of a load on a shared server away from those of applications.
-func (l *Workload) isolate() {
-	run := fmt.Sprintf("%08x", rand.Uint32())
+// isolateKeys sets a prefix and a TTL that keep benchmark keys apart from application keys on a
+// shared server.
+func (l *Workload) isolateKeys() {
+	runID := fmt.Sprintf("%08x", rand.Uint32())
 	if l.KeepKeys {
-		run = "kept"
+		runID = "kept"
 	} else {
 		l.written = make(keySet, (l.Keys+63)/64)
 	}
-	l.Prefix += keyMarker + run + ":"
+	l.Prefix += keyMarker + runID + ":"
 	l.ttl = min(keyTTL+l.WarmUp+l.Duration, maxTTL)
 }
 
@@ -41,42 +42,42 @@ func (l *Workload) isolate() {
 type keySet []atomic.Uint64
 
 func (s keySet) add(id uint64) {
-	if !s.has(id) { // a read keeps the cache line shared
+	if !s.has(id) { // Read first, to avoid invalidating the cache line
 		s[id/64].Or(1 << (id % 64))
 	}
 }
 
 func (s keySet) has(id uint64) bool { return s[id/64].Load()&(1<<(id%64)) != 0 }
 
-// deleteKeys deletes every key that the load has tried to set. It does so at each endpoint,
-// because endpoints may be independent servers.
-func (l *Workload) deleteKeys() (first error) {
+// deleteKeys deletes every key that the run tried to set. It does so at each endpoint, because
+// endpoints may be independent servers.
+func (l *Workload) deleteKeys() (firstErr error) {
 	for _, endpoint := range l.Endpoints {
-		if err := l.deleteAt(endpoint); err != nil && first == nil {
-			first = fmt.Errorf("failed to delete the benchmark's keys at %s: %w; keys that start with %s expire in %.0f hours", endpoint, err, l.Prefix, l.ttl.Hours())
+		if err := l.deleteAt(endpoint); err != nil && firstErr == nil {
+			firstErr = fmt.Errorf("failed to delete the benchmark's keys at %s: %w; keys that start with %s expire in %.0f hours", endpoint, err, l.Prefix, l.ttl.Hours())
 		}
 	}
-	return first
+	return firstErr
 }
 
 func (l *Workload) deleteAt(endpoint string) error {
 	conns := uint64(min(cleanupConns, l.Connections))
 	errs := make([]error, conns)
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range conns {
-		all.Go(func() {
-			d := deleter{load: l, endpoint: endpoint}
+		wg.Go(func() {
+			d := deleter{workload: l, endpoint: endpoint}
 			defer d.close()
 			errs[i] = d.deleteRange(i*uint64(l.Keys)/conns, (i+1)*uint64(l.Keys)/conns)
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return cmp.Or(errs...)
 }
 
-// deleter deletes keys over one connection, which it opens when it has something to send.
+// deleter deletes keys over one connection, which it opens on first use.
 type deleter struct {
-	load     *Workload
+	workload *Workload
 	endpoint string
 	conn     net.Conn
 	replies  *bufio.Reader
@@ -91,9 +92,9 @@ func (d *deleter) close() {
 
 // deleteRange deletes the written keys with IDs in [id, end).
 func (d *deleter) deleteRange(id, end uint64) error {
-	l, depth := d.load, preloadDepth
+	l, depth := d.workload, preloadDepth
 	if l.TLS != nil {
-		depth = preloadTLS
+		depth = preloadDepthTLS
 	}
 	digits := len(strconv.Itoa(l.Keys - 1))
 	for id < end {
@@ -105,12 +106,12 @@ func (d *deleter) deleteRange(id, end uint64) error {
 				n++
 			}
 		}
-		for try := 1; n > 0; try++ {
-			err := d.send(batch, n)
+		for attempt := 1; n > 0; attempt++ {
+			err := d.sendDeletes(batch, n)
 			if err == nil {
 				break
 			}
-			if d.close(); try == cleanupTries {
+			if d.close(); attempt == cleanupAttempts {
 				return err
 			}
 		}
@@ -118,23 +119,23 @@ func (d *deleter) deleteRange(id, end uint64) error {
 	return nil
 }
 
-// send sends n delete commands and checks their replies.
-func (d *deleter) send(batch []byte, n int) error {
+// sendDeletes sends n delete commands and checks their replies.
+func (d *deleter) sendDeletes(batch []byte, n int) error {
 	if d.conn == nil {
-		conn, err := d.load.dial(context.Background(), d.endpoint, d.load.Timeout)
+		conn, err := d.workload.dial(context.Background(), d.endpoint, d.workload.Timeout)
 		if err != nil {
 			return err
 		}
 		d.conn, d.replies = conn, bufio.NewReader(conn)
 	}
-	if err := d.conn.SetWriteDeadline(time.Now().Add(d.load.Timeout)); err != nil {
+	if err := d.conn.SetWriteDeadline(time.Now().Add(d.workload.Timeout)); err != nil {
 		return err
 	}
 	if _, err := d.conn.Write(batch); err != nil {
 		return err
 	}
 	for range n {
-		if err := d.conn.SetReadDeadline(time.Now().Add(d.load.Timeout)); err != nil {
+		if err := d.conn.SetReadDeadline(time.Now().Add(d.workload.Timeout)); err != nil {
 			return err
 		}
 		line, err := d.replies.ReadSlice('\n')
@@ -142,7 +143,7 @@ func (d *deleter) send(batch []byte, n int) error {
 			return err
 		}
 		if reply := string(line); reply != "DELETED\r\n" && reply != "NOT_FOUND\r\n" {
-			return unexpected("DELETED", line)
+			return unexpectedReplyError("DELETED", line)
 		}
 	}
 	return nil

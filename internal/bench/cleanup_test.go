@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// sharedServer returns a fake that holds an application's key, and a load on it.
-func sharedServer(t *testing.T, before func(n int)) (*fake, Workload) {
-	f := newFake()
-	f.items["key:007"], f.before = "application", before
-	f.answer = func(_ int, command, key string) string {
+// sharedServer returns a fake server that holds an application's key, and a workload for it.
+func sharedServer(t *testing.T, before func(n int)) (*fakeServer, Workload) {
+	f := newFakeServer()
+	f.items["key:007"], f.onRequest = "application", before
+	f.override = func(_ int, command, key string) string {
 		if command != "delete" {
 			return ""
 		}
@@ -24,7 +24,7 @@ func sharedServer(t *testing.T, before func(n int)) (*fake, Workload) {
 	return f, l
 }
 
-func (f *fake) snapshot() map[string]string {
+func (f *fakeServer) snapshot() map[string]string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return maps.Clone(f.items)
@@ -49,7 +49,7 @@ func TestSharedLoadLeavesOnlyApplicationKeys(t *testing.T) {
 	}
 }
 
-func TestKeptKeysServeALaterLoad(t *testing.T) {
+func TestKeepKeysReusesKeysInLaterRun(t *testing.T) {
 	f, l := sharedServer(t, nil)
 	l.KeepKeys, l.Verify = true, true
 	for _, l.Preload = range []bool{true, false} {
@@ -64,7 +64,7 @@ func TestKeptKeysServeALaterLoad(t *testing.T) {
 
 func TestFailedCleanupIsReported(t *testing.T) {
 	_, l := sharedServer(t, nil)
-	l.Endpoints = []string{newFake().start(t)} // rejects delete
+	l.Endpoints = []string{newFakeServer().start(t)} // rejects delete
 	if r, err := Run(t.Context(), l); r == nil || err == nil || !strings.Contains(err.Error(), "key:unkai-bench-") {
 		t.Errorf("report %v, error %v", r, err)
 	}
@@ -74,8 +74,8 @@ func TestSharedKeysHaveATTL(t *testing.T) {
 	for protocol, want := range map[string]string{ProtocolText: ":0 0 86410 0\r\n\r\n", ProtocolMeta: ":0 0 T86410\r\n\r\n"} {
 		l := DefaultWorkload()
 		l.Protocol, l.Keys = protocol, 1
-		l.isolate()
-		if got := string(newRequests(&l).appendSet(nil, 0, 0)); !strings.HasSuffix(got, want) {
+		l.isolateKeys()
+		if got := string(newRequestEncoder(&l).appendSet(nil, 0, 0)); !strings.HasSuffix(got, want) {
 			t.Errorf("%q does not end with %q", got, want)
 		}
 	}

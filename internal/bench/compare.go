@@ -12,27 +12,26 @@ import (
 	"time"
 )
 
-// Comparison puts servers under the same load, one after the other, round after
-// round, so that what disturbs the machine disturbs all of them.
+// Comparison runs the same scenarios against several servers. The servers take turns in each round,
+// so that noise on the machine affects all of them.
 type Comparison struct {
 	Baseline   ServerSpec
 	Candidates []ServerSpec
 	Scenarios  []Scenario
 	Rounds     int
-	// Workload is what the scenarios do not say: values, keys, duration, warm-up.
+	// Workload supplies the settings that a Scenario lacks: values, keys, duration and warm-up.
 	Workload Workload
-	// Dir is where the servers' data directories are made; empty: the system's
-	// directory for temporary files.
+	// Dir is the parent of the servers' data directories. The default is os.TempDir.
 	Dir string
-	// ProfileDir, if not empty, gets a MaxCPU profile of each run of a contestant
-	// that serves them.
+	// ProfileDir, if not empty, receives a CPU profile of each measurement of a server with
+	// ServesProfiles.
 	ProfileDir string
-	// Log hears what is going on, a line at a time.
+	// Log, if not nil, receives progress messages.
 	Log func(string)
 }
 
-// EnableTLS has clients talk by TLS, to all servers. A request may then cost 1.3 times as much as
-// memcached's.
+// EnableTLS enables TLS for all servers. It replaces the targets with one: the memory store may
+// take 1.3 times as long per request as the baseline.
 func (c *Comparison) EnableTLS() {
 	c.Baseline.TLS = true
 	for i := range c.Candidates {
@@ -43,7 +42,7 @@ func (c *Comparison) EnableTLS() {
 	}
 }
 
-// Measurement is one server under one scenario in one round.
+// Measurement is the result of one server in one scenario and round.
 type Measurement struct {
 	Round      int     `json:"round"`
 	Scenario   string  `json:"scenario"`
@@ -57,44 +56,43 @@ type Measurement struct {
 	ClientCPU  float64 `json:"client_cpu_us_per_operation"`
 }
 
-// Run compares, and fails at the first request that a server does not answer as
-// it should: ratios of anything else would mislead.
+// Run runs the comparison. It fails if any request fails, because the ratios would be misleading.
 func (c *Comparison) Run(ctx context.Context) (*ComparisonResult, error) {
 	if c.Rounds < 1 || len(c.Scenarios) == 0 || len(c.Candidates) == 0 {
 		return nil, errors.New("compare: at least one round, scenario and server are required")
 	}
 	r := &ComparisonResult{Rounds: c.Rounds, Seconds: c.Workload.Duration.Seconds(), Baseline: c.Baseline.Name}
 	for _, s := range c.Scenarios {
-		c.log("%s", s.describe())
+		c.logf("%s", s.summary())
 		for round := 1; round <= c.Rounds; round++ {
 			order := append([]ServerSpec{c.Baseline}, c.Candidates...)
 			if round%2 == 0 {
 				slices.Reverse(order)
 			}
-			for _, who := range order {
-				m, err := c.cell(ctx, s, who, round)
+			for _, spec := range order {
+				m, err := c.measureServer(ctx, s, spec, round)
 				if err != nil {
-					return nil, fmt.Errorf("compare: %s, %s, round %d: %w", s.Name, who.Name, round, err)
+					return nil, fmt.Errorf("compare: %s, %s, round %d: %w", s.Name, spec.Name, round, err)
 				}
 				r.Measurements = append(r.Measurements, *m)
-				c.log("  round %d of %d  %-10s %11s/s  p50 %7.0f µs  p99 %7.0f µs  CPU %6.2f µs each",
-					round, c.Rounds, who.Name, thousands(m.Throughput), m.P50, m.P99, m.ServerCPU)
+				c.logf("  round %d of %d  %-10s %11s/s  p50 %7.0f µs  p99 %7.0f µs  CPU %6.2f µs each",
+					round, c.Rounds, spec.Name, formatThousands(m.Throughput), m.P50, m.P99, m.ServerCPU)
 			}
 		}
 	}
-	r.judge(c)
+	r.computeRatios(c)
 	return r, nil
 }
 
-func (c *Comparison) log(format string, args ...any) {
+func (c *Comparison) logf(format string, args ...any) {
 	if c.Log != nil {
 		c.Log(fmt.Sprintf(format, args...))
 	}
 }
 
-// cell starts a server, loads it and stops it.
-func (c *Comparison) cell(ctx context.Context, s Scenario, who ServerSpec, round int) (_ *Measurement, err error) {
-	srv, err := startServer(ctx, who, c.Dir)
+// measureServer starts a server, runs one scenario against it and stops it.
+func (c *Comparison) measureServer(ctx context.Context, s Scenario, spec ServerSpec, round int) (_ *Measurement, err error) {
+	srv, err := startServer(ctx, spec, c.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -102,39 +100,39 @@ func (c *Comparison) cell(ctx context.Context, s Scenario, who ServerSpec, round
 
 	l := c.Workload
 	l.Endpoints, l.TLS = []string{srv.Listen}, srv.tls
-	l.Connections, l.Pipeline, l.ReadPercent, l.Preload, l.Timeout = s.Connections, s.Pipeline, s.ReadPercent, true, noLonger
+	l.Connections, l.Pipeline, l.ReadPercent, l.Preload, l.Timeout = s.Connections, s.Pipeline, s.ReadPercent, true, compareTimeout
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
-	profile := c.profile(ctx, who, srv, fmt.Sprintf("%s-%s-%d.pprof", s.Name, who.Name, round))
-	report, used, err := loadServer(ctx, &l, srv, profile)
+	profile := c.newProfiler(ctx, spec, srv, fmt.Sprintf("%s-%s-%d.pprof", s.Name, spec.Name, round))
+	report, cpuTime, err := loadServer(ctx, &l, srv, profile)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if dead := srv.alive(); err != nil || dead != nil {
-		return nil, errors.Join(err, dead)
+	if exitErr := srv.checkRunning(); err != nil || exitErr != nil {
+		return nil, errors.Join(err, exitErr)
 	}
 	if report.Failed() {
 		return nil, fmt.Errorf("%d operations, %d wrong values, %d errors: %v; server output: %s",
 			report.Operations, report.WrongValues, report.Errors, report.ErrorsByText, &srv.output)
 	}
 	return &Measurement{
-		Round: round, Scenario: s.Name, Server: who.Name, Version: srv.version,
+		Round: round, Scenario: s.Name, Server: spec.Name, Version: srv.version,
 		Operations: report.Operations, Throughput: report.Throughput,
 		P50: report.Latency["all"].P50, P99: report.Latency["all"].P99,
-		ServerCPU: micros(used.Nanoseconds()) / float64(report.Responses), ClientCPU: report.ClientCPUMicros,
+		ServerCPU: toMicros(cpuTime.Nanoseconds()) / float64(report.Responses), ClientCPU: report.ClientCPUMicros,
 	}, nil
 }
 
-// loadServer preloads, warms up and measures, and returns what MaxCPU time the
-// server used in the last part.
+// loadServer runs the preload, warm-up and measurement phases. It also returns the server's CPU
+// time during the measurement.
 func loadServer(ctx context.Context, l *Workload, srv *server, profile func() error) (*Report, time.Duration, error) {
-	r, err := open(ctx, l)
+	r, err := newRunner(ctx, l)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer r.close()
-	if err := r.preload(ctx); err != nil {
+	if err := r.preloadKeys(ctx); err != nil {
 		return nil, 0, err
 	}
 	if warm := l.WarmUp; warm > 0 {
@@ -145,53 +143,52 @@ func loadServer(ctx context.Context, l *Workload, srv *server, profile func() er
 		}
 		l.Duration = measured
 	}
-	before, err := srv.cpu()
+	before, err := srv.cpuTime()
 	if err != nil {
 		return nil, 0, err
 	}
-	profiled := make(chan error, 1)
-	go func() { profiled <- profile() }()
+	profileErr := make(chan error, 1)
+	go func() { profileErr <- profile() }()
 	report, err := r.measure(ctx)
-	after, cpuErr := srv.cpu()
-	return report, after - before, errors.Join(err, cpuErr, <-profiled)
+	after, cpuErr := srv.cpuTime()
+	return report, after - before, errors.Join(err, cpuErr, <-profileErr)
 }
 
-// profile returns a function that fetches a MaxCPU profile over the measurement.
-func (c *Comparison) profile(ctx context.Context, who ServerSpec, srv *server, name string) func() error {
-	if c.ProfileDir == "" || !who.ServesProfiles {
+// newProfiler returns a function that downloads a CPU profile of the measurement.
+func (c *Comparison) newProfiler(ctx context.Context, spec ServerSpec, srv *server, name string) func() error {
+	if c.ProfileDir == "" || !spec.ServesProfiles {
 		return func() error { return nil }
 	}
 	seconds := max(1, int(c.Workload.Duration/time.Second))
 	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", srv.HTTP, seconds)
 	return func() error {
-		ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+startLimit)
+		ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+startTimeout)
 		defer cancel()
-		if err := fetch(ctx, url, filepath.Join(c.ProfileDir, name)); err != nil {
+		if err := downloadFile(ctx, url, filepath.Join(c.ProfileDir, name)); err != nil {
 			return fmt.Errorf("profile: %w", err)
 		}
 		return nil
 	}
 }
 
-// fetch writes what is at url to a file.
-func fetch(ctx context.Context, url, path string) (err error) {
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+func downloadFile(ctx context.Context, url, path string) (err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
-	q.Close = true
-	reply, err := http.DefaultClient.Do(q)
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = reply.Body.Close() }()
-	if reply.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", url, reply.Status)
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", url, resp.Status)
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, reply.Body)
+	_, err = io.Copy(f, resp.Body)
 	return errors.Join(err, f.Close())
 }

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// fakeContestant is this binary as a server.
-func fakeContestant(name string) ServerSpec {
+// fakeServerSpec runs the test binary as a server.
+func fakeServerSpec(name string) ServerSpec {
 	return ServerSpec{Name: name, Command: func(p ServerConfig) []string {
 		return []string{os.Args[0], fakeCommand, p.Listen}
 	}}
@@ -20,11 +20,11 @@ func fakeContestant(name string) ServerSpec {
 
 func smallComparison(t *testing.T) *Comparison {
 	c := &Comparison{
-		Baseline:   fakeContestant("memcached"),
-		Candidates: []ServerSpec{fakeContestant("memory"), fakeContestant("disk")},
+		Baseline:   fakeServerSpec("memcached"),
+		Candidates: []ServerSpec{fakeServerSpec("memory"), fakeServerSpec("disk")},
 		Scenarios: []Scenario{
 			{Name: "a", Connections: 2, Pipeline: 1, ReadPercent: 90, Targets: map[string]Target{
-				"memory": {MinThroughput: 1e6, MaxP99: 1e6}, "disk": {MinThroughput: 1e-6}, // whatever the machine does meanwhile
+				"memory": {MinThroughput: 1e6, MaxP99: 1e6}, "disk": {MinThroughput: 1e-6}, // Extreme targets make the result independent of machine load
 			}},
 			{Name: "b", Connections: 2, Pipeline: 4, ReadPercent: 0},
 		},
@@ -58,20 +58,20 @@ func TestCompare(t *testing.T) {
 	if len(log) != 2+12 {
 		t.Errorf("%d lines of log, want one for each scenario and measurement", len(log))
 	}
-	verdicts := map[string]bool{}
+	targetsMet := map[string]bool{}
 	for _, a := range r.Ratios {
 		if a.TargetMet != nil {
-			verdicts[a.Scenario+" "+a.Server+" "+a.Metric+" "+a.Target] = *a.TargetMet
+			targetsMet[a.Scenario+" "+a.Server+" "+a.Metric+" "+a.Target] = *a.TargetMet
 		}
 	}
 	want := map[string]bool{"a memory throughput ≥ 1000000.00": false, "a memory p99 ≤ 1000000.00": true, "a disk throughput ≥ 0.00": true}
 	for k, v := range want {
-		if got, ok := verdicts[k]; !ok || got != v {
+		if got, ok := targetsMet[k]; !ok || got != v {
 			t.Errorf("%s: %v %v", k, got, ok)
 		}
 	}
-	if len(verdicts) != len(want) {
-		t.Errorf("verdicts %v", verdicts)
+	if len(targetsMet) != len(want) {
+		t.Errorf("targets met: %v", targetsMet)
 	}
 	if _, err := json.Marshal(r); err != nil {
 		t.Error(err)
@@ -99,7 +99,7 @@ func TestCompareStopsWhenInterrupted(t *testing.T) {
 	}
 }
 
-func TestAServerThatDoesNotStart(t *testing.T) {
+func TestCompareReportsServerStartFailure(t *testing.T) {
 	c := smallComparison(t)
 	c.Candidates = []ServerSpec{{Name: "memory", Command: func(p ServerConfig) []string {
 		return []string{os.Args[0], fakeCommand, "not an address"}
@@ -111,7 +111,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	}
 }
 
-func TestAProgramThatIsNotThere(t *testing.T) {
+func TestCompareReportsMissingBinary(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	if _, err := FindMemcached(); err == nil || !strings.Contains(err.Error(), "apt-get install memcached") {
 		t.Fatalf("got %v", err)

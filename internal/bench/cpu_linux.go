@@ -8,12 +8,11 @@ import (
 	"time"
 )
 
-// tick is the unit of MaxCPU times in /proc, the same on all architectures that Go
-// runs on.
-const tick = 10 * time.Millisecond
+// clockTick is the unit of CPU times in /proc on all architectures that Go supports.
+const clockTick = 10 * time.Millisecond
 
-// cpuOf is the MaxCPU time that a process and all its threads have used.
-func cpuOf(pid int) (time.Duration, error) {
+// processCPUTime returns the CPU time used by all threads of a process.
+func processCPUTime(pid int) (time.Duration, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, fmt.Errorf("read CPU time: %w", err)
@@ -34,7 +33,7 @@ func parseStat(b []byte) (time.Duration, error) {
 		if err != nil {
 			return 0, fmt.Errorf("read CPU time: %w", err)
 		}
-		sum += time.Duration(n) * tick
+		sum += time.Duration(n) * clockTick
 	}
 	return sum, nil
 }

@@ -13,19 +13,19 @@ func TestParseStat(t *testing.T) {
 	}
 	for _, bad := range []string{"", "42 (x) S 1 2", "42 (x) S 1 42 42 0 -1 4194560 1 2 3 4 x 25 7 8"} {
 		if _, err := parseStat([]byte(bad)); err == nil {
-			t.Errorf("%q was taken", bad)
+			t.Errorf("parseStat(%q) succeeded, want an error", bad)
 		}
 	}
 }
 
-func TestCPUOfAProcess(t *testing.T) {
-	until := cpuOfThisProcess() + 30*time.Millisecond
-	for cpuOfThisProcess() < until {
+func TestProcessCPUTime(t *testing.T) {
+	until := selfCPUTime() + 30*time.Millisecond
+	for selfCPUTime() < until {
 	}
-	if got, err := cpuOf(os.Getpid()); err != nil || got < 20*time.Millisecond {
+	if got, err := processCPUTime(os.Getpid()); err != nil || got < 20*time.Millisecond {
 		t.Errorf("got %v, %v", got, err)
 	}
-	if _, err := cpuOf(-1); err == nil {
-		t.Error("a process that cannot be has CPU time")
+	if _, err := processCPUTime(-1); err == nil {
+		t.Error("got no error for an invalid PID")
 	}
 }

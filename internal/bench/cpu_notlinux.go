@@ -4,5 +4,5 @@ package bench
 
 import "time"
 
-// cpuOf is not known here: comparisons leave it out.
-func cpuOf(int) (time.Duration, error) { return 0, nil }
+// processCPUTime returns 0 on this system, so comparisons omit the server's CPU time.
+func processCPUTime(int) (time.Duration, error) { return 0, nil }

@@ -4,5 +4,5 @@ package bench
 
 import "time"
 
-// cpuOfThisProcess is not known here.
-func cpuOfThisProcess() time.Duration { return 0 }
+// selfCPUTime returns 0 on this system.
+func selfCPUTime() time.Duration { return 0 }

@@ -9,26 +9,25 @@ import (
 )
 
 const (
-	// receiveBuffer is large enough for the replies to most batches.
-	receiveBuffer = 256 << 10
-	// lookEvery is how often a driver looks for what does not come by itself:
-	// an interruption, a reply that is overdue.
-	lookEvery = 50 * time.Millisecond
+	// receiveBufferSize is large enough for the replies to most batches.
+	receiveBufferSize = 256 << 10
+	// pollInterval is how often a driver checks for an interruption or a reply timeout.
+	pollInterval = 50 * time.Millisecond
 )
 
-// driver moves the bytes of a worker's sessions until the schedule is over and
-// all replies have come or been given up.
+// driver does the network I/O for a worker's sessions. Its run method returns when the schedule has
+// ended and every request has a reply or has been abandoned.
 type driver interface {
 	run() error
 	close()
 }
 
-// goroutineDriver has a goroutine for each connection. It runs everywhere, and
-// costs up to twice what epoll does.
+// goroutineDriver uses one goroutine per connection. It is portable, but uses up to twice the CPU
+// time of epollDriver.
 type goroutineDriver struct {
 	worker *worker
 	conns  []net.Conn
-	mu     sync.Mutex // the goroutines share the worker
+	mu     sync.Mutex // Guards worker and its sessions
 }
 
 func newGoroutineDriver(w *worker, conns []net.Conn) driver {
@@ -37,107 +36,106 @@ func newGoroutineDriver(w *worker, conns []net.Conn) driver {
 
 func (d *goroutineDriver) close() {
 	for _, c := range d.conns {
-		_ = c.Close() // nothing is lost with it
+		_ = c.Close()
 	}
 }
 
 func (d *goroutineDriver) run() error {
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, s := range d.worker.sessions {
-		if !s.gone {
-			all.Go(func() { d.converse(s, &d.conns[i]) })
+		if !s.disconnected {
+			wg.Go(func() { d.runSession(s, &d.conns[i]) })
 		}
 	}
-	all.Wait()
+	wg.Wait()
 	return nil
 }
 
-// converse runs one session to its end.
-func (d *goroutineDriver) converse(s *session, conn *net.Conn) {
-	buf := make([]byte, min(receiveBuffer, 4096+s.load.Pipeline*(s.load.MaxValueLen+512)))
+func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
+	buf := make([]byte, min(receiveBufferSize, 4096+s.workload.Pipeline*(s.workload.MaxValueLen+512)))
 	for {
 		d.mu.Lock()
-		some := s.compose(d.worker.clock())
+		hasBatch := s.buildBatch(d.worker.clock())
 		d.mu.Unlock()
-		if !some {
-			if !d.sleep(s) {
+		if !hasBatch {
+			if !d.waitUntilDue(s) {
 				return
 			}
 			continue
 		}
-		if err := d.exchange(s, *conn, buf); err != nil {
-			if !d.lose(s, conn, err) {
+		if err := d.roundTrip(s, *conn, buf); err != nil {
+			if !d.reconnect(s, conn, err) {
 				return
 			}
 			continue
 		}
-		if !s.idle() {
+		if !s.isIdle() {
 			return // interrupted
 		}
 	}
 }
 
-// lose gives a connection up. It reports whether there is a new one.
-func (d *goroutineDriver) lose(s *session, conn *net.Conn, err error) bool {
+// reconnect records a lost connection and reports whether it was replaced.
+func (d *goroutineDriver) reconnect(s *session, conn *net.Conn, err error) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s.lose(err)
+	s.recordDisconnect(err)
 	c := s.redial(err)
 	if c == nil {
 		return false
 	}
-	_ = (*conn).Close() // the server has
+	_ = (*conn).Close() // Already closed by the server
 	*conn = c
-	s.resume()
+	s.resetConnState()
 	return true
 }
 
-// sleep waits until the session's next request is due, and reports whether
-// there will be one.
-func (d *goroutineDriver) sleep(s *session) bool {
-	p, now := d.worker.schedule, d.worker.clock()
-	if !p.open() || p.over(now) || s.arrival >= p.limit {
+// waitUntilDue sleeps until the session's next request is due, for at most pollInterval. It returns
+// false if no request is left.
+func (d *goroutineDriver) waitUntilDue(s *session) bool {
+	sched, now := d.worker.schedule, d.worker.clock()
+	if !sched.isOpenLoop() || sched.hasEnded(now) || s.nextArrival >= sched.limit {
 		return false
 	}
-	time.Sleep(min(time.Duration(p.due(s.arrival)-now), lookEvery))
+	time.Sleep(min(time.Duration(sched.dueTime(s.nextArrival)-now), pollInterval))
 	return true
 }
 
-// exchange sends the batch and receives until it is answered, or nobody waits
-// for that any more.
-func (d *goroutineDriver) exchange(s *session, conn net.Conn, buf []byte) error {
-	if err := conn.SetWriteDeadline(time.Now().Add(s.load.Timeout)); err != nil {
+// roundTrip sends the batch and reads until all replies have arrived or an interrupted run abandons
+// them.
+func (d *goroutineDriver) roundTrip(s *session, conn net.Conn, buf []byte) error {
+	if err := conn.SetWriteDeadline(time.Now().Add(s.workload.Timeout)); err != nil {
 		return err
 	}
-	if len(s.out) > receiveBuffer {
-		// The server may want to be read from before it takes all of it. If
-		// that fails, the replies do not come, and reading says so.
+	if len(s.out) > receiveBufferSize {
+		// Write concurrently, because the server may stop reading until its replies are read. A
+		// write error surfaces as a read error or timeout.
 		var sending sync.WaitGroup
 		sending.Go(func() { _, _ = conn.Write(s.out) })
 		defer sending.Wait()
 	} else if _, err := conn.Write(s.out); err != nil {
 		return err
 	}
-	for !s.idle() {
-		if err := conn.SetReadDeadline(time.Now().Add(lookEvery)); err != nil {
+	for !s.isIdle() {
+		if err := conn.SetReadDeadline(time.Now().Add(pollInterval)); err != nil {
 			return err
 		}
 		n, err := conn.Read(buf)
 		now := d.worker.clock()
 		d.mu.Lock()
 		if n > 0 {
-			if problem := s.receive(buf[:n], now); problem != nil {
-				err = problem
+			if parseErr := s.handleReplies(buf[:n], now); parseErr != nil {
+				err = parseErr
 			}
 		}
-		overdue := s.overdue(now)
+		overdue := s.hasTimedOut(now)
 		d.mu.Unlock()
 		switch {
 		case overdue:
 			return errNoReply
 		case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
 			return err
-		case d.worker.schedule.abandoned(now):
+		case d.worker.schedule.isDrainExpired(now):
 			return nil
 		}
 	}

@@ -6,106 +6,106 @@ import (
 	"math/rand/v2"
 )
 
-// zipfExponent is that of the usual benchmarks of key-value stores.
+// zipfExponent is the value that key-value store benchmarks commonly use.
 const zipfExponent = 0.99
 
-// picker chooses, for one connection, what comes next. The same seed and
+// generator chooses the kind, key and value size of one connection's requests. The same seed and
 // connection give the same sequence.
-type picker struct {
-	rng     rand.PCG
-	keys    uint64
-	reads   uint64 // a random number below it means a get
-	all     bool   // only gets: the bound above cannot say so
-	min     int
-	sizes   uint64 // how many sizes there are
-	zipf    *zipf
-	next    uint64 // of a sequential distribution
-	inOrder bool
+type generator struct {
+	rng          rand.PCG
+	keys         uint64
+	getThreshold uint64 // A random number below this selects a get
+	onlyGets     bool   // getThreshold cannot express 100%
+	minSize      int
+	numSizes     uint64
+	zipf         *zipf
+	sequentialID uint64
+	sequential   bool
 }
 
-func newPicker(l *Workload, z *zipf, conn int) *picker {
-	p := &picker{
-		keys:    uint64(l.Keys),
-		all:     l.ReadPercent >= 100,
-		min:     l.MinValueLen,
-		sizes:   uint64(l.MaxValueLen-l.MinValueLen) + 1,
-		zipf:    z,
-		next:    uint64(conn) * uint64(l.Keys) / uint64(l.Connections),
-		inOrder: l.Distribution == Sequential,
+func newGenerator(l *Workload, z *zipf, conn int) *generator {
+	g := &generator{
+		keys:         uint64(l.Keys),
+		onlyGets:     l.ReadPercent >= 100,
+		minSize:      l.MinValueLen,
+		numSizes:     uint64(l.MaxValueLen-l.MinValueLen) + 1,
+		zipf:         z,
+		sequentialID: uint64(conn) * uint64(l.Keys) / uint64(l.Connections),
+		sequential:   l.Distribution == Sequential,
 	}
-	if !p.all {
-		p.reads = uint64(l.ReadPercent / 100 * (1 << 63) * 2)
+	if !g.onlyGets {
+		g.getThreshold = uint64(l.ReadPercent / 100 * (1 << 63) * 2)
 	}
-	p.rng.Seed(l.Seed, scramble(uint64(conn)))
-	return p
+	g.rng.Seed(l.Seed, splitmix64(uint64(conn)))
+	return g
 }
 
-func (p *picker) kind() kind {
-	if p.all || p.reads > 0 && p.rng.Uint64() < p.reads {
-		return get
+func (g *generator) nextKind() opKind {
+	if g.onlyGets || g.getThreshold > 0 && g.rng.Uint64() < g.getThreshold {
+		return opGet
 	}
-	return set
+	return opSet
 }
 
-func (p *picker) key() uint64 {
+func (g *generator) nextKey() uint64 {
 	switch {
-	case p.inOrder:
-		id := p.next
-		if p.next++; p.next == p.keys {
-			p.next = 0
+	case g.sequential:
+		id := g.sequentialID
+		if g.sequentialID++; g.sequentialID == g.keys {
+			g.sequentialID = 0
 		}
 		return id
-	case p.zipf != nil:
-		return p.zipf.pick(&p.rng)
+	case g.zipf != nil:
+		return g.zipf.sampleKey(&g.rng)
 	}
-	return p.below(p.keys)
+	return g.randomBelow(g.keys)
 }
 
-func (p *picker) size() int {
-	if p.sizes == 1 {
-		return p.min
+func (g *generator) nextSize() int {
+	if g.numSizes == 1 {
+		return g.minSize
 	}
-	return p.min + int(p.below(p.sizes))
+	return g.minSize + int(g.randomBelow(g.numSizes))
 }
 
-// below is a random number less than n. Its bias is n/2^64.
-func (p *picker) below(n uint64) uint64 {
-	high, _ := bits.Mul64(p.rng.Uint64(), n)
+// randomBelow returns a random number less than n. Its bias is n/2^64.
+func (g *generator) randomBelow(n uint64) uint64 {
+	high, _ := bits.Mul64(g.rng.Uint64(), n)
 	return high
 }
 
-// zipf picks the key of rank r with a probability in proportion to
-// (r+1)^-zipfExponent, by rejection-inversion (Hörmann and Derflinger 1996):
-// constant time and no table, however many keys. It is read-only.
+// zipf samples the key of rank r with a probability proportional to r^-zipfExponent. It uses
+// rejection-inversion (Hörmann and Derflinger 1996), which takes constant time and needs no table.
+// It is immutable.
 type zipf struct {
-	keys          uint64
-	stride        uint64 // from one rank's key to the next one's
-	first, spread float64
-	sure          float64
+	keys               uint64
+	stride             uint64 // Distance between the key IDs of adjacent ranks
+	areaMin, areaRange float64
+	acceptThreshold    float64
 }
 
 func newZipf(keys int) *zipf {
-	z := &zipf{keys: uint64(keys), stride: coprime(uint64(keys))}
-	z.first = zipfArea(1.5) - 1
-	z.spread = zipfArea(float64(keys)+0.5) - z.first
-	z.sure = 2 - zipfAreaInverse(zipfArea(2.5)-zipfDensity(2))
+	z := &zipf{keys: uint64(keys), stride: coprimeStride(uint64(keys))}
+	z.areaMin = zipfArea(1.5) - 1
+	z.areaRange = zipfArea(float64(keys)+0.5) - z.areaMin
+	z.acceptThreshold = 2 - zipfAreaInverse(zipfArea(2.5)-zipfDensity(2))
 	return z
 }
 
-// pick is a key. Popular keys are strewn over all of them, as names are in life.
-func (z *zipf) pick(rng *rand.PCG) uint64 {
-	high, low := bits.Mul64(z.rank(rng)-1, z.stride)
+// sampleKey returns a key ID. Popular keys are scattered over the key space.
+func (z *zipf) sampleKey(rng *rand.PCG) uint64 {
+	high, low := bits.Mul64(z.sampleRank(rng)-1, z.stride)
 	_, id := bits.Div64(high, low, z.keys)
 	return id
 }
 
-// rank is a number from 1 to the number of keys.
-func (z *zipf) rank(rng *rand.PCG) uint64 {
+// sampleRank returns a rank from 1 to the number of keys.
+func (z *zipf) sampleRank(rng *rand.PCG) uint64 {
 	for {
-		u := z.first + float64(rng.Uint64()>>11)/(1<<53)*z.spread
+		u := z.areaMin + float64(rng.Uint64()>>11)/(1<<53)*z.areaRange
 		x := zipfAreaInverse(u)
 		k := min(max(math.Floor(x+0.5), 1), float64(z.keys))
-		if k-x <= z.sure || u >= zipfArea(k+0.5)-zipfDensity(k) {
+		if k-x <= z.acceptThreshold || u >= zipfArea(k+0.5)-zipfDensity(k) {
 			return uint64(k)
 		}
 	}
@@ -119,8 +119,8 @@ func zipfAreaInverse(u float64) float64 {
 	return math.Exp(math.Log1p((1-zipfExponent)*u) / (1 - zipfExponent))
 }
 
-// coprime is a number near the golden section of n that shares no divisor with it.
-func coprime(n uint64) uint64 {
+// coprimeStride returns a number near 0.618n that is coprime with n.
+func coprimeStride(n uint64) uint64 {
 	s := uint64(float64(n)*0.618) | 1
 	for gcd(s, n) != 1 {
 		s += 2

@@ -5,15 +5,15 @@ import (
 	"testing"
 )
 
-func TestZipfIsZipf(t *testing.T) {
+func TestZipfMatchesDistribution(t *testing.T) {
 	const draws = 400_000
 	for _, keys := range []int{1, 2, 10, 1000} {
 		z := newZipf(keys)
 		l := DefaultWorkload()
-		p := newPicker(&l, z, 0)
+		p := newGenerator(&l, z, 0)
 		counts := make([]float64, keys)
 		for range draws {
-			counts[z.rank(&p.rng)-1]++
+			counts[z.sampleRank(&p.rng)-1]++
 		}
 		sum := 0.0
 		for r := range counts {
@@ -21,7 +21,7 @@ func TestZipfIsZipf(t *testing.T) {
 		}
 		for r, n := range counts {
 			want := draws * math.Pow(float64(r+1), -zipfExponent) / sum
-			// Six standard deviations: the seed is fixed anyway.
+			// Allow six standard deviations. The seed is fixed, so the test is not flaky.
 			if math.Abs(n-want) > 6*math.Sqrt(want)+1 {
 				t.Errorf("%d keys, rank %d: drawn %.0f times, want about %.0f", keys, r+1, n, want)
 			}
@@ -31,7 +31,7 @@ func TestZipfIsZipf(t *testing.T) {
 
 func TestZipfReachesEveryKeyOnce(t *testing.T) {
 	for _, keys := range []uint64{1, 2, 3, 10, 97, 1000, 65536} {
-		stride, seen := coprime(keys), map[uint64]bool{}
+		stride, seen := coprimeStride(keys), map[uint64]bool{}
 		for rank := range keys {
 			seen[rank*stride%keys] = true
 		}
@@ -41,19 +41,19 @@ func TestZipfReachesEveryKeyOnce(t *testing.T) {
 	}
 }
 
-func TestPicker(t *testing.T) {
+func TestGeneratorFollowsWorkload(t *testing.T) {
 	l := DefaultWorkload()
 	l.Keys, l.MinValueLen, l.MaxValueLen, l.Connections = 1000, 10, 20, 4
 	for _, reads := range []float64{0, 0.5, 90, 100} {
 		l.ReadPercent = reads
-		p := newPicker(&l, nil, 3)
+		p := newGenerator(&l, nil, 3)
 		gets, sizes, keys := 0.0, map[int]bool{}, map[uint64]bool{}
 		const draws = 20_000
 		for range draws {
-			if p.kind() == get {
+			if p.nextKind() == opGet {
 				gets++
 			}
-			sizes[p.size()], keys[p.key()] = true, true
+			sizes[p.nextSize()], keys[p.nextKey()] = true, true
 		}
 		want := draws * reads / 100
 		if d := math.Abs(gets - want); d > 6*math.Sqrt(want*(100-reads)/100) {
@@ -63,29 +63,29 @@ func TestPicker(t *testing.T) {
 			t.Errorf("sizes were %v, want all from 10 to 20", sizes)
 		}
 		if len(keys) != 1000 {
-			t.Errorf("%d of 1000 keys were asked for", len(keys))
+			t.Errorf("generated %d of 1000 keys", len(keys))
 		}
 	}
 }
 
-func TestPickerInOrder(t *testing.T) {
+func TestGeneratorSequentialKeys(t *testing.T) {
 	l := DefaultWorkload()
 	l.Keys, l.Connections, l.Distribution = 10, 2, Sequential
-	p := newPicker(&l, nil, 1)
+	p := newGenerator(&l, nil, 1)
 	for i := range 20 {
-		if got, want := p.key(), uint64((5+i)%10); got != want {
+		if got, want := p.nextKey(), uint64((5+i)%10); got != want {
 			t.Fatalf("key %d is %d, want %d", i, got, want)
 		}
 	}
 }
 
-func TestPickerRepeatsItself(t *testing.T) {
+func TestGeneratorIsDeterministic(t *testing.T) {
 	l := DefaultWorkload()
 	sequence := func(seed uint64, conn int) (ids [8]uint64) {
 		l.Seed = seed
-		p := newPicker(&l, newZipf(l.Keys), conn)
+		p := newGenerator(&l, newZipf(l.Keys), conn)
 		for i := range ids {
-			ids[i] = p.key()
+			ids[i] = p.nextKey()
 		}
 		return ids
 	}

@@ -8,17 +8,17 @@ import (
 	"text/tabwriter"
 )
 
-// ComparisonResult is what a comparison found. Its JSON is read by scripts: names stay.
+// ComparisonResult is the result of a Comparison. Scripts depend on its JSON keys.
 type ComparisonResult struct {
 	Baseline     string        `json:"baseline"`
 	Rounds       int           `json:"rounds"`
-	Seconds      float64       `json:"seconds"` // of each measurement
+	Seconds      float64       `json:"seconds"` // Duration of each measurement
 	Ratios       []Ratio       `json:"ratios"`
 	Measurements []Measurement `json:"measurements"`
 }
 
-// Ratio is how a contestant did in one respect under one scenario, divided by
-// the baseline in the same round.
+// Ratio summarizes one metric of a candidate in one scenario, relative to the baseline in the same
+// round.
 type Ratio struct {
 	Scenario  string  `json:"scenario"`
 	Server    string  `json:"server"`
@@ -30,8 +30,7 @@ type Ratio struct {
 	TargetMet *bool   `json:"reached,omitempty"`
 }
 
-// respects are in what servers are compared.
-var respects = []struct {
+var comparedMetrics = []struct {
 	name  string
 	value func(*Measurement) float64
 }{
@@ -41,48 +40,47 @@ var respects = []struct {
 	{"server_cpu", func(m *Measurement) float64 { return m.ServerCPU }},
 }
 
-// judge computes the ratios.
-func (r *ComparisonResult) judge(c *Comparison) {
+func (r *ComparisonResult) computeRatios(c *Comparison) {
 	for _, s := range c.Scenarios {
-		for _, who := range c.Candidates {
-			for _, respect := range respects {
-				var all []float64
+		for _, spec := range c.Candidates {
+			for _, metric := range comparedMetrics {
+				var samples []float64
 				for round := 1; round <= r.Rounds; round++ {
-					base := r.find(round, s.Name, c.Baseline.Name)
-					mine := r.find(round, s.Name, who.Name)
-					if b := respect.value(base); b > 0 {
-						all = append(all, respect.value(mine)/b)
+					base := r.findMeasurement(round, s.Name, c.Baseline.Name)
+					candidate := r.findMeasurement(round, s.Name, spec.Name)
+					if b := metric.value(base); b > 0 {
+						samples = append(samples, metric.value(candidate)/b)
 					}
 				}
-				if len(all) == 0 {
-					continue // not known on this system
+				if len(samples) == 0 {
+					continue // The metric is unavailable on this system
 				}
-				ratio := Ratio{Scenario: s.Name, Server: who.Name, Metric: respect.name,
-					Median: median(all), Min: slices.Min(all), Max: slices.Max(all)}
-				ratio.aim(s.Targets[who.Name])
+				ratio := Ratio{Scenario: s.Name, Server: spec.Name, Metric: metric.name,
+					Median: median(samples), Min: slices.Min(samples), Max: slices.Max(samples)}
+				ratio.checkTarget(s.Targets[spec.Name])
 				r.Ratios = append(r.Ratios, ratio)
 			}
 		}
 	}
 }
 
-// aim compares the median with the target.
-func (r *Ratio) aim(t Target) {
-	var reached bool
+// checkTarget sets Target and TargetMet if t bounds this metric.
+func (r *Ratio) checkTarget(t Target) {
+	var met bool
 	switch {
 	case r.Metric == "throughput" && t.MinThroughput > 0:
-		r.Target, reached = fmt.Sprintf("≥ %.2f", t.MinThroughput), r.Median >= t.MinThroughput
+		r.Target, met = fmt.Sprintf("≥ %.2f", t.MinThroughput), r.Median >= t.MinThroughput
 	case r.Metric == "p99" && t.MaxP99 > 0:
-		r.Target, reached = fmt.Sprintf("≤ %.2f", t.MaxP99), r.Median <= t.MaxP99
+		r.Target, met = fmt.Sprintf("≤ %.2f", t.MaxP99), r.Median <= t.MaxP99
 	case r.Metric == "server_cpu" && t.MaxCPU > 0:
-		r.Target, reached = fmt.Sprintf("≤ %.2f", t.MaxCPU), r.Median <= t.MaxCPU
+		r.Target, met = fmt.Sprintf("≤ %.2f", t.MaxCPU), r.Median <= t.MaxCPU
 	default:
 		return
 	}
-	r.TargetMet = &reached
+	r.TargetMet = &met
 }
 
-func (r *ComparisonResult) find(round int, scenario, server string) *Measurement {
+func (r *ComparisonResult) findMeasurement(round int, scenario, server string) *Measurement {
 	for i := range r.Measurements {
 		m := &r.Measurements[i]
 		if m.Round == round && m.Scenario == scenario && m.Server == server {
@@ -92,7 +90,7 @@ func (r *ComparisonResult) find(round int, scenario, server string) *Measurement
 	panic(fmt.Sprintf("bench: %s was not measured under %s in round %d", server, scenario, round))
 }
 
-// median is the middle of v, or the mean of the two in the middle.
+// median returns the middle element of v, or the mean of the two middle elements.
 func median(v []float64) float64 {
 	v = slices.Clone(v)
 	slices.SortFunc(v, cmp.Compare[float64])
@@ -100,21 +98,21 @@ func median(v []float64) float64 {
 	return (v[(n-1)/2] + v[n/2]) / 2
 }
 
-// WriteText writes the ratios for people.
+// WriteText writes the result as human-readable tables.
 func (r *ComparisonResult) WriteText(w io.Writer) error {
 	t := &printer{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
 	t.printf("ratios to %s: median of %d rounds of %g s (lowest to highest)\n\n", r.Baseline, r.Rounds, r.Seconds)
 	t.printf("scenario\tserver\tof\tratio\tspread\ttarget\t\n")
-	for _, a := range r.Ratios {
-		verdict := ""
-		if a.TargetMet != nil {
-			verdict = map[bool]string{true: "reached", false: "missed"}[*a.TargetMet]
+	for _, ratio := range r.Ratios {
+		status := ""
+		if ratio.TargetMet != nil {
+			status = map[bool]string{true: "reached", false: "missed"}[*ratio.TargetMet]
 		}
-		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n", a.Scenario, a.Server, a.Metric, a.Median, a.Min, a.Max, a.Target, verdict)
+		t.printf("%s\t%s\t%s\t%.2f\t%.2f-%.2f\t%s\t%s\n", ratio.Scenario, ratio.Server, ratio.Metric, ratio.Median, ratio.Min, ratio.Max, ratio.Target, status)
 	}
 	t.printf("\nscenario\tserver\tper second\tp50 µs\tp99 µs\tserver CPU µs\tclient CPU µs\t(medians)\n")
-	for _, row := range r.medians() {
-		t.printf("%s\t%s\t%s\t%.0f\t%.0f\t%.2f\t%.2f\t%s\n", row.Scenario, row.Server, thousands(row.Throughput),
+	for _, row := range r.medianMeasurements() {
+		t.printf("%s\t%s\t%s\t%.0f\t%.0f\t%.2f\t%.2f\t%s\n", row.Scenario, row.Server, formatThousands(row.Throughput),
 			row.P50, row.P99, row.ServerCPU, row.ClientCPU, row.Version)
 	}
 	if t.err != nil {
@@ -123,24 +121,24 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 	return t.Flush()
 }
 
-// medians are the absolute figures of each server under each scenario.
-func (r *ComparisonResult) medians() (rows []Measurement) {
+// medianMeasurements returns the medians over all rounds for each server and scenario.
+func (r *ComparisonResult) medianMeasurements() (rows []Measurement) {
 	for _, m := range r.Measurements {
 		if m.Round != 1 {
 			continue
 		}
-		of := func(value func(*Measurement) float64) float64 {
-			var all []float64
+		medianOf := func(value func(*Measurement) float64) float64 {
+			var samples []float64
 			for round := 1; round <= r.Rounds; round++ {
-				all = append(all, value(r.find(round, m.Scenario, m.Server)))
+				samples = append(samples, value(r.findMeasurement(round, m.Scenario, m.Server)))
 			}
-			return median(all)
+			return median(samples)
 		}
-		m.Throughput = of(func(m *Measurement) float64 { return m.Throughput })
-		m.P50 = of(func(m *Measurement) float64 { return m.P50 })
-		m.P99 = of(func(m *Measurement) float64 { return m.P99 })
-		m.ServerCPU = of(func(m *Measurement) float64 { return m.ServerCPU })
-		m.ClientCPU = of(func(m *Measurement) float64 { return m.ClientCPU })
+		m.Throughput = medianOf(func(m *Measurement) float64 { return m.Throughput })
+		m.P50 = medianOf(func(m *Measurement) float64 { return m.P50 })
+		m.P99 = medianOf(func(m *Measurement) float64 { return m.P99 })
+		m.ServerCPU = medianOf(func(m *Measurement) float64 { return m.ServerCPU })
+		m.ClientCPU = medianOf(func(m *Measurement) float64 { return m.ClientCPU })
 		rows = append(rows, m)
 	}
 	return rows

@@ -6,81 +6,81 @@ import (
 	"strconv"
 )
 
-// maxLine bounds the lines of a server: the longest holds a key.
+// maxLine limits a reply line. The longest valid line contains a key.
 const maxLine = 2048
 
-// outcome is what a reply says.
+// outcome classifies a reply.
 type outcome uint8
 
 const (
-	unfinished outcome = iota
-	hit                // or stored
-	miss
-	wrong   // a hit with something that was never stored under that key
-	refused // an error line: replies.text
+	replyIncomplete outcome = iota
+	replyOK                 // A hit or a successful set
+	replyMiss
+	replyWrongValue // A hit with a value that was never stored under the key
+	replyError      // The message is in replyParser.errorLine
 )
 
-// replies reads what a server answers, in pieces as they come. The zero value
-// with requests is ready for the first line of a reply.
-type replies struct {
-	*requests
+// replyParser parses replies incrementally, as their bytes arrive. It is ready for use once
+// requestEncoder is set.
+type replyParser struct {
+	*requestEncoder
 	verify bool
 
-	part  []byte // a line that has not ended yet
-	size  int    // of the value that is being read
-	left  int    // bytes of it and of its line end still to come
-	inEnd bool   // a value is over, its END is still to come
-	bad   bool   // the value is not that of its key
-	text  []byte // of the error; aliases what was read
+	partialLine []byte
+	valueLen    int    // Length of the value being read
+	remaining   int    // Unread bytes of the value and its CRLF
+	expectEnd   bool   // An END line follows the value
+	mismatch    bool   // The key or value is not the expected one
+	errorLine   []byte // Aliases the input
 }
 
-// next reads from b on until the reply to a request for key id is complete, and
-// returns what follows it. An error means that the server does not speak the
-// protocol; nothing can be read after it.
-func (r *replies) next(k kind, id uint64, b []byte) (outcome, []byte, error) {
+// parseReply consumes b until the reply to a request for key id is complete, and returns the
+// remaining bytes. An error is a protocol violation, after which the parser is unusable.
+func (r *replyParser) parseReply(k opKind, id uint64, b []byte) (outcome, []byte, error) {
 	for len(b) > 0 {
-		if r.left > 0 {
-			n := min(r.left, len(b))
-			if err := r.body(id, b[:n]); err != nil {
+		if r.remaining > 0 {
+			n := min(r.remaining, len(b))
+			if err := r.consumeValue(id, b[:n]); err != nil {
 				return 0, nil, err
 			}
 			b = b[n:]
-			if r.left -= n; r.left > 0 {
+			if r.remaining -= n; r.remaining > 0 {
 				break
 			}
-			if !r.inEnd {
-				return r.found(), b, nil
+			if !r.expectEnd {
+				return r.hitOutcome(), b, nil
 			}
 			continue
 		}
-		line, rest, ok, err := r.line(b)
+		line, rest, ok, err := r.cutLine(b)
 		if err != nil || !ok {
-			return unfinished, nil, err
+			return replyIncomplete, nil, err
 		}
 		b = rest
-		o, err := r.judge(k, id, line)
-		r.part = r.part[:0] // line may alias it, and is read
-		if err != nil || o != unfinished {
+		o, err := r.parseLine(k, id, line)
+		r.partialLine = r.partialLine[:0] // Safe to reset only now, because line may alias it
+		if err != nil || o != replyIncomplete {
 			return o, b, err
 		}
 	}
-	return unfinished, nil, nil
+	return replyIncomplete, nil, nil
 }
 
-// line is the first line of b, without its end, with what came of it before.
-func (r *replies) line(b []byte) (line, rest []byte, ok bool, err error) {
+// cutLine returns the first line of b, joined to partialLine and without its terminator. If b has
+// no complete line, cutLine buffers it and ok is false.
+func (r *replyParser) cutLine(b []byte) (line, rest []byte, ok bool, err error) {
 	n := bytes.IndexByte(b, '\n')
 	if n < 0 {
-		if len(r.part)+len(b) > maxLine {
+		if len(r.partialLine)+len(b) > maxLine {
 			return nil, nil, false, fmt.Errorf("the server sent a line longer than %d bytes", maxLine)
 		}
-		r.part = append(r.part, b...)
+		r.partialLine = append(r.partialLine, b...)
 		return nil, nil, false, nil
 	}
 	line, rest = b[:n], b[n+1:]
-	if len(r.part) > 0 {
-		r.part = append(r.part, line...)
-		line = r.part
+	if len(r.partialLine) > 0 {
+		r.partialLine = append(r.partialLine, line...)
+		line = r.partialLine
 	}
 	if n = len(line); n > 0 && line[n-1] == '\r' {
 		line = line[:n-1]
@@ -88,77 +88,77 @@ func (r *replies) line(b []byte) (line, rest []byte, ok bool, err error) {
 	return line, rest, true, nil
 }
 
-// judge takes a line of the reply to a request of that kind. It is unfinished
-// if a value or its END follows.
-func (r *replies) judge(k kind, id uint64, line []byte) (outcome, error) {
+// parseLine parses one line of the reply to a request of kind k. It returns replyIncomplete if a
+// value follows.
+func (r *replyParser) parseLine(k opKind, id uint64, line []byte) (outcome, error) {
 	switch {
-	case r.inEnd:
+	case r.expectEnd:
 		if string(line) != "END" {
-			return 0, unexpected("END", line)
+			return 0, unexpectedReplyError("END", line)
 		}
-		r.inEnd = false
-		return r.found(), nil
-	case k == set && (string(line) == "STORED" || string(line) == "HD"):
-		return hit, nil
-	case k == get && len(line) > 2 && line[0] == 'V' && line[1] == 'A':
-		return unfinished, r.value(id, line)
-	case k == get && (string(line) == "END" || string(line) == "EN"):
-		return miss, nil
+		r.expectEnd = false
+		return r.hitOutcome(), nil
+	case k == opSet && (string(line) == "STORED" || string(line) == "HD"):
+		return replyOK, nil
+	case k == opGet && len(line) > 2 && line[0] == 'V' && line[1] == 'A':
+		return replyIncomplete, r.parseValueHeader(id, line)
+	case k == opGet && (string(line) == "END" || string(line) == "EN"):
+		return replyMiss, nil
 	case isError(line):
-		r.text = line
-		return refused, nil
+		r.errorLine = line
+		return replyError, nil
 	}
-	return 0, unexpected("the reply to a "+k.String(), line)
+	return 0, unexpectedReplyError("the reply to a "+k.String(), line)
 }
 
-// value takes the line that announces a value.
-func (r *replies) value(id uint64, line []byte) error {
+// parseValueHeader parses a VALUE or VA line.
+func (r *replyParser) parseValueHeader(id uint64, line []byte) error {
 	size := line[3:] // VA <size>
-	r.bad = false
-	if r.replyAfter >= 0 { // VALUE <key> <flags> <size>
-		end := r.replyAfter + r.keyLen
+	r.mismatch = false
+	if r.replyKeyOffset >= 0 { // VALUE <key> <flags> <size>
+		end := r.replyKeyOffset + r.keyLen
 		if len(line) < end+3 || line[end] != ' ' {
-			return unexpected("a value", line)
+			return unexpectedReplyError("a value", line)
 		}
-		r.bad = r.verify && !r.isKey(line[r.replyAfter:end], id)
+		r.mismatch = r.verify && !r.isKey(line[r.replyKeyOffset:end], id)
 		size = line[end+1:]
 		size = size[bytes.IndexByte(size, ' ')+1:]
-		r.inEnd = true
+		r.expectEnd = true
 	}
 	n := 0
 	for _, c := range size {
 		if c < '0' || c > '9' || n > MaxValueLen {
-			return unexpected("the size of a value", line)
+			return unexpectedReplyError("the size of a value", line)
 		}
 		n = n*10 + int(c-'0')
 	}
 	if len(size) == 0 || n > MaxValueLen {
-		return unexpected("the size of a value", line)
+		return unexpectedReplyError("the size of a value", line)
 	}
-	r.size, r.left = n, n+len("\r\n")
+	r.valueLen, r.remaining = n, n+len("\r\n")
 	return nil
 }
 
-// body takes the next bytes of a value and its line end.
-func (r *replies) body(id uint64, b []byte) error {
-	at := r.size + len("\r\n") - r.left
-	if inside := min(len(b), r.size-at); inside > 0 {
-		if r.verify && !r.bad {
-			r.bad = !r.values.matches(id, at, b[:inside])
+// consumeValue checks the next bytes of a value and its CRLF.
+func (r *replyParser) consumeValue(id uint64, b []byte) error {
+	offset := r.valueLen + len("\r\n") - r.remaining
+	if valueBytes := min(len(b), r.valueLen-offset); valueBytes > 0 {
+		if r.verify && !r.mismatch {
+			r.mismatch = !r.values.isValuePart(id, offset, b[:valueBytes])
 		}
-		at, b = at+inside, b[inside:]
+		offset, b = offset+valueBytes, b[valueBytes:]
 	}
-	if len(b) > 0 && string(b) != "\r\n"[at-r.size:][:len(b)] {
-		return unexpected("the end of a value", b)
+	if len(b) > 0 && string(b) != "\r\n"[offset-r.valueLen:][:len(b)] {
+		return unexpectedReplyError("the end of a value", b)
 	}
 	return nil
 }
 
-func (r *replies) found() outcome {
-	if r.bad {
-		return wrong
+func (r *replyParser) hitOutcome() outcome {
+	if r.mismatch {
+		return replyWrongValue
 	}
-	return hit
+	return replyOK
 }
 
 func isError(line []byte) bool {
@@ -166,6 +166,6 @@ func isError(line []byte) bool {
 	return string(kind) == "SERVER_ERROR" || string(kind) == "CLIENT_ERROR" || string(kind) == "ERROR"
 }
 
-func unexpected(want string, got []byte) error {
+func unexpectedReplyError(want string, got []byte) error {
 	return fmt.Errorf("expected %s, but the server sent %s", want, strconv.Quote(string(got[:min(len(got), 80)])))
 }

@@ -9,14 +9,14 @@ import (
 	"text/tabwriter"
 )
 
-// WriteText writes the report for people.
+// WriteText writes the report in human-readable form.
 func (r *Report) WriteText(w io.Writer) error {
 	t := &printer{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
-	t.printf("%s\n", r.sentence())
+	t.printf("%s\n", r.describeWorkload())
 	if r.Interrupted {
 		t.printf("interrupted: the results are partial\n")
 	}
-	t.printf("\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, thousands(r.Throughput))
+	t.printf("\n%d operations in %.2f s: %s per second\n", r.Operations, r.Seconds, formatThousands(r.Throughput))
 	t.printf("%d gets (%d misses), %d sets; %.2f µs of client CPU time per operation\n\n", r.Gets, r.Misses, r.Sets, r.ClientCPUMicros)
 	if len(r.Latency) > 0 {
 		t.printf("latency in µs\tcount\tmin\tmean\tp50\tp90\tp95\tp99\tp99.9\tp99.99\tmax\n")
@@ -30,15 +30,14 @@ func (r *Report) WriteText(w io.Writer) error {
 			t.printf("\n")
 		}
 	}
-	r.printTrouble(t)
+	r.printFailures(t)
 	if t.err != nil {
 		return t.err
 	}
 	return t.Flush()
 }
 
-// printTrouble says what went wrong, if anything.
-func (r *Report) printTrouble(t *printer) {
+func (r *Report) printFailures(t *printer) {
 	if !r.Failed() {
 		return
 	}
@@ -55,20 +54,19 @@ func (r *Report) printTrouble(t *printer) {
 	if r.Errors > 0 {
 		t.printf("%d errors:\n", r.Errors)
 	}
-	for _, text := range byCount(r.ErrorsByText) {
+	for _, text := range sortByCount(r.ErrorsByText) {
 		t.printf("%d\t%s\n", r.ErrorsByText[text], text)
 	}
 }
 
-// sentence says what was asked.
-func (r *Report) sentence() string {
+func (r *Report) describeWorkload() string {
 	size := strconv.Itoa(r.MinValueLen)
 	if r.MaxValueLen != r.MinValueLen {
 		size += "-" + strconv.Itoa(r.MaxValueLen)
 	}
 	loop := "as fast as replies come (closed loop)"
 	if r.Rate > 0 {
-		loop = fmt.Sprintf("%s requests per second (open loop)", thousands(r.Rate))
+		loop = fmt.Sprintf("%s requests per second (open loop)", formatThousands(r.Rate))
 	}
 	verified := ""
 	if r.Verified {
@@ -79,8 +77,8 @@ func (r *Report) sentence() string {
 		r.Keys, r.Distribution, size, r.ReadPercent, verified, r.LatencyFrom)
 }
 
-// byCount are the keys of m, the largest count first.
-func byCount(m map[string]int64) []string {
+// sortByCount returns the keys of m in descending order of count.
+func sortByCount(m map[string]int64) []string {
 	var texts []string
 	for text := range m {
 		texts = append(texts, text)
@@ -94,8 +92,8 @@ func byCount(m map[string]int64) []string {
 	return texts
 }
 
-// thousands is v without decimals, with commas.
-func thousands(v float64) string {
+// formatThousands rounds v to an integer and adds thousands separators.
+func formatThousands(v float64) string {
 	s := strconv.FormatFloat(v, 'f', 0, 64)
 	for i := len(s) - 3; i > 0; i -= 3 {
 		s = s[:i] + "," + s[i:]
@@ -103,7 +101,7 @@ func thousands(v float64) string {
 	return s
 }
 
-// printer keeps the first error.
+// printer is a tabwriter that keeps the first write error.
 type printer struct {
 	*tabwriter.Writer
 	err error

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRequests(t *testing.T) {
+func TestEncodeRequests(t *testing.T) {
 	for _, c := range []struct {
 		protocol, prefix string
 		keys             int
@@ -21,11 +21,11 @@ func TestRequests(t *testing.T) {
 	} {
 		l := DefaultWorkload()
 		l.Protocol, l.Prefix, l.Keys = c.protocol, c.prefix, c.keys
-		r := newRequests(&l)
+		r := newRequestEncoder(&l)
 		if got := string(r.appendGet([]byte("…"), c.id)); got != "…"+c.get {
 			t.Errorf("get: got %q, want %q", got, c.get)
 		}
-		want := c.set + string(r.values.append(nil, c.id, 100)) + "\r\n"
+		want := c.set + string(r.values.appendValue(nil, c.id, 100)) + "\r\n"
 		if got := string(r.appendSet([]byte("…"), c.id, 100)); got != "…"+want {
 			t.Errorf("set: got %q, want %q", got, want)
 		}
@@ -36,7 +36,7 @@ func TestIsKey(t *testing.T) {
 	l := DefaultWorkload()
 	for _, protocol := range []string{ProtocolText, ProtocolMeta} {
 		l.Protocol = protocol
-		r := newRequests(&l)
+		r := newRequestEncoder(&l)
 		for _, c := range []struct {
 			key  string
 			want bool

@@ -12,19 +12,18 @@ import (
 	"time"
 )
 
-// dialsAtOnce keeps a crowd of connects from filling the server's backlog.
-const dialsAtOnce = 64
+// maxConcurrentDials keeps the server's listen backlog from overflowing.
+const maxConcurrentDials = 64
 
-// Run puts the load on its endpoints and reports what it measured. When ctx is
-// cancelled it stops early and reports what there is by then. Errors of single
-// requests are in the report; Run fails when it cannot measure at all. If it
-// cannot delete its keys afterwards, it returns both the report and an error.
+// Run runs the workload and returns its report. If ctx is canceled during the measurement, the
+// report is partial. Failed requests are counted in the report; Run returns an error if it cannot
+// measure at all. If it cannot delete its keys afterwards, it returns both the report and an error.
 func Run(ctx context.Context, l Workload) (*Report, error) {
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
 	if l.SharedServers {
-		l.isolate()
+		l.isolateKeys()
 	}
 	report, err := runLoad(ctx, &l)
 	if l.written != nil {
@@ -34,51 +33,51 @@ func Run(ctx context.Context, l Workload) (*Report, error) {
 }
 
 func runLoad(ctx context.Context, l *Workload) (*Report, error) {
-	r, err := open(ctx, l)
+	r, err := newRunner(ctx, l)
 	if err != nil {
 		return nil, err
 	}
 	defer r.close()
 	if l.Preload {
-		if err := r.preload(ctx); err != nil {
+		if err := r.preloadKeys(ctx); err != nil {
 			return nil, err
 		}
 	}
 	return r.measure(ctx)
 }
 
-// run is a load with its connections.
-type run struct {
-	load    *Workload
-	clock   func() int64
-	workers []*worker
-	drivers []driver
+// runner holds the connections and workers of one run.
+type runner struct {
+	workload *Workload
+	clock    func() int64
+	workers  []*worker
+	drivers  []driver
 }
 
-// open connects everything.
-func open(ctx context.Context, l *Workload) (_ *run, err error) {
+// newRunner opens all connections and distributes them among the workers.
+func newRunner(ctx context.Context, l *Workload) (_ *runner, err error) {
 	if l.Workers == 0 {
 		l.Workers = max(1, runtime.NumCPU()/2)
 	}
 	l.Workers = min(l.Workers, l.Connections)
-	conns, err := dial(ctx, l)
+	conns, err := dialAll(ctx, l)
 	if err != nil {
 		return nil, err
 	}
-	r := &run{load: l, clock: newClock()}
-	templates := newRequests(l)
+	r := &runner{workload: l, clock: newClock()}
+	encoder := newRequestEncoder(l)
 	var z *zipf
 	if l.Distribution == Zipf {
 		z = newZipf(l.Keys)
 	}
 	for i := range l.Workers {
-		w := &worker{clock: r.clock, tally: newTally()}
-		var mine []net.Conn
+		w := &worker{clock: r.clock, stats: newWorkerStats()}
+		var workerConns []net.Conn
 		for n := i; n < l.Connections; n += l.Workers {
-			w.sessions = append(w.sessions, newSession(l, n, templates, z, w))
-			mine = append(mine, conns[n])
+			w.sessions = append(w.sessions, newSession(l, n, encoder, z, w))
+			workerConns = append(workerConns, conns[n])
 		}
-		d, e := newDriver(w, mine)
+		d, e := newDriver(w, workerConns)
 		if e != nil {
 			err = errors.Join(err, e)
 			continue
@@ -93,19 +92,19 @@ func open(ctx context.Context, l *Workload) (_ *run, err error) {
 	return r, nil
 }
 
-func (r *run) close() {
+func (r *runner) close() {
 	for _, d := range r.drivers {
 		d.close()
 	}
 }
 
-// dial opens all connections, or none.
-func dial(ctx context.Context, l *Workload) ([]net.Conn, error) {
+// dialAll opens all connections. If one fails, it closes the others.
+func dialAll(ctx context.Context, l *Workload) ([]net.Conn, error) {
 	conns, errs := make([]net.Conn, l.Connections), make([]error, l.Connections)
-	var all sync.WaitGroup
-	slots := make(chan struct{}, dialsAtOnce)
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, maxConcurrentDials)
 	for i := range conns {
-		all.Go(func() {
+		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			if ctx.Err() != nil {
@@ -115,14 +114,14 @@ func dial(ctx context.Context, l *Workload) ([]net.Conn, error) {
 			conns[i], errs[i] = l.dial(ctx, l.Endpoints[i%len(l.Endpoints)], l.Timeout)
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	for i, err := range errs {
 		if err == nil {
 			continue
 		}
 		for _, c := range conns {
 			if c != nil {
-				_ = c.Close() // nothing is lost with it
+				_ = c.Close()
 			}
 		}
 		return nil, fmt.Errorf("connection %d: %w", i+1, err)
@@ -145,65 +144,65 @@ func (l *Workload) dial(ctx context.Context, endpoint string, timeout time.Durat
 	return l.Login(dial)
 }
 
-// drive runs one part of the load in all workers.
-func (r *run) drive(ctx context.Context, p *schedule) error {
-	stop := context.AfterFunc(ctx, func() { p.stopped.Store(max(1, r.clock())) })
+// runPhase runs one schedule on all workers and waits for them.
+func (r *runner) runPhase(ctx context.Context, sched *schedule) error {
+	stop := context.AfterFunc(ctx, func() { sched.interruptedAt.Store(max(1, r.clock())) })
 	defer stop()
 	errs := make([]error, len(r.drivers))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, d := range r.drivers {
 		w := r.workers[i]
-		w.schedule = p
+		w.schedule = sched
 		for _, s := range w.sessions {
-			s.begin()
+			s.startPhase()
 		}
-		all.Go(func() { errs[i] = d.run() })
+		wg.Go(func() { errs[i] = d.run() })
 	}
-	all.Wait()
+	wg.Wait()
 	return errors.Join(errs...)
 }
 
-// preload sets every key once. It fails when a single one is refused: what came
-// after would measure something else.
-func (r *run) preload(ctx context.Context) error {
-	if err := r.drive(ctx, &schedule{begin: r.clock(), preload: true}); err != nil {
+// preloadKeys sets every key once. It fails if any set fails, because missing keys would distort
+// the measurement.
+func (r *runner) preloadKeys(ctx context.Context) error {
+	if err := r.runPhase(ctx, &schedule{start: r.clock(), preload: true}); err != nil {
 		return fmt.Errorf("preload: %w", err)
 	}
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("preload: %w", err)
 	}
 	for _, w := range r.workers {
-		for text, n := range w.tally.errors {
-			return fmt.Errorf("preload: %d of %d keys: %s", n, r.load.Keys, text)
+		for text, n := range w.stats.errors {
+			return fmt.Errorf("preload: %d of %d keys: %s", n, r.workload.Keys, text)
 		}
 	}
 	return nil
 }
 
 // measure runs the warm-up and the measurement.
-func (r *run) measure(ctx context.Context) (*Report, error) {
-	l := r.load
+func (r *runner) measure(ctx context.Context) (*Report, error) {
+	l := r.workload
 	for i, w := range r.workers {
-		w.tally = newTally()
+		w.stats = newWorkerStats()
 		w.quota = math.MaxInt64
 		if l.Operations > 0 {
-			w.quota = share(l.Operations, i, l.Workers)
+			w.quota = evenShare(l.Operations, i, l.Workers)
 		}
 	}
-	stop := r.watch()
-	used := cpuOfThisProcess()
-	p := newSchedule(l, r.clock())
-	err := r.drive(ctx, p)
-	used = cpuOfThisProcess() - used
+	stop := r.startProgress()
+	cpuTime := selfCPUTime()
+	sched := newSchedule(l, r.clock())
+	err := r.runPhase(ctx, sched)
+	cpuTime = selfCPUTime() - cpuTime
 	stop()
 	if err != nil {
 		return nil, err
 	}
-	return r.report(p, used), nil
+	return r.buildReport(sched, cpuTime), nil
 }
 
-// share is part i of n in as many parts, as equal as can be.
-func share(n int64, i, parts int) int64 {
+// evenShare splits n into nearly equal parts and returns the size of part i.
+func evenShare(n int64, i, parts int) int64 {
 	s := n / int64(parts)
 	if int64(i) < n%int64(parts) {
 		s++
@@ -211,30 +210,30 @@ func share(n int64, i, parts int) int64 {
 	return s
 }
 
-// watch calls Progress once a second until it is stopped.
-func (r *run) watch() (stop func()) {
-	if r.load.OnProgress == nil {
+// startProgress calls OnProgress once per second until stop is called.
+func (r *runner) startProgress() (stop func()) {
+	if r.workload.OnProgress == nil {
 		return func() {}
 	}
 	done, ended := make(chan struct{}), make(chan struct{})
-	tallies := make([]*tally, len(r.workers))
+	stats := make([]*workerStats, len(r.workers))
 	for i, w := range r.workers {
-		tallies[i] = w.tally
+		stats[i] = w.stats
 	}
 	go func() {
 		defer close(ended)
-		begin := time.Now()
+		start := time.Now()
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
-		var before Progress
+		var prev Progress
 		for {
 			select {
 			case <-done:
 				return
 			case <-tick.C:
 			}
-			p := progress(tallies, time.Since(begin), &before)
-			r.load.OnProgress(p)
+			p := collectProgress(stats, time.Since(start), &prev)
+			r.workload.OnProgress(p)
 		}
 	}()
 	return func() {
@@ -243,33 +242,33 @@ func (r *run) watch() (stop func()) {
 	}
 }
 
-// Progress is how a load is getting on.
+// Progress is a snapshot of a running benchmark.
 type Progress struct {
-	Elapsed time.Duration // since warm-up began
-	// Totals of what is measured, by now. A load that warms up has none.
+	Elapsed time.Duration // Since the start of the warm-up
+	// These are running totals of the measurement. Warm-up operations are not counted.
 	Operations, Misses, WrongValues, Errors int64
-	// Throughput and Mean are of the time since the Progress before this one: requests
-	// per second, and their latency.
+	// Throughput, in operations per second, and MeanLatency cover the time since the previous
+	// Progress.
 	Throughput  float64
 	MeanLatency time.Duration
 
-	taken int64
+	latencySum int64
 }
 
-// progress adds the tallies up, and leaves them in before for the next time.
-func progress(tallies []*tally, elapsed time.Duration, before *Progress) Progress {
+// collectProgress sums the workers' published counters and saves the result in prev.
+func collectProgress(stats []*workerStats, elapsed time.Duration, prev *Progress) Progress {
 	p := Progress{Elapsed: elapsed}
-	for _, t := range tallies {
-		p.Operations += t.live.done.Load()
-		p.Misses += t.live.misses.Load()
-		p.WrongValues += t.live.wrong.Load()
-		p.Errors += t.live.failed.Load()
-		p.taken += t.live.taken.Load()
+	for _, t := range stats {
+		p.Operations += t.published.done.Load()
+		p.Misses += t.published.misses.Load()
+		p.WrongValues += t.published.wrong.Load()
+		p.Errors += t.published.failed.Load()
+		p.latencySum += t.published.latencySum.Load()
 	}
-	if n := p.Operations - before.Operations; n > 0 {
-		p.Throughput = float64(n) / (elapsed - before.Elapsed).Seconds()
-		p.MeanLatency = time.Duration((p.taken - before.taken) / n)
+	if n := p.Operations - prev.Operations; n > 0 {
+		p.Throughput = float64(n) / (elapsed - prev.Elapsed).Seconds()
+		p.MeanLatency = time.Duration((p.latencySum - prev.latencySum) / n)
 	}
-	*before = p
+	*prev = p
 	return p
 }

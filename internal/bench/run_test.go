@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// bothDrivers runs a test with epoll, where there is one, and with goroutines.
-func bothDrivers(t *testing.T, test func(t *testing.T, l Workload)) {
+// forEachDriver runs a test with the system's default driver and with goroutineDriver.
+func forEachDriver(t *testing.T, test func(t *testing.T, l Workload)) {
 	for name, goroutines := range map[string]bool{"system": false, "goroutines": true} {
 		t.Run(name, func(t *testing.T) {
 			l := DefaultWorkload()
-			l.goroutines = goroutines
+			l.disableEpoll = goroutines
 			l.Connections, l.Workers, l.Keys, l.Timeout = 5, 2, 100, time.Minute
 			l.Duration, l.Operations, l.Verify = 0, 2000, true
 			test(t, l)
@@ -23,7 +23,7 @@ func bothDrivers(t *testing.T, test func(t *testing.T, l Workload)) {
 	}
 }
 
-func measure(t *testing.T, f *fake, l Workload) *Report {
+func runWorkload(t *testing.T, f *fakeServer, l Workload) *Report {
 	t.Helper()
 	l.Endpoints = []string{f.start(t)}
 	r, err := Run(t.Context(), l)
@@ -34,17 +34,17 @@ func measure(t *testing.T, f *fake, l Workload) *Report {
 }
 
 func TestClosedLoopCountsExactly(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
 		for _, protocol := range []string{ProtocolText, ProtocolMeta} {
 			for _, pipeline := range []int{1, 7} {
 				l.Protocol, l.Pipeline, l.MinValueLen, l.MaxValueLen = protocol, pipeline, 0, 300
-				f := newFake()
-				r := measure(t, f, l)
+				f := newFakeServer()
+				r := runWorkload(t, f, l)
 				if r.Failed() || r.Operations != 2000 || r.Gets+r.Sets != 2000 || r.Misses != 0 || r.Loop != "closed" {
 					t.Fatalf("%s, %d pipelined: %+v", protocol, pipeline, r)
 				}
-				if f.requests() != 2100 || r.Responses != 2000 {
-					t.Errorf("the server was asked %d times, want 100 + 2000; the report says %d", f.requests(), r.Responses)
+				if f.requestCount() != 2100 || r.Responses != 2000 {
+					t.Errorf("the server got %d requests, want 100 + 2000; the report has %d responses", f.requestCount(), r.Responses)
 				}
 				all := r.Latency["all"]
 				if all.Count != 2000 || r.Latency["get"].Count != r.Gets || !(0 < all.Min && all.Min <= all.P50 && all.P50 <= all.P99 && all.P99 <= all.Max) {
@@ -56,30 +56,30 @@ func TestClosedLoopCountsExactly(t *testing.T) {
 }
 
 func TestLargeValuesBothWays(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		// More than the buffers of a connection hold, in both directions at once.
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		// The batches exceed the socket buffers in both directions.
 		l.MinValueLen, l.MaxValueLen, l.Keys, l.Pipeline, l.ReadPercent, l.Operations = 1<<20, 1<<20, 4, 16, 50, 64
 		l.Connections = 2
-		if r := measure(t, newFake(), l); r.Failed() || r.Operations != 64 {
+		if r := runWorkload(t, newFakeServer(), l); r.Failed() || r.Operations != 64 {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
-func TestMissesAreNoErrors(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
+func TestMissesAreNotErrors(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
 		l.Preload, l.ReadPercent = false, 100
-		if r := measure(t, newFake(), l); r.Failed() || r.Misses != 2000 || r.Operations != 2000 {
+		if r := runWorkload(t, newFakeServer(), l); r.Failed() || r.Misses != 2000 || r.Operations != 2000 {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
-func TestWrongValuesAreNoticed(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
+func TestWrongValuesAreDetected(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
 		l.ReadPercent = 100
-		f.answer = func(n int, command, key string) string {
+		f.override = func(n int, command, key string) string {
 			if n%100 != 0 || command != "get" {
 				return ""
 			}
@@ -89,16 +89,16 @@ func TestWrongValuesAreNoticed(t *testing.T) {
 			}
 			return fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(other), other)
 		}
-		if r := measure(t, f, l); !r.Failed() || r.WrongValues != 20 || r.Operations != 1980 || r.Errors != 0 {
+		if r := runWorkload(t, f, l); !r.Failed() || r.WrongValues != 20 || r.Operations != 1980 || r.Errors != 0 {
 			t.Fatalf("%d wrong of %d: %+v", r.WrongValues, r.Operations, r)
 		}
 	})
 }
 
 func TestErrorsAreCountedByText(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.answer = func(n int, _, _ string) string {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.override = func(n int, _, _ string) string {
 			switch {
 			case n > 100 && n%10 == 0:
 				return "SERVER_ERROR busy\r\n"
@@ -108,83 +108,83 @@ func TestErrorsAreCountedByText(t *testing.T) {
 			return ""
 		}
 		l.Operations = 20_000
-		r := measure(t, f, l)
+		r := runWorkload(t, f, l)
 		if r.ErrorsByText["SERVER_ERROR busy"] != 2000 || r.Errors != 2200 || r.Operations != 17_800 || !r.Failed() {
 			t.Fatalf("%+v", r)
 		}
-		if len(r.ErrorsByText) > 2*(manyErrors+1) || r.ErrorsByText[otherErrors] == 0 {
+		if len(r.ErrorsByText) > 2*(maxErrorTexts+1) || r.ErrorsByText[otherErrors] == 0 {
 			t.Errorf("%d texts, %d others", len(r.ErrorsByText), r.ErrorsByText[otherErrors])
 		}
 	})
 }
 
-func TestALostConnection(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.answer = func(n int, _, _ string) string {
+func TestLostConnectionIsCounted(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.override = func(n int, _, _ string) string {
 			if n == 500 {
 				return hangUp
 			}
 			return ""
 		}
-		r := measure(t, f, l)
+		r := runWorkload(t, f, l)
 		if r.ConnectionsLost != 1 || r.Errors != 1 || r.Operations == 0 || !strings.Contains(fmt.Sprint(r.ErrorsByText), "connection lost: ") {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
-// A server that ends connections because reads fail is asked over new ones.
-func TestFailedReadsEndNoLoad(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.answer = func(n int, command, _ string) string {
+// A server closes the connection when a read fails.
+func TestRunReconnectsAfterFailedReads(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.override = func(n int, command, _ string) string {
 			if n%50 == 0 && n > 100 && command == "get" {
 				return hangUp
 			}
 			return ""
 		}
-		r := measure(t, f, l)
+		r := runWorkload(t, f, l)
 		if r.ConnectionsLost < 6 || r.Errors < r.ConnectionsLost || r.Operations+r.Errors != l.Operations {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
-func TestAServerThatSpeaksSomethingElse(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.answer = func(n int, _, _ string) string {
+func TestWrongProtocolFailsAllConnections(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.override = func(n int, _, _ string) string {
 			if n > 100 {
 				return "HTTP/1.1 400 Bad Request\r\n"
 			}
 			return ""
 		}
-		r := measure(t, f, l)
+		r := runWorkload(t, f, l)
 		if r.ConnectionsLost != 5 || r.Operations != 0 || !r.Failed() {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
-func TestNoReply(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.answer = func(n int, command, _ string) string {
+func TestReplyTimeout(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.override = func(n int, command, _ string) string {
 			if command == "get" {
-				return "VALUE" // and nothing after it
+				return "VALUE" // An incomplete reply
 			}
 			return ""
 		}
-		l.Preload, l.Timeout = false, 200*time.Millisecond // what is late loses the connection all the same
-		r := measure(t, f, l)
+		l.Preload, l.Timeout = false, 200*time.Millisecond // A late reply to a set causes the same error
+		r := runWorkload(t, f, l)
 		if r.ErrorsByText["connection lost: timed out waiting for a reply"] != 5 {
 			t.Fatalf("%+v", r)
 		}
 	})
 }
 
-func TestNobodyListens(t *testing.T) {
+func TestRunFailsWithoutAListener(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -199,10 +199,10 @@ func TestNobodyListens(t *testing.T) {
 	}
 }
 
-func TestPreloadThatIsRefused(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.answer = func(n int, _, _ string) string {
+func TestRejectedPreloadFailsRun(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.override = func(n int, _, _ string) string {
 			if n > 90 {
 				return "SERVER_ERROR out of memory storing object\r\n"
 			}
@@ -216,12 +216,12 @@ func TestPreloadThatIsRefused(t *testing.T) {
 	})
 }
 
-func TestInterruptionReportsWhatThereIs(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
+func TestInterruptedRunReturnsPartialReport(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		f := newFake()
-		f.before = func(n int) {
+		f := newFakeServer()
+		f.onRequest = func(n int) {
 			if n == 1000 {
 				cancel()
 			}
@@ -234,12 +234,12 @@ func TestInterruptionReportsWhatThereIs(t *testing.T) {
 	})
 }
 
-func TestInterruptionOfAnOpenLoop(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
+func TestInterruptedOpenLoopReturnsPartialReport(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		f := newFake()
-		f.before = func(n int) {
+		f := newFakeServer()
+		f.onRequest = func(n int) {
 			if n == 300 {
 				cancel()
 			}
@@ -252,41 +252,41 @@ func TestInterruptionOfAnOpenLoop(t *testing.T) {
 	})
 }
 
-// The server stalls once for 300 of 1000 ms. Who measures from sending sees one
-// slow request for each connection; all who had to wait must be seen.
-func TestOpenLoopCountsWaiting(t *testing.T) {
+// The server stalls once for 300 of 1000 ms. Measuring from the send time would show only one slow
+// request per connection (coordinated omission). The report must include every delayed request.
+func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 	const stall, rate = 300 * time.Millisecond, 1000
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.before = func(n int) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.onRequest = func(n int) {
 			if n == 200 {
 				time.Sleep(stall)
 			}
 		}
 		l.Rate, l.Operations, l.Duration, l.Connections, l.Workers = rate, 0, time.Second, 2, 1
-		r := measure(t, f, l)
+		r := runWorkload(t, f, l)
 		all := r.Latency["all"]
 		if r.Failed() || r.Operations != rate || r.Loop != "open" {
 			t.Fatalf("%+v", r)
 		}
 		// 30 % were due during the stall and waited from 300 to 0 ms.
-		if quarter := micros(int64(stall)) / 4; all.P90 < quarter*2 || all.P99 < quarter*3 || all.Max < quarter*4 {
+		if quarter := toMicros(int64(stall)) / 4; all.P90 < quarter*2 || all.P99 < quarter*3 || all.Max < quarter*4 {
 			t.Errorf("the stall does not show: %+v", all)
 		}
 	})
 }
 
-func TestOpenLoopSendsWhatItCanAndSaysWhatNot(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
-		f.before = func(n int) {
+func TestOpenLoopReportsUnsentRequests(t *testing.T) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
+		f.onRequest = func(n int) {
 			if n > 100 {
-				time.Sleep(time.Millisecond) // at most 1000 requests in a second
+				time.Sleep(time.Millisecond) // At most 1000 requests per second
 			}
 		}
 		l.Rate, l.Operations, l.Duration, l.Timeout = 20_000, 0, 300*time.Millisecond, 2*time.Second // 2300 of 6000 at most
 		l.Connections = 2
-		r := measure(t, f, l)
+		r := runWorkload(t, f, l)
 		if r.Unsent == 0 || r.Operations+r.Unsent != 6000 || !r.Failed() {
 			t.Fatalf("%d done, %d unsent, want 6000 together: %+v", r.Operations, r.Unsent, r)
 		}
@@ -294,28 +294,28 @@ func TestOpenLoopSendsWhatItCanAndSaysWhatNot(t *testing.T) {
 }
 
 func TestWarmUpIsNotMeasured(t *testing.T) {
-	bothDrivers(t, func(t *testing.T, l Workload) {
-		f := newFake()
+	forEachDriver(t, func(t *testing.T, l Workload) {
+		f := newFakeServer()
 		l.WarmUp, l.Operations = 500*time.Millisecond, 500
-		r := measure(t, f, l)
-		if r.Operations != 500 || f.requests() <= 600 || r.Responses != int64(f.requests()-100) {
-			t.Fatalf("%d operations, %d asked, %d sent", r.Operations, f.requests(), r.Responses)
+		r := runWorkload(t, f, l)
+		if r.Operations != 500 || f.requestCount() <= 600 || r.Responses != int64(f.requestCount()-100) {
+			t.Fatalf("%d operations, %d requests, %d responses", r.Operations, f.requestCount(), r.Responses)
 		}
 	})
 }
 
 func TestSeveralEndpoints(t *testing.T) {
-	f, g := newFake(), newFake()
+	f, g := newFakeServer(), newFakeServer()
 	l := DefaultWorkload()
 	l.Endpoints = []string{f.start(t), g.start(t)}
 	l.Connections, l.Preload, l.Operations, l.Duration = 4, false, 1000, 0
-	if _, err := Run(t.Context(), l); err != nil || f.requests() == 0 || g.requests() == 0 || f.requests()+g.requests() != 1000 {
-		t.Fatalf("asked %d and %d times: %v", f.requests(), g.requests(), err)
+	if _, err := Run(t.Context(), l); err != nil || f.requestCount() == 0 || g.requestCount() == 0 || f.requestCount()+g.requestCount() != 1000 {
+		t.Fatalf("the servers got %d and %d requests: %v", f.requestCount(), g.requestCount(), err)
 	}
 }
 
 func TestProgress(t *testing.T) {
-	f := newFake()
+	f := newFakeServer()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	l := DefaultWorkload()
@@ -323,7 +323,7 @@ func TestProgress(t *testing.T) {
 	var seen []Progress
 	l.OnProgress = func(p Progress) {
 		if p.Operations == 0 || len(seen) > 0 && p.Operations == seen[len(seen)-1].Operations {
-			return // the machine stood still
+			return // No progress, because the machine stalled
 		}
 		if seen = append(seen, p); len(seen) == 2 {
 			cancel()
@@ -350,7 +350,7 @@ func TestMemcached(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	bothDrivers(t, func(t *testing.T, l Workload) {
+	forEachDriver(t, func(t *testing.T, l Workload) {
 		for _, protocol := range []string{ProtocolText, ProtocolMeta} {
 			l.Protocol, l.Pipeline, l.MaxValueLen, l.Distribution = protocol, 16, 5000, Zipf
 			l.Endpoints = []string{srv.Listen}

@@ -5,24 +5,23 @@ import (
 	"strings"
 )
 
-// Scenario is a load under which servers are compared, with what the ratios
-// should be.
+// Scenario is a load pattern for a comparison, with its performance targets.
 type Scenario struct {
 	Name        string
 	Connections int
 	Pipeline    int
 	ReadPercent float64
-	Targets     map[string]Target // by the name of the contestant
+	Targets     map[string]Target // Keyed by ServerSpec.Name
 }
 
-// Target bounds ratios to the baseline; 0 is no bound.
+// Target bounds the ratios to the baseline. A zero field sets no bound.
 type Target struct {
-	MinThroughput float64 // at least
-	MaxP99        float64 // at most
-	MaxCPU        float64 // the server's, at most
+	MinThroughput float64
+	MaxP99        float64
+	MaxCPU        float64 // Server CPU time per operation
 }
 
-// Scenarios are those for which Unkai has targets.
+// Scenarios returns the scenarios for which Unkai has performance targets.
 func Scenarios() []Scenario {
 	return []Scenario{
 		{Name: "unpipelined", Connections: 64, Pipeline: 1, ReadPercent: 90, Targets: map[string]Target{
@@ -40,7 +39,7 @@ func Scenarios() []Scenario {
 	}
 }
 
-// FindScenarios returns those with the given names, all if there are none.
+// FindScenarios returns the named scenarios, or all of them if names is empty.
 func FindScenarios(names []string) ([]Scenario, error) {
 	all := Scenarios()
 	if len(names) == 0 {
@@ -64,7 +63,6 @@ next:
 	return found, nil
 }
 
-// describe says what the scenario does.
-func (s Scenario) describe() string {
+func (s Scenario) summary() string {
 	return fmt.Sprintf("%s: %d connections, %d pipelined, %g %% sets", s.Name, s.Connections, s.Pipeline, 100-s.ReadPercent)
 }

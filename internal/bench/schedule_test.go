@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-func TestScheduleOfAnOpenLoop(t *testing.T) {
+func TestOpenLoopSchedule(t *testing.T) {
 	l := DefaultWorkload()
 	l.Rate, l.WarmUp, l.Duration = 1000, 2*time.Second, 3*time.Second
 	s := newSchedule(&l, 500)
-	if s.first != 2000 || s.limit != 5000 || s.due(1000) != 500+int64(time.Second) {
-		t.Errorf("first %d, limit %d, due(1000) %d", s.first, s.limit, s.due(1000))
+	if s.firstMeasured != 2000 || s.limit != 5000 || s.dueTime(1000) != 500+int64(time.Second) {
+		t.Errorf("first %d, limit %d, due(1000) %d", s.firstMeasured, s.limit, s.dueTime(1000))
 	}
 	l.Operations = 100
 	if s = newSchedule(&l, 0); s.limit != 2100 {
@@ -22,17 +22,17 @@ func TestScheduleOfAnOpenLoop(t *testing.T) {
 	}
 }
 
-func TestUnsent(t *testing.T) {
+func TestCountUnsent(t *testing.T) {
 	l := DefaultWorkload()
 	l.Rate, l.WarmUp, l.Duration, l.Connections = 1000, time.Second, time.Second, 3
 	p := newSchedule(&l, 0)
-	w := &worker{schedule: p, tally: newTally()}
+	w := &worker{schedule: p, stats: newWorkerStats()}
 	total := func(arrived int64, until int64) (n int64) {
 		for i := range l.Connections {
-			s := newSession(&l, i, newRequests(&l), nil, w)
-			s.begin()
-			s.arrival += arrived * int64(l.Connections)
-			n += s.unsent(until)
+			s := newSession(&l, i, newRequestEncoder(&l), nil, w)
+			s.startPhase()
+			s.nextArrival += arrived * int64(l.Connections)
+			n += s.countUnsent(until)
 		}
 		return n
 	}
@@ -40,7 +40,7 @@ func TestUnsent(t *testing.T) {
 		{0, 1 << 62, 1000},                         // the warm-up does not count
 		{500, 1 << 62, 500},                        // 1500 of 2000 were sent
 		{500, int64(1600 * time.Millisecond), 100}, // interrupted
-		{600, int64(1600 * time.Millisecond), 0},   // ahead of that
+		{600, int64(1600 * time.Millisecond), 0},   // Everything due before the interruption was sent
 		{0, int64(500 * time.Millisecond), 0},      // interrupted while warming up
 		{1000, 1 << 62, 0},
 	} {

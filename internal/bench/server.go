@@ -14,77 +14,77 @@ import (
 )
 
 const (
-	// startLimit is how long a server may take until it answers.
-	startLimit = 30 * time.Second
-	// lastWords is how much of a server's output is kept for an error.
-	lastWords = 4 << 10
+	// startTimeout limits the wait for a server's first response.
+	startTimeout = 30 * time.Second
+	// maxOutputBytes is how much of a server's output is kept for error messages.
+	maxOutputBytes = 4 << 10
 )
 
-// server is a contestant's process.
+// server is a running server process.
 type server struct {
 	ServerConfig
-	version string      // what it calls itself
-	tls     *tls.Config // how it is talked to; nil: in the clear
+	version string      // From the version command
+	tls     *tls.Config // Client configuration; nil without TLS
 
 	name   string
 	cmd    *exec.Cmd
-	output tail
+	output tailBuffer
 	exited chan struct{} // closed when the process has ended
 }
 
-// startServer starts the contestant with a directory of its own below dir, and
-// waits until it answers. It dies with ctx.
-func startServer(ctx context.Context, c ServerSpec, dir string) (_ *server, err error) {
+// startServer starts a server in a new subdirectory of dir and waits until it responds. The process
+// is killed when ctx is done.
+func startServer(ctx context.Context, spec ServerSpec, dir string) (_ *server, err error) {
 	dir, err = os.MkdirTemp(dir, "unkai-bench-")
 	if err != nil {
-		return nil, fmt.Errorf("start %s: %w", c.Name, err)
+		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	place, err := newPlace(dir)
+	cfg, err := newServerConfig(dir)
 	if err != nil {
-		return nil, fmt.Errorf("start %s: %w", c.Name, err)
+		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
-	var by *tls.Config
-	if c.TLS {
-		if by, err = place.secure(); err != nil {
-			return nil, fmt.Errorf("start %s: %w", c.Name, err)
+	var tlsConfig *tls.Config
+	if spec.TLS {
+		if tlsConfig, err = cfg.generateCert(); err != nil {
+			return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 		}
 	}
-	args := c.Command(place)
-	s := &server{ServerConfig: place, tls: by, name: c.Name, exited: make(chan struct{})}
+	args := spec.Command(cfg)
+	s := &server{ServerConfig: cfg, tls: tlsConfig, name: spec.Name, exited: make(chan struct{})}
 	s.cmd = exec.CommandContext(ctx, args[0], args[1:]...)
 	s.cmd.Stdout, s.cmd.Stderr = &s.output, &s.output
 	s.cmd.WaitDelay = time.Second
 	if err := s.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s: %w", c.Name, err)
+		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
 	go func() {
-		_ = s.cmd.Wait() // ProcessState says how it ended
+		_ = s.cmd.Wait() // ProcessState has the exit status
 		close(s.exited)
 	}()
-	if err := s.await(ctx); err != nil {
+	if err := s.waitUntilReady(ctx); err != nil {
 		return nil, errors.Join(err, s.stop())
 	}
 	return s, nil
 }
 
-// await returns when the server answers `version`.
-func (s *server) await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+// waitUntilReady polls until the server responds to the version command.
+func (s *server) waitUntilReady(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		version, err := askVersion(ctx, s.Listen, s.tls)
+		version, err := fetchVersion(ctx, s.Listen, s.tls)
 		if err == nil {
 			s.version = version
 			return nil
 		}
 		select {
 		case <-s.exited:
-			return s.dead()
+			return s.exitError()
 		case <-ctx.Done():
 			return fmt.Errorf("start %s: no response: %w; its output: %s", s.name, err, &s.output)
 		case <-time.After(20 * time.Millisecond):
@@ -92,9 +92,8 @@ func (s *server) await(ctx context.Context) error {
 	}
 }
 
-// askVersion asks a memcached server who it is.
-func askVersion(ctx context.Context, addr string, by *tls.Config) (string, error) {
-	conn, err := (&Workload{TLS: by}).dial(ctx, addr, time.Second)
+func fetchVersion(ctx context.Context, addr string, tlsConfig *tls.Config) (string, error) {
+	conn, err := (&Workload{TLS: tlsConfig}).dial(ctx, addr, time.Second)
 	if err != nil {
 		return "", err
 	}
@@ -111,29 +110,28 @@ func askVersion(ctx context.Context, addr string, by *tls.Config) (string, error
 	}
 	version, ok := strings.CutPrefix(strings.TrimSpace(line), "VERSION ")
 	if !ok {
-		return "", unexpected("VERSION", []byte(line))
+		return "", unexpectedReplyError("VERSION", []byte(line))
 	}
 	return version, nil
 }
 
-// alive is an error if the process has ended.
-func (s *server) alive() error {
+// checkRunning returns an error if the process has exited.
+func (s *server) checkRunning() error {
 	select {
 	case <-s.exited:
-		return s.dead()
+		return s.exitError()
 	default:
 		return nil
 	}
 }
 
-func (s *server) dead() error {
+func (s *server) exitError() error {
 	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s", s.name, s.cmd.ProcessState, &s.output)
 }
 
-// cpu is the MaxCPU time that the process has used.
-func (s *server) cpu() (time.Duration, error) { return cpuOf(s.cmd.Process.Pid) }
+func (s *server) cpuTime() (time.Duration, error) { return processCPUTime(s.cmd.Process.Pid) }
 
-// stop kills the process and removes its directory: nobody needs its data.
+// stop kills the process and removes its data directory.
 func (s *server) stop() error {
 	err := s.cmd.Process.Kill()
 	if errors.Is(err, os.ErrProcessDone) {
@@ -146,27 +144,27 @@ func (s *server) stop() error {
 	return nil
 }
 
-// tail keeps the end of what is written to it.
-type tail struct {
-	mu   sync.Mutex
-	kept []byte
+// tailBuffer keeps the last maxOutputBytes that were written to it.
+type tailBuffer struct {
+	mu  sync.Mutex
+	buf []byte
 }
 
-func (t *tail) Write(b []byte) (int, error) {
+func (t *tailBuffer) Write(b []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.kept = append(t.kept, b...)
-	if over := len(t.kept) - lastWords; over > 0 {
-		t.kept = append(t.kept[:0], t.kept[over:]...)
+	t.buf = append(t.buf, b...)
+	if excess := len(t.buf) - maxOutputBytes; excess > 0 {
+		t.buf = append(t.buf[:0], t.buf[excess:]...)
 	}
 	return len(b), nil
 }
 
-func (t *tail) String() string {
+func (t *tailBuffer) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.kept) == 0 {
+	if len(t.buf) == 0 {
 		return "nothing"
 	}
-	return string(t.kept)
+	return string(t.buf)
 }

@@ -14,232 +14,230 @@ const (
 	// preloadDepth and preloadBytes bound the batches of a preload.
 	preloadDepth = 64
 	preloadBytes = 256 << 10
-	// preloadTLS: memcached 1.6.18 forgets what has come by TLS beyond what it reads at once.
-	preloadTLS = 8
+	// preloadDepthTLS is small because memcached 1.6.18 overlooks TLS input beyond its first read.
+	preloadDepthTLS = 8
 )
 
 var errNoReply = errors.New("timed out waiting for a reply")
 
-// request is one that waits for its reply.
+// request is a sent request that awaits its reply.
 type request struct {
-	id   uint64
-	due  int64 // when it should have been sent; of a closed loop, when it was
-	kind kind
-	// measured: it counts.
+	id       uint64
+	due      int64 // Scheduled send time; in a closed loop, the actual one
+	kind     opKind
 	measured bool
 }
 
-// session is one connection's share of a load, without the connection: it says
-// what to send and takes what came. It is idle, or waits for the replies to the
-// batch it sent last.
+// session is the protocol state of one connection. It builds batches and parses replies, and a
+// driver does the I/O. A session is either idle or waiting for the replies to one batch.
 type session struct {
-	number int
-	load   *Workload
-	worker *worker
-	picker *picker
-	replies
+	number    int
+	workload  *Workload
+	worker    *worker
+	generator *generator
+	replyParser
 
-	out      []byte    // the batch as it is sent
-	batch    []request // and what was asked in it
-	answered int       // of the batch
-	moved    int64     // when something was last sent or received
+	out          []byte // The encoded batch
+	batch        []request
+	replied      int   // Number of requests in batch that have a reply
+	lastActivity int64 // Time of the last send or receive
 
-	arrival       int64 // open loop: the number of the next request
-	preload, last uint64
-	gone          bool // the connection is lost
-	heard         bool // it has answered something
+	nextArrival             int64 // Number of the next open-loop request
+	preloadNext, preloadEnd uint64
+	disconnected            bool
+	gotReply                bool // The current connection has delivered a reply
 }
 
-func newSession(l *Workload, number int, r *requests, z *zipf, w *worker) *session {
+func newSession(l *Workload, number int, r *requestEncoder, z *zipf, w *worker) *session {
 	return &session{
-		number:  number,
-		load:    l,
-		worker:  w,
-		picker:  newPicker(l, z, number),
-		replies: replies{requests: r, verify: l.Verify},
+		number:      number,
+		workload:    l,
+		worker:      w,
+		generator:   newGenerator(l, z, number),
+		replyParser: replyParser{requestEncoder: r, verify: l.Verify},
 	}
 }
 
-// begin takes up a new part of the run.
-func (s *session) begin() {
-	n, conns := uint64(s.number), uint64(s.load.Connections)
-	keys := uint64(s.load.Keys)
-	s.preload, s.last = n*keys/conns, (n+1)*keys/conns
-	s.arrival = int64(n)
-	s.out, s.batch, s.answered = s.out[:0], s.batch[:0], 0
+// startPhase resets the session for a new schedule.
+func (s *session) startPhase() {
+	n, conns := uint64(s.number), uint64(s.workload.Connections)
+	keys := uint64(s.workload.Keys)
+	s.preloadNext, s.preloadEnd = n*keys/conns, (n+1)*keys/conns
+	s.nextArrival = int64(n)
+	s.out, s.batch, s.replied = s.out[:0], s.batch[:0], 0
 }
 
-// idle reports whether everything asked has been answered.
-func (s *session) idle() bool { return s.answered == len(s.batch) }
+// isIdle reports whether every request has a reply.
+func (s *session) isIdle() bool { return s.replied == len(s.batch) }
 
-// compose fills out with the next batch, and reports whether there is one now.
-func (s *session) compose(now int64) bool {
-	p := s.worker.schedule
-	s.out, s.batch, s.answered = s.out[:0], s.batch[:0], 0
-	if s.gone || p.over(now) {
+// buildBatch encodes the next batch into out. It returns false if there is nothing to send now.
+func (s *session) buildBatch(now int64) bool {
+	sched := s.worker.schedule
+	s.out, s.batch, s.replied = s.out[:0], s.batch[:0], 0
+	if s.disconnected || sched.hasEnded(now) {
 		return false
 	}
 	switch {
-	case p.preload:
-		depth := min(preloadDepth, max(1, preloadBytes/max(1, s.load.MaxValueLen)))
-		if s.load.TLS != nil {
-			depth = min(depth, preloadTLS)
+	case sched.preload:
+		depth := min(preloadDepth, max(1, preloadBytes/max(1, s.workload.MaxValueLen)))
+		if s.workload.TLS != nil {
+			depth = min(depth, preloadDepthTLS)
 		}
-		for ; len(s.batch) < depth && s.preload < s.last; s.preload++ {
-			s.ask(set, s.preload, now, false)
+		for ; len(s.batch) < depth && s.preloadNext < s.preloadEnd; s.preloadNext++ {
+			s.addRequest(opSet, s.preloadNext, now, false)
 		}
-	case p.open():
-		for ; len(s.batch) < s.load.Pipeline && s.arrival < p.limit; s.arrival += int64(s.load.Connections) {
-			due := p.due(s.arrival)
+	case sched.isOpenLoop():
+		for ; len(s.batch) < s.workload.Pipeline && s.nextArrival < sched.limit; s.nextArrival += int64(s.workload.Connections) {
+			due := sched.dueTime(s.nextArrival)
 			if due > now {
 				break
 			}
-			s.ask(s.picker.kind(), s.picker.key(), due, s.arrival >= p.first)
+			s.addRequest(s.generator.nextKind(), s.generator.nextKey(), due, s.nextArrival >= sched.firstMeasured)
 		}
 	default:
-		measured := p.counts(now)
-		n := s.load.Pipeline
+		measured := sched.isMeasured(now)
+		n := s.workload.Pipeline
 		if measured {
-			n = s.worker.take(n)
+			n = s.worker.takeQuota(n)
 		}
 		for range n {
-			s.ask(s.picker.kind(), s.picker.key(), now, measured)
+			s.addRequest(s.generator.nextKind(), s.generator.nextKey(), now, measured)
 		}
 	}
-	s.moved = now
+	s.lastActivity = now
 	return len(s.batch) > 0
 }
 
-func (s *session) ask(k kind, id uint64, due int64, measured bool) {
-	if k == set {
-		if s.load.written != nil {
-			s.load.written.add(id)
+func (s *session) addRequest(k opKind, id uint64, due int64, measured bool) {
+	if k == opSet {
+		if s.workload.written != nil {
+			s.workload.written.add(id)
 		}
-		s.out = s.appendSet(s.out, id, s.picker.size())
+		s.out = s.appendSet(s.out, id, s.generator.nextSize())
 	} else {
 		s.out = s.appendGet(s.out, id)
 	}
 	s.batch = append(s.batch, request{id: id, due: due, kind: k, measured: measured})
 }
 
-// receive takes what the server sent. After an error the connection is of no
-// use, and lose must be called.
-func (s *session) receive(b []byte, now int64) error {
-	s.moved = now
-	t := s.worker.tally
+// handleReplies parses bytes from the server and counts the completed replies. After an error, the
+// connection is unusable and the caller must call recordDisconnect.
+func (s *session) handleReplies(b []byte, now int64) error {
+	s.lastActivity = now
+	stats := s.worker.stats
 	for len(b) > 0 {
-		if s.idle() {
+		if s.isIdle() {
 			return fmt.Errorf("the server sent %d unexpected bytes", len(b))
 		}
-		q := &s.batch[s.answered]
-		o, rest, err := s.next(q.kind, q.id, b)
+		req := &s.batch[s.replied]
+		o, rest, err := s.parseReply(req.kind, req.id, b)
 		if err != nil {
 			return err
 		}
-		if o == unfinished {
+		if o == replyIncomplete {
 			break
 		}
 		b = rest
-		s.heard = true
-		s.answered++
-		t.answered++
+		s.gotReply = true
+		s.replied++
+		stats.responses++
 		switch {
-		case o == refused:
-			t.fail(s.text, 1)
-		case o == wrong:
-			t.wrong++
-		case q.measured:
-			t.success(q.kind, now-q.due, now)
-			if o == miss {
-				t.misses++
+		case o == replyError:
+			stats.recordErrors(s.errorLine, 1)
+		case o == replyWrongValue:
+			stats.wrong++
+		case req.measured:
+			stats.recordSuccess(req.kind, now-req.due, now)
+			if o == replyMiss {
+				stats.misses++
 			}
 		}
 	}
-	if s.load.OnProgress != nil {
-		t.publish()
+	if s.workload.OnProgress != nil {
+		stats.publishCounters()
 	}
 	return nil
 }
 
-// overdue reports whether the server owes a reply for too long.
-func (s *session) overdue(now int64) bool {
-	return !s.idle() && now-s.moved > int64(s.load.Timeout)
+// hasTimedOut reports whether the session has waited for reply data for longer than Timeout.
+func (s *session) hasTimedOut(now int64) bool {
+	return !s.isIdle() && now-s.lastActivity > int64(s.workload.Timeout)
 }
 
-// lose counts what was not answered: the connection is lost.
-func (s *session) lose(err error) {
-	if s.gone {
+// recordDisconnect counts a lost connection, and its outstanding requests as errors.
+func (s *session) recordDisconnect(err error) {
+	if s.disconnected {
 		return
 	}
-	s.gone = true
-	t := s.worker.tally
-	t.lost++
-	t.fail([]byte("connection lost: "+err.Error()), max(1, int64(len(s.batch)-s.answered)))
-	s.answered = len(s.batch)
-	t.publish()
+	s.disconnected = true
+	stats := s.worker.stats
+	stats.connsLost++
+	stats.recordErrors([]byte("connection lost: "+err.Error()), max(1, int64(len(s.batch)-s.replied)))
+	s.replied = len(s.batch)
+	stats.publishCounters()
 }
 
-// redialFor is how long is tried to get a lost connection back: others wait meanwhile.
-const redialFor = 250 * time.Millisecond
+// redialTimeout is short because a redial blocks the worker's other sessions.
+const redialTimeout = 250 * time.Millisecond
 
-// redial gives a new connection in the place of one that the server has closed, as it does
-// when a read fails; nil: there is none. A server that answers nothing, or is not there, is
-// not asked again.
+// redial replaces a connection that the server closed, as it does when a read fails. It returns nil
+// after other errors, if the connection never delivered a reply, or if a redial of the endpoint has
+// failed.
 func (s *session) redial(err error) net.Conn {
-	hungUp := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-	endpoint := s.load.Endpoints[s.number%len(s.load.Endpoints)]
-	if !hungUp || !s.heard || s.worker.away[endpoint] {
+	closedByServer := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	endpoint := s.workload.Endpoints[s.number%len(s.workload.Endpoints)]
+	if !closedByServer || !s.gotReply || s.worker.unreachable[endpoint] {
 		return nil
 	}
-	c, err := s.load.dial(context.Background(), endpoint, redialFor)
+	c, err := s.workload.dial(context.Background(), endpoint, redialTimeout)
 	if err != nil {
-		if s.worker.away == nil {
-			s.worker.away = map[string]bool{}
+		if s.worker.unreachable == nil {
+			s.worker.unreachable = map[string]bool{}
 		}
-		s.worker.away[endpoint] = true
+		s.worker.unreachable[endpoint] = true
 		return nil
 	}
 	return c
 }
 
-// resume goes on with a new connection.
-func (s *session) resume() {
-	s.gone, s.heard = false, false
-	s.replies = replies{requests: s.requests, verify: s.verify}
+// resetConnState prepares the session for a new connection.
+func (s *session) resetConnState() {
+	s.disconnected, s.gotReply = false, false
+	s.replyParser = replyParser{requestEncoder: s.requestEncoder, verify: s.verify}
 }
 
-// unsent is how many requests of an open loop were due before that moment and
+// countUnsent returns the number of measured open-loop requests that were due before until but
 // never sent.
-func (s *session) unsent(until int64) int64 {
-	p, stride := s.worker.schedule, int64(s.load.Connections)
-	from, to := s.arrival, p.limit
-	if from < p.first {
-		from += (p.first - from + stride - 1) / stride * stride
+func (s *session) countUnsent(until int64) int64 {
+	sched, stride := s.worker.schedule, int64(s.workload.Connections)
+	from, to := s.nextArrival, sched.limit
+	if from < sched.firstMeasured {
+		from += (sched.firstMeasured - from + stride - 1) / stride * stride
 	}
-	if until < p.due(to) {
-		to = int64(float64(max(0, until-p.begin)) / 1e9 * p.rate)
+	if until < sched.dueTime(to) {
+		to = int64(float64(max(0, until-sched.start)) / 1e9 * sched.rate)
 	}
 	return max(0, (to-from+stride-1)/stride)
 }
 
-// worker drives some of the sessions. Only one goroutine uses it at a time.
+// worker is a group of sessions with shared statistics. Only one goroutine uses it at a time.
 type worker struct {
-	sessions []*session
-	tally    *tally
-	schedule *schedule
-	quota    int64           // how many measured requests of a closed loop it may still send
-	away     map[string]bool // endpoints that took no new connection
-	clock    func() int64
+	sessions    []*session
+	stats       *workerStats
+	schedule    *schedule
+	quota       int64           // Measured closed-loop requests that are left to send
+	unreachable map[string]bool // Endpoints where a redial failed
+	clock       func() int64
 }
 
-// take draws up to n requests from the quota.
-func (w *worker) take(n int) int {
+// takeQuota deducts up to n requests from the quota and returns how many it got.
+func (w *worker) takeQuota(n int) int {
 	n = int(min(int64(n), w.quota))
 	w.quota -= int64(n)
 	return n
 }
 
-// newClock counts nanoseconds from now on.
+// newClock returns a monotonic clock that counts nanoseconds since the call.
 func newClock() func() int64 {
 	base := time.Now()
 	return func() int64 { return int64(time.Since(base)) }

@@ -5,81 +5,81 @@ import (
 	"testing"
 )
 
-// exchange is a session with the replies to whatever it asks.
-type exchange struct {
+// sessionHarness drives a session with generated replies, without a network.
+type sessionHarness struct {
 	session *session
 	reply   []byte
 	now     int64
 }
 
-func newExchange(l *Workload) *exchange {
-	w := &worker{tally: newTally(), quota: 1 << 62}
+func newSessionHarness(l *Workload) *sessionHarness {
+	w := &worker{stats: newWorkerStats(), quota: 1 << 62}
 	w.schedule = newSchedule(l, 0)
-	s := newSession(l, 0, newRequests(l), newZipf(l.Keys), w)
-	s.begin()
-	return &exchange{session: s}
+	s := newSession(l, 0, newRequestEncoder(l), newZipf(l.Keys), w)
+	s.startPhase()
+	return &sessionHarness{session: s}
 }
 
-// turn sends a batch and receives its replies.
-func (e *exchange) turn(t testing.TB) {
-	s := e.session
-	e.now += 1000
-	if !s.compose(e.now) {
+func (h *sessionHarness) roundTrip(t testing.TB) {
+	s := h.session
+	h.now += 1000
+	if !s.buildBatch(h.now) {
 		t.Fatal("nothing to send")
 	}
-	e.reply = e.reply[:0]
-	for _, q := range s.batch {
-		if q.kind == set {
-			e.reply = append(e.reply, "STORED\r\n"...)
+	h.reply = h.reply[:0]
+	for _, req := range s.batch {
+		if req.kind == opSet {
+			h.reply = append(h.reply, "STORED\r\n"...)
 			continue
 		}
-		e.reply = append(e.reply, "VALUE key:00000 0 100\r\n"...)
-		putDigits(e.reply[len(e.reply)-13:][:5], q.id)
-		e.reply = s.values.append(e.reply, q.id, 100)
-		e.reply = append(e.reply, "\r\nEND\r\n"...)
+		h.reply = append(h.reply, "VALUE key:00000 0 100\r\n"...)
+		putDigits(h.reply[len(h.reply)-13:][:5], req.id)
+		h.reply = s.values.appendValue(h.reply, req.id, 100)
+		h.reply = append(h.reply, "\r\nEND\r\n"...)
 	}
-	if err := s.receive(e.reply, e.now+500); err != nil || !s.idle() {
-		t.Fatal(err, s.idle())
+	if err := s.handleReplies(h.reply, h.now+500); err != nil || !s.isIdle() {
+		t.Fatal(err, s.isIdle())
 	}
 }
 
-func TestNothingIsAllocatedInTheLoop(t *testing.T) {
+func TestSessionDoesNotAllocate(t *testing.T) {
 	l := DefaultWorkload()
 	l.Pipeline, l.Verify, l.Distribution, l.Duration, l.Operations = 16, true, Zipf, 0, 1<<62
-	e := newExchange(&l)
+	h := newSessionHarness(&l)
 	for range 1000 {
-		e.turn(t)
+		h.roundTrip(t)
 	}
-	if n := testing.AllocsPerRun(1000, func() { e.turn(t) }); n != 0 {
+	if n := testing.AllocsPerRun(1000, func() { h.roundTrip(t) }); n != 0 {
 		t.Errorf("%v allocations for a batch", n)
 	}
-	if tally := e.session.worker.tally; tally.wrong+tally.failed+tally.misses != 0 {
-		t.Errorf("%+v", tally)
+	if stats := h.session.worker.stats; stats.wrong+stats.failed+stats.misses != 0 {
+		t.Errorf("%+v", stats)
 	}
 }
 
-func TestAnEarlyReplyIsNoReply(t *testing.T) {
+func TestUnsolicitedReplyIsRejected(t *testing.T) {
 	l := DefaultWorkload()
-	e := newExchange(&l)
-	e.turn(t)
-	if err := e.session.receive([]byte("STORED\r\n"), 0); err == nil {
-		t.Error("a reply that nobody asked for was taken")
+	h := newSessionHarness(&l)
+	h.roundTrip(t)
+	if err := h.session.handleReplies([]byte("STORED\r\n"), 0); err == nil {
+		t.Error("an unsolicited reply was accepted")
 	}
 }
 
-// What a request costs the client besides the system's calls, replies included.
+// BenchmarkSession measures the client's cost per request without system calls. It includes
+// generating the replies.
 func BenchmarkSession(b *testing.B) {
 	for _, distribution := range []string{Uniform, Zipf} {
 		b.Run(distribution, func(b *testing.B) {
 			l := DefaultWorkload()
 			l.Pipeline, l.Distribution, l.Duration, l.Operations = 16, distribution, 0, 1<<62
-			e := newExchange(&l)
+			h := newSessionHarness(&l)
 			if distribution == Uniform {
-				e.session.picker.zipf = nil
+				h.session.generator.zipf = nil
 			}
 			for b.Loop() {
 				for range 16 {
-					e.turn(b)
+					h.roundTrip(b)
 				}
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/256, "ns/request")
@@ -87,14 +87,14 @@ func BenchmarkSession(b *testing.B) {
 	}
 }
 
-// What a request costs this process, the system's calls included. The server is
-// memcached if it is installed.
+// BenchmarkClient measures the client's cost per request with system calls. The server is memcached
+// if it is installed.
 func BenchmarkClient(b *testing.B) {
-	contestant, err := FindMemcached()
+	spec, err := FindMemcached()
 	if err != nil {
-		contestant = fakeContestant("fake")
+		spec = fakeServerSpec("fake")
 	}
-	srv, err := startServer(b.Context(), contestant, b.TempDir())
+	srv, err := startServer(b.Context(), spec, b.TempDir())
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -104,9 +104,9 @@ func BenchmarkClient(b *testing.B) {
 		}
 	}()
 	for _, c := range []struct {
-		name                   string
-		goroutines             bool
-		workers, conns, inEach int
+		name                     string
+		goroutines               bool
+		workers, conns, pipeline int
 	}{
 		{"system-1", false, 1, 64, 1},
 		{"system-2", false, 2, 64, 1},
@@ -117,7 +117,7 @@ func BenchmarkClient(b *testing.B) {
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			l := DefaultWorkload()
-			l.goroutines, l.Workers, l.Connections, l.Pipeline = c.goroutines, c.workers, c.conns, c.inEach
+			l.disableEpoll, l.Workers, l.Connections, l.Pipeline = c.goroutines, c.workers, c.conns, c.pipeline
 			l.Operations, l.Duration, l.Endpoints = int64(b.N), 0, []string{srv.Listen}
 			l.Preload = b.N == 1
 			r, err := Run(b.Context(), l)
@@ -131,16 +131,16 @@ func BenchmarkClient(b *testing.B) {
 }
 
 func TestTailKeepsTheEnd(t *testing.T) {
-	var kept tail
+	var buf tailBuffer
 	for range 100 {
-		if n, err := kept.Write(bytes.Repeat([]byte("x"), 100)); n != 100 || err != nil {
+		if n, err := buf.Write(bytes.Repeat([]byte("x"), 100)); n != 100 || err != nil {
 			t.Fatal(n, err)
 		}
 	}
-	if _, err := kept.Write([]byte("the end")); err != nil {
+	if _, err := buf.Write([]byte("the end")); err != nil {
 		t.Fatal(err)
 	}
-	if s := kept.String(); len(s) != lastWords || s[len(s)-7:] != "the end" {
+	if s := buf.String(); len(s) != maxOutputBytes || s[len(s)-7:] != "the end" {
 		t.Errorf("%d bytes, ending in %q", len(s), s[len(s)-7:])
 	}
 }

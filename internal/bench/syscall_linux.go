@@ -6,12 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readNow and writeNow are for descriptors that do not block: nothing is told
-// to Go's scheduler, which would prepare for a long absence.
+// rawRead and rawWrite require non-blocking descriptors. They skip the Go scheduler's bookkeeping
+// for blocking system calls.
 
-func readNow(fd int, b []byte) (int, unix.Errno) { return rawIO(unix.SYS_READ, fd, b) }
+func rawRead(fd int, b []byte) (int, unix.Errno) { return rawIO(unix.SYS_READ, fd, b) }
 
-func writeNow(fd int, b []byte) (int, unix.Errno) { return rawIO(unix.SYS_WRITE, fd, b) }
+func rawWrite(fd int, b []byte) (int, unix.Errno) { return rawIO(unix.SYS_WRITE, fd, b) }
 
 func rawIO(call uintptr, fd int, b []byte) (int, unix.Errno) {
 	n, _, errno := unix.RawSyscall(call, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))

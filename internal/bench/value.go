@@ -6,21 +6,19 @@ import (
 	"slices"
 )
 
-// patternWords is a power of two. The values of two keys never share eight
-// bytes in a row, and one value repeats itself after 128 KiB only, so that a
-// server which compresses gains nothing.
+// patternWords must be a power of two. A value repeats only after 128 KiB, and the values of two
+// keys share no aligned 8-byte word, so compression gives a server no advantage.
 const patternWords = 16 << 10
 
-// values makes what keys hold: the value of a key is the beginning, of whatever
-// length, of the one endless stream that seed and key determine. So every value
-// that is read shows whether it belongs to its key.
-type values struct {
+// valueGenerator generates verifiable values. A key's value is a prefix of an infinite stream that
+// depends only on the seed and the key.
+type valueGenerator struct {
 	seed    uint64
 	pattern []uint64
 }
 
-func newValues(seed uint64) *values {
-	v := &values{seed: seed, pattern: make([]uint64, patternWords)}
+func newValueGenerator(seed uint64) *valueGenerator {
+	v := &valueGenerator{seed: seed, pattern: make([]uint64, patternWords)}
 	rng := rand.NewPCG(seed, 0x76616c756573)
 	for i := range v.pattern {
 		v.pattern[i] = rng.Uint64()
@@ -28,54 +26,54 @@ func newValues(seed uint64) *values {
 	return v
 }
 
-// word is eight bytes of the stream of the key with that mark.
-func (v *values) word(mark uint64, i int) uint64 { return v.pattern[i&(patternWords-1)] ^ mark }
+// wordAt returns the ith 8-byte word of the stream with the given mask.
+func (v *valueGenerator) wordAt(mask uint64, i int) uint64 {
+	return v.pattern[i&(patternWords-1)] ^ mask
+}
 
-// mark tells keys and seeds apart.
-func (v *values) mark(id uint64) uint64 { return scramble(id ^ scramble(v.seed)) }
+// keyMask returns the XOR mask that makes a stream unique to its key and seed.
+func (v *valueGenerator) keyMask(id uint64) uint64 { return splitmix64(id ^ splitmix64(v.seed)) }
 
-// append appends the first size bytes of the value of key id.
-func (v *values) append(dst []byte, id uint64, size int) []byte {
-	mark := v.mark(id)
+// appendValue appends the first size bytes of the value of key id.
+func (v *valueGenerator) appendValue(dst []byte, id uint64, size int) []byte {
+	mask := v.keyMask(id)
 	dst = slices.Grow(dst, size)
-	at := len(dst)
-	dst = dst[:at+size]
-	out, i := dst[at:], 0
+	offset := len(dst)
+	dst = dst[:offset+size]
+	out, i := dst[offset:], 0
 	for ; len(out) >= 8; out = out[8:] {
-		binary.LittleEndian.PutUint64(out, v.word(mark, i))
+		binary.LittleEndian.PutUint64(out, v.wordAt(mask, i))
 		i++
 	}
 	if len(out) > 0 {
 		var last [8]byte
-		binary.LittleEndian.PutUint64(last[:], v.word(mark, i))
+		binary.LittleEndian.PutUint64(last[:], v.wordAt(mask, i))
 		copy(out, last[:])
 	}
 	return dst
 }
 
-// matches reports whether b is the part of the value of key id that begins at
-// byte at.
-func (v *values) matches(id uint64, at int, b []byte) bool {
-	mark := v.mark(id)
+// isValuePart reports whether b occurs at offset in the value of key id.
+func (v *valueGenerator) isValuePart(id uint64, offset int, b []byte) bool {
+	mask := v.keyMask(id)
 	for len(b) > 0 {
-		if at%8 == 0 && len(b) >= 8 {
-			if binary.LittleEndian.Uint64(b) != v.word(mark, at/8) {
+		if offset%8 == 0 && len(b) >= 8 {
+			if binary.LittleEndian.Uint64(b) != v.wordAt(mask, offset/8) {
 				return false
 			}
-			at, b = at+8, b[8:]
+			offset, b = offset+8, b[8:]
 			continue
 		}
-		if b[0] != byte(v.word(mark, at/8)>>(at%8*8)) {
+		if b[0] != byte(v.wordAt(mask, offset/8)>>(offset%8*8)) {
 			return false
 		}
-		at, b = at+1, b[1:]
+		offset, b = offset+1, b[1:]
 	}
 	return true
 }
 
-// scramble spreads neighbouring numbers over all 64 bits (the finaliser of
-// splitmix64).
-func scramble(x uint64) uint64 {
+// splitmix64 is the SplitMix64 finalizer. It spreads adjacent numbers over all 64 bits.
+func splitmix64(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

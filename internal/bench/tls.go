@@ -17,9 +17,10 @@ import (
 	"time"
 )
 
-// secure gives a place a certificate, and says how its server is talked to.
-func (p *ServerConfig) secure() (*tls.Config, error) {
-	host, _, err := net.SplitHostPort(p.Listen)
+// generateCert writes a self-signed certificate for the server and returns a client configuration
+// that trusts it.
+func (cfg *ServerConfig) generateCert() (*tls.Config, error) {
+	host, _, err := net.SplitHostPort(cfg.Listen)
 	if err != nil {
 		return nil, err
 	}
@@ -35,15 +36,15 @@ func (p *ServerConfig) secure() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, err
 	}
-	p.CertFile, p.KeyFile = filepath.Join(p.Dir, "bench.crt"), filepath.Join(p.Dir, "bench.key")
+	cfg.CertFile, cfg.KeyFile = filepath.Join(cfg.Dir, "bench.crt"), filepath.Join(cfg.Dir, "bench.key")
 	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	err = errors.Join(
-		os.WriteFile(p.CertFile, cert, 0o600),
-		os.WriteFile(p.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600),
+		os.WriteFile(cfg.CertFile, cert, 0o600),
+		os.WriteFile(cfg.KeyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("write a certificate: %w", err)

@@ -18,8 +18,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// fakeCommand as the first argument makes the test binary a server at the
-// address in the second one.
+// fakeCommand, as the first argument, makes the test binary serve at the address in the second
+// argument.
 const fakeCommand = "serve-as-a-fake-memcached"
 
 func TestMain(m *testing.M) {
@@ -29,29 +29,31 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
-		time.AfterFunc(10*time.Minute, func() { os.Exit(2) }) // should nobody kill it
-		newFake().serve(l)
+		time.AfterFunc(10*time.Minute, func() { os.Exit(2) }) // In case the parent never kills it
+		newFakeServer().serve(l)
 		return
 	}
 	goleak.VerifyTestMain(m)
 }
 
-// fake is a small memcached in this process.
-type fake struct {
-	mu     sync.Mutex
-	items  map[string]string
-	asked  int
-	before func(n int) // called before request n is answered, with the lock held
-	// answer, if it returns something, is the whole reply to a request.
-	answer func(n int, command, key string) string
-	conns  map[net.Conn]bool
-	tls    *tls.Config // nil: without
+// fakeServer is a minimal in-process memcached.
+type fakeServer struct {
+	mu          sync.Mutex
+	items       map[string]string
+	numRequests int
+	onRequest   func(n int) // Called with mu held, before the reply to request n
+	// override replaces the reply to request n, unless it returns "".
+	override func(n int, command, key string) string
+	conns    map[net.Conn]bool
+	tls      *tls.Config // nil for plaintext
 }
 
-func newFake() *fake { return &fake{items: map[string]string{}, conns: map[net.Conn]bool{}} }
+func newFakeServer() *fakeServer {
+	return &fakeServer{items: map[string]string{}, conns: map[net.Conn]bool{}}
+}
 
 // start serves until the test ends, and returns the address.
-func (f *fake) start(t testing.TB) string {
+func (f *fakeServer) start(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -77,16 +79,15 @@ func (f *fake) start(t testing.TB) string {
 	return l.Addr().String()
 }
 
-// requests is how many there were.
-func (f *fake) requests() int {
+func (f *fakeServer) requestCount() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.asked
+	return f.numRequests
 }
 
-func (f *fake) serve(l net.Listener) {
-	var all sync.WaitGroup
-	defer all.Wait()
+func (f *fakeServer) serve(l net.Listener) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -95,19 +96,19 @@ func (f *fake) serve(l net.Listener) {
 		f.mu.Lock()
 		f.conns[c] = true
 		f.mu.Unlock()
-		all.Go(func() {
+		wg.Go(func() {
 			defer func() {
 				_ = c.Close()
 				f.mu.Lock()
 				delete(f.conns, c)
 				f.mu.Unlock()
 			}()
-			f.converse(c)
+			f.serveConn(c)
 		})
 	}
 }
 
-func (f *fake) converse(c net.Conn) {
+func (f *fakeServer) serveConn(c net.Conn) {
 	in, out := bufio.NewReader(c), bufio.NewWriter(c)
 	for {
 		line, err := in.ReadString('\n')
@@ -127,7 +128,7 @@ func (f *fake) converse(c net.Conn) {
 			}
 			value = value[:size]
 		}
-		reply, err := f.reply(words, value)
+		reply, err := f.handleRequest(words, value)
 		if err != nil {
 			return
 		}
@@ -144,22 +145,22 @@ func (f *fake) converse(c net.Conn) {
 
 var errHangUp = errors.New("hang up")
 
-// hangUp as an answer closes the connection.
+// hangUp, when returned by override, closes the connection.
 const hangUp = "hang up"
 
-func (f *fake) reply(words []string, value []byte) (string, error) {
+func (f *fakeServer) handleRequest(words []string, value []byte) (string, error) {
 	if words[0] == "version" {
 		return "VERSION fake\r\n", nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	key := words[1]
-	f.asked++
-	if f.before != nil {
-		f.before(f.asked)
+	f.numRequests++
+	if f.onRequest != nil {
+		f.onRequest(f.numRequests)
 	}
-	if f.answer != nil {
-		if s := f.answer(f.asked, words[0], key); s == hangUp {
+	if f.override != nil {
+		if s := f.override(f.numRequests, words[0], key); s == hangUp {
 			return "", errHangUp
 		} else if s != "" {
 			return s, nil

@@ -1,6 +1,3 @@
-// Package bench loads memcached endpoints and measures how they bear it. It
-// never leaves out the time a request had to wait, and it can put Unkai and
-// memcached under the same load in the same run.
 package bench
 
 import (
@@ -13,7 +10,7 @@ import (
 	"unicode"
 )
 
-// Limits of a Load: what one process can sensibly hold.
+// Limits of a Workload, chosen to fit in one process.
 const (
 	MaxConnections = 20_000
 	MaxPipeline    = 1024
@@ -21,78 +18,77 @@ const (
 	MaxValueLen    = 64 << 20
 	maxPrefix      = 200
 	maxWorkers     = 256
-	// maxInFlight is how many bytes of values all connections together may
-	// have under way.
+	// maxInFlight limits the total bytes of values in flight on all connections.
 	maxInFlight = 4 << 30
 )
 
-// Names that a Load knows.
+// Values of Workload.Protocol and Workload.Distribution.
 const (
 	ProtocolText = "text" // the classic protocol: get, set
 	ProtocolMeta = "meta" // the meta protocol: mg, ms
 
-	Uniform    = "uniform"    // every key as often as every other
-	Zipf       = "zipf"       // few keys often, many seldom: exponent 0.99
+	Uniform    = "uniform"    // All keys are equally likely
+	Zipf       = "zipf"       // Skewed, with exponent 0.99
 	Sequential = "sequential" // each connection walks through the keys
 )
 
-// Workload says what to ask of which endpoints, how often and for how long.
+// Workload configures a benchmark run.
 type Workload struct {
-	// Endpoints are memcached servers, HOST:PORT; connections are dealt out in turn.
+	// Endpoints are memcached addresses (HOST:PORT), assigned to connections round-robin.
 	Endpoints   []string
 	Connections int
-	// Pipeline is the most requests that one write carries. A connection
-	// sends again when all of them have been answered.
+	// Pipeline is the maximum number of requests per batch. A connection sends its next batch after
+	// all replies have arrived.
 	Pipeline int
 	Protocol string
 
 	Keys         int
-	Prefix       string // of every key
+	Prefix       string // Prefix of every key
 	Distribution string
 	ReadPercent  float64 // percentage of requests that are gets
 	// MinValueLen and MaxValueLen bound the size of values; sizes between are
 	// equally likely.
 	MinValueLen, MaxValueLen int
 
-	// Rate is how many requests per second all connections together send,
-	// whether or not the server keeps up: latency then counts from the moment
-	// a request was due. 0: each connection sends when it has its replies.
+	// Rate is the total requests per second of an open loop, which does not wait for a slow server.
+	// Latency is then measured from the time a request was due. 0 selects a closed loop, in which a
+	// connection sends as soon as it has its replies.
 	Rate float64
 
 	// Duration and Operations end the measurement, whichever comes first;
 	// 0 is no limit.
 	Duration   time.Duration
 	Operations int64
-	WarmUp     time.Duration // the same load before it, not measured
-	Preload    bool          // first set every key once, not measured
-	Verify     bool          // compare every value that is read with what its key must hold
+	WarmUp     time.Duration // Unmeasured load before the measurement
+	Preload    bool          // Set every key once first, unmeasured
+	Verify     bool          // Check every value that is read
 	Seed       uint64
-	Timeout    time.Duration // for a connect and for a reply
-	// TLS, if not nil, is how the endpoints are talked to.
+	Timeout    time.Duration // Limits each dial and each wait for a reply
+	// TLS, if not nil, is used for all connections.
 	TLS *tls.Config
 	// Login, if not nil, opens an authenticated connection with dial.
 	Login func(dial func() (net.Conn, error)) (net.Conn, error)
 
-	// Workers is how many threads send and receive; 0: half as many as there
-	// are processors, so that as many are left to the server.
+	// Workers is the number of workers that share the connections. The default is half the number
+	// of CPUs, which leaves the other half to the server.
 	Workers int
 
 	// OnProgress, if not nil, is called once a second.
 	OnProgress func(Progress)
 
-	// SharedServers means that applications may use the servers too. Then keys get a prefix that is
-	// unique to the run and a TTL, and Run deletes them at the end. With Keep, all runs use
-	// the same keys and leave them to expire.
+	// SharedServers means that applications may use the servers too. Keys then get a TTL and a
+	// prefix that is unique to the run, and Run deletes them at the end. With KeepKeys, all runs
+	// use the same keys and leave them to expire.
 	SharedServers, KeepKeys bool
 
-	ttl     time.Duration // of every key; 0: none
+	ttl     time.Duration // TTL of every key; 0 for none
 	written keySet        // keys to delete at the end; nil: none
 
-	// goroutines takes the way of systems without epoll.
-	goroutines bool
+	// disableEpoll selects goroutineDriver, for tests.
+	disableEpoll bool
 }
 
-// DefaultWorkload is the load for which Unkai has its targets, for ten seconds.
+// DefaultWorkload returns ten seconds of the workload for which Unkai has performance targets.
 func DefaultWorkload() Workload {
 	return Workload{
 		Endpoints:    []string{"127.0.0.1:11211"},
@@ -112,40 +108,40 @@ func DefaultWorkload() Workload {
 	}
 }
 
-// Validate says what is wrong with l, all of it.
+// Validate returns an error that lists every invalid setting.
 func (l *Workload) Validate() error {
-	var wrong []string
+	var problems []string
 	check := func(ok bool, format string, args ...any) {
 		if !ok {
-			wrong = append(wrong, fmt.Sprintf(format, args...))
+			problems = append(problems, fmt.Sprintf(format, args...))
 		}
 	}
-	within := func(name string, n, low, high int) {
+	checkRange := func(name string, n, low, high int) {
 		check(n >= low && n <= high, "%s is %d: must be from %d to %d", name, n, low, high)
 	}
 	check(len(l.Endpoints) > 0, "no endpoint")
-	within("connections", l.Connections, 1, MaxConnections)
-	within("pipeline", l.Pipeline, 1, MaxPipeline)
-	within("keys", l.Keys, 1, MaxKeys)
-	within("smallest value", l.MinValueLen, 0, MaxValueLen)
-	within("largest value", l.MaxValueLen, l.MinValueLen, MaxValueLen)
-	within("workers", l.Workers, 0, maxWorkers)
+	checkRange("connections", l.Connections, 1, MaxConnections)
+	checkRange("pipeline", l.Pipeline, 1, MaxPipeline)
+	checkRange("keys", l.Keys, 1, MaxKeys)
+	checkRange("smallest value", l.MinValueLen, 0, MaxValueLen)
+	checkRange("largest value", l.MaxValueLen, l.MinValueLen, MaxValueLen)
+	checkRange("workers", l.Workers, 0, maxWorkers)
 	check(l.Connections*l.Pipeline*l.MaxValueLen <= maxInFlight,
 		"connections × pipeline × value size is more than %d bytes", maxInFlight)
 	check(l.Protocol == ProtocolText || l.Protocol == ProtocolMeta, "protocol %q is neither %s nor %s", l.Protocol, ProtocolText, ProtocolMeta)
 	check(slices.Contains([]string{Uniform, Zipf, Sequential}, l.Distribution),
 		"distribution %q must be %s, %s or %s", l.Distribution, Uniform, Zipf, Sequential)
-	check(len(l.Prefix) <= maxPrefix && !strings.ContainsFunc(l.Prefix, isNotKey),
+	check(len(l.Prefix) <= maxPrefix && !strings.ContainsFunc(l.Prefix, isInvalidKeyRune),
 		"prefix %q: must have at most %d bytes and no spaces or control characters", l.Prefix, maxPrefix)
 	check(l.ReadPercent >= 0 && l.ReadPercent <= 100, "reads is %g: must be a percentage from 0 to 100", l.ReadPercent)
 	check(l.Rate >= 0 && l.Rate <= 1e9, "rate is %g: must be from 0 to 1e9", l.Rate)
 	check(l.Duration >= 0 && l.WarmUp >= 0 && l.Operations >= 0, "durations and operations cannot be negative")
 	check(l.Duration > 0 || l.Operations > 0, "a duration or a number of operations is required")
 	check(l.Timeout > 0, "timeout must be positive")
-	if len(wrong) == 0 {
+	if len(problems) == 0 {
 		return nil
 	}
-	return fmt.Errorf("load: %s", strings.Join(wrong, "; "))
+	return fmt.Errorf("load: %s", strings.Join(problems, "; "))
 }
 
-func isNotKey(r rune) bool { return r == ' ' || unicode.IsControl(r) }
+func isInvalidKeyRune(r rune) bool { return r == ' ' || unicode.IsControl(r) }

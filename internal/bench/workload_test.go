@@ -12,7 +12,7 @@ func TestDefaultsAreValid(t *testing.T) {
 	}
 }
 
-func TestValidateNamesWhatIsWrong(t *testing.T) {
+func TestValidateReportsInvalidSettings(t *testing.T) {
 	for _, c := range []struct {
 		change func(*Workload)
 		want   string

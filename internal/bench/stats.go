@@ -1,0 +1,76 @@
+package bench
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+)
+
+const (
+	// maxLatency is the largest latency that a histogram can hold.
+	maxLatency = 10 * time.Minute
+	// maxErrorTexts limits the distinct error messages per worker. Further ones are counted as
+	// otherErrors.
+	maxErrorTexts = 100
+	otherErrors   = "(other errors)"
+)
+
+func newHistogram() *hdrhistogram.Histogram {
+	return hdrhistogram.New(int64(time.Microsecond), int64(maxLatency), 3)
+}
+
+// workerStats holds one worker's counters. Other goroutines may read only published while the
+// worker runs.
+type workerStats struct {
+	latency [numOpKinds]*hdrhistogram.Histogram // Successful measured requests
+	errors  map[string]int64                    // Count per message, measured or not
+
+	done, misses, wrong, failed int64 // done and misses count only measured requests
+	latencySum                  int64 // Total latency of done, in nanoseconds
+	responses                   int64 // replies of all kinds, measured or not
+	connsLost                   int64
+	lastReplyAt                 int64 // Time of the last measured reply
+
+	published struct {
+		done, misses, wrong, failed, latencySum atomic.Int64
+		_                                       [24]byte // Padding against false sharing
+	}
+}
+
+func newWorkerStats() *workerStats {
+	s := &workerStats{errors: map[string]int64{}}
+	for k := range s.latency {
+		s.latency[k] = newHistogram()
+	}
+	return s
+}
+
+// recordSuccess counts a successful measured request.
+func (s *workerStats) recordSuccess(k opKind, latency, now int64) {
+	latency = min(max(latency, 0), int64(maxLatency))
+	// RecordValue fails only for a value that is out of range.
+	_ = s.latency[k].RecordValue(latency)
+	s.done++
+	s.latencySum += latency
+	s.lastReplyAt = now
+}
+
+// recordErrors counts n requests that failed with the given message.
+func (s *workerStats) recordErrors(text []byte, n int64) {
+	s.failed += n
+	if _, known := s.errors[string(text)]; known || len(s.errors) < maxErrorTexts {
+		s.errors[string(text)] += n
+		return
+	}
+	s.errors[otherErrors] += n
+}
+
+// publishCounters makes the counters visible to the progress goroutine.
+func (s *workerStats) publishCounters() {
+	s.published.done.Store(s.done)
+	s.published.misses.Store(s.misses)
+	s.published.wrong.Store(s.wrong)
+	s.published.failed.Store(s.failed)
+	s.published.latencySum.Store(s.latencySum)
+}
