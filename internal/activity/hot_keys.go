@@ -50,8 +50,7 @@ const (
 	targetSamples = 2048
 	// minKeySamples is the number of samples below which a key is not reported.
 	minKeySamples = 8
-	// maxHotKeys limits the keys that Hottest returns.
-	maxHotKeys = 32
+	maxHotKeys    = 32
 )
 
 var seed = maphash.MakeSeed()

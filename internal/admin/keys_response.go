@@ -124,7 +124,6 @@ func operationError(op *unkai.Op, res *unkai.Result) error {
 	return httpError{api.CodeUnavailable, res.Err.Error()}
 }
 
-// readValueError returns the response for a value that could not be read from the request.
 func readValueError(err error, maxValue int) error {
 	switch {
 	case errors.Is(err, memcache.ErrTooLarge):

@@ -84,7 +84,6 @@ func (l *limitListener) onConnState(c net.Conn, state http.ConnState) {
 	})
 }
 
-// Close stops accepting.
 func (l *limitListener) Close() error {
 	l.updateState(func() { l.closed = true })
 	return l.Listener.Close()

@@ -162,7 +162,6 @@ var labeledCounts = []struct {
 // would look like data loss.
 type collector func() api.Status
 
-// Describe implements prometheus.Collector.
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- readyDesc
 	ch <- infoDesc
@@ -183,7 +182,6 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- purgeBacklogBytesDesc
 }
 
-// Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
 	s := c()
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v int64, labels ...string) {

@@ -68,7 +68,6 @@ type codedError struct {
 	code Code
 }
 
-// Unwrap returns the underlying error.
 func (e *codedError) Unwrap() error { return e.error }
 
 // ErrorCode returns the code. Package peer uses this method to send it to other nodes.

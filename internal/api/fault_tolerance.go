@@ -248,7 +248,6 @@ func (ft *FaultTolerance) describeNodeFailures() string {
 	return "writes tolerate " + formatFailures(writes, "node") + ", reads " + formatFailures(reads, "node")
 }
 
-// maxPrefixes is the maximum number of namespace prefixes listed in one line.
 const maxPrefixes = 4
 
 func (n *NamespaceTolerance) describeTolerance() string {

@@ -89,7 +89,6 @@ func Open(path string, write bool) (d *Directory, err error) {
 	return d, d.loadManifest(names, write)
 }
 
-// listFiles returns the names of all part files and change files.
 func (d *Directory) listFiles() (names []string, err error) {
 	entries, err := os.ReadDir(d.path)
 	for _, e := range entries {
@@ -169,7 +168,6 @@ func (d *Directory) readHeader(name string) (*Header, error) {
 	return &r.Header, nil
 }
 
-// readDigests returns the digests at the start of a file.
 func (d *Directory) readDigests(name string) (out []Digests, err error) {
 	f, err := os.Open(d.pathOf(name))
 	if err != nil {

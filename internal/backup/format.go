@@ -61,7 +61,6 @@ type Header struct {
 	Settings *Settings `json:"settings,omitempty"`
 }
 
-// identity holds the fields that all parts of one backup share.
 type identity struct {
 	cluster, prefix string
 	parts           int
@@ -302,7 +301,6 @@ func (e newerFormatError) Error() string {
 	return fmt.Sprintf("backup format %d needs a newer release of Unkai", int(e))
 }
 
-// newPartReader returns a Reader for the frames that follow a header.
 func (f *frameReader) newPartReader(h Header) *Reader {
 	f.seed = uint32(h.ID)
 	return &Reader{Header: h, frames: f, keys: wire.NewReader(nil)}

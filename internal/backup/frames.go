@@ -29,7 +29,6 @@ var (
 	errCorrupt   = errors.New("corrupt: checksum mismatch")
 )
 
-// frameReader reads and verifies frames.
 type frameReader struct {
 	r    io.Reader
 	seed uint32
@@ -89,7 +88,6 @@ func (f *frameReader) endError() error {
 	return errTruncated
 }
 
-// consumeFrame consumes the frame that peekFrame returned, and returns its checksum.
 func (f *frameReader) consumeFrame(body []byte) []byte {
 	f.pos += frameHeader + len(body) + frameTrailer
 	return f.buf[f.pos-frameTrailer : f.pos]

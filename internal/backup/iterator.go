@@ -157,7 +157,6 @@ func (d *Directory) NewIterator() *Iterator {
 	return it
 }
 
-// newPartIterator starts reading one part from the given files.
 func (d *Directory) newPartIterator(part int, files []manifestEntry) *Iterator {
 	return &Iterator{input: &directoryInput{dir: d, part: part - 1, remaining: [][]manifestEntry{files}}}
 }
@@ -247,7 +246,6 @@ func (in *directoryInput) finishFile(it *Iterator) {
 	}
 }
 
-// checkEnd checks a file whose frames were all valid.
 func (in *directoryInput) checkEnd(it *Iterator) {
 	if _, _, err := it.reader.frames.peekFrame(0); !errors.Is(err, io.EOF) {
 		it.addProblem(in.name, "has extra data after its end") // no key is lost

@@ -180,7 +180,6 @@ func (u *Updater) saveCheckpoint() error {
 	return u.Dir.removeFiles(obsolete)
 }
 
-// commitPart replaces a part's files in the manifest.
 func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -264,7 +263,6 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 	})
 }
 
-// downloadPart writes the cluster's response to a file.
 func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (manifestEntry, error) {
 	q.Prefix, q.BackupID.ID, q.BackupID.Run = u.Prefix, u.Dir.Manifest.ID, uint32(name.run)
 	return u.writeFile(name, func(out *Writer) error {
@@ -282,7 +280,6 @@ func (u *Updater) downloadPart(ctx context.Context, name fileName, q Request) (m
 	})
 }
 
-// mergeFiles writes the contents of a part's files to one file.
 func (u *Updater) mergeFiles(name fileName, files []manifestEntry) (manifestEntry, error) {
 	digests, err := u.Dir.readDigests(files[0].Name)
 	if err != nil {

@@ -16,7 +16,6 @@ type explainedError struct {
 
 func (e explainedError) Error() string { return e.text }
 
-// Unwrap returns the original error.
 func (e explainedError) Unwrap() error { return e.error }
 
 func expiredError(c *x509.Certificate) error {

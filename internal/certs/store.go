@@ -14,7 +14,6 @@ import (
 	"time"
 )
 
-// pollInterval is how often the files are checked for changes.
 const pollInterval = 5 * time.Second
 
 // Store holds a server's certificates and reloads them when the files change. A reload does not

@@ -17,7 +17,6 @@ type enumFlag struct {
 	allowed []string
 }
 
-// Set implements pflag.Value.
 func (c enumFlag) Set(text string) error {
 	if !slices.Contains(c.allowed, text) {
 		last := len(c.allowed) - 1
@@ -27,7 +26,6 @@ func (c enumFlag) Set(text string) error {
 	return nil
 }
 
-// String implements pflag.Value.
 func (c enumFlag) String() string {
 	if c.value == nil { // pflag calls String on a zero value
 		return ""
@@ -35,7 +33,6 @@ func (c enumFlag) String() string {
 	return *c.value
 }
 
-// Type implements pflag.Value.
 func (c enumFlag) Type() string { return strings.Join(c.allowed, "|") }
 
 func addEnumFlag(cmd *cobra.Command, value *string, name, usage string, allowed ...string) {
@@ -54,7 +51,6 @@ const sizeUnits = "kmgt"
 
 var errSize = errors.New("must be a size such as 1048576, 512k, 64MiB or 2g")
 
-// Set implements pflag.Value.
 func (s *byteSize) Set(text string) error {
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
 	unit := strings.ToLower(strings.TrimSpace(text[len(digits):]))
@@ -89,5 +85,4 @@ func (s *byteSize) String() string {
 	return strconv.FormatInt(n, 10) + unit
 }
 
-// Type implements pflag.Value.
 func (s *byteSize) Type() string { return "size" }

@@ -17,8 +17,7 @@ import (
 
 const (
 	// maxBadLines is the number of invalid lines after which an import stops.
-	maxBadLines = 100
-	// importConnections is the number of parallel connections.
+	maxBadLines            = 100
 	importConnections      = 16
 	importRetryTimeout     = time.Minute
 	importProgressInterval = 300 * time.Millisecond

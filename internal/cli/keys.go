@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	keysPath = "/v1/keys"
-	// keysTimeout limits the request for one page of keys.
+	keysPath    = "/v1/keys"
 	keysTimeout = 20 * time.Second
 )
 

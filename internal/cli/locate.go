@@ -55,7 +55,6 @@ func checkKeys(args []string) error {
 	return nil
 }
 
-// formatLocation lists a key's replicas in preference order.
 func formatLocation(l *api.Location, names render.Names) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: bucket %d\n", render.Printable(l.Key), l.Bucket)

@@ -27,8 +27,7 @@ type login struct {
 }
 
 const (
-	loginFlag = "login"
-	// maxLoginFile limits how much of a login or password file is read.
+	loginFlag    = "login"
 	maxLoginFile = 64 << 10
 )
 

@@ -54,7 +54,6 @@ func (a *app) showProgress(lines ...string) {
 	_, _ = fmt.Fprintf(a.err, "%s\r\x1b[J\x1b[?7l%s\x1b[?7h", up, api.EscapeControls(strings.Join(lines, "\n")))
 }
 
-// errDeclined reports that the operator answered no to a confirmation prompt.
 var errDeclined = errors.New("cancelled; nothing was changed")
 
 // confirm prompts for confirmation. Without a terminal it returns a usage error.

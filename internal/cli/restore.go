@@ -168,13 +168,11 @@ func (b *backupSource) Read() (*records.Record, error) {
 	}
 }
 
-// Progress implements recordSource.
 func (b *backupSource) Progress() (done, all int64) {
 	part, parts := b.Iterator.Progress()
 	return int64(part), int64(parts)
 }
 
-// CountSkipped implements recordSource.
 func (b *backupSource) CountSkipped(summary *importSummary) {
 	if b.corruption != nil {
 		summary.Problems = b.corruption.Problems

@@ -73,7 +73,6 @@ func newRootCommand(a *app) *cobra.Command {
 	return root
 }
 
-// wrapArgErrors turns the argument errors of cmd and its subcommands into usage errors.
 func wrapArgErrors(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {

@@ -38,7 +38,6 @@ func currentBuild() buildInfo {
 	return b
 }
 
-// String formats the build in one line.
 func (b buildInfo) String() string {
 	from := ""
 	if b.Commit != "" {

@@ -11,7 +11,6 @@ import (
 // strips it from results.
 type prefixLister Gateway
 
-// ListPage implements memcache.Lister.
 func (l *prefixLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
 	prefixed := *q
 	prefixed.Prefixes = l.addPrefix(q.Prefixes)
@@ -22,7 +21,6 @@ func (l *prefixLister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page,
 	return page, err
 }
 
-// EstimateCount implements memcache.Lister.
 func (l *prefixLister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
 	return l.watcher.EstimateCount(ctx, l.addPrefix(prefixes))
 }

@@ -30,7 +30,6 @@ const (
 	opSASLStep  = 0x22
 )
 
-// opcodeSpec describes the layout of a binary request and of its reply.
 type opcodeSpec struct {
 	format      format // 0 (formatLine) for an unknown opcode
 	kind        unkai.Kind
@@ -180,7 +179,6 @@ func (c *conn) parseExtras(op *unkai.Op, extras []byte) {
 	}
 }
 
-// parseControlPacket parses a binary request that is not an operation on a key.
 func (c *conn) parseControlPacket(req request, payload []byte) (deferred func()) {
 	switch req.opcode {
 	case opStat:
@@ -210,7 +208,6 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 	return nil
 }
 
-// addPacketReply adds a request that has a fixed reply and no operation.
 func (c *conn) addPacketReply(req request) {
 	req.firstOp = len(c.batch.Ops)
 	c.requests = append(c.requests, req)

@@ -35,7 +35,6 @@ func splitFields(line []byte, out *[maxFields][]byte) int {
 	}
 }
 
-// parseUint parses an unsigned 64-bit decimal number.
 func parseUint(b []byte) (uint64, bool) {
 	if len(b) > 0 && b[0] == '+' {
 		b = b[1:]
@@ -54,7 +53,6 @@ func parseUint(b []byte) (uint64, bool) {
 	return n, true
 }
 
-// parseInt parses a signed 64-bit decimal number.
 func parseInt(b []byte) (int64, bool) {
 	negative := len(b) > 1 && b[0] == '-'
 	if negative {

@@ -7,7 +7,6 @@ import (
 )
 
 const (
-	// maxQueuedReplies is the number of queued replies that triggers a send.
 	maxQueuedReplies = 64
 	// maxQueuedReplyLen limits the size of a queued reply, because it is copied.
 	maxQueuedReplyLen = 4 << 10

@@ -191,7 +191,6 @@ func (s *Server) removeConn(c *conn) {
 	s.active.Done()
 }
 
-// closeIdleConns periodically closes connections that have exceeded IdleTimeout.
 func (s *Server) closeIdleConns(stop chan struct{}) {
 	interval := min(max(s.cfg.IdleTimeout/4, 10*time.Millisecond), 10*time.Second)
 	tick := time.NewTicker(interval)

@@ -32,7 +32,6 @@ func detectProtocolByLine(name, rest []byte) string {
 	return ""
 }
 
-// rejectProtocol closes the connection of a client that uses another protocol.
 func (c *conn) rejectProtocol(protocol string) {
 	c.s.wrongProtocolLog.warn(c.s, c.nc, "rejected a client that does not use the memcached protocol", "protocol", protocol, "hint", "check the client's port and TLS settings")
 	c.quit = true

@@ -219,7 +219,6 @@ func (c *Config) syncPolicy() string {
 	return ""
 }
 
-// settingsLines returns the output of "stats settings".
 func (c *Config) settingsLines() (out stats.Lines) {
 	out.AddLimits(&c.ClientLimits, c.Listen)
 	out.Add("data", c.DataDir)

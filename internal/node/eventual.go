@@ -10,7 +10,6 @@ import (
 	"unkai/internal/store/memory"
 )
 
-// newEventual creates the coordinator of always-writable keys.
 func (n *Node) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
 		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
@@ -74,7 +73,6 @@ type localBuckets struct {
 	eventual *eventual.Coordinator
 }
 
-// Drop deletes all records of a bucket.
 func (h localBuckets) Drop(b unkai.Bucket) error {
 	h.eventual.OnRecordsDropped(b)
 	return h.Local.Drop(b)

@@ -31,7 +31,6 @@ type inbound struct {
 // gatedHandler is a peer.Handler that rejects requests unless it has a target to forward them to.
 type gatedHandler struct{ target atomic.Pointer[peer.Handler] }
 
-// Serve implements peer.Handler.
 func (h *gatedHandler) Serve(req *peer.Request) {
 	if to := h.target.Load(); to != nil {
 		(*to).Serve(req)

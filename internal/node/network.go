@@ -85,7 +85,6 @@ func (n *Node) topologyNode() topology.Node {
 	return topology.Node{ID: n.id, Weight: n.cfg.Weight, Zone: n.cfg.Zone, ManualAttach: n.cfg.Attach == AttachManual}
 }
 
-// membershipReport returns the state that this node reports to its peers.
 func (n *Node) membershipReport() membership.Report {
 	r := membership.Report{StoreFull: n.components.Load().Engine.Stats().Full}
 	if n.port != nil {

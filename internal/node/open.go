@@ -116,7 +116,6 @@ func (n *Node) openComponents(ctx context.Context) error {
 	return nil
 }
 
-// startTasks starts the memcached server and the background tasks.
 func (n *Node) startTasks(p *components) {
 	n.serveMemcache()
 	restorer := &repair.Restorer{

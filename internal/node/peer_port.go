@@ -83,7 +83,6 @@ func (n *Node) peerHostname() string {
 	return net.JoinHostPort(host, port)
 }
 
-// peerAddress returns the address that this node advertises to its peers.
 func (n *Node) peerAddress() string {
 	if n.servers.peer == nil {
 		return n.cfg.Peer

@@ -8,7 +8,6 @@ import (
 	"unkai/internal/lifecycle"
 )
 
-// processState is the lifecycle state of a node.
 type processState struct {
 	*lifecycle.Process
 	clock *clock.Clock // Cluster time and uptime

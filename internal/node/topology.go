@@ -80,7 +80,6 @@ func (n *Node) applyClusterSettings(ctx context.Context) error {
 	return err
 }
 
-// onTopologyChange notifies the components of each topology after the first.
 func (n *Node) onTopologyChange(top *topology.Topology) {
 	if p := n.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
 		p.Replica.OnTopologyChange(top)

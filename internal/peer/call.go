@@ -15,7 +15,6 @@ const DefaultCallTimeout = 5 * time.Second
 // doneChan is a Callback that closes the channel.
 type doneChan chan struct{}
 
-// CallDone implements Callback.
 func (d doneChan) CallDone(*Call) { close(d) }
 
 // CallSync sends a request to another node and waits for the response.

@@ -68,7 +68,6 @@ func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unka
 	return &establishedConn{c, local, remote}, err
 }
 
-// clientTLS returns the TLS configuration for dialing addr, or nil for plaintext.
 func (t *Transport) clientTLS(addr string) *tls.Config {
 	if t.cfg.TLSForHost == nil {
 		return t.cfg.TLS

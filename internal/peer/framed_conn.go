@@ -210,7 +210,6 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.mu.Unlock()
 }
 
-// writeLoop writes queued frames until the connection is closed or drained.
 func (fc *framedConn) writeLoop() error {
 	for {
 		fc.mu.Lock()

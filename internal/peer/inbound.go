@@ -131,7 +131,6 @@ func (i *inbound) hasCapacity(bytes int) bool {
 	return !i.isQueueFull(0) && (i.open == 0 || i.open < maxOpenRequests && i.openBytes+bytes <= maxOpenRequestBytes)
 }
 
-// SendResponse implements Responder.
 func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
 	f := frame{typ: frameResponse, kind: req.Kind, id: req.id, body: reply}
 	if rejected {

@@ -146,7 +146,6 @@ func (o *outbound) needsCheckBefore(until int64) bool {
 	return o.nextDeadline < until || o.retired || o.isRemoteStopping()
 }
 
-// expireCalls fails the calls whose deadline has passed.
 func (o *outbound) expireCalls(now int64) {
 	var list *Call
 	o.mu.Lock()

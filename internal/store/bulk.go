@@ -64,7 +64,6 @@ type groupMember struct {
 	completed atomic.Bool
 }
 
-// WriteDone implements WriteCallback.
 func (s *groupMember) WriteDone(w *Write) {
 	if errors.Is(w.Err, ErrFailed) {
 		s.group.failure.Store(&w.Err)

@@ -68,7 +68,6 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	return errors.Join(err, buffered.Flush())
 }
 
-// partWriter holds the state of one response.
 type partWriter struct {
 	*Server
 	*backup.Request
@@ -76,7 +75,6 @@ type partWriter struct {
 	flush func() error
 }
 
-// writeBuckets writes the digests and changes of consecutive buckets.
 func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, buckets int) error {
 	if p.FirstHash > 0 { // a client that resumes has the digests, and needs all remaining keys
 		return p.writeRanges(ctx, []store.HashRange{{First: p.FirstHash, Last: space.LastHash(unkai.Bucket(first + buckets - 1))}})
@@ -152,7 +150,6 @@ func findDigests(digests []backup.Digests, hashes store.HashRange) *listing.Dige
 	return &listing.Digests{Hashes: hashes}
 }
 
-// writeChangedKeys writes individually changed keys.
 func (p *partWriter) writeChangedKeys(ctx context.Context, changes *listing.ChangedKeys) error {
 	for done := changes == nil; !done; {
 		var keys []unkai.Listed
@@ -210,7 +207,6 @@ func (p *partWriter) writeBufferedKeys(ctx context.Context, diff *listing.Bucket
 	return p.WaitForThrottle(ctx, size)
 }
 
-// writeRanges lists and writes the keys in ranges.
 func (p *partWriter) writeRanges(ctx context.Context, ranges []store.HashRange) error {
 	for chunk := range slices.Chunk(ranges, unkai.MaxOnly) {
 		if err := p.writePages(ctx, chunk); err != nil {

@@ -72,7 +72,6 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 	return fmt.Sprintf("%s\n%s\n", flows, t)
 }
 
-// formatEstimate formats a plan's estimated duration, or why there is no estimate.
 func formatEstimate(p *api.Plan) string {
 	switch {
 	case p.Moves.Bytes == 0:

@@ -7,7 +7,6 @@ import (
 	"unkai/internal/api"
 )
 
-// sparklineWidth is the number of columns that show the last hour.
 const sparklineWidth = 16
 
 // formatSparkline draws an hour of samples, oldest first, taken seconds apart. Each column shows

@@ -19,8 +19,7 @@ const (
 	maxWaveWait = 2 * time.Second
 	// changeGapPerBucket times the bucket count is the minimum time between changes. That is at
 	// least ten times what a node needs to apply one (docs/decisions/topology.md).
-	changeGapPerBucket = 3 * time.Microsecond
-	// clientReportTimeout limits the wait for all nodes to report whether they have clients.
+	changeGapPerBucket  = 3 * time.Microsecond
 	clientReportTimeout = 500 * time.Millisecond
 )
 

@@ -61,7 +61,6 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 	return j.Kind == c.Kind && slices.Equal(j.Nodes, c.Nodes) && j.Weight == c.Weight && j.Replicas == c.Replicas && (j.Zone == nil) == (c.Zone == nil) && (c.Zone == nil || *j.Zone == *c.Zone)
 }
 
-// newNoOpPlan returns an empty plan that gives the reason why c has no effect.
 func newNoOpPlan(t *topology.Topology, c topology.Change, reason string) api.Plan {
 	out := api.Plan{
 		Kind: string(c.Kind), Nodes: api.FormatNodeIDs(c.Nodes), Epoch: uint32(t.Epoch), Throttle: t.Throttle, NoOpReason: reason,

@@ -64,7 +64,6 @@ func explainUnevenShare(p *topology.Plan) string {
 	return "some buckets cannot move"
 }
 
-// planWarnings returns the warnings that an operator should read before confirming p.
 func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) []string {
 	out := []string{}
 	warn := func(cond bool, format string, args ...any) {

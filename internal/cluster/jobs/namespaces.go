@@ -229,7 +229,6 @@ func (o *Operator) cancelModeChange(ctx context.Context, started *topology.Topol
 	return fmt.Errorf("failed to cancel the change, so the namespace rejects writes for up to a minute: %w", err)
 }
 
-// missedDeleteTimeout limits the wait for replicas that may have missed a delete.
 const missedDeleteTimeout = 5 * time.Second
 
 // checkEmpty returns an error if the namespace has keys. It retries while fewer than N nodes have

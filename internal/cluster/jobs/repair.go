@@ -100,7 +100,6 @@ type repairResult struct {
 	err error
 }
 
-// collectRepairReports sends msg to all nodes, including this one, and merges their reports.
 func (o *Operator) collectRepairReports(ctx context.Context, top *topology.Topology, msg repairMessage) (api.RepairRun, error) {
 	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id unkai.NodeID) repairResult {
 		req := msg
@@ -211,5 +210,4 @@ func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, resu
 	}
 }
 
-// maxExampleBuckets limits the unrepaired buckets that are listed for each reason.
 const maxExampleBuckets = 8

@@ -184,7 +184,6 @@ type attempt struct {
 	errs      []error
 }
 
-// failureError returns the error for a change that could not be decided.
 func (p *attempt) failureError(offered bool, err error) error {
 	err = errors.Join(append(p.errs, err)...)
 	if n := len(p.errs); n > 0 && len(p.base.Managers) > 1 {

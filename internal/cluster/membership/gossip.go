@@ -163,7 +163,6 @@ func (g *gossiper) publishStatus(h *heartbeat) {
 }
 
 const (
-	// addressSaveInterval is the minimum time between writes of the address book.
 	addressSaveInterval = 5 * time.Second
 	applyRetryDelay     = time.Second
 )
@@ -248,7 +247,6 @@ type gossipCall struct {
 	to unkai.NodeID
 }
 
-// CallDone implements peer.Done.
 func (c *gossipCall) CallDone(*peer.Call) {
 	g, remoteErr := c.g, (*peer.RemoteError)(nil)
 	g.mu.Lock()
@@ -266,7 +264,6 @@ func (c *gossipCall) CallDone(*peer.Call) {
 	g.notifyChanges()
 }
 
-// Serve implements peer.Handler for gossip requests.
 func (g *gossiper) Serve(req *peer.Request) {
 	g.mu.Lock()
 	resp, err := g.state.HandleRequest(g.nowMillis(), req.From, req.Body)

@@ -37,7 +37,6 @@ type readiness struct {
 const (
 	// A new round-trip time has a weight of 1/rttSmoothing in the moving average.
 	rttSmoothing = 4
-	// nonMemberTTL is how long the state and address of a non-member are kept.
 	nonMemberTTL = time.Minute
 )
 

@@ -19,7 +19,6 @@ type quarantine struct {
 	active atomic.Bool
 }
 
-// Call implements peer.Network.
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
 	if c.Kind != peer.MsgControl && q.active.Load() {
 		c.Reply, c.Err = c.Reply[:0], peer.ErrUnreachable
@@ -29,10 +28,8 @@ func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
 	q.Network.Call(to, c)
 }
 
-// IsAlive implements peer.Network.
 func (q *quarantine) IsAlive(id unkai.NodeID) bool { return !q.active.Load() && q.Network.IsAlive(id) }
 
-// BootID implements peer.Network.
 func (q *quarantine) BootID(id unkai.NodeID) uint64 {
 	if q.active.Load() {
 		return 0
@@ -40,7 +37,6 @@ func (q *quarantine) BootID(id unkai.NodeID) uint64 {
 	return q.Network.BootID(id)
 }
 
-// Handle implements peer.Network.
 func (q *quarantine) Handle(kind peer.Kind, h peer.Handler) {
 	if kind != peer.MsgControl {
 		h = &quarantineHandler{q, h}
@@ -54,7 +50,6 @@ type quarantineHandler struct {
 	next peer.Handler
 }
 
-// Serve implements peer.Handler.
 func (h *quarantineHandler) Serve(r *peer.Request) {
 	if h.q.active.Load() {
 		r.Reject(ErrQuarantined.Error())

@@ -213,7 +213,6 @@ func (m *Membership) serveManagers(from unkai.NodeID, request []byte) ([]byte, e
 
 type managerNetwork struct{ m *Membership }
 
-// Call implements manager.Network.
 func (a managerNetwork) Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
 	return peer.CallSync(ctx, &a.m.network, to, peer.MsgTopology, request)
 }
@@ -221,7 +220,6 @@ func (a managerNetwork) Call(ctx context.Context, to unkai.NodeID, request []byt
 // managerFile adapts datadir.File to manager.File by translating ErrSaveInDoubt.
 type managerFile struct{ datadir.File }
 
-// Save implements manager.File.
 func (f managerFile) Save(b []byte) error { return translateSaveError(f.File.Save(b)) }
 
 func translateSaveError(err error) error {

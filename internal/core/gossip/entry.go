@@ -109,8 +109,7 @@ const (
 	minEntrySize = 8 + 8 + 1 + 1 + 1 + 1 + 1 + 1 + 1 + 1
 	// baseEntrySize is the maximum size of an entry without its address strings.
 	baseEntrySize = 8 + 8 + 10 + 1 + 5 + 10 + 2 + 2*10 + 8
-	// maxEntries limits the entries in one message.
-	maxEntries = 1 << 14
+	maxEntries    = 1 << 14
 )
 
 // These flags share a byte with the entry's state.

@@ -228,7 +228,6 @@ type decoder struct {
 	literals []unkai.Bucket // The bucket of each literal set read so far
 }
 
-// readUvarint reads a varint and fails the decoder if it exceeds limit.
 func (r *decoder) readUvarint(limit uint64) uint64 {
 	n := r.Uvarint()
 	if n > limit {

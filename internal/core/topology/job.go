@@ -53,7 +53,6 @@ const (
 	JobCancelled JobOutcome = "cancelled"
 )
 
-// maxHistory is the number of finished jobs that the topology keeps.
 const maxHistory = 16
 
 // Errors of jobs.
@@ -234,7 +233,6 @@ func (t *Topology) hasUndrainedNodes() bool {
 // ActiveMillis returns the duration of a finished job in milliseconds, excluding pauses.
 func (j *Job) ActiveMillis() int64 { return j.EndedAt - j.StartedAt - j.PausedFor }
 
-// endPause adds the current pause, if any, to PausedFor.
 func (j *Job) endPause(now int64) {
 	if j.PausedAt != 0 {
 		j.PausedFor, j.PausedAt = j.PausedFor+max(0, now-j.PausedAt), 0

@@ -4,7 +4,6 @@ import (
 	"bytes"
 )
 
-// namespaceLookup finds a key's namespace by longest prefix match.
 type namespaceLookup struct {
 	defaultNS *Namespace  // The namespace with the empty prefix, or nil
 	prefixed  []Namespace // All other namespaces, sorted by prefix

@@ -360,17 +360,14 @@ func failureResult(call *replica.Call) unkai.Result {
 
 type tooFewReplicasError struct{ error }
 
-// Unwrap returns the cause.
 func (e tooFewReplicasError) Unwrap() error { return e.error }
 
 // WrapTooFewReplicas makes err match ErrTooFewReplicas: nothing was applied, and the caller should
 // try another node.
 func WrapTooFewReplicas(err error) error { return tooFewReplicasError{err} }
 
-// Is reports whether target is ErrTooFewReplicas.
 func (e tooFewReplicasError) Is(target error) bool { return target == ErrTooFewReplicas }
 
-// quorumError returns the error for a call that did not reach its quorum.
 func (q *quorumCall) quorumError() error {
 	required := max(q.route.Write.Current.Required, q.minReplicas)
 	if q.err == nil {

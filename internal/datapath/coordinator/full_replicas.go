@@ -29,7 +29,6 @@ type fullError struct{}
 
 func (fullError) Error() string { return "too few replicas have free space: " + store.ErrFull.Error() }
 
-// Unwrap returns store.ErrFull.
 func (fullError) Unwrap() error { return store.ErrFull }
 
 // MemcacheText returns memcached's message for a full store.

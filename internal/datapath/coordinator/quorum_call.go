@@ -52,7 +52,6 @@ type request struct {
 	member int
 }
 
-// OnCallDone handles an asynchronous response.
 func (req *request) OnCallDone(*replica.Call) {
 	q := req.parent
 	if q.onResponse(req) {

@@ -19,8 +19,7 @@ const (
 	peerGrace = 250 * time.Millisecond
 	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to
 	// the replicas.
-	numFallbacks = 2
-	// maxPooledBuffer is the largest buffer that a pool retains, in bytes.
+	numFallbacks    = 2
 	maxPooledBuffer = 64 << 10
 )
 
@@ -77,7 +76,6 @@ func (bt *batch) newRequest(t *task, to unkai.NodeID) *request {
 	return req
 }
 
-// OnCallDone implements replica.DoneHandler.
 func (req *request) OnCallDone(*replica.Call) {
 	bt := req.batch
 	bt.mu.Lock()

@@ -153,5 +153,4 @@ func (c *Coordinator) HasHints() bool {
 // callChan receives completed calls. It must have capacity for all of them.
 type callChan chan *replica.Call
 
-// OnCallDone implements replica.DoneHandler.
 func (a callChan) OnCallDone(c *replica.Call) { a <- c }

@@ -18,7 +18,6 @@ type BackupID struct {
 }
 
 const (
-	// maxBackups limits the backups for which a bucket tracks changes.
 	maxBackups = 4
 	// maxJournalBytes is the approximate memory limit for all journals of a node.
 	maxJournalBytes = 64 << 20

@@ -69,7 +69,6 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 // maxPooledBuffer is the largest buffer that a pool retains, in bytes.
 const maxPooledBuffer = 64 << 10
 
-// CallDone implements peer.Done.
 func (out *outboundCall) CallDone(*peer.Call) {
 	c := out.call
 	err := out.Err
@@ -168,7 +167,6 @@ func (s *Server) Serve(req *peer.Request) {
 	in.OnCallDone(&in.Call)
 }
 
-// OnCallDone implements DoneHandler.
 func (in *inboundCall) OnCallDone(*Call) {
 	buf := responsePool.Get().(*[]byte)
 	*buf = appendResponse((*buf)[:0], in.msg, &in.Call)

@@ -71,7 +71,6 @@ func (r *Local) trimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch u
 
 type ignoreDone struct{}
 
-// OnCallDone implements DoneHandler.
 func (ignoreDone) OnCallDone(*Call) {}
 
 // PendingTombstones returns the number of deleted or expired always-writable items that were

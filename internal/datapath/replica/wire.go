@@ -238,7 +238,6 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	return appendItem(dst, &f.Record.Item)
 }
 
-// readResponse decodes a response into c and appends its value to c.Buf.
 func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
 	c.Status = Status(r.U8())
@@ -314,7 +313,6 @@ type remoteFullError string
 
 func (e remoteFullError) Error() string { return string(e) }
 
-// Is matches store.ErrFull.
 func (e remoteFullError) Is(target error) bool { return target == store.ErrFull }
 
 // MemcacheText returns the error text that memcached clients expect.

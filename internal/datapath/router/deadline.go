@@ -104,7 +104,6 @@ func laterOf(a, b time.Time) time.Time {
 	return a
 }
 
-// hasExpiredOp reports whether any operation in b is past its start deadline.
 func hasExpiredOp(b *unkai.Batch) bool {
 	now := int64(coordinator.Uptime())
 	for i := range b.Ops {

@@ -59,7 +59,6 @@ type group struct {
 	expiresAt time.Time // When the node can no longer start the writes that have a deadline
 }
 
-// CallDone implements peer.Done.
 func (gr *group) CallDone(*peer.Call) { gr.fanout.completed <- gr }
 
 // shouldReroute reports whether a result indicates that another node should run the operation.
@@ -157,7 +156,6 @@ func (f *fanout) isAlive(id unkai.NodeID) bool {
 	return j.alive
 }
 
-// markTried records that a node could not run operation i.
 func (f *fanout) markTried(i int, node unkai.NodeID) {
 	if f.tried == nil {
 		f.tried = map[int][]unkai.NodeID{}
@@ -169,7 +167,6 @@ func (f *fanout) markTried(i int, node unkai.NodeID) {
 }
 
 const (
-	// maxRounds limits how often an operation is rerouted.
 	maxRounds = 32
 	// These bound the exponential backoff while waiting for a newer topology.
 	minTopologyBackoff = time.Millisecond

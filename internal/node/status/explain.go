@@ -132,5 +132,4 @@ func describeValue(stored []byte) (size int, checksum string) {
 
 type callDone chan struct{}
 
-// OnCallDone closes the channel when the replica call completes.
 func (done callDone) OnCallDone(*replica.Call) { close(done) }

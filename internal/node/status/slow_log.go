@@ -21,8 +21,7 @@ type slowLogMessage struct {
 
 const (
 	// minSlowThreshold is the resolution of the slow log's timings.
-	minSlowThreshold = time.Millisecond
-	// maxSlowOperations is the maximum number of slow operations reported for the cluster.
+	minSlowThreshold  = time.Millisecond
 	maxSlowOperations = 64
 )
 

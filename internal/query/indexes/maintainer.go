@@ -77,9 +77,7 @@ type indexState struct {
 }
 
 const (
-	// saveInterval is how often the build progress is persisted.
-	saveInterval = 10 * time.Second
-	// retryInterval is the delay after a failed step.
+	saveInterval  = 10 * time.Second
 	retryInterval = 5 * time.Second
 	// sliceBytes is the approximate size of one scan.
 	sliceBytes = 4 << 20
@@ -87,7 +85,6 @@ const (
 	averageWindow = 16
 )
 
-// savedState is the content of the state file.
 type savedState struct {
 	Indexes []indexState `json:"indexes"`
 	// Running is set with RelaxedSync until a graceful shutdown clears it.

@@ -32,7 +32,6 @@ func (s indexSet) withIndexes(states []indexState) (out indexSet) {
 	return out
 }
 
-// unreadableCounter returns the counter of an index, or a new one.
 func (s indexSet) unreadableCounter(number uint32) *atomic.Int64 {
 	for i := range s {
 		if s[i].number == number {

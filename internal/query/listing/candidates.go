@@ -24,7 +24,6 @@ type Indexes interface {
 }
 
 const (
-	// maxHashes limits the hashes collected for one condition.
 	maxHashes = 1 << 16
 	// entriesPerKey is the cost of listing one key, in index entries read.
 	entriesPerKey = 8
@@ -193,7 +192,6 @@ func (h *hashSet) sortAndTruncate() {
 	}
 }
 
-// keyLookup holds the state of resolving hashes to candidate keys.
 type keyLookup struct {
 	*queryRequest
 	*queryResponse

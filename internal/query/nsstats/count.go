@@ -112,7 +112,6 @@ const stoppingMessage = "the node is stopping"
 // hintsPollInterval is how often a count checks whether the hint store is open.
 const hintsPollInterval = 100 * time.Millisecond
 
-// isCurrent reports whether q is still the latest request.
 func (c *Counter) isCurrent(q *CountRequest) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

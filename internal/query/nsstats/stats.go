@@ -41,7 +41,6 @@ type Report struct {
 }
 
 const (
-	// refreshInterval is the minimum time between two scans of the keys.
 	refreshInterval = 5 * time.Second
 	// pauseFactor is the ratio of sleep time to scan time.
 	pauseFactor = 50
@@ -49,7 +48,6 @@ const (
 	scanBurst = 5 * time.Millisecond
 )
 
-// keyStats is the result of one scan.
 type keyStats struct {
 	byPrefix  map[string]Stats
 	countedAt int64

@@ -153,7 +153,6 @@ func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket) ([]byte, 
 	return out, nil
 }
 
-// recordRef identifies one version of a record.
 type recordRef struct {
 	hash   uint64
 	ballot unkai.Ballot

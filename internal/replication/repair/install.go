@@ -40,7 +40,6 @@ func readInstallCalls(in *wire.Reader, space ring.Space, b unkai.Bucket, epoch u
 // installWaiter waits for the installs that complete asynchronously.
 type installWaiter struct{ sync.WaitGroup }
 
-// OnCallDone marks one install as complete.
 func (a *installWaiter) OnCallDone(*replica.Call) { a.Done() }
 
 // installLocally installs records in the local replica concurrently, so that they share fsyncs.

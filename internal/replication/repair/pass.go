@@ -10,7 +10,6 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// comparison is the state and result of comparing one bucket with its other replicas.
 type comparison struct {
 	bucket        unkai.Bucket
 	route         *topology.Route

@@ -130,7 +130,6 @@ func (s *session) copyRecords(ctx context.Context, from int, diffs []keyDiff) er
 	return nil
 }
 
-// installOnReplicas installs fetched entries on the replicas that lack them.
 func (s *session) installOnReplicas(ctx context.Context, entries []entry, diffs []keyDiff) error {
 	byKey := make(map[string]*entry, len(entries))
 	for i := range entries {
@@ -201,7 +200,6 @@ func (s *session) fetchRemoteRecords(ctx context.Context, from unkai.NodeID, spa
 	return fetched, in.Finish()
 }
 
-// installOnReplica installs entries on replica w and returns the result for each.
 func (s *session) installOnReplica(ctx context.Context, w int, toInstall []*entry) (results []bucketrpc.InstallResult, err error) {
 	if w == 0 {
 		calls := make([]replica.Call, len(toInstall))
@@ -257,5 +255,4 @@ func (s *session) runRoundsOn(ctx context.Context, w int, keys [][]byte) error {
 	return nil
 }
 
-// maxReplicateKeys limits the keys in a MsgReplicate request.
 const maxReplicateKeys = 128

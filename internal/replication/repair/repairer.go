@@ -40,8 +40,7 @@ type Repairer struct {
 const (
 	// passInterval is the time between the starts of full passes, unless a pass takes longer.
 	passInterval = time.Second
-	// maxSessions is the number of buckets that are repaired concurrently.
-	maxSessions = 8
+	maxSessions  = 8
 	// maxRate limits the average bytes per second of all sessions together.
 	maxRate = 32 << 20
 )

@@ -65,8 +65,7 @@ const (
 	minRequestDuration = time.Second
 	// maxRequests is the number of running and finished repairs that a node remembers.
 	maxRequests = 4
-	// maxReasons limits the length of Report.Unrepaired.
-	maxReasons = 16
+	maxReasons  = 16
 	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
 	// repaired too.
 	thoroughAfterTries = 3
@@ -88,14 +87,12 @@ var reasonTimeout = [...]time.Duration{
 	reasonDiffers: time.Minute, reasonUnreachable: time.Second, reasonWrongEpoch: 10 * time.Second, reasonRebuilding: 10 * time.Minute, reasonFailed: 10 * time.Second,
 }
 
-// repairRequest is a repair that was started with StartRepair.
 type repairRequest struct {
 	report    Report
 	startedAt time.Time
 	buckets   []bucketProgress // by bucket
 }
 
-// bucketProgress is the state of one bucket in a requested repair.
 type bucketProgress struct {
 	pending bool
 	tries   int

@@ -45,8 +45,7 @@ const (
 	// renewal would roll it back, and its completion starts a new epoch anyway. The wait is limited
 	// because the other replicas may be corrupt too.
 	migrationTimeout = time.Minute
-	// maxRestoreTime limits the time that one Step spends on rounds.
-	maxRestoreTime = time.Second
+	maxRestoreTime   = time.Second
 )
 
 // observedMigration is the migration of a bucket that has a corrupt record.

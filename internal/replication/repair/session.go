@@ -152,7 +152,6 @@ func (s *session) keepDiffering(nodes []uint32, digests [][]uint64) []uint32 {
 	return nodes[:kept]
 }
 
-// fetchDigests returns the digests of some tree nodes, indexed by replica and then by node.
 func (s *session) fetchDigests(ctx context.Context, level int, nodes []uint32) ([][]uint64, error) {
 	out := make([][]uint64, len(s.replicas))
 	err := s.forEachReplica(ctx, func(w int) error {
@@ -204,7 +203,6 @@ func (s *session) rateLimit() (int64, error) {
 	return max(1, limit/maxSessions), nil
 }
 
-// versionList holds one replica's record versions below some leaves.
 type versionList struct {
 	minBallot unkai.Ballot
 	versions  map[string]version
@@ -237,7 +235,6 @@ func (s *session) fetchVersions(ctx context.Context, leaves []uint32) ([]version
 	return out, err
 }
 
-// sortedKeys returns the union of the keys in lists.
 func sortedKeys(lists []versionList) []string {
 	all := map[string]struct{}{}
 	for w := range lists {

@@ -33,10 +33,9 @@ type Pacer struct {
 
 const (
 	// A sample lasts maxInterval. During a copy it ends once it has enough batches for a p99.
-	minP99Batches = 200
-	minInterval   = 100 * time.Millisecond
-	maxInterval   = time.Second
-	// receiverPollInterval is the minimum time between calls of PollReceivers.
+	minP99Batches        = 200
+	minInterval          = 100 * time.Millisecond
+	maxInterval          = time.Second
 	receiverPollInterval = 500 * time.Millisecond
 	// backgroundRate is the bytes per second that count as normal load, such as short key listings.
 	backgroundRate = 2 * slowRate

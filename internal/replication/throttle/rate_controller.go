@@ -17,15 +17,13 @@ const (
 	minRate          = 2 << 20
 	slowRate         = 256 << 10
 	slowRateDuration = 5 * time.Minute
-	// startRate is the initial rate of slow start.
-	startRate = 4 << 20
+	startRate        = 4 << 20
 	// receiverReportTTL is how long a receiver's latency ratio or slow response stays in effect.
 	receiverReportTTL = 3 * time.Second
 	// minLoadBatches is the number of client batches that a sample needs to count as load.
 	minLoadBatches = 20
 )
 
-// sample holds the measurements of one interval.
 type sample struct {
 	duration      time.Duration
 	batches       [activity.BatchKinds]activity.Histogram // latencies of completed client batches
@@ -58,7 +56,6 @@ type rateController struct {
 	slowRemaining    time.Duration // the rest of slowRateDuration
 }
 
-// adjustRate updates the rate from a sample.
 func (c *rateController) adjustRate(s *sample) {
 	c.slowRemaining = max(0, c.slowRemaining-s.duration)
 	if c.receiverRatioAge += s.duration; s.receiverRatio > 0 || c.receiverRatioAge > receiverReportTTL {

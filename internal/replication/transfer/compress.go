@@ -18,7 +18,6 @@ type compressor struct {
 }
 
 const (
-	// minCompressLen is the length of the shortest message that is worth compressing.
 	minCompressLen = 1 << 10
 	// Compression must save 1/minSavingsDivisor of a message, because on a fast network the CPU is
 	// the bottleneck.

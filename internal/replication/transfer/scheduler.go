@@ -169,7 +169,6 @@ func (m *Migrator) releaseSlot(b unkai.Bucket) {
 	m.ended.Notify()
 }
 
-// attemptTransfer tries once to send a bucket and records the outcome.
 func (m *Migrator) attemptTransfer(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) {
 	send := m.testTransfer
 	if send == nil {

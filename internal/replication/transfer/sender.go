@@ -19,10 +19,9 @@ import (
 // sender holds the state of one attempt to transfer a bucket to its joining replicas.
 type sender struct {
 	*Migrator
-	bucket   unkai.Bucket
-	route    *topology.Route
-	hashSkip uint
-	// rateLimit calls Migrator.jobRateLimit for this migration.
+	bucket    unkai.Bucket
+	route     *topology.Route
+	hashSkip  uint
 	rateLimit func() (int64, error)
 	// waitForQuota waits for both the adaptive throttle and the job's rate limit.
 	waitForQuota func(ctx context.Context, bytes int) error

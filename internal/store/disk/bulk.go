@@ -224,7 +224,6 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 	return retry
 }
 
-// encodeRun builds a run from the entries whose keys were absent.
 func (rb *runBuilder) encodeRun() *sortedRun {
 	size, n := 0, 0
 	for i := range rb.entries {

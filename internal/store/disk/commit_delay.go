@@ -11,8 +11,7 @@ const (
 	// minWritesForDelay is the smallest group after which the next group is delayed. With fewer
 	// writes, a delay gains nothing.
 	minWritesForDelay = 4
-	// maxCommitDelay limits the delay, even on a slow disk.
-	maxCommitDelay = time.Millisecond
+	maxCommitDelay    = time.Millisecond
 )
 
 // commitDelay delays a group commit for the writers that the previous group acknowledged. Most of

@@ -27,9 +27,8 @@ type compactionBackoff struct {
 
 const (
 	maxCompactionBackoff = 5 * time.Second
-	// backoffResetAfter is the time without a failure after which the backoff resets.
-	backoffResetAfter = time.Minute
-	maxFailedTables   = 8 << 10
+	backoffResetAfter    = time.Minute
+	maxFailedTables      = 8 << 10
 )
 
 func (b *compactionBackoff) onCompactionBegin(c *pebble.CompactionInfo) {

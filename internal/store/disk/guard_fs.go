@@ -93,7 +93,6 @@ func (g *guardFS) OpenDir(name string) (vfs.File, error) {
 	return g.wrapFile("opening", "", name, vfs.WriteCategoryUnspecified, f, err)
 }
 
-// Link implements vfs.FS.
 func (g *guardFS) Link(oldname, newname string) error {
 	if g.hasFailed.Load() {
 		return nil
@@ -101,7 +100,6 @@ func (g *guardFS) Link(oldname, newname string) error {
 	return g.filterError("linking", newname, g.retryOnFullDisk(newname, func() error { return g.FS.Link(oldname, newname) }))
 }
 
-// Rename implements vfs.FS.
 func (g *guardFS) Rename(oldname, newname string) error {
 	if g.hasFailed.Load() {
 		return nil
@@ -122,7 +120,6 @@ func (g *guardFS) Remove(name string) error {
 	return g.FS.Remove(name)
 }
 
-// RemoveAll implements vfs.FS.
 func (g *guardFS) RemoveAll(name string) error {
 	if g.hasFailed.Load() {
 		return nil
@@ -130,7 +127,6 @@ func (g *guardFS) RemoveAll(name string) error {
 	return g.FS.RemoveAll(name)
 }
 
-// GetDiskUsage implements vfs.FS.
 func (g *guardFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	if g.onDiskUsage != nil {
 		g.onDiskUsage()
@@ -138,7 +134,6 @@ func (g *guardFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	return g.FS.GetDiskUsage(path)
 }
 
-// Unwrap returns the underlying file system.
 func (g *guardFS) Unwrap() vfs.FS { return g.FS }
 
 // wrapFile wraps the result of opening a file for writing, according to the file's type.

@@ -280,7 +280,6 @@ func (e *Engine) compactionConcurrency() (lower, upper int) {
 	return 1, max(1, runtime.GOMAXPROCS(0)/2)
 }
 
-// readMeta loads the store's metadata, or initializes it in a new store.
 func (e *Engine) readMeta(isNew bool) error {
 	v, closer, err := e.db.Get(formatKey)
 	if errors.Is(err, pebble.ErrNotFound) {

@@ -56,7 +56,6 @@ func (p privateFS) Lock(name string) (io.Closer, error) {
 // MkdirAll creates a directory and its parents.
 func (p privateFS) MkdirAll(dir string, _ os.FileMode) error { return p.FS.MkdirAll(dir, 0o700) }
 
-// Unwrap returns the underlying file system.
 func (p privateFS) Unwrap() vfs.FS { return p.FS }
 
 // makePrivate removes group and world permissions from a store that an earlier release created.

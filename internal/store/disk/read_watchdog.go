@@ -92,7 +92,6 @@ func (e *Engine) watchReads(done <-chan struct{}) {
 	}
 }
 
-// Open opens a file for reading.
 func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if number, ok := walNumber(g.PathBase(name)); ok && g.checkWAL != nil {
 		if err := g.checkWAL(name, number); err != nil {

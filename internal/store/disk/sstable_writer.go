@@ -82,7 +82,6 @@ func newTableBuffers() sync.Pool {
 	return sync.Pool{New: func() any { b := make([]byte, 0, tableBufferSize+tableBufferSize/8); return &b }}
 }
 
-// Write implements objstorage.Writable.
 func (w *tableWriter) Write(p []byte) error {
 	*w.buf = append(*w.buf, p...)
 	if len(*w.buf) < tableBufferSize {
@@ -97,7 +96,6 @@ func (w *tableWriter) flush() error {
 	return err
 }
 
-// Finish implements objstorage.Writable.
 func (w *tableWriter) Finish() error {
 	err := w.flush()
 	if err == nil {
@@ -106,7 +104,6 @@ func (w *tableWriter) Finish() error {
 	return errors.Join(err, w.f.Close())
 }
 
-// Abort implements objstorage.Writable.
 func (w *tableWriter) Abort() {
 	*w.buf = (*w.buf)[:0]
 	_ = w.f.Close() // The caller removes the file

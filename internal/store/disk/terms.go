@@ -78,7 +78,6 @@ func (e *Engine) SetIndexer(f *store.Indexer) {
 	e.fenceWriters()
 }
 
-// termBatchSize is the number of index entries that one batch writes or removes.
 const termBatchSize = 4 << 10
 
 // BackfillTerms implements store.Engine.

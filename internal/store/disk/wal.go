@@ -68,7 +68,6 @@ func (s *walSet) diskUsage() (sum int64) {
 	return sum
 }
 
-// syncAll fsyncs the open WAL files.
 func (s *walSet) syncAll() {
 	s.mu.Lock()
 	open := slices.Collect(maps.Keys(s.open))

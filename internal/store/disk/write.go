@@ -224,7 +224,6 @@ type waiter chan error
 
 func newWaiter() waiter { return make(waiter, 1) }
 
-// WriteDone implements store.WriteCallback.
 func (d waiter) WriteDone(w *store.Write) { d <- w.Err }
 
 func (d waiter) wait() error { return <-d }

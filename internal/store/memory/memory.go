@@ -33,10 +33,8 @@ var (
 // fullError wraps store.ErrFull and gives clients memcached's error text.
 type fullError struct{}
 
-// Error implements error.
 func (fullError) Error() string { return "memory: write: " + store.ErrFull.Error() }
 
-// Unwrap returns store.ErrFull.
 func (fullError) Unwrap() error { return store.ErrFull }
 
 // MemcacheText returns memcached's text for this error.

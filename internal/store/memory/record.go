@@ -87,7 +87,6 @@ func fragmentLen(n int) int {
 	return min(n, maxSlot)
 }
 
-// layout describes how a record will be encoded.
 type layout struct {
 	fields uint16
 	size   int // of the slot
@@ -251,7 +250,6 @@ func (h *header) kind() store.Kind {
 	return r.Kind()
 }
 
-// inlinePayload returns the payload of a record that is not fragmented.
 func (h *header) inlinePayload() []byte { return h.slot[h.keyOffset+h.keyLen:] }
 
 // causalMetaLen returns the length of the causal metadata. The header must be intact.

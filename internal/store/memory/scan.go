@@ -18,7 +18,6 @@ const (
 	scanBytes = 256 << 10
 )
 
-// scannedRecord is a record that a scan has copied into its buffer.
 type scannedRecord struct {
 	entry        store.Entry
 	key, payload [2]int // offsets in scanner.buf
@@ -299,7 +298,6 @@ func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 	return sn, nil
 }
 
-// All implements store.Snapshot.
 func (sn *snapshot) All() iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
@@ -311,7 +309,6 @@ func (sn *snapshot) All() iter.Seq2[store.Entry, error] {
 	}
 }
 
-// Close implements store.Snapshot.
 func (sn *snapshot) Close() error {
 	for i := range sn.parts {
 		sn.parts[i].releasePin()

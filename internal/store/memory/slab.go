@@ -189,7 +189,6 @@ func (s *shard) freeSlot(loc uint32) {
 	}
 }
 
-// linkSlab pushes a slab onto its class's list of open slabs.
 func (s *shard) linkSlab(i uint32) {
 	c := &s.slabs[i]
 	c.prev, c.next = 0, s.openSlabs[c.class]

@@ -252,7 +252,6 @@ func (s *shard) freeRecord(loc uint32, h *header) {
 	s.releaseRecord(&partition{}, loc, h)
 }
 
-// countWrite updates the counts for a write that replaces old, which may be nil.
 func (s *shard) countWrite(p *partition, old *header, w *store.Write) {
 	if old != nil {
 		s.uncountRecord(p, old)
