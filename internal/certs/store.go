@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/wait"
 )
 
 const pollInterval = 5 * time.Second
@@ -57,15 +59,8 @@ func (s *Store) Close() {
 }
 
 func (s *Store) pollFiles(ctx context.Context) {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			s.reloadIfChanged()
-		}
+	for range wait.Ticks(ctx.Done(), pollInterval) {
+		s.reloadIfChanged()
 	}
 }
 

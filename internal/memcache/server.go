@@ -193,14 +193,7 @@ func (s *Server) removeConn(c *conn) {
 
 func (s *Server) closeIdleConns(stop chan struct{}) {
 	interval := min(max(s.cfg.IdleTimeout/4, 10*time.Millisecond), 10*time.Second)
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-stop:
-			return
-		case <-tick.C:
-		}
+	for range wait.Ticks(stop, interval) {
 		oldest := time.Now().Add(-s.cfg.IdleTimeout).UnixNano()
 		s.mu.Lock()
 		for c := range s.conns {

@@ -6,20 +6,14 @@ import (
 
 	"unkai/internal/activity"
 	"unkai/internal/replication/throttle"
+	"unkai/internal/wait"
 )
 
 // runSampler periodically adds the clients' operations and latencies to the history, until ctx ends.
 func (p *components) runSampler(ctx context.Context, now func() int64) {
-	tick := time.NewTicker(activity.SampleSeconds * time.Second)
-	defer tick.Stop()
 	var before activity.Sample
 	var cursor throttle.LatencyCursor
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range wait.Ticks(ctx.Done(), activity.SampleSeconds*time.Second) {
 		totals, s := p.clientTotals(), activity.Sample{}
 		for i := range totals {
 			s[i] = max(0, totals[i]-before[i]) // "stats reset" zeroes the totals

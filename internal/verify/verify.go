@@ -136,15 +136,8 @@ func (v *verifier) loadCounts() Counts {
 }
 
 func (v *verifier) reportProgress(ctx context.Context) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			v.cfg.OnProgress(v.loadCounts())
-		}
+	for range wait.Ticks(ctx.Done(), time.Second) {
+		v.cfg.OnProgress(v.loadCounts())
 	}
 }
 

@@ -1,8 +1,9 @@
-// Package wait provides a cancellable sleep, exponential backoff and a wake-up signal.
+// Package wait provides a cancellable sleep and ticker, exponential backoff and a wake-up signal.
 package wait
 
 import (
 	"context"
+	"iter"
 	"time"
 )
 
@@ -15,6 +16,25 @@ func Sleep(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	case <-t.C:
 		return nil
+	}
+}
+
+// Ticks yields once per interval until done is closed. Like time.Ticker, it drops the ticks that a
+// slow loop misses.
+func Ticks(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		t := time.NewTicker(interval)
+		defer t.Stop()
+		for {
+			select {
+			case <-done:
+				return
+			case now := <-t.C:
+				if !yield(now) {
+					return
+				}
+			}
+		}
 	}
 }
 

@@ -23,6 +23,25 @@ func TestSleepEndsWithTimerOrContext(t *testing.T) {
 	})
 }
 
+func TestTicksEndWithDoneOrBreak(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		start := time.Now()
+		var got []time.Duration
+		for now := range Ticks(ctx.Done(), 2*time.Second) {
+			got = append(got, now.Sub(start))
+		}
+		for now := range Ticks(nil, time.Second) {
+			got = append(got, now.Sub(start))
+			break
+		}
+		if want := []time.Duration{2 * time.Second, 4 * time.Second, 6 * time.Second}; !slices.Equal(got, want) {
+			t.Errorf("ticks at %v, want %v", got, want)
+		}
+	})
+}
+
 func TestBackoffDoublesUpToMax(t *testing.T) {
 	b := Backoff{Min: 2, Max: 9}
 	got := []time.Duration{b.Next(), b.Next(), b.Next(), b.Next(), b.Next()}

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/wait"
 )
 
 const (
@@ -21,15 +22,8 @@ const (
 
 // RunHandoff calls HandOffHints periodically until ctx is done.
 func (c *Coordinator) RunHandoff(ctx context.Context) {
-	tick := time.NewTicker(handoffInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			c.HandOffHints(ctx)
-		}
+	for range wait.Ticks(ctx.Done(), handoffInterval) {
+		c.HandOffHints(ctx)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/wait"
 )
 
 // A key's first reachable replica has made all writes to it, unless a failover happened. Until then
@@ -32,16 +33,9 @@ type peerWatch struct {
 
 // WatchPeers observes the other nodes until the context ends.
 func (c *Coordinator) WatchPeers(ctx context.Context) {
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
 	wasAlive := map[unkai.NodeID]bool{}
 	last, lastOutage := time.Now(), time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range wait.Ticks(ctx.Done(), watchInterval) {
 		now := time.Now()
 		changed := now.Sub(last) > watchInterval+pauseThreshold
 		last = now

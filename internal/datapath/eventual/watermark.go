@@ -148,15 +148,8 @@ func (c *Coordinator) HandleWatermark(req *WatermarkRequest) error {
 
 // RunWatermarks calls AdvanceWatermarks periodically until ctx is done.
 func (c *Coordinator) RunWatermarks(ctx context.Context, client WatermarkClient) {
-	tick := time.NewTicker(watermarkInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			c.AdvanceWatermarks(ctx, client)
-		}
+	for range wait.Ticks(ctx.Done(), watermarkInterval) {
+		c.AdvanceWatermarks(ctx, client)
 	}
 }
 

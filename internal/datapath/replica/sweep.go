@@ -102,14 +102,7 @@ func (r *Local) OnTopologyChange(top *topology.Topology) {
 func (s *Sweeper) Run(ctx context.Context) {
 	lastSweep := make([]time.Time, len(s.Replica.sweepDue))
 	backoff := make([]time.Duration, len(lastSweep))
-	tick := time.NewTicker(sweepPollInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range wait.Ticks(ctx.Done(), sweepPollInterval) {
 		for b := range s.Replica.sweepDue {
 			due, start := s.Replica.sweepDue[b].Load(), time.Now()
 			elapsed := start.Sub(lastSweep[b])

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/wait"
 )
 
 // Restorer replaces this node's corrupt records with the data of the other replicas. It first asks
@@ -56,14 +57,7 @@ type observedMigration struct {
 
 // Run restores corrupt records until the context ends.
 func (r *Restorer) Run(ctx context.Context) {
-	tick := time.NewTicker(restoreInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range wait.Ticks(ctx.Done(), restoreInterval) {
 		r.Step(ctx)
 	}
 }

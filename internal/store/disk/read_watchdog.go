@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/wait"
 )
 
 // A stalled disk read blocks its caller and cannot be canceled. A watchdog detects it and fails the
@@ -75,14 +77,7 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 // watchReads fails the store if a disk read stalls. It runs until done is closed.
 func (e *Engine) watchReads(done <-chan struct{}) {
 	var detector stallDetector
-	t := time.NewTicker(stallCheckInterval)
-	defer t.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-t.C:
-		}
+	for range wait.Ticks(done, stallCheckInterval) {
 		if detector.checkStalled(&e.guard.reads) {
 			e.pebbleStuck.Store(true)
 			e.fail(fmt.Errorf("%w for %v", errReadStalled, readStallTimeout))

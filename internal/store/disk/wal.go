@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/wait"
 )
 
 // walSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
@@ -78,15 +80,8 @@ func (s *walSet) syncAll() {
 }
 
 func (s *walSet) syncLoop(interval time.Duration, done <-chan struct{}) {
-	t := time.NewTicker(interval)
-	defer t.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-t.C:
-			s.syncAll()
-		}
+	for range wait.Ticks(done, interval) {
+		s.syncAll()
 	}
 }
 
