@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -56,9 +57,7 @@ type runner struct {
 
 // newRunner opens all connections and distributes them among the workers.
 func newRunner(ctx context.Context, l *Workload) (_ *runner, err error) {
-	if l.Workers == 0 {
-		l.Workers = max(1, runtime.NumCPU()/2)
-	}
+	l.Workers = cmp.Or(l.Workers, max(1, runtime.NumCPU()/2))
 	l.Workers = min(l.Workers, l.Connections)
 	conns, err := dialAll(ctx, l)
 	if err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -148,9 +149,7 @@ func formatNamespaces(all *api.NamespaceList) string {
 	t.AddRow("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
 		prefix, mode := ns.Prefix, ns.Mode
-		if prefix == "" {
-			prefix = "(others)"
-		}
+		prefix = cmp.Or(prefix, "(others)")
 		if ns.ModeChanging {
 			mode += " (changing)"
 		}

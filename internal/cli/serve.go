@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"os"
@@ -87,9 +88,7 @@ func newServeCommand(app *app) *cobra.Command {
 		}
 		cfg.MaxGateways = processFileLimit.reserveExtra(nodeFilesNeeded(&cfg), cfg.MaxGateways)
 		file := configPath(f, app.env)
-		if file == "" {
-			file = "none"
-		}
+		file = cmp.Or(file, "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		warnAboutSettings(log, &cfg)
 		if value, _ := app.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && value == "" {

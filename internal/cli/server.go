@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -207,9 +208,7 @@ func printConnectHelp(app *app, n server, tlsSettings *certs.Settings, isText bo
 // unkai commands need for it.
 func connectCommand(s *certs.Settings, host, port string) (connect, flag string) {
 	ca := s.CA
-	if ca == "" {
-		ca = "FILE"
-	}
+	ca = cmp.Or(ca, "FILE")
 	connect = "curl -s telnet://" + net.JoinHostPort(host, port)
 	if s.Cert != "" && !s.AllowsPlaintext(certs.PortClients) {
 		connect = "openssl s_client -quiet -CAfile " + ca + " -connect " + net.JoinHostPort(host, port)

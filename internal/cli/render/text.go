@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -97,10 +98,7 @@ func Printable(s string) string {
 
 // OrDash returns s, or "-" if s is empty.
 func OrDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
+	return cmp.Or(s, "-")
 }
 
 // ShortList joins the first three items and counts the rest.
