@@ -8,7 +8,6 @@ import (
 	"unkai/internal/api"
 )
 
-// statusByCode maps each error code to its HTTP status.
 var statusByCode = map[api.Code]int{
 	api.CodeBadRequest:          http.StatusBadRequest,
 	api.CodeInvalidQuery:        http.StatusBadRequest,

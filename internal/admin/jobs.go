@@ -10,7 +10,6 @@ import (
 	"unkai/internal/api"
 )
 
-// maxJSONBody is the maximum size of a JSON request body.
 const maxJSONBody = 64 << 10
 
 func (s *Server) handlePlanJob(w http.ResponseWriter, r *http.Request) {

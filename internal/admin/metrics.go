@@ -213,7 +213,6 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// newRegistry returns a registry with Unkai's metrics and the Go runtime and process metrics.
 func newRegistry(status func() api.Status) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(

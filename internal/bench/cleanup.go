@@ -119,7 +119,6 @@ func (d *deleter) deleteRange(id, end uint64) error {
 	return nil
 }
 
-// sendDeletes sends n delete commands and checks their replies.
 func (d *deleter) sendDeletes(batch []byte, n int) error {
 	if d.conn == nil {
 		conn, err := d.workload.dial(context.Background(), d.endpoint, d.workload.Timeout)

@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// selfCPUTime returns the user and system CPU time of this process.
 func selfCPUTime() time.Duration {
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {

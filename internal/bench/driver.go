@@ -75,7 +75,6 @@ func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
 	}
 }
 
-// reconnect records a lost connection and reports whether it was replaced.
 func (d *goroutineDriver) reconnect(s *session, conn *net.Conn, err error) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -164,7 +164,6 @@ func (d *epollDriver) startAllBatches() {
 	}
 }
 
-// startBatch sends the next batch of an idle session, if there is one.
 func (d *epollDriver) startBatch(i int, now int64) {
 	if s := d.worker.sessions[i]; s.buildBatch(now) {
 		d.busy++
@@ -203,7 +202,6 @@ func (d *epollDriver) armTimer(after int64) error {
 	return os.NewSyscallError("timerfd_settime", unix.TimerfdSettime(d.timer, 0, &spec, nil))
 }
 
-// checkTimeouts closes the connections whose replies are overdue.
 func (d *epollDriver) checkTimeouts(now int64) {
 	for i, s := range d.worker.sessions {
 		if s.hasTimedOut(now) {

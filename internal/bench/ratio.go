@@ -64,7 +64,6 @@ func (r *ComparisonResult) computeRatios(c *Comparison) {
 	}
 }
 
-// checkTarget sets Target and TargetMet if t bounds this metric.
 func (r *Ratio) checkTarget(t Target) {
 	var met bool
 	switch {
@@ -90,7 +89,6 @@ func (r *ComparisonResult) findMeasurement(round int, scenario, server string) *
 	panic(fmt.Sprintf("bench: %s was not measured under %s in round %d", server, scenario, round))
 }
 
-// median returns the middle element of v, or the mean of the two middle elements.
 func median(v []float64) float64 {
 	v = slices.Clone(v)
 	slices.SortFunc(v, cmp.Compare[float64])
@@ -121,7 +119,6 @@ func (r *ComparisonResult) WriteText(w io.Writer) error {
 	return t.Flush()
 }
 
-// medianMeasurements returns the medians over all rounds for each server and scenario.
 func (r *ComparisonResult) medianMeasurements() (rows []Measurement) {
 	for _, m := range r.Measurements {
 		if m.Round != 1 {

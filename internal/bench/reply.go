@@ -9,7 +9,6 @@ import (
 // maxLine limits a reply line. The longest valid line contains a key.
 const maxLine = 2048
 
-// outcome classifies a reply.
 type outcome uint8
 
 const (
@@ -111,7 +110,6 @@ func (r *replyParser) parseLine(k opKind, id uint64, line []byte) (outcome, erro
 	return 0, unexpectedReplyError("the reply to a "+k.String(), line)
 }
 
-// parseValueHeader parses a VALUE or VA line.
 func (r *replyParser) parseValueHeader(id uint64, line []byte) error {
 	size := line[3:] // VA <size>
 	r.mismatch = false

@@ -77,7 +77,6 @@ func (r *Report) describeWorkload() string {
 		r.Keys, r.Distribution, size, r.ReadPercent, verified, r.LatencyFrom)
 }
 
-// sortByCount returns the keys of m in descending order of count.
 func sortByCount(m map[string]int64) []string {
 	var texts []string
 	for text := range m {
@@ -92,7 +91,6 @@ func sortByCount(m map[string]int64) []string {
 	return texts
 }
 
-// formatThousands rounds v to an integer and adds thousands separators.
 func formatThousands(v float64) string {
 	s := strconv.FormatFloat(v, 'f', 0, 64)
 	for i := len(s) - 3; i > 0; i -= 3 {

@@ -47,7 +47,6 @@ func runLoad(ctx context.Context, l *Workload) (*Report, error) {
 	return r.measure(ctx)
 }
 
-// runner holds the connections and workers of one run.
 type runner struct {
 	workload *Workload
 	clock    func() int64
@@ -55,7 +54,6 @@ type runner struct {
 	drivers  []driver
 }
 
-// newRunner opens all connections and distributes them among the workers.
 func newRunner(ctx context.Context, l *Workload) (_ *runner, err error) {
 	l.Workers = cmp.Or(l.Workers, max(1, runtime.NumCPU()/2))
 	l.Workers = min(l.Workers, l.Connections)
@@ -143,7 +141,6 @@ func (l *Workload) dial(ctx context.Context, endpoint string, timeout time.Durat
 	return l.Login(dial)
 }
 
-// runPhase runs one schedule on all workers and waits for them.
 func (r *runner) runPhase(ctx context.Context, sched *schedule) error {
 	stop := context.AfterFunc(ctx, func() { sched.interruptedAt.Store(max(1, r.clock())) })
 	defer stop()
@@ -254,7 +251,6 @@ type Progress struct {
 	latencySum int64
 }
 
-// collectProgress sums the workers' published counters and saves the result in prev.
 func collectProgress(stats []*workerStats, elapsed time.Duration, prev *Progress) Progress {
 	p := Progress{Elapsed: elapsed}
 	for _, t := range stats {

@@ -14,13 +14,10 @@ import (
 )
 
 const (
-	// startTimeout limits the wait for a server's first response.
-	startTimeout = 30 * time.Second
-	// maxOutputBytes is how much of a server's output is kept for error messages.
+	startTimeout   = 30 * time.Second
 	maxOutputBytes = 4 << 10
 )
 
-// server is a running server process.
 type server struct {
 	ServerConfig
 	version string      // From the version command
@@ -72,7 +69,6 @@ func startServer(ctx context.Context, spec ServerSpec, dir string) (_ *server, e
 	return s, nil
 }
 
-// waitUntilReady polls until the server responds to the version command.
 func (s *server) waitUntilReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -115,7 +111,6 @@ func fetchVersion(ctx context.Context, addr string, tlsConfig *tls.Config) (stri
 	return version, nil
 }
 
-// checkRunning returns an error if the process has exited.
 func (s *server) checkRunning() error {
 	select {
 	case <-s.exited:

@@ -20,7 +20,6 @@ const (
 
 var errNoReply = errors.New("timed out waiting for a reply")
 
-// request is a sent request that awaits its reply.
 type request struct {
 	id       uint64
 	due      int64 // Scheduled send time; in a closed loop, the actual one
@@ -58,7 +57,6 @@ func newSession(l *Workload, number int, r *requestEncoder, z *zipf, w *worker) 
 	}
 }
 
-// startPhase resets the session for a new schedule.
 func (s *session) startPhase() {
 	n, conns := uint64(s.number), uint64(s.workload.Connections)
 	keys := uint64(s.workload.Keys)
@@ -67,7 +65,6 @@ func (s *session) startPhase() {
 	s.out, s.batch, s.replied = s.out[:0], s.batch[:0], 0
 }
 
-// isIdle reports whether every request has a reply.
 func (s *session) isIdle() bool { return s.replied == len(s.batch) }
 
 // buildBatch encodes the next batch into out. It returns false if there is nothing to send now.
@@ -164,7 +161,6 @@ func (s *session) hasTimedOut(now int64) bool {
 	return !s.isIdle() && now-s.lastActivity > int64(s.workload.Timeout)
 }
 
-// recordDisconnect counts a lost connection, and its outstanding requests as errors.
 func (s *session) recordDisconnect(err error) {
 	if s.disconnected {
 		return
@@ -200,7 +196,6 @@ func (s *session) redial(err error) net.Conn {
 	return c
 }
 
-// resetConnState prepares the session for a new connection.
 func (s *session) resetConnState() {
 	s.disconnected, s.gotReply = false, false
 	s.replyParser = replyParser{requestEncoder: s.requestEncoder, verify: s.verify}

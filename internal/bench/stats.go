@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	// maxLatency is the largest latency that a histogram can hold.
 	maxLatency = 10 * time.Minute
 	// maxErrorTexts limits the distinct error messages per worker. Further ones are counted as
 	// otherErrors.
@@ -46,7 +45,6 @@ func newWorkerStats() *workerStats {
 	return s
 }
 
-// recordSuccess counts a successful measured request.
 func (s *workerStats) recordSuccess(k opKind, latency, now int64) {
 	latency = min(max(latency, 0), int64(maxLatency))
 	// RecordValue fails only for a value that is out of range.
@@ -56,7 +54,6 @@ func (s *workerStats) recordSuccess(k opKind, latency, now int64) {
 	s.lastReplyAt = now
 }
 
-// recordErrors counts n requests that failed with the given message.
 func (s *workerStats) recordErrors(text []byte, n int64) {
 	s.failed += n
 	if _, known := s.errors[string(text)]; known || len(s.errors) < maxErrorTexts {
@@ -66,7 +63,6 @@ func (s *workerStats) recordErrors(text []byte, n int64) {
 	s.errors[otherErrors] += n
 }
 
-// publishCounters makes the counters visible to the progress goroutine.
 func (s *workerStats) publishCounters() {
 	s.published.done.Store(s.done)
 	s.published.misses.Store(s.misses)

@@ -34,7 +34,6 @@ func (v *valueGenerator) wordAt(mask uint64, i int) uint64 {
 // keyMask returns the XOR mask that makes a stream unique to its key and seed.
 func (v *valueGenerator) keyMask(id uint64) uint64 { return splitmix64(id ^ splitmix64(v.seed)) }
 
-// appendValue appends the first size bytes of the value of key id.
 func (v *valueGenerator) appendValue(dst []byte, id uint64, size int) []byte {
 	mask := v.keyMask(id)
 	dst = slices.Grow(dst, size)

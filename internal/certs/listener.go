@@ -215,7 +215,6 @@ func peekFirstByte(c net.Conn) (first byte, err error) {
 }
 
 const (
-	// logRepeatInterval is the minimum time between two log entries for the same error.
 	logRepeatInterval = time.Minute
 	maxLoggedErrors   = 64
 )

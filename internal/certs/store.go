@@ -154,7 +154,6 @@ type Status struct {
 	Problem string // Empty if there is none
 }
 
-// expiryWarningPeriod is how long before its expiration a certificate is reported as a problem.
 const expiryWarningPeriod = 7 * 24 * time.Hour
 
 // Status describes the current certificate. It returns nil for a nil Store.

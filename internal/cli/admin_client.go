@@ -26,7 +26,6 @@ const (
 	requestTimeout = 5 * time.Second
 	// changeTimeout limits how long the cluster may take to commit a change.
 	changeTimeout = 20 * time.Second
-	// pollInterval is the time between progress updates of a job, repair or backup.
 	pollInterval  = 300 * time.Millisecond
 	retryInterval = 250 * time.Millisecond
 	// maxResponseSize is in bytes. A plan for many nodes is large.

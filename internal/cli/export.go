@@ -46,7 +46,6 @@ has a value that it held at some time during the export.`,
 	})
 }
 
-// exportWriter writes keys as JSON Lines.
 type exportWriter struct {
 	w    *bufio.Writer
 	line []byte

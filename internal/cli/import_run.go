@@ -16,7 +16,6 @@ import (
 )
 
 const (
-	// maxBadLines is the number of invalid lines after which an import stops.
 	maxBadLines            = 100
 	importConnections      = 16
 	importRetryTimeout     = time.Minute

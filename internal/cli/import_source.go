@@ -37,7 +37,6 @@ func (k kumofsSource) CountSkipped(summary *importSummary) {
 	summary.NoPrefix = k.Counts.NoPrefix
 }
 
-// jsonLinesSource reads JSON Lines files in order.
 type jsonLinesSource struct {
 	paths      []string
 	in         io.Reader // Read for the path "-"

@@ -45,7 +45,6 @@ func newLocateCommand(app *app) *cobra.Command {
 	})
 }
 
-// checkKeys returns a usage error if an argument is not a valid key.
 func checkKeys(args []string) error {
 	for _, key := range args {
 		if n := len(key); n == 0 || n > unkai.MaxKeyLen {

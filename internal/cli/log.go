@@ -10,7 +10,6 @@ import (
 
 type logOptions struct{ level, format string }
 
-// isText reports whether the log format is text rather than JSON.
 func (l logOptions) isText(terminal bool) bool {
 	return l.format == "text" || l.format == "auto" && terminal
 }

@@ -148,8 +148,7 @@ func formatNamespaces(all *api.NamespaceList) string {
 	t := render.NewTable()
 	t.AddRow("PREFIX", "R", "W", "KEYS", "BYTES", "TOLERATES", "MODE")
 	for _, ns := range all.Namespaces {
-		prefix, mode := ns.Prefix, ns.Mode
-		prefix = cmp.Or(prefix, "(others)")
+		prefix, mode := cmp.Or(ns.Prefix, "(others)"), ns.Mode
 		if ns.ModeChanging {
 			mode += " (changing)"
 		}

@@ -61,7 +61,6 @@ func newRepairCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// errUnverified reports that a repair did not find all buckets identical on all replicas.
 var errUnverified = errors.New("their replicas may differ")
 
 // repairReportTimeout is how long to wait for a live node's report after all other nodes have

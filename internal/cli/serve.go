@@ -87,8 +87,7 @@ func newServeCommand(app *app) *cobra.Command {
 			return err
 		}
 		cfg.MaxGateways = processFileLimit.reserveExtra(nodeFilesNeeded(&cfg), cfg.MaxGateways)
-		file := configPath(f, app.env)
-		file = cmp.Or(file, "none")
+		file := cmp.Or(configPath(f, app.env), "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		warnAboutSettings(log, &cfg)
 		if value, _ := app.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && value == "" {
@@ -102,7 +101,6 @@ func newServeCommand(app *app) *cobra.Command {
 	return cmd
 }
 
-// warnAboutSettings logs a warning for each setting that weakens durability or peer security.
 func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 	switch {
 	case cfg.Store == node.StoreMemory:

@@ -207,8 +207,7 @@ func printConnectHelp(app *app, n server, tlsSettings *certs.Settings, isText bo
 // connectCommand returns a shell command that connects to a server with these settings, and the flag that
 // unkai commands need for it.
 func connectCommand(s *certs.Settings, host, port string) (connect, flag string) {
-	ca := s.CA
-	ca = cmp.Or(ca, "FILE")
+	ca := cmp.Or(s.CA, "FILE")
 	connect = "curl -s telnet://" + net.JoinHostPort(host, port)
 	if s.Cert != "" && !s.AllowsPlaintext(certs.PortClients) {
 		connect = "openssl s_client -quiet -CAfile " + ca + " -connect " + net.JoinHostPort(host, port)

@@ -23,7 +23,6 @@ func (p *passwordFlags) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&p.save, "save", "", "write the login to this file (mode 0600) instead\nof printing it")
 }
 
-// passwordOutput is the JSON output of user add and user passwd.
 type passwordOutput struct {
 	Name     string `json:"name"`
 	Password string `json:"password,omitempty"`

@@ -94,7 +94,6 @@ func newVerifyCommand(app *app) *cobra.Command {
 	return opts.bindCredentials(app, cmd)
 }
 
-// verifySummary is the JSON output of a linearizability check.
 type verifySummary struct {
 	verify.Counts
 	Linearizable bool   `json:"linearizable"`

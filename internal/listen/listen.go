@@ -94,7 +94,6 @@ func Lookup(ctx context.Context, address string) (addrs []string) {
 	return addrs
 }
 
-// maxBindAttempts limits the search for a port that is free on every address.
 const maxBindAttempts = 100
 
 // bindAll listens on the same port on all local hosts. Port 0 picks a free port.

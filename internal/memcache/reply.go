@@ -48,7 +48,6 @@ const (
 	formatMetaDebug
 )
 
-// addLineReply adds a request with a fixed reply line, which is sent in request order.
 func (c *conn) addLineReply(text string) {
 	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.batch.Ops)})
 }
@@ -176,7 +175,6 @@ func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
 // storeFullError is the error of a full store. It supplies memcached's wording.
 type storeFullError interface{ MemcacheText() string }
 
-// maxErrorLen is the maximum length in bytes of an error message sent to a client.
 const maxErrorLen = 200
 
 // reportFailure tells the client that an operation failed. Client libraries treat an error in place

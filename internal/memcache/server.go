@@ -180,7 +180,6 @@ func (s *Server) startConn(nc net.Conn) {
 	go c.serve()
 }
 
-// removeConn unregisters a closed connection and adds its counters to the totals.
 func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	delete(s.conns, c)

@@ -37,7 +37,6 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 	return nil
 }
 
-// deleteTestKeys deletes every key that Run may have written.
 func (v *verifier) deleteTestKeys() error {
 	var keys []string
 	for slot := range v.slotOps {
@@ -48,7 +47,6 @@ func (v *verifier) deleteTestKeys() error {
 	return v.deleteAtEndpoints(keys, nil)
 }
 
-// deleteTestKeys deletes every key that RunEventual may have written.
 func (v *eventualVerifier) deleteTestKeys() (err error) {
 	keys := v.allKeys()
 	for _, address := range v.cfg.HTTPAddrs {

@@ -37,7 +37,6 @@ const (
 	requiredPasses = 3
 )
 
-// eventualVerifier holds the state of one RunEventual call.
 type eventualVerifier struct {
 	verifier
 	lastToken atomic.Int64

@@ -72,7 +72,6 @@ const (
 	checkTimeout     = 5 * time.Minute
 )
 
-// verifier holds the state of one Run call.
 type verifier struct {
 	cfg     Config
 	history check.History

@@ -173,7 +173,6 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	return Wrap(first, "  ") + "\n" + b.String()
 }
 
-// formatRestored formats how many corrupt records were restored from replicas.
 func formatRestored(r *api.RepairStatus) string {
 	if r == nil {
 		return ""

@@ -139,7 +139,6 @@ func (ctl *Controller) isIdle(top *topology.Topology) bool {
 		!slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.State != topology.Attached })
 }
 
-// reconcile performs the most urgent pending action on the leader.
 func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 	if ctl.cfg.Managers.HasPendingProposal() {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)

@@ -10,7 +10,6 @@ import (
 	"unkai/internal/peer"
 )
 
-// drainCheckTimeout limits the RPC that checks whether a node is still draining.
 const drainCheckTimeout = 5 * time.Second
 
 // checkDraining reports whether the removal of drained nodes must wait. It must while a reachable

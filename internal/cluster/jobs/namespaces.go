@@ -134,7 +134,6 @@ func (o *Operator) setQuorum(ctx context.Context, req api.NamespaceRequest) (*to
 	return ended, nil
 }
 
-// propagationTimeout limits the wait for members to learn of a topology change.
 const propagationTimeout = 5 * time.Second
 
 // awaitPropagation waits until all reachable members have top, so that a client sees an

@@ -98,7 +98,6 @@ func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.E
 	return true
 }
 
-// pruneNonMembers drops the non-members that have not been seen for nonMemberTTL.
 func (t *peerTable) pruneNonMembers(top *topology.Topology) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

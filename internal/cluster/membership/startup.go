@@ -197,7 +197,6 @@ func (m *Membership) withoutLiveMembers(addresses []string) []string {
 	return slices.DeleteFunc(addresses, func(addr string) bool { return taken[addr] })
 }
 
-// knownPeers returns the sorted IDs of the other nodes in the address book.
 func (m *Membership) knownPeers() []unkai.NodeID {
 	ids := slices.Sorted(maps.Keys(m.book.AllByID()))
 	return slices.DeleteFunc(ids, func(id unkai.NodeID) bool { return id == m.cfg.Self.ID })

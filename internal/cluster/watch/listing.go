@@ -33,8 +33,7 @@ type listResponse struct {
 
 const (
 	listsVersion = 1
-	// listTimeout limits one listing request, including retries on other nodes.
-	listTimeout = 30 * time.Second
+	listTimeout  = 30 * time.Second
 )
 
 func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {

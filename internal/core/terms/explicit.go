@@ -140,7 +140,6 @@ func (p Path) matchesField(field []byte) bool {
 	return len(field) == 0
 }
 
-// parseLiteral parses b as a JSON scalar, or else as an unquoted string.
 func parseLiteral(b []byte) (s scalar, isJSON bool) {
 	if j := (scanner{src: b, maxMatches: 1}); j.findMatches(nil) && j.numMatches == 1 && j.inline[0] == (span{0, len(b)}) {
 		return parseScalar(b, nil), true

@@ -68,13 +68,11 @@ const (
 )
 
 const (
-	// maxTries limits the retries of a round with a newer epoch or ballot.
 	maxTries = 16
 	// maxTasksPerRound limits how long a leader works for other batches. It also leaves each task
 	// its own CAS unique in the stride below the round's ballot.
 	maxTasksPerRound = unkai.Stride
-	// maxPooledBytes is the largest buffer that a pooled round or quorum call keeps.
-	maxPooledBytes = 64 << 10
+	maxPooledBytes   = 64 << 10
 )
 
 // joinRound queues a task for its key. If the key had no round, it returns a new one, which the

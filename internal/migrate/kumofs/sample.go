@@ -12,8 +12,7 @@ import (
 const (
 	// sampleSize is the number of records per file that are checked before an import.
 	sampleSize = 1000
-	// minSample is the minimum number of values needed to infer the options.
-	minSample = 5
+	minSample  = 5
 	// maxTTL is the largest number that kumo-gateway converts from a TTL to a time.
 	maxTTL = 30 * 24 * 60 * 60
 )
@@ -32,7 +31,6 @@ func hashMatches(stored []byte) bool {
 // isImpossibleExpiry reports whether an expiration time is before 2000, long before kumofs existed.
 func isImpossibleExpiry(seconds uint32) bool { return seconds != 0 && seconds < 946684800 }
 
-// sample holds statistics about the first records of a file.
 type sample struct {
 	records, hashed, values int
 	badExpiry, textAsFlags  int

@@ -24,7 +24,6 @@ const (
 	optDeflate = 1 << 1
 	optOther   = 1<<2 | 1<<3 | 1<<4 // bzip2, TCBS or a custom codec
 
-	// maxRecordHeader is the maximum number of bytes that precede a record's key.
 	maxRecordHeader = 2 + 2*8 + 2 + 2*5
 	// maxDepth stops a search in a corrupt tree that has a cycle.
 	maxDepth = 1 << 16
@@ -48,7 +47,6 @@ type table struct {
 	lookupBuf readBuffer
 }
 
-// errCorrupt reports bytes that are not a valid block.
 var errCorrupt = errors.New("corrupt record")
 
 func openTable(f io.ReaderAt, size int64) (*table, error) {
@@ -99,7 +97,6 @@ func (t *table) decodeOffset(b []byte) int64 {
 	return int64(t.order.Uint32(b)) << t.align
 }
 
-// readBuffer caches one range of a file.
 type readBuffer struct {
 	f      io.ReaderAt
 	end    int64
@@ -128,7 +125,6 @@ func (w *readBuffer) readAt(offset int64, n int) ([]byte, error) {
 	return w.buf[:n], nil
 }
 
-// block is a record or a free block.
 type block struct {
 	offset, size int64
 	free         bool
@@ -201,7 +197,6 @@ func (t *table) hashKey(key []byte) (bucket uint64, secondaryHash byte) {
 	return h % t.buckets, byte(s)
 }
 
-// findRecord looks up the record of a key.
 func (t *table) findRecord(key []byte) (b block, found bool, err error) {
 	bucket, secondaryHash := t.hashKey(key)
 	var raw [8]byte

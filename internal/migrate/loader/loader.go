@@ -17,8 +17,7 @@ import (
 const (
 	maxBatchItems = 128
 	maxBatchBytes = 256 << 10
-	// maxExamples is the maximum number of Rejections that a Loader keeps.
-	maxExamples = 10
+	maxExamples   = 10
 )
 
 // DialConfig describes how to connect.
@@ -139,7 +138,6 @@ func (l *Loader) Add(r *records.Record) error {
 	return l.flushBatch(w)
 }
 
-// flushBatch queues the worker's pending batch, if it has one.
 func (l *Loader) flushBatch(w *worker) error {
 	if b := w.pending; b != nil {
 		w.pending = nil

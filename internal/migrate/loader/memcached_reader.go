@@ -54,7 +54,6 @@ type listedKey struct {
 	expiry int64
 }
 
-// keyGroup is a group of keys that were requested together.
 type keyGroup struct {
 	keys       []listedKey // in response order
 	binaryKeys []listedKey // keys that only the binary protocol can express

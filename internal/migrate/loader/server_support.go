@@ -22,7 +22,6 @@ const (
 	supportTerms // Siblings and explicit index terms
 )
 
-// maxMultiValueBytes is the maximum total size of the values in one request.
 const maxMultiValueBytes = 15 << 20
 
 // supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,

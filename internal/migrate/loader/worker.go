@@ -109,7 +109,6 @@ func (w *worker) storeBatch(b *batch) error {
 	}
 }
 
-// fatalError is an error that a retry cannot fix.
 type fatalError struct{ error }
 
 var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")

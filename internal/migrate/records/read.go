@@ -146,7 +146,6 @@ func (r *Reader) readPart() (part []byte, ended bool, err error) {
 	return part, ended, err
 }
 
-// jsonItem is the JSON form of one value.
 type jsonItem struct {
 	Value   *jsonText  `json:"value"`
 	Value64 *string    `json:"value_base64"`
@@ -280,7 +279,6 @@ func (t *jsonText) UnmarshalJSON(b []byte) error {
 	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", truncateInput(b))
 }
 
-// truncateInput shortens input for an error message.
 func truncateInput(b []byte) string {
 	if r := []rune(string(b[:min(len(b), 21*utf8.UTFMax)])); len(r) > 20 {
 		return string(r[:20]) + "…"

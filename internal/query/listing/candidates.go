@@ -28,8 +28,7 @@ const (
 	// entriesPerKey is the cost of listing one key, in index entries read.
 	entriesPerKey = 8
 	// entrySize is the approximate size of an index entry, in bytes.
-	entrySize = 64
-	// lookupBatchSize is the maximum number of hashes looked up in one scan.
+	entrySize       = 64
 	lookupBatchSize = 1024
 	// lookupTimeout limits the key lookups for one response, because the caller times out soon
 	// after.

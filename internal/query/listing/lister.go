@@ -41,8 +41,7 @@ type Lister struct {
 const (
 	// maxPages limits the pages built concurrently. Each uses a few MB.
 	maxPages = 4
-	// maxWait is how long ListPage waits for one of the maxPages slots.
-	maxWait = 2 * time.Second
+	maxWait  = 2 * time.Second
 	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
 	// page.
 	maxBuckets = 8

@@ -109,7 +109,6 @@ func (q *CountRequest) isSame(o *CountRequest) bool {
 // partial result.
 const stoppingMessage = "the node is stopping"
 
-// hintsPollInterval is how often a count checks whether the hint store is open.
 const hintsPollInterval = 100 * time.Millisecond
 
 func (c *Counter) isCurrent(q *CountRequest) bool {

@@ -63,15 +63,13 @@ const (
 	// minRequestDuration keeps a repair open in case this node becomes the leader of buckets whose
 	// leader has just gone down.
 	minRequestDuration = time.Second
-	// maxRequests is the number of running and finished repairs that a node remembers.
-	maxRequests = 4
-	maxReasons  = 16
+	maxRequests        = 4
+	maxReasons         = 16
 	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
 	// repaired too.
 	thoroughAfterTries = 3
 )
 
-// reason says why a bucket could not be verified.
 type reason int
 
 const (
@@ -100,7 +98,6 @@ type bucketProgress struct {
 	since   time.Time // when the current reason first applied
 }
 
-// requestList holds the running repairs and the most recently finished ones.
 type requestList struct {
 	mu  sync.Mutex
 	all []*repairRequest

@@ -194,7 +194,6 @@ func (s *session) forEachReplica(ctx context.Context, call func(w int) error) er
 	return errors.Join(append(errs, err)...)
 }
 
-// rateLimit returns one session's share of the repair bandwidth, in bytes per second.
 func (s *session) rateLimit() (int64, error) {
 	limit := int64(maxRate)
 	if t := s.Topology().Throttle; t > 0 {

@@ -110,7 +110,6 @@ func (c *rateController) decreaseRate(used, factor float64) {
 // latencyRatio returns the higher of the local and the receivers' ratio, or 0 if unknown.
 func (c *rateController) latencyRatio() float64 { return max(c.localRatio, c.receiverRatio) }
 
-// hasSlowReceiver reports whether a receiver was slow within receiverReportTTL.
 func (c *rateController) hasSlowReceiver() bool {
 	return c.slowRemaining > slowRateDuration-receiverReportTTL
 }

@@ -40,7 +40,6 @@ func (m *Migrator) Run(ctx context.Context) {
 	}
 }
 
-// transferTask is a migrating bucket of which this node is a current replica.
 type transferTask struct {
 	bucket     unkai.Bucket
 	startEpoch unkai.Epoch

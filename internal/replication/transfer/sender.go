@@ -16,7 +16,6 @@ import (
 	"unkai/internal/wait"
 )
 
-// sender holds the state of one attempt to transfer a bucket to its joining replicas.
 type sender struct {
 	*Migrator
 	bucket    unkai.Bucket

@@ -39,7 +39,6 @@ func (m *Migrator) migrationOf(b unkai.Bucket, startEpoch unkai.Epoch) migration
 	return m.states[b].migration
 }
 
-// markTransferred records that the joining replicas have this node's copy of a bucket.
 func (m *Migrator) markTransferred(b unkai.Bucket, bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

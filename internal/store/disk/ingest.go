@@ -66,7 +66,6 @@ const incomingPrefix = "incoming-"
 
 func isIncoming(name string) bool { return strings.HasPrefix(name, incomingPrefix) }
 
-// removeIncomingTables removes the SSTables that a crash left before they were ingested.
 func (e *Engine) removeIncomingTables() error {
 	names, err := e.fs.List(e.cfg.Dir)
 	if err != nil {

@@ -7,7 +7,6 @@ type counts struct {
 	bytes                       int64 // key and payload bytes of items
 }
 
-// countOf returns the counts for one record whose key and payload total n bytes.
 func countOf(k store.Kind, n int) counts {
 	switch k {
 	case store.KindTombstone:
