@@ -157,6 +157,28 @@ func TestImportsGoDownwards(t *testing.T) {
 	}
 }
 
+// A row that allows more than its package imports would hide a new dependency.
+func TestTableHasNoUnusedImports(t *testing.T) {
+	imports := map[string][]string{}
+	for _, s := range readSources(t) {
+		if !s.test {
+			imports[s.pkg] = append(imports[s.pkg], importPaths(s)...)
+		}
+	}
+	for pkg, rules := range readTable(t) {
+		for _, allowed := range rules.mayImport {
+			if !slices.Contains(imports[pkg], module+"/"+allowed) {
+				t.Errorf("docs/internals/ARCHITECTURE.md: %s does not import %s", pkg, allowed)
+			}
+		}
+		for _, lib := range rules.ownedLibraries {
+			if !slices.ContainsFunc(imports[pkg], func(path string) bool { return isUnder(path, lib) }) {
+				t.Errorf("docs/internals/ARCHITECTURE.md: %s does not import %s", pkg, lib)
+			}
+		}
+	}
+}
+
 // checkLibrary fails the test if s imports a library that its package does not own.
 func checkLibrary(t *testing.T, table map[string]packageRules, s source, path string) {
 	t.Helper()

@@ -19,7 +19,7 @@ type State struct {
 // IsNewerThan reports whether the value in s is newer than one accepted in epoch e at ballot b. The
 // epoch takes precedence. A replica that was partitioned while its bucket migrated may hold an
 // unchosen proposal with a higher ballot than the others have seen. The order is sound because
-// every chosen value is accepted in the later epoch before reads switch to it (topology.Copied),
+// every chosen value is accepted in the later epoch before reads switch to it (Topology.IsCopied),
 // and nothing is chosen in an earlier epoch after that.
 func (s State) IsNewerThan(e unkai.Epoch, b unkai.Ballot) bool {
 	return s.Epoch > e || s.Epoch == e && s.Accepted > b

@@ -62,7 +62,7 @@ func (a *BulkInstall) Wait() (installed int, singleCalls []*Call, err error) {
 	return a.installed, a.singleCalls, nil
 }
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (a *BulkInstall) WriteDone(w *store.Write) {
 	if w.Err != nil {
 		a.mu.Lock()

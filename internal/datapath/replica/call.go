@@ -137,7 +137,7 @@ func (c *Call) setStatus(operation string) {
 // readCallback completes a Read once the record that it saw is durable.
 type readCallback Call
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (b *readCallback) WriteDone(*store.Write) {
 	c := (*Call)(b)
 	c.setStatus("read")
@@ -150,7 +150,7 @@ func (b *readCallback) WriteDone(*store.Write) {
 // writeCallback completes a call that changes a record, once the write is durable.
 type writeCallback Call
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (a *writeCallback) WriteDone(w *store.Write) {
 	c := (*Call)(a)
 	c.setStatus("write")

@@ -136,7 +136,7 @@ func (r *Local) StartSync() (wait func() error) {
 // doneChan receives the result of a write or barrier.
 type doneChan chan error
 
-// WriteDone implements store.Done.
+// WriteDone implements store.WriteCallback.
 func (d doneChan) WriteDone(w *store.Write) { d <- w.Err }
 
 // DurableMinBallot returns the ballot up to which the bucket's keys without a record are durably

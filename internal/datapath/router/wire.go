@@ -28,7 +28,7 @@ const (
 	flagSiblings // The first release ignores it and has no siblings
 	flagDeadline // This flag and the next are for always-writable keys only
 	flagBeside
-	flagKept    // Earlier releases ignore it: their gets return only raw values, and sets use it only at later levels
+	flagKept    // Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
 	flagAttempt // Requires feature level 4
 )
 

@@ -3,7 +3,7 @@
 //
 // Every current replica of a migrating bucket must confirm that each of its records, or a later
 // version, is durable on a quorum of the joining set. Once enough replicas have confirmed that
-// (topology.Copied), reads switch to the new set. One replica, the preferred sender, goes first.
+// (Topology.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first.
 // The others wait for it and then usually only have to compare root digests.
 //
 // A transfer has these steps:
