@@ -363,9 +363,9 @@ func TestSettings(t *testing.T) {
 		wantErr string
 	}{
 		"nothing":           {Settings{}, ""},
-		"all":               {Settings{Files{"c", "k", "a"}, true, []string{PortPeers}}, ""},
-		"plaintext clients": {Settings{Files{"c", "k", "a"}, true, []string{PortClients}}, "tls-client-cert: clients without TLS"},
-		"plaintext HTTP":    {Settings{Files{"c", "k", "a"}, true, []string{PortHTTP}}, "tls-client-cert: clients without TLS"},
+		"all":               {Settings{Files: Files{"c", "k", "a"}, RequireClientCert: true, PlaintextPorts: []string{PortPeers}}, ""},
+		"plaintext clients": {Settings{Files: Files{"c", "k", "a"}, RequireClientCert: true, PlaintextPorts: []string{PortClients}}, "tls-client-cert: clients without TLS"},
+		"plaintext HTTP":    {Settings{Files: Files{"c", "k", "a"}, RequireClientCert: true, PlaintextPorts: []string{PortHTTP}}, "tls-client-cert: clients without TLS"},
 		"a key":             {Settings{Files: Files{Key: "k"}}, "tls-key: "},
 		"an authority":      {Settings{Files: Files{CA: "k"}}, "tls-ca: "},
 		"no authority":      {Settings{Files: Files{Cert: "c"}, RequireClientCert: true}, "tls-client-cert: "},

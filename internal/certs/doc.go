@@ -11,6 +11,7 @@
 // A Store polls its files every five seconds. It keeps the old certificate if the new files are
 // invalid or would make other processes reject this one. It reports the problem only when the same
 // error occurs twice in a row, because the certificate and the key may be replaced one at a time.
+// A request on Settings.Reload reloads the files and reports any problem immediately.
 // A reload affects only new handshakes.
 //
 // # Concurrency

@@ -22,6 +22,8 @@ type Settings struct {
 	RequireClientCert bool
 	// PlaintextPorts names the ports that also accept connections without TLS.
 	PlaintextPorts []string
+	// Reload, if not nil, delivers requests to reload the files before the next poll.
+	Reload <-chan struct{}
 }
 
 // Validate returns an error for each invalid setting. Each error starts with the setting's name.

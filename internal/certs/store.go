@@ -12,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"unkai/internal/wait"
 )
 
 const pollInterval = 5 * time.Second
@@ -59,41 +57,66 @@ func (s *Store) Close() {
 }
 
 func (s *Store) pollFiles(ctx context.Context) {
-	for range wait.Ticks(ctx.Done(), pollInterval) {
-		s.reloadIfChanged()
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			s.reloadIfChanged()
+		case <-s.settings.Reload:
+			s.reloadNow()
+		}
 	}
 }
 
 // reloadIfChanged reloads the files if they have changed and are valid. Files that are being
 // replaced one at a time do not match, so only a repeated failure is reported.
 func (s *Store) reloadIfChanged() {
+	previous := s.lastError
+	if _, err := s.reload(); err != nil && s.lastError == previous && previous != *s.problem.Load() {
+		s.reportFailure(err)
+	}
+}
+
+// reloadNow reloads the files at an operator's request, and always logs the result.
+func (s *Store) reloadNow() {
+	if changed, err := s.reload(); err != nil {
+		s.reportFailure(err)
+	} else if !changed {
+		s.log.Info("the certificate files are unchanged")
+	}
+}
+
+func (s *Store) reportFailure(err error) {
+	text := err.Error()
+	s.problem.Store(&text)
+	s.log.Warn("certificate reload failed; keeping the old certificate", "err", err,
+		"hint", "fix the certificate files before the old certificate expires; they are reloaded automatically")
+}
+
+// reload replaces the current certificates if the files have changed and are valid.
+func (s *Store) reload() (changed bool, err error) {
 	digest, err := s.settings.computeDigest()
-	if err == nil && digest == s.current.Load().digest {
-		s.lastError = ""
-		s.problem.Store(new(string))
-		return
-	}
 	var next *bundle
-	if err == nil {
-		next, err = s.settings.load()
-	}
-	if err == nil {
-		err = s.validateReload(next)
+	if err == nil && digest != s.current.Load().digest {
+		if next, err = s.settings.load(); err == nil {
+			err = s.validateReload(next)
+		}
 	}
 	if err != nil {
-		text := err.Error()
-		if text == s.lastError && text != *s.problem.Load() {
-			s.problem.Store(&text)
-			s.log.Warn("certificate reload failed; keeping the old certificate", "err", err,
-				"hint", "fix the certificate files before the old certificate expires; they are reloaded automatically")
-		}
-		s.lastError = text
-		return
+		s.lastError = err.Error()
+		return false, err
 	}
 	s.lastError = ""
 	s.problem.Store(new(string))
+	if next == nil {
+		return false, nil
+	}
 	s.current.Store(next)
 	s.log.Info("reloaded the certificate", "for", SubjectNames(next.cert.Leaf), "until", next.cert.Leaf.NotAfter.Format(time.DateOnly))
+	return true, nil
 }
 
 // validateReload rejects new certificates that are worse than the current ones.

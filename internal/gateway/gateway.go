@@ -254,7 +254,7 @@ func (gw *Gateway) openMemcache() {
 	gw.clients = memcache.New(memcache.Config{
 		Handler: gw, FlushAll: gw.flushAll, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
 		Version: lifecycle.VersionPrefix + gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
-		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), Guard: gw.authenticator, Lister: (*prefixLister)(gw),
+		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), MaxBufferBytes: gw.cfg.BufferBytes, Guard: gw.authenticator, Lister: (*prefixLister)(gw),
 		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
 	})
 }

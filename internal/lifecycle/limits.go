@@ -26,6 +26,7 @@ type ClientLimits struct {
 	MaxConns       int           // maximum number of client connections
 	IdleTimeout    time.Duration // closes idle connections; 0 disables it
 	RequestTimeout time.Duration // fails an operation that takes longer
+	BufferBytes    int64         // total size of the buffers for large requests and replies; 0 selects the default
 }
 
 // DefaultClientLimits returns the default limits.

@@ -94,6 +94,8 @@ type Storage struct {
 	Store, Sync string
 	// CacheBytes sizes the disk store's cache. MemoryBytes limits the memory store.
 	CacheBytes, MemoryBytes int64
+	// MemTableBytes, if positive, limits the size of each memtable of the disk store.
+	MemTableBytes int64
 	// Engine, if not nil, replaces the store that Store selects. The node closes it.
 	Engine store.Engine
 	// OpenHints, if not nil, opens a replacement for the hint store. The node closes it.

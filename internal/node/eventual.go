@@ -49,7 +49,8 @@ func (n *Node) openHints() (store.Engine, error) {
 		return nil, err
 	}
 	return disk.Open(disk.Config{
-		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCacheBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
+		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCacheBytes, MemTableBytes: n.cfg.MemTableBytes,
+		Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
 	})
 }
 

@@ -68,7 +68,7 @@ func (n *Node) newMemcache() *memcache.Server {
 	n.servers.memcache = memcache.New(memcache.Config{
 		Handler: n, FlushAll: n.Flush, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
 		Version: lifecycle.VersionPrefix + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
-		Guard: n.servers.authenticator, OnFailure: n.recordFailure, Lister: n,
+		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
 		SupportsTerms: func() bool { return n.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache

@@ -48,7 +48,7 @@ func (n *Node) openEngine(ctx context.Context) (store.Engine, error) {
 	}
 	engine, err := disk.Open(disk.Config{
 		Dir: n.dir.StorePath(), Buckets: buckets, Sync: policy,
-		CacheBytes: n.cfg.CacheBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
+		CacheBytes: n.cfg.CacheBytes, MemTableBytes: n.cfg.MemTableBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
 	})
 	if err != nil {
 		return nil, err

@@ -76,6 +76,9 @@ type Config struct {
 	// CacheBytes is the combined size of the record cache and the block cache. The default is 256
 	// MiB.
 	CacheBytes int64
+	// MemTableBytes, if positive, limits the size of each memtable. The default is 32 MiB, or less on
+	// a small disk.
+	MemTableBytes int64
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64

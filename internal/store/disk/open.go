@@ -227,6 +227,10 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 	// Pebble charges the memtables to the block cache. Without extra space for them it would cache
 	// no blocks.
 	size := sizesForDir(e.fs, e.cfg.Dir)
+	isSmallDisk := size != defaultSizes
+	if e.cfg.MemTableBytes > 0 {
+		size.memTable = min(size.memTable, uint64(e.cfg.MemTableBytes))
+	}
 	e.guard.wals.preallocSize = int64(size.memTable / 8)
 	blockCache := pebble.NewCache(e.cfg.CacheBytes/4 + maxMemTables*int64(size.memTable))
 	defer blockCache.Unref()
@@ -251,7 +255,7 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 		o.Levels[i].IndexBlockSize = indexBlockSize
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
 	}
-	if size != defaultSizes {
+	if isSmallDisk {
 		o.Cleaner = noRecycleCleaner{}
 	}
 	// Let an ingested SSTable split an existing one.
