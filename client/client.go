@@ -1,0 +1,243 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// Backend runs the operations of a Client. Its methods must be safe for concurrent use.
+type Backend interface {
+	// Do runs all operations of b and appends one result for each to b.Results. It returns soon
+	// after ctx ends, and does not use b or its keys and values after it returns. It may modify
+	// b.Ops.
+	//
+	// A negative Op.Expiry is a TTL: the item expires -Expiry milliseconds after the cluster's
+	// current time.
+	Do(ctx context.Context, b *unkai.Batch)
+	// ListPage returns one page of a listing. The error for an invalid query wraps
+	// unkai.ErrQuestion.
+	ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error)
+	// Close releases the backend's resources. Calls that run during or after Close must fail.
+	Close() error
+}
+
+// Client reads and writes the keys of a cluster. It is safe for concurrent use, and a program
+// normally needs only one.
+type Client struct {
+	backend Backend
+	closed  atomic.Bool
+}
+
+// New returns a Client that runs its operations on backend. Most programs call Dial or embed.Open
+// instead.
+func New(backend Backend) *Client { return &Client{backend: backend} }
+
+// Close releases the client's resources. Calls in progress may fail, and later calls return
+// ErrNotApplied. Closing a client again does nothing.
+func (c *Client) Close() error {
+	if c.closed.Swap(true) {
+		return nil
+	}
+	return c.backend.Close()
+}
+
+// Get returns the item of a key, or ErrNotFound. If the key has siblings (conflicting values of an
+// always-writable key), Get returns the one that was written last.
+func (c *Client) Get(ctx context.Context, key string) (Item, error) {
+	call := newCall()
+	defer call.release()
+	res, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Get})
+	if err != nil {
+		return Item{}, err
+	}
+	return newItem(key, &res.Item), nil
+}
+
+// maxBatchKeys limits the keys that GetMulti passes to the backend at once.
+const maxBatchKeys = 1024
+
+// GetMulti returns the items of the keys that exist. The reads are independent, not a snapshot. If
+// any read fails, GetMulti returns no items, so that a failure cannot look like a missing key.
+func (c *Client) GetMulti(ctx context.Context, keys []string) (map[string]Item, error) {
+	call := newCall()
+	defer call.release()
+	items := make(map[string]Item, len(keys))
+	for chunk := range slices.Chunk(keys, maxBatchKeys) {
+		call.reset()
+		for _, key := range chunk {
+			if err := call.addOp(key, &unkai.Op{Kind: unkai.Get}); err != nil {
+				return nil, err
+			}
+		}
+		if err := c.runBatch(ctx, &call.batch); err != nil {
+			return nil, err
+		}
+		for i, key := range chunk {
+			switch res := &call.batch.Results[i]; res.Status {
+			case unkai.OK:
+				items[key] = newItem(key, &res.Item)
+			case unkai.Miss:
+			default:
+				return nil, resultError(unkai.Get, res)
+			}
+		}
+	}
+	return items, nil
+}
+
+// Set stores an item and replaces any existing value.
+func (c *Client) Set(ctx context.Context, item Item) error {
+	_, err := c.storeItem(ctx, &item, unkai.Set, false)
+	return err
+}
+
+// Add stores an item if its key does not exist. Otherwise it returns ErrConflict.
+func (c *Client) Add(ctx context.Context, item Item) error {
+	_, err := c.storeItem(ctx, &item, unkai.Add, false)
+	return err
+}
+
+// CompareAndSwap stores an item if its key still has the version item.CAS, which a read returned.
+// It returns ErrConflict if the key has changed, and ErrNotFound if the key no longer exists.
+func (c *Client) CompareAndSwap(ctx context.Context, item Item) error {
+	if item.CAS == 0 {
+		return errors.New("invalid CAS 0: pass an item that Get returned, or create the key with Add")
+	}
+	_, err := c.storeItem(ctx, &item, unkai.Set, true)
+	return err
+}
+
+// storeItem writes an item and returns its new metadata.
+func (c *Client) storeItem(ctx context.Context, item *Item, kind unkai.Kind, compare bool) (unkai.Item, error) {
+	expiry, err := item.encodeExpiry()
+	if err != nil {
+		return unkai.Item{}, err
+	}
+	if len(item.Value) > unkai.MaxValueLen {
+		return unkai.Item{}, errTooLarge
+	}
+	op := unkai.Op{Kind: kind, Value: item.Value, Flags: item.Flags, Expiry: expiry}
+	if compare {
+		op.Compare, op.CAS = true, item.CAS
+	}
+	call := newCall()
+	defer call.release()
+	res, err := c.runOp(ctx, call, item.Key, &op)
+	if err != nil {
+		return unkai.Item{}, err
+	}
+	return res.Item, nil
+}
+
+// Delete removes a key. It returns ErrNotFound if the key does not exist.
+func (c *Client) Delete(ctx context.Context, key string) error {
+	call := newCall()
+	defer call.release()
+	_, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Delete})
+	return err
+}
+
+// Incr atomically adds delta to a counter and returns the result. A counter is an unsigned 64-bit
+// decimal number. As in memcached, it wraps around on overflow, and a negative delta stops at 0.
+// Incr returns ErrNotFound for a missing key: create the counter with Add and the value "0".
+func (c *Client) Incr(ctx context.Context, key string, delta int64) (uint64, error) {
+	op := unkai.Op{Kind: unkai.Increment, Delta: uint64(delta)}
+	if delta < 0 {
+		op.Kind, op.Delta = unkai.Decrement, -uint64(delta)
+	}
+	call := newCall()
+	defer call.release()
+	res, err := c.runOp(ctx, call, key, &op)
+	if err != nil {
+		return 0, err
+	}
+	return res.Number, nil
+}
+
+// Touch makes a key expire after ttl, or never if ttl is 0. It returns ErrNotFound if the key does
+// not exist.
+func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration) error {
+	expiry, err := encodeTTL(ttl)
+	if err != nil {
+		return err
+	}
+	call := newCall()
+	defer call.release()
+	_, err = c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Touch, Expiry: expiry})
+	return err
+}
+
+// runOp runs one operation on key. The result is valid until call is released.
+func (c *Client) runOp(ctx context.Context, call *call, key string, op *unkai.Op) (*unkai.Result, error) {
+	if err := call.addOp(key, op); err != nil {
+		return nil, err
+	}
+	if err := c.runBatch(ctx, &call.batch); err != nil {
+		return nil, err
+	}
+	res := &call.batch.Results[0]
+	return res, resultError(op.Kind, res)
+}
+
+func (c *Client) runBatch(ctx context.Context, b *unkai.Batch) error {
+	if err := c.checkUsable(ctx); err != nil {
+		return err
+	}
+	c.backend.Do(ctx, b)
+	return nil
+}
+
+func (c *Client) checkUsable(ctx context.Context) error {
+	if c.closed.Load() {
+		return errClosed
+	}
+	if err := ctx.Err(); err != nil {
+		return wrapNotApplied(err)
+	}
+	return nil
+}
+
+// call holds the reusable buffers of one method call.
+type call struct {
+	batch unkai.Batch
+	keys  []byte // Backs the keys of batch.Ops
+}
+
+// maxPooledBytes is the largest value buffer that is kept for reuse.
+const maxPooledBytes = 256 << 10
+
+var callPool = sync.Pool{New: func() any { return new(call) }}
+
+func newCall() *call { return callPool.Get().(*call) }
+
+func (c *call) addOp(key string, op *unkai.Op) error {
+	if err := checkKey(key); err != nil {
+		return err
+	}
+	start := len(c.keys)
+	c.keys = append(c.keys, key...)
+	c.batch.Ops = append(c.batch.Ops, *op)
+	c.batch.Ops[len(c.batch.Ops)-1].Key = slices.Clip(c.keys[start:])
+	return nil
+}
+
+// reset empties the batch and drops its references to the caller's values.
+func (c *call) reset() {
+	clear(c.batch.Ops)
+	clear(c.batch.Results)
+	c.batch.Reset()
+	c.keys = c.keys[:0]
+}
+
+func (c *call) release() {
+	if cap(c.batch.Values) <= maxPooledBytes {
+		c.reset()
+		callPool.Put(c)
+	}
+}

@@ -1,0 +1,18 @@
+// Package client is the Go client for Unkai. Dial connects to a cluster, and package embed offers
+// the same Client for a node that runs inside the program.
+//
+// The client sends each request to the node that coordinates its key, shares a few pipelined
+// connections between goroutines, follows topology changes and fails over to other nodes. It retries
+// reads, and writes that certainly had no effect. It never repeats a write that may have been
+// applied.
+//
+// # Errors
+//
+// Use errors.Is to tell the outcomes of a call apart:
+//   - ErrNotFound and ErrConflict are definite responses of a working cluster.
+//   - ErrNotApplied means that the call failed and had no effect.
+//   - ErrInDoubt means that a write may have taken effect, or may still do so.
+//
+// Any other error reports an invalid argument, and the call had no effect. If a context ends a
+// call, the error also matches the context's error.
+package client

@@ -1,0 +1,54 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+
+	"unkai"
+)
+
+// The outcomes of an unsuccessful call. Test for them with errors.Is.
+var (
+	// ErrNotFound means that the key does not exist.
+	ErrNotFound = errors.New("key not found")
+	// ErrConflict means that Add found an existing key, or CompareAndSwap found a newer value.
+	ErrConflict = errors.New("conflict: the key exists or has changed")
+	// ErrNotApplied means that the call failed and had no effect, so it is safe to retry.
+	ErrNotApplied = errors.New("not applied")
+	// ErrInDoubt means that a write may have taken effect, or may still do so. Repeating it can
+	// apply it twice.
+	ErrInDoubt = errors.New("in doubt")
+)
+
+var (
+	errClosed    = fmt.Errorf("%w: the client is closed", ErrNotApplied)
+	errNotNumber = errors.New("the value is not an unsigned decimal number")
+	errTooLarge  = errors.New("the value exceeds the size limit, which the server sets with --max-value")
+)
+
+// resultError converts the result of an operation to an error, or nil if it succeeded.
+func resultError(kind unkai.Kind, res *unkai.Result) error {
+	switch res.Status {
+	case unkai.OK:
+		return nil
+	case unkai.Miss:
+		return ErrNotFound
+	case unkai.Exists, unkai.NotStored:
+		return ErrConflict
+	case unkai.NotNumber:
+		return errNotNumber
+	case unkai.TooLarge:
+		return errTooLarge
+	default:
+	}
+	cause := res.Err
+	if cause == nil {
+		cause = errors.New("the backend returned no result")
+	}
+	if res.Status == unkai.Failed || kind == unkai.Get {
+		return wrapNotApplied(cause)
+	}
+	return fmt.Errorf("%w: %w", ErrInDoubt, cause)
+}
+
+func wrapNotApplied(cause error) error { return fmt.Errorf("%w: %w", ErrNotApplied, cause) }

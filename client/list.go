@@ -1,0 +1,69 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"unkai"
+)
+
+// Keys iterates over the keys that start with prefix, in no particular order. It fetches one page
+// at a time, so it is not a snapshot: a key that is created or deleted during the iteration may or
+// may not appear. An error ends the iteration.
+func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		err := c.visitKeys(ctx, prefix, unkai.List{}, func(entry *unkai.Listed) bool {
+			return yield(string(entry.Key), nil)
+		})
+		if err != nil {
+			yield("", err)
+		}
+	}
+}
+
+// Find iterates over the items whose keys start with prefix and whose JSON values satisfy all
+// conditions, such as "user=joe" and "age>=18". Each field needs a secondary index. Without
+// conditions, Find returns all items with the prefix. It iterates in the same way as Keys.
+func (c *Client) Find(ctx context.Context, prefix string, conditions ...string) iter.Seq2[Item, error] {
+	return func(yield func(Item, error) bool) {
+		err := c.visitKeys(ctx, prefix, unkai.List{Where: conditions, Values: true}, func(entry *unkai.Listed) bool {
+			return yield(newItem(string(entry.Key), &entry.Item), nil)
+		})
+		if err != nil {
+			yield(Item{}, err)
+		}
+	}
+}
+
+// visitKeys calls visit for each key of a listing until it returns false.
+func (c *Client) visitKeys(ctx context.Context, prefix string, q unkai.List, visit func(*unkai.Listed) bool) error {
+	if len(prefix) > unkai.MaxKeyLen {
+		return fmt.Errorf("invalid prefix of %d bytes: must have at most %d", len(prefix), unkai.MaxKeyLen)
+	}
+	if prefix != "" {
+		q.Prefixes = [][]byte{[]byte(prefix)}
+	}
+	for {
+		if err := c.checkUsable(ctx); err != nil {
+			return err
+		}
+		page, err := c.backend.ListPage(ctx, &q)
+		if errors.Is(err, unkai.ErrQuestion) {
+			return err
+		}
+		if err != nil {
+			return wrapNotApplied(err)
+		}
+		for i := range page.Keys {
+			if !visit(&page.Keys[i]) {
+				return nil
+			}
+		}
+		if page.Done {
+			return nil
+		}
+		q.First = page.Next
+	}
+}

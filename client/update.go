@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"unkai"
+	"unkai/internal/wait"
+)
+
+// Bounds of the backoff between the attempts of Update.
+const (
+	minUpdateBackoff = time.Millisecond
+	maxUpdateBackoff = 100 * time.Millisecond
+)
+
+// Update changes a key by read-modify-write, and returns the item that it stored.
+//
+// Update reads the key and calls modify with its current items. There is no item if the key does
+// not exist. There are several if an always-writable key has siblings (conflicting values), and the
+// one written last comes first. The item that modify returns replaces all of them; its Key and CAS
+// are ignored. To keep the flags and the expiration time, modify and return a current item. If
+// modify returns an error, Update writes nothing and returns that error.
+//
+// If another client changes the key first, Update starts again, until ctx ends. modify can
+// therefore run several times, but at most one of its results is stored. Update does not retry
+// after ErrInDoubt.
+func (c *Client) Update(ctx context.Context, key string, modify func(current []Item) (Item, error)) (Item, error) {
+	backoff := wait.Backoff{Min: minUpdateBackoff, Max: maxUpdateBackoff}
+	for {
+		current, err := c.getSiblings(ctx, key)
+		if err != nil {
+			return Item{}, err
+		}
+		kind, cas := unkai.Add, uint64(0)
+		if len(current) > 0 {
+			kind, cas = unkai.Set, current[0].CAS
+		}
+		item, err := modify(current)
+		if err != nil {
+			return Item{}, err
+		}
+		item.Key, item.CAS = key, cas
+		stored, err := c.storeItem(ctx, &item, kind, kind == unkai.Set)
+		if err == nil {
+			stored.Value, stored.Flags = item.Value, item.Flags
+			return newItem(key, &stored), nil
+		}
+		if !errors.Is(err, ErrConflict) && !errors.Is(err, ErrNotFound) {
+			return Item{}, err
+		}
+		if err := wait.Sleep(ctx, rand.N(backoff.Next())); err != nil {
+			return Item{}, wrapNotApplied(err)
+		}
+	}
+}
+
+// getSiblings returns all current items of a key, or none if it does not exist.
+func (c *Client) getSiblings(ctx context.Context, key string) ([]Item, error) {
+	call := newCall()
+	defer call.release()
+	res, err := c.runOp(ctx, call, key, &unkai.Op{Kind: unkai.Get, Siblings: true})
+	if errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	items := []Item{newItem(key, &res.Item)}
+	for i := range res.Siblings {
+		items = append(items, newItem(key, &res.Siblings[i]))
+	}
+	return items, nil
+}
