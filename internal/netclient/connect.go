@@ -1,0 +1,195 @@
+package netclient
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// The parts of the memcached binary protocol that SASL needs.
+const (
+	saslHeaderLen      = 24
+	saslRequestMagic   = 0x80
+	saslResponseMagic  = 0x81
+	saslList           = 0x20
+	saslStart          = 0x21
+	saslUnknownCommand = 0x81
+	maxLoginReply      = 1 << 10
+)
+
+// connectTimeout limits each step of opening a connection.
+const connectTimeout = 10 * time.Second
+
+// ErrAuth means that the server rejected the credentials, or requires some.
+var ErrAuth = errors.New("authentication failed")
+
+var (
+	errNoUsers    = errors.New("the server has no users")
+	errBinaryOnly = errors.New("the server closed the connection after SASL")
+)
+
+// Connect opens a connection that is authenticated and ready for text commands. An address that
+// contains a slash is the path of a Unix socket.
+func Connect(ctx context.Context, cfg *Config, addr string) (net.Conn, error) {
+	if cfg.Username == "" {
+		return cfg.dialAddr(ctx, addr)
+	}
+	stop := func() bool { return true }
+	c, err := Login(func() (net.Conn, error) {
+		stop()
+		c, err := cfg.dialAddr(ctx, addr)
+		if err == nil {
+			stop = context.AfterFunc(ctx, func() { _ = c.Close() }) // Interrupts the login
+		}
+		return c, err
+	}, cfg.Username, cfg.Password, cfg.OnNoUsers)
+	if !stop() && ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	return c, err
+}
+
+func (cfg *Config) dialAddr(ctx context.Context, addr string) (net.Conn, error) {
+	if cfg.Dial != nil {
+		return cfg.Dial(ctx, addr)
+	}
+	network, dialer := "tcp", &net.Dialer{Timeout: connectTimeout}
+	if isSocketPath(addr) {
+		network = "unix"
+	}
+	if cfg.TLS != nil {
+		return (&tls.Dialer{NetDialer: dialer, Config: cfg.TLS}).DialContext(ctx, network, addr)
+	}
+	return dialer.DialContext(ctx, network, addr)
+}
+
+func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
+
+// Login dials a connection and authenticates it for text commands. It uses SASL, because a server
+// that does not know the user treats memcached's text login as an ordinary set. If the server has
+// no users, Login calls onNoUsers, unless it is nil, and returns an unauthenticated connection.
+func Login(dial func() (net.Conn, error), user, password string, onNoUsers func()) (net.Conn, error) {
+	l := credentials{user, password}
+	c, err := dialAndRun(dial, l.authenticate)
+	switch {
+	case errors.Is(err, errNoUsers):
+		if onNoUsers != nil {
+			onNoUsers()
+		}
+		return dial()
+	case errors.Is(err, errBinaryOnly): // An earlier release, which has just accepted the password
+		return dialAndRun(dial, l.authenticateByText)
+	}
+	return c, err
+}
+
+func dialAndRun(dial func() (net.Conn, error), handshake func(net.Conn) error) (net.Conn, error) {
+	c, err := dial()
+	if err != nil {
+		return nil, err
+	}
+	if err = c.SetDeadline(time.Now().Add(connectTimeout)); err == nil {
+		err = handshake(c)
+	}
+	if err == nil {
+		err = c.SetDeadline(time.Time{})
+	}
+	if err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+type credentials struct{ user, password string }
+
+// authenticate logs in with SASL PLAIN and switches the connection to the text protocol. It sends
+// the password only to a server that offers PLAIN.
+func (l credentials) authenticate(c net.Conn) error {
+	status, reply, err := sendSASLRequest(c, saslList, "", "")
+	switch {
+	case err != nil:
+		return fmt.Errorf("log in: %w", err)
+	case status == saslUnknownCommand:
+		return errNoUsers
+	case status != 0 || !strings.Contains(reply, "PLAIN"):
+		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", reply)
+	}
+	if status, reply, err = sendSASLRequest(c, saslStart, "PLAIN", "\x00"+l.user+"\x00"+l.password); err != nil {
+		return fmt.Errorf("log in: %w", err)
+	}
+	if status != 0 {
+		return l.rejectionError(reply)
+	}
+	reply, err = sendTextRequest(c, "mn\r\n")
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return errBinaryOnly
+	case err == nil && reply != "MN":
+		return l.rejectionError(reply)
+	}
+	return err
+}
+
+// authenticateByText sends the text login. Its flags and TTL are not numbers: a login ignores both,
+// and a server that treats the request as a set rejects it.
+func (l credentials) authenticateByText(c net.Conn) error {
+	reply, err := sendTextRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n", len(l.user)+1+len(l.password), l.user, l.password))
+	if err != nil {
+		return fmt.Errorf("log in: %w", err)
+	}
+	if reply != "STORED" {
+		return l.rejectionError(reply)
+	}
+	return nil
+}
+
+func (l credentials) rejectionError(reply string) error {
+	if strings.HasPrefix(reply, "SERVER_ERROR") { // The server is busy and has not checked the password
+		return fmt.Errorf("log in: %s", toPrintable(reply))
+	}
+	return fmt.Errorf("%w for user %s (%s)", ErrAuth, toPrintable(l.user), toPrintable(reply))
+}
+
+func sendSASLRequest(c net.Conn, opcode byte, key, value string) (status uint16, reply string, err error) {
+	header := make([]byte, saslHeaderLen)
+	header[0], header[1] = saslRequestMagic, opcode
+	binary.BigEndian.PutUint16(header[2:], uint16(len(key)))
+	binary.BigEndian.PutUint32(header[8:], uint32(len(key)+len(value)))
+	if _, err := c.Write(append(header, key+value...)); err != nil {
+		return 0, "", err
+	}
+	if _, err := io.ReadFull(c, header); err != nil {
+		return 0, "", err
+	}
+	size := binary.BigEndian.Uint32(header[8:])
+	if header[0] != saslResponseMagic || size > maxLoginReply {
+		return 0, "", errors.New("the server does not speak the memcached binary protocol: use the --listen address of a node or gateway")
+	}
+	body := make([]byte, size)
+	_, err = io.ReadFull(c, body)
+	return binary.BigEndian.Uint16(header[6:]), string(body), err
+}
+
+// sendTextRequest sends a request and reads one line, byte by byte, so that nothing after it is
+// consumed.
+func sendTextRequest(c net.Conn, request string) (string, error) {
+	if _, err := io.WriteString(c, request); err != nil {
+		return "", err
+	}
+	var line []byte
+	for one := make([]byte, 1); len(line) < maxLoginReply && !bytes.HasSuffix(line, []byte("\r\n")); line = append(line, one...) {
+		if _, err := io.ReadFull(c, one); err != nil {
+			return "", err
+		}
+	}
+	return strings.TrimSpace(string(line)), nil
+}

@@ -1,0 +1,164 @@
+package netclient
+
+import (
+	"encoding/base64"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/terms"
+)
+
+// serverInfo is what the handshake of a connection learns about the server.
+type serverInfo struct {
+	extended  bool   // The protocol extensions are enabled
+	clusterID uint64 // 0 if unknown
+	// time is the cluster time at readAt in Unix milliseconds, or 0 if unknown. The local wall clock
+	// may be wrong, so only the time since readAt is taken from it.
+	time   int64
+	readAt time.Time
+}
+
+// now estimates the cluster time. Without the extensions it can be up to a second behind.
+func (s *serverInfo) now() int64 {
+	if s.time == 0 {
+		return time.Now().UnixMilli()
+	}
+	return s.time + time.Since(s.readAt).Milliseconds()
+}
+
+// readsAllValues reports whether a Get uses the V flag, which returns siblings and index terms.
+func (s *serverInfo) readsAllValues(op *unkai.Op) bool {
+	return s.extended && !op.NoValue && (op.Siblings || op.Kept)
+}
+
+// readsClock reports whether stats follows a Get. An old server reports only a TTL in seconds. With
+// an estimated time, every read-modify-write would move the expiration time.
+func (s *serverInfo) readsClock(op *unkai.Op) bool {
+	return !s.extended && op.Kind == unkai.Get && op.Siblings
+}
+
+// writesAllValues reports whether a write uses the V flag, which stores siblings and index terms.
+func writesAllValues(op *unkai.Op) bool {
+	return len(op.Beside) > 0 || op.Kept && terms.HasMagicPrefix(op.Value)
+}
+
+var storeModes = [unkai.Kinds]string{unkai.Add: " ME", unkai.Replace: " MR", unkai.Append: " MA", unkai.Prepend: " MP"}
+
+// appendOp appends the meta command for op.
+func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
+	isBinary := slices.ContainsFunc(op.Key, func(b byte) bool { return b <= ' ' || b == 0x7f })
+	appendKey := func(command string) {
+		if out = append(out, command...); isBinary {
+			out = base64.StdEncoding.AppendEncode(out, op.Key)
+		} else {
+			out = append(out, op.Key...)
+		}
+	}
+	value, isStore, hasExpiry := op.Value, false, op.Retouch
+	switch op.Kind {
+	case unkai.Get:
+		appendKey("mg ")
+		if out = append(out, " c f"...); !op.NoValue {
+			out = append(out, " v"...)
+		}
+		if s.readsAllValues(op) {
+			out = append(out, " V"...)
+		}
+	case unkai.Touch:
+		appendKey("mg ")
+		hasExpiry = true
+	case unkai.Delete:
+		appendKey("md ")
+	case unkai.Increment, unkai.Decrement:
+		appendKey("ma ")
+		if out = appendNumber(out, " v c D", op.Delta); op.Kind == unkai.Decrement {
+			out = append(out, " MD"...)
+		}
+	default:
+		appendKey("ms ")
+		if writesAllValues(op) {
+			value = s.encodeValues(op)
+		}
+		out = append(appendNumber(out, " ", uint64(len(value))), storeModes[op.Kind]...)
+		if out = appendNumber(out, " c F", uint64(op.Flags)); writesAllValues(op) {
+			out = append(out, " V"...)
+		}
+		isStore, hasExpiry = true, op.Expiry != 0
+	}
+	if isBinary {
+		out = append(out, " b"...)
+	}
+	if op.Compare && op.Kind != unkai.Get {
+		out = appendNumber(out, " C", op.CAS)
+	}
+	if hasExpiry {
+		out = s.appendExpiry(append(out, " T"...), op.Expiry)
+	}
+	if op.Kind == unkai.Get || isStore && hasExpiry && s.extended {
+		out = append(out, " t"...)
+	}
+	if out = append(out, "\r\n"...); isStore {
+		out = append(append(out, value...), "\r\n"...)
+	}
+	if s.readsClock(op) {
+		out = append(out, "stats\r\n"...)
+	}
+	return out
+}
+
+func appendNumber(out []byte, prefix string, n uint64) []byte {
+	return strconv.AppendUint(append(out, prefix...), n, 10)
+}
+
+// Boundaries in memcached's exptime, in seconds.
+const (
+	maxTTLSeconds = 30 * 24 * 60 * 60 // A larger exptime is a Unix time
+	year2100      = 4102444800        // From here to math.MaxUint32, an exptime counts as negative
+)
+
+// appendExpiry appends an Op.Expiry. Without the extensions it rounds up, so that no key expires
+// early.
+func (s *serverInfo) appendExpiry(out []byte, expiry int64) []byte {
+	switch {
+	case expiry == 0:
+		return append(out, '0')
+	case s.extended && expiry < 0:
+		return append(strconv.AppendInt(out, -expiry, 10), "ms"...)
+	case s.extended:
+		return appendNumber(out, "@", uint64(expiry))
+	case expiry < -maxTTLSeconds*1000:
+		expiry = s.now() + 1000 - expiry
+	case expiry < 0:
+		return strconv.AppendInt(out, (999-expiry)/1000, 10)
+	}
+	seconds := (expiry-1)/1000 + 1
+	switch {
+	case seconds <= maxTTLSeconds:
+		seconds = -1
+	case seconds >= year2100 && seconds <= math.MaxUint32:
+		seconds = math.MaxUint32 + 1
+	}
+	return strconv.AppendInt(out, seconds, 10)
+}
+
+// encodeValues returns the data block of ms with the V flag.
+func (s *serverInfo) encodeValues(op *unkai.Op) []byte {
+	first := unkai.Item{Value: op.Value, Flags: op.Flags, Expiry: op.Expiry}
+	var block []byte
+	for i, it := range slices.Concat([]unkai.Item{first}, op.Beside) {
+		explicit, value := []byte(nil), it.Value
+		if i > 0 || op.Kept {
+			explicit, value = terms.SplitRawValue(it.Value)
+		}
+		block = s.appendExpiry(fmt.Appendf(block, "%d %d ", len(explicit)+len(value), it.Flags), it.Expiry)
+		if len(explicit) > 0 {
+			block = appendNumber(block, " ", uint64(len(explicit)))
+		}
+		block = fmt.Appendf(block, "\r\n%s%s\r\n", explicit, value)
+	}
+	return block
+}

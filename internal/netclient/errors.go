@@ -1,0 +1,80 @@
+package netclient
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+
+	"unkai"
+)
+
+// ErrOldServer means that a request needs the protocol extensions, which the server lacks.
+var ErrOldServer = errors.New("requires Unkai 0.3.0 or later on the server")
+
+var (
+	errClosed = errors.New("the client is closed")
+	// errServerClosing guarantees that the server has not run any request that has no reply yet.
+	errServerClosing  = errors.New("the server is shutting down")
+	errUnresponsive   = errors.New("the server does not respond")
+	errSiblingsHidden = fmt.Errorf("the key has siblings, and reading them %w", ErrOldServer)
+)
+
+// ServerError is an error reply. The connection remains usable.
+type ServerError struct {
+	// Reply is the whole line, such as "SERVER_ERROR not applied: no quorum".
+	Reply string
+}
+
+// Error returns the cause, without the error class and the outcome.
+func (e *ServerError) Error() string {
+	text := e.Reply
+	for _, prefix := range []string{"SERVER_ERROR ", "CLIENT_ERROR ", "not applied: ", "in doubt: "} {
+		text = strings.TrimPrefix(text, prefix)
+	}
+	return toPrintable(text)
+}
+
+// Is matches unkai.ErrQuestion if the server rejected a query as invalid.
+func (e *ServerError) Is(target error) bool {
+	return target == unkai.ErrQuestion && strings.HasPrefix(e.Reply, "CLIENT_ERROR invalid query")
+}
+
+// toResult returns the outcome of an operation that got this reply. An unknown server error leaves
+// a write in doubt.
+func (e *ServerError) toResult() unkai.Result {
+	switch {
+	case strings.HasPrefix(e.Reply, "SERVER_ERROR object too large"):
+		return unkai.Result{Status: unkai.TooLarge}
+	case strings.HasPrefix(e.Reply, "CLIENT_ERROR cannot increment"):
+		return unkai.Result{Status: unkai.NotNumber}
+	case !strings.HasPrefix(e.Reply, "SERVER_ERROR"), strings.HasPrefix(e.Reply, "SERVER_ERROR not applied:"),
+		strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory"):
+		return unkai.Result{Status: unkai.Failed, Err: e}
+	}
+	return unkai.Result{Status: unkai.InDoubt, Err: e}
+}
+
+// isTransient reports whether another attempt may succeed after err. It says nothing about whether
+// that attempt is safe.
+func isTransient(err error) bool {
+	if e, ok := errors.AsType[*ServerError](err); ok {
+		isDenied := strings.Contains(e.Reply, " may not ")
+		return strings.HasPrefix(e.Reply, "SERVER_ERROR") && !isDenied && !strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory")
+	}
+	return !errors.Is(err, ErrAuth) && !errors.Is(err, errClosed)
+}
+
+func unexpectedReplyError(line []byte) error {
+	return fmt.Errorf("unexpected reply %.80q: use the memcached address of a node or gateway", line)
+}
+
+// toPrintable replaces the characters that a terminal or a log would interpret.
+func toPrintable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return unicode.ReplacementChar
+	}, text)
+}

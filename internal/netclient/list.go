@@ -1,0 +1,92 @@
+package netclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+
+	"unkai"
+)
+
+// Limits of one page of a listing, which exceed what a server sends.
+const (
+	maxPageKeys  = 1 << 20
+	maxPageBytes = maxBlockLen
+)
+
+// ListPage returns one page of a listing. It supports First, one prefix, Where, Values and Limit.
+// It does not set Listed.Hash.
+func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	if len(q.Prefixes) > 1 || len(q.Only) > 0 || q.Last != 0 || q.Siblings || q.Kept {
+		return unkai.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values", unkai.ErrQuestion)
+	}
+	params := url.Values{"cursor": {strconv.FormatUint(q.First, 10)}, "where": q.Where, "limit": {strconv.Itoa(q.Limit)}}
+	if len(q.Prefixes) == 1 {
+		params.Set("prefix", string(q.Prefixes[0]))
+	}
+	withValues := q.Values
+	if withValues {
+		params.Set("values", "1")
+	}
+	query := params.Encode()
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	for retry := c.newRetrier(); ; {
+		var page unkai.Page
+		n := c.view.Load().pickAnyNode(retry.tried)
+		err := n.runCommand(ctx, listLane, &request{
+			command: fmt.Sprintf("list %d\r\n%s\r\n", len(query), query), isExtension: true,
+			readReply: func(r *replyReader) (err error) {
+				page, err = r.readPage(withValues)
+				return err
+			},
+		})
+		if err == nil {
+			return page, nil
+		}
+		if !retry.recordFailure(n, err) || !retry.awaitNext(ctx) {
+			return unkai.Page{}, fmt.Errorf("list keys: %w", addContextError(ctx, err))
+		}
+	}
+}
+
+func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
+	for total := 0; len(page.Keys) < maxPageKeys && total < maxPageBytes; {
+		line, err := r.readLine()
+		if err != nil {
+			return page, err
+		}
+		var p numberParser
+		f := bytes.Fields(line)
+		switch {
+		case string(line) == "END":
+			page.Done = true
+			return page, nil
+		case len(f) == 2 && string(f[0]) == "NEXT":
+			if page.Next = p.parseUint(f[1], 64); p.failed {
+				return page, unexpectedReplyError(line)
+			}
+			return page, nil
+		case len(f) != 6 || string(f[0]) != "KEY":
+			return page, unexpectedReplyError(line)
+		}
+		entry := unkai.Listed{
+			Size: int(p.parseUint(f[2], 31)),
+			Item: unkai.Item{Flags: uint32(p.parseUint(f[3], 32)), Expiry: p.parseTime(f[4]), CAS: p.parseUint(f[5], 64)},
+		}
+		if entry.Key, err = base64.StdEncoding.AppendDecode(nil, f[1]); err != nil || p.failed {
+			return page, unexpectedReplyError(line)
+		}
+		if withValues {
+			if entry.Item.Value, err = r.readBlock(uint64(entry.Size)); err != nil {
+				return page, err
+			}
+		}
+		page.Keys, total = append(page.Keys, entry), total+len(entry.Key)+len(entry.Item.Value)
+	}
+	return page, errors.New("a page of the listing is too large")
+}

@@ -1,0 +1,99 @@
+package netclient
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"unkai/internal/wait"
+)
+
+const (
+	monitorInterval = 200 * time.Millisecond
+	routesInterval  = time.Second
+	// probeTimeout is how long a node may take to answer a ping before requests avoid it.
+	probeTimeout = 600 * time.Millisecond
+	// probeInterval is the minimum time between two probes of a node.
+	probeInterval = 500 * time.Millisecond
+)
+
+// pollRoutes refreshes the routing table until the client is closed. It asks a different node each
+// time, so that a partitioned node cannot keep the table outdated.
+func (c *Client) pollRoutes(delay time.Duration) {
+	for ; wait.Sleep(c.ctx, delay) == nil; delay = routesInterval {
+		ctx, cancel := context.WithTimeout(c.ctx, 2*routesInterval)
+		source := c.view.Load().pickAnyNode(nil)
+		// After any other failure the old table stays in use, which costs at most one hop.
+		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) {
+			source.isDown.Store(true)
+		}
+		cancel()
+	}
+}
+
+// monitorNodes probes the nodes that are down or stalled, until the client is closed.
+func (c *Client) monitorNodes() {
+	tick := time.NewTicker(monitorInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-tick.C:
+		case <-c.wakeMonitor:
+		}
+		now := time.Now()
+		for _, n := range c.view.Load().nodes {
+			needsProbe := n.checkStalls(now) || n.isDown.Load() && n.isWanted.Load()
+			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
+				n.nextProbe = now.Add(probeInterval)
+				c.startTask(n.probe)
+			}
+		}
+	}
+}
+
+// checkStalls reports whether a request has waited long enough to justify a probe. It closes a
+// connection whose first request has outlasted its timeout.
+func (n *node) checkStalls(now time.Time) (stalled bool) {
+	n.visitConns(func(l lane, c *conn) {
+		d := c.measureStall(now)
+		if d > n.client.cfg.Timeout {
+			c.cancel(errUnresponsive)
+		}
+		stalled = stalled || l != controlLane && d >= monitorInterval/2
+	})
+	return stalled
+}
+
+// probe pings the node, to tell a slow request from a dead node. If the node does not respond and
+// another one is up, reads and unsent writes fail over. Writes in flight keep waiting, because they
+// cannot be retried.
+func (n *node) probe() {
+	defer n.isProbing.Store(false)
+	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
+	defer cancel()
+	err := n.ping(ctx)
+	n.isWanted.Store(false)
+	if err == nil || !slices.ContainsFunc(n.client.view.Load().nodes, func(other *node) bool { return other != n && other.isUp() }) {
+		return
+	}
+	n.visitConns(func(l lane, c *conn) {
+		switch l {
+		case readLane, listLane:
+			c.cancel(errUnresponsive)
+		case writeLane:
+			c.failQueued(errUnresponsive)
+		default:
+		}
+	})
+}
+
+// retire closes the connections of a node that has left the routing table, after its requests in
+// flight have had time to finish.
+func (n *node) retire() {
+	if wait.Sleep(n.ctx, n.client.cfg.Timeout) == nil {
+		n.cancel(errors.New("the node has left the cluster"))
+	}
+}

@@ -1,0 +1,121 @@
+package netclient
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// lane is a class of requests that has its own connections. A server replies in order, so a slow
+// class would delay the others. An old server also closes the connection when a read fails, which
+// would leave writes in doubt.
+type lane int
+
+const (
+	readLane lane = iota
+	writeLane
+	listLane
+	controlLane // Probes and routing tables
+	numLanes
+)
+
+// node is a server address and its connections.
+type node struct {
+	client *Client
+	addr   string
+	// clusterID is the cluster that a discovered node must belong to. It is 0 for a configured
+	// address.
+	clusterID uint64
+	ctx       context.Context // Ends when the node is removed or the client is closed
+	cancel    context.CancelCauseFunc
+
+	// isDown is set until a probe succeeds. A discovered node starts down, because the address that
+	// the cluster knows may not be reachable from here.
+	isDown    atomic.Bool
+	isWanted  atomic.Bool // A request avoided the node because it was down
+	isProbing atomic.Bool
+	nextProbe time.Time // Owned by the monitor
+
+	mu    sync.Mutex
+	conns [numLanes][]*conn
+}
+
+func (c *Client) newNode(addr string, clusterID uint64) *node {
+	n := &node{client: c, addr: addr, clusterID: clusterID}
+	n.ctx, n.cancel = context.WithCancelCause(c.ctx)
+	n.isDown.Store(clusterID != 0)
+	return n
+}
+
+// acceptServer checks the server of a new connection. Behind address translation, an address from
+// the routing table can lead to an unrelated server.
+func (n *node) acceptServer(server serverInfo) error {
+	if n.clusterID != 0 && server.clusterID != n.clusterID {
+		return errors.New("the server belongs to another cluster")
+	}
+	n.client.clock.Store(&server)
+	return nil
+}
+
+// pickConn returns the least busy connection of a lane. It opens another if all are busy.
+func (n *node) pickConn(l lane) *conn {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	conns := slices.DeleteFunc(n.conns[l], func(c *conn) bool { return c.ctx.Err() != nil })
+	var best *conn
+	for _, c := range conns {
+		if best == nil || len(c.slots) < len(best.slots) {
+			best = c
+		}
+	}
+	if best == nil || len(best.slots) > 0 && l != controlLane && len(conns) < n.client.cfg.Conns {
+		best = startConn(n)
+		conns = append(conns, best)
+	}
+	n.conns[l] = conns
+	return best
+}
+
+func (n *node) visitConns(visit func(lane, *conn)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for l := range numLanes {
+		for _, c := range n.conns[l] {
+			visit(l, c)
+		}
+	}
+}
+
+// runCommand sends a request that is not an operation and waits for its reply.
+func (n *node) runCommand(ctx context.Context, l lane, req *request) error {
+	n.pickConn(l).enqueue(ctx, req)
+	_, _, err := req.await(ctx)
+	return err
+}
+
+// ping checks that the server responds, and records the result.
+func (n *node) ping(ctx context.Context) error {
+	err := n.runCommand(ctx, controlLane, &request{command: "mn\r\n", readReply: func(r *replyReader) error {
+		line, err := r.readLine()
+		if err == nil && string(line) != "MN" {
+			return unexpectedReplyError(line)
+		}
+		return err
+	}})
+	n.isDown.Store(err != nil)
+	return err
+}
+
+// isUp reports whether requests should use the node. If not, it has the monitor probe the node.
+func (n *node) isUp() bool {
+	if !n.isDown.Load() {
+		return true
+	}
+	if !n.isWanted.Swap(true) {
+		n.client.wakeMonitor.Notify()
+	}
+	return false
+}

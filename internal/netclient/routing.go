@@ -1,0 +1,142 @@
+package netclient
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"unkai/internal/core/ring"
+	"unkai/internal/core/routes"
+)
+
+// view is an immutable set of nodes, and the routes to them.
+type view struct {
+	// nodes starts with the configured addresses.
+	nodes    []*node
+	numSeeds int
+	space    ring.Space
+	table    *routes.Table // nil without routing
+	members  []*node       // Parallel to table.Nodes; nil if the member has no usable address
+}
+
+// pickNode returns the node for a key's hash: the first live replica, or else any node that is up.
+// It avoids the nodes in tried for as long as there are others.
+func (v *view) pickNode(hash uint64, tried []*node) *node {
+	if v.table != nil {
+		for _, i := range v.table.Buckets[v.space.Bucket(hash)] {
+			if n := v.members[i]; n != nil && v.table.Nodes[i].Live && !slices.Contains(tried, n) && n.isUp() {
+				return n
+			}
+		}
+	}
+	for _, accept := range []func(*node) bool{
+		func(n *node) bool { return !slices.Contains(tried, n) && n.isUp() },
+		func(n *node) bool { return !slices.Contains(tried, n) && n.clusterID == 0 },
+		(*node).isUp,
+	} {
+		for _, nodes := range [][]*node{v.nodes[:v.numSeeds], v.nodes[v.numSeeds:]} {
+			for i := range nodes {
+				if n := nodes[(int(hash>>40)+i)%len(nodes)]; accept(n) {
+					return n
+				}
+			}
+		}
+	}
+	return v.nodes[len(tried)%v.numSeeds]
+}
+
+// pickAnyNode returns a node for a request that has no key.
+func (v *view) pickAnyNode(tried []*node) *node { return v.pickNode(rand.Uint64(), tried) }
+
+// refreshRoutes fetches the routing table from source, and adopts it if it has changed. Only one
+// call may run at a time.
+func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
+	old, version := c.view.Load(), uint64(0)
+	if old.table != nil {
+		version = old.table.Version
+	}
+	var table *routes.Table
+	err := source.runCommand(ctx, controlLane, &request{
+		command: fmt.Sprintf("routes %d\r\n", version), isExtension: true,
+		readReply: func(r *replyReader) (err error) {
+			table, err = r.readRoutes()
+			return err
+		},
+	})
+	if err != nil {
+		return err
+	}
+	if table != nil && (old.table == nil || table.Seed != old.table.Seed || table.Epoch >= old.table.Epoch) {
+		c.view.Store(c.buildView(old, table, source))
+	}
+	return nil
+}
+
+// readRoutes returns nil if the table is unchanged, or if the server is a gateway.
+func (r *replyReader) readRoutes() (*routes.Table, error) {
+	line, err := r.readLine()
+	if err != nil || string(line) == "HD" || string(line) == "EN" {
+		return nil, err
+	}
+	var p numberParser
+	code, rest := cutToken(line)
+	size := p.parseUint(rest, 31)
+	if string(code) != "VA" || p.failed {
+		return nil, unexpectedReplyError(line)
+	}
+	block, err := r.readBlock(size)
+	if err != nil {
+		return nil, err
+	}
+	table := new(routes.Table)
+	if err = json.Unmarshal(block, table); err == nil {
+		err = table.Validate()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("invalid routing table: %w", err)
+	}
+	return table, nil
+}
+
+// buildView returns the view for a new table. It keeps the nodes that remain and retires the others.
+func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
+	v := &view{
+		nodes: slices.Clone(old.nodes[:old.numSeeds]), numSeeds: old.numSeeds,
+		space: ring.NewSpace(table.Seed, len(table.Buckets)), table: table, members: make([]*node, len(table.Nodes)),
+	}
+	sourceHost, _, _ := net.SplitHostPort(source.addr) // Empty for a Unix socket
+	for i, member := range table.Nodes {
+		host := cmp.Or(member.Host, member.IP, sourceHost)
+		// A remote node's loopback address would lead to a server on this machine.
+		if member.Port == 0 || host == "" || isLoopback(host) && !isLoopback(sourceHost) {
+			continue
+		}
+		addr := net.JoinHostPort(host, strconv.Itoa(member.Port))
+		j := slices.IndexFunc(old.nodes, func(n *node) bool { return n.addr == addr && (n.clusterID == 0 || n.clusterID == table.Seed) })
+		if j >= 0 {
+			v.members[i] = old.nodes[j]
+		} else {
+			v.members[i] = c.newNode(addr, table.Seed)
+		}
+		if !slices.Contains(v.nodes, v.members[i]) {
+			v.nodes = append(v.nodes, v.members[i])
+		}
+	}
+	for _, n := range old.nodes {
+		if !slices.Contains(v.nodes, n) {
+			c.startTask(n.retire)
+		}
+	}
+	return v
+}
+
+func isLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
+}
