@@ -9,10 +9,12 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/certs"
 	"unkai/internal/cli/render"
 	"unkai/internal/core/wire"
+	"unkai/internal/node"
 )
 
 // Every command gives advice, wrapped for a terminal, if no node responds or the server is not a
@@ -92,46 +94,8 @@ func TestPhrasesThatEarlierReleasesMatch(t *testing.T) {
 	}
 }
 
-func TestPostPrefersCodesToPhrases(t *testing.T) {
-	for _, test := range []struct {
-		header, text string
-		want         api.Code
-	}{
-		{"topology_changed", "any wording", api.CodeTopologyChanged},
-		{"cleanup_pending", "any wording", api.CodeCleanupPending},
-		{"conflict", `zone "has changed" is unknown`, api.CodeConflict},
-		{"", "not now: the cluster has changed since the plan was made", api.CodeTopologyChanged},
-		{"", "not now: a node has yet to forget what it held", api.CodeCleanupPending},
-		{"", "not now: job 3 is running", api.CodeConflict},
-	} {
-		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set(api.CodeHeader, test.header)
-			http.Error(w, test.text, http.StatusConflict)
-		}))
-		_, err := adminClient{address: node.URL}.post(t.Context(), "/v1/jobs", api.JobRequest{}, new(api.Job))
-		node.Close()
-		if api.CodeOf(err) != test.want || !errors.As(err, new(conflictError)) {
-			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, api.CodeOf(err), err, test.want)
-		}
-	}
-}
-
-// The list has each node's address as seen from this machine, without duplicates.
-func TestAdminAddresses(t *testing.T) {
-	all := []api.Node{
-		{Alive: true, Peer: "10.0.0.1:11011", HTTP: "10.0.0.1:11080"},
-		{Alive: true, Peer: "10.0.0.2:11011", HTTP: "0.0.0.0:11080"},
-		{Alive: true, Peer: "kv-3:11011", HTTP: "[::]:11081"},
-		{Alive: true, Peer: "10.0.0.4:11011", HTTP: "127.0.0.1:11080"},
-		{Alive: true, Peer: "10.0.0.5:11011", HTTP: "off"},
-		{Alive: false, Peer: "10.0.0.6:11011", HTTP: "10.0.0.6:11080"},
-	}
-	for first, want := range map[string]string{
-		"10.0.0.1:11080":  "10.0.0.1:11080 10.0.0.2:11080 kv-3:11081",
-		"127.0.0.1:11080": "127.0.0.1:11080 10.0.0.1:11080 10.0.0.2:11080 kv-3:11081",
-	} {
-		if got := strings.Join(adminAddresses(first, all), " "); got != want {
-			t.Errorf("%s: %s, want %s", first, got, want)
-		}
+func TestAdminClientKnowsTheDefaultAddress(t *testing.T) {
+	if want := node.DefaultConfig().HTTP; adminclient.DefaultAddress != want {
+		t.Errorf("DefaultAddress is %s, want %s", adminclient.DefaultAddress, want)
 	}
 }

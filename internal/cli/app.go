@@ -90,16 +90,14 @@ func (a *app) run(args []string) int {
 		}
 		a.printErr("%s\n", line)
 	}
-	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // Memcached clients only: adminClient adds its own advice
+	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // Memcached clients only: adminclient adds its own advice
 		a.printErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
 	}
-	var usage usageError
-	if errors.As(err, &usage) {
+	if isUsageError(err) {
 		a.printErr("See '%s --help'.\n", cmd.CommandPath())
 		return exitUsage
 	}
-	var conflict conflictError
-	if errors.As(err, &conflict) {
+	if isConflict(err) {
 		return exitConflict
 	}
 	if errors.Is(err, errNoQuorum) {

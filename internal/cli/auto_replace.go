@@ -37,10 +37,7 @@ func newAutoReplaceCommand(app *app) *cobra.Command {
 			}
 			after = d.Seconds()
 		}
-		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-		defer cancel()
-		var j api.JobList
-		body, err := opts.client.post(ctx, "/v1/job", api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after}, &j)
+		j, body, err := opts.client.ControlJob(ctx, api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/api"
+	"unkai/internal/adminclient"
 	"unkai/internal/backup"
 	"unkai/internal/cli/render"
 )
@@ -180,24 +180,20 @@ func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 }
 
 // newBackupSource returns a backup source that uses the node of client and the nodes that it knows.
-func newBackupSource(ctx context.Context, client adminClient, throttle int64) (*backup.Source, error) {
-	var all api.NodeList
-	if _, err := client.getWithTimeout(ctx, "/v1/nodes", &all); err != nil {
+func newBackupSource(ctx context.Context, client adminclient.Client, throttle int64) (*backup.Source, error) {
+	all, _, err := client.Nodes(ctx)
+	if err != nil {
 		return nil, err
 	}
 	s := &backup.Source{
-		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: adminAddresses(client.address, all.Nodes),
+		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: adminclient.Addresses(client.Address, all.Nodes),
 		RetryTimeout: backupRetryTimeout, Limiter: &backup.RateLimiter{Rate: throttle},
 	}
-	if client.login != nil && client.login.isSingleNode() { // no other node accepts it
+	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it
 		s.Nodes = s.Nodes[:1]
 	}
 	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
-		path, body, err := q.Encode()
-		if err != nil {
-			return nil, err
-		}
-		return client.at(node).openStream(ctx, path, body)
+		return client.At(node).OpenBackup(ctx, q)
 	}
 	return s, nil
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"unkai/internal/api"
+	"unkai/internal/adminclient"
 	"unkai/internal/backup"
 	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
@@ -14,9 +14,9 @@ import (
 
 // readClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
 // of older releases omit password hashes.
-func readClusterSettings(ctx context.Context, client adminClient, nodes []string) (best *backup.Settings, firstErr error) {
+func readClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, firstErr error) {
 	for _, address := range nodes {
-		s, err := readNodeSettings(ctx, client.at(address))
+		s, err := readNodeSettings(ctx, client.At(address))
 		if err != nil {
 			firstErr = cmp.Or(firstErr, err)
 			continue
@@ -31,25 +31,22 @@ func readClusterSettings(ctx context.Context, client adminClient, nodes []string
 	return best, nil
 }
 
-func readNodeSettings(ctx context.Context, client adminClient) (*backup.Settings, error) {
+func readNodeSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	var (
-		users      api.UserExport
-		namespaces api.NamespaceList
-		indexes    api.IndexList
-		jobs       api.JobList
-	)
-	_, err := client.get(ctx, usersPath+"?password_hashes=1", &users)
-	if err == nil {
-		_, err = client.get(ctx, "/v1/namespaces", &namespaces)
+	users, _, err := client.ExportUsers(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		_, err = client.get(ctx, "/v1/indexes", &indexes)
+	namespaces, _, err := client.Namespaces(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		_, err = client.get(ctx, "/v1/jobs", &jobs)
+	indexes, _, err := client.Indexes(ctx)
+	if err != nil {
+		return nil, err
 	}
+	jobs, _, err := client.Jobs(ctx)
 	if err != nil {
 		return nil, err
 	}

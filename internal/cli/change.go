@@ -180,8 +180,8 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 	var j api.Job
 	isNoOp := false
 	for attempt := 1; ; attempt++ {
-		var p api.Plan
-		if err := s.postWithRetry(ctx, "/v1/plan", req, &p); err != nil {
+		p, err := sendAfterCleanup(ctx, s.client.PlanJob, req)
+		if err != nil {
 			return err
 		}
 		blocking := p.BlockingWarnings
@@ -205,7 +205,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 		confirmed := req
 		confirmed.Epoch, confirmed.Force = p.Epoch, s.force
 		confirmed.Nodes = p.Nodes // Use the IDs from the plan: an address may pass to another node
-		err := s.postWithRetry(ctx, "/v1/jobs", confirmed, &j)
+		j, err = sendAfterCleanup(ctx, s.client.StartJob, confirmed)
 		if err == nil {
 			isNoOp = p.NoOpReason != ""
 			break
@@ -236,21 +236,12 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 // job moved away.
 const cleanupTimeout = 30 * time.Second
 
-func (s *jobStarter) postWithRetry(ctx context.Context, path string, v, resp any) error {
+// sendAfterCleanup sends req, and repeats it while the cluster reports a pending cleanup.
+func sendAfterCleanup[T any](ctx context.Context, send func(context.Context, api.JobRequest) (T, []byte, error), req api.JobRequest) (T, error) {
 	for start := time.Now(); ; {
-		err := s.postOnce(ctx, path, v, resp)
-		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(start) > cleanupTimeout {
-			return err
-		}
-		if wait.Sleep(ctx, retryInterval) != nil {
-			return err
+		response, _, err := send(ctx, req)
+		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(start) > cleanupTimeout || wait.Sleep(ctx, retryInterval) != nil {
+			return response, err
 		}
 	}
-}
-
-func (s *jobStarter) postOnce(ctx context.Context, path string, v, resp any) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	_, err := s.client.post(ctx, path, v, resp)
-	return err
 }

@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -48,11 +46,6 @@ func newDevCommand(app *app) *cobra.Command {
 		defer release()
 		cfg.In, cfg.Terminal, cfg.Printf, cfg.Signals = app.in, app.terminal, app.printErr, signals
 		cfg.RequestTimeout, cfg.StopTimeout = requestTimeout, shutdownTimeout+4*time.Second
-		cfg.Get = adminClient{}.getFrom
-		cfg.Probe = func(ctx context.Context, address string) (int, []byte, error) {
-			r, err := adminClient{address: address}.fetch(ctx, http.MethodGet, "/readyz", nil)
-			return r.status, r.body, err
-		}
 		return devcluster.Run(cfg)
 	}
 	return cmd

@@ -9,7 +9,7 @@
 //
 //   - Servers (serve and gateway) share their flags, startup and shutdown in server.go.
 //   - Clients share --http, --json, --login and --tls-* in clientOptions. They reach a node's HTTP
-//     API through adminClient, and wait for long operations through failoverClient.
+//     API through package adminclient, which also polls long operations with failover.
 //
 // loadSettings fills the flags that are not on the command line from the environment, and then from
 // the configuration file.
@@ -18,7 +18,7 @@
 // Results go to standard output. Notes, prompts and progress go to standard error.
 //
 // A command runs on one goroutine, and app has no lock. Other goroutines wait for a signal, start
-// or stop a server, or run a backup; they report through a channel or a context. An adminClient is
+// or stop a server, or run a backup; they report through a channel or a context. An adminclient.Client is
 // safe for concurrent use.
 //
 // Package render formats shared output. Packages top and devcluster implement 'unkai top' and

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"syscall"
+
+	"unkai/internal/adminclient"
 )
 
 // Exit codes. A command that a signal ends exits with exitSignal plus the signal number.
@@ -26,6 +29,16 @@ func (e usageError) Unwrap() error { return e.error }
 type conflictError struct{ error }
 
 func (c conflictError) Unwrap() error { return c.error }
+
+// isUsageError reports whether the command line or the request that it produced is invalid.
+func isUsageError(err error) bool {
+	return errors.As(err, new(usageError)) || errors.As(err, new(adminclient.InvalidError))
+}
+
+// isConflict reports whether the command or a node found that the cluster's state forbids the request.
+func isConflict(err error) bool {
+	return errors.As(err, new(conflictError)) || errors.As(err, new(adminclient.ConflictError))
+}
 
 // signalError carries the signal that determines the exit code. On its own, it reports that a
 // second signal ended a graceful shutdown.

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"time"
 
@@ -27,8 +26,7 @@ func newExplainCommand(app *app) *cobra.Command {
 		if err := checkKeys(args); err != nil {
 			return err
 		}
-		var e api.Explanation
-		body, err := opts.client.get(ctx, "/v1/explain?key="+url.QueryEscape(args[0]), &e)
+		e, body, err := opts.client.Explain(ctx, args[0])
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"testing"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/node"
 )
 
@@ -206,7 +207,9 @@ func httpFlag(n *node.Node) string { return "--http=" + n.HTTPAddr().String() }
 
 func endpointFlag(n *node.Node) string { return "--endpoint=" + n.ClientAddr().String() }
 
-func clientOf(n *node.Node) adminClient { return adminClient{address: n.HTTPAddr().String()} }
+func clientOf(n *node.Node) adminclient.Client {
+	return adminclient.Client{Address: n.HTTPAddr().String()}
+}
 
 // sendMemcached sends a request and returns the reply up to and including the line end.
 func sendMemcached(t *testing.T, address, request, end string) string {

@@ -9,12 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
-	"unkai/internal/wait"
 )
-
-const indexesPath = "/v1/indexes"
 
 func newIndexCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
@@ -76,8 +74,7 @@ func newListIndexesCommand(app *app) *cobra.Command {
 		Example: "  unkai index list\n  unkai index list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		var all api.IndexList
-		body, err := opts.client.get(ctx, indexesPath, &all)
+		all, body, err := opts.client.Indexes(ctx)
 		if err != nil {
 			return err
 		}
@@ -117,51 +114,39 @@ func describeKeys(prefix string) string {
 	return "keys that start with " + render.Printable(prefix)
 }
 
-func changeIndexes(ctx context.Context, client adminClient, req *api.IndexRequest) (*api.IndexList, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	var all api.IndexList
-	body, err := client.post(ctx, indexesPath, req, &all)
+func changeIndexes(ctx context.Context, client adminclient.Client, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+	all, body, err := client.ChangeIndex(ctx, *req)
 	return &all, body, err
 }
 
 // waitForIndex waits until all reachable nodes have built an index.
-func waitForIndex(ctx context.Context, app *app, client adminClient, req *api.IndexRequest) (*api.IndexList, []byte, error) {
+func waitForIndex(ctx context.Context, app *app, client adminclient.Client, req *api.IndexRequest) (*api.IndexList, []byte, error) {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	defer app.showProgress("")
-	cluster := newFailoverClient(ctx, client)
-	for {
-		var all api.IndexList
-		var body []byte
-		err := cluster.try(func(client adminClient) (err error) {
-			all = api.IndexList{}
-			body, err = client.getWithTimeout(ctx, indexesPath, &all)
-			return err
-		})
-		if ctx.Err() != nil {
-			return nil, nil, interrupted("the index build continues in the background")
+	var all api.IndexList
+	var body []byte
+	var i int
+	err := adminclient.NewFailover(ctx, client).Poll(ctx, func(c adminclient.Client) (done bool, err error) {
+		if all, body, err = c.Indexes(ctx); err != nil {
+			return false, err
 		}
-		if err != nil && cluster.hasTimedOut() {
-			return nil, nil, err
+		i = slices.IndexFunc(all.Indexes, func(x api.Index) bool { return x.Prefix == req.Prefix && x.Field == req.Field })
+		if i < 0 || all.Indexes[i].Progress >= 1 {
+			return true, nil
 		}
-		if err == nil {
-			var index *api.Index
-			for i := range all.Indexes {
-				if x := &all.Indexes[i]; x.Prefix == req.Prefix && x.Field == req.Field {
-					index = x
-				}
-			}
-			switch {
-			case index == nil:
-				return nil, nil, conflictError{errors.New("the index was removed during the build")}
-			case index.Progress >= 1:
-				return &all, body, nil
-			}
-			app.showProgress(formatIndexProgress(index))
-		}
-		_ = wait.Sleep(ctx, retryInterval) // the next iteration checks ctx
+		app.showProgress(formatIndexProgress(&all.Indexes[i]))
+		return false, nil
+	})
+	switch {
+	case ctx.Err() != nil:
+		return nil, nil, interrupted("the index build continues in the background")
+	case err != nil:
+		return nil, nil, err
+	case i < 0:
+		return nil, nil, conflictError{errors.New("the index was removed during the build")}
 	}
+	return &all, body, nil
 }
 
 func formatIndexProgress(x *api.Index) string {

@@ -69,8 +69,8 @@ func newJobCommand(app *app) *cobra.Command {
 // selectRunningJob returns the ID of the running job. On a terminal it first asks the operator to
 // confirm the action.
 func selectRunningJob(ctx context.Context, app *app, opts *clientOptions, verb string) (int, error) {
-	var all api.JobList
-	if _, err := opts.client.getWithTimeout(ctx, "/v1/jobs", &all); err != nil {
+	all, _, err := opts.client.Jobs(ctx)
+	if err != nil {
 		return 0, err
 	}
 	j := all.Running
@@ -92,10 +92,7 @@ func selectRunningJob(ctx context.Context, app *app, opts *clientOptions, verb s
 }
 
 func sendJobAction(ctx context.Context, app *app, opts *clientOptions, action api.JobAction) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	var j api.JobList
-	body, err := opts.client.post(ctx, "/v1/job", action, &j)
+	j, body, err := opts.client.ControlJob(ctx, action)
 	if err != nil {
 		return err
 	}

@@ -3,13 +3,14 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
-	"unkai/internal/wait"
 )
 
 func newJobsCommand(app *app) *cobra.Command {
@@ -25,8 +26,7 @@ func newJobsCommand(app *app) *cobra.Command {
 		Example: "  unkai jobs\n  unkai jobs --wait\n  unkai jobs --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		var j api.JobList
-		body, err := opts.client.getWithTimeout(ctx, "/v1/jobs", &j)
+		j, body, err := opts.client.Jobs(ctx)
 		switch {
 		case err != nil:
 			return err
@@ -64,32 +64,38 @@ func printEndedJob(app *app, j *api.Job, asJSON bool) (err error) {
 }
 
 // waitForJob shows a job's progress until it ends. It fails over to other nodes.
-func waitForJob(ctx context.Context, app *app, client adminClient, id int) (api.Job, error) {
+func waitForJob(ctx context.Context, app *app, client adminclient.Client, id int) (api.Job, error) {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	cluster := newFailoverClient(ctx, client)
-	for {
-		var jobs api.JobList
-		err := cluster.get(ctx, "/v1/jobs", &jobs)
-		if err != nil && cluster.hasTimedOut() {
-			return api.Job{}, fmt.Errorf("wait for job %d: %w", id, err)
+	cluster := adminclient.NewFailover(ctx, client)
+	names := render.NamesOf(cluster.Nodes)
+	var ended *api.Job
+	err := cluster.Poll(ctx, func(c adminclient.Client) (bool, error) {
+		jobs, _, err := c.Jobs(ctx)
+		if err != nil {
+			return false, err
 		}
-		for _, j := range jobs.Ended {
-			if j.ID == id {
-				app.showProgress("")
-				return j, nil
-			}
+		if i := slices.IndexFunc(jobs.Ended, func(j api.Job) bool { return j.ID == id }); i >= 0 {
+			ended = &jobs.Ended[i]
+			return true, nil
 		}
 		if j := jobs.Running; j != nil && j.ID == id {
-			app.showProgress(strings.Split(strings.TrimSuffix(render.RunningJob(j, cluster.names), "\n"), "\n")...)
-		} else if err == nil && len(jobs.Ended) > 0 && jobs.Ended[0].ID > id {
-			return api.Job{}, fmt.Errorf("job %d has ended, but its outcome is no longer in the job history", id)
+			app.showProgress(strings.Split(strings.TrimSuffix(render.RunningJob(j, names), "\n"), "\n")...)
+			return false, nil
 		}
-		if wait.Sleep(ctx, pollInterval) != nil {
-			at := client.httpFlag()
-			return api.Job{}, interrupted("job %d continues in the background\n"+
-				"follow it with 'unkai jobs --wait%s'\n"+
-				"stop it with 'unkai job pause %d%s' or 'unkai job cancel %d%s'", id, at, id, at, id, at)
-		}
+		return len(jobs.Ended) > 0 && jobs.Ended[0].ID > id, nil
+	})
+	switch {
+	case ended != nil:
+		app.showProgress("")
+		return *ended, nil
+	case ctx.Err() != nil:
+		at := client.HTTPFlag()
+		return api.Job{}, interrupted("job %d continues in the background\n"+
+			"follow it with 'unkai jobs --wait%s'\n"+
+			"stop it with 'unkai job pause %d%s' or 'unkai job cancel %d%s'", id, at, id, at, id, at)
+	case err != nil:
+		return api.Job{}, fmt.Errorf("wait for job %d: %w", id, err)
 	}
+	return api.Job{}, fmt.Errorf("job %d has ended, but its outcome is no longer in the job history", id)
 }

@@ -12,14 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 )
 
-const (
-	keysPath    = "/v1/keys"
-	keysTimeout = 20 * time.Second
-)
+const keysTimeout = 20 * time.Second
 
 func newKeysCommand(app *app) *cobra.Command {
 	count := false
@@ -64,9 +62,7 @@ func warnAboutWildcard(app *app, prefix string) {
 func countKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
-	query.Set("count", "true")
-	var n api.KeyCount
-	body, err := opts.client.get(ctx, keysPath+"?"+query.Encode(), &n)
+	n, body, err := opts.client.CountKeys(ctx, query.Encode())
 	switch {
 	case err != nil:
 		return err
@@ -84,32 +80,29 @@ func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Valu
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	query.Set("limit", "10000")
-	var cluster *failoverClient
+	var cluster *adminclient.Failover
 	for n, start := 0, time.Now(); ; {
 		var p api.KeyPage
-		fetchPage := func(client adminClient) error {
+		fetchPage := func(client adminclient.Client) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 			defer cancel()
-			_, err := client.get(ctx, keysPath+"?"+query.Encode()+where, &p)
+			p, _, err = client.ListKeys(ctx, query.Encode()+where)
 			return err
 		}
 		var err error
 		if cluster == nil {
 			err = fetchPage(opts.client)
 		} else {
-			err = cluster.try(fetchPage)
+			err = cluster.Retry(ctx, fetchPage)
 		}
 		switch {
 		case ctx.Err() != nil:
 			app.showProgress("")
 			return interrupted("the list is not complete: %d keys were listed", n)
-		case err != nil && (cluster == nil || cluster.hasTimedOut()):
-			return err
 		case err != nil:
-			time.Sleep(pollInterval)
-			continue
+			return err
 		case cluster == nil:
-			cluster = newFailoverClient(ctx, opts.client)
+			cluster = adminclient.NewFailover(ctx, opts.client)
 		}
 		app.showProgress("")
 		if err := printKeys(app, &p, opts.json); err != nil {

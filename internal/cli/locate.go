@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -29,7 +28,8 @@ func newLocateCommand(app *app) *cobra.Command {
 		}
 		all := make([]api.Location, len(keys))
 		for i, key := range keys {
-			if _, err := opts.client.get(ctx, "/v1/locate?key="+url.QueryEscape(key), &all[i]); err != nil {
+			var err error
+			if all[i], _, err = opts.client.Locate(ctx, key); err != nil {
 				return err
 			}
 		}

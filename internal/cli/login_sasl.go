@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
 )
 
@@ -30,9 +31,19 @@ var (
 	errBinaryOnly = errors.New("the server closed the connection after SASL")
 )
 
+// saslLogin authenticates connections to a memcached port.
+type saslLogin struct {
+	*adminclient.Login
+	warnNoUsers func()
+}
+
+func newLoginFunc(l *adminclient.Login, warnNoUsers func()) loginFunc {
+	return saslLogin{l, warnNoUsers}.connect
+}
+
 // connect opens a connection that is authenticated and ready for text commands. It uses SASL,
 // because a server that does not know the user treats memcached's text login as an ordinary set.
-func (l *login) connect(dial func() (net.Conn, error)) (net.Conn, error) {
+func (l saslLogin) connect(dial func() (net.Conn, error)) (net.Conn, error) {
 	c, err := dialWith(dial, l.authenticate)
 	switch {
 	case errors.Is(err, errNoUsers):
@@ -64,7 +75,7 @@ func dialWith(dial func() (net.Conn, error), handshake func(net.Conn) error) (ne
 
 // authenticate logs in with SASL PLAIN and switches the connection to the text protocol. It sends
 // the password only to a server that offers PLAIN.
-func (l *login) authenticate(c net.Conn) error {
+func (l saslLogin) authenticate(c net.Conn) error {
 	status, reply, err := sendSASLRequest(c, saslList, "", "")
 	switch {
 	case err != nil:
@@ -74,7 +85,7 @@ func (l *login) authenticate(c net.Conn) error {
 	case status != 0 || !strings.Contains(reply, "PLAIN"):
 		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", reply)
 	}
-	if status, reply, err = sendSASLRequest(c, saslStart, "PLAIN", "\x00"+l.name+"\x00"+l.password); err != nil {
+	if status, reply, err = sendSASLRequest(c, saslStart, "PLAIN", "\x00"+l.Name+"\x00"+l.Password); err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
 	if status != 0 {
@@ -92,8 +103,8 @@ func (l *login) authenticate(c net.Conn) error {
 
 // authenticateByText sends the text login. Its flags and TTL are not numbers: a login ignores both,
 // and a server that treats the request as a set rejects it.
-func (l *login) authenticateByText(c net.Conn) error {
-	reply, err := sendTextRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n", len(l.name)+1+len(l.password), l.name, l.password))
+func (l saslLogin) authenticateByText(c net.Conn) error {
+	reply, err := sendTextRequest(c, fmt.Sprintf("set login - - %d\r\n%s %s\r\n", len(l.Name)+1+len(l.Password), l.Name, l.Password))
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
@@ -103,8 +114,8 @@ func (l *login) authenticateByText(c net.Conn) error {
 	return nil
 }
 
-func (l *login) rejectionError(reply string) error {
-	return fmt.Errorf("authentication failed for user %s (%s): check the --login file and unkai user list", render.Printable(l.name), render.Printable(reply))
+func (l saslLogin) rejectionError(reply string) error {
+	return fmt.Errorf("authentication failed for user %s (%s): check the --login file and unkai user list", render.Printable(l.Name), render.Printable(reply))
 }
 
 func sendSASLRequest(c net.Conn, opcode byte, key, value string) (status uint16, reply string, err error) {

@@ -48,16 +48,13 @@ func newListNamespacesCommand(app *app) *cobra.Command {
 		Example: "  unkai namespace list\n  unkai namespace list --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		var all api.NamespaceList
-		body, err := opts.client.get(ctx, namespacesPath, &all)
+		all, body, err := opts.client.Namespaces(ctx)
 		if err != nil {
 			return err
 		}
 		return opts.printResponse(app, body, formatNamespaces(&all))
 	})
 }
-
-const namespacesPath = "/v1/namespaces"
 
 func newSetNamespaceCommand(app *app) *cobra.Command {
 	req, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
@@ -82,8 +79,8 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 			return usageError{errors.New("both --r and --w are required")}
 		}
 		if !yes {
-			var all api.NamespaceList
-			if _, err := opts.client.getWithTimeout(ctx, namespacesPath, &all); err != nil {
+			all, _, err := opts.client.Namespaces(ctx)
+			if err != nil {
 				return err
 			}
 			if weakensConsistency(&all, &req) {
@@ -136,8 +133,7 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *api.NamespaceRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
 	defer cancel()
-	var all api.NamespaceList
-	body, err := opts.client.post(ctx, namespacesPath, req, &all)
+	all, body, err := opts.client.ChangeNamespace(ctx, *req)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/wait"
@@ -32,11 +33,10 @@ func newNodesCommand(app *app) *cobra.Command {
   unkai nodes --http 127.0.0.1:11080 --json`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		var n api.NodeList
 		if err := waitForNodes(ctx, app, opts.client, wait); err != nil {
 			return err
 		}
-		body, err := opts.client.getWithTimeout(ctx, "/v1/nodes", &n)
+		n, body, err := opts.client.Nodes(ctx)
 		if err != nil {
 			return err
 		}
@@ -61,11 +61,10 @@ func newNodesCommand(app *app) *cobra.Command {
 const waitReportInterval = 10 * time.Second
 
 // waitForNodes waits until want nodes are ready, and periodically reports what is missing.
-func waitForNodes(ctx context.Context, app *app, client adminClient, want int) error {
+func waitForNodes(ctx context.Context, app *app, client adminclient.Client, want int) error {
 	for start, lastReport := time.Now(), time.Duration(0); want > 0; {
-		var n api.NodeList
 		reason := ""
-		if _, err := client.getWithTimeout(ctx, "/v1/nodes", &n); err != nil {
+		if n, _, err := client.Nodes(ctx); err != nil {
 			reason = err.Error()
 		} else if ready := countReadyNodes(&n); ready < want {
 			reason = fmt.Sprintf("%d of %d nodes are up and have their buckets", ready, want)
@@ -95,4 +94,13 @@ func countReadyNodes(n *api.NodeList) (ready int) {
 		}
 	}
 	return ready
+}
+
+// fetchNames returns the names of all nodes, or nil if the request fails.
+func fetchNames(ctx context.Context, client adminclient.Client) render.Names {
+	all, _, err := client.Nodes(ctx)
+	if err != nil {
+		return nil
+	}
+	return render.NamesOf(all.Nodes)
 }

@@ -11,14 +11,25 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/node"
+)
+
+const (
+	requestTimeout = adminclient.ReadTimeout
+	changeTimeout  = adminclient.ChangeTimeout
+	// pollInterval is the time between progress updates.
+	pollInterval  = adminclient.PollInterval
+	retryInterval = 250 * time.Millisecond
 )
 
 // clientOptions holds the flags that the commands which connect to a cluster share: --http, --login
 // and --tls-* in client, and --json.
 type clientOptions struct {
-	client adminClient
+	client adminclient.Client
 	json   bool
+	// warnNoUsers reports that the server has no users, so that --login is not used.
+	warnNoUsers func()
 }
 
 // adminFunc is the body of a command that uses a node's HTTP address.
@@ -41,12 +52,12 @@ func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run ad
 
 // bindAdmin adds --http and the credential flags to cmd. It makes cmd load its settings and call run.
 func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string, run adminFunc) *cobra.Command {
-	cmd.Flags().StringVar(&o.client.address, "http", node.DefaultConfig().HTTP, httpHelp)
+	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP, httpHelp)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if _, err := loadSettings(cmd.Flags(), app.env); err != nil {
 			return usageError{err}
 		}
-		if o.client.address == "" || o.client.address == off {
+		if o.client.Address == "" || o.client.Address == off {
 			return usageError{errors.New("http: must be the address of a node, not " + off)}
 		}
 		return run(cmd.Context(), o, args)
@@ -59,9 +70,9 @@ func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string,
 func (o *clientOptions) bindCredentials(app *app, cmd *cobra.Command) *cobra.Command {
 	f := cmd.Flags()
 	file := f.String(loginFlag, "", "file with the NAME:PASSWORD to authenticate with")
-	f.StringVar(&o.client.tls.CA, "tls-ca", "", "PEM file with the server's CA; enables TLS")
-	f.StringVar(&o.client.tls.Cert, "tls-cert", "", "PEM client certificate file, for mutual TLS")
-	f.StringVar(&o.client.tls.Key, "tls-key", "", "PEM private key file for --tls-cert")
+	f.StringVar(&o.client.TLS.CA, "tls-ca", "", "PEM file with the server's CA; enables TLS")
+	f.StringVar(&o.client.TLS.Cert, "tls-cert", "", "PEM client certificate file, for mutual TLS")
+	f.StringVar(&o.client.TLS.Key, "tls-key", "", "PEM private key file for --tls-cert")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := *file
@@ -73,8 +84,8 @@ func (o *clientOptions) bindCredentials(app *app, cmd *cobra.Command) *cobra.Com
 			if err != nil {
 				return usageError{fmt.Errorf("login: %w", err)}
 			}
-			l.warnNoUsers = sync.OnceFunc(func() { app.printErr("Warning: the server has no users, so --login is not used.\n") })
-			o.client.login = l
+			o.warnNoUsers = sync.OnceFunc(func() { app.printErr("Warning: the server has no users, so --login is not used.\n") })
+			o.client.Login = l
 		}
 		return run(cmd, args)
 	}
@@ -87,14 +98,14 @@ func (o *clientOptions) memcachedAccess(name string, endpoints []string) (*tls.C
 	if err := checkAddresses(name, node.DefaultConfig().Listen, endpoints...); err != nil {
 		return nil, nil, err
 	}
-	tlsConfig, err := o.client.tlsConfig(false)
-	if err != nil || o.client.login == nil {
+	tlsConfig, err := o.client.TLSConfig(false)
+	if err != nil || o.client.Login == nil {
 		return tlsConfig, nil, err
 	}
-	if err := o.client.login.checkValidAt(endpoints); err != nil {
+	if err := o.client.Login.CheckValidAt(endpoints); err != nil {
 		return nil, nil, err
 	}
-	return tlsConfig, o.client.login.connect, nil
+	return tlsConfig, newLoginFunc(o.client.Login, o.warnNoUsers), nil
 }
 
 func (o *clientOptions) printResponse(app *app, body []byte, text string) error {

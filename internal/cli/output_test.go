@@ -109,7 +109,7 @@ WARNING:   afterwards 0 nodes may fail, instead of 1
 // A node of an earlier release sends U+009B raw, in JSON and in errors.
 func TestOutputHasNoRawControlCharacters(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != keysPath || r.URL.Query().Has("count") {
+		if r.URL.Path != "/v1/keys" || r.URL.Query().Has("count") {
 			http.Error(w, "k\u009b2J\x1b[2J", http.StatusServiceUnavailable)
 			return
 		}

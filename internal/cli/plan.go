@@ -6,7 +6,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/api"
 	"unkai/internal/cli/render"
 )
 
@@ -35,8 +34,7 @@ func newPlanCommand(app *app) *cobra.Command {
 				return err
 			}
 			req.GiveUpLost = giveUp
-			var p api.Plan
-			body, err := opts.client.post(ctx, "/v1/plan", req, &p)
+			p, body, err := opts.client.PlanJob(ctx, req)
 			if err != nil {
 				return err
 			}

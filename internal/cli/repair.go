@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/wait"
@@ -67,14 +68,9 @@ var errUnverified = errors.New("their replicas may differ")
 // finished.
 const repairReportTimeout = 10 * time.Second
 
-func startRepair(ctx context.Context, client adminClient, req api.RepairRequest) (*api.RepairRun, error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	r := &api.RepairRun{}
-	if _, err := client.post(ctx, "/v1/repair", req, r); err != nil {
-		return nil, err
-	}
-	return r, nil
+func startRepair(ctx context.Context, client adminclient.Client, req api.RepairRequest) (*api.RepairRun, error) {
+	r, _, err := client.StartRepair(ctx, req)
+	return &r, err
 }
 
 func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.RepairRequest) error {
@@ -93,10 +89,10 @@ func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.Repai
 	return err
 }
 
-func waitForRepair(ctx context.Context, app *app, client adminClient, req api.RepairRequest) (*api.RepairRun, error) {
+func waitForRepair(ctx context.Context, app *app, client adminclient.Client, req api.RepairRequest) (*api.RepairRun, error) {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	cluster := newFailoverClient(ctx, client)
+	cluster := adminclient.NewFailover(ctx, client)
 	r, err := startRepair(ctx, client, req)
 	if err != nil {
 		return nil, err
@@ -111,15 +107,19 @@ func waitForRepair(ctx context.Context, app *app, client adminClient, req api.Re
 			return r, nil
 		}
 		app.showProgress(formatRepairProgress(r))
-		if wait.Sleep(ctx, pollInterval) != nil {
-			return nil, interrupted("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, client.httpFlag())
+		if err = wait.Sleep(ctx, pollInterval); err == nil {
+			err = cluster.Retry(ctx, func(c adminclient.Client) error {
+				next, _, err := c.RepairProgress(ctx, r.ID)
+				if err == nil {
+					r = &next
+				}
+				return err
+			})
 		}
-		var next api.RepairRun
-		err := cluster.get(ctx, "/v1/repair?id="+r.ID, &next)
 		switch {
-		case err == nil:
-			r = &next
-		case cluster.hasTimedOut():
+		case ctx.Err() != nil:
+			return nil, interrupted("repair %s continues in the background; 'unkai repair%s' starts a new one, which will have less to do", r.ID, client.HTTPFlag())
+		case err != nil:
 			return nil, fmt.Errorf("wait for repair %s: %w", r.ID, err)
 		}
 	}

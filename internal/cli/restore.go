@@ -58,7 +58,7 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
 	})
 	f := cmd.Flags()
 	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
-	f.StringVar(&r.client.address, "http", "", "HTTP address of a target node, for the settings;\nby default, the address that --endpoint reports")
+	f.StringVar(&r.client.Address, "http", "", "HTTP address of a target node, for the settings;\nby default, the address that --endpoint reports")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")

@@ -131,7 +131,7 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		if ns.Siblings {
 			req.Siblings = &ns.Siblings
 		}
-		if err := applySetting(ctx, t, formatNamespace(ns), "/v1/namespaces", req, &api.NamespaceList{}); err != nil {
+		if err := applySetting(ctx, t, formatNamespace(ns), t.admin.ChangeNamespace, req); err != nil {
 			return err
 		}
 	}
@@ -156,20 +156,22 @@ func fitNamespace(ns backup.Namespace, target *backup.Settings) (backup.Namespac
 }
 
 func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.Settings) {
-	var indexes api.IndexList
+	added := false
 	for _, x := range want.Indexes {
 		if slices.Contains(have.Indexes, x) {
 			continue
 		}
 		what := fmt.Sprintf("the index on field %q of prefix %q", x.Field, x.Prefix)
-		if err := applySetting(ctx, t, what, "/v1/indexes", api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}, &indexes); err != nil {
+		if err := applySetting(ctx, t, what, t.admin.ChangeIndex, api.IndexRequest{Action: "add", Prefix: x.Prefix, Field: x.Field}); err != nil {
 			t.skipped = append(t.skipped, err)
+			continue
 		}
+		added = true
 	}
 	// An index on an empty cluster builds quickly. Wait for it, so that queries work as soon as the
 	// restore ends.
-	built := len(indexes.Indexes) == 0 || pollUntil(ctx, func() bool {
-		_, err := t.admin.getWithTimeout(ctx, "/v1/indexes", &indexes)
+	built := !added || pollUntil(ctx, func() bool {
+		indexes, _, err := t.admin.Indexes(ctx)
 		return err == nil && !slices.ContainsFunc(indexes.Indexes, func(x api.Index) bool { return x.Progress < 1 })
 	})
 	if !built {
@@ -200,7 +202,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		case s.isSet:
 			t.app.printNote("not restoring %s, because the cluster has its own value", s.what)
 		default:
-			if err := applySetting(ctx, t, s.what, "/v1/job", s.order, &api.JobList{}); err != nil {
+			if err := applySetting(ctx, t, s.what, t.admin.ControlJob, s.order); err != nil {
 				t.skipped = append(t.skipped, err)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/migrate/loader"
@@ -23,9 +24,9 @@ import (
 type restoreTarget struct {
 	app    *app
 	cfg    *loader.Config
-	client adminClient // has the command's credentials; its address is empty until connect, unless --http is set
-	admin  adminClient // client, but without a login whose user does not exist yet
-	prefix string      // as in --prefix
+	client adminclient.Client // has the command's credentials; its address is empty until connect, unless --http is set
+	admin  adminclient.Client // client, but without a login whose user does not exist yet
+	prefix string             // as in --prefix
 
 	skipped []error      // settings that could not be restored, and that the keys do not depend on
 	cleanUp func() error // removes the temporary user; nil if there is none
@@ -41,10 +42,10 @@ func (t *restoreTarget) finish() error {
 
 // applySetting sends a change to the target and reports it. Its error is plain text, because a rejected
 // setting is not a usage error of restore.
-func applySetting[Request, Response any](ctx context.Context, t *restoreTarget, what, path string, request Request, response *Response) error {
+func applySetting[Request, Response any](ctx context.Context, t *restoreTarget, what string, send func(context.Context, Request) (Response, []byte, error), request Request) error {
 	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
 	defer cancel()
-	if _, err := t.admin.post(ctx, path, request, response); err != nil {
+	if _, _, err := send(ctx, request); err != nil {
 		return fmt.Errorf("cannot restore %s: %s", what, err.Error())
 	}
 	t.app.printErr("%s\n", render.Wrap("restored "+what, "  "))
@@ -67,23 +68,22 @@ func (t *restoreTarget) connect(ctx context.Context) (cluster string, err error)
 	switch {
 	case prefix != "":
 		return "", fmt.Errorf("the gateway adds prefix %q to all keys, so the backup's settings would not apply to them", prefix)
-	case t.client.address != "":
+	case t.client.Address != "":
 	case isGateway || stats["http"] == "" || stats["http"] == off:
 		return "", errors.New("the endpoint does not lead to a node's HTTP address: pass one with --http")
 	default:
-		t.client.address = stats["http"]
+		t.client.Address = stats["http"]
 	}
 	t.admin = t.client
 	// On an open cluster, --login may name a user that this restore has yet to create.
-	if l := t.client.login; l != nil && !l.isSingleNode() {
-		var users api.Users
-		_, err := t.client.withLogin(nil).getWithTimeout(ctx, usersPath, &users)
-		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.name }) {
-			t.admin.login = nil
+	if l := t.client.Login; l != nil && !l.IsSingleNode() {
+		users, _, err := t.client.WithLogin(nil).Users(ctx)
+		if err == nil && !users.AuthRequired && !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.Name == l.Name }) {
+			t.admin.Login = nil
 		}
 	}
-	var all api.NodeList
-	if _, err := t.admin.getWithTimeout(ctx, "/v1/nodes", &all); err != nil {
+	all, _, err := t.admin.Nodes(ctx)
+	if err != nil {
 		return "", err
 	}
 	same := stats["unkai_cluster"] == all.Cluster
@@ -91,7 +91,7 @@ func (t *restoreTarget) connect(ctx context.Context) (cluster string, err error)
 		same = isGateway || slices.ContainsFunc(all.Nodes, func(n api.Node) bool { return n.ID == stats["kai_node"] })
 	}
 	if !same {
-		return "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.client.address, envName("http"))
+		return "", fmt.Errorf("the HTTP address %s and --endpoint belong to different clusters: check --http and %s", t.client.Address, envName("http"))
 	}
 	return all.Cluster, nil
 }
@@ -130,7 +130,7 @@ func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[str
 	}
 	host, port, err := net.SplitHostPort(stats["http"])
 	switch {
-	case err != nil || isLoopback(stats["http"]) && !isLoopback(remote):
+	case err != nil || adminclient.IsLoopback(stats["http"]) && !adminclient.IsLoopback(remote):
 		stats["http"] = ""
 	case host == "" || net.ParseIP(host).IsUnspecified():
 		host, _, _ = net.SplitHostPort(remote) // the connection succeeded, so it is valid

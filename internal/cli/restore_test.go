@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/gateway"
@@ -66,7 +66,7 @@ func TestRestoreSettings(t *testing.T) {
 		t.Fatal(keys)
 	}
 	settingsOf := func(n *node.Node) string {
-		s, err := readNodeSettings(t.Context(), clientOf(n).withLogin(&login{name: "ops", password: "secret1"}))
+		s, err := readNodeSettings(t.Context(), clientOf(n).WithLogin(&adminclient.Login{Name: "ops", Password: "secret1"}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,9 +172,9 @@ func TestRestoreSettings(t *testing.T) {
 	})
 	t.Run("hashes are private", func(t *testing.T) {
 		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpFlag(source), reader)
-		r, err := clientOf(source).withLogin(&login{name: "reader", password: "secret3"}).fetch(t.Context(), http.MethodGet, usersPath+"?password_hashes=1", nil)
-		if err != nil || r.status != http.StatusForbidden {
-			t.Errorf("%d %s %v", r.status, r.body, err)
+		_, raw, err := clientOf(source).WithLogin(&adminclient.Login{Name: "reader", Password: "secret3"}).ExportUsers(t.Context())
+		if api.CodeOf(err) != api.CodePermissionDenied {
+			t.Errorf("%s %v", raw, err)
 		}
 		if text := runExpecting(t, exitOK, "user", "list", "--json", httpFlag(source), ops); strings.Contains(text, "$2a$") {
 			t.Error(text)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/cli/render"
@@ -36,9 +37,9 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
 		default:
 			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
-			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, render.Printable(strings.Join(u.Permissions, ","))), usersPath, req, &api.Users{})
+			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, render.Printable(strings.Join(u.Permissions, ","))), t.admin.ChangeUser, req)
 			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
-				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.client.address)
+				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.client.Address)
 			}
 			if err != nil {
 				t.skipped = append(t.skipped, err)
@@ -51,15 +52,14 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 // requireAuth makes an open cluster require authentication, after making sure that this restore can
 // still store keys.
 func (t *restoreTarget) requireAuth(ctx context.Context) error {
-	var users api.Users
-	if _, err := t.admin.getWithTimeout(ctx, usersPath, &users); err != nil {
+	users, _, err := t.admin.Users(ctx)
+	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
 		return errors.New("cannot require authentication: no user has a password and the operate permission; add one with 'unkai user add'")
 	}
-	var err error
-	if l := t.client.login; l != nil {
+	if l := t.client.Login; l != nil {
 		err = t.checkLogin(ctx, l, users.Users)
 	} else {
 		err = t.addTemporaryUser(ctx)
@@ -67,21 +67,21 @@ func (t *restoreTarget) requireAuth(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return applySetting(ctx, t, "required authentication", usersPath, api.UserRequest{Action: "require"}, &users)
+	return applySetting(ctx, t, "required authentication", t.admin.ChangeUser, api.UserRequest{Action: "require"})
 }
 
 // checkLogin returns an error unless the command's credentials are valid and may write.
-func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.User) error {
+func (t *restoreTarget) checkLogin(ctx context.Context, l *adminclient.Login, users []api.User) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	r, err := t.client.fetch(ctx, http.MethodGet, "/v1/status", nil)
+	r, err := t.client.ProbeLogin(ctx)
 	switch {
 	case err != nil:
 		return err
-	case r.status != http.StatusOK && r.status != http.StatusForbidden:
-		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.name, http.StatusText(r.status))
-	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.name && !slices.Contains(u.Permissions, "write") }):
-		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.name)
+	case !r.IsAuthenticated():
+		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.Name, http.StatusText(r.Status))
+	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.Name && !slices.Contains(u.Permissions, "write") }):
+		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.Name)
 	}
 	return nil
 }
@@ -90,21 +90,19 @@ func (t *restoreTarget) checkLogin(ctx context.Context, l *login, users []api.Us
 // nothing new, because a client of an open cluster has every permission. The password exists only
 // in this process, and the user needs the operate permission to remove itself.
 func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
-	l := &login{name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), password: rand.Text(), warnNoUsers: func() {}}
-	send := func(client adminClient, req api.UserRequest) error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
-		defer cancel()
-		_, err := client.post(ctx, usersPath, req, &api.Users{})
+	l := &adminclient.Login{Name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), Password: rand.Text()}
+	send := func(client adminclient.Client, req api.UserRequest) error {
+		_, _, err := client.ChangeUser(context.WithoutCancel(ctx), req)
 		return err
 	}
-	t.app.printNote("using temporary user %s, which is removed at the end", l.name)
-	if err := send(t.client, api.UserRequest{Action: "add", Name: l.name, Permissions: []string{"write", "operate"}, Password: l.password}); err != nil {
+	t.app.printNote("using temporary user %s, which is removed at the end", l.Name)
+	if err := send(t.client, api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}); err != nil {
 		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
-	t.cfg.Login = l.connect
+	t.cfg.Login = newLoginFunc(l, func() {})
 	t.cleanUp = func() error {
-		if err := send(t.client.withLogin(l), api.UserRequest{Action: "remove", Name: l.name}); err != nil {
-			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.name, err.Error())
+		if err := send(t.client.WithLogin(l), api.UserRequest{Action: "remove", Name: l.Name}); err != nil {
+			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.Name, err.Error())
 		}
 		return nil
 	}

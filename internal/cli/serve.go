@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/certs"
 	"unkai/internal/node"
 )
@@ -113,7 +114,7 @@ func warnAboutSettings(log *slog.Logger, cfg *node.Config) {
 		log.Warn("--sync off: a power failure or OS crash can lose minutes of writes",
 			"hint", "a crash of this process alone loses nothing; use --sync always to survive power failures")
 	}
-	if !isLoopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
+	if !adminclient.IsLoopback(cfg.Peer) && (cfg.PeerKeyFile == "" && cfg.TLS.CA == "" || cfg.TLS.AllowsPlaintext(certs.PortPeers)) {
 		log.Warn("peer authentication is off: anyone who can reach this address can join the cluster", "peer", cfg.Peer,
 			"hint", "set --peer-key, or require peer certificates with --tls-ca")
 	}
@@ -126,10 +127,10 @@ func warnAboutOpenPorts(log *slog.Logger, cfg *node.Config, n server) {
 		return
 	}
 	const closes = "run 'unkai user add' and then 'unkai user require'"
-	if !isLoopback(cfg.Listen) {
+	if !adminclient.IsLoopback(cfg.Listen) {
 		log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", cfg.Listen, "hint", closes)
 	}
-	if cfg.HTTP != "" && !isLoopback(cfg.HTTP) {
+	if cfg.HTTP != "" && !adminclient.IsLoopback(cfg.HTTP) {
 		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes", "http", cfg.HTTP, "hint", closes)
 	}
 }

@@ -32,9 +32,9 @@ func newSlowCommand(app *app) *cobra.Command {
 		var s api.SlowLog
 		var body []byte
 		if above != 0 {
-			body, err = opts.client.post(ctx, "/v1/slow", api.SlowLogRequest{ThresholdSeconds: above.Seconds()}, &s)
+			s, body, err = opts.client.SetSlowThreshold(ctx, api.SlowLogRequest{ThresholdSeconds: above.Seconds()})
 		} else {
-			body, err = opts.client.get(ctx, "/v1/slow", &s)
+			s, body, err = opts.client.SlowLog(ctx)
 		}
 		if err != nil {
 			return err

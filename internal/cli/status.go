@@ -39,13 +39,12 @@ func newStatusCommand(app *app) *cobra.Command {
 }
 
 func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool) error {
-	var s api.Status
-	body, err := opts.client.get(ctx, "/v1/status", &s)
+	s, body, err := opts.client.Status(ctx)
 	if err != nil {
 		return err
 	}
 	if s.State == "" {
-		return fmt.Errorf("the response from %s is not from an Unkai node", opts.client.address)
+		return fmt.Errorf("the response from %s is not from an Unkai node", opts.client.Address)
 	}
 	if opts.json {
 		err = app.printf("%s", body)
@@ -57,7 +56,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
 	}
 	if err == nil && !s.Ready {
-		err = fmt.Errorf("the node at %s is not serving: %s", opts.client.address, s.State)
+		err = fmt.Errorf("the node at %s is not serving: %s", opts.client.Address, s.State)
 	}
 	if err == nil && len(s.ForeignAddresses) > 0 {
 		err = fmt.Errorf("--join leads to another cluster at %s", render.Printable(render.ShortList(s.ForeignAddresses)))

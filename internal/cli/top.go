@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/cli/top"
 	"unkai/internal/wait"
 )
@@ -28,21 +29,21 @@ func newTopCommand(app *app) *cobra.Command {
 	})
 }
 
-func runTop(ctx context.Context, app *app, client adminClient) error {
+func runTop(ctx context.Context, app *app, client adminclient.Client) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
-	poller := &top.Poller{Get: client.getFrom, Addresses: adminAddresses, Timeout: requestTimeout}
-	first, err := poller.Poll(ctx, client.address, nil)
+	poller := &top.Poller{Client: client}
+	first, err := poller.Poll(ctx, client.Address, nil)
 	if err != nil {
 		return err
 	}
 	if out, ok := app.out.(*os.File); ok && isTerminal(out) {
-		return poller.Watch(ctx, client.address, first)
+		return poller.Watch(ctx, client.Address, first)
 	}
 	if wait.Sleep(ctx, top.FirstInterval) != nil {
 		return interrupted("interrupted before the first rates were measured")
 	}
-	next, err := poller.Poll(ctx, client.address, first)
+	next, err := poller.Poll(ctx, client.Address, first)
 	if err != nil {
 		return err
 	}

@@ -22,8 +22,7 @@ func newUpgradeCommand(app *app) *cobra.Command {
 		Example: "  unkai upgrade\n  unkai upgrade finish",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		var u api.UpgradeStatus
-		body, err := opts.client.get(ctx, "/v1/upgrade", &u)
+		u, body, err := opts.client.UpgradeStatus(ctx)
 		if err != nil {
 			return err
 		}
@@ -49,8 +48,8 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 		if opts.json && !yes {
 			return errJSONNeedsYes
 		}
-		var u api.UpgradeStatus
-		if _, err := opts.client.getWithTimeout(ctx, "/v1/upgrade", &u); err != nil {
+		u, _, err := opts.client.UpgradeStatus(ctx)
+		if err != nil {
 			return err
 		}
 		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
@@ -64,10 +63,7 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 				return err
 			}
 		}
-		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-		defer cancel()
-		var after api.UpgradeStatus
-		body, err := opts.client.post(ctx, "/v1/upgrade", api.FinishUpgradeRequest{FeatureLevel: u.NextLevel}, &after)
+		_, body, err := opts.client.FinishUpgrade(ctx, api.FinishUpgradeRequest{FeatureLevel: u.NextLevel})
 		switch {
 		case err != nil:
 			return err

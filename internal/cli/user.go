@@ -9,11 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 )
-
-const usersPath = "/v1/users"
 
 func newUserCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
@@ -160,9 +159,9 @@ change also applies to open connections.`,
 	return cmd
 }
 
-func fetchUser(ctx context.Context, client adminClient, name string) (*api.User, error) {
-	var all api.Users
-	if _, err := client.get(ctx, usersPath, &all); err != nil {
+func fetchUser(ctx context.Context, client adminclient.Client, name string) (*api.User, error) {
+	all, _, err := client.Users(ctx)
+	if err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(all.Users, func(u api.User) bool { return u.Name == name })
@@ -231,8 +230,7 @@ func newListUsersCommand(app *app) *cobra.Command {
 		Example: "  unkai user list",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		var all api.Users
-		body, err := opts.client.get(ctx, usersPath, &all)
+		all, body, err := opts.client.Users(ctx)
 		if err != nil {
 			return err
 		}
@@ -242,18 +240,18 @@ func newListUsersCommand(app *app) *cobra.Command {
 }
 
 // changeUsers applies a change and warns if permissions can still be bypassed.
-func changeUsers(ctx context.Context, app *app, client adminClient, req *api.UserRequest) (*api.Users, error) {
-	all := &api.Users{}
-	if _, err := client.post(ctx, usersPath, req, all); err != nil {
+func changeUsers(ctx context.Context, app *app, client adminclient.Client, req *api.UserRequest) (*api.Users, error) {
+	all, _, err := client.ChangeUser(ctx, *req)
+	if err != nil {
 		return nil, err
 	}
 	if !all.AuthRequired && req.Action != "open" && len(all.Users) > 0 {
 		app.printErr("Clients that do not log in still have all permissions. When all your clients\nlog in, run: unkai user require\n")
 	}
 	if req.Action == "require" {
-		warnOpenPeerPort(app, all)
+		warnOpenPeerPort(app, &all)
 	}
-	return all, nil
+	return &all, nil
 }
 
 func warnOpenPeerPort(app *app, all *api.Users) {

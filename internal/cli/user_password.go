@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 )
 
@@ -42,7 +42,7 @@ func setPassword(ctx context.Context, app *app, opts *clientOptions, req *api.Us
 		_, err = changeUsers(ctx, app, opts.client, req)
 	}
 	switch {
-	case errors.As(err, new(conflictError)) && req.Action == "add":
+	case isConflict(err) && req.Action == "add":
 		if _, missing := fetchUser(ctx, opts.client, req.Name); missing == nil {
 			err = fmt.Errorf("%w\nTo change its permissions, run unkai user allow. If its login file is lost or empty, run unkai user passwd %s --save FILE", err, req.Name)
 		}
@@ -61,7 +61,7 @@ func setPassword(ctx context.Context, app *app, opts *clientOptions, req *api.Us
 
 // saveLogin applies req and writes the login to p.save. The password is on disk before the cluster
 // changes, and the old file is replaced only afterwards, so no failure loses a valid password.
-func saveLogin(ctx context.Context, app *app, client adminClient, req *api.UserRequest, p passwordFlags) error {
+func saveLogin(ctx context.Context, app *app, client adminclient.Client, req *api.UserRequest, p passwordFlags) error {
 	if info, err := os.Stat(p.save); err == nil && !info.Mode().IsRegular() {
 		return usageError{fmt.Errorf("save: %s is not a regular file", p.save)}
 	}
@@ -70,14 +70,14 @@ func saveLogin(ctx context.Context, app *app, client adminClient, req *api.UserR
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errEmptyFile):
 	case err != nil:
 		return usageError{fmt.Errorf("save: not overwriting an existing file: %w", err)}
-	case saved.name != req.Name:
+	case saved.Name != req.Name:
 		return usageError{fmt.Errorf("save: not overwriting %s, which holds another user's login", p.save)}
 	case req.Action == "add":
-		if p.from != "" && saved.password != req.Password {
+		if p.from != "" && saved.Password != req.Password {
 			return usageError{fmt.Errorf("save: not overwriting %s, which holds another password", p.save)}
 		}
-		req.Password = saved.password
-		if _, err = changeUsers(ctx, app, client, req); errors.As(err, new(conflictError)) && hasMatchingUser(ctx, client, req) {
+		req.Password = saved.Password
+		if _, err = changeUsers(ctx, app, client, req); isConflict(err) && hasMatchingUser(ctx, client, req) {
 			return nil
 		}
 		return err
@@ -91,11 +91,11 @@ func saveLogin(ctx context.Context, app *app, client adminClient, req *api.UserR
 		return errors.Join(fmt.Errorf("save: %w", err), os.Remove(f.Name()))
 	}
 	// This read fails if the node is down or rejects the operator. Then nothing can have changed.
-	if _, err := client.get(ctx, usersPath, new(api.Users)); err != nil {
+	if _, _, err := client.Users(ctx); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	_, err = changeUsers(ctx, app, client, req)
-	if errors.As(err, new(conflictError)) || errors.As(err, new(usageError)) {
+	if isConflict(err) || isUsageError(err) {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	if err == nil {
@@ -109,7 +109,7 @@ func saveLogin(ctx context.Context, app *app, client adminClient, req *api.UserR
 
 // hasMatchingUser reports whether the user that req would add exists with that password and those
 // permissions.
-func hasMatchingUser(ctx context.Context, client adminClient, req *api.UserRequest) bool {
+func hasMatchingUser(ctx context.Context, client adminclient.Client, req *api.UserRequest) bool {
 	same := func(a, b []string) bool {
 		return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
 	}
@@ -117,6 +117,6 @@ func hasMatchingUser(ctx context.Context, client adminClient, req *api.UserReque
 	if err != nil || !same(user.Permissions, req.Permissions) || !same(user.Prefixes, req.Prefixes) {
 		return false
 	}
-	r, err := client.withLogin(&login{name: req.Name, password: req.Password}).fetch(ctx, http.MethodGet, usersPath, nil)
-	return err == nil && (r.status == http.StatusOK || r.status == http.StatusForbidden)
+	r, err := client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).ProbeLogin(ctx)
+	return err == nil && r.IsAuthenticated()
 }

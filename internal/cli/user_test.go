@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/auth"
 	"unkai/internal/node"
@@ -87,8 +87,8 @@ func (n *userNode) runUser(want int, args ...string) *testApp {
 
 func (n *userNode) wantGrant(name, want string) {
 	n.t.Helper()
-	var all api.Users
-	if _, err := clientOf(n.Node).get(n.t.Context(), usersPath, &all); err != nil {
+	all, _, err := clientOf(n.Node).Users(n.t.Context())
+	if err != nil {
 		n.t.Fatal(err)
 	}
 	got := "no such user"
@@ -129,13 +129,13 @@ func TestTextLoginFallbackCannotBeStored(t *testing.T) {
 	n := startUserNode(t)
 	n.runUser(exitOK, "add", "app", "--password-file", writeTempFile(t, "secret"))
 	dial := func() (net.Conn, error) { return net.Dial("tcp", n.ClientAddr().String()) }
-	c, err := dialWith(dial, (&login{name: "app", password: "secret"}).authenticateByText)
+	c, err := dialWith(dial, saslLogin{Login: &adminclient.Login{Name: "app", Password: "secret"}}.authenticateByText)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = c.Close()
 	n.runUser(exitOK, "remove", "app")
-	if _, err := dialWith(dial, (&login{name: "app", password: "secret"}).authenticateByText); err == nil {
+	if _, err := dialWith(dial, (saslLogin{Login: &adminclient.Login{Name: "app", Password: "secret"}}).authenticateByText); err == nil {
 		t.Error("the login of a removed user succeeded")
 	}
 	if got := sendMemcached(t, n.ClientAddr().String(), "get login", "END"); got != "END\r\n" {
@@ -164,7 +164,7 @@ func TestAllowChangesOnlyWhatIsNamed(t *testing.T) {
 		{api.UserRequest{Prefixes: []string{"c:"}}, "[write] [c:]"},
 	} {
 		step.req.Action, step.req.Name = "allow", "app"
-		if _, err := clientOf(n.Node).post(t.Context(), usersPath, step.req, new(api.Users)); err != nil {
+		if _, _, err := clientOf(n.Node).ChangeUser(t.Context(), step.req); err != nil {
 			t.Fatal(err)
 		}
 		n.wantGrant("app", step.want)
@@ -242,19 +242,19 @@ func TestLoginIsNotSentToOtherServers(t *testing.T) {
 	defer other.Close()
 	own := httptest.NewServer(http.RedirectHandler(other.URL, http.StatusTemporaryRedirect))
 	defer own.Close()
-	client := adminClient{}.withLogin(&login{name: auth.LocalUsername, password: "secret"})
-	if r, err := client.at(own.URL).fetch(t.Context(), http.MethodGet, "/", nil); err != nil || r.status != http.StatusTemporaryRedirect {
-		t.Errorf("own node: %d, %v", r.status, err)
+	client := adminclient.Client{}.WithLogin(&adminclient.Login{Name: auth.LocalUsername, Password: "secret"})
+	if r, err := client.At(own.URL).ProbeLogin(t.Context()); err != nil || r.Status != http.StatusTemporaryRedirect {
+		t.Errorf("own node: %d, %v", r.Status, err)
 	}
-	if _, err := client.at(other.URL).fetch(t.Context(), http.MethodGet, "/", nil); err == nil || !strings.Contains(err.Error(), "only at its own node") {
+	if _, err := client.At(other.URL).ProbeLogin(t.Context()); err == nil || !strings.Contains(err.Error(), "only at its own node") {
 		t.Errorf("other node: %v", err)
 	}
-	if _, _, err := (&clientOptions{client: client}).memcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !errors.Is(err, errSingleNode) {
+	if _, _, err := (&clientOptions{client: client}).memcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !isUsageError(err) || !strings.Contains(err.Error(), "only at its own node") {
 		t.Error("a node's login was accepted for two endpoints")
 	}
-	client = client.withLogin(&login{name: "ops", password: "secret"})
+	client = client.WithLogin(&adminclient.Login{Name: "ops", Password: "secret"})
 	for _, address := range []string{"https://" + own.Listener.Addr().String(), other.URL} {
-		if _, err := client.at(address).fetch(t.Context(), http.MethodGet, "/", nil); err == nil {
+		if _, err := client.At(address).ProbeLogin(t.Context()); err == nil {
 			t.Errorf("%s was used without TLS", address)
 		}
 	}

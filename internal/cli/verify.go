@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"time"
 
@@ -74,11 +73,11 @@ func newVerifyCommand(app *app) *cobra.Command {
 		if cfg.TLS, cfg.Login, err = opts.memcachedAccess("endpoints", cfg.Endpoints); err != nil {
 			return err
 		}
-		if l := opts.client.login; l != nil {
-			if err := l.checkValidAt(cfg.HTTPAddrs); err != nil {
+		if l := opts.client.Login; l != nil {
+			if err := l.CheckValidAt(cfg.HTTPAddrs); err != nil {
 				return err
 			}
-			cfg.AddCredentials = func(r *http.Request) { r.SetBasicAuth(l.name, l.password) }
+			cfg.HTTPLogin = l
 		}
 		if cfg.Seed == 0 {
 			cfg.Seed = rand.Uint64()

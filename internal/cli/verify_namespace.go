@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"unkai/internal/api"
+	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 	"unkai/internal/verify"
@@ -29,7 +29,7 @@ type namespaceVerifySummary struct {
 
 func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg verify.Config, prefix string) error {
 	for i, address := range cfg.HTTPAddrs {
-		if err := checkAlwaysWritable(ctx, opts.client.at(address), prefix); err != nil {
+		if err := checkAlwaysWritable(ctx, opts.client.At(address), prefix); err != nil {
 			return err
 		}
 		cfg.HTTPAddrs[i] = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
@@ -67,9 +67,9 @@ func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg ver
 }
 
 // checkAlwaysWritable returns a usage error if the keys with prefix are strong.
-func checkAlwaysWritable(ctx context.Context, client adminClient, prefix string) error {
-	var all api.NamespaceList
-	if _, err := client.getWithTimeout(ctx, namespacesPath, &all); err != nil {
+func checkAlwaysWritable(ctx context.Context, client adminclient.Client, prefix string) error {
+	all, _, err := client.Namespaces(ctx)
+	if err != nil {
 		return err
 	}
 	mode := ""

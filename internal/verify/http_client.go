@@ -6,59 +6,22 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 
 	"unkai"
+	"unkai/internal/adminclient"
 )
 
 // httpClient is a client of one node. The HTTP API returns all siblings of a key.
-type httpClient struct {
-	keysURL        string
-	transport      *http.Transport
-	client         *http.Client
-	addCredentials func(*http.Request)
-}
+type httpClient struct{ *adminclient.KeyClient }
 
 func newHTTPClient(address string, cfg *Config) *httpClient {
-	t := &http.Transport{TLSClientConfig: cfg.TLS} // Ignores proxy environment variables
-	scheme := "http://"
-	if cfg.TLS != nil {
-		scheme = "https://"
-	}
-	return &httpClient{scheme + address + "/v1/keys/", t, &http.Client{Transport: t, Timeout: cfg.Timeout}, cfg.AddCredentials}
+	return &httpClient{adminclient.NewKeyClient(address, cfg.TLS, cfg.HTTPLogin, cfg.Timeout)}
 }
 
-func (c *httpClient) close() { c.transport.CloseIdleConnections() }
-
-// maxResponseBytes exceeds the total size of the siblings of any test key.
-const maxResponseBytes = 1 << 20
-
-func (c *httpClient) sendRequest(method, key, value string, header http.Header) (code int, etag string, body []byte, err error) {
-	r, err := http.NewRequestWithContext(context.Background(), method, c.keysURL+url.PathEscape(key), strings.NewReader(value))
-	if err != nil {
-		return 0, "", nil, err
-	}
-	r.Header = header
-	if c.addCredentials != nil {
-		c.addCredentials(r)
-	}
-	resp, err := c.client.Do(r)
-	if err != nil {
-		var urlErr *url.Error // Unwrap it, because its message repeats the address
-		if errors.As(err, &urlErr) {
-			err = urlErr.Err
-		}
-		return 0, "", nil, err
-	}
-	defer resp.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
-	return resp.StatusCode, resp.Header.Get("ETag"), body, err
-}
+func (c *httpClient) close() { c.Close() }
 
 func statusError(code int, body []byte) error {
 	return fmt.Errorf("%d %s: %s", code, http.StatusText(code), bytes.TrimSpace(body))
@@ -66,7 +29,8 @@ func statusError(code int, body []byte) error {
 
 // readKey returns the sorted values of a key and the ETag that covers them.
 func (c *httpClient) readKey(key string) (values []string, etag string, res unkai.Result) {
-	code, etag, body, err := c.sendRequest(http.MethodGet, key, "", http.Header{})
+	r, etag, err := c.Send(context.Background(), http.MethodGet, key, "", nil)
+	code, body := r.Status, r.Body
 	switch {
 	case err != nil:
 	case code == http.StatusOK:
@@ -101,7 +65,8 @@ func (c *httpClient) writeKey(key, value, etag string) unkai.Result {
 	} else if value != "" {
 		header.Set("If-None-Match", "*")
 	}
-	code, _, body, err := c.sendRequest(method, key, value, header)
+	r, _, err := c.Send(context.Background(), method, key, value, header)
+	code, body := r.Status, r.Body
 	var opErr *net.OpError
 	switch {
 	case err != nil && errors.As(err, &opErr) && opErr.Op == "dial":

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"net/http"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/adminclient"
 	"unkai/internal/check"
 	"unkai/internal/wait"
 )
@@ -37,8 +37,8 @@ type Config struct {
 	TLS *tls.Config
 	// Login, if not nil, opens an authenticated connection with dial.
 	Login func(dial func() (net.Conn, error)) (net.Conn, error)
-	// AddCredentials, if not nil, adds credentials to an HTTP request.
-	AddCredentials func(*http.Request)
+	// HTTPLogin authenticates requests to HTTPAddrs. It may be nil.
+	HTTPLogin *adminclient.Login
 	// OnProgress, if not nil, is called about once per second.
 	OnProgress func(Counts)
 }

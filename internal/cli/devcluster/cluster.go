@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/api"
+	"unkai/internal/adminclient"
 )
 
 const (
@@ -37,11 +37,6 @@ type Config struct {
 	Terminal bool      // whether the end of In stops the cluster
 	Printf   func(format string, args ...any)
 	Signals  <-chan os.Signal // any signal stops the cluster
-
-	// Get decodes the JSON at path, on the HTTP address of a node, into v.
-	Get func(ctx context.Context, address, path string, v any) error
-	// Probe returns a node's response to /readyz.
-	Probe func(ctx context.Context, address string) (status int, body []byte, err error)
 
 	RequestTimeout time.Duration // for one readiness check
 	StopTimeout    time.Duration // for a node's graceful shutdown; then it is killed
@@ -237,8 +232,8 @@ func (l *localCluster) waitUntil(check func(context.Context) error) error {
 // migrating. It skips nodes that passed an earlier call, because one request timeout is too short
 // to check many nodes.
 func (l *localCluster) checkReady(ctx context.Context) error {
-	var n api.NodeList
-	if err := l.Get(ctx, l.nodes[0].http, "/v1/nodes", &n); err != nil {
+	n, _, err := adminclient.Client{Address: l.nodes[0].http}.Nodes(ctx)
+	if err != nil {
 		return err
 	}
 	attached := 0
@@ -260,9 +255,9 @@ func (l *localCluster) checkReady(ctx context.Context) error {
 
 // checkServing returns an error unless n accepts clients.
 func (l *localCluster) checkServing(ctx context.Context, n *nodeProcess) error {
-	code, text, err := l.Probe(ctx, n.http)
-	if err == nil && code != http.StatusOK {
-		err = fmt.Errorf("node %d: %s", n.number, strings.TrimSpace(string(text)))
+	r, err := adminclient.Client{Address: n.http}.ProbeReady(ctx)
+	if err == nil && r.Status != http.StatusOK {
+		err = fmt.Errorf("node %d: %s", n.number, strings.TrimSpace(string(r.Body)))
 	}
 	return err
 }

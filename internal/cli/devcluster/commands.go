@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/api"
+	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
 )
 
@@ -66,8 +66,7 @@ func (l *localCluster) runCommand(line string) (quit bool) {
 func (l *localCluster) printStatus() {
 	for _, n := range l.nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		var all api.NodeList
-		err := l.Get(ctx, n.http, "/v1/nodes", &all)
+		all, _, err := adminclient.Client{Address: n.http}.Nodes(ctx)
 		cancel()
 		if err == nil {
 			l.Printf("%s", render.VerboseNodeList(&all))

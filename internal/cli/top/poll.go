@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/peer"
 )
@@ -31,41 +32,38 @@ const (
 
 // Poller reads samples from a cluster.
 type Poller struct {
-	// Get decodes the JSON at path, on the HTTP address of a node, into v. It must time out.
-	Get func(ctx context.Context, address, path string, v any) error
-	// Addresses returns first, followed by the HTTP addresses of the other live nodes.
-	Addresses func(first string, nodes []api.Node) []string
-	// Timeout limits the status request to each node.
-	Timeout time.Duration
+	// Client supplies the credentials. Poll sets the address.
+	Client adminclient.Client
 }
 
 // Poll reads the cluster's state from the node at address, and each node's status from that node.
 // It reuses the history of prev, which may be nil, for historyInterval.
 func (p *Poller) Poll(ctx context.Context, address string, prev *Sample) (*Sample, error) {
 	sample := &Sample{statuses: map[string]*api.Status{}}
-	if err := p.Get(ctx, address, "/v1/nodes", &sample.nodes); err != nil {
+	client := p.Client.At(address)
+	var err error
+	if sample.nodes, _, err = client.Nodes(ctx); err != nil {
 		return nil, err
 	}
-	if err := p.Get(ctx, address, "/v1/jobs", &sample.jobs); err != nil {
+	if sample.jobs, _, err = client.Jobs(ctx); err != nil {
 		return nil, err
 	}
-	sample.hot = &api.HotKeys{}
-	if err := p.Get(ctx, address, "/v1/hot", sample.hot); err != nil {
-		sample.hot = nil // Earlier releases do not report hot keys
+	if hot, _, err := client.HotKeys(ctx); err == nil { // Earlier releases do not report hot keys
+		sample.hot = &hot
 	}
 	sample.at = time.Now()
 	if prev != nil && sample.at.Sub(prev.historyAt) < historyInterval {
 		sample.history, sample.historyAt = prev.history, prev.historyAt
 	} else {
-		sample.history, sample.historyAt = &api.History{}, sample.at
-		if err := p.Get(ctx, address, "/v1/history", sample.history); err != nil {
-			sample.history = nil
+		sample.historyAt = sample.at
+		if history, _, err := client.History(ctx); err == nil {
+			sample.history = &history
 		}
 	}
-	addresses := p.Addresses(address, sample.nodes.Nodes)
-	all := peer.FanOut(ctx, addresses, p.Timeout, func(ctx context.Context, addr string) *api.Status {
-		var s api.Status
-		if err := p.Get(ctx, addr, "/v1/status", &s); err != nil {
+	addresses := adminclient.Addresses(address, sample.nodes.Nodes)
+	all := peer.FanOut(ctx, addresses, adminclient.ReadTimeout, func(ctx context.Context, addr string) *api.Status {
+		s, _, err := client.At(addr).Status(ctx)
+		if err != nil {
 			return nil // The frame shows this node without rates
 		}
 		return &s

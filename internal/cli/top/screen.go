@@ -9,6 +9,7 @@ import (
 	"github.com/gdamore/tcell/v3"
 	"github.com/gdamore/tcell/v3/color"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
 	"unkai/internal/wait"
 )
@@ -37,14 +38,14 @@ func (p *Poller) runScreen(ctx context.Context, screen tcell.Screen, address str
 	}
 	results := make(chan pollResult)
 	go func() {
-		addresses, delay, prev := p.Addresses(address, first.nodes.Nodes), FirstInterval, first
+		addresses, delay, prev := adminclient.Addresses(address, first.nodes.Nodes), FirstInterval, first
 		for {
 			if wait.Sleep(ctx, delay) != nil {
 				return
 			}
 			sample, err := p.Poll(ctx, addresses[0], prev)
 			if err == nil {
-				prev, addresses, delay = sample, p.Addresses(addresses[0], sample.nodes.Nodes), refreshInterval*time.Duration(1+len(sample.nodes.Nodes)/64)
+				prev, addresses, delay = sample, adminclient.Addresses(addresses[0], sample.nodes.Nodes), refreshInterval*time.Duration(1+len(sample.nodes.Nodes)/64)
 			} else { // Fail over to the next node
 				addresses, delay = append(addresses[1:], addresses[0]), FirstInterval
 			}

@@ -1,9 +1,10 @@
 package top
 
 import (
-	"context"
 	"flag"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
@@ -192,11 +193,13 @@ func TestScreenHandlesKeysUntilQuit(t *testing.T) {
 	prev, cur := makeSamples(3)
 	cur.at = prev.at
 	ended := make(chan error, 1)
-	p := &Poller{ // never delivers a new sample
-		Get:       func(ctx context.Context, _, _ string, _ any) error { <-ctx.Done(); return ctx.Err() },
-		Addresses: func(first string, _ []api.Node) []string { return []string{first} },
+	stalled := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	defer stalled.Close()
+	for i := range cur.nodes.Nodes {
+		cur.nodes.Nodes[i].HTTP = "off" // Poll only the stalled server
 	}
-	go func() { ended <- p.runScreen(t.Context(), screen, "node:11080", cur) }()
+	p := &Poller{}
+	go func() { ended <- p.runScreen(t.Context(), screen, stalled.Listener.Addr().String(), cur) }()
 	for _, key := range []string{"\r", "j", "?", "q"} {
 		term.SendRaw([]byte(key))
 	}

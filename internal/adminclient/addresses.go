@@ -1,0 +1,53 @@
+package adminclient
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"unkai/internal/api"
+)
+
+// IsLoopback reports whether only this machine can connect to an address.
+func IsLoopback(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	if host == "localhost" {
+		return true
+	}
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.IsLoopback()
+}
+
+// Addresses returns first, followed by the distinct HTTP addresses of the live nodes.
+func Addresses(first string, all []api.Node) []string {
+	addresses := []string{first}
+	for i := range all {
+		addr := NodeAddress(&all[i])
+		if !all[i].Alive || addr == "" || slices.Contains(addresses, addr) || IsLoopback(addr) && !IsLoopback(first) { // Loopback on another machine
+			continue
+		}
+		addresses = append(addresses, addr)
+	}
+	return addresses
+}
+
+// NodeAddress returns a node's HTTP address, or "" if it has none. It replaces a wildcard host
+// with the host of the peer address.
+func NodeAddress(m *api.Node) string {
+	if m.HTTP == "off" {
+		return ""
+	}
+	at, err := netip.ParseAddrPort(m.HTTP)
+	if err != nil || !at.Addr().IsUnspecified() {
+		return m.HTTP
+	}
+	host, _, err := net.SplitHostPort(m.Peer)
+	if err != nil {
+		return ""
+	}
+	return net.JoinHostPort(host, strconv.Itoa(int(at.Port())))
+}

@@ -1,0 +1,207 @@
+package adminclient
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/certs"
+)
+
+const (
+	// DefaultAddress is the HTTP address of a node with default settings.
+	DefaultAddress = "127.0.0.1:11080"
+	// ReadTimeout limits a request that only reads, unless its context has a deadline.
+	ReadTimeout = 5 * time.Second
+	// ChangeTimeout limits a request that changes the cluster, unless its context has a deadline.
+	ChangeTimeout = 20 * time.Second
+	// maxResponseSize is in bytes. A plan for many nodes is large.
+	maxResponseSize = 16 << 20
+)
+
+// Client sends requests to the HTTP address of one node. It is a small value that holds no
+// connection, so callers copy it freely.
+type Client struct {
+	Address string      // HOST:PORT, optionally after http:// or https://
+	Login   *Login      // nil: do not authenticate
+	TLS     certs.Files // zero: use TLS only for an https:// address
+}
+
+// At returns a client with the same credentials for another node.
+func (c Client) At(address string) Client {
+	c.Address = address
+	return c
+}
+
+// WithLogin returns a client that authenticates as l, or not at all if l is nil.
+func (c Client) WithLogin(l *Login) Client {
+	c.Login = l
+	return c
+}
+
+// HTTPFlag returns the --http flag that a suggested command needs to reach this node, if any.
+func (c Client) HTTPFlag() string {
+	if c.Address == DefaultAddress {
+		return ""
+	}
+	return " --http " + c.Address
+}
+
+// TLSConfig returns the TLS configuration, or nil for plain connections. With always, as for an
+// https:// address, it uses the system's CAs if there is no --tls-ca.
+func (c Client) TLSConfig(always bool) (*tls.Config, error) {
+	if c.TLS == (certs.Files{}) && !always {
+		return nil, nil
+	}
+	cfg, err := certs.ClientConfig(c.TLS)
+	if err != nil {
+		return nil, InvalidError{err}
+	}
+	return cfg, nil
+}
+
+// Response is an HTTP response with any status.
+type Response struct {
+	Status int
+	Code   api.Code // of an error; inferred where the CLI needs it and an earlier release sent none
+	Body   []byte
+}
+
+// fetch sends a request to a node's HTTP address and reads the response.
+func (c Client) fetch(ctx context.Context, method, path string, body []byte) (Response, error) {
+	if _, ok := ctx.Deadline(); !ok {
+		timeout := ChangeTimeout
+		if method == http.MethodGet {
+			timeout = ReadTimeout
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	resp, err := c.send(ctx, method, path, body)
+	if err != nil {
+		return Response{}, err
+	}
+	defer resp.Body.Close()
+	r, err := readResponse(resp)
+	if err != nil {
+		return Response{}, explainRequestError(c.Address, err)
+	}
+	switch {
+	case r.Code != "":
+	case r.Status == http.StatusConflict:
+		r.Code = api.InferConflictCode(string(r.Body))
+	case r.Status == http.StatusBadRequest && resp.TLS == nil && strings.Contains(string(r.Body), certs.TLSRequiredMessage):
+		r.Code = api.CodeTLSRequired
+	}
+	if r.Code == api.CodeTLSRequired {
+		return Response{}, fmt.Errorf("the node at %s requires TLS: pass its CA certificate with --tls-ca FILE", c.Address)
+	}
+	return r, nil
+}
+
+// send sends a request and returns the response with its body unread. It ignores proxies that the
+// environment configures. Its errors tell the operator what to check.
+func (c Client) send(ctx context.Context, method, path string, body []byte) (*http.Response, error) {
+	address, secure := strings.CutPrefix(c.Address, "https://")
+	address = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return nil, InvalidError{fmt.Errorf("http: %q is not HOST:PORT, as in %s", address, DefaultAddress)}
+	}
+	if c.Login != nil {
+		var err error
+		if secure, err = c.Login.checkDestination(address, secure); err != nil {
+			return nil, err
+		}
+	}
+	tlsConfig, err := c.TLSConfig(secure)
+	if err != nil {
+		return nil, err
+	}
+	scheme := "http://"
+	if tlsConfig != nil {
+		scheme = "https://"
+	}
+	r, err := http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
+	}
+	if body != nil {
+		r.Header.Set("Content-Type", "application/json")
+	}
+	if c.Login != nil {
+		r.SetBasicAuth(c.Login.Name, c.Login.Password)
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
+	if c.Login != nil || path == usersPath { // a redirect would take a password to another server
+		client.CheckRedirect = refuseRedirect
+	}
+	resp, err := client.Do(r)
+	if err != nil {
+		return nil, explainRequestError(address, err)
+	}
+	return resp, nil
+}
+
+func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+func readResponse(resp *http.Response) (r Response, err error) {
+	r = Response{Status: resp.StatusCode, Code: api.Code(resp.Header.Get(api.CodeHeader))}
+	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
+	if err == nil && len(r.Body) > maxResponseSize {
+		err = fmt.Errorf("the response is longer than %d bytes", maxResponseSize)
+	}
+	return r, err
+}
+
+// get returns the decoded JSON at path, and the raw body.
+func get[T any](ctx context.Context, c Client, path string) (v T, raw []byte, err error) {
+	r, err := c.fetch(ctx, http.MethodGet, path, nil)
+	if err != nil {
+		return v, nil, err
+	}
+	return decodeResponse[T](c.Address, r)
+}
+
+// post sends request as JSON, and returns the decoded response and the raw body. Status 400 becomes
+// an InvalidError and 409 a ConflictError.
+func post[T, Request any](ctx context.Context, c Client, path string, request Request) (v T, raw []byte, err error) {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return v, nil, fmt.Errorf("request to the node at %s failed: %w", c.Address, err)
+	}
+	r, err := c.fetch(ctx, http.MethodPost, path, body)
+	if err != nil {
+		return v, nil, err
+	}
+	reason := func(prefix error) error {
+		return api.WithCode(r.Code, errors.New(strings.TrimPrefix(strings.TrimSpace(string(r.Body)), prefix.Error()+": ")))
+	}
+	switch r.Status {
+	case http.StatusBadRequest:
+		return v, nil, InvalidError{reason(api.ErrBadRequest)}
+	case http.StatusConflict:
+		return v, nil, ConflictError{reason(api.ErrConflict)}
+	}
+	return decodeResponse[T](c.Address, r)
+}
+
+func decodeResponse[T any](address string, r Response) (T, []byte, error) {
+	var v, zero T
+	if r.Status != http.StatusOK {
+		return zero, nil, explainStatus(address, r)
+	}
+	if err := json.Unmarshal(r.Body, &v); err != nil {
+		return zero, nil, fmt.Errorf("the response from %s is not from an Unkai node: %w", address, err)
+	}
+	return v, r.Body, nil
+}

@@ -1,0 +1,11 @@
+// Package adminclient is the client of the HTTP API that package admin serves.
+//
+// Client has one typed method per route. Each method returns the decoded response and the raw JSON.
+// A command prints the raw JSON for --json, so that keys from a newer node reach the user.
+//
+// The deadline of the context limits a request. Without one, ReadTimeout or ChangeTimeout applies.
+// Client never retries. Failover and Poll follow a long operation while nodes fail.
+//
+// Errors tell the operator what to check, and name the flags of the CLI. api.CodeOf returns the code
+// of an error response.
+package adminclient

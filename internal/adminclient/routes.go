@@ -1,0 +1,180 @@
+package adminclient
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/url"
+
+	"unkai/internal/api"
+	"unkai/internal/backup"
+)
+
+const usersPath = "/v1/users"
+
+// Status returns the status of the node or gateway.
+func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
+	return get[api.Status](ctx, c, "/v1/status")
+}
+
+// Nodes lists the nodes of the cluster.
+func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
+	return get[api.NodeList](ctx, c, "/v1/nodes")
+}
+
+// HotKeys returns the most requested keys.
+func (c Client) HotKeys(ctx context.Context) (api.HotKeys, []byte, error) {
+	return get[api.HotKeys](ctx, c, "/v1/hot")
+}
+
+// History returns the statistics of the last hour.
+func (c Client) History(ctx context.Context) (api.History, []byte, error) {
+	return get[api.History](ctx, c, "/v1/history")
+}
+
+// SlowLog returns recent slow and failed operations.
+func (c Client) SlowLog(ctx context.Context) (api.SlowLog, []byte, error) {
+	return get[api.SlowLog](ctx, c, "/v1/slow")
+}
+
+// SetSlowThreshold sets the duration from which an operation counts as slow.
+func (c Client) SetSlowThreshold(ctx context.Context, req api.SlowLogRequest) (api.SlowLog, []byte, error) {
+	return post[api.SlowLog](ctx, c, "/v1/slow", req)
+}
+
+// Jobs returns the running job and recent jobs.
+func (c Client) Jobs(ctx context.Context) (api.JobList, []byte, error) {
+	return get[api.JobList](ctx, c, "/v1/jobs")
+}
+
+// PlanJob previews a job without starting it.
+func (c Client) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, []byte, error) {
+	return post[api.Plan](ctx, c, "/v1/plan", req)
+}
+
+// StartJob starts a job.
+func (c Client) StartJob(ctx context.Context, req api.JobRequest) (api.Job, []byte, error) {
+	return post[api.Job](ctx, c, "/v1/jobs", req)
+}
+
+// ControlJob pauses, resumes, cancels or throttles the running job, or configures auto-replace.
+func (c Client) ControlJob(ctx context.Context, req api.JobAction) (api.JobList, []byte, error) {
+	return post[api.JobList](ctx, c, "/v1/job", req)
+}
+
+// StartRepair starts an anti-entropy repair.
+func (c Client) StartRepair(ctx context.Context, req api.RepairRequest) (api.RepairRun, []byte, error) {
+	return post[api.RepairRun](ctx, c, "/v1/repair", req)
+}
+
+// UpgradeStatus returns the progress of a rolling upgrade.
+func (c Client) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, []byte, error) {
+	return get[api.UpgradeStatus](ctx, c, "/v1/upgrade")
+}
+
+// FinishUpgrade raises the cluster's feature level.
+func (c Client) FinishUpgrade(ctx context.Context, req api.FinishUpgradeRequest) (api.UpgradeStatus, []byte, error) {
+	return post[api.UpgradeStatus](ctx, c, "/v1/upgrade", req)
+}
+
+// Namespaces lists the namespaces.
+func (c Client) Namespaces(ctx context.Context) (api.NamespaceList, []byte, error) {
+	return get[api.NamespaceList](ctx, c, "/v1/namespaces")
+}
+
+// ChangeNamespace sets or removes a namespace.
+func (c Client) ChangeNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, []byte, error) {
+	return post[api.NamespaceList](ctx, c, "/v1/namespaces", req)
+}
+
+// Indexes lists the secondary indexes.
+func (c Client) Indexes(ctx context.Context) (api.IndexList, []byte, error) {
+	return get[api.IndexList](ctx, c, "/v1/indexes")
+}
+
+// ChangeIndex adds or removes a secondary index.
+func (c Client) ChangeIndex(ctx context.Context, req api.IndexRequest) (api.IndexList, []byte, error) {
+	return post[api.IndexList](ctx, c, "/v1/indexes", req)
+}
+
+// Users lists the users.
+func (c Client) Users(ctx context.Context) (api.Users, []byte, error) {
+	return get[api.Users](ctx, c, usersPath)
+}
+
+// ExportUsers lists the users with their password hashes.
+func (c Client) ExportUsers(ctx context.Context) (api.UserExport, []byte, error) {
+	return get[api.UserExport](ctx, c, usersPath+"?password_hashes=1")
+}
+
+// ChangeUser adds, changes or removes a user, or sets whether authentication is required.
+func (c Client) ChangeUser(ctx context.Context, req api.UserRequest) (api.Users, []byte, error) {
+	return post[api.Users](ctx, c, usersPath, req)
+}
+
+// Locate returns the replicas of a key.
+func (c Client) Locate(ctx context.Context, key string) (api.Location, []byte, error) {
+	return get[api.Location](ctx, c, "/v1/locate?key="+url.QueryEscape(key))
+}
+
+// Explain returns each replica's version of a key.
+func (c Client) Explain(ctx context.Context, key string) (api.Explanation, []byte, error) {
+	return get[api.Explanation](ctx, c, "/v1/explain?key="+url.QueryEscape(key))
+}
+
+// RepairProgress returns the progress of a repair.
+func (c Client) RepairProgress(ctx context.Context, id string) (api.RepairRun, []byte, error) {
+	return get[api.RepairRun](ctx, c, "/v1/repair?id="+url.QueryEscape(id))
+}
+
+// ListKeys returns one page of the keys that match an encoded query.
+func (c Client) ListKeys(ctx context.Context, query string) (api.KeyPage, []byte, error) {
+	return get[api.KeyPage](ctx, c, "/v1/keys?"+query)
+}
+
+// CountKeys estimates the number of keys that match an encoded query.
+func (c Client) CountKeys(ctx context.Context, query string) (api.KeyCount, []byte, error) {
+	return get[api.KeyCount](ctx, c, "/v1/keys?count=true&"+query)
+}
+
+// ProbeReady returns the response of the readiness check, whatever its status.
+func (c Client) ProbeReady(ctx context.Context) (Response, error) {
+	return c.fetch(ctx, http.MethodGet, "/readyz", nil)
+}
+
+// ProbeLogin returns the response of a route that requires authentication, whatever its status.
+func (c Client) ProbeLogin(ctx context.Context) (Response, error) {
+	return c.fetch(ctx, http.MethodGet, "/v1/status", nil)
+}
+
+// IsAuthenticated reports whether the node accepted the credentials. The user may still lack the
+// route's permission.
+func (r Response) IsAuthenticated() bool {
+	return r.Status == http.StatusOK || r.Status == http.StatusForbidden
+}
+
+// OpenBackup requests one part of a backup and returns the stream. Only ctx limits its duration.
+func (c Client) OpenBackup(ctx context.Context, req *backup.Request) (io.ReadCloser, error) {
+	path, body, err := req.Encode()
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.send(ctx, http.MethodPost, path, body)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+	reason, err := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
+	if err != nil {
+		return nil, explainRequestError(c.Address, err)
+	}
+	err = explainStatus(c.Address, Response{resp.StatusCode, api.Code(resp.Header.Get(api.CodeHeader)), reason})
+	switch resp.StatusCode {
+	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
+		err = backup.PermanentError{Err: err}
+	}
+	return nil, err
+}
