@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -50,8 +51,10 @@ type LiveReplicaCount struct {
 
 // Node describes a cluster member. The fields from Listen on are unset if it did not respond.
 type Node struct {
-	ID          string `json:"id"`
-	Peer        string `json:"peer"` // Last known peer address
+	ID   string `json:"id"`
+	Peer string `json:"peer"` // Last known peer address
+	// Name is the configured host name and peer port, such as db2:11011, if the node has one.
+	Name        string `json:"name,omitempty"`
 	Zone        string `json:"zone,omitempty"`
 	Weight      int    `json:"weight"`
 	State       string `json:"state"`
@@ -84,6 +87,9 @@ type Node struct {
 	Connections int64  `json:"connections"`
 	Problem     string `json:"problem,omitempty"` // Why the node is not serving or is degraded
 }
+
+// Address returns the node's host name and port, or else its peer address.
+func (n *Node) Address() string { return cmp.Or(n.Name, n.Peer) }
 
 // Location is the JSON of /v1/locate.
 type Location struct {

@@ -36,8 +36,8 @@ type Operator interface {
 // JobRequest is the JSON that plans or starts a job.
 type JobRequest struct {
 	Kind string `json:"kind"` // attach, detach, replace, weigh, rebalance, replicas
-	// Nodes holds node IDs, unique ID prefixes or peer addresses. For replace, it holds the old
-	// node and then the new node.
+	// Nodes holds node IDs, unique ID prefixes, peer addresses or host names. For replace, it holds
+	// the old node and then the new node.
 	Nodes  []string `json:"nodes,omitempty"`
 	Weight int      `json:"weight,omitempty"` // 0 means unchanged
 	Zone   *string  `json:"zone,omitempty"`   // nil means unchanged
@@ -105,6 +105,8 @@ type Plan struct {
 	GivenUpBuckets int `json:"given_up,omitempty"`
 	// NoOpReason is set if nothing is planned, because the change is done or already running.
 	NoOpReason string `json:"already,omitempty"`
+	// Names maps node IDs to host names, for the nodes that have one. See Node.Name.
+	Names map[string]string `json:"names,omitempty"`
 }
 
 // ToleranceChange is the number of failures tolerated before, during and after a job. A value of -1
@@ -196,6 +198,8 @@ type Job struct {
 	WaitReasons []string `json:"waits,omitempty"`
 	// Throttled lists the nodes that slow their transfers to protect clients or receivers.
 	Throttled []ThrottledNode `json:"slowed,omitempty"`
+	// Names maps node IDs to host names, for the nodes that have one. See Node.Name.
+	Names map[string]string `json:"names,omitempty"`
 }
 
 // ThrottledNode is a node that limits its transfer rate.

@@ -1,6 +1,9 @@
 package api
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // UpgradeStatus is the JSON of /v1/upgrade: the progress of a rolling upgrade. A feature level
 // identifies the formats and messages that a release supports.
@@ -14,6 +17,7 @@ type UpgradeStatus struct {
 type NodeRelease struct {
 	Node         string `json:"node"`
 	Peer         string `json:"peer"`              // Last known peer address
+	Name         string `json:"name,omitempty"`    // As in Node
 	Version      string `json:"version,omitempty"` // Empty if the node is unreachable or runs the first release
 	FeatureLevel int    `json:"level"`             // The highest that it supports; 0 if it is unreachable
 	// OldGateways counts the connected gateways that will be rejected once the upgrade is finished.
@@ -30,11 +34,11 @@ func (u *UpgradeStatus) Blockers() (reasons []string) {
 	for _, n := range u.Nodes {
 		switch {
 		case n.FeatureLevel == 0:
-			reasons = append(reasons, fmt.Sprintf("node %s (%s) is unreachable: start it or detach it", n.Node, n.Peer))
+			reasons = append(reasons, fmt.Sprintf("node %s (%s) is unreachable: start it or detach it", n.Node, cmp.Or(n.Name, n.Peer)))
 		case n.FeatureLevel < u.NextLevel:
-			reasons = append(reasons, fmt.Sprintf("node %s (%s) runs an earlier release", n.Node, n.Peer))
+			reasons = append(reasons, fmt.Sprintf("node %s (%s) runs an earlier release", n.Node, cmp.Or(n.Name, n.Peer)))
 		case u.FeatureLevel < u.NextLevel && n.OldGateways > 0:
-			reasons = append(reasons, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access", n.Node, n.Peer, n.OldGateways))
+			reasons = append(reasons, fmt.Sprintf("node %s (%s) has gateways of an earlier release (%d); upgrade them first, or their clients will lose access", n.Node, cmp.Or(n.Name, n.Peer), n.OldGateways))
 		}
 	}
 	return reasons

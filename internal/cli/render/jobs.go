@@ -74,7 +74,7 @@ func formatOutcome(j *api.Job) string {
 
 // JobTitle describes the change that a job makes.
 func JobTitle(j *api.Job) string {
-	return formatChangeTitle(j.Kind, NewNames(j.Nodes, j.Peers).LookupAll(j.Nodes), j.Weight, j.Zone, j.Replicas)
+	return formatChangeTitle(j.Kind, newHostNames(j.Nodes, j.Peers, j.Names).LookupAll(j.Nodes), j.Weight, j.Zone, j.Replicas)
 }
 
 // isReplicaReduction reports whether a job only removes replicas.
@@ -129,7 +129,7 @@ const afterNodeReturned = "The cluster cancelled this automatic job because a no
 // the job.
 func RunningJob(j *api.Job, names Names) string {
 	if names == nil {
-		names = NewNames(j.Nodes, j.Peers)
+		names = newHostNames(j.Nodes, j.Peers, j.Names)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "job %d, %s: %s\n  %s\n", j.ID, j.State, JobTitle(j), JobProgress(j))

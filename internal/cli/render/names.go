@@ -8,7 +8,8 @@ import (
 	"unkai/internal/api"
 )
 
-// Names maps node IDs to the peer addresses that output shows instead. A nil map shows IDs.
+// Names maps node IDs to the host names or peer addresses that output shows instead. A nil map shows
+// IDs.
 type Names map[string]string
 
 // NewNames pairs ids with peers. It omits nodes whose address is missing or shared.
@@ -27,11 +28,21 @@ func NewNames(ids, peers []string) Names {
 	return n
 }
 
+// newHostNames is like NewNames, but prefers the host names in byID to the peer addresses.
+func newHostNames(ids, peers []string, byID map[string]string) Names {
+	addrs := make([]string, len(ids))
+	copy(addrs, peers)
+	for i, id := range ids {
+		addrs[i] = cmp.Or(byID[id], addrs[i])
+	}
+	return NewNames(ids, addrs)
+}
+
 // NamesOf returns the names of the nodes in a list.
 func NamesOf(all []api.Node) Names {
 	var ids, peers []string
 	for i := range all {
-		ids, peers = append(ids, all[i].ID), append(peers, all[i].Peer)
+		ids, peers = append(ids, all[i].ID), append(peers, all[i].Address())
 	}
 	return NewNames(ids, peers)
 }

@@ -37,7 +37,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 			nodeNotes = append(nodeNotes, "waiting for 'unkai attach'")
 		}
 		if names[m.ID] == "" && m.Peer != "" {
-			nodeNotes = slices.Insert(nodeNotes, 0, "at "+m.Peer)
+			nodeNotes = slices.Insert(nodeNotes, 0, "at "+m.Address())
 		}
 		if len(nodeNotes) > 0 {
 			notes += Printable(names.Lookup(m.ID)+": "+names.ReplaceIDs(strings.Join(nodeNotes, "; "))) + "\n"
@@ -142,6 +142,9 @@ func VerboseNodeList(n *api.NodeList) string {
 		if mixedStores && m.Store != "" {
 			notes = slices.Insert(notes, 0, formatStore(&m))
 		}
+		if m.Name != "" && m.Name != m.Peer {
+			notes = slices.Insert(notes, 0, "at "+m.Peer)
+		}
 		if m.Manager {
 			notes = slices.Insert(notes, 0, "manager")
 		}
@@ -156,18 +159,18 @@ func VerboseNodeList(n *api.NodeList) string {
 		if m.Alive {
 			stats = []any{m.Epoch, m.Items, Bytes(m.Bytes), m.Connections}
 		}
-		t.AddRow(m.ID, m.Peer, OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
+		t.AddRow(m.ID, Printable(m.Address()), OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
 	}
 	b.WriteString(t.String())
 	return b.String()
 }
 
-// UnreachableByPeer maps the peer address of each unreachable node to its ID.
+// UnreachableByPeer maps the host name or peer address of each unreachable node to its ID.
 func UnreachableByPeer(all []api.Node) map[string]string {
 	unreachable := map[string]string{}
 	for i := range all {
 		if !all[i].Alive {
-			unreachable[all[i].Peer] = all[i].ID
+			unreachable[all[i].Address()] = all[i].ID
 		}
 	}
 	return unreachable
@@ -185,7 +188,7 @@ func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
 	if m.Forecast != nil {
 		notes = append(notes, m.Forecast.Describe())
 	}
-	if previous := unreachable[m.Peer]; previous != "" && m.Alive && m.State == "recognised" {
+	if previous := unreachable[m.Address()]; previous != "" && m.Alive && m.State == "recognised" {
 		notes = append(notes, fmt.Sprintf("empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'", previous, previous, m.ID))
 	}
 	return notes

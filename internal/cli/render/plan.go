@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,7 +15,7 @@ func Plan(p *api.Plan, verbose bool) string {
 	for i, s := range p.NodeChanges {
 		ids[i], peers[i] = s.Node, s.Peer
 	}
-	names := NewNames(slices.Concat(p.Nodes[:min(len(p.Nodes), len(p.Peers))], ids), slices.Concat(p.Peers, peers))
+	names := newHostNames(slices.Concat(ids, p.Nodes), slices.Concat(peers, p.Peers), p.Names)
 	if p.NoOpReason != "" {
 		return Wrap(names.ReplaceIDs(p.NoOpReason), "  ") + "\n"
 	}
@@ -66,7 +67,7 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 		if s.State != "attached" {
 			note = s.State
 		}
-		t.AddRow(s.Node, s.Peer, s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
+		t.AddRow(s.Node, Printable(cmp.Or(p.Names[s.Node], s.Peer)), s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
 			Bytes(s.Bytes.Before)+" → "+Bytes(s.Bytes.After), formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After), formatStoreBytes(s.StoreBytes.Peak), note)
 	}
 	return fmt.Sprintf("%s\n%s\n", flows, t)

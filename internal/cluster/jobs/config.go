@@ -30,6 +30,8 @@ type Nodes interface {
 	IsReachable(id unkai.NodeID) bool
 	// PeerAddr returns a node's last known address, or "".
 	PeerAddr(id unkai.NodeID) string
+	// HostName returns a node's configured host name and peer port, or "".
+	HostName(id unkai.NodeID) string
 	// IsFull reports whether a node last reported its store as full.
 	IsFull(id unkai.NodeID) bool
 	// ClientCount returns the number of clients that a node last reported.

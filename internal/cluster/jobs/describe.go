@@ -136,7 +136,7 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 	out := api.Job{
 		ID: j.ID, Kind: string(j.Kind), Nodes: api.FormatNodeIDs(j.Nodes), Peers: o.peerAddrs(j.Nodes), Weight: j.Weight, Zone: j.Zone, Replicas: j.Replicas, Auto: j.Auto, State: api.JobRunning,
 		StartedAt: j.StartedAt, EndedAt: j.EndedAt, Planned: api.MigrationSize(j.Planned), Migrated: api.MigrationSize(j.Migrated),
-		ExpectedSeconds: float64(j.ExpectedMillis) / 1000, PausedSeconds: float64(j.PausedFor) / 1000,
+		ExpectedSeconds: float64(j.ExpectedMillis) / 1000, PausedSeconds: float64(j.PausedFor) / 1000, Names: o.hostNames(j.Nodes),
 	}
 	for _, id := range j.UnresponsiveNodes {
 		out.UnresponsiveNodes = append(out.UnresponsiveNodes, o.formatNode(id))

@@ -10,12 +10,14 @@ import (
 
 // fakeNodes implements Nodes. Its nodes have no clients.
 type fakeNodes struct {
+	names           map[unkai.NodeID]string
 	reachable, full map[unkai.NodeID]bool
 	peers           map[unkai.NodeID]string
 }
 
 func (c fakeNodes) IsReachable(id unkai.NodeID) bool { return c.reachable[id] }
 
+func (c fakeNodes) HostName(id unkai.NodeID) string { return c.names[id] }
 func (c fakeNodes) PeerAddr(id unkai.NodeID) string { return c.peers[id] }
 
 func (c fakeNodes) IsFull(id unkai.NodeID) bool { return c.full[id] }

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -16,9 +17,22 @@ func (o *Operator) peerAddrs(list []unkai.NodeID) []string {
 	return out
 }
 
-// formatNode returns a node's ID, followed by its address if known.
+// hostNames maps node IDs to host names. It returns nil if no node has one.
+func (o *Operator) hostNames(list []unkai.NodeID) (out map[string]string) {
+	for _, id := range list {
+		if name := o.cfg.Nodes.HostName(id); name != "" {
+			if out == nil {
+				out = map[string]string{}
+			}
+			out[id.String()] = name
+		}
+	}
+	return out
+}
+
+// formatNode returns a node's ID, followed by its host name or address if known.
 func (o *Operator) formatNode(id unkai.NodeID) string {
-	if peer := o.cfg.Nodes.PeerAddr(id); peer != "" {
+	if peer := cmp.Or(o.cfg.Nodes.HostName(id), o.cfg.Nodes.PeerAddr(id)); peer != "" {
 		return fmt.Sprintf("%v (%s)", id, peer)
 	}
 	return id.String()

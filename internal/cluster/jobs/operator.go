@@ -45,12 +45,9 @@ func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (
 	if len(req.Nodes) > len(top.Nodes)+len(top.Removed) {
 		return c, fmt.Errorf("%w: the request lists %d nodes, but the cluster has %d", api.ErrBadRequest, len(req.Nodes), len(top.Nodes))
 	}
-	for _, name := range req.Nodes {
-		id, err := o.resolveNode(top, name)
-		if err != nil {
-			return c, err
-		}
-		c.Nodes = append(c.Nodes, id)
+	var err error
+	if c.Nodes, err = o.resolveNodes(top, req); err != nil {
+		return c, err
 	}
 	if c.Kind == topology.KindDetach && !isAlreadyRemoved(top, c) { // skip nodes that were already removed
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(id unkai.NodeID) bool { return slices.Contains(top.Removed, id) })
@@ -68,6 +65,12 @@ func (o *Operator) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, e
 	if err != nil {
 		return api.Plan{}, err
 	}
+	out, err := o.planChange(ctx, top, c)
+	out.Names = o.hostNames(slices.Concat(top.NodeIDs(), c.Nodes))
+	return out, err
+}
+
+func (o *Operator) planChange(ctx context.Context, top *topology.Topology, c topology.Change) (api.Plan, error) {
 	loads := o.cfg.FetchLoads(ctx, top)
 	p, err := top.Plan(c, loads)
 	if err != nil {

@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
@@ -10,33 +11,86 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// resolveNode returns the member with the given ID, unique ID prefix or peer address. If no member
-// matches, it searches the removed nodes.
-func (o *Operator) resolveNode(top *topology.Topology, name string) (unkai.NodeID, error) {
+// resolveNodes returns the nodes that a job request names.
+func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
+	for i, name := range req.Nodes {
+		found := o.findMembers(top, name)
+		if req.Kind == string(topology.KindReplace) && len(found) == 2 && o.hasAddress(found[0], name) {
+			found = selectForReplace(top, found, i == 1)
+		}
+		id, err := o.requireOneNode(top, name, found)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, id)
+	}
+	return out, nil
+}
+
+// selectForReplace chooses between the old and the new node of a machine that has lost its disk.
+// Both have the same address, but only the new one is empty.
+func selectForReplace(top *topology.Topology, found []unkai.NodeID, wantEmpty bool) []unkai.NodeID {
+	selected := slices.DeleteFunc(slices.Clone(found), func(id unkai.NodeID) bool {
+		m, _ := top.Node(id)
+		return (m.State == topology.Recognised) != wantEmpty
+	})
+	if len(selected) == 1 {
+		return selected
+	}
+	return found
+}
+
+// findMembers returns the members that name denotes. A full ID takes precedence over an address or
+// host name, and those over an ID prefix: "db2" is also a hexadecimal number.
+func (o *Operator) findMembers(top *topology.Topology, name string) []unkai.NodeID {
 	var byPrefix, byAddr []unkai.NodeID
 	for _, m := range top.Nodes {
 		switch id := m.ID.String(); {
 		case name == "":
 		case id == name:
-			return m.ID, nil
-		case o.cfg.Nodes.PeerAddr(m.ID) == name:
+			return []unkai.NodeID{m.ID}
+		case o.hasAddress(m.ID, name):
 			byAddr = append(byAddr, m.ID)
 		case strings.HasPrefix(id, name):
 			byPrefix = append(byPrefix, m.ID)
 		}
 	}
+	if len(byAddr) > 0 || slices.ContainsFunc(top.Removed, func(id unkai.NodeID) bool { return o.hasAddress(id, name) }) {
+		return byAddr
+	}
+	return byPrefix
+}
+
+// hasAddress reports whether name is a node's peer address or host name. The port and the domain of
+// a host name are optional.
+func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
+	if name == "" {
+		return false
+	}
+	if o.cfg.Nodes.PeerAddr(id) == name {
+		return true
+	}
+	host, port, err := net.SplitHostPort(o.cfg.Nodes.HostName(id))
+	if err != nil {
+		return false
+	}
+	label, _, _ := strings.Cut(host, ".")
+	name = strings.TrimSuffix(name, ":"+port)
+	return strings.EqualFold(name, host) || strings.EqualFold(name, label)
+}
+
+// requireOneNode returns the only node in found. If there is none, it searches the removed nodes.
+func (o *Operator) requireOneNode(top *topology.Topology, name string, found []unkai.NodeID) (unkai.NodeID, error) {
 	switch {
-	case len(byAddr) == 1:
-		return byAddr[0], nil
-	case len(byAddr) > 1: // a new node may have taken the address of a lost one
-		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s", api.ErrBadRequest, len(byAddr), name, strings.Join(api.FormatNodeIDs(byAddr), ", "))
-	case len(byPrefix) == 1:
-		return byPrefix[0], nil
-	case len(byPrefix) > 1:
-		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(byPrefix), name)
+	case len(found) == 1:
+		return found[0], nil
+	case len(found) > 1 && o.hasAddress(found[0], name): // a new node may have taken the address of a lost one
+		return 0, fmt.Errorf("%w: %d nodes were last seen at %s; specify one of these IDs: %s", api.ErrBadRequest, len(found), name, strings.Join(api.FormatNodeIDs(found), ", "))
+	case len(found) > 1:
+		return 0, fmt.Errorf("%w: %d node IDs start with %q", api.ErrBadRequest, len(found), name)
 	}
 	for _, id := range slices.Backward(top.Removed) {
-		if name != "" && (strings.HasPrefix(id.String(), name) || o.cfg.Nodes.PeerAddr(id) == name) {
+		if name != "" && strings.HasPrefix(id.String(), name) || o.hasAddress(id, name) {
 			return id, nil
 		}
 	}

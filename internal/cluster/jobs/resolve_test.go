@@ -20,18 +20,43 @@ func TestResolveNodeRejectsAmbiguousAddress(t *testing.T) {
 		}
 	}
 	o := New(Config{Nodes: fakeNodes{peers: map[unkai.NodeID]string{2: "10.0.0.2:11011", 3: "10.0.0.2:11011", 4: "10.0.0.4:11011"}}})
-	_, err := o.resolveNode(&top, "10.0.0.2:11011")
+	_, err := resolveOne(o, &top, "10.0.0.2:11011")
 	if !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Error(), unkai.NodeID(2).String()+", "+unkai.NodeID(3).String()) {
 		t.Error(err)
 	}
 	for name, want := range map[string]unkai.NodeID{"10.0.0.4:11011": 4, unkai.NodeID(3).String(): 3} {
-		if id, err := o.resolveNode(&top, name); id != want || err != nil {
+		if id, err := resolveOne(o, &top, name); id != want || err != nil {
 			t.Errorf("%s: %v %v", name, id, err)
 		}
 	}
 	for _, name := range []string{"", "10.0.0.9:11011", "000"} {
-		if id, err := o.resolveNode(&top, name); !errors.Is(err, api.ErrBadRequest) {
+		if id, err := resolveOne(o, &top, name); !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("%q: %v %v", name, id, err)
 		}
+	}
+}
+
+func resolveOne(o *Operator, top *topology.Topology, name string) (unkai.NodeID, error) {
+	return o.requireOneNode(top, name, o.findMembers(top, name))
+}
+
+func TestResolveHostNames(t *testing.T) {
+	const hexPrefix = unkai.NodeID(0xdb20000000000001) // Its ID starts with another node's name
+	top := topology.Topology{Nodes: []topology.Node{
+		{ID: 1, State: topology.Attached}, {ID: 2, State: topology.Attached}, {ID: 3, State: topology.Attached},
+		{ID: 4, State: topology.Recognised}, {ID: hexPrefix, State: topology.Attached},
+	}}
+	o := New(Config{Nodes: fakeNodes{names: map[unkai.NodeID]string{1: "db1.example.com:11011", 2: "db2:11011", 3: "db3:11011", 4: "db3:11011"}}})
+	for name, want := range map[string]unkai.NodeID{
+		"db1.example.com:11011": 1, "db1.example.com": 1, "db1": 1, "DB1:11011": 1, "db2": 2, "db20": hexPrefix,
+		"db3": 0, "db2:1": 0, "db1.example": 0, ":11011": 0,
+	} {
+		if id, err := resolveOne(o, &top, name); id != want || (err == nil) != (want != 0) {
+			t.Errorf("%q resolves to %v, %v; want %v", name, id, err, want)
+		}
+	}
+	ids, err := o.resolveNodes(&top, api.JobRequest{Kind: "replace", Nodes: []string{"db3", "db3"}})
+	if err != nil || len(ids) != 2 || ids[0] != 3 || ids[1] != 4 {
+		t.Errorf("replace db3 db3 resolves to %v, %v; want the attached node and then the empty one", ids, err)
 	}
 }

@@ -81,6 +81,7 @@ type Membership struct {
 	book           *datadir.AddressBook
 	manager        atomic.Pointer[manager.Manager]
 	peers          peerTable
+	seedAddrs      seedAddresses
 	forecasts      forecastCache
 	gossiper       gossiper
 	managerHandler *peer.LimitedHandler

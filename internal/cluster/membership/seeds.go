@@ -47,10 +47,13 @@ func (m *Membership) discoverSeeds(ctx context.Context) []seed {
 	})
 }
 
-// resolveSeed returns the addresses of name, or name itself unless it has several.
+// resolveSeed returns the addresses of name, or name itself unless it has several. It records them
+// for HostName.
 func (m *Membership) resolveSeed(ctx context.Context, name string) []string {
 	if m.cfg.Resolve != nil {
-		if all := m.cfg.Resolve(ctx, name); len(all) > 1 {
+		all := m.cfg.Resolve(ctx, name)
+		m.seedAddrs.record(name, all)
+		if len(all) > 1 {
 			return all
 		}
 	}

@@ -48,7 +48,7 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 }
 
 func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.NodeRelease {
-	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id)}
+	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id), Name: m.HostName(id)}
 	h := m.fullHeartbeat()
 	if id != m.cfg.Self.ID {
 		h.AddressBook = nil

@@ -78,7 +78,7 @@ func countLiveReplicas(top *topology.Topology, isServing func(unkai.NodeID) bool
 
 // fetchNode requests a node's report. If the request fails, Problem holds the error.
 func (s *Reporter) fetchNode(ctx context.Context, id unkai.NodeID) api.Node {
-	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id)}
+	n := api.Node{ID: id.String(), Peer: s.Members.PeerAddr(id), Name: s.Members.HostName(id)}
 	r, err := controller.ReportMethod.Call(ctx, s.RPC, id, controller.NodeReport{})
 	if err != nil {
 		n.Problem = strings.TrimPrefix(err.Error(), fmt.Sprintf("node %v: ", id)) // The caller shows the ID already.

@@ -1,0 +1,77 @@
+package membership
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"unkai"
+)
+
+// seedAddresses holds the addresses of each --join host name that identifies a single machine. The
+// zero value is empty.
+type seedAddresses struct {
+	mu     sync.Mutex
+	byName map[string][]string
+}
+
+// record stores the result of resolving name. A failed lookup keeps the earlier result, because
+// some DNS servers drop the name of a node that is down.
+func (s *seedAddresses) record(name string, addrs []string) {
+	if len(addrs) == 0 || !hasHostName(name) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !isSingleMachine(addrs) {
+		delete(s.byName, name)
+		return
+	}
+	if s.byName == nil {
+		s.byName = map[string][]string{}
+	}
+	s.byName[name] = addrs
+}
+
+// findName returns the first of names that resolves to addr, or "".
+func (s *seedAddresses) findName(names []string, addr string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range names {
+		if slices.Contains(s.byName[name], addr) {
+			return name
+		}
+	}
+	return ""
+}
+
+// isSingleMachine reports whether addrs holds at most one IPv4 and one IPv6 address. The name of a
+// service that covers several nodes has more.
+func isSingleMachine(addrs []string) bool {
+	ipv6 := 0
+	for _, addr := range addrs {
+		if strings.HasPrefix(addr, "[") {
+			ipv6++
+		}
+	}
+	return ipv6 <= 1 && len(addrs)-ipv6 <= 1
+}
+
+// hasHostName reports whether addr is HOST:PORT with a host name other than localhost.
+func hasHostName(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	_, notIP := netip.ParseAddr(host)
+	return err == nil && notIP != nil && host != "" && host != "localhost"
+}
+
+// HostName returns a node's configured host name and peer port, or "" if it has none. The name in
+// the node's own --peer takes precedence over a name in this node's --join.
+func (m *Membership) HostName(id unkai.NodeID) string {
+	a := m.book.Lookup(id)[id.String()]
+	if a.HostPort != "" {
+		return a.HostPort
+	}
+	return m.seedAddrs.findName(m.cfg.Join, a.Peer)
+}
