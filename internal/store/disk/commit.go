@@ -131,7 +131,6 @@ func (e *Engine) writeGroup(mask uint64) error {
 	b := e.batch
 	b.Reset()
 	e.purgedBuckets = e.purgedBuckets[:0]
-	before := e.total
 	for m := mask; m != 0; m &= m - 1 {
 		s := &e.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
@@ -140,12 +139,7 @@ func (e *Engine) writeGroup(mask uint64) error {
 	}
 	// Take the runs after the shards, so that a write that replaces a run's record is never in an
 	// earlier group than the run. Put the runs first in the batch, so that the later write wins.
-	runs, ingested, err := e.ingestRuns(e.runs.startCommit(), before)
-	if err != nil {
-		return err
-	}
-	e.total.add(ingested)
-	for _, r := range runs {
+	for _, r := range e.runs.startCommit() {
 		if err := r.appendTo(b); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
@@ -258,20 +252,8 @@ func (e *Engine) recordPurge(b unkai.Bucket) {
 	e.purgedBuckets = append(e.purgedBuckets, b)
 }
 
-// finalizeCounts replaces provisional counts with the plain format, which every release can read.
-func (e *Engine) finalizeCounts() error {
-	if !e.ingest.countsProvisional || e.hasFailed.Load() {
-		return nil
-	}
-	b := e.db.NewBatch()
-	if err := e.putCounts(b); err != nil {
-		return err
-	}
-	return e.commitBatch(b)
-}
-
 func (e *Engine) putCounts(b *pebble.Batch) error {
-	e.ingest.countsProvisional = false
+	e.countsProvisional = false
 	e.countsBuf = e.total.appendTo(e.countsBuf[:0])
 	if err := b.Set(countsKey, e.countsBuf, nil); err != nil {
 		return fmt.Errorf("writing record counts: %w", err)

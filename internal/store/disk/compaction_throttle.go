@@ -46,14 +46,3 @@ func isBackgroundBehind(m *pebble.Metrics) bool {
 	const maxSublevels = 4
 	return m.MemTable.Count > 2 || m.Levels[0].Sublevels > maxSublevels
 }
-
-// hasTooManyTables reports whether ingestion should stop because reads would have to reopen small
-// SSTables all the time. Writes through the WAL and a memtable merge them into fewer large ones.
-func hasTooManyTables(m *pebble.Metrics, targetSize, extra int64) bool {
-	var n, bytes int64
-	for i := range m.Levels {
-		n += m.Levels[i].TablesCount
-		bytes += m.Levels[i].TablesSize
-	}
-	return n > maxSmallTables+extra+bytes/targetSize
-}

@@ -2,10 +2,8 @@ package disk
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -176,46 +174,22 @@ func TestCorruptCacheEntryIsReadFromDisk(t *testing.T) {
 	}
 }
 
-// TestCorruptSSTable flips bits throughout flushed and ingested SSTables.
+// TestCorruptSSTable flips bits throughout a flushed SSTable.
 func TestCorruptSSTable(t *testing.T) {
-	for _, ingest := range []bool{false, true} {
-		t.Run(fmt.Sprint("ingest=", ingest), func(t *testing.T) { testCorruptSSTable(t, ingest) })
-	}
-}
-
-func testCorruptSSTable(t *testing.T, ingest bool) {
 	mem := vfs.NewMem()
-	e := alwaysIngest(mustOpen(t, testConfig(mem)))
+	e := mustOpen(t, testConfig(mem))
 	const n = 2000
 	d := make(waiter, n+1)
 	e.Write(&store.Write{Bucket: 4, Hash: 1, Key: []byte("other"), Record: benchRecord(1<<16, incompressibleBytes(9)), Callback: d})
-	completions := n + 1
-	var all []store.Entry
 	for i := range n {
 		key := fmt.Appendf(nil, "key-%d", i)
 		h := testHash(string(key))
-		if ingest {
-			all = append(all, store.Entry{Hash: h, Key: key, Record: benchRecord(1<<16, incompressibleBytes(100))})
-			continue
-		}
 		e.Write(&store.Write{Bucket: 3, Hash: h, Key: key, Record: benchRecord(1<<16, incompressibleBytes(100)), Callback: d})
 	}
-	if ingest {
-		completions = 2
-		slices.SortFunc(all, func(x, y store.Entry) int { return cmp.Compare(x.Hash, y.Hash) })
-		withCommitsPaused(e, func() {
-			if skipped := e.WriteNew(3, all, nil, &store.Write{Callback: d}); len(skipped) > 0 {
-				t.Fatal(skipped)
-			}
-		})
-	}
-	for range completions {
+	for range n + 1 {
 		if err := d.wait(); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if ingested := e.ingest.tablesIngested.Load() > 0; ingested != ingest {
-		t.Fatalf("ingested = %t", ingested)
 	}
 	if err := e.db.Flush(); err != nil {
 		t.Fatal(err)

@@ -1,12 +1,8 @@
 package disk
 
 import (
-	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
 )
@@ -56,14 +52,6 @@ func (c *counts) appendTo(dst []byte) []byte {
 	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
 }
 
-// appendProvisionalCounts is like appendTo, but adds a delta that applies only if key exists in
-// Pebble.
-func appendProvisionalCounts(dst []byte, current, delta counts, key []byte) []byte {
-	start := len(dst)
-	dst = append(delta.appendPlain(current.appendPlain(dst)), key...)
-	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
-}
-
 func (c *counts) appendPlain(dst []byte) []byte {
 	for _, n := range [...]int64{c.items, c.tombstones, c.promises, c.bytes} {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(n))
@@ -73,8 +61,8 @@ func (c *counts) appendPlain(dst []byte) []byte {
 
 const countsSize = 32
 
-// decode decodes the output of appendTo or appendProvisionalCounts. key is nil if there is no
-// delta.
+// decode decodes the output of appendTo, or the provisional counts of an earlier release: the
+// counts, a delta and a key. key is nil if there is no delta.
 func (c *counts) decode(stored []byte) (delta counts, key []byte, err error) {
 	v, err := stripChecksum(countsKey, stored)
 	if err != nil {
@@ -111,7 +99,7 @@ func (e *Engine) readCounts() error {
 	if err != nil {
 		return fmt.Errorf("reading record counts: %w", err)
 	}
-	e.ingest.countsProvisional = key != nil
+	e.countsProvisional = key != nil
 	if key != nil {
 		ingested, err := e.wasIngested(key)
 		if err != nil {
@@ -124,25 +112,4 @@ func (e *Engine) readCounts() error {
 	total := e.total
 	e.baseCounts.Store(&total)
 	return nil
-}
-
-// wasIngested reports whether the SSTable that starts with key was ingested. If the key is
-// unreadable, it consults the SSTable bounds in Pebble's metadata.
-func (e *Engine) wasIngested(key []byte) (bool, error) {
-	_, closer, err := e.db.Get(key)
-	switch {
-	case err == nil:
-		return true, closer.Close()
-	case errors.Is(err, pebble.ErrNotFound):
-		return false, nil
-	}
-	levels, err := e.db.SSTables()
-	for _, tables := range levels {
-		for i := range tables {
-			if first := &tables[i].Smallest; first.Kind() == pebble.InternalKeyKindSet && bytes.Equal(first.UserKey, key) {
-				return true, nil
-			}
-		}
-	}
-	return false, err
 }

@@ -399,9 +399,6 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
-		if seed%2 == 0 {
-			alwaysIngest(e)
-		}
 		l := newLedger()
 		first := unkai.MakeBallot(1, 1)
 		for round := range 1 + rng.IntN(30) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
@@ -165,7 +166,9 @@ type Engine struct {
 	total         counts
 	countsBuf     []byte
 	purgedBuckets []unkai.Bucket
-	ingest        ingester
+
+	countsProvisional bool // The stored counts include a delta; see legacy_ingest.go
+	readerOptions     sstable.ReaderOptions
 
 	baseCounts     atomic.Pointer[counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
 	syncs          atomic.Int64

@@ -9,14 +9,14 @@
 //     Pebble batch with one fsync, while the next group accumulates.
 //  3. The committer moves the records into the cache and runs the writes' callbacks.
 //
-// WriteNew queues sorted runs instead, and the committer ingests large ones as SSTables.
+// WriteNew queues sorted runs instead, which the committer copies into the same batch.
 // A read checks the write buffers, the runs, the cache and the negative cache, in that order.
 // It then reads Pebble without the lock, and retries if the key was written during the lookup.
 //
 // # Invariants
 //
 //   - Record counts and the minimum ballots of purges are written in the same batch as the
-//     records, so they are exact after a crash. See ingester for ingested records.
+//     records, so they are exact after a crash.
 //   - An unreadable record is reported as store.ErrCorrupt, never as absent.
 //   - An I/O error on the WAL or the manifest stops the store permanently. See guardFS.
 //   - On a full disk, the ballast files provide the space for deletes. See spaceMonitor.

@@ -40,8 +40,7 @@ func (e *Engine) awaitDrop(s *shard, b unkai.Bucket) {
 }
 
 // DropBucket implements store.Engine. Writes to the bucket block until it returns. For an empty
-// bucket it writes no range deletion, so SSTables ingested later can go straight to the lowest
-// level.
+// bucket it writes no range deletion.
 func (e *Engine) DropBucket(b unkai.Bucket) error {
 	err := e.delayClose()
 	if err == nil {

@@ -2,7 +2,6 @@ package disk
 
 import (
 	"errors"
-	"fmt"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -93,43 +92,36 @@ func TestDropWritesOnlyIfBucketIsNotEmpty(t *testing.T) {
 	}
 }
 
-// A drop removes earlier pending writes, whether they are single, batched or ingested.
+// A drop removes earlier pending writes, whether they are single or part of a run.
 func TestDropAfterWrites(t *testing.T) {
-	for _, ingest := range []bool{false, true} {
-		t.Run(fmt.Sprint("tables=", ingest), func(t *testing.T) {
-			e := mustOpen(t, testConfig(vfs.NewMem()))
-			defer mustClose(t, e)
-			if ingest {
-				alwaysIngest(e)
-			}
-			l := newLedger()
-			entries, d := newRunEntries(l, 3, 0, 50)
-			dropped := make(chan error, 1)
-			withCommitsPaused(e, func() {
-				if skipped := e.WriteNew(3, entries[1:], nil, &store.Write{Callback: d}); len(skipped) > 0 {
-					t.Error(skipped)
-				}
-				e.Write(&store.Write{Bucket: 3, Hash: entries[0].Hash, Key: entries[0].Key, Record: entries[0].Record, Callback: l})
-				go func() { dropped <- e.DropBucket(3) }()
-				for e.dropGates[3].Load() == nil && len(dropped) == 0 {
-					runtime.Gosched()
-				}
-			})
-			if err := <-dropped; err != nil {
-				t.Fatal(err)
-			}
-			if ingested := e.ingest.tablesIngested.Load() > 0; ingested != ingest || l.failed != nil {
-				t.Errorf("ingested = %v, write error = %v", ingested, l.failed)
-			}
-			for x, err := range e.Scan(3) {
-				t.Fatalf("found %s, %v after the drop", x.Key, err)
-			}
-			if f, err := e.Head(3, entries[0].Hash, entries[0].Key); err != nil || f.Record.Ballot != 0 {
-				t.Errorf("%+v, %v", f, err)
-			}
-			checkCounts(t, e)
-		})
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	l := newLedger()
+	entries, d := newRunEntries(l, 3, 0, 50)
+	dropped := make(chan error, 1)
+	withCommitsPaused(e, func() {
+		if skipped := e.WriteNew(3, entries[1:], nil, &store.Write{Callback: d}); len(skipped) > 0 {
+			t.Error(skipped)
+		}
+		e.Write(&store.Write{Bucket: 3, Hash: entries[0].Hash, Key: entries[0].Key, Record: entries[0].Record, Callback: l})
+		go func() { dropped <- e.DropBucket(3) }()
+		for e.dropGates[3].Load() == nil && len(dropped) == 0 {
+			runtime.Gosched()
+		}
+	})
+	if err := <-dropped; err != nil {
+		t.Fatal(err)
 	}
+	if l.failed != nil {
+		t.Error(l.failed)
+	}
+	for x, err := range e.Scan(3) {
+		t.Fatalf("found %s, %v after the drop", x.Key, err)
+	}
+	if f, err := e.Head(3, entries[0].Hash, entries[0].Key); err != nil || f.Record.Ballot != 0 {
+		t.Errorf("%+v, %v", f, err)
+	}
+	checkCounts(t, e)
 }
 
 // RaiseMinBallot takes full effect before the next exclusive op, such as a drop, runs.
@@ -189,10 +181,13 @@ func (s *slowReads) MaybeError(op errorfs.Op) error {
 func TestDropDoesNotBlockOtherBuckets(t *testing.T) {
 	s := &slowReads{reading: make(chan struct{}), resume: make(chan struct{})}
 	mem, l := vfs.NewMem(), newLedger()
-	e := alwaysIngest(mustOpen(t, testConfig(mem)))
-	entries, d := newRunEntries(l, 3, 0, 50)
+	e := mustOpen(t, testConfig(mem))
+	entries, d := newRunEntries(l, 3, 0, 500) // Several blocks: Open caches those with metadata
 	e.WriteNew(3, entries, nil, &store.Write{Callback: d})
 	mustBarrier(t, e)
+	if err := e.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
 	mustClose(t, e)
 	e = mustOpen(t, testConfig(errorfs.Wrap(mem, s)))
 	defer mustClose(t, e)

@@ -54,7 +54,7 @@ func (e *Engine) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err err
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	r, err := sstable.NewReader(context.Background(), source, e.ingest.readerOptions)
+	r, err := sstable.NewReader(context.Background(), source, e.readerOptions)
 	if err != nil {
 		return errors.Join(err, source.Close())
 	}

@@ -114,7 +114,7 @@ func (g *guardFS) Remove(name string) error {
 		return nil
 	}
 	g.wals.onRemove(name)
-	if g.ballast != nil && g.PathDir(name) == g.dir && !isIncoming(g.PathBase(name)) && g.ballast.adoptFile(name) {
+	if g.ballast != nil && g.PathDir(name) == g.dir && g.ballast.adoptFile(name) {
 		return nil
 	}
 	return g.FS.Remove(name)
@@ -145,7 +145,7 @@ func (g *guardFS) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f
 		return &guardFile{g: g, name: name}, nil
 	}
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
-	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.dir && !isIncoming(g.PathBase(name)) {
+	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.dir {
 		return &throttledFile{guardFile: file}, nil
 	}
 	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {

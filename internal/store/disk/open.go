@@ -258,15 +258,10 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 	if isSmallDisk {
 		o.Cleaner = noRecycleCleaner{}
 	}
-	// Let an ingested SSTable split an existing one.
-	o.Experimental.IngestSplit = func() bool { return true }
 	o.EnsureDefaults()
 	db, err := pebble.Open(e.cfg.Dir, o)
 	if err == nil {
-		e.ingest.minTableBytes, e.ingest.minIngestBytes, e.ingest.targetFileSize = minIngestTableSize, minIngestSize, size.table
-		e.ingest.buffers = newTableBuffers()
-		e.ingest.writerOptions = o.MakeWriterOptions(len(o.Levels)-1, db.TableFormat())
-		e.ingest.readerOptions = o.MakeReaderOptions()
+		e.readerOptions = o.MakeReaderOptions()
 	}
 	if err == nil && e.hasFailed.Load() {
 		err = errors.Join(store.ErrFailed, db.Close())
@@ -408,11 +403,10 @@ func (e *Engine) forEachBucketMeta(prefix []byte, f func(b unkai.Bucket, key, va
 
 // samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
 // file deletions will free. It also disables throttling while background work is behind or the disk
-// is full, and updates ingester.tooManyTables.
+// is full.
 func (e *Engine) samplePebble() (total, transient int64) {
 	m := e.db.Metrics()
 	e.guard.unthrottled.Store(isBackgroundBehind(m) || e.space.full.Load())
-	e.ingest.tooManyTables.Store(hasTooManyTables(m, e.ingest.targetFileSize, e.ingest.extraTables.Load()))
 	// Pebble knows the length of its WAL files but not their preallocated size.
 	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.wals.diskUsage()
 	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize)

@@ -1,6 +1,8 @@
 package disk
 
 import (
+	"errors"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,7 +27,7 @@ func (g *guardFS) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64
 	switch {
 	case g.isCritical(name) || c == "pebble-memtable-flush" && g.PathDir(name) == g.dir:
 		return 0
-	case g.PathDir(name) != g.dir || isIncoming(g.PathBase(name)):
+	case g.PathDir(name) != g.dir:
 		return keepAll
 	default:
 		return keepForCompaction
@@ -73,4 +75,8 @@ func (g *guardFS) retryOnFullDisk(name string, op func() error) error {
 		err = op()
 	}
 	return err
+}
+
+func isDiskFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

@@ -42,9 +42,6 @@ const runEntrySize = int(unsafe.Sizeof(runEntry{}))
 func (r *sortedRun) keyOf(x *runEntry) []byte    { return r.data[x.key:x.record] }
 func (r *sortedRun) recordOf(x *runEntry) []byte { return r.data[x.record:x.end] }
 
-func (r *sortedRun) firstKey() []byte { return r.keyOf(&r.entries[0]) }
-func (r *sortedRun) lastKey() []byte  { return r.keyOf(&r.entries[len(r.entries)-1]) }
-
 // findRecord returns a key's encoded record, or nil.
 func (r *sortedRun) findRecord(hash uint64, key []byte) []byte {
 	i := sort.Search(len(r.entries), func(i int) bool { return r.entries[i].hash >= hash })

@@ -92,23 +92,13 @@ func TestSuite(t *testing.T) {
 	}
 }
 
-// TestSuiteWithIngestion runs the suite with every run ingested as an SSTable.
-func TestSuiteWithIngestion(t *testing.T) {
-	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
-		if opts.LimitBytes != 0 {
-			t.Skip("this engine is limited only by the disk")
-		}
-		return alwaysIngest(mustOpen(t, testConfig(vfs.NewMem())))
-	})
-}
-
-// TestSuiteWithCausalMeta does the same with records of always-writable keys.
+// TestSuiteWithCausalMeta runs the suite with records of always-writable keys.
 func TestSuiteWithCausalMeta(t *testing.T) {
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("this engine is limited only by the disk")
 		}
-		return alwaysIngest(mustOpen(t, testConfig(vfs.NewMem())))
+		return mustOpen(t, testConfig(vfs.NewMem()))
 	}))
 }
 

@@ -84,9 +84,6 @@ func TestPowerCutWithTerms(t *testing.T) {
 		cfg := testConfig(mem)
 		cfg.Sync = SyncPolicy(seed % 3)
 		e := mustOpen(t, cfg)
-		if rng.IntN(2) == 0 {
-			alwaysIngest(e)
-		}
 		l := newLedger()
 		writeSome := func() {
 			writeRandomKeys(t, e, l, rng, rng.IntN(100))

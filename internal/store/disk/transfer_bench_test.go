@@ -2,7 +2,6 @@ package disk
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,41 +14,28 @@ import (
 )
 
 // BenchmarkCopy transfers buckets into an empty store as a joining node does. Buckets are written
-// concurrently, and each waits for one message to be durable before the next. It compares batches
-// through the WAL with ingestion.
+// concurrently, and each waits for one message to be durable before the next.
 func BenchmarkCopy(b *testing.B) {
 	for _, shape := range []struct{ size, buckets, records int }{{100, 512, 800}, {4000, 512, 40}, {100, 32, 8000}} {
-		for _, mode := range []string{"batches", "tables", "dropped"} {
-			b.Run(fmt.Sprintf("%dx%dx%dB/%s", shape.buckets, shape.records, shape.size, mode), func(b *testing.B) {
-				minIngestBytes := minIngestSize
-				if mode == "batches" {
-					minIngestBytes = math.MaxInt
-				}
-				benchCopy(b, shape.size, shape.buckets, shape.records, minIngestBytes, mode == "dropped")
-			})
-		}
+		b.Run(fmt.Sprintf("%dx%dx%dB", shape.buckets, shape.records, shape.size), func(b *testing.B) {
+			benchCopy(b, shape.size, shape.buckets, shape.records)
+		})
 	}
 }
 
 // transferMessageSize is the number of bytes that a joining node writes at a time.
 const transferMessageSize = 256 << 10
 
-// benchCopy runs one case. If dropped is set, it first drops all buckets, as a new node does.
-func benchCopy(b *testing.B, size, buckets, records, minIngestBytes int, dropped bool) {
+// benchCopy runs one case.
+func benchCopy(b *testing.B, size, buckets, records int) {
 	value := incompressibleBytes(size + 1<<16)
 	var cpuTime time.Duration
-	var written, ingested, lowest, files, groups int64
+	var written, files int64
 	for b.Loop() {
 		b.StopTimer()
 		cfg := testConfig(nil)
 		cfg.Dir, cfg.CacheBytes, cfg.Buckets = b.TempDir(), 64<<20, 1024
 		e := mustOpen(b, cfg)
-		e.ingest.minIngestBytes = minIngestBytes
-		if dropped {
-			for bucket := range cfg.Buckets {
-				mustDrop(b, e, unkai.Bucket(bucket))
-			}
-		}
 		start := processCPUTime()
 		b.StartTimer()
 		var next atomic.Int64
@@ -74,14 +60,11 @@ func benchCopy(b *testing.B, size, buckets, records, minIngestBytes int, dropped
 		mustClose(b, e) // Waits for background work
 		cpuTime += processCPUTime() - start
 		written += int64(m.WAL.BytesWritten)
-		groups += int64(m.Ingest.Count)
 		for i := range m.Levels {
 			l := &m.Levels[i]
-			written += int64(l.TableBytesFlushed + l.TableBytesCompacted + l.TableBytesIngested)
-			ingested += int64(l.TableBytesIngested)
+			written += int64(l.TableBytesFlushed + l.TableBytesCompacted)
 			files += l.TablesCount
 		}
-		lowest += int64(m.Levels[len(m.Levels)-1].TableBytesIngested)
 		b.StartTimer()
 	}
 	n := float64(b.N) * float64(buckets) * float64(records)
@@ -89,10 +72,7 @@ func benchCopy(b *testing.B, size, buckets, records, minIngestBytes int, dropped
 	bytes := n * float64(recordKeyPrefixLen+len(copyKey(0, 0))+store.EncodedLen(&rec))
 	b.ReportMetric(float64(cpuTime)/n, "cpu-ns/record")
 	b.ReportMetric(float64(written)/bytes, "write-amp")
-	b.ReportMetric(float64(ingested)/bytes, "in-tables")
-	b.ReportMetric(float64(lowest)/bytes, "in-lowest")
 	b.ReportMetric(float64(files)/float64(b.N), "tables")
-	b.ReportMetric(float64(groups)/float64(b.N), "ingests")
 	b.ReportMetric(n/b.Elapsed().Seconds(), "records/s")
 }
 
