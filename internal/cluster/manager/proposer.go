@@ -15,8 +15,9 @@ import (
 )
 
 // ChangeTopology commits the topology that f derives from the newest one, and returns it. If
-// another change commits first, f is called again. It returns when ctx ends or f fails. After
-// ErrInDoubt the change may or may not be committed. After any other error it is not.
+// another change commits first, f is called again. It fails if ctx ends, f fails, the result is
+// invalid or a write fails. After ErrInDoubt the change may or may not be committed. After any other
+// error it is not.
 func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
 	select {
 	case m.proposing <- struct{}{}:
@@ -102,7 +103,6 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 	p := attempt{base: base, maxBallot: m.state.ForEpoch(epoch).Promised}
 	m.mu.Unlock()
 	offered := false // an acceptor may have accepted value
-	var firstBallot paxos.Ballot
 	for try := 0; ; try++ {
 		if try > 0 {
 			if err := m.backOff(ctx, try); err != nil {
@@ -120,15 +120,11 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 			if err := m.reserveBallot(epoch, p.Ballot); err != nil {
 				return false, p.failureError(offered, err)
 			}
-			if firstBallot == (paxos.Ballot{}) {
-				firstBallot = p.Ballot
-			}
 			// An identical value from another proposer, such as a flush, is not this change: it may
 			// have been chosen long ago, and would not cover later writes. But no value was
 			// accepted when this one was first offered, so an identical value after that is this
 			// one, proposed again by another node.
-			acceptedAt := p.AcceptedBallot()
-			isOwn := bytes.Equal(proposed, value) && (offered || acceptedAt == paxos.Ballot{} || acceptedAt.Node == m.cfg.Self && !acceptedAt.Less(firstBallot))
+			isOwn := bytes.Equal(proposed, value) && (offered || p.AcceptedBallot() == paxos.Ballot{})
 			offered = offered || isOwn
 			p.StartAccept()
 			newer = m.runPhase(ctx, &p, request{Action: actionAccept, Epoch: epoch, Ballot: p.Ballot, Value: proposed, KnownVersion: versionOf(base)})

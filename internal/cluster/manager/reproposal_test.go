@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,6 +63,36 @@ func TestReproposedChangeSucceeds(t *testing.T) {
 		}
 		if _, ok := net.all[x].Topology().Node(50); !ok {
 			t.Error("the change was not decided")
+		}
+		time.Sleep(5 * time.Second)
+	})
+}
+
+// A node that re-proposes another node's flush must not claim it after a retry. That flush was
+// chosen earlier, so it does not remove the items stored since.
+func TestReproposedFlushIsNotMistakenForOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, _ := newFilteredCluster(t, 3)
+		// Nodes 1 and 3 accept the first flush, but only node 1 learns that it was chosen.
+		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+			ok := from == 1 && to == 3 && do != "tell"
+			return ok, ok
+		})
+		if err := net.all[1].Flush(0); err != nil {
+			t.Fatal(err)
+		}
+		first := net.all[1].Topology().FlushEpoch
+		// Node 2 finds that flush at node 3, and its first accept request is lost.
+		var accepts atomic.Int32
+		net.setRule(func(from, to unkai.NodeID, do string) (bool, bool) {
+			ok := from == 2 && to == 3 && (do != "accept" || accepts.Add(1) > 1)
+			return ok, ok
+		})
+		if err := net.all[2].Flush(0); err != nil {
+			t.Fatal(err)
+		}
+		if second := net.all[2].Topology().FlushEpoch; second <= first {
+			t.Errorf("second flush has epoch %d, want more than %d", second, first)
 		}
 		time.Sleep(5 * time.Second)
 	})
