@@ -24,7 +24,11 @@ type app struct {
 	progressLines int  // Number of lines that showProgress wrote last
 	// notifySignals delivers SIGINT and SIGTERM on caught until release is called.
 	notifySignals func() (caught <-chan os.Signal, release func())
-	startNode     func(context.Context, node.Config) (server, error)
+	// notifyHangups delivers SIGHUP until the process exits.
+	notifyHangups func() <-chan os.Signal
+	// memoryLimit returns the cgroup's memory limit in bytes, or 0 if there is none.
+	memoryLimit func() int64
+	startNode   func(context.Context, node.Config) (server, error)
 }
 
 // Main runs the command that args name and returns the exit code.
@@ -36,6 +40,12 @@ func Main(args []string) int {
 			signal.Notify(c, syscall.SIGINT, syscall.SIGTERM)
 			return c, func() { signal.Stop(c) }
 		},
+		notifyHangups: func() <-chan os.Signal {
+			c := make(chan os.Signal, 1)
+			signal.Notify(c, syscall.SIGHUP)
+			return c
+		},
+		memoryLimit: func() int64 { return readCgroupMemoryLimit(os.DirFS("/")) },
 		startNode: func(ctx context.Context, cfg node.Config) (server, error) {
 			n, err := node.Start(ctx, cfg)
 			if err != nil {

@@ -18,7 +18,7 @@ type commandGroup struct {
 
 var rootGroups = []commandGroup{
 	{"Run", []string{"serve", "gateway", "dev"}},
-	{"Monitor", []string{"status", "nodes", "top", "slow", "locate", "explain"}},
+	{"Monitor", []string{"status", "health", "nodes", "top", "slow", "locate", "explain"}},
 	{"Change the cluster", []string{
 		"attach", "detach", "replace", "auto-replace", "replicas", "weigh", "rezone", "rebalance",
 		"plan", "jobs", "job", "repair", "upgrade",

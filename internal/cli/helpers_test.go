@@ -25,12 +25,14 @@ var update = flag.Bool("update", false, "rewrite the files in testdata and the g
 
 // testApp runs commands with fake streams, environment and signals.
 type testApp struct {
-	in       string
-	out, err syncBuffer
-	env      map[string]string
-	terminal bool
-	signals  chan os.Signal
-	start    func(context.Context, node.Config) (server, error)
+	hangups     chan os.Signal
+	memoryLimit int64
+	in          string
+	out, err    syncBuffer
+	env         map[string]string
+	terminal    bool
+	signals     chan os.Signal
+	start       func(context.Context, node.Config) (server, error)
 }
 
 // mustRun runs a command, checks its exit code, and returns its output.
@@ -46,6 +48,8 @@ func (s *testApp) run(args ...string) int {
 	o := &app{
 		in: strings.NewReader(s.in), out: &s.out, err: &s.err, env: fakeEnv(s.env), terminal: s.terminal,
 		notifySignals: func() (<-chan os.Signal, func()) { return s.signals, func() {} },
+		notifyHangups: func() <-chan os.Signal { return s.hangups },
+		memoryLimit:   func() int64 { return s.memoryLimit },
 		startNode:     s.start,
 	}
 	return o.run(args)

@@ -46,7 +46,7 @@ func newRootCommand(a *app) *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	for _, newCommand := range []func(*app) *cobra.Command{
 		newServeCommand, newGatewayCommand, newDevCommand,
-		newStatusCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
+		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
 		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newUpgradeCommand,
 		newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
 		newBackupCommand, newRestoreCommand, newImportCommand, newExportCommand,

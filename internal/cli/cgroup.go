@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// unlimitedMemory is less than the huge value by which cgroup v1 reports that there is no limit.
+const unlimitedMemory = 1 << 60
+
+// readCgroupMemoryLimit returns the lowest memory limit in bytes of this process's cgroup and its
+// ancestors. root is the root of the file system. It returns 0 if it finds no limit, as on systems
+// without cgroups.
+func readCgroupMemoryLimit(root fs.FS) int64 {
+	read := func(name string) string {
+		text, err := fs.ReadFile(root, strings.TrimPrefix(name, "/"))
+		if err != nil {
+			return "" // Most of these files are optional
+		}
+		return string(text)
+	}
+	var lowest int64
+	for _, name := range listMemoryLimitFiles(read("/proc/self/cgroup"), read("/proc/self/mountinfo")) {
+		limit, err := strconv.ParseInt(strings.TrimSpace(read(name)), 10, 64) // Fails for "max"
+		if err == nil && limit > 0 && limit < unlimitedMemory && (lowest == 0 || limit < lowest) {
+			lowest = limit
+		}
+	}
+	return lowest
+}
+
+// mountPathDecoder decodes the escapes of paths in /proc/self/mountinfo.
+var mountPathDecoder = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
+// listMemoryLimitFiles returns the files that can limit the memory of a process. Its arguments are
+// the contents of /proc/self/cgroup and /proc/self/mountinfo; see cgroups(7) and proc(5).
+func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
+	var groupV1, groupV2 string
+	for line := range strings.SplitSeq(cgroups, "\n") {
+		switch f := strings.SplitN(line, ":", 3); {
+		case len(f) < 3:
+		case f[1] == "":
+			groupV2 = f[2]
+		case slices.Contains(strings.Split(f[1], ","), "memory"):
+			groupV1 = f[2]
+		}
+	}
+	for line := range strings.SplitSeq(mounts, "\n") {
+		before, after, _ := strings.Cut(line, " - ")
+		mount, fileSystem := strings.Fields(before), strings.Fields(after)
+		if len(mount) < 5 || len(fileSystem) < 3 {
+			continue
+		}
+		group, names := groupV2, []string{"memory.max", "memory.high"}
+		if fileSystem[0] == "cgroup" && slices.Contains(strings.Split(fileSystem[2], ","), "memory") {
+			group, names = groupV1, []string{"memory.limit_in_bytes"}
+		} else if fileSystem[0] != "cgroup2" {
+			continue
+		}
+		// A container's mount often shows only a subtree of the hierarchy.
+		subtree, mountPoint := mountPathDecoder.Replace(mount[3]), mountPathDecoder.Replace(mount[4])
+		if group == "" || !isWithin(group, subtree) || isWithin(group, "/..") {
+			continue
+		}
+		for dir := path.Clean("/" + strings.TrimPrefix(group, subtree)); ; dir = path.Dir(dir) {
+			for _, name := range names {
+				files = append(files, path.Join(mountPoint, dir, name))
+			}
+			if dir == "/" {
+				break
+			}
+		}
+	}
+	return files
+}
+
+// isWithin reports whether the path name is dir or is below it.
+func isWithin(name, dir string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
+}

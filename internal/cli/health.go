@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/cli/render"
+	"unkai/internal/node"
+)
+
+// maxHealthResponse is in bytes.
+const maxHealthResponse = 4 << 10
+
+func newHealthCommand(app *app) *cobra.Command {
+	var httpAddr, metricsAddr string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "health",
+		Short: "Check that one node or gateway is ready",
+		Long: `Request /readyz from one node or gateway. Exit with 0 if it serves clients, and
+with 1 otherwise. The command is for health checks in containers. It sends plain
+HTTP without credentials, so use --metrics if the HTTP port requires TLS.
+
+For the health of the whole cluster, use 'unkai status'.`,
+		Example: `  unkai health
+  unkai health --metrics 127.0.0.1:11090`,
+		Args: cobra.NoArgs,
+	}
+	f := cmd.Flags()
+	f.StringVar(&httpAddr, "http", node.DefaultConfig().HTTP, "HTTP address of the node or gateway")
+	f.StringVar(&metricsAddr, "metrics", "", "its --metrics address, to use instead of --http")
+	f.BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		explicitHTTP := f.Changed("http") && !f.Changed("metrics") // A flag overrides UNKAI_METRICS
+		if _, err := loadSettings(f, app.env); err != nil {
+			return usageError{err}
+		}
+		if metricsAddr == off || explicitHTTP {
+			metricsAddr = ""
+		}
+		message, err := checkReady(cmd.Context(), cmp.Or(metricsAddr, httpAddr))
+		if err != nil {
+			message = err.Error()
+		}
+		var printErr error
+		if asJSON {
+			printErr = json.NewEncoder(app.out).Encode(struct {
+				Ready   bool   `json:"ready"`
+				Message string `json:"message"`
+			}{err == nil, message})
+		} else if err == nil {
+			printErr = app.printf("%s\n", render.Wrap(message, "  "))
+		}
+		return cmp.Or(err, printErr)
+	}
+	return cmd
+}
+
+// checkReady requests /readyz from address. It returns the response's text, or an error unless the
+// server is ready.
+func checkReady(ctx context.Context, address string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	address = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/")
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/readyz", nil)
+	if err != nil {
+		return "", usageError{fmt.Errorf("invalid address %q: must be HOST:PORT", address)}
+	}
+	// A bare transport uses no proxy and follows no redirect.
+	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		return "", fmt.Errorf("no response from %s: %w", address, err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxHealthResponse))
+	if err != nil {
+		return "", fmt.Errorf("read the response from %s: %w", address, err)
+	}
+	text := render.Printable(strings.TrimSpace(string(body)))
+	switch {
+	case resp.StatusCode == http.StatusOK && strings.HasPrefix(text, "ready"):
+		return text, nil
+	case resp.StatusCode == http.StatusServiceUnavailable:
+		return "", fmt.Errorf("%s: %s", address, text)
+	}
+	return "", fmt.Errorf("unexpected response from %s (status %d): pass the server's --metrics address, or an --http address that does not require TLS", address, resp.StatusCode)
+}
