@@ -104,3 +104,53 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been rejecting client connections for 10 minutes"
           description: "The connection limit is reached. Raise --max-connections, or find the clients that hold connections open."
+
+      - alert: UnkaiHighErrorRate
+        expr: sum by (job) (rate(unkai_operations_failed_total[5m])) / (sum by (job) (rate(unkai_request_duration_seconds_count[5m])) > 0) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of client operations fail"
+          description: "Run `unkai status` and `unkai slow` for the cause."
+
+      # Set the threshold to your latency objective.
+      - alert: UnkaiHighLatency
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(unkai_request_duration_seconds_bucket[5m]))) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 latency of {{ $labels.instance }} is above 250 ms"
+          description: "`unkai slow` shows where operations spend their time."
+
+      - alert: UnkaiSlowFsync
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(unkai_fsync_duration_seconds_bucket[5m]))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 fsync latency of {{ $labels.instance }} is above 100 ms"
+          description: "Writes wait for the disk. Check whether it is overloaded or failing."
+
+      - alert: UnkaiJobStuck
+        expr: max by (job) (unkai_job_running) == 1 unless max by (job) (unkai_job_paused) == 1 unless max by (job) (changes(unkai_job_moved_replicas[15m])) > 0 unless sum by (job) (increase(unkai_moved_bytes_total[15m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the running job makes no progress"
+          description: "`unkai jobs` shows what the job is waiting for."
+
+      - alert: UnkaiReplicasUnrepaired
+        expr: sum by (job) (unkai_unreconciled) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: replicas have differed for 30 minutes"
+          description: "Check `unkai status` for nodes that are down or full, then run `unkai repair`."
+
+      # Nodes keep this time in memory. max_over_time remembers it if all nodes restart at once.
+      # The alert cannot fire before the first backup.
+      - alert: UnkaiBackupTooOld
+        expr: time() - max by (job) (max_over_time(unkai_backup_last_success_timestamp_seconds[14d])) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the last backup completed {{ $value | humanizeDuration }} ago"
+          description: "Check the schedule and the output of `unkai backup`."

@@ -20,6 +20,7 @@ type BackupSource interface {
 const (
 	backupRouteList = `
 /v1/backup     POST: one part of a backup, in the format of unkai backup
+/v1/backup/completed  POST: record a completed backup for the metrics
 `
 	// maxDigestBytes limits the request body, which holds the digests of an earlier backup.
 	maxDigestBytes = 64 << 20
@@ -49,6 +50,12 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 	if err := source.WritePart(r.Context(), &req, out); err != nil && !out.started {
 		s.writeError(w, err)
 	}
+}
+
+// handleBackupCompleted records the time of a backup. Only the client knows when it has stored all
+// parts.
+func (s *Server) handleBackupCompleted(w http.ResponseWriter, r *http.Request) {
+	s.handleJSON(w, r, &struct{}{}, func() (any, error) { return struct{}{}, s.cfg.RecordBackup(r.Context()) })
 }
 
 // streamWriter extends the write deadline and flushes on each write, so a response can take

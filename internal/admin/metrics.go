@@ -47,7 +47,7 @@ func clientCount(name string) func(*api.Status) int64 {
 var clientMetrics = []metric{
 	newGauge("epoch", "Version number of the cluster topology that this process uses.", func(s *api.Status) int64 { return int64(s.Epoch) }),
 	newGauge("join_foreign_addresses", "Number of --join addresses at which a node of another cluster answers.", func(s *api.Status) int64 { return int64(len(s.ForeignAddresses)) }),
-	newGauge("tls_expires_seconds", "Unix time at which this process's TLS certificate expires, or 0 if it has none.", func(s *api.Status) int64 {
+	newGauge("tls_expires_seconds", "Older name of unkai_tls_expires_timestamp_seconds; 0 if the process has no certificate.", func(s *api.Status) int64 {
 		if s.TLS == nil {
 			return 0
 		}
@@ -167,6 +167,10 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- infoDesc
 	ch <- commandsDesc
 	ch <- resultsDesc
+	ch <- requestDurationDesc
+	ch <- fsyncDurationDesc
+	ch <- tlsExpiresDesc
+	ch <- lastBackupDesc
 	for _, list := range [][]metric{clientMetrics, nodeMetrics, clusterMetrics, eventualMetrics} {
 		for i := range list {
 			ch <- list[i].desc
@@ -193,6 +197,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	collectMetrics(ch, &s, clientMetrics)
+	collectHistograms(ch, &s)
+	collectTimestamps(ch, &s)
 	for i := range s.Links {
 		for _, m := range linkMetrics {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s.Links[i]), s.Links[i].Node)

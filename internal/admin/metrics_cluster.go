@@ -24,13 +24,16 @@ var clusterMetrics = []metric{
 	newCounter("topologies", "Topology versions that this node has adopted.", func(s *api.Status) int64 { return s.Manager.TopologyChanges }),
 
 	newCounter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *api.Status) int64 { return s.Operations.KeysTransferred }),
+	newCounter("moved_bytes", "Bytes of keys and values in the buckets that this node has transferred during cluster jobs.", func(s *api.Status) int64 { return s.Operations.BytesTransferred }),
 	newGauge("job_running", "1 if a cluster job such as attach, detach or rebalance is running, else 0.", func(s *api.Status) int64 { return boolToInt(s.Job != nil) }),
+	newGauge("job_paused", "1 if an operator has paused the running job, else 0.", func(s *api.Status) int64 { return boolToInt(runningJob(s).State == api.JobPaused) }),
 	newGauge("job_planned_bytes", "Bytes that the running job plans to move.", func(s *api.Status) int64 { return runningJob(s).Planned.Bytes }),
 	newGauge("job_moved_bytes", "Bytes that the running job has moved.", func(s *api.Status) int64 { return runningJob(s).Migrated.Bytes }),
 	newGauge("job_planned_replicas", "Bucket replicas that the running job plans to move.", func(s *api.Status) int64 { return int64(runningJob(s).Planned.Replicas) }),
 	newGauge("job_moved_replicas", "Bucket replicas that the running job has moved.", func(s *api.Status) int64 { return int64(runningJob(s).Migrated.Replicas) }),
 
-	newGauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second.", func(s *api.Status) int64 { return s.Throttle.Throughput }),
+	newCounter("copy_bytes", "Bytes that this node copied to other nodes in the background.", func(s *api.Status) int64 { return s.Throttle.CopiedBytes }),
+	newGauge("copy_bytes_per_second", "Rate in bytes per second at which this node copied data to other nodes in the last second. Prefer the rate of unkai_copy_bytes_total.", func(s *api.Status) int64 { return s.Throttle.Throughput }),
 	newGauge("copy_limit_bytes_per_second", "Limit in bytes per second that this node puts on background copying to protect client latency, or 0 if there is none.", func(s *api.Status) int64 { return s.Throttle.Limit }),
 
 	newCounter("rounds_prepared", "Consensus rounds that needed a Paxos prepare phase.", func(s *api.Status) int64 { return s.Operations.Prepared }),
@@ -39,7 +42,7 @@ var clusterMetrics = []metric{
 	newGauge("epoch_since_seconds", "Unix time at which this node adopted the current topology.", func(s *api.Status) float64 { return float64(s.Manager.TopologyChangedAt) / 1000 }),
 	newGauge("manager_lead_since_seconds", "Unix time at which this node became the leader of the managers, or 0 if it is not the leader.", func(s *api.Status) float64 { return float64(s.Manager.LeaderSince) / 1000 }),
 	newGauge("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load.", func(s *api.Status) float64 { return s.Throttle.LatencyRatio }),
-	newGauge("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds.", func(s *api.Status) float64 { return runningJob(s).Rate }),
+	newGauge("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds. Prefer the rate of unkai_moved_bytes_total.", func(s *api.Status) float64 { return runningJob(s).Rate }),
 	newGauge("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown.", func(s *api.Status) float64 { return runningJob(s).SecondsLeft }),
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ func allSeries(t *testing.T) series {
 	t.Helper()
 	node, gateway := servingStatus(), servingStatus()
 	node.Namespaces, node.Eventual, gateway.Gateway = []api.Namespace{{}}, &api.EventualStats{}, true
+	node.TLS, node.LastBackupAt = &api.TLSStatus{}, 1
 	all := series{"up": {}} // Prometheus generates this metric.
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
 	for _, s := range []api.Status{node, gateway} {
@@ -47,7 +49,7 @@ var (
 	window        = regexp.MustCompile(`\[[^\]]+\]`)
 	templateLabel = regexp.MustCompile(`\{\{ ?(?:\$labels\.)?([a-z_]+) ?\}\}`)
 	// promQLWords are the PromQL functions and operators that the files use.
-	promQLWords = []string{"min", "max", "sum", "count", "rate", "increase", "time", "vector", "label_values", "and", "or"}
+	promQLWords = []string{"min", "max", "sum", "count", "rate", "increase", "time", "vector", "label_values", "and", "or", "unless", "histogram_quantile", "changes", "max_over_time"}
 )
 
 // findUnknownNames reports the metrics and labels in a PromQL expression and its template text that
@@ -180,5 +182,32 @@ func TestDashboard(t *testing.T) {
 		for _, target := range p.Targets {
 			check(p.Title, target.Expr, target.LegendFormat)
 		}
+	}
+}
+
+// Every alert has a test in alerts_test.yml, and promtool passes those tests.
+func TestAlertsWithPromtool(t *testing.T) {
+	rules, err := os.ReadFile("../../monitoring/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests, err := os.ReadFile("testdata/alerts_test.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(string(rules), -1) {
+		if !strings.Contains(string(tests), "alertname: "+m[1]+"\n") {
+			t.Errorf("%s has no test", m[1])
+		}
+	}
+	promtool, err := exec.LookPath("promtool")
+	if err != nil {
+		if os.Getenv("UNKAI_CI") == "1" {
+			t.Fatal(err)
+		}
+		t.Skip("promtool is not installed")
+	}
+	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", "testdata/alerts_test.yml").CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
 	}
 }

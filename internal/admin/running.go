@@ -17,7 +17,11 @@ type RunningServer struct {
 
 // Start serves on l in a new goroutine. It calls onError if serving fails.
 func Start(l net.Listener, cfg Config, onError func(error)) *RunningServer {
-	r := &RunningServer{server: New(cfg)}
+	return New(cfg).start(l, onError)
+}
+
+func (s *Server) start(l net.Listener, onError func(error)) *RunningServer {
+	r := &RunningServer{server: s}
 	r.wg.Go(func() {
 		if err := r.server.Serve(l); err != nil {
 			onError(fmt.Errorf("HTTP server: %w", err))
@@ -39,4 +43,15 @@ func (r *RunningServer) Close() error {
 	}
 	r.wg.Wait()
 	return err
+}
+
+// Stop closes server if it was started, and otherwise its listener. Both may be nil.
+func Stop(server *RunningServer, l net.Listener) error {
+	switch {
+	case server != nil:
+		return server.Close()
+	case l != nil:
+		return l.Close()
+	}
+	return nil
 }

@@ -53,6 +53,8 @@ type Config struct {
 	// Backup returns the source of backups, or nil while the node is not serving. If Backup itself
 	// is nil, /v1/backup does not exist.
 	Backup func() BackupSource
+	// RecordBackup records that a backup of all keys has completed. It is required if Backup is set.
+	RecordBackup func(context.Context) error
 	// Authenticator checks credentials and permissions. If it is nil, every request is allowed.
 	Authenticator *auth.Authenticator
 	// OpenPeerPort reports whether the node accepts unauthenticated nodes and gateways.
@@ -67,12 +69,13 @@ type Config struct {
 type Server struct {
 	http        http.Server
 	cfg         Config
+	maxConns    int
 	keyRequests atomic.Int64 // Requests for keys in flight
 }
 
 // New returns a server that is not listening yet.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg}
+	s := &Server{cfg: cfg, maxConns: MaxConns}
 	s.http = http.Server{
 		Handler:           s.checkHost(s.routeKeys(s.newMux())),
 		ReadHeaderTimeout: headerTimeout,
@@ -87,7 +90,7 @@ func New(cfg Config) *Server {
 
 // Serve serves requests on l and closes l when it returns. It returns nil after Shutdown.
 func (s *Server) Serve(l net.Listener) error {
-	limited := newLimitListener(l, MaxConns)
+	limited := newLimitListener(l, s.maxConns)
 	s.http.ConnState = limited.onConnState
 	err := s.http.Serve(limited)
 	if errors.Is(err, http.ErrServerClosed) {
@@ -164,6 +167,7 @@ func (s *Server) newMux() http.Handler {
 	if s.cfg.Backup != nil {
 		routeList += backupRouteList
 		handle("POST /v1/backup", access.Operate, defaultTimeout, s.handleBackup)
+		handle("POST /v1/backup/completed", access.Operate, defaultTimeout, s.handleBackupCompleted)
 	}
 	handle("GET /{$}", noPermission, defaultTimeout, s.newIndexHandler(routeList))
 	handle("GET /healthz", noPermission, defaultTimeout, func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })

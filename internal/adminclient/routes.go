@@ -178,3 +178,9 @@ func (c Client) OpenBackup(ctx context.Context, req *backup.Request) (io.ReadClo
 	}
 	return nil, err
 }
+
+// RecordBackup reports that a backup of all keys has completed.
+func (c Client) RecordBackup(ctx context.Context) error {
+	_, _, err := post[struct{}](ctx, c, "/v1/backup/completed", struct{}{})
+	return err
+}

@@ -36,6 +36,8 @@ type NodeList struct {
 	ToleratedFailures int `json:"survives"`
 	// Gateways counts the gateways connected to the responding node. Gateways connect to all nodes.
 	Gateways int `json:"gateways"`
+	// GatewayList describes those gateways. Earlier releases omit it.
+	GatewayList []Gateway `json:"gateway_list,omitempty"`
 	// Unavailable counts the buckets that lack a read or write quorum.
 	Unavailable int `json:"unavailable"`
 	// LiveReplicas is a histogram of buckets by number of live replicas, in ascending order.

@@ -5,13 +5,62 @@ type History struct {
 	SampleSeconds int           `json:"seconds"` // Duration of one sample
 	Nodes         []NodeHistory `json:"nodes"`
 	Unresponsive  []string      `json:"silent,omitempty"` // Nodes that did not respond
+	// Gateways is the sum of all gateways since the responding node started. Total adds the nodes.
+	// Earlier releases report neither.
+	Gateways *OperationHistory `json:"gateways,omitempty"`
+	Total    *OperationHistory `json:"total,omitempty"`
+}
+
+// OperationHistory holds the client operations of several processes per sample, oldest first.
+type OperationHistory struct {
+	EndedAt  int64   `json:"ended"` // End of the last sample, in Unix milliseconds
+	Reads    []int64 `json:"reads"`
+	Writes   []int64 `json:"writes"`
+	Failures []int64 `json:"failures"`
+	// Partial marks the samples that lack a node or gateway. Their counts are lower bounds.
+	Partial []bool `json:"partial"`
+}
+
+// NewOperationHistory returns a history of n empty samples.
+func NewOperationHistory(endedAt int64, n int) *OperationHistory {
+	return &OperationHistory{endedAt, make([]int64, n), make([]int64, n), make([]int64, n), make([]bool, n)}
+}
+
+// Sum adds up the nodes and h.Gateways, which must be set. An operation counts only in the process
+// that its client is connected to. The newest samples of all processes are added to each other,
+// although they end up to one sample apart.
+func (h *History) Sum() *OperationHistory {
+	parts := []*OperationHistory{h.Gateways}
+	for _, n := range h.Nodes {
+		parts = append(parts, &OperationHistory{EndedAt: n.EndedAt, Reads: n.Reads, Writes: n.Writes, Failures: n.Failures})
+	}
+	var endedAt int64
+	length := 0
+	for _, p := range parts {
+		endedAt, length = max(endedAt, p.EndedAt), max(length, len(p.Reads))
+	}
+	sum := NewOperationHistory(endedAt, length)
+	for _, p := range parts {
+		for i := range length {
+			j := i - (length - len(p.Reads))
+			if j < 0 || len(h.Unresponsive) > 0 || p.Partial != nil && p.Partial[j] {
+				sum.Partial[i] = true
+			}
+			if j >= 0 {
+				sum.Reads[i] += p.Reads[j]
+				sum.Writes[i] += p.Writes[j]
+				sum.Failures[i] += p.Failures[j]
+			}
+		}
+	}
+	return sum
 }
 
 // NodeHistory holds one node's samples since its last start, oldest first.
 type NodeHistory struct {
 	Node    string `json:"node"`
 	EndedAt int64  `json:"ended"` // End of the last sample, in Unix milliseconds
-	// Counts of client operations per sample.
+	// Operations per sample of the clients that are connected to this node.
 	Reads    []int64 `json:"reads"`
 	Writes   []int64 `json:"writes"`
 	Failures []int64 `json:"failures"`

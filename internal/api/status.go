@@ -2,7 +2,12 @@
 // the CLI share them. The JSON keys are released and must not change.
 package api
 
-import "time"
+import (
+	"time"
+
+	"unkai"
+	"unkai/internal/latency"
+)
 
 // Status is the JSON of /v1/status. The fields from Incarnation on are unset unless the node is
 // serving.
@@ -51,6 +56,8 @@ type Status struct {
 	// StoreKind and Sync are known before Store is.
 	StoreKind, Sync string         `json:"-"`
 	Throttle        ThrottleStatus `json:"-"`
+	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
+	LastBackupAt int64 `json:"-"`
 }
 
 // ThrottleStatus describes how fast a node copies records to other nodes.
@@ -59,6 +66,7 @@ type ThrottleStatus struct {
 	Limit        int64   // bytes per second, or 0 without a limit
 	LatencyRatio float64 // client latency relative to before the copying, or 0 without clients
 	SlowReceiver bool
+	CopiedBytes  int64 // since the process started
 }
 
 // Addresses are the listen addresses of a node. An empty address means no listener.
@@ -121,6 +129,8 @@ type StoreStatus struct {
 	CacheBytes  int64  `json:"cache_bytes"`
 	// UnreadableValues counts the values that a secondary index could not read.
 	UnreadableValues int64 `json:"-"`
+	// SyncDurations is the latency of the fsyncs that Syncs counts.
+	SyncDurations latency.Snapshot `json:"-"`
 }
 
 // ClientsStatus is the memcached server's part of a Status.
@@ -138,6 +148,8 @@ type ClientsStatus struct {
 	BufferBytes    int64 `json:"buffer_bytes"`
 	// Counts is keyed by memcached stat names such as get_hits.
 	Counts map[string]int64 `json:"counts"`
+	// Durations is the latency of the operations, by kind.
+	Durations [unkai.Kinds]latency.Snapshot `json:"-"`
 }
 
 // RepairStatus describes anti-entropy repair of the buckets that this node compares and the records

@@ -58,5 +58,14 @@ func (s *Store) WrapListener(l net.Listener, port string, maxHandshakes int) net
 	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(s.settings.RequireClientCert), Optional: s.settings.AllowsPlaintext(port), MaxHandshakes: maxHandshakes, PortName: port, Log: s.log})
 }
 
+// WrapMetricsListener lets the metrics port accept TLS in addition to plaintext. It never requires
+// a client certificate, because health probes have none. A nil Store returns l unchanged.
+func (s *Store) WrapMetricsListener(l net.Listener, maxHandshakes int) net.Listener {
+	if s == nil {
+		return l
+	}
+	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(false), Optional: true, MaxHandshakes: maxHandshakes, PortName: "metrics", Log: s.log})
+}
+
 // HasCA reports whether a CA is configured, which nodes need to authenticate by certificate.
 func (s *Store) HasCA() bool { return s != nil && s.settings.CA != "" }

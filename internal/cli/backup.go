@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,13 +114,31 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	}
 	switch {
 	case err == nil:
-		return checkHashes(settings)
+		if err = checkHashes(settings); err == nil && b.prefix == "" {
+			recordBackup(ctx, app, b.client, from.Nodes)
+		}
 	case ctx.Err() != nil && b.path == "-":
 		return interrupted("interrupted: the stream is incomplete")
 	case ctx.Err() != nil:
 		return interrupted("interrupted: run the same command to resume")
 	}
 	return err
+}
+
+// recordBackup reports a completed backup to the first node that accepts the report, which notifies
+// the others. The backup is valid even if that fails.
+func recordBackup(ctx context.Context, app *app, client adminclient.Client, nodes []string) {
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
+	defer cancel()
+	var firstErr error
+	for _, address := range nodes {
+		err := client.At(address).RecordBackup(ctx)
+		if err == nil {
+			return
+		}
+		firstErr = cmp.Or(firstErr, err)
+	}
+	app.printNote("the backup is complete, but the backup age metric was not updated: %v", firstErr)
 }
 
 func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings) error {

@@ -46,13 +46,14 @@ as with 'unkai serve'.`,
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
 	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
+	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit", "maximum time for one operation")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		log, err := shared.load(app, f, &cfg.HTTP, cfg.Validate)
+		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics)
 		if err != nil {
 			return err
 		}

@@ -159,6 +159,7 @@ func fullStatus() api.Status {
 		Store: &api.StoreStatus{}, Rounds: &api.RoundsStatus{}, Manager: &api.ManagerStatus{},
 		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
 		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
+		TLS: &api.TLSStatus{}, LastBackupAt: 1,
 	}
 }
 
@@ -216,7 +217,9 @@ func scrapeMetrics(t *testing.T, state api.Status) map[string]*metricFamily {
 	for _, match := range family.FindAllStringSubmatch(string(body), -1) {
 		m := &metricFamily{help: match[2], kind: match[3]}
 		for _, l := range label.FindAllStringSubmatch(match[4], -1) {
-			m.labels = append(m.labels, l[1])
+			if l[1] != "le" { // Every histogram has this label
+				m.labels = append(m.labels, l[1])
+			}
 		}
 		families[match[1]] = m
 	}

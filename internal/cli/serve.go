@@ -57,6 +57,7 @@ func newServeCommand(app *app) *cobra.Command {
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
+	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	f.StringSliceVar(&cfg.Join, "join", nil, "peer addresses of nodes in the cluster to join; without this, a new node creates a cluster")
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
@@ -79,7 +80,7 @@ func newServeCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		log, err := shared.load(app, f, &cfg.HTTP, cfg.Validate)
+		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics)
 		if err != nil {
 			return err
 		}

@@ -28,6 +28,8 @@ type server interface {
 	Stop(context.Context) error
 }
 
+const metricsHelp = "listen address that serves only metrics and health checks, without authentication, such as :11090"
+
 const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
 
 type serverFlags struct {
@@ -53,16 +55,18 @@ func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
 	addEnumFlag(cmd, &s.logs.format, "log-format", formatHelp, "auto", "text", "json")
 }
 
-// load applies the environment and the configuration file to f, clears httpAddr if it is "off",
+// load applies the environment and the configuration file to f, clears the addresses that are "off",
 // validates the settings, and returns the server's logger.
-func (s *serverFlags) load(app *app, f *pflag.FlagSet, httpAddr *string, validate func() error) (*slog.Logger, error) {
+func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, optionalAddrs ...*string) (*slog.Logger, error) {
 	sources, err := loadSettings(f, app.env)
 	if err != nil {
 		return nil, usageError{err}
 	}
 	s.limits.MaxValue = int(s.maxValue)
-	if *httpAddr == off {
-		*httpAddr = ""
+	for _, addr := range optionalAddrs {
+		if *addr == off {
+			*addr = ""
+		}
 	}
 	if err := validate(); err != nil {
 		return nil, usageError{sources.addSource(err)}

@@ -18,8 +18,8 @@ func newTopCommand(app *app) *cobra.Command {
 		Long: "Show a live view of cluster health, fault tolerance, job progress, and each\n" +
 			"node's throughput and latency. Press ? for the keys that sort the table and\n" +
 			"show details.\n\n" +
-			"The command polls each node at its own HTTP address. Rates are missing for\n" +
-			"nodes that it cannot reach there.\n\n" +
+			"The command polls each node at its own HTTP address. If that fails, the node's\n" +
+			"rates lag by up to 25 seconds. The totals include the clients of gateways.\n\n" +
 			"If the output is not a terminal, the command prints one snapshot and exits.",
 		Example: "  unkai top\n  unkai top --http 10.0.0.1:11080\n  unkai top | head",
 		Args:    cobra.NoArgs,

@@ -16,6 +16,7 @@ import (
 
 	"unkai"
 	"unkai/internal/admin"
+	"unkai/internal/api"
 	"unkai/internal/auth"
 	"unkai/internal/certs"
 	"unkai/internal/clock"
@@ -38,6 +39,8 @@ type Config struct {
 	// Listen is the address or Unix socket path for memcached clients. HTTP is the admin address,
 	// or "" to disable HTTP.
 	Listen, HTTP string
+	// Metrics is the address that serves only metrics and health checks, or "" for none.
+	Metrics string
 	// SocketMode is the octal file mode of the Unix socket. If it is empty, the umask decides.
 	SocketMode string
 	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
@@ -76,7 +79,7 @@ func (c *Config) Validate() error {
 	rejectIf(!isHostPort(c.HTTP) && c.HTTP != "", "http: %q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
 	rejectIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode: requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
-	errs = append(errs, modeErr, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
+	errs = append(errs, modeErr, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
 	rejectIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
 	rejectIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix: %q must not contain spaces or control characters", c.Prefix)
 	return errors.Join(append(errs, c.ClientLimits.Validate())...)
@@ -91,19 +94,21 @@ func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 
 // Gateway is a running gateway.
 type Gateway struct {
-	cfg            Config
-	id             unkai.NodeID
-	startedAt      time.Time
-	clock          *clock.Clock
-	transport      *peer.Transport
-	watcher        *watch.Watcher
-	router         atomic.Pointer[router.Router] // nil until the cluster is found
-	authenticator  *auth.Authenticator
-	clients        *memcache.Server
-	admin          *admin.RunningServer
-	clientListener net.Listener
-	httpListener   net.Listener
-	certs          *certs.Store // nil without certificates
+	cfg             Config
+	id              unkai.NodeID
+	startedAt       time.Time
+	clock           *clock.Clock
+	transport       *peer.Transport
+	watcher         *watch.Watcher
+	router          atomic.Pointer[router.Router] // nil until the cluster is found
+	authenticator   *auth.Authenticator
+	clients         *memcache.Server
+	admin           *admin.RunningServer
+	clientListener  net.Listener
+	httpListener    net.Listener
+	metricsListener net.Listener
+	metricsServer   *admin.RunningServer
+	certs           *certs.Store // nil without certificates
 
 	clusterStats *statsCache
 	process      *lifecycle.Process
@@ -138,6 +143,13 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
 		}
 		gw.httpListener = l
+	}
+	if gw.cfg.Metrics != "" {
+		l, err := listen.Open(gw.cfg.Metrics)
+		if err != nil {
+			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
+		}
+		gw.metricsListener = l
 	}
 	resumeListener := func() error { return nil }
 	if !isSocketPath(gw.cfg.Listen) { // Reserve the address, but refuse connections until the cluster is found.
@@ -215,8 +227,9 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 			gw.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
 		}
 	})
+	gw.process.Go(gw.runReporter)
 	top := gw.watcher.Topology()
-	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
+	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
 }
 
@@ -331,10 +344,13 @@ func (gw *Gateway) close(ctx context.Context) error {
 		errs = append(errs, gw.clientListener.Close())
 	}
 	gw.process.StopTasks()
+	if gw.router.Load() != nil { // report the last operations
+		gw.sendReport(ctx, gw.newReport(&api.GatewayReport{}))
+	}
 	if gw.transport != nil {
 		errs = append(errs, gw.transport.Close())
 	}
-	errs = append(errs, gw.closeAdmin())
+	errs = append(errs, admin.Stop(gw.admin, gw.httpListener), admin.Stop(gw.metricsServer, gw.metricsListener))
 	gw.certs.Close()
 	return errors.Join(errs...)
 }

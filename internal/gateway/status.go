@@ -11,8 +11,12 @@ import (
 )
 
 func (gw *Gateway) openAdmin() {
+	hosts := append([]string{gw.cfg.HTTP, gw.cfg.Metrics, gw.cfg.Listen}, gw.cfg.HTTPHosts...)
+	if gw.metricsListener != nil {
+		gw.metricsServer = admin.StartMetrics(gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns), admin.Config{Status: gw.status, Hosts: hosts, Log: gw.cfg.Log}, gw.process.Fail)
+	}
 	if gw.httpListener != nil {
-		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.memcacheServer, Authenticator: gw.authenticator, Hosts: append([]string{gw.cfg.HTTP, gw.cfg.Listen}, gw.cfg.HTTPHosts...), Log: gw.cfg.Log}, gw.process.Fail)
+		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.memcacheServer, Authenticator: gw.authenticator, Hosts: hosts, Log: gw.cfg.Log}, gw.process.Fail)
 	}
 }
 
@@ -22,16 +26,6 @@ func (gw *Gateway) memcacheServer() *memcache.Server {
 		return nil
 	}
 	return gw.clients
-}
-
-func (gw *Gateway) closeAdmin() error {
-	switch {
-	case gw.admin != nil:
-		return gw.admin.Close()
-	case gw.httpListener != nil:
-		return gw.httpListener.Close()
-	}
-	return nil
 }
 
 // notReadyReason returns why the gateway is not serving, or "".

@@ -104,6 +104,7 @@ type workspace struct {
 	out         []byte // Pending replies
 	largeValues []largeValue
 	writeBufs   [][]byte // out interleaved with largeValues, during a write
+	stripe      uint32   // Index into Server.durations
 }
 
 // releaseBuffers frees what the connection does not need while it waits for input: its workspace

@@ -14,6 +14,7 @@ func (c *conn) executeBatch() bool {
 	next := 0 // Index of the first request whose reply is incomplete
 	// The handler may complete only some operations per call, to bound the memory for values.
 	for first := 0; first < len(c.batch.Ops); {
+		start := c.s.uptime()
 		c.inHandler = true
 		if c.grant == nil {
 			c.s.cfg.Handler.Do(&c.batch)
@@ -21,6 +22,7 @@ func (c *conn) executeBatch() bool {
 			c.executePermitted()
 		}
 		c.inHandler = false
+		c.s.durations[c.stripe].observe(c.batch.Ops[first:len(c.batch.Results)], c.s.uptime()-start)
 		if !c.updateBudget() {
 			c.dropLargeValues(first)
 		}

@@ -86,7 +86,8 @@ type Server struct {
 	total         serverCounters
 	countsAtReset commandCounts // Guarded by mu
 
-	detail detailStats
+	detail    detailStats
+	durations [durationStripes]durations
 
 	failureCloseLog, wrongProtocolLog, connLimitLog, authFailureLog, dumpFailureLog logLimiter
 
@@ -109,7 +110,10 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*conn]struct{}{}, replyQueues: newReplyQueues()}
 	s.budget.available.Store(cfg.MaxBufferBytes)
 	s.buffers.New = func() any { b := make([]byte, smallBuffer); return &b }
-	s.workspaces.New = func() any { return &workspace{batch: unkai.Batch{Room: maxBatchValueBytes}} }
+	var created atomic.Uint32
+	s.workspaces.New = func() any {
+		return &workspace{batch: unkai.Batch{Room: maxBatchValueBytes}, stripe: created.Add(1) % durationStripes}
+	}
 	return s
 }
 

@@ -123,12 +123,13 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	}
 	defer s.active.Done()
 	*sess.batch.Add() = *op
-	done := make(chan struct{})
+	done, start := make(chan struct{}), s.uptime()
 	go func() { // A handler panic must end the process even if the caller recovers; see recoverPanic
 		s.cfg.Handler.Do(&sess.batch)
 		close(done)
 	}()
 	<-done
+	s.durations[0][op.Kind].Observe(s.uptime()-start, 1)
 	res := &sess.batch.Results[0]
 	if s.detail.enabled.Load() {
 		s.detail.record(op, res)

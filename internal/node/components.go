@@ -20,6 +20,7 @@ import (
 	"unkai/internal/replication/transfer"
 	"unkai/internal/stats"
 	"unkai/internal/store"
+	"unkai/internal/store/disk"
 )
 
 // components are the parts of a node that need an open store. openComponents creates them.
@@ -65,6 +66,9 @@ func (n *Node) fillStatus(out *api.Status) {
 		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
 		UnreadableValues: p.Indexes.UnreadableValues(),
 	}
+	if engine, ok := p.Engine.(*disk.Engine); ok {
+		out.Store.SyncDurations = engine.SyncDurations()
+	}
 	out.Clients = stats.Clients(p.Clients, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Operations = stats.Operations(p.Router)
@@ -78,6 +82,7 @@ func (n *Node) fillStatus(out *api.Status) {
 	out.Throttle = api.ThrottleStatus{Throughput: throttleState.Throughput, Limit: throttleState.RateLimit, LatencyRatio: throttleState.LatencyRatio, SlowReceiver: throttleState.SlowReceiver}
 	o := out.Operations
 	o.Prepared, o.Hedged, o.KeysTransferred, o.SiblingReads = c.Prepared, c.Hedged, p.Migrator.TransferredRecords(), ev.SiblingReads
+	o.BytesTransferred, out.Throttle.CopiedBytes = p.Migrator.TransferredBytes(), p.Throttle.CopiedBytes()
 	if hints := p.Eventual.Hints(); hints != nil {
 		h := hints.StoreStats()
 		out.Eventual.Hints, out.Eventual.HintBytes = h.Items+h.Tombstones, h.Bytes

@@ -55,6 +55,8 @@ type Addresses struct {
 	// API. An empty HTTP disables that port. Listen may be empty only if Network is set; clients
 	// then call Node.Do.
 	Listen, Peer, HTTP string
+	// Metrics is the address that serves only metrics and health checks, or "" for none.
+	Metrics string
 	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
 	HTTPHosts []string
 	// Join lists the peer addresses of nodes in the cluster to join. A new node with an empty list
@@ -209,7 +211,7 @@ func (c *Config) Validate() error {
 		rejectIf(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.example)
 	}
 	rejectIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional: requires --tls-cert or --peer-key")
-	errs = append(errs, admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers), topology.CheckQuorum(c.N, c.R, c.W))
+	errs = append(errs, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers), topology.CheckQuorum(c.N, c.R, c.W))
 	return errors.Join(errs...)
 }
 

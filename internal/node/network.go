@@ -65,6 +65,7 @@ func (n *Node) openNetwork() error {
 	in := &n.inbound
 	in.watchServer = watch.NewServer(watch.ServerConfig{
 		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Flush: m.Flush, Clock: n.process.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },
+		OnReport: n.status.RecordGatewayReport,
 		Lister: func() watch.Lister {
 			if !in.isOpen.Load() {
 				return nil

@@ -118,6 +118,9 @@ func (n *Node) openComponents(ctx context.Context) error {
 
 func (n *Node) startTasks(p *components) {
 	n.serveMemcache()
+	if n.servers.http != nil || n.servers.metrics != nil { // Only the metrics use the result
+		n.process.Go(n.status.SyncLastBackup)
+	}
 	restorer := &repair.Restorer{
 		Self: n.id, Topology: n.members.Topology, Replica: p.Replica, EnsureReplicated: replicateKeyFunc(p, n.members.Topology), RenewEpochs: n.members.RenewEpochs, Log: n.cfg.Log,
 	}
@@ -127,7 +130,7 @@ func (n *Node) startTasks(p *components) {
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
 		p.KeyCounter.Run, n.members.Run, n.inbound.watchServer.Run, p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
-		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now) }, p.Indexes.Run,
+		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) }, p.Indexes.Run,
 	} {
 		n.process.Go(func(ctx context.Context) {
 			time.Sleep(time.Duration(i) * time.Microsecond)

@@ -6,34 +6,33 @@ import (
 
 	"unkai/internal/activity"
 	"unkai/internal/replication/throttle"
+	"unkai/internal/stats"
 	"unkai/internal/wait"
 )
 
 // runSampler periodically adds the clients' operations and latencies to the history, until ctx ends.
-func (p *components) runSampler(ctx context.Context, now func() int64) {
+// It passes the end of each sample to onSample.
+func (p *components) runSampler(ctx context.Context, now func() int64, onSample func(endedAt int64)) {
 	var before activity.Sample
 	var cursor throttle.LatencyCursor
 	for range wait.Ticks(ctx.Done(), activity.SampleSeconds*time.Second) {
 		totals, s := p.clientTotals(), activity.Sample{}
 		for i := range totals {
-			s[i] = max(0, totals[i]-before[i]) // "stats reset" zeroes the totals
+			s[i] = totals[i] - before[i]
 		}
 		reads, writes := p.Throttle.LatencySince(&cursor)
 		s[3], s[4] = reads.P99.Microseconds(), writes.P99.Microseconds()
-		p.History.Add(s, now())
+		endedAt := now()
+		p.History.Add(s, endedAt)
+		onSample(endedAt)
 		before = totals
 	}
 }
 
 // clientTotals returns the reads, writes and failures of clients since the process started.
 func (p *components) clientTotals() (s activity.Sample) {
-	if p.Clients == nil {
-		return s
-	}
-	all := p.Clients.Stats()
-	s[0], s[2] = all.Commands["cmd_get"], all.Failures
-	for _, name := range [...]string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"} {
-		s[1] += all.Commands[name]
+	if p.Clients != nil {
+		s[0], s[1], s[2] = stats.CountOperations(p.Clients)
 	}
 	return s
 }

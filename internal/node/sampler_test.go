@@ -32,7 +32,7 @@ func TestSamplerRecordsDeltas(t *testing.T) {
 		p := &components{Throttle: &throttle.Pacer{}, Clients: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() })
+		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() }, func(int64) {})
 		do := func(times int, kind unkai.Kind) {
 			for range times {
 				x := p.Clients.NewSession()
@@ -55,7 +55,7 @@ func TestSamplerRecordsDeltas(t *testing.T) {
 			t.Fatalf("%+v", got)
 		}
 		first, second := got.Samples[0], got.Samples[1]
-		if p99 := first[4]; first != (activity.Sample{3, 2, 1, 0, p99}) || p99 < 17500 || p99 > 22500 {
+		if p99 := first[4]; first != (activity.Sample{3, 3, 1, 0, p99}) || p99 < 17500 || p99 > 22500 {
 			t.Errorf("first %v", first)
 		}
 		if second != (activity.Sample{7}) {

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 
 	"unkai"
@@ -19,10 +20,12 @@ import (
 // servers holds the node's listeners and its memcached and HTTP servers.
 type servers struct {
 	listen, http, peer listen.PausableListener // Nil if disabled
+	metrics            listen.PausableListener // Nil if disabled
 	authenticator      *auth.Authenticator
 	certs              *certs.Store // Nil if no certificates are configured
 	memcache           *memcache.Server
 	admin              *admin.RunningServer
+	metricsServer      *admin.RunningServer
 	admission          admission
 }
 
@@ -39,6 +42,11 @@ func (n *Node) bindListeners() (err error) {
 	if n.cfg.HTTP != "" {
 		if s.http, err = n.bindAddress(n.cfg.HTTP); err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or use --http off", err)
+		}
+	}
+	if n.cfg.Metrics != "" {
+		if s.metrics, err = n.bindAddress(n.cfg.Metrics); err != nil {
+			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
 		}
 	}
 	if n.cfg.Network == nil {
@@ -125,10 +133,14 @@ func (n *Node) isPeerPortUnprotected() bool {
 // AuthRequired reports whether clients must authenticate.
 func (n *Node) AuthRequired() bool { return n.servers.authenticator.AuthRequired() }
 
-// openAdmin starts the HTTP server, if it is enabled.
+// openAdmin starts the HTTP servers that are enabled.
 func (n *Node) openAdmin() {
+	hosts := append([]string{n.cfg.HTTP, n.cfg.Metrics, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...)
+	if l := n.servers.metrics; l != nil {
+		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
+	}
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), Hosts: append([]string{n.cfg.HTTP, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...), Log: n.cfg.Log}, n.process.Fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
 	}
 }
 
@@ -149,13 +161,7 @@ func (n *Node) clientServer() *memcache.Server {
 }
 
 func (s *servers) closeAdmin() error {
-	switch {
-	case s.admin != nil:
-		return s.admin.Close()
-	case s.http != nil:
-		return s.http.Close()
-	}
-	return nil
+	return errors.Join(admin.Stop(s.admin, s.http), admin.Stop(s.metricsServer, s.metrics))
 }
 
 func addrOf(l listen.PausableListener) string {

@@ -44,17 +44,26 @@ func (t *Transport) countGatewayConn(i *inbound, delta int) {
 	}
 }
 
-// GatewayCount returns the number of gateways connected to this node.
-func (t *Transport) GatewayCount() int {
+// GatewayAddresses returns the IP address of each gateway that is connected to this node.
+func (t *Transport) GatewayAddresses() map[unkai.NodeID]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := 0
-	for c := range t.claims {
-		if c.gateway {
-			n++
+	out := map[unkai.NodeID]string{}
+	for i := range t.in {
+		if i.gateway {
+			out[i.from] = i.remoteHost
 		}
 	}
-	return n
+	return out
+}
+
+// remoteHost returns the address of the other side of c, without the port.
+func remoteHost(c net.Conn) string {
+	host, _, err := net.SplitHostPort(c.RemoteAddr().String())
+	if err != nil {
+		return c.RemoteAddr().String()
+	}
+	return host
 }
 
 // OldGatewayCount returns the number of connected gateways that use an earlier protocol version.
@@ -122,11 +131,7 @@ const (
 
 // logRejection logs a rejected connection. Repeats are logged at debug level.
 func (t *Transport) logRejection(c net.Conn, err error) {
-	host, _, splitErr := net.SplitHostPort(c.RemoteAddr().String())
-	if splitErr != nil {
-		host = c.RemoteAddr().String()
-	}
-	key, now := host+": "+errorWithoutAddrs(err), time.Now()
+	key, now := remoteHost(c)+": "+errorWithoutAddrs(err), time.Now()
 	t.mu.Lock()
 	loggedAt, logged := t.rejectionsLogged[key]
 	logged = logged && now.Sub(loggedAt) < rejectLogInterval
@@ -296,6 +301,7 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	defer t.releaseID(&hc.remoteHello)
 	i := newInbound(t, hc.remoteHello.self, hc.remoteHello.lane)
 	i.localCluster, i.remoteCluster, i.remoteVersion = hc.localHello.cluster, hc.remoteHello.cluster, hc.remoteHello.maxVersion
+	i.remoteHost = remoteHost(hc)
 	i.quiet = i.gateway || i.remoteVersion >= pingVersion
 	t.mu.Lock()
 	if t.closed {

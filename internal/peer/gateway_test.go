@@ -53,8 +53,8 @@ func TestIdleGatewaySendsNothing(t *testing.T) {
 		time.Sleep(time.Second)
 		before := [2]peer.Stats{g.Stats(), b.Stats()}
 		time.Sleep(10 * time.Minute)
-		if after := [2]peer.Stats{g.Stats(), b.Stats()}; after != before || !g.IsAlive(2) || b.GatewayCount() != 1 {
-			t.Errorf("alive %v, %d gateways, %+v, then %+v", g.IsAlive(2), b.GatewayCount(), before, after)
+		if after := [2]peer.Stats{g.Stats(), b.Stats()}; after != before || !g.IsAlive(2) || len(b.GatewayAddresses()) != 1 {
+			t.Errorf("alive %v, %d gateways, %+v, then %+v", g.IsAlive(2), len(b.GatewayAddresses()), before, after)
 		}
 		at.freeze()
 		start := time.Now()
@@ -125,7 +125,7 @@ func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
 			t.Errorf("a node could not connect: %v", err)
 		}
-		if n := b.GatewayCount(); n != 2 {
+		if n := len(b.GatewayAddresses()); n != 2 {
 			t.Errorf("%d gateways", n)
 		}
 	})

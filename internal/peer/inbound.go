@@ -15,8 +15,9 @@ const (
 // inbound is a connection dialed by another node, which sends its requests over it.
 type inbound struct {
 	framedConn
-	transport *Transport
-	from      unkai.NodeID
+	transport  *Transport
+	from       unkai.NodeID
+	remoteHost string
 
 	// Guarded by framedConn.mu.
 	open      int // Requests without a response

@@ -167,6 +167,9 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	r.trackConn(o)
 	c, err := r.transport.dial(r.ctx, addr, l, r.id)
 	start := time.Now()
+	// Nodes close the connections from before their cluster existed, and dial again. That is not an
+	// outage unless the next dial fails.
+	predatesCluster := err == nil && c.localHello.cluster == 0 && c.remoteHello.cluster == 0
 	if err == nil {
 		o.localCluster, o.remoteCluster, o.remoteVersion = c.localHello.cluster, c.remoteHello.cluster, c.remoteHello.maxVersion
 		o.remoteBootID = c.remoteHello.bootID
@@ -193,7 +196,9 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	r.untrackConn(o)
 	if l == laneSmall && !o.closedIdle {
 		r.presumedBootID.Store(0)
-		r.logOutage(addr, err)
+		if !predatesCluster {
+			r.logOutage(addr, err)
+		}
 		r.transport.cfg.OnConnChange()
 	}
 	return time.Since(start)

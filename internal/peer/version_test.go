@@ -98,7 +98,7 @@ func TestGatewaysOfEarlierReleasesAreCounted(t *testing.T) {
 			go func() { _, _ = io.Copy(io.Discard, c) }() // Until the Transport closes
 		}
 		synctest.Wait()
-		if all, old := p.GatewayCount(), p.OldGatewayCount(); all != 3 || old != 2 {
+		if all, old := len(p.GatewayAddresses()), p.OldGatewayCount(); all != 3 || old != 2 {
 			t.Errorf("of %d gateways %d are of an earlier release", all, old)
 		}
 		if err := p.Close(); err != nil {

@@ -45,8 +45,21 @@ func Clients(server *memcache.Server, maxConns int) *api.ClientsStatus {
 	return &api.ClientsStatus{
 		Connections: c.OpenConnections, MaxConnections: maxConns, Accepted: c.TotalConnections, Rejected: c.RejectedConnections,
 		IdleClosed: c.IdleKicks, Failures: c.Failures, FailureCloses: c.FailureCloses, InDoubt: c.InDoubt, NoMemory: c.NoMemory, Panics: c.Panics,
-		BufferBytes: c.BufferBytes, Counts: c.Commands,
+		BufferBytes: c.BufferBytes, Counts: c.Commands, Durations: server.Durations(),
 	}
+}
+
+// CountOperations returns the reads, writes and failures of a server's clients since it started.
+// Each operation is either a read or a write, even if it failed.
+func CountOperations(server *memcache.Server) (reads, writes, failures int64) {
+	for kind, durations := range server.Durations() {
+		if unkai.Kind(kind) == unkai.Get {
+			reads = int64(durations.Count())
+		} else {
+			writes += int64(durations.Count())
+		}
+	}
+	return reads, writes, server.Stats().Failures
 }
 
 // Operations returns the counters of a router.

@@ -29,10 +29,26 @@ type rates struct {
 	reads, writes, failures float64
 }
 
+func (r *rates) add(other rates) {
+	r.reads, r.writes, r.failures = r.reads+other.reads, r.writes+other.writes, r.failures+other.failures
+}
+
+func (r rates) String() string {
+	return fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", formatRate(r.reads), formatRate(r.writes), formatRate(r.failures))
+}
+
 var (
 	readCounts  = []string{"cmd_get"}
 	writeCounts = []string{"cmd_set", "cmd_touch", "delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses"}
 )
+
+// nodeRates falls back to a node's history if its HTTP address is unreachable.
+func nodeRates(prev, cur *Sample, m *api.Node) rates {
+	if m.Alive && cur.statuses[m.ID] == nil {
+		return cur.historyRates(m.ID)
+	}
+	return ratesOf(prev, cur, m.ID)
+}
 
 // ratesOf returns unknown rates if the node is missing from a sample or restarted between them.
 func ratesOf(prev, cur *Sample, id string) rates {
@@ -216,31 +232,33 @@ func replaceUnprintable(r rune) rune {
 func formatTotals(prev, cur *Sample) string {
 	sum, known, p99 := rates{}, 0, 0.0
 	for i := range cur.nodes.Nodes {
-		id := cur.nodes.Nodes[i].ID
-		p99 = max(p99, maxP99(cur.statuses[id]))
-		if r := ratesOf(prev, cur, id); r.known {
+		m := &cur.nodes.Nodes[i]
+		p99 = max(p99, maxP99(cur.statuses[m.ID]))
+		if r := nodeRates(prev, cur, m); r.known {
 			known++
-			sum.reads, sum.writes, sum.failures = sum.reads+r.reads, sum.writes+r.writes, sum.failures+r.failures
+			sum.add(r)
 		}
 	}
-	if known == 0 {
+	gateways, reporting := sumGateways(&cur.nodes)
+	sum.add(gateways)
+	if known+reporting == 0 {
 		return "no rates yet"
 	}
-	text := fmt.Sprintf("%s reads/s, %s writes/s, %s failed/s", formatRate(sum.reads), formatRate(sum.writes), formatRate(sum.failures))
+	text := sum.String()
 	if p99 > 0 {
 		text += ", p99 " + render.Duration(p99) // The slowest node's, because percentiles cannot be averaged
 	}
 	if all := len(cur.nodes.Nodes); known < all {
 		text += fmt.Sprintf(", from %d of %d nodes", known, all)
 	}
-	return text
+	return text + formatGateways(gateways, reporting, cur.nodes.Gateways)
 }
 
 func sortedRows(prev, cur *Sample, column int, names render.Names) []nodeRow {
 	var all []nodeRow
 	for i := range cur.nodes.Nodes {
 		m := &cur.nodes.Nodes[i]
-		all = append(all, newNodeRow(m, cur, ratesOf(prev, cur, m.ID), names.Lookup(m.ID)))
+		all = append(all, newNodeRow(m, cur, nodeRates(prev, cur, m), names.Lookup(m.ID)))
 	}
 	slices.SortFunc(all, func(a, b nodeRow) int {
 		order := cmp.Compare(a.sortKeys[column], b.sortKeys[column])

@@ -39,6 +39,16 @@ func (s *Sample) historyOf(id string) *api.NodeHistory {
 	return nil
 }
 
+// historyRates returns a node's rates in its newest history sample.
+func (s *Sample) historyRates(id string) rates {
+	h := s.historyOf(id)
+	if h == nil || len(h.Reads) == 0 || len(h.Writes) != len(h.Reads) || len(h.Failures) != len(h.Reads) || s.history.SampleSeconds <= 0 {
+		return rates{}
+	}
+	last, seconds := len(h.Reads)-1, float64(s.history.SampleSeconds)
+	return rates{true, float64(h.Reads[last]) / seconds, float64(h.Writes[last]) / seconds, float64(h.Failures[last]) / seconds}
+}
+
 // historyCells returns the cells and sort keys for a node's failures, operations and p99 latency in
 // the last hour.
 func (s *Sample) historyCells(id string) (cells [3]string, sortKeys [3]float64) {

@@ -41,15 +41,16 @@ const helpText = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
 	"j              show the running job and recent jobs\n" +
 	"q              quit\n\n" +
 	"STATE     nodes that need attention sort first\n" +
-	"READS/S   client reads per second; likewise WRITES/S and FAILED/S\n" +
+	"READS/S   reads per second by the node's own clients, without gateways;\n" +
+	"          likewise WRITES/S and FAILED/S\n" +
 	"P99       p99 latency of the reads or writes that the node coordinates,\n" +
 	"          whichever is higher\n" +
 	"USED      percentage of the store's capacity in use\n" +
 	"BUCKETS   buckets stored, +incoming, -outgoing\n" +
 	"FAILED/H  failed operations in the last hour\n" +
 	"RTT       round-trip time from the node at --http\n\n" +
-	"A wider terminal shows more columns. Rates show - for a node whose HTTP address\n" +
-	"is unreachable from here.\n"
+	"A wider terminal shows more columns. A figure that is unknown shows as -. Rates\n" +
+	"lag by up to 25 seconds if a node's HTTP address is unreachable from here.\n"
 
 const noStatusReason = "the node's HTTP address is unreachable from here or is a loopback address."
 

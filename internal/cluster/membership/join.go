@@ -38,6 +38,9 @@ type joinMessage struct {
 
 const (
 	joinRetryDelay = 500 * time.Millisecond
+	// bootstrapGracePeriod is how long the other nodes of a new cluster may take to start before a
+	// waiting node logs warnings.
+	bootstrapGracePeriod = 5 * time.Minute
 	// ChangeTimeout limits how long a node tries to commit a topology change.
 	ChangeTimeout = 10 * time.Second
 	// A join waits batchDelayPerNode for each member, so that concurrent joins share one topology
@@ -84,7 +87,11 @@ func (m *Membership) joinCluster(ctx context.Context, rejoin bool) (*topology.To
 			errs = []error{err} // the join errors only show that the seeds are not members either
 		}
 		err := fmt.Errorf("join: %w", errors.Join(errs...))
-		if attempt%20 == 0 {
+		switch {
+		case attempt%20 != 0:
+		case m.cfg.Expect > 0 && !rejoin && !m.voter.hasSeenCluster() && time.Since(start) < bootstrapGracePeriod:
+			m.cfg.Log.Info("waiting for the other nodes to create the cluster", "status", errors.Join(errs...))
+		default:
 			m.cfg.Log.Warn("cannot join the cluster yet; retrying", "err", err,
 				"hint", "check that --join lists the --peer addresses of running nodes, and that all nodes use the same peer key or CA")
 		}

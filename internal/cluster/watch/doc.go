@@ -1,13 +1,13 @@
 // Package watch keeps gateways, which are not members, up to date with the cluster. Each node runs
 // a Server, and each gateway runs a Watcher. The same messages carry a gateway's flushes, key
-// listings and statistics requests.
+// listings, statistics requests and periodic reports of its counters.
 //
 // # Steps
 //
 //  1. The Watcher connects to the --join addresses and keeps a long poll open to up to two nodes.
 //  2. A poll carries the version of the gateway's topology and a digest of its addresses.
 //  3. The Server holds the poll until either is outdated, the cluster time steps, the node stops,
-//     or maxPollWait passes. An idle gateway therefore costs a node almost nothing.
+//     or maxPollWait passes.
 //  4. The Watcher applies the response and polls again. It backs off after a failure.
 //
 // # Invariants

@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/clock"
 )
 
-// request is a long poll for changes to the topology or addresses, unless FlushAt or List is set.
+// request is a long poll for changes to the topology or addresses, unless FlushAt, List or Report is
+// set.
 type request struct {
 	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
 	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.
@@ -22,6 +24,8 @@ type request struct {
 	NoWait bool `json:"no_wait,omitempty"`
 	// Stats, sent with Count, requests the cluster's statistics. An earlier release counts keys instead.
 	Stats bool `json:"stats,omitempty"`
+	// Report, if set, delivers the gateway's counters. Earlier releases ignore it.
+	Report *api.GatewayReport `json:"report,omitempty"`
 }
 
 // response is the reply to a long poll or flush. It holds no changes if the poll timed out.

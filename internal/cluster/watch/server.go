@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/peer"
@@ -28,6 +30,8 @@ type ServerConfig struct {
 	Lister func() Lister
 	// Stats returns the cluster's statistics in a form that gateways decode.
 	Stats func(context.Context) ([]byte, error)
+	// OnReport receives the counters of a gateway. It must not block.
+	OnReport func(gateway unkai.NodeID, report api.GatewayReport)
 	// BootID returns the boot ID of this process.
 	BootID func() uint64
 	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.
@@ -122,6 +126,11 @@ func (s *Server) Serve(r *peer.Request) {
 	}
 	if req.FlushAt != nil {
 		s.handleFlush(r, *req.FlushAt)
+		return
+	}
+	if req.Report != nil {
+		s.cfg.OnReport(r.From, *req.Report)
+		sendResponse(r, &response{})
 		return
 	}
 	if req.List != nil {

@@ -25,9 +25,8 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		Cluster: fmt.Sprintf("%016x", top.ClusterID), Epoch: uint32(top.Epoch), Buckets: top.Buckets, Migrating: top.CountMigrating(),
 		FaultTolerance: api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), LiveReplicas: countLiveReplicas(top, m.ServingFunc(top)),
 	}
-	if s.Port != nil {
-		out.Gateways = s.Port.GatewayCount()
-	}
+	out.GatewayList = s.gateways.list(s.connectedGateways())
+	out.Gateways = len(out.GatewayList)
 	out.Quorum.N, out.Quorum.R, out.Quorum.W = top.Quorum()
 	for _, id := range top.Managers {
 		out.Managers = append(out.Managers, id.String())

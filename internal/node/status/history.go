@@ -52,6 +52,8 @@ func (s *Reporter) History(ctx context.Context) (api.History, error) {
 		}
 		out.Nodes = append(out.Nodes, n)
 	}
+	out.Gateways = s.gateways.totals()
+	out.Total = out.Sum()
 	if ctx.Err() == nil { // A cancelled request may have an incomplete result.
 		s.history.fetchedAt, s.history.result = time.Now(), out
 	}

@@ -2,12 +2,14 @@
 // metrics and the memcached command "stats".
 //
 // A cluster-wide report sends an RPC to the nodes and waits up to a second. Nodes that do not
-// respond are listed in the report or left out, and do not fail it. The only lock guards the
-// history cache. It is held during the RPCs, so concurrent callers share one result.
+// respond are listed in the report or left out, and do not fail it. The lock of the history
+// cache is held during the RPCs, so concurrent callers share one result. The gateway table has its
+// own lock, under which only its history is locked.
 package status
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -47,7 +49,9 @@ type Reporter struct {
 	RejectReason func() string   // why a running node rejects new clients, or ""
 	Sources      func() *Sources // nil until the store is open
 
-	history historyCache
+	history      historyCache
+	gateways     gatewayTable
+	lastBackupAt atomic.Int64 // Unix milliseconds; 0 if unknown
 }
 
 // Sources is what reports read from a node whose store is open.
@@ -62,10 +66,11 @@ type Sources struct {
 }
 
 const (
-	statsMethod   rpc.Method[rpc.Empty, *stats.Store]         = "stats"
-	hotKeysMethod rpc.Method[rpc.Empty, []activity.HotKey]    = "hot"
-	slowLogMethod rpc.Method[slowLogMessage, *slowLogMessage] = "slow"
-	historyMethod rpc.Method[rpc.Empty, *activity.Samples]    = "hour"
+	statsMethod      rpc.Method[rpc.Empty, *stats.Store]         = "stats"
+	hotKeysMethod    rpc.Method[rpc.Empty, []activity.HotKey]    = "hot"
+	slowLogMethod    rpc.Method[slowLogMessage, *slowLogMessage] = "slow"
+	historyMethod    rpc.Method[rpc.Empty, *activity.Samples]    = "hour"
+	lastBackupMethod rpc.Method[int64, int64]                    = "last_backup"
 )
 
 // callTimeout is how long a report waits for other nodes.
@@ -77,6 +82,7 @@ func (s *Reporter) RegisterHandlers() {
 	hotKeysMethod.Handle(s.RPC, s.handleHotKeys)
 	slowLogMethod.Handle(s.RPC, s.handleSlowLog)
 	historyMethod.Handle(s.RPC, s.handleHistory)
+	lastBackupMethod.Handle(s.RPC, s.handleLastBackup)
 }
 
 // servingSources returns the sources, or nil while the node starts or stops.
@@ -106,6 +112,7 @@ func (s *Reporter) Status() api.Status {
 	}
 	top, sources := m.Topology(), s.Sources()
 	sources.FillStatus(&out)
+	out.LastBackupAt = s.lastBackupAt.Load()
 	node, _ := top.Node(s.Self)
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
 	n, r, w := top.Quorum()

@@ -28,6 +28,7 @@ type Pacer struct {
 	mu           sync.Mutex
 	controller   rateController
 	throughput   float64 // bytes per second, averaged over one second
+	copiedBytes  float64 // highest total that the queue has released
 	lastClientAt time.Time
 }
 
@@ -53,6 +54,13 @@ type State struct {
 	Throughput   int64 // bytes per second actually copied
 	LatencyRatio float64
 	SlowReceiver bool // a receiver recently responded slowly or rejected a message
+}
+
+// CopiedBytes returns the number of bytes copied since startup, as of the last sample.
+func (p *Pacer) CopiedBytes() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return int64(p.copiedBytes)
 }
 
 // State returns the current state.
@@ -147,6 +155,7 @@ func (p *Pacer) applySample(s *sample, prevReleased float64) float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, released := p.queue.advance(int64(p.controller.rate), 0)
+	p.copiedBytes = max(p.copiedBytes, released)
 	s.throughput = (released - prevReleased) / s.duration.Seconds()
 	p.throughput += (s.throughput - p.throughput) * min(1, s.duration.Seconds())
 	s.copying = s.migrating || p.throughput > backgroundRate

@@ -39,6 +39,7 @@ type Migrator struct {
 	failures     int
 	lastErr      error
 	records      atomic.Int64
+	movedBytes   atomic.Int64
 	compressor   compressor
 	testTransfer func(ctx context.Context, b unkai.Bucket, startEpoch unkai.Epoch) (int64, error) // replaces transferBucket if set
 }
@@ -83,6 +84,9 @@ func (m *Migrator) NotifyChange() {
 // TransferredRecords returns the number of records sent, or replicated by a CASPaxos round, since
 // startup.
 func (m *Migrator) TransferredRecords() int64 { return m.records.Load() }
+
+// TransferredBytes returns the size of the keys and values in the buckets sent since startup.
+func (m *Migrator) TransferredBytes() int64 { return m.movedBytes.Load() }
 
 // unknownSize is the size reported for a bucket that this node did not measure, usually because
 // another replica had already sent it.
@@ -139,6 +143,9 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 		err = s.sendWatermark(ctx)
 	}
 	m.records.Add(s.recordsSent)
+	if err == nil && s.recordsSent > 0 {
+		m.movedBytes.Add(max(0, s.bytes))
+	}
 	return s.bytes, err
 }
 

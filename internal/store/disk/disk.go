@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
+	"unkai/internal/latency"
 	"unkai/internal/store"
 	"unkai/internal/wait"
 )
@@ -193,6 +194,12 @@ type Engine struct {
 }
 
 var _ store.Engine = (*Engine)(nil)
+
+// SyncDurations returns the latency of the WAL's fsyncs.
+func (e *Engine) SyncDurations() (s latency.Snapshot) {
+	s.Add(&e.guard.syncDurations)
+	return s
+}
 
 // Stats implements store.Engine.
 func (e *Engine) Stats() store.Stats {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/latency"
 )
 
 // guardFS is the file system that Pebble uses.
@@ -22,14 +24,15 @@ import (
 // guardFS also implements the sync policy (walFile) and throttles background work (throttledFile).
 type guardFS struct {
 	vfs.FS
-	dir         string
-	hasFailed   *atomic.Bool
-	fail        func(error)
-	policy      SyncPolicy
-	syncs       *atomic.Int64 // Number of WAL fsyncs
-	reads       readTracker
-	unthrottled atomic.Bool // Disables the throttling of SSTable writes
-	onDiskUsage func()      // Called by GetDiskUsage; may be nil
+	dir           string
+	hasFailed     *atomic.Bool
+	fail          func(error)
+	policy        SyncPolicy
+	syncs         *atomic.Int64 // Number of WAL fsyncs
+	syncDurations latency.Histogram
+	reads         readTracker
+	unthrottled   atomic.Bool // Disables the throttling of SSTable writes
+	onDiskUsage   func()      // Called by GetDiskUsage; may be nil
 
 	ballast      *ballast    // May be nil
 	waitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full

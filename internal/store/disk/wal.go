@@ -142,8 +142,7 @@ func (l *walFile) SyncData() error {
 	if err := l.runGuarded("writing", l.padWithZeros); err != nil {
 		return err
 	}
-	l.g.syncs.Add(1)
-	return l.guardFile.SyncData()
+	return l.syncAndRecord()
 }
 
 const (
@@ -202,8 +201,16 @@ func (l *walFile) syncIfDirty() error {
 		return nil
 	}
 	l.dirty = false
+	return l.syncAndRecord()
+}
+
+// syncAndRecord fsyncs the file and records the latency.
+func (l *walFile) syncAndRecord() error {
 	l.g.syncs.Add(1)
-	return l.guardFile.SyncData()
+	start := time.Now()
+	err := l.guardFile.SyncData()
+	l.g.syncDurations.Observe(time.Since(start), 1)
+	return err
 }
 
 // noRecycleCleaner makes Pebble delete obsolete WAL files instead of keeping five, of any size, for

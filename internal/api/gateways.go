@@ -1,0 +1,26 @@
+package api
+
+// Gateway describes a gateway that is connected to the responding node.
+type Gateway struct {
+	ID      string `json:"id"`      // Changes when the gateway restarts
+	Address string `json:"address"` // The IP address that it connects from
+	// Report is nil if the gateway runs an earlier release or has not reported recently.
+	Report *GatewayReport `json:"report,omitempty"`
+}
+
+// GatewayReport is what a gateway periodically sends to every node.
+type GatewayReport struct {
+	Host        string  `json:"host"`   // Host name of its machine
+	Listen      string  `json:"listen"` // Its address for memcached clients
+	Version     string  `json:"version"`
+	Uptime      float64 `json:"uptime_seconds"`
+	Connections int64   `json:"connections"`
+	// Client operations since the gateway started.
+	Reads    int64 `json:"reads"`
+	Writes   int64 `json:"writes"`
+	Failures int64 `json:"failures"`
+	// Client operations per second in the last few seconds.
+	ReadRate    float64 `json:"reads_per_second"`
+	WriteRate   float64 `json:"writes_per_second"`
+	FailureRate float64 `json:"failures_per_second"`
+}

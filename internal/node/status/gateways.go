@@ -1,0 +1,122 @@
+package status
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/activity"
+	"unkai/internal/api"
+)
+
+const (
+	// A report describes the present for reportTTL. It remains the baseline for the gateway's next
+	// report for baselineTTL.
+	reportTTL   = 15 * time.Second
+	baselineTTL = time.Minute
+	// Limits for the reports, which come from other processes.
+	maxGateways   = 8192
+	maxReportText = 255
+	// unreportedColumn is the column of a gateway sample that counts the gateways without a report.
+	unreportedColumn = 3
+)
+
+// gatewayTable holds the last report of each gateway, and the history of their sum. Gateways report
+// to every node, so each node's table covers the whole cluster. The zero value is ready to use.
+type gatewayTable struct {
+	history activity.History
+
+	mu      sync.Mutex
+	reports map[unkai.NodeID]receivedReport
+	pending activity.Sample // Operations reported since the last sample
+}
+
+type receivedReport struct {
+	api.GatewayReport
+	at time.Time
+}
+
+// record stores a report and counts the operations since the gateway's previous one.
+func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	previous, isKnown := t.reports[id]
+	if isKnown && r.Uptime <= previous.Uptime || !isKnown && len(t.reports) >= maxGateways {
+		return
+	}
+	// The first report of a gateway that has run for long is only a baseline, because its
+	// operations belong to earlier samples.
+	if isKnown || r.Uptime < reportTTL.Seconds() {
+		t.pending[0] += max(0, r.Reads-previous.Reads)
+		t.pending[1] += max(0, r.Writes-previous.Writes)
+		t.pending[2] += max(0, r.Failures-previous.Failures)
+	}
+	for _, text := range []*string{&r.Host, &r.Listen, &r.Version} {
+		*text = strings.Clone((*text)[:min(len(*text), maxReportText)])
+	}
+	if t.reports == nil {
+		t.reports = map[unkai.NodeID]receivedReport{}
+	}
+	t.reports[id] = receivedReport{r, time.Now()}
+}
+
+// list describes the connected gateways, given their addresses by ID.
+func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var out []api.Gateway
+	for id, address := range connected {
+		g := api.Gateway{ID: id.String(), Address: address}
+		if r, ok := t.reports[id]; ok && time.Since(r.at) < reportTTL {
+			g.Report = &r.GatewayReport
+		}
+		out = append(out, g)
+	}
+	slices.SortFunc(out, func(a, b api.Gateway) int { return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.ID, b.ID)) })
+	return out
+}
+
+// endSample adds the pending operations to the history, and drops old reports.
+func (t *gatewayTable) endSample(connected map[unkai.NodeID]string, endedAt int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id := range connected {
+		if r, ok := t.reports[id]; !ok || time.Since(r.at) >= reportTTL {
+			t.pending[unreportedColumn]++
+		}
+	}
+	t.history.Add(t.pending, endedAt)
+	t.pending = activity.Sample{}
+	maps.DeleteFunc(t.reports, func(_ unkai.NodeID, r receivedReport) bool { return time.Since(r.at) >= baselineTTL })
+}
+
+// totals returns the history of all gateways together.
+func (t *gatewayTable) totals() *api.OperationHistory {
+	all := t.history.All()
+	out := api.NewOperationHistory(all.EndedAt, len(all.Samples))
+	for i, s := range all.Samples {
+		out.Reads[i], out.Writes[i], out.Failures[i], out.Partial[i] = s[0], s[1], s[2], s[unreportedColumn] > 0
+	}
+	return out
+}
+
+// RecordGatewayReport stores the report of a gateway.
+func (s *Reporter) RecordGatewayReport(id unkai.NodeID, r api.GatewayReport) {
+	s.gateways.record(id, r)
+}
+
+// SampleGateways ends a sample of the gateways' history at a time in Unix milliseconds.
+func (s *Reporter) SampleGateways(endedAt int64) {
+	s.gateways.endSample(s.connectedGateways(), endedAt)
+}
+
+func (s *Reporter) connectedGateways() map[unkai.NodeID]string {
+	if s.Port == nil {
+		return nil
+	}
+	return s.Port.GatewayAddresses()
+}

@@ -1,0 +1,55 @@
+package status
+
+import (
+	"context"
+	"time"
+
+	"unkai"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/wait"
+)
+
+// The time of the last backup is kept in memory on every node. Nodes exchange it and keep the later
+// time, so it is lost only if all nodes are down at once.
+
+// lastBackupSyncInterval is how often a node exchanges the time with the managers.
+const lastBackupSyncInterval = 30 * time.Second
+
+// RecordBackup records on all reachable nodes that a backup of all keys has just completed.
+func (s *Reporter) RecordBackup(ctx context.Context) error {
+	top := s.Members.Topology()
+	if top == nil {
+		return jobs.ErrNoTopology
+	}
+	s.mergeLastBackup(s.Clock.Now())
+	s.exchangeLastBackup(ctx, top.NodeIDs())
+	return nil
+}
+
+// SyncLastBackup catches up on backups that completed while this node was down or unreachable. It
+// runs until ctx ends.
+func (s *Reporter) SyncLastBackup(ctx context.Context) {
+	for backoff := (wait.Backoff{Min: time.Second, Max: lastBackupSyncInterval}); ctx.Err() == nil; _ = wait.Sleep(ctx, backoff.Next()) {
+		s.exchangeLastBackup(ctx, s.Members.Topology().Managers)
+	}
+}
+
+// exchangeLastBackup ignores nodes that are down or run an earlier release.
+func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []unkai.NodeID) {
+	for _, at := range lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load()) {
+		s.mergeLastBackup(at)
+	}
+}
+
+func (s *Reporter) handleLastBackup(_ unkai.NodeID, at int64) (int64, error) {
+	return s.mergeLastBackup(at), nil
+}
+
+// mergeLastBackup stores and returns the later of at and the stored time.
+func (s *Reporter) mergeLastBackup(at int64) int64 {
+	for {
+		if stored := s.lastBackupAt.Load(); stored >= at || s.lastBackupAt.CompareAndSwap(stored, at) {
+			return max(stored, at)
+		}
+	}
+}
