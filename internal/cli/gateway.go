@@ -25,7 +25,7 @@ nodes as they fail, join and leave. A gateway stores no data and is not a
 cluster member. It accepts clients once it has found the cluster.
 
 Every flag can also be set by an environment variable or in the --config file,
-as with 'unkai serve'.`,
+as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		Example: `  # list any nodes; the gateway discovers the rest
   unkai gateway --join 10.0.0.1:11011,10.0.0.2:11011
 
@@ -53,15 +53,19 @@ as with 'unkai serve'.`,
 	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit", "maximum time for one operation")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		hangups := app.notifyHangups()
 		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics)
 		if err != nil {
 			return err
 		}
 		cfg.Log, cfg.Version = log, version
+		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
+		defer stopReloading()
 		if err := processFileLimit.raiseTo(uint64(serverFilesNeeded(cfg.MaxConns, &cfg.TLS))); err != nil {
 			return err
 		}
 		log.Info("starting a gateway", "version", currentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
+		limitGatewayMemory(app, log, &cfg.ClientLimits)
 		start := func(ctx context.Context) (server, error) {
 			p, err := gateway.Start(ctx, cfg)
 			if err != nil {

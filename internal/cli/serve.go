@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
-	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
@@ -18,10 +17,6 @@ import (
 // off is the value that disables a setting such as --http.
 const off = "off"
 
-// baseHeapLimit plus a quarter of the cache size is the soft limit of a disk node's Go heap, in
-// bytes. The record cache is not on that heap.
-const baseHeapLimit = 448 << 20
-
 func newServeCommand(app *app) *cobra.Command {
 	cfg := node.DefaultConfig()
 	shared := newServerFlags(&cfg.ClientLimits)
@@ -30,7 +25,7 @@ func newServeCommand(app *app) *cobra.Command {
 		Short: "Run a storage node",
 		Long: "Run a storage node. On SIGTERM or SIGINT, the node finishes the requests it has\n" +
 			"accepted, flushes its data and exits with code 0. A second signal exits\n" +
-			"immediately.\n\n" +
+			"immediately. SIGHUP reloads the TLS certificates.\n\n" +
 			"You can also set each flag with an environment variable (UNKAI_MAX_VALUE for\n" +
 			"--max-value) or in the TOML file given by --config (max-value = \"4MiB\"). Flags\n" +
 			"override variables, and variables override the file. Sizes are in bytes or have\n" +
@@ -71,8 +66,8 @@ func newServeCommand(app *app) *cobra.Command {
 	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
 	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	addEnumFlag(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
-	f.Var((*byteSize)(&cfg.CacheBytes), "cache", "read cache size, with --store disk")
-	f.Var((*byteSize)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory")
+	f.Var((*byteSize)(&cfg.CacheBytes), "cache", "read cache size, with --store disk; a cgroup memory limit can lower the default")
+	f.Var((*byteSize)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory; a cgroup memory limit can lower the default")
 	shared.addLimitFlags(f, "maximum size of a value", "maximum time to respond to an operation")
 	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
 	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
@@ -80,22 +75,27 @@ func newServeCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		hangups := app.notifyHangups()
 		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics)
 		if err != nil {
 			return err
 		}
 		cfg.Log, cfg.Version = log, version
+		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
+		defer stopReloading()
 		if err := processFileLimit.raiseTo(nodeFilesNeeded(&cfg)); err != nil {
 			return err
 		}
 		cfg.MaxGateways = processFileLimit.reserveExtra(nodeFilesNeeded(&cfg), cfg.MaxGateways)
 		file := cmp.Or(configPath(f, app.env), "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
+		limitNodeMemory(app, log, &cfg, shared.sources)
 		warnAboutSettings(log, &cfg)
-		if value, _ := app.env("GOMEMLIMIT"); cfg.Store == node.StoreDisk && value == "" {
-			debug.SetMemoryLimit(cfg.CacheBytes/4 + baseHeapLimit)
+		start := func(ctx context.Context) (server, error) {
+			n, err := app.startNode(ctx, cfg)
+			return n, explainDataDirError(app, cfg.DataDir, err)
 		}
-		return runServer(app, log, func(ctx context.Context) (server, error) { return app.startNode(ctx, cfg) }, func(n server) {
+		return runServer(app, log, start, func(n server) {
 			warnAboutOpenPorts(log, &cfg, n)
 			printConnectHelp(app, n, &cfg.TLS, shared.logs.isText(app.terminal), log)
 		})

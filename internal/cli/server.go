@@ -36,10 +36,11 @@ type serverFlags struct {
 	limits   *lifecycle.ClientLimits
 	maxValue byteSize // load copies it to limits
 	logs     logOptions
+	sources  settingSources // load sets it
 }
 
 func newServerFlags(limits *lifecycle.ClientLimits) *serverFlags {
-	return &serverFlags{limits, byteSize(limits.MaxValue), logOptions{level: "info", format: "auto"}}
+	return &serverFlags{limits: limits, maxValue: byteSize(limits.MaxValue), logs: logOptions{level: "info", format: "auto"}}
 }
 
 func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp, timeoutHelp string) {
@@ -62,7 +63,7 @@ func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, op
 	if err != nil {
 		return nil, usageError{err}
 	}
-	s.limits.MaxValue = int(s.maxValue)
+	s.limits.MaxValue, s.sources = int(s.maxValue), sources
 	for _, addr := range optionalAddrs {
 		if *addr == off {
 			*addr = ""

@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"syscall"
+)
+
+// explainDataDirError says what to change if err shows that a sandbox, such as that of a systemd
+// unit or a container, denies access to the data directory. It returns other errors unchanged.
+func explainDataDirError(app *app, dataDir string, err error) error {
+	var pathErr *fs.PathError
+	if !errors.As(err, &pathErr) {
+		return err
+	}
+	dir, dirErr := filepath.Abs(dataDir)
+	failed, failedErr := filepath.Abs(pathErr.Path)
+	if dirErr != nil || failedErr != nil || !isWithin(failed, dir) && !isWithin(dir, failed) {
+		return err
+	}
+	_, systemd := app.env("INVOCATION_ID")
+	readOnly, denied := errors.Is(err, syscall.EROFS), errors.Is(err, fs.ErrPermission)
+	const edit = "run 'systemctl edit unkai' and add these settings under [Service]"
+	create := fmt.Sprintf("create the directory with 'install -d -o unkai -g unkai -m 700 %s'", dir)
+	switch {
+	case systemd && (readOnly || denied) && (isWithin(dir, "/home") || isWithin(dir, "/root") || isWithin(dir, "/run/user")):
+		return fmt.Errorf("%w\nthe systemd unit hides home directories: %s, then %s: ProtectHome=tmpfs and BindPaths=%s", err, create, edit, dir)
+	case systemd && readOnly:
+		return fmt.Errorf("%w\nif the disk is mounted read-write, the systemd unit protects this path: %s, then %s: ReadWritePaths=%s", err, create, edit, dir)
+	case systemd && denied:
+		return fmt.Errorf("%w\nfor the systemd service, %s", err, create)
+	case readOnly:
+		return fmt.Errorf("%w\nmount a writable volume at %s, or choose another directory with --data", err, dir)
+	}
+	return err
+}
