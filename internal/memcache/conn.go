@@ -53,6 +53,7 @@ type conn struct {
 	idleSince atomic.Int64 // Unix nanoseconds; 0 while busy
 	draining  atomic.Bool
 	protocol  protocol
+	extended  bool // The client has sent "extensions on"
 	authState
 
 	small         *[]byte // Pooled read buffer; nil while buf is a large buffer
@@ -105,8 +106,12 @@ func (c *conn) serve() {
 	for c.prepareRead() && c.processInput(c.read()) {
 		c.maybeYield()
 	}
-	if c.failed && !c.writeFailed {
+	switch {
+	case c.writeFailed:
+	case c.failed:
 		c.halfClose()
+	case c.extended && c.draining.Load():
+		c.announceClose()
 	}
 }
 

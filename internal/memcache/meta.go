@@ -76,13 +76,13 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			f.siblings = true
 		case 'N':
 			f.vivify, f.lastVivify = true, true
-			f.vivifyExpiry, ok = parseExpiry(arg, now)
+			f.vivifyExpiry, ok = c.parseExpiry(arg, now)
 		case 'T':
 			f.hasExpiry, f.lastVivify, f.lastRecache = true, false, false
-			f.expiry, ok = parseExpiry(arg, now)
+			f.expiry, ok = c.parseExpiry(arg, now)
 		case 'R':
 			f.lastRecache = true
-			f.recache, ok = parseExpiry(arg, now)
+			f.recache, ok = c.parseExpiry(arg, now)
 		case 'C':
 			f.hasCAS = true
 			f.cas, ok = parseUint(arg)
@@ -112,11 +112,6 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			return f, badMetaToken
 		}
 	}
-}
-
-func parseExpiry(b []byte, now int64) (int64, bool) {
-	seconds, ok := parseInt(b)
-	return textExpiry(seconds, now), ok
 }
 
 // createdExpiry returns the expiration time for an item that the command creates: that of the N
@@ -164,7 +159,7 @@ func (c *conn) parseMetaCommon(fm format, rest []byte, flagsErrText string) (*un
 		return nil, metaFlags{}
 	}
 	f, errText := c.parseMetaFlags(flags)
-	if f.siblings && errText == "" {
+	if f.siblings && errText == "" && (!c.extended || fm != formatMetaGet) {
 		errText = badFlag
 	}
 	var key []byte
@@ -192,6 +187,9 @@ func (c *conn) parseMetaGet(rest []byte) {
 	op.Retouch, op.Expiry, op.RecacheLast = f.hasExpiry, f.expiry, f.lastRecache
 	op.Compare, op.CAS = f.hasCAS, f.cas
 	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()
+	if c.extended {
+		c.extendMetaGet(op, &f)
+	}
 }
 
 func (c *conn) parseMetaDelete(rest []byte) {

@@ -182,7 +182,7 @@ const maxErrorLen = 200
 // request. In those cases reportFailure closes the connection, which every library reports.
 func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
 	full := c.s.recordFailure(&c.counts, op, res)
-	if req.clientIgnoresErrors() {
+	if req.clientIgnoresErrors() && (!c.extended || req.quiet || !req.format.isMeta()) {
 		c.throttleDeniedReads(req, res.Err)
 		c.closeOnFailure(res.Err)
 		return
@@ -278,6 +278,9 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 		number = strconv.AppendUint(number, res.Number, 10)
 		c.out = append(c.out, "VA "...)
 		c.out = strconv.AppendUint(c.out, uint64(len(number)), 10)
+	case withValue && op.Siblings:
+		c.out = append(c.out, "VA "...)
+		c.out = strconv.AppendInt(c.out, int64(valuesBlockLen(op, res)), 10)
 	case withValue:
 		c.out = append(c.out, "VA "...)
 		c.out = strconv.AppendUint(c.out, uint64(len(res.Item.Value)), 10)
@@ -300,6 +303,8 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 	switch {
 	case withValue && req.format == formatMetaNumber:
 		c.out = append(append(c.out, number...), '\r', '\n')
+	case withValue && op.Siblings:
+		c.appendValuesBlock(op, res)
 	case withValue:
 		c.appendDataBlock(res.Item.Value)
 	}
@@ -329,7 +334,7 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 			continue
 		case 'N':
 			if res.Created {
-				expiry, _ = parseExpiry(f[1:], c.s.cfg.Now()) // Validated by parseMetaFlags
+				expiry, _ = c.parseExpiry(f[1:], c.s.cfg.Now()) // Validated by parseMetaFlags
 			}
 			continue
 		}
@@ -343,6 +348,10 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 				c.out = strconv.AppendUint(append(c.out, " c"...), cas, 10)
 			case 's':
 				c.out = strconv.AppendInt(append(c.out, " s"...), int64(size), 10)
+			case 't':
+				if ok && c.extended {
+					c.appendTTLFlag(res.Item.Expiry)
+				}
 			case 'V': // Number of values now stored; always 1 for a strong key
 				if ok {
 					c.out = strconv.AppendInt(append(c.out, " V"...), int64(1+len(res.Siblings)), 10)
@@ -357,8 +366,7 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 		case 'c':
 			c.out = strconv.AppendUint(append(c.out, " c"...), res.Item.CAS, 10)
 		case 't':
-			c.out = append(c.out, " t"...)
-			c.out = strconv.AppendInt(c.out, remainingTTL(expiry, c.s.cfg.Now()), 10)
+			c.appendTTLFlag(expiry)
 		}
 		if req.format != formatMetaGet {
 			continue

@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/auth"
+	"unkai/internal/core/routes"
 	"unkai/internal/wait"
 )
 
@@ -50,6 +51,9 @@ type Config struct {
 	// SupportsTerms reports whether the cluster stores client-supplied index terms. nil means
 	// false.
 	SupportsTerms func() bool
+	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
+	Routes    func() *routes.Table
+	ClusterID func() uint64
 	// Version is the reply to the version command.
 	Version string
 	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.

@@ -33,7 +33,7 @@ func (c *conn) parseSiblings(block []byte) (items []unkai.Item, errText string) 
 		}
 		length, ok1 := parseUint(f[0])
 		flags, ok2 := parseUint(f[1])
-		expiry, ok3 := parseExpiry(f[2], now)
+		expiry, ok3 := c.parseExpiry(f[2], now)
 		termsLen := uint64(0)
 		if n == 4 {
 			var ok bool

@@ -49,6 +49,8 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 		return nil, c.parseStorage(unkai.Set, true, rest, lineLen)
 	case "ms":
 		return nil, c.parseMetaSet(rest, lineLen)
+	case "list":
+		return c.parseList(rest, lineLen)
 	}
 	c.r += lineLen
 	switch string(name) {
@@ -83,6 +85,12 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 		return func() { c.handleStats(section) }, true
 	case "lru_crawler":
 		return c.parseLRUCrawler(rest), true
+	case "extensions":
+		return c.parseExtensions(rest), true
+	case "routes":
+		return c.parseRoutes(rest), true
+	case "config":
+		return c.parseConfig(rest), true
 	case "shutdown":
 		c.addLineReply("ERROR: shutdown not enabled")
 	default:

@@ -50,6 +50,7 @@ type Reporter struct {
 	Sources      func() *Sources // nil until the store is open
 
 	history      historyCache
+	routes       routesCache
 	gateways     gatewayTable
 	lastBackupAt atomic.Int64 // Unix milliseconds; 0 if unknown
 }

@@ -1,0 +1,66 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"unkai"
+)
+
+func TestClientDoesNotImportTheServer(t *testing.T) {
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}").Output()
+	if err != nil || !strings.Contains(string(out), "unkai/internal/netclient") {
+		t.Fatalf("go list: %v\n%s", err, out)
+	}
+	allowed := []string{
+		"unkai/client", "unkai/internal/netclient", "unkai/internal/wait", "unkai/internal/core/",
+		"github.com/zeebo/xxh3", "github.com/klauspost/cpuid", "golang.org/x/sys",
+	}
+	for _, path := range strings.Fields(string(out)) {
+		if path != "unkai" && !slices.ContainsFunc(allowed, func(prefix string) bool { return strings.HasPrefix(path, prefix) }) {
+			t.Errorf("package client depends on %s", path)
+		}
+	}
+}
+
+// scriptedBackend returns fixed results in order, and records the operations.
+type scriptedBackend struct {
+	Backend
+	results []unkai.Result
+	ops     []unkai.Op
+}
+
+func (s *scriptedBackend) Do(_ context.Context, b *unkai.Batch) {
+	s.ops = append(s.ops, b.Ops...)
+	b.Results, s.results = append(b.Results, s.results[0]), s.results[1:]
+}
+
+func TestUpdateRetriesConflictsButNotWritesInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		backend := &scriptedBackend{results: []unkai.Result{
+			{Status: unkai.Miss},
+			{Status: unkai.NotStored},
+			{Status: unkai.OK, Item: unkai.Item{CAS: 5}, Siblings: []unkai.Item{{CAS: 5}}},
+			{Status: unkai.InDoubt, Err: context.Canceled},
+		}}
+		var counts []int
+		_, err := New(backend).Update(t.Context(), "k", func(current []Item) (Item, error) {
+			counts = append(counts, len(current))
+			return Item{}, nil
+		})
+		if !errors.Is(err, ErrInDoubt) || errors.Is(err, ErrNotApplied) || !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want ErrInDoubt", err)
+		}
+		if !slices.Equal(counts, []int{0, 2}) {
+			t.Errorf("the function received %v items, want 0 and then 2", counts)
+		}
+		if add, cas := backend.ops[1], backend.ops[3]; add.Kind != unkai.Add || !cas.Compare || cas.CAS != 5 {
+			t.Errorf("the writes were %+v and %+v, want an add and a compare-and-swap", add, cas)
+		}
+	})
+}

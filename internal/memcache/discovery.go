@@ -1,0 +1,86 @@
+package memcache
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"unkai/internal/core/routes"
+)
+
+// parseRoutes parses "routes [VERSION]", with which a client fetches the routing table unless it
+// already has that version.
+func (c *conn) parseRoutes(rest []byte) func() {
+	var f [maxFields][]byte
+	n := splitFields(rest, &f)
+	version, ok := parseUint(f[0])
+	switch {
+	case n > 1 || n == 1 && !ok:
+		c.addLineReply(badFormat)
+	case c.s.cfg.Routes == nil:
+		c.addLineReply("EN")
+	default:
+		return func() { c.handleRoutes(version) }
+	}
+	return nil
+}
+
+func (c *conn) handleRoutes(knownVersion uint64) {
+	table := c.s.cfg.Routes()
+	if table.Version == knownVersion {
+		c.appendLine("HD")
+		return
+	}
+	block, err := json.Marshal(table)
+	if err != nil {
+		c.appendLine("SERVER_ERROR " + oneLine(err.Error()))
+		return
+	}
+	c.appendLine(fmt.Sprintf("VA %d", len(block)))
+	c.appendDataBlock(block)
+	if !c.flush() { // Pipelined requests must not accumulate tables
+		c.quit = true
+	}
+}
+
+// parseConfig parses "config get cluster", the auto-discovery command of Amazon ElastiCache.
+func (c *conn) parseConfig(rest []byte) func() {
+	var f [maxFields][]byte
+	if n := splitFields(rest, &f); n != 2 || string(f[0]) != "get" || string(f[1]) != "cluster" {
+		c.addLineReply("ERROR")
+		return nil
+	}
+	return c.handleClusterConfig
+}
+
+// handleClusterConfig lists the live nodes. A gateway lists only itself, so that its clients do not
+// bypass it.
+func (c *conn) handleClusterConfig() {
+	local, err := netip.ParseAddrPort(c.nc.LocalAddr().String())
+	if err != nil {
+		c.appendLine("SERVER_ERROR auto-discovery requires a TCP connection")
+		return
+	}
+	table := &routes.Table{DiscoveryVersion: 1, Nodes: []routes.Node{{Port: int(local.Port()), Live: true}}}
+	if c.s.cfg.Routes != nil {
+		table = c.s.cfg.Routes()
+	}
+	var entries []string
+	for _, n := range table.Nodes {
+		if n.Host == "" && n.IP == "" {
+			n.IP = local.Addr().Unmap().String()
+		}
+		if n.Live && n.Port != 0 {
+			entries = append(entries, fmt.Sprintf("%s|%s|%d", cmp.Or(n.Host, n.IP), n.IP, n.Port))
+		}
+	}
+	slices.Sort(entries)
+	body := fmt.Sprintf("%d\n%s\n", table.DiscoveryVersion, strings.Join(entries, " "))
+	c.appendLine(fmt.Sprintf("CONFIG cluster 0 %d\r\n%s\r\nEND", len(body), body))
+	if !c.flush() {
+		c.quit = true
+	}
+}

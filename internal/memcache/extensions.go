@@ -1,0 +1,125 @@
+package memcache
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/terms"
+)
+
+// A cluster-aware client sends "extensions on" to leave the behavior that exists for the sake of
+// memcached libraries. docs/reference/PROTOCOL.md lists what changes.
+
+// parseExtensions returns a deferred command, so that earlier requests are not affected.
+func (c *conn) parseExtensions(rest []byte) func() {
+	if string(bytes.Trim(rest, " ")) != "on" {
+		c.addLineReply("CLIENT_ERROR usage: extensions on")
+		return nil
+	}
+	return func() {
+		clusterID := uint64(0)
+		if c.s.cfg.ClusterID != nil {
+			clusterID = c.s.cfg.ClusterID()
+		}
+		c.extended = true
+		c.appendLine(fmt.Sprintf("OK @%d %d", c.s.cfg.Now(), clusterID))
+	}
+}
+
+// parseExpiry parses a time of a meta command into Unix milliseconds. The extensions add the forms
+// @UNIX_MILLISECONDS and 1500ms.
+func (c *conn) parseExpiry(b []byte, now int64) (int64, bool) {
+	if c.extended {
+		if digits, found := bytes.CutPrefix(b, []byte("@")); found {
+			at, ok := parseInt(digits)
+			return max(at, alreadyExpired), ok
+		}
+		if digits, found := bytes.CutSuffix(b, []byte("ms")); found {
+			ttl, ok := parseInt(digits)
+			return max(now+min(ttl, math.MaxInt64-now), alreadyExpired), ok
+		}
+	}
+	seconds, ok := parseInt(b)
+	return textExpiry(seconds, now), ok
+}
+
+// appendTime appends an expiration time in the form that parseExpiry accepts.
+func appendTime(out []byte, expiry int64) []byte {
+	if expiry != 0 {
+		out = append(out, '@')
+	}
+	return strconv.AppendInt(out, expiry, 10)
+}
+
+// appendTTLFlag appends the return flag t.
+func (c *conn) appendTTLFlag(expiry int64) {
+	if c.out = append(c.out, " t"...); c.extended && expiry != 0 {
+		c.out = appendTime(c.out, expiry)
+	} else {
+		c.out = strconv.AppendInt(c.out, remainingTTL(expiry, c.s.cfg.Now()), 10)
+	}
+}
+
+// extendMetaGet applies the extensions to the operation of an mg command.
+func (c *conn) extendMetaGet(op *unkai.Op, f *metaFlags) {
+	// A plain read must not take the right to recache a stale item from a client that would use it.
+	op.Meta = f.vivify || f.recache != 0
+	op.Siblings = f.siblings && f.value
+	op.Kept = op.Siblings && c.s.SupportsTerms()
+	var tokens [maxFields][]byte
+	if n := splitFields(c.requests[len(c.requests)-1].flags, &tokens); f.hasExpiry && (n == 1 || n == 2 && f.base64) {
+		op.Kind, op.Retouch = unkai.Touch, false // It returns nothing, so it needs no read permission
+	}
+}
+
+// visitValues calls visit with the header line, the index terms and the value of each sibling.
+func visitValues(op *unkai.Op, res *unkai.Result, visit func(header, explicit, value []byte)) {
+	var header []byte
+	for i := range 1 + len(res.Siblings) {
+		it := &res.Item
+		if i > 0 {
+			it = &res.Siblings[i-1]
+		}
+		explicit, value := []byte(nil), it.Value
+		if op.Kept {
+			explicit, value = terms.SplitRawValue(value)
+		}
+		header = appendTime(fmt.Appendf(header[:0], "%d %d ", len(explicit)+len(value), it.Flags), it.Expiry)
+		header = fmt.Appendf(header, " %d\r\n", len(explicit))
+		visit(header, explicit, value)
+	}
+}
+
+// valuesBlockLen returns the length of the data block of mg with the V flag.
+func valuesBlockLen(op *unkai.Op, res *unkai.Result) (n int) {
+	visitValues(op, res, func(header, explicit, value []byte) { n += len(header) + len(explicit) + len(value) + len("\r\n") })
+	return n
+}
+
+// appendValuesBlock appends the data block of mg with the V flag, which ms with V accepts.
+func (c *conn) appendValuesBlock(op *unkai.Op, res *unkai.Result) {
+	visitValues(op, res, func(header, explicit, value []byte) {
+		c.out = append(append(c.out, header...), explicit...)
+		c.appendDataBlock(value)
+	})
+	c.appendLine("")
+}
+
+// announceClose tells a client that the requests without a reply will never run, so that it can
+// send them to another server. It must follow all replies.
+func (c *conn) announceClose() {
+	c.writeMu.Lock() // The previous reply may still be queued
+	err := c.nc.SetWriteDeadline(time.Now().Add(drainTimeout))
+	if err == nil {
+		_, err = io.WriteString(c.nc, "CLOSING\r\n")
+	}
+	c.writeMu.Unlock()
+	if err == nil {
+		c.halfClose()
+	}
+}

@@ -1,0 +1,129 @@
+package memcache
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+
+	"unkai"
+)
+
+// maxListQueryLen limits the data block of the list command, in bytes.
+const maxListQueryLen = 64 << 10
+
+// parseList parses the list command and its data block. complete is false if the block is
+// incomplete.
+func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bool) {
+	var f [maxFields][]byte
+	n := splitFields(rest, &f)
+	length, ok := parseUint(f[0])
+	if n != 1 || !ok || length > maxDeclaredLen {
+		c.r += lineLen
+		c.addLineReply("ERROR")
+		return nil, true
+	}
+	if length > maxListQueryLen {
+		c.rejectValue(lineLen, int(length), fmt.Sprintf("CLIENT_ERROR %v: longer than %d bytes", unkai.ErrQuestion, maxListQueryLen))
+		return nil, true
+	}
+	block, terminated, complete := c.peekDataBlock(lineLen, int(length), noMemory)
+	if !complete {
+		return nil, false
+	}
+	c.r += lineLen + int(length) + 2
+	q, prefix, err := parseListQuery(string(block))
+	switch {
+	case !terminated:
+		c.addLineReply(badChunk)
+	case err != nil:
+		c.addLineReply(oneLine(fmt.Sprintf("CLIENT_ERROR %v: %v", unkai.ErrQuestion, err)))
+	case c.s.cfg.Lister == nil:
+		c.addLineReply("ERROR")
+	default:
+		return func() { c.handleList(&q, prefix) }, true
+	}
+	return nil, true
+}
+
+// parseListQuery parses the data block of the list command, which is a URL query string.
+func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
+	params, err := url.ParseQuery(text)
+	if err != nil {
+		return q, nil, err
+	}
+	for name, values := range params {
+		n, ok := parseUint([]byte(values[0]))
+		switch name {
+		case "where":
+			q.Where = values
+			continue
+		case "prefix":
+			prefix, ok = []byte(values[0]), len(values[0]) <= unkai.MaxKeyLen
+		case "cursor":
+			q.First = n
+		case "limit":
+			q.Limit = int(min(n, math.MaxInt32))
+		case "values":
+			q.Values, ok = n == 1, ok && n <= 1
+		default:
+			return q, nil, fmt.Errorf("unknown parameter %.40q: use prefix, where, cursor, limit or values", name)
+		}
+		if !ok || len(values) > 1 {
+			return q, nil, fmt.Errorf("invalid or repeated parameter %s", name)
+		}
+	}
+	return q, prefix, nil
+}
+
+// handleList replies with one page of the keys that the client may read.
+func (c *conn) handleList(q *unkai.List, prefix []byte) {
+	var ok bool
+	if q.Prefixes, ok = c.grant.ReadablePrefixes(prefix); !ok {
+		c.appendLine("CLIENT_ERROR " + c.deniedResult("read these keys").Err.Error())
+		return
+	}
+	page, err := c.s.cfg.Lister.ListPage(context.Background(), q)
+	if errors.Is(err, unkai.ErrQuestion) {
+		c.appendLine("CLIENT_ERROR " + oneLine(err.Error()))
+		return
+	}
+	size := 0
+	for i := range page.Keys {
+		size += len(page.Keys[i].Key) + len(page.Keys[i].Item.Value)
+	}
+	// The page stays in memory for as long as the client takes to read it.
+	if size = chargedBytes(size); err == nil && !c.s.budget.tryAcquire(size) {
+		c.s.total.noMemory.Add(1)
+		err = bufferLimitError{}
+	}
+	if err != nil {
+		c.appendLine("SERVER_ERROR not applied: " + oneLine(err.Error()))
+		return
+	}
+	defer c.s.budget.release(size)
+	for i := range page.Keys {
+		entry := &page.Keys[i]
+		c.out = base64.StdEncoding.AppendEncode(append(c.out, "KEY "...), entry.Key)
+		if q.Values {
+			entry.Size = len(entry.Item.Value)
+		}
+		c.out = appendTime(fmt.Appendf(c.out, " %d %d ", entry.Size, entry.Item.Flags), entry.Item.Expiry)
+		if c.out = fmt.Appendf(c.out, " %d\r\n", entry.Item.CAS); q.Values {
+			c.appendDataBlock(entry.Item.Value)
+		}
+		if (len(c.out) >= flushThreshold || len(c.largeValues) > 0) && !c.flush() {
+			c.quit = true
+			return
+		}
+	}
+	clear(c.largeValues[:cap(c.largeValues)]) // The pooled workspace must not keep the page reachable
+	clear(c.writeBufs[:cap(c.writeBufs)])
+	if page.Done {
+		c.appendLine("END")
+	} else {
+		c.appendLine(fmt.Sprintf("NEXT %d", page.Next))
+	}
+}

@@ -1,0 +1,242 @@
+package netclient
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/ring"
+	"unkai/internal/core/routes"
+)
+
+// Replies that make a fake server misbehave.
+const (
+	hangUp = "hang up"
+	pause  = "pause" // Stop responding on all connections
+)
+
+// fakeCluster is a set of scripted servers on an in-memory network.
+type fakeCluster struct {
+	mu       sync.Mutex
+	table    *routes.Table
+	replies  map[string][]string // By address; the last reply repeats
+	foreign  string              // The address of a server of another cluster
+	paused   map[string]bool
+	received []string // The address that received each operation
+}
+
+func (f *fakeCluster) dial(_ context.Context, addr string) (net.Conn, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.replies[addr] == nil {
+		return nil, errors.New("connection refused")
+	}
+	client, server := net.Pipe()
+	go func() {
+		defer func() { _ = server.Close() }()
+		for lines := bufio.NewScanner(server); lines.Scan(); {
+			reply := f.pickReply(addr, lines.Text())
+			if reply == pause {
+				continue
+			}
+			if reply == hangUp {
+				return
+			}
+			if _, err := io.WriteString(server, reply+"\r\n"); err != nil {
+				return
+			}
+		}
+	}()
+	return client, nil
+}
+
+func (f *fakeCluster) pickReply(addr, line string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch command, _, _ := strings.Cut(line, " "); {
+	case f.paused[addr]:
+		return pause
+	case command == "extensions" && addr == f.foreign:
+		return "OK @1000 8"
+	case command == "extensions":
+		return "OK @1000 7"
+	case command == "mn":
+		return "MN"
+	case command == "routes":
+		block, err := json.Marshal(f.table)
+		if err != nil {
+			return hangUp
+		}
+		return fmt.Sprintf("VA %d\r\n%s", len(block), block)
+	}
+	reply := f.replies[addr][0]
+	if len(f.replies[addr]) > 1 {
+		f.replies[addr] = f.replies[addr][1:]
+	}
+	f.received, f.paused[addr] = append(f.received, addr), reply == pause
+	return reply
+}
+
+// setReplicas gives every bucket the same replicas: 0 is a:1, and 1 is b:1.
+func (f *fakeCluster) setReplicas(epoch uint32, replicas ...int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.table = &routes.Table{
+		Epoch: epoch, Seed: 7, Buckets: slices.Repeat([][]int{replicas}, ring.MinBuckets),
+		Nodes: []routes.Node{{Host: "a", Port: 1, Live: true}, {Host: "b", Port: 1, Live: true}},
+	}
+}
+
+func (f *fakeCluster) takeReceived() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	received := strings.Join(f.received, " ")
+	f.received = nil
+	return received
+}
+
+// startFakes returns a client of a:1 and b:1, which respond with the given replies.
+func startFakes(t *testing.T, seeds, a, b []string) (*Client, *fakeCluster) {
+	t.Helper()
+	f := &fakeCluster{replies: map[string][]string{"a:1": a, "b:1": b}, paused: map[string]bool{}}
+	f.setReplicas(1, 0, 1)
+	c, err := Dial(t.Context(), Config{Addrs: seeds, Dial: f.dial})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	synctest.Wait()
+	return c, f
+}
+
+func runOp(ctx context.Context, c *Client, kind unkai.Kind) unkai.Result {
+	b := unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("k")}}}
+	c.Do(ctx, &b)
+	synctest.Wait()
+	return b.Results[0]
+}
+
+func TestOnlySafeOperationsAreRetried(t *testing.T) {
+	for _, test := range []struct {
+		kind      unkai.Kind
+		reply     string
+		want      unkai.Status
+		receivers string
+	}{
+		{unkai.Delete, "SERVER_ERROR not applied: overloaded", unkai.Miss, "a:1 b:1"},
+		{unkai.Delete, "CLOSING", unkai.Miss, "a:1 b:1"},
+		{unkai.Delete, "SERVER_ERROR not applied: user joe may not write this key", unkai.Failed, "a:1"},
+		{unkai.Delete, "SERVER_ERROR in doubt: timeout", unkai.InDoubt, "a:1"},
+		{unkai.Delete, "SERVER_ERROR something new", unkai.InDoubt, "a:1"},
+		{unkai.Delete, "garbage", unkai.InDoubt, "a:1"},
+		{unkai.Delete, hangUp, unkai.InDoubt, "a:1"},
+		{unkai.Delete, pause, unkai.InDoubt, "a:1"},
+		{unkai.Get, "SERVER_ERROR in doubt: timeout", unkai.Miss, "a:1 b:1"},
+		{unkai.Get, hangUp, unkai.Miss, "a:1 b:1"},
+		{unkai.Get, pause, unkai.Miss, "a:1 b:1"},
+	} {
+		t.Run(test.kind.String()+" "+test.reply, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, f := startFakes(t, []string{"a:1", "b:1"}, []string{test.reply}, []string{"NF"})
+				start := time.Now()
+				res := runOp(t.Context(), c, test.kind)
+				if got := f.takeReceived(); res.Status != test.want || got != test.receivers {
+					t.Errorf("status %d (%v) from %q, want %d from %q", res.Status, res.Err, got, test.want, test.receivers)
+				}
+				if d := time.Since(start); test.want == unkai.Miss && d > time.Second {
+					t.Errorf("failover took %v", d)
+				}
+			})
+		})
+	}
+}
+
+func TestCancelledWriteIsInDoubtOnlyIfSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := startFakes(t, []string{"a:1"}, []string{pause}, nil)
+		// The second write waits for the handshake of a new connection.
+		for _, want := range []unkai.Status{unkai.InDoubt, unkai.Failed} {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			if res := runOp(ctx, c, unkai.Delete); res.Status != want || !errors.Is(res.Err, context.DeadlineExceeded) {
+				t.Errorf("status %d (%v), want %d", res.Status, res.Err, want)
+			}
+			cancel()
+		}
+	})
+}
+
+func TestRoutesAreFollowed(t *testing.T) {
+	for foreign, want := range map[string]string{"": "b:1", "b:1": "a:1"} {
+		synctest.Test(t, func(t *testing.T) {
+			c, f := startFakes(t, []string{"a:1"}, []string{"NF"}, []string{"NF"})
+			f.foreign = foreign
+			f.setReplicas(2, 1, 0)
+			time.Sleep(2 * routesInterval)
+			runOp(t.Context(), c, unkai.Delete) // Starts the probe of b:1
+			f.takeReceived()
+			runOp(t.Context(), c, unkai.Delete)
+			if got := f.takeReceived(); got != want {
+				t.Errorf("foreign server %q: the write went to %q, want %q", foreign, got, want)
+			}
+		})
+	}
+}
+
+func TestExpiryForOldServers(t *testing.T) {
+	const day = 24 * 60 * 60 * 1000
+	synctest.Test(t, func(t *testing.T) {
+		server := serverInfo{time: 1_800_000_000_000, readAt: time.Now()}
+		for expiry, want := range map[int64]string{
+			0: "0", -1: "1", -30 * day: "2592000", -31 * day: "1802678401",
+			1: "-1", 1_900_000_000_001: "1900000001", year2100 * 1000: "4294967296",
+		} {
+			if got := string(server.appendExpiry(nil, expiry)); got != want {
+				t.Errorf("expiry %d is sent as %s, want %s", expiry, got, want)
+			}
+		}
+	})
+}
+
+func TestOldServerDoesNotHideSiblings(t *testing.T) {
+	r := replyReader{Reader: bufio.NewReader(strings.NewReader("VA 1 c9223372036854775809 f0 t-1\r\nx\r\nEND\r\n"))}
+	res, err := r.readResult(&unkai.Op{Siblings: true})
+	if err != nil || res.Status != unkai.Failed || !errors.Is(res.Err, ErrOldServer) {
+		t.Errorf("got %+v, %v", res, err)
+	}
+}
+
+func FuzzReplies(f *testing.F) {
+	for _, seed := range []string{
+		"VA 1 c2 f3 t@4\r\nx\r\n", "VA 12 c2\r\n1 0 0 0\r\nx\r\n\r\n", "VA 9\r\n9 0 0 9\r\n\r\n", "HD V0 t\r\n",
+		"KEY aw== 1 0 @5 6\r\nx\r\nNEXT 7\r\n", "VA 2\r\n{}\r\n", "STAT time 5\r\nEND\r\n", "SERVER_ERROR x\r\n",
+	} {
+		f.Add(seed, true)
+	}
+	f.Fuzz(func(t *testing.T, reply string, extended bool) {
+		newReader := func() *replyReader {
+			return &replyReader{Reader: bufio.NewReader(strings.NewReader(reply)), server: serverInfo{extended: extended}}
+		}
+		for _, op := range []unkai.Op{{}, {Siblings: true, Kept: true}, {Kind: unkai.Set}, {Kind: unkai.Increment}} {
+			if res, err := newReader().readResult(&op); err == nil && res.Status == unkai.Unanswered {
+				t.Errorf("%v: neither a result nor an error", op.Kind)
+			}
+		}
+		_, _ = newReader().readPage(true) // These must only not panic
+		_, _ = newReader().readRoutes()
+	})
+}
