@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/http/pprof"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -200,11 +199,7 @@ func (s *Server) newMux() http.Handler {
 		handle("GET /v1/keys", noPermission, listTimeout, s.handleListKeys)
 	}
 	handle("GET /metrics", access.Monitor, defaultTimeout, metrics.ServeHTTP)
-	handle("GET /debug/pprof/", access.Monitor, pprofTimeout, pprof.Index)
-	handle("GET /debug/pprof/cmdline", access.Monitor, pprofTimeout, pprof.Cmdline)
-	handle("GET /debug/pprof/profile", access.Monitor, pprofTimeout, pprof.Profile)
-	handle("GET /debug/pprof/symbol", access.Monitor, pprofTimeout, pprof.Symbol)
-	handle("GET /debug/pprof/trace", access.Monitor, pprofTimeout, pprof.Trace)
+	handle("GET /debug/pprof/", access.Monitor, pprofTimeout, s.handleProfile)
 	return addErrorCodes(mux)
 }
 

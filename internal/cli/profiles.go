@@ -1,0 +1,10 @@
+package cli
+
+import (
+	"net/http"
+	_ "net/http/pprof" // Registers the profile handlers on http.DefaultServeMux
+
+	"unkai/internal/admin"
+)
+
+func init() { admin.Profiles = http.DefaultServeMux }
