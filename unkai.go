@@ -1,6 +1,6 @@
 // Package unkai defines the types shared by all parts of Unkai, a replicated, durable key-value
-// store that speaks the memcached protocol. It depends on no other package of the module. It is not
-// a client library: clients use the memcached protocol or HTTP.
+// store that speaks the memcached protocol. It depends on no other package of the module. Go
+// programs use package unkai/client to connect to a cluster, and unkai/embed to run a node.
 //
 // The types fall into three groups:
 //   - Op, Result, Batch and Item describe operations on single keys.

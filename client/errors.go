@@ -23,7 +23,7 @@ var (
 var (
 	errClosed    = fmt.Errorf("%w: the client is closed", ErrNotApplied)
 	errNotNumber = errors.New("the value is not an unsigned decimal number")
-	errTooLarge  = errors.New("the value exceeds the size limit, which the server sets with --max-value")
+	errTooLarge  = errors.New("the value exceeds the maximum value size of the node")
 )
 
 // resultError converts the result of an operation to an error, or nil if it succeeded.

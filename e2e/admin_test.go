@@ -10,7 +10,7 @@ import (
 )
 
 // httpGet sends a GET request to the HTTP port and returns the status code and body.
-func (p *process) httpGet(t *testing.T, path string) (int, string) {
+func (p *process) httpGet(t testing.TB, path string) (int, string) {
 	t.Helper()
 	resp, err := http.Get("http://" + p.httpAddr + path)
 	if err != nil {

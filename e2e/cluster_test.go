@@ -30,7 +30,7 @@ type member struct {
 
 // cluster is a group of node processes.
 type cluster struct {
-	t                 *testing.T
+	t                 testing.TB
 	members           []*member
 	useDefaultTimeout bool // Omit longTimeoutFlag
 }

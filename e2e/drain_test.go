@@ -21,7 +21,7 @@ import (
 // pooledClients behave like a connection pool. Before each request they check whether the server
 // has closed the connection, and if so they connect to another node.
 type pooledClients struct {
-	t            *testing.T
+	t            testing.TB
 	quit         chan struct{}
 	wg           sync.WaitGroup
 	sent, failed atomic.Int64

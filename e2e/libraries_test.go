@@ -104,7 +104,7 @@ type scriptApp struct {
 	out *bufio.Reader
 }
 
-func startScript(t *testing.T, program string, args ...string) *scriptApp {
+func startScript(t testing.TB, program string, args ...string) *scriptApp {
 	t.Helper()
 	p := &process{name: strings.Join(args[:2], " "), command: exec.Command(program, args...), output: new(outputBuffer), exited: make(chan struct{})}
 	out, stdout := io.Pipe()

@@ -6,10 +6,11 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"unkai/internal/lifecycle"
 )
 
-// version is the only definition of the release number. Packages read it from the binary.
-const version = "0.3.0"
+const version = lifecycle.Version
 
 // buildInfo describes this binary. Commit is empty if it was built outside a checkout.
 type buildInfo struct {

@@ -52,8 +52,8 @@ type Identity struct {
 // Addresses holds the addresses that a node listens on and joins through.
 type Addresses struct {
 	// Listen is the address for memcached clients, Peer for other nodes, and HTTP for the admin
-	// API. An empty HTTP disables that port. Listen may be empty only if Network is set; clients
-	// then call Node.Do.
+	// API. An empty HTTP disables that port. Listen may be empty only if Network or OnStop is set;
+	// clients then call Node.Do. Peer may be empty only if Network is set.
 	Listen, Peer, HTTP string
 	// Metrics is the address that serves only metrics and health checks, or "" for none.
 	Metrics string
@@ -124,6 +124,9 @@ type Environment struct {
 	// Tests use them to run nodes on an in-memory network.
 	Bind func(address string) (listen.PausableListener, error)
 	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// OnStop, if not nil, runs once before the node stops for any reason. It must wait for the
+	// in-process calls of Do and ListPage, and prevent new ones.
+	OnStop func()
 }
 
 // The kinds of store.
@@ -204,7 +207,7 @@ func (c *Config) Validate() error {
 	errs = append(errs, c.ClientLimits.Validate())
 	defaults := DefaultConfig()
 	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
-		if a.addr == "" && (a.name == "http" || a.name == "listen" && c.Network != nil) {
+		if a.addr == "" && (a.name == "http" || c.Network != nil || a.name == "listen" && c.OnStop != nil) {
 			continue
 		}
 		_, _, err := net.SplitHostPort(a.addr)

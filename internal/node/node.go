@@ -177,8 +177,16 @@ func (n *Node) Topology() *topology.Topology { return n.members.Topology() }
 // Reachable reports whether this node considers node id reachable.
 func (n *Node) Reachable(id unkai.NodeID) bool { return n.members.IsReachable(id) }
 
-// ClientAddr is the address for memcached clients.
-func (n *Node) ClientAddr() net.Addr { return n.servers.listen.Addr() }
+// Now returns the cluster time in Unix milliseconds.
+func (n *Node) Now() int64 { return n.cfg.Now() }
+
+// ClientAddr is the address for memcached clients, or nil if it is disabled.
+func (n *Node) ClientAddr() net.Addr {
+	if n.servers.listen == nil {
+		return nil
+	}
+	return n.servers.listen.Addr()
+}
 
 // HTTPAddr is the address of the admin API, or nil if it is disabled.
 func (n *Node) HTTPAddr() net.Addr {

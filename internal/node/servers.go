@@ -68,9 +68,10 @@ func (n *Node) bindAddress(address string) (listen.PausableListener, error) {
 	return l, nil
 }
 
-// newMemcache creates the memcached server. It returns nil if there is no listener.
+// newMemcache creates the memcached server. It also runs the key operations of the HTTP API, so it
+// is nil only if both ports are disabled.
 func (n *Node) newMemcache() *memcache.Server {
-	if n.servers.listen == nil {
+	if n.servers.listen == nil && n.servers.http == nil {
 		return nil
 	}
 	n.servers.memcache = memcache.New(memcache.Config{
@@ -93,7 +94,7 @@ func (n *Node) recordFailure(op *unkai.Op, res *unkai.Result) {
 // serveMemcache starts the memcached server, if there is one. Its listener refuses connections
 // until admission resumes it.
 func (n *Node) serveMemcache() {
-	if s := &n.servers; s.memcache != nil {
+	if s := &n.servers; s.listen != nil {
 		n.process.Go(func(context.Context) {
 			if err := s.memcache.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns)); err != nil {
 				n.process.Fail(fmt.Errorf("serve memcached clients: %w", err))

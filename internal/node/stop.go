@@ -22,6 +22,9 @@ func (n *Node) close(ctx context.Context) error {
 	if n.Err() != nil {
 		n.inbound.operations.close() // Let healthy nodes coordinate instead
 	}
+	if n.cfg.OnStop != nil {
+		n.cfg.OnStop()
+	}
 	errs := []error{n.servers.closeClients(ctx)}
 	p := n.components.Load()
 	if p != nil {

@@ -1,0 +1,64 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// TestGoManual follows docs/GO.md in a module outside the source tree. It then passes the program's
+// data directory to "unkai serve" and back.
+func TestGoManual(t *testing.T) {
+	t.Parallel()
+	bash := requireProgram(t, "bash", "bash")
+	source, err := filepath.Abs("..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile("../docs/GO.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	firstBlock := func(language string) string {
+		_, rest, _ := strings.Cut(string(page), "```"+language+"\n")
+		block, _, _ := strings.Cut(rest, "```")
+		return block
+	}
+	dir := t.TempDir()
+	run := func(script string) string {
+		t.Helper()
+		cmd := exec.Command(bash, "-e", "-c", script)
+		// Building the tests has cached every module, so the page must work without a network.
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+source, "GOPROXY=off", "GOWORK=off")
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, &stderr)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	binaryPath(t)
+	dir = run(firstBlock("sh") + "pwd")
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(firstBlock("go")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range parseConsoleBlocks(string(page)) {
+		if got := run(step.command); got != step.output {
+			t.Fatalf("%s printed %q, want %q", step.command, got, step.output)
+		}
+	}
+
+	cfg := newServerConfig(t, "disk")
+	cfg.dir = filepath.Join(dir, "data")
+	server := cfg.start(t)
+	connect(t, server).expectReply(t, "incr runs 10\r\n", "12")
+	server.sendSignal(t, syscall.SIGTERM)
+	server.awaitExit(t)
+	if got := run("./hello"); got != "run 13" {
+		t.Errorf("after unkai serve, the program printed %q", got)
+	}
+}

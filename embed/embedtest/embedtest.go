@@ -1,0 +1,95 @@
+// Package embedtest starts temporary Unkai nodes for Go tests. The nodes are closed and their data
+// is deleted when the test ends.
+package embedtest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"unkai/embed"
+	"unkai/internal/api"
+	"unkai/internal/wait"
+)
+
+const (
+	anyLoopbackPort = "127.0.0.1:0"
+	cacheBytes      = 16 << 20
+	// The timeouts are long because test machines are often overloaded.
+	requestTimeout = 10 * time.Second
+	clusterTimeout = 2 * time.Minute
+	pollInterval   = 50 * time.Millisecond
+)
+
+// NewNode starts a node in a temporary directory. opts may be nil.
+func NewNode(t testing.TB, opts *embed.Options) *embed.Node {
+	t.Helper()
+	n, err := embed.Open(t.TempDir(), opts)
+	if err != nil {
+		t.Fatalf("start an Unkai node: %v", err)
+	}
+	t.Cleanup(func() {
+		if err := n.Close(); err != nil {
+			t.Errorf("close an Unkai node: %v", err)
+		}
+	})
+	return n
+}
+
+// NewCluster starts a cluster of size nodes, and waits until each node holds its share of the data.
+// The nodes serve memcached clients, HTTP and peers on free loopback ports. A test can close a node
+// to take it down.
+func NewCluster(t testing.TB, size int) []*embed.Node {
+	t.Helper()
+	if size < 1 {
+		t.Fatalf("invalid cluster size %d: must be at least 1", size)
+	}
+	opts := embed.Options{Listen: anyLoopbackPort, HTTP: anyLoopbackPort, Peer: anyLoopbackPort, CacheBytes: cacheBytes, RequestTimeout: requestTimeout}
+	nodes := make([]*embed.Node, size)
+	for i := range nodes {
+		nodes[i] = NewNode(t, &opts)
+		opts.Join = []string{nodes[0].PeerAddr()}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), clusterTimeout)
+	defer cancel()
+	transport := new(http.Transport)
+	defer transport.CloseIdleConnections()
+	for _, n := range nodes {
+		for {
+			err := checkStable(ctx, &http.Client{Transport: transport}, n.HTTPAddr(), size)
+			if err == nil {
+				break
+			}
+			if wait.Sleep(ctx, pollInterval) != nil {
+				t.Fatalf("wait for the Unkai cluster: %v", err)
+			}
+		}
+	}
+	return nodes
+}
+
+// checkStable returns nil if the node at addr reports that size nodes hold data and none is migrating.
+func checkStable(ctx context.Context, c *http.Client, addr string, size int) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/v1/nodes", nil)
+	if err != nil {
+		return err
+	}
+	resp, err := c.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var list api.NodeList
+	if err := json.NewDecoder(resp.Body).Decode(&list); err != nil {
+		return fmt.Errorf("list the nodes: %s: %w", resp.Status, err)
+	}
+	attached := slices.DeleteFunc(list.Nodes, func(n api.Node) bool { return n.State != "attached" || n.Replicas == 0 })
+	if len(attached) < size || list.Migrating > 0 || list.Unavailable > 0 || list.ToleratedFailures < (min(size, list.Quorum.N)-1)/2 {
+		return fmt.Errorf("%d of %d nodes are attached, and %d buckets are migrating", len(attached), size, list.Migrating)
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package embed
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/certs"
+	"unkai/internal/lifecycle"
+	"unkai/internal/node"
+	"unkai/internal/peer"
+)
+
+// Options configures a Node. The zero value is a standalone node with no open port.
+type Options struct {
+	// Listen is the address for memcached clients and package client, HTTP the address for the HTTP
+	// API and the unkai command, and Peer the address for other nodes and gateways. Each is
+	// HOST:PORT, and port 0 selects a free port. An empty address opens no port.
+	Listen, HTTP, Peer string
+	// Join lists the peer addresses of nodes in the cluster to join. It requires Peer. Without it, a
+	// new node creates its own cluster.
+	Join []string
+	// PeerKeyFile holds a secret that all nodes share. It authenticates and encrypts the traffic
+	// between them.
+	PeerKeyFile string
+	// TLSCertFile and TLSKeyFile are PEM files that enable TLS on Listen and HTTP. TLSCAFile holds
+	// the CAs of client certificates. Without PeerKeyFile, it also enables mutual TLS on Peer.
+	TLSCertFile, TLSKeyFile, TLSCAFile string
+
+	// CacheBytes is the size of the read cache. The default is 256 MiB, allocated as it fills.
+	CacheBytes int64
+	// MaxValueBytes limits the size of a value. The default is 1 MiB, and the maximum is 64 MiB.
+	MaxValueBytes int
+	// RequestTimeout limits how long a read or write waits for replicas. The default is 2 seconds.
+	RequestTimeout time.Duration
+	// OpenTimeout limits how long Open may take if Peer is set, because a node waits indefinitely
+	// for an unreachable cluster. The default is 1 minute.
+	OpenTimeout time.Duration
+	// Logger receives the node's log. By default the node logs nothing.
+	Logger *slog.Logger
+}
+
+const defaultOpenTimeout = time.Minute
+
+// validate checks the options that node.Config does not have.
+func (o *Options) validate() error {
+	switch {
+	case o.Peer == "" && len(o.Join) > 0:
+		return errors.New("invalid Options.Join: requires Options.Peer, the address at which other nodes reach this one")
+	case o.Peer == "" && o.PeerKeyFile != "":
+		return errors.New("invalid Options.PeerKeyFile: requires Options.Peer")
+	case o.OpenTimeout < 0:
+		return fmt.Errorf("invalid Options.OpenTimeout: %v is negative", o.OpenTimeout)
+	}
+	return nil
+}
+
+func (o *Options) newConfig(dir string) node.Config {
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Version = dir, lifecycle.Version
+	cfg.Listen, cfg.HTTP, cfg.Peer = o.Listen, o.HTTP, o.Peer
+	cfg.Join, cfg.PeerKeyFile = slices.Clone(o.Join), o.PeerKeyFile
+	cfg.TLS.Files = certs.Files{Cert: o.TLSCertFile, Key: o.TLSKeyFile, CA: o.TLSCAFile}
+	cfg.CacheBytes = cmp.Or(o.CacheBytes, cfg.CacheBytes)
+	cfg.MaxValue = cmp.Or(o.MaxValueBytes, cfg.MaxValue)
+	cfg.RequestTimeout = cmp.Or(o.RequestTimeout, cfg.RequestTimeout)
+	cfg.Log = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	if o.Peer == "" {
+		cfg.Network = func(self unkai.NodeID) peer.Network { return noNetwork{self} }
+	}
+	return cfg
+}
+
+// optionNames maps the flags of "unkai serve" to their equivalents in this package.
+var optionNames = map[string]string{
+	"data": "the dir argument", "listen": "Options.Listen", "http": "Options.HTTP", "peer": "Options.Peer",
+	"join": "Options.Join", "peer-key": "Options.PeerKeyFile", "tls-cert": "Options.TLSCertFile",
+	"tls-key": "Options.TLSKeyFile", "tls-ca": "Options.TLSCAFile", "cache": "Options.CacheBytes",
+	"max-value": "Options.MaxValueBytes", "request-timeout": "Options.RequestTimeout",
+}
+
+// flagPattern matches a flag in an error of the node: "NAME:" at the start of a line, or " --NAME".
+var flagPattern = regexp.MustCompile(`(?m)^[a-z-]+:| --[a-z-]+`)
+
+// flagAdvice rewrites advice that has no direct equivalent in Options.
+var flagAdvice = strings.NewReplacer(
+	", or use --http off", "",
+	"; to create a cluster from nodes with the same --join, set --expect", "; to create a cluster, leave --join empty",
+	"a different --data directory", "a different directory",
+	"with --store memory, not disk", "with a memory store",
+	"is in use by another process", "is in use by another node",
+)
+
+// optionError is an error of the node whose message names options instead of flags.
+type optionError struct{ cause error }
+
+func (e optionError) Unwrap() error { return e.cause }
+
+func (e optionError) Error() string {
+	return flagPattern.ReplaceAllStringFunc(flagAdvice.Replace(e.cause.Error()), func(match string) string {
+		flag := strings.Trim(match, " -:")
+		option, ok := optionNames[flag]
+		if !ok {
+			return match
+		}
+		return strings.Replace(strings.Replace(match, "--", "", 1), flag, option, 1)
+	})
+}
+
+func wrapOptionError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return optionError{err}
+}

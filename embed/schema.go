@@ -1,0 +1,61 @@
+package embed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/wait"
+)
+
+// Bounds of the interval at which AddIndex polls the progress of a build.
+const (
+	minIndexPoll = 5 * time.Millisecond
+	maxIndexPoll = time.Second
+)
+
+// AddIndex creates a secondary index on a field of the JSON values whose keys start with prefix,
+// unless the index exists. It returns once Find can use the index. If ctx ends first, the build
+// continues in the background. It corresponds to "unkai index add PREFIX FIELD --wait".
+func (n *Node) AddIndex(ctx context.Context, prefix, field string) error {
+	return n.backend.runCall(ctx, func(ctx context.Context) error {
+		operator := n.backend.node.Operator()
+		_, addErr := operator.ChangeIndexes(ctx, api.IndexRequest{Action: "add", Prefix: prefix, Field: field})
+		if addErr != nil && !errors.Is(addErr, api.ErrConflict) { // An existing index is a conflict
+			return fmt.Errorf("add the index: %w", addErr)
+		}
+		backoff := wait.Backoff{Min: minIndexPoll, Max: maxIndexPoll}
+		for {
+			list, err := operator.Indexes(ctx)
+			if err != nil {
+				return fmt.Errorf("check the index: %w", err)
+			}
+			i := slices.IndexFunc(list.Indexes, func(index api.Index) bool { return index.Prefix == prefix && index.Field == field })
+			if i < 0 {
+				return errors.Join(errors.New("the index was not added, or was removed during its build"), addErr)
+			}
+			if list.Indexes[i].Progress >= 1 {
+				return nil
+			}
+			if err := wait.Sleep(ctx, backoff.Next()); err != nil {
+				return fmt.Errorf("wait for the index: %w", err)
+			}
+		}
+	})
+}
+
+// SetNamespace sets the read quorum r and the write quorum w of the keys that start with prefix.
+// With r = w = 1 they are always writable (eventually consistent) and can have siblings. Their
+// consistency mode can change only while no such key exists. Repeating a call has no effect. It
+// corresponds to "unkai namespace set PREFIX --r R --w W".
+func (n *Node) SetNamespace(ctx context.Context, prefix string, r, w int) error {
+	return n.backend.runCall(ctx, func(ctx context.Context) error {
+		if _, err := n.backend.node.Operator().SetNamespace(ctx, api.NamespaceRequest{Action: "set", Prefix: prefix, R: r, W: w}); err != nil {
+			return fmt.Errorf("set the namespace: %w", err)
+		}
+		return nil
+	})
+}
