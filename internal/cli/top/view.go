@@ -41,7 +41,7 @@ const helpText = "↑ ↓ PgUp PgDn  select a node, or scroll a long page\n" +
 	"j              show the running job and recent jobs\n" +
 	"q              quit\n\n" +
 	"STATE     nodes that need attention sort first\n" +
-	"READS/S   reads per second by the node's own clients, without gateways;\n" +
+	"READS/S   client reads per second, without those through gateways;\n" +
 	"          likewise WRITES/S and FAILED/S\n" +
 	"P99       p99 latency of the reads or writes that the node coordinates,\n" +
 	"          whichever is higher\n" +
