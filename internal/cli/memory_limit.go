@@ -21,7 +21,11 @@ const (
 	minMemTableBytes = 1 << 20
 	maxMemTableBytes = 32 << 20  // The disk store's default
 	maxBufferBytes   = 512 << 20 // The memcached server's default
-	memTableCount    = 4
+
+	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
+	// writeBufferFactor more.
+	memTableCount     = 4
+	writeBufferFactor = 5
 )
 
 // memoryPlan describes the memory that a server uses with its settings, in bytes.
@@ -51,12 +55,12 @@ func fitNodeMemory(cfg *node.Config, given settingSources, limit int64, cgo bool
 	if given["cache"] == "" {
 		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
 	}
-	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(4*memTableCount), minMemTableBytes, maxMemTableBytes)
+	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(3*(memTableCount+writeBufferFactor)), minMemTableBytes, maxMemTableBytes)
 	offHeap, onHeap := cfg.CacheBytes/4*3, cfg.CacheBytes/4+memTableCount*cfg.MemTableBytes
 	if cgo {
 		offHeap, onHeap = offHeap+onHeap, 0
 	}
-	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap)
+	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+writeBufferFactor*cfg.MemTableBytes)
 	plan.heapLimit = min(plan.heapLimit, cfg.CacheBytes/4+baseHeapLimit)
 	return plan
 }

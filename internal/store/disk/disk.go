@@ -79,7 +79,7 @@ type Config struct {
 	// MiB.
 	CacheBytes int64
 	// MemTableBytes, if positive, limits the size of each memtable. The default is 32 MiB, or less on
-	// a small disk.
+	// a small disk. The write buffers that the store keeps between commits shrink in proportion.
 	MemTableBytes int64
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.

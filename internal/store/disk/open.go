@@ -146,13 +146,15 @@ func (e *Engine) openStore() error {
 			return err
 		}
 	}
+	retainShift := retainShiftFor(e.cfg.MemTableBytes)
 	for i := range e.shards {
+		e.shards[i].retainShift = retainShift
 		if e.shards[i].cache, err = newCache(int(e.cfg.CacheBytes / 4 * 3 / shardCount)); err != nil {
 			return err
 		}
 		e.cacheIndexes[i] = e.shards[i].cache.index
 	}
-	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(maxRetainedBatch))
+	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(maxRetainedBatch>>retainShift))
 	e.space.sampleDisk()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.space.garbage.Store(e.space.usage.Load()) // Unknown after a restart, so assume the maximum

@@ -125,11 +125,12 @@ const (
 	maxRetainedEntries = 8 << 10
 )
 
-// reset empties p and returns the writes to complete, and their weight.
-func (p *writeBuffer) reset() (*store.Write, int64) {
+// reset empties p and returns the writes to complete, and their weight. It divides the limits on
+// retained memory by 2^retainShift.
+func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
 	first, weight := p.first, p.weight
 	p.first, p.last, p.weight = nil, nil, 0
-	if cap(p.data) > maxRetainedBytes || max(cap(p.entries), cap(p.terms)) > maxRetainedEntries {
+	if cap(p.data) > maxRetainedBytes>>retainShift || max(cap(p.entries), cap(p.terms)) > maxRetainedEntries>>retainShift {
 		*p = writeBuffer{}
 		return first, weight
 	}

@@ -32,6 +32,7 @@ type shard struct {
 	absent   negativeCache
 	// lastLookupMissed predicts that the next Pebble lookup will also find nothing.
 	lastLookupMissed bool
+	retainShift      uint8 // See retainShiftFor
 
 	_ [64]byte
 }
@@ -140,5 +141,5 @@ func (s *shard) finishCommit(bucketGens []atomic.Uint32) (*store.Write, int64) {
 		}
 	}
 	s.filters[1-s.active] = 0
-	return p.reset()
+	return p.reset(s.retainShift)
 }

@@ -35,3 +35,12 @@ func sizesForDir(fs vfs.FS, dir string) sizes {
 	}
 	return sizesForCapacity(d.TotalBytes)
 }
+
+// retainShiftFor returns how many times to halve the write buffers that are kept between commit
+// groups. Together they then use at most as much memory as five memtables of the given size.
+func retainShiftFor(memTableBytes int64) (shift uint8) {
+	for memTableBytes > 0 && defaultSizes.memTable>>shift > uint64(memTableBytes) {
+		shift++
+	}
+	return shift
+}
