@@ -54,6 +54,7 @@ type Client struct {
 	clock       atomic.Pointer[serverInfo] // From the latest handshake
 	activeCalls atomic.Int64
 	wakeMonitor wait.Signal
+	wakePoller  wait.Signal
 
 	mu    sync.Mutex // Orders startTask and Close
 	tasks sync.WaitGroup
@@ -68,7 +69,7 @@ func New(cfg Config) *Client {
 
 func newClient(cfg Config) *Client {
 	cfg.Timeout, cfg.Conns = cmp.Or(cfg.Timeout, defaultTimeout), cmp.Or(cfg.Conns, defaultConns)
-	c := &Client{cfg: cfg, wakeMonitor: wait.NewSignal()}
+	c := &Client{cfg: cfg, wakeMonitor: wait.NewSignal(), wakePoller: wait.NewSignal()}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	// Without routes, the hash only spreads the keys over the addresses.
 	v := &view{space: ring.NewSpace(rand.Uint64(), ring.MinBuckets)}

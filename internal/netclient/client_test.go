@@ -180,6 +180,19 @@ func TestCancelledWriteIsInDoubtOnlyIfSent(t *testing.T) {
 	})
 }
 
+func TestWriteEndsWhenTheClusterReportsItsNodeDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, f := startFakes(t, []string{"a:1", "b:1"}, []string{pause}, []string{"NF"})
+		f.mu.Lock()
+		f.table.Nodes[0].Live = false
+		f.mu.Unlock()
+		start := time.Now()
+		if res := runOp(t.Context(), c, unkai.Delete); res.Status != unkai.InDoubt || time.Since(start) > 3*routesInterval {
+			t.Errorf("status %d (%v) after %v", res.Status, res.Err, time.Since(start))
+		}
+	})
+}
+
 func TestRoutesAreFollowed(t *testing.T) {
 	for foreign, want := range map[string]string{"": "b:1", "b:1": "a:1"} {
 		synctest.Test(t, func(t *testing.T) {

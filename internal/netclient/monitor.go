@@ -21,8 +21,14 @@ const (
 // pollRoutes refreshes the routing table until the client is closed. It asks a different node each
 // time, so that a partitioned node cannot keep the table outdated.
 func (c *Client) pollRoutes(delay time.Duration) {
-	for ; wait.Sleep(c.ctx, delay) == nil; delay = routesInterval {
-		ctx, cancel := context.WithTimeout(c.ctx, 2*routesInterval)
+	for ; ; delay = routesInterval {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-time.After(delay):
+		case <-c.wakePoller:
+		}
+		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
 		source := c.view.Load().pickAnyNode(nil)
 		// After any other failure the old table stays in use, which costs at most one hop.
 		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) {
@@ -68,24 +74,28 @@ func (n *node) checkStalls(now time.Time) (stalled bool) {
 }
 
 // probe pings the node, to tell a slow request from a dead node. If the node does not respond and
-// another one is up, reads and unsent writes fail over. Writes in flight keep waiting, because they
-// cannot be retried.
+// another one is up, reads and unsent writes fail over. Writes in flight cannot be retried, so they
+// keep waiting until the cluster also considers the node down.
 func (n *node) probe() {
 	defer n.isProbing.Store(false)
 	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
 	defer cancel()
 	err := n.ping(ctx)
 	n.isWanted.Store(false)
-	if err == nil || !slices.ContainsFunc(n.client.view.Load().nodes, func(other *node) bool { return other != n && other.isUp() }) {
+	v := n.client.view.Load()
+	if err == nil || !slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() }) {
 		return
 	}
+	i := slices.Index(v.members, n)
+	isConfirmed := i >= 0 && !v.table.Nodes[i].Live
 	n.visitConns(func(l lane, c *conn) {
-		switch l {
-		case readLane, listLane:
-			c.cancel(errUnresponsive)
-		case writeLane:
+		switch {
+		case l == controlLane:
+		case l == writeLane && !isConfirmed:
 			c.failQueued(errUnresponsive)
+			n.client.wakePoller.Notify()
 		default:
+			c.cancel(errUnresponsive)
 		}
 	})
 }
