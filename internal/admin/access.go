@@ -47,6 +47,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 		}
 	}
 	grant := client.Grant()
+	setAuditUser(r, client.Username())
 	if isRevoked(r, &client) {
 		return nil, requestCredentials(w, "the user was removed: log in again")
 	}

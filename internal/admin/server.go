@@ -56,6 +56,12 @@ type Config struct {
 	RecordBackup func(context.Context) error
 	// Authenticator checks credentials and permissions. If it is nil, every request is allowed.
 	Authenticator *auth.Authenticator
+	// Audit, if set, is called once for each administrative request, whatever its outcome.
+	Audit func(api.Event)
+	// FormatNode, if set, adds the host name to a node ID in an audit event.
+	FormatNode func(id string) string
+	// Events returns the recent events. If it is nil, /v1/events does not exist.
+	Events func(context.Context) (api.EventList, error)
 	// OpenPeerPort reports whether the node accepts unauthenticated nodes and gateways.
 	OpenPeerPort bool
 	// Hosts are the names, with or without a port, that requests on a loopback address may use
@@ -141,7 +147,7 @@ func (s *Server) newMux() http.Handler {
 	})
 	mux := http.NewServeMux()
 	handle := func(pattern string, required access.Permission, timeout time.Duration, h http.HandlerFunc) {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		mux.HandleFunc(pattern, s.withAudit(func(w http.ResponseWriter, r *http.Request) {
 			// httptest.ResponseRecorder does not support deadlines.
 			err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout))
 			if err != nil && !errors.Is(err, http.ErrNotSupported) {
@@ -154,11 +160,15 @@ func (s *Server) newMux() http.Handler {
 				return
 			}
 			h(w, r)
-		})
+		}))
 	}
 	routeList := baseRouteList
 	if s.cfg.Cluster != nil {
 		routeList += clusterRouteList
+	}
+	if s.cfg.Events != nil {
+		routeList += "/v1/events     recent administrative requests, node failures and jobs, JSON\n"
+		handle("GET /v1/events", access.Monitor, defaultTimeout, s.handleEvents)
 	}
 	if s.cfg.Clients != nil {
 		routeList += keysRouteList

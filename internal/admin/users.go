@@ -6,8 +6,10 @@ import (
 	"unkai/internal/api"
 )
 
+func wantsPasswordHashes(r *http.Request) bool { return r.URL.Query().Get("password_hashes") == "1" }
+
 func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
-	withHashes := r.URL.Query().Get("password_hashes") == "1"
+	withHashes := wantsPasswordHashes(r)
 	if withHashes && rejectWebPages(r) != nil {
 		s.writeError(w, httpError{api.CodeBrowserRequest, "web pages may not read password hashes"})
 		return

@@ -43,6 +43,8 @@ type NodeList struct {
 	// LiveReplicas is a histogram of buckets by number of live replicas, in ascending order.
 	LiveReplicas []LiveReplicaCount `json:"answering"`
 	Nodes        []Node             `json:"nodes"`
+	// Retired holds the nodes in FaultTolerance.HandoffPending. Nodes does not include them.
+	Retired []Node `json:"retired,omitempty"`
 }
 
 // LiveReplicaCount is the number of buckets that have a given number of live replicas.

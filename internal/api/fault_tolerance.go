@@ -30,8 +30,9 @@ type FaultTolerance struct {
 	// LostBuckets counts the buckets that have no quorum even if all nodes return.
 	Recoveries  []NodeRecovery `json:"back,omitempty"`
 	LostBuckets int            `json:"lost"`
-	// HandoffPending lists unreachable nodes whose buckets have moved to other nodes. The cluster
-	// waits for them because they may store the only copy of some writes to always-writable keys.
+	// HandoffPending lists the retired nodes: unreachable nodes whose buckets have moved to others.
+	// They may store the only copy of some writes to always-writable keys, and hand those off if they
+	// return. Nodes and Unreachable do not include them.
 	HandoffPending []string `json:"owing,omitempty"`
 	// UnderReplicated describes the buckets that have lost a replica, or is nil.
 	UnderReplicated *UnderReplication `json:"holes,omitempty"`
@@ -100,10 +101,15 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 		Unavailable: health.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: FormatNodeIDs(health.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
 		Managers: ManagerQuorum{Nodes: FormatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare},
 	}
+	retired := top.RetiredNodes()
 	for _, n := range top.Nodes {
-		if !isAlive(n.ID) {
+		switch alive := isAlive(n.ID); {
+		case !alive && slices.Contains(retired, n.ID):
+			ft.HandoffPending = append(ft.HandoffPending, n.ID.String())
+			ft.Nodes--
+		case !alive:
 			ft.Unreachable = append(ft.Unreachable, n.ID.String())
-		} else if isFull(n.ID) {
+		case isFull(n.ID):
 			ft.Full = append(ft.Full, n.ID.String())
 		}
 	}
@@ -113,11 +119,6 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 		ft.GrowingWrites = &growth
 		if growth.WithoutQuorum == 0 {
 			ft.CriticalNodes = FormatNodeIDs(withoutFull.CriticalNodes)
-		}
-	}
-	for _, id := range top.HandoffPending() {
-		if !isAlive(id) {
-			ft.HandoffPending = append(ft.HandoffPending, id.String())
 		}
 	}
 	ft.UnderReplicated = findUnderReplication(top, isAlive)
@@ -194,8 +195,7 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	}
 	addLine(len(ft.Unreachable) > 0, "down", "%s", strings.Join(ft.Unreachable, ", "))
 	for _, id := range ft.HandoffPending {
-		addLine(true, "waiting for", "node %s: its buckets have moved, but it may store the only copy of some writes to always-writable "+
-			"keys. %s", id, ft.pendingHandoffAdvice(id))
+		addLine(true, "retired", "%s", ft.DescribeRetired(id))
 	}
 	addLine(true, "tolerates", "%s", ft.describeNodeFailures())
 	if g := ft.GrowingWrites; g != nil {

@@ -48,6 +48,9 @@ type JobRequest struct {
 	// GiveUpLost lets buckets that have permanently lost their quorum continue with the remaining
 	// replicas. Data stored only on the detached nodes is lost. It applies to detach and rebalance.
 	GiveUpLost bool `json:"give_up_lost,omitempty"`
+	// DiskLost declares that the disks of the detached or replaced nodes are destroyed, so the job
+	// removes the nodes instead of retiring them. The nodes must be down. No replica is discarded.
+	DiskLost bool `json:"disk_lost,omitempty"`
 	// Force starts the job even if it leaves keys with fewer than the configured W replicas in
 	// separate failure domains, or if available buckets cannot migrate until more nodes are up.
 	Force bool `json:"force,omitempty"`

@@ -54,13 +54,14 @@ func (ft *FaultTolerance) unrecoverableAdvice() string {
 	return "if that is impossible, preview the data loss with 'unkai plan detach NODE… --give-up-lost'"
 }
 
-// pendingHandoffAdvice returns the advice for a drained node that may store the only copy of some
-// writes.
-func (ft *FaultTolerance) pendingHandoffAdvice(id string) string {
+// DescribeRetired explains the state of a node in HandoffPending.
+func (ft *FaultTolerance) DescribeRetired(id string) string {
+	text := "node " + id + " stores no buckets. If it returns, it hands off its writes to always-writable keys and leaves. " +
+		"Until then, tombstones of such keys use space"
 	if ft.Managers.Spare < 0 {
-		return "Restart it"
+		return text
 	}
-	return "Restart it, or discard those writes with 'unkai detach " + id + " --give-up-lost'"
+	return text + ". If its disk is lost, run 'unkai detach " + id + " --disk-lost'"
 }
 
 // lostBucketsAdvice returns the advice for buckets that have no quorum even if all nodes return.

@@ -57,7 +57,7 @@ var changeSpecs = []changeSpec{
 			"with --attach manual.\n\n" +
 			"OLD is removed after it is drained, when its clients have disconnected or a\n" +
 			"minute has passed.",
-		"  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011",
+		"  unkai serve --join 10.0.0.1:11011 --attach manual …\n  unkai replace 10.0.0.2:11011 10.0.0.5:11011\n  unkai replace db2 db2 --disk-lost",
 		cobra.ExactArgs(2), parseNodeArgs("replace"), false,
 	},
 	{
@@ -106,8 +106,8 @@ var changeSpecs = []changeSpec{
 }
 
 const nodeHelp = "\n\n" +
-	"Specify a node by its peer address, its ID or a unique prefix of its ID.\n" +
-	"'unkai nodes --verbose' lists both addresses and IDs."
+	"Specify a node by its host name (db2 or db2:11011), its peer address, its ID or\n" +
+	"a unique prefix of its ID. 'unkai nodes --verbose' lists them."
 
 // helpText returns the command's description, and how to specify nodes if it takes any.
 func (e *changeSpec) helpText() string {
@@ -117,9 +117,16 @@ func (e *changeSpec) helpText() string {
 	return e.long
 }
 
-func (e *changeSpec) addGiveUpFlag(cmd *cobra.Command, giveUp *bool) {
+// lossFlags are the flags with which an operator declares data lost.
+type lossFlags struct{ giveUpLost, diskLost bool }
+
+func (e *changeSpec) addLossFlags(cmd *cobra.Command, loss *lossFlags) {
+	if name, _, _ := strings.Cut(e.use, " "); name == "detach" || name == "replace" {
+		cmd.Flags().BoolVar(&loss.diskLost, "disk-lost", false, "the dead node's disk is destroyed: remove the node, instead of retiring it until it "+
+			"returns with its writes to always-writable keys")
+	}
 	if e.canGiveUpLost {
-		cmd.Flags().BoolVar(giveUp, "give-up-lost", false, "DANGER: discard the lost replicas of buckets that have permanently lost their quorum. Acknowledged "+
+		cmd.Flags().BoolVar(&loss.giveUpLost, "give-up-lost", false, "DANGER: discard the lost replicas of buckets that have permanently lost their quorum. Acknowledged "+
 			"writes that only those replicas stored are lost, and so are writes to always-writable keys that "+
 			"only the detached nodes stored")
 	}
@@ -148,8 +155,8 @@ func newChangeCommand(app *app, e changeSpec) *cobra.Command {
 	f := cmd.Flags()
 	f.BoolVar(&s.yes, "yes", false, "do not ask for confirmation")
 	f.BoolVar(&s.force, "force", false, "start the job even if keys would keep fewer replicas than the write quorum, or buckets cannot move until more nodes are up")
-	var giveUp bool
-	e.addGiveUpFlag(cmd, &giveUp)
+	var loss lossFlags
+	e.addLossFlags(cmd, &loss)
 	f.BoolVar(&s.wait, "wait", false, "wait until the job ends")
 	f.BoolVar(&s.json, "json", false, "print the job as JSON; requires --yes")
 	return s.bindAdmin(app, cmd, "HTTP address of any node", func(ctx context.Context, _ *clientOptions, args []string) error {
@@ -157,7 +164,7 @@ func newChangeCommand(app *app, e changeSpec) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		req.GiveUpLost = giveUp
+		req.GiveUpLost, req.DiskLost = loss.giveUpLost, loss.diskLost
 		if s.json && !s.yes {
 			return errJSONNeedsYes
 		}

@@ -24,7 +24,8 @@ func newPlanCommand(app *app) *cobra.Command {
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	for _, e := range changeSpecs {
-		var giveUp, verbose bool
+		var loss lossFlags
+		var verbose bool
 		sub := newAdminCommand(app, changeTimeout, &cobra.Command{
 			Use: e.use, Short: "Preview 'unkai " + strings.Fields(e.use)[0] + "'",
 			Long: "Print the plan for the following change without making it (dry run).\n\n" + e.helpText(), Example: "  unkai plan " + e.use, Args: e.args,
@@ -33,14 +34,14 @@ func newPlanCommand(app *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			req.GiveUpLost = giveUp
+			req.GiveUpLost, req.DiskLost = loss.giveUpLost, loss.diskLost
 			p, body, err := opts.client.PlanJob(ctx, req)
 			if err != nil {
 				return err
 			}
 			return opts.printResponse(app, body, render.Plan(&p, verbose))
 		})
-		e.addGiveUpFlag(sub, &giveUp)
+		e.addLossFlags(sub, &loss)
 		addVerboseFlag(sub, &verbose)
 		plan.AddCommand(sub)
 	}

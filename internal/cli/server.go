@@ -48,6 +48,7 @@ func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp, timeoutHelp 
 	f.Var(&s.maxValue, "max-value", maxValueHelp)
 	f.IntVar(&l.MaxConns, "max-connections", l.MaxConns, "maximum number of client connections")
 	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout, "close client connections that are idle for this long; 0 disables")
+	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll, "reject flush_all, like memcached -F; a node also rejects it from gateways")
 	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, timeoutHelp)
 }
 

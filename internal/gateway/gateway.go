@@ -17,6 +17,7 @@ import (
 	"unkai"
 	"unkai/internal/admin"
 	"unkai/internal/api"
+	"unkai/internal/audit"
 	"unkai/internal/auth"
 	"unkai/internal/certs"
 	"unkai/internal/clock"
@@ -110,6 +111,9 @@ type Gateway struct {
 	metricsServer   *admin.RunningServer
 	certs           *certs.Store // nil without certificates
 
+	events     *audit.Log
+	unreported chan api.Event // Audit events to send to a node
+
 	clusterStats *statsCache
 	process      *lifecycle.Process
 }
@@ -129,6 +133,7 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 
 func newGateway(cfg Config) *Gateway {
 	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
+	gw.events, gw.unreported = audit.New(cfg.Log, gw.clock.Now), make(chan api.Event, maxUnreportedEvents)
 	gw.process = lifecycle.New(lifecycle.Config{Close: gw.close, OnFailure: gw.logFailure, Log: cfg.Log})
 	return gw
 }
@@ -188,6 +193,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.openMemcache()
 	gw.openAdmin()
 	gw.process.Go(gw.watcher.Run)
+	gw.process.Go(gw.reportEvents)
 	gw.process.Go(func(ctx context.Context) { gw.clusterStats.run(ctx, gw.fetchStats) })
 	// Wait for the first topology, then start serving clients.
 	select {
@@ -265,7 +271,7 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 
 func (gw *Gateway) openMemcache() {
 	gw.clients = memcache.New(memcache.Config{
-		Handler: gw, FlushAll: gw.flushAll, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
+		Handler: gw, FlushAll: gw.flushAll, DisableFlushAll: gw.cfg.DisableFlushAll, Audit: gw.recordAudit, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
 		Version: lifecycle.VersionPrefix + gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
 		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), MaxBufferBytes: gw.cfg.BufferBytes, Guard: gw.authenticator, Lister: (*prefixLister)(gw),
 		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
@@ -304,6 +310,9 @@ func (gw *Gateway) flushAll(at int64) error {
 		return memcache.NotAppliedError{Err: errFlushWithPrefix}
 	}
 	err := gw.watcher.Flush(at)
+	if errors.Is(err, watch.ErrFlushDisabled) {
+		return memcache.ErrFlushDisabled
+	}
 	if errors.Is(err, watch.ErrNotSent) {
 		return memcache.NotAppliedError{Err: err}
 	}

@@ -22,11 +22,12 @@ const (
 
 // ClientLimits are the limits that a node or gateway puts on its clients.
 type ClientLimits struct {
-	MaxValue       int           // maximum size of a value in bytes
-	MaxConns       int           // maximum number of client connections
-	IdleTimeout    time.Duration // closes idle connections; 0 disables it
-	RequestTimeout time.Duration // fails an operation that takes longer
-	BufferBytes    int64         // total size of the buffers for large requests and replies; 0 selects the default
+	MaxValue        int           // maximum size of a value in bytes
+	MaxConns        int           // maximum number of client connections
+	IdleTimeout     time.Duration // closes idle connections; 0 disables it
+	RequestTimeout  time.Duration // fails an operation that takes longer
+	DisableFlushAll bool          // rejects flush_all
+	BufferBytes     int64         // total size of the buffers for large requests and replies; 0 selects the default
 }
 
 // DefaultClientLimits returns the default limits.

@@ -116,6 +116,8 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 	switch string(name) {
 	case "get", "gets", "gat", "gats", "mg", "me", "quit":
 		text = "" // Client libraries treat an error line as a miss
+	case "flush_all":
+		c.auditUnauthenticatedFlush()
 	}
 	return func() { c.rejectUnauthenticated(text) }, true, true
 }

@@ -115,6 +115,9 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	valueLen := int(bodyLen) - keyLen - extrasLen
 	isSASL := code == opSASLList || code == opSASLStart || code == opSASLStep
 	needsLogin := c.login == loginRequired && !isSASL && code != opVersion && code != opQuit
+	if needsLogin && (code == opFlush || code == opFlushQ) {
+		c.auditUnauthenticatedFlush()
+	}
 	switch {
 	case needsLogin && (o.quiet || o.returnsKey):
 		return c.rejectUnauthenticatedPacket(o), true

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/auth"
 	"unkai/internal/core/routes"
 	"unkai/internal/wait"
@@ -37,6 +38,10 @@ type Config struct {
 	// It returns when the flush is done or durably scheduled. After any error other than
 	// NotAppliedError, the outcome is in doubt.
 	FlushAll func(idleSince int64) error
+	// DisableFlushAll rejects flush_all, as memcached -F does.
+	DisableFlushAll bool
+	// Audit, if set, is called once for each flush_all, whatever its outcome.
+	Audit func(api.Event)
 	// Stats returns the node's lines for a section of the stats command, or false if the section
 	// does not exist.
 	Stats func(section string) ([]Stat, bool)

@@ -1,11 +1,9 @@
 package memcache
 
 import (
-	"errors"
 	"math"
 
 	"unkai"
-	"unkai/internal/core/access"
 )
 
 const (
@@ -266,49 +264,4 @@ func (c *conn) parseVerbosity(rest []byte) {
 		return
 	}
 	c.replyUnlessQuiet(quiet, "OK")
-}
-
-func (c *conn) parseFlushAll(rest []byte) func() {
-	var f [maxFields][]byte
-	n := splitFields(rest, &f)
-	if n > 2 {
-		c.addLineReply("ERROR")
-		return nil
-	}
-	quiet := n > 0 && isNoreply(f[n-1])
-	var at int64 // 0 means immediately, regardless of the flushing node's clock
-	if n == 2 || n == 1 && !quiet {
-		seconds, ok := parseInt(f[0])
-		if !ok {
-			c.replyUnlessQuiet(quiet, badExpiry)
-			return nil
-		}
-		if seconds > 0 {
-			at = c.expiryTime(seconds)
-		}
-	}
-	return func() { c.handleFlushAll(&request{quiet: quiet, text: "OK"}, at) }
-}
-
-// handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req.
-func (c *conn) handleFlushAll(req *request, at int64) {
-	c.counts[cmdFlush]++
-	if c.grant != nil && !c.grant.AllowsAllKeys(access.Write) {
-		c.reportFailure(req, nil, c.deniedResult("write all keys"))
-		return
-	}
-	if err := c.s.cfg.FlushAll(at); err != nil {
-		res := unkai.Result{Status: unkai.InDoubt, Err: err}
-		if notApplied := (NotAppliedError{}); errors.As(err, &notApplied) {
-			res = unkai.Result{Status: unkai.Failed, Err: notApplied.Err}
-		} else {
-			c.s.cfg.Log.Error("flush_all failed", "err", err,
-				"hint", "run 'unkai status' to check that a majority of the managers is reachable, then repeat the command")
-		}
-		c.reportFailure(req, nil, &res)
-		return
-	}
-	if !req.quiet {
-		c.finishReply(req)
-	}
 }

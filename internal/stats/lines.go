@@ -65,6 +65,11 @@ func (lines *Lines) AddLimits(l *lifecycle.ClientLimits, listen string) {
 	lines.Add("inter", listen)
 	lines.Add("evictions", "off")
 	lines.Add("cas_enabled", "yes")
+	flushEnabled := "yes"
+	if l.DisableFlushAll {
+		flushEnabled = "no"
+	}
+	lines.Add("flush_enabled", flushEnabled)
 	lines.Add("request_timeout_ms", l.RequestTimeout.Milliseconds())
 }
 

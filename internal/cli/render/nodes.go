@@ -46,6 +46,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 	if notes != "" {
 		notes = "\n" + notes
 	}
+	notes += formatRetired(n)
 	if hasMixedStores(n.Nodes) {
 		notes += "\nThe nodes differ in --store or --sync; see 'unkai nodes --verbose'.\n"
 	}
@@ -53,6 +54,15 @@ func NodeList(n *api.NodeList, terminal bool) string {
 		notes = Wrap(notes, "  ")
 	}
 	return fmt.Sprintf("%s\n%s%s", b.String(), Grid(rows, 3, Columns), notes)
+}
+
+// formatRetired returns a note for each retired node. It shows IDs, because a replacement often has
+// the same address.
+func formatRetired(n *api.NodeList) (notes string) {
+	for i := range n.Retired {
+		notes += "\nRetired: " + Printable(FaultToleranceOf(n).DescribeRetired(n.Retired[i].ID)) + ".\n"
+	}
+	return notes
 }
 
 func sortByUrgency(n *api.NodeList, names Names) []api.Node {
@@ -161,7 +171,7 @@ func VerboseNodeList(n *api.NodeList) string {
 		}
 		t.AddRow(m.ID, Printable(m.Address()), OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
 	}
-	b.WriteString(t.String())
+	b.WriteString(t.String() + formatRetired(n))
 	return b.String()
 }
 

@@ -193,9 +193,9 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 		handoffPending = next.HandoffPending()
 		return next, nil
 	}) && len(handoffPending) > 0 {
-		ctl.cfg.Log.Warn("a drained node stays a member because it may store the only copy of some writes", "nodes", api.FormatNodeIDs(handoffPending),
-			"hint", "restart the node so that it hands off its always-writable keys, or discard those writes with 'unkai "+
-				"detach NODE --give-up-lost'")
+		ctl.cfg.Log.Warn("retired an unreachable node that may store the only copy of some writes", "nodes", api.FormatNodeIDs(handoffPending),
+			"hint", "restart the node so that it hands off its always-writable keys; if its disk is lost, run 'unkai "+
+				"detach NODE --disk-lost'")
 	}
 }
 

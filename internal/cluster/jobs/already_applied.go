@@ -18,7 +18,7 @@ func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 	switch {
 	case isAlreadyRemoved(t, c):
 		return subject + ": already removed; nothing to do"
-	case c.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
+	case c.GiveUpLost, c.DiskLost && t.Job != nil && !t.Job.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
 		return ""
 	case c.Kind == topology.KindAttach && areAllInState(t, c, topology.Attached) && !isInProgress(t, c):
 		return subject + ": already attached; nothing to do"

@@ -101,11 +101,18 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 		}
 		warn(true, "node %v %shas too little free space for the data it would receive", id, full)
 	}
+	retired := top.RetiredNodes()
 	for _, l := range loads {
+		isInPlan := slices.Contains(p.Change.Nodes, l.Node)
+		if !isInPlan && slices.Contains(retired, l.Node) {
+			continue
+		}
 		if !l.Alive && isRemovedByPlan(p, l.Node) && top.HasEventualKeys() {
 			warn(p.GiveUpLost, "writes to always-writable keys that only node %v stores ARE LOST PERMANENTLY", l.Node)
-			warn(!p.GiveUpLost, "node %v may store the only copy of some writes to always-writable keys, so it stays a member until "+
-				"it returns and hands them off; 'unkai detach --give-up-lost' discards them", l.Node)
+			warn(!p.GiveUpLost && p.DiskLost, "node %v cannot rejoin; if it is only unreachable, omit --disk-lost to keep the writes "+
+				"to always-writable keys that only it stores", l.Node)
+			warn(!p.GiveUpLost && !p.DiskLost, "node %v will be retired: if it returns, it hands off its writes to always-writable "+
+				"keys; if its disk is lost, add --disk-lost to remove it", l.Node)
 		}
 		warn(!l.Alive, "node %v is unreachable, so its data size is an estimate", l.Node)
 	}

@@ -264,7 +264,7 @@ func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topolo
 		if !o.cfg.Nodes.IsReachable(m.ID) {
 			detachFlag := ""
 			if slices.Contains(top.HandoffPending(), m.ID) {
-				detachFlag = " --give-up-lost"
+				detachFlag = " --disk-lost"
 			}
 			return nil, fmt.Errorf("%w: node %v is unreachable and may store keys that %s. Restart it, or run 'unkai detach %v%s'", api.ErrConflict, m.ID, describePrefix(countReq.Prefix), m.ID, detachFlag)
 		}

@@ -33,7 +33,7 @@ type Operator struct {
 func New(cfg Config) *Operator { return &Operator{Upgrades: cfg.Upgrades, cfg: cfg} }
 
 func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (topology.Change, error) {
-	c := topology.Change{Kind: topology.ChangeKind(req.Kind), Weight: req.Weight, Zone: req.Zone, Replicas: req.Replicas, GiveUpLost: req.GiveUpLost}
+	c := topology.Change{Kind: topology.ChangeKind(req.Kind), Weight: req.Weight, Zone: req.Zone, Replicas: req.Replicas, GiveUpLost: req.GiveUpLost, DiskLost: req.DiskLost}
 	if req.Weight < 0 || req.Weight > topology.MaxWeight {
 		return c, fmt.Errorf("%w: the weight must be from 1 to %d", api.ErrBadRequest, topology.MaxWeight)
 	}

@@ -15,8 +15,15 @@ import (
 func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
 	for i, name := range req.Nodes {
 		found := o.findMembers(top, name)
-		if req.Kind == string(topology.KindReplace) && len(found) == 2 && o.hasAddress(found[0], name) {
+		if req.Kind == string(topology.KindReplace) && len(found) > 1 && o.hasAddress(found[0], name) {
 			found = selectForReplace(top, found, i == 1)
+		}
+		// A retired node often has the address of its replacement. Only detach applies to both.
+		if req.Kind != string(topology.KindDetach) || req.DiskLost {
+			retired := top.RetiredNodes()
+			found = selectOne(found, func(id unkai.NodeID) bool {
+				return slices.Contains(retired, id) == (req.Kind == string(topology.KindDetach))
+			})
 		}
 		id, err := o.requireOneNode(top, name, found)
 		if err != nil {
@@ -30,10 +37,15 @@ func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out
 // selectForReplace chooses between the old and the new node of a machine that has lost its disk.
 // Both have the same address, but only the new one is empty.
 func selectForReplace(top *topology.Topology, found []unkai.NodeID, wantEmpty bool) []unkai.NodeID {
-	selected := slices.DeleteFunc(slices.Clone(found), func(id unkai.NodeID) bool {
+	return selectOne(found, func(id unkai.NodeID) bool {
 		m, _ := top.Node(id)
-		return (m.State == topology.Recognised) != wantEmpty
+		return m.State != topology.Leaving && (m.State == topology.Recognised) == wantEmpty
 	})
+}
+
+// selectOne returns the only node in found that matches, or else found.
+func selectOne(found []unkai.NodeID, matches func(unkai.NodeID) bool) []unkai.NodeID {
+	selected := slices.DeleteFunc(slices.Clone(found), func(id unkai.NodeID) bool { return !matches(id) })
 	if len(selected) == 1 {
 		return selected
 	}

@@ -9,14 +9,19 @@ import (
 	"unkai/internal/clock"
 )
 
-// request is a long poll for changes to the topology or addresses, unless FlushAt, List or Report is
-// set.
+// request is a long poll for changes to the topology or addresses, unless FlushAt, Event, List or
+// Report is set.
 type request struct {
 	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
 	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.
 	AddrsDigest uint64 `json:"places,omitempty"`
 	// FlushAt, if set, requests a flush_all at that time.
 	FlushAt *int64 `json:"flush,omitempty"`
+	// Audited means that the gateway logs the flush. Gateways of earlier releases do not.
+	Audited bool `json:"audited,omitempty"`
+	// Event, if set, is an audit event that the gateway has logged. An earlier release treats the
+	// request as a poll.
+	Event *api.Event `json:"event,omitempty"`
 	// List, if set, requests a page of keys or, with Count, the number of keys.
 	List  *unkai.List `json:"list,omitempty"`
 	Count bool        `json:"count,omitempty"`
@@ -36,6 +41,8 @@ type response struct {
 	AddrsDigest uint64            `json:"sum,omitempty"`
 	// InDoubtReason is set if the outcome of a flush is unknown.
 	InDoubtReason string `json:"doubt,omitempty"`
+	// EventStored acknowledges request.Event.
+	EventStored bool `json:"event_stored,omitempty"`
 	// StoppingBootID is set if this process of the node is stopping and must get no more requests.
 	StoppingBootID uint64 `json:"leaves,omitempty"`
 	// Clock is the node's time; earlier releases omit it. WaitedMillis is how long the request

@@ -26,6 +26,10 @@ type ServerConfig struct {
 	MemberAddrs func() map[string]string
 	// Flush runs flush_all. After manager.ErrInDoubt, the flush may have happened.
 	Flush func(at int64) error
+	// OnUnauditedFlush, if set, receives the result of each flush that the gateway does not log.
+	OnUnauditedFlush func(gateway unkai.NodeID, at int64, err error, inDoubt bool)
+	// OnEvent, if set, receives the audit events of gateways.
+	OnEvent func(api.Event)
 	// Lister returns the key lister, or nil while the node is starting or stopping.
 	Lister func() Lister
 	// Stats returns the cluster's statistics in a form that gateways decode.
@@ -125,7 +129,13 @@ func (s *Server) Serve(r *peer.Request) {
 		return
 	}
 	if req.FlushAt != nil {
-		s.handleFlush(r, *req.FlushAt)
+		s.handleFlush(r, *req.FlushAt, req.Audited)
+		return
+	}
+	if req.Event != nil && s.cfg.OnEvent != nil {
+		req.Event.Kind = api.EventAudit
+		s.cfg.OnEvent(*req.Event)
+		sendResponse(r, &response{EventStored: true})
 		return
 	}
 	if req.Report != nil {
@@ -150,7 +160,7 @@ func (s *Server) Serve(r *peer.Request) {
 	s.respondIfReady(r, map[string]json.RawMessage{})
 }
 
-func (s *Server) handleFlush(r *peer.Request, at int64) {
+func (s *Server) handleFlush(r *peer.Request, at int64, isAudited bool) {
 	select {
 	case s.flushSlots <- struct{}{}:
 	default:
@@ -161,7 +171,11 @@ func (s *Server) handleFlush(r *peer.Request, at int64) {
 		defer func() { <-s.flushSlots }()
 		var resp response
 		err := s.cfg.Flush(at)
-		if err != nil && !errors.Is(err, manager.ErrInDoubt) {
+		inDoubt := errors.Is(err, manager.ErrInDoubt)
+		if !isAudited && s.cfg.OnUnauditedFlush != nil {
+			s.cfg.OnUnauditedFlush(r.From, at, err, inDoubt)
+		}
+		if err != nil && !inDoubt {
 			r.Reject(err.Error()) // another node may succeed
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -287,7 +288,8 @@ func (w *Watcher) applyAddrs(resp *response) {
 }
 
 // Flush runs flush_all at the given time, in milliseconds since 1970; 0 means now. It returns
-// ErrNotSent if the flush certainly did not happen.
+// ErrNotSent if the flush certainly did not happen, joined with ErrFlushDisabled if a node has
+// rejected it for that reason.
 func (w *Watcher) Flush(at int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
@@ -296,12 +298,15 @@ func (w *Watcher) Flush(at int64) error {
 		if !w.cfg.Network.IsAlive(id) {
 			continue
 		}
-		resp, err := w.callNode(ctx, id, request{FlushAt: &at})
+		resp, err := w.callNode(ctx, id, request{FlushAt: &at, Audited: true})
 		if err == nil && resp.InDoubtReason != "" {
 			return errors.New(resp.InDoubtReason)
 		}
 		if err == nil || peer.MayHaveExecuted(err) {
 			return err
+		}
+		if strings.HasSuffix(err.Error(), ErrFlushDisabled.Error()) {
+			err = ErrFlushDisabled
 		}
 		errs = append(errs, err)
 	}
@@ -309,6 +314,10 @@ func (w *Watcher) Flush(at int64) error {
 }
 
 const flushTimeout = 12 * time.Second
+
+// ErrFlushDisabled is a node's rejection of a flush because of its configuration. Gateways match the
+// text, so it must not change.
+var ErrFlushDisabled = errors.New("flush_all is disabled on this node")
 
 // ErrNotSent means that no node accepted the flush.
 var ErrNotSent = errors.New("could not send the flush to any node")

@@ -36,6 +36,10 @@ type Change struct {
 	// Buckets that lack a quorum as a result continue with their remaining replicas. It is valid
 	// for KindDetach and KindRebalance.
 	GiveUpLost bool `json:"give_up,omitempty"`
+	// DiskLost declares that the disks of the detached or replaced nodes are destroyed, so they have
+	// no writes to hand off. StartJob stores it as GiveUpLost, which has only that meaning in a job
+	// that has started.
+	DiskLost bool `json:"-"`
 	// FullNodes are out of space. They receive no new buckets if other nodes can take them.
 	FullNodes []unkai.NodeID `json:"full,omitempty"`
 }
@@ -44,6 +48,9 @@ type Change struct {
 // nodes are those that the caller believes to be down. They are chosen as managers only if no other
 // node can be.
 func (t *Topology) Apply(c Change, dead ...unkai.NodeID) (Topology, error) {
+	if err := c.checkDiskLost(dead); err != nil {
+		return Topology{}, err
+	}
 	from, givenUp := t, 0
 	if c.GiveUpLost {
 		remaining, lost, err := t.giveUpLostReplicas(c, dead)
@@ -63,6 +70,25 @@ func (t *Topology) Apply(c Change, dead ...unkai.NodeID) (Topology, error) {
 	return next, next.reelectManagers(t.Managers, dead)
 }
 
+// checkDiskLost returns an error if c declares a disk lost that cannot be.
+func (c *Change) checkDiskLost(dead []unkai.NodeID) error {
+	if !c.DiskLost {
+		return nil
+	}
+	lost := c.Nodes
+	if c.Kind == KindReplace {
+		lost = lost[:min(1, len(lost))]
+	} else if c.Kind != KindDetach {
+		return fmt.Errorf("topology: %s does not support --disk-lost; only detach and replace do", c.Kind)
+	}
+	for _, id := range lost {
+		if !slices.Contains(dead, id) {
+			return fmt.Errorf("topology: node %v is up and can transfer its data; omit --disk-lost", id)
+		}
+	}
+	return nil
+}
+
 func (t *Topology) applyChange(c Change) (Topology, error) {
 	from := *t
 	from.fullNodes = c.FullNodes
@@ -77,7 +103,7 @@ func (t *Topology) applyChange(c Change) (Topology, error) {
 		return t.applyAttach(c)
 	case KindDetach:
 		if len(c.Nodes) > 0 {
-			return t.detachNodes(c.Nodes, c.GiveUpLost)
+			return t.detachNodes(c.Nodes, c.GiveUpLost || c.DiskLost)
 		}
 	case KindReplace:
 		if len(c.Nodes) == 2 {
@@ -156,8 +182,8 @@ func (t *Topology) detachNodes(ids []unkai.NodeID, giveUp bool) (Topology, error
 		case err != nil:
 			return Topology{}, err
 		case n.State == Leaving && !giveUp && slices.Contains(t.HandoffPending(), id):
-			return Topology{}, fmt.Errorf("topology: node %v is drained, but stays a member until it returns and hands off its writes to "+
-				"always-writable keys; --give-up-lost removes it and discards those writes", id)
+			return Topology{}, fmt.Errorf("topology: node %v is retired, and leaves when it returns and hands off its writes to "+
+				"always-writable keys; if its disk is lost, add --disk-lost", id)
 		case n.State == Leaving && !giveUp:
 			return Topology{}, fmt.Errorf("topology: node %v is already leaving", id)
 		}

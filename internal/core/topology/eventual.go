@@ -38,6 +38,15 @@ func (t *Topology) HandoffPending() []unkai.NodeID {
 	return t.DrainedNodes()
 }
 
+// RetiredNodes is like HandoffPending, but also returns the nodes of earlier jobs while a job runs.
+// No quorum includes a retired node, so its absence is not a failure.
+func (t *Topology) RetiredNodes() []unkai.NodeID {
+	if !t.HasEventualKeys() {
+		return nil
+	}
+	return slices.DeleteFunc(t.DrainedNodes(), func(id unkai.NodeID) bool { return t.Job != nil && slices.Contains(t.Job.Nodes, id) })
+}
+
 // HasMixedModes reports whether the cluster can have both strong and always-writable keys.
 func (t *Topology) HasMixedModes() bool {
 	return t.hasStrongKeys() && t.HasEventualKeys()

@@ -80,6 +80,7 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 	if supersedes {
 		next.finishJob(now)
 	}
+	c.GiveUpLost, c.DiskLost = c.GiveUpLost || c.DiskLost, false
 	next.LastJobID++
 	next.Job = &Job{ID: next.LastJobID, Change: c, StartedAt: now, HasDeferred: next.deferredBuckets > 0}
 	if c.Kind == KindReplicas {

@@ -414,7 +414,7 @@ func TestDeadNodeStaysUntilHandoff(t *testing.T) {
 	if _, ok := top.RemoveDrained(4); ok {
 		t.Error("the node was removed while dead")
 	}
-	if _, err := top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4); err == nil || !strings.Contains(err.Error(), "--give-up-lost") {
+	if _, err := top.StartJob(Change{Kind: KindDetach, Nodes: []unkai.NodeID{4}}, nil, 1, 4); err == nil || !strings.Contains(err.Error(), "--disk-lost") {
 		t.Errorf("detached again: %v", err)
 	}
 	if back, ok := top.RemoveDrained(); !ok || isMember(&back) {

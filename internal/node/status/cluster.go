@@ -53,6 +53,15 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 			n.Link = &links[at]
 		}
 	}
+	members := out.Nodes
+	out.Nodes = nil
+	for _, n := range members {
+		if slices.Contains(out.FaultTolerance.HandoffPending, n.ID) {
+			out.Retired = append(out.Retired, n)
+		} else {
+			out.Nodes = append(out.Nodes, n)
+		}
+	}
 	return out, nil
 }
 

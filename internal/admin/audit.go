@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+)
+
+// readOnlyPosts are the POST routes that change nothing. They are audited only when denied.
+var readOnlyPosts = []string{"POST /v1/plan", "POST /v1/backup"}
+
+// maxAuditedError is how much of an error response an audit event keeps, in bytes.
+const maxAuditedError = 1 << 10
+
+// withAudit records an audit event for each request to next that may change something or exports
+// password hashes. Every method other than GET and HEAD counts as a change, so a new route is
+// audited without any further code.
+func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+		if s.cfg.Audit == nil || isRead && !(r.Pattern == "GET /v1/users" && wantsPasswordHashes(r)) {
+			next(w, r)
+			return
+		}
+		event := s.describeRequest(r)
+		event.Client = r.RemoteAddr
+		response := &auditWriter{ResponseWriter: w, status: http.StatusOK}
+		next(response, r.WithContext(context.WithValue(r.Context(), auditUserKey{}, &event.User)))
+		code := api.Code(w.Header().Get(api.CodeHeader))
+		event.Outcome, event.Error = outcomeOf(response.status, code), strings.TrimSpace(string(response.errorText))
+		if r.Pattern == "POST /v1/users" && event.Outcome != api.OutcomeDenied {
+			event.Error = string(code) // The text may quote a password.
+		}
+		if event.Outcome == api.OutcomeDenied || !slices.Contains(readOnlyPosts, r.Pattern) {
+			s.cfg.Audit(event)
+		}
+	}
+}
+
+type auditUserKey struct{}
+
+// setAuditUser sets the user of the request's audit event, if it has one.
+func setAuditUser(r *http.Request, name string) {
+	if user, ok := r.Context().Value(auditUserKey{}).(*string); ok {
+		*user = name
+	}
+}
+
+func outcomeOf(status int, code api.Code) string {
+	switch {
+	case status < http.StatusBadRequest:
+		return api.OutcomeOK
+	case status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusTooManyRequests:
+		return api.OutcomeDenied
+	case status < http.StatusInternalServerError:
+		return api.OutcomeRejected
+	case code == api.CodeInDoubt, code == api.CodeUnavailable: // The managers may still commit a change that timed out.
+		return api.OutcomeInDoubt
+	}
+	return api.OutcomeFailed
+}
+
+// peekBody returns up to maxJSONBody bytes of the request body, and leaves them for the handler.
+func peekBody(r *http.Request) []byte {
+	body, _ := io.ReadAll(io.LimitReader(r.Body, maxJSONBody)) // The handler's read fails too, and reports it.
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(body), r.Body), r.Body}
+	return body
+}
+
+// auditWriter records the status of a response and the text of an error.
+type auditWriter struct {
+	http.ResponseWriter
+	status    int
+	errorText []byte
+}
+
+// Unwrap lets http.ResponseController reach the connection.
+func (w *auditWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *auditWriter) WriteHeader(status int) {
+	w.status = status
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (w *auditWriter) Write(b []byte) (int, error) {
+	if w.status >= http.StatusBadRequest {
+		w.errorText = append(w.errorText, b[:min(len(b), maxAuditedError-len(w.errorText))]...)
+	}
+	return w.ResponseWriter.Write(b)
+}
+
+// handleEvents lists the recent events. Audit events name users and their addresses, so they
+// require the operate permission, as the list of users does.
+func (s *Server) handleEvents(w http.ResponseWriter, r *http.Request) {
+	grant, httpErr := s.authenticate(w, r)
+	if httpErr != nil {
+		s.writeError(w, *httpErr)
+		return
+	}
+	s.respondJSON(w, func() (any, error) {
+		list, err := s.cfg.Events(r.Context())
+		if list.AuditHidden = grant != nil && !grant.Has(access.Operate); list.AuditHidden {
+			list.Events = slices.DeleteFunc(list.Events, func(e api.Event) bool { return e.Kind == api.EventAudit })
+		}
+		return list, err
+	})
+}

@@ -1,0 +1,120 @@
+// Package audit logs administrative requests and keeps a process's recent events.
+package audit
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"unkai/internal/api"
+)
+
+// class is a group of events with its own limit, so that a flood of one group cannot evict another.
+type class int
+
+const (
+	classChange   class = iota // Requests that took effect or may have
+	classRejected              // Requests without effect, which any client can send
+	classState                 // Node and job events
+	numClasses
+)
+
+var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64}
+
+// maxFieldLen limits each string of an event, in bytes. Clients choose most of them.
+const maxFieldLen = 512
+
+func classify(e *api.Event) class {
+	switch {
+	case e.Kind != api.EventAudit:
+		return classState
+	case e.Outcome == api.OutcomeOK, e.Outcome == api.OutcomeInDoubt:
+		return classChange
+	}
+	return classRejected
+}
+
+// Log holds the recent events of a process in memory. It is safe for concurrent use.
+type Log struct {
+	logger *slog.Logger
+	now    func() int64
+
+	mu     sync.Mutex
+	events [numClasses][]api.Event // Oldest first
+}
+
+// New returns an empty Log. now returns the time in Unix milliseconds.
+func New(logger *slog.Logger, now func() int64) *Log { return &Log{logger: logger, now: now} }
+
+// Record writes an audit event to the server log and adds it to the recent events.
+func (l *Log) Record(e api.Event) {
+	e.Kind = api.EventAudit
+	e = l.store(e)
+	r := slog.NewRecord(time.Now(), slog.LevelInfo, "audit", 0)
+	r.Add("action", e.Action, "target", e.Target, "outcome", e.Outcome, "user", e.User, "client", e.Client)
+	for _, attr := range [][2]string{{"detail", e.Detail}, {"gateway", e.Gateway}, {"err", e.Error}} {
+		if attr[1] != "" {
+			r.Add(attr[0], attr[1])
+		}
+	}
+	// Calling the handler directly bypasses --log-level. A failed write has nowhere to be reported.
+	_ = l.logger.Handler().Handle(context.Background(), r)
+}
+
+// Add adds an event to the recent events without logging it.
+func (l *Log) Add(e api.Event) { l.store(e) }
+
+func (l *Log) store(e api.Event) api.Event {
+	for _, field := range []*string{&e.Action, &e.Target, &e.Detail, &e.Outcome, &e.Error, &e.User, &e.Client, &e.Gateway} {
+		if len(*field) > maxFieldLen {
+			*field = strings.ToValidUTF8((*field)[:maxFieldLen], "") + "…"
+		}
+	}
+	e.Time = l.now()
+	c := classify(&e)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.events[c]) == maxEvents[c] {
+		l.events[c] = slices.Delete(l.events[c], 0, 1)
+	}
+	l.events[c] = append(l.events[c], e)
+	return e
+}
+
+// Recent returns the recent events. Within one millisecond and class, older events come first.
+func (l *Log) Recent() []api.Event {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Concat(l.events[:]...)
+}
+
+// Merge sorts the events of one or more logs, newest first, and applies the limits. Several nodes
+// observe each node's failure and return, so Merge keeps only the first report of each. It reorders
+// events.
+func Merge(events []api.Event) []api.Event {
+	slices.SortStableFunc(events, func(a, b api.Event) int { return cmp.Compare(a.Time, b.Time) })
+	lastAction := map[string]string{} // By node ID
+	var unique []api.Event
+	for _, e := range events {
+		if e.Kind == api.EventNode {
+			if lastAction[e.Target] == e.Action {
+				continue
+			}
+			lastAction[e.Target] = e.Action
+		}
+		unique = append(unique, e)
+	}
+	out := []api.Event{}
+	var counts [numClasses]int
+	for _, e := range slices.Backward(unique) {
+		if c := classify(&e); counts[c] < maxEvents[c] {
+			counts[c]++
+			out = append(out, e)
+		}
+	}
+	return out
+}

@@ -1,0 +1,35 @@
+package watch
+
+import (
+	"context"
+	"time"
+
+	"unkai/internal/api"
+)
+
+const (
+	eventTimeout = 2 * time.Second
+	// maxEventAttempts limits the nodes that ReportEvent tries. Earlier releases ignore events.
+	maxEventAttempts = 3
+)
+
+// ReportEvent sends an audit event of this gateway to one node, which lists it among the cluster's
+// events. It reports whether a node has stored the event.
+func (w *Watcher) ReportEvent(ctx context.Context, e *api.Event) bool {
+	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
+	defer cancel()
+	attempts := 0
+	for id := range w.cloneAddrs() {
+		if !w.cfg.Network.IsAlive(id) {
+			continue
+		}
+		resp, err := w.callNode(ctx, id, request{Event: e, NoWait: true})
+		if err == nil && resp.EventStored {
+			return true
+		}
+		if attempts++; attempts == maxEventAttempts {
+			break
+		}
+	}
+	return false
+}

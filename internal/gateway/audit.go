@@ -1,0 +1,46 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"unkai/internal/api"
+	"unkai/internal/audit"
+)
+
+// maxUnreportedEvents limits the audit events that wait to be sent to a node.
+const maxUnreportedEvents = 64
+
+// recordAudit logs an audit event, and queues it for the cluster's list of events. The gateway's
+// log has the event even if the queue is full.
+func (gw *Gateway) recordAudit(e api.Event) {
+	gw.events.Record(e)
+	select {
+	case gw.unreported <- e:
+	default:
+	}
+}
+
+// reportEvents sends the queued audit events to nodes until ctx ends.
+func (gw *Gateway) reportEvents(ctx context.Context) {
+	name := gw.cfg.Listen
+	if host, err := os.Hostname(); err == nil {
+		name = fmt.Sprintf("%s (%s)", host, gw.cfg.Listen)
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case e := <-gw.unreported:
+			if e.Gateway = name; !gw.watcher.ReportEvent(ctx, &e) {
+				gw.cfg.Log.Debug("no node stored an audit event", "action", e.Action)
+			}
+		}
+	}
+}
+
+// listEvents returns this gateway's own events.
+func (gw *Gateway) listEvents(context.Context) (api.EventList, error) {
+	return api.EventList{Events: audit.Merge(gw.events.Recent())}, nil
+}

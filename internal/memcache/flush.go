@@ -1,0 +1,108 @@
+package memcache
+
+import (
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+)
+
+// ErrFlushDisabled is the error with which Config.FlushAll reports that flush_all is disabled
+// elsewhere. The client gets the same reply as with Config.DisableFlushAll.
+var ErrFlushDisabled = errors.New("flush_all is disabled by --disable-flush-all")
+
+func (c *conn) parseFlushAll(rest []byte) func() {
+	var f [maxFields][]byte
+	n := splitFields(rest, &f)
+	if n > 2 {
+		c.auditFlush(0, api.OutcomeRejected, "too many arguments")
+		c.addLineReply("ERROR")
+		return nil
+	}
+	quiet := n > 0 && isNoreply(f[n-1])
+	var at int64 // 0 means immediately, regardless of the flushing node's clock
+	if n == 2 || n == 1 && !quiet {
+		seconds, ok := parseInt(f[0])
+		if !ok && !c.s.cfg.DisableFlushAll { // memcached checks -F before it parses the delay
+			c.auditFlush(0, api.OutcomeRejected, "invalid delay")
+			c.replyUnlessQuiet(quiet, badExpiry)
+			return nil
+		}
+		if ok && seconds > 0 {
+			at = c.expiryTime(seconds)
+		}
+	}
+	return func() { c.handleFlushAll(&request{quiet: quiet, text: "OK"}, at) }
+}
+
+// handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req.
+func (c *conn) handleFlushAll(req *request, at int64) {
+	c.counts[cmdFlush]++
+	if c.s.cfg.DisableFlushAll {
+		c.rejectDisabledFlush(req, at)
+		return
+	}
+	if c.grant != nil && !c.grant.AllowsAllKeys(access.Write) {
+		res := c.deniedResult("write all keys")
+		c.auditFlush(at, api.OutcomeDenied, res.Err.Error())
+		c.reportFailure(req, nil, res)
+		return
+	}
+	var notApplied NotAppliedError
+	switch err := c.s.cfg.FlushAll(at); {
+	case errors.Is(err, ErrFlushDisabled):
+		c.rejectDisabledFlush(req, at)
+	case errors.As(err, &notApplied):
+		c.auditFlush(at, api.OutcomeFailed, err.Error())
+		c.reportFailure(req, nil, &unkai.Result{Status: unkai.Failed, Err: notApplied.Err})
+	case err != nil:
+		c.auditFlush(at, api.OutcomeInDoubt, err.Error())
+		c.s.cfg.Log.Error("flush_all failed", "err", err,
+			"hint", "run 'unkai status' to check that a majority of the managers is reachable, then repeat the command")
+		c.reportFailure(req, nil, &unkai.Result{Status: unkai.InDoubt, Err: err})
+	default:
+		c.auditFlush(at, api.OutcomeOK, "")
+		if !req.quiet {
+			c.finishReply(req)
+		}
+	}
+}
+
+// rejectDisabledFlush replies as memcached -F does: noreply suppresses the text error, but a quiet
+// binary request gets one. The connection stays open.
+func (c *conn) rejectDisabledFlush(req *request, at int64) {
+	c.auditFlush(at, api.OutcomeDenied, ErrFlushDisabled.Error())
+	if req.format.isBinary() {
+		c.appendTextPacket(req, authFailure, "")
+	} else if !req.quiet {
+		c.appendLine("CLIENT_ERROR flush_all not allowed")
+	}
+}
+
+// auditUnauthenticatedFlush records a flush_all that was sent before a required login.
+func (c *conn) auditUnauthenticatedFlush() {
+	c.auditFlush(0, api.OutcomeDenied, "authentication required")
+}
+
+func (c *conn) auditFlush(at int64, outcome, reason string) {
+	if c.s.cfg.Audit == nil {
+		return
+	}
+	addr := c.nc.RemoteAddr()
+	e := api.Event{Action: "flush_all", Target: "cluster", Detail: FormatFlushTime(at), Outcome: outcome, Error: reason, User: c.client.Username(), Client: addr.String()}
+	if addr.Network() == "unix" { // The client end has no name.
+		e.Client = "unix:" + c.nc.LocalAddr().String()
+	}
+	c.s.cfg.Audit(e)
+}
+
+// FormatFlushTime returns the detail of the audit event of a flush at the given time in Unix
+// milliseconds. It is empty for an immediate flush.
+func FormatFlushTime(at int64) string {
+	if at == 0 {
+		return ""
+	}
+	return "at=" + time.UnixMilli(at).UTC().Format(time.RFC3339)
+}

@@ -1,0 +1,133 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/audit"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/wait"
+)
+
+const eventsMethod rpc.Method[rpc.Empty, *api.EventList] = "events"
+
+// livenessInterval is how often a node checks which members have gone down or come up.
+const livenessInterval = time.Second
+
+// EventReporter records node events, and merges the events of all nodes.
+type EventReporter struct {
+	node *Reporter
+	log  *audit.Log
+}
+
+// NewEventReporter serves the events in log to other nodes. Call it before the network starts.
+func NewEventReporter(node *Reporter, log *audit.Log) *EventReporter {
+	s := &EventReporter{node: node, log: log}
+	eventsMethod.Handle(node.RPC, s.handleEvents)
+	return s
+}
+
+func (s *EventReporter) handleEvents(unkai.NodeID, rpc.Empty) (*api.EventList, error) {
+	return &api.EventList{Events: s.log.Recent()}, nil
+}
+
+// Events returns the recent events of all reachable nodes. Job events come from the topology, so
+// they survive restarts.
+func (s *EventReporter) Events(ctx context.Context) (api.EventList, error) {
+	top := s.node.Members.Topology()
+	if top == nil {
+		return api.EventList{}, jobs.ErrNoTopology
+	}
+	var out api.EventList
+	ids := top.NodeIDs()
+	for i, resp := range eventsMethod.CallAll(ctx, s.node.RPC, ids, s.node.Members.IsReachable, callTimeout, rpc.Empty{}) {
+		if resp == nil {
+			out.Unresponsive = append(out.Unresponsive, ids[i].String())
+			continue
+		}
+		for _, e := range resp.Events {
+			e.Node = ids[i].String()
+			out.Events = append(out.Events, e)
+		}
+	}
+	list := s.node.Jobs.DescribeJobs(top)
+	if list.Running != nil {
+		list.Ended = append(list.Ended, *list.Running)
+	}
+	for i := range list.Ended {
+		out.Events = append(out.Events, s.jobEvents(&list.Ended[i])...)
+	}
+	out.Events = audit.Merge(out.Events)
+	return out, nil
+}
+
+func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
+	nodes := make([]string, len(j.Nodes))
+	for i, id := range j.Nodes {
+		nodes[i] = s.FormatNode(id)
+	}
+	started := api.Event{Time: j.StartedAt, Kind: api.EventJob, Action: "job started", Target: "job " + strconv.Itoa(j.ID), Detail: strings.TrimSpace(j.Kind + " " + strings.Join(nodes, ", "))}
+	if j.Auto {
+		started.Detail = "automatic " + started.Detail
+	}
+	if j.EndedAt == 0 {
+		return []api.Event{started}
+	}
+	ended := started
+	ended.Time, ended.Action = j.EndedAt, "job "+j.State
+	return []api.Event{started, ended}
+}
+
+// FormatNode appends a node's host name or address to its ID. It returns other text unchanged.
+func (s *EventReporter) FormatNode(text string) string {
+	id, err := unkai.ParseNodeID(text)
+	if err != nil || s.nodeAddress(id) == "" {
+		return text
+	}
+	return fmt.Sprintf("%s (%s)", text, s.nodeAddress(id))
+}
+
+func (s *EventReporter) nodeAddress(id unkai.NodeID) string {
+	return cmp.Or(s.node.Members.HostName(id), s.node.Members.PeerAddr(id))
+}
+
+// WatchNodes adds an event whenever a member goes down or comes back, until ctx ends.
+func (s *EventReporter) WatchNodes(ctx context.Context) {
+	// The boot ID of each member that this node has reached, or 0 while the member is down. A new
+	// boot ID reveals a restart between two checks.
+	var bootIDs map[unkai.NodeID]uint64
+	for {
+		current := map[unkai.NodeID]uint64{}
+		for _, id := range s.node.Members.Topology().NodeIDs() {
+			var bootID uint64
+			if s.node.Members.IsReachable(id) {
+				bootID = s.node.Members.Network().BootID(id)
+			}
+			previous, wasReached := bootIDs[id]
+			if wasReached || bootID != 0 {
+				current[id] = bootID
+			}
+			if wasReached && previous != bootID && previous != 0 {
+				s.addNodeEvent("node down", id)
+			}
+			if wasReached && previous != bootID && bootID != 0 {
+				s.addNodeEvent("node up", id)
+			}
+		}
+		bootIDs = current
+		if wait.Sleep(ctx, livenessInterval) != nil {
+			return
+		}
+	}
+}
+
+func (s *EventReporter) addNodeEvent(action string, id unkai.NodeID) {
+	s.log.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.nodeAddress(id)})
+}
