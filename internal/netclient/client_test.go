@@ -181,16 +181,20 @@ func TestCancelledWriteIsInDoubtOnlyIfSent(t *testing.T) {
 }
 
 func TestWriteEndsWhenTheClusterReportsItsNodeDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, f := startFakes(t, []string{"a:1", "b:1"}, []string{pause}, []string{"NF"})
-		f.mu.Lock()
-		f.table.Nodes[0].Live = false
-		f.mu.Unlock()
-		start := time.Now()
-		if res := runOp(t.Context(), c, unkai.Delete); res.Status != unkai.InDoubt || time.Since(start) > 3*routesInterval {
-			t.Errorf("status %d (%v) after %v", res.Status, res.Err, time.Since(start))
-		}
-	})
+	// The source of the table may never have learned the address of a node that is down.
+	for _, reported := range []routes.Node{{Host: "a", Port: 1}, {}} {
+		synctest.Test(t, func(t *testing.T) {
+			c, f := startFakes(t, []string{"b:1"}, []string{pause}, []string{"NF"})
+			runOp(t.Context(), c, unkai.Delete) // Starts the probe of a:1
+			f.mu.Lock()
+			f.table.Nodes[0] = reported
+			f.mu.Unlock()
+			start := time.Now()
+			if res := runOp(t.Context(), c, unkai.Delete); res.Status != unkai.InDoubt || time.Since(start) > 4*routesInterval {
+				t.Errorf("%+v: status %d (%v) after %v", reported, res.Status, res.Err, time.Since(start))
+			}
+		})
+	}
 }
 
 func TestRoutesAreFollowed(t *testing.T) {

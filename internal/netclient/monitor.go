@@ -78,9 +78,7 @@ func (n *node) checkStalls(now time.Time) (stalled bool) {
 // keep waiting until the cluster also considers the node down.
 func (n *node) probe() {
 	defer n.isProbing.Store(false)
-	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
-	defer cancel()
-	err := n.ping(ctx)
+	err := n.pingBriefly()
 	n.isWanted.Store(false)
 	v := n.client.view.Load()
 	if err == nil || !slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() }) {
@@ -100,10 +98,24 @@ func (n *node) probe() {
 	})
 }
 
-// retire closes the connections of a node that has left the routing table, after its requests in
-// flight have had time to finish.
+// retire closes the connections of a node that has left the routing table, or whose address the
+// table's source does not know because the node is down. Requests in flight may finish for as long
+// as the node responds.
 func (n *node) retire() {
-	if wait.Sleep(n.ctx, n.client.cfg.Timeout) == nil {
-		n.cancel(errors.New("the node has left the cluster"))
+	defer n.cancel(errors.New("the node has left the cluster or is down"))
+	ctx, cancel := context.WithTimeout(n.ctx, n.client.cfg.Timeout)
+	defer cancel()
+	for wait.Sleep(ctx, monitorInterval) == nil {
+		isBusy := false
+		n.visitConns(func(_ lane, c *conn) { isBusy = isBusy || len(c.slots) > 0 })
+		if !isBusy || n.pingBriefly() != nil {
+			return
+		}
 	}
+}
+
+func (n *node) pingBriefly() error {
+	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
+	defer cancel()
+	return n.ping(ctx)
 }
