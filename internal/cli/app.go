@@ -12,6 +12,7 @@ import (
 
 	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
+	"unkai/internal/netclient"
 	"unkai/internal/node"
 )
 
@@ -102,6 +103,9 @@ func (a *app) run(args []string) int {
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) && cmd.Name() != "serve" { // Memcached clients only: adminclient adds its own advice
 		a.printErr("No server is listening at that address. Start a node with 'unkai serve'.\n")
+	}
+	if errors.Is(err, netclient.ErrAuth) {
+		a.printErr("Check the --login file and 'unkai user list'.\n")
 	}
 	if isUsageError(err) {
 		a.printErr("See '%s --help'.\n", cmd.CommandPath())

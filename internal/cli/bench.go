@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/bench"
+	"unkai/internal/netclient"
 )
 
 var errBenchFailed = errors.New("the benchmark had errors")
@@ -67,8 +69,14 @@ error.`,
 			if err := load.Validate(); err != nil {
 				return usageError{err}
 			}
-			if load.TLS, load.Login, err = opts.memcachedAccess("endpoint", load.Endpoints); err != nil {
+			access, err := opts.memcachedAccess("endpoint", load.Endpoints)
+			if err != nil {
 				return err
+			}
+			if load.TLS = access.TLS; access.Username != "" {
+				load.Login = func(dial func() (net.Conn, error)) (net.Conn, error) {
+					return netclient.Login(dial, access.Username, access.Password, access.OnNoUsers)
+				}
 			}
 			if !load.Preload && !load.KeepKeys && load.ReadPercent > 0 {
 				cmd.PrintErrln("Warning: this run starts without keys, so gets will miss. To read the keys of\nan earlier run, pass --keep in both runs.")

@@ -3,9 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -37,33 +34,6 @@ func newImportCommand(app *app) *cobra.Command {
 	}
 	cmd.AddCommand(newImportMemcachedCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
 	return cmd
-}
-
-func newImportMemcachedCommand(app *app) *cobra.Command {
-	return newLoadCommand(app, new(clientOptions), &cobra.Command{
-		Use:   "memcached HOST:PORT",
-		Short: "Import keys from a running memcached",
-		Long: `Import all keys of a running memcached (1.4.31 or later) with their flags and
-TTLs. Keys that expire or are deleted there during the import are skipped.` + importHelpFooter,
-		Example: `  unkai import memcached 10.0.0.9:11211
-  unkai import memcached 10.0.0.9:11211 --endpoint 10.0.0.1:11211,10.0.0.2:11211`,
-		Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
-		if slices.Contains(cfg.Endpoints, args[0]) {
-			return nil, usageError{errors.New("endpoint: " + args[0] + " is the source: --endpoint must be an Unkai node or gateway")}
-		}
-		if err := checkAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
-			return nil, err
-		}
-		m, err := loader.OpenMemcached(ctx, loader.DialConfig{}, args[0])
-		if errors.Is(err, syscall.ECONNREFUSED) { // the usual hint, to start a node, would mislead
-			return nil, fmt.Errorf("no memcached is listening at %s (connection refused)", args[0])
-		}
-		if err != nil {
-			return nil, err
-		}
-		return &memcachedSource{m}, nil
-	})
 }
 
 func newImportKumofsCommand(app *app) *cobra.Command {
@@ -134,7 +104,7 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		if len(cfg.Endpoints) == 0 {
 			return usageError{errors.New("endpoint: at least one address is required")}
 		}
-		if cfg.TLS, cfg.Login, err = opts.memcachedAccess("endpoint", cfg.Endpoints); err != nil {
+		if cfg.Client, err = opts.memcachedAccess("endpoint", cfg.Endpoints); err != nil {
 			return err
 		}
 		ctx, interrupted, release := app.withSignals(cmd.Context())
@@ -146,7 +116,7 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		if printOnly {
 			return errors.Join(printRecords(app, from), from.Close())
 		}
-		return suggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.TLS)
+		return suggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.Client.TLS)
 	}
 	return opts.bindCredentials(app, cmd)
 }

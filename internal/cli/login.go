@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 
@@ -67,6 +66,3 @@ func readFirstLine(path string) (string, error) {
 	}
 	return string(line), nil
 }
-
-// loginFunc opens an authenticated connection to a memcached port with dial.
-type loginFunc = func(dial func() (net.Conn, error)) (net.Conn, error)

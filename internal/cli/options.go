@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/adminclient"
+	"unkai/internal/netclient"
 	"unkai/internal/node"
 )
 
@@ -93,19 +94,17 @@ func (o *clientOptions) bindCredentials(app *app, cmd *cobra.Command) *cobra.Com
 }
 
 // memcachedAccess validates the endpoints given for the setting name, and returns the TLS
-// configuration and login function for their memcached ports. Either is nil if it is not used.
-func (o *clientOptions) memcachedAccess(name string, endpoints []string) (*tls.Config, loginFunc, error) {
+// configuration and credentials for their memcached ports.
+func (o *clientOptions) memcachedAccess(name string, endpoints []string) (cfg netclient.Config, err error) {
 	if err := checkAddresses(name, node.DefaultConfig().Listen, endpoints...); err != nil {
-		return nil, nil, err
+		return cfg, err
 	}
-	tlsConfig, err := o.client.TLSConfig(false)
-	if err != nil || o.client.Login == nil {
-		return tlsConfig, nil, err
+	l := o.client.Login
+	if cfg.TLS, err = o.client.TLSConfig(false); err != nil || l == nil {
+		return cfg, err
 	}
-	if err := o.client.Login.CheckValidAt(endpoints); err != nil {
-		return nil, nil, err
-	}
-	return tlsConfig, newLoginFunc(o.client.Login, o.warnNoUsers), nil
+	cfg.Username, cfg.Password, cfg.OnNoUsers = l.Name, l.Password, o.warnNoUsers
+	return cfg, l.CheckValidAt(endpoints)
 }
 
 func (o *clientOptions) printResponse(app *app, body []byte, text string) error {

@@ -2,21 +2,19 @@ package cli
 
 import (
 	"bufio"
-	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/migrate/loader"
+	"unkai/internal/netclient"
 	"unkai/internal/wait"
 )
 
@@ -99,7 +97,7 @@ func (t *restoreTarget) connect(ctx context.Context) (cluster string, err error)
 // isCluster reports whether the endpoints belong to the cluster with that ID. It needs no permission.
 func (t *restoreTarget) isCluster(ctx context.Context, id string) bool {
 	for _, endpoint := range t.cfg.Endpoints {
-		if stats, _, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n"); err == nil {
+		if stats, _, err := t.requestStatsWithLogin(ctx, endpoint, "stats"); err == nil {
 			return stats["unkai_cluster"] == id
 		}
 	}
@@ -110,10 +108,9 @@ var errLoginRequired = errors.New("the cluster requires authentication: pass --l
 
 // requestStatsWithLogin is requestStats, and logs in if the endpoint requires it.
 func (t *restoreTarget) requestStatsWithLogin(ctx context.Context, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
-	dial := endpointDialer(ctx, endpoint, t.cfg.TLS)
-	stats, remote, err = requestStats(dial, requests...)
-	if errors.Is(err, errLoginRequired) && t.cfg.Login != nil {
-		return requestStats(func() (net.Conn, error) { return t.cfg.Login(dial) }, requests...)
+	stats, remote, err = requestStats(ctx, &netclient.Config{TLS: t.cfg.Client.TLS}, endpoint, requests...)
+	if errors.Is(err, errLoginRequired) && t.cfg.Client.Username != "" {
+		return requestStats(ctx, &t.cfg.Client, endpoint, requests...)
 	}
 	return stats, remote, err
 }
@@ -121,11 +118,11 @@ func (t *restoreTarget) requestStatsWithLogin(ctx context.Context, endpoint stri
 // readStats returns an endpoint's general statistics and settings.
 // The value of "http" is an address that this machine can use, or empty.
 func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[string]string, error) {
-	stats, remote, err := t.requestStatsWithLogin(ctx, endpoint, "stats\r\n", "stats settings\r\n")
+	stats, remote, err := t.requestStatsWithLogin(ctx, endpoint, "stats", "stats settings")
 	if err != nil {
-		return nil, suggestTLS(fmt.Errorf("%s: %w", endpoint, err), t.cfg.TLS)
+		return nil, suggestTLS(fmt.Errorf("%s: %w", endpoint, err), t.cfg.Client.TLS)
 	}
-	if t.cfg.TLS != nil { // the certificate is valid for this name
+	if t.cfg.Client.TLS != nil { // the certificate is valid for this name
 		remote = endpoint
 	}
 	host, port, err := net.SplitHostPort(stats["http"])
@@ -139,18 +136,9 @@ func (t *restoreTarget) readStats(ctx context.Context, endpoint string) (map[str
 	return stats, nil
 }
 
-func endpointDialer(ctx context.Context, endpoint string, tlsConfig *tls.Config) func() (net.Conn, error) {
-	return func() (net.Conn, error) {
-		d := &net.Dialer{Timeout: requestTimeout}
-		if tlsConfig != nil {
-			return (&tls.Dialer{NetDialer: d, Config: tlsConfig}).DialContext(ctx, "tcp", endpoint)
-		}
-		return d.DialContext(ctx, "tcp", endpoint)
-	}
-}
-
-func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[string]string, remote string, err error) {
-	c, err := dial()
+// requestStats returns the merged replies to stats commands, and the server's IP address and port.
+func requestStats(ctx context.Context, cfg *netclient.Config, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
+	c, err := netclient.Connect(ctx, cfg, endpoint)
 	if err != nil {
 		return nil, "", err
 	}
@@ -158,30 +146,16 @@ func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[
 	if err := c.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
 		return nil, "", err
 	}
-	stats = map[string]string{}
-	lines := bufio.NewScanner(io.LimitReader(c, 1<<20))
+	stats, r := map[string]string{}, bufio.NewReader(c)
 	for _, request := range requests {
-		if _, err := io.WriteString(c, request); err != nil {
-			return nil, "", err
+		reply, err := netclient.ReadStats(c, r, request)
+		if errors.Is(err, netclient.ErrLoginRequired) {
+			return nil, "", errLoginRequired
 		}
-		for {
-			if !lines.Scan() {
-				return nil, "", cmp.Or(lines.Err(), io.ErrUnexpectedEOF)
-			}
-			line := lines.Text()
-			if line == "END" {
-				break
-			}
-			if strings.HasPrefix(line, "CLIENT_ERROR unauthenticated") {
-				return nil, "", errLoginRequired
-			}
-			stat, ok := strings.CutPrefix(line, "STAT ")
-			if !ok {
-				return nil, "", fmt.Errorf("%s failed: %q", strings.TrimSpace(request), line)
-			}
-			name, value, _ := strings.Cut(stat, " ")
-			stats[name] = value
+		if err != nil {
+			return nil, "", fmt.Errorf("%s failed: %w", request, err)
 		}
+		maps.Copy(stats, reply)
 	}
 	return stats, c.RemoteAddr().String(), nil
 }
@@ -189,13 +163,13 @@ func requestStats(dial func() (net.Conn, error), requests ...string) (stats map[
 // probeAuth connects to each endpoint without credentials. It returns an endpoint that accepts
 // such a client, if any, and whether some endpoint rejects it.
 func (t *restoreTarget) probeAuth(ctx context.Context) (open string, rejected bool) {
-	tlsConfig := t.cfg.TLS
+	tlsConfig := t.cfg.Client.TLS
 	if tlsConfig != nil { // a client certificate may identify a user
 		tlsConfig = tlsConfig.Clone()
 		tlsConfig.Certificates, tlsConfig.GetClientCertificate = nil, nil
 	}
 	for _, endpoint := range t.cfg.Endpoints {
-		_, _, err := requestStats(endpointDialer(ctx, endpoint, tlsConfig), "stats\r\n")
+		_, _, err := requestStats(ctx, &netclient.Config{TLS: tlsConfig}, endpoint, "stats")
 		if err == nil {
 			return endpoint, rejected
 		}

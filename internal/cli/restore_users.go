@@ -99,7 +99,7 @@ func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
 	if err := send(t.client, api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}); err != nil {
 		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
-	t.cfg.Login = newLoginFunc(l, func() {})
+	t.cfg.Client.Username, t.cfg.Client.Password = l.Name, l.Password
 	t.cleanUp = func() error {
 		if err := send(t.client.WithLogin(l), api.UserRequest{Action: "remove", Name: l.Name}); err != nil {
 			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.Name, err.Error())

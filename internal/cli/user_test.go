@@ -16,6 +16,7 @@ import (
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/auth"
+	"unkai/internal/netclient"
 	"unkai/internal/node"
 )
 
@@ -128,14 +129,19 @@ func TestLoginIsNeverStored(t *testing.T) {
 func TestTextLoginFallbackCannotBeStored(t *testing.T) {
 	n := startUserNode(t)
 	n.runUser(exitOK, "add", "app", "--password-file", writeTempFile(t, "secret"))
-	dial := func() (net.Conn, error) { return net.Dial("tcp", n.ClientAddr().String()) }
-	c, err := dialWith(dial, saslLogin{Login: &adminclient.Login{Name: "app", Password: "secret"}}.authenticateByText)
-	if err != nil {
+	logIn := func() error {
+		c, err := net.Dial("tcp", n.ClientAddr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		return netclient.LoginByText(c, "app", "secret")
+	}
+	if err := logIn(); err != nil {
 		t.Fatal(err)
 	}
-	_ = c.Close()
 	n.runUser(exitOK, "remove", "app")
-	if _, err := dialWith(dial, (saslLogin{Login: &adminclient.Login{Name: "app", Password: "secret"}}).authenticateByText); err == nil {
+	if logIn() == nil {
 		t.Error("the login of a removed user succeeded")
 	}
 	if got := sendMemcached(t, n.ClientAddr().String(), "get login", "END"); got != "END\r\n" {
@@ -249,7 +255,7 @@ func TestLoginIsNotSentToOtherServers(t *testing.T) {
 	if _, err := client.At(other.URL).ProbeLogin(t.Context()); err == nil || !strings.Contains(err.Error(), "only at its own node") {
 		t.Errorf("other node: %v", err)
 	}
-	if _, _, err := (&clientOptions{client: client}).memcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !isUsageError(err) || !strings.Contains(err.Error(), "only at its own node") {
+	if _, err := (&clientOptions{client: client}).memcachedAccess("endpoint", []string{own.Listener.Addr().String(), other.Listener.Addr().String()}); !isUsageError(err) || !strings.Contains(err.Error(), "only at its own node") {
 		t.Error("a node's login was accepted for two endpoints")
 	}
 	client = client.WithLogin(&adminclient.Login{Name: "ops", Password: "secret"})

@@ -70,14 +70,13 @@ func newVerifyCommand(app *app) *cobra.Command {
 		case cfg.Clients < 1 || cfg.Clients > maxVerifyClients:
 			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
 		}
-		if cfg.TLS, cfg.Login, err = opts.memcachedAccess("endpoints", cfg.Endpoints); err != nil {
+		if cfg.Client, err = opts.memcachedAccess("endpoints", cfg.Endpoints); err != nil {
 			return err
 		}
 		if l := opts.client.Login; l != nil {
 			if err := l.CheckValidAt(cfg.HTTPAddrs); err != nil {
 				return err
 			}
-			cfg.HTTPLogin = l
 		}
 		if cfg.Seed == 0 {
 			cfg.Seed = rand.Uint64()
@@ -88,7 +87,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 			}
 			return verifyNamespace(cmd.Context(), app, opts, cfg, namespace)
 		}
-		return suggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.TLS)
+		return suggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.Client.TLS)
 	}
 	return opts.bindCredentials(app, cmd)
 }

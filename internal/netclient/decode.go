@@ -42,7 +42,7 @@ func (r *replyReader) readLine() ([]byte, error) {
 	switch code, _ := cutToken(line); string(code) {
 	case "ERROR", "CLIENT_ERROR", "SERVER_ERROR":
 		if string(line) == "CLIENT_ERROR unauthenticated" {
-			return nil, fmt.Errorf("%w: the server requires a username and password", ErrAuth)
+			return nil, ErrLoginRequired
 		}
 		return nil, &ServerError{string(line)}
 	case "CLOSING":
@@ -195,7 +195,7 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 	switch {
 	case err != nil:
 	case isArithmetic:
-		res.Number, err = strconv.ParseUint(string(block), 10, 64)
+		res.Number, err = strconv.ParseUint(string(bytes.TrimSpace(block)), 10, 64) // memcached may pad it
 	case r.server.readsAllValues(op):
 		err = decodeValues(block, op, &res)
 	default:

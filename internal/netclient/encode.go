@@ -70,7 +70,7 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 		}
 	case unkai.Touch:
 		appendKey("mg ")
-		hasExpiry = true
+		out, hasExpiry = append(out, " c f"...), true
 	case unkai.Delete:
 		appendKey("md ")
 	case unkai.Increment, unkai.Decrement:

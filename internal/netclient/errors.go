@@ -9,6 +9,9 @@ import (
 	"unkai"
 )
 
+// ErrUnexpectedReply means that the server violated the protocol.
+var ErrUnexpectedReply = errors.New("unexpected reply")
+
 // ErrOldServer means that a request needs the protocol extensions, which the server lacks.
 var ErrOldServer = errors.New("requires Unkai 0.3.0 or later on the server")
 
@@ -66,7 +69,7 @@ func isTransient(err error) bool {
 }
 
 func unexpectedReplyError(line []byte) error {
-	return fmt.Errorf("unexpected reply %.80q: use the memcached address of a node or gateway", line)
+	return fmt.Errorf("%w %.80q: use the memcached address of a node or gateway", ErrUnexpectedReply, line)
 }
 
 // toPrintable replaces the characters that a terminal or a log would interpret.

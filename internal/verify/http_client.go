@@ -18,7 +18,11 @@ import (
 type httpClient struct{ *adminclient.KeyClient }
 
 func newHTTPClient(address string, cfg *Config) *httpClient {
-	return &httpClient{adminclient.NewKeyClient(address, cfg.TLS, cfg.HTTPLogin, cfg.Timeout)}
+	var login *adminclient.Login
+	if cfg.Client.Username != "" {
+		login = &adminclient.Login{Name: cfg.Client.Username, Password: cfg.Client.Password}
+	}
+	return &httpClient{adminclient.NewKeyClient(address, cfg.Client.TLS, login, cfg.Timeout)}
 }
 
 func (c *httpClient) close() { c.Close() }

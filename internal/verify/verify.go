@@ -2,19 +2,17 @@ package verify
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
-	"unkai/internal/adminclient"
 	"unkai/internal/check"
+	"unkai/internal/netclient"
 	"unkai/internal/wait"
 )
 
@@ -33,12 +31,8 @@ type Config struct {
 	Seed   uint64
 	// Timeout limits one operation. A write that times out is in doubt.
 	Timeout time.Duration
-	// TLS, if not nil, is used for all connections.
-	TLS *tls.Config
-	// Login, if not nil, opens an authenticated connection with dial.
-	Login func(dial func() (net.Conn, error)) (net.Conn, error)
-	// HTTPLogin authenticates requests to HTTPAddrs. It may be nil.
-	HTTPLogin *adminclient.Login
+	// Client has the TLS configuration and the credentials, also for HTTPAddrs.
+	Client netclient.Config
 	// OnProgress, if not nil, is called about once per second.
 	OnProgress func(Counts)
 }
@@ -117,9 +111,7 @@ func (cfg *Config) awaitEndpoint(ctx context.Context) (err error) {
 	defer cancel()
 	for {
 		for _, endpoint := range cfg.Endpoints {
-			c := &metaClient{endpoint: endpoint, cfg: cfg}
-			if c.conn, err = c.dial(); err == nil {
-				c.close()
+			if err = cfg.checkConnection(endpoint); err == nil {
 				return nil
 			}
 		}

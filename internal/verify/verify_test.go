@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/netclient"
 	"unkai/internal/node"
 	"unkai/internal/verify"
 )
@@ -82,14 +83,14 @@ func TestRunWaitsForEndpointToStart(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	attempts := 0
-	login := func(dial func() (net.Conn, error)) (net.Conn, error) {
+	dial := func(_ context.Context, addr string) (net.Conn, error) {
 		if attempts++; attempts != 3 {
 			return nil, syscall.ECONNREFUSED
 		}
 		cancel() // Run has connected
-		return dial()
+		return net.Dial("tcp", addr)
 	}
-	_, err = verify.Run(ctx, verify.Config{Endpoints: []string{l.Addr().String()}, Duration: testTimeout, Clients: 1, Timeout: testTimeout, Login: login})
+	_, err = verify.Run(ctx, verify.Config{Endpoints: []string{l.Addr().String()}, Duration: testTimeout, Clients: 1, Timeout: testTimeout, Client: netclient.Config{Dial: dial}})
 	if attempts < 3 {
 		t.Errorf("Run gave up after %d attempts: %v", attempts, err)
 	}
@@ -163,6 +164,11 @@ func (p *staleProxy) proxyConn(c net.Conn) {
 			var body string
 			body, err = upstreamReader.ReadString('\n')
 			reply += body
+		}
+		for err == nil && line == "stats\r\n" && !strings.HasSuffix(reply, "END\r\n") {
+			var stat string
+			stat, err = upstreamReader.ReadString('\n')
+			reply += stat
 		}
 		if err != nil {
 			return

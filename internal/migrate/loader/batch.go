@@ -1,29 +1,25 @@
 package loader
 
 import (
-	"encoding/base64"
-	"fmt"
-	"strconv"
+	"slices"
 
+	"unkai"
 	"unkai/internal/core/terms"
 	"unkai/internal/migrate/records"
 )
 
-// batch is a group of requests that are pipelined together.
+// batch is a group of writes that are pipelined together.
 type batch struct {
-	bytes []byte
+	bytes []byte // copies of the keys and values, which the items point into
 	items []request
 	keys  map[uint64]struct{} // hashes of the keys in it
 }
 
-// request describes one record that is encoded in a batch.
+// request is the write of one record.
 type request struct {
-	from, to       int // Range in batch.bytes
-	size           int // Total size of the key and values
-	keyFrom        int
-	keyTo          int
-	base64Key      bool
-	expiry         int64 // in milliseconds since 1970; 0: never
+	op             unkai.Op
+	size           int   // Total size of the key and values
+	expiry         int64 // of the last value to expire, in milliseconds since 1970; 0: never
 	inDoubt        bool  // An earlier attempt may have stored the record
 	valueCount     int   // 0 if the key has no siblings
 	termsDropped   bool  // the server cannot store the record's index terms
@@ -37,9 +33,9 @@ const (
 	afterGap = 1 << 32
 )
 
-// addRecord encodes as much of a record as the server supports.
+// addRecord adds a write of as much of a record as the server supports.
 func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) {
-	req := request{from: len(b.bytes), size: len(r.Key) + len(r.Value), expiry: r.Expiry}
+	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {
 		req.valueCount = 1 + len(r.Siblings)
 	}
@@ -51,95 +47,57 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 		req.expiryExtended = req.expiryExtended || isInExpiryGap(r.Siblings[i].Expiry)
 	}
 	req.termsDropped = req.termsDropped && support != supportTerms
-	multiValue := support > supportOneValue
-	if multiValue {
-		value = encodeValues(r, support == supportTerms)
-		neverExpires := r.Expiry == 0
-		for i := range r.Siblings {
-			req.size += len(r.Siblings[i].Value)
-			if req.expiry = max(req.expiry, r.Siblings[i].Expiry); r.Siblings[i].Expiry == 0 {
-				neverExpires = true
-			}
-		}
-		if neverExpires {
-			req.expiry = 0
-		}
+	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
+	if overwrite {
+		req.op.Kind = unkai.Set
 	}
-	out := b.bytes
-	out = append(out, "ms "...)
-	req.keyFrom = len(out)
-	if req.base64Key = needsBase64(r.Key); req.base64Key {
-		out = base64.StdEncoding.AppendEncode(out, r.Key)
-	} else {
-		out = append(out, r.Key...)
+	if support <= supportOneValue {
+		req.op.Value = b.copyBytes(value)
+		b.items = append(b.items, req)
+		return
 	}
-	req.keyTo = len(out)
-	out = strconv.AppendInt(append(out, ' '), int64(len(value)), 10)
-	if req.base64Key {
-		out = append(out, " b"...)
+	req.op.Kept, req.op.Value = true, b.copyRawValue(r.Value, support)
+	neverExpires := r.Expiry == 0
+	for _, it := range r.Siblings {
+		req.op.Beside = append(req.op.Beside, unkai.Item{Value: b.copyRawValue(it.Value, support), Flags: it.Flags, Expiry: toWritableExpiry(it.Expiry)})
+		req.size += len(it.Value)
+		req.expiry, neverExpires = max(req.expiry, it.Expiry), neverExpires || it.Expiry == 0
 	}
-	if multiValue {
-		out = append(out, " V"...)
-	} else {
-		if r.Flags != 0 {
-			out = strconv.AppendUint(append(out, " F"...), uint64(r.Flags), 10)
-		}
-		if r.Expiry != 0 {
-			out = strconv.AppendInt(append(out, " T"...), wireSeconds(r.Expiry), 10)
-		}
+	if neverExpires {
+		req.expiry = 0
 	}
-	if !overwrite {
-		out = append(out, " ME"...)
-	}
-	out = append(append(append(out, "\r\n"...), value...), "\r\n"...)
-	req.to = len(out)
-	b.bytes, b.items = out, append(b.items, req)
+	b.items = append(b.items, req)
 }
 
-// wireSeconds converts an expiration time to the protocol's seconds, rounding up.
-func wireSeconds(expiry int64) int64 {
-	switch seconds := (expiry-1)/1000 + 1; {
-	case expiry == 0:
-		return 0
-	case isInExpiryGap(expiry):
-		return afterGap
-	case seconds == gapStart: // a popular way to write "never"
-		return gapStart - 1
-	default:
-		return seconds
+// copyBytes copies data into the batch, because the caller of Add may reuse its record.
+func (b *batch) copyBytes(data []byte) []byte {
+	from := len(b.bytes)
+	b.bytes = append(b.bytes, data...)
+	return slices.Clip(b.bytes[from:])
+}
+
+// copyRawValue is copyBytes, but drops the index terms if the server cannot store them.
+func (b *batch) copyRawValue(raw []byte, support serverSupport) []byte {
+	if explicit, value := terms.SplitRawValue(raw); len(explicit) > 0 && support != supportTerms {
+		raw = append(terms.AppendExplicit(nil, nil), value...)
 	}
+	return b.copyBytes(raw)
+}
+
+// toWritableExpiry returns an expiration time that every server accepts.
+func toWritableExpiry(expiry int64) int64 {
+	switch {
+	case expiry < 0: // An operation would read it as a TTL
+		return 1
+	case isInExpiryGap(expiry):
+		return afterGap * 1000
+	case (expiry-1)/1000+1 == gapStart: // a popular way to write "never"
+		return (gapStart - 1) * 1000
+	}
+	return expiry
 }
 
 func isInExpiryGap(expiry int64) bool { return expiry > gapStart*1000 && expiry <= (afterGap-1)*1000 }
-
-// encodeValues encodes all values of a key, and optionally their index terms, for ms with the flag
-// V.
-func encodeValues(r *records.Record, withTerms bool) (out []byte) {
-	for i := -1; i < len(r.Siblings); i++ {
-		it := &r.Item
-		if i >= 0 {
-			it = &r.Siblings[i]
-		}
-		explicitTerms, value := terms.SplitRawValue(it.Value)
-		if !withTerms {
-			explicitTerms = nil
-		}
-		out = fmt.Appendf(out, "%d %d %d", len(explicitTerms)+len(value), it.Flags, wireSeconds(it.Expiry))
-		if len(explicitTerms) > 0 {
-			out = fmt.Appendf(out, " %d", len(explicitTerms))
-		}
-		out = append(append(append(append(out, "\r\n"...), explicitTerms...), value...), "\r\n"...)
-	}
-	return out
-}
-
-func (b *batch) decodeKey(req *request) []byte {
-	key := b.bytes[req.keyFrom:req.keyTo]
-	if req.base64Key {
-		key, _ = base64.StdEncoding.AppendDecode(nil, key) // Cannot fail: addRecord encoded it
-	}
-	return key
-}
 
 // dropExpired removes the expired records and returns their number.
 func (b *batch) dropExpired(clock ServerClock) int {
@@ -155,6 +113,7 @@ func (b *batch) dropExpired(clock ServerClock) int {
 }
 
 func (b *batch) reset() {
+	clear(b.items[:cap(b.items)])
 	b.items = b.items[:0]
 	clear(b.keys)
 	if cap(b.bytes) > 4*maxBatchBytes {

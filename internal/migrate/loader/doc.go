@@ -3,9 +3,11 @@
 //
 // # Loading
 //
-// [Loader.Add] hashes a record's key to select a worker, and encodes the record into that worker's
-// pending batch. Each worker is a goroutine with one connection and a queue of one batch, so a slow
-// server blocks Add. A worker pipelines a batch and retries the records that got no final response,
+// [Loader.Add] hashes a record's key to select a worker, and copies the record into that worker's
+// pending batch. Each worker is a goroutine with a netclient.Client for one endpoint and a queue of
+// one batch, so a slow server blocks Add.
+//
+// A worker pipelines a batch and retries the records that got no final response,
 // with exponential backoff. After a connection error it moves to the next endpoint.
 //
 // Records with the same key are stored in order. They go to the same worker, a batch has each key

@@ -1,17 +1,18 @@
 package loader
 
 import (
+	"bufio"
 	"context"
-	"crypto/tls"
+	"errors"
 	"fmt"
 	"hash/maphash"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
 	"unkai/internal/migrate/records"
+	"unkai/internal/netclient"
 )
 
 const (
@@ -20,17 +21,10 @@ const (
 	maxExamples   = 10
 )
 
-// DialConfig describes how to connect.
-type DialConfig struct {
-	TLS *tls.Config
-	// Login, if not nil, opens an authenticated connection with dial.
-	Login func(dial func() (net.Conn, error)) (net.Conn, error)
-}
-
 // Config configures a Loader.
 type Config struct {
-	DialConfig
-	Endpoints []string // each can store every key; the next is tried when one fails
+	Client    netclient.Config // TLS and credentials
+	Endpoints []string         // each can store every key; the next is tried when one fails
 	// Overwrite replaces existing keys.
 	Overwrite   bool
 	Connections int
@@ -94,7 +88,7 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 	for i := range cfg.Connections {
 		l.workers = append(l.workers, &worker{l: l, endpointIndex: i, queue: make(chan *batch, 1)})
 	}
-	if err := l.workers[0].connect(ctx, &l.clock); err != nil {
+	if err := l.readClusterClock(ctx); err != nil {
 		return nil, err
 	}
 	l.ctx, l.fail = context.WithCancelCause(ctx)
@@ -102,6 +96,28 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 		l.running.Go(w.run)
 	}
 	return l, nil
+}
+
+// readClusterClock sets l.clock from the first endpoint that responds.
+func (l *Loader) readClusterClock(ctx context.Context) error {
+	var errs []error
+	for _, endpoint := range l.cfg.Endpoints {
+		conn, err := netclient.Connect(ctx, &l.cfg.Client, endpoint)
+		if err == nil {
+			stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+			l.clock, err = readClock(conn, bufio.NewReader(conn))
+			stop()
+			_ = conn.Close() // Nothing was written that could be lost
+		}
+		if err == nil {
+			return nil
+		}
+		if errors.Is(err, netclient.ErrLoginRequired) {
+			err = errUnauthenticated
+		}
+		errs = append(errs, fmt.Errorf("connect to %s: %w", endpoint, err))
+	}
+	return errors.Join(errs...)
 }
 
 // Clock returns the clock of the cluster.
@@ -192,19 +208,4 @@ func (l *Loader) recordRejection(key []byte, reason string) {
 	if len(l.examples) < maxExamples {
 		l.examples = append(l.examples, Rejection{append([]byte(nil), key...), reason})
 	}
-}
-
-// dial connects to a server and logs in.
-func (cfg *DialConfig) dial(ctx context.Context, endpoint string) (net.Conn, error) {
-	dial := func() (net.Conn, error) {
-		d := &net.Dialer{Timeout: 5 * time.Second}
-		if cfg.TLS != nil {
-			return (&tls.Dialer{NetDialer: d, Config: cfg.TLS}).DialContext(ctx, "tcp", endpoint)
-		}
-		return d.DialContext(ctx, "tcp", endpoint)
-	}
-	if cfg.Login == nil {
-		return dial()
-	}
-	return cfg.Login(dial)
 }

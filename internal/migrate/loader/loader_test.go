@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -73,7 +74,18 @@ func (s *fakeCluster) handleRequest(r *bufio.Reader, w io.Writer) bool {
 		_, err = fmt.Fprintf(w, "STAT time %d\r\nEND\r\n", time.Now().Add(s.skew).Unix())
 		return err == nil
 	}
+	if line == "extensions on\r\n" {
+		_, err = io.WriteString(w, "ERROR\r\n")
+		return err == nil
+	}
+	// Sort the flags, and drop those that do not affect what is stored.
 	words := strings.Fields(line)
+	if len(words) > 3 {
+		hasValues := slices.Contains(words[3:], "V")
+		flags := slices.DeleteFunc(words[3:], func(f string) bool { return f == "c" || f == "F0" || hasValues && f[0] == 'F' })
+		slices.SortFunc(flags, func(a, b string) int { return strings.IndexByte("bVFTM", a[0]) - strings.IndexByte("bVFTM", b[0]) })
+		words = words[:3+len(flags)]
+	}
 	if err != nil || len(words) < 3 || words[0] != "ms" {
 		return false
 	}
@@ -224,6 +236,7 @@ func TestLoaderFailsOnPermanentErrors(t *testing.T) {
 		"ERROR":                             "does not support the command ms",
 		"CLIENT_ERROR unauthenticated":      "authentication is required",
 		"SERVER_ERROR not applied: no disk": "nothing could be stored for 1ms: ",
+		"BOGUS":                             "unexpected reply",
 		"close":                             "nothing could be stored for 1ms: ",
 	} {
 		s := &fakeCluster{items: map[string]string{}, override: func(int, string) (string, bool) { return response, false }}

@@ -18,6 +18,7 @@ import (
 
 	"unkai"
 	"unkai/internal/migrate/records"
+	"unkai/internal/netclient"
 )
 
 // MemcachedReader reads all items of a running memcached, 1.4.31 or later. It lists the keys first and then
@@ -71,14 +72,17 @@ const (
 	clockPrecision = 2
 )
 
-// OpenMemcached connects to a memcached and lists its keys.
-func OpenMemcached(ctx context.Context, cfg DialConfig, endpoint string) (m *MemcachedReader, err error) {
-	conn, err := cfg.dial(ctx, endpoint)
+// OpenMemcached connects to a memcached and lists its keys. It sends the credentials in cfg only if
+// the server demands a login.
+func OpenMemcached(ctx context.Context, cfg netclient.Config, endpoint string) (m *MemcachedReader, err error) {
+	// memcached cannot switch from SASL to the text protocol, which the key list requires.
+	dial := func() (net.Conn, error) { return netclient.Connect(ctx, &netclient.Config{TLS: cfg.TLS}, endpoint) }
+	conn, err := dial()
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", endpoint, err)
 	}
 	m = &MemcachedReader{endpoint: endpoint, conn: conn, r: bufio.NewReaderSize(conn, 256<<10), inFlight: make(chan keyGroup, 4), quit: make(chan struct{})}
-	m.dial = func() (net.Conn, error) { return cfg.dial(ctx, endpoint) }
+	m.dial = dial
 	m.stopCancel = context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer func() {
 		if err != nil {
@@ -92,9 +96,13 @@ func OpenMemcached(ctx context.Context, cfg DialConfig, endpoint string) (m *Mem
 	if err := os.Remove(m.keyFile.Name()); err != nil {
 		return m, err
 	}
-	if m.clock, err = readClock(conn, m.r); errors.Is(err, errUnauthenticated) {
-		return m, errors.New("the source requires authentication, which import does not support: --login applies only to --endpoint")
-	} else if err != nil {
+	m.clock, err = readClock(conn, m.r)
+	if errors.Is(err, netclient.ErrLoginRequired) && cfg.Username != "" {
+		if err = netclient.LoginByText(conn, cfg.Username, cfg.Password); err == nil {
+			m.clock, err = readClock(conn, m.r)
+		}
+	}
+	if err != nil {
 		return m, err
 	}
 	if err := m.listKeys(); err != nil {

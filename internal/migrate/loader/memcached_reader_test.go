@@ -13,9 +13,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"unkai/internal/netclient"
 )
 
 // startOldMemcached imitates memcached 1.4, which has no meta commands and no hash table crawl.
+// If there is an item "login", the server requires that text login, like memcached -Y.
 func startOldMemcached(t *testing.T, items map[string]string, listed []string) (endpoint string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -29,7 +32,7 @@ func startOldMemcached(t *testing.T, items map[string]string, listed []string) (
 		}
 		defer func() { _ = c.Close() }()
 		go serveBinaryGets(l, items)
-		busy := true
+		busy, needsLogin := true, items["login"] != ""
 		for r := bufio.NewReader(c); ; {
 			line, err := r.ReadString('\n')
 			if err != nil {
@@ -38,6 +41,13 @@ func startOldMemcached(t *testing.T, items map[string]string, listed []string) (
 			words := strings.Fields(line)
 			response := "ERROR\r\n"
 			switch {
+			case needsLogin && words[0] == "set":
+				response = "CLIENT_ERROR authentication failure\r\n"
+				if login, _ := r.ReadString('\n'); login == items["login"]+"\r\n" {
+					response, needsLogin = "STORED\r\n", false
+				}
+			case needsLogin:
+				response = "CLIENT_ERROR unauthenticated\r\n"
 			case line == "lru_crawler metadump all\r\n" && busy:
 				response, busy = "BUSY currently processing crawler request\r\n", false
 			case line == "lru_crawler metadump all\r\n":
@@ -101,7 +111,7 @@ func TestOldMemcached(t *testing.T) {
 			items[key] = strings.Repeat("v", i)
 		}
 	}
-	m, err := OpenMemcached(t.Context(), DialConfig{}, startOldMemcached(t, items, listed))
+	m, err := OpenMemcached(t.Context(), netclient.Config{}, startOldMemcached(t, items, listed))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,4 +178,27 @@ func TestMemcachedReaderToleratesSlowConsumer(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestMemcachedLogin(t *testing.T) {
+	for _, test := range []struct {
+		cfg  netclient.Config
+		want error
+	}{
+		{netclient.Config{}, netclient.ErrLoginRequired},
+		{netclient.Config{Username: "app", Password: "wrong"}, netclient.ErrAuth},
+		{netclient.Config{Username: "app", Password: "secret"}, nil},
+	} {
+		m, err := OpenMemcached(t.Context(), test.cfg, startOldMemcached(t, map[string]string{"login": "app secret", "a": "v"}, []string{"a"}))
+		if !errors.Is(err, test.want) {
+			t.Errorf("password %q: %v, want %v", test.cfg.Password, err, test.want)
+		}
+		if err != nil {
+			continue
+		}
+		if rec, err := m.Read(); err != nil || string(rec.Value) != "v" {
+			t.Errorf("%+v, %v", rec, err)
+		}
+		m.Close()
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/migrate/records"
+	"unkai/internal/netclient"
 )
 
 func TestLastRecordOfAKeyWinsDespiteRetries(t *testing.T) {
@@ -55,7 +56,7 @@ func TestServerClockDecidesExpiry(t *testing.T) {
 }
 
 func TestMemcachedKeysKeepTheirTTLOnAnotherClock(t *testing.T) {
-	m, err := OpenMemcached(t.Context(), DialConfig{}, startOldMemcached(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
+	m, err := OpenMemcached(t.Context(), netclient.Config{}, startOldMemcached(t, map[string]string{"a": "v", "b": "v"}, []string{"a", "b"}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,13 +71,13 @@ func TestMemcachedKeysKeepTheirTTLOnAnotherClock(t *testing.T) {
 	}
 }
 
-func TestWireSeconds(t *testing.T) {
+func TestToWritableExpiry(t *testing.T) {
 	for expiry, want := range map[int64]int64{
-		0: 0, 1893456000001: 1893456001, gapStart * 1000: gapStart - 1, gapStart*1000 + 1: afterGap,
-		math.MaxUint32 * 1000: afterGap, 5680281600000: 5680281600, math.MaxInt64: math.MaxInt64/1000 + 1,
+		0: 0, -5: 1, 1893456000001: 1893456000001, gapStart * 1000: (gapStart - 1) * 1000, gapStart*1000 + 1: afterGap * 1000,
+		math.MaxUint32 * 1000: afterGap * 1000, 5680281600000: 5680281600000, math.MaxInt64: math.MaxInt64,
 	} {
-		if got := wireSeconds(expiry); got != want {
-			t.Errorf("wireSeconds(%d) = %d, want %d", expiry, got, want)
+		if got := toWritableExpiry(expiry); got != want {
+			t.Errorf("toWritableExpiry(%d) = %d, want %d", expiry, got, want)
 		}
 	}
 }

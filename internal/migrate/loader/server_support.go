@@ -1,14 +1,12 @@
 package loader
 
 import (
-	"bufio"
-	"net"
-	"strings"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/terms"
 	"unkai/internal/migrate/records"
+	"unkai/internal/netclient"
 	"unkai/internal/wait"
 )
 
@@ -32,12 +30,14 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 	}
 	deadline := time.Now().Add(l.cfg.RetryTimeout)
 	for i := 0; l.support == supportUnknown && l.ctx.Err() == nil; i++ {
-		conn, err := l.cfg.dial(l.ctx, l.cfg.Endpoints[i%len(l.cfg.Endpoints)])
-		if err == nil {
-			l.support, err = probeSupport(conn)
-		}
+		hasSiblings, hasTerms, err := netclient.ProbeValueSupport(l.ctx, &l.cfg.Client, l.cfg.Endpoints[i%len(l.cfg.Endpoints)])
 		switch {
+		case err == nil && hasTerms:
+			l.support = supportTerms
+		case err == nil && hasSiblings:
+			l.support = supportSiblings
 		case err == nil:
+			l.support = supportOneValue
 		case time.Now().After(deadline):
 			l.fail(err)
 		case (i+1)%len(l.cfg.Endpoints) == 0:
@@ -45,26 +45,4 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 		}
 	}
 	return l.support
-}
-
-// probeSupport sends a V request without values. Every known server rejects it, each with its own
-// message. The negative TTL keeps any other server from storing it.
-func probeSupport(conn net.Conn) (serverSupport, error) {
-	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
-		return supportUnknown, err
-	}
-	if _, err := conn.Write([]byte("ms unkai-several-values 0 V ME T-1\r\n\r\n")); err != nil {
-		return supportUnknown, err
-	}
-	line, err := bufio.NewReader(conn).ReadString('\n')
-	switch {
-	case err != nil:
-		return supportUnknown, err
-	case strings.HasPrefix(line, "CLIENT_ERROR bad values") && strings.Contains(line, "TERMS"):
-		return supportTerms, nil
-	case strings.HasPrefix(line, "CLIENT_ERROR bad values"):
-		return supportSiblings, nil
-	}
-	return supportOneValue, nil
 }

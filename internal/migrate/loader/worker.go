@@ -1,15 +1,14 @@
 package loader
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
 	"strings"
 	"time"
 
+	"unkai"
+	"unkai/internal/netclient"
 	"unkai/internal/wait"
 )
 
@@ -20,13 +19,16 @@ type worker struct {
 	pending       *batch // used only by the goroutine that calls Add
 	endpointIndex int
 	endpoint      string
-	conn          net.Conn
-	r             *bufio.Reader
+	client        *netclient.Client // pinned to endpoint; nil after a connection error
+	sent          unkai.Batch       // reused by sendBatch
 }
 
 const (
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = time.Second
+	// batchTimeout limits one attempt to store a batch. Each MiB adds a second.
+	batchTimeout    = 30 * time.Second
+	maxBatchTimeout = batchTimeout + 2*(unkai.MaxValueLen>>20)*time.Second
 )
 
 func (w *worker) run() {
@@ -43,69 +45,45 @@ func (w *worker) run() {
 }
 
 func (w *worker) disconnect() {
-	if w.conn != nil {
-		_ = w.conn.Close()
-		w.conn = nil
+	if w.client != nil {
+		_ = w.client.Close() // No request is in flight
+		w.client = nil
 	}
-}
-
-// connect tries each endpoint once. If clock is not nil, it also reads the server's clock.
-func (w *worker) connect(ctx context.Context, clock *ServerClock) error {
-	var errs []error
-	for range w.l.cfg.Endpoints {
-		w.endpoint = w.l.cfg.Endpoints[w.endpointIndex%len(w.l.cfg.Endpoints)]
-		conn, err := w.l.cfg.dial(ctx, w.endpoint)
-		if err == nil {
-			w.conn, w.r = conn, bufio.NewReader(conn)
-		}
-		if err == nil && clock != nil {
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-			*clock, err = readClock(conn, w.r)
-			stop()
-		}
-		if err == nil {
-			return nil
-		}
-		w.disconnect()
-		w.endpointIndex++
-		errs = append(errs, fmt.Errorf("connect to %s: %w", w.endpoint, err))
-	}
-	return errors.Join(errs...)
 }
 
 // storeBatch retries until every record has an outcome, or no worker has succeeded for
 // RetryTimeout.
 func (w *worker) storeBatch(b *batch) error {
 	start := time.Since(w.l.started) // time spent waiting for input does not count
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	firstEndpoint := w.endpointIndex % len(w.l.cfg.Endpoints)
+	for backoff := minBackoff; ; {
 		w.l.expired.Add(int64(b.dropExpired(w.l.clock)))
 		if len(b.items) == 0 {
 			return nil
 		}
 		before := len(b.items)
-		var err error
-		if w.conn == nil {
-			err = w.connect(w.l.ctx, nil)
-		}
-		if err == nil {
-			err = w.sendBatch(b)
-		}
+		err := w.sendBatch(b)
+		// After a connection error, try each endpoint before backing off or giving up.
+		hasNextEndpoint := w.client == nil && w.endpointIndex%len(w.l.cfg.Endpoints) != firstEndpoint
 		var fatal fatalError
 		switch {
 		case errors.As(err, &fatal):
 			return err
+		case w.l.ctx.Err() != nil:
+			return nil // Loader.err reports the cancellation
 		case len(b.items) < before:
 			w.l.lastSuccess.Store(int64(time.Since(w.l.started)))
 			backoff = minBackoff
-		case time.Since(w.l.started)-max(start, time.Duration(w.l.lastSuccess.Load())) > w.l.cfg.RetryTimeout:
+		case !hasNextEndpoint && time.Since(w.l.started)-max(start, time.Duration(w.l.lastSuccess.Load())) > w.l.cfg.RetryTimeout:
 			return fmt.Errorf("nothing could be stored for %v: %w", w.l.cfg.RetryTimeout, err)
 		}
-		if err == nil {
+		if err == nil || hasNextEndpoint {
 			continue
 		}
 		if wait.Sleep(w.l.ctx, backoff) != nil {
 			return nil // Loader.err reports the cancellation
 		}
+		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
@@ -113,64 +91,51 @@ type fatalError struct{ error }
 
 var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")
 
-func isUnauthenticated(line string) bool {
-	return strings.HasPrefix(line, "CLIENT_ERROR unauthenticated") || strings.HasPrefix(line, "CLIENT_ERROR authentication")
-}
-
 // sendBatch sends a batch and removes the records that got a final response. The error explains why
 // the others remain.
 func (w *worker) sendBatch(b *batch) error {
-	size := b.items[len(b.items)-1].to - b.items[0].from
-	conn := w.conn
-	stop := context.AfterFunc(w.l.ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	defer stop()
-	connErr := w.conn.SetDeadline(time.Now().Add(30*time.Second + time.Duration(size>>20)*time.Second))
-	for i := 0; i < len(b.items) && connErr == nil; { // one write per contiguous range
-		from, to := b.items[i].from, b.items[i].to
-		for i++; i < len(b.items) && b.items[i].from == to; i++ {
-			to = b.items[i].to
-		}
-		_, connErr = w.conn.Write(b.bytes[from:to])
+	if w.client == nil {
+		cfg := w.l.cfg.Client
+		cfg.Timeout = maxBatchTimeout
+		w.endpoint = w.l.cfg.Endpoints[w.endpointIndex%len(w.l.cfg.Endpoints)]
+		w.client = netclient.NewPinned(cfg, w.endpoint)
 	}
+	w.sent.Ops, w.sent.Results = w.sent.Ops[:0], w.sent.Results[:0]
+	for i := range b.items {
+		w.sent.Ops = append(w.sent.Ops, b.items[i].op)
+	}
+	defer clear(w.sent.Ops) // Do not keep large values alive
+	ctx, cancel := context.WithTimeout(w.l.ctx, batchTimeout+time.Duration(len(b.bytes)>>20)*time.Second)
+	defer cancel()
+	w.client.Do(ctx, &w.sent)
+
 	var retryErr error
 	keep := b.items[:0]
-	for _, req := range b.items {
-		var line string
-		if connErr == nil {
-			line, connErr = w.r.ReadString('\n')
-		}
-		if connErr != nil {
-			req.inDoubt = true
-			keep = append(keep, req)
+	for i := range b.items {
+		req, res := &b.items[i], &w.sent.Results[i]
+		err := w.countResult(req, res)
+		if err == nil {
 			continue
 		}
-		var fatal fatalError
-		if err := w.countResponse(b, &req, strings.TrimRight(line, "\r\n")); errors.As(err, &fatal) {
+		if errors.As(err, new(fatalError)) {
 			return err
-		} else if err != nil {
-			retryErr = err
-			keep = append(keep, req)
 		}
+		if w.client != nil && netclient.IsConnectionError(res.Err) {
+			w.disconnect()
+			w.endpointIndex++
+		}
+		retryErr, keep = err, append(keep, *req)
 	}
 	b.items = keep
-	if connErr != nil {
-		w.disconnect()
-		w.endpointIndex++
-		retryErr = connErr
-	}
-	if retryErr != nil {
-		retryErr = fmt.Errorf("%s: %w", w.endpoint, retryErr)
-	}
 	return retryErr
 }
 
-// countResponse counts the outcome of a record. After an error that is not a fatalError, the record
+// countResult counts the outcome of a record. After an error that is not a fatalError, the record
 // must be sent again.
-func (w *worker) countResponse(b *batch, req *request, line string) error {
-	kind, _, _ := strings.Cut(line, " ")
+func (w *worker) countResult(req *request, res *unkai.Result) error {
 	switch {
-	case kind == "HD", kind == "NS" && req.inDoubt: // an earlier attempt stored it
-		if req.valueCount > 0 && kind == "HD" && !strings.HasSuffix(line, " V"+strconv.Itoa(req.valueCount)) {
+	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt stored it
+		if req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount {
 			w.l.withoutSiblings.Add(1)
 		}
 		if req.termsDropped {
@@ -181,21 +146,36 @@ func (w *worker) countResponse(b *batch, req *request, line string) error {
 		}
 		w.l.stored.Add(1)
 		w.l.bytes.Add(int64(req.size))
-	case kind == "NS":
+	case res.Status == unkai.NotStored:
 		w.l.existing.Add(1)
-	case kind == "ERROR":
-		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later", w.endpoint)}
-	case isUnauthenticated(line):
-		return fatalError{fmt.Errorf("%s: %w", w.endpoint, errUnauthenticated)}
-	case kind == "CLIENT_ERROR", strings.HasPrefix(line, "SERVER_ERROR object too large"),
-		strings.HasPrefix(line, "SERVER_ERROR not applied") && strings.Contains(line, " may not "):
-		_, reason, _ := strings.Cut(line, " ")
-		w.l.recordRejection(b.decodeKey(req), strings.TrimPrefix(reason, "not applied: "))
-	case kind == "SERVER_ERROR":
-		req.inDoubt = req.inDoubt || !strings.HasPrefix(line, "SERVER_ERROR not applied") && !strings.HasPrefix(line, "SERVER_ERROR out of memory")
-		return errors.New(line)
+	case res.Status == unkai.TooLarge:
+		w.l.recordRejection(req.op.Key, "object too large for cache")
+	case res.Err == nil:
+		return fatalError{fmt.Errorf("unexpected response from %s: %v", w.endpoint, res.Status)}
 	default:
-		return fatalError{fmt.Errorf("unexpected response from %s: %q", w.endpoint, line)}
+		req.inDoubt = req.inDoubt || res.Status == unkai.InDoubt
+		return w.classifyFailure(req, res.Err)
 	}
 	return nil
+}
+
+// classifyFailure returns a fatalError, an error that calls for a retry, or nil after it has counted
+// the record as rejected.
+func (w *worker) classifyFailure(req *request, err error) error {
+	reply, isReply := errors.AsType[*netclient.ServerError](err)
+	switch {
+	case errors.Is(err, netclient.ErrLoginRequired), isReply && strings.HasPrefix(reply.Reply, "CLIENT_ERROR authentication"):
+		return fatalError{fmt.Errorf("%s: %w", w.endpoint, errUnauthenticated)}
+	case errors.Is(err, netclient.ErrUnexpectedReply):
+		return fatalError{err}
+	case !isReply:
+		return err // It names the endpoint
+	case strings.HasPrefix(reply.Reply, "ERROR"):
+		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later", w.endpoint)}
+	case strings.HasPrefix(reply.Reply, "CLIENT_ERROR"),
+		strings.HasPrefix(reply.Reply, "SERVER_ERROR not applied") && strings.Contains(reply.Reply, " may not "):
+		w.l.recordRejection(req.op.Key, reply.Error())
+		return nil
+	}
+	return fmt.Errorf("%s: %w", w.endpoint, err)
 }

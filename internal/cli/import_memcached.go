@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/certs"
+	"unkai/internal/migrate/loader"
+	"unkai/internal/netclient"
+	"unkai/internal/node"
+)
+
+func newImportMemcachedCommand(app *app) *cobra.Command {
+	var source sourceOptions
+	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
+		Use:   "memcached HOST:PORT",
+		Short: "Import keys from a running memcached",
+		Long: `Import all keys of a running memcached (1.4.31 or later) with their flags and
+TTLs. Keys that expire or are deleted there during the import are skipped.
+
+The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + importHelpFooter,
+		Example: `  unkai import memcached 10.0.0.9:11211
+  unkai import memcached 10.0.0.9:11211 --endpoint 10.0.0.1:11211,10.0.0.2:11211
+  unkai import memcached old:11211 --source-login old.login --source-tls`,
+		Args: cobra.ExactArgs(1),
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
+		if slices.Contains(cfg.Endpoints, args[0]) {
+			return nil, usageError{errors.New("endpoint: " + args[0] + " is the source: --endpoint must be an Unkai node or gateway")}
+		}
+		if err := checkAddresses("memcached", node.DefaultConfig().Listen, args[0]); err != nil {
+			return nil, err
+		}
+		access, err := source.loadConfig()
+		if err != nil {
+			return nil, usageError{err}
+		}
+		m, err := loader.OpenMemcached(ctx, access, args[0])
+		if err != nil {
+			return nil, explainSourceError(args[0], err)
+		}
+		return &memcachedSource{m}, nil
+	})
+	f := cmd.Flags()
+	f.StringVar(&source.login, "source-login", "", "file with the NAME:PASSWORD for memcached (its -Y option)")
+	f.BoolVar(&source.useTLS, "source-tls", false, "connect to memcached with TLS; implied by --source-tls-*")
+	f.StringVar(&source.tls.CA, "source-tls-ca", "", "PEM file with memcached's CA; defaults to the system's CAs")
+	f.StringVar(&source.tls.Cert, "source-tls-cert", "", "PEM client certificate file for memcached")
+	f.StringVar(&source.tls.Key, "source-tls-key", "", "PEM private key file for --source-tls-cert")
+	return cmd
+}
+
+// sourceOptions holds the --source-* flags.
+type sourceOptions struct {
+	login  string
+	useTLS bool
+	tls    certs.Files
+}
+
+func (o *sourceOptions) loadConfig() (cfg netclient.Config, err error) {
+	if o.login != "" {
+		l, err := readLogin(o.login)
+		if errors.Is(err, errEmptyFile) { // The usual hint is about Unkai's users
+			err = fmt.Errorf("%s is empty: it must contain NAME:PASSWORD", o.login)
+		}
+		if err != nil {
+			return cfg, fmt.Errorf("source-login: %w", err)
+		}
+		cfg.Username, cfg.Password = l.Name, l.Password
+	}
+	if o.useTLS || o.tls != (certs.Files{}) {
+		if cfg.TLS, err = certs.ClientConfig(o.tls); err != nil {
+			return cfg, errors.New("source-" + renameTLSFlags(err))
+		}
+	}
+	return cfg, nil
+}
+
+// renameTLSFlags returns the text of an error from package certs with the source's flag names.
+func renameTLSFlags(err error) string {
+	return strings.ReplaceAll(err.Error(), "--tls-", "--source-tls-")
+}
+
+// explainSourceError adds advice to an error from opening the source. It does not wrap the errors for
+// which the CLI would print advice about Unkai.
+func explainSourceError(address string, err error) error {
+	switch reason := certs.ExplainError(err); {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf("no memcached is listening at %s (connection refused)", address)
+	case errors.Is(err, netclient.ErrLoginRequired):
+		return fmt.Errorf("the memcached at %s requires authentication: pass a file that contains NAME:PASSWORD with --source-login", address)
+	case errors.Is(err, netclient.ErrAuth):
+		return fmt.Errorf("%s: check the --source-login file", err.Error())
+	case reason != err: //nolint:errorlint // Tests identity, not wrapping
+		return fmt.Errorf("TLS handshake with %s failed: %s", address, renameTLSFlags(reason))
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, os.ErrDeadlineExceeded):
+		return fmt.Errorf("%w\nIf memcached uses TLS, pass --source-tls or --source-tls-ca FILE. A memcached that requires SASL (-S) cannot list its keys", err)
+	}
+	return err
+}

@@ -1,0 +1,76 @@
+package netclient
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+)
+
+// This file has the requests that tools send to one particular server.
+
+// ErrLoginRequired is an ErrAuth: the server rejected a request on an unauthenticated connection.
+var ErrLoginRequired = fmt.Errorf("%w: the server requires a username and password", ErrAuth)
+
+// NewPinned returns a Client that sends every operation to addr, once. It connects on first use, and
+// ignores the addresses in cfg.
+func NewPinned(cfg Config, addr string) *Client {
+	cfg.Addrs, cfg.DisableRouting, cfg.DisableRetries, cfg.Conns = []string{addr}, true, true, 1
+	return New(cfg)
+}
+
+// IsConnectionError reports whether the error of a result is anything other than a server's reply.
+func IsConnectionError(err error) bool {
+	_, isReply := errors.AsType[*ServerError](err)
+	return err != nil && !isReply
+}
+
+// LoginByText authenticates a connection with the text login, as memcached -Y requires. The caller
+// sets the deadline.
+func LoginByText(c net.Conn, user, password string) error {
+	return credentials{user, password}.authenticateByText(c)
+}
+
+// ReadStats sends a command such as "stats settings" on c, and reads the reply from r, which
+// buffers c. The caller sets the deadline.
+func ReadStats(c net.Conn, r *bufio.Reader, command string) (map[string]string, error) {
+	if _, err := io.WriteString(c, command+"\r\n"); err != nil {
+		return nil, err
+	}
+	stats, replies := map[string]string{}, replyReader{Reader: r}
+	for range maxStatsLines {
+		line, err := replies.readLine()
+		if err != nil || string(line) == "END" {
+			return stats, err
+		}
+		stat, ok := strings.CutPrefix(string(line), "STAT ")
+		if !ok {
+			return nil, unexpectedReplyError(line)
+		}
+		name, value, _ := strings.Cut(stat, " ")
+		stats[name] = value
+	}
+	return nil, fmt.Errorf("the reply to %s has more than %d lines", command, maxStatsLines)
+}
+
+// ProbeValueSupport reports whether the server at addr stores siblings, and explicit index terms.
+// Early releases and memcached store neither.
+func ProbeValueSupport(ctx context.Context, cfg *Config, addr string) (hasSiblings, hasTerms bool, err error) {
+	c, err := Connect(ctx, cfg, addr)
+	if err != nil {
+		return false, false, err
+	}
+	defer closeWithoutAlert(c)
+	if err := c.SetDeadline(time.Now().Add(connectTimeout)); err != nil {
+		return false, false, err
+	}
+	// Every known server rejects a V request without values, each with its own message. The negative
+	// TTL keeps any other server from storing it.
+	reply, err := sendTextRequest(c, "ms unkai-several-values 0 V ME T-1\r\n\r\n")
+	hasSiblings = strings.HasPrefix(reply, "CLIENT_ERROR bad values")
+	return hasSiblings, hasSiblings && strings.Contains(reply, "TERMS"), err
+}
