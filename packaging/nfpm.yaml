@@ -24,6 +24,16 @@ contents:
     dst: /usr/lib/systemd/system/unkai.service
   - src: packaging/unkai-gateway.service
     dst: /usr/lib/systemd/system/unkai-gateway.service
+  - src: packaging/unkai-backup.service
+    dst: /usr/lib/systemd/system/unkai-backup.service
+  - src: packaging/unkai-backup.timer
+    dst: /usr/lib/systemd/system/unkai-backup.timer
+  - src: packaging/backup.sh
+    dst: /usr/lib/unkai/backup
+    file_info: {mode: 0755}
+  - src: packaging/backup.env
+    dst: /etc/unkai-backup.env
+    type: config|noreplace
   - src: packaging/sysusers.conf
     dst: /usr/lib/sysusers.d/unkai.conf
   - src: dist/files/bash
