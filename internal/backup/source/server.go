@@ -130,7 +130,7 @@ func (p *partWriter) diffBuckets(ctx context.Context, space ring.Space, first, b
 			b := unkai.Bucket(first + i)
 			prev := findDigests(p.PrevDigests, store.HashRange{First: space.FirstHash(b), Last: space.LastHash(b)})
 			var err error
-			if diffs[i], err = p.Server.DiffBucket(ctx, b, prev, listing.BackupID(p.BackupID), byteLimit/buckets, keepAlive); err != nil {
+			if diffs[i], err = p.DiffBucket(ctx, b, prev, listing.BackupID(p.BackupID), byteLimit/buckets, keepAlive); err != nil {
 				stop(err)
 			}
 			<-slots

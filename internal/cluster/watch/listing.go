@@ -136,4 +136,4 @@ var errNoReachableNode = errors.New("no node of the cluster is reachable; try ag
 type invalidQueryError string
 
 func (e invalidQueryError) Error() string        { return string(e) }
-func (w invalidQueryError) Is(target error) bool { return target == unkai.ErrQuestion }
+func (e invalidQueryError) Is(target error) bool { return target == unkai.ErrQuestion }

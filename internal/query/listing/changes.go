@@ -118,7 +118,7 @@ func (p *quorumCall) openChangedKeys(ctx context.Context, c replica.BackupID, by
 
 func (ck *ChangedKeys) fetchPage(ctx context.Context, hashes store.HashRange) error {
 	q := listRequest{hashes: hashes, limit: maxLimit, bytes: min(ck.byteLimit, maxBytes)}
-	p := ck.Lister.newQuorumCall(bucketrpc.MsgChanges, ck.bucket, nil, func(bool) []byte { return q.appendTo(appendBackupID(nil, ck.backup), wantValues|countValues) })
+	p := ck.newQuorumCall(bucketrpc.MsgChanges, ck.bucket, nil, func(bool) []byte { return q.appendTo(appendBackupID(nil, ck.backup), wantValues|countValues) })
 	p.top, p.route = ck.top, ck.route
 	reply, err := p.callReplica(ctx, ck.route.Members[ck.source], false)
 	if err != nil {

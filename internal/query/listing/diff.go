@@ -114,7 +114,7 @@ func (r *digestScan) scanRanges(ctx context.Context, ranges []store.HashRange, k
 			q.bytes, flags = min(r.bytesLeft, maxBytes), wantValues|countValues
 		}
 		r.incomplete = r.incomplete || flags == 0
-		p := r.Lister.newQuorumCall(bucketrpc.MsgListKeys, r.bucket, nil, func(bool) []byte { return q.appendTo(nil, flags) })
+		p := r.newQuorumCall(bucketrpc.MsgListKeys, r.bucket, nil, func(bool) []byte { return q.appendTo(nil, flags) })
 		source := p.pickReplica(p.nextTargets(false))
 		if source < 0 {
 			return errUnreachable
