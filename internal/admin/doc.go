@@ -10,7 +10,8 @@
 //
 // The routes for keys and namespaces check permissions in their handlers, because the result
 // depends on the key. Routes that change the cluster or return values reject requests from web
-// pages. Errors from handlers carry a code in the header api.CodeHeader.
+// pages, except that the status page may read keys. Errors from handlers carry a code in the
+// header api.CodeHeader.
 //
 // # Concurrency
 //

@@ -17,21 +17,26 @@ import (
 // unknown Host. Health checks are exempt because they reveal no data, and TLS is exempt because
 // the browser has checked the name against the certificate.
 func (s *Server) checkHost(next http.Handler) http.Handler {
-	machine, _ := os.Hostname()           // On error, clients must use an address or a configured name.
-	hosts, _ := os.ReadFile("/etc/hosts") // Likewise.
-	names := localNames(machine, string(hosts))
-	for _, name := range s.cfg.Hosts {
-		names = append(names, hostName(name))
-	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
-		if ok && isLoopback(localAddr) && !exempt && !isKnownHost(hostName(r.Host), names) {
+		if ok && isLoopback(localAddr) && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
 			s.writeError(w, httpError{api.CodeUnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// loadHostNames returns the names of this machine and the configured names, in canonical form.
+func loadHostNames(configured []string) []string {
+	machine, _ := os.Hostname()           // On error, clients must use an address or a configured name.
+	hosts, _ := os.ReadFile("/etc/hosts") // Likewise.
+	names := localNames(machine, string(hosts))
+	for _, name := range configured {
+		names = append(names, hostName(name))
+	}
+	return names
 }
 
 // localNames returns the names of this machine: its host name, with and without the domain, and

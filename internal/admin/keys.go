@@ -106,6 +106,9 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	if clients == nil {
 		return s.notReadyError()
 	}
+	if err := s.checkKeyOrigin(r); err != nil {
+		return err
+	}
 	maxKey, maxValue := clients.Limits()
 	op, err := parseOperation(r, key, maxKey)
 	if err != nil {

@@ -26,21 +26,9 @@ func badRequestf(format string, args ...any) error {
 	return httpError{api.CodeBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// rejectWebPages returns an error if a web page made the request.
-func rejectWebPages(r *http.Request) error {
-	site := r.Header.Get("Sec-Fetch-Site")
-	if r.Header.Get("Origin") != "" || site != "" && site != "none" { // "none" means that the user typed the URL.
-		return httpError{api.CodeBrowserRequest, "requests from web pages are not allowed on this route"}
-	}
-	return nil
-}
-
 // parseOperation returns the operation for a request, without reading the body. Its Expiry is
 // relative; the caller adds the current time.
 func parseOperation(r *http.Request, key string, maxKey int) (op unkai.Op, err error) {
-	if err := rejectWebPages(r); err != nil {
-		return op, err
-	}
 	switch {
 	case r.URL.RawQuery != "" || r.URL.ForceQuery:
 		return op, badRequestf("this route takes no query string; if ? is part of the key, write it as %%3F")

@@ -14,13 +14,14 @@ import (
 )
 
 func (s *Server) handleListKeys(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
 	if err := s.serveKeyList(w, r); err != nil {
 		s.rejectRequest(w, r, toHTTPError(err))
 	}
 }
 
 func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
-	if err := rejectWebPages(r); err != nil {
+	if err := s.checkKeyOrigin(r); err != nil {
 		return err
 	}
 	q, countOnly, err := parseListQuery(r)

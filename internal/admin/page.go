@@ -2,17 +2,39 @@ package admin
 
 import (
 	"crypto/sha256"
-	_ "embed" // For page.html
+	_ "embed" // For the files in page/
 	"encoding/base64"
 	"fmt"
 	"net/http"
 	"strings"
 )
 
+// The sources of the status page.
+var (
+	//go:embed page/index.html
+	pageMarkup string
+	//go:embed page/style.css
+	pageStyle string
+	//go:embed page/dom.js
+	domScript string
+	//go:embed page/requests.js
+	requestsScript string
+	//go:embed page/overview.js
+	overviewScript string
+	//go:embed page/tables.js
+	tablesScript string
+	//go:embed page/keys.js
+	keysScript string
+	//go:embed page/main.js
+	mainScript string
+)
+
 // pageHTML is the status page. It contains no data: it fetches JSON with the viewer's credentials.
-//
-//go:embed page.html
-var pageHTML string
+// The style and script are inlined, so the policy does not have to allow any URL as a script.
+var pageHTML = strings.NewReplacer(
+	"<style>", "<style>\n"+pageStyle,
+	"<script>", "<script>\n"+domScript+requestsScript+overviewScript+tablesScript+keysScript+mainScript,
+).Replace(pageMarkup)
 
 // pagePolicy is the Content-Security-Policy of the status page. It allows only the page's own
 // script and style, and requests to its origin. Trusted Types prevent text from becoming markup.

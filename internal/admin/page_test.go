@@ -73,13 +73,13 @@ func TestPagePolicy(t *testing.T) {
 }
 
 func TestPageUsesExistingRoutes(t *testing.T) {
-	s := newServer(fixedStatus(servingStatus()))
-	paths := regexp.MustCompile("[\"'`](/[a-z][a-z0-9/]*)").FindAllStringSubmatch(getIndex(s, browserAccept).Body.String(), -1)
+	s := newPageServer(t, fakeCluster{})
+	paths := regexp.MustCompile("[\"'`](/[a-z][a-z0-9/]+)").FindAllStringSubmatch(getIndex(s, browserAccept).Body.String(), -1)
 	if len(paths) < 4 {
 		t.Fatalf("found only the routes %q in the page", paths)
 	}
 	for _, path := range paths {
-		if w := doRequest(s, "GET", path[1]+"?key=x"); w.Code != 200 {
+		if w := sendRequest(s, "GET", path[1]+"?key=x", "", "Authorization", "Bearer ops:secret"); w.Code != 200 {
 			t.Errorf("%s: %d %s", path[1], w.Code, w.Body)
 		}
 	}

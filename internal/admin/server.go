@@ -75,12 +75,13 @@ type Server struct {
 	http        http.Server
 	cfg         Config
 	maxConns    int
+	hostNames   []string     // Names that are safe from DNS rebinding
 	keyRequests atomic.Int64 // Requests for keys in flight
 }
 
 // New returns a server that is not listening yet.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, maxConns: MaxConns}
+	s := &Server{cfg: cfg, maxConns: MaxConns, hostNames: loadHostNames(cfg.Hosts)}
 	s.http = http.Server{
 		Handler:           s.checkHost(s.routeKeys(s.newMux())),
 		ReadHeaderTimeout: headerTimeout,

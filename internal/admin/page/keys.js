@@ -1,0 +1,162 @@
+// The read-only key browser. Its state is in the URL fragment, so links and the Back button work.
+// It reads keys only when the user acts, never on a timer.
+const pageSize = 50, maxRequestsPerPage = 5, maxConditions = 4
+const maxTextBytes = 64 << 10, maxHexBytes = 4 << 10, maxSiblingsBytes = 8 << 20
+
+// A key may hold any bytes, so it is kept as a byte string: one character from 0 to 255 per byte.
+const toBytes = byteString => Uint8Array.from(byteString, c => c.charCodeAt(0))
+const encodeUTF8 = text => Array.from(new TextEncoder().encode(text), b => String.fromCharCode(b)).join('')
+const hex = (n, digits = 2) => n.toString(16).padStart(digits, '0')
+const percentEncode = byteString => byteString.replace(/[^\w.:-]/g, c => `%${hex(c.charCodeAt(0))}`)
+const percentDecode = text => encodeUTF8(text).replace(/%([0-9a-f]{2})/gi, (_, digits) => String.fromCharCode(parseInt(digits, 16)))
+
+// decodeUTF8 returns null for invalid UTF-8. Truncated data may end inside a character.
+function decodeUTF8(data, truncated) {
+  try {
+    return new TextDecoder('utf-8', {fatal: true, ignoreBOM: true}).decode(data, {stream: truncated})
+  } catch {
+    return null
+  }
+}
+const byteText = byteString => userText(decodeUTF8(toBytes(byteString), false) ?? byteString.replace(/[^ -~]/g, c => `\\x${hex(c.charCodeAt(0))}`))
+const formatTTL = seconds => seconds ? formatDuration(seconds) : 'none'
+
+function keysLink({prefix, where = [], after, key}) {
+  const params = [['prefix', prefix], ...where.map(w => ['where', w]), ['after', after], ['key', key && percentEncode(key)]].filter(([, value]) => value)
+  return `#keys?${new URLSearchParams(params)}`
+}
+
+function parseKeysLink() {
+  const params = new URLSearchParams(location.hash.replace(/^[^?]*/, ''))
+  return {prefix: params.get('prefix') || '', where: params.getAll('where'), after: params.get('after') || '', key: percentDecode(params.get('key') || '')}
+}
+
+// fetchKeyPage collects one page of keys. A response may be empty although more keys follow.
+async function fetchKeyPage({prefix, where, after}) {
+  const reserved = where.find(w => /^(prefix|limit|after|values|count)(=|$)/.test(w))
+  if (reserved) throw new HTTPError(400, `The page cannot send the condition ${reserved}, because the HTTP API reserves that name. Use unkai find.`)
+  const keys = []
+  for (let i = 0; i < maxRequestsPerPage && keys.length < pageSize && (i === 0 || after); i++) {
+    const params = [`prefix=${prefix}`, `limit=${pageSize - keys.length}`, after && `after=${after}`, ...where].filter(Boolean)
+    const page = await fetchJSON(`/v1/keys?${params.map(p => encodeURIComponent(p).replace('%3D', '=')).join('&')}`)
+    keys.push(...page.keys.map(k => ({...k, key: k.key_base64 ? atob(k.key_base64) : encodeUTF8(k.key)})))
+    after = page.after
+  }
+  return {keys: keys.sort((a, b) => a.key < b.key ? -1 : 1), after}
+}
+
+// previousCursors maps the link of each visited page to the cursor of the page before it.
+const previousCursors = new Map()
+
+function keyListPanel(state, page) {
+  const link = after => keysLink({...state, after, key: ''}), previous = previousCursors.get(link(state.after))
+  if (page.after) previousCursors.set(link(page.after), state.after)
+  return [
+    page.keys.length > 0 && table(['Key', '#Size', '#TTL'], page.keys.map(k =>
+      [element('a', {href: keysLink({...state, key: k.key}), ...k.key === state.key && {'aria-current': 'true'}}, byteText(k.key)), bytes(k.size), formatTTL(k.max_age)]), false),
+    element('div.pages', null,
+      quiet(page.keys.length ? `${pluralize(page.keys.length, 'key')}${state.after || page.after ? ' on this page. Only each page is sorted.' : ''}` : page.after ? 'No match so far. The next page continues the search.' : state.after ? 'No more keys.' : 'No keys match.'),
+      state.after && element('a', {href: link('')}, 'First page'), previous !== undefined && element('a', {href: link(previous)}, 'Previous page'), page.after && element('a', {href: link(page.after)}, 'Next page')),
+  ]
+}
+
+// readAtMost returns the first bytes of a response, and cancels the rest of the download.
+async function readAtMost(response, limit) {
+  const reader = response.body.getReader(), chunks = []
+  let length = 0
+  while (length <= limit) {
+    const {done, value} = await reader.read()
+    if (done) break
+    chunks.push(value)
+    length += value.length
+  }
+  await reader.cancel()
+  return {data: new Uint8Array(await new Blob(chunks).slice(0, limit).arrayBuffer()), truncated: length > limit}
+}
+
+function hexDump(data) {
+  const width = innerWidth < 700 ? 8 : 16, lines = []
+  for (let i = 0; i < data.length; i += width) {
+    const row = [...data.subarray(i, i + width)]
+    lines.push(`${hex(i, 4)}  ${row.map(b => hex(b)).join(' ').padEnd(3 * width)} ${row.map(b => b >= 32 && b < 127 ? String.fromCharCode(b) : '.').join('')}`)
+  }
+  return lines.join('\n')
+}
+
+// valuePanel shows a value as text, or as a hex dump if it is binary. size is null if unknown.
+function valuePanel({data, truncated, size, flags, ttl}) {
+  const text = decodeUTF8(data, truncated), binary = text === null || /[\0-\x08\x0e-\x1f]/.test(text), shown = binary ? data.subarray(0, maxHexBytes) : data
+  return [
+    element('p', null, `Size: ${size === null ? 'unknown' : bytes(size)} · TTL: ${formatTTL(ttl)} · Flags: ${flags}${binary ? ' · binary' : ''}`),
+    !data.length ? note('The value is empty.') : binary ? element('pre.hex', {tabindex: 0}, hexDump(shown)) : element('pre', {tabindex: 0}, text.replace(/[^\t\n]+/g, escapeInvisible)),
+    (truncated || shown.length < data.length) && note(`Showing the first ${bytes(shown.length)}. Use unkai get for the whole value.`),
+  ]
+}
+
+async function siblingsPanel(response) {
+  const {data, truncated} = await readAtMost(response, maxSiblingsBytes)
+  if (truncated) return element('p.thin', null, 'This key has siblings (conflicting values) that are too large to show. Use unkai get.')
+  const {values} = JSON.parse(new TextDecoder().decode(data))
+  return [element('p.thin', null, `This key has ${values.length} siblings (conflicting values).`), values.map((v, i) => {
+    const value = atob(v.value || '')
+    return [element('h2', null, `Sibling ${i + 1}`), valuePanel({data: toBytes(value.slice(0, maxTextBytes)), truncated: value.length > maxTextBytes, size: value.length, flags: v.flags, ttl: v.max_age})]
+  })]
+}
+
+async function fetchValuePanel(key) {
+  // A browser would resolve the keys "." and ".." as path segments, unless the slash is encoded.
+  const r = await request(`/v1/keys${/^\.\.?$/.test(key) ? '%2F' : '/'}${percentEncode(key)}`), header = name => r.headers.get(name)
+  const details = [note(`CAS: ${(header('Unkai-Version') || 'unknown').replaceAll('"', '')}`), header('Unkai-Terms') && element('p.quiet', null, 'Index terms: ', byteText(header('Unkai-Terms')))]
+  if (r.status === 300) return [await siblingsPanel(r), details]
+  const {data, truncated} = await readAtMost(r, maxTextBytes)
+  const size = !truncated ? data.length : header('Content-Length') && !header('Content-Encoding') ? Number(header('Content-Length')) : null
+  return [valuePanel({data, truncated, size, flags: header('Unkai-Flags'), ttl: Number(header('Unkai-Max-Age'))}), details]
+}
+
+function fillSearchForm({prefix, where}) {
+  $('prefix').value = prefix
+  $('conditions').replaceChildren(...[...where, ''].slice(0, Math.max(maxConditions, where.length)).map((value, i) =>
+    element('label', null, i ? 'And (optional)' : 'Index condition (optional)', element('input', {value, placeholder: i ? 'age>=18' : 'user=joe', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false'}))))
+}
+
+// listing is the page of keys on display. Opening one of its keys does not fetch it again.
+let listing = null, keysGeneration = 0
+
+async function showKeys() {
+  const state = parseKeysLink(), link = keysLink({...state, key: ''}), generation = ++keysGeneration
+  const renderIfCurrent = (id, ...content) => generation === keysGeneration && render(id, content), loading = () => element('p.quiet', null, 'Loading …')
+  if (listing?.link !== link) {
+    listing = {link, page: fetchKeyPage(state)}
+    fillSearchForm(state)
+    render('key-list', loading())
+  }
+  listing.page.then(page => keyListPanel(state, page), errorPanel).then(panel => renderIfCurrent('key-list', panel))
+  $('value').hidden = !state.key
+  if (!state.key) return render('value')
+  const title = () => [element('h2', null, 'Value'), element('p.name', null, byteText(state.key))]
+  render('value', title(), loading())
+  renderIfCurrent('value', title(), await fetchValuePanel(state.key).catch(errorPanel))
+  if (generation === keysGeneration) $('value').scrollIntoView({block: 'nearest'})
+}
+
+// refreshIndexHints lists the fields that a condition can use.
+async function refreshIndexHints() {
+  const indexes = (await poll('/v1/indexes', 60000)).data?.indexes || []
+  render('index-hints', indexes.length > 0 && note('Indexed fields: ', indexes.map((x, i) => [i > 0 && ', ', userText(x.field), ' in ', prefixLink(x.prefix, 'all keys')])))
+}
+
+function submitSearch(withKey) {
+  const prefix = $('prefix').value, where = [...$('conditions').querySelectorAll('input')].map(input => input.value.trim()).filter(Boolean)
+  if (withKey && !prefix) return $('prefix').focus()
+  const link = keysLink(withKey ? {prefix, key: encodeUTF8(prefix)} : {prefix, where})
+  listing = null
+  previousCursors.clear()
+  if (link === location.hash) showKeys()
+  else location.hash = link
+}
+
+$('get-key').addEventListener('click', () => submitSearch(true))
+$('search').addEventListener('submit', event => {
+  event.preventDefault()
+  submitSearch(false)
+})

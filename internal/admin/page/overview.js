@@ -1,0 +1,279 @@
+// The overview: health, fault tolerance, jobs, nodes, gateways and charts.
+const maxRows = 40 // Larger clusters are drawn as a grid of cells.
+
+// A node is shown by its host name or address, or by its ID if two nodes share that.
+let nodeNames = new Map()
+function updateNodeNames(all) {
+  const times = new Map(), address = n => n.name || n.peer
+  for (const n of all) times.set(address(n), (times.get(address(n)) || 0) + 1)
+  nodeNames = new Map(all.map(n => [n.id, address(n) && times.get(address(n)) === 1 ? address(n) : n.id]))
+}
+const nodeName = (id, peer) => nodeNames.get(id) || peer || id
+const replaceNodeIDs = text => text.replace(/\b[0-9a-f]{16}\b/g, id => nodeName(id))
+const abbreviateList = names => names.length > 4 ? `${names.slice(0, 3).join(', ')} and ${names.length - 3} more` : names.join(', ')
+
+// describeJob returns the command that starts the job, or a phrase if verbose is set.
+function describeJob(job, verbose) {
+  const all = (job.nodes || []).map((id, i) => nodeName(id, job.names?.[id] || job.peers?.[i])), targets = job.kind === 'replace' ? all.join(' with ') : abbreviateList(all)
+  if (!verbose) return job.kind === 'replicas' ? `replicas ${job.replicas}` : `${job.kind} ${targets}`
+  switch (job.kind) {
+    case 'attach': return `Moving data to ${targets}`
+    case 'detach': return `Moving data off ${targets}`
+    case 'replace': return `Replacing ${targets}`
+    case 'weigh': return `Changing the weight or zone of ${targets}`
+    case 'rebalance': return 'Rebalancing data across nodes'
+    case 'replicas': return `Changing the replication factor to ${job.replicas}`
+  }
+  return `${job.kind} ${targets}`
+}
+
+// summarizeHealth returns the severity, the headline and lines of detail.
+function summarizeHealth(d) {
+  const s = d.survival, away = s.away.map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
+  const served = s.mixed ? 'Every strong key can be read and written.' : 'Every key can be read and written.'
+  const dead = away.length && `${away.length} of ${pluralize(s.nodes, 'node')} ${away.length === 1 ? 'is' : 'are'} down: ${abbreviateList(away)}`
+  if (s.unavailable) {
+    const back = (s.back || []).map(r => nodeName(r.node))
+    const next = s.lost ? `${pluralize(s.lost, 'bucket')} will stay unavailable even when all nodes are up. Run unkai status for the next step.` : back.length && `Restart ${abbreviateList(back)}.`
+    return ['bad', 'Some keys cannot be read or written', `${number(s.unavailable)} of ${pluralize(s.buckets, 'bucket')} have no quorum.`, dead && dead + '.', next]
+  }
+  if (away.length) {
+    const zones = [...new Set(d.nodes.filter(n => !n.alive && n.zone).map(n => n.zone))]
+    return ['warn', dead, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Restart it, or replace it with a new node: unkai replace ${away[0]} NEW`]
+  }
+  if (s.full) return ['warn', `${s.full.length} of ${pluralize(s.nodes, 'node')} ${s.full.length === 1 ? 'is' : 'are'} full: ${abbreviateList(s.full.map(id => nodeName(id)))}`, 'Reads and deletes work; writes that need more space are rejected. Add nodes or free space.']
+  if (s.holes) return ['warn', `${pluralize(s.holes.buckets, 'bucket')} ${s.holes.buckets === 1 ? 'has' : 'have'} lost a replica`, served, `To fix it: ${replaceNodeIDs(s.holes.remedy)}.`]
+  if (lost.length) return ['warn', `${nodeName(lost[0].id)}: ${replaceNodeIDs(lost[0].problem)}`, served, lost.length > 1 && `${lost.length - 1} more nodes report problems; see below.`]
+  return ['healthy', 'The cluster is healthy', `${s.nodes === 1 ? 'The node is up' : `All ${s.nodes} nodes are up`}. ${served} Each key has ${pluralize(d.quorum.n, 'replica')}.`]
+}
+
+function describeFaultTolerance(d) {
+  const s = d.survival, n = Math.min(s.writes.nodes, s.reads.nodes)
+  const free = d.nodes.filter(m => m.alive && m.present && !s.needed.includes(m.id)).map(m => nodeName(m.id))
+  if (n < 0) return ['Tolerates no failure', 'Some keys are already unavailable. Do not restart any node.']
+  if (n > 0) {
+    const zones = s.writes.zones == null ? 0 : Math.min(s.writes.zones, s.reads.zones)
+    return [`Tolerates ${pluralize(n, 'node failure')}`, `${zones ? `It also tolerates losing ${zones} of ${s.zones.length} zones. ` : ''}${s.restart_safe ? 'Restart nodes one at a time.' : ''}`]
+  }
+  if (free.length) return [free.length > 3 ? `Tolerates losing any 1 of ${pluralize(free.length, 'node')}` : `Tolerates losing only ${free.join(' or ')}`, `Losing one of the ${s.needed.length} nodes marked below makes some keys unavailable.`]
+  return [s.away.length ? 'Tolerates no further failure' : 'Tolerates no node failure', d.quorum.n === 1 ? 'Each key has one replica.' : 'If a node fails now, some keys become unavailable. Do not restart any node.']
+}
+
+function activityPanel(d, jobs) {
+  const j = d.job
+  if (j) {
+    const slow = (j.slowed || []).map(s => nodeName(s.node))
+    return [
+      element('p.big', null, `${j.state === 'running' ? '' : `${j.state}: `}${describeJob(j, true)}`),
+      element('div.bar.progress', {role: 'progressbar', 'aria-valuenow': Math.floor(100 * j.progress)}, element('div.holds', {width: `${100 * j.progress}%`})),
+      element('p.quiet', null, `${formatPercent(j.progress)}, ${bytes(j.moved.bytes)} of ${bytes(j.planned.bytes)}${j.bytes_per_second ? `, ${bytes(j.bytes_per_second)}/s` : ''}${j.auto ? '; started automatically' : ''}`),
+      (j.waits || []).slice(0, 3).map(w => element('p.quiet', null, `Waiting for ${replaceNodeIDs(w)}`)),
+      slow.length && element('p.quiet', null, `Throttled to protect client latency: ${abbreviateList(slow)}`),
+    ]
+  }
+  const coming = d.nodes.filter(n => n.prospect)
+  if (coming.length) {
+    const p = coming[0].prospect, act = `${p.do === 'attach' ? 'attached' : 'replaced'}${p.by ? ` by ${nodeName(p.by)}` : ''}`
+    return [element('p.big', null, p.why ? 'Waiting' : 'A job is scheduled'), element('p.quiet', null, `${nodeName(coming[0].id)} ${p.why ? 'is not' : 'will be'} automatically ${act}${p.why ? `: ${replaceNodeIDs(p.why)}` : ''}`)]
+  }
+  const last = (jobs.ended || []).at(-1)
+  return [element('p.big', null, 'No job is running'), last && element('p.quiet', null, `Last job: ${describeJob(last)}, ${formatDateTime(last.ended)}`)]
+}
+
+function describeTimeLeft(d, status) {
+  const wait = d.nodes.map(n => n.prospect).find(p => p && p.seconds)
+  const j = d.job
+  if (j && j.seconds_left) return [formatDuration(j.seconds_left), `until about ${formatTime(Date.now() + 1000 * j.seconds_left)}`]
+  if (j) return [j.seconds_expected ? `About ${formatDuration(j.seconds_expected)} in total` : 'No estimate yet', j.state === 'paused' ? 'The job is paused.' : j.seconds_expected ? 'as planned' : '']
+  if (wait) return [formatDuration(Math.max(1, wait.seconds)), 'until the job starts']
+  if (d.survival.away.length) return ['Needs an operator', 'No job is replacing the nodes that are down.']
+  const r = status.repair
+  return ['Nothing pending', r && d.quorum.n > 1 && (r.unreconciled ? `Repairing the replicas of ${pluralize(r.unreconciled, 'key')}.` : `All replicas verified identical ${formatDuration(r.oldest_seconds)} ago`)]
+}
+
+const byName = (a, b) => nodeName(a.id).localeCompare(nodeName(b.id), 'en', {numeric: true})
+
+// nodeState returns a symbol, a label, a CSS class and a sort rank (0 is most urgent).
+function nodeState(n, d) {
+  if (!n.alive) return ['✕', 'down', 'away', 0]
+  if (n.problem) return ['!', replaceNodeIDs(n.problem), 'odd', 1]
+  if (d.survival.needed.includes(n.id)) return ['▮', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
+  if (n.joining) return ['◐', 'receiving data', 'odd', 3]
+  return n.state === 'attached' ? ['✓', 'up', 'ok', 5] : ['◌', n.state === 'recognised' ? 'joined, no data yet' : n.state, 'odd', 4]
+}
+
+// activityCells returns the table cells for a node's throughput, latency and errors.
+function activityCells(n) {
+  const l = n.alive && latest.get(n.id)
+  return (l ? [number(l.ops), l.p99 ? `${number(l.p99)} ms` : '-', number(l.failed)] : ['unknown', 'unknown', 'unknown']).map(text => element('td.n.less', null, text))
+}
+
+const isNearlyFull = n => n.limit && n.used > .85 * n.limit
+const hasReported = n => n.alive && n.listen
+const formatUsage = n => !hasReported(n) ? 'unknown' : n.limit ? `${bytes(n.used)}, ${formatPercent(n.used / n.limit)}` : bytes(n.used)
+
+// replicaHistogram shows the buckets by their number of reachable replicas.
+function replicaHistogram(d) {
+  const n = d.quorum.n, all = [...d.answering].reverse()
+  return [
+    element('h2', null, 'Reachable replicas'),
+    element('div.bar', null, all.map(a => element(a.replicas >= n ? 'div.holds' : 'div.lacks', {width: `${100 * a.buckets / d.buckets}%`}))),
+    element('div.legend', null, all.map(a => element(a.replicas >= n ? 'span' : 'span.thin', null, `${a.replicas >= n ? '' : '⚠ '}${pluralize(a.buckets, 'bucket')}: ${a.replicas} of ${n}`))),
+  ]
+}
+
+// summarizeVersions counts the nodes that run each version.
+function summarizeVersions(nodes, versionOf) {
+  const counts = new Map()
+  for (const n of nodes) counts.set(versionOf(n), (counts.get(versionOf(n)) || 0) + 1)
+  return note('Versions: ', userText([...counts].map(([version, n]) => `${version} on ${pluralize(n, 'node')}`).join(', ')))
+}
+
+function placementPanel(d, releases) {
+  const versions = new Map(releases.map(r => [r.node, r.version])), versionOf = n => n.alive && versions.get(n.id) || 'unknown'
+  const all = d.nodes.map(n => ({n, s: nodeState(n, d)})).sort((a, b) => a.s[3] - b.s[3] || byName(a.n, b.n))
+  const width = x => ({width: `${100 * x / d.buckets}%`})
+  const nodeTable = (list, bars) => element('div.scroll', null, element('table', null,
+    element('tr', null, element('th', null, 'Node'), element('th', {width: bars ? '30%' : ''}, bars ? `Share of ${pluralize(d.buckets, 'bucket')}` : 'Problem'), element('th.n.less', null, 'Ops/s'), element('th.n.less', null, 'p99'), element('th.n.less', null, 'Errors'), element('th.n.less', null, 'Store')),
+    list.map(({n, s}) => element(n.alive ? 'tr' : 'tr.dead', null,
+      element('td', null, element('span.name', {title: `${n.peer}, ID ${n.id}`}, `${s[0]}\u00a0${nodeName(n.id)}`), element(s[2] === 'needed' && bars ? 'div.thin' : 'div.quiet', null, userText(n.zone), n.zone && bars && ', ', bars && [userText(s[1]), ', version ', userText(versionOf(n))])),
+      element('td', null, bars ? element('div.bar', {title: `${number(n.present)} stored${n.joining ? `, ${number(n.joining)} incoming` : ''}`}, element(n.alive ? 'div.holds' : 'div.gone', width(n.present)), element('div.comes', width(n.joining))) : element('bdi', null, s[3] < 5 && s[2] !== 'needed' ? s[1] : isNearlyFull(n) ? 'nearly full' : 'operations failed')),
+      activityCells(n), element('td.n.less', null, formatUsage(n))))))
+  const legendItem = (kind, text) => element('span', null, element(`i.${kind}`), text)
+  if (all.length <= maxRows) {
+    return [nodeTable(all, true), element('div.legend', null, legendItem('holds', 'stored'), d.moving > 0 && legendItem('comes', 'incoming'), all[0].s[3] === 0 && legendItem('gone', 'on a node that is down')), all.length > 1 && replicaHistogram(d)]
+  }
+  const zones = Map.groupBy ? Map.groupBy(all, a => a.n.zone || '') : all.reduce((m, a) => m.set(a.n.zone || '', [...(m.get(a.n.zone || '') || []), a]), new Map())
+  const order = [...zones].sort(([a], [b]) => a.localeCompare(b, 'en', {numeric: true}))
+  const kinds = [['away', '✕', 'down'], ['needed', '▮', 'must stay up'], ['odd', '', 'see below'], ['ok', '', 'safe to restart']]
+  const flagged = all.filter(a => a.s[3] < 5 && a.s[2] !== 'needed' || a.n.alive && (isNearlyFull(a.n) || (latest.get(a.n.id) || {}).failed))
+  return [
+    order.map(([zone, list]) => element('div.zone', null, element('p', {title: zone}, zone || 'no zone'), element('div.cells', null, list.sort((a, b) => byName(a.n, b.n)).map(({n, s}) =>
+      element(`span.cell.${s[2]}`, {tabindex: 0, role: 'img', title: `${nodeName(n.id)}: ${s[1]}`, 'aria-label': `${nodeName(n.id)}: ${s[1]}`}, s[2] === 'away' ? '✕' : s[2] === 'needed' ? '▮' : ''))))),
+    element('div.legend', null, kinds.map(([kind, sign, text]) => [all.filter(a => a.s[2] === kind).length, kind, sign, text]).filter(([n]) => n).map(([n, kind, sign, text]) =>
+      element('span', null, element(`i.cell.${kind}`, null, sign), `${text}: ${number(n)}`))),
+    summarizeVersions(d.nodes, versionOf), replicaHistogram(d), flagged.length > 0 && element('h2', null, 'Nodes that need attention'), flagged.length > 0 && nodeTable(flagged.slice(0, 8), false), flagged.length > 8 && element('p.quiet', null, `and ${flagged.length - 8} more`),
+  ]
+}
+
+function recentJobsPanel(jobs) {
+  const list = (jobs.ended || []).slice(-5).reverse()
+  if (!list.length) return element('p.quiet', null, 'None yet')
+  return table(['Job', 'Started', '#Duration', '#Moved', 'Result'], list.map(j =>
+    [describeJob(j), formatDateTime(j.begun), formatDuration((j.ended - j.begun) / 1000 - (j.seconds_paused || 0)), bytes(j.moved.bytes), `${j.state}${j.auto ? ', automatic' : ''}`]))
+}
+
+// reportedKey shows the key of a hot key or slow operation.
+const reportedKey = entry => entry.hidden ? quiet('hidden: requires read permission') : userText(entry.key)
+
+function hotKeysPanel(hot) {
+  if (!hot.keys.length) return element('p.quiet', null, 'No hot keys.')
+  return table(['Key', '#Ops/s'], hot.keys.slice(0, 8).map(k =>
+    [element('span', {title: `replicas: ${k.replicas.map(id => nodeName(id)).join(', ')}`}, reportedKey(k)), number(k.operations_per_second)]), false)
+}
+
+function gatewaysPanel(d) {
+  const list = d.gateway_list || [], maxGateways = 100
+  if (!list.length) return element('p.quiet', null, d.gateways ? `${pluralize(d.gateways, 'gateway')}; details unknown` : 'No gateway is connected.')
+  return [
+    table(['Gateway', 'Listens on', 'Version', '#Uptime', '#Connections', '#Ops/s', '#Errors'], list.slice(0, maxGateways).map(({address, report: r}) => r
+      ? [[userText(r.host), element('div.quiet', null, address)], userText(r.listen), userText(r.version), formatDuration(r.uptime_seconds), number(r.connections), number(r.reads_per_second + r.writes_per_second), number(r.failures)]
+      : [address, ...Array(6).fill('unknown')])),
+    list.length > maxGateways && note(`and ${number(list.length - maxGateways)} more`),
+    list.some(g => !g.report) && note('A gateway with unknown figures runs an earlier release or has not reported yet.'),
+  ]
+}
+
+// hour is the last response of /v1/history, and latest summarizes it per node.
+let hour = {nodes: []}, historyFetchedAt = 0, latest = new Map()
+function updateHistory(feed) {
+  hour = feed.data || {nodes: []}
+  historyFetchedAt = feed.fetchedAt
+  latest = new Map(hour.nodes.filter(n => n.reads.length).map(n => [n.node, {
+    ops: (n.reads.at(-1) + n.writes.at(-1)) / hour.seconds, p99: Math.max(n.read_p99_us.at(-1), n.write_p99_us.at(-1)) / 1000, failed: sum(n.failures),
+  }]))
+}
+
+// mergeSamples returns the samples of one node, or of all nodes and gateways if nodeID is empty.
+// Percentiles cannot be added, so it takes their maximum. A value of null is unknown.
+function mergeSamples(d, nodeID) {
+  const nodes = hour.nodes.filter(n => !nodeID || n.node === nodeID), total = !nodeID && hour.total, sources = total ? [total] : nodes
+  const length = Math.max(0, ...sources.map(n => n.reads.length)), all = []
+  for (let back = length; back > 0; back--) {
+    const partial = total ? total.partial.at(-back) : !nodeID && (d.gateways > 0 || hour.silent?.length > 0)
+    const count = key => sum(sources.map(n => n[key].at(-back) || 0)), rate = key => count(key) / hour.seconds || (partial ? null : 0)
+    const high = key => Math.max(0, ...nodes.map(n => n[key].at(-back) || 0)) / 1000 || null
+    all.push({at: historyFetchedAt - 1000 * hour.seconds * (back - 1), partial, reads: rate('reads'), writes: rate('writes'), failed: count('failures'), read: high('read_p99_us'), write: high('write_p99_us')})
+  }
+  return all
+}
+
+const sum = list => list.reduce((a, b) => a + b, 0)
+const mean = list => sum(list) / list.length
+const worst = list => Math.max(...list) // Percentiles cannot be averaged.
+
+// chart plots two fields of the samples. If there are too many, join downsamples them.
+function chart(samples, label, unit, keys, join) {
+  const from = samples[0].at, to = samples.at(-1).at, step = Math.ceil(samples.length / 150)
+  const lines = keys.map(k => {
+    const line = []
+    for (let i = 0; i < samples.length; i += step) {
+      const some = samples.slice(i, i + step), known = some.map(s => s[k]).filter(v => v !== null)
+      if (known.length) line.push([some.at(-1).at, join(known)])
+    }
+    return line
+  })
+  const top = Math.max(1, ...lines.flat().map(([, v]) => v)), digit = 10 ** Math.floor(Math.log10(top)), high = [1, 2, 5, 10].map(x => x * digit).find(x => x >= top)
+  const x = at => 58 + 242 * (at - from) / (to - from || 1), y = v => 75 - 65 * v / high
+  return element('svg', {viewBox: '0 0 302 92', role: 'img', 'aria-label': label},
+    [0, high / 2, high].map(v => [element('line', {x1: 58, x2: 300, y1: y(v), y2: y(v)}), element('text', {x: 53, y: y(v) + 3, 'text-anchor': 'end'}, formatCompact(v) + unit)]),
+    lines.map((line, i) => element(i ? 'polyline.b' : 'polyline', {points: line.map(([at, v]) => `${x(at).toFixed(1)},${y(v).toFixed(1)}`).join(' ')})),
+    element('text', {x: 58, y: 89}, formatTime(from)), element('text', {x: 300, y: 89, 'text-anchor': 'end'}, 'now'))
+}
+
+// describeErrors reports no errors only for the period in which every sample is complete.
+function describeErrors(samples) {
+  const errors = sum(samples.map(s => s.failed)), complete = samples.slice(samples.findLastIndex(s => s.partial) + 1)
+  if (errors) return [element('b', null, `Errors: ${lowerBound(errors, complete.length < samples.length)}`), ` since ${formatTime(samples[0].at)}`]
+  return complete.length ? [element('b', null, 'Errors: none'), ` since ${formatTime(complete[0].at)}`] : element('b', null, 'Errors: unknown')
+}
+
+function describeConnections(d, nodeID) {
+  const nodes = d.nodes.filter(n => !nodeID || n.id === nodeID), reports = nodeID ? [] : (d.gateway_list || []).map(g => g.report).filter(Boolean)
+  const partial = !nodes.every(hasReported) || !nodeID && reports.length < d.gateways
+  return `Connections: ${lowerBound(sum([...nodes, ...reports].map(p => p.connections)), partial)}`
+}
+
+function historyPanel(d, status) {
+  const nodeID = $('node-filter').value, samples = mergeSamples(d, nodeID)
+  if (!samples.length) return [element('p', null, element('b', null, 'Operations/s: unknown')), element('p.quiet', null, 'No samples yet. Nodes take one every 10 seconds.')]
+  const last = samples.at(-1), ms = v => v === null ? 'unknown' : `${number(v)}\u00a0ms`
+  const trips = (status.links || []).filter(l => l.up && l.round_trip_seconds), slowest = trips.sort((a, b) => b.round_trip_seconds - a.round_trip_seconds)[0]
+  return [
+    element('p', null, element('span.key', null, element('b', null, '━ reads '), element('b', null, '╍ writes')), element('b', null, `Operations/s: ${lowerBound(last.reads + last.writes, last.partial)}`)),
+    samples.length > 1 && chart(samples, 'Operations per second', '/s', ['reads', 'writes'], mean),
+    element('p', {title: 'measured at the coordinator; shows the slowest node'}, element('b', null, 'p99 latency:'), ` reads ${ms(last.read)}, writes ${ms(last.write)}`),
+    samples.length > 1 && samples.some(s => s.read !== null || s.write !== null) && chart(samples, 'p99 latency in milliseconds', ' ms', ['read', 'write'], worst),
+    element('p', null, describeErrors(samples)),
+    element('p.quiet', null, describeConnections(d, nodeID)),
+    slowest && element('p.quiet', null, `Highest round-trip time: ${formatLatency(slowest.round_trip_seconds)}, to ${nodeName(slowest.node)}`),
+    last.partial ? note('A node or gateway is missing from these totals.') : d.gateways > 0 && note(nodeID ? 'Clients of gateways are not counted here.' : `Totals include ${pluralize(d.gateways, 'gateway')}.`),
+  ]
+}
+
+async function refreshOverview(d, status) {
+  // A node's version can change only across a restart, so the set of live nodes triggers a refetch.
+  const liveNodes = d.nodes.filter(n => n.alive).map(n => n.id).join()
+  const [jobs, hot, history, upgrade] = await Promise.all([poll('/v1/jobs', 0), poll('/v1/hot', 0), poll('/v1/history', slowInterval()), poll('/v1/upgrade', 60000, liveNodes)])
+  const texts = ([title, text]) => [element('p.big', null, title), text && element('p.quiet', null, text)]
+  updateHistory(history)
+  render('node-filter', element('option', {value: ''}, 'the whole cluster'), (d.nodes.length > 1 || d.gateways > 0) && [...d.nodes].sort(byName).map(n => element('option', {value: n.id}, nodeName(n.id))))
+  render('fail', texts(describeFaultTolerance(d)))
+  render('doing', activityPanel(d, jobs.data || {}))
+  render('left', texts(describeTimeLeft(d, status)))
+  render('nodes', placementPanel(d, upgrade.data?.nodes || []))
+  render('gateways', gatewaysPanel(d))
+  renderFeed('jobs', jobs, recentJobsPanel)
+  renderFeed('rates', history, () => historyPanel(d, status))
+  renderFeed('hot', hot, hotKeysPanel)
+}

@@ -1,0 +1,76 @@
+// The tables of namespaces, indexes, users, slow operations and events.
+const unresponsiveNote = ids => ids?.length > 0 && note(`Incomplete: no response from ${abbreviateList(ids.map(id => nodeName(id)))}.`)
+const prefixLink = (prefix, emptyLabel) => element('a', {href: keysLink({prefix})}, userText(prefix) || emptyLabel)
+
+function namespacesPanel(list) {
+  const all = list.namespaces || [], counted = list.counted_seconds != null
+  const count = (n, format) => counted ? lowerBound(n, list.silent?.length > 0, format) : 'unknown'
+  return [
+    table(['Prefix', 'Consistency', 'Quorums', 'Tolerates', '#Keys', '#Size', '#With siblings'], all.map(ns => [
+      prefixLink(ns.prefix, all.length > 1 ? 'all other keys' : 'all keys'), `${ns.regime}${ns.changing ? ' (changing)' : ''}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
+      ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings),
+    ])),
+    note(counted ? `Keys were counted ${formatDuration(list.counted_seconds)} ago.` : all.length > 1 ? 'The nodes have not counted all keys yet.' : 'Nodes count these keys only if a namespace exists.'),
+    unresponsiveNote(list.silent),
+  ]
+}
+
+function indexesPanel(list) {
+  if (!list.indexes?.length) return element('p.quiet', null, 'No indexes. Create one with unkai index add.')
+  const state = x => x.built >= 1 ? 'ready' : `building, ${formatPercent(x.built)}${x.left_seconds ? `, ${formatDuration(x.left_seconds)} left` : ''}`
+  return [
+    table(['Prefix', 'Field', 'State', '#Unreadable'], list.indexes.map(x => [
+      prefixLink(x.prefix, 'all keys'), userText(x.field), [state(x), (x.waits || []).slice(0, 3).map(w => element('div.quiet', null, userText(replaceNodeIDs(w))))],
+      lowerBound(x.unreadable_values || 0, list.silent?.length > 0),
+    ])),
+    unresponsiveNote(list.silent),
+  ]
+}
+
+function usersPanel(list) {
+  return [
+    list.users?.length > 0 && table(['User', 'Permissions', 'Keys', 'Login'], list.users.map(u =>
+      [userText(u.name), (u.can || []).join(', '), u.prefixes?.length ? u.prefixes.map(p => element('div', null, userText(p))) : 'all', u.password ? 'password' : 'certificate'])),
+    element('p.quiet', null, list.users?.length ? '' : 'No users. ', list.required ? 'Clients must authenticate.' : 'Anonymous clients have every permission.'),
+  ]
+}
+
+function describeSlowOperation(op) {
+  const parts = [
+    op.queue_seconds && `queue ${formatLatency(op.queue_seconds)}`, op.store_seconds && `store ${formatLatency(op.store_seconds)}`,
+    op.replicas_seconds && `replicas ${formatLatency(op.replicas_seconds)}${op.last ? ` (slowest: ${nodeName(op.last)})` : ''}`, op.coordinator && `forwarded to ${nodeName(op.coordinator)}`,
+  ]
+  return [op.failed && element('div.dead', null, op.in_doubt ? 'in doubt: ' : 'failed: ', userText(replaceNodeIDs(op.failed))), parts.filter(Boolean).join(', ')]
+}
+
+function slowLogPanel(log) {
+  const all = log.operations || [], maxOperations = 100
+  return [
+    all.length ? table(['Time', 'Node', 'Operation', 'Key', '#Latency', 'Details'], all.slice(0, maxOperations).map(op =>
+      [formatTimestamp(op.ended), nodeName(op.node), op.operation, reportedKey(op), op.seconds ? formatLatency(op.seconds) : 'unknown', describeSlowOperation(op)])) : element('p.quiet', null, 'None recorded.'),
+    note(`Nodes record operations that fail or take more than ${formatLatency(log.above_seconds)}.`, all.length > maxOperations && ` These are the latest ${maxOperations}; unkai slow shows more.`),
+    unresponsiveNote(log.silent),
+  ]
+}
+
+function eventsPanel(list) {
+  const all = list.events || []
+  // An audited target may be a client's text that only looks like a node ID, so keep the original as a tooltip.
+  const withNames = text => text && element('span', {title: escapeInvisible(text)}, userText(replaceNodeIDs(text)))
+  return [
+    all.length ? table(['Time', 'Event', 'User', 'Client', 'Outcome', 'Node'], all.map(e => [
+      formatTimestamp(e.time), [element('b', null, userText(e.action)), ' ', withNames(e.target), e.detail && element('div.quiet', null, withNames(e.detail))],
+      e.kind === 'audit' && (userText(e.user) || quiet('anonymous')), [userText(e.client), e.gateway && element('div.quiet', null, 'via gateway ', userText(e.gateway))],
+      e.outcome && element(e.outcome === 'ok' ? 'span' : 'span.dead', null, e.outcome, e.error && [': ', userText(e.error)]), e.node && nodeName(e.node),
+    ])) : element('p.quiet', null, 'None recorded.'),
+    list.audit_hidden && note('Audit events are hidden: they require the operate permission.'),
+    unresponsiveNote(list.unresponsive),
+  ]
+}
+
+const refreshTable = async (id, path, panel, permission) => renderFeed(id, await poll(path, slowInterval()), panel, permission)
+const refreshSlowLog = () => refreshTable('slow-log', '/v1/slow', slowLogPanel)
+const refreshEvents = () => refreshTable('event-log', '/v1/events', eventsPanel)
+const refreshConfiguration = () => Promise.all([
+  refreshTable('namespaces', '/v1/namespaces', namespacesPanel), refreshTable('indexes', '/v1/indexes', indexesPanel), refreshTable('users', '/v1/users', usersPanel, 'operate'),
+])
