@@ -26,12 +26,14 @@ type Status struct {
 	// ForeignAddresses are the --join addresses that belong to another cluster.
 	ForeignAddresses []string `json:"foreign_join_addresses,omitempty"`
 
-	Problem     string         `json:"problem,omitempty"` // Why a serving process is degraded
-	Zone        string         `json:"zone,omitempty"`
-	Incarnation uint32         `json:"incarnation,omitempty"`
-	Epoch       uint32         `json:"epoch,omitempty"`
-	Buckets     int            `json:"buckets,omitempty"`
-	Quorum      *Quorum        `json:"quorum,omitempty"`
+	Problem     string  `json:"problem,omitempty"` // Why a serving process is degraded
+	Zone        string  `json:"zone,omitempty"`
+	Incarnation uint32  `json:"incarnation,omitempty"`
+	Epoch       uint32  `json:"epoch,omitempty"`
+	Buckets     int     `json:"buckets,omitempty"`
+	Quorum      *Quorum `json:"quorum,omitempty"`
+	// ConfiguredN is the configured replication factor. It exceeds Quorum.N while there are fewer nodes.
+	ConfiguredN int            `json:"configured_n,omitempty"`
 	Store       *StoreStatus   `json:"store,omitempty"`
 	Clients     *ClientsStatus `json:"clients,omitempty"`
 	Rounds      *RoundsStatus  `json:"rounds,omitempty"`

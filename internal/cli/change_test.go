@@ -214,7 +214,7 @@ func TestGiveUpLost(t *testing.T) {
 // A blocking warning fails the command before any prompt, also with --yes and --json, unless
 // --force is given.
 func TestBlockingWarningsRequireForce(t *testing.T) {
-	const why = "each key would keep 1 replica, fewer than the 2 that --w requires; use --force to proceed anyway"
+	const why = "each key would keep 1 replica, fewer than the 2 that the write quorum requires; use --force to proceed anyway"
 	for _, test := range []struct {
 		args    string
 		code    int

@@ -56,9 +56,10 @@ func (gw *Gateway) status() api.Status {
 	if !s.Ready {
 		return s
 	}
+	s.Addresses.Listen = gw.ClientAddr().String() // The configured port may be 0
 	top := gw.watcher.Topology()
 	n, r, w := top.Quorum()
-	s.Epoch, s.Buckets, s.Quorum = uint32(top.Epoch), top.Buckets, &api.Quorum{N: n, R: r, W: w}
+	s.Epoch, s.Buckets, s.Quorum, s.ConfiguredN = uint32(top.Epoch), top.Buckets, &api.Quorum{N: n, R: r, W: w}, top.N
 	s.Clock, s.ForeignAddresses = new(gw.clock.Status()), gw.watcher.ForeignAddresses()
 	s.Problem = stats.JoinProblems(gw.watcher.Problem(), &s)
 	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())

@@ -169,7 +169,7 @@ func TestLastMemberStartsAlone(t *testing.T) {
 		awaitSettled(t, 2, first, other)
 		dial(t, first).fillKeys(0, 50)
 		req := api.JobRequest{Kind: "detach", Nodes: []string{other.ID().String()}}
-		if code, text := post(t, first, "/v1/jobs", req, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that --w requires") {
+		if code, text := post(t, first, "/v1/jobs", req, nil); code != http.StatusConflict || !strings.Contains(text, "keep 1 replica, fewer than the 2 that the write quorum requires") {
 			t.Fatalf("%d %s", code, text)
 		}
 		var j api.Job

@@ -92,6 +92,10 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 			incarnation = fmt.Sprintf("incarnation %d, ", s.Incarnation)
 		}
 		detail("cluster", "epoch %d, %s%d buckets, N:R:W %d:%d:%d", s.Epoch, incarnation, s.Buckets, s.Quorum.N, s.Quorum.R, s.Quorum.W)
+		// A small cluster with the default replication factor keeps its one-line summary.
+		if s.ConfiguredN > s.Quorum.N && (verbose || s.ConfiguredN != node.DefaultConfig().N) {
+			write("replication", fmt.Sprintf("%d replicas configured; each key has %d until more nodes join", s.ConfiguredN, s.Quorum.N))
+		}
 	}
 	if st := s.Store; st != nil {
 		detail("store", "%s, sync %s", st.Kind, st.Sync)

@@ -151,7 +151,7 @@ func TestAutoReplace(t *testing.T) {
 		{"the only one of its zone", 4, 0, func(h *harness) {
 			h.top.Nodes[0].Zone, h.top.Nodes[1].Zone, h.top.Nodes[2].Zone, h.top.Nodes[3].Zone = "a", "a", "a", "b"
 			h.killNode(4)
-			h.expectBlocked("would keep 3 replicas in 1 zone, fewer than the 2 that --w requires")
+			h.expectBlocked("would keep 3 replicas in 1 zone, fewer than the 2 that the write quorum requires")
 		}},
 		{"by a spare, of exactly N", 3, 1, func(h *harness) {
 			h.killNode(3)

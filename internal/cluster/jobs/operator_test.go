@@ -108,7 +108,7 @@ func TestTooFewReplicasRequireForce(t *testing.T) {
 		wantWarning       string // empty if the job starts
 	}{
 		{"one of three", 3, 0, jobRequest("detach", three), ""},
-		{"two of three", 3, 0, jobRequest("detach", two, three), "each key would keep 1 replica, fewer than the 2 that --w requires; first start another node with --join, or use --force to proceed anyway"},
+		{"two of three", 3, 0, jobRequest("detach", two, three), "each key would keep 1 replica, fewer than the 2 that the write quorum requires; first start another node with --join, or use --force to proceed anyway"},
 		{"two of three, and one waits", 3, 1, jobRequest("detach", two, three), "'unkai attach " + four + "', or use --force"},
 		{"just before another is attached", 2, 1, jobRequest("detach", two), "'unkai replace " + two + " " + three + "' to replace it with an empty node, or use --force"},
 		{"in the place of another", 2, 1, jobRequest("replace", two, three), ""},
@@ -179,6 +179,19 @@ func TestRepeatedRequestIsNoOp(t *testing.T) {
 		p, err := o.PlanJob(t.Context(), jobRequest("detach", four, unkai.NodeID(3).String()))
 		if err != nil || !slices.Equal(p.Nodes, []string{unkai.NodeID(3).String()}) || p.NoOpReason != "" {
 			t.Errorf("the plan does not detach the remaining node: %+v %v", p, err)
+		}
+	}
+}
+
+// A write quorum that was never in effect, because there are too few nodes, does not block a lower
+// replication factor.
+func TestLoweringUnreachedReplicationFactor(t *testing.T) {
+	o, top := newTestOperator(t, 3, 0)
+	top.N, top.R, top.W, top.RaisedLevel = 5, 3, 3, 2
+	for replicas, wantBlocked := range map[int]bool{2: false, 1: true} {
+		p, err := o.PlanJob(t.Context(), api.JobRequest{Kind: "replicas", Replicas: replicas})
+		if err != nil || (len(p.BlockingWarnings) > 0) != wantBlocked {
+			t.Errorf("%d replicas: %q, %v", replicas, p.BlockingWarnings, err)
 		}
 	}
 }

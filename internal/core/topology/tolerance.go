@@ -83,7 +83,7 @@ func (p *Plan) DescribeShortfall() string {
 	case shortfall.FailureDomains < shortfall.Replicas:
 		text += fmt.Sprintf(" in %d zones", shortfall.FailureDomains)
 	}
-	source := "--w"
+	source := "the write quorum"
 	if shortfall.Namespace != nil && len(shortfall.Namespace.Prefix) > 0 {
 		source = fmt.Sprintf("namespace %q", shortfall.Namespace.Prefix)
 	}
@@ -96,6 +96,9 @@ func (p *Plan) DescribeShortfall() string {
 func (t *Topology) computeShortfall(c Change, after *Topology) (out Shortfall) {
 	if t.DefaultNamespace() == nil {
 		out.W = t.W
+		if c.Kind == KindReplicas { // The change replaces the configured W, which may exceed the one in effect
+			_, _, out.W = t.Quorum()
+		}
 	}
 	for i := range t.Namespaces {
 		if ns := &t.Namespaces[i]; ns.W > out.W {

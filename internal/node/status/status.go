@@ -117,7 +117,7 @@ func (s *Reporter) Status() api.Status {
 	node, _ := top.Node(s.Self)
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
 	n, r, w := top.Quorum()
-	out.Quorum = &api.Quorum{N: n, R: r, W: w}
+	out.Quorum, out.ConfiguredN = &api.Quorum{N: n, R: r, W: w}, top.N
 	out.Clock, out.ForeignAddresses = new(s.Clock.Status()), m.ForeignAddresses()
 	problem := m.Problem()
 	if out.RejectReason = s.RejectReason(); out.RejectReason == "" && m.IsOutnumbered() {
