@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"syscall"
 	"time"
 
 	"unkai"
@@ -48,9 +50,25 @@ func (t *Transport) dialOnce(ctx context.Context, addr string, l lane, want unka
 	}
 	if err != nil {
 		_ = c.Close()
-		return hc, fmt.Errorf("handshake with %s: %w", addr, err)
+		return hc, fmt.Errorf("handshake with %s: %w", addr, t.explainHangUp(err, tlsConfig != nil))
 	}
 	return hc, nil
+}
+
+// explainHangUp adds the likely cause if a node closed the connection during the handshake. A node
+// sends no reason when only one side uses TLS.
+func (t *Transport) explainHangUp(err error, usedTLS bool) error {
+	keyFlag := "--peer-key"
+	if t.cfg.Gateway {
+		keyFlag = "--key"
+	}
+	switch {
+	case !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET):
+		return err
+	case usedTLS:
+		return fmt.Errorf("%w: the node closed the connection; if the cluster does not use TLS between nodes, omit --tls-ca and %s", err, keyFlag)
+	}
+	return fmt.Errorf("%w: the node closed the connection; if it requires TLS, set --tls-ca and --tls-cert, or %s", err, keyFlag)
 }
 
 func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -65,6 +66,10 @@ func TestSharedKeyRejectsOtherKeys(t *testing.T) {
 			t.Errorf("%s: the outbound connection succeeded", name)
 		}
 	}
+	waitFor(t, "the error to suggest TLS", func() bool { // A busy machine may time out instead
+		_, err := plain.Discover(t.Context(), a.addr)
+		return err != nil && strings.Contains(err.Error(), "if it requires TLS")
+	})
 	if _, err := peer.SharedKeyTLS(bytes.Repeat([]byte(" "), 100)); err == nil {
 		t.Error("a key of only spaces was accepted")
 	}
