@@ -120,6 +120,7 @@ const baseRouteList = `unkai
 /healthz       200 while the process runs
 /readyz        200 while the node serves clients, else 503 with the reason
 /v1/status     status of this process, JSON
+/v1/identity   ID and addresses of this process, JSON
 /metrics       Prometheus metrics
 /debug/pprof/  Go profiles
 `
@@ -183,6 +184,7 @@ func (s *Server) newMux() http.Handler {
 	handle("GET /healthz", noPermission, defaultTimeout, func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })
 	handle("GET /readyz", noPermission, defaultTimeout, s.handleReady)
 	handle("GET /v1/status", access.Monitor, defaultTimeout, s.handleStatus)
+	handle("GET /v1/identity", noPermission, defaultTimeout, s.handleIdentity)
 	if s.cfg.Cluster != nil {
 		handle("GET /v1/nodes", access.Monitor, defaultTimeout, s.handleNodes)
 		handle("GET /v1/locate", access.Monitor, defaultTimeout, s.handleLocate)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"strings"
@@ -26,6 +27,7 @@ const (
 	ChangeTimeout = 20 * time.Second
 	// maxResponseSize is in bytes. A plan for many nodes is large.
 	maxResponseSize = 16 << 20
+	keysPath        = "/v1/keys/"
 )
 
 // Client sends requests to the HTTP address of one node. It is a small value that holds no
@@ -76,8 +78,17 @@ type Response struct {
 	Body   []byte
 }
 
-// fetch sends a request to a node's HTTP address and reads the response.
+// fetch is fetchOnce, and returns an error if the route is missing because the server is a gateway.
 func (c Client) fetch(ctx context.Context, method, path string, body []byte) (Response, error) {
+	r, err := c.fetchOnce(ctx, method, path, body)
+	if err == nil && r.Status == http.StatusNotFound && c.isGateway(ctx) {
+		return Response{}, api.WithCode(api.CodeRouteNotFound, fmt.Errorf("%s is a gateway, but this command needs a node: pass a node's HTTP address with --http", c.Address))
+	}
+	return r, err
+}
+
+// fetchOnce sends a request to a node's HTTP address and reads the response.
+func (c Client) fetchOnce(ctx context.Context, method, path string, body []byte) (Response, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		timeout := ChangeTimeout
 		if method == http.MethodGet {
@@ -104,16 +115,27 @@ func (c Client) fetch(ctx context.Context, method, path string, body []byte) (Re
 		r.Code = api.CodeTLSRequired
 	}
 	if r.Code == api.CodeTLSRequired {
-		return Response{}, fmt.Errorf("the node at %s requires TLS: pass its CA certificate with --tls-ca FILE", c.Address)
+		return Response{}, c.tlsRequiredError()
 	}
 	return r, nil
+}
+
+func (c Client) tlsRequiredError() error {
+	return fmt.Errorf("the node at %s requires TLS: pass its CA certificate with --tls-ca FILE", c.Address)
 }
 
 // send sends a request and returns the response with its body unread. It ignores proxies that the
 // environment configures. Its errors tell the operator what to check.
 func (c Client) send(ctx context.Context, method, path string, body []byte) (*http.Response, error) {
-	address, secure := strings.CutPrefix(c.Address, "https://")
-	address = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/") // Accept a URL copied from a browser
+	header := http.Header{}
+	if body != nil {
+		header.Set("Content-Type", "application/json")
+	}
+	return c.sendWithHeader(ctx, method, path, body, header)
+}
+
+func (c Client) sendWithHeader(ctx context.Context, method, path string, body []byte, header http.Header) (*http.Response, error) {
+	address, secure := c.HostPort(), strings.HasPrefix(c.Address, "https://")
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		return nil, InvalidError{fmt.Errorf("http: %q is not HOST:PORT, as in %s", address, DefaultAddress)}
 	}
@@ -135,14 +157,13 @@ func (c Client) send(ctx context.Context, method, path string, body []byte) (*ht
 	if err != nil {
 		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
 	}
-	if body != nil {
-		r.Header.Set("Content-Type", "application/json")
-	}
+	maps.Copy(r.Header, header)
 	if c.Login != nil {
 		r.SetBasicAuth(c.Login.Name, c.Login.Password)
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
-	if c.Login != nil || path == usersPath { // a redirect would take a password to another server
+	// A redirect would take a password to another server, or turn a write into a GET.
+	if c.Login != nil || path == usersPath || strings.HasPrefix(path, keysPath) {
 		client.CheckRedirect = refuseRedirect
 	}
 	resp, err := client.Do(r)

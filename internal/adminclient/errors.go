@@ -24,6 +24,11 @@ type ConflictError struct{ error }
 
 func (e ConflictError) Unwrap() error { return e.error }
 
+// handshakeError reports a failed TLS handshake, so the server has not read the request.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }
+
 // explainStatus returns the error for an unsuccessful response, with the response's code.
 func explainStatus(address string, r Response) error {
 	message := strings.TrimSpace(string(r.Body))
@@ -52,7 +57,7 @@ func stripURL(err error) error {
 func explainRequestError(address string, err error) error {
 	err = stripURL(err)
 	if reason := explainTLSError(address, err); reason != nil {
-		return reason
+		return handshakeError{reason}
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED) && IsLoopback(address):
@@ -64,7 +69,7 @@ func explainRequestError(address string, err error) error {
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
 		strings.Contains(err.Error(), "malformed HTTP"),
 		strings.Contains(err.Error(), "server closed"), strings.Contains(err.Error(), "readLoopPeek"): // Closed before the request was sent
-		return fmt.Errorf("the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address", address)
+		return notHTTPError{address, err}
 	}
 	return fmt.Errorf("request to the node at %s failed: %w", address, err)
 }
@@ -78,4 +83,14 @@ func explainTLSError(address string, err error) error {
 		return fmt.Errorf("TLS handshake with %s failed: %w", address, reason)
 	}
 	return nil
+}
+
+// notHTTPError reports that the server closed the connection or did not respond with HTTP.
+type notHTTPError struct {
+	address string
+	cause   error
+}
+
+func (e notHTTPError) Error() string {
+	return fmt.Sprintf("the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address", e.address)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 	"unkai/internal/netclient"
@@ -114,8 +115,17 @@ func (a *app) run(args []string) int {
 	if isConflict(err) {
 		return exitConflict
 	}
-	if errors.Is(err, errNoQuorum) {
+	if errors.Is(err, errNoQuorum) || errors.Is(err, adminclient.ErrUnavailable) || errors.Is(err, adminclient.ErrNotApplied) {
 		return exitNoQuorum
+	}
+	if errors.Is(err, adminclient.ErrKeyNotFound) {
+		return exitNotFound
+	}
+	if errors.Is(err, adminclient.ErrInDoubt) {
+		return exitInDoubt
+	}
+	if errors.Is(err, errSiblings) {
+		return exitSiblings
 	}
 	if errors.Is(err, errUnverified) {
 		return exitUnverified

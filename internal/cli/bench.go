@@ -24,7 +24,7 @@ var errBenchFailed = errors.New("the benchmark had errors")
 func newBenchCommand(app *app) *cobra.Command {
 	load := bench.DefaultWorkload()
 	load.SharedServers, load.Prefix = true, ""
-	size, opts := "", new(clientOptions)
+	size, opts := "", &clientOptions{connectionOnly: true}
 	c := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure throughput and latency",
@@ -69,6 +69,9 @@ error.`,
 			if err := load.Validate(); err != nil {
 				return usageError{err}
 			}
+			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &load.Endpoints); err != nil {
+				return err
+			}
 			access, err := opts.memcachedAccess("endpoint", load.Endpoints)
 			if err != nil {
 				return err
@@ -101,7 +104,7 @@ error.`,
 	}
 	c.AddCommand(newBenchCompareCommand())
 	f := c.Flags()
-	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "`HOST:PORT` of a server; connections are spread over all endpoints")
+	f.StringSliceVar(&load.Endpoints, "endpoint", load.Endpoints, "`HOST:PORT` of a memcached server, instead of --http; connections are spread over all endpoints")
 	f.IntVar(&load.Connections, "connections", load.Connections, "total number of connections")
 	f.IntVar(&load.Pipeline, "pipeline", load.Pipeline, "requests to pipeline on each connection")
 	addEnumFlag(c, &load.Protocol, "protocol", "commands to use: get and set (text), or mg and ms (meta)", bench.ProtocolText, bench.ProtocolMeta)
@@ -122,7 +125,7 @@ error.`,
 	f.DurationVar(&load.Timeout, "timeout", load.Timeout, "timeout for connecting and for each reply")
 	f.IntVar(&load.Workers, "workers", load.Workers, "client threads; 0 means half the number of CPUs")
 	f.BoolVar(&opts.json, "json", false, "print the report as JSON")
-	return opts.bindCredentials(app, c)
+	return opts.bindMemcached(app, c, "endpoint")
 }
 
 // cancelOnSignal returns a context that the first SIGINT or SIGTERM cancels, so that a benchmark

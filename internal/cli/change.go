@@ -153,7 +153,6 @@ func newChangeCommand(app *app, e changeSpec) *cobra.Command {
 		Example: e.example, Args: e.args,
 	}
 	f := cmd.Flags()
-	f.BoolVar(&s.yes, "yes", false, "do not ask for confirmation")
 	f.BoolVar(&s.force, "force", false, "start the job even if keys would keep fewer replicas than the write quorum, or buckets cannot move until more nodes are up")
 	var loss lossFlags
 	e.addLossFlags(cmd, &loss)
@@ -176,7 +175,7 @@ func newChangeCommand(app *app, e changeSpec) *cobra.Command {
 type jobStarter struct {
 	app *app
 	clientOptions
-	yes, wait, force bool
+	wait, force bool
 }
 
 // maxStartAttempts limits how often a command with --yes plans and tries to start its job when the

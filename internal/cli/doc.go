@@ -8,8 +8,9 @@
 // There are two kinds of commands:
 //
 //   - Servers (serve and gateway) share their flags, startup and shutdown in server.go.
-//   - Clients share --http, --json, --login and --tls-* in clientOptions. They reach a node's HTTP
-//     API through package adminclient, which also polls long operations with failover.
+//   - Clients share --http, --config, --login, --tls-* and --yes in clientOptions (connection.go).
+//     They reach a node's HTTP API through package adminclient, which also polls long operations
+//     with failover. Those that use the memcached port find it in endpoints.go.
 //
 // loadSettings fills the flags that are not on the command line from the environment, and then from
 // the configuration file.

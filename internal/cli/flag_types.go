@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // enumFlag is a string flag that accepts only a fixed set of values.
@@ -86,3 +88,80 @@ func (s *byteSize) String() string {
 }
 
 func (s *byteSize) Type() string { return "size" }
+
+// ttlFlag is a flag for a TTL in seconds. It accepts a number of seconds, or a duration that may
+// start with days, as in 1d12h. It rounds up to whole seconds. 0 means no TTL.
+type ttlFlag int64
+
+var errTTL = errors.New("must be a duration such as 90s, 15m, 12h or 30d, up to 100 years")
+
+func (t *ttlFlag) Set(text string) error {
+	const day, maxTTL = 24 * time.Hour, 100 * 366 * 24 * time.Hour
+	if strings.ContainsAny(text, "+-") {
+		return errTTL
+	}
+	if strings.Trim(text, "0123456789") == "" {
+		text += "s"
+	}
+	var ttl time.Duration
+	if days, rest, ok := strings.Cut(text, "d"); ok {
+		hours, err := time.ParseDuration(days + "h")
+		if err != nil || strings.Trim(days, "0123456789.") != "" || hours > maxTTL/(day/time.Hour) {
+			return errTTL
+		}
+		ttl, text = hours*(day/time.Hour), "0s"+rest
+	}
+	rest, err := time.ParseDuration(text)
+	if err != nil || rest > maxTTL-ttl {
+		return errTTL
+	}
+	*t = ttlFlag((ttl + rest + time.Second - 1) / time.Second)
+	return nil
+}
+
+func (t *ttlFlag) String() string { return strconv.FormatInt(int64(*t), 10) }
+
+func (t *ttlFlag) Type() string { return "duration" }
+
+// casFlag is a flag for a CAS unique, which is never 0. It also accepts an ETag. It rejects empty
+// text, so that a failed command substitution cannot make a write unconditional.
+type casFlag uint64
+
+func (c *casFlag) Set(text string) error {
+	cas, err := strconv.ParseUint(strings.Trim(text, `"`), 10, 64)
+	if err != nil || cas == 0 {
+		return errors.New("must be the CAS unique that 'unkai get --json' prints")
+	}
+	*c = casFlag(cas)
+	return nil
+}
+
+func (c *casFlag) String() string { return strconv.FormatUint(uint64(*c), 10) }
+
+func (c *casFlag) Type() string { return "number" }
+
+// explainValueError replaces the parser's error for one of pflag's types with the syntax that the
+// flag expects.
+func explainValueError(f *pflag.Flag, err error) error {
+	switch kind := f.Value.Type(); {
+	case errors.Is(err, errTTL):
+		return err
+	case errors.Is(err, strconv.ErrRange):
+		return errors.New("the number is out of range")
+	case kind == "intSlice":
+		return errors.New("must be whole numbers separated by commas")
+	case kind == "stringSlice":
+		return errors.New("must be a comma-separated list with balanced quotes")
+	case strings.HasPrefix(kind, "int"):
+		return errors.New("must be a whole number")
+	case strings.HasPrefix(kind, "uint"):
+		return errors.New("must be a whole number, 0 or greater")
+	case strings.HasPrefix(kind, "float"):
+		return errors.New("must be a number")
+	case kind == "bool":
+		return errors.New("must be true or false")
+	case kind == "duration":
+		return errors.New("must be a duration with a unit, such as 500ms, 30s, 10m or 2h")
+	}
+	return err
+}

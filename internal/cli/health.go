@@ -3,7 +3,9 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -21,12 +23,13 @@ const maxHealthResponse = 4 << 10
 func newHealthCommand(app *app) *cobra.Command {
 	var httpAddr, metricsAddr string
 	var asJSON bool
+	opts := new(clientOptions)
 	cmd := &cobra.Command{
 		Use:   "health",
 		Short: "Check that one node or gateway is ready",
 		Long: `Request /readyz from one node or gateway. Exit with 0 if it serves clients, and
-with 1 otherwise. The command is for health checks in containers. It sends plain
-HTTP without credentials, so use --metrics if the HTTP port requires TLS.
+with 1 otherwise. The command is for health checks in containers. It tries plain
+HTTP without credentials first, and then TLS if the --tls-* settings allow it.
 
 For the health of the whole cluster, use 'unkai status'.`,
 		Example: `  unkai health
@@ -39,13 +42,18 @@ For the health of the whole cluster, use 'unkai status'.`,
 	f.BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		explicitHTTP := f.Changed("http") && !f.Changed("metrics") // A flag overrides UNKAI_METRICS
-		if _, err := loadSettings(f, app.env); err != nil {
-			return usageError{err}
-		}
 		if metricsAddr == off || explicitHTTP {
 			metricsAddr = ""
 		}
-		message, err := checkReady(cmd.Context(), cmp.Or(metricsAddr, httpAddr))
+		client := opts.client.At(replaceWildcard(cmp.Or(metricsAddr, httpAddr)))
+		message, err := checkReady(cmd.Context(), client.HostPort(), nil)
+		if errors.Is(err, errUnexpectedResponse) {
+			if tlsConfig, tlsErr := client.TLSConfig(strings.HasPrefix(client.Address, "https://")); tlsErr != nil {
+				err = tlsErr
+			} else if tlsConfig != nil {
+				message, err = checkReady(cmd.Context(), client.HostPort(), tlsConfig)
+			}
+		}
 		if err != nil {
 			message = err.Error()
 		}
@@ -60,21 +68,26 @@ For the health of the whole cluster, use 'unkai status'.`,
 		}
 		return cmp.Or(err, printErr)
 	}
-	return cmd
+	return opts.bindConnection(app, cmd)
 }
+
+var errUnexpectedResponse = errors.New("unexpected response")
 
 // checkReady requests /readyz from address. It returns the response's text, or an error unless the
 // server is ready.
-func checkReady(ctx context.Context, address string) (string, error) {
+func checkReady(ctx context.Context, address string, tlsConfig *tls.Config) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	address = strings.TrimSuffix(strings.TrimPrefix(address, "http://"), "/")
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/readyz", nil)
+	scheme := "http://"
+	if tlsConfig != nil {
+		scheme = "https://"
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+address+"/readyz", nil)
 	if err != nil {
 		return "", usageError{fmt.Errorf("invalid address %q: must be HOST:PORT", address)}
 	}
 	// A bare transport uses no proxy and follows no redirect.
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	resp, err := (&http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}).RoundTrip(req)
 	if err != nil {
 		return "", fmt.Errorf("no response from %s: %w", address, err)
 	}
@@ -90,5 +103,5 @@ func checkReady(ctx context.Context, address string) (string, error) {
 	case resp.StatusCode == http.StatusServiceUnavailable:
 		return "", fmt.Errorf("%s: %s", address, text)
 	}
-	return "", fmt.Errorf("unexpected response from %s (status %d): pass the server's --metrics address, or an --http address that does not require TLS", address, resp.StatusCode)
+	return "", fmt.Errorf("%w from %s (status %d): pass the server's --metrics address, or --tls-ca if it requires TLS", errUnexpectedResponse, address, resp.StatusCode)
 }

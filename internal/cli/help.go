@@ -23,7 +23,7 @@ var rootGroups = []commandGroup{
 		"attach", "detach", "replace", "auto-replace", "replicas", "weigh", "rezone", "rebalance",
 		"plan", "jobs", "job", "repair", "upgrade",
 	}},
-	{"Manage data and access", []string{"keys", "find", "index", "namespace", "user", "backup", "restore", "import", "export"}},
+	{"Manage data and access", []string{"get", "set", "delete", "keys", "find", "index", "namespace", "user", "backup", "restore", "import", "export"}},
 	{"Tools", []string{"bench", "verify", "placement", "completion", "version", "help"}},
 }
 

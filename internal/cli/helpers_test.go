@@ -171,7 +171,7 @@ func startFakeNode(t *testing.T, respond func(path, body string, before int) (in
 func serveRoute(t *testing.T, path string, code int, body string) string {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/nodes" && path != r.URL.Path { // Commands look up node names here
+		if (r.URL.Path == "/v1/nodes" || r.URL.Path == "/") && path != r.URL.Path { // Commands look up node names, and detect gateways
 			http.NotFound(w, r)
 			return
 		}

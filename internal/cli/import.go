@@ -18,7 +18,7 @@ const importHelpFooter = `
 Existing keys are not changed unless you pass --overwrite. Your application can
 therefore write to Unkai during the import, and the command is safe to repeat.
 
-To tolerate a node failure, pass a gateway or several nodes in --endpoint.
+To tolerate a node failure, pass a gateway or several nodes in --http.
 The exit code is 1 unless every unexpired record was stored or already existed.`
 
 func newImportCommand(app *app) *cobra.Command {
@@ -92,14 +92,16 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 	var printOnly bool
 	var throttle byteSize
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints, "nodes or gateways to write to, `HOST:PORT`")
+	f.StringSliceVar(&cfg.Endpoints, "endpoint", cfg.Endpoints, "memcached `addresses` of nodes or gateways, instead of --http")
 	f.BoolVar(&cfg.Overwrite, "overwrite", false, "replace existing keys")
 	f.Var(&throttle, "throttle", "maximum bytes per second, such as 20MiB")
 	f.BoolVar(&printOnly, "print", false, "print the records as JSON Lines and store nothing")
 	f.BoolVar(&opts.json, "json", false, "print the summary as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if _, err := loadSettings(f, app.env); err != nil {
-			return usageError{err}
+		if dryRun, _ := f.GetBool("dry-run"); !printOnly && !dryRun { // Only restore has --dry-run
+			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
+				return err
+			}
 		}
 		if len(cfg.Endpoints) == 0 {
 			return usageError{errors.New("endpoint: at least one address is required")}
@@ -118,5 +120,5 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		}
 		return suggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.Client.TLS)
 	}
-	return opts.bindCredentials(app, cmd)
+	return opts.bindMemcached(app, cmd, "endpoint")
 }

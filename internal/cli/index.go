@@ -31,7 +31,7 @@ func newIndexCommand(app *app) *cobra.Command {
 }
 
 func newAddIndexCommand(app *app) *cobra.Command {
-	wait := false
+	wait, ifNotExists := false, false
 	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "add PREFIX FIELD",
 		Short: "Create an index on a field of the keys with a prefix",
@@ -42,8 +42,8 @@ func newAddIndexCommand(app *app) *cobra.Command {
 			"on the index fail until it is built. Use 'unkai index list' to see the\n" +
 			"progress, 'unkai job throttle' to slow the build, and 'unkai index remove' to\n" +
 			"cancel it.\n\n" +
-			"The exit code is 3 if the index already exists, or if the cluster first needs\n" +
-			"'unkai upgrade finish'.",
+			"The exit code is 3 if the index already exists and you omit --if-not-exists, or\n" +
+			"if the cluster first needs 'unkai upgrade finish'.",
 		Example: "  unkai index add session: user --wait\n  unkai index add cart: items.article\n  unkai index add '' city",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
@@ -54,6 +54,9 @@ func newAddIndexCommand(app *app) *cobra.Command {
 				"article of every element of items")
 		}
 		all, body, err := changeIndexes(ctx, opts.client, &req)
+		if ifNotExists && isConflict(err) {
+			all, body, err = acceptExistingIndex(ctx, opts.client, &req, err)
+		}
 		if err == nil && wait {
 			all, body, err = waitForIndex(ctx, app, opts.client, &req)
 		}
@@ -63,12 +66,14 @@ func newAddIndexCommand(app *app) *cobra.Command {
 		return opts.printResponse(app, body, formatIndexes(all))
 	})
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the index is built")
+	addIfNotExistsFlag(cmd, &ifNotExists, "index")
 	return cmd
 }
 
 func newListIndexesCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:     "list",
+		Aliases: []string{"ls"},
 		Short:   "List indexes and their build progress",
 		Long:    "List the indexes, their build progress, and the reason for any stalled build.",
 		Example: "  unkai index list\n  unkai index list --json",
@@ -83,8 +88,7 @@ func newListIndexesCommand(app *app) *cobra.Command {
 }
 
 func newRemoveIndexCommand(app *app) *cobra.Command {
-	yes := false
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "remove PREFIX FIELD",
 		Short: "Drop an index",
 		Long: "Drop an index, or cancel its build. The keys are not affected, but you can no\n" +
@@ -92,7 +96,7 @@ func newRemoveIndexCommand(app *app) *cobra.Command {
 		Example: "  unkai index remove session: user\n  unkai index remove session: user --yes",
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
-		if !yes {
+		if !opts.yes {
 			if err := app.confirm(fmt.Sprintf("Drop the index on %s for %s?", render.Printable(args[1]), describeKeys(args[0]))); err != nil {
 				return err
 			}
@@ -103,8 +107,6 @@ func newRemoveIndexCommand(app *app) *cobra.Command {
 		}
 		return opts.printResponse(app, body, formatIndexes(all))
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
 }
 
 func describeKeys(prefix string) string {

@@ -21,7 +21,7 @@ func newJobCommand(app *app) *cobra.Command {
 			"to any node.\n\n" +
 			"Pass the job ID from 'unkai jobs' to avoid acting on another job that started\n" +
 			"automatically. Without an ID, the command shows the running job and, on a\n" +
-			"terminal, asks for confirmation.",
+			"terminal, asks for confirmation unless you pass --yes.",
 		Example: "  unkai job pause\n  unkai job throttle 20MiB\n  unkai job cancel 7",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -63,6 +63,9 @@ func newJobCommand(app *app) *cobra.Command {
 		}
 		return sendJobAction(ctx, app, opts, action)
 	}))
+	list := newJobsCommand(app)
+	list.Use, list.Aliases, list.Long, list.Example = "list", []string{"ls"}, "The same as 'unkai jobs'.", "  unkai job list"
+	job.AddCommand(list)
 	return job
 }
 
@@ -85,7 +88,7 @@ func selectRunningJob(ctx context.Context, app *app, opts *clientOptions, verb s
 		by = ", which started automatically"
 	}
 	what := fmt.Sprintf("%s job %d, %s%s", verb, j.ID, render.JobTitle(j), by)
-	if !app.terminal {
+	if !app.terminal || opts.yes {
 		return j.ID, app.printf("%s\n", what)
 	}
 	return j.ID, app.confirm(strings.ToUpper(what[:1]) + what[1:] + "?")

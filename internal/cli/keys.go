@@ -22,8 +22,9 @@ const keysTimeout = 20 * time.Second
 func newKeysCommand(app *app) *cobra.Command {
 	count := false
 	cmd := newAdminCommand(app, 0, &cobra.Command{
-		Use:   "keys [PREFIX]",
-		Short: "List or count keys by prefix",
+		Use:     "keys [PREFIX]",
+		Aliases: []string{"ls"},
+		Short:   "List or count keys by prefix",
 		Long: `List the keys that start with a prefix, one per line, in no particular order.
 Keys with unprintable characters are quoted. With --json, each line is an object
 with the exact key, the value's size, flags, ETag and remaining TTL in seconds.

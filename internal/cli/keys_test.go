@@ -14,7 +14,7 @@ func TestKeysAreListed(t *testing.T) {
 		q := r.URL.Query()
 		body := ""
 		switch {
-		case r.URL.Path == "/v1/nodes":
+		case r.URL.Path == "/v1/nodes" || r.URL.Path == "/":
 			http.NotFound(w, r)
 			return
 		case r.URL.Path != "/v1/keys" || q.Get("prefix") != "cart:\xff":

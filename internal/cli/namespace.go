@@ -39,8 +39,9 @@ func newNamespaceCommand(app *app) *cobra.Command {
 
 func newListNamespacesCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, requestTimeout, &cobra.Command{
-		Use:   "list",
-		Short: "List namespaces",
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List namespaces",
 		Long: "List the namespaces with their key counts, their consistency modes, and the\n" +
 			"number of node failures that each tolerates.\n\n" +
 			"Nodes count keys periodically while namespaces exist, so the counts can lag.\n" +
@@ -57,7 +58,7 @@ func newListNamespacesCommand(app *app) *cobra.Command {
 }
 
 func newSetNamespaceCommand(app *app) *cobra.Command {
-	req, yes, siblings := api.NamespaceRequest{Action: "set"}, false, false
+	req, siblings, ifNotExists := api.NamespaceRequest{Action: "set"}, false, false
 	var cmd *cobra.Command
 	cmd = newAdminCommand(app, 0, &cobra.Command{
 		Use:   "set PREFIX",
@@ -78,7 +79,20 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		if req.Prefix = args[0]; req.R == 0 || req.W == 0 {
 			return usageError{errors.New("both --r and --w are required")}
 		}
-		if !yes {
+		if ifNotExists {
+			all, body, err := opts.client.Namespaces(ctx)
+			if err != nil {
+				return err
+			}
+			exists, err := checkExistingNamespace(&all, &req, siblings)
+			if err != nil {
+				return err
+			}
+			if exists {
+				return opts.printResponse(app, body, formatNamespaces(&all))
+			}
+		}
+		if !opts.yes {
 			all, _, err := opts.client.Namespaces(ctx)
 			if err != nil {
 				return err
@@ -102,7 +116,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 	cmd.Flags().BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
 	cmd.Flags().IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
 	cmd.Flags().IntVar(&req.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	addIfNotExistsFlag(cmd, &ifNotExists, "namespace")
 	return cmd
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,10 +24,15 @@ const (
 )
 
 // clientOptions holds the flags that the commands which connect to a cluster share: --http, --login
-// and --tls-* in client, and --json.
+// and --tls-* in client, --json and --yes.
 type clientOptions struct {
-	client adminclient.Client
-	json   bool
+	client    adminclient.Client
+	json, yes bool
+	// connectionOnly means that the environment can set only connectionSettings.
+	connectionOnly bool
+	sources        settingSources
+	httpAddrs      []string // --http of a command that uses memcached ports
+	alwaysTLS      bool     // Use TLS on those ports even without --tls-ca
 	// warnNoUsers reports that the server has no users, so that --login is not used.
 	warnNoUsers func()
 }
@@ -51,46 +55,17 @@ func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run ad
 	})
 }
 
-// bindAdmin adds --http and the credential flags to cmd. It makes cmd load its settings and call run.
+// bindAdmin adds --http and the other connection flags to cmd, and makes run its body.
 func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string, run adminFunc) *cobra.Command {
 	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP, httpHelp)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if _, err := loadSettings(cmd.Flags(), app.env); err != nil {
-			return usageError{err}
-		}
 		if o.client.Address == "" || o.client.Address == off {
-			return usageError{errors.New("http: must be the address of a node, not " + off)}
+			return usageError{o.sources.addSource(errors.New("http: must be the address of a node, not " + off))}
 		}
+		o.client.Address = replaceWildcard(o.client.Address)
 		return run(cmd.Context(), o, args)
 	}
-	return o.bindCredentials(app, cmd)
-}
-
-// bindCredentials adds --login and the client TLS flags to cmd. It wraps cmd.RunE, which must be
-// set, so that the login file is read first.
-func (o *clientOptions) bindCredentials(app *app, cmd *cobra.Command) *cobra.Command {
-	f := cmd.Flags()
-	file := f.String(loginFlag, "", "file with the NAME:PASSWORD to authenticate with")
-	f.StringVar(&o.client.TLS.CA, "tls-ca", "", "PEM file with the server's CA; enables TLS")
-	f.StringVar(&o.client.TLS.Cert, "tls-cert", "", "PEM client certificate file, for mutual TLS")
-	f.StringVar(&o.client.TLS.Key, "tls-key", "", "PEM private key file for --tls-cert")
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		path := *file
-		if path == "" {
-			path, _ = app.env(envName(loginFlag))
-		}
-		if path != "" {
-			l, err := readLogin(path)
-			if err != nil {
-				return usageError{fmt.Errorf("login: %w", err)}
-			}
-			o.warnNoUsers = sync.OnceFunc(func() { app.printErr("Warning: the server has no users, so --login is not used.\n") })
-			o.client.Login = l
-		}
-		return run(cmd, args)
-	}
-	return cmd
+	return o.bindConnection(app, cmd)
 }
 
 // memcachedAccess validates the endpoints given for the setting name, and returns the TLS
@@ -100,7 +75,7 @@ func (o *clientOptions) memcachedAccess(name string, endpoints []string) (cfg ne
 		return cfg, err
 	}
 	l := o.client.Login
-	if cfg.TLS, err = o.client.TLSConfig(false); err != nil || l == nil {
+	if cfg.TLS, err = o.client.TLSConfig(o.alwaysTLS); err != nil || l == nil {
 		return cfg, err
 	}
 	cfg.Username, cfg.Password, cfg.OnNoUsers = l.Name, l.Password, o.warnNoUsers

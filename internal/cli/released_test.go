@@ -99,8 +99,12 @@ func addCommandNames(add func(string, ...any)) {
 				continue
 			}
 			for _, name := range settingNames(cmd.Flags()) {
+				isConnection, isClient := slices.Contains(connectionSettings, name), cmd.Flags().Lookup(loginFlag) != nil
+				if !isConnection && slices.Contains(keyCommands, strings.TrimPrefix(command, "unkai ")) {
+					continue
+				}
 				add("variable %s %s", command, envName(name))
-				if cmd.Flags().Lookup(configFlag) != nil {
+				if cmd.Flags().Lookup(configFlag) != nil && (isConnection || !isClient) {
 					add("toml %s %s", command, name)
 				}
 			}
@@ -112,7 +116,7 @@ func addCommandNames(add func(string, ...any)) {
 	walk(newRootCommand(&app{}), "")
 	for name, code := range map[string]int{
 		"ok": exitOK, "failed": exitFailed, "usage": exitUsage, "conflict": exitConflict, "no-quorum": exitNoQuorum,
-		"unequal": exitUnverified, "removed": exitRemoved, "signal": exitSignal,
+		"unequal": exitUnverified, "removed": exitRemoved, "not-found": exitNotFound, "in-doubt": exitInDoubt, "siblings": exitSiblings, "signal": exitSignal,
 	} {
 		add("exit %d %s", code, name)
 	}
@@ -147,6 +151,7 @@ func addJSONNames(add func(string, ...any)) {
 		"GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
 		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserRequest{},
 		// These commands have their own JSON; the others print an API response.
+		"unkai get": getOutput{}, "unkai set": keyOutput{}, "GET /v1/identity": api.Identity{},
 		"unkai keys": api.Key{}, "unkai version": buildInfo{}, "unkai verify": verifySummary{}, "unkai placement simulate": []simulationStep{},
 		"unkai bench": bench.Report{}, "unkai bench compare": bench.ComparisonResult{}, "unkai import": importSummary{}, "unkai restore": importSummary{}, "unkai backup": backupSummary{},
 	} {

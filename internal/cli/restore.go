@@ -49,7 +49,7 @@ Every file is checked against the backup's manifest. If the backup is corrupt,
 the command restores what is readable, names the bad files, and exits with
 code 1. --dry-run runs the same checks without connecting to a cluster.`,
 		Example: `  unkai restore /backup/unkai --dry-run
-  unkai restore /backup/unkai --endpoint 10.0.0.1:11211 --login ops.login
+  unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
@@ -58,7 +58,6 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
 	})
 	f := cmd.Flags()
 	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
-	f.StringVar(&r.client.Address, "http", "", "HTTP address of a target node, for the settings;\nby default, the address that --endpoint reports")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,8 +18,8 @@ func newRootCommand(a *app) *cobra.Command {
 		Example: "  # Start a node that stores its data in ./unkai-data\n" +
 			"  unkai serve\n\n" +
 			"  # In another terminal, write and read a key\n" +
-			"  printf 'set k 0 0 5\\r\\nhello\\r\\nget k\\r\\nquit\\r\\n' |\n" +
-			"    curl -s telnet://127.0.0.1:11211\n\n" +
+			"  unkai set greeting hello\n" +
+			"  unkai get greeting\n\n" +
 			"  # Check its health and measure its throughput\n" +
 			"  unkai status\n" +
 			"  unkai bench",
@@ -48,7 +49,7 @@ func newRootCommand(a *app) *cobra.Command {
 		newServeCommand, newGatewayCommand, newDevCommand,
 		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
 		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newUpgradeCommand,
-		newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
+		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
 		newBackupCommand, newRestoreCommand, newImportCommand, newExportCommand,
 		newBenchCommand, newVerifyCommand, newPlacementCommand, newVersionCommand,
 	} {
@@ -57,19 +58,29 @@ func newRootCommand(a *app) *cobra.Command {
 	root.AddCommand(newCompletionCommand())
 	root.AddCommand(newChangeCommands(a)...)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		var invalid *pflag.InvalidValueError
+		if errors.As(err, &invalid) {
+			f := invalid.GetFlag()
+			return usageError{fmt.Errorf("invalid value %q for --%s: %w", invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
+		}
+		takesText := cmd.Parent() == root && slices.Contains(keyCommands, cmd.Name())
 		var unknown *pflag.NotExistError
 		if errors.As(err, &unknown) {
 			if suggestion := closestName(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); suggestion != "" {
 				err = fmt.Errorf("%w; did you mean --%s?", err, suggestion)
 			}
-			if shorthand := unknown.GetSpecifiedShortnames(); shorthand != "" && shorthand[0] >= '0' && shorthand[0] <= '9' {
+			if shorthand := unknown.GetSpecifiedShortnames(); !takesText && shorthand != "" && shorthand[0] >= '0' && shorthand[0] <= '9' {
 				err = fmt.Errorf("-%s: negative numbers are not allowed", shorthand)
 			}
+		}
+		if takesText {
+			err = fmt.Errorf("%w\n%s", err, dashHelp)
 		}
 		return usageError{err}
 	})
 	root.SetUsageFunc(printUsage)
 	wrapArgErrors(root)
+	hideUnusedYesFlags(root)
 	return root
 }
 

@@ -21,7 +21,7 @@ import (
 const configFlag = "config"
 
 // commandLineOnly lists the flags that the environment and the file cannot set.
-var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", configFlag}
+var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag}
 
 func envName(name string) string {
 	return "UNKAI_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
@@ -39,6 +39,19 @@ func settingNames(flags *pflag.FlagSet) (names []string) {
 
 // settingSources maps each setting that was given to its flag, variable or file location.
 type settingSources map[string]string
+
+// precedence ranks the source of a setting: a flag, a variable, the file, and last the default.
+func (from settingSources) precedence(name string) int {
+	switch from[name] {
+	case "--" + name:
+		return 3
+	case envName(name):
+		return 2
+	case "":
+		return 0
+	}
+	return 1
+}
 
 // addSource appends the setting's source to an error that starts with the setting's name. A quorum
 // error gets the sources of n, r and w.
@@ -76,9 +89,14 @@ func loadSettings(flags *pflag.FlagSet, env func(string) (string, bool)) (settin
 			return nil, err
 		}
 	}
+	return applySettings(flags, settingNames(flags), env, file)
+}
+
+// applySettings is loadSettings for the given flags and a file that is already read.
+func applySettings(flags *pflag.FlagSet, names []string, env func(string) (string, bool), file map[string]fileSetting) (settingSources, error) {
 	from := settingSources{}
 	var errs []error
-	for _, name := range settingNames(flags) {
+	for _, name := range names {
 		f := flags.Lookup(name)
 		text, ok := env(envName(name))
 		where := envName(name)
@@ -94,7 +112,7 @@ func loadSettings(flags *pflag.FlagSet, env func(string) (string, bool)) (settin
 		}
 		from[name] = where
 		if err := f.Value.Set(text); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %s: %q: %w", where, name, text, err))
+			errs = append(errs, fmt.Errorf("%s: %s: %q: %w", where, name, text, explainValueError(f, err)))
 		}
 	}
 	errs = append(errs, trimLists(flags))

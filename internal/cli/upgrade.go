@@ -33,8 +33,7 @@ func newUpgradeCommand(app *app) *cobra.Command {
 }
 
 func newFinishUpgradeCommand(app *app) *cobra.Command {
-	var yes bool
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "finish",
 		Short: "Finish an upgrade, which prevents a rollback",
 		Long: "Finish an upgrade after all nodes run the new release and you no longer need to\n" +
@@ -45,7 +44,7 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 		Example: "  unkai upgrade finish\n  unkai upgrade finish --yes",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		if opts.json && !yes {
+		if opts.json && !opts.yes {
 			return errJSONNeedsYes
 		}
 		u, _, err := opts.client.UpgradeStatus(ctx)
@@ -53,12 +52,12 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 			return err
 		}
 		ready := u.FeatureLevel < u.NextLevel && len(u.Blockers()) == 0
-		if !opts.json && (!ready || !yes) {
+		if !opts.json && (!ready || !opts.yes) {
 			if err := app.printf("%s", formatUpgrade(&u)); err != nil {
 				return err
 			}
 		}
-		if ready && !yes {
+		if ready && !opts.yes {
 			if err := app.confirm("Finish the upgrade? You cannot roll back afterwards."); err != nil {
 				return err
 			}
@@ -74,8 +73,6 @@ func newFinishUpgradeCommand(app *app) *cobra.Command {
 		}
 		return app.printf("the upgrade is finished; a rollback now needs a snapshot or a backup\n")
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
 }
 
 // formatUpgrade lists each node's release, followed by the next step.

@@ -48,7 +48,7 @@ func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
 func newAddUserCommand(app *app) *cobra.Command {
 	req := api.UserRequest{Action: "add"}
 	var password passwordFlags
-	var certificate bool
+	var certificate, ifNotExists bool
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a user and print its password",
@@ -56,7 +56,11 @@ func newAddUserCommand(app *app) *cobra.Command {
 is generated on this machine. The cluster stores only its bcrypt hash.
 
 With --save the login goes to a private file instead, and the command is safe to
-repeat. A shell redirection is not: it empties the file before the command runs.`,
+repeat. A shell redirection is not: it empties the file before the command runs.
+
+The exit code is 3 if the user exists. With --if-not-exists it is 0 if the user
+has these permissions and prefixes, and the password in --password-file or
+--save, if given. The command then prints no login.`,
 		Example: "  unkai user add app --can read,write --prefix cart: --save app.login\n  unkai user add prometheus --can monitor --save prometheus.login",
 		Args:    cobra.ExactArgs(1),
 	}
@@ -76,6 +80,9 @@ repeat. A shell redirection is not: it empties the file before the command runs.
 				err = app.printJSON(all)
 			}
 		}
+		if ifNotExists && isConflict(err) {
+			return acceptExistingUser(ctx, app, opts, &req, password, err)
+		}
 		if err == nil && !cmd.Flags().Changed("can") {
 			app.printErr("No --can was given, so %s has the permissions %s.\n", req.Name, strings.Join(req.Permissions, ","))
 		}
@@ -84,6 +91,7 @@ repeat. A shell redirection is not: it empties the file before the command runs.
 	cmd.Flags().StringSliceVar(&req.Permissions, "can", []string{"read", "write"}, permissionsHelp)
 	cmd.Flags().StringSliceVar(&req.Prefixes, "prefix", nil, "limit read and write to keys with these prefixes\n(default: all keys)")
 	password.addFlags(cmd)
+	addIfNotExistsFlag(cmd, &ifNotExists, "user")
 	cmd.Flags().BoolVar(&certificate, "certificate", false, "set no password: clients present a certificate\nwhose common name is NAME")
 	return cmd
 }
@@ -184,8 +192,7 @@ func newRemoveUserCommand(app *app) *cobra.Command {
 }
 
 func newRequireCommand(app *app) *cobra.Command {
-	yes := false
-	cmd := newAdminCommand(app, 0, &cobra.Command{
+	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "require",
 		Short: "Require clients to authenticate",
 		Long: `Reject memcached and HTTP clients that do not authenticate. Only /healthz and
@@ -197,7 +204,7 @@ The exit code is 3 if no user has both a password and the operate permission.`,
 		Example: "  unkai user require",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
-		if !yes {
+		if !opts.yes {
 			if err := app.confirm("Reject all clients that do not authenticate?"); err != nil {
 				return err
 			}
@@ -206,8 +213,6 @@ The exit code is 3 if no user has both a password and the operate permission.`,
 		defer cancel()
 		return changeAndPrintUsers(ctx, app, opts, &api.UserRequest{Action: "require"})
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
-	return cmd
 }
 
 func newOpenCommand(app *app) *cobra.Command {
@@ -225,6 +230,7 @@ func newOpenCommand(app *app) *cobra.Command {
 func newListUsersCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:     "list",
+		Aliases: []string{"ls"},
 		Short:   "List users and their permissions",
 		Long:    "List the users, their permissions, and whether anonymous clients are accepted.",
 		Example: "  unkai user list",

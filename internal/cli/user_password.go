@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -110,11 +109,8 @@ func saveLogin(ctx context.Context, app *app, client adminclient.Client, req *ap
 // hasMatchingUser reports whether the user that req would add exists with that password and those
 // permissions.
 func hasMatchingUser(ctx context.Context, client adminclient.Client, req *api.UserRequest) bool {
-	same := func(a, b []string) bool {
-		return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
-	}
 	user, err := fetchUser(ctx, client, req.Name)
-	if err != nil || !same(user.Permissions, req.Permissions) || !same(user.Prefixes, req.Prefixes) {
+	if err != nil || !isSameSet(user.Permissions, req.Permissions) || !isSameSet(user.Prefixes, req.Prefixes) {
 		return false
 	}
 	r, err := client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).ProbeLogin(ctx)

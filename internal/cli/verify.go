@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/node"
 	"unkai/internal/verify"
 )
 
@@ -44,31 +43,32 @@ func newVerifyCommand(app *app) *cobra.Command {
 			"    read it, and\n" +
 			"  - no replaced or deleted value has reappeared.",
 		Example: "  unkai verify\n" +
-			"  unkai verify --endpoints 10.0.0.1:11211,10.0.0.2:11211 --duration 1m\n" +
+			"  unkai verify --http 10.0.0.1:11080,10.0.0.2:11080 --duration 1m\n" +
 			"  unkai verify --namespace cart: --http 10.0.0.1:11080,10.0.0.2:11080",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test")
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test, instead of --http")
 	f.StringVar(&namespace, "namespace", "", "check always-writable keys with this prefix")
-	f.StringSliceVar(&cfg.HTTPAddrs, "http", []string{node.DefaultConfig().HTTP}, "HTTP addresses of the nodes to test, with --namespace")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to run")
 	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "total number of concurrent clients")
 	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of each operation")
 	f.Uint64Var(&cfg.Seed, "seed", 0, "random seed for the operations; 0 picks a new seed")
 	f.StringVar(&report, "report", report, "file for the HTML report of a violation")
 	f.BoolVar(&opts.json, "json", false, "print JSON")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		given, err := loadSettings(f, app.env)
-		if err != nil {
-			return usageError{err}
-		}
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		given := opts.sources
 		switch {
 		case cfg.Duration <= 0 || cfg.Timeout <= 0:
 			return usageError{errors.New("--duration and --timeout must be greater than 0")}
 		case cfg.Clients < 1 || cfg.Clients > maxVerifyClients:
 			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
+		}
+		if given["namespace"] != "" {
+			cfg.HTTPAddrs = opts.httpAddrs
+		} else if err := opts.findEndpoints(cmd.Context(), app, "endpoints", &cfg.Endpoints); err != nil {
+			return err
 		}
 		if cfg.Client, err = opts.memcachedAccess("endpoints", cfg.Endpoints); err != nil {
 			return err
@@ -89,7 +89,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 		}
 		return suggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.Client.TLS)
 	}
-	return opts.bindCredentials(app, cmd)
+	return opts.bindMemcached(app, cmd, "endpoints")
 }
 
 type verifySummary struct {

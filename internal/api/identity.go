@@ -1,0 +1,9 @@
+package api
+
+// Identity is the JSON of /v1/identity: the part of Status that a client needs to find the other
+// ports of a node or gateway.
+type Identity struct {
+	Node      string    `json:"node"`
+	Gateway   bool      `json:"gateway,omitempty"`
+	Addresses Addresses `json:"addresses"`
+}

@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// connectionSettings are the settings that a client command takes from its --config file.
+var connectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "tls-ca", "tls-cert", "tls-key"}
+
+// bindConnection adds the flags that every client command shares, except for the address. It wraps
+// cmd.RunE, which must be set, so that the settings and the login file are read first.
+func (o *clientOptions) bindConnection(app *app, cmd *cobra.Command) *cobra.Command {
+	f := cmd.Flags()
+	f.String(configFlag, "", "TOML file with http, login and tls-* settings, or a node's configuration file")
+	file := f.String(loginFlag, "", "file with the NAME:PASSWORD to authenticate with")
+	f.StringVar(&o.client.TLS.CA, "tls-ca", "", "PEM file with the server's CA; enables TLS")
+	f.StringVar(&o.client.TLS.Cert, "tls-cert", "", "PEM client certificate file, for mutual TLS")
+	f.StringVar(&o.client.TLS.Key, "tls-key", "", "PEM private key file for --tls-cert")
+	f.BoolVarP(&o.yes, "yes", "y", false, "do not ask for confirmation")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if o.sources, err = o.loadSettings(app, f); err != nil {
+			return usageError{err}
+		}
+		if *file != "" {
+			if o.client.Login, err = readLogin(*file); err != nil {
+				return usageError{fmt.Errorf("login: %w", err)}
+			}
+			o.warnNoUsers = sync.OnceFunc(func() { app.printErr("Warning: the server has no users, so --login is not used.\n") })
+		}
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+// loadSettings fills the flags of a client command from the environment and the --config file.
+func (o *clientOptions) loadSettings(app *app, flags *pflag.FlagSet) (settingSources, error) {
+	var file map[string]fileSetting
+	if path := configPath(flags, app.env); path != "" {
+		var isServerFile bool
+		var err error
+		if file, isServerFile, err = readConnectionFile(app, path); err != nil {
+			return nil, err
+		}
+		// UNKAI_CONFIG may be set for a server on this machine. Its TLS settings must not apply to
+		// another address.
+		if isServerFile && !flags.Changed(configFlag) && (flags.Changed("http") || flags.Changed("endpoint")) {
+			file = nil
+		}
+	}
+	names := settingNames(flags)
+	if o.connectionOnly {
+		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(connectionSettings, name) })
+	}
+	return applySettings(flags, names, app.env, file)
+}
+
+// readConnectionFile returns the connection settings in a TOML file. If the file configures a node
+// or gateway, it returns the settings that lead to that server. It never returns a server's other
+// settings: a gateway's prefix, for example, must not restrict a backup.
+func readConnectionFile(app *app, path string) (settings map[string]fileSetting, isServerFile bool, err error) {
+	known := slices.Concat(connectionSettings, settingNames(newServeCommand(app).Flags()), settingNames(newGatewayCommand(app).Flags()))
+	all, err := readConfigFile(path, known)
+	if err != nil {
+		return nil, false, err
+	}
+	settings = map[string]fileSetting{}
+	for name, s := range all {
+		switch {
+		case name == "endpoint" || name == "endpoints":
+			settings["endpoint"], settings["endpoints"] = s, s
+		case slices.Contains(connectionSettings, name):
+			settings[name] = s
+		case name == "metrics": // For 'unkai health'
+			settings[name], isServerFile = s, true
+		default:
+			isServerFile = true
+		}
+	}
+	if cert, ok := settings["tls-cert"]; ok && isServerFile {
+		if _, ok := settings["tls-ca"]; !ok {
+			settings["tls-ca"] = cert // Trust exactly the server's certificate
+		}
+		if all["tls-client-cert"].text != "true" { // The private key may be unreadable, and is not needed
+			delete(settings, "tls-cert")
+			delete(settings, "tls-key")
+		}
+	}
+	return settings, isServerFile, nil
+}
+
+// replaceWildcard maps a listen address such as :11080, which a variable or file may share with a
+// server, to loopback. It returns other addresses unchanged.
+func replaceWildcard(address string) string {
+	if host, port, err := net.SplitHostPort(address); err == nil && isWildcard(host) {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return address
+}
+
+func isWildcard(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "" || err == nil && ip.IsUnspecified()
+}
+
+// readOnlyCommands change nothing. They accept --yes like all client commands, but their help omits it.
+var readOnlyCommands = []string{"status", "health", "nodes", "top", "locate", "explain", "plan", "jobs", "list", "upgrade", "get", "keys", "find", "export"}
+
+func hideUnusedYesFlags(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		if f := sub.Flags().Lookup("yes"); f != nil {
+			f.Hidden = slices.Contains(readOnlyCommands, sub.Name()) || cmd.Name() == "plan"
+		}
+		hideUnusedYesFlags(sub)
+	}
+}

@@ -1,0 +1,154 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"unkai"
+	"unkai/internal/adminclient"
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+)
+
+// keyCommands are the commands whose arguments are arbitrary text.
+var keyCommands = []string{"get", "set", "delete"}
+
+const dashHelp = "Put -- before a key or value that starts with a dash."
+
+var errSiblings = errors.New("the key has conflicting values (siblings)")
+
+// newKeyCommand makes run the body of a command whose first argument is a key. Only connection
+// settings come from the environment, so that no variable changes what the command writes.
+func newKeyCommand(app *app, cmd *cobra.Command, run func(ctx context.Context, opts *clientOptions, timeout time.Duration, args []string) error) *cobra.Command {
+	opts := &clientOptions{connectionOnly: true}
+	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
+	timeout := cmd.Flags().Duration("timeout", changeTimeout, "how long to wait for the response")
+	return opts.bindAdmin(app, cmd, "HTTP address of a node or gateway", func(ctx context.Context, opts *clientOptions, args []string) error {
+		if n := len(args[0]); n < 1 || n > unkai.MaxKeyLen {
+			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d", n, unkai.MaxKeyLen)}
+		}
+		if *timeout <= 0 {
+			return usageError{errors.New("timeout: must be greater than 0")}
+		}
+		err := run(ctx, opts, *timeout, args)
+		switch {
+		case errors.Is(err, adminclient.ErrKeyNotFound):
+			return fmt.Errorf("%w: %s", err, render.Printable(args[0]))
+		case errors.Is(err, adminclient.ErrInDoubt):
+			return fmt.Errorf("%w\nthe change may still take effect; read the key before you retry", err)
+		}
+		return err
+	})
+}
+
+func newGetCommand(app *app) *cobra.Command {
+	var siblings bool
+	cmd := newKeyCommand(app, &cobra.Command{
+		Use:   "get KEY",
+		Short: "Print the value of a key",
+		Long: `Print the value of a key, byte for byte. On a terminal, control characters are
+escaped and a newline is added. --json adds the flags, the remaining TTL in
+seconds (max_age) and the CAS unique for 'unkai set --cas'.
+
+An always-writable key can have conflicting values (siblings). To see them, pass
+--siblings or --json. To replace them all, use 'unkai set --cas'.
+
+` + dashHelp + `
+
+Exit codes:
+  4  the key or the node is unavailable
+  7  the key does not exist
+  9  the key has siblings, and nothing was printed`,
+		Example: "  unkai get greeting\n  unkai get logo > logo.png\n  unkai get cart:7 --json",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, opts *clientOptions, timeout time.Duration, args []string) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		values, cas, err := opts.client.GetKey(ctx, args[0])
+		switch {
+		case err != nil:
+			return err
+		case opts.json:
+			return app.printJSON(newGetOutput(args[0], values, cas))
+		case siblings:
+			return app.printf("%s", formatSiblings(values))
+		case len(values) > 1:
+			return fmt.Errorf("%w: show all %d with --siblings or --json, and replace them with 'unkai set --cas %d'", errSiblings, len(values), cas)
+		}
+		return printValue(app, values[0].Value)
+	})
+	cmd.Flags().BoolVar(&siblings, "siblings", false, "print each value on its own line, quoted if necessary")
+	return cmd
+}
+
+func printValue(app *app, value []byte) error {
+	if out, ok := app.out.(*os.File); ok && isTerminal(out) {
+		return app.printf("%s\n", strings.TrimSuffix(string(value), "\n"))
+	}
+	if _, err := app.out.Write(value); err != nil {
+		return fmt.Errorf("write the output: %w", err)
+	}
+	return nil
+}
+
+func formatSiblings(values []api.Sibling) string {
+	var b strings.Builder
+	for _, v := range values {
+		b.WriteString(render.Printable(string(v.Value)) + "\n")
+	}
+	return b.String()
+}
+
+// keyOutput is the JSON of set and delete. Text that is not UTF-8 is in the base64 field, as in an
+// export.
+type keyOutput struct {
+	Key       *string `json:"key,omitempty"`
+	KeyBase64 []byte  `json:"key_base64,omitempty"`
+	// CAS is a string, because many JSON parsers round numbers of this size.
+	CAS string `json:"cas,omitempty"`
+}
+
+type valueOutput struct {
+	Value       *string `json:"value,omitempty"`
+	ValueBase64 []byte  `json:"value_base64,omitempty"`
+	Flags       uint32  `json:"flags"`
+	MaxAge      int64   `json:"max_age,omitempty"` // Remaining TTL in seconds
+}
+
+type getOutput struct {
+	keyOutput
+	valueOutput
+	Siblings []valueOutput `json:"siblings,omitempty"` // The other values
+}
+
+func newKeyOutput(key string, cas uint64) (out keyOutput) {
+	out.Key, out.KeyBase64 = splitTextOrBinary([]byte(key))
+	if cas != 0 {
+		out.CAS = strconv.FormatUint(cas, 10)
+	}
+	return out
+}
+
+func newGetOutput(key string, values []api.Sibling, cas uint64) getOutput {
+	all := make([]valueOutput, len(values))
+	for i, v := range values {
+		all[i] = valueOutput{Flags: v.Flags, MaxAge: v.MaxAge}
+		all[i].Value, all[i].ValueBase64 = splitTextOrBinary(v.Value)
+	}
+	return getOutput{newKeyOutput(key, cas), all[0], all[1:]}
+}
+
+func splitTextOrBinary(b []byte) (text *string, binary []byte) {
+	if utf8.Valid(b) {
+		return new(string(b)), nil
+	}
+	return nil, b
+}

@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/adminclient"
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+)
+
+const ifNotExistsFlag = "if-not-exists"
+
+func addIfNotExistsFlag(cmd *cobra.Command, value *bool, what string) {
+	cmd.Flags().BoolVar(value, ifNotExistsFlag, false, "succeed without a change if the "+what+" already exists with the same settings")
+}
+
+// acceptExistingUser handles the conflict that adding a user returned. It succeeds if the user
+// exists as req and p describe it. It compares the password only if a file supplies one.
+func acceptExistingUser(ctx context.Context, app *app, opts *clientOptions, req *api.UserRequest, p passwordFlags, conflict error) error {
+	user, err := fetchUser(ctx, opts.client, req.Name)
+	if err != nil {
+		return conflict
+	}
+	differs := func(format string, args ...any) error {
+		return conflictError{fmt.Errorf("user %s already exists, but %s", req.Name, fmt.Sprintf(format, args...))}
+	}
+	switch {
+	case !isSameSet(user.Permissions, req.Permissions):
+		return differs("has the permissions %s; change them with 'unkai user allow'", strings.Join(user.Permissions, ","))
+	case !isSameSet(user.Prefixes, req.Prefixes):
+		return differs("has other key prefixes; see 'unkai user list', and change them with 'unkai user allow'")
+	case user.HasPassword && req.Password == "":
+		return differs("has a password")
+	case !user.HasPassword && req.Password != "":
+		return differs("has no password; set one with 'unkai user passwd'")
+	case p.save != "": // saveLogin has already accepted a file with the right password
+		return differs("%s does not hold its password; run 'unkai user passwd %s --save %[1]s'", p.save, req.Name)
+	case p.from != "":
+		r, err := opts.client.WithLogin(&adminclient.Login{Name: req.Name, Password: req.Password}).ProbeLogin(ctx)
+		if err != nil {
+			return err
+		}
+		if !r.IsAuthenticated() {
+			return differs("does not accept the password in %s; change it with 'unkai user passwd'", p.from)
+		}
+	}
+	app.printNote("user %s already exists with these settings; nothing was changed", req.Name)
+	if opts.json {
+		return app.printJSON(passwordOutput{Name: req.Name})
+	}
+	return nil
+}
+
+func isSameSet(a, b []string) bool {
+	return slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b))))
+}
+
+// acceptExistingIndex handles the conflict that adding an index returned. If the index exists, it
+// returns the list of indexes.
+func acceptExistingIndex(ctx context.Context, client adminclient.Client, req *api.IndexRequest, conflict error) (*api.IndexList, []byte, error) {
+	all, body, err := client.Indexes(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !slices.ContainsFunc(all.Indexes, func(x api.Index) bool { return x.Prefix == req.Prefix && x.Field == req.Field }) {
+		return nil, nil, conflict
+	}
+	return &all, body, nil
+}
+
+// checkExistingNamespace reports whether the namespace of req is already in effect. It returns a
+// conflict if the namespace exists with other settings.
+func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, siblings bool) (exists bool, err error) {
+	i := slices.IndexFunc(all.Namespaces, func(ns api.Namespace) bool { return ns.Prefix == req.Prefix })
+	if i < 0 || req.Prefix == "" && all.Namespaces[i].Mode == string(topology.Strong) { // The list always has the cluster's default
+		return false, nil
+	}
+	ns := &all.Namespaces[i]
+	if ns.R != req.R || ns.W != req.W || ns.Siblings != siblings {
+		return false, conflictError{fmt.Errorf("the namespace for %s already exists with --r %d --w %d --siblings=%t; omit --%s to change it",
+			describeKeys(req.Prefix), ns.R, ns.W, ns.Siblings, ifNotExistsFlag)}
+	}
+	return !ns.ModeChanging, nil
+}
