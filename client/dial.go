@@ -13,7 +13,9 @@ type Options struct {
 	// TLS enables TLS. Unless it sets ServerName, each node's certificate must be valid for the
 	// host name or IP address at which the client reaches the node.
 	TLS *tls.Config
-	// Username and Password authenticate the client. A cluster without users ignores them.
+	// Username and Password authenticate the client. A cluster without users ignores them. The client
+	// also sends them to the node addresses that the cluster reports. Behind a tunnel or address
+	// translation those can belong to other servers, so set TLS or DisableRouting.
 	Username, Password string
 	// Timeout limits Dial and each request, including its retries. The default is 10 seconds. A
 	// context can end a call sooner.

@@ -237,6 +237,25 @@ func TestOldServerDoesNotHideSiblings(t *testing.T) {
 	}
 }
 
+// A server treats mg as a touch only if it returns no fields. Otherwise the user needs the read
+// permission too.
+func TestTouchRequestsNoFields(t *testing.T) {
+	server := serverInfo{extended: true}
+	got := string(server.appendOp(nil, &unkai.Op{Kind: unkai.Touch, Key: []byte("k"), Expiry: -1500}))
+	if want := "mg k T1500ms\r\n"; got != want {
+		t.Errorf("sent %q, want %q", got, want)
+	}
+}
+
+func TestSiblingCountIsLimited(t *testing.T) {
+	for count, isValid := range map[int]bool{1 + unkai.MaxBeside: true, 2 + unkai.MaxBeside: false} {
+		r := replyReader{Reader: bufio.NewReader(strings.NewReader(fmt.Sprintf("HD V%d\r\n", count)))}
+		if _, err := r.readResult(&unkai.Op{Kind: unkai.Set}); (err == nil) != isValid {
+			t.Errorf("%d stored values: error %v", count, err)
+		}
+	}
+}
+
 func FuzzReplies(f *testing.F) {
 	for _, seed := range []string{
 		"VA 1 c2 f3 t@4\r\nx\r\n", "VA 12 c2\r\n1 0 0 0\r\nx\r\n\r\n", "VA 9\r\n9 0 0 9\r\n\r\n", "HD V0 t\r\n",

@@ -177,7 +177,11 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 		case flag[0] == 'f':
 			res.Item.Flags = uint32(p.parseUint(arg, 32))
 		case flag[0] == 'V':
-			res.Siblings = make([]unkai.Item, max(p.parseUint(arg, 16), 1)-1)
+			siblings := max(p.parseUint(arg, 16), 1) - 1
+			if siblings > unkai.MaxBeside {
+				return res, -1, unexpectedReplyError(line)
+			}
+			res.Siblings = make([]unkai.Item, siblings)
 		case flag[0] != 't', string(arg) == "-1":
 		case arg[0] == '@':
 			res.Item.Expiry, ttl = p.parseTime(arg), -1

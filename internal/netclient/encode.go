@@ -70,7 +70,7 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 		}
 	case unkai.Touch:
 		appendKey("mg ")
-		out, hasExpiry = append(out, " c f"...), true
+		hasExpiry = true // A return flag would make the server require the read permission
 	case unkai.Delete:
 		appendKey("md ")
 	case unkai.Increment, unkai.Decrement:

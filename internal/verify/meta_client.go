@@ -30,6 +30,9 @@ func (c *metaClient) execute(op *unkai.Op) unkai.Result {
 		c.client = netclient.NewPinned(cfg, c.endpoint)
 	}
 	b := unkai.Batch{Ops: []unkai.Op{*op}}
+	if op.Kind == unkai.Touch { // The checker needs the CAS unique and flags, which only a Get returns
+		b.Ops[0].Kind, b.Ops[0].Retouch, b.Ops[0].NoValue = unkai.Get, true, true
+	}
 	c.client.Do(context.Background(), &b)
 	if netclient.IsConnectionError(b.Results[0].Err) {
 		c.close() // The next operation must not wait behind one that timed out
