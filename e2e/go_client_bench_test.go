@@ -16,9 +16,9 @@ import (
 
 // BenchmarkGoClient compares package client with gomemcache on five nodes. Both get all addresses.
 // The libraries take turns, so that a change in the machine's speed affects them equally. One
-// iteration is one turn of each: run it with -benchtime 10x.
+// iteration is one turn of each: run it with -benchtime 5x.
 func BenchmarkGoClient(b *testing.B) {
-	const keyCount, opsPerTurn = 1000, 2000
+	const keyCount, opsPerTurn = 1000, 1000
 	c := &cluster{t: b}
 	c.growTo(5)
 	native, err := client.Dial(b.Context(), c.endpoints(), client.Options{})

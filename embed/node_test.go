@@ -51,8 +51,8 @@ func TestOpenAndCloseLeaveProcessUnchanged(t *testing.T) {
 	var defaultLog bytes.Buffer
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.NewTextHandler(&defaultLog, nil)))
-	const cacheBytes = 4 << 30 // Far more than the Go runtime maps during the test
-	dir, sockets, mapped := filepath.Join(t.TempDir(), "new"), strings.Count(listOpenFiles(t), "socket:"), countMappedBytes(t)
+	const cacheBytes = 1 << 30 // Far more than the Go runtime maps during the test
+	dir, sockets := filepath.Join(t.TempDir(), "new"), strings.Count(listOpenFiles(t), "socket:")
 	memoryLimit, procs := debug.SetMemoryLimit(-1), runtime.GOMAXPROCS(0)
 
 	n, err := Open(dir, nil)
@@ -65,13 +65,14 @@ func TestOpenAndCloseLeaveProcessUnchanged(t *testing.T) {
 	n, err = Open(dir, &Options{CacheBytes: cacheBytes})
 	must(t, err)
 	target{Client: n.Client}.wantValue(t, "k", "v")
+	mapped := countMappedBytes(t)
 	must(t, n.Close())
 
 	if files := listOpenFiles(t); strings.Contains(files, dir) {
 		t.Errorf("files are still open:\n%s", files)
 	}
-	if grown := countMappedBytes(t) - mapped; grown > cacheBytes/4 {
-		t.Errorf("%d more bytes are mapped than before Open", grown)
+	if freed := mapped - countMappedBytes(t); freed < cacheBytes/4 {
+		t.Errorf("Close unmapped only %d bytes", freed)
 	}
 	if debug.SetMemoryLimit(-1) != memoryLimit || runtime.GOMAXPROCS(0) != procs || defaultLog.Len() > 0 {
 		t.Errorf("the node changed a runtime setting or used the default logger: %s", &defaultLog)
