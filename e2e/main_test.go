@@ -85,7 +85,7 @@ func binaryPath(t testing.TB) string {
 // statSources stats every source file of the binary, so that a change invalidates cached test
 // results. go test tracks the files that the test accesses, but not those that go build reads.
 func statSources() error {
-	for _, dir := range []string{"../cmd", "../internal", "../go.mod"} {
+	for _, dir := range []string{"../client", "../cmd", "../embed", "../internal", "../go.mod"} {
 		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err == nil {
 				_, err = os.Stat(path)
