@@ -62,10 +62,19 @@ type nodeProcess struct {
 	exitExpected       bool          // Set when the node is stopped on purpose
 }
 
+func (n *nodeProcess) hasExited() bool {
+	select {
+	case <-n.done:
+		return true
+	default:
+		return false
+	}
+}
+
 var errInterrupted = errors.New("interrupted during startup")
 
 // Run starts a cluster and executes commands from cfg.In. It stops the nodes and returns after a
-// quit command or a signal.
+// quit command, a signal or the end of terminal input.
 func Run(cfg Config) (err error) {
 	l := &localCluster{Config: cfg, exited: make(chan *nodeProcess, MaxNodes)}
 	if l.Dir == "" {
@@ -91,7 +100,7 @@ func Run(cfg Config) (err error) {
 		case <-l.Signals:
 			return nil
 		case n := <-l.exited:
-			if !n.exitExpected {
+			if n.hasExited() && !n.exitExpected { // The node may have been restarted since
 				l.Printf("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.logPath, readLogTail(n.logPath))
 			}
 		case line, ok := <-lines:
@@ -122,8 +131,8 @@ func (l *localCluster) startNodes(count int) error {
 		if err := l.startNode(n); err != nil {
 			return err
 		}
-		if i >= maxConcurrentStarts {
-			if err := l.waitUntil(func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[i-maxConcurrentStarts]) }); err != nil {
+		if oldest := i + 1 - maxConcurrentStarts; oldest >= 0 {
+			if err := l.waitUntil(func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[oldest]) }); err != nil {
 				return err
 			}
 		}
@@ -159,6 +168,8 @@ func newPortAllocator(first ...int) func() (a, b, c string, err error) {
 	}
 }
 
+// startNode starts or restarts n's process, and does not wait until it is ready. The seeds are the
+// first nodes in l.nodes, so node 1 has none on its first start and creates the cluster.
 func (l *localCluster) startNode(n *nodeProcess) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -180,7 +191,7 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 	}
 	n.cmd = exec.Command(program, args...) //nolint:gosec // The program is this binary
 	n.cmd.Stdout, n.cmd.Stderr = out, out
-	if len(l.nodes) > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
+	if l.Size > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
 		n.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	}
 	tieToParent(n.cmd)
@@ -271,8 +282,8 @@ func readLogTail(path string) string {
 	return string(b[max(0, len(b)-1000):])
 }
 
-// stopNodes stops the nodes gracefully, one at a time, in reverse order. If the data is discarded,
-// it kills all of them together instead.
+// stopNodes stops the nodes gracefully, one at a time, newest first. It kills a node that exceeds
+// StopTimeout. If the data is discarded, it kills all of them together instead.
 func (l *localCluster) stopNodes() error {
 	var errs []error
 	signals := []os.Signal{syscall.SIGCONT, syscall.SIGTERM}

@@ -78,12 +78,7 @@ func (l *localCluster) printStatus() {
 
 // signalNode kills, pauses or heals a node. Healing resumes a paused node or restarts a dead one.
 func (l *localCluster) signalNode(action string, n *nodeProcess) error {
-	alive := true
-	select {
-	case <-n.done:
-		alive = false
-	default:
-	}
+	alive := !n.hasExited()
 	switch {
 	case action == "heal" && !alive:
 		if err := l.startNode(n); err != nil {
