@@ -95,6 +95,8 @@ func sumTraces(r io.Reader, spent map[string]time.Duration) error {
 	return lines.Err()
 }
 
+// run reads the CPU profiles named in args and prints each layer's share of the time, largest
+// first.
 func run(args []string, out io.Writer) error {
 	f := flag.NewFlagSet("layers", flag.ContinueOnError)
 	us := f.Float64("us", 100, "total CPU time per operation in µs; 100 prints percentages")

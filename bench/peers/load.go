@@ -157,7 +157,8 @@ type clientStats struct {
 	err          error
 }
 
-// runPhase runs all clients in closed loops for d.
+// runPhase runs all clients in closed loops for d. It counts failed operations in the result, and
+// returns an error if ctx is canceled or the CPU time cannot be read.
 func (p workload) runPhase(ctx context.Context, clients []client, servers *processGroup, op opFunc, d time.Duration) (out loadResult, err error) {
 	stats := make([]clientStats, len(clients))
 	before, err := servers.cpuTime()

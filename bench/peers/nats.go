@@ -44,6 +44,8 @@ type natsCluster struct {
 	shared   [numNodes]jetstream.KeyValue
 }
 
+// startNats starts a NATS cluster and waits until its key-value bucket is on all nodes. The caller
+// must stop a non-nil cluster even after an error.
 func startNats(ctx context.Context, program, dir, syncInterval string, ownConns bool) (cluster, error) {
 	n := &natsCluster{processGroup: processGroup{dir: dir}, ownConns: ownConns}
 	addrs, err := freeAddrs(ctx, 2*numNodes)

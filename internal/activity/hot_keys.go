@@ -104,6 +104,8 @@ func (s *sketch) reset(now time.Time) {
 	s.start, s.samples, s.operations, s.counters = now, 0, 0, s.counters[:0]
 }
 
+// addSample counts operations on key with the Space-Saving algorithm. If all counters are in use, a
+// new key takes the one with the lowest upper bound, and inherits that bound.
 func (s *sketch) addSample(hash uint64, key []byte, operations uint64) {
 	s.samples++
 	s.operations += operations

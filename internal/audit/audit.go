@@ -68,6 +68,8 @@ func (l *Log) Record(e api.Event) {
 // Add adds an event to the recent events without logging it.
 func (l *Log) Add(e api.Event) { l.store(e) }
 
+// store truncates e's long fields, sets its time, adds it to the recent events and returns it. If
+// e's class is full, the oldest event of that class is dropped.
 func (l *Log) store(e api.Event) api.Event {
 	for _, field := range []*string{&e.Action, &e.Target, &e.Detail, &e.Outcome, &e.Error, &e.User, &e.Client, &e.Gateway} {
 		if len(*field) > maxFieldLen {

@@ -153,6 +153,9 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 // idleTimeout is how long to wait for data from one node.
 const idleTimeout = 20 * time.Second
 
+// fetchFromNextNode sends q to the next node in turn and writes the response to sink. It advances
+// q.FirstHash and *last, the last key written, so that a retry resumes there. Errors from sink are
+// returned as PermanentError.
 func (s *Source) fetchFromNextNode(ctx context.Context, q *Request, sink Sink, last **unkai.Listed) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

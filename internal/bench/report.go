@@ -65,6 +65,7 @@ func (r *Report) Failed() bool {
 	return r.Operations == 0 || r.Errors > 0 || r.WrongValues > 0 || r.Unsent > 0
 }
 
+// buildReport merges the workers' statistics. cpuTime is the load generator's own CPU time.
 func (r *runner) buildReport(sched *schedule, cpuTime time.Duration) *Report {
 	l := r.workload
 	out := &Report{

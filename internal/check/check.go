@@ -135,6 +135,8 @@ type state struct {
 	casUnknown bool
 }
 
+// newModel returns the linearizability model: one register per key. It is nondeterministic because
+// an item may have expired and its CAS unique may be unknown.
 func newModel() porcupine.Model {
 	m := porcupine.NondeterministicModel{
 		Partition: partitionByKey,
@@ -193,6 +195,8 @@ func stepRegister(s state, op unkai.Op, res unkai.Result) []any {
 	return after
 }
 
+// applyOp returns the states that can follow s if op takes effect and returns res, or none if that
+// is impossible. An InDoubt result matches any outcome.
 func (s state) applyOp(op unkai.Op, res unkai.Result) (after []any) {
 	for _, cas := range s.possibleCAS(op, res) {
 		before := s.item

@@ -32,6 +32,8 @@ type findings struct {
 
 func (f *findings) isSkewed() bool { return abs(f.offset) > skewLimit }
 
+// findProblems compares the system clocks of this node (own) and its peers with the cluster time.
+// now is the monotonic time. c.mu must be held.
 func (c *Clock) findProblems(own, now int64) findings {
 	f := findings{peers: map[unkai.NodeID]int64{}}
 	inCluster := c.isFollowing || len(c.members) > 0
@@ -61,6 +63,7 @@ func (c *Clock) chooseHint() string {
 	return skewHint
 }
 
+// logChanges logs the problems that are new since the last call, and this node's that have ended.
 func (c *Clock) logChanges(f findings) {
 	old := c.logged
 	c.logged = f

@@ -150,6 +150,8 @@ func lockDirectory(path string) (*os.File, error) {
 	return f, nil
 }
 
+// loadOrCreateIdentity reads the identity file, or creates it with a random node ID. It fails if
+// the directory has an unsupported format or belongs to another kind of store.
 func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, error)) error {
 	b, err := d.file(identityFile).Load()
 	if errors.Is(err, fs.ErrNotExist) {

@@ -138,6 +138,8 @@ func newGateway(cfg Config) *Gateway {
 	return gw
 }
 
+// open binds the listeners, waits for the first topology from the cluster, and starts serving
+// clients. It does not clean up after an error.
 func (gw *Gateway) open(ctx context.Context) (err error) {
 	if gw.certs, err = certs.Open(gw.cfg.TLS, gw.cfg.Log); err != nil {
 		return err

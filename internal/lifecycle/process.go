@@ -76,6 +76,8 @@ func (p *Process) Fail(err error) {
 // Failed delivers the first fatal error to an open function that would otherwise wait forever.
 func (p *Process) Failed() <-chan error { return p.failed }
 
+// stopOnFailure waits for the first failure, reports it and stops the process. It returns early if
+// the process stops for another reason.
 func (p *Process) stopOnFailure() {
 	select {
 	case <-p.done:

@@ -35,7 +35,7 @@ func Open(address string) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	sockets, err := bindAll(hosts, port)
+	sockets, err := bindSamePort(hosts, port)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,8 @@ func Open(address string) (*Listener, error) {
 	return l, nil
 }
 
-// resolveHosts returns the IP addresses of HOST:PORT, IPv4 first, and the port.
+// resolveHosts returns the IP addresses of HOST:PORT, IPv4 first, and the port. The host need not
+// be local. An empty host yields the wildcard "".
 func resolveHosts(ctx context.Context, address string) (hosts []string, port int, err error) {
 	host, service, err := net.SplitHostPort(address)
 	if err != nil {
@@ -96,17 +97,17 @@ func Lookup(ctx context.Context, address string) (addrs []string) {
 
 const maxBindAttempts = 100
 
-// bindAll listens on the same port on all local hosts. Port 0 picks a free port.
-func bindAll(hosts []string, port int) ([]*net.TCPListener, error) {
+// bindSamePort listens on the same port on all local hosts. Port 0 picks one that is free on all.
+func bindSamePort(hosts []string, port int) ([]*net.TCPListener, error) {
 	if port != 0 {
-		return bindPort(hosts, port)
+		return bindEachHost(hosts, port)
 	}
 	var err error
 	for range maxBindAttempts {
 		// The kernel releases a port that it chose when Pause shuts the socket down, but keeps an
 		// explicitly requested one. So find a free port first, and then bind it explicitly.
 		var free []*net.TCPListener
-		if free, err = bindPort(hosts, 0); err != nil {
+		if free, err = bindEachHost(hosts, 0); err != nil {
 			return nil, err
 		}
 		port := free[0].Addr().(*net.TCPAddr).Port
@@ -117,7 +118,7 @@ func bindAll(hosts []string, port int) ([]*net.TCPListener, error) {
 			return nil, err
 		}
 		var sockets []*net.TCPListener
-		if sockets, err = bindPort(hosts, port); err == nil {
+		if sockets, err = bindEachHost(hosts, port); err == nil {
 			return sockets, nil
 		}
 		if !errors.Is(err, unix.EADDRINUSE) {
@@ -127,7 +128,9 @@ func bindAll(hosts []string, port int) ([]*net.TCPListener, error) {
 	return nil, fmt.Errorf("find a free port: %w", err)
 }
 
-func bindPort(hosts []string, port int) ([]*net.TCPListener, error) {
+// bindEachHost listens on port on each host that is local, and fails if none is. With port 0, the
+// sockets may get different ports.
+func bindEachHost(hosts []string, port int) ([]*net.TCPListener, error) {
 	var sockets []*net.TCPListener
 	var firstErr error
 	for _, host := range hosts {

@@ -113,7 +113,7 @@ func TestBindSkipsNonLocalAddresses(t *testing.T) {
 		{[]string{"192.0.2.1", "127.0.0.1"}, []string{"127.0.0.1"}}, // The first address is not local.
 		{[]string{"127.0.0.1", "2001:db8::1"}, []string{"127.0.0.1"}},
 	} {
-		all, err := bindAll(c.hosts, 0)
+		all, err := bindSamePort(c.hosts, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -127,7 +127,7 @@ func TestBindSkipsNonLocalAddresses(t *testing.T) {
 			t.Errorf("%v: %v", c.hosts, got)
 		}
 	}
-	if _, err := bindAll([]string{"192.0.2.1"}, 0); !errors.Is(err, unix.EADDRNOTAVAIL) {
+	if _, err := bindSamePort([]string{"192.0.2.1"}, 0); !errors.Is(err, unix.EADDRNOTAVAIL) {
 		t.Error(err)
 	}
 }
@@ -139,7 +139,7 @@ func TestBindFailsIfOneAddressIsInUse(t *testing.T) {
 	}
 	defer func() { _ = other.Close() }()
 	port := other.Addr().(*net.TCPAddr).Port
-	if all, err := bindAll([]string{"127.0.0.1", "127.0.0.2"}, port); !errors.Is(err, unix.EADDRINUSE) {
+	if all, err := bindSamePort([]string{"127.0.0.1", "127.0.0.2"}, port); !errors.Is(err, unix.EADDRINUSE) {
 		t.Errorf("%v, %v", all, err)
 	}
 }

@@ -15,7 +15,8 @@ const (
 )
 
 // parseCommand parses a text or meta command whose line is complete. lineLen includes the line
-// terminator. If the command's data block is incomplete, it consumes nothing and returns false.
+// terminator. If the command's data block is incomplete, it consumes nothing and returns false. The
+// caller runs deferred, if not nil, after the earlier requests have their replies.
 func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete bool) {
 	name, rest := nextToken(line)
 	if c.login != loginDone {

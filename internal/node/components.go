@@ -39,7 +39,7 @@ type components struct {
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
 	Router      *router.Router
-	Clients     *memcache.Server // Nil if the node has no memcached listener
+	Memcache    *memcache.Server // Nil if the node has no memcached listener
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
 	History     activity.History
@@ -69,7 +69,7 @@ func (n *Node) fillStatus(out *api.Status) {
 	if engine, ok := p.Engine.(*disk.Engine); ok {
 		out.Store.SyncDurations = engine.SyncDurations()
 	}
-	out.Clients = stats.Clients(p.Clients, n.cfg.MaxConns)
+	out.Clients = stats.Clients(p.Memcache, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Operations = stats.Operations(p.Router)
 	out.Latencies = &api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}

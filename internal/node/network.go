@@ -20,15 +20,16 @@ import (
 )
 
 // openNetwork creates the components that do not need the store: the peer transport, the
-// membership, the job operator and the status reporter. Requests that need the store are rejected
-// until it is open.
+// membership, the job operator, the status reporter and the watch server. Requests that need the
+// store are rejected until it is open.
 func (n *Node) openNetwork() error {
-	var opened atomic.Pointer[membership.Membership]
+	// The transport is created first, so its callbacks reach the membership through this pointer.
+	var members atomic.Pointer[membership.Membership]
 	var network peer.Network
 	if n.cfg.Network != nil {
 		network = n.cfg.Network(n.id)
 	} else {
-		if err := n.openPort(&opened); err != nil {
+		if err := n.openPort(&members); err != nil {
 			return err
 		}
 		network = n.port
@@ -46,7 +47,7 @@ func (n *Node) openNetwork() error {
 	if err != nil {
 		return err
 	}
-	opened.Store(m)
+	members.Store(m)
 	n.members = m
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
 	n.jobs = jobs.New(jobs.Config{
@@ -93,8 +94,8 @@ func (n *Node) membershipReport() membership.Report {
 	if n.port != nil {
 		r.OldGateways = n.port.OldGatewayCount()
 	}
-	if p := n.servingComponents(); p != nil && p.Clients != nil {
-		r.Clients = p.Clients.OpenConnections()
+	if p := n.servingComponents(); p != nil && p.Memcache != nil {
+		r.Clients = p.Memcache.OpenConnections()
 	}
 	return r
 }

@@ -90,7 +90,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.members.EnterCluster(ctx); err != nil {
 		return err
 	}
-	if err := n.applyClusterSettings(ctx); err != nil {
+	if err := n.applyConfiguredQuorum(ctx); err != nil {
 		return err
 	}
 	start := time.Now()

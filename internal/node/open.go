@@ -23,7 +23,8 @@ import (
 )
 
 // openComponents opens the store and the components that use it, starts the background tasks, and
-// admits peers.
+// admits peers. If the store is lost or outdated, the node first rejoins the cluster, which may
+// fail.
 func (n *Node) openComponents(ctx context.Context) error {
 	engine, err := n.openStore(ctx)
 	if err != nil {
@@ -82,7 +83,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 	p.Repairer = &repair.Repairer{
 		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
-			if n.port == nil || n.port.SupportsSharedDigest(to) {
+			if n.port == nil || n.port.SupportsPairDigest(to) {
 				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, digest)
 			}
 			return same, err
@@ -109,7 +110,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})
-	p.Clients = n.newMemcache()
+	p.Memcache = n.newMemcache()
 	n.components.Store(p)
 	n.startTasks(p)
 	n.admitPeers(p)

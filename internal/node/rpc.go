@@ -67,8 +67,8 @@ func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.No
 	}
 	s := p.Engine.Stats()
 	r.Items, r.Bytes, r.Used, r.Limit, r.Full = s.Items, s.Bytes, s.UsedBytes, s.LimitBytes, s.Full
-	if p.Clients != nil {
-		r.Clients = p.Clients.OpenConnections()
+	if p.Memcache != nil {
+		r.Clients = p.Memcache.OpenConnections()
 	}
 	switch {
 	case n.members.IsQuarantined():

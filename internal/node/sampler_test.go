@@ -29,13 +29,13 @@ func (failDeletes) Do(b *unkai.Batch) {
 // Each sample holds the counts and latencies since the previous sample.
 func TestSamplerRecordsDeltas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &components{Throttle: &throttle.Pacer{}, Clients: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
+		p := &components{Throttle: &throttle.Pacer{}, Memcache: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() }, func(int64) {})
 		do := func(times int, kind unkai.Kind) {
 			for range times {
-				x := p.Clients.NewSession()
+				x := p.Memcache.NewSession()
 				x.Do(&unkai.Op{Kind: kind, Key: []byte("k")})
 				x.Close()
 			}

@@ -159,7 +159,7 @@ func (n *Node) clientServer() *memcache.Server {
 	if !n.isReady() {
 		return nil
 	}
-	return n.components.Load().Clients
+	return n.components.Load().Memcache
 }
 
 func (s *servers) closeAdmin() error {

@@ -37,9 +37,9 @@ func (n *Node) initialTopology() (topology.Topology, error) {
 	return top, nil
 }
 
-// applyClusterSettings applies the configured N, R and W to a single-node cluster. It warns about
-// settings that it must ignore.
-func (n *Node) applyClusterSettings(ctx context.Context) error {
+// applyConfiguredQuorum writes the configured N, R and W to the topology of a single-node cluster.
+// It warns about settings that it must ignore.
+func (n *Node) applyConfiguredQuorum(ctx context.Context) error {
 	top := n.members.Topology()
 	if top.Buckets != n.cfg.Buckets {
 		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
@@ -54,7 +54,7 @@ func (n *Node) applyClusterSettings(ctx context.Context) error {
 		return nil
 	}
 	if len(top.Nodes) > 1 || top.HasReplicasJob() {
-		n.cfg.Log.Warn("ignoring --n, --r and --w: they apply only when a cluster is created", "n", top.N, "r", r, "w", w,
+		n.cfg.Log.Warn("ignoring --n, --r and --w: they apply only to a new or single-node cluster", "n", top.N, "r", r, "w", w,
 			"hint", "run 'unkai replicas' to change the replication factor")
 		return nil
 	}

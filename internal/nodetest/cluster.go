@@ -84,6 +84,7 @@ func New(t testing.TB, size, buckets int, wrap ...func(store.Engine) store.Engin
 	for b := range buckets {
 		all = append(all, unkai.Bucket(b))
 	}
+	// Switch all buckets to the new replicas, then release the old ones. There is no data to copy.
 	top = top.AdvanceMigrations(all, nil, 1<<16, func(unkai.Bucket) int64 { return 0 })
 	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
 	c.SetTopology(t, top)
@@ -102,6 +103,8 @@ func (c *Cluster) SetTopology(t testing.TB, top topology.Topology) {
 	c.Topology.Store(&top)
 }
 
+// addNode appends a node with in-memory stores to c.Nodes and c.Migrators. Its RPCs are direct
+// calls to c.Nodes[to-1]. Restart passes an existing id and moves the new node into place.
 func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	t.Helper()
 	e, err := memory.Open(memory.Config{Buckets: buckets})
@@ -132,7 +135,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
 	})
 	if !n.Eventual.OpenHints() {
-		t.Fatal("no hints")
+		t.Fatal("failed to open the hint store")
 	}
 	comparePairDigest := func(_ context.Context, to unkai.NodeID, digest uint64) (bool, error) {
 		if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
@@ -141,6 +144,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		c.Requests.Add(1)
 		return c.Nodes[to-1].HandlePairDigest(id, digest), nil
 	}
+	// The Lister and the Migrator share the Repairer's client, so c.Requests counts their RPCs too.
 	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, OnBucketEqual: n.Eventual.OnBucketEqual, Timestamp: n.Eventual.Timestamp, ComparePairDigest: comparePairDigest, Client: &bucketrpc.Client{
 		Self: id, Topology: c.Topology.Load, Replica: n.Local,
 		EnsureReplicated: func(keys [][]byte) error {

@@ -15,14 +15,14 @@ import (
 //   - 3 only marks a later release than 2; see Config.MinProtocolVersion.
 //   - 4 adds MsgReads.
 //   - 5 replaces continuous heartbeats with pings; see framedConn.quiet.
-//   - 6 adds shared digests and gossip.
+//   - 6 adds pair digests and gossip.
 //   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
 const (
-	oldestVersion       = 2
-	readsVersion        = 4
-	pingVersion         = 5
-	sharedDigestVersion = 6
-	newestVersion       = 7
+	oldestVersion     = 2
+	readsVersion      = 4
+	pingVersion       = 5
+	pairDigestVersion = 6
+	newestVersion     = 7
 )
 
 // lane is the purpose of a connection.

@@ -186,11 +186,11 @@ func (t *Transport) SupportsReads(id unkai.NodeID) bool {
 	return o != nil && o.remoteVersion >= readsVersion
 }
 
-// SupportsSharedDigest reports whether a node, when it was last connected, supported comparing one
-// digest of all buckets that it shares with another node.
-func (t *Transport) SupportsSharedDigest(id unkai.NodeID) bool {
+// SupportsPairDigest reports whether a node, when it was last connected, supported pair digests:
+// one digest of all buckets that two nodes share.
+func (t *Transport) SupportsPairDigest(id unkai.NodeID) bool {
 	r := (*t.peers.Load())[id]
-	return r != nil && r.maxVersion.Load() >= sharedDigestVersion
+	return r != nil && r.maxVersion.Load() >= pairDigestVersion
 }
 
 // liveConn returns the small-lane connection to a node, or nil if it is down or the node is

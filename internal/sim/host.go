@@ -44,7 +44,9 @@ type host struct {
 	removed    bool    // The node was removed and its data discarded
 }
 
-// startHost boots h's node in a new goroutine. It runs on the bus goroutine.
+// startHost boots h's node in a new goroutine. It runs on the bus goroutine. The new goroutine
+// waits until the node crashes, is removed or fails. An error during startup fails the simulation,
+// unless the node crashed or was removed.
 func (sim *Simulation) startHost(h *host) {
 	h.boot++
 	h.removed = false
@@ -151,14 +153,15 @@ func (sim *Simulation) startHost(h *host) {
 				sim.runOnBus(0, "reset removed host", func() { sim.onNodeRemoved(h, stopped) })
 				return
 			}
-			sim.runOnBus(0, "failed", func() { sim.onNodeFailed(h, stopped, n.Err()) })
+			sim.runOnBus(0, "failed", func() { sim.restartFailedNode(h, stopped, n.Err()) })
 		}
 	})
 }
 
-// onNodeFailed restarts a node that exited with an error, as a service manager would. The only
-// expected cause is that the node learned, while serving, that its data directory is stale.
-func (sim *Simulation) onNodeFailed(h *host, stopped chan struct{}, err error) {
+// restartFailedNode restarts a node that exited with an error, as a service manager would. The only
+// expected cause is that the node learned, while serving, that its data directory is stale. Any
+// other cause fails the simulation.
+func (sim *Simulation) restartFailedNode(h *host, stopped chan struct{}, err error) {
 	select {
 	case <-stopped: // Already crashed
 		return

@@ -11,7 +11,8 @@ import (
 )
 
 // runLargeCluster checks how quickly a large cluster detects nodes that crash, pause, are
-// partitioned and recover. Then it detaches a node.
+// partitioned and recover. Then it detaches a node. With Config.Memory, it only runs
+// restartMemoryNodes.
 func (sim *Simulation) runLargeCluster() {
 	ids := make([]unkai.NodeID, len(sim.hosts))
 	for i, h := range sim.hosts {

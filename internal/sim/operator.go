@@ -88,7 +88,7 @@ type jobChoice struct {
 	candidates [][]topology.Node
 }
 
-// chooseJob picks a random job that applies to the topology.
+// chooseJob picks a random job that applies to the topology, or the choice named "nothing".
 func (sim *Simulation) chooseJob(top *topology.Topology) jobChoice {
 	r := sim.bus.rng
 	var live, dead, unattached, manual []topology.Node
@@ -106,9 +106,10 @@ func (sim *Simulation) chooseJob(top *topology.Topology) jobChoice {
 		}
 	}
 	request := func(k topology.ChangeKind) api.JobRequest { return api.JobRequest{Kind: string(k)} }
+	// KindWeigh changes a weight or a zone.
 	reweigh, rezone := request(topology.KindWeigh), request(topology.KindWeigh)
 	reweigh.Weight, rezone.Zone = 1+r.IntN(4), new(zoneName(r.IntN(max(sim.cfg.Zones, 1))))
-	intents := []jobChoice{
+	choices := []jobChoice{
 		{"nothing", 8, api.JobRequest{}, nil},
 		{"attach", 15, request(topology.KindAttach), [][]topology.Node{unattached}},
 		{"detach", 10 + 80*min(len(dead), 1), request(topology.KindDetach), [][]topology.Node{live}},
@@ -122,11 +123,11 @@ func (sim *Simulation) chooseJob(top *topology.Topology) jobChoice {
 	if sim.cfg.Resize {
 		resize := request(topology.KindReplicas)
 		resize.Replicas = 2 + r.IntN(4)
-		intents = append(intents, jobChoice{"replicas", 60, resize, nil})
+		choices = append(choices, jobChoice{"replicas", 60, resize, nil})
 	}
 	total := 0
-	for i := range intents {
-		in := &intents[i]
+	for i := range choices {
+		in := &choices[i]
 		for _, nodes := range in.candidates {
 			if len(nodes) == 0 {
 				in.weight = 0
@@ -136,12 +137,12 @@ func (sim *Simulation) chooseJob(top *topology.Topology) jobChoice {
 		case in.name == "rebalance" && n > 0 && top.JobHistory[n-1].Outcome == topology.JobCancelled:
 			in.weight *= 10 // A cancelled job leaves the placement uneven
 		case in.name == "detach" && len(live) <= 3, in.name == "detach dead" && len(live) < 2, in.name == "rezone" && sim.cfg.Zones == 0:
-			in.weight = 0 // Keep enough nodes to tolerate a crash
+			in.weight = 0 // Too few nodes would remain to tolerate a crash, or there are no zones
 		}
 		total += in.weight
 	}
 	at := r.IntN(total)
-	for _, in := range intents {
+	for _, in := range choices {
 		if at -= in.weight; at < 0 {
 			for _, nodes := range in.candidates {
 				in.request.Nodes = append(in.request.Nodes, nodes[r.IntN(len(nodes))].ID.String())

@@ -55,8 +55,8 @@ type Config struct {
 	FrequentFaults []string
 	// Network sets the message faults. nil selects a low rate of each.
 	Network *NetworkFaults
-	// LargeCluster runs the failure detection scenario. Connections then detect an unresponsive
-	// peer only during a request.
+	// LargeCluster runs the failure detection scenario. Unless Memory is set, it requires Zones.
+	// Connections then detect an unresponsive peer only during a request.
 	LargeCluster bool
 	// LoseQuorum ends the run by wiping more replicas than the cluster tolerates.
 	LoseQuorum bool

@@ -59,6 +59,8 @@ func appendStrict(b []byte, r rune) []byte {
 	return utf8.AppendRune(b, r)
 }
 
+// decodeChunk reads more UTF-16 input and replaces u.decoded with it as UTF-8. A surrogate pair may
+// span two chunks. It returns errIncompleteChar if the input ends within a character.
 func (u *utf16Reader) decodeChunk() error {
 	n, err := io.ReadAtLeast(u.r, u.buf[:], 2)
 	if n%2 != 0 {

@@ -150,6 +150,8 @@ func findDigests(digests []backup.Digests, hashes store.HashRange) *listing.Dige
 	return &listing.Digests{Hashes: hashes}
 }
 
+// writeChangedKeys writes a change frame for each changed or deleted key under p.Prefix, throttled
+// to protect client latency. changes may be nil.
 func (p *partWriter) writeChangedKeys(ctx context.Context, changes *listing.ChangedKeys) error {
 	for done := changes == nil; !done; {
 		var keys []unkai.Listed

@@ -29,7 +29,7 @@ func (ctl *Controller) attachNewNodes(ctx context.Context, top *topology.Topolog
 }
 
 // planAttach returns the change that attaches new nodes, once the attach delay has passed and the
-// change is safe.
+// change is safe. It also returns the nodes' loads, and false if nothing should be attached now.
 func (ctl *Controller) planAttach(ctx context.Context, top *topology.Topology) (topology.Change, []topology.NodeLoad, bool) {
 	now := time.Now()
 	var ready []unkai.NodeID

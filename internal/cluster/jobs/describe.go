@@ -64,6 +64,8 @@ func explainUnevenShare(p *topology.Plan) string {
 	return "some buckets cannot move"
 }
 
+// planWarnings lists the risks that an operator should see before confirming p. It never returns
+// nil.
 func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) []string {
 	out := []string{}
 	warn := func(cond bool, format string, args ...any) {

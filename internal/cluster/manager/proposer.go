@@ -47,7 +47,7 @@ func (m *Manager) ChangeTopology(ctx context.Context, f func(*topology.Topology)
 		// A sole manager commits by writing the topology, unless another node has started a Paxos
 		// round.
 		if len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self {
-			err := m.installTopology(d.next, d.deltas, true)
+			err := m.installTopology(d.next, d.deltas, true /* soleManager */)
 			if err == nil {
 				m.announceDecision(base, d)
 				return d.next, nil
@@ -92,7 +92,8 @@ func (m *Manager) FinishProposal(ctx context.Context) error {
 
 // runPaxos decides the topology that follows base and reports whether d was chosen. If another
 // value was chosen, that topology is installed. If d is nil, runPaxos only completes an existing
-// proposal.
+// proposal. It retries until ctx ends, except on a sole manager. It returns ErrInDoubt if it fails
+// after an acceptor may have accepted d.
 func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *decision) (isOwn bool, err error) {
 	var value []byte
 	if d != nil {

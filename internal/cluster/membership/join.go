@@ -51,7 +51,8 @@ const (
 )
 
 // joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new
-// incarnation. With --expect, nodes that find no cluster bootstrap one.
+// incarnation. With --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or
+// this node was removed from the cluster.
 func (m *Membership) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	m.cfg.OnPhase("joining")
 	if m.cfg.Expect > 0 {

@@ -51,7 +51,7 @@ type Config struct {
 	IsReady, IsServing func() bool
 	// Report returns the status to send in heartbeats. It is called only during Run.
 	Report func() Report
-	// RecordAlive records in the store that this node is running.
+	// RecordAlive advances the store's generation, so that an earlier copy of it can be detected.
 	RecordAlive func() error
 	// OnTopologyChange is called for every topology after the first.
 	OnTopologyChange func(*topology.Topology)

@@ -121,7 +121,8 @@ func (s *Server) Close() {
 	}
 }
 
-// Serve implements peer.Handler.
+// Serve implements peer.Handler for a gateway's flushes, audit events, reports and listings. Any
+// other request is a long poll for the topology, which may get its response after Serve returns.
 func (s *Server) Serve(r *peer.Request) {
 	var req request
 	if err := json.Unmarshal(r.Body, &req); err != nil {

@@ -156,7 +156,9 @@ func (w *Watcher) releaseNode(id unkai.NodeID) {
 // errAllPolled is harmless, because one long poll is enough.
 var errAllPolled = errors.New("already subscribed to all connected nodes")
 
-// discoverSeeds connects to the seeds, unless a poll is in flight or they were tried recently.
+// discoverSeeds connects to the seeds, unless a poll is in flight or they were tried recently. It
+// fails if no seed responds. It returns errAllPolled during a poll, and the previous result after a
+// recent try.
 func (w *Watcher) discoverSeeds(ctx context.Context) error {
 	w.mu.Lock()
 	busy := len(w.polled) > 0

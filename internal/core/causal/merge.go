@@ -17,7 +17,8 @@ func Merge(a, b Record) Record {
 	return r
 }
 
-// mergeVersions allocates a new list only if the result differs from both inputs.
+// mergeVersions returns the versions that both records hold, and those that one holds and the other
+// should adopt. It allocates a new list only if the result differs from both inputs.
 func mergeVersions(a, b *Record) []Version {
 	var buf [8]*Version
 	kept, equalsA, equalsB := buf[:0], true, true

@@ -230,6 +230,8 @@ func (env Env) applyConcat(it *unkai.Item, op *unkai.Op, scratch *[]byte) (unkai
 	return unkai.OK, replaced
 }
 
+// applyArithmetic increments or decrements a decimal value. As in memcached, an increment wraps at
+// 64 bits and a decrement stops at 0. The new value is appended to scratch and aliases it.
 func (env Env) applyArithmetic(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch *[]byte) (unkai.Status, Effect) {
 	start := len(*scratch)
 	if !it.Exists() {

@@ -39,8 +39,8 @@ type Proposer struct {
 	Epoch unkai.Epoch
 
 	// CAS is the CAS unique of the proposed value if this round generated it, or else 0. BaseCAS is
-	// the unique of the value it was derived from, or 0. A unique identifies one value: a touch
-	// keeps it, and any other change gets a new one.
+	// the unique of the value it was derived from, or 0. A generated unique identifies one value: a
+	// touch keeps it, and any other change gets a new one. A unique that a client chose may repeat.
 	BaseCAS, CAS uint64
 
 	// Lineage describes the proposed value. It carries over to the next round.
@@ -174,10 +174,11 @@ const (
 
 // Outcome determines the outcome from the promises of a prepare quorum. cas is the CAS unique of
 // the highest value found. With OutcomeSurvived, the second result is the index of the attempt.
+// After OutcomeUnknown, TraceLineage may still determine the outcome.
 //
 // CAS uniques can decide cases that ballots cannot. A value with an attempt's unique is that
-// attempt, re-proposed by another proposer. A value with a unique that predates an attempt is not
-// derived from that attempt, or it would have a later unique. An attempt that is not an ancestor of
+// attempt, re-proposed by another proposer. A value with the unique of an attempt's base is not
+// derived from an attempt, or it would have a later unique. An attempt that is not an ancestor of
 // the highest value was not chosen, and cannot be once that value or a descendant is chosen.
 func (p *Proposer) Outcome(cas uint64) (Outcome, int) {
 	outcome, last := p.outcomeFromBallots(), len(p.attempts)-1

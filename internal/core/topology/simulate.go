@@ -25,7 +25,8 @@ type SimulationStep struct {
 	Plan Plan
 }
 
-// Simulate places the layout's buckets and applies its changes.
+// Simulate places the layout's buckets and applies its changes. It returns one plan for the initial
+// nodes, and one each for adding and removing nodes if the layout does so.
 func (l Layout) Simulate() ([]SimulationStep, error) {
 	if l.Nodes < 1 || l.Add < 0 || l.Remove < 0 || l.Remove >= l.Nodes+l.Add || l.Zones < 0 {
 		return nil, errors.New("topology: at least one node must remain, and counts must not be negative")

@@ -11,6 +11,8 @@ import (
 	"unkai/internal/core/ring"
 )
 
+// validate returns the first error in t's settings, nodes, managers, namespaces, indexes or users.
+// It checks the number of replica sets, but not their contents.
 func (t *Topology) validate() error {
 	switch {
 	case t.Epoch == 0:

@@ -97,7 +97,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 func (r *round) hasSingleReplica() bool { return len(r.route.Members) == 1 }
 
 // onLocalRead applies the tasks to the local record and selects the first phase: accept if phase 1
-// can be skipped, confirm if nothing changed, and otherwise prepare.
+// can be skipped, confirm if nothing changed, and otherwise prepare. See runRound for the result.
 func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	if r.timings.readAt == readPending {
 		r.timings.readAt = c.cfg.Now()
@@ -290,6 +290,9 @@ func (c *Coordinator) sendAccept(w *worker, r *round) bool {
 	})
 }
 
+// onQuorumResult handles the votes of a confirm, prepare or accept. With a quorum it finishes the
+// round or, after a prepare, starts the next phase. Otherwise it retries or fails the tasks. See
+// runRound for the result.
 func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 	q, p := r.quorumCall, &r.proposer
 	q.mu.Lock()

@@ -303,7 +303,7 @@ func (t *task) awaitsFirstReplica() bool {
 }
 
 // mutateRecord merges the fetched records into old and applies the operation. It runs under the key
-// lock.
+// lock. It returns the new record and whether to store it, and reports a failure in t.err.
 func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	bt, c, req := t.batch, t.batch.coord, t.localReq
 	if req.args.WasCorrupt { // The record had writes of this node that other nodes may still hold

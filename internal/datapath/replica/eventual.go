@@ -79,6 +79,8 @@ func DecodeCausal(r *store.Record) (causal.Record, error) {
 // key and value are copied before Update returns.
 func (r *Local) Update(c *Call) bool { return r.retryOnConflict(c, (*Local).tryUpdate) }
 
+// tryUpdate makes one attempt to mutate or merge an always-writable record, and reports whether the
+// call has completed. Even if nothing changes, the call completes only once the record is durable.
 func (r *Local) tryUpdate(c *Call) bool {
 	l := r.lockKey(c)
 	if !r.admitChange(c, topology.Eventual, c.Causal.Mutate == nil && c.Causal.Reason != MergeWrite) {

@@ -188,6 +188,8 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 // maxErrorText limits the error text in a response, in bytes.
 const maxErrorText = 200
 
+// appendResponse encodes the result of c. Only a successful read, prepare or fetch includes a
+// record.
 func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	dst = append(dst, byte(c.Status))
 	dst = wire.AppendU32(dst, uint32(c.Epoch))
@@ -238,6 +240,8 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	return appendItem(dst, &f.Record.Item)
 }
 
+// readResponse decodes the output of appendResponse into c, and copies the value to c.Buf. It fails
+// only if the response is invalid; the replica's own error is stored in c.Err.
 func readResponse(b []byte, msg msgType, c *Call) error {
 	r := wire.NewReader(b)
 	c.Status = Status(r.U8())

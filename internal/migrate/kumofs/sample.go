@@ -68,6 +68,9 @@ func checkSample(t *table, opts Options) (warning string, err error) {
 	return "", nil
 }
 
+// addRecord counts the signs that a record does not match opts, such as text where the expiration
+// time or flags should be. It ignores records that kumofs did not write, and fails only on a read
+// error.
 func (s *sample) addRecord(t *table, b block, opts Options) error {
 	if b.keyLen <= hashSize || b.keyLen > maxKeyLen {
 		return nil

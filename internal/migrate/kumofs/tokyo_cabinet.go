@@ -197,6 +197,8 @@ func (t *table) hashKey(key []byte) (bucket uint64, secondaryHash byte) {
 	return h % t.buckets, byte(s)
 }
 
+// findRecord searches the binary tree of key's hash bucket. It returns errCorrupt if the tree has
+// an invalid link or is deeper than maxDepth.
 func (t *table) findRecord(key []byte) (b block, found bool, err error) {
 	bucket, secondaryHash := t.hashKey(key)
 	var raw [8]byte

@@ -161,6 +161,7 @@ type jsonLine struct {
 	Siblings []jsonItem `json:"siblings"`
 }
 
+// parseLine decodes one JSON object into a record, and rejects unknown fields. b must not be empty.
 func parseLine(b []byte) (*Record, error) {
 	switch {
 	case b[0] == '[':

@@ -14,7 +14,8 @@ import (
 	"unkai/internal/peer"
 )
 
-// Nodes implements api.ClusterInspector.
+// Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired
+// nodes separately. It fails only if this node has no topology yet.
 func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	m := s.Members
 	top := m.Topology()

@@ -46,6 +46,7 @@ func (e *Endpoint) Serve(r *peer.Request) {
 	e.shared.Serve(r)
 }
 
+// serveInPool serves r in a new goroutine, or rejects it at once if p has no free slot.
 func (e *Endpoint) serveInPool(p pool, r *peer.Request) {
 	select {
 	case p.slots <- struct{}{}:

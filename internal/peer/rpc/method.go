@@ -75,6 +75,8 @@ func (m Method[Req, Resp]) CallAll(ctx context.Context, e *Endpoint, nodes []unk
 	})
 }
 
+// roundTrip encodes req, passes it to send and decodes the response. Both are JSON objects keyed by
+// the method name. It returns ErrEmptyResponse if that key is missing or null.
 func (m Method[Req, Resp]) roundTrip(to unkai.NodeID, req Req, send func([]byte) ([]byte, error)) (Resp, error) {
 	var zero, resp Resp
 	body, err := json.Marshal(map[string]Req{string(m): req})

@@ -24,7 +24,8 @@ type candidateSet struct {
 var errTopologyMismatch = errors.New("the nodes do not agree on the topology yet")
 
 // fetchCandidates sends one request to each reachable node. It waits until each bucket has as many
-// responses as a listing needs.
+// responses as a listing needs. It returns their keys, sorted and without duplicates, and fails if
+// a bucket has too few responses.
 func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candidateSet, error) {
 	top := f.Topology()
 	indexes, err := f.resolveConditions(top)
@@ -76,7 +77,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 		return out, err
 	}
 	slices.SortFunc(out.keys, candidate.compare)
-	out.keys = slices.CompactFunc(out.keys, func(resp, b candidate) bool { return resp.compare(b) == 0 })
+	out.keys = slices.CompactFunc(out.keys, func(a, b candidate) bool { return a.compare(b) == 0 })
 	return out, nil
 }
 

@@ -117,7 +117,8 @@ func (c *Counter) isCurrent(q *CountRequest) bool {
 	return c.request.isSame(q)
 }
 
-// countKeys counts the local keys that belong to the namespace q.Prefix, or would if it existed.
+// countKeys counts the local keys that belong to the namespace q.Prefix, or would if it existed. It
+// stops at MaxCount or when q is no longer current, and reports failures in the Error field.
 func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 	top := c.Topology()
 	resp := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}

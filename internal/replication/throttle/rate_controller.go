@@ -56,6 +56,9 @@ type rateController struct {
 	slowRemaining    time.Duration // the rest of slowRateDuration
 }
 
+// adjustRate updates the rate from one sample. It lowers the rate if a receiver is slow or client
+// latency is high, and raises it if latency is low and the copy uses at least half of it. Without
+// clients or a slow receiver, the rate is unlimited.
 func (c *rateController) adjustRate(s *sample) {
 	c.slowRemaining = max(0, c.slowRemaining-s.duration)
 	if c.receiverRatioAge += s.duration; s.receiverRatio > 0 || c.receiverRatioAge > receiverReportTTL {

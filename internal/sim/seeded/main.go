@@ -85,6 +85,8 @@ func main() {
 	}
 }
 
+// writeOverlay writes patched copies of the Go runtime's files to dir, with an overlay.json for 'go
+// test -overlay'. It fails if the patches do not apply or compile with this version of Go.
 func writeOverlay(dir string) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {

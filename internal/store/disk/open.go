@@ -86,6 +86,8 @@ func (e *Engine) cleanUpFailedOpen() error {
 	return errors.Join(err, e.freeCaches())
 }
 
+// openStore locks the directory, opens Pebble, reads the metadata and starts the background
+// goroutines. It does not clean up after an error.
 func (e *Engine) openStore() error {
 	dir := e.cfg.Dir
 	if err := createDir(e.fs, dir); err != nil {

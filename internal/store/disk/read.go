@@ -10,7 +10,8 @@ import (
 	"unkai/internal/store"
 )
 
-// Get implements store.Engine.
+// Get implements store.Engine. It searches the pending writes, bulk runs, the cache and the known
+// absent keys, in that order, and then reads from Pebble.
 func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (result store.ReadResult, _ []byte, err error) {
 	mixed := mixHash(b, hash)
 	s := &e.shards[shardOf(mixed)]

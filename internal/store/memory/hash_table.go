@@ -267,7 +267,8 @@ func (s *shard) resizeTable(p *partition, t *table, n int, prio allocPriority) b
 	return true
 }
 
-// splitTable splits a table in two by the next bit of the tag.
+// splitTable splits a table in two by the next bit of the tag. It returns false and changes nothing
+// if the table is at maxDepth or memory is full.
 func (s *shard) splitTable(p *partition, t *table, tag uint32, prio allocPriority) bool {
 	old := *t
 	if old.depth == maxDepth {
