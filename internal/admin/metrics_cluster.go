@@ -24,7 +24,7 @@ var clusterMetrics = []metric{
 	newCounter("topologies", "Topology versions that this node has adopted.", func(s *api.Status) int64 { return s.Manager.TopologyChanges }),
 
 	newCounter("moved_keys", "Keys that this node has transferred to new replicas during cluster jobs.", func(s *api.Status) int64 { return s.Operations.KeysTransferred }),
-	newCounter("moved_bytes", "Bytes of keys and values in the buckets that this node has transferred during cluster jobs.", func(s *api.Status) int64 { return s.Operations.BytesTransferred }),
+	newCounter("moved_bytes", "Bytes of keys and values that this node has transferred during cluster jobs.", func(s *api.Status) int64 { return s.Operations.BytesTransferred }),
 	newGauge("job_running", "1 if a cluster job such as attach, detach or rebalance is running, else 0.", func(s *api.Status) int64 { return boolToInt(s.Job != nil) }),
 	newGauge("job_paused", "1 if an operator has paused the running job, else 0.", func(s *api.Status) int64 { return boolToInt(runningJob(s).State == api.JobPaused) }),
 	newGauge("job_planned_bytes", "Bytes that the running job plans to move.", func(s *api.Status) int64 { return runningJob(s).Planned.Bytes }),

@@ -39,7 +39,7 @@ type OperationStats struct {
 	Prepared         int64 `json:"prepared"` // Rounds that needed a prepare phase
 	Hedged           int64 `json:"hedged"`   // Reads sent to more replicas than required
 	KeysTransferred  int64 `json:"moved"`    // Keys transferred to other replicas
-	BytesTransferred int64 `json:"-"`        // Size of the buckets transferred
+	BytesTransferred int64 `json:"-"`        // Size of the keys and values transferred
 	SiblingReads     int64 `json:"-"`        // reads that found siblings
 }
 

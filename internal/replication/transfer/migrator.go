@@ -85,7 +85,8 @@ func (m *Migrator) NotifyChange() {
 // startup.
 func (m *Migrator) TransferredRecords() int64 { return m.records.Load() }
 
-// TransferredBytes returns the size of the keys and values in the buckets sent since startup.
+// TransferredBytes returns the size of the keys and values that successful transfers have sent
+// since startup.
 func (m *Migrator) TransferredBytes() int64 { return m.movedBytes.Load() }
 
 // unknownSize is the size reported for a bucket that this node did not measure, usually because
@@ -143,8 +144,8 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 		err = s.sendWatermark(ctx)
 	}
 	m.records.Add(s.recordsSent)
-	if err == nil && s.recordsSent > 0 {
-		m.movedBytes.Add(max(0, s.bytes))
+	if err == nil { // failed attempts must not look like progress
+		m.movedBytes.Add(s.bytesSent)
 	}
 	return s.bytes, err
 }

@@ -51,6 +51,7 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 			flushErr = s.replicateKeys(ctx, batched)
 		}
 		s.recordsSent += int64(len(batched))
+		s.bytesSent += int64(batchedBytes)
 		batched, batchedBytes = nil, 0
 		return flushErr == nil
 	}

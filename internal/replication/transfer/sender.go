@@ -26,6 +26,7 @@ type sender struct {
 	waitForQuota func(ctx context.Context, bytes int) error
 	bytes        int64 // total size of the local keys and values
 	recordsSent  int64 // including those replicated by a round
+	bytesSent    int64 // size of the keys and values counted in recordsSent
 	// receiverDigests holds the digests that the joining replicas return for the last batch.
 	receiverDigests *replicaDigests
 }
@@ -140,13 +141,15 @@ func (s *sender) sendChosenRecords(ctx context.Context, digests *replicaDigests)
 	bt := s.newBatcher()
 	var sendErr error
 	err := s.Replica.ScanBucket(s.bucket, func(e *store.Entry) bool {
-		s.bytes += int64(len(e.Key) + len(e.Record.Item.Value))
+		size := int64(len(e.Key) + len(e.Record.Item.Value))
+		s.bytes += size
 		matching := digests.matchingMembers(merkle.NodeIndex(e.Hash, s.hashSkip, digests.level))
 		missing := s.staleReceivers(digests, matching)
 		if missing == 0 || len(e.Record.CausalMeta) == 0 && (e.Record.Epoch >= s.route.ChangedEpoch || !currentQuorum.IsMet(matching)) {
 			return true
 		}
 		s.recordsSent++
+		s.bytesSent += size
 		if bt.addRecord(missing, e) {
 			sendErr = bt.sendBatch(ctx, false)
 		}

@@ -126,3 +126,33 @@ func TestTransferMatchesPlan(t *testing.T) {
 		t.Logf("it took %v; %+v", took, plan.Transfers)
 	})
 }
+
+// A sender that adds one missing record to a transferred bucket does not count the whole bucket.
+func TestTransferredBytesCountsOnlySentRecords(t *testing.T) {
+	const keys, maxRecordSize = 5000, int64(len("key5000") + len("value"))
+	withGrowingCluster(t, keys, func(t *testing.T, g *growingCluster) {
+		g.StartAttach(t)
+		g.RunMigrators(t, 3*time.Second)
+		missed := keys
+		for g.NewCall(string(key(missed))).Bucket != g.MigratingBuckets()[0] {
+			missed++
+		}
+		g.Nodes[3].Unreachable.Store(true)
+		nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(missed), Value: []byte("value")})
+		g.Nodes[3].Unreachable.Store(false)
+		for i, n := range g.Nodes { // forget which buckets were transferred
+			g.Migrators[i] = &transfer.Migrator{Client: n.Client, Buckets: n.Local}
+		}
+		g.RunMigrators(t, 3*time.Second)
+		var records, size int64
+		for _, m := range g.Migrators {
+			records, size = records+m.TransferredRecords(), size+m.TransferredBytes()
+		}
+		if records == 0 || records > keys/16/2 {
+			t.Fatalf("sent %d records, want a small part of one bucket", records)
+		}
+		if size == 0 || size > records*maxRecordSize {
+			t.Errorf("counted %d bytes for %d records of at most %d bytes", size, records, maxRecordSize)
+		}
+	})
+}
