@@ -64,7 +64,8 @@ var buildBinary = sync.OnceValues(func() (string, error) {
 	// Profile-guided optimization would compile every dependency again.
 	args := []string{"build", "-pgo=off", "-o", path}
 	if os.Getenv("UNKAI_E2E_RACE") == "1" {
-		args = append(args, "-race")
+		// An instrumented bcrypt can outlast a request's timeout on a busy machine.
+		args = append(args, "-race", "-gcflags=golang.org/x/crypto/blowfish=-race=false")
 	}
 	if out, err := exec.Command("go", append(args, "unkai/cmd/unkai")...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building unkai: %w\n%s", err, out)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"unkai/internal/auth"
 )
 
 const (
@@ -25,6 +27,7 @@ const (
 )
 
 func TestMain(m *testing.M) {
+	auth.BcryptCost = 4 // The default is slow under the race detector
 	if spec := os.Getenv(childEnv); spec != "" {
 		if err := runChild(spec); err != nil {
 			fmt.Fprintln(os.Stderr, "child node:", err)

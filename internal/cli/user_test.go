@@ -20,11 +20,13 @@ import (
 	"unkai/internal/node"
 )
 
+// At the default cost, a login under the race detector can outlast a request's timeout on a busy
+// machine.
+func init() { auth.BcryptCost = 4 }
+
 // An operator adds users, requires authentication, loses the password, and recovers with the login
 // file in the data directory.
 func TestUserCommandsOnRealNode(t *testing.T) {
-	defer func(cost int) { auth.BcryptCost = cost }(auth.BcryptCost)
-	auth.BcryptCost = 4
 	dataDir := filepath.Join(t.TempDir(), "data")
 	n := startNode(t, func(cfg *node.Config) { cfg.DataDir = dataDir })
 	login := filepath.Join(t.TempDir(), "login")
@@ -72,9 +74,6 @@ type userNode struct {
 }
 
 func startUserNode(t *testing.T) *userNode {
-	cost := auth.BcryptCost
-	auth.BcryptCost = 4
-	t.Cleanup(func() { auth.BcryptCost = cost })
 	return &userNode{Node: startNode(t), t: t}
 }
 
