@@ -151,7 +151,7 @@ func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) erro
 	message := strings.TrimSpace(string(r.Body))
 	switch {
 	case r.Code == api.CodeKeyNotFound,
-		message == "no such key" && (r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
+		strings.HasSuffix(message, "no such key") && (r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
 		return ErrKeyNotFound
 	case r.Status == http.StatusPreconditionFailed:
 		return ErrCompareFailed

@@ -109,6 +109,7 @@ func TestKeyCommandOutcomes(t *testing.T) {
 		{504, "in doubt: timed out", exitNoQuorum, exitInDoubt},
 		{503, "a proxy lost its upstream", exitNoQuorum, exitInDoubt},
 		{404, "no such key", exitNotFound, exitNotFound},
+		{404, "there is no such key", exitNotFound, exitNotFound}, // An earlier release
 		{404, "404 page not found", exitFailed, exitFailed},
 		{403, "permission denied", exitFailed, exitFailed},
 		{302, "", exitFailed, exitFailed},
