@@ -46,7 +46,7 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 			Alive: i != 2, Present: 3072 / c.nodes, Limit: 1 << 30, Used: 1 << 20,
 		})
 	}
-	list.Nodes[2].Name = longName
+	list.Nodes[2].Name, list.Retired = longName, []api.Node{{ID: "old", Name: "db9:11011"}}
 	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5}}, {Address: "10.0.1.2"}}
 	return list, nil
 }
@@ -229,7 +229,7 @@ func testOverview(t *testing.T, b *browser) {
 		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
 	} {
 		b.open(t, startPageSite(t, degradedCluster{nodes: c.nodes, job: c.job}, "ops").url)
-		b.waitForText(t, append(c.wantText, "<b>c", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
+		b.waitForText(t, append(c.wantText, "<b>c", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
 		if got := b.evaluate(t, `document.querySelectorAll('span.cell').length`); got != c.cells {
 			t.Errorf("%d nodes: got %s cells, want %s", c.nodes, got, c.cells)
 		}
@@ -244,7 +244,7 @@ func testTables(t *testing.T, b *browser) {
 	if text := b.waitForText(t, "cart:<i>", "always writable", "N=3 R=1 W=1", "unknown", "<i>user", "building, 50 %", "<i>joe"); strings.Contains(text, "0 B") {
 		t.Errorf("an unknown size appears as zero:\n%s", text)
 	}
-	b.click(t, "Slow operations")
+	b.click(t, "Slow log")
 	b.waitForText(t, "cart:<i>slow", "250 ms", "failed: <i>no quorum", longName)
 	b.click(t, "Events")
 	b.waitForText(t, "user add <i>ann", "<i>joe", "10.0.1.1:50000", "denied: <i>no")

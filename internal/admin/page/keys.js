@@ -142,7 +142,7 @@ async function showKeys() {
 // refreshIndexHints lists the fields that a condition can use.
 async function refreshIndexHints() {
   const indexes = (await poll('/v1/indexes', 60000)).data?.indexes || []
-  render('index-hints', indexes.length > 0 && note('Indexed fields: ', indexes.map((x, i) => [i > 0 && ', ', userText(x.field), ' in ', prefixLink(x.prefix, 'all keys')])))
+  render('index-hints', indexes.length > 0 && note('Indexed fields: ', indexes.map((x, i) => [i > 0 && ', ', userText(x.field), ' in ', prefixLink(x.prefix)])))
 }
 
 function submitSearch(withKey) {

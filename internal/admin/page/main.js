@@ -31,7 +31,7 @@ function renderFailure(error) {
 
 async function refreshView(view) {
   const maxAge = view === 'overview' ? 0 : slowInterval()
-  const nodes = await poll('/v1/nodes', maxAge) // Sent alone, so the browser prompts for credentials only once.
+  const nodes = await poll('/v1/nodes', maxAge, view) // Sent alone, so the browser prompts for credentials only once.
   showPendingKeys()
   const status = nodes.error ? nodes : await poll('/v1/status', maxAge), d = nodes.data
   if (status.error) {

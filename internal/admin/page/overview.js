@@ -141,7 +141,7 @@ function placementPanel(d, releases) {
       activityCells(n), element('td.n.less', null, formatUsage(n))))))
   const legendItem = (kind, text) => element('span', null, element(`i.${kind}`), text)
   if (all.length <= maxRows) {
-    return [nodeTable(all, true), element('div.legend', null, legendItem('holds', 'stored'), d.moving > 0 && legendItem('comes', 'incoming'), all[0].s[3] === 0 && legendItem('gone', 'on a node that is down')), all.length > 1 && replicaHistogram(d)]
+    return [nodeTable(all, true), element('div.legend', null, legendItem('holds', 'stored'), d.moving > 0 && legendItem('comes', 'incoming'), all[0].s[3] === 0 && legendItem('gone', 'on a node that is down')), d.gateways > 0 && element('p.note.less', null, 'Ops/s and Errors count direct clients. Clients of gateways are listed below.'), all.length > 1 && replicaHistogram(d)]
   }
   const zones = Map.groupBy ? Map.groupBy(all, a => a.n.zone || '') : all.reduce((m, a) => m.set(a.n.zone || '', [...(m.get(a.n.zone || '') || []), a]), new Map())
   const order = [...zones].sort(([a], [b]) => a.localeCompare(b, 'en', {numeric: true}))
@@ -155,6 +155,9 @@ function placementPanel(d, releases) {
     summarizeVersions(d.nodes, versionOf), replicaHistogram(d), flagged.length > 0 && element('h2', null, 'Nodes that need attention'), flagged.length > 0 && nodeTable(flagged.slice(0, 8), false), flagged.length > 8 && element('p.quiet', null, `and ${flagged.length - 8} more`),
   ]
 }
+
+const retiredNodesNote = d => (d.retired || []).slice(0, 8).map(n =>
+  note(`Retired: ${n.name || n.peer || n.id} is down and stores no buckets. Run unkai status to see how to remove it.`))
 
 function recentJobsPanel(jobs) {
   const list = (jobs.ended || []).slice(-5).reverse()
@@ -271,7 +274,7 @@ async function refreshOverview(d, status) {
   render('fail', texts(describeFaultTolerance(d)))
   render('doing', activityPanel(d, jobs.data || {}))
   render('left', texts(describeTimeLeft(d, status)))
-  render('nodes', placementPanel(d, upgrade.data?.nodes || []))
+  render('nodes', placementPanel(d, upgrade.data?.nodes || []), retiredNodesNote(d))
   render('gateways', gatewaysPanel(d))
   renderFeed('jobs', jobs, recentJobsPanel)
   renderFeed('rates', history, () => historyPanel(d, status))

@@ -1,13 +1,13 @@
 // The tables of namespaces, indexes, users, slow operations and events.
 const unresponsiveNote = ids => ids?.length > 0 && note(`Incomplete: no response from ${abbreviateList(ids.map(id => nodeName(id)))}.`)
-const prefixLink = (prefix, emptyLabel) => element('a', {href: keysLink({prefix})}, userText(prefix) || emptyLabel)
+const prefixLink = prefix => element('a', {href: keysLink({prefix})}, userText(prefix) || 'all keys')
 
 function namespacesPanel(list) {
   const all = list.namespaces || [], counted = list.counted_seconds != null
   const count = (n, format) => counted ? lowerBound(n, list.silent?.length > 0, format) : 'unknown'
   return [
     table(['Prefix', 'Consistency', 'Quorums', 'Tolerates', '#Keys', '#Size', '#With siblings'], all.map(ns => [
-      prefixLink(ns.prefix, all.length > 1 ? 'all other keys' : 'all keys'), `${ns.regime}${ns.changing ? ' (changing)' : ''}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
+      ns.prefix || all.length === 1 ? prefixLink(ns.prefix) : 'all other keys', `${ns.regime}${ns.changing ? ' (changing)' : ''}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
       ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings),
     ])),
     note(counted ? `Keys were counted ${formatDuration(list.counted_seconds)} ago.` : all.length > 1 ? 'The nodes have not counted all keys yet.' : 'Nodes count these keys only if a namespace exists.'),
@@ -20,7 +20,7 @@ function indexesPanel(list) {
   const state = x => x.built >= 1 ? 'ready' : `building, ${formatPercent(x.built)}${x.left_seconds ? `, ${formatDuration(x.left_seconds)} left` : ''}`
   return [
     table(['Prefix', 'Field', 'State', '#Unreadable'], list.indexes.map(x => [
-      prefixLink(x.prefix, 'all keys'), userText(x.field), [state(x), (x.waits || []).slice(0, 3).map(w => element('div.quiet', null, userText(replaceNodeIDs(w))))],
+      prefixLink(x.prefix), userText(x.field), [state(x), (x.waits || []).slice(0, 3).map(w => element('div.quiet', null, userText(replaceNodeIDs(w))))],
       lowerBound(x.unreadable_values || 0, list.silent?.length > 0),
     ])),
     unresponsiveNote(list.silent),
@@ -59,7 +59,7 @@ function eventsPanel(list) {
   const withNames = text => text && element('span', {title: escapeInvisible(text)}, userText(replaceNodeIDs(text)))
   return [
     all.length ? table(['Time', 'Event', 'User', 'Client', 'Outcome', 'Node'], all.map(e => [
-      formatTimestamp(e.time), [element('b', null, userText(e.action)), ' ', withNames(e.target), e.detail && element('div.quiet', null, withNames(e.detail))],
+      formatTimestamp(e.time), [element('b', null, userText(e.action)), ' ', withNames(e.target), e.detail && e.detail !== nodeName(e.target) && element('div.quiet', null, withNames(e.detail))],
       e.kind === 'audit' && (userText(e.user) || quiet('anonymous')), [userText(e.client), e.gateway && element('div.quiet', null, 'via gateway ', userText(e.gateway))],
       e.outcome && element(e.outcome === 'ok' ? 'span' : 'span.dead', null, e.outcome, e.error && [': ', userText(e.error)]), e.node && nodeName(e.node),
     ])) : element('p.quiet', null, 'None recorded.'),
