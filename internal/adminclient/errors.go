@@ -36,6 +36,9 @@ func explainStatus(address string, r Response) error {
 	switch r.Status {
 	case http.StatusNotFound:
 		err = fmt.Errorf("the server at %s does not have this route: if it is a node, it runs an earlier release; use a node that runs this release", address)
+		if strings.Contains(message, "--metrics port") {
+			err = fmt.Errorf("%s is a --metrics port, which serves only metrics and health checks: pass the server's --http address", address)
+		}
 	case http.StatusUnauthorized:
 		err = fmt.Errorf("authentication failed at %s (%s): pass a file that contains NAME:PASSWORD with --login, such as the file login in the node's data directory", address, message)
 	default:

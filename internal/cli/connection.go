@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
 	"slices"
@@ -42,24 +44,45 @@ func (o *clientOptions) bindConnection(app *app, cmd *cobra.Command) *cobra.Comm
 
 // loadSettings fills the flags of a client command from the environment and the --config file.
 func (o *clientOptions) loadSettings(app *app, flags *pflag.FlagSet) (settingSources, error) {
-	var file map[string]fileSetting
-	if path := configPath(flags, app.env); path != "" {
-		var isServerFile bool
-		var err error
-		if file, isServerFile, err = readConnectionFile(app, path); err != nil {
-			return nil, err
-		}
-		// UNKAI_CONFIG may be set for a server on this machine. Its TLS settings must not apply to
-		// another address.
-		if isServerFile && !flags.Changed(configFlag) && (flags.Changed("http") || flags.Changed("endpoint")) {
-			file = nil
-		}
+	file, err := loadConnectionFile(app, flags)
+	if err != nil {
+		return nil, err
 	}
 	names := settingNames(flags)
 	if o.connectionOnly {
 		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(connectionSettings, name) })
 	}
 	return applySettings(flags, names, app.env, file)
+}
+
+// loadConnectionFile returns the settings of the --config file, if any. UNKAI_CONFIG may be set for
+// a server on this machine, and client commands of earlier releases ignore it. A server's file
+// therefore applies only if the flag names it, or to the health check of that server.
+func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting, error) {
+	path := configPath(flags, app.env)
+	if path == "" {
+		return nil, nil
+	}
+	file, isServerFile, err := readConnectionFile(app, path)
+	if flags.Changed(configFlag) {
+		return file, err
+	}
+	hasAddress := slices.ContainsFunc([]string{"http", "endpoint", "endpoints"}, func(name string) bool {
+		value, _ := app.env(envName(name))
+		return flags.Changed(name) || value != "" && flags.Lookup(name) != nil
+	})
+	isHealthCheck := flags.Lookup("metrics") != nil && !flags.Changed("http")
+	switch {
+	// Without an address, a mistyped path must not send the command to the default address.
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist) && hasAddress:
+		app.printErr("Warning: ignoring %s: %v\n", envName(configFlag), err)
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("%w (from %s)", err, envName(configFlag))
+	case isServerFile && !isHealthCheck:
+		return nil, nil
+	}
+	return file, nil
 }
 
 // readConnectionFile returns the connection settings in a TOML file. If the file configures a node

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"unkai/internal/admin"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 )
@@ -117,6 +119,33 @@ func TestAddressPrecedence(t *testing.T) {
 	// Behind a forwarded port, the reported memcached address can belong to another cluster.
 	forwarded := serveRoute(t, "/v1/identity", 200, fmt.Sprintf(`{"node":%q,"addresses":{"listen":%q}}`, target.ID(), other.ClientAddr()))
 	checkContains(t, "error", importKey(t, exitFailed, "k", nil, "--http", forwarded), "another server listens there", "--endpoint")
+}
+
+func TestEnvironmentOfOlderScripts(t *testing.T) {
+	n := startNode(t)
+	address := n.HTTPAddr().String()
+	for _, path := range []string{writeTempFile(t, "data = 'x'\ntls-cert = 'missing.pem'"), filepath.Join(t.TempDir(), "missing.toml")} {
+		importKey(t, exitOK, "k", map[string]string{"UNKAI_CONFIG": path, "UNKAI_HTTP": address}, "--overwrite", "-y")
+	}
+	env := map[string]string{"UNKAI_HTTP": address}
+	checkContains(t, "error", importKey(t, exitUsage, "k", env, "--overwrite"), "UNKAI_HTTP selects")
+	importKey(t, exitOK, "k", env, "--overwrite", endpointFlag(n))
+
+	s := newTestApp()
+	s.env = map[string]string{"UNKAI_CONFIG": writeTempFile(t, "data = 'x'\nhttp = '"+address+"'")}
+	s.mustRun(t, exitOK, "health")
+}
+
+func TestCommandSentToMetricsPort(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := admin.StartMetrics(l, admin.Config{Status: func() api.Status { return api.Status{} }, Log: slog.New(slog.DiscardHandler)}, func(err error) { t.Error(err) })
+	defer server.Close()
+	for _, command := range [][]string{{"status"}, {"nodes"}, {"get", "k"}} {
+		checkContains(t, command[0], runExpecting(t, exitFailed, append(command, "--http", l.Addr().String())...), "is a --metrics port")
+	}
 }
 
 func TestDeriveEndpoint(t *testing.T) {

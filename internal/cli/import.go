@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -102,6 +104,9 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
 				return err
 			}
+			if cfg.Overwrite && !opts.yes && isRedirectedByEnv(opts.sources, cfg.Endpoints) {
+				return usageError{fmt.Errorf("overwrite: %s selects the target, but release 0.2.0 used %s; pass --http, --endpoint or --yes", envName("http"), node.DefaultConfig().Listen)}
+			}
 		}
 		if len(cfg.Endpoints) == 0 {
 			return usageError{errors.New("endpoint: at least one address is required")}
@@ -121,4 +126,11 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		return suggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.Client.TLS)
 	}
 	return opts.bindMemcached(app, cmd, "endpoint")
+}
+
+// isRedirectedByEnv reports whether only UNKAI_HTTP replaced the default endpoint by another one. An
+// older script may set that variable for the source of a backup, which must not be overwritten.
+func isRedirectedByEnv(sources settingSources, endpoints []string) bool {
+	return sources["http"] == envName("http") && sources.precedence("endpoint") < sources.precedence("http") &&
+		!slices.Contains(endpoints, node.DefaultConfig().Listen) && !slices.Contains(endpoints, "localhost:11211")
 }

@@ -92,6 +92,7 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 	case cmd.Flags().Lookup("print").Value.String() == "true":
 	case from.Settings != nil:
 		from.target = &restoreTarget{app: app, cfg: cfg, client: r.client, prefix: r.prefix}
+		from.target.addressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
 		if err := from.target.restoreSettings(ctx, from.Iterator); err != nil {
 			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
 		}

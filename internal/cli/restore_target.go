@@ -25,6 +25,8 @@ type restoreTarget struct {
 	client adminclient.Client // has the command's credentials; its address is empty until connect, unless --http is set
 	admin  adminclient.Client // client, but without a login whose user does not exist yet
 	prefix string             // as in --prefix
+	// addressIsOptional means that --endpoint takes precedence over the variable or file that set --http.
+	addressIsOptional bool
 
 	skipped []error      // settings that could not be restored, and that the keys do not depend on
 	cleanUp func() error // removes the temporary user; nil if there is none
@@ -53,6 +55,15 @@ func applySetting[Request, Response any](ctx context.Context, t *restoreTarget, 
 // connect finds the HTTP address of the cluster behind the endpoints, completes t.client and t.admin,
 // and returns the cluster's ID. It never guesses an address, which could be another cluster's.
 func (t *restoreTarget) connect(ctx context.Context) (cluster string, err error) {
+	if cluster, err = t.tryConnect(ctx); err != nil && t.addressIsOptional { // UNKAI_HTTP may name the backup's source
+		t.client.Address, t.addressIsOptional = "", false
+		return t.tryConnect(ctx)
+	}
+	return cluster, err
+}
+
+// tryConnect uses the address of t.client, or else the one that the endpoints report.
+func (t *restoreTarget) tryConnect(ctx context.Context) (cluster string, err error) {
 	var stats map[string]string
 	for _, endpoint := range t.cfg.Endpoints {
 		if stats, err = t.readStats(ctx, endpoint); err == nil {

@@ -136,6 +136,12 @@ func TestRestoreSettings(t *testing.T) {
 		checkContains(t, "error", runExpecting(t, exitFailed, "restore", dir, endpointFlag(target), httpFlag(other)), "different clusters")
 		noKeys(t, target)
 	})
+	t.Run("UNKAI_HTTP names the source", func(t *testing.T) {
+		target, s := startNode(t), newTestApp()
+		s.env = map[string]string{"UNKAI_HTTP": source.HTTPAddr().String()}
+		s.mustRun(t, exitOK, "restore", dir, endpointFlag(target))
+		checkContains(t, "users", usersOf(t, target), "reader")
+	})
 	t.Run("gateway", func(t *testing.T) {
 		target, cfg := startNode(t), gateway.DefaultConfig()
 		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
