@@ -15,15 +15,8 @@ import (
 func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
 	for i, name := range req.Nodes {
 		found := o.findMembers(top, name)
-		if req.Kind == string(topology.KindReplace) && len(found) > 1 && o.hasAddress(found[0], name) {
-			found = selectForReplace(top, found, i == 1)
-		}
-		// A retired node often has the address of its replacement. Only detach applies to both.
-		if req.Kind != string(topology.KindDetach) || req.DiskLost {
-			retired := top.RetiredNodes()
-			found = selectOne(found, func(id unkai.NodeID) bool {
-				return slices.Contains(retired, id) == (req.Kind == string(topology.KindDetach))
-			})
+		if len(found) > 1 && o.isOneAddress(found, name) {
+			found = selectForJob(top, found, &req, i)
 		}
 		id, err := o.requireOneNode(top, name, found)
 		if err != nil {
@@ -32,6 +25,29 @@ func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out
 		out = append(out, id)
 	}
 	return out, nil
+}
+
+// isOneAddress reports whether name denotes the same address for all nodes in found. A short name can
+// also match nodes in different domains or on different ports, and then only the operator can choose.
+func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {
+	nodes := o.cfg.Nodes
+	return !slices.ContainsFunc(found, func(id unkai.NodeID) bool {
+		return !o.hasAddress(id, name) || nodes.PeerAddr(id) != name && !strings.EqualFold(nodes.HostName(id), nodes.HostName(found[0]))
+	})
+}
+
+// selectForJob chooses the node for req.Nodes[i] among nodes that share an address.
+func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequest, i int) []unkai.NodeID {
+	isDetach := req.Kind == string(topology.KindDetach)
+	if req.Kind == string(topology.KindReplace) {
+		found = selectForReplace(top, found, i == 1)
+	}
+	// A retired node often has the address of its replacement. Only a plain detach applies to both.
+	if isDetach && !req.DiskLost {
+		return found
+	}
+	retired := top.RetiredNodes()
+	return selectOne(found, func(id unkai.NodeID) bool { return slices.Contains(retired, id) == isDetach })
 }
 
 // selectForReplace chooses between the old and the new node of a machine that has lost its disk.

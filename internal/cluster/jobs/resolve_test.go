@@ -60,3 +60,16 @@ func TestResolveHostNames(t *testing.T) {
 		t.Errorf("replace db3 db3 resolves to %v, %v; want the attached node and then the empty one", ids, err)
 	}
 }
+
+// The states of nodes must not decide between different machines.
+func TestResolveNodesRejectsAmbiguousShortName(t *testing.T) {
+	top := topology.Topology{Nodes: []topology.Node{
+		{ID: 1, State: topology.Attached}, {ID: 2, State: topology.Recognised}, {ID: 3, State: topology.Recognised},
+	}}
+	for _, other := range []string{"db.west:11011", "db.east:11012"} {
+		o := New(Config{Nodes: fakeNodes{names: map[unkai.NodeID]string{1: "db.east:11011", 2: other, 3: "spare:11011"}}})
+		if ids, err := o.resolveNodes(&top, api.JobRequest{Kind: "replace", Nodes: []string{"db", "spare"}}); !errors.Is(err, api.ErrBadRequest) {
+			t.Errorf("with %s, db resolves to %v, %v", other, ids, err)
+		}
+	}
+}
