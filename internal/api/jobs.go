@@ -201,6 +201,8 @@ type Job struct {
 	WaitReasons []string `json:"waits,omitempty"`
 	// Throttled lists the nodes that slow their transfers to protect clients or receivers.
 	Throttled []ThrottledNode `json:"slowed,omitempty"`
+	// RetiredNodes lists the nodes of an ended job that are now retired. See NodeList.Retired.
+	RetiredNodes []string `json:"retired,omitempty"`
 	// Names maps node IDs to host names, for the nodes that have one. See Node.Name.
 	Names map[string]string `json:"names,omitempty"`
 }

@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -32,17 +33,20 @@ func TestReplaceDeadNodeWithAlwaysWritableKeys(t *testing.T) {
 				if got := dial(t, a).roundTrip("delete cart:deleted\r\n"); got != "DELETED" {
 					t.Fatal(got)
 				}
-				runJob := func(req api.JobRequest) {
+				runJob := func(req api.JobRequest) api.Job {
 					var j api.Job
 					if code, text := post(t, a, "/v1/jobs", req, &j); code != http.StatusOK {
 						t.Fatal(text)
 					}
-					awaitJobEnd(t, a, j.ID)
+					return awaitJobEnd(t, a, j.ID)
 				}
 				if code, text := postOnce(t, a, "/v1/jobs", api.JobRequest{Kind: "replace", Nodes: []string{b.ID().String(), spare.ID().String()}, DiskLost: true}, new(api.Job)); code != http.StatusBadRequest {
 					t.Fatalf("declaring the disk of a live node lost: %d %s", code, text)
 				}
-				runJob(api.JobRequest{Kind: "replace", Nodes: []string{old.ID().String(), spare.ID().String()}, DiskLost: ending == "disk lost"})
+				job := runJob(api.JobRequest{Kind: "replace", Nodes: []string{old.ID().String(), spare.ID().String()}, DiskLost: ending == "disk lost"})
+				if slices.Contains(job.RetiredNodes, old.ID().String()) == (ending == "disk lost") {
+					t.Errorf("the job reports the retired nodes %v", job.RetiredNodes)
+				}
 				list := fetchNodes(t, a)
 				if ft := list.FaultTolerance; len(list.Nodes) != 3 || ft.Nodes != 3 || len(ft.Unreachable) > 0 || (len(list.Retired) == 0) != (ending == "disk lost") {
 					t.Fatalf("after the job: %+v, %+v", list, ft)

@@ -125,6 +125,10 @@ const afterNodeReturned = "The cluster cancelled this automatic job because a no
 	"The node stays in the cluster. Buckets that already moved return to it\n" +
 	"automatically.\n"
 
+const afterNodeRetired = "Node %[1]s is retired. If it returns, it hands off its writes to\n" +
+	"always-writable keys and leaves. Until then, tombstones of such keys are not\n" +
+	"purged. If its disk is lost, run 'unkai detach %[1]s --disk-lost'.\n"
+
 // RunningJob formats a job's progress and what delays it. If names is nil, it uses the addresses in
 // the job.
 func RunningJob(j *api.Job, names Names) string {
@@ -163,6 +167,9 @@ func EndedJob(j *api.Job) string {
 		text += fmt.Sprintf(afterNodeReturned, j.ReturnedNode)
 	case j.State == api.JobCancelled:
 		text += AfterCancel
+	}
+	for _, id := range j.RetiredNodes {
+		text += fmt.Sprintf(afterNodeRetired, Printable(id))
 	}
 	return text
 }

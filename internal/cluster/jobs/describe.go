@@ -114,7 +114,7 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 			warn(!p.GiveUpLost && p.DiskLost, "node %v cannot rejoin; if it is only unreachable, omit --disk-lost to keep the writes "+
 				"to always-writable keys that only it stores", l.Node)
 			warn(!p.GiveUpLost && !p.DiskLost, "node %v will be retired: if it returns, it hands off its writes to always-writable "+
-				"keys; if its disk is lost, add --disk-lost to remove it", l.Node)
+				"keys; until then, tombstones of such keys are not purged; if its disk is lost, add --disk-lost to remove it", l.Node)
 		}
 		warn(!l.Alive, "node %v is unreachable, so its data size is an estimate", l.Node)
 	}
@@ -146,6 +146,11 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 		ID: j.ID, Kind: string(j.Kind), Nodes: api.FormatNodeIDs(j.Nodes), Peers: o.peerAddrs(j.Nodes), Weight: j.Weight, Zone: j.Zone, Replicas: j.Replicas, Auto: j.Auto, State: api.JobRunning,
 		StartedAt: j.StartedAt, EndedAt: j.EndedAt, Planned: api.MigrationSize(j.Planned), Migrated: api.MigrationSize(j.Migrated),
 		ExpectedSeconds: float64(j.ExpectedMillis) / 1000, PausedSeconds: float64(j.PausedFor) / 1000, Names: o.hostNames(j.Nodes),
+	}
+	for _, id := range top.RetiredNodes() {
+		if slices.Contains(j.Nodes, id) && !o.cfg.Nodes.IsReachable(id) {
+			out.RetiredNodes = append(out.RetiredNodes, id.String())
+		}
 	}
 	for _, id := range j.UnresponsiveNodes {
 		out.UnresponsiveNodes = append(out.UnresponsiveNodes, o.formatNode(id))
