@@ -33,6 +33,9 @@ type Options struct {
 	// the CAs of client certificates. Without PeerKeyFile, it also enables mutual TLS on Peer.
 	TLSCertFile, TLSKeyFile, TLSCAFile string
 
+	// DisableFlushAll rejects flush_all from memcached clients and gateways. To protect a cluster,
+	// set it or --disable-flush-all on every node.
+	DisableFlushAll bool
 	// CacheBytes is the size of the read cache. The default is 256 MiB, allocated as it fills.
 	CacheBytes int64
 	// MaxValueBytes limits the size of a value. The default is 1 MiB, and the maximum is 64 MiB.
@@ -42,7 +45,7 @@ type Options struct {
 	// OpenTimeout limits how long Open may take if Peer is set, because a node waits indefinitely
 	// for an unreachable cluster. The default is 1 minute.
 	OpenTimeout time.Duration
-	// Logger receives the node's log. By default the node logs nothing.
+	// Logger receives the node's log, including the audit log. By default the node logs nothing.
 	Logger *slog.Logger
 }
 
@@ -67,6 +70,7 @@ func (o *Options) newConfig(dir string) node.Config {
 	cfg.Listen, cfg.HTTP, cfg.Peer = o.Listen, o.HTTP, o.Peer
 	cfg.Join, cfg.PeerKeyFile = slices.Clone(o.Join), o.PeerKeyFile
 	cfg.TLS.Files = certs.Files{Cert: o.TLSCertFile, Key: o.TLSKeyFile, CA: o.TLSCAFile}
+	cfg.DisableFlushAll = o.DisableFlushAll
 	cfg.CacheBytes = cmp.Or(o.CacheBytes, cfg.CacheBytes)
 	cfg.MaxValue = cmp.Or(o.MaxValueBytes, cfg.MaxValue)
 	cfg.RequestTimeout = cmp.Or(o.RequestTimeout, cfg.RequestTimeout)
