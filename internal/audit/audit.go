@@ -28,11 +28,20 @@ var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState:
 // maxFieldLen limits each string of an event, in bytes. Clients choose most of them.
 const maxFieldLen = 512
 
+// maxRejectedPerSecond limits the log lines for requests without effect. Any client can send those,
+// and a flood would fill the disk or make the system's logger drop other lines.
+const maxRejectedPerSecond = 100
+
+// MayHaveTakenEffect reports whether the request of an audit event succeeded or is in doubt.
+func MayHaveTakenEffect(e *api.Event) bool {
+	return e.Outcome == api.OutcomeOK || e.Outcome == api.OutcomeInDoubt
+}
+
 func classify(e *api.Event) class {
 	switch {
 	case e.Kind != api.EventAudit:
 		return classState
-	case e.Outcome == api.OutcomeOK, e.Outcome == api.OutcomeInDoubt:
+	case MayHaveTakenEffect(e):
 		return classChange
 	}
 	return classRejected
@@ -43,8 +52,11 @@ type Log struct {
 	logger *slog.Logger
 	now    func() int64
 
-	mu     sync.Mutex
-	events [numClasses][]api.Event // Oldest first
+	mu         sync.Mutex
+	events     [numClasses][]api.Event // Oldest first
+	second     int64                   // The Unix second in which rejected is counted
+	rejected   int                     // Lines for requests without effect
+	suppressed int                     // Lines omitted since the last line
 }
 
 // New returns an empty Log. now returns the time in Unix milliseconds.
@@ -54,6 +66,10 @@ func New(logger *slog.Logger, now func() int64) *Log { return &Log{logger: logge
 func (l *Log) Record(e api.Event) {
 	e.Kind = api.EventAudit
 	e = l.store(e)
+	suppressed, ok := l.admitLine(&e)
+	if !ok {
+		return
+	}
 	r := slog.NewRecord(time.Now(), slog.LevelInfo, "audit", 0)
 	r.Add("action", e.Action, "target", e.Target, "outcome", e.Outcome, "user", e.User, "client", e.Client)
 	for _, attr := range [][2]string{{"detail", e.Detail}, {"gateway", e.Gateway}, {"err", e.Error}} {
@@ -61,8 +77,29 @@ func (l *Log) Record(e api.Event) {
 			r.Add(attr[0], attr[1])
 		}
 	}
+	if suppressed > 0 {
+		r.Add("suppressed", suppressed)
+	}
 	// Calling the handler directly bypasses --log-level. A failed write has nowhere to be reported.
 	_ = l.logger.Handler().Handle(context.Background(), r)
+}
+
+// admitLine reports whether to log e, and how many lines were omitted before it.
+func (l *Log) admitLine(e *api.Event) (suppressed int, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !MayHaveTakenEffect(e) {
+		if second := e.Time / 1000; second != l.second {
+			l.second, l.rejected = second, 0
+		}
+		if l.rejected == maxRejectedPerSecond {
+			l.suppressed++
+			return 0, false
+		}
+		l.rejected++
+	}
+	suppressed, l.suppressed = l.suppressed, 0
+	return suppressed, true
 }
 
 // Add adds an event to the recent events without logging it.

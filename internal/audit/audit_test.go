@@ -41,3 +41,22 @@ func TestMergeKeepsFirstReportOfNodeEvent(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+func TestRejectedRequestsDoNotFloodLog(t *testing.T) {
+	var out strings.Builder
+	now := int64(1000)
+	l := New(slog.New(slog.NewTextHandler(&out, nil)), func() int64 { return now })
+	for range maxRejectedPerSecond + 7 {
+		l.Record(api.Event{Action: "flush_all", Outcome: api.OutcomeDenied})
+	}
+	l.Record(api.Event{Action: "flush_all", Outcome: api.OutcomeOK})
+	now += 1000
+	l.Record(api.Event{Action: "flush_all", Outcome: api.OutcomeDenied})
+	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+	if len(lines) != maxRejectedPerSecond+2 {
+		t.Fatalf("got %d lines", len(lines))
+	}
+	if got := lines[maxRejectedPerSecond]; !strings.Contains(got, "outcome=ok") || !strings.HasSuffix(got, "suppressed=7") {
+		t.Errorf("got %q", got)
+	}
+}

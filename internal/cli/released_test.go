@@ -148,7 +148,7 @@ func addJSONNames(add func(string, ...any)) {
 		"body of POST /v1/repair": api.RepairRequest{},
 		"GET /v1/indexes":         api.IndexList{}, "POST /v1/indexes": api.IndexList{}, "body of POST /v1/indexes": api.IndexRequest{},
 		"GET /v1/namespaces": api.NamespaceList{}, "POST /v1/namespaces": api.NamespaceList{}, "body of POST /v1/namespaces": api.NamespaceRequest{},
-		"GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
+		"GET /v1/events": api.EventList{}, "GET /v1/hot": api.HotKeys{}, "GET /v1/history": api.History{}, "GET /v1/slow": api.SlowLog{}, "body of POST /v1/slow": api.SlowLogRequest{},
 		"GET /v1/users": api.Users{}, "body of POST /v1/users": api.UserRequest{},
 		// These commands have their own JSON; the others print an API response.
 		"unkai get": getOutput{}, "unkai set": keyOutput{}, "GET /v1/identity": api.Identity{},
@@ -194,6 +194,7 @@ func addAdminNames(t *testing.T, add func(string, ...any)) {
 		t.Fatal(err)
 	}
 	s := admin.New(admin.Config{
+		Events:  func(context.Context) (api.EventList, error) { return api.EventList{}, nil },
 		Cluster: struct{ api.ClusterInspector }{}, // Registers the routes; never called
 		Clients: func() *memcache.Server { return nil },
 		Status:  fullStatus,

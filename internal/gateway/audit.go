@@ -16,6 +16,9 @@ const maxUnreportedEvents = 64
 // log has the event even if the queue is full.
 func (gw *Gateway) recordAudit(e api.Event) {
 	gw.events.Record(e)
+	if !audit.MayHaveTakenEffect(&e) && len(gw.unreported) >= maxUnreportedEvents/2 {
+		return // Rejected requests must leave space for changes.
+	}
 	select {
 	case gw.unreported <- e:
 	default:

@@ -80,3 +80,42 @@ func TestNodeRejectsDisabledFlushFromGateway(t *testing.T) {
 		t.Errorf("got %+v", events)
 	}
 }
+
+func TestAuditEventsNameAuthenticatedUser(t *testing.T) {
+	t.Parallel()
+	n := startWith(t, withDefaults)
+	for _, req := range []api.UserRequest{
+		{Action: "add", Name: "ops", Permissions: []string{"operate", "monitor"}, Password: "secret"},
+		{Action: "add", Name: "app", Permissions: []string{"read", "write"}, Password: "word"},
+		{Action: "require"},
+	} {
+		if _, err := n.Operator().ChangeUsers(t.Context(), req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	checkContains(t, exchange(t, n, "set login 0 0 8\r\napp word\r\nflush_all\r\nquit\r\n", nil), "OK\r\n")
+	doHTTP(t, n, http.MethodPost, "/v1/repair", "Bearer ops:secret", nil)
+	doHTTP(t, n, http.MethodPost, "/v1/repair", "Bearer app:word", nil)
+	doHTTP(t, n, http.MethodPost, "/v1/repair", "Bearer ops:guess", nil)
+	doHTTP(t, n, http.MethodPost, "/v1/repair", "Bearer secret", nil) // The client omitted the username.
+
+	text := doHTTP(t, n, http.MethodGet, "/v1/events", "Bearer ops:secret", nil).text
+	var list api.EventList
+	if err := json.Unmarshal([]byte(text), &list); err != nil {
+		t.Fatal(text)
+	}
+	var got []string
+	for _, e := range list.Events {
+		if e.Kind == api.EventAudit {
+			got = append(got, e.Action+" "+e.Outcome+" user="+e.User)
+		}
+	}
+	slices.Sort(got)
+	want := []string{"flush_all ok user=app", "repair denied user=", "repair denied user=", "repair denied user=app", "repair ok user=ops"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if strings.Contains(text, "secret") || strings.Contains(text, "guess") {
+		t.Errorf("the events contain a password: %s", text)
+	}
+}
