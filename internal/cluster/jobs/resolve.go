@@ -95,7 +95,8 @@ func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
 	if name == "" {
 		return false
 	}
-	if o.cfg.Nodes.PeerAddr(id) == name {
+	// Nodes do not advertise the name localhost.
+	if addr := o.cfg.Nodes.PeerAddr(id); addr == name || addr == strings.Replace(name, "localhost:", "127.0.0.1:", 1) {
 		return true
 	}
 	host, port, err := net.SplitHostPort(o.cfg.Nodes.HostName(id))

@@ -73,3 +73,11 @@ func TestResolveNodesRejectsAmbiguousShortName(t *testing.T) {
 		}
 	}
 }
+
+func TestResolveLocalhost(t *testing.T) {
+	top := topology.Topology{Nodes: []topology.Node{{ID: 1}, {ID: 2}}}
+	o := New(Config{Nodes: fakeNodes{peers: map[unkai.NodeID]string{1: "127.0.0.1:11011", 2: "127.0.0.1:11012"}}})
+	if id, err := resolveOne(o, &top, "localhost:11012"); id != 2 || err != nil {
+		t.Errorf("localhost:11012 resolves to %v, %v; want node 2", id, err)
+	}
+}
