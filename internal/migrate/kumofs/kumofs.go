@@ -160,7 +160,11 @@ func (r *Reader) decodeRecord(t *table, b block) (*records.Record, error) {
 		r.Counts.Mismatched++
 		return nil, nil
 	}
-	if !r.hasNewestVersion(raw, binary.BigEndian.Uint64(value)) {
+	isNewest, err := r.hasNewestVersion(raw, binary.BigEndian.Uint64(value))
+	if err != nil {
+		return nil, err
+	}
+	if !isNewest {
 		r.Counts.Superseded++
 		return nil, nil
 	}
@@ -192,17 +196,21 @@ func (r *Reader) decodeRecord(t *table, b block) (*records.Record, error) {
 
 // hasNewestVersion reports whether the current file has the newest version of a key. The order of
 // kumofs clocks is not transitive, so the files are always compared in the same order. This selects
-// exactly one file for each key.
-func (r *Reader) hasNewestVersion(key []byte, clock uint64) bool {
+// one file for each key if all files are intact. A corrupt copy is ignored, so corruption can cause
+// several files to be selected. An I/O error is returned, because the unread copy may be newer.
+func (r *Reader) hasNewestVersion(key []byte, clock uint64) (bool, error) {
 	bestClock, bestFile := uint64(0), -1
 	for i, t := range r.tables {
 		c := clock
 		if i != r.fileIndex {
+			var value []byte
 			b, found, err := t.findRecord(key)
-			if err != nil || !found {
-				continue // If the other copy is corrupt, use this one
+			if found {
+				value, err = t.readValue(&t.lookupBuf, b, clockSize)
 			}
-			value, err := t.readValue(&t.lookupBuf, b, clockSize)
+			if isIOError(err) {
+				return false, fmt.Errorf("look up a key in %s: %w", r.files[i].Name(), err)
+			}
 			if err != nil || len(value) < clockSize {
 				continue
 			}
@@ -212,7 +220,7 @@ func (r *Reader) hasNewestVersion(key []byte, clock uint64) bool {
 			bestClock, bestFile = c, i
 		}
 	}
-	return bestFile == r.fileIndex
+	return bestFile == r.fileIndex, nil
 }
 
 // isClockAfter reports whether kumofs orders clock a after clock b. A clock holds Unix seconds and

@@ -188,6 +188,32 @@ func TestReadToleratesOneCorruptFile(t *testing.T) {
 	}
 }
 
+func TestReadFailsOnIOErrorInReplica(t *testing.T) {
+	// Each read from this file ends early, as if the file was truncated during the import.
+	empty := bytes.NewReader(nil)
+	for name, breakReads := range map[string]func(*table){
+		"bucket": func(tb *table) { tb.f = empty },
+		"record": func(tb *table) { tb.lookupBuf.f = empty },
+		"scan":   func(tb *table) { tb.scanBuf.f, tb.scanBuf.buf = empty, nil },
+	} {
+		paths := serverFiles(t)
+		r, err := Open(paths, testOptions)
+		if err != nil {
+			t.Fatal(err)
+		}
+		breakReads(r.tables[1])
+		for err == nil {
+			_, err = r.Read()
+		}
+		if !errors.Is(err, io.ErrUnexpectedEOF) || !strings.Contains(err.Error(), paths[1]) || r.Counts.CorruptBytes != 0 {
+			t.Errorf("%s: error %v with %+v, want a read error in %s", name, err, r.Counts, paths[1])
+		}
+		if err := r.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestOpenRejectsUnsupportedFiles(t *testing.T) {
 	file, err := os.ReadFile(serverFiles(t)[0])
 	if err != nil {

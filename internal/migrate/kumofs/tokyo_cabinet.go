@@ -49,6 +49,22 @@ type table struct {
 
 var errCorrupt = errors.New("corrupt record")
 
+// isIOError reports whether err is a failure to read the file, as opposed to corrupt contents.
+func isIOError(err error) bool { return err != nil && !errors.Is(err, errCorrupt) }
+
+// readFull fills buf from offset. It never returns io.EOF, which callers would mistake for the end
+// of the records.
+func readFull(f io.ReaderAt, buf []byte, offset int64) error {
+	n, err := f.ReadAt(buf, offset)
+	if n == len(buf) {
+		return nil
+	}
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	return fmt.Errorf("read at %d: %w", offset, err)
+}
+
 func openTable(f io.ReaderAt, size int64) (*table, error) {
 	h := make([]byte, headerSize)
 	if _, err := f.ReadAt(h, 0); err != nil && !errors.Is(err, io.EOF) {
@@ -118,9 +134,9 @@ func (w *readBuffer) readAt(offset int64, n int) ([]byte, error) {
 		w.buf = make([]byte, size)
 	}
 	w.buf, w.offset = w.buf[:size], offset
-	if got, err := w.f.ReadAt(w.buf, offset); got < size {
+	if err := readFull(w.f, w.buf, offset); err != nil {
 		w.buf = w.buf[:0]
-		return nil, fmt.Errorf("read at %d: %w", offset, err)
+		return nil, err
 	}
 	return w.buf[:n], nil
 }
@@ -202,7 +218,7 @@ func (t *table) hashKey(key []byte) (bucket uint64, secondaryHash byte) {
 func (t *table) findRecord(key []byte) (b block, found bool, err error) {
 	bucket, secondaryHash := t.hashKey(key)
 	var raw [8]byte
-	if _, err := t.f.ReadAt(raw[:t.offsetSize()], headerSize+int64(bucket)*int64(t.offsetSize())); err != nil {
+	if err := readFull(t.f, raw[:t.offsetSize()], headerSize+int64(bucket)*int64(t.offsetSize())); err != nil {
 		return b, false, fmt.Errorf("read a bucket: %w", err)
 	}
 	offset := t.decodeOffset(raw[:])
@@ -214,8 +230,11 @@ func (t *table) findRecord(key []byte) (b block, found bool, err error) {
 			return b, false, errCorrupt
 		}
 		b, err := t.readBlock(&t.lookupBuf, offset)
-		if err != nil || b.free {
-			return b, false, errors.Join(errCorrupt, err)
+		if err != nil {
+			return b, false, err
+		}
+		if b.free {
+			return b, false, errCorrupt
 		}
 		order := int(secondaryHash) - int(b.hash)
 		if order == 0 {
@@ -269,7 +288,7 @@ func (t *table) nextRecord(offset int64) (b block, corruptBytes int64, err error
 			continue
 		case err == nil:
 			return b, 0, nil
-		case !errors.Is(err, errCorrupt):
+		case isIOError(err):
 			return b, 0, err
 		}
 		return t.skipCorruption(offset)
@@ -290,17 +309,27 @@ func (t *table) skipCorruption(from int64) (b block, corruptBytes int64, err err
 			continue
 		}
 		b, err := t.readBlock(&t.scanBuf, offset)
+		if isIOError(err) {
+			return b, offset - from, err
+		}
 		if err != nil || b.keyLen > maxKeyLen {
 			continue
 		}
 		key, err := t.scanBuf.readAt(b.keyOffset, b.keyLen)
+		if isIOError(err) {
+			return b, offset - from, err
+		}
 		if err != nil {
 			continue
 		}
 		if _, secondaryHash := t.hashKey(key); secondaryHash != b.hash {
 			continue
 		}
-		if indexed, found, err := t.findRecord(key); err == nil && found && indexed.offset == offset {
+		indexed, found, err := t.findRecord(key)
+		if isIOError(err) {
+			return b, offset - from, err
+		}
+		if found && indexed.offset == offset {
 			return b, offset - from, nil
 		}
 	}
