@@ -41,14 +41,39 @@ func (d *goroutineDriver) close() {
 }
 
 func (d *goroutineDriver) run() error {
-	var wg sync.WaitGroup
+	var wg, watcher sync.WaitGroup
+	done := make(chan struct{})
+	watcher.Go(func() { d.abortWritesAfterDrain(done) })
 	for i, s := range d.worker.sessions {
 		if !s.disconnected {
 			wg.Go(func() { d.runSession(s, &d.conns[i]) })
 		}
 	}
 	wg.Wait()
+	close(done)
+	watcher.Wait()
 	return nil
+}
+
+// abortWritesAfterDrain unblocks pending writes once an interrupted run stops waiting for replies.
+// It returns when done is closed.
+func (d *goroutineDriver) abortWritesAfterDrain(done <-chan struct{}) {
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-ticker.C:
+		}
+		if d.worker.schedule.isDrainExpired(d.worker.clock()) {
+			d.mu.Lock()
+			for _, c := range d.conns {
+				_ = c.SetWriteDeadline(time.Now()) // Fails only if the connection is closed
+			}
+			d.mu.Unlock()
+		}
+	}
 }
 
 func (d *goroutineDriver) runSession(s *session, conn *net.Conn) {
@@ -113,6 +138,9 @@ func (d *goroutineDriver) roundTrip(s *session, conn net.Conn, buf []byte) error
 		sending.Go(func() { _, _ = conn.Write(s.out) })
 		defer sending.Wait()
 	} else if _, err := conn.Write(s.out); err != nil {
+		if errors.Is(err, os.ErrDeadlineExceeded) && d.worker.schedule.isDrainExpired(d.worker.clock()) {
+			return nil
+		}
 		return err
 	}
 	for !s.isIdle() {

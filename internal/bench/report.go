@@ -25,7 +25,7 @@ type Report struct {
 	Verified     bool     `json:"verified"`
 	Interrupted  bool     `json:"interrupted"`
 
-	Seconds    float64 `json:"seconds"` // from the start of the measurement to the last reply
+	Seconds    float64 `json:"seconds"` // From the end of the warm-up until the last request succeeded or failed
 	Operations int64   `json:"operations"`
 	Throughput float64 `json:"operations_per_second"`
 	Gets       int64   `json:"gets"`
@@ -83,7 +83,7 @@ func (r *runner) buildReport(sched *schedule, cpuTime time.Duration) *Report {
 	if sched.isOpenLoop() {
 		out.Loop, out.LatencyFrom = "open", "the moment a request was due"
 	}
-	all, lastReplyAt := newHistogram(), sched.measureFrom
+	all, lastFinishedAt := newHistogram(), sched.measureFrom
 	var byKind [numOpKinds]*hdrhistogram.Histogram
 	for k := range byKind {
 		byKind[k] = newHistogram()
@@ -101,7 +101,7 @@ func (r *runner) buildReport(sched *schedule, cpuTime time.Duration) *Report {
 		out.Errors += t.failed
 		out.ConnectionsLost += t.connsLost
 		out.Responses += t.responses
-		lastReplyAt = max(lastReplyAt, t.lastReplyAt)
+		lastFinishedAt = max(lastFinishedAt, t.lastFinishedAt)
 		for text, n := range t.errors {
 			out.ErrorsByText[text] += n
 		}
@@ -112,7 +112,7 @@ func (r *runner) buildReport(sched *schedule, cpuTime time.Duration) *Report {
 		}
 	}
 	out.Gets, out.Sets = byKind[opGet].TotalCount(), byKind[opSet].TotalCount()
-	out.Seconds = time.Duration(lastReplyAt - sched.measureFrom).Seconds()
+	out.Seconds = time.Duration(lastFinishedAt - sched.measureFrom).Seconds()
 	if out.Seconds > 0 {
 		out.Throughput = float64(out.Operations) / out.Seconds
 	}

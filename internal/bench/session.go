@@ -138,13 +138,16 @@ func (s *session) handleReplies(b []byte, now int64) error {
 		s.gotReply = true
 		s.replied++
 		stats.responses++
+		if req.measured {
+			stats.lastFinishedAt = max(stats.lastFinishedAt, now)
+		}
 		switch {
 		case o == replyError:
 			stats.recordErrors(s.errorLine, 1)
 		case o == replyWrongValue:
 			stats.wrong++
 		case req.measured:
-			stats.recordSuccess(req.kind, now-req.due, now)
+			stats.recordSuccess(req.kind, now-req.due)
 			if o == replyMiss {
 				stats.misses++
 			}
@@ -168,6 +171,9 @@ func (s *session) recordDisconnect(err error) {
 	s.disconnected = true
 	stats := s.worker.stats
 	stats.connsLost++
+	if !s.isIdle() && s.batch[len(s.batch)-1].measured {
+		stats.lastFinishedAt = s.worker.clock()
+	}
 	stats.recordErrors([]byte("connection lost: "+err.Error()), max(1, int64(len(s.batch)-s.replied)))
 	s.replied = len(s.batch)
 	stats.publishCounters()

@@ -29,7 +29,7 @@ type workerStats struct {
 	latencySum                  int64 // Total latency of done, in nanoseconds
 	responses                   int64 // replies of all kinds, measured or not
 	connsLost                   int64
-	lastReplyAt                 int64 // Time of the last measured reply
+	lastFinishedAt              int64 // When the last measured request succeeded or failed
 
 	published struct {
 		done, misses, wrong, failed, latencySum atomic.Int64
@@ -45,13 +45,12 @@ func newWorkerStats() *workerStats {
 	return s
 }
 
-func (s *workerStats) recordSuccess(k opKind, latency, now int64) {
+func (s *workerStats) recordSuccess(k opKind, latency int64) {
 	latency = min(max(latency, 0), int64(maxLatency))
 	// RecordValue fails only for a value that is out of range.
 	_ = s.latency[k].RecordValue(latency)
 	s.done++
 	s.latencySum += latency
-	s.lastReplyAt = now
 }
 
 func (s *workerStats) recordErrors(text []byte, n int64) {
