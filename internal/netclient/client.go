@@ -186,7 +186,10 @@ func (c *Client) Now() int64 {
 
 // Do runs the operations of b that have no result yet, and appends their results. A negative
 // Op.Expiry is a TTL in milliseconds. Operations on one key are sent in order, but a retry can
-// reorder them. Do ignores the fields of Op that implement recaching, Vivify and NewCAS.
+// reorder them.
+//
+// An operation that sets NewCAS, Vivify, Recache, Invalidate or DropValue fails as not applied. Do
+// ignores Meta, NoBump, Until and Attempt, and Compare on a Get.
 func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 	c.activeCalls.Add(1)
 	defer c.activeCalls.Add(-1)
@@ -198,6 +201,8 @@ func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: ctx.Err()})
 		if key := b.Ops[i].Key; len(key) == 0 || len(key) > unkai.MaxKeyLen {
 			b.Results[i].Err = fmt.Errorf("invalid key of %d bytes", len(key))
+		} else if hasUnsupportedOption(&b.Ops[i]) {
+			b.Results[i].Err = errUnsupportedOption
 		} else if b.Results[i].Err == nil {
 			pending = append(pending, i)
 		}
@@ -221,6 +226,13 @@ func (c *Client) Do(ctx context.Context, b *unkai.Batch) {
 	for _, i := range pending {
 		b.Results[i].Err = addContextError(ctx, b.Results[i].Err)
 	}
+}
+
+var errUnsupportedOption = errors.New("the network client does not support NewCAS, Vivify, Recache, Invalidate or DropValue")
+
+// hasUnsupportedOption reports whether op has an option that changes its effect but is not sent.
+func hasUnsupportedOption(op *unkai.Op) bool {
+	return op.NewCAS != 0 || op.Vivify || op.Recache != 0 || op.Invalidate || op.DropValue
 }
 
 func isRead(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.Retouch }

@@ -29,7 +29,8 @@ type replyReader struct {
 }
 
 // readLine returns the next line, which is valid until the next read. It returns an error reply as
-// a *ServerError.
+// a *ServerError, except that "CLIENT_ERROR unauthenticated" returns ErrLoginRequired. A CLOSING
+// line returns errServerClosing.
 func (r *replyReader) readLine() ([]byte, error) {
 	line, err := r.ReadSlice('\n')
 	if errors.Is(err, io.EOF) {

@@ -54,6 +54,8 @@ func (c *Client) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	}
 }
 
+// readPage reads KEY lines until END, which ends the listing, or NEXT, which has the next cursor. If
+// withValues is true, a data block follows each KEY line. After an error, the page is incomplete.
 func (r *replyReader) readPage(withValues bool) (page unkai.Page, err error) {
 	for total := 0; len(page.Keys) < maxPageKeys && total < maxPageBytes; {
 		line, err := r.readLine()
