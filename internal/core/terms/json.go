@@ -270,7 +270,8 @@ func equalsKey(quoted []byte, key string) bool {
 
 var escapes = [256]byte{'"': '"', '\\': '\\', '/': '/', 'b': '\b', 'f': '\f', 'n': '\n', 'r': '\r', 't': '\t'}
 
-// unquote decodes the escapes in inner into buf. It returns inner itself if there are none.
+// unquote decodes the escapes in inner into buf. It returns inner itself if there are none. inner
+// must be a valid JSON string without its quotes: a truncated escape can cause a panic.
 func unquote(inner, buf []byte) []byte {
 	plain := true
 	for i := 0; i < len(inner); i++ {

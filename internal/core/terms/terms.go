@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// MaxTerms is the maximum number of terms per field of a value. A value with more scalars gets
-	// only OverflowTerm, so every query reads it.
+	// MaxTerms is the maximum number of terms that are extracted from one JSON field. A field with
+	// more scalars gets OverflowTerm instead, so every query reads the value. Terms that the client
+	// supplied are kept in both cases.
 	MaxTerms = 64
 	// maxParsedLen is the longest value that is parsed on write. A longer value that starts like
 	// JSON also gets OverflowTerm.

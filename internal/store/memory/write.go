@@ -87,9 +87,9 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 	// Overwrite in place unless the partition is pinned, or the record needs another size class.
 	old := ref.header
 	size := s.sizeOf(ref.loc)
-	fits := !p.isPinned() && !old.isFragmented() && l.size <= size
-	if !fits || classOf(l.size) != classOf(size) {
-		ok, err := s.relocateRecord(p, tag, ref, l, w, accessed, prio, fits)
+	canOverwrite := !p.isPinned() && !old.isFragmented() && l.size <= size
+	if !canOverwrite || classOf(l.size) != classOf(size) {
+		ok, err := s.relocateRecord(p, tag, ref, l, w, accessed, prio, canOverwrite)
 		if ok || err != nil {
 			return err
 		}
@@ -121,10 +121,11 @@ func (s *shard) checkPrecondition(w *store.Write, ref *recordRef, status lookupS
 }
 
 // relocateRecord writes a record to a new slot, releases the old one and returns true. If memory is
-// short and the record fits in its old slot, it does nothing and returns false with no error.
-func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority, fits bool) (bool, error) {
-	loc, ok := s.allocSlot(l.size, prio, !fits)
-	if !ok && fits {
+// short and canOverwrite is true, it does nothing and returns false with no error. canOverwrite means
+// that the old slot is large enough, is not fragmented, and is not in a pinned partition.
+func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout, w *store.Write, accessed uint32, prio allocPriority, canOverwrite bool) (bool, error) {
+	loc, ok := s.allocSlot(l.size, prio, !canOverwrite)
+	if !ok && canOverwrite {
 		return false, nil
 	}
 	if !ok && w.Record.Tombstone {
