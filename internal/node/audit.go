@@ -30,5 +30,5 @@ func (n *Node) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDo
 	default:
 		e.Outcome, e.Error = api.OutcomeFailed, err.Error()
 	}
-	n.events.Record(e)
+	n.process.events.Record(e)
 }

@@ -63,12 +63,12 @@ func (n *Node) openNetwork() error {
 		Address: n.peerAddress, Phase: n.process.Phase, RejectReason: n.rejectReason, Sources: n.statusSources,
 	}
 	n.status.RegisterHandlers()
-	n.eventReporter = status.NewEventReporter(n.status, n.events)
+	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
 	in := &n.inbound
 	in.watchServer = watch.NewServer(watch.ServerConfig{
 		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Clock: n.process.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },
 		OnReport: n.status.RecordGatewayReport,
-		Flush:    n.flushForGateway, OnUnauditedFlush: n.auditGatewayFlush, OnEvent: n.events.Add,
+		Flush:    n.flushForGateway, OnUnauditedFlush: n.auditGatewayFlush, OnEvent: n.process.events.Add,
 		Lister: func() watch.Lister {
 			if !in.isOpen.Load() {
 				return nil

@@ -26,20 +26,18 @@ import (
 
 // Node is one running node.
 type Node struct {
-	cfg           Config // cfg.Now returns the cluster time, not the system time
-	id            unkai.NodeID
-	dir           *datadir.Directory
-	port          *peer.Transport // Nil if Config.Network is set
-	members       *membership.Membership
-	remotes       *replica.Remotes
-	jobs          *jobs.Operator
-	status        *status.Reporter
-	events        *audit.Log
-	eventReporter *status.EventReporter
-	components    atomic.Pointer[components] // Nil until all components are open
-	inbound       inbound
-	servers       servers
-	process       processState
+	cfg        Config // cfg.Now returns the cluster time, not the system time
+	id         unkai.NodeID
+	dir        *datadir.Directory
+	port       *peer.Transport // Nil if Config.Network is set
+	members    *membership.Membership
+	remotes    *replica.Remotes
+	jobs       *jobs.Operator
+	status     *status.Reporter
+	components atomic.Pointer[components] // Nil until all components are open
+	inbound    inbound
+	servers    servers
+	process    processState
 }
 
 // Start opens a node and returns once it serves. Canceling ctx aborts the startup, but has no
@@ -60,7 +58,7 @@ func newNode(cfg Config) *Node {
 	n.process.clock = clock.New(cfg.Now, cfg.Log)
 	n.cfg.Now = n.process.clock.Now
 	n.process.Process = lifecycle.New(lifecycle.Config{Close: n.close, OnFailure: n.logFailure, Log: cfg.Log})
-	n.events = audit.New(cfg.Log, n.cfg.Now)
+	n.process.events = audit.New(cfg.Log, n.cfg.Now)
 	n.process.setPhase("starting")
 	n.servers.admission.n = n
 	return n

@@ -4,14 +4,16 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"unkai/internal/audit"
 	"unkai/internal/clock"
 	"unkai/internal/lifecycle"
 )
 
 type processState struct {
 	*lifecycle.Process
-	clock *clock.Clock // Cluster time and uptime
-	phase atomic.Pointer[string]
+	clock  *clock.Clock // Cluster time and uptime
+	events *audit.Log   // Audit log and recent events
+	phase  atomic.Pointer[string]
 }
 
 // Phase returns why the node is not serving, or "" if it is.

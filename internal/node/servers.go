@@ -15,6 +15,7 @@ import (
 	"unkai/internal/lifecycle"
 	"unkai/internal/listen"
 	"unkai/internal/memcache"
+	"unkai/internal/node/status"
 )
 
 // servers holds the node's listeners and its memcached and HTTP servers.
@@ -26,6 +27,7 @@ type servers struct {
 	memcache           *memcache.Server
 	admin              *admin.RunningServer
 	metricsServer      *admin.RunningServer
+	eventReporter      *status.EventReporter // Serves /v1/events
 	admission          admission
 }
 
@@ -75,7 +77,7 @@ func (n *Node) newMemcache() *memcache.Server {
 		return nil
 	}
 	n.servers.memcache = memcache.New(memcache.Config{
-		Handler: n, FlushAll: n.Flush, DisableFlushAll: n.cfg.DisableFlushAll, Audit: n.events.Record, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
+		Handler: n, FlushAll: n.Flush, DisableFlushAll: n.cfg.DisableFlushAll, Audit: n.process.events.Record, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
 		Version: lifecycle.VersionPrefix + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
 		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
 		Routes: n.status.Routes, ClusterID: n.members.ClusterID,
@@ -142,7 +144,7 @@ func (n *Node) openAdmin() {
 		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
 	}
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Audit: n.events.Record, FormatNode: n.eventReporter.FormatNode, Events: n.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Audit: n.process.events.Record, FormatNode: n.servers.eventReporter.FormatNode, Events: n.servers.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
 	}
 }
 
