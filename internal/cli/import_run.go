@@ -62,13 +62,17 @@ func (summary *importSummary) checkComplete() error {
 	return errors.Join(append(errs, errImportIncomplete)...)
 }
 
+// isEndOfInput reports whether a source has no more records. An error that only wraps io.EOF is a
+// broken connection or a truncated file.
+func isEndOfInput(err error) bool { return err == io.EOF } //nolint:errorlint // See above
+
 // printRecords writes all records as JSON Lines.
 func printRecords(app *app, from recordSource) error {
 	w := bufio.NewWriter(app.out)
 	var line []byte
 	for {
 		rec, err := from.Read()
-		if errors.Is(err, io.EOF) {
+		if isEndOfInput(err) {
 			var summary importSummary
 			from.CountSkipped(&summary)
 			return errors.Join(w.Flush(), summary.checkComplete())
@@ -116,7 +120,7 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 			app.showProgress(formatImportProgress(from, to.Counts(), now.Sub(start)))
 		}
 	}
-	if errors.Is(err, io.EOF) {
+	if isEndOfInput(err) {
 		err = nil
 	}
 	if stop := to.Close(); err == nil || ctx.Err() != nil {

@@ -310,6 +310,9 @@ func (m *MemcachedReader) Read() (*records.Record, error) {
 			return nil, fmt.Errorf("%s: %w", m.endpoint, err)
 		}
 		rec, err := read()
+		if errors.Is(err, io.EOF) { // Callers would take it for the end of the keys
+			err = fmt.Errorf("the server closed the connection before all keys were read: %w", io.ErrUnexpectedEOF)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", m.endpoint, err)
 		}

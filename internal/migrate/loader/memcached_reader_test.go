@@ -19,6 +19,7 @@ import (
 
 // startOldMemcached imitates memcached 1.4, which has no meta commands and no hash table crawl.
 // If there is an item "login", the server requires that text login, like memcached -Y.
+// A get of the key "disconnect" closes the connection.
 func startOldMemcached(t *testing.T, items map[string]string, listed []string) (endpoint string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -59,6 +60,9 @@ func startOldMemcached(t *testing.T, items map[string]string, listed []string) (
 			case words[0] == "get":
 				response = ""
 				for _, key := range words[1:] {
+					if key == "disconnect" {
+						return
+					}
 					if value, ok := items[key]; ok {
 						response += fmt.Sprintf("VALUE %s 7 %d\r\n%s\r\n", key, len(value), value)
 					}
@@ -97,6 +101,18 @@ func serveBinaryGets(l net.Listener, items map[string]string) {
 		if _, err := c.Write(response); err != nil {
 			return
 		}
+	}
+}
+
+// A source that goes away must not look like the end of its keys.
+func TestMemcachedDisconnectIsAnError(t *testing.T) {
+	m, err := OpenMemcached(t.Context(), netclient.Config{}, startOldMemcached(t, nil, []string{"disconnect"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if _, err := m.Read(); err == nil || errors.Is(err, io.EOF) {
+		t.Errorf("got %v, want an error other than io.EOF", err)
 	}
 }
 
