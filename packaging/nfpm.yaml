@@ -50,5 +50,6 @@ contents:
   - src: LICENSE
     dst: /usr/share/doc/unkai/copyright
 scripts:
+  preinstall: packaging/preinstall.sh
   postinstall: packaging/postinstall.sh
   preremove: packaging/preremove.sh

@@ -5,6 +5,17 @@ if command -v systemd-sysusers >/dev/null; then
 elif ! getent passwd unkai >/dev/null; then
   useradd --system --home-dir /var/lib/unkai --shell /usr/sbin/nologin unkai
 fi
+# These settings are for new installations. On an update they would break clients that use
+# flush_all, and a rollback to 0.2.0.
+for file in /etc/unkai.toml /etc/unkai-gateway.toml; do
+  [ -e "$file.before-update" ] || continue
+  for setting in disable-flush-all metrics; do
+    if ! grep -q "^$setting = " "$file.before-update" && grep -qs "^$setting = " "$file"; then
+      sed -i "s/^$setting = /# &/" "$file"
+    fi
+  done
+  rm "$file.before-update"
+done
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
 fi
