@@ -211,7 +211,8 @@ func testListing(t *testing.T, tg target) {
 	if slices.Sort(listed); err != nil || !slices.Equal(listed, keys) {
 		t.Fatalf("Keys returned %d of %d keys and error %v", len(listed), len(keys), err)
 	}
-	for range tg.Keys(t.Context(), tg.prefix) {
+	for _, err := range tg.Keys(t.Context(), tg.prefix) {
+		must(t, err)
 		break // The runtime panics if the iterator continues
 	}
 	items, err := tg.GetMulti(t.Context(), append(listed, tg.prefix+"missing", keys[0]))

@@ -162,12 +162,14 @@ func testLostQuorum(t *testing.T, c *testCluster) {
 	}
 	item := newItem("quorum", "v")
 	for _, cl := range clients {
-		awaitError(func(ctx context.Context) error {
-			if err := cl.Set(ctx, item); err != nil { // The cluster has not recovered from the last pause
+		awaitError(func(context.Context) error {
+			if err := cl.Set(t.Context(), item); err != nil { // The cluster has not recovered from the last pause
 				return errors.New(err.Error())
 			}
 			signalChildren(syscall.SIGSTOP)
 			defer signalChildren(syscall.SIGCONT)
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // Starts after the pause
+			defer cancel()
 			return cl.Set(ctx, item)
 		}, client.ErrInDoubt, context.DeadlineExceeded)
 	}

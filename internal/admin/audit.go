@@ -24,7 +24,8 @@ const maxAuditedError = 1 << 10
 func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-		if s.cfg.Audit == nil || isRead && !(r.Pattern == "GET /v1/users" && wantsPasswordHashes(r)) {
+		exportsHashes := r.Pattern == "GET /v1/users" && wantsPasswordHashes(r)
+		if s.cfg.Audit == nil || isRead && !exportsHashes {
 			next(w, r)
 			return
 		}

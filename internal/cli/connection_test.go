@@ -50,7 +50,7 @@ func TestEveryClientCommandHasTheSharedFlags(t *testing.T) {
 			t.Errorf("unkai %s lacks the alias ls", name)
 		}
 		// The command must also read the file.
-		args := append(path, "--config", writeTempFile(t, "htp = 'a:1'"))
+		args := slices.Concat(path, []string{"--config", writeTempFile(t, "htp = 'a:1'")})
 		for n := 0; n < 3 && cmd.ValidateArgs(args[len(args)-n:]) != nil; n++ {
 			args = append(args, "1")
 		}
@@ -142,7 +142,7 @@ func TestCommandSentToMetricsPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	server := admin.StartMetrics(l, admin.Config{Status: func() api.Status { return api.Status{} }, Log: slog.New(slog.DiscardHandler)}, func(err error) { t.Error(err) })
-	defer server.Close()
+	defer func() { _ = server.Close() }()
 	for _, command := range [][]string{{"status"}, {"nodes"}, {"get", "k"}} {
 		checkContains(t, command[0], runExpecting(t, exitFailed, append(command, "--http", l.Addr().String())...), "is a --metrics port")
 	}
