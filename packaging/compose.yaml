@@ -15,6 +15,8 @@ x-settings: &settings
   UNKAI_JOIN: unkai1:11011,unkai2:11011,unkai3:11011
   UNKAI_EXPECT: "3"
   UNKAI_DISABLE_FLUSH_ALL: "true"
+  # Rejects other host names, so that web pages cannot reach the HTTP ports by DNS rebinding.
+  UNKAI_HTTP_HOSTS: unkai1,unkai2,unkai3
 
 services:
   unkai1:

@@ -13,14 +13,16 @@ import (
 )
 
 // checkHost defends against DNS rebinding, in which a web page points its own name at 127.0.0.1
-// to read from a local server. It rejects a request that arrives on a loopback address with an
-// unknown Host. Health checks are exempt because they reveal no data, and TLS is exempt because
-// the browser has checked the name against the certificate.
+// to read from a local server. It rejects a request with an unknown Host that arrives on a
+// loopback address, or on any address if Config.Hosts is set, as for a container's published port.
+// Health checks are exempt because they reveal no data, and TLS is exempt because the browser has
+// checked the name against the certificate.
 func (s *Server) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
-		if ok && isLoopback(localAddr) && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
+		checked := len(s.cfg.Hosts) > 0 || ok && isLoopback(localAddr)
+		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
 			s.writeError(w, httpError{api.CodeUnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
 			return
 		}

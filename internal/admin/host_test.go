@@ -42,8 +42,9 @@ func TestHostCheck(t *testing.T) {
 		{"LOCALHOST.", at("127.0.0.1"), 200},
 		{"node1.example:11080", at("127.0.1.1"), 200},
 		{machine + ":11080", at("127.0.1.1"), 200},
-		{"", at("127.0.0.1"), 200}, // HTTP/1.0
-		{"node7.example:11080", at("192.0.2.7"), 200},
+		{"", at("127.0.0.1"), 200},                    // HTTP/1.0
+		{"pages.example:11080", at("192.0.2.7"), 421}, // A container's published port
+		{"localhost:11080", at("192.0.2.7"), 200},
 	} {
 		for _, path := range []string{"/metrics", "/v1/status"} {
 			r := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, test.at), "GET", path, nil)
@@ -54,6 +55,15 @@ func TestHostCheck(t *testing.T) {
 				t.Errorf("%s of %q at %v: %d %.80s", path, test.host, test.at, w.Code, w.Body)
 			}
 		}
+	}
+}
+
+func TestRemoteClientsMayUseAnyHostByDefault(t *testing.T) {
+	ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP("192.0.2.7")})
+	w := httptest.NewRecorder()
+	newServer(fixedStatus(servingStatus())).http.Handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "http://node7.example/v1/status", nil))
+	if w.Code != http.StatusOK {
+		t.Errorf("got %d %.80s, want 200", w.Code, w.Body)
 	}
 }
 

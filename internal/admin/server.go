@@ -64,8 +64,8 @@ type Config struct {
 	Events func(context.Context) (api.EventList, error)
 	// OpenPeerPort reports whether the node accepts unauthenticated nodes and gateways.
 	OpenPeerPort bool
-	// Hosts are the names, with or without a port, that requests on a loopback address may use
-	// in addition to the names of this machine.
+	// Hosts are the names, with or without a port, that requests may use in addition to the
+	// names of this machine. If it is empty, only requests on a loopback address are checked.
 	Hosts []string
 	Log   *slog.Logger
 }

@@ -8,6 +8,7 @@ import (
 
 func TestOnlyOwnPageReadsKeys(t *testing.T) {
 	node, gateway := newPageServer(t, degradedCluster{nodes: 3}), newPageServer(t, nil)
+	node.cfg.Hosts = nil // Keeps the known names, but leaves DNS rebinding to the check under test
 	const own, site = "http://127.0.0.1:11080", "Sec-Fetch-Site"
 	ownPage := []string{pageHeader, "1", site, "same-origin"}
 	for _, test := range []struct {

@@ -30,7 +30,7 @@ type server interface {
 
 const metricsHelp = "listen address that serves only metrics and health checks, without authentication, such as :11090"
 
-const httpHostsHelp = "additional host names to accept in HTTP requests on a loopback address, such as a local proxy's upstream"
+const httpHostsHelp = "additional host names to accept in HTTP requests, such as a proxy's upstream; if set, other names are rejected on all addresses, not only on loopback"
 
 type serverFlags struct {
 	limits   *lifecycle.ClientLimits

@@ -44,7 +44,7 @@ type Config struct {
 	Metrics string
 	// SocketMode is the octal file mode of the Unix socket. If it is empty, the umask decides.
 	SocketMode string
-	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
+	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
 	HTTPHosts []string
 	// TLS configures certificates for both ports and for the connections to nodes.
 	TLS certs.Settings

@@ -57,7 +57,7 @@ type Addresses struct {
 	Listen, Peer, HTTP string
 	// Metrics is the address that serves only metrics and health checks, or "" for none.
 	Metrics string
-	// HTTPHosts are further host names that HTTP requests on a loopback address may use.
+	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
 	HTTPHosts []string
 	// Join lists the peer addresses of nodes in the cluster to join. A new node with an empty list
 	// bootstraps its own cluster.
