@@ -151,7 +151,7 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 	})})
 	return New(Config{
 		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Clients: func() *memcache.Server { return clients },
-		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Hosts: []string{"store.example"}, Log: log,
+		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Hosts: []string{"store.example", "example.com"}, Log: log,
 		Events: func(context.Context) (api.EventList, error) {
 			return api.EventList{Events: []api.Event{{Kind: api.EventAudit, Action: "user add", Target: "<i>ann", User: "<i>joe", Client: "10.0.1.1:50000", Outcome: api.OutcomeDenied, Error: "<i>no"}}}, nil
 		},
