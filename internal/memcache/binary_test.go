@@ -211,8 +211,12 @@ func FuzzBinary(f *testing.F) {
 	f.Add([]byte(encodeRequests(frame{op: opSetQ, extras: noExtras, key: "n", value: "7"}, frame{op: 0x15, extras: byOne, key: "n"}, frame{op: opGetKQ, key: "n"}, frame{op: opNoop}, frame{op: opQuit})), uint(50))
 	f.Add([]byte(encodeRequests(frame{op: opSet, extras: noExtras, key: "k", value: strings.Repeat("v", 70_000)}, frame{op: opNoop})), uint(20_000))
 	f.Fuzz(func(t *testing.T, in []byte, at uint) {
-		if len(in) == 0 || in[0] != requestMagic || bytes.Contains(in, []byte{requestMagic, opStat, 0, 0}) {
-			return // Stats depend on the number of reads
+		if len(in) == 0 || in[0] != requestMagic {
+			return
+		}
+		if bytes.Contains(in, []byte{requestMagic, opStat}) { // Stats depend on the number of reads
+			splitPackets(t, serveInput(t, bytes.Clone(in)))
+			return
 		}
 		splitPackets(t, checkSplits(t, in, at))
 	})
