@@ -329,3 +329,27 @@ func TestSiblingsAreStoredIfSupported(t *testing.T) {
 		}
 	}
 }
+
+// Only the response to the write that stored a record says whether its siblings were kept.
+func TestUnconfirmedSiblingsAreReported(t *testing.T) {
+	attempts := 0
+	s := &fakeCluster{items: map[string]string{}, override: func(_ int, key string) (string, bool) {
+		if key == "unkai-several-values" {
+			return "CLIENT_ERROR bad values: each", false
+		}
+		if attempts++; attempts == 1 {
+			return "close", true
+		}
+		return "", true
+	}}
+	endpoint, _ := s.startServer(t)
+	r := newRecord("k", "one")
+	r.Siblings = []unkai.Item{{Value: []byte("two")}}
+	l, err := loadRecords(t, Config{Endpoints: []string{endpoint}}, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := l.Counts(); n.Incomplete() != 1 {
+		t.Errorf("got %+v, want one incomplete record", n)
+	}
+}
