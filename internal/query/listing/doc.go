@@ -5,7 +5,7 @@
 // # Listing
 //
 // A listing walks the hash space in order. Its cursor is a hash, so nodes keep no state between
-// pages. Keys with the same hash always go on the same page. For each bucket, the Lister:
+// pages. Keys with the same hash are always on the same page. For each bucket, the Lister:
 //
 //  1. requests the records from max(R, W) replicas, or from all reachable members if the bucket is
 //     migrating or may hold always-writable keys (quorumCall);
