@@ -128,7 +128,7 @@ func (a *admission) computeAvailability() availability {
 	switch {
 	case len(h.Reads.WithoutQuorum) == 0:
 		return availableAll
-	case len(h.Reads.WithoutQuorum) == top.Buckets && !top.HasNamespaces(): // One node can serve always-writable keys
+	case len(h.Reads.WithoutQuorum) == top.Buckets && !top.HasEventualKeys(): // One node can serve always-writable keys
 		return availableNone
 	}
 	return availableSome

@@ -9,26 +9,31 @@ import (
 	"unkai"
 )
 
-// Namespace gives the keys with a prefix their own R and W. A key belongs to the namespace with the
-// longest matching prefix, so the empty prefix is the default. Keys without a namespace are strong
-// and use the cluster's R and W.
+// Namespace gives the keys with a prefix their own R, W and settings. A key belongs to the
+// namespace with the longest matching prefix, so the empty prefix is the default. Keys without a
+// namespace are strong and use the cluster's R and W.
 type Namespace struct {
 	Prefix []byte `json:"prefix"`
 	R      int    `json:"r"`
 	W      int    `json:"w"`
+	// ClusterQuorum makes R and W follow the cluster's when the replication factor changes. It is
+	// set if no operator has chosen quorums for the namespace's keys.
+	ClusterQuorum bool `json:"cluster_quorum,omitempty"`
 	// Siblings makes a plain get return all conflicting versions of a key.
 	Siblings bool `json:"siblings,omitempty"`
+	NamespaceSettings
 	// Change is the pending consistency mode change, or nil. While it is pending, the namespace
 	// keeps its old R and W, and its keys are neither written nor handed off.
 	Change *ModeChange `json:"change,omitempty"`
 }
 
 // ModeChange is a pending change of a namespace's consistency mode. Existing keys cannot change
-// modes, so it has two phases. SetNamespace or RemoveNamespace starts it, and every member then
-// counts its keys in the namespace. CommitModeChange or CancelModeChange ends it.
+// modes, so it has two phases. UpdateNamespace or RemoveNamespace starts it, and every member
+// then counts its keys in the namespace. CommitModeChange or CancelModeChange ends it.
 type ModeChange struct {
-	R int `json:"r"` // R and W after the change
+	R int `json:"r"` // R, W and the settings after the change
 	W int `json:"w"`
+	NamespaceSettings
 	// New and Removed are true if the change creates or removes the namespace.
 	New     bool `json:"new,omitempty"`
 	Removed bool `json:"removed,omitempty"`
@@ -71,16 +76,20 @@ func (t *Topology) DefaultNamespace() *Namespace {
 
 // setDefaultQuorum sets N, and R and W for keys that match no prefix. If those keys become
 // always-writable, it stores R and W in the default namespace and keeps majorities for future
-// strong namespaces.
+// strong namespaces. The default namespace keeps its settings.
 func (t *Topology) setDefaultQuorum(n, r, w int) {
-	if t.DefaultNamespace() != nil {
+	def := Namespace{Prefix: []byte{}, R: r, W: w, ClusterQuorum: ModeOf(n, r, w) == Strong}
+	if prev := t.DefaultNamespace(); prev != nil {
+		def.NamespaceSettings = prev.NamespaceSettings
 		t.dropNamespace(0)
 	}
-	if ModeOf(n, r, w) == Eventual {
-		t.Namespaces = slices.Insert(t.Namespaces, 0, Namespace{Prefix: []byte{}, R: r, W: w})
+	if !def.ClusterQuorum || def.NamespaceSettings != (NamespaceSettings{}) {
+		t.Namespaces = slices.Insert(t.Namespaces, 0, def)
+	}
+	if !def.ClusterQuorum {
 		r, w = n/2+1, n/2+1
 	}
-	t.N, t.R, t.W = n, r, w
+	t.setClusterQuorum(n, r, w)
 }
 
 const (
@@ -109,38 +118,62 @@ var (
 	errNoModeChange = errors.New("topology: no namespace is changing its consistency mode")
 )
 
-// SetNamespace sets R and W for the keys with prefix. It takes effect immediately if their
-// consistency mode stays the same, and otherwise starts a ModeChange.
+// SetNamespace is UpdateNamespace for R and W alone, which are both required.
+func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, error) {
+	if r == 0 || w == 0 {
+		return Topology{}, t.checkNamespace(&Namespace{Prefix: prefix, R: r, W: w})
+	}
+	return t.UpdateNamespace(prefix, NamespaceUpdate{R: r, W: w}, now)
+}
+
+// UpdateNamespace creates or changes the namespace with prefix. The update takes effect immediately
+// if the keys' consistency mode stays the same, and otherwise starts a ModeChange.
 //
 // A strong namespace's W must be at least the cluster's. A prepare quorum then always overlaps the
 // write quorums of any earlier W, so changing W requires no work on existing keys.
-func (t *Topology) SetNamespace(prefix []byte, r, w int, now int64) (Topology, error) {
-	if len(prefix) == 0 && t.DefaultNamespace() != nil && r == t.R && w == t.W {
-		return t.RemoveNamespace(prefix, now) // Removal has the same effect.
+func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) (Topology, error) {
+	prev := t.parentNamespace(prefix) // The namespace of the keys so far
+	ns := Namespace{Prefix: append([]byte{}, prefix...)}
+	if pos, found := t.findPrefix(prefix); found {
+		prev, ns = &t.Namespaces[pos], t.Namespaces[pos]
+	} else {
+		ns.R, ns.W = t.quorumOf(prev)
+		ns.ClusterQuorum = t.FeatureLevel() >= settingsLevel && (prev == nil || prev.ClusterQuorum)
+		ns.Siblings = prev != nil && prev.Siblings && u.R == 0 && u.W == 0
 	}
-	ns := Namespace{Prefix: append([]byte{}, prefix...), R: r, W: w}
+	u.applyTo(&ns)
 	if err := t.checkNamespace(&ns); err != nil {
 		return Topology{}, err
+	}
+	if u.Home != nil && *u.Home != "" {
+		if err := t.checkHome(*u.Home); err != nil {
+			return Topology{}, err
+		}
 	}
 	next, pos, found, err := t.cloneForNamespaceChange(prefix)
 	if err != nil {
 		return Topology{}, err
 	}
-	if !found && len(t.Namespaces) == MaxNamespaces {
-		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d namespaces", MaxNamespaces)
+	if len(prefix) == 0 && ns.R == t.R && ns.W == t.W && ns.NamespaceSettings == (NamespaceSettings{}) && (u.Siblings == nil || !*u.Siblings) {
+		// This default namespace would have no effect.
+		if found {
+			return t.RemoveNamespace(prefix, now)
+		}
+		if u.R == 0 && u.W == 0 {
+			return next, nil
+		}
 	}
-	prev := t.parentNamespace(prefix)
-	if found {
-		prev = &t.Namespaces[pos]
-		ns.Siblings = prev.Siblings
-	} else {
-		next.Namespaces = slices.Insert(next.Namespaces, pos, ns)
+	if !found {
+		if len(t.Namespaces) == MaxNamespaces {
+			return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d namespaces", MaxNamespaces)
+		}
+		next.Namespaces = slices.Insert(next.Namespaces, pos, Namespace{Prefix: ns.Prefix})
 	}
 	if t.Mode(prev) == t.Mode(&ns) {
 		next.Namespaces[pos] = ns
 		return next, nil
 	}
-	return next.startModeChange(pos, prev, ModeChange{R: r, W: w, New: !found, Deadline: now + modeChangeTimeout})
+	return next.startModeChange(pos, prev, ModeChange{R: ns.R, W: ns.W, NamespaceSettings: ns.NamespaceSettings, New: !found, Deadline: now + modeChangeTimeout})
 }
 
 // RemoveNamespace removes a namespace, whose keys then belong to its parent. It takes effect
@@ -186,8 +219,12 @@ func (t *Topology) cloneForNamespaceChange(prefix []byte) (next Topology, pos in
 	}
 	next = t.cloneNext()
 	next.Namespaces = slices.Clone(t.Namespaces)
-	pos, found = slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int { return bytes.Compare(ns.Prefix, prefix) })
+	pos, found = t.findPrefix(prefix)
 	return next, pos, found, nil
+}
+
+func (t *Topology) findPrefix(prefix []byte) (pos int, found bool) {
+	return slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int { return bytes.Compare(ns.Prefix, prefix) })
 }
 
 // startModeChange starts a mode change of the namespace at pos, whose keys so far belonged to prev.
@@ -247,7 +284,8 @@ func (t *Topology) CommitModeChange(counts []KeyCount) (Topology, error) {
 			return Topology{}, fmt.Errorf("topology: node %v has not yet reported whether it stores keys of namespace %q", n.ID, ns.Prefix)
 		}
 	}
-	next := t.endModeChange(ns, !ns.Change.Removed, ns.Change.R, ns.Change.W)
+	c := ns.Change
+	next := t.endModeChange(Namespace{Prefix: ns.Prefix, R: c.R, W: c.W, Siblings: ns.Siblings, NamespaceSettings: c.NamespaceSettings}, !c.Removed)
 	next.ModeEpoch = next.Epoch
 	return next, nil
 }
@@ -258,16 +296,17 @@ func (t *Topology) CancelModeChange() (Topology, error) {
 	if ns == nil {
 		return Topology{}, errNoModeChange
 	}
-	return t.endModeChange(ns, !ns.Change.New, ns.R, ns.W), nil
+	return t.endModeChange(*ns, !ns.Change.New), nil
 }
 
-// endModeChange ends the pending change by giving ns these R and W, or by removing it if keep is
-// false.
-func (t *Topology) endModeChange(ns *Namespace, keep bool, r, w int) Topology {
+// endModeChange ends the pending change by replacing its namespace with ns, or by removing it if
+// keep is false.
+func (t *Topology) endModeChange(ns Namespace, keep bool) Topology {
 	next := t.cloneNext()
 	next.Namespaces = slices.Clone(t.Namespaces)
-	pos := slices.IndexFunc(next.Namespaces, func(n Namespace) bool { return n.Change != nil })
-	if next.Namespaces[pos] = (Namespace{Prefix: ns.Prefix, R: r, W: w, Siblings: ns.Siblings}); !keep {
+	pos, _ := t.findPrefix(ns.Prefix)
+	ns.Change = nil
+	if next.Namespaces[pos] = ns; !keep {
 		next.dropNamespace(pos)
 	}
 	return next
@@ -305,21 +344,23 @@ func (t *Topology) checkNamespace(ns *Namespace) error {
 		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d", len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
+	case ns.ClusterQuorum && (ns.R != t.R || ns.W != t.W || t.FeatureLevel() < settingsLevel):
+		return fmt.Errorf("namespace %q cannot follow the cluster's quorums", ns.Prefix)
 	}
-	if err := t.checkNamespaceQuorum(ns.Prefix, ns.R, ns.W); err != nil || ns.Change == nil {
+	if err := t.checkQuorumAndSettings(ns.Prefix, ns.R, ns.W, ns.NamespaceSettings); err != nil || ns.Change == nil {
 		return err
 	}
-	return t.checkNamespaceQuorum(ns.Prefix, ns.Change.R, ns.Change.W)
+	return t.checkQuorumAndSettings(ns.Prefix, ns.Change.R, ns.Change.W, ns.Change.NamespaceSettings)
 }
 
-func (t *Topology) checkNamespaceQuorum(prefix []byte, r, w int) error {
+func (t *Topology) checkQuorumAndSettings(prefix []byte, r, w int, s NamespaceSettings) error {
 	switch {
 	case r < 1 || r > t.N || w < 1 || w > t.N:
 		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, t.N, r, w)
 	case ModeOf(t.N, r, w) == Strong && w < t.W:
 		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d", prefix, t.W, w)
 	}
-	return nil
+	return t.checkSettings(prefix, s, ModeOf(t.N, r, w))
 }
 
 func (t *Topology) validateNamespaces() error {

@@ -25,7 +25,7 @@ func (t *Topology) setReplicationFactor(n int) (Topology, error) {
 	}
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
-		if ModeOf(t.N, ns.R, ns.W) != ModeOf(n, ns.R, ns.W) || ns.R > n || ns.W > n || ns.Change != nil {
+		if ns.Change != nil || !ns.ClusterQuorum && (t.Mode(ns) != ModeOf(n, ns.R, ns.W) || ns.R > n || ns.W > n) {
 			return Topology{}, fmt.Errorf("topology: with %d replicas, R=%d and W=%d would no longer give the same guarantees for %s; first "+
 				"change them with 'unkai namespace'", n, ns.R, ns.W, ns.displayName())
 		}
@@ -34,7 +34,7 @@ func (t *Topology) setReplicationFactor(n int) (Topology, error) {
 	if err != nil {
 		return Topology{}, err
 	}
-	next.N, next.R, next.W = n, majority, majority
+	next.setClusterQuorum(n, majority, majority)
 	next.migrateToPlacement()
 	return next, nil
 }
@@ -53,7 +53,7 @@ func (ns *Namespace) displayName() string {
 // keep their size until the next rebalance.
 func (t *Topology) restoreReplicationFactor() {
 	if j := t.Job; j.Kind == KindReplicas && j.PrevReplicas > 0 {
-		t.N, t.R, t.W = j.PrevReplicas, j.PrevReplicas/2+1, j.PrevReplicas/2+1
+		t.setClusterQuorum(j.PrevReplicas, j.PrevReplicas/2+1, j.PrevReplicas/2+1)
 	}
 }
 

@@ -94,14 +94,14 @@ func (p *Plan) DescribeShortfall() string {
 // gives up are not counted. Replicas that are merely down are, because they may return with their
 // data.
 func (t *Topology) computeShortfall(c Change, after *Topology) (out Shortfall) {
-	if t.DefaultNamespace() == nil {
+	if t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return ns.ClusterQuorum }) {
 		out.W = t.W
 		if c.Kind == KindReplicas { // The change replaces the configured W, which may exceed the one in effect
 			_, _, out.W = t.Quorum()
 		}
 	}
 	for i := range t.Namespaces {
-		if ns := &t.Namespaces[i]; ns.W > out.W {
+		if ns := &t.Namespaces[i]; ns.W > out.W && !ns.ClusterQuorum {
 			out.W, out.Namespace = ns.W, ns
 		}
 	}

@@ -202,7 +202,7 @@ func (t *Topology) SetQuorum(n, r, w int) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: keys are %s, and a new N:R:W must not change their consistency mode", mode)
 	}
 	for i := range t.Namespaces {
-		if ns := &t.Namespaces[i]; len(ns.Prefix) > 0 && next.Mode(ns) != t.Mode(ns) {
+		if ns := &t.Namespaces[i]; len(ns.Prefix) > 0 && !ns.ClusterQuorum && next.Mode(ns) != t.Mode(ns) {
 			return Topology{}, fmt.Errorf("topology: N=%d would change the consistency mode of namespace %q; remove the namespace first", n, ns.Prefix)
 		}
 	}
