@@ -2,6 +2,7 @@ package embed
 
 import (
 	"context"
+	"time"
 
 	"unkai"
 	"unkai/internal/peer"
@@ -28,6 +29,8 @@ func (n noNetwork) BootID(id unkai.NodeID) uint64 {
 	}
 	return 0
 }
+
+func (noNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
 
 func (noNetwork) Discover(context.Context, string) (unkai.NodeID, error) {
 	return 0, peer.ErrUnreachable

@@ -262,7 +262,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 		}
 		return nil, fmt.Errorf("sending the handshake: %w", err)
 	}
-	return &establishedConn{c, local, remote}, nil
+	return &establishedConn{Conn: c, localHello: local, remoteHello: remote}, nil
 }
 
 // isPersistent reports whether the connection carries requests after the handshake.

@@ -16,6 +16,7 @@ import (
 type establishedConn struct {
 	net.Conn
 	localHello, remoteHello hello
+	roundTrip               time.Duration // Of the hellos; set only for the dialer
 }
 
 // dial connects to addr. Unless want is 0, the node there must have that ID.
@@ -82,8 +83,9 @@ func (t *Transport) setUpConn(ctx context.Context, c net.Conn, l lane, want unka
 	if t.cfg.Gateway && l != laneDiscover {
 		l += laneGatewaySmall - laneSmall
 	}
+	start := time.Now()
 	local, remote, err := t.clientHandshake(c, l, want)
-	return &establishedConn{c, local, remote}, err
+	return &establishedConn{c, local, remote, time.Since(start)}, err
 }
 
 func (t *Transport) clientTLS(addr string) *tls.Config {

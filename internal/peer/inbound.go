@@ -91,6 +91,8 @@ func (i *inbound) dispatchRequest(f frame) error {
 	req.From, req.Kind, req.Body = i.from, f.kind, req.buf
 	req.id, req.chargedBytes, req.responder = f.id, len(f.body), i
 	switch h := i.transport.handlers[f.kind]; {
+	case f.kind == msgProbe:
+		req.Respond(nil)
 	case h == nil:
 		req.Reject("unsupported request type")
 	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch:
@@ -118,7 +120,9 @@ func (i *inbound) admitRequest(req *Request, f frame) error {
 	}
 	i.open++
 	i.openBytes += len(f.body)
-	i.stats.Served++
+	if f.kind != msgProbe {
+		i.stats.Served++
+	}
 	if i.batching = req; f.kind != MsgReplica && f.kind != MsgReads { // Other kinds may be slow, so do not batch them
 		i.batching = nil
 	}

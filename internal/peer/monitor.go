@@ -36,7 +36,11 @@ func (t *Transport) monitorConns() {
 		out = slices.AppendSeq(out[:0], maps.Keys(t.out))
 		in = slices.AppendSeq(in[:0], maps.Keys(t.in))
 		t.mu.Unlock()
-		interval, next := t.pingInterval(out), maxSleepTicks
+		probeInterval := pollInterval(out)
+		interval, next := probeInterval, maxSleepTicks
+		if t.keepConnected.Load() != nil {
+			interval = gossipPingInterval
+		}
 		for _, o := range out {
 			o.expireCalls(now)
 			pingAfter := 2 * interval
@@ -44,6 +48,7 @@ func (t *Transport) monitorConns() {
 				pingAfter = interval // The small connection determines whether the node is alive
 			}
 			next = min(next, o.checkConn(ticks, pingAfter, cluster, minVersion))
+			o.maybeProbe(ticks, probeInterval)
 			o.maybeRetire(ticks)
 		}
 		for _, i := range in {
@@ -83,11 +88,8 @@ const (
 	gossipPingInterval  = int64(20 * time.Second / tick)      // Gossip detects failures instead
 )
 
-// pingInterval returns the ticks without input after which a node is pinged.
-func (t *Transport) pingInterval(out []*outbound) int64 {
-	if t.keepConnected.Load() != nil {
-		return gossipPingInterval
-	}
+// pollInterval returns the minimum number of ticks between pings, or between probes, to one node.
+func pollInterval(out []*outbound) int64 {
 	nodes := int64(0)
 	for _, o := range out {
 		if !o.bulk {

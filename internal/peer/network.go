@@ -97,6 +97,10 @@ type Network interface {
 	// is none. It changes when that node restarts, after which anything the node reported about
 	// itself may be stale. For the local node it returns the current boot ID.
 	BootID(unkai.NodeID) uint64
+	// RoundTrip returns the network round trip to another node, without queueing and processing
+	// time. It returns 0 for the local node and for a node that was never connected. It takes no
+	// lock, so it may be called for every request.
+	RoundTrip(unkai.NodeID) time.Duration
 	// SetAddr sets a node's address and requests a connection to it. An empty address removes the
 	// node.
 	SetAddr(id unkai.NodeID, addr string)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"math"
 	"runtime"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +18,9 @@ type outbound struct {
 	remote       *remote
 	bulk         bool
 	remoteBootID uint64 // Set before up
+
+	probeSentAt atomic.Int64 // Of the outstanding probe, on the scale of clock.now; 0 if none
+	probedAt    int64        // Tick of the last probe; only the monitor goroutine uses it
 
 	// Guarded by framedConn.mu. A call's ID is its slot index and the slot's generation, so a late
 	// response matches no call. The goroutine that frees a slot completes its call.
@@ -36,7 +40,7 @@ type slot struct {
 
 func newOutbound(to *remote) *outbound {
 	t := to.transport
-	o := &outbound{remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick()}
+	o := &outbound{remote: to, nextDeadline: math.MaxInt64, lastUsed: t.clock.currentTick(), probedAt: t.clock.currentTick()}
 	o.init(t, to.detector)
 	return o
 }
@@ -66,6 +70,7 @@ func (o *outbound) startCall(c *Call) bool {
 	}
 	o.stats.Calls++
 	o.lastUsed = o.clock.currentTick()
+	o.remote.transport.recordClientCall(c.Kind, o.lastUsed)
 	o.nextDeadline = min(o.nextDeadline, deadline)
 	if c.expectsPromptResponse() {
 		if o.numAwaited++; o.numAwaited == 1 {
@@ -121,6 +126,10 @@ func (o *outbound) freeSlot(index uint32) *Call {
 }
 
 func (o *outbound) handleResponse(f frame) {
+	if f.id == probeID {
+		o.handleProbeResponse()
+		return
+	}
 	index, gen := uint32(f.id), uint32(f.id>>32)
 	o.mu.Lock()
 	if int(index) >= len(o.slots) || o.slots[index].gen != gen || o.slots[index].call == nil {

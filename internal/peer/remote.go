@@ -42,6 +42,7 @@ type remote struct {
 	detector       *failureDetector
 	timedOutBootID atomic.Uint64 // The process that was last disconnected as unresponsive
 
+	roundTrip        roundTripEstimator
 	unreachableCalls atomic.Int64 // Calls that failed for lack of a connection
 
 	mu          sync.Mutex // Guards the fields below; also held while opening small or bulk
@@ -179,6 +180,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		if r.timedOutBootID.Swap(0) == o.remoteBootID { // The process was slow or partitioned, not dead, so raise its timeout
 			r.detector.recordGap(r.transport.clock.currentTick(), minTimeoutTicks)
 		}
+		r.roundTrip.addSample(c.roundTrip)
 		r.recordConnect(addr, l, o.remoteBootID)
 		holder.Store(o)
 		r.transport.cfg.OnConnChange()

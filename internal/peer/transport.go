@@ -70,6 +70,7 @@ type Transport struct {
 	peers            atomic.Pointer[map[unkai.NodeID]*remote] // Copy-on-write
 	keepConnected    atomic.Pointer[map[unkai.NodeID]bool]    // See KeepConnected; nil means all
 	unreachableCalls atomic.Int64
+	lastClientCall   atomic.Int64 // Tick; see recordClientCall
 
 	closeListener func() error
 	drainTimeout  time.Duration // How long Close waits for pending responses

@@ -222,5 +222,6 @@ func (sim *Simulation) healAll() {
 		}
 	}
 	sim.network = NetworkFaults{}
+	sim.linkDelay.Store(0)
 	sim.recheckLinks()
 }

@@ -109,6 +109,9 @@ func (sim *Simulation) startHost(h *host) {
 	e := &endpoint{sim: sim, host: h, addr: h.addr, bootID: uint64(h.boot), addrs: map[unkai.NodeID]string{}, up: map[unkai.NodeID]uint64{}}
 	cfg.Network = func(self unkai.NodeID) peer.Network {
 		e.id = self
+		sim.mu.Lock()
+		sim.hostByID[self] = h
+		sim.mu.Unlock()
 		sim.bus.submitEvent(&event{name: "boot", from: self, schedule: func(*event) {
 			h.endpoint = e
 			sim.recheckLinks()

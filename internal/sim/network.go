@@ -144,7 +144,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 	arrive := func(respond bool) func() { return func() { e.deliverRequest(q, ev, respond) } }
 	if !e.sim.chancePerMille(e.sim.network.Loss) {
 		ev.do = arrive(true)
-		e.sim.bus.scheduleAfter(e.sim.delayFrom(e), ev)
+		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, q.to), ev)
 	}
 	if e.sim.cfg.LargeCluster && !e.sim.canReach(e, q.to) {
 		e.sim.bus.scheduleAfter(e.sim.detectionDelay(), &event{name: "update link", from: e.id, to: q.to, do: func() { e.sim.updateLink(e, q.to) }})
@@ -154,7 +154,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 	if ev.kind != peer.MsgOperations && e.sim.chancePerMille(e.sim.network.Duplicate) {
 		copied := *ev
 		copied.name, copied.do = "duplicate", arrive(false)
-		e.sim.bus.scheduleAfter(e.sim.delayFrom(e)+time.Duration(e.sim.bus.rng.IntN(int(2*time.Second))), &copied)
+		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, q.to)+time.Duration(e.sim.bus.rng.IntN(int(2*time.Second))), &copied)
 	}
 }
 
@@ -211,7 +211,7 @@ func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
 			}
 			caller.finishCall(a.q, body, nil)
 		}
-		e.sim.bus.scheduleAfter(e.sim.delayFrom(e), ev)
+		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, a.q.from.id), ev)
 	}})
 }
 
@@ -246,18 +246,20 @@ func (e *endpoint) failCalls(to unkai.NodeID) {
 
 func (sim *Simulation) chancePerMille(perMille int) bool { return sim.bus.rng.IntN(1000) < perMille }
 
+const minMessageDelay = 50 * time.Microsecond
+
 // messageDelay returns a random one-way latency.
 func (sim *Simulation) messageDelay() time.Duration {
-	d := sim.network.Delay + 50*time.Microsecond + time.Duration(sim.bus.rng.IntN(500_000))
+	d := time.Duration(sim.linkDelay.Load()) + minMessageDelay + time.Duration(sim.bus.rng.IntN(500_000))
 	if sim.chancePerMille(sim.network.Slow) {
 		d += time.Duration(sim.bus.rng.IntN(1_000_000_000))
 	}
 	return d
 }
 
-// delayFrom returns messageDelay plus the remainder of the sender's stall.
-func (sim *Simulation) delayFrom(e *endpoint) time.Duration {
-	d := sim.messageDelay()
+// delayBetween returns messageDelay plus the distance and the remainder of the sender's stall.
+func (sim *Simulation) delayBetween(e *endpoint, to unkai.NodeID) time.Duration {
+	d := sim.messageDelay() + sim.cfg.Distances.oneWay(e.host, sim.hostOf(to))
 	if e.host.isStalled() {
 		d += time.Until(e.host.stalledUntil)
 	}

@@ -58,10 +58,10 @@ func (sim *Simulation) runOutages() {
 			})
 			sim.awaitSettled("after a restart")
 		}
-		sim.runOnBus(0, "delay links", func() { sim.network.Delay = o.RoundTrip / 2 })
+		sim.runOnBus(0, "delay links", func() { sim.linkDelay.Store(int64(o.RoundTrip / 2)) })
 		time.Sleep(healedAfter)
 		sim.runOutage(load, h, r)
-		sim.runOnBus(0, "delay links", func() { sim.network.Delay = 0 })
+		sim.runOnBus(0, "delay links", func() { sim.linkDelay.Store(0) })
 		sim.awaitSettled("after an outage")
 		sim.awaitConvergence()
 		load.checkFinalValues()

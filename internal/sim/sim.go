@@ -7,8 +7,10 @@ import (
 	"runtime"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"unkai"
 	"unkai/internal/check"
 	"unkai/internal/core/topology"
 )
@@ -26,6 +28,8 @@ type Config struct {
 	Expect int
 	// Zones is the number of zones. With 0, nodes have no zone.
 	Zones int
+	// Distances, if set, delays the messages between sites; see ThreeSites.
+	Distances Distances
 	// AutoReplace is how long a node is dead before it is replaced or detached automatically. 0
 	// disables this.
 	AutoReplace time.Duration
@@ -101,6 +105,7 @@ type Simulation struct {
 	cfg            Config
 	bus            *bus
 	network        NetworkFaults
+	linkDelay      atomic.Int64 // The current NetworkFaults.Delay, which endpoint.RoundTrip reads too
 	hosts          []*host
 	cut            [][]bool // cut[from][to] drops messages in that direction
 	nodeGoroutines sync.WaitGroup
@@ -117,6 +122,7 @@ type Simulation struct {
 	mu       sync.Mutex
 	errs     []error
 	jobNames map[int]string // jobChoice names by job ID
+	hostByID map[unkai.NodeID]*host
 }
 
 // Run runs one simulation. It must be called in a testing/synctest bubble.
@@ -135,9 +141,11 @@ func Run(cfg Config) *Result {
 	sim := &Simulation{cfg: cfg, bus: newBus(cfg.Seed), network: NetworkFaults{Loss: 3, Duplicate: 5, Slow: 3}}
 	sim.result.History, sim.result.Faults, sim.result.Actions = new(check.History), map[string]int{}, map[string]int{}
 	sim.endedJobs, sim.jobNames = map[int]topology.Job{}, map[int]string{}
+	sim.hostByID = map[unkai.NodeID]*host{}
 	sim.keys.cfg = cfg
 	if cfg.Network != nil {
 		sim.network = *cfg.Network
+		sim.linkDelay.Store(int64(cfg.Network.Delay))
 	}
 	for i := range cfg.MaxNodes {
 		sim.hosts = append(sim.hosts, &host{sim: sim, number: i, addr: fmt.Sprintf("host%d:1", i), disk: sim.newDisk(), hints: sim.newDisk()})

@@ -92,6 +92,9 @@ func randomConfig(s uint64) sim.Config {
 	if r.IntN(3) == 0 && !cfg.Memory { // In memory, a crash during a migration may exceed the fault tolerance
 		cfg.MigrationFault = sim.MigrationFault{Step: sim.MigrationSteps[r.IntN(len(sim.MigrationSteps))], Fault: sim.StepFaults[r.IntN(len(sim.StepFaults))]}
 	}
+	if r.IntN(3) == 0 {
+		cfg.Distances = sim.ThreeSites()
+	}
 	return cfg
 }
 

@@ -197,16 +197,14 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 	}
 }
 
-// exchangeHeartbeats sends a heartbeat and returns the peer's. It measures the peer's clock and
-// round-trip time.
+// exchangeHeartbeats sends a heartbeat and returns the peer's. It measures the peer's clock.
 func (m *Membership) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
-	start, sent := time.Now(), m.cfg.Clock.Monotonic()
+	sent := m.cfg.Clock.Monotonic()
 	resp, err := heartbeatMethod.CallRemote(ctx, m.cfg.RPC, id, h)
 	if err != nil {
 		return nil, err
 	}
 	m.recordClock(id, sent, resp)
-	m.peers.recordRTT(id, time.Since(start))
 	return resp, nil
 }
 

@@ -9,7 +9,7 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// peerTable holds each node's last reported status and round-trip time. The zero value is empty.
+// peerTable holds each node's last reported status. The zero value is empty.
 type peerTable struct {
 	mu   sync.Mutex
 	byID map[unkai.NodeID]peerState
@@ -22,7 +22,6 @@ type peerState struct {
 	clients   int64
 	// oldGateways is set only for this node. UpgradeStatus queries other nodes directly.
 	oldGateways int
-	rtt         time.Duration // smoothed heartbeat round-trip time; 0 if unknown
 	lastSent    [2]sentStatus // the last two statuses sent to the peer, newest first
 }
 
@@ -34,11 +33,7 @@ type readiness struct {
 	epoch    unkai.Epoch // its epoch at the time of the report; 0 once this node has reached that epoch
 }
 
-const (
-	// A new round-trip time has a weight of 1/rttSmoothing in the moving average.
-	rttSmoothing = 4
-	nonMemberTTL = time.Minute
-)
+const nonMemberTTL = time.Minute
 
 func (t *peerTable) updatePeer(id unkai.NodeID, f func(*peerState)) {
 	t.mu.Lock()
@@ -69,15 +64,6 @@ func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, c
 		p.readiness = status
 	})
 	return stopped
-}
-
-func (t *peerTable) recordRTT(id unkai.NodeID, rtt time.Duration) {
-	t.updatePeer(id, func(p *peerState) {
-		if p.rtt != 0 {
-			rtt = p.rtt + (rtt-p.rtt)/rttSmoothing
-		}
-		p.lastSeen, p.rtt = time.Now(), rtt
-	})
 }
 
 // isServing reports whether the given process of a node has reported that it serves. A rejoining
@@ -130,9 +116,6 @@ func (m *Membership) IsFull(id unkai.NodeID) bool { return m.peers.get(id).store
 
 // ClientCount returns the number of clients that a node last reported.
 func (m *Membership) ClientCount(id unkai.NodeID) int64 { return m.peers.get(id).clients }
-
-// RoundTripTime returns the smoothed heartbeat round-trip time to a node, or 0 if it is unknown.
-func (m *Membership) RoundTripTime(id unkai.NodeID) time.Duration { return m.peers.get(id).rtt }
 
 // ServingFunc returns a predicate for the nodes that are reachable and hold the data that top
 // assigns to them. A connection alone does not prove that, because a newly started process may have

@@ -30,6 +30,8 @@ type unreachableNetwork struct{ peer.Network }
 
 func (unreachableNetwork) IsAlive(unkai.NodeID) bool { return false }
 
+func (unreachableNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
+
 func (unreachableNetwork) Call(_ unkai.NodeID, c *peer.Call) {
 	c.Err = errors.New("there is no way to it")
 	go c.Done.CallDone(c)

@@ -141,5 +141,5 @@ func (s *Reporter) Status() api.Status {
 // peerLinks describes the connections to the other members, in order of node ID.
 func (s *Reporter) peerLinks(top *topology.Topology) []api.Link {
 	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Self })
-	return stats.Links(others, s.Members.IsReachable, s.Members.RoundTripTime, s.Port)
+	return stats.Links(others, s.Members.IsReachable, s.Members.Network().RoundTrip, s.Port)
 }

@@ -1,0 +1,102 @@
+package peer
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+)
+
+// A probe is an empty request that measures the round trip of a small connection. The other node's
+// reader responds without running a handler. Earlier releases reject the unknown kind just as
+// promptly, so probes need no protocol version.
+const (
+	msgProbe Kind = 0
+	probeID       = math.MaxUint64 // Matches no call slot
+)
+
+const (
+	roundTripSamples = 8 // The estimate is the minimum of this many samples
+	initialSamples   = 3 // Taken even if the connection is idle, because a handshake can be slow
+	// A sample above twice the estimate plus this margin suggests that the route has changed.
+	routeChangeMargin = 5 * time.Millisecond
+	// While the samples agree with the estimate, probes are this many times less frequent.
+	steadyProbeFactor = 4
+)
+
+// roundTripEstimator estimates the network round trip to a node as the minimum of the latest
+// samples. Queueing and CPU stalls only lengthen a sample, so the minimum ignores them.
+type roundTripEstimator struct {
+	estimate atomic.Int64 // A time.Duration; 0 before the first sample
+	count    atomic.Int64 // Samples so far
+	rising   atomic.Bool  // The last sample was far above the estimate
+
+	mu      sync.Mutex
+	samples [roundTripSamples]time.Duration
+}
+
+func (e *roundTripEstimator) addSample(sample time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	count := e.count.Add(1)
+	e.samples[(count-1)%roundTripSamples] = max(sample, time.Microsecond)
+	estimate := slices.Min(e.samples[:min(count, roundTripSamples)])
+	e.estimate.Store(int64(estimate))
+	e.rising.Store(sample > 2*estimate+routeChangeMargin)
+}
+
+func (e *roundTripEstimator) load() time.Duration { return time.Duration(e.estimate.Load()) }
+
+// RoundTrip implements Network. The last estimate remains while the node is not connected.
+func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
+	if r := (*t.peers.Load())[id]; r != nil {
+		return r.roundTrip.load()
+	}
+	return 0
+}
+
+// recordClientCall records the time of a call that serves a client; see maybeProbe.
+func (t *Transport) recordClientCall(kind Kind, now int64) {
+	if (kind == MsgReplica || kind == MsgOperations || kind == MsgReads) && t.lastClientCall.Load() < now {
+		t.lastClientCall.Store(now)
+	}
+}
+
+// maybeProbe sends a probe if one is due. interval is the minimum number of ticks between probes.
+// Gateways and the nodes of a large cluster have many idle connections, so they probe only while
+// they serve clients. They then probe every connected node, because a node that appears too far
+// away receives no calls.
+func (o *outbound) maybeProbe(now, interval int64) {
+	if o.bulk || !o.up.Load() || o.probeSentAt.Load() != 0 {
+		return
+	}
+	t, estimator := o.remote.transport, &o.remote.roundTrip
+	if estimator.count.Load() >= initialSamples {
+		if (t.cfg.Gateway || t.keepConnected.Load() != nil) && t.lastClientCall.Load() < o.probedAt {
+			return
+		}
+		if !estimator.rising.Load() {
+			interval *= steadyProbeFactor
+		}
+	}
+	if now-o.probedAt < interval {
+		return
+	}
+	o.probedAt = now
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.closed && !o.retired {
+		o.probeSentAt.Store(max(o.clock.now(), 1))
+		o.queueFrame(frame{typ: frameRequest, kind: msgProbe, id: probeID}, preparedBody{})
+		o.flushQueue(true)
+	}
+}
+
+func (o *outbound) handleProbeResponse() {
+	if sentAt := o.probeSentAt.Swap(0); sentAt != 0 {
+		o.remote.roundTrip.addSample(time.Duration(o.clock.now() - sentAt))
+	}
+}
