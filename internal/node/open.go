@@ -60,7 +60,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 	p.Replica.Lineage = p.Coordinator.Lineage
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica: p.Replica, Hints: func() *replica.Local { return p.Eventual.Hints() }, Topology: topology, IsCoordinator: n.isCoordinator,
-		Writes: func() int64 { return engine.Stats().Writes }, Now: n.process.clock.Earliest,
+		Now: n.process.clock.Earliest,
 	})
 	p.Eventual = n.newEventual(p, minCounter)
 	n.inbound.local = &router.Dispatcher{

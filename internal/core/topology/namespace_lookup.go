@@ -23,6 +23,14 @@ func (t *Topology) Namespace(key []byte) *Namespace {
 	return t.lookup.findNamespace(key)
 }
 
+// NamespaceNumber is like Namespace, but returns the 1-based index in t.Namespaces, or 0.
+func (t *Topology) NamespaceNumber(key []byte) int {
+	if t.lookup == nil {
+		return 0
+	}
+	return t.lookup.findPrefix(key) + len(t.Namespaces) - len(t.lookup.prefixed)
+}
+
 func newNamespaceLookup(list []Namespace) *namespaceLookup {
 	if len(list) == 0 {
 		return nil
@@ -46,15 +54,24 @@ func newNamespaceLookup(list []Namespace) *namespaceLookup {
 	return l
 }
 
-// findNamespace does a binary search for the last prefix that sorts at or before key. Every prefix
-// that matches key is that entry or one of its ancestors.
+// findNamespace returns the namespace of key, or nil.
 func (l *namespaceLookup) findNamespace(key []byte) *Namespace {
+	if pos := l.findPrefix(key); pos > 0 {
+		return &l.prefixed[pos-1]
+	}
+	return l.defaultNS
+}
+
+// findPrefix returns the 1-based index of the longest entry of prefixed that matches key, or 0. It
+// does a binary search for the last prefix that sorts at or before key. Every prefix that matches
+// key is that entry or one of its ancestors.
+func (l *namespaceLookup) findPrefix(key []byte) int {
 	if len(key) == 0 {
-		return l.defaultNS
+		return 0
 	}
 	lo, hi := int(l.startByByte[key[0]]), int(l.startByByte[int(key[0])+1])
 	if lo == hi {
-		return l.defaultNS
+		return 0
 	}
 	for lo < hi {
 		if mid := (lo + hi) / 2; bytes.Compare(l.prefixed[mid].Prefix, key) <= 0 {
@@ -64,9 +81,9 @@ func (l *namespaceLookup) findNamespace(key []byte) *Namespace {
 		}
 	}
 	for pos := lo; pos > 0; pos = int(l.parent[pos-1]) {
-		if ns := &l.prefixed[pos-1]; bytes.HasPrefix(key, ns.Prefix) {
-			return ns
+		if bytes.HasPrefix(key, l.prefixed[pos-1].Prefix) {
+			return pos
 		}
 	}
-	return l.defaultNS
+	return 0
 }

@@ -121,6 +121,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	}
 	a.pending.Add(1)
 	a.skipped = store.WriteNew(r.engine, b, batch, a.skipped[:0], &store.Write{Callback: a})
+	r.syncUsage()
 	t.endBulk(batch, a.skipped)
 	a.finishEntries(batch)
 }

@@ -16,7 +16,8 @@
 //   - A purge raises the bucket's minimum ballot, which acts as the promise of every strong key
 //     that has no record. A delayed write therefore cannot resurrect a purged key.
 //   - A corrupt record is unknown, not absent. Calls for its key fail until it is replaced.
-//   - A Merkle tree is either kept up to date with every change or marked as not built.
+//   - A Merkle tree is either kept up to date with every change or marked as not built. The same
+//     holds for a bucket's usage counters, which count its keys and bytes per namespace.
 //
 // # Goroutines and locks
 //
@@ -26,6 +27,7 @@
 // maxConcurrentPurges goroutines.
 //
 // Keys share numKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
-// engine's locks, tree.mu and corruptKeys.mu are acquired under a key lock, never the reverse.
+// engine's locks, usageTracker.mu, tree.mu and corruptKeys.mu are acquired under a key lock, never
+// the reverse.
 // A purge takes no key lock: the engine removes the record only if it is unchanged.
 package replica

@@ -35,6 +35,7 @@ type Local struct {
 	sweepAllEpoch       atomic.Uint32   // Epoch of the last change that made all buckets due
 	missedWrites        atomic.Uint32
 	corrupt             corruptKeys
+	usage               usageTracker
 	counters            counters
 	isHintStore         bool
 	maxHintBytes        int64
@@ -247,13 +248,8 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult, rec sto
 		r.markRestored(c)
 	default:
 		r.clearCorrupt(c.Bucket, c.Key)
-		old := RecordVersion(&f.Record)
-		if f.CausalMetaLen > 0 {
-			old = f.Record.Promise // RecordVersion needs CausalMeta, which Head omits
-		}
-		if next := RecordVersion(&rec); old != next {
-			r.trees[c.Bucket].applyChange(c.Hash, c.Key, old, next)
-		}
+		r.syncUsage()
+		r.trees[c.Bucket].applyWrite(c.Hash, c.Key, f, &rec)
 	}
 	l.Unlock()
 	return c.isDoneOrDefer()

@@ -11,9 +11,8 @@ import (
 )
 
 // ScanVisible calls yield for each key of a bucket that has a readable value at now, in Unix
-// milliseconds. size is the length of key and value. A corrupt record ends the scan with
-// store.ErrCorrupt.
-func (r *Local) ScanVisible(b unkai.Bucket, now int64, yield func(key []byte, size int, hasSiblings bool) bool) error {
+// milliseconds. A corrupt record ends the scan with store.ErrCorrupt.
+func (r *Local) ScanVisible(b unkai.Bucket, now int64, yield func(key []byte) bool) error {
 	top := r.topology()
 	for e, err := range r.engine.Scan(b) {
 		if err != nil {
@@ -22,7 +21,7 @@ func (r *Local) ScanVisible(b unkai.Bucket, now int64, yield func(key []byte, si
 			}
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
-		if n := countVisibleValues(top, &e.Record, now); n > 0 && !yield(e.Key, len(e.Key)+len(e.Record.Item.Value), n > 1) {
+		if countVisibleValues(top, &e.Record, now) > 0 && !yield(e.Key) {
 			return nil
 		}
 	}

@@ -11,7 +11,8 @@ import (
 	"unkai/internal/store"
 )
 
-// tree is the Merkle tree of one bucket. Once built, it is updated on every change.
+// tree holds the Merkle tree and the usage counters of one bucket. One scan builds both, and every
+// change updates them.
 //
 // A write updates the tree under the key lock, after the engine has applied it. A purge holds no
 // key lock, so it registers with tryBeginPurge first.
@@ -20,6 +21,7 @@ type tree struct {
 	mu          sync.Mutex
 	built       bool // digests is valid
 	tracking    bool // duringSnapshot, afterSnapshot or journal is set
+	countsUsage bool // usage follows the writes
 	blockPurges bool
 	// skippedCorrupt means that the last rebuild left out corrupt records.
 	skippedCorrupt bool
@@ -34,12 +36,15 @@ type tree struct {
 
 	rebuilding atomic.Bool
 	journal    *journal // Nil if no backup tracks changes
-	_          [8]byte
+	usage      bucketUsage
+	_          [32]byte
 }
 
 type keyVersion struct {
 	hash   uint64
 	ballot unkai.Ballot
+	slot   int
+	usage  Usage
 }
 
 // RecordVersion returns the version that represents a record in the Merkle tree. Records of a key
@@ -49,6 +54,23 @@ func RecordVersion(r *store.Record) unkai.Ballot {
 		return r.Promise // Holds the digest of the causal record
 	}
 	return r.Ballot
+}
+
+// applyWrite records that next has replaced old.
+func (t *tree) applyWrite(hash uint64, key []byte, old *store.ReadResult, next *store.Record) {
+	oldVersion, nextVersion := RecordVersion(&old.Record), RecordVersion(next)
+	if old.CausalMetaLen > 0 {
+		oldVersion = old.Record.Promise // RecordVersion needs CausalMeta, which Head omits
+	}
+	if oldVersion == nextVersion && old.Record.Epoch == next.Epoch {
+		return
+	}
+	t.mu.Lock()
+	t.applyChangeLocked(hash, key, oldVersion, nextVersion)
+	if t.countsUsage {
+		t.countChange(key, old, next)
+	}
+	t.mu.Unlock()
 }
 
 func (t *tree) applyChange(hash uint64, key []byte, old, next unkai.Ballot) {
@@ -69,7 +91,7 @@ func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot
 // trackChange records a change for a running rebuild and for the backup journal.
 func (t *tree) trackChange(hash uint64, key []byte, old, next unkai.Ballot) {
 	if t.duringSnapshot != nil {
-		t.duringSnapshot[string(key)] = keyVersion{hash, next}
+		t.duringSnapshot[string(key)] = keyVersion{hash: hash, ballot: next}
 	} else if t.afterSnapshot != nil {
 		t.afterSnapshot.Update(hash, old, next)
 	}
@@ -121,6 +143,9 @@ func (t *tree) endBulk(entries []store.Entry, skipped []int) {
 		}
 		e := &entries[i]
 		t.applyChangeLocked(e.Hash, e.Key, 0, RecordVersion(&e.Record))
+		if t.countsUsage {
+			t.countChange(e.Key, &noRecord, &e.Record)
+		}
 	}
 }
 
@@ -137,6 +162,7 @@ func (t *tree) endPurge(v *Tombstone, removed bool) {
 func (t *tree) invalidate() {
 	t.mu.Lock()
 	t.built, t.digests, t.afterSnapshot = false, merkle.Tree{}, nil
+	t.setCounters(nil, false)
 	t.dropJournal()
 	t.updateTracking()
 	t.generation++
@@ -151,6 +177,7 @@ func (t *tree) resetToEmpty(bucketBits uint) {
 	if t.activePurges == 0 { // A running purge would still subtract its record
 		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, merkle.MinDepth), true, false
 	}
+	t.setCounters(nil, true)
 }
 
 // deepenIfEmpty gives an empty tree at least minDepth levels. It reports whether the tree is built
@@ -206,12 +233,13 @@ func (r *Local) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes ite
 }
 
 // NeedsRebuild reports whether a bucket's Merkle tree is not built or is too shallow for its
-// records. It shrinks a tree that is too deep.
+// records, or its usage is not counted. It shrinks a tree that is too deep.
 func (r *Local) NeedsRebuild(b unkai.Bucket) bool {
+	r.syncUsage()
 	t := &r.trees[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.built {
+	if !t.built || t.countsUsage && !t.usage.counted {
 		return true
 	}
 	target := t.digests.TargetDepth()

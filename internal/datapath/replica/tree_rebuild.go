@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"unkai"
@@ -17,8 +18,8 @@ var errRebuildAborted = errors.New("the bucket was dropped during the scan")
 
 const purgePollInterval = time.Millisecond
 
-// RebuildTree rebuilds a bucket's Merkle tree from a snapshot while writes continue. It does
-// nothing if a rebuild is already running.
+// RebuildTree rebuilds a bucket's Merkle tree and usage counters from a snapshot while writes
+// continue. It does nothing if a rebuild is already running.
 func (r *Local) RebuildTree(ctx context.Context, b unkai.Bucket) error {
 	return r.RebuildTreeToDepth(ctx, b, 0)
 }
@@ -34,16 +35,24 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 		return nil
 	}
 	defer t.rebuilding.Store(false)
+	r.syncUsage()
+	job := rebuild{tree: t}
 	t.mu.Lock()
-	generation := t.generation
+	job.generation = t.generation
 	if t.built {
 		depth = t.digests.TargetDepth()
 	}
+	if t.countsUsage {
+		job.layout = t.usage.layout
+	}
 	t.mu.Unlock()
-	depth = max(depth, minDepth)
-	snapshot, changed, err := r.takeSnapshot(ctx, t, b, depth)
+	job.digests = merkle.New(r.bucketBits(), max(depth, minDepth))
+	snapshot, err := r.takeSnapshot(ctx, b, &job)
 	if err == nil {
-		err = r.buildFromSnapshot(ctx, snapshot, changed, generation, t, depth)
+		err = errors.Join(job.scanSnapshot(ctx, snapshot), snapshot.Close())
+	}
+	if err == nil {
+		err = job.install()
 	}
 	if err != nil {
 		t.mu.Lock()
@@ -55,19 +64,41 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 	return nil
 }
 
-// takeSnapshot returns a snapshot of a bucket and the latest versions of the keys that changed
-// while it was taken. Later changes accumulate in t.afterSnapshot.
-func (r *Local) takeSnapshot(ctx context.Context, t *tree, b unkai.Bucket, depth int) (store.Snapshot, map[string]keyVersion, error) {
+// rebuild is the state of one rebuild of a tree.
+type rebuild struct {
+	tree       *tree
+	generation int
+	layout     *usageLayout // Nil if the bucket's usage is not counted
+
+	// changed has the latest versions of the keys that changed while the snapshot was taken. They
+	// override the versions in the snapshot.
+	changed map[string]keyVersion
+	// startCounters is a copy of the bucket's counters from when the snapshot had been taken.
+	startCounters usageCounters
+
+	digests        *merkle.Tree
+	counters       usageCounters
+	skippedCorrupt bool
+}
+
+// takeSnapshot returns a snapshot of a bucket. Later changes accumulate in tree.afterSnapshot.
+func (r *Local) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild) (store.Snapshot, error) {
+	t := job.tree
 	if err := t.beginSnapshot(ctx); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s, err := r.engine.Snapshot(b)
 	r.WaitForInFlight() // Every write in the snapshot has now been reported to the tree
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	changed := t.duringSnapshot
-	t.duringSnapshot, t.afterSnapshot, t.blockPurges = nil, merkle.New(r.bucketBits(), depth), false
-	return s, changed, err
+	job.changed = t.duringSnapshot
+	if t.usage.layout == job.layout {
+		job.startCounters = slices.Clone(t.usage.counters)
+	} else {
+		job.layout = nil
+	}
+	t.duringSnapshot, t.afterSnapshot, t.blockPurges = nil, merkle.New(r.bucketBits(), job.digests.Depth()), false
+	return s, err
 }
 
 // beginSnapshot blocks new purges, waits for running ones, and starts recording changes in
@@ -93,37 +124,63 @@ func (t *tree) beginSnapshot(ctx context.Context) error {
 	}
 }
 
-// buildFromSnapshot builds t from s and closes s. The versions in changed override those in s.
-func (r *Local) buildFromSnapshot(ctx context.Context, s store.Snapshot, changed map[string]keyVersion, generation int, t *tree, depth int) (err error) {
-	defer func() { err = errors.Join(err, s.Close()) }()
-	rebuilt := merkle.New(r.bucketBits(), depth)
-	n, skippedCorrupt := 0, false
+// scanSnapshot computes the digests and the usage of the bucket at the time of the snapshot.
+func (job *rebuild) scanSnapshot(ctx context.Context, s store.Snapshot) error {
+	n := 0
 	for e, err := range s.All() {
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if errors.Is(err, store.ErrCorrupt) {
-			skippedCorrupt = true // Repair will find the record missing on this replica
+			job.skippedCorrupt = true // Repair will find the record missing on this replica
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		if _, ok := changed[string(e.Key)]; !ok {
-			rebuilt.Update(e.Hash, 0, RecordVersion(&e.Record))
+		if _, ok := job.changed[string(e.Key)]; ok {
+			continue
 		}
+		v := keyVersion{hash: e.Hash, ballot: RecordVersion(&e.Record)}
+		if job.layout != nil {
+			v.slot, v.usage = job.layout.measureEntry(e.Key, &e.Record)
+		}
+		job.addVersion(v)
 	}
-	for _, o := range changed {
-		rebuilt.Update(o.hash, 0, o.ballot)
+	for _, v := range job.changed {
+		job.addVersion(v)
 	}
+	return nil
+}
+
+func (job *rebuild) addVersion(v keyVersion) {
+	job.digests.Update(v.hash, 0, v.ballot)
+	if job.layout != nil {
+		job.counters.add(job.layout, v.slot, v.usage, 1)
+	}
+}
+
+// install adds the changes since the snapshot to the result, and replaces the tree with it.
+func (job *rebuild) install() error {
+	t := job.tree
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if generation != t.generation || t.afterSnapshot == nil {
+	if job.generation != t.generation || t.afterSnapshot == nil {
 		return errRebuildAborted
 	}
-	rebuilt.Merge(t.afterSnapshot)
-	t.digests, t.built, t.afterSnapshot, t.skippedCorrupt = *rebuilt, true, nil, skippedCorrupt
+	job.digests.Merge(t.afterSnapshot)
+	t.digests, t.built, t.afterSnapshot, t.skippedCorrupt = *job.digests, true, nil, job.skippedCorrupt
 	t.updateTracking()
+	if job.layout == nil || job.layout != t.usage.layout {
+		return nil
+	}
+	for slot, u := range t.usage.counters {
+		job.counters.add(job.layout, slot, u, 1)
+	}
+	for slot, u := range job.startCounters {
+		job.counters.add(job.layout, slot, u, -1)
+	}
+	t.setCounters(job.counters, true)
 	return nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -39,15 +38,13 @@ type Config struct {
 	Topology func() *topology.Topology
 	// IsCoordinator reports whether this node is the first live replica of a bucket.
 	IsCoordinator func(unkai.Bucket) bool
-	Writes        func() int64 // Total writes to the store
 	Now           func() int64 // Unix milliseconds
 }
 
 // Counter counts keys and operations.
 type Counter struct {
 	Config
-	lastStats atomic.Pointer[keyStats] // Nil until the keys have been counted
-	traffic   traffic
+	traffic traffic
 
 	mu      sync.Mutex
 	request CountRequest // The latest request, replaced by its response when that is ready
@@ -78,11 +75,8 @@ func (c *Counter) HandleCount(q CountRequest) (CountRequest, error) {
 	return c.request, nil
 }
 
-// Run serves count requests and refreshes the statistics until the context ends.
+// Run serves count requests until the context ends.
 func (c *Counter) Run(ctx context.Context) {
-	var wg sync.WaitGroup
-	wg.Go(func() { c.runStatsLoop(ctx) })
-	defer wg.Wait()
 	for {
 		select {
 		case <-ctx.Done():
@@ -138,7 +132,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 	for _, local := range stores {
 		local.WaitForInFlight() // Wait for writes admitted under an earlier topology
 		for b := range top.Buckets {
-			err := local.ScanVisible(unkai.Bucket(b), c.Now(), func(key []byte, _ int, _ bool) bool {
+			err := local.ScanVisible(unkai.Bucket(b), c.Now(), func(key []byte) bool {
 				if isInNamespace(top, key, q.Prefix) {
 					resp.Keys++
 				}

@@ -1,17 +1,12 @@
 package nsstats
 
 import (
-	"context"
-	"errors"
 	"maps"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // Stats are the statistics of one namespace. A node counts only the keys that it coordinates, so
@@ -36,84 +31,8 @@ func (s *Stats) Add(o Stats) {
 // Report holds the statistics of all namespaces by prefix. The empty prefix covers all other keys.
 type Report struct {
 	Stats map[string]Stats `json:"figures"`
-	// CountedAt is when the keys were counted, in Unix milliseconds, or 0 if they have not been.
+	// CountedAt is when the keys were counted, in Unix milliseconds, or 0 if the count is incomplete.
 	CountedAt int64 `json:"counted"`
-}
-
-const (
-	refreshInterval = 5 * time.Second
-	// pauseFactor is the ratio of sleep time to scan time.
-	pauseFactor = 50
-	// scanBurst is how long a scan runs before it sleeps.
-	scanBurst = 5 * time.Millisecond
-)
-
-type keyStats struct {
-	byPrefix  map[string]Stats
-	countedAt int64
-}
-
-// runStatsLoop recounts the keys whenever the epoch, the store or the number of coordinated buckets
-// has changed, until the context ends.
-func (c *Counter) runStatsLoop(ctx context.Context) {
-	type inputs struct {
-		epoch       unkai.Epoch
-		writes      int64
-		coordinated int
-	}
-	var last inputs
-	for wait.Sleep(ctx, refreshInterval) == nil {
-		top := c.Topology()
-		if !top.HasNamespaces() {
-			c.lastStats.Store(nil)
-			last = inputs{}
-			continue
-		}
-		current := inputs{epoch: top.Epoch, writes: c.Writes()}
-		for b := range top.Buckets {
-			if c.IsCoordinator(unkai.Bucket(b)) {
-				current.coordinated++
-			}
-		}
-		if current != last && c.refreshStats(ctx, top) {
-			last = current
-		}
-	}
-}
-
-// refreshStats counts all keys once, and reports whether it finished.
-func (c *Counter) refreshStats(ctx context.Context, top *topology.Topology) bool {
-	out := keyStats{map[string]Stats{}, c.Now()}
-	burstStart := time.Now()
-	throttle := func() bool {
-		if worked := time.Since(burstStart); worked >= scanBurst {
-			_ = wait.Sleep(ctx, pauseFactor*worked) // Cancellation is reported below
-			burstStart = time.Now()
-		}
-		return ctx.Err() == nil
-	}
-	for b := range top.Buckets {
-		b := unkai.Bucket(b)
-		if !c.IsCoordinator(b) {
-			continue
-		}
-		err := c.Replica.ScanVisible(b, out.countedAt, func(key []byte, size int, hasSiblings bool) bool {
-			prefix := prefixOf(top, key)
-			stats := out.byPrefix[string(prefix)]
-			stats.Keys++
-			stats.Bytes += int64(size)
-			if hasSiblings {
-				stats.Siblings++
-			}
-			out.byPrefix[string(prefix)] = stats
-			return throttle()
-		})
-		if !throttle() || err != nil && !errors.Is(err, store.ErrCorrupt) { // Corrupt records are counted after they are restored
-			return false
-		}
-	}
-	c.lastStats.Store(&out)
-	return true
 }
 
 func prefixOf(top *topology.Topology, key []byte) []byte {
@@ -178,9 +97,12 @@ func (c *Counter) RecordConflict(key []byte) {
 // Report returns this node's statistics.
 func (c *Counter) Report() Report {
 	out := Report{Stats: map[string]Stats{}}
-	if last := c.lastStats.Load(); last != nil {
-		maps.Copy(out.Stats, last.byPrefix)
-		out.CountedAt = last.countedAt
+	usage, complete := c.Replica.NamespaceUsage(c.IsCoordinator)
+	for prefix, u := range usage {
+		out.Stats[prefix] = Stats{Keys: u.Keys, Bytes: u.Bytes, Siblings: u.Siblings}
+	}
+	if complete {
+		out.CountedAt = c.Now()
 	}
 	if m := c.traffic.byPrefix.Load(); m != nil {
 		for prefix, n := range *m {

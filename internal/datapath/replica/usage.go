@@ -1,0 +1,300 @@
+package replica
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// Usage is the data that a namespace holds. An expired item counts until it is replaced by a
+// tombstone. Tombstones and flushed items do not count.
+type Usage struct {
+	Bytes    int64 // Size of the keys and values, including siblings
+	Keys     int64
+	Siblings int64 // Keys with siblings
+}
+
+func (u *Usage) add(o Usage, factor int64) {
+	u.Bytes += o.Bytes * factor
+	u.Keys += o.Keys * factor
+	u.Siblings += o.Siblings * factor
+}
+
+// maxUsageCounters limits the counters of a node, one per bucket and namespace, to 48 MiB. Beyond
+// this limit, only a sample of the buckets is counted.
+const maxUsageCounters = 2 << 20
+
+// usageLayout defines what the usage counters count. Slot 0 counts the keys without a namespace,
+// and slot i+1 those of top.Namespaces[i]. It is replaced when the prefixes or their consistency
+// modes change, and after a flush.
+//
+// A purge never changes a counter, because it removes only records that do not count.
+type usageLayout struct {
+	top *topology.Topology // The first topology that had this layout
+	// slots is the number of counters per bucket. It is 0 without namespaces.
+	slots int
+	// stride selects the sample: a bucket is counted if its number is a multiple of stride.
+	stride int
+
+	// Totals over the covered buckets, which are the counted buckets of which this node is a
+	// current replica.
+	bytes   []atomic.Int64 // Per slot
+	covered atomic.Int64
+}
+
+func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
+	l := &usageLayout{top: top, stride: 1}
+	if enabled && top.HasNamespaces() {
+		l.slots = len(top.Namespaces) + 1
+		l.bytes = make([]atomic.Int64, l.slots)
+	}
+	for top.Buckets/l.stride*l.slots > maxUsageCounters {
+		l.stride *= 2
+	}
+	return l
+}
+
+// isValidFor reports whether top counts every record as the layout does.
+func (l *usageLayout) isValidFor(top *topology.Topology) bool {
+	return l.top.FlushEpoch == top.FlushEpoch && l.top.ModeEpoch == top.ModeEpoch &&
+		slices.EqualFunc(l.top.Namespaces, top.Namespaces, func(a, b topology.Namespace) bool {
+			return bytes.Equal(a.Prefix, b.Prefix) && l.top.Mode(&a) == top.Mode(&b)
+		})
+}
+
+func (l *usageLayout) isSampled(b unkai.Bucket) bool { return l.slots > 0 && int(b)%l.stride == 0 }
+
+// measureRecord returns what a record adds to the counter in slot. rec may lack its value and its
+// causal metadata if the key is strong.
+func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, valueLen int, isCausal bool) Usage {
+	if isEventual := slot > 0 && l.top.Mode(&l.top.Namespaces[slot-1]) == topology.Eventual; isEventual != isCausal {
+		return Usage{} // Left over from a mode change
+	}
+	if causal.HasMultipleVersions(rec.CausalMeta) {
+		if decoded, err := DecodeCausal(rec); err == nil {
+			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushEpoch))
+		}
+	}
+	if rec.Ballot == 0 || rec.Tombstone || l.top.IsFlushed(rec.Epoch) {
+		return Usage{}
+	}
+	return Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}
+}
+
+// measureEntry is measureRecord for a complete record.
+func (l *usageLayout) measureEntry(key []byte, rec *store.Record) (slot int, u Usage) {
+	slot = l.top.NamespaceNumber(key)
+	return slot, l.measureRecord(slot, key, rec, len(rec.Item.Value), len(rec.CausalMeta) > 0)
+}
+
+func measureSiblings(key []byte, siblings []unkai.Item) Usage {
+	if len(siblings) == 0 {
+		return Usage{}
+	}
+	u := Usage{Keys: 1, Bytes: int64(len(key))}
+	for i := range siblings {
+		u.Bytes += int64(len(siblings[i].Value))
+	}
+	if len(siblings) > 1 {
+		u.Siblings = 1
+	}
+	return u
+}
+
+// usageCounters holds a Usage per slot. Nil stands for all zeros, so an empty bucket uses no
+// memory.
+type usageCounters []Usage
+
+func (c *usageCounters) add(l *usageLayout, slot int, u Usage, factor int64) {
+	if u == (Usage{}) {
+		return
+	}
+	if *c == nil {
+		*c = make(usageCounters, l.slots)
+	}
+	(*c)[slot].add(u, factor)
+}
+
+// bucketUsage holds the usage counters of one bucket. It is guarded by tree.mu.
+type bucketUsage struct {
+	layout *usageLayout
+	// counters follows every write. Until counted is set, it holds only the sum of those changes.
+	counters  usageCounters
+	counted   bool
+	isReplica bool // This node is a current replica of the bucket
+}
+
+func (u *bucketUsage) isCovered() bool { return u.counted && u.isReplica }
+
+// update calls change, and adjusts the layout's totals to the result.
+func (u *bucketUsage) update(change func()) {
+	if u.isCovered() {
+		u.addToTotals(-1)
+	}
+	change()
+	if u.isCovered() {
+		u.addToTotals(1)
+	}
+}
+
+func (u *bucketUsage) addToTotals(factor int64) {
+	u.layout.covered.Add(factor)
+	for slot := range u.counters {
+		u.layout.bytes[slot].Add(u.counters[slot].Bytes * factor)
+	}
+}
+
+// setCounters replaces the counters. The caller must hold t.mu.
+func (t *tree) setCounters(counters usageCounters, counted bool) {
+	t.usage.update(func() { t.usage.counters, t.usage.counted = counters, counted && t.countsUsage })
+}
+
+// countChange adds the replacement of old by next to the usage counters. The caller must hold t.mu
+// and must have called applyChangeLocked.
+func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record) {
+	l := t.usage.layout
+	slot, delta := l.measureEntry(key, next)
+	if t.duringSnapshot != nil {
+		v := t.duringSnapshot[string(key)]
+		v.slot, v.usage = slot, delta
+		t.duringSnapshot[string(key)] = v
+	}
+	delta.add(l.measureRecord(slot, key, &old.Record, old.ValueLen, old.CausalMetaLen > 0), -1)
+	t.usage.counters.add(l, slot, delta, 1)
+	if delta.Bytes != 0 && t.usage.isCovered() {
+		l.bytes[slot].Add(delta.Bytes)
+	}
+}
+
+// usageState is the layout and the topology that the counters of all buckets follow.
+type usageState struct {
+	top     *topology.Topology
+	layout  *usageLayout
+	sampled int // Sampled buckets of which this node is a current replica
+}
+
+// usageTracker publishes the current usageState.
+type usageTracker struct {
+	mu    sync.Mutex // Serializes updates of state; acquired before tree.mu
+	state atomic.Pointer[usageState]
+}
+
+// syncUsage makes the counters follow the current topology. A write must call it between its
+// admission and its change of the counters, so that a flush resets them before the first write of
+// the new epoch is counted.
+func (r *Local) syncUsage() *usageState {
+	if s := r.usage.state.Load(); s != nil && s.top == r.topology() {
+		return s
+	}
+	return r.updateUsageState()
+}
+
+func (r *Local) updateUsageState() *usageState {
+	r.usage.mu.Lock()
+	defer r.usage.mu.Unlock()
+	prev, top := r.usage.state.Load(), r.topology()
+	if prev != nil && prev.top == top {
+		return prev
+	}
+	next := &usageState{top: top}
+	if prev != nil && prev.layout.isValidFor(top) {
+		next.layout = prev.layout
+	} else {
+		next.layout = newUsageLayout(top, !r.isHintStore)
+	}
+	if next.layout.slots > 0 || prev != nil && prev.layout.slots > 0 {
+		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch
+		for i := range r.trees {
+			b := unkai.Bucket(i)
+			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), r.self)
+			r.trees[b].setUsageLayout(next.layout, next.layout.isSampled(b), isReplica, flushed)
+			if isReplica && next.layout.isSampled(b) {
+				next.sampled++
+			}
+		}
+	}
+	r.usage.state.Store(next)
+	return next
+}
+
+// setUsageLayout switches the bucket to layout l. A new layout needs a scan, unless the bucket is
+// empty or was just flushed.
+func (t *tree) setUsageLayout(l *usageLayout, isSampled, isReplica, flushed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.usage.layout == l && t.usage.isReplica == isReplica {
+		return
+	}
+	t.usage.update(func() {
+		if t.usage.layout != l {
+			t.countsUsage = isSampled
+			t.usage = bucketUsage{layout: l, counted: isSampled && (flushed || t.built && t.digests.Records() == 0)}
+		}
+		t.usage.isReplica = isReplica
+	})
+}
+
+// LocalBytes is the size of a namespace on this node.
+type LocalBytes struct {
+	// Bytes is Usage.Bytes, summed over Buckets buckets. Keys are spread evenly, so the namespace
+	// holds about Bytes * Topology.Buckets / Buckets in the cluster, not counting replication.
+	Bytes   int64
+	Buckets int
+	// Complete is false while some buckets still have to be scanned, for example after a crash or
+	// after a namespace was created. Buckets may then be 0.
+	Complete bool
+}
+
+// NamespaceBytes returns the size of the namespace of key, which may be the namespace's prefix. It
+// covers the buckets of which this node is a current replica. It takes no lock and does not
+// allocate, except on the first call after a topology change.
+func (r *Local) NamespaceBytes(key []byte) LocalBytes {
+	s := r.syncUsage()
+	l := s.layout
+	if l.slots == 0 {
+		return LocalBytes{}
+	}
+	covered := int(l.covered.Load())
+	return LocalBytes{Bytes: l.bytes[l.top.NamespaceNumber(key)].Load(), Buckets: covered, Complete: covered >= s.sampled}
+}
+
+// NamespaceUsage returns the usage of each namespace by prefix, summed over the buckets for which
+// include returns true. The empty prefix covers all other keys. The result is an estimate if only a
+// sample of the buckets is counted. complete is false if some buckets still have to be scanned.
+// Without namespaces, nothing is counted.
+func (r *Local) NamespaceUsage(include func(unkai.Bucket) bool) (byPrefix map[string]Usage, complete bool) {
+	l := r.syncUsage().layout
+	sums, complete := make([]Usage, l.slots), l.slots > 0
+	for i := range r.trees {
+		if b := unkai.Bucket(i); !l.isSampled(b) || !include(b) {
+			continue
+		}
+		t := &r.trees[i]
+		t.mu.Lock()
+		if t.usage.layout == l && t.usage.counted {
+			for slot, u := range t.usage.counters {
+				sums[slot].add(u, int64(l.stride))
+			}
+		} else {
+			complete = false
+		}
+		t.mu.Unlock()
+	}
+	byPrefix = map[string]Usage{}
+	for slot, u := range sums {
+		switch {
+		case u == (Usage{}):
+		case slot == 0:
+			byPrefix[""] = u // There is no default namespace, or this slot would be empty
+		default:
+			byPrefix[string(l.top.Namespaces[slot-1].Prefix)] = u
+		}
+	}
+	return byPrefix, complete
+}

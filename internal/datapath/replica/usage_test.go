@@ -1,0 +1,226 @@
+package replica_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store/memory"
+)
+
+// setNamespaces replaces the namespaces. Prefixes that start with "e" are always writable.
+func (h *harness) setNamespaces(t *testing.T, prefixes ...string) {
+	t.Helper()
+	next := *h.top.Load()
+	next.Epoch++
+	next.RaisedLevel, next.Namespaces = topology.MaxFeatureLevel, nil
+	for _, p := range slices.Sorted(slices.Values(prefixes)) {
+		ns := topology.Namespace{Prefix: []byte(p), R: 2, W: 2}
+		if strings.HasPrefix(p, "e") {
+			ns.R, ns.W = 1, 1
+		}
+		next.Namespaces = append(next.Namespaces, ns)
+	}
+	h.applyTopology(t, next, nil)
+}
+
+func (h *harness) rebuildIfNeeded(t *testing.T) (rebuilt int) {
+	t.Helper()
+	for b := range unkai.Bucket(buckets) {
+		if h.NeedsRebuild(b) {
+			rebuilt++
+			if err := h.RebuildTree(t.Context(), b); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	return rebuilt
+}
+
+// writeRandomly sets, deletes or prepares a key. On an always-writable key it may add a sibling.
+func (h *harness) writeRandomly(rng *rand.Rand, key string, b unkai.Ballot) {
+	top, c := h.top.Load(), h.call(key)
+	c.Epoch, c.Ballot = top.Route(c.Bucket).Epoch, b
+	value, choice := make([]byte, 1+rng.IntN(50)), rng.IntN(5)
+	switch {
+	case top.IsEventual(c.Key):
+		c.Causal = &replica.CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
+			op := unkai.Op{Kind: unkai.Set, Key: c.Key, Value: value}
+			env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: b}
+			if choice == 0 {
+				op.Kind = unkai.Delete
+			} else if choice < 3 {
+				out, _ := env.Apply(causal.Record{}, &op, nil)
+				return causal.Merge(stored, out.Record), true
+			}
+			out, _ := env.Apply(stored, &op, nil)
+			return out.Record, len(out.Record.Versions) > 0
+		}}
+		callAndWait(c, h.Update)
+	case choice == 0:
+		callAndWait(c, h.Prepare)
+	case choice == 1:
+		callAndWait(c, h.Accept)
+	default:
+		c.Item = unkai.Item{Value: value, CAS: uint64(b)}
+		callAndWait(c, h.Accept)
+	}
+}
+
+// checkUsage compares the counters with a scan, and returns them.
+func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
+	t.Helper()
+	top, want := h.top.Load(), map[string]replica.Usage{}
+	for b := range unkai.Bucket(buckets) {
+		for e, err := range h.engine.Scan(b) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			var items []unkai.Item
+			if decoded, _ := replica.DecodeCausal(&e.Record); len(decoded.Versions) > 0 {
+				items = decoded.Siblings(nil, top.FlushEpoch)
+			} else if e.Record.Item.Exists() && !top.IsFlushed(e.Record.Epoch) {
+				items = append(items, e.Record.Item)
+			}
+			if len(items) == 0 {
+				continue
+			}
+			prefix := ""
+			if ns := top.Namespace(e.Key); ns != nil {
+				prefix = string(ns.Prefix)
+			}
+			u := want[prefix]
+			u.Keys, u.Bytes, u.Siblings = u.Keys+1, u.Bytes+int64(len(e.Key)), u.Siblings+int64(min(len(items)-1, 1))
+			for _, it := range items {
+				u.Bytes += int64(len(it.Value))
+			}
+			want[prefix] = u
+		}
+	}
+	got, complete := h.NamespaceUsage(func(unkai.Bucket) bool { return true })
+	if !complete || !maps.Equal(got, want) {
+		t.Fatalf("got %v (complete: %t), want %v", got, complete, want)
+	}
+	for _, ns := range top.Namespaces {
+		if got, want := h.NamespaceBytes(ns.Prefix), (replica.LocalBytes{Bytes: want[string(ns.Prefix)].Bytes, Buckets: buckets, Complete: true}); got != want {
+			t.Fatalf("namespace %s: got %+v, want %+v", ns.Prefix, got, want)
+		}
+	}
+	return got
+}
+
+// The counters match a scan after concurrent writes, purges, rebuilds, flushes and changes of the
+// prefixes.
+func TestUsageMatchesScan(t *testing.T) {
+	forEachEngine(t, func(t *testing.T, h *harness) {
+		h.setNamespaces(t, "a", "e")
+		for round := range 12 {
+			ctx, cancel := context.WithCancel(t.Context())
+			var wg sync.WaitGroup
+			for w := range 3 {
+				wg.Go(func() {
+					rng := rand.New(rand.NewPCG(uint64(w), uint64(round)))
+					for n := uint64(1); ctx.Err() == nil || n < 200; n++ {
+						key := fmt.Sprint([]string{"a", "ab", "e", "z"}[rng.IntN(4)], rng.IntN(20))
+						h.writeRandomly(rng, key, unkai.MakeBallot(uint64(round)<<30+n, unkai.Seat(w+1)))
+					}
+				})
+			}
+			h.sweepAll(t, h.sweeper(0, true, new([]string)))
+			switch round % 4 {
+			case 1:
+				h.setNamespaces(t, "a", "ab", "e")
+			case 2:
+				h.applyTopology(t, h.top.Load().Flush(), nil)
+			case 3:
+				h.setNamespaces(t, "a", "e")
+			}
+			for b := range unkai.Bucket(buckets) {
+				if err := h.RebuildTree(t.Context(), b); err != nil {
+					t.Error(err)
+				}
+			}
+			cancel()
+			wg.Wait()
+			h.checkUsage(t)
+		}
+	})
+}
+
+// Only a new prefix needs a scan. Writes, bulk installs, flushes and other changes do not.
+func TestUsageNeedsNoScan(t *testing.T) {
+	h := open(t)
+	h.rebuildIfNeeded(t)
+	h.setNamespaces(t, "e", "key") // The store is empty
+	rng := rand.New(rand.NewPCG(1, 2))
+	for n := range uint64(200) {
+		h.writeRandomly(rng, fmt.Sprint("e", n%20), unkai.MakeBallot(n+1, unkai.Seat(n%3+1)))
+	}
+	h.installAll(t, h.keysInBucket(3, 10), h.top.Load().Route(3).Epoch, func(c *replica.Call) {
+		c.Ballot, c.RecordEpoch, c.Item = ballot(5), 1, unkai.Item{Value: []byte("value"), CAS: uint64(ballot(5))}
+	})
+	if got := h.checkUsage(t); got["key"].Keys != 10 || got["e"].Siblings == 0 {
+		t.Fatalf("got %v, want 10 installed keys and some siblings", got)
+	}
+	h.setNamespaces(t, "e", "key")
+	h.checkUsage(t)
+
+	h.setNamespaces(t, "e", "key", "key1")
+	if got := h.NamespaceBytes([]byte("key")); got.Complete || got.Buckets == buckets {
+		t.Fatalf("after a new prefix: %+v", got)
+	}
+	h.rebuildIfNeeded(t)
+	h.checkUsage(t)
+
+	h.applyTopology(t, h.top.Load().Flush(), nil)
+	if got := h.checkUsage(t); len(got) > 0 {
+		t.Fatalf("after a flush: %v", got)
+	}
+	for n := range uint64(100) {
+		h.writeRandomly(rng, fmt.Sprint([]string{"e", "key"}[n%2], n%20), ballot(1000+n))
+	}
+	h.checkUsage(t)
+	if n := h.rebuildIfNeeded(t); n > 0 {
+		t.Errorf("%d buckets were scanned after a flush", n)
+	}
+}
+
+func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
+	top := topology.New(7, 4096, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
+	top.RaisedLevel = topology.MaxFeatureLevel
+	for i := range topology.MaxNamespaces {
+		top.Namespaces = append(top.Namespaces, topology.Namespace{Prefix: fmt.Appendf(nil, "%03d:", i), R: 1, W: 1})
+	}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	e, err := memory.Open(memory.Config{Buckets: top.Buckets})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = e.Close() })
+	h := &harness{engine: e, space: top.Space()}
+	h.top.Store(&top)
+	h.Local = replica.New(e, 1, h.top.Load)
+	h.NamespaceBytes(nil)
+	h.applyTopology(t, top.Flush(), nil) // Completes the count
+	const keys = 2000
+	for i := range keys {
+		h.acceptWait(t, fmt.Sprint("007:", i), ballot(1))
+	}
+	if got := h.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 || !got.Complete {
+		t.Errorf("got %+v, want half of the buckets", got)
+	}
+	if got, _ := h.NamespaceUsage(func(unkai.Bucket) bool { return true }); got["007:"].Keys < keys*9/10 || got["007:"].Keys > keys*11/10 {
+		t.Errorf("got %v, want about %d keys", got, keys)
+	}
+}
