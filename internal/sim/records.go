@@ -153,6 +153,11 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
+// ScanDue implements store.Engine.
+func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+	return store.SortByDue(e.Scan(b), from, to)
+}
+
 type snapshot []scanResult
 
 type scanResult struct {

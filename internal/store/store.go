@@ -163,6 +163,15 @@ type Engine interface {
 	// ErrCorrupt and its stored key and hash, which may also be corrupt.
 	Scan(b unkai.Bucket) iter.Seq2[Entry, error]
 
+	// ScanDue yields the keys of a bucket whose DueTime is from from to to, in order of due time.
+	// It reads no values, and its cost grows with the number of entries consumed. It sees every
+	// completed write, and skips or survives corruption. An entry is valid only during the call to
+	// yield, and no lock is held during that call.
+	//
+	// An entry may be stale, so check the record before acting on it. Entries may be missing until
+	// a backfill ends; see PersistentDueIndex.
+	ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[DueEntry, error]
+
 	// Snapshot returns a view of the bucket that later writes do not affect. The caller must close
 	// it.
 	Snapshot(b unkai.Bucket) (Snapshot, error)

@@ -238,7 +238,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 		if rb.probes[i].outcome != outcomeAbsent {
 			continue
 		}
-		x := runEntry{hash: entry.Hash, index: uint8(i), key: uint32(len(r.data))}
+		x := runEntry{hash: entry.Hash, due: store.DueTime(&entry.Record), index: uint8(i), key: uint32(len(r.data))}
 		r.data = appendRecordKey(r.data, rb.bucket, entry.Hash, entry.Key)
 		x.record = uint32(len(r.data))
 		r.data = store.AppendRecord(r.data, entry.Key, &entry.Record)

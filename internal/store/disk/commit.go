@@ -140,7 +140,7 @@ func (e *Engine) writeGroup(mask uint64) error {
 	// Take the runs after the shards, so that a write that replaces a run's record is never in an
 	// earlier group than the run. Put the runs first in the batch, so that the later write wins.
 	for _, r := range e.runs.startCommit() {
-		if err := r.appendTo(b); err != nil {
+		if err := r.appendTo(b, &e.due); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 		e.total.add(r.counts)
@@ -161,6 +161,7 @@ func (e *Engine) writeGroup(mask uint64) error {
 		if err := e.commitBatch(b); err != nil {
 			return err
 		}
+		e.due.publishAdded()
 	}
 	e.delay.lastWeight, e.delay.lastWrites = 0, 0
 	e.runs.unpublishInFlight() // Retire the runs first: the shards' writes are newer
@@ -213,7 +214,8 @@ func (e *Engine) sortGroup(mask uint64) []sortedEntry {
 // encodeGroup appends the in-flight writes of the shards in mask to the batch. It needs no lock,
 // because the bytes of an in-flight group are immutable.
 func (e *Engine) encodeGroup(b *pebble.Batch, mask uint64) error {
-	for _, ref := range e.sortGroup(mask) {
+	sorted := e.sortGroup(mask)
+	for _, ref := range sorted {
 		p := e.shards[ref.shard].inFlightBuffer()
 		entry := &p.entries[ref.entry]
 		key := p.keyOf(entry)
@@ -234,6 +236,13 @@ func (e *Engine) encodeGroup(b *pebble.Batch, mask uint64) error {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 	}
+	for _, ref := range sorted { // A second loop keeps the batch nearly sorted
+		p := e.shards[ref.shard].inFlightBuffer()
+		entry := &p.entries[ref.entry]
+		if err := e.due.moveEntry(b, entry.bucket, entry.hash, p.keyOf(entry), entry.oldDue, entry.due); err != nil {
+			return err
+		}
+	}
 	for m := mask; m != 0; m &= m - 1 {
 		if err := appendTerms(b, e.shards[bits.TrailingZeros64(m)].inFlightBuffer().terms); err != nil {
 			return err
@@ -244,12 +253,9 @@ func (e *Engine) encodeGroup(b *pebble.Batch, mask uint64) error {
 
 func (e *Engine) recordPurge(b unkai.Bucket) {
 	e.space.hasDeletes.Store(true)
-	for _, purged := range e.purgedBuckets {
-		if purged == b {
-			return
-		}
+	if n := len(e.purgedBuckets); n == 0 || e.purgedBuckets[n-1] != b { // The group is sorted by bucket
+		e.purgedBuckets = append(e.purgedBuckets, b)
 	}
-	e.purgedBuckets = append(e.purgedBuckets, b)
 }
 
 func (e *Engine) putCounts(b *pebble.Batch) error {

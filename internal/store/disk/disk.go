@@ -144,6 +144,7 @@ type Engine struct {
 	bucketGens   []atomic.Uint32 // Incremented by a drop, which invalidates cached records
 	dropGates    []atomic.Pointer[dropGate]
 	runs         runSet
+	due          dueIndex
 
 	indexer      atomic.Pointer[store.Indexer]      // Nil if there are no indexes
 	termVersions atomic.Pointer[store.TermVersions] // Nil until the first indexer is set

@@ -15,8 +15,8 @@
 //
 // # Invariants
 //
-//   - Record counts and the minimum ballots of purges are written in the same batch as the
-//     records, so they are exact after a crash.
+//   - Record counts, due index entries and the minimum ballots of purges are written in the same
+//     batch as the records, so they are exact after a crash.
 //   - An unreadable record is reported as store.ErrCorrupt, never as absent.
 //   - An I/O error on the WAL or the manifest stops the store permanently. See guardFS.
 //   - On a full disk, the ballast files provide the space for deletes. See spaceMonitor.

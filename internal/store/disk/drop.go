@@ -95,10 +95,12 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) erro
 		dropped.sub(remaining)
 	}
 	from, to := bucketRange(b)
+	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
 	batch := e.db.NewBatch()
 	e.total.sub(dropped)
 	if err := errors.Join(
 		batch.DeleteRange(from, to, nil),
+		batch.DeleteRange(dueFrom, dueTo, nil),
 		batch.Delete(minBallotKey(b), nil),
 		e.dropWatermark(batch, b),
 		e.putCounts(batch),

@@ -15,12 +15,14 @@ import (
 //	1 | name                                store metadata
 //	2 | bucket, 2 B | hash, 8 B | key       record
 //	3 | index, 4 B | value, 24 B | hash     index entry for a record with that hash
+//	4 | bucket | due time, 6 B | hash | key due index entry
 //
 // Integers in keys are big-endian, so byte order equals numeric order.
 const (
 	metaSpace   = 1
 	recordSpace = 2
 	termSpace   = 3
+	dueSpace    = 4
 
 	recordKeyPrefixLen = 1 + 2 + 8
 	termKeySize        = 1 + len(store.TermEntry{})

@@ -143,6 +143,9 @@ func (e *Engine) openStore() error {
 	if err := e.readGeneration(); err != nil {
 		return err
 	}
+	if err := e.openDueIndex(); err != nil {
+		return err
+	}
 	if e.cfg.Sync == SyncAlways {
 		if err := e.removeUnsyncedMarker(); err != nil {
 			return err
@@ -339,10 +342,14 @@ func (e *Engine) SetGeneration(n uint64) error {
 	if err := b.Set(generationKey, appendChecksum(generationKey, binary.LittleEndian.AppendUint64(nil, n)), nil); err != nil {
 		return fmt.Errorf("writing the store generation: %w", err)
 	}
-	if err := e.runExclusive(func() error { return e.commitBatch(b) }); err != nil {
+	err := e.runExclusive(func() error {
+		s := e.currentDueState()
+		s.generation = n
+		return e.commitWithDueState(b, s)
+	})
+	if err != nil {
 		return fmt.Errorf("writing the store generation: %w", err)
 	}
-	e.generation.Store(n)
 	return nil
 }
 

@@ -25,6 +25,8 @@ type pendingEntry struct {
 	hash       uint64
 	ballot     unkai.Ballot
 	promise    unkai.Ballot
+	due        int64  // store.DueTime
+	oldDue     int64  // Due time of the record before this buffer's first write to the key
 	key        uint32 // offsets in data
 	record     uint32
 	end        uint32
@@ -58,9 +60,9 @@ func (p *writeBuffer) findEntry(id keyID, key []byte) *pendingEntry {
 }
 
 // addWrite appends w. A zero Record means a purge.
-func (p *writeBuffer) addWrite(id keyID, w *store.Write, terms []store.TermEntry, now uint32) {
+func (p *writeBuffer) addWrite(id keyID, w *store.Write, terms []store.TermEntry, oldDue int64, now uint32) {
 	entry := pendingEntry{
-		mixed: id.mixed, hash: w.Hash, bucket: w.Bucket, kind: w.Record.Kind(),
+		mixed: id.mixed, hash: w.Hash, bucket: w.Bucket, kind: w.Record.Kind(), due: store.DueTime(&w.Record), oldDue: oldDue,
 		ballot: w.Record.Ballot, promise: w.Record.Promise, lastAccess: now, fetched: w.Fetched, payloadLen: uint32(w.Record.Len()),
 	}
 	if w.LastAccess != 0 {
@@ -76,7 +78,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, terms []store.TermEntry
 
 	if old := p.findEntry(id, w.Key); old != nil {
 		old.dead = true
-		entry.slot = old.slot
+		entry.slot, entry.oldDue = old.slot, old.oldDue
 		p.entries = append(p.entries, entry)
 		p.index[entry.slot] = uint32(len(p.entries))
 	} else {

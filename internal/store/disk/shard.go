@@ -71,23 +71,24 @@ type recordState struct {
 	kind            store.Kind
 	payloadLen      int // store.Record.Len
 	hasCausalMeta   bool
+	due             int64  // store.DueTime
 	raw             []byte // The encoded record if it is in memory; valid while the shard is locked
 }
 
 func stateOf(r *store.Record) recordState {
-	return recordState{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.CausalMeta) > 0, nil}
+	return recordState{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.CausalMeta) > 0, store.DueTime(r), nil}
 }
 
 // stateInMemory returns a key's state if it is in a write buffer or the cache.
 func (s *shard) stateInMemory(id keyID, key []byte) (recordState, bool) {
 	if p, entry := s.findPending(id, key); entry != nil {
 		raw := p.recordOf(entry)
-		return recordState{entry.ballot, entry.promise, entry.kind, int(entry.payloadLen), store.HasCausalMeta(raw), raw}, true
+		return recordState{entry.ballot, entry.promise, entry.kind, int(entry.payloadLen), store.HasCausalMeta(raw), entry.due, raw}, true
 	}
 	if slot := s.cache.findSlot(id, key); slot >= 0 {
 		entry := s.cache.entryAt(slot)
 		raw := entry.record()
-		return recordState{entry.ballot(), entry.promise(), entry.kind(), entry.payloadLen(), store.HasCausalMeta(raw), raw}, true
+		return recordState{entry.ballot(), entry.promise(), entry.kind(), entry.payloadLen(), store.HasCausalMeta(raw), store.PeekDueTime(key, raw), raw}, true
 	}
 	return recordState{}, false
 }
@@ -105,7 +106,7 @@ func (s *shard) applyWrite(id keyID, w *store.Write, terms []store.TermEntry, ol
 	s.writes++
 	s.invalidateLookups(id.mixed)
 	s.filters[s.active] |= filterBit(id.mixed)
-	s.activeBuffer().addWrite(id, w, terms, now)
+	s.activeBuffer().addWrite(id, w, terms, old.due, now)
 }
 
 // startCommit swaps the buffers, which puts the queued writes in flight, and returns their count

@@ -33,6 +33,7 @@ type sortedRun struct {
 
 type runEntry struct {
 	hash             uint64
+	due              int64  // store.DueTime
 	key, record, end uint32 // offsets in data
 	index            uint8  // Position in runBuilder.entries
 }
@@ -157,10 +158,16 @@ func (r *runSet) takeAll() []*sortedRun {
 	return out
 }
 
-func (r *sortedRun) appendTo(b *pebble.Batch) error {
+func (r *sortedRun) appendTo(b *pebble.Batch, due *dueIndex) error {
 	for i := range r.entries {
 		x := &r.entries[i]
 		if err := b.Set(r.keyOf(x), r.recordOf(x), nil); err != nil {
+			return err
+		}
+	}
+	for i := range r.entries {
+		x := &r.entries[i]
+		if err := due.moveEntry(b, r.bucket, x.hash, r.keyOf(x)[recordKeyPrefixLen:], store.NeverDue, x.due); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"sync"
 
 	"unkai"
 	"unkai/internal/store"
@@ -37,6 +38,37 @@ func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, at unkai.Ballot)
 func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error {
 	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, opPurgeEventual)
 }
+
+var _ store.BulkPurger = (*Engine)(nil)
+
+// PurgeAll implements store.BulkPurger. The purges share an fsync.
+func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+	writes, done := make([]store.Write, len(requests)), new(writeCounter)
+	for i := range requests {
+		r, w, op := &requests[i], &writes[i], opPurge
+		if r.Digest != 0 {
+			op = opPurgeEventual
+		}
+		*w = store.Write{Bucket: b, Hash: r.Hash, Key: r.Key, ExpectedBallot: r.Ballot, ExpectedPromise: r.Digest, LazySync: true, Callback: done}
+		done.Add(1)
+		if err := e.applyWrite(w, op); err != nil {
+			w.Err = err
+			done.Done()
+		}
+	}
+	e.wakeCommitter()
+	done.Wait()
+	for i := range requests {
+		if requests[i].Err = nil; writes[i].Err != nil {
+			requests[i].Err = fmt.Errorf("purging a record: %w", writes[i].Err)
+		}
+	}
+}
+
+// writeCounter is a store.WriteCallback that lets a goroutine wait for many writes.
+type writeCounter struct{ sync.WaitGroup }
+
+func (c *writeCounter) WriteDone(*store.Write) { c.Done() }
 
 type writeOp uint8
 

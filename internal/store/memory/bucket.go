@@ -16,7 +16,7 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 		p, s := &parts[i], e.shardOf(first+i)
 		dropped[i] = index{p.dir, p.depth}
 		s.counts.sub(p.counts)
-		p.dir, p.depth, p.counts = nil, 0, counts{}
+		p.dir, p.depth, p.counts, p.due = nil, 0, counts{}, nil
 	}
 	e.minBallots[b].Store(0)
 	e.watermarks[b].Store(nil)

@@ -6,7 +6,8 @@
 // A bucket consists of one or more partitions, and each partition belongs to one shard. A shard is
 // a slab allocator: it takes 64 KiB pages from the engine's pool and divides each into slots of one
 // size. A slot holds a record (record.go), a fragment of a long value, one of a partition's hash
-// tables (hash_table.go) or a leaf of secondary index entries (terms.go).
+// tables (hash_table.go) or a leaf of secondary index entries (terms.go). Each partition also keeps
+// lower bounds on the due times of its records (due.go).
 //
 // # Invariants
 //

@@ -61,6 +61,7 @@ type partition struct {
 	depth  uint8   // log2(len(dir))
 	pins   *pinSet
 	counts counts
+	due    dueSummary
 }
 
 // tableFor returns the table for a tag, or nil if the partition is empty.
@@ -337,5 +338,5 @@ func forEachTable(dir []table, depth uint8, f func(t *table, first uint32)) {
 
 func (s *shard) clearTables(p *partition) {
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) { s.releaseSlot(p, t.loc) })
-	p.dir, p.depth = nil, 0
+	p.dir, p.depth, p.due = nil, 0, nil
 }

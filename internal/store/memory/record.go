@@ -25,6 +25,7 @@ import (
 //	        8  CAS unique, unless it is the ballot
 //	        4  flags, unless 0
 //	        8  expiration time, unless 0
+//	        8  due time, unless the fields above imply it
 //	        4  causal metadata length, unless 0
 //	        4  if fragmented: CRC-32C of the payload, then a 4-byte loc per fragment
 //	        …  key
@@ -53,6 +54,7 @@ const (
 	fieldExpiry
 	fieldFragments
 	fieldNextBallot // the promise is the next ballot of the same seat
+	fieldDue
 	fieldCausalMeta
 
 	fieldsEnd
@@ -62,7 +64,7 @@ const (
 // list.
 var optionalLen = func() (n [fieldsEnd]uint8) {
 	for f := range n {
-		for field, length := range map[int]uint8{fieldPromise: 8, fieldCAS: 8, fieldFlags: 4, fieldExpiry: 8, fieldCausalMeta: 4} {
+		for field, length := range map[int]uint8{fieldPromise: 8, fieldCAS: 8, fieldFlags: 4, fieldExpiry: 8, fieldDue: 8, fieldCausalMeta: 4} {
 			if f&field != 0 {
 				n[f] += length
 			}
@@ -90,6 +92,7 @@ func fragmentLen(n int) int {
 type layout struct {
 	fields uint16
 	size   int // of the slot
+	due    int64
 }
 
 func layoutOf(key []byte, r *store.Record) layout {
@@ -117,14 +120,18 @@ func layoutOf(key []byte, r *store.Record) layout {
 	if r.Item.Expiry != 0 {
 		f |= fieldExpiry
 	}
+	due := store.DueTime(r)
 	if len(r.CausalMeta) > 0 {
 		f |= fieldCausalMeta
+		if !r.Tombstone && due != store.ExpiryDueTime(r.Item.Expiry) {
+			f |= fieldDue
+		}
 	}
 	size := fixedLen + int(optionalLen[f]) + len(key)
 	if size+r.Len() <= maxSlot {
-		return layout{f, size + r.Len()}
+		return layout{f, size + r.Len(), due}
 	}
-	return layout{f | fieldFragments, size + 4 + 4*numFragments(r.Len())}
+	return layout{f | fieldFragments, size + 4 + 4*numFragments(r.Len()), due}
 }
 
 // fragmentsOffset returns the offset of the payload checksum, which the fragment locs follow.
@@ -165,6 +172,10 @@ func encodeHeader(slot []byte, l layout, w *store.Write, accessed uint32) {
 	}
 	if l.fields&fieldExpiry != 0 {
 		le.PutUint64(slot[off:], uint64(r.Item.Expiry))
+		off += 8
+	}
+	if l.fields&fieldDue != 0 {
+		le.PutUint64(slot[off:], uint64(l.due))
 		off += 8
 	}
 	if l.fields&fieldCausalMeta != 0 {
@@ -248,6 +259,22 @@ func (h *header) promise() unkai.Ballot {
 func (h *header) kind() store.Kind {
 	r := store.Record{Ballot: h.ballot(), Promise: h.promise(), Tombstone: h.isTombstone()}
 	return r.Kind()
+}
+
+// dueTime returns the record's store.DueTime.
+func (h *header) dueTime() int64 {
+	readField := func(field uint16) int64 {
+		return int64(binary.LittleEndian.Uint64(h.slot[fixedLen+int(optionalLen[h.fields&(field-1)]):]))
+	}
+	switch {
+	case h.isTombstone() || h.ballot() == 0:
+		return store.DueNow
+	case h.fields&fieldDue != 0:
+		return readField(fieldDue)
+	case h.fields&fieldExpiry != 0:
+		return store.ExpiryDueTime(readField(fieldExpiry))
+	}
+	return store.NeverDue
 }
 
 func (h *header) inlinePayload() []byte { return h.slot[h.keyOffset+h.keyLen:] }

@@ -78,7 +78,7 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 			return errFull
 		}
 		encodeHeader(s.memoryAt(loc), l, w, accessed)
-		s.countWrite(p, nil, w)
+		s.countWrite(p, tag, nil, w, l.due)
 		if status == keyUnknown {
 			s.removeCorruptEntries(p, tag, w.Bucket, w.Hash, w.Key, loc)
 		}
@@ -94,7 +94,7 @@ func (e *Engine) writeWithTerms(w *store.Write, terms *termUpdate) error {
 			return err
 		}
 	}
-	s.countWrite(p, &old, w)
+	s.countWrite(p, tag, &old, w, l.due)
 	encodeHeader(s.memoryAt(ref.loc), l, w, accessed)
 	return nil
 }
@@ -144,7 +144,7 @@ func (s *shard) relocateRecord(p *partition, tag uint32, ref recordRef, l layout
 		return false, errFull
 	}
 	encodeHeader(s.memoryAt(loc), l, w, accessed)
-	s.countWrite(p, &ref.header, w)
+	s.countWrite(p, tag, &ref.header, w, l.due)
 	s.releaseRecord(p, ref.loc, &ref.header)
 	return true, nil
 }
@@ -176,7 +176,7 @@ func (e *Engine) writeFragmented(p *partition, s *shard, tag uint32, l layout, w
 			err = errFull
 			break
 		}
-		s.countWrite(p, nil, w)
+		s.countWrite(p, tag, nil, w, l.due)
 		if status == keyUnknown {
 			s.removeCorruptEntries(p, tag, w.Bucket, w.Hash, w.Key, loc)
 		}
@@ -185,7 +185,7 @@ func (e *Engine) writeFragmented(p *partition, s *shard, tag uint32, l layout, w
 			err = errFull
 			break
 		}
-		s.countWrite(p, &ref.header, w)
+		s.countWrite(p, tag, &ref.header, w, l.due)
 		s.releaseRecord(p, ref.loc, &ref.header)
 	}
 	if err != nil {
@@ -253,7 +253,7 @@ func (s *shard) freeRecord(loc uint32, h *header) {
 	s.releaseRecord(&partition{}, loc, h)
 }
 
-func (s *shard) countWrite(p *partition, old *header, w *store.Write) {
+func (s *shard) countWrite(p *partition, tag uint32, old *header, w *store.Write, due int64) {
 	if old != nil {
 		s.uncountRecord(p, old)
 	}
@@ -261,6 +261,7 @@ func (s *shard) countWrite(p *partition, old *header, w *store.Write) {
 	d := countOf(w.Record.Kind(), len(w.Key)+w.Record.Len())
 	p.counts.add(d)
 	s.counts.add(d)
+	p.addDue(tag, due)
 }
 
 func (s *shard) uncountRecord(p *partition, h *header) {

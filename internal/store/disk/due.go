@@ -1,0 +1,220 @@
+package disk
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// The due index has one entry for each record whose store.DueTime is not NeverDue. The entry is
+// written in the record's batch. See docs/decisions/deletes-and-expiration.md.
+
+const (
+	dueKeyPrefixLen = 1 + 2 + 6 + 8
+	noDueEntry      = math.MaxInt64
+)
+
+func appendDueKey(dst []byte, b unkai.Bucket, due int64, hash uint64, key []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(append(dst, dueSpace), uint64(b)<<48|uint64(due))
+	return append(binary.BigEndian.AppendUint64(dst, hash), key...)
+}
+
+// splitDueKey parses the Pebble key of an index entry. The entry's key aliases p.
+func splitDueKey(p []byte) (store.DueEntry, bool) {
+	if len(p) < dueKeyPrefixLen {
+		return store.DueEntry{}, false
+	}
+	due := int64(binary.BigEndian.Uint64(p[1:])) & store.MaxDue
+	return store.DueEntry{Due: due, Hash: binary.BigEndian.Uint64(p[9:]), Key: p[dueKeyPrefixLen:]}, true
+}
+
+// dueRange returns the half-open key range of a bucket's entries with due times from from to to.
+func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
+	const timePrefixLen = dueKeyPrefixLen - 8
+	return appendDueKey(nil, b, from, 0, nil)[:timePrefixLen], prefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
+}
+
+// dueIndex holds the in-memory state of the due index.
+type dueIndex struct {
+	heads      []dueHead     // Indexed by bucket
+	backfilled atomic.Int64  // The buckets below this one have all their entries
+	sweptEpoch atomic.Uint32 // See store.PersistentDueIndex
+
+	// Only the committer uses these fields.
+	added     []dueAddition // Expiration times in the batch being built
+	resets    int
+	lastReset int64 // Unix milliseconds
+}
+
+type dueAddition struct {
+	bucket unkai.Bucket
+	due    int64
+}
+
+// dueHead is a lower bound on the expiration times in a bucket's index. Pebble keeps the deletion
+// markers of expired entries until a compaction reaches them. A scan starts at the bound, so it
+// steps over each marker only once.
+type dueHead struct {
+	mu      sync.Mutex
+	bound   int64
+	seeking bool  // A scan is looking for the first entry
+	added   int64 // The earliest time added since that scan began
+}
+
+// lowerBound must be called after an entry has become visible in Pebble.
+func (h *dueHead) lowerBound(due int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.bound, h.added = min(h.bound, due), min(h.added, due)
+}
+
+// beginSeek returns where a scan that wants the entries from from on must start. If mustEnd is
+// true, the scan will find the first entry and must call endSeek.
+func (h *dueHead) beginSeek(from int64) (start int64, mustEnd bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	bound := max(h.bound, store.MinExpiry)
+	if h.seeking || from > bound {
+		return max(from, bound), false
+	}
+	h.seeking, h.added = true, noDueEntry
+	return bound, true
+}
+
+// endSeek raises the bound to first, below which the scan found no entry.
+func (h *dueHead) endSeek(first int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.seeking, h.bound = false, min(first, h.added)
+}
+
+// moveEntry adds to batch the index changes for a record whose due time changes from old to due.
+// After the batch is committed, the caller must call publishAdded.
+//
+// It uses SingleDelete, which Pebble drops together with the entry as soon as the two meet. If a
+// backfill has set the entry a second time, the entry can reappear. It is then stale and harmless.
+func (x *dueIndex) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, key []byte, old, due int64) error {
+	if old == due {
+		return nil
+	}
+	if old != store.NeverDue {
+		op := batch.SingleDeleteDeferred(dueKeyPrefixLen + len(key))
+		appendDueKey(op.Key[:0], b, old, hash, key)
+		if err := op.Finish(); err != nil {
+			return fmt.Errorf("deleting a due index entry: %w", err)
+		}
+	}
+	if due != store.NeverDue {
+		op := batch.SetDeferred(dueKeyPrefixLen+len(key), 0)
+		appendDueKey(op.Key[:0], b, due, hash, key)
+		if err := op.Finish(); err != nil {
+			return fmt.Errorf("writing a due index entry: %w", err)
+		}
+	}
+	if due >= store.MinExpiry {
+		x.added = append(x.added, dueAddition{b, due})
+	}
+	return nil
+}
+
+// publishAdded makes the entries of the batch that was just committed visible to scans.
+func (x *dueIndex) publishAdded() {
+	for _, a := range x.added {
+		x.heads[a.bucket].lowerBound(a.due)
+	}
+	if x.added = x.added[:0]; cap(x.added) > maxRetainedSortEntries {
+		x.added = nil
+	}
+}
+
+// ScanDue implements store.Engine. If the index is corrupt, ScanDue reads the bucket's records
+// instead and resets the index.
+func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+	return func(yield func(store.DueEntry, error) bool) {
+		from, to := max(from, store.DueNow), min(to, store.MaxDue)
+		last, more := store.DueEntry{Due: from}, true
+		visit := func(entry store.DueEntry) bool {
+			last.Due, last.Hash = entry.Due, entry.Hash
+			more = yield(entry, nil)
+			return more
+		}
+		err := e.checkOpen()
+		if err == nil && from == store.DueNow && to >= store.DueNow {
+			err = e.iterateDue(b, store.DueNow, store.DueNow, visit)
+		}
+		if err == nil && more {
+			err = e.iterateExpiring(b, from, to, visit)
+		}
+		if err == nil || !more {
+			return
+		}
+		if closedErr := e.checkOpen(); closedErr != nil {
+			yield(store.DueEntry{}, fmt.Errorf("scanning the due index of bucket %d: %w", b, closedErr))
+			return
+		}
+		if err := e.resetCorruptDueIndex(err); err != nil {
+			yield(store.DueEntry{}, err)
+			return
+		}
+		for entry, err := range store.SortByDue(e.Scan(b), last.Due, to) {
+			if (err != nil || entry.Due > last.Due || entry.Hash >= last.Hash) && !yield(entry, err) {
+				return
+			}
+		}
+	}
+}
+
+// iterateExpiring is iterateDue for the entries with an expiration time. It maintains the bucket's
+// dueHead.
+func (e *Engine) iterateExpiring(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
+	head := &e.due.heads[b]
+	start, seeking := head.beginSeek(from)
+	var err error
+	if start <= to {
+		err = e.iterateDue(b, start, to, func(entry store.DueEntry) bool {
+			if seeking {
+				seeking = false
+				head.endSeek(entry.Due)
+			}
+			return visit(entry)
+		})
+	}
+	switch {
+	case !seeking:
+	case err != nil:
+		head.endSeek(start)
+	default:
+		head.endSeek(max(start, to+1))
+	}
+	return err
+}
+
+// iterateDue calls visit for a bucket's entries with due times from from to to, until it returns
+// false.
+func (e *Engine) iterateDue(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) (err error) {
+	lower, upper := dueRange(b, from, to)
+	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	for it.First(); it.Valid(); it.Next() {
+		entry, ok := splitDueKey(it.Key())
+		if !ok {
+			return fmt.Errorf("an entry has invalid key length %d", len(it.Key()))
+		}
+		if !visit(entry) {
+			break
+		}
+	}
+	return nil // Close returns the iterator's error
+}

@@ -1,0 +1,223 @@
+package disk
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+var _ store.PersistentDueIndex = (*Engine)(nil)
+
+// dueState is the stored state of the due index: an 8-byte generation, a 4-byte bucket count, a
+// 4-byte epoch and a checksum.
+//
+// Every release advances the store's generation when it starts, but only a release that maintains
+// the index copies the generation here. A difference shows that the index is out of date.
+type dueState struct {
+	generation uint64
+	backfilled int64
+	sweptEpoch unkai.Epoch
+}
+
+var dueStateKey = metaKey("due")
+
+const (
+	dueStateSize     = 8 + 4 + 4
+	dueBackfillBatch = 4 << 10 // Entries per batch
+	staleDueBatch    = 16      // Records that the committer reads between two commit groups
+	// minDueResetInterval limits the rebuilds of an index whose corrupt block cannot be removed.
+	minDueResetInterval = time.Hour
+)
+
+func (e *Engine) currentDueState() dueState {
+	return dueState{e.generation.Load(), e.due.backfilled.Load(), e.SweptEpoch()}
+}
+
+// commitWithDueState commits a batch together with a new state, which includes the generation. It
+// must run in runExclusive or in Open.
+func (e *Engine) commitWithDueState(batch *pebble.Batch, s dueState) error {
+	v := binary.LittleEndian.AppendUint64(nil, s.generation)
+	v = binary.LittleEndian.AppendUint32(v, uint32(s.backfilled))
+	v = binary.LittleEndian.AppendUint32(v, uint32(s.sweptEpoch))
+	if err := batch.Set(dueStateKey, appendChecksum(dueStateKey, v), nil); err != nil {
+		return err
+	}
+	if err := e.commitBatch(batch); err != nil {
+		return err
+	}
+	e.generation.Store(s.generation)
+	e.due.backfilled.Store(s.backfilled)
+	e.due.sweptEpoch.Store(uint32(s.sweptEpoch))
+	return nil
+}
+
+// readDueState returns the stored state, or false if it is missing or corrupt.
+func (e *Engine) readDueState() (dueState, bool) {
+	stored, _, err := e.getValue(slices.Clone(dueStateKey), 0)
+	if err != nil {
+		return dueState{}, false
+	}
+	v, err := stripChecksum(dueStateKey, stored)
+	if err != nil || len(v) != dueStateSize {
+		return dueState{}, false
+	}
+	le := binary.LittleEndian
+	return dueState{le.Uint64(v), int64(le.Uint32(v[8:])), unkai.Epoch(le.Uint32(v[12:]))}, true
+}
+
+// openDueIndex loads the state of the index. It discards an index that is out of date.
+func (e *Engine) openDueIndex() error {
+	e.due.heads = make([]dueHead, e.cfg.Buckets)
+	s, hadIndex := e.readDueState()
+	if hadIndex && s.generation == e.generation.Load() {
+		e.due.backfilled.Store(s.backfilled)
+		e.due.sweptEpoch.Store(uint32(s.sweptEpoch))
+		return nil
+	}
+	batch := e.db.NewBatch()
+	s = dueState{generation: e.generation.Load()}
+	if e.total == (counts{}) {
+		s.backfilled = int64(e.cfg.Buckets)
+	}
+	var err error
+	if hadIndex {
+		err = batch.DeleteRange([]byte{dueSpace}, []byte{dueSpace + 1}, nil)
+	}
+	if err == nil {
+		err = e.commitWithDueState(batch, s)
+	}
+	if err != nil {
+		return fmt.Errorf("creating the due index: %w", err)
+	}
+	return nil
+}
+
+// resetCorruptDueIndex deletes the whole index, so that the backfill starts again. A corrupt block
+// usually holds the entries of several buckets.
+func (e *Engine) resetCorruptDueIndex(cause error) error {
+	err := e.runExclusive(func() error {
+		now := e.cfg.Now()
+		if e.due.resets > 0 && now-e.due.lastReset < minDueResetInterval.Milliseconds() {
+			return nil
+		}
+		e.due.resets, e.due.lastReset = e.due.resets+1, now
+		e.log.Warn("the index of expiration times is corrupt; rebuilding it", "err", cause, "hint", diskHint)
+		from, to := []byte{dueSpace}, []byte{dueSpace + 1}
+		batch, s := e.db.NewBatch(), e.currentDueState()
+		s.backfilled = 0
+		if err := batch.DeleteRange(from, to, nil); err != nil {
+			return err
+		}
+		if err := e.commitWithDueState(batch, s); err != nil {
+			return err
+		}
+		return e.exciseRange(from, to)
+	})
+	if err != nil {
+		return fmt.Errorf("resetting the due index: %w", err)
+	}
+	return nil
+}
+
+// HasDueIndex implements store.PersistentDueIndex.
+func (e *Engine) HasDueIndex(b unkai.Bucket) bool { return int64(b) < e.due.backfilled.Load() }
+
+// BackfillDue implements store.PersistentDueIndex. A record that changes during the backfill gets
+// its entry from the write, and may get a stale one from the backfill.
+func (e *Engine) BackfillDue(b unkai.Bucket) error {
+	var resets int
+	var entries []store.DueEntry
+	flush := func(isLast bool) error {
+		return e.runExclusive(func() error {
+			if err := e.space.admitValue(true); err != nil && len(entries) > 0 {
+				return err
+			}
+			batch, s := e.db.NewBatch(), e.currentDueState()
+			for _, entry := range entries {
+				if err := e.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due); err != nil {
+					return err
+				}
+			}
+			entries = entries[:0]
+			if isLast && s.backfilled == int64(b) && resets == e.due.resets {
+				s.backfilled++
+			}
+			defer e.due.publishAdded()
+			return e.commitWithDueState(batch, s)
+		})
+	}
+	backfill := func() error {
+		if err := e.runExclusive(func() error { resets = e.due.resets; return nil }); err != nil {
+			return err
+		}
+		for entry, err := range e.Scan(b) {
+			if errors.Is(err, store.ErrCorrupt) {
+				continue // The write that restores the record adds its entry
+			}
+			if due := store.DueTime(&entry.Record); due != store.NeverDue {
+				entries = append(entries, store.DueEntry{Due: due, Hash: entry.Hash, Key: slices.Clone(entry.Key)})
+			}
+			if err == nil && len(entries) >= dueBackfillBatch {
+				err = flush(false)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return flush(true)
+	}
+	if err := backfill(); err != nil {
+		return fmt.Errorf("building the due index of bucket %d: %w", b, err)
+	}
+	return nil
+}
+
+// RemoveStaleDue implements store.PersistentDueIndex. It compares each entry with the record in
+// Pebble while no batch is in flight. Pending writes move the entry of that same record.
+func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+	for chunk := range slices.Chunk(entries, staleDueBatch) {
+		err := e.runExclusive(func() error {
+			batch := e.db.NewBatch()
+			for _, entry := range chunk {
+				rec, _, _, err := e.loadRecord(b, entry.Hash, entry.Key, nil, false)
+				if err != nil || store.DueTime(&rec) == entry.Due {
+					continue // The entry of an unreadable record may be valid
+				}
+				if err := batch.Delete(appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key), nil); err != nil {
+					return err
+				}
+			}
+			if batch.Empty() {
+				return nil
+			}
+			return e.commitBatch(batch)
+		})
+		if err != nil {
+			return fmt.Errorf("removing stale entries from the due index: %w", err)
+		}
+	}
+	return nil
+}
+
+// SweptEpoch implements store.PersistentDueIndex.
+func (e *Engine) SweptEpoch() unkai.Epoch { return unkai.Epoch(e.due.sweptEpoch.Load()) }
+
+// SetSweptEpoch implements store.PersistentDueIndex.
+func (e *Engine) SetSweptEpoch(epoch unkai.Epoch) error {
+	err := e.runExclusive(func() error {
+		s := e.currentDueState()
+		s.sweptEpoch = epoch
+		return e.commitWithDueState(e.db.NewBatch(), s)
+	})
+	if err != nil {
+		return fmt.Errorf("recording the swept epoch: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package store
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"iter"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/causal"
+)
+
+// A due time is when a record next needs garbage collection. It is NeverDue, DueNow, or an
+// expiration time in Unix milliseconds from MinExpiry to MaxDue.
+const (
+	NeverDue  int64 = 0
+	DueNow    int64 = 1 // A tombstone, a bare promise, or a causal record with obsolete parts
+	MinExpiry int64 = 2
+	MaxDue    int64 = 1<<48 - 1
+)
+
+// DueEntry is an entry of a bucket's due index.
+type DueEntry struct {
+	Due  int64
+	Hash uint64
+	Key  []byte
+}
+
+// DueTime returns the due time of a record, which must include its causal metadata.
+func DueTime(r *Record) int64 {
+	switch kind := r.Kind(); {
+	case kind == KindNone:
+		return NeverDue
+	case kind != KindItem:
+		return DueNow
+	case causal.NeedsSweep(r.CausalMeta):
+		return siblingsDueTime(r)
+	}
+	return ExpiryDueTime(r.Item.Expiry)
+}
+
+// ExpiryDueTime returns the due time of an item with the given unkai.Item.Expiry.
+func ExpiryDueTime(expiry int64) int64 {
+	if expiry == 0 {
+		return NeverDue
+	}
+	return min(max(expiry, MinExpiry), MaxDue)
+}
+
+// siblingsDueTime returns the earliest expiration time of a causal record's versions. It returns
+// DueNow if a watermark may make a part obsolete: a tombstone, a retry entry, or a version that a
+// flush may separate from the others.
+func siblingsDueTime(r *Record) int64 {
+	head := causal.Head{Ballot: r.Ballot, Digest: uint64(r.Promise), Epoch: r.Epoch, Item: r.Item}
+	decoded, err := causal.Decode(head, r.CausalMeta)
+	if err != nil || len(decoded.Seen.Retries) > 0 {
+		return DueNow
+	}
+	due := NeverDue
+	for i := range decoded.Versions {
+		v := &decoded.Versions[i]
+		if v.Tombstone || v.Epoch != r.Epoch {
+			return DueNow
+		}
+		if at := ExpiryDueTime(v.Item.Expiry); due == NeverDue || at != NeverDue && at < due {
+			due = at
+		}
+	}
+	return due
+}
+
+// PeekDueTime returns the due time of an encoded record, or NeverDue if b is empty. It need not
+// verify the record, so the result for a corrupt one is arbitrary.
+func PeekDueTime(key, b []byte) int64 {
+	if len(b) < recordHeaderSize {
+		return NeverDue
+	}
+	if HasCausalMeta(b) {
+		r, _ := DecodeRecord(key, b) // An error yields the zero Record
+		return DueTime(&r)
+	}
+	fields, end := b[1], recordHeaderSize+optionalLen(b[0], b[1])
+	switch {
+	case fields&fieldTombstone != 0 || binary.LittleEndian.Uint64(b[6:]) == 0:
+		return DueNow
+	case fields&fieldExpiry == 0 || len(b) < end:
+		return NeverDue
+	}
+	return ExpiryDueTime(int64(binary.LittleEndian.Uint64(b[end-8:])))
+}
+
+// SortByDue implements Engine.ScanDue without an index, by reading all records of a bucket. It
+// skips corrupt records.
+func SortByDue(records iter.Seq2[Entry, error], from, to int64) iter.Seq2[DueEntry, error] {
+	return func(yield func(DueEntry, error) bool) {
+		var entries []DueEntry
+		for e, err := range records {
+			if errors.Is(err, ErrCorrupt) {
+				continue
+			}
+			if err != nil {
+				yield(DueEntry{}, err)
+				return
+			}
+			if due := DueTime(&e.Record); due >= max(from, DueNow) && due <= to {
+				entries = append(entries, DueEntry{due, e.Hash, slices.Clone(e.Key)})
+			}
+		}
+		slices.SortStableFunc(entries, func(a, b DueEntry) int { return cmp.Compare(a.Due, b.Due) })
+		for _, e := range entries {
+			if !yield(e, nil) {
+				return
+			}
+		}
+	}
+}
+
+// PersistentDueIndex is an Engine whose due index outlives the process. An earlier release does not
+// maintain the index, so it may need a backfill and may have stale entries.
+type PersistentDueIndex interface {
+	// HasDueIndex reports whether every due record of a bucket has its entry.
+	HasDueIndex(b unkai.Bucket) bool
+	// BackfillDue reads all records of a bucket and adds their entries. Call it for the buckets in
+	// ascending order: HasDueIndex becomes true only if it is true for all lower buckets.
+	BackfillDue(b unkai.Bucket) error
+	// RemoveStaleDue removes those entries whose due time differs from their record's.
+	RemoveStaleDue(b unkai.Bucket, entries []DueEntry) error
+	// SweptEpoch returns the last value of SetSweptEpoch, or 0 if an earlier release has opened the
+	// store since.
+	SweptEpoch() unkai.Epoch
+	// SetSweptEpoch durably records that the store has no records left that a flush or a mode
+	// change up to this epoch has hidden. The due index does not cover those.
+	SetSweptEpoch(unkai.Epoch) error
+}
