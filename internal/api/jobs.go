@@ -213,6 +213,8 @@ type ThrottledNode struct {
 	Rate         int64   `json:"bytes_per_second"` // The current limit
 	LatencyRatio float64 `json:"strain"`           // Client latency relative to before the job
 	SlowDisk     bool    `json:"disk"`             // A receiver's disk is slow
+	// Rebuilding means that the node restores missing replicas, which has priority over client latency.
+	Rebuilding bool `json:"rebuilding,omitempty"`
 }
 
 // The states of a job.

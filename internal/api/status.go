@@ -68,6 +68,7 @@ type ThrottleStatus struct {
 	Limit        int64   // bytes per second, or 0 without a limit
 	LatencyRatio float64 // client latency relative to before the copying, or 0 without clients
 	SlowReceiver bool
+	Rebuilding   bool  // the copying restores missing replicas
 	CopiedBytes  int64 // since the process started
 }
 

@@ -79,7 +79,7 @@ func (n *Node) fillStatus(out *api.Status) {
 		Rounds: m.Rounds, TopologyChanges: m.TopologyChanges, TopologyChangedAt: m.ChangedAt,
 	}
 	out.Repair = p.repairStatus(n.cfg.Now())
-	out.Throttle = api.ThrottleStatus{Throughput: throttleState.Throughput, Limit: throttleState.RateLimit, LatencyRatio: throttleState.LatencyRatio, SlowReceiver: throttleState.SlowReceiver}
+	out.Throttle = api.ThrottleStatus{Throughput: throttleState.Throughput, Limit: throttleState.RateLimit, LatencyRatio: throttleState.LatencyRatio, SlowReceiver: throttleState.SlowReceiver, Rebuilding: throttleState.Rebuilding}
 	o := out.Operations
 	o.Prepared, o.Hedged, o.KeysTransferred, o.SiblingReads = c.Prepared, c.Hedged, p.Migrator.TransferredRecords(), ev.SiblingReads
 	o.BytesTransferred, out.Throttle.CopiedBytes = p.Migrator.TransferredBytes(), p.Throttle.CopiedBytes()

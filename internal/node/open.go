@@ -37,12 +37,13 @@ func (n *Node) openComponents(ctx context.Context) error {
 	}
 	network, topology := n.members.Network(), n.members.Topology
 	p := &components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &throttle.Pacer{
+		RequestTimeout: n.cfg.RequestTimeout,
 		Migrating: func() bool {
 			top := topology()
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
-		PollReceivers: func(ctx context.Context) float64 {
-			return throttle.FetchReceiverRatio(ctx, n.inbound.rpc, topology(), n.id, n.members.IsReachable)
+		PollReceivers: func(ctx context.Context) throttle.Ratios {
+			return throttle.FetchReceiverRatios(ctx, n.inbound.rpc, topology(), n.id, n.members.IsReachable)
 		},
 	}}
 	var prefetch func([]store.Location)
@@ -72,7 +73,8 @@ func (n *Node) openComponents(ctx context.Context) error {
 		Timeout: n.cfg.RequestTimeout, MaxRunning: n.cfg.MaxRunning(), SlowLog: &p.SlowLog, Rand: n.cfg.Rand,
 	})
 	client := &bucketrpc.Client{
-		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.IsAlive, Throttle: p.Throttle, Log: n.cfg.Log,
+		Self: n.id, Topology: topology, Replica: p.Replica, Reachable: network.IsAlive, RoundTrip: network.RoundTrip,
+		Throttle: p.Throttle, RebuildThrottle: &p.Throttle.Rebuild, Log: n.cfg.Log,
 		EnsureReplicated: func(keys [][]byte) error {
 			return router.EnsureReplicated(topology(), p.Coordinator, p.Eventual, keys)
 		},

@@ -151,6 +151,8 @@ func formatThrottledNode(s *api.ThrottledNode) string {
 	switch {
 	case s.SlowDisk:
 		reason = "a receiving node has a slow disk"
+	case s.Rebuilding:
+		reason = "restoring missing replicas as fast as it can without client timeouts"
 	case s.LatencyRatio > 1:
 		reason = fmt.Sprintf("client latency is %.1f times its level before the job", s.LatencyRatio)
 	}

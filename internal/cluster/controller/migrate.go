@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"unkai"
@@ -12,6 +13,7 @@ import (
 const (
 	// While nodes have clients, 1/waveDivisor of the buckets migrate at once. Requests to a
 	// migrating bucket cost more (docs/decisions/jobs.md), but each wave costs a topology change.
+	// A job that restores missing replicas starts all buckets at once.
 	waveDivisor = 16
 	minWaveSize = 4
 	// maxWaveWait is how long the next wave waits for half of the current one to finish. Each
@@ -60,7 +62,7 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 		return // the wave size depends on whether any node has clients
 	}
 	waveSize := top.Buckets
-	if hasClients || missingReport {
+	if (hasClients || missingReport) && !top.IsRebuilding(func(id unkai.NodeID) bool { return !slices.Contains(unreachable, id) }) {
 		waveSize = max(minWaveSize, top.Buckets/waveDivisor)
 	}
 	ready := len(copied) + len(released)

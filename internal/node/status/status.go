@@ -133,7 +133,7 @@ func (s *Reporter) Status() api.Status {
 		out.Eventual = nil
 	}
 	if t := &out.Throttle; out.Job != nil && t.Limit > 0 {
-		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
+		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, Rebuilding: t.Rebuilding, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
 	}
 	return out
 }

@@ -21,16 +21,20 @@ type Client struct {
 	Topology  func() *topology.Topology
 	Replica   *replica.Local
 	Reachable func(unkai.NodeID) bool
+	// RoundTrip returns the network round trip to a node. Nil means that all nodes are near.
+	RoundTrip func(unkai.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.
 	Send func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
 	// EnsureReplicated runs a round for each key, after which the local replica has the chosen
 	// value.
 	EnsureReplicated func(keys [][]byte) error
-	// Throttle paces all copying. Nil means no limit.
-	Throttle Throttle
-	Log      *slog.Logger
+	// Throttle paces copying. Nil means no limit. RebuildThrottle, if set, replaces it for copies
+	// that restore a missing replica.
+	Throttle, RebuildThrottle Throttle
+	Log                       *slog.Logger
 
 	Counters Counters
+	windows  sendWindows
 }
 
 // Throttle limits background copying so that it does not slow clients down.
@@ -80,11 +84,26 @@ func (c *Client) ReplicateKeys(keys [][]byte) error {
 
 // WaitForThrottle blocks until the throttle, if there is one, allows bytes more.
 func (c *Client) WaitForThrottle(ctx context.Context, bytes int) error {
-	if c.Throttle == nil {
-		return nil
-	}
-	return c.Throttle.Wait(ctx, bytes)
+	return c.SelectThrottle(false).Wait(ctx, bytes)
 }
+
+// SelectThrottle returns the throttle for an ordinary copy, or for one that restores a missing
+// replica. The result is never nil.
+func (c *Client) SelectThrottle(rebuilding bool) Throttle {
+	switch {
+	case c.Throttle == nil:
+		return noThrottle{}
+	case rebuilding && c.RebuildThrottle != nil:
+		return c.RebuildThrottle
+	}
+	return c.Throttle
+}
+
+type noThrottle struct{}
+
+func (noThrottle) Wait(context.Context, int) error    { return nil }
+func (noThrottle) Refund(int)                         {}
+func (noThrottle) RecordResponse(time.Duration, bool) {}
 
 // InstallResult is the outcome of installing a record on a replica.
 type InstallResult uint8

@@ -1,6 +1,8 @@
 // Package throttle limits the rate of background copies, such as bucket transfers, repair, key
 // listings and backups. Without clients or slow receivers, a copy runs at full speed. With clients,
-// the goal is to keep their p99 latency below twice its baseline. See docs/decisions/pacing.md.
+// the goal is to keep their p99 latency below twice its baseline. Copies that restore a missing
+// replica have their own limit, which only keeps clients from timing out. See
+// docs/decisions/pacing.md.
 //
 // A Pacer repeats these steps every 100 ms to 1 s:
 //
@@ -17,6 +19,6 @@
 //
 // Only the goroutine in Pacer.Run adjusts the rate. Any goroutine may call the other methods.
 //
-// Pacer.mu is acquired before RateLimiter.mu. The snapshots of RecentLatency have their own mutex,
-// which is never held with another. No lock is held while a caller sleeps or during an RPC.
+// AdaptiveLimiter.mu is acquired before RateLimiter.mu. No other mutex is held together with
+// another. No lock is held while a caller sleeps or during an RPC.
 package throttle

@@ -20,7 +20,7 @@ func TestHasClientsOutlastsShortPause(t *testing.T) {
 			p.Latencies.End(b)
 		}
 		time.Sleep(idleAfter / 2)
-		if p.ReportedRatio() > 0 || !p.HasClients() {
+		if p.ReportedRatios().Ordinary > 0 || !p.HasClients() {
 			t.Error("after a short pause, want no ratio and HasClients true")
 		}
 		time.Sleep(idleAfter)

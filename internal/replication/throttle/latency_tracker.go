@@ -25,16 +25,17 @@ type latencyTracker struct {
 	pending    activity.Histogram // batches that are still too few to evaluate
 	pendingFor time.Duration      // the time that pending covers
 
-	baseline    []time.Duration                // the p99 of each baseline sample
-	baselineAge time.Duration                  // time since the last baseline sample
-	recent      [activity.LatencySlots]float64 // an exponentially decaying histogram
-	ratio       float64                        // the p99 of recent divided by the baseline; 0 if unknown
+	baseline     []time.Duration                // the p99 of each baseline sample
+	baselineAge  time.Duration                  // time since the last baseline sample
+	recent       [activity.LatencySlots]float64 // an exponentially decaying histogram
+	ratio        float64                        // the p99 of recent divided by the baseline; 0 if unknown
+	currentRatio float64                        // ratio, or that of the latest batches if lower
 }
 
-// addSample records a sample that was taken at the given rate. It returns the latency ratio, or
-// that of the latest batches if lower, because a stall that has ended needs no reaction. It returns
-// 0 if there is no new measurement.
-func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64) float64 {
+// addSample records a sample that was taken at the given rate. It adds slack to the baseline. It
+// returns currentRatio, because a stall that has ended needs no reaction, or 0 if there is no new
+// measurement.
+func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64, slack time.Duration) float64 {
 	decay := max(0, 1-s.duration.Seconds()/decayWindow.Seconds())
 	if !s.copying {
 		decay = 0
@@ -44,12 +45,15 @@ func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64
 		t.recent[i] = t.recent[i]*decay + float64(n)
 	}
 	t.baselineAge += s.duration
+	if s.batchCount() == 0 && !s.hasInFlight && s.duration >= maxInterval { // the clients have left
+		t.ratio, t.currentRatio = 0, 0
+	}
 	tooFew := t.pending.Count() < minLoadBatches
-	if t.pendingFor += s.duration; tooFew && t.pendingFor < maxInterval {
+	if t.pendingFor += s.duration; tooFew && t.pendingFor < decayWindow {
 		return 0
 	}
 	latest := t.pending.P99()
-	t.pending, t.pendingFor, t.ratio = activity.Histogram{}, 0, 0
+	t.pending, t.pendingFor, t.ratio, t.currentRatio = activity.Histogram{}, 0, 0, 0
 	// A node that had no clients before the copy takes its baseline from the start of the copy.
 	noBaseline := len(t.baseline) < minSamples
 	if !tooFew && (!s.copying || noBaseline && rate > 0 || !s.migrating && rate == minRate && t.baselineAge >= baselineRefreshInterval) {
@@ -59,7 +63,8 @@ func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64
 		return 0
 	}
 	// Use the median, so that a burst before the copy does not raise the baseline.
-	baseline := float64(max(minBaseline, slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]))
+	baseline := float64(slack + max(minBaseline, slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]))
 	t.ratio = float64(activity.P99(t.recent[:])) / baseline
-	return min(t.ratio, float64(latest)/baseline)
+	t.currentRatio = min(t.ratio, float64(latest)/baseline)
+	return t.currentRatio
 }

@@ -13,22 +13,25 @@ import (
 // Pacer limits the rate of background copies according to client latency. Set the exported fields,
 // then call Run. Without Run there is no limit.
 type Pacer struct {
+	// AdaptiveLimiter limits ordinary copies, whose goal is to at most double client latency.
+	AdaptiveLimiter
+	// Rebuild limits the copies that restore a missing replica. They may delay clients by a
+	// fraction of RequestTimeout.
+	Rebuild        AdaptiveLimiter
+	RequestTimeout time.Duration
 	// Migrating reports whether any bucket in the cluster is migrating.
 	Migrating func() bool
-	// PollReceivers returns the highest ReportedRatio among the nodes that receive buckets from
-	// this node. It may be nil.
-	PollReceivers func(ctx context.Context) float64
-	Latencies     activity.Latencies
+	// PollReceivers returns the highest ratios that the receivers of this node's buckets report.
+	// It may be nil.
+	PollReceivers func(ctx context.Context) Ratios
+	// Latencies times the client batches that this node runs. GatewayReads times its replica's
+	// service of the reads that gateways run.
+	Latencies, GatewayReads activity.Latencies
+
 	recent        latencyWindow
-	queue         RateLimiter // enforces controller.rate; its lock is acquired after mu
+	sawClientRead atomic.Bool // since the last sample
 
-	sawSlowReceiver atomic.Bool // since the last sample
-	sawClientRead   atomic.Bool // a read bypassed the coordinator since the last sample
-
-	mu           sync.Mutex
-	controller   rateController
-	throughput   float64 // bytes per second, averaged over one second
-	copiedBytes  float64 // highest total that the queue has released
+	clientMu     sync.Mutex
 	lastClientAt time.Time
 }
 
@@ -40,128 +43,120 @@ const (
 	receiverPollInterval = 500 * time.Millisecond
 	// backgroundRate is the bytes per second that count as normal load, such as short key listings.
 	backgroundRate = 2 * slowRate
-	// slowResponseTime is the response time above which a receiver counts as slow.
-	slowResponseTime = time.Second
+	// A rebuild adds RequestTimeout/rebuildSlackDivisor to the latency baseline, up to
+	// maxRebuildSlack. It therefore slows down long before clients time out.
+	rebuildSlackDivisor = 20
+	maxRebuildSlack     = 100 * time.Millisecond
 	// idleAfter is how long a node must have no clients before it reports that. If no node has
 	// clients, all buckets of a job start migrating together, which cannot be undone. Bursty
 	// clients often pause for a second or two.
 	idleAfter = 10 * time.Second
 )
 
+// Ratios are a receiver's latency ratios, by which its senders pace ordinary copies and rebuilds.
+// They are 0 if it has no clients.
+type Ratios struct{ Ordinary, Rebuild float64 }
+
 // State describes the current rate limit and its cause.
 type State struct {
-	RateLimit    int64 // bytes per second for all of this node's copies; 0 if unlimited or idle
-	Throughput   int64 // bytes per second actually copied
-	LatencyRatio float64
-	SlowReceiver bool // a receiver recently responded slowly or rejected a message
+	RateLimit    int64   // bytes per second; 0 if unlimited or idle
+	Throughput   int64   // bytes per second actually copied
+	LatencyRatio float64 // client p99 latency relative to before the copy
+	SlowReceiver bool    // a receiver recently responded slowly or rejected a message
+	Rebuilding   bool    // RateLimit is the limit for restoring missing replicas
 }
 
 // CopiedBytes returns the number of bytes copied since startup, as of the last sample.
 func (p *Pacer) CopiedBytes() int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return int64(p.copiedBytes)
+	return int64(p.state().copiedBytes + p.Rebuild.state().copiedBytes)
 }
 
-// State returns the current state.
+// State returns the current state. It describes the limit of the class that copies more.
 func (p *Pacer) State() State {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s := State{Throughput: int64(p.throughput)}
-	if p.throughput > slowRate/2 { // at a lower throughput the limit has no effect
-		s.RateLimit, s.LatencyRatio, s.SlowReceiver = int64(p.controller.rate), p.controller.latencyRatio(), p.controller.hasSlowReceiver()
+	ordinary, rebuild := p.state(), p.Rebuild.state()
+	s, busier := State{Throughput: int64(ordinary.throughput + rebuild.throughput)}, &ordinary
+	if rebuild.throughput > ordinary.throughput {
+		busier = &rebuild
+	}
+	if busier.isActive() {
+		s.RateLimit, s.LatencyRatio, s.SlowReceiver, s.Rebuilding = int64(busier.rate), ordinary.latencyRatio, busier.slowReceiver, busier == &rebuild
 	}
 	return s
 }
 
-// ReportedRatio returns the latency ratio of this node's clients, by which its senders pace
-// themselves. It returns 0 if there are no clients.
-func (p *Pacer) ReportedRatio() float64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.controller.hasClients && p.controller.localRatio == 0 {
-		return increaseBelow // unknown: senders keep their rate
-	}
-	return p.controller.localRatio
+// ReportedRatios returns the latency ratios of this node's clients, by which its senders pace
+// themselves.
+func (p *Pacer) ReportedRatios() Ratios {
+	return Ratios{p.state().reportedRatio, p.Rebuild.state().reportedRatio}
 }
 
 // HasClients reports whether this node had clients within idleAfter, whether or not a copy was
 // running.
 func (p *Pacer) HasClients() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.clientMu.Lock()
+	defer p.clientMu.Unlock()
 	return !p.lastClientAt.IsZero() && time.Since(p.lastClientAt) < idleAfter
 }
 
-// RecordClientRead records a client read whose latency this node does not measure.
+// RecordClientRead records a read that a gateway sent to this node's replica.
 func (p *Pacer) RecordClientRead() {
 	if !p.sawClientRead.Load() { // avoid contention on the cache line
 		p.sawClientRead.Store(true)
 	}
 }
 
-// RecordResponse records how long a receiver took to respond and whether it rejected the message.
-func (p *Pacer) RecordResponse(latency time.Duration, rejected bool) {
-	if latency > slowResponseTime || rejected {
-		p.sawSlowReceiver.Store(true)
-	}
-}
-
-// Wait blocks until the rate limit allows bytes more, or until the context ends. The bytes of a
-// caller that returns early still delay later callers, unless it calls Refund.
-func (p *Pacer) Wait(ctx context.Context, bytes int) error {
-	return p.queue.waitInQueue(ctx, bytes, time.Millisecond, func() (int64, error) {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return int64(p.controller.rate), nil
-	})
-}
-
-// Refund returns bytes that were passed to Wait but not copied.
-func (p *Pacer) Refund(bytes int) { p.queue.Refund(bytes) }
-
-// Run samples client latency and adjusts the rate limit until the context ends.
+// Run samples client latency and adjusts the rate limits until the context ends.
 func (p *Pacer) Run(ctx context.Context) {
-	var previous [activity.BatchKinds]activity.Histogram
-	var released, receiverRatio float64
+	p.Rebuild.mu.Lock()
+	p.Rebuild.controller.slack = min(p.RequestTimeout/rebuildSlackDivisor, maxRebuildSlack)
+	p.Rebuild.mu.Unlock()
+	var previous [latencyKinds]activity.Histogram
+	var receivers Ratios
 	sampleStart, lastPoll := time.Now(), time.Now()
 	for interval := maxInterval; ; {
 		if wait.Sleep(ctx, interval) != nil {
 			return
 		}
-		now, totals := time.Now(), [activity.BatchKinds]activity.Histogram{p.Latencies.Snapshot(activity.Reads), p.Latencies.Snapshot(activity.Writes)}
-		s := sample{duration: now.Sub(sampleStart), hasInFlight: p.Latencies.InFlight() > 0, receiverRatio: receiverRatio}
-		for k := range activity.BatchKinds {
+		now, totals := time.Now(), [latencyKinds]activity.Histogram{
+			activity.Reads: p.Latencies.Snapshot(activity.Reads), activity.Writes: p.Latencies.Snapshot(activity.Writes), gatewayReads: p.GatewayReads.Snapshot(activity.Reads),
+		}
+		s := sample{duration: now.Sub(sampleStart), hasInFlight: p.Latencies.InFlight()+p.GatewayReads.InFlight() > 0}
+		for k := range latencyKinds {
 			s.batches[k] = totals[k].Since(&previous[k])
 		}
 		if s.batchCount() < minP99Batches && s.duration < maxInterval {
 			continue
 		}
 		sampleStart, previous = now, totals
-		s.migrating, s.slowReceiver = p.Migrating(), p.sawSlowReceiver.Swap(false)
-		released, receiverRatio, interval = p.applySample(&s, released), 0, minInterval
+		s.migrating = p.Migrating()
+		throughput := p.applySample(&s, receivers)
+		receivers, interval = Ratios{}, minInterval
 		if s.migrating && p.PollReceivers != nil && now.Sub(lastPoll) >= receiverPollInterval {
-			lastPoll, receiverRatio = now, p.PollReceivers(ctx) // the call's time and result belong to the next sample
+			lastPoll, receivers = now, p.PollReceivers(ctx) // the call's time and result belong to the next sample
 		}
-		if !s.copying || s.batchCount() == 0 && s.throughput == 0 {
+		if !s.copying || s.batchCount() == 0 && throughput == 0 {
 			interval = maxInterval // an idle node should rarely wake up
 		}
 	}
 }
 
-// applySample adds the copy throughput to a sample and passes it to the controller. It takes the
-// queue's total of released bytes at the previous sample and returns the current total.
-func (p *Pacer) applySample(s *sample, prevReleased float64) float64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	_, released := p.queue.advance(int64(p.controller.rate), 0)
-	p.copiedBytes = max(p.copiedBytes, released)
-	s.throughput = (released - prevReleased) / s.duration.Seconds()
-	p.throughput += (s.throughput - p.throughput) * min(1, s.duration.Seconds())
-	s.copying = s.migrating || p.throughput > backgroundRate
-	p.controller.adjustRate(s)
-	if p.sawClientRead.Swap(false) || p.controller.hasClients {
+// applySample completes a sample and passes it to both limiters. It returns their total throughput
+// during the sample.
+func (p *Pacer) applySample(s *sample, receivers Ratios) float64 {
+	ordinary, ordinaryAverage := p.measureThroughput(s.duration)
+	rebuild, rebuildAverage := p.Rebuild.measureThroughput(s.duration)
+	s.copying = s.migrating || ordinaryAverage+rebuildAverage > backgroundRate
+	// Both classes use the same links and disks, so a slow receiver slows both.
+	slowRebuild := p.Rebuild.sawSlowReceiver.Swap(false)
+	s.slowReceiver = p.sawSlowReceiver.Swap(false) || slowRebuild
+
+	s.throughput, s.receiverRatio = rebuild, receivers.Rebuild
+	p.Rebuild.adjustRate(s)
+	s.throughput, s.receiverRatio = ordinary, receivers.Ordinary
+	if hasClients := p.adjustRate(s); p.sawClientRead.Swap(false) || hasClients {
+		p.clientMu.Lock()
 		p.lastClientAt = time.Now()
+		p.clientMu.Unlock()
 	}
-	return released
+	return ordinary + rebuild
 }

@@ -108,7 +108,7 @@ func TestWaitWithClients(t *testing.T) {
 		if s := p.State(); s.RateLimit != minRate || s.LatencyRatio < 2.5 || s.LatencyRatio > 3.5 || s.SlowReceiver || s.Throughput < minRate*8/10 {
 			t.Errorf("%+v", s)
 		}
-		if ratio := p.ReportedRatio(); ratio < 2.5 {
+		if ratio := p.ReportedRatios().Ordinary; ratio < 2.5 {
 			t.Errorf("got ReportedRatio %v, want at least 2.5", ratio)
 		}
 		stop()
@@ -154,7 +154,7 @@ func TestCanceledWaitStillDelaysLaterCallers(t *testing.T) {
 func TestPacerReactsToReceivers(t *testing.T) {
 	var p Pacer
 	var polls atomic.Int64
-	p.PollReceivers = func(context.Context) float64 { polls.Add(1); return 4 }
+	p.PollReceivers = func(context.Context) Ratios { polls.Add(1); return Ratios{Ordinary: 4} }
 	withRunningPacer(t, &p, func(t *testing.T) {
 		copyFor := func(d time.Duration) {
 			for until := time.Now().Add(d); time.Now().Before(until); time.Sleep(time.Millisecond) {

@@ -1,6 +1,7 @@
 package throttle
 
 import (
+	"math"
 	"time"
 
 	"unkai/internal/activity"
@@ -22,34 +23,47 @@ const (
 	receiverReportTTL = 3 * time.Second
 	// minLoadBatches is the number of client batches that a sample needs to count as load.
 	minLoadBatches = 20
+	// The increase of the rate doubles for each stepDoublingTime of low latency.
+	stepDoublingTime = 2 * time.Second
+)
+
+// The pacer tracks the kinds of activity.BatchKind, and the reads that gateways send to this
+// node's replica.
+const (
+	gatewayReads = activity.BatchKinds
+	latencyKinds = gatewayReads + 1
 )
 
 type sample struct {
 	duration      time.Duration
-	batches       [activity.BatchKinds]activity.Histogram // latencies of completed client batches
-	hasInFlight   bool                                    // some client batches have not completed
-	copying       bool                                    // a copy is running on this node or another
-	migrating     bool                                    // the copy is a bucket migration
-	throughput    float64                                 // bytes per second that this node copied
-	receiverRatio float64                                 // the highest latency ratio of a receiver; 0 if none reported
-	slowReceiver  bool                                    // a receiver responded slowly or rejected a message
+	batches       [latencyKinds]activity.Histogram // latencies of completed client batches
+	hasInFlight   bool                             // some client batches have not completed
+	copying       bool                             // a copy is running on this node or another
+	migrating     bool                             // the copy is a bucket migration
+	throughput    float64                          // bytes per second that this node copied
+	receiverRatio float64                          // the highest latency ratio of a receiver; 0 if none reported
+	slowReceiver  bool                             // a receiver responded slowly or rejected a message
 }
 
-func (s *sample) batchCount() int {
-	return s.batches[activity.Reads].Count() + s.batches[activity.Writes].Count()
+func (s *sample) batchCount() (n int) {
+	for k := range s.batches {
+		n += s.batches[k].Count()
+	}
+	return n
 }
 
 // rateController sets the copy rate by slow start, additive increase and multiplicative decrease
 // (AIMD). It has no clock and no lock. The zero value is ready to use.
 type rateController struct {
+	slack time.Duration // added to the latency baseline
+
 	rate float64 // bytes per second; 0 means unlimited
 	step float64 // the additive increase; 0 during slow start
 
 	hasClients bool
-	// Reads and writes are tracked separately. Their latencies differ several times over, and their
-	// mix changes during a job, when gateways read through coordinators.
-	trackers      [activity.BatchKinds]latencyTracker
-	localRatio    float64 // the higher of the trackers' ratios; 0 if unknown
+	// Each kind is tracked separately, because many fast reads would hide a few slow writes.
+	trackers      [latencyKinds]latencyTracker
+	localRatio    float64 // the highest of the trackers' ratios; 0 if unknown
 	receiverRatio float64
 
 	receiverRatioAge time.Duration
@@ -82,16 +96,19 @@ func (c *rateController) adjustRate(s *sample) {
 	case c.step == 0:
 		c.rate *= 1.5
 	default:
+		// The step depends on the rate after the last decrease. If it did not grow, a stall that
+		// took the rate to its minimum would slow the copy for many minutes.
 		c.rate += c.step
+		c.step = min(c.rate/2, c.step*math.Exp2(s.duration.Seconds()/stepDoublingTime.Seconds()))
 	}
 }
 
-// trackLatency feeds a sample to the trackers and returns the higher of their results.
+// trackLatency feeds a sample to the trackers and returns the highest of their results.
 func (c *rateController) trackLatency(s *sample) (currentRatio float64) {
 	c.hasClients = s.batchCount() >= minLoadBatches || c.hasClients && s.hasInFlight // stalled clients count too
 	c.localRatio = 0
-	for k := range activity.BatchKinds {
-		currentRatio = max(currentRatio, c.trackers[k].addSample(s, k, c.rate))
+	for k := range latencyKinds {
+		currentRatio = max(currentRatio, c.trackers[k].addSample(s, k, c.rate, c.slack))
 		c.localRatio = max(c.localRatio, c.trackers[k].ratio)
 	}
 	return currentRatio
@@ -112,6 +129,20 @@ func (c *rateController) decreaseRate(used, factor float64) {
 
 // latencyRatio returns the higher of the local and the receivers' ratio, or 0 if unknown.
 func (c *rateController) latencyRatio() float64 { return max(c.localRatio, c.receiverRatio) }
+
+// reportedRatio returns the ratio by which other nodes pace their copies to this node, or 0 if it
+// has no clients. The ratio makes senders keep their rate while latency is unknown, and while the
+// p99 still includes a stall that has ended.
+func (c *rateController) reportedRatio() float64 {
+	if c.hasClients && c.localRatio == 0 {
+		return increaseBelow
+	}
+	limit := increaseBelow
+	for k := range c.trackers {
+		limit = max(limit, c.trackers[k].currentRatio)
+	}
+	return min(c.localRatio, limit)
+}
 
 func (c *rateController) hasSlowReceiver() bool {
 	return c.slowRemaining > slowRateDuration-receiverReportTTL

@@ -250,7 +250,7 @@ func TestBaselineFollowsLoadAtMinRate(t *testing.T) {
 	}
 }
 
-// Gateway reads are measured only during a job, so they appear when the copy starts.
+// Many fast reads that start together with the copy do not hide its effect on writes.
 func TestFastReadsDoNotMaskSlowWrites(t *testing.T) {
 	sim := newSimulation(t)
 	sim.clients = 200

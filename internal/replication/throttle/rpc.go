@@ -21,12 +21,19 @@ type Report struct {
 	LatencyRatio  float64 `json:"strain"`
 	SlowReceiver  bool    `json:"slow"`
 	ReportedRatio float64 `json:"told"` // the client latency ratio that senders to this node pace by
+	// RebuildRatio replaces ReportedRatio for copies that restore a missing replica. Releases
+	// before 0.3.0 send neither it nor Rebuilding.
+	RebuildRatio float64 `json:"rebuild_ratio,omitempty"`
+	Rebuilding   bool    `json:"rebuilding,omitempty"`
 }
 
 // Report returns this node's response to ReportMethod.
 func (p *Pacer) Report() *Report {
-	s := p.State()
-	return &Report{Rate: s.RateLimit, LatencyRatio: s.LatencyRatio, SlowReceiver: s.SlowReceiver, ReportedRatio: p.ReportedRatio()}
+	s, ratios := p.State(), p.ReportedRatios()
+	return &Report{
+		Rate: s.RateLimit, LatencyRatio: s.LatencyRatio, SlowReceiver: s.SlowReceiver, Rebuilding: s.Rebuilding,
+		ReportedRatio: ratios.Ordinary, RebuildRatio: ratios.Rebuild,
+	}
 }
 
 // FetchReports returns the reports of nodes in order, with nil for a node that does not respond.
@@ -34,15 +41,15 @@ func FetchReports(ctx context.Context, e *rpc.Endpoint, nodes []unkai.NodeID, is
 	return ReportMethod.CallAll(ctx, e, nodes, isReachable, reportTimeout, Report{})
 }
 
-// FetchReceiverRatio returns the highest client latency ratio among the nodes that receive buckets
+// FetchReceiverRatios returns the highest client latency ratios among the nodes that receive buckets
 // from self, or 0 if there are none.
-func FetchReceiverRatio(ctx context.Context, e *rpc.Endpoint, top *topology.Topology, self unkai.NodeID, isReachable func(unkai.NodeID) bool) (ratio float64) {
+func FetchReceiverRatios(ctx context.Context, e *rpc.Endpoint, top *topology.Topology, self unkai.NodeID, isReachable func(unkai.NodeID) bool) (highest Ratios) {
 	for _, r := range FetchReports(ctx, e, receiversOf(top, self), isReachable) {
 		if r != nil {
-			ratio = max(ratio, r.ReportedRatio)
+			highest = Ratios{max(highest.Ordinary, r.ReportedRatio), max(highest.Rebuild, r.RebuildRatio)}
 		}
 	}
-	return ratio
+	return highest
 }
 
 func receiversOf(top *topology.Topology, from unkai.NodeID) (to []unkai.NodeID) {

@@ -1,0 +1,86 @@
+package bucketrpc
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"unkai"
+)
+
+const (
+	// distanceUnit is about what a bucket RPC takes in one data center, including its fsync.
+	distanceUnit = 10 * time.Millisecond
+	// MaxDistanceFactor is the highest result of DistanceFactor.
+	MaxDistanceFactor = 8
+	// TCP needs several round trips to open a connection and grow its window to a few megabytes.
+	// maxDistanceDelay keeps a call that times out from passing as merely distant.
+	slowStartRoundTrips = 8
+	maxDistanceDelay    = 3 * time.Second
+)
+
+// RoundTripTo returns the network round trip to a node, or 0 if it is unknown.
+func (c *Client) RoundTripTo(id unkai.NodeID) time.Duration {
+	if c.RoundTrip == nil || id == 0 {
+		return 0
+	}
+	return c.RoundTrip(id)
+}
+
+// DistanceFactor returns how many times more requests must be in flight to keep the farthest
+// reachable node among ids as busy as a node in the same data center.
+func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
+	var farthest time.Duration
+	for _, id := range ids {
+		if d := c.RoundTripTo(id); d > farthest && c.Reachable(id) {
+			farthest = d
+		}
+	}
+	return min(1+int(farthest/distanceUnit), MaxDistanceFactor)
+}
+
+// RecordResponse reports a response to a message with records to the throttle. It subtracts the
+// delay that distance explains, so that a distant node does not count as slow.
+func (c *Client) RecordResponse(from unkai.NodeID, latency time.Duration, rejected bool) {
+	if c.Throttle != nil {
+		c.Throttle.RecordResponse(latency-min(slowStartRoundTrips*c.RoundTripTo(from), maxDistanceDelay), rejected)
+	}
+}
+
+const (
+	// receiveWindow is the bytes that all senders together may have in flight to one node. The node
+	// serves 64 requests of fullMessageBytes at a time, and queues another 4 MiB. Smaller requests
+	// count four times, because most of them must fit into that queue.
+	receiveWindow    = 64 * fullMessageBytes
+	fullMessageBytes = 256 << 10
+)
+
+// sendWindows limits the bytes in flight to each node. The zero value is ready to use.
+type sendWindows struct {
+	mu     sync.Mutex
+	byNode map[unkai.NodeID]*semaphore.Weighted
+}
+
+// ReserveWindow blocks until a request of the given size fits into this node's share of a
+// receiver's window. Two requests always fit. The caller must call release after the response.
+func (c *Client) ReserveWindow(ctx context.Context, to unkai.NodeID, bytes int) (release func(), err error) {
+	w := &c.windows
+	w.mu.Lock()
+	window := w.byNode[to]
+	if window == nil {
+		if w.byNode == nil {
+			w.byNode = map[unkai.NodeID]*semaphore.Weighted{}
+		}
+		window = semaphore.NewWeighted(receiveWindow)
+		w.byNode[to] = window
+	}
+	w.mu.Unlock()
+	senders := max(1, len(c.Topology().Nodes)-1)
+	weight := min(int64(max(bytes, min(4*bytes, fullMessageBytes)))*int64(senders), receiveWindow/2)
+	if err := window.Acquire(ctx, weight); err != nil {
+		return nil, err
+	}
+	return func() { window.Release(weight) }, nil
+}
