@@ -84,6 +84,11 @@ func (bt *batcher) sendMessage(ctx context.Context, i int, id unkai.NodeID, want
 		request[bucketrpc.HeaderLen] = byte(bt.receiverDigests.level)
 	}
 	copy(request[bucketrpc.HeaderLen+1:], wire.AppendU32(nil, uint32(bt.counts[i])))
+	release, err := bt.ReserveWindow(ctx, id, len(request))
+	if err != nil {
+		return err
+	}
+	defer release()
 	start := time.Now()
 	buf := bufferPool.Get().(*[]byte)
 	encoded, compressed := bt.compressor.compressRequest(*buf, request)
@@ -97,7 +102,7 @@ func (bt *batcher) sendMessage(ctx context.Context, i int, id unkai.NodeID, want
 	}
 	in, err := bucketrpc.CheckResponse(response, err)
 	rejected := err == nil && in.U8() != 0
-	bt.recordResponse(time.Since(start), rejected)
+	bt.RecordResponse(id, time.Since(start), rejected)
 	switch {
 	case err != nil:
 		return err

@@ -57,6 +57,9 @@ const (
 	// that some are read while others wait for the receiver's disk. A receiver cannot serve many
 	// more requests at a time.
 	maxClusterTransfers = 48
+	// A node sends more buckets concurrently if their replicas are distant, up to maxNodeTransfers.
+	// Client.ReserveWindow then limits the bytes in flight.
+	maxNodeTransfers = 64
 	// While transfers are running here or on another replica, the interval between passes doubles
 	// from minPollInterval to maxPollInterval.
 	minPollInterval = 20 * time.Millisecond
@@ -122,12 +125,13 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 		return 0, errStopped
 	}
 	rateLimit := func() (int64, error) { return m.jobRateLimit(b, startEpoch) }
+	pacer := m.SelectThrottle(top.IsRebuildingBucket(b, m.isUp))
 	s := &sender{
 		Migrator: m, bucket: b, route: route, hashSkip: m.bucketBits(), rateLimit: rateLimit,
 		waitForQuota: func(ctx context.Context, n int) error {
 			// Refund bytes that are not sent, or they would delay the job when it resumes.
-			if err := m.WaitForThrottle(ctx, n); err != nil {
-				m.Throttle.Refund(n)
+			if err := pacer.Wait(ctx, n); err != nil {
+				pacer.Refund(n)
 				return err
 			}
 			err := m.limiter.Wait(ctx, n, rateLimit)
@@ -150,14 +154,22 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 	return s.bytes, err
 }
 
+// isUp reports whether a member of a route is this node or reachable.
+func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || id != 0 && m.Reachable(id) }
+
 // bucketBits returns the number of hash bits that select the bucket.
 func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }
 
 // IsPending reports whether this node still has to send a bucket and has not been failing for
-// senderGracePeriod.
+// senderGracePeriod. It returns false while this node waits for a nearer replica. That replica may
+// run an earlier release or measure other distances, and the two must not wait for each other.
 func (m *Migrator) IsPending(b unkai.Bucket) bool {
-	r := m.Topology().Route(b)
+	top := m.Topology()
+	r := top.Route(b)
 	if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
+		return false
+	}
+	if id, ok := m.findNearSender(top, r); ok && id != m.Self {
 		return false
 	}
 	s := m.migrationOf(b, r.ChangedEpoch)

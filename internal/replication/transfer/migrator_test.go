@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -345,12 +346,8 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 		}
 		return reply, nil
 	}}}
-	statuses := map[unkai.Bucket]sendStatus{}
-	m.fetchSendStatuses(t.Context(), 2, &top, list, statuses)
-	for _, task := range list {
-		if statuses[task.bucket] != sendPending {
-			t.Fatalf("bucket %d: got status %v, want pending", task.bucket, statuses[task.bucket])
-		}
+	if got := m.fetchSendStatuses(t.Context(), 2, &top, list); string(got) != strings.Repeat(string(rune(sendPending)), len(list)) {
+		t.Errorf("got %d statuses, want %d that are all pending", len(got), len(list))
 	}
 	if all := m.fetchSummaries(t.Context(), 2, &top, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, 8}) {
 		t.Errorf("got %d summaries, want %d", len(all), len(list))

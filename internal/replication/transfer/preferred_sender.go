@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 
 	"unkai"
 	"unkai/internal/core/quorum"
@@ -15,9 +16,55 @@ import (
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.
-func (m *Migrator) preferredSender(r *topology.Route) (unkai.NodeID, bool) {
-	id, ok := topology.PickSender(r.CurrentReplicas(), func(id unkai.NodeID) bool { return id == m.Self || id != 0 && m.Reachable(id) })
+func (m *Migrator) preferredSender(top *topology.Topology, r *topology.Route) (unkai.NodeID, bool) {
+	id, ok := m.findNearSender(top, r)
+	if !ok {
+		id, ok = topology.PickSender(r.CurrentReplicas(), m.isUp)
+	}
 	return id, ok && id != m.Self
+}
+
+// findNearSender returns the first live current replica in the zone of a new replica, if the
+// bucket's members are far apart. Zones within one data center get no preference, because more
+// senders copy faster there.
+func (m *Migrator) findNearSender(top *topology.Topology, r *topology.Route) (unkai.NodeID, bool) {
+	if m.DistanceFactor(r.Members) == 1 {
+		return 0, false
+	}
+	receivers := r.Members[len(r.CurrentReplicas()):]
+	return topology.PickSender(r.CurrentReplicas(), func(id unkai.NodeID) bool {
+		sender, _ := top.Node(id)
+		return sender.Zone != "" && m.isUp(id) && slices.ContainsFunc(receivers, func(to unkai.NodeID) bool {
+			receiver, _ := top.Node(to)
+			return receiver.Zone == sender.Zone
+		})
+	})
+}
+
+// rankAsSender returns the order in which this node starts a bucket. At rank 0 it sends the bucket
+// without waiting for another replica.
+func (m *Migrator) rankAsSender(top *topology.Topology, r *topology.Route) int {
+	position := slices.Index(r.Members, m.Self)
+	switch id, ok := m.findNearSender(top, r); {
+	case !ok:
+		return position
+	case id == m.Self:
+		return 0
+	}
+	return position + 1
+}
+
+// fetchFromEach calls fetch concurrently for each node in requests. It returns the nodes in order
+// with their results.
+func fetchFromEach[Request, Result any](requests map[unkai.NodeID]Request, fetch func(unkai.NodeID, Request) Result) ([]unkai.NodeID, []Result) {
+	ids := slices.Sorted(maps.Keys(requests))
+	results := make([]Result, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() { results[i] = fetch(id, requests[id]) })
+	}
+	wg.Wait()
+	return ids, results
 }
 
 // skipPendingElsewhere returns todo without the buckets that their preferred senders are about to
@@ -25,13 +72,16 @@ func (m *Migrator) preferredSender(r *topology.Route) (unkai.NodeID, bool) {
 func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.Topology, todo []transferTask) (ready []transferTask) {
 	bySender := map[unkai.NodeID][]transferTask{}
 	for _, task := range todo {
-		if id, ok := m.preferredSender(top.Route(task.bucket)); ok {
+		if id, ok := m.preferredSender(top, top.Route(task.bucket)); ok {
 			bySender[id] = append(bySender[id], task)
 		}
 	}
 	statuses := map[unkai.Bucket]sendStatus{}
-	for _, id := range slices.Sorted(maps.Keys(bySender)) {
-		m.fetchSendStatuses(ctx, id, top, bySender[id], statuses)
+	senders, responses := fetchFromEach(bySender, func(id unkai.NodeID, list []transferTask) []byte { return m.fetchSendStatuses(ctx, id, top, list) })
+	for n, id := range senders {
+		for i, status := range responses[n] {
+			statuses[bySender[id][i].bucket] = sendStatus(status)
+		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -53,15 +103,12 @@ const (
 	sendBehind             // the replica has not seen the migration's topology yet
 )
 
-// fetchSendStatuses adds another replica's status for each bucket to statuses. Buckets without a
-// response stay at sendNone.
-func (m *Migrator) fetchSendStatuses(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []transferTask, statuses map[unkai.Bucket]sendStatus) {
-	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(task transferTask) (unkai.Bucket, unkai.Epoch) {
+// fetchSendStatuses returns another replica's sendStatus for each bucket. The result ends early if
+// a call fails.
+func (m *Migrator) fetchSendStatuses(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []transferTask) []byte {
+	return bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(task transferTask) (unkai.Bucket, unkai.Epoch) {
 		return task.bucket, top.Route(task.bucket).Epoch
-	})
-	for i, status := range in.Rest() {
-		statuses[list[i].bucket] = sendStatus(status)
-	}
+	}).Rest()
 }
 
 func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
@@ -112,10 +159,12 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 	if err := m.Replica.Sync(); err != nil {
 		return todo // the transfers will report the error
 	}
-	for _, id := range slices.Sorted(maps.Keys(joining)) {
-		indexes := joining[id]
-		for n, r := range m.fetchSummaries(ctx, id, top, todo, indexes) {
-			if i := indexes[n]; r.valid && r.root == local[i].Root && r.minBallot >= m.Replica.MinBallot(todo[i].bucket) {
+	members, summaries := fetchFromEach(joining, func(id unkai.NodeID, indexes []int) []bucketSummary {
+		return m.fetchSummaries(ctx, id, top, todo, indexes)
+	})
+	for k, id := range members {
+		for n, r := range summaries[k] {
+			if i := joining[id][n]; r.valid && r.root == local[i].Root && r.minBallot >= m.Replica.MinBallot(todo[i].bucket) {
 				matching[i] = matching[i].With(slices.Index(top.Route(todo[i].bucket).Members, id))
 			}
 		}

@@ -43,7 +43,7 @@ func (m *Migrator) Run(ctx context.Context) {
 type transferTask struct {
 	bucket     unkai.Bucket
 	startEpoch unkai.Epoch
-	rank       int // this node's position among the replicas; 0 sends first
+	rank       int // see rankAsSender
 }
 
 // runPass drops unowned buckets and starts the transfers that can start now. It does not wait for
@@ -60,8 +60,8 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	if len(todo) == 0 {
 		return false
 	}
-	// Start with the buckets that this node coordinates. The other replicas wait for those, and
-	// then usually find nothing left to send.
+	// Start with the buckets whose preferred sender is this node. The other replicas wait for
+	// those, and then usually find nothing left to send.
 	slices.SortStableFunc(todo, func(a, b transferTask) int { return a.rank - b.rank })
 	m.Buckets.WaitForInFlight()
 	own := 0
@@ -108,7 +108,7 @@ func (m *Migrator) collectTasks(top *topology.Topology) (todo []transferTask) {
 			s.transferred = false
 		}
 		if !s.transferred {
-			todo = append(todo, transferTask{bucket, r.ChangedEpoch, slices.Index(r.Members, m.Self)})
+			todo = append(todo, transferTask{bucket, r.ChangedEpoch, m.rankAsSender(top, r)})
 		}
 	}
 	return todo
@@ -142,8 +142,10 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 // if the context ends first.
 func (m *Migrator) acquireSlot(ctx context.Context, b unkai.Bucket) bool {
 	for {
+		top := m.Topology()
+		slots := max(2, maxClusterTransfers/max(1, len(top.Nodes)-1)) * m.DistanceFactor(top.Route(b).Members)
 		m.mu.Lock()
-		free := m.sending < max(2, maxClusterTransfers/max(1, len(m.Topology().Nodes)-1))
+		free := m.sending < min(slots, maxNodeTransfers)
 		if free {
 			m.states[b].sending = true
 			m.sending++

@@ -38,10 +38,3 @@ func (s *sender) waitToSend(ctx context.Context, bytes int) error {
 	}
 	return err
 }
-
-// recordResponse reports a receiver's response to the throttle, if there is one.
-func (m *Migrator) recordResponse(latency time.Duration, rejected bool) {
-	if m.Throttle != nil {
-		m.Throttle.RecordResponse(latency, rejected)
-	}
-}
