@@ -8,7 +8,7 @@ import (
 // Pass runs one full repair pass.
 func (r *Repairer) Pass(ctx context.Context) {
 	r.init()
-	r.runPass(ctx, false)
+	r.runPass(ctx, false, true)
 }
 
 // Verified returns when a bucket was last found equal on all replicas, or 0 if never.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
+
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -34,8 +36,9 @@ type comparison struct {
 }
 
 // runPass compares and repairs the buckets that this node leads, or only those in a requested
-// repair.
-func (r *Repairer) runPass(ctx context.Context, requestedOnly bool) {
+// repair. Unless catchingUp is set, most differences are writes in flight, and examining them faster
+// would only add traffic.
+func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) {
 	top := r.Topology()
 	comparisons := r.startComparisons(top, requestedOnly)
 	if !requestedOnly {
@@ -43,7 +46,11 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly bool) {
 	}
 	r.compareRoots(ctx, comparisons)
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxSessions)
+	factor := int64(1)
+	if catchingUp {
+		factor = int64(r.DistanceFactor(r.listPeers(top)))
+	}
+	slots := semaphore.NewWeighted(maxSessions * factor)
 	for i := range comparisons {
 		c := &comparisons[i]
 		if ctx.Err() != nil {
@@ -53,9 +60,13 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly bool) {
 			r.recordResult(c, c.complete)
 			continue
 		}
-		slots <- struct{}{}
+		// At most maxSessions sessions hold version lists of the full size.
+		weight := min(1+factor*c.maxRecords*approxVersionLen/targetListBytes, factor)
+		if slots.Acquire(ctx, weight) != nil {
+			break
+		}
 		wg.Go(func() {
-			defer func() { <-slots }()
+			defer slots.Release(weight)
 			r.stats.differed.Add(1)
 			if c.provedEqual, c.err = r.repairBucket(ctx, top, c); c.err != nil && ctx.Err() == nil {
 				c.differingKeys = max(c.differingKeys, 1)
@@ -74,6 +85,7 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 		r.OnBucketEqual(c.bucket, c.route.Epoch, c.timestamp, c.complete)
 	}
 	r.requests.recordComparison(c, equal)
+	r.schedule.recordComparison(c)
 	now := r.Now()
 	v := &r.verified[c.bucket]
 	v.mu.Lock()

@@ -5,6 +5,10 @@ import (
 	"errors"
 	"math/bits"
 	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"unkai"
 	"unkai/internal/core/merkle"
@@ -55,12 +59,8 @@ func (s *session) repairLeaves(ctx context.Context, leaves []uint32, purged map[
 			rounds[d.from] = append(rounds[d.from], []byte(key))
 		}
 	}
-	for w := range s.replicas {
-		for chunk := range slices.Chunk(toCopy[w], maxKeys) {
-			if err := s.copyRecords(ctx, w, chunk); err != nil {
-				return err
-			}
-		}
+	if err := s.copyInChunks(ctx, toCopy); err != nil {
+		return err
 	}
 	return s.forEachReplica(ctx, func(w int) error { return s.runRoundsOn(ctx, w, rounds[w]) })
 }
@@ -112,6 +112,51 @@ func diffEventualKey(lists []versionList, key string) (keyDiff, bool) {
 		same = same && ok && v.ballot == d.version.ballot
 	}
 	return d, !same
+}
+
+// copyInChunks copies the chosen records of each replica to those that lack them. It copies several
+// chunks concurrently if the replicas are far apart.
+func (s *session) copyInChunks(ctx context.Context, bySource [][]keyDiff) error {
+	var chunks errgroup.Group
+	chunks.SetLimit(s.DistanceFactor(s.peers))
+	var failed atomic.Bool
+	for from, diffs := range bySource {
+		for chunk := range slices.Chunk(diffs, maxKeys) {
+			chunks.Go(func() error {
+				if failed.Load() {
+					return nil // Wait returns the first error
+				}
+				bytes := s.estimateMessageBytes(len(chunk))
+				err := s.copyWindow.Acquire(ctx, bytes)
+				if err == nil {
+					defer s.copyWindow.Release(bytes)
+					err = s.copyRecords(ctx, from, chunk)
+				}
+				failed.CompareAndSwap(false, err != nil)
+				return err
+			})
+		}
+	}
+	return chunks.Wait()
+}
+
+// estimateMessageBytes returns the size of the first message for this many records, if they have
+// the mean size of the local ones.
+func (s *session) estimateMessageBytes(records int) int64 {
+	stats := s.Replica.StoreStats()
+	if stats.Items <= 0 {
+		return maxRecordBytes
+	}
+	return min(max(int64(records)*(stats.Bytes/stats.Items), minCopyBytes), maxRecordBytes)
+}
+
+// exchangeRecords is callReplica for a request or response with records. A slow response lowers the
+// copy rate.
+func (s *session) exchangeRecords(ctx context.Context, to unkai.NodeID, request []byte) (*wire.Reader, error) {
+	start := time.Now()
+	in, err := s.callReplica(ctx, to, request)
+	s.RecordResponse(to, time.Since(start), false)
+	return in, err
 }
 
 // copyRecords copies chosen records from one replica to those that lack them. It fetches one
@@ -187,7 +232,7 @@ func (s *session) fetchRemoteRecords(ctx context.Context, from unkai.NodeID, spa
 	for _, w := range wanted {
 		request = wire.AppendKey(wire.AppendU64(wire.AppendU64(request, w.hash), uint64(w.ballot)), w.key)
 	}
-	in, err := s.callReplica(ctx, from, request)
+	in, err := s.exchangeRecords(ctx, from, request)
 	if err != nil {
 		return nil, err
 	}
@@ -218,7 +263,7 @@ func (s *session) installOnReplica(ctx context.Context, w int, toInstall []*entr
 			n++
 		}
 		copy(request[at:], wire.AppendU32(nil, uint32(n)))
-		in, err := s.callReplica(ctx, s.replicas[w], request)
+		in, err := s.exchangeRecords(ctx, s.replicas[w], request)
 		if err != nil {
 			return results, err
 		}

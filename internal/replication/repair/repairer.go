@@ -6,11 +6,14 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/throttle"
 	"unkai/internal/wait"
 )
 
@@ -28,27 +31,36 @@ type Repairer struct {
 	// does not support the call. If it is nil, every pass compares roots.
 	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)
 
-	once     sync.Once
-	verified []verification
-	stats    counters
-	requests requestList
-	pairs    pairTable
-	wake     wait.Signal // a repair was requested
-	maxLed   int         // the most comparisons in any pass, used as a capacity hint
+	once       sync.Once
+	verified   []verification
+	stats      counters
+	requests   requestList
+	pairs      pairTable
+	schedule   passSchedule
+	limiter    throttle.RateLimiter // shared by all sessions
+	copyWindow *semaphore.Weighted  // holds maxCopyBytes
+	wake       wait.Signal          // a repair was requested
+	maxLed     int                  // the most comparisons in any pass, used as a capacity hint
 }
 
 const (
-	// passInterval is the time between the starts of full passes, unless a pass takes longer.
+	// passInterval is the minimum time between the starts of full passes. See passSchedule.
 	passInterval = time.Second
-	maxSessions  = 8
+	// maxSessions limits the concurrent sessions. A pass that catches up with a distant replica
+	// multiplies it by the distance factor for small buckets.
+	maxSessions = 8
 	// maxRate limits the average bytes per second of all sessions together.
 	maxRate = 32 << 20
+	// maxCopyBytes limits the estimated bytes of the records in flight, which allows maxRate at a
+	// round trip of 250 ms. A message counts as at least minCopyBytes.
+	maxCopyBytes = 8 << 20
+	minCopyBytes = maxCopyBytes / 64
 )
 
 func (r *Repairer) init() {
 	r.once.Do(func() {
 		r.verified = make([]verification, r.Topology().Buckets)
-		r.wake = wait.NewSignal()
+		r.wake, r.copyWindow = wait.NewSignal(), semaphore.NewWeighted(maxCopyBytes)
 	})
 }
 
@@ -67,11 +79,11 @@ func (r *Repairer) Run(ctx context.Context) {
 	var lastFullPass time.Time
 	for {
 		start := time.Now()
-		if r.requests.hasRunning() && time.Since(lastFullPass) < passInterval {
-			r.runPass(ctx, true)
-		} else {
+		if requested := r.requests.hasRunning(); requested && time.Since(lastFullPass) < passInterval {
+			r.runPass(ctx, true, true)
+		} else if due, catchingUp := r.advanceSchedule(r.Topology()); due || requested {
 			lastFullPass = start
-			r.runPass(ctx, false)
+			r.runPass(ctx, false, catchingUp || requested)
 		}
 		r.finishRequests()
 		switch pending := r.requests.hasRunning(); {

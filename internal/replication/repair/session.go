@@ -14,7 +14,6 @@ import (
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
-	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
 	"unkai/internal/wait"
 )
@@ -30,6 +29,8 @@ const (
 	busyLeafGracePeriod = 30 * time.Second
 	// approxVersionLen is the typical length of an encoded version.
 	approxVersionLen = 64
+	// targetListBytes is the size of the version lists that a session requests.
+	targetListBytes = maxListBytes / 4
 )
 
 // session repairs one bucket whose root digests differ.
@@ -39,7 +40,6 @@ type session struct {
 	top              *topology.Topology
 	replicas         []unkai.NodeID // this node is at index 0
 	unthrottledBytes atomic.Int64   // exchanged since the last wait for the throttle
-	limiter          throttle.RateLimiter
 	// totals counts installed records, rounds, failed installs and exchanged bytes.
 	totals struct{ sent, rounds, failed, bytes atomic.Int64 }
 }
@@ -87,7 +87,7 @@ func (r *Repairer) repairBucket(ctx context.Context, top *topology.Topology, c *
 	bytesPerLeaf := max(1, c.maxRecords>>c.depth) * approxVersionLen
 	keysBefore := s.differingKeys
 	purged := map[uint32]struct{}{}
-	for chunk := range slices.Chunk(todo, int(max(1, maxListBytes/4/bytesPerLeaf))) {
+	for chunk := range slices.Chunk(todo, int(max(1, targetListBytes/bytesPerLeaf))) {
 		if err := s.repairLeaves(ctx, chunk, purged); err != nil {
 			return false, err
 		}
@@ -186,11 +186,11 @@ func (s *session) newRequest(kind bucketrpc.Kind) []byte {
 }
 
 // forEachReplica runs call concurrently for each replica index, and then waits for the throttle to
-// cover the bytes exchanged.
+// cover the bytes exchanged. Repair restores missing copies of keys, so it is paced as a rebuild.
 func (s *session) forEachReplica(ctx context.Context, call func(w int) error) error {
 	errs := bucketrpc.CallReplicas(s.replicas, quorum.FirstN(len(s.replicas)), func(w int, _ unkai.NodeID) error { return call(w) })
 	bytes := int(s.unthrottledBytes.Swap(0))
-	err := errors.Join(s.WaitForThrottle(ctx, bytes), s.limiter.Wait(ctx, bytes, s.rateLimit))
+	err := errors.Join(s.SelectThrottle(true).Wait(ctx, bytes), s.limiter.Wait(ctx, bytes, s.rateLimit))
 	return errors.Join(append(errs, err)...)
 }
 
@@ -199,7 +199,7 @@ func (s *session) rateLimit() (int64, error) {
 	if t := s.Topology().Throttle; t > 0 {
 		limit = min(limit, t)
 	}
-	return max(1, limit/maxSessions), nil
+	return limit, nil
 }
 
 type versionList struct {

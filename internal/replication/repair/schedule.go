@@ -1,0 +1,69 @@
+package repair
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+const (
+	// While clients write, a pass sends a request to every peer that shares a bucket with this node.
+	// A node with many peers therefore skips ticks, and sends about requestsPerTick on average.
+	requestsPerTick = 2
+	maxTicksPerPass = 10
+	// passesAfterEvent is how many passes run without skipping after a change of the topology or
+	// of the reachable peers.
+	passesAfterEvent = 5
+)
+
+// passSchedule decides on which ticks a full pass runs. Only the goroutine in Repairer.Run uses it,
+// except for unfinished.
+type passSchedule struct {
+	// The state at the previous tick.
+	epoch     unkai.Epoch
+	timestamp uint64
+	reachable []unkai.NodeID
+
+	skippedTicks int
+	urgentPasses int         // the passes that remain after an event
+	unfinished   atomic.Bool // a pass repaired something, or could not compare a bucket yet
+}
+
+// advanceSchedule is called on each tick. It reports whether a pass is due, and whether replicas
+// are likely to differ.
+func (r *Repairer) advanceSchedule(top *topology.Topology) (due, catchingUp bool) {
+	s, timestamp := &r.schedule, r.currentTimestamp()
+	reachable := slices.DeleteFunc(r.listPeers(top), func(id unkai.NodeID) bool { return !r.Reachable(id) })
+	if top.Epoch != s.epoch || timestamp != s.timestamp || !slices.Equal(reachable, s.reachable) {
+		s.epoch, s.timestamp, s.reachable, s.urgentPasses = top.Epoch, timestamp, reachable, passesAfterEvent
+	}
+	catchingUp = s.unfinished.Swap(false) || s.urgentPasses > 0
+	s.urgentPasses = max(0, s.urgentPasses-1)
+	if s.skippedTicks++; !catchingUp && s.skippedTicks*requestsPerTick < len(reachable) && s.skippedTicks < maxTicksPerPass {
+		return false, false
+	}
+	s.skippedTicks = 0
+	return true, catchingUp
+}
+
+// recordComparison makes the next tick run a pass if a bucket needs more work. An unreachable
+// replica does not count, because its return is an event.
+func (s *passSchedule) recordComparison(c *comparison) {
+	if c.sent+c.rounds+c.failed > 0 || c.err != nil || !c.complete && c.skipReason != reasonUnreachable {
+		s.unfinished.Store(true)
+	}
+}
+
+// listPeers returns the nodes that share a bucket with this node.
+func (r *Repairer) listPeers(top *topology.Topology) []unkai.NodeID {
+	r.pairs.mu.Lock()
+	defer r.pairs.mu.Unlock()
+	r.pairs.syncWithTopology(top, r.Self)
+	ids := make([]unkai.NodeID, len(r.pairs.all))
+	for i, p := range r.pairs.all {
+		ids[i] = p.peer
+	}
+	return ids
+}
