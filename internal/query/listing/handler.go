@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// maxScans limits concurrent scans. Further requests are rejected, and their senders retry.
+	// maxScans limits concurrent scans. Further requests wait up to maxYield for their turn. They
+	// are then rejected, and their senders retry.
 	maxScans = 48
 	// maxScanned is the approximate limit on the bytes read for one response. Matching keys may be
 	// far apart.
@@ -98,10 +99,13 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 
 // runScan calls read to fill s, then waits for the throttle and for the records to be durable.
 func (l *Lister) runScan(s *listScan, read func() error) error {
-	defer l.activeScans.Add(-1)
-	if l.activeScans.Add(1) > maxScans {
-		return errTooManyScans
+	for start := time.Now(); l.activeScans.Add(1) > maxScans; time.Sleep(retryInterval) {
+		l.activeScans.Add(-1)
+		if time.Since(start) > maxYield {
+			return errTooManyScans
+		}
 	}
+	defer l.activeScans.Add(-1)
 	s.top, s.covered = l.Topology(), s.hashes.Last
 	err := read()
 	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+time.Duration(s.read)*time.Second/minScanRate))

@@ -43,10 +43,11 @@ const (
 	maxPages = 4
 	maxWait  = 2 * time.Second
 	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
-	// page.
-	maxBuckets = 8
+	// page. Distant replicas raise it by the distance factor, up to maxDistantBuckets.
+	maxBuckets        = 8
+	maxDistantBuckets = 32
 	// keysPerStep is the approximate number of keys requested at a time. Replicas read them and the
-	// lister merges them without yielding, which delays clients.
+	// lister merges them without yielding, which delays clients. The distance factor multiplies it.
 	keysPerStep = 1000
 	// pageTimeout ends a page even if it is nearly empty, as it can be for a rare prefix. The
 	// client continues with the next page.
@@ -114,10 +115,11 @@ func clampLimit(n, fallback, limit int) int {
 
 type pager struct {
 	*Lister
-	query        unkai.List
-	space        ring.Space
-	limit, bytes int // Remaining budget of the page
-	out          []unkai.Listed
+	query          unkai.List
+	space          ring.Space
+	limit, bytes   int // Remaining budget of the page
+	out            []unkai.Listed
+	distanceFactor int
 }
 
 type bucketResult struct {
@@ -127,6 +129,7 @@ type bucketResult struct {
 }
 
 func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
+	p.distanceFactor = p.DistanceFactor(p.Topology().NodeIDs())
 	deadline, cursor, buckets := time.Now().Add(pageTimeout), p.query.First, 1
 	for {
 		ranges := p.bucketRanges(cursor, buckets)
@@ -148,9 +151,12 @@ func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 		}
 		// Request as many buckets as will probably fill the rest of the page.
 		keys, bytes := max(1, (len(p.out)-keysBefore)/len(ranges)), max(1, (bytesBefore-p.bytes)/len(ranges))
-		buckets = max(1, min(2*buckets, maxBuckets, min(p.limit, keysPerStep)/keys, p.bytes/bytes))
+		buckets = max(1, min(2*buckets*p.distanceFactor, maxBuckets*p.distanceFactor, maxDistantBuckets, p.maxStepKeys()/keys, p.bytes/bytes))
 	}
 }
+
+// maxStepKeys returns the number of keys to request at a time.
+func (p *pager) maxStepKeys() int { return min(p.limit, keysPerStep*p.distanceFactor) }
 
 // bucketRanges returns one hash range for each of the next buckets, starting at cursor.
 func (p *pager) bucketRanges(cursor uint64, buckets int) (out []store.HashRange) {
@@ -180,7 +186,7 @@ func (p *pager) requestedRanges(r store.HashRange) (out []store.HashRange) {
 func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next uint64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results, maxKeys := make([]bucketResult, len(ranges)), min(p.limit, keysPerStep)
+	results, maxKeys := make([]bucketResult, len(ranges)), p.maxStepKeys()
 	var wg sync.WaitGroup
 	for i, r := range ranges {
 		wg.Go(func() {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/distance"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -127,20 +129,21 @@ func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 	}
 }
 
-// nextTargets returns the members to call next. It prefers the local replica.
+// nextTargets returns the members to call next. It prefers the nearest replicas.
 func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
+	var untried quorum.Mask
+	for i, id := range p.route.Members {
+		if !p.tried.Has(i) && (id == p.Self || id != 0 && p.Reachable(id)) {
+			untried = untried.With(i)
+		}
+	}
+	if callAll || p.eventual || p.route.Migrating {
+		return untried
+	}
 	current := quorum.FirstN(len(p.route.CurrentReplicas()))
-	need := p.requiredResponses() - (p.responded & current).Count()
-	all := callAll || p.eventual || p.route.Migrating
-	for _, local := range [...]bool{true, false} {
-		for i, id := range p.route.Members {
-			if p.tried.Has(i) || (id == p.Self) != local || id != p.Self && (id == 0 || !p.Reachable(id)) {
-				continue
-			}
-			if all || need > 0 && current.Has(i) {
-				m = m.With(i)
-				need--
-			}
+	for range p.requiredResponses() - (p.responded & current).Count() {
+		if i := p.pickReplica(untried &^ m); i >= 0 {
+			m = m.With(i)
 		}
 	}
 	return m
@@ -154,16 +157,14 @@ func (p *quorumCall) requiredResponses() int {
 	return max(p.route.Read.Current.Required, p.route.Write.Current.Required)
 }
 
-// pickReplica returns the index of a current replica in m, preferably the local one, or -1 if there
-// is none.
+// pickReplica returns the index of the nearest current replica in m, or -1 if there is none. Among
+// equally near ones it returns the local replica, or else the first.
 func (p *quorumCall) pickReplica(m quorum.Mask) int {
-	best := -1
-	for i, id := range p.route.Members {
-		if m.Has(i) && i < len(p.route.CurrentReplicas()) && (best < 0 || id == p.Self) {
-			best = i
-		}
+	m &= quorum.FirstN(len(p.route.CurrentReplicas()))
+	if i := slices.Index(p.route.Members, p.Self); i >= 0 && m.Has(i) {
+		return i
 	}
-	return best
+	return distance.PickByHash(distance.Nearest(p.route.Members, m, p.RoundTripTo), 0)
 }
 
 // callReplica sends the request to one replica and returns the response without its status byte.
