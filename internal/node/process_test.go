@@ -18,11 +18,12 @@ import (
 // emptyNetwork is a network without peers.
 type emptyNetwork struct{ peer.Network }
 
-func (emptyNetwork) Handle(peer.Kind, peer.Handler)       {}
-func (emptyNetwork) IsAlive(unkai.NodeID) bool            { return false }
-func (emptyNetwork) BootID(unkai.NodeID) uint64           { return 1 }
-func (emptyNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
-func (emptyNetwork) SetAddr(unkai.NodeID, string)         {}
+func (emptyNetwork) Handle(peer.Kind, peer.Handler)             {}
+func (emptyNetwork) IsAlive(unkai.NodeID) bool                  { return false }
+func (emptyNetwork) BootID(unkai.NodeID) uint64                 { return 1 }
+func (emptyNetwork) RoundTrip(unkai.NodeID) time.Duration       { return 0 }
+func (emptyNetwork) Silence(unkai.NodeID) (time.Duration, bool) { return 0, false }
+func (emptyNetwork) SetAddr(unkai.NodeID, string)               {}
 
 // closeTracker is a store that records whether it was closed.
 type closeTracker struct {

@@ -101,6 +101,10 @@ type Network interface {
 	// time. It returns 0 for the local node and for a node that was never connected. It takes no
 	// lock, so it may be called for every request.
 	RoundTrip(unkai.NodeID) time.Duration
+	// Silence returns how long ago the last byte from a connected node arrived. It distinguishes an
+	// unreachable node from a slow response before IsAlive does. It returns 0 and false if there is
+	// no connection.
+	Silence(unkai.NodeID) (d time.Duration, connected bool)
 	// SetAddr sets a node's address and requests a connection to it. An empty address removes the
 	// node.
 	SetAddr(id unkai.NodeID, addr string)

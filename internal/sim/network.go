@@ -37,6 +37,8 @@ type endpoint struct {
 	up      map[unkai.NodeID]uint64 // Boot ID of each peer believed to be connected; 0 if down
 	dead    bool
 	pending []*call // In sending order
+
+	lastInput map[unkai.NodeID]time.Time // Guarded by mu
 }
 
 // call is an RPC in flight.
@@ -173,6 +175,7 @@ func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 		e.sim.bus.scheduleAfter(time.Until(o.host.stalledUntil)+e.sim.messageDelay(), &copied)
 		return
 	}
+	o.recordInput(e.id)
 	var to peer.Responder = discardResponder{}
 	if respond {
 		to = responder{o, q}
@@ -205,6 +208,7 @@ func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
 			if e.sim.cut[e.host.number][caller.host.number] {
 				return
 			}
+			caller.recordInput(e.id)
 			if rejected {
 				caller.finishCall(a.q, nil, &peer.RemoteError{Text: string(body)})
 				return

@@ -40,6 +40,7 @@ func (m *fakeNetwork) Call(to unkai.NodeID, c *peer.Call) {
 func (m *fakeNetwork) IsAlive(id unkai.NodeID) bool                                  { return slices.Contains(m.alive, id) }
 func (m *fakeNetwork) BootID(unkai.NodeID) uint64                                    { return 0 }
 func (m *fakeNetwork) RoundTrip(unkai.NodeID) time.Duration                          { return 0 }
+func (m *fakeNetwork) Silence(unkai.NodeID) (time.Duration, bool)                    { return 0, false }
 func (m *fakeNetwork) SetAddr(unkai.NodeID, string)                                  {}
 func (m *fakeNetwork) Discover(context.Context, string) (id unkai.NodeID, err error) { return 0, nil }
 

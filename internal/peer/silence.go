@@ -1,0 +1,16 @@
+package peer
+
+import (
+	"time"
+
+	"unkai"
+)
+
+// Silence implements Network. Its resolution is one tick, and a pause of this process does not count.
+func (t *Transport) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
+	o := t.liveConn(id)
+	if o == nil {
+		return 0, false
+	}
+	return time.Duration(max(t.clock.currentTick()-o.detector.lastSeen.Load(), 0)) * tick, true
+}
