@@ -103,7 +103,7 @@ type Location struct {
 	Epoch       uint32   `json:"epoch"` // The bucket's epoch
 	Replicas    []string `json:"replicas"`
 	Joining     []string `json:"joining,omitempty"`
-	Coordinator string   `json:"coordinator"` // The first live replica
+	Coordinator string   `json:"coordinator"` // The first live replica, preferring the home zone
 }
 
 // Explanation is the JSON of /v1/explain.

@@ -17,8 +17,9 @@ func newLocateCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:   "locate KEY…",
 		Short: "Show which nodes store a key",
-		Long: "Show the bucket of each key, its replicas in preference order, and the replica\n" +
-			"that currently coordinates it.",
+		Long: "Show the bucket of each key, its replicas, and the replica that currently\n" +
+			"coordinates it. A key in a --local namespace has a coordinator in each zone; the\n" +
+			"command shows the one for the zone of the node that responds.",
 		Example: `  unkai locate cart:7
   unkai locate cart:7 cart:8 --json`,
 		Args: cobra.MinimumNArgs(1),

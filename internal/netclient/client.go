@@ -254,7 +254,7 @@ func (c *Client) groupByNode(b *unkai.Batch, pending []int, l lane, tried []*nod
 		hash := v.space.Hash(b.Ops[i].Key)
 		n := picked[hash]
 		if n == nil {
-			if n = v.pickNode(hash, tried); picked != nil {
+			if n = v.pickNode(b.Ops[i].Key, hash, tried); picked != nil {
 				picked[hash] = n
 			}
 		}

@@ -25,14 +25,26 @@ type view struct {
 	members  []*node       // Parallel to table.Nodes; nil if the member has no usable address
 }
 
-// pickNode returns the node for a key's hash: the first live replica, or else any node that is up.
-// It avoids the nodes in tried for as long as there are others.
-func (v *view) pickNode(hash uint64, tried []*node) *node {
+// pickNode returns the node for a key and its hash: the key's coordinator, or else any node that is
+// up. It avoids the nodes in tried for as long as there are others.
+func (v *view) pickNode(key []byte, hash uint64, tried []*node) *node {
+	var ns routes.Namespace
 	if v.table != nil {
-		for _, i := range v.table.Buckets[v.space.Bucket(hash)] {
-			if n := v.members[i]; n != nil && v.table.Nodes[i].Live && !slices.Contains(tried, n) && n.isUp() {
-				return n
-			}
+		ns = v.table.Namespace(key)
+	}
+	return v.pickInNamespace(ns, hash, tried)
+}
+
+// pickInNamespace implements pickNode. A key in a local namespace goes to a configured address,
+// because only those indicate the client's zone.
+func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) *node {
+	if v.table != nil {
+		i := v.table.PickCoordinator(v.space.Bucket(hash), ns.Home, func(i int) bool {
+			n := v.members[i]
+			return n != nil && v.table.Nodes[i].Live && !slices.Contains(tried, n) && n.isUp() && (!ns.Local || slices.Contains(v.nodes[:v.numSeeds], n))
+		})
+		if i >= 0 {
+			return v.members[i]
 		}
 	}
 	for _, accept := range []func(*node) bool{
@@ -52,7 +64,9 @@ func (v *view) pickNode(hash uint64, tried []*node) *node {
 }
 
 // pickAnyNode returns a node for a request that has no key.
-func (v *view) pickAnyNode(tried []*node) *node { return v.pickNode(rand.Uint64(), tried) }
+func (v *view) pickAnyNode(tried []*node) *node {
+	return v.pickInNamespace(routes.Namespace{}, rand.Uint64(), tried)
+}
 
 // refreshRoutes fetches the routing table from source, and adopts it if it has changed. Only one
 // call may run at a time.

@@ -4,6 +4,7 @@ package routes
 import (
 	"errors"
 
+	"unkai"
 	"unkai/internal/core/ring"
 )
 
@@ -16,11 +17,45 @@ type Table struct {
 	// Seed is the seed of the key hash, which is also the cluster ID.
 	Seed  uint64 `json:"seed,string"`
 	Nodes []Node `json:"nodes"`
-	// Buckets lists each bucket's replicas as indexes into Nodes. The first live replica is the
-	// coordinator.
+	// Buckets lists each bucket's replicas as indexes into Nodes. The coordinator is the first live
+	// replica in the key's home zone, or else the first live replica.
 	Buckets [][]int `json:"buckets"`
+	// Namespaces is sorted by prefix, and the longest matching prefix applies to a key. It is empty
+	// if no namespace affects routing.
+	Namespaces []Namespace `json:"namespaces,omitempty"`
 	// DiscoveryVersion is the version for "config get cluster". It increases when Nodes changes.
 	DiscoveryVersion int64 `json:"-"`
+}
+
+// Namespace holds the routing settings of the keys with a prefix.
+type Namespace struct {
+	Prefix string `json:"prefix"`
+	Home   string `json:"home,omitempty"`
+	// Local means that each zone has its own coordinator for a key.
+	Local bool `json:"local,omitempty"`
+}
+
+// Namespace returns the routing settings of key, or the zero value if it has none.
+func (t *Table) Namespace(key []byte) Namespace {
+	for i := len(t.Namespaces) - 1; i >= 0; i-- { // The longest match comes last
+		if p := t.Namespaces[i].Prefix; len(p) <= len(key) && string(key[:len(p)]) == p {
+			return t.Namespaces[i]
+		}
+	}
+	return Namespace{}
+}
+
+// PickCoordinator returns the index in Nodes of the first usable coordinator of a bucket's keys with
+// the given home zone, or -1 if there is none.
+func (t *Table) PickCoordinator(b unkai.Bucket, home string, usable func(node int) bool) int {
+	var inZone func(int) bool
+	if home != "" {
+		inZone = func(node int) bool { return t.Nodes[node].Zone == home }
+	}
+	if i := ring.PickCoordinator(t.Buckets[b], inZone, usable); i >= 0 {
+		return t.Buckets[b][i]
+	}
+	return -1
 }
 
 // Node is the memcached address of a member.
@@ -30,8 +65,9 @@ type Node struct {
 	// IP is empty, like Host, if the node listens on all addresses of the responding node's machine.
 	IP string `json:"ip,omitempty"`
 	// Port is 0 if the node has no memcached port, or if its address is unknown.
-	Port int  `json:"port"`
-	Live bool `json:"live"`
+	Port int    `json:"port"`
+	Live bool   `json:"live"`
+	Zone string `json:"zone,omitempty"`
 }
 
 // Validate returns an error if a client cannot route by the table.

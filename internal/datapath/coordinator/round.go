@@ -29,7 +29,8 @@ type round struct {
 	taskLimit   int          // Maximum tasks per round; 0 means maxTasksPerRound
 	top         *topology.Topology
 	route       *topology.Route
-	self        int   // This node's index in route.Members, or -1; 0 is the primary
+	self        int   // This node's index in route.Members, or -1
+	isPrimary   bool  // This node is first in the key's order of coordinators
 	minReplicas int   // Replicas that must accept a write, if more than a write quorum; else 0
 	now         int64 // Unix milliseconds
 	deadline    time.Time

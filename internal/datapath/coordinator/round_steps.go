@@ -73,6 +73,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		call.Status, call.Err = replica.Failed, ErrNotReplica
 		return true
 	}
+	r.isPrimary = r.hasSingleReplica() || r.top.PrimaryCoordinator(r.key, r.route) == c.cfg.Self
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = r.route.Epoch, bucket, r.hash, r.key, false
 	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
 	s := c.stripeFor(r.hash)
@@ -81,7 +82,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		call.Access = accessTime(t.op, r.now)
 	}
 	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, ClockCounter(r.now))
-	if r.self == 0 { // The primary outbids a ballot just promised to a fallback coordinator
+	if r.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
 		r.proposer.MinCounter = max(r.proposer.MinCounter, ClockCounter(r.now)+2*unkai.Stride)
 	}
 	s.Unlock()
@@ -150,7 +151,7 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}
 	// Skip phase 1 if this node holds a piggybacked promise, or is the primary and writes blindly.
-	if changed && !needsFull && (ownsKey || r.isBlindWrite() && r.self == 0 && !hasOtherCoordinator(&call.Found.Record, p.Seat)) && c.hasLiveQuorum(r.route) && !c.lacksMinReplicas(r) {
+	if changed && !needsFull && (ownsKey || r.isBlindWrite() && r.isPrimary && !hasOtherCoordinator(&call.Found.Record, p.Seat)) && c.hasLiveQuorum(r.route) && !c.lacksMinReplicas(r) {
 		return c.sendAccept(w, r)
 	}
 	p.Lineage = r.lineage // Nothing was proposed

@@ -27,12 +27,16 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	bucket := top.Space().Bucket(hash)
 	r := top.Route(bucket)
 	out := api.Location{Key: string(key), Hash: fmt.Sprintf("%016x", hash), Bucket: int(bucket), Epoch: uint32(r.Epoch)}
+	zone := top.HomeZone(top.Namespace(key))
+	if top.IsLocal(key) {
+		zone = top.ZoneOf(s.Self)
+	}
+	if id := top.CoordinatorInZone(zone, r, s.Members.IsReachable); id != 0 {
+		out.Coordinator = id.String()
+	}
 	for i, id := range r.Members {
 		if r.Write.Current.Members.Has(i) {
 			out.Replicas = append(out.Replicas, id.String())
-			if out.Coordinator == "" && s.Members.IsReachable(id) {
-				out.Coordinator = id.String()
-			}
 		}
 		if r.Joining && r.Write.Joining.Members.Has(i) {
 			out.Joining = append(out.Joining, id.String())

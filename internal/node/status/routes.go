@@ -59,9 +59,9 @@ func (s *Reporter) Routes() *routes.Table {
 	}
 	table := &routes.Table{Epoch: uint32(top.Epoch), Seed: top.ClusterID, Nodes: s.describeNodes(top)}
 	if old != nil && old.Epoch == table.Epoch {
-		table.Buckets = old.Buckets
+		table.Buckets, table.Namespaces = old.Buckets, old.Namespaces
 	} else {
-		table.Buckets = listReplicas(top)
+		table.Buckets, table.Namespaces = listReplicas(top), listNamespaces(top)
 	}
 	digest := fnv.New64a()
 	_, _ = fmt.Fprint(digest, table.Epoch, table.Seed, table.Nodes) // A hash never fails to write
@@ -90,6 +90,19 @@ func listReplicas(top *topology.Topology) [][]int {
 		}
 	}
 	return buckets
+}
+
+// listNamespaces returns the namespaces whose keys are routed differently than they would be without
+// the namespace.
+func listNamespaces(top *topology.Topology) []routes.Namespace {
+	var table routes.Table
+	for i := range top.Namespaces {
+		ns := &top.Namespaces[i]
+		if parent, home := table.Namespace(ns.Prefix), top.HomeZone(ns); parent.Home != home || parent.Local != ns.Local {
+			table.Namespaces = append(table.Namespaces, routes.Namespace{Prefix: string(ns.Prefix), Home: home, Local: ns.Local})
+		}
+	}
+	return table.Namespaces
 }
 
 // describeNodes returns the members' client addresses. It sends a request only to processes that it
@@ -123,7 +136,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 			peerAddr = s.Address()
 		}
 		n := resolveClientAddress(listens[id].addr, peerAddr, s.Members.HostName(id))
-		n.Live = n.Port != 0 && isServing(id)
+		n.Live, n.Zone = n.Port != 0 && isServing(id), top.ZoneOf(id)
 		nodes = append(nodes, n)
 	}
 	return nodes

@@ -1,0 +1,57 @@
+package topology
+
+import (
+	"slices"
+	"testing"
+
+	"unkai"
+)
+
+// coordinatorOrder returns the nodes that coordinate key as one after another fails.
+func coordinatorOrder(top *Topology, key string, r *Route) (order []unkai.NodeID) {
+	for {
+		id := top.Coordinator([]byte(key), r, func(id unkai.NodeID) bool { return !slices.Contains(order, id) })
+		if id == 0 {
+			return order
+		}
+		order = append(order, id)
+	}
+}
+
+func TestCoordinatorsStartInTheHomeZone(t *testing.T) {
+	top := newSettingsCluster(t, 5)
+	for i, zone := range []string{"a", "b", "b", "c", "d"} {
+		top.Nodes[i].Zone = zone
+	}
+	top = mustUpdate(t, top, "b:", NamespaceUpdate{Home: new("b")})
+	top = mustUpdate(t, top, "other:", NamespaceUpdate{R: 1, W: 1})
+	withDefault := mustUpdate(t, top, "", NamespaceUpdate{Home: new("c")})
+	id := top.NodeIDs()
+	a, b1, b2, c, d := id[0], id[1], id[2], id[3], id[4]
+	for _, test := range []struct {
+		name          string
+		top           *Topology
+		key           string
+		members, want []unkai.NodeID // Members after the third are joining
+	}{
+		{"no home", &top, "k", []unkai.NodeID{a, b1, c}, []unkai.NodeID{a, b1, c}},
+		{"home", &top, "b:k", []unkai.NodeID{c, a, b1}, []unkai.NodeID{b1, c, a}},
+		{"two replicas at home", &top, "b:k", []unkai.NodeID{a, b2, b1}, []unkai.NodeID{b2, b1, a}},
+		{"no replica at home", &top, "b:k", []unkai.NodeID{d, a, c}, []unkai.NodeID{d, a, c}},
+		{"joining replica at home", &top, "b:k", []unkai.NodeID{d, a, c, b1}, []unkai.NodeID{d, a, c}},
+		{"retired seat", &top, "k", []unkai.NodeID{0, a, c}, []unkai.NodeID{a, c}},
+		{"cluster's home", &withDefault, "k", []unkai.NodeID{a, b1, c}, []unkai.NodeID{c, a, b1}},
+		{"namespace without a home", &withDefault, "other:k", []unkai.NodeID{a, b1, c}, []unkai.NodeID{c, a, b1}},
+		{"own home", &withDefault, "b:k", []unkai.NodeID{a, c, b1}, []unkai.NodeID{b1, a, c}},
+	} {
+		route := *test.top.Route(0)
+		route.Members = test.members
+		if got := coordinatorOrder(test.top, test.key, &route); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %v, want %v", test.name, got, test.want)
+		}
+	}
+	key := []byte("b:k")
+	if n := testing.AllocsPerRun(10, func() { top.PrimaryCoordinator(key, top.Route(0)) }); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
