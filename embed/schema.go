@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -44,6 +45,34 @@ func (n *Node) AddIndex(ctx context.Context, prefix, field string) error {
 				return fmt.Errorf("wait for the index: %w", err)
 			}
 		}
+	})
+}
+
+// NamespaceLimits are the limits of the keys that start with a prefix. A zero field means no limit.
+type NamespaceLimits struct {
+	// MaxTTL caps the TTL that a write can give a key. It is rounded up to whole seconds.
+	MaxTTL time.Duration
+	// MaxBytes limits the total size of the keys and values.
+	MaxBytes int64
+	// Evict makes the namespace a cache. Its keys, including existing ones, are deleted when the
+	// namespace or the store is full, soonest to expire first.
+	Evict bool
+}
+
+// SetNamespaceLimits replaces all limits of the keys that start with prefix, which may already
+// exist. Their consistency mode does not change. Repeating a call has no effect. It corresponds to
+// "unkai namespace set PREFIX --max-ttl TTL --max-bytes SIZE --evict".
+func (n *Node) SetNamespaceLimits(ctx context.Context, prefix string, limits NamespaceLimits) error {
+	if limits.MaxTTL < 0 {
+		return errors.New("set the namespace limits: MaxTTL must not be negative")
+	}
+	seconds := int64(math.Ceil(limits.MaxTTL.Seconds()))
+	req := api.NamespaceRequest{Action: "set", Prefix: prefix, MaxTTLSeconds: &seconds, MaxBytes: &limits.MaxBytes, Evict: &limits.Evict}
+	return n.backend.runCall(ctx, func(ctx context.Context) error {
+		if _, err := n.backend.node.Operator().SetNamespace(ctx, req); err != nil {
+			return fmt.Errorf("set the namespace limits: %w", err)
+		}
+		return nil
 	})
 }
 

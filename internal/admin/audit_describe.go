@@ -29,7 +29,13 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		var p parameters
 		p.add(req.R != 0, "r", req.R)
 		p.add(req.W != 0, "w", req.W)
-		p.add(req.Siblings != nil, "siblings", req.Siblings != nil && *req.Siblings)
+		addOptional(&p, "siblings", req.Siblings)
+		addOptional(&p, "max_ttl_seconds", req.MaxTTLSeconds)
+		addOptional(&p, "max_bytes", req.MaxBytes)
+		addOptional(&p, "evict", req.Evict)
+		addOptional(&p, "home", req.Home)
+		addOptional(&p, "local", req.Local)
+		p.add(req.AllowEviction, "allow_eviction", true)
 		return p.toEvent("namespace "+req.Action, cmp.Or(req.Prefix, allKeys))
 	case "POST /v1/indexes":
 		req := peekJSON[api.IndexRequest](r)
@@ -106,6 +112,12 @@ type parameters []string
 func (p *parameters) add(isSet bool, name string, value any) {
 	if isSet {
 		*p = append(*p, fmt.Sprintf("%s=%v", name, value))
+	}
+}
+
+func addOptional[T any](p *parameters, name string, value *T) {
+	if value != nil {
+		p.add(true, name, *value)
 	}
 }
 

@@ -18,6 +18,9 @@ type Namespace struct {
 	R      int    `json:"r"`
 	W      int    `json:"w"`
 	Mode   string `json:"regime"` // "strong" or "always writable"
+	// ClusterQuorum is true if R and W follow the cluster's when the replication factor changes.
+	ClusterQuorum bool `json:"cluster_quorum,omitempty"`
+	NamespaceSettings
 	// Siblings makes a plain get return all conflicting values.
 	Siblings bool `json:"siblings"`
 	// ModeChanging is true during a change of consistency mode. The keys cannot be changed until it
@@ -36,6 +39,15 @@ type Namespace struct {
 	Conflicts        int64 `json:"conflicts"`  // Reads that found siblings
 }
 
+// NamespaceSettings are the limits and routing options of a namespace. Zero values mean not set.
+type NamespaceSettings struct {
+	MaxTTLSeconds int64  `json:"max_ttl_seconds,omitempty"`
+	MaxBytes      int64  `json:"max_bytes,omitempty"` // Of keys and values, counting each key once
+	Evict         bool   `json:"evict,omitempty"`     // The namespace is a cache
+	Home          string `json:"home,omitempty"`      // Zone of the coordinators
+	Local         bool   `json:"local,omitempty"`     // Requests are served in the client's zone
+}
+
 // EventualStats describes a node's work on always-writable keys. Counters start with the process.
 type EventualStats struct {
 	Hints           int64 `json:"hints"` // Hints stored for unreachable replicas
@@ -50,9 +62,21 @@ type EventualStats struct {
 type NamespaceRequest struct {
 	Action string `json:"do"` // set, remove
 	Prefix string `json:"prefix"`
-	// R and W are the quorums for the set action.
-	R int `json:"r,omitempty"`
-	W int `json:"w,omitempty"`
-	// Siblings is as in Namespace; nil means unchanged.
-	Siblings *bool `json:"siblings,omitempty"`
+	// The set action changes only the fields that are present. A zero value clears a setting, except
+	// for R and W. A new namespace takes missing quorums from the one that covered its keys.
+	R             int     `json:"r,omitempty"`
+	W             int     `json:"w,omitempty"`
+	Siblings      *bool   `json:"siblings,omitempty"`
+	MaxTTLSeconds *int64  `json:"max_ttl_seconds,omitempty"`
+	MaxBytes      *int64  `json:"max_bytes,omitempty"`
+	Evict         *bool   `json:"evict,omitempty"`
+	Home          *string `json:"home,omitempty"`
+	Local         *bool   `json:"local,omitempty"`
+	// AllowEviction confirms a remove action that moves the keys into a cache namespace.
+	AllowEviction bool `json:"allow_eviction,omitempty"`
+}
+
+// HasSettings reports whether r names any field of NamespaceSettings.
+func (r *NamespaceRequest) HasSettings() bool {
+	return r.MaxTTLSeconds != nil || r.MaxBytes != nil || r.Evict != nil || r.Home != nil || r.Local != nil
 }

@@ -19,13 +19,25 @@ type Settings struct {
 	ManifestLost bool `json:"lost,omitempty"`
 }
 
-// Namespace is the consistency mode of a key prefix. The empty prefix covers all other keys.
+// Namespace is the configuration of a key prefix. The empty prefix covers all other keys.
 type Namespace struct {
 	Prefix         string `json:"prefix"`
 	R              int    `json:"r"`
 	W              int    `json:"w"`
 	AlwaysWritable bool   `json:"always_writable"`
 	Siblings       bool   `json:"siblings"`
+	// ClusterQuorum means that R and W followed the cluster's.
+	ClusterQuorum bool `json:"cluster_quorum,omitempty"`
+	NamespaceSettings
+}
+
+// NamespaceSettings are the limits and routing options of a namespace. Zero values mean not set.
+type NamespaceSettings struct {
+	MaxTTLSeconds int64  `json:"max_ttl_seconds,omitempty"`
+	MaxBytes      int64  `json:"max_bytes,omitempty"`
+	Evict         bool   `json:"evict,omitempty"`
+	Home          string `json:"home,omitempty"`
+	Local         bool   `json:"local,omitempty"`
 }
 
 // Index is a secondary index.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"unkai/internal/adminclient"
+	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
@@ -55,11 +56,12 @@ func readNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 		if ns.Prefix == "" {
 			s.R, s.W = ns.R, ns.W
 		}
-		if majority := s.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings {
+		if majority := s.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings && ns.NamespaceSettings == (api.NamespaceSettings{}) {
 			continue // the default
 		}
 		s.Namespaces = append(s.Namespaces, backup.Namespace{
 			Prefix: ns.Prefix, R: ns.R, W: ns.W, Siblings: ns.Siblings, AlwaysWritable: isAlwaysWritable(s.N, ns.R, ns.W),
+			ClusterQuorum: ns.ClusterQuorum, NamespaceSettings: backup.NamespaceSettings(ns.NamespaceSettings),
 		})
 	}
 	for _, x := range indexes.Indexes {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -76,14 +77,22 @@ func acceptExistingIndex(ctx context.Context, client adminclient.Client, req *ap
 // checkExistingNamespace reports whether the namespace of req is already in effect. It returns a
 // conflict if the namespace exists with other settings.
 func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, siblings bool) (exists bool, err error) {
-	i := slices.IndexFunc(all.Namespaces, func(ns api.Namespace) bool { return ns.Prefix == req.Prefix })
-	if i < 0 || req.Prefix == "" && all.Namespaces[i].Mode == string(topology.Strong) { // The list always has the cluster's default
+	ns, _ := findNamespace(all, req.Prefix)
+	// The list always has the cluster's default.
+	if ns == nil || req.Prefix == "" && ns.Mode == string(topology.Strong) && ns.NamespaceSettings == (api.NamespaceSettings{}) {
 		return false, nil
 	}
-	ns := &all.Namespaces[i]
-	if ns.R != req.R || ns.W != req.W || ns.Siblings != siblings {
-		return false, conflictError{fmt.Errorf("the namespace for %s already exists with --r %d --w %d --siblings=%t; omit --%s to change it",
-			describeKeys(req.Prefix), ns.R, ns.W, ns.Siblings, ifNotExistsFlag)}
+	if ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W) || ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil) ||
+		differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict) ||
+		differs(req.Home, ns.Home) || differs(req.Local, ns.Local) {
+		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s", ns.R, ns.W, ns.Siblings, formatNamespaceFlags(ns.NamespaceSettings))
+		return false, conflictError{fmt.Errorf("the namespace for %s already exists with %s; omit --%s to change it",
+			describeKeys(req.Prefix), strings.TrimSpace(flags), ifNotExistsFlag)}
 	}
 	return !ns.ModeChanging, nil
+}
+
+// differs reports whether a request names a value other than the current one.
+func differs[T comparable](requested *T, current T) bool {
+	return requested != nil && *requested != current
 }

@@ -22,14 +22,14 @@ const namespaceChangeTimeout = 3 * time.Minute
 func newNamespaceCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "namespace",
-		Short: "Set the consistency mode of a key prefix",
-		Long: "Set the consistency mode of the keys that start with a prefix (a namespace). If\n" +
-			"several prefixes match a key, the longest one applies.\n\n" +
+		Short: "Set the consistency mode and limits of a key prefix",
+		Long: "Set the consistency mode, limits and home zone of the keys that start with a\n" +
+			"prefix (a namespace). If several prefixes match a key, the longest one applies.\n\n" +
 			"The namespace's read quorum (R) and write quorum (W) select the mode:\n" +
 			"  strong           Linearizable. Requests need a quorum of the key's replicas.\n" +
 			"  always writable  Eventually consistent. Writes succeed while any node is\n" +
 			"                   reachable, and conflicting writes are merged later.",
-		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace list",
+		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cache: --max-bytes 10GB --evict\n  unkai namespace list",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -59,12 +59,15 @@ func newListNamespacesCommand(app *app) *cobra.Command {
 
 func newSetNamespaceCommand(app *app) *cobra.Command {
 	req, siblings, ifNotExists := api.NamespaceRequest{Action: "set"}, false, false
+	var settings api.NamespaceSettings
 	var cmd *cobra.Command
 	cmd = newAdminCommand(app, 0, &cobra.Command{
 		Use:   "set PREFIX",
-		Short: "Set the read and write quorums of a key prefix",
-		Long: "Set the read quorum (R) and write quorum (W) of the keys that start with\n" +
-			"PREFIX. An empty prefix ('') selects all keys that have no other namespace.\n\n" +
+		Short: "Set the quorums, limits and home zone of a key prefix",
+		Long: "Create or change the namespace of the keys that start with PREFIX. An empty\n" +
+			"prefix ('') selects all keys that have no other namespace. Settings that you\n" +
+			"omit stay unchanged. A new namespace takes its read quorum (R) and write quorum\n" +
+			"(W) from the namespace that covered its keys, but never its limits.\n\n" +
 			"Keys are strong (linearizable) if R+W > N and W > N/2, where N is the\n" +
 			"replication factor. A W above the cluster's stores each write on more replicas\n" +
 			"before it is acknowledged.\n\n" +
@@ -72,18 +75,31 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 			"lowest latency. With --w 2, a write survives the loss of one disk.\n\n" +
 			"To change the mode, the namespace must contain no keys and all nodes must be\n" +
 			"up. Checking this takes seconds, or minutes with many millions of keys per\n" +
-			"node. The exit code is 3 if the namespace has keys or cannot be changed now.",
-		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n  unkai namespace set '' --r 1 --w 1",
-		Args:    cobra.ExactArgs(1),
+			"node. The exit code is 3 if the namespace has keys or cannot be changed now.\n" +
+			"All other settings can change while the namespace has keys.\n\n" +
+			"--evict makes the namespace a cache. When the namespace or a node's store is\n" +
+			"full, its keys are deleted, soonest to expire first. Without --evict, writes\n" +
+			"that would exceed --max-bytes are rejected. The home zone of the empty prefix\n" +
+			"applies to all namespaces that have none.",
+		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n" +
+			"  unkai namespace set cache: --max-ttl 1d --max-bytes 10GB --evict\n  unkai namespace set cache: --max-bytes 0 --evict=false\n" +
+			"  unkai namespace set '' --home eu-west",
+		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
-		if req.Prefix = args[0]; req.R == 0 || req.W == 0 {
-			return usageError{errors.New("both --r and --w are required")}
+		req.Prefix, req.Siblings = args[0], ifChanged(cmd, "siblings", siblings)
+		req.MaxTTLSeconds, req.MaxBytes = ifChanged(cmd, "max-ttl", settings.MaxTTLSeconds), ifChanged(cmd, "max-bytes", settings.MaxBytes)
+		req.Evict, req.Home, req.Local = ifChanged(cmd, "evict", settings.Evict), ifChanged(cmd, "home", settings.Home), ifChanged(cmd, "local", settings.Local)
+		switch {
+		case cmd.Flags().Changed("r") && req.R < 1, cmd.Flags().Changed("w") && req.W < 1:
+			return usageError{errors.New("--r and --w must be at least 1")}
+		case req.R == 0 && req.W == 0 && req.Siblings == nil && !req.HasSettings():
+			return usageError{errors.New("name a setting to change, such as --r and --w, --max-ttl or --evict")}
+		}
+		all, body, err := opts.client.Namespaces(ctx)
+		if err != nil {
+			return err
 		}
 		if ifNotExists {
-			all, body, err := opts.client.Namespaces(ctx)
-			if err != nil {
-				return err
-			}
 			exists, err := checkExistingNamespace(&all, &req, siblings)
 			if err != nil {
 				return err
@@ -92,42 +108,112 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 				return opts.printResponse(app, body, formatNamespaces(&all))
 			}
 		}
-		if !opts.yes {
-			all, _, err := opts.client.Namespaces(ctx)
-			if err != nil {
-				return err
-			}
-			if weakensConsistency(&all, &req) {
-				which := "keys that start with " + render.Printable(req.Prefix)
-				if req.Prefix == "" {
-					which = "all keys that have no other namespace"
-				}
-				prompt := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
-				if err := app.confirm(prompt); err != nil {
-					return err
-				}
-			}
-		}
-		if cmd.Flags().Changed("siblings") {
-			req.Siblings = &siblings
+		if err := confirmSetNamespace(app, opts, &all, &req); err != nil {
+			return err
 		}
 		return changeNamespace(ctx, app, opts, &req)
 	})
-	cmd.Flags().BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
-	cmd.Flags().IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
-	cmd.Flags().IntVar(&req.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
+	f := cmd.Flags()
+	f.BoolVar(&siblings, "siblings", false, "return all siblings (conflicting versions) from a get, as Kai did")
+	f.IntVar(&req.R, "r", 0, "read quorum: replicas that a read consults")
+	f.IntVar(&req.W, "w", 0, "write quorum: replicas that store a write before it is acknowledged")
+	f.Var((*ttlFlag)(&settings.MaxTTLSeconds), "max-ttl", "maximum TTL, also for writes without a TTL; 0 removes the limit")
+	f.Var((*byteSize)(&settings.MaxBytes), "max-bytes", "maximum size of all keys and values, counting each key once; 0 removes the limit")
+	f.BoolVar(&settings.Evict, "evict", false, "delete keys when the namespace or a store is full; --evict=false turns this off")
+	f.StringVar(&settings.Home, "home", "", "`zone` that coordinates the keys; '' removes it")
+	f.BoolVar(&settings.Local, "local", false, "serve always-writable keys from the client's zone, so reads can be stale; --local=false turns this off")
 	addIfNotExistsFlag(cmd, &ifNotExists, "namespace")
 	return cmd
 }
 
-// weakensConsistency reports whether a request makes strong keys always writable.
-func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool {
-	for _, ns := range all.Namespaces {
-		if ns.Prefix == req.Prefix && ns.Mode == string(topology.Eventual) {
-			return false
+// ifChanged returns a pointer to value if the flag was passed, and otherwise nil.
+func ifChanged[T any](cmd *cobra.Command, flag string, value T) *T {
+	if !cmd.Flags().Changed(flag) {
+		return nil
+	}
+	return &value
+}
+
+// findNamespace returns the namespace with exactly this prefix, and the one with the longest shorter
+// matching prefix. Either can be nil.
+func findNamespace(all *api.NamespaceList, prefix string) (exact, parent *api.Namespace) {
+	for i := range all.Namespaces { // Sorted, so the longest match comes last
+		if ns := &all.Namespaces[i]; ns.Prefix == prefix {
+			exact = ns
+		} else if strings.HasPrefix(prefix, ns.Prefix) {
+			parent = ns
 		}
 	}
-	return topology.ModeOf(all.N, req.R, req.W) == topology.Eventual
+	return exact, parent
+}
+
+// confirmSetNamespace asks before a request weakens the guarantees of keys in a way that its flags
+// do not make obvious.
+func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, req *api.NamespaceRequest) error {
+	if !opts.yes && weakensConsistency(all, req) {
+		which := "keys that start with " + render.Printable(req.Prefix)
+		if req.Prefix == "" {
+			which = "all keys that have no other namespace"
+		}
+		prompt := fmt.Sprintf("Make %s always writable?\nWrites on both sides of a network partition will be kept as siblings.", which)
+		if err := app.confirm(prompt); err != nil {
+			return err
+		}
+	}
+	if ns, _ := findNamespace(all, ""); req.Prefix == "" && req.Evict != nil && *req.Evict && (ns == nil || !ns.Evict) {
+		return confirmEviction(app, opts, "all keys that have no other namespace, including existing keys, can be evicted after this change")
+	}
+	return nil
+}
+
+// confirmEviction prints a warning, and asks for confirmation unless --yes was passed.
+func confirmEviction(app *app, opts *clientOptions, warning string) error {
+	app.printNote("%s", warning)
+	if opts.yes {
+		return nil
+	}
+	return app.confirm("Make these keys evictable?")
+}
+
+// weakensConsistency reports whether a request makes strong keys always writable.
+func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool {
+	exact, parent := findNamespace(all, req.Prefix)
+	if req.R == 0 && req.W == 0 || exact != nil && exact.Mode == string(topology.Eventual) {
+		return false
+	}
+	current := cmp.Or(exact, parent, new(api.Namespace)) // The list omits what the user may not read.
+	return topology.ModeOf(all.N, cmp.Or(req.R, current.R), cmp.Or(req.W, current.W)) == topology.Eventual
+}
+
+// formatNamespaceFlags returns the flags that produce s.
+func formatNamespaceFlags(s api.NamespaceSettings) string {
+	var flags []string
+	if s.MaxTTLSeconds != 0 {
+		flags = append(flags, "--max-ttl="+formatWholeSeconds(s.MaxTTLSeconds))
+	}
+	if s.MaxBytes != 0 {
+		flags = append(flags, "--max-bytes="+(*byteSize)(&s.MaxBytes).String())
+	}
+	if s.Evict {
+		flags = append(flags, "--evict")
+	}
+	if s.Home != "" {
+		flags = append(flags, "--home="+render.Printable(s.Home))
+	}
+	if s.Local {
+		flags = append(flags, "--local")
+	}
+	return strings.Join(flags, " ")
+}
+
+// formatWholeSeconds formats a duration in the largest unit that divides it.
+func formatWholeSeconds(seconds int64) string {
+	for i, unit := range []int64{24 * 3600, 3600, 60} {
+		if seconds%unit == 0 {
+			return fmt.Sprintf("%d%c", seconds/unit, "dhm"[i])
+		}
+	}
+	return fmt.Sprintf("%ds", seconds)
 }
 
 func newRemoveNamespaceCommand(app *app) *cobra.Command {
@@ -136,11 +222,24 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 		Short: "Remove a namespace",
 		Long: "Remove a namespace. Its keys then use the settings of the next shorter matching\n" +
 			"prefix, or of the cluster. If that changes their consistency mode, the\n" +
-			"namespace must contain no keys, as for 'unkai namespace set'.",
+			"namespace must contain no keys, as for 'unkai namespace set'. If it would make\n" +
+			"them evictable, the command asks for confirmation, unless you pass --yes.",
 		Example: "  unkai namespace remove cart:",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
-		return changeNamespace(ctx, app, opts, &api.NamespaceRequest{Action: "remove", Prefix: args[0]})
+		req := api.NamespaceRequest{Action: "remove", Prefix: args[0]}
+		all, _, err := opts.client.Namespaces(ctx)
+		if err != nil {
+			return err
+		}
+		if ns, parent := findNamespace(&all, req.Prefix); ns != nil && !ns.Evict && parent != nil && parent.Evict {
+			req.AllowEviction = true
+			warning := fmt.Sprintf("%s will join the cache namespace %q, so they can be evicted", describeKeys(req.Prefix), parent.Prefix)
+			if err := confirmEviction(app, opts, warning); err != nil {
+				return err
+			}
+		}
+		return changeNamespace(ctx, app, opts, &req)
 	})
 }
 
@@ -172,6 +271,11 @@ func formatNamespaces(all *api.NamespaceList) string {
 		t.AddRow(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, mode)
 	}
 	text := t.String()
+	for _, ns := range all.Namespaces {
+		if flags := formatNamespaceFlags(ns.NamespaceSettings); flags != "" {
+			text += render.Wrap(render.Printable(cmp.Or(ns.Prefix, "(others)"))+" has "+flags, "  ") + "\n"
+		}
+	}
 	if len(all.Unresponsive) > 0 {
 		text += "the counts omit the keys of these unreachable nodes: " + strings.Join(all.Unresponsive, " ") + "\n"
 	}

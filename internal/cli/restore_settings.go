@@ -43,6 +43,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 	if err := t.restoreNamespaces(ctx, want, have); err != nil {
 		return err
 	}
+	t.restoreNamespaceSettings(ctx, want, have, cluster == from.Cluster)
 	t.restoreIndexes(ctx, want, have)
 	if cluster == from.Cluster {
 		t.reportRemovedSettings(want, have)
@@ -111,7 +112,7 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		switch i := slices.IndexFunc(have.Namespaces, func(h backup.Namespace) bool { return h.Prefix == ns.Prefix }); {
 		case i >= 0 && have.Namespaces[i].AlwaysWritable != ns.AlwaysWritable:
 			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(have.Namespaces[i])))
-		case i >= 0 && have.Namespaces[i] != ns:
+		case i >= 0 && (have.Namespaces[i].R != ns.R || have.Namespaces[i].W != ns.W || have.Namespaces[i].Siblings != ns.Siblings):
 			t.app.printNote("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
 		case i >= 0:
 		case !fits:
@@ -128,6 +129,9 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 	}
 	for _, ns := range missing {
 		req := api.NamespaceRequest{Action: "set", Prefix: ns.Prefix, R: ns.R, W: ns.W}
+		if ns.ClusterQuorum && !ns.Siblings && inheritsClusterQuorum(ns.Prefix, want, have) {
+			req.R, req.W, req.Evict = 0, 0, new(false) // A request must name one setting.
+		}
 		if ns.Siblings {
 			req.Siblings = &ns.Siblings
 		}
@@ -136,6 +140,14 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		}
 	}
 	return nil
+}
+
+// inheritsClusterQuorum reports whether a new namespace follows the target's quorums if the request
+// names none.
+func inheritsClusterQuorum(prefix string, want, have *backup.Settings) bool {
+	return !slices.ContainsFunc(slices.Concat(want.Namespaces, have.Namespaces), func(ns backup.Namespace) bool {
+		return strings.HasPrefix(prefix, ns.Prefix) && !ns.ClusterQuorum
+	})
 }
 
 // fitNamespace adjusts R and W so that a namespace keeps its mode under the target's replication

@@ -30,10 +30,15 @@ type restoreTarget struct {
 
 	skipped []error      // settings that could not be restored, and that the keys do not depend on
 	cleanUp func() error // removes the temporary user; nil if there is none
+	// afterKeys holds the changes that must wait until the keys are restored.
+	afterKeys []func() error
 }
 
 // finish cleans up, and returns an error if some settings were not restored.
 func (t *restoreTarget) finish() error {
+	for _, apply := range t.afterKeys {
+		t.skipped = append(t.skipped, apply())
+	}
 	if t.cleanUp != nil {
 		t.skipped = append(t.skipped, t.cleanUp())
 	}

@@ -2,12 +2,17 @@
 const unresponsiveNote = ids => ids?.length > 0 && note(`Incomplete: no response from ${abbreviateList(ids.map(id => nodeName(id)))}.`)
 const prefixLink = prefix => element('a', {href: keysLink({prefix})}, userText(prefix) || 'all keys')
 
+const namespaceSettings = ns => [
+  ns.evict && 'cache', ns.max_bytes && `at most ${bytes(ns.max_bytes)}`, ns.max_ttl_seconds && `TTL at most ${formatDuration(ns.max_ttl_seconds)}`,
+  ns.home && `home ${escapeInvisible(ns.home)}`, ns.local && 'local',
+].filter(Boolean).map(text => `, ${text}`).join('')
+
 function namespacesPanel(list) {
   const all = list.namespaces || [], counted = list.counted_seconds != null
   const count = (n, format) => counted ? lowerBound(n, list.silent?.length > 0, format) : 'unknown'
   return [
     table(['Prefix', 'Consistency', 'Quorums', 'Tolerates', '#Keys', '#Size', '#With siblings'], all.map(ns => [
-      ns.prefix || all.length === 1 ? prefixLink(ns.prefix) : 'all other keys', `${ns.regime}${ns.changing ? ' (changing)' : ''}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
+      ns.prefix || all.length === 1 ? prefixLink(ns.prefix) : 'all other keys', `${ns.regime}${ns.changing ? ' (changing)' : ''}${namespaceSettings(ns)}`, `N=${list.n} R=${ns.r} W=${ns.w}`,
       ns.survives < 0 ? element('span.dead', null, 'some keys are unavailable') : pluralize(ns.survives, 'node failure'), count(ns.keys), count(ns.bytes, bytes), count(ns.keys_with_siblings),
     ])),
     note(counted ? `Keys were counted ${formatDuration(list.counted_seconds)} ago.` : all.length > 1 ? 'The nodes have not counted all keys yet.' : 'Nodes count these keys only if a namespace exists.'),

@@ -78,15 +78,18 @@ func DescribeNamespaces(top *topology.Topology, tolerance *api.FaultTolerance, s
 	}
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]
-		add(api.Namespace{Prefix: string(ns.Prefix), R: ns.R, W: ns.W, Siblings: ns.Siblings, ModeChanging: ns.Change != nil}, top.Mode(ns))
+		add(api.Namespace{
+			Prefix: string(ns.Prefix), R: ns.R, W: ns.W, ClusterQuorum: ns.ClusterQuorum, Siblings: ns.Siblings, ModeChanging: ns.Change != nil,
+			NamespaceSettings: api.NamespaceSettings{MaxTTLSeconds: ns.MaxTTL / 1000, MaxBytes: ns.MaxBytes, Evict: ns.Evict, Home: ns.Home, Local: ns.Local},
+		}, top.Mode(ns))
 	}
 	return out
 }
 
 // SetNamespace implements api.Operator.
 func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, error) {
-	top, err := o.setQuorum(ctx, req)
-	if err == nil && req.Action == "set" && req.Siblings != nil {
+	top, err := o.changeNamespace(ctx, req)
+	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(top, req.Prefix) != *req.Siblings { // After a mode change
 		top, err = o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.SetSiblings([]byte(req.Prefix), *req.Siblings)
 			return next, classifyNamespaceError(err)
@@ -99,9 +102,14 @@ func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (
 	return o.describeNamespaces(ctx, top), nil
 }
 
-// setQuorum sets a namespace's R and W, or removes the namespace. If that changes the consistency
-// mode, the namespace must be empty.
-func (o *Operator) setQuorum(ctx context.Context, req api.NamespaceRequest) (*topology.Topology, error) {
+func returnsSiblings(top *topology.Topology, prefix string) bool {
+	ns := top.Namespace([]byte(prefix))
+	return ns != nil && ns.Siblings
+}
+
+// changeNamespace updates or removes a namespace. If that changes the consistency mode, the
+// namespace must be empty.
+func (o *Operator) changeNamespace(ctx context.Context, req api.NamespaceRequest) (*topology.Topology, error) {
 	change, err := o.parseNamespaceRequest(req)
 	if err != nil {
 		return nil, err
@@ -162,14 +170,24 @@ func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topolo
 		return nil, fmt.Errorf("%w: the prefix must be valid UTF-8", api.ErrBadRequest)
 	case req.Action == "remove":
 		return func(t *topology.Topology) (topology.Topology, error) {
+			if t.RemovalEnablesEviction(prefix) && !req.AllowEviction {
+				return topology.Topology{}, fmt.Errorf("%w: keys that %s would join a cache namespace and could be evicted; to confirm, "+
+					"run 'unkai namespace remove' of this release or send allow_eviction", api.ErrConflict, describePrefix(prefix))
+			}
 			next, err := t.RemoveNamespace(prefix, o.cfg.Now())
 			return next, classifyNamespaceError(err)
 		}, nil
 	case req.Action != "set":
 		return nil, fmt.Errorf("%w: unknown action %q: must be set or remove", api.ErrBadRequest, req.Action)
+	case req.R == 0 && req.W == 0 && req.Siblings == nil && !req.HasSettings():
+		return nil, fmt.Errorf("%w: the request names no setting to change", api.ErrBadRequest)
+	}
+	update := topology.NamespaceUpdate{R: req.R, W: req.W, Siblings: req.Siblings, MaxBytes: req.MaxBytes, Evict: req.Evict, Home: req.Home, Local: req.Local}
+	if req.MaxTTLSeconds != nil { // The bounds prevent an overflow, and keep an invalid value invalid.
+		update.MaxTTL = new(1000 * min(max(*req.MaxTTLSeconds, -1), topology.MaxMaxTTL))
 	}
 	return func(t *topology.Topology) (topology.Topology, error) {
-		next, err := t.SetNamespace(prefix, req.R, req.W, o.cfg.Now())
+		next, err := t.UpdateNamespace(prefix, update, o.cfg.Now())
 		return next, classifyNamespaceError(err)
 	}, nil
 }
@@ -181,7 +199,8 @@ func classifyNamespaceError(err error) error {
 		return nil
 	}
 	kind := api.ErrBadRequest
-	if errors.Is(err, topology.ErrMigrating) || errors.Is(err, topology.ErrModeChanging) || errors.Is(err, topology.ErrReplicasChanging) || errors.Is(err, topology.ErrNamespacesUnsupported) {
+	if errors.Is(err, topology.ErrMigrating) || errors.Is(err, topology.ErrModeChanging) || errors.Is(err, topology.ErrReplicasChanging) ||
+		errors.Is(err, topology.ErrNamespacesUnsupported) || errors.Is(err, topology.ErrSettingsUnsupported) {
 		kind = api.ErrConflict
 	}
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), "topology: "))

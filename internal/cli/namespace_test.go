@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai/internal/api"
+	"unkai/internal/node"
+)
+
+func TestSetNamespaceSettings(t *testing.T) {
+	n := startNode(t, func(c *node.Config) { c.Zone = "a" })
+	set := func(code int, args ...string) string {
+		t.Helper()
+		return runExpecting(t, code, append([]string{"namespace", "set", httpFlag(n)}, args...)...)
+	}
+	sendMemcached(t, n.ClientAddr().String(), "set cache:1 0 0 1\r\nx\r\nmn", "MN")
+	checkContains(t, "new", set(exitOK, "cache:", "--max-ttl=1d", "--max-bytes=10GB", "--evict"), "strong", "cache: has --max-ttl=1d --max-bytes=10GiB --evict\n")
+	checkContains(t, "one setting", set(exitOK, "cache:", "--home=a"), "cache: has --max-ttl=1d --max-bytes=10GiB --evict --home=a\n")
+	checkContains(t, "quorums", set(exitOK, "cache:", "--r=2", "--w=3"), "--evict --home=a\n")
+	set(exitOK, "cache:", "--max-ttl=1d", "--if-not-exists")
+	checkContains(t, "conflict", set(exitConflict, "cache:", "--max-ttl=2d", "--if-not-exists"), "--max-ttl=1d")
+	if out := set(exitOK, "cache:", "--max-ttl=0", "--max-bytes=0", "--evict=false", "--home="); strings.Contains(out, " has ") {
+		t.Errorf("after clearing:\n%s", out)
+	}
+	checkContains(t, "local", set(exitOK, "cart:", "--r=1", "--w=1", "--local", "--siblings", "--yes"), "get returns siblings", "cart: has --local")
+	checkContains(t, "nothing", set(exitUsage, "x"), "name a setting")
+	checkContains(t, "strong", set(exitUsage, "x", "--local"), "always-writable")
+	checkContains(t, "zone", set(exitUsage, "x", "--home=b"), `zone "b" has no nodes`)
+}
+
+func TestEvictionOfExistingKeysNeedsConfirmation(t *testing.T) {
+	n := startNode(t)
+	checkContains(t, "default", runExpecting(t, exitUsage, "namespace", "set", "", "--evict", httpFlag(n)), "can be evicted", "--yes")
+	runExpecting(t, exitOK, "namespace", "set", "session:", "--evict=false", httpFlag(n))
+	runExpecting(t, exitOK, "namespace", "set", "", "--evict", "--yes", httpFlag(n))
+	checkContains(t, "remove", runExpecting(t, exitUsage, "namespace", "remove", "session:", httpFlag(n)), "can be evicted", "--yes")
+	// This is the request that the last release sends.
+	if _, _, err := clientOf(n).ChangeNamespace(t.Context(), api.NamespaceRequest{Action: "remove", Prefix: "session:"}); err == nil || !strings.Contains(err.Error(), "allow_eviction") {
+		t.Errorf("an unconfirmed request: %v", err)
+	}
+	runExpecting(t, exitOK, "namespace", "remove", "session:", "--yes", httpFlag(n))
+}
+
+func TestRestoreNamespaceSettings(t *testing.T) {
+	source, dir := startNode(t, func(c *node.Config) { c.Zone = "a" }), filepath.Join(t.TempDir(), "backup")
+	runExpecting(t, exitOK, "namespace", "set", "", "--max-ttl=30d", "--home=a", httpFlag(source))
+	runExpecting(t, exitOK, "namespace", "set", "cache:", "--max-bytes=1m", "--evict", httpFlag(source))
+	runExpecting(t, exitOK, "namespace", "set", "cache:keep:", "--evict=false", httpFlag(source))
+	sendMemcached(t, source.ClientAddr().String(), "set cache:1 0 0 1\r\nx\r\nmn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpFlag(source))
+
+	empty := startNode(t, func(c *node.Config) { c.Zone = "a" })
+	runExpecting(t, exitOK, "restore", dir, endpointFlag(empty))
+	want, err := readNodeSettings(t.Context(), clientOf(source))
+	got, err2 := readNodeSettings(t.Context(), clientOf(empty))
+	if err != nil || err2 != nil || !slices.Equal(got.Namespaces, want.Namespaces) {
+		t.Errorf("restored %+v, want %+v (%v, %v)", got, want, err, err2)
+	}
+
+	used := startNode(t)
+	sendMemcached(t, used.ClientAddr().String(), "set cache:precious 0 0 1\r\nx\r\nmn", "MN")
+	checkContains(t, "notes", strings.Join(strings.Fields(runExpecting(t, exitOK, "restore", dir, endpointFlag(used))), " "), "not restoring --evict", `zone "a" has no nodes`)
+	checkContains(t, "list", runExpecting(t, exitOK, "namespace", "list", httpFlag(used)), "cache: has --max-bytes=1MiB\n")
+}
