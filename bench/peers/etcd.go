@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"unkai/bench/internal/host"
 )
 
 func etcdSpec() systemSpec {
@@ -28,15 +30,15 @@ func etcdSpec() systemSpec {
 }
 
 type etcdCluster struct {
-	processGroup
+	host.Group
 	listen   []string
 	ownConns bool
 	shared   [numNodes]*clientv3.Client
 }
 
 func startEtcd(ctx context.Context, program, dir string, ownConns bool) (cluster, error) {
-	e := &etcdCluster{processGroup: processGroup{dir: dir}, ownConns: ownConns}
-	addrs, err := freeAddrs(ctx, 2*numNodes)
+	e := &etcdCluster{Group: host.Group{Dir: dir}, ownConns: ownConns}
+	addrs, err := host.FreeAddrs(ctx, 2*numNodes)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +49,7 @@ func startEtcd(ctx context.Context, program, dir string, ownConns bool) (cluster
 	}
 	for i := range numNodes {
 		self, peer := "http://"+e.listen[i], "http://"+addrs[numNodes+i]
-		if err := e.startProcess(program,
+		if err := e.Start(program,
 			"--name", fmt.Sprintf("n%d", i+1), "--data-dir", filepath.Join(dir, fmt.Sprint(i+1)),
 			"--listen-client-urls", self, "--advertise-client-urls", self,
 			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
@@ -56,7 +58,7 @@ func startEtcd(ctx context.Context, program, dir string, ownConns bool) (cluster
 			return e, err
 		}
 	}
-	return e, waitUntil(ctx, "there is a leader", &e.processGroup, func(ctx context.Context) error {
+	return e, host.WaitUntil(ctx, "there is a leader", &e.Group, func(ctx context.Context) error {
 		n, err := e.findLeader(ctx)
 		if err == nil && n < 0 {
 			return errors.New("no leader yet")
@@ -65,7 +67,7 @@ func startEtcd(ctx context.Context, program, dir string, ownConns bool) (cluster
 	})
 }
 
-func (e *etcdCluster) processes() *processGroup { return &e.processGroup }
+func (e *etcdCluster) processes() *host.Group { return &e.Group }
 
 // findLeader returns -1 unless all three nodes agree on the leader.
 func (e *etcdCluster) findLeader(ctx context.Context) (int, error) {
@@ -108,7 +110,7 @@ func (e *etcdCluster) connect(ctx context.Context, node int) (client, error) {
 		return nil, err
 	}
 	e.shared[node] = c
-	e.cleanups = append(e.cleanups, func() { _ = c.Close() })
+	e.Cleanups = append(e.Cleanups, func() { _ = c.Close() })
 	return etcdClient{ctx, c}, nil
 }
 

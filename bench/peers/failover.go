@@ -63,7 +63,7 @@ func (p workload) measureFailover(ctx context.Context, cl cluster, round int) (*
 	case <-ctx.Done():
 	}
 	killedAt := time.Since(start)
-	err = cl.processes().procs[victim].kill()
+	err = cl.processes().Procs[victim].Kill()
 	wg.Wait()
 	if err == nil {
 		err = ctx.Err()

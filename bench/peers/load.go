@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/bench/internal/host"
 )
 
 // valueLen is the length of all values.
@@ -50,7 +52,7 @@ func (s settings) measureSystem(ctx context.Context, c systemSpec, dir string, r
 	m.System = c.name
 	cl, err := c.start(ctx, c.program, dir, s)
 	if cl != nil {
-		defer func() { err = errors.Join(err, cl.processes().stop()) }()
+		defer func() { err = errors.Join(err, cl.processes().Stop()) }()
 	}
 	if err != nil {
 		return m, err
@@ -159,13 +161,13 @@ type clientStats struct {
 
 // runPhase runs all clients in closed loops for d. It counts failed operations in the result, and
 // returns an error if ctx is canceled or the CPU time cannot be read.
-func (p workload) runPhase(ctx context.Context, clients []client, servers *processGroup, op opFunc, d time.Duration) (out loadResult, err error) {
+func (p workload) runPhase(ctx context.Context, clients []client, servers *host.Group, op opFunc, d time.Duration) (out loadResult, err error) {
 	stats := make([]clientStats, len(clients))
-	before, err := servers.cpuTime()
+	before, err := servers.CPUTime()
 	if err != nil {
-		return out, fmt.Errorf("%w\n%s", err, servers.logTails())
+		return out, fmt.Errorf("%w\n%s", err, servers.LogTails())
 	}
-	selfBefore, err := selfCPUTime()
+	selfBefore, err := host.SelfCPUTime()
 	if err != nil {
 		return out, err
 	}
@@ -178,11 +180,11 @@ func (p workload) runPhase(ctx context.Context, clients []client, servers *proce
 	}
 	wg.Wait()
 	elapsed := time.Since(start)
-	after, err := servers.cpuTime()
+	after, err := servers.CPUTime()
 	if err != nil {
-		return out, fmt.Errorf("%w\n%s", err, servers.logTails())
+		return out, fmt.Errorf("%w\n%s", err, servers.LogTails())
 	}
-	selfAfter, err := selfCPUTime()
+	selfAfter, err := host.SelfCPUTime()
 	if err != nil {
 		return out, err
 	}

@@ -1,4 +1,4 @@
-// Peers compares a three-node Unkai cluster with etcd, a NATS JetStream key-value bucket and Redis.
+// Peers compares a three-node Unkai cluster with etcd, a NATS JetStream key-value bucket and Valkey.
 // In each round, it starts each system on this machine, measures it under load, kills one node and
 // stops it. It runs only on Linux.
 package main
@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"unkai/bench/internal/host"
 )
 
 func main() {
@@ -84,11 +86,11 @@ func run(ctx context.Context, args []string) (err error) {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	disk, err := describeDisk(dir)
+	disk, err := host.DescribeDisk(dir)
 	if err != nil {
 		return err
 	}
-	rep := report{Command: "go run ./peers " + strings.Join(args, " "), Disk: disk, LoadBefore: loadAverage()}
+	rep := report{Command: "go run ./peers " + strings.Join(args, " "), Disk: disk, LoadBefore: host.LoadAverage()}
 	available, err := prepareSystems(ctx, s, filepath.Join(dir, "bin"), &rep)
 	if err != nil {
 		return err
@@ -106,7 +108,7 @@ func run(ctx context.Context, args []string) (err error) {
 			rep.Measured = append(rep.Measured, m)
 		}
 	}
-	rep.LoadAfter = loadAverage()
+	rep.LoadAfter = host.LoadAverage()
 	rep.computeRatios()
 	if s.json {
 		out := json.NewEncoder(os.Stdout)
@@ -131,7 +133,7 @@ func prepareSystems(ctx context.Context, s settings, bin string, rep *report) (a
 		switch {
 		case err == nil:
 			available = append(available, c)
-			rep.Systems = append(rep.Systems, systemInfo{Name: c.name, Version: programVersion(ctx, c.program), Writes: c.writes, Reads: c.reads})
+			rep.Systems = append(rep.Systems, systemInfo{Name: c.name, Version: host.ProgramVersion(ctx, c.program), Writes: c.writes, Reads: c.reads})
 		case len(wanted) > 0:
 			return nil, fmt.Errorf("%s is missing: %w\nget it: %s", c.name, err, c.installHint)
 		default:

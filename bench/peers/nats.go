@@ -10,6 +10,8 @@ import (
 
 	natsio "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"unkai/bench/internal/host"
 )
 
 const natsBucket = "peers"
@@ -38,7 +40,7 @@ func natsSpec(name string) systemSpec {
 }
 
 type natsCluster struct {
-	processGroup
+	host.Group
 	listen   []string
 	ownConns bool
 	shared   [numNodes]jetstream.KeyValue
@@ -47,8 +49,8 @@ type natsCluster struct {
 // startNats starts a NATS cluster and waits until its key-value bucket is on all nodes. The caller
 // must stop a non-nil cluster even after an error.
 func startNats(ctx context.Context, program, dir, syncInterval string, ownConns bool) (cluster, error) {
-	n := &natsCluster{processGroup: processGroup{dir: dir}, ownConns: ownConns}
-	addrs, err := freeAddrs(ctx, 2*numNodes)
+	n := &natsCluster{Group: host.Group{Dir: dir}, ownConns: ownConns}
+	addrs, err := host.FreeAddrs(ctx, 2*numNodes)
 	if err != nil {
 		return nil, err
 	}
@@ -65,11 +67,11 @@ cluster { name: peers, listen: "%s", routes: [ %s ] }
 		if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 			return n, fmt.Errorf("write the configuration: %w", err)
 		}
-		if err := n.startProcess(program, "-c", file); err != nil {
+		if err := n.Start(program, "-c", file); err != nil {
 			return n, err
 		}
 	}
-	return n, waitUntil(ctx, "there is a bucket on three nodes", &n.processGroup, func(ctx context.Context) error {
+	return n, host.WaitUntil(ctx, "there is a bucket on three nodes", &n.Group, func(ctx context.Context) error {
 		conn, js, err := n.dial(0)
 		if err != nil {
 			return err
@@ -105,7 +107,7 @@ func streamInfo(ctx context.Context, js jetstream.JetStream) (*jetstream.StreamI
 	return s.Info(ctx)
 }
 
-func (n *natsCluster) processes() *processGroup { return &n.processGroup }
+func (n *natsCluster) processes() *host.Group { return &n.Group }
 
 // findLeader returns the leader of the bucket's stream.
 func (n *natsCluster) findLeader(ctx context.Context) (int, error) {
@@ -150,7 +152,7 @@ func (n *natsCluster) connect(ctx context.Context, node int) (client, error) {
 		return nil, err
 	}
 	n.shared[node] = kv
-	n.cleanups = append(n.cleanups, conn.Close)
+	n.Cleanups = append(n.Cleanups, conn.Close)
 	return natsClient{ctx, kv}, nil
 }
 

@@ -9,10 +9,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/bench/internal/host"
 )
 
 func TestRatiosCompareTheSameRound(t *testing.T) {
-	r := report{Systems: []systemInfo{{Name: "unkai"}, {Name: "etcd"}, {Name: "redis"}}}
+	r := report{Systems: []systemInfo{{Name: "unkai"}, {Name: "etcd"}, {Name: "valkey"}}}
 	for round, rates := range [][2]float64{{100, 50}, {900, 300}, {80, 20}} {
 		r.Measured = append(r.Measured,
 			roundResult{System: "unkai", Round: round + 1, Reads: loadResult{PerSecond: rates[0], ServerCPU: 10}},
@@ -37,11 +39,11 @@ func TestRatiosCompareTheSameRound(t *testing.T) {
 
 func TestMissingSystemsAreReported(t *testing.T) {
 	var out bytes.Buffer
-	r := report{Missing: []missingSystem{{Name: "redis", Why: "not installed", Get: "apt-get install redis-server"}}}
+	r := report{Missing: []missingSystem{{Name: "valkey", Why: "not installed", Get: "micromamba install -c conda-forge valkey-server"}}}
 	if err := r.printTables(&out); err != nil {
 		t.Fatal(err)
 	}
-	if s := out.String(); !strings.Contains(s, "MISSING") || !strings.Contains(s, "apt-get install redis-server") {
+	if s := out.String(); !strings.Contains(s, "MISSING") || !strings.Contains(s, "micromamba install -c conda-forge valkey-server") {
 		t.Errorf("the output does not report the missing system:\n%s", s)
 	}
 }
@@ -72,16 +74,6 @@ func TestFailoverLatencyCountsFromDueTime(t *testing.T) {
 	}
 }
 
-func TestParseStatWithParenthesesInName(t *testing.T) {
-	d, err := parseStat([]byte("7 (a) b) S 1 1 1 0 -1 0 0 0 0 0 12 30 0 0 20 0 1 0 5 0 0"))
-	if err != nil || d != 420*time.Millisecond {
-		t.Errorf("got %v, %v; want 420ms", d, err)
-	}
-	if _, err := parseStat([]byte("7 (a) S 1")); err == nil {
-		t.Error("a truncated line was accepted")
-	}
-}
-
 // flakyClient wins every second compare-and-swap and fails every tenth.
 type flakyClient struct {
 	client
@@ -100,7 +92,7 @@ func (w *flakyClient) compareAndSwap(string, []byte) (bool, error) {
 
 func TestOnlySuccessfulOperationsAreCounted(t *testing.T) {
 	w := &flakyClient{}
-	l, err := workload{keys: 1}.runPhase(t.Context(), []client{w}, &processGroup{}, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) {
+	l, err := workload{keys: 1}.runPhase(t.Context(), []client{w}, &host.Group{}, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) {
 		return c.compareAndSwap("", v)
 	}, 20*time.Millisecond)
 	if err != nil {
@@ -111,7 +103,7 @@ func TestOnlySuccessfulOperationsAreCounted(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := (workload{}).runPhase(ctx, nil, &processGroup{}, nil, time.Second); err == nil {
+	if _, err := (workload{}).runPhase(ctx, nil, &host.Group{}, nil, time.Second); err == nil {
 		t.Error("a canceled phase returned no error")
 	}
 }
@@ -120,7 +112,7 @@ func TestFlags(t *testing.T) {
 	if _, err := parseFlags([]string{"--only", "unkai,etdc"}); err == nil {
 		t.Error("an unknown system was accepted")
 	}
-	s, err := parseFlags([]string{"--rounds", "2", "--only", "unkai,redis"})
+	s, err := parseFlags([]string{"--rounds", "2", "--only", "unkai,valkey"})
 	if err != nil || s.rounds != 2 || s.connections != 64 {
 		t.Errorf("%+v, %v", s, err)
 	}

@@ -32,7 +32,7 @@ type ratio struct {
 var targets = map[[2]string]float64{
 	{"reads", "etcd"}: 4, {"writes", "etcd"}: 3,
 	{"reads", "nats"}: 1.5, {"writes", "nats"}: 1.8,
-	{"reads", "redis"}: 0.7, {"writes", "redis"}: 0.7,
+	{"reads", "valkey"}: 0.7, {"writes", "valkey"}: 0.7,
 }
 
 var phases = []struct {

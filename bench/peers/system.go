@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"unkai/bench/internal/host"
 )
 
 // numNodes is the number of data nodes in every system.
@@ -36,7 +38,7 @@ type cluster interface {
 	// findLeader returns the index of the leader, or -1 if there is none.
 	findLeader(ctx context.Context) (int, error)
 	// processes returns all processes. The first three are the data nodes, in order.
-	processes() *processGroup
+	processes() *host.Group
 }
 
 // client runs one operation at a time.
@@ -51,7 +53,7 @@ type client interface {
 }
 
 func allSystems() []systemSpec {
-	return []systemSpec{unkaiSpec(), etcdSpec(), natsSpec("nats"), redisSpec(), natsSpec("nats-lazy")}
+	return []systemSpec{unkaiSpec(), etcdSpec(), natsSpec("nats"), valkeySpec(), natsSpec("nats-lazy")}
 }
 
 func systemNames() (out []string) {
@@ -82,34 +84,4 @@ func findModuleDir(ctx context.Context) (string, error) {
 		return "", errors.New("run this program in the bench directory")
 	}
 	return filepath.Dir(mod), nil
-}
-
-// programVersion returns the first line of a program's version output.
-func programVersion(ctx context.Context, program string) string {
-	for _, arg := range []string{"--version", "version"} {
-		if b, err := exec.CommandContext(ctx, program, arg).Output(); err == nil {
-			line, _, _ := strings.Cut(strings.TrimSpace(string(b)), "\n")
-			return line
-		}
-	}
-	return "unknown"
-}
-
-// waitUntil retries check for up to a minute, until it succeeds.
-func waitUntil(ctx context.Context, condition string, p *processGroup, check func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	for {
-		attemptCtx, cancelAttempt := context.WithTimeout(ctx, opTimeout)
-		err := check(attemptCtx)
-		cancelAttempt()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("wait until %s: %w\n%s", condition, err, p.logTails())
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
 }

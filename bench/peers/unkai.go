@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/bench/internal/host"
 )
 
 func unkaiSpec() systemSpec {
@@ -32,13 +34,13 @@ func unkaiSpec() systemSpec {
 }
 
 type unkaiCluster struct {
-	processGroup
+	host.Group
 	listen []string
 }
 
 func startUnkai(ctx context.Context, program, dir string, _ settings) (cluster, error) {
-	u := &unkaiCluster{processGroup: processGroup{dir: dir}}
-	addrs, err := freeAddrs(ctx, 3*numNodes)
+	u := &unkaiCluster{Group: host.Group{Dir: dir}}
+	addrs, err := host.FreeAddrs(ctx, 3*numNodes)
 	if err != nil {
 		return nil, err
 	}
@@ -52,18 +54,18 @@ func startUnkai(ctx context.Context, program, dir string, _ settings) (cluster, 
 		if i > 0 {
 			args = append(args, "--join", peer[0])
 		}
-		if err := u.startProcess(program, args...); err != nil {
+		if err := u.Start(program, args...); err != nil {
 			return u, err
 		}
 		// Wait for each node, because the next one needs a running cluster to join.
-		if err := waitUntil(ctx, "the node responds", &u.processGroup, func(ctx context.Context) error {
+		if err := host.WaitUntil(ctx, "the node responds", &u.Group, func(ctx context.Context) error {
 			return checkAttached(ctx, httpAddrs[i], 1)
 		}); err != nil {
 			return u, err
 		}
 	}
 	for _, p := range httpAddrs {
-		if err := waitUntil(ctx, "three nodes are attached", &u.processGroup, func(ctx context.Context) error {
+		if err := host.WaitUntil(ctx, "three nodes are attached", &u.Group, func(ctx context.Context) error {
 			return checkAttached(ctx, p, numNodes)
 		}); err != nil {
 			return u, err
@@ -107,7 +109,7 @@ func checkAttached(ctx context.Context, httpAddr string, want int) error {
 	return nil
 }
 
-func (u *unkaiCluster) processes() *processGroup { return &u.processGroup }
+func (u *unkaiCluster) processes() *host.Group { return &u.Group }
 
 func (u *unkaiCluster) findLeader(context.Context) (int, error) { return -1, nil }
 

@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"errors"
@@ -14,9 +14,9 @@ const (
 	ramfs = 0x858458f6
 )
 
-// describeDisk returns the file system type and device of dir. It rejects in-memory file systems,
+// DescribeDisk returns the file system type and device of dir. It rejects in-memory file systems,
 // where fsync is free.
-func describeDisk(dir string) (string, error) {
+func DescribeDisk(dir string) (string, error) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {
 		return "", fmt.Errorf("stat the file system: %w", err)
@@ -43,8 +43,8 @@ func describeDisk(dir string) (string, error) {
 	return fmt.Sprintf("file system %#x", s.Type), nil
 }
 
-// loadAverage returns the load average of the whole machine.
-func loadAverage() string {
+// LoadAverage returns the load average of the whole machine.
+func LoadAverage() string {
 	b, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
 		return "unknown"

@@ -12,53 +12,55 @@ import (
 	"strings"
 
 	"github.com/redis/rueidis"
+
+	"unkai/bench/internal/host"
 )
 
-// redisSpec describes a master with two replicas and three sentinels. The sentinels promote a
+// valkeySpec describes a master with two replicas and three sentinels. The sentinels promote a
 // replica after the master has been down for a second.
-func redisSpec() systemSpec {
+func valkeySpec() systemSpec {
 	return systemSpec{
-		name:        "redis",
+		name:        "valkey",
 		writes:      "synced on the master, in memory on 1 of 2 replicas (WAIT 1)",
 		reads:       "from the master, not confirmed by others",
-		installHint: "apt-get install redis-server",
+		installHint: "micromamba install -c conda-forge valkey-server",
 		find: func(context.Context, string, settings) (string, error) {
-			return exec.LookPath("redis-server")
+			return exec.LookPath("valkey-server")
 		},
-		start: startRedis,
+		start: startValkey,
 	}
 }
 
-type redisCluster struct {
-	processGroup
+type valkeyCluster struct {
+	host.Group
 	listen, sentinels []string
 }
 
-func startRedis(ctx context.Context, program, dir string, _ settings) (cluster, error) {
-	r := &redisCluster{processGroup: processGroup{dir: dir}}
-	addrs, err := freeAddrs(ctx, 2*numNodes)
+func startValkey(ctx context.Context, program, dir string, _ settings) (cluster, error) {
+	r := &valkeyCluster{Group: host.Group{Dir: dir}}
+	addrs, err := host.FreeAddrs(ctx, 2*numNodes)
 	if err != nil {
 		return nil, err
 	}
 	r.listen, r.sentinels = addrs[:numNodes], addrs[numNodes:]
-	master := portOf(r.listen[0])
+	master := host.PortOf(r.listen[0])
 	for i := range numNodes {
 		data := filepath.Join(dir, fmt.Sprint(i+1))
 		if err := os.Mkdir(data, 0o755); err != nil {
 			return r, fmt.Errorf("create a data directory: %w", err)
 		}
 		args := []string{
-			"--port", portOf(r.listen[i]), "--bind", "127.0.0.1", "--dir", data, "--save", "",
+			"--port", host.PortOf(r.listen[i]), "--bind", "127.0.0.1", "--dir", data, "--save", "",
 			"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
 		}
 		if i > 0 {
 			args = append(args, "--replicaof", "127.0.0.1", master)
 		}
-		if err := r.startProcess(program, args...); err != nil {
+		if err := r.Start(program, args...); err != nil {
 			return r, err
 		}
 	}
-	if err := waitUntil(ctx, "two replicas follow", &r.processGroup, r.checkReplicas); err != nil {
+	if err := host.WaitUntil(ctx, "two replicas follow", &r.Group, r.checkReplicas); err != nil {
 		return r, err
 	}
 	for i, addr := range r.sentinels {
@@ -69,15 +71,15 @@ dir %s
 sentinel monitor peers 127.0.0.1 %s 2
 sentinel down-after-milliseconds peers 1000
 sentinel failover-timeout peers 5000
-`, portOf(addr), dir, master)
+`, host.PortOf(addr), dir, master)
 		if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 			return r, fmt.Errorf("write the configuration: %w", err)
 		}
-		if err := r.startProcess(program, file, "--sentinel"); err != nil {
+		if err := r.Start(program, file, "--sentinel"); err != nil {
 			return r, err
 		}
 	}
-	return r, waitUntil(ctx, "the sentinels know each other and both replicas", &r.processGroup, r.checkSentinels)
+	return r, host.WaitUntil(ctx, "the sentinels know each other and both replicas", &r.Group, r.checkSentinels)
 }
 
 // fetchInfo returns a section of INFO from a server or sentinel.
@@ -90,7 +92,7 @@ func fetchInfo(ctx context.Context, addr, section string) (string, error) {
 	return c.Do(ctx, c.B().Info().Section(section).Build()).ToString()
 }
 
-func (r *redisCluster) checkReplicas(ctx context.Context) error {
+func (r *valkeyCluster) checkReplicas(ctx context.Context) error {
 	s, err := fetchInfo(ctx, r.listen[0], "replication")
 	if err == nil && strings.Count(s, "state=online") != numNodes-1 {
 		return errors.New("replicas are not online yet")
@@ -98,7 +100,7 @@ func (r *redisCluster) checkReplicas(ctx context.Context) error {
 	return err
 }
 
-func (r *redisCluster) checkSentinels(ctx context.Context) error {
+func (r *valkeyCluster) checkSentinels(ctx context.Context) error {
 	for _, addr := range r.sentinels {
 		s, err := fetchInfo(ctx, addr, "sentinel")
 		if err != nil {
@@ -111,10 +113,10 @@ func (r *redisCluster) checkSentinels(ctx context.Context) error {
 	return nil
 }
 
-func (r *redisCluster) processes() *processGroup { return &r.processGroup }
+func (r *valkeyCluster) processes() *host.Group { return &r.Group }
 
 // findLeader returns the master.
-func (r *redisCluster) findLeader(ctx context.Context) (int, error) {
+func (r *valkeyCluster) findLeader(ctx context.Context) (int, error) {
 	for i, addr := range r.listen {
 		s, err := fetchInfo(ctx, addr, "replication")
 		if err != nil {
@@ -136,7 +138,7 @@ func clientOptions(o rueidis.ClientOption) rueidis.ClientOption {
 
 // connect always connects to the master, because only the master accepts writes and has the latest
 // value.
-func (r *redisCluster) connect(ctx context.Context, node int) (client, error) {
+func (r *valkeyCluster) connect(ctx context.Context, node int) (client, error) {
 	c, err := rueidis.NewClient(clientOptions(rueidis.ClientOption{
 		InitAddress: append(r.sentinels[node:numNodes:numNodes], r.sentinels[:node]...),
 		Sentinel:    rueidis.SentinelOption{MasterSet: "peers"},
@@ -144,23 +146,23 @@ func (r *redisCluster) connect(ctx context.Context, node int) (client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &redisClient{ctx: ctx, c: c}, nil
+	return &valkeyClient{ctx: ctx, c: c}, nil
 }
 
-type redisClient struct {
+type valkeyClient struct {
 	ctx       context.Context
 	c         rueidis.Client
 	dedicated rueidis.DedicatedClient // for WATCH
 	release   func()
 }
 
-func (r *redisClient) get(key string) error {
+func (r *valkeyClient) get(key string) error {
 	ctx, cancel := context.WithTimeout(r.ctx, opTimeout)
 	defer cancel()
 	return r.c.Do(ctx, r.c.B().Get().Key(key).Build()).Error()
 }
 
-func (r *redisClient) put(key string, value []byte) error {
+func (r *valkeyClient) put(key string, value []byte) error {
 	ctx, cancel := context.WithTimeout(r.ctx, opTimeout)
 	defer cancel()
 	got := r.c.DoMulti(ctx,
@@ -180,7 +182,7 @@ func checkWaitReply(r rueidis.RedisResult) error {
 	return err
 }
 
-func (r *redisClient) compareAndSwap(key string, value []byte) (bool, error) {
+func (r *valkeyClient) compareAndSwap(key string, value []byte) (bool, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, opTimeout)
 	defer cancel()
 	if r.dedicated == nil {
@@ -204,7 +206,7 @@ func (r *redisClient) compareAndSwap(key string, value []byte) (bool, error) {
 	return true, checkWaitReply(got[3])
 }
 
-func (r *redisClient) close() {
+func (r *valkeyClient) close() {
 	if r.dedicated != nil {
 		r.release()
 	}

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"math/rand/v2"
+	"sync"
+)
+
+const valueLen = 1000
+
+func keysFor(gigabytes float64) int { return int(gigabytes * 1e9 / valueLen) }
+
+// scatter is the finalizer of SplitMix64. It is a bijection, so distinct numbers give distinct keys.
+func scatter(i int) uint64 {
+	x := uint64(i)
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// appendKey appends the name of key i. Consecutive keys are far apart in byte order, which keeps an
+// LSM tree from simply appending them.
+func appendKey(dst []byte, i int) []byte {
+	var id [8]byte
+	binary.BigEndian.PutUint64(id[:], scatter(i))
+	return hex.AppendEncode(append(dst, "key:"...), id[:])
+}
+
+// randomBytes is so much larger than a compression block that values in one block do not overlap.
+var randomBytes = sync.OnceValue(func() []byte {
+	b := make([]byte, 64<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // Never fails
+	return b
+})
+
+// valueOf returns the value of key i, so that every get can be verified.
+func valueOf(i int) []byte {
+	b := randomBytes()
+	return b[scatter(i)%uint64(len(b)-valueLen):][:valueLen]
+}
