@@ -83,6 +83,10 @@ type Op struct {
 	// another node. The router assigns it. It is 0 if the Set is never retried.
 	Attempt uint64
 
+	// Quota is a read's share of the memory for its batch's values, in bytes. The router assigns it,
+	// and repeats the reads whose values exceed the sum of the quotas. Zero means no limit.
+	Quota int
+
 	// NoValue omits the value from the result of a Get.
 	NoValue bool
 
@@ -152,6 +156,15 @@ type Result struct {
 	Err error
 }
 
+// ValueBytes returns the total size of the result's values, including siblings.
+func (r *Result) ValueBytes() int {
+	n := len(r.Item.Value)
+	for i := range r.Siblings {
+		n += len(r.Siblings[i].Value)
+	}
+	return n
+}
+
 // Batch is a sequence of operations, typically the pipelined requests of one connection, and their
 // results in the same order. Ops on the same key take effect in order. Ops on different keys are
 // independent.
@@ -166,6 +179,9 @@ type Batch struct {
 	Room int
 	// Values is the buffer that backs the values in Results.
 	Values []byte
+	// Held is the router's state for the operations that directly follow those in Results. They have
+	// run, but their results wait behind a read whose value did not fit into memory.
+	Held []Result
 	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
 }
@@ -192,9 +208,31 @@ func (b *Batch) Keep(v []byte) []byte {
 	return b.Values[start:len(b.Values):len(b.Values)]
 }
 
+// HeldBytes returns the total size of the values in b.Held.
+func (b *Batch) HeldBytes() (n int) {
+	for i := range b.Held {
+		n += b.Held[i].ValueBytes()
+	}
+	return n
+}
+
+// Reject fails the pending operations with err, as not applied. A held write keeps its result,
+// because it has already run.
+func (b *Batch) Reject(err error) {
+	for i := 0; len(b.Results) < len(b.Ops); i++ {
+		res := Result{Status: Failed, Err: err}
+		if i < len(b.Held) && b.Held[i].Status != Failed {
+			res = b.Held[i]
+		}
+		b.Results = append(b.Results, res)
+	}
+	b.Held = nil
+}
+
 // Reset empties the batch but keeps its buffers for reuse.
 func (b *Batch) Reset() {
 	b.Ops = b.Ops[:0]
 	b.Results = b.Results[:0]
 	b.Values = b.Values[:0]
+	b.Held = nil
 }

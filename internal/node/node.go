@@ -137,9 +137,7 @@ func (n *Node) ID() unkai.NodeID { return n.id }
 // Do executes operations for an in-process client. Each call appends at least one result to b.
 func (n *Node) Do(b *unkai.Batch) {
 	if n.members.IsQuarantined() {
-		for len(b.Results) < len(b.Ops) {
-			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: membership.ErrQuarantined})
-		}
+		b.Reject(membership.ErrQuarantined)
 		return
 	}
 	n.components.Load().Router.Do(b)

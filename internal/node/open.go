@@ -51,7 +51,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 		prefetch = e.Prefetch
 	}
 	p.Coordinator = coordinator.New(coordinator.Config{
-		Self: n.id, Local: p.Replica, Prefetch: prefetch, Topology: topology, Alive: network.IsAlive, OnNewerTopology: n.members.NotifyNewerTopology,
+		Self: n.id, Local: p.Replica, Prefetch: prefetch, Topology: topology, Alive: network.IsAlive, RoundTrip: network.RoundTrip, OnNewerTopology: n.members.NotifyNewerTopology,
 		Remote: func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
 		Now:    n.process.clock.Earliest, MaxValue: n.cfg.MaxValue, Timeout: n.cfg.RequestTimeout * 3 / 4, // Shorter than the calling router's timeout
 		MinCounter: minCounter, Reserve: ballots.Reserve, Rand: n.cfg.Rand, SlowLog: &p.SlowLog,

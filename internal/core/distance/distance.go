@@ -53,6 +53,14 @@ func Nearest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip f
 	return nearest
 }
 
+// Farthest returns the longest round trip to any of the candidates.
+func Farthest[D Duration](ids []unkai.NodeID, candidates quorum.Mask, roundTrip func(unkai.NodeID) D) (longest D) {
+	for m := candidates; m != 0; m &= m - 1 {
+		longest = max(longest, roundTrip(ids[first(m)]))
+	}
+	return longest
+}
+
 // PickByHash returns the index of one candidate, or -1 if there is none. Keys are spread evenly over
 // the candidates, and a key's hash always selects the same one.
 func PickByHash(candidates quorum.Mask, hash uint64) int {

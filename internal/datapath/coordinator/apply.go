@@ -115,6 +115,8 @@ func (t *task) copyResultValue(leader *worker) {
 	t.result.Item.Value = nil
 	switch {
 	case t.op.Kind != unkai.Get || t.op.NoValue || len(v) == 0:
+	case !t.chargeValue(len(v)):
+		*t.result = DeferredResult(len(v))
 	case t.worker == leader:
 		b := leader.batch
 		start := len(b.Values)

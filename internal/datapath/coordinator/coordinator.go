@@ -40,6 +40,8 @@ type Config struct {
 	Remote func(unkai.NodeID) Replica
 	// Alive reports whether a node appears reachable. If nil, all nodes do.
 	Alive func(unkai.NodeID) bool
+	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
+	RoundTrip func(unkai.NodeID) time.Duration
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.
 	Full func(unkai.NodeID) bool
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
@@ -47,7 +49,7 @@ type Config struct {
 	Topology        func() *topology.Topology
 	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // bytes
-	Timeout         time.Duration // for one batch
+	Timeout         time.Duration // for one batch, plus TimeoutRoundTrips
 	// MinCounter is the highest ballot counter that this node may have used before it restarted.
 	// Reserve persists a new upper bound on the counters in use. It may be nil if the node never
 	// restarts.
@@ -217,8 +219,8 @@ func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 	w.startBatch(c, b, n)
 	b.Results = slices.Grow(b.Results, n)[:first+n]
 	started := 0
-	pendingReads := 0 // Pending reads, whose values are not yet counted against b.Room
-	for started < n && (started == 0 || b.Room == 0 || len(b.Values) < b.Room && pendingReads < maxPendingReads) {
+	pendingReads := 0 // Pending reads without a quota, whose values are not yet counted against b.Room
+	for started < n && (started == 0 || b.Room == 0 || len(b.Values) < b.Room && pendingReads < maxReadsWithoutQuota) {
 		if started%prefetchSize == 0 {
 			c.prefetchRecords(w, b.Ops[first+started:])
 		}
@@ -229,19 +231,19 @@ func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 		if ensure != nil {
 			t.ensure = &ensure[first+started]
 		}
-		if w.directReads > 0 && w.hasPendingRead(t, started) {
-			break // An earlier direct read of the key may still need a round, and must run first
-		}
 		started++
 		pendingBefore := w.pendingTasks
 		w.pendingTasks++
-		c.startTask(w, t)
+		if !w.followPendingRead(t) {
+			c.startTask(w, t)
+		}
 		w.nowIsStale = true
-		if w.pendingTasks > pendingBefore && op.Kind == unkai.Get && !op.NoValue {
+		if w.pendingTasks > pendingBefore && op.Kind == unkai.Get && !op.NoValue && op.Quota == 0 {
 			pendingReads++
 		}
 	}
 	b.Results = b.Results[:first+started]
+	w.flushReads()
 	if w.pendingTasks > 0 && !w.waitForTasks(started) {
 		return // Rounds may still refer to w, so it must not be reused
 	}
@@ -267,8 +269,9 @@ func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 	}
 }
 
-// maxPendingReads limits the concurrent reads of a batch that has a Room limit.
-const maxPendingReads = 8
+// maxReadsWithoutQuota limits the concurrent reads that have no unkai.Op.Quota, in a batch with a Room
+// limit. Nothing else bounds the memory for their values.
+const maxReadsWithoutQuota = 8
 
 // startTask starts an operation as a direct read if possible, and otherwise queues it for a round.
 func (c *Coordinator) startTask(w *worker, t *task) {

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"math/bits"
-	"slices"
 	"sync/atomic"
 
 	"unkai"
@@ -26,10 +25,9 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	call := w.call
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, bucket, t.hash, t.op.Key, false
 	call.Access, call.Buf, call.Done, call.Tag = accessTime(t.op, w.now), w.batch.Values, w, t.index
-	if !c.cfg.Local.Read(call) {
+	if !w.readLocalWithinBudget(call, t.op.Quota) {
 		w.call = new(replica.Call) // The replica owns call until it responds
-		w.directReads++
-		t.state = taskInFlight
+		w.beginDirectRead(t)
 		return true
 	}
 	if call.Status == replica.OK {
@@ -45,10 +43,10 @@ func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topolog
 		return false
 	}
 	if call.Status != replica.OK {
-		*t.result = failureResult(call)
-		t.state = taskDone
-		w.onTaskDone(t)
-		return true
+		return w.completeRead(t, failureResult(call))
+	}
+	if t.op.Quota > 0 && call.IsValueOmitted() {
+		return w.completeRead(t, DeferredResult(call.Found.ValueLen))
 	}
 	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
 	item := visibleItem(top, &call.Found.Record)
@@ -68,6 +66,13 @@ func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topolog
 	return true
 }
 
+// completeRead ends a direct read with res. It returns true, so that its callers can return it.
+func (w *worker) completeRead(t *task, res unkai.Result) bool {
+	*t.result, t.state = res, taskDone
+	w.onTaskDone(t)
+	return true
+}
+
 // OnCallDone handles an asynchronous direct read of a key's only replica.
 func (w *worker) OnCallDone(call *replica.Call) { w.postEvent(event{directRead: call}) }
 
@@ -78,50 +83,40 @@ func (w *worker) onSingleReplicaRead(call *replica.Call) {
 	if atomic.LoadUint32(&t.state) == taskAbandoned {
 		return
 	}
-	if top := w.c.cfg.Topology(); call.Epoch == top.Route(call.Bucket).Epoch && w.c.finishDirectRead(w, t, top, call) {
-		return
-	}
-	w.fallBackToRound(t)
+	top := w.c.cfg.Topology()
+	t.blocksKey = false
+	w.continueRead(t, call.Epoch == top.Route(call.Bucket).Epoch && w.c.finishDirectRead(w, t, top, call))
 }
 
-func (w *worker) fallBackToRound(t *task) {
-	t.state = taskQueued
-	if r := w.c.joinRound(w.c.stripeFor(t.hash), t); r != nil {
-		w.c.leadRound(w, r)
-	}
-}
-
-// hasPendingRead reports whether one of the first started tasks is an in-flight read of t's key.
-func (w *worker) hasPendingRead(t *task, started int) bool {
-	for i := range started {
-		if other := &w.tasks[i]; other.hash == t.hash && atomic.LoadUint32(&other.state) == taskInFlight && command.IsReadOnly(other.op) {
-			return true
+// continueRead runs after replicas have responded to the direct read t. If served is false, it
+// queues t for a round.
+func (w *worker) continueRead(t *task, served bool) {
+	if !served {
+		t.state = taskQueued
+		if r := w.c.joinRound(w.c.stripeFor(t.hash), t); r != nil {
+			w.c.leadRound(w, r)
 		}
 	}
-	return false
+	w.startFollowers(t, served)
 }
 
-// startQuorumRead reads the item from the local replica, or from the first live replica if this
-// node has none. It reads only versions from the rest of a quorum. It returns false if the read
-// needs a round.
+// startQuorumRead reads the item from the nearest replica, and only versions from the rest of a
+// quorum. It returns false if the read needs a round.
 func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route) bool {
-	from := c.selfIndex(route)
-	remoteOnly := from < 0
-	if remoteOnly {
-		from = slices.IndexFunc(route.CurrentReplicas(), c.isAlive)
+	live := c.liveMembers(route)
+	source := c.pickValueSource(route, live&route.Write.Current.Members)
+	if source < 0 && c.selfIndex(route) >= 0 {
+		return false
 	}
-	if from < 0 {
-		*t.result = unkai.Result{Status: unkai.Failed, Err: ErrNotReplica}
-		t.state = taskDone
-		w.onTaskDone(t)
-		return true
+	if source < 0 {
+		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNotReplica})
 	}
 	q := c.newQuorumCall(w, route, register.Confirming)
-	q.task, q.wantItem, q.remoteOnly = t, quorum.Mask(0).With(from), remoteOnly
-	t.state = taskInFlight
-	t.quorumCall = q
-	w.directReads++
-	if c.sendReads(q, c.pickReadQuorum(route, from), t.op.Key, t.hash, accessTime(t.op, w.now)) {
+	q.task, q.wantItem, t.quorumCall = t, quorum.Mask(0).With(source), q
+	w.beginDirectRead(t)
+	members := c.pickReadQuorum(route, live, source, t.hash)
+	w.scheduleHedge(q, members)
+	if c.sendReads(q, members) {
 		return w.finishQuorumRead(q)
 	}
 	return true
@@ -129,70 +124,27 @@ func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route)
 
 // sendReads reads the item from the members in q.wantItem, and only the version from the other
 // members. It reports whether q was decided synchronously.
-func (c *Coordinator) sendReads(q *quorumCall, members quorum.Mask, key []byte, hash uint64, accessedAt store.AccessTime) bool {
-	bucket := c.space.Bucket(hash)
+func (c *Coordinator) sendReads(q *quorumCall, members quorum.Mask) bool {
+	t := q.task
+	bucket := c.space.Bucket(t.hash)
 	return q.sendRequests(members, func(req *request) {
-		req.Epoch, req.Bucket, req.Hash, req.Key = q.route.Epoch, bucket, hash, key
+		req.Epoch, req.Bucket, req.Hash, req.Key = q.route.Epoch, bucket, t.hash, t.op.Key
 		req.Access, req.NoValue = store.NoAccess, !q.wantItem.Has(req.member)
 		if !req.NoValue {
-			req.Access = accessedAt
+			req.Access = accessTime(t.op, q.worker.now)
 		}
 	})
-}
-
-// sendExtraReads reads from additional members. A node without a local replica also requests the
-// item from them, because the slow replica may be the one that was to supply it.
-func (c *Coordinator) sendExtraReads(q *quorumCall, members quorum.Mask) bool {
-	if q.remoteOnly {
-		q.wantItem |= members
-	}
-	return c.sendReads(q, members, q.task.op.Key, q.task.hash, store.NoAccess)
-}
-
-// pickReadQuorum returns member from and enough other live members to show that a version is
-// chosen. It picks the members whose IDs follow from's, wrapping around. A node's reads thus go to
-// few peers and share messages, and the load stays even.
-func (c *Coordinator) pickReadQuorum(route *topology.Route, from int) quorum.Mask {
-	all := quorum.FirstN(len(route.Members))
-	if route.Migrating {
-		return all
-	}
-	required := max(route.Read.Current.Required, route.Write.Current.Required)
-	members, dead := quorum.Mask(0).With(from), quorum.Mask(0)
-	for members.Count() < required {
-		remaining := all &^ members &^ dead
-		if remaining == 0 {
-			return all // Members that appear dead may still respond
-		}
-		if i := nextMemberByID(route.Members, from, remaining); c.isAlive(route.Members[i]) {
-			members = members.With(i)
-		} else {
-			dead = dead.With(i)
-		}
-	}
-	return members
-}
-
-// nextMemberByID returns the candidate whose node ID follows that of member from, wrapping around.
-func nextMemberByID(ids []unkai.NodeID, from int, candidates quorum.Mask) int {
-	next := -1
-	for i, id := range ids {
-		if candidates.Has(i) && (next < 0 || id-ids[from] < ids[next]-ids[from]) {
-			next = i
-		}
-	}
-	return next
 }
 
 // finishQuorumRead continues a direct read whose quorum call is decided. It returns false if the
 // caller must start a round for it.
 func (w *worker) finishQuorumRead(q *quorumCall) bool {
 	c, t := w.c, q.task
-	if !q.isChosen() && !q.fenced && c.readRemainingMembers(w, q) {
+	if !q.isChosen() && !q.fenced && c.retryQuorumRead(q) {
 		return true
 	}
 	w.directReads--
-	t.quorumCall = nil
+	t.quorumCall, t.blocksKey = nil, false
 	t.timings.recordRoundTrip(q)
 	defer q.release()
 	withItem := q.votes.Yes & q.wantItem
@@ -208,31 +160,27 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 	return c.finishDirectRead(w, t, c.cfg.Topology(), call)
 }
 
-// redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's first
-// live replica, and reports whether it did. A round here would contend with the coordinator's
+// redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
+// coordinator, and reports whether it did. A round here would contend with the coordinator's
 // rounds.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task, route *topology.Route) bool {
-	for _, id := range route.Members {
-		if id == c.cfg.Self {
-			return false
-		}
-		if c.isAlive(id) {
-			break
-		}
-	}
-	*t.result = unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator}
-	t.state = taskDone
-	w.onTaskDone(t)
-	return true
+	return !c.isCoordinator(t, route) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
 }
 
-// readRemainingMembers reads from the members that q has not contacted yet. It reports whether the
-// caller must wait for their responses.
-func (c *Coordinator) readRemainingMembers(w *worker, q *quorumCall) bool {
-	remaining := quorum.FirstN(len(q.route.Members)) &^ q.sent
-	if remaining == 0 {
+// isCoordinator reports whether this node currently coordinates t's key.
+func (c *Coordinator) isCoordinator(t *task, route *topology.Route) bool {
+	isUp := func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isAlive(id) }
+	return c.cfg.Topology().Coordinator(t.op.Key, route, isUp) == c.cfg.Self
+}
+
+// retryQuorumRead contacts the remaining members after the first ones disagreed or failed. It
+// reports whether the caller must wait for their responses.
+func (c *Coordinator) retryQuorumRead(q *quorumCall) bool {
+	if q.unsentMembers() == 0 {
 		return false
 	}
+	// If the coordinator's own replica is stale, it reads the key in a round, which repairs it.
+	missing, _ := q.missingValue()
 	q.reopen()
-	return !c.sendExtraReads(q, remaining)
+	return !c.readUnsentMembers(q, missing && !c.isCoordinator(q.task, q.route))
 }

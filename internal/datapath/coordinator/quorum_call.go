@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
@@ -26,9 +27,10 @@ type quorumCall struct {
 	task     *task
 	requests []request
 	// For a direct read, wantItem holds the members that return the item and not just its version.
-	// remoteOnly means that this node is not a replica.
-	wantItem   quorum.Mask
-	remoteOnly bool
+	// The leader changes it under mu.
+	wantItem       quorum.Mask
+	hedgeAt        time.Duration // When a direct read is overdue, since worker.waitStart
+	awaitsTransfer bool          // hedgeAt includes the time to transfer the value
 
 	mu      sync.Mutex
 	votes   register.Votes
@@ -103,6 +105,14 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (dec
 // callReplica sends one request and reports whether it completed synchronously.
 func (q *quorumCall) callReplica(req *request) bool {
 	id := q.route.Members[req.member]
+	if t := q.task; t != nil && t.op.Quota > 0 {
+		if id == q.c.cfg.Self {
+			return q.worker.readLocalWithinBudget(&req.Call, t.op.Quota)
+		}
+		if q.worker.queueRead(id, &req.Call, t.op.Quota) {
+			return false
+		}
+	}
 	target := q.c.cfg.Local
 	if id != q.c.cfg.Self {
 		if target = q.c.remoteReplica(id); target == nil {
@@ -185,7 +195,8 @@ func (q *quorumCall) isDecided() bool {
 	votes := &q.votes
 	switch q.phase {
 	case register.Confirming:
-		return q.pending == 0 || q.isChosen() && (!q.remoteOnly || q.votes.Yes&q.wantItem != 0)
+		// A direct read also waits for the value, as long as a member may still return it.
+		return q.pending == 0 || q.isChosen() && (votes.Yes&q.wantItem != 0 || q.wantItem&^votes.Responded() == 0)
 	case register.Preparing:
 		if q.pending > 0 && q.awaited&^votes.Responded() != 0 {
 			return false
@@ -271,7 +282,7 @@ func (q *quorumCall) returnToPool() {
 		clear(q.requests)
 	}
 	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
-	q.wantItem, q.remoteOnly, q.full = 0, false, 0
+	q.wantItem, q.full = 0, 0
 	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, false
 	q.c.quorumCallPool.Put(q)
 }

@@ -34,7 +34,7 @@ func (w *worker) onTaskDone(t *task) {
 
 // logSlowTask adds t to the slow log, unless it will be retried on another node.
 func (w *worker) logSlowTask(t *task) {
-	for _, err := range [...]error{ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired} {
+	for _, err := range [...]error{ErrNotReplica, ErrNeedsCoordinator, ErrTooFewReplicas, ErrRequestExpired, ErrDeferred} {
 		if errors.Is(t.result.Err, err) {
 			return
 		}

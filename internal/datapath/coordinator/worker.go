@@ -24,6 +24,10 @@ type task struct {
 	next       *task
 	quorumCall *quorumCall // Set during a direct read from several replicas
 	modified   bool        // The task changed the item in its round
+	// blocksKey is set while the task is a direct read in flight or waits for one. follower is the
+	// batch's next task on the key. Only the worker accesses them; see read_order.go.
+	blocksKey bool
+	follower  *task
 	// ensure is set for EnsureReplicated tasks. It receives the promised ballot.
 	ensure *unkai.Ballot
 
@@ -40,6 +44,7 @@ const (
 	taskQueued    uint32 = iota // In a round's queue, under the stripe's lock
 	taskApplying                // A leader is reading op and writing result
 	taskInFlight                // Waiting for replicas; op and result are not accessed
+	taskWaiting                 // Not started, because a direct read of its key is in flight
 	taskDone                    // The result is final
 	taskAbandoned               // The batch has timed out
 )
@@ -54,11 +59,15 @@ type worker struct {
 	roundsLed    int
 	directReads  int           // Direct reads in flight
 	call         *replica.Call // For the next direct read of a key with a single replica
-	waitStart    time.Time
-	slow         bool  // The batch has exceeded the slow log threshold
-	now          int64 // When the batch arrived, in Unix milliseconds
-	nowIsStale   bool  // An operation has started since now was read
-	valueBytes   int   // Size of the values involved, which extends the timeout
+	blockedKeys  hashFilter    // Keys that have had a direct read in flight
+	outbox       []readMessage // Reads that flushReads has yet to send
+	budget       atomic.Int64  // Bytes left for the values of reads with a quota
+	waitStart    time.Time     // Zero until all tasks have been started
+	nextHedge    time.Duration // Earliest quorumCall.hedgeAt
+	slow         bool          // The batch has exceeded the slow log threshold
+	now          int64         // When the batch arrived, in Unix milliseconds
+	nowIsStale   bool          // An operation has started since now was read
+	valueBytes   int           // Size of the values involved, which extends the timeout
 	locations    [prefetchSize]store.Location
 
 	wake     wait.Signal
@@ -88,7 +97,10 @@ func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
 	if cap(w.tasks) < n {
 		w.tasks = make([]task, n)
 	}
-	w.tasks = w.tasks[:n]
+	w.tasks, w.waitStart, w.nextHedge = w.tasks[:n], time.Time{}, never
+	if budget := sumQuotas(b.Ops[len(b.Results):]); budget > 0 {
+		w.budget.Store(budget)
+	}
 }
 
 // currentTime returns the time in Unix milliseconds. The first operation of a batch reuses w.now to
@@ -104,6 +116,9 @@ func (w *worker) currentTime() int64 {
 // memory.
 func (w *worker) releaseBatch() {
 	clear(w.tasks)
+	if !w.waitStart.IsZero() {
+		w.blockedKeys = hashFilter{}
+	}
 	w.batch, w.call.Buf, w.call.Key, w.call.Found.Record.Item.Value = nil, nil, nil, nil
 }
 
@@ -138,13 +153,9 @@ func (w *worker) waitForTasks(started int) bool {
 	w.valueBytes = max(w.valueBytes, requestBytes)
 	w.waitStart = time.Now()
 	slowThreshold, timeout := w.c.cfg.SlowLog.Threshold(), w.c.cfg.Timeout
-	hedged := w.directReads == 0 || timeout <= hedgeAfter
 	// nextDeadline returns the time from waitStart to the next hedge, slow threshold or timeout.
 	nextDeadline := func() time.Duration {
-		at := timeout
-		if !hedged {
-			at = min(at, hedgeAfter)
-		}
+		at := min(timeout, w.nextHedge)
 		if !w.slow {
 			at = min(at, slowThreshold)
 		}
@@ -155,6 +166,7 @@ func (w *worker) waitForTasks(started int) bool {
 		for _, e := range w.drainEvents() {
 			w.handleEvent(e)
 		}
+		w.flushReads()
 		if w.pendingTasks == 0 {
 			if timedOut || w.directReads > 0 {
 				w.detach()
@@ -163,26 +175,40 @@ func (w *worker) waitForTasks(started int) bool {
 			return true
 		}
 		waited := time.Since(w.waitStart)
-		if waited < deadline {
+		if deadline = min(deadline, w.nextHedge); waited < deadline {
 			w.alarm.scheduleWithin(deadline - waited)
 			<-w.wake
 			continue
 		}
 		w.slow = waited >= slowThreshold
-		if !hedged && waited >= hedgeAfter {
-			w.hedgeReads(started)
-			hedged = true
+		if waited >= w.nextHedge {
+			w.hedgeReads(started, waited)
+			w.flushReads()
 		}
-		timeout = w.c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes)
-		if deadline = nextDeadline(); deadline <= waited {
-			timedOut, deadline = true, waited+applyGrace
+		if waited >= timeout {
+			timeout = w.extendedTimeout(started)
+		}
+		if deadline = nextDeadline(); timeout <= waited {
+			timedOut, deadline, w.nextHedge = true, waited+applyGrace, never
 			w.timeOutTasks(started)
 		}
 	}
 }
 
-// hedgeAfter is how long a direct read waits before it also reads from the remaining replicas.
-const hedgeAfter = 25 * time.Millisecond
+// TimeoutRoundTrips is the number of round trips to the farthest replica that a batch gets in
+// addition to Config.Timeout. It allows for a prepare and an accept that both carry a large value.
+const TimeoutRoundTrips = replica.HopRoundTrips + 4
+
+// extendedTimeout returns the batch's timeout, allowing for its values and its replicas' distance.
+func (w *worker) extendedTimeout(started int) time.Duration {
+	c, top := w.c, w.c.cfg.Topology()
+	var farthest time.Duration
+	for i := range started {
+		route := top.Route(c.space.Bucket(w.tasks[i].hash))
+		farthest = max(farthest, c.farthestRoundTrip(route, quorum.FirstN(len(route.Members))))
+	}
+	return c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes) + TimeoutRoundTrips*farthest
+}
 
 // applyGrace is how long a timed-out batch waits for a leader to finish applying one of its tasks
 // before it checks again.
@@ -209,30 +235,11 @@ func (w *worker) onQuorumRead(q *quorumCall) {
 	t := q.task
 	if atomic.LoadUint32(&t.state) == taskAbandoned {
 		w.directReads--
+		t.quorumCall = nil
 		q.release()
 		return
 	}
-	if !w.finishQuorumRead(q) {
-		w.fallBackToRound(t)
-	}
-}
-
-// hedgeReads sends the pending direct reads to the remaining replicas.
-func (w *worker) hedgeReads(started int) {
-	for i := range started {
-		q := w.tasks[i].quorumCall
-		if q == nil {
-			continue
-		}
-		remaining := quorum.FirstN(len(q.route.Members)) &^ q.sent
-		if remaining == 0 {
-			continue
-		}
-		w.c.counters.hedged.Add(1)
-		if w.c.sendExtraReads(q, remaining) {
-			w.onQuorumRead(q)
-		}
-	}
+	w.continueRead(t, w.finishQuorumRead(q))
 }
 
 // timeOutTasks fails all queued and in-flight tasks with errTimeout.
@@ -240,7 +247,7 @@ func (w *worker) timeOutTasks(started int) {
 	for i := range started {
 		t := &w.tasks[i]
 		switch {
-		case w.c.withdrawTask(t):
+		case atomic.CompareAndSwapUint32(&t.state, taskWaiting, taskAbandoned), w.c.withdrawTask(t):
 			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
 		case atomic.CompareAndSwapUint32(&t.state, taskInFlight, taskAbandoned):
 			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/distance"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 )
@@ -29,6 +30,22 @@ const (
 // ExtraTimeout returns the additional timeout for a write of the given size.
 func ExtraTimeout(bytes int) time.Duration {
 	return time.Duration(max(bytes-largeWriteBytes, 0)) * (time.Second / minBytesPerSecond)
+}
+
+// TransferTime returns how much later than a small message a message of the given size may arrive
+// on a healthy link.
+func TransferTime(bytes int, roundTrip time.Duration) time.Duration {
+	return ExtraTimeout(bytes) + distance.SlowStart(bytes, roundTrip)
+}
+
+// HopRoundTrips is the number of round trips that a timeout allows for one RPC: four to open the
+// bulk connection with TLS, seven for the slow start of 1 MiB, and one for the response. It applies
+// to small requests too, because their response may be large or may queue behind a large one.
+const HopRoundTrips = 12
+
+// callTimeout returns the timeout for a request of the given size.
+func (r *Remote) callTimeout(bytes int) time.Duration {
+	return r.timeout + ExtraTimeout(bytes) + HopRoundTrips*r.network.RoundTrip(r.to)
 }
 
 // Read calls Local.Read on the remote node.
@@ -60,7 +77,7 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	out := outboundPool.Get().(*outboundCall)
 	out.msg, out.call, out.to = msg, c, r.to
 	out.Body = appendRequest(out.Body[:0], msg, c)
-	out.Kind, out.Timeout, out.Done = r.kind, r.timeout+ExtraTimeout(len(out.Body)), out
+	out.Kind, out.Timeout, out.Done = r.kind, r.callTimeout(len(out.Body)), out
 	c.stage.Store(stageStarted)
 	r.network.Call(r.to, &out.Call)
 	return c.isDoneOrDefer()
@@ -125,6 +142,10 @@ var inboundPool = sync.Pool{New: func() any { return new(inboundCall) }}
 
 // Serve implements peer.Handler.
 func (s *Server) Serve(req *peer.Request) {
+	if len(req.Body) > 0 && msgType(req.Body[0]) == msgReadMany {
+		s.serveReads(req)
+		return
+	}
 	in := inboundPool.Get().(*inboundCall)
 	in.request = req
 	in.Done, in.Buf, in.Item = in, in.Buf[:0], unkai.Item{}

@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"testing"
+	"time"
 
 	"unkai"
 	"unkai/internal/core/topology"
@@ -19,6 +20,8 @@ type directNetwork struct {
 func (d directNetwork) Call(_ unkai.NodeID, c *peer.Call) {
 	d.to.Serve(peer.NewRequest(9, c.Kind, c.Body, responder{c}))
 }
+
+func (directNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
 
 type responder struct{ c *peer.Call }
 

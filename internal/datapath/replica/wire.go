@@ -41,6 +41,7 @@ const (
 	msgAccept
 	msgMerge // Merge and Fetch require the feature level for always-writable keys
 	msgFetch
+	msgReadMany // See read_many.go
 )
 
 // flagRelaxed shares a byte with the MergeReason.

@@ -30,6 +30,7 @@ type fanout struct {
 	deadline      time.Time
 	backoff       time.Duration          // Last wait for a newer topology
 	readOnly      bool                   // The batch has no writes
+	direct        bool                   // Reads of strong keys go to the local coordinator first
 	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
 	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
 	liveness      []nodeLiveness
@@ -80,11 +81,11 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	}
 	// Allow twice the coordinator's extra time, because the values must reach it first.
 	f.router, f.batch, f.readOnly, f.start = router, b, readOnly, start
-	f.deadline = f.start.Add(router.cfg.Timeout + 2*replica.ExtraTimeout(valueBytes))
+	f.deadline = f.start.Add(router.cfg.Timeout + 2*replica.ExtraTimeout(valueBytes) + router.distanceAllowance(&b.Ops[first]))
 	if cap(f.completed) < last-first {
 		f.completed = make(chan *group, last-first)
 	}
-	pendingOps := make([]int, 0, maxValues)
+	pendingOps := make([]int, 0, 16)
 	for i := first; i < last; i++ {
 		if r := &b.Results[i]; r.Status == unkai.Unanswered {
 			pendingOps = append(pendingOps, i)
@@ -242,7 +243,10 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 			}
 			continue
 		}
-		node := router.pickNode(top, &f.batch.Ops[i], f.tried[i], f.readOnly, f.isAlive)
+		node := router.cfg.Self
+		if op := &f.batch.Ops[i]; !f.direct || len(f.tried[i]) > 0 || top.IsEventual(op.Key) {
+			node = router.pickNode(top, op, f.tried[i], f.readOnly, f.isAlive)
+		}
 		if node == 0 && f.shouldAwaitTopology(i, round) {
 			delete(f.tried, i)
 			remaining = append(remaining, i)
@@ -276,7 +280,7 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 	awaitTopology := len(remaining) > 0
 	waiting := 0
 	for _, gr := range f.groups {
-		slices.Sort(gr.ops) // repeatReads appends out of order
+		gr.sortOps(top)
 		if gr.to == router.cfg.Self {
 			localGroup = gr
 			continue
@@ -317,7 +321,7 @@ func (gr *group) runLocally() (remaining []int) {
 		op.Attempt = f.attemptID(top, i)
 	}
 	for len(b.Results) < len(b.Ops) {
-		f.router.cfg.Local.Do(b)
+		doWithinQuotas(f.router.cfg.Local, b)
 	}
 	for k, i := range gr.ops {
 		if f.handleResult(i, gr.to, b.Results[k]) {
@@ -325,14 +329,6 @@ func (gr *group) runLocally() (remaining []int) {
 		}
 	}
 	return remaining
-}
-
-func (f *fanout) copyValues(i int) {
-	r := &f.batch.Results[i]
-	r.Item.Value = f.batch.Keep(r.Item.Value)
-	for i := range r.Siblings {
-		r.Siblings[i].Value = f.batch.Keep(r.Siblings[i].Value)
-	}
 }
 
 func (gr *group) sendRequest() {

@@ -64,7 +64,7 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 		return false
 	case !shouldReroute(res):
 		f.batch.Results[i] = res
-		f.copyValues(i)
+		keepValues(f.batch, i)
 		return false
 	}
 	f.batch.Results[i] = res

@@ -10,7 +10,6 @@ import (
 
 	"unkai"
 	"unkai/internal/activity"
-	"unkai/internal/core/command"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -93,84 +92,22 @@ func (r *Router) Stop() { r.stopped.Store(true) }
 func (r *Router) Do(b *unkai.Batch) {
 	n := int64(len(b.Ops) - len(b.Results))
 	if r.stopped.Load() {
-		rejectBatch(b, errStopped)
+		b.Reject(errStopped)
 		return
 	}
-	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n {
+	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n && len(b.Held) == 0 {
 		r.running.Add(-n)
 		r.rejected.Add(n)
-		rejectBatch(b, errOverload)
+		b.Reject(errOverload)
 		return
 	}
 	top := r.cfg.Topology()
-	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self {
+	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self && len(b.Held) == 0 {
 		r.cfg.Local.Do(b)
 	} else {
 		r.routeBatch(top, b)
 	}
 	r.running.Add(-n)
-}
-
-func rejectBatch(b *unkai.Batch, err error) {
-	for len(b.Results) < len(b.Ops) {
-		b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: err})
-	}
-}
-
-// maxValues limits the values requested at a time for a batch with a limited Room.
-const maxValues = 16
-
-// routeBatch runs the operations of b on the coordinators of their keys.
-func (r *Router) routeBatch(top *topology.Topology, b *unkai.Batch) {
-	first := len(b.Results)
-	last := len(b.Ops)
-	if b.Room > 0 {
-		for i, values := first, 0; i < last; i++ {
-			if op := &b.Ops[i]; op.Kind == unkai.Get && !op.NoValue {
-				if values++; values == maxValues {
-					last = i + 1
-				}
-			}
-		}
-	}
-	// Operations on a key must take effect in order, so a batch with a write sends its reads to the
-	// coordinators too.
-	readOnly := true
-	for i := first; readOnly && i < last; i++ {
-		readOnly = command.IsReadOnly(&b.Ops[i])
-	}
-	// Skip the fanout if this node can run every operation.
-	runLocal := readOnly && last == first+1 && r.canReadDirectly(top, &b.Ops[first])
-	for i := first; !runLocal && r.pickNode(top, &b.Ops[i], nil, readOnly, r.alive) == r.cfg.Self; {
-		i++
-		runLocal = i == last
-	}
-	start := time.Now() // Local time counts against the timeout
-	if runLocal {
-		r.cfg.Local.Do(b)
-		if !slices.ContainsFunc(b.Results[first:], shouldReroute) {
-			return
-		}
-		last = len(b.Results)
-	} else {
-		b.Results = slices.Grow(b.Results, last-first)[:last]
-		clear(b.Results[first:])
-	}
-	f, _ := r.fanouts.Get().(*fanout)
-	if f == nil {
-		f = new(fanout)
-	}
-	f.run(r, b, first, last, readOnly, start)
-	f.reset()
-	r.fanouts.Put(f)
-}
-
-// canReadDirectly reports whether this process may serve a single read by querying the replicas,
-// which saves the hop to the coordinator. For several reads, one message per coordinator is
-// cheaper. While a job runs, reads go through coordinators, which measure client latency for
-// package throttle.
-func (r *Router) canReadDirectly(top *topology.Topology, op *unkai.Op) bool {
-	return r.cfg.Local != nil && (top.Job == nil || top.Job.Outcome != topology.JobRunning) && !top.IsEventual(op.Key)
 }
 
 // pickNode returns the node to send op to, skipping those in tried. That is this node if it is a

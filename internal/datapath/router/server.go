@@ -128,9 +128,9 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 		return reply
 	}
 	if hasExpiredOp(b) {
-		rejectBatch(b, coordinator.ErrRequestExpired)
+		b.Reject(coordinator.ErrRequestExpired)
 	} else {
-		s.local.Do(b)
+		doWithinQuotas(s.local, b)
 	}
 	reply = append(reply, wireVersion)
 	for i := range b.Results {

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/core/command"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -29,7 +30,8 @@ const (
 	flagDeadline // This flag and the next are for always-writable keys only
 	flagBeside
 	flagKept    // Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
-	flagAttempt // Requires feature level 4
+	flagAttempt // This flag and the next require feature level 4
+	flagQuota
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -44,7 +46,7 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 	flags := flagIf(op.Compare, flagCompare) | flagIf(op.Vivify, flagVivify) | flagIf(op.Retouch, flagRetouch) |
 		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
-		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt)
+		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Quota > 0, flagQuota)
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -63,6 +65,9 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 	}
 	if op.Attempt != 0 {
 		dst = wire.AppendU64(dst, op.Attempt)
+	}
+	if op.Quota > 0 {
+		dst = binary.AppendUvarint(dst, uint64(op.Quota))
 	}
 	return dst
 }
@@ -84,11 +89,15 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	if flags&flagAttempt != 0 {
 		op.Attempt = r.U64()
 	}
+	if flags&flagQuota != 0 {
+		op.Quota = int(min(r.Uvarint(), maxReadBudget))
+	}
 	op.Compare, op.Vivify, op.Retouch = flags&flagCompare != 0, flags&flagVivify != 0, flags&flagRetouch != 0
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
 	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
 	op.Siblings, op.Kept = flags&flagSiblings != 0, flags&flagKept != 0
-	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside {
+	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
+		op.Quota > 0 && !command.IsReadOnly(op) {
 		r.Fail()
 	}
 }
@@ -130,6 +139,7 @@ const (
 	flagExpired
 	flagTimestamp // The responder's timestamp follows
 	flagSlowLogged
+	flagDeferred // Only for an operation with flagQuota
 )
 
 // maxErrorText limits the error text in a result, in bytes.
@@ -143,7 +153,7 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 	if res.Err != nil {
 		flags |= flagIf(errors.Is(res.Err, store.ErrFull), flagFull) | flagIf(errors.Is(res.Err, coordinator.ErrNotReplica), flagNotReplica) |
 			flagIf(errors.Is(res.Err, coordinator.ErrNeedsCoordinator), flagNeedsCoordinator) | flagIf(errors.Is(res.Err, coordinator.ErrTooFewReplicas), flagTooFewReplicas) |
-			flagIf(errors.Is(res.Err, coordinator.ErrRequestExpired), flagExpired)
+			flagIf(errors.Is(res.Err, coordinator.ErrRequestExpired), flagExpired) | flagIf(errors.Is(res.Err, coordinator.ErrDeferred), flagDeferred)
 	}
 	dst = append(dst, byte(res.Status))
 	dst = binary.AppendUvarint(dst, flags)
@@ -242,6 +252,8 @@ func (e remoteError) Is(target error) bool {
 		return e.flags&flagTooFewReplicas != 0
 	case coordinator.ErrRequestExpired:
 		return e.flags&flagExpired != 0
+	case coordinator.ErrDeferred:
+		return e.flags&flagDeferred != 0
 	}
 	return false
 }

@@ -44,16 +44,27 @@ func TestOpRoundTrip(t *testing.T) {
 				continue
 			}
 			f.SetBytes([]byte{byte(i)})
-		case reflect.Int64:
+		case reflect.Int64, reflect.Int:
 			f.SetInt(int64(i))
 		default:
 			f.SetUint(uint64(i) % uint64(unkai.Kinds))
 		}
 	}
-	op.Until = 0 // Local to a process
+	op.Until, op.Quota = 0, 0 // Until is local to a process, and only a plain read has a Quota
 	b.Reset()
 	if err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
 		t.Errorf("%v\nsent %+v\n got %+v", err, op, b.Ops)
+	}
+}
+
+func TestOnlyPlainReadsHaveAQuota(t *testing.T) {
+	for _, op := range []unkai.Op{{}, {Retouch: true}, {Kind: unkai.Set}} {
+		op.Key, op.Quota = []byte("k"), 300
+		var b unkai.Batch
+		err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, localClock{})
+		if valid := op.Kind == unkai.Get && !op.Retouch; valid != (err == nil) || valid && b.Ops[0].Quota != op.Quota {
+			t.Errorf("%+v: got %+v, %v", op, b.Ops, err)
+		}
 	}
 }
 

@@ -1,0 +1,8 @@
+package topology
+
+// readQuotaLevel is the feature level from which nodes accept reads with a size limit.
+const readQuotaLevel = 4
+
+// SupportsReadQuotas reports whether every node understands unkai.Op.Quota and serves many replica
+// reads in one message.
+func (t *Topology) SupportsReadQuotas() bool { return t.FeatureLevel() >= readQuotaLevel }

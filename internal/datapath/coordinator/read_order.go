@@ -1,0 +1,70 @@
+package coordinator
+
+import (
+	"bytes"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/command"
+)
+
+// A direct read does not queue in its key's round, so the queue cannot order it. A later operation
+// of the same batch on that key therefore waits as the read's follower. Operations on other keys
+// start without delay.
+
+// hashFilter is a Bloom filter of key hashes. It saves most searches for a repeated key.
+type hashFilter [32]uint64
+
+func (f *hashFilter) add(hash uint64) { f[hash>>6%32] |= 1 << (hash % 64) }
+
+func (f *hashFilter) mayContain(hash uint64) bool { return f[hash>>6%32]&(1<<(hash%64)) != 0 }
+
+// beginDirectRead records that t waits for replicas outside a round.
+func (w *worker) beginDirectRead(t *task) {
+	t.state, t.blocksKey = taskInFlight, true
+	w.directReads++
+	w.blockedKeys.add(t.hash)
+}
+
+// followPendingRead makes t wait if a direct read of its key is in flight, and reports whether it
+// did.
+func (w *worker) followPendingRead(t *task) bool {
+	if w.directReads == 0 || !w.blockedKeys.mayContain(t.hash) {
+		return false
+	}
+	for i := t.index - 1; i >= 0; i-- {
+		if previous := &w.tasks[i]; previous.hash == t.hash {
+			if previous.blocksKey {
+				previous.follower, t.state, t.blocksKey = t, taskWaiting, true
+			}
+			return previous.blocksKey
+		}
+	}
+	return false
+}
+
+// startFollowers starts the operations that wait for the direct read t, once it has ended.
+// hasResult is false if t continues in a round. An identical read shares t's result, which is
+// linearizable because both reads were received before t started.
+func (w *worker) startFollowers(t *task, hasResult bool) {
+	for !t.blocksKey && t.follower != nil && atomic.LoadUint32(&t.follower.state) == taskWaiting {
+		next := t.follower
+		next.blocksKey = false
+		if hasResult = hasResult && isSameRead(t.op, next.op); hasResult {
+			*next.result, next.state = *t.result, taskDone
+			if t.result.Status == unkai.OK && !t.op.NoBump {
+				next.result.Fetched, next.result.Accessed = true, uint32(accessTime(t.op, w.now))
+			}
+			w.onTaskDone(next)
+		} else {
+			w.c.startTask(w, next)
+		}
+		t = next
+	}
+}
+
+// isSameRead reports whether b is a plain read that has the same result as the plain read a.
+func isSameRead(a, b *unkai.Op) bool {
+	return command.IsReadOnly(b) && bytes.Equal(a.Key, b.Key) && a.Meta == b.Meta && a.NoValue == b.NoValue &&
+		a.NoBump == b.NoBump && a.Kept == b.Kept && a.Compare == b.Compare && a.CAS == b.CAS && (a.Quota > 0) == (b.Quota > 0)
+}

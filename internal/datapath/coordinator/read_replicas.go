@@ -1,0 +1,140 @@
+package coordinator
+
+import (
+	"math"
+	"math/bits"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/distance"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+)
+
+// This file chooses the replicas of a direct read by distance, and hedges slow reads. See
+// docs/decisions/distance.md.
+
+func (c *Coordinator) roundTrip(id unkai.NodeID) time.Duration {
+	if id == c.cfg.Self || c.cfg.RoundTrip == nil {
+		return 0
+	}
+	return c.cfg.RoundTrip(id)
+}
+
+// farthestRoundTrip returns the longest round trip to the given members of a route.
+func (c *Coordinator) farthestRoundTrip(route *topology.Route, members quorum.Mask) time.Duration {
+	return distance.Farthest(route.Members, members, c.roundTrip)
+}
+
+// pickValueSource returns the candidate that should supply the value, or -1 if there is none. That
+// is the local replica, or else the nearest. Among equally near ones it is the first in the route:
+// first replicas are spread evenly, and they have the key's latest write in their cache.
+func (c *Coordinator) pickValueSource(route *topology.Route, candidates quorum.Mask) int {
+	if self := c.selfIndex(route); self >= 0 && candidates.Has(self) {
+		return self
+	}
+	if candidates == 0 {
+		return -1
+	}
+	return bits.TrailingZeros64(uint64(distance.Nearest(route.Members, candidates, c.roundTrip)))
+}
+
+// pickReadQuorum returns member source and enough of the nearest live members to show that a version
+// is chosen.
+func (c *Coordinator) pickReadQuorum(route *topology.Route, live quorum.Mask, source int, hash uint64) quorum.Mask {
+	current := route.Write.Current
+	current.Required = max(current.Required, route.Read.Current.Required)
+	members := quorum.Mask(0).With(source)
+	for _, group := range [...]quorum.Group{current, route.Write.Joining} {
+		for (members & group.Members).Count() < group.Required {
+			nearest := distance.Nearest(route.Members, live&group.Members&^members, c.roundTrip)
+			switch {
+			case nearest == 0:
+				return quorum.FirstN(len(route.Members)) // Members that appear dead may still respond
+			case route.Members[source] == c.cfg.Self:
+				members = members.With(distance.PickSuccessor(route.Members, nearest, c.cfg.Self))
+			default:
+				members = members.With(distance.PickByHash(nearest, hash))
+			}
+		}
+	}
+	return members
+}
+
+// unsentMembers returns the members that a direct read has not contacted.
+func (q *quorumCall) unsentMembers() quorum.Mask {
+	return quorum.FirstN(len(q.route.Members)) &^ q.sent
+}
+
+// missingValue reports whether a direct read lacks the value of the newest version that it has seen.
+// size is the size of that value, or 0 if no replica has responded.
+func (q *quorumCall) missingValue() (missing bool, size int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.votes.Yes != 0 {
+		size = q.highestResponse().Found.ValueLen
+	}
+	return q.votes.Yes&q.wantItem == 0, size
+}
+
+// readUnsentMembers sends a direct read to the members that it has not contacted. If wantValue is
+// set, the nearest of them also returns the value. It reports whether q was decided synchronously.
+func (c *Coordinator) readUnsentMembers(q *quorumCall, wantValue bool) bool {
+	members := q.unsentMembers()
+	if wantValue {
+		if i := c.pickValueSource(q.route, members&c.liveMembers(q.route)&q.route.Write.Current.Members); i >= 0 {
+			q.mu.Lock()
+			q.wantItem = q.wantItem.With(i)
+			q.mu.Unlock()
+		}
+	}
+	return c.sendReads(q, members)
+}
+
+// never is a time since worker.waitStart that does not arrive.
+const never = time.Duration(math.MaxInt64)
+
+// scheduleHedge sets the time at which a direct read that was just sent to members is overdue.
+func (w *worker) scheduleHedge(q *quorumCall, members quorum.Mask) {
+	q.hedgeAt, q.awaitsTransfer = distance.HedgeDelay(w.c.farthestRoundTrip(q.route, members)), false
+	if !w.waitStart.IsZero() {
+		q.hedgeAt += time.Since(w.waitStart)
+	}
+	w.nextHedge = min(w.nextHedge, q.hedgeAt)
+}
+
+// hedgeReads sends the overdue direct reads to the remaining replicas. waited is the time since
+// waitStart.
+func (w *worker) hedgeReads(started int, waited time.Duration) {
+	w.nextHedge = never
+	missingBytes := 0
+	for i := range started {
+		if q := w.tasks[i].quorumCall; q != nil {
+			if missing, size := q.missingValue(); missing {
+				missingBytes += size
+			}
+		}
+	}
+	for i := range started {
+		t := &w.tasks[i]
+		q := t.quorumCall
+		if q == nil || q.unsentMembers() == 0 {
+			continue
+		}
+		missing, size := q.missingValue()
+		if q.hedgeAt <= waited && missing && size > 0 && !q.awaitsTransfer {
+			// Large values arrive later than their versions, also on a healthy network.
+			q.hedgeAt += replica.TransferTime(missingBytes, w.c.farthestRoundTrip(q.route, q.wantItem))
+			q.awaitsTransfer = true
+		}
+		if q.hedgeAt > waited {
+			w.nextHedge = min(w.nextHedge, q.hedgeAt)
+			continue
+		}
+		w.c.counters.hedged.Add(1)
+		if w.c.readUnsentMembers(q, missing) {
+			w.onQuorumRead(q)
+		}
+	}
+}

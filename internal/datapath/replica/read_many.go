@@ -1,0 +1,191 @@
+package replica
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+
+	"unkai"
+	"unkai/internal/core/wire"
+	"unkai/internal/peer"
+)
+
+// A msgReadMany carries the reads of many keys. It requires feature level 4.
+//
+//	Request:  1 type, 4 budget, and for each read: 2 length, a msgRead request
+//	Response: for each read, in any order: 2 index, 4 length, a msgRead response
+//
+// The budget limits the total size of the values in the response. A response omits a value that does
+// not fit, but still reports its size; see Call.IsValueOmitted.
+
+// MaxReadsPerMessage limits the calls of one ReadMany.
+const MaxReadsPerMessage = 1024
+
+// IsValueOmitted reports whether a successful read returned the size of a value without the value.
+func (c *Call) IsValueOmitted() bool { return len(c.Found.Record.Item.Value) < c.Found.ValueLen }
+
+// outboundReads is a msgReadMany in flight.
+type outboundReads struct {
+	peer.Call
+	to    unkai.NodeID
+	calls []*Call // An entry is nil once its call has completed
+}
+
+var outboundReadsPool = sync.Pool{New: func() any { return new(outboundReads) }}
+
+// ReadMany calls Local.Read on the remote node for each call, in one message. The response holds at
+// most budget bytes of values. Every call completes through its Done handler, possibly before
+// ReadMany returns.
+func (r *Remote) ReadMany(calls []*Call, budget int) {
+	out := outboundReadsPool.Get().(*outboundReads)
+	out.to, out.calls = r.to, append(out.calls[:0], calls...)
+	body := wire.AppendU32(append(out.Body[:0], byte(msgReadMany)), uint32(min(budget, unkai.MaxValueLen)))
+	for _, c := range calls {
+		c.Status, c.Err = Pending, nil
+		start := len(body) + 2
+		body = appendRequest(wire.AppendU16(body, 0), msgRead, c)
+		binary.LittleEndian.PutUint16(body[start-2:], uint16(len(body)-start))
+	}
+	out.Body, out.Kind, out.Timeout, out.Done = body, r.kind, r.callTimeout(len(body)), out
+	r.network.Call(r.to, &out.Call)
+}
+
+func (out *outboundReads) CallDone(*peer.Call) {
+	err := out.Err
+	if err == nil {
+		out.completeCalls()
+		err = wire.ErrMalformed // For the calls that the response lacks
+	}
+	var failure error
+	for _, c := range out.calls {
+		if c == nil {
+			continue
+		}
+		if failure == nil {
+			failure = fmt.Errorf("node %v: %w", out.to, err)
+		}
+		c.Status, c.Err = Failed, failure
+		c.Done.OnCallDone(c)
+	}
+	clear(out.calls)
+	out.Err = nil
+	if cap(out.Body)+cap(out.Reply) > maxPooledBuffer {
+		out.Call = peer.Call{}
+	}
+	outboundReadsPool.Put(out)
+}
+
+// completeCalls completes the calls in the response, up to the first invalid entry.
+func (out *outboundReads) completeCalls() {
+	for r := wire.NewReader(out.Reply); r.Len() > 0; {
+		i := int(r.U16())
+		response := r.Next(int(r.U32()))
+		if r.Failed() || i >= len(out.calls) || out.calls[i] == nil {
+			return
+		}
+		c := out.calls[i]
+		if readResponse(response, msgRead, c) != nil {
+			return
+		}
+		out.calls[i] = nil
+		c.Done.OnCallDone(c)
+	}
+}
+
+// inboundReads is a msgReadMany that is being served.
+type inboundReads struct {
+	request *peer.Request
+	call    *Call // Reused until a read completes asynchronously
+
+	mu       sync.Mutex
+	pending  int // Reads without a response, plus one until all have started
+	budget   int // Bytes left for values in the response
+	response []byte
+}
+
+var inboundReadsPool = sync.Pool{New: func() any { return &inboundReads{call: new(Call)} }}
+
+// serveReads serves a msgReadMany. It responds once every record that it read is durable.
+func (s *Server) serveReads(req *peer.Request) {
+	in := inboundReadsPool.Get().(*inboundReads)
+	r := wire.NewReader(req.Body[1:])
+	budget := int(min(r.U32(), unkai.MaxValueLen))
+	count := s.countValidReads(*r, in.call)
+	if count == 0 {
+		in.call.Reset()
+		inboundReadsPool.Put(in)
+		req.Reject(wire.ErrMalformed.Error())
+		return
+	}
+	in.request, in.pending, in.budget = req, count+1, budget
+	sawNewerEpoch := false
+	for i := range count {
+		c := in.call
+		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
+		c.Buf, c.Done, c.Tag = c.Buf[:0], in, i
+		c.NoValue = c.NoValue || budget < 0 // Do not load values that the response would omit
+		if s.OnGatewayRead != nil {
+			s.OnGatewayRead(c)
+		}
+		epoch := c.Epoch
+		done := s.Replica.Read(c)
+		if !c.NoValue && (!done || c.Status == OK) {
+			budget -= c.Found.ValueLen
+		}
+		if !done {
+			in.call = new(Call)
+			continue
+		}
+		sawNewerEpoch = sawNewerEpoch || c.Status == Fenced && epoch > c.Epoch
+		in.OnCallDone(c)
+	}
+	if sawNewerEpoch && s.OnNewerTopology != nil {
+		s.OnNewerTopology(req.From)
+	}
+	in.mu.Lock()
+	in.finishOneAndUnlock()
+}
+
+// countValidReads returns the number of reads in r, or 0 if any is invalid. It overwrites scratch.
+func (s *Server) countValidReads(r wire.Reader, scratch *Call) (count int) {
+	buckets := s.Replica.topology().Buckets
+	for ; r.Len() > 0; count++ {
+		msg, err := readRequest(r.Next(int(r.U16())), scratch)
+		if err != nil || msg != msgRead || scratch.WantLineage || int(scratch.Bucket) >= buckets || count == MaxReadsPerMessage {
+			return 0
+		}
+	}
+	return count
+}
+
+// OnCallDone appends one read's result to the response.
+func (in *inboundReads) OnCallDone(c *Call) {
+	in.mu.Lock()
+	if item := &c.Found.Record.Item; c.Status == OK && len(item.Value) <= in.budget {
+		in.budget -= len(item.Value)
+	} else {
+		item.Value = nil
+	}
+	b := wire.AppendU32(wire.AppendU16(in.response, uint16(c.Tag)), 0)
+	start := len(b)
+	in.response = appendResponse(b, msgRead, c)
+	binary.LittleEndian.PutUint32(in.response[start-4:], uint32(len(in.response)-start))
+	in.finishOneAndUnlock()
+}
+
+// finishOneAndUnlock decrements in.pending, and sends the response when it reaches 0.
+func (in *inboundReads) finishOneAndUnlock() {
+	in.pending--
+	last := in.pending == 0
+	in.mu.Unlock()
+	if !last {
+		return
+	}
+	in.request.Respond(in.response)
+	in.request, in.response = nil, in.response[:0]
+	in.call.Reset()
+	if cap(in.response)+cap(in.call.Buf) > maxPooledBuffer {
+		in.response, in.call.Buf = nil, nil
+	}
+	inboundReadsPool.Put(in)
+}

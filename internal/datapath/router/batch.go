@@ -1,0 +1,116 @@
+package router
+
+import (
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/distance"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+)
+
+// routeBatch completes at least one pending operation of b in a cluster of several nodes.
+func (r *Router) routeBatch(top *topology.Topology, b *unkai.Batch) {
+	first := len(b.Results)
+	if len(b.Held) == 0 {
+		r.routeOps(top, b, r.assignQuotas(top, b))
+		holdFromFirstDeferred(b, first)
+	}
+	// Only a batch with a Room limit returns between the attempts, to let its caller free the values.
+	for len(b.Held) > 0 && (len(b.Results) == first || b.Room == 0) {
+		r.resumeBatch(r.cfg.Topology(), b)
+	}
+}
+
+// routeOps runs at least one pending operation of b, and none from index last on.
+func (r *Router) routeOps(top *topology.Topology, b *unkai.Batch, last int) {
+	first := len(b.Results)
+	ops := b.Ops[first:last]
+	// Operations on a key must take effect in order, so a batch with a write sends its reads to the
+	// coordinators too.
+	readOnly := true
+	for i := 0; readOnly && i < len(ops); i++ {
+		readOnly = command.IsReadOnly(&ops[i])
+	}
+	direct := readOnly && r.canReadDirectly(ops)
+	start := time.Now() // Local time counts against the timeout
+	if r.isAllLocal(top, ops, readOnly, direct) {
+		all := b.Ops
+		b.Ops = all[:last]
+		doWithinQuotas(r.cfg.Local, b)
+		b.Ops = all
+		if !slices.ContainsFunc(b.Results[first:], shouldReroute) {
+			return
+		}
+		last = len(b.Results)
+	} else {
+		b.Results = slices.Grow(b.Results, last-first)[:last]
+		clear(b.Results[first:])
+	}
+	f, _ := r.fanouts.Get().(*fanout)
+	if f == nil {
+		f = new(fanout)
+	}
+	f.direct = direct
+	f.run(r, b, first, last, readOnly, start)
+	f.reset()
+	r.fanouts.Put(f)
+}
+
+// canReadDirectly reports whether this process may serve the strong keys among some reads by
+// querying their replicas, which saves the hop to the coordinators. Quotas must bound the values of
+// all reads but the first.
+func (r *Router) canReadDirectly(reads []unkai.Op) bool {
+	for i := 1; i < len(reads); i++ {
+		if reads[i].Quota == 0 {
+			return false
+		}
+	}
+	return r.cfg.Local != nil
+}
+
+// isAllLocal reports whether the local coordinator can run ops without a fanout. Their keys must
+// have one consistency mode, because the dispatcher waits at each change of mode.
+func (r *Router) isAllLocal(top *topology.Topology, ops []unkai.Op, readOnly, direct bool) bool {
+	eventual := top.IsEventual(ops[0].Key)
+	for i := range ops {
+		if i > 0 && top.IsEventual(ops[i].Key) != eventual {
+			return false
+		}
+		if (eventual || !direct) && r.pickNode(top, &ops[i], nil, readOnly, r.alive) != r.cfg.Self {
+			return false
+		}
+	}
+	return true
+}
+
+// distanceAllowance returns the time that a batch gets in addition to Config.Timeout: one hop more
+// than its coordinators get. The replicas of one key represent the distances between the zones.
+func (r *Router) distanceAllowance(op *unkai.Op) time.Duration {
+	members := r.cfg.Topology().Route(r.space.Bucket(r.space.Hash(op.Key))).Members
+	farthest := distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.RoundTrip)
+	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * farthest
+}
+
+// sortOps orders a group's operations as in the batch, but with the always-writable keys first.
+// The dispatcher then runs all operations on strong keys concurrently.
+func (gr *group) sortOps(top *topology.Topology) {
+	slices.Sort(gr.ops)
+	if !top.HasEventualKeys() {
+		return
+	}
+	var strong []int
+	eventual := gr.ops[:0]
+	for _, i := range gr.ops {
+		if top.IsEventual(gr.fanout.batch.Ops[i].Key) {
+			eventual = append(eventual, i)
+		} else {
+			strong = append(strong, i)
+		}
+	}
+	copy(gr.ops[len(eventual):], strong)
+}

@@ -1,0 +1,233 @@
+package router
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+)
+
+// The router sends all reads of a batch at once, before it knows the sizes of their values. To bound
+// memory, it divides a budget among them (unkai.Op.Quota). A read whose value does not fit is
+// deferred. The router then returns the results before it, and holds the later ones in
+// unkai.Batch.Held. Each following call repeats as many deferred reads as fit into the budget.
+
+const (
+	// budgetPerRoom is the budget for values in flight, as a multiple of the batch's Room.
+	budgetPerRoom = 8
+	// budgetWithoutRoom is the budget of a batch that has no Room limit, in bytes.
+	budgetWithoutRoom = 8 << 20
+	// maxValuesWithoutQuota limits the values per call that no quota covers, if the batch has a Room
+	// limit. See assignQuotas.
+	maxValuesWithoutQuota = 16
+)
+
+func readBudget(b *unkai.Batch) int {
+	if b.Room == 0 {
+		return budgetWithoutRoom
+	}
+	return budgetPerRoom * b.Room
+}
+
+func returnsValue(op *unkai.Op) bool { return op.Kind == unkai.Get && !op.NoValue }
+
+func isDeferred(res unkai.Result) bool {
+	return res.Err != nil && errors.Is(res.Err, coordinator.ErrDeferred)
+}
+
+// assignQuotas divides the budget among the pending reads that can be repeated later. A get that
+// changes its item cannot, and neither can one that precedes a write of its key. A single read needs
+// no quota. It returns the end of the operations that may run now.
+func (r *Router) assignQuotas(top *topology.Topology, b *unkai.Batch) (last int) {
+	ops := b.Ops[len(b.Results):]
+	var written [32]uint64 // Bloom filter of the keys that later operations write
+	hasWrites, reads := false, 0
+	for i := len(ops) - 1; i >= 0; i-- {
+		op := &ops[i]
+		if op.Quota = 0; len(ops) == 1 || !top.SupportsReadQuotas() {
+			continue
+		}
+		isWrite, mayBeWritten := !command.IsReadOnly(op), false
+		if hasWrites = hasWrites || isWrite; hasWrites {
+			hash := r.space.Hash(op.Key)
+			word, bit := &written[hash>>6%32], uint64(1)<<(hash%64)
+			if mayBeWritten = *word&bit != 0; isWrite {
+				*word |= bit
+			}
+		}
+		if !isWrite && !op.NoValue && (!mayBeWritten || !writesKey(ops[i+1:], op.Key)) {
+			op.Quota = 1
+			reads++
+		}
+	}
+	share := 0
+	if reads > 1 {
+		share = max(readBudget(b)/reads, 1)
+	}
+	withoutQuota := 0
+	for i := range ops {
+		op := &ops[i]
+		if op.Quota *= share; op.Quota == 0 && returnsValue(op) && b.Room > 0 {
+			if withoutQuota++; withoutQuota > maxValuesWithoutQuota {
+				for j := i; j < len(ops); j++ {
+					ops[j].Quota = 0
+				}
+				return len(b.Results) + i
+			}
+		}
+	}
+	return len(b.Ops)
+}
+
+func writesKey(ops []unkai.Op, key []byte) bool {
+	for i := range ops {
+		if !command.IsReadOnly(&ops[i]) && bytes.Equal(ops[i].Key, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// holdFromFirstDeferred moves the results from the first deferred read at or after index first to
+// b.Held.
+func holdFromFirstDeferred(b *unkai.Batch, first int) {
+	i := slices.IndexFunc(b.Results[first:], isDeferred)
+	if i < 0 {
+		return
+	}
+	i += first
+	deferLaterReads(b.Ops[i:], b.Results[i:])
+	for _, res := range b.Results[i:] {
+		b.Held = append(b.Held, cloneValues(res))
+	}
+	b.Results = b.Results[:i]
+}
+
+// deferLaterReads defers every read that follows a deferred read of its key. Otherwise the earlier
+// read could return the newer version.
+func deferLaterReads(ops []unkai.Op, results []unkai.Result) {
+	for i := range results {
+		if !isDeferred(results[i]) {
+			continue
+		}
+		for j := i + 1; j < len(results); j++ {
+			if bytes.Equal(ops[i].Key, ops[j].Key) {
+				results[j] = coordinator.DeferredResult(results[i].Size)
+				break
+			}
+		}
+	}
+}
+
+// cloneValues returns res with values that outlive the batch's buffer.
+func cloneValues(res unkai.Result) unkai.Result {
+	res.Item.Value = bytes.Clone(res.Item.Value)
+	for i := range res.Siblings {
+		res.Siblings[i].Value = bytes.Clone(res.Siblings[i].Value)
+	}
+	return res
+}
+
+// resumeBatch repeats the first deferred reads of b, as many as fit into the budget, and returns the
+// held results up to the next deferred read. The first read has no quota, so it always completes.
+func (r *Router) resumeBatch(top *topology.Topology, b *unkai.Batch) {
+	ops, budget := b.Ops[len(b.Results):], readBudget(b)
+	// Reads of unknown size share what the held values leave, because their results may be held too.
+	share := max((budget-b.HeldBytes())/len(b.Held), 1)
+	var repeated unkai.Batch
+	var indexes []int
+	for i, res := range b.Held {
+		if !isDeferred(res) {
+			continue
+		}
+		op := ops[i]
+		if op.Quota = res.Size; res.Size == 0 {
+			op.Quota = share
+		}
+		if budget -= op.Quota; budget < 0 && i > 0 {
+			break
+		}
+		if i == 0 || op.NoValue {
+			op.Quota = 0
+		}
+		repeated.Ops, indexes = append(repeated.Ops, op), append(indexes, i)
+	}
+	for len(repeated.Results) < len(repeated.Ops) {
+		r.routeOps(top, &repeated, len(repeated.Ops))
+	}
+	for k, i := range indexes {
+		b.Held[i] = repeated.Results[k]
+	}
+	deferLaterReads(ops, b.Held)
+	done := 0
+	for ; done < len(b.Held) && !isDeferred(b.Held[done]); done++ {
+		b.Results = append(b.Results, b.Held[done])
+		keepValues(b, len(b.Results)-1)
+	}
+	b.Held = slices.Delete(b.Held, 0, done)
+	for _, i := range indexes { // Do not retain the buffer of repeated
+		if i >= done {
+			b.Held[i-done] = cloneValues(b.Held[i-done])
+		}
+	}
+}
+
+// keepValues copies the values of result i into the batch's buffer.
+func keepValues(b *unkai.Batch, i int) {
+	res := &b.Results[i]
+	res.Item.Value = b.Keep(res.Item.Value)
+	for i := range res.Siblings {
+		res.Siblings[i].Value = b.Keep(res.Siblings[i].Value)
+	}
+}
+
+// doWithinQuotas runs at least one pending operation of b on c. It defers the reads whose values
+// exceed the sum of the quotas. A batch with quotas runs to its end, unless the values without a
+// quota exceed maxReply.
+func doWithinQuotas(c Coordinator, b *unkai.Batch) {
+	budget := 0
+	for i := len(b.Results); i < len(b.Ops); i++ {
+		budget = min(budget+b.Ops[i].Quota, maxReadBudget)
+	}
+	if budget == 0 {
+		c.Do(b)
+		return
+	}
+	all, room := b.Ops, b.Room
+	for withoutQuota := 0; len(b.Results) < len(all) && withoutQuota <= maxReply; b.Ops = all {
+		first := len(b.Results)
+		if budget < 0 { // Run only the operations that cannot be deferred
+			if all[first].Quota > 0 {
+				b.Results = append(b.Results, coordinator.DeferredResult(0))
+				continue
+			}
+			if n := slices.IndexFunc(all[first:], func(op unkai.Op) bool { return op.Quota > 0 }); n > 0 {
+				b.Ops = all[:first+n]
+			}
+		}
+		b.Room = len(b.Values) + max(budget, 0) + 1
+		c.Do(b)
+		overflowed := false
+		for i := first; i < len(b.Results); i++ {
+			switch size := b.Results[i].ValueBytes(); {
+			case all[i].Quota == 0:
+				withoutQuota += size
+			case size > budget:
+				b.Results[i], overflowed = coordinator.DeferredResult(size), true
+			default:
+				budget -= size
+			}
+		}
+		if overflowed {
+			budget = -1
+		}
+	}
+	b.Room = room
+}
+
+// maxReadBudget limits the sum of a batch's quotas, so that its response fits into one message.
+const maxReadBudget = unkai.MaxValueLen / 2
