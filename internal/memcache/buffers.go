@@ -24,7 +24,7 @@ func (b *budget) release(n int) { b.available.Add(int64(n)) }
 func (c *conn) updateBudget() bool {
 	used := 0
 	if c.workspace != nil {
-		used = chargedBytes(cap(c.out)) + chargedBytes(cap(c.batch.Values))
+		used = chargedBytes(cap(c.out)) + chargedBytes(cap(c.batch.Values)+c.batch.HeldBytes())
 	}
 	if c.small == nil {
 		used += len(c.buf)
@@ -61,9 +61,15 @@ func (c *conn) ensureReadSpace() {
 	if c.need > 0 && c.need < size {
 		size = max(c.need, len(c.buf)+smallBuffer)
 	}
-	if !c.s.budget.tryAcquire(size) {
+	if !c.growBuffer(size) {
 		c.rejectForMemory()
-		return
+	}
+}
+
+// growBuffer replaces the read buffer with one of the given size, if the budget allows.
+func (c *conn) growBuffer(size int) bool {
+	if !c.s.budget.tryAcquire(size) {
+		return false
 	}
 	c.charged += size
 	larger := make([]byte, size)
@@ -74,6 +80,7 @@ func (c *conn) ensureReadSpace() {
 	}
 	c.buf = larger
 	c.updateBudget() // Release the charge for the old buffer
+	return true
 }
 
 // noMemory is memcached's reply when it cannot allocate memory for a value.

@@ -65,6 +65,9 @@ type conn struct {
 	noMemoryReply request // Sent if the buffer cannot grow to need; if quiet, the connection closes
 	charged       int     // Bytes acquired from the server's budget
 
+	gatherLimit     int  // Bytes of waiting input to collect before the next batch; see pipeline.go
+	inputWasWaiting bool // The last read did not block; only for connections without a receiver
+
 	receiver    *socket.Receiver // nil if the kernel or connection type does not support it
 	sender      *socket.Sender   // nil if unsupported
 	writeMu     sync.Mutex       // Held until the latest reply is written, possibly by another goroutine
@@ -126,6 +129,7 @@ func (c *conn) processInput(n int, err error) bool {
 	if err != nil {
 		return false
 	}
+	c.gatherInput()
 	c.workspace = c.s.workspaces.Get().(*workspace)
 	singleBatch := true
 	for !c.quit && c.processBatch() {
@@ -207,7 +211,7 @@ func (c *conn) read() (int, error) {
 
 func (c *conn) readOnce() (int, error) {
 	if c.receiver == nil {
-		return c.nc.Read(c.readSpace())
+		return c.readBlocking()
 	}
 	return 0, c.receiver.ReadLoop(c.readSpace, c.onRead)
 }
@@ -261,7 +265,7 @@ func (c *conn) processBatch() bool {
 	if c.s.cfg.Guard != nil {
 		c.updateAuth()
 	}
-	complete, finishedRequest := true, false
+	complete, finishedRequest, parsedFrom := true, false, c.r
 	var deferred func() // A command that must run after the earlier requests have their replies
 	for len(c.batch.Ops) < maxOps && len(c.requests) < maxOps && !c.quit && deferred == nil {
 		// Discard the body of a rejected request.
@@ -291,10 +295,12 @@ func (c *conn) processBatch() bool {
 		c.partialSince, c.partialSize = time.Time{}, 0
 	}
 	c.partialSize = max(c.partialSize, c.need, c.skip)
-	if !c.executeBatch() {
+	elapsed, ok := c.executeBatch()
+	if !ok {
 		c.quit = true
 		return false
 	}
+	c.updateGatherLimit(c.r-parsedFrom, elapsed)
 	if deferred != nil {
 		c.inHandler = true
 		deferred()

@@ -9,8 +9,13 @@ import (
 )
 
 // executeBatch runs the batch's operations and appends their replies to c.out, flushing when
-// needed. It returns false if the connection must close.
-func (c *conn) executeBatch() bool {
+// needed. It returns the time spent in the handler, and false if the connection must close.
+func (c *conn) executeBatch() (elapsed time.Duration, ok bool) {
+	c.batch.Room = maxBatchValueBytes
+	if len(c.batch.Ops) > manyOps {
+		c.batch.Room = c.s.beginLargeBatch()
+		defer c.s.largeBatches.Add(-1)
+	}
 	next := 0 // Index of the first request whose reply is incomplete
 	// The handler may complete only some operations per call, to bound the memory for values.
 	for first := 0; first < len(c.batch.Ops); {
@@ -22,7 +27,9 @@ func (c *conn) executeBatch() bool {
 			c.executePermitted()
 		}
 		c.inHandler = false
-		c.s.durations[c.stripe].observe(c.batch.Ops[first:len(c.batch.Results)], c.s.uptime()-start)
+		took := c.s.uptime() - start
+		elapsed += took
+		c.s.durations[c.stripe].observe(c.batch.Ops[first:len(c.batch.Results)], took)
 		if !c.updateBudget() {
 			c.dropLargeValues(first)
 		}
@@ -37,7 +44,7 @@ func (c *conn) executeBatch() bool {
 				}
 				c.appendReply(req, i)
 				if c.failed || c.shouldFlush() && !c.flush() {
-					return false
+					return elapsed, false
 				}
 			}
 			if done < req.firstOp+req.numOps {
@@ -48,14 +55,14 @@ func (c *conn) executeBatch() bool {
 		}
 		first = done
 		if len(c.largeValues) > 0 && !c.flush() {
-			return false
+			return elapsed, false
 		}
 		c.batch.Values = c.batch.Values[:0]
 	}
 	for ; next < len(c.requests); next++ {
 		c.finishReply(&c.requests[next])
 	}
-	return !c.writeFailed
+	return elapsed, !c.writeFailed
 }
 
 // bufferLimitError reports that the buffer budget has no space for a value. The operation itself

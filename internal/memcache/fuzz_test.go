@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"testing"
 	"time"
 
@@ -17,9 +18,14 @@ type scriptedConn struct {
 	in     [][]byte
 	out    bytes.Buffer
 	writes int
+	// polling is set by a short deadline. Such a read times out, so that chunks stay separate.
+	polling bool
 }
 
 func (p *scriptedConn) Read(b []byte) (int, error) {
+	if p.polling {
+		return 0, os.ErrDeadlineExceeded
+	}
 	for len(p.in) > 0 && len(p.in[0]) == 0 {
 		p.in = p.in[1:]
 	}
@@ -40,8 +46,12 @@ func (p *scriptedConn) Close() error                     { return nil }
 func (p *scriptedConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 func (p *scriptedConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
 func (p *scriptedConn) SetDeadline(time.Time) error      { return nil }
-func (p *scriptedConn) SetReadDeadline(time.Time) error  { return nil }
 func (p *scriptedConn) SetWriteDeadline(time.Time) error { return nil }
+
+func (p *scriptedConn) SetReadDeadline(at time.Time) error {
+	p.polling = !at.IsZero() && time.Until(at) <= gatherWait
+	return nil
+}
 
 // serveInput sends the chunks to a new server and returns its output.
 func serveInput(t *testing.T, in ...[]byte) string {

@@ -92,6 +92,7 @@ type Server struct {
 	workspaces    sync.Pool // Of *workspace
 	replyQueues   []replyQueue
 	open          atomic.Int64
+	largeBatches  atomic.Int64 // Running batches with more than manyOps operations
 	total         serverCounters
 	countsAtReset commandCounts // Guarded by mu
 
@@ -121,7 +122,7 @@ func New(cfg Config) *Server {
 	s.buffers.New = func() any { b := make([]byte, smallBuffer); return &b }
 	var created atomic.Uint32
 	s.workspaces.New = func() any {
-		return &workspace{batch: unkai.Batch{Room: maxBatchValueBytes}, stripe: created.Add(1) % durationStripes}
+		return &workspace{stripe: created.Add(1) % durationStripes}
 	}
 	return s
 }

@@ -39,6 +39,7 @@ func ReadLoop(c net.Conn, nextBuf func() []byte, onRead func(n int) (written boo
 // saves the read that would only return EAGAIN.
 type Receiver struct {
 	raw syscall.RawConn
+	fd  uintptr // Valid while ReadLoop calls onRead
 	recvState
 }
 
@@ -56,11 +57,19 @@ func NewReceiver(c net.Conn) *Receiver {
 	return &Receiver{raw: raw}
 }
 
+// TryRead reads input that is already waiting into b, which must not be empty. It returns 0 if there
+// is none or the read fails. Only the onRead function of a running ReadLoop may call it.
+func (r *Receiver) TryRead(b []byte) int {
+	n, _, _ := r.recvNonblocking(r.fd, b)
+	return n
+}
+
 // ReadLoop is like the function ReadLoop, for r's connection.
 func (r *Receiver) ReadLoop(nextBuf func() []byte, onRead func(n int) (written bool, err error)) error {
 	var loopErr error
 	b := nextBuf()
 	err := r.raw.Read(func(fd uintptr) bool {
+		r.fd = fd
 		for {
 			n, more, err := r.recvNonblocking(fd, b)
 			written := false

@@ -1,0 +1,87 @@
+package memcache
+
+import "time"
+
+// A batch that waits for distant replicas or for a disk takes about as long for 100 requests as for
+// one. After such a batch, a connection therefore collects all waiting input before it starts the
+// next one, even if that needs a larger buffer.
+
+const (
+	// slowBatch is the duration from which a batch is worth filling.
+	slowBatch = 2 * time.Millisecond
+	// maxGatherBytes limits the input that a connection collects for one batch.
+	maxGatherBytes = 1 << 20
+	// A connection without a socket.Receiver cannot poll for input. If a read returns within
+	// immediateRead, the client is pipelining, and the connection waits gatherWait for more.
+	immediateRead = 50 * time.Microsecond
+	gatherWait    = time.Millisecond
+)
+
+// updateGatherLimit sets how much input to collect after a batch that parsed the given number of
+// bytes. The limit fits maxOps requests of the same size.
+func (c *conn) updateGatherLimit(parsed int, elapsed time.Duration) {
+	switch ops := len(c.batch.Ops); {
+	case ops == 0:
+	case elapsed < slowBatch:
+		c.gatherLimit = 0
+	default:
+		c.gatherLimit = min(parsed/ops*maxOps, maxGatherBytes)
+	}
+}
+
+// gatherInput appends waiting input to the read buffer, up to c.gatherLimit.
+func (c *conn) gatherInput() {
+	for c.w-c.r < c.gatherLimit && !c.draining.Load() {
+		// Leave half of the budget to requests that cannot do without a large buffer.
+		if c.w == len(c.buf) && (c.s.budget.available.Load() < c.s.cfg.MaxBufferBytes/2 || !c.growBuffer(2*len(c.buf))) {
+			return
+		}
+		n := c.readWaitingInput()
+		if n == 0 {
+			return
+		}
+		c.w += n
+		c.counts[bytesRead] += int64(n)
+	}
+}
+
+// readWaitingInput returns 0 if no input is waiting. It ignores errors, because the next regular
+// read fails too.
+func (c *conn) readWaitingInput() int {
+	if c.receiver != nil {
+		return c.receiver.TryRead(c.readSpace())
+	}
+	if !c.inputWasWaiting {
+		return 0
+	}
+	c.readDeadline = time.Now().Add(gatherWait) // prepareRead replaces it
+	if c.nc.SetReadDeadline(c.readDeadline) != nil {
+		return 0
+	}
+	n, _ := c.nc.Read(c.readSpace())
+	return n
+}
+
+// readBlocking reads from a connection that has no socket.Receiver.
+func (c *conn) readBlocking() (int, error) {
+	if c.gatherLimit == 0 {
+		return c.nc.Read(c.readSpace())
+	}
+	start := time.Now()
+	n, err := c.nc.Read(c.readSpace())
+	c.inputWasWaiting = time.Since(start) < immediateRead
+	return n, err
+}
+
+// The router requests several times a batch's Room in values at once, before they can be charged to
+// the budget. So batches with more than manyOps operations share 1/roomDivisor of the budget as Room.
+const (
+	manyOps     = 16
+	roomDivisor = 64
+)
+
+// beginLargeBatch counts a batch with many operations in s.largeBatches and returns its Room.
+func (s *Server) beginLargeBatch() int {
+	share := s.cfg.MaxBufferBytes / roomDivisor / s.largeBatches.Add(1)
+	return int(min(max(share, smallBuffer), maxBatchValueBytes))
+}
