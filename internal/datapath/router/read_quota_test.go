@@ -1,0 +1,119 @@
+package router_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/router"
+)
+
+// mapCoordinator stores values in a map, and stops when they fill a batch's Room.
+type mapCoordinator struct {
+	mu       sync.Mutex
+	values   map[string][]byte
+	sawQuota bool
+}
+
+func (c *mapCoordinator) Do(b *unkai.Batch) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for first := true; len(b.Results) < len(b.Ops) && (first || b.Room == 0 || len(b.Values) < b.Room); first = false {
+		op, res := &b.Ops[len(b.Results)], unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}
+		c.sawQuota = c.sawQuota || op.Quota > 0
+		if op.Kind == unkai.Append {
+			c.values[string(op.Key)] = append(c.values[string(op.Key)], op.Value...)
+		} else {
+			res.Item.Value = b.Keep(c.values[string(op.Key)])
+		}
+		b.Results = append(b.Results, res)
+	}
+}
+
+// newMapRouter returns the router of a gateway whose three nodes share the coordinator c.
+func newMapRouter(t *testing.T, c *mapCoordinator, level int) *router.Router {
+	top, members := threeNodes(t)
+	if level > top.FeatureLevel() {
+		raised, err := top.RaiseFeatureLevel(level)
+		if err = errors.Join(err, raised.Seal()); err != nil {
+			t.Fatal(err)
+		}
+		top = &raised
+	}
+	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(c)}
+	t.Cleanup(network.server.Close)
+	return router.New(router.Config{Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 1000, Topology: func() *topology.Topology { return top }})
+}
+
+// A pipeline of gets and appends has the results of running them one at a time, whichever reads are
+// deferred. Each call returns a bounded number of bytes. Older nodes never receive a quota.
+func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
+	const room, largeValue, keys = 1000, 6000, 200
+	for seed := range uint64(60) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		level := topology.MaxFeatureLevel
+		if seed%10 == 0 {
+			level = 3
+		}
+		c, model := &mapCoordinator{values: map[string][]byte{}}, map[string][]byte{}
+		largePercent, writePercent := rng.IntN(100), rng.IntN(2)*10
+		for k := range keys {
+			size := rng.IntN(50)
+			if rng.IntN(100) < largePercent {
+				size = largeValue
+			}
+			c.values[fmt.Sprint(k)], model[fmt.Sprint(k)] = bytes.Repeat([]byte{byte(k)}, size), bytes.Repeat([]byte{byte(k)}, size)
+		}
+		rt, b := newMapRouter(t, c, level), unkai.Batch{Room: room}
+		var want [][]byte
+		for range 128 {
+			op, key := b.Add(), fmt.Sprint(rng.IntN(keys))
+			if op.Key = []byte(key); rng.IntN(100) < writePercent {
+				op.Kind, op.Value = unkai.Append, []byte("+")
+				model[key] = append(model[key], '+')
+				want = append(want, nil)
+			} else {
+				want = append(want, bytes.Clone(model[key]))
+			}
+		}
+		limit := 3*8*room + largeValue // Held, in flight, and the first read of a repetition
+		if level == 3 || writePercent > 0 {
+			limit += 16 * (largeValue + 128)
+		}
+		for first := 0; first < len(b.Ops); first = len(b.Results) {
+			if rt.Do(&b); len(b.Results) == first || len(b.Values)+b.HeldBytes() > limit {
+				t.Fatalf("seed %d: %d results with %d bytes, and %d held", seed, len(b.Results)-first, len(b.Values), b.HeldBytes())
+			}
+			for i := first; i < len(b.Results); i++ {
+				if res := b.Results[i]; res.Status != unkai.OK || !bytes.Equal(res.Item.Value, want[i]) {
+					t.Fatalf("seed %d, operation %d: %d bytes and %v, want %d bytes", seed, i, len(res.Item.Value), res.Err, len(want[i]))
+				}
+			}
+			clear(b.Values)
+			b.Values = b.Values[:0]
+		}
+		if c.sawQuota != (level > 3) {
+			t.Fatalf("seed %d: quotas at feature level %d: %v", seed, level, c.sawQuota)
+		}
+	}
+}
+
+// A write that ran behind a deferred read must not be reported as not applied.
+func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
+	c := &mapCoordinator{values: map[string][]byte{"large": make([]byte, 1000)}}
+	rt := newMapRouter(t, c, topology.MaxFeatureLevel)
+	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("small")}, {Key: []byte("large")}, {Kind: unkai.Append, Key: []byte("k"), Value: []byte("v")}}}
+	if rt.Do(&b); len(b.Results) != 1 || string(c.values["k"]) != "v" {
+		t.Fatalf("%d results, and the value is %q", len(b.Results), c.values["k"])
+	}
+	rt.Stop()
+	if rt.Do(&b); b.Results[1].Status != unkai.Failed || b.Results[2].Status != unkai.OK {
+		t.Errorf("got %+v", b.Results)
+	}
+}
