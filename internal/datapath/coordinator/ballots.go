@@ -7,7 +7,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/register"
-	"unkai/internal/store"
 )
 
 // ownedKey is a cache entry for a key whose last value this coordinator got chosen. The replicas
@@ -74,9 +73,24 @@ func (s *stripe) ownsKey(hash uint64, e unkai.Epoch, local register.State) bool 
 	return o.ballot != 0 && o.hash == hash && o.ballot == local.Accepted && o.epoch == e && local.Promised == o.ballot.Heir()
 }
 
-func hasOtherCoordinator(rec *store.Record, seat unkai.Seat) bool {
+// mayHaveRival reports whether another node may be coordinating the round's key: a live node that
+// precedes this one, or the proposer of the local record unless it is a replica that is down. A blind
+// write is safe either way, but a rival could leave it in doubt.
+func (c *Coordinator) mayHaveRival(r *round) bool {
+	if !r.isPrimary && !c.isCoordinator(r.key, r.route) {
+		return true
+	}
+	rec := &r.call.Found.Record
 	last := max(rec.Ballot, rec.Promise)
-	return last != 0 && last.Seat() != seat
+	if last == 0 || last.Seat() == r.proposer.Seat {
+		return false
+	}
+	for _, id := range r.route.Members {
+		if n, ok := r.top.Node(id); ok && n.Seat == last.Seat() {
+			return c.isAlive(id)
+		}
+	}
+	return true
 }
 
 // ClockCounter returns a ballot counter that grows with the time now, in Unix milliseconds. If

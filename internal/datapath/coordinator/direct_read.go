@@ -164,13 +164,13 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 // coordinator, and reports whether it did. A round here would contend with the coordinator's
 // rounds.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task, route *topology.Route) bool {
-	return !c.isCoordinator(t, route) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
+	return !c.isCoordinator(t.op.Key, route) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
 }
 
-// isCoordinator reports whether this node currently coordinates t's key.
-func (c *Coordinator) isCoordinator(t *task, route *topology.Route) bool {
+// isCoordinator reports whether this node currently coordinates the key.
+func (c *Coordinator) isCoordinator(key []byte, route *topology.Route) bool {
 	isUp := func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isAlive(id) }
-	return c.cfg.Topology().Coordinator(t.op.Key, route, isUp) == c.cfg.Self
+	return c.cfg.Topology().Coordinator(key, route, isUp) == c.cfg.Self
 }
 
 // retryQuorumRead contacts the remaining members after the first ones disagreed or failed. It
@@ -182,5 +182,5 @@ func (c *Coordinator) retryQuorumRead(q *quorumCall) bool {
 	// If the coordinator's own replica is stale, it reads the key in a round, which repairs it.
 	missing, _ := q.missingValue()
 	q.reopen()
-	return !c.readUnsentMembers(q, missing && !c.isCoordinator(q.task, q.route))
+	return !c.readUnsentMembers(q, missing && !c.isCoordinator(q.task.op.Key, q.route))
 }

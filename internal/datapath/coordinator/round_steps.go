@@ -150,8 +150,8 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	if needsFull && r.needsMoreSpace(&call.Found.Record) {
 		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}
-	// Skip phase 1 if this node holds a piggybacked promise, or is the primary and writes blindly.
-	if changed && !needsFull && (ownsKey || r.isBlindWrite() && r.isPrimary && !hasOtherCoordinator(&call.Found.Record, p.Seat)) && c.hasLiveQuorum(r.route) && !c.lacksMinReplicas(r) {
+	// Skip phase 1 if this node holds a piggybacked promise, or writes blindly without a rival.
+	if changed && !needsFull && (ownsKey || r.isBlindWrite() && !c.mayHaveRival(r)) && c.hasLiveQuorum(r.route) && !c.lacksMinReplicas(r) {
 		return c.sendAccept(w, r)
 	}
 	p.Lineage = r.lineage // Nothing was proposed
@@ -159,9 +159,9 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 		p.Confirm()
 		return c.sendConfirm(w, r)
 	}
-	// Run phase 1 even for a blind write if this node is a fallback coordinator, appears
-	// partitioned, or is taking over from a coordinator that may still be active. A failed prepare
-	// can be retried on another node, but a partly accepted write is in doubt.
+	// Run phase 1 even for a blind write if this node appears partitioned, or another coordinator may
+	// be active. A failed prepare can be retried on another node, but a partly accepted write is in
+	// doubt.
 	return c.sendPrepare(w, r)
 }
 
@@ -226,7 +226,7 @@ func (r *round) tryRestart() bool {
 func (r *round) isPastDeadline() bool {
 	now := time.Now()
 	if r.deadline.IsZero() {
-		r.deadline = now.Add(r.c.cfg.Timeout)
+		r.deadline = now.Add(r.c.cfg.Timeout + TimeoutRoundTrips*r.c.farthestRoundTrip(r.route, r.c.allMembers(r)))
 	}
 	return now.After(r.deadline)
 }
@@ -466,7 +466,8 @@ func (c *Coordinator) retryOrAbort(w *worker, r *round, q *quorumCall) bool {
 // retryBackoff returns an exponential backoff with jitter. The jitter is derived from the round's
 // state so that simulations are reproducible.
 func (c *Coordinator) retryBackoff(r *round) time.Duration {
-	limit := uint64(time.Millisecond) << min(r.tries, 6)
+	// The other coordinator needs a round trip per phase to finish.
+	limit := uint64(time.Millisecond<<min(r.tries, 6) + time.Duration(min(r.tries, 2))*c.farthestRoundTrip(r.route, c.allMembers(r)))
 	h := (c.salt ^ r.hash ^ uint64(r.proposer.Ballot)) * 0x9e3779b97f4a7c15
 	return time.Duration((h >> 20) % limit)
 }

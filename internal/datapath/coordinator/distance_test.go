@@ -1,0 +1,169 @@
+package coordinator_test
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/distance"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+)
+
+// site is a process at given distances from the nodes of a cluster.
+type site struct {
+	cluster              *cluster
+	roundTrips           map[unkai.NodeID]time.Duration
+	silent, down         unkai.NodeID
+	valueReads, prepares atomic.Int64
+}
+
+func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
+	cfg := coordinator.Config{
+		Self: self, Topology: s.cluster.tops[0].Load, Now: s.cluster.now.Load, MaxValue: 1 << 20, Timeout: 1500 * time.Millisecond,
+		Alive:     func(id unkai.NodeID) bool { return id != s.down },
+		RoundTrip: func(id unkai.NodeID) time.Duration { return s.roundTrips[id] },
+		Remote:    func(id unkai.NodeID) coordinator.Replica { return siteLink{s, id} },
+	}
+	if self <= clusterSize {
+		cfg.Local = s.cluster.locals[self-1]
+	}
+	return coordinator.New(cfg)
+}
+
+// siteLink delays each call by the round trip and by TCP slow start for the values that it carries.
+type siteLink struct {
+	*site
+	to unkai.NodeID
+}
+
+func (l siteLink) Read(c *replica.Call) bool {
+	if !c.NoValue {
+		l.valueReads.Add(1)
+	}
+	return l.send(c, (*replica.Local).Read)
+}
+
+func (l siteLink) Prepare(c *replica.Call) bool {
+	l.prepares.Add(1)
+	return l.send(c, (*replica.Local).Prepare)
+}
+
+func (l siteLink) Accept(c *replica.Call) bool { return l.send(c, (*replica.Local).Accept) }
+
+func (l siteLink) send(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
+	if l.to == l.silent || l.to == l.down {
+		return false
+	}
+	sent, done, roundTrip := cloneCall(c), make(callDone, 1), l.roundTrips[l.to]
+	sent.Done = done
+	go func() {
+		time.Sleep(roundTrip/2 + distance.SlowStart(len(sent.Item.Value), roundTrip))
+		if !do(l.cluster.locals[l.to-1], sent) {
+			<-done
+		}
+		time.Sleep(roundTrip/2 + distance.SlowStart(len(sent.Found.Record.Item.Value), roundTrip))
+		c.Status, c.Err, c.Found, c.HighestBallot, c.MinBallot = sent.Status, sent.Err, sent.Found, sent.HighestBallot, sent.MinBallot
+		c.Done.OnCallDone(c)
+	}()
+	return false
+}
+
+const ms = time.Millisecond
+
+// runTimed runs ops, waits for stragglers, and returns the results and the latency.
+func runTimed(c *coordinator.Coordinator, ops ...unkai.Op) ([]unkai.Result, time.Duration) {
+	start := time.Now()
+	defer time.Sleep(time.Minute)
+	return runOps(c, ops...), time.Since(start)
+}
+
+func TestReadsAreHedgedByDistance(t *testing.T) {
+	for _, tc := range []struct {
+		name              string
+		size              int
+		silent            unkai.NodeID
+		latency           time.Duration
+		valueReads, hedge int64
+	}{
+		{"healthy", 100, 0, 60 * ms, 1, 0},
+		{"healthy, large value", 1 << 20, 0, 7 * 20 * ms, 1, 0},
+		{"the version is overdue", 100, 1, distance.HedgeDelay(60*ms) + 70*ms, 1, 1},
+		{"the value is overdue", 100, 3, distance.HedgeDelay(60*ms) + 70*ms, 2, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 60 * ms, 2: 70 * ms, 3: 20 * ms}}
+			value := strings.Repeat("v", tc.size)
+			runTimed(s.newCoordinator(1), set("k", value))
+			s.silent = tc.silent
+			reader := s.newCoordinator(99)
+			res, latency := runTimed(reader, get("k"))
+			if string(res[0].Item.Value) != value || latency != tc.latency || s.valueReads.Load() != tc.valueReads || reader.Stats().Hedged != tc.hedge {
+				t.Errorf("%s: error %v after %v, %d reads of the value and %d hedges", tc.name, res[0].Err, latency, s.valueReads.Load(), reader.Stats().Hedged)
+			}
+		})
+	}
+}
+
+// Operations that follow a read of their key wait only for that read, and take effect in order.
+func TestRepeatedKeysDoNotDelayABatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{2: 20 * ms, 3: 20 * ms}}
+		node := s.newCoordinator(1)
+		var sets, gets, mixed []unkai.Op
+		for i := range 20 {
+			key := fmt.Sprint("k", i)
+			sets, gets = append(sets, set(key, "old")), append(gets, get(key), get(key), get("k0"))
+			mixed = append(mixed, get(key), set(key, "new"), get(key))
+		}
+		runTimed(node, sets...)
+		for _, tc := range []struct {
+			ops   []unkai.Op
+			want  [3]string
+			trips time.Duration
+		}{{gets, [3]string{"old", "old", "old"}, 1}, {mixed, [3]string{"old", "", "new"}, 3}} {
+			results, latency := runTimed(node, tc.ops...)
+			if latency > tc.trips*20*ms {
+				t.Errorf("latency %v, want %d round trips", latency, tc.trips)
+			}
+			for i, res := range results {
+				if res.Status != unkai.OK || string(res.Item.Value) != tc.want[i%3] {
+					t.Errorf("operation %d: %s", i, formatResult(res))
+				}
+			}
+		}
+	})
+}
+
+func TestLargeValuesSucceedOverLongLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 250 * ms, 2: 250 * ms, 3: 250 * ms}}
+		// The append runs on another node, so both its prepare and its accept carry the value.
+		for i, op := range []unkai.Op{set("k", strings.Repeat("v", 1_000_000)), {Kind: unkai.Append, Key: []byte("k"), Value: []byte("+")}, get("k")} {
+			if res, latency := runTimed(s.newCoordinator([]unkai.NodeID{1, 2, 99}[i]), op); res[0].Status != unkai.OK {
+				t.Errorf("%v failed after %v: %v", op.Kind, latency, res[0].Err)
+			}
+		}
+	})
+}
+
+// A fallback coordinator skips the prepare of a blind write only if the primary is down.
+func TestFallbackCoordinatorWritesBlindly(t *testing.T) {
+	for down, wantTrips := range map[unkai.NodeID]time.Duration{0: 2, 1: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &site{cluster: newCluster(t, 1, 0), roundTrips: map[unkai.NodeID]time.Duration{1: 20 * ms, 2: 20 * ms, 3: 20 * ms}}
+			key, top := s.cluster.keyOfFirstNode(), s.cluster.tops[0].Load()
+			runTimed(s.newCoordinator(1), set(key, "old"))
+			s.cluster.now.Add(1000)
+			s.down = down
+			fallback := s.newCoordinator(top.Route(top.Space().Bucket(top.Space().Hash([]byte(key)))).Members[1])
+			if res, latency := runTimed(fallback, set(key, "new")); res[0].Status != unkai.OK || latency != wantTrips*20*ms {
+				t.Errorf("node %d down: %s after %v, want %d round trips", down, formatResult(res[0]), latency, wantTrips)
+			}
+		})
+	}
+}
