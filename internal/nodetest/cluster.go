@@ -5,9 +5,11 @@ package nodetest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -31,12 +33,14 @@ import (
 
 // Cluster is a set of nodes that share one topology and call each other directly.
 type Cluster struct {
-	Topology   atomic.Pointer[topology.Topology]
-	Nodes      []*Node
-	Migrators  []*transfer.Migrator // indexed like Nodes
-	Bytes      atomic.Int64
-	Requests   atomic.Int64 // bucket RPCs and pair digest calls
-	Now        atomic.Int64
+	Topology  atomic.Pointer[topology.Topology]
+	Nodes     []*Node
+	Migrators []*transfer.Migrator // indexed like Nodes
+	Bytes     atomic.Int64
+	Requests  atomic.Int64 // bucket RPCs and pair digest calls
+	Now       atomic.Int64
+	// RoundTrip, if set, returns the time that a bucket RPC takes between two nodes.
+	RoundTrip  func(from, to unkai.NodeID) time.Duration
 	WrapEngine func(store.Engine) store.Engine // wraps the engine of each node added; may be nil
 }
 
@@ -152,7 +156,12 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
+		RoundTrip: func(to unkai.NodeID) time.Duration { return c.roundTrip(id, to) },
 		Send: func(_ context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			if oneWay := c.roundTrip(id, to) / 2; oneWay > 0 {
+				time.Sleep(oneWay)
+				defer time.Sleep(oneWay)
+			}
 			if n.Unreachable.Load() || c.Nodes[to-1].Unreachable.Load() || c.Nodes[to-1].DropsBucketRPCs.Load() {
 				return nil, errUnreachable
 			}
@@ -169,6 +178,25 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	n.Lister = &listing.Lister{Client: n.Client, Now: c.Now.Load, RunBatch: c.runBatch, Indexes: n.Indexes}
 	c.Nodes = append(c.Nodes, n)
 	c.Migrators = append(c.Migrators, &transfer.Migrator{Client: n.Client, Buckets: n.Local, StoreHint: n.Eventual.StoreHint})
+}
+
+func (c *Cluster) roundTrip(from, to unkai.NodeID) time.Duration {
+	if c.RoundTrip == nil || from == to {
+		return 0
+	}
+	return c.RoundTrip(from, to)
+}
+
+// Fill stores keys with values of the given size on the given nodes, as chosen records.
+func (c *Cluster) Fill(t testing.TB, nodes []*Node, keys, size int) {
+	t.Helper()
+	value := strings.Repeat("v", size)
+	for i := range keys {
+		for _, n := range nodes {
+			c.Accept(t, n, fmt.Sprint("key", i), value, unkai.MakeBallot(1, 1))
+		}
+	}
+	c.RebuildTrees(t)
 }
 
 // Restart replaces node i with a new node that uses the same engine.
