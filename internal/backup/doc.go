@@ -27,4 +27,7 @@
 // goroutines, each of which handles one part at a time. A semaphore lets only Workers of them write a
 // file at once, while the others may wait for fsync. The calling goroutine saves the manifest every
 // checkpointInterval. Updater.mu guards the manifest during that time, and is the only mutex.
+//
+// Source.WriteParts starts one goroutine per part in flight, and the calling goroutine writes their
+// output in order.
 package backup

@@ -99,7 +99,9 @@ type Source struct {
 	RetryTimeout time.Duration
 	Limiter      *RateLimiter
 
-	nextNode atomic.Int64
+	nearNodes              []string // set by MeasureDistances
+	concurrency            int
+	nextNode, nextNearNode atomic.Int64
 }
 
 // Sink receives a part: first digests, then ranges with their keys.
@@ -129,9 +131,9 @@ func (e PermanentError) Unwrap() error { return e.Err }
 func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	var last *unkai.Listed // the last key written to the sink
 	lastProgress := time.Now()
-	for {
+	for isRetry := false; ; isRetry = true {
 		from := q.FirstHash
-		err := s.fetchFromNextNode(ctx, &q, sink, &last)
+		err := s.fetchFromNode(ctx, s.pickNode(isRetry), &q, sink, &last)
 		var permanent PermanentError
 		switch {
 		case err == nil:
@@ -153,13 +155,12 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 // idleTimeout is how long to wait for data from one node.
 const idleTimeout = 20 * time.Second
 
-// fetchFromNextNode sends q to the next node in turn and writes the response to sink. It advances
+// fetchFromNode sends q to a node and writes the response to sink. It advances
 // q.FirstHash and *last, the last key written, so that a retry resumes there. Errors from sink are
 // returned as PermanentError.
-func (s *Source) fetchFromNextNode(ctx context.Context, q *Request, sink Sink, last **unkai.Listed) error {
+func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sink Sink, last **unkai.Listed) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	node := s.Nodes[int(s.nextNode.Add(1))%len(s.Nodes)]
 	idle := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, idleTimeout)) })
 	defer idle.Stop()
 	body, err := s.Send(ctx, node, q)

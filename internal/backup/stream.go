@@ -22,7 +22,8 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 	if _, err := NewWriter(w, &h); err != nil {
 		return err
 	}
-	for part := range s.Parts {
+	return s.WriteParts(ctx, w, func(ctx context.Context, part int, w io.Writer) error {
+		h := h
 		h.Part, h.StartedAt, h.Settings = part, time.Now().UnixMilli(), nil
 		out, err := NewWriter(w, &h)
 		if err != nil {
@@ -31,11 +32,8 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, out); err != nil {
 			return err
 		}
-		if err := out.Close(time.Now().UnixMilli()); err != nil {
-			return err
-		}
-	}
-	return nil
+		return out.Close(time.Now().UnixMilli())
+	})
 }
 
 // NewStreamIterator starts reading a stream. The name is for problem reports.

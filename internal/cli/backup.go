@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"regexp"
 	"time"
@@ -17,11 +18,7 @@ import (
 	"unkai/internal/cli/render"
 )
 
-const (
-	// backupWorkers is the number of parts that are read concurrently.
-	backupWorkers      = 3
-	backupRetryTimeout = time.Minute
-)
+const backupRetryTimeout = time.Minute
 
 func newBackupCommand(app *app) *cobra.Command {
 	var b backupOptions
@@ -159,7 +156,7 @@ func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *back
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: backupWorkers}
+	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: from.Concurrency()}
 	start, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
 	for waiting := true; waiting; {
@@ -214,5 +211,12 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 	s.Send = func(ctx context.Context, node string, q *backup.Request) (io.ReadCloser, error) {
 		return client.At(node).OpenBackup(ctx, q)
 	}
+	s.MeasureDistances(ctx, func(ctx context.Context, node string) error {
+		r, err := client.At(node).ProbeReady(ctx)
+		if err == nil && r.Status != http.StatusOK {
+			err = errors.New("the node is not ready")
+		}
+		return err
+	})
 	return s, nil
 }

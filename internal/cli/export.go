@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"bufio"
 	"context"
-	"errors"
-	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -30,15 +28,13 @@ has a value that it held at some time during the export.`,
 		if err != nil {
 			return err
 		}
-		q := backup.Request{}
+		var prefix []byte
 		if len(args) > 0 {
-			q.Prefix = []byte(args[0])
+			prefix = []byte(args[0])
 		}
-		to := &exportWriter{w: bufio.NewWriterSize(app.out, 1<<18)}
-		for ; q.Part < from.Parts && err == nil; q.Part++ {
-			err = from.FetchPart(ctx, q, to)
-		}
-		err = errors.Join(err, to.w.Flush())
+		err = from.WriteParts(ctx, app.out, func(ctx context.Context, part int, w io.Writer) error {
+			return from.FetchPart(ctx, backup.Request{Part: part, Prefix: prefix}, &exportWriter{w: w})
+		})
 		if ctx.Err() != nil {
 			return interrupted("interrupted: the export is incomplete")
 		}
@@ -47,7 +43,7 @@ has a value that it held at some time during the export.`,
 }
 
 type exportWriter struct {
-	w    *bufio.Writer
+	w    io.Writer
 	line []byte
 }
 
@@ -57,8 +53,6 @@ func (e *exportWriter) WriteRange(backup.Range) error { return nil }
 
 func (e *exportWriter) WriteKey(k *unkai.Listed) error {
 	e.line = records.AppendJSON(e.line[:0], &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings})
-	if _, err := e.w.Write(e.line); err != nil {
-		return fmt.Errorf("write output: %w", err)
-	}
-	return nil
+	_, err := e.w.Write(e.line)
+	return err
 }

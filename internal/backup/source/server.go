@@ -35,6 +35,9 @@ const (
 	// page.
 	bufferedBytes    = 4 * pageBytes
 	maxBufferedParts = 8
+	// keepAliveInterval is how often a part that waits for the throttle writes to its client, which
+	// gives up on a node after 20 seconds of silence.
+	keepAliveInterval = 5 * time.Second
 )
 
 // Server serves backup parts. Set Lister before use.
@@ -50,15 +53,16 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	if q.Part < 0 || q.Part >= parts {
 		return fmt.Errorf("invalid part %d: the backup has %d parts", q.Part, parts)
 	}
-	defer s.ActiveBackupParts.Add(-1)
-	s.ActiveBackupParts.Add(1)
 	buffered := bufio.NewWriterSize(w, 64<<10) // changes are many small frames
 	out, err := backup.NewWriter(buffered, &backup.Header{
 		Format: backup.Format, Cluster: fmt.Sprintf("%016x", top.ClusterID), Part: q.Part, Parts: parts, Prefix: q.Prefix, StartedAt: s.Now(),
 	})
-	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush}
+	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: q.FirstHash}
 	if err == nil {
+		// The count must drop before the footer, after which the client requests its next part.
+		s.ActiveBackupParts.Add(1)
 		err = p.writeBuckets(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
+		s.ActiveBackupParts.Add(-1)
 	}
 	if err != nil {
 		err = out.CloseWithError(err)
@@ -73,6 +77,37 @@ type partWriter struct {
 	*backup.Request
 	out   *backup.Writer
 	flush func() error
+	// position is the hash at which the client would resume.
+	position uint64
+}
+
+func (p *partWriter) writeKey(k *unkai.Listed) error {
+	p.position = k.Hash
+	return p.out.WriteKey(k)
+}
+
+// sendProgress sends the position and all buffered output, which keeps the connection alive.
+func (p *partWriter) sendProgress() error {
+	return errors.Join(p.out.WriteProgress(p.position), p.flush())
+}
+
+// waitForThrottle blocks until the throttle allows bytes more. The parts that a node serves share
+// one queue, so that can take longer than the client waits for data.
+func (p *partWriter) waitForThrottle(ctx context.Context, bytes int) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- p.WaitForThrottle(ctx, bytes) }()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(keepAliveInterval):
+			if err := p.sendProgress(); err != nil {
+				return err
+			}
+		}
+	}
 }
 
 func (p *partWriter) writeBuckets(ctx context.Context, space ring.Space, first, buckets int) error {
@@ -113,7 +148,7 @@ func (p *partWriter) diffBuckets(ctx context.Context, space ring.Space, first, b
 	keepAlive := func() error {
 		mu.Lock()
 		defer mu.Unlock()
-		return errors.Join(p.out.WriteProgress(0), p.flush())
+		return p.sendProgress()
 	}
 	byteLimit := bufferedBytes
 	if p.ActiveBackupParts.Load() > maxBufferedParts {
@@ -173,11 +208,11 @@ func (p *partWriter) writeChangedKeys(ctx context.Context, changes *listing.Chan
 			}
 			size += len(k.Key) + len(k.Item.Value)
 		}
-		if err := p.WaitForThrottle(ctx, size); err != nil {
+		if err := p.waitForThrottle(ctx, size); err != nil {
 			return err
 		}
 		if !done {
-			if err := errors.Join(p.out.WriteProgress(0), p.flush()); err != nil {
+			if err := p.sendProgress(); err != nil {
 				return err
 			}
 		}
@@ -200,13 +235,13 @@ func (p *partWriter) writeBufferedKeys(ctx context.Context, diff *listing.Bucket
 			if !p.RawValue {
 				listing.StripTerms(k)
 			}
-			if err := p.out.WriteKey(k); err != nil {
+			if err := p.writeKey(k); err != nil {
 				return err
 			}
 			size += len(k.Key) + len(k.Item.Value)
 		}
 	}
-	return p.WaitForThrottle(ctx, size)
+	return p.waitForThrottle(ctx, size)
 }
 
 func (p *partWriter) writeRanges(ctx context.Context, ranges []store.HashRange) error {
@@ -239,6 +274,9 @@ func (p *partWriter) writePages(ctx context.Context, ranges []store.HashRange) e
 	for {
 		page, err := p.ListPage(ctx, &list)
 		if errors.Is(err, listing.ErrBusy) && wait.Sleep(ctx, 50*time.Millisecond) == nil {
+			if err := p.sendProgress(); err != nil {
+				return err
+			}
 			continue
 		}
 		if err != nil {
@@ -250,19 +288,19 @@ func (p *partWriter) writePages(ctx context.Context, ranges []store.HashRange) e
 			if err := startRanges(k.Hash); err != nil {
 				return err
 			}
-			if err := p.out.WriteKey(k); err != nil {
+			if err := p.writeKey(k); err != nil {
 				return err
 			}
 			size += len(k.Key) + len(k.Item.Value)
 		}
-		if err := p.WaitForThrottle(ctx, size); err != nil {
+		if err := p.waitForThrottle(ctx, size); err != nil {
 			return err
 		}
 		if page.Done {
 			return startRanges(math.MaxUint64) // the remaining ranges are empty
 		}
-		list.First = page.Next
-		if err := errors.Join(startRanges(page.Next-1), p.out.WriteProgress(page.Next), p.flush()); err != nil {
+		list.First, p.position = page.Next, page.Next
+		if err := errors.Join(startRanges(page.Next-1), p.sendProgress()); err != nil {
 			return err
 		}
 	}

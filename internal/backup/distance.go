@@ -1,0 +1,94 @@
+package backup
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// minConcurrency is the number of parts that are read concurrently within one data center. It
+	// is added again for each concurrencyStep of distance.
+	minConcurrency  = 3
+	concurrencyStep = 5 * time.Millisecond
+	maxConcurrency  = 64
+	// maxPartsPerNode is the number of parts for which a node keeps keys in memory. That limits the
+	// bytes in flight.
+	maxPartsPerNode = 8
+	// minPartRate is the bytes per second that a rate limit must leave for each part, so that no
+	// connection looks idle.
+	minPartRate = 256 << 10
+
+	// nearTolerance is how much the round trip to a node may exceed the shortest one for the node
+	// to count as near.
+	nearTolerance = 5 * time.Millisecond
+	probeTimeout  = 2 * time.Second
+	maxProbes     = 32 // concurrently
+)
+
+// MeasureDistances makes the Source read from the nearest nodes while they respond, and sets its
+// Concurrency. The probe function sends a small request on a new connection. MeasureDistances must
+// return before the first part is fetched.
+func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Context, node string) error) {
+	roundTrips := make([]time.Duration, len(s.Nodes))
+	var probes errgroup.Group
+	probes.SetLimit(maxProbes)
+	for i, node := range s.Nodes {
+		probes.Go(func() error {
+			roundTrips[i] = measureRoundTrip(ctx, node, probe)
+			return nil
+		})
+	}
+	_ = probes.Wait() // a node that fails is only not preferred
+
+	nearest, farthest := unknownRoundTrip, time.Duration(0)
+	for _, d := range roundTrips {
+		if d != unknownRoundTrip {
+			nearest, farthest = min(nearest, d), max(farthest, d)
+		}
+	}
+	s.nearNodes = nil
+	for i, d := range roundTrips {
+		if d != unknownRoundTrip && d <= nearest+max(nearTolerance, nearest/4) {
+			s.nearNodes = append(s.nearNodes, s.Nodes[i])
+		}
+	}
+	// A near node also waits for distant replicas, so the farthest node determines the concurrency.
+	parts := min(minConcurrency*(1+int(farthest/concurrencyStep)), maxPartsPerNode*len(s.nearNodes), maxConcurrency)
+	if s.Limiter != nil && s.Limiter.Rate > 0 {
+		parts = int(min(int64(parts), s.Limiter.Rate/minPartRate))
+	}
+	s.concurrency = max(parts, minConcurrency)
+}
+
+const unknownRoundTrip = time.Duration(math.MaxInt64)
+
+// measureRoundTrip probes a node twice, because a busy machine may delay one probe. It returns
+// unknownRoundTrip if the node does not respond.
+func measureRoundTrip(ctx context.Context, node string, probe func(context.Context, string) error) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	shortest := unknownRoundTrip
+	for range 2 {
+		start := time.Now()
+		if probe(ctx, node) != nil {
+			break
+		}
+		shortest = min(shortest, time.Since(start)/2) // opening the connection takes one round trip
+	}
+	return shortest
+}
+
+// Concurrency returns how many parts should be read concurrently. It is 1 before MeasureDistances.
+func (s *Source) Concurrency() int { return max(1, s.concurrency) }
+
+// pickNode returns the next node in turn. A retry may go to any node, and a first attempt goes to a
+// near one.
+func (s *Source) pickNode(isRetry bool) string {
+	if isRetry || len(s.nearNodes) == 0 {
+		return s.Nodes[int(s.nextNode.Add(1))%len(s.Nodes)]
+	}
+	return s.nearNodes[int(s.nextNearNode.Add(1))%len(s.nearNodes)]
+}

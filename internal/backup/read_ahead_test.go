@@ -1,0 +1,73 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// slowOutput checks that parts arrive in order, and tracks how far they are read ahead.
+type slowOutput struct {
+	t                  *testing.T
+	partBytes          int64
+	produced           atomic.Int64
+	written, mostAhead int64
+}
+
+func (o *slowOutput) Write(p []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	if part := o.written / o.partBytes; int64(p[0]) != part {
+		o.t.Errorf("got data of part %d in part %d", p[0], part)
+	}
+	o.written += int64(len(p))
+	o.mostAhead = max(o.mostAhead, o.produced.Load()-o.written)
+	return len(p), nil
+}
+
+func TestWritePartsLimitsBufferedBytes(t *testing.T) {
+	for partBytes, parts := range map[int64]int{chunkBytes: 200, 4 << 20: 16, 40 << 20: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			s, out := &Source{Parts: parts, concurrency: maxConcurrency}, &slowOutput{t: t, partBytes: partBytes}
+			err := s.WriteParts(t.Context(), out, func(_ context.Context, part int, w io.Writer) error {
+				time.Sleep(time.Duration(parts-part) * time.Millisecond) // later parts finish first
+				chunk := bytes.Repeat([]byte{byte(part)}, chunkBytes)
+				for range partBytes / chunkBytes {
+					out.produced.Add(chunkBytes)
+					if _, err := w.Write(chunk); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+			if err != nil || out.written != partBytes*int64(parts) || out.mostAhead > readAheadBytes+2*chunkBytes {
+				t.Errorf("parts of %d bytes: wrote %d bytes, buffered up to %d, error %v", partBytes, out.written, out.mostAhead, err)
+			}
+		})
+	}
+}
+
+// The failure of a part ends the output there, and stops the parts that were read ahead.
+func TestWritePartsStopsAtFirstError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failure := errors.New("no node responds")
+		var out bytes.Buffer
+		err := (&Source{Parts: 16, concurrency: 8}).WriteParts(t.Context(), &out, func(ctx context.Context, part int, w io.Writer) error {
+			switch {
+			case part == 3:
+				return failure
+			case part > 3:
+				<-ctx.Done()
+			}
+			_, err := w.Write([]byte{'0' + byte(part)})
+			return err
+		})
+		if !errors.Is(err, failure) || out.String() != "012" {
+			t.Errorf("got output %q and error %v", out.String(), err)
+		}
+	})
+}
