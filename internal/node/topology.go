@@ -80,9 +80,8 @@ func (n *Node) applyConfiguredQuorum(ctx context.Context) error {
 	return err
 }
 
-func (n *Node) onTopologyChange(top *topology.Topology) {
+func (n *Node) onTopologyChange(*topology.Topology) {
 	if p := n.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
-		p.Replica.OnTopologyChange(top)
 		p.Migrator.NotifyChange()
 		p.Indexes.NotifyChange()
 		p.Controller.NotifyChange()

@@ -67,7 +67,7 @@ var plantedBugs = []plantedBug{
 		"m.joinCluster(ctx, !PLANTED && !m.cfg.Dir.IsNew()",
 	}}, randomFaults},
 	{"a tombstone is purged without confirmation from the replicas", 40, []edit{{
-		"internal/datapath/replica/sweep.go",
+		"internal/datapath/replica/sweep_purge.go",
 		"		if blocker.Reason == NotBlocked {\n",
 		"		if PLANTED || blocker.Reason == NotBlocked {\n",
 	}}, randomFaults},

@@ -19,7 +19,6 @@ func (h *harness) applyTopology(t *testing.T, next topology.Topology, err error)
 		t.Fatal(err)
 	}
 	h.top.Store(&next)
-	h.OnTopologyChange(&next)
 }
 
 // A replica rejects writes during a mode change, and delayed writes in the old mode afterwards. A

@@ -23,8 +23,9 @@
 //
 // Calls run on the caller's goroutine. A call that waits for an fsync or an RPC completes on a
 // goroutine of the store or the network, so a DoneHandler must not block. The node runs
-// Sweeper.Run and Scrubber.Run in the background. The sweeper purges records on up to
-// maxConcurrentPurges goroutines.
+// Sweeper.Run and Scrubber.Run in the background. Each of the sweeper's three loops uses up to
+// maxSweepWorkers goroutines. Sweeper.Reclaim does the same work on a client's goroutine, so two
+// sweeps of one bucket can overlap.
 //
 // Keys share numKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
 // engine's locks, usageTracker.mu, tree.mu and corruptKeys.mu are acquired under a key lock, never

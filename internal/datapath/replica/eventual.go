@@ -214,7 +214,7 @@ func (r *Local) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	if err := r.engine.SetWatermark(b, w); err != nil {
 		return fmt.Errorf("store the watermark of bucket %d: %w", b, err)
 	}
-	lowerDueTime(&r.sweepDue[b], 1) // Some tombstones may be purgeable now
+	r.schedulePurgeNow(b) // Some tombstones may be purgeable now
 	return nil
 }
 

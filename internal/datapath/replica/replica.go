@@ -24,7 +24,7 @@ type Local struct {
 	self                unkai.NodeID
 	topology            func() *topology.Topology
 	locks               [numKeyLocks]keyLock
-	sweepDue            []atomic.Int64  // Per bucket: Unix ms of the next sweep; 0 for never; see dueUnknown
+	sweeps              sweepSchedule
 	dropping            []atomic.Bool   // Per bucket: Drop is running
 	drainedEpoch        atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
 	trees               []tree          // Per bucket
@@ -32,7 +32,6 @@ type Local struct {
 	promisedWatermarks  []atomic.Uint64 // Per bucket, encoded as a ballot
 	pendingTombstones   []atomic.Int64  // Per bucket
 	maxTombstoneCounter []atomic.Uint64 // Per bucket
-	sweepAllEpoch       atomic.Uint32   // Epoch of the last change that made all buckets due
 	missedWrites        atomic.Uint32
 	corrupt             corruptKeys
 	usage               usageTracker
@@ -63,16 +62,11 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) 
 	buckets := current.Buckets
 	r := &Local{
 		engine: engine, self: self, topology: top,
-		sweepDue: make([]atomic.Int64, buckets), dropping: make([]atomic.Bool, buckets), trees: make([]tree, buckets),
+		dropping: make([]atomic.Bool, buckets), trees: make([]tree, buckets),
 		promisedWatermarks: make([]atomic.Uint64, buckets), pendingTombstones: make([]atomic.Int64, buckets),
 		maxTombstoneCounter: make([]atomic.Uint64, buckets),
 	}
-	if s := engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
-		for b := range r.sweepDue {
-			r.sweepDue[b].Store(dueUnknown)
-		}
-	}
-	r.sweepAllEpoch.Store(uint32(max(current.FlushEpoch, current.ModeEpoch)))
+	r.initSweeps(current)
 	return r
 }
 
@@ -311,7 +305,6 @@ func (r *Local) Drop(b unkai.Bucket) error {
 	}
 	t.resetToEmpty(r.bucketBits())
 	r.clearCorruptBucket(b)
-	r.sweepDue[b].CompareAndSwap(dueUnknown, 0) // Avoid sweeping a joining node's bucket while it is filled
 	return nil
 }
 

@@ -3,28 +3,27 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
-	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"unkai"
-	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/wait"
 )
 
-// Sweeper garbage-collects records. It turns expired items into tombstones. It purges tombstones
-// that all replicas cover, flushed records, and records that hold only a promise. It scans only
-// buckets that are due, and sleeps nine times as long as it works.
+// Sweeper garbage-collects records. It runs three loops:
+//
+//   - runExpiry turns expired items into tombstones.
+//   - runPurges purges tombstones that all replicas cover, and records that hold only a promise.
+//   - runScans reads whole buckets once after a flush or a mode change, and backfills the due index.
+//
+// The first two read only the records that the store's due index lists.
 type Sweeper struct {
 	Replica *Local
 	// Expire reads the given non-empty keys through the coordinator, which replaces expired items
-	// with tombstones.
+	// with tombstones. It is called concurrently.
 	Expire func(keys [][]byte)
 	// ShouldExpire reports whether this node is responsible for expiring a bucket's items. Nil
 	// means true.
@@ -32,6 +31,9 @@ type Sweeper struct {
 	// CheckPurge returns, for each tombstone, what blocks its purge, or NotBlocked if all other
 	// replicas cover it. See docs/decisions/deletes-and-expiration.md.
 	CheckPurge func(ctx context.Context, b unkai.Bucket, tombstones []Tombstone) []PurgeBlocker
+	// PurgeOnPeers makes the other replicas purge tombstones that passed CheckPurge in the given
+	// epoch of the bucket. If it is nil or fails, each replica purges them in its own sweep.
+	PurgeOnPeers func(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []Tombstone)
 	// Alive reports whether a node appears to be up. Nil means true.
 	Alive func(unkai.NodeID) bool
 	// Now returns the time in Unix milliseconds.
@@ -39,264 +41,218 @@ type Sweeper struct {
 	// OnError is called when the sweep of a bucket fails. The sweep is retried.
 	OnError func(unkai.Bucket, error)
 
-	blocked blockedByBucket
+	blocked       blockedByBucket
+	running       atomic.Int32  // Operations in progress that may remove records
+	lastRemoval   atomic.Int64  // When a record was last expired or purged, on sweepSchedule's clock
+	roundOldest   atomic.Int64  // Earliest due time in the running round of runExpiry, or 0
+	reclaimCursor atomic.Uint32 // The bucket after the last one that reclaimSome chose
 }
 
 const (
-	// These bound the time between sweeps of a due bucket. It doubles while purges stay blocked,
+	// These bound the time between the purges of a bucket. It doubles while purges stay blocked,
 	// for example by an unreachable replica.
 	minSweepBackoff = 10 * time.Second
 	maxSweepBackoff = 80 * time.Second
 
-	sweepPollInterval   = time.Second
-	sweepIdleFactor     = 9   // Sleep time relative to work time
-	expireBatch         = 64  // Keys per call of Expire
-	sweepBatch          = 256 // Records per purge batch
-	maxConcurrentPurges = 64  // Concurrent purges share fsyncs
+	sweepPollInterval = time.Second
+	sweepBatch        = 256 // Records per call of Expire, CheckPurge or store.PurgeAll
+	maxSweepWorkers   = 16  // Batches in flight per loop; they share fsyncs and hide round trips
+
+	// After a round, a loop rests sweepRestFactor times as long as it worked, but starts the next
+	// round at most maxSweepPeriod after the last. Longer rounds therefore get shorter rests.
+	sweepRestFactor = 4
+	maxSweepPeriod  = 5 * time.Second
 )
+
+// sweepSchedule tracks when each bucket needs the sweeper, so that idle buckets cost no reads.
+type sweepSchedule struct {
+	buckets []bucketSchedule
+	started time.Time
+	scans   atomic.Int32 // Running scans, whose buckets already count as scanned
+	wake    wait.Signal  // Makes runPurges start a round now
+}
+
+type bucketSchedule struct {
+	// Lower bounds on the due times of the bucket's expiring records and of its other due records,
+	// or store.NeverDue. A sweep resets the bound first, and then lowers it for what it leaves.
+	expireDue, purgeDue atomic.Int64
+	// scannedEpoch is the hidingEpoch at the start of the last complete scan, or 0.
+	scannedEpoch atomic.Uint32
+	scanFailed   atomic.Bool
+
+	// Times on sweepSchedule's clock.
+	expireAfter, purgeAfter atomic.Int64 // No sweep starts earlier
+	lastPurge               atomic.Int64
+	purgeDueSince           atomic.Int64 // When runPurges first found the bucket ready, or 0
+
+	purgeBackoff atomic.Int64
+	hasRemainder atomic.Bool // The last purge had to leave records for later
+}
+
+// now returns the nanoseconds since the schedule was created. The result is positive.
+func (s *sweepSchedule) now() int64 { return 1 + int64(time.Since(s.started)) }
+
+// initSweeps creates the schedule. The buckets of an existing store are due, so that the sweeper
+// looks up their first index entries.
+func (r *Local) initSweeps(top *topology.Topology) {
+	r.sweeps = sweepSchedule{buckets: make([]bucketSchedule, top.Buckets), started: time.Now(), wake: wait.NewSignal()}
+	due, scanned := store.NeverDue, hidingEpoch(top)
+	if s := r.engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
+		due, scanned = store.DueNow, 0
+		if index, ok := r.engine.(store.PersistentDueIndex); ok {
+			scanned = uint32(index.SweptEpoch())
+		}
+	}
+	for b := range r.sweeps.buckets {
+		s := &r.sweeps.buckets[b]
+		s.expireDue.Store(due)
+		s.purgeDue.Store(due)
+		s.scannedEpoch.Store(scanned)
+	}
+}
 
 // scheduleSweep makes a bucket due when the newly written rec needs a sweep.
 func (r *Local) scheduleSweep(b unkai.Bucket, rec *store.Record) {
-	due := sweepDueTime(rec)
-	if r.topology().IsFlushed(rec.Epoch) { // The sender has not swept since the flush
-		due = 1
-	}
-	if due != 0 {
-		lowerDueTime(&r.sweepDue[b], due)
+	switch s, due := &r.sweeps.buckets[b], store.DueTime(rec); {
+	case due == store.DueNow:
+		lowerDueTime(&s.purgeDue, due)
+	case r.topology().IsFlushed(rec.Epoch): // The sender has not swept since the flush
+		s.scannedEpoch.Store(0)
+	case due != store.NeverDue:
+		lowerDueTime(&s.expireDue, due)
 	}
 }
 
-// sweepDueTime returns when rec needs a sweep, in Unix milliseconds: 1 for now, 0 for never.
-func sweepDueTime(rec *store.Record) int64 {
-	if rec.Tombstone || rec.Ballot == 0 || causal.NeedsSweep(rec.CausalMeta) {
-		return 1
-	}
-	return rec.Item.Expiry
+// schedulePurgeNow makes the sweeper purge a bucket without delay.
+func (r *Local) schedulePurgeNow(b unkai.Bucket) {
+	s := &r.sweeps.buckets[b]
+	s.purgeAfter.Store(0)
+	lowerDueTime(&s.purgeDue, store.DueNow)
+	r.sweeps.wake.Notify()
 }
 
-// dueUnknown is the due time of a bucket that has not been scanned since startup.
-const dueUnknown = math.MinInt64
-
-// lowerDueTime lowers v to at most to. A v of 0 means never.
+// lowerDueTime lowers v to at most to.
 func lowerDueTime(v *atomic.Int64, to int64) {
 	for {
 		old := v.Load()
-		if old != 0 && old <= to || v.CompareAndSwap(old, to) {
+		if old != store.NeverDue && old <= to || v.CompareAndSwap(old, to) {
 			return
 		}
 	}
 }
 
-// OnTopologyChange makes every bucket due after a flush or a consistency mode change, which leave
-// invisible records behind. Other changes trigger no sweep, because a sweep reads all records.
-func (r *Local) OnTopologyChange(top *topology.Topology) {
-	if e := uint32(max(top.FlushEpoch, top.ModeEpoch)); r.sweepAllEpoch.Swap(e) == e {
-		return
-	}
-	for b := range r.sweepDue {
-		r.sweepDue[b].Store(1)
-	}
-}
+func isDue(due, now int64) bool { return due != store.NeverDue && due <= max(now, store.DueNow) }
 
 // Run sweeps until ctx is done.
 func (s *Sweeper) Run(ctx context.Context) {
-	lastSweep := make([]time.Time, len(s.Replica.sweepDue))
-	backoff := make([]time.Duration, len(lastSweep))
-	for range wait.Ticks(ctx.Done(), sweepPollInterval) {
-		for b := range s.Replica.sweepDue {
-			due, start := s.Replica.sweepDue[b].Load(), time.Now()
-			elapsed := start.Sub(lastSweep[b])
-			if due == 0 || due > s.Now() || elapsed < backoff[b] && (elapsed < minSweepBackoff || !s.hasClearedBlocker(unkai.Bucket(b))) {
-				continue
-			}
-			stalled, err := s.sweepBucket(ctx, unkai.Bucket(b))
-			if err != nil && ctx.Err() == nil {
-				s.OnError(unkai.Bucket(b), err)
-			}
-			if backoff[b] = min(2*backoff[b], maxSweepBackoff); !stalled || backoff[b] == 0 {
-				backoff[b] = minSweepBackoff
-			}
-			lastSweep[b] = start
-			if wait.Sleep(ctx, sweepIdleFactor*time.Since(start)) != nil {
-				return
-			}
-		}
+	var loops sync.WaitGroup
+	loops.Go(func() { s.runExpiry(ctx) })
+	// The offsets keep the order of the loops deterministic in the simulation.
+	if wait.Sleep(ctx, 100*time.Microsecond) == nil {
+		loops.Go(func() { s.runPurges(ctx) })
 	}
+	if wait.Sleep(ctx, 100*time.Microsecond) == nil {
+		s.runScans(ctx)
+	}
+	loops.Wait()
 }
 
-// Tombstone identifies a record to purge.
-type Tombstone struct {
-	Hash   uint64
-	Key    []byte
-	Ballot unkai.Ballot // 0 if the record holds only a promise
-	Epoch  unkai.Epoch
-	size   int // Bytes of key and record
-	// digest is the RecordVersion of an always-writable record, and 0 for a strong one.
-	digest unkai.Ballot
-}
-
-func (g *Tombstone) treeVersion() unkai.Ballot { return max(g.Ballot, g.digest) }
-
-// Sweep sweeps one bucket once.
+// Sweep does all the work that is due in one bucket, once.
 func (s *Sweeper) Sweep(ctx context.Context, b unkai.Bucket) error {
-	_, err := s.sweepBucket(ctx, b)
+	if s.Replica.needsScan(b) {
+		return s.scanBucket(ctx, b)
+	}
+	err := s.purgeBucket(ctx, b)
+	for more := true; more && err == nil; {
+		var mu sync.Mutex
+		round := expiryRound{Sweeper: s, minWorkers: 1, oldest: new(atomic.Int64), onError: func(_ unkai.Bucket, failure error) {
+			mu.Lock()
+			defer mu.Unlock()
+			err = errors.Join(err, failure)
+		}}
+		more = round.expireBuckets(ctx, []unkai.Bucket{b})
+	}
 	return err
 }
 
-// sweepBucket implements Sweep. stalled means that the bucket has tombstones and all were blocked.
-func (s *Sweeper) sweepBucket(ctx context.Context, b unkai.Bucket) (stalled bool, err error) {
-	due := &s.Replica.sweepDue[b]
-	due.Store(0) // Later writes and flushes make the bucket due again
-	w := sweepPass{Sweeper: s, bucket: b, blockers: map[PurgeBlocker]BlockedTombstones{}, top: s.Replica.topology(), now: s.Now(), shouldExpire: s.ShouldExpire == nil || s.ShouldExpire(b)}
-	err = w.scanBucket(ctx)
-	s.blocked.setBucket(b, w.blockers)
-	s.Replica.maxTombstoneCounter[b].Store(w.maxCounter)
-	s.Replica.pendingTombstones[b].Store(w.pendingTombstones)
-	if err != nil {
-		w.revisitAt(1)
-		err = fmt.Errorf("sweep bucket %d: %w", b, err)
-	}
-	if w.nextDue != 0 {
-		lowerDueTime(due, w.nextDue)
-	}
-	return w.numBlocked > 0 && w.numPurged == 0, err
-}
-
-type sweepPass struct {
-	*Sweeper
-	bucket       unkai.Bucket
-	top          *topology.Topology
-	now          int64
-	shouldExpire bool
-	nextDue      int64 // Next due time: 1 for soon, 0 for never
-	expired      [][]byte
-	tombstones   []Tombstone // Purged only after CheckPurge
-	garbage      []Tombstone // Promise-only, flushed or leftover records; purged without CheckPurge
-	numBlocked   int         // Tombstones that could not be purged
-	numPurged    int
-	blockers     map[PurgeBlocker]BlockedTombstones
-	// Number and highest counter of the always-writable tombstones that wait for a watermark.
-	pendingTombstones int64
-	maxCounter        uint64
-}
-
-func (w *sweepPass) revisitAt(at int64) {
-	if w.nextDue == 0 || at < w.nextDue {
-		w.nextDue = at
+// errorReporter returns a function that passes errors to OnError until ctx is done.
+func (s *Sweeper) errorReporter(ctx context.Context) func(unkai.Bucket, error) {
+	return func(b unkai.Bucket, err error) {
+		if err != nil && ctx.Err() == nil {
+			s.OnError(b, err)
+		}
 	}
 }
 
-func (w *sweepPass) scanBucket(ctx context.Context) error {
-	for e, err := range w.Replica.engine.Scan(w.bucket) {
-		if errors.Is(err, store.ErrCorrupt) {
-			continue // Never purge a corrupt record
-		}
-		if err != nil {
-			return err
-		}
-		w.classifyRecord(&e)
-		if err := w.processBatches(ctx, sweepBatch); err != nil {
-			return err
-		}
+// restAfter returns how long a loop rests after a round that took worked. A store that is running
+// out of space gets no rest.
+func (s *Sweeper) restAfter(worked time.Duration) time.Duration {
+	rest := min(sweepRestFactor*worked, maxSweepPeriod-worked)
+	if rest <= 0 || s.Replica.isShortOfSpace() {
+		return 0
 	}
-	return w.processBatches(ctx, 1)
+	return rest
 }
 
-// classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.
-func (w *sweepPass) classifyRecord(e *store.Entry) {
-	rec := &e.Record
-	newTombstone := func() Tombstone {
-		return Tombstone{
-			Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: rec.Ballot, Epoch: rec.Epoch,
-			size: len(e.Key) + store.EncodedLen(rec),
-		}
-	}
-	switch {
-	case len(rec.CausalMeta) > 0 && !w.top.IsEventual(e.Key): // Left over from a mode change
-		w.garbage = append(w.garbage, eventualTombstone(e))
-	case len(rec.CausalMeta) > 0:
-		w.classifyEventual(e)
-	case rec.Promise.Counter() > MaxPurgedCounter: // Other replicas would reject such a minimum ballot
-	case rec.Ballot == 0 || w.top.IsFlushed(rec.Epoch) || w.top.IsEventual(e.Key):
-		w.garbage = append(w.garbage, newTombstone())
-	case rec.Tombstone:
-		w.tombstones = append(w.tombstones, newTombstone())
-	case rec.Item.Expiry == 0:
-	case rec.Item.Expiry > w.now:
-		w.revisitAt(rec.Item.Expiry)
-	case !w.shouldExpire:
-		w.revisitAt(1)
-	default:
-		w.expired = append(w.expired, slices.Clone(e.Key))
-	}
+func (r *Local) isShortOfSpace() bool {
+	st := r.engine.Stats()
+	return st.Full || st.LimitBytes > 0 && st.UsedBytes > st.LimitBytes/4*3
 }
 
-// processBatches expires or purges each queue that has at least minBatch records.
-func (w *sweepPass) processBatches(ctx context.Context, minBatch int) error {
-	if len(w.expired) >= min(minBatch, expireBatch) {
-		w.Expire(w.expired)
-		w.expired = w.expired[:0]
-		w.revisitAt(1) // Come back for the new tombstones
-	}
-	if len(w.garbage) >= minBatch {
-		if err := w.purgeAll(ctx, w.garbage); err != nil {
-			return err
-		}
-		w.garbage = w.garbage[:0]
-	}
-	if len(w.tombstones) < minBatch {
-		return ctx.Err()
-	}
-	var purgeable []Tombstone
-	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
-		if blocker.Reason == NotBlocked {
-			purgeable = append(purgeable, w.tombstones[i])
-		} else {
-			addBlocked(w.blockers, blocker, 1, int64(w.tombstones[i].size))
-		}
-	}
-	w.numPurged, w.numBlocked = w.numPurged+len(purgeable), w.numBlocked+len(w.tombstones)-len(purgeable)
-	if w.numBlocked > 0 {
-		w.revisitAt(1)
-	}
-	w.tombstones = w.tombstones[:0]
-	return errors.Join(w.purgeAll(ctx, purgeable), ctx.Err())
+func (s *Sweeper) recordRemoval() { s.lastRemoval.Store(s.Replica.sweeps.now()) }
+
+// SweepBacklog describes how far the sweeper is behind.
+type SweepBacklog struct {
+	// Expiry is how long ago the oldest item that this node must still expire has expired.
+	Expiry time.Duration
+	// Purge is the longest time that a bucket has waited for a purge that could have started.
+	Purge time.Duration
+	// Scans is the number of buckets that wait for a scan or for the backfill of the due index.
+	Scans int
 }
 
-// purgeAll purges records concurrently, because each purge waits for an fsync.
-func (w *sweepPass) purgeAll(ctx context.Context, tombstones []Tombstone) error {
-	purges, ctx := errgroup.WithContext(ctx)
-	purges.SetLimit(maxConcurrentPurges)
-	for i := range tombstones {
-		if ctx.Err() != nil {
-			break
-		}
-		purges.Go(func() error { return w.Replica.purgeRecord(w.bucket, &tombstones[i]) })
+// Backlog returns the current backlog. It reads nothing from the store.
+func (s *Sweeper) Backlog() (backlog SweepBacklog) {
+	r := s.Replica
+	now, elapsed := s.Now(), r.sweeps.now()
+	oldest := now
+	if due := s.roundOldest.Load(); due != 0 {
+		oldest = min(oldest, due)
 	}
-	return purges.Wait()
+	for i := range r.sweeps.buckets {
+		b, sched := unkai.Bucket(i), &r.sweeps.buckets[i]
+		if due := sched.expireDue.Load(); due > store.MinExpiry && due < oldest && s.shouldExpire(b) {
+			oldest = due
+		}
+		if since := sched.purgeDueSince.Load(); since != 0 {
+			backlog.Purge = max(backlog.Purge, time.Duration(elapsed-since))
+		}
+		if r.needsScan(b) || !r.hasDueIndex(b) {
+			backlog.Scans++
+		}
+	}
+	backlog.Expiry = time.Duration(now-oldest) * time.Millisecond
+	return backlog
 }
 
-// purgeRecord removes a record unless it has changed since the scan.
-func (r *Local) purgeRecord(b unkai.Bucket, tombstone *Tombstone) error {
-	t := &r.trees[b]
-	if !t.tryBeginPurge() {
-		lowerDueTime(&r.sweepDue[b], 1) // Retry in the next sweep
-		return nil
+// readDue reads the record of an index entry, without the value if it can. It reports whether the
+// entry matches the record. The record aliases buf.
+func (r *Local) readDue(b unkai.Bucket, entry store.DueEntry, buf *[]byte) (f store.ReadResult, matches bool, err error) {
+	f, err = r.engine.Head(b, entry.Hash, entry.Key)
+	if err == nil && f.CausalMetaLen > 0 {
+		f, *buf, err = r.engine.Get(b, entry.Hash, entry.Key, (*buf)[:0], store.NoAccess)
 	}
-	var err error
-	if tombstone.digest != 0 {
-		err = r.engine.PurgeEventual(b, tombstone.Hash, tombstone.Key, tombstone.Ballot, tombstone.digest)
-	} else {
-		err = r.engine.Purge(b, tombstone.Hash, tombstone.Key, tombstone.Ballot)
+	if errors.Is(err, store.ErrCorrupt) {
+		r.CheckRecord(b, entry.Hash, entry.Key)
 	}
-	t.endPurge(tombstone, err == nil)
-	switch {
-	case errors.Is(err, store.ErrConflict):
-		return nil
-	case err != nil:
-		return err
+	return f, err == nil && store.DueTime(&f.Record) == entry.Due, err
+}
+
+// removeStaleDue removes index entries that did not match their records.
+func (r *Local) removeStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+	if index, ok := r.engine.(store.PersistentDueIndex); ok && len(entries) > 0 {
+		return index.RemoveStaleDue(b, entries)
 	}
-	r.counters.purged.Add(1)
 	return nil
 }
 

@@ -24,11 +24,11 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 		case w.shouldExpire:
 			expired = true
 		default:
-			w.revisitAt(1)
+			w.revisitAt(store.DueNow)
 		}
 	}
 	if expired {
-		w.expired = append(w.expired, slices.Clone(e.Key))
+		w.queueExpired(e)
 		return
 	}
 	remaining, changed := stored.Purge(r.engine.Watermark(w.bucket), w.top.FlushEpoch)
@@ -36,11 +36,13 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 	case len(remaining.Versions) == 0:
 		w.garbage = append(w.garbage, eventualTombstone(e))
 	case changed:
-		r.trimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpoch)
+		if !r.trimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpoch) {
+			w.incomplete = true
+		}
 	}
 	if n := countAwaitingWatermark(remaining.WithWatermark(r.engine.Watermark(w.bucket))); n > 0 {
 		w.pendingTombstones, w.maxCounter = w.pendingTombstones+n, max(w.maxCounter, remaining.MaxDot().Counter())
-		w.revisitAt(1)
+		w.revisitAt(store.DueNow)
 	}
 }
 
@@ -59,14 +61,16 @@ func countAwaitingWatermark(r causal.Record) int64 {
 	return n
 }
 
-// trimRecord removes the flushed parts of a record and those that the watermark makes obsolete.
-func (r *Local) trimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch unkai.Epoch) {
+// trimRecord removes the flushed parts of a record and those that the watermark makes obsolete. It
+// reports whether the change was applied.
+func (r *Local) trimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch unkai.Epoch) bool {
 	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
 	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
 		remaining, changed := stored.Purge(r.engine.Watermark(b), flushEpoch)
 		return remaining, changed && len(remaining.Versions) > 0
 	}}
-	r.Update(c) // The next sweep retries after a failure
+	// A node that is not a replica drops the whole bucket.
+	return !r.Update(c) || c.Status == OK || !r.isMember(r.topology().Route(b))
 }
 
 type ignoreDone struct{}

@@ -24,29 +24,6 @@ func newEmptyEngine(t *testing.T) *memory.Engine {
 	return e
 }
 
-// After startup, the contents of a non-empty store are unknown, so all its buckets are due.
-func TestStartupSweepSkipsEmptyStore(t *testing.T) {
-	e := newEmptyEngine(t)
-	top := topology.New(7, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	getTopology := func() *topology.Topology { return &top }
-	r := New(e, 1, getTopology)
-	hash := top.Space().Hash([]byte("key"))
-	b := top.Space().Bucket(hash)
-	if r.sweepDue[b].Load() != 0 {
-		t.Error("an empty bucket is to be swept")
-	}
-	c := &Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Ballot: 1 << 32, Item: unkai.Item{CAS: 1 << 32}}
-	if !r.Accept(c) || c.Status != OK || r.sweepDue[b].Load() != 0 {
-		t.Fatalf("%+v, due at %d", c, r.sweepDue[b].Load())
-	}
-	if r = New(e, 1, getTopology); r.sweepDue[b].Load() == 0 {
-		t.Error("existing records are not due for a sweep")
-	}
-}
-
 func TestSweepRetriesPurgeAfterBulkInstall(t *testing.T) {
 	e := newEmptyEngine(t)
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
@@ -74,12 +51,12 @@ func TestSweepRetriesPurgeAfterBulkInstall(t *testing.T) {
 	if !r.trees[b].tryBeginBulk() {
 		t.Fatal("tryBeginBulk failed with no purge running")
 	}
-	if sweep(); e.Stats().Tombstones != 1 || r.sweepDue[b].Load() == 0 {
-		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweepDue[b].Load())
+	if sweep(); e.Stats().Tombstones != 1 || r.sweeps.buckets[b].purgeDue.Load() == 0 {
+		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweeps.buckets[b].purgeDue.Load())
 	}
 	r.trees[b].endBulk(nil, nil)
-	if sweep(); e.Stats().Tombstones != 0 || r.sweepDue[b].Load() != 0 {
-		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweepDue[b].Load())
+	if sweep(); e.Stats().Tombstones != 0 || r.sweeps.buckets[b].purgeDue.Load() != 0 {
+		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweeps.buckets[b].purgeDue.Load())
 	}
 }
 
@@ -91,16 +68,9 @@ func TestDropClearsCorruptKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := New(e, 2, func() *topology.Topology { return &top }) // Node 2 stores no bucket
-	r.sweepDue[3].Store(dueUnknown)
-	r.sweepDue[5].Store(dueUnknown)
 	r.markCorrupt(3, []byte("key"), 1)
 	if err := r.Drop(3); err != nil || r.CorruptCount() != 0 {
 		t.Errorf("%v, %d corrupt keys", err, r.CorruptCount())
-	}
-	// Drop clears dueUnknown, but leaves other due times to the next sweep.
-	r.sweepDue[4].Store(1)
-	if err := r.Drop(4); err != nil || r.sweepDue[3].Load() != 0 || r.sweepDue[4].Load() != 1 || r.sweepDue[5].Load() == 0 {
-		t.Errorf("%v, due at %d, %d, %d", err, r.sweepDue[3].Load(), r.sweepDue[4].Load(), r.sweepDue[5].Load())
 	}
 }
 
@@ -207,40 +177,22 @@ func threeNodes(t *testing.T) *topology.Topology {
 	return &top
 }
 
-func TestEachFlushSchedulesOneSweep(t *testing.T) {
-	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	r := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top })
-	flushed := top.Flush()
-	limited, err := flushed.SetThrottle(1000)
-	if err != nil {
-		t.Fatal(err)
-	}
-	again := limited.Flush()
-	for i, c := range []struct {
-		top *topology.Topology
-		due bool
-	}{{&top, false}, {&flushed, true}, {&flushed, false}, {&limited, false}, {&again, true}} {
-		r.sweepDue[3].Store(0)
-		if r.OnTopologyChange(c.top); (r.sweepDue[3].Load() != 0) != c.due {
-			t.Errorf("%d: epoch %d: %v", i, c.top.Epoch, !c.due)
-		}
-	}
-}
-
 // A record may come from a replica that has not swept since the flush.
-func TestFlushedRecordSchedulesSweep(t *testing.T) {
+func TestFlushedRecordSchedulesScan(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	before := top.Epoch
 	top = top.Flush()
 	r := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top })
 	for _, c := range []struct {
-		accepted unkai.Epoch
-		due      bool
-	}{{top.Epoch, false}, {before, true}} {
-		r.sweepDue[3].Store(0)
-		r.scheduleSweep(3, &store.Record{Ballot: 1, Promise: 1, Epoch: c.accepted, Item: unkai.Item{CAS: 1}})
-		if due := r.sweepDue[3].Load() != 0; due != c.due {
-			t.Errorf("of epoch %d after a flush in %d: due %v", c.accepted, top.FlushEpoch, due)
+		record store.Record
+		scan   bool
+	}{
+		{store.Record{Ballot: 1, Promise: 1, Epoch: top.Epoch, Item: unkai.Item{CAS: 1}}, false},
+		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Tombstone: true}, false}, // The due index lists it
+		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Item: unkai.Item{CAS: 1}}, true},
+	} {
+		if r.scheduleSweep(3, &c.record); r.needsScan(3) != c.scan {
+			t.Errorf("%+v after a flush in epoch %d: needs a scan: %v", c.record, top.FlushEpoch, !c.scan)
 		}
 	}
 }

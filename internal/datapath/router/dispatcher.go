@@ -26,6 +26,9 @@ type Dispatcher struct {
 	}
 	// OnClientOps receives the operations that Do has completed.
 	OnClientOps func([]unkai.Op)
+	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until
+	// retry returns true or no more space can be freed.
+	Reclaim func(retry func() bool)
 	// SlowLog receives slow batches that the coordinator has not logged itself.
 	SlowLog *activity.SlowLog
 }
@@ -47,6 +50,9 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 	b.Last = 0
 	timer := d.Latencies.Start(mayWrite)
 	d.Dispatch(b)
+	if mayWrite && d.Reclaim != nil {
+		d.retryAfterReclaim(b, first)
+	}
 	if latency := d.Latencies.End(timer); latency >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
 		// The coordinator misses a slow batch if its timer fires late, as on an overloaded machine.
 		timings := activity.Timings{LastNode: b.Last}

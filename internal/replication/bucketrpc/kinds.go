@@ -32,6 +32,7 @@ const (
 	MsgKeyDigests
 	MsgQuery   // covers all buckets of a node; needs feature level 2
 	MsgChanges // needs feature level 3
+	MsgPurge   // needs feature level 4; package repair defines the body
 )
 
 // Status says whether a replica could serve a request about a bucket.
@@ -73,6 +74,8 @@ func ReadBucketRef(in *wire.Reader) (unkai.Bucket, unkai.Epoch) {
 func Dispatch(request []byte, list, transfer, repair func(k Kind, in *wire.Reader) ([]byte, error)) ([]byte, error) {
 	in := wire.NewReader(request)
 	switch k := Kind(in.U8()); {
+	case k == MsgPurge:
+		return repair(k, in)
 	case k >= MsgListKeys:
 		return list(k, in)
 	case k >= MsgLevelDigests:

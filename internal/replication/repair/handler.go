@@ -38,6 +38,8 @@ func (r *Repairer) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
 		return r.handleReplicate(in)
 	case bucketrpc.MsgCanPurge:
 		return r.handleCanPurge(in, b)
+	case bucketrpc.MsgPurge:
+		return r.handlePurge(in, b)
 	default:
 		return nil, wire.ErrMalformed
 	}

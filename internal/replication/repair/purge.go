@@ -59,11 +59,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []re
 // fetchCanPurge asks one replica about each tombstone. The result ends early if a call fails.
 func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []replica.Tombstone) (canPurge []bool) {
 	for chunk := range slices.Chunk(tombstones, maxKeys) {
-		request := wire.AppendU32(bucketrpc.NewRequest(bucketrpc.MsgCanPurge, b, e), uint32(len(chunk)))
-		for _, t := range chunk {
-			request = wire.AppendKey(wire.AppendU32(wire.AppendU64(wire.AppendU64(request, t.Hash), uint64(t.Ballot)), uint32(t.Epoch)), t.Key)
-		}
-		reply, err := r.Call(ctx, to, request)
+		reply, err := r.Call(ctx, to, appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgCanPurge, b, e), chunk))
 		if err != nil || len(reply) != 1+len(chunk) || bucketrpc.Status(reply[0]) != bucketrpc.StatusOK {
 			return canPurge // unreachable or in another epoch; a later sweep retries
 		}
@@ -74,12 +70,25 @@ func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 	return canPurge
 }
 
-func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func appendTombstones(request []byte, tombstones []replica.Tombstone) []byte {
+	request = wire.AppendU32(request, uint32(len(tombstones)))
+	for _, t := range tombstones {
+		request = wire.AppendKey(wire.AppendU32(wire.AppendU64(wire.AppendU64(request, t.Hash), uint64(t.Ballot)), uint32(t.Epoch)), t.Key)
+	}
+	return request
+}
+
+func readTombstones(in *wire.Reader) ([]replica.Tombstone, error) {
 	tombstones := make([]replica.Tombstone, in.ListLen(21, maxKeys))
 	for i := range tombstones {
 		tombstones[i] = replica.Tombstone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
 	}
-	if err := in.Finish(); err != nil {
+	return tombstones, in.Finish()
+}
+
+func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	tombstones, err := readTombstones(in)
+	if err != nil {
 		return nil, err
 	}
 	out := []byte{byte(bucketrpc.StatusOK)}
@@ -94,4 +103,41 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket) ([]byte, erro
 		return nil, err
 	}
 	return out, nil
+}
+
+// purgeLevel is the feature level from which all nodes understand MsgPurge.
+const purgeLevel = 4
+
+// PurgeOnPeers makes the other replicas of a bucket purge tombstones that CanPurge has allowed in
+// the given epoch. The replicas' Merkle trees then stay equal. A replica that misses the request
+// purges the tombstones in its own sweep.
+func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []replica.Tombstone) {
+	top := r.Topology()
+	route := top.Route(b)
+	if top.FeatureLevel() < purgeLevel || route.Epoch != epoch || len(route.Members) == 1 {
+		return
+	}
+	for chunk := range slices.Chunk(tombstones, maxKeys) {
+		request := appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgPurge, b, epoch), chunk)
+		bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(_ int, id unkai.NodeID) error {
+			if id == r.Self {
+				return nil
+			}
+			if _, err := r.Call(ctx, id, request); err != nil && ctx.Err() == nil {
+				r.Log.Debug("failed to make a replica purge tombstones", "node", id.String(), "bucket", b, "err", err)
+			}
+			return nil
+		})
+	}
+}
+
+func (r *Repairer) handlePurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+	tombstones, err := readTombstones(in)
+	if err == nil {
+		err = r.Replica.PurgeConfirmed(b, tombstones)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return []byte{byte(bucketrpc.StatusOK)}, nil
 }

@@ -18,6 +18,7 @@ import (
 //	MsgInstall:      list of entries
 //	MsgReplicate:    list of keys
 //	MsgCanPurge:     list of (8 hash, 8 ballot, 4 epoch, key)
+//	MsgPurge:        as MsgCanPurge
 //
 // Response formats. All but MsgRoots start with a status.
 //
@@ -28,6 +29,7 @@ import (
 //	MsgInstall:      list of 1-byte results
 //	MsgReplicate:    only the status
 //	MsgCanPurge:     per tombstone: 1 whether it may be purged
+//	MsgPurge:        only the status
 //
 // Elements:
 //

@@ -176,7 +176,7 @@ func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]unkai.Bal
 	checkCounts(t, e)
 }
 
-// checkCounts compares the record counts with a full scan.
+// checkCounts compares the record counts and the due index with a full scan.
 func checkCounts(t *testing.T, e *Engine) {
 	t.Helper()
 	var c counts
@@ -192,6 +192,7 @@ func checkCounts(t *testing.T, e *Engine) {
 	if got := (counts{st.Items, st.Tombstones, st.Promises, st.Bytes}); got != c {
 		t.Errorf("counts are %+v, a scan finds %+v", got, c)
 	}
+	checkDueIndex(t, e)
 }
 
 // TestPowerCut simulates power failures that keep a random part of the unsynced data.

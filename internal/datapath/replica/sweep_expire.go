@@ -1,0 +1,236 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+const (
+	maxExpirePerBucket = 1024    // Per round, so that a large backlog in one bucket delays no other
+	maxExpireBytes     = 4 << 20 // Of the values in one call of Expire, which reads them all
+	// lagPerWorker is the age of the backlog that adds one concurrent batch.
+	lagPerWorker = 2 * time.Second
+
+	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove
+	// the stale ones.
+	followerDelay   = minSweepBackoff
+	followerEntries = 8
+)
+
+// dueKey is an index entry with its bucket. It owns its key.
+type dueKey struct {
+	store.DueEntry
+	bucket unkai.Bucket
+	expire bool // This node is responsible for the bucket
+}
+
+func (s *Sweeper) shouldExpire(b unkai.Bucket) bool {
+	return s.ShouldExpire == nil || s.ShouldExpire(b)
+}
+
+// runExpiry expires items until ctx is done.
+func (s *Sweeper) runExpiry(ctx context.Context) {
+	var buckets []unkai.Bucket
+	for range wait.Ticks(ctx.Done(), sweepPollInterval) {
+		for more := true; more && ctx.Err() == nil; {
+			start, now := time.Now(), s.Now()
+			buckets = buckets[:0]
+			for i := range s.Replica.sweeps.buckets {
+				if b := unkai.Bucket(i); s.isReadyToExpire(b, now) {
+					buckets = append(buckets, b)
+					if due := s.Replica.sweeps.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
+						lowerDueTime(&s.roundOldest, due)
+					}
+				}
+			}
+			if len(buckets) == 0 {
+				break
+			}
+			round := expiryRound{Sweeper: s, onError: s.errorReporter(ctx), minWorkers: 1, oldest: &s.roundOldest}
+			more = round.expireBuckets(ctx, buckets)
+			s.roundOldest.Store(store.NeverDue)
+			if !more && wait.Sleep(ctx, s.restAfter(time.Since(start))) != nil {
+				return
+			}
+		}
+	}
+}
+
+// isReadyToExpire reports whether a bucket may have index entries for expireBuckets.
+func (s *Sweeper) isReadyToExpire(b unkai.Bucket, now int64) bool {
+	sched := &s.Replica.sweeps.buckets[b]
+	due := sched.expireDue.Load()
+	return isDue(due, now) && sched.expireAfter.Load() <= s.Replica.sweeps.now() && (isDue(due, now-followerDelay.Milliseconds()) || s.shouldExpire(b))
+}
+
+// expiryRound expires the due items of some buckets, in batches that span buckets.
+type expiryRound struct {
+	*Sweeper
+	onError    func(unkai.Bucket, error) // Called concurrently
+	minWorkers int
+	oldest     *atomic.Int64 // Lowered to the earliest due time that the round finds
+
+	queue      []dueKey
+	inFlight   int
+	results    chan bool // Whether a batch has removed any entry
+	progressed bool
+}
+
+// expireBuckets runs the round. It reports whether it removed some entries and left others for the
+// next round.
+func (x *expiryRound) expireBuckets(ctx context.Context, buckets []unkai.Bucket) (more bool) {
+	x.running.Add(1)
+	defer x.running.Add(-1)
+	x.results = make(chan bool, maxSweepWorkers)
+	for _, b := range buckets {
+		if ctx.Err() != nil {
+			break
+		}
+		first := len(x.queue)
+		var truncated bool
+		var err error
+		if x.queue, truncated, err = x.appendExpired(x.queue, b); err != nil {
+			x.postponeExpiry(b, store.DueNow)
+			x.onError(b, fmt.Errorf("expire the keys of bucket %d: %w", b, err))
+		}
+		if found := x.queue[first:]; len(found) > 0 && found[0].expire && found[0].Due > store.MinExpiry {
+			lowerDueTime(x.oldest, found[0].Due)
+		}
+		more = more || truncated
+		x.startBatches(ctx, sweepBatch)
+	}
+	x.startBatches(ctx, 1)
+	x.awaitBatches(0)
+	return more && x.progressed
+}
+
+// startBatches starts batches while at least minLen entries are queued. The older the backlog is,
+// the more batches run concurrently.
+func (x *expiryRound) startBatches(ctx context.Context, minLen int) {
+	for len(x.queue) >= minLen {
+		workers := x.minWorkers
+		if oldest := x.oldest.Load(); oldest != store.NeverDue {
+			workers += int(min(max(x.Now()-oldest, 0)/lagPerWorker.Milliseconds(), int64(maxSweepWorkers-workers)))
+		}
+		x.awaitBatches(workers - 1)
+		batch := x.queue[:min(len(x.queue), sweepBatch)]
+		x.queue, x.inFlight = x.queue[len(batch):], x.inFlight+1
+		go func() { x.results <- x.expireBatch(ctx, batch, x.onError) }()
+	}
+}
+
+// awaitBatches waits until at most n batches are in flight.
+func (x *expiryRound) awaitBatches(n int) {
+	for ; x.inFlight > n; x.inFlight-- {
+		x.progressed = <-x.results || x.progressed
+	}
+}
+
+// appendExpired appends a bucket's due index entries to queue, and schedules the bucket for the
+// first entry that it leaves. truncated means that this entry is due too.
+func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, truncated bool, err error) {
+	cutoff, limit, expire := s.Now(), maxExpirePerBucket, s.shouldExpire(b)
+	if !expire {
+		cutoff, limit = cutoff-followerDelay.Milliseconds(), followerEntries
+	}
+	due := &s.Replica.sweeps.buckets[b].expireDue
+	due.Store(store.NeverDue) // Later writes lower it again
+	for entry, err := range s.Replica.engine.ScanDue(b, store.MinExpiry, store.MaxDue) {
+		if err != nil {
+			return queue, false, err
+		}
+		if entry.Due > cutoff || limit == 0 {
+			lowerDueTime(due, entry.Due)
+			return queue, entry.Due <= cutoff, nil
+		}
+		entry.Key = slices.Clone(entry.Key)
+		queue, limit = append(queue, dueKey{entry, b, expire}), limit-1
+	}
+	return queue, false, nil
+}
+
+// postponeExpiry schedules a bucket for an entry that the sweeper could not remove.
+func (s *Sweeper) postponeExpiry(b unkai.Bucket, due int64) {
+	sched := &s.Replica.sweeps.buckets[b]
+	sched.expireAfter.Store(s.Replica.sweeps.now() + int64(minSweepBackoff))
+	lowerDueTime(&sched.expireDue, due)
+}
+
+// expireBatch expires the items of some index entries and removes the stale entries. It reports
+// whether it removed any entry.
+func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
+	r, top := s.Replica, s.Replica.topology()
+	var buf []byte
+	var expired, stale []dueKey
+	size := 0
+	for _, k := range batch {
+		if ctx.Err() != nil {
+			lowerDueTime(&r.sweeps.buckets[k.bucket].expireDue, k.Due)
+			continue
+		}
+		f, matches, err := r.readDue(k.bucket, k.DueEntry, &buf)
+		switch {
+		case err != nil && !errors.Is(err, store.ErrCorrupt):
+			s.postponeExpiry(k.bucket, k.Due)
+			onError(k.bucket, fmt.Errorf("expire the keys of bucket %d: %w", k.bucket, err))
+		case err == nil && !matches:
+			stale = append(stale, k)
+		case err != nil || isHidden(top, k.Key, &f.Record): // A restore or a scan removes the record
+			lowerDueTime(&r.sweeps.buckets[k.bucket].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
+		case !k.expire:
+			s.postponeExpiry(k.bucket, k.Due)
+		default:
+			expired = append(expired, k)
+			if size += f.ValueLen + f.CausalMetaLen; size >= maxExpireBytes {
+				progressed = s.expireKeys(expired, &buf) || progressed
+				expired, size = expired[:0], 0
+			}
+		}
+	}
+	progressed = s.expireKeys(expired, &buf) || progressed
+	for len(stale) > 0 {
+		first := stale[0]
+		var entries []store.DueEntry
+		for ; len(stale) > 0 && stale[0].bucket == first.bucket; stale = stale[1:] {
+			entries = append(entries, stale[0].DueEntry)
+		}
+		err := r.removeStaleDue(first.bucket, entries)
+		if progressed = progressed || err == nil; err != nil {
+			s.postponeExpiry(first.bucket, first.Due)
+			onError(first.bucket, err)
+		}
+	}
+	return progressed
+}
+
+// expireKeys calls Expire, and schedules a retry for the items that remain. It reports whether any
+// item is gone.
+func (s *Sweeper) expireKeys(expired []dueKey, buf *[]byte) (progressed bool) {
+	if len(expired) == 0 {
+		return false
+	}
+	keys := make([][]byte, len(expired))
+	for i := range expired {
+		keys[i] = expired[i].Key
+	}
+	s.Expire(keys)
+	for _, k := range expired {
+		if _, remains, err := s.Replica.readDue(k.bucket, k.DueEntry, buf); remains || err != nil {
+			s.postponeExpiry(k.bucket, k.Due)
+		} else {
+			progressed = true
+		}
+	}
+	if progressed {
+		s.recordRemoval()
+	}
+	return progressed
+}

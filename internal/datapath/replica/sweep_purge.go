@@ -1,0 +1,351 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// blockedProbeBatch is the size of the first batch in a bucket whose last purge was blocked.
+const blockedProbeBatch = 16
+
+// Tombstone identifies a record to purge.
+type Tombstone struct {
+	Hash   uint64
+	Key    []byte
+	Ballot unkai.Ballot // 0 if the record holds only a promise
+	Epoch  unkai.Epoch
+	size   int // Bytes of key and record
+	// digest is the RecordVersion of an always-writable record, and 0 for a strong one.
+	digest unkai.Ballot
+}
+
+func (g *Tombstone) treeVersion() unkai.Ballot { return max(g.Ballot, g.digest) }
+
+// runPurges purges tombstones until ctx is done.
+func (s *Sweeper) runPurges(ctx context.Context) {
+	sweeps := &s.Replica.sweeps
+	tick := time.NewTicker(sweepPollInterval)
+	defer tick.Stop()
+	var buckets []unkai.Bucket
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-sweeps.wake:
+		}
+		start, now := time.Now(), s.Now()
+		buckets = buckets[:0]
+		for i := range sweeps.buckets {
+			if b := unkai.Bucket(i); s.isReadyToPurge(b, now) {
+				sweeps.buckets[b].purgeDueSince.Store(sweeps.now())
+				buckets = append(buckets, b)
+			}
+		}
+		if len(buckets) == 0 {
+			continue
+		}
+		forEachBucket(buckets, func(b unkai.Bucket) {
+			if ctx.Err() == nil && s.isReadyToPurge(b, now) { // Another replica may have purged it since
+				s.errorReporter(ctx)(b, s.purgeBucket(ctx, b))
+			}
+			sweeps.buckets[b].purgeDueSince.Store(0)
+		})
+		// A new watermark ends the rest, so that the replicas purge at the same time.
+		rest := time.NewTimer(s.restAfter(time.Since(start)))
+		select {
+		case <-ctx.Done():
+		case <-rest.C:
+		case <-sweeps.wake:
+			sweeps.wake.Notify()
+		}
+		rest.Stop()
+	}
+}
+
+// forEachBucket calls f for up to maxSweepWorkers buckets at a time.
+func forEachBucket(buckets []unkai.Bucket, f func(unkai.Bucket)) {
+	var group errgroup.Group
+	group.SetLimit(maxSweepWorkers)
+	for _, b := range buckets {
+		group.Go(func() error { f(b); return nil })
+	}
+	_ = group.Wait() // No call returns an error
+}
+
+func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {
+	sched := &s.Replica.sweeps.buckets[b]
+	if !isDue(sched.purgeDue.Load(), now) {
+		return false
+	}
+	elapsed := s.Replica.sweeps.now()
+	return elapsed >= sched.purgeAfter.Load() ||
+		sched.hasRemainder.Load() && elapsed >= sched.lastPurge.Load()+int64(minSweepBackoff) && s.hasClearedBlocker(b)
+}
+
+// purgeBucket sweeps the records that a bucket's due index lists as store.DueNow.
+func (s *Sweeper) purgeBucket(ctx context.Context, b unkai.Bucket) error {
+	w := s.beginPass(b)
+	return w.finishPass(w.sweepIndex(ctx))
+}
+
+// sweepPass is one sweep of a bucket, over its index entries or over all its records.
+type sweepPass struct {
+	*Sweeper
+	bucket       unkai.Bucket
+	sched        *bucketSchedule
+	top          *topology.Topology
+	now          int64
+	shouldExpire bool
+	batchSize    int
+	nextDue      int64 // When the next pass is due, or store.NeverDue
+	incomplete   bool  // A record that the index may not list could not be removed
+	expired      [][]byte
+	expiredBytes int
+	tombstones   []Tombstone // Purged only after CheckPurge
+	garbage      []Tombstone // Promise-only, flushed or leftover records; purged without CheckPurge
+	numBlocked   int         // Tombstones that could not be purged
+	numPurged    int
+	blockers     map[PurgeBlocker]BlockedTombstones
+	// bucketBlocker, once set, blocks all tombstones of the bucket.
+	bucketBlocker PurgeBlocker
+	// Number and highest counter of the always-writable tombstones that wait for a watermark.
+	pendingTombstones int64
+	maxCounter        uint64
+}
+
+// beginPass starts a pass. The caller must call finishPass.
+func (s *Sweeper) beginPass(b unkai.Bucket) *sweepPass {
+	s.running.Add(1)
+	sched, start := &s.Replica.sweeps.buckets[b], s.Replica.sweeps.now()
+	sched.lastPurge.Store(start)
+	sched.purgeAfter.Store(start + int64(minSweepBackoff))
+	sched.purgeDue.Store(store.NeverDue) // Later writes make the bucket due again
+	w := &sweepPass{
+		Sweeper: s, bucket: b, sched: sched, top: s.Replica.topology(), now: s.Now(), shouldExpire: s.shouldExpire(b),
+		batchSize: sweepBatch, blockers: map[PurgeBlocker]BlockedTombstones{},
+	}
+	if sched.purgeBackoff.Load() > 0 {
+		w.batchSize = blockedProbeBatch
+	}
+	return w
+}
+
+// finishPass publishes the results of a pass that ended with err, and schedules the next one.
+func (w *sweepPass) finishPass(err error) error {
+	defer w.running.Add(-1)
+	r, b, sched := w.Replica, w.bucket, w.sched
+	w.blocked.setBucket(b, w.blockers)
+	r.maxTombstoneCounter[b].Store(w.maxCounter)
+	r.pendingTombstones[b].Store(w.pendingTombstones)
+	if err != nil || w.incomplete {
+		w.revisitAt(store.DueNow)
+	}
+	if w.numPurged > 0 || w.numBlocked == 0 && w.pendingTombstones <= blockedProbeBatch {
+		sched.purgeBackoff.Store(0)
+	} else {
+		backoff := min(max(2*sched.purgeBackoff.Load(), int64(minSweepBackoff)), int64(maxSweepBackoff))
+		sched.purgeBackoff.Store(backoff)
+		start := sched.lastPurge.Load()
+		sched.purgeAfter.CompareAndSwap(start+int64(minSweepBackoff), start+backoff) // Unless a watermark has arrived
+	}
+	if sched.hasRemainder.Store(w.nextDue == store.DueNow); w.nextDue != store.NeverDue {
+		lowerDueTime(&sched.purgeDue, w.nextDue)
+	}
+	if err != nil {
+		return fmt.Errorf("sweep bucket %d: %w", b, err)
+	}
+	return nil
+}
+
+func (w *sweepPass) revisitAt(at int64) {
+	if w.nextDue == store.NeverDue || at < w.nextDue {
+		w.nextDue = at
+	}
+}
+
+// approxTombstoneLen is the size of a tombstone without its key.
+var approxTombstoneLen = store.EncodedLen(&store.Record{Ballot: 1, Promise: 1, Tombstone: true})
+
+func (w *sweepPass) sweepIndex(ctx context.Context) error {
+	r := w.Replica
+	var buf []byte
+	var stale []store.DueEntry
+	for entry, err := range r.engine.ScanDue(w.bucket, store.DueNow, store.DueNow) {
+		if err != nil {
+			return err
+		}
+		if w.bucketBlocker.Reason != NotBlocked { // Count the remaining entries without reading their records
+			addBlocked(w.blockers, w.bucketBlocker, 1, int64(len(entry.Key)+approxTombstoneLen))
+			continue
+		}
+		switch f, matches, err := r.readDue(w.bucket, entry, &buf); {
+		case errors.Is(err, store.ErrCorrupt): // Never purge a corrupt record
+		case err != nil:
+			return err
+		case matches:
+			w.classifyRecord(&store.Entry{Hash: entry.Hash, Key: entry.Key, Record: f.Record})
+		case len(stale) < maxExpirePerBucket:
+			stale = append(stale, store.DueEntry{Due: entry.Due, Hash: entry.Hash, Key: slices.Clone(entry.Key)})
+		default:
+			w.revisitAt(store.DueNow)
+		}
+		if err := w.processBatches(ctx, w.batchSize); err != nil {
+			return err
+		}
+	}
+	return errors.Join(w.processBatches(ctx, 1), r.removeStaleDue(w.bucket, stale))
+}
+
+// isHidden reports whether a flush or a consistency mode change has made a record invisible.
+func isHidden(top *topology.Topology, key []byte, rec *store.Record) bool {
+	return top.IsFlushed(rec.Epoch) || top.IsEventual(key) != (len(rec.CausalMeta) > 0)
+}
+
+// classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.
+func (w *sweepPass) classifyRecord(e *store.Entry) {
+	rec := &e.Record
+	newTombstone := func() Tombstone {
+		return Tombstone{
+			Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: rec.Ballot, Epoch: rec.Epoch,
+			size: len(e.Key) + store.EncodedLen(rec),
+		}
+	}
+	switch {
+	case len(rec.CausalMeta) > 0 && !w.top.IsEventual(e.Key): // Left over from a mode change
+		w.garbage = append(w.garbage, eventualTombstone(e))
+	case len(rec.CausalMeta) > 0:
+		w.classifyEventual(e)
+	case rec.Promise.Counter() > MaxPurgedCounter: // Other replicas would reject such a minimum ballot
+	case rec.Ballot == 0 || isHidden(w.top, e.Key, rec):
+		w.garbage = append(w.garbage, newTombstone())
+	case rec.Tombstone:
+		w.tombstones = append(w.tombstones, newTombstone())
+	case rec.Item.Expiry != 0 && rec.Item.Expiry <= w.now && w.shouldExpire:
+		w.queueExpired(e)
+	}
+}
+
+func (w *sweepPass) queueExpired(e *store.Entry) {
+	w.expired, w.expiredBytes = append(w.expired, slices.Clone(e.Key)), w.expiredBytes+e.Record.Len()
+}
+
+// processBatches expires or purges each queue that has at least minBatch records.
+func (w *sweepPass) processBatches(ctx context.Context, minBatch int) error {
+	if len(w.expired) >= minBatch || w.expiredBytes >= maxExpireBytes {
+		w.Expire(w.expired)
+		w.expired, w.expiredBytes = w.expired[:0], 0
+		w.revisitAt(store.DueNow) // Come back for the new tombstones
+	}
+	if len(w.garbage) >= minBatch {
+		if err := w.purgeLocally(w.garbage); err != nil {
+			return err
+		}
+		w.garbage = w.garbage[:0]
+	}
+	if len(w.tombstones) >= minBatch {
+		if err := w.purgeTombstones(ctx); err != nil {
+			return err
+		}
+		w.tombstones, w.batchSize = w.tombstones[:0], sweepBatch
+	}
+	return ctx.Err()
+}
+
+// purgeTombstones purges the queued tombstones that all replicas cover, on all replicas at once.
+func (w *sweepPass) purgeTombstones(ctx context.Context) error {
+	epoch := w.Replica.topology().Route(w.bucket).Epoch
+	var purgeable []Tombstone
+	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
+		if blocker.Reason == NotBlocked {
+			purgeable = append(purgeable, w.tombstones[i])
+			continue
+		}
+		addBlocked(w.blockers, blocker, 1, int64(w.tombstones[i].size))
+		w.numBlocked++
+		w.revisitAt(store.DueNow)
+		if blocker.Reason != BlockedByStaleReplica {
+			w.bucketBlocker = blocker
+		}
+	}
+	if len(purgeable) == 0 {
+		return nil
+	}
+	var peers sync.WaitGroup
+	defer peers.Wait()
+	if w.PurgeOnPeers != nil {
+		// The other replicas rely on this one too, so its tombstones must be durable.
+		if err := w.Replica.Sync(); err != nil {
+			return err
+		}
+		peers.Go(func() { w.PurgeOnPeers(ctx, w.bucket, epoch, purgeable) })
+	}
+	return w.purgeLocally(purgeable)
+}
+
+func (w *sweepPass) purgeLocally(tombstones []Tombstone) error {
+	purged, started, err := w.Replica.purgeRecords(w.bucket, tombstones)
+	if w.incomplete = w.incomplete || !started; purged > 0 {
+		w.numPurged += purged
+		w.recordRemoval()
+	}
+	return err
+}
+
+// purgeRecords removes the records that have not changed since they were read. started is false if
+// a snapshot or a bulk install prevents purges.
+func (r *Local) purgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged int, started bool, err error) {
+	t := &r.trees[b]
+	if !t.tryBeginPurge() {
+		return 0, false, nil
+	}
+	requests := make([]store.PurgeRequest, len(tombstones))
+	for i, g := range tombstones {
+		requests[i] = store.PurgeRequest{Hash: g.Hash, Key: g.Key, Ballot: g.Ballot, Digest: g.digest}
+	}
+	store.PurgeAll(r.engine, b, requests)
+	for i := range requests {
+		switch g, purgeErr := &tombstones[i], requests[i].Err; {
+		case purgeErr == nil:
+			t.applyChange(g.Hash, g.Key, g.treeVersion(), 0)
+			purged++
+		case !errors.Is(purgeErr, store.ErrConflict):
+			err = purgeErr
+		}
+	}
+	t.endPurge(nil, false)
+	r.counters.purged.Add(int64(purged))
+	return purged, true, err
+}
+
+// PurgeConfirmed purges tombstones for which another replica has collected the confirmations of all
+// replicas. It skips keys whose record is not that tombstone.
+//
+// It also delays this node's next purge of the bucket, so that only one replica does the work while
+// that replica keeps up.
+func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []Tombstone) error {
+	tombstones = slices.DeleteFunc(tombstones, func(g Tombstone) bool {
+		f, err := r.engine.Head(b, g.Hash, g.Key)
+		rec := &f.Record
+		return err != nil || !rec.Tombstone || rec.Ballot != g.Ballot || f.CausalMetaLen > 0 || rec.Promise.Counter() > MaxPurgedCounter
+	})
+	sched := &r.sweeps.buckets[b]
+	if old := sched.purgeAfter.Load(); !sched.hasRemainder.Load() {
+		delayed := min(r.sweeps.now()+int64(minSweepBackoff+2*maxSweepPeriod), sched.lastPurge.Load()+int64(maxSweepBackoff))
+		sched.purgeAfter.CompareAndSwap(old, max(old, delayed))
+	}
+	if _, _, err := r.purgeRecords(b, tombstones); err != nil {
+		return fmt.Errorf("purge tombstones of bucket %d: %w", b, err)
+	}
+	return nil
+}

@@ -1,0 +1,75 @@
+package replica
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/wait"
+)
+
+const (
+	// reclaimTimeout limits how long a rejected write waits for the sweeper.
+	reclaimTimeout = 500 * time.Millisecond
+	// reclaimPollInterval is how often it retries while only other goroutines remove records.
+	reclaimPollInterval = 2 * time.Millisecond
+)
+
+// Reclaim frees space for writes that the full store has rejected. It removes expired, deleted and
+// flushed records in small steps, and calls retry after each step. It returns when retry reports
+// success, nothing is left to remove, or reclaimTimeout has passed.
+func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
+	ctx, cancel := context.WithTimeout(context.Background(), reclaimTimeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		worked := s.reclaimSome(ctx)
+		// Another goroutine may have taken the due buckets off the schedule.
+		othersRunning := !worked && s.running.Load() > 0
+		if othersRunning && wait.Sleep(ctx, reclaimPollInterval) != nil {
+			return
+		}
+		last := s.lastRemoval.Load()
+		removedRecently := last != 0 && s.Replica.sweeps.now()-last < int64(reclaimTimeout)
+		if removedRecently && retry() || !worked && !othersRunning {
+			return
+		}
+	}
+}
+
+// reclaimSome sweeps the next few buckets that have records to remove, ahead of their schedule. It
+// reports whether there were any. It skips buckets whose last sweep failed to remove a record.
+func (s *Sweeper) reclaimSome(ctx context.Context) bool {
+	r, now, report := s.Replica, s.Now(), s.errorReporter(ctx)
+	mayPurge := func(b unkai.Bucket) bool {
+		sched := &r.sweeps.buckets[b]
+		return isDue(sched.purgeDue.Load(), now) && !sched.hasRemainder.Load()
+	}
+	var expiring, chosen []unkai.Bucket
+	total, first := len(r.sweeps.buckets), int(s.reclaimCursor.Load())
+	for i := 0; i < total && len(chosen) < maxSweepWorkers; i++ {
+		b := unkai.Bucket((first + i) % total)
+		switch {
+		case len(chosen) == 0 && r.needsScan(b) && !r.sweeps.buckets[b].scanFailed.Load():
+			s.reclaimCursor.Store(uint32(b) + 1)
+			report(b, s.scanBucket(ctx, b))
+			return true
+		case s.isReadyToExpire(b, now):
+			expiring, chosen = append(expiring, b), append(chosen, b)
+		case mayPurge(b):
+			chosen = append(chosen, b)
+		}
+	}
+	if len(chosen) == 0 {
+		return false
+	}
+	s.reclaimCursor.Store(uint32(chosen[len(chosen)-1]) + 1)
+	round := expiryRound{Sweeper: s, onError: report, minWorkers: maxSweepWorkers, oldest: new(atomic.Int64)}
+	round.expireBuckets(ctx, expiring)
+	forEachBucket(chosen, func(b unkai.Bucket) {
+		if ctx.Err() == nil && mayPurge(b) {
+			report(b, s.purgeBucket(ctx, b))
+		}
+	})
+	return true
+}

@@ -1,0 +1,64 @@
+package router
+
+import (
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/store"
+)
+
+func isRejectedAsFull(res *unkai.Result) bool {
+	return res.Status == unkai.Failed && errors.Is(res.Err, store.ErrFull)
+}
+
+// retryAfterReclaim reruns the operations from index first on that a full store rejected, while
+// d.Reclaim removes expired records.
+func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
+	indexes := appendRetryable(nil, b, first)
+	if len(indexes) == 0 {
+		return
+	}
+	d.Reclaim(func() bool {
+		var retry unkai.Batch
+		for _, i := range indexes {
+			*retry.Add() = b.Ops[i]
+		}
+		for len(retry.Results) < len(retry.Ops) {
+			d.Dispatch(&retry)
+		}
+		for k, i := range indexes {
+			b.Results[i] = retry.Results[k]
+		}
+		indexes = appendRetryable(indexes[:0], b, first)
+		return len(indexes) == 0
+	})
+}
+
+// appendRetryable appends, in order, the indexes of the rejected operations and of the later reads
+// of their keys, which must see the retried write. It omits an operation that a later write of its
+// key has overtaken.
+func appendRetryable(indexes []int, b *unkai.Batch, first int) []int {
+	for first < len(b.Results) && !isRejectedAsFull(&b.Results[first]) {
+		first++
+	}
+	if first == len(b.Results) {
+		return indexes
+	}
+	lastWrite := map[string]int{} // Per key, the last write that was not rejected
+	for i := first; i < len(b.Results); i++ {
+		if !isRejectedAsFull(&b.Results[i]) && !command.IsReadOnly(&b.Ops[i]) {
+			lastWrite[string(b.Ops[i].Key)] = i
+		}
+	}
+	retried := map[string]bool{}
+	indexes = slices.Grow(indexes, len(b.Results)-first)
+	for i := first; i < len(b.Results); i++ {
+		if key := string(b.Ops[i].Key); i >= lastWrite[key] && (retried[key] || isRejectedAsFull(&b.Results[i])) {
+			retried[key] = true
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}

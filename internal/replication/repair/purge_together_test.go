@@ -1,0 +1,105 @@
+package repair_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/nodetest"
+	"unkai/internal/replication/bucketrpc"
+)
+
+// deleteSteadily deletes keys for two minutes while all sweepers and repairers run. It returns the
+// number of requests of each kind.
+func deleteSteadily(t *testing.T, level int) (requests map[bucketrpc.Kind]int64) {
+	var counts [256]atomic.Int64
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 16)
+		top, err := c.Topology.Load().RaiseFeatureLevel(level)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.SetTopology(t, top)
+		c.RebuildTrees(t)
+		for _, n := range c.Nodes {
+			send := n.Send
+			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+				counts[request[0]].Add(1)
+				return send(ctx, to, request)
+			}
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		for _, n := range c.Nodes {
+			s := &replica.Sweeper{
+				Replica: n.Local, CheckPurge: n.CanPurge, PurgeOnPeers: n.PurgeOnPeers, Now: c.Now.Load,
+				OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+			}
+			running.Go(func() { s.Run(ctx) })
+			running.Go(func() { n.Run(ctx) })
+			time.Sleep(310 * time.Millisecond)
+		}
+		for i := range 2400 {
+			key := fmt.Sprint("key", i)
+			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(key, "v"))
+			nodetest.RunOps(c.Nodes[0].Coordinator, deleteOp(key))
+			time.Sleep(50 * time.Millisecond)
+		}
+		time.Sleep(30 * time.Second)
+		c.wantTombstones(t, 0, 0, 0)
+		cancel()
+		running.Wait()
+	})
+	requests = map[bucketrpc.Kind]int64{}
+	for kind := range counts {
+		requests[bucketrpc.Kind(kind)] = counts[kind].Load()
+	}
+	return requests
+}
+
+func TestPurgesStartNoRepairs(t *testing.T) {
+	separate, together := deleteSteadily(t, 3), deleteSteadily(t, topology.MaxFeatureLevel)
+	for _, kind := range []bucketrpc.Kind{bucketrpc.MsgDigests, bucketrpc.MsgListVersions, bucketrpc.MsgCanPurge, bucketrpc.MsgPurge} {
+		t.Logf("kind %d: %d requests at feature level 3, %d at level 4", kind, separate[kind], together[kind])
+	}
+	if separate[bucketrpc.MsgPurge] != 0 || separate[bucketrpc.MsgListVersions] == 0 {
+		t.Error("at feature level 3, each replica must purge separately, which repair notices")
+	}
+	if together[bucketrpc.MsgListVersions] != 0 {
+		t.Error("repair listed records although the replicas purge together")
+	}
+	if together[bucketrpc.MsgCanPurge] > separate[bucketrpc.MsgCanPurge]*2/3 {
+		t.Error("all replicas still collect their own confirmations")
+	}
+}
+
+// The receiver purges only the very tombstone that was confirmed, and only in that epoch.
+func TestPurgeOnPeersSparesOtherRecords(t *testing.T) {
+	c := newCluster(t, 3, 16)
+	top, err := c.Topology.Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.SetTopology(t, top)
+	call := c.NewCall("k")
+	c.Accept(t, c.Nodes[1], "k", "", 2<<20)
+	c.Accept(t, c.Nodes[2], "k", "v", 3<<20)
+	purge := func(epoch unkai.Epoch, ballot unkai.Ballot) {
+		c.Nodes[0].PurgeOnPeers(t.Context(), call.Bucket, epoch, []replica.Tombstone{{Hash: call.Hash, Key: call.Key, Ballot: ballot}})
+	}
+	purge(call.Epoch-1, 2<<20)
+	purge(call.Epoch, 3<<20)
+	c.wantTombstones(t, 0, 1, 0)
+	purge(call.Epoch, 2<<20)
+	c.wantTombstones(t, 0, 0, 0)
+	if r := c.StoredRecord(t, c.Nodes[2], "k"); string(r.Item.Value) != "v" {
+		t.Errorf("the newer value is now %+v", r)
+	}
+}

@@ -1,0 +1,192 @@
+package disk
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+func listDue(t *testing.T, e *Engine, b unkai.Bucket) (all []store.DueEntry) {
+	t.Helper()
+	for entry, err := range e.ScanDue(b, store.DueNow, store.MaxDue) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		entry.Key = append([]byte(nil), entry.Key...)
+		all = append(all, entry)
+	}
+	return all
+}
+
+// checkDueIndex checks that ScanDue yields exactly the records that are due.
+func checkDueIndex(t *testing.T, e *Engine) {
+	t.Helper()
+	for i := range e.cfg.Buckets {
+		b, got, want := unkai.Bucket(i), map[string]int{}, map[string]int{}
+		for _, entry := range listDue(t, e, b) {
+			got[fmt.Sprint(entry)] = 1
+		}
+		for entry, err := range store.SortByDue(e.Scan(b), store.DueNow, store.MaxDue) {
+			if want[fmt.Sprint(entry)] = 1; err != nil {
+				t.Fatal(err)
+			}
+		}
+		if !maps.Equal(got, want) {
+			t.Fatalf("bucket %d: the due index has %d entries that differ from the %d due records", b, len(got), len(want))
+		}
+	}
+}
+
+func expiringRecord(expiry int64) store.Record {
+	r := benchRecord(1<<16, []byte("value"))
+	r.Item.Expiry = expiry
+	return r
+}
+
+// writeExpiring writes n keys that expire one after another to a bucket.
+func writeExpiring(t *testing.T, e *Engine, b unkai.Bucket, n int) {
+	t.Helper()
+	done := make(waiter, n)
+	for i := range n {
+		key := fmt.Sprint("key-", i)
+		e.Write(&store.Write{Bucket: b, Hash: testHash(key), Key: []byte(key), Record: expiringRecord(int64(1000 + i)), Callback: done})
+	}
+	for range n {
+		if err := done.wait(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func backfillBuckets(t *testing.T, e *Engine, from, to int) {
+	t.Helper()
+	for b := from; b < to; b++ {
+		if e.HasDueIndex(unkai.Bucket(b)) {
+			t.Fatalf("bucket %d has its index before the backfill", b)
+		}
+		if err := e.BackfillDue(unkai.Bucket(b)); err != nil || !e.HasDueIndex(unkai.Bucket(b)) {
+			t.Fatalf("bucket %d has no index after the backfill: %v", b, err)
+		}
+	}
+}
+
+func TestDueIndexIsRebuiltAfterEarlierRelease(t *testing.T) {
+	cfg := testConfig(vfs.NewMem())
+	e := mustOpen(t, cfg)
+	reopen := func() {
+		mustClose(t, e)
+		e = mustOpen(t, cfg)
+	}
+	writeExpiring(t, e, 1, 100)
+	writeExpiring(t, e, 9, 100)
+	if err := e.SetSweptEpoch(5); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.SetGeneration(1); err != nil {
+		t.Fatal(err)
+	}
+	if reopen(); !e.HasDueIndex(15) || e.SweptEpoch() != 5 {
+		t.Fatalf("a restart lost the index or the swept epoch %d", e.SweptEpoch())
+	}
+	// An earlier release advances the generation, and changes a record without its entry.
+	key, r := []byte("key-0"), expiringRecord(7777)
+	for _, kv := range [][2][]byte{
+		{generationKey, encodeMetaUint64(generationKey, 2)},
+		{appendRecordKey(nil, 1, testHash("key-0"), key), store.AppendRecord(nil, key, &r)},
+	} {
+		if err := e.db.Set(kv[0], kv[1], pebble.Sync); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if reopen(); e.SweptEpoch() != 0 {
+		t.Errorf("got swept epoch %d, want 0", e.SweptEpoch())
+	}
+	checkBefore := listDue(t, e, 9) // The scan must not hide the entries that the backfill adds later
+	backfillBuckets(t, e, 0, 4)
+	if reopen(); !e.HasDueIndex(3) || len(checkBefore) > 0 || len(listDue(t, e, 9)) > 0 {
+		t.Error("the backfill does not resume, or the old index was kept")
+	}
+	backfillBuckets(t, e, 4, e.cfg.Buckets)
+	checkDueIndex(t, e)
+	mustClose(t, e)
+}
+
+func TestRemoveStaleDueKeepsValidEntries(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	writeExpiring(t, e, 1, 40)
+	for _, key := range []string{"key-0", "gone"} {
+		if err := e.db.Set(appendDueKey(nil, 1, 500, testHash(key), []byte(key)), nil, pebble.Sync); err != nil {
+			t.Fatal(err)
+		}
+	}
+	entries := listDue(t, e, 1)
+	if err := e.RemoveStaleDue(1, entries); err != nil || len(entries) != 42 {
+		t.Fatalf("%d entries: %v", len(entries), err)
+	}
+	checkDueIndex(t, e)
+}
+
+// Pebble keeps deletion markers for a long time. Only one scan may step over each.
+func TestScanDueStartsAfterDeletedEntries(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	writeExpiring(t, e, 1, 100)
+	var purges []store.PurgeRequest
+	for _, entry := range listDue(t, e, 1)[:90] {
+		purges = append(purges, store.PurgeRequest{Hash: entry.Hash, Key: entry.Key, Ballot: 1 << 16})
+	}
+	syncs := e.Stats().Syncs
+	if e.PurgeAll(1, purges); e.Stats().Syncs-syncs > 10 {
+		t.Errorf("90 purges took %d fsyncs", e.Stats().Syncs-syncs)
+	}
+	checkDueIndex(t, e)
+	if start, _ := e.due.heads[1].beginSeek(store.MinExpiry); start != 1090 {
+		t.Errorf("the next scan starts at %d, want 1090", start)
+	}
+}
+
+func TestCorruptDueIndexFallsBackAndIsRebuilt(t *testing.T) {
+	mem := vfs.NewMem()
+	e := mustOpen(t, testConfig(mem))
+	const n = 1000
+	writeExpiring(t, e, 1, n)
+	if err := e.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	mustClose(t, e)
+	rebuilt := 0
+	for at := 1 << 10; ; at += 3 << 10 {
+		corruptFS := vfs.NewMem()
+		if ok, err := vfs.Clone(mem, corruptFS, "store", "store", vfs.CloneSync); err != nil || !ok {
+			t.Fatal(ok, err)
+		}
+		if !flipTableBitAt(t, corruptFS, at) {
+			break
+		}
+		e, err := Open(testConfig(corruptFS))
+		if err != nil {
+			continue // The flip hit the store's metadata
+		}
+		if _, err := e.countBucket(1); err == nil { // The records are intact
+			checkDueIndex(t, e)
+			if !e.HasDueIndex(1) {
+				rebuilt++
+				backfillBuckets(t, e, 0, e.cfg.Buckets)
+				if checkDueIndex(t, e); !e.HasDueIndex(1) {
+					t.Errorf("byte %d: the index was reset again", at)
+				}
+			}
+		}
+		mustClose(t, e)
+	}
+	if rebuilt < 2 {
+		t.Errorf("got %d rebuilds, want at least 2", rebuilt)
+	}
+}
