@@ -14,8 +14,9 @@ func (n *Node) newEventual(p *components, minCounter uint64) *eventual.Coordinat
 	return eventual.New(eventual.Config{
 		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
 		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
-		Alive:  n.members.Network().IsAlive, RoundTrip: n.members.Network().RoundTrip, OnNewerTopology: n.members.NotifyNewerTopology,
-		Now: n.process.clock.Earliest, WriteTime: n.process.clock.Now, MaxValue: n.cfg.MaxValue,
+		Alive:  n.members.Network().IsAlive, RoundTrip: n.members.Network().RoundTrip, Silence: n.members.Network().Silence,
+		OnNewerTopology: n.members.NotifyNewerTopology,
+		Now:             n.process.clock.Earliest, WriteTime: n.process.clock.Now, MaxValue: n.cfg.MaxValue,
 		Timeout: n.cfg.RequestTimeout * 3 / 4, MinCounter: minCounter, ReserveBallot: p.Coordinator.ReserveBallot, OnConflict: p.KeyCounter.RecordConflict, Log: n.cfg.Log,
 	})
 }

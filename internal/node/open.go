@@ -83,7 +83,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 		},
 	}
 	p.Repairer = &repair.Repairer{
-		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp,
+		Client: client, Now: n.cfg.Now, OnBucketEqual: p.Eventual.OnBucketEqual, Timestamp: p.Eventual.Timestamp, NeedsComparison: p.Eventual.NeedsComparison,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
 			if n.port == nil || n.port.SupportsPairDigest(to) {
 				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, digest)

@@ -14,9 +14,6 @@ import (
 )
 
 const (
-	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
-	// continues as if that node were unreachable.
-	peerGrace = 250 * time.Millisecond
 	// numFallbacks is the number of fallback nodes that a fetch queries for hints, in addition to
 	// the replicas.
 	numFallbacks    = 2
@@ -25,15 +22,15 @@ const (
 
 // batch is the coordinator's state for one unkai.Batch. Batches are pooled.
 type batch struct {
-	coord         *Coordinator
-	client        *unkai.Batch
-	top           *topology.Topology
-	self          topology.Node
-	now           int64
-	tasks         []*task
-	inFlight      int       // Requests without a processed response
-	draining      bool      // Responses must not trigger new requests
-	fetchDeadline time.Time // Shared by all awaitFetches calls; zero until the first
+	coord        *Coordinator
+	client       *unkai.Batch
+	top          *topology.Topology
+	self         topology.Node
+	now          int64
+	tasks        []*task
+	draining     bool      // Responses must not trigger new requests
+	refetchStart time.Time // Shared by all awaitFetches calls; zero until the first
+	pendingNodes []pendingNode
 
 	repairOnly bool // EnsureReplicated: merge the replicas' records and apply no operation
 
@@ -62,6 +59,7 @@ type request struct {
 	to          unkai.NodeID // 0 for this node
 	isFetch     bool         // A remote Fetch; other remote requests are Merges
 	isLocalRead bool         // A local Read; other local requests are Updates
+	isPreferred bool         // A Merge that the operation waits for; see task.isPreferred
 }
 
 var requestPool = sync.Pool{New: func() any { return new(request) }}
@@ -116,31 +114,57 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 		return
 	}
 	bt.self = self
+	c.observeOrder(bt.top)
+	limit := maxTasks
+	if b.Room > 0 {
+		limit = minTasksWithRoom
+	}
 	for first := true; len(b.Results) < len(b.Ops) && (first || b.Room == 0 || len(b.Values) < b.Room); first = false {
 		n := len(b.Results)
-		last := min(len(b.Ops), n+maxTasks)
-		if b.Room > 0 {
-			last = min(last, n+maxTasksWithRoom)
-		}
+		last := min(len(b.Ops), n+limit)
 		b.Results = slices.Grow(b.Results, last-n)[:last]
 		bt.runOps(b.Ops[n:last], b.Results[n:last])
+		if b.Room > 0 && last < len(b.Ops) {
+			limit = nextRunLength(bt.tasks[:last-n])
+		}
 	}
 	bt.returnToPool()
 }
 
 const (
-	// maxTasks limits the operations of a batch that run concurrently. maxTasksWithRoom applies if
-	// Batch.Room limits the response size.
-	maxTasks         = 256
-	maxTasksWithRoom = 16
+	// maxTasks limits the operations of a batch that run concurrently.
+	maxTasks = 256
+	// If Batch.Room limits the response size, a batch starts with minTasksWithRoom operations,
+	// because the sizes of their records are unknown. See nextRunLength.
+	minTasksWithRoom, maxTasksWithRoom = 16, 128
+	runBytes                           = 4 << 20
 )
+
+// nextRunLength returns how many operations of a batch with a limited Room to run after tasks. If
+// these needed other nodes, a longer run saves round trips. It then aims at runBytes of records.
+func nextRunLength(tasks []*task) int {
+	bytes, usedPeers := 1, false
+	for _, t := range tasks {
+		usedPeers = usedPeers || t.fetched || len(t.acked) > 0
+		if t.localReq != nil && t.local != localPending {
+			bytes += len(t.localReq.Buf)
+		}
+		for _, req := range t.fetchResponses {
+			bytes += len(req.Found.Record.Item.Value) + len(req.Found.Record.CausalMeta)
+		}
+	}
+	if !usedPeers {
+		return minTasksWithRoom
+	}
+	return min(max(runBytes*len(tasks)/bytes, minTasksWithRoom), maxTasksWithRoom)
+}
 
 func (bt *batch) returnToPool() {
 	bt.abandonRequests()
 	for _, t := range bt.tasks {
 		t.reset()
 	}
-	bt.client, bt.top, bt.inFlight, bt.repairOnly = nil, nil, 0, false
+	bt.client, bt.top, bt.repairOnly = nil, nil, false
 	bt.coord.batches.Put(bt)
 }
 
@@ -150,7 +174,7 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 		bt.tasks = append(bt.tasks, newTask(bt))
 	}
 	tasks := bt.tasks[:len(ops)]
-	bt.fetchDeadline = time.Time{}
+	bt.refetchStart = time.Time{}
 	fetching := false
 	valueBytes := 0
 	for i, t := range tasks {
@@ -162,11 +186,7 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 		}
 	}
 	if fetching {
-		timeout := bt.coord.peerTimeout()
-		bt.waitUntil(timeout, func() bool { return bt.inFlight == 0 })
-		// If every replica is late, this node is probably the slow one, and its own copy may be stale.
-		bt.waitUntil(bt.coord.maxPeerTimeout()-timeout, func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })
-		bt.abandonRequests()
+		bt.awaitFirstFetches(tasks)
 	}
 	for _, t := range tasks { // In order, so that each operation sees the earlier ones
 		if t.result.Status == unkai.Unanswered {
@@ -189,22 +209,6 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 	bt.abandonRequests()
 }
 
-// peerTimeout is how long an operation waits for the response of another node.
-func (c *Coordinator) peerTimeout() time.Duration {
-	return min(peerGrace+time.Duration(c.watch.roundTrip.Load()), c.maxPeerTimeout())
-}
-
-// maxPeerTimeout leaves half of the time of a batch for the steps that follow a wait.
-func (c *Coordinator) maxPeerTimeout() time.Duration { return max(c.cfg.Timeout/2, peerGrace) }
-
-// awaitFetches waits for the responses to t's fetches. All operations of a run share one timeout.
-func (bt *batch) awaitFetches(t *task) {
-	if bt.fetchDeadline.IsZero() {
-		bt.fetchDeadline = time.Now().Add(bt.coord.peerTimeout())
-	}
-	bt.waitUntil(time.Until(bt.fetchDeadline), func() bool { return t.pendingFetches == 0 })
-}
-
 // abandonRequests processes the responses received so far and discards all later ones.
 func (bt *batch) abandonRequests() {
 	bt.mu.Lock()
@@ -212,7 +216,7 @@ func (bt *batch) abandonRequests() {
 	bt.mu.Unlock()
 	bt.draining = true
 	bt.processResponses()
-	bt.draining, bt.inFlight = false, 0
+	bt.draining, bt.pendingNodes = false, bt.pendingNodes[:0]
 }
 
 func (bt *batch) processResponses() {
@@ -227,7 +231,6 @@ func (bt *batch) processResponses() {
 }
 
 func (bt *batch) finishRequest(req *request) {
-	bt.inFlight--
 	if req.task.handleResponse(req) {
 		req.returnToPool()
 	}

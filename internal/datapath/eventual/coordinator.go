@@ -35,8 +35,9 @@ type Config struct {
 	// Remote returns the client for another node.
 	Remote func(unkai.NodeID) Peer
 	Alive  func(unkai.NodeID) bool
-	// RoundTrip, if set, returns the recent round-trip time to a node, or 0 if unknown.
+	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.
 	RoundTrip func(unkai.NodeID) time.Duration
+	Silence   func(unkai.NodeID) (d time.Duration, connected bool)
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
 	Topology        func() *topology.Topology
@@ -63,6 +64,7 @@ type Coordinator struct {
 	batches    sync.Pool
 	buckets    []bucketState
 	watch      peerWatch
+	order      orderWatch
 	hints      atomic.Pointer[replica.Local] // Nil until OpenHints succeeds
 	hintEngine store.Engine
 
@@ -103,8 +105,15 @@ func New(cfg Config) *Coordinator {
 	if cfg.WriteTime == nil {
 		cfg.WriteTime = cfg.Now
 	}
+	if cfg.RoundTrip == nil {
+		cfg.RoundTrip = func(unkai.NodeID) time.Duration { return 0 }
+	}
+	if cfg.Silence == nil {
+		cfg.Silence = func(unkai.NodeID) (time.Duration, bool) { return 0, false }
+	}
 	top := cfg.Topology()
 	c := &Coordinator{cfg: cfg, space: top.Space(), buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets)}
+	c.order.current.Store(newCoordinatorOrder(top))
 	c.running.waiterSlot = make(chan struct{}, 1)
 	c.batches.New = func() any { return newBatch(c) }
 	// The store may lack writes that this node made before it restarted.

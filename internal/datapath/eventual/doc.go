@@ -4,7 +4,8 @@
 //
 // Coordinator.Do takes the operations of a batch through these steps:
 //
-//  1. Fetch each key from the other nodes, unless R is 1 and the bucket is verified.
+//  1. Fetch each key from the other nodes, unless R is 1 and the local record can be trusted:
+//     this node has made all writes to the key, or the namespace is local.
 //  2. Merge the fetched records into the local record and apply the operation, in batch order.
 //  3. Send a changed record to the live replicas. After a fetch without a change, send the
 //     record to the replicas that differ (read repair).
@@ -26,5 +27,5 @@
 // three background loops: WatchPeers, RunHandoff and RunWatermarks.
 //
 // task.mutateRecord runs under the replica's key lock and acquires bucketState.mu. No lock is
-// acquired under bucketState.mu, batch.mu or watermarkState.mu.
+// acquired under bucketState.mu, batch.mu, orderWatch.mu or watermarkState.mu.
 package eventual

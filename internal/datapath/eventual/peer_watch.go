@@ -9,7 +9,7 @@ import (
 	"unkai/internal/wait"
 )
 
-// A key's first reachable replica has made all writes to it, unless a failover happened. Until then
+// A key's first reachable coordinator has made all writes to it, unless a failover happened. Until then
 // it serves the key without fetching from the other replicas. It cannot detect a failover for
 // certain, but it sees the causes: it was paused, a node went up or down, or its store rejected a
 // write. After any of these it fetches until repair finds the bucket identical on all reachable
@@ -22,6 +22,9 @@ const (
 	// stableAfter is how long every node must be reachable before hinted handoff and repair are
 	// assumed to be complete.
 	stableAfter = 10 * time.Minute
+	// missedWritesRecovery is how long after its store rejected a write a replica fetches local keys.
+	// Repair retries the write more often than that, so the time restarts while the store is full.
+	missedWritesRecovery = 15 * time.Second
 )
 
 // peerWatch holds what WatchPeers observes.
@@ -29,18 +32,29 @@ type peerWatch struct {
 	disruptions atomic.Uint32 // Pauses of this node and liveness changes of other nodes
 	roundTrip   atomic.Int64  // to the farthest reachable node, as a time.Duration
 	stable      atomic.Bool   // every node has been reachable for stableAfter
+	// recoveredMisses is the last value of Local.MissedWrites that lasted for missedWritesRecovery.
+	recoveredMisses atomic.Uint32
 }
 
 // WatchPeers observes the other nodes until the context ends.
 func (c *Coordinator) WatchPeers(ctx context.Context) {
 	wasAlive := map[unkai.NodeID]bool{}
 	last, lastOutage := time.Now(), time.Now()
+	misses, missedAt := uint32(0), time.Now()
 	for range wait.Ticks(ctx.Done(), watchInterval) {
 		now := time.Now()
 		changed := now.Sub(last) > watchInterval+pauseThreshold
 		last = now
+		top := c.cfg.Topology()
+		c.observeOrder(top)
+		c.endTransitionIfDue()
+		if n := c.cfg.Local.MissedWrites(); n != misses {
+			misses, missedAt = n, now
+		} else if now.Sub(missedAt) >= missedWritesRecovery {
+			c.watch.recoveredMisses.Store(n)
+		}
 		var farthest time.Duration
-		for _, n := range c.cfg.Topology().Nodes {
+		for _, n := range top.Nodes {
 			alive := c.isLivePeer(n.ID)
 			if alive != wasAlive[n.ID] {
 				wasAlive[n.ID], changed = alive, true
@@ -48,7 +62,7 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 			if !alive && n.ID != c.cfg.Self {
 				lastOutage = now
 			}
-			if alive && c.cfg.RoundTrip != nil {
+			if alive {
 				farthest = max(farthest, c.cfg.RoundTrip(n.ID))
 			}
 		}
@@ -58,6 +72,11 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 		c.watch.roundTrip.Store(int64(farthest))
 		c.watch.stable.Store(now.Sub(lastOutage) >= stableAfter)
 	}
+}
+
+// hasRecentlyMissedWrites reports whether the store has rejected a write within missedWritesRecovery.
+func (c *Coordinator) hasRecentlyMissedWrites() bool {
+	return c.cfg.Local.MissedWrites() != c.watch.recoveredMisses.Load()
 }
 
 // disruptionCount changes whenever a failover may have happened.

@@ -23,6 +23,9 @@ type task struct {
 	route                   *topology.Route
 	readQuorum, writeQuorum int
 	localStore              *replica.Local // This node's replica or hint store
+	home                    string         // The key's home zone, or ""
+	isLocal                 bool           // The namespace has a coordinator in each zone
+	trustsLocalRecord       bool           // See canTrustLocalRecord
 
 	// Fetches from other nodes.
 	fetched        bool
@@ -73,7 +76,9 @@ func (t *task) resolveRoute() {
 	bt, c := t.batch, t.batch.coord
 	t.route = bt.top.Route(t.bucket)
 	t.readQuorum, t.writeQuorum = bt.top.KeyQuorum(t.op.Key)
-	t.localStore = c.cfg.Local
+	ns := bt.top.Namespace(t.op.Key)
+	t.home, t.isLocal = bt.top.HomeZone(ns), ns != nil && ns.Local
+	t.localStore, t.trustsLocalRecord = c.cfg.Local, t.canTrustLocalRecord()
 	if slices.Contains(t.route.Members, c.cfg.Self) {
 		return
 	}
@@ -85,11 +90,6 @@ func (t *task) resolveRoute() {
 
 func (c *Coordinator) isLivePeer(id unkai.NodeID) bool {
 	return id != 0 && id != c.cfg.Self && c.cfg.Alive(id)
-}
-
-// canSkipFetch reports whether the local record is enough for the operation.
-func (t *task) canSkipFetch() bool {
-	return !t.batch.repairOnly && t.readQuorum <= 1 && t.localStore == t.batch.coord.cfg.Local && t.batch.coord.isVerified(t.bucket, t.route.Epoch)
 }
 
 // fetchFromPeers requests the key's record from the live replicas and fallback nodes. It reports
@@ -115,7 +115,7 @@ func (bt *batch) sendFetch(t *task, id unkai.NodeID) {
 	req := bt.newRequest(t, id)
 	req.isFetch = true
 	t.pendingFetches++
-	bt.inFlight++
+	bt.countFetches(id, 1)
 	if bt.coord.cfg.Remote(id).Fetch(&req.Call) {
 		bt.finishRequest(req)
 	}
@@ -127,11 +127,12 @@ func (t *task) handleResponse(req *request) bool {
 	switch {
 	case req.isFetch:
 		t.pendingFetches--
+		t.batch.countFetches(req.to, -1)
 		t.mergeFetched(req)
 		return false
 	case req.to != 0:
 		t.pendingMerges--
-		if t.isPreferred(req.to) {
+		if req.isPreferred {
 			t.pendingPreferred--
 		}
 		if req.Status == replica.OK {
@@ -175,12 +176,10 @@ func (t *task) tryLocalRead() bool {
 	bt := t.batch
 	req := bt.newRequest(t, 0)
 	t.localReq, t.local, req.isLocalRead, req.NoValue, req.Access = req, localPending, true, false, accessTime(t.op, bt.now)
-	bt.inFlight++
 	if !t.localStore.Read(&req.Call) {
 		return true
 	}
 	if req.Status == replica.OK && !t.setReadResult(req) {
-		bt.inFlight--
 		req.returnToPool()
 		t.localReq, t.local = nil, localIdle
 		return false
@@ -228,14 +227,12 @@ func (t *task) applyLocally() {
 		req := bt.newRequest(t, 0)
 		t.localReq, t.local = req, localPending
 		req.args.Mutate, req.args.ReplaceCorrupt, req.Access = t.mutateFn, t.countFetched() > 0, accessTime(t.op, bt.now)
-		bt.inFlight++
 		if !t.localStore.Update(&req.Call) {
 			break // Applied; replicate it while the fsync is pending
 		}
 		if req.Status == replica.OK {
 			if t.needsFetchForCAS() && bt.fetchFromPeers(t) { // Another node may have the value that the CAS unique refers to
 				bt.awaitFetches(t)
-				bt.inFlight--
 				req.returnToPool()
 				continue
 			}
@@ -248,6 +245,7 @@ func (t *task) applyLocally() {
 		case req.Status == replica.Fenced:
 			if top := c.cfg.Topology(); top != bt.top {
 				bt.top, retry = top, true
+				c.observeOrder(top)
 				t.resolveRoute()
 			}
 		case errors.Is(req.Err, store.ErrCorrupt) && !t.fetched:
@@ -264,7 +262,6 @@ func (t *task) applyLocally() {
 			}
 			return
 		}
-		bt.inFlight--
 		req.returnToPool()
 	}
 	if t.err != nil {
@@ -279,10 +276,11 @@ func (t *task) applyLocally() {
 	}
 }
 
-// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone.
+// needsFetchForCAS reports whether a compare-and-swap failed against the local record alone. A local
+// key does not wait for other zones, so its client must read the key again.
 func (t *task) needsFetchForCAS() bool {
 	s := t.outcome.Result.Status
-	return t.op.Compare && !t.fetched && !t.batch.repairOnly && (s == unkai.Exists || s == unkai.Miss)
+	return t.op.Compare && !t.fetched && !t.isLocal && !t.batch.repairOnly && (s == unkai.Exists || s == unkai.Miss)
 }
 
 const maxRetries = 8
@@ -318,7 +316,7 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	env := causal.Env{
 		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: bt.top.FlushEpoch,
-		Stable: t.canSkipFetch() && c.watch.stable.Load(),
+		Stable: t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
 	}
 	if bt.top.SupportsVersionStamps() {
 		env.Clock = clockCounter(c.cfg.WriteTime())
@@ -406,22 +404,13 @@ func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark 
 	req.args.Record, req.args.Reason, req.args.Watermark = t.localReq.args.Record, reason, watermark
 	req.args.Relaxed = reason == replica.MergeWrite && t.writeQuorum <= 1 && !bt.repairOnly // The local copy satisfies W=1
 	t.pendingMerges++
-	if t.isPreferred(id) {
+	if req.isPreferred = t.isPreferred(id); req.isPreferred {
 		t.pendingPreferred++
 		req.args.Relaxed = false
 	}
-	bt.inFlight++
 	if bt.coord.cfg.Remote(id).Merge(&req.Call) {
 		bt.finishRequest(req)
 	}
-}
-
-// isPreferred reports whether routers prefer a replica to this node. Such a replica serves the next
-// read, possibly without fetching. A write therefore waits until that replica has either stored it
-// or counted it as missed, whatever W is.
-func (t *task) isPreferred(id unkai.NodeID) bool {
-	pos := slices.Index(t.route.Members, id)
-	return pos >= 0 && pos < slices.Index(t.route.Members, t.batch.coord.cfg.Self)
 }
 
 // countCopies returns the number of nodes known to have the new record.

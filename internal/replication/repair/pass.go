@@ -24,6 +24,7 @@ type comparison struct {
 	local         replica.TreeInfo
 
 	timestamp   uint64 // Repairer.Timestamp at the start
+	follower    bool   // another replica leads the bucket; see Repairer.NeedsComparison
 	requested   bool   // a requested repair includes the bucket
 	thorough    bool   // repair leaves even if they keep changing
 	skipReason  reason // set if complete is false
@@ -84,8 +85,11 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 	if r.OnBucketEqual != nil && c.local.Built && (!c.rootsDiffer || c.provedEqual) && c.err == nil && !c.local.SkippedCorrupt {
 		r.OnBucketEqual(c.bucket, c.route.Epoch, c.timestamp, c.complete)
 	}
-	r.requests.recordComparison(c, equal)
 	r.schedule.recordComparison(c)
+	if c.follower {
+		return
+	}
+	r.requests.recordComparison(c, equal)
 	now := r.Now()
 	v := &r.verified[c.bucket]
 	v.mu.Lock()
@@ -107,6 +111,12 @@ func (r *Repairer) startComparisons(top *topology.Topology, requestedOnly bool) 
 		requested, thorough := r.requests.isRequested(unkai.Bucket(b))
 		if !r.isLeader(route) {
 			r.verified[b].resetLeadership()
+			if !requestedOnly && r.NeedsComparison != nil && r.NeedsComparison(unkai.Bucket(b)) {
+				if c := r.newComparison(unkai.Bucket(b), route); c.local.Built {
+					c.follower = true
+					out = append(out, c)
+				}
+			}
 			continue
 		}
 		if requestedOnly && !requested {

@@ -27,6 +27,9 @@ type Repairer struct {
 	// part. Both functions may be nil.
 	OnBucketEqual func(b unkai.Bucket, at unkai.Epoch, timestamp uint64, all bool)
 	Timestamp     func() uint64
+	// NeedsComparison, if not nil, selects buckets that this node compares although it does not lead
+	// them. Only OnBucketEqual receives the results.
+	NeedsComparison func(unkai.Bucket) bool
 	// ComparePairDigest calls HandlePairDigest on another node. It returns false for a node that
 	// does not support the call. If it is nil, every pass compares roots.
 	ComparePairDigest func(ctx context.Context, to unkai.NodeID, digest uint64) (bool, error)

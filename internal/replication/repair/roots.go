@@ -70,7 +70,9 @@ func (r *Repairer) verifyRepaired(ctx context.Context, comparisons []comparison)
 	var repaired []comparison
 	for i := range comparisons {
 		if c := &comparisons[i]; c.rootsDiffer && !c.provedEqual && c.complete && c.err == nil && c.failed == 0 {
-			repaired = append(repaired, r.newComparison(c.bucket, c.route))
+			again := r.newComparison(c.bucket, c.route)
+			again.follower = c.follower
+			repaired = append(repaired, again)
 		}
 	}
 	r.compareRoots(ctx, repaired)

@@ -1,0 +1,103 @@
+package eventual
+
+import (
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/replica"
+)
+
+const (
+	// peerGrace is how much longer than a round trip an operation waits for another node. Then it
+	// continues as if that node were unreachable.
+	peerGrace = 250 * time.Millisecond
+	// silentGrace replaces peerGrace for a fetch from a node that has sent nothing at all since. Such a
+	// node is paused or partitioned rather than busy.
+	silentGrace = 100 * time.Millisecond
+)
+
+// peerTimeout is how long an operation waits for the response of the farthest node.
+func (c *Coordinator) peerTimeout() time.Duration { return peerGrace + c.farthestRoundTrip() }
+
+func (c *Coordinator) farthestRoundTrip() time.Duration {
+	return time.Duration(c.watch.roundTrip.Load())
+}
+
+// fetchTimeLeft returns how much longer to wait for a fetch that was sent to a node elapsed ago.
+func (c *Coordinator) fetchTimeLeft(id unkai.NodeID, elapsed time.Duration) time.Duration {
+	left := c.peerTimeout() - elapsed
+	if silence, connected := c.cfg.Silence(id); connected {
+		left = min(left, c.cfg.RoundTrip(id)+silentGrace-min(silence, elapsed))
+	}
+	return left
+}
+
+// pendingNode counts the fetches of a batch that one node has not responded to.
+type pendingNode struct {
+	id      unkai.NodeID
+	fetches int
+}
+
+// countFetches adds delta to the pending fetches of a node.
+func (bt *batch) countFetches(id unkai.NodeID, delta int) {
+	i := slices.IndexFunc(bt.pendingNodes, func(n pendingNode) bool { return n.id == id })
+	if i < 0 {
+		i, bt.pendingNodes = len(bt.pendingNodes), append(bt.pendingNodes, pendingNode{id: id})
+	}
+	if bt.pendingNodes[i].fetches += delta; bt.pendingNodes[i].fetches == 0 {
+		bt.pendingNodes = slices.Delete(bt.pendingNodes, i, i+1)
+	}
+}
+
+// waitForFetches processes responses until done returns true, or until every node that owes a
+// response has used up its time, counted from start.
+func (bt *batch) waitForFetches(start time.Time, done func() bool) {
+	for !done() {
+		next, elapsed := time.Duration(0), time.Since(start)
+		for _, n := range bt.pendingNodes {
+			if left := bt.coord.fetchTimeLeft(n.id, elapsed); left > 0 && (next == 0 || left < next) {
+				next = left
+			}
+		}
+		if next == 0 {
+			return
+		}
+		nodes := len(bt.pendingNodes)
+		bt.waitUntil(next, func() bool { return len(bt.pendingNodes) < nodes || done() })
+	}
+}
+
+// awaitFirstFetches waits for the fetches that precede the operations of a run, and discards later
+// responses.
+func (bt *batch) awaitFirstFetches(tasks []*task) {
+	start := time.Now()
+	bt.waitForFetches(start, func() bool { return !slices.ContainsFunc(tasks, (*task).needsFetchResponse) })
+	// If every replica is late, this node is probably the slow one, and its own copy may be stale.
+	// The limit leaves half of the time of a batch for the later steps.
+	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })
+	bt.abandonRequests()
+}
+
+// awaitFetches waits for the responses to t's fetches. All operations of a run share one timeout.
+func (bt *batch) awaitFetches(t *task) {
+	if bt.refetchStart.IsZero() {
+		bt.refetchStart = time.Now()
+	}
+	bt.waitForFetches(bt.refetchStart, func() bool { return t.pendingFetches == 0 })
+}
+
+// needsFetchResponse reports whether the operation should wait for another fetched record. A local
+// key needs only R replicas, including this one. Any other key needs every response.
+func (t *task) needsFetchResponse() bool {
+	if t.pendingFetches == 0 || !t.isLocal || !t.trustsLocalRecord || t.batch.repairOnly {
+		return t.pendingFetches > 0
+	}
+	replicas := 1
+	for _, req := range t.fetchResponses {
+		if req.Status == replica.OK && slices.Contains(t.route.CurrentReplicas(), req.to) {
+			replicas++
+		}
+	}
+	return replicas < t.readQuorum
+}
