@@ -133,7 +133,7 @@ func (n *Node) startTasks(p *components) {
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
 		p.KeyCounter.Run, n.members.Run, n.inbound.watchServer.Run, p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
-		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) }, p.Indexes.Run, n.servers.eventReporter.WatchNodes,
+		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) }, p.Indexes.Run, n.servers.eventReporter.WatchNodes, p.Router.Run,
 	} {
 		n.process.Go(func(ctx context.Context) {
 			time.Sleep(time.Duration(i) * time.Microsecond)

@@ -6,8 +6,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
-	"unkai/internal/core/distance"
-	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -57,8 +55,10 @@ func (r *Router) routeOps(top *topology.Topology, b *unkai.Batch, last int) {
 	}
 	f.direct = direct
 	f.run(r, b, first, last, readOnly, start)
-	f.reset()
-	r.fanouts.Put(f)
+	if !f.hasAbandonedCalls {
+		f.reset()
+		r.fanouts.Put(f)
+	}
 }
 
 // canReadDirectly reports whether this process may serve the strong keys among some reads by
@@ -91,9 +91,7 @@ func (r *Router) isAllLocal(top *topology.Topology, ops []unkai.Op, readOnly, di
 // distanceAllowance returns the time that a batch gets in addition to Config.Timeout: one hop more
 // than its coordinators get. The replicas of one key represent the distances between the zones.
 func (r *Router) distanceAllowance(op *unkai.Op) time.Duration {
-	members := r.cfg.Topology().Route(r.space.Bucket(r.space.Hash(op.Key))).Members
-	farthest := distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.RoundTrip)
-	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * farthest
+	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * r.farthestReplica(r.cfg.Topology(), op.Key)
 }
 
 // sortOps orders a group's operations as in the batch, but with the always-writable keys first.

@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/distance"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/peer"
 )
 
 // When a node does not respond to a set or delete of an always-writable key, the router retries it
@@ -19,8 +22,10 @@ import (
 const (
 	// startWindow is how long after a request's timestamp the receiver may start the write.
 	startWindow = 500 * time.Millisecond
-	// maxExtension limits the extra time for a slow or distant node. It also delays failover.
+	// maxExtension limits the extra time for a slow node. It also delays failover.
 	maxExtension = time.Second
+	// connectRoundTrips is the time to open the bulk connection with TLS.
+	connectRoundTrips = 4
 	// driftDivisor allows the receiver's clock to run slower than the router's by one part in 1024.
 	driftDivisor = 1024
 )
@@ -62,6 +67,7 @@ func (c localClock) startDeadline(ts timestamp) int64 {
 type remoteClock struct {
 	mu       sync.Mutex
 	last     timestamp     // From the node's last response; 0 if there was none
+	bootID   uint64        // The node's peer.Network.BootID at that response
 	received time.Time     // When that response arrived
 	latency  time.Duration // Latency of that request
 }
@@ -74,25 +80,49 @@ func (r *Router) remoteClockFor(id unkai.NodeID) *remoteClock {
 	return c.(*remoteClock)
 }
 
-// recordResponse updates the estimate from the response to a request that was sent at the given
-// time.
-func (c *remoteClock) recordResponse(ts timestamp, sent time.Time) {
-	now := time.Now()
+// recordTimestamp updates the estimate of a node's clock from the response to a request that was sent
+// at the given time.
+func (r *Router) recordTimestamp(id unkai.NodeID, ts timestamp, sent time.Time) {
+	c, bootID, now := r.remoteClockFor(id), r.cfg.Network.BootID(id), time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.last, c.received, c.latency = ts, now, now.Sub(sent)
+	c.last, c.bootID, c.received, c.latency = ts, bootID, now, now.Sub(sent)
 }
 
-// requestDeadline returns the timestamp for a request that is sent now, and the local time after
-// which the node can no longer start it. The estimate lags by the travel time of a response, and
-// the request must travel too. The node therefore gets as much extra time as its last request took.
-func (c *remoteClock) requestDeadline(now time.Time) (timestamp, time.Time) {
+// knowsClock reports whether the node's current process has sent a timestamp within maxAge.
+func (r *Router) knowsClock(id unkai.NodeID, maxAge time.Duration) bool {
+	c, bootID := r.remoteClockFor(id), r.cfg.Network.BootID(id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.last == 0 {
-		return 0, now // The node rejects the request and responds with its timestamp
+	return c.last != 0 && c.bootID == bootID && time.Since(c.received) < maxAge
+}
+
+// requestDeadline returns the timestamp for the group's writes, and the local time after which the
+// node can no longer start them. key is one of their keys. The node gets extra time for distance:
+//
+//   - The estimate of its clock lags by the travel time of a response, and the request must travel.
+//   - A large request may need a new connection, and TCP's slow start.
+//   - It may first fetch the key from the farthest replica. Its round trip to that replica is
+//     unknown here, and the record may be large, so this counts twice.
+func (gr *group) requestDeadline(top *topology.Topology, key []byte) (timestamp, time.Time) {
+	router, bytes := gr.fanout.router, 0
+	for _, i := range gr.ops {
+		bytes += len(gr.fanout.batch.Ops[i].Value)
 	}
-	elapsed, extension := max(now.Sub(c.received), 0), min(c.latency, maxExtension)
+	roundTrip := router.cfg.Network.RoundTrip(gr.to)
+	travel := roundTrip + distance.SlowStart(bytes, roundTrip)
+	if bytes > peer.LargeBodyLen/2 { // Keys and headers add to the size
+		travel += connectRoundTrips * roundTrip
+	}
+	return router.remoteClockFor(gr.to).requestDeadline(gr.sentAt, travel+2*router.farthestReplica(top, key))
+}
+
+// requestDeadline implements group.requestDeadline for a request that is sent now. A slow node gets
+// as much extra time as its last request took, if that exceeds forDistance.
+func (c *remoteClock) requestDeadline(now time.Time, forDistance time.Duration) (timestamp, time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	elapsed, extension := max(now.Sub(c.received), 0), max(min(c.latency, maxExtension), forDistance)
 	ts := c.last + timestamp((elapsed - elapsed/driftDivisor + extension).Milliseconds())
 	return ts, laterOf(now, c.received).Add(startWindow + extension)
 }

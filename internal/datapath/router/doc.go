@@ -1,6 +1,7 @@
 // Package router sends each operation to the coordinator of its key, and sheds load early. The
-// coordinator is the key's first live replica. This node serves plain reads of strong keys
-// itself if it is a replica. Server receives the operations that other routers forward, and
+// coordinator is the key's first live replica, preferring its home zone (topology.Coordinator). For
+// a local namespace it is the replica in the router's own zone (zone.go). Plain reads of strong keys
+// go directly to the replicas. Server receives the operations that other routers forward, and
 // Dispatcher passes them to the coordinator for the key's consistency mode.
 //
 // Router.Do takes a batch through these steps:
@@ -16,11 +17,13 @@
 //     first node can no longer start it (needsDeadline; see deadline.go).
 //   - A failed retry leaves an in-doubt write in doubt.
 //   - An operation is not retried after a later write of its key may have been applied.
+//   - A hedged read of an always-writable key counts only while its coordinator is silent (hedge.go).
 //
 // # Goroutines and locks
 //
-// Router starts no goroutines. A fanout belongs to the goroutine that called Do, and the network
-// reports completed calls to it over a buffered channel. Server runs each forwarded batch on one
-// of up to maxWorkers goroutines, which exit when idle. Server.mu and remoteClock.mu are never
-// held together, or while a coordinator runs.
+// Router.Do starts no goroutines. A fanout and its hedges belong to the goroutine that called Do,
+// and the network reports completed calls to it over a buffered channel. Router.Run sends clock
+// probes in the background. Server runs each forwarded batch on one of up to maxWorkers goroutines,
+// which exit when idle. Server.mu and remoteClock.mu are never held together, or while a
+// coordinator runs.
 package router

@@ -10,15 +10,20 @@ import (
 	"unkai/internal/store"
 )
 
-// pickEventualNode returns the coordinator for an always-writable key: the first live replica, even
-// for reads, or else the first live fallback node. It skips the nodes in tried and returns 0 if
-// none is left.
-func (r *Router) pickEventualNode(top *topology.Topology, b unkai.Bucket, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
-	usable := func(id unkai.NodeID) bool {
-		return id != 0 && !slices.Contains(tried, id) && (id == r.cfg.Self || alive(id))
+// pickEventualNode returns the node for an operation on an always-writable key, even for a read: the
+// first live coordinator, or with nearby the replica that serves this zone. Without a live replica it
+// returns the first live fallback node. It skips the nodes in tried and returns 0 if none is left.
+func (r *Router) pickEventualNode(top *topology.Topology, key []byte, nearby bool, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
+	b := r.space.Bucket(r.space.Hash(key))
+	usable := func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }
+	var id unkai.NodeID
+	if nearby {
+		id = r.pickNearbyReplica(top, top.Route(b), usable)
+	} else {
+		id = top.Coordinator(key, top.Route(b), usable)
 	}
-	if i := slices.IndexFunc(top.Route(b).CurrentReplicas(), usable); i >= 0 {
-		return top.Route(b).Members[i]
+	if id != 0 {
+		return id
 	}
 	if fallbacks := top.Fallbacks(b, 1, usable); len(fallbacks) > 0 {
 		return fallbacks[0]
@@ -32,8 +37,7 @@ func (f *fanout) isFullEverywhere(top *topology.Topology, i int, next unkai.Node
 	if !errors.Is(f.batch.Results[i].Err, store.ErrFull) {
 		return false
 	}
-	b := f.router.space.Bucket(f.router.space.Hash(f.batch.Ops[i].Key))
-	return !slices.Contains(top.Route(b).Members, next)
+	return !slices.Contains(f.router.routeOf(top, f.batch.Ops[i].Key).Members, next)
 }
 
 // extendForFailover extends the deadline by half the timeout, once per batch, if the failed group

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/activity"
 	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -39,6 +40,10 @@ type fanout struct {
 	extended   bool          // See extendForFailover
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
 	retries    map[int]uint8 // Per operation: attempts that ended in doubt
+
+	hedgeDepth        int // 0 for a client's batch, 1 for its hedged reads, and so on
+	hedgeTimer        *time.Timer
+	hasAbandonedCalls bool // A call may still be in flight, so the fanout must not be reused
 }
 
 // nodeLiveness caches a node's liveness for one round, so that all operations on a key go to the
@@ -58,6 +63,10 @@ type group struct {
 	local     unkai.Batch
 	sentAt    time.Time
 	expiresAt time.Time // When the node can no longer start the writes that have a deadline
+	isProbe   bool      // The call is a clock probe, and the operations follow its response
+
+	hedgeAfter time.Duration // See hedgeDelay; 0 unless the call is in flight and not yet hedged
+	abandoned  bool          // A hedge has answered the operations
 }
 
 func (gr *group) CallDone(*peer.Call) { gr.fanout.completed <- gr }
@@ -121,7 +130,7 @@ const maxPooledBuffers = 64 << 10
 // reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
 func (f *fanout) reset() {
 	for _, gr := range f.groups {
-		gr.ops, gr.Err, gr.local = gr.ops[:0], nil, unkai.Batch{}
+		gr.ops, gr.Err, gr.local, gr.isProbe = gr.ops[:0], nil, unkai.Batch{}, false
 		f.freeGroups = append(f.freeGroups, gr)
 	}
 	clear(f.groups)
@@ -132,7 +141,7 @@ func (f *fanout) reset() {
 	if size > maxPooledBuffers {
 		f.freeGroups = nil
 	}
-	*f = fanout{groups: f.groups[:0], freeGroups: f.freeGroups, completed: f.completed, liveness: f.liveness[:0]}
+	*f = fanout{groups: f.groups[:0], freeGroups: f.freeGroups, completed: f.completed, liveness: f.liveness[:0], hedgeTimer: f.hedgeTimer}
 }
 
 func (f *fanout) newGroup(to unkai.NodeID) *group {
@@ -177,7 +186,7 @@ const (
 // shouldAwaitTopology reports whether to retry operation i after every candidate node has
 // redirected it. In that case this node or the others have an outdated topology.
 func (f *fanout) shouldAwaitTopology(i, round int) bool {
-	return len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
+	return f.hedgeDepth == 0 && len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
 }
 
 // isOvertaken reports whether a later write of the same key may have been applied. Retrying
@@ -225,6 +234,18 @@ func (f *fanout) sleepBackoff() {
 	time.Sleep(f.backoff)
 }
 
+// pickNode returns the node for the next attempt at operation i, or 0 if none is left.
+func (f *fanout) pickNode(top *topology.Topology, i int) unkai.NodeID {
+	switch op := &f.batch.Ops[i]; {
+	case f.hedgeDepth > 0:
+		return f.router.pickNearbyReplica(top, f.router.routeOf(top, op.Key), func(id unkai.NodeID) bool { return f.router.isUsable(id, f.tried[i], f.isAlive) })
+	case f.direct && len(f.tried[i]) == 0 && !top.IsEventual(op.Key):
+		return f.router.cfg.Self
+	default:
+		return f.router.pickNode(top, op, f.tried[i], f.readOnly, f.isAlive)
+	}
+}
+
 // runRound sends each operation to one node, waits for the results, and returns the operations that
 // must be sent again.
 func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
@@ -243,10 +264,7 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 			}
 			continue
 		}
-		node := router.cfg.Self
-		if op := &f.batch.Ops[i]; !f.direct || len(f.tried[i]) > 0 || top.IsEventual(op.Key) {
-			node = router.pickNode(top, op, f.tried[i], f.readOnly, f.isAlive)
-		}
+		node := f.pickNode(top, i)
 		if node == 0 && f.shouldAwaitTopology(i, round) {
 			delete(f.tried, i)
 			remaining = append(remaining, i)
@@ -294,7 +312,10 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 		remaining = append(remaining, localGroup.runLocally()...)
 	}
 	for waiting > 0 {
-		gr := <-f.completed
+		gr, answered := f.awaitGroup()
+		if waiting -= answered; gr == nil {
+			continue
+		}
 		f.lastCompleted = gr
 		more, retry := gr.readResponse()
 		remaining = append(remaining, retry...)
@@ -337,7 +358,9 @@ func (gr *group) sendRequest() {
 	gr.Timeout = max(gr.fanout.deadline.Sub(gr.sentAt), time.Millisecond)
 	top := gr.fanout.router.cfg.Topology()
 	var deadline timestamp
-	gr.expiresAt = time.Time{}
+	gr.expiresAt, gr.hedgeAfter = time.Time{}, gr.hedgeDelay(top)
+	wasProbe := gr.isProbe
+	gr.isProbe = false
 	for _, i := range gr.ops {
 		op := &gr.fanout.batch.Ops[i]
 		if len(op.Beside) > 0 && !top.IsEventual(op.Key) { // A strong key has no siblings
@@ -349,7 +372,11 @@ func (gr *group) sendRequest() {
 			continue
 		}
 		if gr.expiresAt.IsZero() {
-			deadline, gr.expiresAt = gr.fanout.router.remoteClockFor(gr.to).requestDeadline(gr.sentAt)
+			if !wasProbe && !gr.fanout.router.knowsClock(gr.to, maxClockAge) {
+				gr.Body, gr.isProbe = appendClockProbe(gr.Body[:0]), true
+				break
+			}
+			deadline, gr.expiresAt = gr.requestDeadline(top, op.Key)
 		}
 		attempt := *op
 		attempt.Attempt = gr.fanout.attemptID(top, i)
@@ -363,6 +390,13 @@ func (gr *group) sendRequest() {
 func (gr *group) readResponse() (more bool, retry []int) {
 	f := gr.fanout
 	if gr.Err != nil {
+		return false, f.handleCallFailure(gr)
+	}
+	if gr.isProbe {
+		if f.router.readClockProbe(gr.to, gr.Reply, gr.sentAt) {
+			return true, nil
+		}
+		gr.Err = wire.ErrMalformed
 		return false, f.handleCallFailure(gr)
 	}
 	r := wire.NewReader(gr.Reply)
@@ -384,7 +418,7 @@ func (gr *group) readResponse() (more bool, retry []int) {
 		done++
 	}
 	if remoteTime != 0 {
-		f.router.remoteClockFor(gr.to).recordResponse(remoteTime, gr.sentAt)
+		f.router.recordTimestamp(gr.to, remoteTime, gr.sentAt)
 	}
 	gr.ops = slices.Delete(gr.ops, 0, done)
 	if r.Failed() || done == 0 {
@@ -398,7 +432,7 @@ func (gr *group) readResponse() (more bool, retry []int) {
 // that certainly had no effect or are safe to repeat. An earlier result from a coordinator takes
 // precedence over the network error.
 func (f *fanout) handleCallFailure(gr *group) (retry []int) {
-	mayHaveExecuted, err := peer.MayHaveExecuted(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
+	mayHaveExecuted, err := !gr.isProbe && peer.MayHaveExecuted(gr.Err), fmt.Errorf("node %v: %w", gr.to, gr.Err)
 	if mayHaveExecuted && !gr.expiresAt.IsZero() {
 		f.notBefore = laterOf(f.notBefore, gr.expiresAt.Add(replica.ExtraTimeout(len(gr.Body))))
 	}

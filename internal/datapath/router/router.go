@@ -10,6 +10,8 @@ import (
 
 	"unkai"
 	"unkai/internal/activity"
+	"unkai/internal/core/distance"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -29,9 +31,10 @@ type Router struct {
 	forwarded   atomic.Int64
 	retried     atomic.Int64
 	stopped     atomic.Bool
-	fanouts     sync.Pool     // *fanout
-	clocks      sync.Map      // unkai.NodeID → *remoteClock
-	lastWriteID atomic.Uint64 // See fanout.attemptID
+	fanouts     sync.Pool              // *fanout
+	clocks      sync.Map               // unkai.NodeID → *remoteClock
+	lastWriteID atomic.Uint64          // See fanout.attemptID
+	nearestZone atomic.Pointer[string] // Gateways only; nil until a node has been measured
 }
 
 // Config configures a Router.
@@ -111,27 +114,33 @@ func (r *Router) Do(b *unkai.Batch) {
 }
 
 // pickNode returns the node to send op to, skipping those in tried. That is this node if it is a
-// replica and this is the first try of a read-only batch. Otherwise it is the first live replica,
-// or else the first that appears down. It returns 0 if none is left.
+// replica and this is the first try of a read-only batch. Otherwise it is the key's first live
+// coordinator, or else the first that appears down. It returns 0 if none is left.
 func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, readOnly bool, alive func(unkai.NodeID) bool) unkai.NodeID {
-	b := r.space.Bucket(r.space.Hash(op.Key))
 	if top.IsEventual(op.Key) {
-		return r.pickEventualNode(top, b, tried, alive)
+		return r.pickEventualNode(top, op.Key, top.IsLocal(op.Key), tried, alive)
 	}
-	route := top.Route(b)
-	replicas := route.Members[:route.Write.Current.Members.Count()]
-	if readOnly && len(tried) == 0 && slices.Contains(replicas, r.cfg.Self) {
+	route := r.routeOf(top, op.Key)
+	if readOnly && len(tried) == 0 && slices.Contains(route.CurrentReplicas(), r.cfg.Self) {
 		return r.cfg.Self
 	}
-	var firstDown unkai.NodeID
-	for _, id := range replicas {
-		switch {
-		case id == 0 || slices.Contains(tried, id):
-		case id == r.cfg.Self || alive(id):
-			return id
-		case firstDown == 0:
-			firstDown = id
-		}
+	if id := top.Coordinator(op.Key, route, func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }); id != 0 {
+		return id
 	}
-	return firstDown
+	return top.Coordinator(op.Key, route, func(id unkai.NodeID) bool { return !slices.Contains(tried, id) })
+}
+
+// isUsable reports whether a node is up and not in tried.
+func (r *Router) isUsable(id unkai.NodeID, tried []unkai.NodeID, alive func(unkai.NodeID) bool) bool {
+	return !slices.Contains(tried, id) && (id == r.cfg.Self || alive(id))
+}
+
+func (r *Router) routeOf(top *topology.Topology, key []byte) *topology.Route {
+	return top.Route(r.space.Bucket(r.space.Hash(key)))
+}
+
+// farthestReplica returns the round trip to the farthest replica of a key.
+func (r *Router) farthestReplica(top *topology.Topology, key []byte) time.Duration {
+	members := r.routeOf(top, key).Members
+	return distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.RoundTrip)
 }

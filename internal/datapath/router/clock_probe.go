@@ -1,0 +1,77 @@
+package router
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/wire"
+	"unkai/internal/peer"
+	"unkai/internal/wait"
+)
+
+// A write with a deadline needs an estimate of the receiver's clock (see deadline.go). A clock probe
+// obtains one: it is a read whose deadline has passed, which every release rejects with a timestamp.
+// Run keeps the estimates current, so that even a rare write takes one round trip. If an estimate is
+// missing nevertheless, the write waits for a probe instead of sending its value twice.
+
+const (
+	refreshInterval = time.Second
+	// clockRefreshAge is the age at which Run renews an estimate. It exceeds the time after which a
+	// large cluster closes an idle connection, so probes do not keep connections open.
+	clockRefreshAge = time.Minute
+	// maxClockAge is the age at which the allowance for drift takes up half of startWindow.
+	maxClockAge = startWindow / 2 * driftDivisor
+	// maxConcurrentProbes limits the probes per refreshInterval.
+	maxConcurrentProbes = 64
+)
+
+// Run keeps the state for always-writable keys current until ctx is done: the estimates of the
+// connected nodes' clocks and, on a gateway, the nearest zone.
+func (r *Router) Run(ctx context.Context) {
+	for range wait.Ticks(ctx.Done(), refreshInterval) {
+		top := r.cfg.Topology()
+		if !top.HasEventualKeys() {
+			continue
+		}
+		if _, isMember := top.Node(r.cfg.Self); !isMember {
+			r.updateNearestZone(top)
+		}
+		var probes sync.WaitGroup
+		started := 0
+		for _, n := range top.Nodes {
+			if _, connected := r.cfg.Network.Silence(n.ID); connected && started < maxConcurrentProbes && !r.knowsClock(n.ID, clockRefreshAge) {
+				started++
+				probes.Go(func() { r.probeClock(ctx, n.ID) })
+			}
+		}
+		probes.Wait()
+	}
+}
+
+// probeClock renews the estimate of a node's clock. After a failure, Run tries again.
+func (r *Router) probeClock(ctx context.Context, id unkai.NodeID) {
+	sentAt := time.Now()
+	if reply, err := peer.CallSyncWithTimeout(ctx, r.cfg.Timeout, r.cfg.Network, id, peer.MsgOperations, appendClockProbe(nil)); err == nil {
+		r.readClockProbe(id, reply, sentAt)
+	}
+}
+
+func appendClockProbe(dst []byte) []byte {
+	return appendOp(append(dst, wireVersion), &unkai.Op{Key: []byte("clock"), NoValue: true, NoBump: true}, true, 0)
+}
+
+// readClockProbe records the timestamp in the response to a probe, and reports whether it has one.
+func (r *Router) readClockProbe(id unkai.NodeID, reply []byte, sentAt time.Time) bool {
+	in := wire.NewReader(reply)
+	if in.U8() != wireVersion {
+		return false
+	}
+	ts := readResult(in, new(unkai.Result))
+	if in.Failed() || ts == 0 {
+		return false
+	}
+	r.recordTimestamp(id, ts, sentAt)
+	return true
+}
