@@ -53,6 +53,10 @@ type Config struct {
 	lifecycle.ClientLimits
 	Version string
 	Log     *slog.Logger
+	// Bind and Dial, if not nil, replace TCP for all ports and for connections to nodes. Tests use
+	// them to run gateways on an in-memory network.
+	Bind func(address string) (listen.PausableListener, error)
+	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // DefaultConfig returns the default settings. The caller must set Join.
@@ -145,14 +149,14 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	if gw.cfg.HTTP != "" {
-		l, err := listen.Open(gw.cfg.HTTP)
+		l, err := gw.bindAddress(gw.cfg.HTTP)
 		if err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or --http off", err)
 		}
 		gw.httpListener = l
 	}
 	if gw.cfg.Metrics != "" {
-		l, err := listen.Open(gw.cfg.Metrics)
+		l, err := gw.bindAddress(gw.cfg.Metrics)
 		if err != nil {
 			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
 		}
@@ -160,7 +164,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	}
 	resumeListener := func() error { return nil }
 	if !isSocketPath(gw.cfg.Listen) { // Reserve the address, but refuse connections until the cluster is found.
-		l, err := listen.Open(gw.cfg.Listen)
+		l, err := gw.bindAddress(gw.cfg.Listen)
 		if err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
@@ -175,7 +179,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.id = self
 	var watcher atomic.Pointer[watch.Watcher]
 	peerCfg := peer.Config{
-		Gateway: true, Self: self, Log: gw.cfg.Log,
+		Gateway: true, Self: self, Log: gw.cfg.Log, Dial: gw.cfg.Dial,
 		ClusterID: func() uint64 {
 			if w := watcher.Load(); w != nil {
 				return w.ClusterID()
@@ -239,6 +243,13 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	top := gw.watcher.Topology()
 	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
+}
+
+func (gw *Gateway) bindAddress(address string) (listen.PausableListener, error) {
+	if gw.cfg.Bind != nil {
+		return gw.cfg.Bind(address)
+	}
+	return listen.Open(address)
 }
 
 func addrOrOff(l net.Listener) string {

@@ -120,7 +120,7 @@ func (gw *Gateway) statsSection(section string) ([]memcache.Stat, bool) {
 			out = append(out, cluster.Cluster...)
 		}
 	case "peers":
-		out.AddPeers(stats.Links(top.NodeIDs(), gw.transport.IsAlive, nil, gw.transport))
+		out.AddPeers(stats.Links(top.NodeIDs(), gw.transport.IsAlive, gw.transport.RoundTrip, gw.transport))
 	default:
 		return nil, false
 	}

@@ -63,6 +63,6 @@ func (gw *Gateway) status() api.Status {
 	s.Clock, s.ForeignAddresses = new(gw.clock.Status()), gw.watcher.ForeignAddresses()
 	s.Problem = stats.JoinProblems(gw.watcher.Problem(), &s)
 	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
-	s.Links = stats.Links(top.NodeIDs(), gw.transport.IsAlive, nil, gw.transport)
+	s.Links = stats.Links(top.NodeIDs(), gw.transport.IsAlive, gw.transport.RoundTrip, gw.transport)
 	return s
 }

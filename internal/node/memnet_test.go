@@ -18,6 +18,8 @@ const (
 	// memLatency is the one-way delay of a memNetwork. It is not zero, so that virtual time
 	// advances while a client sends requests in a loop.
 	memLatency = 500 * time.Microsecond
+	// memRetransmit is how often data is retried while its path is cut.
+	memRetransmit = 200 * time.Millisecond
 	// memWindow is the number of unread bytes above which a write blocks.
 	memWindow = 1 << 20
 	// memBacklog is the number of connections that may wait to be accepted.
@@ -30,6 +32,7 @@ type memNetwork struct {
 	mu        sync.Mutex
 	listeners map[netip.AddrPort]*memListener
 	lastPort  uint16
+	wan       memWAN
 }
 
 func newMemNetwork() *memNetwork {
@@ -56,20 +59,30 @@ func (n *memNetwork) Listen(address string) (listen.PausableListener, error) {
 	return l, nil
 }
 
-// Dial connects to a listener, or fails with ECONNREFUSED.
-func (n *memNetwork) Dial(_ context.Context, address string) (net.Conn, error) {
+// Dial connects to a listener as a client in the listener's zone.
+func (n *memNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return n.dialFrom(ctx, zoneOfAddress(address), address)
+}
+
+// dialFrom connects from a zone to a listener, or fails with ECONNREFUSED.
+func (n *memNetwork) dialFrom(ctx context.Context, zone int, address string) (net.Conn, error) {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
 	}
-	time.Sleep(memLatency)
+	path := memPath{&n.wan, zone, zoneOfAddress(address)}
+	if path.isCut() {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	time.Sleep(memLatency + 2*path.delay())
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := n.listeners[at]
 	if l == nil || l.paused || len(l.backlog) == memBacklog {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(at), Err: syscall.ECONNREFUSED}
 	}
-	up, down, client := newMemStream(), newMemStream(), &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
+	up, down, client := newMemStream(path), newMemStream(memPath{path.wan, path.to, path.from}), &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
 	l.backlog <- &memConn{in: up, out: down, local: l.Addr(), remote: client}
 	return &memConn{in: down, out: up, local: client, remote: l.Addr()}, nil
 }
@@ -132,6 +145,7 @@ func (l *memListener) IsPaused() bool {
 
 // memStream is one direction of a connection.
 type memStream struct {
+	path     memPath
 	mu       sync.Mutex
 	changed  *sync.Cond
 	segments []memSegment
@@ -147,8 +161,8 @@ type memSegment struct {
 	arrives time.Time
 }
 
-func newMemStream() *memStream {
-	s := new(memStream)
+func newMemStream(path memPath) *memStream {
+	s := &memStream{path: path}
 	s.changed = sync.NewCond(&s.mu)
 	return s
 }
@@ -173,7 +187,8 @@ func (s *memStream) wait(times ...time.Time) {
 }
 
 func (s *memStream) push(data []byte) {
-	s.segments = append(s.segments, memSegment{data, time.Now().Add(memLatency)})
+	s.segments = append(s.segments, memSegment{data, time.Now().Add(memLatency + s.path.delay())})
+	s.path.countBytes(len(data))
 	s.unread += len(data)
 	s.changed.Broadcast()
 }
@@ -201,6 +216,8 @@ func (c *memConn) Read(b []byte) (n int, err error) {
 			return 0, os.ErrDeadlineExceeded
 		case !hasPassed(arrives):
 			s.wait(arrives, s.readDeadline)
+		case s.path.isCut():
+			s.wait(time.Now().Add(memRetransmit), s.readDeadline)
 		case len(s.segments[0].data) == 0:
 			return 0, io.EOF
 		default:
@@ -226,7 +243,7 @@ func (c *memConn) Write(b []byte) (int, error) {
 		switch {
 		case s.writeClosed:
 			return 0, net.ErrClosed
-		case s.readClosed:
+		case s.readClosed && !s.path.isCut():
 			return 0, syscall.EPIPE
 		case hasPassed(s.writeDeadline):
 			return 0, os.ErrDeadlineExceeded

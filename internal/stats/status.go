@@ -68,11 +68,11 @@ func Operations(r *router.Router) *api.OperationStats {
 	return &api.OperationStats{Running: s.Running, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
 }
 
-// Links returns the state of the connections to nodes, in the given order. roundTrip and port may be nil.
+// Links returns the state of the connections to nodes, in the given order. port may be nil.
 func Links(nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration, port *peer.Transport) (out []api.Link) {
 	for _, id := range nodes {
 		up, rtt := isReachable(id), time.Duration(0)
-		if up && roundTrip != nil { // the round-trip time of an unreachable node is stale
+		if up { // the round-trip time of an unreachable node is stale
 			rtt = roundTrip(id)
 		}
 		out = append(out, api.NewLink(id.String(), up, rtt))

@@ -57,11 +57,12 @@ type Watcher struct {
 }
 
 const (
-	numPollers       = 2 // concurrent long polls, each to a different node
-	minBackoff       = 100 * time.Millisecond
-	maxBackoff       = 2 * time.Second
-	discoverInterval = 500 * time.Millisecond
-	discoverTimeout  = 2 * time.Second
+	numPollers          = 2 // concurrent long polls, each to a different node
+	minBackoff          = 100 * time.Millisecond
+	maxBackoff          = 2 * time.Second
+	discoverInterval    = 500 * time.Millisecond
+	connectPollInterval = 5 * time.Millisecond
+	discoverTimeout     = 2 * time.Second
 	// A warning is logged after warnAfterTries consecutive failures, and then every warnEveryTries.
 	warnAfterTries = 3
 	warnEveryTries = 20
@@ -171,6 +172,8 @@ func (w *Watcher) discoverSeeds(ctx context.Context) error {
 	switch {
 	case busy:
 		return errAllPolled
+	case !isDue && discoverErr == nil: // Discovery or the dials that follow it are in progress
+		return wait.Sleep(ctx, connectPollInterval)
 	case !isDue:
 		return discoverErr
 	}
