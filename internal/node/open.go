@@ -99,11 +99,12 @@ func (n *Node) openComponents(ctx context.Context) error {
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
 		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.isCoordinator, Now: n.process.clock.Earliest,
-		CheckPurge: p.Repairer.CanPurge, Alive: network.IsAlive,
+		CheckPurge: p.Repairer.CanPurge, PurgeOnPeers: p.Repairer.PurgeOnPeers, Alive: network.IsAlive,
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
 	}
+	n.inbound.local.Reclaim = p.Sweeper.Reclaim
 	p.Scrubber = &replica.Scrubber{Replica: p.Replica, OnError: func(b unkai.Bucket, err error) {
 		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}

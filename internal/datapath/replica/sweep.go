@@ -147,11 +147,12 @@ func isDue(due, now int64) bool { return due != store.NeverDue && due <= max(now
 func (s *Sweeper) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { s.runExpiry(ctx) })
-	// The offsets keep the order of the loops deterministic in the simulation.
-	if wait.Sleep(ctx, 100*time.Microsecond) == nil {
+	// The offsets keep the order of the loops deterministic in the simulation, and are too short
+	// to cost an idle node more wakeups.
+	if wait.Sleep(ctx, 300*time.Nanosecond) == nil {
 		loops.Go(func() { s.runPurges(ctx) })
 	}
-	if wait.Sleep(ctx, 100*time.Microsecond) == nil {
+	if wait.Sleep(ctx, 300*time.Nanosecond) == nil {
 		s.runScans(ctx)
 	}
 	loops.Wait()

@@ -38,7 +38,8 @@ func (d *Dispatcher) retryAfterReclaim(b *unkai.Batch, first int) {
 
 // appendRetryable appends, in order, the indexes of the rejected operations and of the later reads
 // of their keys, which must see the retried write. It omits an operation that a later write of its
-// key has overtaken.
+// key has overtaken. It also omits one that several reads follow, because the retry has no limit on
+// the size of their values.
 func appendRetryable(indexes []int, b *unkai.Batch, first int) []int {
 	for first < len(b.Results) && !isRejectedAsFull(&b.Results[first]) {
 		first++
@@ -46,16 +47,18 @@ func appendRetryable(indexes []int, b *unkai.Batch, first int) []int {
 	if first == len(b.Results) {
 		return indexes
 	}
-	lastWrite := map[string]int{} // Per key, the last write that was not rejected
+	firstAllowed, followsRead := map[string]int{}, map[string]bool{} // Per key
 	for i := first; i < len(b.Results); i++ {
-		if !isRejectedAsFull(&b.Results[i]) && !command.IsReadOnly(&b.Ops[i]) {
-			lastWrite[string(b.Ops[i].Key)] = i
+		key, isRead := string(b.Ops[i].Key), command.IsReadOnly(&b.Ops[i])
+		if isRead && followsRead[key] || !isRead && !isRejectedAsFull(&b.Results[i]) {
+			firstAllowed[key] = i + 1
 		}
+		followsRead[key] = isRead
 	}
 	retried := map[string]bool{}
 	indexes = slices.Grow(indexes, len(b.Results)-first)
 	for i := first; i < len(b.Results); i++ {
-		if key := string(b.Ops[i].Key); i >= lastWrite[key] && (retried[key] || isRejectedAsFull(&b.Results[i])) {
+		if key := string(b.Ops[i].Key); i >= firstAllowed[key] && (retried[key] || isRejectedAsFull(&b.Results[i])) {
 			retried[key] = true
 			indexes = append(indexes, i)
 		}

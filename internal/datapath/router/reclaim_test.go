@@ -25,6 +25,9 @@ func TestRetryKeepsOrderPerKey(t *testing.T) {
 		{unkai.Get, "c", false, false},
 		{unkai.Append, "a", true, true},
 		{unkai.Set, "b", true, true},
+		{unkai.Set, "c", true, false},
+		{unkai.Get, "c", false, false},
+		{unkai.Get, "c", false, false},
 	} {
 		*b.Add() = unkai.Op{Kind: c.kind, Key: []byte(c.key)}
 		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
