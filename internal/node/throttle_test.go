@@ -79,3 +79,28 @@ func TestThrottleObservesOnlyClientBatches(t *testing.T) {
 		})
 	}
 }
+
+// Under client load, a job that replaces a dead node starts all its buckets at once, and the
+// senders report that restoring replicas has priority.
+func TestReplacingDeadNodeHasPriority(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all := startCluster(t, 3, withDefaults)
+		c := dial(t, all[0])
+		for i := range 128 {
+			c.set(fmt.Sprint("long", i), strings.Repeat("v", 32<<10))
+		}
+		setThrottle(t, all[0], 500<<10) // Makes the job last long enough to observe
+		spare, dead := startWith(t, withManualAttach, all[0].PeerAddr()), all[2].ID().String()
+		stop(t, all[2])
+		startReaders(t, all[:2]...)
+		time.Sleep(3 * time.Second)
+		_, job := startJob(t, all[0], "replace", dead, spare.ID().String())
+		job = awaitJob(t, all[0], job.ID, func(j api.Job) bool { return len(j.Throttled) > 0 })
+		if s := job.Throttled[0]; !s.Rebuilding {
+			t.Errorf("got %+v, want a rebuild", s)
+		}
+		if queued := all[0].Topology().StartableBuckets(1 << 16); len(queued) > 0 {
+			t.Errorf("%d buckets are still queued", len(queued))
+		}
+	})
+}
