@@ -105,6 +105,24 @@ type Op struct {
 
 	// NoBump leaves the item's last access time unchanged (mg u).
 	NoBump bool
+
+	// Evict makes a Delete apply only if the key belongs to a cache namespace. With Compare, the
+	// item's expiration time must also equal Expiry.
+	Evict bool
+
+	// Limits, if not nil, restricts what the operation may store. The coordinating node sets it, and
+	// it is not sent to other nodes.
+	Limits Limits
+}
+
+// Limits supplies the limits of a key's namespace at the moment when an operation is applied.
+type Limits interface {
+	// MaxExpiry returns the latest expiration time that a write may set, or 0 if there is no limit.
+	MaxExpiry(key []byte) int64
+	// AdmitGrowth returns an error if the namespace may not grow by this many bytes.
+	AdmitGrowth(key []byte, bytes int) error
+	// IsEvictable reports whether the namespace is a cache.
+	IsEvictable(key []byte) bool
 }
 
 // Status is the outcome of an operation.

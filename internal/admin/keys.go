@@ -140,6 +140,9 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 			length += int64(len(op.Value))
 		}
 		if op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
+			if errors.Is(err, memcache.ErrTooLarge) && conditionsInOp && op.Kind == unkai.Set && !op.Compare {
+				session.RemoveOldValue(op.Key)
+			}
 			return readValueError(err, maxValue)
 		}
 		if op.Expiry != 0 {

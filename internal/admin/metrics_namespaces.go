@@ -37,6 +37,7 @@ var namespaceMetrics = []namespaceMetric{
 	newNamespaceMetric("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
 	newNamespaceMetric("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),
 	newNamespaceMetric("conflicts_total", "Reads of the namespace at this node that found siblings (conflicting versions).", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Conflicts }),
+	newNamespaceMetric("evictions_total", "Keys of the namespace that this node has evicted. Sum over all nodes for the cluster's total.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Evictions }),
 }
 
 // eventualMetrics are exported only if the status has statistics for always-writable keys.

@@ -37,6 +37,7 @@ type Namespace struct {
 	KeysWithSiblings int64 `json:"keys_with_siblings"`
 	Operations       int64 `json:"operations"` // Since the nodes started
 	Conflicts        int64 `json:"conflicts"`  // Reads that found siblings
+	Evictions        int64 `json:"evictions"`
 }
 
 // NamespaceSettings are the limits and routing options of a namespace. Zero values mean not set.

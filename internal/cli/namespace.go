@@ -92,6 +92,8 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 		switch {
 		case cmd.Flags().Changed("r") && req.R < 1, cmd.Flags().Changed("w") && req.W < 1:
 			return usageError{errors.New("--r and --w must be at least 1")}
+		case req.HasSettings() && opts.sources["r"] != "--r" && opts.sources["w"] != "--w":
+			req.R, req.W = 0, 0 // UNKAI_R and UNKAI_W also configure a node, so they must not change a namespace unasked.
 		case req.R == 0 && req.W == 0 && req.Siblings == nil && !req.HasSettings():
 			return usageError{errors.New("name a setting to change, such as --r and --w, --max-ttl or --evict")}
 		}

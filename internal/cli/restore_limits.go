@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -10,10 +11,9 @@ import (
 	"unkai/internal/backup"
 )
 
-// restoreNamespaceSettings applies the limits and routing options that the target's namespaces lack.
-// It runs once all namespaces exist, so a cache never covers the keys of a longer namespace. In the
-// backed-up cluster, it leaves existing namespaces alone, because an operator has changed them.
-func (t *restoreTarget) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings, sameCluster bool) {
+// restoreNamespaceSettings applies the limits and routing options of the namespaces that the target
+// lacked. It runs once all namespaces exist, so a cache never covers the keys of a longer namespace.
+func (t *restoreTarget) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings) {
 	for _, ns := range have.Namespaces {
 		if saved := findSavedNamespace(want, ns.Prefix); ns.Evict && (saved == nil || !saved.Evict) {
 			t.app.printNote("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted", ns.Prefix)
@@ -22,49 +22,47 @@ func (t *restoreTarget) restoreNamespaceSettings(ctx context.Context, want, have
 	for _, saved := range want.Namespaces {
 		current := findSavedNamespace(have, saved.Prefix)
 		if current == nil {
-			current = new(backup.Namespace)
-		} else if sameCluster {
-			current = &saved
-		}
-		req := api.NamespaceRequest{Action: "set", Prefix: saved.Prefix}
-		describe := func(s api.NamespaceSettings) string {
-			return fmt.Sprintf("%s of namespace %q", formatNamespaceFlags(s), saved.Prefix)
-		}
-		apply := func(ctx context.Context, s api.NamespaceSettings) error {
-			req := req
-			req.MaxTTLSeconds, req.MaxBytes, req.Evict, req.Home, req.Local = nilIfZero(s.MaxTTLSeconds), nilIfZero(s.MaxBytes), nilIfZero(s.Evict), nilIfZero(s.Home), nilIfZero(s.Local)
-			return applySetting(ctx, t, describe(s), t.admin.ChangeNamespace, req)
-		}
-		if saved.MaxTTLSeconds != 0 && current.MaxTTLSeconds == 0 {
-			t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{MaxTTLSeconds: saved.MaxTTLSeconds}))
-		}
-		if saved.Local && !current.Local {
-			t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{Local: true}))
-		}
-		if saved.Home != "" && current.Home == "" { // Another cluster often has other zones.
-			if err := apply(ctx, api.NamespaceSettings{Home: saved.Home}); err != nil {
-				t.app.printNote("%v", err)
-			}
-		}
-		if saved.Evict && !current.Evict {
-			switch hasKeys, err := t.hasKeys(ctx, saved.Prefix); {
-			case err != nil:
-				t.skipped = append(t.skipped, fmt.Errorf("cannot restore %s: %s", describe(api.NamespaceSettings{Evict: true}), err.Error()))
-			case hasKeys:
-				t.app.printNote("not restoring %s, because it would make this cluster's existing keys evictable; 'unkai namespace set' can do that",
-					describe(api.NamespaceSettings{Evict: true}))
-			default:
-				t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{Evict: true}))
-			}
-		}
-		// Each node enforces its share of the limit, and keys hash to other nodes in this cluster. A
-		// namespace that was full might therefore not fit under its own limit.
-		if saved.MaxBytes != 0 && current.MaxBytes == 0 {
-			t.afterKeys = append(t.afterKeys, func() error {
-				return apply(context.WithoutCancel(ctx), api.NamespaceSettings{MaxBytes: saved.MaxBytes})
-			})
+			t.applyNamespaceSettings(ctx, saved.Prefix, saved.NamespaceSettings)
+		} else if current.NamespaceSettings != saved.NamespaceSettings {
+			t.app.printNote("keeping the settings of namespace %q; the backup has %s", saved.Prefix,
+				cmp.Or(formatNamespaceFlags(api.NamespaceSettings(saved.NamespaceSettings)), "no limits"))
 		}
 	}
+}
+
+// applyNamespaceSettings applies each setting separately, so that one failure does not lose the others.
+func (t *restoreTarget) applyNamespaceSettings(ctx context.Context, prefix string, saved backup.NamespaceSettings) {
+	describe := func(s api.NamespaceSettings) string {
+		return fmt.Sprintf("%s of namespace %q", formatNamespaceFlags(s), prefix)
+	}
+	apply := func(ctx context.Context, s api.NamespaceSettings) error {
+		if s == (api.NamespaceSettings{}) {
+			return nil
+		}
+		return applySetting(ctx, t, describe(s), t.admin.ChangeNamespace, api.NamespaceRequest{
+			Action: "set", Prefix: prefix, MaxTTLSeconds: nilIfZero(s.MaxTTLSeconds), MaxBytes: nilIfZero(s.MaxBytes),
+			Evict: nilIfZero(s.Evict), Home: nilIfZero(s.Home), Local: nilIfZero(s.Local),
+		})
+	}
+	t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{MaxTTLSeconds: saved.MaxTTLSeconds, Local: saved.Local}))
+	if err := apply(ctx, api.NamespaceSettings{Home: saved.Home}); err != nil {
+		t.app.printNote("%v", err) // Another cluster often has other zones.
+	}
+	if evict := (api.NamespaceSettings{Evict: true}); saved.Evict {
+		switch hasKeys, err := t.hasKeys(ctx, prefix); {
+		case err != nil:
+			t.skipped = append(t.skipped, fmt.Errorf("cannot restore %s: %s", describe(evict), err.Error()))
+		case hasKeys:
+			t.app.printNote("not restoring %s, because it would make this cluster's existing keys evictable; 'unkai namespace set' can do that", describe(evict))
+		default:
+			t.skipped = append(t.skipped, apply(ctx, evict))
+		}
+	}
+	// Each node enforces its share of the limit, and keys hash to other nodes in this cluster. A
+	// namespace that was full might therefore not fit under its own limit.
+	t.afterKeys = append(t.afterKeys, func() error {
+		return apply(context.WithoutCancel(ctx), api.NamespaceSettings{MaxBytes: saved.MaxBytes})
+	})
 }
 
 func findSavedNamespace(s *backup.Settings, prefix string) *backup.Namespace {

@@ -43,7 +43,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 	if err := t.restoreNamespaces(ctx, want, have); err != nil {
 		return err
 	}
-	t.restoreNamespaceSettings(ctx, want, have, cluster == from.Cluster)
+	t.restoreNamespaceSettings(ctx, want, have)
 	t.restoreIndexes(ctx, want, have)
 	if cluster == from.Cluster {
 		t.reportRemovedSettings(want, have)

@@ -21,7 +21,7 @@ import (
 const configFlag = "config"
 
 // commandLineOnly lists the flags that the environment and the file cannot set.
-var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag}
+var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag, "max-ttl", "max-bytes", "evict", "home", "local"}
 
 func envName(name string) string {
 	return "UNKAI_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))

@@ -128,8 +128,16 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 		c.rejectPacket(req, unknownOpcode, int(bodyLen))
 		return nil, true
 	case valueLen > c.s.cfg.MaxValueLen:
+		keyEnd := headerLen + extrasLen + keyLen
+		isSet := o.kind == unkai.Set && binary.BigEndian.Uint64(data[16:]) == 0
+		if isSet && len(data) < keyEnd {
+			return nil, false
+		}
 		c.counts[storeTooLarge]++
 		c.rejectPacket(req, valueTooLarge, int(bodyLen))
+		if isSet {
+			c.removeOldValue(data[keyEnd-keyLen : keyEnd : keyEnd])
+		}
 		return nil, true
 	}
 	total := headerLen + int(bodyLen)

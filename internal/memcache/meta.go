@@ -287,6 +287,9 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	}
 	if errText != "" {
 		c.rejectValue(lineLen, int(length), errText)
+		if errText == tooLarge && kind == unkai.Set && !f.hasCAS {
+			c.removeOldValue(key)
+		}
 		return true
 	}
 	noMemoryText := noMemory

@@ -87,6 +87,9 @@ func (c *conn) appendLine(text string) {
 // appendReply counts operation i of the batch and appends its reply.
 func (c *conn) appendReply(req *request, i int) {
 	op, res := &c.batch.Ops[i], &c.batch.Results[i]
+	if op.Evict { // See removeOldValue.
+		return
+	}
 	c.counts.recordResult(op, res)
 	if req.format.isMeta() {
 		c.counts[cmdMeta]++

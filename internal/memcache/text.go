@@ -158,7 +158,11 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 	}
 	if length > uint64(c.s.cfg.MaxValueLen) {
 		c.counts[storeTooLarge]++
-		c.rejectValue(lineLen, int(length), unlessQuiet(tooLarge))
+		c.rejectValue(lineLen, int(length), "")
+		c.addLineReply(unlessQuiet(tooLarge))
+		if kind == unkai.Set && !cas {
+			c.removeOldValue(f[0])
+		}
 		return true
 	}
 	value, terminated, ok := c.peekDataBlock(lineLen, int(length), unlessQuiet(noMemory))

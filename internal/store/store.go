@@ -316,6 +316,8 @@ type Stats struct {
 	UsedBytes   int64 // Memory or disk space in use
 	LimitBytes  int64 // Maximum of UsedBytes; 0 if the engine sets no limit
 	Full        bool  // Whether writes that need more space are rejected
+	ReusesSpace bool  // Whether a delete frees space at once, even if UsedBytes stays the same
+	Rejected    int64 // Writes that failed with ErrFull; counted only if ReusesSpace is set
 	Corrupt     int64 // Corrupt records found since the engine was opened
 	Syncs       int64 // Number of fsyncs
 	Writes      int64 // Writes applied

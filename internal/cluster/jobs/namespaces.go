@@ -67,7 +67,7 @@ func DescribeNamespaces(top *topology.Topology, tolerance *api.FaultTolerance, s
 	add := func(entry api.Namespace, mode topology.Mode) {
 		f := stats[entry.Prefix]
 		entry.Keys, entry.Bytes, entry.KeysWithSiblings, entry.Operations, entry.Conflicts = f.Keys, f.Bytes, f.Siblings, f.Operations, f.Conflicts
-		entry.Mode, entry.ToleratedFailures = string(mode), tolerance.ToleratedFailures()
+		entry.Evictions, entry.Mode, entry.ToleratedFailures = f.Evictions, string(mode), tolerance.ToleratedFailures()
 		if n, ok := toleranceByPrefix[entry.Prefix]; ok {
 			entry.ToleratedFailures = n
 		}

@@ -64,7 +64,11 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			live = nil // command.Env.Apply gets the old winner and finds it expired
 		}
 	}
-	out, scratch := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen}.Apply(winner.item, op, scratch)
+	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen}
+	for i := 1; i < len(live); i++ {
+		itemEnv.SiblingBytes += len(live[i].item.Value)
+	}
+	out, scratch := itemEnv.Apply(winner.item, op, scratch)
 	outcome := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}
 	switch {
 	case !outcome.Changed:
@@ -85,7 +89,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		}
 		versions = []Version{v}
 		if !v.Tombstone && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {
-			outcome.Record = env.recordWithSiblings(v, r.Seen, op.Beside)
+			outcome.Record = env.recordWithSiblings(v, r.Seen, op)
 			outcome.Result.Item.CAS = outcome.Record.CAS()
 			outcome.Result.Siblings = make([]unkai.Item, len(op.Beside))
 			return outcome, scratch
@@ -109,12 +113,13 @@ func (env *Env) stampVersion(v *Version, seen *Context, a Attempt) {
 	}
 }
 
-func (env *Env) recordWithSiblings(winner Version, seen Context, siblings []unkai.Item) Record {
+func (env *Env) recordWithSiblings(winner Version, seen Context, op *unkai.Op) Record {
+	siblings := op.Beside
 	versions := make([]Version, 0, len(siblings)+1)
 	for i := range siblings {
 		it := siblings[len(siblings)-1-i]
 		dot := unkai.MakeBallot(env.Dot.Counter()-uint64(len(siblings)-i), env.Dot.Seat())
-		it.CAS = uint64(dot)
+		it.CAS, it.Expiry = uint64(dot), command.CapExpiry(op, it.Expiry)
 		v := Version{Dot: dot, ValueDot: dot, Epoch: env.Epoch, Item: it, Attempt: winner.Attempt, Clock: winner.Clock}
 		versions, seen = append(versions, v), seen.withDot(dot, env.CompleteSince)
 	}

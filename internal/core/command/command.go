@@ -40,6 +40,8 @@ type Env struct {
 	CAS uint64
 	// MaxValueLen is the maximum length of a resulting value, in bytes.
 	MaxValueLen int
+	// SiblingBytes is the size of the other values that a write replaces along with the item.
+	SiblingBytes int
 }
 
 // Apply applies op to old, which is the zero Item if the key is absent. It may append a new value
@@ -59,9 +61,20 @@ func (env Env) Apply(old unkai.Item, op *unkai.Op, scratch []byte) (Outcome, []b
 // ApplyInPlace is like Apply but updates it and res in place to avoid copies. It does not modify
 // the bytes of the old value.
 func (env Env) ApplyInPlace(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+	if op.Limits != nil || op.Evict {
+		return env.applyLimited(it, op, res, scratch)
+	}
+	return env.applyUnlimited(it, op, res, scratch)
+}
+
+func (env Env) hasExpired(it *unkai.Item) bool {
+	return it.Exists() && it.Expiry != 0 && it.Expiry <= env.Now
+}
+
+func (env Env) applyUnlimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
 	*res = unkai.Result{}
 	res.ExpiryBefore = it.Expiry
-	expired := it.Exists() && it.Expiry != 0 && it.Expiry <= env.Now
+	expired := env.hasExpired(it)
 	if expired {
 		*it = unkai.Item{}
 	}

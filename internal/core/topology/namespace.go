@@ -171,6 +171,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	}
 	if t.Mode(prev) == t.Mode(&ns) {
 		next.Namespaces[pos] = ns
+		next.fenceEvictions(prev, &ns)
 		return next, nil
 	}
 	return next.startModeChange(pos, prev, ModeChange{R: ns.R, W: ns.W, NamespaceSettings: ns.NamespaceSettings, New: !found, Deadline: now + modeChangeTimeout})
@@ -189,6 +190,7 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 	parent := t.parentNamespace(prefix)
 	if t.Mode(parent) == t.Mode(&t.Namespaces[pos]) {
 		next.dropNamespace(pos)
+		next.fenceEvictions(&t.Namespaces[pos], parent)
 		return next, nil
 	}
 	r, w := t.quorumOf(parent)
@@ -367,8 +369,8 @@ func (t *Topology) validateNamespaces() error {
 	if len(t.Namespaces) > MaxNamespaces {
 		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
 	}
-	if t.ModeEpoch > t.Epoch {
-		return fmt.Errorf("consistency modes changed in future epoch %d", t.ModeEpoch)
+	if epoch := max(t.ModeEpoch, t.CacheEpoch); epoch > t.Epoch {
+		return fmt.Errorf("namespaces changed in future epoch %d", epoch)
 	}
 	changing := 0
 	for i := range t.Namespaces {

@@ -118,3 +118,20 @@ func TestStrongDefaultNamespace(t *testing.T) {
 		t.Errorf("after SetQuorum: %+v", single.Namespaces)
 	}
 }
+
+// When keys stop being evictable, every bucket gets a new epoch.
+func TestProtectingKeysFencesEvictions(t *testing.T) {
+	cache := mustUpdate(t, newSettingsCluster(t, 3), "c:", NamespaceUpdate{Evict: new(true)})
+	for name, top := range map[string]Topology{
+		"turned off":       mustUpdate(t, cache, "c:", NamespaceUpdate{Evict: new(false)}),
+		"longer namespace": mustUpdate(t, cache, "c:keep:", NamespaceUpdate{MaxBytes: new(int64(1))}),
+		"removed":          mustSeal(t)(cache.RemoveNamespace([]byte("c:"), 1)),
+	} {
+		if top.Route(0).Epoch != top.Epoch {
+			t.Errorf("%s: the bucket has epoch %d, not %d", name, top.Route(0).Epoch, top.Epoch)
+		}
+	}
+	if top := mustUpdate(t, cache, "c:", NamespaceUpdate{MaxBytes: new(int64(1))}); top.Route(0).Epoch != cache.Route(0).Epoch {
+		t.Error("a new limit fenced the buckets")
+	}
+}

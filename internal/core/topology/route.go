@@ -142,7 +142,7 @@ func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest 
 }
 
 // fenceEpoch returns the epoch of the last change that raised the epoch of all buckets.
-func (t *Topology) fenceEpoch() unkai.Epoch { return max(t.FlushEpoch, t.ModeEpoch) }
+func (t *Topology) fenceEpoch() unkai.Epoch { return max(t.FlushEpoch, t.ModeEpoch, t.CacheEpoch) }
 
 // canReuseRoutes reports whether an unchanged replica set has the same route as under prev.
 func (t *Topology) canReuseRoutes(prev *sealState) bool {

@@ -32,6 +32,7 @@ const (
 	flagKept    // Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
 	flagAttempt // This flag and the next require feature level 4
 	flagQuota
+	flagEvict // Requires feature level 4
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -46,7 +47,7 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 	flags := flagIf(op.Compare, flagCompare) | flagIf(op.Vivify, flagVivify) | flagIf(op.Retouch, flagRetouch) |
 		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
-		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Quota > 0, flagQuota)
+		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota)
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -95,7 +96,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Compare, op.Vivify, op.Retouch = flags&flagCompare != 0, flags&flagVivify != 0, flags&flagRetouch != 0
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
 	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
-	op.Siblings, op.Kept = flags&flagSiblings != 0, flags&flagKept != 0
+	op.Siblings, op.Kept, op.Evict = flags&flagSiblings != 0, flags&flagKept != 0, flags&flagEvict != 0
 	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
 		op.Quota > 0 && !command.IsReadOnly(op) {
 		r.Fail()

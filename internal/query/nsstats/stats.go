@@ -17,6 +17,7 @@ type Stats struct {
 	Siblings   int64 `json:"siblings"` // Keys with siblings
 	Operations int64 `json:"operations"`
 	Conflicts  int64 `json:"conflicts"` // Reads that found siblings
+	Evictions  int64 `json:"evictions,omitempty"`
 }
 
 // Add adds another node's statistics to s.
@@ -26,6 +27,7 @@ func (s *Stats) Add(o Stats) {
 	s.Siblings += o.Siblings
 	s.Operations += o.Operations
 	s.Conflicts += o.Conflicts
+	s.Evictions += o.Evictions
 }
 
 // Report holds the statistics of all namespaces by prefix. The empty prefix covers all other keys.
@@ -48,7 +50,7 @@ type traffic struct {
 	byPrefix atomic.Pointer[map[string]*opCounters]
 }
 
-type opCounters struct{ operations, conflicts atomic.Int64 }
+type opCounters struct{ operations, conflicts, evictions atomic.Int64 }
 
 // countersFor returns the counters of a prefix. The map is copy-on-write. Adding a prefix also
 // drops those that are no longer namespaces.
@@ -94,6 +96,12 @@ func (c *Counter) RecordConflict(key []byte) {
 	c.traffic.countersFor(top, prefixOf(top, key)).conflicts.Add(1)
 }
 
+// RecordEviction counts a key that this node has evicted.
+func (c *Counter) RecordEviction(key []byte) {
+	top := c.Topology()
+	c.traffic.countersFor(top, prefixOf(top, key)).evictions.Add(1)
+}
+
 // Report returns this node's statistics.
 func (c *Counter) Report() Report {
 	out := Report{Stats: map[string]Stats{}}
@@ -107,7 +115,7 @@ func (c *Counter) Report() Report {
 	if m := c.traffic.byPrefix.Load(); m != nil {
 		for prefix, n := range *m {
 			stats := out.Stats[prefix]
-			stats.Operations, stats.Conflicts = n.operations.Load(), n.conflicts.Load()
+			stats.Operations, stats.Conflicts, stats.Evictions = n.operations.Load(), n.conflicts.Load(), n.evictions.Load()
 			out.Stats[prefix] = stats
 		}
 	}

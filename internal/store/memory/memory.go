@@ -60,7 +60,8 @@ type Engine struct {
 	watermarks          []atomic.Pointer[unkai.Watermark] // nil if unset
 	indexer             atomic.Pointer[store.Indexer]     // nil if there are no secondary indexes
 
-	closed atomic.Bool
+	rejected atomic.Int64
+	closed   atomic.Bool
 }
 
 var (
@@ -172,7 +173,7 @@ func (e *Engine) Stats() store.Stats {
 	}
 	st.Items, st.Tombstones, st.Promises, st.Bytes = c.items, c.tombstones, c.promises, c.bytes
 	st.UsedBytes, st.Full = e.pool.usage()
-	st.LimitBytes = e.pool.limit
+	st.LimitBytes, st.ReusesSpace, st.Rejected = e.pool.limit, true, e.rejected.Load()
 	return st
 }
 

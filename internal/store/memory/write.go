@@ -11,7 +11,9 @@ import (
 
 // Write implements store.Engine. It runs the callback before it returns.
 func (e *Engine) Write(w *store.Write) {
-	w.Err = e.applyWrite(w)
+	if w.Err = e.applyWrite(w); w.Err == errFull { //nolint:errorlint // an unwrapped sentinel
+		e.rejected.Add(1)
+	}
 	w.Callback.WriteDone(w)
 }
 

@@ -1,0 +1,61 @@
+package command
+
+import "unkai"
+
+// applyLimited is ApplyInPlace for an operation that has Limits or is an eviction.
+func (env Env) applyLimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+	old, limits := *it, op.Limits
+	expired := env.hasExpired(it)
+	refuse := func(status unkai.Status, err error) Effect {
+		*it, *res = old, unkai.Result{Status: status, Err: err, ExpiryBefore: old.Expiry}
+		if expired {
+			*it = unkai.Item{}
+		}
+		return Effect{Changed: expired}
+	}
+	if op.Evict {
+		switch {
+		case limits == nil || !limits.IsEvictable(op.Key):
+			return refuse(unkai.NotStored, nil), scratch
+		case op.Compare && old.Exists() && !expired && old.Expiry != op.Expiry:
+			return refuse(unkai.Exists, nil), scratch
+		}
+	}
+	effect, scratch := env.applyUnlimited(it, op, res, scratch)
+	if res.Status != unkai.OK || !it.Exists() {
+		return effect, scratch
+	}
+	growth := storedSize(op.Key, it) - storedSize(op.Key, &old) - env.SiblingBytes
+	for i := range op.Beside {
+		growth += len(op.Beside[i].Value)
+	}
+	if growth > 0 && op.Kind != unkai.Touch {
+		if err := limits.AdmitGrowth(op.Key, growth); err != nil {
+			return refuse(unkai.Failed, err), scratch
+		}
+	}
+	if effect.Changed || op.Retouch || op.Kind == unkai.Touch {
+		if capped := CapExpiry(op, it.Expiry); capped != it.Expiry {
+			it.Expiry, res.Item.Expiry, effect.Changed = capped, capped, true
+		}
+	}
+	return effect, scratch
+}
+
+// CapExpiry lowers an expiration time to the maximum that op.Limits allows.
+func CapExpiry(op *unkai.Op, expiry int64) int64 {
+	if op.Limits == nil {
+		return expiry
+	}
+	if limit := op.Limits.MaxExpiry(op.Key); limit != 0 && (expiry == 0 || expiry > limit) {
+		return limit
+	}
+	return expiry
+}
+
+func storedSize(key []byte, it *unkai.Item) int {
+	if !it.Exists() {
+		return 0
+	}
+	return len(key) + len(it.Value)
+}

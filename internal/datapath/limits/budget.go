@@ -1,0 +1,106 @@
+package limits
+
+import (
+	"time"
+
+	"unkai/internal/store"
+)
+
+// These are fractions of the store's limit.
+const (
+	storeLow   = 0.80 // Eviction aims for this
+	storeHigh  = 0.90 // Eviction starts here
+	storeTight = 0.96 // Writers wait for eviction from here on
+)
+
+const (
+	// settleTime is how long the store gets to return space before the budget is corrected.
+	settleTime = 5 * time.Second
+	// evictionStep is the least that is evicted at a time, as a fraction of the capacity.
+	evictionStep = 0.01
+)
+
+// storeBudget decides how many bytes the caches may keep in a nearly full store.
+//
+// The space in use falls long after a delete: a disk needs a compaction, and a page of memory is
+// free only when it is empty. Evicting until it falls would empty the caches. The budget therefore
+// converts the limit into a capacity for keys and values, whose size falls at once. The conversion
+// uses the size of the data at the time when the most space was in use.
+type storeBudget struct {
+	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 once it is below
+	// storeLow. peakData is the size of the data that is assumed to need that much space.
+	peakUsed, peakData float64
+	// floor is the least that the caches keep while a disk is continuously full, or 0.
+	floor      int64
+	evicting   bool // The caches have exceeded their budget and not yet returned to it
+	hasEvicted bool // Since adjustedAt
+	adjustedAt time.Time
+	rejected   int64 // The previous value of store.Stats.Rejected
+	// relief is the size down to which the caches are evicted after a rejected write, if relieving.
+	relief    int64
+	relieving bool
+}
+
+// computeExcess takes a sample of the store, and returns how many bytes must be evicted.
+func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes int64) int64 {
+	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
+	hasRejected := s.Rejected > b.rejected
+	b.rejected = s.Rejected
+	if !s.Full && (limit == 0 || used < storeLow*limit || b.peakUsed == 0 && used < storeHigh*limit) || used == 0 {
+		*b = storeBudget{rejected: s.Rejected}
+		return 0
+	}
+	if b.peakUsed == 0 {
+		b.adjustedAt = now
+	}
+	if used > b.peakUsed {
+		b.peakUsed, b.peakData = used, max(b.peakData, float64(s.Bytes))
+	}
+	diskFull := s.Full && !s.ReusesSpace
+	if now.Sub(b.adjustedAt) >= settleTime {
+		switch {
+		case diskFull && cacheBytes > b.floor && b.floor > 0:
+			b.peakData *= 0.9
+		case b.hasEvicted && !s.Full && used < (storeHigh+0.02)*limit: // The estimate may include garbage.
+			b.peakData *= 1.02
+		}
+		b.adjustedAt, b.hasEvicted = now, false
+	}
+	capacity := limit * b.peakData / b.peakUsed
+	step := int64(evictionStep * capacity)
+	excess := b.computeOverBudget(capacity, float64(s.Bytes-cacheBytes), cacheBytes, diskFull)
+
+	// Free memory can be in slots of the wrong size. Only further eviction frees whole pages.
+	if s.ReusesSpace && hasRejected && !b.relieving {
+		b.relief, b.relieving = max(0, cacheBytes-max(step, 1)), true
+	}
+	if b.relieving = b.relieving && cacheBytes > b.relief; b.relieving {
+		excess = max(excess, cacheBytes-b.relief)
+	}
+	b.hasEvicted = b.hasEvicted || excess > 0
+	return excess
+}
+
+// computeOverBudget returns by how much the caches exceed the capacity that other data leaves.
+func (b *storeBudget) computeOverBudget(capacity, others float64, cacheBytes int64, diskFull bool) int64 {
+	if !diskFull {
+		b.floor = 0
+	}
+	if others >= capacity { // The store would be full even without the caches.
+		b.evicting = false
+		return 0
+	}
+	// If other data alone exceeds storeLow, the caches keep half of the remaining room.
+	allowed := int64(max(storeLow*capacity-others, (capacity-others)/2))
+	if diskFull {
+		if b.floor == 0 {
+			b.floor = min(allowed, cacheBytes) / 2
+		}
+		allowed = max(allowed, b.floor)
+	}
+	margin := min(int64(evictionStep*capacity), allowed/4)
+	if b.evicting = cacheBytes > allowed && (b.evicting || cacheBytes > allowed+margin); !b.evicting {
+		return 0
+	}
+	return cacheBytes - allowed
+}

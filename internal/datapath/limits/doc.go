@@ -1,0 +1,21 @@
+// Package limits enforces the limits of namespaces on one node, and evicts the keys of cache
+// namespaces. See docs/decisions/namespace-limits.md.
+//
+// Limiter.Wrap attaches the limits to the operations that this node coordinates, and core/command
+// applies them. Limiter.Run deletes keys through the router, so an eviction is an ordinary
+// replicated delete on whichever node coordinates the key.
+//
+// # Invariants
+//
+//   - Only an operation with unkai.Op.Evict deletes a live key. Its coordinator applies it only if
+//     the key belongs to a cache namespace at that moment. A bug in the choice of keys therefore
+//     cannot delete any other key.
+//   - An eviction names the CAS unique and the expiration time of the chosen version, so it spares
+//     a key that was written or touched since.
+//   - The limiter reads records only while a namespace or the store is above its target.
+//
+// # Concurrency
+//
+// Run is the only goroutine. It owns the pickers and the store budget. Writers communicate with it
+// through the atomic fields of a target, and wait for it for at most maxWait.
+package limits

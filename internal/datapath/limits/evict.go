@@ -1,0 +1,191 @@
+package limits
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/wait"
+)
+
+const (
+	// A cache is evicted from namespaceHigh down to namespaceLow, as fractions of its limit.
+	namespaceHigh, namespaceLow = 0.95, 0.92
+
+	// pollInterval is how often Run reads the counters if a namespace has limits. Polling notices
+	// the writes that other nodes coordinate.
+	pollInterval     = 100 * time.Millisecond
+	idlePollInterval = 5 * time.Second
+
+	maxDeletesPerPass = 512
+
+	// A target rests after its deletes have all failed, for longer each time.
+	minFailureRest, maxFailureRest = 2 * time.Millisecond, 5 * time.Second
+	// It rests much longer after a search of all records has found no key.
+	minEmptyRest, maxEmptyRest = time.Second, 10 * time.Minute
+)
+
+// target is a namespace, or the whole store, in which passes free space.
+type target struct {
+	// requested is the size of the rejected writes that wait for the next pass.
+	requested atomic.Int64
+	// restUntil is nil or the time before which another attempt to free space is futile.
+	restUntil atomic.Pointer[time.Time]
+
+	// Only Run uses these fields.
+	picker            picker
+	draining          bool // The namespace has exceeded namespaceHigh and not yet reached namespaceLow
+	failures, empties wait.Backoff
+}
+
+func (t *target) isResting() bool {
+	until := t.restUntil.Load()
+	return until != nil && time.Now().Before(*until)
+}
+
+func (t *target) restFor(d time.Duration) { t.restUntil.Store(new(time.Now().Add(d))) }
+
+func fraction(n int64, f float64) int64 { return int64(float64(n) * f) }
+
+// Run frees space until ctx is done.
+func (l *Limiter) Run(ctx context.Context) {
+	timer := time.NewTimer(idlePollInterval)
+	defer timer.Stop()
+	for ctx.Err() == nil {
+		done := *l.nextPass.Swap(new(make(chan struct{})))
+		p := l.currentPlan()
+		busy := l.runPass(p)
+		close(done)
+		if busy {
+			continue
+		}
+		if timer.Reset(pollInterval); len(p.sized)+len(p.caches) == 0 {
+			timer.Reset(idlePollInterval)
+		}
+		select {
+		case <-ctx.Done():
+		case <-l.wake:
+		case <-timer.C:
+		}
+	}
+}
+
+// runPass takes one step for each target that lacks space. It reports whether more steps are needed.
+func (l *Limiter) runPass(p *plan) (busy bool) {
+	for _, ns := range p.sized {
+		busy = l.trimNamespace(p, ns) || busy
+	}
+	return l.trimStore(p) || busy
+}
+
+// trimNamespace evicts from a cache that is near its limit. In another namespace, it removes expired
+// keys if a write was rejected.
+func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
+	t := p.targets[string(ns.Prefix)]
+	used, share := l.measure(p.top, ns)
+	requested := min(t.requested.Swap(0), share)
+	goal := share - requested
+	if ns.Evict {
+		t.draining = t.draining || requested > 0 || used > fraction(share, namespaceHigh)
+		goal = min(goal, fraction(share, namespaceLow))
+	} else {
+		t.draining = requested > 0
+	}
+	if t.draining = t.draining && used > goal; !t.draining || t.isResting() {
+		return false
+	}
+	l.freeSpace(p, t, used-goal, search{expiredOnly: !ns.Evict, matches: func(key []byte) bool { return p.top.Namespace(key) == ns }})
+	return true
+}
+
+// trimStore evicts from all caches if the store is nearly full, and sets the writers' allowance.
+func (l *Limiter) trimStore(p *plan) (busy bool) {
+	t := &l.store
+	requested := t.requested.Swap(0)
+	if len(p.caches) == 0 {
+		l.budget = storeBudget{}
+		l.storeTight.Store(false)
+		l.allowance.Store(unlimited)
+		return false
+	}
+	stats := l.cfg.Engine.Stats()
+	excess := l.budget.computeExcess(time.Now(), &stats, l.cacheBytes(p))
+	busy = excess > 0 && !t.isResting()
+	var freed int64
+	if busy {
+		freed = l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable})
+	} else if requested > 0 && !t.isResting() {
+		t.restFor(pollInterval)
+	}
+	tight := stats.Full || stats.LimitBytes > 0 && stats.UsedBytes > fraction(stats.LimitBytes, storeTight)
+	l.storeTight.Store(tight)
+	switch {
+	case stats.LimitBytes == 0, tight && freed == 0:
+		l.allowance.Store(unlimited) // Waiting would not help.
+	case tight && freed < excess:
+		l.allowance.Store(freed / 2)
+	default:
+		l.allowance.Store(max(stats.LimitBytes-stats.UsedBytes, fraction(stats.LimitBytes, 1-storeTight)) / 4)
+	}
+	return busy
+}
+
+// cacheBytes returns the size of all caches on this node. It extrapolates from the counted buckets.
+func (l *Limiter) cacheBytes(p *plan) (total int64) {
+	for _, ns := range p.caches {
+		if local := l.cfg.NamespaceBytes(ns.Prefix); local.Buckets > 0 {
+			total += fraction(local.Bytes, float64(len(p.buckets))/float64(local.Buckets))
+		}
+	}
+	return total
+}
+
+// freeSpace removes one batch of keys, of about wanted bytes at most, and returns their size. It
+// makes the target rest if another call would not help.
+func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
+	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureRest, maxFailureRest, minEmptyRest, maxEmptyRest
+	s.engine, s.top, s.buckets, s.now = l.cfg.Engine, p.top, p.buckets, l.cfg.Earliest()
+	victims, exhausted, err := t.picker.pickVictims(&s, wanted)
+	switch {
+	case err != nil:
+		l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
+		t.restFor(t.empties.Next())
+		return 0
+	case exhausted && s.expiredOnly:
+		t.restFor(pollInterval)
+		return 0
+	case exhausted:
+		t.restFor(t.empties.Next())
+		return 0
+	case len(victims) == 0:
+		return 0
+	}
+	var b unkai.Batch
+	for _, v := range victims {
+		if s.hasExpired(v.expiry) { // A read makes the coordinator write the tombstone.
+			*b.Add() = unkai.Op{Kind: unkai.Get, Key: v.key, NoValue: true, NoBump: true}
+		} else {
+			*b.Add() = unkai.Op{Kind: unkai.Delete, Key: v.key, Evict: true, Compare: true, CAS: v.cas, Expiry: v.expiry}
+		}
+	}
+	runAll(l.cfg.Route, &b)
+	for i, v := range victims {
+		switch status := b.Results[i].Status; {
+		case b.Ops[i].Evict && status == unkai.OK:
+			l.evictions.Add(1)
+			l.cfg.OnEvict(v.key)
+			freed += v.size
+		case status == unkai.Miss && !s.isStored(&v): // Expired, or evicted by another replica
+			freed += v.size
+		}
+	}
+	if freed == 0 {
+		t.restFor(t.failures.Next())
+	} else {
+		t.failures.Reset()
+		t.empties.Reset()
+	}
+	return freed
+}

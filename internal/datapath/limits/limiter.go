@@ -1,0 +1,173 @@
+package limits
+
+import (
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+// Config configures a Limiter.
+type Config struct {
+	Self     unkai.NodeID
+	Topology func() *topology.Topology
+	// Engine is the local store. The limiter only reads it.
+	Engine store.Engine
+	// NamespaceBytes returns the local size of a key's namespace.
+	NamespaceBytes func(key []byte) replica.LocalBytes
+	// Route runs at least one operation of a batch on its coordinator.
+	Route func(*unkai.Batch)
+	// Now and Earliest are the upper and the lower bound of the time, in Unix milliseconds.
+	Now, Earliest func() int64
+	// OnEvict is called for each key that this node has evicted.
+	OnEvict func(key []byte)
+	Log     *slog.Logger
+}
+
+// Limiter enforces the namespace limits. It implements unkai.Limits and is safe for concurrent use.
+type Limiter struct {
+	cfg  Config
+	wake wait.Signal
+
+	planMu sync.Mutex // Serializes updates of plan
+	plan   atomic.Pointer[plan]
+
+	store  target // Frees space in the store
+	budget storeBudget
+	// allowance is how many bytes clients may write before they wait for the next pass.
+	allowance atomic.Int64
+	// storeTight means that the store may reject the next write.
+	storeTight atomic.Bool
+
+	// nextPass is closed at the end of the next pass that starts.
+	nextPass  atomic.Pointer[chan struct{}]
+	evictions atomic.Int64
+}
+
+// plan is what the limiter derives from one topology.
+type plan struct {
+	top       *topology.Topology
+	hasLimits bool
+	caches    []*topology.Namespace
+	sized     []*topology.Namespace // Namespaces with MaxBytes
+	targets   map[string]*target    // One for each of sized, by prefix
+	buckets   []unkai.Bucket        // Buckets of which this node is a current replica
+}
+
+// New returns a Limiter. Nothing is evicted until Run is called.
+func New(cfg Config) *Limiter {
+	l := &Limiter{cfg: cfg, wake: wait.NewSignal()}
+	l.nextPass.Store(new(make(chan struct{})))
+	l.allowance.Store(unlimited)
+	return l
+}
+
+const unlimited = math.MaxInt64 / 2
+
+// Evictions returns the number of keys that this node has evicted.
+func (l *Limiter) Evictions() int64 { return l.evictions.Load() }
+
+// MaxExpiry implements unkai.Limits.
+func (l *Limiter) MaxExpiry(key []byte) int64 {
+	if ns := l.cfg.Topology().Namespace(key); ns != nil && ns.MaxTTL != 0 {
+		return l.cfg.Now() + ns.MaxTTL
+	}
+	return 0
+}
+
+// AdmitGrowth implements unkai.Limits.
+func (l *Limiter) AdmitGrowth(key []byte, bytes int) error {
+	top := l.cfg.Topology()
+	ns := top.Namespace(key)
+	if ns == nil || ns.MaxBytes == 0 {
+		return nil
+	}
+	if used, share := l.measure(top, ns); used+int64(bytes) > share {
+		return namespaceFullError{ns}
+	}
+	return nil
+}
+
+// IsEvictable implements unkai.Limits.
+func (l *Limiter) IsEvictable(key []byte) bool { return l.cfg.Topology().IsEvictable(key) }
+
+// measure returns the size of a namespace on this node, and this node's share of its MaxBytes. The
+// share is unlimited until all buckets are counted, because a part of them is a poor sample.
+func (l *Limiter) measure(top *topology.Topology, ns *topology.Namespace) (used, share int64) {
+	local := l.cfg.NamespaceBytes(ns.Prefix)
+	if local.Buckets == 0 || !local.Complete {
+		return local.Bytes, unlimited
+	}
+	return local.Bytes, int64(min(unlimited, float64(ns.MaxBytes)*float64(local.Buckets)/float64(top.Buckets)))
+}
+
+// namespaceFullError matches store.ErrFull, so that clients get the error of a full store.
+type namespaceFullError struct{ ns *topology.Namespace }
+
+func (e namespaceFullError) Error() string {
+	return fmt.Sprintf("namespace %q is full: its --max-bytes is %d", e.ns.Prefix, e.ns.MaxBytes)
+}
+
+func (namespaceFullError) Unwrap() error { return store.ErrFull }
+
+// MemcacheText returns memcached's message for a full store.
+func (namespaceFullError) MemcacheText() string { return "out of memory storing object" }
+
+// currentPlan returns the plan for the current topology.
+func (l *Limiter) currentPlan() *plan {
+	if p := l.plan.Load(); p != nil && p.top == l.cfg.Topology() {
+		return p
+	}
+	l.planMu.Lock()
+	defer l.planMu.Unlock()
+	prev, top := l.plan.Load(), l.cfg.Topology()
+	if prev != nil && prev.top == top {
+		return prev
+	}
+	p := newPlan(top, l.cfg.Self, prev)
+	l.plan.Store(p)
+	if p.hasLimits {
+		l.wake.Notify()
+	}
+	return p
+}
+
+// newPlan returns the plan for top. It keeps the targets of prev, which may be nil.
+func newPlan(top *topology.Topology, self unkai.NodeID, prev *plan) *plan {
+	p := &plan{top: top, targets: map[string]*target{}}
+	for i := range top.Namespaces {
+		ns := &top.Namespaces[i]
+		p.hasLimits = p.hasLimits || hasLimits(ns)
+		if ns.Evict {
+			p.caches = append(p.caches, ns)
+		}
+		if ns.MaxBytes == 0 {
+			continue
+		}
+		p.sized = append(p.sized, ns)
+		if prev != nil && prev.targets[string(ns.Prefix)] != nil {
+			p.targets[string(ns.Prefix)] = prev.targets[string(ns.Prefix)]
+		} else {
+			p.targets[string(ns.Prefix)] = new(target)
+		}
+	}
+	for b := 0; p.hasLimits && b < top.Buckets; b++ {
+		for _, id := range top.Route(unkai.Bucket(b)).CurrentReplicas() {
+			if id == self {
+				p.buckets = append(p.buckets, unkai.Bucket(b))
+			}
+		}
+	}
+	return p
+}
+
+func hasLimits(ns *topology.Namespace) bool {
+	return ns != nil && (ns.MaxTTL != 0 || ns.MaxBytes != 0 || ns.Evict)
+}

@@ -1,0 +1,223 @@
+package limits
+
+import (
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/store"
+)
+
+// Coordinator runs at least one of the operations of a batch that have no result yet.
+type Coordinator interface{ Do(*unkai.Batch) }
+
+// maxWait limits how long a batch waits for space. It is well below the time within which a
+// forwarded write must start.
+const maxWait = 250 * time.Millisecond
+
+// Wrap returns a coordinator that runs operations on next and enforces the limits.
+func (l *Limiter) Wrap(next Coordinator) Coordinator { return &limitedCoordinator{l, next} }
+
+type limitedCoordinator struct {
+	*Limiter
+	next Coordinator
+}
+
+// Do implements Coordinator.
+func (c *limitedCoordinator) Do(b *unkai.Batch) {
+	p := c.currentPlan()
+	if !p.hasLimits {
+		c.next.Do(b)
+		return
+	}
+	first, all := len(b.Results), b.Ops
+	growth, tight := c.attachLimits(p, all[first:])
+	if tight {
+		b.Ops = all[:first+countUntilKeyRepeats(all[first:])]
+	}
+	var deadline time.Time
+	if growth > 0 && len(p.caches) > 0 {
+		c.waitForAllowance(growth, &deadline)
+	}
+	c.next.Do(b)
+	b.Ops = all
+	c.handleRejections(p, b, first, &deadline)
+	for i := first; i < len(all); i++ {
+		all[i].Limits = nil
+	}
+}
+
+// attachLimits sets Op.Limits where it is needed. It returns the most that ops can add to the store,
+// and whether some of them may be rejected for lack of space.
+func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth int64, tight bool) {
+	for i := range ops {
+		op := &ops[i]
+		if command.IsReadOnly(op) {
+			continue
+		}
+		growth += maxGrowth(op)
+		ns := p.top.Namespace(op.Key)
+		if !hasLimits(ns) {
+			continue
+		}
+		if op.Limits = l; ns.MaxBytes == 0 || maxGrowth(op) == 0 {
+			continue
+		}
+		used, share := l.measure(p.top, ns)
+		tight = tight || used+growth > share
+		if ns.Evict && used+growth > fraction(share, namespaceHigh) {
+			l.wake.Notify()
+		}
+	}
+	return growth, tight || growth > 0 && l.storeTight.Load()
+}
+
+// maxGrowth returns the most that op can add to the size of its namespace.
+func maxGrowth(op *unkai.Op) int64 {
+	const maxDigits = 20
+	switch op.Kind {
+	case unkai.Touch, unkai.Delete:
+		return 0
+	case unkai.Increment, unkai.Decrement:
+		return int64(len(op.Key) + maxDigits)
+	case unkai.Get:
+		if !op.Vivify {
+			return 0
+		}
+	default:
+	}
+	n := len(op.Key) + len(op.Value)
+	for i := range op.Beside {
+		n += len(op.Beside[i].Value)
+	}
+	return int64(n)
+}
+
+// countUntilKeyRepeats returns how many of ops precede the first one that follows a growing write to
+// the same key. A rejected write among them can be retried without reordering the key's operations.
+func countUntilKeyRepeats(ops []unkai.Op) int {
+	if len(ops) == 1 {
+		return 1
+	}
+	written := map[string]bool{}
+	for i := range ops {
+		if written[string(ops[i].Key)] {
+			return i
+		}
+		if maxGrowth(&ops[i]) > 0 {
+			written[string(ops[i].Key)] = true
+		}
+	}
+	return len(ops)
+}
+
+// waitForAllowance slows writers down to the pace of eviction when the store is nearly full.
+func (l *Limiter) waitForAllowance(growth int64, deadline *time.Time) {
+	for l.allowance.Add(-growth)+growth <= 0 && l.waitForPass(deadline) {
+	}
+}
+
+// waitForPass waits for the end of a pass that starts after the call. It returns false at the
+// deadline, which it sets if it is zero.
+func (l *Limiter) waitForPass(deadline *time.Time) bool {
+	if deadline.IsZero() {
+		*deadline = time.Now().Add(maxWait)
+	}
+	done := *l.nextPass.Load()
+	l.wake.Notify()
+	timer := time.NewTimer(time.Until(*deadline))
+	defer timer.Stop()
+	select {
+	case <-done:
+		return true
+	case <-timer.C:
+		return false
+	}
+}
+
+// handleRejections retries the writes that lacked space for as long as passes free some. It then
+// removes the old values of the sets that remain rejected, if they belong to a cache.
+func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int, deadline *time.Time) {
+	rejected := findRejections(b, first)
+	for len(rejected) > 0 {
+		var retry []int
+		for _, r := range rejected {
+			if res := &b.Results[r.index]; r.isLast && res.Status == unkai.Failed && c.requestSpace(p, &b.Ops[r.index], res.Err) {
+				retry = append(retry, r.index)
+			}
+		}
+		if len(retry) == 0 || !c.waitForPass(deadline) {
+			break
+		}
+		var again unkai.Batch
+		for _, i := range retry {
+			*again.Add() = b.Ops[i]
+		}
+		runAll(c.next.Do, &again)
+		for j, i := range retry {
+			b.Results[i] = again.Results[j] // Only a get that creates an item has a value, which again keeps alive.
+		}
+		rejected = findRejections(b, first)
+	}
+	var removals unkai.Batch
+	for _, r := range rejected {
+		if op := &b.Ops[r.index]; command.IsBlindWrite(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
+			*removals.Add() = unkai.Op{Kind: unkai.Delete, Key: op.Key, Evict: true, Limits: c.Limiter}
+		}
+	}
+	runAll(c.next.Do, &removals) // If a removal fails too, the client still gets the error of its set.
+}
+
+// rejection is an operation that failed for lack of space.
+type rejection struct {
+	index         int
+	isLast        bool // No later operation of the batch has the same key
+	isOverwritten bool // A later set of the key has succeeded
+}
+
+func findRejections(b *unkai.Batch, first int) (out []rejection) {
+	isRejected := func(i int) bool { return b.Results[i].Err != nil && errors.Is(b.Results[i].Err, store.ErrFull) }
+	for first < len(b.Results) && !isRejected(first) {
+		first++
+	}
+	if first == len(b.Results) {
+		return nil
+	}
+	overwritten := map[string]bool{} // Has an entry for the key of each later operation
+	for i := len(b.Results) - 1; i >= first; i-- {
+		op := &b.Ops[i]
+		isOverwritten, isRepeated := overwritten[string(op.Key)]
+		if isRejected(i) {
+			out = append(out, rejection{i, !isRepeated, isOverwritten})
+		}
+		overwritten[string(op.Key)] = isOverwritten || op.Kind == unkai.Set && b.Results[i].Status == unkai.OK
+	}
+	return out
+}
+
+// requestSpace asks the next pass to make room for a rejected write. It returns false if that would
+// not help.
+func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
+	t, size := &l.store, maxGrowth(op)
+	if full, ok := errors.AsType[namespaceFullError](err); ok {
+		if _, share := l.measure(p.top, full.ns); size > share {
+			return false
+		}
+		t = p.targets[string(full.ns.Prefix)]
+	} else if len(p.caches) == 0 {
+		return false
+	}
+	if t == nil || size == 0 || t.isResting() {
+		return false
+	}
+	t.requested.Add(size)
+	return true
+}
+
+// runAll completes all operations of b.
+func runAll(do func(*unkai.Batch), b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		do(b)
+	}
+}

@@ -1,0 +1,17 @@
+package node
+
+import (
+	"unkai"
+	"unkai/internal/datapath/limits"
+)
+
+func (n *Node) newLimiter(p *components) *limits.Limiter {
+	return limits.New(limits.Config{
+		Self: n.id, Topology: n.members.Topology, Engine: p.Engine, NamespaceBytes: p.Replica.NamespaceBytes,
+		Route: func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.
+		Now:   n.process.clock.Now, Earliest: n.process.clock.Earliest, OnEvict: p.KeyCounter.RecordEviction, Log: n.cfg.Log,
+	})
+}
+
+// IsEvictable implements memcache.CacheChecker.
+func (n *Node) IsEvictable(key []byte) bool { return n.Topology().IsEvictable(key) }

@@ -1,0 +1,275 @@
+package node_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/node"
+)
+
+const outOfMemory = "SERVER_ERROR out of memory storing object"
+
+// inBothModes runs a test on three nodes, where namespace "c:" is strong or always writable and has
+// the settings of req.
+func inBothModes(t *testing.T, req api.NamespaceRequest, test func(t *testing.T, all []*node.Node)) {
+	for name, quorum := range map[string]int{"strong": 2, "always writable": 1} {
+		t.Run(name, func(t *testing.T) {
+			runVirtual(t, func(t *testing.T) {
+				_, all := startThreeMembers(t, node.StoreMemory)
+				req := req
+				req.Action, req.Prefix, req.R, req.W = "set", "c:", quorum, quorum
+				setNamespace(t, all[0], req)
+				time.Sleep(5 * time.Second) // The nodes count the namespace.
+				test(t, all)
+			})
+		})
+	}
+}
+
+func (c *client) setSized(key string, ttl, size int) string {
+	c.t.Helper()
+	return c.roundTrip(fmt.Sprintf("set %s 0 %d %d\r\n%s\r\n", key, ttl, size, strings.Repeat("x", size)))
+}
+
+func (c *client) mustSetSized(key string, ttl, size int) {
+	c.t.Helper()
+	if got := c.setSized(key, ttl, size); got != "STORED" {
+		c.t.Fatalf("set %s: %s", key, got)
+	}
+}
+
+func (c *client) has(key string) bool { return c.roundTrip("mg "+key+"\r\n") == "HD" }
+
+// countEvictions sums the evictions that the stats command reports.
+func countEvictions(t *testing.T, all ...*node.Node) (total int) {
+	for _, n := range all {
+		_, rest, _ := strings.Cut(sendCommands(t, n, "stats\r\n", "END"), "STAT evictions ")
+		count, err := strconv.Atoi(strings.Fields(rest)[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		total += count
+	}
+	return total
+}
+
+func putOverHTTP(t *testing.T, n *node.Node, key string, size int) int {
+	req, err := http.NewRequest(http.MethodPut, "http://"+n.HTTPAddr().String()+"/v1/keys/"+key, strings.NewReader(strings.Repeat("x", size)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if size > 1<<20 { // The server rejects the request before the client sends the body.
+		req.Header.Set("Expect", "100-continue")
+	}
+	resp, err := httpClient(t).Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode
+}
+
+func TestMaxTTL(t *testing.T) {
+	inBothModes(t, api.NamespaceRequest{MaxTTLSeconds: new(int64(60))}, func(t *testing.T, all []*node.Node) {
+		for i, n := range all { // Two of the nodes forward each request.
+			conn := dial(t, n)
+			for j, request := range []string{"set K 0 0 1\r\n1", "touch K 0", "mg K T3600", "ms K 1 T0\r\n1", "delete K", "ma K N0"} {
+				conn.roundTrip(strings.ReplaceAll(request, "K", fmt.Sprint("c:", i)) + "\r\n")
+				if got := conn.roundTrip(fmt.Sprintf("mg c:%d t\r\n", i)); got != "HD t60" && j != 4 {
+					t.Errorf("after %q: %s", request, got)
+				}
+			}
+		}
+		conn := dial(t, all[0])
+		conn.mustSetSized("c:short", 5, 1)
+		conn.mustSetSized("other", 0, 1)
+		putOverHTTP(t, all[1], "c:http", 1)
+		for key, want := range map[string]string{"c:short": "HD t5", "other": "HD t-1", "c:http": "HD t60"} {
+			if got := conn.roundTrip("mg " + key + " t\r\n"); got != want {
+				t.Errorf("%s: %s, want %s", key, got, want)
+			}
+		}
+	})
+}
+
+func TestMaxBytesRejectsGrowth(t *testing.T) {
+	inBothModes(t, api.NamespaceRequest{MaxBytes: new(int64(10_000))}, func(t *testing.T, all []*node.Node) {
+		conn := dial(t, all[0])
+		for i := range 10 { // Each key takes 1,000 bytes.
+			conn.mustSetSized(fmt.Sprint("c:", i), 100*min(i, 1), 997)
+		}
+		time.Sleep(time.Second)
+		for _, n := range all {
+			if got := dial(t, n).setSized("c:0", 0, 998); got != outOfMemory || len(conn.get("c:0")) != 997 {
+				t.Errorf("a growing set: %s", got)
+			}
+		}
+		if got := putOverHTTP(t, all[1], "c:new", 1); got != http.StatusInsufficientStorage {
+			t.Errorf("HTTP status %d", got)
+		}
+		conn.mustSetSized("other", 0, 20_000)
+		conn.mustSetSized("c:0", 0, 997)
+		conn.mustSetSized("c:0", 0, 500)
+		time.Sleep(99*time.Second + time.Millisecond) // Nine keys have just expired.
+		conn.mustSetSized("c:big", 0, 9000)
+		if got := conn.roundTrip("delete c:0\r\n"); got != "DELETED" || countEvictions(t, all...) != 0 {
+			t.Errorf("%s, %d evictions", got, countEvictions(t, all...))
+		}
+	})
+}
+
+func TestCacheEvictsSoonestToExpire(t *testing.T) {
+	inBothModes(t, api.NamespaceRequest{MaxBytes: new(int64(100_000)), Evict: new(true)}, func(t *testing.T, all []*node.Node) {
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:keep:", Evict: new(false)})
+		time.Sleep(5 * time.Second)
+		conn := dial(t, all[0])
+		conn.mustSetSized("c:keep:1", 500, 1000)
+		conn.mustSetSized("other", 500, 1000)
+		conn.mustSetSized("c:lasting", 0, 1000)
+		const keys = 300
+		for i := range keys {
+			conn.mustSetSized(fmt.Sprint("c:", i), 1000+i, 1000)
+		}
+		time.Sleep(time.Second)
+		kept := 0
+		for i := range keys {
+			if conn.has(fmt.Sprint("c:", i)) {
+				kept++
+			} else if kept > 0 {
+				t.Errorf("c:%d was evicted before a key that expires sooner", i)
+			}
+		}
+		if evicted := countEvictions(t, all...); kept < 85 || kept > 95 || evicted != keys-kept || !conn.has("c:lasting") {
+			t.Errorf("%d keys remain after %d evictions", kept, evicted)
+		}
+		if list, err := all[1].Operator().Namespaces(t.Context()); err != nil || list.Namespaces[1].Evictions != int64(keys-kept) {
+			t.Errorf("%+v, %v", list, err)
+		}
+		for i := range keys {
+			conn.mustSetSized(fmt.Sprint("c:lasting", i), 0, 1000)
+		}
+		conn.mustSetSized("c:large", 0, 60_000)
+		if conn.has(fmt.Sprint("c:", keys-1)) || !conn.has("c:keep:1") || !conn.has("other") {
+			t.Error("the wrong keys remain")
+		}
+	})
+}
+
+func TestRejectedSetRemovesOldValueOfCache(t *testing.T) {
+	inBothModes(t, api.NamespaceRequest{MaxBytes: new(int64(10_000)), Evict: new(true)}, func(t *testing.T, all []*node.Node) {
+		const tooLarge = 1<<20 + 1
+		value := strings.Repeat("x", tooLarge)
+		for name, reject := range map[string]func(key string){
+			"text": func(key string) { dial(t, all[1]).setSized(key, 0, tooLarge) },
+			"meta": func(key string) { dial(t, all[1]).roundTrip(fmt.Sprintf("ms %s %d\r\n%s\r\n", key, tooLarge, value)) },
+			"HTTP": func(key string) { putOverHTTP(t, all[1], key, tooLarge) },
+			"binary": func(key string) {
+				packet := append([]byte{0x80, 1, 0, byte(len(key)), 8}, make([]byte, 27)...)
+				binary.BigEndian.PutUint32(packet[8:], uint32(8+len(key)+tooLarge))
+				conn := dial(t, all[1])
+				if _, err := io.WriteString(conn.c, string(packet)+key+value); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := io.ReadFull(conn.r, packet[:24]); err != nil || packet[7] != 3 {
+					t.Errorf("status %d, %v", packet[7], err)
+				}
+			},
+		} {
+			conn := dial(t, all[0])
+			for key, remains := range map[string]bool{"c:k": false, "other": true} {
+				conn.set(key, "old")
+				if reject(key); conn.has(key) != remains {
+					t.Errorf("%s: %s exists: %t", name, key, !remains)
+				}
+			}
+		}
+		conn := dial(t, all[2])
+		conn.set("c:k", "old")
+		conn.set("c:bystander", "old")
+		if got := conn.roundTrip(fmt.Sprintf("set c:k 0 0 20000\r\n%s\r\nmg c:k\r\n", value[:20_000])); got != outOfMemory || conn.roundTrip("") != "EN" || !conn.has("c:bystander") {
+			t.Errorf("a value above the limit: %s", got)
+		}
+	})
+}
+
+// One node has a small store. While clients overfill it with cache keys, every set succeeds, no node
+// loses a key outside the cache, and a cache key has its last value or none.
+func TestFullStoreEvictsOnlyCaches(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		var all []*node.Node
+		for _, memory := range []int64{64 << 20, 64 << 20, 8 << 20} {
+			cfg := testConfig(t, node.StoreMemory)
+			cfg.MemoryBytes, cfg.Buckets = memory, 64
+			if len(all) > 0 {
+				cfg.Join = []string{all[0].PeerAddr()}
+			}
+			all = append(all, start(t, cfg))
+		}
+		awaitSettled(t, 3, all...)
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", Evict: new(true)})
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "e:", R: 1, W: 1, Evict: new(true)})
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:keep:", R: 2, W: 3}) // Needs the small node
+		const keys, size = 400, 15_000
+		var wg sync.WaitGroup
+		for i, prefix := range []string{"c:", "e:", "c:lasting:", "c:keep:"} {
+			conn := dial(t, all[i%2])
+			wg.Go(func() {
+				for k := range keys {
+					ttl, size := 1000+k, size
+					if prefix == "c:lasting:" {
+						ttl = 0
+					} else if prefix == "c:keep:" {
+						ttl, size = 500, 1000
+					}
+					if got := conn.setSized(fmt.Sprint(prefix, k), ttl, size); got != "STORED" {
+						t.Errorf("%s%d: %s", prefix, k, got)
+						return
+					}
+					time.Sleep(20 * time.Millisecond)
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(time.Second)
+		conn, kept := dial(t, all[2]), 0
+		for k := range keys {
+			if len(conn.get(fmt.Sprint("c:keep:", k))) != 1000 {
+				t.Errorf("c:keep:%d is lost", k)
+			}
+			for _, prefix := range []string{"c:", "e:", "c:lasting:"} {
+				if conn.has(fmt.Sprint(prefix, k)) {
+					kept++
+				}
+			}
+		}
+		evicted := countEvictions(t, all[2])
+		if kept*size < 2<<20 || evicted != 3*keys-kept {
+			t.Errorf("%d cache keys remain after %d evictions by the full node", kept, evicted)
+		}
+		if time.Sleep(time.Minute); countEvictions(t, all...) != evicted {
+			t.Errorf("%d more evictions without writes", countEvictions(t, all...)-evicted)
+		}
+	})
+}
+
+func TestCacheThroughGateway(t *testing.T) {
+	t.Parallel()
+	n := start(t, testConfig(t, node.StoreDisk))
+	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "app:c:", MaxTTLSeconds: new(int64(3600)), Evict: new(true)})
+	send := dialGateway(t, startGateway(t, n, "app:"))
+	if got := send("set c:k 0 0 1\r\n1\r\nmg c:k t\r\nmn\r\n", "MN\r\n"); !strings.Contains(got, "HD t3") {
+		t.Errorf("the TTL is not capped: %q", got)
+	}
+	got := send(fmt.Sprintf("set c:k 0 0 %d\r\n%s\r\nmg c:k\r\nmn\r\n", 1<<20+1, strings.Repeat("x", 1<<20+1)), "MN\r\n")
+	if got != "SERVER_ERROR object too large for cache\r\nEN\r\nMN\r\n" {
+		t.Errorf("%q", got)
+	}
+}
