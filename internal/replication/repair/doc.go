@@ -2,8 +2,8 @@
 // records (Restorer), and checks with the other replicas whether tombstones may be purged. See
 // docs/decisions/repair.md and docs/decisions/recovery.md.
 //
-// A bucket's leader is its first reachable current replica. About once per second, each node runs
-// a pass over the buckets that it leads:
+// A bucket's leader is its first reachable current replica. Every 1 to 10 seconds (see
+// passSchedule), each node runs a pass over the buckets that it leads:
 //
 //  1. Skip the buckets that a matching pair digest covers. A pair digest summarizes all the
 //     buckets that two nodes share.
@@ -23,8 +23,8 @@
 //
 // # Goroutines and locks
 //
-// Repairer.Run runs the passes and starts one goroutine that rebuilds trees. A pass runs up to
-// maxSessions sessions concurrently, and each calls its replicas concurrently. The handlers run on
+// Repairer.Run runs the passes and starts one goroutine that rebuilds trees. A pass runs a limited
+// number of sessions concurrently, and each calls its replicas concurrently. The handlers run on
 // their callers' goroutines. A Restorer is used by a single goroutine and has no lock.
 //
 // The pair table, the request list and each bucket's verification have their own mutex. No

@@ -3,8 +3,9 @@
 //
 // Every current replica of a migrating bucket must confirm that each of its records, or a later
 // version, is durable on a quorum of the joining set. Once enough replicas have confirmed that
-// (Topology.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first.
-// The others wait for it and then usually only have to compare root digests.
+// (Topology.IsCopied), reads switch to the new set. One replica, the preferred sender, goes first:
+// the first live one, or one in the receiver's zone if zones are far apart. The others wait for it
+// and then usually only have to compare root digests.
 //
 // A transfer has these steps:
 //
