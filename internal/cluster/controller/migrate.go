@@ -62,7 +62,7 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 		return // the wave size depends on whether any node has clients
 	}
 	waveSize := top.Buckets
-	if (hasClients || missingReport) && !top.IsRebuilding(func(id unkai.NodeID) bool { return !slices.Contains(unreachable, id) }) {
+	if (hasClients || missingReport) && !isRebuildJob(top, unreachable) {
 		waveSize = max(minWaveSize, top.Buckets/waveDivisor)
 	}
 	ready := len(copied) + len(released)
@@ -71,6 +71,14 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 	}
 	ctl.changeTopology(ctx, top, "migrate buckets", func(t *topology.Topology) (topology.Topology, error) {
 		return t.AdvanceMigrations(copied, released, waveSize, sizes.sizeOf, unreachable...), nil
+	})
+}
+
+// isRebuildJob reports whether the job restores missing replicas. It ignores unreachable nodes that
+// the job does not change, because starting all buckets during a brief restart could not be undone.
+func isRebuildJob(top *topology.Topology, unreachable []unkai.NodeID) bool {
+	return top.Job != nil && top.IsRebuilding(func(id unkai.NodeID) bool {
+		return !slices.Contains(unreachable, id) || !slices.Contains(top.Job.Nodes, id)
 	})
 }
 
