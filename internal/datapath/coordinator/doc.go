@@ -12,7 +12,9 @@
 //  4. runs phase 2 (accept) once for all the operations.
 //
 // A round that changes nothing only confirms that the local value is chosen. A plain read needs no
-// round if a quorum holds the same version (direct_read.go).
+// round if a quorum holds the same version (direct_read.go). Such reads go to the nearest replicas
+// (read_replicas.go), share one message per node (read_quota.go), and precede later operations on
+// their key (read_order.go).
 //
 // # Invariants
 //

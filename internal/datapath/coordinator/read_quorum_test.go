@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"maps"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -49,5 +51,52 @@ func TestPickReadQuorum(t *testing.T) {
 				t.Errorf("%+v, members %v: got %v", c, members, got)
 			}
 		}
+	}
+}
+
+// A process without a replica spreads its reads evenly over equally near nodes.
+func TestReadsWithoutAReplicaAreEven(t *testing.T) {
+	const nodes, keys = 16, 20_000
+	top := topology.New(42, 1024, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	rng := rand.New(rand.NewPCG(1, 2))
+	var joined []unkai.NodeID
+	for range nodes - 1 {
+		joined = append(joined, unkai.NodeID(rng.Uint64()))
+		var err error
+		if top, err = top.Join(topology.Node{ID: joined[len(joined)-1], Weight: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	top, err := top.Attach(joined...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []unkai.Bucket
+	for b := range top.Buckets {
+		all = append(all, unkai.Bucket(b))
+	}
+	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
+	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	noisy := func(unkai.NodeID) time.Duration { return time.Duration(rng.IntN(3000)) * time.Microsecond }
+	coord, reads := &Coordinator{cfg: Config{Self: 2, RoundTrip: noisy}}, map[unkai.NodeID]int{}
+	for range keys {
+		hash := rng.Uint64()
+		route := top.Route(top.Space().Bucket(hash))
+		live := quorum.FirstN(len(route.CurrentReplicas()))
+		members := coord.pickReadQuorum(route, live, coord.pickValueSource(route, live), hash)
+		for i, id := range route.CurrentReplicas() {
+			if members.Has(i) {
+				reads[id]++
+			}
+		}
+	}
+	counts := slices.Sorted(maps.Values(reads))
+	const mean = 2.0 * keys / nodes
+	low, high := float64(counts[0])/mean, float64(counts[len(counts)-1])/mean
+	if t.Logf("%.2f to %.2f of the mean", low, high); len(counts) != nodes || low < 0.9 || high > 1.1 {
+		t.Errorf("reads per node: %v", counts)
 	}
 }

@@ -10,6 +10,8 @@
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise group the operations by node, and send the groups concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxRounds or the timeout.
+//  5. Hold the results behind a read whose value exceeded the byte budget, and repeat that read in
+//     the next call (read_quota.go).
 //
 // # Invariants
 //
