@@ -164,7 +164,7 @@ func (e *Engine) dropTail(path string, data []byte, end fileEnd) error {
 		return nil
 	}
 	keptPath, tempPath := path+cutSuffix, path+".dbtmp"
-	if err := e.pruneCutFiles(keptPath); err != nil {
+	if err := errors.Join(e.removeCheckpoint(), e.pruneCutFiles(keptPath)); err != nil {
 		return err
 	}
 	e.log.Warn("dropping the unreadable tail of a log file", "file", path, "offset", end.intact, "dropped_bytes", end.dropped, "kept", keptPath,

@@ -1,0 +1,109 @@
+package disk
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store"
+)
+
+// A checkpoint has two parts: its data in checkpointFile, and a seal under checkpointKey. The seal
+// holds the store's generation and the SHA-256 hash of the data, and is the last write before the
+// store is closed. The checkpoint is used only if both parts match:
+//
+//   - Every release advances the generation when it starts, which invalidates the seal. Earlier
+//     releases ignore both parts.
+//   - A torn or corrupt file, or one from another store or another shutdown, has another hash.
+//   - A log that has lost its last writes has lost the seal too. The manifest is not ordered with
+//     the seal, so dropTail removes the file.
+const checkpointFile = "CHECKPOINT"
+
+var checkpointKey = metaKey("checkpoint")
+
+var _ store.Checkpointer = (*Engine)(nil)
+
+func (e *Engine) sealCheckpoint(data []byte) []byte {
+	hash := sha256.Sum256(data)
+	return binary.LittleEndian.AppendUint64(hash[:], e.Generation())
+}
+
+// SaveCheckpoint implements store.Checkpointer. It never uses the space reserved for a full disk.
+// The checkpoint is valid until the generation changes.
+func (e *Engine) SaveCheckpoint(data []byte) error {
+	if err := e.writeCheckpoint(data); err != nil {
+		return fmt.Errorf("saving a checkpoint: %w", errors.Join(err, e.removeCheckpoint()))
+	}
+	return nil
+}
+
+func (e *Engine) writeCheckpoint(data []byte) error {
+	if e.hasFailed.Load() {
+		return store.ErrFailed
+	}
+	if e.Stats().Full {
+		return store.ErrFull
+	}
+	f, err := e.fs.Create(e.fs.PathJoin(e.cfg.Dir, checkpointFile), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(bytes.Clone(data)) // A vfs.File may modify its argument
+	if err := errors.Join(err, f.Sync(), f.Close(), e.syncDir()); err != nil {
+		return err
+	}
+	b := e.db.NewBatch()
+	if err := b.Set(checkpointKey, e.sealCheckpoint(data), nil); err != nil {
+		return err
+	}
+	return e.runExclusive(func() error { return e.commitBatch(b) })
+}
+
+// TakeCheckpoint implements store.Checkpointer. Call it before SetGeneration.
+func (e *Engine) TakeCheckpoint() ([]byte, error) {
+	data, err := e.readFile(e.fs.PathJoin(e.cfg.Dir, checkpointFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = e.checkSeal(data)
+	}
+	if err := errors.Join(err, e.removeCheckpoint()); err != nil {
+		return nil, fmt.Errorf("loading the checkpoint: %w", err)
+	}
+	return data, nil
+}
+
+var errStaleCheckpoint = errors.New("the file is corrupt, or the store has changed since it was saved")
+
+func (e *Engine) checkSeal(data []byte) error {
+	seal, closer, err := e.db.Get(checkpointKey)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return errStaleCheckpoint
+	}
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(seal, e.sealCheckpoint(data)) {
+		err = errStaleCheckpoint
+	}
+	return errors.Join(err, closer.Close())
+}
+
+// removeCheckpoint durably removes the checkpoint's file, if there is one.
+func (e *Engine) removeCheckpoint() error {
+	err := e.fs.Remove(e.fs.PathJoin(e.cfg.Dir, checkpointFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return e.syncDir()
+}

@@ -1,0 +1,86 @@
+package disk
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+// closeWithCheckpoint writes some records, saves data and closes the store. It returns a copy of
+// the store.
+func closeWithCheckpoint(t *testing.T, e *Engine, data string) *killedStore {
+	t.Helper()
+	if err := newTestClient(t, e).setValues(data, 10, 100); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.SaveCheckpoint([]byte(data)); err != nil {
+		t.Fatal(err)
+	}
+	mustClose(t, e)
+	return copyStore(t, e.cfg)
+}
+
+func TestCheckpointIsUsedOnlyIfTheStoreIsUnchanged(t *testing.T) {
+	cfg := testConfig(nil)
+	cfg.Dir = fastTempDir(t)
+	saved := closeWithCheckpoint(t, mustOpen(t, cfg), "saved")
+	putFileBack := func(k *killedStore) {
+		if err := os.WriteFile(filepath.Join(k.cfg.Dir, checkpointFile), []byte("saved"), 0o600); err != nil {
+			k.t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		name, want string
+		change     func(t *testing.T, k *killedStore)
+	}{
+		{"unchanged", "saved", func(*testing.T, *killedStore) {}},
+		{"crash after it was taken", "", func(t *testing.T, k *killedStore) {
+			e := mustOpen(t, k.cfg)
+			if _, err := e.TakeCheckpoint(); err != nil {
+				t.Fatal(err)
+			}
+			*k = *killStore(t, e)
+		}},
+		{"an earlier release ran", "", func(t *testing.T, k *killedStore) {
+			e := mustOpen(t, k.cfg)
+			if err := e.SetGeneration(e.Generation() + 1); err != nil {
+				t.Fatal(err)
+			}
+			mustClose(t, e)
+		}},
+		{"file of another shutdown", "", func(t *testing.T, k *killedStore) {
+			*k = *closeWithCheckpoint(t, mustOpen(t, k.cfg), "later")
+			putFileBack(k)
+		}},
+		{"file in a new store", "", func(t *testing.T, k *killedStore) {
+			k.cfg.Dir = fastTempDir(t)
+			mustClose(t, mustOpen(t, k.cfg))
+			putFileBack(k)
+		}},
+		{"torn file", "", func(_ *testing.T, k *killedStore) {
+			k.editFile(checkpointFile, func(b []byte) []byte { return b[:3] })
+		}},
+		{"truncated WAL", "", func(_ *testing.T, k *killedStore) {
+			k.editFile("*.log", func(b []byte) []byte { return b[:0] })
+		}},
+		{"dropped tail of the manifest", "", func(_ *testing.T, k *killedStore) {
+			k.editFile("MANIFEST-*", flipBit(-1, 10))
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			k := copyStore(t, saved.cfg)
+			c.change(t, k)
+			e := mustOpen(t, k.cfg)
+			defer mustClose(t, e)
+			if got, err := e.TakeCheckpoint(); string(got) != c.want {
+				t.Errorf("got %q and error %v, want %q", got, err, c.want)
+			}
+			if files := k.globFiles(checkpointFile); len(files) > 0 {
+				t.Errorf("%v still exists", files)
+			}
+		})
+	}
+}
