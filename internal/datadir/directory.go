@@ -29,6 +29,7 @@ import (
 //	book       the last known addresses of the nodes
 //	indexes    the indexes that have been built
 //	mark       the store's last generation number
+//	scrub      the bucket at which the scrubber continues
 //	reserve    space for replacing these files when the disk is full
 //	login      credentials for local users that can read this directory
 //	lock       locked while a process uses the directory
@@ -65,6 +66,7 @@ const (
 	bookFile       = "book"
 	indexesFile    = "indexes"
 	generationFile = "mark"
+	scrubFile      = "scrub"
 	lockFile       = "lock"
 	loginFile      = "login"
 	hintsDir       = "hints"
@@ -234,6 +236,9 @@ func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file(ballotsFi
 
 // IndexesFile returns the file that lists the built indexes.
 func (d *Directory) IndexesFile() File { return d.file(indexesFile) }
+
+// ScrubFile returns the file that holds the scrubber's position.
+func (d *Directory) ScrubFile() File { return d.file(scrubFile) }
 
 // GenerationFile returns the file that holds the store's generation.
 func (d *Directory) GenerationFile() GenerationFile { return GenerationFile{d.file(generationFile)} }

@@ -196,7 +196,7 @@ func TestPartResumesOnAnotherNode(t *testing.T) {
 				found = append(found, k.Hash)
 			}
 		}
-		all, resumePoints := read(0, 0)
+		all, resumePoints := read(0, 1) // From 0, the digest scan would buffer all keys and send them at once
 		if len(all) != keys || len(resumePoints) < 2 {
 			t.Fatalf("got %d keys and %d resume points", len(all), len(resumePoints))
 		}

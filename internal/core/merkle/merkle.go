@@ -54,6 +54,19 @@ func New(bucketBits uint, depth int) *Tree {
 	return &Tree{bucketBits: uint8(bucketBits), depth: uint8(depth), leaves: make([]uint64, 1<<depth)}
 }
 
+// FromLeaves returns the tree with the given leaves, which it keeps. Their number must be a power
+// of two.
+func FromLeaves(bucketBits uint, leaves []uint64, records int64) *Tree {
+	t := &Tree{bucketBits: uint8(bucketBits), depth: uint8(bits.TrailingZeros(uint(len(leaves)))), leaves: leaves, records: records}
+	for _, leaf := range leaves {
+		t.root += leaf
+	}
+	return t
+}
+
+// Leaves returns the digests of the leaves. The caller must not modify them.
+func (t *Tree) Leaves() []uint64 { return t.leaves }
+
 // Depth returns the level of the leaves.
 func (t *Tree) Depth() int { return int(t.depth) }
 

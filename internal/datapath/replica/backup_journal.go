@@ -142,7 +142,7 @@ func (r *Local) StartBackup(b unkai.Bucket, level int, c BackupID) (digests []ui
 	if !t.built || t.skippedCorrupt {
 		return nil, false
 	}
-	level = min(level, t.digests.Depth())
+	level = min(level, r.usefulDepth(t))
 	digests = make([]uint64, 1<<level)
 	for n := range digests {
 		digests[n] = t.digests.Digest(level, uint32(n))

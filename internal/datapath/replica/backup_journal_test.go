@@ -13,7 +13,7 @@ import (
 // newEmptyReplica returns a replica with one empty bucket whose Merkle tree is built.
 func newEmptyReplica() *Local {
 	r := &Local{trees: make([]tree, 1)}
-	r.trees[0].resetToEmpty(0)
+	r.trees[0].resetToEmpty(0, merkle.MinDepth)
 	return r
 }
 

@@ -178,7 +178,10 @@ func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{
 		first, last := merkle.HashRange(uint64(b), r.bucketBits(), level, n)
 		ranges = append(ranges, store.HashRange{First: first, Last: last})
 	}
-	for e, err := range store.ScanRanges(r.engine, b, ranges) {
+	listed := int64(0)
+	defer func() { r.trees[b].countListed(listed) }()
+	for e, err := range r.scanned.countRecords(scanForRepair, store.ScanRanges(r.engine, b, ranges)) {
+		listed++
 		if errors.Is(err, store.ErrCorrupt) {
 			continue
 		}
@@ -203,7 +206,7 @@ func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{
 func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error {
 	top, maxFlushed := r.topology(), unkai.Ballot(0)
 	var e store.Entry // Reused for every call of yield
-	for entry, err := range r.engine.Scan(b) {
+	for entry, err := range r.scanned.countRecords(scanForMigration, r.engine.Scan(b)) {
 		e = entry
 		if err != nil {
 			if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 && top.Space().Hash(e.Key) == e.Hash {
@@ -235,7 +238,7 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 func (r *Local) ScanEventual(b unkai.Bucket, yield func(*store.Entry) bool) error {
 	top := r.topology()
 	var e store.Entry
-	for entry, err := range r.engine.Scan(b) {
+	for entry, err := range r.scanned.countRecords(scanForMigration, r.engine.Scan(b)) {
 		if errors.Is(err, store.ErrCorrupt) {
 			continue
 		}

@@ -19,6 +19,9 @@ type Local struct {
 	// Lineage, if set, returns what this node's coordinator remembers of its proposals for a key
 	// hash. It must be set before the first call.
 	Lineage func(hash uint64) register.Lineage
+	// PresizeTrees gives small buckets deeper Merkle trees than they need, so that they can grow
+	// without a scan. It must be set before the first call.
+	PresizeTrees bool
 
 	engine              store.Engine
 	self                unkai.NodeID
@@ -35,6 +38,7 @@ type Local struct {
 	missedWrites        atomic.Uint32
 	corrupt             corruptKeys
 	usage               usageTracker
+	scanned             scanCounters
 	counters            counters
 	isHintStore         bool
 	maxHintBytes        int64
@@ -303,7 +307,7 @@ func (r *Local) Drop(b unkai.Bucket) error {
 		t.invalidate()
 		return fmt.Errorf("drop bucket %d: %w", b, err)
 	}
-	t.resetToEmpty(r.bucketBits())
+	t.resetToEmpty(r.bucketBits(), r.minTreeDepth())
 	r.clearCorruptBucket(b)
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 // returns store.ErrCorrupt, because the record could belong to any key.
 func (r *Local) ScanRanges(b unkai.Bucket, ranges []store.HashRange, yield func(e *store.Entry, corrupt bool) bool) error {
 	space := r.topology().Space()
-	for e, err := range store.ScanRanges(r.engine, b, ranges) {
+	for e, err := range r.scanned.countRecords(scanForListing, store.ScanRanges(r.engine, b, ranges)) {
 		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 && space.Hash(e.Key) == e.Hash {
 			r.CheckRecord(b, e.Hash, e.Key) // Mark the key for restoration
 			if !slices.ContainsFunc(ranges, func(r store.HashRange) bool { return e.Hash >= r.First && e.Hash <= r.Last }) {

@@ -14,7 +14,7 @@ import (
 // milliseconds. A corrupt record ends the scan with store.ErrCorrupt.
 func (r *Local) ScanVisible(b unkai.Bucket, now int64, yield func(key []byte) bool) error {
 	top := r.topology()
-	for e, err := range r.engine.Scan(b) {
+	for e, err := range r.scanned.countRecords(scanForModeChange, r.engine.Scan(b)) {
 		if err != nil {
 			if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 && top.Space().Hash(e.Key) == e.Hash {
 				r.CheckRecord(b, e.Hash, e.Key) // Mark the key for restoration

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -14,13 +16,22 @@ import (
 )
 
 // Scrubber reads every record once every few days, so that corruption is detected while the other
-// replicas can still restore the record. Set the fields, then call Run.
+// replicas can still restore the record. It also checks the Merkle trees and the usage counters
+// against the records. Set the fields, then call Run.
 type Scrubber struct {
 	Replica *Local
-	// OnError is called when the scan of a bucket fails.
+	// Position stores the next bucket, so that a pass continues after a restart. It may be nil.
+	Position PositionFile
+	// OnError is called when the scrub of a bucket fails, or its position cannot be saved.
 	OnError func(unkai.Bucket, error)
 
-	records, passes, corrupt, bucket atomic.Int64
+	records, passes, corrupt, mismatches, bucket atomic.Int64
+}
+
+// PositionFile is a small file that is replaced atomically.
+type PositionFile interface {
+	Load() ([]byte, error)
+	Save(b []byte) error
 }
 
 const (
@@ -33,6 +44,8 @@ const (
 	maxScrubPause   = time.Second / 4
 	// maxScrubSuspects limits the corrupt keys that one scan collects for CheckRecord.
 	maxScrubSuspects = 256
+	// scrubSaveInterval is the minimum time between two saves of the position.
+	scrubSaveInterval = time.Minute
 )
 
 // ScrubStats reports a Scrubber's progress.
@@ -41,35 +54,69 @@ type ScrubStats struct {
 	Passes  int64 // Completed passes over the store
 	Corrupt int64 // Corrupt records found
 	Bucket  int64 // Current bucket
+	// Mismatches counts the buckets whose tree or counters were rebuilt because they did not match
+	// the records.
+	Mismatches int64
 }
 
 // Stats returns the current counters.
 func (s *Scrubber) Stats() ScrubStats {
-	return ScrubStats{s.records.Load(), s.passes.Load(), s.corrupt.Load(), s.bucket.Load()}
+	return ScrubStats{s.records.Load(), s.passes.Load(), s.corrupt.Load(), s.bucket.Load(), s.mismatches.Load()}
 }
 
 // Run scrubs until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) {
 	buckets := len(s.Replica.trees)
 	perBucket := scrubPeriod / time.Duration(buckets)
-	for b := 0; ; b++ {
-		// Sleep first, because a starting node is busy.
-		if wait.Sleep(ctx, perBucket/2) != nil {
+	b := s.loadPosition()
+	s.bucket.Store(int64(b))
+	// Sleep first, because a starting node is busy.
+	for savedAt := time.Now(); wait.Sleep(ctx, perBucket/2) == nil; {
+		start := time.Now()
+		err := s.Scrub(ctx, unkai.Bucket(b), perBucket/2)
+		if ctx.Err() != nil {
 			return
 		}
-		if b == buckets {
-			b = 0
+		if err != nil {
+			s.OnError(unkai.Bucket(b), err)
+		}
+		if b = (b + 1) % buckets; b == 0 {
 			s.passes.Add(1)
 		}
 		s.bucket.Store(int64(b))
-		start := time.Now()
-		err := s.Scrub(ctx, unkai.Bucket(b), perBucket/2)
+		if time.Since(savedAt) >= scrubSaveInterval {
+			savedAt = time.Now()
+			s.savePosition(b)
+		}
 		if remaining := perBucket/2 - time.Since(start); remaining > 0 && wait.Sleep(ctx, remaining) != nil {
 			return
 		}
-		if err != nil && ctx.Err() == nil {
-			s.OnError(unkai.Bucket(b), err)
-		}
+	}
+}
+
+// loadPosition returns the bucket at which the last run stopped. A missing or corrupt file only
+// restarts the pass.
+func (s *Scrubber) loadPosition() int {
+	if s.Position == nil {
+		return 0
+	}
+	text, err := s.Position.Load()
+	if err != nil {
+		return 0
+	}
+	b, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil || b < 0 || b >= len(s.Replica.trees) {
+		return 0
+	}
+	return b
+}
+
+func (s *Scrubber) savePosition(b int) {
+	if s.Position == nil {
+		return
+	}
+	if err := s.Position.Save(fmt.Appendln(nil, b)); err != nil {
+		s.OnError(unkai.Bucket(b), fmt.Errorf("save the position of the scrub: %w", err))
 	}
 }
 
@@ -84,9 +131,12 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Durati
 	pause := min(max(time.Duration(float64(budget)*scrubChunkBytes/float64(max(size, scrubChunkBytes))), minScrubPause), maxScrubPause)
 	var suspects []hashedKey
 	untracked, bytesRead := false, 0
-	for e, err := range r.engine.Scan(b) {
+	check := r.beginTreeCheck(b)
+	for e, err := range r.scanned.countRecords(scanForScrub, r.engine.Scan(b)) {
 		s.records.Add(1)
 		switch {
+		case err == nil:
+			check.addRecord(&e)
 		case errors.Is(err, store.ErrCorrupt):
 			s.corrupt.Add(1)
 			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(suspects) < maxScrubSuspects {
@@ -94,7 +144,7 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Durati
 			} else {
 				untracked = true
 			}
-		case err != nil:
+		default:
 			return fmt.Errorf("scrub bucket %d: %w", b, err)
 		}
 		if bytesRead += len(e.Key) + len(e.Record.Item.Value) + store.MaxRecordOverhead; bytesRead >= scrubChunkBytes {
@@ -110,10 +160,18 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Durati
 	for _, n := range suspects {
 		r.CheckRecord(b, n.hash, n.key)
 	}
-	if untracked {
+	switch {
+	case untracked:
 		// After a rebuild the tree differs from the other replicas' trees, so repair restores the
 		// record.
 		r.trees[b].invalidate()
+	case len(suspects) > 0: // Restoring them rebuilds the tree
+	case !r.endTreeCheck(check):
+		s.mismatches.Add(1)
+		return r.RebuildTree(ctx, b)
+	case r.TreeInfo(b).Shallow && len(r.topology().Route(b).Members) > 1:
+		// Deepen the tree before an outage needs it, while the records are in the page cache.
+		return r.RebuildTree(ctx, b)
 	}
 	return ctx.Err()
 }

@@ -34,10 +34,15 @@ type tree struct {
 	activeBulks    int // Running bulk installs, which block purges
 	generation     int // Incremented by invalidate
 
+	// listed counts the records that repair has listed while the tree was too shallow.
+	listed int64
+	// requestedDepth is the depth that a migration last asked for.
+	requestedDepth int
+
 	rebuilding atomic.Bool
 	journal    *journal // Nil if no backup tracks changes
 	usage      bucketUsage
-	_          [32]byte
+	_          [16]byte
 }
 
 type keyVersion struct {
@@ -170,34 +175,33 @@ func (t *tree) invalidate() {
 }
 
 // resetToEmpty resets the tree of a dropped bucket. No write may be in flight.
-func (t *tree) resetToEmpty(bucketBits uint) {
+func (t *tree) resetToEmpty(bucketBits uint, depth int) {
 	t.invalidate()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.activePurges == 0 { // A running purge would still subtract its record
-		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, merkle.MinDepth), true, false
+		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, depth), true, false
 	}
 	t.setCounters(nil, true)
 }
 
-// deepenIfEmpty gives an empty tree at least minDepth levels. It reports whether the tree is built
-// and empty.
-func (t *tree) deepenIfEmpty(bucketBits uint, minDepth int) bool {
+// tryDeepen gives a tree at least minDepth levels if that needs no scan, because it is presized or
+// empty. It reports whether it succeeded.
+func (t *tree) tryDeepen(bucketBits uint, minDepth int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.built || t.digests.Records() > 0 || t.digests.Root() != 0 {
-		return false
-	}
-	if t.digests.Depth() < minDepth {
+	t.requestedDepth = minDepth
+	if t.built && t.digests.Depth() < minDepth && t.digests.Records() == 0 && t.digests.Root() == 0 {
 		t.digests = *merkle.New(bucketBits, minDepth)
 	}
-	return true
+	return t.built && t.digests.Depth() >= minDepth
 }
 
 // TreeInfo summarizes a bucket's Merkle tree.
 type TreeInfo struct {
 	Built          bool // If false, retry after a rebuild
 	SkippedCorrupt bool // The last rebuild left out corrupt records
+	Shallow        bool // A rebuild would give the tree at least four times as many leaves
 	Depth          int
 	Records        int64
 	Root           uint64
@@ -211,7 +215,7 @@ func (r *Local) TreeInfo(b unkai.Bucket) TreeInfo {
 	if !t.built {
 		return TreeInfo{}
 	}
-	return TreeInfo{Built: true, SkippedCorrupt: t.skippedCorrupt, Depth: t.digests.Depth(), Records: t.digests.Records(), Root: t.digests.Root()}
+	return TreeInfo{Built: true, SkippedCorrupt: t.skippedCorrupt, Shallow: t.isShallow(), Depth: r.usefulDepth(t), Records: t.digests.Records(), Root: t.digests.Root()}
 }
 
 // AppendDigests appends the digests of the given nodes at one level of a bucket's Merkle tree. It
@@ -232,8 +236,26 @@ func (r *Local) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes ite
 	return dst, true
 }
 
-// NeedsRebuild reports whether a bucket's Merkle tree is not built or is too shallow for its
-// records, or its usage is not counted. It shrinks a tree that is too deep.
+// isShallow reports whether the bucket has outgrown its tree. Such a tree is still correct, but it
+// locates differences less precisely. The caller must hold t.mu.
+func (t *tree) isShallow() bool { return t.built && t.digests.TargetDepth() > t.digests.Depth()+1 }
+
+// maxListedWhileShallow is the number of listed records at which even a large bucket's tree is
+// deepened. It keeps repair from listing leaves that do not fit into a message.
+const maxListedWhileShallow = 4096
+
+// countListed records that repair has listed n records.
+func (t *tree) countListed(n int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.isShallow() {
+		t.listed += n
+	}
+}
+
+// NeedsRebuild reports whether a bucket's Merkle tree is not built or its usage is not counted. A
+// bucket that has merely grown needs no rebuild until repair has listed about as many of its records
+// as the rebuild reads. NeedsRebuild shrinks a tree that is too deep.
 func (r *Local) NeedsRebuild(b unkai.Bucket) bool {
 	r.syncUsage()
 	t := &r.trees[b]
@@ -242,11 +264,34 @@ func (r *Local) NeedsRebuild(b unkai.Bucket) bool {
 	if !t.built || t.countsUsage && !t.usage.counted {
 		return true
 	}
-	target := t.digests.TargetDepth()
-	if target < t.digests.Depth() {
+	if target := max(t.digests.TargetDepth(), r.minTreeDepth()); target < t.digests.Depth() {
 		t.digests.Shrink(target)
 	}
-	return target > t.digests.Depth()
+	return t.isShallow() && t.listed >= min(t.digests.Records(), maxListedWhileShallow)
+}
+
+const (
+	// With PresizeTrees, all trees together have at least 2^presizedLeafBits leaves, or 4 MiB. That
+	// is enough for ten million records.
+	presizedLeafBits = 19
+	maxPresizedDepth = 10
+)
+
+func (r *Local) minTreeDepth() int {
+	if !r.PresizeTrees {
+		return merkle.MinDepth
+	}
+	return min(max(presizedLeafBits-int(r.bucketBits()), merkle.MinDepth), maxPresizedDepth)
+}
+
+// usefulDepth returns the depth at which t should be compared. It hides the levels of a presized
+// tree that its records do not need yet, which would only add requests. The caller must hold t.mu.
+func (r *Local) usefulDepth(t *tree) int {
+	depth := t.digests.Depth()
+	if depth > r.minTreeDepth() {
+		return depth
+	}
+	return min(depth, max(merkle.DepthFor(t.digests.Records()), t.requestedDepth))
 }
 
 // bucketBits returns the number of hash bits that select the bucket.

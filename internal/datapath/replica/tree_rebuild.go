@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -24,10 +25,11 @@ func (r *Local) RebuildTree(ctx context.Context, b unkai.Bucket) error {
 	return r.RebuildTreeToDepth(ctx, b, 0)
 }
 
-// RebuildTreeToDepth is like RebuildTree, but gives the tree at least minDepth levels.
+// RebuildTreeToDepth is like RebuildTree, but gives the tree at least minDepth levels. It skips the
+// scan if minDepth is positive and the tree has that depth.
 func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth int) error {
 	t := &r.trees[b]
-	if minDepth > 0 && t.deepenIfEmpty(r.bucketBits(), minDepth) {
+	if minDepth > 0 && t.tryDeepen(r.bucketBits(), minDepth) {
 		return nil
 	}
 	depth := r.estimateDepth()
@@ -46,22 +48,31 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 		job.layout = t.usage.layout
 	}
 	t.mu.Unlock()
-	job.digests = merkle.New(r.bucketBits(), max(depth, minDepth))
+	job.digests = merkle.New(r.bucketBits(), max(depth, minDepth, r.minTreeDepth()))
 	snapshot, err := r.takeSnapshot(ctx, b, &job)
 	if err == nil {
-		err = errors.Join(job.scanSnapshot(ctx, snapshot), snapshot.Close())
+		err = errors.Join(job.scanRecords(ctx, r.scanned.countRecords(scanForRebuild, snapshot.All())), snapshot.Close())
 	}
 	if err == nil {
 		err = job.install()
 	}
 	if err != nil {
 		t.mu.Lock()
-		t.afterSnapshot = nil
+		t.afterSnapshot, t.listed = nil, maxListedWhileShallow // If the tree is shallow, retry in the background
 		t.updateTracking()
 		t.mu.Unlock()
 		return fmt.Errorf("rebuild the Merkle tree of bucket %d: %w", b, err)
 	}
 	return nil
+}
+
+// EnsureTree rebuilds a bucket's Merkle tree if it is not built, or if it has fewer than minDepth
+// levels although its records warrant more.
+func (r *Local) EnsureTree(ctx context.Context, b unkai.Bucket, minDepth int) error {
+	if t := r.TreeInfo(b); t.Built && (!t.Shallow || t.Depth >= minDepth) {
+		return nil
+	}
+	return r.RebuildTree(ctx, b)
 }
 
 // rebuild is the state of one rebuild of a tree.
@@ -124,10 +135,10 @@ func (t *tree) beginSnapshot(ctx context.Context) error {
 	}
 }
 
-// scanSnapshot computes the digests and the usage of the bucket at the time of the snapshot.
-func (job *rebuild) scanSnapshot(ctx context.Context, s store.Snapshot) error {
+// scanRecords computes the digests and the usage of the bucket at the time of the snapshot.
+func (job *rebuild) scanRecords(ctx context.Context, snapshot iter.Seq2[store.Entry, error]) error {
 	n := 0
-	for e, err := range s.All() {
+	for e, err := range snapshot {
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -169,7 +180,10 @@ func (job *rebuild) install() error {
 		return errRebuildAborted
 	}
 	job.digests.Merge(t.afterSnapshot)
-	t.digests, t.built, t.afterSnapshot, t.skippedCorrupt = *job.digests, true, nil, job.skippedCorrupt
+	if t.built && t.digests.Root() != job.digests.Root() {
+		t.dropJournal() // Its changes do not explain the new digests
+	}
+	t.digests, t.built, t.afterSnapshot, t.skippedCorrupt, t.listed = *job.digests, true, nil, job.skippedCorrupt, 0
 	t.updateTracking()
 	if job.layout == nil || job.layout != t.usage.layout {
 		return nil

@@ -188,31 +188,62 @@ func (e *fullEngine) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
-// A tree grows with its bucket, and takes at most two bytes for each record.
-func TestTreeGrows(t *testing.T) {
+// A growing bucket is not scanned again until repair has listed as many records, or a backup or
+// migration needs the depth. A tree takes at most two bytes for each record.
+func TestTreeGrowsOnDemand(t *testing.T) {
 	h := open(t)
-	for b := range unkai.Bucket(buckets) {
-		if err := h.RebuildTree(t.Context(), b); err != nil {
+	h.rebuildIfNeeded(t)
+	for i := range 20_000 {
+		h.acceptWait(t, fmt.Sprint("key", i), ballot(1))
+	}
+	if n := h.rebuildIfNeeded(t); n > 0 || h.ScannedRecords()["rebuild"] > 0 {
+		t.Fatalf("%d buckets were rebuilt during the fill", n)
+	}
+	for leaf := range uint32(1) << merkle.MinDepth {
+		if h.NeedsRebuild(0) {
+			t.Fatalf("a rebuild is due after %d leaves were listed", leaf)
+		}
+		if err := h.ScanSubtrees(0, merkle.MinDepth, map[uint32]struct{}{leaf: {}}, func(*store.Entry) bool { return true }); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if n := h.rebuildIfNeeded(t); n != 1 {
+		t.Fatalf("%d buckets were rebuilt after repair listed one", n)
+	}
+	for _, minDepth := range []int{merkle.MinDepth, merkle.MaxDepth, merkle.MaxDepth} {
+		for b := range unkai.Bucket(buckets) {
+			if err := h.EnsureTree(t.Context(), b, minDepth); err != nil {
+				t.Fatal(err)
+			}
+			tree := h.TreeInfo(b)
+			if wantShallow := b > 0 && minDepth == merkle.MinDepth; tree.Shallow != wantShallow || int64(8)<<tree.Depth > 2*tree.Records {
+				t.Errorf("bucket %d at minimum depth %d: %+v", b, minDepth, tree)
+			}
+		}
+	}
+	if got := h.ScannedRecords()["rebuild"]; got != 20_000 {
+		t.Errorf("rebuilds scanned %d records, want each of 20000 once", got)
+	}
+	h.checkTrees(t)
+}
+
+// A presized tree reveals its levels as the bucket grows or a migration asks for them.
+func TestPresizedTreeGrowsWithoutScan(t *testing.T) {
+	h := open(t)
+	h.PresizeTrees = true
+	h.rebuildIfNeeded(t)
+	if err := h.RebuildTreeToDepth(t.Context(), 1, 6); err != nil {
+		t.Fatal(err)
+	}
+	if a, b := h.TreeInfo(0), h.TreeInfo(1); a.Depth != merkle.MinDepth || b.Depth != 6 {
+		t.Errorf("empty trees have depths %d and %d, want %d and 6", a.Depth, b.Depth, merkle.MinDepth)
 	}
 	for i := range 20_000 {
 		h.acceptWait(t, fmt.Sprint("key", i), ballot(1))
 	}
-	grown := 0
-	for b := range unkai.Bucket(buckets) {
-		if h.NeedsRebuild(b) {
-			grown++
-			if err := h.RebuildTree(t.Context(), b); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if tree := h.TreeInfo(b); int64(8)<<tree.Depth > 2*tree.Records || h.NeedsRebuild(b) {
-			t.Errorf("bucket %d: depth %d for %d records", b, tree.Depth, tree.Records)
-		}
-	}
-	if grown != buckets {
-		t.Errorf("%d buckets had to grow", grown)
+	h.rebuildIfNeeded(t)
+	if tree := h.TreeInfo(0); tree.Shallow || tree.Depth != merkle.DepthFor(tree.Records) || h.ScannedRecords()["rebuild"] > 0 {
+		t.Errorf("got %+v after scans of %v", tree, h.ScannedRecords())
 	}
 	h.checkTrees(t)
 }

@@ -21,7 +21,6 @@ import (
 func (h *harness) setNamespaces(t *testing.T, prefixes ...string) {
 	t.Helper()
 	next := *h.top.Load()
-	next.Epoch++
 	next.RaisedLevel, next.Namespaces = topology.MaxFeatureLevel, nil
 	for _, p := range slices.Sorted(slices.Values(prefixes)) {
 		ns := topology.Namespace{Prefix: []byte(p), R: 2, W: 2}

@@ -103,7 +103,7 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 }
 
 // startComparisons returns a comparison for each bucket that this node leads and whose tree is
-// built.
+// built or not needed.
 func (r *Repairer) startComparisons(top *topology.Topology, requestedOnly bool) []comparison {
 	out := make([]comparison, 0, r.maxLed)
 	for b := range top.Buckets {
@@ -124,7 +124,7 @@ func (r *Repairer) startComparisons(top *topology.Topology, requestedOnly bool) 
 		}
 		c := r.newComparison(unkai.Bucket(b), route)
 		c.requested, c.thorough = requested, thorough
-		if !c.local.Built {
+		if !c.local.Built && needsTree(top, route) {
 			c.markIncomplete(reasonRebuilding, r.Self)
 			r.recordResult(&c, false)
 			continue

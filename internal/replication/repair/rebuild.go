@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/wait"
 )
 
@@ -39,13 +40,36 @@ func (r *Repairer) runTreeRebuilder(ctx context.Context) {
 	}
 }
 
+// needsTree reports whether a bucket's Merkle tree is built in the background. A sole replica has
+// nothing to compare, so backups and migrations build its tree on demand. With namespaces it does
+// need the scan, for the usage counters and to purge always-writable keys.
+func needsTree(top *topology.Topology, route *topology.Route) bool {
+	return len(route.Members) > 1 || top.HasNamespaces()
+}
+
+func (r *Repairer) needsRebuild(top *topology.Topology, b unkai.Bucket) bool {
+	route := top.Route(b)
+	return slices.Contains(route.Members, r.Self) && needsTree(top, route) && r.Replica.NeedsRebuild(b)
+}
+
+// RebuildBacklog returns the number of buckets that are waiting to be scanned.
+func (r *Repairer) RebuildBacklog() (n int64) {
+	top := r.Topology()
+	for b := range top.Buckets {
+		if r.needsRebuild(top, unkai.Bucket(b)) {
+			n++
+		}
+	}
+	return n
+}
+
 // rebuildTrees rebuilds every local tree that needs it. It returns false if the context has ended.
 func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 	top := r.Topology()
 	worked := time.Duration(0)
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
-		if !slices.Contains(top.Route(bucket).Members, r.Self) || !r.Replica.NeedsRebuild(bucket) {
+		if !r.needsRebuild(top, bucket) {
 			continue
 		}
 		start := time.Now()

@@ -159,11 +159,12 @@ const (
 
 // ensureTree returns the state of a bucket's Merkle tree, building the tree if needed. It also
 // deepens the tree to level if the bucket is small enough for that to be cheap: a new replica
-// starts nearly empty but is about to receive many records.
+// starts nearly empty but is about to receive many records. A tree that its bucket has outgrown is
+// deepened at any size.
 func (m *Migrator) ensureTree(ctx context.Context, b unkai.Bucket, level int) (replica.TreeInfo, error) {
 	for {
 		tree := m.Replica.TreeInfo(b)
-		if tree.Built && (tree.Depth >= level || tree.Records > 8<<level) {
+		if tree.Built && (tree.Depth >= level || tree.Records > 8<<level && !tree.Shallow) {
 			return tree, nil
 		}
 		if err := m.Replica.RebuildTreeToDepth(ctx, b, level); err != nil {

@@ -49,6 +49,9 @@ const (
 // the joining set. That includes every new replica, except for writes that a quorum accepted while
 // it was down. Other reachable members get the records if possible.
 func (s *sender) transferRecords(ctx context.Context) error {
+	if err := s.Replica.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
+		return err
+	}
 	tree, err := s.ensureTree(ctx, s.bucket, 0)
 	if err != nil {
 		return err

@@ -1,0 +1,153 @@
+package replica
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/core/merkle"
+	"unkai/internal/core/wire"
+)
+
+// The checkpoint of a replica holds the Merkle trees and the usage counters. Fixed-size integers
+// are little-endian, and the others are varints.
+//
+//	1       version
+//	8       cluster ID
+//	varint  number of buckets
+//	bytes   the usage layout; see usageLayout.appendIdentity
+//
+// Each saved bucket follows:
+//
+//	2       bucket
+//	1       depth of the tree
+//	varint  records
+//	varint  each leaf
+//	varint  0 if the usage is not counted; otherwise 1 + the number of counters
+//	varint  bytes, keys and siblings of each counter
+const checkpointVersion = 1
+
+// Checkpoint stops all writes for good, and returns the state that RestoreCheckpoint needs to avoid
+// a scan. Call it at a graceful shutdown, after the background tasks have ended.
+//
+// It omits the buckets with corrupt records, because the list of corrupt keys is not saved. The
+// next start scans them, and repair then finds the records missing.
+func (r *Local) Checkpoint() []byte {
+	for b := range r.dropping {
+		r.dropping[b].Store(true) // admitCall now fails
+	}
+	r.WaitForInFlight()
+	layout := r.syncUsage().layout
+	hasCorrupt := map[unkai.Bucket]bool{}
+	for _, k := range r.CorruptKeys() {
+		hasCorrupt[k.Bucket] = true
+	}
+	out := wire.AppendU64([]byte{checkpointVersion}, r.topology().ClusterID)
+	out = wire.AppendBytes(binary.AppendUvarint(out, uint64(len(r.trees))), layout.appendIdentity(nil))
+	for i := range r.trees {
+		t := &r.trees[i]
+		t.mu.Lock()
+		t.blockPurges = true
+		if t.built && t.activePurges == 0 && !t.skippedCorrupt && !hasCorrupt[unkai.Bucket(i)] {
+			out = t.appendCheckpoint(wire.AppendU16(out, uint16(i)), layout)
+		}
+		t.mu.Unlock()
+	}
+	return out
+}
+
+// appendIdentity appends everything that isValidFor compares, and the sample.
+func (l *usageLayout) appendIdentity(dst []byte) []byte {
+	dst = wire.AppendU32(wire.AppendU32(dst, uint32(l.top.FlushEpoch)), uint32(l.top.ModeEpoch))
+	dst = wire.AppendU32(dst, uint32(l.stride))
+	for i := range l.top.Namespaces {
+		ns := &l.top.Namespaces[i]
+		dst = wire.AppendKey(wire.AppendKey(dst, ns.Prefix), []byte(l.top.Mode(ns)))
+	}
+	return dst
+}
+
+func (t *tree) appendCheckpoint(dst []byte, layout *usageLayout) []byte {
+	depth := t.digests.Depth()
+	dst = binary.AppendVarint(append(dst, byte(depth)), t.digests.Records())
+	for _, leaf := range t.digests.Leaves() {
+		dst = binary.AppendUvarint(dst, leaf) // Most leaves of a presized tree are 0
+	}
+	if !t.usage.counted || t.usage.layout != layout {
+		return append(dst, 0)
+	}
+	dst = binary.AppendUvarint(dst, uint64(1+len(t.usage.counters)))
+	for _, u := range t.usage.counters {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(dst, u.Bytes), u.Keys), u.Siblings)
+	}
+	return dst
+}
+
+// savedBucket is the decoded checkpoint of one bucket.
+type savedBucket struct {
+	bucket   unkai.Bucket
+	digests  *merkle.Tree
+	counted  bool
+	counters usageCounters
+}
+
+var errMalformedCheckpoint = errors.New("the checkpoint is malformed")
+
+// RestoreCheckpoint restores the trees and counters from the result of Checkpoint. The records must
+// not have changed since, and the replica must not be in use yet. After an error, nothing is
+// restored. The counters are not restored if the namespaces have changed.
+func (r *Local) RestoreCheckpoint(data []byte) error {
+	in := wire.NewReader(data)
+	if version := in.U8(); version != checkpointVersion {
+		return fmt.Errorf("the checkpoint has unknown version %d", version)
+	}
+	if in.U64() != r.topology().ClusterID || in.Uvarint() != uint64(len(r.trees)) {
+		return errors.New("the checkpoint belongs to another cluster")
+	}
+	identity := in.Bytes()
+	var saved []savedBucket
+	for in.Len() > 0 {
+		saved = append(saved, r.readSavedBucket(in))
+	}
+	if in.Failed() {
+		return errMalformedCheckpoint
+	}
+	layout := r.syncUsage().layout
+	sameLayout := bytes.Equal(identity, layout.appendIdentity(nil))
+	for _, s := range saved {
+		t := &r.trees[s.bucket]
+		t.mu.Lock()
+		t.digests, t.built = *s.digests, true
+		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == layout.slots) {
+			t.setCounters(s.counters, true)
+		}
+		t.mu.Unlock()
+	}
+	return nil
+}
+
+func (r *Local) readSavedBucket(in *wire.Reader) (s savedBucket) {
+	s.bucket = unkai.Bucket(in.U16())
+	depth, records := int(in.U8()), in.Varint()
+	if int(s.bucket) >= len(r.trees) || depth < merkle.MinDepth || depth > merkle.MaxDepth || 1<<depth > in.Len() {
+		in.Fail()
+		return s
+	}
+	leaves := make([]uint64, 1<<depth)
+	for i := range leaves {
+		leaves[i] = in.Uvarint()
+	}
+	s.digests = merkle.FromLeaves(r.bucketBits(), leaves, records)
+	n := in.Uvarint()
+	if s.counted = n > 0; n > 1+uint64(in.Len()) {
+		in.Fail()
+	} else if n > 1 {
+		s.counters = make(usageCounters, n-1)
+	}
+	for i := range s.counters {
+		s.counters[i] = Usage{Bytes: in.Varint(), Keys: in.Varint(), Siblings: in.Varint()}
+	}
+	return s
+}

@@ -1,0 +1,73 @@
+package replica
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/merkle"
+	"unkai/internal/store"
+)
+
+// treeCheck compares a bucket's tree and usage counters with a slow scan. It needs no snapshot and
+// does not block a rebuild, because it ignores the leaves that change during the scan. It compares
+// the counters only if no leaf changes.
+//
+// A key that is created and purged during the scan can cause a false alarm, which costs a rebuild.
+type treeCheck struct {
+	bucket     unkai.Bucket
+	generation int
+	before     []uint64     // The leaves before the scan
+	layout     *usageLayout // Nil if the usage is not counted
+
+	digests  *merkle.Tree // Nil if there is nothing to check
+	counters usageCounters
+}
+
+// beginTreeCheck must be called before the scan starts.
+func (r *Local) beginTreeCheck(b unkai.Bucket) *treeCheck {
+	t := &r.trees[b]
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c := &treeCheck{bucket: b, generation: t.generation}
+	if t.built {
+		c.before, c.digests = slices.Clone(t.digests.Leaves()), merkle.New(r.bucketBits(), t.digests.Depth())
+	}
+	if t.usage.counted {
+		c.layout = t.usage.layout
+	}
+	return c
+}
+
+func (c *treeCheck) addRecord(e *store.Entry) {
+	if c.digests != nil {
+		c.digests.Update(e.Hash, 0, RecordVersion(&e.Record))
+	}
+	if c.layout != nil {
+		slot, u := c.layout.measureEntry(e.Key, &e.Record)
+		c.counters.add(c.layout, slot, u, 1)
+	}
+}
+
+// endTreeCheck reports whether the tree and the counters match the scan, as far as it can tell.
+func (r *Local) endTreeCheck(c *treeCheck) bool {
+	r.WaitForInFlight() // Every write that the scan saw has now been reported to the tree
+	t := &r.trees[c.bucket]
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	after := t.digests.Leaves()
+	if c.digests == nil || t.generation != c.generation || len(after) != len(c.before) || t.activePurges > 0 {
+		return true
+	}
+	for i, scanned := range c.digests.Leaves() {
+		if after[i] == c.before[i] && after[i] != scanned {
+			return false
+		}
+	}
+	if c.layout == nil || c.layout != t.usage.layout || !slices.Equal(after, c.before) {
+		return true
+	}
+	for slot, u := range t.usage.counters {
+		c.counters.add(c.layout, slot, u, -1)
+	}
+	return !slices.ContainsFunc(c.counters, func(u Usage) bool { return u != Usage{} })
+}
