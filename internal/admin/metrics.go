@@ -102,6 +102,7 @@ var nodeMetrics = []metric{
 	newCounter("store_cache_misses", "Store reads that missed the record cache.", func(s *api.Status) int64 { return s.Store.CacheMisses }),
 	newGauge("store_cache_bytes", "Bytes of memory that the store's record cache uses.", func(s *api.Status) int64 { return s.Store.CacheBytes }),
 	newCounter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *api.Status) int64 { return s.Store.UnreadableValues }),
+	newGauge("index_backlog_records", "Records whose stale index entries await removal.", func(s *api.Status) int64 { return s.Store.IndexBacklog }),
 
 	newCounter("operations_shared", "Operations that shared a consensus round with another operation on the same key.", func(s *api.Status) int64 { return s.Rounds.Shared }),
 	newCounter("operations_timeout", "Operations that timed out at this node's coordinator.", func(s *api.Status) int64 { return s.Rounds.Timeouts }),
@@ -122,6 +123,9 @@ var nodeMetrics = []metric{
 	newCounter("scrub_records", "Records checked for corruption by the background scrub.", func(s *api.Status) int64 { return s.Repair.Scrubbed }),
 	newCounter("scrub_passes", "Complete passes of the background scrub over this node's store. A pass takes three days, or longer above 2 TiB.", func(s *api.Status) int64 { return s.Repair.ScrubPasses }),
 	newCounter("scrub_damaged", "Corrupt records found by the background scrub.", func(s *api.Status) int64 { return s.Repair.ScrubCorrupt }),
+	newGauge("scrub_bucket", "The bucket that the background scrub has reached. It continues there after a restart.", func(s *api.Status) int64 { return s.Repair.ScrubBucket }),
+	newCounter("scrub_mismatches", "Buckets whose Merkle tree or namespace counts the background scrub rebuilt because they did not match the records.", func(s *api.Status) int64 { return s.Repair.ScrubMismatches }),
+	newGauge("rebuild_backlog_buckets", "Buckets waiting for a scan that builds their Merkle tree and namespace counts, as after a crash or a new namespace.", func(s *api.Status) int64 { return s.Repair.RebuildBacklog }),
 	newCounter("purged", "Tombstones and other obsolete records purged from this node's store.", func(s *api.Status) int64 { return s.Repair.Purged }),
 }
 
@@ -129,6 +133,7 @@ var (
 	readyDesc    = prometheus.NewDesc("unkai_ready", "1 if this node or gateway serves clients, else 0.", nil, nil)
 	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1. The labels give the version, node ID, storage engine and sync policy.", []string{"version", "node", "store", "sync"}, nil)
 	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Client operations, by command.", []string{"command"}, nil)
+	scannedDesc  = prometheus.NewDesc("unkai_scanned_records_total", "Records read by scans of this node's store, by purpose: rebuild, scrub, repair, migration, listing (also backups and queries), mode_change or index_cleanup.", []string{"purpose"}, nil)
 	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.", []string{"command", "result"}, nil)
 )
 
@@ -167,6 +172,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- infoDesc
 	ch <- commandsDesc
 	ch <- resultsDesc
+	ch <- scannedDesc
 	ch <- requestDurationDesc
 	ch <- fsyncDurationDesc
 	ch <- tlsExpiresDesc
@@ -213,6 +219,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	collectMetrics(ch, &s, nodeMetrics)
 	collectMetrics(ch, &s, clusterMetrics)
 	collectNamespaces(&s, ch)
+	for purpose, records := range s.Store.Scanned {
+		send(scannedDesc, prometheus.CounterValue, records, purpose)
+	}
 	for _, backlog := range s.Repair.PurgeBacklog {
 		send(purgeBacklogItemsDesc, prometheus.GaugeValue, backlog.Items, backlog.Reason, backlog.Node)
 		send(purgeBacklogBytesDesc, prometheus.GaugeValue, backlog.Bytes, backlog.Reason, backlog.Node)

@@ -132,6 +132,10 @@ type StoreStatus struct {
 	CacheBytes  int64  `json:"cache_bytes"`
 	// UnreadableValues counts the values that a secondary index could not read.
 	UnreadableValues int64 `json:"-"`
+	// IndexBacklog counts the records whose stale index entries await removal.
+	IndexBacklog int64 `json:"-"`
+	// Scanned counts the records that scans have read since startup, by purpose.
+	Scanned map[string]int64 `json:"-"`
 	// SyncDurations is the latency of the fsyncs that Syncs counts.
 	SyncDurations latency.Snapshot `json:"-"`
 }
@@ -177,6 +181,9 @@ type RepairStatus struct {
 	Scrubbed         int64          `json:"-"`            // records checked by the background scrub
 	ScrubPasses      int64          `json:"-"`            // complete passes of the scrub
 	ScrubCorrupt     int64          `json:"-"`            // corrupt records found by the scrub
+	ScrubBucket      int64          `json:"-"`            // the bucket that the scrub reads now or next
+	ScrubMismatches  int64          `json:"-"`            // buckets whose tree or counters the scrub corrected
+	RebuildBacklog   int64          `json:"-"`            // buckets that wait for a scan to build their tree or counters
 }
 
 // RoundsStatus is the coordinator's part of a Status.

@@ -64,8 +64,9 @@ func (n *Node) fillStatus(out *api.Status) {
 		Kind: n.cfg.Store, Sync: n.cfg.syncPolicy(),
 		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.UsedBytes, Limit: e.LimitBytes, Full: e.Full, Corrupt: e.Corrupt,
 		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
-		UnreadableValues: p.Indexes.UnreadableValues(),
+		UnreadableValues: p.Indexes.UnreadableValues(), IndexBacklog: p.Indexes.Backlog(), Scanned: p.Replica.ScannedRecords(),
 	}
+	out.Store.Scanned["index_cleanup"] = p.Indexes.ScannedRecords()
 	if engine, ok := p.Engine.(*disk.Engine); ok {
 		out.Store.SyncDurations = engine.SyncDurations()
 	}
@@ -95,7 +96,8 @@ func (p *components) repairStatus(now int64) *api.RepairStatus {
 		Unreconciled: r.Unreconciled, Equal: r.Compared, Different: r.Differed, RecordsInstalled: records.Installed.Load(), RecordsSent: records.Sent.Load(),
 		Rounds: records.Rounds.Load(), Failed: records.Failed.Load(), Bytes: records.BytesSent.Load() + records.BytesReceived.Load(), Purged: p.Replica.Stats().Purged,
 		CorruptKeys: p.Replica.CorruptCount(), Restored: p.Replica.RestoredCount(), PurgeBacklog: []api.PurgeBacklog{},
-		Scrubbed: scrub.Records, ScrubPasses: scrub.Passes, ScrubCorrupt: scrub.Corrupt,
+		Scrubbed: scrub.Records, ScrubPasses: scrub.Passes, ScrubCorrupt: scrub.Corrupt, ScrubBucket: scrub.Bucket, ScrubMismatches: scrub.Mismatches,
+		RebuildBacklog: p.Repairer.RebuildBacklog(),
 	}
 	if r.OldestVerifiedAt != 0 {
 		out.OldestBucket, out.OldestSeconds = new(int(r.OldestBucket)), float64(max(0, now-r.OldestVerifiedAt))/1000

@@ -5,6 +5,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/query/indexes"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
@@ -68,14 +69,16 @@ func replicateKeyFunc(p *components, top func() *topology.Topology) func([]byte)
 	}
 }
 
-// localBuckets is the local replica, extended to notify the eventual coordinator of dropped
-// buckets.
+// localBuckets is the local replica, extended to notify the eventual coordinator and the indexes of
+// dropped buckets.
 type localBuckets struct {
 	*replica.Local
 	eventual *eventual.Coordinator
+	indexes  *indexes.Maintainer
 }
 
 func (h localBuckets) Drop(b unkai.Bucket) error {
 	h.eventual.OnRecordsDropped(b)
+	h.indexes.BeforeDrop(b)
 	return h.Local.Drop(b)
 }

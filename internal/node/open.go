@@ -26,11 +26,11 @@ import (
 // admits peers. If the store is lost or outdated, the node first rejoins the cluster, which may
 // fail.
 func (n *Node) openComponents(ctx context.Context) error {
-	engine, err := n.openStore(ctx)
+	opened, err := n.openStore(ctx)
 	if err != nil {
 		return err
 	}
-	ballots := n.dir.BallotFile()
+	engine, ballots := opened.engine, n.dir.BallotFile()
 	minCounter, err := ballots.MinCounter()
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return errors.Join(err, engine.Close())
@@ -46,6 +46,8 @@ func (n *Node) openComponents(ctx context.Context) error {
 			return throttle.FetchReceiverRatios(ctx, n.inbound.rpc, topology(), n.id, n.members.IsReachable)
 		},
 	}}
+	p.Replica.PresizeTrees = n.cfg.Store == StoreDisk // A memory store scans quickly, and would notice the cache misses
+	n.restoreCheckpoint(p, opened.checkpoint)
 	var prefetch func([]store.Location)
 	if e, ok := engine.(store.Prefetcher); ok {
 		prefetch = e.Prefetch
@@ -91,11 +93,14 @@ func (n *Node) openComponents(ctx context.Context) error {
 			return same, err
 		},
 	}
-	p.Migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.Replica, p.Eventual}, StoreHint: p.Eventual.StoreHint}
 	p.Indexes = indexes.Open(indexes.Config{
 		Engine: engine, Topology: topology, StateFile: n.dir.IndexesFile(), WaitForThrottle: client.WaitForThrottle, RelaxedSync: n.cfg.Store == StoreDisk && n.cfg.Sync != "always",
-		SeekCost: seekCost[n.cfg.Store], CanPurge: p.Repairer.CanPurge, Log: n.cfg.Log,
+		SeekCost: seekCost[n.cfg.Store], CanPurge: p.Repairer.CanPurge, SavedDirtySet: opened.checkpoint.indexes, Log: n.cfg.Log,
 	})
+	if opened.discarded {
+		p.Indexes.OnStoreDiscarded()
+	}
+	p.Migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.Replica, p.Eventual, p.Indexes}, StoreHint: p.Eventual.StoreHint}
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
 		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.isCoordinator, Now: n.process.clock.Earliest,
@@ -105,7 +110,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 		},
 	}
 	n.inbound.local.Reclaim = p.Sweeper.Reclaim
-	p.Scrubber = &replica.Scrubber{Replica: p.Replica, OnError: func(b unkai.Bucket, err error) {
+	p.Scrubber = &replica.Scrubber{Replica: p.Replica, Position: n.dir.ScrubFile(), OnError: func(b unkai.Bucket, err error) {
 		n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 	}}
 	p.Controller = controller.New(controller.Config{

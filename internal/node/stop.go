@@ -48,6 +48,7 @@ func (n *Node) close(ctx context.Context) error {
 	if p != nil {
 		p.Lister.Close()
 		errs = append(errs, p.Eventual.Close())
+		n.saveCheckpoint(p)
 		err := p.Engine.Close()
 		if err == nil {
 			err = p.Indexes.Close()

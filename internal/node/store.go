@@ -12,29 +12,42 @@ import (
 	"unkai/internal/store/memory"
 )
 
+// openedStore is the result of openStore.
+type openedStore struct {
+	engine     store.Engine
+	checkpoint checkpoint // Empty unless the store is unchanged since a graceful shutdown
+	discarded  bool       // The records of an earlier incarnation were dropped
+}
+
 // openStore opens the store. If the store has lost data, the node rejoins as a new incarnation.
-func (n *Node) openStore(ctx context.Context) (store.Engine, error) {
+func (n *Node) openStore(ctx context.Context) (*openedStore, error) {
 	if n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.members.IsStale() { // A restart loses a memory store's Paxos promises
 		if err := n.members.Rejoin(ctx); err != nil {
 			return nil, err
 		}
 	}
-	engine, err := n.openEngine(ctx)
+	engine, err := n.openEngine()
 	if err != nil {
 		return nil, fmt.Errorf("open the store: %w", err)
 	}
+	s := &openedStore{engine: engine, checkpoint: n.takeCheckpoint(engine)}
+	if e, ok := engine.(*disk.Engine); ok && n.cfg.Engine == nil {
+		if err := n.checkGeneration(ctx, s, e); err != nil {
+			return nil, fmt.Errorf("open the store: %w", errors.Join(err, engine.Close()))
+		}
+	}
 	if n.members.IsStale() {
-		if err = n.discardData(engine); err == nil {
+		if err = n.discardData(s); err == nil {
 			err = n.members.AnnounceAddress()
 		}
 	}
 	if err != nil {
 		return nil, errors.Join(err, engine.Close())
 	}
-	return engine, nil
+	return s, nil
 }
 
-func (n *Node) openEngine(ctx context.Context) (store.Engine, error) {
+func (n *Node) openEngine() (store.Engine, error) {
 	buckets := n.members.Topology().Buckets
 	switch {
 	case n.cfg.Engine != nil:
@@ -53,23 +66,23 @@ func (n *Node) openEngine(ctx context.Context) (store.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.checkGeneration(ctx, engine, policy); err != nil {
-		return nil, errors.Join(err, engine.Close())
-	}
 	return engine, nil
 }
 
 // checkGeneration detects a lost or outdated store by comparing its generation with the one in the
 // data directory. It then advances the generation in both places.
-func (n *Node) checkGeneration(ctx context.Context, engine *disk.Engine, policy disk.SyncPolicy) error {
+func (n *Node) checkGeneration(ctx context.Context, s *openedStore, engine *disk.Engine) error {
 	file := n.dir.GenerationFile()
 	last, err := file.Load()
 	if err != nil {
 		return err
 	}
+	if engine.Generation() != last {
+		s.checkpoint = checkpoint{} // A later run may have changed the store and lost its generation
+	}
 	if engine.Generation() < last && !n.members.IsStale() {
 		switch alone := len(n.members.Topology().Nodes) == 1; {
-		case !engine.IsNew() && policy != disk.SyncAlways:
+		case !engine.IsNew() && n.cfg.Sync != disk.SyncAlways.String():
 			// A power failure lost unsynced writes, possibly on every node. The sync policy allows
 			// that. If all nodes rejoined empty, they would lose the remaining data too.
 			n.cfg.Log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", n.cfg.Sync,
@@ -81,7 +94,7 @@ func (n *Node) checkGeneration(ctx context.Context, engine *disk.Engine, policy 
 			if err := n.members.Rejoin(ctx); err != nil {
 				return err
 			}
-			if err := n.discardData(engine); err != nil {
+			if err := n.discardData(s); err != nil {
 				return err
 			}
 		}
@@ -90,9 +103,10 @@ func (n *Node) checkGeneration(ctx context.Context, engine *disk.Engine, policy 
 }
 
 // discardData drops all buckets, which belong to an earlier incarnation.
-func (n *Node) discardData(engine store.Engine) error {
+func (n *Node) discardData(s *openedStore) error {
+	s.checkpoint, s.discarded = checkpoint{}, true
 	for b := range n.members.Topology().Buckets {
-		if err := engine.DropBucket(unkai.Bucket(b)); err != nil {
+		if err := s.engine.DropBucket(unkai.Bucket(b)); err != nil {
 			return fmt.Errorf("drop this node's stale data: %w", err)
 		}
 	}

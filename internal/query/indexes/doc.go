@@ -14,6 +14,8 @@
 //   - A stale entry only costs a read, but a missing entry makes a query wrong. An index therefore
 //     counts as built only after every bucket has been backfilled.
 //   - The state file marks an index as unbuilt before its entries are deleted.
+//   - Every stale entry is in the dirty set or in a dropped bucket, unless gcState.LostSets is
+//     positive.
 //   - With RelaxedSync, all indexes are rebuilt after a crash.
 //   - A stale entry of a strong key is removed only when no other replica holds an older record.
 //

@@ -5,10 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"unkai"
 	"unkai/internal/datapath/replica"
@@ -26,105 +25,131 @@ const (
 	bucketBatchSize = 1024
 	// entriesPerScan is the number of entries read between two waits for the throttle.
 	entriesPerScan = 16 << 10
-	// fullScanDelay is the time from a topology change to a full collection. By then the buckets
-	// that moved away should have been dropped. The dirty set does not record their hashes.
-	fullScanDelay = 10 * time.Minute
+	// dropDelay is the time from the drop of a bucket to the removal of its entries. One collection
+	// then covers all the buckets that a job has moved.
+	dropDelay = 10 * time.Minute
 )
 
-// dirtySet is a bitmap of the hashes whose records have lost terms, and so may have stale entries.
-// Hashes share bits, so it has false positives.
-type dirtySet struct {
-	words [1 << 18]atomic.Uint64
-	count atomic.Int64 // Records that lost terms
+// gcState is the part of the garbage collection state that survives a crash.
+type gcState struct {
+	// Entries is the number of entries in all indexes, as counted by the last collection.
+	Entries int64 `json:"entries,omitempty"`
+	// LostSets counts the dirty sets that crashes have lost since the last full collection.
+	LostSets int64 `json:"lost_sets,omitempty"`
+	// Dropped has the buckets that were dropped since the last collection.
+	Dropped map[unkai.Bucket]bool `json:"dropped,omitempty"`
 }
 
-func (t *dirtySet) bitOf(hash uint64) (*atomic.Uint64, uint64) {
-	return &t.words[hash>>6%uint64(len(t.words))], 1 << (hash % 64)
-}
+// allSetsLost is the value of LostSets that makes the next collection a full one.
+const allSetsLost = 1 << 40
 
-// prefetchHash loads the cache line that markDirty may soon need.
-func (t *dirtySet) prefetchHash(hash uint64) {
-	word, _ := t.bitOf(hash)
-	store.PrefetchLine(unsafe.Pointer(word))
-}
-
-func (t *dirtySet) markDirty(hash uint64) {
-	t.count.Add(1)
-	t.setBit(hash)
-}
-
-// setBit includes a hash in the next collection, without counting it toward the threshold.
-func (t *dirtySet) setBit(hash uint64) {
-	if word, bit := t.bitOf(hash); word.Load()&bit == 0 {
-		word.Or(bit)
-	}
-}
-
-// takeAll moves the contents to a new set, and returns that set.
-func (t *dirtySet) takeAll() *dirtySet {
-	taken := new(dirtySet)
-	taken.count.Store(t.count.Swap(0))
-	for i := range t.words {
-		taken.words[i].Store(t.words[i].Swap(0))
-	}
-	return taken
-}
-
-func (t *dirtySet) hasHash(hash uint64) bool {
-	word, bit := t.bitOf(hash)
-	return word.Load()&bit != 0
-}
-
-// maybeCollectGarbage collects garbage if many records are dirty or a full collection is due.
-func (m *Maintainer) maybeCollectGarbage(ctx context.Context) error {
-	if m.dirty == nil {
-		return nil
-	}
-	if e := m.Topology().Epoch; e != m.epoch {
-		m.epoch, m.fullScanAt = e, time.Now().Add(fullScanDelay)
-	}
-	switch {
-	case !m.fullScanAt.IsZero() && time.Now().After(m.fullScanAt):
-		m.dirtyComplete, m.fullScanAt = false, time.Now().Add(fullScanDelay) // Retry then if this collection fails
-		err := m.CollectGarbage(ctx)
-		if m.dirtyComplete {
-			m.fullScanAt = time.Time{}
-		}
-		return err
-	case m.dirty.count.Load() < max(minDirty, m.entries/8):
-		return nil
-	}
-	return m.CollectGarbage(ctx)
-}
-
-// CollectGarbage removes stale index entries. The first run compares all entries with the records.
-// Later runs check only the keys that have lost terms since.
-func (m *Maintainer) CollectGarbage(ctx context.Context) error {
+// OnStoreDiscarded records that all buckets were dropped before Open.
+func (m *Maintainer) OnStoreDiscarded() {
 	m.mu.Lock()
-	active := m.active
+	defer m.mu.Unlock()
+	if len(m.states) > 0 {
+		m.gc.Entries, m.gc.LostSets, m.gcUnsaved = 0, allSetsLost, true
+	}
+}
+
+// BeforeDrop schedules the removal of a bucket's entries. Call it before the bucket is dropped.
+func (m *Maintainer) BeforeDrop(b unkai.Bucket) {
+	m.mu.Lock()
+	hasIndexes := len(m.states) > 0
 	m.mu.Unlock()
-	if len(active) == 0 {
+	if !hasIndexes {
+		return
+	}
+	for range m.Engine.Scan(b) { // Nodes also drop empty buckets, at every start
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.gc.Dropped == nil {
+			m.gc.Dropped = map[unkai.Bucket]bool{}
+		}
+		m.gc.Dropped[b], m.droppedAt, m.gcUnsaved = true, time.Now(), true
+		return
+	}
+}
+
+// Backlog returns the number of records that have lost terms and whose entries await a collection.
+func (m *Maintainer) Backlog() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.active) == 0 {
+		return 0
+	}
+	return m.dirty.count.Load() + m.collecting
+}
+
+// ScannedRecords returns the number of records that collections have read since startup.
+func (m *Maintainer) ScannedRecords() int64 { return m.scanned.Load() }
+
+// maybeCollectGarbage collects garbage if many records are dirty or buckets were dropped.
+func (m *Maintainer) maybeCollectGarbage(ctx context.Context) error {
+	if len(m.active) == 0 {
 		return nil
 	}
-	dirty, fullScan := m.dirty.takeAll(), !m.dirtyComplete
-	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
-	m.maxDirty = max(m.entries, m.Engine.Stats().Items, gcBatchSize) - dirty.count.Load()
-	m.dirtyComplete, m.entries = false, 0
-	if err := m.waitForWrites(ctx); err != nil {
-		return err
+	m.mu.Lock()
+	due := m.dirty.count.Load() >= max(minDirty, m.gc.Entries/8) || len(m.gc.Dropped) > 0 && time.Since(m.droppedAt) >= dropDelay
+	m.mu.Unlock()
+	if due {
+		if err := m.CollectGarbage(ctx); err != nil {
+			return err
+		}
 	}
-	var err error
-	isSuspect := dirty.hasHash
-	if fullScan {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.gcUnsaved {
+		return nil
+	}
+	return m.saveStateLocked(true)
+}
+
+// CollectGarbage removes the stale index entries of dirty records and dropped buckets.
+//
+// A crash loses the dirty set, and only a full collection, which reads all records, finds its
+// entries. They are few and harmless, so that scan waits until as many records have changed as it
+// reads. Each further crash shortens the wait.
+func (m *Maintainer) CollectGarbage(ctx context.Context) error {
+	if len(m.active) == 0 {
+		return nil
+	}
+	items := m.Engine.Stats().Items
+	m.mu.Lock()
+	active, dirty, before, start := m.active, m.dirty.takeAll(), m.gc, time.Now()
+	before.Dropped, m.collecting = maps.Clone(before.Dropped), dirty.count.Load()
+	m.mu.Unlock()
+	fullScan := before.LostSets > 0 && m.collected+dirty.count.Load() >= items/before.LostSets
+	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
+	m.maxDirty, m.entries = max(before.Entries, items, gcBatchSize)-dirty.count.Load(), 0
+	space := m.Topology().Space()
+	isSuspect := func(hash uint64) bool { return dirty.hasHash(hash) || before.Dropped[space.Bucket(hash)] }
+	err := m.waitForWrites(ctx)
+	if err == nil && fullScan {
 		isSuspect, err = m.findSuspects(ctx, active)
 	}
 	if err == nil {
 		err = m.checkSuspects(ctx, active, isSuspect)
 	}
-	if m.dirtyComplete = err == nil; errors.Is(err, errChanged) {
-		return nil
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.collecting = 0; err != nil {
+		m.dirty.addAll(dirty)
+		if errors.Is(err, errChanged) {
+			return nil
+		}
+		return err
 	}
-	return err
+	m.collected += dirty.count.Load()
+	m.gc.Entries, m.gcUnsaved = m.entries, true
+	if fullScan {
+		m.gc.LostSets = 0
+	}
+	if start.Sub(m.droppedAt) >= dropDelay { // Otherwise a drop may have been in progress
+		m.gc.Dropped = nil
+	}
+	return nil
 }
 
 // checkSuspects counts all entries, and removes the stale ones among those with suspect hashes.
@@ -269,6 +294,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 		if err != nil {
 			return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 		}
+		m.scanned.Add(1)
 		read += len(e.Key) + e.Record.Len()
 		terms = active.appendTerms(terms[:0], e)
 		for _, t := range terms {

@@ -22,12 +22,14 @@ import (
 	"unkai/internal/wait"
 )
 
-// Config holds the dependencies of a Maintainer. All fields are required.
+// Config holds the dependencies of a Maintainer. All fields but SavedDirtySet are required.
 type Config struct {
 	Engine   store.Engine
 	Topology func() *topology.Topology
 	// StateFile persists the build progress. It must be as durable as the store.
 	StateFile File
+	// SavedDirtySet is the result of Maintainer.Checkpoint, if the store has not changed since.
+	SavedDirtySet []byte
 	// WaitForThrottle blocks after a read of this many bytes, to protect client latency.
 	WaitForThrottle func(ctx context.Context, bytes int) error
 	// SeekCost is the cost of one record lookup, in bytes of sequential reading.
@@ -59,14 +61,18 @@ type Maintainer struct {
 	active        indexSet      // The same indexes, with parsed paths
 	timePerBucket time.Duration // Moving average of the build time; 0 if unknown
 	lastError     string        // Error of the last step, or empty
+	gc            gcState
+	gcUnsaved     bool      // The state file lacks a change of gc
+	droppedAt     time.Time // When a bucket was last dropped, or the start
+	collecting    int64     // Dirty records that the running collection has taken
+
+	dirty   *dirtySet // Nil until the first index exists
+	scanned atomic.Int64
 
 	// Garbage collection state, used only by the Run goroutine.
-	dirty         *dirtySet // Nil until the first index exists
-	dirtyComplete bool      // Only the hashes in dirty can have stale entries
-	entries       int64     // Entries in all indexes, as counted by the last collection
-	maxDirty      int64     // A collection runs unthrottled once more records than this are dirty
-	epoch         unkai.Epoch
-	fullScanAt    time.Time // When the last epoch change requires a full collection; zero once it is done
+	entries   int64 // Entries that the running collection has counted
+	collected int64 // Dirty records that were collected since startup
+	maxDirty  int64 // A collection runs unthrottled once more records than this are dirty
 }
 
 // indexState is the local state of an index. The index covers the buckets below BuiltBuckets, and
@@ -89,12 +95,14 @@ type savedState struct {
 	Indexes []indexState `json:"indexes"`
 	// Running is set with RelaxedSync until a graceful shutdown clears it.
 	Running bool `json:"running,omitempty"`
+	// GC is missing if an earlier release wrote the file.
+	GC gcState `json:"gc,omitzero"`
 }
 
 // Open returns a Maintainer that resumes the indexes in the state file. Call it before the first
 // write to the engine.
 func Open(cfg Config) *Maintainer {
-	m := &Maintainer{Config: cfg, changed: wait.NewSignal()}
+	m := &Maintainer{Config: cfg, changed: wait.NewSignal(), droppedAt: time.Now()}
 	var state savedState
 	b, err := cfg.StateFile.Load()
 	if err == nil {
@@ -102,7 +110,7 @@ func Open(cfg Config) *Maintainer {
 	}
 	switch {
 	case err == nil:
-		m.states = state.Indexes
+		m.states, m.gc = state.Indexes, state.GC
 	case !errors.Is(err, fs.ErrNotExist):
 		cfg.Log.Warn("failed to read the index build state; rebuilding all indexes", "err", err)
 	}
@@ -112,6 +120,9 @@ func Open(cfg Config) *Maintainer {
 		}
 	}
 	m.installIndexer(m.states)
+	if m.dirty != nil && !m.dirty.restoreCheckpoint(cfg.SavedDirtySet) {
+		m.gc.LostSets, m.gcUnsaved = m.gc.LostSets+1, true
+	}
 	return m
 }
 
@@ -120,7 +131,7 @@ func Open(cfg Config) *Maintainer {
 func (m *Maintainer) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.RelaxedSync || len(m.states) == 0 {
+	if len(m.states) == 0 || !m.RelaxedSync && !m.gcUnsaved {
 		return nil
 	}
 	return m.saveStateLocked(false)
@@ -264,7 +275,9 @@ func (m *Maintainer) reconcileIndexes() error {
 	if err := m.dropIndexes(removed, next); err != nil { // They remain in states, so the next step retries
 		return fmt.Errorf("drop an index: %w", err)
 	}
-	m.states = next
+	if m.states = next; len(next) == 0 {
+		m.gc = gcState{}
+	}
 	return m.saveStateLocked(true)
 }
 
@@ -310,13 +323,14 @@ func (m *Maintainer) saveState() error {
 }
 
 func (m *Maintainer) saveStateLocked(running bool) error {
-	b, err := json.Marshal(savedState{m.states, running && m.RelaxedSync})
+	b, err := json.Marshal(savedState{m.states, running && m.RelaxedSync, m.gc})
 	if err == nil {
 		err = m.StateFile.Save(append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("save the index build state: %w", err)
 	}
+	m.gcUnsaved = false
 	return nil
 }
 

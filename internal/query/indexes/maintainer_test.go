@@ -93,7 +93,8 @@ type fixture struct {
 	engine         *faultyEngine
 	file           memFile
 	maintainer     *indexes.Maintainer
-	behind         bool // Another replica may hold older records
+	checkpoint     []byte // For the next openMaintainer
+	behind         bool   // Another replica may hold older records
 	throttleCalls  int
 	throttledBytes int
 }
@@ -129,7 +130,8 @@ func (f *fixture) openMaintainer(relaxedSync bool) {
 		f.throttledBytes += bytes
 		return n.WaitForThrottle(ctx, bytes)
 	}
-	f.maintainer = indexes.Open(indexes.Config{Engine: f.engine, Topology: f.Topology.Load, StateFile: &f.file, RelaxedSync: relaxedSync, WaitForThrottle: throttle, SeekCost: seekCost, CanPurge: canPurge, Log: n.Log})
+	f.maintainer = indexes.Open(indexes.Config{Engine: f.engine, Topology: f.Topology.Load, StateFile: &f.file, RelaxedSync: relaxedSync, WaitForThrottle: throttle, SeekCost: seekCost, CanPurge: canPurge, Log: n.Log, SavedDirtySet: f.checkpoint})
+	f.checkpoint = nil
 }
 
 func (f *fixture) changeTopology(change func(t *topology.Topology) (topology.Topology, error)) {
@@ -150,6 +152,14 @@ func (f *fixture) buildIndexes() {
 		if done, err = f.maintainer.Step(f.t.Context()); err != nil {
 			f.t.Fatal(err)
 		}
+	}
+}
+
+func (f *fixture) dropBucket(b unkai.Bucket) {
+	f.t.Helper()
+	f.maintainer.BeforeDrop(b)
+	if err := f.engine.DropBucket(b); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
@@ -253,9 +263,9 @@ func TestFirstGCOfManyKeysIsThrottled(t *testing.T) {
 	}
 }
 
-// The first collection must not look up every entry's record, which takes minutes of CPU time for
+// A full collection must not look up every entry's record, which takes minutes of CPU time for
 // millions of entries. Each lookup is charged SeekCost.
-func TestFirstGCDoesFewLookupsAndThrottlesThem(t *testing.T) {
+func TestFullGCDoesFewLookupsAndThrottlesThem(t *testing.T) {
 	const keys, changed = 5000, 20
 	f := newFixture(t)
 	f.changeTopology(addUserIndex)
@@ -266,7 +276,8 @@ func TestFirstGCDoesFewLookupsAndThrottlesThem(t *testing.T) {
 	for k := range changed {
 		f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), `{"user":"all"}`, 1<<30)
 	}
-	f.openMaintainer(false) // A restart loses the dirty set
+	f.openMaintainer(false)         // A crash loses the dirty set
+	f.maintainer.OnStoreDiscarded() // Forces a full collection
 	f.throttledBytes = 0
 	if err := f.maintainer.CollectGarbage(t.Context()); err != nil || f.countEntries(1) != 2*keys-changed {
 		t.Errorf("%d entries are left, want %d: %v", f.countEntries(1), 2*keys-changed, err)
@@ -274,6 +285,51 @@ func TestFirstGCDoesFewLookupsAndThrottlesThem(t *testing.T) {
 	if n := f.engine.lookups; n < changed || n > 3*changed || f.throttledBytes < n*seekCost {
 		t.Errorf("got %d lookups for %d changed keys, and %d throttled bytes", n, changed, f.throttledBytes)
 	}
+}
+
+// Restarts and topology changes cause no scan. The entries whose dirty set a crash has lost are
+// removed once as many records have changed as the scan reads.
+func TestGCIsProportionalToChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 1000
+		f := newFixture(t)
+		f.changeTopology(addUserIndex)
+		f.buildIndexes()
+		version := unkai.Ballot(0)
+		change := func(from, to int) {
+			version += 1 << 20
+			for k := from; k < to; k++ {
+				f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, version), version)
+			}
+		}
+		expect := func(when string, entries int, scanned, backlog int64) {
+			t.Helper()
+			<-time.After(time.Hour)
+			f.buildIndexes()
+			if e, s, b := f.countEntries(1), f.maintainer.ScannedRecords(), f.maintainer.Backlog(); e != entries || s != scanned || b != backlog {
+				t.Fatalf("%s: got %d entries, %d scanned records and a backlog of %d, want %d, %d and %d", when, e, s, b, entries, scanned, backlog)
+			}
+		}
+		change(0, keys)
+		change(0, 10)
+		f.checkpoint = f.maintainer.Checkpoint()
+		f.openMaintainer(false)
+		f.changeTopology(func(t *topology.Topology) (topology.Topology, error) { return t.ScheduleFlush(1 << 60), nil })
+		f.buildIndexes()
+		expect("after a graceful restart and a new topology", keys+10, 0, 10)
+		change(100, 300)
+		expect("after 200 more changes", keys, 210, 0)
+
+		change(0, 10)
+		f.openMaintainer(false)
+		expect("after a crash", keys+10, 0, 0)
+		change(500, keys)
+		expect("after half of the keys changed", keys+10, 500, 0)
+		change(500, keys)
+		if f.buildIndexes(); f.countEntries(1) != keys {
+			t.Fatalf("%d entries are left after as many changes as keys, want %d", f.countEntries(1), keys)
+		}
+	})
 }
 
 // An earlier release stored JSON with a byte-order mark without indexing it.
@@ -296,16 +352,16 @@ func TestRewriteIndexesValueWithByteOrderMark(t *testing.T) {
 	}
 }
 
-// The full collection after a topology change is retried until it succeeds.
+// The collection after the drop of a bucket is retried until it succeeds, also after a crash.
 func TestFailedGCIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.changeTopology(addUserIndex)
 		f.buildIndexes()
 		f.Accept(t, f.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
-		if err := f.engine.DropBucket(f.NewCall("k").Bucket); err != nil {
-			t.Fatal(err)
-		}
+		f.dropBucket(f.NewCall("k").Bucket)
+		f.buildIndexes()
+		f.openMaintainer(false)
 		for _, full := range []bool{true, false} {
 			<-time.After(time.Hour)
 			f.engine.full = full
@@ -330,6 +386,7 @@ func TestGCOfSmallIndexAvoidsFullScan(t *testing.T) {
 	}
 	f.Accept(t, f.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
 	f.Accept(t, f.Nodes[0], "k", `{"user":"ann"}`, 1<<30)
+	f.maintainer.OnStoreDiscarded() // Forces a full collection
 	f.throttledBytes = 0
 	if err := f.maintainer.CollectGarbage(t.Context()); err != nil || f.countEntries(1) != 1 || f.throttledBytes > large {
 		t.Errorf("%d entries are left, after %d bytes: %v", f.countEntries(1), f.throttledBytes, err)
@@ -346,9 +403,7 @@ func TestGCLooksUpOnlyDroppedBuckets(t *testing.T) {
 		f.Accept(t, f.Nodes[0], fmt.Sprint("k", k), fmt.Sprintf(`{"user":%d}`, k), 1<<20)
 	}
 	for b := range unkai.Bucket(12) {
-		if err := f.engine.DropBucket(b); err != nil {
-			t.Fatal(err)
-		}
+		f.dropBucket(b)
 	}
 	remaining := int(f.engine.Stats().Items)
 	if err := f.maintainer.CollectGarbage(t.Context()); err != nil || f.countEntries(1) != remaining || f.engine.lookups != keys-remaining {
@@ -364,7 +419,7 @@ func TestGCRechecksRetainedEntries(t *testing.T) {
 	f.buildIndexes()
 	f.Accept(t, f.Nodes[0], "k", `{"user":"joe"}`, 1<<20)
 	f.Accept(t, f.Nodes[0], "k", `{"user":"ann"}`, 1<<30)
-	for i, want := range []int{2, 2, 2, 1} { // The first collection is a full one
+	for i, want := range []int{2, 2, 2, 1} {
 		f.behind, f.engine.busy = i < 2, i == 2
 		if err := f.maintainer.CollectGarbage(t.Context()); err != nil || f.countEntries(1) != want {
 			t.Errorf("%d entries, want %d: %v", f.countEntries(1), want, err)

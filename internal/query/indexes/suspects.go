@@ -70,7 +70,8 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 		}
 		b := unkai.Bucket(i)
 		for r, bytes := range m.bucketSlices(top, b) {
-			if err := table.addRecords(m.Engine, active, b, r); err != nil {
+			n, err := table.addRecords(m.Engine, active, b, r)
+			if m.scanned.Add(n); err != nil {
 				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 			}
 			if err := m.throttleGC(ctx, bytes); err != nil {
@@ -81,14 +82,16 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 	return func(hash uint64) bool { return !hasRecords[space.Bucket(hash)] || *table.slotOf(hash) != 0 }, nil
 }
 
-func (s checksumTable) addRecords(engine store.Engine, active indexSet, b unkai.Bucket, r store.HashRange) error {
+// addRecords adds the terms of the records in a range, and returns the number of records.
+func (s checksumTable) addRecords(engine store.Engine, active indexSet, b unkai.Bucket, r store.HashRange) (n int64, _ error) {
 	var terms []store.Term
 	for e, err := range store.ScanRanges(engine, b, []store.HashRange{r}) {
 		if errors.Is(err, store.ErrCorrupt) {
 			continue // Its entries become suspects
 		} else if err != nil {
-			return err
+			return n, err
 		}
+		n++
 		terms = active.appendTerms(terms[:0], e)
 		for i := range terms {
 			if !slices.Contains(terms[:i], terms[i]) { // A repeated term has only one entry
@@ -96,5 +99,5 @@ func (s checksumTable) addRecords(engine store.Engine, active indexSet, b unkai.
 			}
 		}
 	}
-	return nil
+	return n, nil
 }

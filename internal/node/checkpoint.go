@@ -1,0 +1,62 @@
+package node
+
+import (
+	"unkai/internal/core/wire"
+	"unkai/internal/store"
+)
+
+// checkpoint is the state that a graceful shutdown saves, so that the next start need not scan the
+// store. Any problem with it only costs that scan.
+type checkpoint struct {
+	replica []byte // Merkle trees and usage counters
+	indexes []byte // Keys that may have stale index entries
+}
+
+// saveCheckpoint stops all writes to the store and saves a checkpoint, if the engine supports that.
+func (n *Node) saveCheckpoint(p *components) {
+	engine, ok := p.Engine.(store.Checkpointer)
+	if !ok || n.Err() != nil {
+		return
+	}
+	data := wire.AppendBytes(nil, p.Replica.Checkpoint())
+	data = wire.AppendBytes(data, p.Indexes.Checkpoint())
+	if err := engine.SaveCheckpoint(data); err != nil {
+		n.cfg.Log.Warn("failed to save the checkpoint; the next start scans the store in the background", "err", err)
+	}
+}
+
+// takeCheckpoint returns the engine's checkpoint, which is empty if there is no valid one.
+func (n *Node) takeCheckpoint(e store.Engine) checkpoint {
+	engine, ok := e.(store.Checkpointer)
+	if !ok {
+		return checkpoint{}
+	}
+	data, err := engine.TakeCheckpoint()
+	if err != nil {
+		n.logUnusableCheckpoint(err)
+	}
+	if data == nil {
+		return checkpoint{}
+	}
+	in := wire.NewReader(data)
+	c := checkpoint{replica: in.Bytes(), indexes: in.Bytes()}
+	if err := in.Finish(); err != nil {
+		n.logUnusableCheckpoint(err)
+		return checkpoint{}
+	}
+	return c
+}
+
+// restoreCheckpoint restores the replica's part of a checkpoint.
+func (n *Node) restoreCheckpoint(p *components, c checkpoint) {
+	if c.replica == nil {
+		return
+	}
+	if err := p.Replica.RestoreCheckpoint(c.replica); err != nil {
+		n.logUnusableCheckpoint(err)
+	}
+}
+
+func (n *Node) logUnusableCheckpoint(err error) {
+	n.cfg.Log.Info("ignoring the checkpoint of an earlier shutdown", "err", err)
+}

@@ -1,0 +1,6 @@
+package node
+
+import "unkai/internal/api"
+
+// LocalStatus returns this node's status, including the fields that only metrics expose.
+func (n *Node) LocalStatus() api.Status { return n.status.Status() }
