@@ -20,6 +20,9 @@ const (
 	// admitDebounce is how long partial or no availability must last before the node acts on it,
 	// because peer connections can flap.
 	admitDebounce = time.Second
+	// admitStartupGrace replaces admitDebounce for the warning of a node that has not accepted
+	// clients yet. Distant peers need a few heartbeats to report that they serve.
+	admitStartupGrace = 5 * time.Second
 )
 
 // isolatedReason is why a running cluster member refuses clients.
@@ -44,6 +47,7 @@ type admission struct {
 	current availability
 	since   time.Time
 	warned  bool // The node has logged that it refuses clients
+	resumed bool // The node has accepted clients before
 	// The inputs from which current was computed.
 	epoch unkai.Epoch
 	alive []unkai.NodeID
@@ -83,7 +87,8 @@ func (a *admission) checkInterval() time.Duration {
 func (a *admission) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if latest := a.computeAvailability(); latest != a.current || a.since.IsZero() {
+	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
+	if latest := a.computeAvailability(); latest != a.current || a.since.IsZero() || !a.n.isReady() {
 		a.current, a.since = latest, time.Now()
 	}
 	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
@@ -92,10 +97,12 @@ func (a *admission) updateListener() error {
 		if err := l.Resume(); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w", err)
 		}
+		a.resumed = true
 		if a.warned {
 			a.warned = false
 			a.n.cfg.Log.Info("accepting clients again", "listen", addrOf(l))
 		}
+	case !a.resumed && l.IsPaused() && time.Since(a.since) < admitStartupGrace:
 	case a.current == availableNone && stable && !a.warned && a.n.isReady():
 		l.Pause()
 		a.warned = true

@@ -2,7 +2,9 @@ package node_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,6 +52,60 @@ func TestRoundTripsAcrossZones(t *testing.T) {
 			for until := time.Now().Add(6 * time.Second); time.Now().Before(until); time.Sleep(200 * time.Millisecond) {
 				conn.get("k")
 			}
+		}
+	})
+}
+
+// timeUntilUnreachable cuts zone c and returns how long the nodes of the other zones take to notice.
+func timeUntilUnreachable(t *testing.T, c *zonedCluster) time.Duration {
+	t.Helper()
+	if !c.nodes[zoneA].Reachable(c.nodes[zoneC].ID()) {
+		t.Fatal("zone c is unreachable before the partition")
+	}
+	c.wan.setCut(zoneC, true)
+	start := time.Now()
+	for i, n := range c.nodes {
+		for i%numZones != zoneC && (n.Reachable(c.nodes[zoneC].ID()) || n.Reachable(c.nodes[zoneC+numZones].ID())) {
+			if time.Sleep(10 * time.Millisecond); time.Since(start) > 10*time.Second {
+				t.Fatalf("node %d did not notice the partition", i)
+			}
+		}
+	}
+	return time.Since(start)
+}
+
+// Detection takes one ping interval, 350 ms and one round trip. An earlier outage does not delay it.
+func TestRepeatedZoneOutageIsDetectedPromptly(t *testing.T) {
+	for _, roundTrip := range []time.Duration{70 * time.Millisecond, 250 * time.Millisecond} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			runVirtual(t, func(t *testing.T) {
+				c := startZonedClusterAt(t, 20*time.Millisecond, roundTrip, roundTrip)
+				for outage := range 2 {
+					if got, limit := timeUntilUnreachable(t, c), 700*time.Millisecond+roundTrip; got > limit {
+						t.Errorf("outage %d was detected after %v, want at most %v", outage+1, got, limit)
+					}
+					time.Sleep(3500 * time.Millisecond) // Too long for a stall
+					c.wan.setCut(zoneC, false)
+					time.Sleep(3 * time.Second)
+				}
+			})
+		})
+	}
+}
+
+// Very distant zones bootstrap with --expect and exchange large values without any warning.
+func TestDistantZonesLogNoWarnings(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		c := startZonedClusterAt(t, 250*time.Millisecond, 250*time.Millisecond, 250*time.Millisecond)
+		conn, value := dialAddr(t, c.gateways[zoneA].ClientAddr()), strings.Repeat("v", 1<<20)
+		for i := range 3 {
+			key := fmt.Sprint("k", i)
+			if conn.set(key, value); conn.get(key) != value {
+				t.Errorf("%s has the wrong value", key)
+			}
+		}
+		if log := c.log.String(); log != "" {
+			t.Errorf("got warnings:\n%s", log)
 		}
 	})
 }

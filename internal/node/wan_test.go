@@ -88,16 +88,22 @@ type zonedCluster struct {
 	wan      *memWAN
 	nodes    []*node.Node
 	gateways []*gateway.Gateway
-	log      *logBuffer // Warnings and errors of all processes
+	log      *syncBuffer // Warnings and errors of all processes
 }
 
 // startZonedCluster starts six nodes and three gateways with default timeouts. The round trips are
 // 20 ms (a-b), 60 ms (a-c) and 70 ms (b-c). The test must use runVirtual.
 func startZonedCluster(t *testing.T) *zonedCluster {
 	t.Helper()
+	return startZonedClusterAt(t, 20*time.Millisecond, 60*time.Millisecond, 70*time.Millisecond)
+}
+
+// startZonedClusterAt is like startZonedCluster, but with the given round trips.
+func startZonedClusterAt(t *testing.T, ab, ac, bc time.Duration) *zonedCluster {
+	t.Helper()
 	network := envOf(t).network
-	c := &zonedCluster{wan: &network.wan, nodes: make([]*node.Node, 2*numZones), log: new(logBuffer)}
-	c.wan.setRoundTrips(20*time.Millisecond, 60*time.Millisecond, 70*time.Millisecond)
+	c := &zonedCluster{wan: &network.wan, nodes: make([]*node.Node, 2*numZones), log: new(syncBuffer)}
+	c.wan.setRoundTrips(ab, ac, bc)
 	log := slog.New(slog.NewTextHandler(c.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	var peers []string
 	for i := range c.nodes {
@@ -143,7 +149,7 @@ func startZonedCluster(t *testing.T) *zonedCluster {
 		})
 		c.gateways = append(c.gateways, g)
 	}
-	time.Sleep(time.Second) // The gateways connect to all nodes
+	time.Sleep(time.Second + 4*max(ab, ac, bc)) // The gateways connect to all nodes
 	return c
 }
 

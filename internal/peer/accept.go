@@ -324,6 +324,7 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	delete(t.in, i)
 	t.countGatewayConn(i, -1)
 	i.addStatsTo(&t.total)
+	t.attributeInboundTraffic(i)
 	t.mu.Unlock()
 	t.inboundClosed.Notify()
 	if t.ctx.Err() == nil {

@@ -21,11 +21,9 @@ type establishedConn struct {
 
 // dial connects to addr. Unless want is 0, the node there must have that ID.
 func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.NodeID) (*establishedConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, t.scaleTimeout(dialTimeout))
-	defer cancel()
 	tlsConfig := t.clientTLS(addr)
 	hc, err := t.dialOnce(ctx, addr, l, want, tlsConfig)
-	if err != nil && tlsConfig != nil && t.cfg.AllowPlaintext && hc != nil && hc.remoteHello.self == 0 { // No hello arrived over TLS, so try plaintext
+	if err != nil && tlsConfig != nil && t.cfg.AllowPlaintext && hc != nil && hc.remoteHello.self == 0 && !errors.Is(err, context.DeadlineExceeded) { // No hello arrived over TLS, so try plaintext
 		hc, err = t.dialOnce(ctx, addr, l, want, nil)
 	}
 	if err != nil {
@@ -37,10 +35,16 @@ func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.No
 // dialOnce connects and runs the handshake, in plaintext if tlsConfig is nil. If the handshake
 // fails, it also returns whatever hello it received. If the dial fails, the connection is nil.
 func (t *Transport) dialOnce(ctx context.Context, addr string, l lane, want unkai.NodeID, tlsConfig *tls.Config) (*establishedConn, error) {
-	c, err := t.cfg.Dial(ctx, addr)
+	start, timeout := time.Now(), t.scaleTimeout(dialTimeout)
+	dialCtx, cancelDial := context.WithTimeout(ctx, timeout)
+	defer cancelDial()
+	c, err := t.cfg.Dial(dialCtx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("dialing %s: %w", addr, err)
 	}
+	// The TCP handshake took one round trip, which predicts the duration of the others.
+	ctx, cancel := context.WithTimeout(ctx, timeout+(dialRoundTrips-1)*time.Since(start))
+	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	hc, err := t.setUpConn(ctx, c, l, want, tlsConfig)
 	if !stop() {

@@ -23,9 +23,10 @@
 // # Failure detection
 //
 // A node pings a peer when a response is overdue or the connection has been idle. If no input
-// follows within an adaptive timeout of 0.5 to 2 seconds (see failureDetector), it closes the
-// connection and redials with backoff. A pause of the local process does not count toward that
-// timeout (see clock).
+// follows within one round trip plus an adaptive timeout of 0.5 to 2 seconds (see failureDetector),
+// it closes the connection and redials with backoff. A pause of the local process does not count
+// toward that timeout (see clock). The handshake and periodic probes measure the round trip (see
+// roundTripEstimator).
 //
 // # Goroutines and locks
 //

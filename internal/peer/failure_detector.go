@@ -8,13 +8,18 @@ import (
 
 // failureDetector computes the adaptive timeout after which an unresponsive node counts as dead: a
 // multiple of the longest recent gap in its traffic. On an overloaded machine all nodes are slow,
-// and a slow node is not dead. All connections with a node share one detector. Times are in ticks.
+// and a slow node is not dead. Gaps and timeouts exclude the round trip of a ping, so distance is
+// not multiplied. All connections with a node share one detector. Times are in ticks.
 type failureDetector struct {
-	lastSeen atomic.Int64 // Tick of the last input on any connection
+	lastSeen  atomic.Int64 // Tick of the last input on any connection
+	roundTrip roundTripEstimator
 
 	mu     sync.Mutex
 	maxGap [2]int64 // In the current and the previous window
 	window int64    // Number of the current window
+
+	timedOutBootID uint64 // The process that was last disconnected as unresponsive; 0 if none
+	timedOutAt     int64
 }
 
 const (
@@ -36,6 +41,31 @@ func (d *failureDetector) recordGap(now, gap int64) {
 	defer d.mu.Unlock()
 	d.rotateWindow(now)
 	d.maxGap[0] = max(d.maxGap[0], gap)
+}
+
+// roundTripTicks returns the network round trip, rounded to the nearest tick.
+func (d *failureDetector) roundTripTicks() int64 { return int64((d.roundTrip.load() + tick/2) / tick) }
+
+// recordTimeout records that a connection to a process was closed as unresponsive.
+func (d *failureDetector) recordTimeout(now int64, bootID uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.timedOutBootID != bootID { // Other connections time out later in the same outage
+		d.timedOutBootID, d.timedOutAt = bootID, now
+	}
+}
+
+// recordReconnect raises the timeout if the process that timed out returns so soon that it was
+// probably only slow. No permitted timeout would have covered a longer outage, so such an outage
+// does not delay the detection of the next one.
+func (d *failureDetector) recordReconnect(now int64, bootID uint64) {
+	d.mu.Lock()
+	wasSlow := d.timedOutBootID == bootID && now-d.timedOutAt <= maxTimeoutTicks+dialRoundTrips*d.roundTripTicks()
+	d.timedOutBootID = 0
+	d.mu.Unlock()
+	if wasSlow {
+		d.recordGap(now, minTimeoutTicks)
+	}
 }
 
 // recordLocalDelay records a scheduling delay of this process, which can make other nodes appear

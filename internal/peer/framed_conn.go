@@ -64,6 +64,7 @@ type framedConn struct {
 	cause         error           // Why the connection closed
 	wg            *sync.WaitGroup // Transport.Close waits for it
 	stats         Stats
+	attributed    Traffic // The part of stats that Transport.zoneTraffic includes
 
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
 	remoteVersion               uint8  // The other side's highest protocol version
@@ -198,7 +199,7 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.lastRead.Store(now)
 	fc.readingSince.Store(0)
 	pingedAt := fc.pingedAt.Load()
-	if gap := now - max(waitStart, pingedAt); gap > heartbeatTicks && (!fc.quiet || pingedAt != 0) {
+	if gap := fc.unexplainedGap(now, waitStart, pingedAt); gap > heartbeatTicks && (!fc.quiet || pingedAt != 0) {
 		fc.detector.recordGap(now, gap)
 	}
 	if pingedAt != 0 {
@@ -208,6 +209,15 @@ func (fc *framedConn) recordInput(waitStart int64, n int) {
 	fc.mu.Lock()
 	fc.stats.BytesIn += int64(n)
 	fc.mu.Unlock()
+}
+
+// unexplainedGap returns the ticks without input that distance does not explain. The response to a
+// ping cannot arrive sooner than one round trip after it.
+func (fc *framedConn) unexplainedGap(now, waitStart, pingedAt int64) int64 {
+	if pingedAt != 0 {
+		pingedAt += fc.detector.roundTripTicks()
+	}
+	return now - max(waitStart, pingedAt)
 }
 
 func (fc *framedConn) writeLoop() error {
@@ -270,7 +280,7 @@ func (fc *framedConn) writeAll(out []byte) error {
 func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err error) {
 	readingSince, pingedAt := fc.readingSince.Load(), fc.pingedAt.Load()
 	if readingSince != 0 && (!fc.quiet || pingedAt != 0) {
-		if gap := now - max(readingSince, pingedAt); gap >= minTimeoutTicks && gap >= fc.detector.timeoutTicks(now) && gap >= fc.localDelay.timeoutTicks(now) {
+		if gap := fc.unexplainedGap(now, readingSince, pingedAt); gap >= minTimeoutTicks && gap >= fc.detector.timeoutTicks(now) && gap >= fc.localDelay.timeoutTicks(now) {
 			return 0, errUnresponsive
 		}
 	} else if writingSince := fc.writingSince.Load(); writingSince != 0 && now-writingSince >= writeTimeoutTicks && (readingSince == 0 && now-fc.lastRead.Load() >= writeTimeoutTicks || fc.gateway && fc.awaitingSince.Load() == 0) {

@@ -26,7 +26,7 @@ type outbound struct {
 	// response matches no call. The goroutine that frees a slot completes its call.
 	slots        []slot
 	free         []uint32
-	numAwaited   int   // Calls in flight that expect a prompt response
+	numAwaited   int   // Calls and probes in flight that expect a prompt response
 	nextDeadline int64 // Lower bound on all call deadlines
 	lastUsed     int64 // Tick of the last call
 	retired      bool  // Accepts no new calls and closes when the last one completes
@@ -73,9 +73,7 @@ func (o *outbound) startCall(c *Call) bool {
 	o.remote.transport.recordClientCall(c.Kind, o.lastUsed)
 	o.nextDeadline = min(o.nextDeadline, deadline)
 	if c.expectsPromptResponse() {
-		if o.numAwaited++; o.numAwaited == 1 {
-			o.awaitingSince.Store(o.lastUsed)
-		}
+		o.addAwaited(o.lastUsed)
 	}
 	c.deadline, c.batch = deadline, o.batch
 	o.queueFrame(frame{typ: frameRequest, kind: c.Kind, id: o.allocSlot(c), body: c.Body}, body)
@@ -83,6 +81,20 @@ func (o *outbound) startCall(c *Call) bool {
 	o.mu.Unlock()
 	o.clock.wakeBy(deadline)
 	return true
+}
+
+// addAwaited records that one more response is due. o.mu must be held.
+func (o *outbound) addAwaited(now int64) {
+	if o.numAwaited++; o.numAwaited == 1 {
+		o.awaitingSince.Store(now)
+	}
+}
+
+// removeAwaited undoes addAwaited. o.mu must be held.
+func (o *outbound) removeAwaited() {
+	if o.numAwaited--; o.numAwaited == 0 {
+		o.awaitingSince.Store(0)
+	}
 }
 
 // expectsPromptResponse reports whether a missing response hints at a failed node. MsgWatch is a
@@ -118,9 +130,7 @@ func (o *outbound) freeSlot(index uint32) *Call {
 		o.nextDeadline = math.MaxInt64
 	}
 	if c.expectsPromptResponse() {
-		if o.numAwaited--; o.numAwaited == 0 {
-			o.awaitingSince.Store(0)
-		}
+		o.removeAwaited()
 	}
 	return c
 }

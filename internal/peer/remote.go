@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	dialTimeout      = time.Second
+	dialTimeout      = time.Second // For the TCP connection, and again for the handshakes
+	dialRoundTrips   = 3           // TCP, TLS and hello
 	minRedialBackoff = 50 * time.Millisecond
 	maxRedialBackoff = time.Second
 )
@@ -40,9 +41,7 @@ type remote struct {
 	maxVersion     atomic.Uint32 // As of the last connection
 	stoppingBootID atomic.Uint64 // See Transport.MarkStopping
 	detector       *failureDetector
-	timedOutBootID atomic.Uint64 // The process that was last disconnected as unresponsive
 
-	roundTrip        roundTripEstimator
 	unreachableCalls atomic.Int64 // Calls that failed for lack of a connection
 
 	mu          sync.Mutex // Guards the fields below; also held while opening small or bulk
@@ -177,10 +176,8 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		r.maxVersion.Store(uint32(o.remoteVersion))
 		o.quiet = c.remoteHello.lane.isGateway() || c.remoteHello.maxVersion >= pingVersion // Older nodes expect continuous heartbeats
 		o.gateway = r.transport.cfg.Gateway
-		if r.timedOutBootID.Swap(0) == o.remoteBootID { // The process was slow or partitioned, not dead, so raise its timeout
-			r.detector.recordGap(r.transport.clock.currentTick(), minTimeoutTicks)
-		}
-		r.roundTrip.addSample(c.roundTrip)
+		r.detector.roundTrip.addSample(c.roundTrip)
+		r.detector.recordReconnect(r.transport.clock.currentTick(), o.remoteBootID)
 		r.recordConnect(addr, l, o.remoteBootID)
 		holder.Store(o)
 		r.transport.cfg.OnConnChange()
@@ -188,7 +185,7 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		err = o.run(c.Conn, o.readResponses)
 		stop()
 		if errors.Is(err, errUnresponsive) {
-			r.timedOutBootID.Store(o.remoteBootID)
+			r.detector.recordTimeout(r.transport.clock.currentTick(), o.remoteBootID)
 			r.transport.pingNode(r.id)
 		}
 	}

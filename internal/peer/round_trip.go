@@ -53,7 +53,7 @@ func (e *roundTripEstimator) load() time.Duration { return time.Duration(e.estim
 // RoundTrip implements Network. The last estimate remains while the node is not connected.
 func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
 	if r := (*t.peers.Load())[id]; r != nil {
-		return r.roundTrip.load()
+		return r.detector.roundTrip.load()
 	}
 	return 0
 }
@@ -73,7 +73,7 @@ func (o *outbound) maybeProbe(now, interval int64) {
 	if o.bulk || !o.up.Load() || o.probeSentAt.Load() != 0 {
 		return
 	}
-	t, estimator := o.remote.transport, &o.remote.roundTrip
+	t, estimator := o.remote.transport, &o.detector.roundTrip
 	if estimator.count.Load() >= initialSamples {
 		if (t.cfg.Gateway || t.keepConnected.Load() != nil) && t.lastClientCall.Load() < o.probedAt {
 			return
@@ -90,6 +90,7 @@ func (o *outbound) maybeProbe(now, interval int64) {
 	defer o.mu.Unlock()
 	if !o.closed && !o.retired {
 		o.probeSentAt.Store(max(o.clock.now(), 1))
+		o.addAwaited(now) // An overdue probe triggers a ping, so a failure can show before a call is lost
 		o.queueFrame(frame{typ: frameRequest, kind: msgProbe, id: probeID}, preparedBody{})
 		o.flushQueue(true)
 	}
@@ -97,6 +98,9 @@ func (o *outbound) maybeProbe(now, interval int64) {
 
 func (o *outbound) handleProbeResponse() {
 	if sentAt := o.probeSentAt.Swap(0); sentAt != 0 {
-		o.remote.roundTrip.addSample(time.Duration(o.clock.now() - sentAt))
+		o.detector.roundTrip.addSample(time.Duration(o.clock.now() - sentAt))
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.removeAwaited()
 	}
 }

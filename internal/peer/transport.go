@@ -55,6 +55,9 @@ type Config struct {
 	// IsGateway, if set, reports whether the other side authenticated as a gateway over TLS. Such a
 	// client cannot connect as a node.
 	IsGateway func(tls.ConnectionState) bool
+	// ZoneOf, if set, returns the zone of a node, or "" if it is unknown. It must not block or call
+	// the Transport. See ZoneTraffic.
+	ZoneOf func(unkai.NodeID) string
 }
 
 // Transport implements Network over TCP.
@@ -89,6 +92,7 @@ type Transport struct {
 	gatewayConns     int
 	rejectionsLogged map[string]time.Time // Keyed by host and reason
 	total            Stats
+	zoneTraffic      map[string]Traffic
 }
 
 var _ Network = (*Transport)(nil)
@@ -116,6 +120,7 @@ func Open(cfg Config) (*Transport, error) {
 	t := &Transport{
 		cfg: cfg, bootID: binary.LittleEndian.Uint64(bootID[:]), clock: newClock(),
 		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{}, rejectionsLogged: map[string]time.Time{},
+		zoneTraffic: map[string]Traffic{},
 	}
 	if t.serverTLS = cfg.TLS; cfg.TLS != nil && cfg.IsGateway != nil {
 		t.serverTLS = cfg.TLS.Clone()
@@ -332,4 +337,5 @@ func (t *Transport) unregisterOutbound(o *outbound) {
 	defer t.mu.Unlock()
 	delete(t.out, o)
 	o.addStatsTo(&t.total)
+	t.attributeTraffic(&o.framedConn, o.remote.id)
 }

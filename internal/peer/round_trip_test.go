@@ -1,0 +1,27 @@
+package peer
+
+import (
+	"testing"
+	"time"
+)
+
+func TestRoundTripIgnoresStallsAndFollowsChanges(t *testing.T) {
+	const near, far = 20 * time.Millisecond, 70 * time.Millisecond
+	var e roundTripEstimator
+	add := func(sample time.Duration, times int, want time.Duration, wantRising bool) {
+		t.Helper()
+		for range times {
+			e.addSample(sample)
+		}
+		if e.load() != want || e.rising.Load() != wantRising {
+			t.Errorf("after %d samples of %v: estimate %v, rising %v; want %v, %v", times, sample, e.load(), e.rising.Load(), want, wantRising)
+		}
+	}
+	add(0, 0, 0, false)
+	add(time.Second, 1, time.Second, false) // A slow handshake
+	add(near, 1, near, false)
+	add(time.Second, roundTripSamples-1, near, true)
+	add(near, 1, near, false)
+	add(far, roundTripSamples, far, false)
+	add(0, 1, time.Microsecond, false) // 0 would mean unknown
+}
