@@ -223,7 +223,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	// A local coordinator reads directly from the replicas, which saves a hop.
 	replicas := &replica.Remotes{Network: gw.transport, Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
 	reader := coordinator.New(coordinator.Config{
-		Self: self, Topology: gw.watcher.Topology, Alive: gw.transport.SupportsReads, Now: gw.clock.Now, MaxValue: gw.cfg.MaxValue, Timeout: gw.cfg.RequestTimeout,
+		Self: self, Topology: gw.watcher.Topology, Alive: gw.transport.SupportsReads, RoundTrip: gw.transport.RoundTrip, Now: gw.clock.Now, MaxValue: gw.cfg.MaxValue, Timeout: gw.cfg.RequestTimeout,
 		Remote: func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
 	})
 	clientListener := gw.clientListener
