@@ -138,6 +138,8 @@ type StoreStatus struct {
 	Scanned map[string]int64 `json:"-"`
 	// SyncDurations is the latency of the fsyncs that Syncs counts.
 	SyncDurations latency.Snapshot `json:"-"`
+	// Evictions counts the keys of cache namespaces that this node has evicted.
+	Evictions int64 `json:"evictions"`
 }
 
 // ClientsStatus is the memcached server's part of a Status.

@@ -105,6 +105,7 @@ func (gw *Gateway) statsSection(section string) ([]memcache.Stat, bool) {
 		}
 		out.AddLimits(&gw.cfg.ClientLimits, gw.cfg.Listen)
 		out.Add("prefix", gw.cfg.Prefix)
+		out.AddEvictionSetting(top)
 		out.Add("buckets", top.Buckets)
 		out.Add("http", addrOrOff(gw.httpListener))
 	case "items":

@@ -8,6 +8,7 @@ import (
 	"unkai/internal/cluster/controller"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/limits"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/memcache"
@@ -30,6 +31,7 @@ type components struct {
 	Coordinator *coordinator.Coordinator
 	Eventual    *eventual.Coordinator // For always-writable keys
 	KeyCounter  *nsstats.Counter
+	Limiter     *limits.Limiter
 	Repairer    *repair.Repairer
 	Migrator    *transfer.Migrator
 	Lister      *listing.Lister
@@ -64,7 +66,7 @@ func (n *Node) fillStatus(out *api.Status) {
 		Kind: n.cfg.Store, Sync: n.cfg.syncPolicy(),
 		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.UsedBytes, Limit: e.LimitBytes, Full: e.Full, Corrupt: e.Corrupt,
 		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
-		UnreadableValues: p.Indexes.UnreadableValues(), IndexBacklog: p.Indexes.Backlog(), Scanned: p.Replica.ScannedRecords(),
+		UnreadableValues: p.Indexes.UnreadableValues(), Evictions: p.Limiter.Evictions(), IndexBacklog: p.Indexes.Backlog(), Scanned: p.Replica.ScannedRecords(),
 	}
 	out.Store.Scanned["index_cleanup"] = p.Indexes.ScannedRecords()
 	if engine, ok := p.Engine.(*disk.Engine); ok {

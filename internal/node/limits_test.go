@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"bufio"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -61,15 +62,21 @@ func countEvictions(t *testing.T, all ...*node.Node) (total int) {
 	return total
 }
 
+// putOverHTTP returns the status of a PUT. It omits a body that the server rejects unread.
 func putOverHTTP(t *testing.T, n *node.Node, key string, size int) int {
-	req, err := http.NewRequest(http.MethodPut, "http://"+n.HTTPAddr().String()+"/v1/keys/"+key, strings.NewReader(strings.Repeat("x", size)))
+	conn, err := dialTCP(t, n.HTTPAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if size > 1<<20 { // The server rejects the request before the client sends the body.
-		req.Header.Set("Expect", "100-continue")
+	defer conn.Close()
+	request := fmt.Sprintf("PUT /v1/keys/%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", key, size)
+	if size <= 1<<20 {
+		request += strings.Repeat("x", size)
 	}
-	resp, err := httpClient(t).Do(req)
+	if _, err := io.WriteString(conn, request); err != nil {
+		t.Fatal(err)
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +212,7 @@ func TestRejectedSetRemovesOldValueOfCache(t *testing.T) {
 func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		var all []*node.Node
-		for _, memory := range []int64{64 << 20, 64 << 20, 8 << 20} {
+		for _, memory := range []int64{128 << 20, 128 << 20, 32 << 20} {
 			cfg := testConfig(t, node.StoreMemory)
 			cfg.MemoryBytes, cfg.Buckets = memory, 64
 			if len(all) > 0 {
@@ -217,7 +224,7 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", Evict: new(true)})
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "e:", R: 1, W: 1, Evict: new(true)})
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:keep:", R: 2, W: 3}) // Needs the small node
-		const keys, size = 400, 15_000
+		const keys, size = 400, 60_000
 		var wg sync.WaitGroup
 		for i, prefix := range []string{"c:", "e:", "c:lasting:", "c:keep:"} {
 			conn := dial(t, all[i%2])
@@ -251,7 +258,7 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 			}
 		}
 		evicted := countEvictions(t, all[2])
-		if kept*size < 2<<20 || evicted != 3*keys-kept {
+		if kept*size < 12<<20 || evicted != 3*keys-kept {
 			t.Errorf("%d cache keys remain after %d evictions by the full node", kept, evicted)
 		}
 		if time.Sleep(time.Minute); countEvictions(t, all...) != evicted {

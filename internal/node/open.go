@@ -66,8 +66,9 @@ func (n *Node) openComponents(ctx context.Context) error {
 		Now: n.process.clock.Earliest,
 	})
 	p.Eventual = n.newEventual(p, minCounter)
+	p.Limiter = n.newLimiter(p)
 	n.inbound.local = &router.Dispatcher{
-		Topology: topology, Strong: p.Coordinator, Eventual: p.Eventual, OnNamespaceOps: p.KeyCounter.RecordOps,
+		Topology: topology, Strong: p.Limiter.Wrap(p.Coordinator), Eventual: p.Limiter.Wrap(p.Eventual), OnNamespaceOps: p.KeyCounter.RecordOps,
 		Latencies: &p.Throttle.Latencies, OnClientOps: p.HotKeys.RecordOps, SlowLog: &p.SlowLog,
 	}
 	p.Router = router.New(router.Config{
@@ -139,7 +140,8 @@ func (n *Node) startTasks(p *components) {
 		p.Sweeper.Run, n.servers.admission.run, p.Throttle.Run, p.Migrator.Run, p.Repairer.Run, restorer.Run, p.Scrubber.Run,
 		p.KeyCounter.Run, n.members.Run, n.inbound.watchServer.Run, p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
-		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) }, p.Indexes.Run, n.servers.eventReporter.WatchNodes, p.Router.Run,
+		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) }, p.Indexes.Run, n.servers.eventReporter.WatchNodes,
+		p.Limiter.Run, p.Router.Run,
 	} {
 		n.process.Go(func(ctx context.Context) {
 			time.Sleep(time.Duration(i) * time.Microsecond)

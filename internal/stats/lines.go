@@ -27,6 +27,7 @@ type Store struct {
 	Restored    int64 `json:"healed"`
 	Syncs       int64 `json:"syncs"`
 	Expired     int64 `json:"expired"`
+	Evictions   int64 `json:"evictions"`
 	Shared      int64 `json:"shared"`
 	Timeouts    int64 `json:"timeouts"`
 	Siblings    int64 `json:"siblings"`
@@ -63,7 +64,6 @@ func (lines *Lines) AddLimits(l *lifecycle.ClientLimits, listen string) {
 	lines.Add("item_size_max", l.MaxValue)
 	lines.Add("idle_timeout", int(l.IdleTimeout.Seconds()))
 	lines.Add("inter", listen)
-	lines.Add("evictions", "off")
 	lines.Add("cas_enabled", "yes")
 	flushEnabled := "yes"
 	if l.DisableFlushAll {
@@ -73,12 +73,23 @@ func (lines *Lines) AddLimits(l *lifecycle.ClientLimits, listen string) {
 	lines.Add("request_timeout_ms", l.RequestTimeout.Milliseconds())
 }
 
+// AddEvictionSetting adds the line of "stats settings" that shows whether any namespace is a cache.
+func (lines *Lines) AddEvictionSetting(top *topology.Topology) {
+	setting := "off"
+	for i := range top.Namespaces {
+		if top.Namespaces[i].Evict {
+			setting = "on"
+		}
+	}
+	lines.Add("evictions", setting)
+}
+
 // AddStore adds the lines of "stats" about stored data.
 func (lines *Lines) AddStore(s *Store) {
 	lines.Add("curr_items", s.Items)
 	lines.Add("bytes", s.Bytes)
 	lines.Add("limit_maxbytes", s.Limit)
-	lines.Add("evictions", 0)
+	lines.Add("evictions", s.Evictions)
 	lines.Add("reclaimed", s.Expired)
 	lines.Add("kai_unreconciled", s.Siblings)
 	lines.Add("kai_unreconciled_get", s.Siblings)
@@ -121,7 +132,8 @@ func (lines *Lines) AddItems(s *Store) {
 	lines.Add("items:1:number", s.Items)
 	lines.Add("items:1:mem_requested", s.Bytes)
 	lines.Add("items:1:reclaimed", s.Expired)
-	for _, zero := range []string{"age", "evicted", "evicted_nonzero", "evicted_time", "evicted_unfetched", "evicted_active", "outofmemory", "tailrepairs"} {
+	lines.Add("items:1:evicted", s.Evictions)
+	for _, zero := range []string{"age", "evicted_nonzero", "evicted_time", "evicted_unfetched", "evicted_active", "outofmemory", "tailrepairs"} {
 		lines.Add("items:1:"+zero, 0)
 	}
 }

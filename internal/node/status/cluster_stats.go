@@ -15,7 +15,7 @@ import (
 func storeStats(s *api.Status) stats.Store {
 	out := stats.Store{
 		Items: s.Store.Items, Tombstones: s.Store.Tombstones, Bytes: s.Store.Bytes, Used: s.Store.Used, Limit: s.Store.Limit,
-		Corrupt: s.Store.Corrupt, CorruptKeys: s.Repair.CorruptKeys, Restored: s.Repair.Restored, Syncs: s.Store.Syncs,
+		Corrupt: s.Store.Corrupt, CorruptKeys: s.Repair.CorruptKeys, Restored: s.Repair.Restored, Syncs: s.Store.Syncs, Evictions: s.Store.Evictions,
 		Expired: s.Rounds.Expired, Shared: s.Rounds.Shared, Timeouts: s.Rounds.Timeouts, Siblings: s.Operations.SiblingReads,
 	}
 	if s.Store.Full {
@@ -80,6 +80,7 @@ func sumStats(nodes []*stats.Store, scale float64) (sum stats.Store) {
 		sum.Restored += node.Restored
 		sum.Syncs += node.Syncs
 		sum.Expired += node.Expired
+		sum.Evictions += node.Evictions
 		sum.Shared += node.Shared
 		sum.Timeouts += node.Timeouts
 		sum.Siblings += node.Siblings

@@ -22,6 +22,7 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 	case "settings":
 		out.Add("maxbytes", store.Limit)
 		out = append(out, s.Settings...)
+		out.AddEvictionSetting(top)
 		out.Add("buckets", top.Buckets)
 		out.Add("http", s.HTTP)
 	case "items":
