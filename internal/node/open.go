@@ -104,7 +104,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 	p.Migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.Replica, p.Eventual, p.Indexes}, StoreHint: p.Eventual.StoreHint}
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
-		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.isCoordinator, Now: n.process.clock.Earliest,
+		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.shouldExpire, Now: n.process.clock.Earliest,
 		CheckPurge: p.Repairer.CanPurge, PurgeOnPeers: p.Repairer.PurgeOnPeers, Alive: network.IsAlive,
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
@@ -164,6 +164,16 @@ func (n *Node) isCoordinator(b unkai.Bucket) bool {
 		}
 	}
 	return false
+}
+
+// shouldExpire reports whether this node expires the items of a bucket. It follows the cluster's home
+// zone, because a tombstone from another node would cost the coordinator's next write a prepare.
+func (n *Node) shouldExpire(b unkai.Bucket) bool {
+	top := n.members.Topology()
+	if home := top.HomeZone(nil); home != "" {
+		return top.CoordinatorInZone(home, top.Route(b), func(id unkai.NodeID) bool { return id == n.id || n.members.IsReachable(id) }) == n.id
+	}
+	return n.isCoordinator(b)
 }
 
 // expireKeys reads expired keys, which makes their coordinator replace them with tombstones.

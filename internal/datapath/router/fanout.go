@@ -41,7 +41,7 @@ type fanout struct {
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
 	retries    map[int]uint8 // Per operation: attempts that ended in doubt
 
-	hedgeDepth        int // 0 for a client's batch, 1 for its hedged reads, and so on
+	isHedge           bool // The batch repeats reads of another fanout
 	hedgeTimer        *time.Timer
 	hasAbandonedCalls bool // A call may still be in flight, so the fanout must not be reused
 }
@@ -186,7 +186,7 @@ const (
 // shouldAwaitTopology reports whether to retry operation i after every candidate node has
 // redirected it. In that case this node or the others have an outdated topology.
 func (f *fanout) shouldAwaitTopology(i, round int) bool {
-	return f.hedgeDepth == 0 && len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
+	return !f.isHedge && len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
 }
 
 // isOvertaken reports whether a later write of the same key may have been applied. Retrying
@@ -237,7 +237,7 @@ func (f *fanout) sleepBackoff() {
 // pickNode returns the node for the next attempt at operation i, or 0 if none is left.
 func (f *fanout) pickNode(top *topology.Topology, i int) unkai.NodeID {
 	switch op := &f.batch.Ops[i]; {
-	case f.hedgeDepth > 0:
+	case f.isHedge:
 		return f.router.pickNearbyReplica(top, f.router.routeOf(top, op.Key), func(id unkai.NodeID) bool { return f.router.isUsable(id, f.tried[i], f.isAlive) })
 	case f.direct && len(f.tried[i]) == 0 && !top.IsEventual(op.Key):
 		return f.router.cfg.Self

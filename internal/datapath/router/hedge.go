@@ -17,13 +17,10 @@ import (
 // reach the other replicas. The router hedges only while it receives nothing at all from the node,
 // and uses the result only if that is still so. Reads on a healthy network are therefore not stale.
 
-// maxHedgeDepth limits how often a hedged read is hedged again. A failed zone can hold two replicas.
-const maxHedgeDepth = 2
-
 // hedgeDelay returns the silence after which the group's reads are hedged, or 0 if they never are.
 func (gr *group) hedgeDelay(top *topology.Topology) time.Duration {
 	f := gr.fanout
-	if !f.readOnly || f.hedgeDepth == maxHedgeDepth {
+	if !f.readOnly || f.isHedge {
 		return 0
 	}
 	var fetchTime time.Duration
@@ -93,7 +90,7 @@ func (f *fanout) hedgeSilentGroups() (answered int) {
 	var reads unkai.Batch
 	var silent []*group
 	var delays []time.Duration
-	hedge := &fanout{hedgeDepth: f.hedgeDepth + 1, tried: map[int][]unkai.NodeID{}}
+	hedge := &fanout{isHedge: true, tried: map[int][]unkai.NodeID{}}
 	for _, gr := range f.groups {
 		if gr.hedgeAfter == 0 || gr.silence() < gr.hedgeAfter*3/4 {
 			continue

@@ -1,0 +1,133 @@
+package router_test
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
+)
+
+const longRoundTrip = 200 * time.Millisecond
+
+// distantNetwork has one server per node, each longRoundTrip away.
+type distantNetwork struct {
+	fakeNetwork
+	servers map[unkai.NodeID]*router.Server
+	// The slow node responds after slowDelay. It sends nothing at all before silentUntil.
+	slow        unkai.NodeID
+	slowDelay   time.Duration
+	silentUntil time.Time
+
+	mu        sync.Mutex
+	sentBytes int
+}
+
+func (n *distantNetwork) RoundTrip(unkai.NodeID) time.Duration { return longRoundTrip }
+
+func (n *distantNetwork) Silence(id unkai.NodeID) (time.Duration, bool) {
+	if id == n.slow && time.Now().Before(n.silentUntil) {
+		return time.Hour, true
+	}
+	return 0, true
+}
+
+func (n *distantNetwork) Call(to unkai.NodeID, c *peer.Call) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.sentBytes += len(c.Body)
+	delay, body := longRoundTrip, bytes.Clone(c.Body)
+	if to == n.slow {
+		delay = n.slowDelay
+	}
+	time.AfterFunc(delay, func() { n.servers[to].Serve(peer.NewRequest(1, c.Kind, body, replyTo{c})) })
+}
+
+func (n *distantNetwork) takeSentBytes() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	sent := n.sentBytes
+	n.sentBytes = 0
+	return sent
+}
+
+// newDistantGateway returns the router of a gateway, and the coordinator of the always-writable key
+// "k". That node has the value "new", and the other replicas have "old".
+func newDistantGateway(t *testing.T) (*router.Router, *distantNetwork, unkai.NodeID) {
+	t.Helper()
+	top, members := threeAlwaysWritable(t)
+	network := &distantNetwork{fakeNetwork: fakeNetwork{alive: members}, servers: map[unkai.NodeID]*router.Server{}}
+	for i, value := range []string{"new", "old", "old"} {
+		network.servers[members[i]] = router.NewServer(&singleKeyCoordinator{value: value})
+	}
+	t.Cleanup(func() {
+		time.Sleep(network.slowDelay) // Lets an abandoned call end
+		synctest.Wait()
+		for _, s := range network.servers {
+			s.Close()
+		}
+	})
+	return router.New(router.Config{
+		Self: 99, Network: network, Timeout: 2 * time.Second, MaxRunning: 10, Topology: func() *topology.Topology { return top },
+	}), network, members[0]
+}
+
+// Another replica may lack the last write, so its result counts only if the coordinator is silent.
+func TestEventualReadIsHedgedOnlyWhileItsCoordinatorIsSilent(t *testing.T) {
+	const slowDelay, hedged = 1500 * time.Millisecond, 275*time.Millisecond + longRoundTrip
+	for _, test := range []struct {
+		name      string
+		silentFor time.Duration
+		want      string
+		took      time.Duration
+	}{
+		{"slow", 0, "new", slowDelay},
+		{"silent until the hedge is in flight", hedged - time.Millisecond, "new", slowDelay},
+		{"silent", slowDelay, "old", hedged},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			rt, network, coordinator := newDistantGateway(t)
+			start, b := time.Now(), newBatch(2)
+			network.slow, network.slowDelay, network.silentUntil = coordinator, slowDelay, start.Add(test.silentFor)
+			rt.Do(b)
+			wrong := slices.ContainsFunc(b.Results, func(res unkai.Result) bool { return string(res.Item.Value) != test.want })
+			if wrong || len(b.Results) != 2 || time.Since(start) != test.took {
+				t.Errorf("%s: got %+v after %v, want %q after %v", test.name, b.Results, time.Since(start), test.want, test.took)
+			}
+		})
+	}
+}
+
+func TestRareSetSendsItsValueOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt, network, _ := newDistantGateway(t)
+		checkSet := func(when string, roundTrips time.Duration) {
+			t.Helper()
+			start, b := time.Now(), newBatch(1)
+			b.Ops[0].Kind, b.Ops[0].Value = unkai.Set, make([]byte, 10_000)
+			network.takeSentBytes()
+			rt.Do(b)
+			if sent := network.takeSentBytes(); b.Results[0].Status != unkai.OK || sent > 11_000 || time.Since(start) != roundTrips*longRoundTrip {
+				t.Errorf("%s: status %d after %v and %d bytes", when, b.Results[0].Status, time.Since(start), sent)
+			}
+		}
+		checkSet("with an unknown clock", 2)
+		time.Sleep(time.Hour)
+		checkSet("with an outdated clock", 2)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var background sync.WaitGroup
+		background.Go(func() { rt.Run(ctx) })
+		time.Sleep(time.Hour)
+		checkSet("with background probes", 1)
+		cancel()
+		background.Wait()
+	})
+}
