@@ -29,10 +29,11 @@ const (
 )
 
 // formatKey returns the key of a slot and generation. In a run without faults, half of the keys are
-// always-writable if that mode is enabled, and they too must be linearizable.
+// always-writable if that mode is enabled, and they too must be linearizable unless their
+// coordinators change.
 func (k *keyPool) formatKey(slot, generation int) []byte {
 	prefix := ""
-	if k.cfg.NoFaults && k.cfg.EventualW > 0 && slot%2 == 0 {
+	if k.cfg.NoFaults && k.cfg.EventualW > 0 && !k.cfg.ChangeRouting && slot%2 == 0 {
 		prefix = cartPrefix
 	}
 	return fmt.Appendf(nil, "%sk%d.%d", prefix, slot, generation)
@@ -126,6 +127,9 @@ func (sim *Simulation) runClients(d time.Duration) {
 		for i := range numCartClients {
 			clients.Go(func() { sim.runCartClient(ctx, i) })
 		}
+	}
+	if sim.cfg.ChangeRouting {
+		sim.startRoutingClients(ctx, &clients)
 	}
 	clients.Wait()
 }
