@@ -8,10 +8,10 @@ import (
 	"unkai/internal/node"
 )
 
-// File descriptors that a node needs in addition to its client connections: storeFiles for the disk
-// store's SSTables and WAL, otherFiles for HTTP connections and everything else.
+// File descriptors that a node needs in addition to its client connections: at least storeFiles for
+// the disk store, and otherFiles for HTTP connections and everything else.
 const (
-	storeFiles = 1100
+	storeFiles = node.MinStoreFiles + 100
 	otherFiles = 576
 )
 
@@ -72,4 +72,15 @@ func (f fileLimit) reserveExtra(need uint64, limit int) int {
 		return 0
 	}
 	return int(min(l.Cur-need, uint64(limit)))
+}
+
+// divideSpareFiles assigns the files beyond a node's minimum. Gateway connections come first. The
+// disk store may use half of the rest.
+func (f fileLimit) divideSpareFiles(cfg *node.Config) {
+	need := nodeFilesNeeded(cfg)
+	cfg.MaxGateways = f.reserveExtra(need, cfg.MaxGateways)
+	if cfg.Store == node.StoreDisk {
+		spare := f.reserveExtra(need+uint64(cfg.MaxGateways), 2*(node.MaxStoreFiles-node.MinStoreFiles))
+		cfg.MaxStoreFiles = node.MinStoreFiles + spare/2
+	}
 }

@@ -60,3 +60,16 @@ func TestFilesNeeded(t *testing.T) {
 		t.Errorf("%d files in memory, %d on disk", inMemory, onDisk)
 	}
 }
+
+func TestStoreGetsSpareFiles(t *testing.T) {
+	for limit, want := range map[uint64]int{2700: 1000, 6796: 1000, 20_000: 7602, 65_536: 30_370, 1 << 20: node.MaxStoreFiles} {
+		cfg := node.DefaultConfig()
+		fileLimit{
+			get: func(l *syscall.Rlimit) error { l.Cur, l.Max = limit, limit; return nil },
+			set: func(*syscall.Rlimit) error { return syscall.EPERM },
+		}.divideSpareFiles(&cfg)
+		if cfg.MaxStoreFiles != want {
+			t.Errorf("with a limit of %d the store gets %d files, want %d", limit, cfg.MaxStoreFiles, want)
+		}
+	}
+}

@@ -86,7 +86,7 @@ func newServeCommand(app *app) *cobra.Command {
 		if err := processFileLimit.raiseTo(nodeFilesNeeded(&cfg)); err != nil {
 			return err
 		}
-		cfg.MaxGateways = processFileLimit.reserveExtra(nodeFilesNeeded(&cfg), cfg.MaxGateways)
+		processFileLimit.divideSpareFiles(&cfg)
 		file := cmp.Or(configPath(f, app.env), "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		limitNodeMemory(app, log, &cfg, shared.sources)

@@ -53,6 +53,7 @@ type identity struct {
 // that earlier releases refuse to open the directory.
 const (
 	oldestFormat = 1
+	blobFormat   = 4
 	newestFormat = 4
 )
 
@@ -208,6 +209,14 @@ func (d *Directory) RaiseFormat(format int) error {
 		d.identity.Format = before
 	}
 	return err
+}
+
+// AllowsBlobFiles reports whether the format keeps out the releases that cannot handle blob files in
+// the store.
+func (d *Directory) AllowsBlobFiles() bool {
+	d.formatMu.Lock()
+	defer d.formatMu.Unlock()
+	return d.identity.Format >= blobFormat
 }
 
 // NodeID returns the ID of the node that owns the directory.

@@ -98,6 +98,8 @@ type Storage struct {
 	CacheBytes, MemoryBytes int64
 	// MemTableBytes, if positive, limits the size of each memtable of the disk store.
 	MemTableBytes int64
+	// MaxStoreFiles, if positive, limits the files that the disk store keeps open.
+	MaxStoreFiles int
 	// Engine, if not nil, replaces the store that Store selects. The node closes it.
 	Engine store.Engine
 	// OpenHints, if not nil, opens a replacement for the hint store. The node closes it.

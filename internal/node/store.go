@@ -19,6 +19,12 @@ type openedStore struct {
 	discarded  bool       // The records of an earlier incarnation were dropped
 }
 
+// The useful range of Storage.MaxStoreFiles.
+const (
+	MinStoreFiles = disk.MinOpenFiles
+	MaxStoreFiles = disk.MaxOpenFiles
+)
+
 // openStore opens the store. If the store has lost data, the node rejoins as a new incarnation.
 func (n *Node) openStore(ctx context.Context) (*openedStore, error) {
 	if n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.members.IsStale() { // A restart loses a memory store's Paxos promises
@@ -62,6 +68,7 @@ func (n *Node) openEngine() (store.Engine, error) {
 	engine, err := disk.Open(disk.Config{
 		Dir: n.dir.StorePath(), Buckets: buckets, Sync: policy,
 		CacheBytes: n.cfg.CacheBytes, MemTableBytes: n.cfg.MemTableBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
+		MaxOpenFiles: n.cfg.MaxStoreFiles, SeparateValues: n.dir.AllowsBlobFiles,
 	})
 	if err != nil {
 		return nil, err

@@ -151,7 +151,7 @@ func (b *ballast) reclaimRemainder() {
 func (b *ballast) refill(free uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for preallocated := true; preallocated && b.total.Load()+b.fileSize <= b.target && free >= 2*uint64(b.fileSize); free -= uint64(b.fileSize) {
+	for preallocated := b.fileSize > 0; preallocated && b.total.Load()+b.fileSize <= b.target && free >= 2*uint64(b.fileSize); free -= uint64(b.fileSize) {
 		path := b.filePath(len(b.files))
 		var err error
 		if preallocated, err = b.createFile(path, b.fileSize); err != nil {

@@ -34,6 +34,7 @@ func (f *tableReader) ReadAt(p []byte, off int64) (int, error) {
 // CRC-32C of the block's data and its compression type byte.
 func hasValidChecksum(block []byte) bool {
 	end := len(block) - 4
-	c := crc32.Checksum(block[:end], castagnoli)
-	return binary.LittleEndian.Uint32(block[end:]) == (c>>15|c<<17)+0xa282ead8
+	return binary.LittleEndian.Uint32(block[end:]) == maskChecksum(crc32.Checksum(block[:end], castagnoli))
 }
+
+func maskChecksum(c uint32) uint32 { return (c>>15 | c<<17) + 0xa282ead8 }

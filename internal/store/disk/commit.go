@@ -271,7 +271,9 @@ func (e *Engine) putCounts(b *pebble.Batch) error {
 // errors from Pebble, so it also checks whether the store has failed.
 func (e *Engine) commitBatch(b *pebble.Batch) error {
 	e.space.recordWritten(int64(b.Len()))
+	e.memFilter.stageBatch(b)
 	err := e.db.Apply(b, pebble.Sync)
+	e.memFilter.addStaged(b)
 	if e.hasFailed.Load() {
 		return store.ErrFailed
 	}

@@ -99,7 +99,7 @@ func (b *compactionBackoff) onCompactionEnd(c *pebble.CompactionInfo) {
 	switch {
 	case c.Err == nil && isRetry:
 		b.reset() // The corrupt block is readable again or was removed
-	case c.Err != nil && pebble.IsCorruptionError(c.Err):
+	case c.Err != nil && isCorruption(c.Err):
 		b.delay = min(max(2*b.delay, backgroundRetryDelay), maxCompactionBackoff)
 		b.notBefore = time.Now().Add(b.delay)
 		if b.failedTables == nil || len(b.failedTables) > maxFailedTables {

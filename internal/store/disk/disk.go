@@ -81,6 +81,12 @@ type Config struct {
 	// MemTableBytes, if positive, limits the size of each memtable. The default is 32 MiB, or less on
 	// a small disk. The write buffers that the store keeps between commits shrink in proportion.
 	MemTableBytes int64
+	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
+	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.
+	MaxOpenFiles int
+	// SeparateValues reports whether large values may be written to blob files, which earlier
+	// releases cannot handle. It is called before each flush and compaction. The default is never.
+	SeparateValues func() bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64
@@ -98,13 +104,23 @@ const (
 	defaultSyncInterval = time.Second
 )
 
+// The range of Config.MaxOpenFiles that is useful. The maximum suffices for a store of a terabyte.
+const (
+	MinOpenFiles = 1000
+	MaxOpenFiles = 32 << 10
+)
+
 func (c *Config) setDefaults() {
+	c.MaxOpenFiles = cmp.Or(c.MaxOpenFiles, int(min(max(readFileLimit()/4, MinOpenFiles), MaxOpenFiles)))
 	c.Buckets = cmp.Or(c.Buckets, unkai.DefaultBuckets)
 	if c.SyncInterval <= 0 {
 		c.SyncInterval = defaultSyncInterval
 	}
 	if c.CacheBytes <= 0 {
 		c.CacheBytes = defaultCacheBytes
+	}
+	if c.SeparateValues == nil {
+		c.SeparateValues = func() bool { return false }
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
@@ -127,12 +143,14 @@ type Engine struct {
 	space            *spaceMonitor
 	reclaimFlush     <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
 
-	// State of rewriteNextRange.
-	rewritePasses int // Remaining passes over all keys, including the current one
-	rewriting     atomic.Bool
-	rewriteCursor []byte          // Key that the current pass has reached
-	ctx           context.Context // Canceled by Close
-	cancel        func()
+	sizes      sizes
+	blobs      blobPolicy
+	rewrites   blobRewriter
+	reclaim    reclaimer
+	memFilter  memTableFilter
+	filtersFit atomic.Bool     // See canCacheFilters
+	ctx        context.Context // Canceled by Close
+	cancel     func()
 
 	generation atomic.Uint64
 	isNew      bool

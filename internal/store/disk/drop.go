@@ -129,12 +129,15 @@ func (e *Engine) updateBaseCounts(update func(*counts)) {
 	e.baseCounts.Store(&c)
 }
 
-// countBucket counts a bucket's readable records. After ErrCorrupt, the bucket may hold more.
+// countBucket counts a bucket's records. After ErrCorrupt, the bucket may hold more.
 func (e *Engine) countBucket(b unkai.Bucket) (counts, error) {
 	var c counts
 	var corruptErr error
 	for rec, err := range e.iterateRecords(e.db, b, allHashes) {
+		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
+		case isLost:
+			c.add(countOf(store.KindItem, len(rec.Key)+guessPayloadLen(lost.encodedLen)))
 		case errors.Is(err, store.ErrCorrupt):
 			corruptErr = err
 		case err != nil:

@@ -59,7 +59,7 @@ func (e *Engine) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err err
 		return errors.Join(err, source.Close())
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
+	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.DebugHandlesBlobContext) // Reads no blob file
 	if err != nil {
 		return err
 	}

@@ -94,9 +94,23 @@ func (e *Engine) newEventListener() *pebble.EventListener {
 		BackgroundError: e.onBackgroundError,
 		FlushBegin:      func(pebble.FlushInfo) { e.flushMayWait.Store(e.guard.waitForSpace.Load()) },
 		FlushEnd:        e.onFlushEnd,
-		CompactionBegin: func(info pebble.CompactionInfo) { e.backoff.onCompactionBegin(&info) },
-		TableCreated:    func(info pebble.TableCreateInfo) { e.backoff.onTableCreated(info.JobID) },
-		CompactionEnd:   func(info pebble.CompactionInfo) { e.backoff.onCompactionEnd(&info) },
+		CompactionBegin: func(info pebble.CompactionInfo) {
+			e.backoff.onCompactionBegin(&info)
+			e.blobs.trackCompaction(&info, 1)
+		},
+		CompactionEnd: func(info pebble.CompactionInfo) {
+			e.backoff.onCompactionEnd(&info)
+			e.blobs.trackCompaction(&info, -1)
+		},
+		TableCreated: func(info pebble.TableCreateInfo) { e.backoff.onTableCreated(info.JobID) },
+		WALCreated: func(info pebble.WALCreateInfo) {
+			if info.Err == nil {
+				e.guard.wals.newest.Store(uint64(info.FileNum))
+			}
+		},
+		TableStatsLoaded:     func(pebble.TableStatsInfo) { e.reclaim.statsLoaded.Store(true) },
+		BlobFileRewriteBegin: e.rewrites.onBegin,
+		BlobFileRewriteEnd:   e.rewrites.onEnd,
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			details, _, _ := strings.Cut(info.String(), "\n") // Drop the stack trace
 			e.logWarning("found a corrupt block; its keys are restored from other replicas when read", "hint", corruptBlockHint,
@@ -113,7 +127,7 @@ func (e *Engine) newEventListener() *pebble.EventListener {
 func (e *Engine) onBackgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
-	case pebble.IsCorruptionError(err):
+	case isCorruption(err):
 		e.logWarning("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint) // Pebble retries; see compactionBackoff
 	case isDiskFull(err):
 		e.logWarning("a flush or compaction ran out of disk space", "err", err, "hint", "free some disk space")
@@ -125,10 +139,11 @@ func (e *Engine) onBackgroundError(err error) {
 	}
 }
 
-// onFlushEnd handles a flush that ran out of space. Pebble retries such a flush forever, which
-// would block Open or Close. During those, the store fails instead, but only for a flush that
-// started after waiting was disabled.
+// onFlushEnd updates the memtable filter and handles a flush that ran out of space. Pebble retries
+// such a flush forever, which would block Open or Close. During those, the store fails instead, but
+// only for a flush that started after waiting was disabled.
 func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
+	e.memFilter.onFlushEnd(&info)
 	if !isDiskFull(info.Err) || e.guard.waitForSpace.Load() || e.flushMayWait.Load() {
 		return
 	}

@@ -301,13 +301,13 @@ func TestRewriteFreesDeletedValues(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.requestRewritePass()
-	for e.rewritePasses > 0 || e.rewriting.Load() {
-		e.rewriteNextRange()
-		time.Sleep(time.Millisecond)
-	}
-	if m := e.db.Metrics().Total(); m.TablesSize > 1<<20 {
-		t.Errorf("SSTables still use %d bytes after the rewrite", m.TablesSize)
-	}
+	eventually(t, func() error {
+		e.space.requestSample()
+		if m := e.db.Metrics().Total(); m.TablesSize > 1<<20 {
+			return fmt.Errorf("SSTables still use %d bytes", m.TablesSize)
+		}
+		return nil
+	})
 	client.checkAll()
 }
 

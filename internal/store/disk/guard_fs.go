@@ -83,6 +83,8 @@ func (g *guardFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory
 	if g.hasFailed.Load() {
 		return &guardFile{g: g, name: newname}, nil
 	}
+	g.wals.spareMu.Lock()
+	defer g.wals.spareMu.Unlock()
 	f, err := g.FS.ReuseForWrite(oldname, newname, c)
 	return g.wrapFile("creating", oldname, newname, c, f, err)
 }
@@ -148,7 +150,8 @@ func (g *guardFS) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f
 		return &guardFile{g: g, name: name}, nil
 	}
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
-	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.dir {
+	// Throttling an SSTable also slows the blob file that is written with it.
+	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.dir || c == blobRewriteCategory {
 		return &throttledFile{guardFile: file}, nil
 	}
 	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {

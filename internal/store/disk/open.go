@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
@@ -162,8 +160,7 @@ func (e *Engine) openStore() error {
 	e.batch = e.db.NewBatch(pebble.WithInitialSizeBytes(64<<10), pebble.WithMaxRetainedSizeBytes(maxRetainedBatch>>retainShift))
 	e.space.sampleDisk()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
-	e.space.garbage.Store(e.space.usage.Load()) // Unknown after a restart, so assume the maximum
-	e.space.flushDeletes, e.space.rewriteNextRange = e.flushDeletes, e.rewriteNextRange
+	e.space.flushDeletes, e.space.reclaimSpace = e.flushDeletes, e.reclaimSpace
 	e.guard.waitForSpace.Store(true)
 	e.background.Go(func() { e.space.run(e.done) })
 	if e.cfg.Sync == SyncInterval {
@@ -223,45 +220,23 @@ func isLeftoverFile(file string) bool {
 	return strings.HasSuffix(file, ".log") || strings.HasSuffix(file, ".dbtmp")
 }
 
-const (
-	maxMemTables    = 4
-	blockSize       = 4 << 10
-	indexBlockSize  = 256 << 10 // Large enough for one index block per SSTable
-	bloomBitsPerKey = 10
-)
-
 func (e *Engine) openPebble() (*pebble.DB, error) {
-	// Pebble charges the memtables to the block cache. Without extra space for them it would cache
-	// no blocks.
-	size := sizesForDir(e.fs, e.cfg.Dir)
-	isSmallDisk := size != defaultSizes
-	if e.cfg.MemTableBytes > 0 {
-		size.memTable = min(size.memTable, uint64(e.cfg.MemTableBytes))
+	isSmallDisk := e.chooseSizes()
+	e.guard.wals.preallocSize = int64(e.sizes.memTable / 8)
+	missing, err := e.findMissingBlobFiles()
+	if err != nil {
+		return nil, fmt.Errorf("listing the blob files: %w", err)
 	}
-	e.guard.wals.preallocSize = int64(size.memTable / 8)
-	blockCache := pebble.NewCache(e.cfg.CacheBytes/4 + maxMemTables*int64(size.memTable))
+	if len(missing) > 0 {
+		e.log.Warn("blob files are missing; their keys are restored from other replicas when read", "count", len(missing), "first", missing[0],
+			"hint", "check the disk; if the files were moved, stop this node and move them back")
+	}
+	e.memFilter.init(e.sizes.memTable)
+	e.rewrites.e = e
+	e.blobs.setGarbageRatio(1) // Until the first space sample
+	blockCache := pebble.NewCache(e.blockCacheSize())
 	defer blockCache.Unref()
-	o := &pebble.Options{
-		FS:                          e.guard,
-		Lock:                        e.lock,
-		Cache:                       blockCache,
-		FormatMajorVersion:          pebble.FormatValueSeparation, // The first release can read this format
-		Logger:                      pebbleLogger{e},
-		EventListener:               e.newEventListener(),
-		MemTableSize:                size.memTable,
-		MemTableStopWritesThreshold: maxMemTables,
-		L0StopWritesThreshold:       1000, // The memtables bound L0; a write stall would hang
-		LBaseMaxBytes:               size.baseLevel,
-		MaxManifestFileSize:         size.manifest,
-		CompactionConcurrencyRange:  e.compactionConcurrency,
-		FlushDelayDeleteRange:       10 * time.Second,
-	}
-	for i := range o.Levels {
-		o.TargetFileSizes[i] = size.table << (i / 3)
-		o.Levels[i].BlockSize = blockSize
-		o.Levels[i].IndexBlockSize = indexBlockSize
-		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
-	}
+	o := e.newPebbleOptions(&blobFS{e.guard, &e.rewrites, missing}, blockCache)
 	if isSmallDisk {
 		o.Cleaner = noRecycleCleaner{}
 	}
@@ -275,15 +250,6 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 		db = nil
 	}
 	return db, err
-}
-
-// compactionConcurrency limits concurrent compactions. Each one needs extra disk space until it
-// finishes.
-func (e *Engine) compactionConcurrency() (lower, upper int) {
-	if e.space.full.Load() {
-		return 1, 1
-	}
-	return 1, max(1, runtime.GOMAXPROCS(0)/2)
 }
 
 func (e *Engine) readMeta(isNew bool) error {
@@ -413,14 +379,18 @@ func (e *Engine) forEachBucketMeta(prefix []byte, f func(b unkai.Bucket, key, va
 }
 
 // samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
-// file deletions will free. It also disables throttling while background work is behind or the disk
-// is full.
+// file deletions will free. It also updates the settings that depend on the store's size and backlog.
 func (e *Engine) samplePebble() (total, transient int64) {
-	m := e.db.Metrics()
+	m, live := e.db.Metrics(), e.Stats()
 	e.guard.unthrottled.Store(isBackgroundBehind(m) || e.space.full.Load())
+	e.filtersFit.Store(e.canCacheFilters(live.Items + live.Tombstones + live.Promises))
+	blobs := &m.BlobFiles
+	e.space.blobBytes.Store(int64(blobs.ValueSize))
+	e.space.blobGarbage.Store(int64(blobs.ValueSize - blobs.ReferencedValueSize))
+	blobs.Local.LiveSize = blobs.LiveSize // Pebble omits the files that existed at Open
 	// Pebble knows the length of its WAL files but not their preallocated size.
 	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.wals.diskUsage()
-	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize)
+	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize+blobs.Local.ObsoleteSize)
 }
 
 func encodeMetaUint64(key []byte, n uint64) []byte {

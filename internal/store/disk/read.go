@@ -177,7 +177,8 @@ func compactPayload(r *store.Record, dst []byte, start int) []byte {
 }
 
 // loadRecord reads a record from Pebble and appends its encoding to dst, even if it is corrupt.
-// expectMiss selects a lookup that is cheaper for an absent key.
+// expectMiss selects a lookup that is cheaper for an absent key, provided that the Bloom filters
+// stay cached. Reading a filter costs much more than reading the data block that it avoids.
 func (e *Engine) loadRecord(b unkai.Bucket, hash uint64, key, dst []byte, expectMiss bool) (store.Record, []byte, bool, error) {
 	if e.testHookLoaded != nil {
 		defer e.testHookLoaded()
@@ -185,7 +186,7 @@ func (e *Engine) loadRecord(b unkai.Bucket, hash uint64, key, dst []byte, expect
 	start := len(dst)
 	dst = appendRecordKey(dst, b, hash, key)
 	find := e.getValue
-	if expectMiss {
+	if expectMiss = expectMiss && e.filtersFit.Load(); expectMiss {
 		find = e.seekValue
 	}
 	dst, ok, err := find(dst, start)
@@ -217,15 +218,22 @@ func (e *Engine) getValue(dst []byte, start int) ([]byte, bool, error) {
 		return dst, false, err
 	}
 	dst = append(dst[:start], raw...)
-	return dst, true, closer.Close()
+	return dst, true, closer.Close() // Only Close reports an unreadable separated value
 }
 
-var withFilters = pebble.IterOptions{UseL6Filters: true}
+var (
+	withFilters      = pebble.IterOptions{UseL6Filters: true}
+	withoutMemTables = pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true}
+)
 
 // seekValue is like getValue but also uses the Bloom filters of the last level, which has most
 // blocks. It is slower for an existing key, but reads no data block there for an absent key.
 func (e *Engine) seekValue(dst []byte, start int) ([]byte, bool, error) {
-	it, err := e.db.NewIter(&withFilters)
+	options := &withFilters
+	if hash, _, _ := splitRecordKey(dst[start:]); e.memFilter.canSkipMemTables(hash) {
+		options = &withoutMemTables
+	}
+	it, err := e.db.NewIter(options)
 	if err != nil {
 		return dst, false, err
 	}
@@ -271,12 +279,33 @@ func (e *Engine) loadState(w *store.Write) (recordState, error) {
 	buf := e.scratch.Get().(*[]byte)
 	rec, raw, _, err := e.loadRecord(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.ExpectedBallot == 0)
 	state := stateOf(&rec)
-	if err != nil && len(raw) > 0 && (w.ReplaceCorrupt || w.Record.Kind() == store.KindNone) {
-		state.kind, state.payloadLen = store.GuessCorruptRecord(w.Key, raw)
+	if err != nil && (w.ReplaceCorrupt || w.Record.Kind() == store.KindNone) {
+		if len(raw) > 0 {
+			state.kind, state.payloadLen = store.GuessCorruptRecord(w.Key, raw)
+		} else if n := e.separatedLen(w); n > 0 {
+			state.kind, state.payloadLen = store.KindItem, guessPayloadLen(n)
+		}
 	}
 	if cap(raw) <= maxRetainedBytes {
 		*buf = raw[:0]
 	}
 	e.scratch.Put(buf)
 	return state, err
+}
+
+// separatedLen returns the encoded length of the record that w would replace, without reading its
+// value. It returns 0 unless the record is in a blob file.
+func (e *Engine) separatedLen(w *store.Write) int {
+	it, err := e.db.NewIter(nil)
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = it.Close() }() // The caller has already reported the record as corrupt
+	if !it.SeekPrefixGE(appendRecordKey(nil, w.Bucket, w.Hash, w.Key)) {
+		return 0
+	}
+	if value := it.LazyValue(); value.Fetcher != nil {
+		return value.Len()
+	}
+	return 0
 }

@@ -2,7 +2,9 @@ package disk
 
 import (
 	"bytes"
+	"math"
 	"slices"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -33,50 +35,148 @@ func (e *Engine) flushDeletes() {
 	}
 }
 
-// maxRewriteBytes limits the size of the SSTables that one rewrite step selects.
-const maxRewriteBytes = 64 << 20
+const (
+	// maxRewriteBytes limits the size of the SSTables that one rewrite step selects.
+	maxRewriteBytes = 64 << 20
+	// summarySamples is the number of space samples between two summaries of the SSTables.
+	summarySamples = 4
+)
 
-// requestRewritePass schedules a rewrite of the whole store. A pass in progress finishes first.
-func (e *Engine) requestRewritePass() { e.rewritePasses = min(e.rewritePasses+1, 2) }
+// reclaimer is the state of reclaimSpace.
+type reclaimer struct {
+	statsLoaded atomic.Bool // Pebble has loaded the statistics of the SSTables
+	isWorking   atomic.Bool // A compaction or evacuation is running
+	passWanted  atomic.Bool // See requestRewritePass
 
-// rewriteNextRange compacts the next key range of a full store. Pebble compacts only when its
-// levels grow, which they do not while writes are rejected. A pass over all keys starts when it
-// could free enough space for writes to resume, or after any delete if the ballast is running out.
-func (e *Engine) rewriteNextRange() {
-	space := e.space
-	if garbage := space.garbage.Load(); e.rewritePasses == 0 && garbage > 0 && (garbage >= space.shortfall() || space.pressure.Load() > 0) {
-		space.garbage.Add(-garbage)
-		e.requestRewritePass()
+	// Only the space monitor's goroutine uses these fields.
+	activity   idleDetector
+	samples    int
+	hasGuessed bool   // spaceMonitor.garbage includes the garbage from before Open
+	inPass     bool   // A rewrite pass is in progress
+	cursor     []byte // Key that the pass has reached
+}
+
+// requestRewritePass schedules a compaction of the whole store. A pass in progress finishes first.
+func (e *Engine) requestRewritePass() { e.reclaim.passWanted.Store(true) }
+
+// reclaimSpace starts the work that turns garbage into free space. It runs after each space sample.
+// Pebble compacts only when its levels grow, which they do not while the store is idle or full, or
+// when small tombstones replace large values.
+func (e *Engine) reclaimSpace() {
+	r := &e.reclaim
+	r.activity.addSample(e.space.totalWritten.Load())
+	e.limitBlobGarbage()
+	if r.activity.isIdle && !e.hasFailed.Load() {
+		if err := e.emptySpareWALs(); err != nil && !isDiskFull(err) {
+			e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
+		}
 	}
-	if e.rewritePasses == 0 || !e.rewriting.CompareAndSwap(false, true) {
+	if r.isWorking.Load() {
 		return
 	}
-	// The output of a compaction must fit beside its input.
-	from := e.rewriteCursor
-	to, err := e.endOfRange(from, min(maxRewriteBytes, max(space.ballast.target, space.free.Load())/8))
-	if e.rewriteCursor = to; to == nil {
-		to = []byte{0xff}
-		e.rewritePasses--
+	if id := e.rewrites.corruptFile.Swap(0); id != 0 {
+		e.startReclaimJob(func() error {
+			remains, err := e.evacuateBlobFile(id)
+			if err == nil && !remains {
+				e.requestRewritePass()
+			}
+			return err
+		})
+		return
 	}
-	e.background.Go(func() {
+	if !r.inPass && (r.passWanted.Swap(false) || e.needsRewritePass()) {
+		e.space.garbage.Store(0)
+		r.inPass = true
+	}
+	if r.inPass {
+		e.rewriteNextRange()
+	}
+}
+
+// limitBlobGarbage makes Pebble rewrite blob files while they hold too many unreferenced values. A
+// full store tolerates none if that lets writes resume, or if the ballast is running out.
+func (e *Engine) limitBlobGarbage() {
+	space := e.space
+	total, garbage := space.blobBytes.Load(), space.blobGarbage.Load()
+	limit := e.garbageLimit(total)
+	if space.full.Load() && (garbage >= space.shortfall() || space.pressure.Load() > 0) {
+		limit = 0
+	}
+	e.blobs.setGarbageRatio(min(1, float64(limit)/float64(max(total, 1))))
+	if garbage > limit && !e.rewrites.isPaused() {
+		_ = e.db.NewSnapshot().Close() // Makes Pebble pick a compaction; closing cannot fail
+	}
+}
+
+// needsRewritePass reports whether enough data is shadowed to justify a pass. A full store starts
+// one if it could free enough space for writes to resume, or after any delete if the ballast is
+// running out.
+func (e *Engine) needsRewritePass() bool {
+	r, space := &e.reclaim, e.space
+	replaced := space.garbage.Load()
+	if space.full.Load() && replaced > 0 && (replaced+space.blobGarbage.Load() >= space.shortfall() || space.pressure.Load() > 0) {
+		return true
+	}
+	if r.samples++; r.samples%summarySamples != 0 || !r.statsLoaded.Load() || r.hasGuessed && replaced < e.garbageLimit(0) {
+		return false
+	}
+	levels, err := e.db.SSTables()
+	if err != nil {
+		e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
+		return false
+	}
+	tables, live := summarizeTables(levels), e.Stats()
+	if !r.hasGuessed {
+		replaced, r.hasGuessed = space.garbage.Add(tables.guessShadowed(&live)), true
+	}
+	// Pebble's own compactions free some of the replaced data. A pass cannot free shadowed data that
+	// a snapshot needs, and must not repeat because of it.
+	return min(replaced, tables.minShadowed(&live)) >= e.garbageLimit(tables.valueBytes)
+}
+
+// rewriteNextRange compacts the next key range of a pass.
+func (e *Engine) rewriteNextRange() {
+	r, space := &e.reclaim, e.space
+	// The output of a compaction must fit beside its input. It includes separated values only if the
+	// store is not full; see valueSeparationPolicy.
+	tableBytes, valueBytes := int64(maxRewriteBytes), int64(math.MaxInt64)
+	if room := max(space.ballast.target, space.free.Load()) / 8; room > 0 {
+		if tableBytes = min(tableBytes, room); !space.full.Load() {
+			valueBytes = room
+		}
+	}
+	from := r.cursor
+	to, err := e.endOfRange(from, tableBytes, valueBytes)
+	if r.cursor = to; to == nil {
+		to, r.inPass = []byte{0xff}, false
+	}
+	e.startReclaimJob(func() error {
 		if err == nil {
 			err = e.db.Compact(e.ctx, from, to, false)
 		}
-		e.rewriting.Store(false)
-		if err == nil {
-			space.requestSample()
-		} else if e.ctx.Err() == nil && !e.hasFailed.Load() {
-			e.logWarning("failed to compact a key range to free space", "err", err)
-		}
 		if isDiskFull(err) {
-			space.garbage.Add(space.usage.Load()) // another pass returns to this range
+			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
+		}
+		return err
+	})
+}
+
+func (e *Engine) startReclaimJob(job func() error) {
+	e.reclaim.isWorking.Store(true)
+	e.background.Go(func() {
+		err := job()
+		e.reclaim.isWorking.Store(false)
+		if err == nil {
+			e.space.requestSample()
+		} else if e.checkOpen() == nil {
+			e.logWarning("failed to compact a key range to free space", "err", err)
 		}
 	})
 }
 
-// endOfRange returns the key at which the SSTables after from add up to a size, or nil if they
-// never do.
-func (e *Engine) endOfRange(from []byte, size int64) ([]byte, error) {
+// endOfRange returns the key at which the SSTables after from add up to a file size or to a size of
+// values, or nil if they never do.
+func (e *Engine) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byte, error) {
 	levels, err := e.db.SSTables()
 	if err != nil {
 		return nil, err
@@ -86,7 +186,9 @@ func (e *Engine) endOfRange(from []byte, size int64) ([]byte, error) {
 	})
 	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
 	for _, t := range tables {
-		if size -= int64(t.Size); size <= 0 {
+		tableBytes -= int64(t.Size)
+		valueBytes -= int64(t.TableStats.RawValueSize)
+		if tableBytes <= 0 || valueBytes <= 0 {
 			return t.Smallest.UserKey, nil
 		}
 	}

@@ -110,9 +110,10 @@ func (e *Engine) decodeEntry(it *pebble.Iterator) (store.Entry, error) {
 	if !ok {
 		return store.Entry{}, e.reportCorrupt(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrCorrupt, len(it.Key())))
 	}
-	raw, err := it.ValueAndErr()
+	value := it.LazyValue() // Unlike ValueAndErr, this lets the scan continue after an error
+	raw, _, err := value.Value(nil)
 	if err != nil {
-		return store.Entry{Hash: hash, Key: key}, e.reportReadError(key, err)
+		return store.Entry{Hash: hash, Key: key}, e.reportReadError(key, &lostValueError{err, value.Len()})
 	}
 	rec, err := store.DecodeRecord(key, raw)
 	if err != nil {
@@ -120,3 +121,13 @@ func (e *Engine) decodeEntry(it *pebble.Iterator) (store.Entry, error) {
 	}
 	return store.Entry{Hash: hash, Key: key, Record: rec}, nil
 }
+
+// lostValueError means that a record's key is intact, but its separated value is unreadable.
+type lostValueError struct {
+	error
+	encodedLen int
+}
+
+// guessPayloadLen estimates store.Record.Len of a separated record from its encoded length. Use it
+// only for statistics. It is too high by the size of the record's optional fields.
+func guessPayloadLen(encodedLen int) int { return encodedLen - store.EncodedLen(&store.Record{}) }

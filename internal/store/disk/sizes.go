@@ -4,28 +4,52 @@ import "github.com/cockroachdb/pebble/v2/vfs"
 
 // sizes holds Pebble's size options, in bytes.
 type sizes struct {
-	memTable  uint64 // Also bounds a WAL file
-	table     int64  // Doubled in lower levels; an SSTable's Bloom filter is read and cached as a whole
-	baseLevel int64  // The first level below L0
-	manifest  int64
+	memTable     uint64 // Also bounds a WAL file
+	flushedTable int64  // An SSTable in L0, including its blob file
+	baseTable    int64  // An SSTable in the first level below L0; doubled in each further level
+	maxTable     int64
+	baseLevel    int64 // The first level below L0
+	manifest     int64
+	blobDepth    int // A number of files; see maxBlobDepth
 }
 
-var defaultSizes = sizes{memTable: 32 << 20, table: 4 << 20, baseLevel: 64 << 20, manifest: 16 << 20}
+// defaultSizes lets a flush write one SSTable and one blob file. Larger stores have more levels and
+// therefore larger SSTables.
+var defaultSizes = sizes{
+	memTable: 32 << 20, flushedTable: 64 << 20, baseTable: 8 << 20, maxTable: 128 << 20,
+	baseLevel: 256 << 20, manifest: 16 << 20, blobDepth: maxBlobDepth,
+}
 
-// minDiskForDefaults is the smallest disk that uses defaultSizes.
+// minDiskForDefaults is the smallest disk that uses the default memtable size.
 const minDiskForDefaults = 4 << 30
 
-// sizesForCapacity scales the sizes down for a small disk. Otherwise the WAL, flushes and
-// compactions would use most of it.
+// sizesForCapacity scales the sizes down for a smaller disk. A compaction rewrites the base level or
+// about eleven SSTables, and its output must fit into the reserve, which is 1% of the disk. On a very
+// small disk, the WAL and the flushes would otherwise use most of the space.
 func sizesForCapacity(capacity uint64) sizes {
 	s := defaultSizes
+	reserve := max(int64(capacity/100), minReserve)
+	s.maxTable, s.baseLevel = min(s.maxTable, reserve/16), min(s.baseLevel, reserve/4)
+	if capacity < minDiskForDefaults {
+		s.flushedTable, s.baseTable, s.maxTable = 4<<20, 4<<20, 8<<20
+	}
 	for minMemTable := s.memTable >> 7; capacity < minDiskForDefaults && s.memTable > minMemTable; capacity *= 2 {
 		s.memTable /= 2
-		s.table /= 2
+		s.flushedTable /= 2
+		s.baseTable /= 2
+		s.maxTable /= 2
 		s.baseLevel /= 2
 		s.manifest /= 2
 	}
 	return s
+}
+
+// targetFileSize returns the size of SSTables in L0 for 0, and in the nth level in use below it.
+func (s sizes) targetFileSize(n int) int64 {
+	if n == 0 {
+		return s.flushedTable
+	}
+	return min(s.baseTable<<(n-1), s.maxTable)
 }
 
 func sizesForDir(fs vfs.FS, dir string) sizes {

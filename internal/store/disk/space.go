@@ -15,14 +15,14 @@ import (
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically
 // and after every few megabytes written, so a write never waits for a sample.
 type spaceMonitor struct {
-	fs               vfs.FS
-	dir              string
-	reserve          uint64
-	samplePebble     func() (total, transient int64)
-	warn             func(string, ...any)
-	flushDeletes     func()
-	rewriteNextRange func()
-	ballast          *ballast
+	fs           vfs.FS
+	dir          string
+	reserve      uint64
+	samplePebble func() (total, transient int64)
+	warn         func(string, ...any)
+	flushDeletes func()
+	reclaimSpace func()
+	ballast      *ballast
 
 	full         atomic.Bool  // Writes that need more space are rejected
 	rejectValues atomic.Bool  // All values are rejected, even those that do not grow
@@ -31,9 +31,12 @@ type spaceMonitor struct {
 	free         atomic.Int64 // Bytes, including the ballast
 	spare        atomic.Int64 // Bytes by which reserved writes may still grow the store
 	garbage      atomic.Int64 // Estimated bytes replaced or deleted since the last rewrite started
+	blobBytes    atomic.Int64 // Values in blob files, before compression
+	blobGarbage  atomic.Int64 // The part of blobBytes that no SSTable references
 	usage        atomic.Int64
 	limit        atomic.Int64
-	written      atomic.Int64
+	written      atomic.Int64 // Bytes since the last sample that recordWritten requested
+	totalWritten atomic.Int64
 	hasDeletes   atomic.Bool // Data was deleted since the last flushDeletes
 	wakeup       wait.Signal
 	lastAboveMin time.Time // When free space was last at least ballast.minFree
@@ -118,6 +121,7 @@ func (m *spaceMonitor) admitAny() error {
 // recordWritten counts bytes that are about to be written, and requests a sample after enough of
 // them.
 func (m *spaceMonitor) recordWritten(n int64) {
+	m.totalWritten.Add(n)
 	if m.written.Add(n) > min(spaceSampleBytes, max(1<<20, int64(m.reserve/16))) {
 		m.written.Store(0)
 		m.requestSample()
@@ -126,7 +130,7 @@ func (m *spaceMonitor) recordWritten(n int64) {
 
 func (m *spaceMonitor) requestSample() { m.wakeup.Notify() }
 
-// run samples the disk, and reclaims space while it is full, until done is closed.
+// run samples the disk and reclaims space until done is closed.
 func (m *spaceMonitor) run(done <-chan struct{}) {
 	t := time.NewTicker(spaceSampleInterval)
 	defer t.Stop()
@@ -141,9 +145,7 @@ func (m *spaceMonitor) run(done <-chan struct{}) {
 		if m.full.Load() && m.hasDeletes.Swap(false) {
 			m.flushDeletes()
 		}
-		if m.full.Load() {
-			m.rewriteNextRange()
-		}
+		m.reclaimSpace()
 	}
 }
 

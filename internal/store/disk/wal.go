@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,6 +16,9 @@ import (
 // walSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
 type walSet struct {
 	preallocSize int64 // Bytes that a WAL preallocates at a time
+
+	newest  atomic.Uint64 // Number of the last WAL that Pebble has finished creating
+	spareMu sync.Mutex    // Held while an obsolete WAL is reused, removed or emptied; acquired before mu
 
 	mu        sync.Mutex
 	open      map[*walFile]struct{}
@@ -55,6 +59,8 @@ func (s *walSet) onClose(l *walFile) {
 }
 
 func (s *walSet) onRemove(name string) {
+	s.spareMu.Lock()
+	defer s.spareMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.allocated, name)

@@ -1,0 +1,168 @@
+package disk
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"strings"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/cockroachdb/pebble/v2/sstable/colblk"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// errBlobUnreadable means that a blob file is missing, corrupt or cannot be read.
+var errBlobUnreadable = errors.New("unreadable blob file")
+
+// newBlobError hides the type of its cause, so that Pebble cannot classify it as corruption.
+func newBlobError(name string, cause error) error {
+	return fmt.Errorf("%w %s: %s", errBlobUnreadable, name, cause.Error())
+}
+
+// isCorruption reports whether a flush or compaction failed because its input is unreadable.
+func isCorruption(err error) bool {
+	return pebble.IsCorruptionError(err) || errors.Is(err, errBlobUnreadable)
+}
+
+// blobFS adds the handling of blob files to guardFS. Pebble 2.1 panics if it finds a blob file
+// missing or corrupt. blobFS detects both first and returns errBlobUnreadable, which Pebble passes on
+// to the reader.
+type blobFS struct {
+	*guardFS
+	rewrites *blobRewriter
+	missing  []string // Files that the manifest lists but the directory lacked at Open
+}
+
+// List implements vfs.FS. It includes the missing blob files, so that Pebble tries to open them.
+func (b *blobFS) List(dir string) ([]string, error) {
+	names, err := b.guardFS.List(dir)
+	if err == nil && dir == b.dir {
+		names = append(names, b.missing...)
+	}
+	return names, err
+}
+
+// Open implements vfs.FS.
+func (b *blobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	if !strings.HasSuffix(name, ".blob") {
+		return b.guardFS.Open(name, opts...)
+	}
+	r, err := openBlobFile(b.guardFS, name, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// Create implements vfs.FS.
+func (b *blobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	create := b.guardFS.Create
+	if c == blobRewriteCategory {
+		create = b.rewrites.createOutput
+	}
+	f, err := create(name, c)
+	if err != nil || !strings.HasSuffix(name, ".blob") {
+		return f, err
+	}
+	return &blobWriter{File: f, g: b.guardFS, name: name}, nil
+}
+
+// The layout of a blob file is value blocks, an index block and a footer. The footer starts with a
+// checksum of its remaining bytes, and the offset and length of the index block. The index block
+// has a 4-byte count of virtual blocks, a column for those, and a column of block offsets.
+const (
+	blobFooterSize        = 38
+	blobIndexHeaderSize   = 4
+	blobIndexOffsetColumn = 1
+
+	// blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates
+	// between all blob files, which defeats Pebble's readahead.
+	blobReadahead = 64 << 10
+)
+
+// blobReader is a blob file opened for reading. It verifies everything that it returns. Pebble
+// reads either the footer or one block with its trailer.
+type blobReader struct {
+	vfs.File
+	name         string
+	footerOffset int64
+	index        block.Handle
+
+	readEnd, prefetchEnd atomic.Int64
+}
+
+func openBlobFile(fs vfs.FS, name string, opts ...vfs.OpenOption) (*blobReader, error) {
+	f, err := fs.Open(name, opts...)
+	if err != nil {
+		return nil, newBlobError(name, err)
+	}
+	r := &blobReader{File: f, name: name}
+	if err := r.readFooter(); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return r, nil
+}
+
+func (r *blobReader) readFooter() error {
+	info, err := r.Stat()
+	if err != nil {
+		return newBlobError(r.name, err)
+	}
+	if r.footerOffset = info.Size() - blobFooterSize; r.footerOffset < 0 {
+		return newBlobError(r.name, errors.New("the file is truncated"))
+	}
+	footer := make([]byte, blobFooterSize)
+	if _, err := r.ReadAt(footer, r.footerOffset); err != nil {
+		return err
+	}
+	r.index = block.Handle{Offset: binary.LittleEndian.Uint64(footer[4:]), Length: binary.LittleEndian.Uint64(footer[12:])}
+	return nil
+}
+
+// ReadAt implements io.ReaderAt.
+func (r *blobReader) ReadAt(p []byte, off int64) (int, error) {
+	end := off + int64(len(p))
+	if prefetched := r.prefetchEnd.Load(); r.readEnd.Swap(end) == off && (end > prefetched || off < prefetched-blobReadahead) {
+		r.prefetchEnd.Store(off + blobReadahead)
+		_ = r.Prefetch(off, blobReadahead) // Only a hint
+	}
+	n, err := r.File.ReadAt(p, off)
+	switch {
+	case err != nil:
+		return n, newBlobError(r.name, err)
+	case off == r.footerOffset && binary.LittleEndian.Uint32(p) == maskChecksum(crc32.Checksum(p[4:], castagnoli)):
+	case off == r.footerOffset || !hasValidChecksum(p):
+		return n, newBlobError(r.name, fmt.Errorf("checksum mismatch at offset %d", off))
+	}
+	return n, nil
+}
+
+// verifyBlobFile reads every block of a blob file.
+func verifyBlobFile(fs vfs.FS, name string) (err error) {
+	r, err := openBlobFile(fs, name, vfs.SequentialReadsOption)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	index := make([]byte, r.index.Length+block.TrailerLen)
+	if _, err := r.ReadAt(index, int64(r.index.Offset)); err != nil {
+		return err
+	}
+	var decoder colblk.BlockDecoder
+	decoder.Init(index[:r.index.Length], blobIndexHeaderSize)
+	offsets := colblk.DecodeColumn(&decoder, blobIndexOffsetColumn, decoder.Rows()+1, colblk.DataTypeUint, colblk.DecodeUnsafeUints)
+	var buf []byte
+	for i := range decoder.Rows() {
+		n := int(offsets.At(i+1) - offsets.At(i))
+		if n > len(buf) {
+			buf = make([]byte, n)
+		}
+		if _, err := r.ReadAt(buf[:n], int64(offsets.At(i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package disk
+
+import (
+	"math"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+const (
+	// minSeparatedBytes is the size from which a record is stored in a blob file. Compactions then
+	// copy only its key, but an uncached read needs a second block.
+	minSeparatedBytes = 512
+	// maxBlobDepth is the number of blob files that an SSTable may reference before a compaction
+	// copies its values into one new file. Keys are hashed, so each flush adds a reference to every
+	// SSTable, and values are copied once in this many flushes. The limit bounds the number of files
+	// and the memory for the references.
+	maxBlobDepth = 2048
+
+	bottomLevel = 6
+)
+
+// blobPolicy holds the changing inputs of Pebble's value separation policy.
+type blobPolicy struct {
+	garbageRatio atomic.Uint64 // Bits of the share of unreferenced values at which blob files are rewritten
+	migrations   atomic.Int32  // Running compactions for which needsMigration is true
+}
+
+// valueSeparationPolicy returns the policy for the next flush or compaction. Pebble may call it
+// under its lock.
+func (e *Engine) valueSeparationPolicy() pebble.ValueSeparationPolicy {
+	p := pebble.ValueSeparationPolicy{
+		Enabled:               e.cfg.SeparateValues(),
+		MinimumSize:           minSeparatedBytes,
+		MaxBlobReferenceDepth: e.sizes.blobDepth,
+		TargetGarbageRatio:    math.Float64frombits(e.blobs.garbageRatio.Load()),
+	}
+	switch {
+	case e.space.full.Load(): // Copied values use space twice until their old files are rewritten
+		p.MaxBlobReferenceDepth = math.MaxInt32
+	case e.blobs.migrations.Load() > 0:
+		p.MaxBlobReferenceDepth = 0
+	}
+	if e.rewrites.isPaused() || e.hasFailed.Load() {
+		p.TargetGarbageRatio = 1
+	}
+	return p
+}
+
+func (p *blobPolicy) setGarbageRatio(ratio float64) { p.garbageRatio.Store(math.Float64bits(ratio)) }
+
+// trackCompaction must be called with 1 when a compaction begins and with -1 when it ends.
+func (p *blobPolicy) trackCompaction(c *pebble.CompactionInfo, delta int32) {
+	if needsMigration(c) {
+		p.migrations.Add(delta)
+	}
+}
+
+// needsMigration reports whether a compaction merges separated values into a last-level SSTable of
+// records that references no blob file, such as one from an earlier release. By default, Pebble
+// would leave the large values in that SSTable and copy them in every later compaction.
+func needsMigration(c *pebble.CompactionInfo) bool {
+	var hasSeparated, hasInline bool
+	for _, level := range c.Input {
+		for i := range level.Tables {
+			t := &level.Tables[i]
+			switch {
+			case len(t.GetBlobReferenceFiles()) > 0:
+				hasSeparated = true
+			case level.Level == bottomLevel && t.Smallest.UserKey[0] <= recordSpace && t.Largest.UserKey[0] >= recordSpace:
+				hasInline = true
+			}
+		}
+	}
+	return hasSeparated && hasInline
+}

@@ -1,0 +1,436 @@
+package disk
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"unkai"
+	"unkai/internal/store"
+	"unkai/internal/store/storetest"
+)
+
+// blobStore is a store with value separation and small memtables, and a model of its records.
+type blobStore struct {
+	*testClient
+	mem  *vfs.MemFS
+	disk *smallDisk
+	cfg  Config
+}
+
+func openBlobStore(t *testing.T, separate func() bool) *blobStore {
+	s := &blobStore{mem: vfs.NewMem()}
+	s.disk = newSmallDisk(s.mem, 64<<20)
+	s.cfg = configOnDisk(s.disk)
+	s.cfg.CacheBytes, s.cfg.SeparateValues = 1, separate
+	s.testClient = newTestClient(t, mustOpen(t, s.cfg))
+	t.Cleanup(func() { mustClose(t, s.e) })
+	return s
+}
+
+func always() bool { return true }
+
+// valueFor returns a value of about 1 kB that differs for each key and ballot.
+func valueFor(key string, b unkai.Ballot) []byte {
+	rng := rand.New(rand.NewPCG(testHash(key), uint64(b)))
+	value := make([]byte, 600+rng.IntN(800))
+	for i := range value {
+		value[i] = byte(rng.Uint32())
+	}
+	return value
+}
+
+func locateKey(key string) (unkai.Bucket, uint64) {
+	return unkai.Bucket(testHash(key) % storetest.Buckets), testHash(key)
+}
+
+func numberedKeys(from, to, step int) (keys []string) {
+	for i := from; i < to; i += step {
+		keys = append(keys, fmt.Sprint("key", i))
+	}
+	return keys
+}
+
+func (s *blobStore) setKeys(keys []string) {
+	s.t.Helper()
+	next := 0
+	if err := s.writeRecords(keys, func(b unkai.Ballot) store.Record {
+		next++
+		return benchRecord(b, valueFor(keys[next-1], b))
+	}); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *blobStore) deleteKeys(keys []string) {
+	s.t.Helper()
+	if err := s.writeRecords(keys, func(b unkai.Ballot) store.Record { return store.Record{Ballot: b, Promise: b, Tombstone: true} }); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *blobStore) compactAll() {
+	s.t.Helper()
+	if err := s.e.db.Compact(s.t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// restart closes the store, runs change and opens the store again.
+func (s *blobStore) restart(change func()) {
+	mustClose(s.t, s.e)
+	change()
+	s.e = mustOpen(s.t, s.cfg)
+}
+
+// checkValues verifies every key and returns those that are corrupt.
+func (s *blobStore) checkValues() (corrupt []string) {
+	s.t.Helper()
+	for key, want := range s.ballots {
+		b, hash := locateKey(key)
+		switch r, value, err := s.e.Get(b, hash, []byte(key), nil, store.NoAccess); {
+		case errors.Is(err, store.ErrCorrupt):
+			corrupt = append(corrupt, key)
+		case err != nil || r.Record.Ballot != want || !r.Record.Tombstone && !bytes.Equal(value, valueFor(key, want)):
+			s.t.Fatalf("%s has ballot %v and %d bytes, want ballot %v: %v", key, r.Record.Ballot, len(value), want, err)
+		}
+	}
+	slices.Sort(corrupt)
+	return corrupt
+}
+
+func (s *blobStore) expectIntact() {
+	s.t.Helper()
+	if corrupt := s.checkValues(); len(corrupt) > 0 {
+		s.t.Fatalf("%d records are corrupt", len(corrupt))
+	}
+}
+
+// listFiles returns the sorted paths and the total size of the files with a suffix.
+func (s *blobStore) listFiles(suffix string) (paths []string, size int64) {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	for path, f := range s.disk.files {
+		if strings.HasSuffix(path, suffix) {
+			paths, size = append(paths, path), size+f.allocated
+		}
+	}
+	slices.Sort(paths)
+	return paths, size
+}
+
+// awaitDataSize waits until the SSTables and blob files use at most limit bytes.
+func (s *blobStore) awaitDataSize(limit int64) {
+	s.t.Helper()
+	eventually(s.t, func() error {
+		s.e.space.requestSample()
+		_, tables := s.listFiles(".sst")
+		if _, blobs := s.listFiles(".blob"); tables+blobs > limit {
+			return fmt.Errorf("SSTables use %d bytes and blob files %d, want at most %d in total", tables, blobs, limit)
+		}
+		return nil
+	})
+}
+
+// No blob file is written until it is allowed. Compactions then move the existing values.
+func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
+	var allowed atomic.Bool
+	s := openBlobStore(t, allowed.Load)
+	s.setKeys(numberedKeys(0, 3000, 1))
+	s.compactAll()
+	if blobs, _ := s.listFiles(".blob"); len(blobs) > 0 {
+		t.Fatalf("the store wrote %v too early", blobs)
+	}
+	allowed.Store(true)
+	s.setKeys(numberedKeys(3000, 3400, 1))
+	s.compactAll()
+	if size := s.e.db.Metrics().Total().TablesSize; size > 400<<10 {
+		t.Errorf("SSTables still use %d bytes for 3 MB of values", size)
+	}
+	s.restart(func() {})
+	s.expectIntact()
+}
+
+// Compactions do not copy separated values, and UsedBytes includes them after a restart.
+func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 6000, 1))
+	s.compactAll()
+	if total := s.e.db.Metrics().Total(); total.BlobBytesCompacted > total.BlobBytesFlushed || total.BlobBytesFlushed < 5<<20 {
+		t.Errorf("flushes wrote %d bytes to blob files and all jobs %d", total.BlobBytesFlushed, total.BlobBytesCompacted)
+	}
+	s.restart(func() {})
+	if _, size := s.listFiles(".blob"); s.e.Stats().UsedBytes < size {
+		t.Errorf("UsedBytes is %d with %d bytes of blob files", s.e.Stats().UsedBytes, size)
+	}
+}
+
+// Values stay correct while their blob files are rewritten repeatedly, and garbage stays bounded.
+func TestBlobRewritesKeepValues(t *testing.T) {
+	s, rng := openBlobStore(t, always), rand.New(rand.NewPCG(1, 2))
+	keys := numberedKeys(0, 2500, 1)
+	s.setKeys(keys)
+	for round := range iterations(40, 6) {
+		rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+		s.setKeys(keys[:700])
+		s.deleteKeys(keys[700:900])
+		s.awaitDataSize(s.e.Stats().Bytes*5/4 + 600<<10)
+		if round%3 == 1 {
+			s.restart(func() {})
+		}
+		s.expectIntact()
+	}
+	checkCounts(t, s.e)
+}
+
+// A damaged blob file makes its records corrupt, never absent. Once they are restored, the file is
+// deleted.
+func TestDamagedBlobFile(t *testing.T) {
+	flipBit := func(offset func(size int) int) func(*blobStore, string) error {
+		return func(s *blobStore, path string) error {
+			data, err := s.mem.UnsafeGetFileDataBuffer(path)
+			if err == nil {
+				data[offset(len(data))] ^= 4
+			}
+			return err
+		}
+	}
+	for name, damage := range map[string]func(*blobStore, string) error{
+		"value block": flipBit(func(size int) int { return size / 2 }),
+		"index block": flipBit(func(size int) int { return size - blobFooterSize - 8 }),
+		"footer":      flipBit(func(size int) int { return size - 20 }),
+		"missing":     func(s *blobStore, path string) error { return s.disk.Remove(path) },
+		"empty": func(s *blobStore, path string) error {
+			f, err := s.disk.Create(path, vfs.WriteCategoryUnspecified)
+			if err != nil {
+				return err
+			}
+			return f.Close()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openBlobStore(t, always)
+			s.setKeys(numberedKeys(0, 1500, 1))
+			s.compactAll()
+			blobs, _ := s.listFiles(".blob")
+			s.restart(func() {
+				if err := damage(s, blobs[0]); err != nil {
+					t.Fatal(err)
+				}
+			})
+			corrupt := s.checkValues()
+			if len(corrupt) == 0 || len(corrupt) > 500 {
+				t.Fatalf("%d records are corrupt", len(corrupt))
+			}
+			s.checkScansReport(corrupt)
+			// Leave mostly garbage, so that Pebble wants to rewrite the file while it is in use.
+			s.deleteKeys(slices.DeleteFunc(numberedKeys(0, 1500, 1), func(key string) bool {
+				return testHash(key)%5 == 0 || slices.Contains(corrupt, key)
+			}))
+			s.restoreKeys(corrupt[1:])
+			eventually(t, func() error {
+				if s.e.space.requestSample(); s.e.rewrites.pausedUntil.Load() == nil {
+					return errors.New("no rewrite was refused")
+				}
+				return nil
+			})
+			if got := s.checkValues(); !slices.Equal(got, corrupt[:1]) {
+				t.Fatalf("%v are corrupt, want %v", got, corrupt[:1])
+			}
+			s.restoreKeys(corrupt[:1])
+			eventually(t, func() error {
+				s.e.space.requestSample()
+				m := s.e.db.Metrics().BlobFiles
+				if now, _ := s.listFiles(".blob"); slices.Contains(now, blobs[0]) || len(now) != int(m.LiveCount) {
+					return fmt.Errorf("Pebble has %d blob files and the directory has %v", m.LiveCount, now)
+				}
+				return nil
+			})
+			s.expectIntact()
+			checkCounts(t, s.e)
+		})
+	}
+}
+
+// checkScansReport checks that scans report exactly the corrupt keys, and yield all other keys.
+func (s *blobStore) checkScansReport(corrupt []string) {
+	s.t.Helper()
+	var reported []string
+	scanned := 0
+	for b := range unkai.Bucket(storetest.Buckets) {
+		for entry, err := range s.e.Scan(b) {
+			if scanned++; errors.Is(err, store.ErrCorrupt) {
+				reported = append(reported, string(entry.Key))
+			}
+		}
+	}
+	if slices.Sort(reported); !slices.Equal(reported, corrupt) || scanned != len(s.ballots) {
+		s.t.Errorf("scans yield %d of %d records, and report %d of %d corrupt ones", scanned, len(s.ballots), len(reported), len(corrupt))
+	}
+}
+
+// restoreKeys replaces corrupt records as a repair does. A plain write must not take them for absent.
+func (s *blobStore) restoreKeys(keys []string) {
+	s.t.Helper()
+	done := newWaiter()
+	for _, key := range keys {
+		b, hash := locateKey(key)
+		w := store.Write{Bucket: b, Hash: hash, Key: []byte(key), Record: benchRecord(s.ballots[key], valueFor(key, s.ballots[key])), Callback: done}
+		if s.e.Write(&w); !errors.Is(done.wait(), store.ErrCorrupt) {
+			s.t.Fatalf("writing over the corrupt %s: %v", key, w.Err)
+		}
+		w.ReplaceCorrupt = true
+		if s.e.Write(&w); done.wait() != nil {
+			s.t.Fatalf("restoring %s: %v", key, w.Err)
+		}
+	}
+}
+
+// Dropping a bucket keeps the counts exact if its values are lost.
+func TestDropWithMissingBlobFile(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 1000, 1))
+	s.compactAll()
+	blobs, _ := s.listFiles(".blob")
+	s.restart(func() {
+		if err := s.disk.Remove(blobs[0]); err != nil {
+			t.Fatal(err)
+		}
+	})
+	for b := range unkai.Bucket(storetest.Buckets) {
+		mustDrop(t, s.e, b)
+		maps.DeleteFunc(s.ballots, func(key string, _ unkai.Ballot) bool { bucket, _ := locateKey(key); return bucket == b })
+		if items := s.e.Stats().Items; items != int64(len(s.ballots)) {
+			t.Fatalf("%d items after dropping bucket %d, want %d", items, b, len(s.ballots))
+		}
+	}
+	checkCounts(t, s.e)
+}
+
+// Cutting a range out of SSTables that reference blob files keeps the other values.
+func TestExciseWithSeparatedValues(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 2000, 1))
+	s.compactAll()
+	dropped, err := s.e.countBucket(3)
+	if err == nil {
+		err = s.e.runExclusive(func() error { return s.e.deleteBucket(3, dropped, true) })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	maps.DeleteFunc(s.ballots, func(key string, _ unkai.Ballot) bool { b, _ := locateKey(key); return b == 3 })
+	levels, err := s.e.db.SSTables()
+	if !slices.ContainsFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return t.Virtual }) {
+		t.Fatalf("no SSTable was cut: %v", err)
+	}
+	s.restart(func() {})
+	s.expectIntact()
+	checkCounts(t, s.e)
+}
+
+// A rewrite that runs out of space leaves no file behind, and succeeds later.
+func TestFailedBlobRewriteIsRetried(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.disk.mu.Lock()
+	s.disk.size = 1 << 30 // Allows blob files of several buffers
+	s.disk.mu.Unlock()
+	s.restart(func() {})
+	s.setKeys(numberedKeys(0, 6000, 1))
+	s.compactAll()
+	s.failBlobWrites(true)
+	s.deleteKeys(numberedKeys(0, 6000, 2))
+	eventually(t, func() error {
+		s.e.space.requestSample()
+		if blobs, _ := s.listFiles(".blob"); !s.e.rewrites.isPaused() || len(blobs) != int(s.e.db.Metrics().BlobFiles.LiveCount) {
+			return fmt.Errorf("the directory has %d blob files; paused: %t", len(blobs), s.e.rewrites.isPaused())
+		}
+		return nil
+	})
+	s.failBlobWrites(false)
+	s.awaitDataSize(5500 << 10)
+	s.expectIntact()
+}
+
+func (s *blobStore) failBlobWrites(fail bool) {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	s.disk.failAlloc = func(name string) bool { return fail && strings.HasSuffix(name, ".blob") }
+}
+
+// The end of a blob file waits for free space.
+func TestEndOfBlobFileWaitsForSpace(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.restart(func() { s.cfg.ReserveBytes = 1 }) // No ballast
+	s.setKeys(numberedKeys(0, 10, 1))
+	s.failBlobWrites(true)
+	flushed, err := s.e.db.AsyncFlush()
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() error {
+		if s.e.warnings.last.Load() == 0 {
+			return errors.New("the flush is not waiting")
+		}
+		return nil
+	})
+	s.failBlobWrites(false)
+	<-flushed
+	s.restart(func() {})
+	s.expectIntact()
+}
+
+// An I/O error at any step of writing a blob file stops the store and loses no acknowledged write.
+func TestBlobWriteFaults(t *testing.T) {
+	for step := int64(1); ; step++ {
+		var steps atomic.Int64
+		mem := vfs.NewMem()
+		cfg := testConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if strings.HasSuffix(op.Path, ".blob") && isWriteOp(op) && op.Kind != errorfs.OpRemove && steps.Add(1) == step {
+				return syscall.EIO
+			}
+			return nil
+		})))
+		cfg.SeparateValues = always
+		s := &blobStore{testClient: newTestClient(t, mustOpen(t, cfg))}
+		s.setKeys(numberedKeys(0, 150, 1))
+		if err := s.e.db.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		injected := steps.Load() >= step
+		if err := s.e.Close(); errors.Is(err, store.ErrFailed) != injected {
+			t.Errorf("step %d: injected: %t, but Close returned %v", step, injected, err)
+		}
+		s.e = mustOpen(t, testConfig(mem))
+		s.expectIntact()
+		mustClose(t, s.e)
+		if !injected {
+			if step < 4 {
+				t.Errorf("only %d steps were tested", step-1)
+			}
+			return
+		}
+	}
+}
+
+func FuzzVersionEdit(f *testing.F) {
+	f.Add([]byte{tagNewBlobFile, 7, 9, 1, 1, 1, tagDeletedBlobFile, 7, 7})
+	f.Add([]byte{tagNewTable, 6, 5, 1, 1, 'a', 1, 'b', 0, 0, attributeBlobReferences, 1, 1, 7, 1, attributeEnd})
+	f.Fuzz(func(t *testing.T, edit []byte) {
+		files := map[string]bool{}
+		if err := applyVersionEdit(edit, files); err == nil && len(files) > len(edit)/6 {
+			t.Errorf("%d files in %d bytes", len(files), len(edit))
+		}
+	})
+}

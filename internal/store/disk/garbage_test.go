@@ -1,0 +1,125 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai"
+	"unkai/internal/store/storetest"
+)
+
+func forEachLayout(t *testing.T, test func(*testing.T, *blobStore)) {
+	for _, separate := range []bool{false, true} {
+		t.Run(fmt.Sprint("separate=", separate), func(t *testing.T) {
+			s := openBlobStore(t, func() bool { return separate })
+			s.setKeys(numberedKeys(0, 4000, 1))
+			s.compactAll()
+			test(t, s)
+		})
+	}
+}
+
+// awaitSamples waits until the space monitor has had time to find the store idle and to act on it.
+func (s *blobStore) awaitSamples() {
+	for range 3 * idleSamples {
+		s.e.space.usage.Store(-1)
+		eventually(s.t, func() error {
+			if s.e.space.requestSample(); s.e.space.usage.Load() < 0 {
+				return errors.New("no sample was taken")
+			}
+			return nil
+		})
+	}
+}
+
+// An idle store with plenty of free space returns the space of deleted values and dropped buckets.
+func TestIdleStoreReclaimsSpace(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, s *blobStore) {
+		s.deleteKeys(numberedKeys(0, 4000, 2))
+		s.awaitDataSize(2700 << 10)
+		s.expectIntact()
+		s.deleteKeys(numberedKeys(1, 4000, 4))
+		s.restart(func() {})
+		s.awaitDataSize(1700 << 10)
+		s.expectIntact()
+		for b := range unkai.Bucket(storetest.Buckets) {
+			mustDrop(t, s.e, b)
+		}
+		s.awaitDataSize(100 << 10)
+	})
+}
+
+// A little garbage does not justify a pass, and neither does a restart on a full disk.
+func TestReclaimIsProportionalToGarbage(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, s *blobStore) {
+		expectNoCompaction := func(when string, before int64) {
+			s.awaitSamples()
+			if n := s.e.db.Metrics().Compact.Count - before; n > 0 {
+				t.Errorf("%d compactions %s", n, when)
+			}
+		}
+		before := s.e.db.Metrics().Compact.Count
+		s.deleteKeys(numberedKeys(0, 4000, 50))
+		expectNoCompaction("after deleting 2% of the keys", before)
+		s.restart(func() { s.disk.setFreeBytes(7<<20 + 512<<10) })
+		s.disk.setFreeBytes(7<<20 + 512<<10)
+		expectNoCompaction("after a restart", 0)
+		if !s.e.Stats().Full {
+			t.Error("the store is not full")
+		}
+	})
+}
+
+// A full store rewrites its blob files, and then accepts writes again.
+func TestFullStoreReclaimsSeparatedValues(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 14_000, 1))
+	s.compactAll()
+	s.awaitSamples()
+	s.disk.setFreeBytes(7 << 20)
+	awaitFull := func(want bool) {
+		eventually(t, func() error {
+			if s.e.space.requestSample(); s.e.Stats().Full != want {
+				return fmt.Errorf("got %+v, want Full=%t", s.e.Stats(), want)
+			}
+			return nil
+		})
+	}
+	awaitFull(true)
+	s.deleteKeys(numberedKeys(0, 14_000, 2))
+	awaitFull(false)
+	s.expectIntact()
+}
+
+// An idle store empties the WAL files that Pebble keeps for recycling, and can still reuse them.
+func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
+	cfg := testConfig(vfs.NewMem())
+	cfg.MemTableBytes = 512 << 10
+	s := &blobStore{cfg: cfg, testClient: newTestClient(t, mustOpen(t, cfg))}
+	for round := range 2 {
+		s.setKeys(numberedKeys(round*3000, round*3000+3000, 1))
+		s.awaitSamples()
+		eventually(t, func() error {
+			if s.e.space.requestSample(); s.e.guard.wals.diskUsage() > 1500<<10 || len(s.e.guard.wals.listBefore(s.e.fs, s.e.guard.wals.newest.Load())) > 0 {
+				return fmt.Errorf("WAL files use %d bytes", s.e.guard.wals.diskUsage())
+			}
+			return nil
+		})
+	}
+	s.restart(func() {})
+	s.expectIntact()
+	mustClose(t, s.e)
+}
+
+// Larger disks allow larger files, but a compaction always fits into the default reserve.
+func TestCompactionFitsIntoReserve(t *testing.T) {
+	for capacity := uint64(32 << 20); capacity < 1<<44; capacity += capacity / 3 {
+		s, reserve := sizesForCapacity(capacity), int64(max(min(minReserve, capacity/4), capacity/100))
+		if largest := max(11*s.targetFileSize(bottomLevel), s.baseLevel+maxMemTables*int64(s.memTable)); largest > reserve {
+			t.Errorf("a compaction on a disk of %d bytes writes up to %d, but the reserve is %d", capacity, largest, reserve)
+		}
+	}
+}

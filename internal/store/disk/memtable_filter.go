@@ -1,0 +1,84 @@
+package disk
+
+import (
+	"math/bits"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// memTableFilter tells when Pebble's memtables cannot affect a record, so that a lookup can skip
+// them. Pebble has no such filter, and searching the memtables is half the cost of a lookup for a
+// new key.
+//
+// The filter stores the sequence number of the last batch that wrote a record, in a slot chosen by
+// hash. A record is pending in its shard until its batch is in the filter, so no lookup needs the
+// entry earlier.
+type memTableFilter struct {
+	slots []atomic.Uint64 // The length is a power of two
+	// lastWide is the sequence number of the last batch that may have changed any record. It is 0 until
+	// the first batch, which stands for the WAL that Open replayed.
+	lastWide atomic.Uint64
+	flushed  atomic.Uint64 // All batches up to this sequence number are in SSTables
+
+	staged     []uint32 // Slots of the batch being committed
+	stagedWide bool
+}
+
+// memTableBytesPerSlot gives a memtable of the smallest records more slots than records.
+const memTableBytesPerSlot = 64
+
+func (f *memTableFilter) init(memTableBytes uint64) {
+	f.slots = make([]atomic.Uint64, 1<<bits.Len64(memTableBytes/memTableBytesPerSlot/2))
+}
+
+func (f *memTableFilter) slotOf(hash uint64) uint32 {
+	return uint32(mixHash(0, hash)>>32) & uint32(len(f.slots)-1)
+}
+
+// stageBatch collects the records of a batch before it is applied. Pebble may take its contents.
+func (f *memTableFilter) stageBatch(b *pebble.Batch) {
+	f.staged, f.stagedWide = f.staged[:0], f.lastWide.Load() == 0
+	for r := b.Reader(); ; {
+		kind, key, _, ok, err := r.Next()
+		f.stagedWide = f.stagedWide || err != nil || ok && kind == pebble.InternalKeyKindRangeDelete
+		if !ok {
+			return
+		}
+		if hash, _, isRecord := splitRecordKey(key); isRecord {
+			f.staged = append(f.staged, f.slotOf(hash))
+		}
+	}
+}
+
+// addStaged adds the staged batch after it was applied.
+func (f *memTableFilter) addStaged(b *pebble.Batch) {
+	seq := uint64(b.SeqNum())
+	if seq == 0 { // Pebble took the contents of a large batch, so let the next batch stand for it
+		f.lastWide.Store(0)
+		return
+	}
+	if f.stagedWide {
+		f.lastWide.Store(seq)
+	}
+	for _, slot := range f.staged {
+		f.slots[slot].Store(seq)
+	}
+}
+
+// onFlushEnd is called after Pebble has made a flush visible to new iterators.
+func (f *memTableFilter) onFlushEnd(info *pebble.FlushInfo) {
+	if info.Err != nil {
+		return
+	}
+	for i := range info.Output {
+		f.flushed.Store(max(f.flushed.Load(), uint64(info.Output[i].LargestSeqNum)))
+	}
+}
+
+// canSkipMemTables reports whether an iterator that is created after the call finds the current
+// record with a hash in the SSTables, if there is one.
+func (f *memTableFilter) canSkipMemTables(hash uint64) bool {
+	wide := f.lastWide.Load()
+	return wide != 0 && f.flushed.Load() >= max(wide, f.slots[f.slotOf(hash)].Load())
+}

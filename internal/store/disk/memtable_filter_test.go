@@ -1,0 +1,62 @@
+package disk
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store"
+)
+
+// A lookup skips the memtables only if they hold nothing that affects the record.
+func TestMemTableFilter(t *testing.T) {
+	cfg := testConfig(vfs.NewMem())
+	cfg.MemTableBytes = 1 << 20
+	s := &blobStore{cfg: cfg, testClient: newTestClient(t, mustOpen(t, cfg))}
+	defer func() { mustClose(t, s.e) }()
+	expect := func(when, key string, wantFound bool) {
+		t.Helper()
+		b, hash := locateKey(key)
+		if _, found, err := s.e.seekValue(appendRecordKey(nil, b, hash, []byte(key)), 0); found != wantFound || err != nil {
+			t.Errorf("%s: %s found: %t, error: %v", when, key, found, err)
+		}
+	}
+	flush := func() {
+		t.Helper()
+		s.setKeys(numberedKeys(len(s.ballots), len(s.ballots)+1, 1))
+		if err := s.e.db.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		if !s.e.memFilter.canSkipMemTables(testHash("new")) {
+			t.Error("a lookup after a flush searches the memtables")
+		}
+	}
+	s.setKeys([]string{"purged", "dropped"})
+	flush()
+	s.setKeys([]string{"written"})
+	expect("after a write", "written", true)
+	flush()
+	expect("after a flush", "written", true)
+
+	if err := s.deleteAndPurge("purged"); err != nil {
+		t.Fatal(err)
+	}
+	expect("after a purge", "purged", false)
+
+	b, _ := locateKey("dropped")
+	mustDrop(t, s.e, b)
+	expect("after a drop", "dropped", false)
+	flush()
+
+	b, hash := locateKey("bulk")
+	done := newWaiter()
+	if skipped := s.e.WriteNew(b, []store.Entry{{Hash: hash, Key: []byte("bulk"), Record: benchRecord(1<<16, nil)}}, nil, &store.Write{Callback: done}); len(skipped) > 0 || done.wait() != nil {
+		t.Fatal("WriteNew failed")
+	}
+	expect("after a bulk write", "bulk", true)
+
+	if err := s.setValues("large", 900<<10, 900<<10); err != nil { // Pebble queues such a batch as a memtable
+		t.Fatal(err)
+	}
+	expect("after a large batch", "large0", true)
+}

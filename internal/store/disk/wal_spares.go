@@ -1,0 +1,48 @@
+package disk
+
+import (
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// emptySpareWALs frees the space of the obsolete WAL files that Pebble keeps for recycling, which is
+// up to five memtables. An idle store does not need fast fsyncs.
+func (e *Engine) emptySpareWALs() error {
+	wals := &e.guard.wals
+	newest := wals.newest.Load()
+	// If Pebble needs only one WAL after it has created newest, all earlier ones are obsolete.
+	if len(wals.listBefore(e.fs, newest)) == 0 || e.db.Metrics().WAL.Files != 1 {
+		return nil
+	}
+	wals.spareMu.Lock()
+	defer wals.spareMu.Unlock()
+	for _, name := range wals.listBefore(e.fs, newest) {
+		// Pebble fails if a spare WAL is missing, so replace it atomically.
+		empty := name + ".dbtmp"
+		f, err := e.fs.Create(empty, vfs.WriteCategoryUnspecified)
+		if err == nil {
+			err = f.Close()
+		}
+		if err == nil {
+			err = e.fs.Rename(empty, name)
+		}
+		if err != nil {
+			return fmt.Errorf("emptying an obsolete WAL: %w", err)
+		}
+		wals.setAllocated(name, 0)
+	}
+	return nil
+}
+
+// listBefore returns the WAL files below a number that use disk space.
+func (s *walSet) listBefore(fs vfs.FS, end uint64) (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, size := range s.allocated {
+		if number, ok := walNumber(fs.PathBase(name)); ok && number < end && size > 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
