@@ -147,6 +147,10 @@ func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
 	if e.MinBallot(bucket) != 0 {
 		t.Errorf("got minimum ballot %v, want 0", e.MinBallot(bucket))
 	}
+	// The due time of a corrupt record is unknown, so its index entry remains for the sweeper.
+	if err := e.RemoveStaleDue(bucket, listDue(t, e, bucket)); err != nil {
+		t.Fatal(err)
+	}
 	checkCounts(t, e)
 	mustClose(t, e)
 	e = mustOpen(t, testConfig(mem))
