@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/node"
 )
 
@@ -65,4 +66,41 @@ func TestShortTTLsNeverFillStore(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 	})
+}
+
+// Keys in all buckets expire at once in three distant zones. Purging them must not start repairs.
+func TestSweeperKeepsUpAtDistance(t *testing.T) {
+	for _, prefix := range []string{"strong:", "cart:"} {
+		t.Run(prefix, func(t *testing.T) {
+			runVirtual(t, func(t *testing.T) {
+				c := startZonedCluster(t)
+				setCartQuorum(t, c.nodes[0], 1, 1)
+				time.Sleep(time.Second)
+				const keys, batch = 2000, 200
+				expiry := time.Now().Add(10 * time.Second)
+				for i := range keys / batch {
+					if stored := setKeys(t, c.nodes[0], fmt.Sprint(prefix, i, ":"), batch, int(expiry.Unix()), 1); stored != batch {
+						t.Fatalf("stored %d of %d keys", stored, batch)
+					}
+				}
+				sum := func(field func(api.Status) int64) (total int64) {
+					for _, n := range c.nodes {
+						total += field(n.LocalStatus())
+					}
+					return total
+				}
+				time.Sleep(time.Until(expiry) + 3*time.Second)
+				if items := sum(func(s api.Status) int64 { return s.Store.Items }); items > 0 {
+					t.Errorf("%d items remain", items)
+				}
+				time.Sleep(40 * time.Second)
+				if tombstones := sum(func(s api.Status) int64 { return s.Store.Tombstones }); tombstones > 0 {
+					t.Errorf("%d tombstones remain", tombstones)
+				}
+				if rounds := sum(func(s api.Status) int64 { return s.Repair.Rounds + s.Repair.RecordsInstalled }); rounds > keys/100 {
+					t.Errorf("repair handled %d keys", rounds)
+				}
+			})
+		})
+	}
 }

@@ -117,6 +117,9 @@ func (e namespaceFullError) Error() string {
 
 func (namespaceFullError) Unwrap() error { return store.ErrFull }
 
+// IsQuota tells the dispatcher that freeing space in the store does not help.
+func (namespaceFullError) IsQuota() bool { return true }
+
 // MemcacheText returns memcached's message for a full store.
 func (namespaceFullError) MemcacheText() string { return "out of memory storing object" }
 

@@ -17,11 +17,12 @@ const (
 	scanForMigration
 	scanForListing
 	scanForModeChange
+	scanForSweep
 	numScanPurposes
 )
 
 // scanPurposeNames are the values of a metric's label, and must not change.
-var scanPurposeNames = [numScanPurposes]string{"rebuild", "scrub", "repair", "migration", "listing", "mode_change"}
+var scanPurposeNames = [numScanPurposes]string{"rebuild", "scrub", "repair", "migration", "listing", "mode_change", "sweep"}
 
 // scanCounters counts scanned records by purpose.
 type scanCounters [numScanPurposes]atomic.Int64

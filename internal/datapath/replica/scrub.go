@@ -137,6 +137,7 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Durati
 		switch {
 		case err == nil:
 			check.addRecord(&e)
+			r.scheduleSweep(b, &e.Record) // Finds a flushed record whose scan a crash has canceled
 		case errors.Is(err, store.ErrCorrupt):
 			s.corrupt.Add(1)
 			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(suspects) < maxScrubSuspects {

@@ -323,7 +323,7 @@ func (r *Local) purgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged int
 			err = purgeErr
 		}
 	}
-	t.endPurge(nil, false)
+	t.endPurge()
 	r.counters.purged.Add(int64(purged))
 	return purged, true, err
 }

@@ -109,7 +109,7 @@ func (s *Sweeper) scanBucket(ctx context.Context, b unkai.Bucket) error {
 }
 
 func (w *sweepPass) sweepRecords(ctx context.Context) error {
-	for e, err := range w.Replica.engine.Scan(w.bucket) {
+	for e, err := range w.Replica.scanned.countRecords(scanForSweep, w.Replica.engine.Scan(w.bucket)) {
 		if errors.Is(err, store.ErrCorrupt) {
 			continue // Never purge a corrupt record
 		}

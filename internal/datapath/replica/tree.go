@@ -154,10 +154,7 @@ func (t *tree) endBulk(entries []store.Entry, skipped []int) {
 	}
 }
 
-func (t *tree) endPurge(v *Tombstone, removed bool) {
-	if removed {
-		t.applyChange(v.Hash, v.Key, v.treeVersion(), 0)
-	}
+func (t *tree) endPurge() {
 	t.mu.Lock()
 	t.activePurges--
 	t.mu.Unlock()

@@ -9,8 +9,18 @@ import (
 	"unkai/internal/store"
 )
 
+// quotaError is an error that matches store.ErrFull although the store may have space.
+type quotaError interface {
+	error
+	IsQuota() bool
+}
+
 func isRejectedAsFull(res *unkai.Result) bool {
-	return res.Status == unkai.Failed && errors.Is(res.Err, store.ErrFull)
+	if res.Status != unkai.Failed || !errors.Is(res.Err, store.ErrFull) {
+		return false
+	}
+	quota, ok := errors.AsType[quotaError](res.Err)
+	return !ok || !quota.IsQuota()
 }
 
 // retryAfterReclaim reruns the operations from index first on that a full store rejected, while
