@@ -44,7 +44,7 @@ func (n *Node) openHints() (store.Engine, error) {
 	}
 	buckets := n.members.Topology().Buckets
 	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
-		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: 2 * n.hintLimit(), Now: n.cfg.Now})
+		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: max(memory.MinLimit, 2*n.hintLimit()), Now: n.cfg.Now})
 	}
 	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
 	if err != nil {

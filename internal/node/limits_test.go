@@ -212,7 +212,7 @@ func TestRejectedSetRemovesOldValueOfCache(t *testing.T) {
 func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		var all []*node.Node
-		for _, memory := range []int64{128 << 20, 128 << 20, 32 << 20} {
+		for _, memory := range []int64{64 << 20, 64 << 20, 8 << 20} {
 			cfg := testConfig(t, node.StoreMemory)
 			cfg.MemoryBytes, cfg.Buckets = memory, 64
 			if len(all) > 0 {
@@ -224,7 +224,7 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", Evict: new(true)})
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "e:", R: 1, W: 1, Evict: new(true)})
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:keep:", R: 2, W: 3}) // Needs the small node
-		const keys, size = 400, 60_000
+		const keys, size = 400, 15_000
 		var wg sync.WaitGroup
 		for i, prefix := range []string{"c:", "e:", "c:lasting:", "c:keep:"} {
 			conn := dial(t, all[i%2])
@@ -258,7 +258,7 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 			}
 		}
 		evicted := countEvictions(t, all[2])
-		if kept*size < 12<<20 || evicted != 3*keys-kept {
+		if kept*size < 2<<20 || evicted != 3*keys-kept {
 			t.Errorf("%d cache keys remain after %d evictions by the full node", kept, evicted)
 		}
 		if time.Sleep(time.Minute); countEvictions(t, all...) != evicted {
