@@ -177,6 +177,8 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- fsyncDurationDesc
 	ch <- tlsExpiresDesc
 	ch <- lastBackupDesc
+	ch <- zoneSentDesc
+	ch <- zoneReceivedDesc
 	for _, list := range [][]metric{clientMetrics, nodeMetrics, clusterMetrics, eventualMetrics} {
 		for i := range list {
 			ch <- list[i].desc
@@ -205,6 +207,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	collectMetrics(ch, &s, clientMetrics)
 	collectHistograms(ch, &s)
 	collectTimestamps(ch, &s)
+	collectZoneTraffic(ch, &s)
 	for i := range s.Links {
 		for _, m := range linkMetrics {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s.Links[i]), s.Links[i].Node)

@@ -67,7 +67,7 @@ type linkMetric struct {
 
 var linkMetrics = []linkMetric{
 	newLinkMetric("peer_up", "1 if the peer node is reachable, else 0. In a large cluster, it can be 1 without a direct connection.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(boolToInt(l.Up)) }),
-	newLinkMetric("peer_round_trip_seconds", "Mean round-trip time in seconds of recent pings to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),
+	newLinkMetric("peer_round_trip_seconds", "Network round-trip time in seconds to the peer node: the shortest of the last eight measurements.", prometheus.GaugeValue, func(l *api.Link) float64 { return l.RoundTrip }),
 	newLinkMetric("peer_open", "Requests to the peer node that await a response.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.InFlight) }),
 	newLinkMetric("peer_waiting_bytes", "Bytes queued for sending to the peer node.", prometheus.GaugeValue, func(l *api.Link) float64 { return float64(l.QueuedBytes) }),
 	newLinkMetric("peer_questions_total", "Requests sent to the peer node.", prometheus.CounterValue, func(l *api.Link) float64 { return float64(l.Calls) }),

@@ -6,8 +6,8 @@ import "time"
 type Link struct {
 	Node string `json:"node"`
 	Up   bool   `json:"up"`
-	// RoundTrip is the mean round-trip time of the last few pings, which are sent once per second.
-	// It is 0 before the first ping.
+	// RoundTrip is the shortest of the last eight measured round trips. It is 0 if the peer is down
+	// or was never connected.
 	RoundTrip   float64 `json:"round_trip_seconds"`
 	InFlight    int     `json:"open"`     // Requests awaiting a response
 	QueuedBytes int     `json:"waiting"`  // Bytes waiting to be written
@@ -18,6 +18,13 @@ type Link struct {
 	Connects    int64   `json:"connects"` // Connections established
 	BytesIn     int64   `json:"bytes_in"`
 	BytesOut    int64   `json:"bytes_out"`
+}
+
+// ZoneTraffic counts the peer-protocol bytes that a process has exchanged with the nodes of a zone.
+type ZoneTraffic struct {
+	Zone     string `json:"zone"`
+	BytesIn  int64  `json:"bytes_in"`
+	BytesOut int64  `json:"bytes_out"`
 }
 
 // ManagerStatus describes a node's work as a manager.

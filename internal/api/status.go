@@ -48,8 +48,10 @@ type Status struct {
 	Namespaces []Namespace    `json:"namespaces,omitempty"`
 	Eventual   *EventualStats `json:"always_writable,omitempty"`
 	Links      []Link         `json:"links,omitempty"` // To the other members
-	Manager    *ManagerStatus `json:"deciding,omitempty"`
-	Repair     *RepairStatus  `json:"repair,omitempty"`
+	// ZoneTraffic omits a node's own zone. A gateway has no zone and lists all of them.
+	ZoneTraffic []ZoneTraffic  `json:"zone_traffic,omitempty"`
+	Manager     *ManagerStatus `json:"deciding,omitempty"`
+	Repair      *RepairStatus  `json:"repair,omitempty"`
 
 	// The remaining fields are for /readyz and the metrics only.
 

@@ -187,6 +187,12 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 			return 0
 		},
 	}
+	peerCfg.ZoneOf = func(id unkai.NodeID) string {
+		if w := watcher.Load(); w != nil && w.Topology() != nil {
+			return w.Topology().ZoneOf(id)
+		}
+		return ""
+	}
 	if err := gw.configurePeerTLS(&peerCfg); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"sync/atomic"
 
+	"unkai"
 	"unkai/internal/certs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/peer"
@@ -29,6 +30,12 @@ func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
 			}
 			return 0
 		},
+	}
+	cfg.ZoneOf = func(id unkai.NodeID) string {
+		if m := members.Load(); m != nil && m.Topology() != nil {
+			return m.Topology().ZoneOf(id)
+		}
+		return ""
 	}
 	cfg.OnConnChange = func() {
 		if p := n.components.Load(); p != nil && p.Controller != nil {

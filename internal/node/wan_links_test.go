@@ -109,3 +109,35 @@ func TestDistantZonesLogNoWarnings(t *testing.T) {
 		}
 	})
 }
+
+// The bytes that nodes report for other zones are the bytes that cross the network between zones.
+func TestZoneTrafficMatchesTheNetwork(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		c := startZonedCluster(t)
+		sumSent := func() (sum int64) {
+			for i, n := range c.nodes {
+				traffic := fetchStatus(t, n).ZoneTraffic
+				if len(traffic) != 2 || traffic[0].Zone == zoneName(i%numZones) || traffic[1].Zone == zoneName(i%numZones) {
+					t.Fatalf("node %d reports %+v, want the two other zones", i, traffic)
+				}
+				sum += traffic[0].BytesOut + traffic[1].BytesOut
+			}
+			return sum
+		}
+		reported, actual := sumSent(), c.wan.bytes.Load()
+		for i := range 10 {
+			dial(t, c.nodes[zoneA]).set(fmt.Sprint("k", i), strings.Repeat("v", 400<<10))
+		}
+		time.Sleep(time.Second)
+		reported, actual = sumSent()-reported, c.wan.bytes.Load()-actual
+		if actual < 8_000_000 || reported > actual+actual/100 || reported < actual-actual/100 {
+			t.Errorf("nodes report %d bytes, the network carried %d", reported, actual)
+		}
+		if want := `unkai_zone_sent_bytes_total{peer_zone="c"}`; !strings.Contains(fetchBody(t, c.nodes[zoneA], "/metrics"), want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+		if traffic := fetchStatusAt(t, c.gateways[zoneA].HTTPAddr()).ZoneTraffic; len(traffic) != numZones || traffic[zoneC].BytesIn == 0 {
+			t.Errorf("a gateway reports %+v, want all zones", traffic)
+		}
+	})
+}

@@ -127,6 +127,7 @@ func (s *Reporter) Status() api.Status {
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
 	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.peerLinks(top)
+	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
 	if top.HasNamespaces() {
 		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, sources.KeyCounter.Report().Stats)
 	} else {
