@@ -146,6 +146,14 @@ groups:
           summary: "{{ $labels.job }}: replicas have differed for 30 minutes"
           description: "Check `unkai status` for nodes that are down or full, then run `unkai repair`."
 
+      - alert: UnkaiExpiryBehind
+        expr: unkai_expiry_backlog_seconds > 300 or unkai_purge_backlog_seconds > 300
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} removes expired keys or tombstones too slowly"
+          description: "Check `unkai status` for nodes that are down, and the node's CPU and disk load."
+
       # Nodes keep this time in memory. max_over_time remembers it if all nodes restart at once.
       # The alert cannot fire before the first backup.
       - alert: UnkaiBackupTooOld

@@ -102,6 +102,9 @@ var nodeMetrics = []metric{
 	newCounter("store_cache_misses", "Store reads that missed the record cache.", func(s *api.Status) int64 { return s.Store.CacheMisses }),
 	newGauge("store_cache_bytes", "Bytes of memory that the store's record cache uses.", func(s *api.Status) int64 { return s.Store.CacheBytes }),
 	newCounter("index_unreadable_values", "Values stored or indexed that a secondary index could not read: not JSON, or nested more than 1,000 deep.", func(s *api.Status) int64 { return s.Store.UnreadableValues }),
+	newGauge("expiry_backlog_seconds", "Seconds since the oldest key expired that this node must still remove.", func(s *api.Status) int64 { return s.Store.ExpiryBacklogSeconds }),
+	newGauge("purge_backlog_seconds", "Longest time in seconds that a bucket has waited for this node to purge its tombstones. It excludes waits for other replicas; see unkai_tombstones_waiting.", func(s *api.Status) int64 { return s.Store.PurgeBacklogSeconds }),
+	newGauge("sweep_backlog_buckets", "Buckets that this node must still scan once, after flush_all, a mode change or an upgrade.", func(s *api.Status) int64 { return s.Store.SweepBacklogBuckets }),
 	newGauge("index_backlog_records", "Records whose stale index entries await removal.", func(s *api.Status) int64 { return s.Store.IndexBacklog }),
 
 	newCounter("operations_shared", "Operations that shared a consensus round with another operation on the same key.", func(s *api.Status) int64 { return s.Rounds.Shared }),
@@ -133,7 +136,7 @@ var (
 	readyDesc    = prometheus.NewDesc("unkai_ready", "1 if this node or gateway serves clients, else 0.", nil, nil)
 	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1. The labels give the version, node ID, storage engine and sync policy.", []string{"version", "node", "store", "sync"}, nil)
 	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Client operations, by command.", []string{"command"}, nil)
-	scannedDesc  = prometheus.NewDesc("unkai_scanned_records_total", "Records read by scans of this node's store, by purpose: rebuild, scrub, repair, migration, listing (also backups and queries), mode_change or index_cleanup.", []string{"purpose"}, nil)
+	scannedDesc  = prometheus.NewDesc("unkai_scanned_records_total", "Records read by scans of this node's store, by purpose: rebuild, scrub, repair, migration, listing (also backups and queries), mode_change, sweep (after flush_all or a mode change) or index_cleanup.", []string{"purpose"}, nil)
 	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.", []string{"command", "result"}, nil)
 )
 

@@ -136,6 +136,11 @@ type StoreStatus struct {
 	UnreadableValues int64 `json:"-"`
 	// IndexBacklog counts the records whose stale index entries await removal.
 	IndexBacklog int64 `json:"-"`
+	// The sweeper's backlog: the age of the oldest expired key, the longest wait of a bucket for a
+	// purge, and the buckets that await a scan.
+	ExpiryBacklogSeconds int64 `json:"-"`
+	PurgeBacklogSeconds  int64 `json:"-"`
+	SweepBacklogBuckets  int64 `json:"-"`
 	// Scanned counts the records that scans have read since startup, by purpose.
 	Scanned map[string]int64 `json:"-"`
 	// SyncDurations is the latency of the fsyncs that Syncs counts.

@@ -68,6 +68,9 @@ func (n *Node) fillStatus(out *api.Status) {
 		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
 		UnreadableValues: p.Indexes.UnreadableValues(), Evictions: p.Limiter.Evictions(), IndexBacklog: p.Indexes.Backlog(), Scanned: p.Replica.ScannedRecords(),
 	}
+	backlog := p.Sweeper.Backlog()
+	out.Store.ExpiryBacklogSeconds, out.Store.PurgeBacklogSeconds = int64(backlog.Expiry.Seconds()), int64(backlog.Purge.Seconds())
+	out.Store.SweepBacklogBuckets = int64(backlog.Scans)
 	out.Store.Scanned["index_cleanup"] = p.Indexes.ScannedRecords()
 	if engine, ok := p.Engine.(*disk.Engine); ok {
 		out.Store.SyncDurations = engine.SyncDurations()

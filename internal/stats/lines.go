@@ -20,6 +20,9 @@ type Store struct {
 	Used       int64 `json:"used"`
 	Limit      int64 `json:"limit"` // 0: none
 
+	// In a cluster this is the maximum over the nodes that responded.
+	ExpiryBacklogSeconds int64 `json:"expiry_backlog_seconds"`
+
 	// In a cluster these are sums over the nodes that responded.
 	FullStores  int64 `json:"full"` // Number of full stores
 	Corrupt     int64 `json:"damaged"`
@@ -94,6 +97,7 @@ func (lines *Lines) AddStore(s *Store) {
 	lines.Add("kai_unreconciled", s.Siblings)
 	lines.Add("kai_unreconciled_get", s.Siblings)
 	lines.Add("unkai_tombstones", s.Tombstones)
+	lines.Add("unkai_expiry_backlog_seconds", s.ExpiryBacklogSeconds)
 	lines.AddFlag("unkai_store_full", s.FullStores > 0)
 	lines.Add("unkai_store_damaged", s.Corrupt)
 	lines.Add("unkai_damaged_keys", s.CorruptKeys)

@@ -244,6 +244,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'unkai_expiry_backlog_seconds{job="unkai",instance="n1"}', values: '0+30x60'}
+      - {series: 'unkai_expiry_backlog_seconds{job="unkai",instance="n2"}', values: '900x20 5x40'}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: UnkaiExpiryBehind, exp_alerts: []}
+      - eval_time: 50m
+        alertname: UnkaiExpiryBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai, instance: n1}
+            exp_annotations:
+              summary: "n1 removes expired keys or tombstones too slowly"
+              description: "Check `unkai status` for nodes that are down, and the node's CPU and disk load."
+
+  - interval: 1m
+    input_series:
       - {series: 'unkai_unreconciled{job="unkai",instance="n1"}', values: '3x20 0 3x40'}
     alert_rule_test:
       - {eval_time: 40m, alertname: UnkaiReplicasUnrepaired, exp_alerts: []}

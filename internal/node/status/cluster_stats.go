@@ -15,7 +15,8 @@ import (
 func storeStats(s *api.Status) stats.Store {
 	out := stats.Store{
 		Items: s.Store.Items, Tombstones: s.Store.Tombstones, Bytes: s.Store.Bytes, Used: s.Store.Used, Limit: s.Store.Limit,
-		Corrupt: s.Store.Corrupt, CorruptKeys: s.Repair.CorruptKeys, Restored: s.Repair.Restored, Syncs: s.Store.Syncs, Evictions: s.Store.Evictions,
+		ExpiryBacklogSeconds: s.Store.ExpiryBacklogSeconds,
+		Corrupt:              s.Store.Corrupt, CorruptKeys: s.Repair.CorruptKeys, Restored: s.Repair.Restored, Syncs: s.Store.Syncs, Evictions: s.Store.Evictions,
 		Expired: s.Rounds.Expired, Shared: s.Rounds.Shared, Timeouts: s.Rounds.Timeouts, Siblings: s.Operations.SiblingReads,
 	}
 	if s.Store.Full {
@@ -78,6 +79,7 @@ func sumStats(nodes []*stats.Store, scale float64) (sum stats.Store) {
 		sum.Corrupt += node.Corrupt
 		sum.CorruptKeys += node.CorruptKeys
 		sum.Restored += node.Restored
+		sum.ExpiryBacklogSeconds = max(sum.ExpiryBacklogSeconds, node.ExpiryBacklogSeconds)
 		sum.Syncs += node.Syncs
 		sum.Expired += node.Expired
 		sum.Evictions += node.Evictions
