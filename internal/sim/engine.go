@@ -13,8 +13,9 @@ import (
 // Disk is the durable state of a node's store, which survives a crash. The zero value is empty. An
 // Engine opened on a Disk owns it.
 type Disk struct {
-	buckets map[unkai.Bucket]*bucket
-	terms   termSet
+	buckets    map[unkai.Bucket]*bucket
+	terms      termSet
+	checkpoint []byte // Set only between a graceful shutdown and the next start
 	// FakeSync makes the engine acknowledge writes that are not durable. It tests the simulation
 	// itself.
 	FakeSync bool

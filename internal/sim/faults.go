@@ -63,6 +63,7 @@ func (sim *Simulation) injectRandomFault() {
 		{"flush", map[bool]int{true: 15}[sim.cfg.Flush], func() { sim.startFlush(h) }},
 		{"full disk", 6, func() { sim.fillDisk(h) }},
 		{"long crash", map[bool]int{true: 10}[sim.cfg.AutoReplace > 0], func() { sim.retryFault("long crash", 20, sim.crashAndAddSpare) }},
+		{"shutdown", 12, func() { sim.shutDownHost(h) }},
 	}
 	total := 0
 	for i := range kinds {

@@ -38,6 +38,7 @@ type host struct {
 	mu         sync.Mutex
 	node       *node.Node
 	stopped    chan struct{} // Closed when the current boot ends
+	shutdown   chan struct{} // Closed to shut the current boot down gracefully
 	cancel     context.CancelFunc
 	engine     *Engine
 	hintEngine *Engine // Nil until the hint store is opened
@@ -119,8 +120,9 @@ func (sim *Simulation) startHost(h *host) {
 		return e
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	shutdown := make(chan struct{})
 	h.mu.Lock()
-	h.engine, h.hintEngine, h.cancel, h.stopped = engine, nil, cancel, stopped
+	h.engine, h.hintEngine, h.cancel, h.stopped, h.shutdown = engine, nil, cancel, stopped, shutdown
 	h.mu.Unlock()
 	sim.nodeGoroutines.Go(func() {
 		n, err := node.Start(ctx, cfg)
@@ -151,6 +153,8 @@ func (sim *Simulation) startHost(h *host) {
 		select {
 		case <-stopped:
 			sim.stopCrashedNode(n)
+		case <-shutdown:
+			sim.stopAndRestart(h, n, stopped)
 		case <-n.Done():
 			if errors.Is(n.Err(), topology.ErrRemoved) {
 				sim.runOnBus(0, "reset removed host", func() { sim.onNodeRemoved(h, stopped) })

@@ -1,0 +1,65 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"unkai/internal/node"
+	"unkai/internal/store"
+)
+
+// shutDownHost asks h's node to shut down gracefully. The node saves a checkpoint, and its next
+// start uses the Merkle trees in it.
+func (sim *Simulation) shutDownHost(h *host) {
+	if n, _ := h.runningNode(); n != nil && !sim.cfg.Memory {
+		h.mu.Lock()
+		h.node = nil
+		h.mu.Unlock()
+		close(h.shutdown)
+	}
+}
+
+// stopAndRestart runs on the goroutine of the node's boot. Other faults may hit the node while it
+// stops.
+func (sim *Simulation) stopAndRestart(h *host, n *node.Node, stopped chan struct{}) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err := n.Stop(ctx)
+	sim.runOnBus(0, "shut down", func() {
+		select {
+		case <-stopped: // Crashed during the shutdown
+			return
+		default:
+		}
+		if err != nil && n.Err() == nil {
+			sim.fail(fmt.Errorf("host %d failed to shut down: %w", h.number, err))
+		}
+		sim.crashHost(h)
+		sim.scheduleRestart(h, 10*time.Second)
+	})
+}
+
+var _ store.Checkpointer = (*Engine)(nil)
+
+// SaveCheckpoint implements store.Checkpointer.
+func (e *Engine) SaveCheckpoint(data []byte) error {
+	return e.commitChange(func(*bucket) error {
+		if e.full {
+			return store.ErrFull
+		}
+		return nil
+	}, change{scope: scopeBarrier, do: func(d *Disk) { d.checkpoint = data }})
+}
+
+// TakeCheckpoint implements store.Checkpointer.
+func (e *Engine) TakeCheckpoint() ([]byte, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err := e.checkAlive(); err != nil {
+		return nil, err
+	}
+	data := e.disk.checkpoint
+	e.disk.checkpoint = nil
+	return data, nil
+}
