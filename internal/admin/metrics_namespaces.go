@@ -32,7 +32,7 @@ func newNamespaceMetric(name, help string, kind prometheus.ValueType, value func
 
 // namespaceMetrics are exported only if namespaces exist.
 var namespaceMetrics = []namespaceMetric{
-	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first replica, as of the last count. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
+	newNamespaceMetric("keys", "Keys in the namespace for which this node is the first replica. Sum over all nodes for the cluster's total.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Keys }),
 	newNamespaceMetric("bytes", "Size in bytes of the namespace's keys and values for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.Bytes }),
 	newNamespaceMetric("keys_with_siblings", "Keys in the namespace that have siblings (conflicting versions) and for which this node is the first replica.", prometheus.GaugeValue, func(n *api.Namespace) int64 { return n.KeysWithSiblings }),
 	newNamespaceMetric("operations_total", "Operations on the namespace that this node has run.", prometheus.CounterValue, func(n *api.Namespace) int64 { return n.Operations }),

@@ -32,7 +32,7 @@ type Namespace struct {
 
 	// In a node's Status these count only that node's share. The shares add up to the cluster
 	// total.
-	Keys             int64 `json:"keys"` // As of the last count
+	Keys             int64 `json:"keys"`
 	Bytes            int64 `json:"bytes"`
 	KeysWithSiblings int64 `json:"keys_with_siblings"`
 	Operations       int64 `json:"operations"` // Since the nodes started

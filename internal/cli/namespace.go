@@ -44,7 +44,8 @@ func newListNamespacesCommand(app *app) *cobra.Command {
 		Short:   "List namespaces",
 		Long: "List the namespaces with their key counts, their consistency modes, and the\n" +
 			"number of node failures that each tolerates.\n\n" +
-			"Nodes count keys periodically while namespaces exist, so the counts can lag.\n" +
+			"Nodes count keys while namespaces exist. After a crash, or after a namespace is\n" +
+			"added or removed, the counts are missing until a background scan ends.\n" +
 			"--json adds the age of the counts, and the numbers of operations and conflicts.",
 		Example: "  unkai namespace list\n  unkai namespace list --json",
 		Args:    cobra.NoArgs,

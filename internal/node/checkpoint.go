@@ -47,13 +47,15 @@ func (n *Node) takeCheckpoint(e store.Engine) checkpoint {
 	return c
 }
 
-// restoreCheckpoint restores the replica's part of a checkpoint.
-func (n *Node) restoreCheckpoint(p *components, c checkpoint) {
-	if c.replica == nil {
-		return
-	}
-	if err := p.Replica.RestoreCheckpoint(c.replica); err != nil {
-		n.logUnusableCheckpoint(err)
+// restoreTrees sets up the replica's Merkle trees and usage counters, if that needs no scan.
+func (n *Node) restoreTrees(p *components, s *openedStore) {
+	switch {
+	case s.checkpoint.replica != nil:
+		if err := p.Replica.RestoreCheckpoint(s.checkpoint.replica); err != nil {
+			n.logUnusableCheckpoint(err)
+		}
+	case n.cfg.Store == StoreDisk && (n.dir.IsNew() || s.discarded):
+		p.Replica.InitTreesIfEmpty()
 	}
 }
 

@@ -29,7 +29,9 @@ func TestStartScansAtMostOnce(t *testing.T) {
 	cfg.Buckets, cfg.Sync = 16, "off"
 	n := start(t, cfg)
 	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "key", R: 2, W: 2})
-	awaitRebuilds(t, n)
+	if backlog := n.LocalStatus().Repair.RebuildBacklog; backlog > 0 {
+		t.Errorf("%d buckets of a new store wait for a scan", backlog)
+	}
 	dial(t, n).fillKeys(0, keys)
 	file := filepath.Join(cfg.DataDir, "store", "CHECKPOINT")
 	for _, c := range []struct {
@@ -62,7 +64,7 @@ func TestStartScansAtMostOnce(t *testing.T) {
 	}
 }
 
-// A node that is alone builds no trees, and still reports its buckets as verified. It builds them
+// A node that is alone scans for no trees, and still reports its buckets as verified. It builds them
 // once when a second node joins.
 func TestTreesAreBuiltOnlyWhenNeeded(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {

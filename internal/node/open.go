@@ -47,7 +47,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 		},
 	}}
 	p.Replica.PresizeTrees = n.cfg.Store == StoreDisk // A memory store scans quickly, and would notice the cache misses
-	n.restoreCheckpoint(p, opened.checkpoint)
+	n.restoreTrees(p, opened)
 	var prefetch func([]store.Location)
 	if e, ok := engine.(store.Prefetcher); ok {
 		prefetch = e.Prefetch

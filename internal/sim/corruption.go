@@ -188,7 +188,7 @@ func (sim *Simulation) fillDisk(h *host) {
 }
 
 // exposeCorruption makes nodes find corrupt records that no request has touched. It reads every
-// key, then restarts each node that still has any, which scans its records.
+// key, then crashes each node that still has any, which then scans its records.
 func (sim *Simulation) exposeCorruption() {
 	if !sim.hasAnyCorruption(nil) {
 		return

@@ -128,6 +128,18 @@ func (r *Local) RestoreCheckpoint(data []byte) error {
 	return nil
 }
 
+// InitTreesIfEmpty gives every bucket an empty tree and empty counters if the store has no records.
+// The replica must not be in use yet.
+func (r *Local) InitTreesIfEmpty() {
+	if s := r.engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
+		return
+	}
+	r.syncUsage()
+	for b := range r.trees {
+		r.trees[b].resetToEmpty(r.bucketBits(), r.minTreeDepth())
+	}
+}
+
 func (r *Local) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	s.bucket = unkai.Bucket(in.U16())
 	depth, records := int(in.U8()), in.Varint()
