@@ -195,9 +195,10 @@ func (s *Sweeper) restAfter(worked time.Duration) time.Duration {
 	return rest
 }
 
+// isShortOfSpace reports whether the store is over 85% full.
 func (r *Local) isShortOfSpace() bool {
 	st := r.engine.Stats()
-	return st.Full || st.LimitBytes > 0 && st.UsedBytes > st.LimitBytes/4*3
+	return st.Full || st.LimitBytes > 0 && st.UsedBytes > st.LimitBytes/100*85
 }
 
 func (s *Sweeper) recordRemoval() { s.lastRemoval.Store(s.Replica.sweeps.now()) }

@@ -255,3 +255,18 @@ func TestBlockedTombstonesAreCountedWithoutReads(t *testing.T) {
 		t.Errorf("got %+v after %d reads", blocked, e.reads.Load())
 	}
 }
+
+func TestNearlyFullStoreExpiresKeysOnTime(t *testing.T) {
+	for _, full := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newCountingStore(t)
+			h := openOver(t, e)
+			h.fill(t, "key", 10, 1300*time.Millisecond)
+			e.full.Store(full)
+			runFor(t, h.newLiveSweeper(t, 0), 1310*time.Millisecond)
+			if items := e.Stats().Items; (items == 0) != full {
+				t.Errorf("full: %v; %d items remain 10 ms after they expired", full, items)
+			}
+		})
+	}
+}

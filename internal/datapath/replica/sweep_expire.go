@@ -18,6 +18,8 @@ const (
 	maxExpireBytes     = 4 << 20 // Of the values in one call of Expire, which reads them all
 	// lagPerWorker is the age of the backlog that adds one concurrent batch.
 	lagPerWorker = 2 * time.Second
+	// minUrgentDelay is the shortest pause between two rounds in a nearly full store.
+	minUrgentDelay = 20 * time.Millisecond
 
 	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove
 	// the stale ones.
@@ -38,30 +40,62 @@ func (s *Sweeper) shouldExpire(b unkai.Bucket) bool {
 
 // runExpiry expires items until ctx is done.
 func (s *Sweeper) runExpiry(ctx context.Context) {
-	var buckets []unkai.Bucket
 	for range wait.Ticks(ctx.Done(), sweepPollInterval) {
-		for more := true; more && ctx.Err() == nil; {
-			start, now := time.Now(), s.Now()
-			buckets = buckets[:0]
-			for i := range s.Replica.sweeps.buckets {
-				if b := unkai.Bucket(i); s.isReadyToExpire(b, now) {
-					buckets = append(buckets, b)
-					if due := s.Replica.sweeps.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
-						lowerDueTime(&s.roundOldest, due)
-					}
-				}
+		for again := true; again && ctx.Err() == nil; {
+			start := time.Now()
+			worked, more := s.runExpiryRound(ctx)
+			var pause time.Duration
+			if again = more; !more {
+				pause, again = s.urgentExpiryDelay()
 			}
-			if len(buckets) == 0 {
-				break
+			if !again && worked {
+				pause = s.restAfter(time.Since(start))
 			}
-			round := expiryRound{Sweeper: s, onError: s.errorReporter(ctx), minWorkers: 1, oldest: &s.roundOldest}
-			more = round.expireBuckets(ctx, buckets)
-			s.roundOldest.Store(store.NeverDue)
-			if !more && wait.Sleep(ctx, s.restAfter(time.Since(start))) != nil {
+			if pause > 0 && wait.Sleep(ctx, pause) != nil {
 				return
 			}
 		}
 	}
+}
+
+// runExpiryRound expires the items of all buckets that are ready. It reports whether there were any
+// such buckets, and whether the next round should start at once.
+func (s *Sweeper) runExpiryRound(ctx context.Context) (worked, more bool) {
+	defer s.roundOldest.Store(store.NeverDue)
+	var buckets []unkai.Bucket
+	now := s.Now()
+	for i := range s.Replica.sweeps.buckets {
+		if b := unkai.Bucket(i); s.isReadyToExpire(b, now) {
+			buckets = append(buckets, b)
+			if due := s.Replica.sweeps.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
+				lowerDueTime(&s.roundOldest, due)
+			}
+		}
+	}
+	if len(buckets) == 0 {
+		return false, false
+	}
+	round := expiryRound{Sweeper: s, onError: s.errorReporter(ctx), minWorkers: 1, oldest: &s.roundOldest}
+	return true, round.expireBuckets(ctx, buckets)
+}
+
+// urgentExpiryDelay returns the time until the next item expires, if that is before the next poll
+// and the store is nearly full. Such a store must not hold expired values for long: a write that
+// only some replicas have space for ends in doubt, and Reclaim cannot retry it.
+func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
+	sweeps := &s.Replica.sweeps
+	now, elapsed := s.Now(), sweeps.now()
+	next := now + sweepPollInterval.Milliseconds()
+	for i := range sweeps.buckets {
+		sched := &sweeps.buckets[i]
+		if due := sched.expireDue.Load(); due != store.NeverDue && due < next && sched.expireAfter.Load() <= elapsed && s.shouldExpire(unkai.Bucket(i)) {
+			next, urgent = due, true
+		}
+	}
+	if !urgent || !s.Replica.isShortOfSpace() {
+		return 0, false
+	}
+	return max(time.Duration(next-now)*time.Millisecond, minUrgentDelay), true
 }
 
 // isReadyToExpire reports whether a bucket may have index entries for expireBuckets.
