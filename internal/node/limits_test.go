@@ -267,6 +267,48 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 	})
 }
 
+// Once a change that protects keys has returned, none of them is evicted, although eviction had
+// already chosen them.
+func TestProtectedKeysAreNoLongerEvicted(t *testing.T) {
+	inBothModes(t, api.NamespaceRequest{MaxBytes: new(int64(100_000)), Evict: new(true)}, func(t *testing.T, all []*node.Node) {
+		conn := dial(t, all[0])
+		for i := range 150 {
+			conn.mustSetSized(fmt.Sprint("c:a:", i), 1000+i, 1000)
+		}
+		setNamespace(t, all[1], api.NamespaceRequest{Action: "set", Prefix: "c:a:", Evict: new(false)})
+		countProtected := func() (n int) {
+			for i := range 150 {
+				if conn.has(fmt.Sprint("c:a:", i)) {
+					n++
+				}
+			}
+			return n
+		}
+		protected, evicted := countProtected(), countEvictions(t, all...)
+		for i := range 300 {
+			conn.mustSetSized(fmt.Sprint("c:b:", i), 5000, 1000)
+			time.Sleep(20 * time.Millisecond)
+		}
+		if got := countProtected(); got != protected || protected < 80 || countEvictions(t, all...) < evicted+200 {
+			t.Errorf("%d of %d protected keys remain after %d evictions", got, protected, countEvictions(t, all...)-evicted)
+		}
+	})
+}
+
+func TestStrongNamespaceOpensNoHintStore(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		n := start(t, testConfig(t, node.StoreDisk))
+		setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "c:", Evict: new(true)})
+		time.Sleep(5 * time.Second)
+		env := envOf(t)
+		env.mu.Lock()
+		defer env.mu.Unlock()
+		if len(env.stores) != 1 {
+			t.Errorf("the node has opened %d stores", len(env.stores))
+		}
+	})
+}
+
 func TestCacheThroughGateway(t *testing.T) {
 	t.Parallel()
 	n := start(t, testConfig(t, node.StoreDisk))

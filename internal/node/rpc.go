@@ -59,10 +59,10 @@ func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.No
 	// Read the topology again: it must be at least as new as the reported epoch.
 	p, top := n.servingComponents(), n.members.Topology()
 	if p == nil {
-		r.HandoffPending = top != nil && top.HasNamespaces() // Unknown until the store is open
+		r.HandoffPending = top != nil && top.MayHaveEventualRecords() // Unknown until the store is open
 		return r, nil
 	}
-	if self, ok := top.Node(n.id); ok && top.HasNamespaces() {
+	if self, ok := top.Node(n.id); ok && top.MayHaveEventualRecords() {
 		r.HandoffPending = p.Eventual.HasHints() || len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat))
 	}
 	s := p.Engine.Stats()

@@ -20,7 +20,7 @@ func (ctl *Controller) checkDraining(ctx context.Context, top *topology.Topology
 	drained := ctl.trackDrained(top)
 	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.cfg.Nodes.IsReachable)
 	timedOut := time.Since(ctl.drainedAt) >= ctl.cfg.DrainTimeout
-	if timedOut && !top.HasNamespaces() {
+	if timedOut && !top.MayHaveEventualRecords() {
 		return unreachable, false
 	}
 	reachable := slices.DeleteFunc(slices.Clone(drained), func(id unkai.NodeID) bool { return slices.Contains(unreachable, id) })

@@ -70,15 +70,15 @@ func (c Client) FetchTransferProgress(ctx context.Context, id unkai.NodeID, e un
 // IsStillDraining implements Nodes.
 func (c Client) IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool {
 	r, _ := ReportMethod.Call(ctx, c.RPC, id, NodeReport{}) // nil on failure; the next poll retries
-	return r.isDraining(e, timedOut, c.Topology().HasNamespaces())
+	return r.isDraining(e, timedOut, c.Topology().MayHaveEventualRecords())
 }
 
 // isDraining reports whether a drained node must remain a member; r is nil if it did not respond.
 // If always-writable keys may exist, a node that has not reached the epoch must remain even after
 // the drain timeout, because it does not know yet that it has to hand off its records.
-func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, hasNamespaces bool) bool {
+func (r *NodeReport) isDraining(e unkai.Epoch, timedOut, mayHaveEventualRecords bool) bool {
 	if r == nil || r.Epoch < uint32(e) {
-		return !timedOut || hasNamespaces
+		return !timedOut || mayHaveEventualRecords
 	}
 	return r.HandoffPending || !timedOut && r.Clients > 0
 }

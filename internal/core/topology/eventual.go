@@ -29,6 +29,12 @@ func (t *Topology) HasEventualKeys() bool {
 	return slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Eventual })
 }
 
+// MayHaveEventualRecords reports whether a namespace is always-writable or is changing its mode.
+// Otherwise nodes need no hint store, and have nothing to hand off.
+func (t *Topology) MayHaveEventualRecords() bool {
+	return t.HasEventualKeys() || t.ChangingNamespace() != nil
+}
+
 // HandoffPending returns the drained nodes that remain members until they hand off any writes that
 // they accepted during a network partition.
 func (t *Topology) HandoffPending() []unkai.NodeID {

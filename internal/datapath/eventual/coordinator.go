@@ -129,7 +129,7 @@ func New(cfg Config) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context, client WatermarkClient) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for !c.cfg.Topology().HasNamespaces() || !c.OpenHints() {
+	for !c.cfg.Topology().MayHaveEventualRecords() || !c.OpenHints() {
 		select {
 		case <-ctx.Done():
 			return

@@ -117,7 +117,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 	top := c.Topology()
 	resp := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
 	stores := []*replica.Local{c.Replica}         // Scan the replica first: it stores a record as a hint before dropping it
-	for top.HasNamespaces() && c.Hints() == nil { // The hint store is about to open
+	for top.MayHaveEventualRecords() && c.Hints() == nil { // The hint store is about to open
 		if wait.Sleep(ctx, hintsPollInterval) != nil {
 			resp.Error = stoppingMessage
 			return resp

@@ -196,7 +196,7 @@ func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topolog
 		m.states = make([]bucketState, top.Buckets)
 	}
 	m.mu.Unlock()
-	if top.HasNamespaces() {
+	if top.MayHaveEventualRecords() {
 		m.Buckets.WaitForInFlight() // so that the handoff includes writes admitted earlier
 	}
 	for b := range top.Buckets {
@@ -207,7 +207,7 @@ func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topolog
 			continue
 		}
 		var err error
-		if top.HasNamespaces() && m.StoreHint != nil {
+		if top.MayHaveEventualRecords() && m.StoreHint != nil {
 			err = m.handOffBucket(ctx, unkai.Bucket(b), r)
 		}
 		if err == nil {
