@@ -176,12 +176,14 @@ func (p *picker) readWindow(s *search) error {
 }
 
 // scanNextBucket fills p.lasting with the keys of one bucket that a sweep cannot pick: those without
-// a TTL, and those that are indexed by the state of a sibling.
+// a TTL, those that are indexed by the state of a sibling, and all if the index is still being built.
 func (p *picker) scanNextBucket(s *search) error {
 	p.nextBucket = (p.nextBucket + 1) % len(s.buckets)
 	p.emptyBuckets++
 	b, read := s.buckets[p.nextBucket], 1
 	defer func() { p.nextSweep = p.nextSweep.Add(-time.Duration(read) * restPerSkip) }()
+	index, isPersistent := s.engine.(store.PersistentDueIndex)
+	isIndexed := !isPersistent || index.HasDueIndex(b)
 	for e, err := range s.engine.Scan(b) {
 		if errors.Is(err, store.ErrCorrupt) {
 			continue
@@ -191,7 +193,7 @@ func (p *picker) scanNextBucket(s *search) error {
 		}
 		read++
 		rec := &e.Record
-		if !s.isVisible(rec) || !s.matches(e.Key) || rec.Item.Expiry != 0 && store.DueTime(rec) == rec.Item.Expiry {
+		if !s.isVisible(rec) || !s.matches(e.Key) || isIndexed && rec.Item.Expiry != 0 && store.DueTime(rec) == rec.Item.Expiry {
 			continue
 		}
 		p.lasting = append(p.lasting, candidate{bucket: b, hash: e.Hash, key: bytes.Clone(e.Key), expiry: rec.Item.Expiry})

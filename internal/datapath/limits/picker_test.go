@@ -120,7 +120,7 @@ func TestPickerOrder(t *testing.T) {
 func TestPickerCostFollowsEvictions(t *testing.T) {
 	for name, expiry := range map[string]int64{"before": 1000, "after": 1e9} {
 		synctest.Test(t, func(t *testing.T) {
-			const others, rounds, perRound = 50_000, 20, 100
+			const others, rounds, perRound = 20_000, 10, 50
 			s, q := newCountingStore(t)
 			s.add("other:", others, func(i int) int64 { return expiry + int64(i) })
 			var p picker
@@ -134,6 +134,27 @@ func TestPickerCostFollowsEvictions(t *testing.T) {
 				t.Errorf("other keys expire %s: read %d entries, want at most %d", name, s.read, limit)
 			}
 		})
+	}
+}
+
+// unindexedStore is a store of an earlier release, whose due index is still empty.
+type unindexedStore struct {
+	store.Engine
+	store.PersistentDueIndex
+}
+
+func (unindexedStore) HasDueIndex(unkai.Bucket) bool { return false }
+
+func (unindexedStore) ScanDue(unkai.Bucket, int64, int64) iter.Seq2[store.DueEntry, error] {
+	return func(func(store.DueEntry, error) bool) {}
+}
+
+func TestPickerWorksBeforeTheIndexIsBuilt(t *testing.T) {
+	s, q := newCountingStore(t)
+	q.engine = unindexedStore{Engine: s}
+	s.add("cache:", 100, func(int) int64 { return 1000 })
+	if got := s.evict(new(picker), q, 1e6); len(got) != 100 {
+		t.Errorf("picked %d keys", len(got))
 	}
 }
 

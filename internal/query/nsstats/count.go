@@ -116,7 +116,7 @@ func (c *Counter) isCurrent(q *CountRequest) bool {
 func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 	top := c.Topology()
 	resp := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
-	stores := []*replica.Local{c.Replica}         // Scan the replica first: it stores a record as a hint before dropping it
+	stores := []*replica.Local{c.Replica}                  // Scan the replica first: it stores a record as a hint before dropping it
 	for top.MayHaveEventualRecords() && c.Hints() == nil { // The hint store is about to open
 		if wait.Sleep(ctx, hintsPollInterval) != nil {
 			resp.Error = stoppingMessage
