@@ -246,6 +246,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		}
 	})
 	gw.process.Go(gw.runReporter)
+	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
 	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
