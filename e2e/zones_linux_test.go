@@ -244,14 +244,20 @@ func (r *zonesReport) measureFarLinks(t *testing.T) {
 }
 
 func (r *zonesReport) measureCopies(t *testing.T) {
-	const batches, valueSize = 34, 1000 // 20,400 keys
+	const batches, concurrentBatches, valueSize = 34, 6, 1000 // 20,400 keys
 	var backup, update, attach [2]time.Duration
 	for i, distances := range []zoneDistances{{}, regionalDistances} {
 		ok := t.Run([]string{"near", "distant"}[i], func(t *testing.T) {
 			c := startZonedCluster(t, distances)
-			for batch := range batches {
-				c.loadKeys(fmt.Sprint(batch, ":"), valueSize)
+			var loaders sync.WaitGroup
+			for first := range concurrentBatches {
+				loaders.Go(func() {
+					for batch := first; batch < batches; batch += concurrentBatches {
+						c.loadKeys(fmt.Sprint(batch, ":"), valueSize)
+					}
+				})
 			}
+			loaders.Wait()
 			pause(settleTime)
 			dir := t.TempDir()
 			backup[i], update[i] = c.timeCommand("backup", dir), c.timeCommand("backup", dir)
