@@ -168,8 +168,10 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Durati
 		r.trees[b].invalidate()
 	case len(suspects) > 0: // Restoring them rebuilds the tree
 	case !r.endTreeCheck(check):
-		s.mismatches.Add(1)
-		return r.RebuildTree(ctx, b)
+		before := r.trees[b].corrections.Load()
+		err := r.RebuildTree(ctx, b)
+		s.mismatches.Add(r.trees[b].corrections.Load() - before) // The check may be a false alarm
+		return err
 	case r.TreeInfo(b).Shallow && len(r.topology().Route(b).Members) > 1:
 		// Deepen the tree before an outage needs it, while the records are in the page cache.
 		return r.RebuildTree(ctx, b)

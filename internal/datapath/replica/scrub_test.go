@@ -84,6 +84,7 @@ func TestScrubCorrectsTreesAndCounters(t *testing.T) {
 	})
 }
 
+// Concurrent writes do not make the scrubber rebuild a tree.
 func TestWritesDuringScrubAreNoMismatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := openFilled(t)
@@ -96,8 +97,8 @@ func TestWritesDuringScrubAreNoMismatch(t *testing.T) {
 				time.Sleep(10 * time.Microsecond)
 			}
 		})
-		if n := h.scrubAll(t); n != 0 {
-			t.Errorf("got %d mismatches", n)
+		if n := h.scrubAll(t); n != 0 || h.ScannedRecords()["rebuild"] > 0 {
+			t.Errorf("got %d mismatches and scans of %v", n, h.ScannedRecords())
 		}
 		cancel()
 		wg.Wait()

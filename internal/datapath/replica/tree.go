@@ -39,10 +39,11 @@ type tree struct {
 	// requestedDepth is the depth that a migration last asked for.
 	requestedDepth int
 
-	rebuilding atomic.Bool
-	journal    *journal // Nil if no backup tracks changes
-	usage      bucketUsage
-	_          [16]byte
+	corrections atomic.Int64 // Rebuilds that found the tree or the counters wrong
+	rebuilding  atomic.Bool
+	journal     *journal // Nil if no backup tracks changes
+	usage       bucketUsage
+	_           [8]byte
 }
 
 type keyVersion struct {

@@ -63,11 +63,5 @@ func (r *Local) endTreeCheck(c *treeCheck) bool {
 			return false
 		}
 	}
-	if c.layout == nil || c.layout != t.usage.layout || !slices.Equal(after, c.before) {
-		return true
-	}
-	for slot, u := range t.usage.counters {
-		c.counters.add(c.layout, slot, u, -1)
-	}
-	return !slices.ContainsFunc(c.counters, func(u Usage) bool { return u != Usage{} })
+	return c.layout == nil || c.layout != t.usage.layout || !slices.Equal(after, c.before) || c.counters.equals(t.usage.counters)
 }

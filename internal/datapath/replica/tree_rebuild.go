@@ -180,21 +180,21 @@ func (job *rebuild) install() error {
 		return errRebuildAborted
 	}
 	job.digests.Merge(t.afterSnapshot)
-	if t.built && t.digests.Root() != job.digests.Root() {
+	wasWrong := t.built && t.digests.Root() != job.digests.Root()
+	if wasWrong {
 		t.dropJournal() // Its changes do not explain the new digests
 	}
 	t.digests, t.built, t.afterSnapshot, t.skippedCorrupt, t.listed = *job.digests, true, nil, job.skippedCorrupt, 0
 	t.updateTracking()
-	if job.layout == nil || job.layout != t.usage.layout {
-		return nil
+	if job.layout != nil && job.layout == t.usage.layout {
+		job.counters.addAll(job.layout, t.usage.counters, 1)
+		job.counters.addAll(job.layout, job.startCounters, -1)
+		wasWrong = wasWrong || t.usage.counted && !job.counters.equals(t.usage.counters)
+		t.setCounters(job.counters, true)
 	}
-	for slot, u := range t.usage.counters {
-		job.counters.add(job.layout, slot, u, 1)
+	if wasWrong {
+		t.corrections.Add(1)
 	}
-	for slot, u := range job.startCounters {
-		job.counters.add(job.layout, slot, u, -1)
-	}
-	t.setCounters(job.counters, true)
 	return nil
 }
 

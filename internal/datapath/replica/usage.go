@@ -121,6 +121,17 @@ func (c *usageCounters) add(l *usageLayout, slot int, u Usage, factor int64) {
 	(*c)[slot].add(u, factor)
 }
 
+func (c *usageCounters) addAll(l *usageLayout, other usageCounters, factor int64) {
+	for slot, u := range other {
+		c.add(l, slot, u, factor)
+	}
+}
+
+func (c *usageCounters) equals(other usageCounters) bool {
+	isNonzero := func(u Usage) bool { return u != Usage{} }
+	return slices.Equal(*c, other) || !slices.ContainsFunc(*c, isNonzero) && !slices.ContainsFunc(other, isNonzero)
+}
+
 // bucketUsage holds the usage counters of one bucket. It is guarded by tree.mu.
 type bucketUsage struct {
 	layout *usageLayout
