@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -23,18 +24,19 @@ func (s *Source) WriteParts(ctx context.Context, w io.Writer, writePart func(ctx
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// An interrupted part still delivers what it has written, so the output never ends within a write.
+	outputCtx, stopOutput := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopOutput()
 	var started []*partBuffer
 	inFlight, largest := 1, int64(1) // the size of a part is unknown at first
 	for next := 0; next < s.Parts || len(started) > 0; started = started[1:] {
 		for ; next < s.Parts && len(started) < inFlight; next++ {
-			b, part := &partBuffer{ctx: ctx, chunks: make(chan []byte, readAheadBytes/chunkBytes/inFlight)}, next
+			b, part := &partBuffer{ctx: outputCtx, chunks: make(chan []byte, readAheadBytes/chunkBytes/inFlight)}, next
 			started = append(started, b)
 			running.Go(func() {
 				defer close(b.chunks)
 				buffered := bufio.NewWriterSize(b, chunkBytes)
-				if b.err = writePart(ctx, part, buffered); b.err == nil {
-					b.err = buffered.Flush()
-				}
+				b.err = cmp.Or(writePart(ctx, part, buffered), buffered.Flush())
 			})
 		}
 		size, err := started[0].drainTo(w)

@@ -71,3 +71,24 @@ func TestWritePartsStopsAtFirstError(t *testing.T) {
 		}
 	})
 }
+
+// A part that fails or is interrupted keeps its complete writes, so an export ends with a whole line.
+func TestWritePartsKeepsWritesOfUnfinishedPart(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	const lines = 100
+	line := bytes.Repeat([]byte{'x'}, 1000)
+	var out bytes.Buffer
+	err := (&Source{Parts: 2}).WriteParts(ctx, &out, func(ctx context.Context, _ int, w io.Writer) error {
+		for range lines {
+			if _, err := w.Write(line); err != nil {
+				return err
+			}
+		}
+		interrupt()
+		return ctx.Err()
+	})
+	if !errors.Is(err, context.Canceled) || out.Len() != lines*len(line) {
+		t.Errorf("got %d bytes and error %v, want %d bytes and a cancellation", out.Len(), err, lines*len(line))
+	}
+}
