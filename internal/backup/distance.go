@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -26,6 +27,8 @@ const (
 	nearTolerance = 5 * time.Millisecond
 	probeTimeout  = 2 * time.Second
 	maxProbes     = 32 // concurrently
+	// avoidFailedFor is how long other nodes are preferred to one whose request failed.
+	avoidFailedFor = time.Minute
 )
 
 // MeasureDistances makes the Source read from the nearest nodes while they respond, and sets its
@@ -49,10 +52,14 @@ func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Co
 			nearest, farthest = min(nearest, d), max(farthest, d)
 		}
 	}
-	s.nearNodes = nil
+	s.nearNodes, s.farNodes = nil, nil
 	for i, d := range roundTrips {
-		if d != unknownRoundTrip && d <= nearest+max(nearTolerance, nearest/4) {
+		switch {
+		case d == unknownRoundTrip:
+		case d <= nearest+max(nearTolerance, nearest/4):
 			s.nearNodes = append(s.nearNodes, s.Nodes[i])
+		default:
+			s.farNodes = append(s.farNodes, s.Nodes[i])
 		}
 	}
 	// A near node also waits for distant replicas, so the farthest node determines the concurrency.
@@ -84,11 +91,37 @@ func measureRoundTrip(ctx context.Context, node string, probe func(context.Conte
 // Concurrency returns how many parts should be read concurrently. It is 1 before MeasureDistances.
 func (s *Source) Concurrency() int { return max(1, s.concurrency) }
 
-// pickNode returns the next node in turn. A retry may go to any node, and a first attempt goes to a
-// near one.
+// pickNode returns the next node in turn. A retry may go to any node. A first attempt goes to a near
+// node, or to a far one if all near nodes failed recently.
 func (s *Source) pickNode(isRetry bool) string {
 	if isRetry || len(s.nearNodes) == 0 {
 		return s.Nodes[int(s.nextNode.Add(1))%len(s.Nodes)]
 	}
-	return s.nearNodes[int(s.nextNearNode.Add(1))%len(s.nearNodes)]
+	nodes := s.skipFailedNodes(s.nearNodes)
+	if len(nodes) == 0 {
+		nodes = s.skipFailedNodes(s.farNodes)
+	}
+	if len(nodes) == 0 {
+		nodes = s.nearNodes
+	}
+	return nodes[int(s.nextNearNode.Add(1))%len(nodes)]
+}
+
+// skipFailedNodes returns the nodes that have not failed within avoidFailedFor.
+func (s *Source) skipFailedNodes(nodes []string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
+		at, failed := s.failedAt[node]
+		return failed && time.Since(at) < avoidFailedFor
+	})
+}
+
+func (s *Source) recordFailure(node string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failedAt == nil {
+		s.failedAt = map[string]time.Time{}
+	}
+	s.failedAt[node] = time.Now()
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/url"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -99,9 +100,12 @@ type Source struct {
 	RetryTimeout time.Duration
 	Limiter      *RateLimiter
 
-	nearNodes              []string // set by MeasureDistances
+	nearNodes, farNodes    []string // the nodes that responded to MeasureDistances
 	concurrency            int
 	nextNode, nextNearNode atomic.Int64
+
+	mu       sync.Mutex
+	failedAt map[string]time.Time // the time of each node's last failed request
 }
 
 // Sink receives a part: first digests, then ranges with their keys.
@@ -132,8 +136,8 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	var last *unkai.Listed // the last key written to the sink
 	lastProgress := time.Now()
 	for isRetry := false; ; isRetry = true {
-		from := q.FirstHash
-		err := s.fetchFromNode(ctx, s.pickNode(isRetry), &q, sink, &last)
+		from, node := q.FirstHash, s.pickNode(isRetry)
+		err := s.fetchFromNode(ctx, node, &q, sink, &last)
 		var permanent PermanentError
 		switch {
 		case err == nil:
@@ -142,6 +146,9 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 			return permanent.Err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
+		}
+		s.recordFailure(node)
+		switch {
 		case q.FirstHash != from:
 			lastProgress = time.Now()
 			continue
