@@ -176,7 +176,7 @@ type batchDoer interface{ Do(b *unkai.Batch) }
 func executeOps(n batchDoer, stopped chan struct{}, ops []unkai.Op) []unkai.Result {
 	done := make(chan []unkai.Result, 1)
 	go func() {
-		b := &unkai.Batch{Ops: ops}
+		b := &unkai.Batch{Ops: ops, Room: len(ops) % 2} // A Room of one byte defers reads
 		for len(b.Results) < len(b.Ops) {
 			n.Do(b)
 		}
