@@ -37,7 +37,7 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 }
 
 // newMapRouter returns the router of a gateway whose three nodes share the coordinator c.
-func newMapRouter(t *testing.T, c *mapCoordinator, level int) *router.Router {
+func newMapRouter(t *testing.T, c router.Coordinator, level int) *router.Router {
 	top, members := threeNodes(t)
 	if level > top.FeatureLevel() {
 		raised, err := top.RaiseFeatureLevel(level)
@@ -101,6 +101,31 @@ func TestDeferredReadsKeepOrderAndBoundMemory(t *testing.T) {
 		if c.sawQuota != (level > 3) {
 			t.Fatalf("seed %d: quotas at feature level %d: %v", seed, level, c.sawQuota)
 		}
+	}
+}
+
+// shrinkingCoordinator returns a newer version for each read. Only the first value is large.
+type shrinkingCoordinator struct{ version uint64 }
+
+func (c *shrinkingCoordinator) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		c.version++
+		item := unkai.Item{CAS: c.version}
+		if c.version == 1 {
+			item.Value = make([]byte, 1000)
+		}
+		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: item})
+	}
+}
+
+func TestReadAfterDeferredReadIsNotOlder(t *testing.T) {
+	rt := newMapRouter(t, new(shrinkingCoordinator), topology.MaxFeatureLevel)
+	b := unkai.Batch{Room: 10, Ops: []unkai.Op{{Key: []byte("k")}, {Key: []byte("k")}}}
+	for len(b.Results) < len(b.Ops) {
+		rt.Do(&b)
+	}
+	if first, second := b.Results[0].Item.CAS, b.Results[1].Item.CAS; first <= 1 || second < first {
+		t.Errorf("read versions %d and %d", first, second)
 	}
 }
 
