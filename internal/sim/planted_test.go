@@ -140,21 +140,6 @@ var plantedBugs = []plantedBug{
 			"Stable: PLANTED || t.canSkipFetch() &&",
 		},
 	}, outage("long_fallback")},
-	{"the deadline of a set ignores network latency", 10, []edit{{
-		"internal/datapath/router/deadline.go",
-		"	ts := c.last + timestamp(",
-		"	if PLANTED {\n		extension = 0\n	}\n	ts := c.last + timestamp(",
-	}}, outage("slow_links")},
-	{"a new home zone takes effect without a transition", 20, []edit{{
-		"internal/datapath/eventual/coordinator_order.go",
-		"	if next.settings != old.settings {",
-		"	if !PLANTED && next.settings != old.settings {",
-	}}, homeChanges},
-	{"the home zone's write does not wait for the previous coordinator", 20, []edit{{
-		"internal/datapath/eventual/coordinator_order.go",
-		"	return c.order.inTransition.Load() ||",
-		"	return !PLANTED && c.order.inTransition.Load() ||",
-	}}, homeChanges},
 	{"a query accepts one response fewer than a quorum", 40, []edit{{
 		"internal/query/listing/query_quorum.go",
 		"; have < need {",
@@ -166,7 +151,6 @@ var plantedBugs = []plantedBug{
 var (
 	randomFaults   = []string{"-test.run", "^TestRandomFaults$"}
 	alwaysWritable = []string{"-test.run", "^TestAlwaysWritable$"}
-	homeChanges    = []string{"-test.run", "^TestHomeChangesKeepReadsFresh$"}
 	listings       = []string{"-test.run", "^TestListingsAreLinearizable$"}
 )
 

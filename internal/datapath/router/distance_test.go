@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
 )
@@ -93,9 +94,9 @@ func TestEventualReadIsHedgedOnlyWhileItsCoordinatorIsSilent(t *testing.T) {
 		{"silent", slowDelay, "old", hedged},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			rt, network, coordinator := newDistantGateway(t)
+			rt, network, id := newDistantGateway(t)
 			start, b := time.Now(), newBatch(2)
-			network.slow, network.slowDelay, network.silentUntil = coordinator, slowDelay, start.Add(test.silentFor)
+			network.slow, network.slowDelay, network.silentUntil = id, slowDelay, start.Add(test.silentFor)
 			rt.Do(b)
 			wrong := slices.ContainsFunc(b.Results, func(res unkai.Result) bool { return string(res.Item.Value) != test.want })
 			if wrong || len(b.Results) != 2 || time.Since(start) != test.took {
@@ -129,5 +130,32 @@ func TestRareSetSendsItsValueOnce(t *testing.T) {
 		checkSet("with background probes", 1)
 		cancel()
 		background.Wait()
+	})
+}
+
+// fetchingCoordinator starts each write after a slow fetch, unless its deadline has passed by then.
+type fetchingCoordinator struct{ expired int }
+
+func (c *fetchingCoordinator) Do(b *unkai.Batch) {
+	time.Sleep(750 * time.Millisecond)
+	res := unkai.Result{Status: unkai.OK}
+	if int64(coordinator.Uptime()) > b.Ops[0].Until {
+		c.expired++
+		res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
+	}
+	b.Results = append(b.Results, res)
+}
+
+// After a partition has healed, a coordinator fetches the key from distant replicas first.
+func TestDeadlineOfSetAllowsForDistantFetch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt, network, id := newDistantGateway(t)
+		node := new(fetchingCoordinator)
+		network.servers[id] = router.NewServer(node)
+		b := newBatch(1)
+		b.Ops[0].Kind = unkai.Set
+		if rt.Do(b); b.Results[0].Status != unkai.OK || node.expired > 0 {
+			t.Errorf("status %d after %d expired attempts", b.Results[0].Status, node.expired)
+		}
 	})
 }
