@@ -11,18 +11,28 @@ const (
 	// minSeparatedBytes is the size from which a record is stored in a blob file. Compactions then
 	// copy only its key, but an uncached read needs a second block.
 	minSeparatedBytes = 512
-	// maxBlobDepth is the number of blob files that an SSTable may reference before a compaction
-	// copies its values into one new file. Keys are hashed, so each flush adds a reference to every
-	// SSTable, and values are copied once in this many flushes. The limit bounds the number of files
-	// and the memory for the references.
+
+	// The range of blobDepthFor.
+	minBlobDepth = 64
 	maxBlobDepth = 2048
+	// memTableBytesPerReference limits the references of all SSTables. Each uses about 40 bytes of
+	// heap, so together they use at most as much as four memtables.
+	memTableBytesPerReference = 10
 
 	bottomLevel = 6
 )
 
+// blobDepthFor returns how many blob files an SSTable may reference before a compaction copies its
+// values into one new file. Keys are hashed, so each flush adds a reference to every SSTable, and
+// values are copied once in this many flushes.
+func blobDepthFor(tables int64, memTableBytes uint64) int64 {
+	return min(max(int64(memTableBytes)/memTableBytesPerReference/max(tables, 1), minBlobDepth), maxBlobDepth)
+}
+
 // blobPolicy holds the changing inputs of Pebble's value separation policy.
 type blobPolicy struct {
 	garbageRatio atomic.Uint64 // Bits of the share of unreferenced values at which blob files are rewritten
+	maxDepth     atomic.Int64  // See blobDepthFor
 	migrations   atomic.Int32  // Running compactions for which needsMigration is true
 }
 
@@ -32,7 +42,7 @@ func (e *Engine) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
 		Enabled:               e.cfg.SeparateValues(),
 		MinimumSize:           minSeparatedBytes,
-		MaxBlobReferenceDepth: e.sizes.blobDepth,
+		MaxBlobReferenceDepth: int(e.blobs.maxDepth.Load()),
 		TargetGarbageRatio:    math.Float64frombits(e.blobs.garbageRatio.Load()),
 	}
 	switch {

@@ -297,6 +297,41 @@ func (s *blobStore) restoreKeys(keys []string) {
 	}
 }
 
+// A compaction that copies values fails if one is unreadable, and does not stop the store.
+func TestCompactionOfMissingValuesFails(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 1000, 1))
+	s.compactAll()
+	blobs, _ := s.listFiles(".blob")
+	s.restart(func() {
+		if err := s.disk.Remove(blobs[0]); err != nil {
+			t.Fatal(err)
+		}
+	})
+	corrupt := s.checkValues()
+	s.e.blobs.migrations.Add(1) // Like a depth above the limit
+	s.setKeys(numberedKeys(1000, 1100, 1))
+	if err := s.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); !isCorruption(err) {
+		t.Errorf("the compaction returned %v", err)
+	}
+	s.restoreKeys(corrupt)
+	s.compactAll()
+	s.expectIntact()
+}
+
+// With the default sizes, 32 GB of values need no second copy, and the references fit into memory.
+func TestBlobDepth(t *testing.T) {
+	const tablesFor32GB, flushesFor32GB = 1800, 1200
+	if depth := blobDepthFor(tablesFor32GB, defaultSizes.memTable); depth < flushesFor32GB {
+		t.Errorf("the depth at 32 GB is %d", depth)
+	}
+	for tables := int64(1); tables < 50_000; tables *= 3 {
+		if n := tables * blobDepthFor(tables, defaultSizes.memTable); n*40 > 128<<20 {
+			t.Errorf("%d SSTables may have %d references", tables, n)
+		}
+	}
+}
+
 // Dropping a bucket keeps the counts exact if its values are lost.
 func TestDropWithMissingBlobFile(t *testing.T) {
 	s := openBlobStore(t, always)

@@ -17,12 +17,16 @@ const minVerifiedBlock = 8 << 10
 // tableReader is an SSTable opened for reading. Pebble reads one block at a time, with its trailer.
 type tableReader struct {
 	trackedFile
-	name string
+	name   string
+	warmup tableWarmup
 }
 
 // ReadAt implements io.ReaderAt. Like Pebble, it reports a checksum mismatch as
 // pebble.ErrCorruption.
 func (f *tableReader) ReadAt(p []byte, off int64) (int, error) {
+	if start, ok := f.warmup.claimChunk(off); ok {
+		_ = f.Prefetch(start, warmupChunkSize) // Only a hint
+	}
 	n, err := f.trackedFile.ReadAt(p, off)
 	if err == nil && n >= minVerifiedBlock && !hasValidChecksum(p[:n]) {
 		return n, fmt.Errorf("checksum mismatch in the block at offset %d of %s: %w", off, f.name, pebble.ErrCorruption)

@@ -13,6 +13,9 @@
 // A read checks the write buffers, the runs, the cache and the negative cache, in that order.
 // It then reads Pebble without the lock, and retries if the key was written during the lookup.
 //
+// Large records are stored in blob files once Config.SeparateValues allows it. See blobFS and
+// blobRewriter for the errors that Pebble does not handle.
+//
 // # Invariants
 //
 //   - Record counts, due index entries and the minimum ballots of purges are written in the same
@@ -25,7 +28,8 @@
 //
 //   - commitLoop, the committer, writes all batches after Open. Other goroutines use runExclusive
 //     to run between two commit groups.
-//   - spaceMonitor.run samples free space, and starts flushes and compactions on a full disk.
+//   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
+//     See reclaimSpace.
 //   - watchReads stops the store if a disk read stalls.
 //   - walSet.syncLoop fsyncs the WAL under the SyncInterval policy.
 //   - fail starts a goroutine that completes the pending writes with store.ErrFailed.

@@ -32,6 +32,7 @@ type guardFS struct {
 	syncDurations latency.Histogram
 	reads         readTracker
 	unthrottled   atomic.Bool // Disables the throttling of SSTable writes
+	warmTables    atomic.Bool // Enables tableWarmup
 	onDiskUsage   func()      // Called by GetDiskUsage; may be nil
 
 	ballast      *ballast    // May be nil

@@ -233,7 +233,8 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 	}
 	e.memFilter.init(e.sizes.memTable)
 	e.rewrites.e = e
-	e.blobs.setGarbageRatio(1) // Until the first space sample
+	e.blobs.setGarbageRatio(1) // These two apply until the first space sample
+	e.blobs.maxDepth.Store(maxBlobDepth)
 	blockCache := pebble.NewCache(e.blockCacheSize())
 	defer blockCache.Unref()
 	o := e.newPebbleOptions(&blobFS{e.guard, &e.rewrites, missing}, blockCache)
@@ -385,6 +386,9 @@ func (e *Engine) samplePebble() (total, transient int64) {
 	e.guard.unthrottled.Store(isBackgroundBehind(m) || e.space.full.Load())
 	e.filtersFit.Store(e.canCacheFilters(live.Items + live.Tombstones + live.Promises))
 	blobs := &m.BlobFiles
+	tables := m.Total()
+	e.blobs.maxDepth.Store(blobDepthFor(tables.TablesCount, e.sizes.memTable))
+	e.guard.warmTables.Store(int64(blobs.LiveSize) > minBlobsPerTableByte*tables.TablesSize)
 	e.space.blobBytes.Store(int64(blobs.ValueSize))
 	e.space.blobGarbage.Store(int64(blobs.ValueSize - blobs.ReferencedValueSize))
 	blobs.Local.LiveSize = blobs.LiveSize // Pebble omits the files that existed at Open

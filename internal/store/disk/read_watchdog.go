@@ -99,7 +99,7 @@ func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 		return nil, err
 	}
 	if strings.HasSuffix(name, ".sst") {
-		return &tableReader{trackedFile{f, &g.reads}, name}, nil
+		return &tableReader{trackedFile{f, &g.reads}, name, tableWarmup{enabled: &g.warmTables}}, nil
 	}
 	return &trackedFile{f, &g.reads}, nil
 }

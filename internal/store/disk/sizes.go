@@ -6,18 +6,17 @@ import "github.com/cockroachdb/pebble/v2/vfs"
 type sizes struct {
 	memTable     uint64 // Also bounds a WAL file
 	flushedTable int64  // An SSTable in L0, including its blob file
-	baseTable    int64  // An SSTable in the first level below L0; doubled in each further level
+	baseTable    int64  // An SSTable in the first level below L0; see targetFileSize
 	maxTable     int64
 	baseLevel    int64 // The first level below L0
 	manifest     int64
-	blobDepth    int // A number of files; see maxBlobDepth
 }
 
 // defaultSizes lets a flush write one SSTable and one blob file. Larger stores have more levels and
 // therefore larger SSTables.
 var defaultSizes = sizes{
-	memTable: 32 << 20, flushedTable: 64 << 20, baseTable: 8 << 20, maxTable: 128 << 20,
-	baseLevel: 256 << 20, manifest: 16 << 20, blobDepth: maxBlobDepth,
+	memTable: 32 << 20, flushedTable: 64 << 20, baseTable: 8 << 20, maxTable: 512 << 20,
+	baseLevel: 256 << 20, manifest: 16 << 20,
 }
 
 // minDiskForDefaults is the smallest disk that uses the default memtable size.
@@ -44,12 +43,14 @@ func sizesForCapacity(capacity uint64) sizes {
 	return s
 }
 
-// targetFileSize returns the size of SSTables in L0 for 0, and in the nth level in use below it.
+// targetFileSize returns the size of SSTables in L0 for 0, and in the nth level in use below it. The
+// size doubles with each level. It doubles twice for the fourth, which a store gets at about 28 GB,
+// to leave more blob references for each SSTable.
 func (s sizes) targetFileSize(n int) int64 {
 	if n == 0 {
 		return s.flushedTable
 	}
-	return min(s.baseTable<<(n-1), s.maxTable)
+	return min(s.baseTable<<(n-1+n/4), s.maxTable)
 }
 
 func sizesForDir(fs vfs.FS, dir string) sizes {

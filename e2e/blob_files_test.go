@@ -1,0 +1,59 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// A node writes no blob file while it can be rolled back, because earlier releases cannot handle
+// them. After the upgrade is finished, it starts to write them without a restart.
+func TestBlobFilesWaitForUpgrade(t *testing.T) {
+	t.Parallel()
+	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
+		m, values := c.members[0], map[string]string{}
+		setValue := func(conn *rawConn) {
+			key, value := fmt.Sprint("large", len(values)), strings.Repeat(rand.Text(), 8000)
+			conn.expectWithRetry(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
+			values[key] = value
+		}
+		checkValues := func() {
+			conn := connect(t, m.process)
+			for key, value := range values {
+				conn.expectWithRetry(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
+			}
+		}
+		restart := func(program string) {
+			m.sendSignal(t, syscall.SIGTERM)
+			m.awaitExit(t)
+			m.program = program
+			c.startNode(0, "")
+			checkValues()
+		}
+		listBlobFiles := func() []string {
+			files, err := filepath.Glob(filepath.Join(m.dir, "store", "*.blob"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return files
+		}
+		c.startNode(0, "")
+		for _, program := range []string{"", "", old, ""} { // Each start flushes the previous writes
+			setValue(connect(t, m.process))
+			if restart(program); len(listBlobFiles()) > 0 {
+				t.Fatalf("found %v before the upgrade was finished", listBlobFiles())
+			}
+		}
+		c.changeCluster(m, "upgrade", "finish", "--yes")
+		for conn := connect(t, m.process); len(listBlobFiles()) == 0; setValue(conn) {
+			if len(values) > 1000 {
+				t.Fatal("found no blob file after writing several memtables")
+			}
+		}
+		restart("")
+	})
+}

@@ -1,0 +1,29 @@
+package disk
+
+import "sync/atomic"
+
+const (
+	warmupChunkSize = 128 << 10
+	maxWarmupChunks = 512
+	// minBlobsPerTableByte is the ratio of blob files to SSTables from which the SSTables are assumed
+	// to fit into the operating system's page cache.
+	minBlobsPerTableByte = 8
+)
+
+// tableWarmup makes the first read in each chunk of an SSTable prefetch the whole chunk. If the
+// SSTables hold little more than keys, every uncached read needs one of their blocks before its
+// value. After a reboot, loading those blocks one at a time would double the disk reads for minutes.
+type tableWarmup struct {
+	enabled *atomic.Bool
+	chunks  [maxWarmupChunks / 64]atomic.Uint64 // Bit set of the prefetched chunks
+}
+
+// claimChunk returns the start of the chunk that contains off, and reports whether to prefetch it.
+func (w *tableWarmup) claimChunk(off int64) (start int64, ok bool) {
+	chunk := off / warmupChunkSize
+	if chunk >= maxWarmupChunks || !w.enabled.Load() {
+		return 0, false
+	}
+	word, bit := &w.chunks[chunk/64], uint64(1)<<(chunk%64)
+	return chunk * warmupChunkSize, word.Load()&bit == 0 && word.Or(bit)&bit == 0
+}
