@@ -240,9 +240,7 @@ func sendLoad(clients []*zoneClient, rate float64, duration time.Duration, reque
 	for n := range max(1, int(rate*duration.Seconds())) * len(clients) {
 		due, k := start.Add(time.Duration(n)*interval), n%len(clients)
 		sleepUntil(due)
-		started := make(chan struct{})
 		wg.Go(func() {
-			close(started)
 			err := request(clients[k], n/len(clients))
 			latency := time.Since(due)
 			mu.Lock()
@@ -253,7 +251,6 @@ func sendLoad(clients []*zoneClient, rate float64, duration time.Duration, reque
 				r.latencies = append(r.latencies, latency)
 			}
 		})
-		<-started // Otherwise the goroutine could wait for the thread that sleeps next
 	}
 	wg.Wait()
 	for _, r := range results {

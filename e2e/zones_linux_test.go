@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -30,6 +31,9 @@ const (
 	largeValue = 1_000_000
 )
 
+// maxSleepers counts the goroutines that call sleepUntil: one per link and one per load.
+const maxSleepers = numZones*(numZones-1) + 2
+
 // TestZones is a benchmark of six nodes and three gateways in three distant zones. It prints its
 // results and fails if one misses its target. Each part starts its own cluster.
 //
@@ -38,6 +42,8 @@ func TestZones(t *testing.T) {
 	if !*measureZones {
 		t.Skip("a benchmark; run it with -zones")
 	}
+	// A goroutine in sleepUntil can hold its processor for milliseconds, which would delay clients.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + maxSleepers))
 	var report zonesReport
 	t.Run("latency", report.measureLatency)
 	t.Run("bytes", report.measureBytes)
@@ -292,11 +298,21 @@ func (r *zonesReport) measureCut(t *testing.T) {
 	clients := slices.DeleteFunc(slices.Clone(c.clients), func(c *zoneClient) bool { return c.zone == 0 })
 	for run, duration := range []time.Duration{*zonesCut, secondRun} {
 		var wg sync.WaitGroup
-		results := make([]loadResult, len(consistencyModes))
+		var mu sync.Mutex
+		results, badBySecond, start := make([]loadResult, len(consistencyModes)), map[int]int{}, time.Now()
 		for i, mode := range consistencyModes {
 			mix := []zoneRequest{getRequest(mode+":", 1, smallValue), setRequest(mode+":", smallValue), incrRequest(mode + ":counter:")}
 			wg.Go(func() {
-				results[i] = mergeResults(sendLoad(clients, rate, duration, func(c *zoneClient, i int) error { return mix[i%len(mix)](c, i) }))
+				results[i] = mergeResults(sendLoad(clients, rate, duration, func(c *zoneClient, i int) error {
+					sent := time.Now()
+					err := mix[i%len(mix)](c, i)
+					if err != nil || time.Since(sent) > slow {
+						mu.Lock()
+						defer mu.Unlock()
+						badBySecond[int(sent.Sub(start).Seconds())]++
+					}
+					return err
+				}))
 			})
 		}
 		// The cut ends before the run does, so the run includes the recovery, and the second cut
@@ -321,6 +337,7 @@ func (r *zonesReport) measureCut(t *testing.T) {
 		r.addRow("maximum in ms", func(i int) float64 { return results[i].quantileMillis(1) }, nil)
 		r.addRow("bad, in % of requests", func(i int) float64 { return 100 * bad(i) }, nil)
 		r.addRow("bad, in seconds of requests", func(i int) float64 { return bad(i) * duration.Seconds() }, fixedLimit(0.3))
+		t.Logf("cut from %v to %v; bad requests by second: %v", before, duration-after, badBySecond)
 		for i, mode := range consistencyModes {
 			logFirstError(t, mode, results[i])
 		}
