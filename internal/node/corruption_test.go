@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -12,15 +13,16 @@ import (
 	"unkai/internal/node"
 )
 
-// corruptTables flips one bit per stride bytes in a store's SSTables and returns the number of
-// flips.
+// corruptTables flips one bit per stride bytes in a store's SSTables and blob files, and returns
+// the number of flips.
 func corruptTables(t *testing.T, dir string, stride int) (n int) {
 	t.Helper()
 	tables, err := filepath.Glob(filepath.Join(dir, "store", "*.sst"))
-	if err != nil {
+	blobs, blobErr := filepath.Glob(filepath.Join(dir, "store", "*.blob"))
+	if err := errors.Join(err, blobErr); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range tables {
+	for _, name := range append(tables, blobs...) {
 		b, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
