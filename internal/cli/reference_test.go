@@ -157,7 +157,7 @@ func fullStatus() api.Status {
 	return api.Status{
 		Ready: true, Clock: &api.ClockStatus{}, Clients: &api.ClientsStatus{}, Operations: &api.OperationStats{},
 		Store: &api.StoreStatus{Scanned: map[string]int64{"scrub": 0}}, Rounds: &api.RoundsStatus{}, Manager: &api.ManagerStatus{},
-		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
+		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, ZoneTraffic: []api.ZoneTraffic{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
 		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
 		TLS: &api.TLSStatus{}, LastBackupAt: 1,
 	}
