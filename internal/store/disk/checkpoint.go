@@ -23,6 +23,9 @@ import (
 //   - A torn or corrupt file, or one from another store or another shutdown, has another hash.
 //   - A log that has lost its last writes has lost the seal too. The manifest is not ordered with
 //     the seal, so dropTail removes the file.
+//
+// A checkpoint would hide unreadable records from repair. Open therefore removes the file if a blob
+// file is missing, and no checkpoint is saved after a read has found a corrupt record.
 const checkpointFile = "CHECKPOINT"
 
 var checkpointKey = metaKey("checkpoint")
@@ -47,8 +50,11 @@ func (e *Engine) writeCheckpoint(data []byte) error {
 	if e.hasFailed.Load() {
 		return store.ErrFailed
 	}
-	if e.Stats().Full {
+	switch s := e.Stats(); {
+	case s.Full:
 		return store.ErrFull
+	case s.Corrupt > 0:
+		return errors.New("the store has found corrupt records")
 	}
 	f, err := e.fs.Create(e.fs.PathJoin(e.cfg.Dir, checkpointFile), vfs.WriteCategoryUnspecified)
 	if err != nil {

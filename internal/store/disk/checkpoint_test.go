@@ -84,3 +84,40 @@ func TestCheckpointIsUsedOnlyIfTheStoreIsUnchanged(t *testing.T) {
 		})
 	}
 }
+
+// Restored Merkle trees would hide the lost records from repair.
+func TestMissingBlobFileDiscardsCheckpoint(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 1000, 1))
+	s.compactAll()
+	blobs, _ := s.listFiles(".blob")
+	if err := s.e.SaveCheckpoint([]byte("saved")); err != nil {
+		t.Fatal(err)
+	}
+	s.restart(func() {
+		if err := s.disk.Remove(blobs[0]); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if got, err := s.e.TakeCheckpoint(); got != nil || err != nil {
+		t.Errorf("got %q and error %v, want no checkpoint", got, err)
+	}
+}
+
+func TestNoCheckpointIsSavedAfterCorruption(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 1000, 1))
+	s.compactAll()
+	blobs, _ := s.listFiles(".blob")
+	s.restart(func() {
+		if err := s.disk.Remove(blobs[0]); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if len(s.checkValues()) == 0 {
+		t.Fatal("no record is corrupt")
+	}
+	if err := s.e.SaveCheckpoint([]byte("saved")); err == nil {
+		t.Error("the checkpoint was saved")
+	}
+}

@@ -230,6 +230,9 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 	if len(missing) > 0 {
 		e.log.Warn("blob files are missing; their keys are restored from other replicas when read", "count", len(missing), "first", missing[0],
 			"hint", "check the disk; if the files were moved, stop this node and move them back")
+		if err := e.removeCheckpoint(); err != nil {
+			return nil, fmt.Errorf("removing the checkpoint: %w", err)
+		}
 	}
 	e.memFilter.init(e.sizes.memTable)
 	e.rewrites.e = e
