@@ -203,14 +203,12 @@ func (f *fanout) isOvertaken(i int) bool {
 	return false
 }
 
-// repeatReads adds to gr the reads that follow a retried write of their key and completed without
-// seeing it. Reads after the key's next write are left to that write.
-func (f *fanout) repeatReads(gr *group, write int, pendingOps []int) {
-	op := &f.batch.Ops[write]
-	if command.IsReadOnly(op) {
-		return
-	}
-	for j := write + 1; j < len(f.batch.Results); j++ {
+// repeatReads adds to gr the completed reads that follow the retried operation i on its key. They
+// could otherwise miss its write, or return an older version than its read. Reads after the key's
+// next write are left to that write.
+func (f *fanout) repeatReads(gr *group, i int, pendingOps []int) {
+	op := &f.batch.Ops[i]
+	for j := i + 1; j < len(f.batch.Results); j++ {
 		if !bytes.Equal(op.Key, f.batch.Ops[j].Key) {
 			continue
 		}
@@ -220,13 +218,18 @@ func (f *fanout) repeatReads(gr *group, write int, pendingOps []int) {
 			if pending || f.batch.Results[j].Status != unkai.Failed {
 				return
 			}
-		case !pending:
+		case !pending && !f.isInGroup(j):
 			gr.ops = append(gr.ops, j)
 			if f.tried != nil { // If both are sent again, they must choose the same node
-				f.tried[j] = slices.Clone(f.tried[write])
+				f.tried[j] = slices.Clone(f.tried[i])
 			}
 		}
 	}
+}
+
+// isInGroup reports whether the current round already sends operation i.
+func (f *fanout) isInGroup(i int) bool {
+	return slices.ContainsFunc(f.groups, func(gr *group) bool { return slices.Contains(gr.ops, i) })
 }
 
 func (f *fanout) sleepBackoff() {

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 )
 
@@ -38,6 +39,10 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 
 // newMapRouter returns the router of a gateway whose three nodes share the coordinator c.
 func newMapRouter(t *testing.T, c router.Coordinator, level int) *router.Router {
+	return router.New(newGatewayConfig(t, c, level))
+}
+
+func newGatewayConfig(t *testing.T, c router.Coordinator, level int) router.Config {
 	top, members := threeNodes(t)
 	if level > top.FeatureLevel() {
 		raised, err := top.RaiseFeatureLevel(level)
@@ -48,7 +53,7 @@ func newMapRouter(t *testing.T, c router.Coordinator, level int) *router.Router 
 	}
 	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(c)}
 	t.Cleanup(network.server.Close)
-	return router.New(router.Config{Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 1000, Topology: func() *topology.Topology { return top }})
+	return router.Config{Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 1000, Topology: func() *topology.Topology { return top }}
 }
 
 // A pipeline of gets and appends has the results of running them one at a time, whichever reads are
@@ -126,6 +131,35 @@ func TestReadAfterDeferredReadIsNotOlder(t *testing.T) {
 	}
 	if first, second := b.Results[0].Item.CAS, b.Results[1].Item.CAS; first <= 1 || second < first {
 		t.Errorf("read versions %d and %d", first, second)
+	}
+}
+
+// redirectingReader redirects the first two reads to the coordinator, and returns version 1 for the
+// others.
+type redirectingReader struct{}
+
+func (redirectingReader) Do(b *unkai.Batch) {
+	for len(b.Results) < len(b.Ops) {
+		res := unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}
+		if len(b.Results) < 2 {
+			res = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
+		}
+		b.Results = append(b.Results, res)
+	}
+}
+
+func TestReadAfterRetriedReadIsNotOlder(t *testing.T) {
+	cfg := newGatewayConfig(t, &shrinkingCoordinator{version: 1}, topology.MaxFeatureLevel)
+	cfg.Local = redirectingReader{}
+	rt, key := router.New(cfg), []byte("k")
+	b := unkai.Batch{Ops: []unkai.Op{{Key: key}, {Key: key}, {Key: key, Meta: true}}}
+	for len(b.Results) < len(b.Ops) {
+		rt.Do(&b)
+	}
+	for i, res := range b.Results { // The coordinator serves each read once, in order
+		if want := uint64(2 + i); res.Item.CAS != want {
+			t.Errorf("read %d returned version %d, want %d", i, res.Item.CAS, want)
+		}
 	}
 }
 
