@@ -40,7 +40,8 @@ type Options struct {
 	CacheBytes int64
 	// MaxValueBytes limits the size of a value. The default is 1 MiB, and the maximum is 64 MiB.
 	MaxValueBytes int
-	// RequestTimeout limits how long a read or write waits for replicas. The default is 2 seconds.
+	// RequestTimeout limits how long a read or write waits for replicas. Large values and
+	// distant replicas extend it. The default is 2 seconds.
 	RequestTimeout time.Duration
 	// OpenTimeout limits how long Open may take if Peer is set, because a node waits indefinitely
 	// for an unreachable cluster. The default is 1 minute.

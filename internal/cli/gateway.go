@@ -50,7 +50,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP)
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
-	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit", "maximum time for one operation")
+	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangups := app.notifyHangups()

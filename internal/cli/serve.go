@@ -68,7 +68,7 @@ func newServeCommand(app *app) *cobra.Command {
 	addEnumFlag(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")
 	f.Var((*byteSize)(&cfg.CacheBytes), "cache", "read cache size, with --store disk; a cgroup memory limit can lower the default")
 	f.Var((*byteSize)(&cfg.MemoryBytes), "memory", "memory limit for records, with --store memory; a cgroup memory limit can lower the default")
-	shared.addLimitFlags(f, "maximum size of a value", "maximum time to respond to an operation")
+	shared.addLimitFlags(f, "maximum size of a value")
 	f.IntVar(&cfg.N, "n", cfg.N, "replication factor: replicas of each key, at most one per node")
 	f.IntVar(&cfg.R, "r", cfg.R, "read quorum; keys are strong (linearizable) if R+W > N and W > N/2, and always writable otherwise")
 	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")

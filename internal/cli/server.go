@@ -43,13 +43,13 @@ func newServerFlags(limits *lifecycle.ClientLimits) *serverFlags {
 	return &serverFlags{limits: limits, maxValue: byteSize(limits.MaxValue), logs: logOptions{level: "info", format: "auto"}}
 }
 
-func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp, timeoutHelp string) {
+func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
 	l := s.limits
 	f.Var(&s.maxValue, "max-value", maxValueHelp)
 	f.IntVar(&l.MaxConns, "max-connections", l.MaxConns, "maximum number of client connections")
 	f.DurationVar(&l.IdleTimeout, "idle-timeout", l.IdleTimeout, "close client connections that are idle for this long; 0 disables")
 	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll, "reject flush_all, like memcached -F; a node also rejects it from gateways")
-	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, timeoutHelp)
+	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, "timeout for an operation, extended for large values and distant replicas")
 }
 
 func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
