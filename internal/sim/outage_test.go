@@ -28,6 +28,8 @@ func TestOutages(t *testing.T) {
 		{"long fallback", 6, sim.Outage{Fault: sim.Isolated}},
 		{"repeated restarts", 3, sim.Outage{Fault: sim.Isolated, Restarts: 3}},
 		{"slow links", 3, sim.Outage{Fault: sim.Isolated, RoundTrip: 250 * time.Millisecond}},
+		// This round trip exceeds the router's startWindow, so every forwarded set needs extra time.
+		{"very slow links", 3, sim.Outage{Fault: sim.Isolated, RoundTrip: 600 * time.Millisecond}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := max(*seed, 1)

@@ -140,6 +140,11 @@ var plantedBugs = []plantedBug{
 			"Stable: PLANTED || t.canSkipFetch() &&",
 		},
 	}, outage("long_fallback")},
+	{"the deadline of a set ignores network latency", 10, []edit{{
+		"internal/datapath/router/deadline.go",
+		"	ts := c.last + timestamp(",
+		"	if PLANTED {\n		extension = 0\n	}\n	ts := c.last + timestamp(",
+	}}, outage("very_slow_links")},
 	{"a query accepts one response fewer than a quorum", 40, []edit{{
 		"internal/query/listing/query_quorum.go",
 		"; have < need {",
