@@ -145,10 +145,11 @@ func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk)
 }
 
 // readSiblings returns all values of an always-writable key at the CAS unique of it, as a client
-// receives them after a conflict. It returns false if the key has changed since.
-func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string, ok bool) {
+// receives them after a conflict. It also returns the values' own CAS uniques. It returns false if
+// the key has changed since.
+func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string, uniques []uint64, ok bool) {
 	if it.CAS>>63 == 0 {
-		return []string{string(it.Value)}, true
+		return []string{string(it.Value)}, []uint64{it.CAS}, true
 	}
 	sim.runOnBus(0, "siblings", func() {
 		flushEpoch := sim.newestTopology().FlushEpoch
@@ -161,13 +162,16 @@ func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string,
 					for _, s := range r.Siblings(nil, flushEpoch) {
 						values = append(values, string(s.Value))
 					}
+					for i := range r.Versions {
+						uniques = append(uniques, r.Versions[i].Item.CAS)
+					}
 					ok = true
 					return
 				}
 			}
 		}
 	})
-	return values, ok
+	return values, uniques, ok
 }
 
 // causalRecord returns the current record of an always-writable key, durable or not.

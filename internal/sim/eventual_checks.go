@@ -46,7 +46,7 @@ func (sim *Simulation) checkCarts() {
 		case 't':
 			violation = k.checkTokens(values, since)
 		case 'p':
-			violation = k.checkPlainValues(values, since)
+			violation = k.checkPlainValues(values, r.Versions, since)
 		case 'c':
 			violation = k.checkCounter(values, since)
 		}
@@ -70,13 +70,13 @@ func (k *keyHistory) checkTokens(values []string, since int) string {
 
 // checkPlainValues describes a deleted value that is present, or a missing value that no other
 // change can have superseded. It returns "" if there is none.
-func (k *keyHistory) checkPlainValues(values []string, since int) string {
+func (k *keyHistory) checkPlainValues(values []string, versions []causal.Version, since int) string {
 	for _, d := range k.changes {
 		if !d.acknowledged || d.started <= since {
 			continue
 		}
 		for _, v := range d.deleted {
-			if slices.Contains(values, v) {
+			if slices.Contains(values, v) && !d.missedRetry(v, versions) {
 				return fmt.Sprintf("deleted value %s is present", v)
 			}
 		}
@@ -86,6 +86,15 @@ func (k *keyHistory) checkPlainValues(values []string, since int) string {
 		}
 	}
 	return ""
+}
+
+// missedRetry reports whether a deleted value is present only because a router retried its set,
+// and the delete saw another attempt. That retry is a concurrent write, so it survives the delete.
+func (d *cartChange) missedRetry(value string, versions []causal.Version) bool {
+	return !slices.ContainsFunc(versions, func(v causal.Version) bool {
+		isFirstAttempt := uint8(v.Attempt) == 0 // The low byte counts the earlier attempts
+		return !v.Tombstone && string(v.Item.Value) == value && (isFirstAttempt || slices.Contains(d.deletedCAS, v.Item.CAS))
+	})
 }
 
 // checkCounter describes how a counter is out of bounds, or returns "".

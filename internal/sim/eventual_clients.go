@@ -43,6 +43,7 @@ type cartChange struct {
 	acknowledged   bool
 	value          string   // Value or token that it wrote
 	deleted        []string // Values that it deleted
+	deletedCAS     []uint64 // CAS uniques of those values
 	low, high      int64    // Minimum and maximum that it added to a counter
 }
 
@@ -157,7 +158,7 @@ func (c *cartClient) addToken(key []byte) {
 	case unkai.Miss:
 		c.runChange(unkai.Op{Kind: unkai.Add, Key: key, Value: []byte(c.name)}, &cartChange{value: c.name})
 	case unkai.OK:
-		if all, ok := c.sim.readSiblings(key, res.Item); ok {
+		if all, _, ok := c.sim.readSiblings(key, res.Item); ok {
 			value := []byte(unionTokens(all) + " " + c.name)
 			c.runChange(unkai.Op{Kind: unkai.Set, Key: key, Value: value, Compare: true, CAS: res.Item.CAS}, &cartChange{value: c.name})
 		}
@@ -189,8 +190,8 @@ func (c *cartClient) setOrDelete(key []byte, remove bool) {
 	if res.Status != unkai.OK {
 		return
 	}
-	if all, ok := c.sim.readSiblings(key, res.Item); ok {
-		c.runChange(unkai.Op{Kind: unkai.Delete, Key: key, Compare: true, CAS: res.Item.CAS}, &cartChange{deleted: all})
+	if all, uniques, ok := c.sim.readSiblings(key, res.Item); ok {
+		c.runChange(unkai.Op{Kind: unkai.Delete, Key: key, Compare: true, CAS: res.Item.CAS}, &cartChange{deleted: all, deletedCAS: uniques})
 	}
 }
 
