@@ -56,6 +56,9 @@ func compareEntries(a, b store.Entry) int {
 // records installed in bulk.
 func (a *BulkInstall) Wait() (installed int, singleCalls []*Call, err error) {
 	a.pending.Wait()
+	if a.installed > 0 { // A sweep that ran before the commit has missed the new index entries
+		a.r.scheduleIndexLookup(a.bucket)
+	}
 	if a.err != nil {
 		return 0, a.singleCalls, fmt.Errorf("install: %w", a.err)
 	}

@@ -123,6 +123,12 @@ func (r *Local) scheduleSweep(b unkai.Bucket, rec *store.Record) {
 	}
 }
 
+// scheduleIndexLookup makes the sweeper look up a bucket's first index entries.
+func (r *Local) scheduleIndexLookup(b unkai.Bucket) {
+	lowerDueTime(&r.sweeps.buckets[b].expireDue, store.DueNow)
+	lowerDueTime(&r.sweeps.buckets[b].purgeDue, store.DueNow)
+}
+
 // schedulePurgeNow makes the sweeper purge a bucket without delay.
 func (r *Local) schedulePurgeNow(b unkai.Bucket) {
 	s := &r.sweeps.buckets[b]

@@ -214,6 +214,9 @@ func isHidden(top *topology.Topology, key []byte, rec *store.Record) bool {
 
 // classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.
 func (w *sweepPass) classifyRecord(e *store.Entry) {
+	// Read the topology after the record. To an older topology, a record that was written after a
+	// mode change looks like a leftover.
+	w.top = w.Replica.topology()
 	rec := &e.Record
 	newTombstone := func() Tombstone {
 		return Tombstone{

@@ -64,8 +64,7 @@ func (s *Sweeper) backfillAndScan(ctx context.Context, b unkai.Bucket) (err erro
 		}
 		if b == 0 || index.HasDueIndex(b-1) {
 			err = index.BackfillDue(b)
-			lowerDueTime(&r.sweeps.buckets[b].expireDue, store.DueNow)
-			lowerDueTime(&r.sweeps.buckets[b].purgeDue, store.DueNow)
+			r.scheduleIndexLookup(b)
 		}
 	}
 	if r.needsScan(b) {
