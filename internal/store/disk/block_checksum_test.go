@@ -20,7 +20,7 @@ import (
 func TestLargeBlocksAreVerifiedBeforePebble(t *testing.T) {
 	const bucket = 2
 	mem := vfs.NewMem()
-	e := mustOpen(t, testConfig(mem))
+	e := mustOpen(t, withInlineValues(testConfig(mem)))
 	d := newWaiter()
 	values := map[string][]byte{}
 	for _, size := range []int{10, 4 << 10, minVerifiedBlock - 100, minVerifiedBlock, minVerifiedBlock + 100, 20_000, 70_000, 1 << 20} {
@@ -45,7 +45,7 @@ func TestLargeBlocksAreVerifiedBeforePebble(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustClose(t, e)
-	e = mustOpen(t, testConfig(mem)) // nothing is cached
+	e = mustOpen(t, withInlineValues(testConfig(mem))) // nothing is cached
 	for key, value := range values {
 		if _, v, err := e.Get(bucket, testHash(key), []byte(key), nil, 1); err != nil || !bytes.Equal(v, value) {
 			t.Errorf("%s: got %d bytes and error %v", key, len(v), err)
@@ -55,7 +55,7 @@ func TestLargeBlocksAreVerifiedBeforePebble(t *testing.T) {
 
 	const corruptKey = "random 1048576"
 	flipBitInTable(t, mem, values[corruptKey][len(values[corruptKey])/2:][:32])
-	e = mustOpen(t, testConfig(mem))
+	e = mustOpen(t, withInlineValues(testConfig(mem)))
 	for key, value := range values {
 		_, v, err := e.Get(bucket, testHash(key), []byte(key), nil, 1)
 		switch {

@@ -286,7 +286,7 @@ func TestCausalMetaCountsAsGrowth(t *testing.T) {
 
 // A rewrite frees deleted values in SSTables that Pebble would not compact.
 func TestRewriteFreesDeletedValues(t *testing.T) {
-	e := mustOpen(t, configOnDisk(newSmallDisk(vfs.NewMem(), 64<<20)))
+	e := mustOpen(t, withInlineValues(configOnDisk(newSmallDisk(vfs.NewMem(), 64<<20))))
 	defer mustClose(t, e)
 	client := newTestClient(t, e)
 	if err := client.setValues("k", 8<<20, 10_000); err != nil {

@@ -19,7 +19,7 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			d := newSmallDisk(vfs.NewMem(), 64<<20)
-			e := mustOpen(t, configOnDisk(d))
+			e := mustOpen(t, withInlineValues(configOnDisk(d)))
 			client := newTestClient(t, e)
 			if err := client.setValues("k", 8<<20, 10_000); err != nil {
 				t.Fatal(err)
@@ -38,7 +38,7 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 			}
 			d.setFreeBytes(7 << 20) // with the ballast of 8 MiB, just below the reserve of 16 MiB
 			if restart {
-				e = mustOpen(t, configOnDisk(d))
+				e = mustOpen(t, withInlineValues(configOnDisk(d)))
 				client.e = e
 			}
 			defer mustClose(t, e)

@@ -19,7 +19,15 @@ func testConfig(fs FS) Config {
 	if fs != nil {
 		fs = twoStepReuseFS{fs}
 	}
-	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog}
+	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog, SeparateValues: always}
+}
+
+func always() bool { return true }
+
+// withInlineValues returns the configuration of a store that earlier releases can still open.
+func withInlineValues(cfg Config) Config {
+	cfg.SeparateValues = nil
+	return cfg
 }
 
 // iterations returns all in the full test tier and quick otherwise.
