@@ -250,6 +250,9 @@ func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *ap
 	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
 	defer cancel()
 	all, body, err := opts.client.ChangeNamespace(ctx, *req)
+	if err != nil && req.HasSettings() && strings.Contains(err.Error(), "json: unknown field") { // The node runs an earlier release.
+		return conflictError{topology.ErrSettingsUnsupported}
+	}
 	if err != nil {
 		return err
 	}

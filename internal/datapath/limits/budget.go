@@ -16,6 +16,10 @@ const (
 const (
 	// settleTime is how long the store gets to return space before the budget is corrected.
 	settleTime = 5 * time.Second
+	// The budget grows only if the store has not been above storeTight for calmTime. It is discarded
+	// once the store has been below storeLow for forgetTime. Compactions cause brief peaks, and a budget
+	// that forgot them sooner would let the disk fill at each one.
+	calmTime, forgetTime = time.Minute, 10 * time.Minute
 	// evictionStep is the least that is evicted at a time, as a fraction of the capacity.
 	evictionStep = 0.01
 )
@@ -27,15 +31,17 @@ const (
 // converts the limit into a capacity for keys and values, whose size falls at once. The conversion
 // uses the size of the data at the time when the most space was in use.
 type storeBudget struct {
-	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 once it is below
-	// storeLow. peakData is the size of the data that is assumed to need that much space.
+	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 if there is no
+	// budget. peakData is the size of the data that is assumed to need that much space.
 	peakUsed, peakData float64
 	// floor is the least that the caches keep while a disk is continuously full, or 0.
 	floor      int64
 	evicting   bool // The caches have exceeded their budget and not yet returned to it
 	hasEvicted bool // Since adjustedAt
 	adjustedAt time.Time
-	rejected   int64 // The previous value of store.Stats.Rejected
+	// When the store was last above storeLow and storeTight.
+	aboveLowAt, tightAt time.Time
+	rejected            int64 // The previous value of store.Stats.Rejected
 	// relief is the size down to which the caches are evicted after a rejected write, if relieving.
 	relief    int64
 	relieving bool
@@ -46,7 +52,14 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
 	hasRejected := s.Rejected > b.rejected
 	b.rejected = s.Rejected
-	if !s.Full && (limit == 0 || used < storeLow*limit || b.peakUsed == 0 && used < storeHigh*limit) || used == 0 {
+	if s.Full || used >= storeLow*limit {
+		b.aboveLowAt = now
+	}
+	if s.Full || used >= storeTight*limit {
+		b.tightAt = now
+	}
+	hasSpace := limit == 0 || used < limit/2 || now.Sub(b.aboveLowAt) >= forgetTime || b.peakUsed == 0 && used < storeHigh*limit
+	if hasSpace && !s.Full || used == 0 {
 		*b = storeBudget{rejected: s.Rejected}
 		return 0
 	}
@@ -61,8 +74,8 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 		switch {
 		case diskFull && cacheBytes > b.floor && b.floor > 0:
 			b.peakData *= 0.9
-		case b.hasEvicted && !s.Full && used < (storeHigh+0.02)*limit: // The estimate may include garbage.
-			b.peakData *= 1.02
+		case b.hasEvicted && now.Sub(b.tightAt) >= calmTime && used < (storeHigh+0.02)*limit: // The estimate may include garbage.
+			b.peakData *= 1.01
 		}
 		b.adjustedAt, b.hasEvicted = now, false
 	}

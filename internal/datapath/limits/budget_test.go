@@ -59,6 +59,19 @@ func TestBudgetKeepsPartOfCacheOnFullDisk(t *testing.T) {
 	}
 }
 
+// After a compaction has filled the disk, the cache does not return to its old size at once.
+func TestBudgetRemembersAPeak(t *testing.T) {
+	d := laggingDisk{cache: 0.8e9, stats: store.Stats{UsedBytes: 1e9, LimitBytes: 1e9}}
+	d.run(time.Second, nil)
+	refill := func() { d.stats.UsedBytes, d.cache = d.cache, d.cache+1e6 }
+	if d.run(30*time.Second, refill); d.cache > 0.66e9 {
+		t.Errorf("the cache has %d bytes soon after the peak", d.cache)
+	}
+	if d.run(time.Hour, refill); d.cache < 0.79e9 || d.cache > 0.95e9 {
+		t.Errorf("the cache has %d bytes an hour later", d.cache)
+	}
+}
+
 func TestBudgetEvictsMoreAfterMemoryRejectsAWrite(t *testing.T) {
 	d := laggingDisk{cache: 1e9, stats: store.Stats{UsedBytes: 1e9, LimitBytes: 1e9, Full: true, ReusesSpace: true}}
 	d.run(time.Minute, nil)

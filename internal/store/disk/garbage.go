@@ -44,7 +44,7 @@ func (e *Engine) garbageLimit(total int64) int64 {
 		limit = max(total/idleGarbageDivisor, memTable/4)
 	}
 	if free := e.space.free.Load(); free > 0 { // Otherwise the file system does not report it
-		limit = min(limit, max(free-int64(e.space.reserve), total/minGarbageDivisor, memTable/4))
+		limit = min(limit, max((free-int64(e.space.reserve))/4, total/minGarbageDivisor, memTable/4))
 	}
 	return limit
 }
