@@ -46,7 +46,7 @@ func (e *Engine) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 		TargetGarbageRatio:    math.Float64frombits(e.blobs.garbageRatio.Load()),
 	}
 	switch {
-	case e.space.full.Load(): // Copied values use space twice until their old files are rewritten
+	case e.space.lacksRoomToCopyValues(): // Copied values use space twice until their old files are rewritten
 		p.MaxBlobReferenceDepth = math.MaxInt32
 	case e.blobs.migrations.Load() > 0:
 		p.MaxBlobReferenceDepth = 0

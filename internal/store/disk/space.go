@@ -74,6 +74,13 @@ func (m *spaceMonitor) admitReserved(growth int64) error {
 	return nil
 }
 
+// lacksRoomToCopyValues reports whether a compaction that copies separated values could fill the
+// store. On a small disk, one compaction can cover most of the values.
+func (m *spaceMonitor) lacksRoomToCopyValues() bool {
+	free, reserve := m.free.Load(), int64(m.reserve)
+	return m.full.Load() || free > 0 && free-reserve < min(m.blobBytes.Load(), 2*reserve)
+}
+
 // shortfall returns how many more bytes must be free before all writes resume.
 func (m *spaceMonitor) shortfall() int64 { return int64(m.reserve+m.reserve/4) - m.free.Load() }
 
