@@ -231,9 +231,10 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 			wg.Go(func() {
 				for k := range keys {
 					ttl, size := 1000+k, size
-					if prefix == "c:lasting:" {
+					switch prefix {
+					case "c:lasting:":
 						ttl = 0
-					} else if prefix == "c:keep:" {
+					case "c:keep:":
 						ttl, size = 500, 1000
 					}
 					if got := conn.setSized(fmt.Sprint(prefix, k), ttl, size); got != "STORED" {

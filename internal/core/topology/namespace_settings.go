@@ -37,8 +37,10 @@ type NamespaceUpdate struct {
 const (
 	// settingsLevel is the feature level that introduced NamespaceSettings and ClusterQuorum.
 	settingsLevel = 4
-	// MinMaxTTL and MaxMaxTTL bound NamespaceSettings.MaxTTL: one second and ten years.
-	MinMaxTTL, MaxMaxTTL = 1000, 3650 * 24 * 3600 * 1000
+	// MinMaxTTL is the lowest NamespaceSettings.MaxTTL: one second.
+	MinMaxTTL = 1000
+	// MaxMaxTTL is the highest NamespaceSettings.MaxTTL: ten years.
+	MaxMaxTTL = 3650 * 24 * 3600 * 1000
 )
 
 // ErrSettingsUnsupported reports that the cluster's feature level is too low for NamespaceSettings.

@@ -60,15 +60,20 @@ func (m *Maintainer) BeforeDrop(b unkai.Bucket) {
 	if !hasIndexes {
 		return
 	}
-	for range m.Engine.Scan(b) { // Nodes also drop empty buckets, at every start
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if m.gc.Dropped == nil {
-			m.gc.Dropped = map[unkai.Bucket]bool{}
-		}
-		m.gc.Dropped[b], m.droppedAt, m.gcUnsaved = true, time.Now(), true
+	isEmpty := true // Nodes also drop empty buckets, at every start
+	m.Engine.Scan(b)(func(store.Entry, error) bool {
+		isEmpty = false // An unreadable record may have entries too
+		return false
+	})
+	if isEmpty {
 		return
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.gc.Dropped == nil {
+		m.gc.Dropped = map[unkai.Bucket]bool{}
+	}
+	m.gc.Dropped[b], m.droppedAt, m.gcUnsaved = true, time.Now(), true
 }
 
 // Backlog returns the number of records that have lost terms and whose entries await a collection.

@@ -145,6 +145,15 @@ func testDueSiblings(t *testing.T, open OpenFunc) {
 // testDueRaces checks that a concurrent scan never hides a completed write from later scans.
 func testDueRaces(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
+	firstDue := func() int64 {
+		for entry, err := range e.ScanDue(3, store.MinExpiry, store.MaxDue) {
+			if err != nil {
+				t.Errorf("ScanDue: %v", err)
+			}
+			return entry.Due
+		}
+		return 0
+	}
 	var scanner sync.WaitGroup
 	defer scanner.Wait()
 	step := make(chan struct{})
@@ -152,9 +161,7 @@ func testDueRaces(t *testing.T, open OpenFunc) {
 	scanner.Go(func() {
 		for range step {
 			for range 10 {
-				for range e.ScanDue(3, store.MinExpiry, store.MaxDue) {
-					break
-				}
+				firstDue()
 			}
 		}
 	})
@@ -162,12 +169,7 @@ func testDueRaces(t *testing.T, open OpenFunc) {
 		step <- struct{}{}
 		expiry := int64(10_000 - i)
 		mustPut(t, e, 3, keyN(i), 0, newExpiring(ballotN(1), expiry))
-		var first int64
-		for entry := range e.ScanDue(3, store.MinExpiry, store.MaxDue) {
-			first = entry.Due
-			break
-		}
-		if first != expiry {
+		if first := firstDue(); first != expiry {
 			t.Fatalf("the first entry is due at %d, want %d", first, expiry)
 		}
 	}
