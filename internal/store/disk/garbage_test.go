@@ -3,11 +3,15 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"unkai"
+	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 )
 
@@ -112,6 +116,31 @@ func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
 	s.restart(func() {})
 	s.expectIntact()
 	mustClose(t, s.e)
+}
+
+// Pebble treats a WAL as obsolete after a flush whose manifest error guardFS has hidden. The next
+// Open still needs that WAL.
+func TestFailedStoreKeepsWALs(t *testing.T) {
+	var failing atomic.Bool
+	mem := vfs.NewMem()
+	cfg := testConfig(errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if failing.Load() && isManifestWriteOp(op) {
+			return syscall.EIO
+		}
+		return nil
+	})))
+	s := &blobStore{testClient: newTestClient(t, mustOpen(t, cfg))}
+	s.setKeys(numberedKeys(0, 10, 1))
+	failing.Store(true)
+	if err := errors.Join(s.e.db.Flush(), s.e.emptySpareWALs()); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.e.Close(); !errors.Is(err, store.ErrFailed) {
+		t.Fatalf("Close returned %v", err)
+	}
+	s.e = mustOpen(t, testConfig(mem))
+	defer mustClose(t, s.e)
+	s.expectIntact()
 }
 
 // Larger disks allow larger files, but a compaction always fits into the default reserve.

@@ -66,7 +66,7 @@ func (e *Engine) reclaimSpace() {
 	r := &e.reclaim
 	r.activity.addSample(e.space.totalWritten.Load())
 	e.limitBlobGarbage()
-	if r.activity.isIdle && !e.hasFailed.Load() {
+	if r.activity.isIdle {
 		if err := e.emptySpareWALs(); err != nil && !isDiskFull(err) {
 			e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 		}

@@ -15,6 +15,11 @@ func (e *Engine) emptySpareWALs() error {
 	if len(wals.listBefore(e.fs, newest)) == 0 || e.db.Metrics().WAL.Files != 1 {
 		return nil
 	}
+	// Check this after the metrics. If guardFS hid an error from a flush, Pebble considers the WAL
+	// obsolete, but the next Open needs it.
+	if e.hasFailed.Load() {
+		return nil
+	}
 	wals.spareMu.Lock()
 	defer wals.spareMu.Unlock()
 	for _, name := range wals.listBefore(e.fs, newest) {
