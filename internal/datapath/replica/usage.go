@@ -46,13 +46,19 @@ type usageLayout struct {
 	// current replica.
 	bytes   []atomic.Int64 // Per slot
 	covered atomic.Int64
+
+	// source holds, for each slot, the slot of the previous layout that counted the same keys, or 0.
+	// These slots are inherited: they are correct before the buckets are scanned again. Their bytes
+	// also include the inheriting buckets, which are not yet covered.
+	source     []int
+	inheriting atomic.Int64
 }
 
 func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
 	l := &usageLayout{top: top, stride: 1}
 	if enabled && top.HasNamespaces() {
 		l.slots = len(top.Namespaces) + 1
-		l.bytes = make([]atomic.Int64, l.slots)
+		l.bytes, l.source = make([]atomic.Int64, l.slots), make([]int, l.slots)
 	}
 	for top.Buckets/l.stride*l.slots > maxUsageCounters {
 		l.stride *= 2
@@ -66,6 +72,43 @@ func (l *usageLayout) isValidFor(top *topology.Topology) bool {
 		slices.EqualFunc(l.top.Namespaces, top.Namespaces, func(a, b topology.Namespace) bool {
 			return bytes.Equal(a.Prefix, b.Prefix) && l.top.Mode(&a) == top.Mode(&b)
 		})
+}
+
+// findInheritedSlots sets l.source for the namespaces that have the same keys as under prev.
+func (l *usageLayout) findInheritedSlots(prev *usageState) {
+	old := prev.layout
+	if l.slots == 0 || old.slots == 0 || l.stride != old.stride || l.top.FlushEpoch != old.top.FlushEpoch {
+		return
+	}
+	// A namespace loses keys to an added child, and gains the keys of a removed child.
+	lostKeys, allCounted := make([]bool, old.slots), int(old.covered.Load()) >= prev.sampled
+	for i := range l.top.Namespaces {
+		ns := &l.top.Namespaces[i]
+		from := old.top.NamespaceNumber(ns.Prefix)
+		switch {
+		case from == 0:
+		case !bytes.Equal(old.top.Namespaces[from-1].Prefix, ns.Prefix):
+			lostKeys[from] = true
+		case old.top.Mode(&old.top.Namespaces[from-1]) == l.top.Mode(ns) && (allCounted || old.source[from] != 0):
+			l.source[i+1] = from
+		}
+	}
+	for i := range old.top.Namespaces {
+		prefix := old.top.Namespaces[i].Prefix
+		if to := l.top.NamespaceNumber(prefix); to != 0 && (lostKeys[i+1] || !bytes.Equal(l.top.Namespaces[to-1].Prefix, prefix)) {
+			l.source[to] = 0
+		}
+	}
+}
+
+// inheritCounters converts a bucket's counters from the previous layout.
+func (l *usageLayout) inheritCounters(old usageCounters) (out usageCounters) {
+	for slot, from := range l.source {
+		if from != 0 && old != nil {
+			out.add(l, slot, old[from], 1)
+		}
+	}
+	return out
 }
 
 func (l *usageLayout) isSampled(b unkai.Bucket) bool { return l.slots > 0 && int(b)%l.stride == 0 }
@@ -135,35 +178,47 @@ func (c *usageCounters) equals(other usageCounters) bool {
 // bucketUsage holds the usage counters of one bucket. It is guarded by tree.mu.
 type bucketUsage struct {
 	layout *usageLayout
-	// counters follows every write. Until counted is set, it holds only the sum of those changes.
+	// counters follows every write. Until counted is set, it holds only the sum of those changes,
+	// except in the layout's inherited slots if inherited is set.
 	counters  usageCounters
 	counted   bool
+	inherited bool
 	isReplica bool // This node is a current replica of the bucket
 }
 
-func (u *bucketUsage) isCovered() bool { return u.counted && u.isReplica }
+// isInTotal reports whether the layout's total for slot includes this bucket.
+func (u *bucketUsage) isInTotal(slot int) bool {
+	return u.isReplica && (u.counted || u.inherited && u.layout.source[slot] != 0)
+}
 
 // update calls change, and adjusts the layout's totals to the result.
 func (u *bucketUsage) update(change func()) {
-	if u.isCovered() {
-		u.addToTotals(-1)
-	}
+	u.addToTotals(-1)
 	change()
-	if u.isCovered() {
-		u.addToTotals(1)
-	}
+	u.addToTotals(1)
 }
 
 func (u *bucketUsage) addToTotals(factor int64) {
-	u.layout.covered.Add(factor)
+	switch {
+	case !u.isReplica:
+		return
+	case u.counted:
+		u.layout.covered.Add(factor)
+	case u.inherited:
+		u.layout.inheriting.Add(factor)
+	}
 	for slot := range u.counters {
-		u.layout.bytes[slot].Add(u.counters[slot].Bytes * factor)
+		if u.isInTotal(slot) {
+			u.layout.bytes[slot].Add(u.counters[slot].Bytes * factor)
+		}
 	}
 }
 
 // setCounters replaces the counters. The caller must hold t.mu.
 func (t *tree) setCounters(counters usageCounters, counted bool) {
-	t.usage.update(func() { t.usage.counters, t.usage.counted = counters, counted && t.countsUsage })
+	t.usage.update(func() {
+		t.usage.counters, t.usage.counted, t.usage.inherited = counters, counted && t.countsUsage, false
+	})
 }
 
 // countChange adds the replacement of old by next to the usage counters. The caller must hold t.mu
@@ -178,7 +233,7 @@ func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record
 	}
 	delta.add(l.measureRecord(slot, key, &old.Record, old.ValueLen, old.CausalMetaLen > 0), -1)
 	t.usage.counters.add(l, slot, delta, 1)
-	if delta.Bytes != 0 && t.usage.isCovered() {
+	if delta.Bytes != 0 && t.usage.isInTotal(slot) {
 		l.bytes[slot].Add(delta.Bytes)
 	}
 }
@@ -218,6 +273,9 @@ func (r *Local) updateUsageState() *usageState {
 		next.layout = prev.layout
 	} else {
 		next.layout = newUsageLayout(top, !r.isHintStore)
+		if prev != nil {
+			next.layout.findInheritedSlots(prev)
+		}
 	}
 	if next.layout.slots > 0 || prev != nil && prev.layout.slots > 0 {
 		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch
@@ -244,8 +302,12 @@ func (t *tree) setUsageLayout(l *usageLayout, isSampled, isReplica, flushed bool
 	}
 	t.usage.update(func() {
 		if t.usage.layout != l {
+			old := t.usage
 			t.countsUsage = isSampled
 			t.usage = bucketUsage{layout: l, counted: isSampled && (flushed || t.built && t.digests.Records() == 0)}
+			if isSampled && !t.usage.counted && (old.counted || old.inherited && old.isReplica) {
+				t.usage.counters, t.usage.inherited = l.inheritCounters(old.counters), true
+			}
 		}
 		t.usage.isReplica = isReplica
 	})
@@ -258,7 +320,7 @@ type LocalBytes struct {
 	Bytes   int64
 	Buckets int
 	// Complete is false while some buckets still have to be scanned, for example after a crash or
-	// after a namespace was created. Buckets may then be 0.
+	// after the namespace was created or its set of keys changed. Buckets may then be 0.
 	Complete bool
 }
 
@@ -271,8 +333,11 @@ func (r *Local) NamespaceBytes(key []byte) LocalBytes {
 	if l.slots == 0 {
 		return LocalBytes{}
 	}
-	covered := int(l.covered.Load())
-	return LocalBytes{Bytes: l.bytes[l.top.NamespaceNumber(key)].Load(), Buckets: covered, Complete: covered >= s.sampled}
+	slot, covered := l.top.NamespaceNumber(key), int(l.covered.Load())
+	if l.source[slot] != 0 {
+		covered += int(l.inheriting.Load())
+	}
+	return LocalBytes{Bytes: l.bytes[slot].Load(), Buckets: covered, Complete: covered >= s.sampled}
 }
 
 // NamespaceUsage returns the usage of each namespace by prefix, summed over the buckets for which

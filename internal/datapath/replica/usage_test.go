@@ -193,6 +193,33 @@ func TestUsageNeedsNoScan(t *testing.T) {
 	}
 }
 
+// A namespace keeps its size while other namespaces are created and removed, unless its keys change.
+func TestUsageSurvivesUnrelatedChanges(t *testing.T) {
+	h := open(t)
+	h.rebuildIfNeeded(t)
+	h.setNamespaces(t, "b", "c")
+	for i := range 50 {
+		h.acceptWait(t, fmt.Sprint("b", i), ballot(1))
+		h.acceptWait(t, fmt.Sprint("c", i), ballot(1))
+	}
+	for i, prefixes := range [][]string{{"a", "b", "c", "c1"}, {"b", "c", "c1"}, {"", "b", "c"}} {
+		before := h.NamespaceBytes([]byte("b"))
+		h.setNamespaces(t, prefixes...)
+		if got := h.NamespaceBytes([]byte("b")); got != before || !got.Complete {
+			t.Fatalf("with namespaces %q: got %+v, want %+v", prefixes, got, before)
+		}
+		if got := h.NamespaceBytes([]byte("c")); got.Complete {
+			t.Fatalf("with namespaces %q, the size of c is unknown, but got %+v", prefixes, got)
+		}
+		h.acceptWait(t, fmt.Sprint("b-new", i), ballot(1))
+		if got := h.NamespaceBytes([]byte("b")); got.Bytes <= before.Bytes {
+			t.Fatalf("a write was not counted: %+v", got)
+		}
+	}
+	h.rebuildIfNeeded(t)
+	h.checkUsage(t)
+}
+
 func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	top := topology.New(7, 4096, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	top.RaisedLevel = topology.MaxFeatureLevel
