@@ -21,6 +21,10 @@ const (
 
 	maxDeletesPerPass = 512
 
+	// expiredSearchInterval is the pause between two searches of a nearly full store for expired keys.
+	// Each search reads the due index of every bucket.
+	expiredSearchInterval = time.Second
+
 	// A target rests after its deletes have all failed, for longer each time.
 	minFailureRest, maxFailureRest = 2 * time.Millisecond, 5 * time.Second
 	// It rests much longer after a search of all records has found no key.
@@ -96,7 +100,9 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 	if t.draining = t.draining && used > goal; !t.draining || t.isResting() {
 		return false
 	}
-	l.freeSpace(p, t, used-goal, search{expiredOnly: !ns.Evict, matches: func(key []byte) bool { return p.top.Namespace(key) == ns }})
+	l.freeSpace(p, t, used-goal, search{
+		expiredOnly: !ns.Evict, now: l.cfg.Earliest(), matches: func(key []byte) bool { return p.top.Namespace(key) == ns },
+	})
 	return true
 }
 
@@ -114,10 +120,17 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	excess := l.budget.computeExcess(time.Now(), &stats, l.cacheBytes(p))
 	busy = excess > 0 && !t.isResting()
 	var freed int64
-	if busy {
-		freed = l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable})
-	} else if requested > 0 && !t.isResting() {
+	switch {
+	case busy:
+		var mayHaveMore bool
+		if freed, mayHaveMore = l.removeExpired(p, excess); !mayHaveMore {
+			freed += l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable, now: l.cfg.Earliest()})
+		}
+	case requested > 0 && !t.isResting():
 		t.restFor(pollInterval)
+	}
+	if excess == 0 {
+		l.expiredBy = 0
 	}
 	tight := stats.Full || stats.LimitBytes > 0 && stats.UsedBytes > fraction(stats.LimitBytes, storeTight)
 	l.storeTight.Store(tight)
@@ -130,6 +143,27 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 		l.allowance.Store(max(stats.LimitBytes-stats.UsedBytes, fraction(stats.LimitBytes, 1-storeTight)) / 4)
 	}
 	return busy
+}
+
+// removeExpired removes one batch of expired keys of any namespace. A search covers only the keys that
+// had expired when it started, so a steady stream of expirations cannot postpone eviction forever.
+func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore bool) {
+	t := &l.expired
+	if t.isResting() {
+		return 0, false
+	}
+	if l.expiredBy == 0 {
+		l.expiredBy, t.picker = l.cfg.Earliest(), picker{}
+	}
+	prevRest := t.restUntil.Load()
+	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
+	l.budget.relief += freed // This space counts toward the relief after a rejected write.
+	if t.restUntil.Load() == prevRest {
+		return freed, true
+	}
+	l.expiredBy = 0 // The search has ended or failed.
+	t.restFor(expiredSearchInterval)
+	return freed, false
 }
 
 // cacheBytes returns the size of all caches on this node. It extrapolates from the counted buckets.
@@ -146,7 +180,7 @@ func (l *Limiter) cacheBytes(p *plan) (total int64) {
 // makes the target rest if another call would not help.
 func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
 	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureRest, maxFailureRest, minEmptyRest, maxEmptyRest
-	s.engine, s.top, s.buckets, s.now = l.cfg.Engine, p.top, p.buckets, l.cfg.Earliest()
+	s.engine, s.top, s.buckets = l.cfg.Engine, p.top, p.buckets
 	victims, exhausted, err := t.picker.pickVictims(&s, wanted)
 	switch {
 	case err != nil:

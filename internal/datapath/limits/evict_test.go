@@ -3,6 +3,8 @@ package limits
 import (
 	"context"
 	"log/slog"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
 )
 
 // A limiter reads nothing while the cache is within its limit. If the counters report an excess that
@@ -52,5 +55,69 @@ func TestLimiterGoesIdle(t *testing.T) {
 		if n := readsDuring(10 * time.Minute); n > 20*others {
 			t.Errorf("read %d entries in ten minutes", n)
 		}
+	})
+}
+
+// nearlyFullStore reports that its records fill 95 % of its limit.
+type nearlyFullStore struct {
+	*countingStore
+	initialBytes int64
+}
+
+func (s *nearlyFullStore) Stats() store.Stats {
+	return store.Stats{Bytes: s.countingStore.Stats().Bytes, UsedBytes: s.initialBytes, LimitBytes: s.initialBytes * 100 / 95}
+}
+
+// A nearly full store evicts live keys only if removing expired keys does not free enough space.
+func TestExpiredKeysAreRemovedBeforeEviction(t *testing.T) {
+	for expired, wantsEviction := range map[int]bool{2000: false, 50: true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := newCountingStore(t)
+			s.add("cache:", 2000, func(i int) int64 { return 1e6 + int64(i) })
+			cacheBytes := s.Stats().Bytes
+			s.add("other:", expired, func(i int) int64 { return 1000 + int64(i) })
+			top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+			top.RaisedLevel = topology.MaxFeatureLevel
+			top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{Evict: new(true)}, 0)
+			if err != nil || top.Seal() != nil {
+				t.Fatal(err)
+			}
+			l := New(Config{
+				Self: 1, Topology: func() *topology.Topology { return &top }, Engine: &nearlyFullStore{s, s.Stats().Bytes},
+				Earliest: func() int64 { return 1e5 }, OnEvict: func([]byte) {}, Log: slog.New(slog.DiscardHandler),
+				NamespaceBytes: func([]byte) replica.LocalBytes {
+					return replica.LocalBytes{Bytes: cacheBytes, Buckets: testBuckets, Complete: true}
+				},
+				Route: func(b *unkai.Batch) {
+					op, res := &b.Ops[len(b.Results)], unkai.Result{Status: unkai.Miss}
+					if s.remove(op.Key); op.Evict {
+						res.Status, cacheBytes = unkai.OK, cacheBytes-int64(len(op.Key))
+					} else {
+						expired--
+					}
+					b.Results = append(b.Results, res)
+				},
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			l.Run(ctx)
+			if n := l.Evictions(); n > 0 != wantsEviction || n > 0 && expired > 0 {
+				t.Errorf("%d keys were evicted, and %d expired keys remain", n, expired)
+			}
+		})
+	}
+}
+
+// remove replaces a key that add has stored with a tombstone.
+func (s *countingStore) remove(key []byte) {
+	_, digits, _ := strings.Cut(string(key), ":")
+	n, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	hash := n * 0x9e3779b97f4a7c15
+	s.Write(&store.Write{
+		Bucket: unkai.Bucket(hash >> 60), Hash: hash, Key: key, ExpectedBallot: 1, ExpectedPromise: 1, Callback: s,
+		Record: store.Record{Ballot: 2, Promise: 2, Epoch: 1, Tombstone: true},
 	})
 }

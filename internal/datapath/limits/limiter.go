@@ -41,6 +41,10 @@ type Limiter struct {
 
 	store  target // Frees space in the store
 	budget storeBudget
+	// expired removes the keys of all namespaces that expired by expiredBy, before the store evicts
+	// live keys. expiredBy is 0 while no such search is running.
+	expired   target
+	expiredBy int64
 	// allowance is how many bytes clients may write before they wait for the next pass.
 	allowance atomic.Int64
 	// storeTight means that the store may reject the next write.
