@@ -99,7 +99,7 @@ type Network interface {
 	BootID(unkai.NodeID) uint64
 	// RoundTrip returns the network round trip to another node, without queueing and processing
 	// time. It returns 0 for the local node and for a node that was never connected. It takes no
-	// lock, so it may be called for every request.
+	// lock, so it may be called for every request. A Transport reports at most one second.
 	RoundTrip(unkai.NodeID) time.Duration
 	// Silence returns how long ago the last byte from a connected node arrived. It distinguishes an
 	// unreachable node from a slow response before IsAlive does. It returns 0 and false if there is

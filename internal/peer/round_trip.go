@@ -25,6 +25,9 @@ const (
 	routeChangeMargin = 5 * time.Millisecond
 	// While the samples agree with the estimate, probes are this many times less frequent.
 	steadyProbeFactor = 4
+	// maxRoundTrip limits the result of RoundTrip. Timeouts are multiples of it, and a stall can
+	// inflate the first sample.
+	maxRoundTrip = time.Second
 )
 
 // roundTripEstimator estimates the network round trip to a node as the minimum of the latest
@@ -53,7 +56,7 @@ func (e *roundTripEstimator) load() time.Duration { return time.Duration(e.estim
 // RoundTrip implements Network. The last estimate remains while the node is not connected.
 func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
 	if r := (*t.peers.Load())[id]; r != nil {
-		return r.detector.roundTrip.load()
+		return min(r.detector.roundTrip.load(), maxRoundTrip)
 	}
 	return 0
 }

@@ -3,6 +3,8 @@ package peer
 import (
 	"testing"
 	"time"
+
+	"unkai"
 )
 
 func TestRoundTripIgnoresStallsAndFollowsChanges(t *testing.T) {
@@ -24,4 +26,14 @@ func TestRoundTripIgnoresStallsAndFollowsChanges(t *testing.T) {
 	add(near, 1, near, false)
 	add(far, roundTripSamples, far, false)
 	add(0, 1, time.Microsecond, false) // 0 would mean unknown
+}
+
+func TestRoundTripIsCapped(t *testing.T) {
+	var transport Transport
+	r := &remote{detector: new(failureDetector)}
+	transport.peers.Store(&map[unkai.NodeID]*remote{2: r})
+	r.detector.roundTrip.addSample(10 * time.Second)
+	if got := transport.RoundTrip(2); got != time.Second {
+		t.Errorf("got %v, want 1s", got)
+	}
 }
