@@ -42,9 +42,10 @@ func (c *Client) DistanceFactor(ids []unkai.NodeID) int {
 }
 
 // RecordResponse reports a response to a message with records to the throttle. It subtracts the
-// delay that distance explains, so that a distant node does not count as slow.
+// delay that distance explains, so that a distant node does not count as slow. It ignores a node that
+// is down, because a lower rate would only delay the rebuild.
 func (c *Client) RecordResponse(from unkai.NodeID, latency time.Duration, rejected bool) {
-	if c.Throttle != nil {
+	if c.Throttle != nil && c.Reachable(from) {
 		c.Throttle.RecordResponse(latency-min(slowStartRoundTrips*c.RoundTripTo(from), maxDistanceDelay), rejected)
 	}
 }
