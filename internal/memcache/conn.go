@@ -14,7 +14,8 @@ import (
 
 const (
 	smallBuffer = 16 << 10
-	// maxOps limits the operations in a batch, and so the time until replies are written.
+	// maxOps limits the operations in a batch, and so the time until replies are written. See
+	// long_batch.go for an exception.
 	maxOps = 128
 	// maxBatchValueBytes is the size of returned values at which the handler may pause a batch.
 	maxBatchValueBytes = 256 << 10
@@ -86,10 +87,11 @@ type conn struct {
 	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
 	failed                      bool // Closing because an operation failed; later requests get no reply
 
-	*workspace // nil while waiting for input
-	yieldCount uint32
-	list       keyList
-	counts     commandCounts
+	*workspace       // nil while waiting for input
+	isLongBatch bool // The current batch counts in Server.longBatches
+	yieldCount  uint32
+	list        keyList
+	counts      commandCounts
 
 	mu        sync.Mutex
 	published commandCounts // Copy of counts for other goroutines; guarded by mu
@@ -259,6 +261,7 @@ func transferTime(size int) time.Duration {
 
 // processBatch parses and executes one batch. It reports whether more requests may be buffered.
 func (c *conn) processBatch() bool {
+	defer c.endLongBatch()
 	c.batch.Reset()
 	c.requests, c.scratch = c.requests[:0], c.scratch[:0]
 	c.need = 0
@@ -267,7 +270,7 @@ func (c *conn) processBatch() bool {
 	}
 	complete, finishedRequest, parsedFrom := true, false, c.r
 	var deferred func() // A command that must run after the earlier requests have their replies
-	for len(c.batch.Ops) < maxOps && len(c.requests) < maxOps && !c.quit && deferred == nil {
+	for !c.quit && deferred == nil && c.canExtendBatch() {
 		// Discard the body of a rejected request.
 		if c.skip > 0 {
 			n := min(c.skip, c.w-c.r)

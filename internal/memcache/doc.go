@@ -5,7 +5,8 @@
 // Each connection has one goroutine, which repeats these steps:
 //
 //  1. Read the available input. After a slow batch, grow the buffer while more is waiting.
-//  2. Parse the complete requests into one unkai.Batch of up to maxOps operations.
+//  2. Parse the complete requests into one unkai.Batch of up to maxOps operations. A batch of
+//     reads from distant replicas may have up to maxLongBatchOps.
 //  3. Run the batch through the Handler and append the replies in request order.
 //  4. Write the replies, normally with one system call. A small reply to a single request may go
 //     through a replyQueue, where another connection's goroutine writes it.

@@ -29,7 +29,11 @@ func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry
 func (c *conn) addListedKeys() {
 	l := &c.list
 	c.addRequest(l.format, false)
-	for len(c.batch.Ops) < maxOps {
+	limit := c.batchLimit()
+	if l.retouch {
+		limit = maxOps
+	}
+	for len(c.batch.Ops) < limit {
 		var key []byte
 		if key, l.rest = nextToken(l.rest); len(key) == 0 {
 			c.r += l.lineLen

@@ -18,14 +18,14 @@ const (
 )
 
 // updateGatherLimit sets how much input to collect after a batch that parsed the given number of
-// bytes. The limit fits maxOps requests of the same size.
+// bytes. The limit fits a full batch of requests of the same size.
 func (c *conn) updateGatherLimit(parsed int, elapsed time.Duration) {
 	switch ops := len(c.batch.Ops); {
 	case ops == 0:
 	case elapsed < slowBatch:
 		c.gatherLimit = 0
 	default:
-		c.gatherLimit = min(parsed/ops*maxOps, maxGatherBytes)
+		c.gatherLimit = min(parsed/ops*c.batchLimit(), maxGatherBytes)
 	}
 }
 

@@ -34,6 +34,9 @@ type Lister interface {
 // Config configures a Server. Handler, FlushAll, Stats and Now are required.
 type Config struct {
 	Handler Handler
+	// IsDistant, if set, reports whether a batch of reads that starts with key waits for another data
+	// center. Such a batch may have up to 1,024 operations instead of 128.
+	IsDistant func(key []byte) bool
 	// FlushAll invalidates all items at the given time in Unix milliseconds; a past time means now.
 	// It returns when the flush is done or durably scheduled. After any error other than
 	// NotAppliedError, the outcome is in doubt.
@@ -93,6 +96,7 @@ type Server struct {
 	replyQueues   []replyQueue
 	open          atomic.Int64
 	largeBatches  atomic.Int64 // Running batches with more than manyOps operations
+	longBatches   atomic.Int64 // Batches that may exceed maxOps; see long_batch.go
 	total         serverCounters
 	countsAtReset commandCounts // Guarded by mu
 

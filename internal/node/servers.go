@@ -80,7 +80,8 @@ func (n *Node) newMemcache() *memcache.Server {
 		Handler: n, FlushAll: n.Flush, DisableFlushAll: n.cfg.DisableFlushAll, Audit: n.process.events.Record, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
 		Version: lifecycle.VersionPrefix + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
 		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
-		Routes: n.status.Routes, ClusterID: n.members.ClusterID,
+		IsDistant: func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
+		Routes:    n.status.Routes, ClusterID: n.members.ClusterID,
 		SupportsTerms: func() bool { return n.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache

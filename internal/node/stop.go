@@ -47,6 +47,7 @@ func (n *Node) close(ctx context.Context) error {
 	}
 	if p != nil {
 		p.Lister.Close()
+		p.Replica.StopBackgroundReads()
 		errs = append(errs, p.Eventual.Close())
 		n.saveCheckpoint(p)
 		err := p.Engine.Close()

@@ -99,7 +99,7 @@ func startZonedCluster(t *testing.T) *zonedCluster {
 }
 
 // startZonedClusterAt is like startZonedCluster, but with the given round trips.
-func startZonedClusterAt(t *testing.T, ab, ac, bc time.Duration) *zonedCluster {
+func startZonedClusterAt(t *testing.T, ab, ac, bc time.Duration, options ...func(*node.Config)) *zonedCluster {
 	t.Helper()
 	network := envOf(t).network
 	c := &zonedCluster{wan: &network.wan, nodes: make([]*node.Node, 2*numZones), log: new(syncBuffer)}
@@ -117,6 +117,9 @@ func startZonedClusterAt(t *testing.T, ab, ac, bc time.Duration) *zonedCluster {
 		cfg.DataDir, cfg.Zone, cfg.Join, cfg.Expect = t.TempDir(), zoneName(i%numZones), peers, len(peers)
 		cfg.Listen, cfg.Peer, cfg.HTTP = zoneAddress(i%numZones), peers[i], zoneAddress(i%numZones)
 		cfg.MemoryBytes, cfg.CacheBytes, cfg.Buckets, cfg.Log = 64<<20, 8<<20, 64, log
+		for _, option := range options {
+			option(&cfg)
+		}
 		go func() {
 			n, err := startNode(ctx, t, cfg)
 			if c.nodes[i] = n; err == nil {

@@ -199,7 +199,11 @@ func (w *worker) waitForTasks(started int) bool {
 // addition to Config.Timeout. It allows for a prepare and an accept that both carry a large value.
 const TimeoutRoundTrips = replica.HopRoundTrips + 4
 
-// extendedTimeout returns the batch's timeout, allowing for its values and its replicas' distance.
+// LongBatchTimeout returns the additional timeout for a batch of the given number of operations. It
+// allows for a second replica, in case the first one times out.
+func LongBatchTimeout(ops int) time.Duration { return 2 * replica.LongReadTimeout(ops) }
+
+// extendedTimeout returns the batch's timeout, allowing for its size and its replicas' distance.
 func (w *worker) extendedTimeout(started int) time.Duration {
 	c, top := w.c, w.c.cfg.Topology()
 	var farthest time.Duration
@@ -207,7 +211,7 @@ func (w *worker) extendedTimeout(started int) time.Duration {
 		route := top.Route(c.space.Bucket(w.tasks[i].hash))
 		farthest = max(farthest, c.farthestRoundTrip(route, quorum.FirstN(len(route.Members))))
 	}
-	return c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes) + TimeoutRoundTrips*farthest
+	return c.cfg.Timeout + replica.ExtraTimeout(w.valueBytes) + LongBatchTimeout(started) + TimeoutRoundTrips*farthest
 }
 
 // applyGrace is how long a timed-out batch waits for a leader to finish applying one of its tasks

@@ -46,7 +46,7 @@ func (r *Remote) ReadMany(calls []*Call, budget int) {
 		body = appendRequest(wire.AppendU16(body, 0), msgRead, c)
 		binary.LittleEndian.PutUint16(body[start-2:], uint16(len(body)-start))
 	}
-	out.Body, out.Kind, out.Timeout, out.Done = body, r.kind, r.callTimeout(len(body)), out
+	out.Body, out.Kind, out.Timeout, out.Done = body, r.kind, r.callTimeout(len(body))+LongReadTimeout(len(calls)), out
 	r.network.Call(r.to, &out.Call)
 }
 
@@ -118,6 +118,20 @@ func (s *Server) serveReads(req *peer.Request) {
 		return
 	}
 	in.request, in.pending, in.budget = req, count+1, budget
+	if count <= ShortBatchOps || !s.Replica.backgroundReads.tryStart() {
+		s.runReads(in, count)
+		return
+	}
+	go func() {
+		defer s.Replica.backgroundReads.finish()
+		s.runReads(in, count)
+	}()
+}
+
+// runReads starts the reads of a valid msgReadMany, one at a time.
+func (s *Server) runReads(in *inboundReads, count int) {
+	req, budget := in.request, in.budget
+	r := wire.NewReader(req.Body[1+4:]) // After the type and the budget
 	sawNewerEpoch := false
 	for i := range count {
 		c := in.call

@@ -43,6 +43,8 @@ type Local struct {
 	isHintStore         bool
 	maxHintBytes        int64
 	mayHaveHints        []atomic.Bool // Per bucket; hint stores only
+
+	backgroundReads backgroundReads
 }
 
 const numKeyLocks = 1024

@@ -90,7 +90,8 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	}
 	// Allow twice the coordinator's extra time, because the values must reach it first.
 	f.router, f.batch, f.readOnly, f.start = router, b, readOnly, start
-	f.deadline = f.start.Add(router.cfg.Timeout + 2*replica.ExtraTimeout(valueBytes) + router.distanceAllowance(&b.Ops[first]))
+	extra := replica.ExtraTimeout(valueBytes) + coordinator.LongBatchTimeout(last-first)
+	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(&b.Ops[first]))
 	if cap(f.completed) < last-first {
 		f.completed = make(chan *group, last-first)
 	}
@@ -261,7 +262,7 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 	for _, i := range pendingOps {
 		inDoubt := f.batch.Results[i].Status == unkai.InDoubt
 		isRetry := round > 0 || f.batch.Results[i].Status != unkai.Unanswered
-		if isRetry && f.isOvertaken(i) {
+		if isRetry && !f.readOnly && f.isOvertaken(i) {
 			if f.batch.Results[i].Status == unkai.Unanswered { // It missed its deadline; see handleResult
 				f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrRequestExpired}
 			}

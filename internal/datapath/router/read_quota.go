@@ -73,14 +73,18 @@ func (r *Router) assignQuotas(top *topology.Topology, b *unkai.Batch) (last int)
 		op := &ops[i]
 		if op.Quota *= share; op.Quota == 0 && returnsValue(op) && b.Room > 0 {
 			if withoutQuota++; withoutQuota > maxValuesWithoutQuota {
-				for j := i; j < len(ops); j++ {
-					ops[j].Quota = 0
-				}
+				clearQuotas(ops[i:])
 				return len(b.Results) + i
 			}
 		}
 	}
 	return len(b.Ops)
+}
+
+func clearQuotas(ops []unkai.Op) {
+	for i := range ops {
+		ops[i].Quota = 0
+	}
 }
 
 func writesKey(ops []unkai.Op, key []byte) bool {
@@ -110,15 +114,12 @@ func holdFromFirstDeferred(b *unkai.Batch, first int) {
 // deferLaterReads defers every read that follows a deferred read of its key. Otherwise the earlier
 // read could return the newer version.
 func deferLaterReads(ops []unkai.Op, results []unkai.Result) {
+	sizes := map[string]int{} // Of the deferred values, by key
 	for i := range results {
-		if !isDeferred(results[i]) {
-			continue
-		}
-		for j := i + 1; j < len(results); j++ {
-			if bytes.Equal(ops[i].Key, ops[j].Key) {
-				results[j] = coordinator.DeferredResult(results[i].Size)
-				break
-			}
+		if size, ok := sizes[string(ops[i].Key)]; ok {
+			results[i] = coordinator.DeferredResult(size)
+		} else if isDeferred(results[i]) {
+			sizes[string(ops[i].Key)] = results[i].Size
 		}
 	}
 }
@@ -227,6 +228,24 @@ func doWithinQuotas(c Coordinator, b *unkai.Batch) {
 		}
 	}
 	b.Room = room
+}
+
+// shrinkResults reduces the values of a response that exceeds the message limit. A value without a
+// quota can fill a message alone. It defers the reads with a quota, and then drops trailing reads,
+// which the router sends again.
+func shrinkResults(b *unkai.Batch) {
+	total := 0
+	for i := range b.Results {
+		if size := b.Results[i].ValueBytes(); b.Ops[i].Quota > 0 && size > 0 {
+			b.Results[i] = coordinator.DeferredResult(size)
+		} else {
+			total += size
+		}
+	}
+	for last := len(b.Results) - 1; last > 0 && total > unkai.MaxValueLen && command.IsReadOnly(&b.Ops[last]); last-- {
+		total -= b.Results[last].ValueBytes()
+		b.Results = b.Results[:last]
+	}
 }
 
 // maxReadBudget limits the sum of a batch's quotas, so that its response fits into one message.

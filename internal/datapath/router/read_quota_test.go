@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
 )
 
 // mapCoordinator stores values in a map, and stops when they fill a batch's Room.
@@ -174,5 +175,70 @@ func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
 	rt.Stop()
 	if rt.Do(&b); b.Results[1].Status != unkai.Failed || b.Results[2].Status != unkai.OK {
 		t.Errorf("got %+v", b.Results)
+	}
+}
+
+// sizeLimitedNetwork fails the test if a response exceeds the message limit.
+type sizeLimitedNetwork struct {
+	peer.Network
+	t *testing.T
+}
+
+func (n sizeLimitedNetwork) Call(to unkai.NodeID, c *peer.Call) {
+	c.Done = replySizeCheck{n.t, c.Done}
+	n.Network.Call(to, c)
+}
+
+type replySizeCheck struct {
+	t    *testing.T
+	next peer.Callback
+}
+
+func (r replySizeCheck) CallDone(c *peer.Call) {
+	if len(c.Reply) > peer.MaxBodyLen {
+		r.t.Errorf("a response has %d bytes", len(c.Reply))
+	}
+	r.next.CallDone(c)
+}
+
+// fixedSizeCoordinator returns the largest value for a gat, and 1.5 MiB for other reads.
+type fixedSizeCoordinator struct{ value []byte }
+
+func (c fixedSizeCoordinator) Do(b *unkai.Batch) {
+	for _, op := range b.Ops[len(b.Results):] {
+		item := unkai.Item{CAS: 1, Value: c.value}
+		if !op.Retouch {
+			item.Value = c.value[:3<<19]
+		}
+		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: item})
+	}
+}
+
+func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
+	cfg := newGatewayConfig(t, fixedSizeCoordinator{make([]byte, unkai.MaxValueLen)}, topology.MaxFeatureLevel)
+	cfg.Network = sizeLimitedNetwork{cfg.Network, t}
+	rt, key := router.New(cfg), []byte("k")
+	b := unkai.Batch{Ops: []unkai.Op{{Key: key, Retouch: true}, {Key: key}, {Key: key}}}
+	for len(b.Results) < len(b.Ops) {
+		rt.Do(&b)
+	}
+	for i, want := range []int{unkai.MaxValueLen, 3 << 19, 3 << 19} {
+		if res := b.Results[i]; len(res.Item.Value) != want {
+			t.Errorf("read %d returned %d bytes and %v, want %d bytes", i, len(res.Item.Value), res.Err, want)
+		}
+	}
+}
+
+// A batch keeps its quotas between calls. A single node never repeats a deferred read, so it must
+// ignore them.
+func TestSingleNodeIgnoresStaleQuotas(t *testing.T) {
+	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	c := new(mapCoordinator)
+	rt := router.New(router.Config{Local: c, Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	if rt.Do(&unkai.Batch{Ops: []unkai.Op{{Key: []byte("k"), Quota: 1}}}); c.sawQuota {
+		t.Error("the coordinator received a quota")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
 )
 
@@ -27,6 +28,7 @@ type Router struct {
 	space       ring.Space
 	alive       func(unkai.NodeID) bool
 	running     atomic.Int64
+	uncounted   atomic.Int64 // Running operations that do not count against MaxRunning
 	rejected    atomic.Int64
 	forwarded   atomic.Int64
 	retried     atomic.Int64
@@ -47,7 +49,8 @@ type Config struct {
 	Network peer.Network
 	// Timeout applies to each batch.
 	Timeout time.Duration
-	// MaxRunning limits the concurrent operations across all connections.
+	// MaxRunning limits the concurrent operations across all connections. A batch counts as at most
+	// replica.ShortBatchOps, because the memcache server limits the number of longer batches.
 	MaxRunning int64
 	// SlowLog, if set, receives slow operations that their coordinator did not log.
 	SlowLog *activity.SlowLog
@@ -85,7 +88,7 @@ type Stats struct {
 
 // Stats returns the current counters.
 func (r *Router) Stats() Stats {
-	return Stats{r.running.Load(), r.rejected.Load(), r.forwarded.Load(), r.retried.Load()}
+	return Stats{r.running.Load() + r.uncounted.Load(), r.rejected.Load(), r.forwarded.Load(), r.retried.Load()}
 }
 
 // Stop makes the router reject new batches. Running batches continue.
@@ -93,24 +96,37 @@ func (r *Router) Stop() { r.stopped.Store(true) }
 
 // Do completes at least one of the operations of b that have no result yet.
 func (r *Router) Do(b *unkai.Batch) {
-	n := int64(len(b.Ops) - len(b.Results))
+	pending := int64(len(b.Ops) - len(b.Results))
+	n := min(pending, replica.ShortBatchOps)
 	if r.stopped.Load() {
 		b.Reject(errStopped)
 		return
 	}
 	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n && len(b.Held) == 0 {
 		r.running.Add(-n)
-		r.rejected.Add(n)
+		r.rejected.Add(pending)
 		b.Reject(errOverload)
 		return
 	}
+	if pending > n {
+		r.uncounted.Add(pending - n)
+		defer r.uncounted.Add(n - pending)
+	}
 	top := r.cfg.Topology()
 	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self && len(b.Held) == 0 {
+		clearQuotas(b.Ops[len(b.Results):]) // The cluster may have shrunk since the previous call
 		r.cfg.Local.Do(b)
 	} else {
 		r.routeBatch(top, b)
 	}
 	r.running.Add(-n)
+}
+
+// IsDistant reports whether a key has a replica in another data center, and one round trip can read
+// many such keys.
+func (r *Router) IsDistant(key []byte) bool {
+	top := r.cfg.Topology()
+	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top, key))
 }
 
 // pickNode returns the node to send op to, skipping those in tried. That is this node if it is a

@@ -132,6 +132,15 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 	} else {
 		doWithinQuotas(s.local, b)
 	}
+	if reply = s.appendResults(reply, b); len(reply) > peer.MaxBodyLen {
+		shrinkResults(b)
+		reply = s.appendResults(reply[:0], b)
+	}
+	req.Respond(reply)
+	return reply
+}
+
+func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
 	reply = append(reply, wireVersion)
 	for i := range b.Results {
 		ts := timestamp(0)
@@ -140,6 +149,5 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 		}
 		reply = appendResult(reply, &b.Results[i], ts)
 	}
-	req.Respond(reply)
 	return reply
 }

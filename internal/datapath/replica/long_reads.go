@@ -1,0 +1,63 @@
+package replica
+
+import (
+	"sync"
+	"time"
+)
+
+// A replica reads the keys of a msgReadMany one at a time, so a long message can take a while on a
+// slow disk. It gets a longer timeout. It also runs in its own goroutine, so that it does not delay
+// the other requests and the pings on its connection.
+
+const (
+	// ShortBatchOps is the number of operations that the ordinary timeouts allow for.
+	ShortBatchOps = 128
+	// timeoutPerRead is the allowance for each further read.
+	timeoutPerRead = 4 * time.Millisecond
+	// maxBackgroundReads limits the goroutines for long messages. Further messages block their
+	// connection.
+	maxBackgroundReads = 256
+)
+
+// LongReadTimeout returns the additional timeout for reading the given number of keys.
+func LongReadTimeout(keys int) time.Duration {
+	return time.Duration(max(keys-ShortBatchOps, 0)) * timeoutPerRead
+}
+
+// backgroundReads tracks the goroutines that serve long messages. The zero value is ready to use.
+type backgroundReads struct {
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	count   int
+	stopped bool
+}
+
+// tryStart reports whether another goroutine may start. That goroutine must call finish.
+func (b *backgroundReads) tryStart() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.stopped || b.count == maxBackgroundReads {
+		return false
+	}
+	b.count++
+	b.running.Add(1)
+	return true
+}
+
+func (b *backgroundReads) finish() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.count--
+	b.running.Done()
+}
+
+// StopBackgroundReads waits for the goroutines that serve long messages, and prevents new ones. Call
+// it before closing the store.
+func (l *Local) StopBackgroundReads() {
+	b := &l.backgroundReads
+	b.mu.Lock()
+	b.stopped = true
+	b.mu.Unlock()
+	b.running.Wait()
+}

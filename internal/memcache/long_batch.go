@@ -1,0 +1,63 @@
+package memcache
+
+import "unkai/internal/core/command"
+
+// Each batch costs a round trip if the replicas are distant. A batch of reads may then be long: it
+// may grow beyond maxOps. Only a few batches are long at a time, which bounds their memory and the
+// load on the replicas. The others end at maxOps as usual.
+
+const (
+	// maxLongBatchOps limits the operations in a long batch.
+	maxLongBatchOps = 1024
+	// connsPerLongBatch is Config.MaxConns divided by the number of concurrent long batches.
+	connsPerLongBatch = 16
+)
+
+// batchLimit returns the current limit on the operations and on the requests of the batch.
+func (c *conn) batchLimit() int {
+	if c.isLongBatch {
+		return maxLongBatchOps
+	}
+	return maxOps
+}
+
+// canExtendBatch reports whether the parser may add to the batch. It makes the batch long if needed.
+func (c *conn) canExtendBatch() bool {
+	ops := c.batch.Ops
+	size := max(len(ops), len(c.requests))
+	switch {
+	case size < maxOps:
+		return true
+	case size >= maxLongBatchOps, len(ops) == 0, c.list.lineLen > 0 && c.list.retouch:
+		return false
+	case c.isLongBatch: // A request that is not a plain read is the last one
+		return c.hasOnlyValueReads(len(ops) - 1)
+	}
+	if c.s.cfg.IsDistant == nil || !c.s.cfg.IsDistant(ops[0].Key) || !c.hasOnlyValueReads(0) {
+		return false
+	}
+	c.isLongBatch = true
+	if c.s.longBatches.Add(1) > int64(max(c.s.cfg.MaxConns/connsPerLongBatch, 1)) {
+		c.endLongBatch()
+	}
+	return c.isLongBatch
+}
+
+// hasOnlyValueReads reports whether all operations from index first on return a value and change
+// nothing. The handler can limit such reads by bytes.
+func (c *conn) hasOnlyValueReads(first int) bool {
+	for i := first; i < len(c.batch.Ops); i++ {
+		if op := &c.batch.Ops[i]; !command.IsReadOnly(op) || op.NoValue {
+			return false
+		}
+	}
+	return true
+}
+
+// endLongBatch lets another connection start a long batch.
+func (c *conn) endLongBatch() {
+	if c.isLongBatch {
+		c.isLongBatch = false
+		c.s.longBatches.Add(-1)
+	}
+}
