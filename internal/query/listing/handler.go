@@ -17,9 +17,11 @@ import (
 )
 
 const (
-	// maxScans limits concurrent scans. Further requests wait up to maxYield for their turn. They
-	// are then rejected, and their senders retry.
-	maxScans = 48
+	// maxScans limits concurrent scans. Up to maxWaitingScans further requests wait up to maxYield
+	// for their turn. Other requests are rejected, and their senders retry. The sum of both limits is
+	// below peer.MaxConcurrent, because transfers and repair use the same workers.
+	maxScans        = 48
+	maxWaitingScans = 4
 	// maxScanned is the approximate limit on the bytes read for one response. Matching keys may be
 	// far apart.
 	maxScanned = 8 << 20
@@ -97,13 +99,29 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 	return s.appendResponse([]byte{byte(bucketrpc.StatusOK)}), err
 }
 
-// runScan calls read to fill s, then waits for the throttle and for the records to be durable.
-func (l *Lister) runScan(s *listScan, read func() error) error {
+// acquireScanSlot increments l.activeScans and returns true, unless too many scans are running.
+func (l *Lister) acquireScanSlot() bool {
+	if l.activeScans.Add(1) <= maxScans {
+		return true
+	}
+	l.activeScans.Add(-1)
+	defer l.waitingScans.Add(-1)
+	if l.waitingScans.Add(1) > maxWaitingScans {
+		return false
+	}
 	for start := time.Now(); l.activeScans.Add(1) > maxScans; time.Sleep(retryInterval) {
 		l.activeScans.Add(-1)
 		if time.Since(start) > maxYield {
-			return errTooManyScans
+			return false
 		}
+	}
+	return true
+}
+
+// runScan calls read to fill s, then waits for the throttle and for the records to be durable.
+func (l *Lister) runScan(s *listScan, read func() error) error {
+	if !l.acquireScanSlot() {
+		return errTooManyScans
 	}
 	defer l.activeScans.Add(-1)
 	s.top, s.covered = l.Topology(), s.hashes.Last
