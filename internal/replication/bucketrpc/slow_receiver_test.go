@@ -1,0 +1,25 @@
+package bucketrpc
+
+import (
+	"testing"
+	"time"
+
+	"unkai"
+)
+
+type responseCounter struct {
+	noThrottle
+	responses int
+}
+
+func (r *responseCounter) RecordResponse(time.Duration, bool) { r.responses++ }
+
+func TestUnreachableNodeIsNotSlowReceiver(t *testing.T) {
+	for reachable, want := range map[bool]int{false: 0, true: 1} {
+		counter := new(responseCounter)
+		c := &Client{Throttle: counter, Reachable: func(unkai.NodeID) bool { return reachable }}
+		if c.RecordResponse(2, time.Minute, false); counter.responses != want {
+			t.Errorf("reachable %v: recorded %d responses, want %d", reachable, counter.responses, want)
+		}
+	}
+}
