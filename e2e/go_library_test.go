@@ -31,8 +31,8 @@ func TestGoManual(t *testing.T) {
 	run := func(script string) string {
 		t.Helper()
 		cmd := exec.Command(bash, "-e", "-c", script)
-		// Building the tests has cached every module, so the page must work without a network.
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+source, "GOPROXY=off", "GOWORK=off")
+		// The first run downloads a few go.mod files that building the tests does not need.
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "UNKAI_SRC="+source, "GOWORK=off")
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
 		out, err := cmd.Output()

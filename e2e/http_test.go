@@ -24,10 +24,11 @@ func TestKeysWithCurl(t *testing.T) {
 		conn := connect(t, p)
 		conn.expectReply(t, "set cart:7 0 0 3\r\nold\r\n", "STORED")
 		command := exec.Command("sh", "-euc", strings.ReplaceAll(script, "127.0.0.1:11080", p.httpAddr))
-		command.Stderr = os.Stderr
+		var stderr strings.Builder
+		command.Stderr = &stderr
 		out, err := command.Output()
 		if want := "2 applesthe key has another ETag now\n"; err != nil || string(out) != want {
-			t.Errorf("%s: %v, %q, want %q", p.name, err, out, want)
+			t.Errorf("%s: %v, %q, want %q\n%s", p.name, err, out, want, &stderr)
 		}
 		conn.expectReply(t, "get cart:7\r\n", "END")
 	}
