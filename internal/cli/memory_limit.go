@@ -13,7 +13,7 @@ import (
 const (
 	// baseHeapLimit plus a quarter of the cache size is the soft limit of a disk node's Go heap. The
 	// record cache is not on that heap.
-	baseHeapLimit = 448 << 20
+	baseHeapLimit = 576 << 20
 	// baseMemory is what a server needs in addition to its caches, memtables and large buffers.
 	baseMemory = 32 << 20
 
@@ -23,9 +23,10 @@ const (
 	maxBufferBytes   = 512 << 20 // The memcached server's default
 
 	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
-	// writeBufferFactor more.
-	memTableCount     = 4
-	writeBufferFactor = 5
+	// writeBufferFactor more, and its references to blob files as much as blobReferenceFactor more.
+	memTableCount       = 4
+	writeBufferFactor   = 5
+	blobReferenceFactor = 4
 )
 
 // memoryPlan describes the memory that a server uses with its settings, in bytes.
@@ -55,12 +56,13 @@ func fitNodeMemory(cfg *node.Config, given settingSources, limit int64, cgo bool
 	if given["cache"] == "" {
 		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
 	}
-	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(3*(memTableCount+writeBufferFactor)), minMemTableBytes, maxMemTableBytes)
+	const heapFactor = writeBufferFactor + blobReferenceFactor // On the Go heap even with cgo
+	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(3*(memTableCount+heapFactor)), minMemTableBytes, maxMemTableBytes)
 	offHeap, onHeap := cfg.CacheBytes/4*3, cfg.CacheBytes/4+memTableCount*cfg.MemTableBytes
 	if cgo {
 		offHeap, onHeap = offHeap+onHeap, 0
 	}
-	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+writeBufferFactor*cfg.MemTableBytes)
+	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+heapFactor*cfg.MemTableBytes)
 	plan.heapLimit = min(plan.heapLimit, cfg.CacheBytes/4+baseHeapLimit)
 	return plan
 }

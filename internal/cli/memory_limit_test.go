@@ -65,3 +65,14 @@ func TestServeFitsCgroupLimit(t *testing.T) {
 		})
 	}
 }
+
+// A large store fills its memtables, write buffers and blob references at the same time.
+func TestMemoryPlanIncludesBlobReferences(t *testing.T) {
+	for _, limit := range []int64{256 << 20, 1 << 30, 8 << 30} {
+		cfg := node.DefaultConfig()
+		plan := fitNodeMemory(&cfg, nil, limit, true)
+		if want := (writeBufferFactor+4)*cfg.MemTableBytes + cfg.BufferBytes + baseMemory; plan.liveHeap < want {
+			t.Errorf("limit %d: the planned heap is %d, want at least %d", limit, plan.liveHeap, want)
+		}
+	}
+}
