@@ -17,6 +17,10 @@ import (
 // errBlobUnreadable means that a blob file is missing, corrupt or cannot be read.
 var errBlobUnreadable = errors.New("unreadable blob file")
 
+// errBlobCorrupt is the errBlobUnreadable of a file that was read without an I/O error, but has the
+// wrong contents.
+var errBlobCorrupt = fmt.Errorf("%w", errBlobUnreadable)
+
 // newBlobError hides the type of its cause, so that Pebble cannot classify it as corruption.
 func newBlobError(name string, cause error) error {
 	return fmt.Errorf("%w %s: %s", errBlobUnreadable, name, cause.Error())
@@ -112,7 +116,7 @@ func (r *blobReader) readFooter() error {
 		return newBlobError(r.name, err)
 	}
 	if r.footerOffset = info.Size() - blobFooterSize; r.footerOffset < 0 {
-		return newBlobError(r.name, errors.New("the file is truncated"))
+		return fmt.Errorf("%w %s: the file is truncated", errBlobCorrupt, r.name)
 	}
 	footer := make([]byte, blobFooterSize)
 	if _, err := r.ReadAt(footer, r.footerOffset); err != nil {
@@ -135,7 +139,7 @@ func (r *blobReader) ReadAt(p []byte, off int64) (int, error) {
 		return n, newBlobError(r.name, err)
 	case off == r.footerOffset && binary.LittleEndian.Uint32(p) == maskChecksum(crc32.Checksum(p[4:], castagnoli)):
 	case off == r.footerOffset || !hasValidChecksum(p):
-		return n, newBlobError(r.name, fmt.Errorf("checksum mismatch at offset %d", off))
+		return n, fmt.Errorf("%w %s: checksum mismatch at offset %d", errBlobCorrupt, r.name, off)
 	}
 	return n, nil
 }

@@ -1,10 +1,8 @@
 package disk
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,10 +14,11 @@ import (
 const (
 	blobRewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 
-	// A pause after an unsuccessful rewrite doubles up to maxRewritePause. It stays short on a full
-	// disk, which needs the rewrites most.
-	minRewritePause = spaceSampleInterval
-	maxRewritePause = time.Hour
+	// A pause after an unsuccessful rewrite doubles up to maxRewritePause. A full store needs the
+	// rewrites most, so it pauses for at most maxFullRewritePause.
+	minRewritePause     = spaceSampleInterval
+	maxRewritePause     = time.Hour
+	maxFullRewritePause = 5 * time.Second
 )
 
 // blobRewriter supervises Pebble's blob file rewrites, which drop unreferenced values. Pebble 2.1
@@ -52,6 +51,13 @@ func (f *rewriteOutput) Close() error { return f.closeOnce() }
 func (r *blobRewriter) isPaused() bool {
 	until := r.pausedUntil.Load()
 	return until != nil && time.Now().Before(*until)
+}
+
+// limitPause shortens the current pause so that it ends within d.
+func (r *blobRewriter) limitPause(d time.Duration) {
+	if until := r.pausedUntil.Load(); until != nil && time.Until(*until) > d {
+		r.pausedUntil.CompareAndSwap(until, new(time.Now().Add(d)))
+	}
 }
 
 func (r *blobRewriter) onBegin(info pebble.BlobFileRewriteInfo) { r.input, r.output = info.Input, nil }
@@ -100,59 +106,4 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 		r.pause = minRewritePause
 	}
 	r.pausedUntil.Store(new(time.Now().Add(r.pause)))
-}
-
-// evacuateBatchBytes limits the values that evacuateBlobFile writes in one batch.
-const evacuateBatchBytes = 1 << 20
-
-// evacuateBlobFile writes the readable records of a corrupt blob file again. Once the other records
-// are restored or deleted, a rewrite pass drops all references and Pebble deletes the file. It
-// reports whether any record remains in the file.
-func (e *Engine) evacuateBlobFile(id uint64) (remains bool, err error) {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: []byte{recordSpace}, UpperBound: []byte{recordSpace + 1}})
-	if err != nil {
-		return true, err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	var keys [][]byte
-	size := 0
-	for it.First(); it.Valid() && e.ctx.Err() == nil; it.Next() {
-		value := it.LazyValue()
-		if value.Fetcher == nil || uint64(value.Fetcher.BlobFileID) != id {
-			continue
-		}
-		if _, _, err := value.Value(nil); err != nil {
-			remains = true
-			continue
-		}
-		keys = append(keys, bytes.Clone(it.Key()))
-		if size += value.Len(); size >= evacuateBatchBytes {
-			if err := e.copyRecords(keys); err != nil {
-				return true, err
-			}
-			keys, size = keys[:0], 0
-		}
-	}
-	return remains, e.copyRecords(keys)
-}
-
-// copyRecords writes the current values of Pebble keys again. It skips unreadable values.
-func (e *Engine) copyRecords(keys [][]byte) error {
-	if len(keys) == 0 {
-		return nil
-	}
-	return e.runExclusive(func() error {
-		if err := e.space.admitValue(false); err != nil {
-			return err
-		}
-		batch := e.db.NewBatch()
-		for _, key := range keys {
-			if value, ok, err := e.getValue(slices.Clone(key), 0); ok && err == nil {
-				if err := batch.Set(key, value, nil); err != nil {
-					return err
-				}
-			}
-		}
-		return e.commitBatch(batch)
-	})
 }

@@ -36,8 +36,10 @@ func (e *Engine) flushDeletes() {
 }
 
 const (
-	// maxRewriteBytes limits the size of the SSTables that one rewrite step selects.
-	maxRewriteBytes = 64 << 20
+	// A rewrite step selects SSTables of up to idleRewriteBytes in an idle store. Under load it selects
+	// up to baseLevelsPerStep times the size of the base level.
+	idleRewriteBytes  = 64 << 20
+	baseLevelsPerStep = 4
 	// summarySamples is the number of space samples between two summaries of the SSTables.
 	summarySamples = 4
 )
@@ -47,13 +49,15 @@ type reclaimer struct {
 	statsLoaded atomic.Bool // Pebble has loaded the statistics of the SSTables
 	isWorking   atomic.Bool // A compaction or evacuation is running
 	passWanted  atomic.Bool // See requestRewritePass
+	evacuation  evacuation
 
 	// Only the space monitor's goroutine uses these fields.
-	activity   idleDetector
-	samples    int
-	hasGuessed bool   // spaceMonitor.garbage includes the garbage from before Open
-	inPass     bool   // A rewrite pass is in progress
-	cursor     []byte // Key that the pass has reached
+	activity    idleDetector
+	samples     int
+	hasGuessed  bool   // spaceMonitor.garbage includes the garbage from before Open
+	didEvacuate bool   // The previous job was an evacuation
+	inPass      bool   // A rewrite pass is in progress
+	cursor      []byte // Key that the pass has reached
 }
 
 // requestRewritePass schedules a compaction of the whole store. A pass in progress finishes first.
@@ -74,14 +78,10 @@ func (e *Engine) reclaimSpace() {
 	if r.isWorking.Load() {
 		return
 	}
-	if id := e.rewrites.corruptFile.Swap(0); id != 0 {
-		e.startReclaimJob(func() error {
-			remains, err := e.evacuateBlobFile(id)
-			if err == nil && !remains {
-				e.requestRewritePass()
-			}
-			return err
-		})
+	// An evacuation scans all keys. It alternates with passes, so that neither starves the other.
+	if r.didEvacuate = !r.didEvacuate && !r.inPass && e.rewrites.corruptFile.Load() != 0; r.didEvacuate {
+		id := e.rewrites.corruptFile.Swap(0)
+		e.startReclaimJob(func() error { return e.runEvacuation(id) })
 		return
 	}
 	if !r.inPass && (r.passWanted.Swap(false) || e.needsRewritePass()) {
@@ -101,6 +101,9 @@ func (e *Engine) limitBlobGarbage() {
 	limit := e.garbageLimit(total)
 	if space.full.Load() && (garbage >= space.shortfall() || space.pressure.Load() > 0) {
 		limit = 0
+	}
+	if space.full.Load() {
+		e.rewrites.limitPause(maxFullRewritePause)
 	}
 	e.blobs.setGarbageRatio(min(1, float64(limit)/float64(max(total, 1))))
 	if garbage > limit && !e.rewrites.isPaused() {
@@ -134,25 +137,44 @@ func (e *Engine) needsRewritePass() bool {
 	return min(replaced, tables.minShadowed(&live)) >= e.garbageLimit(tables.valueBytes)
 }
 
+// rewriteStepLimits returns how many bytes of SSTables and of separated values one step of a pass may
+// select. The output of a compaction must fit beside its input. It includes separated values only if
+// the store is not full; see valueSeparationPolicy.
+//
+// Under load, each step also flushes the memtable and rewrites the base level. The steps are then
+// larger than the base level, so that this overhead stays proportional to the store's size.
+func rewriteStepLimits(baseLevel, free int64, isIdle, isFull bool) (tableBytes, valueBytes int64) {
+	tableBytes, valueBytes = idleRewriteBytes, math.MaxInt64
+	if !isIdle {
+		tableBytes = max(tableBytes, baseLevelsPerStep*baseLevel)
+	}
+	switch {
+	case free == 0: // The file system does not report it
+		return tableBytes, valueBytes
+	case isFull:
+		return min(tableBytes, free/8), valueBytes
+	default:
+		return min(tableBytes, free/4), free / 8
+	}
+}
+
 // rewriteNextRange compacts the next key range of a pass.
 func (e *Engine) rewriteNextRange() {
 	r, space := &e.reclaim, e.space
-	// The output of a compaction must fit beside its input. It includes separated values only if the
-	// store is not full; see valueSeparationPolicy.
-	tableBytes, valueBytes := int64(maxRewriteBytes), int64(math.MaxInt64)
-	if room := max(space.ballast.target, space.free.Load()) / 8; room > 0 {
-		if tableBytes = min(tableBytes, room); !space.full.Load() {
-			valueBytes = room
-		}
-	}
+	free := max(space.ballast.target, space.free.Load())
+	tableBytes, valueBytes := rewriteStepLimits(e.sizes.baseLevel, free, r.activity.isIdle, space.full.Load())
 	from := r.cursor
 	to, err := e.endOfRange(from, tableBytes, valueBytes)
 	if r.cursor = to; to == nil {
 		to, r.inPass = []byte{0xff}, false
 	}
+	isLast := !r.inPass
 	e.startReclaimJob(func() error {
 		if err == nil {
 			err = e.db.Compact(e.ctx, from, to, false)
+		}
+		if err == nil && isLast {
+			err = e.resumeRewrites()
 		}
 		if isDiskFull(err) {
 			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
@@ -175,7 +197,7 @@ func (e *Engine) startReclaimJob(job func() error) {
 }
 
 // endOfRange returns the key at which the SSTables after from add up to a file size or to a size of
-// values, or nil if they never do.
+// separated values, or nil if they never do.
 func (e *Engine) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byte, error) {
 	levels, err := e.db.SSTables()
 	if err != nil {
@@ -187,7 +209,9 @@ func (e *Engine) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byte, 
 	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
 	for _, t := range tables {
 		tableBytes -= int64(t.Size)
-		valueBytes -= int64(t.TableStats.RawValueSize)
+		if len(t.GetBlobReferenceFiles()) > 0 {
+			valueBytes -= int64(t.TableStats.RawValueSize)
+		}
 		if tableBytes <= 0 || valueBytes <= 0 {
 			return t.Smallest.UserKey, nil
 		}

@@ -91,3 +91,16 @@ func TestReservedWritesOnAFullDisk(t *testing.T) {
 		t.Errorf("a value larger than a quarter of the ballast: %v", err)
 	}
 }
+
+// Under load, each step of a pass rewrites the base level. For 32 GB of SSTables, that must add a
+// quarter to the pass, and at most double it on a disk that is almost full.
+func TestRewriteStepsAmortizeBaseLevel(t *testing.T) {
+	const capacity, stored = 64 << 30, 32 << 30
+	baseLevel := sizesForCapacity(capacity).baseLevel
+	for free, limit := range map[int64]int64{capacity - stored: stored / 4, capacity / 100: stored} {
+		step, _ := rewriteStepLimits(baseLevel, free, false, false)
+		if overhead := stored / step * baseLevel; overhead > limit || step > free/4 {
+			t.Errorf("with %d MB free, steps of %d MB rewrite %d MB of the base level", free>>20, step>>20, overhead>>20)
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+)
+
+// skipRewritePause ends the current pause and reports whether there was one.
+func (s *blobStore) skipRewritePause() bool {
+	wasPaused := s.e.rewrites.isPaused()
+	if wasPaused {
+		s.e.rewrites.pausedUntil.Store(nil)
+	}
+	s.e.space.requestSample()
+	return wasPaused
+}
+
+// deleteMostKeys deletes the first 400 keys and four fifths of the others, except for those in keep.
+// That makes the first blob file the emptiest. It leaves the rewrites paused.
+func (s *blobStore) deleteMostKeys(count int, keep []string) {
+	s.e.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
+	keys := slices.DeleteFunc(numberedKeys(400, count, 1), func(key string) bool { return testHash(key)%5 == 0 })
+	s.deleteKeys(slices.DeleteFunc(append(keys, numberedKeys(0, 400, 1)...), func(key string) bool { return slices.Contains(keep, key) }))
+	s.compactAll()
+}
+
+// A corrupt value that no replica restores stays corrupt, and does not block the other rewrites.
+func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
+	t.Run("flipped bit", func(t *testing.T) {
+		checkRewritesAfterDamage(t, func(s *blobStore, path string) error {
+			data, err := s.mem.UnsafeGetFileDataBuffer(path)
+			if err == nil {
+				data[len(data)/2] ^= 4
+			}
+			return err
+		})
+	})
+	t.Run("empty file", func(t *testing.T) {
+		checkRewritesAfterDamage(t, func(s *blobStore, path string) error {
+			f, err := s.disk.Create(path, vfs.WriteCategoryUnspecified)
+			if err != nil {
+				return err
+			}
+			return f.Close()
+		})
+	})
+}
+
+func checkRewritesAfterDamage(t *testing.T, damage func(*blobStore, string) error) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 3000, 1))
+	s.compactAll()
+	blobs, _ := s.listFiles(".blob")
+	s.restart(func() {
+		if err := damage(s, blobs[0]); err != nil {
+			t.Fatal(err)
+		}
+	})
+	corrupt := s.checkValues()
+	if len(corrupt) == 0 {
+		t.Fatal("no record is corrupt")
+	}
+	s.restoreKeys(corrupt[1:])
+	corrupt = corrupt[:1]
+	s.deleteMostKeys(3000, corrupt)
+	eventually(t, func() error {
+		s.skipRewritePause()
+		if now, size := s.listFiles(".blob"); slices.Contains(now, blobs[0]) || size > 1200<<10 {
+			return fmt.Errorf("%d blob files use %d bytes", len(now), size)
+		}
+		return nil
+	})
+	s.restart(func() {})
+	if got := s.checkValues(); !slices.Equal(got, corrupt) {
+		t.Fatalf("%v are corrupt, want %v", got, corrupt)
+	}
+	s.checkScansReport(corrupt)
+	s.restoreKeys(corrupt)
+	s.expectIntact()
+	checkCounts(t, s.e)
+}
+
+// Values survive any number of rewrites that fail with an I/O error.
+func TestReadErrorsDoNotDestroyValues(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 1500, 1))
+	s.compactAll()
+	blobs, _ := s.listFiles(".blob")
+	var failing atomic.Bool
+	s.restart(func() {
+		failing.Store(true)
+		s.cfg.FS = errorfs.Wrap(s.cfg.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if failing.Load() && op.Path == blobs[0] && op.Kind == errorfs.OpFileReadAt {
+				return syscall.EIO
+			}
+			return nil
+		}))
+	})
+	unreadable := s.checkValues()
+	s.restoreKeys(unreadable[1:])
+	s.deleteMostKeys(1500, unreadable[:1])
+	pauses := 0
+	eventually(t, func() error {
+		if s.skipRewritePause() {
+			pauses++
+		}
+		if pauses < 100 {
+			return fmt.Errorf("only %d rewrites failed", pauses)
+		}
+		return nil
+	})
+	failing.Store(false)
+	s.expectIntact()
+}
+
+// A long pause ends early when the store becomes full.
+func TestFullStoreShortensRewritePause(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.e.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
+	s.disk.setFreeBytes(7 << 20)
+	eventually(t, func() error {
+		if s.e.space.requestSample(); time.Until(*s.e.rewrites.pausedUntil.Load()) > time.Minute {
+			return errors.New("the rewrites are still paused for more than a minute")
+		}
+		return nil
+	})
+}
