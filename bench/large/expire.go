@@ -68,7 +68,7 @@ func expireKeys(ctx context.Context, s settings) (_ result, err error) {
 	})
 	n := float64(max(r.Succeeded, 1))
 	r.PerSecond, r.CPUMicros = n/time.Since(stream.start).Seconds(), float64(used.CPU.Microseconds())/n
-	r.Written = float64(used.Written) / n / valueLen
+	r.Written, r.Stored = float64(used.Written)/n/valueLen, float64(used.Stored)/n/valueLen
 	return r, err
 }
 
@@ -143,7 +143,7 @@ func (k *keyStream) countLive(now time.Duration) (n int) {
 
 func (r *expiryRun) printTable(printf func(format string, args ...any)) {
 	printf("%.0f keys per second; %d rejected %s\n", r.PerSecond, r.Rejected, r.FirstRejection)
-	printf("per key: %.0f µs of CPU on all nodes, %.1f× its value written\n\n", r.CPUMicros, r.Written)
+	printf("per key, on all nodes: %.0f µs of CPU, %.1f× its value written to the device\n\n", r.CPUMicros, r.Stored)
 	printf("seconds\tlive keys\titems / live\tdisk MB\tof which reserve\ttwice the live data\n")
 	for _, s := range r.Samples {
 		printf("%d\t%d\t%.2f\t%.0f\t%.0f\t%.0f\n", s.Seconds, s.Live, float64(s.Items)/float64(max(s.Live, 1)),
