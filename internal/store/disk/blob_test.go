@@ -232,11 +232,12 @@ func TestDamagedBlobFile(t *testing.T) {
 				t.Fatalf("%d records are corrupt", len(corrupt))
 			}
 			s.checkScansReport(corrupt)
-			// Leave mostly garbage, so that Pebble wants to rewrite the file while it is in use.
+			// Leave mostly garbage, so that Pebble wants to rewrite the file while it is in use. The
+			// deletes come last, because the store tolerates the garbage of the restored keys alone.
+			s.restoreKeys(corrupt[1:])
 			s.deleteKeys(slices.DeleteFunc(numberedKeys(0, 1500, 1), func(key string) bool {
 				return testHash(key)%5 == 0 || slices.Contains(corrupt, key)
 			}))
-			s.restoreKeys(corrupt[1:])
 			eventually(t, func() error {
 				if s.e.space.requestSample(); s.e.rewrites.pausedUntil.Load() == nil {
 					return errors.New("no rewrite was refused")
