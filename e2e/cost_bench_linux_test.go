@@ -22,6 +22,8 @@ const (
 	costValueBytes  = 100
 	costConnections = 32
 	costWindow      = 8 * time.Second
+	// costTurns divides the window if two clusters are compared, so that both see the same noise.
+	costTurns = 16
 	// costSettleTime is how long repair may still compare replicas after the last write.
 	costSettleTime = 12 * time.Second
 )
@@ -64,7 +66,7 @@ func setCostKey(c *memcache.Client, i int) error {
 // nodes, or to one gateway. The nodes use the memory store.
 //
 // UNKAI_E2E_BINARY selects the binary. If UNKAI_E2E_BASELINE names a second one, its cluster takes
-// turns with the first. One iteration is one turn of each, and the results are medians. Run it with
+// short turns with the first. The results are medians over the iterations. Run it with
 // -benchtime 1x, and select sizes as in -bench 'CostPerOperation/nodes=(3|8)$'.
 func BenchmarkCostPerOperation(b *testing.B) {
 	for _, size := range []int{3, 8, 16, 32} {
@@ -97,16 +99,30 @@ func BenchmarkCostPerOperation(b *testing.B) {
 func reportCost(b *testing.B, clusters []*costCluster, w costWorkload, viaGateway bool) {
 	cpu, requests := make([][]float64, len(clusters)), make([][]float64, len(clusters))
 	operations := w.rate * int(costWindow/time.Second)
+	clientsOf := func(c *costCluster) []*memcache.Client {
+		if viaGateway {
+			return c.gatewayClients
+		}
+		return c.nodeClients
+	}
+	for _, c := range clusters {
+		runAtRate(b, clientsOf(c), w, max(w.rate/2, len(clientsOf(c)))) // opens the connections
+	}
+	turns := 1
+	if len(clusters) > 1 {
+		turns = costTurns
+	}
 	for b.Loop() {
-		for i, c := range clusters {
-			clients := c.nodeClients
-			if viaGateway {
-				clients = c.gatewayClients
+		used := make([]serverUsage, len(clusters))
+		for range turns {
+			for i, c := range clusters {
+				turn := c.measureUsage(b, func() { runAtRate(b, clientsOf(c), w, operations/turns) })
+				used[i].cpu, used[i].requests = used[i].cpu+turn.cpu, used[i].requests+turn.requests
 			}
-			runAtRate(b, clients, w, max(w.rate/2, len(clients))) // opens the connections
-			used := c.measureUsage(b, func() { runAtRate(b, clients, w, operations) })
-			cpu[i] = append(cpu[i], (used.cpu-c.idle.cpu).Seconds()*1e6/float64(operations))
-			requests[i] = append(requests[i], float64(used.requests-c.idle.requests)/float64(operations))
+		}
+		for i, c := range clusters {
+			cpu[i] = append(cpu[i], (used[i].cpu-c.idle.cpu).Seconds()*1e6/float64(operations))
+			requests[i] = append(requests[i], float64(used[i].requests-c.idle.requests)/float64(operations))
 		}
 	}
 	b.ReportMetric(0, "ns/op")
