@@ -115,7 +115,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 		if st.Corrupt > 0 {
 			problem("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Corrupt, formatRestored(s.Repair))
 			if s.Repair != nil && s.Repair.OldestSeconds > maxUnverifiedSeconds {
-				problem("", "if this persists, stop this node, empty its store and restart it; it then copies its data from the other replicas")
+				problem("", "if this persists, rebuild the store from the other replicas; see docs/TROUBLESHOOTING.md#data-corruption")
 			}
 		}
 	}
