@@ -10,10 +10,7 @@ import (
 	"testing"
 )
 
-const (
-	corruptionKeys     = 600
-	corruptionValueLen = 600
-)
+const corruptionKeys = 600
 
 func (m *member) stopGracefully(t *testing.T) {
 	t.Helper()
@@ -23,25 +20,25 @@ func (m *member) stopGracefully(t *testing.T) {
 	}
 }
 
-// corruptTable flips two bits in the largest SSTable of a stopped node.
-func (m *member) corruptTable(t *testing.T) {
+// corruptLargestFile flips two bits in a stopped node's largest store file with the given extension.
+func (m *member) corruptLargestFile(t *testing.T, ext string, minSize int64) {
 	t.Helper()
-	var table string
+	var largest string
 	var size int64
 	err := filepath.WalkDir(filepath.Join(m.dir, "store"), func(path string, d fs.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ".sst" {
+		if err != nil || filepath.Ext(path) != ext {
 			return err
 		}
 		info, err := d.Info()
 		if err == nil && info.Size() > size {
-			table, size = path, info.Size()
+			largest, size = path, info.Size()
 		}
 		return err
 	})
-	if err != nil || size < corruptionKeys*corruptionValueLen/2 {
-		t.Fatalf("the largest table %q has %d bytes: %v", table, size, err)
+	if err != nil || size < minSize {
+		t.Fatalf("the largest file %q has %d bytes: %v", largest, size, err)
 	}
-	f, err := os.OpenFile(table, os.O_RDWR, 0)
+	f, err := os.OpenFile(largest, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,17 +59,24 @@ func (m *member) corruptTable(t *testing.T) {
 	}
 }
 
-// An SSTable is corrupted while its node is stopped. Reads never return a wrong value or a miss,
-// and they restore the affected keys from other replicas. The corrupt table remains, so the node
-// tells the operator to empty its store. The node then rejoins and copies all its data.
+// A file is corrupted while its node is stopped. Reads never return a wrong value or a miss, and
+// they restore the affected keys from other replicas. The operator then empties the store, and the
+// node rejoins and copies all its data.
 func TestDiskCorrupted(t *testing.T) {
 	requireFullTier(t)
+	t.Parallel()
+	// Only large values are stored in blob files.
+	t.Run("SSTable", func(t *testing.T) { testCorruptFile(t, ".sst", 400) })
+	t.Run("blob file", func(t *testing.T) { testCorruptFile(t, ".blob", 600) })
+}
+
+func testCorruptFile(t *testing.T, ext string, valueLen int) {
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(3)
 	value := func(i int) string {
 		r := newRand(1, i)
-		b := make([]byte, corruptionValueLen)
+		b := make([]byte, valueLen)
 		for j := range b {
 			b[j] = 0x80 | byte(r.Uint32()) // Compresses poorly and contains no CR or LF
 		}
@@ -80,14 +84,14 @@ func TestDiskCorrupted(t *testing.T) {
 	}
 	conn := connect(t, c.members[0].process)
 	for i := range corruptionKeys {
-		conn.expectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, corruptionValueLen, value(i)), "STORED")
+		conn.expectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, valueLen, value(i)), "STORED")
 	}
 	// readAll reads every key through one node. It retries errors, but not wrong values.
 	readAll := func(m *member) {
 		t.Helper()
 		conn := connect(t, m.process)
 		for i := range corruptionKeys {
-			want := fmt.Sprintf("VALUE whole%d 0 %d\n%s\nEND", i, corruptionValueLen, value(i))
+			want := fmt.Sprintf("VALUE whole%d 0 %d\n%s\nEND", i, valueLen, value(i))
 			eventually(t, fmt.Sprintf("whole%d can be read", i), func() error {
 				got, err := conn.tryRequest(fmt.Sprintf("get whole%d\r\n", i))
 				if err == nil && got != want {
@@ -103,7 +107,7 @@ func TestDiskCorrupted(t *testing.T) {
 		victim.stopGracefully(t)
 		c.startNode(1, "") // Restarting flushes the WAL to an SSTable
 		victim.stopGracefully(t)
-		victim.corruptTable(t)
+		victim.corruptLargestFile(t, ext, int64(corruptionKeys*valueLen/2))
 		c.startNode(1, "")
 		for _, m := range c.members {
 			readAll(m)
@@ -121,8 +125,10 @@ func TestDiskCorrupted(t *testing.T) {
 		if out := c.mustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, "0 keys remaining") {
 			t.Errorf("the status does not report the corruption:\n%s", out)
 		}
-		victim.awaitLog(t, "found a corrupt block")
-		victim.awaitLog(t, "empty its store")
+		if ext == ".sst" { // A corrupt table remains, so the node asks the operator to remove it
+			victim.awaitLog(t, "found a corrupt block")
+			victim.awaitLog(t, "empty its store")
+		}
 		victim.stopGracefully(t)
 		if err := os.RemoveAll(filepath.Join(victim.dir, "store")); err != nil {
 			t.Fatal(err)
