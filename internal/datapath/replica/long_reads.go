@@ -54,8 +54,8 @@ func (b *backgroundReads) finish() {
 
 // StopBackgroundReads waits for the goroutines that serve long messages, and prevents new ones. Call
 // it before closing the store.
-func (l *Local) StopBackgroundReads() {
-	b := &l.backgroundReads
+func (r *Local) StopBackgroundReads() {
+	b := &r.backgroundReads
 	b.mu.Lock()
 	b.stopped = true
 	b.mu.Unlock()
