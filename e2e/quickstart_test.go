@@ -85,13 +85,15 @@ func parseConsoleBlocks(page string) []consoleStep {
 
 var (
 	diskUsage   = regexp.MustCompile(` +\d+%`)
+	keyCounts   = regexp.MustCompile(`  (- +-|\d+ +\d+ B) +`)
 	addressList = regexp.MustCompile(`127\.0\.0\.1:\d+(, 127\.0\.0\.1:\d+)+`)
 )
 
-// normalizeOutput removes what varies between runs: disk usage, and the order of nodes that are
-// listed by their random IDs.
+// normalizeOutput removes what varies between runs: disk usage, key counts that some nodes may not
+// have yet, and the order of nodes that are listed by their random IDs.
 func normalizeOutput(text string) string {
 	text = strings.TrimSpace(strings.ReplaceAll(text, "\r\n", "\n"))
+	text = keyCounts.ReplaceAllString(text, "  N  N  ")
 	return addressList.ReplaceAllStringFunc(diskUsage.ReplaceAllString(text, " N%"), func(list string) string {
 		return strings.Join(slices.Sorted(strings.SplitSeq(list, ", ")), ", ")
 	})
