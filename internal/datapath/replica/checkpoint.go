@@ -29,7 +29,7 @@ import (
 //	varint  bytes, keys and siblings of each counter
 const checkpointVersion = 1
 
-// Checkpoint stops all writes for good, and returns the state that RestoreCheckpoint needs to avoid
+// Checkpoint permanently stops all writes, and returns the state that RestoreCheckpoint needs to avoid
 // a scan. Call it at a graceful shutdown, after the background tasks have ended.
 //
 // It omits the buckets with corrupt records, because the list of corrupt keys is not saved. The
