@@ -70,6 +70,9 @@ func measureSystem(ctx context.Context, s settings, srv *server) (r systemResult
 		if err != nil {
 			return r, err
 		}
+		if p.Missing > 0 && !srv.evicts {
+			return r, fmt.Errorf("%s: %d gets missed a key; the fill had %d rejected sets", p.Name, p.Missing, fill.Rejected)
+		}
 		r.Phases = append(r.Phases, p)
 	}
 	used, err := srv.Usage()

@@ -20,6 +20,7 @@ type server struct {
 	host.Group
 	program  string
 	protocol protocol
+	evicts   bool       // A missing key is not an error
 	addrs    []string   // The client address of each process
 	args     [][]string // The arguments of each process
 }
@@ -61,7 +62,7 @@ func newServer(ctx context.Context, s settings, name string) (*server, error) {
 		const bytesPerKey = 128
 		memory := cacheMiB + keysFor(s.gigabytes)*bytesPerKey>>20
 		file := fmt.Sprintf("%s:%dm", filepath.Join(srv.Dir, "extstore"), 1024+int(s.gigabytes*1300))
-		srv.program = "memcached"
+		srv.program, srv.evicts = "memcached", true
 		srv.args = [][]string{{"-u", "root", "-l", "127.0.0.1", "-p", port, "-t", "2", "-m", strconv.Itoa(memory), "-o", "ext_path=" + file}}
 	default:
 		return nil, fmt.Errorf("unknown system %q: choose from unkai, kvrocks and extstore", name)
