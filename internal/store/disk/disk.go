@@ -287,6 +287,7 @@ func (e *Engine) closePebble() error {
 		<-e.committerDone
 		e.background.Wait()
 		e.guard.unthrottled.Store(true)
+		e.guard.cancelCompactions.Store(true)
 		closed <- e.db.Close()
 	}()
 	select {

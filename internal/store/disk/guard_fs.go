@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/latency"
@@ -34,6 +35,10 @@ type guardFS struct {
 	unthrottled   atomic.Bool // Disables the throttling of SSTable writes
 	warmTables    atomic.Bool // Enables tableWarmup
 	onDiskUsage   func()      // Called by GetDiskUsage; may be nil
+
+	// cancelCompactions ends each compaction before its next SSTable. Pebble's Close would wait for
+	// the whole compaction.
+	cancelCompactions atomic.Bool
 
 	ballast      *ballast    // May be nil
 	waitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
@@ -67,8 +72,13 @@ func (g *guardFS) filterError(op, name string, err error) error {
 	return err
 }
 
+const compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
+
 // Create implements vfs.FS. After a failure it returns a placeholder.
 func (g *guardFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == compactionCategory && g.cancelCompactions.Load() && strings.HasSuffix(name, ".sst") {
+		return nil, pebble.ErrCancelledCompaction
+	}
 	if g.hasFailed.Load() {
 		return &guardFile{g: g, name: name}, nil
 	}

@@ -66,10 +66,13 @@ func (e *Engine) newPebbleOptions(fs *blobFS, blockCache *pebble.Cache) *pebble.
 }
 
 // compactionConcurrency limits concurrent compactions. Each one needs extra disk space until it
-// finishes.
+// finishes. A step of a rewrite pass is long, so it must leave a slot for level 0.
 func (e *Engine) compactionConcurrency() (lower, upper int) {
-	if e.space.full.Load() {
+	switch {
+	case e.space.full.Load():
 		return 1, 1
+	case e.reclaim.isWorking.Load():
+		return 1, max(2, runtime.GOMAXPROCS(0)/2)
 	}
 	return 1, max(1, runtime.GOMAXPROCS(0)/2)
 }

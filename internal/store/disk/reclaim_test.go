@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -102,5 +105,73 @@ func TestRewriteStepsAmortizeBaseLevel(t *testing.T) {
 		if overhead := stored / step * baseLevel; overhead > limit || step > free/4 {
 			t.Errorf("with %d MB free, steps of %d MB rewrite %d MB of the base level", free>>20, step>>20, overhead>>20)
 		}
+	}
+}
+
+// compactionGate counts the SSTables that compactions create, and blocks the first one.
+type compactionGate struct {
+	vfs.FS
+	created atomic.Int64
+	opened  chan struct{}
+}
+
+func (g *compactionGate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == compactionCategory && strings.HasSuffix(name, ".sst") && g.created.Add(1) == 1 {
+		<-g.opened
+	}
+	return g.FS.Create(name, c)
+}
+
+// startBlockedPass starts a rewrite pass over about ten SSTables, and blocks it until release is called.
+func startBlockedPass(t *testing.T) (s *blobStore, g *compactionGate, release func()) {
+	s = openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 800, 1))
+	s.compactAll()
+	g = &compactionGate{FS: s.cfg.FS, opened: make(chan struct{})}
+	release = sync.OnceFunc(func() { close(g.opened) })
+	t.Cleanup(release)
+	s.restart(func() { s.cfg.FS = g })
+	s.setKeys(numberedKeys(0, 800, 20))
+	s.e.requestRewritePass()
+	eventually(t, func() error {
+		if s.e.space.requestSample(); g.created.Load() == 0 {
+			return errors.New("the pass has not started")
+		}
+		return nil
+	})
+	return s, g, release
+}
+
+// One step of a pass can take minutes, so Close must not wait for its end.
+func TestCloseCancelsCompaction(t *testing.T) {
+	s, g, release := startBlockedPass(t)
+	var closing sync.WaitGroup
+	closing.Go(func() { mustClose(t, s.e) })
+	eventually(t, func() error {
+		if !s.e.guard.cancelCompactions.Load() {
+			return errors.New("Close has not reached Pebble")
+		}
+		return nil
+	})
+	release()
+	closing.Wait()
+	if n := g.created.Load(); n != 1 {
+		t.Errorf("the compaction created %d SSTables, want 1", n)
+	}
+	s.e = mustOpen(t, s.cfg)
+	s.expectIntact()
+}
+
+// Level 0 is compacted during a long step of a pass, also on a machine with few cores.
+func TestRewriteStepDoesNotStarveLevel0(t *testing.T) {
+	s, g, _ := startBlockedPass(t)
+	for i := range 15 {
+		s.setKeys(numberedKeys(i, 800, 20))
+		if err := s.e.db.Flush(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if m := s.e.db.Metrics(); g.created.Load() == 1 && m.Compact.NumInProgress < 2 {
+		t.Errorf("level 0 has %d sublevels, and no compaction has started for it", m.Levels[0].Sublevels)
 	}
 }
