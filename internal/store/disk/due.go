@@ -101,7 +101,8 @@ func (h *dueHead) endSeek(first int64) {
 // After the batch is committed, the caller must call publishAdded.
 //
 // It uses SingleDelete, which Pebble drops together with the entry as soon as the two meet. If a
-// backfill has set the entry a second time, the entry can reappear. It is then stale and harmless.
+// backfill has set the entry a second time, the entry can reappear. The sweeper then removes it as
+// stale. A SingleDelete never affects a later Set, so no valid entry is lost.
 func (x *dueIndex) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, key []byte, old, due int64) error {
 	if old == due {
 		return nil

@@ -3,6 +3,7 @@ package disk
 import (
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -188,5 +189,44 @@ func TestCorruptDueIndexFallsBackAndIsRebuilt(t *testing.T) {
 	}
 	if rebuilt < 2 {
 		t.Errorf("got %d rebuilds, want at least 2", rebuilt)
+	}
+}
+
+// A backfill sets entries that exist already, which Pebble's SingleDelete does not support. That may
+// leave stale entries, but it must never lose a valid one.
+func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem()))
+	defer mustClose(t, e)
+	rng, done := rand.New(rand.NewPCG(1, 2)), newWaiter()
+	ballots, stale := map[string]unkai.Ballot{}, 0
+	for range 600 {
+		var err error
+		switch rng.IntN(10) {
+		case 0, 1:
+			err = e.BackfillDue(1)
+		case 2:
+			err = e.db.Flush()
+		case 3:
+			err = e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+		case 4:
+			e.due.heads[1].lowerBound(0) // As after a restart
+			entries := listDue(t, e, 1)
+			stale += len(entries) - len(ballots)
+			err = e.RemoveStaleDue(1, entries)
+			checkDueIndex(t, e)
+		default:
+			key := fmt.Sprint("key-", rng.IntN(4))
+			old := ballots[key]
+			r := benchRecord(old+1<<16, []byte("value"))
+			r.Item.Expiry, ballots[key] = 1000+rng.Int64N(3), r.Ballot
+			e.Write(&store.Write{Bucket: 1, Hash: testHash(key), Key: []byte(key), ExpectedBallot: old, ExpectedPromise: old, Record: r, Callback: done})
+			err = done.wait()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if stale == 0 {
+		t.Error("no entry has reappeared, so the test did not cover that case")
 	}
 }
