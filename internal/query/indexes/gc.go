@@ -36,6 +36,8 @@ type gcState struct {
 	Entries int64 `json:"entries,omitempty"`
 	// LostSets counts the dirty sets that crashes have lost since the last full collection.
 	LostSets int64 `json:"lost_sets,omitempty"`
+	// Collected counts the dirty records that were collected since the first of those crashes.
+	Collected int64 `json:"collected,omitempty"`
 	// Dropped has the buckets that were dropped since the last collection.
 	Dropped map[unkai.Bucket]bool `json:"dropped,omitempty"`
 }
@@ -124,7 +126,7 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 	active, dirty, before, start := m.active, m.dirty.takeAll(), m.gc, time.Now()
 	before.Dropped, m.collecting = maps.Clone(before.Dropped), dirty.count.Load()
 	m.mu.Unlock()
-	fullScan := before.LostSets > 0 && m.collected+dirty.count.Load() >= items/before.LostSets
+	fullScan := before.LostSets > 0 && before.Collected+dirty.count.Load() >= items/before.LostSets
 	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
 	m.maxDirty, m.entries = max(before.Entries, items, gcBatchSize)-dirty.count.Load(), 0
 	space := m.Topology().Space()
@@ -146,10 +148,11 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 		}
 		return err
 	}
-	m.collected += dirty.count.Load()
 	m.gc.Entries, m.gcUnsaved = m.entries, true
 	if fullScan {
-		m.gc.LostSets = 0
+		m.gc.LostSets, m.gc.Collected = 0, 0
+	} else if m.gc.LostSets > 0 {
+		m.gc.Collected += dirty.count.Load()
 	}
 	if start.Sub(m.droppedAt) >= dropDelay { // Otherwise a drop may have been in progress
 		m.gc.Dropped = nil

@@ -70,9 +70,8 @@ type Maintainer struct {
 	scanned atomic.Int64
 
 	// Garbage collection state, used only by the Run goroutine.
-	entries   int64 // Entries that the running collection has counted
-	collected int64 // Dirty records that were collected since startup
-	maxDirty  int64 // A collection runs unthrottled once more records than this are dirty
+	entries  int64 // Entries that the running collection has counted
+	maxDirty int64 // A collection runs unthrottled once more records than this are dirty
 }
 
 // indexState is the local state of an index. The index covers the buckets below BuiltBuckets, and

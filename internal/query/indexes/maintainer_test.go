@@ -325,6 +325,8 @@ func TestGCIsProportionalToChanges(t *testing.T) {
 		expect("after a crash", keys+10, 0, 0)
 		change(500, keys)
 		expect("after half of the keys changed", keys+10, 500, 0)
+		f.checkpoint = f.maintainer.Checkpoint()
+		f.openMaintainer(false) // A graceful restart keeps the number of changes
 		change(500, keys)
 		if f.buildIndexes(); f.countEntries(1) != keys {
 			t.Fatalf("%d entries are left after as many changes as keys, want %d", f.countEntries(1), keys)
