@@ -104,3 +104,28 @@ func TestWritesDuringScrubAreNoMismatch(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+// A bucket that changes during every scrub still gets its counters corrected.
+func TestScrubCorrectsCountersOfBusyBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := openFilled(t)
+		wrong := h.Checkpoint()
+		wrong[len(wrong)-2] ^= 32 // Changes the last bucket's key count by 16
+		h.restart(t, wrong)
+		key := "a"
+		for h.call(key).Bucket != buckets-1 {
+			key += "a"
+		}
+		s := &replica.Scrubber{Replica: h.Local}
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			if err := s.Scrub(t.Context(), buckets-1, 0); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait() // The scrub pauses before it checks the counters
+		h.acceptWait(t, key, ballot(1000))
+		wg.Wait()
+		h.checkUsage(t)
+	})
+}

@@ -43,7 +43,7 @@ type tree struct {
 	rebuilding  atomic.Bool
 	journal     *journal // Nil if no backup tracks changes
 	usage       bucketUsage
-	_           [8]byte
+	_           [48]byte
 }
 
 type keyVersion struct {

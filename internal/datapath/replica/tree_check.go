@@ -9,8 +9,8 @@ import (
 )
 
 // treeCheck compares a bucket's tree and usage counters with a slow scan. It needs no snapshot and
-// does not block a rebuild, because it ignores the leaves that change during the scan. It compares
-// the counters only if no leaf changes.
+// does not block a rebuild, because it ignores the leaves that change during the scan. The counters
+// may differ from the scan by as much as the writes during the scan have changed them.
 //
 // A key that is created and purged during the scan can cause a false alarm, which costs a rebuild.
 type treeCheck struct {
@@ -18,6 +18,7 @@ type treeCheck struct {
 	generation int
 	before     []uint64     // The leaves before the scan
 	layout     *usageLayout // Nil if the usage is not counted
+	churn      Usage        // bucketUsage.churn before the scan
 
 	digests  *merkle.Tree // Nil if there is nothing to check
 	counters usageCounters
@@ -33,7 +34,7 @@ func (r *Local) beginTreeCheck(b unkai.Bucket) *treeCheck {
 		c.before, c.digests = slices.Clone(t.digests.Leaves()), merkle.New(r.bucketBits(), t.digests.Depth())
 	}
 	if t.usage.counted {
-		c.layout = t.usage.layout
+		c.layout, c.churn = t.usage.layout, t.usage.churn
 	}
 	return c
 }
@@ -63,5 +64,7 @@ func (r *Local) endTreeCheck(c *treeCheck) bool {
 			return false
 		}
 	}
-	return c.layout == nil || c.layout != t.usage.layout || !slices.Equal(after, c.before) || c.counters.equals(t.usage.counters)
+	tolerance := t.usage.churn
+	tolerance.add(c.churn, -1)
+	return c.layout == nil || c.layout != t.usage.layout || c.counters.matches(c.layout, t.usage.counters, tolerance)
 }

@@ -189,7 +189,7 @@ func (job *rebuild) install() error {
 	if job.layout != nil && job.layout == t.usage.layout {
 		job.counters.addAll(job.layout, t.usage.counters, 1)
 		job.counters.addAll(job.layout, job.startCounters, -1)
-		wasWrong = wasWrong || t.usage.counted && !job.counters.equals(t.usage.counters)
+		wasWrong = wasWrong || t.usage.counted && !job.counters.matches(job.layout, t.usage.counters, Usage{})
 		t.setCounters(job.counters, true)
 	}
 	if wasWrong {

@@ -26,6 +26,11 @@ func (u *Usage) add(o Usage, factor int64) {
 	u.Siblings += o.Siblings * factor
 }
 
+// absolute returns u with every field made non-negative.
+func (u *Usage) absolute() Usage {
+	return Usage{max(u.Bytes, -u.Bytes), max(u.Keys, -u.Keys), max(u.Siblings, -u.Siblings)}
+}
+
 // maxUsageCounters limits the counters of a node, one per bucket and namespace, to 48 MiB. Beyond
 // this limit, only a sample of the buckets is counted.
 const maxUsageCounters = 2 << 20
@@ -170,9 +175,14 @@ func (c *usageCounters) addAll(l *usageLayout, other usageCounters, factor int64
 	}
 }
 
-func (c *usageCounters) equals(other usageCounters) bool {
-	isNonzero := func(u Usage) bool { return u != Usage{} }
-	return slices.Equal(*c, other) || !slices.ContainsFunc(*c, isNonzero) && !slices.ContainsFunc(other, isNonzero)
+// matches reports whether no counter differs from the one in other by more than tolerance.
+func (c *usageCounters) matches(l *usageLayout, other usageCounters, tolerance Usage) bool {
+	diff := slices.Clone(*c)
+	diff.addAll(l, other, -1)
+	return !slices.ContainsFunc(diff, func(u Usage) bool {
+		u = u.absolute()
+		return u.Bytes > tolerance.Bytes || u.Keys > tolerance.Keys || u.Siblings > tolerance.Siblings
+	})
 }
 
 // bucketUsage holds the usage counters of one bucket. It is guarded by tree.mu.
@@ -181,6 +191,7 @@ type bucketUsage struct {
 	// counters follows every write. Until counted is set, it holds only the sum of those changes,
 	// except in the layout's inherited slots if inherited is set.
 	counters  usageCounters
+	churn     Usage // Sum of the absolute changes in all slots; see treeCheck
 	counted   bool
 	inherited bool
 	isReplica bool // This node is a current replica of the bucket
@@ -233,6 +244,7 @@ func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record
 	}
 	delta.add(l.measureRecord(slot, key, &old.Record, old.ValueLen, old.CausalMetaLen > 0), -1)
 	t.usage.counters.add(l, slot, delta, 1)
+	t.usage.churn.add(delta.absolute(), 1)
 	if delta.Bytes != 0 && t.usage.isInTotal(slot) {
 		l.bytes[slot].Add(delta.Bytes)
 	}
