@@ -270,3 +270,46 @@ func TestNearlyFullStoreExpiresKeysOnTime(t *testing.T) {
 		})
 	}
 }
+
+// stalledScans is a store whose scans do not start until release is closed.
+type stalledScans struct {
+	*countingStore
+	release <-chan struct{}
+}
+
+func (e stalledScans) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	<-e.release
+	return e.countingStore.Scan(b)
+}
+
+// The scan after a flush takes many minutes in a large store. Until it ends, the flushed items must
+// not block the expiration of new ones, and must not be read in every round.
+func TestFlushedItemsDoNotBlockExpiry(t *testing.T) {
+	for _, responsible := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			const flushed = 1200 * buckets
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			defer cancel()
+			e := stalledScans{newCountingStore(t), ctx.Done()}
+			h := openOver(t, e)
+			h.fill(t, "old", flushed, time.Second)
+			h.applyTopology(t, h.top.Load().Flush(), nil)
+			h.fill(t, "new", 100, 2*time.Second)
+			s := h.newLiveSweeper(t, 0)
+			s.ShouldExpire = func(unkai.Bucket) bool { return responsible }
+			e.reads.Store(0)
+			var running sync.WaitGroup
+			defer running.Wait()
+			running.Go(func() { s.Run(ctx) })
+			time.Sleep(29 * time.Second)
+			maxReads := int64(3 * 8 * buckets)
+			if responsible {
+				maxReads = flushed + 100*4
+				h.wantRecords(t, 0, 0)
+			}
+			if n := e.reads.Load(); n > maxReads {
+				t.Errorf("responsible: %v; got %d reads, want at most %d", responsible, n, maxReads)
+			}
+		})
+	}
+}

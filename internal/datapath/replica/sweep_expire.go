@@ -198,12 +198,20 @@ func (s *Sweeper) postponeExpiry(b unkai.Bucket, due int64) {
 	lowerDueTime(&sched.expireDue, due)
 }
 
-// expireBatch expires the items of some index entries and removes the stale entries. It reports
-// whether it removed any entry.
+// retryExpiryLater schedules a bucket for an entry that may remain. Unlike postponeExpiry, it does not
+// delay the bucket's other entries.
+func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
+	lowerDueTime(&s.Replica.sweeps.buckets[b].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
+}
+
+// expireBatch expires the items of some index entries and removes the stale entries. It also purges
+// hidden items, whose entries would block the later ones until a scan reaches their bucket. It
+// reports whether it removed any entry.
 func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
 	r, top := s.Replica, s.Replica.topology()
 	var buf []byte
 	var expired, stale []dueKey
+	var hidden []*sweepPass // One per bucket
 	size := 0
 	for _, k := range batch {
 		if ctx.Err() != nil {
@@ -217,10 +225,16 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 			onError(k.bucket, fmt.Errorf("expire the keys of bucket %d: %w", k.bucket, err))
 		case err == nil && !matches:
 			stale = append(stale, k)
-		case err != nil || isHidden(top, k.Key, &f.Record): // A restore or a scan removes the record
-			lowerDueTime(&r.sweeps.buckets[k.bucket].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
 		case !k.expire:
 			s.postponeExpiry(k.bucket, k.Due)
+		case err != nil: // A restore replaces the corrupt record
+			s.retryExpiryLater(k.bucket)
+		case isHidden(top, k.Key, &f.Record):
+			if len(hidden) == 0 || hidden[len(hidden)-1].bucket != k.bucket {
+				hidden = append(hidden, &sweepPass{Sweeper: s, bucket: k.bucket, now: s.Now()})
+				s.retryExpiryLater(k.bucket) // In case a record remains
+			}
+			hidden[len(hidden)-1].classifyRecord(&store.Entry{Hash: k.Hash, Key: k.Key, Record: f.Record})
 		default:
 			expired = append(expired, k)
 			if size += f.ValueLen + f.CausalMetaLen; size >= maxExpireBytes {
@@ -230,6 +244,13 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 		}
 	}
 	progressed = s.expireKeys(expired, &buf) || progressed
+	for _, w := range hidden {
+		if err := w.purgeLocally(w.garbage); err != nil {
+			s.postponeExpiry(w.bucket, store.DueNow)
+			onError(w.bucket, fmt.Errorf("purge the flushed keys of bucket %d: %w", w.bucket, err))
+		}
+		progressed = progressed || w.numPurged > 0
+	}
 	for len(stale) > 0 {
 		first := stale[0]
 		var entries []store.DueEntry
