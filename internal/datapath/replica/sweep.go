@@ -58,10 +58,10 @@ const (
 	sweepBatch        = 256 // Records per call of Expire, CheckPurge or store.PurgeAll
 	maxSweepWorkers   = 16  // Batches in flight per loop; they share fsyncs and hide round trips
 
-	// After a round, a loop rests sweepRestFactor times as long as it worked, but starts the next
-	// round at most maxSweepPeriod after the last. Longer rounds therefore get shorter rests.
-	sweepRestFactor = 4
-	maxSweepPeriod  = 5 * time.Second
+	// After a round, a loop pauses sweepPauseFactor times as long as it worked, but starts the next
+	// round at most maxSweepPeriod after the last. Longer rounds therefore get shorter pauses.
+	sweepPauseFactor = 4
+	maxSweepPeriod   = 5 * time.Second
 )
 
 // sweepSchedule tracks when each bucket needs the sweeper, so that idle buckets cost no reads.
@@ -191,14 +191,14 @@ func (s *Sweeper) errorReporter(ctx context.Context) func(unkai.Bucket, error) {
 	}
 }
 
-// restAfter returns how long a loop rests after a round that took worked. A store that is running
-// out of space gets no rest.
-func (s *Sweeper) restAfter(worked time.Duration) time.Duration {
-	rest := min(sweepRestFactor*worked, maxSweepPeriod-worked)
-	if rest <= 0 || s.Replica.isShortOfSpace() {
+// pauseAfter returns how long a loop pauses after a round of the given duration. A store that is
+// running out of space gets no pause.
+func (s *Sweeper) pauseAfter(worked time.Duration) time.Duration {
+	pause := min(sweepPauseFactor*worked, maxSweepPeriod-worked)
+	if pause <= 0 || s.Replica.isShortOfSpace() {
 		return 0
 	}
-	return rest
+	return pause
 }
 
 // isShortOfSpace reports whether the store is over 85% full.

@@ -49,7 +49,7 @@ func (s *Sweeper) runExpiry(ctx context.Context) {
 				pause, again = s.urgentExpiryDelay()
 			}
 			if !again && worked {
-				pause = s.restAfter(time.Since(start))
+				pause = s.pauseAfter(time.Since(start))
 			}
 			if pause > 0 && wait.Sleep(ctx, pause) != nil {
 				return

@@ -61,15 +61,15 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 			}
 			sweeps.buckets[b].purgeDueSince.Store(0)
 		})
-		// A new watermark ends the rest, so that the replicas purge at the same time.
-		rest := time.NewTimer(s.restAfter(time.Since(start)))
+		// A new watermark ends the pause, so that the replicas purge at the same time.
+		pause := time.NewTimer(s.pauseAfter(time.Since(start)))
 		select {
 		case <-ctx.Done():
-		case <-rest.C:
+		case <-pause.C:
 		case <-sweeps.wake:
 			sweeps.wake.Notify()
 		}
-		rest.Stop()
+		pause.Stop()
 	}
 }
 

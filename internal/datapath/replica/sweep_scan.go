@@ -11,8 +11,8 @@ import (
 	"unkai/internal/wait"
 )
 
-// scanRestFactor is the time that runScans rests after a bucket, relative to the time worked.
-const scanRestFactor = 2
+// scanPauseFactor is the time that runScans pauses after a bucket, relative to the time worked.
+const scanPauseFactor = 2
 
 // hidingEpoch returns the epoch of the last flush or consistency mode change. Both leave hidden
 // records behind, which only a scan finds.
@@ -40,7 +40,7 @@ func (s *Sweeper) runScans(ctx context.Context) {
 			}
 			start := time.Now()
 			report(b, s.backfillAndScan(ctx, b))
-			if worked = true; wait.Sleep(ctx, scanRestFactor*time.Since(start)) != nil {
+			if worked = true; wait.Sleep(ctx, scanPauseFactor*time.Since(start)) != nil {
 				return
 			}
 		}

@@ -31,7 +31,7 @@ func blobDepthFor(tables int64, memTableBytes uint64) int64 {
 
 // blobPolicy holds the changing inputs of Pebble's value separation policy.
 type blobPolicy struct {
-	garbageRatio atomic.Uint64 // Bits of the share of unreferenced values at which blob files are rewritten
+	garbageRatio atomic.Uint64 // Bits of the fraction of unreferenced values at which blob files are rewritten
 	maxDepth     atomic.Int64  // See blobDepthFor
 	migrations   atomic.Int32  // Running compactions for which needsMigration is true
 }
@@ -46,7 +46,7 @@ func (e *Engine) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 		TargetGarbageRatio:    math.Float64frombits(e.blobs.garbageRatio.Load()),
 	}
 	switch {
-	case e.space.lacksRoomToCopyValues(): // Copied values use space twice until their old files are rewritten
+	case e.space.lacksSpaceToCopyValues(): // Copied values use space twice until their old files are rewritten
 		p.MaxBlobReferenceDepth = math.MaxInt32
 	case e.blobs.migrations.Load() > 0:
 		p.MaxBlobReferenceDepth = 0

@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// memTableFilter tells when Pebble's memtables cannot affect a record, so that a lookup can skip
-// them. Pebble has no such filter, and searching the memtables is half the cost of a lookup for a
+// memTableFilter finds the records that are not in Pebble's memtables, so that a lookup can skip
+// those. Pebble has no such filter, and searching the memtables is half the cost of a lookup for a
 // new key.
 //
 // The filter stores the sequence number of the last batch that wrote a record, in a slot chosen by

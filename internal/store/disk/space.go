@@ -74,9 +74,9 @@ func (m *spaceMonitor) admitReserved(growth int64) error {
 	return nil
 }
 
-// lacksRoomToCopyValues reports whether a compaction that copies separated values could fill the
+// lacksSpaceToCopyValues reports whether a compaction that copies separated values could fill the
 // store. On a small disk, one compaction can cover most of the values.
-func (m *spaceMonitor) lacksRoomToCopyValues() bool {
+func (m *spaceMonitor) lacksSpaceToCopyValues() bool {
 	free, reserve := m.free.Load(), int64(m.reserve)
 	return m.full.Load() || free > 0 && free-reserve < min(m.blobBytes.Load(), 2*reserve)
 }
