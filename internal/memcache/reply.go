@@ -333,11 +333,12 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 			}
 			continue
 		case 'T':
-			expiry = op.Expiry
+			expiry = applyMaxTTL(op, res, op.Expiry)
 			continue
 		case 'N':
 			if res.Created {
 				expiry, _ = c.parseExpiry(f[1:], c.s.cfg.Now()) // Validated by parseMetaFlags
+				expiry = applyMaxTTL(op, res, expiry)
 			}
 			continue
 		}
@@ -389,6 +390,19 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 			c.out = strconv.AppendInt(append(c.out, " l"...), secondsSinceAccess(res, c.s.cfg.Now()), 10)
 		}
 	}
+}
+
+// applyMaxTTL caps the expiration time of a T or N flag. The cap is known only if it took effect, in
+// which case the stored expiration time differs from the one that op requested.
+func applyMaxTTL(op *unkai.Op, res *unkai.Result, expiry int64) int64 {
+	requested, stored := op.Expiry, res.Item.Expiry
+	if res.Created {
+		requested = op.VivifyExpiry
+	}
+	if stored != requested && stored != 0 && (expiry == 0 || expiry > stored) {
+		return stored
+	}
+	return expiry
 }
 
 // originalExpiry returns the item's expiration time before any flag changed it.

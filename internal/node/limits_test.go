@@ -96,6 +96,14 @@ func TestMaxTTL(t *testing.T) {
 			}
 		}
 		conn := dial(t, all[0])
+		for _, c := range [][2]string{ // The reply reports the stored TTL, not the requested one.
+			{"mg c:0 T3600 t", "HD t60"}, {"mg c:0 T0 t", "HD t60"}, {"mg c:0 T5 t", "HD t5"}, {"ma c:0 T0 t", "HD t60"},
+			{"ma c:counter N0 t", "HD t60"}, {"mg c:created N3600 t", "HD t60 W"},
+		} {
+			if got := conn.roundTrip(c[0] + "\r\n"); got != c[1] {
+				t.Errorf("%s: got %s, want %s", c[0], got, c[1])
+			}
+		}
 		conn.mustSetSized("c:short", 5, 1)
 		conn.mustSetSized("other", 0, 1)
 		putOverHTTP(t, all[1], "c:http", 1)
