@@ -49,6 +49,9 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 	for i := range batch.Ops {
 		op := &batch.Ops[i]
 		if len(op.Value) > b.maxValue { // A Client sends each write in its own batch
+			if op.Kind == unkai.Set && !op.Compare {
+				b.removeOldValue(ctx, op.Key)
+			}
 			failBatch(batch, unkai.TooLarge, nil)
 			return
 		}
@@ -77,6 +80,14 @@ func (b *backend) Do(ctx context.Context, batch *unkai.Batch) {
 		batch.Results = append(batch.Results, private.Results...)
 	case <-ctx.Done():
 		failBatch(batch, unkai.InDoubt, ctx.Err())
+	}
+}
+
+// removeOldValue deletes key after a set was rejected, if the key belongs to a cache namespace. The
+// caller gets the error of its set even if the delete fails.
+func (b *backend) removeOldValue(ctx context.Context, key []byte) {
+	if b.node.IsEvictable(key) {
+		b.Do(ctx, &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Delete, Key: key, Evict: true}}})
 	}
 }
 

@@ -29,6 +29,7 @@ type target struct {
 const (
 	eventualPrefix = "cart:"
 	indexedPrefix  = "user:"
+	cachePrefix    = "cache:"
 )
 
 // TestConformance runs the same tests on a standalone embedded node, an embedded cluster member and
@@ -39,6 +40,7 @@ func TestConformance(t *testing.T) {
 	for _, n := range []*Node{standalone, c.node, standalone} { // Repeating the setup has no effect
 		must(t, n.SetNamespace(t.Context(), eventualPrefix, 1, 1))
 		must(t, n.AddIndex(t.Context(), indexedPrefix, "age"))
+		must(t, n.SetNamespaceLimits(t.Context(), cachePrefix, NamespaceLimits{Evict: true}))
 	}
 	for name, tg := range map[string]target{
 		"standalone": {Client: standalone.Client, node: standalone},
@@ -48,6 +50,7 @@ func TestConformance(t *testing.T) {
 		for testName, test := range map[string]func(*testing.T, target){
 			"Writes": testWrites, "Counters": testCounters, "TTL": testTTL, "Limits": testLimits, "BinaryKeys": testBinaryKeys,
 			"Listing": testListing, "Find": testFind, "Update": testUpdate, "Siblings": testSiblings, "Canceled": testCanceled,
+			"Cache": testCache,
 		} {
 			tg.prefix = name + "/" + testName + "/"
 			t.Run(name+"/"+testName, func(t *testing.T) { test(t, tg) })
@@ -171,6 +174,20 @@ func testTTL(t *testing.T, tg target) {
 	})
 	must(t, tg.Set(ctx, client.Item{Key: key, Expires: time.Unix(1000, 0)}))
 	wantError(t, errorOf(tg.Get(ctx, key)), client.ErrNotFound)
+}
+
+// In a cache, a Set of a value that is too large removes the old value. Other writes keep it.
+func testCache(t *testing.T, tg target) {
+	ctx, key := t.Context(), cachePrefix+tg.prefix
+	must(t, tg.Set(ctx, newItem(key, "old")))
+	tooLarge := newItem(key, strings.Repeat("x", 1<<20+1))
+	tooLarge.CAS = tg.wantValue(t, key, "old").CAS
+	wantInvalid(t, tg.CompareAndSwap(ctx, tooLarge))
+	tg.wantValue(t, key, "old")
+	wantInvalid(t, tg.Set(ctx, tooLarge))
+	if _, err := tg.Get(ctx, key); !errors.Is(err, client.ErrNotFound) {
+		t.Errorf("got error %v, want ErrNotFound", err)
+	}
 }
 
 func testLimits(t *testing.T, tg target) {
