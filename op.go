@@ -110,6 +110,10 @@ type Op struct {
 	// item's expiration time must also equal Expiry.
 	Evict bool
 
+	// Background marks an operation that a node started itself, such as an eviction. It is not
+	// counted as client traffic. Either all operations of a batch have it, or none.
+	Background bool
+
 	// Limits, if not nil, restricts what the operation may store. The coordinating node sets it, and
 	// it is not sent to other nodes.
 	Limits Limits

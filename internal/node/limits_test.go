@@ -178,6 +178,39 @@ func TestCacheEvictsSoonestToExpire(t *testing.T) {
 	})
 }
 
+func TestEvictionsAndExpirationsAreNotClientOperations(t *testing.T) {
+	inBothModes(t, api.NamespaceRequest{Evict: new(true)}, func(t *testing.T, all []*node.Node) {
+		const keys = 100
+		conn := dial(t, all[0])
+		for i := range keys {
+			conn.mustSetSized(fmt.Sprint("c:", i), 200, 1000)
+		}
+		time.Sleep(2 * time.Minute)
+		countForwarded := func() (total int64) {
+			for _, n := range all {
+				total += n.LocalStatus().Operations.Forwarded
+			}
+			return total
+		}
+		forwarded := countForwarded()
+		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:", MaxBytes: new(int64(50_000))})
+		time.Sleep(6 * time.Second)
+		for _, n := range all {
+			if latencies := n.LocalStatus().Latencies; *latencies != (api.Latencies{}) {
+				t.Errorf("got client latencies without clients: %+v", *latencies)
+			}
+		}
+		time.Sleep(2 * time.Minute) // The remaining keys expire.
+		list, err := all[0].Operator().Namespaces(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if ns := list.Namespaces[1]; ns.Keys != 0 || ns.Evictions < keys/2 || ns.Operations != keys || countForwarded() != forwarded {
+			t.Errorf("got %d more forwarded operations and %+v, want 0 and %d operations", countForwarded()-forwarded, ns, keys)
+		}
+	})
+}
+
 func TestRejectedSetRemovesOldValueOfCache(t *testing.T) {
 	inBothModes(t, api.NamespaceRequest{MaxBytes: new(int64(10_000)), Evict: new(true)}, func(t *testing.T, all []*node.Node) {
 		const tooLarge = 1<<20 + 1

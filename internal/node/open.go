@@ -181,7 +181,7 @@ func (n *Node) expireKeys(keys [][]byte) {
 	var b unkai.Batch
 	for _, k := range keys {
 		op := b.Add()
-		op.Key, op.NoValue, op.NoBump = k, true, true
+		op.Key, op.NoValue, op.NoBump, op.Background = k, true, true, true
 	}
 	for len(b.Results) < len(b.Ops) {
 		n.inbound.local.Dispatch(&b)

@@ -199,9 +199,9 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 	var b unkai.Batch
 	for _, v := range victims {
 		if s.hasExpired(v.expiry) { // A read makes the coordinator write the tombstone.
-			*b.Add() = unkai.Op{Kind: unkai.Get, Key: v.key, NoValue: true, NoBump: true}
+			*b.Add() = unkai.Op{Kind: unkai.Get, Key: v.key, NoValue: true, NoBump: true, Background: true}
 		} else {
-			*b.Add() = unkai.Op{Kind: unkai.Delete, Key: v.key, Evict: true, Compare: true, CAS: v.cas, Expiry: v.expiry}
+			*b.Add() = unkai.Op{Kind: unkai.Delete, Key: v.key, Evict: true, Compare: true, CAS: v.cas, Expiry: v.expiry, Background: true}
 		}
 	}
 	runAll(l.cfg.Route, &b)

@@ -17,7 +17,7 @@ import (
 type Dispatcher struct {
 	Topology         func() *topology.Topology
 	Strong, Eventual Coordinator
-	// OnNamespaceOps, if not nil, receives completed operations while the cluster has namespaces.
+	// OnNamespaceOps, if not nil, receives completed client operations while the cluster has namespaces.
 	OnNamespaceOps func(top *topology.Topology, ops []unkai.Op)
 
 	Latencies interface {
@@ -40,8 +40,12 @@ const (
 	modePollInterval  = 5 * time.Millisecond
 )
 
-// Do implements Coordinator. It dispatches a client's batch and records its latency.
+// Do implements Coordinator. It dispatches a batch, and records its latency if a client sent it.
 func (d *Dispatcher) Do(b *unkai.Batch) {
+	if isBackground(b) {
+		d.Dispatch(b)
+		return
+	}
 	first := len(b.Results)
 	mayWrite := false
 	for i := first; i < len(b.Ops) && !mayWrite; i++ {
@@ -100,7 +104,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			d.Eventual.Do(&part)
 		}
 		b.Results, b.Values = part.Results, part.Values
-		if d.OnNamespaceOps != nil {
+		if d.OnNamespaceOps != nil && !isBackground(b) {
 			d.OnNamespaceOps(top, b.Ops[start:len(b.Results)])
 		}
 	}

@@ -172,7 +172,7 @@ func (f *fanout) markTried(i int, node unkai.NodeID) {
 		f.tried = map[int][]unkai.NodeID{}
 	}
 	f.tried[i] = append(f.tried[i], node)
-	if node != f.router.cfg.Self {
+	if node != f.router.cfg.Self && !isBackground(f.batch) {
 		f.router.retried.Add(1)
 	}
 }
@@ -307,7 +307,9 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 			localGroup = gr
 			continue
 		}
-		router.forwarded.Add(int64(len(gr.ops)))
+		if !isBackground(f.batch) {
+			router.forwarded.Add(int64(len(gr.ops)))
+		}
 		gr.firstOp = gr.ops[0]
 		gr.sendRequest()
 		waiting++

@@ -119,7 +119,9 @@ func (f *fanout) hedgeSilentGroups() (answered int) {
 			f.batch.Results[i] = results[j]
 			keepValues(f.batch, i)
 		}
-		f.router.retried.Add(int64(len(gr.ops)))
+		if !isBackground(f.batch) {
+			f.router.retried.Add(int64(len(gr.ops)))
+		}
 		gr.abandoned, f.hasAbandonedCalls = true, true
 		answered++
 	}

@@ -78,7 +78,7 @@ func New(cfg Config) *Router {
 	return r
 }
 
-// Stats holds a Router's counters.
+// Stats holds a Router's counters. They omit background operations.
 type Stats struct {
 	Running   int64 // Operations in progress
 	Rejected  int64 // Operations rejected because of overload
@@ -96,12 +96,16 @@ func (r *Router) Stop() { r.stopped.Store(true) }
 
 // Do completes at least one of the operations of b that have no result yet.
 func (r *Router) Do(b *unkai.Batch) {
-	pending := int64(len(b.Ops) - len(b.Results))
-	n := min(pending, replica.ShortBatchOps)
 	if r.stopped.Load() {
 		b.Reject(errStopped)
 		return
 	}
+	if isBackground(b) { // The running writes may be waiting for these evictions, so MaxRunning does not apply.
+		r.runBatch(b)
+		return
+	}
+	pending := int64(len(b.Ops) - len(b.Results))
+	n := min(pending, replica.ShortBatchOps)
 	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n && len(b.Held) == 0 {
 		r.running.Add(-n)
 		r.rejected.Add(pending)
@@ -112,6 +116,14 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.uncounted.Add(pending - n)
 		defer r.uncounted.Add(n - pending)
 	}
+	r.runBatch(b)
+	r.running.Add(-n)
+}
+
+func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
+
+// runBatch completes at least one pending operation of a batch that Do has admitted.
+func (r *Router) runBatch(b *unkai.Batch) {
 	top := r.cfg.Topology()
 	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self && len(b.Held) == 0 {
 		clearQuotas(b.Ops[len(b.Results):]) // The cluster may have shrunk since the previous call
@@ -119,7 +131,6 @@ func (r *Router) Do(b *unkai.Batch) {
 	} else {
 		r.routeBatch(top, b)
 	}
-	r.running.Add(-n)
 }
 
 // IsDistant reports whether a key has a replica in another data center, and one round trip can read

@@ -2,6 +2,7 @@ package router_test
 
 import (
 	"strings"
+	"sync"
 	"testing"
 
 	"unkai"
@@ -74,4 +75,30 @@ func TestStoppedRouterRejectsBatches(t *testing.T) {
 	b := newBatch(2)
 	rt.Do(b)
 	checkRejected(t, b, "stopping")
+}
+
+// Writes that wait for an eviction must not cause that eviction to be rejected.
+func TestOverloadAdmitsBackgroundOperations(t *testing.T) {
+	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	s := blockingCoordinator{make(chan struct{}, 2), make(chan struct{})}
+	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer close(s.release)
+	wg.Go(func() { rt.Do(newBatch(10)) })
+	<-s.started
+	eviction, returned := newBatch(1), make(chan struct{})
+	eviction.Ops[0].Background = true
+	wg.Go(func() { rt.Do(eviction); close(returned) })
+	select {
+	case <-s.started:
+	case <-returned:
+		t.Errorf("the operation did not run: %v", eviction.Results[0].Err)
+	}
+	if st := rt.Stats(); st.Rejected != 0 || st.Running != 10 {
+		t.Errorf("%+v", st)
+	}
 }

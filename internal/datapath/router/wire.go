@@ -32,7 +32,8 @@ const (
 	flagKept    // Releases without explicit terms ignore it; no value has such terms until Topology.SupportsExplicitTerms
 	flagAttempt // This flag and the next require feature level 4
 	flagQuota
-	flagEvict // Requires feature level 4
+	flagEvict // This flag and the next require feature level 4
+	flagBackground
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -47,7 +48,8 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 	flags := flagIf(op.Compare, flagCompare) | flagIf(op.Vivify, flagVivify) | flagIf(op.Retouch, flagRetouch) |
 		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
-		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota)
+		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
+		flagIf(op.Background, flagBackground)
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -97,6 +99,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
 	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
 	op.Siblings, op.Kept, op.Evict = flags&flagSiblings != 0, flags&flagKept != 0, flags&flagEvict != 0
+	op.Background = flags&flagBackground != 0
 	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
 		op.Quota > 0 && !command.IsReadOnly(op) {
 		r.Fail()
