@@ -34,6 +34,8 @@ type storeBudget struct {
 	// peakUsed is the most space in use since the store exceeded storeHigh, or 0 if there is no
 	// budget. peakData is the size of the data that is assumed to need that much space.
 	peakUsed, peakData float64
+	// hasRecovered means that the space in use has been below storeHigh since the peak.
+	hasRecovered bool
 	// floor is the least that the caches keep while a disk is continuously full, or 0.
 	floor      int64
 	evicting   bool // The caches have exceeded their budget and not yet returned to it
@@ -65,6 +67,14 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 	}
 	if b.peakUsed == 0 {
 		b.adjustedAt = now
+	}
+	switch {
+	case used < storeHigh*limit:
+		b.hasRecovered = true
+	case b.hasRecovered && used >= storeTight*limit && !s.ReusesSpace:
+		// The disk is filling up again although the caches keep to their budget. The data needs more
+		// space than at the last peak, for example because newer values compress less.
+		b.peakUsed, b.peakData, b.hasRecovered = used, min(float64(s.Bytes), b.peakData*used/b.peakUsed), false
 	}
 	if used > b.peakUsed {
 		b.peakUsed, b.peakData = used, max(b.peakData, float64(s.Bytes))

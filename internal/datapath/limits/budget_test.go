@@ -72,6 +72,21 @@ func TestBudgetRemembersAPeak(t *testing.T) {
 	}
 }
 
+// Cached pages compress to a quarter, and the other data does not compress. The cache must shrink
+// before the disk rejects writes of the other data.
+func TestBudgetFollowsCompressionRatio(t *testing.T) {
+	d := laggingDisk{cache: 3.2e9, others: 0.1e9, stats: store.Stats{UsedBytes: 0.9e9, LimitBytes: 1e9}}
+	d.run(7*time.Minute, func() {
+		d.others, d.cache = d.others+0.18e6, d.cache+1e6
+		if d.stats.UsedBytes = d.others + d.cache/4; d.stats.UsedBytes >= d.stats.LimitBytes {
+			t.Fatalf("the disk is full, and the cache still uses %d bytes of it", d.cache/4)
+		}
+	})
+	if d.cache < 0.1e9 {
+		t.Errorf("the cache keeps only %d bytes beside %d of other data", d.cache, d.others)
+	}
+}
+
 func TestBudgetEvictsMoreAfterMemoryRejectsAWrite(t *testing.T) {
 	d := laggingDisk{cache: 1e9, stats: store.Stats{UsedBytes: 1e9, LimitBytes: 1e9, Full: true, ReusesSpace: true}}
 	d.run(time.Minute, nil)
