@@ -3,11 +3,14 @@ package node_test
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/store"
+	"unkai/internal/store/memory"
 )
 
 func startSmallMemoryNode(t *testing.T) *node.Node {
@@ -103,4 +106,52 @@ func TestSweeperKeepsUpAtDistance(t *testing.T) {
 			})
 		})
 	}
+}
+
+// fullDisk rejects new values once it is full, as the disk store does.
+type fullDisk struct {
+	store.Engine
+	full atomic.Bool
+}
+
+func (e *fullDisk) Stats() store.Stats {
+	s := e.Engine.Stats()
+	s.Full = e.full.Load()
+	return s
+}
+
+func (e *fullDisk) Write(w *store.Write) {
+	if e.full.Load() && w.Record.Kind() != store.KindTombstone {
+		w.Err = store.ErrFull
+		w.Callback.WriteDone(w)
+		return
+	}
+	e.Engine.Write(w)
+}
+
+// A full node cannot expire the keys that it has rejected, so the other replicas must.
+func TestKeysExpireWhileOneNodeIsFull(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		var disks []*fullDisk
+		all := startCluster(t, 3, func(c *node.Config) {
+			e, err := memory.Open(memory.Config{Buckets: c.Buckets})
+			if err != nil {
+				t.Fatal(err)
+			}
+			disks = append(disks, &fullDisk{Engine: e})
+			c.Engine = disks[len(disks)-1]
+		})
+		time.Sleep(time.Second)
+		before := disks[1].Stats().Items
+		disks[0].full.Store(true)
+		if stored := setKeys(t, all[1], "session", 300, 5, 10); stored != 300 {
+			t.Fatalf("stored %d of 300 keys", stored)
+		}
+		time.Sleep(time.Minute)
+		for i, d := range disks {
+			if s := d.Stats(); s.Items != before || s.Tombstones > 0 {
+				t.Errorf("node %d has %d expired items and %d tombstones", i, s.Items-before, s.Tombstones)
+			}
+		}
+	})
 }

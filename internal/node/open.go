@@ -105,7 +105,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
 		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.shouldExpire, Now: n.process.clock.Earliest,
-		CheckPurge: p.Repairer.CanPurge, PurgeOnPeers: p.Repairer.PurgeOnPeers, Alive: network.IsAlive,
+		CheckPurge: p.Repairer.CanPurge, PurgeOnPeers: p.Repairer.PurgeOnPeers, Alive: network.IsAlive, ShouldTakeOver: n.isCoordinatorFull,
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
@@ -174,6 +174,13 @@ func (n *Node) shouldExpire(b unkai.Bucket) bool {
 		return top.CoordinatorInZone(home, top.Route(b), func(id unkai.NodeID) bool { return id == n.id || n.members.IsReachable(id) }) == n.id
 	}
 	return n.isCoordinator(b)
+}
+
+// isCoordinatorFull reports whether the node that expires the items of a bucket is full. That node
+// lacks the items that it has rejected.
+func (n *Node) isCoordinatorFull(b unkai.Bucket) bool {
+	top := n.members.Topology()
+	return n.members.IsFull(top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), n.members.IsReachable))
 }
 
 // expireKeys reads expired keys, which makes their coordinator replace them with tombstones.

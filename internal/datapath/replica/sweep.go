@@ -28,6 +28,9 @@ type Sweeper struct {
 	// ShouldExpire reports whether this node is responsible for expiring a bucket's items. Nil
 	// means true.
 	ShouldExpire func(unkai.Bucket) bool
+	// ShouldTakeOver reports whether the responsible node may lack some of a bucket's items. This node
+	// then expires those that are overdue by followerDelay. Nil means false.
+	ShouldTakeOver func(unkai.Bucket) bool
 	// CheckPurge returns, for each tombstone, what blocks its purge, or NotBlocked if all other
 	// replicas cover it. See docs/decisions/deletes-and-expiration.md.
 	CheckPurge func(ctx context.Context, b unkai.Bucket, tombstones []Tombstone) []PurgeBlocker

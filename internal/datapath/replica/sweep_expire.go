@@ -22,7 +22,7 @@ const (
 	minUrgentDelay = 20 * time.Millisecond
 
 	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove
-	// the stale ones.
+	// the stale ones. See also Sweeper.ShouldTakeOver.
 	followerDelay   = minSweepBackoff
 	followerEntries = 8
 )
@@ -31,7 +31,7 @@ const (
 type dueKey struct {
 	store.DueEntry
 	bucket unkai.Bucket
-	expire bool // This node is responsible for the bucket
+	expire bool // This node is responsible for the bucket, or has taken it over
 }
 
 func (s *Sweeper) shouldExpire(b unkai.Bucket) bool {
@@ -173,7 +173,10 @@ func (x *expiryRound) awaitBatches(n int) {
 func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, truncated bool, err error) {
 	cutoff, limit, expire := s.Now(), maxExpirePerBucket, s.shouldExpire(b)
 	if !expire {
-		cutoff, limit = cutoff-followerDelay.Milliseconds(), followerEntries
+		cutoff -= followerDelay.Milliseconds()
+		if expire = s.ShouldTakeOver != nil && s.ShouldTakeOver(b); !expire {
+			limit = followerEntries
+		}
 	}
 	due := &s.Replica.sweeps.buckets[b].expireDue
 	due.Store(store.NeverDue) // Later writes lower it again
