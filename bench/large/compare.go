@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 
 	"unkai/bench/internal/host"
 )
@@ -17,67 +18,82 @@ type comparison []systemResult
 
 type systemResult struct {
 	Name, Version string
-	Phases        []phase // The first is the fill
+	Phases        []phase // The fill, and then one for each of comparedLoads
 	DiskBytes     int64   // After the fill
 	PeakMemory    int64
 }
 
-// compareSystems measures one system at a time, so that each has the whole page cache.
-func compareSystems(ctx context.Context, s settings) (result, error) {
-	names := strings.Split(s.only, ",")
+// The systems take turns, so that a change in the machine's speed affects them equally.
+const (
+	fillTurns = 10
+	loadTurns = 3
+)
+
+var comparedLoads = []struct {
+	name     string
+	setShare float64
+}{{"get", 0}, {"50/50", 0.5}, {"overwrite", 1}}
+
+// compareSystems fills each system, and then measures it under comparedLoads.
+func compareSystems(ctx context.Context, s settings) (_ result, err error) {
 	var servers []*server
-	for _, name := range names { // Find mistakes before the first long fill
-		srv, err := newServer(ctx, s, name)
-		if err != nil {
-			return nil, err
+	var c comparison
+	for name := range strings.SplitSeq(s.only, ",") {
+		srv, newErr := newServer(ctx, s, name)
+		if newErr != nil {
+			return nil, newErr
 		}
+		defer func() { err = errors.Join(err, srv.remove()) }()
 		if _, err := exec.LookPath(srv.program); err != nil {
 			return nil, fmt.Errorf("%w; install it, or leave %s out with --only", err, name)
 		}
-		servers = append(servers, srv)
-	}
-	var c comparison
-	for i, srv := range servers {
-		logProgress("measuring %s", names[i])
-		r, err := measureSystem(ctx, s, srv)
-		if err := errors.Join(err, srv.remove()); err != nil {
-			return nil, fmt.Errorf("%s: %w", names[i], err)
+		if err := srv.start(ctx); err != nil {
+			return nil, err
 		}
-		r.Name, r.Version = names[i], host.ProgramVersion(ctx, srv.program)
-		c = append(c, r)
+		r := systemResult{Name: name, Version: host.ProgramVersion(ctx, srv.program), Phases: []phase{{Name: "fill"}}}
+		for _, load := range comparedLoads {
+			r.Phases = append(r.Phases, phase{Name: load.name})
+		}
+		servers, c = append(servers, srv), append(c, r)
+	}
+	keys := keysFor(s.gigabytes)
+	for turn := range fillTurns + loadTurns {
+		logProgress("turn %d of %d", turn+1, fillTurns+loadTurns)
+		for i, srv := range servers {
+			if turn < fillTurns {
+				err = c[i].runFillTurn(ctx, srv, keys*turn/fillTurns, keys*(turn+1)/fillTurns)
+			} else {
+				err = c[i].runLoadTurn(ctx, srv, keys, s.duration/loadTurns)
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
 	}
 	return c, nil
 }
 
-func measureSystem(ctx context.Context, s settings, srv *server) (r systemResult, err error) {
-	if err := srv.start(ctx); err != nil {
-		return r, err
+func (r *systemResult) runFillTurn(ctx context.Context, srv *server, from, to int) (err error) {
+	if err := srv.measureTurn(ctx, &r.Phases[0], fillKeys(from, to, noTTL)); err != nil {
+		return err
 	}
-	keys := keysFor(s.gigabytes)
-	fill, err := srv.measurePhase(ctx, "fill", fillKeys(0, keys, noTTL))
-	if err != nil {
-		return r, err
+	r.DiskBytes, err = host.DiskUsage(srv.Dir)
+	return err
+}
+
+func (r *systemResult) runLoadTurn(ctx context.Context, srv *server, keys int, d time.Duration) error {
+	pickKey := func() int { return rand.IntN(keys) }
+	if err := srv.resetPageCache(ctx, d/2, pickKey); err != nil {
+		return err
 	}
-	r.Phases = []phase{fill}
-	if r.DiskBytes, err = host.DiskUsage(srv.Dir); err != nil {
-		return r, err
-	}
-	for _, load := range []struct {
-		name     string
-		setShare float64
-	}{{"get", 0}, {"50/50", 0.5}, {"overwrite", 1}} {
-		p, err := srv.measurePhase(ctx, load.name, randomRequests(s.duration, load.setShare, func() int { return rand.IntN(keys) }))
-		if err != nil {
-			return r, err
+	for i, load := range comparedLoads {
+		if err := srv.measureTurn(ctx, &r.Phases[1+i], randomRequests(d, load.setShare, pickKey)); err != nil {
+			return err
 		}
-		if p.Missing > 0 && !srv.evicts {
-			return r, fmt.Errorf("%s: %d gets missed a key; the fill had %d rejected sets", p.Name, p.Missing, fill.Rejected)
-		}
-		r.Phases = append(r.Phases, p)
 	}
 	used, err := srv.Usage()
 	r.PeakMemory = used.PeakMemory
-	return r, err
+	return err
 }
 
 func (c comparison) printTable(printf func(format string, args ...any)) {

@@ -43,10 +43,11 @@ func expireKeys(ctx context.Context, s settings) (_ result, err error) {
 		return nil, err
 	}
 	r, stream := new(expiryRun), newKeyStream(s)
+	var responses tally
 	used, err := srv.measureUsage(func() error {
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() (err error) {
-			r.tally, err = srv.runLoad(ctx, stream.nextRequests)
+			responses, err = srv.runLoad(ctx, stream.nextRequests)
 			return err
 		})
 		g.Go(func() error {
@@ -66,9 +67,7 @@ func expireKeys(ctx context.Context, s settings) (_ result, err error) {
 		})
 		return g.Wait()
 	})
-	n := float64(max(r.Succeeded, 1))
-	r.PerSecond, r.CPUMicros = n/time.Since(stream.start).Seconds(), float64(used.CPU.Microseconds())/n
-	r.Written, r.Stored = float64(used.Written)/n/valueLen, float64(used.Stored)/n/valueLen
+	r.addTurn(responses, time.Since(stream.start), used)
 	return r, err
 }
 

@@ -88,28 +88,20 @@ func pickLastingKey(n int) int {
 	}
 }
 
-// fillAndRead runs fill. It then measures gets of the first n keys twice: with the page cache as the
-// fill left it, and starting with an empty page cache.
+// fillAndRead runs fill, and then measures gets of the first n keys from the device.
 func (g *growth) fillAndRead(ctx context.Context, srv *server, d time.Duration, fill nextRequests, n int) error {
 	measure := func(name string, next nextRequests) error {
-		p, err := srv.measurePhase(ctx, fmt.Sprintf("%s, %g GB", name, toGB(int64(n)*valueLen)), next)
-		g.Phases = append(g.Phases, p)
-		if err == nil && p.Missing+p.Rejected > 0 {
-			err = fmt.Errorf("%s: %d keys are missing and %d requests were rejected %s", p.Name, p.Missing, p.Rejected, p.FirstRejection)
-		}
-		return err
+		g.Phases = append(g.Phases, phase{Name: fmt.Sprintf("%s, %g GB", name, toGB(int64(n)*valueLen))})
+		return srv.measureTurn(ctx, &g.Phases[len(g.Phases)-1], next)
 	}
 	pickKey := func() int { return pickLastingKey(n) }
 	if err := measure("fill", fill); err != nil {
 		return err
 	}
-	if err := measure("get", randomRequests(d, 0, pickKey)); err != nil {
+	if err := srv.resetPageCache(ctx, d, pickKey); err != nil {
 		return err
 	}
-	if err := host.DropPageCache(srv.Dir); err != nil {
-		return err
-	}
-	return measure("get from the device", randomRequests(d/2, 0, pickKey))
+	return measure("get", randomRequests(d, 0, pickKey))
 }
 
 func (g *growth) measureIdle(ctx context.Context, srv *server, d time.Duration) error {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"unkai/bench/internal/host"
 )
 
 const (
@@ -47,7 +49,7 @@ func (s *server) runLoad(ctx context.Context, next nextRequests) (total tally, e
 	return total, err
 }
 
-// phase is the result of one load.
+// phase is the result of one load, which may run in several turns.
 type phase struct {
 	Name string
 	tally
@@ -56,27 +58,60 @@ type phase struct {
 	// Written and Stored are the bytes written per byte of a request's value: by system calls, and
 	// to the device.
 	Written, Stored float64
+
+	elapsed time.Duration
+	used    host.Usage
 }
 
-// measurePhase runs a load. The server's usage includes the background work that follows it.
-func (s *server) measurePhase(ctx context.Context, name string, next nextRequests) (p phase, err error) {
+// addTurn adds the responses, the duration and the server's usage of one turn.
+func (p *phase) addTurn(responses tally, elapsed time.Duration, used host.Usage) {
+	p.add(responses)
+	p.elapsed += elapsed
+	p.used.CPU, p.used.Written, p.used.Stored = p.used.CPU+used.CPU, p.used.Written+used.Written, p.used.Stored+used.Stored
+	n := float64(max(p.Succeeded+p.Missing+p.Rejected, 1))
+	p.PerSecond, p.CPUMicros = float64(p.Succeeded)/p.elapsed.Seconds(), float64(p.used.CPU.Microseconds())/n
+	p.Written, p.Stored = float64(p.used.Written)/n/valueLen, float64(p.used.Stored)/n/valueLen
+}
+
+// measureTurn runs a load and adds it to p. The server's usage includes the background work that
+// follows the load.
+func (s *server) measureTurn(ctx context.Context, p *phase, next nextRequests) error {
+	var responses tally
 	var elapsed time.Duration
-	used, err := s.measureUsage(func() error {
+	used, err := s.measureUsage(func() (err error) {
 		start := time.Now()
-		if p.tally, err = s.runLoad(ctx, next); err != nil {
+		if responses, err = s.runLoad(ctx, next); err != nil {
 			return err
 		}
 		elapsed = time.Since(start)
 		return s.waitUntilIdle(ctx)
 	})
 	if err != nil {
-		return p, fmt.Errorf("%s: %w", name, err)
+		return fmt.Errorf("%s, %s: %w", s.name, p.Name, err)
 	}
-	n := float64(max(p.Succeeded+p.Missing+p.Rejected, 1))
-	p.Name, p.PerSecond, p.CPUMicros = name, float64(p.Succeeded)/elapsed.Seconds(), float64(used.CPU.Microseconds())/n
-	p.Written, p.Stored = float64(used.Written)/n/valueLen, float64(used.Stored)/n/valueLen
-	logProgress("%s: %.0f per second, %.1f µs of CPU each", name, p.PerSecond, p.CPUMicros)
-	return p, nil
+	var turn phase
+	turn.addTurn(responses, elapsed, used)
+	logProgress("%s, %s: %.0f per second, %.1f µs of CPU each", s.name, p.Name, turn.PerSecond, turn.CPUMicros)
+	p.addTurn(responses, elapsed, used)
+	return s.checkResponses(p)
+}
+
+// checkResponses returns an error if a server that does not evict has lost or rejected a key.
+func (s *server) checkResponses(p *phase) error {
+	if s.evicts || p.Missing+p.Rejected == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s, %s: %d keys are missing and %d requests were rejected %s", s.name, p.Name, p.Missing, p.Rejected, p.FirstRejection)
+}
+
+// resetPageCache removes the server's files from the page cache, and then sends gets for d. They load
+// the store's indexes but few values. Later loads therefore read values from the device, however much
+// memory the machine has.
+func (s *server) resetPageCache(ctx context.Context, d time.Duration, pickKey func() int) error {
+	if err := host.DropPageCache(s.Dir); err != nil {
+		return err
+	}
+	return s.measureTurn(ctx, &phase{Name: "warm-up"}, randomRequests(d, 0, pickKey))
 }
 
 // fillKeys sets each key in [from, to) once. ttlOf returns a key's TTL in seconds.

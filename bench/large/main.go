@@ -63,7 +63,7 @@ func parseFlags(args []string) (s settings, err error) {
 	switch args[0] {
 	case "compare":
 		f.Float64Var(&s.gigabytes, "gb", 10, "gigabytes of values")
-		f.DurationVar(&s.duration, "duration", 30*time.Second, "length of each measurement after the fill")
+		f.DurationVar(&s.duration, "duration", 30*time.Second, "total length of each load after the fill")
 		f.StringVar(&s.only, "only", "unkai,kvrocks,extstore", "comma-separated systems to measure")
 		s.measure, isValid = compareSystems, func() bool { return keysFor(s.gigabytes) > 0 }
 	case "grow":
@@ -118,7 +118,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	if needed := 1.5 * s.gigabytes; toGB(free) < needed {
+	if needed := 1.5 * s.gigabytes * float64(1+strings.Count(s.only, ",")); toGB(free) < needed {
 		return fmt.Errorf("%.0f GB of disk space are needed, but %.0f GB are free: change --dir or --gb", needed, toGB(free))
 	}
 	if r.Result, err = s.measure(ctx, s); err != nil {

@@ -18,6 +18,7 @@ const cacheMiB = 256
 // server is a system under test: one process, or one for each node of a cluster.
 type server struct {
 	host.Group
+	name     string
 	program  string
 	protocol protocol
 	evicts   bool       // A missing key is not an error
@@ -32,7 +33,7 @@ func newServer(ctx context.Context, s settings, name string) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	srv := &server{Group: host.Group{Dir: filepath.Join(s.dir, name)}, protocol: memcachedText{}, addrs: addrs[:nodes]}
+	srv := &server{Group: host.Group{Dir: filepath.Join(s.dir, name)}, name: name, protocol: memcachedText{}, addrs: addrs[:nodes]}
 	port := host.PortOf(addrs[0])
 	switch name {
 	case "unkai":
@@ -54,6 +55,7 @@ func newServer(ctx context.Context, s settings, name string) (*server, error) {
 		srv.program, srv.protocol = "kvrocks", resp{}
 		srv.args = [][]string{{
 			"--bind", "127.0.0.1", "--port", port, "--dir", srv.nodeDir(0),
+			"--workers", strconv.Itoa(connections), // A worker blocks on the disk, so the default of 8 is much slower
 			"--rocksdb.write_options.sync", "yes", "--rocksdb.block_cache_size", strconv.Itoa(cacheMiB),
 			"--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0", // No archive of logs
 		}}
