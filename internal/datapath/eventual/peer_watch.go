@@ -17,6 +17,8 @@ import (
 
 const (
 	watchInterval = 50 * time.Millisecond
+	// idleWatchInterval applies while all keys are strong. Wakeups are most of an idle node's CPU time.
+	idleWatchInterval = time.Second
 	// pauseThreshold is the shortest pause after which other nodes may have declared this one dead.
 	pauseThreshold = 100 * time.Millisecond
 	// stableAfter is how long every node must be reachable before hinted handoff and repair are
@@ -41,11 +43,14 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 	wasAlive := map[unkai.NodeID]bool{}
 	last, lastOutage := time.Now(), time.Now()
 	misses, missedAt := uint32(0), time.Now()
-	for range wait.Ticks(ctx.Done(), watchInterval) {
-		now := time.Now()
-		changed := now.Sub(last) > watchInterval+pauseThreshold
+	for interval := watchInterval; wait.Sleep(ctx, interval) == nil; {
+		now, top := time.Now(), c.cfg.Topology()
+		if interval = idleWatchInterval; top.MayHaveEventualRecords() {
+			interval = watchInterval
+		}
+		// The last idle interval counts as a pause, because it can hide a failover.
+		changed := now.Sub(last) > interval+pauseThreshold
 		last = now
-		top := c.cfg.Topology()
 		c.observeOrder(top)
 		c.endTransitionIfDue()
 		if n := c.cfg.Local.MissedWrites(); n != misses {
