@@ -16,12 +16,24 @@ import (
 type Location struct {
 	Bucket unkai.Bucket
 	Hash   uint64
+	Key    []byte
 }
 
-// Prefetcher is an Engine that can load several records into the CPU cache before they are read.
+// Prefetcher is an Engine that loads several records faster together than one at a time.
 type Prefetcher interface {
 	// Prefetch announces the records that will be read next. It affects only performance.
 	Prefetch(next []Location)
+}
+
+// PrefetchSize is the number of records that callers prefetch together.
+const PrefetchSize = 16
+
+// DeviceReader is an Engine whose lookups can wait for a storage device.
+type DeviceReader interface {
+	Prefetcher
+	// IsDeviceBound reports whether many recent lookups waited for the device. Callers should then
+	// run their lookups concurrently.
+	IsDeviceBound() bool
 }
 
 // Errors that an Engine returns, wrapped with the operation that failed.

@@ -252,20 +252,23 @@ func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 }
 
 const (
-	prefetchSize = 16 // Records prefetched together
-	minPrefetch  = 4  // Smallest group worth prefetching
+	prefetchSize = store.PrefetchSize
+	minPrefetch  = 4 // Smallest group worth prefetching
 )
 
-// prefetchRecords hashes the next keys and prefetches their stripes and records into the CPU cache.
+// prefetchRecords hashes the next keys and prefetches their stripes and records.
 func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
 		hash := c.space.Hash(ops[i].Key)
-		w.locations[i] = store.Location{Bucket: c.space.Bucket(hash), Hash: hash}
+		w.locations[i] = store.Location{Bucket: c.space.Bucket(hash), Hash: hash, Key: ops[i].Key}
 		store.PrefetchLine(unsafe.Pointer(c.stripeFor(hash)))
 	}
 	if c.cfg.Prefetch != nil && len(ops) >= minPrefetch {
 		c.cfg.Prefetch(w.locations[:len(ops)])
+	}
+	for i := range ops {
+		w.locations[i].Key = nil // A pooled worker must not retain the caller's buffer
 	}
 }
 

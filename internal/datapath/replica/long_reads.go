@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// A replica reads the keys of a msgReadMany one at a time, so a long message can take a while on a
-// slow disk. It gets a longer timeout. It also runs in its own goroutine, so that it does not delay
-// the other requests and the pings on its connection.
+// A long msgReadMany can take a while on a slow disk, so it gets a longer timeout. It also runs in
+// its own goroutine, so that it does not delay the other requests and the pings on its connection.
+//
+// While the store is device-bound, every request runs in its own goroutine. A connection would
+// otherwise have only one disk read in flight. This can reorder requests, as the network can.
 
 const (
 	// ShortBatchOps is the number of operations that the ordinary timeouts allow for.
 	ShortBatchOps = 128
 	// timeoutPerRead is the allowance for each further read.
 	timeoutPerRead = 4 * time.Millisecond
-	// maxBackgroundReads limits the goroutines for long messages. Further messages block their
-	// connection.
+	// maxBackgroundReads limits these goroutines. Further requests block their connection.
 	maxBackgroundReads = 256
 )
 
@@ -24,7 +25,9 @@ func LongReadTimeout(keys int) time.Duration {
 	return time.Duration(max(keys-ShortBatchOps, 0)) * timeoutPerRead
 }
 
-// backgroundReads tracks the goroutines that serve long messages. The zero value is ready to use.
+func (r *Local) isDeviceBound() bool { return r.device != nil && r.device.IsDeviceBound() }
+
+// backgroundReads tracks the goroutines that serve slow requests. The zero value is ready to use.
 type backgroundReads struct {
 	running sync.WaitGroup
 
@@ -52,7 +55,7 @@ func (b *backgroundReads) finish() {
 	b.running.Done()
 }
 
-// StopBackgroundReads waits for the goroutines that serve long messages, and prevents new ones. Call
+// StopBackgroundReads waits for the goroutines that serve slow requests, and prevents new ones. Call
 // it before closing the store.
 func (r *Local) StopBackgroundReads() {
 	b := &r.backgroundReads

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
+	"unkai/internal/store"
 )
 
 // A msgReadMany carries the reads of many keys. It requires feature level 4.
@@ -118,7 +119,7 @@ func (s *Server) serveReads(req *peer.Request) {
 		return
 	}
 	in.request, in.pending, in.budget = req, count+1, budget
-	if count <= ShortBatchOps || !s.Replica.backgroundReads.tryStart() {
+	if count <= ShortBatchOps && !s.Replica.isDeviceBound() || !s.Replica.backgroundReads.tryStart() {
 		s.runReads(in, count)
 		return
 	}
@@ -135,6 +136,9 @@ func (s *Server) runReads(in *inboundReads, count int) {
 	sawNewerEpoch := false
 	for i := range count {
 		c := in.call
+		if i%store.PrefetchSize == 0 && s.Replica.isDeviceBound() {
+			s.prefetchReads(*r, c)
+		}
 		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
 		c.Buf, c.Done, c.Tag = c.Buf[:0], in, i
 		c.NoValue = c.NoValue || budget < 0 // Do not load values that the response would omit
@@ -158,6 +162,16 @@ func (s *Server) runReads(in *inboundReads, count int) {
 	}
 	in.mu.Lock()
 	in.finishOneAndUnlock()
+}
+
+// prefetchReads loads the records of the next valid reads in r. It overwrites scratch.
+func (s *Server) prefetchReads(r wire.Reader, scratch *Call) {
+	next := make([]store.Location, 0, store.PrefetchSize)
+	for r.Len() > 0 && len(next) < cap(next) {
+		_, _ = readRequest(r.Next(int(r.U16())), scratch) // countValidReads has checked it
+		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key})
+	}
+	s.Replica.device.Prefetch(next)
 }
 
 // countValidReads returns the number of reads in r, or 0 if any is invalid. It overwrites scratch.

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
+	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
 
@@ -19,6 +20,10 @@ func (c *callCounter) OnCallDone(*replica.Call) { c.done++ }
 // newReadServer returns a server that stores a 100-byte value for each of the keys "a" to "d", and
 // reads of those keys.
 func newReadServer(t testing.TB) (*replica.Server, func(replica.DoneHandler) []*replica.Call) {
+	return newWrappedReadServer(t, func(e store.Engine) store.Engine { return e })
+}
+
+func newWrappedReadServer(t testing.TB, wrap func(store.Engine) store.Engine) (*replica.Server, func(replica.DoneHandler) []*replica.Call) {
 	top := topology.New(1, buckets, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
@@ -28,7 +33,7 @@ func newReadServer(t testing.TB) (*replica.Server, func(replica.DoneHandler) []*
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = engine.Close() })
-	local := replica.New(engine, 1, func() *topology.Topology { return &top })
+	local := replica.New(wrap(engine), 1, func() *topology.Topology { return &top })
 	newCalls := func(done replica.DoneHandler) (calls []*replica.Call) {
 		for key := range slices.Chunk([]byte("abcd"), 1) {
 			hash := top.Space().Hash(key)

@@ -165,9 +165,21 @@ func (s *Server) Serve(req *peer.Request) {
 		s.OnGatewayRead(&in.Call)
 	}
 	in.msg = msg
-	epoch := in.Epoch
+	if !s.Replica.isDeviceBound() || !s.Replica.backgroundReads.tryStart() {
+		s.runCall(in)
+		return
+	}
+	go func() {
+		defer s.Replica.backgroundReads.finish()
+		s.runCall(in)
+	}()
+}
+
+// runCall runs a valid request on the replica, and responds when it completes.
+func (s *Server) runCall(in *inboundCall) {
+	from, epoch := in.request.From, in.Epoch
 	var done bool
-	switch msg {
+	switch in.msg {
 	case msgRead:
 		done = s.Replica.Read(&in.Call)
 	case msgPrepare:
@@ -183,7 +195,7 @@ func (s *Server) Serve(req *peer.Request) {
 		return
 	}
 	if in.Status == Fenced && epoch > in.Epoch && s.OnNewerTopology != nil {
-		s.OnNewerTopology(req.From)
+		s.OnNewerTopology(from)
 	}
 	in.OnCallDone(&in.Call)
 }

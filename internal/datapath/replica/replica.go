@@ -24,6 +24,7 @@ type Local struct {
 	PresizeTrees bool
 
 	engine              store.Engine
+	device              store.DeviceReader // The engine, or nil if it has no device
 	self                unkai.NodeID
 	topology            func() *topology.Topology
 	locks               [numKeyLocks]keyLock
@@ -72,6 +73,7 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) 
 		promisedWatermarks: make([]atomic.Uint64, buckets), pendingTombstones: make([]atomic.Int64, buckets),
 		maxTombstoneCounter: make([]atomic.Uint64, buckets),
 	}
+	r.device, _ = engine.(store.DeviceReader)
 	r.initSweeps(current)
 	return r
 }

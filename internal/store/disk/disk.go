@@ -148,7 +148,8 @@ type Engine struct {
 	rewrites   blobRewriter
 	reclaim    reclaimer
 	memFilter  memTableFilter
-	filtersFit atomic.Bool     // See canCacheFilters
+	filtersFit atomic.Bool // See canCacheFilters
+	device     deviceReads
 	ctx        context.Context // Canceled by Close
 	cancel     func()
 

@@ -51,7 +51,7 @@ func Open(cfg Config) (*Engine, error) {
 	}
 	base := cfg.FS
 	if base == nil {
-		base, e.bootID = privateFS{vfs.Default}, readBootID()
+		base, e.bootID = overlapFS{privateFS{vfs.Default}, &e.device.count}, readBootID()
 		if err := makePrivate(cfg.Dir); err != nil {
 			e.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
 		}

@@ -6,9 +6,14 @@ import (
 	"unkai/internal/store"
 )
 
-// Prefetch implements store.Prefetcher. It prefetches the record cache's index slots in a first
-// pass, and the records in a second. Get still does its own lookup.
+// Prefetch implements store.Prefetcher. A device-bound store loads the records into the record
+// cache. Otherwise it loads cached records into the CPU cache: their index slots in a first pass, and
+// the records in a second. Get still does its own lookup.
 func (e *Engine) Prefetch(keys []store.Location) {
+	if e.IsDeviceBound() {
+		e.loadConcurrently(keys)
+		return
+	}
 	for _, k := range keys {
 		mixed := mixHash(k.Bucket, k.Hash)
 		s := &e.shards[shardOf(mixed)]

@@ -183,6 +183,7 @@ func (e *Engine) loadRecord(b unkai.Bucket, hash uint64, key, dst []byte, expect
 	if e.testHookLoaded != nil {
 		defer e.testHookLoaded()
 	}
+	defer e.device.finishLookup(e.device.startLookup())
 	start := len(dst)
 	dst = appendRecordKey(dst, b, hash, key)
 	find := e.getValue

@@ -74,10 +74,12 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 	return false
 }
 
-// watchReads fails the store if a disk read stalls. It runs until done is closed.
+// watchReads fails the store if a disk read stalls, and ages the record of reads from the device. It
+// runs until done is closed.
 func (e *Engine) watchReads(done <-chan struct{}) {
 	var detector stallDetector
 	for range wait.Ticks(done, stallCheckInterval) {
+		e.device.decayScore()
 		if detector.checkStalled(&e.guard.reads) {
 			e.pebbleStuck.Store(true)
 			e.fail(fmt.Errorf("%w for %v", errReadStalled, readStallTimeout))

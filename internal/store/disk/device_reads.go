@@ -1,0 +1,76 @@
+package disk
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"unkai/internal/store"
+)
+
+const (
+	// A lookup that waited for the device adds waitScore to deviceReads.score, and any other lookup
+	// subtracts one. The score therefore rises if more than one lookup in nine waits.
+	waitScore        = 8
+	deviceBoundScore = 32
+	maxDeviceScore   = 2 * deviceBoundScore
+
+	// maxLoaders limits the goroutines of all loadConcurrently calls, and the values that they hold.
+	maxLoaders = 64
+)
+
+// deviceReads tracks how often lookups in Pebble wait for the device.
+type deviceReads struct {
+	count   atomic.Int64 // Point reads that missed the page cache; see overlapFS
+	score   atomic.Int32
+	loaders atomic.Int32
+}
+
+// startLookup returns the argument for finishLookup.
+func (d *deviceReads) startLookup() int64 { return d.count.Load() }
+
+// finishLookup updates the score. It is approximate: the read may belong to another goroutine, and
+// concurrent updates may be lost.
+func (d *deviceReads) finishLookup(countAtStart int64) {
+	switch score := d.score.Load(); {
+	case d.count.Load() != countAtStart:
+		d.score.Store(min(score+waitScore, maxDeviceScore))
+	case score > 0:
+		d.score.Store(score - 1)
+	}
+}
+
+// decayScore halves the score, which lookups do not lower while the record cache serves all reads.
+func (d *deviceReads) decayScore() { d.score.Store(d.score.Load() / 2) }
+
+var _ store.DeviceReader = (*Engine)(nil)
+
+// IsDeviceBound implements store.DeviceReader.
+func (e *Engine) IsDeviceBound() bool { return e.device.score.Load() >= deviceBoundScore }
+
+// loadConcurrently reads the uncached records into the record cache, so that their disk reads
+// overlap. It stops early if the engine has no loader to spare.
+func (e *Engine) loadConcurrently(keys []store.Location) {
+	var loaders sync.WaitGroup
+	defer loaders.Wait()
+	for _, k := range keys {
+		if e.seemsCached(k) {
+			continue
+		}
+		if e.device.loaders.Add(1) > maxLoaders {
+			e.device.loaders.Add(-1)
+			return
+		}
+		loaders.Go(func() {
+			defer e.device.loaders.Add(-1)
+			_, _ = e.Head(k.Bucket, k.Hash, k.Key) // The caller's own read reports any error
+		})
+	}
+}
+
+func (e *Engine) seemsCached(k store.Location) bool {
+	mixed := mixHash(k.Bucket, k.Hash)
+	s := &e.shards[shardOf(mixed)]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cache.guessEntry(uint32(mixed)) != nil
+}
