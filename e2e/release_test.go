@@ -248,6 +248,37 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
+// Nodes of two releases create one cluster, at a level that both support.
+func TestBootstrapWithEarlierRelease(t *testing.T) {
+	t.Parallel()
+	requireFullTier(t)
+	forEachRelease(t, releases[1:], func(t *testing.T, old string) { // The first release lacks --expect
+		c := &cluster{t: t}
+		oldPeer, newPeer := freeAddr(t), freeAddr(t)
+		for _, node := range []struct{ program, peer, join string }{
+			{old, oldPeer, newPeer}, // A node that does not list itself only votes, so the new node proposes
+			{"", newPeer, oldPeer + "," + newPeer},
+		} {
+			s := newServerConfig(t, "disk", "--peer", node.peer, "--join", node.join, "--expect", "2")
+			s.program = node.program
+			c.members = append(c.members, &member{process: s.startAsync(t), dir: s.dir, peer: node.peer, program: node.program})
+		}
+		for _, m := range c.members {
+			m.awaitLog(t, `"msg":"serving"`)
+		}
+		c.awaitStable(2)
+		c.writeKeys(10)
+		upgraded := c.members[0]
+		upgraded.sendSignal(t, syscall.SIGTERM)
+		upgraded.awaitExit(t)
+		upgraded.program = ""
+		c.startNode(0, "")
+		c.awaitStable(2)
+		c.changeCluster(c.members[0], "upgrade", "finish", "--yes")
+		c.checkKeys(10)
+	})
+}
+
 // After an upgrade is finished, the earlier release refuses to open the data directory. The cluster
 // rejects a new node of that release and logs why.
 func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {

@@ -45,7 +45,12 @@ type bootstrapResponse struct {
 	Node  topology.Node `json:"node"`
 	OK    bool          `json:"ok"`
 	State paxos.State   `json:"state"` // before the request
+	// FeatureLevel is the highest level that the node supports. Releases before level 4 omit it.
+	FeatureLevel int `json:"level,omitempty"`
 }
+
+// bootstrapLevel is the feature level of the first release that has --expect.
+const bootstrapLevel = 2
 
 // bootstrapVoter is this node's Paxos acceptor for the first topology.
 type bootstrapVoter struct {
@@ -168,7 +173,7 @@ func (m *Membership) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*bootst
 	if err != nil {
 		return nil, err
 	}
-	resp.Node = m.cfg.Self
+	resp.Node, resp.FeatureLevel = m.cfg.Self, topology.MaxFeatureLevel
 	return resp, nil
 }
 
@@ -217,6 +222,8 @@ func (m *Membership) proposeFirstTopology(ctx context.Context, ids []unkai.NodeI
 	}
 	var others []topology.Node
 	for _, resp := range responses {
+		// A voter rejects a topology of a level that it does not support.
+		first.RaisedLevel = min(first.RaisedLevel, max(resp.FeatureLevel, bootstrapLevel))
 		if resp.Node.ID != m.cfg.Self.ID {
 			others = append(others, resp.Node)
 		}
