@@ -16,10 +16,10 @@ const (
 const (
 	// settleTime is how long the store gets to return space before the budget is corrected.
 	settleTime = 5 * time.Second
-	// The budget grows only if the store has not been above storeTight for calmTime. It is discarded
-	// once the store has been below storeLow for forgetTime. Compactions cause brief peaks, and a budget
+	// The budget grows only if the store has not been above storeTight for stableTime. It is discarded
+	// once the store has been below storeLow for resetTime. Compactions cause brief peaks, and a budget
 	// that forgot them sooner would let the disk fill at each one.
-	calmTime, forgetTime = time.Minute, 10 * time.Minute
+	stableTime, resetTime = time.Minute, 10 * time.Minute
 	// evictionStep is the least that is evicted at a time, as a fraction of the capacity.
 	evictionStep = 0.01
 )
@@ -60,7 +60,7 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 	if s.Full || used >= storeTight*limit {
 		b.tightAt = now
 	}
-	hasSpace := limit == 0 || used < limit/2 || now.Sub(b.aboveLowAt) >= forgetTime || b.peakUsed == 0 && used < storeHigh*limit
+	hasSpace := limit == 0 || used < limit/2 || now.Sub(b.aboveLowAt) >= resetTime || b.peakUsed == 0 && used < storeHigh*limit
 	if hasSpace && !s.Full || used == 0 {
 		*b = storeBudget{rejected: s.Rejected}
 		return 0
@@ -84,7 +84,7 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 		switch {
 		case diskFull && cacheBytes > b.floor && b.floor > 0:
 			b.peakData *= 0.9
-		case b.hasEvicted && now.Sub(b.tightAt) >= calmTime && used < (storeHigh+0.02)*limit: // The estimate may include garbage.
+		case b.hasEvicted && now.Sub(b.tightAt) >= stableTime && used < (storeHigh+0.02)*limit: // The estimate may include garbage.
 			b.peakData *= 1.01
 		}
 		b.adjustedAt, b.hasEvicted = now, false
@@ -113,7 +113,7 @@ func (b *storeBudget) computeOverBudget(capacity, others float64, cacheBytes int
 		b.evicting = false
 		return 0
 	}
-	// If other data alone exceeds storeLow, the caches keep half of the remaining room.
+	// If other data alone exceeds storeLow, the caches keep half of the remaining space.
 	allowed := int64(max(storeLow*capacity-others, (capacity-others)/2))
 	if diskFull {
 		if b.floor == 0 {

@@ -17,5 +17,6 @@
 // # Concurrency
 //
 // Run is the only goroutine. It owns the pickers and the store budget. Writers communicate with it
-// through the atomic fields of a target, and wait for it for at most maxWait.
+// through the atomic fields of a target, and wait for it for at most maxWait. That limit includes the
+// delay from backpressure.
 package limits

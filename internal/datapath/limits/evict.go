@@ -25,18 +25,18 @@ const (
 	// Each search reads the due index of every bucket.
 	expiredSearchInterval = time.Second
 
-	// A target rests after its deletes have all failed, for longer each time.
-	minFailureRest, maxFailureRest = 2 * time.Millisecond, 5 * time.Second
-	// It rests much longer after a search of all records has found no key.
-	minEmptyRest, maxEmptyRest = time.Second, 10 * time.Minute
+	// A target backs off exponentially after its deletes have all failed.
+	minFailureBackoff, maxFailureBackoff = 2 * time.Millisecond, 5 * time.Second
+	// It backs off much longer after a search of all records has found no key.
+	minEmptyBackoff, maxEmptyBackoff = time.Second, 10 * time.Minute
 )
 
 // target is a namespace, or the whole store, in which passes free space.
 type target struct {
 	// requested is the size of the rejected writes that wait for the next pass.
 	requested atomic.Int64
-	// restUntil is nil or the time before which another attempt to free space is futile.
-	restUntil atomic.Pointer[time.Time]
+	// retryAt is nil or the time before which another attempt to free space is futile.
+	retryAt atomic.Pointer[time.Time]
 
 	// Only Run uses these fields.
 	picker            picker
@@ -44,12 +44,12 @@ type target struct {
 	failures, empties wait.Backoff
 }
 
-func (t *target) isResting() bool {
-	until := t.restUntil.Load()
+func (t *target) isBackingOff() bool {
+	until := t.retryAt.Load()
 	return until != nil && time.Now().Before(*until)
 }
 
-func (t *target) restFor(d time.Duration) { t.restUntil.Store(new(time.Now().Add(d))) }
+func (t *target) backOffFor(d time.Duration) { t.retryAt.Store(new(time.Now().Add(d))) }
 
 func fraction(n int64, f float64) int64 { return int64(float64(n) * f) }
 
@@ -97,7 +97,7 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 	} else {
 		t.draining = requested > 0
 	}
-	if t.draining = t.draining && used > goal; !t.draining || t.isResting() {
+	if t.draining = t.draining && used > goal; !t.draining || t.isBackingOff() {
 		return false
 	}
 	l.freeSpace(p, t, used-goal, search{
@@ -113,12 +113,14 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	if len(p.caches) == 0 {
 		l.budget = storeBudget{}
 		l.storeTight.Store(false)
+		l.backpressure.rate.Store(0)
 		l.allowance.Store(unlimited)
 		return false
 	}
 	stats := l.cfg.Engine.Stats()
+	l.backpressure.updateRate(&stats)
 	excess := l.budget.computeExcess(time.Now(), &stats, l.cacheBytes(p))
-	busy = excess > 0 && !t.isResting()
+	busy = excess > 0 && !t.isBackingOff()
 	var freed int64
 	switch {
 	case busy:
@@ -126,8 +128,8 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 		if freed, mayHaveMore = l.removeExpired(p, excess); !mayHaveMore {
 			freed += l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable, now: l.cfg.Earliest()})
 		}
-	case requested > 0 && !t.isResting():
-		t.restFor(pollInterval)
+	case requested > 0 && !t.isBackingOff():
+		t.backOffFor(pollInterval)
 	}
 	if excess == 0 {
 		l.expiredBy = 0
@@ -149,20 +151,20 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 // had expired when it started, so a steady stream of expirations cannot postpone eviction forever.
 func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore bool) {
 	t := &l.expired
-	if t.isResting() {
+	if t.isBackingOff() {
 		return 0, false
 	}
 	if l.expiredBy == 0 {
 		l.expiredBy, t.picker = l.cfg.Earliest(), picker{}
 	}
-	prevRest := t.restUntil.Load()
+	prevRetryAt := t.retryAt.Load()
 	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
 	l.budget.relief += freed // This space counts toward the relief after a rejected write.
-	if t.restUntil.Load() == prevRest {
+	if t.retryAt.Load() == prevRetryAt {
 		return freed, true
 	}
 	l.expiredBy = 0 // The search has ended or failed.
-	t.restFor(expiredSearchInterval)
+	t.backOffFor(expiredSearchInterval)
 	return freed, false
 }
 
@@ -177,21 +179,21 @@ func (l *Limiter) cacheBytes(p *plan) (total int64) {
 }
 
 // freeSpace removes one batch of keys, of about wanted bytes at most, and returns their size. It
-// makes the target rest if another call would not help.
+// makes the target back off if another call would not help.
 func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
-	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureRest, maxFailureRest, minEmptyRest, maxEmptyRest
+	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureBackoff, maxFailureBackoff, minEmptyBackoff, maxEmptyBackoff
 	s.engine, s.top, s.buckets = l.cfg.Engine, p.top, p.buckets
 	victims, exhausted, err := t.picker.pickVictims(&s, wanted)
 	switch {
 	case err != nil:
 		l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
-		t.restFor(t.empties.Next())
+		t.backOffFor(t.empties.Next())
 		return 0
 	case exhausted && s.expiredOnly:
-		t.restFor(pollInterval)
+		t.backOffFor(pollInterval)
 		return 0
 	case exhausted:
-		t.restFor(t.empties.Next())
+		t.backOffFor(t.empties.Next())
 		return 0
 	case len(victims) == 0:
 		return 0
@@ -216,7 +218,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 		}
 	}
 	if freed == 0 {
-		t.restFor(t.failures.Next())
+		t.backOffFor(t.failures.Next())
 	} else {
 		t.failures.Reset()
 		t.empties.Reset()

@@ -48,7 +48,8 @@ type Limiter struct {
 	// allowance is how many bytes clients may write before they wait for the next pass.
 	allowance atomic.Int64
 	// storeTight means that the store may reject the next write.
-	storeTight atomic.Bool
+	storeTight   atomic.Bool
+	backpressure backpressure
 
 	// nextPass is closed at the end of the next pass that starts.
 	nextPass  atomic.Pointer[chan struct{}]

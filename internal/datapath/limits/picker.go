@@ -65,7 +65,7 @@ type picker struct {
 	// nextSweep is when a new sweep may start. Work on keys without a TTL moves it closer.
 	nextSweep time.Time
 
-	lasting      []candidate // Keys without a TTL, from one bucket
+	withoutTTL   []candidate // Keys without a TTL, from one bucket
 	nextBucket   int         // Index in search.buckets
 	emptyBuckets int         // Buckets scanned since the last pick
 }
@@ -73,14 +73,14 @@ type picker struct {
 const (
 	windowEntries = 32 // Index entries per bucket and window
 	maxWindowKeys = 1 << 17
-	maxLasting    = 1 << 14
+	maxWithoutTTL = 1 << 14
 	// maxWindowAge limits how long a window hides keys that were written after it was read.
 	maxWindowAge = time.Second
 	// skipsPerPick is how many skipped index entries one picked key pays for.
 	skipsPerPick = 32
-	// restPerSkip is how long the next sweep waits for each skipped entry that is not paid for. It
+	// delayPerSkip is how long the next sweep waits for each skipped entry that is not paid for. It
 	// is about a hundred times the cost of the skip.
-	restPerSkip = 100 * time.Microsecond
+	delayPerSkip = 100 * time.Microsecond
 )
 
 // pickVictims returns keys that together have about wanted bytes. It reads at most one window and
@@ -104,11 +104,11 @@ func (p *picker) pickVictims(s *search, wanted int64) (victims []candidate, exha
 	case s.expiredOnly || len(s.buckets) == 0:
 		return nil, true, nil
 	default:
-		if len(p.lasting) == 0 {
+		if len(p.withoutTTL) == 0 {
 			err = p.scanNextBucket(s)
 		}
-		victims = takeVictims(s, &p.lasting, wanted)
-		p.nextSweep = p.nextSweep.Add(-time.Duration(len(victims)) * skipsPerPick * restPerSkip)
+		victims = takeVictims(s, &p.withoutTTL, wanted)
+		p.nextSweep = p.nextSweep.Add(-time.Duration(len(victims)) * skipsPerPick * delayPerSkip)
 	}
 	if len(victims) > 0 {
 		p.emptyBuckets = 0
@@ -170,18 +170,18 @@ func (p *picker) readWindow(s *search) error {
 		p.from = end + 1
 	default:
 		unpaid := max(0, p.skipped+len(s.buckets)-p.picked*skipsPerPick)
-		p.from, p.nextSweep = 0, time.Now().Add(time.Duration(unpaid)*restPerSkip)
+		p.from, p.nextSweep = 0, time.Now().Add(time.Duration(unpaid)*delayPerSkip)
 	}
 	return nil
 }
 
-// scanNextBucket fills p.lasting with the keys of one bucket that a sweep cannot pick: those without
+// scanNextBucket fills p.withoutTTL with the keys of one bucket that a sweep cannot pick: those without
 // a TTL, those that are indexed by the state of a sibling, and all if the index is still being built.
 func (p *picker) scanNextBucket(s *search) error {
 	p.nextBucket = (p.nextBucket + 1) % len(s.buckets)
 	p.emptyBuckets++
 	b, read := s.buckets[p.nextBucket], 1
-	defer func() { p.nextSweep = p.nextSweep.Add(-time.Duration(read) * restPerSkip) }()
+	defer func() { p.nextSweep = p.nextSweep.Add(-time.Duration(read) * delayPerSkip) }()
 	index, isPersistent := s.engine.(store.PersistentDueIndex)
 	isIndexed := !isPersistent || index.HasDueIndex(b)
 	for e, err := range s.engine.Scan(b) {
@@ -196,8 +196,8 @@ func (p *picker) scanNextBucket(s *search) error {
 		if !s.isVisible(rec) || !s.matches(e.Key) || isIndexed && rec.Item.Expiry != 0 && store.DueTime(rec) == rec.Item.Expiry {
 			continue
 		}
-		p.lasting = append(p.lasting, candidate{bucket: b, hash: e.Hash, key: bytes.Clone(e.Key), expiry: rec.Item.Expiry})
-		if len(p.lasting) == maxLasting {
+		p.withoutTTL = append(p.withoutTTL, candidate{bucket: b, hash: e.Hash, key: bytes.Clone(e.Key), expiry: rec.Item.Expiry})
+		if len(p.withoutTTL) == maxWithoutTTL {
 			break
 		}
 	}

@@ -32,11 +32,15 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 		return
 	}
 	first, all := len(b.Results), b.Ops
-	growth, tight := c.attachLimits(p, all[first:])
+	growth, cacheGrowth, tight := c.attachLimits(p, all[first:])
 	if tight {
 		b.Ops = all[:first+countUntilKeyRepeats(all[first:])]
 	}
 	var deadline time.Time
+	if delay := c.backpressure.reserveDelay(cacheGrowth); delay > 0 {
+		deadline = time.Now().Add(maxWait)
+		time.Sleep(delay)
+	}
 	if growth > 0 && len(p.caches) > 0 {
 		c.waitForAllowance(growth, &deadline)
 	}
@@ -48,9 +52,9 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 	}
 }
 
-// attachLimits sets Op.Limits where it is needed. It returns the most that ops can add to the store,
-// and whether some of them may be rejected for lack of space.
-func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth int64, tight bool) {
+// attachLimits sets Op.Limits where it is needed. It returns the most that ops can add to the store
+// and to its caches, and whether some of them may be rejected for lack of space.
+func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth, cacheGrowth int64, tight bool) {
 	for i := range ops {
 		op := &ops[i]
 		if command.IsReadOnly(op) {
@@ -61,6 +65,9 @@ func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth int64, tight boo
 		if !hasLimits(ns) {
 			continue
 		}
+		if ns.Evict {
+			cacheGrowth += maxGrowth(op)
+		}
 		if op.Limits = l; ns.MaxBytes == 0 || maxGrowth(op) == 0 {
 			continue
 		}
@@ -70,7 +77,7 @@ func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth int64, tight boo
 			l.wake.Notify()
 		}
 	}
-	return growth, tight || growth > 0 && l.storeTight.Load()
+	return growth, cacheGrowth, tight || growth > 0 && l.storeTight.Load()
 }
 
 // maxGrowth returns the most that op can add to the size of its namespace.
@@ -196,7 +203,7 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 	return out
 }
 
-// requestSpace asks the next pass to make room for a rejected write. It returns false if that would
+// requestSpace asks the next pass to free space for a rejected write. It returns false if that would
 // not help.
 func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
 	t, size := &l.store, maxGrowth(op)
@@ -208,7 +215,7 @@ func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
 	} else if len(p.caches) == 0 {
 		return false
 	}
-	if t == nil || size == 0 || t.isResting() {
+	if t == nil || size == 0 || t.isBackingOff() {
 		return false
 	}
 	t.requested.Add(size)

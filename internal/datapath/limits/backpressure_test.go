@@ -1,0 +1,62 @@
+package limits
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+type fixedStatsStore struct {
+	store.Engine
+	stats store.Stats
+}
+
+func (s fixedStatsStore) Stats() store.Stats { return s.stats }
+
+type acceptingCoordinator struct{}
+
+func (acceptingCoordinator) Do(b *unkai.Batch) {
+	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+}
+
+func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
+	nearlyFull := store.Stats{UsedBytes: 92e6, LimitBytes: 100e6} // Allows 1 MB per second
+	for name, c := range map[string]struct {
+		stats store.Stats
+		key   string
+		want  time.Duration
+	}{
+		"cache":           {nearlyFull, "cache:", 900 * time.Millisecond},
+		"other namespace": {nearlyFull, "other:", 0},
+		"enough space":    {store.Stats{UsedBytes: 70e6, LimitBytes: 100e6}, "cache:", 0},
+		"memory":          {store.Stats{UsedBytes: 92e6, LimitBytes: 100e6, ReusesSpace: true}, "cache:", 0},
+		"no space":        {store.Stats{UsedBytes: 100e6, LimitBytes: 100e6}, "cache:", 9 * maxWait},
+		"full":            {store.Stats{UsedBytes: 101e6, LimitBytes: 100e6, Full: true}, "cache:", 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+			top.RaisedLevel = topology.MaxFeatureLevel
+			top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{Evict: new(true)}, 0)
+			if err != nil || top.Seal() != nil {
+				t.Fatal(err)
+			}
+			l := New(Config{
+				Self: 1, Topology: func() *topology.Topology { return &top }, Engine: fixedStatsStore{stats: c.stats},
+				NamespaceBytes: func([]byte) replica.LocalBytes { return replica.LocalBytes{} },
+			})
+			l.runPass(l.currentPlan())
+			start := time.Now()
+			for range 10 {
+				l.Wrap(acceptingCoordinator{}).Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(c.key), Value: make([]byte, 1e5-len(c.key))}}})
+			}
+			if got := time.Since(start).Round(time.Millisecond); got != c.want {
+				t.Errorf("%s: ten writes took %v, want %v", name, got, c.want)
+			}
+		})
+	}
+}
