@@ -74,8 +74,8 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 	return false
 }
 
-// watchReads fails the store if a disk read stalls, and ages the record of reads from the device. It
-// runs until done is closed.
+// watchReads fails the store if a disk read stalls, and decays the score of deviceReads. It runs
+// until done is closed.
 func (e *Engine) watchReads(done <-chan struct{}) {
 	var detector stallDetector
 	for range wait.Ticks(done, stallCheckInterval) {
