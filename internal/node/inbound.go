@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
@@ -44,29 +43,16 @@ func (h *gatedHandler) open(target peer.Handler) { h.target.Store(&target) }
 
 func (h *gatedHandler) close() { h.target.Store(nil) }
 
-// timedReads is a peer.Handler that measures how long another handler takes for each read, so that
-// background copies slow down when they delay reads from gateways.
-type timedReads struct {
-	latencies *activity.Latencies
-	next      peer.Handler
-}
-
-func (h timedReads) Serve(req *peer.Request) {
-	timer := h.latencies.Start(false)
-	h.next.Serve(req)
-	h.latencies.End(timer)
-}
-
 // admitPeers starts serving the peer requests that need the store.
 func (n *Node) admitPeers(p *components) {
 	in := &n.inbound
 	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Eventual.Hints, OnNewerTopology: n.members.NotifyNewerTopology})
-	in.reads.open(timedReads{&p.Throttle.GatewayReads, &replica.Server{Replica: p.Replica, OnGatewayRead: func(c *replica.Call) {
+	in.reads.open(&replica.Server{Replica: p.Replica, Latencies: &p.Throttle.GatewayReads, OnGatewayRead: func(c *replica.Call) {
 		p.Throttle.RecordClientRead()
 		if !c.NoValue { // Count each read once: only one replica is asked for the value
 			p.HotKeys.RecordRead(c.Key)
 		}
-	}}})
+	}})
 	in.repairServer = peer.NewLimitedHandler(func(_ unkai.NodeID, request []byte) ([]byte, error) {
 		return bucketrpc.Dispatch(request, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
 	})

@@ -4,8 +4,10 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -64,6 +66,32 @@ func TestSlowReadDoesNotBlockConnection(t *testing.T) {
 		}
 		if want := []string{"a", "b", "c", "d"}; !slices.Equal(device.prefetched, want) {
 			t.Errorf("prefetched %q, want %q", device.prefetched, want)
+		}
+	})
+}
+
+// Background copies are paced by the latency of gateway reads, so it must include the wait for the
+// device.
+func TestLatencyIncludesWaitForDevice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		device := &slowDevice{unblock: make(chan struct{})}
+		server, newCalls := newWrappedReadServer(t, func(e store.Engine) store.Engine {
+			device.Engine = e
+			return device
+		})
+		server.Latencies = new(activity.Latencies)
+		remote := (&replica.Remotes{Network: directNetwork{to: server}}).Get(1)
+		completed := make(completedKeys, 8)
+		remote.Read(newCalls(completed)[0])
+		remote.ReadMany(newCalls(completed), 400)
+		time.Sleep(time.Second)
+		close(device.unblock)
+		server.Replica.StopBackgroundReads()
+		remote.Read(newCalls(completed)[0]) // These two requests run in Serve
+		remote.ReadMany(newCalls(make(completedKeys, 4)), 400)
+		got := server.Latencies.Snapshot(activity.Reads)
+		if slow := got[activity.LatencySlot(time.Second)]; slow != 2 || got.Count() != 4 {
+			t.Errorf("%d of %d requests took a second, want 2 of 4", slow, got.Count())
 		}
 	})
 }

@@ -119,13 +119,16 @@ func (s *Server) serveReads(req *peer.Request) {
 		return
 	}
 	in.request, in.pending, in.budget = req, count+1, budget
+	timer := s.startTimer()
 	if count <= ShortBatchOps && !s.Replica.isDeviceBound() || !s.Replica.backgroundReads.tryStart() {
 		s.runReads(in, count)
+		s.endTimer(timer)
 		return
 	}
 	go func() {
 		defer s.Replica.backgroundReads.finish()
 		s.runReads(in, count)
+		s.endTimer(timer)
 	}()
 }
 

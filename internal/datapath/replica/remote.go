@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/activity"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
@@ -116,6 +117,22 @@ type Server struct {
 	// OnGatewayRead, if set, restricts the server to the reads that gateways may send, and is
 	// called for each.
 	OnGatewayRead func(*Call)
+	// Latencies, if set, records how long each valid request runs, also after Serve has returned. It
+	// omits the wait for an fsync.
+	Latencies *activity.Latencies
+}
+
+func (s *Server) startTimer() (timer activity.BatchTimer) {
+	if s.Latencies != nil {
+		timer = s.Latencies.Start(false)
+	}
+	return timer
+}
+
+func (s *Server) endTimer(timer activity.BatchTimer) {
+	if s.Latencies != nil {
+		s.Latencies.End(timer)
+	}
 }
 
 var errReadOnly = errors.New("a gateway may only read from a replica")
@@ -165,13 +182,16 @@ func (s *Server) Serve(req *peer.Request) {
 		s.OnGatewayRead(&in.Call)
 	}
 	in.msg = msg
+	timer := s.startTimer()
 	if !s.Replica.isDeviceBound() || !s.Replica.backgroundReads.tryStart() {
 		s.runCall(in)
+		s.endTimer(timer)
 		return
 	}
 	go func() {
 		defer s.Replica.backgroundReads.finish()
 		s.runCall(in)
+		s.endTimer(timer)
 	}()
 }
 
