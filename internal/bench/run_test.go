@@ -3,11 +3,12 @@ package bench
 import (
 	"context"
 	"fmt"
-	"net"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
 // forEachDriver runs a test with the system's default driver and with goroutineDriver.
@@ -185,15 +186,8 @@ func TestReplyTimeout(t *testing.T) {
 }
 
 func TestRunFailsWithoutAListener(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
 	load := DefaultWorkload()
-	load.Endpoints = []string{l.Addr().String()}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	load.Endpoints = []string{testenv.RefusingAddr(t)}
 	if _, err := Run(t.Context(), load); err == nil || !strings.Contains(err.Error(), "connection 1: ") {
 		t.Fatalf("got %v", err)
 	}

@@ -3,8 +3,6 @@ package cli
 import (
 	"errors"
 	"net"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -15,14 +13,13 @@ import (
 	"unkai/internal/cli/render"
 	"unkai/internal/core/wire"
 	"unkai/internal/node"
+	"unkai/internal/testenv"
 )
 
 // Every command gives advice, wrapped for a terminal, if no node responds or the server is not a
 // node.
 func TestUnreachableNodeErrorsGiveAdvice(t *testing.T) {
-	closed := httptest.NewServer(http.NotFoundHandler())
-	closed.Close()
-	closedAddr := strings.TrimPrefix(closed.URL, "http://")
+	closedAddr := testenv.RefusingAddr(t)
 	for _, args := range []string{
 		"status", "nodes", "jobs", "jobs --wait", "repair", "locate k", "explain k", "keys k", "keys --count", "plan detach a", "attach a --yes", "detach a", "replace a b --yes --json",
 		"weigh a 2 --wait", "rezone a z", "rebalance", "job pause", "job resume 3", "job cancel", "job throttle 0", "auto-replace 30m",

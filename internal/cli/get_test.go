@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"unkai/internal/gateway"
 	"unkai/internal/node"
+	"unkai/internal/testenv"
 )
 
 func startGateway(t *testing.T, n *node.Node) *gateway.Gateway {
@@ -119,14 +119,7 @@ func TestKeyCommandOutcomes(t *testing.T) {
 		runExpecting(t, test.set, "set", at, "k", "v")
 		runExpecting(t, test.set, "delete", at, "k")
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
-	checkContains(t, "error", runExpecting(t, exitNoQuorum, "set", "--http", l.Addr().String(), "k", "v"), "not applied:")
+	checkContains(t, "error", runExpecting(t, exitNoQuorum, "set", "--http", testenv.RefusingAddr(t), "k", "v"), "not applied:")
 }
 
 func TestGetSiblings(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/cli/render"
+	"unkai/internal/testenv"
 )
 
 func TestVerifyNamespaceRejectsStrongKeys(t *testing.T) {
@@ -36,7 +37,7 @@ func TestVerifyRejectsInvalidFlags(t *testing.T) {
 		}
 	}
 	s := newTestApp()
-	if code := s.run("verify", "--endpoints", "127.0.0.1:1", "--duration", "50ms"); code != 1 {
+	if code := s.run("verify", "--endpoints", testenv.RefusingAddr(t), "--duration", "50ms"); code != 1 {
 		t.Errorf("unreachable endpoint: exit code %d", code)
 	}
 	checkContains(t, "stderr", s.err.String(), "no operation completed")

@@ -7,20 +7,16 @@ import (
 	"net"
 	"testing"
 
+	"unkai/internal/testenv"
 	"unkai/internal/verify"
 )
 
 func TestKeysAreDeletedWhenTheFirstEndpointIsDown(t *testing.T) {
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
 	up := startNode(t)
-	_ = closed.Close()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	r, err := verify.Run(ctx, verify.Config{
-		Endpoints: []string{closed.Addr().String(), up}, Duration: testTimeout, Clients: 4, Prefix: "v-", Seed: 1, Timeout: testTimeout,
+		Endpoints: []string{testenv.RefusingAddr(t), up}, Duration: testTimeout, Clients: 4, Prefix: "v-", Seed: 1, Timeout: testTimeout,
 		OnProgress: func(c verify.Counts) {
 			if c.Completed >= 100 {
 				interrupt()

@@ -16,6 +16,7 @@ import (
 
 	"unkai/internal/netclient"
 	"unkai/internal/node"
+	"unkai/internal/testenv"
 	"unkai/internal/verify"
 )
 
@@ -67,7 +68,7 @@ func TestANodeIsLinearizable(t *testing.T) {
 }
 
 func TestRunFailsEarlyWithoutAListener(t *testing.T) {
-	_, err := verify.Run(t.Context(), verify.Config{Endpoints: []string{"127.0.0.1:1"}, Duration: time.Hour, Clients: 1, Timeout: time.Second})
+	_, err := verify.Run(t.Context(), verify.Config{Endpoints: []string{testenv.RefusingAddr(t)}, Duration: time.Hour, Clients: 1, Timeout: time.Second})
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("%v", err)
 	}

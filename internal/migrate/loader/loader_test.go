@@ -18,6 +18,7 @@ import (
 	"unkai"
 	"unkai/internal/core/terms"
 	"unkai/internal/migrate/records"
+	"unkai/internal/testenv"
 )
 
 // fakeCluster is the state shared by a set of fake servers.
@@ -245,7 +246,7 @@ func TestLoaderFailsOnPermanentErrors(t *testing.T) {
 			t.Errorf("%s: %v", response, err)
 		}
 	}
-	_, err := New(t.Context(), Config{Endpoints: []string{"127.0.0.1:1"}, Connections: 1})
+	_, err := New(t.Context(), Config{Endpoints: []string{testenv.RefusingAddr(t)}, Connections: 1})
 	if err == nil {
 		t.Error("New succeeded without a reachable endpoint")
 	}
