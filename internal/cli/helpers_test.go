@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"unkai/internal/adminclient"
 	"unkai/internal/node"
@@ -191,6 +192,7 @@ func startNode(t *testing.T, configure ...func(*node.Config)) *node.Node {
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
+	cfg.RequestTimeout = 20 * time.Second // Outlasts a stall of the machine
 	cfg.Log = slog.New(slog.DiscardHandler)
 	for _, f := range configure {
 		f(&cfg)

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -11,15 +12,18 @@ import (
 // these tests is too long to reveal an operation that hangs.
 const maxLatency = 8 * time.Second
 
-// stalls is nil outside the full tier.
-var stalls *testenv.Stalls
+// watchStalls starts the stall detector at its first call.
+var watchStalls = sync.OnceValue(func() *testenv.Stalls {
+	stalls, err := testenv.WatchStalls()
+	if err != nil {
+		panic(err)
+	}
+	return stalls
+})
 
 func init() {
 	if testenv.IsFull() {
-		var err error
-		if stalls, err = testenv.WatchStalls(); err != nil {
-			panic(err)
-		}
+		watchStalls()
 	}
 }
 
@@ -33,7 +37,7 @@ func checkLatency(t testing.TB, what string) (done func()) {
 		if took <= maxLatency {
 			return
 		}
-		if envOf(t) != nil || stalls != nil && took-stalls.Between(start, time.Now()) > maxLatency {
+		if envOf(t) != nil || testenv.IsFull() && took-watchStalls().Between(start, time.Now()) > maxLatency {
 			t.Errorf("%.80q took %v", what, took)
 		}
 	}

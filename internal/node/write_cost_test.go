@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"testing"
@@ -26,6 +27,23 @@ func fetchMetric(t *testing.T, n *node.Node, name string) int {
 
 // Each sequential write costs each replica one record and at most one fsync.
 func TestWriteCostsOneFsyncPerReplica(t *testing.T) {
+	// A stall can cause a failover, which writes more records. Only a stall allows another attempt.
+	const maxAttempts, maxHarmlessStall = 10, 300 * time.Millisecond
+	stalls := watchStalls()
+	for attempt := 1; ; attempt++ {
+		startedAt := time.Now()
+		err := checkWriteCost(t)
+		if err == nil {
+			return
+		}
+		if stalled := stalls.Between(startedAt, time.Now()); stalled <= maxHarmlessStall || attempt == maxAttempts {
+			t.Fatalf("attempt %d, with stalls of %v: %v", attempt, stalled, err)
+		}
+	}
+}
+
+// checkWriteCost counts the records and fsyncs of sequential writes in a new cluster.
+func checkWriteCost(t *testing.T) error {
 	const writes = 100
 	all := startCluster(t, 3, func(c *node.Config) { c.Store = node.StoreDisk })
 	until := time.Now().Add(testTimeout)
@@ -56,10 +74,11 @@ func TestWriteCostsOneFsyncPerReplica(t *testing.T) {
 		stored, synced := fetchMetric(t, n, "unkai_store_writes_total")-records[i], fetchMetric(t, n, "unkai_store_syncs_total")-syncs[i]
 		sum += synced
 		if stored != writes || synced > writes+1+generationSyncs { // One fsync of the setup may complete late
-			t.Errorf("node %d stored %d records with %d syncs for %d writes", i, stored, synced, writes)
+			return fmt.Errorf("node %d stored %d records with %d syncs for %d writes", i, stored, synced, writes)
 		}
 	}
 	if sum < 2*writes {
-		t.Errorf("%d syncs for %d writes, each of which two replicas had to sync", sum, writes)
+		return fmt.Errorf("%d syncs for %d writes, each of which two replicas had to sync", sum, writes)
 	}
+	return nil
 }
