@@ -1,5 +1,5 @@
-// Package testenv describes the environment in which tests run: the test tier, and the
-// stalls of the machine.
+// Package testenv describes the environment in which tests run: the test tier, the stalls of
+// the machine, and its ports.
 package testenv
 
 import (
@@ -19,6 +19,26 @@ func ByTier[T any](quick, full T) T {
 		return full
 	}
 	return quick
+}
+
+// IsReduced reports whether this is a run with -short in the default tier. The gate runs each test
+// at its usual size, and then with -short under the race detector, which is ten times slower.
+func IsReduced() bool { return testing.Short() && !IsFull() }
+
+// SkipIfReduced skips a slow test in a reduced run.
+func SkipIfReduced(t *testing.T) {
+	t.Helper()
+	if IsReduced() {
+		t.Skip("slow under the race detector; run it without -short, or with UNKAI_FULL=1")
+	}
+}
+
+// Reduce returns reduced in a reduced run, and usual otherwise.
+func Reduce[T any](usual, reduced T) T {
+	if IsReduced() {
+		return reduced
+	}
+	return usual
 }
 
 // FixRapidSeed makes the property tests of pgregory.net/rapid repeatable. A test package calls

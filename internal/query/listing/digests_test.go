@@ -160,10 +160,13 @@ func TestChangedRangesContainFewUnchangedKeys(t *testing.T) {
 		set(i*all/changes, 1<<21)
 	}
 	space, relisted, found := lister.Topology().Space(), 0, 0
+	hashes := make([]uint64, all)
+	for i := range hashes {
+		hashes[i] = space.Hash([]byte(key(i)))
+	}
 	for b := range prev {
 		ranges := diffBucket(b)
-		for i := range all {
-			h := space.Hash([]byte(key(i)))
+		for i, h := range hashes {
 			if slices.ContainsFunc(ranges, func(r store.HashRange) bool { return r.First <= h && h <= r.Last }) {
 				relisted++
 				if i%(all/changes) == 0 {

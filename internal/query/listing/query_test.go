@@ -17,6 +17,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/nodetest"
 	"unkai/internal/store"
+	"unkai/internal/testenv"
 )
 
 // session is the JSON value that these tests store.
@@ -106,7 +107,7 @@ func (w *modelCluster) filterHistory(q *testQuery) {
 // A query returns the same keys as a full scan, despite concurrent writes, deletes, expiration,
 // stale replicas, bucket migration and index garbage collection.
 func TestQueryMatchesModel(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range testenv.Reduce[uint64](8, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t, rng: rand.New(rand.NewPCG(seed, 5)), model: map[string]modelValue{}}

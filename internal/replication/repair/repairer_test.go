@@ -12,12 +12,13 @@ import (
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/nodetest"
+	"unkai/internal/testenv"
 )
 
 // Replicas with random differences converge, and no chosen value is replaced by an older one.
 func TestReplicasBecomeEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for seed := range uint64(10) {
+		for seed := range testenv.Reduce[uint64](10, 2) {
 			c := newCluster(t, 3, 16)
 			all := c.divergeReplicas(t, rand.New(rand.NewPCG(seed, 1)), 2000)
 			c.RebuildTrees(t)
@@ -124,7 +125,7 @@ func setOp(key, value string) unkai.Op {
 func TestReturningNodeCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 256)
-		const keys = 10_000
+		keys := testenv.Reduce(10_000, 1000)
 		for i := range 2 * keys {
 			nodetest.RunOps(c.Nodes[0].Coordinator, setOp(fmt.Sprint("key", i), "before"))
 		}

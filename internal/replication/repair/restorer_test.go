@@ -17,6 +17,7 @@ import (
 	"unkai/internal/nodetest"
 	"unkai/internal/replication/repair"
 	"unkai/internal/store"
+	"unkai/internal/testenv"
 )
 
 // corruptEngine reports selected records as corrupt until they are replaced.
@@ -316,6 +317,7 @@ func TestCorruptUnchosenRecordIsDiscarded(t *testing.T) {
 }
 
 func TestEpochRenewalsBackOff(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := newCorruptCluster(t, 3, 2)
 		n := h.Nodes[1]

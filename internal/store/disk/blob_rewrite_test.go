@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"unkai/internal/testenv"
 )
 
 // skipRewritePause ends the current pause and reports whether there was one.
@@ -44,6 +46,7 @@ func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
 		})
 	})
 	t.Run("empty file", func(t *testing.T) {
+		testenv.SkipIfReduced(t)
 		checkRewritesAfterDamage(t, func(s *blobStore, path string) error {
 			f, err := s.disk.Create(path, vfs.WriteCategoryUnspecified)
 			if err != nil {

@@ -19,6 +19,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 // blobStore is a store with value separation and small memtables, and a model of its records.
@@ -95,8 +96,17 @@ func (s *blobStore) restart(change func()) {
 // checkValues verifies every key and returns those that are corrupt.
 func (s *blobStore) checkValues() (corrupt []string) {
 	s.t.Helper()
+	return s.checkSample(1)
+}
+
+// checkSample is like checkValues, for one in n keys. n must be odd, so that all buckets have some.
+func (s *blobStore) checkSample(n uint64) (corrupt []string) {
+	s.t.Helper()
 	for key, want := range s.ballots {
 		b, hash := locateKey(key)
+		if hash%n != 0 {
+			continue
+		}
 		switch r, value, err := s.e.Get(b, hash, []byte(key), nil, store.NoAccess); {
 		case errors.Is(err, store.ErrCorrupt):
 			corrupt = append(corrupt, key)
@@ -108,9 +118,11 @@ func (s *blobStore) checkValues() (corrupt []string) {
 	return corrupt
 }
 
+// expectIntact reads only a sample in a reduced run. Under the race detector, Pebble records a stack
+// trace for each file that a read uses.
 func (s *blobStore) expectIntact() {
 	s.t.Helper()
-	if corrupt := s.checkValues(); len(corrupt) > 0 {
+	if corrupt := s.checkSample(testenv.Reduce[uint64](1, 7)); len(corrupt) > 0 {
 		s.t.Fatalf("%d records are corrupt", len(corrupt))
 	}
 }
@@ -143,6 +155,7 @@ func (s *blobStore) awaitDataSize(limit int64) {
 
 // No blob file is written until it is allowed. Compactions then move the existing values.
 func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	var allowed atomic.Bool
 	s := openBlobStore(t, allowed.Load)
 	s.setKeys(numberedKeys(0, 3000, 1))
@@ -162,6 +175,7 @@ func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
 
 // Compactions do not copy separated values, and UsedBytes includes them after a restart.
 func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 6000, 1))
 	s.compactAll()
@@ -179,7 +193,7 @@ func TestBlobRewritesKeepValues(t *testing.T) {
 	s, rng := openBlobStore(t, always), rand.New(rand.NewPCG(1, 2))
 	keys := numberedKeys(0, 2500, 1)
 	s.setKeys(keys)
-	for round := range iterations(40, 6) {
+	for round := range seedCount(40, 6) {
 		rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 		s.setKeys(keys[:700])
 		s.deleteKeys(keys[700:900])
@@ -218,6 +232,9 @@ func TestDamagedBlobFile(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "value block" {
+				testenv.SkipIfReduced(t)
+			}
 			s := openBlobStore(t, always)
 			s.setKeys(numberedKeys(0, 1500, 1))
 			s.compactAll()
@@ -377,6 +394,7 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 
 // A rewrite that runs out of space leaves no file behind, and succeeds later.
 func TestFailedBlobRewriteIsRetried(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	s := openBlobStore(t, always)
 	s.disk.mu.Lock()
 	s.disk.size = 1 << 30 // Allows blob files of several buffers

@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/testenv"
 )
 
 // A corrupt record is never served or reported as absent, and a normal write cannot replace it.
@@ -27,7 +28,7 @@ func testCorruptRecord(t *testing.T, r store.Record) {
 	const bucket, hash = 2, 77
 	key := []byte("k")
 	good := store.AppendRecord(nil, key, &r)
-	for i := range len(good) + 1 {
+	for i := len(good); i >= 0; i -= testenv.Reduce(1, 7) {
 		mem := vfs.NewMem()
 		e := mustOpen(t, testConfig(mem))
 		bad := bytes.Clone(good)
@@ -74,6 +75,7 @@ func testCorruptRecord(t *testing.T, r store.Record) {
 
 // A record with any flipped bit can be replaced or purged, and the counts are then exact.
 func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	const bucket = 2
 	item := benchRecord(1<<16, []byte("a value of some length"))
 	item.Item.Flags, item.Item.Expiry = 5, 99

@@ -203,7 +203,7 @@ func TestPowerCut(t *testing.T) {
 }
 
 func testPowerCut(t *testing.T, policy SyncPolicy) {
-	for seed := range iterations(60, 8) {
+	for seed := range seedCount(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), uint64(policy)))
 		mem := vfs.NewCrashableMem()
 		l := newLedger()
@@ -257,7 +257,7 @@ func testPowerCut(t *testing.T, policy SyncPolicy) {
 func TestProcessCrashKeepsAcknowledgedWrites(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
-			for seed := range iterations(20, 5) {
+			for seed := range seedCount(20, 5) {
 				rng := rand.New(rand.NewPCG(uint64(seed), 1))
 				mem := vfs.NewCrashableMem()
 				cfg := testConfig(mem)
@@ -299,7 +299,7 @@ func TestPeriodicSyncSurvivesPowerCut(t *testing.T) {
 
 // A purge and the raise of the minimum ballot are atomic.
 func TestPowerCutWithPurges(t *testing.T) {
-	for seed := range iterations(40, 10) {
+	for seed := range seedCount(40, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 3))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
@@ -342,7 +342,7 @@ func TestPowerCutWithPurges(t *testing.T) {
 
 // An acknowledged watermark survives. If a watermark survives, so do all writes applied before it.
 func TestPowerCutWithWatermark(t *testing.T) {
-	for seed := range iterations(60, 10) {
+	for seed := range seedCount(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 7))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
@@ -396,7 +396,7 @@ func (d runAcker) WriteDone(w *store.Write) {
 // Records from WriteNew, and writes that replace them before they are durable, survive in order and
 // are counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
-	for seed := range iterations(60, 8) {
+	for seed := range seedCount(60, 8) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))
@@ -456,7 +456,7 @@ func TestPowerCutWithWriteNew(t *testing.T) {
 // Under a weak sync policy, a power failure may leave a gap in the WAL. The store opens with the
 // writes before the gap.
 func TestOpenWithGapInWAL(t *testing.T) {
-	for seed := range iterations(20, 4) {
+	for seed := range seedCount(20, 4) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		cfg := testConfig(mem)
@@ -480,7 +480,7 @@ func TestOpenWithGapInWAL(t *testing.T) {
 
 // Promise-only records survive a power failure and are counted as promises.
 func TestPowerCutWithPromises(t *testing.T) {
-	for seed := range iterations(20, 5) {
+	for seed := range seedCount(20, 5) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 6))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))

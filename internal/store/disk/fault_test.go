@@ -169,7 +169,7 @@ func testFault(t *testing.T, p *faultInjector) {
 // The disk is full from the n-th write on, with no ballast. The store waits and resumes when space
 // is free. Acknowledged writes survive a Close or a power failure during the wait.
 func TestFullAtEveryWrite(t *testing.T) {
-	for at := int64(1); ; at++ {
+	for at := int64(1); ; at += faultStride(1) {
 		// Skip fsyncs: a failed fsync loses data and stops the store. See TestFaults.
 		p := &faultInjector{matches: func(op errorfs.Op) bool { return isWriteOp(op) && !isSyncOp(op) }, at: at, persistent: true, err: syscall.ENOSPC}
 		mem := vfs.NewCrashableMem()

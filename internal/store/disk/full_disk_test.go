@@ -17,6 +17,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 // testClient writes to a store whose disk may be full, and tracks the expected records.
@@ -286,6 +287,7 @@ func TestCausalMetaCountsAsGrowth(t *testing.T) {
 
 // A rewrite frees deleted values in SSTables that Pebble would not compact.
 func TestRewriteFreesDeletedValues(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	e := mustOpen(t, withInlineValues(configOnDisk(newSmallDisk(vfs.NewMem(), 64<<20))))
 	defer mustClose(t, e)
 	client := newTestClient(t, e)

@@ -13,11 +13,15 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 func forEachLayout(t *testing.T, test func(*testing.T, *blobStore)) {
 	for _, separate := range []bool{false, true} {
 		t.Run(fmt.Sprint("separate=", separate), func(t *testing.T) {
+			if !separate {
+				testenv.SkipIfReduced(t)
+			}
 			s := openBlobStore(t, func() bool { return separate })
 			s.setKeys(numberedKeys(0, 4000, 1))
 			s.compactAll()
@@ -58,6 +62,7 @@ func TestIdleStoreReclaimsSpace(t *testing.T) {
 
 // A little garbage does not justify a pass, and neither does a restart on a full disk.
 func TestReclaimIsProportionalToGarbage(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	forEachLayout(t, func(t *testing.T, s *blobStore) {
 		expectNoCompaction := func(when string, before int64) {
 			s.awaitSamples()
@@ -79,10 +84,12 @@ func TestReclaimIsProportionalToGarbage(t *testing.T) {
 
 // A full store rewrites its blob files, and then accepts writes again.
 func TestFullStoreReclaimsSeparatedValues(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 14_000, 1))
 	s.compactAll()
 	s.awaitSamples()
+	s.e.db.TestOnlyWaitForCleaning() // A late deletion would free space again
 	s.disk.setFreeBytes(7 << 20)
 	awaitFull := func(want bool) {
 		eventually(t, func() error {

@@ -14,11 +14,13 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/testenv"
 )
 
 // An idle store that is full of deleted values must compact them. Pebble sees no reason to:
 // a tombstone record is an ordinary small value to it.
 func TestFullStoreReclaimsDeletedValues(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			d := newSmallDisk(vfs.NewMem(), 64<<20)

@@ -10,6 +10,7 @@ import (
 
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 var discardLog = slog.New(slog.NewTextHandler(io.Discard, nil))
@@ -33,9 +34,12 @@ func withInlineValues(cfg Config) Config {
 // iterations returns all in the full test tier and quick otherwise.
 func iterations(all, quick int) int { return storetest.Iterations(all, quick) }
 
+// seedCount is like iterations, but runs a third as many seeds in a reduced run.
+func seedCount(all, quick int) int { return testenv.Reduce(iterations(all, quick), (quick+2)/3) }
+
 // faultStride returns the step between injected faults: 1 in the full test tier and quick
-// otherwise.
-func faultStride(quick int) int64 { return int64(iterations(1, quick)) }
+// otherwise. A reduced run takes a longer, odd step.
+func faultStride(quick int) int64 { return int64(testenv.Reduce(iterations(1, quick), 2*quick+1)) }
 
 // twoStepReuseFS implements ReuseForWrite as a rename and an open. Pebble's in-memory version takes
 // a lock twice, and deadlocks if the file system is cloned in between.
@@ -102,6 +106,7 @@ func TestSuite(t *testing.T) {
 
 // TestSuiteWithCausalMeta runs the suite with records of always-writable keys.
 func TestSuiteWithCausalMeta(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("this engine is limited only by the disk")
@@ -111,6 +116,7 @@ func TestSuiteWithCausalMeta(t *testing.T) {
 }
 
 func TestSuiteRealFiles(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("this engine is limited only by the disk")

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/testenv"
 )
 
 // fillUp writes values of size bytes under new keys until the store is full.
@@ -35,6 +36,7 @@ func purgeAll(t *testing.T, e *Engine, keys [][]byte, at unkai.Ballot) {
 }
 
 func TestFreedMemoryIsReusedAcrossSizes(t *testing.T) {
+	testenv.SkipIfReduced(t)
 	const limit = 8 << 20
 	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()

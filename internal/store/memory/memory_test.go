@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 func openEngine(t testing.TB, cfg Config) *Engine {
@@ -108,7 +109,7 @@ func TestSizeClasses(t *testing.T) {
 func TestTablesGrowAndShrinkWithoutLoss(t *testing.T) {
 	e := openEngine(t, Config{Buckets: 1, LimitBytes: 64 << 20})
 	defer func() { _ = e.Close() }()
-	const n = 120_000
+	n := testenv.Reduce(120_000, 20_000)
 	key := func(i int) []byte { return fmt.Append(nil, "k", i) }
 	ballots := make([]unkai.Ballot, n) // 0: purged
 	verify := func() {

@@ -28,12 +28,13 @@ func testCausalMeta(t *testing.T, open OpenFunc) {
 		return b
 	}
 	lens := []int{0, 1, 50, 16_000, 70_000, 200_000}
+	value, meta := noise(lens[len(lens)-1], 1), noise(lens[len(lens)-1], 2)
 	promises := []unkai.Ballot{0, 1, ballotN(1), ballotN(500), math.MaxUint64}
 	one, old := []byte("one"), store.Record{}
 	m := contents{}
 	for n := range 2 * len(lens) * len(lens) {
 		r := newItem(ballotN(uint64(n+1)), "")
-		r.Item.Value, r.CausalMeta = noise(lens[n%len(lens)], 1), noise(lens[n/len(lens)%len(lens)], 2)
+		r.Item.Value, r.CausalMeta = bytes.Clone(value[:lens[n%len(lens)]]), bytes.Clone(meta[:lens[n/len(lens)%len(lens)]])
 		if r.Promise = promises[n%len(promises)]; n%7 == 0 {
 			r.Promise = r.Ballot.Heir()
 		}

@@ -1,6 +1,7 @@
 package storetest
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -68,12 +69,11 @@ func (m *model) drawRecord(t *rapid.T) store.Record {
 
 // makeBytes returns n bytes that depend on the clock.
 func (m *model) makeBytes(n int) []byte {
-	b := make([]byte, n)
-	seed := byte(m.clock)
-	for i := range b {
-		b[i] = seed + byte(i*7)
+	period := make([]byte, 256) // Filling a long slice bytewise is slow under the race detector
+	for i := range period {
+		period[i] = byte(m.clock) + byte(i*7)
 	}
-	return b
+	return bytes.Repeat(period, n/len(period)+1)[:n:n]
 }
 
 // purgeRecord removes an existing record with Purge or PurgeEventual, according to its kind. The
