@@ -192,6 +192,27 @@ func TestCorruptDueIndexFallsBackAndIsRebuilt(t *testing.T) {
 	}
 }
 
+// checkStaleDueRemoved checks that bucket 1 has all valid entries, and none of the stale ones among
+// checked. Other stale entries are allowed, because a background compaction can expose one at any time.
+func checkStaleDueRemoved(t *testing.T, e *Engine, checked []store.DueEntry) {
+	t.Helper()
+	extra := map[string]bool{}
+	for _, entry := range listDue(t, e, 1) {
+		extra[fmt.Sprint(entry)] = true
+	}
+	for entry, err := range store.SortByDue(e.Scan(1), store.DueNow, store.MaxDue) {
+		if err != nil || !extra[fmt.Sprint(entry)] {
+			t.Fatalf("the due index lacks %v (error: %v)", entry, err)
+		}
+		delete(extra, fmt.Sprint(entry))
+	}
+	for _, entry := range checked {
+		if extra[fmt.Sprint(entry)] {
+			t.Fatalf("the stale entry %v was not removed", entry)
+		}
+	}
+}
+
 // A backfill sets entries that exist already, which Pebble's SingleDelete does not support. That may
 // leave stale entries, but it must never lose a valid one.
 func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
@@ -213,7 +234,7 @@ func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
 			entries := listDue(t, e, 1)
 			stale += len(entries) - len(ballots)
 			err = e.RemoveStaleDue(1, entries)
-			checkDueIndex(t, e)
+			checkStaleDueRemoved(t, e, entries)
 		default:
 			key := fmt.Sprint("key-", rng.IntN(4))
 			old := ballots[key]
