@@ -3,7 +3,8 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"math"
+	"math/big"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,32 +47,33 @@ func addEnumFlag(cmd *cobra.Command, value *string, name, usage string, allowed 
 }
 
 // byteSize is a flag for a number of bytes. Units are powers of 1024, so 1048576, 1024k, 1MiB, 1MB
-// and 1m are equal.
+// and 1m are equal. A fraction, as in 1.1k, is rounded down to whole bytes.
 type byteSize int64
 
 const sizeUnits = "kmgt"
 
 var errSize = errors.New("must be a size such as 1048576, 512k, 64MiB or 2g")
 
+var sizePattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(?:i?b)?|b?) *$`)
+
 func (s *byteSize) Set(text string) error {
-	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
-	unit := strings.ToLower(strings.TrimSpace(text[len(digits):]))
-	n, err := strconv.ParseUint(digits, 10, 63)
-	if err != nil {
+	match := sizePattern.FindStringSubmatch(strings.ToLower(text))
+	if match == nil {
 		return errSize
 	}
-	shift := 0
-	if unit != "" && unit != "b" {
-		i := strings.IndexByte(sizeUnits, unit[0])
-		if rest := unit[1:]; i < 0 || rest != "" && rest != "b" && rest != "ib" {
-			return errSize
-		}
-		shift = 10 * (i + 1)
-	}
-	if n > math.MaxInt64>>shift {
+	number, unit := match[1], match[2]
+	size, ok := new(big.Rat).SetString(number)
+	if !ok || unit == "" && !size.IsInt() {
 		return errSize
 	}
-	*s = byteSize(n << shift)
+	if unit != "" {
+		size.Mul(size, big.NewRat(1<<(10*(strings.Index(sizeUnits, unit)+1)), 1))
+	}
+	n := new(big.Int).Quo(size.Num(), size.Denom())
+	if !n.IsInt64() || n.Sign() != size.Sign() { // Rounding must not yield 0, which often means no limit.
+		return errSize
+	}
+	*s = byteSize(n.Int64())
 	return nil
 }
 
