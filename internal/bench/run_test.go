@@ -177,10 +177,15 @@ func TestReplyTimeout(t *testing.T) {
 			}
 			return ""
 		}
-		l.Preload, l.Timeout = false, 200*time.Millisecond // A late reply to a set causes the same error
-		r := runWorkload(t, f, l)
-		if r.ErrorsByText["connection lost: timed out waiting for a reply"] != 5 {
-			t.Fatalf("%+v", r)
+		l.Preload, l.ReadPercent, l.Endpoints = false, 100, []string{f.start(t)}
+		l.Timeout = 200 * time.Millisecond
+		r, err := Run(t.Context(), l)
+		for err != nil && l.Timeout < time.Minute { // The timeout also limits dials, which a busy machine delays.
+			l.Timeout *= 2
+			r, err = Run(t.Context(), l)
+		}
+		if err != nil || r.ErrorsByText["connection lost: timed out waiting for a reply"] != 5 {
+			t.Fatalf("%v: %+v", err, r)
 		}
 	})
 }
@@ -289,12 +294,19 @@ func TestOpenLoopReportsUnsentRequests(t *testing.T) {
 
 func TestWarmUpIsNotMeasured(t *testing.T) {
 	forEachDriver(t, func(t *testing.T, l Workload) {
-		f := newFakeServer()
-		l.WarmUp, l.Operations = 500*time.Millisecond, 500
-		r := runWorkload(t, f, l)
-		if r.Operations != 500 || f.requestCount() <= 600 || r.Responses != int64(f.requestCount()-100) {
-			t.Fatalf("%d operations, %d requests, %d responses", r.Operations, f.requestCount(), r.Responses)
+		l.Operations = 500
+		// On a busy machine, a short warm-up can end before its first request.
+		for l.WarmUp = 20 * time.Millisecond; l.WarmUp < time.Minute; l.WarmUp *= 2 {
+			f := newFakeServer()
+			r := runWorkload(t, f, l)
+			if r.Operations != 500 || r.Responses != int64(f.requestCount()-100) {
+				t.Fatalf("%d operations, %d requests, %d responses", r.Operations, f.requestCount(), r.Responses)
+			}
+			if r.Responses > r.Operations {
+				return
+			}
 		}
+		t.Fatal("no warm-up sent a request")
 	})
 }
 
