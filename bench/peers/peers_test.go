@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai/bench/internal/host"
@@ -91,21 +92,23 @@ func (w *flakyClient) compareAndSwap(string, []byte) (bool, error) {
 }
 
 func TestOnlySuccessfulOperationsAreCounted(t *testing.T) {
-	w := &flakyClient{}
-	l, err := workload{keys: 1}.runPhase(t.Context(), []client{w}, &host.Group{}, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) {
-		return c.compareAndSwap("", v)
-	}, 20*time.Millisecond)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if l.Failed != w.n/10 || l.Won != w.n/2-l.Failed || l.Lost != w.n-w.n/2 || l.Error != errFlaky.Error() {
-		t.Errorf("of %d: %+v", w.n, l)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := (workload{}).runPhase(ctx, nil, &host.Group{}, nil, time.Second); err == nil {
-		t.Error("a canceled phase returned no error")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := &flakyClient{}
+		l, err := workload{keys: 1}.runPhase(t.Context(), []client{w}, &host.Group{}, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) {
+			return c.compareAndSwap("", v)
+		}, 20*time.Millisecond)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if l.Failed != w.n/10 || l.Won != w.n/2-l.Failed || l.Lost != w.n-w.n/2 || l.Error != errFlaky.Error() {
+			t.Errorf("of %d: %+v", w.n, l)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := (workload{}).runPhase(ctx, nil, &host.Group{}, nil, time.Second); err == nil {
+			t.Error("a canceled phase returned no error")
+		}
+	})
 }
 
 func TestFlags(t *testing.T) {
