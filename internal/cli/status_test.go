@@ -2,13 +2,13 @@ package cli
 
 import (
 	"encoding/json"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
+	"unkai/internal/testenv"
 )
 
 const (
@@ -35,8 +35,6 @@ func TestStatus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed := httptest.NewServer(nil)
-	closed.Close()
 	for _, test := range []struct {
 		name, http string
 		code       int
@@ -57,7 +55,7 @@ func TestStatus(t *testing.T) {
 		{"error", serveRoute(t, "/v1/status", 500, "oops"), 1, nil, []string{"500"}},
 		{"another server", serveRoute(t, "/v1/status", 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},
 		{"another server's JSON", serveRoute(t, "/v1/status", 200, `{"ok":true}`), 1, nil, []string{"is not from an Unkai node"}},
-		{"unreachable", strings.TrimPrefix(closed.URL, "http://"), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
+		{"unreachable", testenv.RefusingAddr(t), 1, nil, []string{"no node is listening at ", "start one with 'unkai serve --http 127.0.0.1:"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newTestApp()
