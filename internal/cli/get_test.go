@@ -19,6 +19,7 @@ func startGateway(t *testing.T, n *node.Node) *gateway.Gateway {
 	t.Helper()
 	cfg := gateway.DefaultConfig()
 	cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{n.PeerAddr()}, "127.0.0.1:0", "127.0.0.1:0", slog.New(slog.DiscardHandler)
+	cfg.RequestTimeout = testRequestTimeout
 	gw, err := gateway.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -186,13 +186,16 @@ func serveRoute(t *testing.T, path string, code int, body string) string {
 	return strings.TrimPrefix(s.URL, "http://")
 }
 
+// testRequestTimeout outlasts a stall of the machine.
+const testRequestTimeout = 20 * time.Second
+
 // startNode starts a single-node cluster in memory, after applying configure to its settings.
 func startNode(t *testing.T, configure ...func(*node.Config)) *node.Node {
 	t.Helper()
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Store, cfg.MemoryBytes, cfg.Buckets = t.TempDir(), node.StoreMemory, 16<<20, 16
 	cfg.Listen, cfg.Peer, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
-	cfg.RequestTimeout = 20 * time.Second // Outlasts a stall of the machine
+	cfg.RequestTimeout = testRequestTimeout
 	cfg.Log = slog.New(slog.DiscardHandler)
 	for _, f := range configure {
 		f(&cfg)

@@ -145,6 +145,7 @@ func TestRestoreSettings(t *testing.T) {
 	t.Run("gateway", func(t *testing.T) {
 		target, cfg := startNode(t), gateway.DefaultConfig()
 		cfg.Join, cfg.Listen, cfg.HTTP, cfg.Log = []string{target.PeerAddr()}, "127.0.0.1:0", "", slog.New(slog.DiscardHandler)
+		cfg.RequestTimeout = testRequestTimeout
 		gateway, err := gateway.Start(t.Context(), cfg)
 		if err != nil {
 			t.Fatal(err)
