@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/topology"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 )
@@ -20,7 +21,7 @@ func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
 	var all []*node.Node
 	for i := range 3 {
 		dirs = append(dirs, t.TempDir())
-		all = append(all, startMember(t, node.StoreDisk, dirs[i]))
+		all = append(all, startMemberAt(t, stableAddr(), topology.MaxFeatureLevel, node.StoreDisk, dirs[i]))
 		join = append(join, all[i].PeerAddr())
 	}
 	restart := func(i int, dir string) {
