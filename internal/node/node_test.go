@@ -101,8 +101,7 @@ func TestDataSurvivesRestart(t *testing.T) {
 func TestFlushSurvivesARestart(t *testing.T) {
 	c := testConfig(t, node.StoreDisk)
 	n := start(t, c)
-	sendCommands(t, n, "set a 0 0 1\r\nx\r\nflush_all\r\nset b 0 0 1\r\ny\r\n", "STORED\r\n")
-	sendCommands(t, n, "get b\r\n", "END")
+	sendCommands(t, n, "set a 0 0 1\r\nx\r\nflush_all\r\nset b 0 0 1\r\ny\r\nmn\r\n", "MN\r\n")
 	stop(t, n)
 	n = start(t, c)
 	if got := sendCommands(t, n, "get a b\r\n", "END"); got != "VALUE b 0 1\r\ny\r\nEND\r\n" {
