@@ -158,9 +158,10 @@ func TestShutdownLosesNoReply(t *testing.T) {
 				for {
 					// On a busy machine a client may be delayed past drainIdleTime. Its request is
 					// then too late and does not count as lost.
+					writeStart := time.Now()
 					_, err := nc.Write(fmt.Appendf(nil, "get k%d\r\n", i))
 					late := time.Since(before) > drainIdleTime*3/4
-					before = time.Now()
+					before = writeStart // The server can reply and become idle before Write returns
 					if err == nil {
 						var line string
 						if line, err = r.ReadString('\n'); err == nil && line != "END\r\n" {
