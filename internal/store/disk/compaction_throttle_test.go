@@ -108,7 +108,7 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	e.space.sampleDisk()
+	awaitFreshSample(t, e)
 	if !e.guard.unthrottled.Load() {
 		t.Error("the store is throttled although a memtable is queued")
 	}
@@ -116,7 +116,7 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 	if err := e.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	e.space.sampleDisk()
+	awaitFreshSample(t, e)
 	if e.guard.unthrottled.Load() {
 		t.Error("the store is not throttled after all flushes")
 	}

@@ -431,7 +431,7 @@ func TestFullDiskRejectsOnlyGrowth(t *testing.T) {
 	}
 
 	setFree(reserve - 1)
-	e.space.sampleDisk()
+	awaitFreshSample(t, e)
 	if err := write("new", 0, value(1, 1)); !errors.Is(err, store.ErrFull) {
 		t.Errorf("a new record: %v", err)
 	}
@@ -458,13 +458,13 @@ func TestFullDiskRejectsOnlyGrowth(t *testing.T) {
 	}
 
 	setFree(reserve / 2) // Now even a value of the same length is rejected
-	e.space.sampleDisk()
+	awaitFreshSample(t, e)
 	if err := write("k", 2, value(3, 100)); !errors.Is(err, store.ErrFull) {
 		t.Errorf("a value of the same length at half the reserve: %v", err)
 	}
 
 	setFree(reserve + reserve/8) // Not enough for writes to resume
-	e.space.sampleDisk()
+	awaitFreshSample(t, e)
 	if err := write("new", 0, value(1, 1)); !errors.Is(err, store.ErrFull) {
 		t.Errorf("growth within the hysteresis: %v", err)
 	}

@@ -32,10 +32,20 @@ func forEachLayout(t *testing.T, test func(*testing.T, *blobStore)) {
 
 // awaitSamples waits until the space monitor has had time to find the store idle and to act on it.
 func (s *blobStore) awaitSamples() {
-	for range 3 * idleSamples {
-		s.e.space.usage.Store(-1)
-		eventually(s.t, func() error {
-			if s.e.space.requestSample(); s.e.space.usage.Load() < 0 {
+	for range idleSamples {
+		awaitFreshSample(s.t, s.e)
+	}
+}
+
+// awaitFreshSample waits until the space monitor has completed a sample that started after this
+// call. That takes three samples: the first may have started earlier, and the third may still run.
+// Tests must not call sampleDisk, because the monitor could overwrite its result with an older one.
+func awaitFreshSample(t *testing.T, e *Engine) {
+	t.Helper()
+	for range 3 {
+		e.space.usage.Store(-1)
+		eventually(t, func() error {
+			if e.space.requestSample(); e.space.usage.Load() < 0 {
 				return errors.New("no sample was taken")
 			}
 			return nil
