@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai/internal/peer"
@@ -42,47 +43,50 @@ func waitFor(t *testing.T, desc string, ok func() bool) {
 }
 
 func TestHandshakeChecksClusterAndNodeID(t *testing.T) {
-	var local, remote logBuffer
-	a, addrA := startOnLoopback(t, 1, logTo(&local))
-	_, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
-		logTo(&remote)(cfg, p)
-		cfg.ClusterID = cluster(8)
+	synctest.Test(t, func(t *testing.T) {
+		network := newPipeNetwork()
+		var local, remote logBuffer
+		a, addrA := network.startNode(t, 1, logTo(&local))
+		_, addr := network.startNode(t, 2, func(cfg *peer.Config, p *peer.Transport) {
+			logTo(&remote)(cfg, p)
+			cfg.ClusterID = cluster(8)
+		})
+		if _, err := a.Discover(context.Background(), addr); err == nil ||
+			!strings.Contains(err.Error(), "cluster ID mismatch: this node belongs to 0000000000000007, the other to 0000000000000008") {
+			t.Errorf("Discover of another cluster: %v", err)
+		}
+		waitFor(t, "a log entry on the listener", func() bool { return remote.has("this node belongs to 0000000000000008") })
+		a.SetAddr(2, addr)
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(2) {
+			t.Errorf("a call to another cluster ended as %v", err)
+		}
+		waitFor(t, "a log entry on the dialer", func() bool { return local.has("cluster ID mismatch") })
+
+		// A node without a cluster can connect to any node.
+		c, addrC := network.startNode(t, 3, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = cluster(0) })
+		if id, err := c.Discover(context.Background(), addrA); id != 1 || err != nil {
+			t.Errorf("a new node: %v, %v", id, err)
+		}
+		if got, err := callSync(c, 1, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil {
+			t.Error(err)
+		}
+
+		// The node at the address must have the expected ID.
+		a.SetAddr(5, addrC)
+		if _, err := callSync(a, 5, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(5) {
+			t.Errorf("a call to the wrong node ended as %v", err)
+		}
+		waitFor(t, "a log entry about the wrong node", func() bool { return local.has("unexpected node at this address") })
+
+		// Dial this node itself, then another process with its ID.
+		if id, err := a.Discover(context.Background(), addrA); id != 1 || err != nil {
+			t.Errorf("Discover of itself: %v, %v", id, err)
+		}
+		_, duplicate := network.startNode(t, 1, nil)
+		if _, err := a.Discover(context.Background(), duplicate); err == nil || !strings.Contains(err.Error(), "the same ID") {
+			t.Errorf("Discover of a duplicate ID: %v", err)
+		}
 	})
-	if _, err := a.Discover(context.Background(), addr); err == nil ||
-		!strings.Contains(err.Error(), "cluster ID mismatch: this node belongs to 0000000000000007, the other to 0000000000000008") {
-		t.Errorf("Discover of another cluster: %v", err)
-	}
-	waitFor(t, "a log entry on the listener", func() bool { return remote.has("this node belongs to 0000000000000008") })
-	a.SetAddr(2, addr)
-	if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(2) {
-		t.Errorf("a call to another cluster ended as %v", err)
-	}
-	waitFor(t, "a log entry on the dialer", func() bool { return local.has("cluster ID mismatch") })
-
-	// A node without a cluster can connect to any node.
-	c, addrC := startOnLoopback(t, 3, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = cluster(0) })
-	if id, err := c.Discover(context.Background(), addrA); id != 1 || err != nil {
-		t.Errorf("a new node: %v, %v", id, err)
-	}
-	if got, err := callSync(c, 1, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil {
-		t.Error(err)
-	}
-
-	// The node at the address must have the expected ID.
-	a.SetAddr(5, addrC)
-	if _, err := callSync(a, 5, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) || a.IsAlive(5) {
-		t.Errorf("a call to the wrong node ended as %v", err)
-	}
-	waitFor(t, "a log entry about the wrong node", func() bool { return local.has("unexpected node at this address") })
-
-	// Dial this node itself, then another process with its ID.
-	if id, err := a.Discover(context.Background(), addrA); id != 1 || err != nil {
-		t.Errorf("Discover of itself: %v, %v", id, err)
-	}
-	_, duplicate := startOnLoopback(t, 1, nil)
-	if _, err := a.Discover(context.Background(), duplicate); err == nil || !strings.Contains(err.Error(), "the same ID") {
-		t.Errorf("Discover of a duplicate ID: %v", err)
-	}
 }
 
 // The memcached port behaves like this, because it waits for a complete line.
@@ -103,43 +107,49 @@ func TestHandshakeTimeoutSuggestsWrongPort(t *testing.T) {
 
 // Two processes with the same ID cannot both be connected to a third node.
 func TestDuplicateNodeIDIsRejected(t *testing.T) {
-	var remote logBuffer
-	b, addr := startOnLoopback(t, 2, logTo(&remote))
-	first, _ := startOnLoopback(t, 1, nil)
-	second, _ := startOnLoopback(t, 1, nil)
-	first.SetAddr(2, addr)
-	if _, err := callSync(first, 2, peer.MsgReplica, "x", time.Minute); err != nil {
-		t.Fatal(err)
-	}
-	second.SetAddr(2, addr)
-	if _, err := callSync(second, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) {
-		t.Errorf("the duplicate was accepted: %v", err)
-	}
-	waitFor(t, "a log entry", func() bool { return remote.has("the same ID") })
-	// After the first closes, the second can connect, as after a restart.
-	if err := first.Close(); err != nil {
-		t.Error(err)
-	}
-	waitFor(t, "the second process to connect", func() bool { return second.IsAlive(2) && b.Stats().IncomingConns == 1 })
+	synctest.Test(t, func(t *testing.T) {
+		network := newPipeNetwork()
+		var remote logBuffer
+		b, addr := network.startNode(t, 2, logTo(&remote))
+		first, _ := network.startNode(t, 1, nil)
+		second, _ := network.startNode(t, 1, nil)
+		first.SetAddr(2, addr)
+		if _, err := callSync(first, 2, peer.MsgReplica, "x", time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		second.SetAddr(2, addr)
+		if _, err := callSync(second, 2, peer.MsgReplica, "x", time.Minute); peer.MayHaveExecuted(err) {
+			t.Errorf("the duplicate was accepted: %v", err)
+		}
+		waitFor(t, "a log entry", func() bool { return remote.has("the same ID") })
+		// After the first closes, the second can connect, as after a restart.
+		if err := first.Close(); err != nil {
+			t.Error(err)
+		}
+		waitFor(t, "the second process to connect", func() bool { return second.IsAlive(2) && b.Stats().IncomingConns == 1 })
+	})
 }
 
 // A connection opened before either side had a cluster is reopened.
 func TestJoiningClusterReconnects(t *testing.T) {
-	var localCluster, remoteCluster atomic.Uint64
-	a, _ := startOnLoopback(t, 1, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = localCluster.Load })
-	_, addr := startOnLoopback(t, 2, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = remoteCluster.Load })
-	a.SetAddr(2, addr)
-	if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
-		t.Fatal(err)
-	}
-	localCluster.Store(7)
-	waitFor(t, "a connection as a member", func() bool { return a.IsAlive(2) && a.Stats().Connects == 2 })
-	remoteCluster.Store(7) // Both now match the cluster ID in the dialer's hello
-	if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
-		t.Fatal(err)
-	}
-	remoteCluster.Store(8)
-	waitFor(t, "the connection to close", func() bool { return !a.IsAlive(2) })
+	synctest.Test(t, func(t *testing.T) {
+		network := newPipeNetwork()
+		var localCluster, remoteCluster atomic.Uint64
+		a, _ := network.startNode(t, 1, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = localCluster.Load })
+		_, addr := network.startNode(t, 2, func(cfg *peer.Config, _ *peer.Transport) { cfg.ClusterID = remoteCluster.Load })
+		a.SetAddr(2, addr)
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		localCluster.Store(7)
+		waitFor(t, "a connection as a member", func() bool { return a.IsAlive(2) && a.Stats().Connects == 2 })
+		remoteCluster.Store(7) // Both now match the cluster ID in the dialer's hello
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		remoteCluster.Store(8)
+		waitFor(t, "the connection to close", func() bool { return !a.IsAlive(2) })
+	})
 }
 
 // An invalid connection is closed and logged without affecting other connections.

@@ -3,6 +3,7 @@ package peer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -139,6 +140,13 @@ func (g *freezableConn) Close() error {
 		}()
 	})
 	return nil
+}
+
+// startNode is like startOnLoopback, but starts the Transport on a new host of n.
+func (n *pipeNetwork) startNode(t *testing.T, self unkai.NodeID, configure func(*peer.Config, *peer.Transport)) (*peer.Transport, string) {
+	t.Helper()
+	host := n.addHost(fmt.Sprint("host", len(n.hosts)))
+	return startTransport(t, peer.Config{Listener: host, Self: self, ClusterID: cluster(7), Dial: host.dial}, configure), host.addr
 }
 
 func startOnHost(t *testing.T, host *pipeHost, self unkai.NodeID, handlers map[peer.Kind]peer.Handler) *peer.Transport {
