@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 )
 
@@ -14,8 +13,8 @@ import (
 func TestBlobFilesWaitForUpgrade(t *testing.T) {
 	t.Parallel()
 	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
-		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
-		m, values := c.members[0], map[string]string{}
+		c, m := startSingleNode(t, old)
+		values := map[string]string{}
 		setValue := func(conn *rawConn) {
 			key, value := fmt.Sprint("large", len(values)), strings.Repeat(rand.Text(), 8000)
 			conn.expectWithRetry(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
@@ -28,10 +27,7 @@ func TestBlobFilesWaitForUpgrade(t *testing.T) {
 			}
 		}
 		restart := func(program string) {
-			m.sendSignal(t, syscall.SIGTERM)
-			m.awaitExit(t)
-			m.program = program
-			c.startNode(0, "")
+			c.switchBinary(0, program)
 			checkValues()
 		}
 		listBlobFiles := func() []string {
@@ -41,7 +37,6 @@ func TestBlobFilesWaitForUpgrade(t *testing.T) {
 			}
 			return files
 		}
-		c.startNode(0, "")
 		for _, program := range []string{"", "", old, ""} { // Each start flushes the previous writes
 			setValue(connect(t, m.process))
 			if restart(program); len(listBlobFiles()) > 0 {

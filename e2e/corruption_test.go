@@ -6,19 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 )
 
 const corruptionKeys = 600
-
-func (m *member) stopGracefully(t *testing.T) {
-	t.Helper()
-	m.sendSignal(t, syscall.SIGTERM)
-	if code := m.awaitExit(t); code != 0 {
-		t.Fatalf("%s exited with code %d", m.name, code)
-	}
-}
 
 // corruptLargestFile flips two bits in a stopped node's largest store file with the given extension.
 func (m *member) corruptLargestFile(t *testing.T, ext string, minSize int64) {

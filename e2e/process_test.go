@@ -104,6 +104,15 @@ func (p *process) kill(t testing.TB) {
 	p.awaitExit(t)
 }
 
+// stopGracefully sends SIGTERM and waits for the process to exit with code 0.
+func (p *process) stopGracefully(t testing.TB) {
+	t.Helper()
+	p.sendSignal(t, syscall.SIGTERM)
+	if code := p.awaitExit(t); code != 0 {
+		t.Fatalf("%s exited with code %d", p.name, code)
+	}
+}
+
 func (p *process) sendSignal(t testing.TB, s os.Signal) {
 	t.Helper()
 	if err := p.command.Process.Signal(s); err != nil {

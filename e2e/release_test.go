@@ -147,10 +147,7 @@ func TestNodeOfEarlierRelease(t *testing.T) {
 			}
 			before, unique := readIdentity(t, p), writeAndGetUnique(t, conn)
 			for _, program := range []string{"", old, ""} {
-				p.sendSignal(t, syscall.SIGTERM)
-				if code := p.awaitExit(t); code != 0 {
-					t.Fatalf("exit code %d", code)
-				}
+				p.stopGracefully(t)
 				s.program = program
 				p = s.start(t)
 				if got := readIdentity(t, p); got != before {
@@ -268,11 +265,7 @@ func TestBootstrapWithEarlierRelease(t *testing.T) {
 		}
 		c.awaitStable(2)
 		c.writeKeys(10)
-		upgraded := c.members[0]
-		upgraded.sendSignal(t, syscall.SIGTERM)
-		upgraded.awaitExit(t)
-		upgraded.program = ""
-		c.startNode(0, "")
+		c.switchBinary(0, "")
 		c.awaitStable(2)
 		c.changeCluster(c.members[0], "upgrade", "finish", "--yes")
 		c.checkKeys(10)
@@ -286,14 +279,9 @@ func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	requireFullTier(t)
 	requireProgram(t, "curl", "curl")
 	forEachRelease(t, releases, func(t *testing.T, old string) {
-		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
-		c.startNode(0, "")
+		c, m := startSingleNode(t, old)
 		c.writeKeys(10)
-		m := c.members[0]
-		m.sendSignal(t, syscall.SIGTERM)
-		m.awaitExit(t)
-		m.program = ""
-		c.startNode(0, "")
+		c.switchBinary(0, "")
 		expectTermsStatus := func(code string) { // Early releases cannot read stored terms
 			t.Helper()
 			out, err := exec.Command("curl", "-sS", "-o", "/dev/null", "-w", "%{http_code}", "-X", "PUT", "-d", "x", "-H", "Unkai-Terms: a=1", "http://"+m.httpAddr+"/v1/keys/k").CombinedOutput()
@@ -310,8 +298,7 @@ func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 		p := oldNode.startAsync(t)
 		m.awaitLog(t, "it runs an earlier release, and this cluster can no longer roll back")
 		p.kill(t)
-		m.sendSignal(t, syscall.SIGTERM)
-		m.awaitExit(t)
+		m.stopGracefully(t)
 		oldNode.dir = m.dir
 		if out := expectStartFailure(t, oldNode); !strings.Contains(out, "written by a newer version") {
 			t.Error(out)
@@ -326,9 +313,7 @@ func TestIndexesOfEarlierRelease(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
 	forEachRelease(t, releases[2:], func(t *testing.T, old string) {
-		c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: old}}}
-		c.startNode(0, "")
-		m := c.members[0]
+		c, m := startSingleNode(t, old)
 		c.changeCluster(m, "index", "add", "s:", "user", "--wait")
 		put := func(key, value, terms string) {
 			t.Helper()
@@ -359,10 +344,7 @@ func TestIndexesOfEarlierRelease(t *testing.T) {
 		put("s:2", `{"user":"joe"}`, "")
 		put("s:3", "packed", "user=joe")
 		for i, program := range []string{"", old, ""} {
-			m.sendSignal(t, syscall.SIGTERM)
-			m.awaitExit(t)
-			m.program = program
-			c.startNode(0, "")
+			c.switchBinary(0, program)
 			key := fmt.Sprint("s:4", i)
 			put(key, `{"user":"bob"}`, "")
 			expectFound("s:1", "user=ann")
@@ -372,6 +354,22 @@ func TestIndexesOfEarlierRelease(t *testing.T) {
 			expectFound("", "user=bob")
 		}
 	})
+}
+
+// startSingleNode starts a cluster of one node that runs the given binary.
+func startSingleNode(t *testing.T, program string) (*cluster, *member) {
+	t.Helper()
+	c := &cluster{t: t, members: []*member{{dir: filepath.Join(t.TempDir(), "data"), program: program}}}
+	c.startNode(0, "")
+	return c, c.members[0]
+}
+
+// switchBinary stops node i gracefully and starts it with another binary.
+func (c *cluster) switchBinary(i int, program string) {
+	c.t.Helper()
+	c.members[i].stopGracefully(c.t)
+	c.members[i].program = program
+	c.startNode(i, "")
 }
 
 // restartNode stops node i with a signal and starts it with another binary. It waits until it is
