@@ -24,6 +24,22 @@ func (acceptingCoordinator) Do(b *unkai.Batch) {
 	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
 }
 
+// newCacheLimiter returns a limiter with the cache namespace "cache:" that has sampled its store once.
+func newCacheLimiter(t *testing.T, stats store.Stats) *Limiter {
+	top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	top.RaisedLevel = topology.MaxFeatureLevel
+	top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{Evict: new(true)}, 0)
+	if err != nil || top.Seal() != nil {
+		t.Fatal(err)
+	}
+	l := New(Config{
+		Self: 1, Topology: func() *topology.Topology { return &top }, Engine: fixedStatsStore{stats: stats},
+		NamespaceBytes: func([]byte) replica.LocalBytes { return replica.LocalBytes{} },
+	})
+	l.runPass(l.currentPlan())
+	return l
+}
+
 func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
 	nearlyFull := store.Stats{UsedBytes: 92e6, LimitBytes: 100e6} // Allows 1 MB per second
 	for name, c := range map[string]struct {
@@ -39,17 +55,7 @@ func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
 		"full":            {store.Stats{UsedBytes: 101e6, LimitBytes: 100e6, Full: true}, "cache:", 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-			top.RaisedLevel = topology.MaxFeatureLevel
-			top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{Evict: new(true)}, 0)
-			if err != nil || top.Seal() != nil {
-				t.Fatal(err)
-			}
-			l := New(Config{
-				Self: 1, Topology: func() *topology.Topology { return &top }, Engine: fixedStatsStore{stats: c.stats},
-				NamespaceBytes: func([]byte) replica.LocalBytes { return replica.LocalBytes{} },
-			})
-			l.runPass(l.currentPlan())
+			l := newCacheLimiter(t, c.stats)
 			start := time.Now()
 			for range 10 {
 				l.Wrap(acceptingCoordinator{}).Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte(c.key), Value: make([]byte, 1e5-len(c.key))}}})
@@ -59,4 +65,21 @@ func TestNearlyFullDiskSlowsOnlyCacheWrites(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A nearly full store runs a pipeline in parts, each of which ends before a key repeats.
+func TestPipelineIsChargedOnceForEachWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCacheLimiter(t, store.Stats{UsedBytes: 97e6, LimitBytes: 100e6}) // Allows 375 kB per second
+		const key, size = "cache:", 3750
+		var b unkai.Batch
+		for range 11 {
+			*b.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: make([]byte, size-len(key))}
+		}
+		start := time.Now()
+		runAll(l.Wrap(acceptingCoordinator{}).Do, &b)
+		if got, want := time.Since(start).Round(time.Millisecond), 100*time.Millisecond; got != want {
+			t.Errorf("the pipeline took %v, want %v", got, want)
+		}
+	})
 }

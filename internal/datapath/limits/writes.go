@@ -36,6 +36,9 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 	if tight {
 		b.Ops = all[:first+countUntilKeyRepeats(all[first:])]
 	}
+	if len(b.Ops) < len(all) { // A later call is charged for the remaining operations.
+		growth, cacheGrowth, _ = c.attachLimits(p, b.Ops[first:])
+	}
 	var deadline time.Time
 	if delay := c.backpressure.reserveDelay(cacheGrowth); delay > 0 {
 		deadline = time.Now().Add(maxWait)
