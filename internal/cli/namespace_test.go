@@ -62,6 +62,10 @@ func TestRestoreNamespaceSettings(t *testing.T) {
 
 	used := startNode(t)
 	sendMemcached(t, used.ClientAddr().String(), "set cache:precious 0 0 1\r\nx\r\nmn", "MN")
-	checkContains(t, "notes", strings.Join(strings.Fields(runExpecting(t, exitOK, "restore", dir, endpointFlag(used))), " "), "not restoring --evict", `zone "a" has no nodes`)
-	checkContains(t, "list", runExpecting(t, exitOK, "namespace", "list", httpFlag(used)), "cache: has --max-bytes=1MiB\n")
+	checkContains(t, "notes", strings.Join(strings.Fields(runExpecting(t, exitOK, "restore", dir, endpointFlag(used))), " "), "not restoring --evict", "not restoring --max-ttl=30d", `zone "a" has no nodes`)
+	list := runExpecting(t, exitOK, "namespace", "list", httpFlag(used))
+	checkContains(t, "list", list, "cache: has --max-bytes=1MiB\n")
+	if strings.Contains(list, "--max-ttl") {
+		t.Errorf("the restore capped the TTLs of existing keys:\n%s", list)
+	}
 }

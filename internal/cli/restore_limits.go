@@ -44,18 +44,22 @@ func (t *restoreTarget) applyNamespaceSettings(ctx context.Context, prefix strin
 			Evict: nilIfZero(s.Evict), Home: nilIfZero(s.Home), Local: nilIfZero(s.Local),
 		})
 	}
-	t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{MaxTTLSeconds: saved.MaxTTLSeconds, Local: saved.Local}))
+	t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{Local: saved.Local}))
 	if err := apply(ctx, api.NamespaceSettings{Home: saved.Home}); err != nil {
 		t.app.printNote("%v", err) // Another cluster often has other zones.
 	}
-	if evict := (api.NamespaceSettings{Evict: true}); saved.Evict {
+	// These settings remove data, so they must not affect keys that the backup did not bring.
+	for _, s := range []api.NamespaceSettings{{MaxTTLSeconds: saved.MaxTTLSeconds}, {Evict: saved.Evict}} {
+		if s == (api.NamespaceSettings{}) {
+			continue
+		}
 		switch hasKeys, err := t.hasKeys(ctx, prefix); {
 		case err != nil:
-			t.skipped = append(t.skipped, fmt.Errorf("cannot restore %s: %s", describe(evict), err.Error()))
+			t.skipped = append(t.skipped, fmt.Errorf("cannot restore %s: %s", describe(s), err.Error()))
 		case hasKeys:
-			t.app.printNote("not restoring %s, because it would make this cluster's existing keys evictable; 'unkai namespace set' can do that", describe(evict))
+			t.app.printNote("not restoring %s, because it could remove this cluster's existing keys; 'unkai namespace set' can apply it", describe(s))
 		default:
-			t.skipped = append(t.skipped, apply(ctx, evict))
+			t.skipped = append(t.skipped, apply(ctx, s))
 		}
 	}
 	// Each node enforces its share of the limit, and keys hash to other nodes in this cluster. A
