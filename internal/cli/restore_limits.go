@@ -48,7 +48,7 @@ func (t *restoreTarget) applyNamespaceSettings(ctx context.Context, prefix strin
 	if err := apply(ctx, api.NamespaceSettings{Home: saved.Home}); err != nil {
 		t.app.printNote("%v", err) // Another cluster often has other zones.
 	}
-	// These settings remove data, so they must not affect keys that the backup did not bring.
+	// These settings remove data, so they must not affect the target's existing keys.
 	for _, s := range []api.NamespaceSettings{{MaxTTLSeconds: saved.MaxTTLSeconds}, {Evict: saved.Evict}} {
 		if s == (api.NamespaceSettings{}) {
 			continue
