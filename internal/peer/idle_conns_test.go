@@ -70,6 +70,10 @@ func TestUnusedConnectionsAreClosed(t *testing.T) {
 	})
 }
 
+type callbackFunc func()
+
+func (f callbackFunc) CallDone(*peer.Call) { f() }
+
 // Without a connection, reports from other nodes determine liveness until this node dials.
 func TestPresumedBootIDDeterminesLiveness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -97,8 +101,11 @@ func TestPresumedBootIDDeterminesLiveness(t *testing.T) {
 		if !a.IsAlive(2) {
 			t.Error("the node counts as dead without a report or a dial")
 		}
-		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); !errors.Is(err, peer.ErrUnreachable) || a.IsAlive(2) {
-			t.Errorf("call to a dead node: %v, alive %v", err, a.IsAlive(2))
+		alive := make(chan bool, 1)
+		call := &peer.Call{Kind: peer.MsgReplica, Timeout: time.Second, Done: callbackFunc(func() { alive <- a.IsAlive(2) })}
+		a.Call(2, call)
+		if wasAlive := <-alive; wasAlive || !errors.Is(call.Err, peer.ErrUnreachable) {
+			t.Errorf("call to a dead node: %v, alive %v", call.Err, wasAlive)
 		}
 		time.Sleep(10 * time.Second)
 		a.SetPresumedBootID(2, b.BootID(2)) // Unchanged, so ignored

@@ -188,6 +188,8 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 			r.detector.recordTimeout(r.transport.clock.currentTick(), o.remoteBootID)
 			r.transport.pingNode(r.id)
 		}
+	} else if l == laneSmall {
+		r.presumedBootID.Store(0) // Before any call fails, so that its retry avoids this node
 	}
 	holder.CompareAndSwap(o, nil)
 	o.failCalls()
