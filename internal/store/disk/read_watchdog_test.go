@@ -107,10 +107,19 @@ func TestStalledReadFailsStore(t *testing.T) {
 		if err := <-blocked; err != nil && !errors.Is(err, store.ErrFailed) {
 			t.Error(err)
 		}
-		if err := e.db.Close(); err != nil {
-			t.Error(err)
-		}
+		closeAbandonedPebble(t, e)
 	})
+}
+
+// closeAbandonedPebble closes Pebble after Close has left it open. It first waits for the engine's
+// goroutines, because Pebble panics if they use it after it is closed.
+func closeAbandonedPebble(t *testing.T, e *Engine) {
+	t.Helper()
+	<-e.committerDone
+	e.background.Wait()
+	if err := e.db.Close(); err != nil {
+		t.Error(err)
+	}
 }
 
 // Close waits for a stalled read only until the watchdog fires, whether the read blocks the
@@ -149,10 +158,7 @@ func testCloseDuringStalledRead(t *testing.T, block func(*Engine) error, committ
 		}
 		if committer { // Close has left Pebble open
 			close(gate)
-			<-e.committerDone
-			if err := e.db.Close(); err != nil {
-				t.Error(err)
-			}
+			closeAbandonedPebble(t, e)
 		}
 	})
 }
