@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -26,14 +25,8 @@ func (acceptingCoordinator) Do(b *unkai.Batch) {
 
 // newCacheLimiter returns a limiter with the cache namespace "cache:" that has sampled its store once.
 func newCacheLimiter(t *testing.T, stats store.Stats) *Limiter {
-	top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	top.RaisedLevel = topology.MaxFeatureLevel
-	top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{Evict: new(true)}, 0)
-	if err != nil || top.Seal() != nil {
-		t.Fatal(err)
-	}
 	l := New(Config{
-		Self: 1, Topology: func() *topology.Topology { return &top }, Engine: fixedStatsStore{stats: stats},
+		Self: 1, Topology: newCacheTopology(t, nil), Engine: fixedStatsStore{stats: stats},
 		NamespaceBytes: func([]byte) replica.LocalBytes { return replica.LocalBytes{} },
 	})
 	l.runPass(l.currentPlan())

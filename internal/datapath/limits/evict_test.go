@@ -16,6 +16,22 @@ import (
 	"unkai/internal/store"
 )
 
+// newCacheTopology returns a Config.Topology with one node and the cache namespace "cache:".
+// The namespace has no size limit if maxBytes is nil.
+func newCacheTopology(t *testing.T, maxBytes *int64) func() *topology.Topology {
+	t.Helper()
+	top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	top.RaisedLevel = topology.MaxFeatureLevel
+	top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{MaxBytes: maxBytes, Evict: new(true)}, 0)
+	if err == nil {
+		err = top.Seal()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func() *topology.Topology { return &top }
+}
+
 // A limiter reads nothing while the cache is within its limit. If the counters report an excess that
 // no key explains, it searches more and more rarely.
 func TestLimiterGoesIdle(t *testing.T) {
@@ -23,15 +39,9 @@ func TestLimiterGoesIdle(t *testing.T) {
 		const others = 1000
 		s, _ := newCountingStore(t)
 		s.add("other:", others, func(i int) int64 { return int64(i%2) * 1e6 })
-		top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-		top.RaisedLevel = topology.MaxFeatureLevel
-		top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{MaxBytes: new(int64(100)), Evict: new(true)}, 0)
-		if err != nil || top.Seal() != nil {
-			t.Fatal(err)
-		}
 		var size atomic.Int64
 		l := New(Config{
-			Self: 1, Topology: func() *topology.Topology { return &top }, Engine: s, Earliest: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler),
+			Self: 1, Topology: newCacheTopology(t, new(int64(100))), Engine: s, Earliest: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler),
 			NamespaceBytes: func([]byte) replica.LocalBytes {
 				return replica.LocalBytes{Bytes: size.Load(), Buckets: testBuckets, Complete: true}
 			},
@@ -76,14 +86,8 @@ func TestExpiredKeysAreRemovedBeforeEviction(t *testing.T) {
 			s.add("cache:", 2000, func(i int) int64 { return 1e6 + int64(i) })
 			cacheBytes := s.Stats().Bytes
 			s.add("other:", expired, func(i int) int64 { return 1000 + int64(i) })
-			top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-			top.RaisedLevel = topology.MaxFeatureLevel
-			top, err := top.UpdateNamespace([]byte("cache:"), topology.NamespaceUpdate{Evict: new(true)}, 0)
-			if err != nil || top.Seal() != nil {
-				t.Fatal(err)
-			}
 			l := New(Config{
-				Self: 1, Topology: func() *topology.Topology { return &top }, Engine: &nearlyFullStore{s, s.Stats().Bytes},
+				Self: 1, Topology: newCacheTopology(t, nil), Engine: &nearlyFullStore{s, s.Stats().Bytes},
 				Earliest: func() int64 { return 1e5 }, OnEvict: func([]byte) {}, Log: slog.New(slog.DiscardHandler),
 				NamespaceBytes: func([]byte) replica.LocalBytes {
 					return replica.LocalBytes{Bytes: cacheBytes, Buckets: testBuckets, Complete: true}
