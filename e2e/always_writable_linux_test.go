@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // newCartClient returns a function that runs the manual's shopping cart example. Given a number of
@@ -15,7 +17,7 @@ import (
 // fail because of a concurrent write or a busy machine, and is safe to retry.
 func newCartClient(t *testing.T) (do func(m *member, args ...string) (string, error)) {
 	t.Helper()
-	requireProgram(t, "python3", "python3")
+	testenv.RequireProgram(t, "python3", "python3")
 	manual, err := os.ReadFile("../docs/reference/HTTP.md")
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/internal/testenv"
 )
 
 // forEachServer runs a test on each storage engine, and on memcached to validate the test itself.
@@ -59,9 +61,9 @@ func (p *process) hostPort(t *testing.T) (host, port string) {
 func TestClientPython(t *testing.T) {
 	t.Parallel()
 	// Only Debian's interpreter sees Debian's Python packages.
-	python := requireProgram(t, "/usr/bin/python3", "python3")
+	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
-		skipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
+		testenv.SkipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
 	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
@@ -72,9 +74,9 @@ func TestClientPython(t *testing.T) {
 // requirePylibmc returns a Python that has pylibmc, or skips the test.
 func requirePylibmc(t testing.TB) string {
 	t.Helper()
-	python := requireProgram(t, "/usr/bin/python3", "python3")
+	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pylibmc").Run(); err != nil {
-		skipOrFailInCI(t, "pylibmc is missing (Debian: python3-pylibmc)")
+		testenv.SkipOrFailInCI(t, "pylibmc is missing (Debian: python3-pylibmc)")
 	}
 	return python
 }
@@ -82,7 +84,7 @@ func requirePylibmc(t testing.TB) string {
 func requireBmemcached(t testing.TB, python string) {
 	t.Helper()
 	if err := exec.Command(python, "-c", "import bmemcached").Run(); err != nil {
-		skipOrFailInCI(t, "bmemcached is missing (Debian: python3-binary-memcached)")
+		testenv.SkipOrFailInCI(t, "bmemcached is missing (Debian: python3-binary-memcached)")
 	}
 }
 
@@ -97,9 +99,9 @@ func TestClientPylibmc(t *testing.T) {
 // requirePHP returns a PHP that has the memcached extension, or skips the test.
 func requirePHP(t testing.TB) string {
 	t.Helper()
-	program := requireProgram(t, "php", "php-cli")
+	program := testenv.RequireProgram(t, "php", "php-cli")
 	if err := exec.Command(program, "-r", "exit(extension_loaded('memcached') ? 0 : 1);").Run(); err != nil {
-		skipOrFailInCI(t, "memcached for PHP is missing (Debian: php-memcached)")
+		testenv.SkipOrFailInCI(t, "memcached for PHP is missing (Debian: php-memcached)")
 	}
 	return program
 }
@@ -115,9 +117,9 @@ func TestClientPHP(t *testing.T) {
 // requireDalli returns a Ruby that has Dalli, or skips the test.
 func requireDalli(t testing.TB) string {
 	t.Helper()
-	program := requireProgram(t, "ruby", "ruby")
+	program := testenv.RequireProgram(t, "ruby", "ruby")
 	if err := exec.Command(program, "-e", "require 'dalli'").Run(); err != nil {
-		skipOrFailInCI(t, "Dalli is missing (Debian: ruby-dalli)")
+		testenv.SkipOrFailInCI(t, "Dalli is missing (Debian: ruby-dalli)")
 	}
 	return program
 }
@@ -134,15 +136,15 @@ func TestClientDalli(t *testing.T) {
 // requireMemjs returns a Node.js that has memjs, or skips the test.
 func requireMemjs(t testing.TB) string {
 	t.Helper()
-	program := requireProgram(t, "node", "nodejs")
-	if global, err := exec.Command(requireProgram(t, "npm", "npm"), "root", "-g").Output(); err == nil {
+	program := testenv.RequireProgram(t, "node", "nodejs")
+	if global, err := exec.Command(testenv.RequireProgram(t, "npm", "npm"), "root", "-g").Output(); err == nil {
 		// Never unset the variable, because parallel tests share the environment.
 		if err := os.Setenv("NODE_PATH", strings.TrimSpace(string(global))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := exec.Command(program, "-e", "require('memjs')").Run(); err != nil {
-		skipOrFailInCI(t, "memjs is missing (npm install -g memjs)")
+		testenv.SkipOrFailInCI(t, "memjs is missing (npm install -g memjs)")
 	}
 	return program
 }
@@ -158,7 +160,7 @@ func TestClientMemjs(t *testing.T) {
 
 func TestClientBmemcached(t *testing.T) {
 	t.Parallel()
-	python := requireProgram(t, "/usr/bin/python3", "python3")
+	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	requireBmemcached(t, python)
 	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
@@ -168,11 +170,11 @@ func TestClientBmemcached(t *testing.T) {
 
 func TestClientPerl(t *testing.T) {
 	t.Parallel()
-	perl := requireProgram(t, "perl", "perl")
+	perl := testenv.RequireProgram(t, "perl", "perl")
 	for _, class := range []string{"Cache::Memcached", "Cache::Memcached::Fast"} {
 		t.Run(class, func(t *testing.T) {
 			if err := exec.Command(perl, "-M"+class, "-e", "1").Run(); err != nil {
-				skipOrFailInCI(t, "%s is missing (Debian: libcache-memcached-perl, libcache-memcached-fast-perl)", class)
+				testenv.SkipOrFailInCI(t, "%s is missing (Debian: libcache-memcached-perl, libcache-memcached-fast-perl)", class)
 			}
 			forEachServer(t, func(t *testing.T, p *process) {
 				host, port := p.hostPort(t)
@@ -184,11 +186,11 @@ func TestClientPerl(t *testing.T) {
 
 func TestClientC(t *testing.T) {
 	t.Parallel()
-	gcc := requireProgram(t, "gcc", "gcc libc6-dev")
+	gcc := testenv.RequireProgram(t, "gcc", "gcc libc6-dev")
 	program := filepath.Join(t.TempDir(), "client")
 	out, err := exec.Command(gcc, "-Wall", "-o", program, "testdata/clients/client.c", "-lmemcached").CombinedOutput()
 	if bytes.Contains(out, []byte("libmemcached/memcached.h: No such file")) {
-		skipOrFailInCI(t, "libmemcached is missing (Debian: libmemcached-dev)")
+		testenv.SkipOrFailInCI(t, "libmemcached is missing (Debian: libmemcached-dev)")
 	} else if err != nil {
 		t.Fatalf("compiling the client: %v\n%s", err, out)
 	}
@@ -200,7 +202,7 @@ func TestClientC(t *testing.T) {
 // memccapable is libmemcached's conformance test for servers.
 func TestClientMemccapable(t *testing.T) {
 	t.Parallel()
-	program := requireProgram(t, "memccapable", "libmemcached-tools")
+	program := testenv.RequireProgram(t, "memccapable", "libmemcached-tools")
 	forEachServer(t, func(t *testing.T, p *process) {
 		host, port := p.hostPort(t)
 		out, err := exec.Command(program, "-h", host, "-p", port, "-t", "30").CombinedOutput()
@@ -213,7 +215,7 @@ func TestClientMemccapable(t *testing.T) {
 // The command-line tools of libmemcached work over the binary protocol.
 func TestClientTools(t *testing.T) {
 	t.Parallel()
-	requireProgram(t, "memccat", "libmemcached-tools")
+	testenv.RequireProgram(t, "memccat", "libmemcached-tools")
 	forEachServer(t, func(t *testing.T, p *process) {
 		file := filepath.Join(t.TempDir(), "tool")
 		if err := os.WriteFile(file, []byte("its value"), 0o600); err != nil {

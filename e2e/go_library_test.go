@@ -7,13 +7,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // TestGoManual follows docs/GO.md in a module outside the source tree. It then passes the program's
 // data directory to "unkai serve" and back.
 func TestGoManual(t *testing.T) {
 	t.Parallel()
-	bash := requireProgram(t, "bash", "bash")
+	bash := testenv.RequireProgram(t, "bash", "bash")
 	source, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)

@@ -5,12 +5,14 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // The manual's curl examples work against a node and a gateway.
 func TestKeysWithCurl(t *testing.T) {
 	t.Parallel()
-	requireProgram(t, "curl", "curl")
+	testenv.RequireProgram(t, "curl", "curl")
 	manual, err := os.ReadFile("../docs/reference/HTTP.md")
 	if err != nil {
 		t.Fatal(err)

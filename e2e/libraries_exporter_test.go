@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // The Prometheus memcached exporter can scrape a node.
 func TestExporter(t *testing.T) {
 	t.Parallel()
-	program := requireProgram(t, "memcached_exporter", "none; .ci/run tools installs it")
+	program := testenv.RequireProgram(t, "memcached_exporter", "none; .ci/run tools installs it")
 	forEachServer(t, func(t *testing.T, p *process) {
 		connect(t, p).expectReply(t, "flush_all\r\nset k 0 0 1\r\nx\r\nset l 0 0 1\r\nx\r\nget k\r\ndelete l\r\n", "OK\nSTORED\nSTORED\nVALUE k 0 1\nx\nEND\nDELETED")
 		addr := freeAddr(t)

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/internal/testenv"
 )
 
 // application drives a client library and reports its results. Its keys consist of a prefix and a
@@ -165,7 +167,7 @@ type nginx struct {
 }
 
 func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string) application {
-	program := requireProgram(skipT, "/usr/sbin/nginx", "nginx")
+	program := testenv.RequireProgram(skipT, "/usr/sbin/nginx", "nginx")
 	conf, err := os.ReadFile("testdata/clients/nginx.conf")
 	if err != nil {
 		t.Fatal(err)

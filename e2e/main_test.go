@@ -25,7 +25,6 @@ var (
 
 	// seedFlag seeds all random choices of a run. The value 0 picks a random seed.
 	seedFlag = envInt("UNKAI_E2E_SEED", 1)
-	inCI     = os.Getenv("UNKAI_CI") == "1"
 
 	scratchDir string // Shared by all tests
 )
@@ -103,16 +102,6 @@ func statSources() error {
 	return nil
 }
 
-// skipOrFailInCI skips a test because the machine lacks a prerequisite. CI must run every test, so
-// there it fails the test instead.
-func skipOrFailInCI(t testing.TB, format string, args ...any) {
-	t.Helper()
-	if inCI {
-		t.Fatalf("CI must not skip: "+format, args...)
-	}
-	t.Skipf(format, args...)
-}
-
 // isThorough reports whether tests run all their rounds and steps.
 func isThorough() bool { return testenv.IsFull() && !testing.Short() }
 
@@ -141,16 +130,6 @@ func reportTimingFailure(t testing.TB, format string, args ...any) {
 	} else {
 		t.Logf("not checked in this tier: "+format, args...)
 	}
-}
-
-// requireProgram returns the path of a program, or skips the test.
-func requireProgram(t testing.TB, program, debianPackage string) string {
-	t.Helper()
-	path, err := exec.LookPath(program)
-	if err != nil {
-		skipOrFailInCI(t, "%s is missing (Debian: %s)", program, debianPackage)
-	}
-	return path
 }
 
 func envInt(name string, fallback int64) int64 {

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // network is a set of hosts connected by a bridge. Each host and the bridge has its own network
@@ -25,17 +27,17 @@ type link struct{ from, to int }
 // newNetwork creates a network that is removed when the test ends.
 func newNetwork(t testing.TB, hosts int) *network {
 	t.Helper()
-	requireProgram(t, "ip", "iproute2")
-	requireProgram(t, "iptables-restore", "iptables")
+	testenv.RequireProgram(t, "ip", "iproute2")
+	testenv.RequireProgram(t, "iptables-restore", "iptables")
 	if os.Getuid() != 0 {
-		skipOrFailInCI(t, "creating network namespaces requires root")
+		testenv.SkipOrFailInCI(t, "creating network namespaces requires root")
 	}
 	n := &network{hosts: hosts}
 	n.claimSlot(t)
 	n.tearDown(t) // Clean up after a killed run
 	t.Cleanup(func() { n.tearDown(t) })
 	if err := runWithInput(nil, "ip", "netns", "add", n.name); err != nil {
-		skipOrFailInCI(t, "creating network namespaces: %v", err)
+		testenv.SkipOrFailInCI(t, "creating network namespaces: %v", err)
 	}
 	n.mustRun(t, "ip", "-n", n.name, "link", "add", "switch", "type", "bridge")
 	n.mustRun(t, "ip", "-n", n.name, "link", "set", "switch", "up")

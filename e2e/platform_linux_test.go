@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // killOnParentExit makes the kernel kill a process when the test binary exits, however it exits.
@@ -26,14 +28,14 @@ func mountSmallDisk(t *testing.T) string {
 func mountDisk(t *testing.T, size int) string {
 	t.Helper()
 	if os.Getuid() != 0 {
-		skipOrFailInCI(t, "mounting a small disk needs root")
+		testenv.SkipOrFailInCI(t, "mounting a small disk needs root")
 	}
 	if err := unmountStaleDisks(); err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	if err := syscall.Mount(fmt.Sprint(mountPrefix, os.Getpid()), dir, "tmpfs", 0, fmt.Sprint("size=", size)); err != nil {
-		skipOrFailInCI(t, "mounting a small disk: %v", err)
+		testenv.SkipOrFailInCI(t, "mounting a small disk: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := syscall.Unmount(dir, 0); err != nil {

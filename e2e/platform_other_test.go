@@ -5,13 +5,15 @@ package e2e
 import (
 	"os/exec"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 func killOnParentExit(*exec.Cmd) {}
 
 func mountSmallDisk(t *testing.T) string {
 	t.Helper()
-	skipOrFailInCI(t, "small disks are mounted on Linux only")
+	testenv.SkipOrFailInCI(t, "small disks are mounted on Linux only")
 	return ""
 }
 

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
 // waitTimeout limits every wait for an expected event. It is long because CI machines are slow, and
@@ -180,7 +182,7 @@ func (p *process) residentBytes(t testing.TB) int64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.command.Process.Pid))
 	if err != nil {
-		skipOrFailInCI(t, "cannot read the memory usage of a process: %v", err)
+		testenv.SkipOrFailInCI(t, "cannot read the memory usage of a process: %v", err)
 	}
 	for line := range strings.Lines(string(b)) {
 		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
@@ -252,7 +254,7 @@ const longTimeoutFlag = "--request-timeout=10s"
 // after decr.
 func startMemcached(t testing.TB, options ...string) *process {
 	t.Helper()
-	program := requireProgram(t, "memcached", "memcached")
+	program := testenv.RequireProgram(t, "memcached", "memcached")
 	addr := freeAddr(t)
 	host, port, _ := net.SplitHostPort(addr)
 	args := append([]string{"-l", host, "-p", port, "-U", "0", "-t", "2", "-m", "512", "-o", "no_lru_maintainer,no_lru_crawler"}, options...)

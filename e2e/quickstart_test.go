@@ -13,13 +13,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
 // TestQuickStart runs the commands of docs/QUICKSTART.md in one shell and compares their output
 // with the page. Only the ports differ.
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
-	requireProgram(t, "curl", "curl")
+	testenv.RequireProgram(t, "curl", "curl")
 	text, err := os.ReadFile("../docs/QUICKSTART.md")
 	if err != nil {
 		t.Fatal(err)
@@ -131,7 +133,7 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 		t.Fatal(err)
 	}
 	defer func() { _ = w.Close() }()
-	cmd := exec.Command(requireProgram(t, "bash", "bash"))
+	cmd := exec.Command(testenv.RequireProgram(t, "bash", "bash"))
 	cmd.Dir, cmd.Stdout = dir, w
 	cmd.Env = slices.Concat(env, []string{"PATH=" + bin + string(os.PathListSeparator) + os.Getenv("PATH")})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

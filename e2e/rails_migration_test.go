@@ -3,6 +3,8 @@ package e2e
 import (
 	"os/exec"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // The Rails session migration in docs/MIGRATION.md logs no user out, and a user who logs out stays
@@ -11,7 +13,7 @@ func TestRailsSessionMigration(t *testing.T) {
 	t.Parallel()
 	ruby := requireDalli(t)
 	if err := exec.Command(ruby, "-e", "require 'action_dispatch'").Run(); err != nil {
-		skipOrFailInCI(t, "Rails' sessions are missing (Debian: ruby-actionpack)")
+		testenv.SkipOrFailInCI(t, "Rails' sessions are missing (Debian: ruby-actionpack)")
 	}
 	source, target := startMemcached(t), newServerConfig(t, "memory").start(t)
 	connect(t, source).expectReply(t, "lru_crawler enable\r\n", "OK")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/testenv"
 )
 
 // releases lists the commits of earlier releases, oldest first. This version opens their data
@@ -45,7 +46,7 @@ func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old
 			build, _ := releaseBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildRelease(commit) }))
 			old, err := build.(func() (string, error))()
 			if errors.Is(err, errNoHistory) {
-				skipOrFailInCI(t, "%v", err)
+				testenv.SkipOrFailInCI(t, "%v", err)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -277,7 +278,7 @@ func TestBootstrapWithEarlierRelease(t *testing.T) {
 func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	t.Parallel()
 	requireFullTier(t)
-	requireProgram(t, "curl", "curl")
+	testenv.RequireProgram(t, "curl", "curl")
 	forEachRelease(t, releases, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		c.writeKeys(10)

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
 // steadyLoad runs Python and PHP applications that send 500 operations per second to a gateway,
@@ -25,9 +27,9 @@ type steadyLoad struct {
 
 func (c *cluster) startSteadyLoad(g *member) *steadyLoad {
 	s := new(steadyLoad)
-	python, php := requireProgram(c.t, "/usr/bin/python3", "python3"), requirePHP(c.t)
+	python, php := testenv.RequireProgram(c.t, "/usr/bin/python3", "python3"), requirePHP(c.t)
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
-		skipOrFailInCI(c.t, "pymemcache is missing (Debian: python3-pymemcache)")
+		testenv.SkipOrFailInCI(c.t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
 	for i := range 5 {
 		s.apps = append(s.apps, startScript(c.t, python, "testdata/clients/steady.py", fmt.Sprint("python", i, "-"), g.addr),

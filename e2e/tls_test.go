@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 const gatewayCertCommands = `
@@ -17,8 +19,8 @@ openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway
 // the CA and certificates.
 func createCertificates(t *testing.T) (dir string) {
 	t.Helper()
-	bash := requireProgram(t, "bash", "bash")
-	requireProgram(t, "openssl", "openssl")
+	bash := testenv.RequireProgram(t, "bash", "bash")
+	testenv.RequireProgram(t, "openssl", "openssl")
 	page, err := os.ReadFile("../docs/SECURITY.md")
 	if err != nil {
 		t.Fatal(err)
@@ -60,15 +62,15 @@ func TestTLS(t *testing.T) {
 	}
 	gateway := (&cluster{t: t}).startGateway(peer, "--tls-cert", path("gateway.crt"), "--tls-key", path("gateway.key"), "--tls-ca", ca)
 	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
-	if out, err := run(requireProgram(t, "curl", "curl"), "-sS", "--cacert", ca, "https://"+node.httpAddr+"/v1/keys/k"); err != nil || out != "1" {
+	if out, err := run(testenv.RequireProgram(t, "curl", "curl"), "-sS", "--cacert", ca, "https://"+node.httpAddr+"/v1/keys/k"); err != nil || out != "1" {
 		t.Errorf("curl: %v, %s", err, out)
 	}
 	if out, err := run(binaryPath(t), "bench", "--endpoint", node.addr, "--tls-ca", ca, "--connections", "4", "--keys", "100", "--operations", "1000", "--verify"); err != nil {
 		t.Errorf("bench: %v, %s", err, out)
 	}
-	python := requireProgram(t, "/usr/bin/python3", "python3")
+	python := testenv.RequireProgram(t, "/usr/bin/python3", "python3")
 	if err := exec.Command(python, "-c", "import pymemcache").Run(); err != nil {
-		skipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
+		testenv.SkipOrFailInCI(t, "pymemcache is missing (Debian: python3-pymemcache)")
 	}
 	host, port := node.hostPort(t)
 	runClient(t, node, python, "testdata/clients/client.py", host, port, ca)

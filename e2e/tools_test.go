@@ -14,12 +14,14 @@ import (
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/internal/testenv"
 )
 
 // PHP's getAllKeys() and memcdump list keys with "stats cachedump".
 func TestLibmemcachedListsAllKeys(t *testing.T) {
 	t.Parallel()
-	php, memcdump := requirePHP(t), requireProgram(t, "memcdump", "libmemcached-tools")
+	php, memcdump := requirePHP(t), testenv.RequireProgram(t, "memcdump", "libmemcached-tools")
 	node := newServerConfig(t, "memory").start(t)
 	client := memcache.New(node.addr)
 	client.Timeout = waitTimeout
@@ -53,7 +55,7 @@ http {
 // nginx sends its upstream's name as the Host, and weakens the ETag of a value that it compresses.
 func TestConditionalWriteBehindNginx(t *testing.T) {
 	t.Parallel()
-	program := requireProgram(t, "/usr/sbin/nginx", "nginx")
+	program := testenv.RequireProgram(t, "/usr/sbin/nginx", "nginx")
 	node := newServerConfig(t, "memory", "--http-hosts", "store").start(t)
 	dir, addr := t.TempDir(), freeAddr(t)
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.httpAddr, addr), 0o600); err != nil {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"unkai/internal/testenv"
 )
 
 const numZones = 3
@@ -73,7 +75,7 @@ func (w *wan) openDevice(t testing.TB, zone int) *os.File {
 	t.Helper()
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
-		skipOrFailInCI(t, "opening /dev/net/tun: %v", err)
+		testenv.SkipOrFailInCI(t, "opening /dev/net/tun: %v", err)
 	}
 	name, host := fmt.Sprintf("unkai-wan%d-%d", w.slot, zone), w.hostName(zone)
 	req, err := unix.NewIfreq(name)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
 // browserTimeout bounds a whole browser session. It only has to end a test that hangs.
@@ -26,13 +28,7 @@ type browser struct {
 
 func startBrowser(t *testing.T) *browser {
 	t.Helper()
-	program, err := exec.LookPath("chromium")
-	if err != nil {
-		if os.Getenv("UNKAI_CI") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip("chromium is not installed")
-	}
+	program := testenv.RequireProgram(t, "chromium", "chromium")
 	profile, err := os.MkdirTemp("", "chromium")
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/testenv"
 )
 
 // series holds the metrics that nodes and gateways export: name → label → values.
@@ -200,13 +201,7 @@ func TestAlertsWithPromtool(t *testing.T) {
 			t.Errorf("%s has no test", m[1])
 		}
 	}
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		if os.Getenv("UNKAI_CI") == "1" {
-			t.Fatal(err)
-		}
-		t.Skip("promtool is not installed")
-	}
+	promtool := testenv.RequireProgram(t, "promtool", "prometheus")
 	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", "testdata/alerts_test.yml").CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
 	}

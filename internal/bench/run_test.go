@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -343,10 +342,7 @@ func TestProgress(t *testing.T) {
 }
 
 func TestMemcached(t *testing.T) {
-	path, err := exec.LookPath("memcached")
-	if err != nil {
-		t.Skip("memcached is not installed")
-	}
+	path := testenv.RequireProgram(t, "memcached", "memcached")
 	srv, err := startServer(t.Context(), MemcachedSpec("memcached", path), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

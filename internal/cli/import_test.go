@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/internal/testenv"
 )
 
 // runImport runs an import with --json, checks its exit code, and returns its summary.
@@ -70,10 +72,7 @@ func TestImportKumofs(t *testing.T) {
 }
 
 func TestImportMemcached(t *testing.T) {
-	path, err := exec.LookPath("memcached")
-	if err != nil {
-		t.Skip("memcached is not installed")
-	}
+	path := testenv.RequireProgram(t, "memcached", "memcached")
 	const n = 1000
 	old := startMemcached(t, path)
 	var b strings.Builder

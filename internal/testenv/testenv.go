@@ -1,5 +1,5 @@
 // Package testenv describes the environment in which tests run: the test tier, the stalls of
-// the machine, and its ports.
+// the machine, its ports and its programs.
 package testenv
 
 import (
