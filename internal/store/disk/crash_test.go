@@ -203,7 +203,7 @@ func TestPowerCut(t *testing.T) {
 }
 
 func testPowerCut(t *testing.T, policy SyncPolicy) {
-	for seed := range seedCount(60, 8) {
+	for seed := range seedCount(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), uint64(policy)))
 		mem := vfs.NewCrashableMem()
 		l := newLedger()
@@ -396,7 +396,7 @@ func (d runAcker) WriteDone(w *store.Write) {
 // Records from WriteNew, and writes that replace them before they are durable, survive in order and
 // are counted once.
 func TestPowerCutWithWriteNew(t *testing.T) {
-	for seed := range seedCount(60, 8) {
+	for seed := range seedCount(60, 10) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 5))
 		mem := vfs.NewCrashableMem()
 		e := mustOpen(t, testConfig(mem))

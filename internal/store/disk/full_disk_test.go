@@ -201,7 +201,7 @@ func TestBallastSurvivesCompetingWriter(t *testing.T) {
 	e := mustOpen(t, configOnDisk(d))
 	defer mustClose(t, e)
 	client := newTestClient(t, e)
-	if err := client.setValues("k", iterations(20, 6)<<20, 10_000); err != nil {
+	if err := client.setValues("k", testenv.ByTier(6, 20)<<20, 10_000); err != nil {
 		t.Fatal(err)
 	}
 	d.setFreeBytes(0)

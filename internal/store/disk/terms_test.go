@@ -14,6 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 // byValue indexes a record by the prefix of its value.
@@ -78,7 +79,7 @@ func removeStaleEntries(t *testing.T, e *Engine) {
 
 // Every record that survives a power failure has its index entries.
 func TestPowerCutWithTerms(t *testing.T) {
-	for seed := range iterations(90, 15) {
+	for seed := range testenv.ByTier(15, 90) {
 		rng := rand.New(rand.NewPCG(uint64(seed), 11))
 		mem := vfs.NewCrashableMem()
 		cfg := testConfig(mem)
