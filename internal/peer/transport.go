@@ -179,9 +179,12 @@ func (t *Transport) BootID(id unkai.NodeID) uint64 {
 		return o.remoteBootID
 	}
 	if r := (*t.peers.Load())[id]; r != nil {
-		if bootID := r.presumedBootID.Load(); bootID != r.stoppingBootID.Load() {
+		if bootID := r.presumedBootID.Load(); bootID != 0 && bootID != r.stoppingBootID.Load() {
 			return bootID
 		}
+	}
+	if o := t.liveConn(id); o != nil { // A new connection may have just cleared presumedBootID
+		return o.remoteBootID
 	}
 	return 0
 }
