@@ -18,7 +18,7 @@ import (
 func openTemporary() (db *embed.Node, cleanup func()) {
 	dir, err := os.MkdirTemp("", "unkai-example-")
 	check(err)
-	db, err = embed.Open(dir, nil)
+	db, err = embed.Open(dir, &embed.Options{RequestTimeout: 10 * time.Second})
 	check(err)
 	return db, func() { check(errors.Join(db.Close(), os.RemoveAll(dir))) }
 }

@@ -55,14 +55,14 @@ func TestOpenAndCloseLeaveProcessUnchanged(t *testing.T) {
 	dir, sockets := filepath.Join(t.TempDir(), "new"), strings.Count(listOpenFiles(t), "socket:")
 	memoryLimit, procs := debug.SetMemoryLimit(-1), runtime.GOMAXPROCS(0)
 
-	n, err := Open(dir, nil)
+	n, err := Open(dir, &Options{RequestTimeout: 10 * time.Second})
 	must(t, err)
 	must(t, n.Set(t.Context(), newItem("k", "v")))
 	if files := listOpenFiles(t); strings.Count(files, "socket:") > sockets || n.ListenAddr()+n.HTTPAddr()+n.PeerAddr() != "" {
 		t.Errorf("the node opened a socket:\n%s", files)
 	}
 	must(t, n.Close())
-	n, err = Open(dir, &Options{CacheBytes: cacheBytes})
+	n, err = Open(dir, &Options{CacheBytes: cacheBytes, RequestTimeout: 10 * time.Second})
 	must(t, err)
 	target{Client: n.Client}.wantValue(t, "k", "v")
 	mapped := countMappedBytes(t)

@@ -212,9 +212,7 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 	if got, err := callSync(a, 2, peer.MsgReplica, "x", time.Minute); got != "x" || err != nil || a.Stats().Connects != 1 {
 		t.Errorf("a valid connection was affected: %v, %+v", err, a.Stats())
 	}
-	if s := b.Stats(); s.RejectedConns < 7 {
-		t.Errorf("counted %+v", s)
-	}
+	waitFor(t, "the rejections to be counted", func() bool { return b.Stats().RejectedConns >= 7 })
 }
 
 func TestAnotherProtocolOnTheSamePort(t *testing.T) {

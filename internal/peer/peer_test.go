@@ -67,7 +67,9 @@ func startOnLoopback(t testing.TB, self unkai.NodeID, configure func(*peer.Confi
 	if err != nil {
 		t.Fatal(err)
 	}
-	return startTransport(t, peer.Config{Listener: l, Self: self, ClusterID: cluster(7)}, configure), l.Addr().String()
+	p := startTransport(t, peer.Config{Listener: l, Self: self, ClusterID: cluster(7)}, configure)
+	p.ExtendTimeouts()
+	return p, l.Addr().String()
 }
 
 func startTransport(t testing.TB, cfg peer.Config, configure func(*peer.Config, *peer.Transport)) *peer.Transport {

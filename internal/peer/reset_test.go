@@ -1,10 +1,10 @@
 package peer_test
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -14,7 +14,7 @@ import (
 // A killed node may reset its connections right after its last frame. The reader must detect that
 // without waiting for a later ping to fail.
 func TestResetAfterFrameClosesConnection(t *testing.T) {
-	var log bytes.Buffer
+	var log logBuffer
 	b, addr := startOnLoopback(t, 2, func(cfg *peer.Config, p *peer.Transport) {
 		cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		if p != nil {
@@ -47,10 +47,12 @@ func TestResetAfterFrameClosesConnection(t *testing.T) {
 		a.SetAddr(2, "")
 		waitFor(t, "the connection to close", func() bool { return b.Stats().IncomingConns == 0 })
 	}
+	waitFor(t, "the last log entry", func() bool { return log.lines() >= 50 })
 	if err := b.Close(); err != nil { // Stops all writes to the log
 		t.Error(err)
 	}
-	if n := bytes.Count(log.Bytes(), []byte("read: connection reset")) + bytes.Count(log.Bytes(), []byte("recvmsg: connection reset")); n != 50 {
-		t.Errorf("the reader detected %d of 50 resets: %s", n, log.Bytes())
+	text := log.b.String()
+	if n := strings.Count(text, "read: connection reset") + strings.Count(text, "recvmsg: connection reset"); n != 50 {
+		t.Errorf("the reader detected %d of 50 resets: %s", n, text)
 	}
 }

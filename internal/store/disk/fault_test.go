@@ -124,12 +124,14 @@ func testFault(t *testing.T, p *faultInjector) {
 			acked[key] = b
 		}
 		if i == 11 && failure == nil {
-			// Flush to exercise SSTables and the manifest. The call may never return if the fault
-			// is persistent.
-			go func() {
-				defer func() { _ = recover() }() // The store may already be closed
-				_, _ = e.db.AsyncFlush()
-			}()
+			// Flush to exercise SSTables and the manifest. The call can block if the fault persists.
+			if e.delayClose() == nil {
+				go func() {
+					defer e.background.Done()
+					defer func() { _ = recover() }() // Pebble panics if it cannot rotate the WAL
+					_, _ = e.db.AsyncFlush()
+				}()
+			}
 		}
 	}
 	if failure != nil {
