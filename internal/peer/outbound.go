@@ -252,9 +252,11 @@ func (o *outbound) failCalls() {
 
 // readResponses completes calls as their responses arrive, until the connection ends.
 func (o *outbound) readResponses() error {
-	if !o.bulk {
+	o.mu.Lock()
+	if !o.bulk && !o.closedIdle { // closeIfIdle may already have set presumedBootID
 		o.remote.presumedBootID.Store(0) // The connection now determines liveness
 	}
+	o.mu.Unlock()
 	err := o.readFrames(func(f frame) error {
 		switch f.typ {
 		case frameResponse, frameRejection:
