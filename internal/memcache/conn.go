@@ -137,11 +137,12 @@ func (c *conn) processInput(n int, err error) bool {
 	for !c.quit && c.processBatch() {
 		singleBatch = false
 	}
+	draining := c.draining.Load() // Once the reply is sent, the client may send its next request
 	if !c.tryQueueReply() && !c.flush() {
 		return false
 	}
 	c.publishCounts()
-	return !c.failed && (!c.draining.Load() || !singleBatch || !c.isClientDone())
+	return !c.failed && (!draining || !singleBatch || !c.isClientDone())
 }
 
 // maybeYield lets other goroutines run before the next read. A client that sends one request at a

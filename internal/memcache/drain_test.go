@@ -127,6 +127,30 @@ func TestRequestDuringProcessPauseGetsReply(t *testing.T) {
 	}
 }
 
+// lateDrainConn simulates a drain that starts just after the first reply was sent.
+type lateDrainConn struct {
+	scriptedConn
+	startDrain func()
+}
+
+func (s *lateDrainConn) Write(b []byte) (int, error) {
+	defer s.startDrain()
+	return s.scriptedConn.Write(b)
+}
+
+// A client that got its reply before the drain started may already have sent its next request.
+func TestRequestAfterEarlierReplyIsServedDuringDrain(t *testing.T) {
+	s := New(Config{Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	nc := &lateDrainConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("get a\r\n"), []byte("get b\r\n")}}}
+	c := newConn(s, nc)
+	nc.startDrain = c.startDrain
+	s.active.Add(1)
+	c.serve()
+	if got := nc.out.String(); got != "END\r\nEND\r\n" {
+		t.Errorf("got %q, want two replies", got)
+	}
+}
+
 // waitForClose reports whether the connection closes within timeout. It checks twice, because the
 // first read may time out only because this process was paused.
 func waitForClose(nc net.Conn, r *bufio.Reader, timeout time.Duration) bool {
