@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -126,7 +127,8 @@ func TestStalledHandshakesAreEvicted(t *testing.T) {
 	if got := roundTrip(conn, "second"); got != "second" {
 		t.Error(got)
 	}
-	if _, err := idle[0].Read(make([]byte, 1)); err == nil {
+	_ = idle[0].SetReadDeadline(time.Now().Add(handshakeTimeout / 2)) // Only an eviction closes it this soon
+	if _, err := idle[0].Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the oldest handshake was not aborted")
 	}
 }

@@ -253,12 +253,12 @@ func TestRepeatedDeniedReadsAreThrottled(t *testing.T) {
 	h, _ := startAuthServer(t, nil)
 	denied := encodeRequests(sasl("app", "word"), frame{op: opGetKQ, key: "stock:1"})
 	start := time.Now()
-	for range 6 {
+	for range 8 { // The last close is delayed unless deniedCloseDelay has already passed
 		c := h.dial(t)
 		c.send(denied)
 		c.wantThenEOF(encodeReplies(frame{op: opSASLStart, value: "Authenticated"}))
 	}
 	if elapsed := time.Since(start); elapsed < deniedCloseDelay {
-		t.Errorf("6 times took %v", elapsed)
+		t.Errorf("8 denied reads took %v, want at least %v", elapsed, deniedCloseDelay)
 	}
 }

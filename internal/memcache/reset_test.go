@@ -20,6 +20,10 @@ func TestResetAfterRequestClosesConnection(t *testing.T) {
 		}
 		_ = c.Close()
 	}
+	last := h.dial(t) // Its reply shows that the server has accepted the earlier connections
+	last.send("mn\r\n")
+	last.want("MN\r\n")
+	_ = last.Close()
 	for deadline := time.Now().Add(testTimeout); h.open.Load() > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d connections are still open", h.open.Load())

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -155,7 +156,7 @@ func truncate(s string) string { return s[:min(len(s), 300)] }
 func (c *client) wantThenEOF(s string) {
 	c.t.Helper()
 	got, err := io.ReadAll(c)
-	if string(got) != s && (s != "" || err == nil) {
+	if errors.Is(err, os.ErrDeadlineExceeded) || string(got) != s && (s != "" || err == nil) {
 		c.t.Fatalf("got %q (%v), want %q and the end", truncate(string(got)), err, truncate(s))
 	}
 }
@@ -360,7 +361,8 @@ func TestShutdownClosesIdleAndPartialConnections(t *testing.T) {
 	c.send("set k 0 0 1\r\nx\r\n")
 	c.want("STORED\r\n")
 	partial := h.dial(t)
-	partial.send("set k 0 0 5\r\nab")
+	partial.send("mn\r\nset k 0 0 5\r\nab")
+	partial.want("MN\r\n") // The server has accepted the connection
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := h.Shutdown(ctx); err != nil {
