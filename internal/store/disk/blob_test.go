@@ -399,10 +399,18 @@ func TestFailedBlobRewriteIsRetried(t *testing.T) {
 	s.disk.mu.Lock()
 	s.disk.size = 1 << 30 // Allows blob files of several buffers
 	s.disk.mu.Unlock()
-	s.restart(func() {})
+	s.restart(func() { s.cfg.ReserveBytes = 1 }) // No ballast, so a rewrite ends at its first error
 	s.setKeys(numberedKeys(0, 6000, 1))
 	s.compactAll()
-	s.failBlobWrites(true)
+	// A small file has only a last write, which waits for space. Its retry must therefore succeed.
+	hasFailed := map[string]bool{}
+	s.disk.mu.Lock()
+	s.disk.failAlloc = func(name string) bool {
+		isFirstWrite := !hasFailed[name]
+		hasFailed[name] = true
+		return isFirstWrite && strings.HasSuffix(name, ".blob")
+	}
+	s.disk.mu.Unlock()
 	s.deleteKeys(numberedKeys(0, 6000, 2))
 	eventually(t, func() error {
 		s.e.space.requestSample()
@@ -422,10 +430,15 @@ func (s *blobStore) failBlobWrites(fail bool) {
 	s.disk.failAlloc = func(name string) bool { return fail && strings.HasSuffix(name, ".blob") }
 }
 
-// The end of a blob file waits for free space.
+// The end of a blob file waits for free space, also if releasing the ballast does not help.
 func TestEndOfBlobFileWaitsForSpace(t *testing.T) {
+	t.Run("without ballast", func(t *testing.T) { testEndOfBlobFileWaitsForSpace(t, 1) })
+	t.Run("with ballast", func(t *testing.T) { testEndOfBlobFileWaitsForSpace(t, 0) })
+}
+
+func testEndOfBlobFileWaitsForSpace(t *testing.T, reserveBytes int64) {
 	s := openBlobStore(t, always)
-	s.restart(func() { s.cfg.ReserveBytes = 1 }) // No ballast
+	s.restart(func() { s.cfg.ReserveBytes = reserveBytes })
 	s.setKeys(numberedKeys(0, 10, 1))
 	s.failBlobWrites(true)
 	flushed, err := s.e.db.AsyncFlush()

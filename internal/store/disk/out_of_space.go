@@ -51,8 +51,9 @@ func (g *guardFS) freeSpaceForRetry(name string, keepDivisor int64, err error) b
 	return true
 }
 
-// resumeWrite continues a write that ran out of space after n bytes. It then returns the unused
-// space to the ballast before another process can take it.
+// resumeWrite continues a write that ran out of space after n bytes. After a success, it returns
+// the unused space to the ballast before another process can take it. After a failure, the space
+// stays free, because blobWriter may release more ballast and retry.
 func (f *guardFile) resumeWrite(p []byte, n int, err error) (int, error) {
 	for f.g.freeSpaceForRetry(f.name, f.keepDivisor, err) {
 		if f.g.isCritical(f.name) {
@@ -62,7 +63,7 @@ func (f *guardFile) resumeWrite(p []byte, n int, err error) (int, error) {
 		more, err = f.File.Write(p[n:])
 		n += more
 	}
-	if f.g.ballast != nil {
+	if err == nil && f.g.ballast != nil {
 		f.g.ballast.reclaimRemainder()
 	}
 	return n, err
