@@ -133,11 +133,14 @@ func (c *conn) processInput(n int, err error) bool {
 	}
 	c.gatherInput()
 	c.workspace = c.s.workspaces.Get().(*workspace)
+	// Only a drain that starts before the reply is sent may close the connection at once. Afterwards
+	// the client may have sent its next request.
+	draining := c.draining.Load()
 	singleBatch := true
 	for !c.quit && c.processBatch() {
 		singleBatch = false
 	}
-	draining := c.draining.Load() // Once the reply is sent, the client may send its next request
+	draining = draining || len(c.out) > 0 && c.draining.Load() // processBatch may have sent the reply
 	if !c.tryQueueReply() && !c.flush() {
 		return false
 	}

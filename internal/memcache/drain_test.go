@@ -140,14 +140,17 @@ func (s *lateDrainConn) Write(b []byte) (int, error) {
 
 // A client that got its reply before the drain started may already have sent its next request.
 func TestRequestAfterEarlierReplyIsServedDuringDrain(t *testing.T) {
-	s := New(Config{Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
-	nc := &lateDrainConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("get a\r\n"), []byte("get b\r\n")}}}
-	c := newConn(s, nc)
-	nc.startDrain = c.startDrain
-	s.active.Add(1)
-	c.serve()
-	if got := nc.out.String(); got != "END\r\nEND\r\n" {
-		t.Errorf("got %q, want two replies", got)
+	for _, size := range []int{1, 1 << 20} { // A reply with a large value is sent earlier
+		items := map[string]unkai.Item{"a": {Value: make([]byte, size), CAS: 1}}
+		s := New(Config{Handler: &mapHandler{items: items}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+		nc := &lateDrainConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("get a\r\n"), []byte("get b\r\n")}}}
+		c := newConn(s, nc)
+		nc.startDrain = c.startDrain
+		s.active.Add(1)
+		c.serve()
+		if got := nc.out.String(); len(got) < size || !strings.HasSuffix(got, "END\r\nEND\r\n") {
+			t.Errorf("value of %d bytes: got %q, want two replies", size, truncate(got))
+		}
 	}
 }
 
