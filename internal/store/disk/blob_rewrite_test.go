@@ -76,6 +76,7 @@ func checkRewritesAfterDamage(t *testing.T, damage func(*blobStore, string) erro
 	s.deleteMostKeys(3000, corrupt)
 	eventually(t, func() error {
 		s.skipRewritePause()
+		s.forceBlobRewrite()
 		if now, size := s.listFiles(".blob"); slices.Contains(now, blobs[0]) || size > 1200<<10 {
 			return fmt.Errorf("%d blob files use %d bytes", len(now), size)
 		}

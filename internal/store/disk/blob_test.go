@@ -256,6 +256,7 @@ func TestDamagedBlobFile(t *testing.T) {
 				return testHash(key)%5 == 0 || slices.Contains(corrupt, key)
 			}))
 			eventually(t, func() error {
+				s.forceBlobRewrite()
 				if s.e.space.requestSample(); s.e.rewrites.pausedUntil.Load() == nil {
 					return errors.New("no rewrite was refused")
 				}
@@ -266,6 +267,7 @@ func TestDamagedBlobFile(t *testing.T) {
 			}
 			s.restoreKeys(corrupt[:1])
 			eventually(t, func() error {
+				s.forceBlobRewrite()
 				s.e.space.requestSample()
 				m := s.e.db.Metrics().BlobFiles
 				if now, _ := s.listFiles(".blob"); slices.Contains(now, blobs[0]) || len(now) != int(m.LiveCount) {
@@ -422,6 +424,13 @@ func TestFailedBlobRewriteIsRetried(t *testing.T) {
 	s.failBlobWrites(false)
 	s.awaitDataSize(5500 << 10)
 	s.expectIntact()
+}
+
+// forceBlobRewrite makes Pebble rewrite a blob file even if the store tolerates its garbage.
+// Otherwise the few files with the least garbage remain, and flush timing decides which those are.
+func (s *blobStore) forceBlobRewrite() {
+	s.e.blobs.setGarbageRatio(0)
+	_ = s.e.db.NewSnapshot().Close() // Makes Pebble pick a compaction
 }
 
 func (s *blobStore) failBlobWrites(fail bool) {
