@@ -21,13 +21,14 @@ import (
 	"go.uber.org/goleak"
 
 	"unkai/client"
+	"unkai/internal/testenv"
 )
 
 // listOpenFiles returns the targets of this process's file descriptors.
 func listOpenFiles(t *testing.T) string {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
-		t.Skipf("cannot list open files: %v", err)
+		testenv.SkipOrFailInCI(t, "cannot list open files: %v", err)
 	}
 	var targets []string
 	for _, e := range entries {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"unkai/internal/socket"
+	"unkai/internal/testenv"
 )
 
 // newQueueingConn returns a connection that can use the reply queue, and its client end.
@@ -34,7 +35,7 @@ func newQueueingConn(t *testing.T, s *Server) (*conn, net.Conn) {
 	c.receiver, c.sender = socket.NewReceiver(nc), socket.NewSender(nc)
 	c.buf, c.requests = make([]byte, 1), make([]request, 1)
 	if c.receiver == nil || c.sender == nil {
-		t.Skip("this platform does not support TCP_INQ")
+		testenv.SkipOrFailInCI(t, "this platform does not support TCP_INQ")
 	}
 	return c, client
 }

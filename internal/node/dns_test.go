@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"unkai/internal/node"
+	"unkai/internal/testenv"
 )
 
 // dnsRecords holds the records of the fake DNS server.
@@ -61,7 +62,7 @@ func serveDNS(c net.Conn) error {
 // Nodes with DNS names find each other after all IP addresses change, as when containers restart.
 func TestPeersAreResolvedAfterAddressChange(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("requires more than one loopback address")
+		testenv.SkipOrFailInCI(t, "requires more than one loopback address")
 	}
 	t.Parallel()
 	dirs := [2]string{t.TempDir(), t.TempDir()}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"io"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // TrySend writes what fits in the socket buffer, and nothing on a closed connection.
@@ -11,7 +13,7 @@ func TestTrySendWritesWithoutBlocking(t *testing.T) {
 	local, remote := newTCPPair(t)
 	s := NewSender(local)
 	if s == nil {
-		t.Skip("unsupported on this platform")
+		testenv.SkipOrFailInCI(t, "unsupported on this platform")
 	}
 	if NewSender(wrappedConn{local}) != nil {
 		t.Error("NewSender bypasses the connection's wrapper")
