@@ -55,18 +55,24 @@ func awaitFreshSample(t *testing.T, e *Engine) {
 
 // An idle store with plenty of free space returns the space of deleted values and dropped buckets.
 func TestIdleStoreReclaimsSpace(t *testing.T) {
+	// A pass may start before the last deletes, and the store then tolerates their garbage. Each
+	// limit allows for that, and is still below the size of the live data before the deletes.
+	const (
+		tolerated = 450 << 10 // Shadowed and unreferenced values; see garbageLimit and minShadowed
+		overhead  = 500 << 10 // Keys, tombstones and the partly filled last block of each file
+	)
 	forEachLayout(t, func(t *testing.T, s *blobStore) {
 		s.deleteKeys(numberedKeys(0, 4000, 2))
-		s.awaitDataSize(2700 << 10)
+		s.awaitDataSize(s.e.Stats().Bytes + tolerated + overhead)
 		s.expectIntact()
 		s.deleteKeys(numberedKeys(1, 4000, 4))
 		s.restart(func() {})
-		s.awaitDataSize(1700 << 10)
+		s.awaitDataSize(s.e.Stats().Bytes + tolerated + overhead)
 		s.expectIntact()
 		for b := range unkai.Bucket(storetest.Buckets) {
 			mustDrop(t, s.e, b)
 		}
-		s.awaitDataSize(100 << 10)
+		s.awaitDataSize(tolerated)
 	})
 }
 
