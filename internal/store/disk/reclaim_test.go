@@ -32,6 +32,7 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 			if err := e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 				t.Fatal(err)
 			}
+			e.reclaim.isWorking.Store(true) // Blocks passes: setFreeBytes would take the space that they free
 			if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b unkai.Ballot) store.Record {
 				return store.Record{Ballot: b, Promise: b, Tombstone: true}
 			}); err != nil {
@@ -45,6 +46,8 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 			if restart {
 				e = mustOpen(t, withInlineValues(configOnDisk(d)))
 				client.e = e
+			} else {
+				e.reclaim.isWorking.Store(false)
 			}
 			defer mustClose(t, e)
 			eventually(t, func() error {
