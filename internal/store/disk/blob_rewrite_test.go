@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -36,18 +38,21 @@ func (s *blobStore) deleteMostKeys(count int, keep []string) {
 
 // A corrupt value that no replica restores stays corrupt, and does not block the other rewrites.
 func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
-	t.Run("flipped bit", func(t *testing.T) {
-		checkRewritesAfterDamage(t, func(s *blobStore, path string) error {
-			data, err := s.mem.UnsafeGetFileDataBuffer(path)
-			if err == nil {
-				data[len(data)/2] ^= 4
-			}
-			return err
-		})
+	flipBit := func(s *blobStore, path string) error {
+		data, err := s.mem.UnsafeGetFileDataBuffer(path)
+		if err == nil {
+			data[len(data)/2] ^= 4
+		}
+		return err
+	}
+	t.Run("flipped bit", func(t *testing.T) { checkRewritesAfterDamage(t, false, flipBit) })
+	t.Run("evacuated during a scan", func(t *testing.T) {
+		testenv.SkipIfReduced(t)
+		checkRewritesAfterDamage(t, true, flipBit)
 	})
 	t.Run("empty file", func(t *testing.T) {
 		testenv.SkipIfReduced(t)
-		checkRewritesAfterDamage(t, func(s *blobStore, path string) error {
+		checkRewritesAfterDamage(t, false, func(s *blobStore, path string) error {
 			f, err := s.disk.Create(path, vfs.WriteCategoryUnspecified)
 			if err != nil {
 				return err
@@ -57,7 +62,7 @@ func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
 	})
 }
 
-func checkRewritesAfterDamage(t *testing.T, damage func(*blobStore, string) error) {
+func checkRewritesAfterDamage(t *testing.T, duringScan bool, damage func(*blobStore, string) error) {
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 3000, 1))
 	s.compactAll()
@@ -74,6 +79,17 @@ func checkRewritesAfterDamage(t *testing.T, damage func(*blobStore, string) erro
 	s.restoreKeys(corrupt[1:])
 	corrupt = corrupt[:1]
 	s.deleteMostKeys(3000, corrupt)
+	if duringScan {
+		s.pinValues(func() {
+			id, err := strconv.ParseUint(strings.TrimSuffix(s.mem.PathBase(blobs[0]), ".blob"), 10, 64)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if remains, err := s.e.evacuateBlobFile(id, true); remains || err != nil {
+				t.Fatalf("the evacuation left records: %t, %v", remains, err)
+			}
+		})
+	}
 	eventually(t, func() error {
 		s.skipRewritePause()
 		s.forceBlobRewrite()

@@ -101,24 +101,32 @@ func TestReclaimIsProportionalToGarbage(t *testing.T) {
 // A full store rewrites its blob files, and then accepts writes again.
 func TestFullStoreReclaimsSeparatedValues(t *testing.T) {
 	testenv.SkipIfReduced(t)
+	s := openFullBlobStore(t)
+	s.deleteKeys(numberedKeys(0, 14_000, 2))
+	s.awaitFull(false)
+	s.expectIntact()
+}
+
+// openFullBlobStore returns a store with 14,000 keys that rejects new values.
+func openFullBlobStore(t *testing.T) *blobStore {
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 14_000, 1))
 	s.compactAll()
 	s.awaitSamples()
 	s.e.db.TestOnlyWaitForCleaning() // A late deletion would free space again
 	s.disk.setFreeBytes(7 << 20)
-	awaitFull := func(want bool) {
-		eventually(t, func() error {
-			if s.e.space.requestSample(); s.e.Stats().Full != want {
-				return fmt.Errorf("got %+v, want Full=%t", s.e.Stats(), want)
-			}
-			return nil
-		})
-	}
-	awaitFull(true)
-	s.deleteKeys(numberedKeys(0, 14_000, 2))
-	awaitFull(false)
-	s.expectIntact()
+	s.awaitFull(true)
+	return s
+}
+
+func (s *blobStore) awaitFull(want bool) {
+	s.t.Helper()
+	eventually(s.t, func() error {
+		if s.e.space.requestSample(); s.e.Stats().Full != want {
+			return fmt.Errorf("got %+v, want Full=%t", s.e.Stats(), want)
+		}
+		return nil
+	})
 }
 
 // An idle store empties the WAL files that Pebble keeps for recycling, and can still reuse them.

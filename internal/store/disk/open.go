@@ -394,6 +394,7 @@ func (e *Engine) samplePebble() (total, transient int64) {
 	e.guard.warmTables.Store(int64(blobs.LiveSize) > minBlobsPerTableByte*tables.TablesSize)
 	e.space.blobBytes.Store(int64(blobs.ValueSize))
 	e.space.blobGarbage.Store(int64(blobs.ValueSize - blobs.ReferencedValueSize))
+	e.space.garbage.Add(e.reclaim.pinned.takeReleased(m))
 	blobs.Local.LiveSize = blobs.LiveSize // Pebble omits the files that existed at Open
 	// Pebble knows the length of its WAL files but not their preallocated size.
 	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.wals.diskUsage()

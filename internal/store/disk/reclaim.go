@@ -2,11 +2,14 @@ package disk
 
 import (
 	"bytes"
+	"errors"
 	"math"
 	"slices"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store"
 )
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
@@ -53,6 +56,7 @@ type reclaimer struct {
 
 	// Only the space monitor's goroutine uses these fields.
 	activity    idleDetector
+	pinned      pinnedCounter
 	samples     int
 	hasGuessed  bool   // spaceMonitor.garbage includes the garbage from before Open
 	didEvacuate bool   // The previous job was an evacuation
@@ -133,7 +137,7 @@ func (e *Engine) needsRewritePass() bool {
 		replaced, r.hasGuessed = space.garbage.Add(tables.guessShadowed(&live)), true
 	}
 	// Pebble's own compactions free some of the replaced data. A pass cannot free shadowed data that
-	// a snapshot needs, and must not repeat because of it.
+	// a snapshot needs, and must not repeat until that snapshot closes.
 	return min(replaced, tables.minShadowed(&live)) >= e.garbageLimit(tables.valueBytes)
 }
 
@@ -171,12 +175,12 @@ func (e *Engine) rewriteNextRange() {
 	isLast := !r.inPass
 	e.startReclaimJob(func() error {
 		if err == nil {
-			err = e.db.Compact(e.ctx, from, to, false)
+			err = errors.Join(e.markPinnedTables(from, to), e.db.Compact(e.ctx, from, to, false))
 		}
 		if err == nil && isLast {
 			err = e.resumeRewrites()
 		}
-		if isDiskFull(err) {
+		if isDiskFull(err) || errors.Is(err, store.ErrFull) {
 			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
 		}
 		return err

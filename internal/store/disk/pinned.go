@@ -1,0 +1,59 @@
+package disk
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// A compaction keeps a replaced value while an open snapshot can read it. Such a value is pinned.
+// Pebble rewrites an SSTable in the last level only when a newer key overlaps it, even in a manual
+// compaction. A store without writes would therefore keep its pinned values forever.
+
+// markerPadding is longer than any Pebble key, so a key that ends with it does not exist.
+var markerPadding = make([]byte, 2*maxKeyLength)
+
+// pinnedCounter tracks when pinned values become garbage. Only the space monitor uses it.
+type pinnedCounter struct {
+	oldestSnapshot pebble.SeqNum
+	reported       uint64 // The part of Pebble's total of pinned bytes that takeReleased has returned
+}
+
+// takeReleased returns the bytes that were pinned since its last nonzero result, if the oldest
+// snapshot has closed. A pass pins a value again if a newer snapshot still needs it.
+func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
+	now := &m.Snapshots
+	if now.Count > 0 && now.EarliestSeqNum == c.oldestSnapshot {
+		return 0
+	}
+	released := now.PinnedSize - c.reported
+	*c = pinnedCounter{oldestSnapshot: now.EarliestSeqNum, reported: now.PinnedSize}
+	return int64(released)
+}
+
+// markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
+// range and hold pinned values. It deletes a nonexistent key within the bounds of each SSTable.
+func (e *Engine) markPinnedTables(from, to []byte) error {
+	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
+	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
+	if err != nil {
+		return err
+	}
+	batch := e.db.NewBatch()
+	for _, t := range slices.Concat(levels...) {
+		if t.Properties.SnapshotPinnedValueSize == 0 || bytes.Compare(t.Smallest.UserKey, from) < 0 {
+			continue
+		}
+		if err := batch.Delete(slices.Concat(t.Smallest.UserKey, markerPadding), nil); err != nil {
+			return err
+		}
+	}
+	if batch.Empty() {
+		return batch.Close()
+	}
+	if err := e.space.admitAny(); err != nil {
+		return err
+	}
+	return e.runExclusive(func() error { return e.commitBatch(batch) })
+}

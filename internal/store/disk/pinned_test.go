@@ -1,0 +1,42 @@
+package disk
+
+import (
+	"testing"
+
+	"unkai/internal/testenv"
+)
+
+// pinValues runs change while a snapshot is open, and compacts the old and new versions into the
+// last level. It closes the snapshot after the store has tried to reclaim the old versions.
+func (s *blobStore) pinValues(change func()) {
+	s.t.Helper()
+	view, err := s.e.Snapshot(0)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	change()
+	s.compactAll()
+	s.awaitSamples()
+	if err := view.Close(); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// Values that were deleted during a scan are freed after the scan, without another write.
+func TestIdleStoreReclaimsPinnedValues(t *testing.T) {
+	forEachLayout(t, func(t *testing.T, s *blobStore) {
+		s.pinValues(func() { s.deleteKeys(numberedKeys(400, 4000, 1)) })
+		s.awaitDataSize(1500 << 10)
+		s.expectIntact()
+		checkCounts(t, s.e)
+	})
+}
+
+// A full store accepts writes again, although a scan was open during the deletes.
+func TestFullStoreReclaimsPinnedValues(t *testing.T) {
+	testenv.SkipIfReduced(t)
+	s := openFullBlobStore(t)
+	s.pinValues(func() { s.deleteKeys(numberedKeys(0, 14_000, 2)) })
+	s.awaitFull(false)
+	s.expectIntact()
+}
