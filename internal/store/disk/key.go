@@ -17,7 +17,8 @@ import (
 //	3 | index, 4 B | value, 24 B | hash     index entry for a record with that hash
 //	4 | bucket | due time, 6 B | hash | key due index entry
 //
-// Integers in keys are big-endian, so byte order equals numeric order.
+// Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can
+// also be a marker; see markerPadding.
 const (
 	metaSpace   = 1
 	recordSpace = 2

@@ -11,7 +11,8 @@ import (
 // Pebble rewrites an SSTable in the last level only when a newer key overlaps it, even in a manual
 // compaction. A store without writes would therefore keep its pinned values forever.
 
-// markerPadding is longer than any Pebble key, so a key that ends with it does not exist.
+// markerPadding is longer than any stored key. A marker is a tombstone for a key that ends with it,
+// so a marker deletes nothing.
 var markerPadding = make([]byte, 2*maxKeyLength)
 
 // pinnedCounter tracks when pinned values become garbage. Only the space monitor uses it.
@@ -20,8 +21,8 @@ type pinnedCounter struct {
 	reported       uint64 // The part of Pebble's total of pinned bytes that takeReleased has returned
 }
 
-// takeReleased returns the bytes that were pinned since its last nonzero result, if the oldest
-// snapshot has closed. A pass pins a value again if a newer snapshot still needs it.
+// takeReleased returns 0 until the oldest snapshot closes, and then the newly pinned bytes. That is
+// a high estimate: Pebble counts a value in each compaction, and a newer snapshot may still need it.
 func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 	now := &m.Snapshots
 	if now.Count > 0 && now.EarliestSeqNum == c.oldestSnapshot {
@@ -33,7 +34,8 @@ func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 }
 
 // markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
-// range and hold pinned values. It deletes a nonexistent key within the bounds of each SSTable.
+// range and hold pinned values. It writes a marker after the first key of each. Markers are small
+// and free space, so it writes them even if the store rejects all other writes.
 func (e *Engine) markPinnedTables(from, to []byte) error {
 	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
 	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
@@ -51,9 +53,6 @@ func (e *Engine) markPinnedTables(from, to []byte) error {
 	}
 	if batch.Empty() {
 		return batch.Close()
-	}
-	if err := e.space.admitAny(); err != nil {
-		return err
 	}
 	return e.runExclusive(func() error { return e.commitBatch(batch) })
 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"errors"
 	"testing"
 
 	"unkai/internal/testenv"
@@ -14,12 +15,16 @@ func (s *blobStore) pinValues(change func()) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	defer func() { _ = view.Close() }() // Closing a snapshot cannot fail
 	change()
 	s.compactAll()
 	s.awaitSamples()
-	if err := view.Close(); err != nil {
-		s.t.Fatal(err)
-	}
+	eventually(s.t, func() error {
+		if s.e.reclaim.isWorking.Load() {
+			return errors.New("a pass is still running")
+		}
+		return nil
+	})
 }
 
 // Values that were deleted during a scan are freed after the scan, without another write.

@@ -2,14 +2,11 @@ package disk
 
 import (
 	"bytes"
-	"errors"
 	"math"
 	"slices"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
-
-	"unkai/internal/store"
 )
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
@@ -175,12 +172,15 @@ func (e *Engine) rewriteNextRange() {
 	isLast := !r.inPass
 	e.startReclaimJob(func() error {
 		if err == nil {
-			err = errors.Join(e.markPinnedTables(from, to), e.db.Compact(e.ctx, from, to, false))
+			if err := e.markPinnedTables(from, to); err != nil && e.checkOpen() == nil {
+				e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
+			}
+			err = e.db.Compact(e.ctx, from, to, false)
 		}
 		if err == nil && isLast {
 			err = e.resumeRewrites()
 		}
-		if isDiskFull(err) || errors.Is(err, store.ErrFull) {
+		if isDiskFull(err) {
 			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
 		}
 		return err
