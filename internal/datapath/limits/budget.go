@@ -43,7 +43,7 @@ type storeBudget struct {
 	adjustedAt time.Time
 	// When the store was last above storeLow and storeTight.
 	aboveLowAt, tightAt time.Time
-	rejected            int64 // The previous value of store.Stats.Rejected
+	rejected, bytes     int64 // The previous values in store.Stats
 	// relief is the size down to which the caches are evicted after a rejected write, if relieving.
 	relief    int64
 	relieving bool
@@ -52,8 +52,8 @@ type storeBudget struct {
 // computeExcess takes a sample of the store, and returns how many bytes must be evicted.
 func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes int64) int64 {
 	used, limit := float64(s.UsedBytes), float64(s.LimitBytes)
-	hasRejected := s.Rejected > b.rejected
-	b.rejected = s.Rejected
+	hasRejected, hasGrown := s.Rejected > b.rejected, s.Bytes > b.bytes
+	b.rejected, b.bytes = s.Rejected, s.Bytes
 	if s.Full || used >= storeLow*limit {
 		b.aboveLowAt = now
 	}
@@ -62,7 +62,7 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 	}
 	hasSpace := limit == 0 || used < limit/2 || now.Sub(b.aboveLowAt) >= resetTime || b.peakUsed == 0 && used < storeHigh*limit
 	if hasSpace && !s.Full || used == 0 {
-		*b = storeBudget{rejected: s.Rejected}
+		*b = storeBudget{rejected: s.Rejected, bytes: s.Bytes}
 		return 0
 	}
 	if b.peakUsed == 0 {
@@ -76,7 +76,8 @@ func (b *storeBudget) computeExcess(now time.Time, s *store.Stats, cacheBytes in
 		// space than at the last peak, for example because newer values compress less.
 		b.peakUsed, b.peakData, b.hasRecovered = used, min(float64(s.Bytes), b.peakData*used/b.peakUsed), false
 	}
-	if used > b.peakUsed {
+	// Deletes can take new pages of memory too. That is no reason to evict until the data grows.
+	if used > b.peakUsed && (!s.ReusesSpace || hasGrown || b.peakUsed == 0) {
 		b.peakUsed, b.peakData = used, max(b.peakData, float64(s.Bytes))
 	}
 	diskFull := s.Full && !s.ReusesSpace

@@ -96,3 +96,18 @@ func TestBudgetEvictsMoreAfterMemoryRejectsAWrite(t *testing.T) {
 		t.Errorf("evicted %d bytes, want one step", before-d.cache)
 	}
 }
+
+// Purging tombstones shrinks hash tables, and the smaller tables can need new pages.
+func TestBudgetIgnoresMemoryPeakWithoutWrites(t *testing.T) {
+	d := laggingDisk{cache: 0.8e9, stats: store.Stats{UsedBytes: 0.95e9, LimitBytes: 1e9, ReusesSpace: true}}
+	d.run(time.Second, nil)
+	before := d.cache
+	d.stats.UsedBytes = 0.99e9
+	if d.run(time.Minute, nil); d.cache != before {
+		t.Errorf("evicted %d bytes without a write", before-d.cache)
+	}
+	d.cache++
+	if d.run(time.Second, nil); d.cache >= before {
+		t.Error("the budget still ignores the peak after a write")
+	}
+}
