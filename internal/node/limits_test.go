@@ -288,24 +288,30 @@ func TestFullStoreEvictsOnlyCaches(t *testing.T) {
 		}
 		wg.Wait()
 		time.Sleep(time.Second)
-		conn, kept := dial(t, all[2]), 0
-		for k := range keys {
-			if len(conn.get(fmt.Sprint("c:keep:", k))) != 1000 {
-				t.Errorf("c:keep:%d is lost", k)
-			}
-			for _, prefix := range []string{"c:", "e:", "c:lasting:"} {
-				if conn.has(fmt.Sprint(prefix, k)) {
-					kept++
+		// Repair delivers the writes that the small node rejected, and that node evicts keys to make
+		// room. Reads start such repairs, so a count is valid only if no eviction follows it.
+		conn := dial(t, all[2])
+		for range 3 {
+			evicted, kept := countEvictions(t, all[2]), 0
+			for k := range keys {
+				if len(conn.get(fmt.Sprint("c:keep:", k))) != 1000 {
+					t.Errorf("c:keep:%d is lost", k)
+				}
+				for _, prefix := range []string{"c:", "e:", "c:lasting:"} {
+					if conn.has(fmt.Sprint(prefix, k)) {
+						kept++
+					}
 				}
 			}
+			if time.Sleep(time.Minute); countEvictions(t, all...) != evicted {
+				continue
+			}
+			if kept*size < 2<<20 || evicted != 3*keys-kept {
+				t.Errorf("%d cache keys remain after %d evictions by the full node", kept, evicted)
+			}
+			return
 		}
-		evicted := countEvictions(t, all[2])
-		if kept*size < 2<<20 || evicted != 3*keys-kept {
-			t.Errorf("%d cache keys remain after %d evictions by the full node", kept, evicted)
-		}
-		if time.Sleep(time.Minute); countEvictions(t, all...) != evicted {
-			t.Errorf("%d more evictions without writes", countEvictions(t, all...)-evicted)
-		}
+		t.Error("evictions continue without writes, or a node with free space evicted keys")
 	})
 }
 
