@@ -35,7 +35,7 @@ func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 
 // markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
 // range and hold pinned values. It writes a marker after the first key of each. Markers are small
-// and free space, so it writes them even if the store rejects all other writes.
+// and free space, so it writes each one once even if the store rejects all other writes.
 func (e *Engine) markPinnedTables(from, to []byte) error {
 	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
 	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
@@ -43,11 +43,8 @@ func (e *Engine) markPinnedTables(from, to []byte) error {
 		return err
 	}
 	batch := e.db.NewBatch()
-	for _, t := range slices.Concat(levels...) {
-		if t.Properties.SnapshotPinnedValueSize == 0 || bytes.Compare(t.Smallest.UserKey, from) < 0 {
-			continue
-		}
-		if err := batch.Delete(slices.Concat(t.Smallest.UserKey, markerPadding), nil); err != nil {
+	for _, marker := range chooseMarkers(levels, from, e.space.rejectAll.Load()) {
+		if err := batch.Delete(marker, nil); err != nil {
 			return err
 		}
 	}
@@ -55,4 +52,28 @@ func (e *Engine) markPinnedTables(from, to []byte) error {
 		return batch.Close()
 	}
 	return e.runExclusive(func() error { return e.commitBatch(batch) })
+}
+
+// chooseMarkers returns a marker for each SSTable that starts at or after from and holds pinned
+// values. With skipCovered, it omits a marker within the bounds of another SSTable at the same or a
+// higher level. Otherwise each retry of a compaction that lacks space would flush the marker again.
+func chooseMarkers(levels [][]pebble.SSTableInfo, from []byte, skipCovered bool) (markers [][]byte) {
+	var above []pebble.SSTableInfo
+	for _, tables := range levels {
+		above = append(above, tables...)
+		for _, t := range tables {
+			if t.Properties.SnapshotPinnedValueSize == 0 || bytes.Compare(t.Smallest.UserKey, from) < 0 {
+				continue
+			}
+			marker := slices.Concat(t.Smallest.UserKey, markerPadding)
+			coversMarker := func(other pebble.SSTableInfo) bool {
+				return other.FileNum != t.FileNum &&
+					bytes.Compare(other.Smallest.UserKey, marker) <= 0 && bytes.Compare(marker, other.Largest.UserKey) <= 0
+			}
+			if !skipCovered || !slices.ContainsFunc(above, coversMarker) {
+				markers = append(markers, marker)
+			}
+		}
+	}
+	return markers
 }

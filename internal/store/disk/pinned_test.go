@@ -4,6 +4,9 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+
 	"unkai/internal/testenv"
 )
 
@@ -44,4 +47,31 @@ func TestFullStoreReclaimsPinnedValues(t *testing.T) {
 	s.pinValues(func() { s.deleteKeys(numberedKeys(0, 14_000, 2)) })
 	s.awaitFull(false)
 	s.expectIntact()
+}
+
+// On an exhausted disk, a compaction can fail forever. Its retries must not write more markers.
+func TestMarkersAreNotRepeatedOnExhaustedDisk(t *testing.T) {
+	var last pebble.SSTableInfo
+	newTable := func(smallest, largest []byte, pinnedBytes uint64) pebble.SSTableInfo {
+		last.FileNum++
+		last.Smallest.UserKey, last.Largest.UserKey = smallest, largest
+		last.Properties = &sstable.Properties{SnapshotPinnedValueSize: pinnedBytes}
+		return last
+	}
+	levels := make([][]pebble.SSTableInfo, bottomLevel+1)
+	levels[bottomLevel] = []pebble.SSTableInfo{
+		newTable([]byte("a"), []byte("b"), 1000),
+		newTable([]byte("c"), []byte("d"), 0),
+		newTable([]byte("e"), []byte("f"), 1000),
+	}
+	markers := chooseMarkers(levels, nil, true)
+	if len(markers) != 2 {
+		t.Fatalf("got %d markers for 2 SSTables with pinned values", len(markers))
+	}
+	for i, marker := range markers {
+		levels[0] = append(levels[0], newTable(marker, marker, 0))
+		if got, want := len(chooseMarkers(levels, nil, true)), len(markers)-i-1; got != want {
+			t.Errorf("got %d markers after flushing %d, want %d", got, i+1, want)
+		}
+	}
 }

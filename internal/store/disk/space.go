@@ -117,7 +117,7 @@ func (m *spaceMonitor) pendingLimit() int64 {
 	}
 }
 
-// admitAny returns ErrFull if no write at all is allowed.
+// admitAny returns ErrFull if no record may be written, not even a tombstone.
 func (m *spaceMonitor) admitAny() error {
 	if m.rejectAll.Load() {
 		return fmt.Errorf("%w: the space reserved for deletes is used up", store.ErrFull)
