@@ -3,6 +3,8 @@ package bench
 import (
 	"bytes"
 	"testing"
+
+	"unkai/internal/testenv"
 )
 
 // sessionHarness drives a session with generated replies, without a network.
@@ -43,6 +45,7 @@ func (h *sessionHarness) roundTrip(t testing.TB) {
 }
 
 func TestSessionDoesNotAllocate(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	l := DefaultWorkload()
 	l.Pipeline, l.Verify, l.Distribution, l.Duration, l.Operations = 16, true, Zipf, 0, 1<<62
 	h := newSessionHarness(&l)

@@ -1,5 +1,3 @@
-//go:build !race
-
 package memcache
 
 import (
@@ -7,6 +5,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
 // okHandler returns the same successful result for every operation.
@@ -19,6 +18,7 @@ func (okHandler) Do(b *unkai.Batch) {
 }
 
 func TestParsingDoesNotAllocate(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	s := New(Config{Handler: okHandler{}, Now: func() int64 { return testNow }, MaxValueLen: 1 << 20})
 	for _, in := range []string{"get key\r\n", "set key 0 0 5\r\nhello\r\n", "incr key 1\r\n", "mg key v t c q\r\n", "delete key\r\n",
 		encodeRequests(frame{op: opGetKQ, key: "key"}), encodeRequests(frame{op: opSet, extras: noExtras, key: "key", value: "hello"}), encodeRequests(frame{op: opIncr, extras: byOne, key: "key"}), encodeRequests(frame{op: opNoop})} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
 func TestEachOperationIsObservedOnce(t *testing.T) {
@@ -26,6 +27,7 @@ func TestEachOperationIsObservedOnce(t *testing.T) {
 }
 
 func TestObservingDoesNotAllocate(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	h, ops := new(durations), make([]unkai.Op, 10)
 	if n := testing.AllocsPerRun(10, func() { h.observe(ops, time.Millisecond) }); n != 0 {
 		t.Errorf("got %v allocations per batch", n)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/peer"
+	"unkai/internal/testenv"
 )
 
 // breakingConn is a connection that breaks in the middle of a write.
@@ -189,6 +190,7 @@ func checkCallsCompleteOnce(t *testing.T, callers int, wrapConn func(net.Conn) n
 }
 
 func TestCallsAllocateNothing(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	a, _ := startOnLoopback(t, 1, nil)
 	_, addr := startOnLoopback(t, 2, nil)
 	a.SetAddr(2, addr)

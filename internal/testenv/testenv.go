@@ -33,6 +33,15 @@ func SkipIfReduced(t *testing.T) {
 	}
 }
 
+// SkipAllocsUnderRace skips a test that counts allocations if the race detector is on. The
+// detector makes sync.Pool drop items at random, so the counts vary from run to run.
+func SkipAllocsUnderRace(t *testing.T) {
+	t.Helper()
+	if raceEnabled {
+		t.Skip("allocation counts vary under the race detector; run it without -race")
+	}
+}
+
 // Reduce returns reduced in a reduced run, and usual otherwise.
 func Reduce[T any](usual, reduced T) T {
 	if IsReduced() {

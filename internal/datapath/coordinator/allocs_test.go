@@ -1,5 +1,3 @@
-//go:build !race
-
 package coordinator_test
 
 import (
@@ -7,10 +5,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/testenv"
 )
 
-// This test is excluded from race builds, in which sync.Pool drops items at random.
 func TestHotPathDoesNotAllocate(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	h := newSingleNode(time.Minute)
 	h.runOps(set("k", "value"))
 	b := unkai.Batch{Ops: []unkai.Op{get("k"), get("absent"), get("k")}}

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
+	"unkai/internal/testenv"
 )
 
 func forEachEngine(t *testing.T, run func(*testing.T, *harness)) {
@@ -281,6 +282,7 @@ func testDroppedBucket(t *testing.T, h *harness) {
 }
 
 func TestTreeAllocatesNothing(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	h := open(t)
 	c := h.call("k")
 	if err := h.RebuildTree(t.Context(), c.Bucket); err != nil {

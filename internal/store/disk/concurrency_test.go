@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/testenv"
 )
 
 // The cache is tiny, so records are constantly evicted and reloaded. A read must never return a
@@ -261,9 +262,7 @@ func TestBackPressure(t *testing.T) {
 }
 
 func TestAllocs(t *testing.T) {
-	if raceEnabled {
-		t.Skip("the race detector allocates")
-	}
+	testenv.SkipAllocsUnderRace(t)
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	key, value := []byte("some-key"), make([]byte, 100)

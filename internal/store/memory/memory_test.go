@@ -233,6 +233,7 @@ func TestOverlappingSnapshotsFreeOldRecords(t *testing.T) {
 }
 
 func TestAllocations(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	e := openEngine(t, Config{Buckets: 16})
 	defer func() { _ = e.Close() }()
 	for _, size := range []int{100, 100_000} {

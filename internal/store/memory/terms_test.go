@@ -84,6 +84,7 @@ func TestCorruptTermsAreDetectedAndRebuilt(t *testing.T) {
 }
 
 func TestTermsAllocateNothing(t *testing.T) {
+	testenv.SkipAllocsUnderRace(t)
 	e := openEngine(t, Config{Buckets: 1})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)

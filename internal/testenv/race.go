@@ -1,5 +1,5 @@
 //go:build race
 
-package disk
+package testenv
 
 const raceEnabled = true
