@@ -2,6 +2,7 @@ package disk
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -35,45 +36,60 @@ func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 
 // markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
 // range and hold pinned values. It writes a marker after the first key of each. Markers are small
-// and free space, so it writes each one once even if the store rejects all other writes.
+// and free space, so it writes them even if the store rejects all other writes.
 func (e *Engine) markPinnedTables(from, to []byte) error {
-	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
-	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
+	all, err := e.db.SSTables()
 	if err != nil {
 		return err
 	}
+	e.reclaim.markers = e.reclaim.markers.keepTables(all)
+	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
+	inRange, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
+	if err != nil {
+		return err
+	}
+	missing := e.reclaim.markers.findMissing(inRange, from)
+	if len(missing) == 0 {
+		return nil
+	}
 	batch := e.db.NewBatch()
-	for _, marker := range chooseMarkers(levels, from, e.space.rejectAll.Load()) {
+	for _, marker := range missing {
 		if err := batch.Delete(marker, nil); err != nil {
 			return err
 		}
 	}
-	if batch.Empty() {
-		return batch.Close()
+	if err := e.runExclusive(func() error { return e.commitBatch(batch) }); err != nil {
+		return err
 	}
-	return e.runExclusive(func() error { return e.commitBatch(batch) })
+	maps.Copy(e.reclaim.markers, missing)
+	return nil
 }
 
-// chooseMarkers returns a marker for each SSTable that starts at or after from and holds pinned
-// values. With skipCovered, it omits a marker within the bounds of another SSTable at the same or a
-// higher level. Otherwise each retry of a compaction that lacks space would flush the marker again.
-func chooseMarkers(levels [][]pebble.SSTableInfo, from []byte, skipCovered bool) (markers [][]byte) {
-	var above []pebble.SSTableInfo
+// markerSet holds the marker of each marked SSTable. A marker stays until a compaction rewrites its
+// SSTable, so the retry of a compaction that lacks space need not flush another one.
+type markerSet map[pebble.TableNum][]byte
+
+// keepTables returns the markers of the SSTables in levels.
+func (s markerSet) keepTables(levels [][]pebble.SSTableInfo) markerSet {
+	kept := markerSet{}
 	for _, tables := range levels {
-		above = append(above, tables...)
 		for _, t := range tables {
-			if t.Properties.SnapshotPinnedValueSize == 0 || bytes.Compare(t.Smallest.UserKey, from) < 0 {
-				continue
-			}
-			marker := slices.Concat(t.Smallest.UserKey, markerPadding)
-			coversMarker := func(other pebble.SSTableInfo) bool {
-				return other.FileNum != t.FileNum &&
-					bytes.Compare(other.Smallest.UserKey, marker) <= 0 && bytes.Compare(marker, other.Largest.UserKey) <= 0
-			}
-			if !skipCovered || !slices.ContainsFunc(above, coversMarker) {
-				markers = append(markers, marker)
+			if marker, ok := s[t.FileNum]; ok {
+				kept[t.FileNum] = marker
 			}
 		}
 	}
-	return markers
+	return kept
+}
+
+// findMissing returns a marker for each unmarked SSTable that starts at or after from and holds
+// pinned values.
+func (s markerSet) findMissing(levels [][]pebble.SSTableInfo, from []byte) markerSet {
+	missing := markerSet{}
+	for _, t := range slices.Concat(levels...) {
+		if s[t.FileNum] == nil && t.Properties.SnapshotPinnedValueSize > 0 && bytes.Compare(t.Smallest.UserKey, from) >= 0 {
+			missing[t.FileNum] = slices.Concat(t.Smallest.UserKey, markerPadding)
+		}
+	}
+	return missing
 }

@@ -2,6 +2,8 @@ package disk
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -49,29 +51,32 @@ func TestFullStoreReclaimsPinnedValues(t *testing.T) {
 	s.expectIntact()
 }
 
-// On an exhausted disk, a compaction can fail forever. Its retries must not write more markers.
-func TestMarkersAreNotRepeatedOnExhaustedDisk(t *testing.T) {
-	var last pebble.SSTableInfo
-	newTable := func(smallest, largest []byte, pinnedBytes uint64) pebble.SSTableInfo {
-		last.FileNum++
-		last.Smallest.UserKey, last.Largest.UserKey = smallest, largest
-		last.Properties = &sstable.Properties{SnapshotPinnedValueSize: pinnedBytes}
-		return last
+// Each SSTable with pinned values gets exactly one marker. On an exhausted disk, a compaction can
+// fail forever, and its retries must not write more.
+func TestEachPinnedTableGetsOneMarker(t *testing.T) {
+	newTable := func(num pebble.TableNum, smallest, largest string, pinnedBytes uint64) (table pebble.SSTableInfo) {
+		table.FileNum, table.Smallest.UserKey, table.Largest.UserKey = num, []byte(smallest), []byte(largest)
+		table.Properties = &sstable.Properties{SnapshotPinnedValueSize: pinnedBytes}
+		return table
 	}
-	levels := make([][]pebble.SSTableInfo, bottomLevel+1)
-	levels[bottomLevel] = []pebble.SSTableInfo{
-		newTable([]byte("a"), []byte("b"), 1000),
-		newTable([]byte("c"), []byte("d"), 0),
-		newTable([]byte("e"), []byte("f"), 1000),
-	}
-	markers := chooseMarkers(levels, nil, true)
-	if len(markers) != 2 {
-		t.Fatalf("got %d markers for 2 SSTables with pinned values", len(markers))
-	}
-	for i, marker := range markers {
-		levels[0] = append(levels[0], newTable(marker, marker, 0))
-		if got, want := len(chooseMarkers(levels, nil, true)), len(markers)-i-1; got != want {
-			t.Errorf("got %d markers after flushing %d, want %d", got, i+1, want)
+	expectTables := func(what string, got markerSet, want ...pebble.TableNum) {
+		t.Helper()
+		if got := slices.Sorted(maps.Keys(got)); !slices.Equal(got, want) {
+			t.Errorf("%s: got markers for SSTables %v, want %v", what, got, want)
 		}
 	}
+	levels := make([][]pebble.SSTableInfo, bottomLevel+1)
+	// The bounds of this SSTable span the others, but a compaction may split it between them.
+	levels[0] = []pebble.SSTableInfo{newTable(4, "0", "z", 0)}
+	levels[bottomLevel] = []pebble.SSTableInfo{newTable(1, "a", "b", 1000), newTable(2, "c", "d", 0), newTable(3, "e", "f", 1000)}
+
+	expectTables("later range", markerSet{}.findMissing(levels, []byte("b")), 3)
+	marked := markerSet{}.findMissing(levels, nil)
+	expectTables("first attempt", marked, 1, 3)
+	expectTables("retry", marked.keepTables(levels).findMissing(levels, nil))
+
+	levels[bottomLevel][0] = newTable(5, "a", "b", 1000) // A snapshot still pins the values
+	marked = marked.keepTables(levels)
+	expectTables("kept after a compaction", marked, 3)
+	expectTables("missing after a compaction", marked.findMissing(levels, nil), 5)
 }

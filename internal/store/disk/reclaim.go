@@ -50,6 +50,7 @@ type reclaimer struct {
 	isWorking   atomic.Bool // A compaction or evacuation is running
 	passWanted  atomic.Bool // See requestRewritePass
 	evacuation  evacuation
+	markers     markerSet // Only the running job uses it
 
 	// Only the space monitor's goroutine uses these fields.
 	activity    idleDetector
