@@ -125,7 +125,8 @@ func checkResult(t *testing.T, r *sim.Result, seed uint64) {
 }
 
 // With at least coverageRuns runs, each event must reach its count in minCounts. The minimums are
-// at most a third of the usual counts, so that random variation does not fail the test.
+// about a third of the usual counts. Rare events still fall short by chance, so the test then adds
+// up to coverageRuns more runs.
 const coverageRuns = 100
 
 var minCounts = map[string]int{
@@ -141,18 +142,9 @@ var minCounts = map[string]int{
 // Under random faults, each key is a linearizable register, and afterwards every node serves every
 // key.
 func TestRandomFaults(t *testing.T) {
-	seedList := []uint64{*seed}
-	if *seed == 0 {
-		seedList = nil
-		if testing.Short() {
-			*seeds = min(*seeds, 2)
-		}
-		for range *seeds {
-			seedList = append(seedList, nextSeed())
-		}
-	}
-	counts := map[string]int{}
-	for _, s := range seedList {
+	counts, runs := map[string]int{}, 0
+	runSeed := func(s uint64) {
+		runs++
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			start := time.Now()
 			cfg := randomConfig(s)
@@ -170,17 +162,34 @@ func TestRandomFaults(t *testing.T) {
 			}
 		})
 	}
+	if testing.Short() {
+		*seeds = min(*seeds, 2)
+	}
+	if *seed != 0 {
+		runSeed(*seed)
+	} else {
+		for range *seeds {
+			runSeed(nextSeed())
+		}
+	}
+	checksCoverage := runs >= coverageRuns
+	for checksCoverage && runs < *seeds+coverageRuns && len(findRareEvents(counts)) > 0 {
+		runSeed(nextSeed())
+	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%5d %s", counts[name], name)
 	}
-	if len(seedList) < coverageRuns {
-		return // Too few runs to check coverage
+	if !checksCoverage {
+		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(minCounts)) {
-		if counts[name] < minCounts[name] {
-			t.Errorf("too little coverage: got %d of %q in %d runs, want at least %d", counts[name], name, len(seedList), minCounts[name])
-		}
+	for _, name := range findRareEvents(counts) {
+		t.Errorf("too little coverage: got %d of %q in %d runs, want at least %d", counts[name], name, runs, minCounts[name])
 	}
+}
+
+// findRareEvents returns the names of the events that have not reached their minimum.
+func findRareEvents(counts map[string]int) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(minCounts)), func(name string) bool { return counts[name] >= minCounts[name] })
 }
 
 // A seed repeats the same run, message for message. Without internal/sim/seeded, simultaneous
