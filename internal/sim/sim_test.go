@@ -126,7 +126,7 @@ func checkResult(t *testing.T, r *sim.Result, seed uint64) {
 
 // With at least coverageRuns runs, each event must reach its count in minCounts. The minimums are
 // about a third of the usual counts. Rare events still fall short by chance, so the test then adds
-// up to coverageRuns more runs.
+// up to coverageRuns more runs. An event that falls to a sixth of its usual rate may still pass.
 const coverageRuns = 100
 
 var minCounts = map[string]int{
@@ -173,7 +173,7 @@ func TestRandomFaults(t *testing.T) {
 		}
 	}
 	checksCoverage := runs >= coverageRuns
-	for checksCoverage && runs < *seeds+coverageRuns && len(findRareEvents(counts)) > 0 {
+	for checksCoverage && !t.Failed() && runs < *seeds+coverageRuns && len(findEventsBelowMinimum(counts)) > 0 {
 		runSeed(nextSeed())
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
@@ -182,13 +182,13 @@ func TestRandomFaults(t *testing.T) {
 	if !checksCoverage {
 		return
 	}
-	for _, name := range findRareEvents(counts) {
+	for _, name := range findEventsBelowMinimum(counts) {
 		t.Errorf("too little coverage: got %d of %q in %d runs, want at least %d", counts[name], name, runs, minCounts[name])
 	}
 }
 
-// findRareEvents returns the names of the events that have not reached their minimum.
-func findRareEvents(counts map[string]int) []string {
+// findEventsBelowMinimum returns the names of the events that have not reached their minimum.
+func findEventsBelowMinimum(counts map[string]int) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(minCounts)), func(name string) bool { return counts[name] >= minCounts[name] })
 }
 

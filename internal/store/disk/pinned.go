@@ -35,20 +35,20 @@ func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 }
 
 // markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
-// range and hold pinned values. It writes a marker after the first key of each. Markers are small
-// and free space, so it writes them even if the store rejects all other writes.
+// range and hold pinned values. It writes a marker after the first key of each. Markers are small,
+// and they let a compaction free space, so it writes them even if the store rejects all other writes.
 func (e *Engine) markPinnedTables(from, to []byte) error {
 	all, err := e.db.SSTables()
 	if err != nil {
 		return err
 	}
-	e.reclaim.markers = e.reclaim.markers.keepTables(all)
+	e.reclaim.markers = e.reclaim.markers.pruneMarkers(all)
 	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
 	inRange, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
 	if err != nil {
 		return err
 	}
-	missing := e.reclaim.markers.findMissing(inRange, from)
+	missing := e.reclaim.markers.findMissingMarkers(inRange, from)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -65,12 +65,12 @@ func (e *Engine) markPinnedTables(from, to []byte) error {
 	return nil
 }
 
-// markerSet holds the marker of each marked SSTable. A marker stays until a compaction rewrites its
-// SSTable, so the retry of a compaction that lacks space need not flush another one.
+// markerSet holds the marker of each marked SSTable. A marker within an SSTable's bounds stays until
+// a compaction rewrites that SSTable. A retried compaction therefore needs no second marker.
 type markerSet map[pebble.TableNum][]byte
 
-// keepTables returns the markers of the SSTables in levels.
-func (s markerSet) keepTables(levels [][]pebble.SSTableInfo) markerSet {
+// pruneMarkers returns the markers of the SSTables in levels.
+func (s markerSet) pruneMarkers(levels [][]pebble.SSTableInfo) markerSet {
 	kept := markerSet{}
 	for _, tables := range levels {
 		for _, t := range tables {
@@ -82,9 +82,9 @@ func (s markerSet) keepTables(levels [][]pebble.SSTableInfo) markerSet {
 	return kept
 }
 
-// findMissing returns a marker for each unmarked SSTable that starts at or after from and holds
-// pinned values.
-func (s markerSet) findMissing(levels [][]pebble.SSTableInfo, from []byte) markerSet {
+// findMissingMarkers returns a marker for each unmarked SSTable that starts at or after from and
+// holds pinned values.
+func (s markerSet) findMissingMarkers(levels [][]pebble.SSTableInfo, from []byte) markerSet {
 	missing := markerSet{}
 	for _, t := range slices.Concat(levels...) {
 		if s[t.FileNum] == nil && t.Properties.SnapshotPinnedValueSize > 0 && bytes.Compare(t.Smallest.UserKey, from) >= 0 {

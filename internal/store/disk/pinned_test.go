@@ -70,13 +70,13 @@ func TestEachPinnedTableGetsOneMarker(t *testing.T) {
 	levels[0] = []pebble.SSTableInfo{newTable(4, "0", "z", 0)}
 	levels[bottomLevel] = []pebble.SSTableInfo{newTable(1, "a", "b", 1000), newTable(2, "c", "d", 0), newTable(3, "e", "f", 1000)}
 
-	expectTables("later range", markerSet{}.findMissing(levels, []byte("b")), 3)
-	marked := markerSet{}.findMissing(levels, nil)
+	expectTables("later range", markerSet{}.findMissingMarkers(levels, []byte("b")), 3)
+	marked := markerSet{}.findMissingMarkers(levels, nil)
 	expectTables("first attempt", marked, 1, 3)
-	expectTables("retry", marked.keepTables(levels).findMissing(levels, nil))
+	expectTables("retry", marked.pruneMarkers(levels).findMissingMarkers(levels, nil))
 
 	levels[bottomLevel][0] = newTable(5, "a", "b", 1000) // A snapshot still pins the values
-	marked = marked.keepTables(levels)
+	marked = marked.pruneMarkers(levels)
 	expectTables("kept after a compaction", marked, 3)
-	expectTables("missing after a compaction", marked.findMissing(levels, nil), 5)
+	expectTables("missing after a compaction", marked.findMissingMarkers(levels, nil), 5)
 }
