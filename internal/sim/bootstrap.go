@@ -31,20 +31,25 @@ func (sim *Simulation) bootstrapConcurrently() {
 }
 
 // checkNoSecondCluster wipes all nodes but one. The wiped nodes are numerous enough to bootstrap a
-// cluster but must not, because the remaining node has the data.
+// cluster but must not, because the remaining node has the data. They may rejoin the first cluster
+// if that node is its only manager.
 func (sim *Simulation) checkNoSecondCluster() {
 	if sim.cfg.Expect == 0 || sim.cfg.Nodes <= sim.cfg.Expect {
 		return
 	}
 	others := sim.hosts[1:sim.cfg.Nodes]
+	var firstCluster uint64
 	sim.runOnBus(0, "erase disks", func() {
+		if n, _ := sim.hosts[0].runningNode(); n != nil {
+			firstCluster = n.Topology().ClusterID
+		}
 		for _, h := range others {
 			sim.wipeHost(h)
 		}
 	})
 	sim.runOnBus(time.Minute, "poll", func() {
 		for _, h := range others {
-			if n, _ := h.runningNode(); n != nil {
+			if n, _ := h.runningNode(); n != nil && n.Topology().ClusterID != firstCluster {
 				sim.fail(fmt.Errorf("host %d bootstrapped a second cluster while a node of the first still has data", h.number))
 			}
 		}
