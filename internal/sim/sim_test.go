@@ -5,12 +5,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -124,12 +121,10 @@ func checkResult(t *testing.T, r *sim.Result, seed uint64) {
 	}
 }
 
-// With at least coverageRuns runs, each event must reach its count in minCounts. The minimums are
-// about a third of the usual counts. Rare events still fall short by chance, so the test then adds
-// up to coverageRuns more runs. An event that falls to a sixth of its usual rate may still pass.
+// With at least coverageRuns runs, each event must reach its count in minCounts.
 const coverageRuns = 100
 
-var minCounts = map[string]int{
+var minCounts = eventCounts{
 	"attach: done": 10, "attach (automatic): done": 40, "detach: done": 12, "detach dead: done": 4, "detach (automatic): done": 2,
 	"replace: done": 15, "replace dead: done": 1, "weigh: done": 30, "rezone: done": 8, "rebalance: done": 5,
 	"attach: cancelled": 6, "detach: cancelled": 8, "detach dead: cancelled": 4, "replace: cancelled": 8,
@@ -142,54 +137,24 @@ var minCounts = map[string]int{
 // Under random faults, each key is a linearizable register, and afterwards every node serves every
 // key.
 func TestRandomFaults(t *testing.T) {
-	counts, runs := map[string]int{}, 0
-	runSeed := func(s uint64) {
-		runs++
-		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
-			start := time.Now()
-			cfg := randomConfig(s)
-			r := run(t, cfg)
-			t.Logf("%+v: %d answered, %d not applied, %d in doubt, %d events, faults %v, actions %v, %v", cfg, r.Completed, r.NotApplied, r.InDoubt, r.Events, r.Faults, r.Actions, time.Since(start))
-			for name, n := range r.Actions {
-				counts[name] += n
-			}
-			for name, n := range r.Faults {
-				counts["fault: "+name] += n
-			}
-			checkResult(t, r, s)
-			if t.Failed() {
-				logReproCommand(t, "-run TestRandomFaults -seed %d -length %v", s, *length)
-			}
-		})
-	}
 	if testing.Short() {
 		*seeds = min(*seeds, 2)
 	}
-	if *seed != 0 {
-		runSeed(*seed)
-	} else {
-		for range *seeds {
-			runSeed(nextSeed())
+	minimums := minCounts
+	if *seeds < coverageRuns {
+		minimums = nil
+	}
+	runWithCoverage(t, *seeds, minimums, func(t *testing.T, s uint64, counts eventCounts) {
+		start := time.Now()
+		cfg := randomConfig(s)
+		r := run(t, cfg)
+		t.Logf("%+v: %d answered, %d not applied, %d in doubt, %d events, faults %v, actions %v, %v", cfg, r.Completed, r.NotApplied, r.InDoubt, r.Events, r.Faults, r.Actions, time.Since(start))
+		counts.addResult(r)
+		checkResult(t, r, s)
+		if t.Failed() {
+			logReproCommand(t, "-run TestRandomFaults -seed %d -length %v", s, *length)
 		}
-	}
-	checksCoverage := runs >= coverageRuns
-	for checksCoverage && !t.Failed() && runs < *seeds+coverageRuns && len(findEventsBelowMinimum(counts)) > 0 {
-		runSeed(nextSeed())
-	}
-	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		t.Logf("%5d %s", counts[name], name)
-	}
-	if !checksCoverage {
-		return
-	}
-	for _, name := range findEventsBelowMinimum(counts) {
-		t.Errorf("too little coverage: got %d of %q in %d runs, want at least %d", counts[name], name, runs, minCounts[name])
-	}
-}
-
-// findEventsBelowMinimum returns the names of the events that have not reached their minimum.
-func findEventsBelowMinimum(counts map[string]int) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(minCounts)), func(name string) bool { return counts[name] >= minCounts[name] })
+	})
 }
 
 // A seed repeats the same run, message for message. Without internal/sim/seeded, simultaneous
