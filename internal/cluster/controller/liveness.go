@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -77,10 +78,13 @@ func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (
 	return ids
 }
 
-// replaceManagers elects new managers in place of those unreachable for managerTimeout.
+// replaceManagers elects new managers in place of those unreachable for managerTimeout. It also adds
+// the managers that an earlier change could not elect because too many nodes were down.
 func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topology) {
 	unreachable := ctl.unreachableFor(top, managerTimeout)
-	if len(unreachable) == 0 {
+	if top.HasTooFewManagers() {
+		unreachable = slices.Collect(maps.Keys(ctl.unreachableSince)) // A majority must be up now
+	} else if len(unreachable) == 0 {
 		return
 	}
 	if next := top.ElectManagers(unreachable...); slices.Equal(next.Managers, top.Managers) {

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +72,47 @@ func TestPollGapResetsUnreachableTime(t *testing.T) {
 		ctl.trackLiveness(&top)
 		if unreachable := ctl.unreachableFor(&top, 9*time.Second); len(unreachable) != 0 {
 			t.Errorf("unreachable after an hour without a poll: %v", unreachable)
+		}
+	})
+}
+
+// An attach while most nodes are down leaves one manager. The others are added when nodes return.
+func TestMissingManagersAreAdded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t, 3, 0)
+		h.killNode(2)
+		h.killNode(3)
+		h.top.Managers = []unkai.NodeID{1}
+		expectManagers := func(want ...unkai.NodeID) {
+			t.Helper()
+			h.trackLiveness(&h.top)
+			h.replaceManagers(t.Context(), &h.top)
+			if !slices.Equal(h.top.Managers, want) {
+				t.Errorf("got managers %v, want %v", h.top.Managers, want)
+			}
+		}
+		expectManagers(1) // Node 1 alone would be no majority of three
+		h.reviveNode(2)
+		expectManagers(1, 2, 3)
+		epoch := h.top.Epoch
+		h.reviveNode(3)
+		if expectManagers(1, 2, 3); h.top.Epoch != epoch {
+			t.Error("the topology changed although no manager was missing")
+		}
+	})
+}
+
+func TestUnreachableManagerIsReplacedAfterTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t, 4, 0)
+		h.killNode(2)
+		start := time.Now()
+		for ; slices.Contains(h.top.Managers, 2) && time.Since(start) < 2*managerTimeout; time.Sleep(pollInterval) {
+			h.trackLiveness(&h.top)
+			h.replaceManagers(t.Context(), &h.top)
+		}
+		if !slices.Equal(h.top.Managers, []unkai.NodeID{1, 3, 4}) || time.Since(start) < managerTimeout {
+			t.Errorf("got managers %v after %v", h.top.Managers, time.Since(start))
 		}
 	})
 }

@@ -129,6 +129,11 @@ func (t *Topology) ElectManagers(dead ...unkai.NodeID) Topology {
 	return next
 }
 
+// HasTooFewManagers reports whether the cluster's size calls for more managers.
+func (t *Topology) HasTooFewManagers() bool {
+	return len(t.Managers) < managerCount(len(t.AttachedNodes()))
+}
+
 func managerCount(nodes int) int {
 	switch {
 	case nodes >= 5:
