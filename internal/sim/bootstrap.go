@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"unkai/internal/core/topology"
 )
 
 // bootstrapConcurrently starts identically configured nodes in random order, during crashes and
@@ -38,10 +40,10 @@ func (sim *Simulation) checkNoSecondCluster() {
 		return
 	}
 	others := sim.hosts[1:sim.cfg.Nodes]
-	var firstCluster uint64
+	var mayRejoin *topology.Topology
 	sim.runOnBus(0, "erase disks", func() {
-		if n, _ := sim.hosts[0].runningNode(); n != nil {
-			firstCluster = n.Topology().ClusterID
+		if n, _ := sim.hosts[0].runningNode(); n != nil && len(n.Topology().Managers) == 1 {
+			mayRejoin = n.Topology()
 		}
 		for _, h := range others {
 			sim.wipeHost(h)
@@ -49,7 +51,7 @@ func (sim *Simulation) checkNoSecondCluster() {
 	})
 	sim.runOnBus(time.Minute, "poll", func() {
 		for _, h := range others {
-			if n, _ := h.runningNode(); n != nil && n.Topology().ClusterID != firstCluster {
+			if n, _ := h.runningNode(); n != nil && (mayRejoin == nil || n.Topology().ClusterID != mayRejoin.ClusterID) {
 				sim.fail(fmt.Errorf("host %d bootstrapped a second cluster while a node of the first still has data", h.number))
 			}
 		}

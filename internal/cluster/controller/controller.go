@@ -149,6 +149,7 @@ func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 		return
 	}
 	ctl.replaceManagers(ctx, top)
+	ctl.addMissingManagers(ctx, top)
 	if ctl.cancelExpiredModeChange(ctx, top) || ctl.raiseAutoReplaceDelay(ctx, top) || ctl.cancelReplacement(ctx, top) || ctl.cancelStalledJob(ctx, top) {
 		return
 	}

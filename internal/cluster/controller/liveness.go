@@ -2,7 +2,6 @@ package controller
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -78,17 +77,29 @@ func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (
 	return ids
 }
 
-// replaceManagers elects new managers in place of those unreachable for managerTimeout. It also adds
-// the managers that an earlier change could not elect because too many nodes were down.
+// replaceManagers elects new managers in place of those unreachable for managerTimeout.
 func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topology) {
 	unreachable := ctl.unreachableFor(top, managerTimeout)
-	if top.HasTooFewManagers() {
-		unreachable = slices.Collect(maps.Keys(ctl.unreachableSince)) // A majority must be up now
-	} else if len(unreachable) == 0 {
+	if len(unreachable) == 0 {
 		return
 	}
 	if next := top.ElectManagers(unreachable...); slices.Equal(next.Managers, top.Managers) {
 		return
 	}
 	ctl.changeTopology(ctx, top, "replace managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(unreachable...), nil })
+}
+
+// addMissingManagers elects the managers that an earlier change left out because too many nodes
+// were down. All managers must be in service: a node that is only reachable may be unable to vote.
+func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Topology) {
+	if !top.HasTooFewManagers() {
+		return
+	}
+	down := slices.DeleteFunc(top.NodeIDs(), ctl.cfg.Nodes.InServiceFunc(top))
+	isDown := func(id unkai.NodeID) bool { return slices.Contains(down, id) }
+	next := top.ElectManagers(down...)
+	if next.HasTooFewManagers() || slices.ContainsFunc(slices.Concat(top.Managers, next.Managers), isDown) {
+		return
+	}
+	ctl.changeTopology(ctx, top, "add managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(down...), nil })
 }

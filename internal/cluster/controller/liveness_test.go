@@ -86,16 +86,22 @@ func TestMissingManagersAreAdded(t *testing.T) {
 		expectManagers := func(want ...unkai.NodeID) {
 			t.Helper()
 			h.trackLiveness(&h.top)
-			h.replaceManagers(t.Context(), &h.top)
+			h.reconcile(t.Context(), &h.top)
 			if !slices.Equal(h.top.Managers, want) {
 				t.Errorf("got managers %v, want %v", h.top.Managers, want)
 			}
 		}
-		expectManagers(1) // Node 1 alone would be no majority of three
+		expectManagers(1)
 		h.reviveNode(2)
+		expectManagers(1) // The topology would otherwise depend on two nodes
+		h.nodes.starting = 3
+		h.cfg.Nodes = h.nodes
+		h.reviveNode(3)
+		expectManagers(1) // A node with a stale directory is reachable, but cannot vote
+		h.nodes.starting = 0
+		h.cfg.Nodes = h.nodes
 		expectManagers(1, 2, 3)
 		epoch := h.top.Epoch
-		h.reviveNode(3)
 		if expectManagers(1, 2, 3); h.top.Epoch != epoch {
 			t.Error("the topology changed although no manager was missing")
 		}
