@@ -28,9 +28,9 @@ type Placement [][]unkai.NodeID
 
 // PlaceBuckets assigns min(n, len(nodes)) replicas to each bucket, staying as close as possible to
 // old, which may be nil. The result satisfies these rules:
-//   - Each node holds its weighted share of the replicas, rounded up or down. A share is capped at
-//     one replica per bucket, or for a full node at what it already holds. The excess goes to the
-//     other nodes.
+//   - Each zone holds its weighted share of the replicas, and each node its share of the zone's.
+//     Both shares are rounded up or down. A node's share is capped at one replica per bucket, or for
+//     a full node at what it already holds. The excess goes to the other nodes.
 //   - A bucket's replicas are on distinct nodes, and in distinct zones if there are enough. If
 //     zones are too unequal to also satisfy the shares, the zone rule wins.
 //   - Each node is the primary for its share of the buckets, as far as its replicas allow.

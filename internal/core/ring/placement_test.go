@@ -77,14 +77,16 @@ func checkPlacement(t interface{ Fatalf(string, ...any) }, m ring.Placement, n i
 		return
 	}
 	h := countByNode(m)
+	divideUp := func(a, b int) int { return (a + b - 1) / b }
 	for _, node := range nodes {
-		total := len(m) * k * node.Weight
-		if got := h.replicas[node.ID]; got*weight > total+total/20+weight {
-			t.Fatalf("node %v of weight %d holds %d of %d replicas, its share is %d", node.ID, node.Weight, got, len(m)*k, total/weight)
+		zoneShare := divideUp(len(m)*k*zones[node.Zone], weight)
+		share := divideUp(zoneShare*node.Weight, zones[node.Zone])
+		if got := h.replicas[node.ID]; got > share+share/20 {
+			t.Fatalf("node %v of weight %d holds %d of %d replicas, its share is %d", node.ID, node.Weight, got, len(m)*k, share)
 		}
-		share := len(m) * node.Weight
-		if got := h.primaries[node.ID]; got*weight > share+share/20+weight {
-			t.Fatalf("node %v is first for %d of %d buckets, its share is %d", node.ID, got, len(m), share/weight)
+		share = divideUp(share, k)
+		if got := h.primaries[node.ID]; got > share+share/20 {
+			t.Fatalf("node %v is first for %d of %d buckets, its share is %d", node.ID, got, len(m), share)
 		}
 	}
 }
@@ -99,6 +101,15 @@ func countMoves(a, b ring.Placement) (n int) {
 		}
 	}
 	return n
+}
+
+// The rounding of a zone's share and of a node's share can add up to more than one replica.
+func TestSharesAreRoundedPerZone(t *testing.T) {
+	var nodes []ring.Node
+	for i, weight := range []int{1, 1, 3, 3, 3, 3, 2, 2, 2, 3, 2, 1, 2, 2, 2, 3, 3, 3, 2, 1, 3, 3, 1} {
+		nodes = append(nodes, ring.Node{ID: nodeID(i), Weight: weight, Zone: fmt.Sprint("z", i%4)})
+	}
+	checkPlacement(t, ring.PlaceBuckets(16, 1, nodes, nil), 1, nodes)
 }
 
 func TestPlacementInvariants(t *testing.T) {
