@@ -77,13 +77,16 @@ func (ctl *Controller) unreachableFor(top *topology.Topology, d time.Duration) (
 	return ids
 }
 
-// replaceManagers elects new managers in place of those unreachable for managerTimeout.
+// replaceManagers elects new managers in place of those unreachable for managerTimeout. It waits
+// until a majority of the new managers is in service, because only they could undo the election.
 func (ctl *Controller) replaceManagers(ctx context.Context, top *topology.Topology) {
 	unreachable := ctl.unreachableFor(top, managerTimeout)
 	if len(unreachable) == 0 {
 		return
 	}
-	if next := top.ElectManagers(unreachable...); slices.Equal(next.Managers, top.Managers) {
+	managers := top.ElectManagers(unreachable...).Managers
+	down := slices.DeleteFunc(slices.Clone(managers), ctl.cfg.Nodes.InServiceFunc(top))
+	if slices.Equal(managers, top.Managers) || 2*len(down) >= len(managers) {
 		return
 	}
 	ctl.changeTopology(ctx, top, "replace managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(unreachable...), nil })

@@ -85,10 +85,14 @@ func TestMissingManagersAreAdded(t *testing.T) {
 		h.top.Managers = []unkai.NodeID{1}
 		expectManagers := func(want ...unkai.NodeID) {
 			t.Helper()
+			epoch, previous := h.top.Epoch, slices.Clone(h.top.Managers)
 			h.trackLiveness(&h.top)
 			h.reconcile(t.Context(), &h.top)
 			if !slices.Equal(h.top.Managers, want) {
 				t.Errorf("got managers %v, want %v", h.top.Managers, want)
+			}
+			if slices.Equal(previous, want) && h.top.Epoch != epoch {
+				t.Errorf("the topology changed although the managers stayed %v", want)
 			}
 		}
 		expectManagers(1)
@@ -101,10 +105,31 @@ func TestMissingManagersAreAdded(t *testing.T) {
 		h.nodes.starting = 0
 		h.cfg.Nodes = h.nodes
 		expectManagers(1, 2, 3)
-		epoch := h.top.Epoch
-		if expectManagers(1, 2, 3); h.top.Epoch != epoch {
-			t.Error("the topology changed although no manager was missing")
+		expectManagers(1, 2, 3)
+	})
+}
+
+// When node 2 reaches the timeout, node 3 is down too but has not reached it yet.
+func TestElectionKeepsMajorityInService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t, 3, 0)
+		h.top.Managers = []unkai.NodeID{1}
+		expectManagers := func(d time.Duration, want ...unkai.NodeID) {
+			t.Helper()
+			for start := time.Now(); time.Since(start) < d; time.Sleep(pollInterval) {
+				h.trackLiveness(&h.top)
+				h.replaceManagers(t.Context(), &h.top)
+			}
+			if !slices.Equal(h.top.Managers, want) {
+				t.Fatalf("got managers %v, want %v", h.top.Managers, want)
+			}
 		}
+		h.killNode(2)
+		expectManagers(time.Minute, 1)
+		h.killNode(3)
+		expectManagers(2*managerTimeout, 1)
+		h.reviveNode(3)
+		expectManagers(pollInterval, 1, 2, 3)
 	})
 }
 
