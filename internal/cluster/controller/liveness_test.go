@@ -128,7 +128,12 @@ func TestElectionKeepsMajorityInService(t *testing.T) {
 		expectManagers(time.Minute, 1)
 		h.killNode(3)
 		expectManagers(2*managerTimeout, 1)
+		h.nodes.starting = 3
+		h.cfg.Nodes = h.nodes
 		h.reviveNode(3)
+		expectManagers(pollInterval, 1) // Node 3 is reachable, but cannot vote
+		h.nodes.starting = 0
+		h.cfg.Nodes = h.nodes
 		expectManagers(pollInterval, 1, 2, 3)
 	})
 }

@@ -174,8 +174,8 @@ func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.Nod
 		next.fullNodes = t.Job.FullNodes
 		next.migrateToPlacement()
 	}
-	if reattached {
-		next.chooseManagers(dead)
+	if reattached && next.reelectManagers(t.Managers, dead) != nil {
+		next.Managers = slices.Clone(t.Managers) // The new managers could not decide the next topology.
 	}
 	j := next.Job
 	j.HasDeferred = next.deferredBuckets > 0

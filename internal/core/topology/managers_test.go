@@ -44,6 +44,29 @@ func TestTooFewManagersAlive(t *testing.T) {
 	}
 }
 
+// Manager 1 and the replacement node 4 restart without data during a job. An election among the
+// attached nodes would choose 2 and 3, of which 2 is dead.
+func TestRetriedJobKeepsMajorityOfManagersAlive(t *testing.T) {
+	top := newThreeNodeCluster(t)
+	top = mustSeal(t)(top.Join(Node{ID: 4, Weight: 1, ManualAttach: true}))
+	top = mustSeal(t)(top.Join(Node{ID: 5, Weight: 1}))
+	old, _ := top.mutableNode(5)
+	old.State = Attached
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b].Replicas = []unkai.Seat{2, 3, old.Seat}
+	}
+	top = mustSeal(t)(top.StartJob(Change{Kind: KindReplace, Nodes: []unkai.NodeID{5, 4}}, nil, 1))
+	top = mustSeal(t)(top.StartNewIncarnation(4))
+	top = mustSeal(t)(top.StartNewIncarnation(1))
+	next, ok := top.AdvanceJob(nil, 2, 2, 4)
+	if n, _ := next.Node(4); !ok || n.State != Attached {
+		t.Fatalf("the job did not reattach node 4: %+v", next.Nodes)
+	}
+	if want := []unkai.NodeID{1, 2, 3}; !slices.Equal(mustSeal(t)(next, nil).Managers, want) {
+		t.Errorf("got managers %v, want %v", next.Managers, want)
+	}
+}
+
 func TestPlanReportsBlockedBuckets(t *testing.T) {
 	top := newThreeNodeCluster(t)
 	loads := []NodeLoad{{Node: 1}, {Node: 2, Alive: true}, {Node: 3, Alive: true}}
