@@ -12,6 +12,7 @@ import (
 // not multiplied. All connections with a node share one detector. Times are in ticks.
 type failureDetector struct {
 	lastSeen  atomic.Int64 // Tick of the last input on any connection
+	lastPing  atomic.Int64 // Tick of the last ping from the node
 	roundTrip roundTripEstimator
 
 	mu     sync.Mutex

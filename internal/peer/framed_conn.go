@@ -299,7 +299,7 @@ func (fc *framedConn) checkLiveness(now, pingAfter int64) (nextCheck int64, err 
 	// The connection is quiet and has no outstanding ping. Find when the next one is due.
 	untilPing := int64(math.MaxInt64)
 	if !fc.gateway {
-		untilPing = max(readingSince, fc.detector.lastSeen.Load()) + pingAfter - now
+		untilPing = max(readingSince, fc.detector.lastSeen.Load(), fc.detector.lastPing.Load()+pingStagger) + pingAfter - now
 	}
 	if awaitingSince := fc.awaitingSince.Load(); awaitingSince != 0 {
 		untilPing = min(untilPing, max(readingSince, awaitingSince)+heartbeatTicks-now)
@@ -344,7 +344,7 @@ func (fc *framedConn) sendHeartbeat() {
 func (fc *framedConn) handlePing() {
 	fc.sendPong()
 	if !fc.gateway {
-		fc.detector.markSeen(fc.clock.currentTick() + pingStagger)
+		fc.detector.lastPing.Store(fc.clock.currentTick())
 		fc.clock.wakeMonitor()
 	}
 }
