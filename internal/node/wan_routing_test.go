@@ -150,18 +150,27 @@ func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
 		}
 		time.Sleep(routingSettled)
 		var readers sync.WaitGroup
-		c.wan.setCut(zoneC, true)
-		for i, key := range slices.Repeat(keys, 4) {
-			for _, reader := range c.clientsIn(t, i/len(keys)%2)[1:] {
+		cutAt := time.Now().Add(time.Second) // After all readers have connected
+		for i, key := range slices.Repeat(keys, 5) {
+			// The router hedges after 113 ms, and the other replica waits 171 ms for zone c.
+			limit := 320 * time.Millisecond
+			if i >= len(keys) {
+				// The router may detect the failure before that replica does. It then sends the read
+				// there, and an unnecessary hedge can delay the response by a second fetch.
+				limit += 200 * time.Millisecond
+			}
+			start := cutAt.Add(time.Duration(i) * 10 * time.Millisecond)
+			for _, reader := range slices.Concat(c.clientsIn(t, zoneA)[1:], c.clientsIn(t, zoneB)[1:]) {
 				readers.Go(func() {
-					time.Sleep(time.Duration(i) * 10 * time.Millisecond)
-					start := time.Now()
-					if got := reader.get(key); got != "value" || time.Since(start) > 300*time.Millisecond {
-						t.Errorf("get %s returned %q after %v", key, got, time.Since(start))
+					time.Sleep(time.Until(start))
+					if got := reader.get(key); got != "value" || time.Since(start) > limit {
+						t.Errorf("read %d of %s returned %q after %v, limit %v", i, key, got, time.Since(start), limit)
 					}
 				})
 			}
 		}
+		time.Sleep(time.Until(cutAt))
+		c.wan.setCut(zoneC, true)
 		readers.Wait()
 		c.wan.setCut(zoneC, false)
 	})
