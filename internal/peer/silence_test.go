@@ -12,7 +12,8 @@ import (
 // Hedged reads depend on Silence, so it must also be accurate if the last input was a ping.
 func TestSilenceCountsFromLastInput(t *testing.T) {
 	const frozenFor, resolution = 100 * time.Millisecond, 20 * time.Millisecond
-	for round := range 60 { // Each node is frozen at every phase of the ping interval
+	const maxIdle = 500 * time.Millisecond // Twice the ping interval
+	for round := range 60 {                // Each node is frozen at every phase of the ping interval
 		synctest.Test(t, func(t *testing.T) {
 			n := newPipeNetwork()
 			hosts := []*pipeHost{n.addHost("a"), n.addHost("b")}
@@ -24,7 +25,7 @@ func TestSilenceCountsFromLastInput(t *testing.T) {
 			hosts[frozen].freeze()
 			defer hosts[frozen].thaw()
 			time.Sleep(frozenFor)
-			if d, connected := transports[1-frozen].Silence(unkai.NodeID(frozen + 1)); !connected || d < frozenFor-resolution {
+			if d, connected := transports[1-frozen].Silence(unkai.NodeID(frozen + 1)); !connected || d < frozenFor-resolution || d > frozenFor+maxIdle {
 				t.Errorf("round %d: got silence %v (connected: %t) after a freeze of %v", round, d, connected, frozenFor)
 			}
 		})

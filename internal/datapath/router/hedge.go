@@ -15,7 +15,8 @@ import (
 //
 // A slow response alone is no reason to hedge, because the node's last write may be just as slow to
 // reach the other replicas. The router hedges only while it receives nothing at all from the node,
-// and uses the result only if that is still so. Reads on a healthy network are therefore not stale.
+// and uses the result only if that is still so. A slow link therefore causes no stale read, but a
+// node that stalls for the whole hedge can.
 
 // hedgeDelay returns the silence after which the group's reads are hedged, or 0 if they never are.
 func (gr *group) hedgeDelay(top *topology.Topology) time.Duration {
