@@ -162,7 +162,10 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		cancel()
 		others.Wait()
 		if got, want := h.TreeInfo(bucket), h.treeFromScan(t, bucket, 3).Root(); !got.Built || got.Root != want {
-			t.Errorf("got tree %+v, want root %x", got, want)
+			t.Errorf("got tree %+v, want root %d", got, want)
+		}
+		if n := h.TreeCorrections(bucket); n != 0 { // The next rebuild would hide a wrong tree
+			t.Errorf("%d rebuilds found the tree wrong, want 0", n)
 		}
 	})
 }

@@ -30,5 +30,8 @@
 // Keys share numKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
 // engine's locks, usageTracker.mu, tree.mu and corruptKeys.mu are acquired under a key lock, never
 // the reverse.
-// A purge takes no key lock: the engine removes the record only if it is unchanged.
+//
+// A purge removes a record without its key lock: the engine checks that the record is unchanged.
+// The purge then takes the lock to update the tree, so the tree never subtracts a record before it
+// has added that record.
 package replica

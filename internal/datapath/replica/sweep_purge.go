@@ -306,7 +306,7 @@ func (w *sweepPass) purgeLocally(tombstones []Tombstone) error {
 }
 
 // purgeRecords removes the records that have not changed since they were read. started is false if
-// a snapshot or a bulk install prevents purges.
+// a snapshot or a bulk install prevents purges. The caller must not hold a key lock.
 func (r *Local) purgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged int, started bool, err error) {
 	t := &r.trees[b]
 	if !t.tryBeginPurge() {
@@ -320,7 +320,10 @@ func (r *Local) purgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged int
 	for i := range requests {
 		switch g, purgeErr := &tombstones[i], requests[i].Err; {
 		case purgeErr == nil:
+			l := &r.locks[g.Hash%numKeyLocks]
+			l.Lock() // The write of the purged record may not have updated the tree yet
 			t.applyChange(g.Hash, g.Key, g.treeVersion(), 0)
+			l.Unlock()
 			purged++
 		case !errors.Is(purgeErr, store.ErrConflict):
 			err = purgeErr

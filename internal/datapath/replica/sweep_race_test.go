@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"runtime"
+	"sync"
 	"testing"
 
 	"unkai"
@@ -70,5 +72,68 @@ func TestBulkInstallSchedulesSweepAfterCommit(t *testing.T) {
 	}
 	if !isDue(sched.expireDue.Load(), 1000) {
 		t.Error("the bucket is not due when its item expires")
+	}
+}
+
+// afterWriteEngine calls afterWrite between a write and the update of the Merkle tree.
+type afterWriteEngine struct {
+	store.Engine
+	afterWrite func()
+}
+
+func (e *afterWriteEngine) Write(w *store.Write) {
+	e.Engine.Write(w)
+	e.afterWrite()
+}
+
+// A sweep can purge a tombstone before its write has updated the tree. The tree must not subtract
+// the tombstone first, and a rebuild that starts at that moment must not keep it.
+func TestPurgeDuringWriteKeepsTreeCorrect(t *testing.T) {
+	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	e := &afterWriteEngine{Engine: newEmptyEngine(t)}
+	r, key := New(e, 1, func() *topology.Topology { return &top }), []byte("key")
+	r.InitTreesIfEmpty()
+	hash := top.Space().Hash(key)
+	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)
+	hasRebuildStarted := func() bool {
+		r.trees[b].mu.Lock()
+		defer r.trees[b].mu.Unlock()
+		return r.trees[b].blockPurges
+	}
+	var others sync.WaitGroup
+	e.afterWrite = func() {
+		others.Go(func() {
+			if purged, _, err := r.purgeRecords(b, []Tombstone{{Hash: hash, Key: key, Ballot: ballot}}); purged != 1 || err != nil {
+				t.Errorf("purged %d records, want 1: %v", purged, err)
+			}
+		})
+		for e.Stats().Tombstones > 0 && !t.Failed() {
+			runtime.Gosched()
+		}
+		for range 1000 { // The purge now waits for the key lock, which a test cannot observe
+			runtime.Gosched()
+		}
+		if got := r.TreeInfo(b).Records; got != 0 {
+			t.Errorf("got %d records in the tree before the write has updated it, want 0", got)
+		}
+		others.Go(func() {
+			if err := r.RebuildTree(t.Context(), b); err != nil {
+				t.Error(err)
+			}
+		})
+		for !hasRebuildStarted() { // The rebuild cannot end while this write holds the key lock
+			runtime.Gosched()
+		}
+	}
+	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Ballot: ballot, Done: ignoreDone{}}
+	if !r.Accept(c) || c.Status != OK {
+		t.Fatalf("write: %v, %v", c.Status, c.Err)
+	}
+	others.Wait()
+	if got := r.TreeInfo(b); !got.Built || got.Records != 0 || got.Root != 0 {
+		t.Errorf("got tree %+v, want an empty tree", got)
 	}
 }
