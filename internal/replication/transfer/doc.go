@@ -12,7 +12,8 @@
 //  1. Fetch one level of the Merkle tree from the current and joining replicas.
 //  2. Send the records that are known to be chosen, in batches, to the replicas that lack them.
 //  3. Compare digests again, a few times, so that writes in flight can arrive.
-//  4. Run a CASPaxos round for each key below a tree node that still differs.
+//  4. Run a CASPaxos round for each key below a tree node that still differs. Compare digests and
+//     do that once more, because a new replica may have rejected a proposal.
 //  5. Send the bucket's minimum ballot, and then its watermark.
 //
 // # Invariants

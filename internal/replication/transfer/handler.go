@@ -29,7 +29,8 @@ import (
 //
 // A record is a 1-byte key length, the key, a varint length and the store's record encoding.
 
-// Handle serves a transfer request from another node. It may block on the local disk.
+// Handle serves a transfer request from another node. It may block on the local disk and on other
+// nodes.
 func (m *Migrator) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
 	switch k {
 	case bucketrpc.MsgPending:

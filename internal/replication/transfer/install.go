@@ -88,15 +88,24 @@ func (m *Migrator) handleTransfer(in *wire.Reader, b unkai.Bucket, epoch unkai.E
 		return nil, err
 	}
 	m.Counters.Installed.Add(int64(installed))
-	failed := byte(0) // the sender detects rejected records by comparing digests
+	failed, changedEpoch := byte(0), m.Topology().Route(b).ChangedEpoch
+	var rejected [][]byte
 	for _, c := range others {
-		// The digests reveal locally corrupt records too. Those are restored after the migration,
-		// when W other replicas have them.
-		if m.RecordInstall(c) == bucketrpc.InstallFailed && !errors.Is(c.Err, store.ErrCorrupt) {
+		// The sender detects rejected and locally corrupt records by comparing digests. Corrupt ones
+		// are restored after the migration, when W other replicas have them.
+		switch result := m.RecordInstall(c); {
+		case result == bucketrpc.InstallFailed && !errors.Is(c.Err, store.ErrCorrupt):
 			failed = 1
+		case result == bucketrpc.InstallRejected && c.Causal == nil && c.RecordEpoch >= changedEpoch:
+			// The sender's round does not rewrite a value chosen during the migration. A round on
+			// this replica does.
+			rejected = append(rejected, slices.Clone(c.Key))
 		}
 	}
 	digests, err := waitForDigests()
+	if err == nil {
+		err = m.ReplicateKeys(rejected)
+	}
 	return append([]byte{byte(bucketrpc.StatusOK), failed}, digests...), err
 }
 

@@ -2,12 +2,14 @@ package transfer_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"unkai"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/nodetest"
 	"unkai/internal/store"
 )
@@ -66,6 +68,41 @@ func TestNewReplicaReceivesMissedWrites(t *testing.T) {
 			g.checkNewReplicaComplete(t)
 		}
 	})
+}
+
+// A proposer that finds a value chosen stops after its prepare. The promise that it leaves on the
+// new replica makes that replica reject the value, both as a copy and in a sender's round.
+func TestNewReplicaReceivesKeysWithHigherPromise(t *testing.T) {
+	const keys = 100
+	for name, missedWrites := range map[string]int{"written before the migration": 0, "missed during the migration": keys} {
+		t.Run(name, func(t *testing.T) {
+			withGrowingCluster(t, keys, func(t *testing.T, g *growingCluster) {
+				g.StartAttach(t)
+				newReplica, top := g.Nodes[3], g.Topology.Load()
+				newReplica.Unreachable.Store(true)
+				for i := range missedWrites {
+					nodetest.RunOps(g.Nodes[0].Coordinator, unkai.Op{Kind: unkai.Set, Key: key(i), Value: []byte("missed")})
+				}
+				newReplica.Unreachable.Store(false)
+				for i := range keys {
+					c := &replica.Call{Key: key(i), Hash: top.Space().Hash(key(i)), Ballot: unkai.MakeBallot(1<<40, 2)}
+					c.Bucket = top.Space().Bucket(c.Hash)
+					c.Epoch = top.Route(c.Bucket).Epoch
+					if top.Route(c.Bucket).Joining && (!newReplica.Local.Prepare(c) || c.Status != replica.OK) {
+						t.Fatalf("prepare %q: %v, %v", c.Key, c.Status, c.Err)
+					}
+				}
+				// Only one sender runs, so that no other can send what it has left out.
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				g.Migrators[0].Run(ctx)
+				if buckets, _ := g.Migrators[0].TransferredBuckets(); len(buckets) == 0 {
+					t.Fatal("no bucket was transferred")
+				}
+				g.checkNewReplicaComplete(t)
+			})
+		})
+	}
 }
 
 // checkNewReplicaComplete checks that the new replica has every record of the transferred buckets.

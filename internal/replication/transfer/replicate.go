@@ -73,7 +73,7 @@ func (s *sender) replicateSubtrees(ctx context.Context, digests *replicaDigests,
 // replicateKeys runs a round for each key. A round that finds a chosen value writes nothing, so a
 // new replica that was down when the value was accepted still lacks it. A record whose ballot the
 // round left unchanged is therefore sent directly. If the ballot changed, the new replicas were
-// sent that proposal too.
+// sent that proposal too, but may have rejected it.
 func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) error {
 	keys := make([][]byte, len(batched))
 	for i := range batched {
@@ -82,7 +82,6 @@ func (s *sender) replicateKeys(ctx context.Context, batched []unresolvedKey) err
 	if err := s.ReplicateKeys(keys); err != nil {
 		return err
 	}
-	s.receiverDigests = nil // no digest comparison follows
 	bt := s.newBatcher()
 	var flushErr error
 	for i := range batched {

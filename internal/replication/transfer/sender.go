@@ -47,7 +47,8 @@ const (
 
 // transferRecords makes each local record of the bucket, or a later version, durable on a quorum of
 // the joining set. That includes every new replica, except for writes that a quorum accepted while
-// it was down. Other reachable members get the records if possible.
+// it was down or that it rejected in both passes of rounds. Other reachable members get the records
+// if possible.
 func (s *sender) transferRecords(ctx context.Context) error {
 	if err := s.Replica.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
 		return err
@@ -80,24 +81,45 @@ func (s *sender) transferRecords(ctx context.Context) error {
 		if attempt > 0 && wait.Sleep(ctx, compareInterval+time.Duration(s.bucket)*time.Microsecond) != nil {
 			return ctx.Err()
 		}
-		level := digests.level
-		if digests, err = s.collectMissingDigests(ctx, s.bucket, s.route, write.Joining.Members, level, s.receiverDigests); err != nil {
+		if digests, differing, err = s.compareAgain(ctx, digests.level, differing); err != nil {
 			return err
 		}
-		s.receiverDigests = nil
-		if err := s.checkNewReplicasResponded(digests); err != nil {
-			return err
-		}
-		// If the new digests are coarser, map the differing nodes to their ancestors.
-		for ; level > digests.level; level-- {
-			for i := range differing {
-				differing[i] /= 2
-			}
-			differing = slices.Compact(differing)
-		}
-		differing = s.differingNodes(digests, slices.Values(differing))
 	}
-	return s.replicateSubtrees(ctx, digests, differing)
+	if len(differing) == 0 {
+		return nil
+	}
+	if err := s.replicateSubtrees(ctx, digests, differing); err != nil {
+		return err
+	}
+	// A round needs only a quorum, so a new replica may have rejected its proposal. The value is
+	// chosen now, and a second pass copies it.
+	if digests, differing, err = s.compareAgain(ctx, digests.level, differing); err != nil {
+		return err
+	}
+	return s.replicateSubtrees(ctx, digests, slices.DeleteFunc(differing, func(n uint32) bool {
+		return newReplicas(s.route)&^digests.matchingMembers(n) == 0
+	}))
+}
+
+// compareAgain fetches the digests of the joining set. It returns them, and those of the given
+// Merkle tree nodes that still differ.
+func (s *sender) compareAgain(ctx context.Context, level int, nodes []uint32) (*replicaDigests, []uint32, error) {
+	digests, err := s.collectMissingDigests(ctx, s.bucket, s.route, s.route.Write.Joining.Members, level, s.receiverDigests)
+	if err != nil {
+		return nil, nil, err
+	}
+	s.receiverDigests = nil
+	if err := s.checkNewReplicasResponded(digests); err != nil {
+		return nil, nil, err
+	}
+	// If the new digests are coarser, map the nodes to their ancestors.
+	for ; level > digests.level; level-- {
+		for i := range nodes {
+			nodes[i] /= 2
+		}
+		nodes = slices.Compact(nodes)
+	}
+	return digests, s.differingNodes(digests, slices.Values(nodes)), nil
 }
 
 // checkNewReplicasResponded returns an error if a new replica's digests are missing. A quorum
