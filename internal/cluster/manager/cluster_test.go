@@ -312,8 +312,8 @@ func TestAbandonedProposalIsFinished(t *testing.T) {
 					}
 				}
 			}
+			time.Sleep(time.Second) // wait for the accepts and announcements in flight
 		}
-		time.Sleep(time.Second) // wait for the announcements
 		for id, m := range c.all {
 			if m.HasPendingProposal() {
 				t.Errorf("node %d still has a pending proposal", id)

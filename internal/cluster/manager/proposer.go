@@ -231,13 +231,15 @@ func (m *Manager) runPhase(ctx context.Context, p *attempt, req request) (newer 
 			replies <- reply{id, resp, err}
 		}()
 	}
-	waiting := len(managers)
-	if slices.Contains(managers, m.cfg.Self) {
-		replies <- reply{m.cfg.Self, m.handleRequest(req), nil}
-	}
-	for waiting > 0 && !p.HasQuorum() && !p.IsQuorumImpossible() && !newer {
-		r := <-replies
-		waiting--
+	for i := 0; i < len(managers) && !p.HasQuorum() && !p.IsQuorumImpossible() && !newer; i++ {
+		var r reply
+		if i == 0 && slices.Contains(managers, m.cfg.Self) {
+			// Count the local vote first. A quorum without it would miss a value that only this
+			// manager has accepted, and FinishProposal would leave that value pending.
+			r = reply{m.cfg.Self, m.handleRequest(req), nil}
+		} else {
+			r = <-replies
+		}
 		if r.err == nil && r.resp.Error != "" {
 			r.err = errors.New(r.resp.Error)
 		}

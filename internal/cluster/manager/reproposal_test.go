@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 )
 
@@ -93,6 +94,46 @@ func TestReproposedFlushIsNotMistakenForOwn(t *testing.T) {
 		}
 		if second := net.all[2].Topology().FlushEpoch; second <= first {
 			t.Errorf("second flush has epoch %d, want more than %d", second, first)
+		}
+		time.Sleep(5 * time.Second)
+	})
+}
+
+// slowFile delays each save.
+type slowFile struct {
+	memFile
+	delay atomic.Int64
+}
+
+func (f *slowFile) Save(b []byte) error {
+	if d := f.delay.Load(); d > 0 {
+		time.Sleep(time.Duration(d))
+	}
+	return f.memFile.Save(b)
+}
+
+// A manager finds the proposal that only it has accepted, even if the other managers respond before
+// its own promise is durable.
+func TestSlowManagerFinishesOwnProposal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, _ := newFilteredCluster(t, 3)
+		net.setRule(func(_, _ unkai.NodeID, do string) (bool, bool) { return do == "prepare", do == "prepare" })
+		m := net.all[1]
+		short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		_, err := m.ChangeTopology(short, func(b *topology.Topology) (topology.Topology, error) {
+			return b.Join(topology.Node{ID: 50, Weight: 1})
+		})
+		if !errors.Is(err, manager.ErrInDoubt) || !m.HasPendingProposal() {
+			t.Fatalf("got %v, want a pending proposal", err)
+		}
+		net.setRule(func(_, to unkai.NodeID, _ string) (bool, bool) { return to != 50, true })
+		net.paxosFiles[1].delay.Store(int64(100 * time.Millisecond))
+		if err := m.FinishProposal(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := m.Topology().Node(50); !ok || m.HasPendingProposal() {
+			t.Error("the proposal was not committed")
 		}
 		time.Sleep(5 * time.Second)
 	})

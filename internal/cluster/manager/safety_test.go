@@ -19,8 +19,9 @@ import (
 
 // filteredCluster delivers only the requests and responses that its rule allows.
 type filteredCluster struct {
-	all  map[unkai.NodeID]*manager.Manager
-	rule atomic.Pointer[func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)]
+	paxosFiles map[unkai.NodeID]*slowFile
+	all        map[unkai.NodeID]*manager.Manager
+	rule       atomic.Pointer[func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)]
 }
 
 // setRule may be called while requests are in flight.
@@ -68,10 +69,11 @@ func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, top
 	if top, err = top.Attach(others...); err != nil {
 		t.Fatal(err)
 	}
-	net := &filteredCluster{all: map[unkai.NodeID]*manager.Manager{}}
+	net := &filteredCluster{all: map[unkai.NodeID]*manager.Manager{}, paxosFiles: map[unkai.NodeID]*slowFile{}}
 	for id := unkai.NodeID(1); id <= nodes; id++ {
+		net.paxosFiles[id] = &slowFile{}
 		m, err := manager.Open(manager.Config{
-			Self: id, TopologyFile: &memFile{}, PaxosFile: &memFile{}, Network: filteredNetwork{net, id}, Now: now,
+			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Network: filteredNetwork{net, id}, Now: now,
 			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
