@@ -13,7 +13,8 @@
 //  2. Send the records that are known to be chosen, in batches, to the replicas that lack them.
 //  3. Compare digests again, a few times, so that writes in flight can arrive.
 //  4. Run a CASPaxos round for each key below a tree node that still differs. Compare digests and
-//     do that once more, because a new replica may have rejected a proposal.
+//     do that once more, because a new replica may have rejected a proposal. A new replica that
+//     rejects the copy of a result runs a round itself.
 //  5. Send the bucket's minimum ballot, and then its watermark.
 //
 // # Invariants

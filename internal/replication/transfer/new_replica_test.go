@@ -100,6 +100,11 @@ func TestNewReplicaReceivesKeysWithHigherPromise(t *testing.T) {
 					t.Fatal("no bucket was transferred")
 				}
 				g.checkNewReplicaComplete(t)
+				g.RunMigrators(t, 5*time.Second) // The remaining buckets have other preferred senders
+				if finished := g.CheckTransferred(t); finished != 3 {
+					t.Errorf("%d of 3 replicas have transferred everything", finished)
+				}
+				g.checkNewReplicaComplete(t)
 			})
 		})
 	}
