@@ -174,9 +174,10 @@ func (c *Coordinator) Stats() Stats {
 // stops early when the returned values fill b.Room.
 func (c *Coordinator) Do(b *unkai.Batch) { c.runBatch(b, nil) }
 
-// EnsureReplicated ensures that the chosen value of each key is stored on the local replica and,
-// during a migration, on a quorum of both replica sets. It returns the error of the first key that
-// failed; the caller should then retry.
+// EnsureReplicated ensures that the chosen value of each key is stored on a quorum, and during a
+// migration on a quorum of both replica sets. It also offers the value to the local replica, which
+// can reject it after a competing prepare or when the disk is full. It returns the error of the
+// first key that failed; the caller should then retry.
 func (c *Coordinator) EnsureReplicated(keys [][]byte) error {
 	return c.ensureAll(keys, make([]unkai.Ballot, len(keys)))
 }

@@ -14,9 +14,9 @@ import (
 // tree holds the Merkle tree and the usage counters of one bucket. One scan builds both, and every
 // change updates them.
 //
-// A write updates the tree under the key lock, after the engine has applied it. A purge does
-// too, but it holds no key lock while the engine removes the record. It therefore registers with
-// tryBeginPurge first.
+// A write updates the tree under the key lock, after the engine has applied it. A purge also
+// updates the tree under the key lock, but it holds no key lock while the engine removes the
+// record. It therefore registers with tryBeginPurge first.
 type tree struct {
 	// The fields that a write touches share one cache line.
 	mu          sync.Mutex

@@ -25,8 +25,8 @@ type Client struct {
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.
 	Send func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
-	// EnsureReplicated runs a round for each key, after which the local replica has the chosen
-	// value.
+	// EnsureReplicated runs a round for each key, after which a quorum has the chosen value. The
+	// local replica has it too, unless it rejected the value.
 	EnsureReplicated func(keys [][]byte) error
 	// Throttle paces copying. Nil means no limit. RebuildThrottle, if set, replaces it for copies
 	// that restore a missing replica.
