@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/node"
 	"unkai/internal/wait"
 )
 
@@ -47,7 +48,7 @@ func (sim *Simulation) changeRouting(ctx context.Context) {
 				req.Local = new(r.IntN(3) > 0)
 			}
 		}
-		n, _ := sim.hosts[r.IntN(len(sim.hosts))].runningNode()
+		n := sim.pickRunningNode(r)
 		if n == nil {
 			continue
 		}
@@ -62,6 +63,17 @@ func (sim *Simulation) changeRouting(ctx context.Context) {
 			sim.countAction("set local")
 		}
 	}
+}
+
+// pickRunningNode returns a random running node, or nil if none runs.
+func (sim *Simulation) pickRunningNode(r *rand.Rand) *node.Node {
+	first := r.IntN(len(sim.hosts))
+	for i := range sim.hosts {
+		if n, _ := sim.hosts[(first+i)%len(sim.hosts)].runningNode(); n != nil {
+			return n
+		}
+	}
+	return nil
 }
 
 // checkFreshReads writes an always-writable key at one node and reads it at another, until ctx ends.

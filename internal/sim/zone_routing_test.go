@@ -15,29 +15,22 @@ var routingRuns = flag.Int("routing-runs", 0, "number of runs of TestRoutingChan
 // linearizable. Always-writable keys lose no update, deleted values never return, and counters are
 // exact.
 func TestRoutingChanges(t *testing.T) {
-	for i := range max(*routingRuns, 1) {
-		s := *seed
-		if s == 0 {
-			s = *from + uint64(i)
+	minimums := eventCounts{"set home": 1, "set local": 1}
+	runWithCoverage(t, max(*routingRuns, 1), minimums, func(t *testing.T, s uint64, counts eventCounts) {
+		cfg := eventualConfig(s)
+		cfg.Nodes, cfg.Clients, cfg.ClientPause = max(cfg.Nodes, 3), 4, 100*time.Millisecond
+		cfg.Zones, cfg.Distances, cfg.ChangeRouting = 3, sim.ThreeSites(), true
+		if *routingRuns == 0 && *seed == 0 {
+			cfg.Length /= 2
 		}
-		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
-			cfg := eventualConfig(s)
-			cfg.Nodes, cfg.Clients, cfg.ClientPause = max(cfg.Nodes, 3), 4, 100*time.Millisecond
-			cfg.Zones, cfg.Distances, cfg.ChangeRouting = 3, sim.ThreeSites(), true
-			if *routingRuns == 0 && *seed == 0 {
-				cfg.Length /= 2
-			}
-			r := run(t, cfg)
-			t.Logf("%d answered, %d not applied, %d in doubt, actions %v", r.Completed, r.NotApplied, r.InDoubt, r.Actions)
-			checkResult(t, r, s)
-			if *routingRuns == 0 && *seed == 0 && (r.Actions["set home"] == 0 || r.Actions["set local"] == 0) {
-				t.Errorf("the run set no home zone or no local namespace: %v", r.Actions)
-			}
-			if t.Failed() {
-				logReproCommand(t, "-run TestRoutingChanges -seed %d -length %v", s, cfg.Length)
-			}
-		})
-	}
+		r := run(t, cfg)
+		counts.addResult(r)
+		t.Logf("%d answered, %d not applied, %d in doubt, actions %v", r.Completed, r.NotApplied, r.InDoubt, r.Actions)
+		checkResult(t, r, s)
+		if t.Failed() {
+			logReproCommand(t, "-run TestRoutingChanges -seed %d -length %v", s, cfg.Length)
+		}
+	})
 }
 
 // Nodes learn of a new home zone at different times. No read is stale because of that.
