@@ -163,10 +163,8 @@ func (l *Listener) acceptLoop(socket *net.TCPListener) {
 		paused, changed := l.pauseState()
 		switch {
 		case paused && err == nil:
-			// The connection arrived just before Pause, or this OS cannot refuse connections. Reset
-			// it, so that a client that has sent nothing yet tries another server.
-			_ = conn.(*net.TCPConn).SetLinger(0)
-			_ = conn.Close()
+			// The connection arrived just before Pause, or this OS cannot refuse connections.
+			resetConn(conn)
 		case paused:
 			select {
 			case <-changed:
@@ -177,6 +175,10 @@ func (l *Listener) acceptLoop(socket *net.TCPListener) {
 		default:
 			select {
 			case l.conns <- acceptResult{conn, err}:
+			case <-changed: // Pause came before Accept, as it does when a server starts.
+				if err == nil {
+					resetConn(conn)
+				}
 			case <-l.closed:
 				if err == nil {
 					_ = conn.Close()
@@ -185,6 +187,13 @@ func (l *Listener) acceptLoop(socket *net.TCPListener) {
 			}
 		}
 	}
+}
+
+// resetConn closes conn with a TCP reset, so that a client that has sent nothing yet tries another
+// server.
+func resetConn(conn net.Conn) {
+	_ = conn.(*net.TCPConn).SetLinger(0)
+	_ = conn.Close()
 }
 
 func (l *Listener) pauseState() (paused bool, changed chan struct{}) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -184,4 +185,48 @@ func TestClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = again.Close()
+}
+
+// awaitEmptyBacklog waits until acceptLoop has taken every connection from the kernel.
+func awaitEmptyBacklog(t *testing.T, l *Listener) {
+	t.Helper()
+	raw, err := l.sockets[0].SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); runtime.Gosched() {
+		var readable int
+		var pollErr error
+		err := raw.Control(func(fd uintptr) {
+			readable, pollErr = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+		})
+		if err = errors.Join(err, pollErr); err != nil && !errors.Is(err, unix.EINTR) {
+			t.Fatal(err)
+		}
+		if err == nil && readable == 0 {
+			return
+		}
+	}
+	t.Fatal("a connection is still in the backlog")
+}
+
+// A client can connect between Open and Pause. It must not wait for a server that is still starting,
+// and that server must not serve it early.
+func TestPauseResetsConnectionBeforeAccept(t *testing.T) {
+	l := mustOpen(t, "127.0.0.1:0")
+	c, err := net.DialTimeout("tcp", l.Addr().String(), testTimeout)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	awaitEmptyBacklog(t, l)
+	l.Pause()
+	_ = c.SetReadDeadline(time.Now().Add(testTimeout))
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+		t.Fatalf("read returned %v, want a reset", err)
+	}
+	if err := l.Resume(); err != nil {
+		t.Fatal(err)
+	}
+	checkAccepts(t, l, l.Addr().String())
 }
