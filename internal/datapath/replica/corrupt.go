@@ -157,8 +157,9 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 }
 
 // ReplaceWithEmpty replaces a corrupt record with an empty one, which the sweeper later purges. The
-// caller must have run a round in epoch, later than the epoch of detection, and found no value on
-// the other replicas. It does nothing if the key is no longer corrupt.
+// caller must have replicated the key in epoch, which must be later than the epoch of detection. For
+// a strong key, that is a round that found no value or stored the value on a quorum.
+// ReplaceWithEmpty does nothing if the key is no longer corrupt.
 //
 // The new record keeps the ballot promised to that round, which exceeds every ballot that the other
 // replicas have purged. The corrupt record may have been a tombstone that they purged. Without the

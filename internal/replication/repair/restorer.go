@@ -19,7 +19,8 @@ type Restorer struct {
 	Self     unkai.NodeID
 	Topology func() *topology.Topology
 	Replica  *replica.Local
-	// EnsureReplicated runs a CASPaxos round for a key and returns the ballot that was promised.
+	// EnsureReplicated runs a CASPaxos round for a strong key and returns the ballot that was
+	// promised. For an always-writable key, it merges the replicas' records and returns 0.
 	EnsureReplicated func(key []byte) (unkai.Ballot, error)
 	// RenewEpochs asks the managers to give buckets a new epoch.
 	RenewEpochs func(ctx context.Context, r []topology.EpochRenewal) error
@@ -137,8 +138,8 @@ func (r *Restorer) restoreKeys(ctx context.Context, top *topology.Topology, read
 	}
 }
 
-// restoreKey runs a round for a key. Afterwards either the local replica has the chosen value, or
-// no replica has one and the corrupt record can be replaced with an empty one.
+// restoreKey replicates a key, which usually overwrites the corrupt record. If the key has no value,
+// or if only other replicas accepted the value, restoreKey writes an empty record instead.
 func (r *Restorer) restoreKey(top *topology.Topology, ck replica.CorruptKey) error {
 	key := []byte(ck.Key)
 	promised, err := r.EnsureReplicated(key)

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +28,8 @@ type corruptEngine struct {
 	bad map[string]bool
 	// hideKeys makes scans omit the key of a corrupt record.
 	hideKeys bool
+	// rejectValues makes the engine reject every write except that of an empty record.
+	rejectValues atomic.Bool
 }
 
 func (f *corruptEngine) corruptKeys(keys ...string) {
@@ -64,6 +67,10 @@ func (f *corruptEngine) Write(w *store.Write) {
 		if bad {
 			w.Err = store.ErrCorrupt
 		}
+		w.Callback.WriteDone(w)
+		return
+	case f.rejectValues.Load() && w.Record.Ballot != 0:
+		w.Err = store.ErrFull
 		w.Callback.WriteDone(w)
 		return
 	case bad:
@@ -214,6 +221,42 @@ func TestCorruptRecordsAreRestored(t *testing.T) {
 			if d := h.DifferingBuckets(); d != 0 {
 				t.Errorf("%d buckets differ", d)
 			}
+		}
+	})
+}
+
+// If the local accept fails, an empty record replaces the corrupt one. The other replicas must have
+// the chosen value by then, even if only one of them had accepted it.
+func TestChosenValueSurvivesFailedRestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newCorruptCluster(t, 3, 2)
+		holder, victim, stale := h.Nodes[0], h.Nodes[1], h.Nodes[2]
+		nodetest.RunOps(holder.Coordinator, setOp("k", "old"))
+		stale.DropsReplicaCalls.Store(true)
+		nodetest.RunOps(holder.Coordinator, setOp("k", "chosen"))
+		stale.DropsReplicaCalls.Store(false)
+		h.RebuildTrees(t)
+		h.Now.Store(1_800_000_000_000)
+		h.corruptKeys("k")
+		h.rejectValues.Store(true)
+		victim.Local.Read(h.NewCall("k"))
+
+		h.runRestorer(t, 5*time.Second)
+		if got := h.StoredRecord(t, victim, "k"); got.Ballot != 0 || got.Promise == 0 {
+			t.Fatalf("the restored record is %+v, want an empty one with a promise", got)
+		}
+		for _, n := range []*nodetest.Node{holder, stale} {
+			if got := h.StoredRecord(t, n, "k"); string(got.Item.Value) != "chosen" {
+				t.Errorf("node %v has %q, want the chosen value", n.ID, got.Item.Value)
+			}
+		}
+
+		h.rejectValues.Store(false)
+		h.RebuildTrees(t)
+		h.runPass(t)
+		h.runPass(t)
+		if got := h.StoredRecord(t, victim, "k"); string(got.Item.Value) != "chosen" {
+			t.Errorf("after repair, the restored replica has %q, want the chosen value", got.Item.Value)
 		}
 	})
 }
