@@ -208,7 +208,8 @@ func (l *Listener) IsPaused() bool {
 	return paused
 }
 
-// Pause refuses connections as if the port were closed, but keeps the addresses bound.
+// Pause refuses connections as if the port were closed, but keeps the addresses bound. It resets
+// the connections that are waiting for Accept.
 func (l *Listener) Pause() { _ = l.setPaused(true) }
 
 // Resume accepts connections again.

@@ -9,7 +9,7 @@ import (
 	"unkai/internal/sim"
 )
 
-var routingRuns = flag.Int("routing-runs", 0, "number of runs of TestRoutingChanges; 0 makes one short one")
+var routingRuns = flag.Int("routing-runs", 0, "number of runs of TestRoutingChanges; 0 makes one or two short runs")
 
 // While home zones and local namespaces come and go under random faults, strong keys stay
 // linearizable. Always-writable keys lose no update, deleted values never return, and counters are

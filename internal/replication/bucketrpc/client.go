@@ -25,8 +25,9 @@ type Client struct {
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.
 	Send func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
-	// EnsureReplicated runs a round for each key, after which a quorum has the chosen value. The
-	// local replica has it too, unless it rejected the value.
+	// EnsureReplicated stores the chosen value of each strong key on a quorum, and during a migration
+	// on a quorum of both replica sets. The local replica has the value too, unless its accept fails.
+	// For an always-writable key, it makes all reachable and all joining replicas identical.
 	EnsureReplicated func(keys [][]byte) error
 	// Throttle paces copying. Nil means no limit. RebuildThrottle, if set, replaces it for copies
 	// that restore a missing replica.
