@@ -6,7 +6,7 @@ resources:
   - gateway.yaml
   # - backup.yaml
 images:
-  # Replace this with the image that you built and pushed.
+  # Replace the name and the tag with those of the image that you built and pushed.
   - name: unkai
     newName: registry.example.com/unkai
-    newTag: 0.3.0
+    newTag: VERSION
