@@ -63,6 +63,7 @@ func post(t *testing.T, n *node.Node, path string, v, out any) (code int, text s
 		if code, text = postOnce(t, n, path, v, out); code != http.StatusServiceUnavailable || time.Now().After(until) {
 			return code, text
 		}
+		t.Logf("retrying POST %s, which may have taken effect: %s", path, text)
 	}
 }
 

@@ -78,6 +78,7 @@ type Manager struct {
 	mu           sync.Mutex // guards the fields below; never held during an RPC
 	encoded      []byte     // the current topology
 	history      []delta    // the most recent deltas that led to it
+	outcome      outcome    // the outcome of the latest local proposal
 	needsRewrite bool       // the current topology may not be durable
 	state        paxos.State
 	stateDurable bool
@@ -177,6 +178,7 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 	}
 	m.encoded = text
 	m.appendHistory(old, deltas)
+	m.outcome.record(t, deltas)
 	m.current.Store(t)
 	m.countChange()
 	m.armFlushTimer()

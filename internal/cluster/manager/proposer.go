@@ -102,6 +102,7 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 	epoch := base.Epoch + 1
 	m.mu.Lock()
 	p := attempt{base: base, maxBallot: m.state.ForEpoch(epoch).Promised}
+	m.outcome = outcome{epoch: epoch}
 	m.mu.Unlock()
 	offered := false // an acceptor may have accepted value
 	for try := 0; ; try++ {
@@ -139,14 +140,12 @@ func (m *Manager) runPaxos(ctx context.Context, base *topology.Topology, d *deci
 			}
 		}
 		p.maxBallot = p.MaxBallot()
-		if t := m.current.Load(); newer || t.Epoch > base.Epoch {
+		if newer || m.current.Load().Epoch > base.Epoch {
 			// Another node decided the epoch, possibly with this value.
-			t = m.current.Load()
-			isOwn := offered && versionOf(t) == versionOf(d.next)
-			if !isOwn && offered && t.Epoch > epoch {
-				return false, fmt.Errorf("%w: other changes were committed concurrently", ErrInDoubt)
+			if !offered {
+				return false, nil
 			}
-			return isOwn, nil
+			return m.wasChosen(d)
 		}
 		if ctx.Err() != nil || len(base.Managers) == 1 && base.Managers[0] == m.cfg.Self {
 			return false, p.failureError(offered, ctx.Err())

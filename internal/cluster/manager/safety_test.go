@@ -54,10 +54,11 @@ func (w filteredNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) 
 	return a, nil
 }
 
-// newFilteredCluster starts the given number of attached nodes.
+// newFilteredCluster starts the given number of attached nodes. The topology has many buckets,
+// because its size limits the history of deltas.
 func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, topology.Topology) {
 	t.Helper()
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	top := topology.New(1, 1024, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	var others []unkai.NodeID
 	var err error
 	for id := unkai.NodeID(2); id <= nodes; id++ {
