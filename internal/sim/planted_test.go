@@ -167,7 +167,8 @@ func withFrequentFaults(faults string) []string {
 // outage selects one case of TestOutages.
 func outage(name string) []string { return []string{"-test.run", "^TestOutages$/^" + name + "$"} }
 
-// This is a mutation test of the simulation: each bug must make at least one run fail.
+// This is a mutation test of the simulation: each bug must make at least one run fail. The same seed
+// must pass without the bug. This control run excludes seeds that fail regardless of the bug.
 func TestSimulationFindsPlantedBugs(t *testing.T) {
 	if !*planted {
 		t.Skip("rebuilds the nodes and runs hundreds of simulations; enable it with -planted")
@@ -177,21 +178,32 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		t.Run(bug.name, func(t *testing.T) {
 			t.Parallel()
 			for run := 1; run <= bug.maxSeeds; run++ {
-				cmd := exec.Command(binary, append(slices.Clone(bug.args), "-seed", strconv.Itoa(1000+run))...)
-				cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir(), "UNKAI_PLANTED="+bug.name)
-				out, err := cmd.CombinedOutput()
-				if err == nil {
+				args := append(slices.Clone(bug.args), "-seed", strconv.Itoa(1000+run))
+				out, failed := runSimulation(t, binary, args, bug.name)
+				if !failed {
 					continue
 				}
-				if !strings.Contains(string(out), "    --- FAIL: Test") {
-					t.Fatalf("the simulation did not run: %v\n%s", err, out)
+				if controlOut, controlFailed := runSimulation(t, binary, args, ""); controlFailed {
+					t.Fatalf("the simulation with %q also fails without the bug:\n%s", args, controlOut)
 				}
-				t.Logf("found in run %d: %s", run, firstFailure(string(out)))
+				t.Logf("found in run %d: %s", run, firstFailure(out))
 				return
 			}
 			t.Errorf("not found in %d runs", bug.maxSeeds)
 		})
 	}
+}
+
+// runSimulation runs the test binary with the named bug enabled. An empty name enables no bug.
+func runSimulation(t *testing.T, binary string, args []string, bug string) (output string, failed bool) {
+	t.Helper()
+	cmd := exec.Command(binary, args...)
+	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir(), "UNKAI_PLANTED="+bug)
+	out, err := cmd.CombinedOutput()
+	if err != nil && !strings.Contains(string(out), "    --- FAIL: Test") {
+		t.Fatalf("the simulation with %q and bug %q did not run: %v\n%s", args, bug, err, out)
+	}
+	return string(out), err != nil
 }
 
 // This test runs without -planted, so it reports early that a source change has broken an edit.
