@@ -129,7 +129,11 @@ func (r *Local) RestoredCount() int64 { return r.corrupt.restored.Load() }
 func (r *Local) markRestored(c *Call) {
 	r.clearCorrupt(c.Bucket, c.Key)
 	r.corrupt.restored.Add(1)
-	r.trees[c.Bucket].invalidate()
+	t := &r.trees[c.Bucket]
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.omitted, c.Hash) // The key's next write must not abort the rebuild
+	t.invalidateLocked()
 }
 
 func (r *Local) clearCorruptBucket(b unkai.Bucket) {

@@ -21,7 +21,7 @@ type tree struct {
 	// The fields that a write touches share one cache line.
 	mu          sync.Mutex
 	built       bool // digests is valid
-	tracking    bool // duringSnapshot, afterSnapshot or journal is set
+	tracking    bool // duringSnapshot, afterSnapshot, journal or omitted is set
 	countsUsage bool // usage follows the writes
 	blockPurges bool
 	// skippedCorrupt means that the last rebuild left out corrupt records.
@@ -39,13 +39,19 @@ type tree struct {
 	listed int64
 	// requestedDepth is the depth that a migration last asked for.
 	requestedDepth int
+	// omitted has the key hashes of the corrupt records that the last scan left out. A write or purge
+	// may still read the version of such a record, which it must not subtract from the tree.
+	omitted hashSet
 
 	corrections atomic.Int64 // Rebuilds that found the tree or the counters wrong
 	rebuilding  atomic.Bool
-	journal     *journal // Nil if no backup tracks changes
+	hasOmitted  atomic.Bool // Lets a promise skip mu when omitted is empty
+	journal     *journal    // Nil if no backup tracks changes
 	usage       bucketUsage
-	_           [48]byte
+	_           [40]byte
 }
+
+type hashSet map[uint64]struct{}
 
 type keyVersion struct {
 	hash   uint64
@@ -70,6 +76,11 @@ func (t *tree) applyWrite(hash uint64, key []byte, old *store.ReadResult, next *
 		oldVersion = old.Record.Promise // RecordVersion needs CausalMeta, which Head omits
 	}
 	if oldVersion == nextVersion && old.Record.Epoch == next.Epoch {
+		if t.hasOmitted.Load() { // The write may have made an omitted record readable
+			t.mu.Lock()
+			t.invalidateIfOmitted(hash)
+			t.mu.Unlock()
+		}
 		return
 	}
 	t.mu.Lock()
@@ -95,8 +106,10 @@ func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot
 	}
 }
 
-// trackChange records a change for a running rebuild and for the backup journal.
+// trackChange records a change for a running rebuild and for the backup journal. A change to an
+// omitted record invalidates the tree.
 func (t *tree) trackChange(hash uint64, key []byte, old, next unkai.Ballot) {
+	t.invalidateIfOmitted(hash)
 	if t.duringSnapshot != nil {
 		t.duringSnapshot[string(key)] = keyVersion{hash: hash, ballot: next}
 	} else if t.afterSnapshot != nil {
@@ -108,8 +121,18 @@ func (t *tree) trackChange(hash uint64, key []byte, old, next unkai.Ballot) {
 	}
 }
 
+// invalidateIfOmitted handles a change to a key that the tree may have omitted. The caller must hold
+// t.mu.
+func (t *tree) invalidateIfOmitted(hash uint64) {
+	if _, ok := t.omitted[hash]; ok {
+		delete(t.omitted, hash)
+		t.invalidateLocked()
+	}
+}
+
 func (t *tree) updateTracking() {
-	t.tracking = t.duringSnapshot != nil || t.afterSnapshot != nil || t.journal != nil
+	t.hasOmitted.Store(len(t.omitted) > 0)
+	t.tracking = t.duringSnapshot != nil || t.afterSnapshot != nil || t.journal != nil || len(t.omitted) > 0
 }
 
 // tryBeginPurge registers a purge, unless a snapshot or bulk install is in progress. A purge and a
@@ -165,12 +188,16 @@ func (t *tree) endPurge() {
 // invalidate discards the tree after a change that it could not track. A running rebuild fails.
 func (t *tree) invalidate() {
 	t.mu.Lock()
+	t.invalidateLocked()
+	t.mu.Unlock()
+}
+
+func (t *tree) invalidateLocked() {
 	t.built, t.digests, t.afterSnapshot = false, merkle.Tree{}, nil
 	t.setCounters(nil, false)
 	t.dropJournal()
 	t.updateTracking()
 	t.generation++
-	t.mu.Unlock()
 }
 
 // resetToEmpty resets the tree of a dropped bucket. No write may be in flight.
@@ -181,6 +208,8 @@ func (t *tree) resetToEmpty(bucketBits uint, depth int) {
 	if t.activePurges == 0 { // A running purge would still subtract its record
 		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, depth), true, false
 	}
+	t.omitted = nil
+	t.updateTracking()
 	t.setCounters(nil, true)
 }
 

@@ -14,10 +14,14 @@ import (
 	"unkai/internal/wait"
 )
 
-// errRebuildAborted means that the tree was invalidated during the rebuild.
-var errRebuildAborted = errors.New("the bucket was dropped during the scan")
+var errRebuildAborted = errors.New("the tree was invalidated during the scan")
 
-const purgePollInterval = time.Millisecond
+const (
+	purgePollInterval = time.Millisecond
+	// maxOmitted limits tree.omitted. A change to an omitted record that it does not list makes the
+	// tree wrong until the next rebuild or scrub.
+	maxOmitted = 1024
+)
 
 // RebuildTree rebuilds a bucket's Merkle tree and usage counters from a snapshot while writes
 // continue. It does nothing if a rebuild is already running.
@@ -32,26 +36,16 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 	if minDepth > 0 && t.tryDeepen(r.bucketBits(), minDepth) {
 		return nil
 	}
-	depth := r.estimateDepth()
 	if !t.rebuilding.CompareAndSwap(false, true) {
 		return nil
 	}
 	defer t.rebuilding.Store(false)
-	r.syncUsage()
-	job := rebuild{tree: t}
-	t.mu.Lock()
-	job.generation = t.generation
-	if t.built {
-		depth = t.digests.TargetDepth()
-	}
-	if t.countsUsage {
-		job.layout = t.usage.layout
-	}
-	t.mu.Unlock()
-	job.digests = merkle.New(r.bucketBits(), max(depth, minDepth, r.minTreeDepth()))
-	snapshot, err := r.takeSnapshot(ctx, b, &job)
-	if err == nil {
-		err = errors.Join(job.scanRecords(ctx, r.scanned.countRecords(scanForRebuild, snapshot.All())), snapshot.Close())
+	job, err := r.scanForTree(ctx, b, minDepth)
+	if err == nil && t.trackOmitted(job.omitted) {
+		// A change during the first scan may have subtracted a record that the scan left out.
+		if job, err = r.scanForTree(ctx, b, minDepth); err == nil {
+			t.trackOmitted(job.omitted)
+		}
 	}
 	if err == nil {
 		err = job.install()
@@ -64,6 +58,42 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 		return fmt.Errorf("rebuild the Merkle tree of bucket %d: %w", b, err)
 	}
 	return nil
+}
+
+// scanForTree scans a snapshot of a bucket and returns a rebuild that is ready to install.
+func (r *Local) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) (*rebuild, error) {
+	t, depth := &r.trees[b], r.estimateDepth()
+	r.syncUsage()
+	job := &rebuild{tree: t, omitted: hashSet{}}
+	t.mu.Lock()
+	job.generation = t.generation
+	if t.built {
+		depth = t.digests.TargetDepth()
+	}
+	if t.countsUsage {
+		job.layout = t.usage.layout
+	}
+	t.mu.Unlock()
+	job.digests = merkle.New(r.bucketBits(), max(depth, minDepth, r.minTreeDepth()))
+	snapshot, err := r.takeSnapshot(ctx, b, job)
+	if err == nil {
+		err = errors.Join(job.scanRecords(ctx, r.scanned.countRecords(scanForRebuild, snapshot.All())), snapshot.Close())
+	}
+	return job, err
+}
+
+// trackOmitted replaces t.omitted and reports whether any of the hashes is new.
+func (t *tree) trackOmitted(hashes hashSet) (hasNew bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for hash := range hashes {
+		if _, ok := t.omitted[hash]; !ok {
+			hasNew = true
+		}
+	}
+	t.omitted = hashes
+	t.updateTracking()
+	return hasNew
 }
 
 // EnsureTree rebuilds a bucket's Merkle tree if it is not built, or if it has fewer than minDepth
@@ -90,6 +120,7 @@ type rebuild struct {
 	digests        *merkle.Tree
 	counters       usageCounters
 	skippedCorrupt bool
+	omitted        hashSet
 }
 
 // takeSnapshot returns a snapshot of a bucket. Later changes accumulate in tree.afterSnapshot.
@@ -144,6 +175,9 @@ func (job *rebuild) scanRecords(ctx context.Context, snapshot iter.Seq2[store.En
 		}
 		if errors.Is(err, store.ErrCorrupt) {
 			job.skippedCorrupt = true // Repair will find the record missing on this replica
+			if len(job.omitted) < maxOmitted {
+				job.omitted[e.Hash] = struct{}{}
+			}
 			continue
 		}
 		if err != nil {
