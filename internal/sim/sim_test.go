@@ -100,7 +100,8 @@ func logReproCommand(t *testing.T, format string, args ...any) {
 	t.Helper()
 	command := "go test"
 	if sim.Seeded() {
-		command = "go run ./internal/sim/seeded /tmp && go test -overlay /tmp/overlay.json"
+		// The first run in a process can differ from later runs with the same seed.
+		command = "go run ./internal/sim/seeded /tmp && go test -overlay /tmp/overlay.json -count 2"
 	}
 	t.Logf("to reproduce: %s ./internal/sim %s -log run", command, fmt.Sprintf(format, args...))
 }
