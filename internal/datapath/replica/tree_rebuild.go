@@ -18,8 +18,8 @@ var errRebuildAborted = errors.New("the tree was invalidated during the scan")
 
 const (
 	purgePollInterval = time.Millisecond
-	// maxOmitted limits tree.omitted. A change to an omitted record that it does not list makes the
-	// tree wrong until the next rebuild or scrub.
+	// maxOmitted is the most corrupt records that a tree tracks in tree.omitted. If an untracked
+	// record changes, the tree is wrong until the next rebuild or scrub.
 	maxOmitted = 1024
 )
 
