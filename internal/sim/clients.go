@@ -262,9 +262,9 @@ func (sim *Simulation) readAllKeys() {
 				if res.Status == unkai.OK || res.Status == unkai.Miss {
 					break
 				}
-				if time.Now().After(deadline) {
+				if errors.Is(res.Err, errCrashed) || time.Now().After(deadline) {
 					sim.fail(fmt.Errorf("host %d cannot read %s after the faults ended: %w", h.number, key, res.Err))
-					break
+					return // More retries would only make the history too long to check
 				}
 				time.Sleep(100 * time.Millisecond)
 			}

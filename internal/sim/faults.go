@@ -203,6 +203,9 @@ func (sim *Simulation) joinSpare(manual bool) {
 
 // healAll ends every fault and restarts the crashed hosts.
 func (sim *Simulation) healAll() {
+	if sim.watcher != nil { // Migrations continue, but their steps must trigger no more faults
+		sim.watcher.healed = true
+	}
 	sim.healPartitions()
 	for _, h := range sim.hosts {
 		h.stalledUntil = time.Time{}

@@ -50,6 +50,7 @@ type stepWatcher struct {
 	MigrationFault
 	reached map[string]bool
 	done    bool
+	healed  bool // The fault period is over
 	drops   int
 	job     int // ID of the watched job, if Job is ""
 }
@@ -101,7 +102,7 @@ func (sim *Simulation) startMigration() {
 // watchSteps runs after each event and injects the fault when its step is reached.
 func (sim *Simulation) watchSteps(e *event) {
 	h := sim.watcher
-	if h == nil || h.done && h.Job != "" {
+	if h == nil || h.healed || h.done && h.Job != "" {
 		return
 	}
 	top := sim.newestTopology()

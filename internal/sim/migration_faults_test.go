@@ -46,3 +46,20 @@ func TestFaultAtMigrationStep(t *testing.T) {
 		logReproCommand(t, "-run TestFaultAtMigrationStep -all-steps=%v -seed %d", *allSteps, s)
 	}
 }
+
+// The final checks assume that no more faults occur. A step that a migration reaches after the
+// fault period must therefore not trigger its fault.
+func TestNoStepFaultAfterFaultPeriod(t *testing.T) {
+	r := run(t, sim.Config{
+		Seed: 1, Nodes: 5, Clients: 1, NoFaults: true, Network: &sim.NetworkFaults{},
+		Length:         5*time.Second + time.Millisecond, // Ends just after the job is requested
+		MigrationFault: sim.MigrationFault{Job: "weigh", Step: "switched", Fault: "power cut"},
+	})
+	checkResult(t, r, 1)
+	if r.Actions["weigh: done"] != 1 {
+		t.Errorf("want one finished job, got %v", r.Actions)
+	}
+	if n := r.Faults["injected power cut"]; n != 0 {
+		t.Errorf("%d faults were injected after the fault period", n)
+	}
+}
