@@ -19,6 +19,8 @@ type MigrationFault struct {
 	Job   string // One of MigrationJobs; "" means any job that runs
 	Step  string // One of MigrationSteps
 	Fault string // One of StepFaults
+	// Required extends the fault period until the fault is injected.
+	Required bool
 }
 
 // MigrationJobs are the jobs that a MigrationFault can start.
@@ -76,27 +78,43 @@ func (sim *Simulation) startMigration() {
 	if sim.watcher.Job == "replace" {
 		sim.joinSpare(true)
 	}
-	sim.bus.scheduleAfter(5*time.Second, &event{name: "start migration", do: func() {
-		if sim.watcher.Job == "attach" {
-			sim.joinSpare(false)
+	sim.bus.scheduleAfter(5*time.Second, &event{name: "start migration", do: sim.startWatchedJob})
+}
+
+// startWatchedJob starts the configured job. The network loses messages, so a spare may join late
+// and a running node may appear to be down.
+func (sim *Simulation) startWatchedJob() {
+	if sim.watcher.Job == "attach" {
+		sim.joinSpare(false)
+		return
+	}
+	top := sim.newestTopology()
+	attached := top.AttachedNodes()
+	request := api.JobRequest{Kind: sim.watcher.Job, Nodes: []string{attached[sim.bus.rng.IntN(len(attached))].ID.String()}, Force: true}
+	switch sim.watcher.Job {
+	case "replace":
+		i := slices.IndexFunc(top.Nodes, func(n topology.Node) bool { return n.State == topology.Recognised })
+		if i < 0 {
+			sim.bus.scheduleAfter(time.Second, &event{name: "start migration", do: sim.startWatchedJob})
 			return
 		}
-		top := sim.newestTopology()
-		attached := top.AttachedNodes()
-		request := api.JobRequest{Kind: sim.watcher.Job, Nodes: []string{attached[sim.bus.rng.IntN(len(attached))].ID.String()}}
-		switch sim.watcher.Job {
-		case "replace":
-			i := slices.IndexFunc(top.Nodes, func(n topology.Node) bool { return n.State == topology.Recognised })
-			if i < 0 {
-				sim.fail(errors.New("no unattached node is available as a replacement"))
-				return
-			}
-			request.Nodes = append(request.Nodes, top.Nodes[i].ID.String())
-		case "weigh":
-			request.Weight = 4
+		request.Nodes = append(request.Nodes, top.Nodes[i].ID.String())
+	case "weigh":
+		request.Weight = 4
+	}
+	sim.requestJob(false, request)
+}
+
+// awaitStepFault waits until the configured fault has been injected.
+func (sim *Simulation) awaitStepFault() {
+	deadline := time.Now().Add(settleTimeout)
+	for injected := false; !injected; {
+		if time.Now().After(deadline) {
+			sim.fail(fmt.Errorf("the migration did not reach step %q in %v", sim.cfg.MigrationFault.Step, settleTimeout))
+			return
 		}
-		sim.requestJob(false, request)
-	}})
+		sim.runOnBus(101*time.Millisecond, "poll", func() { injected = sim.watcher.done })
+	}
 }
 
 // watchSteps runs after each event and injects the fault when its step is reached.

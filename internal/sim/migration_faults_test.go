@@ -30,7 +30,7 @@ func TestFaultAtMigrationStep(t *testing.T) {
 			t.Run(strings.ReplaceAll(step+", "+fault, " ", "_"), func(t *testing.T) {
 				cfg := sim.Config{
 					Seed: s, Length: 25 * time.Second, Nodes: 3, Clients: 4, ClientPause: 50 * time.Millisecond, NoFaults: true,
-					MigrationFault: sim.MigrationFault{Job: job, Step: step, Fault: fault},
+					MigrationFault: sim.MigrationFault{Job: job, Step: step, Fault: fault, Required: true},
 				}
 				cfg.Nodes += map[string]int{"detach": 1, "weigh": 2}[job] // With fewer nodes, no bucket would migrate
 				r := run(t, cfg)
@@ -48,18 +48,26 @@ func TestFaultAtMigrationStep(t *testing.T) {
 }
 
 // The final checks assume that no more faults occur. A step that a migration reaches after the
-// fault period must therefore not trigger its fault.
-func TestNoStepFaultAfterFaultPeriod(t *testing.T) {
-	r := run(t, sim.Config{
-		Seed: 1, Nodes: 5, Clients: 1, NoFaults: true, Network: &sim.NetworkFaults{},
-		Length:         5*time.Second + time.Millisecond, // Ends just after the job is requested
-		MigrationFault: sim.MigrationFault{Job: "weigh", Step: "switched", Fault: "power cut"},
-	})
-	checkResult(t, r, 1)
-	if r.Actions["weigh: done"] != 1 {
-		t.Errorf("want one finished job, got %v", r.Actions)
-	}
-	if n := r.Faults["injected power cut"]; n != 0 {
-		t.Errorf("%d faults were injected after the fault period", n)
+// fault period must therefore not trigger its fault. A required fault extends the period instead.
+func TestStepReachedAfterFaultPeriod(t *testing.T) {
+	for _, tc := range []struct {
+		name     string
+		required bool
+		want     int
+	}{{"optional", false, 0}, {"required", true, 1}} {
+		t.Run(tc.name, func(t *testing.T) {
+			r := run(t, sim.Config{
+				Seed: 1, Nodes: 5, Clients: 1, NoFaults: true, Network: &sim.NetworkFaults{},
+				Length:         5*time.Second + time.Millisecond, // Ends just after the job is requested
+				MigrationFault: sim.MigrationFault{Job: "weigh", Step: "switched", Fault: "power cut", Required: tc.required},
+			})
+			checkResult(t, r, 1)
+			if r.Actions["weigh: done"] != 1 {
+				t.Errorf("want one finished job, got %v", r.Actions)
+			}
+			if got := r.Faults["injected power cut"]; got != tc.want {
+				t.Errorf("%d faults were injected, want %d", got, tc.want)
+			}
+		})
 	}
 }

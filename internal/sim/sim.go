@@ -255,6 +255,9 @@ func (sim *Simulation) runPhases() {
 		}
 	}})
 	sim.runClients(sim.cfg.Length)
+	if sim.cfg.MigrationFault.Required {
+		sim.awaitStepFault()
+	}
 	sim.runOnBus(0, "heal", sim.healAll)
 	sim.operatorCalls.Wait()
 	if sim.cfg.LoseQuorum {
