@@ -19,7 +19,7 @@ type MigrationFault struct {
 	Job   string // One of MigrationJobs; "" means any job that runs
 	Step  string // One of MigrationSteps
 	Fault string // One of StepFaults
-	// Required extends the fault period until the fault is injected.
+	// Required delays healing and the final checks until the fault is injected. It needs a Job.
 	Required bool
 }
 
@@ -81,16 +81,19 @@ func (sim *Simulation) startMigration() {
 	sim.bus.scheduleAfter(5*time.Second, &event{name: "start migration", do: sim.startWatchedJob})
 }
 
-// startWatchedJob starts the configured job. The network loses messages, so a spare may join late
-// and a running node may appear to be down.
+// startWatchedJob starts the configured job. A replace waits for its spare, which joins late if the
+// network loses a message.
 func (sim *Simulation) startWatchedJob() {
+	if sim.watcher.healed {
+		return
+	}
 	if sim.watcher.Job == "attach" {
 		sim.joinSpare(false)
 		return
 	}
 	top := sim.newestTopology()
 	attached := top.AttachedNodes()
-	request := api.JobRequest{Kind: sim.watcher.Job, Nodes: []string{attached[sim.bus.rng.IntN(len(attached))].ID.String()}, Force: true}
+	request := api.JobRequest{Kind: sim.watcher.Job, Nodes: []string{attached[sim.bus.rng.IntN(len(attached))].ID.String()}}
 	switch sim.watcher.Job {
 	case "replace":
 		i := slices.IndexFunc(top.Nodes, func(n topology.Node) bool { return n.State == topology.Recognised })
@@ -277,8 +280,7 @@ func (sim *Simulation) requestJob(running bool, request api.JobRequest) {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			job, err := n.Operator().StartJob(ctx, request)
-			// Old copies of an earlier job may still await deletion. The CLI retries then, too.
-			for !running && api.CodeOf(err) == api.CodeCleanupPending && ctx.Err() == nil {
+			for !running && sim.isTransientRejection(err) && ctx.Err() == nil {
 				time.Sleep(101 * time.Millisecond)
 				job, err = n.Operator().StartJob(ctx, request)
 			}
@@ -300,6 +302,15 @@ func (sim *Simulation) requestJob(running bool, request api.JobRequest) {
 		})
 		return
 	}
+}
+
+// isTransientRejection reports whether requestJob should retry after err.
+func (sim *Simulation) isTransientRejection(err error) bool {
+	if api.CodeOf(err) == api.CodeCleanupPending { // Old copies await deletion; the CLI retries too
+		return true
+	}
+	// Before the first fault, a lost message can make a running node appear to be down.
+	return sim.cfg.NoFaults && errors.Is(err, api.ErrConflict) && !sim.watcher.done
 }
 
 // controlJobFrom sends action to the first running node at or after index from.

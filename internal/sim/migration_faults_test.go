@@ -48,7 +48,7 @@ func TestFaultAtMigrationStep(t *testing.T) {
 }
 
 // The final checks assume that no more faults occur. A step that a migration reaches after the
-// fault period must therefore not trigger its fault. A required fault extends the period instead.
+// fault period must therefore not trigger its fault. A required fault delays healing instead.
 func TestStepReachedAfterFaultPeriod(t *testing.T) {
 	for _, tc := range []struct {
 		name     string

@@ -18,8 +18,8 @@ var errRebuildAborted = errors.New("the tree was invalidated during the scan")
 
 const (
 	purgePollInterval = time.Millisecond
-	// maxOmitted is the most corrupt records that a tree tracks in tree.omitted. If an untracked
-	// record changes, the tree is wrong until the next rebuild or scrub.
+	// maxOmitted is the maximum number of corrupt records that tree.omitted tracks. If an
+	// untracked record changes, the tree is wrong until the next rebuild or scrub.
 	maxOmitted = 1024
 )
 
