@@ -25,7 +25,7 @@ func runProgram(t *testing.T, code int, program string, args ...string) string {
 func TestBackupsOfEarlierRelease(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, lastLevel3Release, func(t *testing.T, old string) {
 		current := binaryPath(t)
 		start := func(program string) *process {
 			s := newServerConfig(t, "memory", "--buckets", "16")

@@ -12,7 +12,7 @@ import (
 // them. After the upgrade is finished, it starts to write them without a restart.
 func TestBlobFilesWaitForUpgrade(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, lastLevel3Release, func(t *testing.T, old string) {
 		c, m := startSingleNode(t, old)
 		values := map[string]string{}
 		setValue := func(conn *rawConn) {

@@ -26,11 +26,14 @@ var releases = []string{
 	"a6586b81ff2b5209ce6e5ea69e5df7c21812c148", // 0.2.0
 	"2b6d454068fc1b213bd6856da7d45f8e85be0efc", // 0.2.0
 	"24ab650f3622e7960a8b6eb849318c91a8cfbebf", // 0.2.0
+	"5f1c5efc378aa82d727b368d9eb69ec2b9443a31", // 0.3.0
 }
 
 var (
 	// releasesWithoutTerms cannot store index terms that a client supplies.
 	releasesWithoutTerms = releases[:2]
+	// lastLevel3Release lacks blob files, attempt IDs and backup format 3.
+	lastLevel3Release = releases[3:4]
 	// mixedClusterReleases are tested in one cluster with nodes of this version.
 	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
 )
