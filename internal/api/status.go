@@ -44,6 +44,8 @@ type Status struct {
 	Operations         *OperationStats `json:"operations,omitempty"`
 	Latencies          *Latencies      `json:"latencies,omitempty"`
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // Of the whole cluster
+	// DataLoss describes the whole cluster. It is nil unless a recovery awaits acknowledgment.
+	DataLoss *DataLoss `json:"data_loss,omitempty"`
 	// Namespaces holds this node's share of each namespace's counts.
 	Namespaces []Namespace    `json:"namespaces,omitempty"`
 	Eventual   *EventualStats `json:"always_writable,omitempty"`
