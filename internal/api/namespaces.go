@@ -1,5 +1,11 @@
 package api
 
+import (
+	"strings"
+
+	"unkai/internal/humanize"
+)
+
 // NamespaceList is the JSON of /v1/namespaces.
 type NamespaceList struct {
 	N int `json:"n"` // Replication factor
@@ -80,4 +86,25 @@ type NamespaceRequest struct {
 // HasSettings reports whether r names any field of NamespaceSettings.
 func (r *NamespaceRequest) HasSettings() bool {
 	return r.MaxTTLSeconds != nil || r.MaxBytes != nil || r.Evict != nil || r.Home != nil || r.Local != nil
+}
+
+// FormatNamespaceFlags returns the flags that produce s.
+func FormatNamespaceFlags(s NamespaceSettings) string {
+	var flags []string
+	if s.MaxTTLSeconds != 0 {
+		flags = append(flags, "--max-ttl="+humanize.ExactSeconds(s.MaxTTLSeconds))
+	}
+	if s.MaxBytes != 0 {
+		flags = append(flags, "--max-bytes="+humanize.ExactBytes(s.MaxBytes))
+	}
+	if s.Evict {
+		flags = append(flags, "--evict")
+	}
+	if s.Home != "" {
+		flags = append(flags, "--home="+humanize.Printable(s.Home))
+	}
+	if s.Local {
+		flags = append(flags, "--local")
+	}
+	return strings.Join(flags, " ")
 }

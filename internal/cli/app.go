@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/netclient"
 	"unkai/internal/node"
+	"unkai/internal/resources"
 )
 
 // app holds the process's streams, environment and signals. Tests substitute their own.
@@ -47,7 +48,7 @@ func Main(args []string) int {
 			signal.Notify(c, syscall.SIGHUP)
 			return c
 		},
-		memoryLimit: func() int64 { return readCgroupMemoryLimit(os.DirFS("/")) },
+		memoryLimit: func() int64 { return resources.ReadCgroupMemoryLimit(os.DirFS("/")) },
 		startNode: func(ctx context.Context, cfg node.Config) (server, error) {
 			n, err := node.Start(ctx, cfg)
 			if err != nil {

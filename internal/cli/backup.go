@@ -15,6 +15,7 @@ import (
 
 	"unkai/internal/adminclient"
 	"unkai/internal/backup"
+	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
 )
 
@@ -100,7 +101,7 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if err != nil {
 		return err
 	}
-	settings, err := readClusterSettings(ctx, b.client, from.Nodes)
+	settings, err := restore.ReadClusterSettings(ctx, b.client, from.Nodes)
 	if err != nil {
 		return fmt.Errorf("read the cluster's settings: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/bench"
+	"unkai/internal/certs"
 	"unkai/internal/netclient"
 )
 
@@ -91,7 +92,7 @@ error.`,
 			defer stop()
 			report, err := bench.Run(ctx, load)
 			if report == nil {
-				return suggestTLS(err, load.TLS)
+				return certs.SuggestTLS(err, load.TLS)
 			}
 			if err := printReport(cmd.OutOrStdout(), report, opts.json); err != nil {
 				return fmt.Errorf("print the report: %w", err)

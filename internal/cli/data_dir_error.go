@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 	"syscall"
 )
 
@@ -35,4 +36,9 @@ func explainDataDirError(app *app, dataDir string, err error) error {
 		return fmt.Errorf("%w\nmount a writable volume at %s, or choose another directory with --data", err, dir)
 	}
 	return err
+}
+
+// isWithin reports whether the path name is dir or is below it.
+func isWithin(name, dir string) bool {
+	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

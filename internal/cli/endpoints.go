@@ -13,6 +13,8 @@ import (
 
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/certs"
+	"unkai/internal/migrate/loader"
 	"unkai/internal/netclient"
 	"unkai/internal/node"
 )
@@ -93,13 +95,13 @@ func (o *clientOptions) findEndpoint(ctx context.Context, client adminclient.Cli
 	if err != nil {
 		return "", err
 	}
-	stats, _, err := requestStats(ctx, &netclient.Config{TLS: access.TLS}, endpoint, "stats")
-	if errors.Is(err, errLoginRequired) && access.Username != "" {
-		stats, _, err = requestStats(ctx, &access, endpoint, "stats")
+	stats, _, err := loader.RequestStats(ctx, &netclient.Config{TLS: access.TLS}, endpoint, "stats")
+	if errors.Is(err, loader.ErrLoginRequired) && access.Username != "" {
+		stats, _, err = loader.RequestStats(ctx, &access, endpoint, "stats")
 	}
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("the node reports the memcached address %s: %s", endpoint, suggestTLS(err, access.TLS).Error())
+		return "", fmt.Errorf("the node reports the memcached address %s: %s", endpoint, certs.SuggestTLS(err, access.TLS).Error())
 	case stats["kai_node"] != server.Node:
 		return "", fmt.Errorf("the node reports the memcached address %s, but another server listens there", endpoint)
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"unkai/internal/humanize"
 )
 
 // enumFlag is a string flag that accepts only a fixed set of values.
@@ -77,17 +79,7 @@ func (s *byteSize) Set(text string) error {
 	return nil
 }
 
-// String formats the size in the largest unit that divides it.
-func (s *byteSize) String() string {
-	n, unit := int64(*s), ""
-	for _, u := range sizeUnits {
-		if n == 0 || n%1024 != 0 {
-			break
-		}
-		n, unit = n/1024, strings.ToUpper(string(u))+"iB"
-	}
-	return strconv.FormatInt(n, 10) + unit
-}
+func (s *byteSize) String() string { return humanize.ExactBytes(int64(*s)) }
 
 func (s *byteSize) Type() string { return "size" }
 

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/certs"
 	"unkai/internal/gateway"
 	"unkai/internal/peer"
+	"unkai/internal/resources"
 )
 
 func newGatewayCommand(app *app) *cobra.Command {
@@ -61,11 +62,11 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		cfg.Log, cfg.Version = log, version
 		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
 		defer stopReloading()
-		if err := processFileLimit.raiseTo(uint64(serverFilesNeeded(cfg.MaxConns, &cfg.TLS))); err != nil {
+		if err := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS); err != nil {
 			return err
 		}
 		log.Info("starting a gateway", "version", currentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
-		limitGatewayMemory(app, log, &cfg.ClientLimits)
+		app.describeMemory(nil).FitGateway(log, &cfg.ClientLimits)
 		start := func(ctx context.Context) (server, error) {
 			p, err := gateway.Start(ctx, cfg)
 			if err != nil {

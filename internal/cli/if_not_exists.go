@@ -85,7 +85,7 @@ func checkExistingNamespace(all *api.NamespaceList, req *api.NamespaceRequest, s
 	if ns.R != cmp.Or(req.R, ns.R) || ns.W != cmp.Or(req.W, ns.W) || ns.Siblings != siblings && (req.R != 0 || req.Siblings != nil) ||
 		differs(req.MaxTTLSeconds, ns.MaxTTLSeconds) || differs(req.MaxBytes, ns.MaxBytes) || differs(req.Evict, ns.Evict) ||
 		differs(req.Home, ns.Home) || differs(req.Local, ns.Local) {
-		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s", ns.R, ns.W, ns.Siblings, formatNamespaceFlags(ns.NamespaceSettings))
+		flags := fmt.Sprintf("--r %d --w %d --siblings=%t %s", ns.R, ns.W, ns.Siblings, api.FormatNamespaceFlags(ns.NamespaceSettings))
 		return false, conflictError{fmt.Errorf("the namespace for %s already exists with %s; omit --%s to change it",
 			describeKeys(req.Prefix), strings.TrimSpace(flags), ifNotExistsFlag)}
 	}

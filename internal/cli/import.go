@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/backup"
+	"unkai/internal/certs"
 	"unkai/internal/cli/render"
 	"unkai/internal/migrate/kumofs"
 	"unkai/internal/migrate/loader"
@@ -123,7 +124,7 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		if printOnly {
 			return errors.Join(printRecords(app, from), from.Close())
 		}
-		return suggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.Client.TLS)
+		return certs.SuggestTLS(errors.Join(loadRecords(ctx, app, interrupted, from, cfg, &backup.RateLimiter{Rate: int64(throttle)}, opts.json), from.Close()), cfg.Client.TLS)
 	}
 	return opts.bindMemcached(app, cmd, "endpoint")
 }

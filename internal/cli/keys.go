@@ -17,8 +17,6 @@ import (
 	"unkai/internal/cli/render"
 )
 
-const keysTimeout = 20 * time.Second
-
 func newKeysCommand(app *app) *cobra.Command {
 	count := false
 	cmd := newAdminCommand(app, 0, &cobra.Command{
@@ -61,7 +59,7 @@ func warnAboutWildcard(app *app, prefix string) {
 }
 
 func countKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values) error {
-	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
 	defer cancel()
 	n, body, err := opts.client.CountKeys(ctx, query.Encode())
 	switch {
@@ -85,7 +83,7 @@ func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Valu
 	for n, start := 0, time.Now(); ; {
 		var p api.KeyPage
 		fetchPage := func(client adminclient.Client) (err error) {
-			ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+			ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
 			defer cancel()
 			p, _, err = client.ListKeys(ctx, query.Encode()+where)
 			return err

@@ -7,17 +7,14 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/core/topology"
 )
-
-// namespaceChangeTimeout allows time for every node to count its keys.
-const namespaceChangeTimeout = 3 * time.Minute
 
 func newNamespaceCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
@@ -188,37 +185,6 @@ func weakensConsistency(all *api.NamespaceList, req *api.NamespaceRequest) bool 
 	return topology.ModeOf(all.N, cmp.Or(req.R, current.R), cmp.Or(req.W, current.W)) == topology.Eventual
 }
 
-// formatNamespaceFlags returns the flags that produce s.
-func formatNamespaceFlags(s api.NamespaceSettings) string {
-	var flags []string
-	if s.MaxTTLSeconds != 0 {
-		flags = append(flags, "--max-ttl="+formatWholeSeconds(s.MaxTTLSeconds))
-	}
-	if s.MaxBytes != 0 {
-		flags = append(flags, "--max-bytes="+(*byteSize)(&s.MaxBytes).String())
-	}
-	if s.Evict {
-		flags = append(flags, "--evict")
-	}
-	if s.Home != "" {
-		flags = append(flags, "--home="+render.Printable(s.Home))
-	}
-	if s.Local {
-		flags = append(flags, "--local")
-	}
-	return strings.Join(flags, " ")
-}
-
-// formatWholeSeconds formats a duration in the largest unit that divides it.
-func formatWholeSeconds(seconds int64) string {
-	for i, unit := range []int64{24 * 3600, 3600, 60} {
-		if seconds%unit == 0 {
-			return fmt.Sprintf("%d%c", seconds/unit, "dhm"[i])
-		}
-	}
-	return fmt.Sprintf("%ds", seconds)
-}
-
 func newRemoveNamespaceCommand(app *app) *cobra.Command {
 	return newAdminCommand(app, 0, &cobra.Command{
 		Use:   "remove PREFIX",
@@ -247,7 +213,7 @@ func newRemoveNamespaceCommand(app *app) *cobra.Command {
 }
 
 func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *api.NamespaceRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, namespaceChangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
 	all, body, err := opts.client.ChangeNamespace(ctx, *req)
 	if err != nil && req.HasSettings() && strings.Contains(err.Error(), "json: unknown field") { // The node runs an earlier release.
@@ -278,7 +244,7 @@ func formatNamespaces(all *api.NamespaceList) string {
 	}
 	text := t.String()
 	for _, ns := range all.Namespaces {
-		if flags := formatNamespaceFlags(ns.NamespaceSettings); flags != "" {
+		if flags := api.FormatNamespaceFlags(ns.NamespaceSettings); flags != "" {
 			text += render.Wrap(render.Printable(cmp.Or(ns.Prefix, "(others)"))+" has "+flags, "  ") + "\n"
 		}
 	}

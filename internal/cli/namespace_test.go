@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/backup/restore"
 	"unkai/internal/node"
 )
 
@@ -54,8 +55,8 @@ func TestRestoreNamespaceSettings(t *testing.T) {
 
 	empty := startNode(t, func(c *node.Config) { c.Zone = "a" })
 	runExpecting(t, exitOK, "restore", dir, endpointFlag(empty))
-	want, err := readNodeSettings(t.Context(), clientOf(source))
-	got, err2 := readNodeSettings(t.Context(), clientOf(empty))
+	want, err := restore.ReadNodeSettings(t.Context(), clientOf(source))
+	got, err2 := restore.ReadNodeSettings(t.Context(), clientOf(empty))
 	if err != nil || err2 != nil || !slices.Equal(got.Namespaces, want.Namespaces) {
 		t.Errorf("restored %+v, want %+v (%v, %v)", got, want, err, err2)
 	}

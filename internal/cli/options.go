@@ -2,10 +2,7 @@ package cli
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -91,14 +88,6 @@ func (o *clientOptions) printResponse(app *app, body []byte, text string) error 
 
 func addVerboseFlag(cmd *cobra.Command, verbose *bool) {
 	cmd.Flags().BoolVar(verbose, "verbose", false, "print all details")
-}
-
-// suggestTLS suggests TLS if the server closed a plain connection.
-func suggestTLS(err error, tlsConfig *tls.Config) error {
-	if err == nil || tlsConfig != nil || !strings.Contains(err.Error(), "EOF") && !strings.Contains(err.Error(), "reset") {
-		return err
-	}
-	return fmt.Errorf("%w; if that port uses TLS, pass its CA with --tls-ca FILE", err)
 }
 
 var errJSONNeedsYes = usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}

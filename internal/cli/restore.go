@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/backup"
+	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
 	"unkai/internal/migrate/loader"
 	"unkai/internal/migrate/records"
@@ -91,9 +92,14 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 		return nil, errDryRunPassed
 	case cmd.Flags().Lookup("print").Value.String() == "true":
 	case from.Settings != nil:
-		from.target = &restoreTarget{app: app, cfg: cfg, client: r.client, prefix: r.prefix}
-		from.target.addressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
-		if err := from.target.restoreSettings(ctx, from.Iterator); err != nil {
+		from.target = &restore.Target{
+			Loader: cfg,
+			Client: r.client,
+			Prefix: r.prefix,
+			Report: func(line string) { app.printErr("%s\n", render.Wrap(line, "  ")) },
+		}
+		from.target.AddressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
+		if err := from.target.RestoreSettings(ctx, from.Iterator); err != nil {
 			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
 		}
 	}
@@ -145,8 +151,8 @@ func printBackupNotes(app *app, c *backup.Iterator) {
 type backupSource struct {
 	*backup.Iterator
 	path, prefix string
-	file         *os.File       // of a saved stream
-	target       *restoreTarget // nil if no settings are restored
+	file         *os.File        // of a saved stream
+	target       *restore.Target // nil if no settings are restored
 
 	corruption *backup.CorruptionError
 }
@@ -186,7 +192,7 @@ func (b *backupSource) Close() error {
 		errs = append(errs, b.file.Close())
 	}
 	if b.target != nil {
-		errs = append(errs, b.target.finish())
+		errs = append(errs, b.target.Finish())
 	}
 	if b.corruption == nil {
 		return errors.Join(errs...)

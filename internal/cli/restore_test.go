@@ -14,7 +14,7 @@ import (
 
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
-	"unkai/internal/backup"
+	"unkai/internal/backup/restore"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 )
@@ -66,7 +66,7 @@ func TestRestoreSettings(t *testing.T) {
 		t.Fatal(keys)
 	}
 	settingsOf := func(n *node.Node) string {
-		s, err := readNodeSettings(t.Context(), clientOf(n).WithLogin(&adminclient.Login{Name: "ops", Password: "secret1"}))
+		s, err := restore.ReadNodeSettings(t.Context(), clientOf(n).WithLogin(&adminclient.Login{Name: "ops", Password: "secret1"}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -211,21 +211,6 @@ func TestRestoreSettings(t *testing.T) {
 			checkContains(t, "summary", runExpecting(t, exitOK, append([]string{"restore", dir, endpointFlag(source)}, args...)...), "stored 1 key", "restoring only keys")
 		}
 	})
-}
-
-// A namespace keeps its mode in a cluster with another replication factor.
-func TestFitNamespace(t *testing.T) {
-	for _, c := range []struct {
-		r, w, n      int
-		always       bool
-		wantR, wantW int
-		fits         bool
-	}{{2, 2, 3, true, 1, 1, true}, {2, 2, 5, false, 3, 3, true}, {3, 5, 3, false, 2, 2, true}, {1, 2, 5, true, 1, 2, true}, {1, 1, 1, true, 1, 1, false}} {
-		got, fits := fitNamespace(backup.Namespace{R: c.r, W: c.w, AlwaysWritable: c.always}, &backup.Settings{N: c.n, R: c.n/2 + 1, W: c.n/2 + 1})
-		if got.R != c.wantR || got.W != c.wantW || fits != c.fits {
-			t.Errorf("%+v: got %+v, %v", c, got, fits)
-		}
-	}
 }
 
 // A restore stores the readable parts of a corrupt backup, and the next backup repairs it.

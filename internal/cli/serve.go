@@ -12,6 +12,7 @@ import (
 	"unkai/internal/adminclient"
 	"unkai/internal/certs"
 	"unkai/internal/node"
+	"unkai/internal/resources"
 )
 
 // off is the value that disables a setting such as --http.
@@ -83,13 +84,12 @@ func newServeCommand(app *app) *cobra.Command {
 		cfg.Log, cfg.Version = log, version
 		stopReloading := reloadOnHangup(hangups, log, &cfg.TLS)
 		defer stopReloading()
-		if err := processFileLimit.raiseTo(nodeFilesNeeded(&cfg)); err != nil {
+		if err := resources.ReserveNodeFiles(&cfg); err != nil {
 			return err
 		}
-		processFileLimit.divideSpareFiles(&cfg)
 		file := cmp.Or(configPath(f, app.env), "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
-		limitNodeMemory(app, log, &cfg, shared.sources)
+		app.describeMemory(shared.sources).FitNode(log, &cfg)
 		warnAboutSettings(log, &cfg)
 		start := func(ctx context.Context) (server, error) {
 			n, err := app.startNode(ctx, cfg)

@@ -280,7 +280,7 @@ func TestServeLimitsMemory(t *testing.T) {
 	for _, c := range []struct {
 		env  map[string]string
 		want int64
-	}{{map[string]string{"GOMEMLIMIT": "5GiB"}, own}, {nil, 64<<18 + baseHeapLimit}} {
+	}{{map[string]string{"GOMEMLIMIT": "5GiB"}, own}, {nil, 64<<18 + 576<<20}} {
 		s, p := newTestApp(), new(fakeServer)
 		s.useServer(p, func() { s.signals <- syscall.SIGTERM })
 		s.env = c.env

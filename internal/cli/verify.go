@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/certs"
 	"unkai/internal/verify"
 )
 
@@ -87,7 +88,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 			}
 			return verifyNamespace(cmd.Context(), app, opts, cfg, namespace)
 		}
-		return suggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.Client.TLS)
+		return certs.SuggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.Client.TLS)
 	}
 	return opts.bindMemcached(app, cmd, "endpoints")
 }

@@ -3,12 +3,12 @@ package render
 import (
 	"cmp"
 	"fmt"
-	"strconv"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/clipperhouse/displaywidth"
+
+	"unkai/internal/humanize"
 )
 
 // Columns is the minimum width of a terminal.
@@ -88,13 +88,8 @@ func Truncate(text string, width int) string {
 	return b.String() + "…"
 }
 
-// Printable returns s, quoted if it contains invalid UTF-8 or unprintable characters.
-func Printable(s string) string {
-	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return s
-	}
-	return strconv.Quote(s)
-}
+// Printable is [humanize.Printable].
+func Printable(s string) string { return humanize.Printable(s) }
 
 // OrDash returns s, or "-" if s is empty.
 func OrDash(s string) string {

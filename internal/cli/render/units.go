@@ -4,27 +4,15 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"unkai/internal/humanize"
 )
 
-// Plural formats a count of a noun whose plural ends in s.
-func Plural(n int, label string) string {
-	if n == 1 {
-		return "1 " + label
-	}
-	return fmt.Sprintf("%d %ss", n, label)
-}
+// Plural is [humanize.Plural].
+func Plural(n int, label string) string { return humanize.Plural(n, label) }
 
-// Bytes formats a size with a binary unit, such as 1.5 KiB.
-func Bytes(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	x, units := float64(n)/1024, "KMGTPE"
-	for x >= 1024 {
-		x, units = x/1024, units[1:]
-	}
-	return fmt.Sprintf("%.1f %ciB", x, units[0])
-}
+// Bytes is [humanize.Bytes].
+func Bytes(n int64) string { return humanize.Bytes(n) }
 
 // Duration formats seconds with a precision that suits their magnitude.
 func Duration(seconds float64) string {

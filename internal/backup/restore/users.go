@@ -1,4 +1,4 @@
-package cli
+package restore
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/cli/render"
+	"unkai/internal/humanize"
 )
 
 func findUser(s *backup.Settings, name string) *backup.User {
@@ -24,22 +24,22 @@ func findUser(s *backup.Settings, name string) *backup.User {
 
 // restoreUsers adds the missing users, and reports whether all of them exist now. It never changes
 // an existing user, so it cannot undo a password change or lock out the user that runs it.
-func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Settings) (complete bool) {
+func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) (complete bool) {
 	before := len(t.skipped)
 	for _, u := range want.Users {
 		switch old := findUser(have, u.Name); {
 		case old != nil:
 			otherHash := old.HasPassword != u.HasPassword || old.PasswordHash != u.PasswordHash && !old.LacksHash() && !u.LacksHash()
 			if otherHash || !slices.Equal(old.Permissions, u.Permissions) || !slices.Equal(old.Prefixes, u.Prefixes) {
-				t.app.printNote("keeping user %q, whose password or permissions differ from the backup", u.Name)
+				t.notef("keeping user %q, whose password or permissions differ from the backup", u.Name)
 			}
 		case u.LacksHash():
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore user %q: the backup lacks its password hash; create it with 'unkai user add'", u.Name))
 		default:
 			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
-			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, render.Printable(strings.Join(u.Permissions, ","))), t.admin.ChangeUser, req)
+			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ","))), t.admin.ChangeUser, req)
 			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
-				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.client.Address)
+				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.Client.Address)
 			}
 			if err != nil {
 				t.skipped = append(t.skipped, err)
@@ -51,7 +51,7 @@ func (t *restoreTarget) restoreUsers(ctx context.Context, want, have *backup.Set
 
 // requireAuth makes an open cluster require authentication, after making sure that this restore can
 // still store keys.
-func (t *restoreTarget) requireAuth(ctx context.Context) error {
+func (t *Target) requireAuth(ctx context.Context) error {
 	users, _, err := t.admin.Users(ctx)
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (t *restoreTarget) requireAuth(ctx context.Context) error {
 	if !slices.ContainsFunc(users.Users, func(u api.User) bool { return u.HasPassword && slices.Contains(u.Permissions, "operate") }) {
 		return errors.New("cannot require authentication: no user has a password and the operate permission; add one with 'unkai user add'")
 	}
-	if l := t.client.Login; l != nil {
+	if l := t.Client.Login; l != nil {
 		err = t.checkLogin(ctx, l, users.Users)
 	} else {
 		err = t.addTemporaryUser(ctx)
@@ -71,10 +71,10 @@ func (t *restoreTarget) requireAuth(ctx context.Context) error {
 }
 
 // checkLogin returns an error unless the command's credentials are valid and may write.
-func (t *restoreTarget) checkLogin(ctx context.Context, l *adminclient.Login, users []api.User) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+func (t *Target) checkLogin(ctx context.Context, l *adminclient.Login, users []api.User) error {
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
-	r, err := t.client.ProbeLogin(ctx)
+	r, err := t.Client.ProbeLogin(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -89,19 +89,19 @@ func (t *restoreTarget) checkLogin(ctx context.Context, l *adminclient.Login, us
 // addTemporaryUser creates the user that stores the keys when no login was given. This grants
 // nothing new, because a client of an open cluster has every permission. The password exists only
 // in this process, and the user needs the operate permission to remove itself.
-func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
+func (t *Target) addTemporaryUser(ctx context.Context) error {
 	l := &adminclient.Login{Name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), Password: rand.Text()}
 	send := func(client adminclient.Client, req api.UserRequest) error {
 		_, _, err := client.ChangeUser(context.WithoutCancel(ctx), req)
 		return err
 	}
-	t.app.printNote("using temporary user %s, which is removed at the end", l.Name)
-	if err := send(t.client, api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}); err != nil {
+	t.notef("using temporary user %s, which is removed at the end", l.Name)
+	if err := send(t.Client, api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}); err != nil {
 		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
-	t.cfg.Client.Username, t.cfg.Client.Password = l.Name, l.Password
+	t.Loader.Client.Username, t.Loader.Client.Password = l.Name, l.Password
 	t.cleanUp = func() error {
-		if err := send(t.client.WithLogin(l), api.UserRequest{Action: "remove", Name: l.Name}); err != nil {
+		if err := send(t.Client.WithLogin(l), api.UserRequest{Action: "remove", Name: l.Name}); err != nil {
 			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.Name, err.Error())
 		}
 		return nil
@@ -111,7 +111,7 @@ func (t *restoreTarget) addTemporaryUser(ctx context.Context) error {
 
 // checkAuth returns an error if the backed-up cluster required authentication and the endpoints
 // may not. The argument confirmed means that a node has reported that the target requires it.
-func (t *restoreTarget) checkAuth(ctx context.Context, want *backup.Settings, confirmed bool) error {
+func (t *Target) checkAuth(ctx context.Context, want *backup.Settings, confirmed bool) error {
 	if !want.AuthRequired {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package cli
+package resources
 
 import (
 	"fmt"
@@ -14,6 +14,20 @@ const (
 	storeFiles = node.MinStoreFiles + 100
 	otherFiles = 576
 )
+
+// ReserveNodeFiles raises the limit on open files for a node, and assigns the spare files in cfg.
+func ReserveNodeFiles(cfg *node.Config) error {
+	if err := processFileLimit.raiseTo(nodeFilesNeeded(cfg)); err != nil {
+		return err
+	}
+	processFileLimit.divideSpareFiles(cfg)
+	return nil
+}
+
+// ReserveGatewayFiles raises the limit on open files for a gateway.
+func ReserveGatewayFiles(maxConns int, tlsSettings *certs.Settings) error {
+	return processFileLimit.raiseTo(uint64(serverFilesNeeded(maxConns, tlsSettings)))
+}
 
 func nodeFilesNeeded(cfg *node.Config) uint64 {
 	need := serverFilesNeeded(cfg.MaxConns, &cfg.TLS)

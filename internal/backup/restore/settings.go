@@ -1,4 +1,4 @@
-package cli
+package restore
 
 import (
 	"context"
@@ -10,24 +10,24 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/cli/render"
+	"unkai/internal/humanize"
 )
 
-// restoreSettings creates the settings that the target lacks. It returns an error if the keys must
+// RestoreSettings creates the settings that the target lacks. It returns an error if the keys must
 // not be restored, because they would get another consistency mode or lose their password
 // protection. Other failures go to t.skipped.
-func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterator) error {
-	want := selectSettings(from.Settings, string(from.Prefix), t.prefix)
+func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) error {
+	want := selectSettings(from.Settings, string(from.Prefix), t.Prefix)
 	if want.ManifestLost {
 		return t.checkAuth(ctx, want, false)
 	}
 	cluster, err := t.connect(ctx)
 	var have *backup.Settings
 	if err == nil {
-		have, err = readNodeSettings(ctx, t.admin)
+		have, err = ReadNodeSettings(ctx, t.admin)
 	}
 	if err != nil && t.isCluster(ctx, from.Cluster) {
-		t.app.printNote("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
+		t.notef("restoring only keys, because this is the backed-up cluster and its settings cannot be read: %v", err)
 		return nil
 	}
 	if err != nil {
@@ -50,7 +50,7 @@ func (t *restoreTarget) restoreSettings(ctx context.Context, from *backup.Iterat
 		return t.checkAuth(ctx, have, true)
 	}
 	t.restoreJobSettings(ctx, want, have)
-	if complete := t.restoreUsers(ctx, want, have); complete && want.AuthRequired && !have.AuthRequired && t.prefix == "" {
+	if complete := t.restoreUsers(ctx, want, have); complete && want.AuthRequired && !have.AuthRequired && t.Prefix == "" {
 		if err := t.requireAuth(ctx); err != nil {
 			return err
 		}
@@ -98,12 +98,12 @@ func formatNamespace(ns backup.Namespace) string {
 }
 
 // restoreNamespaces creates the missing namespaces, unless any namespace conflicts with the target.
-func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backup.Settings) error {
+func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Settings) error {
 	if want.N != have.N {
-		t.app.printNote("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", render.Plural(want.N, "replica"), have.N)
+		t.notef("the backed-up cluster had %s of each key, and this cluster keeps its %d; 'unkai replicas' changes that", humanize.Plural(want.N, "replica"), have.N)
 	}
 	if isAlwaysWritable(have.N, have.R, have.W) && !isAlwaysWritable(want.N, want.R, want.W) {
-		t.app.printNote("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
+		t.notef("keys outside of namespaces were strong in the backed-up cluster, and are always writable in this one")
 	}
 	var missing []backup.Namespace
 	var conflicts []error
@@ -113,14 +113,14 @@ func (t *restoreTarget) restoreNamespaces(ctx context.Context, want, have *backu
 		case i >= 0 && have.Namespaces[i].AlwaysWritable != ns.AlwaysWritable:
 			conflicts = append(conflicts, fmt.Errorf("the backup has %s, but the cluster has %s", formatNamespace(saved), formatNamespace(have.Namespaces[i])))
 		case i >= 0 && (have.Namespaces[i].R != ns.R || have.Namespaces[i].W != ns.W || have.Namespaces[i].Siblings != ns.Siblings):
-			t.app.printNote("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
+			t.notef("keeping %s; the backup has %s", formatNamespace(have.Namespaces[i]), formatNamespace(saved))
 		case i >= 0:
 		case !fits:
 			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", formatNamespace(saved)))
 		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings:
 		default:
 			if missing = append(missing, ns); ns != saved {
-				t.app.printNote("%s needs other quorums in this cluster", formatNamespace(saved))
+				t.notef("%s needs other quorums in this cluster", formatNamespace(saved))
 			}
 		}
 	}
@@ -167,7 +167,7 @@ func fitNamespace(ns backup.Namespace, target *backup.Settings) (backup.Namespac
 	return ns, isAlwaysWritable(n, ns.R, ns.W) == ns.AlwaysWritable
 }
 
-func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.Settings) {
+func (t *Target) restoreIndexes(ctx context.Context, want, have *backup.Settings) {
 	added := false
 	for _, x := range want.Indexes {
 		if slices.Contains(have.Indexes, x) {
@@ -187,19 +187,19 @@ func (t *restoreTarget) restoreIndexes(ctx context.Context, want, have *backup.S
 		return err == nil && !slices.ContainsFunc(indexes.Indexes, func(x api.Index) bool { return x.Progress < 1 })
 	})
 	if !built {
-		t.app.printNote("indexes are still being built; 'unkai index list' shows their progress")
+		t.notef("indexes are still being built; 'unkai index list' shows their progress")
 	}
 }
 
 // restoreJobSettings sets the job throttle and automatic replacement, if they are off in the target.
-func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *backup.Settings) {
+func (t *Target) restoreJobSettings(ctx context.Context, want, have *backup.Settings) {
 	for _, s := range []struct {
 		what                 string
 		saved, isSet, differ bool
 		order                api.JobAction
 	}{
 		{
-			fmt.Sprintf("the job throttle (%s per second)", render.Bytes(want.Throttle)),
+			fmt.Sprintf("the job throttle (%s per second)", humanize.Bytes(want.Throttle)),
 			want.Throttle != 0, have.Throttle != 0, want.Throttle != have.Throttle,
 			api.JobAction{Action: "throttle", Throttle: want.Throttle},
 		},
@@ -212,7 +212,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 		switch {
 		case !s.saved || !s.differ:
 		case s.isSet:
-			t.app.printNote("not restoring %s, because the cluster has its own value", s.what)
+			t.notef("not restoring %s, because the cluster has its own value", s.what)
 		default:
 			if err := applySetting(ctx, t, s.what, t.admin.ControlJob, s.order); err != nil {
 				t.skipped = append(t.skipped, err)
@@ -223,7 +223,7 @@ func (t *restoreTarget) restoreJobSettings(ctx context.Context, want, have *back
 
 // reportRemovedSettings reports what a restore into the backed-up cluster leaves alone. An operator has
 // changed these settings since the backup, and a removed user must not return by accident.
-func (t *restoreTarget) reportRemovedSettings(want, have *backup.Settings) {
+func (t *Target) reportRemovedSettings(want, have *backup.Settings) {
 	var changed []string
 	for _, u := range want.Users {
 		if findUser(have, u.Name) == nil {
@@ -240,6 +240,6 @@ func (t *restoreTarget) reportRemovedSettings(want, have *backup.Settings) {
 		changed = append(changed, "auto-replace")
 	}
 	if len(changed) > 0 {
-		t.app.printNote("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
+		t.notef("not restoring what was removed from this cluster after the backup: %s", strings.Join(changed, ", "))
 	}
 }

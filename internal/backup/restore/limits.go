@@ -1,4 +1,4 @@
-package cli
+package restore
 
 import (
 	"cmp"
@@ -7,16 +7,17 @@ import (
 	"net/url"
 	"slices"
 
+	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 )
 
 // restoreNamespaceSettings applies the limits and routing options of the namespaces that the target
 // lacked. It runs once all namespaces exist, so a cache never covers the keys of a longer namespace.
-func (t *restoreTarget) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings) {
+func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings) {
 	for _, ns := range have.Namespaces {
 		if saved := findSavedNamespace(want, ns.Prefix); ns.Evict && (saved == nil || !saved.Evict) {
-			t.app.printNote("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted", ns.Prefix)
+			t.notef("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted", ns.Prefix)
 		}
 	}
 	for _, saved := range want.Namespaces {
@@ -24,16 +25,16 @@ func (t *restoreTarget) restoreNamespaceSettings(ctx context.Context, want, have
 		if current == nil {
 			t.applyNamespaceSettings(ctx, saved.Prefix, saved.NamespaceSettings)
 		} else if current.NamespaceSettings != saved.NamespaceSettings {
-			t.app.printNote("keeping the settings of namespace %q; the backup has %s", saved.Prefix,
-				cmp.Or(formatNamespaceFlags(api.NamespaceSettings(saved.NamespaceSettings)), "no limits"))
+			t.notef("keeping the settings of namespace %q; the backup has %s", saved.Prefix,
+				cmp.Or(api.FormatNamespaceFlags(api.NamespaceSettings(saved.NamespaceSettings)), "no limits"))
 		}
 	}
 }
 
 // applyNamespaceSettings applies each setting separately, so that one failure does not lose the others.
-func (t *restoreTarget) applyNamespaceSettings(ctx context.Context, prefix string, saved backup.NamespaceSettings) {
+func (t *Target) applyNamespaceSettings(ctx context.Context, prefix string, saved backup.NamespaceSettings) {
 	describe := func(s api.NamespaceSettings) string {
-		return fmt.Sprintf("%s of namespace %q", formatNamespaceFlags(s), prefix)
+		return fmt.Sprintf("%s of namespace %q", api.FormatNamespaceFlags(s), prefix)
 	}
 	apply := func(ctx context.Context, s api.NamespaceSettings) error {
 		if s == (api.NamespaceSettings{}) {
@@ -46,7 +47,7 @@ func (t *restoreTarget) applyNamespaceSettings(ctx context.Context, prefix strin
 	}
 	t.skipped = append(t.skipped, apply(ctx, api.NamespaceSettings{Local: saved.Local}))
 	if err := apply(ctx, api.NamespaceSettings{Home: saved.Home}); err != nil {
-		t.app.printNote("%v", err) // Another cluster often has other zones.
+		t.notef("%v", err) // Another cluster often has other zones.
 	}
 	// These settings remove data, so they must not affect the target's existing keys.
 	for _, s := range []api.NamespaceSettings{{MaxTTLSeconds: saved.MaxTTLSeconds}, {Evict: saved.Evict}} {
@@ -57,7 +58,7 @@ func (t *restoreTarget) applyNamespaceSettings(ctx context.Context, prefix strin
 		case err != nil:
 			t.skipped = append(t.skipped, fmt.Errorf("cannot restore %s: %s", describe(s), err.Error()))
 		case hasKeys:
-			t.app.printNote("not restoring %s, because it could remove this cluster's existing keys; 'unkai namespace set' can apply it", describe(s))
+			t.notef("not restoring %s, because it could remove this cluster's existing keys; 'unkai namespace set' can apply it", describe(s))
 		default:
 			t.skipped = append(t.skipped, apply(ctx, s))
 		}
@@ -77,8 +78,8 @@ func findSavedNamespace(s *backup.Settings, prefix string) *backup.Namespace {
 }
 
 // hasKeys reports whether the target has a key that starts with prefix.
-func (t *restoreTarget) hasKeys(ctx context.Context, prefix string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+func (t *Target) hasKeys(ctx context.Context, prefix string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
 	defer cancel()
 	for query := (url.Values{"prefix": {prefix}, "limit": {"1"}}); ; {
 		page, _, err := t.admin.ListKeys(ctx, query.Encode())

@@ -1,4 +1,4 @@
-package cli
+package resources
 
 import (
 	"testing"
@@ -31,7 +31,7 @@ func TestReadCgroupMemoryLimit(t *testing.T) {
 		for name, text := range test.files {
 			root["sys/fs/cgroup/"+name] = &fstest.MapFile{Data: []byte(text)}
 		}
-		if got := readCgroupMemoryLimit(root); got != test.want {
+		if got := ReadCgroupMemoryLimit(root); got != test.want {
 			t.Errorf("%s: got %d, want %d", test.name, got, test.want)
 		}
 	}
@@ -41,7 +41,7 @@ func FuzzReadCgroupMemoryLimit(f *testing.F) {
 	f.Add("0::/a/../b\n", mountV2, "1000")
 	f.Add(`4:memory:/pod\x2d1`, mountV1+" - \n", "-1")
 	f.Fuzz(func(t *testing.T, cgroups, mounts, limit string) {
-		got := readCgroupMemoryLimit(fstest.MapFS{
+		got := ReadCgroupMemoryLimit(fstest.MapFS{
 			"proc/self/cgroup": {Data: []byte(cgroups)}, "proc/self/mountinfo": {Data: []byte(mounts)},
 			"sys/fs/cgroup/memory.max": {Data: []byte(limit)}, "sys/fs/cgroup/memory/memory.limit_in_bytes": {Data: []byte(limit)},
 		})

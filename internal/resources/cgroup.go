@@ -1,4 +1,4 @@
-package cli
+package resources
 
 import (
 	"io/fs"
@@ -11,10 +11,10 @@ import (
 // unlimitedMemory is less than the huge value by which cgroup v1 reports that there is no limit.
 const unlimitedMemory = 1 << 60
 
-// readCgroupMemoryLimit returns the lowest memory limit in bytes of this process's cgroup and its
+// ReadCgroupMemoryLimit returns the lowest memory limit in bytes of this process's cgroup and its
 // ancestors. root is the root of the file system. It returns 0 if it finds no limit, as on systems
 // without cgroups.
-func readCgroupMemoryLimit(root fs.FS) int64 {
+func ReadCgroupMemoryLimit(root fs.FS) int64 {
 	read := func(name string) string {
 		text, err := fs.ReadFile(root, strings.TrimPrefix(name, "/"))
 		if err != nil {

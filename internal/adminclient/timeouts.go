@@ -1,0 +1,11 @@
+package adminclient
+
+import "time"
+
+// Timeouts of the slow routes, which their callers apply.
+const (
+	// NamespaceChangeTimeout allows time for every node to count its keys.
+	NamespaceChangeTimeout = 3 * time.Minute
+	// ListTimeout is for one page of keys.
+	ListTimeout = 20 * time.Second
+)

@@ -1,0 +1,74 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+
+	"unkai/internal/adminclient"
+	"unkai/internal/api"
+	"unkai/internal/backup"
+	"unkai/internal/core/topology"
+)
+
+// ReadClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
+// of older releases omit password hashes.
+func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, firstErr error) {
+	for _, address := range nodes {
+		s, err := ReadNodeSettings(ctx, client.At(address))
+		if err != nil {
+			firstErr = cmp.Or(firstErr, err)
+			continue
+		}
+		if best = s; len(s.UsersWithoutHash()) == 0 {
+			break
+		}
+	}
+	if best == nil {
+		return nil, firstErr
+	}
+	return best, nil
+}
+
+// ReadNodeSettings reads the cluster's settings from one node.
+func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.Settings, error) {
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
+	defer cancel()
+	users, _, err := client.ExportUsers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	namespaces, _, err := client.Namespaces(ctx)
+	if err != nil {
+		return nil, err
+	}
+	indexes, _, err := client.Indexes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	jobs, _, err := client.Jobs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := &backup.Settings{N: namespaces.N, Throttle: jobs.Throttle, AutoReplace: jobs.AutoReplaceSeconds, AuthRequired: users.AuthRequired}
+	for _, ns := range namespaces.Namespaces {
+		if ns.Prefix == "" {
+			s.R, s.W = ns.R, ns.W
+		}
+		if majority := s.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings && ns.NamespaceSettings == (api.NamespaceSettings{}) {
+			continue // the default
+		}
+		s.Namespaces = append(s.Namespaces, backup.Namespace{
+			Prefix: ns.Prefix, R: ns.R, W: ns.W, Siblings: ns.Siblings, AlwaysWritable: isAlwaysWritable(s.N, ns.R, ns.W),
+			ClusterQuorum: ns.ClusterQuorum, NamespaceSettings: backup.NamespaceSettings(ns.NamespaceSettings),
+		})
+	}
+	for _, x := range indexes.Indexes {
+		s.Indexes = append(s.Indexes, backup.Index{Prefix: x.Prefix, Field: x.Field})
+	}
+	for _, u := range users.Users.Users {
+		s.Users = append(s.Users, backup.User{Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, HasPassword: u.HasPassword, PasswordHash: users.PasswordHashes[u.Name]})
+	}
+	return s, nil
+}
+
+func isAlwaysWritable(n, r, w int) bool { return topology.ModeOf(n, r, w) == topology.Eventual }
