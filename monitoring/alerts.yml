@@ -4,6 +4,16 @@
 groups:
   - name: unkai
     rules:
+      # The other rules need metrics that only a serving process exports. Service discovery can also
+      # remove the targets, so this rule remembers a job for a day.
+      - alert: UnkaiDown
+        expr: (max by (job) (max_over_time(unkai_ready[1d])) or max by (job) (up{job=~"unkai.*"}) == 0) unless max by (job) (unkai_ready) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: no process is serving clients"
+          description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+
       - alert: UnkaiKeysUnavailable
         expr: min by (job) (unkai_survives_writes_nodes) < 0 or min by (job) (unkai_survives_reads_nodes) < 0
         for: 30s
@@ -154,8 +164,16 @@ groups:
           summary: "{{ $labels.instance }} removes expired keys or tombstones too slowly"
           description: "Check `unkai status` for nodes that are down, and the node's CPU and disk load."
 
+      # Remove this rule if you take no backups. unkai_managers excludes the jobs of gateways.
+      - alert: UnkaiBackupMissing
+        expr: max by (job) (max_over_time(unkai_managers[1h])) unless max by (job) (max_over_time(unkai_backup_last_success_timestamp_seconds[14d]))
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: no completed backup is known"
+          description: "Check the schedule and the output of `unkai backup`."
+
       # Nodes keep this time in memory. max_over_time remembers it if all nodes restart at once.
-      # The alert cannot fire before the first backup.
       - alert: UnkaiBackupTooOld
         expr: time() - max by (job) (max_over_time(unkai_backup_last_success_timestamp_seconds[14d])) > 26 * 3600
         labels: {severity: warning}

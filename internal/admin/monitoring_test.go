@@ -186,15 +186,20 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// Every alert has a test in alerts_test.yml, and promtool passes those tests.
+// Every alert has a test in testdata, and promtool passes those tests.
 func TestAlertsWithPromtool(t *testing.T) {
 	rules, err := os.ReadFile("../../monitoring/alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests, err := os.ReadFile("testdata/alerts_test.yml")
-	if err != nil {
-		t.Fatal(err)
+	files := []string{"testdata/alerts_test.yml", "testdata/alerts_daily_test.yml"}
+	var tests []byte
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tests = append(tests, text...)
 	}
 	for _, m := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(string(rules), -1) {
 		if !strings.Contains(string(tests), "alertname: "+m[1]+"\n") {
@@ -202,7 +207,7 @@ func TestAlertsWithPromtool(t *testing.T) {
 		}
 	}
 	promtool := testenv.RequireProgram(t, "promtool", "prometheus")
-	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", "testdata/alerts_test.yml").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), promtool, append([]string{"test", "rules"}, files...)...).CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
 	}
 }

@@ -5,6 +5,32 @@ evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
+      - {series: 'up{job="unkai-never-up",instance="n1"}', values: '_x5 0x20'}
+      - {series: 'unkai_ready{job="unkai-not-ready",instance="n1"}', values: '1x4 0x20'}
+      - {series: 'unkai_ready{job="unkai-vanished",instance="n1"}', values: '1x4 stale'}
+      - {series: 'unkai_ready{job="unkai-degraded",instance="n1"}', values: '1x4 0x20'}
+      - {series: 'unkai_ready{job="unkai-degraded",instance="n2"}', values: '1x25'}
+      - {series: 'up{job="unkai-exporter",instance="n1"}', values: '1x25'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: UnkaiDown, exp_alerts: []}
+      - eval_time: 20m
+        alertname: UnkaiDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: unkai-never-up}
+            exp_annotations:
+              summary: "unkai-never-up: no process is serving clients"
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+          - exp_labels: {severity: critical, job: unkai-not-ready}
+            exp_annotations:
+              summary: "unkai-not-ready: no process is serving clients"
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+          - exp_labels: {severity: critical, job: unkai-vanished}
+            exp_annotations:
+              summary: "unkai-vanished: no process is serving clients"
+              description: "Every process of this job is down, not ready or no longer scraped. Check GET /readyz and the logs."
+
+  - interval: 1m
+    input_series:
       - {series: 'unkai_survives_writes_nodes{job="unkai",instance="n1"}', values: '1x4 -1x10'}
     alert_rule_test:
       - {eval_time: 4m, alertname: UnkaiKeysUnavailable, exp_alerts: []}
