@@ -38,11 +38,7 @@ type app struct {
 func Main(args []string) int {
 	a := &app{
 		in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.LookupEnv, terminal: isTerminal(os.Stderr),
-		notifySignals: func() (<-chan os.Signal, func()) {
-			c := make(chan os.Signal, 2)
-			signal.Notify(c, syscall.SIGINT, syscall.SIGTERM)
-			return c, func() { signal.Stop(c) }
-		},
+		notifySignals: notifyStopSignals,
 		notifyHangups: func() <-chan os.Signal {
 			c := make(chan os.Signal, 1)
 			signal.Notify(c, syscall.SIGHUP)

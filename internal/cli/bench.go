@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -133,8 +134,9 @@ error.`,
 // can report partial results. A second signal kills the process.
 func cancelOnSignal(ctx context.Context) (context.Context, func()) {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop)
-	return ctx, stop
+	ctx, cancel := context.WithCancel(ctx)
+	context.AfterFunc(ctx, func() { time.AfterFunc(duplicateSignalWindow, stop) })
+	return ctx, cancel
 }
 
 // parseSizes parses N or MIN-MAX.
