@@ -17,9 +17,9 @@ const metricsRouteList = `unkai
 `
 
 // StartMetrics is like Start, but the server has only metrics and health checks, and requires no
-// authentication. It uses only cfg.Status, cfg.Hosts and cfg.Log.
+// authentication. It uses only cfg.Status, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
 func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServer {
-	s := New(Config{Status: cfg.Status, Hosts: cfg.Hosts, Log: cfg.Log})
+	s := New(Config{Status: cfg.Status, Hosts: cfg.Hosts, ListenAddrs: cfg.ListenAddrs, Log: cfg.Log})
 	all, mux := s.http.Handler, http.NewServeMux()
 	for _, pattern := range []string{"GET /metrics", "GET /healthz", "GET /readyz"} {
 		mux.Handle(pattern, all)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -67,7 +68,9 @@ type Config struct {
 	// Hosts are the names, with or without a port, that requests may use in addition to the
 	// names of this machine. If it is empty, only requests on a loopback address are checked.
 	Hosts []string
-	Log   *slog.Logger
+	// ListenAddrs are the process's listen addresses. Requests may use their host names too.
+	ListenAddrs []string
+	Log         *slog.Logger
 }
 
 // Server is the admin HTTP server.
@@ -81,7 +84,7 @@ type Server struct {
 
 // New returns a server that is not listening yet.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, maxConns: MaxConns, hostNames: loadHostNames(cfg.Hosts)}
+	s := &Server{cfg: cfg, maxConns: MaxConns, hostNames: loadHostNames(slices.Concat(cfg.Hosts, cfg.ListenAddrs))}
 	s.http = http.Server{
 		Handler:           s.checkHost(s.routeKeys(s.newMux())),
 		ReadHeaderTimeout: headerTimeout,
@@ -217,12 +220,15 @@ func (s *Server) newMux() http.Handler {
 }
 
 // handleReady reports whether clients should be sent to this process. A full store counts as ready,
-// because it still serves reads and deletes.
-func (s *Server) handleReady(w http.ResponseWriter, _ *http.Request) {
+// because it still serves reads and deletes. With ?replicas, a node must also hold its replicas, so
+// that an orchestrator does not count an empty node when it decides to stop another.
+func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	status := s.cfg.Status()
 	switch {
 	case !status.Ready || status.RejectReason != "":
 		s.writeError(w, httpError{api.CodeNotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
+	case status.AwaitingReplicas && r.URL.Query().Has("replicas"):
+		s.writeError(w, httpError{api.CodeNotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
 	case status.Store != nil && status.Store.Full:
 		s.writeText(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
 	case status.Problem != "":

@@ -59,6 +59,8 @@ type Status struct {
 
 	// RejectReason is why new clients should use another node although this one is ready, or "".
 	RejectReason string `json:"-"`
+	// AwaitingReplicas is true while a node is empty or is being refilled.
+	AwaitingReplicas bool `json:"-"`
 	// StoreKind and Sync are known before Store is.
 	StoreKind, Sync string         `json:"-"`
 	Throttle        ThrottleStatus `json:"-"`

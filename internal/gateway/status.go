@@ -11,12 +11,12 @@ import (
 )
 
 func (gw *Gateway) openAdmin() {
-	hosts := append([]string{gw.cfg.HTTP, gw.cfg.Metrics, gw.cfg.Listen}, gw.cfg.HTTPHosts...)
+	addrs := []string{gw.cfg.HTTP, gw.cfg.Metrics, gw.cfg.Listen}
 	if gw.metricsListener != nil {
-		gw.metricsServer = admin.StartMetrics(gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns), admin.Config{Status: gw.status, Hosts: hosts, Log: gw.cfg.Log}, gw.process.Fail)
+		gw.metricsServer = admin.StartMetrics(gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns), admin.Config{Status: gw.status, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
 	}
 	if gw.httpListener != nil {
-		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.memcacheServer, Authenticator: gw.authenticator, Audit: gw.recordAudit, Events: gw.listEvents, Hosts: hosts, Log: gw.cfg.Log}, gw.process.Fail)
+		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.memcacheServer, Authenticator: gw.authenticator, Audit: gw.recordAudit, Events: gw.listEvents, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
 	}
 }
 

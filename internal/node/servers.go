@@ -140,12 +140,12 @@ func (n *Node) AuthRequired() bool { return n.servers.authenticator.AuthRequired
 
 // openAdmin starts the HTTP servers that are enabled.
 func (n *Node) openAdmin() {
-	hosts := append([]string{n.cfg.HTTP, n.cfg.Metrics, n.cfg.Listen, n.cfg.Peer}, n.cfg.HTTPHosts...)
+	addrs := []string{n.cfg.HTTP, n.cfg.Metrics, n.cfg.Listen, n.cfg.Peer}
 	if l := n.servers.metrics; l != nil {
-		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
+		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
 	}
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Audit: n.process.events.Record, FormatNode: n.servers.eventReporter.FormatNode, Events: n.servers.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: hosts, Log: n.cfg.Log}, n.process.Fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Audit: n.process.events.Record, FormatNode: n.servers.eventReporter.FormatNode, Events: n.servers.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
 	}
 }
 

@@ -113,6 +113,7 @@ func (s *Reporter) Status() api.Status {
 	}
 	top, sources := m.Topology(), s.Sources()
 	sources.FillStatus(&out)
+	out.AwaitingReplicas = top.IsAwaitingReplicas(s.Self)
 	out.LastBackupAt = s.lastBackupAt.Load()
 	node, _ := top.Node(s.Self)
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
