@@ -8,6 +8,7 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -197,12 +198,14 @@ func checkLibrary(t *testing.T, table map[string]packageRules, s source, path st
 
 func TestEachLibraryHasOnePackage(t *testing.T) {
 	owner := map[string]string{}
-	for pkg, r := range readTable(t) {
-		for _, lib := range r.ownedLibraries {
-			if other, ok := owner[lib]; ok {
+	table := readTable(t)
+	for _, pkg := range slices.Sorted(maps.Keys(table)) {
+		for _, lib := range table[pkg].ownedLibraries {
+			if other, ok := owner[lib]; !ok {
+				owner[lib] = pkg
+			} else if !isUnder(pkg, other) {
 				t.Errorf("library %s has two owners: %s and %s", lib, other, pkg)
 			}
-			owner[lib] = pkg
 		}
 	}
 }

@@ -29,6 +29,7 @@ import (
 //	book       the last known addresses of the nodes
 //	indexes    the indexes that have been built
 //	mark       the store's last generation number
+//	synced     the store's last acknowledged commit; synced-hints is that of the hints
 //	scrub      the bucket at which the scrubber continues
 //	reserve    space for replacing these files when the disk is full
 //	login      credentials for local users that can read this directory
@@ -59,19 +60,21 @@ const (
 
 // The files of a data directory.
 const (
-	identityFile   = "node"
-	topologyFile   = "topology"
-	paxosFile      = "decree"
-	bootstrapFile  = "beginning"
-	ballotsFile    = "ballots"
-	bookFile       = "book"
-	indexesFile    = "indexes"
-	generationFile = "mark"
-	scrubFile      = "scrub"
-	lockFile       = "lock"
-	loginFile      = "login"
-	hintsDir       = "hints"
-	storeDir       = "store"
+	identityFile    = "node"
+	topologyFile    = "topology"
+	paxosFile       = "decree"
+	bootstrapFile   = "beginning"
+	ballotsFile     = "ballots"
+	bookFile        = "book"
+	indexesFile     = "indexes"
+	generationFile  = "mark"
+	syncedFile      = "synced"
+	hintsSyncedFile = "synced-hints"
+	scrubFile       = "scrub"
+	lockFile        = "lock"
+	loginFile       = "login"
+	hintsDir        = "hints"
+	storeDir        = "store"
 )
 
 // Open locks and opens a data directory. It initializes a missing or empty one with a random node
@@ -270,6 +273,12 @@ func (d *Directory) WriteLogin(username, password string) error {
 
 // StorePath returns the storage engine's directory.
 func (d *Directory) StorePath() string { return filepath.Join(d.path, storeDir) }
+
+// SyncedPath returns the file in which the storage engine records its last acknowledged commit.
+func (d *Directory) SyncedPath() string { return filepath.Join(d.path, syncedFile) }
+
+// HintsSyncedPath is like SyncedPath for the store of hints.
+func (d *Directory) HintsSyncedPath() string { return filepath.Join(d.path, hintsSyncedFile) }
 
 // HintsPath returns the directory of the hints that await hinted handoff.
 func (d *Directory) HintsPath() string { return filepath.Join(d.path, hintsDir) }

@@ -5,13 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/colblk"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefmt"
 )
 
 // errBlobUnreadable means that a blob file is missing, corrupt or cannot be read.
@@ -37,14 +41,43 @@ func isCorruption(err error) bool {
 type blobFS struct {
 	*guardFS
 	rewrites *blobRewriter
-	missing  []string // Files that the manifest lists but the directory lacked at Open
+	lost     *lostBlobFiles
+}
+
+// lostBlobFiles holds the blob files that were missing or truncated at Open, until Pebble deletes
+// them.
+type lostBlobFiles struct {
+	mu    sync.Mutex
+	names []string // Copy-on-write
+}
+
+func (l *lostBlobFiles) list() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.names
+}
+
+func (l *lostBlobFiles) remove(name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.Index(l.names, name); i >= 0 {
+		l.names = slices.Concat(l.names[:i], l.names[i+1:])
+	}
+}
+
+// Remove implements vfs.FS.
+func (b *blobFS) Remove(name string) error {
+	b.lost.remove(b.PathBase(name))
+	return b.guardFS.Remove(name)
 }
 
 // List implements vfs.FS. It includes the missing blob files, so that Pebble tries to open them.
 func (b *blobFS) List(dir string) ([]string, error) {
 	names, err := b.guardFS.List(dir)
 	if err == nil && dir == b.dir {
-		names = append(names, b.missing...)
+		names = append(names, b.lost.list()...)
+		slices.Sort(names)
+		names = slices.Compact(names)
 	}
 	return names, err
 }
@@ -116,7 +149,7 @@ func (r *blobReader) readFooter() error {
 		return newBlobError(r.name, err)
 	}
 	if r.footerOffset = info.Size() - blobFooterSize; r.footerOffset < 0 {
-		return fmt.Errorf("%w %s: the file is truncated", errBlobCorrupt, r.name)
+		return fmt.Errorf("%w %s: the file is truncated", errBlobUnreadable, r.name)
 	}
 	footer := make([]byte, blobFooterSize)
 	if _, err := r.ReadAt(footer, r.footerOffset); err != nil {
@@ -137,8 +170,10 @@ func (r *blobReader) ReadAt(p []byte, off int64) (int, error) {
 	switch {
 	case err != nil:
 		return n, newBlobError(r.name, err)
-	case off == r.footerOffset && binary.LittleEndian.Uint32(p) == maskChecksum(crc32.Checksum(p[4:], castagnoli)):
-	case off == r.footerOffset || !hasValidChecksum(p):
+	case off == r.footerOffset && binary.LittleEndian.Uint32(p) == pebblefmt.MaskChecksum(crc32.Checksum(p[4:], castagnoli)):
+	case off == r.footerOffset: // The file may be an incomplete copy, so its values may return
+		return n, fmt.Errorf("%w %s: invalid footer", errBlobUnreadable, r.name)
+	case !pebblefmt.HasValidChecksum(p):
 		return n, fmt.Errorf("%w %s: checksum mismatch at offset %d", errBlobCorrupt, r.name, off)
 	}
 	return n, nil

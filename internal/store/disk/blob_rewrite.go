@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefmt"
 )
 
 const (
@@ -66,7 +68,7 @@ func (r *blobRewriter) onBegin(info pebble.BlobFileRewriteInfo) { r.input, r.out
 // unreadable input. Pebble holds no lock here.
 func (r *blobRewriter) createOutput(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	fs := r.e.guard
-	if err := verifyBlobFile(fs, fs.PathJoin(fs.dir, blobFileName(uint64(r.input.DiskFileNum)))); err != nil {
+	if err := verifyBlobFile(fs, fs.PathJoin(fs.dir, pebblefmt.BlobName(uint64(r.input.DiskFileNum)))); err != nil {
 		return nil, err
 	}
 	f, err := fs.Create(name, c)

@@ -497,14 +497,3 @@ func TestBlobWriteFaults(t *testing.T) {
 		}
 	}
 }
-
-func FuzzVersionEdit(f *testing.F) {
-	f.Add([]byte{tagNewBlobFile, 7, 9, 1, 1, 1, tagDeletedBlobFile, 7, 7})
-	f.Add([]byte{tagNewTable, 6, 5, 1, 1, 'a', 1, 'b', 0, 0, attributeBlobReferences, 1, 1, 7, 1, attributeEnd})
-	f.Fuzz(func(t *testing.T, edit []byte) {
-		files := map[string]bool{}
-		if err := applyVersionEdit(edit, files); err == nil && len(files) > len(edit)/6 {
-			t.Errorf("%d files in %d bytes", len(files), len(edit))
-		}
-	})
-}

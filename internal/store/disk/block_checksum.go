@@ -1,11 +1,11 @@
 package disk
 
 import (
-	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store/disk/pebblefmt"
 )
 
 // minVerifiedBlock is the size from which SSTable blocks are verified before Pebble sees them. For
@@ -28,17 +28,8 @@ func (f *tableReader) ReadAt(p []byte, off int64) (int, error) {
 		_ = f.Prefetch(start, warmupChunkSize) // Only a hint
 	}
 	n, err := f.trackedFile.ReadAt(p, off)
-	if err == nil && n >= minVerifiedBlock && !hasValidChecksum(p[:n]) {
+	if err == nil && n >= minVerifiedBlock && !pebblefmt.HasValidChecksum(p[:n]) {
 		return n, fmt.Errorf("checksum mismatch in the block at offset %d of %s: %w", off, f.name, pebble.ErrCorruption)
 	}
 	return n, err
 }
-
-// hasValidChecksum reports whether a block ends with the correct checksum. That is LevelDB's masked
-// CRC-32C of the block's data and its compression type byte.
-func hasValidChecksum(block []byte) bool {
-	end := len(block) - 4
-	return binary.LittleEndian.Uint32(block[end:]) == maskChecksum(crc32.Checksum(block[:end], castagnoli))
-}
-
-func maskChecksum(c uint32) uint32 { return (c>>15 | c<<17) + 0xa282ead8 }

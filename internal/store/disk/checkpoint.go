@@ -9,7 +9,6 @@ import (
 	"io/fs"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
 )
@@ -41,7 +40,7 @@ func (e *Engine) sealCheckpoint(data []byte) []byte {
 // The checkpoint is valid until the generation changes.
 func (e *Engine) SaveCheckpoint(data []byte) error {
 	if err := e.writeCheckpoint(data); err != nil {
-		return fmt.Errorf("saving a checkpoint: %w", errors.Join(err, e.removeCheckpoint()))
+		return fmt.Errorf("saving a checkpoint: %w", errors.Join(err, e.dir.remove(checkpointFile)))
 	}
 	return nil
 }
@@ -53,15 +52,10 @@ func (e *Engine) writeCheckpoint(data []byte) error {
 	switch s := e.Stats(); {
 	case s.Full:
 		return store.ErrFull
-	case s.Corrupt > 0:
+	case s.Corrupt > 0 || s.MissingFiles > 0:
 		return errors.New("the store has found corrupt records")
 	}
-	f, err := e.fs.Create(e.fs.PathJoin(e.cfg.Dir, checkpointFile), vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(bytes.Clone(data)) // A vfs.File may modify its argument
-	if err := errors.Join(err, f.Sync(), f.Close(), e.syncDir()); err != nil {
+	if err := errors.Join(e.dir.writeFile(checkpointFile, data), e.dir.sync()); err != nil {
 		return err
 	}
 	b := e.db.NewBatch()
@@ -73,14 +67,14 @@ func (e *Engine) writeCheckpoint(data []byte) error {
 
 // TakeCheckpoint implements store.Checkpointer. Call it before SetGeneration.
 func (e *Engine) TakeCheckpoint() ([]byte, error) {
-	data, err := e.readFile(e.fs.PathJoin(e.cfg.Dir, checkpointFile))
+	data, err := e.dir.readFile(checkpointFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err == nil {
 		err = e.checkSeal(data)
 	}
-	if err := errors.Join(err, e.removeCheckpoint()); err != nil {
+	if err := errors.Join(err, e.dir.remove(checkpointFile)); err != nil {
 		return nil, fmt.Errorf("loading the checkpoint: %w", err)
 	}
 	return data, nil
@@ -100,16 +94,4 @@ func (e *Engine) checkSeal(data []byte) error {
 		err = errStaleCheckpoint
 	}
 	return errors.Join(err, closer.Close())
-}
-
-// removeCheckpoint durably removes the checkpoint's file, if there is one.
-func (e *Engine) removeCheckpoint() error {
-	err := e.fs.Remove(e.fs.PathJoin(e.cfg.Dir, checkpointFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return e.syncDir()
 }

@@ -150,7 +150,7 @@ func (e *Engine) writeGroup(mask uint64) error {
 	}
 	for _, bucket := range e.purgedBuckets {
 		key := minBallotKey(bucket)
-		if err := b.Set(key, encodeMetaUint64(key, e.minBallots[bucket].Load()), nil); err != nil {
+		if err := b.Set(key, encodeNumbers(nil, key, e.minBallots[bucket].Load()), nil); err != nil {
 			return fmt.Errorf("writing a bucket's minimum ballot: %w", err)
 		}
 	}
@@ -270,6 +270,12 @@ func (e *Engine) putCounts(b *pebble.Batch) error {
 // commitBatch writes a batch and waits until it is durable under the sync policy. guardFS hides I/O
 // errors from Pebble, so it also checks whether the store has failed.
 func (e *Engine) commitBatch(b *pebble.Batch) error {
+	if b.Empty() {
+		return nil
+	}
+	if err := e.position.stampBatch(b); err != nil {
+		return err
+	}
 	e.space.recordWritten(int64(b.Len()))
 	e.memFilter.stageBatch(b)
 	err := e.db.Apply(b, pebble.Sync)
@@ -280,6 +286,7 @@ func (e *Engine) commitBatch(b *pebble.Batch) error {
 	if err != nil {
 		return fmt.Errorf("writing to the WAL: %w", err)
 	}
+	e.position.recordCommit()
 	return nil
 }
 

@@ -66,6 +66,13 @@ var (
 type Config struct {
 	// Dir holds the store and nothing else. Open creates it if necessary.
 	Dir string
+	// MinGeneration is the last generation that the caller has stored, or 0 for a new node. A store
+	// with a lower one is damaged, unless it lost power under a weak sync policy. Open then raises
+	// the generation.
+	MinGeneration uint64
+	// SyncedFile is a path outside Dir at which the store records its last acknowledged commit, so
+	// that Open detects lost writes. An empty path disables that.
+	SyncedFile string
 	// FS defaults to the operating system's file system.
 	FS FS
 	// Buckets is the cluster's bucket count, fixed when the store is created. The default is
@@ -97,6 +104,8 @@ type Config struct {
 	OnFailure func(error)
 	// Now returns the time in Unix milliseconds. It defaults to the system clock.
 	Now func() int64
+
+	testBootID []byte // The boot ID if FS is set
 }
 
 const (
@@ -137,7 +146,7 @@ type Engine struct {
 	fs               vfs.FS
 	guard            *guardFS // Wraps fs for Pebble
 	stopHealthChecks func()
-	bootID           []byte
+	dir              directory
 	lock             *pebble.Lock
 	db               *pebble.DB
 	space            *spaceMonitor
@@ -146,6 +155,7 @@ type Engine struct {
 	sizes      sizes
 	blobs      blobPolicy
 	rewrites   blobRewriter
+	lostBlobs  lostBlobFiles
 	reclaim    reclaimer
 	memFilter  memTableFilter
 	filtersFit atomic.Bool // See canCacheFilters
@@ -184,6 +194,7 @@ type Engine struct {
 	// Only the committer uses these fields.
 	batch         *pebble.Batch
 	sortBuf       []sortedEntry // Reused by sortGroup
+	position      positionTracker
 	total         counts
 	countsBuf     []byte
 	purgedBuckets []unkai.Bucket
@@ -226,6 +237,7 @@ func (e *Engine) Stats() store.Stats {
 	st := store.Stats{
 		UsedBytes: e.space.usage.Load(), LimitBytes: e.space.limit.Load(), Full: e.space.full.Load(),
 		Corrupt: e.corruptRecords.Load(), Syncs: e.syncs.Load(),
+		MissingFiles: int64(len(e.lostBlobs.list())),
 	}
 	c := *e.baseCounts.Load()
 	for i := range e.shards {
@@ -265,10 +277,11 @@ func (e *Engine) Close() error {
 		<-e.writesAborted
 		err = errors.Join(store.ErrFailed, err)
 	} else if err == nil {
-		err = e.removeUnsyncedMarker()
+		e.position.syncState()
+		err = e.dir.remove(unsyncedFile)
 	}
 	if !e.pebbleStuck.Load() { // A stuck Pebble may still write
-		err = errors.Join(err, e.lock.Close())
+		err = errors.Join(err, e.position.close(), e.lock.Close())
 	}
 	err = errors.Join(err, e.freeCaches())
 	e.stopHealthChecks()

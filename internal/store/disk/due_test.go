@@ -98,7 +98,7 @@ func TestDueIndexIsRebuiltAfterEarlierRelease(t *testing.T) {
 	// An earlier release advances the generation, and changes a record without its entry.
 	key, r := []byte("key-0"), expiringRecord(7777)
 	for _, kv := range [][2][]byte{
-		{generationKey, encodeMetaUint64(generationKey, 2)},
+		{generationKey, encodeNumbers(nil, generationKey, 2)},
 		{appendRecordKey(nil, 1, testHash("key-0"), key), store.AppendRecord(nil, key, &r)},
 	} {
 		if err := e.db.Set(kv[0], kv[1], pebble.Sync); err != nil {

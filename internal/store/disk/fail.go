@@ -86,7 +86,7 @@ func (l pebbleLogger) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-const corruptBlockHint = "check the disk; to remove the block, stop this node, empty its store directory and restart it"
+const corruptBlockHint = "check the disk and run 'unkai repair'; if the block remains, run 'unkai replace OLD NEW'"
 
 func (e *Engine) newEventListener() *pebble.EventListener {
 	e.backoff.done = e.done

@@ -44,9 +44,6 @@ type guardFS struct {
 	waitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
 	onOutOfSpace func()      // Called before each such wait
 
-	// checkWAL verifies a WAL before Pebble replays it. Only Pebble knows which ones it needs.
-	checkWAL func(path string, number uint64) error
-
 	wals walSet
 }
 

@@ -2,11 +2,8 @@ package disk
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -21,8 +18,12 @@ import (
 // formatVersion is the version of the key and value layout. Open rejects a store with a higher one.
 const formatVersion = 1
 
-// Open opens the store in cfg.Dir, and creates it if necessary.
-func Open(cfg Config) (*Engine, error) {
+// Open opens the store in cfg.Dir, and creates it if necessary. It returns a *DamageError if the
+// store may lack a synced write.
+func Open(cfg Config) (*Engine, error) { return openEngine(cfg, false) }
+
+// openEngine opens a store. With acceptLoss, it also opens a consistent store that lacks writes.
+func openEngine(cfg Config, acceptLoss bool) (*Engine, error) {
 	cfg.setDefaults()
 	e := &Engine{
 		cfg: cfg,
@@ -51,16 +52,14 @@ func Open(cfg Config) (*Engine, error) {
 	}
 	base := cfg.FS
 	if base == nil {
-		base, e.bootID = overlapFS{privateFS{vfs.Default}, &e.device.count}, readBootID()
-		if err := makePrivate(cfg.Dir); err != nil {
-			e.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
-		}
+		base = overlapFS{privateFS{vfs.Default}, &e.device.count}
 	}
 	watched, closer := vfs.WithDiskHealthChecks(base, slowDiskThreshold, nil, func(i vfs.DiskSlowInfo) {
 		e.logWarning("the disk is slow", "details", i.String(), "hint", "check the disk's health and other load on it")
 	})
 	e.fs, e.stopHealthChecks = watched, func() { _ = closer.Close() }
-	if err := e.openStore(); err != nil {
+	e.dir = directory{e.fs, cfg.Dir}
+	if err := e.openStore(acceptLoss); err != nil {
 		if e.hasFailed.Load() {
 			<-e.failedCh
 			err = errors.Join(err, e.failure)
@@ -81,27 +80,22 @@ func (e *Engine) cleanUpFailedOpen() error {
 		err = errors.Join(err, e.lock.Close())
 	}
 	e.stopHealthChecks()
-	return errors.Join(err, e.freeCaches())
+	return errors.Join(err, e.position.close(), e.freeCaches())
 }
 
 // openStore locks the directory, opens Pebble, reads the metadata and starts the background
 // goroutines. It does not clean up after an error.
-func (e *Engine) openStore() error {
-	dir := e.cfg.Dir
-	if err := createDir(e.fs, dir); err != nil {
+func (e *Engine) openStore(acceptLoss bool) error {
+	dir, start := e.cfg.Dir, time.Now()
+	in, err := e.lockAndInspect()
+	isAccepted := acceptLoss && isDamage(err) && in.isConsistent
+	if err != nil && !isAccepted {
 		return err
 	}
-	lock, err := pebble.LockDirectory(dir, e.fs)
-	if err != nil {
-		if errors.Is(err, fs.ErrPermission) {
-			return err
+	if e.cfg.FS == nil {
+		if err := makePrivate(dir); err != nil {
+			e.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
 		}
-		return fmt.Errorf("%w (%w)", ErrInUse, err)
-	}
-	e.lock = lock
-	isNew, err := e.inspectDir()
-	if err != nil {
-		return err
 	}
 	reserve := uint64(e.cfg.ReserveBytes)
 	if e.cfg.ReserveBytes <= 0 {
@@ -124,30 +118,28 @@ func (e *Engine) openStore() error {
 
 	e.guard.unthrottled.Store(true) // Until the first space sample
 
-	start := time.Now()
-	if err := e.removeIncomingTables(); err != nil {
-		return err
+	e.isNew = in.isNew
+	e.position = positionTracker{
+		location: e.cfg.syncedFile(),
+		policy:   e.cfg.Sync,
+		log:      e.log,
+		ballast:  ballast,
+		state:    syncedState{storeID: in.meta.storeID, boot: hashBootID(in.bootID), acked: in.meta.position},
 	}
-	if err := e.prepareWAL(); err != nil {
+	if err := e.prepareFiles(in); err != nil {
 		return err
 	}
 	if e.db, err = e.openPebble(); err != nil {
 		return err
 	}
-	if err := e.readMeta(isNew); err != nil {
-		return err
-	}
-	e.isNew = isNew
-	if err := e.readGeneration(); err != nil {
+	if err := e.loadMetadata(&in.meta); err != nil {
 		return err
 	}
 	if err := e.openDueIndex(); err != nil {
 		return err
 	}
-	if e.cfg.Sync == SyncAlways {
-		if err := e.removeUnsyncedMarker(); err != nil {
-			return err
-		}
+	if err := e.finishRecovery(in); err != nil {
+		return err
 	}
 	retainShift := retainShiftFor(e.cfg.MemTableBytes)
 	for i := range e.shards {
@@ -173,74 +165,105 @@ func (e *Engine) openStore() error {
 	return nil
 }
 
-// createDir durably creates a directory.
-func createDir(fsys vfs.FS, dir string) error {
-	if err := fsys.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("creating the directory: %w", err)
+// lockAndInspect creates the directory and its lock file only if the store is not damaged.
+func (e *Engine) lockAndInspect() (in *inspection, err error) {
+	if !e.dir.contains(lockFile) {
+		if in, err := inspectStore(&e.cfg); err != nil {
+			return in, err
+		}
 	}
-	parent, err := fsys.OpenDir(fsys.PathDir(dir))
-	if err != nil {
-		return fmt.Errorf("creating the directory: %w", err)
+	if e.lock, err = e.dir.lock(); err != nil {
+		return nil, err
 	}
-	if err := errors.Join(parent.Sync(), parent.Close()); err != nil {
-		return fmt.Errorf("creating the directory: %w", err)
+	return inspectStore(&e.cfg)
+}
+
+// prepareFiles makes the changes that must precede Pebble's recovery.
+func (e *Engine) prepareFiles(in *inspection) error {
+	if err := e.removeIncomingTables(); err != nil {
+		return err
+	}
+	for _, tail := range in.tails {
+		if err := dropTail(e.guard, tail, e.log); err != nil {
+			return err
+		}
+	}
+	if e.lostBlobs.names = in.lostBlobs; len(in.lostBlobs) > 0 {
+		e.log.Warn("blob files are missing; their keys are restored from other replicas when read", "count", len(in.lostBlobs), "first", in.lostBlobs[0],
+			"hint", "check the disk; if the files were moved, stop this node and move them back")
+	}
+	if len(in.lostBlobs) > 0 || in.meta.position.generation < e.cfg.MinGeneration {
+		if err := e.dir.remove(checkpointFile); err != nil {
+			return fmt.Errorf("removing the checkpoint: %w", err)
+		}
+	}
+	if in.meta.storeID == 0 || in.synced == (syncedState{}) { // The file is torn, or will not match the store's new ID
+		if err := e.position.location.remove(); err != nil {
+			return err
+		}
+	}
+	if e.cfg.Sync == SyncAlways || in.lostPower {
+		return nil
+	}
+	return markUnsynced(directory{e.guard, e.cfg.Dir}, in.bootID)
+}
+
+// loadMetadata publishes the stored metadata, or writes that of a new store.
+func (e *Engine) loadMetadata(m *metadata) error {
+	if m.version == 0 {
+		b := e.db.NewBatch()
+		if err := errors.Join(b.Set(formatKey, encodeFormat(e.cfg.Buckets), nil), e.putCounts(b)); err != nil {
+			return err
+		}
+		return e.commitBatch(b)
+	}
+	e.generation.Store(m.position.generation)
+	for b := range e.cfg.Buckets {
+		e.minBallots[b].Store(uint64(m.minBallots[unkai.Bucket(b)]))
+		if w, ok := m.watermarks[unkai.Bucket(b)]; ok {
+			e.watermarks[b].Store(&w)
+		}
+	}
+	return e.readCounts()
+}
+
+// finishRecovery makes the store's state the one that the next Open expects. It replaces the
+// evidence of a power failure last, so that a crash does not turn an allowed loss into damage.
+func (e *Engine) finishRecovery(in *inspection) error {
+	isOutdated := e.Generation() < e.cfg.MinGeneration
+	if in.lostPower && (isOutdated || in.meta.position.isBefore(in.synced.acked)) {
+		e.log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", e.cfg.Sync.String(),
+			"hint", "use --sync always to prevent this")
+	}
+	if isOutdated {
+		if err := e.commitGeneration(e.cfg.MinGeneration); err != nil {
+			return err
+		}
+	}
+	e.guard.wals.syncAll()
+	if e.hasFailed.Load() {
+		return store.ErrFailed
+	}
+	e.position.syncState()
+	switch {
+	case e.cfg.Sync == SyncAlways:
+		return e.dir.remove(unsyncedFile)
+	case in.lostPower:
+		return markUnsynced(directory{e.guard, e.cfg.Dir}, in.bootID)
 	}
 	return nil
-}
-
-// inspectDir reports whether the directory has no store yet. It rejects a directory with other
-// data.
-func (e *Engine) inspectDir() (isNew bool, err error) {
-	desc, err := pebble.Peek(e.cfg.Dir, e.fs)
-	if err != nil {
-		return false, fmt.Errorf("checking for an existing store: %w", err)
-	}
-	if desc.Exists {
-		return false, nil
-	}
-	names, err := e.fs.List(e.cfg.Dir)
-	if err != nil {
-		return false, fmt.Errorf("checking for an existing store: %w", err)
-	}
-	for _, n := range names {
-		if !isLeftoverFile(n) {
-			return false, fmt.Errorf("%w: found %q", ErrNotAStore, n)
-		}
-	}
-	return true, nil
-}
-
-// isLeftoverFile reports whether an interrupted store creation may have left the file.
-func isLeftoverFile(file string) bool {
-	for _, p := range []string{"LOCK", "MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile} {
-		if strings.HasPrefix(file, p) {
-			return true
-		}
-	}
-	return strings.HasSuffix(file, ".log") || strings.HasSuffix(file, ".dbtmp")
 }
 
 func (e *Engine) openPebble() (*pebble.DB, error) {
 	isSmallDisk := e.chooseSizes()
 	e.guard.wals.preallocSize = int64(e.sizes.memTable / 8)
-	missing, err := e.findMissingBlobFiles()
-	if err != nil {
-		return nil, fmt.Errorf("listing the blob files: %w", err)
-	}
-	if len(missing) > 0 {
-		e.log.Warn("blob files are missing; their keys are restored from other replicas when read", "count", len(missing), "first", missing[0],
-			"hint", "check the disk; if the files were moved, stop this node and move them back")
-		if err := e.removeCheckpoint(); err != nil {
-			return nil, fmt.Errorf("removing the checkpoint: %w", err)
-		}
-	}
 	e.memFilter.init(e.sizes.memTable)
 	e.rewrites.e = e
 	e.blobs.setGarbageRatio(1) // These two apply until the first space sample
 	e.blobs.maxDepth.Store(maxBlobDepth)
 	blockCache := pebble.NewCache(e.blockCacheSize())
 	defer blockCache.Unref()
-	o := e.newPebbleOptions(&blobFS{e.guard, &e.rewrites, missing}, blockCache)
+	o := e.newPebbleOptions(&blobFS{e.guard, &e.rewrites, &e.lostBlobs}, blockCache)
 	if isSmallDisk {
 		o.Cleaner = noRecycleCleaner{}
 	}
@@ -256,131 +279,33 @@ func (e *Engine) openPebble() (*pebble.DB, error) {
 	return db, err
 }
 
-func (e *Engine) readMeta(isNew bool) error {
-	v, closer, err := e.db.Get(formatKey)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return e.initMeta(isNew)
-	}
-	if err != nil {
-		return fmt.Errorf("reading the format version: %w", err)
-	}
-	v, err = stripChecksum(formatKey, append([]byte(nil), v...))
-	if err := errors.Join(err, closer.Close()); err != nil {
-		return fmt.Errorf("reading the format version: %w", err)
-	}
-	if len(v) < 6 {
-		return fmt.Errorf("reading the format version: %w", errCorruptMeta)
-	}
-	if got := binary.LittleEndian.Uint16(v); got != formatVersion {
-		return fmt.Errorf("%w: format %d, but this version supports %d", ErrNewerFormat, got, formatVersion)
-	}
-	if got := int(binary.LittleEndian.Uint32(v[2:])); got != e.cfg.Buckets {
-		return fmt.Errorf("%w: %d, but %d are configured", ErrBucketCountMismatch, got, e.cfg.Buckets)
-	}
-	if err := e.readCounts(); err != nil {
-		return err
-	}
-	return errors.Join(e.readMinBallots(), e.readWatermarks())
-}
-
-func (e *Engine) readGeneration() error {
-	v, closer, err := e.db.Get(generationKey)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("reading the store generation: %w", err)
-	}
-	v, err = stripChecksum(generationKey, append([]byte(nil), v...))
-	if err = errors.Join(err, closer.Close()); err == nil && len(v) != 8 {
-		err = errCorruptMeta
-	}
-	if err != nil {
-		return fmt.Errorf("reading the store generation: %w", err)
-	}
-	e.generation.Store(binary.LittleEndian.Uint64(v))
-	return nil
-}
-
 // Generation returns the last number stored by SetGeneration. If it is lower than the caller
 // expects, the store is an older copy or has lost data.
 func (e *Engine) Generation() uint64 { return e.generation.Load() }
 
 // SetGeneration stores a generation number, durably under the sync policy.
 func (e *Engine) SetGeneration(n uint64) error {
-	b := e.db.NewBatch()
-	if err := b.Set(generationKey, appendChecksum(generationKey, binary.LittleEndian.AppendUint64(nil, n)), nil); err != nil {
-		return fmt.Errorf("writing the store generation: %w", err)
-	}
-	err := e.runExclusive(func() error {
-		s := e.currentDueState()
-		s.generation = n
-		return e.commitWithDueState(b, s)
-	})
-	if err != nil {
+	if err := e.runExclusive(func() error { return e.commitGeneration(n) }); err != nil {
 		return fmt.Errorf("writing the store generation: %w", err)
 	}
 	return nil
 }
 
-// IsNew reports whether Open created the store.
-func (e *Engine) IsNew() bool { return e.isNew }
-
-// initMeta writes the initial metadata. It rejects a Pebble database that already contains keys.
-func (e *Engine) initMeta(isNew bool) error {
-	if !isNew {
-		it, err := e.db.NewIter(nil)
-		if err != nil {
-			return fmt.Errorf("checking for an existing store: %w", err)
-		}
-		hasKeys := it.First()
-		if err := it.Close(); err != nil {
-			return fmt.Errorf("checking for an existing store: %w", err)
-		}
-		if hasKeys {
-			return ErrNotAStore
-		}
-	}
-	v := binary.LittleEndian.AppendUint16(nil, formatVersion)
-	v = binary.LittleEndian.AppendUint32(v, uint32(e.cfg.Buckets))
-	b := e.db.NewBatch()
-	if err := b.Set(formatKey, appendChecksum(formatKey, v), nil); err != nil {
-		return fmt.Errorf("writing the format version: %w", err)
-	}
-	if err := e.putCounts(b); err != nil {
+func (e *Engine) commitGeneration(n uint64) error {
+	b, s := e.db.NewBatch(), e.currentDueState()
+	s.generation = n
+	if err := b.Set(generationKey, encodeNumbers(nil, generationKey, n), nil); err != nil {
 		return err
 	}
-	return e.commitBatch(b)
+	if err := e.commitWithDueState(b, s); err != nil {
+		return err
+	}
+	e.position.recordGeneration(n)
+	return nil
 }
 
-func (e *Engine) readMinBallots() error {
-	return e.forEachBucketMeta(minBallotPrefix(), func(b unkai.Bucket, key, stored []byte) error {
-		n, err := decodeMetaUint64(key, stored)
-		if err != nil {
-			return fmt.Errorf("reading the minimum ballot of bucket %d: %w", b, err)
-		}
-		e.minBallots[b].Store(n)
-		return nil
-	})
-}
-
-func (e *Engine) forEachBucketMeta(prefix []byte, f func(b unkai.Bucket, key, value []byte) error) error {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefixEnd(prefix)})
-	if err != nil {
-		return fmt.Errorf("reading %q: %w", prefix[1:], err)
-	}
-	for it.First(); it.Valid(); it.Next() {
-		k := it.Key()[len(prefix):]
-		if len(k) != 2 || int(binary.BigEndian.Uint16(k)) >= e.cfg.Buckets {
-			err = fmt.Errorf("reading %q: malformed key", prefix[1:])
-			break
-		}
-		if err = f(unkai.Bucket(binary.BigEndian.Uint16(k)), it.Key(), it.Value()); err != nil {
-			break
-		}
-	}
-	return errors.Join(err, it.Error(), it.Close())
-}
+// IsNew reports whether Open created the store.
+func (e *Engine) IsNew() bool { return e.isNew }
 
 // samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
 // file deletions will free. It also updates the settings that depend on the store's size and backlog.
@@ -399,19 +324,4 @@ func (e *Engine) samplePebble() (total, transient int64) {
 	// Pebble knows the length of its WAL files but not their preallocated size.
 	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.wals.diskUsage()
 	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize+blobs.Local.ObsoleteSize)
-}
-
-func encodeMetaUint64(key []byte, n uint64) []byte {
-	return appendChecksum(key, binary.LittleEndian.AppendUint64(nil, n))
-}
-
-func decodeMetaUint64(key, stored []byte) (uint64, error) {
-	v, err := stripChecksum(key, stored)
-	if err != nil {
-		return 0, err
-	}
-	if len(v) != 8 {
-		return 0, errCorruptMeta
-	}
-	return binary.LittleEndian.Uint64(v), nil
 }

@@ -90,11 +90,6 @@ func (e *Engine) watchReads(done <-chan struct{}) {
 }
 
 func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	if number, ok := walNumber(g.PathBase(name)); ok && g.checkWAL != nil {
-		if err := g.checkWAL(name, number); err != nil {
-			return nil, err
-		}
-	}
 	defer g.reads.finishRead(g.reads.startRead())
 	f, err := g.FS.Open(name, opts...)
 	if err != nil {

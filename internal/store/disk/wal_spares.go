@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefmt"
 )
 
 // emptySpareWALs frees the space of the obsolete WAL files that Pebble keeps for recycling, which is
@@ -45,7 +47,7 @@ func (s *walSet) listBefore(fs vfs.FS, end uint64) (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, size := range s.allocated {
-		if number, ok := walNumber(fs.PathBase(name)); ok && number < end && size > 0 {
+		if number, ok := pebblefmt.ParseWALName(fs.PathBase(name)); ok && number < end && size > 0 {
 			names = append(names, name)
 		}
 	}

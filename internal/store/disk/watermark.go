@@ -25,9 +25,7 @@ func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
 func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	err := e.runExclusive(func() error {
 		batch, key := e.db.NewBatch(), watermarkKey(b)
-		v := binary.LittleEndian.AppendUint64(nil, w.Counter)
-		v = binary.LittleEndian.AppendUint16(v, uint16(w.Seat))
-		if err := batch.Set(key, appendChecksum(key, v), nil); err != nil {
+		if err := batch.Set(key, encodeWatermark(key, w), nil); err != nil {
 			return err
 		}
 		if err := e.commitBatch(batch); err != nil {
@@ -50,16 +48,15 @@ func (e *Engine) dropWatermark(batch *pebble.Batch, b unkai.Bucket) error {
 	return batch.Delete(watermarkKey(b), nil)
 }
 
-func (e *Engine) readWatermarks() error {
-	return e.forEachBucketMeta(watermarkPrefix(), func(b unkai.Bucket, key, stored []byte) error {
-		v, err := stripChecksum(key, stored)
-		if err == nil && len(v) != watermarkSize {
-			err = errCorruptMeta
-		}
-		if err != nil {
-			return fmt.Errorf("reading the watermark of bucket %d: %w", b, err)
-		}
-		e.watermarks[b].Store(&unkai.Watermark{Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:]))})
-		return nil
-	})
+func encodeWatermark(key []byte, w unkai.Watermark) []byte {
+	v := binary.LittleEndian.AppendUint64(nil, w.Counter)
+	return appendChecksum(key, binary.LittleEndian.AppendUint16(v, uint16(w.Seat)))
+}
+
+func decodeWatermark(key, stored []byte) (unkai.Watermark, error) {
+	v, err := stripChecksum(key, stored)
+	if err != nil || len(v) != watermarkSize {
+		return unkai.Watermark{}, errCorruptMeta
+	}
+	return unkai.Watermark{Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:]))}, nil
 }

@@ -216,7 +216,7 @@ func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 	err := e.runExclusive(func() error {
 		batch := e.db.NewBatch()
 		key := minBallotKey(b)
-		if err := batch.Set(key, encodeMetaUint64(key, max(e.minBallots[b].Load(), uint64(at))), nil); err != nil {
+		if err := batch.Set(key, encodeNumbers(nil, key, max(e.minBallots[b].Load(), uint64(at))), nil); err != nil {
 			return err
 		}
 		if err := e.commitBatch(batch); err != nil {

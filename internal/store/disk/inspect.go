@@ -1,0 +1,316 @@
+package disk
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
+
+	"unkai/internal/store/disk/pebblefmt"
+)
+
+// DamageError means that a store may lack a synced write, or that its files cannot be opened. Open
+// has changed nothing, so it succeeds once the right files are back. Discard and Salvage accept the
+// loss instead.
+type DamageError struct {
+	// Missing means that there is no store at all, although one is expected.
+	Missing bool
+	// Reason is one short sentence for the operator.
+	Reason string
+
+	cause error
+}
+
+func (e *DamageError) Error() string {
+	if e.cause == nil {
+		return e.Reason
+	}
+	return e.Reason + ": " + e.cause.Error()
+}
+
+func damaged(reason string) error { return &DamageError{Reason: reason} }
+
+// isLostFile reports whether an error is about a file's existence or content. Other errors, such
+// as a lack of permissions or file descriptors, do not indicate damage.
+func isLostFile(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || errors.Is(err, syscall.EISDIR)
+}
+
+// classifyFileError converts the error for a lost file to a DamageError.
+func classifyFileError(name string, err error) error {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return damaged(name + " is missing")
+	case isLostFile(err):
+		return &DamageError{Reason: name + " is unreadable", cause: err}
+	}
+	return err
+}
+
+// inspection is the result of checking a store without changing it.
+type inspection struct {
+	dir      directory
+	bootID   []byte
+	synced   syncedState
+	files    pebblefmt.Files
+	manifest *pebblefmt.Manifest
+	meta     metadata
+
+	isNew        bool       // There is no store yet
+	isConsistent bool       // The files are one state of a store, but maybe not the expected one
+	lostPower    bool       // The last run did not sync the WAL, and ended with its boot
+	hasBatches   bool       // The WAL is not empty
+	tails        []tornTail // Must be dropped before Pebble opens the store
+	lostBlobs    []string   // Blob files that are missing or have the wrong size
+}
+
+// inspectStore checks that a store's files are consistent, and that it has every write that cfg
+// requires. With a DamageError, it also returns what it has found so far.
+func inspectStore(cfg *Config) (*inspection, error) {
+	in := &inspection{dir: cfg.directory(), bootID: cfg.readBootID()}
+	var err error
+	if in.synced, err = cfg.syncedFile().load(); err != nil {
+		return in, err
+	}
+	names, err := in.dir.list()
+	if err != nil {
+		return in, fmt.Errorf("checking for an existing store: %w", err)
+	}
+	in.files = pebblefmt.ClassifyFiles(names)
+	switch {
+	case in.files.Format > uint64(pebble.FormatNewest):
+		return in, fmt.Errorf("%w: Pebble format %d", ErrNewerFormat, in.files.Format)
+	case in.files.CurrentManifest == "":
+		return in, in.checkAbsentStore(names, cfg.MinGeneration > 0 || in.synced != syncedState{})
+	}
+	if err := in.checkFiles(cfg.Buckets); err != nil {
+		return in, err
+	}
+	in.isConsistent = true
+	return in, in.checkPosition(cfg.MinGeneration)
+}
+
+func (in *inspection) checkAbsentStore(names []string, isExpected bool) error {
+	hasData := len(in.files.Tables)+len(in.files.Blobs) > 0
+	for _, number := range in.files.WALs {
+		info, err := in.dir.fs.Stat(in.dir.join(pebblefmt.WALName(number)))
+		hasData = hasData || err != nil || info.Size() > 0
+	}
+	switch {
+	case hasData:
+		return damaged("the manifest marker is missing")
+	case isExpected:
+		return &DamageError{Missing: true, Reason: "the store directory is missing or empty"}
+	}
+	for _, name := range names {
+		if !isLeftoverFile(name) {
+			return fmt.Errorf("%w: found %q", ErrNotAStore, name)
+		}
+	}
+	in.isNew = true
+	return nil
+}
+
+func (in *inspection) checkFiles(buckets int) error {
+	for _, check := range []func() error{in.checkUnsyncedMarker, in.checkManifest, in.checkTables, in.checkBlobs} {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	raw, err := readFlushedMetadata(in.dir)
+	if _, isSystem := errors.AsType[syscall.Errno](err); isSystem && !isLostFile(err) {
+		return err
+	}
+	if err != nil {
+		return &DamageError{Reason: "the store's metadata is unreadable", cause: err}
+	}
+	if err := in.checkWALs(raw); err != nil {
+		return err
+	}
+	in.meta, err = raw.decode()
+	if err := in.meta.checkFormat(buckets); err != nil {
+		return err
+	}
+	hasData := in.hasBatches || len(in.files.Tables)+len(in.files.Blobs) > 0
+	switch {
+	case !hasData: // The creation was interrupted, unless checkPosition finds otherwise
+	case in.files.Format == 0:
+		return damaged("the format marker is missing")
+	case len(raw) == 0 && in.hasBatches:
+		return ErrNotAStore
+	case err != nil || in.meta.version == 0 || !in.meta.hasCounts:
+		return &DamageError{Reason: "the store's metadata is corrupt", cause: err}
+	}
+	return nil
+}
+
+func (in *inspection) checkUnsyncedMarker() error {
+	boot, err := in.dir.readFile(unsyncedFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	in.lostPower = len(boot) == 0 || !bytes.Equal(boot, in.bootID)
+	return classifyFileError(unsyncedFile, err)
+}
+
+func (in *inspection) checkManifest() error {
+	name := in.files.CurrentManifest
+	data, err := in.dir.readFile(name)
+	if err != nil {
+		return classifyFileError(name, err)
+	}
+	end := pebblefmt.Log{Data: data}.FindEnd()
+	if in.manifest, err = pebblefmt.ParseManifest(data[:end.Intact]); err != nil || end.Continued {
+		return corruptLogError(name, end)
+	}
+	if end.Dropped > 0 {
+		in.tails = append(in.tails, tornTail{name, end})
+	}
+	return nil
+}
+
+func corruptLogError(name string, end pebblefmt.LogEnd) error {
+	return damaged(fmt.Sprintf("%s is corrupt at offset %d", name, end.Intact))
+}
+
+func (in *inspection) checkSize(name string, number uint64) error {
+	info, err := in.dir.fs.Stat(in.dir.join(name))
+	if err != nil {
+		return classifyFileError(name, err)
+	}
+	if want := in.manifest.Sizes[number]; info.Size() != want {
+		return damaged(fmt.Sprintf("%s has %d bytes instead of %d", name, info.Size(), want))
+	}
+	return nil
+}
+
+func (in *inspection) checkTables() error {
+	for _, number := range slices.Sorted(maps.Keys(in.manifest.Tables)) {
+		file := in.manifest.Tables[number].File
+		if err := in.checkSize(pebblefmt.TableName(file), file); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkBlobs finds the lost blob files. The store opens without them, unless the manifest may have
+// lost the edit that replaced one. Pebble would then delete the replacement.
+func (in *inspection) checkBlobs() error {
+	for _, blob := range in.manifest.Blobs {
+		name := pebblefmt.BlobName(blob.File)
+		if err := in.checkSize(name, blob.File); isDamage(err) {
+			in.lostBlobs = append(in.lostBlobs, name)
+		} else if err != nil {
+			return err
+		}
+	}
+	if len(in.lostBlobs) == 0 {
+		return nil
+	}
+	slices.Sort(in.lostBlobs)
+	for _, number := range in.files.Blobs {
+		name := pebblefmt.BlobName(number)
+		if in.isUnlisted(number) && verifyBlobFile(in.dir.fs, in.dir.join(name)) == nil {
+			return damaged(fmt.Sprintf("%s is lost, and the manifest does not list %s", in.lostBlobs[0], name))
+		}
+	}
+	return nil
+}
+
+func isDamage(err error) bool {
+	_, ok := errors.AsType[*DamageError](err)
+	return ok
+}
+
+// isUnlisted reports whether no edit in the manifest has added a file.
+func (in *inspection) isUnlisted(number uint64) bool {
+	_, ok := in.manifest.Sizes[number]
+	return !ok
+}
+
+// checkWALs checks that the unflushed batches follow the SSTables without a gap, and applies them
+// to raw.
+func (in *inspection) checkWALs(raw rawMetadata) error {
+	lastCommit := raw.lastCommit()
+	nextSeqNum := max(in.manifest.LastSeqNum+1, pebblefmt.FirstSeqNum)
+	for i, number := range in.files.WALs {
+		if number < in.manifest.MinUnflushedWAL {
+			continue
+		}
+		name := pebblefmt.WALName(number)
+		wal, err := in.readWAL(number, i == len(in.files.WALs)-1)
+		if err != nil {
+			return err
+		}
+		for batch := range wal.Records() {
+			header, ok := batchrepr.ReadHeader(batch)
+			commit, err := raw.applyBatch(batch)
+			if !ok || err != nil {
+				return &DamageError{Reason: name + " contains an invalid batch", cause: err}
+			}
+			if commit != 0 && commit != lastCommit+1 || commit == 0 && uint64(header.SeqNum) > nextSeqNum {
+				return damaged("the writes before " + name + " are missing")
+			}
+			in.hasBatches = true
+			lastCommit = max(lastCommit, commit)
+			nextSeqNum = max(nextSeqNum, uint64(header.SeqNum)+uint64(header.Count))
+		}
+	}
+	return nil
+}
+
+// readWAL returns the intact part of a WAL. Only the newest may end with a torn write. An older one
+// was closed and synced before the next was created, unless it has no records.
+func (in *inspection) readWAL(number uint64, isNewest bool) (pebblefmt.Log, error) {
+	name := pebblefmt.WALName(number)
+	data, err := in.dir.readFile(name)
+	wal := pebblefmt.Log{Data: data, Number: uint32(number)}
+	if err != nil {
+		return wal, classifyFileError(name, err)
+	}
+	end := wal.FindEnd()
+	isCutShort := !isNewest && !end.Closed
+	if isCutShort && end.Intact+end.Dropped > 0 || end.Continued && !in.lostPower {
+		return wal, corruptLogError(name, end)
+	}
+	if end.Dropped > 0 || isCutShort && len(data) > 0 {
+		in.tails = append(in.tails, tornTail{name, end})
+	}
+	wal.Data = data[:end.Intact]
+	return wal, nil
+}
+
+// checkPosition compares the store with the evidence outside its directory.
+func (in *inspection) checkPosition(minGeneration uint64) error {
+	have, want := in.meta.position, in.synced.requiredPosition(in.bootID)
+	// After a rollback, an earlier release may have replaced the store without updating the file.
+	isOutdated := in.synced.acked.generation < minGeneration
+	isRecreated := in.meta.storeID == 0 && in.hasBatches && have.generation == in.synced.acked.generation
+	isBehind := have.isBefore(want) && !isRecreated || have.generation < minGeneration && !in.lostPower
+	isForeign := in.synced.storeID != 0 && in.synced.storeID != in.meta.storeID
+	switch {
+	case isForeign && (in.meta.storeID != 0 || !isBehind && !isOutdated && !isRecreated):
+		return damaged("the store belongs to another node or an earlier incarnation")
+	case isBehind:
+		return damaged("the store is an older copy or has lost the end of its WAL")
+	}
+	return nil
+}
+
+// isLeftoverFile reports whether an interrupted store creation may have left the file.
+func isLeftoverFile(file string) bool {
+	for _, p := range []string{"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, ballastPrefix} {
+		if strings.HasPrefix(file, p) {
+			return true
+		}
+	}
+	return outlivesStore(file) || strings.HasSuffix(file, ".log") || strings.HasSuffix(file, ".dbtmp")
+}

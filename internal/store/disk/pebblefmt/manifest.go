@@ -1,0 +1,186 @@
+package pebblefmt
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Manifest is the state after the version edits of a manifest file.
+type Manifest struct {
+	// MinUnflushedWAL is the number of the first WAL that Pebble replays.
+	MinUnflushedWAL uint64
+	// LastSeqNum is the last sequence number at the time of the last edit. It may be unflushed.
+	LastSeqNum uint64
+	// Tables holds the current SSTables by table number.
+	Tables map[uint64]Table
+	// Blobs holds the current blob files by ID. A rewrite keeps the ID and changes the file.
+	Blobs map[uint64]Blob
+	// Sizes holds the size of every SSTable and blob file that an edit has added, by file number.
+	Sizes map[uint64]int64
+}
+
+// Table describes an SSTable. A virtual table is a key range of another table's file.
+type Table struct {
+	File      uint64
+	IsVirtual bool
+	Smallest  pebble.InternalKey
+	Largest   pebble.InternalKey
+	MinSeqNum uint64
+	MaxSeqNum uint64
+	BlobIDs   []uint64 // Indexed by the references in the table's values
+}
+
+// Blob describes a blob file.
+type Blob struct{ File uint64 }
+
+// ParseManifest applies the readable edits of a manifest. It returns them even with an error.
+func ParseManifest(data []byte) (*Manifest, error) {
+	m := &Manifest{Tables: map[uint64]Table{}, Blobs: map[uint64]Blob{}, Sizes: map[uint64]int64{}}
+	err := io.ErrUnexpectedEOF
+	for edit := range (Log{Data: data}).Records() {
+		if err = m.applyEdit(edit); err != nil {
+			break
+		}
+	}
+	for _, t := range m.Tables {
+		if t.MaxSeqNum > m.LastSeqNum { // Only the second edit of a manifest sets LastSeqNum
+			return m, io.ErrUnexpectedEOF
+		}
+	}
+	return m, err
+}
+
+// Tags in a version edit, which is one record of the manifest.
+const (
+	tagMinUnflushedWAL = 2
+	tagLastSeqNum      = 4
+	tagDeletedTable    = 6
+	tagNewPlainTable   = 100
+	tagNewTable        = 103 // Followed by attributes
+	tagNewBackingFile  = 105
+	tagNewBlobFile     = 107
+	tagDeletedBlobFile = 108
+
+	attributeEnd            = 1
+	attributeVirtual        = 66
+	attributeBlobReferences = 69
+)
+
+// editFields describes the fields that follow each tag: n is a varint and s is a byte string. It
+// omits the tags of Pebble features that the store does not use.
+var editFields = map[uint64]string{
+	1:                  "s", // Comparer
+	tagMinUnflushedWAL: "n",
+	3:                  "n", // Next file number
+	tagLastSeqNum:      "n",
+	tagDeletedTable:    "nn",
+	9:                  "n", // Previous WAL
+	tagNewPlainTable:   "nnnssnn",
+	tagNewTable:        "nnnssnn",
+	tagNewBackingFile:  "nn",
+	106:                "n", // Removed backing file
+	tagNewBlobFile:     "nnnnn",
+	tagDeletedBlobFile: "nn",
+}
+
+func (m *Manifest) applyEdit(edit []byte) error {
+	d := decoder{rest: edit}
+	for len(d.rest) > 0 {
+		tag := d.readVarint()
+		fields, ok := editFields[tag]
+		if !ok {
+			return fmt.Errorf("unknown tag %d", tag)
+		}
+		var n [8]uint64
+		var s [8][]byte
+		for i, field := range fields {
+			if n[i] = d.readVarint(); field == 's' {
+				s[i] = d.readBytes(n[i])
+			}
+		}
+		switch tag {
+		case tagMinUnflushedWAL:
+			m.MinUnflushedWAL = n[0]
+		case tagLastSeqNum:
+			m.LastSeqNum = n[0]
+		case tagDeletedTable:
+			delete(m.Tables, n[1])
+		case tagNewPlainTable, tagNewTable:
+			t := Table{File: n[1], Smallest: decodeKey(s[3]), Largest: decodeKey(s[4]), MinSeqNum: n[5], MaxSeqNum: n[6]}
+			if tag == tagNewTable {
+				d.readAttributes(&t)
+			}
+			m.Tables[n[1]] = t
+			m.Sizes[n[1]] = int64(n[2])
+		case tagNewBackingFile:
+			m.Sizes[n[0]] = int64(n[1])
+		case tagNewBlobFile:
+			m.Blobs[n[0]] = Blob{File: n[1]}
+			m.Sizes[n[1]] = int64(n[2])
+		case tagDeletedBlobFile:
+			if m.Blobs[n[0]].File == n[1] {
+				delete(m.Blobs, n[0])
+			}
+		}
+	}
+	if d.truncated {
+		return io.ErrUnexpectedEOF
+	}
+	return nil
+}
+
+func decodeKey(b []byte) pebble.InternalKey {
+	n := len(b) - 8
+	if n < 0 {
+		return pebble.InternalKey{}
+	}
+	return pebble.InternalKey{UserKey: bytes.Clone(b[:n]), Trailer: pebble.InternalKeyTrailer(binary.LittleEndian.Uint64(b[n:]))}
+}
+
+type decoder struct {
+	rest      []byte
+	truncated bool
+}
+
+func (d *decoder) readVarint() uint64 {
+	v, n := binary.Uvarint(d.rest)
+	if n <= 0 {
+		*d = decoder{truncated: true}
+		return 0
+	}
+	d.rest = d.rest[n:]
+	return v
+}
+
+func (d *decoder) readBytes(n uint64) []byte {
+	if n > uint64(len(d.rest)) {
+		*d = decoder{truncated: true}
+		return nil
+	}
+	b := d.rest[:n]
+	d.rest = d.rest[n:]
+	return b
+}
+
+func (d *decoder) readAttributes(t *Table) {
+	for !d.truncated {
+		switch d.readVarint() {
+		case attributeEnd:
+			return
+		case attributeVirtual:
+			t.File, t.IsVirtual = d.readVarint(), true
+		case attributeBlobReferences:
+			d.readVarint() // Depth
+			for n := d.readVarint(); n > 0 && !d.truncated; n-- {
+				t.BlobIDs = append(t.BlobIDs, d.readVarint())
+				d.readVarint() // Size
+			}
+		default:
+			d.readBytes(d.readVarint())
+		}
+	}
+}
