@@ -41,7 +41,7 @@ const (
 // connection is refused fails over to another server, whereas many libraries report an error reply
 // as a cache miss.
 type admission struct {
-	n *Node
+	n *instance
 
 	mu      sync.Mutex
 	current availability
@@ -142,7 +142,7 @@ func (a *admission) computeAvailability() availability {
 }
 
 // rejectReason returns why this cluster member refuses new clients, or "" if it accepts them.
-func (n *Node) rejectReason() string {
+func (n *instance) rejectReason() string {
 	if n.servers.listen != nil && n.servers.listen.IsPaused() {
 		return isolatedReason
 	}

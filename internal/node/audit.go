@@ -10,7 +10,7 @@ import (
 )
 
 // flushForGateway runs a flush_all that a gateway has forwarded.
-func (n *Node) flushForGateway(at int64) error {
+func (n *instance) flushForGateway(at int64) error {
 	if n.cfg.DisableFlushAll {
 		return watch.ErrFlushDisabled
 	}
@@ -19,7 +19,7 @@ func (n *Node) flushForGateway(at int64) error {
 
 // auditGatewayFlush logs a flush_all from a gateway of an earlier release. Such a gateway has no
 // audit log, and does not identify its client.
-func (n *Node) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {
+func (n *instance) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {
 	e := api.Event{Action: "flush_all", Target: "cluster", Detail: memcache.FormatFlushTime(at), Outcome: api.OutcomeOK, Gateway: gateway.String()}
 	switch {
 	case err == nil:

@@ -13,9 +13,9 @@ type checkpoint struct {
 }
 
 // saveCheckpoint stops all writes to the store and saves a checkpoint, if the engine supports that.
-func (n *Node) saveCheckpoint(p *components) {
+func (n *instance) saveCheckpoint(p *components) {
 	engine, ok := p.Engine.(store.Checkpointer)
-	if !ok || n.Err() != nil {
+	if !ok || n.process.Err() != nil {
 		return
 	}
 	data := wire.AppendBytes(nil, p.Replica.Checkpoint())
@@ -26,7 +26,7 @@ func (n *Node) saveCheckpoint(p *components) {
 }
 
 // takeCheckpoint returns the engine's checkpoint, which is empty if there is no valid one.
-func (n *Node) takeCheckpoint(e store.Engine) checkpoint {
+func (n *instance) takeCheckpoint(e store.Engine) checkpoint {
 	engine, ok := e.(store.Checkpointer)
 	if !ok {
 		return checkpoint{}
@@ -48,7 +48,7 @@ func (n *Node) takeCheckpoint(e store.Engine) checkpoint {
 }
 
 // restoreTrees sets up the replica's Merkle trees and usage counters, if that needs no scan.
-func (n *Node) restoreTrees(p *components, s *openedStore) {
+func (n *instance) restoreTrees(p *components, s *openedStore) {
 	switch {
 	case s.checkpoint.replica != nil:
 		if err := p.Replica.RestoreCheckpoint(s.checkpoint.replica); err != nil {
@@ -59,6 +59,6 @@ func (n *Node) restoreTrees(p *components, s *openedStore) {
 	}
 }
 
-func (n *Node) logUnusableCheckpoint(err error) {
+func (n *instance) logUnusableCheckpoint(err error) {
 	n.cfg.Log.Info("ignoring the checkpoint of an earlier shutdown", "err", err)
 }

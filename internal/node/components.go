@@ -48,7 +48,7 @@ type components struct {
 }
 
 // statusSources returns what the status reporter reads, or nil until the components are open.
-func (n *Node) statusSources() *status.Sources {
+func (n *instance) statusSources() *status.Sources {
 	p := n.components.Load()
 	if p == nil {
 		return nil
@@ -57,7 +57,7 @@ func (n *Node) statusSources() *status.Sources {
 }
 
 // fillStatus copies the counters of the components into a status.
-func (n *Node) fillStatus(out *api.Status) {
+func (n *instance) fillStatus(out *api.Status) {
 	p, m := n.components.Load(), n.members.ManagerStats()
 	leaderSince := p.Controller.LeaderSince()
 	e, c, ev, throttleState := p.Engine.Stats(), p.Coordinator.Stats(), p.Eventual.Stats(), p.Throttle.State()

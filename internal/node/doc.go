@@ -14,7 +14,7 @@
 //  7. Resume the memcached listener once the node can serve keys.
 //
 // Peer and HTTP requests can arrive from step 3 on. Their handlers must therefore expect
-// Node.components to be nil until step 6.
+// instance.components to be nil until step 6.
 //
 // # Shutdown
 //
@@ -26,6 +26,6 @@
 // # Concurrency
 //
 // startTasks runs each background loop in its own goroutine under lifecycle.Process.
-// Node.components, the phase and the targets of the inbound handlers are atomic pointers.
+// instance.components, the phase and the targets of the inbound handlers are atomic pointers.
 // The only mutex is admission.mu. It is held during calls to the membership and the listener.
 package node

@@ -11,7 +11,7 @@ import (
 	"unkai/internal/store/memory"
 )
 
-func (n *Node) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
+func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
 		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
 		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
@@ -30,7 +30,7 @@ const (
 )
 
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
-func (n *Node) hintLimit() int64 {
+func (n *instance) hintLimit() int64 {
 	if n.cfg.Store == StoreMemory && n.cfg.MemoryBytes > 0 {
 		return min(maxHintBytes, n.cfg.MemoryBytes/hintMemoryDivisor)
 	}
@@ -38,7 +38,7 @@ func (n *Node) hintLimit() int64 {
 }
 
 // openHints opens the store for hinted handoff, which is of the same kind as the main store.
-func (n *Node) openHints() (store.Engine, error) {
+func (n *instance) openHints() (store.Engine, error) {
 	if n.cfg.OpenHints != nil {
 		return n.cfg.OpenHints()
 	}

@@ -11,23 +11,23 @@ import (
 
 // ChangeTopology applies f to the cluster's topology.
 func (n *Node) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) error {
-	_, err := n.members.ChangeTopology(ctx, f)
+	_, err := n.current.Load().members.ChangeTopology(ctx, f)
 	return err
 }
 
 // DisableThrottle disables the throttling of background transfers. Call it before any transfer
 // starts.
-func (n *Node) DisableThrottle() { n.components.Load().Repairer.Throttle = nil }
+func (n *Node) DisableThrottle() { n.current.Load().components.Load().Repairer.Throttle = nil }
 
 // SimulateSlowReceiver records a slow response from the receiver of a transfer.
 func (n *Node) SimulateSlowReceiver() {
-	n.components.Load().Throttle.RecordResponse(time.Minute, false)
+	n.current.Load().components.Load().Throttle.RecordResponse(time.Minute, false)
 }
 
 // CountBatches starts counting the client batches that the throttle observes.
 func (n *Node) CountBatches() func() (reads, writes int64) {
-	c := &countingLatencies{Latencies: &n.components.Load().Throttle.Latencies}
-	n.inbound.local.Latencies = c
+	c := &countingLatencies{Latencies: &n.current.Load().components.Load().Throttle.Latencies}
+	n.current.Load().inbound.local.Latencies = c
 	return func() (reads, writes int64) { return c.reads.Load(), c.writes.Load() }
 }
 

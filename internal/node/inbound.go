@@ -44,7 +44,7 @@ func (h *gatedHandler) open(target peer.Handler) { h.target.Store(&target) }
 func (h *gatedHandler) close() { h.target.Store(nil) }
 
 // admitPeers starts serving the peer requests that need the store.
-func (n *Node) admitPeers(p *components) {
+func (n *instance) admitPeers(p *components) {
 	in := &n.inbound
 	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Eventual.Hints, OnNewerTopology: n.members.NotifyNewerTopology})
 	in.reads.open(&replica.Server{Replica: p.Replica, Latencies: &p.Throttle.GatewayReads, OnGatewayRead: func(c *replica.Call) {
@@ -72,7 +72,7 @@ func (n *Node) admitPeers(p *components) {
 //
 // Each wait gets a fraction of the request timeout. The last is short because nodes of the first
 // release never close their connections.
-func (n *Node) drainPeers(ctx context.Context) {
+func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound
 	if !in.isOpen.Load() || n.port == nil {
 		return

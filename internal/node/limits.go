@@ -5,7 +5,7 @@ import (
 	"unkai/internal/datapath/limits"
 )
 
-func (n *Node) newLimiter(p *components) *limits.Limiter {
+func (n *instance) newLimiter(p *components) *limits.Limiter {
 	return limits.New(limits.Config{
 		Self: n.id, Topology: n.members.Topology, Engine: p.Engine, NamespaceBytes: p.Replica.NamespaceBytes,
 		Route: func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.

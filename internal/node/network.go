@@ -22,7 +22,7 @@ import (
 // openNetwork creates the components that do not need the store: the peer transport, the
 // membership, the job operator, the status reporter and the watch server. Requests that need the
 // store are rejected until it is open.
-func (n *Node) openNetwork() error {
+func (n *instance) openNetwork() error {
 	// The transport is created first, so its callbacks reach the membership through this pointer.
 	var members atomic.Pointer[membership.Membership]
 	var network peer.Network
@@ -85,11 +85,11 @@ func (n *Node) openNetwork() error {
 }
 
 // topologyNode returns the entry that this node requests for itself in the topology.
-func (n *Node) topologyNode() topology.Node {
+func (n *instance) topologyNode() topology.Node {
 	return topology.Node{ID: n.id, Weight: n.cfg.Weight, Zone: n.cfg.Zone, ManualAttach: n.cfg.Attach == AttachManual}
 }
 
-func (n *Node) membershipReport() membership.Report {
+func (n *instance) membershipReport() membership.Report {
 	r := membership.Report{StoreFull: n.components.Load().Engine.Stats().Full}
 	if n.port != nil {
 		r.OldGateways = n.port.OldGatewayCount()
@@ -101,7 +101,7 @@ func (n *Node) membershipReport() membership.Report {
 }
 
 // keyCounter returns nil until the components are open.
-func (n *Node) keyCounter() *nsstats.Counter {
+func (n *instance) keyCounter() *nsstats.Counter {
 	if p := n.components.Load(); p != nil {
 		return p.KeyCounter
 	}
@@ -109,7 +109,7 @@ func (n *Node) keyCounter() *nsstats.Counter {
 }
 
 // indexMaintainer returns nil until the components are open.
-func (n *Node) indexMaintainer() *indexes.Maintainer {
+func (n *instance) indexMaintainer() *indexes.Maintainer {
 	if p := n.components.Load(); p != nil {
 		return p.Indexes
 	}
@@ -117,7 +117,7 @@ func (n *Node) indexMaintainer() *indexes.Maintainer {
 }
 
 // repairer returns nil while the node is starting or stopping.
-func (n *Node) repairer() *repair.Repairer {
+func (n *instance) repairer() *repair.Repairer {
 	if p := n.servingComponents(); p != nil {
 		return p.Repairer
 	}

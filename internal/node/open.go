@@ -25,7 +25,7 @@ import (
 // openComponents opens the store and the components that use it, starts the background tasks, and
 // admits peers. If the store is lost or outdated, the node first rejoins the cluster, which may
 // fail.
-func (n *Node) openComponents(ctx context.Context) error {
+func (n *instance) openComponents(ctx context.Context) error {
 	opened, err := n.openStore(ctx)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (n *Node) openComponents(ctx context.Context) error {
 	return nil
 }
 
-func (n *Node) startTasks(p *components) {
+func (n *instance) startTasks(p *components) {
 	n.serveMemcache()
 	if n.servers.http != nil || n.servers.metrics != nil { // Only the metrics use the result
 		n.process.Go(n.status.SyncLastBackup)
@@ -154,7 +154,7 @@ func (n *Node) startTasks(p *components) {
 var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 
 // isCoordinator reports whether this node is the first reachable replica of a bucket.
-func (n *Node) isCoordinator(b unkai.Bucket) bool {
+func (n *instance) isCoordinator(b unkai.Bucket) bool {
 	for _, id := range n.members.Topology().Route(b).Members {
 		if id == n.id {
 			return true
@@ -168,7 +168,7 @@ func (n *Node) isCoordinator(b unkai.Bucket) bool {
 
 // shouldExpire reports whether this node expires the items of a bucket. It follows the cluster's home
 // zone, because a tombstone from another node would cost the coordinator's next write a prepare.
-func (n *Node) shouldExpire(b unkai.Bucket) bool {
+func (n *instance) shouldExpire(b unkai.Bucket) bool {
 	top := n.members.Topology()
 	if home := top.HomeZone(nil); home != "" {
 		return top.CoordinatorInZone(home, top.Route(b), func(id unkai.NodeID) bool { return id == n.id || n.members.IsReachable(id) }) == n.id
@@ -178,13 +178,13 @@ func (n *Node) shouldExpire(b unkai.Bucket) bool {
 
 // isCoordinatorFull reports whether the node that expires the items of a bucket is full. That node
 // lacks the items that it has rejected.
-func (n *Node) isCoordinatorFull(b unkai.Bucket) bool {
+func (n *instance) isCoordinatorFull(b unkai.Bucket) bool {
 	top := n.members.Topology()
 	return n.members.IsFull(top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), n.members.IsReachable))
 }
 
 // expireKeys reads expired keys, which makes their coordinator replace them with tombstones.
-func (n *Node) expireKeys(keys [][]byte) {
+func (n *instance) expireKeys(keys [][]byte) {
 	var b unkai.Batch
 	for _, k := range keys {
 		op := b.Add()

@@ -15,7 +15,7 @@ import (
 
 // openPort opens the peer port. Until members is set, the port reports that this node belongs to no
 // cluster.
-func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
+func (n *instance) openPort(members *atomic.Pointer[membership.Membership]) error {
 	cfg := peer.Config{
 		Listener: n.servers.peer, Dial: n.cfg.Dial, Self: n.id, Log: n.cfg.Log, MaxGateways: n.cfg.MaxGateways,
 		ClusterID: func() uint64 {
@@ -54,7 +54,7 @@ func (n *Node) openPort(members *atomic.Pointer[membership.Membership]) error {
 
 // configurePeerTLS enables TLS between nodes, with the shared peer key if there is one and
 // otherwise with certificates.
-func (n *Node) configurePeerTLS(c *peer.Config) error {
+func (n *instance) configurePeerTLS(c *peer.Config) error {
 	c.AllowPlaintext = n.cfg.TLS.AllowsPlaintext(certs.PortPeers)
 	if n.cfg.PeerKeyFile == "" {
 		if !n.servers.certs.HasCA() {
@@ -78,7 +78,7 @@ func (n *Node) configurePeerTLS(c *peer.Config) error {
 
 // peerHostname returns the HOST:PORT that peers can resolve after this node's IP address changes.
 // It returns "" unless --peer has a DNS name.
-func (n *Node) peerHostname() string {
+func (n *instance) peerHostname() string {
 	host, _, err := net.SplitHostPort(n.cfg.Peer)
 	if _, parseErr := netip.ParseAddr(host); n.servers.peer == nil || err != nil || parseErr == nil || host == "" || host == "localhost" {
 		return ""
@@ -90,7 +90,7 @@ func (n *Node) peerHostname() string {
 	return net.JoinHostPort(host, port)
 }
 
-func (n *Node) peerAddress() string {
+func (n *instance) peerAddress() string {
 	if n.servers.peer == nil {
 		return n.cfg.Peer
 	}

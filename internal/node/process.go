@@ -14,6 +14,19 @@ type processState struct {
 	clock  *clock.Clock // Cluster time and uptime
 	events *audit.Log   // Audit log and recent events
 	phase  atomic.Pointer[string]
+	damage atomic.Pointer[string]
+	// interrupt aborts the startup or stops the instance. With ErrRestart, a new instance follows.
+	interrupt func(cause error)
+	// onWaiting reports that the startup waits for other nodes or for an operator.
+	onWaiting func()
+}
+
+// Damage returns why the node cannot use its data, or "" if it can.
+func (l *processState) Damage() string {
+	if reason := l.damage.Load(); reason != nil {
+		return *reason
+	}
+	return ""
 }
 
 // Phase returns why the node is not serving, or "" if it is.
@@ -22,16 +35,10 @@ func (l *processState) Phase() string { return *l.phase.Load() }
 func (l *processState) setPhase(phase string) { l.phase.Store(&phase) }
 
 // logFailure logs the error that is about to stop the node.
-func (n *Node) logFailure(err error) {
+func (n *instance) logFailure(err error) {
 	if errors.Is(err, ErrDrained) {
 		n.cfg.Log.Info("this node was drained and removed from the cluster; stopping")
 	} else {
 		n.cfg.Log.Error("fatal error; stopping the node", "err", err, "hint", "fix the cause before you restart the node")
 	}
 }
-
-// Done is closed when the node has stopped, by Stop or because it failed.
-func (n *Node) Done() <-chan struct{} { return n.process.Done() }
-
-// Err returns the error that stopped the node, or nil after a graceful shutdown.
-func (n *Node) Err() error { return n.process.Err() }

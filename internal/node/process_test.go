@@ -70,14 +70,14 @@ func TestFailureDuringStartIsDeferred(t *testing.T) {
 		if engine.Engine, err = memory.Open(memory.Config{Buckets: cfg.Buckets, LimitBytes: cfg.MemoryBytes, Now: cfg.Now}); err != nil {
 			t.Fatal(err)
 		}
-		n := newNode(cfg)
+		n := newInstance(cfg)
 		broken := errors.New("broken")
 		n.process.Fail(broken)
 		if err := n.process.Start(t.Context(), n.open); err != nil {
 			t.Fatal(err)
 		}
-		<-n.Done()
-		if err := n.Err(); !errors.Is(err, broken) || !engine.closed.Load() {
+		<-n.process.Done()
+		if err := n.process.Err(); !errors.Is(err, broken) || !engine.closed.Load() {
 			t.Errorf("got error %v, want the injected failure and a closed store", err)
 		}
 	})

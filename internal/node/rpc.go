@@ -16,7 +16,7 @@ import (
 var errNotOpen = errors.New("this node is starting")
 
 // registerHandlers serves the methods of components that open after the network has started.
-func (n *Node) registerHandlers() {
+func (n *instance) registerHandlers() {
 	controller.ReportMethod.Handle(n.inbound.rpc, n.handleReport)
 	controller.ProgressMethod.Handle(n.inbound.rpc, n.handleProgress)
 	throttle.ReportMethod.Handle(n.inbound.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
@@ -45,7 +45,7 @@ func (n *Node) registerHandlers() {
 	})
 }
 
-func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
+func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
 	r := &controller.NodeReport{State: n.process.Phase(), Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http)}
 	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()
 	if top := n.members.Topology(); top != nil {
@@ -81,7 +81,7 @@ func (n *Node) handleReport(unkai.NodeID, controller.NodeReport) (*controller.No
 	return r, nil
 }
 
-func (n *Node) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
+func (n *instance) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
 	top, p := n.members.Topology(), n.components.Load()
 	if top == nil || p == nil || top.Epoch < req.Epoch {
 		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)

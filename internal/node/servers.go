@@ -33,7 +33,7 @@ type servers struct {
 
 // bindListeners binds all ports. It runs early, so that an address in use is reported before the
 // data directory is touched, and readiness probes work while the store opens.
-func (n *Node) bindListeners() (err error) {
+func (n *instance) bindListeners() (err error) {
 	s := &n.servers
 	if n.cfg.Listen != "" {
 		if s.listen, err = n.bindAddress(n.cfg.Listen); err != nil {
@@ -59,7 +59,7 @@ func (n *Node) bindListeners() (err error) {
 	return nil
 }
 
-func (n *Node) bindAddress(address string) (listen.PausableListener, error) {
+func (n *instance) bindAddress(address string) (listen.PausableListener, error) {
 	if n.cfg.Bind != nil {
 		return n.cfg.Bind(address)
 	}
@@ -72,7 +72,7 @@ func (n *Node) bindAddress(address string) (listen.PausableListener, error) {
 
 // newMemcache creates the memcached server. It also runs the key operations of the HTTP API, so it
 // is nil only if both ports are disabled.
-func (n *Node) newMemcache() *memcache.Server {
+func (n *instance) newMemcache() *memcache.Server {
 	if n.servers.listen == nil && n.servers.http == nil {
 		return nil
 	}
@@ -82,13 +82,13 @@ func (n *Node) newMemcache() *memcache.Server {
 		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
 		IsDistant: func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
 		Routes:    n.status.Routes, ClusterID: n.members.ClusterID,
-		SupportsTerms: func() bool { return n.Topology().SupportsExplicitTerms() },
+		SupportsTerms: func() bool { return n.members.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache
 }
 
 // recordFailure adds a failed operation to the slow log, unless a coordinator already has.
-func (n *Node) recordFailure(op *unkai.Op, res *unkai.Result) {
+func (n *instance) recordFailure(op *unkai.Op, res *unkai.Result) {
 	if p := n.components.Load(); p != nil && !res.Noted {
 		p.SlowLog.Record(op, res, 0, activity.Timings{})
 	}
@@ -96,7 +96,7 @@ func (n *Node) recordFailure(op *unkai.Op, res *unkai.Result) {
 
 // serveMemcache starts the memcached server, if there is one. Its listener refuses connections
 // until admission resumes it.
-func (n *Node) serveMemcache() {
+func (n *instance) serveMemcache() {
 	if s := &n.servers; s.listen != nil {
 		n.process.Go(func(context.Context) {
 			if err := s.memcache.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns)); err != nil {
@@ -119,7 +119,7 @@ func (s *servers) closeClients(ctx context.Context) error {
 
 // openAuthenticator creates the authenticator. It writes a login file, so that any process that can
 // read the data directory can authenticate.
-func (n *Node) openAuthenticator() {
+func (n *instance) openAuthenticator() {
 	key := rand.Text()
 	if err := n.dir.WriteLogin(auth.LocalUsername, key); err != nil {
 		n.cfg.Log.Warn("failed to write the login file", "err", err,
@@ -131,15 +131,12 @@ func (n *Node) openAuthenticator() {
 
 // isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node
 // or gateway.
-func (n *Node) isPeerPortUnprotected() bool {
+func (n *instance) isPeerPortUnprotected() bool {
 	return n.servers.peer != nil && (n.cfg.PeerKeyFile == "" && n.cfg.TLS.CA == "" || n.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
-// AuthRequired reports whether clients must authenticate.
-func (n *Node) AuthRequired() bool { return n.servers.authenticator.AuthRequired() }
-
 // openAdmin starts the HTTP servers that are enabled.
-func (n *Node) openAdmin() {
+func (n *instance) openAdmin() {
 	addrs := []string{n.cfg.HTTP, n.cfg.Metrics, n.cfg.Listen, n.cfg.Peer}
 	if l := n.servers.metrics; l != nil {
 		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
@@ -150,7 +147,7 @@ func (n *Node) openAdmin() {
 }
 
 // backupSource returns nil unless the node is ready.
-func (n *Node) backupSource() admin.BackupSource {
+func (n *instance) backupSource() admin.BackupSource {
 	if p := n.components.Load(); p != nil && n.isReady() {
 		return &source.Server{Lister: p.Lister}
 	}
@@ -158,7 +155,7 @@ func (n *Node) backupSource() admin.BackupSource {
 }
 
 // clientServer returns the memcached server, or nil unless the node is ready.
-func (n *Node) clientServer() *memcache.Server {
+func (n *instance) clientServer() *memcache.Server {
 	if !n.isReady() {
 		return nil
 	}

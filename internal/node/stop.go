@@ -11,15 +11,10 @@ import (
 // nodes, and it is no longer a member.
 var ErrDrained = membership.ErrDrained
 
-// Stop shuts the node down gracefully. It finishes accepted requests, makes their writes durable
-// and releases all resources. Connections still open when ctx ends are closed. Later calls wait for
-// the first one.
-func (n *Node) Stop(ctx context.Context) error { return n.process.Stop(ctx) }
-
 // close releases everything that open acquired. It also handles a partly opened node.
-func (n *Node) close(ctx context.Context) error {
+func (n *instance) close(ctx context.Context) error {
 	n.process.setPhase("stopping")
-	if n.Err() != nil {
+	if n.process.Err() != nil {
 		n.inbound.operations.close() // Let healthy nodes coordinate instead
 	}
 	if n.cfg.OnStop != nil {

@@ -26,7 +26,7 @@ const (
 )
 
 // openStore opens the store. If the store has lost data, the node rejoins as a new incarnation.
-func (n *Node) openStore(ctx context.Context) (*openedStore, error) {
+func (n *instance) openStore(ctx context.Context) (*openedStore, error) {
 	if n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.members.IsStale() { // A restart loses a memory store's Paxos promises
 		if err := n.members.Rejoin(ctx); err != nil {
 			return nil, err
@@ -53,7 +53,7 @@ func (n *Node) openStore(ctx context.Context) (*openedStore, error) {
 	return s, nil
 }
 
-func (n *Node) openEngine() (store.Engine, error) {
+func (n *instance) openEngine() (store.Engine, error) {
 	buckets := n.members.Topology().Buckets
 	switch {
 	case n.cfg.Engine != nil:
@@ -78,7 +78,7 @@ func (n *Node) openEngine() (store.Engine, error) {
 
 // checkGeneration detects a lost or outdated store by comparing its generation with the one in the
 // data directory. It then advances the generation in both places.
-func (n *Node) checkGeneration(ctx context.Context, s *openedStore, engine *disk.Engine) error {
+func (n *instance) checkGeneration(ctx context.Context, s *openedStore, engine *disk.Engine) error {
 	file := n.dir.GenerationFile()
 	last, err := file.Load()
 	if err != nil {
@@ -110,7 +110,7 @@ func (n *Node) checkGeneration(ctx context.Context, s *openedStore, engine *disk
 }
 
 // discardData drops all buckets, which belong to an earlier incarnation.
-func (n *Node) discardData(s *openedStore) error {
+func (n *instance) discardData(s *openedStore) error {
 	s.checkpoint, s.discarded = checkpoint{}, true
 	for b := range n.members.Topology().Buckets {
 		if err := s.engine.DropBucket(unkai.Bucket(b)); err != nil {
@@ -122,7 +122,7 @@ func (n *Node) discardData(s *openedStore) error {
 
 // advanceGeneration increments the store's generation, so that earlier copies of the store can be
 // detected.
-func (n *Node) advanceGeneration() error {
+func (n *instance) advanceGeneration() error {
 	if e, ok := n.components.Load().Engine.(datadir.GenerationStore); ok {
 		return n.dir.GenerationFile().Set(e, e.Generation()+1)
 	}

@@ -11,7 +11,7 @@ import (
 
 // clampAutoReplace raises --auto-replace to the minimum, so that a pause or restart does not
 // trigger it.
-func (n *Node) clampAutoReplace() {
+func (n *instance) clampAutoReplace() {
 	if requested := n.cfg.AutoReplace; requested != 0 && requested < n.cfg.MinAutoReplace {
 		n.cfg.AutoReplace = n.cfg.MinAutoReplace
 		n.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", requested, "after", n.cfg.AutoReplace)
@@ -19,7 +19,7 @@ func (n *Node) clampAutoReplace() {
 }
 
 // initialTopology returns the topology of a new cluster that contains only this node.
-func (n *Node) initialTopology() (topology.Topology, error) {
+func (n *instance) initialTopology() (topology.Topology, error) {
 	seed, err := n.randomID()
 	if err != nil {
 		return topology.Topology{}, fmt.Errorf("generate a cluster ID: %w", err)
@@ -39,7 +39,7 @@ func (n *Node) initialTopology() (topology.Topology, error) {
 
 // applyConfiguredQuorum writes the configured N, R and W to the topology of a single-node cluster.
 // It warns about settings that it must ignore.
-func (n *Node) applyConfiguredQuorum(ctx context.Context) error {
+func (n *instance) applyConfiguredQuorum(ctx context.Context) error {
 	top := n.members.Topology()
 	if top.Buckets != n.cfg.Buckets {
 		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
@@ -80,7 +80,7 @@ func (n *Node) applyConfiguredQuorum(ctx context.Context) error {
 	return err
 }
 
-func (n *Node) onTopologyChange(*topology.Topology) {
+func (n *instance) onTopologyChange(*topology.Topology) {
 	if p := n.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
 		p.Migrator.NotifyChange()
 		p.Indexes.NotifyChange()

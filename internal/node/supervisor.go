@@ -1,0 +1,180 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrRestart means that a recovery needs the node to close and open again. A node does so
+// automatically, and stops with this error only if its Config has a Network.
+var ErrRestart = errors.New("the node must restart to continue a recovery")
+
+// interruptTimeout limits how long an interrupted instance waits for its clients.
+const interruptTimeout = 5 * time.Second
+
+// supervisor runs the instances of a node, one at a time. Only a recovery needs more than one.
+type supervisor struct {
+	current atomic.Pointer[instance] // The last instance that has served or waited
+	cancel  context.CancelFunc
+	stopCtx atomic.Pointer[context.Context] // Of the first call of Stop
+	done    chan struct{}
+	err     error // Why the last instance ended; valid after done
+	stopErr error // The result of closing it; valid after done
+
+	calls sync.RWMutex // In-process calls hold it, so that a restart can wait for them
+	open  atomic.Pointer[instance]
+}
+
+// start runs instances in the background, and returns when one of them serves or waits.
+func (s *supervisor) start(ctx context.Context, cfg Config) error {
+	var lifetime context.Context
+	lifetime, s.cancel = context.WithCancel(context.Background())
+	s.done = make(chan struct{})
+	if ctx.Err() != nil {
+		s.cancel()
+	}
+	started := make(chan struct{})
+	go s.runInstances(lifetime, cfg, sync.OnceFunc(func() { close(started) }))
+	select {
+	case <-started:
+		return nil
+	case <-s.done:
+	case <-ctx.Done():
+		s.cancel()
+		<-s.done
+	}
+	if errors.Is(s.err, ctx.Err()) {
+		return s.err
+	}
+	return errors.Join(ctx.Err(), s.err)
+}
+
+func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarted func()) {
+	defer close(s.done)
+	defer s.cancel()
+	onStop := func() {}
+	if cfg.OnStop != nil {
+		onStop = sync.OnceFunc(cfg.OnStop)
+	}
+	defer onStop()
+	for {
+		ctx, interrupt := context.WithCancelCause(lifetime)
+		willRestart := func() bool { return cfg.Network == nil && errors.Is(context.Cause(ctx), ErrRestart) }
+		n := newInstance(cfg)
+		n.process.interrupt = interrupt
+		n.process.onWaiting = func() {
+			s.current.Store(n)
+			onStarted()
+		}
+		n.cfg.OnStop = func() {
+			if !willRestart() {
+				onStop()
+				return
+			}
+			s.calls.Lock()
+			defer s.calls.Unlock()
+			s.open.Store(nil)
+		}
+		s.err = s.runInstance(ctx, n)
+		interrupt(nil)
+		if !willRestart() || s.stopErr != nil || n.process.Err() != nil {
+			return
+		}
+		n.servers.pinPorts(&cfg.Addresses)
+	}
+}
+
+// runInstance runs n until it fails or ctx ends, and returns the reason.
+func (s *supervisor) runInstance(ctx context.Context, n *instance) error {
+	err := n.process.Start(ctx, n.open)
+	if err == nil {
+		s.open.Store(n)
+		n.process.onWaiting()
+		select {
+		case <-n.process.Done():
+		case <-ctx.Done():
+			s.stopErr = s.stopInstance(n)
+		}
+		if err := n.process.Err(); err != nil {
+			return err
+		}
+	}
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
+		return errors.Join(cause, s.stopErr)
+	}
+	return err
+}
+
+func (s *supervisor) stopInstance(n *instance) error {
+	if ctx := s.stopCtx.Load(); ctx != nil {
+		return n.process.Stop(*ctx)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), interruptTimeout)
+	defer cancel()
+	return n.process.Stop(ctx)
+}
+
+// withOpenInstance calls f, unless the node's store is closed for a recovery.
+func (s *supervisor) withOpenInstance(f func(*instance)) error {
+	s.calls.RLock()
+	defer s.calls.RUnlock()
+	n := s.open.Load()
+	if n == nil {
+		return errors.New("this node is not serving: " + s.current.Load().process.Phase())
+	}
+	f(n)
+	return nil
+}
+
+// IsWaiting reports whether the node waits for a recovery of its data, or takes part in one.
+func (s *supervisor) IsWaiting() bool { return s.open.Load() == nil }
+
+// Stop shuts the node down gracefully. It finishes accepted requests, makes their writes durable
+// and releases all resources. Connections still open when ctx ends are closed. Later calls wait for
+// the first one.
+func (s *supervisor) Stop(ctx context.Context) error {
+	isFirst := s.stopCtx.CompareAndSwap(nil, &ctx)
+	s.cancel()
+	<-s.done
+	if !isFirst {
+		return nil
+	}
+	return s.stopErr
+}
+
+// Done is closed when the node has stopped, by Stop or because it failed.
+func (s *supervisor) Done() <-chan struct{} { return s.done }
+
+// Err returns the error that stopped the node, or nil after a graceful shutdown.
+func (s *supervisor) Err() error {
+	select {
+	case <-s.done:
+		if errors.Is(s.err, context.Canceled) {
+			return nil // Stop has ended a wait
+		}
+		return s.err
+	default:
+		return s.current.Load().process.Err()
+	}
+}
+
+// pinPorts replaces each port 0 in a with the port that the listener was given.
+func (s *servers) pinPorts(a *Addresses) {
+	pin := func(address *string, l net.Listener) {
+		host, port, err := net.SplitHostPort(*address)
+		if l == nil || err != nil || port != "0" {
+			return
+		}
+		if _, port, err = net.SplitHostPort(l.Addr().String()); err == nil {
+			*address = net.JoinHostPort(host, port)
+		}
+	}
+	pin(&a.Listen, s.listen)
+	pin(&a.HTTP, s.http)
+	pin(&a.Metrics, s.metrics)
+	pin(&a.Peer, s.peer)
+}
