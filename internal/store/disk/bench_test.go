@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -48,7 +49,7 @@ func incompressibleBytes(n int) []byte {
 
 // openPopulated returns a store with n records of 100 bytes.
 func openPopulated(b *testing.B, n int, cache int64, policy SyncPolicy) *Engine {
-	e := mustOpen(b, Config{Dir: b.TempDir(), CacheBytes: cache, ReserveBytes: 1, Log: discardLog, Sync: policy})
+	e := mustOpen(b, Config{Dir: b.TempDir(), SyncedFile: filepath.Join(b.TempDir(), "synced"), CacheBytes: cache, ReserveBytes: 1, Log: discardLog, Sync: policy})
 	b.Cleanup(func() { mustClose(b, e) })
 	data := incompressibleBytes(1 << 16)
 	var key []byte

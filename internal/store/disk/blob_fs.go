@@ -1,10 +1,8 @@
 package disk
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"strings"
 	"sync"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
-	"github.com/cockroachdb/pebble/v2/sstable/colblk"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store/disk/pebblefmt"
@@ -107,18 +104,9 @@ func (b *blobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 	return &blobWriter{File: f, g: b.guardFS, name: name}, nil
 }
 
-// The layout of a blob file is value blocks, an index block and a footer. The footer starts with a
-// checksum of its remaining bytes, and the offset and length of the index block. The index block
-// has a 4-byte count of virtual blocks, a column for those, and a column of block offsets.
-const (
-	blobFooterSize        = 38
-	blobIndexHeaderSize   = 4
-	blobIndexOffsetColumn = 1
-
-	// blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates
-	// between all blob files, which defeats Pebble's readahead.
-	blobReadahead = 64 << 10
-)
+// blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates
+// between all blob files, which defeats Pebble's readahead.
+const blobReadahead = 64 << 10
 
 // blobReader is a blob file opened for reading. It verifies everything that it returns. Pebble
 // reads either the footer or one block with its trailer.
@@ -148,14 +136,14 @@ func (r *blobReader) readFooter() error {
 	if err != nil {
 		return newBlobError(r.name, err)
 	}
-	if r.footerOffset = info.Size() - blobFooterSize; r.footerOffset < 0 {
+	if r.footerOffset = info.Size() - pebblefmt.BlobFooterSize; r.footerOffset < 0 {
 		return fmt.Errorf("%w %s: the file is truncated", errBlobUnreadable, r.name)
 	}
-	footer := make([]byte, blobFooterSize)
+	footer := make([]byte, pebblefmt.BlobFooterSize)
 	if _, err := r.ReadAt(footer, r.footerOffset); err != nil {
 		return err
 	}
-	r.index = block.Handle{Offset: binary.LittleEndian.Uint64(footer[4:]), Length: binary.LittleEndian.Uint64(footer[12:])}
+	r.index, _ = pebblefmt.ParseBlobFooter(footer) // ReadAt has verified it
 	return nil
 }
 
@@ -170,9 +158,10 @@ func (r *blobReader) ReadAt(p []byte, off int64) (int, error) {
 	switch {
 	case err != nil:
 		return n, newBlobError(r.name, err)
-	case off == r.footerOffset && binary.LittleEndian.Uint32(p) == pebblefmt.MaskChecksum(crc32.Checksum(p[4:], castagnoli)):
-	case off == r.footerOffset: // The file may be an incomplete copy, so its values may return
-		return n, fmt.Errorf("%w %s: invalid footer", errBlobUnreadable, r.name)
+	case off == r.footerOffset:
+		if _, ok := pebblefmt.ParseBlobFooter(p); !ok { // The file may be an incomplete copy, so its values may return
+			return n, fmt.Errorf("%w %s: invalid footer", errBlobUnreadable, r.name)
+		}
 	case !pebblefmt.HasValidChecksum(p):
 		return n, fmt.Errorf("%w %s: checksum mismatch at offset %d", errBlobCorrupt, r.name, off)
 	}
@@ -190,16 +179,14 @@ func verifyBlobFile(fs vfs.FS, name string) (err error) {
 	if _, err := r.ReadAt(index, int64(r.index.Offset)); err != nil {
 		return err
 	}
-	var decoder colblk.BlockDecoder
-	decoder.Init(index[:r.index.Length], blobIndexHeaderSize)
-	offsets := colblk.DecodeColumn(&decoder, blobIndexOffsetColumn, decoder.Rows()+1, colblk.DataTypeUint, colblk.DecodeUnsafeUints)
+	offsets := pebblefmt.ParseBlobIndex(index[:r.index.Length]).Offsets
 	var buf []byte
-	for i := range decoder.Rows() {
-		n := int(offsets.At(i+1) - offsets.At(i))
+	for i := range len(offsets) - 1 {
+		n := int(offsets[i+1] - offsets[i])
 		if n > len(buf) {
 			buf = make([]byte, n)
 		}
-		if _, err := r.ReadAt(buf[:n], int64(offsets.At(i))); err != nil {
+		if _, err := r.ReadAt(buf[:n], int64(offsets[i])); err != nil {
 			return err
 		}
 	}

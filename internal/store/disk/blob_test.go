@@ -18,6 +18,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/storetest"
 	"unkai/internal/testenv"
 )
@@ -220,7 +221,7 @@ func TestDamagedBlobFile(t *testing.T) {
 	}
 	for name, damage := range map[string]func(*blobStore, string) error{
 		"value block": flipBit(func(size int) int { return size / 2 }),
-		"index block": flipBit(func(size int) int { return size - blobFooterSize - 8 }),
+		"index block": flipBit(func(size int) int { return size - pebblefmt.BlobFooterSize - 8 }),
 		"footer":      flipBit(func(size int) int { return size - 20 }),
 		"missing":     func(s *blobStore, path string) error { return s.disk.Remove(path) },
 		"empty": func(s *blobStore, path string) error {
@@ -248,6 +249,9 @@ func TestDamagedBlobFile(t *testing.T) {
 			if len(corrupt) == 0 || len(corrupt) > 500 {
 				t.Fatalf("%d records are corrupt", len(corrupt))
 			}
+			if n := s.e.Stats().MissingFiles; (n == 1) != (name == "missing" || name == "empty") {
+				t.Errorf("%d files are reported as missing", n)
+			}
 			s.checkScansReport(corrupt)
 			// Leave mostly garbage, so that Pebble wants to rewrite the file while it is in use. The
 			// deletes come last, because the store tolerates the garbage of the restored keys alone.
@@ -270,7 +274,7 @@ func TestDamagedBlobFile(t *testing.T) {
 				s.forceBlobRewrite()
 				s.e.space.requestSample()
 				m := s.e.db.Metrics().BlobFiles
-				if now, _ := s.listFiles(".blob"); slices.Contains(now, blobs[0]) || len(now) != int(m.LiveCount) {
+				if now, _ := s.listFiles(".blob"); slices.Contains(now, blobs[0]) || len(now) != int(m.LiveCount) || s.e.Stats().MissingFiles > 0 {
 					return fmt.Errorf("Pebble has %d blob files and the directory has %v", m.LiveCount, now)
 				}
 				return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -91,6 +92,21 @@ func (d directory) remove(name string) error {
 	}
 	if err := d.fs.Remove(d.join(name)); err != nil {
 		return err
+	}
+	return d.sync()
+}
+
+// removeByPrefix durably removes the files and subdirectories whose names have a prefix.
+func (d directory) removeByPrefix(prefix string) error {
+	names, err := d.list()
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	for _, name := range names {
+		if err := d.fs.RemoveAll(d.join(name)); err != nil {
+			return err
+		}
 	}
 	return d.sync()
 }

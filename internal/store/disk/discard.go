@@ -10,7 +10,8 @@ import (
 )
 
 // Discard deletes a closed store, which may be damaged, and its synced file. It keeps the directory,
-// which may be a mount point. Afterwards, Open creates a new store if cfg.MinGeneration is 0.
+// which may be a mount point, and the files that Salvage has set aside.
+// Afterwards, Open creates a new store if cfg.MinGeneration is 0.
 //
 // After a crash, the store is intact, damaged or deleted. It never opens with a part of its data.
 func Discard(cfg Config) error {
@@ -27,16 +28,17 @@ func discardFiles(cfg *Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+	if name := findSalvagedStore(dir); name != "" { // Salvage must not resume with a part of its files
+		if err := removeMarkers(dir.child(name)); err != nil {
+			return err
+		}
+	}
+	if err := removeMarkers(dir); err != nil {
+		return err
+	}
 	names, err := dir.list()
 	if err != nil {
 		return err
-	}
-	for _, name := range names { // Without these markers, the other files are not a store
-		if strings.HasPrefix(name, pebblefmt.ManifestMarkerPrefix) {
-			if err := dir.remove(name); err != nil {
-				return err
-			}
-		}
 	}
 	for _, name := range slices.DeleteFunc(names, outlivesStore) {
 		if err := dir.fs.RemoveAll(dir.join(name)); err != nil {
@@ -51,5 +53,8 @@ func discardFiles(cfg *Config) (err error) {
 
 // outlivesStore reports whether a file stays in the directory when the store is replaced.
 func outlivesStore(name string) bool {
-	return name == lockFile || name == lostAndFound
+	return name == lockFile || name == lostAndFound || strings.HasPrefix(name, keptPrefix)
 }
+
+// removeMarkers removes the manifest markers, without which the other files are not a store.
+func removeMarkers(dir directory) error { return dir.removeByPrefix(pebblefmt.ManifestMarkerPrefix) }

@@ -87,6 +87,8 @@ func inspectStore(cfg *Config) (*inspection, error) {
 	switch {
 	case in.files.Format > uint64(pebble.FormatNewest):
 		return in, fmt.Errorf("%w: Pebble format %d", ErrNewerFormat, in.files.Format)
+	case slices.Contains(names, salvageBuilt) || slices.Contains(names, salvageInstalling):
+		return in, damaged("the recovery of the store was interrupted")
 	case in.files.CurrentManifest == "":
 		return in, in.checkAbsentStore(names, cfg.MinGeneration > 0 || in.synced != syncedState{})
 	}
@@ -218,7 +220,7 @@ func (in *inspection) checkBlobs() error {
 	slices.Sort(in.lostBlobs)
 	for _, number := range in.files.Blobs {
 		name := pebblefmt.BlobName(number)
-		if in.isUnlisted(number) && verifyBlobFile(in.dir.fs, in.dir.join(name)) == nil {
+		if !in.manifest.Mentions(number) && verifyBlobFile(in.dir.fs, in.dir.join(name)) == nil {
 			return damaged(fmt.Sprintf("%s is lost, and the manifest does not list %s", in.lostBlobs[0], name))
 		}
 	}
@@ -230,10 +232,9 @@ func isDamage(err error) bool {
 	return ok
 }
 
-// isUnlisted reports whether no edit in the manifest has added a file.
-func (in *inspection) isUnlisted(number uint64) bool {
-	_, ok := in.manifest.Sizes[number]
-	return !ok
+// hasUnlistedFiles reports whether Pebble would delete files that a lost edit may have added.
+func (in *inspection) hasUnlistedFiles() bool {
+	return slices.ContainsFunc(slices.Concat(in.files.Tables, in.files.Blobs), func(file uint64) bool { return !in.manifest.Mentions(file) })
 }
 
 // checkWALs checks that the unflushed batches follow the SSTables without a gap, and applies them
@@ -307,7 +308,7 @@ func (in *inspection) checkPosition(minGeneration uint64) error {
 
 // isLeftoverFile reports whether an interrupted store creation may have left the file.
 func isLeftoverFile(file string) bool {
-	for _, p := range []string{"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, ballastPrefix} {
+	for _, p := range []string{"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, ballastPrefix, salvageTemp} {
 		if strings.HasPrefix(file, p) {
 			return true
 		}

@@ -3,8 +3,6 @@ package disk
 import (
 	"bytes"
 	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -15,21 +13,6 @@ import (
 
 // incomingPrefix starts the names of SSTables that were written but not ingested.
 const incomingPrefix = "incoming-"
-
-func (e *Engine) removeIncomingTables() error {
-	names, err := e.fs.List(e.cfg.Dir)
-	if err != nil {
-		return fmt.Errorf("listing leftover SSTables: %w", err)
-	}
-	for _, n := range names {
-		if strings.HasPrefix(n, incomingPrefix) {
-			if err := e.fs.Remove(e.fs.PathJoin(e.cfg.Dir, n)); err != nil {
-				return fmt.Errorf("removing a leftover SSTable: %w", err)
-			}
-		}
-	}
-	return nil
-}
 
 // wasIngested reports whether the SSTable that starts with key was ingested. If the key is
 // unreadable, it consults the SSTable bounds in Pebble's metadata.

@@ -180,8 +180,8 @@ func (e *Engine) lockAndInspect() (in *inspection, err error) {
 
 // prepareFiles makes the changes that must precede Pebble's recovery.
 func (e *Engine) prepareFiles(in *inspection) error {
-	if err := e.removeIncomingTables(); err != nil {
-		return err
+	if err := errors.Join(e.dir.removeByPrefix(incomingPrefix), e.dir.removeByPrefix(salvageTemp)); err != nil {
+		return fmt.Errorf("removing leftover files: %w", err)
 	}
 	for _, tail := range in.tails {
 		if err := dropTail(e.guard, tail, e.log); err != nil {

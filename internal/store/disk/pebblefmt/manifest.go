@@ -54,6 +54,12 @@ func ParseManifest(data []byte) (*Manifest, error) {
 	return m, err
 }
 
+// Mentions reports whether an edit has added a file. A later one may have deleted it.
+func (m *Manifest) Mentions(file uint64) bool {
+	_, ok := m.Sizes[file]
+	return ok
+}
+
 // Tags in a version edit, which is one record of the manifest.
 const (
 	tagMinUnflushedWAL = 2

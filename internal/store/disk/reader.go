@@ -1,0 +1,198 @@
+package disk
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+	"strings"
+
+	"unkai"
+	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefmt"
+)
+
+// Reader reads the records of a closed store once, in the order of bucket, hash and key. It changes
+// no file and takes no lock, and it reads whatever is left of a damaged store.
+type Reader struct {
+	scanner *pebblefmt.Scanner
+	damage  *DamageError
+	meta    metadata
+	next    []pebblefmt.Version // Of the first key that was not returned yet
+}
+
+// StoredRecord is the newest version of a key in a store. Its bytes stay valid.
+type StoredRecord struct {
+	store.Entry
+	Bucket unkai.Bucket
+	// IsUnreadable means that only the key is known.
+	IsUnreadable bool
+
+	pebbleKey  []byte
+	encoded    []byte
+	encodedLen int
+}
+
+// Loss describes an SSTable with unreadable parts. The buckets from First to Last may lack records,
+// or have older versions of them.
+type Loss struct {
+	Reason      string
+	First, Last unkai.Bucket
+}
+
+// OpenReader opens a store for reading. It uses Dir, FS, MinGeneration and SyncedFile, and checks
+// Buckets if that is set. The caller must call Close.
+func OpenReader(cfg Config) (*Reader, error) {
+	r := new(Reader)
+	if err := r.open(&cfg); err != nil {
+		return nil, fmt.Errorf("reading the store in %s: %w", cfg.Dir, err)
+	}
+	return r, nil
+}
+
+func (r *Reader) open(cfg *Config) error {
+	if _, err := inspectStore(cfg); err != nil && !errors.As(err, &r.damage) {
+		return err
+	}
+	dir := cfg.directory()
+	if name := findSalvagedStore(dir); name != "" {
+		dir = dir.child(name)
+	}
+	scan, err := readLogs(dir)
+	if err != nil {
+		return err
+	}
+	scan.ReadUnlisted = r.damage != nil
+	r.scanner = pebblefmt.NewScanner(scan)
+	raw := rawMetadata{}
+	for r.next = r.scanner.Next(); r.isBefore(recordSpace); r.next = r.scanner.Next() {
+		r.scanner.ReadValue(&r.next[0], func(value []byte) bool {
+			raw[string(r.next[0].Key)] = value
+			return true
+		})
+	}
+	r.meta, _ = raw.decode() // inspectStore has reported corrupt values
+	if err := r.meta.checkFormat(cfg.Buckets); err != nil {
+		r.Close()
+		return err
+	}
+	return nil
+}
+
+// readLogs reads what is left of the manifest and of the unflushed WALs.
+func readLogs(dir directory) (pebblefmt.ScanConfig, error) {
+	names, err := dir.list()
+	scan := pebblefmt.ScanConfig{FS: dir.fs, Dir: dir.path, Files: pebblefmt.ClassifyFiles(names)}
+	read := func(name string) []byte {
+		data, readErr := dir.readFile(name)
+		if !isLostFile(readErr) {
+			err = cmp.Or(err, readErr)
+		}
+		return data
+	}
+	var manifest []byte
+	if slices.Contains(names, scan.Files.CurrentManifest) {
+		manifest = read(scan.Files.CurrentManifest)
+	} else if len(scan.Files.Manifests) > 0 {
+		manifest = read(pebblefmt.ManifestName(slices.Max(scan.Files.Manifests)))
+	}
+	scan.Manifest, _ = pebblefmt.ParseManifest(manifest) // inspectStore has reported the error
+	for _, number := range scan.Files.WALs {
+		if number >= scan.Manifest.MinUnflushedWAL {
+			scan.WALs = append(scan.WALs, pebblefmt.Log{Data: read(pebblefmt.WALName(number)), Number: uint32(number)})
+		}
+	}
+	return scan, cmp.Or(err, checkAccess(dir, names))
+}
+
+// checkAccess opens each data file, so that a lack of permissions is not taken for lost data.
+func checkAccess(dir directory, names []string) error {
+	for _, name := range names {
+		if strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob") {
+			f, err := dir.fs.Open(dir.join(name))
+			if err == nil {
+				err = f.Close()
+			}
+			if err != nil && !isLostFile(err) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *Reader) isBefore(space byte) bool {
+	return len(r.next) > 0 && bytes.Compare(r.next[0].Key, []byte{space}) < 0
+}
+
+// Damage returns the error that Open would return, or nil.
+func (r *Reader) Damage() *DamageError { return r.damage }
+
+// Buckets returns the store's bucket count, or 0 if that is lost.
+func (r *Reader) Buckets() int { return r.meta.buckets }
+
+// MinBallot returns a bucket's minimum ballot.
+func (r *Reader) MinBallot(b unkai.Bucket) unkai.Ballot { return r.meta.minBallots[b] }
+
+// Watermark returns a bucket's watermark.
+func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.watermarks[b] }
+
+// Next returns the next record, or false at the end.
+func (r *Reader) Next() (rec StoredRecord, ok bool) {
+	for ; !ok && r.isBefore(termSpace); r.next = r.scanner.Next() {
+		if rec.Hash, rec.Key, ok = splitRecordKey(r.next[0].Key); ok {
+			r.readRecord(&rec)
+		}
+	}
+	return rec, ok
+}
+
+func (r *Reader) readRecord(rec *StoredRecord) {
+	newest := &r.next[0]
+	rec.Bucket = unkai.Bucket(binary.BigEndian.Uint16(newest.Key[1:]))
+	rec.IsUnreadable, rec.pebbleKey, rec.encodedLen = true, newest.Key, newest.ValueLen()
+	keepNewer := func(value []byte) bool {
+		found, err := store.DecodeRecord(rec.Key, value)
+		if err == nil && (rec.IsUnreadable || found.Ballot > rec.Record.Ballot && found.Epoch >= rec.Record.Epoch) {
+			rec.Record, rec.encoded, rec.IsUnreadable = found, value, false
+		}
+		return err == nil
+	}
+	for i := range r.next {
+		// If obsolete files are read too, a version whose sequence number was reset may be the newest.
+		v := &r.next[i]
+		if v.SeqNum == newest.SeqNum || v.SeqNum == 0 && r.damage != nil && rec.Record.Ballot != 0 {
+			r.scanner.ReadValue(v, keepNewer)
+		}
+	}
+}
+
+// Losses returns the unreadable parts of SSTables, at least up to the last record of Next.
+func (r *Reader) Losses() (losses []Loss) {
+	for _, l := range r.scanner.Losses() {
+		if bytes.Compare(l.First, []byte{termSpace}) >= 0 {
+			continue
+		}
+		loss := Loss{Reason: l.File + " is corrupt", First: bucketOf(l.First, 0), Last: bucketOf(l.Last, math.MaxUint16)}
+		if errors.Is(l.Err, fs.ErrNotExist) {
+			loss.Reason = l.File + " is missing"
+		}
+		losses = append(losses, loss)
+	}
+	return losses
+}
+
+// bucketOf returns the bucket of a Pebble key, or fallback if it is outside the records.
+func bucketOf(key []byte, fallback unkai.Bucket) unkai.Bucket {
+	if len(key) < 3 || key[0] != recordSpace {
+		return fallback
+	}
+	return unkai.Bucket(binary.BigEndian.Uint16(key[1:]))
+}
+
+// Close closes the store's files.
+func (r *Reader) Close() { r.scanner.Close() }

@@ -1,0 +1,204 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Salvage builds a new store in a subdirectory, whose name records the step to resume after a crash.
+const (
+	salvageTemp       = "salvage.tmp"        // Incomplete or no longer needed
+	salvageBuilt      = "salvage.built"      // Complete; the damaged files are being moved away
+	salvageInstalling = "salvage.installing" // Its files are being linked into the store's directory
+
+	// keptPrefix starts the names of the subdirectories that hold the files of damaged stores.
+	keptPrefix = "damaged-"
+)
+
+// SalvageReport describes the work of Salvage. It is zero for an intact store.
+type SalvageReport struct {
+	// Reason is the Reason of the store's DamageError.
+	Reason string
+	// Rebuilt means that the records were copied into a new store.
+	Rebuilt bool
+	// Records counts the store's records, including tombstones.
+	Records int64
+	// Unreadable counts the copied keys whose value is lost. Reading them returns store.ErrCorrupt.
+	Unreadable int64
+	// KeptIn is the directory with the files of the damaged store, or "". Only an operator deletes it.
+	KeptIn string
+}
+
+// Salvage turns a closed store that is damaged or missing into one that Open accepts with the same
+// configuration. It keeps the newest version of every readable record, so a key whose later versions
+// are lost gets an older one. It can be repeated after a crash. Index entries may be lost, so the
+// caller must first mark the secondary indexes as not built.
+//
+// A store that only lacks its last writes is accepted in place. Any other damage needs free space for
+// a copy of the records.
+func Salvage(cfg Config) (SalvageReport, error) {
+	cfg.setDefaults()
+	cfg.OnFailure = nil
+	s := &salvager{cfg: cfg, dir: cfg.directory()}
+	if err := s.run(); err != nil {
+		return s.report, fmt.Errorf("salvaging the store in %s: %w", cfg.Dir, err)
+	}
+	return s.report, nil
+}
+
+type salvager struct {
+	cfg    Config
+	dir    directory
+	report SalvageReport
+}
+
+func (s *salvager) run() error {
+	lock, err := s.dir.lock()
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(s.makeConsistent(), lock.Close()); err != nil || s.report.Reason == "" {
+		return err
+	}
+	e, err := openEngine(s.cfg, true)
+	if err != nil {
+		return err
+	}
+	stats := e.Stats()
+	s.report.Records = stats.Items + stats.Tombstones + stats.Promises
+	return e.Close()
+}
+
+func (s *salvager) makeConsistent() error {
+	in, err := inspectStore(&s.cfg)
+	damage, ok := errors.AsType[*DamageError](err)
+	if !ok {
+		return err
+	}
+	s.report.Reason = damage.Reason
+	if in.isConsistent && !in.hasUnlistedFiles() {
+		return s.dir.remove(checkpointFile)
+	}
+	s.report.Rebuilt = true
+	if findSalvagedStore(s.dir) == "" {
+		if err := s.buildStore(); err != nil {
+			return errors.Join(err, s.removeTemp())
+		}
+	}
+	if findSalvagedStore(s.dir) == salvageBuilt {
+		if err := s.moveDamagedFiles(); err != nil {
+			return err
+		}
+	}
+	return s.installStore()
+}
+
+// findSalvagedStore returns the subdirectory with the complete result of an interrupted Salvage, or "".
+func findSalvagedStore(dir directory) string {
+	for _, name := range []string{salvageInstalling, salvageBuilt} {
+		if dir.contains(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+func (s *salvager) removeTemp() error { return s.dir.removeByPrefix(salvageTemp) }
+
+func (s *salvager) advanceStep(from, to string) error {
+	if err := s.dir.fs.Rename(s.dir.join(from), s.dir.join(to)); err != nil {
+		return err
+	}
+	return s.dir.sync()
+}
+
+func (s *salvager) buildStore() error {
+	if err := errors.Join(s.removeTemp(), s.dir.removeByPrefix(ballastPrefix)); err != nil {
+		return err
+	}
+	from, err := OpenReader(s.cfg)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	cfg := s.cfg
+	cfg.Dir, cfg.Sync = s.dir.join(salvageTemp), SyncOff
+	cfg.MinGeneration, cfg.SyncedFile = 0, ""
+	to, err := Open(cfg)
+	if err != nil {
+		return err
+	}
+	c := &storeCopier{from: from, to: to, batch: to.db.NewBatch(), lastLog: time.Now()}
+	if err := errors.Join(to.runExclusive(c.copyStore), to.Close()); err != nil {
+		return err
+	}
+	s.report.Unreadable = c.unreadable
+	return s.advanceStep(salvageTemp, salvageBuilt)
+}
+
+// moveDamagedFiles collects the old files inside the new store, where a second attempt finds them.
+func (s *salvager) moveDamagedFiles() error {
+	names, err := s.dir.list()
+	if err != nil {
+		return err
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == salvageBuilt || name == salvageTemp || outlivesStore(name) })
+	if len(names) > 0 {
+		kept := s.dir.child(salvageBuilt).child(keptPrefix)
+		if err := kept.create(); err != nil {
+			return err
+		}
+		for _, name := range names {
+			if err := s.dir.fs.Rename(s.dir.join(name), kept.join(name)); err != nil {
+				return err
+			}
+		}
+		if err := errors.Join(kept.sync(), s.dir.sync()); err != nil {
+			return err
+		}
+	}
+	return s.advanceStep(salvageBuilt, salvageInstalling)
+}
+
+// installStore links the new files, so that the subdirectory stays complete until the last step.
+func (s *salvager) installStore() error {
+	built := s.dir.child(salvageInstalling)
+	if built.contains(keptPrefix) {
+		s.report.KeptIn = s.nextKeptPath()
+		if err := s.dir.fs.Rename(built.join(keptPrefix), s.report.KeptIn); err != nil {
+			return err
+		}
+	}
+	names, err := built.list()
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.DeleteFunc(names, outlivesStore) {
+		if err := s.dir.remove(name); err != nil {
+			return err
+		}
+		if err := vfs.LinkOrCopy(s.dir.fs, built.join(name), s.dir.join(name)); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(s.removeTemp(), s.dir.sync()); err != nil {
+		return err
+	}
+	if err := s.advanceStep(salvageInstalling, salvageTemp); err != nil {
+		return err
+	}
+	return s.removeTemp()
+}
+
+func (s *salvager) nextKeptPath() string {
+	for n := 1; ; n++ {
+		if name := keptPrefix + strconv.Itoa(n); !s.dir.contains(name) {
+			return s.dir.join(name)
+		}
+	}
+}

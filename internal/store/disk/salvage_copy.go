@@ -1,0 +1,89 @@
+package disk
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+const (
+	copyBatchBytes  = 256 << 10
+	copyLogInterval = 5 * time.Second
+)
+
+// storeCopier copies a Reader into a new store. It runs on that store's committer. It writes in key
+// order and without commit numbers, so that the SSTables do not overlap and need no compaction.
+type storeCopier struct {
+	from       *Reader
+	to         *Engine
+	batch      *pebble.Batch
+	bucket     unkai.Bucket
+	lastLog    time.Time
+	unreadable int64
+}
+
+func (c *storeCopier) copyStore() error {
+	for rec, ok := c.from.Next(); ok; rec, ok = c.from.Next() {
+		count := countOfEntry(&rec.Entry)
+		if rec.IsUnreadable {
+			size := max(rec.encodedLen, store.MaxRecordOverhead)
+			rec.encoded, count = encodePlaceholder(rec.pebbleKey, size), countOf(store.KindItem, len(rec.Key)+guessPayloadLen(size))
+			c.unreadable++
+		}
+		c.bucket = rec.Bucket
+		c.to.total.add(count)
+		if err := c.setKey(rec.pebbleKey, rec.encoded); err != nil {
+			return err
+		}
+	}
+	for r := c.from; r.isBefore(dueSpace); r.next = r.scanner.Next() {
+		if err := c.setKey(r.next[0].Key, nil); err != nil {
+			return err
+		}
+	}
+	return c.copyMetadata()
+}
+
+func (c *storeCopier) setKey(key, value []byte) error {
+	if err := c.batch.Set(key, value, nil); err != nil || c.batch.Len() < copyBatchBytes {
+		return err
+	}
+	if err := cmp.Or(c.to.checkOpen(), c.to.space.admitValue(true)); err != nil {
+		return err
+	}
+	if time.Since(c.lastLog) >= copyLogInterval {
+		c.lastLog = time.Now()
+		c.to.log.Info("copying the readable records of the damaged store", "percent", 100*int(c.bucket)/c.to.cfg.Buckets)
+	}
+	c.to.space.recordWritten(int64(c.batch.Len()))
+	c.to.guard.unthrottled.Store(true) // No client competes for the disk
+	defer c.batch.Reset()
+	return c.to.db.Apply(c.batch, pebble.NoSync)
+}
+
+// copyMetadata deletes the state of the due index, so that the sweeper backfills the index.
+func (c *storeCopier) copyMetadata() error {
+	meta, b := &c.from.meta, c.batch
+	err := errors.Join(
+		b.Set(generationKey, encodeNumbers(nil, generationKey, meta.position.generation), nil),
+		b.Delete(dueStateKey, nil),
+		c.to.putCounts(b),
+	)
+	for bucket, ballot := range meta.minBallots {
+		key := minBallotKey(bucket)
+		err = cmp.Or(err, b.Set(key, encodeNumbers(nil, key, uint64(ballot)), nil))
+	}
+	for bucket, w := range meta.watermarks {
+		key := watermarkKey(bucket)
+		err = cmp.Or(err, b.Set(key, encodeWatermark(key, w), nil))
+	}
+	if err != nil {
+		return err
+	}
+	return c.to.commitBatch(b)
+}
