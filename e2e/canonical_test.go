@@ -251,6 +251,12 @@ var allowedDifferences = []allowedDifference{
 		unkai:     regexp.MustCompile(`^CLIENT_ERROR bad command line format$`),
 	},
 	{
+		reason:    "the connection closes if the length of a value is uncertain",
+		request:   regexp.MustCompile(`^(?i:set|add|replace|append|prepend|cas|ms)\b`),
+		memcached: regexp.MustCompile(`^(CLIENT_)?ERROR`),
+		unkai:     regexp.MustCompile(`^((CLIENT_)?ERROR.*\n)?\{closed\}$`),
+	},
+	{
 		reason:    "a quiet ma does not report a counter that it created, as in newer versions of memcached",
 		request:   regexp.MustCompile(`^ma .* q\b`),
 		memcached: regexp.MustCompile(`^(HD|VA) ?[^\n]*(\n\d+)?$`),

@@ -274,18 +274,18 @@ func (g generator) genMeta() command {
 	return c
 }
 
+// genInvalidCommand omits values of uncertain length, after which only Unkai closes the connection.
 func (g generator) genInvalidCommand(name string) string {
 	tooLong := strings.Repeat("z", 251)
 	return pickOne(g,
-		"nonsense\r\n", "\r\n", "get\r\n", "GET "+name+"\r\n", "set "+name+" 0 0\r\n",
-		"set "+name+" 0 0 3\r\nfour\r\n", "set "+name+" x 0 1\r\nv\r\n", "set "+name+" 0 0 -1\r\n",
+		"nonsense\r\n", "\r\n", "get\r\n", "GET "+name+"\r\n", "set "+name+" x 0 1\r\nv\r\n",
 		// Omit get with an overlong key, because memcached then drops the replies to earlier
 		// pipelined requests.
-		"add "+tooLong+" 0 0 1\r\nv\r\n", "cas "+name+" 0 0 1\r\n",
+		"add "+tooLong+" 0 0 1\r\nv\r\n",
 		"incr "+name+"\r\n", "touch "+name+"\r\n", "touch "+name+" x\r\n", "gat x "+name+"\r\n", "delete "+name+" 5\r\n",
 		"mg\r\n", "mg "+tooLong+"\r\n", "mg "+name+" v v\r\n", "mg "+name+" !\r\n", "mg "+name+" Tx\r\n",
-		"ms "+name+"\r\n", "ms "+name+" x\r\n", "ms "+name+" 1 MX\r\nv\r\n", "ms "+name+" 1 c c\r\nv\r\n",
-		"ms "+name+" 1 Cx\r\nv\r\n", "ms "+name+" 1 T\r\nv\r\n", "ms "+name+" 1\r\ntwo\r\n", "ms !!!! 1 b\r\nv\r\n",
+		"ms "+name+" 1 MX\r\nv\r\n", "ms "+name+" 1 c c\r\nv\r\n",
+		"ms "+name+" 1 Cx\r\nv\r\n", "ms "+name+" 1 T\r\nv\r\n", "ms !!!! 1 b\r\nv\r\n",
 		"md "+name+" q q\r\n", "md "+name+" Cx\r\n", "ma "+name+" Dx\r\n", "ma "+name+" MX\r\n", "ma "+name+" v v\r\n", "me\r\n",
 		"mg "+name+" O{too long to be copied back}\r\n",
 	)

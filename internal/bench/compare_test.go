@@ -46,7 +46,7 @@ func TestCompare(t *testing.T) {
 	}
 	var order []string
 	for _, m := range r.Measurements {
-		if m.Operations == 0 || m.Throughput <= 0 || m.P50 <= 0 || m.P99 < m.P50 || m.Version != "fake" {
+		if m.Operations == 0 || m.Throughput <= 0 || m.P50 <= 0 || m.P99 < m.P50 || m.Version != "fake-unkai-9" {
 			t.Errorf("%+v", m)
 		}
 		order = append(order, m.Server)

@@ -152,6 +152,9 @@ func (f *fakeServer) handleRequest(words []string, value []byte) (string, error)
 	if words[0] == "version" {
 		return "VERSION fake\r\n", nil
 	}
+	if words[0] == "stats" {
+		return "STAT unkai_version 9\r\nEND\r\n", nil
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	key := words[1]

@@ -97,16 +97,23 @@ func fetchVersion(ctx context.Context, addr string, tlsConfig *tls.Config) (stri
 	if err := conn.SetDeadline(time.Now().Add(time.Second)); err != nil {
 		return "", err
 	}
-	if _, err := conn.Write([]byte("version\r\n")); err != nil {
+	if _, err := conn.Write([]byte("version\r\nstats\r\n")); err != nil {
 		return "", err
 	}
-	line, err := bufio.NewReader(conn).ReadString('\n')
+	r := bufio.NewReader(conn)
+	line, err := r.ReadString('\n')
 	if err != nil {
 		return "", err
 	}
 	version, ok := strings.CutPrefix(strings.TrimSpace(line), "VERSION ")
 	if !ok {
 		return "", unexpectedReplyError("VERSION", []byte(line))
+	}
+	// Unkai reports its release only in stats. Other servers need not support that command.
+	for lines := bufio.NewScanner(r); lines.Scan() && strings.HasPrefix(lines.Text(), "STAT "); {
+		if release, ok := strings.CutPrefix(lines.Text(), "STAT unkai_version "); ok {
+			version += "-unkai-" + release
+		}
 	}
 	return version, nil
 }

@@ -292,7 +292,7 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 func (gw *Gateway) openMemcache() {
 	gw.clients = memcache.New(memcache.Config{
 		Handler: gw, FlushAll: gw.flushAll, DisableFlushAll: gw.cfg.DisableFlushAll, Audit: gw.recordAudit, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
-		Version: lifecycle.VersionPrefix + gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
+		Version: gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
 		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), MaxBufferBytes: gw.cfg.BufferBytes, Guard: gw.authenticator, Lister: (*prefixLister)(gw),
 		IsDistant:     func(key []byte) bool { return gw.router.Load().IsDistant(key) },
 		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },

@@ -8,10 +8,6 @@ import (
 	"unkai"
 )
 
-// VersionPrefix starts the reply to the memcached command "version". Clients derive the commands
-// they may use from it, so it names the memcached release whose protocol Unkai implements.
-const VersionPrefix = "1.6.18-unkai-"
-
 const (
 	minValue          = 1 << 10
 	minRequestTimeout = 10 * time.Millisecond

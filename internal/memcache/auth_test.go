@@ -94,7 +94,7 @@ func TestLoginByText(t *testing.T) {
 		login("app", "secret") + "quit\r\n":    "CLIENT_ERROR authentication failure\r\n",
 		login("nobody", "secret") + "quit\r\n": "CLIENT_ERROR authentication failure\r\n",
 		login("app", "secret") + login("app", "word") + "get cart:1\r\nquit\r\n":                                                "CLIENT_ERROR authentication failure\r\nSTORED\r\nEND\r\n",
-		"set a 0 0 8 noreply\r\napp word\r\nversion\r\nquit\r\n":                                                                "STORED\r\nVERSION test\r\n",
+		"set a 0 0 8 noreply\r\napp word\r\nversion\r\nquit\r\n":                                                                "STORED\r\nVERSION 1.6.18\r\n",
 		login("app", "word") + "set cart:1 0 0 8\r\nops word\r\nget cart:1\r\ndelete cart:1\r\nquit\r\n":                        "STORED\r\nSTORED\r\nVALUE cart:1 0 8\r\nops word\r\nEND\r\nDELETED\r\n",
 		login("app", "word") + "set cart:2 0 0 1\r\nx\r\nset stock:1 0 0 1\r\nx\r\nincr stock:1 1\r\ndelete cart:2\r\nquit\r\n": "STORED\r\nSTORED\r\nSERVER_ERROR not applied: user app may not write this key\r\nSERVER_ERROR not applied: user app may not read and write this key\r\nDELETED\r\n",
 		login("app", "word") + "get cart:1\r\nget cart:1 stock:1\r\nget cart:1\r\n":                                             "STORED\r\nEND\r\n",
@@ -142,7 +142,7 @@ func TestLoginBySASL(t *testing.T) {
 		{"a quiet set", []frame{{op: opSetQ, extras: noExtras, key: "a", value: "b"}}, nil},
 		{"a long set", []frame{{op: opSet, extras: noExtras, key: "a", value: strings.Repeat("b", 1<<20)}, {op: opQuit}}, []frame{withOp(opSet, failure), {op: opQuit}}},
 		{"a noop", []frame{{op: opNoop}, {op: opQuit}}, []frame{withOp(opNoop, failure), {op: opQuit}}},
-		{"commands allowed before login", []frame{{op: opVersion}, {op: opSASLList}, {op: opQuit}}, []frame{{op: opVersion, value: "test"}, {op: opSASLList, value: "PLAIN"}, {op: opQuit}}},
+		{"commands allowed before login", []frame{{op: opVersion}, {op: opSASLList}, {op: opQuit}}, []frame{{op: opVersion, value: protocolVersion}, {op: opSASLList, value: "PLAIN"}, {op: opQuit}}},
 		{
 			"a wrong password, and the right one", []frame{sasl("app", "secret"), sasl("app", "word"), get, {op: opQuit}},
 			[]frame{withOp(opSASLStart, failure), accepted, {op: opGet, status: keyNotFound, value: "Not found"}, {op: opQuit}},

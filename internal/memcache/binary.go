@@ -28,6 +28,7 @@ const (
 	opSASLList  = 0x20
 	opSASLStart = 0x21
 	opSASLStep  = 0x22
+	opGetConfig = 0x60 // An extension of Amazon ElastiCache
 )
 
 type opcodeSpec struct {
@@ -76,6 +77,7 @@ var opcodes = [256]opcodeSpec{
 	opNoop:      {format: formatPlainPacket},
 	opVersion:   {format: formatPlainPacket},
 	opStat:      {format: formatPlainPacket, hasKey: true},
+	opGetConfig: {format: formatPlainPacket, hasKey: true},
 	opSASLList:  {format: formatPlainPacket},
 	opSASLStart: {format: formatPlainPacket, hasKey: true, allowsValue: true},
 	opSASLStep:  {format: formatPlainPacket, hasKey: true, allowsValue: true},
@@ -195,6 +197,9 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 	case opStat:
 		section, req := string(payload), req // Copy req, so that only this branch allocates it
 		return func() { c.handleBinaryStats(&req, section) }
+	case opGetConfig:
+		name, req := string(payload), req
+		return func() { c.handleBinaryConfig(&req, name) }
 	case opFlush, opFlushQ:
 		at, req := int64(0), req
 		if len(payload) > 0 {
@@ -211,7 +216,7 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 	case opQuit, opQuitQ:
 		c.quit = true
 	case opVersion:
-		req.text = c.s.cfg.Version
+		req.text = protocolVersion
 	}
 	if !req.quiet {
 		c.addPacketReply(req)

@@ -67,7 +67,7 @@ func TestBinaryRepliesKeepTheirOrder(t *testing.T) {
 		frame{op: 0x12, status: keyExists, value: "Data exists for key.", opaque: 5},
 		frame{op: opIncr, value: "\x00\x00\x00\x00\x00\x00\x00\x2a", opaque: 6, cas: 5},
 		frame{op: opIncr, status: keyNotFound, value: "Not found", opaque: 7},
-		frame{op: opVersion, value: "test", opaque: 8},
+		frame{op: opVersion, value: protocolVersion, opaque: 8},
 		frame{op: opGet, status: keyNotFound, value: "Not found", opaque: 1 << 31}, frame{op: opNoop},
 	))
 }
@@ -106,7 +106,7 @@ func TestInvalidLengthsCloseConnection(t *testing.T) {
 	} {
 		conn := h.dial(t)
 		conn.send(encodeRequests(frame{op: opVersion}) + c.send)
-		conn.wantThenEOF(encodeReplies(frame{op: opVersion, value: "test"}, frame{op: c.send[1], status: c.want, value: statusTexts[c.want]}))
+		conn.wantThenEOF(encodeReplies(frame{op: opVersion, value: protocolVersion}, frame{op: c.send[1], status: c.want, value: statusTexts[c.want]}))
 	}
 }
 

@@ -86,6 +86,7 @@ type conn struct {
 	quit                        bool // Close after the current batch
 	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
 	failed                      bool // Closing because an operation failed; later requests get no reply
+	lostFraming                 bool // Closing because the start of the next request is unknown
 
 	*workspace       // nil while waiting for input
 	isLongBatch bool // The current batch counts in Server.longBatches
@@ -113,7 +114,7 @@ func (c *conn) serve() {
 	}
 	switch {
 	case c.writeFailed:
-	case c.failed:
+	case c.failed, c.lostFraming:
 		c.halfClose()
 	case c.extended && c.draining.Load():
 		c.announceClose()
@@ -277,9 +278,7 @@ func (c *conn) processBatch() bool {
 	for !c.quit && deferred == nil && c.canExtendBatch() {
 		// Discard the body of a rejected request.
 		if c.skip > 0 {
-			n := min(c.skip, c.w-c.r)
-			c.r += n
-			if c.skip -= n; c.skip > 0 {
+			if c.skipRejectedData(); c.skip > 0 {
 				complete = false
 				break
 			}

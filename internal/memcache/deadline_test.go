@@ -83,7 +83,7 @@ func TestSlowLargeValueIsAccepted(t *testing.T) {
 				}
 				time.Sleep(readTimeout - time.Second)
 				if fragment != "ver" {
-					if _, err := io.ReadFull(c, make([]byte, len("VERSION test\r\n"))); err != nil {
+					if _, err := io.ReadFull(c, make([]byte, len("VERSION 1.6.18\r\n"))); err != nil {
 						t.Fatal(err)
 					}
 				}

@@ -3,6 +3,7 @@ package memcache
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -56,13 +57,41 @@ func (c *conn) parseConfig(rest []byte) func() {
 	return c.handleClusterConfig
 }
 
-// handleClusterConfig lists the live nodes. A gateway lists only itself, so that its clients do not
-// bypass it.
 func (c *conn) handleClusterConfig() {
+	body, err := c.formatClusterConfig()
+	if err != nil {
+		c.appendLine("SERVER_ERROR " + err.Error())
+		return
+	}
+	c.appendLine(fmt.Sprintf("CONFIG cluster 0 %d\r\n%s\r\nEND", len(body), body))
+	if !c.flush() {
+		c.quit = true
+	}
+}
+
+// handleBinaryConfig replies like a binary get of an item whose flags are 0.
+func (c *conn) handleBinaryConfig(req *request, name string) {
+	const flags = "\x00\x00\x00\x00"
+	switch body, err := c.formatClusterConfig(); {
+	case name != "cluster":
+		c.appendTextPacket(req, keyNotFound, "")
+	case err != nil:
+		c.appendTextPacket(req, internalError, err.Error())
+	default:
+		c.appendPacketHeader(req, success, len(flags), 0, len(flags)+len(body), 0)
+		c.out = append(c.out, flags+body...)
+	}
+	if !c.flush() {
+		c.quit = true
+	}
+}
+
+// formatClusterConfig lists the live nodes. A gateway lists only itself, so that its clients do not
+// bypass it.
+func (c *conn) formatClusterConfig() (string, error) {
 	local, err := netip.ParseAddrPort(c.nc.LocalAddr().String())
 	if err != nil {
-		c.appendLine("SERVER_ERROR auto-discovery requires a TCP connection")
-		return
+		return "", errors.New("auto-discovery requires a TCP connection")
 	}
 	table := &routes.Table{DiscoveryVersion: 1, Nodes: []routes.Node{{Port: int(local.Port()), Live: true}}}
 	if c.s.cfg.Routes != nil {
@@ -78,9 +107,5 @@ func (c *conn) handleClusterConfig() {
 		}
 	}
 	slices.Sort(entries)
-	body := fmt.Sprintf("%d\n%s\n", table.DiscoveryVersion, strings.Join(entries, " "))
-	c.appendLine(fmt.Sprintf("CONFIG cluster 0 %d\r\n%s\r\nEND", len(body), body))
-	if !c.flush() {
-		c.quit = true
-	}
+	return fmt.Sprintf("%d\n%s\n", table.DiscoveryVersion, strings.Join(entries, " ")), nil
 }

@@ -65,6 +65,13 @@ func TestClusterConfig(t *testing.T) {
 	c = gateway.dial(t)
 	c.send("config get cluster\r\nroutes\r\n")
 	c.want(fmt.Sprintf("CONFIG cluster 0 %d\r\n%s\r\nEND\r\nEN\r\n", len(body), body))
+
+	c = gateway.dial(t)
+	c.send(encodeRequests(frame{op: opGetConfig, key: "cluster", opaque: 5}, frame{op: opGetConfig, key: "other"}))
+	c.want(encodeReplies(
+		frame{op: opGetConfig, extras: "\x00\x00\x00\x00", value: body, opaque: 5},
+		frame{op: opGetConfig, status: keyNotFound, value: "Not found"},
+	))
 }
 
 // echoLister returns one key that is the query's prefix, with the first condition as its value.

@@ -21,8 +21,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 	n := splitFields(rest, &f)
 	length, ok := parseUint(f[0])
 	if n != 1 || !ok || length > maxDeclaredLen {
-		c.r += lineLen
-		c.addLineReply("ERROR")
+		c.rejectAndClose("ERROR")
 		return nil, true
 	}
 	if length > maxListQueryLen {
@@ -37,7 +36,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 	q, prefix, err := parseListQuery(string(block))
 	switch {
 	case !terminated:
-		c.addLineReply(badChunk)
+		c.rejectAndClose(badChunk)
 	case err != nil:
 		c.addLineReply(oneLine(fmt.Sprintf("CLIENT_ERROR %v: %v", unkai.ErrQuestion, err)))
 	case c.s.cfg.Lister == nil:

@@ -250,21 +250,22 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	token, rest := nextToken(rest)
 	size, flags := nextToken(rest)
 	if len(token) == 0 {
-		c.r += lineLen
-		c.addLineReply("ERROR")
+		c.rejectAndClose("ERROR")
 		return true
 	}
 	length, ok := parseUint(size)
 	if !ok || length > maxDeclaredLen {
-		c.r += lineLen
-		c.addLineReply(badFormat)
-		return true
-	}
-	if c.isKeyTooLong(token, flags) {
-		c.rejectValue(lineLen, int(length), badFormat)
+		c.rejectAndClose(badFormat)
 		return true
 	}
 	f, errText := c.parseMetaFlags(flags)
+	if c.isKeyTooLong(token, flags) {
+		errText = badFormat
+	}
+	if errText != "" && containsNumber(flags) {
+		c.rejectAndClose(errText)
+		return true
+	}
 	scratch := len(c.scratch)
 	var key []byte
 	if errText == "" {
@@ -303,7 +304,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	}
 	c.r += lineLen + int(length) + 2
 	if !terminated {
-		c.addLineReply(badChunk)
+		c.rejectAndClose(badChunk)
 		return true
 	}
 	var items []unkai.Item

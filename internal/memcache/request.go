@@ -69,12 +69,3 @@ func (c *conn) peekDataBlock(lineLen, n int, noMemoryText string) (value []byte,
 	value = data[lineLen : lineLen+n : lineLen+n]
 	return value, data[total-2] == '\r' && data[total-1] == '\n', true
 }
-
-// rejectValue discards a command line and its n-byte data block, and replies with text, if any.
-func (c *conn) rejectValue(lineLen, n int, text string) {
-	c.r += lineLen
-	c.skip = n + 2
-	if text != "" {
-		c.addLineReply(text)
-	}
-}

@@ -62,7 +62,7 @@ type Config struct {
 	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
 	Routes    func() *routes.Table
 	ClusterID func() uint64
-	// Version is the reply to the version command.
+	// Version is the Unkai release, which stats reports.
 	Version string
 	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.
 	MaxConns, MaxValueLen int

@@ -164,7 +164,7 @@ func (c *client) wantThenEOF(s string) {
 func TestRepliesKeepTheirOrder(t *testing.T) {
 	c := startServer(t, nil).dial(t)
 	c.send("set a 0 0 1\r\nx\r\nversion\r\nget a\r\nset n 0 0 1 noreply\r\n5\r\nincr n 1\r\nflush_all\r\nget a\r\nmn\r\nbogus\r\nmg b\r\nstats none\r\ndelete a\r\n")
-	c.want("STORED\r\nVERSION test\r\nVALUE a 0 1\r\nx\r\nEND\r\n6\r\nOK\r\nEND\r\nMN\r\nERROR\r\nEN\r\nERROR\r\nNOT_FOUND\r\n")
+	c.want("STORED\r\nVERSION 1.6.18\r\nVALUE a 0 1\r\nx\r\nEND\r\n6\r\nOK\r\nEND\r\nMN\r\nERROR\r\nEN\r\nERROR\r\nNOT_FOUND\r\n")
 }
 
 func TestByteByByte(t *testing.T) {
@@ -185,7 +185,7 @@ func TestManyKeysInOneGet(t *testing.T) {
 		fmt.Fprintf(&want, "VALUE k%d 0 1 %d\r\nx\r\n", i, i+1)
 	}
 	c.send(request.String() + "\r\nversion\r\n")
-	c.want(want.String() + "END\r\nVERSION test\r\n")
+	c.want(want.String() + "END\r\nVERSION 1.6.18\r\n")
 }
 
 // Web frameworks request all their keys in one line, and memcached sets no limit.
@@ -204,7 +204,7 @@ func TestManyLongKeysInOneGet(t *testing.T) {
 	}
 	c := h.dial(t)
 	c.send(request.String() + "\r\nversion\r\n")
-	c.want(want.String() + "END\r\nVERSION test\r\n")
+	c.want(want.String() + "END\r\nVERSION 1.6.18\r\n")
 }
 
 func TestRejectedValueAffectsOnlyItsRequest(t *testing.T) {
@@ -215,8 +215,6 @@ func TestRejectedValueAffectsOnlyItsRequest(t *testing.T) {
 	c.want("STORED\r\n")
 	c.send("set k 0 0 5000\r\n" + big + "\r\nset k 0 0 5000 noreply\r\n" + big + "\r\nms k 5000 q\r\n" + big + "\r\nget k\r\n")
 	c.want(tooLarge + "\r\n" + tooLarge + "\r\nVALUE k 0 1\r\na\r\nEND\r\n")
-	c.send("set k 0 0 1\r\nabc\r\nget k\r\n")
-	c.want(badChunk + "\r\nERROR\r\nVALUE k 0 1\r\na\r\nEND\r\n")
 }
 
 func TestLargeValues(t *testing.T) {
@@ -267,7 +265,7 @@ func TestOverlongLineClosesConnection(t *testing.T) {
 	}
 	c := h.dial(t)
 	c.send("version\r\n")
-	c.want("VERSION test\r\n")
+	c.want("VERSION 1.6.18\r\n")
 }
 
 func TestTooManyConnections(t *testing.T) {
@@ -275,7 +273,7 @@ func TestTooManyConnections(t *testing.T) {
 	a, b := h.dial(t), h.dial(t)
 	for _, c := range []*client{a, b} {
 		c.send("version\r\n")
-		c.want("VERSION test\r\n")
+		c.want("VERSION 1.6.18\r\n")
 	}
 	h.dial(t).wantThenEOF("") // No error line, which a client could treat as a miss
 	a.send("quit\r\n")
@@ -329,7 +327,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		for range 3 { // An occasionally active client stays connected
 			time.Sleep(idle / 2)
 			c.send("version\r\n")
-			c.want("VERSION test\r\n")
+			c.want("VERSION 1.6.18\r\n")
 		}
 		var slow *conn
 		s.mu.Lock()
@@ -340,7 +338,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		time.Sleep(3 * idle)
 		slow.writeMu.Unlock()
 		c.send("version\r\n")
-		c.want("VERSION test\r\n")
+		c.want("VERSION 1.6.18\r\n")
 		start := time.Now()
 		c.wantThenEOF("")
 		if elapsed := time.Since(start); elapsed < idle || elapsed > 2*idle {
@@ -396,7 +394,7 @@ func TestFailureRepliesStateTheOutcome(t *testing.T) {
 		c.want(f.want + f.want + f.want)
 	}
 	c.send("version\r\n")
-	c.want("VERSION test\r\n")
+	c.want("VERSION 1.6.18\r\n")
 	if s := h.Stats(); s.Failures != 12 || s.InDoubt != 6 {
 		t.Errorf("%d failures, %d of them in doubt", s.Failures, s.InDoubt)
 	}
@@ -410,9 +408,9 @@ func TestCountsAndReset(t *testing.T) {
 	h := startServer(t, nil)
 	c := h.dial(t)
 	c.send("set k 0 0 1\r\nx\r\nget k\r\nget no\r\ncas k 0 0 1 99\r\ny\r\nversion\r\n")
-	c.want("STORED\r\nVALUE k 0 1\r\nx\r\nEND\r\nEND\r\nEXISTS\r\nVERSION test\r\n")
+	c.want("STORED\r\nVALUE k 0 1\r\nx\r\nEND\r\nEND\r\nEXISTS\r\nVERSION 1.6.18\r\n")
 	c.send("version\r\n") // Counters are published by the time the next request has its reply
-	c.want("VERSION test\r\n")
+	c.want("VERSION 1.6.18\r\n")
 	n := h.Stats().Commands
 	if n["cmd_set"] != 2 || n["get_hits"] != 1 || n["get_misses"] != 1 || n["cas_badval"] != 1 || n["bytes_read"] == 0 {
 		t.Errorf("%v", n)
@@ -420,9 +418,9 @@ func TestCountsAndReset(t *testing.T) {
 	c.send("set k 0 -1 1\r\nx\r\ntouch k 1\r\nset k 0 -1 1\r\nx\r\nmg k N30 t\r\nset k 0 -1 1\r\nx\r\nincr k 1\r\n")
 	c.want("STORED\r\nNOT_FOUND\r\nSTORED\r\nHD t30 W\r\nSTORED\r\nNOT_FOUND\r\n")
 	c.send("set k 0 -1 1\r\nx\r\nget k k k\r\nset k 0 -1 1\r\nx\r\nmg k t N30\r\nget k\r\nversion\r\n")
-	c.want("STORED\r\nEND\r\nSTORED\r\nHD t-1 W\r\nVALUE k 0 0\r\n\r\nEND\r\nVERSION test\r\n")
+	c.want("STORED\r\nEND\r\nSTORED\r\nHD t-1 W\r\nVALUE k 0 0\r\n\r\nEND\r\nVERSION 1.6.18\r\n")
 	c.send("version\r\n")
-	c.want("VERSION test\r\n")
+	c.want("VERSION 1.6.18\r\n")
 	if n := h.Stats().Commands["get_expired"]; n != 4 {
 		t.Errorf("got get_expired %d, want 4", n)
 	}
@@ -442,7 +440,7 @@ func TestMetaCommandsAreCounted(t *testing.T) {
 	c.send("ms k 1\r\n1\r\nms k 1 q\r\n2\r\nma k\r\nmg k\r\nmg no q\r\nmd k\r\nmg k !\r\nmn\r\n")
 	c.want("HD\r\nHD\r\nHD\r\nHD\r\nCLIENT_ERROR invalid flag\r\nMN\r\n")
 	c.send("version\r\n")
-	c.want("VERSION test\r\n")
+	c.want("VERSION 1.6.18\r\n")
 	if n := h.Stats().Commands["cmd_meta"]; n != 6 {
 		t.Errorf("got cmd_meta %d, want 6", n)
 	}

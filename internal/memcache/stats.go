@@ -201,15 +201,9 @@ func (s *Server) connStats() (out []Stat) {
 	return out
 }
 
-// textVersion returns the reply to the text command "version". Most clients read the protocol
-// version from the start of the reply, but the npm module memcached reads it from the end.
-// Other replies stay short, because libmemcached copies them into a buffer of 24 bytes.
-func (s *Server) textVersion() string {
-	if protocol, _, found := strings.Cut(s.cfg.Version, "-"); found {
-		return s.cfg.Version + "-" + protocol
-	}
-	return s.cfg.Version
-}
+// protocolVersion is the memcached release whose protocol Unkai implements. Clients derive the
+// commands that they may use from it, and some fail on any suffix.
+const protocolVersion = "1.6.18"
 
 // generalStats returns the server's part of the reply to plain "stats".
 func (s *Server) generalStats() []Stat {
@@ -219,7 +213,8 @@ func (s *Server) generalStats() []Stat {
 	add("pid", os.Getpid())
 	add("uptime", int64(time.Since(s.started).Seconds()))
 	add("time", now/1000)
-	add("version", s.cfg.Version)
+	add("version", protocolVersion)
+	add("unkai_version", s.cfg.Version)
 	add("pointer_size", 32<<(^uint(0)>>63))
 	var ru unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &ru) == nil {

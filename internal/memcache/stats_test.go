@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,8 +101,15 @@ func TestBinaryStatsDetail(t *testing.T) {
 	}
 }
 
-func TestVersionStartsAndEndsWithProtocolVersion(t *testing.T) {
-	c := startServer(t, func(c *Config) { c.Version = "1.6.18-unkai-0.2.0" }).dial(t)
-	c.send("version\r\n")
-	c.want("VERSION 1.6.18-unkai-0.2.0-1.6.18\r\n")
+// django-elasticache parses the reply to version strictly, and Amazon's .NET client the statistic.
+func TestVersionHasNoSuffix(t *testing.T) {
+	s := startServer(t, nil)
+	c := s.dial(t)
+	c.send("version\n")
+	c.want("VERSION 1.6.18\r\n")
+	for _, want := range []Stat{{"version", "1.6.18"}, {"unkai_version", "test"}} {
+		if !slices.Contains(s.generalStats(), want) {
+			t.Errorf("stats lacks %v", want)
+		}
+	}
 }

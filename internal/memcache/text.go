@@ -72,7 +72,7 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	case "mn":
 		c.addLineReply("MN")
 	case "version":
-		c.addLineReply("VERSION " + c.s.textVersion())
+		c.addLineReply("VERSION " + protocolVersion)
 	case "verbosity":
 		c.parseVerbosity(rest)
 	case "quit":
@@ -93,9 +93,12 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	case "shutdown":
 		c.addLineReply("ERROR: shutdown not enabled")
 	default:
-		if protocol := detectProtocolByLine(name, rest); protocol != "" {
+		switch protocol := detectProtocolByLine(name, rest); {
+		case protocol != "":
 			c.rejectProtocol(protocol)
-		} else {
+		case resemblesStorageCommand(line):
+			c.rejectAndClose("ERROR")
+		default:
 			c.addLineReply("ERROR")
 		}
 	}
@@ -129,8 +132,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 		want = 5
 	}
 	if n != want && n != want+1 {
-		c.r += lineLen
-		c.addLineReply("ERROR")
+		c.rejectAndClose("ERROR")
 		return true
 	}
 	quiet := isNoreply(f[n-1])
@@ -147,9 +149,8 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 	if cas {
 		unique, ok4 = parseUint(f[4])
 	}
-	if !ok3 || length > maxDeclaredLen {
-		c.r += lineLen
-		c.addLineReply(unlessQuiet(badFormat))
+	if !ok3 || length > maxDeclaredLen || n > want && !quiet && containsNumber(f[want]) {
+		c.rejectAndClose(unlessQuiet(badFormat))
 		return true
 	}
 	if len(f[0]) > c.s.cfg.MaxKeyLen || !ok1 || !ok2 || !ok4 || flags > math.MaxUint32 {
@@ -171,7 +172,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 	}
 	c.r += lineLen + int(length) + 2
 	if !terminated {
-		c.addLineReply(unlessQuiet(badChunk))
+		c.rejectAndClose(unlessQuiet(badChunk))
 		return true
 	}
 	c.addRequest(formatStored, quiet)

@@ -12,7 +12,6 @@ import (
 	"unkai/internal/auth"
 	"unkai/internal/backup/source"
 	"unkai/internal/certs"
-	"unkai/internal/lifecycle"
 	"unkai/internal/listen"
 	"unkai/internal/memcache"
 	"unkai/internal/node/status"
@@ -78,7 +77,7 @@ func (n *instance) newMemcache() *memcache.Server {
 	}
 	n.servers.memcache = memcache.New(memcache.Config{
 		Handler: n, FlushAll: n.Flush, DisableFlushAll: n.cfg.DisableFlushAll, Audit: n.process.events.Record, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
-		Version: lifecycle.VersionPrefix + n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
+		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
 		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
 		IsDistant: func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
 		Routes:    n.status.Routes, ClusterID: n.members.ClusterID,

@@ -1,0 +1,68 @@
+package memcache
+
+import "bytes"
+
+// The data block of a rejected command must never run as commands. If its length is certain, the
+// server skips it. Otherwise the server replies and closes the connection. The usual causes are a
+// key that contains a space, and a length that counts characters instead of bytes.
+
+// rejectValue discards a command line and its n-byte data block, and replies with text, if any.
+func (c *conn) rejectValue(lineLen, n int, text string) {
+	c.r += lineLen
+	c.skip = n + len("\r\n")
+	if text != "" {
+		c.addLineReply(text)
+	}
+}
+
+// rejectAndClose replies with text, if any, and closes the connection without parsing more input.
+func (c *conn) rejectAndClose(text string) {
+	c.addLineReply(text)
+	c.lostFraming = true
+	c.quit = true
+}
+
+// skipRejectedData discards the buffered part of a rejected body. A text block that does not end
+// with CRLF had the wrong length.
+func (c *conn) skipRejectedData() {
+	terminator := ""
+	if c.protocol == textProtocol {
+		terminator = "\r\n"
+	}
+	n := min(max(c.skip-len(terminator), 0), c.w-c.r)
+	c.r += n
+	c.skip -= n
+	for c.skip > 0 && c.r < c.w {
+		if c.buf[c.r] != terminator[len(terminator)-c.skip] {
+			c.rejectAndClose("")
+			return
+		}
+		c.r++
+		c.skip--
+	}
+}
+
+// containsNumber reports whether a token is a number. After a command's last argument, such a token
+// suggests that a space in the key has shifted the real length.
+func containsNumber(tokens []byte) bool {
+	for token := range bytes.FieldsSeq(tokens) {
+		if _, ok := parseUint(token); ok {
+			return true
+		}
+	}
+	return false
+}
+
+// resemblesStorageCommand reports whether an unknown command is a storage command in the wrong case
+// or with the wrong white space.
+func resemblesStorageCommand(line []byte) bool {
+	words := bytes.Fields(line)
+	if len(words) == 0 {
+		return false
+	}
+	switch string(bytes.ToLower(words[0])) {
+	case "set", "add", "replace", "append", "prepend", "cas", "ms":
+		return true
+	}
+	return false
+}
