@@ -118,7 +118,7 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 		}
 		if ext == ".sst" { // A corrupt table remains, so the node asks the operator to remove it
 			victim.awaitLog(t, "found a corrupt block")
-			victim.awaitLog(t, "empty its store")
+			victim.awaitLog(t, "if the block remains")
 		}
 		victim.stopGracefully(t)
 		if err := os.RemoveAll(filepath.Join(victim.dir, "store")); err != nil {

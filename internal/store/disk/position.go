@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -35,6 +36,12 @@ type syncedState struct {
 	acked   position // Survives a process crash
 	durable position // Survives a power failure
 }
+
+// The file holds the state twice. A process that is killed while it writes one copy leaves the other.
+const (
+	syncedStateSize = 6*8 + 4
+	syncedCopies    = 2
+)
 
 // syncedLabel seeds the file's checksum. A later format must use another label.
 var syncedLabel = []byte("synced 1")
@@ -76,8 +83,10 @@ func (f syncedFile) load() (s syncedState, err error) {
 	if err != nil && !isLostFile(err) {
 		return s, err
 	}
-	if decodeNumbers(syncedLabel, data, &s.storeID, &s.boot, &s.acked.generation, &s.acked.commit, &s.durable.generation, &s.durable.commit) != nil {
-		return syncedState{}, nil
+	for stored := range slices.Chunk(data, syncedStateSize) {
+		if decodeNumbers(syncedLabel, stored, &s.storeID, &s.boot, &s.acked.generation, &s.acked.commit, &s.durable.generation, &s.durable.commit) == nil {
+			break
+		}
 	}
 	return s, nil
 }
@@ -103,7 +112,8 @@ type positionTracker struct {
 	state     syncedState
 	isStarted bool
 	isFailing bool
-	file      vfs.File // Nil until it could be opened
+	file      vfs.File    // Nil until it could be opened
+	mapping   fileMapping // A system call would add 5% to the CPU time of a lone write
 	buf       []byte
 }
 
@@ -134,7 +144,8 @@ func (t *positionTracker) recordState() {
 	if t.policy == SyncAlways {
 		t.state.durable = t.state.acked
 	}
-	if t.isStarted {
+	t.buf = t.state.encode(t.buf)
+	if t.isStarted && !t.mapping.tryFill(t.buf) {
 		t.reportError(t.writeState())
 	}
 }
@@ -164,9 +175,10 @@ func (t *positionTracker) writeState() error {
 		if err != nil {
 			return err
 		}
-		t.file = f
+		t.file, t.mapping = f, mapFile(f, syncedCopies*syncedStateSize)
 	}
 	t.buf = t.state.encode(t.buf)
+	t.buf = append(t.buf, t.buf...)
 	_, err := t.file.WriteAt(t.buf, 0)
 	return err
 }
@@ -182,5 +194,5 @@ func (t *positionTracker) close() error {
 	if t.file == nil {
 		return nil
 	}
-	return t.file.Close()
+	return errors.Join(t.mapping.close(), t.file.Close())
 }

@@ -2,7 +2,9 @@ package disk
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -85,14 +87,20 @@ func TestRollbackIsNotDamage(t *testing.T) {
 	}
 }
 
-// BenchmarkRecordPosition measures what the position adds to each commit group.
-func BenchmarkRecordPosition(b *testing.B) {
-	cfg := Config{SyncedFile: filepath.Join(b.TempDir(), "synced")}
-	tracker := positionTracker{location: cfg.syncedFile(), log: discardLog}
-	tracker.syncState()
-	defer measureCPU(b)()
-	for range b.N {
-		tracker.recordCommit()
+// On a real file system, the synced file is mapped into memory.
+func TestLastWriteIsMissedAfterKill(t *testing.T) {
+	for _, truncate := range []bool{false, true} {
+		cfg := testConfig(nil)
+		cfg.Dir, cfg.SyncedFile = fastTempDir(t), filepath.Join(fastTempDir(t), "synced")
+		e := mustOpen(t, cfg)
+		if truncate { // The next access to the mapping faults
+			check(t, os.Truncate(cfg.SyncedFile, 0))
+		}
+		writeEach(t, e, 3, 100)
+		k := killStore(t, e)
+		k.editFile("*.log", func(data []byte) []byte { return data[:slices.Max(recordOffsets(data))] })
+		if _, err := Open(k.cfg); !isDamage(err) {
+			t.Errorf("truncate=%t: got %v", truncate, err)
+		}
 	}
-	check(b, tracker.close())
 }

@@ -65,7 +65,7 @@ type ScanConfig struct {
 type Scanner struct {
 	cfg       ScanConfig
 	files     fileCache
-	tables    []*tableReader
+	losses    map[*tableReader]*Loss
 	blobs     map[uint64]*blobFile
 	runs      runHeap
 	deletions []rangeDeletion // Sorted by start; not reached yet
@@ -75,7 +75,12 @@ type Scanner struct {
 
 // NewScanner reads the indexes of the SSTables. The caller must call Close.
 func NewScanner(cfg ScanConfig) *Scanner {
-	s := &Scanner{cfg: cfg, files: fileCache{cfg.FS, cfg.Dir, map[string]vfs.File{}}, blobs: map[uint64]*blobFile{}}
+	s := &Scanner{
+		cfg:    cfg,
+		files:  fileCache{cfg.FS, cfg.Dir, map[string]vfs.File{}},
+		losses: map[*tableReader]*Loss{},
+		blobs:  map[uint64]*blobFile{},
+	}
 	tables := maps.Clone(cfg.Manifest.Tables)
 	for _, number := range cfg.Files.Tables {
 		if cfg.ReadUnlisted && !cfg.Manifest.Mentions(number) {
@@ -86,8 +91,7 @@ func NewScanner(cfg ScanConfig) *Scanner {
 		s.addRun(s.readWAL(wal, tables), nil)
 	}
 	for _, number := range slices.Sorted(maps.Keys(tables)) {
-		t := &tableReader{Table: tables[number], files: &s.files, guesses: map[uint64]*blobGuess{}}
-		s.tables = append(s.tables, t)
+		t := &tableReader{Table: tables[number], files: &s.files, losses: s.losses, guesses: map[uint64]*blobGuess{}}
 		s.deletions = append(s.deletions, t.open()...)
 		s.addRun(t.readVersions(), t)
 	}
@@ -212,11 +216,10 @@ func (s *Scanner) ReadValue(v *Version, accept func(value []byte) bool) {
 
 // Losses returns what was unreadable in the SSTables, at least up to the last key of Next.
 func (s *Scanner) Losses() (losses []Loss) {
-	for _, t := range s.tables {
-		if t.loss != nil {
-			losses = append(losses, *t.loss)
-		}
+	for _, loss := range s.losses {
+		losses = append(losses, *loss)
 	}
+	slices.SortFunc(losses, func(a, b Loss) int { return cmp.Compare(a.File, b.File) })
 	return losses
 }
 

@@ -29,8 +29,9 @@ var dataColumns = []colblk.DataType{
 
 // tableReader reads an SSTable block by block, and skips the unreadable ones.
 type tableReader struct {
-	Table // Only File is known if the manifest does not list the table
-	files *fileCache
+	Table  // Only File is known if the manifest does not list the table
+	files  *fileCache
+	losses map[*tableReader]*Loss // Shared by all tables
 
 	blocks  []block.Handle // Not read yet
 	lastKey []byte
@@ -44,6 +45,7 @@ func (t *tableReader) open() []rangeDeletion {
 	deletions, err := t.readIndex()
 	if err != nil {
 		t.loss = &Loss{File: TableName(t.File), Err: err, First: t.Smallest.UserKey, Last: t.Largest.UserKey}
+		t.losses[t] = t.loss
 		t.blocks = t.files.findBlocks(TableName(t.File))
 	}
 	return deletions
@@ -115,6 +117,7 @@ func (t *tableReader) readVersions() (versions []Version) {
 func (t *tableReader) startGap(err error) {
 	if t.loss == nil {
 		t.loss = &Loss{File: TableName(t.File), Err: err, First: t.lastKey}
+		t.losses[t] = t.loss
 	}
 	t.loss.Last, t.isInGap = t.Largest.UserKey, true
 }
@@ -130,6 +133,7 @@ func (t *tableReader) decodeVersions(d *colblk.BlockDecoder) []Version {
 		}
 		if t.IsVirtual && bytes.Compare(key, t.Smallest.UserKey) <= 0 && t.loss != nil && bytes.Equal(t.loss.Last, key) {
 			t.loss = nil // The gap is in a part of the file that was cut off
+			delete(t.losses, t)
 		}
 		if !bytes.Equal(key, t.lastKey) && t.containsKey(key) {
 			// Only the manifest has the sequence number of an ingested table.
