@@ -1,0 +1,164 @@
+package offline
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+	"unkai/internal/store/disk"
+)
+
+// nodeDir is one data directory. A field is zero if its file is unreadable.
+type nodeDir struct {
+	path          string
+	files         *datadir.Stopped
+	id            unkai.NodeID
+	top           *topology.Topology
+	generation    uint64
+	announcements map[unkai.NodeID]int64
+
+	seat      unkai.Seat
+	isOldCopy bool // Another directory knows a later state of the node
+	isRepeat  bool // An earlier directory is the same state of the node
+}
+
+func (x *exporter) openDirs() error {
+	for _, path := range x.opts.Dirs {
+		if err := x.openDir(path); err != nil {
+			return err
+		}
+	}
+	if err := x.chooseTopology(); err != nil {
+		return err
+	}
+	for i, d := range x.dirs {
+		if top := cmp.Or(d.top, x.top); top != nil {
+			self, _ := top.Node(d.id)
+			d.seat = self.Seat
+		}
+		if d.isOldCopy = slices.ContainsFunc(x.dirs, d.isOlderThan); d.isOldCopy {
+			x.addNote("%s is an older copy: another directory knows a later state of its node", d.path)
+		}
+		d.isRepeat = slices.ContainsFunc(x.dirs[:i], func(o *nodeDir) bool { return o.id == d.id && !o.isOldCopy })
+		if err := x.openStores(d); err != nil {
+			return err
+		}
+	}
+	return x.checkStores()
+}
+
+func (x *exporter) addProblem(format string, args ...any) {
+	x.report.Problems = append(x.report.Problems, fmt.Sprintf(format, args...))
+}
+
+func (x *exporter) addNote(format string, args ...any) {
+	x.report.Notes = append(x.report.Notes, fmt.Sprintf(format, args...))
+}
+
+func (x *exporter) openDir(path string) error {
+	files, err := datadir.OpenStopped(path)
+	if err != nil {
+		return err
+	}
+	d := &nodeDir{path: path, files: files}
+	x.dirs = append(x.dirs, d)
+	var ok bool
+	if d.id, ok = files.NodeID(); !ok {
+		x.addProblem("%s: the node's identity is unreadable", path)
+	}
+	encoded, err := files.LoadTopology()
+	if err == nil {
+		d.top, err = topology.Decode(encoded)
+	}
+	if err != nil {
+		d.top = nil
+		x.addProblem("%s: the topology is unreadable: %v", path, err)
+	}
+	if d.generation, err = files.LoadGeneration(); err != nil {
+		x.addProblem("%v", err)
+	}
+	if d.announcements, err = files.LoadAnnouncements(); err != nil {
+		x.addProblem("%v", err)
+	}
+	return nil
+}
+
+func (d *nodeDir) isOlderThan(other *nodeDir) bool {
+	own, ok := d.announcements[d.id]
+	return ok && other.announcements[d.id] > own
+}
+
+func (x *exporter) chooseTopology() error {
+	var newest *nodeDir
+	for _, d := range x.dirs {
+		switch {
+		case d.top == nil:
+		case newest != nil && d.top.ClusterID != newest.top.ClusterID:
+			return fmt.Errorf("%s and %s belong to different clusters: export them separately", newest.path, d.path)
+		case newest == nil || d.top.Epoch > newest.top.Epoch:
+			newest = d
+		}
+	}
+	if newest == nil {
+		x.addProblem("no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
+		return nil
+	}
+	x.top, x.buckets, x.flushEpoch = newest.top, newest.top.Buckets, newest.top.FlushEpoch
+	if x.top.FlushAt != 0 && x.top.FlushAt <= x.opts.Now {
+		x.flushEpoch = x.top.Epoch + 1
+		x.addNote("a delayed flush_all is due, so all keys count as deleted")
+	}
+	return nil
+}
+
+func (x *exporter) openStores(d *nodeDir) error {
+	if d.files.StoreKind() == "memory" {
+		x.addProblem("%s: the node kept its keys in memory (--store memory)", d.path)
+		return nil
+	}
+	records, hints := disk.Config{MinGeneration: d.generation}, disk.Config{}
+	records.Dir, records.SyncedFile = d.files.StorePaths()
+	hints.Dir, hints.SyncedFile = d.files.HintsPaths()
+	for _, cfg := range []disk.Config{records, hints} {
+		reader, err := disk.OpenReader(cfg)
+		if errors.Is(err, disk.ErrNewerFormat) {
+			return err
+		}
+		if err != nil {
+			x.addProblem("%v", err)
+			continue
+		}
+		s := &source{dir: d, path: cfg.Dir, reader: reader, isHints: cfg.Dir == hints.Dir}
+		s.next, s.hasNext = reader.Next()
+		s.isMissing = !s.hasNext && reader.Buckets() == 0
+		x.sources = append(x.sources, s)
+	}
+	return nil
+}
+
+// checkStores rejects a store of another cluster. The cluster ID seeds the hashes of the keys.
+func (x *exporter) checkStores() error {
+	for _, s := range x.sources {
+		buckets := s.reader.Buckets()
+		x.buckets = cmp.Or(x.buckets, buckets)
+		if buckets != 0 && buckets != x.buckets || x.top != nil && s.hasNext && x.top.Space().Hash(s.next.Key) != s.next.Hash {
+			return fmt.Errorf("%s and the other files belong to different clusters: export them separately", s.path)
+		}
+	}
+	x.buckets = cmp.Or(x.buckets, math.MaxUint16+1)
+	return nil
+}
+
+func (x *exporter) closeDirs() {
+	for _, s := range x.sources {
+		s.reader.Close()
+	}
+	for _, d := range x.dirs {
+		d.files.Close()
+	}
+}

@@ -1,0 +1,195 @@
+// Package offline exports the keys in the data directories of stopped nodes. It merges the stores
+// in one pass, changes no file and starts no goroutines.
+package offline
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"math"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// Options configures Export.
+type Options struct {
+	Dirs   []string
+	Prefix []byte
+	// Now is the time in Unix milliseconds up to which keys have expired.
+	Now int64
+	// OnProgress, if set, is called after each bucket.
+	OnProgress func(done, buckets int, keys int64)
+}
+
+// Report describes the result of an export.
+type Report struct {
+	Keys int64
+	// Problems describes the files that are missing or unreadable.
+	Problems []string
+	// Notes holds remarks that do not make the export incomplete.
+	Notes []string
+	// Uncovered lists the buckets of which no directory is a replica.
+	Uncovered []int
+	// MaybeStale lists the other buckets that have fewer than N-W+1 intact replicas among the directories.
+	MaybeStale []int
+	// Unreadable holds the keys of which no directory has a readable record.
+	Unreadable KeySample
+	// ProbablyDeleted holds the omitted keys that only outdated copies have.
+	ProbablyDeleted KeySample
+	// MaybeDeleted holds the exported keys that one replica has either missed or purged.
+	MaybeDeleted KeySample
+}
+
+// IsComplete reports whether the export covers all buckets and has skipped nothing.
+func (r *Report) IsComplete() bool {
+	return len(r.Problems)+len(r.Uncovered)+r.Unreadable.Count+r.ProbablyDeleted.Count == 0
+}
+
+// KeySample counts keys and keeps the first ones.
+type KeySample struct {
+	Count    int
+	Examples []string
+}
+
+const maxExamples = 10
+
+func (s *KeySample) add(key []byte) {
+	if s.Count++; s.Count <= maxExamples {
+		s.Examples = append(s.Examples, string(key))
+	}
+}
+
+// Export calls write with the newest version of each live key.
+func Export(ctx context.Context, opts Options, write func(*unkai.Listed) error) (*Report, error) {
+	x := &exporter{opts: opts, write: write}
+	defer x.closeDirs()
+	if err := x.openDirs(); err != nil {
+		return nil, err
+	}
+	for b := range x.buckets {
+		if err := x.exportBucket(ctx, unkai.Bucket(b)); err != nil {
+			return nil, err
+		}
+		if opts.OnProgress != nil {
+			opts.OnProgress(b+1, x.buckets, x.report.Keys)
+		}
+	}
+	for _, s := range x.sources {
+		x.report.Problems = append(x.report.Problems, s.describeDamage()...)
+	}
+	return &x.report, nil
+}
+
+type exporter struct {
+	opts   Options
+	write  func(*unkai.Listed) error
+	report Report
+
+	dirs       []*nodeDir
+	sources    []*source
+	top        *topology.Topology // The newest one; nil if none is readable
+	buckets    int
+	flushEpoch unkai.Epoch
+}
+
+func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
+	rules := mergeRules{quorum: math.MaxInt, flushEpoch: x.flushEpoch}
+	if x.top != nil {
+		rules.quorum = x.top.Route(b).Prepare.Current.Required
+	}
+	for _, s := range x.sources {
+		s.startBucket(x.top, b)
+	}
+	copies := make([]keyCopy, len(x.sources))
+	for {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		key, ok := x.findNextKey(b)
+		if !ok {
+			x.reportCoverage(b, max(rules.quorum, x.countEventualQuorum(b)))
+			return nil
+		}
+		isWanted := bytes.HasPrefix(key.Key, x.opts.Prefix)
+		for i, s := range x.sources {
+			copies[i] = s.takeCopy(&key, isWanted)
+		}
+		if isWanted {
+			if err := x.exportKey(&key, copies, rules); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func (x *exporter) findNextKey(b unkai.Bucket) (key store.Entry, ok bool) {
+	for _, s := range x.sources {
+		if s.hasNext && s.next.Bucket == b && (!ok || compareKeys(&s.next.Entry, &key) < 0) {
+			key, ok = s.next.Entry, true
+		}
+	}
+	return key, ok
+}
+
+func compareKeys(a, b *store.Entry) int {
+	return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
+}
+
+func (x *exporter) exportKey(key *store.Entry, copies []keyCopy, rules mergeRules) error {
+	merge := rules.mergeStrong
+	if x.top != nil && x.top.IsEventual(key.Key) || x.top == nil && looksEventual(copies) {
+		merge = rules.mergeEventual
+	}
+	items, doubt := merge(copies)
+	items = slices.DeleteFunc(items, func(it unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= x.opts.Now })
+	if len(items) == 0 {
+		if hasOnlyUnreadable(copies) {
+			x.report.Unreadable.add(key.Key)
+		}
+		return nil
+	}
+	switch doubt {
+	case probablyDeleted:
+		x.report.ProbablyDeleted.add(key.Key)
+		return nil
+	case maybeDeleted:
+		x.report.MaybeDeleted.add(key.Key)
+	}
+	x.report.Keys++
+	return x.write(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
+}
+
+func (x *exporter) reportCoverage(b unkai.Bucket, quorum int) {
+	intact, isCovered := 0, x.top == nil
+	for _, s := range x.sources {
+		isCovered = isCovered || s.role == roleReplica && !s.isMissing
+		if s.isIntactReplica() && !s.hasUnreadable {
+			intact++
+		}
+	}
+	switch {
+	case !isCovered:
+		x.report.Uncovered = append(x.report.Uncovered, int(b))
+	case intact < quorum:
+		x.report.MaybeStale = append(x.report.MaybeStale, int(b))
+	}
+}
+
+// countEventualQuorum returns how many replicas together have every write to the always-writable
+// namespaces that the export includes.
+func (x *exporter) countEventualQuorum(b unkai.Bucket) (quorum int) {
+	if x.top == nil {
+		return 0
+	}
+	for i := range x.top.Namespaces {
+		ns := &x.top.Namespaces[i]
+		isIncluded := bytes.HasPrefix([]byte(ns.Prefix), x.opts.Prefix) || ns == x.top.Namespace(x.opts.Prefix)
+		if isIncluded && x.top.Mode(ns) == topology.Eventual {
+			quorum = max(quorum, len(x.top.ReplicaSets[b].Replicas)-ns.W+1)
+		}
+	}
+	return quorum
+}

@@ -1,0 +1,205 @@
+package offline
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+	"unkai/internal/store/disk"
+)
+
+const (
+	testBuckets = 16
+	testNow     = 1 << 40
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func idOf(seat unkai.Seat) unkai.NodeID { return unkai.NodeID(2*seat + 1) }
+
+// newTopology returns a cluster in which seats 1 to 3 have all buckets, and seat 4 has none.
+func newTopology(t *testing.T, cluster uint64, quorum int) *topology.Topology {
+	top := topology.New(cluster, testBuckets, 3, quorum, quorum, topology.Node{ID: idOf(1), Weight: 1})
+	for seat := unkai.Seat(2); seat <= 4; seat++ {
+		top.Nodes = append(top.Nodes, topology.Node{ID: idOf(seat), Seat: seat, Incarnation: 1, State: topology.Attached, Weight: 1})
+	}
+	top.MaxSeat, top.Epoch, top.FlushEpoch, top.RaisedLevel = 4, 9, 2, topology.MaxFeatureLevel
+	for b := range top.ReplicaSets {
+		top.ReplicaSets[b].Replicas = []unkai.Seat{1, 2, 3}
+	}
+	check(t, top.Seal())
+	return &top
+}
+
+// testNode describes a data directory with at most one key.
+type testNode struct {
+	seat      unkai.Seat
+	record    store.Record
+	hint      store.Record
+	purgedAt  uint64 // The counter of the minimum ballot and the watermark
+	announced int64  // The last announcement that the node knows of seat 1
+	lose      string // A pattern of files to delete
+}
+
+type doneChan chan error
+
+func (d doneChan) WriteDone(w *store.Write) { d <- w.Err }
+
+func (n testNode) create(t *testing.T, top *topology.Topology) string {
+	path, key := t.TempDir(), []byte("key")
+	dir, err := datadir.Open(path, "disk", func() (uint64, error) { return uint64(idOf(n.seat)), nil })
+	check(t, err)
+	check(t, dir.TopologyFile().Save(top.Encode()))
+	check(t, datadir.File(filepath.Join(path, "book")).Save(fmt.Appendf(nil, `{%q: {"told": %d}}`, idOf(1).String(), n.announced)))
+	hash := top.Space().Hash(key)
+	b := top.Space().Bucket(hash)
+	write := func(path, synced string, r store.Record) {
+		cfg := disk.Config{Dir: path, SyncedFile: synced, Buckets: testBuckets, CacheBytes: 1, ReserveBytes: 1, Log: slog.New(slog.DiscardHandler)}
+		cfg.SeparateValues = func() bool { return true }
+		e, err := disk.Open(cfg)
+		check(t, err)
+		if done := make(doneChan, 1); r.Ballot != 0 {
+			e.Write(&store.Write{Bucket: b, Hash: hash, Key: key, Record: r, Callback: done})
+			check(t, <-done)
+		}
+		check(t, errors.Join(e.RaiseMinBallot(b, unkai.MakeBallot(n.purgedAt, 0)), e.SetWatermark(b, unkai.Watermark{Counter: n.purgedAt, Seat: 4}), e.Close()))
+		if n.lose != "" { // A start flushes the WAL
+			e, err = disk.Open(cfg)
+			check(t, err)
+			check(t, e.Close())
+		}
+	}
+	write(dir.StorePath(), dir.SyncedPath(), n.record)
+	if n.hint.Ballot != 0 {
+		write(dir.HintsPath(), dir.HintsSyncedPath(), n.hint)
+	}
+	if n.lose != "" {
+		names, err := filepath.Glob(filepath.Join(path, n.lose))
+		check(t, errors.Join(err, os.RemoveAll(names[0])))
+	}
+	check(t, dir.Close())
+	return path
+}
+
+// item returns a strong record whose value goes to a blob file.
+func item(epoch unkai.Epoch, counter uint64, value string) store.Record {
+	b := unkai.MakeBallot(counter, 1)
+	return store.Record{Ballot: b, Promise: b, Epoch: epoch, Item: unkai.Item{CAS: uint64(b), Value: fmt.Appendf(nil, "%600s", value)}}
+}
+
+func sibling(seat unkai.Seat, counter uint64, value string) store.Record {
+	dot := unkai.MakeBallot(counter, seat)
+	r, _ := replica.EncodeCausal(&causal.Record{
+		Versions: []causal.Version{{Dot: dot, ValueDot: dot, Epoch: 2, Item: unkai.Item{CAS: uint64(dot), Value: []byte(value)}}},
+		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: seat, First: counter, Last: counter}}},
+	}, nil)
+	return r
+}
+
+// summarizeExport returns the exported values, followed by the findings of the report.
+func summarizeExport(t *testing.T, dirs ...string) (string, error) {
+	var words []string
+	r, err := Export(t.Context(), Options{Dirs: dirs, Now: testNow}, func(k *unkai.Listed) error {
+		for _, it := range append([]unkai.Item{k.Item}, k.Siblings...) {
+			words = append(words, strings.TrimSpace(string(it.Value)))
+		}
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+	add := func(word string, applies bool) {
+		if applies {
+			words = append(words, word)
+		}
+	}
+	add("+uncovered", len(r.Uncovered) > 0)
+	add("+stale", len(r.MaybeStale) > 0)
+	add("+unreadable", r.Unreadable.Count > 0)
+	add("+maybe-deleted", r.MaybeDeleted.Count > 0)
+	add("+incomplete", !r.IsComplete())
+	return strings.Join(words, " "), nil
+}
+
+func TestExport(t *testing.T) {
+	strong, eventual := newTopology(t, 1, 2), newTopology(t, 1, 1)
+	a, b, expired := item(2, 5, "a"), item(2, 6, "b"), item(2, 7, "c")
+	expired.Item.Expiry = testNow
+	tombstone := store.Record{Ballot: b.Ballot, Promise: b.Ballot, Epoch: 2, Tombstone: true}
+	for _, c := range []struct {
+		name  string
+		top   *topology.Topology
+		nodes []testNode
+		want  string
+	}{
+		{"newest ballot", strong, []testNode{{seat: 1, record: a}, {seat: 2, record: b}}, "b"},
+		{"newest epoch", strong, []testNode{{seat: 1, record: item(3, 1, "a")}, {seat: 2, record: b}}, "a"},
+		{"one node twice", strong, []testNode{{seat: 1, record: a}, {seat: 1, record: a}}, "a +stale"},
+		{"tombstone", strong, []testNode{{seat: 1, record: a}, {seat: 2, record: tombstone}}, ""},
+		{"expired", strong, []testNode{{seat: 1, record: a}, {seat: 2, record: expired}}, ""},
+		{"flushed", strong, []testNode{{seat: 1, record: item(1, 5, "a")}}, "+stale"},
+		{"missed write", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 4}}, "a"},
+		{"missed or purged", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6}}, "a +maybe-deleted"},
+		{"purged by a quorum", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6}, {seat: 3, purgedAt: 6}}, ""},
+		{"purged after a snapshot", strong, []testNode{{seat: 1, record: a}, {seat: 2, purgedAt: 6, announced: 1}}, "+stale +incomplete"},
+		{"former replica", strong, []testNode{{seat: 4, record: b}, {seat: 1}, {seat: 2}}, ""},
+		{"only a former replica", strong, []testNode{{seat: 4, record: b}}, "b +uncovered +incomplete"},
+		{"lost value", strong, []testNode{{seat: 1, record: a, lose: "store/*.blob"}}, "+stale +unreadable +incomplete"},
+		{"lost value with a replica", strong, []testNode{{seat: 1, record: b, lose: "store/*.blob"}, {seat: 2, record: a}}, "a +stale +incomplete"},
+		{"lost manifest", strong, []testNode{{seat: 1, record: a, lose: "store/marker.manifest*"}}, "a +stale +incomplete"},
+		{"lost store", strong, []testNode{{seat: 1, record: a, lose: "store"}}, "+uncovered +incomplete"},
+		{"lost topology", strong, []testNode{{seat: 1, record: a, lose: "topology"}}, "a +stale +incomplete"},
+		{"siblings and hints", eventual, []testNode{{seat: 1, record: sibling(1, 5, "a")}, {seat: 2, hint: sibling(2, 6, "b")}, {seat: 3}}, "b a"},
+		{"hint of a purged key", eventual, []testNode{{seat: 1, purgedAt: 7}, {seat: 2, hint: sibling(2, 6, "b")}}, "+stale"},
+		{"record of the other mode", eventual, []testNode{{seat: 1, record: a}}, "+stale"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			var dirs []string
+			for _, n := range c.nodes {
+				dirs = append(dirs, n.create(t, c.top))
+			}
+			for range 2 {
+				if got, err := summarizeExport(t, dirs...); got != c.want || err != nil {
+					t.Errorf("got %q, %v; want %q", got, err, c.want)
+				}
+				slices.Reverse(dirs)
+			}
+		})
+	}
+}
+
+func TestExportRejectsDirectories(t *testing.T) {
+	node := testNode{seat: 1, record: item(2, 5, "a")}
+	own, running, foreign := node.create(t, newTopology(t, 1, 2)), t.TempDir(), node.create(t, newTopology(t, 2, 2))
+	lock, err := datadir.Open(running, "disk", func() (uint64, error) { return 1, nil })
+	check(t, err)
+	node.lose = "topology"
+	for dir, want := range map[string]string{
+		foreign:                              "different clusters",
+		node.create(t, newTopology(t, 2, 2)): "different clusters",
+		running:                              "running node",
+		t.TempDir():                          "not an Unkai data directory",
+	} {
+		if _, err := summarizeExport(t, own, dir); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	check(t, lock.Close())
+}
