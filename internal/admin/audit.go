@@ -13,19 +13,20 @@ import (
 )
 
 // readOnlyPosts are the POST routes that change nothing. They are audited only when denied.
-var readOnlyPosts = []string{"POST /v1/plan", "POST /v1/backup"}
+var readOnlyPosts = []string{"POST /v1/plan"}
 
 // maxAuditedError is how much of an error response an audit event keeps, in bytes.
 const maxAuditedError = 1 << 10
 
-// withAudit records an audit event for each request to next that may change something or exports
-// password hashes. Every method other than GET and HEAD counts as a change, so a new route is
+// withAudit records an audit event for each request to next that may change something, reads many
+// keys or exports password hashes.
+// Every method other than GET and HEAD counts as a change, so a new route is
 // audited without any further code.
 func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-		exportsHashes := r.Pattern == "GET /v1/users" && wantsPasswordHashes(r)
-		if s.cfg.Audit == nil || isRead && !exportsHashes {
+		isBulkRead := r.Pattern == "GET /v1/keys" || r.Pattern == "GET /v1/users" && wantsPasswordHashes(r)
+		if s.cfg.Audit == nil || isRead && !isBulkRead {
 			next(w, r)
 			return
 		}
@@ -35,8 +36,11 @@ func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 		next(response, r.WithContext(context.WithValue(r.Context(), auditUserKey{}, &event.User)))
 		code := api.Code(w.Header().Get(api.CodeHeader))
 		event.Outcome, event.Error = outcomeOf(response.status, code), strings.TrimSpace(string(response.errorText))
-		if r.Pattern == "POST /v1/users" && event.Outcome != api.OutcomeDenied {
-			event.Error = string(code) // The text may quote a password.
+		if event.IsBulkRead() && event.Outcome == api.OutcomeInDoubt {
+			event.Outcome = api.OutcomeFailed
+		}
+		if (r.Pattern == "POST /v1/users" || r.Pattern == "GET /v1/keys") && event.Outcome != api.OutcomeDenied {
+			event.Error = string(code) // The text may quote a password or a query condition.
 		}
 		if event.Outcome == api.OutcomeDenied || !slices.Contains(readOnlyPosts, r.Pattern) {
 			s.cfg.Audit(event)

@@ -18,6 +18,16 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 	switch r.Pattern {
 	case "GET /v1/users":
 		return api.Event{Action: "export password hashes", Target: "users"}
+	case "GET /v1/keys":
+		q, _, _ := parseListQuery(r) // The handler rejects an invalid query.
+		return api.NewListEvent(bytes.Join(q.Prefixes, nil), q.Values)
+	case "POST /v1/backup":
+		q := r.URL.Query()
+		return api.Event{
+			Action:       api.ActionExportKeys,
+			Target:       cmp.Or(q.Get("prefix"), api.AllKeys),
+			StartsExport: q.Get("part") == "0" && q.Get("from") == "0",
+		}
 	case "POST /v1/users":
 		return describeUserRequest(peekJSON[api.UserRequest](r))
 	case "POST /v1/jobs":
@@ -36,10 +46,10 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		addOptional(&p, "home", req.Home)
 		addOptional(&p, "local", req.Local)
 		p.add(req.AllowEviction, "allow_eviction", true)
-		return p.toEvent("namespace "+req.Action, cmp.Or(req.Prefix, allKeys))
+		return p.toEvent("namespace "+req.Action, cmp.Or(req.Prefix, api.AllKeys))
 	case "POST /v1/indexes":
 		req := peekJSON[api.IndexRequest](r)
-		return parameters{"field=" + req.Field}.toEvent("index "+req.Action, cmp.Or(req.Prefix, allKeys))
+		return parameters{"field=" + req.Field}.toEvent("index "+req.Action, cmp.Or(req.Prefix, api.AllKeys))
 	case "POST /v1/repair":
 		if req := peekJSON[api.RepairRequest](r); req.Bucket != nil {
 			return api.Event{Action: "repair", Target: "bucket " + strconv.Itoa(*req.Bucket)}
@@ -53,10 +63,7 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 	return api.Event{Action: r.Pattern, Target: r.URL.Path}
 }
 
-const (
-	wholeCluster = "cluster"
-	allKeys      = "(empty prefix)"
-)
+const wholeCluster = "cluster"
 
 // peekJSON decodes as much of the request body as is valid.
 func peekJSON[T any](r *http.Request) (req T) {

@@ -1,5 +1,7 @@
 package api
 
+import "cmp"
+
 // EventList is the JSON of /v1/events: recent events, newest first.
 type EventList struct {
 	Events []Event `json:"events"`
@@ -30,6 +32,32 @@ type Event struct {
 	User    string `json:"user,omitempty"`    // Empty if the client is not authenticated
 	Client  string `json:"client,omitempty"`  // The client's address
 	Gateway string `json:"gateway,omitempty"` // The gateway that received the request, if any
+	// StartsExport marks the first request of a backup or export, which is never omitted as a repetition.
+	StartsExport bool `json:"-"`
+}
+
+// The actions of bulk reads.
+const (
+	ActionExportKeys = "export keys" // For a backup or an export
+	ActionListKeys   = "list keys"
+	ActionListValues = "list keys and values"
+)
+
+// IsBulkRead reports whether e describes a request that reads many keys.
+func (e *Event) IsBulkRead() bool {
+	return e.Action == ActionExportKeys || e.Action == ActionListKeys || e.Action == ActionListValues
+}
+
+// AllKeys is the target of an event that applies to the empty prefix.
+const AllKeys = "(empty prefix)"
+
+// NewListEvent describes a key listing or query. It omits the conditions, which may hold private data.
+func NewListEvent(prefix []byte, withValues bool) Event {
+	e := Event{Action: ActionListKeys, Target: cmp.Or(string(prefix), AllKeys)}
+	if withValues {
+		e.Action = ActionListValues
+	}
+	return e
 }
 
 // The kinds of events.

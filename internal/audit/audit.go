@@ -20,10 +20,11 @@ const (
 	classChange   class = iota // Requests that took effect or may have
 	classRejected              // Requests without effect, which any client can send
 	classState                 // Node and job events
+	classRead                  // Successful bulk reads
 	numClasses
 )
 
-var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64}
+var maxEvents = [numClasses]int{classChange: 128, classRejected: 64, classState: 64, classRead: 64}
 
 // maxFieldLen limits each string of an event, in bytes. Clients choose most of them.
 const maxFieldLen = 512
@@ -41,6 +42,8 @@ func classify(e *api.Event) class {
 	switch {
 	case e.Kind != api.EventAudit:
 		return classState
+	case e.IsBulkRead() && e.Outcome == api.OutcomeOK:
+		return classRead
 	case MayHaveTakenEffect(e):
 		return classChange
 	}
@@ -57,13 +60,25 @@ type Log struct {
 	second     int64                   // The Unix second in which rejected is counted
 	rejected   int                     // Lines for requests without effect
 	suppressed int                     // Lines omitted since the last line
+	reads      readFilter
 }
 
 // New returns an empty Log. now returns the time in Unix milliseconds.
 func New(logger *slog.Logger, now func() int64) *Log { return &Log{logger: logger, now: now} }
 
 // Record writes an audit event to the server log and adds it to the recent events.
-func (l *Log) Record(e api.Event) {
+func (l *Log) Record(e api.Event) { l.RecordIfNew(e) }
+
+// RecordIfNew is Record, and returns false if it omitted e as the repetition of a bulk read.
+func (l *Log) RecordIfNew(e api.Event) bool {
+	if e.IsBulkRead() && !l.reads.admit(&e, l.now()) {
+		return false
+	}
+	l.write(e)
+	return true
+}
+
+func (l *Log) write(e api.Event) {
 	e.Kind = api.EventAudit
 	e = l.store(e)
 	suppressed, ok := l.admitLine(&e)

@@ -15,9 +15,11 @@ const maxUnreportedEvents = 64
 // recordAudit logs an audit event, and queues it for the cluster's list of events. The gateway's
 // log has the event even if the queue is full.
 func (gw *Gateway) recordAudit(e api.Event) {
-	gw.events.Record(e)
-	if !audit.MayHaveTakenEffect(&e) && len(gw.unreported) >= maxUnreportedEvents/2 {
-		return // Rejected requests must leave space for changes.
+	if !gw.events.RecordIfNew(e) {
+		return
+	}
+	if (e.IsBulkRead() || !audit.MayHaveTakenEffect(&e)) && len(gw.unreported) >= maxUnreportedEvents/2 {
+		return // Reads and rejected requests must leave space for changes.
 	}
 	select {
 	case gw.unreported <- e:

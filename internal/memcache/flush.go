@@ -87,15 +87,7 @@ func (c *conn) auditUnauthenticatedFlush() {
 }
 
 func (c *conn) auditFlush(at int64, outcome, reason string) {
-	if c.s.cfg.Audit == nil {
-		return
-	}
-	addr := c.nc.RemoteAddr()
-	e := api.Event{Action: "flush_all", Target: "cluster", Detail: FormatFlushTime(at), Outcome: outcome, Error: reason, User: c.client.Username(), Client: addr.String()}
-	if addr.Network() == "unix" { // The client end has no name.
-		e.Client = "unix:" + c.nc.LocalAddr().String()
-	}
-	c.s.cfg.Audit(e)
+	c.audit(api.Event{Action: "flush_all", Target: "cluster", Detail: FormatFlushTime(at), Error: reason}, outcome)
 }
 
 // FormatFlushTime returns the detail of the audit event of a flush at the given time in Unix

@@ -80,7 +80,7 @@ func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
 // handleList replies with one page of the keys that the client may read.
 func (c *conn) handleList(q *unkai.List, prefix []byte) {
 	var ok bool
-	if q.Prefixes, ok = c.grant.ReadablePrefixes(prefix); !ok {
+	if q.Prefixes, ok = c.authorizeListing(prefix, q.Values); !ok {
 		c.appendLine("CLIENT_ERROR " + c.deniedResult("read these keys").Err.Error())
 		return
 	}

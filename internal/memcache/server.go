@@ -43,7 +43,7 @@ type Config struct {
 	FlushAll func(idleSince int64) error
 	// DisableFlushAll rejects flush_all, as memcached -F does.
 	DisableFlushAll bool
-	// Audit, if set, is called once for each flush_all, whatever its outcome.
+	// Audit, if set, is called once for each flush_all and key listing, whatever its outcome.
 	Audit func(api.Event)
 	// Stats returns the node's lines for a section of the stats command, or false if the section
 	// does not exist.
