@@ -198,6 +198,8 @@ func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
 	switch {
 	case res.Status == unkai.InDoubt: // A replica may have the write, even if others are full
 		text = "in doubt: " + res.Err.Error()
+	case full != nil && c.extended:
+		text = full.MemcacheText() + ": " + res.Err.Error()
 	case full != nil:
 		text = full.MemcacheText()
 	default:

@@ -95,7 +95,7 @@ func (l *Limiter) AdmitGrowth(key []byte, bytes int) error {
 		return nil
 	}
 	if used, share := l.measure(top, ns); used+int64(bytes) > share {
-		return namespaceFullError{ns}
+		return namespaceFullError{ns: ns, awaitsEviction: ns.Evict && int64(bytes) <= share}
 	}
 	return nil
 }
@@ -114,10 +114,18 @@ func (l *Limiter) measure(top *topology.Topology, ns *topology.Namespace) (used,
 }
 
 // namespaceFullError matches store.ErrFull, so that clients get the error of a full store.
-type namespaceFullError struct{ ns *topology.Namespace }
+type namespaceFullError struct {
+	ns             *topology.Namespace
+	awaitsEviction bool
+}
 
+// Error starts with "namespace" only if a retry cannot help. That is part of the protocol.
 func (e namespaceFullError) Error() string {
-	return fmt.Sprintf("namespace %q is full: its --max-bytes is %d", e.ns.Prefix, e.ns.MaxBytes)
+	kind := "namespace"
+	if e.awaitsEviction {
+		kind = "cache namespace"
+	}
+	return fmt.Sprintf("%s %q is full: its --max-bytes is %d", kind, e.ns.Prefix, e.ns.MaxBytes)
 }
 
 func (namespaceFullError) Unwrap() error { return store.ErrFull }

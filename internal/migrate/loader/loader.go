@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,9 +17,10 @@ import (
 )
 
 const (
-	maxBatchItems = 128
-	maxBatchBytes = 256 << 10
-	maxExamples   = 10
+	maxBatchItems     = 128
+	maxBatchBytes     = 256 << 10
+	maxExamples       = 10
+	maxFullNamespaces = 1000
 )
 
 // Config configures a Loader.
@@ -76,14 +78,15 @@ type Loader struct {
 	started     time.Time
 	support     serverSupport
 
-	mu       sync.Mutex
-	rejected int64
-	examples []Rejection
+	mu             sync.Mutex
+	rejected       int64
+	examples       []Rejection
+	fullNamespaces map[string]int
 }
 
 // New starts a Loader. It fails if no endpoint responds.
 func New(ctx context.Context, cfg Config) (*Loader, error) {
-	l := &Loader{cfg: cfg, seed: maphash.MakeSeed(), started: time.Now()}
+	l := &Loader{cfg: cfg, seed: maphash.MakeSeed(), started: time.Now(), fullNamespaces: map[string]int{}}
 	l.batchPool.New = func() any { return &batch{keys: map[uint64]struct{}{}} }
 	for i := range cfg.Connections {
 		l.workers = append(l.workers, &worker{l: l, endpointIndex: i, queue: make(chan *batch, 1)})
@@ -199,6 +202,22 @@ func (l *Loader) Rejections() []Rejection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.examples
+}
+
+// FullNamespaces counts the records that exceeded a namespace's size limit, by the server's message.
+func (l *Loader) FullNamespaces() map[string]int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.fullNamespaces)
+}
+
+func (l *Loader) recordFullNamespace(message string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rejected++
+	if l.fullNamespaces[message] > 0 || len(l.fullNamespaces) < maxFullNamespaces {
+		l.fullNamespaces[message]++
+	}
 }
 
 func (l *Loader) recordRejection(key []byte, reason string) {

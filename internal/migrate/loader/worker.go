@@ -87,6 +87,9 @@ func (w *worker) storeBatch(b *batch) error {
 	}
 }
 
+// outOfMemory precedes the reason why a write lacks space.
+const outOfMemory = "SERVER_ERROR out of memory storing object: "
+
 type fatalError struct{ error }
 
 var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")
@@ -172,6 +175,9 @@ func (w *worker) classifyFailure(req *request, err error) error {
 		return fatalError{err}
 	case !isReply:
 		return err // It names the endpoint
+	case strings.HasPrefix(reply.Reply, outOfMemory+"namespace "): // Keys of other namespaces still fit
+		w.l.recordFullNamespace(strings.TrimPrefix(reply.Reply, outOfMemory))
+		return nil
 	case strings.HasPrefix(reply.Reply, "ERROR"):
 		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later", w.endpoint)}
 	case strings.HasPrefix(reply.Reply, "CLIENT_ERROR"),
