@@ -90,7 +90,8 @@ func parseListQuery(r *http.Request) (q unkai.List, countOnly bool, err error) {
 				return q, false, badRequestf("limit: invalid value %q: must be a positive integer", text)
 			}
 		case "after":
-			if q.First, err = strconv.ParseUint(text, 16, 64); err != nil || len(text) != 16 {
+			var ok bool
+			if q.First, q.Last, ok = parseCursor(text); !ok {
 				return q, false, badRequestf("after: invalid cursor %q: use the value of \"after\" from the previous response", text)
 			}
 		case "values", "count":
@@ -114,6 +115,17 @@ func parseListQuery(r *http.Request) (q unkai.List, countOnly bool, err error) {
 		return q, false, badRequestf("count cannot be combined with field conditions; list the keys and count them")
 	}
 	return q, countOnly, nil
+}
+
+// parseCursor parses the hash at which a page starts. "-LAST" may follow, to end the listing early.
+func parseCursor(text string) (first, last uint64, ok bool) {
+	firstText, lastText, hasLast := strings.Cut(text, "-")
+	first, err := strconv.ParseUint(firstText, 16, 64)
+	if ok = err == nil && len(firstText) == 16; !ok || !hasLast {
+		return first, 0, ok
+	}
+	last, err = strconv.ParseUint(lastText, 16, 64)
+	return first, last, err == nil && len(lastText) == 16 && last >= max(first, 1)
 }
 
 func newKeyPage(p *unkai.Page, withValues bool, now int64) api.KeyPage {

@@ -18,6 +18,8 @@
 //   - A file gets its name only after an fsync, and is never modified.
 //   - A file is durable before the manifest lists it. It is deleted only after both copies of the
 //     manifest have stopped listing it. A crash therefore leaves each part in its old or its new state.
+//   - Keys that the cluster cannot supply are a Gap. An update keeps the earlier keys of a gap. Only
+//     full parts without digests have gaps, so no change file builds on one.
 //   - Iterator returns io.EOF only for an intact backup. After a corrupt change file it skips the
 //     part's older files unless AllowStale is set, because they may hold deleted keys.
 //

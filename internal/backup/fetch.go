@@ -27,6 +27,11 @@ type Request struct {
 	RawValue bool
 	// BackupID asks the nodes to journal changes for this directory, and to send only those.
 	BackupID ID
+	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
+	// replicas. Older nodes ignore it.
+	AllowGaps bool
+	// KnowsDataLoss confirms that the client knows of the part's suspect and lost buckets.
+	KnowsDataLoss bool
 }
 
 // ID identifies the directory that is being updated. Older clients do not send it.
@@ -41,6 +46,12 @@ func (q *Request) Encode() (path string, body []byte, err error) {
 	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}}
 	if c := q.BackupID; c.ID != 0 {
 		v.Set("copy", fmt.Sprintf("%x.%x.%x", c.ID, c.PrevRun, c.Run))
+	}
+	if q.AllowGaps {
+		v.Set("gaps", "1")
+	}
+	if q.KnowsDataLoss {
+		v.Set("data_loss", "1")
 	}
 	var b bytes.Buffer
 	w, err := NewWriter(&b, &Header{Format: Format, Part: q.Part})
@@ -69,6 +80,8 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 		}
 	}
 	q.Prefix, q.RawValue = []byte(query.Get("prefix")), query.Has("terms")
+	q.AllowGaps = query.Has("gaps")
+	q.KnowsDataLoss = query.Has("data_loss")
 	r, err := NewReader(body)
 	if errors.Is(err, io.EOF) { // no digests: send everything
 		return q, nil
@@ -98,14 +111,24 @@ type Source struct {
 	Send    func(ctx context.Context, node string, q *Request) (io.ReadCloser, error)
 	// RetryTimeout is how long to retry without progress.
 	RetryTimeout time.Duration
-	Limiter      *RateLimiter
+	// GapTimeout is how long to wait for unavailable keys before skipping them. Only the first gap
+	// waits that long. If it is 0, nothing is skipped.
+	GapTimeout time.Duration
+	Limiter    *RateLimiter
+	// DataLoss has a gap for each bucket that a recovery left suspect or lost.
+	DataLoss []Gap
+	// Gaps summarizes the gaps that were written.
+	Gaps GapReport
+
+	hasSkipped atomic.Bool
 
 	nearNodes, farNodes    []string // the nodes that responded to MeasureDistances
 	concurrency            int
 	nextNode, nextNearNode atomic.Int64
 
-	mu       sync.Mutex
-	failedAt map[string]time.Time // the time of each node's last failed request
+	mu            sync.Mutex
+	failedAt      map[string]time.Time // the time of each node's last failed request
+	unreachableAt map[string]time.Time // the same, but without the errors that nodes report in a part
 }
 
 // Sink receives a part: first digests, then ranges with their keys.
@@ -132,12 +155,17 @@ func (e PermanentError) Error() string { return e.Err.Error() }
 func (e PermanentError) Unwrap() error { return e.Err }
 
 // FetchPart sends each key of a part to a Sink once. If a node fails, it resumes at another node.
+// A GapSink receives a gap for the keys that stay unavailable. With other sinks, FetchPart fails.
 func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	var last *unkai.Listed // the last key written to the sink
+	gaps := newGapFilter(s, &q, sink)
+	if err := gaps.writeDataLoss(); err != nil {
+		return err
+	}
 	lastProgress := time.Now()
 	for isRetry := false; ; isRetry = true {
-		from, node := q.FirstHash, s.pickNode(isRetry)
-		err := s.fetchFromNode(ctx, node, &q, sink, &last)
+		from, node := q.FirstHash, gaps.prepareAttempt(isRetry)
+		err := s.fetchFromNode(ctx, node, &q, sink, &last, gaps)
 		var permanent PermanentError
 		switch {
 		case err == nil:
@@ -146,8 +174,12 @@ func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 			return permanent.Err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
+		case errors.Is(err, errUnconfirmedGap):
+			lastProgress = time.Now()
+			continue
 		}
 		s.recordFailure(node)
+		gaps.recordFailure(node, err, q.FirstHash != from)
 		switch {
 		case q.FirstHash != from:
 			lastProgress = time.Now()
@@ -165,7 +197,7 @@ const idleTimeout = 20 * time.Second
 // fetchFromNode sends q to a node and writes the response to sink. It advances
 // q.FirstHash and *last, the last key written, so that a retry resumes there. Errors from sink are
 // returned as PermanentError.
-func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sink Sink, last **unkai.Listed) error {
+func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sink Sink, last **unkai.Listed, gaps *gapFilter) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idle := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("%s has sent no data for %v", node, idleTimeout)) })
@@ -198,7 +230,10 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sin
 		q.PrevDigests = nil // after a failover, the rest of this range is needed even if its digest matches
 		return asPermanent(sink.WriteRange(x))
 	}
-	r.OnProgress = func(next uint64) { q.FirstHash = next }
+	if q.AllowGaps {
+		r.OnGap = func(g *Gap) error { return gaps.handleGap(node, g) }
+	}
+	r.OnProgress = func(next uint64) { q.FirstHash = max(q.FirstHash, next) }
 	for {
 		k, err := r.Next()
 		switch {

@@ -24,6 +24,7 @@ const (
 	kindKeys     = 'K' // keys in hash order
 	kindTerms    = 'T' // like K, with index terms before values; releases without terms reject it
 	kindChanges  = 'C' // individually changed keys; a key without values was deleted
+	kindGap      = 'G' // Gap as JSON; release 0.3.0 reports it as corruption and reads on
 	kindProgress = 'N' // all hashes below this one were sent; only nodes send it
 	kindFooter   = 'F' // Footer as JSON; the last frame
 	kindError    = 'E' // an error message from the node, instead of the remaining frames
@@ -178,6 +179,14 @@ func (w *Writer) WriteProgress(next uint64) error {
 	return w.flushFrame()
 }
 
+// WriteGap marks a range as incomplete.
+func (w *Writer) WriteGap(g *Gap) error {
+	if err := w.flushFrame(); err != nil {
+		return err
+	}
+	return w.writeJSONFrame(kindGap, g)
+}
+
 // WriteKey adds a key.
 func (w *Writer) WriteKey(k *unkai.Listed) error {
 	if len(w.frame) == 0 {
@@ -250,6 +259,8 @@ type Reader struct {
 	OnDigests  func(*Digests) error
 	OnRange    func(Range) error
 	OnProgress func(next uint64)
+	// OnGap receives the gaps. If it is nil, a gap is an error.
+	OnGap func(*Gap) error
 	// IsChange reports that the last key changed individually, and Deleted that it was deleted.
 	IsChange, Deleted bool
 
@@ -341,6 +352,8 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 			if r.OnProgress != nil {
 				r.OnProgress(next)
 			}
+		case kindGap:
+			err = r.handleGap(in.Next(in.Len()))
 		case kindKeys, kindTerms, kindChanges:
 			r.keys, r.IsChange = in, kind == kindChanges
 			continue
@@ -352,7 +365,7 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 			}
 			return nil, io.EOF
 		case kindError:
-			return nil, errors.New(string(body))
+			return nil, clusterError(body)
 		default:
 			return nil, fmt.Errorf("unknown frame kind %q", kind)
 		}
@@ -364,6 +377,22 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 		}
 	}
 	return r.decodeKey()
+}
+
+// clusterError is a node's report that it cannot read the next keys from their replicas.
+type clusterError string
+
+func (e clusterError) Error() string { return string(e) }
+
+func (r *Reader) handleGap(body []byte) error {
+	var g Gap
+	if json.Unmarshal(body, &g) != nil || g.First > g.Last {
+		return wire.ErrMalformed
+	}
+	if r.OnGap == nil {
+		return fmt.Errorf("bucket %d is incomplete", g.Bucket)
+	}
+	return r.OnGap(&g)
 }
 
 // skipToValidFrame moves to the part's next valid frame after an error. It returns false if there

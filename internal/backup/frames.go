@@ -19,7 +19,7 @@ const (
 	// maxScanned is the largest frame that a scan recognizes. It bounds the work for each false match.
 	maxScanned = 2 << 20
 
-	frameKinds = "HSRKTCNFE"
+	frameKinds = "HSRKTCGNFE"
 )
 
 var (

@@ -45,6 +45,8 @@ type Iterator struct {
 	// AllowStale reads a part's older files even if a newer change file is corrupt. They may hold
 	// outdated values and deleted keys.
 	AllowStale bool
+	// OnGap receives the gaps of an incomplete backup. If it is nil, they count as corruption.
+	OnGap func(*Gap)
 
 	input       input
 	done, parts int
@@ -54,7 +56,7 @@ type Iterator struct {
 	fileCorrupt bool
 	ranges      []Range // of the current file
 
-	replacedRanges []Range             // ranges that newer files of this part replace, sorted
+	replacedRanges Ranges              // ranges that newer files of this part replace, sorted
 	replacedKeys   map[string]struct{} // keys that this file or a newer one replaces individually
 }
 
@@ -87,7 +89,7 @@ func (it *Iterator) Next() (*unkai.Listed, error) {
 			if it.markCorrupt(err); !it.reader.skipToValidFrame() {
 				it.finishFile()
 			}
-		case containsHash(it.replacedRanges, k.Hash) || it.isReplaced(k.Key):
+		case it.replacedRanges.Contains(k.Hash) || it.isReplaced(k.Key):
 		default:
 			// A corrupt change file's ranges will not hide older values, so its keys must.
 			if it.reader.IsChange || it.AllowStale && parseName(it.reader.Header.Name).after > 0 {
@@ -114,6 +116,14 @@ func (it *Iterator) ensureOpen() bool {
 	}
 	it.reader.OnRange = func(r Range) error {
 		it.ranges = append(it.ranges, r)
+		return nil
+	}
+	it.reader.OnGap = func(g *Gap) error {
+		if it.OnGap == nil {
+			it.addProblem(fmt.Sprint("bucket ", g.Bucket), string(g.Cause))
+		} else {
+			it.OnGap(g)
+		}
 		return nil
 	}
 	return true
@@ -146,7 +156,7 @@ func (it *Iterator) isReplaced(key []byte) bool {
 func (d *Directory) NewIterator() *Iterator {
 	m := &d.Manifest
 	it := &Iterator{
-		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: !m.Complete && !m.Reconstructed, Ignored: d.ignored,
+		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: m.isInterrupted(), Ignored: d.ignored,
 		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
 	}
 	it.corruption.Problems = slices.Clone(d.problems)
@@ -268,25 +278,12 @@ func (in *directoryInput) Close() error {
 // verifyFile reads one file, and returns nil if it is intact.
 func (d *Directory) verifyFile(part int, f manifestEntry) (corruption *CorruptionError) {
 	it := d.newPartIterator(part, []manifestEntry{f})
+	it.OnGap = func(*Gap) {} // a gap is not damage to the file
 	for {
 		if _, err := it.Next(); errors.As(err, &corruption) || err != nil {
 			return corruption
 		}
 	}
-}
-
-// containsHash reports whether one of the sorted ranges contains a hash.
-func containsHash(ranges []Range, hash uint64) bool {
-	_, found := slices.BinarySearchFunc(ranges, hash, func(r Range, h uint64) int {
-		switch {
-		case r.Last < h:
-			return -1
-		case r.First > h:
-			return 1
-		}
-		return 0
-	})
-	return found
 }
 
 // mergeRanges merges two lists of ranges into one that is sorted and has no overlaps.

@@ -29,7 +29,7 @@ type Manifest struct {
 	Prefix    []byte `json:"prefix,omitempty"`
 	Run       int    `json:"run"`
 	ID        uint64 `json:"id,omitempty"` // nodes journal changes under this ID
-	Complete  bool   `json:"complete"`     // the last run finished
+	Complete  bool   `json:"complete"`     // the last run finished without gaps
 	StartedAt int64  `json:"began"`        // Unix milliseconds
 	EndedAt   int64  `json:"ended,omitempty"`
 	// NewestRuns is the run that wrote each part's newest file, in formats 1 and 2.
@@ -44,6 +44,12 @@ type Manifest struct {
 	PreviousChecksum string `json:"previous,omitempty"`
 	// Checksum is the SHA-256 of the manifest file with zeros in this field.
 	Checksum string `json:"checksum,omitempty"`
+}
+
+// isInterrupted reports whether the last run is known to have stopped early.
+func (m *Manifest) isInterrupted() bool {
+	endedWithGaps := m.Format == storedFormat && m.EndedAt != 0
+	return !m.Complete && !m.Reconstructed && !endedWithGaps
 }
 
 type manifestEntry struct {

@@ -29,11 +29,22 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 		if err != nil {
 			return err
 		}
-		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, out); err != nil {
+		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, streamSink{out, &s.Gaps}); err != nil {
 			return err
 		}
 		return out.Close(time.Now().UnixMilli())
 	})
+}
+
+// streamSink writes a part of a stream, and reports its gaps.
+type streamSink struct {
+	*Writer
+	gaps *GapReport
+}
+
+func (s streamSink) WriteGap(g *Gap) error {
+	s.gaps.Add(g)
+	return s.Writer.WriteGap(g)
 }
 
 // NewStreamIterator starts reading a stream. The name is for problem reports.

@@ -27,11 +27,13 @@ type Updater struct {
 	needsSecondPass atomic.Bool // a range with digests was read
 	verified        bool        // an earlier pass has checked all files
 	slots           chan struct{}
+	hasGaps         [maxParts]bool // by part
 
-	mu       sync.Mutex // guards the following, and the manifest while parts are read
-	dirty    bool       // the manifest has unsaved changes
-	obsolete []string   // files to delete once the manifest is saved
-	repaired []Problem
+	mu         sync.Mutex // guards the following, and the manifest while parts are read
+	dirty      bool       // the manifest has unsaved changes
+	obsolete   []string   // files to delete once the manifest is saved
+	repaired   []Problem
+	unrepaired []Problem
 }
 
 // Progress returns how many of the parts are done, and the keys and bytes read from the cluster.
@@ -44,6 +46,14 @@ func (u *Updater) Repaired() []Problem {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return slices.Clone(u.repaired)
+}
+
+// Unrepaired returns the problems of the parts that were left unchanged, because their corrupt files
+// may hold the last copy of the keys in a gap.
+func (u *Updater) Unrepaired() []Problem {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Clone(u.unrepaired)
 }
 
 const (
@@ -61,6 +71,8 @@ var errUnchanged = errors.New("nothing has changed")
 // after its range's digest was taken, and is purged before the next run, leaves that digest
 // unchanged. The backup would keep such a key forever without the second pass. Ranges without
 // digests are reread by every run.
+//
+// Gaps are not errors. The caller must check Source.Gaps.
 func (u *Updater) Update(ctx context.Context) error {
 	err := u.UpdateOnce(ctx)
 	if err != nil || !u.needsSecondPass.Load() {
@@ -84,9 +96,11 @@ func (u *Updater) UpdateOnce(ctx context.Context) error {
 	}
 	d := u.Dir
 	u.verified = true
-	d.Manifest.Complete, d.Manifest.Reconstructed, d.Manifest.EndedAt = true, false, time.Now().UnixMilli()
-	if err := d.saveManifest(); err != nil {
-		return err
+	d.Manifest.Complete = !slices.Contains(u.hasGaps[:], true)
+	d.Manifest.Reconstructed = false
+	d.Manifest.EndedAt = time.Now().UnixMilli()
+	if err := d.saveManifest(); err != nil || !d.Manifest.Complete {
+		return err // an unlisted file may hold keys of a gap
 	}
 	names, err := d.listFiles()
 	return errors.Join(err, d.removeFiles(d.Manifest.unlistedFiles(names)))
@@ -191,19 +205,44 @@ func (u *Updater) commitPart(part int, files, obsolete []manifestEntry) {
 	}
 }
 
-// updatePart reads a part's changes, or the full part if its files cannot be trusted.
+// updatePart brings one part up to date, as far as the cluster allows.
 func (u *Updater) updatePart(ctx context.Context, part int) error {
-	existing, run := u.Dir.Manifest.Files[part], u.Dir.Manifest.Run // only this goroutine changes them
-	if !u.verifyPart(ctx, part, existing) {
+	if u.hasGaps[part] { // it has no digests, and so needs no second pass
+		return nil
+	}
+	existing := u.Dir.Manifest.Files[part] // only this goroutine changes them
+	trusted, problems := u.verifyPart(ctx, part, existing)
+	err := u.updateCompletePart(ctx, part, existing, trusted)
+	replaced := err == nil
+	if errors.Is(err, errHasGaps) {
+		replaced, err = u.updatePartWithGaps(ctx, part, existing)
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if replaced {
+		u.repaired = append(u.repaired, problems...)
+	} else {
+		u.unrepaired = append(u.unrepaired, problems...)
+	}
+	return err
+}
+
+// updateCompletePart reads a part's changes, or the full part if its files are not trusted or have no
+// digests. It returns errHasGaps and changes nothing if some keys are unavailable.
+func (u *Updater) updateCompletePart(ctx context.Context, part int, existing []manifestEntry, trusted bool) (err error) {
+	run := u.Dir.Manifest.Run
+	var prevDigests []Digests
+	if trusted {
+		if prevDigests, err = u.Dir.readDigests(existing[0].Name); err != nil {
+			return fmt.Errorf("%s: %w", u.Dir.pathOf(existing[0].Name), err)
+		}
+	}
+	if len(prevDigests) == 0 {
 		f, err := u.downloadPart(ctx, fileName{part: part, run: run}, Request{Part: part})
 		if err == nil {
 			u.commitPart(part, []manifestEntry{f}, existing)
 		}
 		return err
-	}
-	prevDigests, err := u.Dir.readDigests(existing[0].Name)
-	if err != nil {
-		return fmt.Errorf("%s: %w", u.Dir.pathOf(existing[0].Name), err)
 	}
 	after := parseName(existing[0].Name).run
 	f, err := u.downloadPart(ctx, fileName{part, run, after}, Request{Part: part, PrevDigests: prevDigests, BackupID: ID{PrevRun: uint32(after)}})
@@ -227,22 +266,20 @@ func (u *Updater) updatePart(ctx context.Context, part int) error {
 // verifyPart reads a part's files, and reports whether an incremental update may build on them.
 // Files in older formats never qualify: earlier releases could lose keys without changing the
 // digests.
-func (u *Updater) verifyPart(ctx context.Context, part int, files []manifestEntry) bool {
+func (u *Updater) verifyPart(ctx context.Context, part int, files []manifestEntry) (ok bool, problems []Problem) {
 	if u.verified {
-		return true
+		return true, nil
 	}
-	ok := len(files) > 0 && !u.Dir.Manifest.Reconstructed
+	ok = len(files) > 0 && !u.Dir.Manifest.Reconstructed
 	for _, f := range files {
 		if f.ID == 0 && f.Problem == "" || ctx.Err() != nil {
 			ok = false
 		} else if corruption := u.Dir.verifyFile(part, f); corruption != nil {
 			ok = false
-			u.mu.Lock()
-			u.repaired = append(u.repaired, corruption.Problems...)
-			u.mu.Unlock()
+			problems = append(problems, corruption.Problems...)
 		}
 	}
-	return ok
+	return ok, problems
 }
 
 // writeFile creates a file with a new ID.
@@ -318,6 +355,8 @@ type countingSink struct {
 	prevDigests []Digests
 	hasDigests  bool
 	changed     bool
+	keys        int64
+	bytes       int64
 }
 
 // WriteDigests records digests that changed even if no key with the prefix did. Otherwise the next run
@@ -351,7 +390,20 @@ func (c *countingSink) WriteChange(k *unkai.Listed, deleted bool) error {
 	return c.Writer.WriteChange(k, deleted)
 }
 
+// WriteGap rejects the gap. The part is read again, so its keys must not be counted twice.
+func (c *countingSink) WriteGap(*Gap) error {
+	c.updater.keys.Add(-c.keys)
+	c.updater.bytes.Add(-c.bytes)
+	return errHasGaps
+}
+
 func (c *countingSink) countKey(k *unkai.Listed) {
-	c.updater.keys.Add(1)
-	c.updater.bytes.Add(int64(len(k.Key) + len(k.Item.Value)))
+	c.keys++
+	c.bytes += int64(len(k.Key) + len(k.Item.Value))
+	c.updater.countKey(k)
+}
+
+func (u *Updater) countKey(k *unkai.Listed) {
+	u.keys.Add(1)
+	u.bytes.Add(int64(len(k.Key) + len(k.Item.Value)))
 }

@@ -14,12 +14,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/adminclient"
+	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
 )
 
-const backupRetryTimeout = time.Minute
+const (
+	backupRetryTimeout = time.Minute
+	// backupGapTimeout outlasts a failover or a quick restart.
+	backupGapTimeout = 10 * time.Second
+)
 
 func newBackupCommand(app *app) *cobra.Command {
 	var b backupOptions
@@ -35,6 +40,10 @@ If DIR already has a backup, the command checks every file, rereads corrupt
 parts, and otherwise reads only what changed. An interrupted update leaves a
 restorable backup; run the same command to resume. To keep the previous version,
 first run 'cp -al DIR OLDER', which uses no extra space.
+
+If buckets are unavailable, the command saves all others and names the rest. DIR
+keeps its earlier data of those buckets, and of buckets that 'unkai recover' has
+reported as suspect or lost.
 
 The command requires the operate permission. A backup contains password hashes
 and is not encrypted. The exit code is 1 if the backup is incomplete.`,
@@ -83,6 +92,8 @@ type backupSummary struct {
 	Repaired []backup.Problem `json:"repaired,omitempty"`
 	// UsersWithoutHash lists the users that a restore cannot recreate.
 	UsersWithoutHash []string `json:"users_without_hash,omitempty"`
+	// Gaps lists what this run could not bring up to date.
+	Gaps []backup.GapGroup `json:"gaps,omitempty"`
 }
 
 func runBackup(ctx context.Context, app *app, b *backupOptions) error {
@@ -112,7 +123,7 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	}
 	switch {
 	case err == nil:
-		if err = checkHashes(settings); err == nil && b.prefix == "" {
+		if err = errors.Join(checkGaps("backup", from), checkHashes(settings)); err == nil && b.prefix == "" {
 			recordBackup(ctx, app, b.client, from.Nodes)
 		}
 	case ctx.Err() != nil && b.path == "-":
@@ -176,7 +187,10 @@ func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *back
 		return fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
 	}
 	_, _, keys, bytes := run.Progress()
-	summary := backupSummary{keys, bytes, time.Since(start).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash()}
+	summary := backupSummary{keys, bytes, time.Since(start).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash(), from.Gaps.Groups()}
+	for _, p := range run.Unrepaired() {
+		app.printNote("%s; its part was not updated, because it may hold the last copy of some keys", p)
+	}
 	for _, p := range summary.Repaired {
 		app.printErr("%s\n", render.Wrap("repaired "+p.String(), "  "))
 	}
@@ -199,12 +213,27 @@ func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 // newBackupSource returns a backup source that uses the node of client and the nodes that it knows.
 func newBackupSource(ctx context.Context, client adminclient.Client, throttle int64) (*backup.Source, error) {
 	all, _, err := client.Nodes(ctx)
+	if code := api.CodeOf(err); code == api.CodePermissionDenied || code == api.CodeUnauthenticated {
+		// Request the keys too. That denial names the permission that the command needs, and is audited.
+		body, denial := client.OpenBackup(ctx, &backup.Request{})
+		if denial != nil {
+			return nil, denial
+		}
+		err = errors.Join(err, body.Close())
+	}
+	if err != nil {
+		return nil, err
+	}
+	status, _, err := client.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
 	s := &backup.Source{
 		Cluster: all.Cluster, Parts: backup.PartCount(all.Buckets), Nodes: adminclient.Addresses(client.Address, all.Nodes),
-		RetryTimeout: backupRetryTimeout, Limiter: &backup.RateLimiter{Rate: throttle},
+		RetryTimeout: backupRetryTimeout,
+		GapTimeout:   backupGapTimeout,
+		Limiter:      &backup.RateLimiter{Rate: throttle},
+		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
 	}
 	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it
 		s.Nodes = s.Nodes[:1]

@@ -2,12 +2,15 @@ package cli
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"unkai/internal/node"
 )
 
 // A backup restores the same keys into another cluster.
@@ -90,4 +93,23 @@ func TestBackupDoesNotRetryWhenForbidden(t *testing.T) {
 		t.Errorf("exit code %d after %d requests", code, f.countRequests("POST /v1/backup"))
 	}
 	checkContains(t, "stderr", s.err.String(), "you may not operate")
+}
+
+func TestBulkReadsAreAudited(t *testing.T) {
+	var log syncBuffer
+	n := startNode(t, func(c *node.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	ops, app := addLogin(t, n, "ops", "secret1", "operate"), addLogin(t, n, "app", "secret2", "read")
+	changeUser(t, n, "require", "")
+	runExpecting(t, exitOK, "export", "cart:", httpFlag(n), ops)
+	checkContains(t, "denial", runExpecting(t, exitFailed, "export", httpFlag(n), app), "you may not operate")
+	runExpecting(t, exitOK, "keys", "user:", httpFlag(n), app)
+	runExpecting(t, exitFailed, "keys", "user:", httpFlag(n), ops)
+	sendMemcached(t, n.ClientAddr().String(), "set login 0 0 11\r\napp secret2\r\nlru_crawler metadump all\r\nlist 17\r\nprefix=a&values=1\r\nmn", "MN")
+	checkContains(t, "log", log.String(),
+		`action="export keys" target=cart: outcome=ok user=ops`,
+		`action="export keys" target="(empty prefix)" outcome=denied user=app`,
+		`action="list keys" target=user: outcome=ok user=app`,
+		`action="list keys" target=user: outcome=denied user=ops`,
+		`action="list keys" target="(empty prefix)" outcome=ok user=app`,
+		`action="list keys and values" target=a outcome=ok user=app`)
 }

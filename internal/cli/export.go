@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -17,8 +18,11 @@ func newExportCommand(app *app) *cobra.Command {
 		Short: "Export keys as JSON Lines",
 		Long: `Print all keys, or those that start with PREFIX, as JSON Lines. The command
 'unkai import json' reads this format. The export is not a snapshot: each key
-has a value that it held at some time during the export.`,
-		Example: `  unkai export > keys.jsonl
+has a value that it held at some time during the export.
+
+The command requires the operate permission. If buckets are unavailable, it
+prints the keys of all others, names the rest and exits with code 1.`,
+		Example: `  unkai export --output keys.jsonl
   unkai export cart: | jq -r .key`,
 		Args: cobra.MaximumNArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
@@ -33,18 +37,24 @@ has a value that it held at some time during the export.`,
 			prefix = []byte(args[0])
 		}
 		err = from.WriteParts(ctx, app.out, func(ctx context.Context, part int, w io.Writer) error {
-			return from.FetchPart(ctx, backup.Request{Part: part, Prefix: prefix}, &exportWriter{w: w})
+			return from.FetchPart(ctx, backup.Request{Part: part, Prefix: prefix}, &exportWriter{w: w, gaps: &from.Gaps})
 		})
 		if ctx.Err() != nil {
 			return interrupted("interrupted: the export is incomplete")
 		}
-		return err
+		return errors.Join(err, checkGaps("export", from))
 	})
 }
 
 type exportWriter struct {
 	w    io.Writer
 	line []byte
+	gaps *backup.GapReport
+}
+
+func (e *exportWriter) WriteGap(g *backup.Gap) error {
+	e.gaps.Add(g)
+	return nil
 }
 
 func (e *exportWriter) WriteDigests(*backup.Digests) error { return nil }

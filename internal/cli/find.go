@@ -46,7 +46,7 @@ func newFindCommand(app *app) *cobra.Command {
 			}
 			where += "&" + url.QueryEscape(condition)
 		}
-		return listKeys(ctx, app, opts, query, where)
+		return listKeys(ctx, app, opts, query, where, nil)
 	})
 	cmd.Flags().BoolVar(&values, "values", false, "print each key's value after the key")
 	return cmd

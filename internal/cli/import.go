@@ -101,7 +101,11 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 	f.BoolVar(&printOnly, "print", false, "print the records as JSON Lines and store nothing")
 	f.BoolVar(&opts.json, "json", false, "print the summary as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if dryRun, _ := f.GetBool("dry-run"); !printOnly && !dryRun { // Only restore has --dry-run
+		isSet := func(name string) bool {
+			value, _ := f.GetBool(name) // Only restore has these flags
+			return value
+		}
+		if !printOnly && !isSet("dry-run") || isSet("lost-buckets") || isSet("suspect-buckets") {
 			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
 				return err
 			}

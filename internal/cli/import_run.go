@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +36,8 @@ type importSummary struct {
 	InvalidLines int64   `json:"wrong"`     // JSON lines that could not be parsed
 	Seconds      float64 `json:"seconds"`
 
-	Problems []backup.Problem `json:"problems,omitempty"` // the bad files of a backup
+	Problems []backup.Problem  `json:"problems,omitempty"` // the bad files of a backup
+	Gaps     []backup.GapGroup `json:"gaps,omitempty"`     // what an incomplete backup lacks
 }
 
 var errImportIncomplete = errors.New("some data was not imported")
@@ -129,6 +132,9 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	app.showProgress("")
 	summary.Counts, summary.Seconds = to.Counts(), time.Since(start).Seconds()
 	from.CountSkipped(&summary)
+	if b, ok := from.(*backupSource); ok && b.target != nil && err == nil {
+		b.target.ApplyLimits(ctx)
+	}
 	if asJSON {
 		err = errors.Join(err, app.printJSON(summary))
 	} else {
@@ -140,7 +146,15 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	case err != nil:
 		return fmt.Errorf("%w\n%w: fix the cause and run the command again", err, errImportIncomplete)
 	}
-	return summary.checkComplete()
+	return errors.Join(explainFullNamespaces(to.FullNamespaces()), summary.checkComplete())
+}
+
+func explainFullNamespaces(rejected map[string]int) (err error) {
+	for _, message := range slices.Sorted(maps.Keys(rejected)) {
+		err = errors.Join(err, fmt.Errorf("%s, so it rejected %s; raise the limit with 'unkai namespace set' and repeat the command",
+			render.Printable(message), render.Plural(rejected[message], "key")))
+	}
+	return err
 }
 
 func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Duration) string {

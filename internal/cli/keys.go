@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"net/url"
@@ -14,11 +16,12 @@ import (
 
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/backup"
 	"unkai/internal/cli/render"
 )
 
 func newKeysCommand(app *app) *cobra.Command {
-	count := false
+	var count, suspect bool
 	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:     "keys [PREFIX]",
 		Aliases: []string{"ls"},
@@ -32,7 +35,10 @@ listed once, and keys deleted earlier are not listed. The listing has little
 effect on client latency, but takes several minutes in a large cluster.
 
 --count estimates the number of keys from a sample, with a margin of error at
-95 % confidence.`,
+95 % confidence.
+
+After 'unkai recover', --suspect lists the keys of the suspect buckets. They may
+have outdated values, or may have been deleted. Missing keys cannot be listed.`,
 		Example: "  unkai keys cart:\n  unkai keys cart: --count\n  unkai keys --json > keys.jsonl",
 		Args:    cobra.MaximumNArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
@@ -41,12 +47,18 @@ effect on client latency, but takes several minutes in a large cluster.
 			warnAboutWildcard(app, args[0])
 			query.Set("prefix", args[0])
 		}
-		if count {
+		switch {
+		case count && suspect:
+			return usageError{errors.New("count: cannot be used with --suspect; count the listed lines instead")}
+		case suspect:
+			return listSuspectKeys(ctx, app, opts, query)
+		case count:
 			return countKeys(ctx, app, opts, query)
 		}
-		return listKeys(ctx, app, opts, query, "")
+		return listKeys(ctx, app, opts, query, "", nil)
 	})
 	cmd.Flags().BoolVar(&count, "count", false, "print an estimate of the number of keys instead")
+	cmd.Flags().BoolVar(&suspect, "suspect", false, "list only the keys that a recovery left suspect")
 	return cmd
 }
 
@@ -73,14 +85,34 @@ func countKeys(ctx context.Context, app *app, opts *clientOptions, query url.Val
 	return app.printf("about %d, give or take %d\n", n.Count, n.Margin)
 }
 
+func listSuspectKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values) error {
+	status, _, err := opts.client.Status(ctx)
+	switch {
+	case err != nil:
+		return err
+	case status.Gateway:
+		return usageError{errors.New("suspect: --http must be the address of a node, not of a gateway")}
+	case status.Buckets == 0:
+		return fmt.Errorf("the node is not serving: %s", status.State)
+	case status.DataLoss == nil || len(status.DataLoss.Suspect) == 0:
+		app.printNote("the cluster reports no suspect buckets")
+		return nil
+	}
+	return listKeys(ctx, app, opts, query, "", backup.BucketRanges(status.DataLoss.Suspect, status.Buckets))
+}
+
 // listKeys prints all pages of a listing. After the first page it fails over to other nodes. where
-// holds encoded conditions to append to the query.
-func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values, where string) error {
+// holds encoded conditions to append to the query. If ranges is not empty, it selects the hashes.
+func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Values, where string, ranges backup.Ranges) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	query.Set("limit", "10000")
 	var cluster *adminclient.Failover
 	for n, start := 0, time.Now(); ; {
+		if len(ranges) > 0 {
+			first := cmp.Or(query.Get("after"), fmt.Sprintf("%016x", ranges[0].First))
+			query.Set("after", fmt.Sprintf("%s-%016x", first, ranges[0].Last))
+		}
 		var p api.KeyPage
 		fetchPage := func(client adminclient.Client) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
@@ -109,7 +141,11 @@ func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Valu
 		}
 		n += len(p.Keys)
 		if p.Cursor == "" {
-			return nil
+			if len(ranges) <= 1 {
+				return nil
+			}
+			ranges = ranges[1:]
+			p.Cursor = fmt.Sprintf("%016x", ranges[0].First)
 		}
 		query.Set("after", p.Cursor)
 		app.showProgress(formatListProgress(n, p.Cursor, time.Since(start)))

@@ -23,6 +23,8 @@ type restoreOptions struct {
 	clientOptions
 	prefix                       string
 	dryRun, keysOnly, allowStale bool
+	lostBuckets                  bool
+	suspectBuckets               bool
 }
 
 // errDryRunPassed ends a successful dry run before anything is stored.
@@ -48,10 +50,15 @@ command after an interruption. Expired keys are skipped.
 
 Every file is checked against the backup's manifest. If the backup is corrupt,
 the command restores what is readable, names the bad files, and exits with
-code 1. --dry-run runs the same checks without connecting to a cluster.`,
+code 1. --dry-run runs the same checks without connecting to a cluster.
+
+After 'unkai recover', --lost-buckets adds only the missing keys of the lost
+buckets, and --suspect-buckets those of the suspect buckets. In those buckets,
+keys that were deleted after the backup return. Settings are not changed.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
+  unkai restore /backup/unkai --lost-buckets
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
@@ -62,6 +69,8 @@ code 1. --dry-run runs the same checks without connecting to a cluster.`,
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")
+	f.BoolVar(&r.lostBuckets, "lost-buckets", false, "only fill the buckets that a recovery lost")
+	f.BoolVar(&r.suspectBuckets, "suspect-buckets", false, "only fill the buckets that a recovery left suspect")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := run(cmd, args); !errors.Is(err, errDryRunPassed) {
@@ -81,7 +90,13 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 	from.prefix, from.AllowStale = r.prefix, r.allowStale
 	app.printErr("%s", formatPrefix(cmd, r.prefix))
 	printBackupNotes(app, from.Iterator)
-	if r.keysOnly {
+	from.OnGap = from.recordGap
+	if r.lostBuckets || r.suspectBuckets {
+		if from.selected, err = selectDamagedBuckets(ctx, app, r, cfg, from.Cluster); err != nil {
+			return nil, errors.Join(err, from.Close())
+		}
+	}
+	if r.keysOnly || from.selected != nil {
 		from.Settings = nil
 	}
 	switch {
@@ -92,18 +107,46 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 		return nil, errDryRunPassed
 	case cmd.Flags().Lookup("print").Value.String() == "true":
 	case from.Settings != nil:
-		from.target = &restore.Target{
-			Loader: cfg,
-			Client: r.client,
-			Prefix: r.prefix,
-			Report: func(line string) { app.printErr("%s\n", render.Wrap(line, "  ")) },
-		}
-		from.target.AddressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
+		from.target = newRestoreTarget(app, r, cfg)
 		if err := from.target.RestoreSettings(ctx, from.Iterator); err != nil {
 			return nil, errors.Join(err, errors.New("no keys were restored: fix the cause and repeat the command, or pass --keys-only to skip the settings"), from.Close())
 		}
 	}
 	return from, nil
+}
+
+func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.Target {
+	target := &restore.Target{
+		Loader: cfg,
+		Client: r.client,
+		Prefix: r.prefix,
+		Report: func(line string) { app.printErr("%s\n", render.Wrap(line, "  ")) },
+	}
+	target.AddressIsOptional = r.sources["http"] != "" && r.sources.precedence("http") < r.sources.precedence("endpoint")
+	return target
+}
+
+// selectDamagedBuckets returns the hashes that --lost-buckets and --suspect-buckets select.
+func selectDamagedBuckets(ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config, cluster string) (*backup.Ranges, error) {
+	if cfg.Overwrite {
+		return nil, usageError{errors.New("overwrite: cannot be used with --lost-buckets or --suspect-buckets, because it would replace newer values")}
+	}
+	loss, buckets, err := newRestoreTarget(app, r, cfg).ReadDataLoss(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	var selected []int
+	if r.lostBuckets {
+		selected = append(selected, loss.Lost...)
+		app.printErr("selected %s\n", render.Plural(len(loss.Lost), "lost bucket"))
+	}
+	if r.suspectBuckets {
+		selected = append(selected, loss.Suspect...)
+		app.printErr("selected %s\n", render.Plural(len(loss.Suspect), "suspect bucket"))
+	} else if len(loss.Suspect) > 0 {
+		app.printNote("not filling %s; see --suspect-buckets", render.Plural(len(loss.Suspect), "suspect bucket"))
+	}
+	return new(backup.BucketRanges(selected, buckets)), nil
 }
 
 func openBackup(app *app, path string) (*backupSource, error) {
@@ -154,7 +197,21 @@ type backupSource struct {
 	file         *os.File        // of a saved stream
 	target       *restore.Target // nil if no settings are restored
 
+	selected *backup.Ranges // the buckets to fill after a recovery; nil for all keys
+
 	corruption *backup.CorruptionError
+	gaps       backup.GapReport
+}
+
+// recordGap records a gap that affects the restored keys. After a recovery, the data of an earlier
+// run is what the operator asks for.
+func (b *backupSource) recordGap(g *backup.Gap) {
+	switch {
+	case b.selected != nil && (g.HasEarlierData || !b.selected.Contains(g.First)):
+	case g.Cause == backup.GapUnreadableKey && !strings.HasPrefix(string(g.Key), b.prefix):
+	default:
+		b.gaps.Add(g)
+	}
 }
 
 // Read implements recordSource. It leaves corruption for Close to report, so that all readable keys
@@ -168,7 +225,7 @@ func (b *backupSource) Read() (*records.Record, error) {
 		if err != nil {
 			return nil, err
 		}
-		if strings.HasPrefix(string(k.Key), b.prefix) {
+		if strings.HasPrefix(string(k.Key), b.prefix) && (b.selected == nil || b.selected.Contains(k.Hash)) {
 			return &records.Record{Key: k.Key, Item: k.Item, Siblings: k.Siblings}, nil
 		}
 	}
@@ -180,6 +237,7 @@ func (b *backupSource) Progress() (done, all int64) {
 }
 
 func (b *backupSource) CountSkipped(summary *importSummary) {
+	summary.Gaps = b.gaps.Groups()
 	if b.corruption != nil {
 		summary.Problems = b.corruption.Problems
 	}
@@ -194,6 +252,9 @@ func (b *backupSource) Close() error {
 	if b.target != nil {
 		errs = append(errs, b.target.Finish())
 	}
+	if gaps := b.gaps.Groups(); len(gaps) > 0 {
+		errs = append(errs, fmt.Errorf("%s\n%s: the backup is incomplete, because the cluster could not supply these keys when it was taken", formatGaps(gaps), render.Printable(b.path)))
+	}
 	if b.corruption == nil {
 		return errors.Join(errs...)
 	}
@@ -207,8 +268,9 @@ func (b *backupSource) Close() error {
 }
 
 type dryRunSummary struct {
-	Keys     int              `json:"keys"` // readable, including expired ones
-	Problems []backup.Problem `json:"problems"`
+	Keys     int               `json:"keys"` // readable, including expired ones
+	Problems []backup.Problem  `json:"problems"`
+	Gaps     []backup.GapGroup `json:"gaps,omitempty"`
 }
 
 func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool) (err error) {
@@ -230,6 +292,9 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 		return err
 	}
 	summary := render.Plural(result.Keys, "key") + ", no damage found\n"
+	if result.Gaps = from.gaps.Groups(); len(result.Gaps) > 0 {
+		summary = render.Plural(result.Keys, "key") + " in an incomplete backup\n"
+	}
 	if from.corruption != nil {
 		result.Problems = from.corruption.Problems
 		summary = fmt.Sprintf("%s readable, %s found\n", render.Plural(result.Keys, "key"), render.Plural(len(result.Problems), "problem"))

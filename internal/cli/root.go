@@ -50,7 +50,7 @@ func newRootCommand(a *app) *cobra.Command {
 		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
 		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newUpgradeCommand,
 		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
-		newBackupCommand, newRestoreCommand, newImportCommand, newExportCommand,
+		newBackupCommand, newRestoreCommand, newImportCommand, newExportFileCommand,
 		newBenchCommand, newVerifyCommand, newPlacementCommand, newVersionCommand,
 	} {
 		root.AddCommand(newCommand(a))

@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/activity"
 	"unkai/internal/admin"
+	"unkai/internal/api"
 	"unkai/internal/auth"
 	"unkai/internal/backup/source"
 	"unkai/internal/certs"
@@ -148,7 +149,7 @@ func (n *instance) openAdmin() {
 // backupSource returns nil unless the node is ready.
 func (n *instance) backupSource() admin.BackupSource {
 	if p := n.components.Load(); p != nil && n.isReady() {
-		return &source.Server{Lister: p.Lister}
+		return &source.Server{Lister: p.Lister, DataLoss: func() *api.DataLoss { return n.status.Status().DataLoss }}
 	}
 	return nil
 }

@@ -54,14 +54,8 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 		if ns.Prefix == "" {
 			s.R, s.W = ns.R, ns.W
 		}
-		if majority := s.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings && ns.NamespaceSettings == (api.NamespaceSettings{}) {
-			continue // the default
-		}
-		s.Namespaces = append(s.Namespaces, backup.Namespace{
-			Prefix: ns.Prefix, R: ns.R, W: ns.W, Siblings: ns.Siblings, AlwaysWritable: isAlwaysWritable(s.N, ns.R, ns.W),
-			ClusterQuorum: ns.ClusterQuorum, NamespaceSettings: backup.NamespaceSettings(ns.NamespaceSettings),
-		})
 	}
+	s.Namespaces = convertNamespaces(&namespaces)
 	for _, x := range indexes.Indexes {
 		s.Indexes = append(s.Indexes, backup.Index{Prefix: x.Prefix, Field: x.Field})
 	}
@@ -72,3 +66,16 @@ func ReadNodeSettings(ctx context.Context, client adminclient.Client) (*backup.S
 }
 
 func isAlwaysWritable(n, r, w int) bool { return topology.ModeOf(n, r, w) == topology.Eventual }
+
+func convertNamespaces(list *api.NamespaceList) (out []backup.Namespace) {
+	for _, ns := range list.Namespaces {
+		if majority := list.N/2 + 1; ns.Prefix == "" && ns.R == majority && ns.W == majority && !ns.Siblings && ns.NamespaceSettings == (api.NamespaceSettings{}) {
+			continue // the default
+		}
+		out = append(out, backup.Namespace{
+			Prefix: ns.Prefix, R: ns.R, W: ns.W, Siblings: ns.Siblings, AlwaysWritable: isAlwaysWritable(list.N, ns.R, ns.W),
+			ClusterQuorum: ns.ClusterQuorum, NamespaceSettings: backup.NamespaceSettings(ns.NamespaceSettings),
+		})
+	}
+	return out
+}

@@ -18,6 +18,8 @@ import (
 // protection. Other failures go to t.skipped.
 func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) error {
 	want := selectSettings(from.Settings, string(from.Prefix), t.Prefix)
+	t.placeholders = map[string]int64{}
+	t.temporaryUser = nameTemporaryUser(from)
 	if want.ManifestLost {
 		return t.checkAuth(ctx, want, false)
 	}
@@ -50,6 +52,9 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 		return t.checkAuth(ctx, have, true)
 	}
 	t.restoreJobSettings(ctx, want, have)
+	if t.Prefix == "" && findUser(have, t.temporaryUser) != nil { // left by a restore that was killed
+		t.skipped = append(t.skipped, t.removeTemporaryUser(ctx))
+	}
 	if complete := t.restoreUsers(ctx, want, have); complete && want.AuthRequired && !have.AuthRequired && t.Prefix == "" {
 		if err := t.requireAuth(ctx); err != nil {
 			return err
@@ -117,7 +122,7 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		case i >= 0:
 		case !fits:
 			conflicts = append(conflicts, fmt.Errorf("cannot restore %s: it needs a replication factor of at least 2", formatNamespace(saved)))
-		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings:
+		case ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings && ns.NamespaceSettings == (backup.NamespaceSettings{}):
 		default:
 			if missing = append(missing, ns); ns != saved {
 				t.notef("%s needs other quorums in this cluster", formatNamespace(saved))
@@ -132,10 +137,13 @@ func (t *Target) restoreNamespaces(ctx context.Context, want, have *backup.Setti
 		if ns.ClusterQuorum && !ns.Siblings && inheritsClusterQuorum(ns.Prefix, want, have) {
 			req.R, req.W, req.Evict = 0, 0, new(false) // A request must name one setting.
 		}
+		if ns.Prefix == "" && ns.R == have.R && ns.W == have.W && !ns.Siblings { // Only its settings differ.
+			req.R, req.W, req.Evict = 0, 0, nil
+		}
 		if ns.Siblings {
 			req.Siblings = &ns.Siblings
 		}
-		if err := applySetting(ctx, t, formatNamespace(ns), t.admin.ChangeNamespace, req); err != nil {
+		if err := t.createNamespace(ctx, &ns, req); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,6 @@
 // Package restore prepares a cluster for the keys of a backup. It recreates namespaces, indexes and
 // users, so that the keys keep their consistency mode and their password protection. Package loader
-// stores the keys, between [Target.RestoreSettings] and [Target.Finish].
+// stores the keys, between [Target.RestoreSettings] and [Target.ApplyLimits].
 package restore
 
 import (
@@ -13,6 +13,7 @@ import (
 
 	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/backup"
 	"unkai/internal/certs"
 	"unkai/internal/migrate/loader"
 	"unkai/internal/netclient"
@@ -32,19 +33,20 @@ type Target struct {
 	// Report receives a line for each restored setting and each note.
 	Report func(line string)
 
-	admin   adminclient.Client // Client, but without a login whose user does not exist yet
-	skipped []error            // settings that could not be restored, and that the keys do not depend on
-	cleanUp func() error       // removes the temporary user; nil if there is none
-	// afterKeys holds the changes that must wait until the keys are restored.
-	afterKeys []func() error
+	admin         adminclient.Client // Client, but without a login whose user does not exist yet
+	skipped       []error            // settings that could not be restored, and that the keys do not depend on
+	cleanUp       func() error       // removes the temporary user; nil if there is none
+	temporaryUser string             // the same for each repetition of a restore
+	placeholders  map[string]int64   // of the namespaces that await their settings, by prefix
+	pendingLimits []backup.Namespace // for ApplyLimits
 }
 
 func (t *Target) notef(format string, args ...any) { t.Report("note: " + fmt.Sprintf(format, args...)) }
 
 // Finish cleans up, and returns an error if some settings were not restored.
 func (t *Target) Finish() error {
-	for _, apply := range t.afterKeys {
-		t.skipped = append(t.skipped, apply())
+	for _, ns := range t.pendingLimits {
+		t.notef("namespace %q has no limits until you repeat the restore", ns.Prefix)
 	}
 	if t.cleanUp != nil {
 		t.skipped = append(t.skipped, t.cleanUp())

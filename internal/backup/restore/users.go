@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/http"
 	"slices"
 	"strings"
@@ -61,12 +62,17 @@ func (t *Target) requireAuth(ctx context.Context) error {
 	}
 	if l := t.Client.Login; l != nil {
 		err = t.checkLogin(ctx, l, users.Users)
-	} else {
-		err = t.addTemporaryUser(ctx)
 	}
 	if err != nil {
 		return err
 	}
+	operator := t.Client
+	if l := operator.Login; l == nil || len(t.pendingLimits) > 0 && lacksPermission(users.Users, l.Name, "operate") {
+		if operator.Login, err = t.addTemporaryUser(ctx); err != nil {
+			return err
+		}
+	}
+	defer func() { t.admin = operator }() // Later requests need a login.
 	return applySetting(ctx, t, "required authentication", t.admin.ChangeUser, api.UserRequest{Action: "require"})
 }
 
@@ -80,31 +86,42 @@ func (t *Target) checkLogin(ctx context.Context, l *adminclient.Login, users []a
 		return err
 	case !r.IsAuthenticated():
 		return fmt.Errorf("cannot log in as %q (%s): use the login of a user in the backup, or omit --login", l.Name, http.StatusText(r.Status))
-	case slices.ContainsFunc(users, func(u api.User) bool { return u.Name == l.Name && !slices.Contains(u.Permissions, "write") }):
+	case lacksPermission(users, l.Name, "write"):
 		return fmt.Errorf("user %q lacks the write permission: use another login, or omit --login", l.Name)
 	}
 	return nil
 }
 
-// addTemporaryUser creates the user that stores the keys when no login was given. This grants
-// nothing new, because a client of an open cluster has every permission. The password exists only
-// in this process, and the user needs the operate permission to remove itself.
-func (t *Target) addTemporaryUser(ctx context.Context) error {
-	l := &adminclient.Login{Name: "unkai-restore-" + strings.ToLower(rand.Text()[:8]), Password: rand.Text()}
-	send := func(client adminclient.Client, req api.UserRequest) error {
-		_, _, err := client.ChangeUser(context.WithoutCancel(ctx), req)
-		return err
-	}
+func lacksPermission(users []api.User, name, permission string) bool {
+	return slices.ContainsFunc(users, func(u api.User) bool { return u.Name == name && !slices.Contains(u.Permissions, permission) })
+}
+
+// nameTemporaryUser returns a name that depends only on the backup, so that a repeated restore can
+// remove the user of one that was killed.
+func nameTemporaryUser(from *backup.Iterator) string {
+	return fmt.Sprintf("unkai-restore-%08x", crc32.ChecksumIEEE(append([]byte(from.Cluster), from.Prefix...)))
+}
+
+// addTemporaryUser creates the user that sets the limits, and that stores the keys when no login was
+// given. This grants nothing new, because a client of an open cluster has every permission. The
+// password exists only in this process.
+func (t *Target) addTemporaryUser(ctx context.Context) (*adminclient.Login, error) {
+	l := &adminclient.Login{Name: t.temporaryUser, Password: rand.Text()}
 	t.notef("using temporary user %s, which is removed at the end", l.Name)
-	if err := send(t.Client, api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}); err != nil {
-		return fmt.Errorf("cannot add a temporary user: %s", err.Error())
+	req := api.UserRequest{Action: "add", Name: l.Name, Permissions: []string{"write", "operate"}, Password: l.Password}
+	if _, _, err := t.admin.ChangeUser(context.WithoutCancel(ctx), req); err != nil {
+		return nil, fmt.Errorf("cannot add a temporary user: %s", err.Error())
 	}
-	t.Loader.Client.Username, t.Loader.Client.Password = l.Name, l.Password
-	t.cleanUp = func() error {
-		if err := send(t.Client.WithLogin(l), api.UserRequest{Action: "remove", Name: l.Name}); err != nil {
-			return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", l.Name, err.Error())
-		}
-		return nil
+	if t.Client.Login == nil {
+		t.Loader.Client.Username, t.Loader.Client.Password = l.Name, l.Password
+	}
+	t.cleanUp = func() error { return t.removeTemporaryUser(context.WithoutCancel(ctx)) }
+	return l, nil
+}
+
+func (t *Target) removeTemporaryUser(ctx context.Context) error {
+	if _, _, err := t.admin.ChangeUser(ctx, api.UserRequest{Action: "remove", Name: t.temporaryUser}); err != nil {
+		return fmt.Errorf("cannot remove the temporary user; run 'unkai user remove %s': %s", t.temporaryUser, err.Error())
 	}
 	return nil
 }

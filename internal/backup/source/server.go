@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/core/ring"
 	"unkai/internal/query/listing"
@@ -43,6 +44,8 @@ const (
 // Server serves backup parts. Set Lister before use.
 type Server struct {
 	*listing.Lister
+	// DataLoss, if set, returns the buckets that a recovery left suspect or lost.
+	DataLoss func() *api.DataLoss
 }
 
 // WritePart writes the response to a request. It returns an error for an invalid request, and writes
@@ -61,7 +64,7 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	if err == nil {
 		// The count must drop before the footer, after which the client requests its next part.
 		s.ActiveBackupParts.Add(1)
-		err = p.writeBuckets(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
+		err = p.writePart(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)
 		s.ActiveBackupParts.Add(-1)
 	}
 	if err != nil {

@@ -16,8 +16,9 @@ const (
 	// maxDiffer is the number of differing keys above which the remaining replicas are called too,
 	// because one of those that responded has probably been down.
 	maxDiffer = 64
-	// readBatchSize is the number of keys read in one batch, or an eighth of it with values.
-	readBatchSize = 64
+	// readBatchSize is the number of keys read in one batch, and valueBatchSize the same with values.
+	readBatchSize  = 64
+	valueBatchSize = 8
 )
 
 type bucketListing struct {
@@ -26,20 +27,23 @@ type bucketListing struct {
 	last  uint64 // Last hash to list
 }
 
+func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketListing {
+	call := l.newQuorumCall(bucketrpc.MsgListKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
+		flags := byte(0)
+		if query.Values {
+			flags = countValues
+			if values {
+				flags |= wantValues
+			}
+		}
+		return q.appendTo(nil, flags)
+	})
+	return &bucketListing{quorumCall: call, query: query, last: q.hashes.Last}
+}
+
 func (l *Lister) listBucket(ctx context.Context, query *unkai.List, q *listRequest) (out bucketResult) {
 	out.err = withRetries(ctx, func(ctx context.Context) (err error) {
-		a := bucketListing{query: query, last: q.hashes.Last}
-		a.quorumCall = l.newQuorumCall(bucketrpc.MsgListKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
-			flags := byte(0)
-			if query.Values {
-				flags = countValues
-				if values {
-					flags |= wantValues
-				}
-			}
-			return q.appendTo(nil, flags)
-		})
-		out.keys, out.covered, err = a.listKeys(ctx)
+		out.keys, out.covered, err = l.newBucketListing(query, q).listKeys(ctx)
 		return err
 	})
 	return out
@@ -227,32 +231,42 @@ func (bl *bucketListing) finalizeKeys(m *mergeResult) error {
 	return nil
 }
 
-// readUncertainKeys reads the uncertain keys as a client would, and fills in their items.
-func (bl *bucketListing) readUncertainKeys(m *mergeResult) error {
+// readUncertainKeys fills in the items of the uncertain keys.
+func (bl *bucketListing) readUncertainKeys(m *mergeResult) (err error) {
 	batchSize := readBatchSize
 	if bl.query.Values {
-		batchSize /= 8
+		batchSize = valueBatchSize
 	}
 	for chunk := range slices.Chunk(m.uncertain, batchSize) {
-		var b unkai.Batch
-		for _, i := range chunk {
-			op := b.Add()
-			op.Key, op.NoBump, op.NoValue, op.Siblings = m.keys[i].Key, true, !bl.query.Values, bl.query.Siblings
-			op.Kept = bl.query.Values
-		}
-		for len(b.Results) < len(b.Ops) {
-			bl.RunBatch(&b)
-		}
-		for i := range b.Results {
-			listed, r := &m.keys[chunk[i]], &b.Results[i]
-			switch r.Status {
-			case unkai.OK:
-				listed.Item, listed.Size, listed.Siblings = r.Item, r.Size, r.Siblings
-			case unkai.Miss:
-			default:
-				return fmt.Errorf("cannot read a key whose replicas differ: %w", r.Err)
-			}
+		bl.readKeys(m.keys, chunk, func(_ []byte, cause error) {
+			err = fmt.Errorf("cannot read a key whose replicas differ: %w", cause)
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// readKeys reads the keys at the given indexes as a client would, and fills in their items.
+func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure func(key []byte, cause error)) {
+	var b unkai.Batch
+	for _, i := range indexes {
+		op := b.Add()
+		op.Key, op.NoBump, op.NoValue, op.Siblings = keys[i].Key, true, !bl.query.Values, bl.query.Siblings
+		op.Kept = bl.query.Values
+	}
+	for len(b.Results) < len(b.Ops) {
+		bl.RunBatch(&b)
+	}
+	for i := range b.Results {
+		listed, r := &keys[indexes[i]], &b.Results[i]
+		switch r.Status {
+		case unkai.OK:
+			listed.Item, listed.Size, listed.Siblings = r.Item, r.Size, r.Siblings
+		case unkai.Miss:
+		default:
+			onFailure(listed.Key, r.Err)
+		}
+	}
 }

@@ -63,6 +63,9 @@ func (l *Lister) newQuorumCall(k bucketrpc.Kind, b unkai.Bucket, prefixes [][]by
 func withRetries(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
+	if ctx.Value(noRetriesKey{}) != nil {
+		return do(ctx)
+	}
 	for prevErr := error(nil); ; {
 		err := do(ctx)
 		if err != nil && prevErr != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {

@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// maxGapWitnesses is how many nodes must fail to read a range before it is skipped. One node alone
+// may be on the wrong side of a network partition.
+const maxGapWitnesses = 5
+
+var errUnconfirmedGap = errors.New("another node may be able to read these keys")
+
+// gapFilter decides when the fetch of one part skips keys.
+type gapFilter struct {
+	source  *Source
+	request *Request
+	sink    GapSink // nil if the sink accepts no gaps
+
+	failingSince time.Time // of the first clusterError since the last progress
+	bucket       int       // of the last gap that a node sent
+	witnesses    []string  // the nodes that could not read that bucket
+	nextNode     string    // the node that is to confirm the gap
+}
+
+func newGapFilter(s *Source, q *Request, sink Sink) *gapFilter {
+	f := &gapFilter{source: s, request: q}
+	f.sink, _ = sink.(GapSink)
+	return f
+}
+
+// dataLossOf returns the suspect and lost buckets of a part.
+func (s *Source) dataLossOf(part int) (gaps []Gap) {
+	hashes := Ranges{partRange(part, s.Parts)}
+	for i := range s.DataLoss {
+		if hashes.Contains(s.DataLoss[i].First) {
+			gaps = append(gaps, s.DataLoss[i])
+		}
+	}
+	return gaps
+}
+
+// writeDataLoss passes the part's suspect and lost buckets to the sink.
+func (f *gapFilter) writeDataLoss() error {
+	if f.sink == nil {
+		return nil
+	}
+	for _, g := range f.source.dataLossOf(f.request.Part) {
+		f.request.KnowsDataLoss = true
+		if err := f.sink.WriteGap(&g); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepareAttempt sets AllowGaps in the request, and returns the node to send it to.
+func (f *gapFilter) prepareAttempt(isRetry bool) (node string) {
+	s := f.source
+	timedOut := !f.failingSince.IsZero() && time.Since(f.failingSince) >= s.GapTimeout
+	f.request.AllowGaps = f.sink != nil && s.GapTimeout > 0 && (timedOut || s.hasSkipped.Load())
+	if node, f.nextNode = f.nextNode, ""; node != "" {
+		return node
+	}
+	return s.pickNode(isRetry)
+}
+
+// recordFailure records the error that ended an attempt.
+func (f *gapFilter) recordFailure(node string, err error, madeProgress bool) {
+	if errors.As(err, new(clusterError)) {
+		if madeProgress || f.failingSince.IsZero() {
+			f.failingSince = time.Now()
+		}
+		return
+	}
+	s := f.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.unreachableAt == nil {
+		s.unreachableAt = map[string]time.Time{}
+	}
+	s.unreachableAt[node] = time.Now()
+}
+
+// handleGap writes a gap to the sink, or returns errUnconfirmedGap. A single unreadable key needs no
+// confirmation, because the node has reached a quorum of its bucket.
+func (f *gapFilter) handleGap(node string, g *Gap) error {
+	f.request.FirstHash = max(f.request.FirstHash, g.First)
+	if g.Cause != GapUnreadableKey {
+		if g.Bucket != f.bucket {
+			f.bucket, f.witnesses = g.Bucket, nil
+		}
+		f.witnesses = append(f.witnesses, node)
+		if f.nextNode = f.pickWitness(); f.nextNode != "" {
+			return errUnconfirmedGap
+		}
+	}
+	f.source.hasSkipped.Store(true)
+	if err := f.sink.WriteGap(g); err != nil {
+		return PermanentError{err}
+	}
+	f.request.FirstHash = min(g.Last, partRange(f.request.Part, f.source.Parts).Last-1) + 1 // stay within the part
+	return nil
+}
+
+// pickWitness returns a node that has not tried to read the bucket, or "" if enough have.
+func (f *gapFilter) pickWitness() string {
+	if len(f.witnesses) >= maxGapWitnesses {
+		return ""
+	}
+	s := f.source
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	candidates := slices.Concat(s.nearNodes, s.farNodes)
+	if len(candidates) == 0 {
+		candidates = slices.Clone(s.Nodes)
+	}
+	candidates = slices.DeleteFunc(candidates, func(node string) bool {
+		return slices.Contains(f.witnesses, node) || time.Since(s.unreachableAt[node]) < avoidFailedFor
+	})
+	if len(candidates) == 0 {
+		return ""
+	}
+	// Spread the witnesses over the list, so that they include far nodes.
+	return candidates[(len(candidates)-1)*len(f.witnesses)/(maxGapWitnesses-1)]
+}
