@@ -109,7 +109,7 @@ func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
 	if t.Job == nil {
 		return nil
 	}
-	isReceiving, isDeleting := make([]bool, t.MaxSeat+1), make([]bool, t.MaxSeat+1)
+	isReceiving, isDeleting := make([]bool, t.seatTableLen()), make([]bool, t.seatTableLen())
 	onlyDeferredLeft := t.Job.HasDeferred && t.CountMigrating() == 0
 	for b := range t.ReplicaSets {
 		s := &t.ReplicaSets[b]

@@ -145,7 +145,7 @@ type BucketCount struct {
 // BucketCounts returns the actual and ideal bucket counts of each node, in the order of t.Nodes.
 func (t *Topology) BucketCounts() []BucketCount {
 	out := make([]BucketCount, len(t.Nodes))
-	bySeat := make([]*BucketCount, t.MaxSeat+1)
+	bySeat := make([]*BucketCount, t.seatTableLen())
 	for i, n := range t.Nodes {
 		out[i].Ideal = t.idealReplicas(n)
 		bySeat[n.Seat] = &out[i]
@@ -169,7 +169,7 @@ func (t *Topology) BucketCounts() []BucketCount {
 // EstimateBucketSizes returns a function that estimates a bucket's size in bytes. It assumes that a
 // node's data is spread evenly over its buckets, and averages over the bucket's replicas.
 func (t *Topology) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int64 {
-	perBucket := make([]float64, t.MaxSeat+1) // By seat: first the bucket count, then bytes per bucket or -1
+	perBucket := make([]float64, t.seatTableLen()) // By seat: first the bucket count, then bytes per bucket or -1
 	for b := range t.ReplicaSets {
 		for _, seat := range t.ReplicaSets[b].Replicas {
 			perBucket[seat]++

@@ -148,7 +148,7 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 }
 
 func (t *Topology) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
-	size := int(t.MaxSeat) + 1
+	size := t.seatTableLen()
 	hc := &healthCheck{
 		nodes: make([]Node, size), alive: make([]bool, size), zone: make([]int, size),
 		criticalNodes: make([]bool, size), recoveries: make([]NodeRecovery, size),

@@ -43,10 +43,16 @@ func (t *Topology) addNode(n Node) error {
 	return nil
 }
 
+// MaxSeats is the number of node incarnations that a cluster can have in its life.
+const MaxSeats = int(^unkai.Seat(0))
+
+// seatTableLen returns the length of a slice that is indexed by seat. It does not fit into a Seat.
+func (t *Topology) seatTableLen() int { return int(t.MaxSeat) + 1 }
+
 // assignSeat gives n a seat that was never used before.
 func (t *Topology) assignSeat(n *Node) error {
-	if t.MaxSeat == ^unkai.Seat(0) {
-		return fmt.Errorf("topology: all %d proposer IDs are used up", t.MaxSeat)
+	if int(t.MaxSeat) == MaxSeats {
+		return fmt.Errorf("topology: all %d proposer IDs are used up, so no node can join or rejoin empty; restore a backup into a new cluster", t.MaxSeat)
 	}
 	t.MaxSeat++
 	n.Seat = t.MaxSeat
@@ -106,7 +112,7 @@ func (t *Topology) DrainedNodes() (out []unkai.NodeID) {
 // referencedSeats reports, by seat, whether any replica set includes the seat. PendingDelete is
 // ignored.
 func (t *Topology) referencedSeats() []bool {
-	referenced := make([]bool, t.MaxSeat+1)
+	referenced := make([]bool, t.seatTableLen())
 	for b := range t.ReplicaSets {
 		s := &t.ReplicaSets[b]
 		for _, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued} {

@@ -42,7 +42,7 @@ func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unka
 	if t.Job == nil || t.Job.Paused {
 		return nil
 	}
-	isUp := make([]bool, t.MaxSeat+1)
+	isUp := make([]bool, t.seatTableLen())
 	for _, n := range t.Nodes {
 		isUp[n.Seat] = !slices.Contains(dead, n.ID)
 	}

@@ -30,7 +30,7 @@ func (t *Topology) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) 
 
 // seatIsDownFunc returns a function that reports whether a seat is retired or its node is down.
 func (t *Topology) seatIsDownFunc(isUp func(unkai.NodeID) bool) func(unkai.Seat) bool {
-	up := make([]bool, int(t.MaxSeat)+1)
+	up := make([]bool, t.seatTableLen())
 	for i := range t.Nodes {
 		up[t.Nodes[i].Seat] = isUp(t.Nodes[i].ID)
 	}

@@ -119,7 +119,7 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 // buildRoutes sets t.routes and returns the digest of all replica sets. Buckets with equal sets
 // share one Route, and unchanged buckets share theirs with prev.
 func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest uint64) {
-	r := routeBuilder{Topology: t, nodes: make([]unkai.NodeID, int(t.MaxSeat)+1), bucketByHash: map[uint64]int{}}
+	r := routeBuilder{Topology: t, nodes: make([]unkai.NodeID, t.seatTableLen()), bucketByHash: map[uint64]int{}}
 	for _, n := range t.Nodes {
 		r.nodes[n.Seat] = n.ID
 	}

@@ -125,7 +125,7 @@ func (t *Topology) computeShortfall(c Change, after *Topology) (out Shortfall) {
 type failureDomains []int
 
 func (t *Topology) failureDomainsBySeat(hasData func(Node) bool) failureDomains {
-	out, zones := make(failureDomains, t.MaxSeat+1), map[string]int{}
+	out, zones := make(failureDomains, t.seatTableLen()), map[string]int{}
 	for i, n := range t.Nodes {
 		if !hasData(n) {
 			continue
