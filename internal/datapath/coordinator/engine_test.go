@@ -16,6 +16,7 @@ type fakeEngine struct {
 	mu          sync.Mutex
 	records     map[string]store.Record
 	full        bool
+	corrupt     bool // Every record is unreadable
 	reserve     bool // a full store still accepts reserved writes
 	minBallot   unkai.Ballot
 	manualSync  bool
@@ -42,6 +43,9 @@ func (e *fakeEngine) isUnsynced(key string) bool {
 func (e *fakeEngine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.corrupt {
+		return store.ReadResult{}, dst, store.ErrCorrupt
+	}
 	r := e.records[string(key)]
 	start := len(dst)
 	dst = append(dst, r.Item.Value...)

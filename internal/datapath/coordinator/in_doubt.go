@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"unkai"
+	"unkai/internal/core/command"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -45,6 +46,8 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 	item := visibleItem(r.top, &highest.Found.Record)
 	outcome, attempt := r.proposer.Outcome(item.CAS)
 	switch {
+	case outcome == register.OutcomeUnknown && r.servesOnlyReads():
+		return register.OutcomeNotChosen, attempt // Reads can be repeated, whatever became of their write-back
 	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(highest.Found.Record.Epoch):
 		return outcome, attempt
 	case r.proposer.MaybeChosen():
@@ -53,6 +56,16 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 	// No reader has seen the value, so apply the operations again after the flush. Other clients
 	// may have observed the flush before this round started.
 	return register.OutcomeNotChosen, attempt
+}
+
+// servesOnlyReads reports whether all of the round's tasks are reads that have changed nothing.
+func (r *round) servesOnlyReads() bool {
+	for t := r.serving; t != nil; t = t.next {
+		if t.modified || !command.IsReadOnly(t.op) {
+			return false
+		}
+	}
+	return true
 }
 
 // isOutcomeUnknown reports whether q reached a prepare quorum that cannot determine the outcome of

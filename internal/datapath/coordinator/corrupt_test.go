@@ -1,0 +1,42 @@
+package coordinator_test
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// With one replica corrupt and one behind, a read must write the value back to both intact
+// replicas. The rounds of repair and of the restorer compete with it, and must not fail it.
+func TestReadSucceedsWhileRepairCompetes(t *testing.T) {
+	for seed := range uint64(300) {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, seed, 0)
+			c.noTimeouts = true
+			key := c.keyOfFirstNode()
+			corrupt, behind, intact := seed%3, (seed+1)%3, (seed+2)%3
+			runOps(c.nodes[0], set(key, "old"))
+			time.Sleep(time.Second)
+			c.cut[intact][behind] = true
+			runOps(c.nodes[intact], set(key, "new"))
+			time.Sleep(time.Second)
+			synctest.Wait()
+			c.cut[intact][behind] = false
+			c.engines[corrupt].corrupt = true
+
+			var repairs sync.WaitGroup
+			for _, n := range c.nodes[1:3] {
+				repairs.Go(func() {
+					time.Sleep(time.Duration(seed%10) * time.Millisecond)
+					_, _ = n.EnsureKeyReplicated([]byte(key)) // Only the read must succeed
+				})
+			}
+			if res := runOps(c.nodes[0], get(key))[0]; formatResult(res) != "ok new" {
+				t.Errorf("seed %d: got %s (%v)", seed, formatResult(res), res.Err)
+			}
+			repairs.Wait()
+			time.Sleep(time.Second)
+		})
+	}
+}
