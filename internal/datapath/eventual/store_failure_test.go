@@ -103,3 +103,41 @@ func TestReadOnFullStoreReturnsFetchedValue(t *testing.T) {
 		}
 	})
 }
+
+// corruptEngine cannot read any record.
+type corruptEngine struct{ store.Engine }
+
+func (corruptEngine) Get(_ unkai.Bucket, _ uint64, _, dst []byte, _ store.AccessTime) (store.ReadResult, []byte, error) {
+	return store.ReadResult{}, dst, store.ErrCorrupt
+}
+
+// Neither a fallback node nor a replica that missed the write shows that a corrupt key is absent.
+func TestCorruptKeyIsNotAMiss(t *testing.T) {
+	for _, oneIsBehind := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 5, 1, 1)
+			space := c.top.Space()
+			replicas := c.top.Route(space.Bucket(space.Hash([]byte("key")))).Members
+			holders := replicas
+			if oneIsBehind {
+				holders = replicas[:2]
+				c.partition(replicas[2])
+			}
+			c.set(t, 0, "key", "1")
+			c.partition()
+			for _, id := range holders {
+				n := c.nodes[id-1]
+				n.cfg.Local = replica.New(corruptEngine{n.store}, id, func() *topology.Topology { return c.top })
+			}
+			for _, id := range replicas {
+				for _, kind := range []unkai.Kind{unkai.Get, unkai.Increment, unkai.Delete} {
+					b := unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("key")}}}
+					c.nodes[id-1].Do(&b)
+					if r := b.Results[0]; r.Status != unkai.Failed {
+						t.Errorf("one is behind: %v; %v at node %v returned %v, want a failure", oneIsBehind, kind, id, r.Status)
+					}
+				}
+			}
+		})
+	}
+}

@@ -2,6 +2,7 @@ package eventual
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"unkai"
@@ -294,6 +295,27 @@ func (t *task) countFetched() (n int) {
 	return n
 }
 
+var errOnlyCorruptCopies = fmt.Errorf("no intact replica has the key: %w", store.ErrCorrupt)
+
+// mayBeHiddenByCorruption reports whether a key that no node has returned may still exist. Once a
+// replica is corrupt, only all the other replicas together show that the key is absent.
+func (t *task) mayBeHiddenByCorruption() bool {
+	corrupt, intact := t.localReq.args.WasCorrupt, 0
+	if !corrupt && t.localStore == t.batch.coord.cfg.Local {
+		intact++
+	}
+	for _, req := range t.fetchResponses {
+		switch {
+		case !slices.Contains(t.route.Members, req.to):
+		case req.Status == replica.OK:
+			intact++
+		case errors.Is(req.Err, store.ErrCorrupt):
+			corrupt = true
+		}
+	}
+	return corrupt && intact < max(1, len(t.route.Members)-1)
+}
+
 // awaitsFirstReplica reports whether the operation has asked other nodes, and no replica has
 // responded yet.
 func (t *task) awaitsFirstReplica() bool {
@@ -310,6 +332,10 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	record := old
 	if t.fetched {
 		record = causal.Merge(old, t.peerRecord)
+		if len(record.Versions) == 0 && !command.IsBlindWrite(t.op) && t.mayBeHiddenByCorruption() {
+			t.err = errOnlyCorruptCopies
+			return old, false
+		}
 	}
 	if len(record.Versions) > 0 { // An empty record may have been lost, not deleted
 		record = record.WithWatermark(t.localStore.Watermark(t.bucket))

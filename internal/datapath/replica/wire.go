@@ -55,6 +55,7 @@ const (
 	// flagLineage means that the lineage is requested or present. The first release never sets it.
 	flagLineage
 	flagReserved // see Call.Reserved; earlier releases ignore it
+	flagCorrupt  // The error is store.ErrCorrupt; earlier releases ignore it
 )
 
 const (
@@ -200,6 +201,9 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 		if errors.Is(c.Err, store.ErrFull) {
 			flags |= flagFull
 		}
+		if errors.Is(c.Err, store.ErrCorrupt) {
+			flags |= flagCorrupt
+		}
 		text := c.Err.Error()
 		return append(append(dst, flags), text[:min(len(text), maxErrorText)]...)
 	}
@@ -263,6 +267,8 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 		c.Err = fmt.Errorf("%s", text)
 		if flags&flagFull != 0 {
 			c.Err = remoteFullError(text)
+		} else if flags&flagCorrupt != 0 {
+			c.Err = remoteCorruptError(text)
 		}
 		return nil
 	}
@@ -313,6 +319,12 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	c.Found = f
 	return nil
 }
+
+type remoteCorruptError string
+
+func (e remoteCorruptError) Error() string { return string(e) }
+
+func (e remoteCorruptError) Is(target error) bool { return target == store.ErrCorrupt }
 
 type remoteFullError string
 
