@@ -25,7 +25,8 @@ func newRepairCommand(app *app) *cobra.Command {
 			"skips the usual pauses. The job throttle applies to both. You can send the\n" +
 			"command to any node, and the repair continues if you interrupt the command.\n\n" +
 			"Repair compares Merkle trees, so it finds every write that a replica missed. It\n" +
-			"does not reread the disk: corruption is detected when a record is read.\n\n" +
+			"does not reread the disk: corruption is detected when a record is read. Repair\n" +
+			"waits while known corrupt records are being restored.\n\n" +
 			"Exit codes:\n" +
 			"  0  all replicas are identical, or were repaired while receiving writes\n" +
 			"  3  too many repairs are already running\n" +
@@ -85,6 +86,9 @@ func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.Repai
 	}
 	if unverified := r.Buckets - r.Equal; err == nil && unverified > 0 {
 		err = fmt.Errorf("%d of %d buckets could not be verified: %w", unverified, r.Buckets, errUnverified)
+	}
+	if err == nil && r.Failed > 0 {
+		err = fmt.Errorf("some records could not be stored at first, so %w; run 'unkai repair' again", errUnverified)
 	}
 	return err
 }

@@ -43,6 +43,7 @@ func TestRepair(t *testing.T) {
 		{"", repairDone, 0, `POST /v1/repair {}`, []string{"4 differed", "7 records copied, 2 keys resolved by consensus, 2.0 KiB", "1 of them received writes"}, []string{"50 %", "8 of 16 buckets, 3 records copied, 1m30s left"}},
 		{"--bucket 0", repairClean, 0, `POST /v1/repair {"bucket":0}`, nil, nil},
 		{"", repairUnverified, 5, `POST /v1/repair {}`, []string{"NOT VERIFIED: 11 buckets (0 1 2 …): node n3 is away", "FAILED: a replica could not store a record 1 times", "node n3 did not report: it is away"}, []string{"11 of 16 buckets could not be verified"}},
+		{"", `{"id":"a1","buckets":16,"equal":16,"failed":2}`, 5, `POST /v1/repair {}`, []string{"FAILED"}, []string{"run 'unkai repair' again"}},
 		{"--json", repairUnverified, 5, `POST /v1/repair {}`, []string{`"equal": 5`}, nil},
 	} {
 		f := startRepairNode(t, test.end)

@@ -174,6 +174,12 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, results []r
 
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
 func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *repair.BucketSet) {
+	if i := slices.IndexFunc(results, func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }); i >= 0 {
+		if !results[i].Running {
+			addUnrepaired(out, b, fmt.Sprintf("node %v has corrupt records that could not be restored; run 'unkai status'", top.Nodes[i].ID))
+		}
+		return
+	}
 	reason := ""
 	for _, result := range results {
 		switch {
@@ -199,6 +205,10 @@ func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, resu
 			reason = "no replica is reachable"
 		}
 	}
+	addUnrepaired(out, b, reason)
+}
+
+func addUnrepaired(out *api.RepairRun, b unkai.Bucket, reason string) {
 	at := slices.IndexFunc(out.Unrepaired, func(u api.UnrepairedBuckets) bool { return u.Reason == reason })
 	if at < 0 {
 		at = len(out.Unrepaired)

@@ -25,7 +25,7 @@ type corruptKeys struct {
 	restored   atomic.Int64
 }
 
-// maxCorrupt limits the number of tracked keys. A node with more needs a new disk.
+// maxCorrupt limits the number of tracked keys. Repair finds the others once these are restored.
 const maxCorrupt = 64 << 10
 
 // CorruptKey is a key whose record is corrupt.
@@ -55,6 +55,46 @@ func (r *Local) markCorrupt(b unkai.Bucket, key []byte, e unkai.Epoch) {
 	}
 	set.detectedAt[b][string(key)] = e
 	set.count.Add(1)
+}
+
+func (r *Local) isMarkedCorrupt(b unkai.Bucket, key []byte) bool {
+	r.corrupt.mu.Lock()
+	defer r.corrupt.mu.Unlock()
+	_, ok := r.corrupt.detectedAt[b][string(key)]
+	return ok
+}
+
+// markScanned marks the corrupt keys that a scan has found. It checks each record again, because the
+// scan read a snapshot.
+func (r *Local) markScanned(b unkai.Bucket, suspects []hashedKey) {
+	space := r.topology().Space()
+	for _, s := range suspects {
+		if space.Hash(s.key) == s.hash && !r.isMarkedCorrupt(b, s.key) && !r.HasTooManyCorrupt() {
+			r.CheckRecord(b, s.hash, s.key)
+		}
+	}
+}
+
+// CorruptBuckets returns this node's buckets that have unreadable records, in ascending order. While
+// the store lacks files, that includes the buckets that have not been scanned yet.
+func (r *Local) CorruptBuckets() (out []unkai.Bucket) {
+	stats, top := r.engine.Stats(), r.topology()
+	if stats.Corrupt == 0 && stats.MissingFiles == 0 && r.CorruptCount() == 0 {
+		return nil
+	}
+	for i := range r.trees {
+		b, t := unkai.Bucket(i), &r.trees[i]
+		t.mu.Lock()
+		isCorrupt := t.skippedCorrupt || stats.MissingFiles > 0 && !t.built
+		t.mu.Unlock()
+		r.corrupt.mu.Lock()
+		isCorrupt = isCorrupt || len(r.corrupt.detectedAt[b]) > 0
+		r.corrupt.mu.Unlock()
+		if isCorrupt && r.isMember(top.Route(b)) {
+			out = append(out, b)
+		}
+	}
+	return out
 }
 
 // clearCorrupt records that a key is readable. The caller must hold the key lock, so that a new
@@ -111,7 +151,7 @@ func (r *Local) CorruptKeys() []CorruptKey {
 	return out
 }
 
-// HasTooManyCorrupt reports whether more keys are corrupt than can be restored individually.
+// HasTooManyCorrupt reports whether more keys are corrupt than can be tracked at once.
 func (r *Local) HasTooManyCorrupt() bool {
 	r.corrupt.mu.Lock()
 	defer r.corrupt.mu.Unlock()
@@ -142,6 +182,7 @@ func (r *Local) clearCorruptBucket(b unkai.Bucket) {
 	defer set.mu.Unlock()
 	set.count.Add(-int64(len(set.detectedAt[b])))
 	delete(set.detectedAt, b)
+	set.full = set.full && set.count.Load() == maxCorrupt
 }
 
 // CheckRecord reads a key's record and marks the key as corrupt or readable.

@@ -118,7 +118,7 @@ func (r *Local) Read(c *Call) bool {
 	}
 	if err != nil {
 		r.counters.failed.Add(1)
-		if errors.Is(err, store.ErrCorrupt) {
+		if errors.Is(err, store.ErrCorrupt) && !r.isMarkedCorrupt(c.Bucket, c.Key) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
 		return c.completeWith(Failed, fmt.Errorf("read: %w", err))

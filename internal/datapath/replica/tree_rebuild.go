@@ -47,6 +47,7 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 			t.trackOmitted(job.omitted)
 		}
 	}
+	r.markScanned(b, job.suspects)
 	if err == nil {
 		err = job.install()
 	}
@@ -121,6 +122,7 @@ type rebuild struct {
 	counters       usageCounters
 	skippedCorrupt bool
 	omitted        hashSet
+	suspects       []hashedKey // The corrupt records whose keys are readable
 }
 
 // takeSnapshot returns a snapshot of a bucket. Later changes accumulate in tree.afterSnapshot.
@@ -177,6 +179,9 @@ func (job *rebuild) scanRecords(ctx context.Context, snapshot iter.Seq2[store.En
 			job.skippedCorrupt = true // Repair will find the record missing on this replica
 			if len(job.omitted) < maxOmitted {
 				job.omitted[e.Hash] = struct{}{}
+			}
+			if len(e.Key) > 0 && len(job.suspects) < maxCorrupt {
+				job.suspects = append(job.suspects, hashedKey{e.Hash, slices.Clone(e.Key)})
 			}
 			continue
 		}

@@ -47,16 +47,23 @@ func needsTree(top *topology.Topology, route *topology.Route) bool {
 	return len(route.Members) > 1 || top.HasNamespaces()
 }
 
-func (r *Repairer) needsRebuild(top *topology.Topology, b unkai.Bucket) bool {
-	route := top.Route(b)
-	return slices.Contains(route.Members, r.Self) && needsTree(top, route) && r.Replica.NeedsRebuild(b)
+// needsRebuildFunc returns a predicate for the buckets to scan. Even a sole replica scans a store
+// with corruption, to report the affected buckets.
+func (r *Repairer) needsRebuildFunc(top *topology.Topology) func(unkai.Bucket) bool {
+	stats := r.Replica.StoreStats()
+	isCorrupt := stats.MissingFiles > 0 || stats.Corrupt > 0
+	return func(b unkai.Bucket) bool {
+		route := top.Route(b)
+		return slices.Contains(route.Members, r.Self) && (isCorrupt || needsTree(top, route)) && r.Replica.NeedsRebuild(b)
+	}
 }
 
 // RebuildBacklog returns the number of buckets that are waiting to be scanned.
 func (r *Repairer) RebuildBacklog() (n int64) {
 	top := r.Topology()
+	needsRebuild := r.needsRebuildFunc(top)
 	for b := range top.Buckets {
-		if r.needsRebuild(top, unkai.Bucket(b)) {
+		if needsRebuild(unkai.Bucket(b)) {
 			n++
 		}
 	}
@@ -66,10 +73,11 @@ func (r *Repairer) RebuildBacklog() (n int64) {
 // rebuildTrees rebuilds every local tree that needs it. It returns false if the context has ended.
 func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 	top := r.Topology()
+	needsRebuild := r.needsRebuildFunc(top)
 	worked := time.Duration(0)
 	for b := range top.Buckets {
 		bucket := unkai.Bucket(b)
-		if !r.needsRebuild(top, bucket) {
+		if !needsRebuild(bucket) {
 			continue
 		}
 		start := time.Now()

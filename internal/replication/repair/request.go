@@ -27,6 +27,9 @@ type Report struct {
 	Rounds     int64               `json:"settled"`            // keys that needed a round
 	Failed     int64               `json:"failed"`             // records that a store failed to install
 	Bytes      int64               `json:"bytes"`              // bytes exchanged
+	// Corrupt holds the requested buckets in which this node has unreadable records, whether or not
+	// it leads them. Merkle trees omit such records, so equal trees do not show that they are intact.
+	Corrupt BucketSet `json:"corrupt,omitempty"`
 }
 
 // UnrepairedBuckets groups the buckets that could not be verified for the same reason.
@@ -63,8 +66,10 @@ const (
 	// minRequestDuration keeps a repair open in case this node becomes the leader of buckets whose
 	// leader has just gone down.
 	minRequestDuration = time.Second
-	maxRequests        = 4
-	maxReasons         = 16
+	// restoreTimeout is how long a repair waits for the next corrupt record to be restored.
+	restoreTimeout = minRenewalBackoff + 5*time.Second
+	maxRequests    = 4
+	maxReasons     = 16
 	// thoroughAfterTries is the number of comparisons after which leaves that keep changing are
 	// repaired too.
 	thoroughAfterTries = 3
@@ -89,6 +94,9 @@ type repairRequest struct {
 	report    Report
 	startedAt time.Time
 	buckets   []bucketProgress // by bucket
+	// restored is the last value of Replica.RestoredCount, which changed at restoredAt.
+	restored   int64
+	restoredAt time.Time
 }
 
 type bucketProgress struct {
@@ -252,17 +260,36 @@ func (c *comparison) markIncomplete(cause reason, id unkai.NodeID) {
 	}
 }
 
-// finishRequests ends the repairs that have no pending bucket that this node leads.
+// recordCorruption updates the report with this node's corrupt buckets. It reports whether the repair
+// should wait for them to be restored.
+func (req *repairRequest) recordCorruption(corrupt []unkai.Bucket, restored int64) bool {
+	req.report.Corrupt = nil // earlier copies of the report share the old set
+	for _, b := range corrupt {
+		if req.report.Buckets == nil || slices.Contains(req.report.Buckets, b) {
+			req.report.Corrupt.Add(b)
+		}
+	}
+	if req.restoredAt.IsZero() || restored != req.restored {
+		req.restored, req.restoredAt = restored, time.Now()
+	}
+	return req.report.Corrupt != nil && time.Since(req.restoredAt) < restoreTimeout
+}
+
+// finishRequests ends the repairs that wait neither for a bucket that this node leads nor for its
+// corrupt records.
 func (r *Repairer) finishRequests() {
-	top := r.Topology()
 	s := &r.requests
+	if !s.hasRunning() {
+		return
+	}
+	top, corrupt := r.Topology(), r.Replica.CorruptBuckets()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, req := range s.all {
 		if !req.report.Running || time.Since(req.startedAt) < minRequestDuration {
 			continue
 		}
-		req.report.Running = false
+		req.report.Running = req.recordCorruption(corrupt, r.Replica.RestoredCount())
 		for b := range req.buckets {
 			if req.buckets[b].pending && r.isLeader(top.Route(unkai.Bucket(b))) {
 				req.report.Running = true

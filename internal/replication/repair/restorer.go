@@ -28,7 +28,8 @@ type Restorer struct {
 
 	nextRenewal time.Time // the earliest time to request a new epoch
 	pause       time.Duration
-	cursor      int // index of the next corrupt key to restore
+	restored    int64 // Replica.RestoredCount at the last renewal
+	cursor      int   // index of the next corrupt key to restore
 	migrations  map[unkai.Bucket]observedMigration
 	warned      bool
 }
@@ -39,8 +40,8 @@ const (
 	// renewalDelay precedes the first renewal, so that one new epoch covers the corrupt records
 	// that are found together.
 	renewalDelay = 2 * time.Second
-	// Further renewals back off exponentially, so that a failing disk does not keep the managers
-	// busy.
+	// Further renewals back off exponentially while they restore nothing, so that a failing disk does
+	// not keep the managers busy.
 	minRenewalBackoff = 10 * time.Second
 	maxRenewalBackoff = 10 * time.Minute
 	// migrationTimeout is how long to wait for a migration that other replicas can complete. A
@@ -73,7 +74,7 @@ func (r *Restorer) Step(ctx context.Context) {
 	if r.Replica.HasTooManyCorrupt() && !r.warned {
 		r.warned = true
 		r.Log.Error("too many corrupt records to restore individually", "records", len(corrupt),
-			"hint", "stop the node, replace the disk or empty its store, and restart it")
+			"hint", "repair restores them in stages; check the disk, keep its files, and see docs/TROUBLESHOOTING.md#data-corruption")
 	}
 	top := r.Topology()
 	var renewals []topology.EpochRenewal
@@ -115,9 +116,13 @@ func (r *Restorer) renewEpochsIfDue(ctx context.Context, renewals []topology.Epo
 	if now.Before(r.nextRenewal) {
 		return
 	}
+	if restored := r.Replica.RestoredCount(); restored > r.restored {
+		r.restored, r.pause = restored, 0
+	}
 	r.pause = min(max(2*r.pause, minRenewalBackoff), maxRenewalBackoff)
 	r.nextRenewal = now.Add(r.pause)
 	if err := r.RenewEpochs(ctx, renewals); err != nil && ctx.Err() == nil {
+		r.pause, r.nextRenewal = 0, now.Add(minRenewalBackoff) // an outage must not delay the restore after it
 		r.Log.Warn("cannot restore corrupt records until the managers renew their buckets' epoch; retrying", "buckets", len(renewals), "err", err,
 			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")
 	}

@@ -635,3 +635,31 @@ type errChanCallback chan error
 
 // WriteDone implements store.WriteCallback.
 func (d errChanCallback) WriteDone(w *store.Write) { d <- w.Err }
+
+// The scan at startup finds all corrupt keys, so one renewal restores them without any read. An
+// outage of the managers does not delay that.
+func TestScannedCorruptionIsRestoredWithoutReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newCorruptCluster(t, 3, 2)
+		n := h.Nodes[1]
+		for i := range 50 {
+			key := fmt.Sprint("key", i)
+			nodetest.RunOps(h.Nodes[0].Coordinator, setOp(key, "v"))
+			synctest.Wait()
+			h.corruptKeys(key)
+		}
+		h.RebuildTrees(t)
+		if keys, buckets := n.Local.CorruptCount(), n.Local.CorruptBuckets(); keys != 50 || len(buckets) == 0 {
+			t.Fatalf("the scan found %d corrupt keys in buckets %v, want 50", keys, buckets)
+		}
+		renew := h.restorer.RenewEpochs
+		h.restorer.RenewEpochs = func(context.Context, []topology.EpochRenewal) error { return errors.New("no majority") }
+		h.runRestorer(t, 3*time.Minute)
+		h.restorer.RenewEpochs = renew
+		h.runRestorer(t, 12*time.Second)
+		h.RebuildTrees(t)
+		if buckets := n.Local.CorruptBuckets(); len(h.bad) > 0 || len(buckets) > 0 || h.renewCalls != 1 {
+			t.Errorf("%d keys in buckets %v are corrupt after %d renewals", len(h.bad), buckets, h.renewCalls)
+		}
+	})
+}
