@@ -85,6 +85,28 @@ groups:
           summary: "{{ $labels.instance }} has detected corrupt records"
           description: "The node restores them from other replicas, if there are any. Check its disk and memory for hardware faults."
 
+      - alert: UnkaiStoreUnusable
+        expr: unkai_store_unusable == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The store of {{ $labels.instance }} is damaged, missing or outdated"
+          description: "Keep its files. `unkai status` gives the reason and the next step. See docs/RECOVERY.md."
+
+      - alert: UnkaiDataLoss
+        expr: max by (job) (unkai_buckets_suspect + unkai_buckets_lost) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} buckets may lack data after a recovery"
+          description: "Follow the steps in `unkai status`, then run `unkai recover --acknowledge`."
+
+      - alert: UnkaiIncarnationsLow
+        expr: max by (job) (unkai_incarnations_used) > 32767
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has used {{ $value }} of its 65535 node incarnations"
+          description: "At the limit, no node can join. `unkai status` says what to do."
+
       - alert: UnkaiPanicked
         expr: increase(unkai_connections_panicked_total[1h]) > 0
         labels: {severity: warning}

@@ -32,8 +32,9 @@ const longName = "unkai-2.unkai.production-eu-west.svc.cluster.local:11011"
 // degradedCluster is a fake cluster in three zones whose second node is down.
 type degradedCluster struct {
 	fakeCluster
-	nodes int
-	job   *api.Job
+	nodes  int
+	job    *api.Job
+	damage string // If set, the second node runs with this damage
 }
 
 func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
@@ -45,6 +46,10 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 			ID: fmt.Sprint("n", i), Peer: fmt.Sprintf("10.0.0.%d:11011", i), Zone: []string{"a", "b", "<b>c"}[i%3], State: "attached",
 			Alive: i != 2, Present: 3072 / c.nodes, Limit: 1 << 30, Used: 1 << 20,
 		})
+	}
+	if c.damage != "" {
+		list.FaultTolerance.Damaged = []api.DamagedNode{{Node: "n2", Reason: c.damage}}
+		list.Nodes[1].Alive, list.Nodes[1].Problem = true, "DAMAGED: "+c.damage
 	}
 	list.Nodes[2].Name, list.Retired = longName, []api.Node{{ID: "old", Name: "db9:11011"}}
 	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5}}, {Address: "10.0.1.2"}}
@@ -211,6 +216,7 @@ func (s *pageSite) countResponses(prefix string, status int) (n int) {
 func TestPageInABrowser(t *testing.T) {
 	b := startBrowser(t)
 	t.Run("overview", func(t *testing.T) { testOverview(t, b) })
+	t.Run("disasters", func(t *testing.T) { testDisasters(t, b) })
 	t.Run("tables", func(t *testing.T) { testTables(t, b) })
 	t.Run("key browser", func(t *testing.T) { testKeyBrowser(t, b) })
 	t.Run("restricted users", func(t *testing.T) { testRestrictedUsers(t, b) })
@@ -236,6 +242,18 @@ func testOverview(t *testing.T, b *browser) {
 	}
 	if got := b.evaluate(t, `document.querySelectorAll('[title="10.0.0.256:11011: up"]').length`); got != "1" {
 		t.Errorf("got %s cells for the last node", got)
+	}
+}
+
+func testDisasters(t *testing.T, b *browser) {
+	b.open(t, startPageSite(t, degradedCluster{nodes: 3, damage: "<i>no store"}, "ops").url)
+	visible := b.waitForText(t, "1 of 3 nodes has damaged or corrupt data", "10.0.0.2:11011: DAMAGED: <i>no store", "A node cannot use its store")
+	if strings.Contains(visible, "Restart it") {
+		t.Errorf("the page advises a restart:\n%s", visible)
+	}
+	got := b.evaluate(t, `summarizeHealth(feeds.get('/v1/nodes').data, {data_loss: {suspect_buckets: [1, 2], lost_buckets: null}, warnings: ['zone a']}).join()`)
+	if !strings.Contains(got, "DATA LOSS: a recovery left 2 suspect buckets") || !strings.Contains(got, "Warning: zone a") {
+		t.Errorf("the summary lacks the data loss or the warning: %s", got)
 	}
 }
 

@@ -134,6 +134,7 @@ var nodeMetrics = []metric{
 
 var (
 	readyDesc    = prometheus.NewDesc("unkai_ready", "1 if this node or gateway serves clients, else 0.", nil, nil)
+	unusableDesc = prometheus.NewDesc("unkai_store_unusable", "1 if this node does not serve because its store is damaged, missing or outdated, else 0. It is also exported while the node is not ready.", nil, nil)
 	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1. The labels give the version, node ID, storage engine and sync policy.", []string{"version", "node", "store", "sync"}, nil)
 	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Client operations, by command.", []string{"command"}, nil)
 	scannedDesc  = prometheus.NewDesc("unkai_scanned_records_total", "Records read by scans of this node's store, by purpose: rebuild, scrub, repair, migration, listing (also backups and queries), mode_change, sweep (after flush_all or a mode change) or index_cleanup.", []string{"purpose"}, nil)
@@ -166,13 +167,14 @@ var labeledCounts = []struct {
 }
 
 // collector derives metrics from a status at scrape time, so requests do not update a second set of
-// counters. A process that is not serving exports only unkai_ready and unkai_info, because zeros
-// would look like data loss.
+// counters. A process that is not serving exports only unkai_ready, unkai_info and
+// unkai_store_unusable, because zeros would look like data loss.
 type collector func() api.Status
 
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- readyDesc
 	ch <- infoDesc
+	ch <- unusableDesc
 	ch <- commandsDesc
 	ch <- resultsDesc
 	ch <- scannedDesc
@@ -204,6 +206,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	send(readyDesc, prometheus.GaugeValue, boolToInt(s.Ready && s.RejectReason == ""))
 	send(infoDesc, prometheus.GaugeValue, 1, s.Version, s.Node, s.StoreKind, s.Sync)
+	if !s.Gateway {
+		send(unusableDesc, prometheus.GaugeValue, boolToInt(s.Damage != ""))
+	}
 	if !s.Ready {
 		return
 	}

@@ -15,6 +15,12 @@ var clusterMetrics = []metric{
 	newGauge("survives_reads_nodes", "Further node failures that the cluster tolerates with every bucket readable, or -1 if a bucket is already unreadable.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Reads.Nodes) }),
 	newGauge("restart_safe", "1 if any single node can be restarted without making keys unavailable, else 0.", func(s *api.Status) int64 { return boolToInt(s.FaultTolerance.RestartSafe) }),
 	newGauge("nodes_away", "Cluster members that are unreachable from this node.", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Unreachable)) }),
+	newGauge("nodes_damaged", "Cluster members that run but do not serve, because their store is damaged, missing or outdated.", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Damaged)) }),
+	newGauge("nodes_corrupt", "Cluster members with unreadable records that are not yet restored.", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Corrupt)) }),
+	newGauge("zones_critical", "Zones whose loss alone would make keys unavailable or leave the managers without a majority. 0 if all nodes are in one zone.", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.CriticalZones)) }),
+	newGauge("buckets_suspect", "Buckets that may lack acknowledged writes after a recovery, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(dataLoss(s).Suspect)) }),
+	newGauge("buckets_lost", "Buckets that a recovery restarted empty, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(dataLoss(s).Lost)) }),
+	newGauge("incarnations_used", "Node incarnations that the cluster has used, of 65,535 in its life.", func(s *api.Status) int64 { return int64(s.IncarnationsUsed) }),
 
 	newGauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Managers.Nodes)) }),
 	newGauge("managers_alive", "Managers that are reachable from this node.", func(s *api.Status) int64 { return int64(s.FaultTolerance.Managers.Alive) }),
@@ -44,6 +50,13 @@ var clusterMetrics = []metric{
 	newGauge("copy_strain", "Client p99 latency during background copying, relative to before it started. 0 if there is no copying or no client load.", func(s *api.Status) float64 { return s.Throttle.LatencyRatio }),
 	newGauge("job_bytes_per_second", "Rate in bytes per second at which the running job moved data in the last 30 seconds. Prefer the rate of unkai_moved_bytes_total.", func(s *api.Status) float64 { return runningJob(s).Rate }),
 	newGauge("job_left_seconds", "Estimated seconds until the running job finishes, or 0 if unknown.", func(s *api.Status) float64 { return runningJob(s).SecondsLeft }),
+}
+
+func dataLoss(s *api.Status) *api.DataLoss {
+	if s.DataLoss == nil {
+		return &api.DataLoss{}
+	}
+	return s.DataLoss
 }
 
 func runningJob(s *api.Status) *api.Job {

@@ -160,12 +160,17 @@ func TestMetricsWhileStarting(t *testing.T) {
 		if !strings.HasPrefix(name, "unkai_") || strings.HasPrefix(name, "unkai_info{") {
 			continue
 		}
-		if name != "unkai_ready" || v != 0 {
+		if name != "unkai_ready" && name != "unkai_store_unusable" || v != 0 {
 			t.Errorf("%s %v", name, v)
 		}
 	}
 	if _, ok := samples["unkai_ready"]; !ok {
 		t.Error("no unkai_ready")
+	}
+	s.Damage = "no store"
+	samples, _ = parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())
+	if samples["unkai_store_unusable"] != 1 {
+		t.Error("a damaged node does not report unkai_store_unusable")
 	}
 }
 

@@ -22,6 +22,16 @@ type FaultTolerance struct {
 	Zones       []string `json:"zones,omitempty"`
 	Unreachable []string `json:"away"`
 	Nodes       int      `json:"nodes"` // Including unreachable nodes
+	// Damaged describes the nodes in Unreachable that run but cannot use their stores.
+	Damaged []DamagedNode `json:"damaged,omitempty"`
+	// Corrupt lists the nodes with unreadable records. They count as down for the affected buckets.
+	Corrupt []CorruptNode `json:"corrupt,omitempty"`
+	// CorruptBuckets counts the buckets that corruption leaves without a quorum even if all nodes
+	// return.
+	CorruptBuckets int `json:"corrupt_buckets,omitempty"`
+	// CriticalZones lists the zones whose loss would make keys unavailable or block topology
+	// changes. It is empty if all nodes are in one zone.
+	CriticalZones []string `json:"critical_zones,omitempty"`
 	// Full lists the nodes whose stores are full. GrowingWrites is the tolerance of writes that
 	// need more space, with full nodes counted as down. Both are unset if no node is full.
 	Full          []string   `json:"full,omitempty"`
@@ -89,32 +99,46 @@ type ManagerQuorum struct {
 	// Spare is how many more managers can fail without blocking topology changes. It is negative if
 	// changes are already blocked.
 	Spare int `json:"spare"`
+	// CriticalZones lists the zones whose failure alone would block topology changes.
+	CriticalZones []string `json:"needed_zones,omitempty"`
 }
 
 const maxListedBuckets = 16
 
 // NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes.
-func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool) *FaultTolerance {
-	health := top.Health(isAlive)
+func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
+	isCorrupt := faults.isCorruptFunc()
+	health := top.HealthWithCorruption(isAlive, isCorrupt)
 	ft := &FaultTolerance{
 		HasEventual: top.HasMixedModes(), Writes: newTolerance(&health, &health.Writes), Reads: newTolerance(&health, &health.Reads), Zones: health.Zones, LostBuckets: health.LostBuckets,
 		Unavailable: health.CountUnavailable(), Nodes: len(top.Nodes), Unreachable: []string{}, CriticalNodes: FormatNodeIDs(health.CriticalNodes), Buckets: top.Buckets, Migrating: top.CountMigrating(),
-		Managers: ManagerQuorum{Nodes: FormatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare},
+		Managers:       ManagerQuorum{Nodes: FormatNodeIDs(top.Managers), Alive: health.ManagersAlive, Spare: health.ManagersSpare, CriticalZones: health.ManagerZones},
+		CorruptBuckets: health.CorruptBuckets,
+	}
+	if slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return n.Zone != top.Nodes[0].Zone }) {
+		ft.CriticalZones = mergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones, ft.Managers.CriticalZones)
 	}
 	retired := top.RetiredNodes()
 	for _, n := range top.Nodes {
-		switch alive := isAlive(n.ID); {
+		alive, f := isAlive(n.ID), faults[n.ID]
+		if alive && f.isCorrupt() {
+			ft.Corrupt = append(ft.Corrupt, CorruptNode{Node: n.ID.String(), Keys: f.CorruptKeys, MissingFiles: f.MissingFiles})
+		}
+		switch {
 		case !alive && slices.Contains(retired, n.ID):
 			ft.HandoffPending = append(ft.HandoffPending, n.ID.String())
 			ft.Nodes--
 		case !alive:
 			ft.Unreachable = append(ft.Unreachable, n.ID.String())
+			if f.Damage != "" {
+				ft.Damaged = append(ft.Damaged, DamagedNode{Node: n.ID.String(), Reason: f.Damage})
+			}
 		case isFull(n.ID):
 			ft.Full = append(ft.Full, n.ID.String())
 		}
 	}
 	if len(ft.Full) > 0 {
-		withoutFull := top.Health(func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) })
+		withoutFull := top.HealthWithCorruption(func(id unkai.NodeID) bool { return isAlive(id) && !isFull(id) }, isCorrupt)
 		growth := newTolerance(&withoutFull, &withoutFull.Writes)
 		ft.GrowingWrites = &growth
 		if growth.WithoutQuorum == 0 {
@@ -122,7 +146,7 @@ func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID
 		}
 	}
 	ft.UnderReplicated = findUnderReplication(top, isAlive)
-	for _, n := range top.NamespaceTolerances(isAlive) {
+	for _, n := range top.NamespaceTolerances(isAlive, isCorrupt) {
 		out := NamespaceTolerance{Mode: string(n.Mode), Nodes: n.Nodes, Disks: n.Disks}
 		if len(health.Zones) > 0 {
 			out.Zones = &n.Zones
@@ -159,6 +183,20 @@ func FormatNodeIDs(ids []unkai.NodeID) []string {
 	return out
 }
 
+func mergeZones(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+// IsDamaged reports whether a node is in Damaged.
+func (ft *FaultTolerance) IsDamaged(id string) bool {
+	return slices.ContainsFunc(ft.Damaged, func(n DamagedNode) bool { return n.Node == id })
+}
+
+// DownNodes returns the unreachable nodes that are not known to be running.
+func (ft *FaultTolerance) DownNodes() []string {
+	return slices.DeleteFunc(slices.Clone(ft.Unreachable), ft.IsDamaged)
+}
+
 // ToleratedFailures returns how many nodes can fail before a bucket loses its read or write quorum,
 // or -1 if a bucket has already lost it.
 func (ft *FaultTolerance) ToleratedFailures() int { return min(ft.Writes.Nodes, ft.Reads.Nodes) }
@@ -170,14 +208,27 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 			lines = append(lines, [2]string{label, fmt.Sprintf(format, args...)})
 		}
 	}
+	for _, n := range ft.Damaged {
+		addLine(true, "DAMAGED", "node %s: %s", n.Node, n.Reason)
+	}
+	addLine(len(ft.Damaged) > 0, "next step", "%s", DamageAdvice)
+	for _, n := range ft.Corrupt {
+		addLine(true, "CORRUPT", "node %s: %s", n.Node, n.Describe())
+	}
+	addLine(len(ft.Corrupt) > 0, "next step", "%s", ft.corruptionAdvice())
+	usable := "reachable"
+	if len(ft.Corrupt)+len(ft.Damaged) > 0 {
+		usable = "reachable and intact"
+	}
 	for _, op := range []struct {
 		*Tolerance
 		verb string
 	}{{&ft.Writes, "written"}, {&ft.Reads, "read"}} {
-		addLine(op.WithoutQuorum > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are reachable (%s)", ft.formatBucketCount(op.WithoutQuorum), ft.Buckets, op.verb, formatBucketList(op.Buckets, op.WithoutQuorum))
+		addLine(op.WithoutQuorum > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are %s (%s)", ft.formatBucketCount(op.WithoutQuorum), ft.Buckets, op.verb, usable, formatBucketList(op.Buckets, op.WithoutQuorum))
 	}
 	for _, r := range ft.Recoveries {
 		switch {
+		case ft.IsDamaged(r.Node): // A restart would not help
 		case r.Recovered == r.Buckets:
 			addLine(true, "recover", "node %s: makes %d buckets available again", r.Node, r.Buckets)
 		case r.Recovered > 0:
@@ -186,14 +237,18 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 			addLine(true, "recover", "node %s: %d buckets need it and other nodes", r.Node, r.Buckets)
 		}
 	}
-	addLine(len(ft.Recoveries) > 0, "next step", "restart these nodes with their data; %s", ft.unrecoverableAdvice())
+	down := ft.DownNodes()
+	needsDownNodes := slices.ContainsFunc(ft.Recoveries, func(r NodeRecovery) bool { return !ft.IsDamaged(r.Node) })
+	lacksManagers := ft.Managers.Spare < 0 && len(down) > 0
+	addLine(lacksManagers, "NO MAJORITY", "%d of %d managers are available, so the topology cannot change", ft.Managers.Alive, len(ft.Managers.Nodes))
+	addLine(needsDownNodes || lacksManagers, "next step", "%s", downNodesAdvice(down))
 	addLine(ft.LostBuckets > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", ft.LostBuckets)
-	addLine(ft.LostBuckets > 0, "next step", "%s", ft.lostBucketsAdvice())
+	addLine(ft.LostBuckets > 0, "next step", "%s", lostBucketsAdvice)
 	if h := ft.UnderReplicated; h != nil && h.Buckets > ft.LostBuckets {
 		addLine(true, "REPLICAS LOST", "%d buckets are under-replicated because a replica lost its data", h.Buckets)
 		addLine(true, "next step", "%s", h.Remedy)
 	}
-	addLine(len(ft.Unreachable) > 0, "down", "%s", strings.Join(ft.Unreachable, ", "))
+	addLine(len(down) > 0, "down", "%s", strings.Join(down, ", "))
 	for _, id := range ft.HandoffPending {
 		addLine(true, "retired", "%s", ft.DescribeRetired(id))
 	}
@@ -279,9 +334,7 @@ func formatFailures(n int, unit string) string {
 
 func (ft *FaultTolerance) describeZoneFailures() string {
 	writes, reads := *ft.Writes.Zones, *ft.Reads.Zones
-	critical := slices.Concat(ft.Writes.CriticalZones, ft.Reads.CriticalZones)
-	slices.Sort(critical)
-	critical = slices.Compact(critical)
+	critical := mergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones)
 	switch {
 	case len(critical) == len(ft.Zones):
 		return fmt.Sprintf("tolerates 0 failures of %d zones", len(ft.Zones))
@@ -296,6 +349,8 @@ func (ft *FaultTolerance) describeZoneFailures() string {
 
 func (ft *FaultTolerance) describeRestartSafety() string {
 	switch {
+	case ft.Unavailable > 0 && len(ft.Damaged)+ft.CorruptBuckets > 0:
+		return "not safe: first recover the damaged or corrupt stores"
 	case len(ft.Recoveries) > 0:
 		return "not safe: first recover the nodes that are down"
 	case ft.Unavailable > 0:

@@ -70,7 +70,7 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 		}, []string{"zones:", "LOST"}},
 		{"one is left", []unkai.NodeID{1, 2, 3, 4}, nil, []string{"managers: 1 of 5 reachable: the topology cannot change; reads and writes do not need the managers", "and other nodes"}, nil},
 	} {
-		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.down, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) })
+		s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(test.down, id) }, func(id unkai.NodeID) bool { return slices.Contains(test.full, id) }, nil)
 		var text strings.Builder
 		for _, l := range s.Describe() {
 			text.WriteString(l[0] + ": " + l[1] + "\n")
@@ -95,17 +95,16 @@ func TestDescribeReflectsNodeStates(t *testing.T) {
 func TestDescribeRareStates(t *testing.T) {
 	two, one := 2, 1
 	for want, s := range map[string]FaultTolerance{
-		"writes tolerate 1 node failure, reads 2 node failures":                                         {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
-		"reads tolerate 0 node failures; some buckets cannot be written":                                {Writes: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
-		"writes tolerate 1 node failure; some buckets cannot be read":                                   {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
-		"not safe: 5 nodes are each needed for a quorum":                                                {CriticalNodes: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
-		"not safe: every live node is needed for a quorum":                                              {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
-		"3 buckets have no quorum even if all nodes return":                                             {LostBuckets: 3},
-		"preview the data loss with 'unkai plan rebalance --give-up-lost'":                              {LostBuckets: 3},
-		"run 'unkai job cancel', then preview the data loss with 'unkai plan rebalance --give-up-lost'": {LostBuckets: 3, Migrating: 1},
-		"not safe: some buckets are LOST, and no returning node":                                        {LostBuckets: 3, Unavailable: 3},
-		"not safe: first recover the nodes that are down":                                               {LostBuckets: 3, Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
-		"preview the data loss with 'unkai plan detach NODE… --give-up-lost'":                           {Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
+		"writes tolerate 1 node failure, reads 2 node failures":          {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: 2}},
+		"reads tolerate 0 node failures; some buckets cannot be written": {Writes: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+		"writes tolerate 1 node failure; some buckets cannot be read":    {Writes: Tolerance{Nodes: 1}, Reads: Tolerance{Nodes: -1, WithoutQuorum: 1}, Unavailable: 1},
+		"not safe: 5 nodes are each needed for a quorum":                 {CriticalNodes: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
+		"not safe: every live node is needed for a quorum":               {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
+		"3 buckets have no quorum even if all nodes return":              {LostBuckets: 3},
+		"run 'unkai recover', which shows the data loss":                 {LostBuckets: 3},
+		"not safe: some buckets are LOST, and no returning node":         {LostBuckets: 3, Unavailable: 3},
+		"not safe: first recover the nodes that are down":                {LostBuckets: 3, Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
+		"run 'unkai recover --lost NODE,…'":                              {Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
@@ -172,7 +171,7 @@ func startJob(kind topology.ChangeKind, nodes ...unkai.NodeID) func(*topology.To
 func TestRemediesForLostReplicas(t *testing.T) {
 	never := func(unkai.NodeID) bool { return false }
 	underReplication := func(top *topology.Topology, down ...unkai.NodeID) *UnderReplication {
-		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(down, id) }, never).UnderReplicated
+		return NewFaultTolerance(top, func(id unkai.NodeID) bool { return !slices.Contains(down, id) }, never, nil).UnderReplicated
 	}
 	top := newFiveNodeTopology(t)
 	if h := underReplication(top); h != nil {
@@ -188,7 +187,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 		t.Errorf("%+v", h)
 	}
 	top = applyChanges(t, top, func(top *topology.Topology) (topology.Topology, error) { return top.CancelJob() }, completeJob)
-	s := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, never)
+	s := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, never, nil)
 	if s.UnderReplicated == nil || s.UnderReplicated.Remedy != "unkai attach 0000000000000005" || s.Writes.Nodes != 0 {
 		t.Fatalf("%+v", s)
 	}
@@ -206,7 +205,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 		"attach": startJob(topology.KindAttach, 5), "rebalance": startJob(topology.KindRebalance),
 	} {
 		repaired := applyChanges(t, top, remedy, completeJob)
-		if s := NewFaultTolerance(repaired, func(unkai.NodeID) bool { return true }, never); s.UnderReplicated != nil || s.Writes.Nodes != 1 || repaired.Job != nil {
+		if s := NewFaultTolerance(repaired, func(unkai.NodeID) bool { return true }, never, nil); s.UnderReplicated != nil || s.Writes.Nodes != 1 || repaired.Job != nil {
 			t.Errorf("%s does not help: %+v, %+v", name, s.UnderReplicated, repaired.Job)
 		}
 	}
@@ -228,7 +227,7 @@ func TestDescribeNamespaceTolerance(t *testing.T) {
 			}
 			return top.CommitModeChange(none)
 		})
-	s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false })
+	s := NewFaultTolerance(top, func(id unkai.NodeID) bool { return id != 5 }, func(unkai.NodeID) bool { return false }, nil)
 	want := "cart: (always writable): tolerates 3 node failures; acknowledged writes survive 1 disk failure"
 	if !slices.Contains(s.Describe(), [2]string{"namespaces", want}) {
 		t.Errorf("missing: %s\n%v", want, s.Describe())

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"strings"
 
 	"unkai"
@@ -43,15 +44,29 @@ func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) boo
 	return out
 }
 
-// restoreAdvice replaces --give-up-lost, which changes the topology and so needs a manager quorum.
-const restoreAdvice = "if a majority of the managers is permanently lost, restore a backup into a new cluster with 'unkai restore'"
+// DamageAdvice is the next step for a node whose store is damaged, missing or outdated.
+const DamageAdvice = "put the files back, start the other replicas, or run 'unkai recover'; see docs/RECOVERY.md"
 
-// unrecoverableAdvice returns the advice for nodes that cannot be restarted with their data.
-func (ft *FaultTolerance) unrecoverableAdvice() string {
-	if ft.Managers.Spare < 0 {
-		return restoreAdvice
+const lostBucketsAdvice = "run 'unkai recover', which shows the data loss before it changes anything; see docs/RECOVERY.md"
+
+// downNodesAdvice returns the advice for nodes that a quorum or the managers' majority needs.
+func downNodesAdvice(down []string) string {
+	const maxListed = 8
+	list := "NODE,…"
+	if len(down) > 0 && len(down) <= maxListed {
+		list = strings.Join(down, ",")
 	}
-	return "if that is impossible, preview the data loss with 'unkai plan detach NODE… --give-up-lost'"
+	return "restart the nodes that are down with their data; if they are permanently lost, run 'unkai recover --lost " + list + "'; see docs/RECOVERY.md"
+}
+
+func (ft *FaultTolerance) corruptionAdvice() string {
+	switch {
+	case ft.CorruptBuckets > 0:
+		return fmt.Sprintf("%d buckets have too few intact replicas, so keep every store; if this persists, put the files back and restart, or run 'unkai recover'; see docs/RECOVERY.md", ft.CorruptBuckets)
+	case len(ft.Unreachable) > 0:
+		return "keep the store; the records are restored automatically once their other replicas are up"
+	}
+	return "wait for the records to be restored from other replicas; if this persists, see docs/TROUBLESHOOTING.md#data-corruption"
 }
 
 // DescribeRetired explains the state of a node in HandoffPending.
@@ -62,16 +77,4 @@ func (ft *FaultTolerance) DescribeRetired(id string) string {
 		return text
 	}
 	return text + ". If its disk is lost, run 'unkai detach " + id + " --disk-lost'"
-}
-
-// lostBucketsAdvice returns the advice for buckets that have no quorum even if all nodes return.
-func (ft *FaultTolerance) lostBucketsAdvice() string {
-	if ft.Managers.Spare < 0 {
-		return "first restart the managers that are down; " + restoreAdvice
-	}
-	first := ""
-	if ft.Migrating > 0 {
-		first = "run 'unkai job cancel', then "
-	}
-	return first + "preview the data loss with 'unkai plan rebalance --give-up-lost', or restore all nodes from copies of their data directories"
 }

@@ -2,19 +2,79 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+
+	"unkai"
+	"unkai/internal/core/topology"
 )
 
+func allExcept(down ...unkai.NodeID) func(unkai.NodeID) bool {
+	return func(id unkai.NodeID) bool { return !slices.Contains(down, id) }
+}
+
+func noneIsFull(unkai.NodeID) bool { return false }
+
 func TestAdviceWithoutManagerQuorum(t *testing.T) {
-	for name, s := range map[string]FaultTolerance{
-		"nodes down":   {Recoveries: []NodeRecovery{{"n", 1, 1}}, HandoffPending: []string{"m"}},
-		"buckets lost": {LostBuckets: 3, Migrating: 1},
+	s := FaultTolerance{Unreachable: []string{"a", "b"}, Managers: ManagerQuorum{Nodes: []string{"a", "b", "c"}, Spare: -1}}
+	if text := fmt.Sprint(s.Describe()); !strings.Contains(text, "NO MAJORITY") || !strings.Contains(text, "'unkai recover --lost a,b'") {
+		t.Errorf("want advice to recover, got %s", text)
+	}
+}
+
+func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
+	top := newFiveNodeTopology(t)
+	replicas := top.Route(9).Members
+	a, b := replicas[0], replicas[1]
+	corruptIn := func(bucket unkai.Bucket) (f StoreFaults) {
+		f.SetBuckets([]unkai.Bucket{bucket})
+		return f
+	}
+	for _, c := range []struct {
+		name         string
+		faults       ClusterFaults
+		down         unkai.NodeID
+		unavailable  int
+		want, absent string
+	}{
+		{"one corrupt", ClusterFaults{a: corruptIn(9)}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
+		{"earlier release", ClusterFaults{a: {CorruptKeys: 3}}, 0, 0, "tolerates 0 node failures", "NO QUORUM"},
+		{"different buckets", ClusterFaults{a: corruptIn(9), b: corruptIn(10)}, 0, 0, "wait for the records", "NO QUORUM"},
+		{"same bucket", ClusterFaults{a: corruptIn(9), b: corruptIn(9)}, 0, 1, "keep every store", "LOST"},
+		{"corrupt and down", ClusterFaults{a: corruptIn(9)}, b, 1, "recover node " + b.String(), "recover node " + a.String()},
+		{"corrupt and damaged", ClusterFaults{a: corruptIn(9), b: {Damage: "no store"}}, b, 1, "DAMAGED node " + b.String() + ": no store", "down"},
 	} {
-		s.Managers = ManagerQuorum{Nodes: []string{"n"}, Spare: -1}
-		text := fmt.Sprint(s.Describe())
-		if strings.Contains(text, "--give-up-lost") || !strings.Contains(text, "restore a backup into a new cluster") {
-			t.Errorf("%s: want advice to restore a backup and no --give-up-lost, got %s", name, text)
+		ft := NewFaultTolerance(top, allExcept(c.down), noneIsFull, c.faults)
+		text := fmt.Sprint(ft.Describe())
+		if ft.Unavailable != c.unavailable || !strings.Contains(text, c.want) || strings.Contains(text, c.absent) {
+			t.Errorf("%s: %d buckets are unavailable, want %d, with %q and without %q:\n%s", c.name, ft.Unavailable, c.unavailable, c.want, c.absent, text)
+		}
+	}
+}
+
+func TestWarnings(t *testing.T) {
+	setZones := func(zones string) func(*topology.Topology) {
+		return func(top *topology.Topology) {
+			for i := range top.Nodes {
+				top.Nodes[i].Zone = zones[i : i+1]
+			}
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*topology.Topology)
+		want   string
+	}{
+		"four zones": {setZones("abcdd"), "[]"},
+		"one zone":   {setZones("aaaaa"), "[]"},
+		"two zones":  {setZones("aabbb"), "[the loss of zone a or b would make keys unavailable; the loss of zone b would leave the managers"},
+		"managers":   {func(top *topology.Topology) { top.Managers = []unkai.NodeID{1, 4, 5} }, "[the loss of zone d would leave the managers"},
+		"seats":      {func(top *topology.Topology) { top.MaxSeat = 32768 }, "[the cluster has used 32768 of its 65535"},
+	} {
+		top := newFiveNodeTopology(t)
+		c.change(top)
+		if got := fmt.Sprint(FindWarnings(top, NewFaultTolerance(top, allExcept(), noneIsFull, nil))); !strings.HasPrefix(got, c.want) {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
 }

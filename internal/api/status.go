@@ -19,6 +19,10 @@ type Status struct {
 	Uptime  float64 `json:"uptime_seconds"`
 	Node    string  `json:"node"`
 
+	// Damage is why the node cannot use its store, or "". Such a node does not serve, but reports
+	// FaultTolerance if it knows the topology.
+	Damage string `json:"damage,omitempty"`
+
 	Addresses Addresses  `json:"addresses"`
 	TLS       *TLSStatus `json:"tls,omitempty"`
 
@@ -46,6 +50,10 @@ type Status struct {
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // Of the whole cluster
 	// DataLoss describes the whole cluster. It is nil unless a recovery awaits acknowledgment.
 	DataLoss *DataLoss `json:"data_loss,omitempty"`
+	// Warnings describes risks that do not affect the cluster yet.
+	Warnings []string `json:"warnings,omitempty"`
+	// IncarnationsUsed counts the incarnations of all nodes in the life of the cluster.
+	IncarnationsUsed int `json:"incarnations_used,omitempty"`
 	// Namespaces holds this node's share of each namespace's counts.
 	Namespaces []Namespace    `json:"namespaces,omitempty"`
 	Eventual   *EventualStats `json:"always_writable,omitempty"`

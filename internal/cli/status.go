@@ -19,7 +19,8 @@ func newStatusCommand(app *app) *cobra.Command {
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
 			"cluster takes one line. Otherwise the output shows the problem, which keys are\n" +
 			"unavailable, which nodes to recover, whether a restart is safe, and the\n" +
-			"progress of the running job.\n\n" +
+			"progress of the running job. A replica with corrupt records counts as down until\n" +
+			"they are restored. WARNING and DATA LOSS lines do not change the exit code.\n\n" +
 			"--verbose adds the node's own details and the full fault tolerance by node and\n" +
 			"zone.\n\n" +
 			"Exit codes:\n" +
@@ -71,6 +72,9 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 func checkAvailable(s *api.FaultTolerance) error {
 	if s == nil || s.Unavailable == 0 {
 		return nil
+	}
+	if len(s.Corrupt)+len(s.Damaged) > 0 {
+		return fmt.Errorf("%s: %w and intact", s.DescribeUnavailable(), errNoQuorum)
 	}
 	return fmt.Errorf("%s: %w", s.DescribeUnavailable(), errNoQuorum)
 }

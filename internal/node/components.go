@@ -56,6 +56,22 @@ func (n *instance) statusSources() *status.Sources {
 	return &status.Sources{FillStatus: n.fillStatus, Replica: p.Replica, KeyCounter: p.KeyCounter, HotKeys: &p.HotKeys, SlowLog: &p.SlowLog, History: &p.History}
 }
 
+// storeFaults returns the damage or the unrestored corruption of the store. A missing file does not
+// count once its records are restored, although the store refers to it until a compaction.
+func (n *instance) storeFaults() api.StoreFaults {
+	out := api.StoreFaults{Damage: n.process.Damage()}
+	p := n.components.Load()
+	if p == nil || !n.inbound.isOpen.Load() {
+		return out
+	}
+	if buckets := p.Replica.CorruptBuckets(); len(buckets) > 0 {
+		out.SetBuckets(buckets)
+		out.CorruptKeys = p.Replica.CorruptCount()
+		out.MissingFiles = p.Engine.Stats().MissingFiles
+	}
+	return out
+}
+
 // fillStatus copies the counters of the components into a status.
 func (n *instance) fillStatus(out *api.Status) {
 	p, m := n.components.Load(), n.members.ManagerStats()

@@ -43,6 +43,7 @@ func (n *instance) openNetwork() error {
 		Resolve: lookup, Self: n.topologyNode(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerHostname(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.initialTopology,
 		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.inbound.rpc, IsReady: n.isReady, IsServing: n.inbound.isOpen.Load, Report: n.membershipReport, RecordAlive: n.advanceGeneration, OnTopologyChange: n.onTopologyChange,
 		OnPhase: n.process.setPhase, OnFailure: n.process.Fail, Clock: n.process.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
+		StoreFaults: n.storeFaults,
 	})
 	if err != nil {
 		return err

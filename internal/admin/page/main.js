@@ -41,7 +41,7 @@ async function refreshView(view) {
   }
   updateNodeNames(d.nodes)
   await views.get(view)(d, status.data)
-  renderHeadline(...summarizeHealth(d))
+  renderHeadline(...summarizeHealth(d, status.data))
   render('size', `${pluralize(d.survival.nodes, 'node')} · ${pluralize(d.quorum.n, 'replica')} of each key`)
   render('seen', `reported by ${nodeName(status.data.node)}, ${new Date(nodes.fetchedAt).toLocaleTimeString()}`)
   $('overview-view').hidden = currentView() !== 'overview'

@@ -28,19 +28,48 @@ function describeJob(job, verbose) {
 }
 
 // summarizeHealth returns the severity, the headline and lines of detail.
-function summarizeHealth(d) {
-  const s = d.survival, away = s.away.map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
+function summarizeHealth(d, status) {
+  let [level, title, ...lines] = summarizeAvailability(d)
+  const loss = status.data_loss, warnings = (status.warnings || []).map(text => `Warning: ${text}.`)
+  if (level === 'healthy' && loss) title = 'The cluster is serving after a data loss'
+  if (level === 'healthy' && (loss || warnings.length)) level = 'warn'
+  return [level, title, ...lines, ...describeStoreFaults(d), loss && describeDataLoss(loss), ...warnings]
+}
+
+function describeDataLoss(loss) {
+  const suspect = loss.suspect_buckets?.length || 0, lost = loss.lost_buckets?.length || 0
+  return `DATA LOSS: a recovery left ${pluralize(suspect, 'suspect bucket')}, which may lack writes, and ${pluralize(lost, 'lost bucket')}. ` +
+    (suspect ? 'List the keys to check with unkai keys --suspect. ' : '') +
+    (lost ? 'Fill the lost buckets from a backup with unkai restore DIR --lost-buckets. ' : '') +
+    'Then run unkai recover --acknowledge.'
+}
+
+const faultyNodeIDs = s => [...s.damaged || [], ...s.corrupt || []].map(n => n.node)
+
+// describeStoreFaults returns a line for each of the first damaged or corrupt nodes.
+function describeStoreFaults(d) {
+  const ids = faultyNodeIDs(d.survival).slice(0, 4)
+  return d.nodes.filter(n => ids.includes(n.id)).map(n => `${nodeName(n.id)}: ${n.problem}.`)
+}
+
+function summarizeAvailability(d) {
+  const faulty = faultyNodeIDs(d.survival), isDown = id => !faulty.includes(id)
+  const s = d.survival, away = s.away.filter(isDown).map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
   const served = s.mixed ? 'Every strong key can be read and written.' : 'Every key can be read and written.'
   const dead = away.length && `${away.length} of ${pluralize(s.nodes, 'node')} ${away.length === 1 ? 'is' : 'are'} down: ${abbreviateList(away)}`
+  const recover = 'If nodes are permanently lost, run unkai recover --lost NODE,…'
   if (s.unavailable) {
-    const back = (s.back || []).map(r => nodeName(r.node))
-    const next = s.lost ? `${pluralize(s.lost, 'bucket')} will stay unavailable even when all nodes are up. Run unkai status for the next step.` : back.length && `Restart ${abbreviateList(back)}.`
+    const back = (s.back || []).filter(r => isDown(r.node)).map(r => nodeName(r.node))
+    const stuck = s.lost + (s.corrupt_buckets || 0)
+    const next = stuck ? `${pluralize(stuck, 'bucket')} will stay unavailable even when all nodes are up. Run unkai status for the next step.` : back.length && `Restart ${abbreviateList(back)}. ${recover}`
     return ['bad', 'Some keys cannot be read or written', `${number(s.unavailable)} of ${pluralize(s.buckets, 'bucket')} have no quorum.`, dead && dead + '.', next]
   }
+  if (away.length && s.managers.spare < 0) return ['warn', dead, served, `The managers have no majority. Restart the nodes. ${recover}`]
   if (away.length) {
     const zones = [...new Set(d.nodes.filter(n => !n.alive && n.zone).map(n => n.zone))]
     return ['warn', dead, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Restart it, or replace it with a new node: unkai replace ${away[0]} NEW`]
   }
+  if (faulty.length) return ['warn', `${faulty.length} of ${pluralize(s.nodes, 'node')} ${faulty.length === 1 ? 'has' : 'have'} damaged or corrupt data`, served]
   if (s.full) return ['warn', `${s.full.length} of ${pluralize(s.nodes, 'node')} ${s.full.length === 1 ? 'is' : 'are'} full: ${abbreviateList(s.full.map(id => nodeName(id)))}`, 'Reads and deletes work; writes that need more space are rejected. Add nodes or free space.']
   if (s.holes) return ['warn', `${pluralize(s.holes.buckets, 'bucket')} ${s.holes.buckets === 1 ? 'has' : 'have'} lost a replica`, served, `To fix it: ${replaceNodeIDs(s.holes.remedy)}.`]
   if (lost.length) return ['warn', `${nodeName(lost[0].id)}: ${replaceNodeIDs(lost[0].problem)}`, served, lost.length > 1 && `${lost.length - 1} more nodes report problems; see below.`]
@@ -86,7 +115,9 @@ function describeTimeLeft(d, status) {
   if (j && j.seconds_left) return [formatDuration(j.seconds_left), `until about ${formatTime(Date.now() + 1000 * j.seconds_left)}`]
   if (j) return [j.seconds_expected ? `About ${formatDuration(j.seconds_expected)} in total` : 'No estimate yet', j.state === 'paused' ? 'The job is paused.' : j.seconds_expected ? 'as planned' : '']
   if (wait) return [formatDuration(Math.max(1, wait.seconds)), 'until the job starts']
+  if (d.survival.damaged) return ['Needs an operator', 'A node cannot use its store.']
   if (d.survival.away.length) return ['Needs an operator', 'No job is replacing the nodes that are down.']
+  if (d.survival.corrupt) return ['No estimate', 'Corrupt records are not restored yet.']
   const r = status.repair
   return ['Nothing pending', r && d.quorum.n > 1 && (r.unreconciled ? `Repairing the replicas of ${pluralize(r.unreconciled, 'key')}.` : `All replicas verified identical ${formatDuration(r.oldest_seconds)} ago`)]
 }

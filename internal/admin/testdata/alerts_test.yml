@@ -308,3 +308,43 @@ tests:
             exp_annotations:
               summary: "unkai: the last backup completed 1d 2h 20m 0s ago"
               description: "Check the schedule and the output of `unkai backup`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'unkai_store_unusable{job="unkai",instance="n1"}', values: '0x4 1x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: UnkaiStoreUnusable, exp_alerts: []}
+      - eval_time: 7m
+        alertname: UnkaiStoreUnusable
+        exp_alerts:
+          - exp_labels: {severity: critical, job: unkai, instance: n1}
+            exp_annotations:
+              summary: "The store of n1 is damaged, missing or outdated"
+              description: "Keep its files. `unkai status` gives the reason and the next step. See docs/RECOVERY.md."
+
+  - interval: 1m
+    input_series:
+      - {series: 'unkai_buckets_suspect{job="unkai",instance="n1"}', values: '0x4 2x10'}
+      - {series: 'unkai_buckets_lost{job="unkai",instance="n1"}', values: '0x4 3x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: UnkaiDataLoss, exp_alerts: []}
+      - eval_time: 7m
+        alertname: UnkaiDataLoss
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai}
+            exp_annotations:
+              summary: "unkai: 5 buckets may lack data after a recovery"
+              description: "Follow the steps in `unkai status`, then run `unkai recover --acknowledge`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'unkai_incarnations_used{job="unkai",instance="n1"}', values: '0x4 40000x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: UnkaiIncarnationsLow, exp_alerts: []}
+      - eval_time: 7m
+        alertname: UnkaiIncarnationsLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai}
+            exp_annotations:
+              summary: "unkai has used 40000 of its 65535 node incarnations"
+              description: "At the limit, no node can join. `unkai status` says what to do."

@@ -13,11 +13,17 @@ func Headline(s *api.FaultTolerance, names Names) string {
 	if IsHealthy(s) {
 		return fmt.Sprintf("healthy: %s, %s", Plural(s.Nodes, "node"), formatTolerance(minToleratedFailures(s)))
 	}
-	var problems []string
+	var problems, damaged, corrupt []string
+	for _, n := range s.Damaged {
+		damaged = append(damaged, n.Node)
+	}
+	for _, n := range s.Corrupt {
+		corrupt = append(corrupt, n.Node)
+	}
 	for _, group := range []struct {
 		ids []string
 		how string
-	}{{s.Unreachable, "down"}, {s.Full, "full"}} {
+	}{{s.DownNodes(), "down"}, {damaged, "damaged"}, {corrupt, "corrupt"}, {s.Full, "full"}} {
 		if len(group.ids) > 0 {
 			verb := "are"
 			if len(group.ids) == 1 {
@@ -51,10 +57,10 @@ func minToleratedFailures(s *api.FaultTolerance) int {
 	return n
 }
 
-// IsHealthy reports whether all nodes are up and have space, and all buckets are fully replicated
-// and available.
+// IsHealthy reports whether all nodes are up, intact and have space, and all buckets are fully
+// replicated and available.
 func IsHealthy(s *api.FaultTolerance) bool {
-	return len(s.Unreachable) == 0 && len(s.Full) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
+	return len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
 }
 
 func formatTolerance(n int) string { return "tolerates " + Plural(max(0, n), "node failure") }

@@ -78,7 +78,7 @@ func Urgency(m *api.Node, j *api.Job) int {
 	switch NodeState(m, j) {
 	case stateDead:
 		return 0
-	case stateProblem, stateFull:
+	case stateProblem, stateFull, stateDamaged, stateCorrupt:
 		return 1
 	case stateOK:
 		return 3
@@ -92,6 +92,8 @@ const (
 	stateDead    = "✕ down"
 	stateProblem = "! problem"
 	stateFull    = "! full"
+	stateDamaged = "! damaged"
+	stateCorrupt = "! corrupt"
 	stateFilling = "◐ filling"
 	stateLeaving = "◐ leaving"
 	stateWaiting = "waiting"
@@ -104,6 +106,10 @@ func NodeState(m *api.Node, j *api.Job) string {
 		return stateDead
 	case strings.HasPrefix(m.Problem, "FULL"):
 		return stateFull
+	case strings.HasPrefix(m.Problem, "DAMAGED"):
+		return stateDamaged
+	case strings.HasPrefix(m.Problem, "CORRUPT"):
+		return stateCorrupt
 	case m.Problem != "":
 		return stateProblem
 	case m.Joining > 0 || j != nil && isAttaching(j, m.ID):

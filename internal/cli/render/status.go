@@ -18,6 +18,8 @@ const maxNamespaces = 10
 
 func summarizeStatus(s *api.Status, names Names) string {
 	switch {
+	case s.Damage != "" && s.FaultTolerance != nil:
+		return "this node is not serving\n" + Headline(s.FaultTolerance, names)
 	case !s.Ready:
 		return s.State
 	case s.Gateway:
@@ -72,6 +74,14 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	if s.Problem != "" {
 		problem("PROBLEM", "%s", s.Problem)
 	}
+	if s.Damage != "" && (s.FaultTolerance == nil || !s.FaultTolerance.IsDamaged(s.Node)) {
+		problem("DAMAGED", "node %s: %s", s.Node, s.Damage)
+		problem("next step", "%s", api.DamageAdvice)
+	}
+	if l := s.DataLoss; l != nil {
+		problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", Plural(len(l.Suspect), "suspect bucket"), Plural(len(l.Lost), "lost bucket"))
+		problem("next step", "%s", formatDataLossAdvice(l))
+	}
 	if c := s.Clock; c != nil && c.Verified {
 		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
 	}
@@ -113,10 +123,8 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 			problem("FULL", "this node rejects writes that need more space, but serves reads and deletes; %s", advice)
 		}
 		if st.Corrupt > 0 {
-			problem("CORRUPT", "corrupt records were detected %d times; see the log%s", st.Corrupt, formatRestored(s.Repair))
-			if s.Repair != nil && s.Repair.OldestSeconds > maxUnverifiedSeconds {
-				problem("", "if this persists, rebuild the store from the other replicas; see docs/TROUBLESHOOTING.md#data-corruption")
-			}
+			hasProblem = hasProblem || s.Repair == nil || s.Repair.CorruptKeys > 0
+			write("CORRUPT", fmt.Sprintf("corrupt records were detected %d times on this node; check its disk and log%s", st.Corrupt, formatRestored(s.Repair)))
 		}
 	}
 	if c := s.Clients; c != nil {
@@ -133,6 +141,9 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 				problem(l[0], "%s", l[1])
 			}
 		}
+	}
+	for _, text := range s.Warnings {
+		write("WARNING", text)
 	}
 	for i, ns := range s.Namespaces {
 		if i == maxNamespaces {
@@ -175,6 +186,16 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 		first = strings.TrimPrefix(first, "healthy: ")
 	}
 	return Wrap(first, "  ") + "\n" + b.String()
+}
+
+func formatDataLossAdvice(l *api.DataLoss) (text string) {
+	if len(l.Suspect) > 0 {
+		text += "list the keys to check with 'unkai keys --suspect'; "
+	}
+	if len(l.Lost) > 0 {
+		text += "fill the lost buckets from a backup with 'unkai restore DIR --lost-buckets'; "
+	}
+	return text + "then run 'unkai recover --acknowledge'; see docs/RECOVERY.md"
 }
 
 func formatRestored(r *api.RepairStatus) string {

@@ -34,6 +34,8 @@ type Nodes interface {
 	HostName(id unkai.NodeID) string
 	// IsFull reports whether a node last reported its store as full.
 	IsFull(id unkai.NodeID) bool
+	// StoreFaults returns the reports of the nodes whose stores are not intact.
+	StoreFaults() api.ClusterFaults
 	// ClientCount returns the number of clients that a node last reported.
 	ClientCount(id unkai.NodeID) int64
 }

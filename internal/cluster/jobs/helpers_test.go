@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -21,6 +22,8 @@ func (c fakeNodes) HostName(id unkai.NodeID) string { return c.names[id] }
 func (c fakeNodes) PeerAddr(id unkai.NodeID) string { return c.peers[id] }
 
 func (c fakeNodes) IsFull(id unkai.NodeID) bool { return c.full[id] }
+
+func (fakeNodes) StoreFaults() api.ClusterFaults { return nil }
 
 func (fakeNodes) ClientCount(unkai.NodeID) int64 { return 0 }
 

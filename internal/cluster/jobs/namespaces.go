@@ -50,7 +50,7 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 		ago := float64(o.cfg.Now()-oldest) / 1000
 		out.CountAgeSeconds = &ago
 	}
-	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull), totals)
+	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults()), totals)
 	return out
 }
 

@@ -45,6 +45,8 @@ type heartbeat struct {
 	OldGateways int `json:"old_gateways,omitempty"`
 	// Clock is nil in heartbeats of earlier releases.
 	Clock *clock.Reading `json:"clock,omitempty"`
+	// Faults is nil in heartbeats of earlier releases.
+	Faults *api.StoreFaults `json:"faults,omitempty"`
 }
 
 // toReadiness returns the sender's readiness. Earlier releases do not report it, so their connected
@@ -100,7 +102,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 		m.gossiper.publishStatus(brief)
 		// A large cluster sends few heartbeats and skips the loop over all members below.
 		if m.gossiper.active.Load() {
-			for _, c := range m.planHeartbeats(others, round, len(brief.Forecasts) > 0) {
+			for _, c := range m.planHeartbeats(others, round, brief.concernsAllPeers()) {
 				h := brief
 				if c.full {
 					h = full()
@@ -195,6 +197,9 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 	} else if !h.Brief && m.IsQuarantined() {
 		m.leaveQuarantine(id)
 	}
+	if resp.Faults == nil && !h.Stopping {
+		m.fetchLegacyFaults(ctx, id, resp.BootID)
+	}
 }
 
 // exchangeHeartbeats sends a heartbeat and returns the peer's. It measures the peer's clock.
@@ -245,6 +250,7 @@ func (m *Membership) briefHeartbeat() *heartbeat {
 	own := m.peers.get(self)
 	h := &heartbeat{AddressBook: m.book.Lookup(self), Brief: true, StoreFull: own.storeFull, BootID: m.network.BootID(self), Serving: &serving, Stopping: m.stopping.Load(), Clients: own.clients, OldGateways: own.oldGateways}
 	h.Version, h.FeatureLevel, h.Clock = m.cfg.Version, topology.MaxFeatureLevel, m.cfg.Clock.Read()
+	h.Faults = new(m.ownFaults())
 	if top := m.Topology(); top != nil {
 		h.Epoch, h.Forecasts = top.Epoch, m.forecasts.forLeader(self)
 	}
@@ -294,6 +300,9 @@ type stopMarker interface {
 // it receives no more requests. If a delayed heartbeat causes that by mistake, the next one clears
 // the mark, unless the process has reported Stopping.
 func (m *Membership) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
+	if h.Faults != nil {
+		m.peers.recordFaults(from, h.BootID, *h.Faults)
+	}
 	m.recordPeerStatus(from, h.toReadiness(m.network.BootID(from)), h.StoreFull, h.Clients)
 }
 

@@ -22,8 +22,8 @@ func heartbeatDue(i, n, round int) (isDue, isFull bool) {
 }
 
 // In a large cluster, gossip carries status changes. A node sends one heartbeat per round, to its
-// gossip targets in turn, and includes all addresses in one of fullHeartbeatCycles passes. The
-// leader also sends its forecasts to all nodes, spread over about forecastRounds rounds.
+// gossip targets in turn, and includes all addresses in one of fullHeartbeatCycles passes.
+// Forecasts and store faults go to all nodes, spread over about forecastRounds rounds.
 const (
 	fullHeartbeatCycles = 16
 	forecastRounds      = 5
@@ -34,17 +34,23 @@ type plannedHeartbeat struct {
 	full bool
 }
 
-func (m *Membership) planHeartbeats(others []unkai.NodeID, round int, hasForecasts bool) (out []plannedHeartbeat) {
+func (m *Membership) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
 	if targets := m.gossiper.gossipTargets(); len(targets) > 0 {
 		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})
 	}
-	if hasForecasts {
-		n := min((len(others)+forecastRounds-1)/forecastRounds, peer.MaxConcurrent-1) // each needs a free slot
-		for i := range n {
-			out = append(out, plannedHeartbeat{to: others[(round*n+i)%len(others)]})
-		}
+	if !toAll {
+		others = m.faultyPeers()
+	}
+	n := min((len(others)+forecastRounds-1)/forecastRounds, peer.MaxConcurrent-1) // each needs a free slot
+	for i := range n {
+		out = append(out, plannedHeartbeat{to: others[(round*n+i)%len(others)]})
 	}
 	return out
+}
+
+// concernsAllPeers reports whether h has changing content that every peer needs.
+func (h *heartbeat) concernsAllPeers() bool {
+	return len(h.Forecasts) > 0 || h.Faults != nil && !h.Faults.IsZero()
 }
 
 // rotatedIndex returns the k-th of n peers to visit in a round. Each round starts where the
@@ -69,10 +75,11 @@ func (t *peerTable) recordSent(id unkai.NodeID, n sentStatus) {
 }
 
 // needsStatus reports whether a reachable peer may have an outdated status of this node. Each
-// status is sent twice, because a delayed earlier message may overwrite the first. Forecasts are
-// sent in every round, because they count down.
+// status is sent twice, because a delayed earlier message may overwrite the first. Forecasts and
+// store faults keep changing, so they are exchanged in every round.
 func (m *Membership) needsStatus(id unkai.NodeID, h *heartbeat) bool {
 	bootID := m.network.BootID(id)
 	n := h.toSentStatus(bootID)
-	return bootID != 0 && (len(h.Forecasts) > 0 || m.peers.get(id).lastSent != [2]sentStatus{n, n})
+	p := m.peers.get(id)
+	return bootID != 0 && (h.concernsAllPeers() || !p.faults.IsZero() || p.lastSent != [2]sentStatus{n, n})
 }

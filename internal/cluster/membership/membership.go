@@ -51,6 +51,8 @@ type Config struct {
 	IsReady, IsServing func() bool
 	// Report returns the status to send in heartbeats. It is called only during Run.
 	Report func() Report
+	// StoreFaults returns the faults of this node's store. It is also called before Run, and may be nil.
+	StoreFaults func() api.StoreFaults
 	// RecordAlive advances the store's generation, so that an earlier copy of it can be detected.
 	RecordAlive func() error
 	// OnTopologyChange is called for every topology after the first.

@@ -20,6 +20,7 @@ type peerState struct {
 	readiness readiness
 	storeFull bool
 	clients   int64
+	faults    faultReport // not set for this node
 	// oldGateways is set only for this node. UpgradeStatus queries other nodes directly.
 	oldGateways int
 	lastSent    [2]sentStatus // the last two statuses sent to the peer, newest first

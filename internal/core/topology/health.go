@@ -25,9 +25,14 @@ type Health struct {
 	// LostBuckets counts the buckets that would lack a quorum even if all nodes returned, because
 	// too many replicas have lost their data.
 	LostBuckets int
+	// CorruptBuckets counts the other buckets that would lack a quorum even if all nodes returned,
+	// because too many replicas have corrupt records.
+	CorruptBuckets int
 	// Managers and ManagersAlive count all managers and live managers. ManagersSpare is how many
 	// more can fail before the topology can no longer change. It is negative if that is already so.
 	Managers, ManagersAlive, ManagersSpare int
+	// ManagerZones are the zones whose failure would take the majority from the live managers.
+	ManagerZones []string
 	// CriticalNodes are the live nodes whose failure would make an available bucket unreadable or
 	// unwritable, sorted by ID. Any one other node can be restarted safely.
 	CriticalNodes []unkai.NodeID
@@ -97,14 +102,25 @@ type healthCheck struct {
 	zones []string
 	zone  []int // Index into zones by seat, or -1
 
-	criticalNodes []bool // By seat
-	recoveries    []NodeRecovery
-	lostBuckets   int
-	zoneCounts    []int // Scratch space: a group's live members in each zone
+	criticalNodes  []bool // By seat
+	recoveries     []NodeRecovery
+	lostBuckets    int
+	corruptBuckets int
+	corrupt        []unkai.Seat // The live seats that count as down for the current bucket
+	zoneCounts     []int        // Scratch space: a group's live members in each zone
 }
 
 // Health computes availability and fault tolerance, given which nodes are alive.
 func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
+	return t.HealthWithCorruption(alive, nil)
+}
+
+// IsCorruptFunc reports whether a node has unreadable records in a bucket. Nil means that none has.
+type IsCorruptFunc func(unkai.NodeID, unkai.Bucket) bool
+
+// HealthWithCorruption is like Health, but counts a corrupt replica as down. It assumes the worst
+// case, in which a bucket's replicas have lost the same keys.
+func (t *Topology) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) Health {
 	hc := t.newHealthCheck(alive)
 	h := Health{Zones: hc.zones}
 	writes, reads := hc.newToleranceBuilder(), hc.newToleranceBuilder()
@@ -117,14 +133,19 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 			readGroups, writeGroups = append(readGroups[:0], anyNode), append(writeGroups[:0], anyNode)
 		}
 		bucket := unkai.Bucket(b)
+		if isCorrupt != nil && hc.excludeCorrupt(&t.ReplicaSets[b], bucket, isCorrupt) && !strong {
+			readGroups = append(readGroups, quorumGroup{t.ReplicaSets[b].Replicas, 1})
+		}
 		writable := hc.checkBucket(&writes, bucket, writeGroups)
 		readable := hc.checkBucket(&reads, bucket, readGroups)
 		if !writable || !readable {
 			hc.recordUnavailable(readGroups, writeGroups)
 		}
+		hc.includeCorrupt()
 	}
 	h.Writes, h.Reads = writes.buildTolerance(hc), reads.buildTolerance(hc)
 	h.LostBuckets = hc.lostBuckets
+	h.CorruptBuckets = hc.corruptBuckets
 	for _, n := range t.Nodes {
 		if hc.criticalNodes[n.Seat] {
 			h.CriticalNodes = append(h.CriticalNodes, n.ID)
@@ -138,13 +159,41 @@ func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
 		return cmp.Or(cmp.Compare(b.Recovered, a.Recovered), cmp.Compare(b.Buckets, a.Buckets))
 	})
 	h.Managers = len(t.Managers)
+	managersByZone := map[string]int{}
 	for _, id := range t.Managers {
 		if alive(id) {
+			managersByZone[t.ZoneOf(id)]++
 			h.ManagersAlive++
 		}
 	}
 	h.ManagersSpare = h.ManagersAlive - (h.Managers/2 + 1)
+	for _, zone := range h.Zones {
+		if h.ManagersSpare >= 0 && managersByZone[zone] > h.ManagersSpare {
+			h.ManagerZones = append(h.ManagerZones, zone)
+		}
+	}
 	return h
+}
+
+// excludeCorrupt marks the corrupt replicas of a bucket as down until includeCorrupt is called. It
+// reports whether there are any.
+func (hc *healthCheck) excludeCorrupt(set *ReplicaSet, b unkai.Bucket, isCorrupt IsCorruptFunc) bool {
+	for _, seats := range [...][]unkai.Seat{set.Replicas, set.Joining, set.Leaving} {
+		for _, s := range seats {
+			if hc.alive[s] && isCorrupt(hc.nodes[s].ID, b) {
+				hc.alive[s] = false
+				hc.corrupt = append(hc.corrupt, s)
+			}
+		}
+	}
+	return len(hc.corrupt) > 0
+}
+
+func (hc *healthCheck) includeCorrupt() {
+	for _, s := range hc.corrupt {
+		hc.alive[s] = true
+	}
+	hc.corrupt = hc.corrupt[:0]
 }
 
 func (t *Topology) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
@@ -250,7 +299,7 @@ func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int
 // the bucket is lost.
 func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 	var down []unkai.Seat
-	lost := false
+	lost, tooCorrupt := false, false
 	maxMissing := 0 // The largest shortfall of any group
 	for _, groups := range lists {
 		for _, g := range groups {
@@ -259,20 +308,25 @@ func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 				continue
 			}
 			maxMissing = max(maxMissing, -spare)
-			canReturn := 0
+			canReturn, corrupt := 0, 0
 			for _, s := range g.seats {
-				if hc.nodes[s].ID != 0 && !hc.alive[s] {
+				if slices.Contains(hc.corrupt, s) {
+					corrupt++
+				} else if hc.nodes[s].ID != 0 && !hc.alive[s] {
 					canReturn++
 					if !slices.Contains(down, s) {
 						down = append(down, s)
 					}
 				}
 			}
-			lost = lost || canReturn+spare < 0
+			lost = lost || canReturn+corrupt+spare < 0
+			tooCorrupt = tooCorrupt || canReturn+spare < 0
 		}
 	}
 	if lost {
 		hc.lostBuckets++
+	} else if tooCorrupt {
+		hc.corruptBuckets++
 	}
 	for _, s := range down {
 		hc.recoveries[s].Buckets++

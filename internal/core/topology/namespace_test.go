@@ -173,7 +173,7 @@ func TestAllKeysAlwaysWritable(t *testing.T) {
 	if h := top.Health(alone); h.CountUnavailable() != 16 {
 		t.Errorf("strong keys need two: %+v", h)
 	}
-	if got := top.NamespaceTolerances(alone); len(got) != 1 || got[0].Nodes != 0 || got[0].Mode != Eventual {
+	if got := top.NamespaceTolerances(alone, nil); len(got) != 1 || got[0].Nodes != 0 || got[0].Mode != Eventual {
 		t.Errorf("%+v", got)
 	}
 	top = mustSetNamespace(t, top, "", 1, 2)

@@ -130,7 +130,7 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 	if max(len(before.Zones), len(after.Zones)) > 1 {
 		p.Zones = &zones
 	}
-	nsBefore, nsDuring, nsAfter := t.NamespaceTolerances(alive), p.next.NamespaceTolerances(alive), final.NamespaceTolerances(alive)
+	nsBefore, nsDuring, nsAfter := t.NamespaceTolerances(alive, nil), p.next.NamespaceTolerances(alive, nil), final.NamespaceTolerances(alive, nil)
 	for i := range nsBefore { // All three list the same namespaces.
 		p.Namespaces = append(p.Namespaces, NamespacePlan{Before: nsBefore[i], During: nsDuring[i].minWith(&nsAfter[i]), After: nsAfter[i]})
 	}

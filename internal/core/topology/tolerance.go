@@ -21,7 +21,7 @@ type NamespaceTolerance struct {
 
 // NamespaceTolerances groups the namespaces whose R and W differ from the cluster's, and returns
 // each group's fault tolerance, sorted by first prefix.
-func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool) (out []NamespaceTolerance) {
+func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) (out []NamespaceTolerance) {
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
 		if ns.R == t.R && ns.W == t.W { // Same as keys without a namespace
@@ -32,18 +32,18 @@ func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool) (out []Nam
 			out[pos].Namespaces = append(out[pos].Namespaces, ns)
 			continue
 		}
-		out = append(out, t.namespaceTolerance(ns, alive))
+		out = append(out, t.namespaceTolerance(ns, alive, isCorrupt))
 	}
 	return out
 }
 
-func (t *Topology) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool) NamespaceTolerance {
+func (t *Topology) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) NamespaceTolerance {
 	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: t.Mode(ns)}
 	uniform := *t // A copy in which all keys use the R and W of ns
 	uniform.Namespaces = nil
 	uniform.setDefaultQuorum(t.N, ns.R, ns.W)
 	_, _, w := uniform.Quorum()
-	h := uniform.Health(alive)
+	h := uniform.HealthWithCorruption(alive, isCorrupt)
 	out.Nodes, out.Zones = h.FaultTolerance()
 	out.Disks = w - 1
 	return out

@@ -254,7 +254,7 @@ func TestNamespaceTolerances(t *testing.T) {
 		writable, strong, all int // nodes that may fail
 	}{{0, 3, 0, 1}, {4, 2, -1, 0}} {
 		alive := func(id unkai.NodeID) bool { return id != c.dead }
-		got, h := top.NamespaceTolerances(alive), top.Health(alive)
+		got, h := top.NamespaceTolerances(alive, nil), top.Health(alive)
 		if len(got) != 2 || len(got[0].Namespaces) != 2 || string(got[0].Namespaces[1].Prefix) != "view:" {
 			t.Fatalf("%+v", got)
 		}
@@ -290,7 +290,7 @@ func TestZonesOfAlwaysWritableKeys(t *testing.T) {
 	top = mustSeal(t)(top.Join(Node{ID: 2, Weight: 1, Zone: "b"}))
 	top = mustSetNamespace(t, top, "cart:", 1, 1)
 	zones := func(top *Topology) int {
-		return top.NamespaceTolerances(func(unkai.NodeID) bool { return true })[0].Zones
+		return top.NamespaceTolerances(func(unkai.NodeID) bool { return true }, nil)[0].Zones
 	}
 	more := mustSeal(t)(top.Join(Node{ID: 3, Weight: 1}))
 	if zones(&top) != 1 || zones(&more) != 2 {

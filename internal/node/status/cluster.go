@@ -24,7 +24,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	}
 	out := api.NodeList{
 		Cluster: fmt.Sprintf("%016x", top.ClusterID), Epoch: uint32(top.Epoch), Buckets: top.Buckets, Migrating: top.CountMigrating(),
-		FaultTolerance: api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), LiveReplicas: countLiveReplicas(top, m.ServingFunc(top)),
+		FaultTolerance: s.faultTolerance(top), LiveReplicas: countLiveReplicas(top, s.servingFunc(top, m.StoreFaults())),
 	}
 	out.GatewayList = s.gateways.list(s.connectedGateways())
 	out.Gateways = len(out.GatewayList)
@@ -45,6 +45,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		n := &out.Nodes[i]
 		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.ManualAttach
 		n.Incarnation, n.Manager, n.CoordinatedBuckets = uint32(member.Incarnation), slices.Contains(top.Managers, member.ID), coordinated[member.ID]
+		n.Problem = describeProblem(n, out.FaultTolerance)
 		counts := bucketCounts[i]
 		n.Replicas, n.Present, n.Joining, n.Leaving, n.IdealReplicas = counts.Current+counts.Joining+counts.Leaving, counts.Current, counts.Joining, counts.Leaving, counts.Ideal
 		if at := slices.IndexFunc(forecasts, func(p api.Forecast) bool { return p.Node == n.ID }); at >= 0 {
@@ -64,6 +65,21 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		}
 	}
 	return out, nil
+}
+
+// describeProblem combines the problem that a node has reported with the faults of its store.
+func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
+	for _, d := range ft.Damaged {
+		if d.Node == n.ID {
+			return "DAMAGED: " + d.Reason + "; " + api.DamageAdvice
+		}
+	}
+	for _, c := range ft.Corrupt {
+		if c.Node == n.ID {
+			return strings.TrimPrefix(n.Problem+"; CORRUPT: "+c.Describe(), "; ")
+		}
+	}
+	return n.Problem
 }
 
 func countLiveReplicas(top *topology.Topology, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {

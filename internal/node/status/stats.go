@@ -42,7 +42,7 @@ func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
 
 // addHealth adds the lines of "stats" that a gateway copies from a node.
 func (s *Reporter) addHealth(out *stats.Lines, top *topology.Topology) *api.FaultTolerance {
-	tolerance := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
+	tolerance := s.faultTolerance(top)
 	out.Add("kai_store", s.Store)
 	out.Add("unkai_survives", tolerance.ToleratedFailures())
 	out.Add("unkai_unavailable_buckets", tolerance.Unavailable)
@@ -52,7 +52,7 @@ func (s *Reporter) addHealth(out *stats.Lines, top *topology.Topology) *api.Faul
 
 // addCluster adds the lines of "stats cluster" that describe the whole cluster.
 func (s *Reporter) addCluster(out *stats.Lines, top *topology.Topology) {
-	tolerance := api.NewFaultTolerance(top, s.Members.ServingFunc(top), s.Members.IsFull)
+	tolerance := s.faultTolerance(top)
 	out.Add("epoch", top.Epoch)
 	out.Add("nodes", len(top.Nodes))
 	out.Add("nodes_away", len(tolerance.Unreachable))

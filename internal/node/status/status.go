@@ -109,6 +109,10 @@ func (s *Reporter) Status() api.Status {
 	out.Node, out.StoreKind, out.Sync = s.Self.String(), s.Store, s.Sync
 	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP}
 	if !out.Ready {
+		out.Damage = m.StoreFaults()[s.Self].Damage
+		if top := m.Topology(); top != nil && out.Damage != "" {
+			out.FaultTolerance = s.faultTolerance(top)
+		}
 		return out
 	}
 	top, sources := m.Topology(), s.Sources()
@@ -127,7 +131,9 @@ func (s *Reporter) Status() api.Status {
 	out.Problem = stats.JoinProblems(problem, &out)
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
-	out.FaultTolerance, out.Links = api.NewFaultTolerance(top, m.ServingFunc(top), m.IsFull), s.peerLinks(top)
+	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(top)
+	out.Warnings = api.FindWarnings(top, out.FaultTolerance)
+	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
 	if top.HasNamespaces() {
 		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, sources.KeyCounter.Report().Stats)
@@ -138,6 +144,17 @@ func (s *Reporter) Status() api.Status {
 		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, Rebuilding: t.Rebuilding, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
 	}
 	return out
+}
+
+func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
+	faults := s.Members.StoreFaults()
+	return api.NewFaultTolerance(top, s.servingFunc(top, faults), s.Members.IsFull, faults)
+}
+
+// servingFunc is like Membership.ServingFunc, but is false for this node if its store is damaged.
+func (s *Reporter) servingFunc(top *topology.Topology, faults api.ClusterFaults) func(unkai.NodeID) bool {
+	isServing := s.Members.ServingFunc(top)
+	return func(id unkai.NodeID) bool { return isServing(id) && faults[id].Damage == "" }
 }
 
 // peerLinks describes the connections to the other members, in order of node ID.

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"fmt"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// StoreFaults is what a node reports to its peers about its store. The zero value means intact.
+type StoreFaults struct {
+	// Damage is why the node keeps its store closed and does not serve, or "".
+	Damage       string `json:"damage,omitempty"`
+	CorruptKeys  int64  `json:"keys,omitempty"`
+	MissingFiles int64  `json:"files,omitempty"`
+	// Buckets is a bitmap of the buckets with unreadable records. Earlier releases report only
+	// CorruptKeys, which may then be in any bucket.
+	Buckets []byte `json:"buckets,omitempty"`
+}
+
+// SetBuckets sets the bitmap from buckets in ascending order.
+func (f *StoreFaults) SetBuckets(buckets []unkai.Bucket) {
+	f.Buckets = make([]byte, buckets[len(buckets)-1]/8+1)
+	for _, b := range buckets {
+		f.Buckets[b/8] |= 1 << (b % 8)
+	}
+}
+
+// IsZero reports whether the store is intact.
+func (f StoreFaults) IsZero() bool { return f.Damage == "" && !f.isCorrupt() }
+
+func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
+
+func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
+	if len(f.Buckets) == 0 {
+		return f.CorruptKeys > 0
+	}
+	return int(b/8) < len(f.Buckets) && f.Buckets[b/8]&(1<<(b%8)) != 0
+}
+
+// ClusterFaults holds the reports of the nodes whose stores are not intact.
+type ClusterFaults map[unkai.NodeID]StoreFaults
+
+func (c ClusterFaults) isCorruptFunc() topology.IsCorruptFunc {
+	if len(c) == 0 {
+		return nil
+	}
+	return func(id unkai.NodeID, b unkai.Bucket) bool { return c[id].affectsBucket(b) }
+}
+
+// CorruptNode is a serving node with unreadable records that are not restored yet.
+type CorruptNode struct {
+	Node         string `json:"node"`
+	Keys         int64  `json:"keys"` // The corrupt keys found so far
+	MissingFiles int64  `json:"missing_files"`
+}
+
+// Describe returns the extent of the corruption.
+func (n CorruptNode) Describe() string {
+	text := "some records are unreadable"
+	if n.Keys > 0 {
+		text = fmt.Sprintf("%d of its keys cannot be read", n.Keys)
+	}
+	if n.MissingFiles > 0 {
+		text += fmt.Sprintf("; it lacks %d of its files", n.MissingFiles)
+	}
+	return text
+}
+
+// DamagedNode is a running node that does not serve, because its store is damaged, missing or
+// outdated.
+type DamagedNode struct {
+	Node   string `json:"node"`
+	Reason string `json:"reason"`
+}

@@ -1,0 +1,34 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+
+	"unkai/internal/core/topology"
+)
+
+// FindWarnings describes the risks to a cluster that do not affect it yet.
+func FindWarnings(top *topology.Topology, ft *FaultTolerance) (out []string) {
+	if len(ft.CriticalZones) > 0 && ft.Unavailable == 0 {
+		out = append(out, ft.describeCriticalZones())
+	}
+	if used := int(top.MaxSeat); used > topology.MaxSeats/2 {
+		out = append(out, fmt.Sprintf("the cluster has used %d of its %d node incarnations; at the limit, no node can join or rejoin empty. "+
+			"Stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit", used, topology.MaxSeats))
+	}
+	return out
+}
+
+func (ft *FaultTolerance) describeCriticalZones() string {
+	var parts []string
+	if zones := mergeZones(ft.Writes.CriticalZones, ft.Reads.CriticalZones); len(zones) > 0 {
+		parts = append(parts, "the loss of zone "+strings.Join(zones, " or ")+" would make keys unavailable")
+	}
+	if zones := ft.Managers.CriticalZones; len(zones) > 0 {
+		parts = append(parts, "the loss of zone "+strings.Join(zones, " or ")+" would leave the managers without a majority")
+	}
+	if len(ft.Unreachable)+len(ft.Corrupt) == 0 && ft.UnderReplicated == nil { // Otherwise the placement may be fine
+		parts = append(parts, "keep a replica in each of at least three zones; see docs/ZONES.md")
+	}
+	return strings.Join(parts, "; ")
+}

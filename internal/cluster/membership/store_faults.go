@@ -1,0 +1,90 @@
+package membership
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/peer/rpc"
+)
+
+// faultReport is what one process of a node last reported about its store.
+//
+// Gossip does not carry these reports, because earlier releases reject unknown fields in it.
+// Instead, a node with faults sends heartbeats to all members, and they poll it until the faults are
+// gone. A healthy cluster sends no additional message.
+type faultReport struct {
+	api.StoreFaults
+	bootID     uint64
+	receivedAt time.Time
+}
+
+// faultPollTime is how long after its last report an unreachable node is polled.
+const faultPollTime = time.Minute
+
+func (t *peerTable) recordFaults(id unkai.NodeID, bootID uint64, f api.StoreFaults) {
+	t.updatePeer(id, func(p *peerState) { p.faults = faultReport{f, bootID, time.Now()} })
+}
+
+func (t *peerTable) listFaults() map[unkai.NodeID]faultReport {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := map[unkai.NodeID]faultReport{}
+	for id, p := range t.byID {
+		if !p.faults.IsZero() {
+			out[id] = p.faults
+		}
+	}
+	return out
+}
+
+// StoreFaults returns the reports of the running nodes, including this one, whose stores are not
+// intact.
+func (m *Membership) StoreFaults() api.ClusterFaults {
+	out := api.ClusterFaults{}
+	for id, r := range m.peers.listFaults() {
+		if r.bootID == m.network.BootID(id) {
+			out[id] = r.StoreFaults
+		}
+	}
+	if own := m.ownFaults(); !own.IsZero() {
+		out[m.cfg.Self.ID] = own
+	}
+	return out
+}
+
+func (m *Membership) ownFaults() api.StoreFaults {
+	if m.cfg.StoreFaults == nil {
+		return api.StoreFaults{}
+	}
+	return m.cfg.StoreFaults()
+}
+
+// faultyPeers returns the nodes to poll for their faults, sorted by ID.
+func (m *Membership) faultyPeers() (out []unkai.NodeID) {
+	for id, r := range m.peers.listFaults() {
+		if time.Since(r.receivedAt) < faultPollTime || m.IsReachable(id) {
+			out = append(out, id)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// legacyStats is the part of a node's statistics that shows corruption.
+type legacyStats struct {
+	CorruptKeys int64 `json:"damaged_keys"`
+}
+
+const legacyStatsMethod rpc.Method[rpc.Empty, *legacyStats] = "stats"
+
+// fetchLegacyFaults queries a node of an earlier release, whose heartbeats omit its faults.
+func (m *Membership) fetchLegacyFaults(ctx context.Context, id unkai.NodeID, bootID uint64) {
+	stats, err := legacyStatsMethod.CallRemote(ctx, m.cfg.RPC, id, rpc.Empty{})
+	if err != nil {
+		return // it is not serving or lacks the method; the next heartbeat retries
+	}
+	m.peers.recordFaults(id, bootID, api.StoreFaults{CorruptKeys: stats.CorruptKeys})
+}
