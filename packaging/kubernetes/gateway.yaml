@@ -1,5 +1,4 @@
-# Applications connect to unkai-gateway:11211. To save a network hop, copy the container into the
-# application's pod instead, and set UNKAI_LISTEN to 127.0.0.1:11211.
+# Applications connect to unkai-gateway:11211. To save a network hop, see sidecar.yaml.
 apiVersion: v1
 kind: Service
 metadata:
@@ -53,6 +52,8 @@ spec:
           env:
             - {name: UNKAI_JOIN, value: "unkai-0.unkai:11011,unkai-1.unkai:11011,unkai-2.unkai:11011"}
             - {name: UNKAI_KEY, value: /etc/unkai/gateway.key}
+            # The image would serve keys over HTTP on the pod's address.
+            - {name: UNKAI_HTTP, value: "off"}
             - {name: UNKAI_METRICS, value: ":11090"}
             - {name: UNKAI_DISABLE_FLUSH_ALL, value: "true"}
           ports:
@@ -66,6 +67,10 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 3
+          # Keeps serving until the Service has stopped routing to this pod.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
           resources:
             requests: {cpu: 100m, memory: 256Mi}
             limits: {memory: 256Mi}

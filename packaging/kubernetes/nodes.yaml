@@ -48,8 +48,11 @@ spec:
   replicas: 3
   # No node is ready until a quorum runs, so pods must not wait for each other.
   podManagementPolicy: Parallel
-  # Gives a restarted node time to catch up before a rolling update stops the next one.
-  minReadySeconds: 30
+  # RollingUpdate ignores the disruption budget, and stops a pod even while another is down.
+  # After you apply a change, run the script "rollout" in this directory.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # Clears the default of an existing StatefulSet
   selector:
     matchLabels:
       app.kubernetes.io/name: unkai
@@ -112,15 +115,22 @@ spec:
             - {name: http, containerPort: 11080}
             - {name: metrics, containerPort: 11090}
           # The metrics port needs no login or certificate. /healthz also succeeds while the node
-          # waits for other nodes or recovers its store.
+          # waits for other nodes or an operator, or recovers its store.
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
             failureThreshold: 6
+          # With "?replicas", an empty node is not ready, so the disruption budget does not count it.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: "/readyz?replicas", port: metrics}
+            # Gives gateways time to reconnect before the next pod can be evicted.
+            successThreshold: 3
             periodSeconds: 5
             timeoutSeconds: 3
+          # Keeps serving until the Service has stopped routing to this pod.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
           resources:
             requests: {cpu: 500m, memory: 1Gi}
             # A node fits its cache and buffers to this limit.
