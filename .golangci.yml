@@ -2,6 +2,9 @@
 # internal/architecture_test.go.
 version: "2"
 
+run:
+  build-tags: [deploy]
+
 linters:
   default: none
   enable:

@@ -1,0 +1,47 @@
+//go:build deploy
+
+package deploy
+
+import "testing"
+
+const compose = `docker-compose -f "$REPO/packaging/compose.yaml" `
+
+// Docker builds the Containerfile and runs the Compose file, both unchanged.
+func TestCompose(t *testing.T) {
+	startDocker(t, "")
+	t.Log(run(t, "dockerd --version; docker-compose version"))
+	run(t, `docker import -c 'ENV PATH=/go/bin HOME=/root TMPDIR=/out GOFLAGS=-pgo=off GOPROXY=file:///go/modules/cache/download' \
+		"$UNKAI_DEPLOY_DIR/golang.tar" "$(sed -n 's/^ARG GO_IMAGE=//p' "$REPO/packaging/Containerfile")"`)
+	logOnFailure(t, compose+"logs --tail 20")
+	awaitHealthy := func(t *testing.T) {
+		awaitOutput(t, "docker ps -q --filter health=healthy | wc -l", "3")
+		awaitOutput(t, compose+"exec unkai1 unkai nodes --wait 3", "healthy: 3 nodes")
+	}
+	var writes ledger
+	runStep(t, "up", func(t *testing.T) {
+		run(t, compose+"up -d")
+		awaitHealthy(t)
+		run(t, "curl -fsS http://localhost:11080/v1/status http://localhost:11081/v1/status http://localhost:11082/v1/status")
+		expectFailure(t, "curl -fsS -H 'Host: pages.example' http://127.0.0.1:11080/v1/status", "421")
+	})
+	runStep(t, "restart", func(t *testing.T) {
+		writes.runUnderLoad(t, load{address: "127.0.0.1:11211"}, func() {
+			run(t, compose+"restart unkai2")
+			awaitHealthy(t)
+		})
+	})
+	runStep(t, "crash", func(t *testing.T) {
+		writes.runUnderLoad(t, load{address: "127.0.0.1:11212", mayFail: true}, func() {
+			run(t, `pid="$(docker inspect -f '{{.State.Pid}}' unkai-unkai3-1)"; ((pid > 1)); kill -KILL "$pid"`)
+			awaitOutput(t, "docker inspect -f '{{.RestartCount}}' unkai-unkai3-1", "1")
+			awaitHealthy(t)
+		})
+	})
+	runStep(t, "down and up", func(t *testing.T) {
+		writes.runUnderLoad(t, load{address: "127.0.0.1:11213", mayFail: true}, func() {
+			run(t, compose+"down")
+			run(t, compose+"up -d")
+			awaitHealthy(t)
+		})
+	})
+}
