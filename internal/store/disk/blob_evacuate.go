@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 const (
@@ -98,7 +99,7 @@ func (e *Engine) evacuateBlobFile(id uint64, replaceCorrupt bool) (remains bool,
 			continue
 		}
 		// This read also loads the block, so that copyRecords blocks the writers only briefly.
-		if _, _, err := value.Value(nil); err != nil && (!replaceCorrupt || !errors.Is(err, errBlobCorrupt)) {
+		if _, _, err := value.Value(nil); err != nil && (!replaceCorrupt || !errors.Is(err, pebblefs.ErrBlobCorrupt)) {
 			remains = true
 			continue
 		}
@@ -136,7 +137,7 @@ func (e *Engine) copyRecords(keys [][]byte, id uint64, replaceCorrupt bool) (ski
 			continue
 		}
 		raw, _, err := value.Value(nil)
-		if replaceCorrupt && errors.Is(err, errBlobCorrupt) {
+		if replaceCorrupt && errors.Is(err, pebblefs.ErrBlobCorrupt) {
 			raw = encodePlaceholder(key, value.Len())
 		} else if err != nil {
 			skipped = true

@@ -19,6 +19,10 @@ const (
 	// heap, so together they use at most as much as four memtables.
 	memTableBytesPerReference = 10
 
+	// minBlobsPerTableByte is the ratio of blob files to SSTables from which the SSTables are assumed
+	// to fit into the operating system's page cache.
+	minBlobsPerTableByte = 8
+
 	bottomLevel = 6
 )
 

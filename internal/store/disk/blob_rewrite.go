@@ -11,11 +11,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 const (
-	blobRewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
-
 	// A pause after an unsuccessful rewrite doubles up to maxRewritePause. A full store needs the
 	// rewrites most, so it pauses for at most maxFullRewritePause.
 	minRewritePause     = spaceSampleInterval
@@ -68,7 +67,7 @@ func (r *blobRewriter) onBegin(info pebble.BlobFileRewriteInfo) { r.input, r.out
 // unreadable input. Pebble holds no lock here.
 func (r *blobRewriter) createOutput(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	fs := r.e.guard
-	if err := verifyBlobFile(fs, fs.PathJoin(fs.dir, pebblefmt.BlobName(uint64(r.input.DiskFileNum)))); err != nil {
+	if err := pebblefs.VerifyBlobFile(fs, fs.PathJoin(fs.Dir, pebblefmt.BlobName(uint64(r.input.DiskFileNum)))); err != nil {
 		return nil, err
 	}
 	f, err := fs.Create(name, c)
@@ -91,10 +90,10 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 		return
 	case err == nil:
 		// After exciseRange, an SSTable still pins the values that were cut from it.
-	case errors.Is(err, errBlobUnreadable) && r.output == nil:
+	case errors.Is(err, pebblefs.ErrBlobUnreadable) && r.output == nil:
 		r.corruptFile.Store(uint64(info.Input.BlobFileID))
 		e.onBackgroundError(err)
-	case errors.Is(err, errBlobUnreadable): // The input became unreadable after it was verified
+	case errors.Is(err, pebblefs.ErrBlobUnreadable): // The input became unreadable after it was verified
 		e.pebbleStuck.Store(true)
 		e.fail(fmt.Errorf("rewriting a blob file: %w", err))
 	default:
@@ -104,7 +103,7 @@ func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
 		_ = r.output.Close()
 		_ = e.guard.Remove(r.output.name) // Otherwise Pebble removes it at the next Open
 	}
-	if r.pause = min(max(2*r.pause, minRewritePause), maxRewritePause); isDiskFull(err) {
+	if r.pause = min(max(2*r.pause, minRewritePause), maxRewritePause); pebblefs.IsDiskFull(err) {
 		r.pause = minRewritePause
 	}
 	r.pausedUntil.Store(new(time.Now().Add(r.pause)))

@@ -19,6 +19,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/storetest"
 	"unkai/internal/testenv"
 )
@@ -333,7 +334,7 @@ func TestCompactionOfMissingValuesFails(t *testing.T) {
 	corrupt := s.checkValues()
 	s.e.blobs.migrations.Add(1) // Like a depth above the limit
 	s.setKeys(numberedKeys(1000, 1100, 1))
-	if err := s.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); !isCorruption(err) {
+	if err := s.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); !pebblefs.IsCorruption(err) {
 		t.Errorf("the compaction returned %v", err)
 	}
 	s.restoreKeys(corrupt)

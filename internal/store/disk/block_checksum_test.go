@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // Large blocks are verified before Pebble searches them for a flipped bit. Only corrupt blocks are
@@ -23,7 +24,7 @@ func TestLargeBlocksAreVerifiedBeforePebble(t *testing.T) {
 	e := mustOpen(t, withInlineValues(testConfig(mem)))
 	d := newWaiter()
 	values := map[string][]byte{}
-	for _, size := range []int{10, 4 << 10, minVerifiedBlock - 100, minVerifiedBlock, minVerifiedBlock + 100, 20_000, 70_000, 1 << 20} {
+	for _, size := range []int{10, 4 << 10, pebblefs.MinVerifiedBlock - 100, pebblefs.MinVerifiedBlock, pebblefs.MinVerifiedBlock + 100, 20_000, 70_000, 1 << 20} {
 		random := make([]byte, size)
 		for i := range random {
 			random[i] = byte(rand.Uint32())

@@ -267,7 +267,7 @@ func (e *Engine) putCounts(b *pebble.Batch) error {
 	return nil
 }
 
-// commitBatch writes a batch and waits until it is durable under the sync policy. guardFS hides I/O
+// commitBatch writes a batch and waits until it is durable under the sync policy. pebblefs.Guard hides I/O
 // errors from Pebble, so it also checks whether the store has failed.
 func (e *Engine) commitBatch(b *pebble.Batch) error {
 	if b.Empty() {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // compactionBackoff adds exponential backoff to compactions that hit a corrupt block. Pebble
@@ -99,7 +101,7 @@ func (b *compactionBackoff) onCompactionEnd(c *pebble.CompactionInfo) {
 	switch {
 	case c.Err == nil && isRetry:
 		b.reset() // The corrupt block is readable again or was removed
-	case c.Err != nil && isCorruption(c.Err):
+	case c.Err != nil && pebblefs.IsCorruption(c.Err):
 		b.delay = min(max(2*b.delay, backgroundRetryDelay), maxCompactionBackoff)
 		b.notBefore = time.Now().Add(b.delay)
 		if b.failedTables == nil || len(b.failedTables) > maxFailedTables {

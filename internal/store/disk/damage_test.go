@@ -17,6 +17,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/storetest"
 )
 
 // fileSet holds the files of a file system by path.
@@ -394,5 +395,56 @@ func BenchmarkSalvage(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// The reader must agree with Pebble after blob file rewrites, purges and excises.
+func TestReaderMatchesEngine(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 900, 1))
+	s.compactAll()
+	s.deleteKeys(slices.Concat(numberedKeys(0, 900, 3), numberedKeys(1, 900, 3)))
+	s.compactAll()
+	eventually(t, func() error {
+		if s.forceBlobRewrite(); s.e.db.Metrics().Compact.BlobFileRewriteCount == 0 {
+			return errors.New("no blob file was rewritten")
+		}
+		return nil
+	})
+	check(t, s.e.runExclusive(func() error { return s.e.exciseRange(bucketRange(droppedBucket)) }))
+	b, hash := locateKey("key2")
+	purge := s.e.db.NewBatch()
+	check(t, purge.Delete(appendRecordKey(nil, b, hash, []byte("key2")), nil))
+	check(t, s.e.runExclusive(func() error { return s.e.commitBatch(purge) }))
+	var want, got [][]byte
+	for b := range unkai.Bucket(storetest.Buckets) {
+		for entry, err := range s.e.Scan(b) {
+			check(t, err)
+			want = append(want, store.AppendRecord(nil, entry.Key, &entry.Record))
+		}
+	}
+	s.restart(func() {
+		r, err := OpenReader(s.cfg)
+		check(t, err)
+		defer r.Close()
+		for rec, ok := r.Next(); ok; rec, ok = r.Next() {
+			got = append(got, rec.encoded)
+		}
+		if !slices.EqualFunc(got, want, bytes.Equal) || r.Damage() != nil || r.Losses() != nil {
+			t.Errorf("read %d of %d records, with damage %v and losses %v", len(got), len(want), r.Damage(), r.Losses())
+		}
+	})
+}
+
+// The first start after an upgrade creates the synced file.
+func TestSyncedFileIsCreatedOnFullDisk(t *testing.T) {
+	s := openBlobStore(t, always)
+	s.setKeys(numberedKeys(0, 10, 1))
+	s.restart(func() {
+		s.cfg.SyncedFile = "synced"
+		s.disk.setFreeBytes(0)
+	})
+	if state, err := s.cfg.syncedFile().load(); err != nil || state.durable.commit == 0 {
+		t.Errorf("got %+v, %v", state, err)
 	}
 }

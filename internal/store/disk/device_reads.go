@@ -20,7 +20,7 @@ const (
 
 // deviceReads tracks how often lookups in Pebble wait for the device.
 type deviceReads struct {
-	count   atomic.Int64 // Point reads that missed the page cache; see overlapFS
+	count   atomic.Int64 // Point reads that missed the page cache; see pebblefs.OverlapFS
 	score   atomic.Int32
 	loaders atomic.Int32
 }

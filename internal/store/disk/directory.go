@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 const (
@@ -27,7 +29,7 @@ type directory struct {
 // directory returns the store's directory.
 func (c *Config) directory() directory {
 	if c.FS == nil {
-		return directory{privateFS{vfs.Default}, c.Dir}
+		return directory{pebblefs.PrivateFS{FS: vfs.Default}, c.Dir}
 	}
 	return directory{c.FS, c.Dir}
 }
@@ -79,7 +81,7 @@ func (d directory) lock() (*pebble.Lock, error) {
 		return nil, err
 	}
 	lock, err := pebble.LockDirectory(d.path, d.fs)
-	if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || isDiskFull(err) {
+	if err == nil || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || pebblefs.IsDiskFull(err) {
 		return lock, err
 	}
 	return nil, fmt.Errorf("%w (%w)", ErrInUse, err)

@@ -17,6 +17,7 @@ import (
 	"unkai"
 	"unkai/internal/latency"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/wait"
 )
 
@@ -144,7 +145,7 @@ type Engine struct {
 	cfg              Config
 	log              *slog.Logger
 	fs               vfs.FS
-	guard            *guardFS // Wraps fs for Pebble
+	guard            *pebblefs.Guard // Wraps fs for Pebble
 	stopHealthChecks func()
 	dir              directory
 	lock             *pebble.Lock
@@ -155,7 +156,7 @@ type Engine struct {
 	sizes      sizes
 	blobs      blobPolicy
 	rewrites   blobRewriter
-	lostBlobs  lostBlobFiles
+	blobFiles  *pebblefs.BlobFS
 	reclaim    reclaimer
 	memFilter  memTableFilter
 	filtersFit atomic.Bool // See canCacheFilters
@@ -203,7 +204,6 @@ type Engine struct {
 	readerOptions     sstable.ReaderOptions
 
 	baseCounts     atomic.Pointer[counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
-	syncs          atomic.Int64
 	corruptRecords atomic.Int64
 	warnings       logLimiter
 	backoff        compactionBackoff
@@ -228,7 +228,7 @@ var _ store.Engine = (*Engine)(nil)
 
 // SyncDurations returns the latency of the WAL's fsyncs.
 func (e *Engine) SyncDurations() (s latency.Snapshot) {
-	s.Add(&e.guard.syncDurations)
+	s.Add(&e.guard.SyncDurations)
 	return s
 }
 
@@ -236,8 +236,8 @@ func (e *Engine) SyncDurations() (s latency.Snapshot) {
 func (e *Engine) Stats() store.Stats {
 	st := store.Stats{
 		UsedBytes: e.space.usage.Load(), LimitBytes: e.space.limit.Load(), Full: e.space.full.Load(),
-		Corrupt: e.corruptRecords.Load(), Syncs: e.syncs.Load(),
-		MissingFiles: int64(len(e.lostBlobs.list())),
+		Corrupt: e.corruptRecords.Load(), Syncs: e.guard.Syncs.Load(),
+		MissingFiles: int64(e.blobFiles.CountLostFiles()),
 	}
 	c := *e.baseCounts.Load()
 	for i := range e.shards {
@@ -261,7 +261,7 @@ func (e *Engine) Close() error {
 	if !e.closing.CompareAndSwap(false, true) {
 		return fmt.Errorf("closing the store: %w", store.ErrClosed)
 	}
-	e.guard.waitForSpace.Store(false)
+	e.guard.WaitForSpace.Store(false)
 	e.fenceWriters()
 	e.draining.Store(true)
 	e.wakeCommitter()
@@ -300,8 +300,8 @@ func (e *Engine) closePebble() error {
 	go func() {
 		<-e.committerDone
 		e.background.Wait()
-		e.guard.unthrottled.Store(true)
-		e.guard.cancelCompactions.Store(true)
+		e.guard.Unthrottled.Store(true)
+		e.guard.CancelCompactions.Store(true)
 		closed <- e.db.Close()
 	}()
 	select {

@@ -13,15 +13,16 @@
 // A read checks the write buffers, the runs, the cache and the negative cache, in that order.
 // It then reads Pebble without the lock, and retries if the key was written during the lookup.
 //
-// Large records are stored in blob files once Config.SeparateValues allows it. See blobFS and
+// Large records are stored in blob files once Config.SeparateValues allows it. See pebblefs.BlobFS and
 // blobRewriter for the errors that Pebble does not handle.
 //
 // # Invariants
 //
 //   - Record counts, due index entries and the minimum ballots of purges are written in the same
 //     batch as the records, so they are exact after a crash.
+//   - Open changes no file of a store that may lack a synced write. See inspectStore and position.
 //   - An unreadable record is reported as store.ErrCorrupt, never as absent.
-//   - An I/O error on the WAL or the manifest stops the store permanently. See guardFS.
+//   - An I/O error on the WAL or the manifest stops the store permanently. See pebblefs.Guard.
 //   - On a full disk, the ballast files provide the space for deletes. See spaceMonitor.
 //
 // # Goroutines
@@ -31,13 +32,13 @@
 //   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
 //     See reclaimSpace.
 //   - watchReads stops the store if a disk read stalls.
-//   - walSet.syncLoop fsyncs the WAL under the SyncInterval policy.
+//   - pebblefs.WALSet.SyncLoop fsyncs the WAL under the SyncInterval policy.
 //   - fail starts a goroutine that completes the pending writes with store.ErrFailed.
 //
 // # Lock order
 //
 // Shard locks are acquired in ascending order, and before runSet.mu. Engine.mu is never held
-// together with those. walFile.mu is acquired before walSet.mu and ballast.mu. The engine holds no
-// lock while it runs a write's callback. It holds the shard's lock while it calls
+// together with those. The engine holds no lock while it runs a write's callback.
+// It holds the shard's lock while it calls
 // store.Indexer.OnOutdated or extracts the terms of a replaced record.
 package disk

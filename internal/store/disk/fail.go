@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
+	"unkai/internal/wait"
 )
 
 // checkOpen returns ErrFailed or ErrClosed if the engine no longer accepts operations.
@@ -77,7 +79,7 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 	}
 }
 
-// Fatalf must not return. guardFS intercepts disk errors, so only Pebble's internal errors get
+// Fatalf must not return. pebblefs.Guard intercepts disk errors, so only Pebble's internal errors get
 // here. Goexit runs the deferred calls, which release Pebble's locks. Pebble is not used
 // afterwards.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
@@ -92,7 +94,7 @@ func (e *Engine) newEventListener() *pebble.EventListener {
 	e.backoff.done = e.done
 	return &pebble.EventListener{
 		BackgroundError: e.onBackgroundError,
-		FlushBegin:      func(pebble.FlushInfo) { e.flushMayWait.Store(e.guard.waitForSpace.Load()) },
+		FlushBegin:      func(pebble.FlushInfo) { e.flushMayWait.Store(e.guard.WaitForSpace.Load()) },
 		FlushEnd:        e.onFlushEnd,
 		CompactionBegin: func(info pebble.CompactionInfo) {
 			e.backoff.onCompactionBegin(&info)
@@ -105,7 +107,7 @@ func (e *Engine) newEventListener() *pebble.EventListener {
 		TableCreated: func(info pebble.TableCreateInfo) { e.backoff.onTableCreated(info.JobID) },
 		WALCreated: func(info pebble.WALCreateInfo) {
 			if info.Err == nil {
-				e.guard.wals.newest.Store(uint64(info.FileNum))
+				e.guard.WALs.Newest.Store(uint64(info.FileNum))
 			}
 		},
 		TableStatsLoaded:     func(pebble.TableStatsInfo) { e.reclaim.statsLoaded.Store(true) },
@@ -127,9 +129,9 @@ func (e *Engine) newEventListener() *pebble.EventListener {
 func (e *Engine) onBackgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
-	case isCorruption(err):
+	case pebblefs.IsCorruption(err):
 		e.logWarning("a flush or compaction found a corrupt block", "err", err, "hint", corruptBlockHint) // Pebble retries; see compactionBackoff
-	case isDiskFull(err):
+	case pebblefs.IsDiskFull(err):
 		e.logWarning("a flush or compaction ran out of disk space", "err", err, "hint", "free some disk space")
 		e.space.requestSample()
 		time.Sleep(backgroundRetryDelay) // Pebble retries immediately
@@ -144,7 +146,7 @@ func (e *Engine) onBackgroundError(err error) {
 // only for a flush that started after waiting was disabled.
 func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 	e.memFilter.onFlushEnd(&info)
-	if !isDiskFull(info.Err) || e.guard.waitForSpace.Load() || e.flushMayWait.Load() {
+	if !pebblefs.IsDiskFull(info.Err) || e.guard.WaitForSpace.Load() || e.flushMayWait.Load() {
 		return
 	}
 	select {
@@ -207,3 +209,19 @@ func (l *logLimiter) allow() bool {
 }
 
 const diskHint = "check the disk's health, free space and permissions"
+
+var errReadStalled = errors.New("a disk read is stalled")
+
+// watchReads fails the store if a disk read stalls, and decays the score of deviceReads. It runs
+// until done is closed.
+func (e *Engine) watchReads(done <-chan struct{}) {
+	for range wait.Ticks(done, pebblefs.StallCheckInterval) {
+		e.device.decayScore()
+		if e.guard.CheckStalledReads() {
+			e.pebbleStuck.Store(true)
+			e.fail(fmt.Errorf("%w for %v", errReadStalled, pebblefs.ReadStallTimeout))
+			close(e.readStalled)
+			return
+		}
+	}
+}

@@ -150,7 +150,7 @@ func TestUsedBytesMatchesDiskUsage(t *testing.T) {
 		if limit := d.size / 6; walBytes > limit {
 			return fmt.Errorf("WAL files use %d of %d bytes", walBytes, d.size)
 		}
-		actual := d.usedByFiles - int64(e.space.ballast.size())
+		actual := d.usedByFiles - int64(e.space.ballast.Size())
 		if used := e.Stats().UsedBytes; used < actual-1<<20 || used > actual+1<<20 {
 			return fmt.Errorf("got UsedBytes %d, want about %d", used, actual)
 		}
@@ -213,7 +213,7 @@ func TestBallastSurvivesCompetingWriter(t *testing.T) {
 	}
 	client.checkAll()
 	eventually(t, func() error {
-		if size, want := e.space.ballast.total.Load(), e.space.ballast.target; size < want/2 {
+		if size, want := int64(e.space.ballast.Size()), e.space.ballast.Target(); size < want/2 {
 			return fmt.Errorf("the ballast has %d of %d bytes, want at least half", size, want)
 		}
 		return nil
@@ -329,7 +329,7 @@ func TestCloseRetriesOutOfSpaceFlushOnce(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	l := e.newEventListener()
 	l.FlushBegin(pebble.FlushInfo{})
-	e.guard.waitForSpace.Store(false) // As Close does
+	e.guard.WaitForSpace.Store(false) // As Close does
 	l.FlushEnd(pebble.FlushInfo{Err: syscall.ENOSPC})
 	if e.hasFailed.Load() {
 		t.Error("a flush that started before Close failed the store")
@@ -348,7 +348,7 @@ func TestCloseRetriesOutOfSpaceFlushOnce(t *testing.T) {
 // compaction can be retried later.
 func TestOpenFailsOnOutOfSpaceFlush(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
-	e.guard.waitForSpace.Store(false) // As during Open
+	e.guard.WaitForSpace.Store(false) // As during Open
 	e.onBackgroundError(syscall.ENOSPC)
 	if e.hasFailed.Load() {
 		t.Error("an out-of-space compaction failed the store")

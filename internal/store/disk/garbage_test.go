@@ -138,8 +138,8 @@ func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
 		s.setKeys(numberedKeys(round*3000, round*3000+3000, 1))
 		s.awaitSamples()
 		eventually(t, func() error {
-			if s.e.space.requestSample(); s.e.guard.wals.diskUsage() > 1500<<10 || len(s.e.guard.wals.listBefore(s.e.fs, s.e.guard.wals.newest.Load())) > 0 {
-				return fmt.Errorf("WAL files use %d bytes", s.e.guard.wals.diskUsage())
+			if s.e.space.requestSample(); s.e.guard.WALs.DiskUsage() > 1500<<10 || s.e.guard.HasSpareWALs() {
+				return fmt.Errorf("WAL files use %d bytes", s.e.guard.WALs.DiskUsage())
 			}
 			return nil
 		})
@@ -149,7 +149,7 @@ func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
 	mustClose(t, s.e)
 }
 
-// Pebble treats a WAL as obsolete after a flush whose manifest error guardFS has hidden. The next
+// Pebble treats a WAL as obsolete after a flush whose manifest error pebblefs.Guard has hidden. The next
 // Open still needs that WAL.
 func TestFailedStoreKeepsWALs(t *testing.T) {
 	var failing atomic.Bool
@@ -163,7 +163,7 @@ func TestFailedStoreKeepsWALs(t *testing.T) {
 	s := &blobStore{testClient: newTestClient(t, mustOpen(t, cfg))}
 	s.setKeys(numberedKeys(0, 10, 1))
 	failing.Store(true)
-	if err := errors.Join(s.e.db.Flush(), s.e.emptySpareWALs()); err != nil {
+	if err := errors.Join(s.e.db.Flush(), s.e.guard.EmptySpareWALs(s.e.db)); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.e.Close(); !errors.Is(err, store.ErrFailed) {

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // DamageError means that a store may lack a synced write, or that its files cannot be opened. Open
@@ -220,7 +221,7 @@ func (in *inspection) checkBlobs() error {
 	slices.Sort(in.lostBlobs)
 	for _, number := range in.files.Blobs {
 		name := pebblefmt.BlobName(number)
-		if !in.manifest.Mentions(number) && verifyBlobFile(in.dir.fs, in.dir.join(name)) == nil {
+		if !in.manifest.Mentions(number) && pebblefs.VerifyBlobFile(in.dir.fs, in.dir.join(name)) == nil {
 			return damaged(fmt.Sprintf("%s is lost, and the manifest does not list %s", in.lostBlobs[0], name))
 		}
 	}
@@ -308,7 +309,7 @@ func (in *inspection) checkPosition(minGeneration uint64) error {
 
 // isLeftoverFile reports whether an interrupted store creation may have left the file.
 func isLeftoverFile(file string) bool {
-	for _, p := range []string{"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, ballastPrefix, salvageTemp} {
+	for _, p := range []string{"MANIFEST-", "OPTIONS-", "CURRENT", "marker.", "temporary.", unsyncedFile, pebblefs.BallastPrefix, salvageTemp} {
 		if strings.HasPrefix(file, p) {
 			return true
 		}

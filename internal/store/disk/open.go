@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/wait"
 )
 
@@ -52,9 +53,9 @@ func openEngine(cfg Config, acceptLoss bool) (*Engine, error) {
 	}
 	base := cfg.FS
 	if base == nil {
-		base = overlapFS{privateFS{vfs.Default}, &e.device.count}
+		base = pebblefs.OverlapFS{FS: pebblefs.PrivateFS{FS: vfs.Default}, DeviceReads: &e.device.count}
 	}
-	watched, closer := vfs.WithDiskHealthChecks(base, slowDiskThreshold, nil, func(i vfs.DiskSlowInfo) {
+	watched, closer := vfs.WithDiskHealthChecks(base, pebblefs.SlowDiskThreshold, nil, func(i vfs.DiskSlowInfo) {
 		e.logWarning("the disk is slow", "details", i.String(), "hint", "check the disk's health and other load on it")
 	})
 	e.fs, e.stopHealthChecks = watched, func() { _ = closer.Close() }
@@ -68,8 +69,6 @@ func openEngine(cfg Config, acceptLoss bool) (*Engine, error) {
 	}
 	return e, nil
 }
-
-const slowDiskThreshold = 5 * time.Second
 
 func (e *Engine) cleanUpFailedOpen() error {
 	var err error
@@ -93,7 +92,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 		return err
 	}
 	if e.cfg.FS == nil {
-		if err := makePrivate(dir); err != nil {
+		if err := pebblefs.MakePrivate(dir); err != nil {
 			e.log.Warn("failed to make the store's files private", "err", err, "hint", "make this user the owner of the directory (chown -R)")
 		}
 	}
@@ -101,7 +100,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	if e.cfg.ReserveBytes <= 0 {
 		reserve = defaultReserve(e.fs, dir)
 	}
-	ballast, err := openBallast(e.fs, dir, reserve)
+	ballast, err := pebblefs.OpenBallast(e.fs, dir, reserve)
 	if err != nil {
 		return err
 	}
@@ -110,13 +109,18 @@ func (e *Engine) openStore(acceptLoss bool) error {
 		samplePebble: e.samplePebble, warn: e.log.Warn, wakeup: wait.NewSignal(),
 	}
 
-	e.guard = &guardFS{
-		FS: e.fs, dir: dir, hasFailed: &e.hasFailed, fail: e.fail,
-		policy: e.cfg.Sync, syncs: &e.syncs, onDiskUsage: e.backoff.onDiskUsage,
-		ballast: ballast, onOutOfSpace: e.onOutOfSpace,
+	e.guard = &pebblefs.Guard{
+		FS:           e.fs,
+		Dir:          dir,
+		HasFailed:    &e.hasFailed,
+		Fail:         e.fail,
+		SkipsSyncs:   e.cfg.Sync != SyncAlways,
+		Ballast:      ballast,
+		OnDiskUsage:  e.backoff.onDiskUsage,
+		OnOutOfSpace: e.onOutOfSpace,
 	}
 
-	e.guard.unthrottled.Store(true) // Until the first space sample
+	e.guard.Unthrottled.Store(true) // Until the first space sample
 
 	e.isNew = in.isNew
 	e.position = positionTracker{
@@ -153,10 +157,10 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	e.space.sampleDisk()
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.space.flushDeletes, e.space.reclaimSpace = e.flushDeletes, e.reclaimSpace
-	e.guard.waitForSpace.Store(true)
+	e.guard.WaitForSpace.Store(true)
 	e.background.Go(func() { e.space.run(e.done) })
 	if e.cfg.Sync == SyncInterval {
-		e.background.Go(func() { e.guard.wals.syncLoop(e.cfg.SyncInterval, e.done) })
+		e.background.Go(func() { e.guard.WALs.SyncLoop(e.cfg.SyncInterval, e.done) })
 	}
 	go e.commitLoop()
 	go e.watchReads(e.stopReadWatch)
@@ -188,7 +192,8 @@ func (e *Engine) prepareFiles(in *inspection) error {
 			return err
 		}
 	}
-	if e.lostBlobs.names = in.lostBlobs; len(in.lostBlobs) > 0 {
+	e.blobFiles = pebblefs.NewBlobFS(e.guard, in.lostBlobs, e.rewrites.createOutput)
+	if len(in.lostBlobs) > 0 {
 		e.log.Warn("blob files are missing; their keys are restored from other replicas when read", "count", len(in.lostBlobs), "first", in.lostBlobs[0],
 			"hint", "check the disk; if the files were moved, stop this node and move them back")
 	}
@@ -240,7 +245,7 @@ func (e *Engine) finishRecovery(in *inspection) error {
 			return err
 		}
 	}
-	e.guard.wals.syncAll()
+	e.guard.WALs.SyncAll()
 	if e.hasFailed.Load() {
 		return store.ErrFailed
 	}
@@ -256,16 +261,16 @@ func (e *Engine) finishRecovery(in *inspection) error {
 
 func (e *Engine) openPebble() (*pebble.DB, error) {
 	isSmallDisk := e.chooseSizes()
-	e.guard.wals.preallocSize = int64(e.sizes.memTable / 8)
+	e.guard.WALs.PreallocSize = int64(e.sizes.memTable / 8)
 	e.memFilter.init(e.sizes.memTable)
 	e.rewrites.e = e
 	e.blobs.setGarbageRatio(1) // These two apply until the first space sample
 	e.blobs.maxDepth.Store(maxBlobDepth)
 	blockCache := pebble.NewCache(e.blockCacheSize())
 	defer blockCache.Unref()
-	o := e.newPebbleOptions(&blobFS{e.guard, &e.rewrites, &e.lostBlobs}, blockCache)
+	o := e.newPebbleOptions(e.blobFiles, blockCache)
 	if isSmallDisk {
-		o.Cleaner = noRecycleCleaner{}
+		o.Cleaner = pebblefs.NoRecycleCleaner{}
 	}
 	o.EnsureDefaults()
 	db, err := pebble.Open(e.cfg.Dir, o)
@@ -311,17 +316,17 @@ func (e *Engine) IsNew() bool { return e.isNew }
 // file deletions will free. It also updates the settings that depend on the store's size and backlog.
 func (e *Engine) samplePebble() (total, transient int64) {
 	m, live := e.db.Metrics(), e.Stats()
-	e.guard.unthrottled.Store(isBackgroundBehind(m) || e.space.full.Load())
+	e.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || e.space.full.Load())
 	e.filtersFit.Store(e.canCacheFilters(live.Items + live.Tombstones + live.Promises))
 	blobs := &m.BlobFiles
 	tables := m.Total()
 	e.blobs.maxDepth.Store(blobDepthFor(tables.TablesCount, e.sizes.memTable))
-	e.guard.warmTables.Store(int64(blobs.LiveSize) > minBlobsPerTableByte*tables.TablesSize)
+	e.guard.WarmTables.Store(int64(blobs.LiveSize) > minBlobsPerTableByte*tables.TablesSize)
 	e.space.blobBytes.Store(int64(blobs.ValueSize))
 	e.space.blobGarbage.Store(int64(blobs.ValueSize - blobs.ReferencedValueSize))
 	e.space.garbage.Add(e.reclaim.pinned.takeReleased(m))
 	blobs.Local.LiveSize = blobs.LiveSize // Pebble omits the files that existed at Open
 	// Pebble knows the length of its WAL files but not their preallocated size.
-	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.wals.diskUsage()
+	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + e.guard.WALs.DiskUsage()
 	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize+blobs.Local.ObsoleteSize)
 }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 const (
@@ -37,7 +39,7 @@ func (e *Engine) canCacheFilters(keys int64) bool {
 	return keys*bloomBitsPerKey/8 <= (e.blockCacheSize()-maxMemTables/2*int64(e.sizes.memTable))/2
 }
 
-func (e *Engine) newPebbleOptions(fs *blobFS, blockCache *pebble.Cache) *pebble.Options {
+func (e *Engine) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cache) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          fs,
 		Lock:                        e.lock,

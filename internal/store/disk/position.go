@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // position is a point in a store's history. Every batch stores the store's ID and its own commit
@@ -107,7 +109,7 @@ type positionTracker struct {
 	location syncedFile
 	policy   SyncPolicy
 	log      *slog.Logger
-	ballast  *ballast
+	ballast  *pebblefs.Ballast
 
 	state     syncedState
 	isStarted bool
@@ -158,7 +160,7 @@ func (t *positionTracker) syncState() {
 	t.isStarted = true
 	t.state.durable = t.state.acked
 	err := t.writeState()
-	if isDiskFull(err) && t.ballast.releaseFile(0) {
+	if pebblefs.IsDiskFull(err) && t.ballast.ReleaseFile(0) {
 		err = t.writeState()
 	}
 	if err == nil {

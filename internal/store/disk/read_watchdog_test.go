@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // stallFS blocks every ReadAt while gate is set.
@@ -88,7 +89,7 @@ func TestStalledReadFailsStore(t *testing.T) {
 		if err := <-failures; !errors.Is(err, store.ErrFailed) || !errors.Is(err, errReadStalled) {
 			t.Errorf("OnFailure got %v", err)
 		}
-		if d := time.Since(start); d < readStallTimeout || d > readStallTimeout+2*stallCheckInterval {
+		if d := time.Since(start); d < pebblefs.ReadStallTimeout || d > pebblefs.ReadStallTimeout+2*pebblefs.StallCheckInterval {
 			t.Errorf("detected the stall after %v", d)
 		}
 		_, _, get := e.Get(1, 1001, []byte("other"), nil, 0)
@@ -196,42 +197,15 @@ func TestSlowReadDoesNotFailStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, gate, failures := openStalledStore(t)
 		blocked := startGet(e)
-		time.Sleep(readStallTimeout - 2*stallCheckInterval)
+		time.Sleep(pebblefs.ReadStallTimeout - 2*pebblefs.StallCheckInterval)
 		close(gate)
 		if err := <-blocked; err != nil {
 			t.Error(err)
 		}
-		time.Sleep(2 * readStallTimeout)
+		time.Sleep(2 * pebblefs.ReadStallTimeout)
 		if len(failures) != 0 {
 			t.Error(<-failures)
 		}
 		mustClose(t, e)
 	})
-}
-
-// The detector counts consecutive checks that see the same read. Neither a paused process nor many
-// short reads count as a stall.
-func TestStallDetector(t *testing.T) {
-	var r readTracker
-	var detector stallDetector
-	if detector.checkStalled(&r) {
-		t.Fatal("detected a stall with no reads")
-	}
-	for range 100 {
-		p := r.startRead()
-		if detector.checkStalled(&r) {
-			t.Fatal("detected a stall with only short reads")
-		}
-		r.finishRead(p)
-	}
-	for range 2 * readSlots { // More reads than slots
-		r.startRead()
-	}
-	checks := 1
-	for !detector.checkStalled(&r) {
-		checks++
-	}
-	if want := int(readStallTimeout/stallCheckInterval) + 1; checks != want {
-		t.Errorf("detected the stall at check %d, want %d", checks, want)
-	}
 }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
@@ -73,7 +75,7 @@ func (e *Engine) reclaimSpace() {
 	r.activity.addSample(e.space.totalWritten.Load())
 	e.limitBlobGarbage()
 	if r.activity.isIdle {
-		if err := e.emptySpareWALs(); err != nil && !isDiskFull(err) {
+		if err := e.guard.EmptySpareWALs(e.db); err != nil && !pebblefs.IsDiskFull(err) {
 			e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 		}
 	}
@@ -163,7 +165,7 @@ func rewriteStepLimits(baseLevel, free int64, isIdle, isFull bool) (tableBytes, 
 // rewriteNextRange compacts the next key range of a pass.
 func (e *Engine) rewriteNextRange() {
 	r, space := &e.reclaim, e.space
-	free := max(space.ballast.target, space.free.Load())
+	free := max(space.ballast.Target(), space.free.Load())
 	tableBytes, valueBytes := rewriteStepLimits(e.sizes.baseLevel, free, r.activity.isIdle, space.full.Load())
 	from := r.cursor
 	to, err := e.endOfRange(from, tableBytes, valueBytes)
@@ -181,7 +183,7 @@ func (e *Engine) rewriteNextRange() {
 		if err == nil && isLast {
 			err = e.resumeRewrites()
 		}
-		if isDiskFull(err) {
+		if pebblefs.IsDiskFull(err) {
 			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
 		}
 		return err

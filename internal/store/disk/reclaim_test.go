@@ -14,6 +14,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/testenv"
 )
 
@@ -121,7 +122,7 @@ type compactionGate struct {
 }
 
 func (g *compactionGate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if c == compactionCategory && strings.HasSuffix(name, ".sst") && g.created.Add(1) == 1 {
+	if c == pebblefs.CompactionCategory && strings.HasSuffix(name, ".sst") && g.created.Add(1) == 1 {
 		<-g.opened
 	}
 	return g.FS.Create(name, c)
@@ -153,7 +154,7 @@ func TestCloseCancelsCompaction(t *testing.T) {
 	var closing sync.WaitGroup
 	closing.Go(func() { mustClose(t, s.e) })
 	eventually(t, func() error {
-		if !s.e.guard.cancelCompactions.Load() {
+		if !s.e.guard.CancelCompactions.Load() {
 			return errors.New("Close has not reached Pebble")
 		}
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 const (
@@ -50,8 +51,8 @@ type tornTail struct {
 }
 
 // dropTail truncates a file to its intact part. It logs the loss and keeps the original file.
-func dropTail(g *guardFS, t tornTail, log *slog.Logger) error {
-	dir, guarded := directory{g.FS, g.dir}, directory{g, g.dir}
+func dropTail(g *pebblefs.Guard, t tornTail, log *slog.Logger) error {
+	dir, guarded := directory{g.FS, g.Dir}, directory{g, g.Dir}
 	path, keptPath, temp := dir.join(t.name), dir.join(t.name+cutSuffix), t.name+".dbtmp"
 	data, err := dir.readFile(t.name)
 	if err := errors.Join(err, dir.remove(checkpointFile), pruneCutFiles(dir, keptPath)); err != nil {
@@ -61,7 +62,7 @@ func dropTail(g *guardFS, t tornTail, log *slog.Logger) error {
 		"hint", "this is expected after a crash or power failure; otherwise check the disk")
 	err = guarded.writeFile(temp, data[:t.end.Intact])
 	if err == nil {
-		err = g.retryOnFullDisk(keptPath, func() error { return vfs.LinkOrCopy(dir.fs, path, keptPath) })
+		err = g.RetryOnFullDisk(keptPath, func() error { return vfs.LinkOrCopy(dir.fs, path, keptPath) })
 	}
 	if err == nil {
 		err = g.Rename(dir.join(temp), path)

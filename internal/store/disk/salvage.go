@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // Salvage builds a new store in a subdirectory, whose name records the step to resume after a crash.
@@ -118,7 +120,7 @@ func (s *salvager) advanceStep(from, to string) error {
 }
 
 func (s *salvager) buildStore() error {
-	if err := errors.Join(s.removeTemp(), s.dir.removeByPrefix(ballastPrefix)); err != nil {
+	if err := errors.Join(s.removeTemp(), s.dir.removeByPrefix(pebblefs.BallastPrefix)); err != nil {
 		return err
 	}
 	from, err := OpenReader(s.cfg)

@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // smallDisk is an in-memory disk with a fixed size. Writes and preallocations use whole blocks, and
@@ -74,7 +76,7 @@ func (d *smallDisk) unlinkName(name string) {
 	delete(d.files, name)
 	if f.links--; f.links == 0 {
 		d.usedByFiles -= f.allocated
-		if d.greedy && !strings.Contains(name, ballastPrefix) {
+		if d.greedy && !strings.Contains(name, pebblefs.BallastPrefix) {
 			d.usedByOthers += f.allocated
 		}
 	}

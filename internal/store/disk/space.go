@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/wait"
 )
 
@@ -22,7 +23,7 @@ type spaceMonitor struct {
 	warn         func(string, ...any)
 	flushDeletes func()
 	reclaimSpace func()
-	ballast      *ballast
+	ballast      *pebblefs.Ballast
 
 	full         atomic.Bool  // Writes that need more space are rejected
 	rejectValues atomic.Bool  // All values are rejected, even those that do not grow
@@ -39,7 +40,7 @@ type spaceMonitor struct {
 	totalWritten atomic.Int64
 	hasDeletes   atomic.Bool // Data was deleted since the last flushDeletes
 	wakeup       wait.Signal
-	lastAboveMin time.Time // When free space was last at least ballast.minFree
+	lastAboveMin time.Time // When free space was last at least ballast.MinFree
 }
 
 const (
@@ -107,7 +108,7 @@ func (m *spaceMonitor) throttleCommit(done <-chan struct{}) {
 // if another process fills the disk. The limit is therefore lower on a small disk, and lowest when
 // space is low.
 func (m *spaceMonitor) pendingLimit() int64 {
-	switch target := m.ballast.target; {
+	switch target := m.ballast.Target(); {
 	case target == 0:
 		return maxPendingBytes
 	case m.pressure.Load() > 0:
@@ -168,7 +169,7 @@ func (m *spaceMonitor) sampleDisk() {
 		}
 		return
 	}
-	free := d.AvailBytes + m.ballast.size()
+	free := d.AvailBytes + m.ballast.Size()
 	m.free.Store(int64(free))
 	m.limit.Store(max(0, used+int64(free)-int64(m.reserve)))
 	wasFull := m.full.Load()
@@ -179,7 +180,7 @@ func (m *spaceMonitor) sampleDisk() {
 		m.full.Store(false)
 	}
 	m.rejectValues.Store(free <= m.reserve/2)
-	minFree, available := int64(m.ballast.minFree()), int64(free)+transient
+	minFree, available := int64(m.ballast.MinFree()), int64(free)+transient
 	if available >= minFree {
 		m.lastAboveMin = time.Now()
 	}
@@ -195,7 +196,7 @@ func (m *spaceMonitor) sampleDisk() {
 	case wasFull && !isFull:
 		m.warn("the disk has space again; accepting all writes", "free", free, "reserve", m.reserve)
 	}
-	if err := m.ballast.refill(d.AvailBytes); err != nil && !isDiskFull(err) {
+	if err := m.ballast.Refill(d.AvailBytes); err != nil && !pebblefs.IsDiskFull(err) {
 		m.warn("failed to reserve disk space for deletes", "err", err, "hint", diskHint)
 	}
 }

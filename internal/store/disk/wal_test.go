@@ -6,12 +6,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
 	"unkai/internal/store"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"unkai/internal/store/disk/pebblefs"
 )
 
 // A recycled WAL with no records of its own still contains the previous WAL's data.
@@ -95,64 +95,12 @@ func TestSmallGroupsRarelyGrowWAL(t *testing.T) {
 }
 
 func TestLargeGroupsAreWrittenOnce(t *testing.T) {
-	const n, size = 40, 2 * maxPaddedGroup
+	const n, size = 40, 2 * pebblefs.MaxPaddedGroup
 	fs := &syncCountingFS{FS: vfs.NewMem()}
 	e := mustOpen(t, testConfig(fs))
 	defer mustClose(t, e)
 	writeEach(t, e, n, size)
 	if grown := fs.grown.Load(); grown < n {
 		t.Errorf("%d of %d groups were written over zeros", n-grown, n)
-	}
-}
-
-// preallocateFS calls a hook while a WAL preallocates space.
-type preallocateFS struct {
-	vfs.FS
-	hook atomic.Pointer[func()]
-}
-
-func (p *preallocateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	f, err := p.FS.Create(name, c)
-	if err != nil || !strings.HasSuffix(name, ".log") {
-		return f, err
-	}
-	return preallocateFile{f, p}, nil
-}
-
-type preallocateFile struct {
-	vfs.File
-	fs *preallocateFS
-}
-
-func (f preallocateFile) Preallocate(offset, n int64) error {
-	if hook := f.fs.hook.Load(); hook != nil {
-		(*hook)()
-	}
-	return f.File.Preallocate(offset, n)
-}
-
-// Pebble's health-checking file system panics when two operations on one file overlap.
-func TestPeriodicSyncExcludesPreallocation(t *testing.T) {
-	fs := &preallocateFS{FS: newSmallDisk(vfs.NewMem(), 16<<20)}
-	cfg := testConfig(fs)
-	cfg.Sync, cfg.SyncInterval, cfg.ReserveBytes = SyncInterval, time.Hour, 0
-	e := mustOpen(t, cfg)
-	defer mustClose(t, e)
-	var calls atomic.Int64
-	hook := func() {
-		calls.Add(1)
-		e.guard.wals.mu.Lock()
-		defer e.guard.wals.mu.Unlock()
-		for l := range e.guard.wals.open {
-			if l.mu.TryLock() {
-				l.mu.Unlock()
-				t.Error("the periodic sync can run while the WAL preallocates")
-			}
-		}
-	}
-	fs.hook.Store(&hook)
-	writeEach(t, e, 4, 20_000)
-	if calls.Load() == 0 {
-		t.Error("the WAL never preallocated")
 	}
 }

@@ -1,38 +1,39 @@
-package disk
+package pebblefs
 
 import (
 	"fmt"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai/internal/store/disk/pebblefmt"
 )
 
-// emptySpareWALs frees the space of the obsolete WAL files that Pebble keeps for recycling, which is
+// EmptySpareWALs frees the space of the obsolete WAL files that Pebble keeps for recycling, which is
 // up to five memtables. An idle store does not need fast fsyncs.
-func (e *Engine) emptySpareWALs() error {
-	wals := &e.guard.wals
-	newest := wals.newest.Load()
+func (g *Guard) EmptySpareWALs(db *pebble.DB) error {
+	wals := &g.WALs
+	newest := wals.Newest.Load()
 	// If Pebble needs only one WAL after it has created newest, all earlier ones are obsolete.
-	if len(wals.listBefore(e.fs, newest)) == 0 || e.db.Metrics().WAL.Files != 1 {
+	if !g.HasSpareWALs() || db.Metrics().WAL.Files != 1 {
 		return nil
 	}
-	// Check this after the metrics. If guardFS hid an error from a flush, Pebble considers the WAL
+	// Check this after the metrics. If Guard hid an error from a flush, Pebble considers the WAL
 	// obsolete, but the next Open needs it.
-	if e.hasFailed.Load() {
+	if g.HasFailed.Load() {
 		return nil
 	}
 	wals.spareMu.Lock()
 	defer wals.spareMu.Unlock()
-	for _, name := range wals.listBefore(e.fs, newest) {
+	for _, name := range wals.listBefore(g.FS, newest) {
 		// Pebble fails if a spare WAL is missing, so replace it atomically.
 		empty := name + ".dbtmp"
-		f, err := e.fs.Create(empty, vfs.WriteCategoryUnspecified)
+		f, err := g.FS.Create(empty, vfs.WriteCategoryUnspecified)
 		if err == nil {
 			err = f.Close()
 		}
 		if err == nil {
-			err = e.fs.Rename(empty, name)
+			err = g.FS.Rename(empty, name)
 		}
 		if err != nil {
 			return fmt.Errorf("emptying an obsolete WAL: %w", err)
@@ -43,7 +44,7 @@ func (e *Engine) emptySpareWALs() error {
 }
 
 // listBefore returns the WAL files below a number that use disk space.
-func (s *walSet) listBefore(fs vfs.FS, end uint64) (names []string) {
+func (s *WALSet) listBefore(fs vfs.FS, end uint64) (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, size := range s.allocated {
@@ -53,3 +54,6 @@ func (s *walSet) listBefore(fs vfs.FS, end uint64) (names []string) {
 	}
 	return names
 }
+
+// HasSpareWALs reports whether a WAL other than the newest uses disk space.
+func (g *Guard) HasSpareWALs() bool { return len(g.WALs.listBefore(g.FS, g.WALs.Newest.Load())) > 0 }

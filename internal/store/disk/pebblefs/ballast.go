@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"fmt"
@@ -11,10 +11,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ballast reserves disk space in files that are never read. When another process fills the disk,
+// Ballast reserves disk space in files that are never read. When another process fills the disk,
 // freeing space needs some space first: for the WAL record of a delete, a flush and a compaction.
 // The store releases the ballast one file at a time and refills it when space is free.
-type ballast struct {
+type Ballast struct {
 	fs               vfs.FS
 	dir              string
 	fileSize, target int64 // Size of a new file and desired total size, in bytes
@@ -24,18 +24,20 @@ type ballast struct {
 	total atomic.Int64 // Sum of files
 }
 
+// BallastPrefix starts the names of the ballast files.
+const BallastPrefix = "ballast-"
+
 const (
-	ballastPrefix      = "ballast-"
 	ballastFiles       = 32
 	maxBallastSize     = 128 << 20
 	minBallastFileSize = 16 << 10 // Bounds the number of files
 )
 
-// openBallast finds the existing ballast files. The ballast is half of the reserve and counts as
+// OpenBallast finds the existing ballast files. The ballast is half of the reserve and counts as
 // free space, so it does not reduce the store's capacity.
-func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
+func OpenBallast(fs vfs.FS, dir string, reserve uint64) (*Ballast, error) {
 	const block = 4 << 10
-	b := &ballast{fs: fs, dir: dir}
+	b := &Ballast{fs: fs, dir: dir}
 	b.fileSize = int64(min(reserve/2, maxBallastSize) / ballastFiles / block * block)
 	b.target = b.fileSize * ballastFiles
 	names, err := fs.List(dir)
@@ -44,7 +46,7 @@ func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
 	}
 	unclaimed := map[string]bool{}
 	for _, name := range names {
-		if strings.HasPrefix(name, ballastPrefix) {
+		if strings.HasPrefix(name, BallastPrefix) {
 			unclaimed[fs.PathJoin(dir, name)] = true
 		}
 	}
@@ -65,11 +67,11 @@ func openBallast(fs vfs.FS, dir string, reserve uint64) (*ballast, error) {
 	return b, nil
 }
 
-func (b *ballast) filePath(n int) string { return b.fs.PathJoin(b.dir, ballastPrefix+strconv.Itoa(n)) }
+func (b *Ballast) filePath(n int) string { return b.fs.PathJoin(b.dir, BallastPrefix+strconv.Itoa(n)) }
 
 // statFile returns the number of bytes that removing a file would free, and whether that covers the
 // file's whole length.
-func (b *ballast) statFile(path string) (n int64, fullyAllocated bool) {
+func (b *Ballast) statFile(path string) (n int64, fullyAllocated bool) {
 	f, err := b.fs.Stat(path)
 	if err != nil {
 		return 0, false
@@ -79,20 +81,24 @@ func (b *ballast) statFile(path string) (n int64, fullyAllocated bool) {
 }
 
 // addFile records a ballast file of n bytes. The caller holds b.mu or has exclusive access.
-func (b *ballast) addFile(n int64) {
+func (b *Ballast) addFile(n int64) {
 	b.files = append(b.files, n)
 	b.total.Add(n)
 }
 
-func (b *ballast) size() uint64 { return uint64(b.total.Load()) }
+// Target returns the desired size in bytes.
+func (b *Ballast) Target() int64 { return b.target }
 
-// minFree returns the free space, including the ballast, below which all writes are rejected. The
+// Size returns the reserved bytes.
+func (b *Ballast) Size() uint64 { return uint64(b.total.Load()) }
+
+// MinFree returns the free space, including the ballast, below which all writes are rejected. The
 // remainder is for flushes and compactions, which free more space.
-func (b *ballast) minFree() uint64 { return uint64(b.target / 4) }
+func (b *Ballast) MinFree() uint64 { return uint64(b.target / 4) }
 
-// releaseFile removes one ballast file and reports whether it did. If keepDivisor is positive, it
+// ReleaseFile removes one ballast file and reports whether it did. If keepDivisor is positive, it
 // removes nothing once the ballast has shrunk to target/keepDivisor.
-func (b *ballast) releaseFile(keepDivisor int64) bool {
+func (b *Ballast) ReleaseFile(keepDivisor int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := len(b.files) - 1
@@ -111,7 +117,7 @@ func (b *ballast) releaseFile(keepDivisor int64) bool {
 
 // adoptFile turns an obsolete file into ballast and reports whether it did. If the file were
 // removed instead, another process could take its space first.
-func (b *ballast) adoptFile(path string) bool {
+func (b *Ballast) adoptFile(path string) bool {
 	if b.total.Load() >= b.target {
 		return false
 	}
@@ -126,7 +132,7 @@ func (b *ballast) adoptFile(path string) bool {
 }
 
 // reclaimRemainder reserves the space that a write left over from a released file.
-func (b *ballast) reclaimRemainder() {
+func (b *Ballast) reclaimRemainder() {
 	const block = 4 << 10
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -146,9 +152,9 @@ func (b *ballast) reclaimRemainder() {
 	b.addFile(n)
 }
 
-// refill creates missing ballast files within the given number of free bytes. It stops after a file
+// Refill creates missing ballast files within the given number of free bytes. It stops after a file
 // that had to be written in full.
-func (b *ballast) refill(free uint64) error {
+func (b *Ballast) Refill(free uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for preallocated := b.fileSize > 0; preallocated && b.total.Load()+b.fileSize <= b.target && free >= 2*uint64(b.fileSize); free -= uint64(b.fileSize) {
@@ -165,7 +171,7 @@ func (b *ballast) refill(free uint64) error {
 
 // createFile creates a fully allocated file of n bytes. It reports whether preallocation was
 // enough.
-func (b *ballast) createFile(path string, n int64) (preallocated bool, err error) {
+func (b *Ballast) createFile(path string, n int64) (preallocated bool, err error) {
 	f, err := b.fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return false, err
@@ -179,7 +185,7 @@ func (b *ballast) createFile(path string, n int64) (preallocated bool, err error
 	if err == nil {
 		_, err = f.WriteAt([]byte{0}, n-1) // Sets the file's length
 	}
-	if isDiskFull(err) {
+	if IsDiskFull(err) {
 		return true, err
 	}
 	if _, fullyAllocated := b.statFile(path); err == nil && fullyAllocated {

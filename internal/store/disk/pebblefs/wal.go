@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"errors"
@@ -13,11 +13,11 @@ import (
 	"unkai/internal/wait"
 )
 
-// walSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
-type walSet struct {
-	preallocSize int64 // Bytes that a WAL preallocates at a time
+// WALSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.
+type WALSet struct {
+	PreallocSize int64 // Bytes that a WAL preallocates at a time
 
-	newest  atomic.Uint64 // Number of the last WAL that Pebble has finished creating
+	Newest  atomic.Uint64 // Number of the last WAL that Pebble has finished creating
 	spareMu sync.Mutex    // Held while an obsolete WAL is reused, removed or emptied; acquired before mu
 
 	mu        sync.Mutex
@@ -26,7 +26,7 @@ type walSet struct {
 }
 
 // addFile starts tracking a new WAL. recycled is the name of the file that it reuses, or "".
-func (s *walSet) addFile(f guardFile, recycled string) *walFile {
+func (s *WALSet) addFile(f guardFile, recycled string) *walFile {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open == nil {
@@ -44,7 +44,7 @@ func (s *walSet) addFile(f guardFile, recycled string) *walFile {
 	return l
 }
 
-func (s *walSet) setAllocated(name string, size int64) {
+func (s *WALSet) setAllocated(name string, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.allocated[name]; ok {
@@ -52,13 +52,13 @@ func (s *walSet) setAllocated(name string, size int64) {
 	}
 }
 
-func (s *walSet) onClose(l *walFile) {
+func (s *WALSet) onClose(l *walFile) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, l)
 }
 
-func (s *walSet) onRemove(name string) {
+func (s *WALSet) onRemove(name string) {
 	s.spareMu.Lock()
 	defer s.spareMu.Unlock()
 	s.mu.Lock()
@@ -66,8 +66,8 @@ func (s *walSet) onRemove(name string) {
 	delete(s.allocated, name)
 }
 
-// diskUsage returns the disk space of all WAL files, in bytes.
-func (s *walSet) diskUsage() (sum int64) {
+// DiskUsage returns the disk space of all WAL files, in bytes.
+func (s *WALSet) DiskUsage() (sum int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range s.allocated {
@@ -76,22 +76,24 @@ func (s *walSet) diskUsage() (sum int64) {
 	return sum
 }
 
-func (s *walSet) syncAll() {
+// SyncAll fsyncs the WALs whose syncs were skipped.
+func (s *WALSet) SyncAll() {
 	s.mu.Lock()
 	open := slices.Collect(maps.Keys(s.open))
 	s.mu.Unlock()
 	for _, l := range open {
-		_ = l.syncIfDirty() // guardFS has already handled the error
+		_ = l.syncIfDirty() // Guard has already handled the error
 	}
 }
 
-func (s *walSet) syncLoop(interval time.Duration, done <-chan struct{}) {
+// SyncLoop calls SyncAll periodically until done is closed.
+func (s *WALSet) SyncLoop(interval time.Duration, done <-chan struct{}) {
 	for range wait.Ticks(done, interval) {
-		s.syncAll()
+		s.SyncAll()
 	}
 }
 
-// walFile is an open WAL file. Under a policy weaker than SyncAlways it ignores Pebble's sync
+// walFile is an open WAL file. With Guard.SkipsSyncs it ignores Pebble's sync
 // calls, and fsyncs only periodically or when it is closed. Pebble still writes every group to the
 // OS, so a process crash loses nothing.
 type walFile struct {
@@ -128,9 +130,9 @@ func (l *walFile) growAllocation(n int) {
 		return
 	}
 	from := l.allocated
-	l.allocated = max(l.written, from+l.g.wals.preallocSize)
+	l.allocated = max(l.written, from+l.g.WALs.PreallocSize)
 	l.noSpace = l.guardFile.Preallocate(from, l.allocated-from) != nil
-	l.g.wals.setAllocated(l.name, l.allocated)
+	l.g.WALs.setAllocated(l.name, l.allocated)
 }
 
 func (l *walFile) Sync() error { return l.SyncData() }
@@ -142,7 +144,7 @@ func (l *walFile) SyncTo(n int64) (full bool, err error) {
 }
 
 func (l *walFile) SyncData() error {
-	if l.g.policy != SyncAlways {
+	if l.g.SkipsSyncs {
 		return nil
 	}
 	if err := l.runGuarded("writing", l.padWithZeros); err != nil {
@@ -152,9 +154,9 @@ func (l *walFile) SyncData() error {
 }
 
 const (
-	// maxPaddedGroup is the largest group for which writing the bytes twice is cheaper than
+	// MaxPaddedGroup is the largest group for which writing the bytes twice is cheaper than
 	// fsyncing a file that has grown.
-	maxPaddedGroup = 64 << 10
+	MaxPaddedGroup = 64 << 10
 	// maxPadding is the approximate maximum number of zero bytes that one fsync waits for.
 	maxPadding = 256 << 10
 )
@@ -169,14 +171,14 @@ var zeros [16 << 10]byte
 func (l *walFile) padWithZeros() error {
 	group := l.written - l.synced
 	l.synced = l.written
-	if l.written <= l.length || group > maxPaddedGroup || l.noSpace {
+	if l.written <= l.length || group > MaxPaddedGroup || l.noSpace {
 		return nil
 	}
 	const piece = int64(len(zeros))
 	end := min((l.written+min(l.written, maxPadding))/piece*piece+piece, l.allocated)
 	for l.length = l.written; l.length < end; {
 		n, err := l.File.WriteAt(zeros[:min(piece-l.length%piece, end-l.length)], l.length)
-		if isDiskFull(err) {
+		if IsDiskFull(err) {
 			l.noSpace = true
 			return nil
 		} else if err != nil {
@@ -193,12 +195,12 @@ func (l *walFile) Close() error {
 	l.mu.Lock()
 	l.closed = true
 	l.mu.Unlock()
-	l.g.wals.onClose(l)
+	l.g.WALs.onClose(l)
 	return errors.Join(err, l.guardFile.Close())
 }
 
 func (l *walFile) syncIfDirty() error {
-	if l.g.policy == SyncAlways {
+	if !l.g.SkipsSyncs {
 		return nil
 	}
 	l.mu.Lock()
@@ -212,16 +214,16 @@ func (l *walFile) syncIfDirty() error {
 
 // syncAndRecord fsyncs the file and records the latency.
 func (l *walFile) syncAndRecord() error {
-	l.g.syncs.Add(1)
+	l.g.Syncs.Add(1)
 	start := time.Now()
 	err := l.guardFile.SyncData()
-	l.g.syncDurations.Observe(time.Since(start), 1)
+	l.g.SyncDurations.Observe(time.Since(start), 1)
 	return err
 }
 
-// noRecycleCleaner makes Pebble delete obsolete WAL files instead of keeping five, of any size, for
+// NoRecycleCleaner makes Pebble delete obsolete WAL files instead of keeping five, of any size, for
 // recycling. Pebble disables recycling for a cleaner that needs the contents of files.
-type noRecycleCleaner struct {
+type NoRecycleCleaner struct {
 	pebble.DeleteCleaner // Provides Clean
 	needsFileContents
 }

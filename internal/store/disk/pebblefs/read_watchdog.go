@@ -1,27 +1,23 @@
-package disk
+package pebblefs
 
 import (
-	"errors"
-	"fmt"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"unkai/internal/wait"
 )
 
 // A stalled disk read blocks its caller and cannot be canceled. A watchdog detects it and fails the
 // store, so that all other operations return an error.
 const (
-	// readStallTimeout is twice the threshold for a slow write, so that a disk that is merely
+	// SlowDiskThreshold is the duration from which a write is reported as slow.
+	SlowDiskThreshold = 5 * time.Second
+	// ReadStallTimeout is twice the threshold for a slow write, so that a disk that is merely
 	// overloaded does not stop the store.
-	readStallTimeout   = 2 * slowDiskThreshold
-	stallCheckInterval = time.Second
+	ReadStallTimeout   = 2 * SlowDiskThreshold
+	StallCheckInterval = time.Second
 )
-
-var errReadStalled = errors.New("a disk read is stalled")
 
 // readSlots is the number of reads that can be tracked at once. Further reads are untracked, but a
 // stalled disk also blocks tracked ones.
@@ -58,7 +54,7 @@ type stallDetector [readSlots]struct {
 	checks int
 }
 
-// checkStalled runs one check and reports whether a read has been in progress for readStallTimeout.
+// checkStalled runs one check and reports whether a read has been in progress for ReadStallTimeout.
 func (detector *stallDetector) checkStalled(r *readTracker) bool {
 	for i := range detector {
 		seen := &detector[i]
@@ -66,7 +62,7 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 		case n == 0 || n != seen.readID:
 			seen.readID, seen.checks = n, 0
 		default:
-			if seen.checks++; seen.checks >= int(readStallTimeout/stallCheckInterval) {
+			if seen.checks++; seen.checks >= int(ReadStallTimeout/StallCheckInterval) {
 				return true
 			}
 		}
@@ -74,29 +70,19 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 	return false
 }
 
-// watchReads fails the store if a disk read stalls, and decays the score of deviceReads. It runs
-// until done is closed.
-func (e *Engine) watchReads(done <-chan struct{}) {
-	var detector stallDetector
-	for range wait.Ticks(done, stallCheckInterval) {
-		e.device.decayScore()
-		if detector.checkStalled(&e.guard.reads) {
-			e.pebbleStuck.Store(true)
-			e.fail(fmt.Errorf("%w for %v", errReadStalled, readStallTimeout))
-			close(e.readStalled)
-			return
-		}
-	}
-}
+// CheckStalledReads reports whether a read has stalled. One goroutine must call it every
+// StallCheckInterval.
+func (g *Guard) CheckStalledReads() bool { return g.stalls.checkStalled(&g.reads) }
 
-func (g *guardFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+// Open implements vfs.FS.
+func (g *Guard) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	defer g.reads.finishRead(g.reads.startRead())
 	f, err := g.FS.Open(name, opts...)
 	if err != nil {
 		return nil, err
 	}
 	if strings.HasSuffix(name, ".sst") {
-		return &tableReader{trackedFile{f, &g.reads}, name, tableWarmup{enabled: &g.warmTables}}, nil
+		return &tableReader{trackedFile{f, &g.reads}, name, tableWarmup{enabled: &g.WarmTables}}, nil
 	}
 	return &trackedFile{f, &g.reads}, nil
 }

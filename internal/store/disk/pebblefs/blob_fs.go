@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"errors"
@@ -15,31 +15,43 @@ import (
 	"unkai/internal/store/disk/pebblefmt"
 )
 
-// errBlobUnreadable means that a blob file is missing, corrupt or cannot be read.
-var errBlobUnreadable = errors.New("unreadable blob file")
+// ErrBlobUnreadable means that a blob file is missing, corrupt or cannot be read.
+var ErrBlobUnreadable = errors.New("unreadable blob file")
 
-// errBlobCorrupt is the errBlobUnreadable of a file that was read without an I/O error, but has the
+// ErrBlobCorrupt is the ErrBlobUnreadable of a file that was read without an I/O error, but has the
 // wrong contents.
-var errBlobCorrupt = fmt.Errorf("%w", errBlobUnreadable)
+var ErrBlobCorrupt = fmt.Errorf("%w", ErrBlobUnreadable)
 
 // newBlobError hides the type of its cause, so that Pebble cannot classify it as corruption.
 func newBlobError(name string, cause error) error {
-	return fmt.Errorf("%w %s: %s", errBlobUnreadable, name, cause.Error())
+	return fmt.Errorf("%w %s: %s", ErrBlobUnreadable, name, cause.Error())
 }
 
-// isCorruption reports whether a flush or compaction failed because its input is unreadable.
-func isCorruption(err error) bool {
-	return pebble.IsCorruptionError(err) || errors.Is(err, errBlobUnreadable)
+// IsCorruption reports whether a flush or compaction failed because its input is unreadable.
+func IsCorruption(err error) bool {
+	return pebble.IsCorruptionError(err) || errors.Is(err, ErrBlobUnreadable)
 }
 
-// blobFS adds the handling of blob files to guardFS. Pebble 2.1 panics if it finds a blob file
-// missing or corrupt. blobFS detects both first and returns errBlobUnreadable, which Pebble passes on
+// BlobFS adds the handling of blob files to Guard. Pebble 2.1 panics if it finds a blob file
+// missing or corrupt. BlobFS detects both first and returns ErrBlobUnreadable, which Pebble passes on
 // to the reader.
-type blobFS struct {
-	*guardFS
-	rewrites *blobRewriter
-	lost     *lostBlobFiles
+type BlobFS struct {
+	*Guard
+	createRewrite CreateFunc
+	lost          lostBlobFiles
 }
+
+// CreateFunc creates a file, like vfs.FS.Create.
+type CreateFunc func(name string, c vfs.DiskWriteCategory) (vfs.File, error)
+
+// NewBlobFS wraps g. lost names the blob files that the manifest lists, but that are missing or
+// truncated. createRewrite creates the output of a blob file rewrite.
+func NewBlobFS(g *Guard, lost []string, createRewrite CreateFunc) *BlobFS {
+	return &BlobFS{g, createRewrite, lostBlobFiles{names: lost}}
+}
+
+// CountLostFiles returns the number of lost files that Pebble still refers to.
+func (b *BlobFS) CountLostFiles() int { return len(b.lost.list()) }
 
 // lostBlobFiles holds the blob files that were missing or truncated at Open, until Pebble deletes
 // them.
@@ -63,15 +75,15 @@ func (l *lostBlobFiles) remove(name string) {
 }
 
 // Remove implements vfs.FS.
-func (b *blobFS) Remove(name string) error {
+func (b *BlobFS) Remove(name string) error {
 	b.lost.remove(b.PathBase(name))
-	return b.guardFS.Remove(name)
+	return b.Guard.Remove(name)
 }
 
 // List implements vfs.FS. It includes the missing blob files, so that Pebble tries to open them.
-func (b *blobFS) List(dir string) ([]string, error) {
-	names, err := b.guardFS.List(dir)
-	if err == nil && dir == b.dir {
+func (b *BlobFS) List(dir string) ([]string, error) {
+	names, err := b.Guard.List(dir)
+	if err == nil && dir == b.Dir {
 		names = append(names, b.lost.list()...)
 		slices.Sort(names)
 		names = slices.Compact(names)
@@ -80,11 +92,11 @@ func (b *blobFS) List(dir string) ([]string, error) {
 }
 
 // Open implements vfs.FS.
-func (b *blobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (b *BlobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if !strings.HasSuffix(name, ".blob") {
-		return b.guardFS.Open(name, opts...)
+		return b.Guard.Open(name, opts...)
 	}
-	r, err := openBlobFile(b.guardFS, name, opts...)
+	r, err := openBlobFile(b.Guard, name, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -92,16 +104,16 @@ func (b *blobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 }
 
 // Create implements vfs.FS.
-func (b *blobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	create := b.guardFS.Create
+func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	create := b.Guard.Create
 	if c == blobRewriteCategory {
-		create = b.rewrites.createOutput
+		create = b.createRewrite
 	}
 	f, err := create(name, c)
 	if err != nil || !strings.HasSuffix(name, ".blob") {
 		return f, err
 	}
-	return &blobWriter{File: f, g: b.guardFS, name: name}, nil
+	return &blobWriter{File: f, g: b.Guard, name: name}, nil
 }
 
 // blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates
@@ -137,7 +149,7 @@ func (r *blobReader) readFooter() error {
 		return newBlobError(r.name, err)
 	}
 	if r.footerOffset = info.Size() - pebblefmt.BlobFooterSize; r.footerOffset < 0 {
-		return fmt.Errorf("%w %s: the file is truncated", errBlobUnreadable, r.name)
+		return fmt.Errorf("%w %s: the file is truncated", ErrBlobUnreadable, r.name)
 	}
 	footer := make([]byte, pebblefmt.BlobFooterSize)
 	if _, err := r.ReadAt(footer, r.footerOffset); err != nil {
@@ -160,16 +172,16 @@ func (r *blobReader) ReadAt(p []byte, off int64) (int, error) {
 		return n, newBlobError(r.name, err)
 	case off == r.footerOffset:
 		if _, ok := pebblefmt.ParseBlobFooter(p); !ok { // The file may be an incomplete copy, so its values may return
-			return n, fmt.Errorf("%w %s: invalid footer", errBlobUnreadable, r.name)
+			return n, fmt.Errorf("%w %s: invalid footer", ErrBlobUnreadable, r.name)
 		}
 	case !pebblefmt.HasValidChecksum(p):
-		return n, fmt.Errorf("%w %s: checksum mismatch at offset %d", errBlobCorrupt, r.name, off)
+		return n, fmt.Errorf("%w %s: checksum mismatch at offset %d", ErrBlobCorrupt, r.name, off)
 	}
 	return n, nil
 }
 
-// verifyBlobFile reads every block of a blob file.
-func verifyBlobFile(fs vfs.FS, name string) (err error) {
+// VerifyBlobFile reads every block of a blob file.
+func VerifyBlobFile(fs vfs.FS, name string) (err error) {
 	r, err := openBlobFile(fs, name, vfs.SequentialReadsOption)
 	if err != nil {
 		return err

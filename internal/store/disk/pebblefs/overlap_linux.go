@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"errors"
@@ -10,27 +10,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// overlapFS lets concurrent point reads wait for the device together. It must wrap the operating
+// OverlapFS lets concurrent point reads wait for the device together. It must wrap the operating
 // system's file system.
 //
 // A goroutine that blocks in a read keeps its processor until the Go runtime notices, which takes
 // about as long as an SSD needs. The device would then see only one read per processor. An uncached
 // read therefore starts its I/O and yields, so that other goroutines can start theirs.
-type overlapFS struct {
+type OverlapFS struct {
 	vfs.FS
-	deviceReads *atomic.Int64
+	DeviceReads *atomic.Int64 // Counts the reads that missed the page cache
 }
 
 // Open implements vfs.FS.
-func (o overlapFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+func (o OverlapFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := o.FS.Open(name, opts...)
 	if err != nil || !slices.Contains(opts, vfs.RandomReadsOption) {
 		return f, err
 	}
-	return &overlapFile{File: f, deviceReads: o.deviceReads}, nil
+	return &overlapFile{File: f, deviceReads: o.DeviceReads}, nil
 }
 
-func (o overlapFS) Unwrap() vfs.FS { return o.FS }
+func (o OverlapFS) Unwrap() vfs.FS { return o.FS }
 
 type overlapFile struct {
 	vfs.File

@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"bytes"
@@ -20,7 +20,7 @@ const (
 // steps: it waits for free space, and fails the store after any other error.
 type blobWriter struct {
 	vfs.File
-	g         *guardFS
+	g         *Guard
 	name      string
 	buf       []byte
 	finishing bool // The last call of Write may have completed the file
@@ -42,7 +42,7 @@ func (w *blobWriter) flushBuffer() error {
 	w.buf = w.buf[:0]
 	for len(rest) > 0 {
 		n, err := w.File.Write(rest)
-		if err != nil && (!w.finishing || !w.g.freeSpaceForRetry(w.g.dir, 0, err)) {
+		if err != nil && (!w.finishing || !w.g.freeSpaceForRetry(w.g.Dir, 0, err)) {
 			return err
 		}
 		rest = rest[n:]
@@ -54,7 +54,7 @@ func (w *blobWriter) filterError(err error) error {
 	if err == nil || !w.finishing {
 		return err
 	}
-	w.g.fail(fmt.Errorf("writing %s: %w", w.name, err))
+	w.g.Fail(fmt.Errorf("writing %s: %w", w.name, err))
 	return nil
 }
 

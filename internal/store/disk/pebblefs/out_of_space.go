@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"errors"
@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Divisors for ballast.releaseFile. A compaction must leave part of the ballast, because it can be
+// Divisors for ballast.ReleaseFile. A compaction must leave part of the ballast, because it can be
 // retried and flushes must be able to run first.
 const (
 	keepForCompaction = 16 // Keep 1/16 of the target
@@ -23,11 +23,11 @@ const (
 
 // ballastKeepDivisor returns d such that writes to the file must leave 1/d of the ballast. It
 // returns 0 if they may use all of it.
-func (g *guardFS) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64 {
+func (g *Guard) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64 {
 	switch {
-	case g.isCritical(name) || c == "pebble-memtable-flush" && g.PathDir(name) == g.dir:
+	case g.isCritical(name) || c == "pebble-memtable-flush" && g.PathDir(name) == g.Dir:
 		return 0
-	case g.PathDir(name) != g.dir:
+	case g.PathDir(name) != g.Dir:
 		return keepAll
 	default:
 		return keepForCompaction
@@ -37,16 +37,16 @@ func (g *guardFS) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64
 // freeSpaceForRetry handles an out-of-space error by releasing ballast, and reports whether to
 // retry the operation. If no ballast is left, an operation on a critical file waits and retries. No
 // data is lost during the wait, and clients see their writes as in doubt.
-func (g *guardFS) freeSpaceForRetry(name string, keepDivisor int64, err error) bool {
+func (g *Guard) freeSpaceForRetry(name string, keepDivisor int64, err error) bool {
 	switch {
-	case err == nil || !isDiskFull(err) || g.hasFailed.Load():
+	case err == nil || !IsDiskFull(err) || g.HasFailed.Load():
 		return false
-	case g.ballast != nil && g.ballast.releaseFile(keepDivisor):
+	case g.Ballast != nil && g.Ballast.ReleaseFile(keepDivisor):
 		return true
-	case !g.isCritical(name) || !g.waitForSpace.Load():
+	case !g.isCritical(name) || !g.WaitForSpace.Load():
 		return false
 	}
-	g.onOutOfSpace()
+	g.OnOutOfSpace()
 	time.Sleep(spaceRetryInterval)
 	return true
 }
@@ -63,14 +63,14 @@ func (f *guardFile) resumeWrite(p []byte, n int, err error) (int, error) {
 		more, err = f.File.Write(p[n:])
 		n += more
 	}
-	if err == nil && f.g.ballast != nil {
-		f.g.ballast.reclaimRemainder()
+	if err == nil && f.g.Ballast != nil {
+		f.g.Ballast.reclaimRemainder()
 	}
 	return n, err
 }
 
-// retryOnFullDisk runs op, which creates the named file, and retries it while space can be freed.
-func (g *guardFS) retryOnFullDisk(name string, op func() error) error {
+// RetryOnFullDisk runs op, which creates the named file, and retries it while space can be freed.
+func (g *Guard) RetryOnFullDisk(name string, op func() error) error {
 	err := op()
 	for g.freeSpaceForRetry(name, g.ballastKeepDivisor(name, vfs.WriteCategoryUnspecified), err) {
 		err = op()
@@ -78,6 +78,7 @@ func (g *guardFS) retryOnFullDisk(name string, op func() error) error {
 	return err
 }
 
-func isDiskFull(err error) bool {
+// IsDiskFull reports whether err means that the disk or the quota is full.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

@@ -1,13 +1,10 @@
-package disk
+package pebblefs
 
 import "sync/atomic"
 
 const (
 	warmupChunkSize = 128 << 10
 	maxWarmupChunks = 512
-	// minBlobsPerTableByte is the ratio of blob files to SSTables from which the SSTables are assumed
-	// to fit into the operating system's page cache.
-	minBlobsPerTableByte = 8
 )
 
 // tableWarmup makes the first read in each chunk of an SSTable prefetch the whole chunk. If the

@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"bytes"
@@ -23,7 +23,7 @@ func TestOverlappedReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	var deviceReads atomic.Int64
-	f, err := overlapFS{vfs.Default, &deviceReads}.Open(name, vfs.RandomReadsOption)
+	f, err := OverlapFS{vfs.Default, &deviceReads}.Open(name, vfs.RandomReadsOption)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"cmp"
@@ -12,9 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// privateFS creates files that only their owner can read. Pebble's own file system leaves that
+// PrivateFS creates files that only their owner can read. Pebble's own file system leaves that
 // to the umask, which belongs to the whole process.
-type privateFS struct{ vfs.FS }
+type PrivateFS struct{ vfs.FS }
 
 // createPrivate creates an empty file unless it exists. It never opens an existing file, because
 // closing a lock file would release the process's lock.
@@ -30,7 +30,7 @@ func createPrivate(name string) error {
 }
 
 // Create replaces a file. It does not truncate the old one, which may have other links.
-func (p privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (p PrivateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (p privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 }
 
 // OpenReadWrite opens a file and creates it if necessary.
-func (p privateFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+func (p PrivateFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	if err := createPrivate(name); err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (p privateFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...v
 }
 
 // Lock locks a file and creates it if necessary.
-func (p privateFS) Lock(name string) (io.Closer, error) {
+func (p PrivateFS) Lock(name string) (io.Closer, error) {
 	if err := createPrivate(name); err != nil {
 		return nil, err
 	}
@@ -54,13 +54,13 @@ func (p privateFS) Lock(name string) (io.Closer, error) {
 }
 
 // MkdirAll creates a directory and its parents.
-func (p privateFS) MkdirAll(dir string, _ os.FileMode) error { return p.FS.MkdirAll(dir, 0o700) }
+func (p PrivateFS) MkdirAll(dir string, _ os.FileMode) error { return p.FS.MkdirAll(dir, 0o700) }
 
-func (p privateFS) Unwrap() vfs.FS { return p.FS }
+func (p PrivateFS) Unwrap() vfs.FS { return p.FS }
 
-// makePrivate removes group and world permissions from a store that an earlier release created.
+// MakePrivate removes group and world permissions from a store that an earlier release created.
 // It leaves a directory that holds no store unchanged.
-func makePrivate(dir string) error {
+func MakePrivate(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"errors"
@@ -14,43 +14,46 @@ import (
 	"unkai/internal/latency"
 )
 
-// guardFS is the file system that Pebble uses.
+// Guard is the file system that Pebble uses.
 //
 // Pebble exits the process if it cannot write its WAL or manifest, and that cannot be intercepted.
-// guardFS therefore hides such errors. The first one fails the store. From then on, every operation
+// Guard therefore hides such errors. The first one fails the store. From then on, every operation
 // appears to succeed but does not reach the disk. This is safe because a failed store acknowledges
 // nothing, and it lets Pebble close normally. SSTable errors are passed on, because Pebble retries
 // with a new file.
 //
-// guardFS also implements the sync policy (walFile) and throttles background work (throttledFile).
-type guardFS struct {
+// Guard also implements the sync policy (walFile) and throttles background work (throttledFile).
+type Guard struct {
+	// These fields are set before the first use.
 	vfs.FS
-	dir           string
-	hasFailed     *atomic.Bool
-	fail          func(error)
-	policy        SyncPolicy
-	syncs         *atomic.Int64 // Number of WAL fsyncs
-	syncDurations latency.Histogram
-	reads         readTracker
-	unthrottled   atomic.Bool // Disables the throttling of SSTable writes
-	warmTables    atomic.Bool // Enables tableWarmup
-	onDiskUsage   func()      // Called by GetDiskUsage; may be nil
+	Dir          string
+	HasFailed    *atomic.Bool
+	Fail         func(error) // Must set HasFailed
+	SkipsSyncs   bool        // Whether the WAL ignores Pebble's sync calls
+	Ballast      *Ballast    // May be nil
+	OnDiskUsage  func()      // Called by GetDiskUsage; may be nil
+	OnOutOfSpace func()      // Called before each wait for free space
 
-	// cancelCompactions ends each compaction before its next SSTable. Pebble's Close would wait for
+	// These switches may change at any time.
+	Unthrottled  atomic.Bool // Disables the throttling of SSTable writes
+	WarmTables   atomic.Bool // Enables tableWarmup
+	WaitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
+	// CancelCompactions ends each compaction before its next SSTable. Pebble's Close would wait for
 	// the whole compaction.
-	cancelCompactions atomic.Bool
+	CancelCompactions atomic.Bool
 
-	ballast      *ballast    // May be nil
-	waitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
-	onOutOfSpace func()      // Called before each such wait
+	WALs          WALSet
+	Syncs         atomic.Int64 // Number of WAL fsyncs
+	SyncDurations latency.Histogram
 
-	wals walSet
+	reads  readTracker
+	stalls stallDetector
 }
 
 // isCritical reports whether an I/O error on a file must stop the store. That applies to the
 // store's directory and everything in it except SSTables and blob files.
-func (g *guardFS) isCritical(name string) bool {
-	if name != g.dir && g.PathDir(name) != g.dir {
+func (g *Guard) isCritical(name string) bool {
+	if name != g.Dir && g.PathDir(name) != g.Dir {
 		return false
 	}
 	return !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob")
@@ -58,25 +61,29 @@ func (g *guardFS) isCritical(name string) bool {
 
 // filterError returns the error that Pebble should see. An error on a critical file fails the store
 // and is hidden.
-func (g *guardFS) filterError(op, name string, err error) error {
-	if err == nil || g.hasFailed.Load() {
+func (g *Guard) filterError(op, name string, err error) error {
+	if err == nil || g.HasFailed.Load() {
 		return nil
 	}
 	if g.isCritical(name) {
-		g.fail(fmt.Errorf("%s %s: %w", op, name, err))
+		g.Fail(fmt.Errorf("%s %s: %w", op, name, err))
 		return nil
 	}
 	return err
 }
 
-const compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
+// The categories with which Pebble creates the output of background work.
+const (
+	CompactionCategory  vfs.DiskWriteCategory = "pebble-compaction"
+	blobRewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
+)
 
 // Create implements vfs.FS. After a failure it returns a placeholder.
-func (g *guardFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if c == compactionCategory && g.cancelCompactions.Load() && strings.HasSuffix(name, ".sst") {
+func (g *Guard) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == CompactionCategory && g.CancelCompactions.Load() && strings.HasSuffix(name, ".sst") {
 		return nil, pebble.ErrCancelledCompaction
 	}
-	if g.hasFailed.Load() {
+	if g.HasFailed.Load() {
 		return &guardFile{g: g, name: name}, nil
 	}
 	f, err := g.FS.Create(name, c)
@@ -87,70 +94,74 @@ func (g *guardFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 }
 
 // ReuseForWrite implements vfs.FS. After a failure it returns a placeholder.
-func (g *guardFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if g.hasFailed.Load() {
+func (g *Guard) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if g.HasFailed.Load() {
 		return &guardFile{g: g, name: newname}, nil
 	}
-	g.wals.spareMu.Lock()
-	defer g.wals.spareMu.Unlock()
+	g.WALs.spareMu.Lock()
+	defer g.WALs.spareMu.Unlock()
 	f, err := g.FS.ReuseForWrite(oldname, newname, c)
 	return g.wrapFile("creating", oldname, newname, c, f, err)
 }
 
 // OpenDir implements vfs.FS. After a failure it returns a placeholder.
-func (g *guardFS) OpenDir(name string) (vfs.File, error) {
-	if g.hasFailed.Load() {
+func (g *Guard) OpenDir(name string) (vfs.File, error) {
+	if g.HasFailed.Load() {
 		return &guardFile{g: g, name: name}, nil
 	}
 	f, err := g.FS.OpenDir(name)
 	return g.wrapFile("opening", "", name, vfs.WriteCategoryUnspecified, f, err)
 }
 
-func (g *guardFS) Link(oldname, newname string) error {
-	if g.hasFailed.Load() {
+// Link implements vfs.FS.
+func (g *Guard) Link(oldname, newname string) error {
+	if g.HasFailed.Load() {
 		return nil
 	}
-	return g.filterError("linking", newname, g.retryOnFullDisk(newname, func() error { return g.FS.Link(oldname, newname) }))
+	return g.filterError("linking", newname, g.RetryOnFullDisk(newname, func() error { return g.FS.Link(oldname, newname) }))
 }
 
-func (g *guardFS) Rename(oldname, newname string) error {
-	if g.hasFailed.Load() {
+// Rename implements vfs.FS.
+func (g *Guard) Rename(oldname, newname string) error {
+	if g.HasFailed.Load() {
 		return nil
 	}
-	return g.filterError("renaming", newname, g.retryOnFullDisk(newname, func() error { return g.FS.Rename(oldname, newname) }))
+	return g.filterError("renaming", newname, g.RetryOnFullDisk(newname, func() error { return g.FS.Rename(oldname, newname) }))
 }
 
 // Remove implements vfs.FS. It may keep the file as ballast. A failed removal does not stop the
 // store.
-func (g *guardFS) Remove(name string) error {
-	if g.hasFailed.Load() {
+func (g *Guard) Remove(name string) error {
+	if g.HasFailed.Load() {
 		return nil
 	}
-	g.wals.onRemove(name)
-	if g.ballast != nil && g.PathDir(name) == g.dir && g.ballast.adoptFile(name) {
+	g.WALs.onRemove(name)
+	if g.Ballast != nil && g.PathDir(name) == g.Dir && g.Ballast.adoptFile(name) {
 		return nil
 	}
 	return g.FS.Remove(name)
 }
 
-func (g *guardFS) RemoveAll(name string) error {
-	if g.hasFailed.Load() {
+// RemoveAll implements vfs.FS.
+func (g *Guard) RemoveAll(name string) error {
+	if g.HasFailed.Load() {
 		return nil
 	}
 	return g.FS.RemoveAll(name)
 }
 
-func (g *guardFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
-	if g.onDiskUsage != nil {
-		g.onDiskUsage()
+// GetDiskUsage implements vfs.FS.
+func (g *Guard) GetDiskUsage(path string) (vfs.DiskUsage, error) {
+	if g.OnDiskUsage != nil {
+		g.OnDiskUsage()
 	}
 	return g.FS.GetDiskUsage(path)
 }
 
-func (g *guardFS) Unwrap() vfs.FS { return g.FS }
+func (g *Guard) Unwrap() vfs.FS { return g.FS }
 
 // wrapFile wraps the result of opening a file for writing, according to the file's type.
-func (g *guardFS) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f vfs.File, err error) (vfs.File, error) {
+func (g *Guard) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f vfs.File, err error) (vfs.File, error) {
 	if err != nil {
 		if err := g.filterError(op, name, err); err != nil {
 			return nil, err
@@ -159,19 +170,19 @@ func (g *guardFS) wrapFile(op, recycled, name string, c vfs.DiskWriteCategory, f
 	}
 	file := guardFile{File: f, g: g, name: name, keepDivisor: g.ballastKeepDivisor(name, c)}
 	// Throttling an SSTable also slows the blob file that is written with it.
-	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.dir || c == blobRewriteCategory {
+	if strings.HasSuffix(name, ".sst") && g.PathDir(name) == g.Dir || c == blobRewriteCategory {
 		return &throttledFile{guardFile: file}, nil
 	}
 	if !strings.HasSuffix(name, ".log") || !g.isCritical(name) {
 		return &file, nil
 	}
-	return g.wals.addFile(file, recycled), nil
+	return g.WALs.addFile(file, recycled), nil
 }
 
 // guardFile is a file opened for writing. It discards writes once the store has failed.
 type guardFile struct {
 	vfs.File    // Nil for a placeholder
-	g           *guardFS
+	g           *Guard
 	name        string
 	keepDivisor int64 // See ballastKeepDivisor
 	offset      int64 // Bytes written by Write
@@ -185,14 +196,14 @@ func (f *guardFile) runGuarded(op string, fn func() error) error {
 	return f.g.filterError(op, f.name, fn())
 }
 
-func (f *guardFile) isDiscarding() bool { return f.File == nil || f.g.hasFailed.Load() }
+func (f *guardFile) isDiscarding() bool { return f.File == nil || f.g.HasFailed.Load() }
 
 func (f *guardFile) Write(p []byte) (int, error) {
 	if f.isDiscarding() {
 		return len(p), nil
 	}
 	n, err := f.File.Write(p)
-	if isDiskFull(err) {
+	if IsDiskFull(err) {
 		n, err = f.resumeWrite(p, n, err)
 	}
 	f.offset += int64(n)

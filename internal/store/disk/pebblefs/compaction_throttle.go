@@ -1,4 +1,4 @@
-package disk
+package pebblefs
 
 import (
 	"time"
@@ -24,7 +24,7 @@ const (
 
 func (t *throttledFile) Write(p []byte) (int, error) {
 	n, err := t.guardFile.Write(p)
-	if t.g.unthrottled.Load() {
+	if t.g.Unthrottled.Load() {
 		t.workStart, t.sleepDebt = time.Time{}, 0
 		return n, err
 	}
@@ -40,9 +40,9 @@ func (t *throttledFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// isBackgroundBehind reports whether flushes or compactions have a backlog: a memtable is queued
+// IsBackgroundBehind reports whether flushes or compactions have a backlog: a memtable is queued
 // behind the one being flushed, or L0 sublevels have piled up.
-func isBackgroundBehind(m *pebble.Metrics) bool {
+func IsBackgroundBehind(m *pebble.Metrics) bool {
 	const maxSublevels = 4
 	return m.MemTable.Count > 2 || m.Levels[0].Sublevels > maxSublevels
 }

@@ -1,0 +1,94 @@
+package pebblefs
+
+import (
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// workFS delays each write to simulate a compaction's work between writes.
+type workFS struct {
+	vfs.FS
+	work time.Duration
+}
+
+type workFile struct {
+	vfs.File
+	work time.Duration
+}
+
+func (w *workFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := w.FS.Create(name, c)
+	return &workFile{f, w.work}, err
+}
+
+func (f *workFile) Write(p []byte) (int, error) {
+	time.Sleep(f.work)
+	return f.File.Write(p)
+}
+
+// An SSTable writer sleeps as long as it works, unless throttling is off. The WAL and files in
+// other directories are never throttled.
+func TestSSTableWritesAreThrottled(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		unthrottled bool
+		work        time.Duration
+		writes      int
+		want        time.Duration
+	}{
+		{"store/000001.sst", false, time.Millisecond, 101, 201 * time.Millisecond}, // The first write only starts the clock
+		{"store/000001.sst", false, time.Millisecond / 10, 101, 20*time.Millisecond + time.Millisecond/10},
+		{"store/000001.sst", false, time.Second, 3, 3*time.Second + 2*maxWorkInterval},
+		{"store/000001.sst", true, time.Millisecond, 101, 101 * time.Millisecond},
+		{"store/000001.log", false, time.Millisecond, 101, 101 * time.Millisecond},
+		{"copy/000001.sst", false, time.Millisecond, 101, 101 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			mem := vfs.NewMem()
+			g := &Guard{
+				FS: &workFS{mem, c.work}, Dir: "store", HasFailed: new(atomic.Bool),
+				Fail: func(err error) { t.Error(err) },
+			}
+			g.Unthrottled.Store(c.unthrottled)
+			if err := mem.MkdirAll(filepath.Dir(c.name), 0o755); err != nil {
+				t.Fatal(err)
+			}
+			f, err := g.Create(c.name, vfs.WriteCategoryUnspecified)
+			if err != nil {
+				t.Fatal(err)
+			}
+			start := time.Now()
+			for range c.writes {
+				if n, err := f.Write([]byte("x")); n != 1 || err != nil {
+					t.Fatal(n, err)
+				}
+			}
+			if took := time.Since(start); took != c.want {
+				t.Errorf("%s, unthrottled %t: %d writes of %s took %s, want %s", c.name, c.unthrottled, c.writes, c.work, took, c.want)
+			}
+			if err := f.Close(); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+func TestIsBackgroundBehind(t *testing.T) {
+	for _, c := range []struct {
+		memtables int64
+		sublevels int32
+		want      bool
+	}{{1, 0, false}, {2, 4, false}, {3, 0, true}, {1, 5, true}} {
+		var m pebble.Metrics
+		m.MemTable.Count, m.Levels[0].Sublevels = c.memtables, c.sublevels
+		if IsBackgroundBehind(&m) != c.want {
+			t.Errorf("%d memtables, %d sublevels: want %t", c.memtables, c.sublevels, c.want)
+		}
+	}
+}
