@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/testenv"
 )
 
@@ -50,14 +50,14 @@ func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
 		testenv.SkipIfReduced(t)
 		checkRewritesAfterDamage(t, true, flipBit)
 	})
-	t.Run("empty file", func(t *testing.T) {
+	t.Run("corrupt index", func(t *testing.T) {
 		testenv.SkipIfReduced(t)
 		checkRewritesAfterDamage(t, false, func(s *blobStore, path string) error {
-			f, err := s.disk.Create(path, vfs.WriteCategoryUnspecified)
-			if err != nil {
-				return err
+			data, err := s.mem.UnsafeGetFileDataBuffer(path)
+			if err == nil {
+				data[len(data)-pebblefmt.BlobFooterSize-8] ^= 4
 			}
-			return f.Close()
+			return err
 		})
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/storetest"
 )
 
@@ -366,8 +367,19 @@ func TestDiscardIsAllOrNothing(t *testing.T) {
 
 func TestLostBlobFileCanBePutBack(t *testing.T) {
 	h := newStoreHistory(t, false)
-	mem := h.files.replaceMatching(".blob", nil).mount(t)
+	names, err := h.files.mount(t).List("data/store")
+	check(t, err)
+	blobs, lost := pebblefmt.ClassifyFiles(names).Blobs, h.files.replaceMatching(".blob", nil)
+	for i, size := range []int{0, 5000} { // The third file is missing
+		path := "data/store/" + pebblefmt.BlobName(blobs[i])
+		lost[path] = h.files[path][:size]
+	}
+	mem := lost.mount(t)
 	s := &blobStore{testClient: newTestClient(t, mustOpen(t, nodeConfig(mem, 1)))}
+	for _, id := range blobs {
+		_, err := s.e.evacuateBlobFile(id, true)
+		check(t, err)
+	}
 	if s.compactAll(); s.e.Stats().MissingFiles == 0 {
 		t.Error("no file is reported as missing")
 	}
