@@ -42,6 +42,9 @@ type Op struct {
 	Compare bool
 	CAS     uint64
 
+	// ReadExpiry is the expiration time that the client read along with CAS. See DetectTouch.
+	ReadExpiry int64
+
 	// NewCAS, if not 0, is the CAS unique to give the resulting item (meta flag E).
 	NewCAS uint64
 
@@ -66,6 +69,11 @@ type Op struct {
 	// Invalidate makes a Delete mark the item stale instead of removing it (md I). It also makes a
 	// compare-and-swap Set with an older CAS unique store its value as stale (ms I).
 	Invalidate bool
+
+	// DetectTouch keeps a compare-and-swap Set from undoing a touch, which does not change the CAS
+	// unique. If Expiry equals ReadExpiry, the item keeps its current expiration time. Otherwise the
+	// comparison also requires that time to equal ReadExpiry.
+	DetectTouch bool
 
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool

@@ -93,28 +93,31 @@ func (c *Client) GetMulti(ctx context.Context, keys []string) (map[string]Item, 
 
 // Set stores an item and replaces any existing value.
 func (c *Client) Set(ctx context.Context, item Item) error {
-	_, err := c.storeItem(ctx, &item, unkai.Set, false)
+	_, err := c.storeItem(ctx, &item, unkai.Op{Kind: unkai.Set})
 	return err
 }
 
 // Add stores an item if its key does not exist. Otherwise it returns ErrConflict.
 func (c *Client) Add(ctx context.Context, item Item) error {
-	_, err := c.storeItem(ctx, &item, unkai.Add, false)
+	_, err := c.storeItem(ctx, &item, unkai.Op{Kind: unkai.Add})
 	return err
 }
 
 // CompareAndSwap stores an item if its key still has the version item.CAS, which a read returned.
 // It returns ErrConflict if the key has changed, and ErrNotFound if the key no longer exists.
+//
+// As in memcached, Touch does not change the version, so CompareAndSwap overwrites an expiration
+// time that was set after the read. Update does not.
 func (c *Client) CompareAndSwap(ctx context.Context, item Item) error {
 	if item.CAS == 0 {
 		return errors.New("invalid CAS 0: pass an item that Get returned, or create the key with Add")
 	}
-	_, err := c.storeItem(ctx, &item, unkai.Set, true)
+	_, err := c.storeItem(ctx, &item, unkai.Op{Kind: unkai.Set, Compare: true, CAS: item.CAS})
 	return err
 }
 
-// storeItem writes an item and returns its new metadata.
-func (c *Client) storeItem(ctx context.Context, item *Item, kind unkai.Kind, compare bool) (unkai.Item, error) {
+// storeItem writes an item with the kind and conditions of op, and returns its new metadata.
+func (c *Client) storeItem(ctx context.Context, item *Item, op unkai.Op) (unkai.Item, error) {
 	expiry, err := item.encodeExpiry()
 	if err != nil {
 		return unkai.Item{}, err
@@ -122,10 +125,9 @@ func (c *Client) storeItem(ctx context.Context, item *Item, kind unkai.Kind, com
 	if len(item.Value) > unkai.MaxValueLen {
 		return unkai.Item{}, errTooLarge
 	}
-	op := unkai.Op{Kind: kind, Value: item.Value, Flags: item.Flags, Expiry: expiry}
-	if compare {
-		op.Compare, op.CAS = true, item.CAS
-	}
+	op.Value = item.Value
+	op.Flags = item.Flags
+	op.Expiry = expiry
 	call := newCall()
 	defer call.release()
 	res, err := c.runOp(ctx, call, item.Key, &op)

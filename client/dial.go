@@ -14,8 +14,8 @@ type Options struct {
 	// host name or IP address at which the client reaches the node.
 	TLS *tls.Config
 	// Username and Password authenticate the client. A cluster without users ignores them. The client
-	// also sends them to the node addresses that the cluster reports. Behind a tunnel or address
-	// translation those can belong to other servers, so set TLS or DisableRouting.
+	// does not send them to a server that identifies itself as part of another cluster. Only TLS
+	// protects them from a malicious server.
 	Username, Password string
 	// Timeout limits Dial and each request, including its retries. The default is 10 seconds. A
 	// context can end a call sooner.
@@ -29,6 +29,9 @@ type Options struct {
 // gateways, as HOST:PORT or the path of a Unix socket. Dial succeeds if one of them responds. The
 // client learns the other nodes from a node, but never bypasses a gateway. ctx applies only to Dial
 // itself.
+//
+// The client stays with the cluster that it first reached. Dial waits up to a second for the
+// remaining addresses, and returns ErrOtherCluster if they do not all lead to that cluster.
 //
 // Servers of release 0.2.0 do not support routing, Keys or Find, and round TTLs up to seconds.
 // Update fails on them, without any effect, if the key has siblings.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/netclient"
 )
 
 // The outcomes of an unsuccessful call. Test for them with errors.Is.
@@ -18,6 +19,15 @@ var (
 	// ErrInDoubt means that a write may have taken effect, or may still do so. Repeating it can
 	// apply it twice.
 	ErrInDoubt = errors.New("in doubt")
+)
+
+// Causes of ErrNotApplied that a retry does not remove. An error that matches one of them also
+// matches ErrNotApplied, unless Dial returned it.
+var (
+	// ErrDenied means that the cluster rejected the credentials, or that the user lacks a permission.
+	ErrDenied = netclient.ErrDenied
+	// ErrOtherCluster means that an address leads to a different cluster than the client's.
+	ErrOtherCluster = netclient.ErrOtherCluster
 )
 
 var (

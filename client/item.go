@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"time"
 
 	"unkai"
@@ -36,10 +37,23 @@ func newItem(key string, it *unkai.Item) Item {
 
 // encodeExpiry returns the Op.Expiry that stores the item.
 func (item *Item) encodeExpiry() (int64, error) {
-	if item.TTL != 0 || item.Expires.IsZero() {
+	if item.TTL != 0 {
 		return encodeTTL(item.TTL)
 	}
-	return max(item.Expires.UnixMilli(), 1), nil
+	return encodeTime(item.Expires), nil
+}
+
+// encodeTime returns the Op.Expiry for an expiration time. It clamps times that would overflow.
+func encodeTime(t time.Time) int64 {
+	switch seconds := t.Unix(); {
+	case t.IsZero():
+		return 0
+	case seconds < 0:
+		return 1
+	case seconds > math.MaxInt64/1000 || t.UnixMilli() < 0:
+		return math.MaxInt64
+	}
+	return max(t.UnixMilli(), 1)
 }
 
 // encodeTTL returns the Op.Expiry for a TTL, rounded up to milliseconds. See Backend.Do.

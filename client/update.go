@@ -28,6 +28,9 @@ const (
 // If another client changes the key first, Update starts again, until ctx ends. modify can
 // therefore run several times, but at most one of its results is stored. Update does not retry
 // after ErrInDoubt.
+//
+// A concurrent Touch stays in effect if modify keeps the expiration time. If modify sets Expires to
+// another time, Update starts again. Both require release 0.4.0 or later on all servers.
 func (c *Client) Update(ctx context.Context, key string, modify func(current []Item) (Item, error)) (Item, error) {
 	backoff := wait.Backoff{Min: minUpdateBackoff, Max: maxUpdateBackoff}
 	for {
@@ -35,16 +38,18 @@ func (c *Client) Update(ctx context.Context, key string, modify func(current []I
 		if err != nil {
 			return Item{}, err
 		}
-		kind, cas := unkai.Add, uint64(0)
+		op := unkai.Op{Kind: unkai.Add}
 		if len(current) > 0 {
-			kind, cas = unkai.Set, current[0].CAS
+			op = unkai.Op{Kind: unkai.Set, Compare: true, CAS: current[0].CAS, ReadExpiry: encodeTime(current[0].Expires)}
 		}
 		item, err := modify(current)
 		if err != nil {
 			return Item{}, err
 		}
-		item.Key, item.CAS = key, cas
-		stored, err := c.storeItem(ctx, &item, kind, kind == unkai.Set)
+		item.Key = key
+		replacesExpiry := item.TTL != 0 || item.Expires.IsZero() && op.ReadExpiry != 0
+		op.DetectTouch = op.Compare && !replacesExpiry
+		stored, err := c.storeItem(ctx, &item, op)
 		if err == nil {
 			stored.Value, stored.Flags = item.Value, item.Flags
 			return newItem(key, &stored), nil

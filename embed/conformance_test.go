@@ -30,6 +30,7 @@ const (
 	eventualPrefix = "cart:"
 	indexedPrefix  = "user:"
 	cachePrefix    = "cache:"
+	cappedPrefix   = "capped:"
 )
 
 // TestConformance runs the same tests on a standalone embedded node, an embedded cluster member and
@@ -41,7 +42,17 @@ func TestConformance(t *testing.T) {
 		must(t, n.SetNamespace(t.Context(), eventualPrefix, 1, 1))
 		must(t, n.AddIndex(t.Context(), indexedPrefix, "age"))
 		must(t, n.SetNamespaceLimits(t.Context(), cachePrefix, NamespaceLimits{Evict: true}))
+		must(t, n.SetNamespaceLimits(t.Context(), cappedPrefix, NamespaceLimits{MaxTTL: time.Hour}))
 	}
+	eventually(t, "every coordinator applies the limits", func() error {
+		for i := range 8 * testBuckets {
+			item, err := c.node.Update(t.Context(), fmt.Sprint(cappedPrefix, i), appendByte)
+			if err != nil || item.Expires.IsZero() {
+				return errors.Join(errors.New("a key has no TTL"), err)
+			}
+		}
+		return nil
+	})
 	for name, tg := range map[string]target{
 		"standalone": {Client: standalone.Client, node: standalone},
 		"member":     {Client: c.node.Client, node: c.node},
@@ -50,7 +61,7 @@ func TestConformance(t *testing.T) {
 		for testName, test := range map[string]func(*testing.T, target){
 			"Writes": testWrites, "Counters": testCounters, "TTL": testTTL, "Limits": testLimits, "BinaryKeys": testBinaryKeys,
 			"Listing": testListing, "Find": testFind, "Update": testUpdate, "Siblings": testSiblings, "Canceled": testCanceled,
-			"Cache": testCache,
+			"Cache": testCache, "TouchDuringUpdate": testTouchDuringUpdate, "MaxTTL": testMaxTTL, "ExtremeTimes": testExtremeTimes,
 		} {
 			tg.prefix = name + "/" + testName + "/"
 			t.Run(name+"/"+testName, func(t *testing.T) { test(t, tg) })
@@ -361,8 +372,8 @@ func testAccess(t *testing.T, c *testCluster) {
 	opts := c.login
 	opts.Username = "reader"
 	reader := target{Client: c.dial(t, opts)}
-	wantError(t, reader.Set(ctx, newItem("public:k", "changed")), client.ErrNotApplied)
-	wantError(t, errorOf(reader.Get(ctx, "private:k")), client.ErrNotApplied)
+	wantError(t, reader.Set(ctx, newItem("public:k", "changed")), client.ErrNotApplied, client.ErrDenied)
+	wantError(t, errorOf(reader.Get(ctx, "private:k")), client.ErrNotApplied, client.ErrDenied)
 	if keys, _ := collect(reader.Keys(ctx, "private:")); len(keys) > 0 {
 		t.Errorf("the user listed %q", keys)
 	}

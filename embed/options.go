@@ -26,6 +26,15 @@ type Options struct {
 	// Join lists the peer addresses of nodes in the cluster to join. It requires Peer. Without it, a
 	// new node creates its own cluster.
 	Join []string
+	// Expect lets nodes with the same Join list create a cluster once this many of them are up. It
+	// must be a majority of the list. Open waits for those nodes, so open them concurrently. A node
+	// that later loses its data joins the existing cluster.
+	Expect int
+	// Zone is the node's failure domain, such as a rack or site. Replicas are spread over the zones.
+	Zone string
+	// Weight is the node's relative share of the data, from 1 (the default) to 1000. Zone and Weight
+	// apply when the node first joins.
+	Weight int
 	// PeerKeyFile holds a secret that all nodes share. It authenticates and encrypts the traffic
 	// between them.
 	PeerKeyFile string
@@ -71,6 +80,9 @@ func (o *Options) newConfig(dir string) node.Config {
 	cfg.Listen, cfg.HTTP, cfg.Peer = o.Listen, o.HTTP, o.Peer
 	cfg.Join, cfg.PeerKeyFile = slices.Clone(o.Join), o.PeerKeyFile
 	cfg.TLS.Files = certs.Files{Cert: o.TLSCertFile, Key: o.TLSKeyFile, CA: o.TLSCAFile}
+	cfg.Expect = o.Expect
+	cfg.Zone = o.Zone
+	cfg.Weight = cmp.Or(o.Weight, cfg.Weight)
 	cfg.DisableFlushAll = o.DisableFlushAll
 	cfg.CacheBytes = cmp.Or(o.CacheBytes, cfg.CacheBytes)
 	cfg.MaxValue = cmp.Or(o.MaxValueBytes, cfg.MaxValue)
@@ -88,6 +100,7 @@ var optionNames = map[string]string{
 	"join": "Options.Join", "peer-key": "Options.PeerKeyFile", "tls-cert": "Options.TLSCertFile",
 	"tls-key": "Options.TLSKeyFile", "tls-ca": "Options.TLSCAFile", "cache": "Options.CacheBytes",
 	"max-value": "Options.MaxValueBytes", "request-timeout": "Options.RequestTimeout",
+	"expect": "Options.Expect", "zone": "Options.Zone", "weight": "Options.Weight",
 }
 
 // flagPattern matches a flag in an error of the node: "NAME:" at the start of a line, or " --NAME".
@@ -96,7 +109,6 @@ var flagPattern = regexp.MustCompile(`(?m)^[a-z-]+:| --[a-z-]+`)
 // flagAdvice rewrites advice that has no direct equivalent in Options.
 var flagAdvice = strings.NewReplacer(
 	", or use --http off", "",
-	"; to create a cluster from nodes with the same --join, set --expect", "; to create a cluster, leave --join empty",
 	"a different --data directory", "a different directory",
 	"with --store memory, not disk", "with a memory store",
 	"is in use by another process", "is in use by another node",

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 
 	"unkai/internal/core/access"
+	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 )
 
@@ -76,6 +77,15 @@ func (c *Client) Username() string {
 func (a *Authenticator) HasUsers() bool {
 	top := a.cfg.Topology()
 	return top != nil && len(top.Users) > 0
+}
+
+// ClusterFingerprint returns the value that a client checks before it sends a password, or 0 if the
+// cluster is not known yet.
+func (a *Authenticator) ClusterFingerprint() uint64 {
+	if top := a.cfg.Topology(); top != nil {
+		return ring.Fingerprint(top.ClusterID)
+	}
+	return 0
 }
 
 // IsUser reports whether a user exists.

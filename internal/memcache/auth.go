@@ -115,7 +115,9 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 	text := unauthenticated
 	switch string(name) {
 	case "get", "gets", "gat", "gats", "mg", "me", "quit":
-		text = "" // Client libraries treat an error line as a miss
+		if !c.extended {
+			text = "" // Client libraries treat an error line as a miss
+		}
 	case "flush_all":
 		c.auditUnauthenticatedFlush()
 	}
@@ -193,6 +195,24 @@ func (c *conn) rejectUnauthenticatedPacket(o *opcodeSpec) func() {
 		c.throttleDeniedReads(&request{format: o.format, quiet: o.quiet}, permissionError("unauthenticated"))
 		c.rejectUnauthenticated("")
 	}
+}
+
+// handleSASLList lists the mechanisms. The CAS field, which other clients ignore, lets a
+// cluster-aware client recognize the cluster before it sends its password.
+func (c *conn) handleSASLList(req *request) {
+	const mechanisms = "PLAIN"
+	c.appendPacketHeader(req, success, 0, 0, len(mechanisms), c.clusterFingerprint())
+	c.out = append(c.out, mechanisms...)
+	if c.shouldFlush() && !c.flush() {
+		c.quit = true
+	}
+}
+
+func (c *conn) clusterFingerprint() uint64 {
+	if c.s.cfg.Guard == nil {
+		return 0
+	}
+	return c.s.cfg.Guard.ClusterFingerprint()
 }
 
 // handleSASL handles the SASL start and step opcodes. Only the PLAIN mechanism is supported:

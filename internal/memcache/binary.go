@@ -209,7 +209,8 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 		}
 		return func() { c.handleFlushAll(&req, at) }
 	case opSASLList:
-		req.text = "PLAIN"
+		req := req
+		return func() { c.handleSASLList(&req) }
 	case opSASLStart, opSASLStep:
 		req, payload := req, payload
 		return func() { c.handleSASL(&req, payload) }

@@ -15,6 +15,9 @@ import (
 // A cluster-aware client sends "extensions on" to leave the behavior that exists for the sake of
 // memcached libraries. docs/reference/PROTOCOL.md lists what changes.
 
+// extensionsRevision increases when the extensions gain a feature that clients must detect.
+const extensionsRevision = 2
+
 // parseExtensions returns a deferred command, so that earlier requests are not affected.
 func (c *conn) parseExtensions(rest []byte) func() {
 	if string(bytes.Trim(rest, " ")) != "on" {
@@ -27,7 +30,7 @@ func (c *conn) parseExtensions(rest []byte) func() {
 			clusterID = c.s.cfg.ClusterID()
 		}
 		c.extended = true
-		c.appendLine(fmt.Sprintf("OK @%d %d", c.s.cfg.Now(), clusterID))
+		c.appendLine(fmt.Sprintf("OK @%d %d %d %d", c.s.cfg.Now(), clusterID, extensionsRevision, c.clusterFingerprint()))
 	}
 }
 

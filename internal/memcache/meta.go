@@ -30,6 +30,8 @@ type metaFlags struct {
 	lastVivify, lastRecache                        bool // Whether N or R came after T
 	cas, newCAS, delta, initial, flags             uint64
 	expiry, vivifyExpiry, recache                  int64
+	hasReadExpiry                                  bool
+	readExpiry                                     int64
 }
 
 // parseMetaFlags parses the flags of a meta command. errText is the reply to invalid flags.
@@ -83,6 +85,12 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 		case 'R':
 			f.lastRecache = true
 			f.recache, ok = c.parseExpiry(arg, now)
+		case 'X':
+			if !c.extended {
+				return f, badFlag
+			}
+			f.hasReadExpiry = true
+			f.readExpiry, ok = c.parseExpiry(arg, now)
 		case 'C':
 			f.hasCAS = true
 			f.cas, ok = parseUint(arg)
@@ -320,6 +328,8 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	op.Kind, op.Value, op.Flags, op.Expiry = kind, value, uint32(f.flags), f.expiry
 	op.Compare, op.CAS, op.NewCAS = f.hasCAS && kind != unkai.Add, f.cas, f.newCAS
 	op.Invalidate = f.invalidate
+	op.DetectTouch = f.hasReadExpiry && f.hasCAS && kind == unkai.Set
+	op.ReadExpiry = f.readExpiry
 	op.Vivify, op.VivifyExpiry = f.vivify, f.vivifyExpiry
 	if len(items) > 0 {
 		op.Value, op.Flags, op.Expiry, op.Beside, op.Kept = items[0].Value, items[0].Flags, items[0].Expiry, items[1:], true

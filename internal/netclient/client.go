@@ -33,6 +33,8 @@ type Config struct {
 	DisableRetries bool
 	// Conns limits the connections to a node, separately for reads and for writes. The default is 2.
 	Conns int
+	// Cluster, if set, keeps several clients with one cluster. By default each has its own pin.
+	Cluster *ClusterPin
 	// Dial, if set, replaces TCP and TLS.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// OnNoUsers, if set, is called whenever a server ignores the credentials because it has no
@@ -43,6 +45,8 @@ type Config struct {
 const (
 	defaultTimeout = 10 * time.Second
 	defaultConns   = 2
+	// seedGracePeriod is how long Dial waits for the other addresses after one has responded.
+	seedGracePeriod = time.Second
 )
 
 // Client runs operations on a cluster. It is safe for concurrent use.
@@ -51,10 +55,12 @@ type Client struct {
 	ctx         context.Context // Ends at Close
 	cancel      context.CancelCauseFunc
 	view        atomic.Pointer[view]
-	clock       atomic.Pointer[serverInfo] // From the latest handshake
+	lastServer  atomic.Pointer[serverInfo] // From the latest handshake
 	activeCalls atomic.Int64
 	wakeMonitor wait.Signal
 	wakePoller  wait.Signal
+	// loginRejection is the error of the latest login that a server checked, or nil if it succeeded.
+	loginRejection atomic.Pointer[error]
 
 	mu    sync.Mutex // Orders startTask and Close
 	tasks sync.WaitGroup
@@ -69,12 +75,13 @@ func New(cfg Config) *Client {
 
 func newClient(cfg Config) *Client {
 	cfg.Timeout, cfg.Conns = cmp.Or(cfg.Timeout, defaultTimeout), cmp.Or(cfg.Conns, defaultConns)
+	cfg.Cluster = cmp.Or(cfg.Cluster, new(ClusterPin))
 	c := &Client{cfg: cfg, wakeMonitor: wait.NewSignal(), wakePoller: wait.NewSignal()}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	// Without routes, the hash only spreads the keys over the addresses.
 	v := &view{space: ring.NewSpace(rand.Uint64(), ring.MinBuckets)}
 	for _, addr := range slices.Compact(slices.Sorted(slices.Values(cfg.Addrs))) {
-		v.nodes = append(v.nodes, c.newNode(addr, 0))
+		v.nodes = append(v.nodes, c.newNode(addr, false))
 	}
 	v.numSeeds = len(v.nodes)
 	c.view.Store(v)
@@ -88,7 +95,7 @@ func (c *Client) startMonitors(routesDelay time.Duration) {
 	}
 }
 
-// Dial returns a Client as soon as one address responds. It fails if none does.
+// Dial returns a Client if an address responds, unless the addresses lead to different clusters.
 func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -125,7 +132,8 @@ func (cfg *Config) validate() error {
 }
 
 // findLiveSeed pings all configured addresses and returns the first node that responds. The other
-// nodes count as down until they respond too.
+// nodes count as down until they respond too. It waits briefly for them, because the fastest may be
+// the one that belongs to another cluster.
 func (c *Client) findLiveSeed(ctx context.Context) (*node, error) {
 	type outcome struct {
 		node *node
@@ -141,19 +149,32 @@ func (c *Client) findLiveSeed(ctx context.Context) (*node, error) {
 			outcomes <- outcome{n, n.ping(ctx)}
 		})
 	}
+	var live *node
 	var errs []error
+	var gracePeriodEnd <-chan time.Time
 	for range seeds {
 		select {
 		case o := <-outcomes:
-			if o.err == nil {
-				return o.node, nil
+			switch {
+			case errors.Is(o.err, ErrOtherCluster):
+				return nil, o.err
+			case o.err != nil:
+				errs = append(errs, o.err)
+			case live == nil:
+				live = o.node
+				deadline, _ := ctx.Deadline() // Dial sets one
+				gracePeriodEnd = time.After(min(seedGracePeriod, time.Until(deadline)/2))
 			}
-			errs = append(errs, o.err)
+		case <-gracePeriodEnd:
+			return live, nil
 		case <-ctx.Done():
 			return nil, errors.Join(append(errs, ctx.Err())...)
 		}
 	}
-	return nil, errors.Join(errs...)
+	if live == nil {
+		return nil, errors.Join(errs...)
+	}
+	return live, nil
 }
 
 // startTask runs f in a goroutine that Close waits for. It returns false if the client is closed.
@@ -178,7 +199,7 @@ func (c *Client) Close() error {
 
 // Now estimates the cluster time in Unix milliseconds. It returns 0 if no server has reported it.
 func (c *Client) Now() int64 {
-	if s := c.clock.Load(); s != nil && s.time != 0 {
+	if s := c.lastServer.Load(); s != nil && s.time != 0 {
 		return s.now()
 	}
 	return 0

@@ -2,6 +2,7 @@ package netclient
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,12 +29,14 @@ const (
 
 // fakeCluster is a set of scripted servers on an in-memory network.
 type fakeCluster struct {
-	mu       sync.Mutex
-	table    *routes.Table
-	replies  map[string][]string // By address; the last reply repeats
-	foreign  string              // The address of a server of another cluster
-	paused   map[string]bool
-	received []string // The address that received each operation
+	mu         sync.Mutex
+	table      *routes.Table
+	replies    map[string][]string // By address; the last reply repeats
+	foreign    string              // The address of a server of another cluster
+	handshake  string              // If set, the foreign server's reply to "extensions on"
+	generation int                 // Connections of an earlier generation drop all packets
+	paused     map[string]bool
+	received   []string // The address that received each operation
 }
 
 func (f *fakeCluster) dial(_ context.Context, addr string) (net.Conn, error) {
@@ -43,10 +46,11 @@ func (f *fakeCluster) dial(_ context.Context, addr string) (net.Conn, error) {
 		return nil, errors.New("connection refused")
 	}
 	client, server := net.Pipe()
+	generation := f.generation
 	go func() {
 		defer func() { _ = server.Close() }()
 		for lines := bufio.NewScanner(server); lines.Scan(); {
-			reply := f.pickReply(addr, lines.Text())
+			reply := f.pickReply(addr, lines.Text(), generation)
 			if reply == pause {
 				continue
 			}
@@ -61,14 +65,18 @@ func (f *fakeCluster) dial(_ context.Context, addr string) (net.Conn, error) {
 	return client, nil
 }
 
-func (f *fakeCluster) pickReply(addr, line string) string {
+func (f *fakeCluster) pickReply(addr, line string, generation int) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch command, _, _ := strings.Cut(line, " "); {
-	case f.paused[addr]:
+	case f.paused[addr], generation != f.generation:
 		return pause
 	case command == "extensions" && addr == f.foreign:
-		return "OK @1000 8"
+		return cmp.Or(f.handshake, "OK @1000 8")
+	case command == "stats" && f.handshake == "ERROR":
+		return "END"
+	case command == "stats":
+		return "STAT unkai_cluster 8\r\nEND"
 	case command == "extensions":
 		return "OK @1000 7"
 	case command == "mn":

@@ -2,15 +2,14 @@ package netclient
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -52,6 +51,8 @@ type conn struct {
 	wake   wait.Signal
 	ctx    context.Context // Ends when the connection fails; its cause is the failure
 	cancel context.CancelCauseFunc
+
+	isReady atomic.Bool // The handshake has succeeded
 
 	mu     sync.Mutex
 	queued []*request
@@ -135,11 +136,13 @@ func (c *conn) run() {
 	err := context.Cause(c.ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.queued)+len(c.sent) > 0 || errors.Is(err, errServerClosing) {
+	if len(c.queued)+len(c.sent) > 0 && !errors.Is(err, errConnReplaced) || errors.Is(err, errServerClosing) {
 		c.node.isDown.Store(true)
 	}
+	// In both cases, the server has not run any request that has no reply.
+	isRejected := errors.Is(err, errServerClosing) || errors.Is(err, ErrLoginRequired)
 	for _, req := range slices.Concat(c.sent, c.queued) {
-		req.mayHaveRun = req.mayHaveRun && !errors.Is(err, errServerClosing)
+		req.mayHaveRun = req.mayHaveRun && !isRejected
 		c.finishRequest(req, err)
 	}
 	c.sent, c.queued = nil, nil
@@ -147,7 +150,7 @@ func (c *conn) run() {
 
 // connectAndServe returns when the reader and the writer have stopped.
 func (c *conn) connectAndServe() error {
-	nc, err := Connect(c.ctx, &c.node.client.cfg, c.node.addr)
+	nc, err := c.node.connect(c.ctx)
 	if err != nil {
 		return err
 	}
@@ -162,6 +165,7 @@ func (c *conn) connectAndServe() error {
 		err = c.node.acceptServer(r.server)
 	}
 	if err == nil {
+		c.isReady.Store(true)
 		wg.Go(func() { c.writeRequests(nc, &r.server) })
 		err = c.readReplies(r)
 	}
@@ -175,43 +179,6 @@ func closeWithoutAlert(nc net.Conn) {
 		nc = wrapper.NetConn()
 	}
 	_ = nc.Close() // The connection has already failed
-}
-
-// runHandshake enables the extensions if the server has them, and sets r.server.
-func runHandshake(nc net.Conn, r *replyReader) error {
-	if err := nc.SetDeadline(time.Now().Add(connectTimeout)); err != nil {
-		return err
-	}
-	if _, err := io.WriteString(nc, "extensions on\r\n"); err != nil {
-		return err
-	}
-	line, err := r.readLine()
-	_, isOldServer := errors.AsType[*ServerError](err)
-	switch {
-	case isOldServer:
-		if _, err = io.WriteString(nc, "stats\r\n"); err == nil {
-			r.server, err = r.readStats()
-		}
-	case err == nil:
-		r.server, err = parseHandshake(line)
-	case errors.Is(err, io.EOF):
-		err = fmt.Errorf("%w; check the address and the TLS settings", err)
-	}
-	if err != nil {
-		return err
-	}
-	return nc.SetDeadline(time.Time{})
-}
-
-func parseHandshake(line []byte) (serverInfo, error) {
-	var p numberParser
-	if f := bytes.Fields(line); len(f) >= 3 && string(f[0]) == "OK" {
-		s := serverInfo{extended: true, time: p.parseTime(f[1]), readAt: time.Now(), clusterID: p.parseUint(f[2], 64)}
-		if !p.failed {
-			return s, nil
-		}
-	}
-	return serverInfo{}, unexpectedReplyError(line)
 }
 
 func (c *conn) writeRequests(nc net.Conn, server *serverInfo) {
@@ -335,4 +302,14 @@ func (c *conn) failQueued(err error) {
 		c.finishRequest(req, err)
 	}
 	c.queued = nil
+}
+
+// closeIfIdle closes the connection if it has no request. A connection that is still being opened
+// stays, so that a slow login can finish.
+func (c *conn) closeIfIdle() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isReady.Load() && len(c.queued)+len(c.sent) == 0 {
+		c.cancel(errConnReplaced)
+	}
 }

@@ -29,28 +29,34 @@ const (
 const connectTimeout = 10 * time.Second
 
 // ErrAuth means that the server rejected the credentials, or requires some.
-var ErrAuth = errors.New("authentication failed")
+var ErrAuth error = deniedError("authentication failed")
 
 var (
-	errNoUsers    = errors.New("the server has no users")
-	errBinaryOnly = errors.New("the server closed the connection after SASL")
+	errLoginDeferred = errors.New("the server has not checked the password")
+	errNoUsers       = errors.New("the server has no users")
+	errBinaryOnly    = errors.New("the server closed the connection after SASL")
 )
 
 // Connect opens a connection that is authenticated and ready for text commands. An address that
 // contains a slash is the path of a Unix socket.
 func Connect(ctx context.Context, cfg *Config, addr string) (net.Conn, error) {
+	return cfg.connect(ctx, addr, func(fingerprint uint64) error { return cfg.Cluster.Check(addr, fingerprint) })
+}
+
+func (cfg *Config) connect(ctx context.Context, addr string, checkCluster func(fingerprint uint64) error) (net.Conn, error) {
 	if cfg.Username == "" {
 		return cfg.dialAddr(ctx, addr)
 	}
 	stop := func() bool { return true }
-	c, err := Login(func() (net.Conn, error) {
+	l := credentials{user: cfg.Username, password: cfg.Password, checkCluster: checkCluster}
+	c, err := l.logIn(func() (net.Conn, error) {
 		stop()
 		c, err := cfg.dialAddr(ctx, addr)
 		if err == nil {
 			stop = context.AfterFunc(ctx, func() { _ = c.Close() }) // Interrupts the login
 		}
 		return c, err
-	}, cfg.Username, cfg.Password, cfg.OnNoUsers)
+	}, cfg.OnNoUsers)
 	if !stop() && ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
@@ -77,7 +83,10 @@ func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 // that does not know the user treats memcached's text login as an ordinary set. If the server has
 // no users, Login calls onNoUsers, unless it is nil, and returns an unauthenticated connection.
 func Login(dial func() (net.Conn, error), user, password string, onNoUsers func()) (net.Conn, error) {
-	l := credentials{user, password}
+	return credentials{user: user, password: password}.logIn(dial, onNoUsers)
+}
+
+func (l credentials) logIn(dial func() (net.Conn, error), onNoUsers func()) (net.Conn, error) {
 	c, err := dialAndRun(dial, l.authenticate)
 	switch {
 	case errors.Is(err, errNoUsers):
@@ -109,27 +118,36 @@ func dialAndRun(dial func() (net.Conn, error), handshake func(net.Conn) error) (
 	return c, nil
 }
 
-type credentials struct{ user, password string }
+type credentials struct {
+	user, password string
+	// checkCluster, if set, can reject a server before it receives the password.
+	checkCluster func(fingerprint uint64) error
+}
 
 // authenticate logs in with SASL PLAIN and switches the connection to the text protocol. It sends
 // the password only to a server that offers PLAIN.
 func (l credentials) authenticate(c net.Conn) error {
-	status, reply, err := sendSASLRequest(c, saslList, "", "")
+	offer, err := sendSASLRequest(c, saslList, "", "")
 	switch {
 	case err != nil:
 		return fmt.Errorf("log in: %w", err)
-	case status == saslUnknownCommand:
+	case offer.status == saslUnknownCommand:
 		return errNoUsers
-	case status != 0 || !strings.Contains(reply, "PLAIN"):
-		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", reply)
+	case offer.status != 0 || !strings.Contains(offer.text, "PLAIN"):
+		return fmt.Errorf("log in: the server does not offer SASL PLAIN: %q", offer.text)
+	case l.checkCluster != nil:
+		if err := l.checkCluster(offer.fingerprint); err != nil {
+			return err
+		}
 	}
-	if status, reply, err = sendSASLRequest(c, saslStart, "PLAIN", "\x00"+l.user+"\x00"+l.password); err != nil {
+	result, err := sendSASLRequest(c, saslStart, "PLAIN", "\x00"+l.user+"\x00"+l.password)
+	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
-	if status != 0 {
-		return l.rejectionError(reply)
+	if result.status != 0 {
+		return l.rejectionError(result.text)
 	}
-	reply, err = sendTextRequest(c, "mn\r\n")
+	reply, err := sendTextRequest(c, "mn\r\n")
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
 		return errBinaryOnly
@@ -153,30 +171,40 @@ func (l credentials) authenticateByText(c net.Conn) error {
 }
 
 func (l credentials) rejectionError(reply string) error {
-	if strings.HasPrefix(reply, "SERVER_ERROR") { // The server is busy and has not checked the password
-		return fmt.Errorf("log in: %s", toPrintable(reply))
+	if strings.HasPrefix(reply, "SERVER_ERROR") {
+		return fmt.Errorf("%w: %s", errLoginDeferred, toPrintable(reply))
 	}
 	return fmt.Errorf("%w for user %s (%s)", ErrAuth, toPrintable(l.user), toPrintable(reply))
 }
 
-func sendSASLRequest(c net.Conn, opcode byte, key, value string) (status uint16, reply string, err error) {
+type saslReply struct {
+	status      uint16
+	text        string
+	fingerprint uint64 // In the CAS field
+}
+
+func sendSASLRequest(c net.Conn, opcode byte, key, value string) (saslReply, error) {
 	header := make([]byte, saslHeaderLen)
 	header[0], header[1] = saslRequestMagic, opcode
 	binary.BigEndian.PutUint16(header[2:], uint16(len(key)))
 	binary.BigEndian.PutUint32(header[8:], uint32(len(key)+len(value)))
 	if _, err := c.Write(append(header, key+value...)); err != nil {
-		return 0, "", err
+		return saslReply{}, err
 	}
 	if _, err := io.ReadFull(c, header); err != nil {
-		return 0, "", err
+		return saslReply{}, err
 	}
 	size := binary.BigEndian.Uint32(header[8:])
 	if header[0] != saslResponseMagic || size > maxLoginReply {
-		return 0, "", errors.New("the server does not speak the memcached binary protocol: use the --listen address of a node or gateway")
+		return saslReply{}, errors.New("the server does not speak the memcached binary protocol: use the --listen address of a node or gateway")
 	}
 	body := make([]byte, size)
-	_, err = io.ReadFull(c, body)
-	return binary.BigEndian.Uint16(header[6:]), string(body), err
+	_, err := io.ReadFull(c, body)
+	return saslReply{
+		status:      binary.BigEndian.Uint16(header[6:]),
+		text:        string(body),
+		fingerprint: binary.BigEndian.Uint64(header[16:]),
+	}, err
 }
 
 // sendTextRequest sends a request and reads one line, byte by byte, so that nothing after it is

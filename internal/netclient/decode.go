@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/ring"
 	"unkai/internal/core/terms"
 )
 
@@ -88,6 +89,7 @@ func (r *replyReader) readBlock(n uint64) ([]byte, error) {
 
 // readStats reads the reply to stats, for the server's time and cluster ID.
 func (r *replyReader) readStats() (s serverInfo, err error) {
+	s.cluster = notUnkai
 	for range maxStatsLines {
 		line, err := r.readLine()
 		if _, ok := errors.AsType[*ServerError](err); ok || string(line) == "END" {
@@ -96,13 +98,18 @@ func (r *replyReader) readStats() (s serverInfo, err error) {
 		if err != nil {
 			return s, err
 		}
+		if s.cluster == notUnkai && bytes.HasPrefix(line, []byte("STAT unkai_")) {
+			s.cluster = 0
+		}
 		// A value that does not parse stays unknown.
 		if value, ok := strings.CutPrefix(string(line), "STAT time "); ok {
 			if seconds, err := strconv.ParseUint(value, 10, 40); err == nil {
 				s.time, s.readAt = int64(seconds)*1000, time.Now()
 			}
 		} else if value, ok := strings.CutPrefix(string(line), "STAT unkai_cluster "); ok {
-			s.clusterID, _ = strconv.ParseUint(value, 16, 64)
+			if id, err := strconv.ParseUint(value, 16, 64); err == nil {
+				s.cluster = ring.Fingerprint(id)
+			}
 		}
 	}
 	return s, fmt.Errorf("the reply to stats has more than %d lines", maxStatsLines)
@@ -183,7 +190,9 @@ func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, 
 				return res, -1, unexpectedReplyError(line)
 			}
 			res.Siblings = make([]unkai.Item, siblings)
-		case flag[0] != 't', string(arg) == "-1":
+		case flag[0] != 't':
+		case string(arg) == "-1":
+			res.Item.Expiry, ttl = 0, -1
 		case arg[0] == '@':
 			res.Item.Expiry, ttl = p.parseTime(arg), -1
 		default:

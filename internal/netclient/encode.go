@@ -14,13 +14,21 @@ import (
 
 // serverInfo is what the handshake of a connection learns about the server.
 type serverInfo struct {
-	extended  bool   // The protocol extensions are enabled
-	clusterID uint64 // 0 if unknown
+	extended bool   // The protocol extensions are enabled
+	revision uint64 // Of the extensions; 0 before release 0.4.0
+	cluster  uint64 // The cluster's fingerprint, or 0 if unknown
+	isNode   bool   // False for a gateway, and if unknown
 	// time is the cluster time at readAt in Unix milliseconds, or 0 if unknown. The local wall clock
 	// may be wrong, so only the time since readAt is taken from it.
 	time   int64
 	readAt time.Time
 }
+
+// The revisions of the extensions that added the flag X, and the fingerprint before a login.
+const (
+	touchRevision       = 2
+	fingerprintRevision = 2
+)
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.
 func (s *serverInfo) now() int64 {
@@ -95,10 +103,13 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	if op.Compare && op.Kind != unkai.Get {
 		out = appendNumber(out, " C", op.CAS)
 	}
+	if op.DetectTouch && s.revision >= touchRevision {
+		out = s.appendExpiry(append(out, " X"...), op.ReadExpiry)
+	}
 	if hasExpiry {
 		out = s.appendExpiry(append(out, " T"...), op.Expiry)
 	}
-	if op.Kind == unkai.Get || isStore && hasExpiry && s.extended {
+	if op.Kind == unkai.Get || isStore && s.extended { // A maximum TTL can change any expiration time
 		out = append(out, " t"...)
 	}
 	if out = append(out, "\r\n"...); isStore {

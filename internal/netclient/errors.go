@@ -3,6 +3,7 @@ package netclient
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode"
 
@@ -15,8 +16,21 @@ var ErrUnexpectedReply = errors.New("unexpected reply")
 // ErrOldServer means that a request needs the protocol extensions, which the server lacks.
 var ErrOldServer = errors.New("requires Unkai 0.3.0 or later on the server")
 
+// ErrDenied matches ErrAuth, and the reply to a request that the user has no permission for.
+var ErrDenied = errors.New("access denied")
+
+type deniedError string
+
+func (e deniedError) Error() string { return string(e) }
+
+func (deniedError) Unwrap() error { return ErrDenied }
+
+// deniedReply matches the wording that all releases use for a missing permission.
+var deniedReply = regexp.MustCompile(`^(SERVER_ERROR not applied:|CLIENT_ERROR) (user \S+|an unauthenticated client) may not `)
+
 var (
-	errClosed = errors.New("the client is closed")
+	errConnReplaced = errors.New("the connection has stopped responding")
+	errClosed       = errors.New("the client is closed")
 	// errServerClosing guarantees that the server has not run any request that has no reply yet.
 	errServerClosing  = errors.New("the server is shutting down")
 	errUnresponsive   = errors.New("the server does not respond")
@@ -38,8 +52,11 @@ func (e *ServerError) Error() string {
 	return toPrintable(text)
 }
 
-// Is matches unkai.ErrQuestion if the server rejected a query as invalid.
+// Is matches unkai.ErrQuestion if the server rejected a query as invalid, and ErrDenied.
 func (e *ServerError) Is(target error) bool {
+	if target == ErrDenied {
+		return deniedReply.MatchString(e.Reply)
+	}
 	return target == unkai.ErrQuestion && strings.HasPrefix(e.Reply, "CLIENT_ERROR invalid query")
 }
 
@@ -62,8 +79,7 @@ func (e *ServerError) toResult() unkai.Result {
 // that attempt is safe.
 func isTransient(err error) bool {
 	if e, ok := errors.AsType[*ServerError](err); ok {
-		isDenied := strings.Contains(e.Reply, " may not ")
-		return strings.HasPrefix(e.Reply, "SERVER_ERROR") && !isDenied && !strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory")
+		return strings.HasPrefix(e.Reply, "SERVER_ERROR") && !e.Is(ErrDenied) && !strings.HasPrefix(e.Reply, "SERVER_ERROR out of memory")
 	}
 	return !errors.Is(err, ErrAuth) && !errors.Is(err, errClosed)
 }

@@ -16,6 +16,8 @@ const (
 	probeTimeout = 600 * time.Millisecond
 	// probeInterval is the minimum time between two probes of a node.
 	probeInterval = 500 * time.Millisecond
+	// redialTimeout limits the test of a new connection to an unresponsive node.
+	redialTimeout = 2 * time.Second
 )
 
 // pollRoutes refreshes the routing table until the client is closed. It asks a different node each
@@ -31,8 +33,8 @@ func (c *Client) pollRoutes(delay time.Duration) {
 		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
 		source := c.view.Load().pickAnyNode(nil)
 		// After any other failure the old table stays in use, which costs at most one hop.
-		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) {
-			source.isDown.Store(true)
+		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) && !source.isDown.Swap(true) {
+			c.suspectConnectedNodes()
 		}
 		cancel()
 	}
@@ -51,9 +53,10 @@ func (c *Client) monitorNodes() {
 		}
 		now := time.Now()
 		for _, n := range c.view.Load().nodes {
-			needsProbe := n.checkStalls(now) || n.isDown.Load() && n.isWanted.Load()
+			needsProbe := n.checkStalls(now) || n.isSuspect.Load() || n.isDown.Load() && n.isWanted.Load()
 			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
 				n.nextProbe = now.Add(probeInterval)
+				n.isSuspect.Store(false)
 				c.startTask(n.probe)
 			}
 		}
@@ -61,16 +64,61 @@ func (c *Client) monitorNodes() {
 }
 
 // checkStalls reports whether a request has waited long enough to justify a probe. It closes a
-// connection whose first request has outlasted its timeout.
+// connection whose first request has outlasted its timeout, and then the idle ones too.
 func (n *node) checkStalls(now time.Time) (stalled bool) {
+	hasTimedOut := false
 	n.visitConns(func(l lane, c *conn) {
 		d := c.measureStall(now)
 		if d > n.client.cfg.Timeout {
+			hasTimedOut = true
 			c.cancel(errUnresponsive)
 		}
 		stalled = stalled || l != controlLane && d >= monitorInterval/2
 	})
+	if hasTimedOut {
+		n.closeIdleConns()
+	}
 	return stalled
+}
+
+// suspectConnectedNodes has the monitor probe every node that is in use. Connections often fail
+// together, for example when all addresses change or a NAT device restarts.
+func (c *Client) suspectConnectedNodes() {
+	for _, n := range c.view.Load().nodes {
+		n.visitConns(func(lane, *conn) { n.isSuspect.Store(true) })
+	}
+	c.wakeMonitor.Notify()
+}
+
+// closeIdleConns keeps later writes off connections that may be dead, where they would end in doubt.
+func (n *node) closeIdleConns() {
+	n.visitConns(func(_ lane, c *conn) { c.closeIfIdle() })
+}
+
+// replaceDeadConns tells dead connections from a slow server. If a new connection works and the
+// control connection still does not, it closes all the node's connections of that age.
+func (n *node) replaceDeadConns() {
+	defer n.isRedialing.Store(false)
+	control := n.pickConn(controlLane)
+	var old []*conn
+	n.visitConns(func(_ lane, c *conn) { old = append(old, c) })
+	fresh := startConn(n)
+	defer fresh.cancel(errConnReplaced)
+	responds := func(c *conn, timeout time.Duration) bool {
+		ctx, cancel := context.WithTimeout(n.ctx, timeout)
+		defer cancel()
+		return c.ping(ctx) == nil
+	}
+	start := time.Now()
+	if !responds(fresh, redialTimeout) {
+		return
+	}
+	if !responds(control, probeTimeout+time.Since(start)) { // A slow server gets more time
+		for _, c := range old {
+			c.cancel(errConnReplaced)
+		}
+	}
+	n.isDown.Store(false)
 }
 
 // probe pings the node, to tell a slow request from a dead node. If the node does not respond and
@@ -78,10 +126,20 @@ func (n *node) checkStalls(now time.Time) (stalled bool) {
 // keep waiting until the cluster also considers the node down.
 func (n *node) probe() {
 	defer n.isProbing.Store(false)
+	wasUp := !n.isDown.Load()
 	err := n.pingBriefly()
 	n.isWanted.Store(false)
+	if errors.Is(err, context.DeadlineExceeded) {
+		if wasUp {
+			n.client.suspectConnectedNodes()
+		}
+		n.closeIdleConns()
+		if !n.isRedialing.Swap(true) {
+			n.client.startTask(n.replaceDeadConns)
+		}
+	}
 	v := n.client.view.Load()
-	if err == nil || !slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() }) {
+	if err == nil || errors.Is(err, errConnReplaced) || !slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() }) {
 		return
 	}
 	i := slices.Index(v.members, n)

@@ -26,38 +26,29 @@ const (
 type node struct {
 	client *Client
 	addr   string
-	// clusterID is the cluster that a discovered node must belong to. It is 0 for a configured
-	// address.
-	clusterID uint64
-	ctx       context.Context // Ends when the node is removed or the client is closed
-	cancel    context.CancelCauseFunc
+	// isDiscovered is false for a configured address.
+	isDiscovered bool
+	ctx          context.Context // Ends when the node is removed or the client is closed
+	cancel       context.CancelCauseFunc
 
 	// isDown is set until a probe succeeds. A discovered node starts down, because the address that
 	// the cluster knows may not be reachable from here.
-	isDown    atomic.Bool
-	isWanted  atomic.Bool // A request avoided the node because it was down
-	isProbing atomic.Bool
-	nextProbe time.Time // Owned by the monitor
+	isDown      atomic.Bool
+	isWanted    atomic.Bool // A request avoided the node because it was down
+	isSuspect   atomic.Bool // A connection to this or another node has stopped responding
+	isProbing   atomic.Bool
+	isRedialing atomic.Bool
+	nextProbe   time.Time // Owned by the monitor
 
 	mu    sync.Mutex
 	conns [numLanes][]*conn
 }
 
-func (c *Client) newNode(addr string, clusterID uint64) *node {
-	n := &node{client: c, addr: addr, clusterID: clusterID}
+func (c *Client) newNode(addr string, isDiscovered bool) *node {
+	n := &node{client: c, addr: addr, isDiscovered: isDiscovered}
 	n.ctx, n.cancel = context.WithCancelCause(c.ctx)
-	n.isDown.Store(clusterID != 0)
+	n.isDown.Store(isDiscovered)
 	return n
-}
-
-// acceptServer checks the server of a new connection. Behind address translation, an address from
-// the routing table can lead to an unrelated server.
-func (n *node) acceptServer(server serverInfo) error {
-	if n.clusterID != 0 && server.clusterID != n.clusterID {
-		return errors.New("the server belongs to another cluster")
-	}
-	n.client.clock.Store(&server)
-	return nil
 }
 
 // pickConn returns the least busy connection of a lane. It opens another if all are busy.
@@ -98,14 +89,23 @@ func (n *node) runCommand(ctx context.Context, l lane, req *request) error {
 
 // ping checks that the server responds, and records the result.
 func (n *node) ping(ctx context.Context) error {
-	err := n.runCommand(ctx, controlLane, &request{command: "mn\r\n", readReply: func(r *replyReader) error {
+	err := n.pickConn(controlLane).ping(ctx)
+	if !errors.Is(err, errConnReplaced) {
+		n.isDown.Store(err != nil)
+	}
+	return err
+}
+
+func (c *conn) ping(ctx context.Context) error {
+	req := &request{command: "mn\r\n", readReply: func(r *replyReader) error {
 		line, err := r.readLine()
 		if err == nil && string(line) != "MN" {
 			return unexpectedReplyError(line)
 		}
 		return err
-	}})
-	n.isDown.Store(err != nil)
+	}}
+	c.enqueue(ctx, req)
+	_, _, err := req.await(ctx)
 	return err
 }
 

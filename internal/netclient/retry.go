@@ -38,6 +38,9 @@ func (r *retrier) recordFailure(n *node, err error) bool {
 	if errors.Is(err, ErrOldServer) {
 		return len(r.tried) < len(r.client.view.Load().nodes)
 	}
+	if errors.Is(err, ErrLoginRequired) { // The users have changed, and a new connection logs in again
+		return r.client.cfg.Username != ""
+	}
 	return isTransient(err)
 }
 

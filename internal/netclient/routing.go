@@ -49,7 +49,7 @@ func (v *view) pickInNamespace(ns routes.Namespace, hash uint64, tried []*node) 
 	}
 	for _, accept := range []func(*node) bool{
 		func(n *node) bool { return !slices.Contains(tried, n) && n.isUp() },
-		func(n *node) bool { return !slices.Contains(tried, n) && n.clusterID == 0 },
+		func(n *node) bool { return !slices.Contains(tried, n) && !n.isDiscovered },
 		(*node).isUp,
 	} {
 		for _, nodes := range [][]*node{v.nodes[:v.numSeeds], v.nodes[v.numSeeds:]} {
@@ -86,7 +86,7 @@ func (c *Client) refreshRoutes(ctx context.Context, source *node) error {
 	if err != nil {
 		return err
 	}
-	if table != nil && (old.table == nil || table.Seed != old.table.Seed || table.Epoch >= old.table.Epoch) {
+	if table != nil && (old.table == nil || table.Epoch >= old.table.Epoch) {
 		c.view.Store(c.buildView(old, table, source))
 	}
 	return nil
@@ -132,11 +132,11 @@ func (c *Client) buildView(old *view, table *routes.Table, source *node) *view {
 			continue
 		}
 		addr := net.JoinHostPort(host, strconv.Itoa(member.Port))
-		j := slices.IndexFunc(old.nodes, func(n *node) bool { return n.addr == addr && (n.clusterID == 0 || n.clusterID == table.Seed) })
+		j := slices.IndexFunc(old.nodes, func(n *node) bool { return n.addr == addr })
 		if j >= 0 {
 			v.members[i] = old.nodes[j]
 		} else {
-			v.members[i] = c.newNode(addr, table.Seed)
+			v.members[i] = c.newNode(addr, true)
 		}
 		if !slices.Contains(v.nodes, v.members[i]) {
 			v.nodes = append(v.nodes, v.members[i])

@@ -32,7 +32,7 @@ func IsConnectionError(err error) bool {
 // LoginByText authenticates a connection with the text login, as memcached -Y requires. The caller
 // sets the deadline.
 func LoginByText(c net.Conn, user, password string) error {
-	return credentials{user, password}.authenticateByText(c)
+	return credentials{user: user, password: password}.authenticateByText(c)
 }
 
 // ReadStats sends a command such as "stats settings" on c, and reads the reply from r, which

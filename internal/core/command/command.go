@@ -195,6 +195,7 @@ func applyTouch(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 
 func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	outdated := false
+	expiry := op.Expiry
 	switch {
 	case op.Kind == unkai.Add:
 		if it.Exists() {
@@ -207,6 +208,12 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 		if outdated = op.CAS != it.CAS; outdated && (!op.Invalidate || op.CAS == 0 || op.CAS > it.CAS) {
 			return reject(unkai.Exists)
 		}
+		if op.DetectTouch && it.Expiry != op.ReadExpiry {
+			if op.Expiry != op.ReadExpiry {
+				return reject(unkai.Exists)
+			}
+			expiry = it.Expiry
+		}
 	case op.Kind == unkai.Replace:
 		if !it.Exists() {
 			return reject(unkai.NotStored)
@@ -214,7 +221,7 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	}
 	it.Value, it.Flags, it.CAS, it.Stale = op.Value, op.Flags, env.newCAS(op), outdated
 	if !outdated { // An outdated write keeps the win flag and the expiration time
-		it.Won, it.Expiry = false, op.Expiry
+		it.Won, it.Expiry = false, expiry
 	}
 	return unkai.OK, replaced
 }

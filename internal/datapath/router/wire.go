@@ -34,6 +34,9 @@ const (
 	flagQuota
 	flagEvict // This flag and the next require feature level 4
 	flagBackground
+	// With flagDetectTouch, ReadExpiry replaces VivifyExpiry, which a Set does not use. Releases before
+	// 0.4.0 therefore run a plain compare-and-swap.
+	flagDetectTouch
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -50,6 +53,11 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
 		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
 		flagIf(op.Background, flagBackground)
+	secondExpiry := op.VivifyExpiry
+	if op.DetectTouch {
+		flags |= flagDetectTouch
+		secondExpiry = op.ReadExpiry
+	}
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
@@ -57,7 +65,7 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 	for _, n := range [...]uint64{uint64(op.Flags), op.CAS, op.NewCAS, op.Delta, op.Initial} {
 		dst = binary.AppendUvarint(dst, n)
 	}
-	for _, n := range [...]int64{op.Expiry, op.VivifyExpiry, op.Recache} {
+	for _, n := range [...]int64{op.Expiry, secondExpiry, op.Recache} {
 		dst = binary.AppendVarint(dst, n)
 	}
 	if hasDeadline {
@@ -83,6 +91,10 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Flags, op.CAS, op.NewCAS = uint32(r.Uvarint()), r.Uvarint(), r.Uvarint()
 	op.Delta, op.Initial = r.Uvarint(), r.Uvarint()
 	op.Expiry, op.VivifyExpiry, op.Recache = r.Varint(), r.Varint(), r.Varint()
+	if flags&flagDetectTouch != 0 {
+		op.DetectTouch = true
+		op.ReadExpiry, op.VivifyExpiry = op.VivifyExpiry, 0
+	}
 	if flags&flagDeadline != 0 {
 		op.Until = c.startDeadline(timestamp(r.Uvarint()))
 	}
