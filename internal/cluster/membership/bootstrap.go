@@ -208,9 +208,26 @@ func (m *Membership) tryBootstrap(ctx context.Context, seeds []seed, waited time
 	case waited < bootstrapDelay:
 		return nil, errors.New("checking for an existing cluster")
 	case responses[0].Node.ID != self && m.cfg.Rand()%8 != 0: // mostly defer to the lowest ID, to avoid dueling proposers
-		return nil, fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID)
+		return nil, explainMixedReleases(fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID), responses, m.book.PeerAddr)
 	}
-	return m.proposeFirstTopology(ctx, ids, responses, maxBallot)
+	top, err := m.proposeFirstTopology(ctx, ids, responses, maxBallot)
+	return top, explainMixedReleases(err, responses, m.book.PeerAddr)
+}
+
+// explainMixedReleases adds the voters of earlier releases to err. Releases before 0.3.0 propose
+// their own feature level, which a still older voter rejects. Paxos cannot withdraw a proposal that
+// some nodes have accepted, so only an upgrade of that voter completes the bootstrap.
+func explainMixedReleases(err error, responses []*bootstrapResponse, peerAddr func(unkai.NodeID) string) error {
+	var older []string
+	for _, resp := range responses {
+		if resp.FeatureLevel < topology.MaxFeatureLevel {
+			older = append(older, peerAddr(resp.Node.ID))
+		}
+	}
+	if err == nil || len(older) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; if this persists, upgrade the nodes that run an earlier release: %s", err, formatList(older))
 }
 
 // proposeFirstTopology runs both Paxos phases, and returns the chosen topology if it includes this
