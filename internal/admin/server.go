@@ -86,7 +86,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, maxConns: MaxConns, hostNames: loadHostNames(slices.Concat(cfg.Hosts, cfg.ListenAddrs))}
 	s.http = http.Server{
-		Handler:           s.checkHost(s.routeKeys(s.newMux())),
+		Handler:           s.checkHost(s.routeKeys(s.addClusterHeader(s.newMux()))),
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       readTimeout,
 		IdleTimeout:       idleTimeout,

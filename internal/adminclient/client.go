@@ -11,11 +11,13 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/certs"
+	"unkai/internal/netclient"
 )
 
 const (
@@ -36,10 +38,15 @@ type Client struct {
 	Address string      // HOST:PORT, optionally after http:// or https://
 	Login   *Login      // nil: do not authenticate
 	TLS     certs.Files // zero: use TLS only for an https:// address
+	// Cluster, if set, keeps this client and its copies with the first cluster that responds.
+	Cluster *netclient.ClusterPin
+
+	isDiscovered bool // At has replaced the address
 }
 
 // At returns a client with the same credentials for another node.
 func (c Client) At(address string) Client {
+	c.isDiscovered = c.isDiscovered || address != c.Address
 	c.Address = address
 	return c
 }
@@ -153,6 +160,11 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 	if tlsConfig != nil {
 		scheme = "https://"
 	}
+	if c.Cluster != nil && c.isDiscovered && (c.Login != nil || method != http.MethodGet) {
+		if _, err := c.probe(ctx, scheme+address, "/healthz"); err != nil {
+			return nil, err
+		}
+	}
 	r, err := http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
@@ -169,6 +181,10 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 	resp, err := client.Do(r)
 	if err != nil {
 		return nil, explainRequestError(address, err)
+	}
+	fingerprint, _ := strconv.ParseUint(resp.Header.Get(api.ClusterHeader), 10, 64) // 0 means unknown
+	if err := c.Cluster.Check(address, fingerprint); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", address, err), resp.Body.Close())
 	}
 	return resp, nil
 }

@@ -7,3 +7,7 @@ type Identity struct {
 	Gateway   bool      `json:"gateway,omitempty"`
 	Addresses Addresses `json:"addresses"`
 }
+
+// ClusterHeader is the response header with the cluster's fingerprint in decimal. Responses for
+// single keys and those of releases before 0.4.0 lack it.
+const ClusterHeader = "Unkai-Cluster"

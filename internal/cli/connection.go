@@ -7,14 +7,20 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"unkai/internal/node"
 )
 
 // connectionSettings are the settings that a client command takes from its --config file.
 var connectionSettings = []string{"http", "endpoint", "endpoints", loginFlag, "tls-ca", "tls-cert", "tls-key"}
+
+// addressSettings are the settings that select the server of a client command.
+var addressSettings = []string{"http", "endpoint", "endpoints", "metrics"}
 
 // bindConnection adds the flags that every client command shares, except for the address. It wraps
 // cmd.RunE, which must be set, so that the settings and the login file are read first.
@@ -52,12 +58,41 @@ func (o *clientOptions) loadSettings(app *app, flags *pflag.FlagSet) (settingSou
 	if o.connectionOnly {
 		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(connectionSettings, name) })
 	}
-	return applySettings(flags, names, app.env, file)
+	sources, err := applySettings(flags, names, app.env, file)
+	if err != nil || slices.ContainsFunc(addressSettings, func(name string) bool { return sources[name] != "" }) {
+		return sources, err
+	}
+	return sources, o.checkUnusedEndpoint(app, file)
+}
+
+// checkUnusedEndpoint keeps a command from silently using the default address, when the only
+// address that is set is a memcached address that the command does not read.
+func (o *clientOptions) checkUnusedEndpoint(app *app, file map[string]fileSetting) error {
+	const format = "%s sets a memcached address, which this command does not use: set http, UNKAI_HTTP or --http"
+	listen := node.DefaultConfig().Listen
+	if s := file["endpoint"]; !s.isImplied && !leadsToDefault(s.text, listen) {
+		return fmt.Errorf(format, s.location)
+	}
+	for _, variable := range []string{envName("endpoint"), envName("endpoints")} {
+		switch value, _ := app.env(variable); {
+		case leadsToDefault(value, listen):
+		case o.connectionOnly:
+			return fmt.Errorf(format, variable)
+		default: // A script may back up the default node and restore to the endpoint
+			app.printNote("using the default address; "+format, variable)
+		}
+	}
+	return nil
+}
+
+// leadsToDefault reports whether a list of addresses is empty or includes the default one.
+func leadsToDefault(list, defaultAddress string) bool {
+	return list == "" || slices.Contains(splitAddresses(strings.ReplaceAll(list, "localhost:", ":")), defaultAddress)
 }
 
 // loadConnectionFile returns the settings of the --config file, if any. UNKAI_CONFIG may be set for
-// a server on this machine, and client commands of earlier releases ignore it. A server's file
-// therefore applies only if the flag names it, or to the health check of that server.
+// a server on this machine, and scripts for earlier releases expect client commands to ignore it.
+// Such a file therefore applies only if the command would otherwise miss that server.
 func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting, error) {
 	path := configPath(flags, app.env)
 	if path == "" {
@@ -67,19 +102,21 @@ func loadConnectionFile(app *app, flags *pflag.FlagSet) (map[string]fileSetting,
 	if flags.Changed(configFlag) {
 		return file, err
 	}
-	hasAddress := slices.ContainsFunc([]string{"http", "endpoint", "endpoints"}, func(name string) bool {
+	hasAddress := slices.ContainsFunc(addressSettings, func(name string) bool {
 		value, _ := app.env(envName(name))
 		return flags.Changed(name) || value != "" && flags.Lookup(name) != nil
 	})
+	defaults := node.DefaultConfig()
+	usesDefaults := leadsToDefault(file["http"].text, defaults.HTTP) && leadsToDefault(file["endpoint"].text, defaults.Listen)
 	isHealthCheck := flags.Lookup("metrics") != nil && !flags.Changed("http")
 	switch {
-	// Without an address, a mistyped path must not send the command to the default address.
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist) && hasAddress:
+	// Without an address, an unreadable file must not send the command to the default address.
+	case hasAddress && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)):
 		app.printErr("Warning: ignoring %s: %v\n", envName(configFlag), err)
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("%w (from %s)", err, envName(configFlag))
-	case isServerFile && !isHealthCheck:
+	case isServerFile && !isHealthCheck && (hasAddress || usesDefaults):
 		return nil, nil
 	}
 	return file, nil
@@ -105,6 +142,14 @@ func readConnectionFile(app *app, path string) (settings map[string]fileSetting,
 			settings[name], isServerFile = s, true
 		default:
 			isServerFile = true
+		}
+	}
+	if listen, ok := all["listen"]; ok && settings["endpoint"].text == "" && !leadsToDefault(listen.text, node.DefaultConfig().Listen) {
+		// Commands find the memcached port through any other HTTP address.
+		if http := settings["http"].text; http == off || leadsToDefault(http, node.DefaultConfig().HTTP) {
+			listen.text = replaceWildcard(listen.text)
+			listen.isImplied = true
+			settings["endpoint"], settings["endpoints"] = listen, listen
 		}
 	}
 	if cert, ok := settings["tls-cert"]; ok && isServerFile {

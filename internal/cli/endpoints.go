@@ -55,15 +55,17 @@ func (o *clientOptions) findEndpoints(ctx context.Context, app *app, name string
 	case o.client.Address == "":
 		return usageError{fmt.Errorf("http: must be the address of a node or gateway; otherwise pass --%s (from %s)", name, source)}
 	}
-	if l := o.client.Login; l != nil {
-		if err := l.CheckValidAt(o.httpAddrs); err != nil {
-			return err
-		}
+	client := o.client
+	client.Cluster = new(netclient.ClusterPin)
+	addresses, err := selectAddresses(ctx, app, client, o.httpAddrs)
+	if err != nil {
+		return err
 	}
+	o.client.Address = addresses[0]
 	o.alwaysTLS = slices.ContainsFunc(o.httpAddrs, func(a string) bool { return strings.HasPrefix(a, "https://") })
 	*endpoints = nil
-	for _, address := range o.httpAddrs {
-		endpoint, err := o.findEndpoint(ctx, o.client.At(address))
+	for _, address := range addresses {
+		endpoint, err := o.findEndpoint(ctx, client.At(address))
 		if err != nil {
 			return fmt.Errorf("%w\ncannot find the memcached port of %s; you can pass it with --%s", err, address, name)
 		}
@@ -95,6 +97,7 @@ func (o *clientOptions) findEndpoint(ctx context.Context, client adminclient.Cli
 	if err != nil {
 		return "", err
 	}
+	access.Cluster = client.Cluster
 	stats, _, err := loader.RequestStats(ctx, &netclient.Config{TLS: access.TLS}, endpoint, "stats")
 	if errors.Is(err, loader.ErrLoginRequired) && access.Username != "" {
 		stats, _, err = loader.RequestStats(ctx, &access, endpoint, "stats")

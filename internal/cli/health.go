@@ -46,6 +46,9 @@ For the health of the whole cluster, use 'unkai status'.`,
 			metricsAddr = ""
 		}
 		client := opts.client.At(replaceWildcard(cmp.Or(metricsAddr, httpAddr)))
+		if strings.Contains(client.Address, ",") {
+			return usageError{errors.New("this command checks one server: pass one address with --http")}
+		}
 		message, err := checkReady(cmd.Context(), client.HostPort(), nil)
 		if errors.Is(err, errUnexpectedResponse) {
 			if tlsConfig, tlsErr := client.TLSConfig(strings.HasPrefix(client.Address, "https://")); tlsErr != nil {

@@ -105,7 +105,8 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 			value, _ := f.GetBool(name) // Only restore has these flags
 			return value
 		}
-		if !printOnly && !isSet("dry-run") || isSet("lost-buckets") || isSet("suspect-buckets") {
+		connects := !printOnly && !isSet("dry-run") || isSet("lost-buckets") || isSet("suspect-buckets")
+		if connects {
 			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
 				return err
 			}
@@ -118,6 +119,11 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		}
 		if cfg.Client, err = opts.memcachedAccess("endpoint", cfg.Endpoints); err != nil {
 			return err
+		}
+		if connects {
+			if err := pinEndpoints(cmd.Context(), &cfg.Client, cfg.Endpoints); err != nil {
+				return err
+			}
 		}
 		ctx, interrupted, release := app.withSignals(cmd.Context())
 		defer release()

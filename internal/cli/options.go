@@ -54,12 +54,18 @@ func newAdminCommand(app *app, timeout time.Duration, cmd *cobra.Command, run ad
 
 // bindAdmin adds --http and the other connection flags to cmd, and makes run its body.
 func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string, run adminFunc) *cobra.Command {
-	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP, httpHelp)
+	cmd.Flags().StringVar(&o.client.Address, "http", node.DefaultConfig().HTTP, httpHelp+"; a comma-separated list fails over")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if o.client.Address == "" || o.client.Address == off {
+		addresses := splitAddresses(o.client.Address)
+		if len(addresses) == 0 || addresses[0] == off {
 			return usageError{o.sources.addSource(errors.New("http: must be the address of a node, not " + off))}
 		}
-		o.client.Address = replaceWildcard(o.client.Address)
+		o.client.Cluster = new(netclient.ClusterPin)
+		addresses, err := selectAddresses(cmd.Context(), app, o.client, addresses)
+		if err != nil {
+			return err
+		}
+		o.client.Address = addresses[0]
 		return run(cmd.Context(), o, args)
 	}
 	return o.bindConnection(app, cmd)

@@ -147,7 +147,10 @@ func configPath(flags *pflag.FlagSet, env func(string) (string, bool)) string {
 }
 
 // fileSetting is a value from the configuration file and its FILE:LINE.
-type fileSetting struct{ text, location string }
+type fileSetting struct {
+	text, location string
+	isImplied      bool // Derived from another setting
+}
 
 // readConfigFile reads settings from a TOML file, and rejects unknown names.
 func readConfigFile(path string, known []string) (map[string]fileSetting, error) {
@@ -188,7 +191,7 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %s: %w", where, name, err))
 		}
-		file[name] = fileSetting{text, where}
+		file[name] = fileSetting{text: text, location: where}
 	}
 	return file, errors.Join(errs...)
 }
