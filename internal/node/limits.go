@@ -3,6 +3,7 @@ package node
 import (
 	"unkai"
 	"unkai/internal/datapath/limits"
+	"unkai/internal/memcache"
 )
 
 func (n *instance) newLimiter(p *components) *limits.Limiter {
@@ -13,5 +14,9 @@ func (n *instance) newLimiter(p *components) *limits.Limiter {
 	})
 }
 
-// IsEvictable implements memcache.CacheChecker.
+var _ memcache.CacheChecker = (*instance)(nil)
+
+func (n *instance) IsEvictable(key []byte) bool { return n.members.Topology().IsEvictable(key) }
+
+// IsEvictable reports whether key belongs to a cache namespace.
 func (n *Node) IsEvictable(key []byte) bool { return n.Topology().IsEvictable(key) }
