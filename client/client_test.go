@@ -18,7 +18,7 @@ func TestClientDoesNotImportTheServer(t *testing.T) {
 		t.Fatalf("go list: %v\n%s", err, out)
 	}
 	allowed := []string{
-		"unkai/client", "unkai/internal/netclient", "unkai/internal/wait", "unkai/internal/core/",
+		"unkai/client", "unkai/internal/netclient", "unkai/internal/clusterid", "unkai/internal/wait", "unkai/internal/core/",
 		"github.com/zeebo/xxh3", "github.com/klauspost/cpuid", "golang.org/x/sys",
 	}
 	for _, path := range strings.Fields(string(out)) {

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"crypto/tls"
 
+	"unkai/internal/clusterid"
 	"unkai/internal/core/access"
-	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 )
 
@@ -83,7 +83,7 @@ func (a *Authenticator) HasUsers() bool {
 // cluster is not known yet.
 func (a *Authenticator) ClusterFingerprint() uint64 {
 	if top := a.cfg.Topology(); top != nil {
-		return ring.Fingerprint(top.ClusterID)
+		return clusterid.Fingerprint(top.ClusterID)
 	}
 	return 0
 }

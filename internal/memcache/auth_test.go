@@ -10,8 +10,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"unkai/internal/auth"
+	"unkai/internal/clusterid"
 	"unkai/internal/core/access"
-	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 )
 
@@ -143,7 +143,7 @@ func TestLoginBySASL(t *testing.T) {
 		{"a quiet set", []frame{{op: opSetQ, extras: noExtras, key: "a", value: "b"}}, nil},
 		{"a long set", []frame{{op: opSet, extras: noExtras, key: "a", value: strings.Repeat("b", 1<<20)}, {op: opQuit}}, []frame{withOp(opSet, failure), {op: opQuit}}},
 		{"a noop", []frame{{op: opNoop}, {op: opQuit}}, []frame{withOp(opNoop, failure), {op: opQuit}}},
-		{"commands allowed before login", []frame{{op: opVersion}, {op: opSASLList}, {op: opQuit}}, []frame{{op: opVersion, value: protocolVersion}, {op: opSASLList, value: "PLAIN", cas: ring.Fingerprint(1)}, {op: opQuit}}},
+		{"commands allowed before login", []frame{{op: opVersion}, {op: opSASLList}, {op: opQuit}}, []frame{{op: opVersion, value: protocolVersion}, {op: opSASLList, value: "PLAIN", cas: clusterid.Fingerprint(1)}, {op: opQuit}}},
 		{
 			"a wrong password, and the right one", []frame{sasl("app", "secret"), sasl("app", "word"), get, {op: opQuit}},
 			[]frame{withOp(opSASLStart, failure), accepted, {op: opGet, status: keyNotFound, value: "Not found"}, {op: opQuit}},

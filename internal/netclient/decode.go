@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/ring"
+	"unkai/internal/clusterid"
 	"unkai/internal/core/terms"
 )
 
@@ -108,7 +108,7 @@ func (r *replyReader) readStats() (s serverInfo, err error) {
 			}
 		} else if value, ok := strings.CutPrefix(string(line), "STAT unkai_cluster "); ok {
 			if id, err := strconv.ParseUint(value, 16, 64); err == nil {
-				s.cluster = ring.Fingerprint(id)
+				s.cluster = clusterid.Fingerprint(id)
 			}
 		}
 	}

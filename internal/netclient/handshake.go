@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/core/ring"
+	"unkai/internal/clusterid"
 )
 
 // ErrOtherCluster means that a server does not belong to the cluster that the client first reached.
@@ -131,7 +131,7 @@ func parseHandshake(line []byte) (serverInfo, error) {
 	}
 	if id := p.parseUint(f[2], 64); id != 0 {
 		s.isNode = true
-		s.cluster = ring.Fingerprint(id)
+		s.cluster = clusterid.Fingerprint(id)
 	}
 	if p.failed {
 		return serverInfo{}, unexpectedReplyError(line)
