@@ -85,7 +85,7 @@ func identifyPods(pods string) string {
 // testBackupAndRestore covers the first start of this release.
 func (d *deployment) testFirstStart(t *testing.T) {
 	// The manifests must apply on top of the previous release's.
-	run(t, `sed 's/replicas: 3/replicas: 0/' "$UNKAI_DEPLOY_DIR/previous-nodes.yaml" | kubectl apply -f -`)
+	run(t, `sed 's/replicas: 3/replicas: 0/; s,image: unkai,image: localhost/unkai:previous,' "$UNKAI_DEPLOY_DIR/previous-nodes.yaml" | kubectl apply -f -`)
 	run(t, "kubectl kustomize | sed s/unkai:current/unkai:previous/ | kubectl apply -f -")
 	d.gateway = gatewayAddress(t)
 	d.awaitStartUnderLoad(t)
