@@ -12,7 +12,7 @@ import (
 
 // newExportFileCommand returns the export command with --output, which redirects it to a file.
 func newExportFileCommand(app *app) *cobra.Command {
-	cmd := newExportCommand(app)
+	cmd := addDataFlag(app, newExportCommand(app))
 	path := cmd.Flags().String("output", "", "write to this `file`; only a complete export replaces it")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -23,6 +23,9 @@ const configFlag = "config"
 // commandLineOnly lists the flags that the environment and the file cannot set.
 var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag, "max-ttl", "max-bytes", "evict", "home", "local"}
 
+// commandLineOnlyAnnotation marks such a flag if other commands have a setting of the same name.
+const commandLineOnlyAnnotation = "command-line-only"
+
 func envName(name string) string {
 	return "UNKAI_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
@@ -30,7 +33,7 @@ func envName(name string) string {
 // settingNames returns the flags that the environment and the file can set.
 func settingNames(flags *pflag.FlagSet) (names []string) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains(commandLineOnly, f.Name) {
+		if _, isMarked := f.Annotations[commandLineOnlyAnnotation]; !isMarked && !slices.Contains(commandLineOnly, f.Name) {
 			names = append(names, f.Name)
 		}
 	})

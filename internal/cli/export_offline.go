@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/backup/offline"
+	"unkai/internal/cli/render"
+)
+
+// addDataFlag adds --data, with which export reads directories instead of a running cluster.
+func addDataFlag(app *app, cmd *cobra.Command) *cobra.Command {
+	dirs := cmd.Flags().StringArray("data", nil, "read the data `directory` of a stopped node; repeat it for each node")
+	cmd.Flags().Lookup("data").Annotations = map[string][]string{commandLineOnlyAnnotation: nil} // UNKAI_DATA configures a node
+	cmd.Long += `
+
+With --data, the command reads the directories of stopped nodes without changing
+them, and prints the newest version of each key. It exits with code 1 if it
+skips unreadable data, or if the directories do not cover all buckets.`
+	cmd.Example += "\n  unkai export --data /mnt/node1 --data /mnt/node2 > keys.jsonl"
+	runOnline := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !cmd.Flags().Changed("data") {
+			return runOnline(cmd, args)
+		}
+		if cmd.Flags().Changed("http") {
+			return usageError{errors.New("--data reads stopped nodes and cannot be combined with --http")}
+		}
+		opts := offline.Options{Dirs: *dirs, Now: time.Now().UnixMilli()}
+		if len(args) > 0 {
+			opts.Prefix = []byte(args[0])
+		}
+		return exportDirectories(cmd.Context(), app, opts)
+	}
+	return cmd
+}
+
+func exportDirectories(ctx context.Context, app *app, opts offline.Options) error {
+	ctx, interrupted, release := app.withSignals(ctx)
+	defer release()
+	start, shown := time.Now(), time.Now()
+	opts.OnProgress = func(done, buckets int, keys int64) {
+		if time.Since(shown) >= time.Second {
+			shown = time.Now()
+			part := float64(done) / float64(buckets)
+			app.showProgress(fmt.Sprintf("%s  %d keys, %s left", render.ProgressBar(part), keys, render.Duration(time.Since(start).Seconds()*(1-part)/part)))
+		}
+	}
+	out := bufio.NewWriterSize(app.out, 64<<10)
+	report, err := offline.Export(ctx, opts, (&exportWriter{w: out}).WriteKey)
+	err = cmp.Or(err, out.Flush())
+	app.showProgress("")
+	switch {
+	case ctx.Err() != nil:
+		return interrupted("interrupted: the export is incomplete")
+	case err != nil:
+		return err
+	}
+	for _, line := range describeOfflineExport(report) {
+		app.printErr("%s\n", render.Wrap(line, "  "))
+	}
+	if !report.IsComplete() {
+		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any", render.Plural(int(report.Keys), "key"))
+	}
+	return nil
+}
+
+func describeOfflineExport(r *offline.Report) []string {
+	lines := slices.Concat(r.Notes, r.Problems)
+	addBuckets := func(buckets []int, text string) {
+		if len(buckets) > 0 {
+			lines = append(lines, fmt.Sprintf("%s %s: %s", render.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
+		}
+	}
+	addKeys := func(keys offline.KeySample, text string) {
+		if keys.Count == 0 {
+			return
+		}
+		if keys.Count > len(keys.Examples) {
+			text += ", for example"
+		}
+		lines = append(lines, fmt.Sprintf("%s %s: %q", render.Plural(keys.Count, "key"), text, keys.Examples))
+	}
+	addBuckets(r.Uncovered, "not covered (no directory is a current replica)")
+	addBuckets(r.MaybeStale, "may be stale (too few intact replicas were read)")
+	addKeys(r.Unreadable, "skipped as unreadable")
+	addKeys(r.ProbablyDeleted, "skipped as probably deleted (found only in outdated copies)")
+	addKeys(r.MaybeDeleted, "exported but possibly deleted (missing on a replica)")
+	return lines
+}
