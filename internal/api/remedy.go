@@ -45,7 +45,7 @@ func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) boo
 }
 
 // DamageAdvice is the next step for a node whose store is damaged, missing or outdated.
-const DamageAdvice = "put the files back, start the other replicas, or run 'unkai recover'; see docs/RECOVERY.md"
+const DamageAdvice = "put the files back and restart the node, start the other replicas, or run 'unkai recover'; see docs/RECOVERY.md"
 
 const lostBucketsAdvice = "run 'unkai recover', which shows the data loss before it changes anything; see docs/RECOVERY.md"
 

@@ -53,6 +53,19 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 	}
 }
 
+func TestAlwaysWritableKeysNeedAnIntactReplica(t *testing.T) {
+	top := newFiveNodeTopology(t)
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("cart:"), R: 1, W: 1}}
+	replicas, faults := top.Route(9).Members, ClusterFaults{}
+	for i, id := range replicas {
+		faults[id] = StoreFaults{Damage: "no store"}
+		ft := NewFaultTolerance(top, allExcept(replicas[:i+1]...), noneIsFull, faults)
+		if got, want := ft.Namespaces[0].Nodes, 1-i; got != want {
+			t.Errorf("with %d damaged replicas, the keys tolerate %d failures, want %d", i+1, got, want)
+		}
+	}
+}
+
 func TestWarnings(t *testing.T) {
 	setZones := func(zones string) func(*topology.Topology) {
 		return func(top *topology.Topology) {

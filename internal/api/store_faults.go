@@ -33,7 +33,7 @@ func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Bucket
 
 func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 	if len(f.Buckets) == 0 {
-		return f.CorruptKeys > 0
+		return !f.IsZero()
 	}
 	return int(b/8) < len(f.Buckets) && f.Buckets[b/8]&(1<<(b%8)) != 0
 }

@@ -134,6 +134,7 @@ func (t *Topology) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt
 		}
 		bucket := unkai.Bucket(b)
 		if isCorrupt != nil && hc.excludeCorrupt(&t.ReplicaSets[b], bucket, isCorrupt) && !strong {
+			// No fallback node takes over from a replica that runs but cannot read its data.
 			readGroups = append(readGroups, quorumGroup{t.ReplicaSets[b].Replicas, 1})
 		}
 		writable := hc.checkBucket(&writes, bucket, writeGroups)
@@ -177,16 +178,20 @@ func (t *Topology) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt
 
 // excludeCorrupt marks the corrupt replicas of a bucket as down until includeCorrupt is called. It
 // reports whether there are any.
-func (hc *healthCheck) excludeCorrupt(set *ReplicaSet, b unkai.Bucket, isCorrupt IsCorruptFunc) bool {
+func (hc *healthCheck) excludeCorrupt(set *ReplicaSet, b unkai.Bucket, isCorrupt IsCorruptFunc) (found bool) {
 	for _, seats := range [...][]unkai.Seat{set.Replicas, set.Joining, set.Leaving} {
 		for _, s := range seats {
-			if hc.alive[s] && isCorrupt(hc.nodes[s].ID, b) {
+			if !isCorrupt(hc.nodes[s].ID, b) {
+				continue
+			}
+			found = true
+			if hc.alive[s] {
 				hc.alive[s] = false
 				hc.corrupt = append(hc.corrupt, s)
 			}
 		}
 	}
-	return len(hc.corrupt) > 0
+	return found
 }
 
 func (hc *healthCheck) includeCorrupt() {
