@@ -62,7 +62,7 @@ type Config struct {
 var (
 	errOverload  = errors.New("overloaded: too many operations at once; try again later")
 	errStopped   = errors.New("this node is stopping; use another")
-	errNoReplica = errors.New("none of the key's replicas can be reached")
+	errNoReplica = errors.New("none of the key's replicas can be reached, or none completed the operation in time")
 )
 
 // New returns a Router. The cluster's hash space must not change afterwards.
