@@ -55,6 +55,14 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 			return api.Event{Action: "repair", Target: "bucket " + strconv.Itoa(*req.Bucket)}
 		}
 		return api.Event{Action: "repair", Target: wholeCluster}
+	case "POST /v1/recover":
+		req := peekJSON[api.RecoveryRequest](r)
+		var p parameters
+		p.add(len(req.Lost) > 0, "lost", strings.Join(req.Lost, ","))
+		p.add(req.NewIdentity, "new_identity", true)
+		return p.toEvent("recover", wholeCluster)
+	case "POST /v1/recover/acknowledge":
+		return api.Event{Action: "recover acknowledge", Target: wholeCluster}
 	case "POST /v1/upgrade":
 		return parameters{fmt.Sprint("level=", peekJSON[api.FinishUpgradeRequest](r).FeatureLevel)}.toEvent("upgrade finish", wholeCluster)
 	case "POST /v1/slow":

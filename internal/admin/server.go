@@ -47,6 +47,8 @@ type Config struct {
 	Cluster api.ClusterInspector
 	// Operator performs cluster operations. It is required if Cluster is set.
 	Operator api.Operator
+	// Recoverer runs recoveries. If it is nil, /v1/recover does not exist.
+	Recoverer api.Recoverer
 	// Clients returns the server that runs key operations, or nil while the node is not serving. If
 	// Clients itself is nil, /v1/keys does not exist.
 	Clients func() *memcache.Server
@@ -170,6 +172,12 @@ func (s *Server) newMux() http.Handler {
 	routeList := baseRouteList
 	if s.cfg.Cluster != nil {
 		routeList += clusterRouteList
+	}
+	if s.cfg.Recoverer != nil {
+		routeList += "/v1/recover    POST: start a recovery; /plan previews it, /acknowledge clears its losses\n"
+		handle("POST /v1/recover", access.Operate, changeTimeout, s.handleStartRecovery)
+		handle("POST /v1/recover/plan", access.Operate, changeTimeout, s.handlePlanRecovery)
+		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
 	}
 	if s.cfg.Events != nil {
 		routeList += "/v1/events     recent administrative requests, node failures and jobs, JSON\n"

@@ -77,6 +77,21 @@ func (c Client) FinishUpgrade(ctx context.Context, req api.FinishUpgradeRequest)
 	return post[api.UpgradeStatus](ctx, c, "/v1/upgrade", req)
 }
 
+// PlanRecovery previews a recovery.
+func (c Client) PlanRecovery(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, []byte, error) {
+	return post[api.RecoveryPlan](ctx, c, "/v1/recover/plan", req)
+}
+
+// StartRecovery starts or resumes a recovery.
+func (c Client) StartRecovery(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, []byte, error) {
+	return post[api.RecoveryPlan](ctx, c, "/v1/recover", req)
+}
+
+// AcknowledgeLoss clears the list of suspect and lost buckets.
+func (c Client) AcknowledgeLoss(ctx context.Context) (api.DataLoss, []byte, error) {
+	return post[api.DataLoss](ctx, c, "/v1/recover/acknowledge", struct{}{})
+}
+
 // Namespaces lists the namespaces.
 func (c Client) Namespaces(ctx context.Context) (api.NamespaceList, []byte, error) {
 	return get[api.NamespaceList](ctx, c, "/v1/namespaces")

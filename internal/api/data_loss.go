@@ -1,8 +1,23 @@
 package api
 
+import "unkai/internal/core/topology"
+
 // DataLoss lists the buckets that a recovery could not restore exactly. A cluster reports it until an
 // operator runs unkai recover --acknowledge.
 type DataLoss struct {
 	Suspect []int `json:"suspect_buckets"` // May lack acknowledged writes
 	Lost    []int `json:"lost_buckets"`    // Restarted empty
+}
+
+// NewDataLoss lists the buckets of l. The lists are never nil.
+func NewDataLoss(l topology.DataLoss) DataLoss {
+	return DataLoss{Suspect: bucketNumbers(l.Suspect), Lost: bucketNumbers(l.Lost)}
+}
+
+func bucketNumbers(s topology.BucketSet) []int {
+	out := []int{}
+	for _, b := range s.Buckets() {
+		out = append(out, int(b))
+	}
+	return out
 }

@@ -66,7 +66,7 @@ func (ft *FaultTolerance) corruptionAdvice() string {
 	case len(ft.Unreachable) > 0:
 		return "keep the store; the records are restored automatically once their other replicas are up"
 	}
-	return "wait for the records to be restored from other replicas; if this persists, see docs/TROUBLESHOOTING.md#data-corruption"
+	return "wait for the records to be restored from other replicas; if this persists, see docs/RECOVERY.md#records-are-corrupt"
 }
 
 // DescribeRetired explains the state of a node in HandoffPending.

@@ -62,6 +62,8 @@ type Status struct {
 	ZoneTraffic []ZoneTraffic  `json:"zone_traffic,omitempty"`
 	Manager     *ManagerStatus `json:"deciding,omitempty"`
 	Repair      *RepairStatus  `json:"repair,omitempty"`
+	// Recoveries is the number of the cluster's last finished recovery.
+	Recoveries int `json:"recoveries,omitempty"`
 
 	// The remaining fields are for /readyz and the metrics only.
 

@@ -83,7 +83,7 @@ func (a *Authenticator) HasUsers() bool {
 // cluster is not known yet.
 func (a *Authenticator) ClusterFingerprint() uint64 {
 	if top := a.cfg.Topology(); top != nil {
-		return clusterid.Fingerprint(top.ClusterID)
+		return clusterid.Fingerprint(top.PublicID())
 	}
 	return 0
 }

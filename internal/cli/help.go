@@ -21,7 +21,7 @@ var rootGroups = []commandGroup{
 	{"Monitor", []string{"status", "health", "nodes", "top", "slow", "locate", "explain"}},
 	{"Change the cluster", []string{
 		"attach", "detach", "replace", "auto-replace", "replicas", "weigh", "rezone", "rebalance",
-		"plan", "jobs", "job", "repair", "upgrade",
+		"plan", "jobs", "job", "repair", "recover", "upgrade",
 	}},
 	{"Manage data and access", []string{"get", "set", "delete", "keys", "find", "index", "namespace", "user", "backup", "restore", "import", "export"}},
 	{"Tools", []string{"bench", "verify", "placement", "completion", "version", "help"}},

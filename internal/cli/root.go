@@ -48,7 +48,7 @@ func newRootCommand(a *app) *cobra.Command {
 	for _, newCommand := range []func(*app) *cobra.Command{
 		newServeCommand, newGatewayCommand, newDevCommand,
 		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
-		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newUpgradeCommand,
+		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newRecoverCommand, newUpgradeCommand,
 		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
 		newBackupCommand, newRestoreCommand, newImportCommand, newExportFileCommand,
 		newBenchCommand, newVerifyCommand, newPlacementCommand, newVersionCommand,

@@ -62,8 +62,8 @@ func newServeCommand(app *app) *cobra.Command {
 	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
 	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
 	addEnumFlag(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
-	f.BoolVar(&cfg.Restored, "restored", false, "skip the check that the data directory is current. Use it for one start, on every remaining node, "+
-		"and only if no node with newer data will ever return. Writes missing from these directories are lost")
+	f.BoolVar(&cfg.Restored, "restored", false, "declare the data directory to be a snapshot, and merge it with those of the other nodes that start "+
+		"with this flag. Use it for one start. Writes missing from all snapshots are lost")
 	f.DurationVar(&cfg.AutoReplace, "auto-replace", 0, "re-replicate a node's data after it is unreachable for this long; 0 disables; applies only when creating a cluster")
 	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	addEnumFlag(cmd, &cfg.Sync, "sync", "when to fsync: always (before acknowledging), interval (once per second) or off (left to the OS)", "always", "interval", "off")

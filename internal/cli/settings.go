@@ -21,7 +21,7 @@ import (
 const configFlag = "config"
 
 // commandLineOnly lists the flags that the environment and the file cannot set.
-var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag, "max-ttl", "max-bytes", "evict", "home", "local"}
+var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotExistsFlag, configFlag, "max-ttl", "max-bytes", "evict", "home", "local", "lost", "new-identity", "acknowledge"}
 
 // commandLineOnlyAnnotation marks such a flag if other commands have a setting of the same name.
 const commandLineOnlyAnnotation = "command-line-only"

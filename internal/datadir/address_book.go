@@ -245,3 +245,21 @@ func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
 	defer b.mu.Unlock()
 	return b.addrs[id].Peer
 }
+
+// ResetAddressBook sets the given addresses and drops all timestamps, so that no node's directory
+// counts as an older copy. The book must not be open.
+func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string) error {
+	b, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
+	if err != nil {
+		return err
+	}
+	for id, a := range b.addrs {
+		b.addrs[id] = Address{Peer: a.Peer, HostPort: a.HostPort}
+	}
+	for id, addr := range addresses {
+		if b.addrs[id].Peer != addr {
+			b.addrs[id] = Address{Peer: addr}
+		}
+	}
+	return b.saveLocked(b.addrs[b.self])
+}

@@ -30,6 +30,7 @@ import (
 //	indexes    the indexes that have been built
 //	mark       the store's last generation number
 //	synced     the store's last acknowledged commit; synced-hints is that of the hints
+//	recovery   this node's progress in a recovery
 //	scrub      the bucket at which the scrubber continues
 //	reserve    space for replacing these files when the disk is full
 //	login      credentials for local users that can read this directory
@@ -55,7 +56,7 @@ type identity struct {
 const (
 	oldestFormat = 1
 	blobFormat   = 4
-	newestFormat = 4
+	newestFormat = 5
 )
 
 // The files of a data directory.
@@ -70,6 +71,7 @@ const (
 	generationFile  = "mark"
 	syncedFile      = "synced"
 	hintsSyncedFile = "synced-hints"
+	recoveryFile    = "recovery"
 	scrubFile       = "scrub"
 	lockFile        = "lock"
 	loginFile       = "login"
@@ -248,6 +250,9 @@ func (d *Directory) BallotFile() BallotFile { return BallotFile{d.file(ballotsFi
 
 // IndexesFile returns the file that lists the built indexes.
 func (d *Directory) IndexesFile() File { return d.file(indexesFile) }
+
+// RecoveryFile returns the file that holds this node's progress in a recovery.
+func (d *Directory) RecoveryFile() File { return d.file(recoveryFile) }
 
 // ScrubFile returns the file that holds the scrubber's position.
 func (d *Directory) ScrubFile() File { return d.file(scrubFile) }

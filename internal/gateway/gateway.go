@@ -187,6 +187,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 			return 0
 		},
 	}
+	peerCfg.OnMismatch = func(m peer.Mismatch) { watcher.Load().OnMismatch(m) } // Only the watcher starts dials
 	peerCfg.ZoneOf = func(id unkai.NodeID) string {
 		if w := watcher.Load(); w != nil && w.Topology() != nil {
 			return w.Topology().ZoneOf(id)
@@ -248,7 +249,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.process.Go(gw.runReporter)
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
-	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "cluster", fmt.Sprintf("%016x", top.ClusterID), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
+	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
 }
 

@@ -48,7 +48,7 @@ func (n *instance) takeCheckpoint(e store.Engine) checkpoint {
 }
 
 // restoreTrees sets up the replica's Merkle trees and usage counters, if that needs no scan.
-func (n *instance) restoreTrees(p *components, s *openedStore) {
+func (n *instance) restoreTrees(p *components, s *nodeStore) {
 	switch {
 	case s.checkpoint.replica != nil:
 		if err := p.Replica.RestoreCheckpoint(s.checkpoint.replica); err != nil {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -74,6 +75,10 @@ func awaitSettled(t *testing.T, want int, all ...*node.Node) api.NodeList {
 		ready := true
 		var list api.NodeList
 		for _, n := range all {
+			if slices.ContainsFunc(all, (*node.Node).IsWaiting) {
+				ready = false
+				break
+			}
 			list = fetchNodes(t, n)
 			attached := 0
 			for _, m := range list.Nodes {

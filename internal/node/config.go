@@ -42,8 +42,8 @@ type Identity struct {
 	// Attach is AttachAuto or AttachManual. A manual node gets no buckets until an operator
 	// attaches it.
 	Attach string
-	// Restored lets the node use an older copy of its data directory. It is for a cluster whose
-	// nodes were all restored from copies.
+	// Restored declares the data directory to be a snapshot, which the node merges with those of the
+	// other nodes that start with this setting.
 	Restored bool
 	// Version is the release that the node reports.
 	Version string

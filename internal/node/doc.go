@@ -9,9 +9,13 @@
 //  2. Open the data directory.
 //  3. Create the peer transport and the membership, and start the HTTP server.
 //  4. Join or bootstrap a cluster. A single-node cluster adopts the configured N, R and W.
-//  5. Open the store. A node whose store is lost or outdated rejoins as a new incarnation.
+//  5. Open the store. A node whose store is lost or outdated rejoins as a new incarnation, once
+//     other replicas cover that store.
 //  6. Create the components that use the store, start the background tasks and admit peers.
 //  7. Resume the memcached listener once the node can serve keys.
+//
+// A recovery (cluster/recovery) replaces the steps from 4 on. It begins and ends with a restart, in
+// which the supervisor closes one instance and opens the next.
 //
 // Peer and HTTP requests can arrive from step 3 on. Their handlers must therefore expect
 // instance.components to be nil until step 6.
@@ -27,5 +31,6 @@
 //
 // startTasks runs each background loop in its own goroutine under lifecycle.Process.
 // instance.components, the phase and the targets of the inbound handlers are atomic pointers.
-// The only mutex is admission.mu. It is held during calls to the membership and the listener.
+// supervisor.calls is held during in-process calls. admission.mu is held
+// during calls to the membership and the listener.
 package node

@@ -44,16 +44,25 @@ func (n *instance) openHints() (store.Engine, error) {
 	}
 	buckets := n.members.Topology().Buckets
 	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
-		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: max(memory.MinLimit, 2*n.hintLimit()), Now: n.cfg.Now})
+		return n.carried.openHints(memory.Config{Buckets: buckets, LimitBytes: max(memory.MinLimit, 2*n.hintLimit()), Now: n.cfg.Now})
 	}
 	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
 	if err != nil {
 		return nil, err
 	}
-	return disk.Open(disk.Config{
-		Dir: n.dir.HintsPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCacheBytes, MemTableBytes: n.cfg.MemTableBytes,
+	cfg := disk.Config{
+		Dir: n.dir.HintsPath(), SyncedFile: n.dir.HintsSyncedPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCacheBytes, MemTableBytes: n.cfg.MemTableBytes,
 		Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
-	})
+	}
+	// Hints are only ever merged, so the readable ones are safe to deliver. Salvage keeps the rest.
+	report, err := disk.Salvage(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if report.Reason != "" {
+		n.logSalvage(cfg.Dir, report)
+	}
+	return disk.Open(cfg)
 }
 
 const hintCacheBytes = 1 << 20

@@ -45,3 +45,6 @@ func (c *countingLatencies) Start(mayWrite bool) activity.BatchTimer {
 	}
 	return c.Latencies.Start(mayWrite)
 }
+
+// Phase returns why the node does not serve, or "".
+func (n *Node) Phase() string { return n.current.Load().process.Phase() }

@@ -59,6 +59,7 @@ func (n *instance) admitPeers(p *components) {
 	in.repairs.open(in.repairServer)
 	in.operationServer = router.NewServer(in.local)
 	in.operations.open(in.operationServer)
+	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0)
 	in.isOpen.Store(true)
 }
 

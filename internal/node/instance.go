@@ -13,6 +13,7 @@ import (
 	"unkai/internal/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/datadir"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/lifecycle"
@@ -23,26 +24,43 @@ import (
 
 // instance is one run of a node, from opening its components to closing them.
 type instance struct {
-	cfg        Config // cfg.Now returns the cluster time, not the system time
-	id         unkai.NodeID
-	dir        *datadir.Directory
-	port       *peer.Transport // Nil if Config.Network is set
-	members    *membership.Membership
-	remotes    *replica.Remotes
-	jobs       *jobs.Operator
-	status     *status.Reporter
+	cfg Config // cfg.Now returns the cluster time, not the system time
+	id  unkai.NodeID
+	localData
+	clusterServices
 	components atomic.Pointer[components] // Nil until all components are open
 	inbound    inbound
 	servers    servers
 	process    processState
 }
 
-func newInstance(cfg Config) *instance {
-	n := &instance{cfg: cfg}
+// localData is what outlives an instance.
+type localData struct {
+	dir     *datadir.Directory
+	journal *recovery.Journal
+	store   nodeStore
+	carried *carryover
+}
+
+// clusterServices are the parts of a node that work without an open store. openNetwork creates them.
+type clusterServices struct {
+	port     *peer.Transport // Nil if Config.Network is set
+	members  *membership.Membership
+	recovery *recovery.Participant
+	remotes  *replica.Remotes
+	jobs     *jobs.Operator
+	status   *status.Reporter
+}
+
+func newInstance(cfg Config, carried *carryover) *instance {
+	n := &instance{cfg: cfg, localData: localData{carried: carried}}
 	n.process.clock = clock.New(cfg.Now, cfg.Log)
 	n.cfg.Now = n.process.clock.Now
 	n.process.Process = lifecycle.New(lifecycle.Config{Close: n.close, OnFailure: n.logFailure, Log: cfg.Log})
-	n.process.events = audit.New(cfg.Log, n.cfg.Now)
+	if carried.events == nil {
+		carried.events = audit.New(cfg.Log, n.cfg.Now)
+	}
+	n.process.events = carried.events
 	n.process.setPhase("starting")
 	n.servers.admission.n = n
 	return n
@@ -60,8 +78,14 @@ func (n *instance) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.id = n.dir.NodeID()
+	if err := n.openJournal(); err != nil {
+		return err
+	}
 	n.clampAutoReplace()
 	if err := n.openNetwork(); err != nil {
+		return err
+	}
+	if err := n.inspectSnapshot(); err != nil {
 		return err
 	}
 	n.openAuthenticator()
@@ -69,13 +93,19 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if n.port != nil {
 		n.port.Start()
 	}
+	if n.recovery.Pending() != nil || n.recovery.IsRestoring() {
+		return n.runRecovery(ctx)
+	}
 	if err := n.members.EnterCluster(ctx); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := n.openStore(ctx); err != nil {
 		return err
 	}
 	if err := n.applyConfiguredQuorum(ctx); err != nil {
 		return err
 	}
-	start := time.Now()
 	if err := n.openComponents(ctx); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -23,13 +24,12 @@ import (
 // membership, the job operator, the status reporter and the watch server. Requests that need the
 // store are rejected until it is open.
 func (n *instance) openNetwork() error {
-	// The transport is created first, so its callbacks reach the membership through this pointer.
-	var members atomic.Pointer[membership.Membership]
+	var isWired atomic.Bool
 	var network peer.Network
 	if n.cfg.Network != nil {
 		network = n.cfg.Network(n.id)
 	} else {
-		if err := n.openPort(&members); err != nil {
+		if err := n.openPort(&isWired); err != nil {
 			return err
 		}
 		network = n.port
@@ -40,7 +40,7 @@ func (n *instance) openNetwork() error {
 	}
 	n.inbound.rpc = rpc.NewEndpoint(n.id, network)
 	m, err := membership.New(membership.Config{
-		Resolve: lookup, Self: n.topologyNode(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerHostname(), Join: n.cfg.Join, Expect: n.cfg.Expect, Restored: n.cfg.Restored, InitialTopology: n.initialTopology,
+		Resolve: lookup, Self: n.topologyNode(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerHostname(), Join: n.cfg.Join, Expect: n.cfg.Expect, IsDurable: n.cfg.Store == StoreDisk, OnStale: func() { n.process.interrupt(ErrRestart) }, InitialTopology: n.initialTopology,
 		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.inbound.rpc, IsReady: n.isReady, IsServing: n.inbound.isOpen.Load, Report: n.membershipReport, RecordAlive: n.advanceGeneration, OnTopologyChange: n.onTopologyChange,
 		OnPhase: n.process.setPhase, OnFailure: n.process.Fail, Clock: n.process.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
 		StoreFaults: n.storeFaults,
@@ -48,8 +48,13 @@ func (n *instance) openNetwork() error {
 	if err != nil {
 		return err
 	}
-	members.Store(m)
 	n.members = m
+	n.recovery = n.newParticipant(network)
+	if fenced, ok := network.(FencedNetwork); ok {
+		fenced.SetParticipant(n.recovery)
+	}
+	isWired.Store(true)
+	m.ConnectPeers()
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
 	n.jobs = jobs.New(jobs.Config{
 		Self: n.id, Managers: m, Nodes: m, Upgrades: m, RPC: n.inbound.rpc, FetchLoads: controller.Client{Members: m, RPC: n.inbound.rpc}.FetchLoads,
@@ -83,6 +88,11 @@ func (n *instance) openNetwork() error {
 	m.Network().Handle(peer.MsgRepair, &in.repairs)
 	m.Network().Handle(peer.MsgWatch, in.watchServer)
 	return nil
+}
+
+// FencedNetwork is a Config.Network that emulates the peer handshake.
+type FencedNetwork interface {
+	SetParticipant(*recovery.Participant)
 }
 
 // topologyNode returns the entry that this node requests for itself in the topology.

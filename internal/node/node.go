@@ -55,8 +55,11 @@ func (n *Node) Flush(at int64) (err error) {
 // Operator returns the interface for cluster administration.
 func (n *Node) Operator() api.Operator { return n.current.Load().jobs }
 
+// Recoverer returns the interface for disaster recovery.
+func (n *Node) Recoverer() api.Recoverer { return n.current.Load().recoveryOperator() }
+
 // Topology returns the newest topology that the node knows.
-func (n *Node) Topology() *topology.Topology { return n.current.Load().members.Topology() }
+func (n *Node) Topology() *topology.Topology { return n.current.Load().members.KnownTopology() }
 
 // Reachable reports whether this node considers node id reachable.
 func (n *Node) Reachable(id unkai.NodeID) bool { return n.current.Load().members.IsReachable(id) }

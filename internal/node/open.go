@@ -22,18 +22,14 @@ import (
 	"unkai/internal/store"
 )
 
-// openComponents opens the store and the components that use it, starts the background tasks, and
-// admits peers. If the store is lost or outdated, the node first rejoins the cluster, which may
-// fail.
+// openComponents opens the components that use the store, starts the background tasks, and admits
+// peers.
 func (n *instance) openComponents(ctx context.Context) error {
-	opened, err := n.openStore(ctx)
-	if err != nil {
-		return err
-	}
+	opened := &n.store
 	engine, ballots := opened.engine, n.dir.BallotFile()
 	minCounter, err := ballots.MinCounter()
 	if err = errors.Join(ctx.Err(), err); err != nil {
-		return errors.Join(err, engine.Close())
+		return err
 	}
 	network, topology := n.members.Network(), n.members.Topology
 	p := &components{Engine: engine, Replica: replica.New(engine, n.id, topology), Throttle: &throttle.Pacer{
@@ -101,7 +97,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	if opened.discarded {
 		p.Indexes.OnStoreDiscarded()
 	}
-	p.Migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.Replica, p.Eventual, p.Indexes}, StoreHint: p.Eventual.StoreHint}
+	p.Migrator = &transfer.Migrator{Client: client, Buckets: localBuckets{p.Replica, p.Eventual, p.Indexes}, StoreHint: p.Eventual.StoreHint, MayDrop: n.mayDropBucket}
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
 	p.Sweeper = &replica.Sweeper{
 		Replica: p.Replica, Expire: n.expireKeys, ShouldExpire: n.shouldExpire, Now: n.process.clock.Earliest,
@@ -119,6 +115,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
 		OnPoll: n.jobs.RecordProgress, OnForecasts: n.members.SetForecasts,
 	})
+	opened.checkpoint = checkpoint{} // Frees its memory
 	p.Memcache = n.newMemcache()
 	n.components.Store(p)
 	n.startTasks(p)

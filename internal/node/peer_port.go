@@ -9,31 +9,36 @@ import (
 
 	"unkai"
 	"unkai/internal/certs"
-	"unkai/internal/cluster/membership"
 	"unkai/internal/peer"
 )
 
-// openPort opens the peer port. Until members is set, the port reports that this node belongs to no
-// cluster.
-func (n *instance) openPort(members *atomic.Pointer[membership.Membership]) error {
+// openPort opens the peer port. It makes no connection before isWired is set, and until then its
+// callbacks must not use the components that need the port.
+func (n *instance) openPort(isWired *atomic.Bool) error {
 	cfg := peer.Config{
-		Listener: n.servers.peer, Dial: n.cfg.Dial, Self: n.id, Log: n.cfg.Log, MaxGateways: n.cfg.MaxGateways,
-		ClusterID: func() uint64 {
-			if m := members.Load(); m != nil {
-				return m.ClusterID()
-			}
-			return 0
-		},
-		MinProtocolVersion: func() uint8 {
-			if m := members.Load(); m != nil {
-				return m.MinProtocolVersion()
-			}
-			return 0
-		},
+		Listener:    n.servers.peer,
+		Dial:        n.cfg.Dial,
+		Self:        n.id,
+		Log:         n.cfg.Log,
+		MaxGateways: n.cfg.MaxGateways,
+		Lineage:     func(dialer unkai.NodeID) peer.Lineage { return n.recovery.Lineage(dialer) },
+		OnMismatch:  func(m peer.Mismatch) { n.recovery.OnMismatch(m) },
+	}
+	cfg.ClusterID = func() uint64 {
+		if isWired.Load() {
+			return n.recovery.HandshakeID()
+		}
+		return 0
+	}
+	cfg.MinProtocolVersion = func() uint8 {
+		if isWired.Load() {
+			return n.members.MinProtocolVersion()
+		}
+		return 0
 	}
 	cfg.ZoneOf = func(id unkai.NodeID) string {
-		if m := members.Load(); m != nil && m.Topology() != nil {
-			return m.Topology().ZoneOf(id)
+		if isWired.Load() && n.members.Topology() != nil {
+			return n.members.Topology().ZoneOf(id)
 		}
 		return ""
 	}

@@ -14,7 +14,7 @@ type processState struct {
 	clock  *clock.Clock // Cluster time and uptime
 	events *audit.Log   // Audit log and recent events
 	phase  atomic.Pointer[string]
-	damage atomic.Pointer[string]
+	damage atomic.Pointer[storeDamage]
 	// interrupt aborts the startup or stops the instance. With ErrRestart, a new instance follows.
 	interrupt func(cause error)
 	// onWaiting reports that the startup waits for other nodes or for an operator.
@@ -23,8 +23,8 @@ type processState struct {
 
 // Damage returns why the node cannot use its data, or "" if it can.
 func (l *processState) Damage() string {
-	if reason := l.damage.Load(); reason != nil {
-		return *reason
+	if d := l.damage.Load(); d != nil {
+		return d.reason
 	}
 	return ""
 }

@@ -70,7 +70,7 @@ func TestFailureDuringStartIsDeferred(t *testing.T) {
 		if engine.Engine, err = memory.Open(memory.Config{Buckets: cfg.Buckets, LimitBytes: cfg.MemoryBytes, Now: cfg.Now}); err != nil {
 			t.Fatal(err)
 		}
-		n := newInstance(cfg)
+		n := newInstance(cfg, newCarryover())
 		broken := errors.New("broken")
 		n.process.Fail(broken)
 		if err := n.process.Start(t.Context(), n.open); err != nil {

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/disaster"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/throttle"
@@ -59,6 +60,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	// Read the topology again: it must be at least as new as the reported epoch.
 	p, top := n.servingComponents(), n.members.Topology()
 	if p == nil {
+		r.NoStore = n.cfg.Store == StoreDisk && n.storeStatus().Condition == disaster.Empty
 		r.HandoffPending = top != nil && top.MayHaveEventualRecords() // Unknown until the store is open
 		return r, nil
 	}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 
@@ -81,7 +80,7 @@ func (n *instance) newMemcache() *memcache.Server {
 		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
 		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
 		IsDistant: func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
-		Routes:    n.status.Routes, ClusterID: n.members.ClusterID,
+		Routes:    n.status.Routes, ClusterID: func() uint64 { return n.members.Topology().PublicID() },
 		SupportsTerms: func() bool { return n.members.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache
@@ -120,13 +119,13 @@ func (s *servers) closeClients(ctx context.Context) error {
 // openAuthenticator creates the authenticator. It writes a login file, so that any process that can
 // read the data directory can authenticate.
 func (n *instance) openAuthenticator() {
-	key := rand.Text()
+	key := n.carried.loginKey
 	if err := n.dir.WriteLogin(auth.LocalUsername, key); err != nil {
 		n.cfg.Log.Warn("failed to write the login file", "err", err,
 			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
 	}
-	n.servers.authenticator = auth.New(auth.Config{Topology: n.members.Topology, LocalPassword: key})
+	n.servers.authenticator = auth.New(auth.Config{Topology: n.members.KnownTopology, LocalPassword: key})
 }
 
 // isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node
@@ -142,7 +141,7 @@ func (n *instance) openAdmin() {
 		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
 	}
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Audit: n.process.events.Record, FormatNode: n.servers.eventReporter.FormatNode, Events: n.servers.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Recoverer: n.recoveryOperator(), Audit: n.process.events.Record, FormatNode: n.servers.eventReporter.FormatNode, Events: n.servers.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
 	}
 }
 

@@ -31,6 +31,7 @@ func (n *instance) close(ctx context.Context) error {
 	if n.members != nil {
 		n.inbound.rpc.Close()
 		n.members.CloseHandlers()
+		n.recovery.Records.Close()
 	}
 	if n.port != nil {
 		errs = append(errs, n.port.Close())
@@ -45,12 +46,13 @@ func (n *instance) close(ctx context.Context) error {
 		p.Replica.StopBackgroundReads()
 		errs = append(errs, p.Eventual.Close())
 		n.saveCheckpoint(p)
-		err := p.Engine.Close()
+		err := n.closeEngine()
 		if err == nil {
 			err = p.Indexes.Close()
 		}
 		errs = append(errs, err)
 	}
+	errs = append(errs, n.closeEngine())
 	if n.dir != nil {
 		errs = append(errs, n.dir.Close())
 	}

@@ -6,17 +6,18 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/core/disaster"
 	"unkai/internal/datadir"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
 )
 
-// openedStore is the result of openStore.
-type openedStore struct {
-	engine     store.Engine
-	checkpoint checkpoint // Empty unless the store is unchanged since a graceful shutdown
-	discarded  bool       // The records of an earlier incarnation were dropped
+// nodeStore is an instance's open store.
+type nodeStore struct {
+	engine     store.Engine // Nil until the store is open
+	checkpoint checkpoint   // Empty unless the store is unchanged since a graceful shutdown
+	discarded  bool         // The records of an earlier incarnation were dropped
 }
 
 // The useful range of Storage.MaxStoreFiles.
@@ -26,105 +27,198 @@ const (
 )
 
 // openStore opens the store. If the store has lost data, the node rejoins as a new incarnation.
-func (n *instance) openStore(ctx context.Context) (*openedStore, error) {
-	if n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.members.IsStale() { // A restart loses a memory store's Paxos promises
-		if err := n.members.Rejoin(ctx); err != nil {
-			return nil, err
-		}
+func (n *instance) openStore(ctx context.Context) (err error) {
+	if n.cfg.Store == StoreMemory {
+		err = n.openMemoryStore(ctx)
+	} else {
+		err = n.openDiskStore(ctx)
 	}
-	engine, err := n.openEngine()
 	if err != nil {
-		return nil, fmt.Errorf("open the store: %w", err)
+		return fmt.Errorf("open the store: %w", err)
 	}
-	s := &openedStore{engine: engine, checkpoint: n.takeCheckpoint(engine)}
-	if e, ok := engine.(*disk.Engine); ok && n.cfg.Engine == nil {
-		if err := n.checkGeneration(ctx, s, e); err != nil {
-			return nil, fmt.Errorf("open the store: %w", errors.Join(err, engine.Close()))
-		}
-	}
+	n.process.damage.Store(nil)
 	if n.members.IsStale() {
-		if err = n.discardData(s); err == nil {
-			err = n.members.AnnounceAddress()
-		}
+		return n.members.AnnounceAddress()
 	}
-	if err != nil {
-		return nil, errors.Join(err, engine.Close())
-	}
-	return s, nil
+	return nil
 }
 
-func (n *instance) openEngine() (store.Engine, error) {
-	buckets := n.members.Topology().Buckets
+func (n *instance) openMemoryStore(ctx context.Context) error {
+	if n.hasLostMemory() { // A restart loses a memory store's Paxos promises
+		if err := n.members.Rejoin(ctx); err != nil {
+			return err
+		}
+	}
+	return n.openEngine(n.members.Topology().Buckets)
+}
+
+// hasLostMemory reports whether the node had a memory store in an earlier process, and has none yet.
+func (n *instance) hasLostMemory() bool {
+	return n.cfg.Store == StoreMemory && !n.dir.IsNew() && !n.carried.hasStore.Load()
+}
+
+// openDiskStore opens an intact store. It replaces any other store with an empty one, but only
+// after other replicas are known to cover it.
+func (n *instance) openDiskStore(ctx context.Context) error {
+	var covered *storeDamage
+	for {
+		// The operator may put files back during a wait, so a store is inspected again afterwards.
+		damage, err := n.openIfIntact()
+		switch {
+		case err != nil:
+			return err
+		case damage == nil:
+			return n.checkGeneration()
+		case covered != nil && *damage == *covered:
+			return n.replaceStore(ctx)
+		}
+		if err := n.awaitCoverage(ctx, damage); err != nil {
+			return err
+		}
+		covered = damage
+	}
+}
+
+func (n *instance) openIfIntact() (*storeDamage, error) {
+	if n.members.IsStale() {
+		return &storeDamage{disaster.Outdated, "the data directory is an older copy"}, nil
+	}
+	if n.journal.Condition() != disaster.Intact {
+		return &storeDamage{disaster.Damaged, "a recovery of this node was not finished"}, nil
+	}
+	return classifyOpenError(n.openEngine(n.members.Topology().Buckets))
+}
+
+// classifyOpenError separates damage from other errors of openEngine.
+func classifyOpenError(err error) (*storeDamage, error) {
+	switch damage, ok := errors.AsType[*disk.DamageError](err); {
+	case !ok:
+		return nil, err
+	case damage.Missing:
+		return &storeDamage{disaster.Empty, damage.Reason}, nil
+	default:
+		return &storeDamage{disaster.Damaged, damage.Reason}, nil
+	}
+}
+
+// replaceStore starts a new incarnation with an empty store.
+func (n *instance) replaceStore(ctx context.Context) error {
+	n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.DataDir)
+	if err := n.members.Rejoin(ctx); err != nil {
+		return err
+	}
+	if err := n.openEmptyEngine(n.members.Topology().Buckets); err != nil {
+		return fmt.Errorf("drop this node's stale data: %w", err)
+	}
+	n.store.discarded = true
+	return errors.Join(n.advanceGeneration(), n.journal.SetCondition(disaster.Intact))
+}
+
+func (n *instance) openEmptyEngine(buckets int) error {
+	if n.cfg.Engine != nil {
+		for b := range buckets {
+			if err := n.cfg.Engine.DropBucket(unkai.Bucket(b)); err != nil {
+				return err
+			}
+		}
+		return n.openEngine(buckets)
+	}
+	cfg, err := n.diskConfig(buckets)
+	if err != nil {
+		return err
+	}
+	if err := disk.Discard(cfg); err != nil {
+		return err
+	}
+	cfg.MinGeneration = 0
+	return n.useEngine(disk.Open(cfg))
+}
+
+func (n *instance) openEngine(buckets int) error {
 	switch {
 	case n.cfg.Engine != nil:
-		return n.cfg.Engine, nil
+		return n.useEngine(n.cfg.Engine, nil)
 	case n.cfg.Store == StoreMemory:
-		return memory.Open(memory.Config{Buckets: buckets, LimitBytes: n.cfg.MemoryBytes, Now: n.cfg.Now})
+		return n.useEngine(n.carried.openStore(memory.Config{Buckets: buckets, LimitBytes: n.cfg.MemoryBytes, Now: n.cfg.Now}))
 	}
-	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
+	cfg, err := n.diskConfig(buckets)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	engine, err := disk.Open(disk.Config{
-		Dir: n.dir.StorePath(), Buckets: buckets, Sync: policy,
-		CacheBytes: n.cfg.CacheBytes, MemTableBytes: n.cfg.MemTableBytes, Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
-		MaxOpenFiles: n.cfg.MaxStoreFiles, SeparateValues: n.dir.AllowsBlobFiles,
-	})
-	if err != nil {
-		return nil, err
-	}
-	return engine, nil
+	return n.useEngine(disk.Open(cfg))
 }
 
-// checkGeneration detects a lost or outdated store by comparing its generation with the one in the
-// data directory. It then advances the generation in both places.
-func (n *instance) checkGeneration(ctx context.Context, s *openedStore, engine *disk.Engine) error {
-	file := n.dir.GenerationFile()
-	last, err := file.Load()
+func (n *instance) useEngine(engine store.Engine, err error) error {
+	if err == nil {
+		n.store = nodeStore{engine: engine, checkpoint: n.takeCheckpoint(engine)}
+	}
+	return err
+}
+
+// closeEngine closes the store, unless it is in memory and so must outlive the instance.
+func (n *instance) closeEngine() error {
+	engine := n.store.engine
+	if n.store.engine = nil; engine == nil || n.carried.hasStore.Load() {
+		return nil
+	}
+	return engine.Close()
+}
+
+func (n *instance) diskConfig(buckets int) (disk.Config, error) {
+	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
+	if err != nil {
+		return disk.Config{}, err
+	}
+	generation, err := n.dir.GenerationFile().Load()
+	return disk.Config{
+		Dir:            n.dir.StorePath(),
+		SyncedFile:     n.dir.SyncedPath(),
+		MinGeneration:  generation,
+		Buckets:        buckets,
+		Sync:           policy,
+		CacheBytes:     n.cfg.CacheBytes,
+		MemTableBytes:  n.cfg.MemTableBytes,
+		MaxOpenFiles:   n.cfg.MaxStoreFiles,
+		SeparateValues: n.dir.AllowsBlobFiles,
+		OnFailure:      n.process.Fail,
+		Now:            n.cfg.Now,
+		Log:            n.cfg.Log,
+	}, err
+}
+
+// epochShift places the topology's epoch in the upper half of a generation number.
+const epochShift = 32
+
+// checkGeneration rejects a topology that is older than the store, under which the node would drop
+// the buckets that it has received since. It then advances the generation.
+func (n *instance) checkGeneration() error {
+	engine, ok := n.store.engine.(datadir.GenerationStore)
+	if !ok {
+		return nil
+	}
+	last, err := n.dir.GenerationFile().Load()
 	if err != nil {
 		return err
 	}
 	if engine.Generation() != last {
-		s.checkpoint = checkpoint{} // A later run may have changed the store and lost its generation
+		n.store.checkpoint = checkpoint{} // A later run may have changed the store and lost its generation
 	}
-	if engine.Generation() < last && !n.members.IsStale() {
-		switch alone := len(n.members.Topology().Nodes) == 1; {
-		case !engine.IsNew() && n.cfg.Sync != disk.SyncAlways.String():
-			// A power failure lost unsynced writes, possibly on every node. The sync policy allows
-			// that. If all nodes rejoined empty, they would lose the remaining data too.
-			n.cfg.Log.Warn("the store lost unsynced writes in a power failure or OS crash", "sync", n.cfg.Sync,
-				"hint", "use --sync always to prevent this")
-		case alone:
-			return fmt.Errorf("%s is empty or older than the rest of %s: mount or restore the right store, or start empty with a different --data directory", n.dir.StorePath(), n.cfg.DataDir)
-		default:
-			n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.DataDir)
-			if err := n.members.Rejoin(ctx); err != nil {
-				return err
-			}
-			if err := n.discardData(s); err != nil {
-				return err
-			}
-		}
+	if engine.Generation()>>epochShift > uint64(n.members.Topology().Epoch) {
+		return fmt.Errorf("%s is older than the store; put the right file back, or start the other nodes first", n.dir.TopologyFile())
 	}
-	return file.Set(engine, max(engine.Generation(), last)+1)
+	return n.advanceGeneration()
 }
 
-// discardData drops all buckets, which belong to an earlier incarnation.
-func (n *instance) discardData(s *openedStore) error {
-	s.checkpoint, s.discarded = checkpoint{}, true
-	for b := range n.members.Topology().Buckets {
-		if err := s.engine.DropBucket(unkai.Bucket(b)); err != nil {
-			return fmt.Errorf("drop this node's stale data: %w", err)
-		}
-	}
-	return nil
-}
-
-// advanceGeneration increments the store's generation, so that earlier copies of the store can be
-// detected.
+// advanceGeneration raises the store's generation, so that earlier copies of the store and of the
+// topology can be detected.
 func (n *instance) advanceGeneration() error {
-	if e, ok := n.components.Load().Engine.(datadir.GenerationStore); ok {
-		return n.dir.GenerationFile().Set(e, e.Generation()+1)
+	engine, ok := n.store.engine.(datadir.GenerationStore)
+	if !ok {
+		return nil
 	}
-	return nil
+	last, err := n.dir.GenerationFile().Load()
+	if err != nil {
+		return err
+	}
+	return n.dir.GenerationFile().Set(engine, max(engine.Generation(), last, uint64(n.members.Topology().Epoch)<<epochShift)+1)
 }

@@ -7,11 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/cluster/recovery"
 )
 
 // ErrRestart means that a recovery needs the node to close and open again. A node does so
 // automatically, and stops with this error only if its Config has a Network.
-var ErrRestart = errors.New("the node must restart to continue a recovery")
+var ErrRestart = recovery.ErrRestart
 
 // interruptTimeout limits how long an interrupted instance waits for its clients.
 const interruptTimeout = 5 * time.Second
@@ -56,6 +58,8 @@ func (s *supervisor) start(ctx context.Context, cfg Config) error {
 func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarted func()) {
 	defer close(s.done)
 	defer s.cancel()
+	carried := newCarryover()
+	defer func() { s.stopErr = errors.Join(s.stopErr, carried.close()) }()
 	onStop := func() {}
 	if cfg.OnStop != nil {
 		onStop = sync.OnceFunc(cfg.OnStop)
@@ -64,7 +68,7 @@ func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarte
 	for {
 		ctx, interrupt := context.WithCancelCause(lifetime)
 		willRestart := func() bool { return cfg.Network == nil && errors.Is(context.Cause(ctx), ErrRestart) }
-		n := newInstance(cfg)
+		n := newInstance(cfg, carried)
 		n.process.interrupt = interrupt
 		n.process.onWaiting = func() {
 			s.current.Store(n)
@@ -84,6 +88,7 @@ func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarte
 		if !willRestart() || s.stopErr != nil || n.process.Err() != nil {
 			return
 		}
+		cfg.Restored = errors.Is(s.err, recovery.ErrRestartRestored)
 		n.servers.pinPorts(&cfg.Addresses)
 	}
 }

@@ -241,6 +241,9 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 		return nil, err
 	}
 	local := t.newHello()
+	if t.cfg.Lineage != nil {
+		local.lineage = t.cfg.Lineage(remote.self)
+	}
 	if remote.lane.isGateway() {
 		local.lane = remote.lane
 	} else if gateway && remote.lane != laneDiscover {

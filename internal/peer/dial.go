@@ -26,6 +26,9 @@ func (t *Transport) dial(ctx context.Context, addr string, l lane, want unkai.No
 	if err != nil && tlsConfig != nil && t.cfg.AllowPlaintext && hc != nil && hc.remoteHello.self == 0 && !errors.Is(err, context.DeadlineExceeded) { // No hello arrived over TLS, so try plaintext
 		hc, err = t.dialOnce(ctx, addr, l, want, nil)
 	}
+	if errors.Is(err, ErrOtherCluster) {
+		t.reportMismatch(addr, &hc.remoteHello)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -17,12 +17,14 @@ import (
 //   - 5 replaces continuous heartbeats with pings; see framedConn.quiet.
 //   - 6 adds pair digests and gossip.
 //   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
+//   - 8 adds MsgRecovery, and the Lineage in the listener's hello.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4
 	pingVersion       = 5
 	pairDigestVersion = 6
-	newestVersion     = 7
+	recoveryVersion   = 8
+	newestVersion     = 8
 )
 
 // lane is the purpose of a connection.
@@ -44,7 +46,7 @@ func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewa
 // hello is the handshake message that each side sends first. Its layout is little-endian:
 //
 //	magic 4, length of the rest 2, minVersion 1, maxVersion 1, lane 1, status 1,
-//	cluster 8, self 8, want 8, bootID 8
+//	cluster 8, self 8, want 8, bootID 8, and optionally the lineage
 //
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
 // protocol from others on the same port.
@@ -56,6 +58,7 @@ type hello struct {
 	self                   unkai.NodeID // The sender
 	want                   unkai.NodeID // The expected listener; 0 for any
 	bootID                 uint64       // Chosen at random when the process starts
+	lineage                Lineage      // Sent only by the listener
 }
 
 const (
@@ -92,12 +95,13 @@ var (
 
 func (h *hello) appendTo(b []byte) []byte {
 	b = append(b, magic[:]...)
-	b = binary.LittleEndian.AppendUint16(b, helloBodyLen)
+	lineage := h.lineage.appendTo(nil)
+	b = binary.LittleEndian.AppendUint16(b, uint16(helloBodyLen+len(lineage)))
 	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), byte(h.status))
 	b = binary.LittleEndian.AppendUint64(b, h.cluster)
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.self))
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.want))
-	return binary.LittleEndian.AppendUint64(b, h.bootID)
+	return append(binary.LittleEndian.AppendUint64(b, h.bootID), lineage...)
 }
 
 func readHello(r io.Reader) (h hello, err error) {
@@ -120,6 +124,7 @@ func readHello(r io.Reader) (h hello, err error) {
 		self:    unkai.NodeID(binary.LittleEndian.Uint64(b[12:])),
 		want:    unkai.NodeID(binary.LittleEndian.Uint64(b[20:])),
 		bootID:  binary.LittleEndian.Uint64(b[28:]),
+		lineage: parseLineage(b[helloBodyLen:]),
 	}, nil
 }
 
@@ -151,7 +156,7 @@ func checkHello(local, remote *hello) helloStatus {
 	switch {
 	case commonVersion(local, remote) == 0:
 		return helloWrongVersion
-	case local.cluster != 0 && remote.cluster != 0 && local.cluster != remote.cluster:
+	case !local.lineage.Admits(local.cluster, remote.cluster) && !remote.lineage.Admits(remote.cluster, local.cluster):
 		return helloWrongCluster
 	case local.self == remote.self && local.bootID == remote.bootID:
 		return helloSelfDial

@@ -26,6 +26,10 @@ type Config struct {
 	// ClusterID returns the ID of this node's cluster, or 0 before it has joined one. Two nodes
 	// cannot connect if they have different nonzero IDs.
 	ClusterID func() uint64
+	// Lineage, if set, returns the lineage to present to a dialer.
+	Lineage func(dialer unkai.NodeID) Lineage
+	// OnMismatch, if set, is called when a dialed node has another cluster ID.
+	OnMismatch func(Mismatch)
 	// MinProtocolVersion, if set, raises the lowest accepted protocol version. When it rises,
 	// connections to nodes that lack that version are closed.
 	MinProtocolVersion func() uint8
@@ -200,6 +204,12 @@ func (t *Transport) SupportsReads(id unkai.NodeID) bool {
 func (t *Transport) SupportsPairDigest(id unkai.NodeID) bool {
 	r := (*t.peers.Load())[id]
 	return r != nil && r.maxVersion.Load() >= pairDigestVersion
+}
+
+// SupportsRecovery reports whether a node, when it was last connected, supported MsgRecovery.
+func (t *Transport) SupportsRecovery(id unkai.NodeID) bool {
+	r := (*t.peers.Load())[id]
+	return r != nil && r.maxVersion.Load() >= recoveryVersion
 }
 
 // liveConn returns the small-lane connection to a node, or nil if it is down or the node is

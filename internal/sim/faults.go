@@ -214,7 +214,7 @@ func (sim *Simulation) healAll() {
 		}
 		h.mu.Lock()
 		h.skew = 0
-		starting := h.endpoint != nil && h.node == nil
+		starting := h.endpoint != nil && (h.node == nil || h.node.IsWaiting())
 		h.mu.Unlock()
 		if starting { // Its seed addresses may be out of date
 			sim.crashHost(h)

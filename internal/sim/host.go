@@ -8,12 +8,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
 	"unkai"
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
 	"unkai/internal/node"
 	"unkai/internal/peer"
 	"unkai/internal/store"
@@ -34,6 +35,7 @@ type host struct {
 	backup       hostBackup    // Latest backup
 	backups      int           // Number of backups taken
 	manual       bool          // Waits for an operator to attach it
+	fenced       bool          // The node has exited because a recovery left it out
 
 	mu         sync.Mutex
 	node       *node.Node
@@ -136,15 +138,11 @@ func (sim *Simulation) startHost(h *host) {
 			return
 		default:
 		}
-		if errors.Is(err, topology.ErrRemoved) {
+		if err != nil {
 			if err := engine.Close(); err != nil {
 				sim.fail(err)
 			}
-			sim.runOnBus(0, "reset removed host", func() { sim.onNodeRemoved(h, stopped) })
-			return
-		}
-		if err != nil {
-			sim.fail(fmt.Errorf("host %d did not start: %w", h.number, err))
+			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, err) })
 			return
 		}
 		h.mu.Lock()
@@ -156,31 +154,47 @@ func (sim *Simulation) startHost(h *host) {
 		case <-shutdown:
 			sim.stopAndRestart(h, n, stopped)
 		case <-n.Done():
-			if errors.Is(n.Err(), topology.ErrRemoved) {
-				sim.runOnBus(0, "reset removed host", func() { sim.onNodeRemoved(h, stopped) })
-				return
-			}
-			sim.runOnBus(0, "failed", func() { sim.restartFailedNode(h, stopped, n.Err()) })
+			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, n.Err()) })
 		}
 	})
 }
 
-// restartFailedNode restarts a node that exited with an error, as a service manager would. The only
-// expected cause is that the node learned, while serving, that its data directory is stale. Any
-// other cause fails the simulation.
-func (sim *Simulation) restartFailedNode(h *host, stopped chan struct{}, err error) {
+// onNodeExit does what a service manager would. An unexpected cause fails the simulation.
+func (sim *Simulation) onNodeExit(h *host, stopped chan struct{}, err error) {
 	select {
 	case <-stopped: // Already crashed
 		return
 	default:
 	}
-	sim.logf("FAILED host %d: %v", h.number, err)
-	sim.countFault("restart after failure")
-	if err == nil || !strings.Contains(err.Error(), "start it again") {
+	sim.logf("EXITED host %d: %v", h.number, err)
+	switch {
+	case errors.Is(err, recovery.ErrFenced):
+		h.fenced = true
+		sim.crashHost(h)
+	case errors.Is(err, topology.ErrRemoved):
+		h.engine.Crash() // A waiting node has not opened it, and so has not closed it
+		sim.onNodeRemoved(h, stopped)
+	case errors.Is(err, node.ErrRestart):
+		sim.crashHost(h)
+		sim.restartInPlace(h, sim.randomDuration(100*time.Millisecond))
+	case errors.Is(err, datadir.ErrStaleCopy):
+		sim.countFault("restart after failure")
+		sim.crashHost(h)
+		sim.scheduleRestart(h, 2*time.Second)
+	default:
 		sim.fail(fmt.Errorf("host %d stopped unexpectedly: %w", h.number, err))
+		sim.crashHost(h)
 	}
-	sim.crashHost(h)
-	sim.scheduleRestart(h, 2*time.Second)
+}
+
+// restartInPlace restarts a crashed host at its address after a delay.
+func (sim *Simulation) restartInPlace(h *host, delay time.Duration) {
+	boot := h.boot
+	sim.bus.scheduleAfter(delay, &event{name: "restart", do: func() {
+		if h.boot == boot && h.endpoint == nil {
+			sim.startHost(h)
+		}
+	}})
 }
 
 func (sim *Simulation) newDisk() *Disk { return &Disk{FakeSync: sim.cfg.FakeSync, SkipSome: true} }

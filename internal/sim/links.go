@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/peer"
 )
 
 // endpointOf returns the endpoint of a running node, or nil.
@@ -68,7 +69,31 @@ func (sim *Simulation) canReach(e *endpoint, id unkai.NodeID) bool {
 	e.mu.Lock()
 	addr := e.addrs[id]
 	e.mu.Unlock()
-	return o != nil && o.addr == addr && sim.isConnected(e, o)
+	if o == nil || o.addr != addr || !sim.isConnected(e, o) {
+		return false
+	}
+	mismatch := e.shakeHands(o)
+	if mismatch != nil {
+		sim.bus.scheduleAfter(sim.messageDelay(), &event{name: "handshake rejected", from: id, to: e.id, do: func() {
+			if !e.dead {
+				go e.participant.Load().OnMismatch(*mismatch)
+			}
+		}})
+	}
+	return mismatch == nil
+}
+
+// shakeHands returns nil if listener accepts connections from e.
+func (e *endpoint) shakeHands(listener *endpoint) *peer.Mismatch {
+	from, to := e.participant.Load(), listener.participant.Load()
+	if from == nil || to == nil {
+		return nil
+	}
+	m := peer.Mismatch{Node: listener.id, Cluster: to.HandshakeID(), Lineage: to.Lineage(e.id), IsMember: true}
+	if m.Admits(m.Cluster, from.HandshakeID()) {
+		return nil
+	}
+	return new(m)
 }
 
 func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/peer"
 )
 
@@ -30,7 +32,9 @@ type endpoint struct {
 	id       unkai.NodeID
 	addr     string
 	bootID   uint64
-	handlers [peer.MsgGossip + 1]peer.Handler
+	handlers [peer.MsgRecovery + 1]peer.Handler
+
+	participant atomic.Pointer[recovery.Participant] // Supplies the handshake
 
 	mu      sync.Mutex
 	addrs   map[unkai.NodeID]string
@@ -54,6 +58,9 @@ var _ peer.Network = (*endpoint)(nil)
 
 // Handle implements peer.Network.
 func (e *endpoint) Handle(k peer.Kind, h peer.Handler) { e.handlers[k] = h }
+
+// SetParticipant implements node.FencedNetwork.
+func (e *endpoint) SetParticipant(p *recovery.Participant) { e.participant.Store(p) }
 
 // IsAlive implements peer.Network.
 func (e *endpoint) IsAlive(id unkai.NodeID) bool {
@@ -95,7 +102,7 @@ func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, err
 		ev.do = func() {
 			for _, h := range e.sim.hosts {
 				o := h.endpoint
-				if o == nil || o.addr != addr || !e.sim.isConnected(e, o) {
+				if o == nil || o.addr != addr || !e.sim.isConnected(e, o) || e.shakeHands(o) != nil {
 					continue
 				}
 				e.mu.Lock()
@@ -164,7 +171,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 	o := e.sim.endpointOf(q.to)
 	switch {
-	case o == nil || o.dead:
+	case o == nil || o.dead || e.shakeHands(o) != nil:
 		e.finishCall(q, nil, peer.ErrConnLost)
 		return
 	case e.sim.cut[e.host.number][o.host.number]:

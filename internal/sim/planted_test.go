@@ -56,10 +56,20 @@ var plantedBugs = []plantedBug{
 		"if c.Epoch == route.Epoch && (r.isHintStore || r.isMember(route)) {",
 		"if (PLANTED || c.Epoch == route.Epoch) && (r.isHintStore || r.isMember(route)) {",
 	}}, []string{"-test.run", "^TestFaultAtMigrationStep$/stall_leaving$", "-all-steps"}},
+	{"a recovery keeps the ID of the handshake", 10, []edit{{
+		"internal/core/topology/recovery.go",
+		"{ return cmp.Or(t.Recovery.ID, t.ClusterID) }",
+		"{\n	if PLANTED {\n		return t.ClusterID\n	}\n	return cmp.Or(t.Recovery.ID, t.ClusterID)\n}",
+	}}, recoveries},
+	{"a node does not persist that it is fenced", 10, []edit{{
+		"internal/cluster/recovery/participant.go",
+		"Fenced: true}",
+		"Fenced: !PLANTED}",
+	}}, recoveries},
 	{"a stale data directory is not detected", 80, []edit{{
 		"internal/cluster/membership/startup.go",
-		"if m.stale = m.book.IsStaleCopy(); m.stale && m.cfg.Restored {",
-		"if m.stale = !PLANTED && m.book.IsStaleCopy(); m.stale && m.cfg.Restored {",
+		"if m.stale = m.book.IsStaleCopy(); m.stale {",
+		"if m.stale = !PLANTED && m.book.IsStaleCopy(); m.stale {",
 	}}, withFrequentFaults("backup,restore")},
 	{"a node that lost its data keeps its incarnation", 60, []edit{{
 		"internal/cluster/membership/topology.go",
@@ -156,6 +166,7 @@ var plantedBugs = []plantedBug{
 var (
 	randomFaults   = []string{"-test.run", "^TestRandomFaults$"}
 	alwaysWritable = []string{"-test.run", "^TestAlwaysWritable$"}
+	recoveries     = []string{"-test.run", "^TestRecovery$"}
 	listings       = []string{"-test.run", "^TestListingsAreLinearizable$"}
 )
 

@@ -42,15 +42,19 @@ func (sim *Simulation) loseQuorum() {
 	sim.runClients(sim.cfg.Length)
 }
 
-// giveUpLostBuckets waits for lost buckets and gives them up, as unkai status advises. It retries
-// if the job is rejected.
+// giveUpLostBuckets gives up the buckets of the wiped nodes, which cannot rejoin until then. It
+// retries if the job is rejected.
 func (sim *Simulation) giveUpLostBuckets() {
 	request := api.JobRequest{Kind: string(topology.KindRebalance), GiveUpLost: true}
+	isJoining := func(h *host) bool {
+		n, _ := h.runningNode()
+		return h.endpoint != nil && n == nil
+	}
 	for deadline := time.Now().Add(settleTimeout); ; {
 		lost, err := false, error(nil)
 		sim.runOnBus(3*time.Second, "give up", func() {
 			top := sim.newestTopology()
-			if lost = top != nil && top.CountLost() > 0; !lost {
+			if lost = top != nil && slices.ContainsFunc(sim.hosts, isJoining); !lost {
 				return
 			}
 			sim.callOperatorAPI(request, func(ctx context.Context, o api.Operator) error {

@@ -39,7 +39,7 @@ func (sim *Simulation) describeUnsettled() string {
 		if stopped == nil {
 			continue // Not a member
 		}
-		if n == nil {
+		if n == nil || n.IsWaiting() {
 			return fmt.Sprintf("host %d does not serve", h.number)
 		}
 		top := n.Topology()

@@ -67,6 +67,8 @@ type Config struct {
 	LargeCluster bool
 	// LoseQuorum ends the run by wiping more replicas than the cluster tolerates.
 	LoseQuorum bool
+	// Disaster ends the run with a permanent loss of nodes and a recovery.
+	Disaster bool
 	// FakeSync sets Disk.FakeSync, to test that the checks detect lost writes.
 	FakeSync bool
 	// MigrationFault, if it names a step, injects a fault at that step of its job. If it names no
@@ -262,6 +264,9 @@ func (sim *Simulation) runPhases() {
 	sim.operatorCalls.Wait()
 	if sim.cfg.LoseQuorum {
 		sim.loseQuorum()
+	}
+	if sim.cfg.Disaster {
+		sim.runDisaster()
 	}
 	sim.awaitSettled("after the faults")
 	sim.restoreReplication()

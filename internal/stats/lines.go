@@ -121,7 +121,7 @@ func (lines *Lines) AddProcess(self unkai.NodeID, top *topology.Topology, o *api
 	lines.Add("kai_vnodes", vnodes)
 	lines.Add("kai_number_of_virtual_nodes", vnodes)
 	lines.Add("kai_curr_nodes", len(top.Nodes))
-	lines.Add("unkai_cluster", fmt.Sprintf("%016x", top.ClusterID))
+	lines.Add("unkai_cluster", fmt.Sprintf("%016x", top.PublicID()))
 	lines.Add("unkai_epoch", top.Epoch)
 	lines.Add("unkai_operations_running", o.Running)
 	lines.Add("unkai_operations_refused", o.Rejected)

@@ -286,7 +286,7 @@ func ScanRanges(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, e
 					return
 				}
 			case isFirst || at > 0 && entry.Hash <= ranges[at-1].Last:
-				matches = append(matches, entry.clone())
+				matches = append(matches, entry.Clone())
 			}
 		}
 		slices.SortFunc(matches, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key)) })
@@ -305,7 +305,8 @@ type Entry struct {
 	Record Record
 }
 
-func (e Entry) clone() Entry {
+// Clone returns a copy that shares no memory with e.
+func (e Entry) Clone() Entry {
 	e.Key, e.Record.CausalMeta, e.Record.Item.Value = bytes.Clone(e.Key), bytes.Clone(e.Record.CausalMeta), bytes.Clone(e.Record.Item.Value)
 	return e
 }

@@ -98,7 +98,7 @@ func (x *exporter) chooseTopology() error {
 	for _, d := range x.dirs {
 		switch {
 		case d.top == nil:
-		case newest != nil && d.top.ClusterID != newest.top.ClusterID:
+		case newest != nil && d.top.PublicID() != newest.top.PublicID():
 			return fmt.Errorf("%s and %s belong to different clusters: export them separately", newest.path, d.path)
 		case newest == nil || d.top.Epoch > newest.top.Epoch:
 			newest = d

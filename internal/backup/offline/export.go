@@ -97,7 +97,7 @@ type exporter struct {
 
 func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
 	rules := mergeRules{quorum: math.MaxInt, flushEpoch: x.flushEpoch}
-	if x.top != nil {
+	if x.top != nil && !x.top.DataLoss.Suspect.Has(b) && !x.top.DataLoss.Lost.Has(b) {
 		rules.quorum = x.top.Route(b).Prepare.Current.Required
 	}
 	for _, s := range x.sources {

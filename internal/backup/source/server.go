@@ -58,7 +58,7 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	}
 	buffered := bufio.NewWriterSize(w, 64<<10) // changes are many small frames
 	out, err := backup.NewWriter(buffered, &backup.Header{
-		Format: backup.Format, Cluster: fmt.Sprintf("%016x", top.ClusterID), Part: q.Part, Parts: parts, Prefix: q.Prefix, StartedAt: s.Now(),
+		Format: backup.Format, Cluster: fmt.Sprintf("%016x", top.PublicID()), Part: q.Part, Parts: parts, Prefix: q.Prefix, StartedAt: s.Now(),
 	})
 	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: q.FirstHash}
 	if err == nil {

@@ -72,6 +72,7 @@ func (o *Operator) PlanJob(ctx context.Context, req api.JobRequest) (api.Plan, e
 
 func (o *Operator) planChange(ctx context.Context, top *topology.Topology, c topology.Change) (api.Plan, error) {
 	loads := o.cfg.FetchLoads(ctx, top)
+	c.EmptyNodes = topology.EmptyNodes(loads)
 	p, err := top.Plan(c, loads)
 	if err != nil {
 		if reason := describeAlreadyApplied(top, c); reason != "" {
@@ -114,6 +115,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		return api.Job{}, err
 	}
 	loads := o.cfg.FetchLoads(ctx, top)
+	c.EmptyNodes = topology.EmptyNodes(loads)
 	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if req.Epoch != 0 && uint32(t.Epoch) != req.Epoch && t.Job == nil {
 			return topology.Topology{}, fmt.Errorf("%w (epoch %d, now %d); review a new plan", api.ErrTopologyChanged, req.Epoch, t.Epoch)

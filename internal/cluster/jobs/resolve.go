@@ -27,6 +27,16 @@ func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out
 	return out, nil
 }
 
+// ResolveNode returns the current or former member that name denotes. If several members were seen at
+// that address, it returns the one that is unreachable.
+func (o *Operator) ResolveNode(top *topology.Topology, name string) (unkai.NodeID, error) {
+	found := o.findMembers(top, name)
+	if len(found) > 1 && o.isOneAddress(found, name) {
+		found = selectOne(found, func(id unkai.NodeID) bool { return !o.cfg.Nodes.IsReachable(id) })
+	}
+	return o.requireOneNode(top, name, found)
+}
+
 // isOneAddress reports whether name denotes the same address for all nodes in found. A short name can
 // also match nodes in different domains or on different ports, and then only the operator can choose.
 func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {

@@ -2,7 +2,6 @@ package manager
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -103,7 +102,7 @@ func Open(cfg Config, initial func() (topology.Topology, error)) (*Manager, erro
 }
 
 func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
-	b, err := m.cfg.TopologyFile.Load()
+	t, state, err := loadFiles(m.cfg.TopologyFile, m.cfg.PaxosFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		t, err := initial()
 		if err != nil {
@@ -115,26 +114,12 @@ func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
 		return m.installTopology(&t, nil, false)
 	}
 	if err != nil {
-		return fmt.Errorf("read the topology: %w", err)
-	}
-	t, err := topology.Decode(b)
-	if err != nil {
-		return fmt.Errorf("read the topology: %w", err)
+		return err
 	}
 	m.encoded = t.Encode()
 	m.current.Store(t)
 	m.changedAt.Store(m.cfg.Now())
-	b, err = m.cfg.PaxosFile.Load()
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return fmt.Errorf("read the promise for the next topology: %w", err)
-	}
-	if err := json.Unmarshal(b, &m.state); err != nil {
-		return fmt.Errorf("read the promise for the next topology: %w", err)
-	}
-	m.stateDurable = true
+	m.state, m.stateDurable = state, state.Epoch != 0
 	return nil
 }
 
@@ -148,14 +133,14 @@ var errContended = errors.New("another node is proposing a topology")
 // itself commits t, and it fails with errContended if the epoch has already been promised or
 // decided.
 func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleManager bool) error {
-	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.ClusterID == t.ClusterID && !soleManager {
+	if old := m.current.Load(); old != nil && old.Epoch >= t.Epoch && old.HandshakeID() == t.HandshakeID() && !soleManager {
 		return nil
 	}
 	text := t.Encode()
 	m.mu.Lock()
 	old := m.current.Load()
 	switch {
-	case old != nil && old.ClusterID != t.ClusterID:
+	case old != nil && old.HandshakeID() != t.HandshakeID():
 		m.mu.Unlock()
 		return errOtherCluster
 	case soleManager && (old.Epoch+1 != t.Epoch || m.state.ForEpoch(t.Epoch).Promised != paxos.Ballot{}):

@@ -8,8 +8,8 @@
 //     responds, the node stays in quarantine until one does.
 //  3. EnterCluster loads the stored topology. Without one, it joins through the --join addresses
 //     or creates a cluster, alone or together with the other seeds (--expect).
-//  4. A node that has lost data starts a new incarnation: in EnterCluster if its directory is
-//     stale or has no topology, and in Rejoin if only its store was lost.
+//  4. A node that has lost data starts a new incarnation: in EnterCluster if its directory has
+//     no topology, and otherwise in Rejoin. It calls Refresh while it waits for other replicas.
 //  5. Run exchanges heartbeats, which carry status, addresses, epochs and clock readings.
 //     A cluster of more than 16 nodes also uses gossip (core/gossip).
 //

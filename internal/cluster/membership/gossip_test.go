@@ -69,6 +69,7 @@ func newTestMember(t *testing.T, members int) (*Membership, *fakeNetwork) {
 	}
 	t.Cleanup(func() { _ = mgr.Close() })
 	m.manager.Store(mgr)
+	m.opened.Store(mgr)
 	return m, p
 }
 

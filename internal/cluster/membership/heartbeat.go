@@ -278,6 +278,9 @@ func isNonMember(top *topology.Topology, self unkai.NodeID, idText string) bool 
 // responses.
 func (m *Membership) AnnounceShutdown(ctx context.Context) {
 	m.stopping.Store(true)
+	if !m.IsQuarantined() && !m.book.IsStaleCopy() {
+		m.announceSelf() // any copy from before the shutdown is now detectably older
+	}
 	var others []unkai.NodeID
 	for _, id := range m.Topology().NodeIDs() {
 		if id != m.cfg.Self.ID && m.network.IsAlive(id) {

@@ -34,6 +34,7 @@ func newSoleManager(t *testing.T, nodes unkai.NodeID) *Membership {
 	t.Cleanup(func() { _ = mgr.Close() })
 	m := &Membership{rejoins: rejoinQueue{proposing: make(chan struct{}, 1)}}
 	m.manager.Store(mgr)
+	m.opened.Store(mgr)
 	return m
 }
 

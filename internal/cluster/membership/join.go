@@ -28,6 +28,9 @@ const maxJoins = 1024
 type joinMessage struct {
 	Node   topology.Node `json:"node"`
 	Rejoin bool          `json:"reborn,omitempty"`
+	// NeedsCoverage means that the node has lost a disk, and has no topology with which to check that
+	// other replicas hold its data.
+	NeedsCoverage bool `json:"needs_coverage,omitempty"`
 	// LostIncarnation is the incarnation that lost its data, or 0 if the node does not know.
 	LostIncarnation unkai.Incarnation `json:"lost,omitempty"`
 	// BootID identifies the requesting process. Earlier releases send 0.
@@ -118,7 +121,7 @@ func (m *Membership) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (
 			return nil, err
 		}
 	}
-	top, err := m.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin})
+	top, err := m.sendJoinRequest(ctx, id, joinMessage{Rejoin: rejoin, NeedsCoverage: rejoin && m.cfg.IsDurable})
 	if err != nil {
 		if h != nil && h.Epoch > 0 {
 			m.voter.recordClusterSeen()
@@ -183,6 +186,10 @@ func (m *Membership) admitNode(req *joinMessage) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), peer.DefaultCallTimeout-peer.MaxQueueWait)
 	defer cancel()
 	if n, ok := current.Node(node.ID); ok && req.Rejoin {
+		isServing := m.InServiceFunc(current)
+		if req.NeedsCoverage && len(current.UncoveredBuckets(n.ID, func(id unkai.NodeID, _ unkai.Bucket) bool { return isServing(id) })) > 0 {
+			return nil, errors.New("too few other replicas of the node's lost data are serving; start them, put the node's files back, or run 'unkai recover'")
+		}
 		// If the request names no incarnation, pin the current one. Another manager may admit the
 		// node in the meantime, and the node may then be serving.
 		return m.startIncarnation(ctx, node.ID, cmp.Or(req.LostIncarnation, n.Incarnation), req.BootID)

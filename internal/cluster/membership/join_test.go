@@ -55,6 +55,7 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 		defer func() { _ = mgr.Close() }()
 		var m Membership
 		m.manager.Store(mgr)
+		m.opened.Store(mgr)
 		var wg sync.WaitGroup
 		for id := unkai.NodeID(60); id < 100; id++ {
 			wg.Go(func() {

@@ -36,10 +36,10 @@ type Config struct {
 	// Resolve returns all addresses of a host name and port. If it is nil, each name has one
 	// address.
 	Resolve func(ctx context.Context, name string) []string
-	// Restored lets the node continue with an older copy of its data directory.
-	Restored bool
 	// InitialTopology returns the topology of a new cluster that contains only this node.
 	InitialTopology func() (topology.Topology, error)
+	// IsDurable means that the node keeps its data on a disk.
+	IsDurable bool
 	// DataDir names the directory in messages.
 	DataDir string
 	Dir     *datadir.Directory
@@ -62,6 +62,8 @@ type Config struct {
 	// OnFailure is called when the node must stop, because it was removed or its directory is
 	// stale.
 	OnFailure func(error)
+	// OnStale is called instead if the node learns that in quarantine. It may then start again.
+	OnStale func()
 	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
 	Clock *clock.Clock
 	Rand  func() uint64 // nil means math/rand
@@ -81,7 +83,8 @@ type Membership struct {
 	cfg            Config
 	network        quarantine
 	book           *datadir.AddressBook
-	manager        atomic.Pointer[manager.Manager]
+	manager        atomic.Pointer[manager.Manager] // nil while the node must not vote
+	opened         atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
 	peers          peerTable
 	seedAddrs      seedAddresses
 	forecasts      forecastCache
@@ -92,11 +95,12 @@ type Membership struct {
 	rejoins        rejoinQueue
 	contactedBy    atomic.Uint64     // a member that contacted this node before it joined
 	newerPeer      chan unkai.NodeID // a node that knows a newer topology
-	stale          bool              // the data directory is an older copy
+	newest         newestPeer
+	stale          bool // the data directory is an older copy
 	drained        drainTracker
 	stopping       atomic.Bool              // set by AnnounceShutdown
 	foreignAddrs   atomic.Pointer[[]string] // see ForeignAddresses
-	storedCluster  atomic.Uint64            // see loadClusterID
+	stored         *topology.Topology       // see loadStoredTopology
 	clockSteps     atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
 }
 
@@ -118,26 +122,39 @@ func New(cfg Config) (*Membership, error) {
 	m.network.Handle(peer.MsgGossip, &m.gossiper)
 	// Peers may send requests as soon as the network starts, so load the cluster ID and addresses
 	// now.
-	m.loadClusterID()
+	m.loadStoredTopology()
 	var err error
+	isLoaded := false
 	m.book, err = cfg.Dir.OpenAddressBook(cfg.Hostname, func(id unkai.NodeID, addr string) {
-		if id != cfg.Self.ID {
+		if isLoaded && id != cfg.Self.ID {
 			m.network.SetAddr(id, addr)
 		}
 	})
+	isLoaded = true
 	return m, err
+}
+
+// ConnectPeers dials the nodes in the address book. Call it once the network presents the right
+// cluster ID.
+func (m *Membership) ConnectPeers() {
+	for _, id := range m.knownPeers() {
+		m.network.SetAddr(id, m.PeerAddr(id))
+	}
 }
 
 // Network returns the peer network. During quarantine it carries only control messages.
 func (m *Membership) Network() peer.Network { return &m.network }
 
-// ClusterID returns the ID of the cluster, or 0 if this node has not joined one.
-func (m *Membership) ClusterID() uint64 {
-	if top := m.Topology(); top != nil {
-		return top.ClusterID
+// KnownTopology is like Topology, but also works while the node does not take part in its cluster.
+func (m *Membership) KnownTopology() *topology.Topology {
+	if mgr := m.opened.Load(); mgr != nil {
+		return mgr.Topology()
 	}
-	return m.storedCluster.Load()
+	return m.stored
 }
+
+// Addresses returns the last announcement of each known node.
+func (m *Membership) Addresses() map[unkai.NodeID]datadir.Address { return m.book.AllByID() }
 
 // Run exchanges heartbeats and gossip, and fetches newer topologies, until ctx ends.
 func (m *Membership) Run(ctx context.Context) {
@@ -157,7 +174,7 @@ func (m *Membership) CloseHandlers() { m.managerHandler.Close() }
 
 // Close closes the manager.
 func (m *Membership) Close() error {
-	if mgr := m.manager.Load(); mgr != nil {
+	if mgr := m.opened.Load(); mgr != nil {
 		return mgr.Close()
 	}
 	return nil

@@ -21,15 +21,15 @@ const mergeHint = "to merge the clusters, choose one to keep; save the keys of e
 	"start them again, and run 'unkai restore DIR'; " +
 	"if the clusters are meant to be separate, remove the address from --join"
 
-// loadClusterID reads the cluster ID from the data directory before the manager is open. Without
+// loadStoredTopology reads the topology from the data directory before the manager is open. Without
 // it the node would accept the answer of another cluster's node about whether its data is current.
-func (m *Membership) loadClusterID() {
+func (m *Membership) loadStoredTopology() {
 	text, err := m.cfg.Dir.TopologyFile().Load()
 	if err != nil {
 		return // the node is new, or opening the manager reports the error
 	}
 	if top, err := topology.Decode(text); err == nil {
-		m.storedCluster.Store(top.ClusterID)
+		m.stored = top
 	}
 }
 

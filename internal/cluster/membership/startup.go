@@ -27,23 +27,56 @@ const (
 )
 
 // EnterCluster makes this node a member of its previous cluster, a cluster that it joins, or a new
-// one. It returns once the topology includes this node.
+// one. It returns once the topology includes this node, or the directory is known to be stale.
 func (m *Membership) EnterCluster(ctx context.Context) error {
 	if err := m.checkDirectory(ctx); err != nil {
 		return err
 	}
-	if err := m.openManager(ctx); err != nil {
-		return err
-	}
-	m.updateClock()
-	if len(m.Topology().Nodes) == 1 { // all other nodes in the address book have been removed
-		m.leaveQuarantine(m.cfg.Self.ID)
-	}
-	return nil
+	return m.openManager(ctx)
 }
 
-// IsStale reports whether the data directory is an older copy. If so, the caller must drop the
-// store's contents and then call AnnounceAddress.
+// Refresh replaces Run on a node that waits with a damaged store. It exchanges heartbeats with all
+// peers and fetches the newest topology. It fails if the node must stop.
+func (m *Membership) Refresh(ctx context.Context) error {
+	if m.checkWithPeers(ctx) && m.IsQuarantined() {
+		if m.book.IsStaleCopy() {
+			m.cfg.OnStale()
+			return datadir.ErrStaleCopy
+		}
+		m.leaveQuarantine(m.cfg.Self.ID)
+	}
+	m.fetchNewestTopology(ctx)
+	if _, ok := m.KnownTopology().Node(m.cfg.Self.ID); !ok {
+		return fmt.Errorf("node %v: %w", m.cfg.Self.ID, topology.ErrRemoved)
+	}
+	return ctx.Err()
+}
+
+// newestPeer is the peer that has reported the highest epoch during a check.
+type newestPeer struct {
+	mu    sync.Mutex
+	id    unkai.NodeID
+	epoch unkai.Epoch
+}
+
+func (p *newestPeer) record(id unkai.NodeID, epoch unkai.Epoch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if epoch >= p.epoch {
+		p.id, p.epoch = id, epoch
+	}
+}
+
+// fetchNewestTopology catches up with the last check, so that a removed node never starts to serve.
+func (m *Membership) fetchNewestTopology(ctx context.Context) {
+	if m.newest.epoch > m.KnownTopology().Epoch {
+		m.fetchTopology(ctx, m.newest.id)
+	}
+	m.newest.epoch = 0
+}
+
+// IsStale reports whether the data directory is an older copy. If so, the caller must call Rejoin,
+// drop the store's contents and then call AnnounceAddress.
 func (m *Membership) IsStale() bool { return m.stale }
 
 // AnnounceAddress persists a new announcement of this node's address for heartbeats to spread. The
@@ -60,43 +93,27 @@ func (m *Membership) checkDirectory(ctx context.Context) error {
 	}
 	m.cfg.OnPhase("checking with other nodes whether the data directory is current")
 	others := len(m.knownPeers()) + len(m.cfg.Join)
-	checked := others == 0 || m.checkWithPeers(ctx)
-	if !checked && m.cfg.Restored {
-		m.cfg.Log.Warn("cannot verify that the data directory is current; continuing because of --restored", "data", m.cfg.DataDir,
-			"hint", "if the directory is an old copy, later acknowledged writes may be lost; omit --restored at the next start")
-	} else if !checked {
+	if others > 0 && !m.checkWithPeers(ctx) {
 		m.cfg.Log.Warn("waiting for another node to confirm that the data directory is current", "known", others,
-			"hint", "start another node; if all addresses have changed, pass a new one with --join; if no node with "+
-				"newer data will ever return, start each remaining node once with --restored")
+			"hint", "start another node; if all addresses have changed, pass a new one with --join; "+
+				"if the other nodes will never return, run 'unkai recover --lost NODE,…'")
 		m.network.active.Store(true)
 		m.book.KeepSelfEntry()
 		return nil
 	}
-	if m.stale = m.book.IsStaleCopy(); m.stale && m.cfg.Restored {
-		m.warnRestored()
-		m.stale = false
-	}
-	if m.stale {
-		m.cfg.Log.Warn("the data directory is an older copy: this node rejoins empty and copies its data from the other nodes", "data", m.cfg.DataDir)
+	if m.stale = m.book.IsStaleCopy(); m.stale {
 		return nil // the node announces its address after it has dropped its data
 	}
 	return m.AnnounceAddress()
 }
 
-func (m *Membership) warnRestored() {
-	m.cfg.Log.Warn("the data directory is an older copy; continuing because of --restored", "data", m.cfg.DataDir,
-		"hint", "writes acknowledged after the copy was made may be lost; omit --restored at the next start")
-}
-
-// onStaleDirectory stops this node because a peer knows a later state of it, unless --restored is
-// set.
+// onStaleDirectory stops this node because a peer knows a later state of it.
 func (m *Membership) onStaleDirectory(err error) {
-	if !m.cfg.Restored {
+	if m.IsQuarantined() {
+		m.cfg.OnStale()
+	} else {
 		m.cfg.OnFailure(err)
-		return
 	}
-	m.warnRestored()
-	m.announceSelf()
 }
 
 // peerLocator returns the ID of a peer to contact.
@@ -154,6 +171,7 @@ func (m *Membership) checkWithPeer(ctx context.Context, locate peerLocator, full
 	if err != nil {
 		return false // the peer is down or still starting
 	}
+	m.newest.record(id, h.Epoch)
 	if !full {
 		maps.DeleteFunc(h.AddressBook, func(name string, _ datadir.Address) bool { return name != m.cfg.Self.ID.String() })
 	}
@@ -230,10 +248,10 @@ func (m *Membership) rejoinStale(ctx context.Context, mgr *manager.Manager) erro
 			// This node is the only manager, and has fetched its past decisions from every other
 			// node.
 			m.manager.Store(mgr)
-			return m.Rejoin(ctx)
+			return m.rejoinCurrent(ctx)
 		}
 		m.cfg.Log.Warn("cannot start a new incarnation of this node yet; retrying", "err", errors.Join(errs...),
-			"hint", "start the other nodes; if no node with newer data will ever return, start each remaining node once with --restored")
+			"hint", "start the other nodes; if they will never return, run 'unkai recover --lost NODE,…'")
 		if wait.Sleep(ctx, joinRetryDelay) != nil {
 			return ctx.Err()
 		}
@@ -269,21 +287,28 @@ func (m *Membership) rejoinAt(ctx context.Context, mgr *manager.Manager, id unka
 // Rejoin starts a new, empty incarnation of a node that has lost its data. Call it before the node
 // serves.
 func (m *Membership) Rejoin(ctx context.Context) error {
+	if !m.stale {
+		return m.rejoinCurrent(ctx)
+	}
+	if err := m.rejoinStale(ctx, m.opened.Load()); err != nil {
+		return err
+	}
+	return m.activateManager(m.opened.Load())
+}
+
+// rejoinCurrent implements Rejoin for a node whose manager may vote.
+func (m *Membership) rejoinCurrent(ctx context.Context) error {
 	if len(m.Topology().Nodes) == 1 {
 		return nil // no other node relies on its promises
 	}
 	m.cfg.OnPhase(phaseRejoining)
 	for m.IsQuarantined() { // the directory, including the manager's state, may be stale too
-		if !m.checkWithPeers(ctx) {
-			if wait.Sleep(ctx, joinRetryDelay) != nil {
-				return ctx.Err()
-			}
-			continue
+		if err := m.Refresh(ctx); err != nil {
+			return err
 		}
-		if m.book.IsStaleCopy() {
-			return datadir.ErrStaleCopy
+		if m.IsQuarantined() {
+			_ = wait.Sleep(ctx, joinRetryDelay) // Refresh reports the end of ctx
 		}
-		m.leaveQuarantine(m.cfg.Self.ID)
 	}
 	for {
 		err := m.requestIncarnation(ctx)

@@ -43,14 +43,16 @@ func (m *Membership) openManager(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := m.voter.stopVoting(); err != nil {
-		return errors.Join(err, mgr.Close())
+	m.opened.Store(mgr)
+	if err := m.voter.stopVoting(); err != nil || m.stale {
+		return err
 	}
-	if m.stale {
-		if err := m.rejoinStale(ctx, mgr); err != nil {
-			return errors.Join(err, mgr.Close())
-		}
-	}
+	m.fetchNewestTopology(ctx)
+	return m.activateManager(mgr)
+}
+
+// activateManager lets the manager vote and serve requests.
+func (m *Membership) activateManager(mgr *manager.Manager) error {
 	m.manager.Store(mgr)
 	top := mgr.Topology()
 	if _, ok := top.Node(m.cfg.Self.ID); !ok {
@@ -58,6 +60,10 @@ func (m *Membership) openManager(ctx context.Context) error {
 	}
 	m.drained.recordTopology(top, m.cfg.Self.ID)
 	m.gossiper.updateConnections(top)
+	m.updateClock()
+	if len(top.Nodes) == 1 { // all other nodes in the address book have been removed
+		m.leaveQuarantine(m.cfg.Self.ID)
+	}
 	return m.raiseDirectoryFormat(top)
 }
 
@@ -113,7 +119,11 @@ func (m *Membership) ChangeTopology(ctx context.Context, f func(*topology.Topolo
 	if m.IsQuarantined() {
 		return nil, ErrQuarantined
 	}
-	return m.manager.Load().ChangeTopology(ctx, f)
+	mgr := m.manager.Load()
+	if mgr == nil {
+		return nil, errNotMember
+	}
+	return mgr.ChangeTopology(ctx, f)
 }
 
 // HasPendingProposal reports whether this node has accepted a topology whose outcome it does not
@@ -198,7 +208,7 @@ func (m *Membership) followTopology(ctx context.Context) {
 func (m *Membership) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	if err := m.manager.Load().FetchTopology(ctx, from); err != nil {
+	if err := m.opened.Load().FetchTopology(ctx, from); err != nil {
 		m.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
 	}
 }

@@ -44,6 +44,7 @@ type Network interface {
 type Watcher struct {
 	cfg          WatcherConfig
 	current      atomic.Pointer[topology.Topology]
+	clusterID    atomic.Uint64            // see ClusterID; written under mu
 	ready        chan struct{}            // closed when there is a topology
 	hasTime      atomic.Bool              // the last measurement of the cluster time was precise
 	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
@@ -82,12 +83,19 @@ func (w *Watcher) Topology() *topology.Topology { return w.current.Load() }
 // Ready returns a channel that is closed once there is a topology.
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 
-// ClusterID returns the ID of the cluster, or 0 if none has been found yet.
-func (w *Watcher) ClusterID() uint64 {
-	if top := w.Topology(); top != nil {
-		return top.ClusterID
+// ClusterID returns the cluster's ID in the peer handshake, or 0 if no cluster has been found yet.
+func (w *Watcher) ClusterID() uint64 { return w.clusterID.Load() }
+
+// OnMismatch follows a recovery of the cluster, which disconnects the nodes that it has fenced. A
+// seed may belong to a copy of the cluster, so it counts only while no member is connected.
+func (w *Watcher) OnMismatch(m peer.Mismatch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	isConnected := slices.ContainsFunc(slices.Collect(maps.Keys(w.addrs)), w.cfg.Network.IsAlive)
+	if m.Fences(w.ClusterID()) && (m.IsMember || !isConnected) {
+		w.clusterID.Store(m.Cluster)
+		w.cfg.Log.Info("following a recovery of the cluster", "node", m.Node.String())
 	}
-	return 0
 }
 
 // Run tracks the cluster until ctx ends.
@@ -202,6 +210,9 @@ func (w *Watcher) discoverSeeds(ctx context.Context) error {
 
 func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
 	top := w.Topology()
+	if top != nil && top.HandshakeID() != w.ClusterID() {
+		top = nil // epochs from before a recovery are not comparable
+	}
 	known, err := manager.EncodeVersion(top)
 	if err != nil {
 		return err
@@ -255,13 +266,13 @@ func (w *Watcher) applyUpdate(known *topology.Topology, resp *response, sent int
 	if next == nil {
 		return nil
 	}
-	if current != nil && current.ClusterID != next.ClusterID {
+	if w.clusterID.CompareAndSwap(0, next.HandshakeID()); w.ClusterID() != next.HandshakeID() {
 		return peer.ErrOtherCluster // the request was sent before a cluster was chosen
 	}
 	if resp.Clock != nil { // before clients are admitted
 		w.hasTime.Store(w.cfg.Clock.SyncToNode(sent, resp.WaitedMillis, resp.Clock))
 	}
-	if current == nil || current.Epoch < next.Epoch {
+	if current == nil || current.Epoch < next.Epoch || current.HandshakeID() != next.HandshakeID() {
 		w.current.Store(next)
 	}
 	if current == nil {

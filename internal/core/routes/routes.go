@@ -14,7 +14,7 @@ type Table struct {
 	// Version is a digest of the other JSON fields.
 	Version uint64 `json:"version,string"`
 	Epoch   uint32 `json:"epoch"`
-	// Seed is the seed of the key hash, which is also the cluster ID.
+	// Seed is the seed of the key hash.
 	Seed  uint64 `json:"seed,string"`
 	Nodes []Node `json:"nodes"`
 	// Buckets lists each bucket's replicas as indexes into Nodes. The coordinator is the first live

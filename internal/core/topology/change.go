@@ -40,6 +40,8 @@ type Change struct {
 	// no writes to hand off. StartJob stores it as GiveUpLost, which has only that meaning in a job
 	// that has started.
 	DiskLost bool `json:"-"`
+	// EmptyNodes are up, but wait without a store. GiveUpLost declares their data lost too.
+	EmptyNodes []unkai.NodeID `json:"-"`
 	// FullNodes are out of space. They receive no new buckets if other nodes can take them.
 	FullNodes []unkai.NodeID `json:"full,omitempty"`
 }

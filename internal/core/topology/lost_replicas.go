@@ -122,9 +122,13 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 			return Topology{}, 0, fmt.Errorf("topology: node %v is up and can transfer its data; --give-up-lost applies only to dead nodes", id)
 		}
 	}
-	next, givenUp := t.cloneNext(), 0
+	next, err := t.StartNewIncarnation(c.EmptyNodes...)
+	if err != nil {
+		return Topology{}, 0, err
+	}
+	var suspect, lost []unkai.Bucket
 	isGivenUp := func(seat unkai.Seat) bool {
-		n, ok := t.NodeBySeat(seat)
+		n, ok := next.NodeBySeat(seat)
 		return !ok || slices.Contains(c.Nodes, n.ID)
 	}
 	for b := range next.ReplicaSets {
@@ -138,8 +142,10 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 		if !next.isQuorumLost(s.Replicas, isGivenUp) {
 			continue
 		}
-		if !next.hasAllAckedWrites(s.Replicas, isGivenUp) {
-			givenUp++
+		if countAlive(s.Replicas, isGivenUp) == 0 {
+			lost = append(lost, unkai.Bucket(b))
+		} else if !next.hasAllAckedWrites(s.Replicas, isGivenUp) {
+			suspect = append(suspect, unkai.Bucket(b))
 		}
 		prev := s.Replicas
 		survivors := slices.DeleteFunc(slices.Clone(prev), isGivenUp)
@@ -147,7 +153,8 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 		s.PendingDelete = next.mergePendingDeletes(s, prev)
 	}
 	next.Epoch = t.Epoch // applyChange increments the epoch again, to that of the changed sets.
-	return next, givenUp, nil
+	next.DataLoss = t.DataLoss.with(suspect, lost)
+	return next, len(suspect) + len(lost), nil
 }
 
 // resolveStuckMigration ends a switched migration that cannot finish normally by keeping the set

@@ -24,6 +24,18 @@ type NodeLoad struct {
 	Store       string         `json:"store"`          // "disk" or "memory"
 	Sync        string         `json:"sync,omitempty"` // Fsync policy of a disk store
 	Unreachable []unkai.NodeID `json:"away,omitempty"` // Nodes that this node cannot reach
+	// NoStore means that the node has lost its store and waits for other replicas to cover it.
+	NoStore bool `json:"no_store,omitempty"`
+}
+
+// EmptyNodes returns the nodes that wait without a store.
+func EmptyNodes(loads []NodeLoad) (ids []unkai.NodeID) {
+	for _, l := range loads {
+		if l.NoStore {
+			ids = append(ids, l.Node)
+		}
+	}
+	return ids
 }
 
 // UnreachableNodes returns the nodes that did not respond.

@@ -54,6 +54,9 @@ type Topology struct {
 	// Indexes are sorted by number. LastIndexNumber is the highest number ever assigned.
 	Indexes         []Index `json:"indexes,omitempty"`
 	LastIndexNumber uint32  `json:"index_numbers,omitempty"`
+	// Recovery and DataLoss record what disasters have left.
+	Recovery Recovery `json:"recovery,omitzero"`
+	DataLoss DataLoss `json:"data_loss,omitzero"`
 
 	routes   []*Route
 	lookup   *namespaceLookup
@@ -153,7 +156,7 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 // that an operator finishes the upgrade. Until then, any node can be rolled back.
 const (
 	MinFeatureLevel = 1
-	MaxFeatureLevel = 4
+	MaxFeatureLevel = 5
 )
 
 // FeatureLevel returns the cluster's feature level.

@@ -344,7 +344,9 @@ func visibleItem(top *topology.Topology, r *store.Record) unkai.Item {
 	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(r.Epoch) {
 		return unkai.Item{}
 	}
-	return r.Item
+	item := r.Item
+	item.CAS = top.VisibleCAS(r.Epoch, item.CAS)
+	return item
 }
 
 // isFlushedItem reports whether a record holds an item that flush_all has hidden.

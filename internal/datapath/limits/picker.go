@@ -43,6 +43,9 @@ func (s *search) isStored(c *candidate) bool {
 		return false
 	}
 	c.cas, c.size = found.Record.Item.CAS, int64(len(c.key)+found.ValueLen)
+	if found.CausalMetaLen == 0 {
+		c.cas = s.top.VisibleCAS(found.Record.Epoch, c.cas)
+	}
 	return true
 }
 

@@ -118,6 +118,10 @@ func (s *Reporter) Status() api.Status {
 	top, sources := m.Topology(), s.Sources()
 	sources.FillStatus(&out)
 	out.AwaitingReplicas = top.IsAwaitingReplicas(s.Self)
+	out.Recoveries = top.Recovery.Number
+	if !top.DataLoss.IsZero() {
+		out.DataLoss = new(api.NewDataLoss(top.DataLoss))
+	}
 	out.LastBackupAt = s.lastBackupAt.Load()
 	node, _ := top.Node(s.Self)
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets

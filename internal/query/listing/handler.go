@@ -183,6 +183,7 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 		r.flags = flagTombstone
 	default:
 		r.items = []item{{Item: e.Record.Item, size: len(e.Record.Item.Value)}}
+		r.items[0].CAS = s.top.VisibleCAS(e.Record.Epoch, e.Record.Item.CAS)
 	}
 	for i := range r.items {
 		if it := &r.items[i]; s.flags&wantValues == 0 { // With values, size is the length of the raw value that follows

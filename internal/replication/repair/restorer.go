@@ -74,7 +74,7 @@ func (r *Restorer) Step(ctx context.Context) {
 	if r.Replica.HasTooManyCorrupt() && !r.warned {
 		r.warned = true
 		r.Log.Error("too many corrupt records to restore individually", "records", len(corrupt),
-			"hint", "repair restores them in stages; check the disk, keep its files, and see docs/TROUBLESHOOTING.md#data-corruption")
+			"hint", "repair restores them in stages; check the disk, keep its files, and see docs/RECOVERY.md#records-are-corrupt")
 	}
 	top := r.Topology()
 	var renewals []topology.EpochRenewal

@@ -25,6 +25,8 @@ type Migrator struct {
 	Buckets LocalBuckets
 	// StoreHint stores the record of an always-writable key as a hint for the bucket's replicas.
 	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
+	// MayDrop, if set, reports whether the former copy of a bucket may be dropped now.
+	MayDrop func(top *topology.Topology, b unkai.Bucket) bool
 
 	once    sync.Once
 	changed wait.Signal    // the topology changed
@@ -204,6 +206,9 @@ func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topolog
 		// Compare epochs: the node may have been a replica in a topology that the Migrator never
 		// saw.
 		if slices.Contains(r.Members, m.Self) || m.states[b].droppedEpoch == r.ChangedEpoch {
+			continue
+		}
+		if m.MayDrop != nil && !m.MayDrop(top, unkai.Bucket(b)) {
 			continue
 		}
 		var err error

@@ -43,10 +43,16 @@ type SalvageReport struct {
 //
 // A store that only lacks its last writes is accepted in place. Any other damage needs free space for
 // a copy of the records.
-func Salvage(cfg Config) (SalvageReport, error) {
+func Salvage(cfg Config) (SalvageReport, error) { return runSalvager(cfg, false) }
+
+// Rebuild is like Salvage, but copies the records even if Open accepts the store. That removes the
+// blocks at which scans stop.
+func Rebuild(cfg Config) (SalvageReport, error) { return runSalvager(cfg, true) }
+
+func runSalvager(cfg Config, mustRebuild bool) (SalvageReport, error) {
 	cfg.setDefaults()
 	cfg.OnFailure = nil
-	s := &salvager{cfg: cfg, dir: cfg.directory()}
+	s := &salvager{cfg: cfg, dir: cfg.directory(), mustRebuild: mustRebuild}
 	if err := s.run(); err != nil {
 		return s.report, fmt.Errorf("salvaging the store in %s: %w", cfg.Dir, err)
 	}
@@ -57,6 +63,8 @@ type salvager struct {
 	cfg    Config
 	dir    directory
 	report SalvageReport
+
+	mustRebuild bool
 }
 
 func (s *salvager) run() error {
@@ -78,6 +86,9 @@ func (s *salvager) run() error {
 
 func (s *salvager) makeConsistent() error {
 	in, err := inspectStore(&s.cfg)
+	if err == nil && s.mustRebuild {
+		err, in.isConsistent = damaged("the store has unreadable blocks"), false
+	}
 	damage, ok := errors.AsType[*DamageError](err)
 	if !ok {
 		return err

@@ -1,0 +1,21 @@
+package admin
+
+import (
+	"net/http"
+
+	"unkai/internal/api"
+)
+
+func (s *Server) handlePlanRecovery(w http.ResponseWriter, r *http.Request) {
+	var req api.RecoveryRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Recoverer.PlanRecovery(r.Context(), req) })
+}
+
+func (s *Server) handleStartRecovery(w http.ResponseWriter, r *http.Request) {
+	var req api.RecoveryRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Recoverer.StartRecovery(r.Context(), req) })
+}
+
+func (s *Server) handleAcknowledgeLoss(w http.ResponseWriter, r *http.Request) {
+	s.handleJSON(w, r, new(struct{}), func() (any, error) { return s.cfg.Recoverer.AcknowledgeLoss(r.Context()) })
+}

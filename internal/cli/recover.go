@@ -1,0 +1,147 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+	"unkai/internal/wait"
+)
+
+const (
+	recoveryPollInterval = 200 * time.Millisecond
+	// recoveryDownLimit is how long the node may be unreachable. It closes its ports twice.
+	recoveryDownLimit = 30 * time.Second
+	// recoveryNoteInterval is the time between progress lines without a terminal.
+	recoveryNoteInterval = 10 * time.Second
+)
+
+func newRecoverCommand(app *app) *cobra.Command {
+	var req api.RecoveryRequest
+	var dryRun, acknowledge bool
+	cmd := newAdminCommand(app, 0, &cobra.Command{
+		Use:   "recover",
+		Short: "Return the surviving nodes to service after a disaster",
+		Long: "Return the surviving nodes to service after a loss of replicas or managers that\n" +
+			"the cluster cannot repair automatically. Every member must be running, even\n" +
+			"with a damaged store, or be named with --lost.\n\n" +
+			"The command shows a plan and asks for confirmation. The survivors then stop\n" +
+			"serving, merge their data, and fence the lost nodes. Each bucket is exact,\n" +
+			"suspect (it may lack acknowledged writes) or lost (it restarts empty). A\n" +
+			"recovery continues if you interrupt the command; repeat it to wait again.\n\n" +
+			"Exit codes:\n" +
+			"  0  the cluster serves, and has lost no more than the plan showed\n" +
+			"  1  the recovery has not finished, or it found more damage than the plan showed\n" +
+			"  3  a member neither responds nor is named, or a named node is reachable",
+		Example: "  unkai recover --lost db2,db3 --dry-run\n" +
+			"  unkai recover --lost db2,db3\n\n" +
+			"  # Accept what is left of damaged stores\n" +
+			"  unkai recover\n\n" +
+			"  # Give a copy of a cluster its own identity\n" +
+			"  unkai recover --new-identity",
+		Args: cobra.NoArgs,
+	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
+		switch {
+		case acknowledge && (len(req.Lost) > 0 || req.NewIdentity || dryRun):
+			return usageError{errors.New("--acknowledge cannot be combined with --lost, --new-identity or --dry-run")}
+		case acknowledge:
+			return acknowledgeLoss(ctx, app, opts)
+		case opts.json && !opts.yes && !dryRun:
+			return errJSONNeedsYes
+		}
+		return runRecover(ctx, app, opts, req, dryRun)
+	})
+	f := cmd.Flags()
+	f.StringSliceVar(&req.Lost, "lost", nil, "nodes that will never return, by ID, host name or peer address")
+	f.BoolVar(&req.NewIdentity, "new-identity", false, "give this copy of a cluster its own ID")
+	f.BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
+	f.BoolVar(&acknowledge, "acknowledge", false, "clear the list of suspect and lost buckets")
+	return cmd
+}
+
+func acknowledgeLoss(ctx context.Context, app *app, opts *clientOptions) error {
+	loss, body, err := opts.client.AcknowledgeLoss(ctx)
+	if err != nil {
+		return err
+	}
+	return opts.printResponse(app, body, fmt.Sprintf("acknowledged %d suspect and %d lost buckets\n", len(loss.Suspect), len(loss.Lost)))
+}
+
+func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.RecoveryRequest, dryRun bool) error {
+	plan, body, err := opts.client.PlanRecovery(ctx, req)
+	if err != nil {
+		return err
+	}
+	isFinal := dryRun || !plan.Needed
+	if isFinal || !opts.json {
+		if err := opts.printResponse(app, body, render.RecoveryPlan(&plan)); err != nil || isFinal {
+			return err
+		}
+	}
+	if !opts.yes && !plan.Resumes {
+		if err := app.confirm("Recover the cluster? You cannot undo this."); err != nil {
+			return err
+		}
+	}
+	result, _, err := opts.client.StartRecovery(ctx, req)
+	if err != nil {
+		return err
+	}
+	if err := awaitRecovery(ctx, app, opts, &result); err != nil {
+		return err
+	}
+	if opts.json {
+		err = app.printJSON(result)
+	} else {
+		err = app.printf("\nrecovered\n%s", render.RecoveryResult(&result))
+	}
+	if err == nil && !(isSubset(result.Lost, plan.Lost) && isSubset(result.Suspect, slices.Concat(plan.Suspect, plan.Lost))) {
+		err = errors.New("the cluster serves, but the stores had more damage than the plan showed")
+	}
+	return err
+}
+
+func isSubset(part, all []int) bool {
+	all = slices.Sorted(slices.Values(all))
+	return !slices.ContainsFunc(part, func(b int) bool {
+		_, found := slices.BinarySearch(all, b)
+		return !found
+	})
+}
+
+// awaitRecovery waits until all keys are available, and then sets the actual buckets in plan.
+func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api.RecoveryPlan) error {
+	ctx, interrupted, release := app.withSignals(ctx)
+	defer release()
+	defer app.showProgress("")
+	respondedAt, notedAt := time.Now(), time.Now()
+	for wait.Sleep(ctx, recoveryPollInterval) == nil {
+		s, _, err := opts.client.Status(ctx)
+		if err != nil && time.Since(respondedAt) > recoveryDownLimit {
+			return fmt.Errorf("the recovery has not finished; it resumes when all survivors run: %w", err)
+		} else if err != nil {
+			continue
+		}
+		if s.Ready && s.Recoveries >= plan.Number {
+			if probe, _ := opts.client.ProbeReady(ctx); s.FaultTolerance.Unavailable == 0 && (probe.Status == http.StatusOK || len(s.ForeignAddresses) > 0) {
+				plan.SetResult(&s)
+				return nil
+			}
+			s.State = "waiting for the other survivors to serve"
+		}
+		respondedAt = time.Now()
+		app.showProgress(s.State)
+		if !app.terminal && time.Since(notedAt) > recoveryNoteInterval {
+			notedAt = time.Now()
+			app.printErr("%s\n", s.State)
+		}
+	}
+	return interrupted("stopped waiting; the recovery continues, and 'unkai status' shows its progress")
+}

@@ -1,0 +1,126 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/merkle"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// storeScan is the result of reading a whole store.
+type storeScan struct {
+	buckets map[unkai.Bucket]disaster.Summary
+	corrupt []unkai.Bucket
+	counter uint64 // The highest ballot counter
+}
+
+// takeInventory reads the store and persists its inventory. It removes unreadable records, which
+// the merge then takes from other copies. It returns the engine to use from then on.
+func (p *Participant) takeInventory(ctx context.Context, st Store, engine store.Engine) (store.Engine, error) {
+	scan, err := p.scanStore(ctx, engine)
+	if err == nil && len(scan.corrupt) > 0 {
+		engine, scan, err = p.removeCorruption(ctx, st, engine, scan.corrupt)
+	}
+	if err != nil {
+		return nil, err
+	}
+	inv, err := p.describeDirectory()
+	if err != nil {
+		return nil, err
+	}
+	inv.Buckets = scan.buckets
+	inv.Counter = max(inv.Counter, scan.counter)
+	return engine, p.cfg.Journal.advance(p.frozenFor, func(s *state) { s.Inventory = &inv })
+}
+
+// removeCorruption replaces corrupt records with empty ones. It rebuilds the store if even some keys
+// are unreadable.
+func (p *Participant) removeCorruption(ctx context.Context, st Store, engine store.Engine, buckets []unkai.Bucket) (store.Engine, storeScan, error) {
+	scan, err := p.clearAndRescan(ctx, engine, buckets)
+	if err != nil || len(scan.corrupt) == 0 {
+		return engine, scan, err
+	}
+	p.cfg.OnPhase("recovering: rebuilding the store without its unreadable blocks")
+	if engine, err = st.Rebuild(); err != nil {
+		return nil, scan, err
+	}
+	if scan, err = p.clearAndRescan(ctx, engine, scan.corrupt); err == nil && len(scan.corrupt) > 0 {
+		err = fmt.Errorf("bucket %d is still unreadable after a rebuild; move the data directory to another disk", scan.corrupt[0])
+	}
+	return engine, scan, err
+}
+
+func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, buckets []unkai.Bucket) (storeScan, error) {
+	err := p.cfg.Journal.advance(p.frozenFor, func(s *state) {
+		s.Corrupt = topology.NewBucketSet(slices.Concat(s.Corrupt.Buckets(), buckets))
+	})
+	for i := 0; i < len(buckets) && err == nil; i++ {
+		err = errors.Join(clearCorruptRecords(engine, buckets[i]), ctx.Err())
+	}
+	if err != nil {
+		return storeScan{}, err
+	}
+	return p.scanStore(ctx, engine)
+}
+
+func clearCorruptRecords(engine store.Engine, b unkai.Bucket) error {
+	w := newWriter(engine)
+	for e, err := range engine.Scan(b) {
+		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 {
+			w.start(&store.Write{Bucket: b, Hash: e.Hash, Key: e.Key, ReplaceCorrupt: true, Record: store.Record{Promise: max(engine.MinBallot(b), 1)}})
+		}
+	}
+	if err := w.finish(); err != nil && !errors.Is(err, store.ErrConflict) { // The next scan finds what is left
+		return fmt.Errorf("remove the corrupt records of bucket %d: %w", b, err)
+	}
+	return nil
+}
+
+func (p *Participant) scanStore(ctx context.Context, engine store.Engine) (storeScan, error) {
+	scan := storeScan{buckets: map[unkai.Bucket]disaster.Summary{}}
+	start := time.Now()
+	for b := range p.frozenFor.Buckets {
+		p.cfg.OnPhase(formatProgress("reading the store", b, p.frozenFor.Buckets, start))
+		if err := scan.addBucket(ctx, engine, unkai.Bucket(b)); err != nil {
+			return scan, err
+		}
+	}
+	return scan, nil
+}
+
+func (s *storeScan) addBucket(ctx context.Context, engine store.Engine, b unkai.Bucket) error {
+	sum := disaster.Summary{MinBallot: engine.MinBallot(b), Watermark: engine.Watermark(b)}
+	s.counter = max(s.counter, sum.MinBallot.Counter(), sum.Watermark.Counter)
+	for e, err := range engine.Scan(b) {
+		switch {
+		case errors.Is(err, store.ErrCorrupt):
+			s.corrupt = append(s.corrupt, b)
+			return nil
+		case err != nil || ctx.Err() != nil:
+			return fmt.Errorf("read bucket %d: %w", b, errors.Join(err, ctx.Err()))
+		case e.Record.Ballot != 0:
+			sum.Digest += merkle.RecordDigest(e.Hash, replica.RecordVersion(&e.Record))
+			s.counter = max(s.counter, e.Record.Ballot.Counter())
+		}
+	}
+	if sum != (disaster.Summary{}) {
+		s.buckets[b] = sum
+	}
+	return nil
+}
+
+func formatProgress(work string, done, total int, start time.Time) string {
+	text := fmt.Sprintf("recovering: %s: %d of %d buckets", work, done, total)
+	if done > 0 {
+		text += fmt.Sprintf(", about %v left", (time.Since(start) / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
+	}
+	return text
+}

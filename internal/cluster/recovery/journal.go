@@ -1,0 +1,147 @@
+package recovery
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+)
+
+// Journal is a node's durable progress in a recovery. It is safe for concurrent use.
+type Journal struct {
+	file datadir.File
+
+	mu    sync.Mutex
+	state state
+}
+
+// state is the content of the journal. The values that it points to are immutable.
+type state struct {
+	// Condition and Corrupt describe the store before it was salvaged.
+	Condition disaster.Condition `json:"condition,omitempty"`
+	Corrupt   topology.BucketSet `json:"corrupt,omitempty"`
+
+	Request   *disaster.Request   `json:"request,omitempty"`
+	Inventory *disaster.Inventory `json:"inventory,omitempty"` // Taken for Request
+	// Outcome is set once this node has merged its buckets. It may belong to an earlier request,
+	// which another survivor may have committed.
+	Outcome   *outcome `json:"outcome,omitempty"`
+	Committed bool     `json:"committed,omitempty"`
+
+	// Fenced means that the cluster was recovered without this node.
+	Fenced bool `json:"fenced,omitempty"`
+}
+
+// outcome is what a survivor installs.
+type outcome struct {
+	Request  *disaster.Request `json:"request"`
+	Topology []byte            `json:"topology"`
+	Counter  uint64            `json:"counter"`
+}
+
+func (s state) hasMerged() bool {
+	return s.Outcome != nil && s.Request != nil && s.Outcome.Request.ID == s.Request.ID
+}
+
+// OpenJournal loads the journal of a data directory. If it holds a committed recovery, OpenJournal
+// installs that and reports so. Call it before anything else reads the directory's files.
+func OpenJournal(dir *datadir.Directory) (j *Journal, installed bool, err error) {
+	j = &Journal{file: dir.RecoveryFile()}
+	text, err := j.file.Load()
+	if err == nil {
+		err = json.Unmarshal(text, &j.state)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, false, fmt.Errorf("read the state of a recovery: %w", err)
+	}
+	if !j.state.Committed {
+		return j, false, nil
+	}
+	if err := j.state.Outcome.install(dir); err != nil {
+		return nil, false, fmt.Errorf("finish a recovery: %w", err)
+	}
+	return j, true, j.update(func(s *state) bool {
+		*s = state{}
+		return true
+	})
+}
+
+// install rewrites the directory's files. It can be repeated after a crash.
+func (o *outcome) install(dir *datadir.Directory) error {
+	return errors.Join(
+		dir.RaiseFormat(topology.RecoveryLevel),
+		dir.BallotFile().Reserve(o.Counter),
+		dir.ResetAddressBook(o.Request.Survivors),
+		dir.PaxosFile().Remove(),
+		dir.IndexesFile().Remove(), // Merged records were not indexed
+		dir.TopologyFile().Save(o.Topology),
+	)
+}
+
+func (j *Journal) load() state {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.state
+}
+
+// update persists the changes that change makes, if it returns true.
+func (j *Journal) update(change func(*state) bool) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	next := j.state
+	if !change(&next) {
+		return nil
+	}
+	text, err := json.Marshal(next)
+	if err == nil {
+		err = j.file.Save(append(text, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("record the state of a recovery: %w", err)
+	}
+	j.state = next
+	return nil
+}
+
+var errReplaced = errors.New("a later recovery has replaced this one")
+
+// advance is like update, but fails unless req is still the current request.
+func (j *Journal) advance(req *disaster.Request, change func(*state)) error {
+	var stale error
+	err := j.update(func(s *state) bool {
+		if s.Request != req || s.Committed {
+			stale = errReplaced
+			return false
+		}
+		change(s)
+		return true
+	})
+	return errors.Join(err, stale)
+}
+
+// Request returns the unfinished request, or nil.
+func (j *Journal) Request() *disaster.Request { return j.load().Request }
+
+// HasInventory reports whether other nodes may rely on the content of the store.
+func (j *Journal) HasInventory() bool { return j.load().Inventory != nil }
+
+// IsFenced reports whether the cluster was recovered without this node.
+func (j *Journal) IsFenced() bool { return j.load().Fenced }
+
+// Condition returns the condition that was last set.
+func (j *Journal) Condition() disaster.Condition { return j.load().Condition }
+
+// SetCondition persists the store's condition. Call it before the store is salvaged, and with
+// disaster.Intact after it has been discarded.
+func (j *Journal) SetCondition(c disaster.Condition) error {
+	return j.update(func(s *state) bool {
+		changed := s.Condition != c
+		s.Condition = c
+		return changed
+	})
+}

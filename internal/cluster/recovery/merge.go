@@ -1,0 +1,203 @@
+package recovery
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/register"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+const maxConcurrentMerges = 8
+
+// merger makes the surviving replicas of buckets identical.
+type merger struct {
+	records   *RecordServer
+	requestID uint64
+	plan      *disaster.Plan
+	onPhase   func(string)
+}
+
+// mergeBuckets merges the buckets that the plan assigns to node self. It retries until ctx ends.
+func (m *merger) mergeBuckets(ctx context.Context, self unkai.NodeID) error {
+	var own []unkai.Bucket
+	for b := range m.plan.Buckets {
+		if m.plan.Merger(unkai.Bucket(b)) == self {
+			own = append(own, unkai.Bucket(b))
+		}
+	}
+	var group errgroup.Group
+	group.SetLimit(maxConcurrentMerges)
+	var done atomic.Int64
+	start := time.Now()
+	for _, b := range own {
+		group.Go(func() error {
+			for ctx.Err() == nil {
+				err := m.mergeBucket(ctx, b)
+				if err == nil {
+					m.onPhase(formatProgress("merging", int(done.Add(1)), len(own), start))
+					return nil
+				}
+				m.onPhase(fmt.Sprintf("recovering: retrying the merge of bucket %d: %v", b, err))
+				_ = wait.Sleep(ctx, time.Second)
+			}
+			return ctx.Err()
+		})
+	}
+	return group.Wait()
+}
+
+func (m *merger) mergeBucket(ctx context.Context, b unkai.Bucket) error {
+	bucket := &m.plan.Buckets[b]
+	for from, more := uint64(0), bucket.Differs(); more; {
+		last, err := m.mergePage(ctx, b, from)
+		if err != nil {
+			return err
+		}
+		from, more = last+1, last != math.MaxUint64
+	}
+	// The bounds rise last: they claim that a replica has seen every delete below them.
+	req := message{action: actionWrite, requestID: m.requestID, bucket: b}
+	req.minBallot, req.watermark = bucket.Bounds()
+	for _, c := range bucket.Copies {
+		if c.IsReplica && (c.MinBallot != req.minBallot || c.Watermark != req.watermark) {
+			if _, err := m.records.call(ctx, c.Node, req); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// mergePage merges the records from a hash on, and returns the last hash that it has covered.
+func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (last uint64, err error) {
+	bucket := &m.plan.Buckets[b]
+	pages, last, err := m.readPages(ctx, b, from)
+	if err != nil {
+		return 0, err
+	}
+	writes := make([][]byte, len(pages))
+	for {
+		e, records := takeNextKey(pages, last)
+		if records == nil {
+			return last, m.sendWrites(ctx, b, writes, 1)
+		}
+		if m.plan.Base.IsEventual(e.Key) {
+			e.Record, err = resolveEventual(bucket, records)
+		} else {
+			e.Record = resolveStrong(bucket, records)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("key %q: %w", e.Key, err)
+		}
+		for i, c := range bucket.Copies {
+			if c.IsReplica && replica.RecordVersion(&records[i]) != replica.RecordVersion(&e.Record) {
+				writes[i] = appendEntry(writes[i], &e)
+			}
+		}
+		if err := m.sendWrites(ctx, b, writes, pageBytes); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// readPages returns one page of each copy, and the last hash that all of them cover.
+func (m *merger) readPages(ctx context.Context, b unkai.Bucket, from uint64) (pages [][]store.Entry, last uint64, err error) {
+	last = math.MaxUint64
+	for _, c := range m.plan.Buckets[b].Copies {
+		page, err := m.records.call(ctx, c.Node, message{action: actionRead, requestID: m.requestID, bucket: b, hash: from})
+		if err != nil {
+			return nil, 0, err
+		}
+		entries, err := decodeEntries(page.entries)
+		if err != nil {
+			return nil, 0, err
+		}
+		pages, last = append(pages, entries), min(last, page.hash)
+	}
+	return pages, last, nil
+}
+
+// sendWrites sends and clears the writes of each copy that has at least minBytes of them.
+func (m *merger) sendWrites(ctx context.Context, b unkai.Bucket, writes [][]byte, minBytes int) error {
+	for i, c := range m.plan.Buckets[b].Copies {
+		if len(writes[i]) < minBytes {
+			continue
+		}
+		if _, err := m.records.call(ctx, c.Node, message{action: actionWrite, requestID: m.requestID, bucket: b, entries: writes[i]}); err != nil {
+			return err
+		}
+		writes[i] = writes[i][:0]
+	}
+	return nil
+}
+
+// takeNextKey removes the lowest key from the pages, and returns it with its record in each. The
+// records are nil if no key is left up to the hash last.
+func takeNextKey(pages [][]store.Entry, last uint64) (store.Entry, []store.Record) {
+	var next *store.Entry
+	for _, page := range pages {
+		if len(page) > 0 && page[0].Hash <= last && (next == nil || compareEntries(&page[0], next) < 0) {
+			next = &page[0]
+		}
+	}
+	if next == nil {
+		return store.Entry{}, nil
+	}
+	records := make([]store.Record, len(pages))
+	for i, page := range pages {
+		if len(page) > 0 && compareEntries(&page[0], next) == 0 {
+			records[i], pages[i] = page[0].Record, page[1:]
+		}
+	}
+	return *next, records
+}
+
+func compareEntries(a, b *store.Entry) int {
+	return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
+}
+
+// resolveStrong ignores records that remain from when the key was always-writable.
+func resolveStrong(bucket *disaster.Bucket, records []store.Record) store.Record {
+	versions := make([]register.State, len(records))
+	for i := range records {
+		if r := &records[i]; len(r.CausalMeta) == 0 {
+			versions[i] = register.State{Accepted: r.Ballot, Epoch: r.Epoch}
+		}
+	}
+	i, deleted := bucket.ResolveStrong(versions)
+	switch newest := records[i]; {
+	case versions[i].Accepted == 0:
+		return store.Record{}
+	case deleted && !newest.Tombstone:
+		// The tombstone follows the value directly, so a snapshot that arrives later still wins
+		// with any newer version.
+		return store.Record{Ballot: newest.Ballot + 1, Promise: newest.Ballot + 1, Epoch: newest.Epoch, Tombstone: true}
+	default:
+		return newest
+	}
+}
+
+func resolveEventual(bucket *disaster.Bucket, records []store.Record) (_ store.Record, err error) {
+	decoded := make([]causal.Record, len(records))
+	for i := range records {
+		if decoded[i], err = replica.DecodeCausal(&records[i]); err != nil {
+			return store.Record{}, err
+		}
+	}
+	merged := bucket.ResolveEventual(decoded)
+	record, _ := replica.EncodeCausal(&merged, nil)
+	return record, nil
+}

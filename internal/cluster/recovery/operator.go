@@ -1,0 +1,136 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
+)
+
+// Operator implements api.Recoverer. Set all fields.
+type Operator struct {
+	Participant *Participant
+	// ResolveNode returns the current or former member that a name denotes.
+	ResolveNode    func(top *topology.Topology, name string) (unkai.NodeID, error)
+	ChangeTopology func(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
+}
+
+// PlanRecovery implements api.Recoverer.
+func (o *Operator) PlanRecovery(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
+	plan, _, err := o.prepareRequest(ctx, req)
+	return plan, err
+}
+
+// StartRecovery implements api.Recoverer.
+func (o *Operator) StartRecovery(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
+	plan, request, err := o.prepareRequest(ctx, req)
+	if err != nil || !plan.Needed {
+		return plan, err
+	}
+	return plan, o.Participant.acceptRequest(request)
+}
+
+// AcknowledgeLoss implements api.Recoverer.
+func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err = o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		loss = api.NewDataLoss(t.DataLoss)
+		return t.AcknowledgeDataLoss(), nil
+	})
+	return loss, err
+}
+
+// prepareRequest returns a new request, or the unfinished one if that does the same.
+func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (out api.RecoveryPlan, req *disaster.Request, err error) {
+	s, err := o.Participant.runSurvey(ctx)
+	if err != nil {
+		return out, nil, err
+	}
+	lost := make([]unkai.NodeID, len(in.Lost))
+	for i, name := range in.Lost {
+		if lost[i], err = o.ResolveNode(s.top, strings.TrimSpace(name)); err != nil {
+			return out, nil, err
+		}
+	}
+	if err := s.checkLostNodes(lost); err != nil {
+		return out, nil, err
+	}
+	if req, err = o.Participant.newRequest(s); err != nil {
+		return out, nil, err
+	}
+	req.NewIdentity = in.NewIdentity
+	if old := s.latestRequest(); old != nil && !old.AwaitOthers && old.NewIdentity == req.NewIdentity && slices.Equal(old.SurvivorIDs(), req.SurvivorIDs()) {
+		req, out.Resumes = old, true
+	}
+	after := s.top
+	if out.Needed = in.NewIdentity || s.needsRecovery(); out.Needed {
+		plan, err := disaster.NewPlan(req, s.listPreviews())
+		if err != nil {
+			return out, nil, err
+		}
+		after = plan.Next
+	}
+	out.Number = after.Recovery.Number
+	out.FinishesUpgrade = after.FeatureLevel() > s.top.FeatureLevel()
+	out.DataLoss = api.NewDataLoss(after.DataLoss)
+	out.Exact = after.Buckets - len(out.Suspect) - len(out.Lost)
+	for _, id := range s.top.NodeIDs() {
+		out.Nodes = append(out.Nodes, s.describeNode(id, req))
+	}
+	return out, req, nil
+}
+
+// checkLostNodes returns an error unless the lost nodes are exactly the members that no survivor
+// can reach.
+func (s *survey) checkLostNodes(lost []unkai.NodeID) error {
+	var missing []string
+	for _, id := range s.top.NodeIDs() {
+		isReached := s.reports[id] != nil || s.failures[id] != nil || s.find(func(r *report) bool { return slices.Contains(r.Reachable, id) }) != 0
+		switch isLost := slices.Contains(lost, id); {
+		case isLost && isReached:
+			return fmt.Errorf("%w: node %v at %s is still reachable; omit it from --lost, or stop it", api.ErrConflict, id, s.addressOf(id))
+		case isLost || s.reports[id] != nil:
+		case s.failures[id] != nil:
+			return fmt.Errorf("%w: node %v at %s cannot take part; if it runs a release before 0.4.0, upgrade it first: %w",
+				api.ErrConflict, id, s.addressOf(id), s.failures[id])
+		default:
+			missing = append(missing, fmt.Sprintf("%v (%s)", id, s.addressOf(id)))
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("%w: no response from %s; start each of these nodes, or name it with --lost if it will never return",
+			api.ErrConflict, strings.Join(missing, ", "))
+	}
+	return nil
+}
+
+func (s *survey) needsRecovery() bool {
+	return len(s.reports) < len(s.top.Nodes) || s.top.CountLost() > 0 || s.find(func(r *report) bool {
+		return r.Request != nil || r.Restoring || r.Reason != "" || r.Preview.Condition != disaster.Intact
+	}) != 0
+}
+
+func (s *survey) describeNode(id unkai.NodeID, req *disaster.Request) api.RecoveryNode {
+	n := api.RecoveryNode{Node: id.String(), Peer: s.addressOf(id), Condition: api.ConditionLost}
+	r := s.reports[id]
+	if r == nil {
+		return n
+	}
+	condition := r.Preview.Condition
+	if len(r.Preview.Corrupt) > 0 {
+		condition = max(condition, disaster.Damaged)
+	} else if req.Restored || slices.Contains(req.Outdated, id) {
+		condition = max(condition, disaster.Outdated)
+	}
+	n.Condition, n.Reason = condition.String(), r.Reason
+	return n
+}
+
+const changeTimeout = 10 * time.Second

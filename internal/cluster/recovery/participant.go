@@ -1,0 +1,213 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/cluster/manager"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+)
+
+// Config configures a Participant. All fields are required.
+type Config struct {
+	Self    unkai.NodeID
+	Dir     *datadir.Directory
+	Journal *Journal
+	Members Members
+	// Network must not be subject to the membership's quarantine.
+	Network peer.Network
+	RPC     *rpc.Endpoint
+	// Address returns this node's peer address. Join lists the addresses of seed nodes.
+	Address func() string
+	Join    []string
+	// Restored means that the operator has declared the data directory to be a snapshot.
+	Restored bool
+	// StoreStatus returns what the node knows about its store without reading it.
+	StoreStatus func() StoreStatus
+	// Interrupt stops the node. After an error that wraps ErrRestart, it must start again.
+	Interrupt func(error)
+	OnPhase   func(string)
+	NewID     func() (uint64, error)
+	Now       func() int64 // Unix milliseconds
+	Log       *slog.Logger
+}
+
+// Members is the node's view of its cluster.
+type Members interface {
+	// KnownTopology returns the newest topology, even if the node does not take part in the cluster.
+	// It returns nil if there is none.
+	KnownTopology() *topology.Topology
+	Addresses() map[unkai.NodeID]datadir.Address
+	IsQuarantined() bool
+}
+
+// StoreStatus describes a node's store.
+type StoreStatus struct {
+	Condition disaster.Condition
+	Reason    string // Why the store is not intact
+	Corrupt   topology.BucketSet
+	IsMemory  bool
+}
+
+// The reasons for Config.Interrupt.
+var (
+	ErrRestart = errors.New("the node must restart to continue a recovery")
+	// ErrRestartRestored asks for a restart with Config.Restored, which any other restart clears.
+	ErrRestartRestored = fmt.Errorf("the cluster awaits this node's snapshot: %w", ErrRestart)
+	// ErrFenced means that the cluster was recovered without this node.
+	ErrFenced = fmt.Errorf("this node is fenced, because 'unkai recover' continued without it; its files are kept, "+
+		"and 'unkai export --data DIR' reads its keys: %w", topology.ErrRemoved)
+)
+
+// Participant is one node's part in recoveries. It is safe for concurrent use.
+type Participant struct {
+	cfg Config
+	// Records serves this node's store to other nodes.
+	Records *RecordServer
+	// frozenFor is the request with which the node has started, or nil. A new request needs a restart.
+	frozenFor   *disaster.Request
+	isRestoring bool
+	contacts    contacts
+	// isInterrupted means that the journal is ahead of what the node is doing.
+	isInterrupted atomic.Bool
+}
+
+// New registers the RPC handlers. Call it before the network starts.
+func New(cfg Config) *Participant {
+	p := &Participant{cfg: cfg, frozenFor: cfg.Journal.Request(), Records: newRecordServer(cfg.Self, cfg.Network)}
+	if p.frozenFor != nil {
+		p.isRestoring = p.frozenFor.Restored
+	} else if top := cfg.Members.KnownTopology(); top != nil {
+		p.isRestoring = cfg.Restored && len(top.Nodes)+len(cfg.Join) > 1
+	}
+	surveyMethod.Handle(cfg.RPC, p.handleSurvey)
+	contactMethod.Handle(cfg.RPC, p.handleContact)
+	pollMethod.Handle(cfg.RPC, p.handlePoll)
+	return p
+}
+
+// Pending returns the request that the node must Run instead of entering its cluster, or nil.
+func (p *Participant) Pending() *disaster.Request { return p.frozenFor }
+
+// IsRestoring reports whether the node connects only to nodes that run on snapshots.
+func (p *Participant) IsRestoring() bool { return p.isRestoring }
+
+// HandshakeID returns the cluster ID for the peer handshake, or 0 if the node has no cluster.
+func (p *Participant) HandshakeID() uint64 {
+	switch top := p.cfg.Members.KnownTopology(); {
+	case top == nil:
+		return 0
+	case p.isRestoring:
+		return top.RestoreID()
+	default:
+		return top.HandshakeID()
+	}
+}
+
+// Lineage implements peer.Config.Lineage.
+func (p *Participant) Lineage(dialer unkai.NodeID) (l peer.Lineage) {
+	top := p.cfg.Members.KnownTopology()
+	if top == nil || p.isRestoring {
+		return l
+	}
+	l.Fenced = top.Recovery.Fenced
+	if top.IsAwaited(dialer) {
+		l.Alias = top.RestoreID()
+	}
+	return l
+}
+
+// OnMismatch implements peer.Config.OnMismatch. It acts only on nodes that this node has dialed at
+// their known addresses, so a copy of the cluster cannot stop the original.
+func (p *Participant) OnMismatch(m peer.Mismatch) {
+	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
+	switch {
+	case top == nil || !m.IsMember || p.isInterrupted.Load():
+	case s.Request != nil && !s.Request.Includes(m.Node):
+	case s.Outcome != nil && m.Cluster == s.Outcome.Request.ID:
+		p.interruptAfter(p.commitOutcome(s.Outcome), ErrRestart)
+	case p.isRestoring:
+		isInPlace := p.cfg.Members.Addresses()[p.cfg.Self].Peer == p.cfg.Address()
+		if s.Request == nil && m.Cluster == top.HandshakeID() && isInPlace {
+			p.cfg.Log.Warn("ignoring --restored: other nodes of this cluster are running without it",
+				"hint", "remove the setting; to restore the whole cluster, stop all of its nodes first")
+			p.interruptAfter(nil, ErrRestart)
+		}
+	case !m.Fences(top.HandshakeID()):
+	case m.Alias != 0 && s.Request == nil:
+		p.interruptAfter(nil, ErrRestartRestored)
+	default:
+		p.interruptAfter(p.cfg.Journal.update(func(s *state) bool {
+			*s = state{Condition: s.Condition, Corrupt: s.Corrupt, Fenced: true}
+			return true
+		}), ErrFenced)
+	}
+}
+
+// interruptAfter stops the node with err, or with cause if err is nil.
+func (p *Participant) interruptAfter(err, cause error) {
+	p.isInterrupted.Store(true)
+	if err == nil {
+		err = cause
+	}
+	p.cfg.Interrupt(err)
+}
+
+func (p *Participant) commitOutcome(o *outcome) error {
+	return p.cfg.Journal.update(func(s *state) bool {
+		s.Committed = true
+		return s.Outcome == o
+	})
+}
+
+// acceptRequest persists req and restarts the node, unless it knows req or a later request.
+func (p *Participant) acceptRequest(req *disaster.Request) error {
+	if top := p.cfg.Members.KnownTopology(); !req.Includes(p.cfg.Self) || top != nil && top.Recovery.Number >= req.Number {
+		return nil
+	}
+	status, accepted := p.cfg.StoreStatus(), false
+	err := p.cfg.Journal.update(func(s *state) bool {
+		accepted = req.IsLaterThan(s.Request) && !s.Committed
+		s.Request, s.Inventory = req, nil
+		s.Fenced = false
+		if status.Condition == disaster.Outdated { // Opening the store reveals the other conditions.
+			s.Condition = max(s.Condition, disaster.Outdated)
+		}
+		return accepted
+	})
+	if err == nil && accepted {
+		p.cfg.Log.Info("suspending this node for a recovery", "recovery", req.Number, "survivors", len(req.Survivors))
+		p.interruptAfter(nil, ErrRestart)
+	}
+	return err
+}
+
+// describeDirectory returns the part of an inventory that needs no access to the store.
+func (p *Participant) describeDirectory() (disaster.Inventory, error) {
+	s := p.cfg.Journal.load()
+	inv := disaster.Inventory{
+		Node:      p.cfg.Self,
+		Condition: s.Condition,
+		Corrupt:   s.Corrupt,
+		AliveAt:   p.cfg.Members.Addresses()[p.cfg.Self].AnnouncedAt,
+	}
+	top, accepted, err := manager.LoadNewest(p.cfg.Dir.TopologyFile(), p.cfg.Dir.PaxosFile())
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		inv.Condition = disaster.Empty
+	case err != nil:
+		return inv, err
+	default:
+		inv.Topology, inv.Accepted = top.Encode(), accepted
+	}
+	inv.Counter, err = p.cfg.Dir.BallotFile().MinCounter()
+	return inv, err
+}

@@ -1,0 +1,143 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/peer"
+	"unkai/internal/store"
+)
+
+const (
+	// pageBytes is the size at which a page ends. With one more record of the maximum size, it still
+	// fits into a message.
+	pageBytes = 512 << 10
+	// verifyBytes is how much one request reads if it returns no records.
+	verifyBytes   = 16 << 20
+	recordTimeout = 20 * time.Second
+)
+
+// RecordServer gives other nodes direct access to this node's store, and accesses theirs.
+type RecordServer struct {
+	self    unkai.NodeID
+	network peer.Network
+	handler *peer.LimitedHandler
+	store   atomic.Pointer[servedStore]
+}
+
+type servedStore struct {
+	store.Engine
+	buckets   int
+	requestID uint64
+}
+
+func newRecordServer(self unkai.NodeID, network peer.Network) *RecordServer {
+	s := &RecordServer{self: self, network: network}
+	s.handler = peer.NewLimitedHandler(s.handle)
+	network.Handle(peer.MsgRecovery, s.handler)
+	return s
+}
+
+// Serve opens engine to the survivors of a request. With a requestID of 0, other nodes can only
+// verify it.
+func (s *RecordServer) Serve(engine store.Engine, buckets int, requestID uint64) {
+	s.store.Store(&servedStore{Engine: engine, buckets: buckets, requestID: requestID})
+}
+
+// Close waits for the running requests. Call it before the engine is closed.
+func (s *RecordServer) Close() { s.handler.Close() }
+
+// verifyBucket has another node read its copy of a bucket. It fails if any record is unreadable.
+func (s *RecordServer) verifyBucket(ctx context.Context, id unkai.NodeID, b unkai.Bucket) error {
+	for from := uint64(0); ; {
+		page, err := s.call(ctx, id, message{action: actionVerify, bucket: b, hash: from})
+		if err != nil || page.hash == math.MaxUint64 {
+			return err
+		}
+		from = page.hash + 1
+	}
+}
+
+func (s *RecordServer) call(ctx context.Context, to unkai.NodeID, req message) (resp message, err error) {
+	var reply []byte
+	if to == s.self {
+		reply, err = s.handle(to, req.encode())
+	} else {
+		reply, err = peer.CallSyncWithTimeout(ctx, recordTimeout, s.network, to, peer.MsgRecovery, req.encode())
+	}
+	if err = errors.Join(err, ctx.Err()); err != nil {
+		return resp, err
+	}
+	return decodeMessage(reply)
+}
+
+func (s *RecordServer) handle(_ unkai.NodeID, body []byte) ([]byte, error) {
+	req, err := decodeMessage(body)
+	var resp message
+	switch st := s.store.Load(); {
+	case err != nil:
+	case st == nil || st.requestID != req.requestID || st.requestID == 0 && req.action != actionVerify:
+		err = errors.New("its store is not open for this request")
+	case int(req.bucket) >= st.buckets:
+		err = fmt.Errorf("invalid bucket %d", req.bucket)
+	case req.action == actionWrite:
+		err = st.writePage(&req)
+	default:
+		resp, err = st.readPage(&req)
+	}
+	return resp.encode(), err
+}
+
+// readPage reads the accepted records from req.hash on. A page never ends between equal hashes.
+func (s *servedStore) readPage(req *message) (page message, err error) {
+	remaining := verifyBytes
+	if req.action == actionRead {
+		remaining = pageBytes
+	}
+	for e, err := range store.ScanRanges(s.Engine, req.bucket, []store.HashRange{{First: req.hash, Last: math.MaxUint64}}) {
+		if err != nil || remaining <= 0 && e.Hash != page.hash {
+			return page, err
+		}
+		page.hash = e.Hash
+		remaining -= len(e.Key) + e.Record.Len() + store.MaxRecordOverhead
+		if req.action == actionRead && e.Record.Ballot != 0 {
+			page.entries = appendEntry(page.entries, &e)
+		}
+	}
+	page.hash = math.MaxUint64
+	return page, nil
+}
+
+// writePage durably replaces records. It can be repeated.
+func (s *servedStore) writePage(req *message) error {
+	entries, err := decodeEntries(req.entries)
+	b, w := req.bucket, newWriter(s.Engine)
+	for i := 0; i < len(entries) && err == nil; i++ {
+		err = s.replaceRecord(w, b, &entries[i])
+	}
+	if err = errors.Join(err, w.finish()); err == nil && req.minBallot > s.MinBallot(b) {
+		err = s.RaiseMinBallot(b, req.minBallot)
+	}
+	if err == nil && req.watermark.Max(s.Watermark(b)) != s.Watermark(b) {
+		err = s.SetWatermark(b, req.watermark)
+	}
+	return err
+}
+
+func (s *servedStore) replaceRecord(w *writer, b unkai.Bucket, e *store.Entry) error {
+	old, err := s.Head(b, e.Hash, e.Key)
+	switch {
+	case err != nil:
+		return err
+	case e.Record.Ballot != 0:
+		w.start(&store.Write{Bucket: b, Hash: e.Hash, Key: e.Key, Record: e.Record, ExpectedBallot: old.Record.Ballot, ExpectedPromise: old.Record.Promise})
+	case old.CausalMetaLen > 0:
+		return s.PurgeEventual(b, e.Hash, e.Key, old.Record.Ballot, old.Record.Promise)
+	}
+	return nil
+}

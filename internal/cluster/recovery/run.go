@@ -1,0 +1,228 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/disaster"
+	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/store"
+	"unkai/internal/wait"
+)
+
+const pollMethod rpc.Method[poll, *progress] = "recovery_poll"
+
+const pollInterval = 200 * time.Millisecond
+
+// poll passes a request to another survivor and asks for its progress.
+type poll struct {
+	Request       *disaster.Request `json:"request"`
+	Address       string            `json:"address"` // The sender's, which may have changed
+	WantInventory bool              `json:"want_inventory,omitempty"`
+}
+
+type progress struct {
+	// Later is a request that replaces the one in the poll. Finished means that the node has
+	// finished such a request.
+	Later     *disaster.Request   `json:"later,omitempty"`
+	Finished  bool                `json:"finished,omitempty"`
+	Inventory *disaster.Inventory `json:"inventory,omitempty"`
+	Merged    bool                `json:"merged,omitempty"`
+}
+
+func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) {
+	if in.Request == nil {
+		return nil, errors.New("invalid request")
+	}
+	p.contacts.add(from, in.Address)
+	if err := p.acceptRequest(in.Request); err != nil {
+		return nil, err
+	}
+	out := new(progress)
+	switch s, top := p.cfg.Journal.load(), p.cfg.Members.KnownTopology(); {
+	case top != nil && top.Recovery.ID == in.Request.ID:
+		out.Merged = true
+	case s.Request == nil:
+		out.Finished = true
+	case s.Request.ID != in.Request.ID:
+		out.Later = s.Request
+	case in.WantInventory:
+		out.Inventory = s.Inventory
+	default:
+		out.Merged = s.hasMerged()
+	}
+	return out, nil
+}
+
+// Store gives a recovery access to the node's records. The node closes the engine.
+type Store interface {
+	// Open opens the store, and salvages it if it is damaged.
+	Open() (store.Engine, error)
+	// Rebuild replaces the open store with one that holds only its readable records.
+	Rebuild() (store.Engine, error)
+}
+
+// Run takes the node through the pending recovery. It returns when ctx ends, which a commit or a
+// later request causes, or when the node's own disk fails.
+func (p *Participant) Run(ctx context.Context, st Store) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// Polling starts first, because it also delivers the request.
+	merged := &survivorWait{isDone: func(r *progress) bool { return r.Merged }}
+	wg.Go(func() {
+		if p.pollSurvivors(ctx, merged) == nil {
+			p.interruptAfter(p.cfg.Journal.advance(p.frozenFor, func(s *state) { s.Committed = true }), ErrRestart)
+		}
+	})
+	if err := p.mergeOwnShare(ctx, st); err != nil && !errors.Is(err, errReplaced) {
+		return err
+	}
+	for range wait.Ticks(ctx.Done(), pollInterval) {
+		p.cfg.OnPhase(merged.describe("merge its buckets"))
+	}
+	return ctx.Err()
+}
+
+// mergeOwnShare runs the steps from the inventory to the merge that the journal lacks.
+func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
+	req := p.frozenFor
+	p.cfg.OnPhase("recovering: opening the store")
+	engine, err := st.Open()
+	if err == nil && !p.cfg.Journal.HasInventory() {
+		engine, err = p.takeInventory(ctx, st, engine)
+	}
+	if err != nil {
+		return err
+	}
+	p.Records.Serve(engine, req.Buckets, req.ID)
+	if p.cfg.Journal.load().hasMerged() {
+		return nil
+	}
+	var inventories []disaster.Inventory
+	err = p.pollSurvivors(ctx, &survivorWait{wantInventory: true, isDone: func(r *progress) bool {
+		if r.Inventory != nil {
+			inventories = append(inventories, *r.Inventory)
+		}
+		return r.Inventory != nil
+	}})
+	if err != nil {
+		return err
+	}
+	plan, err := disaster.NewPlan(req, inventories)
+	if err != nil {
+		return fmt.Errorf("plan the recovery: %w", err)
+	}
+	m := merger{records: p.Records, requestID: req.ID, plan: plan, onPhase: p.cfg.OnPhase}
+	if err := m.mergeBuckets(ctx, p.cfg.Self); err != nil {
+		return err
+	}
+	return p.cfg.Journal.advance(req, func(s *state) {
+		s.Outcome = &outcome{Request: req, Topology: plan.Next.Encode(), Counter: plan.Counter}
+	})
+}
+
+// survivorWait is a condition that every survivor must reach.
+type survivorWait struct {
+	wantInventory bool
+	isDone        func(*progress) bool
+
+	mu      sync.Mutex
+	blocker unkai.NodeID // A survivor that has not reached it; an unreachable one if there is any
+	isDown  bool
+}
+
+func (w *survivorWait) describe(work string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.isDown {
+		return fmt.Sprintf("recovering: waiting for node %v to respond; if it will never return, repeat 'unkai recover' and add it to --lost", w.blocker)
+	}
+	return fmt.Sprintf("recovering: waiting for node %v to %s", w.blocker, work)
+}
+
+// pollSurvivors returns nil once every survivor has met w.
+func (p *Participant) pollSurvivors(ctx context.Context, w *survivorWait) error {
+	for pending := p.frozenFor.SurvivorIDs(); ; {
+		p.connectSurvivors(ctx)
+		in := poll{Request: p.frozenFor, Address: p.cfg.Address(), WantInventory: w.wantInventory}
+		var down, busy []unkai.NodeID
+		for i, r := range pollMethod.CallAll(ctx, p.cfg.RPC, pending, nil, peer.DefaultCallTimeout, in) {
+			if r == nil {
+				down = append(down, pending[i])
+			} else if !w.isDone(r) {
+				busy = append(busy, pending[i])
+				p.followLaterRequest(r)
+			}
+		}
+		if pending = slices.Concat(down, busy); len(pending) == 0 {
+			return nil
+		}
+		w.mu.Lock()
+		w.blocker, w.isDown = pending[0], len(down) > 0
+		w.mu.Unlock()
+		if w.wantInventory {
+			p.cfg.OnPhase(w.describe("read its store"))
+		}
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// connectSurvivors dials the unreachable survivors. If their addresses have changed during the
+// recovery, it finds them through their polls, their host names or the seeds.
+func (p *Participant) connectSurvivors(ctx context.Context) {
+	var names []string
+	book := p.cfg.Members.Addresses()
+	for _, id := range p.frozenFor.SurvivorIDs() {
+		if id == p.cfg.Self || p.cfg.Network.IsAlive(id) {
+			continue
+		}
+		p.cfg.Network.SetAddr(id, cmp.Or(p.contacts.get(id), p.frozenFor.Survivors[id]))
+		names = append(append(names, p.cfg.Join...), book[id].HostPort)
+	}
+	slices.Sort(names)
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
+	peer.FanOut(ctx, names, time.Second, func(ctx context.Context, name string) error {
+		id, err := p.cfg.Network.Discover(ctx, name)
+		if err == nil {
+			p.contacts.add(id, name)
+		}
+		return err // The next poll retries
+	})
+}
+
+// followLaterRequest reacts to a survivor that has moved on to a later request. A snapshot that
+// such a request has left out starts over, and is merged afterwards.
+func (p *Participant) followLaterRequest(r *progress) {
+	switch {
+	case r.Later != nil && r.Later.Includes(p.cfg.Self):
+		if err := p.acceptRequest(r.Later); err != nil {
+			p.cfg.Interrupt(err)
+		}
+	case r.Finished && p.frozenFor.AwaitOthers:
+		p.interruptAfter(p.cfg.Journal.advance(p.frozenFor, func(s *state) { s.Request, s.Inventory = nil, nil }), ErrRestartRestored)
+	}
+}
+
+// RenewRequest replaces the pending request with an equal one, so that all survivors take new
+// inventories. It is for a memory store that has lost its records in a restart.
+func (p *Participant) RenewRequest() error {
+	id, err := p.cfg.NewID()
+	if err != nil {
+		return err
+	}
+	req := *p.frozenFor
+	req.Number++
+	req.ID, req.Replaces = id|1, []uint64{req.ID}
+	return p.acceptRequest(&req)
+}

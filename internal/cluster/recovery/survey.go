@@ -1,0 +1,254 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
+	"unkai/internal/datadir"
+	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+	"unkai/internal/wait"
+)
+
+// The request of both methods is the sender's peer address.
+const (
+	surveyMethod  rpc.Method[string, *report] = "recovery_survey"
+	contactMethod rpc.Method[string, bool]    = "recovery_contact"
+)
+
+const (
+	surveyTimeout   = 3 * time.Second
+	connectInterval = 20 * time.Millisecond
+	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed.
+	maxSurveyRounds = 3
+	maxContacts     = 4096
+)
+
+// report is a node's response to a survey.
+type report struct {
+	Preview     disaster.Inventory `json:"preview"`
+	Reason      string             `json:"reason,omitempty"` // Why the store is not intact
+	Address     string             `json:"address"`
+	Request     *disaster.Request  `json:"request,omitempty"`
+	Number      int                `json:"number"` // Of the latest recovery that the node knows
+	Restoring   bool               `json:"restoring,omitempty"`
+	Quarantined bool               `json:"quarantined,omitempty"`
+	IsMemory    bool               `json:"memory,omitempty"`
+
+	Reachable []unkai.NodeID                   `json:"reachable,omitempty"`
+	Book      map[unkai.NodeID]datadir.Address `json:"book"`
+	Contacts  []string                         `json:"contacts,omitempty"`
+}
+
+// contacts holds the addresses of nodes that cannot announce them in heartbeats, because their
+// directories may be outdated. The zero value is empty.
+type contacts struct {
+	mu   sync.Mutex
+	byID map[unkai.NodeID]string
+}
+
+func (c *contacts) add(id unkai.NodeID, addr string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byID == nil || len(c.byID) == maxContacts {
+		c.byID = map[unkai.NodeID]string{}
+	}
+	c.byID[id] = addr
+}
+
+func (c *contacts) get(id unkai.NodeID) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.byID[id]
+}
+
+func (c *contacts) list() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(maps.Values(c.byID))
+}
+
+// AnnounceAddress lets the reachable members find this node in a survey.
+func (p *Participant) AnnounceAddress(ctx context.Context) {
+	contactMethod.CallAll(ctx, p.cfg.RPC, p.cfg.Members.KnownTopology().NodeIDs(), p.cfg.Network.IsAlive, time.Second, p.cfg.Address())
+}
+
+func (p *Participant) handleContact(from unkai.NodeID, addr string) (bool, error) {
+	p.contacts.add(from, addr)
+	return true, nil
+}
+
+func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, error) {
+	p.contacts.add(from, addr)
+	inv, err := p.describeDirectory()
+	if err != nil {
+		return nil, err
+	}
+	status := p.cfg.StoreStatus()
+	inv.Condition = max(inv.Condition, status.Condition)
+	inv.Corrupt = topology.NewBucketSet(slices.Concat(inv.Corrupt.Buckets(), status.Corrupt.Buckets()))
+	r := &report{
+		Preview:     inv,
+		Reason:      status.Reason,
+		Address:     p.cfg.Address(),
+		Request:     p.cfg.Journal.Request(),
+		Restoring:   p.isRestoring,
+		Quarantined: p.cfg.Members.IsQuarantined(),
+		IsMemory:    status.IsMemory,
+		Book:        p.cfg.Members.Addresses(),
+		Contacts:    p.contacts.list(),
+	}
+	if r.Request != nil {
+		r.Number = r.Request.Number
+	} else if top := p.cfg.Members.KnownTopology(); top != nil {
+		r.Number = top.Recovery.Number
+	}
+	for _, id := range slices.Sorted(maps.Keys(r.Book)) {
+		if id != p.cfg.Self && p.cfg.Network.IsAlive(id) {
+			r.Reachable = append(r.Reachable, id)
+		}
+	}
+	return r, nil
+}
+
+// survey holds the reports of the members that have responded.
+type survey struct {
+	top     *topology.Topology // The newest
+	reports map[unkai.NodeID]*report
+	// failures holds the errors of nodes that accept connections but sent no report.
+	failures map[unkai.NodeID]error
+}
+
+// runSurvey requests a report at every address that this node or a responding node knows.
+func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
+	own, err := p.handleSurvey(p.cfg.Self, p.cfg.Address())
+	if err != nil {
+		return nil, err
+	}
+	s := &survey{reports: map[unkai.NodeID]*report{p.cfg.Self: own}, failures: map[unkai.NodeID]error{}}
+	tried := map[string]bool{"": true}
+	for range maxSurveyRounds {
+		addresses := slices.DeleteFunc(s.listAddresses(p.cfg.Join), func(addr string) bool { return tried[addr] })
+		for i, r := range peer.FanOut(ctx, addresses, surveyTimeout, p.fetchReport) {
+			tried[addresses[i]] = true
+			if r.err == nil {
+				s.reports[r.id] = r.report
+			} else if r.id != 0 {
+				s.failures[r.id] = r.err
+			}
+		}
+	}
+	if s.top, err = disaster.NewestTopology(s.listPreviews()); err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(s.reports, func(id unkai.NodeID, _ *report) bool {
+		_, isMember := s.top.Node(id)
+		return !isMember
+	})
+	if s.reports[p.cfg.Self] == nil {
+		return nil, errors.New("this node is not a member in the newest topology; use another node")
+	}
+	return s, ctx.Err()
+}
+
+type fetchedReport struct {
+	id     unkai.NodeID // 0 if no node of this cluster is at the address
+	report *report
+	err    error
+}
+
+func (p *Participant) fetchReport(ctx context.Context, addr string) (r fetchedReport) {
+	if r.id, r.err = p.cfg.Network.Discover(ctx, addr); r.err != nil {
+		return r
+	}
+	for {
+		r.report, r.err = surveyMethod.Call(ctx, p.cfg.RPC, r.id, p.cfg.Address())
+		if r.err == nil || errors.As(r.err, new(*peer.RemoteError)) || wait.Sleep(ctx, connectInterval) != nil {
+			return r
+		}
+	}
+}
+
+// listAddresses returns the addresses at which a node may be that has not responded yet.
+func (s *survey) listAddresses(seeds []string) []string {
+	all := map[string]bool{}
+	for _, r := range s.reports {
+		for _, addr := range slices.Concat(seeds, r.Contacts) {
+			all[addr] = true
+		}
+		for id, a := range r.Book {
+			if s.reports[id] == nil {
+				all[a.Peer], all[a.HostPort] = true, true
+			}
+		}
+	}
+	for _, r := range s.reports {
+		delete(all, r.Address)
+	}
+	return slices.Sorted(maps.Keys(all))
+}
+
+func (s *survey) listPreviews() (out []disaster.Inventory) {
+	for _, r := range s.reports {
+		out = append(out, r.Preview)
+	}
+	return out
+}
+
+// find returns the lowest ID of a node whose report matches, or 0.
+func (s *survey) find(matches func(*report) bool) unkai.NodeID {
+	for _, id := range s.top.NodeIDs() {
+		if r := s.reports[id]; r != nil && matches(r) {
+			return id
+		}
+	}
+	return 0
+}
+
+// addressOf returns a member's current or last known address.
+func (s *survey) addressOf(id unkai.NodeID) string {
+	if r := s.reports[id]; r != nil {
+		return r.Address
+	}
+	if knower := s.find(func(r *report) bool { return r.Book[id].Peer != "" }); knower != 0 {
+		return s.reports[knower].Book[id].Peer
+	}
+	return ""
+}
+
+// latestRequest returns the latest unfinished request, or nil.
+func (s *survey) latestRequest() (latest *disaster.Request) {
+	for _, r := range s.reports {
+		if r.Request != nil && r.Request.IsLaterThan(latest) {
+			latest = r.Request
+		}
+	}
+	return latest
+}
+
+// newRequest returns a request in which all responding members take part.
+func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
+	id, err := p.cfg.NewID()
+	req := &disaster.Request{ID: id | 1, Survivors: map[unkai.NodeID]string{}, Buckets: s.top.Buckets, StartedAt: p.cfg.Now()}
+	for id, r := range s.reports {
+		req.Survivors[id] = r.Address
+		req.Number = max(req.Number, r.Number+1)
+		req.Restored = req.Restored || r.Restoring
+		if r.Quarantined && s.find(func(other *report) bool { return other.Book[id].AnnouncedAt > r.Preview.AliveAt }) != 0 {
+			req.Outdated = append(req.Outdated, id)
+		}
+	}
+	if old := s.latestRequest(); old != nil {
+		req.Replaces = append([]uint64{old.ID}, old.Replaces[:min(len(old.Replaces), disaster.MaxFenced)]...)
+		req.Outdated = append(req.Outdated, old.Outdated...)
+	}
+	slices.Sort(req.Outdated)
+	return req, err
+}

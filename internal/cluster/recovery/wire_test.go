@@ -1,0 +1,26 @@
+package recovery
+
+import (
+	"reflect"
+	"testing"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+func FuzzMessage(f *testing.F) {
+	e := store.Entry{Hash: 1, Key: []byte("k"), Record: store.Record{Ballot: 2, Promise: 2, Epoch: 1, Item: unkai.Item{CAS: 2, Value: []byte("v")}}}
+	f.Add((&message{action: actionWrite, requestID: 3, bucket: 4, minBallot: 5, entries: appendEntry(nil, &e)}).encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		m, err := decodeMessage(b)
+		if err != nil {
+			return
+		}
+		if again, err := decodeMessage(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
+			t.Fatalf("%+v became %+v, %v", m, again, err)
+		}
+		if entries, err := decodeEntries(m.entries); err == nil && len(entries) > len(m.entries)/10 {
+			t.Fatalf("%d bytes hold %d entries", len(m.entries), len(entries))
+		}
+	})
+}

@@ -1,0 +1,90 @@
+// Package disaster decides how the surviving nodes of a cluster continue: which topology they use,
+// which buckets are exact, suspect or lost, and which version of each key wins. Every survivor
+// computes the same Plan from the same inventories, so a recovery needs no leader. See
+// docs/decisions/disaster-recovery.md.
+package disaster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/paxos"
+	"unkai/internal/core/topology"
+)
+
+// Request starts a recovery. A node follows the latest request that it has received.
+type Request struct {
+	Number int    `json:"number"`
+	ID     uint64 `json:"id"`
+	// Survivors maps the nodes that take part to their peer addresses.
+	Survivors map[unkai.NodeID]string `json:"survivors"`
+	// Outdated lists the survivors of which another survivor knows a later state.
+	Outdated []unkai.NodeID `json:"outdated,omitempty"`
+	// Replaces lists the IDs of unfinished requests. A lost node may have completed one.
+	Replaces []uint64 `json:"replaces,omitempty"`
+	// Restored means that the directories are snapshots. With AwaitOthers, the members that are
+	// not survivors are late instead of lost.
+	Restored    bool `json:"restored,omitempty"`
+	AwaitOthers bool `json:"await_others,omitempty"`
+	// NewIdentity gives the cluster a new public ID.
+	NewIdentity bool  `json:"new_identity,omitempty"`
+	Buckets     int   `json:"buckets"`
+	StartedAt   int64 `json:"started_at"` // Unix milliseconds
+}
+
+// IsLaterThan reports whether r takes precedence over other, which may be nil.
+func (r *Request) IsLaterThan(other *Request) bool {
+	return other == nil || cmp.Or(cmp.Compare(r.Number, other.Number), cmp.Compare(r.ID, other.ID)) > 0
+}
+
+// SurvivorIDs returns the survivors in ascending order.
+func (r *Request) SurvivorIDs() []unkai.NodeID { return slices.Sorted(maps.Keys(r.Survivors)) }
+
+// Includes reports whether node id takes part.
+func (r *Request) Includes(id unkai.NodeID) bool {
+	_, ok := r.Survivors[id]
+	return ok
+}
+
+// Condition is the state of a copy of the data. A higher value is worse.
+type Condition uint8
+
+// The conditions. Nodes persist and exchange the numbers.
+const (
+	Intact   Condition = iota // Has everything that the node has acknowledged
+	Outdated                  // A complete snapshot of an earlier time
+	Damaged                   // May lack any record
+	Empty                     // Has no records
+)
+
+// String returns the condition's name.
+func (c Condition) String() string {
+	return [...]string{"intact", "outdated", "damaged", "empty"}[min(c, Empty)]
+}
+
+// Inventory describes what a survivor holds.
+type Inventory struct {
+	Node      unkai.NodeID `json:"node"`
+	Condition Condition    `json:"condition"`
+	// Corrupt lists the buckets with unreadable records.
+	Corrupt topology.BucketSet `json:"corrupt,omitempty"`
+	// Topology is the node's newest topology in encoded form, or nil. Accepted is not zero if the
+	// node has only accepted that topology as a manager.
+	Topology []byte       `json:"topology,omitempty"`
+	Accepted paxos.Ballot `json:"accepted,omitzero"`
+	// AliveAt is when the node last recorded that it was running, in Unix milliseconds.
+	AliveAt int64 `json:"alive_at"`
+	// Counter is the highest ballot counter that the node has reserved or stored.
+	Counter uint64 `json:"counter"`
+	// Buckets omits zero summaries. It is nil in a preview, for which the store is not read.
+	Buckets map[unkai.Bucket]Summary `json:"buckets"`
+}
+
+// Summary describes a node's copy of a bucket.
+type Summary struct {
+	Digest    uint64          `json:"digest,omitempty"` // 0 if there are no records
+	MinBallot unkai.Ballot    `json:"min_ballot,omitempty"`
+	Watermark unkai.Watermark `json:"watermark,omitzero"`
+}

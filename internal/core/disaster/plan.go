@@ -1,0 +1,276 @@
+package disaster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/paxos"
+	"unkai/internal/core/topology"
+)
+
+// Plan is the outcome of a request.
+type Plan struct {
+	// Base is the survivors' newest topology, and Next the one in which they continue.
+	Base, Next    *topology.Topology
+	Buckets       []Bucket
+	Suspect, Lost []unkai.Bucket // All other buckets are exact
+	// Counter is the ballot counter above which all survivors continue.
+	Counter uint64
+}
+
+// Bucket lists the surviving copies of one bucket.
+type Bucket struct {
+	Copies []Copy
+	// Covered means that the intact copies together hold every acknowledged write.
+	Covered bool
+}
+
+// Copy is one survivor's copy of a bucket.
+type Copy struct {
+	Node      unkai.NodeID
+	Condition Condition
+	Summary
+	// IsReplica means that the node stores the bucket after the recovery.
+	IsReplica bool
+	// WitnessUpTo is the last epoch for which a missing record can prove that its key was deleted.
+	// It is 0 if the copy may lack records for other reasons.
+	WitnessUpTo unkai.Epoch
+}
+
+const (
+	// counterGap covers 16 ballot reservations of a lost node that no survivor has seen.
+	counterGap = 1 << 34
+	// MaxFenced limits the handshake IDs that a topology lists as replaced.
+	MaxFenced = 32
+)
+
+// survivor is an inventory with its decoded topology, which may be nil.
+type survivor struct {
+	Inventory
+	top *topology.Topology
+}
+
+type planner struct {
+	req       *Request
+	base      *topology.Topology
+	survivors []survivor // The members of base, sorted by ID
+}
+
+// NewPlan computes the plan for a request from the inventories of all its survivors.
+func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
+	p := planner{req: req}
+	var err error
+	if p.base, p.survivors, err = decodeInventories(inventories); err != nil {
+		return nil, err
+	}
+	plan := &Plan{Base: p.base}
+	s := topology.Survival{Recovery: p.describeRecovery(), Now: req.StartedAt}
+	for _, n := range p.survivors {
+		s.Survivors = append(s.Survivors, n.Node)
+		// The random part separates two restores of the same snapshots.
+		s.Counter = max(s.Counter, n.Counter+counterGap+req.ID%counterGap/unkai.Stride*unkai.Stride)
+	}
+	for i := range p.base.Buckets {
+		b := unkai.Bucket(i)
+		bucket := p.listCopies(b, s.Recovery.SnapshotAt)
+		replicas := p.chooseReplicas(b, &bucket)
+		switch awaited := len(replicas) - bucket.count(func(c Copy) bool { return c.IsReplica }); {
+		case bucket.Covered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
+		case awaited == 0 && bucket.count(func(c Copy) bool { return c.Condition != Empty }) == 0:
+			s.Lost = append(s.Lost, b)
+		default:
+			s.Suspect = append(s.Suspect, b)
+		}
+		plan.Buckets = append(plan.Buckets, bucket)
+		s.Replicas = append(s.Replicas, replicas)
+		s.Holders = append(s.Holders, bucket.nodes())
+	}
+	plan.Suspect, plan.Lost = s.Suspect, s.Lost
+	plan.Counter = s.Counter
+	plan.Next, err = p.base.Recover(s)
+	return plan, err
+}
+
+// NewestTopology returns the newest topology in the inventories.
+func NewestTopology(inventories []Inventory) (*topology.Topology, error) {
+	top, _, err := decodeInventories(inventories)
+	return top, err
+}
+
+// decodeInventories returns the newest topology and the survivors that are its members. A topology
+// that a survivor has only accepted counts, because the lost managers may have chosen it.
+func decodeInventories(inventories []Inventory) (*topology.Topology, []survivor, error) {
+	all := make([]survivor, len(inventories))
+	for i, inv := range inventories {
+		all[i].Inventory = inv
+		if inv.Topology == nil {
+			continue
+		}
+		var err error
+		if all[i].top, err = topology.Decode(inv.Topology); err != nil {
+			return nil, nil, fmt.Errorf("node %v: %w", inv.Node, err)
+		}
+	}
+	slices.SortFunc(all, func(a, b survivor) int { return cmp.Compare(a.Node, b.Node) })
+	var newest survivor
+	for _, s := range all {
+		if s.top != nil && (newest.top == nil || s.hasNewerTopology(&newest)) {
+			newest = s
+		}
+	}
+	if newest.top == nil {
+		return nil, nil, errors.New("no surviving node has a topology")
+	}
+	all = slices.DeleteFunc(all, func(s survivor) bool {
+		_, isMember := newest.top.Node(s.Node)
+		return !isMember
+	})
+	if len(all) == 0 {
+		return nil, nil, topology.ErrRemoved
+	}
+	return newest.top, all, nil
+}
+
+func (s *survivor) hasNewerTopology(other *survivor) bool {
+	if s.top.Epoch != other.top.Epoch {
+		return s.top.Epoch > other.top.Epoch
+	}
+	var decided paxos.Ballot
+	return other.Accepted != decided && (s.Accepted == decided || other.Accepted.Less(s.Accepted))
+}
+
+// snapshotTime returns the time up to which s has seen the writes of the original cluster.
+func (s *survivor) snapshotTime() int64 {
+	if s.top != nil && slices.ContainsFunc(s.top.NodeIDs(), s.top.IsAwaited) {
+		return s.top.Recovery.SnapshotAt
+	}
+	return s.AliveAt
+}
+
+func (p *planner) describeRecovery() topology.Recovery {
+	r := p.base.Recovery
+	r.ID, r.Number = p.req.ID, p.req.Number
+	r.Fenced = slices.Concat([]uint64{p.base.HandshakeID()}, p.req.Replaces, r.Fenced)
+	r.Fenced = r.Fenced[:min(len(r.Fenced), MaxFenced)]
+	if p.req.NewIdentity {
+		r.PublicID = p.req.ID
+	}
+	r.Awaited, r.SnapshotAt = nil, 0
+	for _, n := range p.base.Nodes {
+		if p.req.AwaitOthers && !p.req.Includes(n.ID) {
+			r.Awaited = append(r.Awaited, n.Seat)
+		}
+	}
+	for _, s := range p.survivors {
+		r.SnapshotAt = max(r.SnapshotAt, s.snapshotTime())
+	}
+	return r
+}
+
+// listCopies returns the copies of b on its surviving replicas, and those that other survivors
+// still hold.
+func (p *planner) listCopies(b unkai.Bucket, newestSnapshot int64) (out Bucket) {
+	route := p.base.Route(b)
+	for i := range p.survivors {
+		s := &p.survivors[i]
+		c := Copy{Node: s.Node, Condition: s.Condition, Summary: s.Buckets[b]}
+		c.IsReplica = slices.Contains(route.CurrentReplicas(), s.Node)
+		if !c.IsReplica && c.Digest == 0 {
+			continue
+		}
+		if p.req.Restored || slices.Contains(p.req.Outdated, s.Node) {
+			c.Condition = max(c.Condition, Outdated)
+		}
+		// An empty store has records if an unfinished recovery has written them.
+		if c.Condition == Empty && c.Digest != 0 || c.Condition != Empty && (!c.IsReplica || s.Corrupt.Has(b)) {
+			c.Condition = Damaged
+		}
+		// A restored node has purged tombstones without seeing the keys of a newer, late snapshot.
+		missesSnapshot := s.snapshotTime() != s.AliveAt && s.snapshotTime() < newestSnapshot
+		if c.Condition <= Outdated && s.top != nil && !missesSnapshot {
+			c.WitnessUpTo = s.top.Epoch
+		}
+		out.Copies = append(out.Copies, c)
+	}
+	out.Covered = out.count(func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
+	return out
+}
+
+// chooseReplicas returns the replicas of b that survive or are awaited. If there are none, it makes
+// one survivor the replica, from which a rebalance copies the bucket.
+func (p *planner) chooseReplicas(b unkai.Bucket, bucket *Bucket) (out []unkai.NodeID) {
+	for _, id := range p.base.Route(b).CurrentReplicas() {
+		if id != 0 && (p.req.Includes(id) || p.req.AwaitOthers) {
+			out = append(out, id)
+		}
+	}
+	if len(out) > 0 {
+		return out
+	}
+	if len(bucket.Copies) == 0 {
+		bucket.Copies = []Copy{{Node: p.pickEmptyReplica(b), Condition: Empty}}
+	}
+	bucket.Copies[0].IsReplica = true
+	return []unkai.NodeID{bucket.Copies[0].Node}
+}
+
+// pickEmptyReplica spreads lost buckets over the survivors, and prefers attached ones.
+func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
+	for i := range p.survivors {
+		id = p.survivors[(int(b)+i)%len(p.survivors)].Node
+		if n, _ := p.base.Node(id); n.State == topology.Attached {
+			break
+		}
+	}
+	return id
+}
+
+// isExactSnapshot reports whether enough snapshots of b are complete, and all of them agree.
+func (p *planner) isExactSnapshot(b unkai.Bucket, bucket *Bucket, awaited int) bool {
+	isPreview := p.survivors[0].Buckets == nil
+	complete := bucket.count(func(c Copy) bool { return c.Condition == Outdated })
+	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 && complete+awaited >= p.base.CoveringReplicas(b)
+}
+
+func (b *Bucket) count(matches func(Copy) bool) (n int) {
+	for _, c := range b.Copies {
+		if matches(c) {
+			n++
+		}
+	}
+	return n
+}
+
+func (b *Bucket) nodes() (out []unkai.NodeID) {
+	for _, c := range b.Copies {
+		out = append(out, c.Node)
+	}
+	return out
+}
+
+// Differs reports whether the copies have different records.
+func (b *Bucket) Differs() bool {
+	return slices.ContainsFunc(b.Copies, func(c Copy) bool { return c.Digest != b.Copies[0].Digest })
+}
+
+// Bounds returns the highest minimum ballot and watermark of the copies.
+func (b *Bucket) Bounds() (minBallot unkai.Ballot, watermark unkai.Watermark) {
+	for _, c := range b.Copies {
+		minBallot, watermark = max(minBallot, c.MinBallot), watermark.Max(c.Watermark)
+	}
+	return minBallot, watermark
+}
+
+// Merger returns the survivor that merges bucket b, or 0 if none of its replicas takes part.
+func (p *Plan) Merger(b unkai.Bucket) unkai.NodeID {
+	copies := p.Buckets[b].Copies
+	for i := range copies {
+		if c := &copies[(int(b)+i)%len(copies)]; c.IsReplica {
+			return c.Node
+		}
+	}
+	return 0
+}

@@ -1,0 +1,89 @@
+package topology
+
+import (
+	"slices"
+
+	"unkai"
+)
+
+// DataLoss lists the buckets in which an operator has accepted a loss. It stays in the topology
+// until an operator acknowledges it.
+type DataLoss struct {
+	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
+	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
+}
+
+// IsZero reports whether no bucket is listed.
+func (l DataLoss) IsZero() bool { return len(l.Suspect)+len(l.Lost) == 0 }
+
+// with returns l plus the given buckets. A bucket in both lists counts as lost.
+func (l DataLoss) with(suspect, lost []unkai.Bucket) DataLoss {
+	allLost := NewBucketSet(slices.Concat(l.Lost.Buckets(), lost))
+	suspect = slices.DeleteFunc(slices.Concat(l.Suspect.Buckets(), suspect), allLost.Has)
+	return DataLoss{Suspect: NewBucketSet(suspect), Lost: allLost}
+}
+
+// AcknowledgeDataLoss clears the list of suspect and lost buckets.
+func (t *Topology) AcknowledgeDataLoss() Topology {
+	next := t.cloneNext()
+	next.DataLoss = DataLoss{}
+	return next
+}
+
+// BucketSet is an immutable bitmap of buckets. The empty set is nil.
+type BucketSet []byte
+
+// NewBucketSet returns the set of the given buckets.
+func NewBucketSet(buckets []unkai.Bucket) BucketSet {
+	if len(buckets) == 0 {
+		return nil
+	}
+	s := make(BucketSet, slices.Max(buckets)/8+1)
+	for _, b := range buckets {
+		s[b/8] |= 1 << (b % 8)
+	}
+	return s
+}
+
+// Has reports whether b is in the set.
+func (s BucketSet) Has(b unkai.Bucket) bool { return int(b/8) < len(s) && s[b/8]&(1<<(b%8)) != 0 }
+
+// Buckets returns the members of the set in ascending order.
+func (s BucketSet) Buckets() (out []unkai.Bucket) {
+	for b := range 8 * len(s) {
+		if s.Has(unkai.Bucket(b)) {
+			out = append(out, unkai.Bucket(b))
+		}
+	}
+	return out
+}
+
+// CoveringReplicas returns how many intact replicas of bucket b together hold all of its
+// acknowledged writes: N-W+1.
+func (t *Topology) CoveringReplicas(b unkai.Bucket) int {
+	n := len(t.ReplicaSets[b].Replicas)
+	_, write := t.quorumSizes(n)
+	return n - write + 1
+}
+
+// UncoveredBuckets returns the buckets for which node id may hold the last or the newest copy of a
+// key. isIntact reports whether another node's replica of a bucket is known to be intact.
+func (t *Topology) UncoveredBuckets(id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool) (out []unkai.Bucket) {
+	self, _ := t.Node(id)
+	for i := range t.ReplicaSets {
+		b, s := unkai.Bucket(i), &t.ReplicaSets[i]
+		if !slices.Contains(s.Replicas, self.Seat) && !slices.Contains(s.Leaving, self.Seat) {
+			continue
+		}
+		missing := t.CoveringReplicas(b)
+		for _, other := range t.Route(b).CurrentReplicas() {
+			if missing > 0 && other != 0 && other != id && isIntact(other, b) {
+				missing--
+			}
+		}
+		if missing > 0 {
+			out = append(out, b)
+		}
+	}
+	return out
+}

@@ -1,0 +1,159 @@
+package topology
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+
+	"unkai"
+)
+
+// Recovery describes the cluster's last recovery, in which the surviving nodes replaced the
+// topology without a vote of the managers. It is zero if there was none. See
+// docs/decisions/disaster-recovery.md.
+type Recovery struct {
+	// ID is random, and replaces the cluster ID in the peer handshake.
+	ID uint64 `json:"id"`
+	// Number increases with every attempted recovery.
+	Number int `json:"number"`
+	// Fenced lists the handshake IDs that ID replaces, newest first.
+	Fenced []uint64 `json:"fenced"`
+	// PublicID, if not 0, replaces the cluster ID for clients and backups.
+	PublicID uint64 `json:"public_id,omitempty"`
+	// Awaited are the members whose snapshots were not started in time for a restore. They can
+	// return only through another recovery.
+	Awaited []unkai.Seat `json:"awaited,omitempty"`
+	// SnapshotAt is the time of the newest merged snapshot, in Unix milliseconds.
+	SnapshotAt int64 `json:"snapshot_at,omitempty"`
+	// CAS replaces the CAS unique of every strong item from before CASEpoch. A lost write may have
+	// replaced such an item, so a unique that a client still holds must not match.
+	CAS      uint64      `json:"cas,omitempty"`
+	CASEpoch unkai.Epoch `json:"cas_epoch,omitempty"`
+}
+
+// RecoveryLevel is the feature level to which a recovery raises the cluster.
+const RecoveryLevel = 5
+
+// HandshakeID returns the ID that two nodes must share in order to connect.
+func (t *Topology) HandshakeID() uint64 { return cmp.Or(t.Recovery.ID, t.ClusterID) }
+
+// PublicID returns the ID by which clients and backups know the cluster.
+func (t *Topology) PublicID() uint64 { return cmp.Or(t.Recovery.PublicID, t.ClusterID) }
+
+// RestoreID returns the handshake ID of nodes that start from snapshots. It keeps them apart from
+// the running cluster.
+func (t *Topology) RestoreID() uint64 { return ^t.PublicID() }
+
+// IsAwaited reports whether the cluster was restored without the snapshot of node id.
+func (t *Topology) IsAwaited(id unkai.NodeID) bool {
+	n, ok := t.Node(id)
+	return ok && slices.Contains(t.Recovery.Awaited, n.Seat)
+}
+
+// VisibleCAS returns the CAS unique that clients see for a strong item that was accepted in epoch e.
+func (t *Topology) VisibleCAS(e unkai.Epoch, stored uint64) uint64 {
+	if e < t.Recovery.CASEpoch && stored != 0 {
+		return t.Recovery.CAS
+	}
+	return stored
+}
+
+// Survival describes what is left of a cluster.
+type Survival struct {
+	Recovery Recovery
+	// Survivors take part in the recovery. Other members are removed, unless they are awaited.
+	Survivors []unkai.NodeID
+	// Replicas lists the new replicas of each bucket. Holders lists the survivors that have records
+	// of it.
+	Replicas, Holders [][]unkai.NodeID
+	Suspect, Lost     []unkai.Bucket
+	// Counter exceeds every ballot counter that the cluster is known to have used.
+	Counter uint64
+	Now     int64
+}
+
+// A recovery skips the epochs and seats that the lost managers may have issued.
+const (
+	epochGap   = 1 << 16
+	maxSeatGap = 256
+)
+
+// Recover returns the sealed topology in which the survivors continue. Their copies of each bucket
+// must be identical before any node uses it.
+func (t *Topology) Recover(s Survival) (*Topology, error) {
+	if t.Epoch > math.MaxUint32-2*epochGap {
+		return nil, errors.New("topology: all epochs are used up")
+	}
+	next := t.cloneNext()
+	next.prevSeal = nil
+	next.Epoch += epochGap
+	next.RaisedLevel = max(t.RaisedLevel, RecoveryLevel)
+	next.Recovery = s.Recovery
+	next.DataLoss = t.DataLoss.with(s.Suspect, s.Lost)
+	if len(s.Suspect) > 0 {
+		next.Recovery.CASEpoch = next.Epoch
+		next.Recovery.CAS = uint64(unkai.MakeBallot(s.Counter, 0)) // No proposer has seat 0.
+	}
+	if next.Job != nil {
+		next.Job.Outcome = JobCancelled
+		next.finishJob(s.Now)
+	}
+	awaited := next.keepSurvivors(s.Survivors)
+	for b := range next.ReplicaSets {
+		old := &t.ReplicaSets[b]
+		set := ReplicaSet{Epoch: next.Epoch, Replicas: next.seatsOf(s.Replicas[b])}
+		set.PendingDelete = next.mergePendingDeletes(&set, slices.Concat(next.seatsOf(s.Holders[b]), old.Joining, old.Leaving, old.PendingDelete))
+		next.ReplicaSets[b] = set
+	}
+	next.chooseManagers(awaited)
+	if len(awaited) == 0 && (t.Job != nil || next.hasSmallReplicaSets()) {
+		var err error
+		if next, err = next.StartJob(Change{Kind: KindRebalance}, nil, s.Now); err != nil {
+			return nil, err
+		}
+		next.Job.Auto = true
+	}
+	return &next, next.Seal()
+}
+
+// keepSurvivors gives the survivors new seats and removes the lost nodes. It returns the awaited ones.
+func (t *Topology) keepSurvivors(survivors []unkai.NodeID) (awaited []unkai.NodeID) {
+	t.MaxSeat += min(maxSeatGap, (math.MaxUint16-t.MaxSeat)/16)
+	var kept []Node
+	for _, n := range t.Nodes {
+		switch {
+		case slices.Contains(survivors, n.ID):
+			_ = t.assignSeat(&n) // If no seat is left, Survival.Counter alone keeps ballots from repeating.
+		case slices.Contains(t.Recovery.Awaited, n.Seat):
+			awaited = append(awaited, n.ID)
+		default:
+			t.Removed = append(t.Removed, n.ID)
+			continue
+		}
+		kept = append(kept, n)
+	}
+	t.Nodes = kept
+	t.Removed = t.Removed[max(0, len(t.Removed)-maxRemoved):]
+	if len(t.AttachedNodes()) == 0 {
+		for i := range t.Nodes {
+			t.Nodes[i].State, t.Nodes[i].ManualAttach = Attached, false
+		}
+	}
+	return awaited
+}
+
+func (t *Topology) seatsOf(ids []unkai.NodeID) (out []unkai.Seat) {
+	for _, id := range ids {
+		if n, ok := t.Node(id); ok {
+			out = append(out, n.Seat)
+		}
+	}
+	return out
+}
+
+// hasSmallReplicaSets reports whether a bucket has fewer replicas than the attached nodes allow.
+func (t *Topology) hasSmallReplicaSets() bool {
+	want := min(t.N, len(t.AttachedNodes()))
+	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return len(s.Replicas) < want })
+}

@@ -1,0 +1,110 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"unkai"
+	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+	"unkai/internal/store/disk"
+)
+
+// storeDamage describes a store that the node must not serve.
+type storeDamage struct {
+	condition disaster.Condition
+	reason    string
+}
+
+const coverageInterval = 500 * time.Millisecond
+
+// awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An
+// operator's recovery ends the wait through ctx.
+func (n *instance) awaitCoverage(ctx context.Context, damage *storeDamage) error {
+	isAlone := len(n.members.KnownTopology().Nodes) == 1 && !n.members.IsStale()
+	if isAlone && (damage.condition == disaster.Empty || n.servers.http == nil) {
+		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty with a different --data directory; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
+	}
+	n.process.damage.Store(damage)
+	n.process.setPhase("checking whether other replicas hold the data of this node's store")
+	coverage := &recovery.Coverage{
+		Participant: n.recovery,
+		Remotes:     n.remotes,
+		ServingFunc: n.members.ServingFunc,
+		CanVerify:   func(id unkai.NodeID) bool { return n.port == nil || n.port.SupportsRecovery(id) },
+	}
+	for attempt := 0; ; attempt++ {
+		if err := n.members.Refresh(ctx); err != nil {
+			return err
+		}
+		err := n.checkCoverage(ctx, coverage, damage)
+		if err == nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		n.process.setPhase(fmt.Sprintf("waiting: %s, and %v", damage.reason, err))
+		if attempt == 0 {
+			n.cfg.Log.Error("this node keeps its damaged store and does not serve, because it may hold the last copy of some keys",
+				"data", n.cfg.DataDir, "reason", damage.reason, "err", err,
+				"hint", "start the other nodes, or put the right files back and restart this node, or run 'unkai recover'; see docs/RECOVERY.md")
+			n.process.onWaiting()
+		}
+		n.recovery.AnnounceAddress(ctx)
+		select {
+		case err := <-n.process.Failed():
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(coverageInterval):
+		}
+	}
+}
+
+// checkCoverage returns why the damaged store is still needed, or nil.
+func (n *instance) checkCoverage(ctx context.Context, coverage *recovery.Coverage, damage *storeDamage) error {
+	top := n.members.KnownTopology()
+	needsHandoff := damage.condition != disaster.Empty && top.HasEventualKeys() && n.cfg.Engine == nil
+	if err := coverage.Check(ctx, top); err != nil || !needsHandoff {
+		return err
+	}
+	cfg, err := n.diskConfig(top.Buckets)
+	if err != nil {
+		return err
+	}
+	reader, err := disk.OpenReader(cfg)
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	err = coverage.HandOff(ctx, top, func(yield func(store.Entry) bool) {
+		for {
+			if r, ok := reader.Next(); !ok || !r.IsUnreadable && !yield(r.Entry) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return coverage.Check(ctx, top)
+}
+
+// mayDropBucket reports whether this node may delete its former copy of a bucket. That copy may be
+// the last one while the bucket's replicas are down.
+func (n *instance) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
+	isServing, serving := n.members.ServingFunc(top), 0
+	for _, id := range top.Route(b).CurrentReplicas() {
+		if isServing(id) {
+			serving++
+		}
+	}
+	if n.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {
+		return true
+	}
+	for range n.store.engine.Scan(b) {
+		return false
+	}
+	return true
+}

@@ -1,0 +1,161 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+	"unkai/internal/store"
+	"unkai/internal/store/disk"
+)
+
+// openJournal finishes a committed recovery, and rejects a node that a recovery has fenced.
+func (n *instance) openJournal() error {
+	journal, installed, err := recovery.OpenJournal(n.dir)
+	if err != nil {
+		return err
+	}
+	n.journal = journal
+	if installed {
+		n.cfg.Restored = false
+		n.cfg.Log.Info("finished a recovery")
+	}
+	if journal.IsFenced() && !n.cfg.Restored {
+		return fmt.Errorf("%s: %w", n.cfg.DataDir, recovery.ErrFenced)
+	}
+	return nil
+}
+
+func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
+	return recovery.New(recovery.Config{
+		Self:        n.id,
+		Dir:         n.dir,
+		Journal:     n.journal,
+		Members:     n.members,
+		Network:     network,
+		RPC:         n.inbound.rpc,
+		Address:     n.peerAddress,
+		Join:        n.cfg.Join,
+		Restored:    n.cfg.Restored,
+		StoreStatus: n.storeStatus,
+		Interrupt:   n.process.interrupt,
+		OnPhase:     n.process.setPhase,
+		NewID:       n.randomID,
+		Now:         n.cfg.Now,
+		Log:         n.cfg.Log,
+	})
+}
+
+func (n *instance) recoveryOperator() *recovery.Operator {
+	return &recovery.Operator{Participant: n.recovery, ResolveNode: n.jobs.ResolveNode, ChangeTopology: n.members.ChangeTopology}
+}
+
+func (n *instance) storeStatus() recovery.StoreStatus {
+	s := recovery.StoreStatus{IsMemory: n.cfg.Store == StoreMemory}
+	switch damage, p := n.process.damage.Load(), n.components.Load(); {
+	case damage != nil:
+		s.Condition, s.Reason = damage.condition, damage.reason
+	case p != nil:
+		if s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets()); s.Corrupt != nil {
+			s.Reason = "the store has corrupt records"
+		}
+	case n.hasLostMemory() || n.members.KnownTopology() == nil:
+		s.Condition, s.Reason = disaster.Empty, "the node has restarted without its data"
+	}
+	return s
+}
+
+// inspectSnapshot finds out whether a restored store is damaged, before other nodes ask.
+func (n *instance) inspectSnapshot() error {
+	if !n.recovery.IsRestoring() || n.recovery.Pending() != nil || n.cfg.Store == StoreMemory {
+		return nil
+	}
+	damage, err := classifyOpenError(n.openEngine(n.members.KnownTopology().Buckets))
+	n.process.damage.Store(damage)
+	return err
+}
+
+// runRecovery replaces the rest of the startup. It always returns an error, usually because the
+// next step needs a restart.
+func (n *instance) runRecovery(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case err := <-n.process.Failed():
+			n.process.interrupt(err)
+		case <-ctx.Done():
+		}
+	}()
+	if n.members.KnownTopology() != nil {
+		n.process.onWaiting()
+	}
+	switch {
+	case n.recovery.Pending() == nil:
+		return n.recovery.GatherSnapshots(ctx)
+	case n.hasLostMemory() && n.journal.HasInventory():
+		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
+	}
+	return n.recovery.Run(ctx, recoveringStore{n, n.recovery.Pending().Buckets})
+}
+
+// recoveringStore implements recovery.Store.
+type recoveringStore struct {
+	instance *instance
+	buckets  int
+}
+
+func (s recoveringStore) Open() (store.Engine, error) {
+	n := s.instance
+	if n.hasLostMemory() {
+		if err := n.journal.SetCondition(disaster.Empty); err != nil {
+			return nil, err
+		}
+	}
+	damage, err := classifyOpenError(n.openEngine(s.buckets))
+	switch {
+	case damage == nil:
+		return n.store.engine, err
+	case n.journal.HasInventory():
+		return nil, fmt.Errorf("the store was damaged during a recovery: %s; put the right files back, or repeat 'unkai recover' with this node in --lost", damage.reason)
+	}
+	if err := n.journal.SetCondition(damage.condition); err != nil {
+		return nil, err
+	}
+	return s.salvageWith(disk.Salvage)
+}
+
+func (s recoveringStore) Rebuild() (store.Engine, error) {
+	n := s.instance
+	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
+		return nil, errors.New("the store is corrupt, and only a disk store can be rebuilt")
+	}
+	if err := n.closeEngine(); err != nil {
+		return nil, err
+	}
+	return s.salvageWith(disk.Rebuild)
+}
+
+func (s recoveringStore) salvageWith(salvage func(disk.Config) (disk.SalvageReport, error)) (store.Engine, error) {
+	n := s.instance
+	cfg, err := n.diskConfig(s.buckets)
+	if err != nil {
+		return nil, err
+	}
+	report, err := salvage(cfg)
+	if err != nil {
+		return nil, err
+	}
+	n.logSalvage(cfg.Dir, report)
+	err = n.openEngine(s.buckets)
+	return n.store.engine, err
+}
+
+func (n *instance) logSalvage(dir string, report disk.SalvageReport) {
+	n.cfg.Log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.KeptIn,
+		"hint", "check the disk; delete the kept files when you no longer need them")
+}

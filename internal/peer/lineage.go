@@ -1,0 +1,70 @@
+package peer
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"unkai"
+)
+
+// Lineage relates a node's cluster ID to other IDs of the same cluster. A recovery replaces the ID,
+// which disconnects the nodes that did not take part.
+type Lineage struct {
+	// Fenced lists the IDs that the current one has replaced.
+	Fenced []uint64
+	// Alias, if not 0, is another ID that the listener accepts from this dialer.
+	Alias uint64
+}
+
+// Mismatch describes a listener that has rejected this process because of its cluster ID.
+type Mismatch struct {
+	Node    unkai.NodeID
+	Cluster uint64
+	Lineage
+	// IsMember means that the listener is a known node at its known address. Otherwise it may belong
+	// to a copy of the cluster.
+	IsMember bool
+}
+
+func (t *Transport) reportMismatch(addr string, h *hello) {
+	if t.cfg.OnMismatch != nil {
+		r := (*t.peers.Load())[h.self]
+		t.cfg.OnMismatch(Mismatch{Node: h.self, Cluster: h.cluster, Lineage: h.lineage, IsMember: r != nil && r.currentAddr() == addr})
+	}
+}
+
+// Fences reports whether the listener's cluster has replaced the given ID.
+func (m *Mismatch) Fences(cluster uint64) bool { return slices.Contains(m.Fenced, cluster) }
+
+// Admits reports whether a listener with this lineage accepts a dialer's cluster ID.
+func (l *Lineage) Admits(listener, dialer uint64) bool {
+	return listener == 0 || dialer == 0 || dialer == listener || dialer == l.Alias
+}
+
+// maxFenced keeps a hello below maxHelloLen.
+const maxFenced = 64
+
+// appendTo appends the alias (8), the number of fenced IDs (1) and those IDs (8 each).
+func (l *Lineage) appendTo(b []byte) []byte {
+	if l.Alias == 0 && len(l.Fenced) == 0 {
+		return b
+	}
+	fenced := l.Fenced[:min(len(l.Fenced), maxFenced)]
+	b = append(binary.LittleEndian.AppendUint64(b, l.Alias), byte(len(fenced)))
+	for _, id := range fenced {
+		b = binary.LittleEndian.AppendUint64(b, id)
+	}
+	return b
+}
+
+func parseLineage(b []byte) (l Lineage) {
+	const headerLen = 9
+	if len(b) < headerLen || len(b) < headerLen+8*int(b[8]) {
+		return l
+	}
+	l.Alias = binary.LittleEndian.Uint64(b)
+	for i := range min(int(b[8]), maxFenced) {
+		l.Fenced = append(l.Fenced, binary.LittleEndian.Uint64(b[headerLen+8*i:]))
+	}
+	return l
+}
