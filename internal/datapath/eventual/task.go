@@ -316,6 +316,22 @@ func (t *task) mayBeHiddenByCorruption() bool {
 	return corrupt && intact < max(1, len(t.route.Members)-1)
 }
 
+// isCoveredByPeers reports whether enough other replicas have responded to stand in for a corrupt
+// local record. Until then, that record may be the newest copy, and its file may be put back.
+func (t *task) isCoveredByPeers() bool {
+	others, intact := 0, 0
+	for _, id := range t.route.CurrentReplicas() {
+		if id == 0 || id == t.batch.coord.cfg.Self {
+			continue
+		}
+		others++
+		if slices.ContainsFunc(t.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK }) {
+			intact++
+		}
+	}
+	return intact >= min(others, t.batch.top.CoveringReplicas(t.bucket))
+}
+
 // awaitsFirstReplica reports whether the operation has asked other nodes, and no replica has
 // responded yet.
 func (t *task) awaitsFirstReplica() bool {
@@ -362,6 +378,12 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	next := t.outcome.Record
 	t.written = t.outcome.Changed
+	if req.args.WasCorrupt && !t.written && !t.isCoveredByPeers() {
+		if bt.repairOnly {
+			t.err = errOnlyCorruptCopies
+		}
+		return old, false
+	}
 	// Carry over or update the access metadata.
 	req.Fetched, req.Accessed = req.Found.Fetched, req.Found.LastAccess
 	res := &t.outcome.Result
