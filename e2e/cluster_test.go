@@ -32,7 +32,8 @@ type member struct {
 type cluster struct {
 	t                 testing.TB
 	members           []*member
-	useDefaultTimeout bool // Omit longTimeoutFlag
+	useDefaultTimeout bool     // Omit longTimeoutFlag
+	flags             []string // For every node
 }
 
 // growTo starts nodes until there are n, and waits until all are attached.
@@ -47,6 +48,13 @@ func (c *cluster) growTo(n int) {
 
 // startNode starts the process of node i. It reuses the node's addresses, if it has any.
 func (c *cluster) startNode(i int, join string) {
+	c.t.Helper()
+	c.launchNode(i, join)
+	c.members[i].awaitLog(c.t, `"msg":"serving"`) // It accepts clients once enough other nodes are up
+}
+
+// launchNode is like startNode, but does not wait.
+func (c *cluster) launchNode(i int, join string, flags ...string) {
 	c.t.Helper()
 	m := c.members[i]
 	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
@@ -71,9 +79,8 @@ func (c *cluster) startNode(i int, join string) {
 		args = append(args, longTimeoutFlag)
 	}
 	command := append(slices.Clone(m.commandPrefix), program)
-	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), command[0], append(command[1:], args...)...)
+	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), command[0], slices.Concat(command[1:], args, c.flags, flags)...)
 	m.addr, m.httpAddr = addr, httpAddr
-	m.awaitLog(c.t, `"msg":"serving"`) // It accepts clients once enough other nodes are up
 }
 
 // nodeList holds the fields of /v1/nodes that the tests use.

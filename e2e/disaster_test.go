@@ -1,0 +1,239 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bradfitz/gomemcache/memcache"
+
+	"unkai/internal/api"
+)
+
+// No node gives up its store after a failed mount on all of them, not even with --restored.
+func TestDisasterStoresMissing(t *testing.T) {
+	c := newDisasterCluster(t, 3)
+	c.stopNodes(0, 1, 2)
+	c.moveStores("store", "../away")
+	c.launchNodes(0, 1, 2)
+	c.awaitWaiting(0, 1, 2)
+	c.stopNodes(0, 1, 2)
+	for i := range c.members {
+		c.launchNode(i, "", "--restored")
+	}
+	for _, m := range c.members {
+		eventually(t, "the restore stops", func() error {
+			if out, err := c.runCLI(m, "status", "--json"); !strings.Contains(out, "no snapshot holds 64") {
+				return errors.Join(err, errors.New(out))
+			}
+			return nil
+		})
+	}
+	c.stopNodes(0, 1, 2)
+	c.moveStores("../away", "store")
+	c.launchNodes(0, 1, 2)
+	c.expectAll(c.members[1], "old")
+}
+
+// A clean-up of *.log files deletes no other data, and the operator can accept what is left.
+func TestDisasterLogsDeleted(t *testing.T) {
+	t.Parallel()
+	for _, all := range [][]int{{0}, {0, 1, 2}} {
+		t.Run(fmt.Sprint(len(all)), func(t *testing.T) {
+			c := newDisasterCluster(t, len(all))
+			c.stopNodes(all...)
+			c.launchNodes(all...)
+			c.awaitStable(len(all))
+			c.stopNodes(all...)
+			for _, i := range all {
+				c.check(os.Remove(c.newestWAL(i)))
+			}
+			c.launchNodes(all...)
+			c.awaitWaiting(all...)
+			if result := c.runRecover(c.members[0]); len(result.Suspect) != 64 {
+				t.Errorf("the result is %+v, want 64 suspect buckets", result)
+			}
+			c.expectAll(c.members[0], "old")
+		})
+	}
+}
+
+// A replica that has lost the end of its WAL does not outvote the only other one with those writes.
+func TestDisasterWALTruncated(t *testing.T) {
+	c := newDisasterCluster(t, 3)
+	c.stopNodes(2)
+	c.setAll(c.members[0], "new")
+	c.members[1].kill(t)
+	c.stopNodes(0)
+	c.check(os.Truncate(c.newestWAL(1), 1000))
+	c.launchNodes(1, 2)
+	c.awaitWaiting(1)
+	c.expectErrors(c.members[2])
+	c.launchNodes(0)
+	c.expectAll(c.members[2], "new")
+	c.awaitStable(3)
+}
+
+// A copy that can reach the original neither writes to it nor stops it, and gets its own identity.
+func TestDisasterStagingCopy(t *testing.T) {
+	c := newDisasterCluster(t, 3)
+	c.stopNodes(0, 1, 2)
+	staging := disasterCluster{&cluster{t: t, flags: c.flags}, t}
+	for _, m := range c.members {
+		staging.members = append(staging.members, &member{dir: copyDir(t, m.dir), peer: freeAddr(t)})
+	}
+	c.launchNodes(0, 1)
+	gateway := c.startGateway(c.members[0].peer)
+	for i := range staging.members {
+		staging.launchNode(i, staging.members[0].peer+","+c.members[0].peer, "--restored")
+	}
+	staging.awaitStable(3)
+	staging.expectAll(staging.members[2], "old")
+	staging.setAll(staging.members[2], "staging")
+	staging.runRecover(staging.members[1], "--new-identity")
+	staging.expectAll(staging.members[0], "staging")
+	c.launchNodes(2)
+	c.awaitStable(3)
+	c.expectAll(gateway, "old")
+	var original, copied api.NodeList
+	c.check(errors.Join(c.members[0].getJSON("/v1/nodes", &original), staging.members[0].getJSON("/v1/nodes", &copied)))
+	if original.Cluster == copied.Cluster {
+		t.Errorf("both clusters have the ID %s", copied.Cluster)
+	}
+}
+
+// The newest snapshot wins, also for keys whose tombstones it has purged, and also if it starts
+// after the others have begun to serve.
+func TestDisasterMismatchedSnapshots(t *testing.T) {
+	requireFullTier(t) // It waits for a purge. internal/node has the same test in virtual time.
+	c := newDisasterCluster(t, 3)
+	c.stopNodes(0, 1)
+	old := []string{copyDir(t, c.members[0].dir), copyDir(t, c.members[1].dir)}
+	c.launchNodes(0, 1)
+	c.awaitStable(3)
+	c.setAll(c.members[2], "new")
+	for i := range disasterKeys / 2 {
+		c.check(c.clientOf(c.members[2]).Delete(disasterKey(i)))
+	}
+	eventually(t, "the tombstones are purged", func() error {
+		if s := c.awaitStatus(c.members[2]).Store; s.Tombstones > 0 || s.Items != disasterKeys/2 {
+			return fmt.Errorf("%d items, %d tombstones", s.Items, s.Tombstones)
+		}
+		return nil
+	})
+	c.stopNodes(0, 1, 2)
+	for i, dir := range old {
+		c.members[i].dir = dir
+		c.launchNode(i, "", "--restored")
+	}
+	c.expectAll(c.members[0], "old")
+	c.launchNode(2, "", "--restored")
+	c.awaitStable(3)
+	if got := c.countVersions(c.members[0]); got[""] != disasterKeys/2 || got["new"] != disasterKeys/2 {
+		t.Errorf("the keys have the versions %v", got)
+	}
+	if c.awaitStatus(c.members[0]).DataLoss == nil {
+		t.Error("no bucket is suspect")
+	}
+}
+
+// The survivor of two nodes has every write.
+func TestDisasterOnlyManagerLost(t *testing.T) {
+	c := newDisasterCluster(t, 2)
+	if result := c.runRecover(c.members[1], c.loseNodes(0)); result.Exact != 64 {
+		t.Errorf("the result is %+v, want 64 exact buckets", result)
+	}
+	c.expectAll(c.members[1], "old")
+}
+
+func TestDisasterMajorityLost(t *testing.T) {
+	c := newDisasterCluster(t, 3)
+	survivor, gateway := c.members[2], c.startGateway(c.members[0].peer)
+	c.expectAll(gateway, "old")
+	before, err := c.clientOf(gateway).Get(disasterKey(0))
+	c.check(err)
+	c.awaitExitCode(3, survivor, "recover", "--yes", "--lost", c.members[0].peer)
+	lost := c.loseNodes(0, 1)
+	c.awaitExitCode(3, survivor, "recover", "--yes", "--lost", c.members[0].peer)
+	if result := c.runRecover(survivor, lost); len(result.Suspect) != 64 {
+		t.Errorf("the result is %+v, want 64 suspect buckets", result)
+	}
+	if c.runRecover(survivor, lost).Needed {
+		t.Error("a repeated command started another recovery")
+	}
+	c.expectAll(gateway, "old")
+	client := c.clientOf(gateway)
+	if err := client.CompareAndSwap(before); !errors.Is(err, memcache.ErrCASConflict) {
+		t.Errorf("a CAS unique from before the recovery got %v", err)
+	}
+	after, err := client.Get(disasterKey(0))
+	c.check(err)
+	c.check(client.CompareAndSwap(after))
+
+	c.launchNodes(0, 1)
+	for _, m := range c.members[:2] {
+		if code := m.awaitExit(t); code != 6 || !strings.Contains(m.output.String(), "is fenced") {
+			t.Errorf("a lost node exited with %d", code)
+		}
+	}
+	if out := c.awaitExitCode(0, survivor, "keys", "--suspect"); strings.Count(out, "key") < disasterKeys {
+		t.Errorf("the suspect keys are %q", out)
+	}
+	c.awaitExitCode(0, survivor, "recover", "--acknowledge")
+	if loss := c.awaitStatus(survivor).DataLoss; loss != nil {
+		t.Errorf("after the acknowledgment, the status has %+v", loss)
+	}
+	c.members = c.members[2:]
+	c.growTo(3)
+	c.expectAll(c.members[2], "old")
+}
+
+// A backup fills the buckets that have lost all replicas, and changes no other key.
+func TestDisasterBucketsLost(t *testing.T) {
+	c := newDisasterCluster(t, 5)
+	survivor, backup := c.members[4], t.TempDir()
+	c.awaitExitCode(0, survivor, "backup", backup)
+	c.setAll(survivor, "new")
+	c.awaitExitCode(0, survivor, "repair")
+	result := c.runRecover(survivor, c.loseNodes(0, 1, 2, 3))
+	got := c.countVersions(survivor)
+	if len(result.Lost) == 0 || got[""] == 0 || got[""]+got["new"] != disasterKeys {
+		t.Fatalf("%d buckets are lost, and the keys have the versions %v", len(result.Lost), got)
+	}
+	c.awaitExitCode(0, survivor, "restore", backup, "--lost-buckets")
+	if filled := c.countVersions(survivor); filled["old"] != got[""] || filled["new"] != got["new"] {
+		t.Errorf("the restore changed the versions from %v to %v", got, filled)
+	}
+}
+
+// A recovery requires the operate permission, also on a node that does not serve, and is audited.
+func TestDisasterWithUsersAndTLS(t *testing.T) {
+	dir := createCertificates(t)
+	path := func(name string) string { return filepath.Join(dir, name) }
+	c := newDisasterCluster(t, 3, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", path("ca.crt"), "--tls-optional", "listen,http")
+	m := c.members[0]
+	c.check(os.WriteFile(path("password"), []byte("word\n"), 0o600))
+	for user, can := range map[string]string{"ops": "operate", "app": "read"} {
+		c.check(os.WriteFile(path(user), []byte(user+":word\n"), 0o600))
+		c.awaitExitCode(0, m, "user", "add", user, "--can", can, "--password-file", path("password"))
+	}
+	c.awaitExitCode(0, m, "user", "require", "--yes")
+	lost := c.loseNodes(2)
+	c.stopNodes(0)
+	c.check(os.Remove(c.newestWAL(0)))
+	c.launchNodes(0)
+	m.awaitLog(t, "keeps its damaged store")
+	for want, login := range map[string][]string{"authentication": nil, "permission denied": {"--login", path("app")}} {
+		if out, err := c.runCLI(m, append([]string{"recover", "--yes", lost}, login...)...); err == nil || !strings.Contains(out, want) {
+			t.Fatalf("got %v, want %q: %s", err, want, out)
+		}
+	}
+	c.runRecover(m, lost, "--tls-ca", path("ca.crt"), "--login", path("ops"))
+	m.awaitLog(t, `"action":"recover"`)
+	if out := c.awaitExitCode(0, m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
+		t.Errorf("the key is %.20q", out)
+	}
+}
