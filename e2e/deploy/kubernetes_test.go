@@ -5,6 +5,7 @@ package deploy
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -93,6 +94,9 @@ func (d *deployment) testFirstStart(t *testing.T) {
 
 func (d *deployment) awaitStartUnderLoad(t *testing.T) {
 	t.Helper()
+	// A connection attempt before kube-proxy knows the Service leaves a conntrack entry without NAT.
+	// For two minutes, that entry would break any connection with the same source port.
+	awaitOutput(t, "iptables-save", strings.TrimSuffix(d.gateway, ":11211")+"/32")
 	d.runUnderLoad(t, load{address: d.gateway, mayFail: true}, func() {
 		awaitCluster(t, 3)
 		awaitGateways(t)

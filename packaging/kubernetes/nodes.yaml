@@ -124,6 +124,7 @@ spec:
           readinessProbe:
             httpGet: {path: "/readyz?replicas", port: metrics}
             # Gives gateways time to reconnect before the next pod can be evicted.
+            initialDelaySeconds: 10
             successThreshold: 3
             periodSeconds: 5
             timeoutSeconds: 3
