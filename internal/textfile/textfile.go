@@ -45,7 +45,7 @@ func Decode(file []byte) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// AllEncodings returns a text in each supported encoding, for tests.
+// AllEncodings returns a text in each supported encoding.
 func AllEncodings(text []byte) [][]byte {
 	files := [][]byte{text, append(bytes.Clone(bomUTF8), text...), bytes.Clone(bomUTF16LE), bytes.Clone(bomUTF16BE)}
 	for _, unit := range utf16.Encode([]rune(string(text))) {
