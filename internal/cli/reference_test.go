@@ -89,26 +89,64 @@ func formatText(text string) string {
 	return quotedCommand.ReplaceAllString(text, "`$1`")
 }
 
-// generateCommands returns an index of all commands, followed by the help of each.
+// connectionFlags are the flags of every command that connects to a cluster.
+var connectionFlags = []string{configFlag, "http", "login", "tls-ca", "tls-cert", "tls-key"}
+
+// describeConnectionFlags returns the help entries of the connection flags, or nil if cmd lacks one.
+func describeConnectionFlags(cmd *cobra.Command) (entries []string) {
+	for _, name := range connectionFlags {
+		f := cmd.Flag(name)
+		if f == nil || f.Hidden {
+			return nil
+		}
+		single := pflag.NewFlagSet("", pflag.ContinueOnError)
+		single.AddFlag(f)
+		entries = append(entries, formatFlags(single))
+	}
+	return entries
+}
+
+// formatCommand returns the help of cmd, with a link in place of the shared flag entries.
+func formatCommand(t *testing.T, cmd *cobra.Command, shared []string) string {
+	var out bytes.Buffer
+	cmd.SetOut(&out)
+	if err := cmd.Help(); err != nil {
+		t.Fatal(err)
+	}
+	help, link := out.String(), ""
+	for _, entry := range describeConnectionFlags(cmd) {
+		if slices.Contains(shared, entry) {
+			help = strings.Replace(help, entry, "", 1)
+			link = "\nAlso accepts the [connection flags](#connection-flags).\n"
+		}
+	}
+	help = strings.TrimSuffix(help, "\nFlags:\n")
+	return fmt.Sprintf("\n## %s\n\n```text\n%s```\n%s", cmd.CommandPath(), help, link)
+}
+
+// generateCommands returns an index of all commands, their shared flags, and the help of each.
 func generateCommands(t *testing.T) string {
-	var index, sections string
+	root := newRootCommand(&app{})
+	status, _, err := root.Find([]string{"status"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	shared := describeConnectionFlags(status)
+	sections := "\n## Connection flags\n\nEvery command that connects to a cluster accepts these flags. Its section repeats one only if the\n" +
+		"description differs.\n\n```text\n" + strings.Join(shared, "") + "```\n"
+	var index string
 	var describe func(cmd *cobra.Command)
 	describe = func(cmd *cobra.Command) {
 		name := cmd.CommandPath()
-		var help bytes.Buffer
-		cmd.SetOut(&help)
-		if err := cmd.Help(); err != nil {
-			t.Fatal(err)
-		}
 		index += formatRow(fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-")), formatText(cmd.Short))
-		sections += fmt.Sprintf("\n## %s\n\n```text\n%s```\n", name, &help)
+		sections += formatCommand(t, cmd, shared)
 		for _, sub := range cmd.Commands() {
 			if sub.IsAvailableCommand() {
 				describe(sub)
 			}
 		}
 	}
-	commands := newRootCommand(&app{}).Commands()
+	commands := root.Commands()
 	for _, group := range rootGroups {
 		index += formatHeader(group.title, "Command", "Description")
 		for _, name := range group.names {
