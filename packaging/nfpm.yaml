@@ -47,6 +47,8 @@ contents:
     type: tree
   - src: monitoring/*
     dst: /usr/share/doc/unkai/monitoring/
+  - src: CHANGELOG.md
+    dst: /usr/share/doc/unkai/changelog
   - src: LICENSE
     dst: /usr/share/doc/unkai/copyright
 scripts:
