@@ -43,6 +43,7 @@ func TestKubernetes(t *testing.T) {
 	runStep(t, "lost volume", d.withoutFailures(testLostVolume))
 	runStep(t, "scale up and down", d.withoutFailures(testScaling))
 	runStep(t, "restart of all pods", d.testRestartOfAllPods)
+	runStep(t, "damaged stores", d.testDamagedStores)
 	runStep(t, "sidecar", testSidecar)
 	runStep(t, "backup and restore", d.testBackupAndRestore)
 }
@@ -191,6 +192,25 @@ func (d *deployment) testRestartOfAllPods(t *testing.T) {
 		awaitCluster(t, 3)
 		awaitGateways(t)
 	})
+}
+
+// Nodes that wait for an operator are not ready, and the liveness probe does not restart them.
+func (d *deployment) testDamagedStores(t *testing.T) {
+	// A restart moves all writes out of the WALs, so the recovery can return every key.
+	run(t, "kubectl delete"+nodePods)
+	awaitCluster(t, 3)
+	run(t, "kubectl scale statefulset/unkai --replicas 0")
+	awaitOutput(t, "kubectl get"+nodePods+"-o name | wc -l", "0")
+	run(t, "rm /var/lib/volumes/*/store/*.log; kubectl scale statefulset/unkai --replicas 3")
+	awaitOutput(t, "kubectl get"+nodePods+"| grep -c Running", "3")
+	// The liveness probe allows 60 seconds.
+	expectFailure(t, "kubectl wait pod/unkai-0 --for condition=Ready --timeout 80s", "timed out")
+	t.Log(run(t, unkai+"recover --yes"))
+	awaitOutput(t, unkai+"recover --acknowledge", "")
+	awaitCluster(t, 3)
+	awaitGateways(t)
+	expectOutput(t, "kubectl get"+nodePods+"-o jsonpath={..restartCount}", "0 0 0")
+	checkKeys(t, d.gateway, d.keys)
 }
 
 func testSidecar(t *testing.T) {
