@@ -53,7 +53,14 @@ func (n *instance) statusSources() *status.Sources {
 	if p == nil {
 		return nil
 	}
-	return &status.Sources{FillStatus: n.fillStatus, Replica: p.Replica, KeyCounter: p.KeyCounter, HotKeys: &p.HotKeys, SlowLog: &p.SlowLog, History: &p.History}
+	return &status.Sources{
+		FillStatus: n.fillStatus,
+		Replica:    p.Replica,
+		KeyCounter: p.KeyCounter,
+		HotKeys:    &p.HotKeys,
+		SlowLog:    &p.SlowLog,
+		History:    &p.History,
+	}
 }
 
 // storeFaults returns the damage or the unrestored corruption of the store. A missing file does not
@@ -76,49 +83,104 @@ func (n *instance) storeFaults() api.StoreFaults {
 func (n *instance) fillStatus(out *api.Status) {
 	p, m := n.components.Load(), n.members.ManagerStats()
 	leaderSince := p.Controller.LeaderSince()
-	e, c, ev, throttleState := p.Engine.Stats(), p.Coordinator.Stats(), p.Eventual.Stats(), p.Throttle.State()
+	c, ev := p.Coordinator.Stats(), p.Eventual.Stats()
+	throttleState := p.Throttle.State()
 	reads, writes := p.Throttle.RecentLatency()
-	out.Store = &api.StoreStatus{
-		Kind: n.cfg.Store, Sync: n.cfg.syncPolicy(),
-		Items: e.Items, Tombstones: e.Tombstones, Bytes: e.Bytes, Used: e.UsedBytes, Limit: e.LimitBytes, Full: e.Full, Corrupt: e.Corrupt,
-		Writes: e.Writes, Syncs: e.Syncs, CacheHits: e.CacheHits, CacheMisses: e.CacheMisses, CacheBytes: e.CacheBytes,
-		UnreadableValues: p.Indexes.UnreadableValues(), Evictions: p.Limiter.Evictions(), IndexBacklog: p.Indexes.Backlog(), Scanned: p.Replica.ScannedRecords(),
-	}
-	backlog := p.Sweeper.Backlog()
-	out.Store.ExpiryBacklogSeconds, out.Store.PurgeBacklogSeconds = int64(backlog.Expiry.Seconds()), int64(backlog.Purge.Seconds())
-	out.Store.SweepBacklogBuckets = int64(backlog.Scans)
-	out.Store.Scanned["index_cleanup"] = p.Indexes.ScannedRecords()
-	if engine, ok := p.Engine.(*disk.Engine); ok {
-		out.Store.SyncDurations = engine.SyncDurations()
-	}
+	out.Store = n.storeCounters(p)
 	out.Clients = stats.Clients(p.Memcache, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Operations = stats.Operations(p.Router)
-	out.Latencies = &api.Latencies{Reads: api.NewLatency(reads.Batches, reads.P99), Writes: api.NewLatency(writes.Batches, writes.P99)}
-	out.Eventual = &api.EventualStats{UnderReplicated: ev.UnderReplicated, Hinted: ev.Hinted, HandedOff: ev.HandedOff, PeerReads: ev.PeerReads}
+	out.Operations.Prepared = c.Prepared
+	out.Operations.Hedged = c.Hedged
+	out.Operations.SiblingReads = ev.SiblingReads
+	out.Operations.KeysTransferred = p.Migrator.TransferredRecords()
+	out.Operations.BytesTransferred = p.Migrator.TransferredBytes()
+	out.Latencies = &api.Latencies{
+		Reads:  api.NewLatency(reads.Batches, reads.P99),
+		Writes: api.NewLatency(writes.Batches, writes.P99),
+	}
+	out.Eventual = &api.EventualStats{
+		UnderReplicated: ev.UnderReplicated,
+		Hinted:          ev.Hinted,
+		HandedOff:       ev.HandedOff,
+		PeerReads:       ev.PeerReads,
+	}
 	out.Manager = &api.ManagerStatus{
-		IsManager: slices.Contains(n.members.Topology().Managers, n.id), IsLeader: leaderSince != 0, LeaderSince: leaderSince,
-		Rounds: m.Rounds, TopologyChanges: m.TopologyChanges, TopologyChangedAt: m.ChangedAt,
+		IsManager:         slices.Contains(n.members.Topology().Managers, n.id),
+		IsLeader:          leaderSince != 0,
+		LeaderSince:       leaderSince,
+		Rounds:            m.Rounds,
+		TopologyChanges:   m.TopologyChanges,
+		TopologyChangedAt: m.ChangedAt,
 	}
 	out.Repair = p.repairStatus(n.cfg.Now())
-	out.Throttle = api.ThrottleStatus{Throughput: throttleState.Throughput, Limit: throttleState.RateLimit, LatencyRatio: throttleState.LatencyRatio, SlowReceiver: throttleState.SlowReceiver, Rebuilding: throttleState.Rebuilding}
-	o := out.Operations
-	o.Prepared, o.Hedged, o.KeysTransferred, o.SiblingReads = c.Prepared, c.Hedged, p.Migrator.TransferredRecords(), ev.SiblingReads
-	o.BytesTransferred, out.Throttle.CopiedBytes = p.Migrator.TransferredBytes(), p.Throttle.CopiedBytes()
+	out.Throttle = api.ThrottleStatus{
+		Throughput:   throttleState.Throughput,
+		Limit:        throttleState.RateLimit,
+		LatencyRatio: throttleState.LatencyRatio,
+		SlowReceiver: throttleState.SlowReceiver,
+		Rebuilding:   throttleState.Rebuilding,
+		CopiedBytes:  p.Throttle.CopiedBytes(),
+	}
 	if hints := p.Eventual.Hints(); hints != nil {
 		h := hints.StoreStats()
 		out.Eventual.Hints, out.Eventual.HintBytes = h.Items+h.Tombstones, h.Bytes
 	}
 }
 
+func (n *instance) storeCounters(p *components) *api.StoreStatus {
+	e, backlog := p.Engine.Stats(), p.Sweeper.Backlog()
+	out := &api.StoreStatus{
+		Kind:                 n.cfg.Store,
+		Sync:                 n.cfg.syncPolicy(),
+		Items:                e.Items,
+		Tombstones:           e.Tombstones,
+		Bytes:                e.Bytes,
+		Used:                 e.UsedBytes,
+		Limit:                e.LimitBytes,
+		Full:                 e.Full,
+		Corrupt:              e.Corrupt,
+		Writes:               e.Writes,
+		Syncs:                e.Syncs,
+		CacheHits:            e.CacheHits,
+		CacheMisses:          e.CacheMisses,
+		CacheBytes:           e.CacheBytes,
+		UnreadableValues:     p.Indexes.UnreadableValues(),
+		Evictions:            p.Limiter.Evictions(),
+		IndexBacklog:         p.Indexes.Backlog(),
+		Scanned:              p.Replica.ScannedRecords(),
+		ExpiryBacklogSeconds: int64(backlog.Expiry.Seconds()),
+		PurgeBacklogSeconds:  int64(backlog.Purge.Seconds()),
+		SweepBacklogBuckets:  int64(backlog.Scans),
+	}
+	out.Scanned["index_cleanup"] = p.Indexes.ScannedRecords()
+	if engine, ok := p.Engine.(*disk.Engine); ok {
+		out.SyncDurations = engine.SyncDurations()
+	}
+	return out
+}
+
 func (p *components) repairStatus(now int64) *api.RepairStatus {
 	r, records, scrub := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
 	out := &api.RepairStatus{
-		Unreconciled: r.Unreconciled, Equal: r.Compared, Different: r.Differed, RecordsInstalled: records.Installed.Load(), RecordsSent: records.Sent.Load(),
-		Rounds: records.Rounds.Load(), Failed: records.Failed.Load(), Bytes: records.BytesSent.Load() + records.BytesReceived.Load(), Purged: p.Replica.Stats().Purged,
-		CorruptKeys: p.Replica.CorruptCount(), Restored: p.Replica.RestoredCount(), PurgeBacklog: []api.PurgeBacklog{},
-		Scrubbed: scrub.Records, ScrubPasses: scrub.Passes, ScrubCorrupt: scrub.Corrupt, ScrubBucket: scrub.Bucket, ScrubMismatches: scrub.Mismatches,
-		RebuildBacklog: p.Repairer.RebuildBacklog(),
+		Unreconciled:     r.Unreconciled,
+		Equal:            r.Compared,
+		Different:        r.Differed,
+		RecordsInstalled: records.Installed.Load(),
+		RecordsSent:      records.Sent.Load(),
+		Rounds:           records.Rounds.Load(),
+		Failed:           records.Failed.Load(),
+		Bytes:            records.BytesSent.Load() + records.BytesReceived.Load(),
+		Purged:           p.Replica.Stats().Purged,
+		CorruptKeys:      p.Replica.CorruptCount(),
+		Restored:         p.Replica.RestoredCount(),
+		PurgeBacklog:     []api.PurgeBacklog{},
+		Scrubbed:         scrub.Records,
+		ScrubPasses:      scrub.Passes,
+		ScrubCorrupt:     scrub.Corrupt,
+		ScrubBucket:      scrub.Bucket,
+		ScrubMismatches:  scrub.Mismatches,
+		RebuildBacklog:   p.Repairer.RebuildBacklog(),
 	}
 	if r.OldestVerifiedAt != 0 {
 		out.OldestBucket, out.OldestSeconds = new(int(r.OldestBucket)), float64(max(0, now-r.OldestVerifiedAt))/1000
@@ -135,6 +197,10 @@ func (p *components) repairStatus(now int64) *api.RepairStatus {
 
 // blockReasons are the released names of the reasons why tombstones cannot be purged.
 var blockReasons = map[replica.BlockReason]string{
-	replica.BlockedByUnreachable: "away", replica.BlockedByUnresponsive: "silent", replica.BlockedByStaleReplica: "different",
-	replica.BlockedByMigration: "moving", replica.BlockedByLostReplica: "lost", replica.BlockedUntilSweep: "due",
+	replica.BlockedByUnreachable:  "away",
+	replica.BlockedByUnresponsive: "silent",
+	replica.BlockedByStaleReplica: "different",
+	replica.BlockedByMigration:    "moving",
+	replica.BlockedByLostReplica:  "lost",
+	replica.BlockedUntilSweep:     "due",
 }

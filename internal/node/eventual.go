@@ -13,12 +13,24 @@ import (
 
 func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coordinator {
 	return eventual.New(eventual.Config{
-		Self: n.id, Local: p.Replica, OpenHintStore: n.openHints, MaxHintBytes: n.hintLimit(), Topology: n.members.Topology,
-		Remote: func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
-		Alive:  n.members.Network().IsAlive, RoundTrip: n.members.Network().RoundTrip, Silence: n.members.Network().Silence,
+		Self:            n.id,
+		Local:           p.Replica,
+		OpenHintStore:   n.openHints,
+		MaxHintBytes:    n.hintLimit(),
+		Topology:        n.members.Topology,
+		Remote:          func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
+		Alive:           n.members.Network().IsAlive,
+		RoundTrip:       n.members.Network().RoundTrip,
+		Silence:         n.members.Network().Silence,
 		OnNewerTopology: n.members.NotifyNewerTopology,
-		Now:             n.process.clock.Earliest, WriteTime: n.process.clock.Now, MaxValue: n.cfg.MaxValue,
-		Timeout: n.cfg.RequestTimeout * 3 / 4, MinCounter: minCounter, ReserveBallot: p.Coordinator.ReserveBallot, OnConflict: p.KeyCounter.RecordConflict, Log: n.cfg.Log,
+		Now:             n.process.clock.Earliest,
+		WriteTime:       n.process.clock.Now,
+		MaxValue:        n.cfg.MaxValue,
+		Timeout:         n.cfg.RequestTimeout * 3 / 4,
+		MinCounter:      minCounter,
+		ReserveBallot:   p.Coordinator.ReserveBallot,
+		OnConflict:      p.KeyCounter.RecordConflict,
+		Log:             n.cfg.Log,
 	})
 }
 
@@ -44,15 +56,26 @@ func (n *instance) openHints() (store.Engine, error) {
 	}
 	buckets := n.members.Topology().Buckets
 	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
-		return n.carried.openHints(memory.Config{Buckets: buckets, LimitBytes: max(memory.MinLimit, 2*n.hintLimit()), Now: n.cfg.Now})
+		return n.carried.openHints(memory.Config{
+			Buckets:    buckets,
+			LimitBytes: max(memory.MinLimit, 2*n.hintLimit()),
+			Now:        n.cfg.Now,
+		})
 	}
 	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
 	if err != nil {
 		return nil, err
 	}
 	cfg := disk.Config{
-		Dir: n.dir.HintsPath(), SyncedFile: n.dir.HintsSyncedPath(), Buckets: buckets, Sync: policy, CacheBytes: hintCacheBytes, MemTableBytes: n.cfg.MemTableBytes,
-		Log: n.cfg.Log, OnFailure: n.process.Fail, Now: n.cfg.Now,
+		Dir:           n.dir.HintsPath(),
+		SyncedFile:    n.dir.HintsSyncedPath(),
+		Buckets:       buckets,
+		Sync:          policy,
+		CacheBytes:    hintCacheBytes,
+		MemTableBytes: n.cfg.MemTableBytes,
+		Log:           n.cfg.Log,
+		OnFailure:     n.process.Fail,
+		Now:           n.cfg.Now,
 	}
 	// Hints are only ever merged, so the readable ones are safe to deliver. Salvage keeps the rest.
 	report, err := disk.Salvage(cfg)

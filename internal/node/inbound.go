@@ -46,13 +46,21 @@ func (h *gatedHandler) close() { h.target.Store(nil) }
 // admitPeers starts serving the peer requests that need the store.
 func (n *instance) admitPeers(p *components) {
 	in := &n.inbound
-	in.replicas.open(&replica.Server{Replica: p.Replica, Hints: p.Eventual.Hints, OnNewerTopology: n.members.NotifyNewerTopology})
-	in.reads.open(&replica.Server{Replica: p.Replica, Latencies: &p.Throttle.GatewayReads, OnGatewayRead: func(c *replica.Call) {
-		p.Throttle.RecordClientRead()
-		if !c.NoValue { // Count each read once: only one replica is asked for the value
-			p.HotKeys.RecordRead(c.Key)
-		}
-	}})
+	in.replicas.open(&replica.Server{
+		Replica:         p.Replica,
+		Hints:           p.Eventual.Hints,
+		OnNewerTopology: n.members.NotifyNewerTopology,
+	})
+	in.reads.open(&replica.Server{
+		Replica:   p.Replica,
+		Latencies: &p.Throttle.GatewayReads,
+		OnGatewayRead: func(c *replica.Call) {
+			p.Throttle.RecordClientRead()
+			if !c.NoValue { // Count each read once: only one replica is asked for the value
+				p.HotKeys.RecordRead(c.Key)
+			}
+		},
+	})
 	in.repairServer = peer.NewLimitedHandler(func(_ unkai.NodeID, request []byte) ([]byte, error) {
 		return bucketrpc.Dispatch(request, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
 	})

@@ -34,17 +34,8 @@ func (n *instance) openNetwork() error {
 		}
 		network = n.port
 	}
-	var lookup func(context.Context, string) []string // An injected Network has no DNS names
-	if n.port != nil {
-		lookup = listen.Lookup
-	}
 	n.inbound.rpc = rpc.NewEndpoint(n.id, network)
-	m, err := membership.New(membership.Config{
-		Resolve: lookup, Self: n.topologyNode(), Version: n.cfg.Version, Address: n.peerAddress, Hostname: n.peerHostname(), Join: n.cfg.Join, Expect: n.cfg.Expect, IsDurable: n.cfg.Store == StoreDisk, OnStale: func() { n.process.interrupt(ErrRestart) }, InitialTopology: n.initialTopology,
-		DataDir: n.cfg.DataDir, Dir: n.dir, Network: network, RPC: n.inbound.rpc, IsReady: n.isReady, IsServing: n.inbound.isOpen.Load, Report: n.membershipReport, RecordAlive: n.advanceGeneration, OnTopologyChange: n.onTopologyChange,
-		OnPhase: n.process.setPhase, OnFailure: n.process.Fail, Clock: n.process.clock, Rand: n.cfg.Rand, Log: n.cfg.Log,
-		StoreFaults: n.storeFaults,
-	})
+	m, err := n.newMembership(network)
 	if err != nil {
 		return err
 	}
@@ -56,38 +47,116 @@ func (n *instance) openNetwork() error {
 	isWired.Store(true)
 	m.ConnectPeers()
 	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
-	n.jobs = jobs.New(jobs.Config{
-		Self: n.id, Managers: m, Nodes: m, Upgrades: m, RPC: n.inbound.rpc, FetchLoads: controller.Client{Members: m, RPC: n.inbound.rpc}.FetchLoads,
-		Repairer: n.repairer, KeyCounter: n.keyCounter, Indexes: n.indexMaintainer, NewRepairID: n.randomID,
-		DrainTimeout: n.cfg.DrainTimeout, MinAutoReplace: n.cfg.MinAutoReplace, Now: n.cfg.Now, Log: n.cfg.Log,
-	})
-	n.jobs.RegisterHandlers()
+	n.openJobs()
 	n.registerHandlers()
-	n.status = &status.Reporter{
-		Self: n.id, Version: n.cfg.Version, Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http), Store: n.cfg.Store, Sync: n.cfg.syncPolicy(), Settings: n.cfg.settingsLines(),
-		Members: m, RPC: n.inbound.rpc, Jobs: n.jobs, Port: n.port, Remotes: n.remotes, Clock: n.process.clock, Certs: n.servers.certs,
-		Address: n.peerAddress, Phase: n.process.Phase, RejectReason: n.rejectReason, Sources: n.statusSources,
-	}
-	n.status.RegisterHandlers()
-	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
+	n.openStatus()
 	in := &n.inbound
-	in.watchServer = watch.NewServer(watch.ServerConfig{
-		UpdateSince: m.UpdateSince, MemberAddrs: m.MemberAddrs, Clock: n.process.clock, Stats: n.status.ClusterStats, BootID: func() uint64 { return network.BootID(n.id) },
-		OnReport: n.status.RecordGatewayReport,
-		Flush:    n.flushForGateway, OnUnauditedFlush: n.auditGatewayFlush, OnEvent: n.process.events.Add,
-		Lister: func() watch.Lister {
-			if !in.isOpen.Load() {
-				return nil
-			}
-			return n
-		},
-	})
+	in.watchServer = n.newWatchServer(network)
 	m.Network().Handle(peer.MsgReplica, &in.replicas)
 	m.Network().Handle(peer.MsgReads, &in.reads)
 	m.Network().Handle(peer.MsgOperations, &in.operations)
 	m.Network().Handle(peer.MsgRepair, &in.repairs)
 	m.Network().Handle(peer.MsgWatch, in.watchServer)
 	return nil
+}
+
+func (n *instance) newMembership(network peer.Network) (*membership.Membership, error) {
+	var lookup func(context.Context, string) []string // An injected Network has no DNS names
+	if n.port != nil {
+		lookup = listen.Lookup
+	}
+	return membership.New(membership.Config{
+		Resolve:          lookup,
+		Self:             n.topologyNode(),
+		Version:          n.cfg.Version,
+		Address:          n.peerAddress,
+		Hostname:         n.peerHostname(),
+		Join:             n.cfg.Join,
+		Expect:           n.cfg.Expect,
+		IsDurable:        n.cfg.Store == StoreDisk,
+		OnStale:          func() { n.process.interrupt(ErrRestart) },
+		InitialTopology:  n.initialTopology,
+		DataDir:          n.cfg.DataDir,
+		Dir:              n.dir,
+		Network:          network,
+		RPC:              n.inbound.rpc,
+		IsReady:          n.isReady,
+		IsServing:        n.inbound.isOpen.Load,
+		Report:           n.membershipReport,
+		RecordAlive:      n.advanceGeneration,
+		OnTopologyChange: n.onTopologyChange,
+		OnPhase:          n.process.setPhase,
+		OnFailure:        n.process.Fail,
+		Clock:            n.process.clock,
+		Rand:             n.cfg.Rand,
+		Log:              n.cfg.Log,
+		StoreFaults:      n.storeFaults,
+	})
+}
+
+func (n *instance) openJobs() {
+	n.jobs = jobs.New(jobs.Config{
+		Self:           n.id,
+		Managers:       n.members,
+		Nodes:          n.members,
+		Upgrades:       n.members,
+		RPC:            n.inbound.rpc,
+		FetchLoads:     controller.Client{Members: n.members, RPC: n.inbound.rpc}.FetchLoads,
+		Repairer:       n.repairer,
+		KeyCounter:     n.keyCounter,
+		Indexes:        n.indexMaintainer,
+		NewRepairID:    n.randomID,
+		DrainTimeout:   n.cfg.DrainTimeout,
+		MinAutoReplace: n.cfg.MinAutoReplace,
+		Now:            n.cfg.Now,
+		Log:            n.cfg.Log,
+	})
+	n.jobs.RegisterHandlers()
+}
+
+func (n *instance) openStatus() {
+	n.status = &status.Reporter{
+		Self:         n.id,
+		Version:      n.cfg.Version,
+		Listen:       addrOf(n.servers.listen),
+		HTTP:         addrOf(n.servers.http),
+		Store:        n.cfg.Store,
+		Sync:         n.cfg.syncPolicy(),
+		Settings:     n.cfg.settingsLines(),
+		Members:      n.members,
+		RPC:          n.inbound.rpc,
+		Jobs:         n.jobs,
+		Port:         n.port,
+		Remotes:      n.remotes,
+		Clock:        n.process.clock,
+		Certs:        n.servers.certs,
+		Address:      n.peerAddress,
+		Phase:        n.process.Phase,
+		RejectReason: n.rejectReason,
+		Sources:      n.statusSources,
+	}
+	n.status.RegisterHandlers()
+	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
+}
+
+func (n *instance) newWatchServer(network peer.Network) *watch.Server {
+	return watch.NewServer(watch.ServerConfig{
+		UpdateSince:      n.members.UpdateSince,
+		MemberAddrs:      n.members.MemberAddrs,
+		Clock:            n.process.clock,
+		Stats:            n.status.ClusterStats,
+		BootID:           func() uint64 { return network.BootID(n.id) },
+		OnReport:         n.status.RecordGatewayReport,
+		Flush:            n.flushForGateway,
+		OnUnauditedFlush: n.auditGatewayFlush,
+		OnEvent:          n.process.events.Add,
+		Lister: func() watch.Lister {
+			if !n.inbound.isOpen.Load() {
+				return nil
+			}
+			return n
+		},
+	})
 }
 
 // FencedNetwork is a Config.Network that emulates the peer handshake.

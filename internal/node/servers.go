@@ -76,12 +76,25 @@ func (n *instance) newMemcache() *memcache.Server {
 		return nil
 	}
 	n.servers.memcache = memcache.New(memcache.Config{
-		Handler: n, FlushAll: n.Flush, DisableFlushAll: n.cfg.DisableFlushAll, Audit: n.process.events.Record, Stats: n.status.Stats, Now: n.cfg.Now, Log: n.cfg.Log,
-		Version: n.cfg.Version, MaxConns: n.cfg.MaxConns, MaxValueLen: n.cfg.MaxValue, IdleTimeout: n.cfg.IdleTimeout,
-		Guard: n.servers.authenticator, OnFailure: n.recordFailure, MaxBufferBytes: n.cfg.BufferBytes, Lister: n,
-		IsDistant: func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
-		Routes:    n.status.Routes, ClusterID: func() uint64 { return n.members.Topology().PublicID() },
-		SupportsTerms: func() bool { return n.members.Topology().SupportsExplicitTerms() },
+		Handler:         n,
+		FlushAll:        n.Flush,
+		DisableFlushAll: n.cfg.DisableFlushAll,
+		Audit:           n.process.events.Record,
+		Stats:           n.status.Stats,
+		Now:             n.cfg.Now,
+		Log:             n.cfg.Log,
+		Version:         n.cfg.Version,
+		MaxConns:        n.cfg.MaxConns,
+		MaxValueLen:     n.cfg.MaxValue,
+		IdleTimeout:     n.cfg.IdleTimeout,
+		Guard:           n.servers.authenticator,
+		OnFailure:       n.recordFailure,
+		MaxBufferBytes:  n.cfg.BufferBytes,
+		Lister:          n,
+		IsDistant:       func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
+		Routes:          n.status.Routes,
+		ClusterID:       func() uint64 { return n.members.Topology().PublicID() },
+		SupportsTerms:   func() bool { return n.members.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.memcache
 }
@@ -138,10 +151,31 @@ func (n *instance) isPeerPortUnprotected() bool {
 func (n *instance) openAdmin() {
 	addrs := []string{n.cfg.HTTP, n.cfg.Metrics, n.cfg.Listen, n.cfg.Peer}
 	if l := n.servers.metrics; l != nil {
-		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{Status: n.status.Status, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
+		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{
+			Status:      n.status.Status,
+			Hosts:       n.cfg.HTTPHosts,
+			ListenAddrs: addrs,
+			Log:         n.cfg.Log,
+		}, n.process.Fail)
 	}
 	if l := n.servers.http; l != nil {
-		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{Status: n.status.Status, Cluster: n.status, Operator: n.jobs, Recoverer: n.recoveryOperator(), Audit: n.process.events.Record, FormatNode: n.servers.eventReporter.FormatNode, Events: n.servers.eventReporter.Events, Clients: n.clientServer, Backup: n.backupSource, Authenticator: n.servers.authenticator, OpenPeerPort: n.isPeerPortUnprotected(), RecordBackup: n.status.RecordBackup, Hosts: n.cfg.HTTPHosts, ListenAddrs: addrs, Log: n.cfg.Log}, n.process.Fail)
+		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{
+			Status:        n.status.Status,
+			Cluster:       n.status,
+			Operator:      n.jobs,
+			Recoverer:     n.recoveryOperator(),
+			Audit:         n.process.events.Record,
+			FormatNode:    n.servers.eventReporter.FormatNode,
+			Events:        n.servers.eventReporter.Events,
+			Clients:       n.clientServer,
+			Backup:        n.backupSource,
+			Authenticator: n.servers.authenticator,
+			OpenPeerPort:  n.isPeerPortUnprotected(),
+			RecordBackup:  n.status.RecordBackup,
+			Hosts:         n.cfg.HTTPHosts,
+			ListenAddrs:   addrs,
+			Log:           n.cfg.Log,
+		}, n.process.Fail)
 	}
 }
 

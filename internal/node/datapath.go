@@ -1,0 +1,80 @@
+package node
+
+import (
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
+	"unkai/internal/query/nsstats"
+	"unkai/internal/store"
+)
+
+func (n *instance) openReplica(p *components) {
+	p.Replica = replica.New(p.Engine, n.id, n.members.Topology)
+	// A memory store scans quickly, and would notice the cache misses.
+	p.Replica.PresizeTrees = n.cfg.Store == StoreDisk
+	n.restoreTrees(p, &n.store)
+}
+
+// openCoordinators creates the coordinators of both consistency modes, and the counters and limits
+// of namespaces. It needs the replica.
+func (n *instance) openCoordinators(p *components, minCounter uint64, reserve func(uint64) error) {
+	network := n.members.Network()
+	var prefetch func([]store.Location)
+	if e, ok := p.Engine.(store.Prefetcher); ok {
+		prefetch = e.Prefetch
+	}
+	p.Coordinator = coordinator.New(coordinator.Config{
+		Self:            n.id,
+		Local:           p.Replica,
+		Prefetch:        prefetch,
+		Topology:        n.members.Topology,
+		Alive:           network.IsAlive,
+		RoundTrip:       network.RoundTrip,
+		OnNewerTopology: n.members.NotifyNewerTopology,
+		Remote:          func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
+		Now:             n.process.clock.Earliest,
+		MaxValue:        n.cfg.MaxValue,
+		Timeout:         n.cfg.RequestTimeout * 3 / 4, // Shorter than the calling router's timeout
+		MinCounter:      minCounter,
+		Reserve:         reserve,
+		Rand:            n.cfg.Rand,
+		SlowLog:         &p.SlowLog,
+		// A full memory store still accepts values that fit into its free slots.
+		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
+	})
+	p.Replica.Lineage = p.Coordinator.Lineage
+	p.KeyCounter = nsstats.New(nsstats.Config{
+		Replica:       p.Replica,
+		Hints:         func() *replica.Local { return p.Eventual.Hints() }, // Eventual needs the counter first
+		Topology:      n.members.Topology,
+		IsCoordinator: n.isCoordinator,
+		Now:           n.process.clock.Earliest,
+	})
+	p.Eventual = n.newEventual(p, minCounter)
+	p.Limiter = n.newLimiter(p)
+}
+
+// openRouter creates the dispatcher and the router. It needs the coordinators and the sweeper.
+func (n *instance) openRouter(p *components) {
+	n.inbound.local = &router.Dispatcher{
+		Topology:       n.members.Topology,
+		Strong:         p.Limiter.Wrap(p.Coordinator),
+		Eventual:       p.Limiter.Wrap(p.Eventual),
+		OnNamespaceOps: p.KeyCounter.RecordOps,
+		Latencies:      &p.Throttle.Latencies,
+		OnClientOps:    p.HotKeys.RecordOps,
+		SlowLog:        &p.SlowLog,
+		Reclaim:        p.Sweeper.Reclaim,
+	}
+	p.Router = router.New(router.Config{
+		Local:      n.inbound.local,
+		Self:       n.id,
+		Topology:   n.members.Topology,
+		Network:    n.members.Network(),
+		Timeout:    n.cfg.RequestTimeout,
+		MaxRunning: n.cfg.MaxRunning(),
+		SlowLog:    &p.SlowLog,
+		Rand:       n.cfg.Rand,
+	})
+}

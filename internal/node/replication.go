@@ -1,0 +1,83 @@
+package node
+
+import (
+	"context"
+
+	"unkai"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
+	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/replication/repair"
+	"unkai/internal/replication/throttle"
+)
+
+func (n *instance) newPacer() *throttle.Pacer {
+	return &throttle.Pacer{
+		RequestTimeout: n.cfg.RequestTimeout,
+		Migrating: func() bool {
+			top := n.members.Topology()
+			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
+		},
+		PollReceivers: func(ctx context.Context) throttle.Ratios {
+			return throttle.FetchReceiverRatios(ctx, n.inbound.rpc, n.members.Topology(), n.id, n.members.IsReachable)
+		},
+	}
+}
+
+func (n *instance) newBucketClient(p *components) *bucketrpc.Client {
+	network := n.members.Network()
+	return &bucketrpc.Client{
+		Self:            n.id,
+		Topology:        n.members.Topology,
+		Replica:         p.Replica,
+		Reachable:       network.IsAlive,
+		RoundTrip:       network.RoundTrip,
+		Throttle:        p.Throttle,
+		RebuildThrottle: &p.Throttle.Rebuild,
+		Log:             n.cfg.Log,
+		EnsureReplicated: func(keys [][]byte) error {
+			return router.EnsureReplicated(n.members.Topology(), p.Coordinator, p.Eventual, keys)
+		},
+		Send: func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+			return peer.CallSync(ctx, network, to, peer.MsgRepair, request)
+		},
+	}
+}
+
+// openRepair creates the repairer, the sweeper and the scrubber. It needs the coordinators.
+func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
+	p.Repairer = &repair.Repairer{
+		Client:          client,
+		Now:             n.cfg.Now,
+		OnBucketEqual:   p.Eventual.OnBucketEqual,
+		Timestamp:       p.Eventual.Timestamp,
+		NeedsComparison: p.Eventual.NeedsComparison,
+		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
+			if n.port == nil || n.port.SupportsPairDigest(to) {
+				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, digest)
+			}
+			return same, err
+		},
+	}
+	p.Sweeper = &replica.Sweeper{
+		Replica:        p.Replica,
+		Expire:         n.expireKeys,
+		ShouldExpire:   n.shouldExpire,
+		Now:            n.process.clock.Earliest,
+		CheckPurge:     p.Repairer.CanPurge,
+		PurgeOnPeers:   p.Repairer.PurgeOnPeers,
+		Alive:          n.members.Network().IsAlive,
+		ShouldTakeOver: n.isCoordinatorFull,
+		OnError: func(b unkai.Bucket, err error) {
+			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
+		},
+	}
+	p.Scrubber = &replica.Scrubber{
+		Replica:  p.Replica,
+		Position: n.dir.ScrubFile(),
+		OnError: func(b unkai.Bucket, err error) {
+			n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
+		},
+	}
+}
