@@ -20,10 +20,10 @@ type inbound struct {
 	replicas        gatedHandler
 	reads           gatedHandler // Reads that gateways send directly to this replica
 	operations      gatedHandler
-	repairs         gatedHandler
+	bucketRPCs      gatedHandler
 	local           *router.Dispatcher   // This node's coordinators, shared by all routers
 	operationServer *router.Server       // Serves operations
-	repairServer    *peer.LimitedHandler // Serves repairs
+	bucketServer    *peer.LimitedHandler // Serves bucketRPCs
 	watchServer     *watch.Server
 	isOpen          atomic.Bool
 }
@@ -61,10 +61,14 @@ func (n *instance) admitPeers(p *components) {
 			}
 		},
 	})
-	in.repairServer = peer.NewLimitedHandler(func(_ unkai.NodeID, request []byte) ([]byte, error) {
-		return bucketrpc.Dispatch(request, p.Lister.Handle, p.Migrator.Handle, p.Repairer.Handle)
+	mux := bucketrpc.Mux{}
+	p.Repairer.RegisterHandlers(mux)
+	p.Migrator.RegisterHandlers(mux)
+	p.Lister.RegisterHandlers(mux)
+	in.bucketServer = peer.NewLimitedHandler(func(_ unkai.NodeID, request []byte) ([]byte, error) {
+		return mux.Dispatch(request)
 	})
-	in.repairs.open(in.repairServer)
+	in.bucketRPCs.open(in.bucketServer)
 	in.operationServer = router.NewServer(in.local)
 	in.operations.open(in.operationServer)
 	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0)
@@ -106,12 +110,12 @@ func (in *inbound) close() {
 	in.replicas.close()
 	in.reads.close()
 	in.operations.close()
-	in.repairs.close()
+	in.bucketRPCs.close()
 	if in.watchServer != nil {
 		in.watchServer.Close()
 	}
-	if in.repairServer != nil {
-		in.repairServer.Close()
+	if in.bucketServer != nil {
+		in.bucketServer.Close()
 		in.operationServer.Close()
 	}
 }

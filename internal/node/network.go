@@ -55,7 +55,7 @@ func (n *instance) openNetwork() error {
 	m.Network().Handle(peer.MsgReplica, &in.replicas)
 	m.Network().Handle(peer.MsgReads, &in.reads)
 	m.Network().Handle(peer.MsgOperations, &in.operations)
-	m.Network().Handle(peer.MsgRepair, &in.repairs)
+	m.Network().Handle(peer.MsgBucketRPC, &in.bucketRPCs)
 	m.Network().Handle(peer.MsgWatch, in.watchServer)
 	return nil
 }

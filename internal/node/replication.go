@@ -40,7 +40,7 @@ func (n *instance) newBucketClient(p *components) *bucketrpc.Client {
 			return router.EnsureReplicated(n.members.Topology(), p.Coordinator, p.Eventual, keys)
 		},
 		Send: func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
-			return peer.CallSync(ctx, network, to, peer.MsgRepair, request)
+			return peer.CallSync(ctx, network, to, peer.MsgBucketRPC, request)
 		},
 	}
 }

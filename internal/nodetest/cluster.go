@@ -229,7 +229,11 @@ func (f *memFile) Save(b []byte) error {
 
 // Dispatch passes a bucket RPC to a node's handler.
 func (c *Cluster) Dispatch(to unkai.NodeID, request []byte) ([]byte, error) {
-	return bucketrpc.Dispatch(request, c.Nodes[to-1].Lister.Handle, c.Migrators[to-1].Handle, c.Nodes[to-1].Handle)
+	mux := bucketrpc.Mux{}
+	c.Nodes[to-1].RegisterHandlers(mux)
+	c.Migrators[to-1].RegisterHandlers(mux)
+	c.Nodes[to-1].Lister.RegisterHandlers(mux)
+	return mux.Dispatch(request)
 }
 
 // runBatch runs each operation on the first reachable replica of its key, as a router does.

@@ -11,15 +11,15 @@ import (
 // Kind is the message type. It selects the Handler on the receiving node.
 type Kind uint8
 
-// Message kinds. MsgTransfer, MsgRepair, MsgRecovery and all requests longer than LargeBodyLen use a separate
-// connection, so that bulk data does not delay quorum messages.
+// Message kinds. MsgTransfer, MsgBucketRPC, MsgRecovery and all requests longer than LargeBodyLen
+// use a separate connection, so that bulk data does not delay quorum messages.
 const (
 	MsgReplica    Kind = 1  // Coordinator to replica
 	MsgOperations Kind = 2  // Router to coordinator
 	MsgTopology   Kind = 3  // Between managers, and from other nodes to managers
-	MsgTransfer   Kind = 4  // Bucket contents
+	MsgTransfer   Kind = 4  // Reserved for bulk data; only tests send it
 	MsgControl    Kind = 5  // Membership, status and operator requests
-	MsgRepair     Kind = 6  // Anti-entropy repair
+	MsgBucketRPC  Kind = 6  // Repair, migration, listings and queries; see package bucketrpc
 	MsgWatch      Kind = 7  // A gateway watches the topology or requests a flush
 	MsgReads      Kind = 8  // Router to replica; see Transport.SupportsReads
 	MsgGossip     Kind = 9  // Between the members of a large cluster

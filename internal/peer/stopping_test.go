@@ -17,14 +17,14 @@ func TestMarkStoppingClosesAfterCallsComplete(t *testing.T) {
 		n := newPipeNetwork()
 		a := startOnHost(t, n.addHost("a"), 1, nil)
 		delayed := handlerFunc(func(req *peer.Request) { time.AfterFunc(200*time.Millisecond, func() { req.Respond(req.Body) }) })
-		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgOperations: delayed, peer.MsgRepair: delayed})
+		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgOperations: delayed, peer.MsgBucketRPC: delayed})
 		a.SetAddr(2, "b")
 		if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		calls := make(callChan, 20)
 		for i := range cap(calls) {
-			a.Call(2, &peer.Call{Kind: []peer.Kind{peer.MsgOperations, peer.MsgRepair}[i%2], Timeout: time.Minute, Done: calls})
+			a.Call(2, &peer.Call{Kind: []peer.Kind{peer.MsgOperations, peer.MsgBucketRPC}[i%2], Timeout: time.Minute, Done: calls})
 		}
 		synctest.Wait()
 		a.MarkStopping(2, a.BootID(2)+1) // A different boot ID

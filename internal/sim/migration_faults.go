@@ -155,7 +155,7 @@ func (sim *Simulation) watchSteps(e *event) {
 			}
 		}
 	}
-	isRequest := e.name == "request" && len(e.body) > 0 && (e.kind == peer.MsgTransfer || e.kind == peer.MsgRepair)
+	isRequest := e.name == "request" && len(e.body) > 0 && e.kind == peer.MsgBucketRPC
 	job := top.Job != nil
 	reach("joining", job && some.joining)
 	reach("all joining", job && all.joining)

@@ -47,39 +47,36 @@ func (l *Lister) Close() {
 	}
 }
 
-// Handle serves a request from another node. It blocks on disk reads and on the throttle that
-// protects client latency.
-func (l *Lister) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
-	defer l.activeRequests.Add(-1)
-	l.activeRequests.Add(1)
-	if l.closed.Load() {
-		return nil, errClosed
+// RegisterHandlers adds the handlers of listings and queries to mux. They block on disk reads and on
+// the throttle that protects client latency.
+func (l *Lister) RegisterHandlers(mux bucketrpc.Mux) {
+	mux[bucketrpc.MsgQuery] = l.trackRequests(l.handleQuery)
+	mux[bucketrpc.MsgListKeys] = l.trackRequests(l.fenceScan(l.handleListKeys))
+	mux[bucketrpc.MsgKeyDigests] = l.trackRequests(l.fenceScan(l.handleKeyDigests))
+	mux[bucketrpc.MsgChanges] = l.trackRequests(l.fenceScan(l.handleChanges))
+}
+
+// trackRequests counts the running calls of handle, and rejects requests once the lister is closed.
+func (l *Lister) trackRequests(handle bucketrpc.Handler) bucketrpc.Handler {
+	return func(in *wire.Reader) ([]byte, error) {
+		defer l.activeRequests.Add(-1)
+		l.activeRequests.Add(1)
+		if l.closed.Load() {
+			return nil, errClosed
+		}
+		return handle(in)
 	}
-	if k == bucketrpc.MsgQuery {
-		return l.handleQuery(in)
-	}
-	b, e := bucketrpc.ReadBucketRef(in)
-	if in.Failed() || int(b) >= l.Topology().Buckets {
-		return nil, wire.ErrMalformed
-	}
-	handler := l.handleListKeys
-	switch k {
-	case bucketrpc.MsgListKeys:
-	case bucketrpc.MsgKeyDigests:
-		handler = l.handleKeyDigests
-	case bucketrpc.MsgChanges:
-		handler = l.handleChanges
-	default:
-		return nil, wire.ErrMalformed
-	}
-	if !l.isMember(b, e) {
-		return []byte{byte(bucketrpc.StatusFenced)}, nil
-	}
-	out, err := handler(b, in)
-	if err == nil && !l.isMember(b, e) { // The bucket may have been dropped during the scan
-		return []byte{byte(bucketrpc.StatusFenced)}, nil
-	}
-	return out, err
+}
+
+// fenceScan checks the epoch before and after a scan, during which the bucket may be dropped.
+func (l *Lister) fenceScan(scan func(unkai.Bucket, *wire.Reader) ([]byte, error)) bucketrpc.Handler {
+	return l.Fence(l.isMember, func(in *wire.Reader, b unkai.Bucket, e unkai.Epoch) ([]byte, error) {
+		out, err := scan(b, in)
+		if err == nil && !l.isMember(b, e) {
+			return []byte{byte(bucketrpc.StatusFenced)}, nil
+		}
+		return out, err
+	})
 }
 
 func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error) {

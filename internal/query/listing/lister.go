@@ -34,9 +34,11 @@ type Lister struct {
 	activePages    atomic.Int64 // Pages being built
 	activeScans    atomic.Int64 // Store scans in progress
 	waitingScans   atomic.Int64 // Scans that wait for a slot
-	activeRequests atomic.Int64 // Handle calls in progress
+	activeRequests atomic.Int64 // Handler calls in progress
 	closed         atomic.Bool
 	broadQueries   broadQueryCache
+	localMux       bucketrpc.Mux // Serves this node's own requests
+	localMuxOnce   sync.Once
 }
 
 const (

@@ -196,8 +196,11 @@ func (l *Lister) callNode(ctx context.Context, id unkai.NodeID, q []byte) ([]byt
 	if id != l.Self {
 		return l.Call(ctx, id, q)
 	}
-	in := wire.NewReader(q)
-	return l.Handle(bucketrpc.Kind(in.U8()), in)
+	l.localMuxOnce.Do(func() {
+		l.localMux = bucketrpc.Mux{}
+		l.RegisterHandlers(l.localMux)
+	})
+	return l.localMux.Dispatch(q)
 }
 
 // checkQuorum returns nil if enough replicas have responded, or else an error that lists the

@@ -7,9 +7,8 @@ import (
 
 // Kind is the message type, and the first byte of a request. A request about one bucket continues
 // with the 2-byte bucket and its 4-byte epoch (see NewRequest), and its response starts with a
-// Status. Other requests carry a list of buckets and epochs. Package repair defines the bodies up
-// to MsgCanPurge, package transfer those from MsgLevelDigests, and package listing those from
-// MsgListKeys.
+// Status. Other requests carry a list of buckets and epochs. The package that registers the
+// handler of a kind defines its body.
 type Kind uint8
 
 // The message kinds. Their numbers are part of the wire format and must not change.
@@ -32,7 +31,7 @@ const (
 	MsgKeyDigests
 	MsgQuery   // covers all buckets of a node; needs feature level 2
 	MsgChanges // needs feature level 3
-	MsgPurge   // needs feature level 4; package repair defines the body
+	MsgPurge   // needs feature level 4
 )
 
 // Status says whether a replica could serve a request about a bucket.
@@ -68,19 +67,4 @@ func AppendBucketRef(dst []byte, b unkai.Bucket, epoch unkai.Epoch) []byte {
 // ReadBucketRef reads a bucket and its epoch.
 func ReadBucketRef(in *wire.Reader) (unkai.Bucket, unkai.Epoch) {
 	return unkai.Bucket(in.U16()), unkai.Epoch(in.U32())
-}
-
-// Dispatch passes a request to the handler for its kind.
-func Dispatch(request []byte, list, transfer, repair func(k Kind, in *wire.Reader) ([]byte, error)) ([]byte, error) {
-	in := wire.NewReader(request)
-	switch k := Kind(in.U8()); {
-	case k == MsgPurge:
-		return repair(k, in)
-	case k >= MsgListKeys:
-		return list(k, in)
-	case k >= MsgLevelDigests:
-		return transfer(k, in)
-	default:
-		return repair(k, in)
-	}
 }

@@ -12,37 +12,16 @@ import (
 	"unkai/internal/store"
 )
 
-// Handle serves a repair request from another node. It may block on the local disk and on other
-// nodes.
-func (r *Repairer) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
-	if k == bucketrpc.MsgRoots {
-		return r.handleRoots(in)
-	}
-	b, e := bucketrpc.ReadBucketRef(in)
-	if in.Failed() || int(b) >= r.Topology().Buckets {
-		return nil, wire.ErrMalformed
-	}
-	if !r.isReplicaInEpoch(b, e) {
-		return []byte{byte(bucketrpc.StatusFenced)}, nil
-	}
-	switch k {
-	case bucketrpc.MsgDigests:
-		return r.handleDigests(in, b)
-	case bucketrpc.MsgListVersions:
-		return r.handleListVersions(in, b)
-	case bucketrpc.MsgFetchRecords:
-		return r.handleFetchRecords(in, b)
-	case bucketrpc.MsgInstall:
-		return r.handleInstall(in, b, e)
-	case bucketrpc.MsgReplicate:
-		return r.handleReplicate(in)
-	case bucketrpc.MsgCanPurge:
-		return r.handleCanPurge(in, b)
-	case bucketrpc.MsgPurge:
-		return r.handlePurge(in, b)
-	default:
-		return nil, wire.ErrMalformed
-	}
+// RegisterHandlers adds the handlers of repair requests to mux.
+func (r *Repairer) RegisterHandlers(mux bucketrpc.Mux) {
+	mux[bucketrpc.MsgRoots] = r.handleRoots
+	mux[bucketrpc.MsgDigests] = r.Fence(r.isReplicaInEpoch, r.handleDigests)
+	mux[bucketrpc.MsgListVersions] = r.Fence(r.isReplicaInEpoch, r.handleListVersions)
+	mux[bucketrpc.MsgFetchRecords] = r.Fence(r.isReplicaInEpoch, r.handleFetchRecords)
+	mux[bucketrpc.MsgInstall] = r.Fence(r.isReplicaInEpoch, r.handleInstall)
+	mux[bucketrpc.MsgReplicate] = r.Fence(r.isReplicaInEpoch, r.handleReplicate)
+	mux[bucketrpc.MsgCanPurge] = r.Fence(r.isReplicaInEpoch, r.handleCanPurge)
+	mux[bucketrpc.MsgPurge] = r.Fence(r.isReplicaInEpoch, r.handlePurge)
 }
 
 func (r *Repairer) isReplicaInEpoch(b unkai.Bucket, e unkai.Epoch) bool {
@@ -86,7 +65,7 @@ func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 	return level, nodes
 }
 
-func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
@@ -102,7 +81,7 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket) ([]byte, error
 	return out, nil
 }
 
-func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	level, nodes := readNodes(in)
 	if err := in.Finish(); err != nil {
 		return nil, err
@@ -136,7 +115,7 @@ func setOf(nodes []uint32) map[uint32]struct{} {
 	return set
 }
 
-func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handleFetchRecords(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	wanted := make([]recordRef, in.ListLen(17, maxKeys))
 	for i := range wanted {
 		wanted[i].hash, wanted[i].ballot, wanted[i].key = in.U64(), unkai.Ballot(in.U64()), in.Key()

@@ -64,7 +64,7 @@ func (r *Repairer) recordInstalls(calls []replica.Call) []bucketrpc.InstallResul
 	return results
 }
 
-func (r *Repairer) handleReplicate(in *wire.Reader) ([]byte, error) {
+func (r *Repairer) handleReplicate(in *wire.Reader, _ unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	keys := make([][]byte, in.ListLen(1, maxKeys))
 	for i := range keys {
 		keys[i] = in.Key()

@@ -86,7 +86,7 @@ func readTombstones(in *wire.Reader) ([]replica.Tombstone, error) {
 	return tombstones, in.Finish()
 }
 
-func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	tombstones, err := readTombstones(in)
 	if err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai
 	}
 }
 
-func (r *Repairer) handlePurge(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (r *Repairer) handlePurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	tombstones, err := readTombstones(in)
 	if err == nil {
 		err = r.Replica.PurgeConfirmed(b, tombstones)

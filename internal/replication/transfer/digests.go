@@ -136,7 +136,7 @@ func (s *replicaDigests) readMember(member int, in *wire.Reader) (err error) {
 	return err
 }
 
-func (m *Migrator) handleLevelDigests(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (m *Migrator) handleLevelDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	level := int(in.U8())
 	if err := in.Finish(); err != nil || level > maxLevel {
 		return nil, errors.Join(wire.ErrMalformed, err)

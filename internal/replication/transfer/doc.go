@@ -30,7 +30,7 @@
 //
 // Migrator.Run schedules the work and drops buckets. It starts one goroutine for each bucket that
 // it sends, up to a limit. Each of those calls the replicas concurrently, and runs a watcher while
-// it waits for the throttle. Migrator.Handle runs on the caller's goroutine.
+// it waits for the throttle. Request handlers run on the caller's goroutine.
 //
 // Migrator.mu guards the per-bucket state. It is never held during an RPC or disk access.
 package transfer

@@ -3,7 +3,7 @@ package transfer
 import (
 	"slices"
 
-	"unkai/internal/core/wire"
+	"unkai"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -29,35 +29,19 @@ import (
 //
 // A record is a 1-byte key length, the key, a varint length and the store's record encoding.
 
-// Handle serves a transfer request from another node. It may block on the local disk and on other
-// nodes.
-func (m *Migrator) Handle(k bucketrpc.Kind, in *wire.Reader) ([]byte, error) {
-	switch k {
-	case bucketrpc.MsgPending:
-		return m.handlePending(in)
-	case bucketrpc.MsgSummary:
-		return m.handleSummary(in)
-	}
-	b, epoch := bucketrpc.ReadBucketRef(in)
-	if in.Failed() || int(b) >= m.Topology().Buckets {
-		return nil, wire.ErrMalformed
-	}
-	// Both current and joining replicas serve these requests.
-	if route := m.Topology().Route(b); route.Epoch != epoch || !slices.Contains(route.Members, m.Self) {
-		return []byte{byte(bucketrpc.StatusFenced)}, nil
-	}
-	switch k {
-	case bucketrpc.MsgLevelDigests:
-		return m.handleLevelDigests(in, b)
-	case bucketrpc.MsgWatermark:
-		return m.handleWatermark(in, b)
-	case bucketrpc.MsgMinBallot:
-		return m.handleMinBallot(in, b)
-	case bucketrpc.MsgTransfer:
-		return m.handleTransfer(in, b, epoch)
-	case bucketrpc.MsgTransferCompressed:
-		return m.handleTransferCompressed(in, b, epoch)
-	default:
-		return nil, wire.ErrMalformed
-	}
+// RegisterHandlers adds the handlers of transfer requests to mux.
+func (m *Migrator) RegisterHandlers(mux bucketrpc.Mux) {
+	mux[bucketrpc.MsgPending] = m.handlePending
+	mux[bucketrpc.MsgSummary] = m.handleSummary
+	mux[bucketrpc.MsgLevelDigests] = m.Fence(m.isMemberInEpoch, m.handleLevelDigests)
+	mux[bucketrpc.MsgWatermark] = m.Fence(m.isMemberInEpoch, m.handleWatermark)
+	mux[bucketrpc.MsgMinBallot] = m.Fence(m.isMemberInEpoch, m.handleMinBallot)
+	mux[bucketrpc.MsgTransfer] = m.Fence(m.isMemberInEpoch, m.handleTransfer)
+	mux[bucketrpc.MsgTransferCompressed] = m.Fence(m.isMemberInEpoch, m.handleTransferCompressed)
+}
+
+// isMemberInEpoch reports whether this node is a current or joining replica of a bucket in an epoch.
+func (m *Migrator) isMemberInEpoch(b unkai.Bucket, epoch unkai.Epoch) bool {
+	route := m.Topology().Route(b)
+	return route.Epoch == epoch && slices.Contains(route.Members, m.Self)
 }

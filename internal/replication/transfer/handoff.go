@@ -73,7 +73,7 @@ func (s *sender) sendWatermark(ctx context.Context) error {
 	return nil
 }
 
-func (m *Migrator) handleWatermark(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (m *Migrator) handleWatermark(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	w := unkai.Watermark{Counter: in.U64(), Seat: unkai.Seat(in.U16())}
 	if err := in.Finish(); err != nil {
 		return nil, err

@@ -54,7 +54,7 @@ func (s *sender) sendMinBallotTo(ctx context.Context, to unkai.NodeID, minBallot
 // errBallotOutOfRange rejects a minimum ballot that is higher than any node can reach.
 var errBallotOutOfRange = errors.New("ballot out of range")
 
-func (m *Migrator) handleMinBallot(in *wire.Reader, b unkai.Bucket) ([]byte, error) {
+func (m *Migrator) handleMinBallot(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
 	minBallot := unkai.Ballot(in.U64())
 	if err := in.Finish(); err != nil {
 		return nil, err
