@@ -1,4 +1,10 @@
-// Package latency provides the cumulative histogram behind the Prometheus latency metrics.
+// Package latency measures durations. It has two histograms:
+//
+//   - Histogram has the coarse, released buckets of the Prometheus metrics.
+//   - Recorder times client batches in slots that are fine enough for a p99. The status, the
+//     history and the throttle read it.
+//
+// Both record with atomic counters only. The package starts no goroutines.
 package latency
 
 import (

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/datapath/limits"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
+	"unkai/internal/latency"
 	"unkai/internal/memcache"
 	"unkai/internal/node/status"
 	"unkai/internal/query/indexes"
@@ -45,6 +46,9 @@ type components struct {
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
 	History     activity.History
+
+	Latencies    latency.Recorder // Client batches that this node runs
+	GatewayReads latency.Recorder // Reads that its replica serves for gateways
 }
 
 // statusSources returns what the status reporter reads, or nil until the components are open.
@@ -85,7 +89,7 @@ func (n *instance) fillStatus(out *api.Status) {
 	leaderSince := p.Controller.LeaderSince()
 	c, ev := p.Coordinator.Stats(), p.Eventual.Stats()
 	throttleState := p.Throttle.State()
-	reads, writes := p.Throttle.RecentLatency()
+	reads, writes := p.Latencies.Recent()
 	out.Store = n.storeCounters(p)
 	out.Clients = stats.Clients(p.Memcache, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}

@@ -62,7 +62,7 @@ func (n *instance) openRouter(p *components) {
 		Strong:         p.Limiter.Wrap(p.Coordinator),
 		Eventual:       p.Limiter.Wrap(p.Eventual),
 		OnNamespaceOps: p.KeyCounter.RecordOps,
-		Latencies:      &p.Throttle.Latencies,
+		Latencies:      &p.Latencies,
 		OnClientOps:    p.HotKeys.RecordOps,
 		SlowLog:        &p.SlowLog,
 		Reclaim:        p.Sweeper.Reclaim,

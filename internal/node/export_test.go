@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/activity"
 	"unkai/internal/core/topology"
+	"unkai/internal/latency"
 )
 
 // ChangeTopology applies f to the cluster's topology.
@@ -26,24 +26,24 @@ func (n *Node) SimulateSlowReceiver() {
 
 // CountBatches starts counting the client batches that the throttle observes.
 func (n *Node) CountBatches() func() (reads, writes int64) {
-	c := &countingLatencies{Latencies: &n.current.Load().components.Load().Throttle.Latencies}
+	c := &countingLatencies{Recorder: &n.current.Load().components.Load().Latencies}
 	n.current.Load().inbound.local.Latencies = c
 	return func() (reads, writes int64) { return c.reads.Load(), c.writes.Load() }
 }
 
 // countingLatencies counts the batches whose latency it records.
 type countingLatencies struct {
-	*activity.Latencies
+	*latency.Recorder
 	reads, writes atomic.Int64
 }
 
-func (c *countingLatencies) Start(mayWrite bool) activity.BatchTimer {
+func (c *countingLatencies) Start(mayWrite bool) latency.BatchTimer {
 	if mayWrite {
 		c.writes.Add(1)
 	} else {
 		c.reads.Add(1)
 	}
-	return c.Latencies.Start(mayWrite)
+	return c.Recorder.Start(mayWrite)
 }
 
 // Phase returns why the node does not serve, or "".

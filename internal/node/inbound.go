@@ -53,7 +53,7 @@ func (n *instance) admitPeers(p *components) {
 	})
 	in.reads.open(&replica.Server{
 		Replica:   p.Replica,
-		Latencies: &p.Throttle.GatewayReads,
+		Latencies: &p.GatewayReads,
 		OnGatewayRead: func(c *replica.Call) {
 			p.Throttle.RecordClientRead()
 			if !c.NoValue { // Count each read once: only one replica is asked for the value

@@ -25,7 +25,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	p := &components{Engine: n.store.engine}
 	n.openReplica(p)
 	n.openCoordinators(p, minCounter, ballots.Reserve)
-	p.Throttle = n.newPacer()
+	p.Throttle = n.newPacer(p)
 	client := n.newBucketClient(p)
 	n.openRepair(p, client)
 	n.openRouter(p)

@@ -12,8 +12,10 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
-func (n *instance) newPacer() *throttle.Pacer {
+func (n *instance) newPacer(p *components) *throttle.Pacer {
 	return &throttle.Pacer{
+		Latencies:      &p.Latencies,
+		GatewayReads:   &p.GatewayReads,
 		RequestTimeout: n.cfg.RequestTimeout,
 		Migrating: func() bool {
 			top := n.members.Topology()

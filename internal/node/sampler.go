@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/activity"
-	"unkai/internal/replication/throttle"
+	"unkai/internal/latency"
 	"unkai/internal/stats"
 	"unkai/internal/wait"
 )
@@ -14,13 +14,13 @@ import (
 // It passes the end of each sample to onSample.
 func (p *components) runSampler(ctx context.Context, now func() int64, onSample func(endedAt int64)) {
 	var before activity.Sample
-	var cursor throttle.LatencyCursor
+	var cursor latency.Cursor
 	for range wait.Ticks(ctx.Done(), activity.SampleSeconds*time.Second) {
 		totals, s := p.clientTotals(), activity.Sample{}
 		for i := range totals {
 			s[i] = totals[i] - before[i]
 		}
-		reads, writes := p.Throttle.LatencySince(&cursor)
+		reads, writes := p.Latencies.Since(&cursor)
 		s[3], s[4] = reads.P99.Microseconds(), writes.P99.Microseconds()
 		endedAt := now()
 		p.History.Add(s, endedAt)

@@ -10,7 +10,6 @@ import (
 	"unkai"
 	"unkai/internal/activity"
 	"unkai/internal/memcache"
-	"unkai/internal/replication/throttle"
 )
 
 // failDeletes is a handler that fails deletes and accepts all other operations.
@@ -29,7 +28,7 @@ func (failDeletes) Do(b *unkai.Batch) {
 // Each sample holds the counts and latencies since the previous sample.
 func TestSamplerRecordsDeltas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &components{Throttle: &throttle.Pacer{}, Memcache: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
+		p := &components{Memcache: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() }, func(int64) {})
@@ -44,9 +43,9 @@ func TestSamplerRecordsDeltas(t *testing.T) {
 		do(3, unkai.Get)
 		do(2, unkai.Set)
 		do(1, unkai.Delete)
-		b := p.Throttle.Latencies.Start(true)
+		b := p.Latencies.Start(true)
 		time.Sleep(20 * time.Millisecond)
-		p.Throttle.Latencies.End(b)
+		p.Latencies.End(b)
 		time.Sleep(activity.SampleSeconds * time.Second)
 		do(7, unkai.Get)
 		time.Sleep(activity.SampleSeconds * time.Second)

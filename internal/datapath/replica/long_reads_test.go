@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/latency"
 	"unkai/internal/store"
 )
 
@@ -79,7 +79,7 @@ func TestLatencyIncludesWaitForDevice(t *testing.T) {
 			device.Engine = e
 			return device
 		})
-		server.Latencies = new(activity.Latencies)
+		server.Latencies = new(latency.Recorder)
 		remote := (&replica.Remotes{Network: directNetwork{to: server}}).Get(1)
 		completed := make(completedKeys, 8)
 		remote.Read(newCalls(completed)[0])
@@ -89,8 +89,8 @@ func TestLatencyIncludesWaitForDevice(t *testing.T) {
 		server.Replica.StopBackgroundReads()
 		remote.Read(newCalls(completed)[0]) // These two requests run in Serve
 		remote.ReadMany(newCalls(make(completedKeys, 4)), 400)
-		got := server.Latencies.Snapshot(activity.Reads)
-		if slow := got[activity.LatencySlot(time.Second)]; slow != 2 || got.Count() != 4 {
+		got := server.Latencies.Snapshot(latency.Reads)
+		if slow := got[latency.Slot(time.Second)]; slow != 2 || got.Count() != 4 {
 			t.Errorf("%d of %d requests took a second, want 2 of 4", slow, got.Count())
 		}
 	})

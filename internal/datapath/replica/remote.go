@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/wire"
+	"unkai/internal/latency"
 	"unkai/internal/peer"
 )
 
@@ -119,17 +119,17 @@ type Server struct {
 	OnGatewayRead func(*Call)
 	// Latencies, if set, records how long each valid request runs, also after Serve has returned. It
 	// omits the wait for an fsync.
-	Latencies *activity.Latencies
+	Latencies *latency.Recorder
 }
 
-func (s *Server) startTimer() (timer activity.BatchTimer) {
+func (s *Server) startTimer() (timer latency.BatchTimer) {
 	if s.Latencies != nil {
 		timer = s.Latencies.Start(false)
 	}
 	return timer
 }
 
-func (s *Server) endTimer(timer activity.BatchTimer) {
+func (s *Server) endTimer(timer latency.BatchTimer) {
 	if s.Latencies != nil {
 		s.Latencies.End(timer)
 	}

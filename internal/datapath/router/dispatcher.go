@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/latency"
 )
 
 // Dispatcher runs the operations that this node coordinates, for its own clients and for other
@@ -21,8 +22,8 @@ type Dispatcher struct {
 	OnNamespaceOps func(top *topology.Topology, ops []unkai.Op)
 
 	Latencies interface {
-		Start(mayWrite bool) activity.BatchTimer
-		End(activity.BatchTimer) time.Duration
+		Start(mayWrite bool) latency.BatchTimer
+		End(latency.BatchTimer) time.Duration
 	}
 	// OnClientOps receives the operations that Do has completed.
 	OnClientOps func([]unkai.Op)
@@ -57,13 +58,13 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 	if mayWrite && d.Reclaim != nil {
 		d.retryAfterReclaim(b, first)
 	}
-	if latency := d.Latencies.End(timer); latency >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
+	if took := d.Latencies.End(timer); took >= d.SlowLog.Threshold() && !activity.AnyLogged(b.Results[first:]) {
 		// The coordinator misses a slow batch if its timer fires late, as on an overloaded machine.
 		timings := activity.Timings{LastNode: b.Last}
 		if timings.LastNode != 0 {
-			timings.Replicas = latency.Milliseconds()
+			timings.Replicas = took.Milliseconds()
 		}
-		d.SlowLog.Record(&b.Ops[first], &b.Results[first], latency, timings)
+		d.SlowLog.Record(&b.Ops[first], &b.Results[first], took, timings)
 	}
 	d.OnClientOps(b.Ops[first:len(b.Results)])
 }

@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/activity"
 	"unkai/internal/core/topology"
+	"unkai/internal/latency"
 )
 
 // okCoordinator completes every operation immediately.
@@ -78,7 +79,7 @@ func TestSlowBatchIsLoggedOnce(t *testing.T) {
 		var slow activity.SlowLog
 		d := &Dispatcher{
 			Topology: func() *topology.Topology { return new(topology.Topology) }, Strong: slowCoordinator{},
-			Latencies: new(activity.Latencies), OnClientOps: func([]unkai.Op) {}, SlowLog: &slow,
+			Latencies: new(latency.Recorder), OnClientOps: func([]unkai.Op) {}, SlowLog: &slow,
 		}
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
 			d.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: kind, Key: []byte("k")}, {Kind: kind}}})

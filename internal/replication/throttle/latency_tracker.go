@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai/internal/activity"
+	"unkai/internal/latency"
 )
 
 const (
@@ -22,20 +22,20 @@ const (
 // latencyTracker compares the p99 latency of one kind of batch with its baseline from before the
 // copy.
 type latencyTracker struct {
-	pending    activity.Histogram // batches that are still too few to evaluate
-	pendingFor time.Duration      // the time that pending covers
+	pending    latency.Distribution // batches that are still too few to evaluate
+	pendingFor time.Duration        // the time that pending covers
 
-	baseline     []time.Duration                // the p99 of each baseline sample
-	baselineAge  time.Duration                  // time since the last baseline sample
-	recent       [activity.LatencySlots]float64 // an exponentially decaying histogram
-	ratio        float64                        // the p99 of recent divided by the baseline; 0 if unknown
-	currentRatio float64                        // ratio, or that of the latest batches if lower
+	baseline     []time.Duration        // the p99 of each baseline sample
+	baselineAge  time.Duration          // time since the last baseline sample
+	recent       [latency.Slots]float64 // an exponentially decaying histogram
+	ratio        float64                // the p99 of recent divided by the baseline; 0 if unknown
+	currentRatio float64                // ratio, or that of the latest batches if lower
 }
 
 // addSample records a sample that was taken at the given rate. It adds slack to the baseline. It
 // returns currentRatio, because a stall that has ended needs no reaction, or 0 if there is no new
 // measurement.
-func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64, slack time.Duration) float64 {
+func (t *latencyTracker) addSample(s *sample, k latency.BatchKind, rate float64, slack time.Duration) float64 {
 	decay := max(0, 1-s.duration.Seconds()/decayWindow.Seconds())
 	if !s.copying {
 		decay = 0
@@ -53,7 +53,7 @@ func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64
 		return 0
 	}
 	latest := t.pending.P99()
-	t.pending, t.pendingFor, t.ratio, t.currentRatio = activity.Histogram{}, 0, 0, 0
+	t.pending, t.pendingFor, t.ratio, t.currentRatio = latency.Distribution{}, 0, 0, 0
 	// A node that had no clients before the copy takes its baseline from the start of the copy.
 	noBaseline := len(t.baseline) < minSamples
 	if !tooFew && (!s.copying || noBaseline && rate > 0 || !s.migrating && rate == minRate && t.baselineAge >= baselineRefreshInterval) {
@@ -64,7 +64,7 @@ func (t *latencyTracker) addSample(s *sample, k activity.BatchKind, rate float64
 	}
 	// Use the median, so that a burst before the copy does not raise the baseline.
 	baseline := float64(slack + max(minBaseline, slices.Sorted(slices.Values(t.baseline))[len(t.baseline)/2]))
-	t.ratio = float64(activity.P99(t.recent[:])) / baseline
+	t.ratio = float64(latency.P99(t.recent[:])) / baseline
 	t.currentRatio = min(t.ratio, float64(latest)/baseline)
 	return t.currentRatio
 }

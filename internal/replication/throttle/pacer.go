@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/activity"
+	"unkai/internal/latency"
 	"unkai/internal/wait"
 )
 
@@ -25,10 +25,9 @@ type Pacer struct {
 	// It may be nil.
 	PollReceivers func(ctx context.Context) Ratios
 	// Latencies times the client batches that this node runs. GatewayReads times its replica's
-	// service of the reads that gateways run.
-	Latencies, GatewayReads activity.Latencies
+	// service of the reads that gateways run. The Pacer only reads them.
+	Latencies, GatewayReads *latency.Recorder
 
-	recent        latencyWindow
 	sawClientRead atomic.Bool // since the last sample
 
 	clientMu     sync.Mutex
@@ -110,15 +109,17 @@ func (p *Pacer) Run(ctx context.Context) {
 	p.Rebuild.mu.Lock()
 	p.Rebuild.controller.slack = min(p.RequestTimeout/rebuildSlackDivisor, maxRebuildSlack)
 	p.Rebuild.mu.Unlock()
-	var previous [latencyKinds]activity.Histogram
+	var previous [latencyKinds]latency.Distribution
 	var receivers Ratios
 	sampleStart, lastPoll := time.Now(), time.Now()
 	for interval := maxInterval; ; {
 		if wait.Sleep(ctx, interval) != nil {
 			return
 		}
-		now, totals := time.Now(), [latencyKinds]activity.Histogram{
-			activity.Reads: p.Latencies.Snapshot(activity.Reads), activity.Writes: p.Latencies.Snapshot(activity.Writes), gatewayReads: p.GatewayReads.Snapshot(activity.Reads),
+		now, totals := time.Now(), [latencyKinds]latency.Distribution{
+			latency.Reads:  p.Latencies.Snapshot(latency.Reads),
+			latency.Writes: p.Latencies.Snapshot(latency.Writes),
+			gatewayReads:   p.GatewayReads.Snapshot(latency.Reads),
 		}
 		s := sample{duration: now.Sub(sampleStart), hasInFlight: p.Latencies.InFlight()+p.GatewayReads.InFlight() > 0}
 		for k := range latencyKinds {

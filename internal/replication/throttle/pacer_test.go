@@ -8,12 +8,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"unkai/internal/latency"
 )
 
 // withRunningPacer calls f while the Pacer runs in virtual time.
 func withRunningPacer(t *testing.T, p *Pacer, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		p.Latencies, p.GatewayReads = new(latency.Recorder), new(latency.Recorder)
 		if p.Migrating == nil {
 			p.Migrating = func() bool { return true }
 		}

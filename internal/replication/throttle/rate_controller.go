@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"unkai/internal/activity"
+	"unkai/internal/latency"
 )
 
 const (
@@ -27,22 +27,22 @@ const (
 	stepDoublingTime = 2 * time.Second
 )
 
-// The pacer tracks the kinds of activity.BatchKind, and the reads that gateways send to this
+// The pacer tracks the kinds of latency.BatchKind, and the reads that gateways send to this
 // node's replica.
 const (
-	gatewayReads = activity.BatchKinds
+	gatewayReads = latency.BatchKinds
 	latencyKinds = gatewayReads + 1
 )
 
 type sample struct {
 	duration      time.Duration
-	batches       [latencyKinds]activity.Histogram // latencies of completed client batches
-	hasInFlight   bool                             // some client batches have not completed
-	copying       bool                             // a copy is running on this node or another
-	migrating     bool                             // the copy is a bucket migration
-	throughput    float64                          // bytes per second that this node copied
-	receiverRatio float64                          // the highest latency ratio of a receiver; 0 if none reported
-	slowReceiver  bool                             // a receiver responded slowly or rejected a message
+	batches       [latencyKinds]latency.Distribution // latencies of completed client batches
+	hasInFlight   bool                               // some client batches have not completed
+	copying       bool                               // a copy is running on this node or another
+	migrating     bool                               // the copy is a bucket migration
+	throughput    float64                            // bytes per second that this node copied
+	receiverRatio float64                            // the highest latency ratio of a receiver; 0 if none reported
+	slowReceiver  bool                               // a receiver responded slowly or rejected a message
 }
 
 func (s *sample) batchCount() (n int) {

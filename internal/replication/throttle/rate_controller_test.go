@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/activity"
+	"unkai/internal/latency"
 )
 
 // maxRatio is the factor by which the p99 latency may grow.
@@ -70,19 +70,19 @@ func (sim *simulation) run(d time.Duration, copying bool) {
 		n := sim.clients * int(tick/time.Millisecond) / 1000
 		noise := sim.noisy && sim.rand.IntN(5) == 0
 		for i := range n {
-			latency := sim.randomLatency(throughput)
+			took := sim.randomLatency(throughput)
 			if noise && i < n*3/100 {
-				latency *= 5
+				took *= 5
 			}
-			s.batches[activity.Writes][activity.LatencySlot(latency)]++
+			s.batches[latency.Writes][latency.Slot(took)]++
 			if copying {
 				sim.totalBatches++
-				if latency > maxRatio*sim.baseLatency {
+				if took > maxRatio*sim.baseLatency {
 					sim.slowBatches++
 				}
 			}
 		}
-		s.batches[activity.Reads][0] += uint32(sim.reads * int(tick/time.Millisecond) / 1000)
+		s.batches[latency.Reads][0] += uint32(sim.reads * int(tick/time.Millisecond) / 1000)
 		if s.duration += tick; s.duration >= maxInterval || copying && s.batchCount() >= minP99Batches {
 			s.copying, s.throughput = copying, sim.sampleBytes/s.duration.Seconds()
 			s.migrating = copying && !sim.listing
@@ -359,7 +359,7 @@ func TestStalledJobKeepsRate(t *testing.T) {
 	before := sim.controller.rate
 	for range 200 {
 		s := sample{duration: minInterval, copying: true}
-		s.batches[activity.Writes][activity.LatencySlot(5*sim.baseLatency)] = 100
+		s.batches[latency.Writes][latency.Slot(5*sim.baseLatency)] = 100
 		sim.controller.adjustRate(&s)
 	}
 	if r := sim.controller.rate; r < before || sim.controller.latencyRatio() < maxRatio {

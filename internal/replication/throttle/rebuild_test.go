@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/activity"
+	"unkai/internal/latency"
 )
 
 const testSlack = 100 * time.Millisecond
@@ -86,13 +86,13 @@ func TestSlowGatewayReadsLimitRate(t *testing.T) {
 	var migrating atomic.Bool
 	p := Pacer{Migrating: migrating.Load}
 	withRunningPacer(t, &p, func(t *testing.T) {
-		readFor := func(d, latency time.Duration) {
+		readFor := func(d, delay time.Duration) {
 			for until := time.Now().Add(d); time.Now().Before(until); {
-				var timers [10]activity.BatchTimer
+				var timers [10]latency.BatchTimer
 				for i := range timers {
 					timers[i] = p.GatewayReads.Start(false)
 				}
-				time.Sleep(latency)
+				time.Sleep(delay)
 				for _, timer := range timers {
 					p.GatewayReads.End(timer)
 				}

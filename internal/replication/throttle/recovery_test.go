@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/activity"
+	"unkai/internal/latency"
 )
 
 // A sender without clients gets one report per second from its receiver. It must leave minRate in
@@ -50,8 +50,8 @@ func TestLightLoadDoesNotFreezeRate(t *testing.T) {
 	var c rateController
 	for range 30 {
 		s := sample{duration: time.Second, copying: true, migrating: true, throughput: c.rate}
-		for k := range activity.BatchKinds {
-			s.batches[k][activity.LatencySlot(time.Millisecond)] = minLoadBatches * 3 / 4
+		for k := range latency.BatchKinds {
+			s.batches[k][latency.Slot(time.Millisecond)] = minLoadBatches * 3 / 4
 		}
 		c.adjustRate(&s)
 	}

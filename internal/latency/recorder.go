@@ -1,4 +1,4 @@
-package activity
+package latency
 
 import (
 	"math/bits"
@@ -17,18 +17,19 @@ const (
 	BatchKinds
 )
 
-// Latencies records the latency of client batches. The zero value is ready to use, and it is safe
+// Recorder records the latency of client batches. The zero value is ready to use, and it is safe
 // for concurrent use.
-type Latencies struct {
+type Recorder struct {
 	stripes [8]struct { // several stripes avoid contention between cores
 		inFlight atomic.Int64
-		counts   [BatchKinds][LatencySlots]atomic.Uint32
+		counts   [BatchKinds][Slots]atomic.Uint32
 	}
+	recent window
 }
 
 const (
-	// LatencySlots is the number of histogram slots. Each power of two is split into eight slots.
-	LatencySlots = 8 * 22
+	// Slots is the number of histogram slots. Each power of two is split into eight slots.
+	Slots = 8 * 22
 	// slotShift sets the width of the first slots to 2^10 ns, about a microsecond.
 	slotShift = 10
 )
@@ -44,50 +45,50 @@ type BatchTimer struct {
 var clockBase = time.Now()
 
 // Start starts timing a batch.
-func (l *Latencies) Start(mayWrite bool) BatchTimer {
-	b := BatchTimer{stripe: rand.Uint32() % uint32(len(l.stripes)), kind: Reads, start: time.Since(clockBase)}
+func (r *Recorder) Start(mayWrite bool) BatchTimer {
+	b := BatchTimer{stripe: rand.Uint32() % uint32(len(r.stripes)), kind: Reads, start: time.Since(clockBase)}
 	if mayWrite {
 		b.kind = Writes
 	}
-	l.stripes[b.stripe].inFlight.Add(1)
+	r.stripes[b.stripe].inFlight.Add(1)
 	return b
 }
 
 // End records and returns the latency of a batch.
-func (l *Latencies) End(b BatchTimer) time.Duration {
-	s, latency := &l.stripes[b.stripe], time.Since(clockBase)-b.start
-	s.counts[b.kind][LatencySlot(latency)].Add(1)
+func (r *Recorder) End(b BatchTimer) time.Duration {
+	s, latency := &r.stripes[b.stripe], time.Since(clockBase)-b.start
+	s.counts[b.kind][Slot(latency)].Add(1)
 	s.inFlight.Add(-1)
 	return latency
 }
 
 // InFlight returns the number of batches that have started but not ended.
-func (l *Latencies) InFlight() (n int64) {
-	for s := range l.stripes {
-		n += l.stripes[s].inFlight.Load()
+func (r *Recorder) InFlight() (n int64) {
+	for s := range r.stripes {
+		n += r.stripes[s].inFlight.Load()
 	}
 	return n
 }
 
 // Snapshot returns the histogram of one kind of batch since the start. The counts wrap around, which
 // does not affect the difference between two snapshots.
-func (l *Latencies) Snapshot(k BatchKind) (out Histogram) {
-	for s := range l.stripes {
+func (r *Recorder) Snapshot(k BatchKind) (out Distribution) {
+	for s := range r.stripes {
 		for i := range out {
-			out[i] += l.stripes[s].counts[k][i].Load()
+			out[i] += r.stripes[s].counts[k][i].Load()
 		}
 	}
 	return out
 }
 
-// LatencySlot returns the histogram slot that counts a latency.
-func LatencySlot(latency time.Duration) int {
+// Slot returns the histogram slot that counts a latency.
+func Slot(latency time.Duration) int {
 	v := uint64(max(latency, 0)) >> slotShift
 	if v < 8 {
 		return int(v)
 	}
 	octave := bits.Len64(v) - 4
-	return min(8*octave+int(v>>octave), LatencySlots-1)
+	return min(8*octave+int(v>>octave), Slots-1)
 }
 
 func slotMidpoint(slot int) time.Duration {
@@ -98,11 +99,11 @@ func slotMidpoint(slot int) time.Duration {
 	return time.Duration(2*(slot%8+8)+1) << (octave + slotShift - 1)
 }
 
-// Histogram counts batches by latency slot.
-type Histogram [LatencySlots]uint32
+// Distribution counts batches by latency slot.
+type Distribution [Slots]uint32
 
 // Since returns the batches counted after an earlier snapshot.
-func (h *Histogram) Since(earlier *Histogram) (out Histogram) {
+func (h *Distribution) Since(earlier *Distribution) (out Distribution) {
 	for i := range h {
 		out[i] = h[i] - earlier[i]
 	}
@@ -110,7 +111,7 @@ func (h *Histogram) Since(earlier *Histogram) (out Histogram) {
 }
 
 // Count returns the number of batches.
-func (h *Histogram) Count() (n int) {
+func (h *Distribution) Count() (n int) {
 	for _, c := range h {
 		n += int(c)
 	}
@@ -118,9 +119,9 @@ func (h *Histogram) Count() (n int) {
 }
 
 // P99 returns the 99th percentile latency, or the maximum for fewer than 100 batches.
-func (h *Histogram) P99() time.Duration { return P99(h[:]) }
+func (h *Distribution) P99() time.Duration { return P99(h[:]) }
 
-// P99 is Histogram.P99 for counts by slot, which may be weighted.
+// P99 is Distribution.P99 for counts by slot, which may be weighted.
 func P99[N uint32 | float64](counts []N) time.Duration {
 	var total, above float64
 	for _, n := range counts {
