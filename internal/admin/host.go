@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"unkai/internal/api"
+	"unkai/internal/setting"
 )
 
 // checkHost defends against DNS rebinding, in which a web page points its own name at 127.0.0.1
@@ -80,7 +81,7 @@ func isKnownHost(host string, names []string) bool {
 func ValidateHosts(names []string) error {
 	for _, name := range names {
 		if hostName(name) == "" || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' || r == '*' }) {
-			return fmt.Errorf("http-hosts: invalid host name %q: give a name such as store.example.com, without a scheme or wildcard", name)
+			return setting.Errorf("http-hosts", "invalid host name %q: give a name such as store.example.com, without a scheme or wildcard", name)
 		}
 	}
 	return nil

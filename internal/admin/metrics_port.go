@@ -1,9 +1,10 @@
 package admin
 
 import (
-	"fmt"
 	"net"
 	"net/http"
+
+	"unkai/internal/setting"
 )
 
 // MaxMetricsConns is the maximum number of open connections to the metrics port.
@@ -35,7 +36,7 @@ func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServe
 // ValidateMetricsAddress validates the setting metrics. An empty address disables the port.
 func ValidateMetricsAddress(address string) error {
 	if _, _, err := net.SplitHostPort(address); err != nil && address != "" {
-		return fmt.Errorf("metrics: %q is not HOST:PORT, as in :11090", address)
+		return setting.Errorf("metrics", "%q is not HOST:PORT, as in :11090", address)
 	}
 	return nil
 }

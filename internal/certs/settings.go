@@ -2,10 +2,11 @@ package certs
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"strings"
+
+	"unkai/internal/setting"
 )
 
 // The ports of a server, named after their address flags.
@@ -26,22 +27,17 @@ type Settings struct {
 	Reload <-chan struct{}
 }
 
-// Validate returns an error for each invalid setting. Each error starts with the setting's name.
+// Validate returns a setting.Error for each invalid setting.
 // ports lists the ports that the process has.
 func (s *Settings) Validate(ports ...string) error {
-	var errs []error
-	rejectIf := func(invalid bool, format string, args ...any) {
-		if invalid {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	rejectIf(s.Cert == "" && s.Key != "", "tls-key: requires --tls-cert")
-	rejectIf(s.Cert == "" && s.CA != "", "tls-ca: requires --tls-cert")
-	rejectIf(s.CA == "" && s.RequireClientCert, "tls-client-cert: requires --tls-ca, the CA of the client certificates")
-	rejectIf(s.RequireClientCert && (s.AllowsPlaintext(PortClients) || s.AllowsPlaintext(PortHTTP)),
-		"tls-client-cert: clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=", PortClients, PortHTTP)
+	var errs setting.Errors
+	errs.AddIf(s.Cert == "" && s.Key != "", "tls-key", "requires --tls-cert")
+	errs.AddIf(s.Cert == "" && s.CA != "", "tls-ca", "requires --tls-cert")
+	errs.AddIf(s.CA == "" && s.RequireClientCert, "tls-client-cert", "requires --tls-ca, the CA of the client certificates")
+	errs.AddIf(s.RequireClientCert && (s.AllowsPlaintext(PortClients) || s.AllowsPlaintext(PortHTTP)),
+		"tls-client-cert", "clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=", PortClients, PortHTTP)
 	for _, port := range s.PlaintextPorts {
-		rejectIf(!slices.Contains(ports, port), "tls-optional: %q must be one of %s", port, strings.Join(ports, ", "))
+		errs.AddIf(!slices.Contains(ports, port), "tls-optional", "%q must be one of %s", port, strings.Join(ports, ", "))
 	}
 	return errors.Join(errs...)
 }

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/adminclient"
 	"unkai/internal/netclient"
 	"unkai/internal/node"
+	"unkai/internal/setting"
 )
 
 const (
@@ -58,7 +59,7 @@ func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		addresses := splitAddresses(o.client.Address)
 		if len(addresses) == 0 || addresses[0] == off {
-			return usageError{o.sources.addSource(errors.New("http: must be the address of a node, not " + off))}
+			return usageError{o.sources.addSource(setting.Errorf("http", "must be the address of a node, not %s", off))}
 		}
 		o.client.Cluster = new(netclient.ClusterPin)
 		addresses, err := selectAddresses(cmd.Context(), app, o.client, addresses)

@@ -11,6 +11,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
+	"unkai/internal/setting"
 	"unkai/internal/textfile"
 )
 
@@ -56,8 +57,7 @@ func (from settingSources) precedence(name string) int {
 	return 1
 }
 
-// addSource appends the setting's source to an error that starts with the setting's name. A quorum
-// error gets the sources of n, r and w.
+// addSource appends the sources of its settings to each setting.Error in err.
 func (from settingSources) addSource(err error) error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		var all []error
@@ -66,12 +66,12 @@ func (from settingSources) addSource(err error) error {
 		}
 		return errors.Join(all...)
 	}
-	names, _, _ := strings.Cut(err.Error(), ":")
-	if strings.HasPrefix(names, "quorum ") {
-		names = "n r w"
+	var invalid *setting.Error
+	if !errors.As(err, &invalid) {
+		return err
 	}
 	var where []string
-	for name := range strings.FieldsSeq(names) {
+	for _, name := range invalid.Names {
 		if from[name] != "" {
 			where = append(where, from[name])
 		}

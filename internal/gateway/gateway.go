@@ -29,6 +29,7 @@ import (
 	"unkai/internal/listen"
 	"unkai/internal/memcache"
 	"unkai/internal/peer"
+	"unkai/internal/setting"
 )
 
 // Config configures a gateway.
@@ -68,25 +69,23 @@ func DefaultConfig() Config {
 	}
 }
 
-// Validate returns an error for each invalid setting. Each error starts with the setting's name.
+// Validate returns a setting.Error for each invalid setting.
 func (c *Config) Validate() error {
-	var errs []error
-	rejectIf := func(invalid bool, format string, args ...any) {
-		if invalid {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	rejectIf(len(c.Join) == 0, "join: the --peer address of at least one node is required")
+	var errs setting.Errors
+	errs.AddIf(len(c.Join) == 0, "join", "the --peer address of at least one node is required")
 	for _, addr := range c.Join {
-		rejectIf(!isHostPort(addr), "join: %q is not HOST:PORT, the --peer address of a node", addr)
+		errs.AddIf(!isHostPort(addr), "join", "%q is not HOST:PORT, the --peer address of a node", addr)
 	}
-	rejectIf(!isHostPort(c.Listen) && !isSocketPath(c.Listen), "listen: %q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
-	rejectIf(!isHostPort(c.HTTP) && c.HTTP != "", "http: %q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
-	rejectIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode: requires the path of a Unix socket as --listen")
+	errs.AddIf(!isHostPort(c.Listen) && !isSocketPath(c.Listen), "listen",
+		"%q is neither HOST:PORT, as in %s, nor the path of a Unix socket", c.Listen, DefaultConfig().Listen)
+	errs.AddIf(!isHostPort(c.HTTP) && c.HTTP != "", "http", "%q is not HOST:PORT, as in %s", c.HTTP, DefaultConfig().HTTP)
+	errs.AddIf(c.SocketMode != "" && !isSocketPath(c.Listen), "socket-mode", "requires the path of a Unix socket as --listen")
 	_, modeErr := parseSocketMode(c.SocketMode)
 	errs = append(errs, modeErr, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP))
-	rejectIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix: %d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
-	rejectIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix: %q must not contain spaces or control characters", c.Prefix)
+	errs.AddIf(len(c.Prefix) >= unkai.MaxKeyLen, "prefix",
+		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
+	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
+		"%q must not contain spaces or control characters", c.Prefix)
 	return errors.Join(append(errs, c.ClientLimits.Validate())...)
 }
 

@@ -9,6 +9,8 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+
+	"unkai/internal/setting"
 )
 
 // parseSocketMode parses octal permissions such as 0660. It returns 0 for "".
@@ -18,7 +20,7 @@ func parseSocketMode(text string) (fs.FileMode, error) {
 	}
 	mode, err := strconv.ParseUint(text, 8, 9)
 	if err != nil || mode&0o600 != 0o600 {
-		return 0, fmt.Errorf(`socket-mode: invalid mode %q: must be octal and let the owner read and write, such as "0660"`, text)
+		return 0, setting.Errorf("socket-mode", `invalid mode %q: must be octal and let the owner read and write, such as "0660"`, text)
 	}
 	return fs.FileMode(mode), nil
 }

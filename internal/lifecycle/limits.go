@@ -2,10 +2,10 @@ package lifecycle
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"unkai"
+	"unkai/internal/setting"
 )
 
 const (
@@ -34,20 +34,13 @@ func DefaultClientLimits() ClientLimits {
 // MaxRunning returns the number of operations in flight above which the router rejects new ones.
 func (l *ClientLimits) MaxRunning() int64 { return int64(l.MaxConns) * opsPerConn }
 
-// Validate returns an error for each invalid limit. Each error starts with the name of its flag.
+// Validate returns a setting.Error for each invalid limit.
 func (l *ClientLimits) Validate() error {
-	var errs []error
-	if l.MaxValue < minValue || l.MaxValue > unkai.MaxValueLen {
-		errs = append(errs, fmt.Errorf("max-value: %d is not from %d to %d bytes", l.MaxValue, minValue, unkai.MaxValueLen))
-	}
-	if l.MaxConns < 1 {
-		errs = append(errs, fmt.Errorf("max-connections: %d is less than 1", l.MaxConns))
-	}
-	if l.IdleTimeout < 0 {
-		errs = append(errs, fmt.Errorf("idle-timeout: %v is negative", l.IdleTimeout))
-	}
-	if l.RequestTimeout < minRequestTimeout {
-		errs = append(errs, fmt.Errorf("request-timeout: %v is less than %v", l.RequestTimeout, minRequestTimeout))
-	}
+	var errs setting.Errors
+	errs.AddIf(l.MaxValue < minValue || l.MaxValue > unkai.MaxValueLen, "max-value",
+		"%d is not from %d to %d bytes", l.MaxValue, minValue, unkai.MaxValueLen)
+	errs.AddIf(l.MaxConns < 1, "max-connections", "%d is less than 1", l.MaxConns)
+	errs.AddIf(l.IdleTimeout < 0, "idle-timeout", "%v is negative", l.IdleTimeout)
+	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v", l.RequestTimeout, minRequestTimeout)
 	return errors.Join(errs...)
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"unkai/internal/lifecycle"
 	"unkai/internal/listen"
 	"unkai/internal/peer"
+	"unkai/internal/setting"
 	"unkai/internal/stats"
 	"unkai/internal/store"
 )
@@ -181,31 +181,30 @@ const (
 
 // Validate returns an error that lists every invalid setting.
 func (c *Config) Validate() error {
-	var errs []error
-	rejectIf := func(invalid bool, format string, args ...any) {
-		if invalid {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
+	var errs setting.Errors
 	for _, addr := range c.Join {
 		_, _, err := net.SplitHostPort(addr)
-		rejectIf(err != nil, "join: invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
+		errs.AddIf(err != nil, "join", "invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
 	}
-	rejectIf(c.Expect < 0, "expect: %d is negative", c.Expect)
-	rejectIf(c.Expect > 0 && len(c.Join) == 0, "expect: requires --join with the same list of initial nodes on each node")
-	rejectIf(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect: %d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
-	rejectIf(c.Weight < 1 || c.Weight > maxWeight, "weight: %d is not from 1 to %d", c.Weight, maxWeight)
+	errs.AddIf(c.Expect < 0, "expect", "%d is negative", c.Expect)
+	errs.AddIf(c.Expect > 0 && len(c.Join) == 0, "expect", "requires --join with the same list of initial nodes on each node")
+	errs.AddIf(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect",
+		"%d of the %d --join nodes is not a majority, so two groups could each create a cluster; must be %d or more", c.Expect, len(c.Join), len(c.Join)/2+1)
+	errs.AddIf(c.Weight < 1 || c.Weight > maxWeight, "weight", "%d is not from 1 to %d", c.Weight, maxWeight)
 	if err := topology.CheckZone(c.Zone); err != nil {
-		errs = append(errs, fmt.Errorf("zone: %w", err))
+		errs = append(errs, setting.Errorf("zone", "%w", err))
 	}
-	rejectIf(c.Attach != AttachAuto && c.Attach != AttachManual, "attach: %q is neither %q nor %q", c.Attach, AttachAuto, AttachManual)
-	rejectIf(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace: %v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.MinAutoReplace, maxAutoReplace)
-	rejectIf(c.DataDir == "", "data: must not be empty")
-	rejectIf(c.Store != StoreDisk && c.Store != StoreMemory, "store: %q is neither %q nor %q", c.Store, StoreDisk, StoreMemory)
-	rejectIf(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync: %q must be always, interval or off", c.Sync)
-	rejectIf(!ring.IsValidBucketCount(c.Buckets), "buckets: %d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
-	rejectIf(c.CacheBytes < minCache, "cache: %d bytes is below the minimum of %d", c.CacheBytes, minCache)
-	rejectIf(c.MemoryBytes < minMemory, "memory: %d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
+	errs.AddIf(c.Attach != AttachAuto && c.Attach != AttachManual, "attach",
+		"%q is neither %q nor %q", c.Attach, AttachAuto, AttachManual)
+	errs.AddIf(c.AutoReplace < 0 || c.AutoReplace > maxAutoReplace, "auto-replace",
+		"%v is not from %v to %v; use 0 to disable it", c.AutoReplace, c.MinAutoReplace, maxAutoReplace)
+	errs.AddIf(c.DataDir == "", "data", "must not be empty")
+	errs.AddIf(c.Store != StoreDisk && c.Store != StoreMemory, "store", "%q is neither %q nor %q", c.Store, StoreDisk, StoreMemory)
+	errs.AddIf(c.Sync != "always" && c.Sync != "interval" && c.Sync != "off", "sync", "%q must be always, interval or off", c.Sync)
+	errs.AddIf(!ring.IsValidBucketCount(c.Buckets), "buckets",
+		"%d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
+	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)
+	errs.AddIf(c.MemoryBytes < minMemory, "memory", "%d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
 	errs = append(errs, c.ClientLimits.Validate())
 	defaults := DefaultConfig()
 	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
@@ -213,10 +212,14 @@ func (c *Config) Validate() error {
 			continue
 		}
 		_, _, err := net.SplitHostPort(a.addr)
-		rejectIf(err != nil, "%s: %q is not HOST:PORT, as in %s", a.name, a.addr, a.example)
+		errs.AddIf(err != nil, a.name, "%q is not HOST:PORT, as in %s", a.addr, a.example)
 	}
-	rejectIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional: requires --tls-cert or --peer-key")
-	errs = append(errs, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers), topology.CheckQuorum(c.N, c.R, c.W))
+	errs.AddIf(len(c.TLS.PlaintextPorts) > 0 && c.TLS.Cert == "" && c.PeerKeyFile == "", "tls-optional",
+		"requires --tls-cert or --peer-key")
+	errs = append(errs, admin.ValidateMetricsAddress(c.Metrics), admin.ValidateHosts(c.HTTPHosts), c.TLS.Validate(certs.PortClients, certs.PortHTTP, certs.PortPeers))
+	if err := topology.CheckQuorum(c.N, c.R, c.W); err != nil {
+		errs = append(errs, &setting.Error{Names: []string{"n", "r", "w"}, Err: err})
+	}
 	return errors.Join(errs...)
 }
 

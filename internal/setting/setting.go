@@ -1,0 +1,29 @@
+// Package setting provides the errors for invalid settings. A setting's name is that of its flag.
+package setting
+
+import "fmt"
+
+// Error reports an invalid setting, or an invalid combination of settings.
+type Error struct {
+	Names []string
+	Err   error // Has the whole message
+}
+
+func (e *Error) Error() string { return e.Err.Error() }
+
+func (e *Error) Unwrap() error { return e.Err }
+
+// Errorf returns an Error whose message starts with the setting's name.
+func Errorf(name, format string, args ...any) error {
+	return &Error{Names: []string{name}, Err: fmt.Errorf("%s: %w", name, fmt.Errorf(format, args...))}
+}
+
+// Errors collects the errors of a validation, for errors.Join.
+type Errors []error
+
+// AddIf adds the result of Errorf if the setting is invalid.
+func (e *Errors) AddIf(invalid bool, name, format string, args ...any) {
+	if invalid {
+		*e = append(*e, Errorf(name, format, args...))
+	}
+}
