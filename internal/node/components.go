@@ -18,6 +18,7 @@ import (
 	"unkai/internal/query/listing"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/repair"
+	"unkai/internal/replication/scrub"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/replication/transfer"
 	"unkai/internal/stats"
@@ -38,7 +39,7 @@ type components struct {
 	Lister      *listing.Lister
 	Indexes     *indexes.Maintainer
 	Sweeper     *replica.Sweeper
-	Scrubber    *replica.Scrubber
+	Scrubber    *scrub.Scrubber
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
 	Router      *router.Router
@@ -165,7 +166,7 @@ func (n *instance) storeCounters(p *components) *api.StoreStatus {
 }
 
 func (p *components) repairStatus(now int64) *api.RepairStatus {
-	r, records, scrub := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
+	r, records, scrubbed := p.Repairer.Stats(), &p.Repairer.Counters, p.Scrubber.Stats()
 	out := &api.RepairStatus{
 		Unreconciled:     r.Unreconciled,
 		Equal:            r.Compared,
@@ -179,11 +180,11 @@ func (p *components) repairStatus(now int64) *api.RepairStatus {
 		CorruptKeys:      p.Replica.CorruptCount(),
 		Restored:         p.Replica.RestoredCount(),
 		PurgeBacklog:     []api.PurgeBacklog{},
-		Scrubbed:         scrub.Records,
-		ScrubPasses:      scrub.Passes,
-		ScrubCorrupt:     scrub.Corrupt,
-		ScrubBucket:      scrub.Bucket,
-		ScrubMismatches:  scrub.Mismatches,
+		Scrubbed:         scrubbed.Records,
+		ScrubPasses:      scrubbed.Passes,
+		ScrubCorrupt:     scrubbed.Corrupt,
+		ScrubBucket:      scrubbed.Bucket,
+		ScrubMismatches:  scrubbed.Mismatches,
 		RebuildBacklog:   p.Repairer.RebuildBacklog(),
 	}
 	if r.OldestVerifiedAt != 0 {

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
+	"unkai/internal/replication/scrub"
 	"unkai/internal/replication/throttle"
 )
 
@@ -75,7 +76,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
 	}
-	p.Scrubber = &replica.Scrubber{
+	p.Scrubber = &scrub.Scrubber{
 		Replica:  p.Replica,
 		Position: n.dir.ScrubFile(),
 		OnError: func(b unkai.Bucket, err error) {

@@ -23,7 +23,7 @@
 //
 // Calls run on the caller's goroutine. A call that waits for an fsync or an RPC completes on a
 // goroutine of the store or the network, so a DoneHandler must not block. The node runs
-// Sweeper.Run and Scrubber.Run in the background. Each of the sweeper's three loops uses up to
+// Sweeper.Run in the background. Each of the sweeper's three loops uses up to
 // maxSweepWorkers goroutines. Sweeper.Reclaim does the same work on a client's goroutine, so two
 // sweeps of one bucket can overlap.
 //

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/replication/scrub"
 )
 
 type memFile []byte
@@ -38,7 +38,7 @@ func TestScrubContinuesAfterRestart(t *testing.T) {
 			if records > 1000 {
 				t.Fatal("the scrub makes no progress")
 			}
-			s := &replica.Scrubber{Replica: h.Local, Position: &position, OnError: func(_ unkai.Bucket, err error) { t.Error(err) }}
+			s := &scrub.Scrubber{Replica: h.Local, Position: &position, OnError: func(_ unkai.Bucket, err error) { t.Error(err) }}
 			ctx, cancel := context.WithTimeout(t.Context(), 18*time.Hour) // A quarter of a pass
 			s.Run(ctx)
 			cancel()
@@ -52,7 +52,7 @@ func TestScrubContinuesAfterRestart(t *testing.T) {
 
 func (h *harness) scrubAll(t *testing.T) (mismatches int64) {
 	t.Helper()
-	s := &replica.Scrubber{Replica: h.Local}
+	s := &scrub.Scrubber{Replica: h.Local}
 	for b := range unkai.Bucket(buckets) {
 		if err := s.Scrub(t.Context(), b, 0); err != nil {
 			t.Fatal(err)
@@ -116,7 +116,7 @@ func TestScrubCorrectsCountersOfBusyBucket(t *testing.T) {
 		for h.call(key).Bucket != buckets-1 {
 			key += "a"
 		}
-		s := &replica.Scrubber{Replica: h.Local}
+		s := &scrub.Scrubber{Replica: h.Local}
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			if err := s.Scrub(t.Context(), buckets-1, 0); err != nil {

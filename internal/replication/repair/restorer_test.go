@@ -17,6 +17,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/nodetest"
 	"unkai/internal/replication/repair"
+	"unkai/internal/replication/scrub"
 	"unkai/internal/store"
 	"unkai/internal/testenv"
 )
@@ -447,7 +448,7 @@ func TestScrubFindsCorruptionAtLimitedRate(t *testing.T) {
 		}
 		h.RebuildTrees(t)
 		h.corruptKeys("key7", "key300")
-		s := &replica.Scrubber{Replica: n.Local, OnError: func(b unkai.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
+		s := &scrub.Scrubber{Replica: n.Local, OnError: func(b unkai.Bucket, err error) { t.Errorf("bucket %d: %v", b, err) }}
 		start := time.Now()
 		for b := range unkai.Bucket(16) {
 			if err := s.Scrub(t.Context(), b, 0); err != nil {
@@ -493,7 +494,7 @@ func TestCorruptRecordWithUnknownKeyIsRepaired(t *testing.T) {
 		h.Now.Store(1_800_000_000_000) // ballots rise with the clock
 		h.corruptKeys("key7")
 		h.hideKeys = true
-		s := &replica.Scrubber{Replica: n.Local}
+		s := &scrub.Scrubber{Replica: n.Local}
 		b := h.NewCall("key7").Bucket
 		if err := s.Scrub(t.Context(), b, 0); err != nil {
 			t.Fatal(err)

@@ -1,0 +1,136 @@
+// Package scrub schedules and paces the background verification of a replica's records.
+package scrub
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/wait"
+)
+
+// Scrubber reads every record once every few days, so that corruption is detected while the other
+// replicas can still restore the record. It also checks the Merkle trees and the usage counters
+// against the records. Set the fields, then call Run.
+type Scrubber struct {
+	Replica *replica.Local
+	// Position stores the next bucket, so that a pass continues after a restart. It may be nil.
+	Position PositionFile
+	// OnError is called when the scrub of a bucket fails, or its position cannot be saved.
+	OnError func(unkai.Bucket, error)
+
+	counters       replica.VerifyCounters
+	passes, bucket atomic.Int64
+}
+
+// PositionFile is a small file that is replaced atomically.
+type PositionFile interface {
+	Load() ([]byte, error)
+	Save(b []byte) error
+}
+
+const (
+	// passPeriod is the target duration of a full pass.
+	passPeriod = 3 * 24 * time.Hour
+	// The scrubber pauses after each chunkBytes. minPause limits it to 8 MiB/s, so large
+	// stores take longer than passPeriod. maxPause keeps a scan from staying open for long.
+	chunkBytes = replica.VerifyChunkBytes
+	minPause   = time.Second / 32
+	maxPause   = time.Second / 4
+	// saveInterval is the minimum time between two saves of the position.
+	saveInterval = time.Minute
+)
+
+// Stats reports a Scrubber's progress.
+type Stats struct {
+	Records int64 // Records read since startup
+	Passes  int64 // Completed passes over the store
+	Corrupt int64 // Corrupt records found
+	Bucket  int64 // Current bucket
+	// Mismatches counts the buckets whose tree or counters were rebuilt because they did not match
+	// the records.
+	Mismatches int64
+}
+
+// Stats returns the current counters.
+func (s *Scrubber) Stats() Stats {
+	return Stats{
+		Records:    s.counters.Records.Load(),
+		Passes:     s.passes.Load(),
+		Corrupt:    s.counters.Corrupt.Load(),
+		Bucket:     s.bucket.Load(),
+		Mismatches: s.counters.Mismatches.Load(),
+	}
+}
+
+// Run scrubs until ctx is done.
+func (s *Scrubber) Run(ctx context.Context) {
+	buckets := s.Replica.BucketCount()
+	perBucket := passPeriod / time.Duration(buckets)
+	b := s.loadPosition()
+	s.bucket.Store(int64(b))
+	// Sleep first, because a starting node is busy.
+	for savedAt := time.Now(); wait.Sleep(ctx, perBucket/2) == nil; {
+		start := time.Now()
+		err := s.Scrub(ctx, unkai.Bucket(b), perBucket/2)
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			s.OnError(unkai.Bucket(b), err)
+		}
+		if b = (b + 1) % buckets; b == 0 {
+			s.passes.Add(1)
+		}
+		s.bucket.Store(int64(b))
+		if time.Since(savedAt) >= saveInterval {
+			savedAt = time.Now()
+			s.savePosition(b)
+		}
+		if remaining := perBucket/2 - time.Since(start); remaining > 0 && wait.Sleep(ctx, remaining) != nil {
+			return
+		}
+	}
+}
+
+// loadPosition returns the bucket at which the last run stopped. A missing or corrupt file only
+// restarts the pass.
+func (s *Scrubber) loadPosition() int {
+	if s.Position == nil {
+		return 0
+	}
+	text, err := s.Position.Load()
+	if err != nil {
+		return 0
+	}
+	b, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil || b < 0 || b >= s.Replica.BucketCount() {
+		return 0
+	}
+	return b
+}
+
+func (s *Scrubber) savePosition(b int) {
+	if s.Position == nil {
+		return
+	}
+	if err := s.Position.Save(fmt.Appendln(nil, b)); err != nil {
+		s.OnError(unkai.Bucket(b), fmt.Errorf("save the position of the scrub: %w", err))
+	}
+}
+
+// Scrub reads one bucket, paced to take about budget.
+func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Duration) error {
+	st := s.Replica.StoreStats()
+	size := (st.UsedBytes + st.Bytes) / int64(s.Replica.BucketCount()) // Approximate bucket size
+	pause := time.Duration(float64(budget) * chunkBytes / float64(max(size, chunkBytes)))
+	pause = min(max(pause, minPause), maxPause)
+	return s.Replica.VerifyBucket(ctx, b, &s.counters, func(bytes int) error {
+		return wait.Sleep(ctx, pause*time.Duration(bytes)/chunkBytes)
+	})
+}
