@@ -226,7 +226,7 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 	c.check(os.Remove(c.newestWAL(0)))
 	c.launchNodes(0)
 	m.awaitLog(t, "keeps its damaged store")
-	for want, login := range map[string][]string{"authentication": nil, "permission denied": {"--login", path("app")}} {
+	for want, login := range map[string][]string{"authentication": nil, "403": {"--login", path("app")}} {
 		if out, err := c.runCLI(m, append([]string{"recover", "--yes", lost}, login...)...); err == nil || !strings.Contains(out, want) {
 			t.Fatalf("got %v, want %q: %s", err, want, out)
 		}

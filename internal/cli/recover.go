@@ -94,6 +94,9 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	if err != nil {
 		return err
 	}
+	if req.NewIdentity {
+		opts.client.Cluster = nil // The node returns with another cluster ID
+	}
 	if err := awaitRecovery(ctx, app, opts, &result); err != nil {
 		return err
 	}

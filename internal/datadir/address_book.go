@@ -246,20 +246,19 @@ func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
 	return b.addrs[id].Peer
 }
 
-// ResetAddressBook sets the given addresses and drops all timestamps, so that no node's directory
-// counts as an older copy. The book must not be open.
+// ResetAddressBook sets the given addresses and drops their timestamps, so that none of those
+// nodes counts as an older copy. The book must not be open.
 func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string) error {
 	b, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
 	if err != nil {
 		return err
 	}
-	for id, a := range b.addrs {
-		b.addrs[id] = Address{Peer: a.Peer, HostPort: a.HostPort}
-	}
 	for id, addr := range addresses {
-		if b.addrs[id].Peer != addr {
-			b.addrs[id] = Address{Peer: addr}
+		reset := Address{Peer: addr}
+		if old := b.addrs[id]; old.Peer == addr {
+			reset.HostPort = old.HostPort
 		}
+		b.addrs[id] = reset
 	}
 	return b.saveLocked(b.addrs[b.self])
 }

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/node"
 	"unkai/internal/store"
 )
@@ -55,7 +56,7 @@ func (c *virtualCluster) stop(indexes ...int) {
 }
 
 // settle lets recoveries, repairs and purges finish, in virtual time.
-func (c *virtualCluster) settle() { time.Sleep(time.Minute) }
+func (c *virtualCluster) settle() { time.Sleep(40 * time.Second) }
 
 func keysOfBothKinds(from, to int) (keys []string) {
 	for i := from; i < to; i++ {
@@ -245,5 +246,37 @@ func TestFormerReplicaKeepsLastCopy(t *testing.T) {
 		c.startRecovery(2, 0, 1)
 		c.settle()
 		c.expect(2, 0, 40, "old")
+	})
+}
+
+// An old snapshot never overrides intact directories, whether its node starts alone or with a majority.
+func TestSnapshotsKeepNewerTopology(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		c := newVirtualCluster(t, node.StoreDisk, 3)
+		first, second := c.snapshot(0), c.snapshot(1)
+		setNamespace(t, c.nodes[2], api.NamespaceRequest{Action: "set", Prefix: "later:", R: 1, W: 1})
+		c.stop(0, 1, 2)
+		c.dirs[0], c.dirs[1] = first, second
+		if !c.startRestored(0).nodes[0].IsWaiting() {
+			t.Fatal("a minority has restored the cluster")
+		}
+		if phase := c.startRestored(1).startRestored(2).nodes[2].Phase(); !strings.Contains(phase, "has a newer topology") {
+			t.Errorf("the late node's phase is %q", phase)
+		}
+	})
+}
+
+func TestRestoredDoesNotBypassFence(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		c := newVirtualCluster(t, node.StoreDisk, 3)
+		c.stop(0, 1)
+		c.settle()
+		c.startRecovery(2, 0, 1)
+		c.settle()
+		for _, n := range c.startRestored(0, 1).nodes[:2] {
+			if !errors.Is(n.Err(), recovery.ErrFenced) {
+				t.Errorf("a lost node has the error %v", n.Err())
+			}
+		}
 	})
 }

@@ -295,7 +295,7 @@ func TestRestoredNodeStartsBeforePeers(t *testing.T) {
 	if err := os.CopyFS(old, os.DirFS(dirs[0])); err != nil {
 		t.Fatal(err)
 	}
-	first = startWith(t, disk(0), second.PeerAddr()) // The second node records this start
+	first = startMember(t, node.StoreDisk, dirs[0], second.PeerAddr()) // The second node records this start
 	awaitSettled(t, 2, first, second)
 	stop(t, first)
 	stop(t, second)

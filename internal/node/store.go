@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"unkai"
 	"unkai/internal/core/disaster"
@@ -61,22 +62,44 @@ func (n *instance) hasLostMemory() bool {
 // after other replicas are known to cover it.
 func (n *instance) openDiskStore(ctx context.Context) error {
 	var covered *storeDamage
+	hasRejoined := false
 	for {
-		// The operator may put files back during a wait, so a store is inspected again afterwards.
+		// The operator may put files back during a wait, so the store is inspected after each step.
 		damage, err := n.openIfIntact()
 		switch {
 		case err != nil:
-			return err
-		case damage == nil:
+		case damage == nil && !hasRejoined:
 			return n.checkGeneration()
-		case covered != nil && *damage == *covered:
-			return n.replaceStore(ctx)
+		case damage == nil: // It belongs to the old incarnation, but may have writes to hand off
+			err = errors.Join(n.journal.SetCondition(disaster.Outdated), n.closeEngine())
+		case covered == nil || *damage != *covered:
+			covered, err = damage, n.awaitCoverage(ctx, damage)
+		case hasRejoined:
+			return n.replaceStore()
+		default:
+			if hasRejoined, err = n.tryRejoin(ctx); !hasRejoined {
+				covered = nil
+			}
 		}
-		if err := n.awaitCoverage(ctx, damage); err != nil {
+		if err != nil {
 			return err
 		}
-		covered = damage
 	}
+}
+
+// coverageLifetime is how long a node relies on one check of the other replicas.
+const coverageLifetime = 30 * time.Second
+
+// tryRejoin reports whether the managers have started a new incarnation in time.
+func (n *instance) tryRejoin(ctx context.Context) (bool, error) {
+	limited, cancel := context.WithTimeout(ctx, coverageLifetime)
+	defer cancel()
+	err := n.members.Rejoin(limited)
+	if err != nil && limited.Err() != nil {
+		n.process.onWaiting()
+		return false, ctx.Err()
+	}
+	return err == nil, err
 }
 
 func (n *instance) openIfIntact() (*storeDamage, error) {
@@ -84,7 +107,7 @@ func (n *instance) openIfIntact() (*storeDamage, error) {
 		return &storeDamage{disaster.Outdated, "the data directory is an older copy"}, nil
 	}
 	if n.journal.Condition() != disaster.Intact {
-		return &storeDamage{disaster.Damaged, "a recovery of this node was not finished"}, nil
+		return &storeDamage{disaster.Damaged, "the store belongs to an earlier incarnation"}, nil
 	}
 	return classifyOpenError(n.openEngine(n.members.Topology().Buckets))
 }
@@ -101,12 +124,9 @@ func classifyOpenError(err error) (*storeDamage, error) {
 	}
 }
 
-// replaceStore starts a new incarnation with an empty store.
-func (n *instance) replaceStore(ctx context.Context) error {
-	n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.DataDir)
-	if err := n.members.Rejoin(ctx); err != nil {
-		return err
-	}
+// replaceStore gives a new incarnation an empty store.
+func (n *instance) replaceStore() error {
+	n.cfg.Log.Warn("the store is empty or an older copy: this node rejoins empty and copies its data from the other nodes", "data", n.cfg.DataDir, "reason", n.process.Damage())
 	if err := n.openEmptyEngine(n.members.Topology().Buckets); err != nil {
 		return fmt.Errorf("drop this node's stale data: %w", err)
 	}

@@ -96,8 +96,8 @@ func (m *merger) mergePage(ctx context.Context, b unkai.Bucket, from uint64) (la
 		}
 		if m.plan.Base.IsEventual(e.Key) {
 			e.Record, err = resolveEventual(bucket, records)
-		} else {
-			e.Record = resolveStrong(bucket, records)
+		} else if e.Record = resolveStrong(bucket, records); e.Record.Ballot == 0 {
+			continue
 		}
 		if err != nil {
 			return 0, fmt.Errorf("key %q: %w", e.Key, err)

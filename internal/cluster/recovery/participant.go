@@ -125,22 +125,21 @@ func (p *Participant) Lineage(dialer unkai.NodeID) (l peer.Lineage) {
 	return l
 }
 
-// OnMismatch implements peer.Config.OnMismatch. It acts only on nodes that this node has dialed at
-// their known addresses, so a copy of the cluster cannot stop the original.
+// OnMismatch implements peer.Config.OnMismatch. Only a member at its known address can stop this node,
+// so a copy of the cluster cannot stop the original.
 func (p *Participant) OnMismatch(m peer.Mismatch) {
 	top, s := p.cfg.Members.KnownTopology(), p.cfg.Journal.load()
+	isCopy := p.isRestoring && p.cfg.Members.Addresses()[p.cfg.Self].Peer != p.cfg.Address()
 	switch {
-	case top == nil || !m.IsMember || p.isInterrupted.Load():
+	case top == nil || p.isInterrupted.Load():
 	case s.Request != nil && !s.Request.Includes(m.Node):
 	case s.Outcome != nil && m.Cluster == s.Outcome.Request.ID:
 		p.interruptAfter(p.commitOutcome(s.Outcome), ErrRestart)
-	case p.isRestoring:
-		isInPlace := p.cfg.Members.Addresses()[p.cfg.Self].Peer == p.cfg.Address()
-		if s.Request == nil && m.Cluster == top.HandshakeID() && isInPlace {
-			p.cfg.Log.Warn("ignoring --restored: other nodes of this cluster are running without it",
-				"hint", "remove the setting; to restore the whole cluster, stop all of its nodes first")
-			p.interruptAfter(nil, ErrRestart)
-		}
+	case !m.IsMember || isCopy:
+	case p.isRestoring && s.Request == nil && m.Cluster == top.HandshakeID():
+		p.cfg.Log.Warn("ignoring --restored: other nodes of this cluster are running without it",
+			"hint", "remove the setting; to restore the whole cluster, stop all of its nodes first")
+		p.interruptAfter(nil, ErrRestart)
 	case !m.Fences(top.HandshakeID()):
 	case m.Alias != 0 && s.Request == nil:
 		p.interruptAfter(nil, ErrRestartRestored)
@@ -197,8 +196,12 @@ func (p *Participant) describeDirectory() (disaster.Inventory, error) {
 		Node:      p.cfg.Self,
 		Condition: s.Condition,
 		Corrupt:   s.Corrupt,
-		AliveAt:   p.cfg.Members.Addresses()[p.cfg.Self].AnnouncedAt,
+		SeenAt:    map[unkai.NodeID]int64{},
 	}
+	for id, a := range p.cfg.Members.Addresses() {
+		inv.SeenAt[id] = a.AnnouncedAt
+	}
+	inv.AliveAt = inv.SeenAt[p.cfg.Self]
 	top, accepted, err := manager.LoadNewest(p.cfg.Dir.TopologyFile(), p.cfg.Dir.PaxosFile())
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

@@ -15,9 +15,6 @@ const (
 	gatherInterval = 500 * time.Millisecond
 	// gatherDelay is how long restored nodes wait for another one before they continue without it.
 	gatherDelay = 10 * time.Second
-	// minorityDelay replaces gatherDelay without a majority of the managers. Such nodes continue
-	// only if they can serve always-writable keys.
-	minorityDelay = 30 * time.Second
 )
 
 // GatherSnapshots waits for the other nodes that start from snapshots, and then starts a recovery
@@ -57,7 +54,6 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 		return errors.New("waiting for a running recovery")
 	case len(s.reports) == len(s.top.Nodes):
 	case managers >= paxos.Majority(len(s.top.Managers)) && waited >= gatherDelay:
-	case s.top.HasEventualKeys() && waited >= minorityDelay:
 	default:
 		return fmt.Errorf("%d of %d nodes have started with --restored; start the others, or run 'unkai recover --lost NODE,…'", len(s.reports), len(s.top.Nodes))
 	}

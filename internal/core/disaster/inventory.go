@@ -76,6 +76,8 @@ type Inventory struct {
 	Accepted paxos.Ballot `json:"accepted,omitzero"`
 	// AliveAt is when the node last recorded that it was running, in Unix milliseconds.
 	AliveAt int64 `json:"alive_at"`
+	// SeenAt holds the latest AliveAt that the node has seen of each other node.
+	SeenAt map[unkai.NodeID]int64 `json:"seen_at,omitempty"`
 	// Counter is the highest ballot counter that the node has reserved or stored.
 	Counter uint64 `json:"counter"`
 	// Buckets omits zero summaries. It is nil in a preview, for which the store is not read.

@@ -38,6 +38,8 @@ type Copy struct {
 	// WitnessUpTo is the last epoch for which a missing record can prove that its key was deleted.
 	// It is 0 if the copy may lack records for other reasons.
 	WitnessUpTo unkai.Epoch
+	// SeenLaterBy lists the survivors that saw the node running after this copy was made.
+	SeenLaterBy []unkai.NodeID
 }
 
 const (
@@ -50,7 +52,8 @@ const (
 // survivor is an inventory with its decoded topology, which may be nil.
 type survivor struct {
 	Inventory
-	top *topology.Topology
+	top         *topology.Topology
+	seenLaterBy []unkai.NodeID
 }
 
 type planner struct {
@@ -66,6 +69,9 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	if p.base, p.survivors, err = decodeInventories(inventories); err != nil {
 		return nil, err
 	}
+	if err := p.compareSnapshots(); err != nil {
+		return nil, err
+	}
 	plan := &Plan{Base: p.base}
 	s := topology.Survival{Recovery: p.describeRecovery(), Now: req.StartedAt}
 	for _, n := range p.survivors {
@@ -75,7 +81,7 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 	}
 	for i := range p.base.Buckets {
 		b := unkai.Bucket(i)
-		bucket := p.listCopies(b, s.Recovery.SnapshotAt)
+		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
 		switch awaited := len(replicas) - bucket.count(func(c Copy) bool { return c.IsReplica }); {
 		case bucket.Covered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
@@ -142,12 +148,36 @@ func (s *survivor) hasNewerTopology(other *survivor) bool {
 	return other.Accepted != decided && (s.Accepted == decided || other.Accepted.Less(s.Accepted))
 }
 
-// snapshotTime returns the time up to which s has seen the writes of the original cluster.
-func (s *survivor) snapshotTime() int64 {
-	if s.top != nil && slices.ContainsFunc(s.top.NodeIDs(), s.top.IsAwaited) {
-		return s.top.Recovery.SnapshotAt
+// snapshot returns the time and the epoch up to which s has seen the original cluster.
+func (s *survivor) snapshot() (int64, unkai.Epoch) {
+	switch {
+	case s.top == nil:
+		return s.AliveAt, 0
+	case slices.ContainsFunc(s.top.NodeIDs(), s.top.IsAwaited):
+		return s.top.Recovery.SnapshotAt, s.top.Recovery.SnapshotEpoch
 	}
-	return s.AliveAt
+	return s.AliveAt, s.top.Epoch
+}
+
+// compareSnapshots sets seenLaterBy. It rejects a late snapshot whose records may belong to
+// namespaces or replica sets that the restored topology lacks.
+func (p *planner) compareSnapshots() error {
+	for i := range p.survivors {
+		s := &p.survivors[i]
+		at, epoch := s.snapshot()
+		if p.base.IsAwaited(s.Node) && epoch > p.base.Recovery.SnapshotEpoch {
+			return fmt.Errorf("node %v has a newer topology than the snapshots from which the cluster was restored; "+
+				"restore all snapshots again and start this node first, or save its keys with 'unkai export --data' and replace it", s.Node)
+		}
+		for _, other := range p.survivors {
+			otherAt, _ := other.snapshot()
+			isRestoredPeer := otherAt == at // Such nodes have seen each other only since their merge.
+			if !isRestoredPeer && other.SeenAt[s.Node] > at {
+				s.seenLaterBy = append(s.seenLaterBy, other.Node)
+			}
+		}
+	}
+	return nil
 }
 
 func (p *planner) describeRecovery() topology.Recovery {
@@ -158,25 +188,27 @@ func (p *planner) describeRecovery() topology.Recovery {
 	if p.req.NewIdentity {
 		r.PublicID = p.req.ID
 	}
-	r.Awaited, r.SnapshotAt = nil, 0
+	r.Awaited = nil
+	r.SnapshotAt, r.SnapshotEpoch = 0, 0
 	for _, n := range p.base.Nodes {
 		if p.req.AwaitOthers && !p.req.Includes(n.ID) {
 			r.Awaited = append(r.Awaited, n.Seat)
 		}
 	}
 	for _, s := range p.survivors {
-		r.SnapshotAt = max(r.SnapshotAt, s.snapshotTime())
+		at, epoch := s.snapshot()
+		r.SnapshotAt, r.SnapshotEpoch = max(r.SnapshotAt, at), max(r.SnapshotEpoch, epoch)
 	}
 	return r
 }
 
 // listCopies returns the copies of b on its surviving replicas, and those that other survivors
 // still hold.
-func (p *planner) listCopies(b unkai.Bucket, newestSnapshot int64) (out Bucket) {
+func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 	route := p.base.Route(b)
 	for i := range p.survivors {
 		s := &p.survivors[i]
-		c := Copy{Node: s.Node, Condition: s.Condition, Summary: s.Buckets[b]}
+		c := Copy{Node: s.Node, Condition: s.Condition, Summary: s.Buckets[b], SeenLaterBy: s.seenLaterBy}
 		c.IsReplica = slices.Contains(route.CurrentReplicas(), s.Node)
 		if !c.IsReplica && c.Digest == 0 {
 			continue
@@ -188,9 +220,7 @@ func (p *planner) listCopies(b unkai.Bucket, newestSnapshot int64) (out Bucket) 
 		if c.Condition == Empty && c.Digest != 0 || c.Condition != Empty && (!c.IsReplica || s.Corrupt.Has(b)) {
 			c.Condition = Damaged
 		}
-		// A restored node has purged tombstones without seeing the keys of a newer, late snapshot.
-		missesSnapshot := s.snapshotTime() != s.AliveAt && s.snapshotTime() < newestSnapshot
-		if c.Condition <= Outdated && s.top != nil && !missesSnapshot {
+		if c.Condition <= Outdated && s.top != nil {
 			c.WitnessUpTo = s.top.Epoch
 		}
 		out.Copies = append(out.Copies, c)

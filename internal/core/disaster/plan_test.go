@@ -106,19 +106,21 @@ func TestNewestTopologyMayBeOnlyAccepted(t *testing.T) {
 }
 
 func TestMissingRecordProvesDelete(t *testing.T) {
-	outdated := disaster.Copy{Condition: disaster.Outdated}
+	outdated := disaster.Copy{Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}}
 	purgedUpTo := func(ballot unkai.Ballot, epoch unkai.Epoch) disaster.Copy {
-		return disaster.Copy{Condition: disaster.Outdated, Summary: disaster.Summary{MinBallot: ballot}, WitnessUpTo: epoch}
+		return disaster.Copy{Node: 2, Condition: disaster.Outdated, SeenLaterBy: []unkai.NodeID{2}, Summary: disaster.Summary{MinBallot: ballot}, WitnessUpTo: epoch}
 	}
 	for name, c := range map[string]struct {
 		holder, other disaster.Copy
 		covered, want bool
 	}{
 		"purged later":               {holder: outdated, other: purgedUpTo(60, 5), want: true},
+		"the holder lost its WAL":    {holder: disaster.Copy{Condition: disaster.Damaged, SeenLaterBy: []unkai.NodeID{2}}, other: purgedUpTo(60, 5)},
+		"the holder never ran again": {holder: disaster.Copy{Condition: disaster.Outdated}, other: purgedUpTo(60, 5)},
 		"absent from a quorum":       {holder: outdated, covered: true, want: true},
 		"the holder is intact":       {other: purgedUpTo(60, 5), covered: true},
 		"purged before the write":    {holder: outdated, other: purgedUpTo(40, 5)},
-		"the holder saw the purge":   {holder: purgedUpTo(60, 5), other: purgedUpTo(60, 5)},
+		"purged at an equal ballot":  {holder: purgedUpTo(60, 5), other: purgedUpTo(60, 5), want: true},
 		"written after the snapshot": {holder: outdated, other: purgedUpTo(60, 4)},
 		"the other store is damaged": {holder: outdated, other: purgedUpTo(60, 0)},
 	} {

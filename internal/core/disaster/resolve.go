@@ -1,6 +1,8 @@
 package disaster
 
 import (
+	"slices"
+
 	"unkai/internal/core/causal"
 	"unkai/internal/core/register"
 )
@@ -14,24 +16,33 @@ func (b *Bucket) ResolveStrong(versions []register.State) (newest int, deleted b
 			newest = i
 		}
 	}
-	// A purge raises the minimum ballot to the tombstone's, which is above the value's. The holders
-	// still have the value, so the purges that they have seen were those of other keys.
-	seenByHolders := versions[newest].Accepted
+	var holders []Copy
 	for i, c := range b.Copies {
-		if versions[i].Accepted == 0 {
-			continue
+		if versions[i].Accepted != 0 {
+			holders = append(holders, c)
 		}
-		if c.Condition == Intact {
-			return newest, false // No tombstone is purged before every replica has it.
-		}
-		seenByHolders = max(seenByHolders, c.MinBallot)
+	}
+	if slices.ContainsFunc(holders, func(c Copy) bool { return c.Condition == Intact }) {
+		return newest, false // No tombstone is purged before every replica has it.
 	}
 	for i, c := range b.Copies {
-		if versions[i].Accepted == 0 && c.WitnessUpTo >= versions[newest].Epoch && c.MinBallot > seenByHolders {
+		if versions[i].Accepted == 0 && c.hasPurged(versions[newest], holders) {
 			return newest, true
 		}
 	}
 	return newest, b.Covered
+}
+
+// hasPurged reports whether c lacks a key because it has purged its tombstone, which raises the
+// minimum ballot above the value's. Purged promises raise it too, so that alone proves nothing. Every
+// holder must also be a snapshot of a node that ran on, and so could have confirmed the purge.
+func (c *Copy) hasPurged(version register.State, holders []Copy) bool {
+	for _, h := range holders {
+		if h.Condition != Outdated || !slices.Contains(h.SeenLaterBy, c.Node) {
+			return false
+		}
+	}
+	return c.WitnessUpTo >= version.Epoch && c.MinBallot > version.Accepted
 }
 
 // ResolveEventual merges the records of an always-writable key, of which there is one per copy. The

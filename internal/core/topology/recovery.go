@@ -24,8 +24,9 @@ type Recovery struct {
 	// Awaited are the members whose snapshots were not started in time for a restore. They can
 	// return only through another recovery.
 	Awaited []unkai.Seat `json:"awaited,omitempty"`
-	// SnapshotAt is the time of the newest merged snapshot, in Unix milliseconds.
-	SnapshotAt int64 `json:"snapshot_at,omitempty"`
+	// SnapshotAt, in Unix milliseconds, and SnapshotEpoch describe the newest merged snapshot.
+	SnapshotAt    int64       `json:"snapshot_at,omitempty"`
+	SnapshotEpoch unkai.Epoch `json:"snapshot_epoch,omitempty"`
 	// CAS replaces the CAS unique of every strong item from before CASEpoch. A lost write may have
 	// replaced such an item, so a unique that a client still holds must not match.
 	CAS      uint64      `json:"cas,omitempty"`
