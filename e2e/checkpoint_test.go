@@ -12,7 +12,7 @@ import (
 // version must not use that checkpoint afterwards.
 func TestEarlierReleaseInvalidatesCheckpoint(t *testing.T) {
 	t.Parallel()
-	forEachRelease(t, releases, func(t *testing.T, old string) {
+	forEachRelease(t, releasesWithoutCheckpoints, func(t *testing.T, old string) {
 		s := newServerConfig(t, "disk")
 		for round, program := range []string{old, "", "", old, ""} {
 			s.program = program

@@ -32,6 +32,8 @@ var releases = []string{
 var (
 	// releasesWithoutTerms cannot store index terms that a client supplies.
 	releasesWithoutTerms = releases[:2]
+	// releasesWithoutCheckpoints neither write nor remove store/CHECKPOINT.
+	releasesWithoutCheckpoints = releases[:4]
 	// lastLevel3Release lacks blob files, attempt IDs and backup format 3.
 	lastLevel3Release = releases[3:4]
 	// mixedClusterReleases are tested in one cluster with nodes of this version.
