@@ -127,7 +127,8 @@ func (c disasterCluster) runRecover(m *member, args ...string) (result api.Recov
 	c.awaitExitCode(0, m, append(args, "--dry-run")...)
 	out, err := c.runCLI(m, append(args, "--yes")...)
 	if err == nil {
-		err = json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &result) // Progress lines may come first
+		_, fields, _ := strings.Cut(out, "{") // Progress lines may come first
+		err = json.Unmarshal([]byte("{"+fields), &result)
 	}
 	if err != nil {
 		c.t.Fatalf("unkai recover: %v\n%s", err, out)

@@ -105,7 +105,8 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	} else {
 		err = app.printf("\nrecovered\n%s", render.RecoveryResult(&result))
 	}
-	if err == nil && !(isSubset(result.Lost, plan.Lost) && isSubset(result.Suspect, slices.Concat(plan.Suspect, plan.Lost))) {
+	isAsPlanned := isSubset(result.Lost, plan.Lost) && isSubset(result.Suspect, slices.Concat(plan.Suspect, plan.Lost))
+	if err == nil && !isAsPlanned {
 		err = errors.New("the cluster serves, but the stores had more damage than the plan showed")
 	}
 	return err

@@ -103,8 +103,10 @@ func (n *instance) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
 	if n.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {
 		return true
 	}
-	for range n.store.engine.Scan(b) {
+	isEmpty := true
+	n.store.engine.Scan(b)(func(store.Entry, error) bool {
+		isEmpty = false // An unreadable record counts too
 		return false
-	}
-	return true
+	})
+	return isEmpty
 }
