@@ -2,6 +2,7 @@ package limits
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,9 @@ const (
 	idlePollInterval = 5 * time.Second
 
 	maxDeletesPerPass = 512
+	// tombstoneDelay is how long a pass waits for tombstones that a quorum has stored without this
+	// replica.
+	tombstoneDelay = 2 * time.Millisecond
 
 	// expiredSearchInterval is the pause between two searches of a nearly full store for expired keys.
 	// Each search reads the due index of every bucket.
@@ -207,6 +211,9 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 		}
 	}
 	runAll(l.cfg.Route, &b)
+	if s.expiredOnly && slices.ContainsFunc(victims, func(v candidate) bool { return s.isStored(&v) }) {
+		time.Sleep(tombstoneDelay)
+	}
 	for i, v := range victims {
 		switch status := b.Results[i].Status; {
 		case b.Ops[i].Evict && status == unkai.OK:

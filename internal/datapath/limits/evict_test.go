@@ -112,6 +112,23 @@ func TestExpiredKeysAreRemovedBeforeEviction(t *testing.T) {
 	}
 }
 
+// With W=1, a coordinator responds before this replica has the tombstone. A pass that took this for a
+// failure would back off, and so reject the write that waits for the space.
+func TestPassWaitsForLateTombstones(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newCountingStore(t)
+		s.add("cache:", 1, func(int) int64 { return 1000 })
+		l := New(Config{Self: 1, Topology: newCacheTopology(t, nil), Engine: s, Route: func(b *unkai.Batch) {
+			time.AfterFunc(time.Millisecond, func() { s.remove(b.Ops[0].Key) })
+			b.Results = append(b.Results, unkai.Result{Status: unkai.Miss})
+		}})
+		freed := l.freeSpace(l.currentPlan(), &l.expired, 1, search{expiredOnly: true, now: 1e5, matches: func([]byte) bool { return true }})
+		if freed == 0 || l.expired.isBackingOff() {
+			t.Errorf("the pass freed %d bytes, and backs off: %v", freed, l.expired.isBackingOff())
+		}
+	})
+}
+
 // remove replaces a key that add has stored with a tombstone.
 func (s *countingStore) remove(key []byte) {
 	_, digits, _ := strings.Cut(string(key), ":")
