@@ -28,7 +28,7 @@ func TestStoreFaultsReduceFaultTolerance(t *testing.T) {
 	replicas := top.Route(9).Members
 	a, b := replicas[0], replicas[1]
 	corruptIn := func(bucket unkai.Bucket) (f StoreFaults) {
-		f.SetBuckets([]unkai.Bucket{bucket})
+		f.Buckets = topology.NewBucketSet([]unkai.Bucket{bucket})
 		return f
 	}
 	for _, c := range []struct {

@@ -15,15 +15,7 @@ type StoreFaults struct {
 	MissingFiles int64  `json:"files,omitempty"`
 	// Buckets is a bitmap of the buckets with unreadable records. Earlier releases report only
 	// CorruptKeys, which may then be in any bucket.
-	Buckets []byte `json:"buckets,omitempty"`
-}
-
-// SetBuckets sets the bitmap from buckets in ascending order.
-func (f *StoreFaults) SetBuckets(buckets []unkai.Bucket) {
-	f.Buckets = make([]byte, buckets[len(buckets)-1]/8+1)
-	for _, b := range buckets {
-		f.Buckets[b/8] |= 1 << (b % 8)
-	}
+	Buckets topology.BucketSet `json:"buckets,omitempty"`
 }
 
 // IsZero reports whether the store is intact.
@@ -35,7 +27,7 @@ func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 	if len(f.Buckets) == 0 {
 		return !f.IsZero()
 	}
-	return int(b/8) < len(f.Buckets) && f.Buckets[b/8]&(1<<(b%8)) != 0
+	return f.Buckets.Has(b)
 }
 
 // ClusterFaults holds the reports of the nodes whose stores are not intact.

@@ -6,6 +6,7 @@ import (
 	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/limits"
@@ -77,7 +78,7 @@ func (n *instance) storeFaults() api.StoreFaults {
 		return out
 	}
 	if buckets := p.Replica.CorruptBuckets(); len(buckets) > 0 {
-		out.SetBuckets(buckets)
+		out.Buckets = topology.NewBucketSet(buckets)
 		out.CorruptKeys = p.Replica.CorruptCount()
 		out.MissingFiles = p.Engine.Stats().MissingFiles
 	}
