@@ -52,6 +52,7 @@ func TestOpRoundTrip(t *testing.T) {
 		}
 	}
 	op.Until, op.Quota = 0, 0 // Until is local to a process, and only a plain read has a Quota
+	op.VivifyExpiry = 0       // ReadExpiry takes its place; everyOp covers it
 	b.Reset()
 	if err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
 		t.Errorf("%v\nsent %+v\n got %+v", err, op, b.Ops)
