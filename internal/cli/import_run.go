@@ -132,7 +132,7 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	app.showProgress("")
 	summary.Counts, summary.Seconds = to.Counts(), time.Since(start).Seconds()
 	from.CountSkipped(&summary)
-	if b, ok := from.(*backupSource); ok && b.target != nil && err == nil {
+	if b, ok := from.(*backupSource); ok && b.target != nil && b.corruption == nil && err == nil {
 		b.target.ApplyLimits(ctx)
 	}
 	if asJSON {

@@ -39,8 +39,14 @@ func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {
 	check(startNode(t))
 	check(startNode(t), app)
 
-	// A restore that is killed has restored the settings and some keys.
+	// A truncated stream must not leave limits that apply to the repeated restore.
+	stream, _ := newTestApp().mustRun(t, exitOK, "backup", "-", httpFlag(source), ops)
 	target := startNode(t)
+	checkContains(t, "note", runExpecting(t, exitFailed, "restore", writeTempFile(t, stream[:len(stream)*3/4]), endpointFlag(target)), "has no limits until")
+	check(target, ops)
+
+	// A restore that is killed has restored the settings and some keys.
+	target = startNode(t)
 	from, err := openBackup(nil, dir)
 	if err != nil {
 		t.Fatal(err)

@@ -46,7 +46,7 @@ func (t *Target) notef(format string, args ...any) { t.Report("note: " + fmt.Spr
 // Finish cleans up, and returns an error if some settings were not restored.
 func (t *Target) Finish() error {
 	for _, ns := range t.pendingLimits {
-		t.notef("namespace %q has no limits until you repeat the restore", ns.Prefix)
+		t.notef("namespace %q has no limits until you repeat the restore or run 'unkai namespace set'", ns.Prefix)
 	}
 	if t.cleanUp != nil {
 		t.skipped = append(t.skipped, t.cleanUp())
