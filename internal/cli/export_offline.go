@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -37,12 +38,14 @@ skips unreadable data, or if the directories do not cover all buckets.`
 		if len(args) > 0 {
 			opts.Prefix = []byte(args[0])
 		}
-		return exportDirectories(cmd.Context(), app, opts)
+		_, err := os.Lstat(cmd.Flag("output").Value.String())
+		replacesFile := err == nil
+		return exportDirectories(cmd.Context(), app, opts, replacesFile)
 	}
 	return cmd
 }
 
-func exportDirectories(ctx context.Context, app *app, opts offline.Options) error {
+func exportDirectories(ctx context.Context, app *app, opts offline.Options, replacesFile bool) error {
 	ctx, interrupted, release := app.withSignals(ctx)
 	defer release()
 	start, shown := time.Now(), time.Now()
@@ -66,7 +69,12 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options) erro
 	for _, line := range describeOfflineExport(report) {
 		app.printErr("%s\n", render.Wrap(line, "  "))
 	}
-	if !report.IsComplete() {
+	return checkOfflineExport(report, replacesFile)
+}
+
+// checkOfflineExport returns an error if the export skipped data, or could replace a newer one.
+func checkOfflineExport(report *offline.Report, replacesFile bool) error {
+	if !report.IsComplete() || replacesFile && len(report.MaybeStale) > 0 {
 		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any", render.Plural(int(report.Keys), "key"))
 	}
 	return nil

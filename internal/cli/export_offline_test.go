@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"unkai/internal/backup/offline"
 	"unkai/internal/node"
 )
 
@@ -37,4 +38,12 @@ func TestOfflineExportMatchesOnlineExport(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkContains(t, "output", runExpecting(t, exitFailed, "export", "--data", dir), "16 buckets not covered", "0-15")
+}
+
+func TestStaleOfflineExportDoesNotReplaceFile(t *testing.T) {
+	for _, replacesFile := range []bool{false, true} {
+		if err := checkOfflineExport(&offline.Report{MaybeStale: []int{3}}, replacesFile); (err != nil) != replacesFile {
+			t.Errorf("replacesFile=%t: got %v", replacesFile, err)
+		}
+	}
 }
