@@ -53,10 +53,10 @@ func containsNumber(tokens []byte) bool {
 	return false
 }
 
-// resemblesStorageCommand reports whether an unknown command is a storage command in the wrong case
-// or with the wrong white space.
+// resemblesStorageCommand reports whether an unknown command is a storage command in the wrong case,
+// with the wrong white space, or after a byte order mark.
 func resemblesStorageCommand(line []byte) bool {
-	words := bytes.Fields(line)
+	words := bytes.Fields(bytes.TrimPrefix(line, []byte("\ufeff")))
 	if len(words) == 0 {
 		return false
 	}

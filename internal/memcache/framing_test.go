@@ -13,6 +13,7 @@ func TestDataOfMalformedCommandNeverRuns(t *testing.T) {
 		"append  0 0 12\r\n":                         "ERROR",
 		"cas k 0 0 12\r\n":                           "ERROR",
 		"set my\nkey 0 0 12\r\n":                     "ERROR",
+		"\ufeffset k 0 0 12\r\n":                     "ERROR",
 		"SET k 0 0 12\r\n":                           "ERROR",
 		"set\tk\t0\t0\t12\r\n":                       "ERROR",
 		"set my key 0 0 14\r\n\r\n":                  badFormat,
