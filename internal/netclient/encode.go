@@ -24,11 +24,8 @@ type serverInfo struct {
 	readAt time.Time
 }
 
-// The revisions of the extensions that added the flag X, and the fingerprint before a login.
-const (
-	touchRevision       = 2
-	fingerprintRevision = 2
-)
+// touchRevision is the revision of the extensions that added the flag X.
+const touchRevision = 2
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.
 func (s *serverInfo) now() int64 {

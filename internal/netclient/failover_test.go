@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/routes"
 )
 
 func TestClientStaysWithItsCluster(t *testing.T) {
@@ -51,10 +52,10 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 func TestDiscoveredServerMustIdentifyItselfBeforeLogin(t *testing.T) {
 	c := newClient(Config{Addrs: []string{"a:1"}})
 	defer c.cancel(errClosed)
-	for revision, want := range map[uint64]error{0: nil, fingerprintRevision: errUnidentified} {
-		c.lastServer.Store(&serverInfo{revision: revision})
+	for isUpgraded, want := range map[bool]error{false: nil, true: errUnidentified} {
+		c.view.Store(&view{table: &routes.Table{Fingerprints: isUpgraded}})
 		if err := c.newNode("b:1", true).checkBeforeLogin(0); !errors.Is(err, want) {
-			t.Errorf("revision %d: got %v, want %v", revision, err, want)
+			t.Errorf("upgraded %t: got %v, want %v", isUpgraded, err, want)
 		}
 	}
 }

@@ -60,9 +60,9 @@ func (n *node) connect(ctx context.Context) (net.Conn, error) {
 }
 
 // checkBeforeLogin decides whether a server may receive the password. Earlier releases send no
-// fingerprint, so a discovered node may omit it only if the last accepted server did.
+// fingerprint, so a discovered node may omit it until the cluster has finished its upgrade.
 func (n *node) checkBeforeLogin(fingerprint uint64) error {
-	if n.isDiscovered && fingerprint == 0 && n.client.lastServer.Load().revision >= fingerprintRevision {
+	if n.isDiscovered && fingerprint == 0 && n.client.view.Load().table.Fingerprints {
 		return errUnidentified
 	}
 	return n.client.cfg.Cluster.Check(n.addr, fingerprint)
