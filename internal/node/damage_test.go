@@ -108,8 +108,9 @@ func newDamageFixture(t *testing.T) *damageFixture {
 
 // writeKeys sets or deletes keys of both kinds. Every other value is large enough for a blob file.
 func (f *damageFixture) writeKeys(c *diskCluster, value string, from, to int) {
+	c.await(c.checkConnected) // An always-writable key skips unreachable replicas
 	for i := from; i < to; i++ {
-		for _, prefix := range []string{"", eventualPrefix} {
+		for _, prefix := range []string{eventualPrefix, ""} {
 			key := fmt.Sprint(prefix, "key", i)
 			f.want[key] = strings.Repeat(value, 1+i%2*200)
 			c.await(func() error {
@@ -334,17 +335,19 @@ func (c *diskCluster) readKeys(want map[string]string, check func(key string, re
 	}
 }
 
+func (c *diskCluster) checkConnected() error {
+	running := slices.DeleteFunc(slices.Clone(c.nodes[:]), func(n *node.Node) bool { return n == nil || n.IsWaiting() })
+	for i, n := range running {
+		if other := running[(i+1)%len(running)]; !n.Reachable(other.ID()) {
+			return fmt.Errorf("node %v cannot reach %v", n.ID(), other.ID())
+		}
+	}
+	return nil
+}
+
 func (c *diskCluster) checkNoWrongReads(want map[string]string) {
 	c.t.Helper()
-	c.await(func() error { // Reads prove nothing while the nodes cannot reach each other
-		running := slices.DeleteFunc(slices.Clone(c.nodes[:]), func(n *node.Node) bool { return n == nil || n.IsWaiting() })
-		for i, n := range running {
-			if other := running[(i+1)%len(running)]; !n.Reachable(other.ID()) {
-				return fmt.Errorf("node %v cannot reach %v", n.ID(), other.ID())
-			}
-		}
-		return nil
-	})
+	c.await(c.checkConnected) // Reads prove nothing while the nodes cannot reach each other
 	c.readKeys(want, func(key string, res *unkai.Result) {
 		if res.Err == nil && !strings.HasPrefix(key, eventualPrefix) && string(res.Item.Value) != want[key] {
 			c.t.Fatalf("%s is %.20q, want %.20q or an error", key, res.Item.Value, want[key])
