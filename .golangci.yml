@@ -32,10 +32,10 @@ linters:
               desc: the storage library stays in internal/store/disk
         prometheus:
           list-mode: lax
-          files: ["$all", "!**/internal/admin/**"]
+          files: ["$all", "!**/internal/server/admin/**"]
           deny:
             - pkg: github.com/prometheus
-              desc: the metrics library stays in internal/admin
+              desc: the metrics library stays in internal/server/admin
         command-line:
           list-mode: lax
           files: ["$all", "!**/internal/cli/**"]
@@ -46,16 +46,16 @@ linters:
               desc: the configuration file stays in internal/cli
         terminal:
           list-mode: lax
-          files: ["$all", "!**/internal/cli/**", "!**/internal/bench/**"]
+          files: ["$all", "!**/internal/cli/**", "!**/internal/tools/bench/**"]
           deny:
             - pkg: golang.org/x/term
-              desc: the terminal stays in internal/cli and internal/bench
+              desc: the terminal stays in internal/cli and internal/tools/bench
         histogram:
           list-mode: lax
-          files: ["$all", "!**/internal/bench/**"]
+          files: ["$all", "!**/internal/tools/bench/**"]
           deny:
             - pkg: github.com/HdrHistogram
-              desc: the histogram library stays in internal/bench
+              desc: the histogram library stays in internal/tools/bench
         memcached-client:
           list-mode: lax
           files: ["$all", "!**/e2e/**", "!**/bench/peers/**"]

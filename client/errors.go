@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"unkai"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/netclient"
 )
 
 // The outcomes of an unsuccessful call. Test for them with errors.Is.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // Bounds of the backoff between the attempts of Update.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // newCartClient returns a function that runs the manual's shopping cart example. Given a number of

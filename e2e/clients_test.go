@@ -16,7 +16,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // forEachServer runs a test on each storage engine, and on memcached to validate the test itself.

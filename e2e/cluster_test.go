@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
-	"unkai/internal/verify"
+	"unkai/internal/test/testenv"
+	"unkai/internal/tools/verify"
 )
 
 // member is one node of a cluster of real processes.

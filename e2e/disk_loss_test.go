@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/verify"
+	"unkai/internal/tools/verify"
 )
 
 // runWithFaults runs injectFaults under two workloads: the linearizability checker and k. It then

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // TestGoManual follows docs/GO.md in a module outside the source tree. It then passes the program's

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // The manual's curl examples work against a node and a gateway.

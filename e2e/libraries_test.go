@@ -18,7 +18,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // application drives a client library and reports its results. Its keys consist of a prefix and a

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // network is a set of hosts connected by a bridge. Each host and the bridge has its own network

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // killOnParentExit makes the kernel kill a process when the test binary exits, however it exits.

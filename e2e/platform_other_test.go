@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func killOnParentExit(*exec.Cmd) {}

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // waitTimeout limits every wait for an expected event. It is long because CI machines are slow, and

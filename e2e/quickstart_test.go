@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // TestQuickStart runs the commands of docs/QUICKSTART.md in one shell and compares their output

@@ -4,7 +4,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // The Rails session migration in docs/MIGRATION.md logs no user out, and a user who logs out stays

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // releases lists the commits of earlier releases, oldest first. This version opens their data

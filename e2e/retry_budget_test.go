@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // A busy machine stalls every process on it. These helpers subtract such stalls from the

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // steadyLoad runs Python and PHP applications that send 500 operations per second to a gateway,

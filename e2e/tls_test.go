@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 const gatewayCertCommands = `

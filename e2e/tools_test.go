@@ -15,7 +15,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // PHP's getAllKeys() and memcdump list keys with "stats cachedump".

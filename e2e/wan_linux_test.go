@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 const numZones = 3

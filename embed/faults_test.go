@@ -14,8 +14,8 @@ import (
 
 	"unkai"
 	"unkai/client"
-	"unkai/internal/check"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/tools/check"
 )
 
 // testLinearizableUnderKills records one history of embedded and network calls on the same keys,

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"unkai/internal/auth"
+	"unkai/internal/security/auth"
 )
 
 const (

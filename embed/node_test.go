@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"unkai/client"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // listOpenFiles returns the targets of this process's file descriptors.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/certs"
-	"unkai/internal/lifecycle"
 	"unkai/internal/node"
 	"unkai/internal/peer"
+	"unkai/internal/process/lifecycle"
+	"unkai/internal/security/certs"
 )
 
 // Options configures a Node. The zero value is a standalone node with no open port.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // Bounds of the interval at which AddIndex polls the progress of a build.

@@ -32,7 +32,7 @@ var sharedLibraries = []string{"golang.org/x/sync", "golang.org/x/sys", "golang.
 // impureImports are forbidden in internal/core: I/O, time, randomness and concurrency.
 var impureImports = []string{
 	"bufio", "context", "crypto", "database", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "time", "unsafe",
-	"golang.org/x", module + "/internal/wait",
+	"golang.org/x", module + "/internal/base/wait",
 }
 
 func readTable(t *testing.T) map[string]packageRules {
@@ -146,7 +146,7 @@ func TestImportsGoDownwards(t *testing.T) {
 		for _, path := range importPaths(s) {
 			to, inModule := strings.CutPrefix(path, module+"/")
 			switch {
-			case path == module, to == "internal/wait":
+			case path == module, to == "internal/base/wait", to == "internal/core/invariants":
 			case inModule:
 				if !slices.Contains(table[s.pkg].mayImport, to) {
 					t.Errorf("%s: %s may not import %s", s.path, s.pkg, to)

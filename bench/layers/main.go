@@ -30,7 +30,7 @@ var layers = []struct {
 	{"flushes, compactions", regexp.MustCompile(`pebble/v2\.\(\*DB\)\.(runCompaction|compact1|flush1)|internal/compact\.`)},
 	{"clients' connections", regexp.MustCompile(`memcache\.\(\*(conn\)\.(readOnce|writeReplies|writeRemainder)|replyQueue\)\.sendQueued)`)},
 	{"nodes' connections", regexp.MustCompile(`internal/peer\.`)},
-	{"protocol", regexp.MustCompile(`internal/memcache\.`)},
+	{"protocol", regexp.MustCompile(`internal/server/memcache\.`)},
 	{"store", regexp.MustCompile(`internal/store|pebble/v2`)},
 	{"repair", regexp.MustCompile(`internal/replication/repair\.`)},
 	{"operation", regexp.MustCompile(`^unkai`)},
@@ -46,7 +46,7 @@ func classifyStack(stack []string) string {
 		}
 	}
 	for _, f := range stack {
-		if strings.HasPrefix(f, "unkai/internal/socket.") {
+		if strings.HasPrefix(f, "unkai/internal/base/socket.") {
 			continue // An outer frame identifies the kind of connection
 		}
 		for _, l := range layers[2:] {

@@ -13,11 +13,11 @@ func TestLayers(t *testing.T) {
       20ms   runtime.memmove
              unkai/internal/store/memory.(*Engine).Get
              unkai/internal/datapath/coordinator.(*Coordinator).do
-             unkai/internal/memcache.(*conn).executeBatch
+             unkai/internal/server/memcache.(*conn).executeBatch
 -----------+-------------------------------------------------------
       10ms   internal/runtime/syscall/linux.Syscall6
-             unkai/internal/socket.send (inline)
-             unkai/internal/memcache.(*replyQueue).sendQueued
+             unkai/internal/base/socket.send (inline)
+             unkai/internal/server/memcache.(*replyQueue).sendQueued
 -----------+-------------------------------------------------------
                 pebble:  flush
       1.5s   runtime.memmove

@@ -13,7 +13,7 @@ import (
 
 	"unkai/embed"
 	"unkai/internal/api"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 const (

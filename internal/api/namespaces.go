@@ -3,7 +3,7 @@ package api
 import (
 	"strings"
 
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
 )
 
 // NamespaceList is the JSON of /v1/namespaces.

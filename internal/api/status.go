@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 // Status is the JSON of /v1/status. The fields from Incarnation on are unset unless the node is

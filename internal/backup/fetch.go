@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // Request is a request for a part, or for the rest of one.

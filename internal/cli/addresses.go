@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"unkai/internal/adminclient"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
 )
 
 // checkAddresses returns a usage error for the setting name unless every address is HOST:PORT.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
-	"unkai/internal/netclient"
-	"unkai/internal/testenv"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/test/testenv"
 )
 
 // The command under test only records its address, so a failure cannot reach the default node.

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
-	"unkai/internal/certs"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/wire"
 	"unkai/internal/node"
-	"unkai/internal/testenv"
+	"unkai/internal/security/certs"
+	"unkai/internal/test/testenv"
 )
 
 // Every command gives advice, wrapped for a terminal, if no node responds or the server is not a

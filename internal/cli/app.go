@@ -10,12 +10,12 @@ import (
 	"strings"
 	"syscall"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
 	"unkai/internal/core/topology"
-	"unkai/internal/netclient"
 	"unkai/internal/node"
-	"unkai/internal/resources"
+	"unkai/internal/process/resources"
 )
 
 // app holds the process's streams, environment and signals. Tests substitute their own.

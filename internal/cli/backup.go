@@ -13,11 +13,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 )
 
 const (

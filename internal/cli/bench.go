@@ -16,9 +16,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/bench"
-	"unkai/internal/certs"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/bench"
 )
 
 var errBenchFailed = errors.New("the benchmark had errors")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/bench"
+	"unkai/internal/tools/bench"
 )
 
 type compareFlags struct {

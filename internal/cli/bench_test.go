@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/bench"
+	"unkai/internal/tools/bench"
 )
 
 // startFixedReplyServer starts a server that sends reply for every line, and returns its address.

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/wait"
 )
 
 // changeSpec defines a command that changes the cluster, and its 'unkai plan' subcommand.

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/admin"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
+	"unkai/internal/server/admin"
 )
 
 // walkCommands calls visit with every command that has no subcommands or has its own flags.

@@ -11,12 +11,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
-	"unkai/internal/certs"
-	"unkai/internal/migrate/loader"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
 	"unkai/internal/node"
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/loader"
 )
 
 // bindMemcached adds the connection flags to a command that uses memcached ports. The command has

@@ -6,7 +6,7 @@ import (
 	"os"
 	"syscall"
 
-	"unkai/internal/adminclient"
+	"unkai/internal/clients/adminclient"
 )
 
 // Exit codes. A command that a signal ends exits with exitSignal plus the signal number.

@@ -9,7 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/backup"
-	"unkai/internal/migrate/records"
+	"unkai/internal/tools/migrate/records"
 )
 
 func newExportCommand(app *app) *cobra.Command {

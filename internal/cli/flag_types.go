@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
 )
 
 // enumFlag is a string flag that accepts only a fixed set of values.

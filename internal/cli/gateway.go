@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/certs"
 	"unkai/internal/gateway"
 	"unkai/internal/peer"
-	"unkai/internal/resources"
+	"unkai/internal/process/resources"
+	"unkai/internal/security/certs"
 )
 
 func newGatewayCommand(app *app) *cobra.Command {

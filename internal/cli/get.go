@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai"
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 )
 
 // keyCommands are the commands whose arguments are arbitrary text.

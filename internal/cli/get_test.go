@@ -12,7 +12,7 @@ import (
 
 	"unkai/internal/gateway"
 	"unkai/internal/node"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func startGateway(t *testing.T, n *node.Node) *gateway.Gateway {

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/adminclient"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/topology"
 )
 

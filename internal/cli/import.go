@@ -9,11 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/backup"
-	"unkai/internal/certs"
 	"unkai/internal/cli/render"
-	"unkai/internal/migrate/kumofs"
-	"unkai/internal/migrate/loader"
 	"unkai/internal/node"
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/kumofs"
+	"unkai/internal/tools/migrate/loader"
 )
 
 const importHelpFooter = `

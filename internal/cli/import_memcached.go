@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/certs"
-	"unkai/internal/migrate/loader"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/netclient"
 	"unkai/internal/node"
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/loader"
 )
 
 func newImportMemcachedCommand(app *app) *cobra.Command {

@@ -13,8 +13,8 @@ import (
 
 	"unkai/internal/backup"
 	"unkai/internal/cli/render"
-	"unkai/internal/migrate/loader"
-	"unkai/internal/migrate/records"
+	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/migrate/records"
 )
 
 const (

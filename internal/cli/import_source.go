@@ -6,9 +6,9 @@ import (
 	"io"
 	"os"
 
-	"unkai/internal/migrate/kumofs"
-	"unkai/internal/migrate/loader"
-	"unkai/internal/migrate/records"
+	"unkai/internal/tools/migrate/kumofs"
+	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/migrate/records"
 )
 
 type recordSource interface {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // runImport runs an import with --json, checks its exit code, and returns its summary.
@@ -53,7 +53,7 @@ func TestImportJSON(t *testing.T) {
 
 func TestImportKumofs(t *testing.T) {
 	at := startNode(t).ClientAddr().String()
-	files, err := filepath.Glob("../migrate/kumofs/testdata/server*.tch")
+	files, err := filepath.Glob("../tools/migrate/kumofs/testdata/server*.tch")
 	if err != nil || len(files) != 3 {
 		t.Fatal(files, err)
 	}
@@ -142,7 +142,7 @@ func TestImportKumofsNamesTheCause(t *testing.T) {
 	} {
 		for _, mode := range []string{"--print", "--endpoint=" + at} {
 			s := newTestApp()
-			if code := s.run(strings.Fields("import kumofs " + mode + " ../../internal/migrate/kumofs/testdata/" + test.args)...); code != test.code {
+			if code := s.run(strings.Fields("import kumofs " + mode + " ../../internal/tools/migrate/kumofs/testdata/" + test.args)...); code != test.code {
 				t.Errorf("%s %s: exit code %d, want %d: %s", test.args, mode, code, test.code, s.err.String())
 			}
 			checkContains(t, test.args, strings.Join(strings.Fields(s.err.String()), " "), test.message)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 )
 
 func newJobsCommand(app *app) *cobra.Command {

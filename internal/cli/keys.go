@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 )
 
 func newKeysCommand(app *app) *cobra.Command {

@@ -8,8 +8,8 @@ import (
 	"os"
 	"strings"
 
-	"unkai/internal/adminclient"
-	"unkai/internal/textfile"
+	"unkai/internal/base/textfile"
+	"unkai/internal/clients/adminclient"
 )
 
 const (

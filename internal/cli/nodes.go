@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/wait"
+	"unkai/internal/clients/adminclient"
 )
 
 func newNodesCommand(app *app) *cobra.Command {

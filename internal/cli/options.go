@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
-	"unkai/internal/netclient"
+	"unkai/internal/base/setting"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
 	"unkai/internal/node"
-	"unkai/internal/setting"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	_ "net/http/pprof" // Registers the profile handlers on http.DefaultServeMux
 
-	"unkai/internal/admin"
+	"unkai/internal/server/admin"
 )
 
 func init() { admin.Profiles = http.DefaultServeMux }

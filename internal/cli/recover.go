@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/wait"
 )
 
 const (

@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/admin"
 	"unkai/internal/api"
+	"unkai/internal/server/admin"
 )
 
 const (

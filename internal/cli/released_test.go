@@ -22,11 +22,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/admin"
 	"unkai/internal/api"
-	"unkai/internal/bench"
-	"unkai/internal/memcache"
 	"unkai/internal/node"
+	"unkai/internal/server/admin"
+	"unkai/internal/server/memcache"
+	"unkai/internal/tools/bench"
 )
 
 // releasedNamesFile lists all names that programs outside this repository may depend on.

@@ -5,7 +5,7 @@ import (
 	"os"
 	"sync"
 
-	"unkai/internal/certs"
+	"unkai/internal/security/certs"
 )
 
 // reloadOnHangup makes the server with these settings reload its certificates on each SIGHUP, until

@@ -15,8 +15,8 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
-	"unkai/internal/migrate/loader"
-	"unkai/internal/migrate/records"
+	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/migrate/records"
 )
 
 type restoreOptions struct {

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/backup/restore"
-	"unkai/internal/migrate/loader"
+	"unkai/internal/base/wait"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
-	"unkai/internal/wait"
+	"unkai/internal/tools/migrate/loader"
 )
 
 func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup/restore"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 )

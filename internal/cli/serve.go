@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
-	"unkai/internal/certs"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
-	"unkai/internal/resources"
+	"unkai/internal/process/resources"
+	"unkai/internal/security/certs"
 )
 
 // off is the value that disables a setting such as --http.

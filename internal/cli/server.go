@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/certs"
-	"unkai/internal/lifecycle"
 	"unkai/internal/node"
+	"unkai/internal/process/lifecycle"
+	"unkai/internal/security/certs"
 )
 
 type server interface {

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai"
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/clients/adminclient"
 )
 
 const writeHelpFooter = dashHelp + `

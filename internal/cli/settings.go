@@ -11,8 +11,8 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
-	"unkai/internal/setting"
-	"unkai/internal/textfile"
+	"unkai/internal/base/setting"
+	"unkai/internal/base/textfile"
 )
 
 // A setting has three spellings: the flag --max-value, the environment variable UNKAI_MAX_VALUE and

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"unkai/internal/textfile"
+	"unkai/internal/base/textfile"
 )
 
 // testFlags has one flag of each kind.

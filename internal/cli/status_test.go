@@ -8,7 +8,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 const (

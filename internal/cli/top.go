@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
+	"unkai/internal/base/wait"
 	"unkai/internal/cli/top"
-	"unkai/internal/wait"
+	"unkai/internal/clients/adminclient"
 )
 
 func newTopCommand(app *app) *cobra.Command {

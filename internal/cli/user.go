@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 )
 
 func newUserCommand(app *app) *cobra.Command {

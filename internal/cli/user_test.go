@@ -13,11 +13,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
-	"unkai/internal/auth"
-	"unkai/internal/netclient"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
 	"unkai/internal/node"
+	"unkai/internal/security/auth"
 )
 
 // At the default cost, a login under the race detector can outlast a request's timeout on a busy

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/certs"
-	"unkai/internal/verify"
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/verify"
 )
 
 // maxVerifyClients keeps the linearizability check within minutes.

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/topology"
-	"unkai/internal/verify"
+	"unkai/internal/tools/verify"
 )
 
 // convergenceTimeout is how long nodes may take to converge after the run.

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/cli/render"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func TestVerifyNamespaceRejectsStrongKeys(t *testing.T) {

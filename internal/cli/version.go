@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"unkai/internal/lifecycle"
+	"unkai/internal/process/lifecycle"
 )
 
 const version = lifecycle.Version

@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"unkai/internal/api"
-	"unkai/internal/audit"
+	"unkai/internal/monitor/audit"
 )
 
 // maxUnreportedEvents limits the audit events that wait to be sent to a node.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/stats"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
+	"unkai/internal/monitor/stats"
 )
 
 // A gateway reports to every node, so it reports less often in a large cluster. Both intervals

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"unkai/internal/setting"
+	"unkai/internal/base/setting"
 )
 
 // parseSocketMode parses octal permissions such as 0660. It returns 0 for "".

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"unkai/internal/memcache"
-	"unkai/internal/stats"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
+	"unkai/internal/monitor/stats"
+	"unkai/internal/server/memcache"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai/internal/stats"
+	"unkai/internal/monitor/stats"
 )
 
 func TestStatsCacheFallsBackToPreviousValues(t *testing.T) {

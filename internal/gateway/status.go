@@ -3,11 +3,11 @@ package gateway
 import (
 	"time"
 
-	"unkai/internal/admin"
 	"unkai/internal/api"
-	"unkai/internal/certs"
-	"unkai/internal/memcache"
-	"unkai/internal/stats"
+	"unkai/internal/monitor/stats"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/admin"
+	"unkai/internal/server/memcache"
 )
 
 func (gw *Gateway) openAdmin() {

@@ -6,7 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/watch"
-	"unkai/internal/memcache"
+	"unkai/internal/server/memcache"
 )
 
 // flushForGateway runs a flush_all that a gateway has forwarded.

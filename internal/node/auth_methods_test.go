@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/certs"
 	"unkai/internal/node"
+	"unkai/internal/security/certs"
 )
 
 // commands maps each command to its text form and its binary opcode and extras length. A length of

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"unkai/internal/audit"
+	"unkai/internal/monitor/audit"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )

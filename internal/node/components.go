@@ -3,7 +3,6 @@ package node
 import (
 	"slices"
 
-	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/core/topology"
@@ -12,8 +11,9 @@ import (
 	"unkai/internal/datapath/limits"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
-	"unkai/internal/latency"
-	"unkai/internal/memcache"
+	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/latency"
+	"unkai/internal/monitor/stats"
 	"unkai/internal/node/status"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/listing"
@@ -22,7 +22,7 @@ import (
 	"unkai/internal/replication/scrub"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/replication/transfer"
-	"unkai/internal/stats"
+	"unkai/internal/server/memcache"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 )

@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/admin"
-	"unkai/internal/certs"
+	"unkai/internal/base/setting"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
-	"unkai/internal/lifecycle"
-	"unkai/internal/listen"
+	"unkai/internal/monitor/stats"
 	"unkai/internal/peer"
-	"unkai/internal/setting"
-	"unkai/internal/stats"
+	"unkai/internal/process/lifecycle"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/admin"
+	"unkai/internal/server/listen"
 	"unkai/internal/store"
 )
 

@@ -18,7 +18,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/node"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // fileKinds maps each kind of file to its pattern in a data directory.

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"unkai/internal/node"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // dnsRecords holds the records of the fake DNS server.

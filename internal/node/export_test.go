@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai/internal/core/topology"
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 // ChangeTopology applies f to the cluster's topology.

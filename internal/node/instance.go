@@ -8,18 +8,18 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/audit"
-	"unkai/internal/certs"
-	"unkai/internal/clock"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
-	"unkai/internal/datadir"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/lifecycle"
-	"unkai/internal/memcache"
+	"unkai/internal/monitor/audit"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/process/lifecycle"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/memcache"
+	"unkai/internal/store/datadir"
 )
 
 // instance is one run of a node, from opening its components to closing them.

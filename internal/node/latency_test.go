@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // maxLatency bounds one operation, not counting stalls of the machine. The request timeout of

@@ -3,7 +3,7 @@ package node
 import (
 	"unkai"
 	"unkai/internal/datapath/limits"
-	"unkai/internal/memcache"
+	"unkai/internal/server/memcache"
 )
 
 func (n *instance) newLimiter(p *components) *limits.Limiter {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/listen"
+	"unkai/internal/server/listen"
 )
 
 const (

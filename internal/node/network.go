@@ -11,13 +11,13 @@ import (
 	"unkai/internal/cluster/watch"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/listen"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/replication/repair"
+	"unkai/internal/server/listen"
 )
 
 // openNetwork creates the components that do not need the store: the peer transport, the

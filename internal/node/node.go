@@ -7,7 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/memcache"
+	"unkai/internal/server/memcache"
 )
 
 // Node is one running node.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"unkai"
-	"unkai/internal/certs"
 	"unkai/internal/peer"
+	"unkai/internal/security/certs"
 )
 
 // openPort opens the peer port. It makes no connection before isWired is set, and until then its

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/auth"
-	"unkai/internal/certs"
 	"unkai/internal/node"
+	"unkai/internal/security/auth"
+	"unkai/internal/security/certs"
 )
 
 // The default cost of hashing a password would dominate the time of these tests.

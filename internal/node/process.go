@@ -4,9 +4,9 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"unkai/internal/audit"
-	"unkai/internal/clock"
-	"unkai/internal/lifecycle"
+	"unkai/internal/cluster/clock"
+	"unkai/internal/monitor/audit"
+	"unkai/internal/process/lifecycle"
 )
 
 type processState struct {

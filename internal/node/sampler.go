@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"unkai/internal/activity"
-	"unkai/internal/latency"
-	"unkai/internal/stats"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
+	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/latency"
+	"unkai/internal/monitor/stats"
 )
 
 // runSampler periodically adds the clients' operations and latencies to the history, until ctx ends.

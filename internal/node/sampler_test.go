@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
-	"unkai/internal/memcache"
+	"unkai/internal/monitor/activity"
+	"unkai/internal/server/memcache"
 )
 
 // failDeletes is a handler that fails deletes and accepts all other operations.

@@ -6,15 +6,15 @@ import (
 	"fmt"
 
 	"unkai"
-	"unkai/internal/activity"
-	"unkai/internal/admin"
 	"unkai/internal/api"
-	"unkai/internal/auth"
 	"unkai/internal/backup/source"
-	"unkai/internal/certs"
-	"unkai/internal/listen"
-	"unkai/internal/memcache"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/node/status"
+	"unkai/internal/security/auth"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/admin"
+	"unkai/internal/server/listen"
+	"unkai/internal/server/memcache"
 )
 
 // servers holds the node's listeners and its memcached and HTTP servers.

@@ -8,8 +8,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/disaster"
-	"unkai/internal/datadir"
 	"unkai/internal/store"
+	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // idClaim records which process uses a node ID, and on how many inbound connections.

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 const maxSleepTicks = int64(250 * time.Millisecond / tick)

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/socket"
+	"unkai/internal/base/socket"
 )
 
 // Liveness timeouts are counted in clock ticks, which do not advance while this process is paused.

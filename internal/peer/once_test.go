@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/peer"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // breakingConn is a connection that breaks in the middle of a write.

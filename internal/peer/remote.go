@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 const (

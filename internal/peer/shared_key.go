@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai/internal/textfile"
+	"unkai/internal/base/textfile"
 )
 
 const minSecretLen = 16

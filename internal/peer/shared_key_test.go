@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/textfile"
 	"unkai/internal/peer"
-	"unkai/internal/textfile"
 )
 
 // keyedTransport is a Transport on loopback with a shared secret.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // Config configures a Transport.

@@ -1,5 +1,5 @@
 package store
 
-import "unkai/internal/testenv"
+import "unkai/internal/test/testenv"
 
 func init() { testenv.FixRapidSeed() }

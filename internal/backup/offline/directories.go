@@ -9,7 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
+	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
 )
 

@@ -13,9 +13,9 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
 )
 

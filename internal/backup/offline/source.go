@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/humanize"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 )

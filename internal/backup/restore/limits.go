@@ -8,10 +8,10 @@ import (
 	"net/url"
 	"slices"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
+	"unkai/internal/clients/adminclient"
 )
 
 // A namespace gets --max-ttl and --max-bytes only after its keys. The first would shorten their lives.

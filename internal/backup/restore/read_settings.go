@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/topology"
 )
 

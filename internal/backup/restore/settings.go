@@ -10,7 +10,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
 )
 
 // RestoreSettings creates the settings that the target lacks. It returns an error if the keys must

@@ -11,13 +11,13 @@ import (
 	"slices"
 	"time"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/certs"
-	"unkai/internal/migrate/loader"
-	"unkai/internal/netclient"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/loader"
 )
 
 // Target is the cluster that a backup is restored into. Set its exported fields before use.

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
+	"unkai/internal/clients/adminclient"
 )
 
 func findUser(s *backup.Settings, name string) *backup.User {

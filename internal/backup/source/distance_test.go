@@ -15,7 +15,7 @@ import (
 	"unkai"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // distantCluster has one node in each of three zones. The backup command runs beside node 1.

@@ -19,8 +19,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
-	"unkai/internal/nodetest"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // damage makes buckets and keys unreadable on all nodes.

@@ -22,9 +22,9 @@ import (
 	"unkai/internal/backup/source"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
 	"unkai/internal/store"
-	"unkai/internal/testenv"
+	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // modelCluster is a cluster at the highest feature level, together with a model of its contents.

@@ -19,10 +19,10 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/ring"
 	"unkai/internal/query/listing"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 const (

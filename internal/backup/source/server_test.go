@@ -18,7 +18,7 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
 	"unkai/internal/core/terms"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // A repeatedly updated directory matches the cluster, whichever node responds. An update reads no

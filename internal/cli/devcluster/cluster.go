@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/adminclient"
+	"unkai/internal/clients/adminclient"
 )
 
 const (

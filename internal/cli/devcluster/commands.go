@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 )
 
 const commandHelp = "commands: status, kill N, pause N, heal N, help, quit\n"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/clipperhouse/displaywidth"
 
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
 )
 
 // Columns is the minimum width of a terminal.

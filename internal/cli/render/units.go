@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"unkai/internal/humanize"
+	"unkai/internal/base/humanize"
 )
 
 // Plural is [humanize.Plural].

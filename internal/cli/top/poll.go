@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"unkai/internal/adminclient"
 	"unkai/internal/api"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/peer"
 )
 

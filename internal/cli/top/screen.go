@@ -9,9 +9,9 @@ import (
 	"github.com/gdamore/tcell/v3"
 	"github.com/gdamore/tcell/v3/color"
 
-	"unkai/internal/adminclient"
+	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
-	"unkai/internal/wait"
+	"unkai/internal/clients/adminclient"
 )
 
 // Watch shows a live view on the terminal until the user quits or ctx ends. first is a sample from

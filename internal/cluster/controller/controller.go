@@ -10,8 +10,8 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
-	"unkai/internal/wait"
 )
 
 const (

@@ -12,10 +12,10 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
-	"unkai/internal/wait"
 )
 
 // precheckTimeout limits the key count that precedes a mode change, while the namespace is still

@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/api"
-	"unkai/internal/auth"
 	"unkai/internal/core/access"
 	"unkai/internal/core/topology"
+	"unkai/internal/security/auth"
 )
 
 // Users implements api.Operator.

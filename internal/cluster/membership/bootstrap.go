@@ -14,9 +14,9 @@ import (
 	"unkai"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/store/datadir"
 )
 
 // Nodes that have the same --join and --expect E, and find no cluster, bootstrap one together. The

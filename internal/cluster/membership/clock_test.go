@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/clock"
-	"unkai/internal/datadir"
+	"unkai/internal/cluster/clock"
+	"unkai/internal/store/datadir"
 )
 
 func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {

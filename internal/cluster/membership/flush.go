@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
 )
 
 // Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an

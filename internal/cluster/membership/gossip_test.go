@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/clock"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/gossip"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/store/datadir"
 )
 
 // fakeNetwork records the calls that configure it.

@@ -9,11 +9,11 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/clock"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/store/datadir"
 )
 
 const heartbeatMethod rpc.Method[*heartbeat, *heartbeat] = "hello"

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
-	"unkai/internal/wait"
+	"unkai/internal/store/datadir"
 )
 
 const joinMethod rpc.Method[joinMessage, *joinMessage] = "join"

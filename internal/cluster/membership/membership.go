@@ -9,12 +9,12 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/clock"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/store/datadir"
 )
 
 // Config configures a Membership.

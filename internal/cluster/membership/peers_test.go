@@ -9,8 +9,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/store/datadir"
 )
 
 func TestReadinessIsPerProcess(t *testing.T) {

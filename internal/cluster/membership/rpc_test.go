@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
+	"unkai/internal/store/datadir"
 )
 
 // A node must not join on behalf of another, which would change that node's weight.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
 )
 
 // probeInterval is short enough to reach a node that is waiting out bootstrapDelay.

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
+	"unkai/internal/store/datadir"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/datadir"
+	"unkai/internal/store/datadir"
 )
 
 // Only members get regular heartbeats. A node that joined after this node's topology was decided

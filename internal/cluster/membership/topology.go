@@ -13,8 +13,8 @@ import (
 	"unkai"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
+	"unkai/internal/store/datadir"
 )
 
 // openManager opens the manager with the stored topology, or one from joining or creating a

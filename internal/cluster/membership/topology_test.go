@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"unkai/internal/cluster/manager"
-	"unkai/internal/datadir"
+	"unkai/internal/store/datadir"
 )
 
 // Only ErrSaveInDoubt maps to manager.ErrUncertain.

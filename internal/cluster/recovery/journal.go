@@ -9,7 +9,7 @@ import (
 
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
+	"unkai/internal/store/datadir"
 )
 
 // Journal is a node's durable progress in a recovery. It is safe for concurrent use.

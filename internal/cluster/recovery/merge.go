@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 const maxConcurrentMerges = 8

@@ -11,9 +11,9 @@ import (
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/store/datadir"
 )
 
 // Config configures a Participant. All fields are required.

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 const pollMethod rpc.Method[poll, *progress] = "recovery_poll"

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/paxos"
-	"unkai/internal/wait"
 )
 
 const (

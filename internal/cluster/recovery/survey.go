@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
-	"unkai/internal/datadir"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
-	"unkai/internal/wait"
+	"unkai/internal/store/datadir"
 )
 
 // The request of both methods is the sender's peer address.

@@ -6,7 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/clock"
+	"unkai/internal/cluster/clock"
 )
 
 // request is a long poll for changes to the topology or addresses, unless FlushAt, Event, List or

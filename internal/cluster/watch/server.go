@@ -12,10 +12,10 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/clock"
+	"unkai/internal/base/wait"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
 )
 
 // ServerConfig configures a Server.

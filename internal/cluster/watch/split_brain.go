@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
 )
 
 const (

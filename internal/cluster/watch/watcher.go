@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/clock"
+	"unkai/internal/base/wait"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
 )
 
 // WatcherConfig configures a Watcher.

@@ -1,5 +1,5 @@
 package access
 
-import "unkai/internal/testenv"
+import "unkai/internal/test/testenv"
 
 func init() { testenv.FixRapidSeed() }

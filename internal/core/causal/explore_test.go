@@ -8,7 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // explorer tries every interleaving of a few actors' steps, with messages that arrive at any time,

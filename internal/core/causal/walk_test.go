@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"unkai/internal/core/causal"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // runRandomHistory runs one random history and returns its first violation, if any.

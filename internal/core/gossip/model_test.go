@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // model simulates a cluster in virtual time, with message loss and slow members.

@@ -6,7 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/paxos"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // model is three managers and some proposers in one epoch. The explorer tries every interleaving of

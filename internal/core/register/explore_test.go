@@ -7,7 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/register"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func explore(t *testing.T, bug string, l limits, scripts ...string) *explorer {

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"unkai"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // model simulates one key of a namespace that changes its mode, in a cluster whose members learn of

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"unkai"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // randomCluster applies random changes to a topology and tracks which seats hold copies.

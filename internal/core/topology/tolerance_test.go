@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"unkai"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // minFailuresToLose returns the fewest node or named-zone failures that destroy all replicas of

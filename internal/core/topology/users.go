@@ -16,7 +16,7 @@ import (
 type User struct {
 	Name string `json:"name"`
 	access.Grant
-	// PasswordHash is computed by internal/auth. If it is empty, the user needs a client
+	// PasswordHash is computed by internal/security/auth. If it is empty, the user needs a client
 	// certificate.
 	PasswordHash string `json:"hash,omitempty"`
 }

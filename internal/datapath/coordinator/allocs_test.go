@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func TestHotPathDoesNotAllocate(t *testing.T) {

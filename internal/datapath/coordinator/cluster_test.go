@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/check"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+	"unkai/internal/tools/check"
 )
 
 // cluster is four coordinators with their replicas, on a network that delays and loses messages.

@@ -12,12 +12,12 @@ import (
 	"unsafe"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/core/command"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/store"
 )
 

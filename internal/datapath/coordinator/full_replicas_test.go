@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/check"
 	"unkai/internal/store"
+	"unkai/internal/tools/check"
 )
 
 func (e *fakeEngine) setFull(full, reserve bool) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/check"
 	"unkai/internal/store"
+	"unkai/internal/tools/check"
 )
 
 var seed = flag.Uint64("seed", 1, "the first seed of random operations; 0: a new one each time")

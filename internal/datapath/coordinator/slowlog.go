@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
+	"unkai/internal/monitor/activity"
 )
 
 // timings records where a round spent its time, for the slow log. Times are in Unix milliseconds.

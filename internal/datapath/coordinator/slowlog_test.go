@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/activity"
 )
 
 // slowReplica blocks its caller for stall and responds after a further delay.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/quorum"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // task is one operation of a batch. op and result point into the batch, so a leader may access them

@@ -7,7 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // Writes that a partitioned node accepted survive its detach. The node stays a member until it has

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // A key's first reachable coordinator has made all writes to it, unless a failover happened. Until then

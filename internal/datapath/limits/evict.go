@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
-	"unkai/internal/wait"
 )
 
 const (

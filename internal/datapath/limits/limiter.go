@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // Config configures a Limiter.

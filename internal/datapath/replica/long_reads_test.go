@@ -8,7 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
 )
 

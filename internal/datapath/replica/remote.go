@@ -10,7 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/wire"
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 	"unkai/internal/peer"
 )
 

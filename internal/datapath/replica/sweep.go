@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // Sweeper garbage-collects records. It runs three loops:

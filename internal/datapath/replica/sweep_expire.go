@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 const (

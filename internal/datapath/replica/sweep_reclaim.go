@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // scanPauseFactor is the time that runScans pauses after a bucket, relative to the time worked.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/merkle"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 var errRebuildAborted = errors.New("the tree was invalidated during the scan")

@@ -16,7 +16,7 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func forEachEngine(t *testing.T, run func(*testing.T, *harness)) {

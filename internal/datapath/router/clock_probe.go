@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/wire"
 	"unkai/internal/peer"
-	"unkai/internal/wait"
 )
 
 // A write with a deadline needs an estimate of the receiver's clock (see deadline.go). A clock probe

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/latency"
+	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/latency"
 )
 
 // Dispatcher runs the operations that this node coordinates, for its own clients and for other

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/core/topology"
-	"unkai/internal/latency"
+	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/latency"
 )
 
 // okCoordinator completes every operation immediately.

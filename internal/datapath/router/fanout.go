@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 )
 

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/audit"
+	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/monitor/audit"
 	"unkai/internal/peer/rpc"
-	"unkai/internal/wait"
 )
 
 const eventsMethod rpc.Method[rpc.Empty, *api.EventList] = "events"

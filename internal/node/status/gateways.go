@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/api"
+	"unkai/internal/monitor/activity"
 )
 
 const (

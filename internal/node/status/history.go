@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
 )
 

@@ -5,9 +5,9 @@ import (
 	"math"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer/rpc"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
-	"unkai/internal/wait"
 )
 
 // The time of the last backup is kept in memory on every node. Nodes exchange it and keep the later

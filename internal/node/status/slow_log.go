@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/api"
 	"unkai/internal/cluster/jobs"
+	"unkai/internal/monitor/activity"
 )
 
 // slowLogMessage is both the request and the response of slowLogMethod.

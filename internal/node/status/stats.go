@@ -3,8 +3,8 @@ package status
 import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/memcache"
-	"unkai/internal/stats"
+	"unkai/internal/monitor/stats"
+	"unkai/internal/server/memcache"
 )
 
 // Stats returns the node's part of a section of "stats". Package memcache adds the rest.

@@ -13,19 +13,19 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/activity"
 	"unkai/internal/api"
-	"unkai/internal/certs"
-	"unkai/internal/clock"
+	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/memcache"
+	"unkai/internal/monitor/activity"
+	"unkai/internal/monitor/stats"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
-	"unkai/internal/stats"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/memcache"
 )
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.

@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // Config holds the dependencies of a Maintainer. All fields but SavedDirtySet are required.

@@ -14,9 +14,9 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
 	"unkai/internal/query/indexes"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 type memFile []byte

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/nodetest"
 	"unkai/internal/query/listing"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // A copy stays complete if only the ranges whose digests changed are listed again.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // A listing calls only the nearest other replica, and lists many buckets per round trip.

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/terms"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // Lister lists and queries the keys of the cluster. Set its exported fields before use.

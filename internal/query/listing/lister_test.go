@@ -17,9 +17,9 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // modelCluster is a cluster together with a simple model of its contents.

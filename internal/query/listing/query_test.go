@@ -15,9 +15,9 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/nodetest"
 	"unkai/internal/store"
-	"unkai/internal/testenv"
+	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // session is the JSON value that these tests store.

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
-	"unkai/internal/wait"
 )
 
 const (

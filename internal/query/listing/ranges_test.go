@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"unkai"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // A listing of some hash ranges equals those ranges of a full listing.

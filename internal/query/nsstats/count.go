@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // CountRequest asks a node how many keys of a namespace it stores, including hints. The response

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 
 	"unkai"
 )

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"unkai/internal/core/wire"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/test/nodetest"
 )
 
 func TestEveryKindHasOneHandler(t *testing.T) {

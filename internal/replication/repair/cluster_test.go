@@ -3,8 +3,8 @@ package repair_test
 import (
 	"testing"
 
-	"unkai/internal/nodetest"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // cluster adds repair helpers to nodetest.Cluster.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 const farRoundTrip = 250 * time.Millisecond

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // Idle nodes send few requests, but a missed write is still found quickly, whether the leader or

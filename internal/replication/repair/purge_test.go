@@ -7,7 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 )
 
 // sweepNode purges all the tombstones that one node may purge.

@@ -12,8 +12,8 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/test/nodetest"
 )
 
 // deleteSteadily deletes keys for two minutes while all sweepers and repairers run. It returns the

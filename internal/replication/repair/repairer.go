@@ -9,12 +9,12 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
-	"unkai/internal/wait"
 )
 
 // Repairer runs anti-entropy repair for the buckets that this node leads, and serves the repair

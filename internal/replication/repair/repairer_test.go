@@ -11,8 +11,8 @@ import (
 	"unkai"
 	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // Replicas with random differences converge, and no chosen value is replaced by an older one.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/wait"
 )
 
 // Restorer replaces this node's corrupt records with the data of the other replicas. It first asks

@@ -15,11 +15,11 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/scrub"
 	"unkai/internal/store"
-	"unkai/internal/testenv"
+	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 // corruptEngine reports selected records as corrupt until they are replaced.

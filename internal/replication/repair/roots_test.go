@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
-	"unkai/internal/nodetest"
+	"unkai/internal/test/nodetest"
 
 	"unkai"
 )

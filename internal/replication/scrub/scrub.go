@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/wait"
 )
 
 // Scrubber reads every record once every few days, so that corruption is detected while the other

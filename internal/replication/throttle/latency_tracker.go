@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/latency"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
+	"unkai/internal/monitor/latency"
 )
 
 // Pacer limits the rate of background copies according to client latency. Set the exported fields,

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 // withRunningPacer calls f while the Pacer runs in virtual time.

@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 const (

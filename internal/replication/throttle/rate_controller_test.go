@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 // maxRatio is the factor by which the p99 latency may grow.

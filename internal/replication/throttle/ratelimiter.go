@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // ratePollInterval is how often a waiting caller checks whether the rate has changed.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 const testSlack = 100 * time.Millisecond

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 // A sender without clients gets one report per second from its receiver. It must leave minRate in

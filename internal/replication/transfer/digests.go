@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
-	"unkai/internal/wait"
 )
 
 // maxLevel is the deepest Merkle tree level that can be requested. Its digests take 512 KiB.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/bucketrpc"
+	"unkai/internal/test/nodetest"
 )
 
 const farRoundTrip = 250 * time.Millisecond

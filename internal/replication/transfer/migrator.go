@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 // Migrator transfers the migrating buckets of which this node is a current replica, and drops the

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/nodetest"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // A new replica needs the bucket's minimum ballot. Otherwise a round that does not know the outcome

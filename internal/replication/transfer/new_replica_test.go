@@ -10,8 +10,8 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // A quorum of the joining set is not enough. A bucket is not transferred until the new replica has

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
-	"unkai/internal/wait"
 )
 
 type sender struct {

@@ -13,9 +13,9 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
+	"unkai/internal/test/nodetest"
 )
 
 // growingCluster is a three-node cluster that a fourth node joins.

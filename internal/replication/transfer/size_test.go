@@ -10,8 +10,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/nodetest"
 	"unkai/internal/replication/transfer"
+	"unkai/internal/test/nodetest"
 )
 
 // reportedSizes returns the largest size that a migrator reports for each bucket, and the number of

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // bucketState is the Migrator's state of one bucket. Migrator.mu guards it.

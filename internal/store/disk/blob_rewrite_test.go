@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"unkai/internal/store/disk/pebblefmt"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // skipRewritePause ends the current pause and reports whether there was one.

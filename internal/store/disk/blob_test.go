@@ -21,7 +21,7 @@ import (
 	"unkai/internal/store/disk/pebblefmt"
 	"unkai/internal/store/disk/pebblefs"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // blobStore is a store with value separation and small memtables, and a model of its records.

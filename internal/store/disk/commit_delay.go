@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 const (

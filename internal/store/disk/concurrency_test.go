@@ -13,7 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // The cache is tiny, so records are constantly evicted and reloaded. A read must never return a

@@ -12,7 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // A corrupt record is never served or reported as absent, and a normal write cannot replace it.

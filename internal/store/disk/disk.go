@@ -15,10 +15,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
-	"unkai/internal/latency"
+	"unkai/internal/base/wait"
+	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
-	"unkai/internal/wait"
 )
 
 // FS is the file system that holds a store. Tests substitute their own.

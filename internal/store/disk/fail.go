@@ -10,9 +10,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
-	"unkai/internal/wait"
 )
 
 // checkOpen returns ErrFailed or ErrClosed if the engine no longer accepts operations.

@@ -17,7 +17,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // testClient writes to a store whose disk may be full, and tracks the expected records.

@@ -13,7 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func forEachLayout(t *testing.T, test func(*testing.T, *blobStore)) {

@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
-	"unkai/internal/wait"
 )
 
 // formatVersion is the version of the key and value layout. Open rejects a store with a higher one.

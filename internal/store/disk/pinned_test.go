@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // pinValues runs change while a snapshot is open, and compacts the old and new versions into the

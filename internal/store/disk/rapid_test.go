@@ -1,5 +1,5 @@
 package disk
 
-import "unkai/internal/testenv"
+import "unkai/internal/test/testenv"
 
 func init() { testenv.FixRapidSeed() }

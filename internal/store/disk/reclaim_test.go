@@ -15,7 +15,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // An idle store that is full of deleted values must compact them. Pebble sees no reason to:

@@ -8,9 +8,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
-	"unkai/internal/wait"
 )
 
 // spaceMonitor tracks free disk space and decides which writes to admit. It samples periodically

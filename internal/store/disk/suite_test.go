@@ -10,7 +10,7 @@ import (
 
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 var discardLog = slog.New(slog.NewTextHandler(io.Discard, nil))

@@ -14,7 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // byValue indexes a record by the prefix of its value.

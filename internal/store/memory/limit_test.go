@@ -7,7 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // fillUp writes values of size bytes under new keys until the store is full.

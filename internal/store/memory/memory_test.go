@@ -9,7 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 func openEngine(t testing.TB, cfg Config) *Engine {

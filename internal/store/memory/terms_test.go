@@ -11,7 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
-	"unkai/internal/testenv"
+	"unkai/internal/test/testenv"
 )
 
 // byValue indexes each record by the start of its value.

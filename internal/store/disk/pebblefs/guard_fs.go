@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"unkai/internal/latency"
+	"unkai/internal/monitor/latency"
 )
 
 // Guard is the file system that Pebble uses.

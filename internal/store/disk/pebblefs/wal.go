@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"unkai/internal/wait"
+	"unkai/internal/base/wait"
 )
 
 // WALSet tracks Pebble's WAL files: the open ones, and those that await a flush or recycling.

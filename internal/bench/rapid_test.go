@@ -1,5 +1,0 @@
-package bench
-
-import "unkai/internal/testenv"
-
-func init() { testenv.FixRapidSeed() }

@@ -1,0 +1,244 @@
+package adminclient
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/security/certs"
+)
+
+const (
+	// DefaultAddress is the HTTP address of a node with default settings.
+	DefaultAddress = "127.0.0.1:11080"
+	// ReadTimeout limits a request that only reads, unless its context has a deadline.
+	ReadTimeout = 5 * time.Second
+	// ChangeTimeout limits a request that changes the cluster, unless its context has a deadline.
+	ChangeTimeout = 20 * time.Second
+	// maxResponseSize is in bytes. A plan for many nodes is large.
+	maxResponseSize = 16 << 20
+	keysPath        = "/v1/keys/"
+)
+
+// Client sends requests to the HTTP address of one node. It is a small value that holds no
+// connection, so callers copy it freely.
+type Client struct {
+	Address string      // HOST:PORT, optionally after http:// or https://
+	Login   *Login      // nil: do not authenticate
+	TLS     certs.Files // zero: use TLS only for an https:// address
+	// Cluster, if set, keeps this client and its copies with the first cluster that responds.
+	Cluster *netclient.ClusterPin
+
+	isDiscovered bool // At has replaced the address
+}
+
+// At returns a client with the same credentials for another node.
+func (c Client) At(address string) Client {
+	c.isDiscovered = c.isDiscovered || address != c.Address
+	c.Address = address
+	return c
+}
+
+// WithLogin returns a client that authenticates as l, or not at all if l is nil.
+func (c Client) WithLogin(l *Login) Client {
+	c.Login = l
+	return c
+}
+
+// HTTPFlag returns the --http flag that a suggested command needs to reach this node, if any.
+func (c Client) HTTPFlag() string {
+	if c.Address == DefaultAddress {
+		return ""
+	}
+	return " --http " + c.Address
+}
+
+// TLSConfig returns the TLS configuration, or nil for plain connections. With always, as for an
+// https:// address, it uses the system's CAs if there is no --tls-ca.
+func (c Client) TLSConfig(always bool) (*tls.Config, error) {
+	if c.TLS == (certs.Files{}) && !always {
+		return nil, nil
+	}
+	cfg, err := certs.ClientConfig(c.TLS)
+	if err != nil {
+		return nil, InvalidError{err}
+	}
+	return cfg, nil
+}
+
+// Response is an HTTP response with any status.
+type Response struct {
+	Status int
+	Code   api.Code // of an error; inferred where the CLI needs it and an earlier release sent none
+	Body   []byte
+}
+
+// fetch is fetchOnce, and returns an error if the route is missing because the server is a gateway.
+func (c Client) fetch(ctx context.Context, method, path string, body []byte) (Response, error) {
+	r, err := c.fetchOnce(ctx, method, path, body)
+	if err == nil && r.Status == http.StatusNotFound && c.isGateway(ctx) {
+		return Response{}, api.WithCode(api.CodeRouteNotFound, fmt.Errorf("%s is a gateway, but this command needs a node: pass a node's HTTP address with --http", c.Address))
+	}
+	return r, err
+}
+
+// fetchOnce sends a request to a node's HTTP address and reads the response.
+func (c Client) fetchOnce(ctx context.Context, method, path string, body []byte) (Response, error) {
+	if _, ok := ctx.Deadline(); !ok {
+		timeout := ChangeTimeout
+		if method == http.MethodGet {
+			timeout = ReadTimeout
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	resp, err := c.send(ctx, method, path, body)
+	if err != nil {
+		return Response{}, err
+	}
+	defer resp.Body.Close()
+	r, err := readResponse(resp)
+	if err != nil {
+		return Response{}, explainRequestError(c.Address, err)
+	}
+	switch {
+	case r.Code != "":
+	case r.Status == http.StatusConflict:
+		r.Code = api.InferConflictCode(string(r.Body))
+	case r.Status == http.StatusBadRequest && resp.TLS == nil && strings.Contains(string(r.Body), certs.TLSRequiredMessage):
+		r.Code = api.CodeTLSRequired
+	}
+	if r.Code == api.CodeTLSRequired {
+		return Response{}, c.tlsRequiredError()
+	}
+	return r, nil
+}
+
+func (c Client) tlsRequiredError() error {
+	return fmt.Errorf("the node at %s requires TLS: pass its CA certificate with --tls-ca FILE", c.Address)
+}
+
+// send sends a request and returns the response with its body unread. It ignores proxies that the
+// environment configures. Its errors tell the operator what to check.
+func (c Client) send(ctx context.Context, method, path string, body []byte) (*http.Response, error) {
+	header := http.Header{}
+	if body != nil {
+		header.Set("Content-Type", "application/json")
+	}
+	return c.sendWithHeader(ctx, method, path, body, header)
+}
+
+func (c Client) sendWithHeader(ctx context.Context, method, path string, body []byte, header http.Header) (*http.Response, error) {
+	address, secure := c.HostPort(), strings.HasPrefix(c.Address, "https://")
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return nil, InvalidError{fmt.Errorf("http: %q is not HOST:PORT, as in %s", address, DefaultAddress)}
+	}
+	if c.Login != nil {
+		var err error
+		if secure, err = c.Login.checkDestination(address, secure); err != nil {
+			return nil, err
+		}
+	}
+	tlsConfig, err := c.TLSConfig(secure)
+	if err != nil {
+		return nil, err
+	}
+	scheme := "http://"
+	if tlsConfig != nil {
+		scheme = "https://"
+	}
+	if c.Cluster != nil && c.isDiscovered && (c.Login != nil || method != http.MethodGet) {
+		if _, err := c.probe(ctx, scheme+address, "/healthz"); err != nil {
+			return nil, err
+		}
+	}
+	r, err := http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
+	}
+	maps.Copy(r.Header, header)
+	if c.Login != nil {
+		r.SetBasicAuth(c.Login.Name, c.Login.Password)
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
+	// A redirect would take a password to another server, or turn a write into a GET.
+	if c.Login != nil || path == usersPath || strings.HasPrefix(path, keysPath) {
+		client.CheckRedirect = refuseRedirect
+	}
+	resp, err := client.Do(r)
+	if err != nil {
+		return nil, explainRequestError(address, err)
+	}
+	fingerprint, _ := strconv.ParseUint(resp.Header.Get(api.ClusterHeader), 10, 64) // 0 means unknown
+	if err := c.Cluster.Check(address, fingerprint); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", address, err), resp.Body.Close())
+	}
+	return resp, nil
+}
+
+func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+func readResponse(resp *http.Response) (r Response, err error) {
+	r = Response{Status: resp.StatusCode, Code: api.Code(resp.Header.Get(api.CodeHeader))}
+	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
+	if err == nil && len(r.Body) > maxResponseSize {
+		err = fmt.Errorf("the response is longer than %d bytes", maxResponseSize)
+	}
+	return r, err
+}
+
+// get returns the decoded JSON at path, and the raw body.
+func get[T any](ctx context.Context, c Client, path string) (v T, raw []byte, err error) {
+	r, err := c.fetch(ctx, http.MethodGet, path, nil)
+	if err != nil {
+		return v, nil, err
+	}
+	return decodeResponse[T](c.Address, r)
+}
+
+// post sends request as JSON, and returns the decoded response and the raw body. Status 400 becomes
+// an InvalidError and 409 a ConflictError.
+func post[T, Request any](ctx context.Context, c Client, path string, request Request) (v T, raw []byte, err error) {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return v, nil, fmt.Errorf("request to the node at %s failed: %w", c.Address, err)
+	}
+	r, err := c.fetch(ctx, http.MethodPost, path, body)
+	if err != nil {
+		return v, nil, err
+	}
+	reason := func(prefix error) error {
+		return api.WithCode(r.Code, errors.New(strings.TrimPrefix(strings.TrimSpace(string(r.Body)), prefix.Error()+": ")))
+	}
+	switch r.Status {
+	case http.StatusBadRequest:
+		return v, nil, InvalidError{reason(api.ErrBadRequest)}
+	case http.StatusConflict:
+		return v, nil, ConflictError{reason(api.ErrConflict)}
+	}
+	return decodeResponse[T](c.Address, r)
+}
+
+func decodeResponse[T any](address string, r Response) (T, []byte, error) {
+	var v, zero T
+	if r.Status != http.StatusOK {
+		return zero, nil, explainStatus(address, r)
+	}
+	if err := json.Unmarshal(r.Body, &v); err != nil {
+		return zero, nil, fmt.Errorf("the response from %s is not from an Unkai node: %w", address, err)
+	}
+	return v, r.Body, nil
+}

@@ -1,0 +1,99 @@
+package adminclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"syscall"
+
+	"unkai/internal/api"
+	"unkai/internal/security/certs"
+)
+
+// InvalidError reports a request or a client setting that is invalid in any state of the cluster.
+type InvalidError struct{ error }
+
+func (e InvalidError) Unwrap() error { return e.error }
+
+// ConflictError reports a request that the cluster's current state does not allow.
+type ConflictError struct{ error }
+
+func (e ConflictError) Unwrap() error { return e.error }
+
+// handshakeError reports a failed TLS handshake, so the server has not read the request.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }
+
+// explainStatus returns the error for an unsuccessful response, with the response's code.
+func explainStatus(address string, r Response) error {
+	message := strings.TrimSpace(string(r.Body))
+	var err error
+	switch r.Status {
+	case http.StatusNotFound:
+		err = fmt.Errorf("the server at %s does not have this route: if it is a node, it runs an earlier release; use a node that runs this release", address)
+		if strings.Contains(message, "--metrics port") {
+			err = fmt.Errorf("%s is a --metrics port, which serves only metrics and health checks: pass the server's --http address", address)
+		}
+	case http.StatusUnauthorized:
+		err = fmt.Errorf("authentication failed at %s (%s): pass a file that contains NAME:PASSWORD with --login, such as the file login in the node's data directory", address, message)
+	default:
+		err = fmt.Errorf("the node at %s returned %d %s: %s", address, r.Status, http.StatusText(r.Status), message)
+	}
+	return api.WithCode(r.Code, err)
+}
+
+// stripURL unwraps a url.Error, because its text repeats the address.
+func stripURL(err error) error {
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		return urlErr.Err
+	}
+	return err
+}
+
+// explainRequestError turns a transport error into advice for the operator.
+func explainRequestError(address string, err error) error {
+	err = stripURL(err)
+	if reason := explainTLSError(address, err); reason != nil {
+		return handshakeError{reason}
+	}
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED) && IsLoopback(address):
+		return fmt.Errorf("no node is listening at %s (connection refused): start one with 'unkai serve%s', or pass another node's address with --http", address, Client{Address: address}.HTTPFlag())
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf("no node is listening at %s (connection refused): check that it is running and that its --http address is not the default, which is loopback only", address)
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("the node at %s did not respond in time: it may be stalled or unreachable; pass another node's address with --http", address)
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
+		strings.Contains(err.Error(), "malformed HTTP"),
+		strings.Contains(err.Error(), "server closed"), strings.Contains(err.Error(), "readLoopPeek"): // Closed before the request was sent
+		return notHTTPError{address, err}
+	}
+	return fmt.Errorf("request to the node at %s failed: %w", address, err)
+}
+
+// explainTLSError explains a failed TLS handshake with a node. It returns nil for other errors.
+func explainTLSError(address string, err error) error {
+	if errors.Is(err, http.ErrSchemeMismatch) {
+		return fmt.Errorf("the node at %s does not use TLS on that port: omit --tls-ca and https://", address)
+	}
+	if reason := certs.ExplainError(err); reason != err { //nolint:errorlint // Tests identity, not wrapping
+		return fmt.Errorf("TLS handshake with %s failed: %w", address, reason)
+	}
+	return nil
+}
+
+// notHTTPError reports that the server closed the connection or did not respond with HTTP.
+type notHTTPError struct {
+	address string
+	cause   error
+}
+
+func (e notHTTPError) Error() string {
+	return fmt.Sprintf("the server at %s does not speak HTTP: pass a node's --http address, not its --listen or --peer address", e.address)
+}

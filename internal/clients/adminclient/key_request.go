@@ -1,0 +1,176 @@
+package adminclient
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"unkai/internal/api"
+	"unkai/internal/security/certs"
+)
+
+// Outcomes of a failed request for a key. A write that returns any error other than ErrInDoubt has
+// changed nothing.
+var (
+	ErrKeyNotFound   = errors.New("key not found")
+	ErrCompareFailed = errors.New("comparison failed")
+	// ErrUnavailable is a temporary failure of a read.
+	ErrUnavailable = errors.New("unavailable")
+	// ErrNotApplied is a temporary failure of a write, which is safe to retry.
+	ErrNotApplied = errors.New("not applied")
+	// ErrInDoubt means that the write may or may not take effect.
+	ErrInDoubt = errors.New("in doubt")
+)
+
+// maxKeyResponseSize is in bytes. It allows for several siblings of the largest size, in base64.
+const maxKeyResponseSize = 1 << 30
+
+// Condition makes a write depend on the key's current state. The zero value always holds.
+type Condition struct {
+	CAS    uint64 // Unless 0, the key must have this CAS unique
+	Absent bool   // The key must not exist
+}
+
+func (c Condition) header() http.Header {
+	h := http.Header{}
+	if c.CAS != 0 {
+		h.Set("If-Match", `"`+strconv.FormatUint(c.CAS, 10)+`"`)
+	}
+	if c.Absent {
+		h.Set("If-None-Match", "*")
+	}
+	return h
+}
+
+// GetKey returns a key's value, or all its siblings, and the CAS unique that covers them.
+func (c Client) GetKey(ctx context.Context, key string) (values []api.Sibling, cas uint64, err error) {
+	r, header, err := c.requestKey(ctx, http.MethodGet, key, nil, nil)
+	if err != nil {
+		return nil, 0, err
+	}
+	cas, ok := parseVersion(header)
+	if !ok {
+		return nil, 0, fmt.Errorf("the response from %s is not from an Unkai node", c.Address)
+	}
+	if r.Status == http.StatusMultipleChoices {
+		var siblings struct {
+			Values []api.Sibling `json:"values"`
+		}
+		if err := json.Unmarshal(r.Body, &siblings); err != nil || len(siblings.Values) == 0 {
+			return nil, 0, fmt.Errorf("the response from %s has an invalid list of siblings", c.Address)
+		}
+		return siblings.Values, cas, nil
+	}
+	flags, _ := strconv.ParseUint(header.Get("Unkai-Flags"), 10, 32) // A missing header means 0
+	maxAge, _ := strconv.ParseInt(header.Get("Unkai-Max-Age"), 10, 64)
+	return []api.Sibling{{Value: r.Body, Flags: uint32(flags), MaxAge: maxAge}}, cas, nil
+}
+
+// SetKey stores a value and returns its CAS unique.
+func (c Client) SetKey(ctx context.Context, key string, value api.Sibling, cond Condition) (cas uint64, err error) {
+	header := cond.header()
+	header.Set("Content-Type", "application/octet-stream")
+	header.Set("Unkai-Flags", strconv.FormatUint(uint64(value.Flags), 10))
+	if value.MaxAge != 0 {
+		header.Set("Unkai-Max-Age", strconv.FormatInt(value.MaxAge, 10))
+	}
+	if _, header, err = c.requestKey(ctx, http.MethodPut, key, value.Value, header); err != nil {
+		return 0, err
+	}
+	cas, _ = parseVersion(header) // The write succeeded even if a proxy dropped the headers
+	return cas, nil
+}
+
+// DeleteKey deletes a key.
+func (c Client) DeleteKey(ctx context.Context, key string, cond Condition) error {
+	_, _, err := c.requestKey(ctx, http.MethodDelete, key, nil, cond.header())
+	return err
+}
+
+func parseVersion(h http.Header) (cas uint64, ok bool) {
+	for _, name := range []string{"Unkai-Version", "ETag"} { // Earlier releases send only the ETag
+		if cas, err := strconv.ParseUint(strings.Trim(h.Get(name), `"`), 10, 64); err == nil {
+			return cas, true
+		}
+	}
+	return 0, false
+}
+
+// requestKey sends one request for a key, and returns the response only if it reports success.
+func (c Client) requestKey(ctx context.Context, method, key string, body []byte, header http.Header) (Response, http.Header, error) {
+	var dialed, connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { dialed.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})
+	isWrite, temporary := method != http.MethodGet, ErrUnavailable
+	if isWrite {
+		temporary = ErrNotApplied
+	}
+	path := keysPath + strings.ReplaceAll(url.PathEscape(key), ".", "%2E") // A proxy would remove the segment ".."
+	resp, err := c.sendWithHeader(ctx, method, path, body, header)
+	var notHTTP notHTTPError
+	if errors.As(err, &notHTTP) && !strings.Contains(notHTTP.cause.Error(), "malformed HTTP") { // The node may have crashed
+		err = fmt.Errorf("the server at %s closed the connection: it has stopped, or this is not its --http address", c.Address)
+	}
+	switch {
+	case err == nil:
+	case !dialed.Load() || errors.As(err, new(handshakeError)) || errors.As(err, &notHTTP):
+		return Response{}, nil, err
+	case isWrite && connected.Load():
+		return Response{}, nil, fmt.Errorf("%w: no response to the write: %w", ErrInDoubt, err)
+	default:
+		return Response{}, nil, fmt.Errorf("%w: %w", temporary, err)
+	}
+	defer resp.Body.Close()
+	r := Response{Status: resp.StatusCode, Code: api.Code(resp.Header.Get(api.CodeHeader))}
+	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxKeyResponseSize+1))
+	switch {
+	case isWrite && (r.Status == http.StatusNoContent || r.Status == http.StatusCreated):
+		return r, resp.Header, nil
+	case isWrite || r.Status != http.StatusOK && r.Status != http.StatusMultipleChoices:
+		return Response{}, nil, c.explainKeyStatus(r, isWrite, temporary)
+	case err != nil:
+		return Response{}, nil, fmt.Errorf("%w: the response from %s is incomplete: %w", temporary, c.Address, err)
+	case len(r.Body) > maxKeyResponseSize:
+		return Response{}, nil, fmt.Errorf("the response from %s is longer than %d bytes", c.Address, maxKeyResponseSize)
+	}
+	return r, resp.Header, nil
+}
+
+// explainKeyStatus uses statuses instead of codes, because earlier releases send no codes.
+func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) error {
+	message := strings.TrimSpace(string(r.Body))
+	switch {
+	case r.Code == api.CodeKeyNotFound,
+		strings.HasSuffix(message, "no such key") && (r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
+		return ErrKeyNotFound
+	case r.Status == http.StatusPreconditionFailed:
+		return ErrCompareFailed
+	case r.Status == http.StatusBadRequest && strings.Contains(message, certs.TLSRequiredMessage):
+		return c.tlsRequiredError()
+	case r.Status == http.StatusBadRequest:
+		return InvalidError{errors.New(message)}
+	case r.Status >= 300 && r.Status < 500:
+		return explainStatus(c.Address, r)
+	case !isWrite && r.Status >= 500:
+		return fmt.Errorf("%w: %s", temporary, message)
+	case !isWrite:
+		return explainStatus(c.Address, r)
+	}
+	if reason, ok := strings.CutPrefix(message, "not applied: "); ok {
+		return fmt.Errorf("%w: %s", temporary, reason)
+	}
+	if reason, ok := strings.CutPrefix(message, "in doubt: "); ok {
+		return fmt.Errorf("%w: %s", ErrInDoubt, reason)
+	}
+	return fmt.Errorf("%w: %w", ErrInDoubt, explainStatus(c.Address, r)) // Such as a proxy's 502 or 503
+}

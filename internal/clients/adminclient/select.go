@@ -1,0 +1,58 @@
+package adminclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai/internal/clients/netclient"
+)
+
+// selectGracePeriod is how long SelectAddresses waits for the other servers after one is ready.
+const selectGracePeriod = time.Second
+
+// SelectAddresses returns the addresses whose servers are ready, in order, or else those that
+// respond at all. skipped explains the ones that do not respond. If c.Cluster is set, addresses of
+// different clusters are an error.
+func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable []string, skipped []error, err error) {
+	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
+	defer cancel()
+	gracePeriod := time.AfterFunc(2*ReadTimeout, cancel)
+	defer gracePeriod.Stop()
+	startGracePeriod := sync.OnceFunc(func() { gracePeriod.Reset(selectGracePeriod) })
+	isReady := make([]bool, len(addresses))
+	errs := make([]error, len(addresses))
+	var wg sync.WaitGroup
+	for i, address := range addresses {
+		wg.Go(func() {
+			if isReady[i], errs[i] = c.probe(ctx, address, "/readyz"); isReady[i] {
+				startGracePeriod()
+			}
+		})
+	}
+	wg.Wait()
+	isAnyReady := slices.Contains(isReady, true)
+	for i, err := range errs {
+		switch {
+		case errors.Is(err, netclient.ErrOtherCluster), errors.As(err, new(InvalidError)):
+			return nil, nil, err
+		case errors.Is(err, context.Canceled):
+			skipped = append(skipped, fmt.Errorf("the node at %s did not respond in time", addresses[i]))
+		case err != nil:
+			skipped = append(skipped, err)
+		case isReady[i] || !isAnyReady:
+			usable = append(usable, addresses[i])
+		}
+	}
+	return usable, skipped, nil
+}
+
+// probe requests path without credentials, and reports whether the status is 200.
+func (c Client) probe(ctx context.Context, address, path string) (bool, error) {
+	r, err := c.At(address).WithLogin(nil).fetchOnce(ctx, http.MethodGet, path, nil)
+	return r.Status == http.StatusOK, err
+}

@@ -1,0 +1,253 @@
+package netclient
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/api/clusterid"
+	"unkai/internal/core/terms"
+)
+
+const (
+	// maxBlockLen limits a data block in a reply: all siblings of a key, or a routing table.
+	maxBlockLen   = 4 * unkai.MaxValueLen
+	maxStatsLines = 10_000
+	// mergedCASBit is set in the CAS unique of an always-writable key that has several values.
+	mergedCASBit = 1 << 63
+)
+
+// replyReader parses replies. After any error other than a *ServerError, the connection is unusable.
+type replyReader struct {
+	*bufio.Reader
+	server serverInfo
+}
+
+// readLine returns the next line, which is valid until the next read. It returns an error reply as
+// a *ServerError, except that "CLIENT_ERROR unauthenticated" returns ErrLoginRequired. A CLOSING
+// line returns errServerClosing.
+func (r *replyReader) readLine() ([]byte, error) {
+	line, err := r.ReadSlice('\n')
+	if errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("the server closed the connection: %w", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	line = bytes.TrimRight(line, "\r\n")
+	switch code, _ := cutToken(line); string(code) {
+	case "ERROR", "CLIENT_ERROR", "SERVER_ERROR":
+		if string(line) == "CLIENT_ERROR unauthenticated" {
+			return nil, ErrLoginRequired
+		}
+		return nil, &ServerError{string(line)}
+	case "CLOSING":
+		return nil, errServerClosing
+	}
+	return line, nil
+}
+
+func cutToken(line []byte) (token, rest []byte) {
+	token, rest, _ = bytes.Cut(line, []byte(" "))
+	return token, rest
+}
+
+// numberParser parses the numbers of a line, and remembers whether any was invalid.
+type numberParser struct{ failed bool }
+
+func (p *numberParser) parseUint(token []byte, bits int) uint64 {
+	n, err := strconv.ParseUint(string(token), 10, bits)
+	p.failed = p.failed || err != nil
+	return n
+}
+
+// parseTime parses an expiration time of the extensions: 0 or @MILLISECONDS.
+func (p *numberParser) parseTime(token []byte) int64 {
+	return int64(p.parseUint(bytes.TrimPrefix(token, []byte("@")), 63))
+}
+
+// readBlock reads a data block of n bytes into a new slice.
+func (r *replyReader) readBlock(n uint64) ([]byte, error) {
+	if n > maxBlockLen {
+		return nil, fmt.Errorf("a reply of %d bytes exceeds the limit of %d", n, maxBlockLen)
+	}
+	block := make([]byte, n+2)
+	if _, err := io.ReadFull(r, block); err != nil {
+		return nil, err
+	}
+	if string(block[n:]) != "\r\n" {
+		return nil, errors.New("a value in a reply has the wrong length")
+	}
+	return block[:n:n], nil
+}
+
+// readStats reads the reply to stats, for the server's time and cluster ID.
+func (r *replyReader) readStats() (s serverInfo, err error) {
+	s.cluster = notUnkai
+	for range maxStatsLines {
+		line, err := r.readLine()
+		if _, ok := errors.AsType[*ServerError](err); ok || string(line) == "END" {
+			return s, nil
+		}
+		if err != nil {
+			return s, err
+		}
+		if s.cluster == notUnkai && bytes.HasPrefix(line, []byte("STAT unkai_")) {
+			s.cluster = 0
+		}
+		// A value that does not parse stays unknown.
+		if value, ok := strings.CutPrefix(string(line), "STAT time "); ok {
+			if seconds, err := strconv.ParseUint(value, 10, 40); err == nil {
+				s.time, s.readAt = int64(seconds)*1000, time.Now()
+			}
+		} else if value, ok := strings.CutPrefix(string(line), "STAT unkai_cluster "); ok {
+			if id, err := strconv.ParseUint(value, 16, 64); err == nil {
+				s.cluster = clusterid.Fingerprint(id)
+			}
+		}
+	}
+	return s, fmt.Errorf("the reply to stats has more than %d lines", maxStatsLines)
+}
+
+// readResult reads the reply to op. It must not read the bytes of op's key and values, because the
+// caller may have returned.
+func (r *replyReader) readResult(op *unkai.Op) (unkai.Result, error) {
+	res, ttl, err := r.readMetaReply(op)
+	if e, ok := errors.AsType[*ServerError](err); ok {
+		res, err = e.toResult(), nil
+	}
+	if err != nil {
+		return res, err
+	}
+	var clock serverInfo
+	if r.server.readsClock(op) {
+		if clock, err = r.readStats(); err != nil {
+			return res, err
+		}
+		if res.Item.CAS&mergedCASBit != 0 { // A write with this CAS unique would discard unseen values
+			return unkai.Result{Status: unkai.Failed, Err: errSiblingsHidden}, nil
+		}
+	}
+	switch {
+	case ttl < 0:
+	case clock.time != 0:
+		res.Item.Expiry = clock.time + ttl
+	default:
+		res.Item.Expiry = r.server.now() + ttl
+	}
+	return res, nil
+}
+
+// readMetaReply reads a meta reply and its data block. If the item expires and the server does not
+// report when, ttl is the remaining time in milliseconds. Otherwise it is negative.
+func (r *replyReader) readMetaReply(op *unkai.Op) (res unkai.Result, ttl int64, err error) {
+	line, err := r.readLine()
+	if err != nil {
+		return res, -1, err
+	}
+	var p numberParser
+	code, flags := cutToken(line)
+	hasBlock := string(code) == "VA"
+	isArithmetic := op.Kind == unkai.Increment || op.Kind == unkai.Decrement
+	switch string(code) {
+	case "VA":
+		var size []byte
+		size, flags = cutToken(flags)
+		res.Size = int(p.parseUint(size, 31))
+	case "HD":
+	case "EN", "NF":
+		return unkai.Result{Status: unkai.Miss}, -1, nil
+	case "EX":
+		return unkai.Result{Status: unkai.Exists}, -1, nil
+	case "NS":
+		return unkai.Result{Status: unkai.NotStored}, -1, nil
+	default:
+		return res, -1, unexpectedReplyError(line)
+	}
+	res.Status, res.Item.Expiry, ttl = unkai.OK, max(op.Expiry, 0), -1
+	if op.Expiry < 0 {
+		ttl = -op.Expiry
+	}
+	for len(flags) > 0 {
+		var flag []byte
+		if flag, flags = cutToken(flags); len(flag) < 2 {
+			continue
+		}
+		switch arg := flag[1:]; {
+		case flag[0] == 'c':
+			res.Item.CAS = p.parseUint(arg, 64)
+		case flag[0] == 'f':
+			res.Item.Flags = uint32(p.parseUint(arg, 32))
+		case flag[0] == 'V':
+			siblings := max(p.parseUint(arg, 16), 1) - 1
+			if siblings > unkai.MaxBeside {
+				return res, -1, unexpectedReplyError(line)
+			}
+			res.Siblings = make([]unkai.Item, siblings)
+		case flag[0] != 't':
+		case string(arg) == "-1":
+			res.Item.Expiry, ttl = 0, -1
+		case arg[0] == '@':
+			res.Item.Expiry, ttl = p.parseTime(arg), -1
+		default:
+			ttl = int64(min(p.parseUint(arg, 63), 1<<50)) * 1000
+		}
+	}
+	if p.failed || hasBlock != (isArithmetic || op.Kind == unkai.Get && !op.NoValue) {
+		return res, -1, unexpectedReplyError(line)
+	}
+	if !hasBlock {
+		return res, ttl, nil
+	}
+	block, err := r.readBlock(uint64(res.Size))
+	switch {
+	case err != nil:
+	case isArithmetic:
+		res.Number, err = strconv.ParseUint(string(bytes.TrimSpace(block)), 10, 64) // memcached may pad it
+	case r.server.readsAllValues(op):
+		err = decodeValues(block, op, &res)
+	default:
+		res.Item.Value = toRequestedValue(op, nil, block)
+	}
+	return res, ttl, err
+}
+
+// toRequestedValue returns the raw value if op asks for it, and otherwise the plain value.
+func toRequestedValue(op *unkai.Op, explicit, value []byte) []byte {
+	if op.Kept && (len(explicit) > 0 || terms.HasMagicPrefix(value)) {
+		return append(terms.AppendExplicit(nil, explicit), value...)
+	}
+	return value
+}
+
+// decodeValues parses the data block of mg with the V flag into res.
+func decodeValues(block []byte, op *unkai.Op, res *unkai.Result) error {
+	var items []unkai.Item
+	for len(block) > 0 || len(items) == 0 {
+		line, rest, _ := bytes.Cut(block, []byte("\r\n"))
+		f := bytes.Fields(line)
+		if len(f) != 4 {
+			return unexpectedReplyError(line)
+		}
+		var p numberParser
+		length, termsLen := p.parseUint(f[0], 31), p.parseUint(f[3], 16)
+		it := unkai.Item{Flags: uint32(p.parseUint(f[1], 32)), Expiry: p.parseTime(f[2]), CAS: res.Item.CAS}
+		if p.failed || termsLen > length || length+2 > uint64(len(rest)) {
+			return unexpectedReplyError(line)
+		}
+		if it.Value = toRequestedValue(op, rest[:termsLen], rest[termsLen:length:length]); len(items) == 0 {
+			res.Size = int(length - termsLen)
+		}
+		items, block = append(items, it), rest[length+2:]
+	}
+	if res.Item = items[0]; op.Siblings {
+		res.Siblings = items[1:]
+	}
+	return nil
+}

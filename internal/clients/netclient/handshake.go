@@ -1,0 +1,140 @@
+package netclient
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"unkai/internal/api/clusterid"
+)
+
+// ErrOtherCluster means that a server does not belong to the cluster that the client first reached.
+var ErrOtherCluster = errors.New("the server belongs to another cluster")
+
+var errUnidentified = errors.New("the server does not identify itself as a node of the cluster")
+
+// notUnkai is the fingerprint of all other memcached servers. That of a cluster is odd.
+const notUnkai = 2
+
+// ClusterPin remembers the first cluster that a client reaches. The zero value is ready for use.
+type ClusterPin struct{ first atomic.Pointer[pinnedCluster] }
+
+type pinnedCluster struct {
+	fingerprint uint64
+	addr        string
+}
+
+// Check returns ErrOtherCluster unless the server at addr belongs to the pinned cluster. It accepts
+// the fingerprint 0, which means unknown.
+func (p *ClusterPin) Check(addr string, fingerprint uint64) error {
+	if p == nil || fingerprint == 0 {
+		return nil
+	}
+	p.first.CompareAndSwap(nil, &pinnedCluster{fingerprint, addr})
+	if first := p.first.Load(); first.fingerprint != fingerprint {
+		return fmt.Errorf("%w than the one first reached at %s; check the addresses, and whether a node restarted without its data", ErrOtherCluster, first.addr)
+	}
+	return nil
+}
+
+// connect opens an authenticated connection. After rejected logins a server limits their rate, so
+// connect then reports the rejection as the cause.
+func (n *node) connect(ctx context.Context) (net.Conn, error) {
+	nc, err := n.client.cfg.connect(ctx, n.addr, n.checkBeforeLogin)
+	switch {
+	case err == nil:
+		n.client.loginRejection.Store(nil)
+	case errors.Is(err, ErrAuth):
+		n.client.loginRejection.Store(&err)
+	case errors.Is(err, errLoginDeferred):
+		if rejection := n.client.loginRejection.Load(); rejection != nil {
+			return nil, *rejection
+		}
+	}
+	return nc, err
+}
+
+// checkBeforeLogin decides whether a server may receive the password. Earlier releases send no
+// fingerprint, so a discovered node may omit it until the cluster has finished its upgrade.
+func (n *node) checkBeforeLogin(fingerprint uint64) error {
+	if n.isDiscovered && fingerprint == 0 && n.client.view.Load().table.Fingerprints {
+		return errUnidentified
+	}
+	return n.client.cfg.Cluster.Check(n.addr, fingerprint)
+}
+
+// acceptServer checks the server of a new connection. Any address can lead to an unrelated server:
+// behind address translation, after it was reassigned, or after its node lost its data.
+func (n *node) acceptServer(server serverInfo) error {
+	if err := n.client.cfg.Cluster.Check(n.addr, server.cluster); err != nil {
+		return err
+	}
+	if n.isDiscovered && !server.isNode { // A gateway may add a prefix to keys
+		return errUnidentified
+	}
+	n.client.lastServer.Store(&server)
+	return nil
+}
+
+// runHandshake enables the extensions if the server has them, and sets r.server.
+func runHandshake(nc net.Conn, r *replyReader) error {
+	if err := nc.SetDeadline(time.Now().Add(connectTimeout)); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(nc, "extensions on\r\n"); err != nil {
+		return err
+	}
+	line, err := r.readLine()
+	_, isOldServer := errors.AsType[*ServerError](err)
+	switch {
+	case isOldServer:
+		r.server, err = fetchStats(nc, r)
+	case err == nil:
+		r.server, err = parseHandshake(line)
+		if err == nil && r.server.revision == 0 && !r.server.isNode { // A gateway of release 0.3.0
+			var stats serverInfo
+			stats, err = fetchStats(nc, r)
+			r.server.cluster = stats.cluster
+		}
+	case errors.Is(err, io.EOF):
+		err = fmt.Errorf("%w; check the address and the TLS settings", err)
+	}
+	if err != nil {
+		return err
+	}
+	return nc.SetDeadline(time.Time{})
+}
+
+func fetchStats(nc net.Conn, r *replyReader) (serverInfo, error) {
+	if _, err := io.WriteString(nc, "stats\r\n"); err != nil {
+		return serverInfo{}, err
+	}
+	return r.readStats()
+}
+
+// parseHandshake parses "OK TIME CLUSTER_ID [REVISION FINGERPRINT]".
+func parseHandshake(line []byte) (serverInfo, error) {
+	f := bytes.Fields(line)
+	if len(f) < 3 || string(f[0]) != "OK" {
+		return serverInfo{}, unexpectedReplyError(line)
+	}
+	var p numberParser
+	s := serverInfo{extended: true, time: p.parseTime(f[1]), readAt: time.Now()}
+	if len(f) >= 5 {
+		s.revision = p.parseUint(f[3], 64)
+		s.cluster = p.parseUint(f[4], 64)
+	}
+	if id := p.parseUint(f[2], 64); id != 0 {
+		s.isNode = true
+		s.cluster = clusterid.Fingerprint(id)
+	}
+	if p.failed {
+		return serverInfo{}, unexpectedReplyError(line)
+	}
+	return s, nil
+}

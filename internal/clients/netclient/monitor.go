@@ -1,0 +1,179 @@
+package netclient
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"unkai/internal/base/wait"
+)
+
+const (
+	monitorInterval = 200 * time.Millisecond
+	routesInterval  = time.Second
+	// probeTimeout is how long a node may take to answer a ping before requests avoid it.
+	probeTimeout = 600 * time.Millisecond
+	// probeInterval is the minimum time between two probes of a node.
+	probeInterval = 500 * time.Millisecond
+	// redialTimeout limits the test of a new connection to an unresponsive node.
+	redialTimeout = 2 * time.Second
+)
+
+// pollRoutes refreshes the routing table until the client is closed. It asks a different node each
+// time, so that a partitioned node cannot keep the table outdated.
+func (c *Client) pollRoutes(delay time.Duration) {
+	for ; ; delay = routesInterval {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-time.After(delay):
+		case <-c.wakePoller:
+		}
+		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
+		source := c.view.Load().pickAnyNode(nil)
+		// After any other failure the old table stays in use, which costs at most one hop.
+		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) && !source.isDown.Swap(true) {
+			c.suspectConnectedNodes()
+		}
+		cancel()
+	}
+}
+
+// monitorNodes probes the nodes that are down or stalled, until the client is closed.
+func (c *Client) monitorNodes() {
+	tick := time.NewTicker(monitorInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-tick.C:
+		case <-c.wakeMonitor:
+		}
+		now := time.Now()
+		for _, n := range c.view.Load().nodes {
+			needsProbe := n.checkStalls(now) || n.isSuspect.Load() || n.isDown.Load() && n.isWanted.Load()
+			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
+				n.nextProbe = now.Add(probeInterval)
+				n.isSuspect.Store(false)
+				c.startTask(n.probe)
+			}
+		}
+	}
+}
+
+// checkStalls reports whether a request has waited long enough to justify a probe. It closes a
+// connection whose first request has outlasted its timeout, and then the idle ones too.
+func (n *node) checkStalls(now time.Time) (stalled bool) {
+	hasTimedOut := false
+	n.visitConns(func(l lane, c *conn) {
+		d := c.measureStall(now)
+		if d > n.client.cfg.Timeout {
+			hasTimedOut = true
+			c.cancel(errUnresponsive)
+		}
+		stalled = stalled || l != controlLane && d >= monitorInterval/2
+	})
+	if hasTimedOut {
+		n.closeIdleConns()
+	}
+	return stalled
+}
+
+// suspectConnectedNodes has the monitor probe every node that is in use. Connections often fail
+// together, for example when all addresses change or a NAT device restarts.
+func (c *Client) suspectConnectedNodes() {
+	for _, n := range c.view.Load().nodes {
+		n.visitConns(func(lane, *conn) { n.isSuspect.Store(true) })
+	}
+	c.wakeMonitor.Notify()
+}
+
+// closeIdleConns keeps later writes off connections that may be dead, where they would end in doubt.
+func (n *node) closeIdleConns() {
+	n.visitConns(func(_ lane, c *conn) { c.closeIfIdle() })
+}
+
+// replaceDeadConns tells dead connections from a slow server. If a new connection works and the
+// control connection still does not, it closes all the node's connections of that age.
+func (n *node) replaceDeadConns() {
+	defer n.isRedialing.Store(false)
+	control := n.pickConn(controlLane)
+	var old []*conn
+	n.visitConns(func(_ lane, c *conn) { old = append(old, c) })
+	fresh := startConn(n)
+	defer fresh.cancel(errConnReplaced)
+	responds := func(c *conn, timeout time.Duration) bool {
+		ctx, cancel := context.WithTimeout(n.ctx, timeout)
+		defer cancel()
+		return c.ping(ctx) == nil
+	}
+	start := time.Now()
+	if !responds(fresh, redialTimeout) {
+		return
+	}
+	if !responds(control, probeTimeout+time.Since(start)) { // A slow server gets more time
+		for _, c := range old {
+			c.cancel(errConnReplaced)
+		}
+	}
+	n.isDown.Store(false)
+}
+
+// probe pings the node, to tell a slow request from a dead node. If the node does not respond and
+// another one is up, reads and unsent writes fail over. Writes in flight cannot be retried, so they
+// keep waiting until the cluster also considers the node down.
+func (n *node) probe() {
+	defer n.isProbing.Store(false)
+	wasUp := !n.isDown.Load()
+	err := n.pingBriefly()
+	n.isWanted.Store(false)
+	if errors.Is(err, context.DeadlineExceeded) {
+		if wasUp {
+			n.client.suspectConnectedNodes()
+		}
+		n.closeIdleConns()
+		if !n.isRedialing.Swap(true) {
+			n.client.startTask(n.replaceDeadConns)
+		}
+	}
+	v := n.client.view.Load()
+	if err == nil || errors.Is(err, errConnReplaced) || !slices.ContainsFunc(v.nodes, func(other *node) bool { return other != n && other.isUp() }) {
+		return
+	}
+	i := slices.Index(v.members, n)
+	isConfirmed := i >= 0 && !v.table.Nodes[i].Live
+	n.visitConns(func(l lane, c *conn) {
+		switch {
+		case l == controlLane:
+		case l == writeLane && !isConfirmed:
+			c.failQueued(errUnresponsive)
+			n.client.wakePoller.Notify()
+		default:
+			c.cancel(errUnresponsive)
+		}
+	})
+}
+
+// retire closes the connections of a node that has left the routing table, or whose address the
+// table's source does not know because the node is down. Requests in flight may finish for as long
+// as the node responds.
+func (n *node) retire() {
+	defer n.cancel(errors.New("the node has left the cluster or is down"))
+	ctx, cancel := context.WithTimeout(n.ctx, n.client.cfg.Timeout)
+	defer cancel()
+	for wait.Sleep(ctx, monitorInterval) == nil {
+		isBusy := false
+		n.visitConns(func(_ lane, c *conn) { isBusy = isBusy || len(c.slots) > 0 })
+		if !isBusy || n.pingBriefly() != nil {
+			return
+		}
+	}
+}
+
+func (n *node) pingBriefly() error {
+	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
+	defer cancel()
+	return n.ping(ctx)
+}

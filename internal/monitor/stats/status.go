@@ -1,0 +1,91 @@
+// Package stats builds the parts of api.Status and of the memcached command "stats" that nodes and
+// gateways have in common.
+package stats
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
+	"unkai/internal/security/certs"
+	"unkai/internal/server/memcache"
+)
+
+// NewStatus returns the fields that a process reports whether or not it serves. notReady is the
+// reason why it does not serve, or "". cert is nil if the process has no certificate.
+func NewStatus(version string, uptime time.Duration, notReady string, cert *certs.Status) api.Status {
+	out := api.Status{Ready: notReady == "", State: cmp.Or(notReady, "serving"), Version: version, Uptime: float64(uptime.Milliseconds()) / 1000}
+	if cert != nil {
+		out.TLS = &api.TLSStatus{Certificate: cert.Name, Expires: cert.Expires.UTC().Format(time.RFC3339), ExpiresUnix: cert.Expires.Unix(), Problem: cert.Problem}
+	}
+	return out
+}
+
+// JoinProblems combines a problem with the problems of the clock and the certificate in s.
+// Without any, it returns the reason why s rejects clients.
+func JoinProblems(problem string, s *api.Status) string {
+	all := []string{problem, s.Clock.Problem}
+	if s.TLS != nil {
+		all = append(all, s.TLS.Problem)
+	}
+	return cmp.Or(strings.Join(slices.DeleteFunc(all, func(p string) bool { return p == "" }), "; "), s.RejectReason)
+}
+
+// Clients returns the counters of a memcached server, which may be nil.
+func Clients(server *memcache.Server, maxConns int) *api.ClientsStatus {
+	if server == nil {
+		return &api.ClientsStatus{MaxConnections: maxConns}
+	}
+	c := server.Stats()
+	return &api.ClientsStatus{
+		Connections: c.OpenConnections, MaxConnections: maxConns, Accepted: c.TotalConnections, Rejected: c.RejectedConnections,
+		IdleClosed: c.IdleKicks, Failures: c.Failures, FailureCloses: c.FailureCloses, InDoubt: c.InDoubt, NoMemory: c.NoMemory, Panics: c.Panics,
+		BufferBytes: c.BufferBytes, Counts: c.Commands, Durations: server.Durations(),
+	}
+}
+
+// CountOperations returns the reads, writes and failures of a server's clients since it started.
+// Each operation is either a read or a write, even if it failed.
+func CountOperations(server *memcache.Server) (reads, writes, failures int64) {
+	for kind, durations := range server.Durations() {
+		if unkai.Kind(kind) == unkai.Get {
+			reads = int64(durations.Count())
+		} else {
+			writes += int64(durations.Count())
+		}
+	}
+	return reads, writes, server.Stats().Failures
+}
+
+// Operations returns the counters of a router.
+func Operations(r *router.Router) *api.OperationStats {
+	s := r.Stats()
+	return &api.OperationStats{Running: s.Running, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
+}
+
+// Links returns the state of the connections to nodes, in the given order. port may be nil.
+func Links(nodes []unkai.NodeID, isReachable func(unkai.NodeID) bool, roundTrip func(unkai.NodeID) time.Duration, port *peer.Transport) (out []api.Link) {
+	for _, id := range nodes {
+		up, rtt := isReachable(id), time.Duration(0)
+		if up { // the round-trip time of an unreachable node is stale
+			rtt = roundTrip(id)
+		}
+		out = append(out, api.NewLink(id.String(), up, rtt))
+	}
+	if port == nil {
+		return out
+	}
+	for _, c := range port.ConnStats() {
+		if i := slices.Index(nodes, c.Node); i >= 0 { // the port also connects to nodes that are not members
+			l := &out[i]
+			l.InFlight, l.QueuedBytes, l.Calls, l.Rejected, l.Timeouts, l.Lost = c.InFlight, c.QueuedBytes, c.Calls, c.Rejected, c.Timeouts, c.Lost
+			l.Connects, l.BytesIn, l.BytesOut = c.Connects, c.BytesIn, c.BytesOut
+		}
+	}
+	return out
+}

@@ -1,0 +1,141 @@
+// Package resources fits a server's settings to its process's limits on memory and open files.
+package resources
+
+import (
+	"log/slog"
+	"runtime/debug"
+	"slices"
+
+	"unkai/internal/base/humanize"
+	"unkai/internal/node"
+	"unkai/internal/process/lifecycle"
+)
+
+// Sizes in bytes for fitting a server into its cgroup's memory limit.
+const (
+	// baseHeapLimit plus a quarter of the cache size is the soft limit of a disk node's Go heap. The
+	// record cache is not on that heap.
+	baseHeapLimit = 576 << 20
+	// baseMemory is what a server needs in addition to its caches, memtables and large buffers.
+	baseMemory = 32 << 20
+
+	minStoreBytes    = 8 << 20 // The minimum of --cache and --memory
+	minMemTableBytes = 1 << 20
+	maxMemTableBytes = 32 << 20  // The disk store's default
+	maxBufferBytes   = 512 << 20 // The memcached server's default
+
+	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
+	// writeBufferFactor more, and its references to blob files as much as blobReferenceFactor more.
+	memTableCount       = 4
+	writeBufferFactor   = 5
+	blobReferenceFactor = 4
+)
+
+// Memory is a process's memory limit, and the sizes that the operator set explicitly.
+type Memory struct {
+	Limit         int64 // Of the cgroup, in bytes; 0 if there is none
+	KeepStoreSize bool  // --memory is set
+	KeepCacheSize bool  // --cache is set
+	KeepHeapLimit bool  // GOMEMLIMIT is set
+}
+
+// memoryPlan describes the memory that a server uses with its settings, in bytes.
+type memoryPlan struct {
+	limit     int64 // Of the cgroup; 0 if there is none
+	offHeap   int64 // Memory that Go's soft limit does not cover
+	liveHeap  int64 // Heap that the server needs when its caches and buffers are full
+	heapLimit int64 // Go's soft limit; 0 leaves it unchanged
+}
+
+// usableMemory leaves a fifth of a cgroup's limit for the binary, sockets and the page cache.
+func usableMemory(limit int64) int64 { return limit / 5 * 4 }
+
+// fitNodeMemory lowers the sizes in cfg to fit a cgroup's limit. It keeps the sizes that the
+// operator set. With cgo, Pebble allocates its block cache and memtables outside the Go heap.
+func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
+	limit := memory.Limit
+	usable := usableMemory(limit)
+	if cfg.Store == node.StoreMemory {
+		if limit > 0 && !memory.KeepStoreSize {
+			cfg.MemoryBytes = fitSize(usable/2, minStoreBytes, cfg.MemoryBytes)
+		}
+		return fitBuffers(&cfg.ClientLimits, limit, cfg.MemoryBytes+cfg.MemoryBytes/8, 0) // An eighth for hints
+	}
+	if limit == 0 {
+		return memoryPlan{heapLimit: cfg.CacheBytes/4 + baseHeapLimit}
+	}
+	if !memory.KeepCacheSize {
+		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
+	}
+	const heapFactor = writeBufferFactor + blobReferenceFactor // On the Go heap even with cgo
+	cfg.MemTableBytes = fitSize((usable-cfg.CacheBytes)/(3*(memTableCount+heapFactor)), minMemTableBytes, maxMemTableBytes)
+	offHeap, onHeap := cfg.CacheBytes/4*3, cfg.CacheBytes/4+memTableCount*cfg.MemTableBytes
+	if cgo {
+		offHeap, onHeap = offHeap+onHeap, 0
+	}
+	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+heapFactor*cfg.MemTableBytes)
+	plan.heapLimit = min(plan.heapLimit, cfg.CacheBytes/4+baseHeapLimit)
+	return plan
+}
+
+// fitBuffers gives the client buffers a share of the memory that the store leaves. The store uses
+// offHeap and onHeap bytes.
+func fitBuffers(limits *lifecycle.ClientLimits, limit, offHeap, onHeap int64) memoryPlan {
+	if limit == 0 {
+		return memoryPlan{}
+	}
+	heap := usableMemory(limit) - offHeap
+	// A growing buffer holds a value twice, and its reply needs space too.
+	limits.BufferBytes = fitSize((heap-onHeap)/4, 4*int64(limits.MaxValue), maxBufferBytes)
+	live := onHeap + limits.BufferBytes + baseMemory
+	// A soft limit below the live heap would make the garbage collector run continuously.
+	return memoryPlan{limit: limit, offHeap: offHeap, liveHeap: live, heapLimit: max(heap, live)}
+}
+
+// fitSize rounds size down to whole MiB, and keeps it between low and high.
+func fitSize(size, low, high int64) int64 { return min(max(size>>20<<20, low), high) }
+
+// applyPlan sets Go's soft limit unless GOMEMLIMIT does, and warns if the server may exceed
+// its cgroup's limit.
+func (m Memory) applyPlan(log *slog.Logger, plan memoryPlan, limits *lifecycle.ClientLimits, store slog.Attr) {
+	needed := plan.offHeap + plan.liveHeap
+	switch {
+	case !m.KeepHeapLimit && plan.heapLimit > 0:
+		debug.SetMemoryLimit(plan.heapLimit)
+	case m.KeepHeapLimit:
+		if plan.heapLimit = debug.SetMemoryLimit(-1); plan.heapLimit < unlimitedMemory {
+			needed = max(needed, plan.offHeap+plan.heapLimit)
+		}
+	}
+	if plan.limit == 0 {
+		return
+	}
+	log.Info("detected a cgroup memory limit", "limit", humanize.ExactBytes(plan.limit), store,
+		"buffers", humanize.ExactBytes(limits.BufferBytes), "go_heap", humanize.ExactBytes(plan.heapLimit>>20<<20))
+	if needed > usableMemory(plan.limit) {
+		log.Warn("the settings need more memory than the cgroup limit allows; the kernel may kill this process",
+			"limit", humanize.ExactBytes(plan.limit), "needed", humanize.ExactBytes((needed/4*5>>20+1)<<20),
+			"hint", "raise the limit, or lower or unset --cache, --memory, --max-value and GOMEMLIMIT")
+	}
+}
+
+// FitNode fits a node to the memory limit of its cgroup. The node package does not do this,
+// because a program that embeds a node owns the process's memory.
+func (m Memory) FitNode(log *slog.Logger, cfg *node.Config) {
+	plan := fitNodeMemory(cfg, m, isCgoBuild())
+	store := slog.String("cache", humanize.ExactBytes(cfg.CacheBytes))
+	if cfg.Store == node.StoreMemory {
+		store = slog.String("memory", humanize.ExactBytes(cfg.MemoryBytes))
+	}
+	m.applyPlan(log, plan, &cfg.ClientLimits, store)
+}
+
+// FitGateway fits a gateway to the memory limit of its cgroup.
+func (m Memory) FitGateway(log *slog.Logger, limits *lifecycle.ClientLimits) {
+	m.applyPlan(log, fitBuffers(limits, m.Limit, 0, 0), limits, slog.Attr{})
+}
+
+func isCgoBuild() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "1"})
+}

@@ -1,0 +1,137 @@
+package auth
+
+import (
+	"bytes"
+	"crypto/tls"
+
+	"unkai/internal/api/clusterid"
+	"unkai/internal/core/access"
+	"unkai/internal/core/topology"
+)
+
+// Client is the authentication state of one connection. It is anonymous until it logs in or presents
+// a user's certificate. One goroutine uses it.
+type Client struct {
+	auth        *Authenticator
+	source      string
+	certificate string // common name of the verified client certificate
+	name        string // the user it authenticated as, even if that user was removed since
+	hash        string // Hash of the password it logged in with, or "" if it used its certificate
+
+	top           *topology.Topology // The topology from which grant and authenticated were computed
+	grant         *access.Grant
+	authenticated bool
+}
+
+var startupGrant = access.Grant{Permissions: access.Monitor}
+
+// NewClient returns the state of a new connection. tlsState is nil without TLS.
+func (a *Authenticator) NewClient(remoteAddr string, tlsState *tls.ConnectionState) Client {
+	c := Client{auth: a, source: rateLimitSource(remoteAddr)}
+	if tlsState != nil && len(tlsState.VerifiedChains) > 0 {
+		c.certificate = tlsState.VerifiedChains[0][0].Subject.CommonName
+	}
+	c.refreshGrant(a.cfg.Topology())
+	return c
+}
+
+// Login authenticates the client with a password. It may take a second.
+func (c *Client) Login(name, password string) error {
+	hash, err := c.auth.checkPassword(c.source, name, password)
+	if err != nil {
+		return err
+	}
+	c.name, c.hash = name, hash
+	c.refreshGrant(c.auth.cfg.Topology())
+	if !c.authenticated { // the user was removed during the check
+		return ErrInvalidCredentials
+	}
+	return nil
+}
+
+// GrantChanged reports whether the permissions may have changed since the last call of Grant.
+func (c *Client) GrantChanged() bool { return c.auth.cfg.Topology() != c.top }
+
+// Grant returns the client's current permissions. nil means unrestricted.
+func (c *Client) Grant() *access.Grant {
+	if c.GrantChanged() {
+		c.refreshGrant(c.auth.cfg.Topology())
+	}
+	return c.grant
+}
+
+// NeedsLogin reports whether the client must authenticate first, as of the last call of Grant.
+func (c *Client) NeedsLogin() bool {
+	return !c.authenticated && c.grant != nil && c.grant.Permissions == 0
+}
+
+// Username returns the username, or "" if the client is not authenticated.
+func (c *Client) Username() string {
+	if !c.authenticated {
+		return ""
+	}
+	return c.name
+}
+
+// HasUsers reports whether the cluster has any user.
+func (a *Authenticator) HasUsers() bool {
+	top := a.cfg.Topology()
+	return top != nil && len(top.Users) > 0
+}
+
+// ClusterFingerprint returns the value that a client checks before it sends a password, or 0 if the
+// cluster is not known yet.
+func (a *Authenticator) ClusterFingerprint() uint64 {
+	if top := a.cfg.Topology(); top != nil {
+		return clusterid.Fingerprint(top.PublicID())
+	}
+	return 0
+}
+
+// IsUser reports whether a user exists.
+func (a *Authenticator) IsUser(name string) bool {
+	top := a.cfg.Topology()
+	return top != nil && top.User(name) != nil
+}
+
+// refreshGrant computes the client's permissions. If its user was removed or has a new password, it
+// has none until it logs in again, because as an anonymous client or by its certificate it could
+// have more.
+func (c *Client) refreshGrant(top *topology.Topology) {
+	c.top, c.authenticated, c.grant = top, false, nil
+	if c.name == LocalUsername {
+		c.authenticated = true
+		return
+	}
+	if top == nil {
+		c.grant = &startupGrant
+		return
+	}
+	if c.name == "" && top.User(c.certificate) != nil {
+		c.name = c.certificate
+	}
+	switch u := top.User(c.name); {
+	case u != nil && (c.hash == "" || c.hash == u.PasswordHash):
+		c.authenticated, c.grant = true, &u.Grant
+		if p := c.auth.cfg.Prefix; p != "" {
+			stripped := u.StripPrefix(p)
+			c.grant = &stripped
+		}
+	case top.AuthRequired || c.name != "":
+		c.grant = &access.Grant{}
+	}
+}
+
+// AuthRequired reports whether clients must authenticate.
+func (a *Authenticator) AuthRequired() bool {
+	top := a.cfg.Topology()
+	return top != nil && top.AuthRequired
+}
+
+// Ready reports whether the users are known.
+func (a *Authenticator) Ready() bool { return a.cfg.Topology() != nil }
+
+// LooksGenerated reports whether a password has the form of those that Unkai generates with rand.Text.
+func LooksGenerated(password []byte) bool {
+	return len(password) == 26 && len(bytes.Trim(password, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")) == 0
+}

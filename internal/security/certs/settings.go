@@ -1,0 +1,67 @@
+package certs
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"strings"
+
+	"unkai/internal/base/setting"
+)
+
+// The ports of a server, named after their address flags.
+const (
+	PortClients = "listen"
+	PortHTTP    = "http"
+	PortPeers   = "peer"
+)
+
+// Settings are the TLS settings of a server.
+type Settings struct {
+	Files
+	// RequireClientCert requires a client certificate issued by Files.CA. Otherwise it is optional.
+	RequireClientCert bool
+	// PlaintextPorts names the ports that also accept connections without TLS.
+	PlaintextPorts []string
+	// Reload, if not nil, delivers requests to reload the files before the next poll.
+	Reload <-chan struct{}
+}
+
+// Validate returns a setting.Error for each invalid setting.
+// ports lists the ports that the process has.
+func (s *Settings) Validate(ports ...string) error {
+	var errs setting.Errors
+	errs.AddIf(s.Cert == "" && s.Key != "", "tls-key", "requires --tls-cert")
+	errs.AddIf(s.Cert == "" && s.CA != "", "tls-ca", "requires --tls-cert")
+	errs.AddIf(s.CA == "" && s.RequireClientCert, "tls-client-cert", "requires --tls-ca, the CA of the client certificates")
+	errs.AddIf(s.RequireClientCert && (s.AllowsPlaintext(PortClients) || s.AllowsPlaintext(PortHTTP)),
+		"tls-client-cert", "clients without TLS would bypass it: remove %s and %s from --tls-optional; for a gateway, pass --tls-optional=", PortClients, PortHTTP)
+	for _, port := range s.PlaintextPorts {
+		errs.AddIf(!slices.Contains(ports, port), "tls-optional", "%q must be one of %s", port, strings.Join(ports, ", "))
+	}
+	return errors.Join(errs...)
+}
+
+// AllowsPlaintext reports whether a port also accepts connections without TLS.
+func (s *Settings) AllowsPlaintext(port string) bool { return slices.Contains(s.PlaintextPorts, port) }
+
+// WrapListener adds TLS to one of the process's ports, according to the settings. A nil Store
+// returns l unchanged.
+func (s *Store) WrapListener(l net.Listener, port string, maxHandshakes int) net.Listener {
+	if s == nil {
+		return l
+	}
+	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(s.settings.RequireClientCert), Optional: s.settings.AllowsPlaintext(port), MaxHandshakes: maxHandshakes, PortName: port, Log: s.log})
+}
+
+// WrapMetricsListener lets the metrics port accept TLS in addition to plaintext. It never requires
+// a client certificate, because health probes have none. A nil Store returns l unchanged.
+func (s *Store) WrapMetricsListener(l net.Listener, maxHandshakes int) net.Listener {
+	if s == nil {
+		return l
+	}
+	return NewListener(l, ListenerConfig{TLS: s.ServerConfig(false), Optional: true, MaxHandshakes: maxHandshakes, PortName: "metrics", Log: s.log})
+}
+
+// HasCA reports whether a CA is configured, which nodes need to authenticate by certificate.
+func (s *Store) HasCA() bool { return s != nil && s.settings.CA != "" }

@@ -1,0 +1,75 @@
+package admin
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+	"unkai/internal/security/auth"
+)
+
+// noPermission marks a route that is public or whose handler checks permissions itself.
+const noPermission access.Permission = 0
+
+// checkPermission returns an error unless the client has the required permission.
+func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, required access.Permission) *httpError {
+	if required == noPermission {
+		return nil
+	}
+	grant, httpErr := s.authenticate(w, r)
+	switch {
+	case httpErr != nil:
+		return httpErr
+	case grant == nil || grant.Has(required) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
+		return nil // Before the users are known, any client may see the status, but not profiles.
+	case !s.cfg.Authenticator.Ready():
+		return new(s.notReadyError())
+	}
+	return &httpError{api.CodePermissionDenied, "permission denied: you may not " + required.String()}
+}
+
+// authenticate returns the client's permissions; a nil grant allows everything. A client
+// authenticates with Basic credentials, a Bearer token of the form NAME:PASSWORD, or a certificate.
+func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.Grant, *httpError) {
+	if s.cfg.Authenticator == nil {
+		return nil, nil
+	}
+	client := s.cfg.Authenticator.NewClient(r.RemoteAddr, r.TLS)
+	if name, password, hasCredentials := parseCredentials(r); hasCredentials && (s.cfg.Authenticator.HasUsers() || name == auth.LocalUsername) {
+		switch err := client.Login(name, password); {
+		case errors.Is(err, auth.ErrTooManyLogins):
+			w.Header().Set("Retry-After", "1")
+			return nil, &httpError{api.CodeTooManyLogins, err.Error()}
+		case err != nil:
+			return nil, requestCredentials(w, err.Error())
+		}
+	}
+	grant := client.Grant()
+	setAuditUser(r, client.Username())
+	if isRevoked(r, &client) {
+		return nil, requestCredentials(w, "the user was removed: log in again")
+	}
+	if client.NeedsLogin() {
+		return nil, requestCredentials(w, "authentication required: send a username and password")
+	}
+	return grant, nil
+}
+
+func requestCredentials(w http.ResponseWriter, text string) *httpError {
+	w.Header().Set("WWW-Authenticate", `Basic realm="unkai", charset="UTF-8"`)
+	return &httpError{api.CodeUnauthenticated, text}
+}
+
+func parseCredentials(r *http.Request) (name, password string, hasCredentials bool) {
+	if name, password, hasCredentials = r.BasicAuth(); hasCredentials {
+		return name, password, true
+	}
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return "", "", false
+	}
+	name, password, _ = strings.Cut(strings.TrimSpace(token), ":")
+	return name, password, true
+}

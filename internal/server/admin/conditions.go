@@ -1,0 +1,128 @@
+package admin
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/server/memcache"
+)
+
+// conditions are the If-Match and If-None-Match headers of a request (RFC 9110, section 13).
+// A list is nil when its header is absent.
+type conditions struct{ match, noneMatch []string }
+
+func parseConditions(h http.Header) (c conditions, err error) {
+	if c.match, _, err = parseETagList(h, "If-Match"); err != nil {
+		return c, err
+	}
+	c.noneMatch, _, err = parseETagList(h, "If-None-Match")
+	return c, err
+}
+
+// matchesItem reports whether the item exists and one of the tags identifies its version.
+func matchesItem(tags []string, it *unkai.Item) bool {
+	return it.Exists() && slices.ContainsFunc(tags, func(tag string) bool {
+		cas, ok := parseETag(tag)
+		return tag == "*" || ok && cas == it.CAS
+	})
+}
+
+// applyTo turns the conditions into a single conditional operation, and reports whether that is
+// possible. If not, the caller uses readAndCheck.
+func (c conditions) applyTo(op *unkai.Op) bool {
+	switch {
+	case c.match == nil && c.noneMatch == nil:
+		return true
+	case c.match == nil && c.noneMatch[0] == "*" && op.Kind == unkai.Set:
+		op.Kind = unkai.Add
+		return true
+	case c.noneMatch != nil || len(c.match) > 1:
+		return false
+	case c.match[0] == "*":
+		if op.Kind == unkai.Set {
+			op.Kind = unkai.Replace
+		}
+		return true
+	}
+	op.CAS, op.Compare = parseETag(c.match[0])
+	return op.Compare
+}
+
+// readAndCheck reads the key, checks the conditions against it, and makes op conditional on the
+// version that it read.
+func (c conditions) readAndCheck(clients *memcache.Server, op *unkai.Op) error {
+	session := clients.NewSession()
+	defer session.Close()
+	get := unkai.Op{Kind: unkai.Get, Key: op.Key, NoValue: true, Siblings: true}
+	res := session.Do(&get)
+	switch it := &res.Item; {
+	case res.Err != nil:
+		return operationError(&get, &res)
+	case !it.Exists() && op.Kind == unkai.Delete:
+		return errNoKey
+	case c.match != nil && !matchesItem(c.match, it):
+		return errIfMatch
+	case matchesItem(c.noneMatch, it):
+		return httpError{api.CodePreconditionFailed, "the key exists and matches If-None-Match"}
+	case it.Exists():
+		op.Compare, op.CAS = true, it.CAS
+	default:
+		op.Kind = unkai.Add
+	}
+	return nil
+}
+
+var (
+	errNoKey   = httpError{api.CodeKeyNotFound, "no such key"}
+	errIfMatch = httpError{api.CodePreconditionFailed, "the key's ETag does not match If-Match"}
+)
+
+func formatETag(cas uint64) string { return `"` + strconv.FormatUint(cas, 10) + `"` }
+
+// setVersion sends the ETag, and repeats it in a header that proxies do not rewrite.
+func setVersion(h http.Header, cas uint64) {
+	h.Set("ETag", formatETag(cas))
+	h.Set(versionHeader, formatETag(cas))
+}
+
+// parseETag reverses formatETag. It also accepts tags rewritten by compressing proxies: nginx and
+// HAProxy add W/, and Apache and Caddy append the content coding. Such a tag still identifies
+// exactly one version of the key, and nginx ignores Cache-Control: no-transform.
+func parseETag(tag string) (uint64, bool) {
+	digits, coding, coded := strings.Cut(strings.Trim(strings.TrimPrefix(tag, "W/"), `"`), "-")
+	if coded && !slices.Contains([]string{"gzip", "deflate", "br", "zstd"}, coding) {
+		return 0, false
+	}
+	cas, err := strconv.ParseUint(digits, 10, 64)
+	return cas, err == nil && strconv.FormatUint(cas, 10) == digits
+}
+
+// parseETagList parses a header that is * or a list of ETags.
+func parseETagList(h http.Header, name string) (tags []string, present bool, err error) {
+	lines, present := h[name]
+	if !present {
+		return nil, false, nil
+	}
+	rest := strings.TrimSpace(strings.Join(lines, ","))
+	if rest == "*" {
+		return []string{"*"}, true, nil
+	}
+	rest = strings.TrimLeft(rest, " \t,")
+	for rest != "" {
+		start := strings.IndexByte(rest, '"')
+		end := start + 1 + strings.IndexByte(rest[start+1:], '"')
+		if start < 0 || end == start || start > 0 && rest[:start] != "W/" {
+			break
+		}
+		tags = append(tags, rest[:end+1])
+		rest = strings.TrimLeft(rest[end+1:], " \t,")
+	}
+	if rest != "" || len(tags) == 0 {
+		return nil, true, badRequestf("%s: invalid ETag %q: it must be in quotes, like %s", name, strings.Join(lines, ","), formatETag(7))
+	}
+	return tags, true, nil
+}

@@ -1,0 +1,36 @@
+package admin
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"sync/atomic"
+
+	"unkai/internal/security/auth"
+)
+
+type lastUserKey struct{}
+
+// trackAuthentication lets a connection remember the last user that authenticated on it.
+func trackAuthentication(ctx context.Context, _ net.Conn) context.Context {
+	return context.WithValue(ctx, lastUserKey{}, new(atomic.Pointer[string]))
+}
+
+// isRevoked reports whether a request presents the credentials of a user that was removed while its
+// connection was open. As an anonymous client it would gain permissions.
+func isRevoked(r *http.Request, client *auth.Client) bool {
+	lastUser, ok := r.Context().Value(lastUserKey{}).(*atomic.Pointer[string])
+	if !ok {
+		return false
+	}
+	name, _, hasPassword := parseCredentials(r)
+	if !hasPassword && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+		name = r.TLS.VerifiedChains[0][0].Subject.CommonName
+	}
+	previous := lastUser.Load()
+	if client.Username() == "" {
+		return previous != nil && *previous == name
+	}
+	lastUser.Store(&name)
+	return false
+}

@@ -1,0 +1,165 @@
+package admin
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+	"unkai/internal/server/memcache"
+)
+
+const (
+	keysPath = "/v1/keys/"
+	// maxKeyRequests limits concurrent key requests, which leaves connections for operators.
+	maxKeyRequests = MaxConns - 64
+)
+
+var keyMethods = []string{http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete}
+
+const keysRouteList = `
+/v1/keys       list keys by ?prefix=… and by indexed &FIELD=…, JSON
+/v1/keys/KEY   GET, PUT or DELETE a value
+`
+
+// routeKeys serves /v1/keys/KEY and passes all other requests to next. It bypasses the mux, which
+// would clean a path such as /v1/keys/a//b although a key may contain any bytes.
+func (s *Server) routeKeys(next http.Handler) http.Handler {
+	if s.cfg.Clients == nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		key, ok := strings.CutPrefix(r.URL.Path, keysPath)
+		if !ok {
+			next.ServeHTTP(w, r)
+			return
+		}
+		s.setDeadlines(w, readTimeout, defaultTimeout)
+		w.Header().Set("Cache-Control", "private, no-cache, no-transform")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
+		if err := s.serveKey(w, r, key); err != nil {
+			s.rejectRequest(w, r, toHTTPError(err))
+		}
+	})
+}
+
+// maxKeepAliveDrain is the largest body that is drained before an error response, which keeps the
+// connection open.
+const maxKeepAliveDrain = 64 << 10
+
+// rejectRequest writes an error and drains the request body, because many clients read the response
+// only after they have sent everything.
+func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr httpError) {
+	if statusByCode[httpErr.code] == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "1")
+		if r.Method == http.MethodPut || r.Method == http.MethodDelete {
+			httpErr.text = "not applied: " + httpErr.text
+		}
+		s.writeError(w, httpErr)
+		return
+	}
+	drain := func() {
+		if r.Header.Get("Expect") == "" {
+			_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
+		}
+	}
+	if r.ContentLength <= maxKeepAliveDrain && httpErr.code != api.CodeValueTooLarge {
+		drain()
+		s.writeError(w, httpErr)
+		return
+	}
+	// With this header, net/http sends the response without waiting for the body.
+	w.Header().Set("Connection", "close")
+	s.writeError(w, httpErr)
+	if http.NewResponseController(w).Flush() == nil {
+		drain()
+	}
+}
+
+func (s *Server) setDeadlines(w http.ResponseWriter, read, write time.Duration) {
+	c, now := http.NewResponseController(w), time.Now()
+	err := errors.Join(c.SetReadDeadline(now.Add(read)), c.SetWriteDeadline(now.Add(write)))
+	if err != nil {
+		s.cfg.Log.Warn("failed to set the deadline of an HTTP request", "err", err)
+	}
+}
+
+// serveKey runs a request for a key. If it returns an error, the caller writes the response.
+func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) error {
+	if !slices.Contains(keyMethods, r.Method) {
+		allow := strings.Join(keyMethods, ", ")
+		w.Header().Set("Allow", allow)
+		return httpError{api.CodeMethodNotAllowed, "method not allowed; use " + allow}
+	}
+	defer s.keyRequests.Add(-1)
+	if s.keyRequests.Add(1) > maxKeyRequests {
+		return httpError{api.CodeOverloaded, "too many concurrent requests"}
+	}
+	clients := s.cfg.Clients()
+	if clients == nil {
+		return s.notReadyError()
+	}
+	if err := s.checkKeyOrigin(r); err != nil {
+		return err
+	}
+	maxKey, maxValue := clients.Limits()
+	op, err := parseOperation(r, key, maxKey)
+	if err != nil {
+		return err
+	}
+	conds, err := parseConditions(r.Header)
+	if err != nil {
+		return err
+	}
+	conditionsInOp := op.Kind == unkai.Get || conds.applyTo(&op)
+	grant, httpErr := s.authenticate(w, r)
+	if httpErr == nil && grant != nil && !grant.AllowsOp(&op) {
+		httpErr = &httpError{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
+	}
+	if httpErr != nil {
+		return *httpErr
+	}
+	timeout := memcache.TransferTimeout(maxValue)
+	s.setDeadlines(w, timeout, 2*timeout)
+	session := clients.NewSession()
+	defer session.Close()
+	if r.Method == http.MethodPut {
+		if op.Kept && !clients.SupportsTerms() {
+			return httpError{api.CodeUpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
+		}
+		// op.Value already holds the explicit index terms, if any. The body follows them.
+		length := r.ContentLength
+		if length >= 0 {
+			length += int64(len(op.Value))
+		}
+		if op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
+			if errors.Is(err, memcache.ErrTooLarge) && conditionsInOp && op.Kind == unkai.Set && !op.Compare {
+				session.RemoveOldValue(op.Key)
+			}
+			return readValueError(err, maxValue)
+		}
+		if op.Expiry != 0 {
+			op.Expiry += clients.Now() // The TTL starts once the value has arrived.
+		}
+	}
+	if !conditionsInOp {
+		if err := conds.readAndCheck(clients, &op); err != nil {
+			return err
+		}
+	}
+	res := session.Do(&op)
+	switch {
+	case res.Err != nil:
+		return operationError(&op, &res)
+	case op.Kind == unkai.Get:
+		return s.writeGetResponse(w, r, conds, &res, clients.Now())
+	}
+	return writeUpdateResponse(w, &op, &res)
+}

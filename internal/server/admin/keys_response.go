@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strconv"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/terms"
+	"unkai/internal/server/memcache"
+	"unkai/internal/store"
+)
+
+func (s *Server) writeGetResponse(w http.ResponseWriter, r *http.Request, conds conditions, res *unkai.Result, now int64) error {
+	it, h := &res.Item, w.Header()
+	explicitTerms, value := terms.SplitRawValue(it.Value)
+	switch {
+	case !it.Exists(): // RFC 9110 ignores conditions when the response would be an error without them
+		return errNoKey
+	case conds.match != nil && !matchesItem(conds.match, it):
+		return errIfMatch
+	}
+	setVersion(h, it.CAS)
+	if matchesItem(conds.noneMatch, it) {
+		w.WriteHeader(http.StatusNotModified)
+		return nil
+	}
+	if len(res.Siblings) > 0 {
+		return s.writeSiblings(w, r, res, now)
+	}
+	if len(explicitTerms) > 0 {
+		h.Set(termsHeader, terms.EscapeExplicit(explicitTerms, api.EscapeControls))
+	}
+	h.Set(flagsHeader, strconv.FormatUint(uint64(it.Flags), 10))
+	if it.Expiry != 0 {
+		h.Set(maxAgeHeader, strconv.FormatInt(maxAge(it, now), 10))
+	}
+	// The value is untrusted, so a browser must not render it as a page of this origin.
+	h.Set("Content-Type", "application/octet-stream")
+	h.Set("Content-Disposition", "attachment")
+	h.Set("Content-Security-Policy", "default-src 'none'; sandbox")
+	h.Set("Content-Length", strconv.Itoa(res.Size))
+	w.WriteHeader(http.StatusOK)
+	if r.Method != http.MethodHead {
+		s.writeBody(w, value)
+	}
+	return nil
+}
+
+// maxAge returns the remaining TTL of an expiring item, rounded up to at least one second.
+func maxAge(it *unkai.Item, now int64) int64 { return max((it.Expiry-now+999)/1000, 1) }
+
+// maxAgeOrZero returns maxAge, or 0 if the item does not expire.
+func maxAgeOrZero(it *unkai.Item, now int64) int64 {
+	if it.Expiry == 0 {
+		return 0
+	}
+	return maxAge(it, now)
+}
+
+// writeSiblings responds to a GET of an always-writable key that has conflicting values. A write
+// with their common ETag replaces them all.
+func (s *Server) writeSiblings(w http.ResponseWriter, r *http.Request, res *unkai.Result, now int64) error {
+	var response struct {
+		Values []api.Sibling `json:"values"`
+	}
+	for _, it := range append([]unkai.Item{res.Item}, res.Siblings...) {
+		_, value := terms.SplitRawValue(it.Value)
+		response.Values = append(response.Values, api.Sibling{Value: value, Flags: it.Flags, MaxAge: maxAgeOrZero(&it, now)})
+	}
+	body, err := json.Marshal(response)
+	if err != nil {
+		return fmt.Errorf("encode siblings: %w", err)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(http.StatusMultipleChoices)
+	if r.Method != http.MethodHead {
+		s.writeBody(w, body)
+	}
+	return nil
+}
+
+// writeUpdateResponse responds to PUT and DELETE.
+func writeUpdateResponse(w http.ResponseWriter, op *unkai.Op, res *unkai.Result) error {
+	switch res.Status {
+	case unkai.OK:
+		code := http.StatusNoContent
+		if op.Kind == unkai.Add {
+			code = http.StatusCreated
+		}
+		if op.Kind != unkai.Delete {
+			setVersion(w.Header(), res.Item.CAS)
+		}
+		w.WriteHeader(code)
+		return nil
+	case unkai.TooLarge:
+		return httpError{api.CodeValueTooLarge, "the value is too large"}
+	case unkai.Miss:
+		if op.Kind == unkai.Delete {
+			return errNoKey
+		}
+	case unkai.Exists:
+		return httpError{api.CodePreconditionFailed, "the key has another ETag now"}
+	}
+	if op.Kind == unkai.Add {
+		return httpError{api.CodePreconditionFailed, "the key exists"}
+	}
+	return httpError{api.CodePreconditionFailed, "no such key"}
+}
+
+func operationError(op *unkai.Op, res *unkai.Result) error {
+	switch {
+	case op.Kind == unkai.Get:
+	case res.Status == unkai.InDoubt:
+		return httpError{api.CodeInDoubt, "in doubt: " + res.Err.Error()}
+	case errors.Is(res.Err, store.ErrFull):
+		return httpError{api.CodeStoreFull, "not applied: " + res.Err.Error()}
+	}
+	return httpError{api.CodeUnavailable, res.Err.Error()}
+}
+
+func readValueError(err error, maxValue int) error {
+	switch {
+	case errors.Is(err, memcache.ErrTooLarge):
+		return httpError{api.CodeValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
+	case errors.Is(err, memcache.ErrNoBufferMemory):
+		return httpError{api.CodeOverloaded, err.Error()}
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return httpError{api.CodeRequestTimeout, "timed out reading the value"}
+	}
+	return badRequestf("failed to read the value: %v", err)
+}

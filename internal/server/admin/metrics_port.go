@@ -1,0 +1,42 @@
+package admin
+
+import (
+	"net"
+	"net/http"
+
+	"unkai/internal/base/setting"
+)
+
+// MaxMetricsConns is the maximum number of open connections to the metrics port.
+const MaxMetricsConns = 32
+
+const metricsRouteList = `unkai
+
+/healthz  200 while the process runs
+/readyz   200 while it serves clients, else 503 with the reason
+/metrics  Prometheus metrics
+`
+
+// StartMetrics is like Start, but the server has only metrics and health checks, and requires no
+// authentication. It uses only cfg.Status, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
+func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServer {
+	s := New(Config{Status: cfg.Status, Hosts: cfg.Hosts, ListenAddrs: cfg.ListenAddrs, Log: cfg.Log})
+	all, mux := s.http.Handler, http.NewServeMux()
+	for _, pattern := range []string{"GET /metrics", "GET /healthz", "GET /readyz"} {
+		mux.Handle(pattern, all)
+	}
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, metricsRouteList) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		s.writeText(w, http.StatusNotFound, "this is the --metrics port; use the --http address for keys and administration\n")
+	})
+	s.http.Handler, s.http.WriteTimeout, s.maxConns = mux, defaultTimeout, MaxMetricsConns
+	return s.start(l, onError)
+}
+
+// ValidateMetricsAddress validates the setting metrics. An empty address disables the port.
+func ValidateMetricsAddress(address string) error {
+	if _, _, err := net.SplitHostPort(address); err != nil && address != "" {
+		return setting.Errorf("metrics", "%q is not HOST:PORT, as in :11090", address)
+	}
+	return nil
+}

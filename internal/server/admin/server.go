@@ -1,0 +1,281 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+	"unkai/internal/security/auth"
+	"unkai/internal/server/memcache"
+)
+
+// MaxConns is the maximum number of open connections.
+const MaxConns = 512
+
+// Limits of the server.
+const (
+	maxScrapes     = 4 // Concurrent requests for /metrics
+	maxHeaderBytes = 16 << 10
+	headerTimeout  = 5 * time.Second
+	readTimeout    = 10 * time.Second
+	idleTimeout    = 2 * time.Minute // Clients keep idle connections for 90 s and must close first
+	defaultTimeout = 10 * time.Second
+	changeTimeout  = 20 * time.Second
+	listTimeout    = 30 * time.Second // A page with values can be large
+	countTimeout   = 3 * time.Minute  // Every node may count all its keys twice
+	pprofTimeout   = 5 * time.Minute  // The client chooses a profile's duration
+)
+
+// Config configures a Server.
+type Config struct {
+	// Status is called concurrently from New until Shutdown has returned, also while the
+	// process starts or stops.
+	Status func() api.Status
+	// Cluster is called under the same conditions. If it is nil, the cluster routes do not exist.
+	Cluster api.ClusterInspector
+	// Operator performs cluster operations. It is required if Cluster is set.
+	Operator api.Operator
+	// Recoverer runs recoveries. If it is nil, /v1/recover does not exist.
+	Recoverer api.Recoverer
+	// Clients returns the server that runs key operations, or nil while the node is not serving. If
+	// Clients itself is nil, /v1/keys does not exist.
+	Clients func() *memcache.Server
+	// Backup returns the source of backups, or nil while the node is not serving. If Backup itself
+	// is nil, /v1/backup does not exist.
+	Backup func() BackupSource
+	// RecordBackup records that a backup of all keys has completed. It is required if Backup is set.
+	RecordBackup func(context.Context) error
+	// Authenticator checks credentials and permissions. If it is nil, every request is allowed.
+	Authenticator *auth.Authenticator
+	// Audit, if set, is called once for each administrative request, whatever its outcome.
+	Audit func(api.Event)
+	// FormatNode, if set, adds the host name to a node ID in an audit event.
+	FormatNode func(id string) string
+	// Events returns the recent events. If it is nil, /v1/events does not exist.
+	Events func(context.Context) (api.EventList, error)
+	// OpenPeerPort reports whether the node accepts unauthenticated nodes and gateways.
+	OpenPeerPort bool
+	// Hosts are the names, with or without a port, that requests may use in addition to the
+	// names of this machine. If it is empty, only requests on a loopback address are checked.
+	Hosts []string
+	// ListenAddrs are the process's listen addresses. Requests may use their host names too.
+	ListenAddrs []string
+	Log         *slog.Logger
+}
+
+// Server is the admin HTTP server.
+type Server struct {
+	http        http.Server
+	cfg         Config
+	maxConns    int
+	hostNames   []string     // Names that are safe from DNS rebinding
+	keyRequests atomic.Int64 // Requests for keys in flight
+}
+
+// New returns a server that is not listening yet.
+func New(cfg Config) *Server {
+	s := &Server{cfg: cfg, maxConns: MaxConns, hostNames: loadHostNames(slices.Concat(cfg.Hosts, cfg.ListenAddrs))}
+	s.http = http.Server{
+		Handler:           s.checkHost(s.routeKeys(s.addClusterHeader(s.newMux()))),
+		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       readTimeout,
+		IdleTimeout:       idleTimeout,
+		ConnContext:       trackAuthentication,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelWarn),
+	}
+	return s
+}
+
+// Serve serves requests on l and closes l when it returns. It returns nil after Shutdown.
+func (s *Server) Serve(l net.Listener) error {
+	limited := newLimitListener(l, s.maxConns)
+	s.http.ConnState = limited.onConnState
+	err := s.http.Serve(limited)
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return fmt.Errorf("serve HTTP: %w", err)
+}
+
+// Shutdown stops listening and waits for the requests in flight. If ctx ends first, it closes their
+// connections.
+func (s *Server) Shutdown(ctx context.Context) error {
+	err := s.http.Shutdown(ctx)
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("stop HTTP: %w", errors.Join(err, s.http.Close()))
+}
+
+const baseRouteList = `unkai
+
+/healthz       200 while the process runs
+/readyz        200 while the node serves clients, else 503 with the reason
+/v1/status     status of this process, JSON
+/v1/identity   ID and addresses of this process, JSON
+/metrics       Prometheus metrics
+/debug/pprof/  Go profiles
+`
+
+const clusterRouteList = `
+/v1/nodes      all nodes and their state, JSON
+/v1/locate     the replicas of ?key=…, JSON
+/v1/explain    each replica's version of ?key=…, JSON
+/v1/hot        the most requested keys, JSON
+/v1/history    operations, failures and latencies of the last hour, JSON
+/v1/slow       recent slow and failed operations, JSON; POST sets the threshold
+/v1/jobs       the running job and recent jobs, JSON; POST starts one
+/v1/plan       POST: preview a job (dry run), JSON
+/v1/job        POST: pause, resume, cancel or throttle the running job
+/v1/repair     progress of the last repair, or of ?id=…, JSON; POST starts one
+/v1/upgrade    the release of each node, JSON; POST finishes an upgrade
+/v1/namespaces key prefixes with their own R and W, JSON; POST sets or removes one
+/v1/indexes    secondary indexes, JSON; POST adds or removes one
+/v1/users      users and their permissions, JSON; POST adds, changes or removes one
+`
+
+func (s *Server) newMux() http.Handler {
+	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Status), promhttp.HandlerOpts{
+		MaxRequestsInFlight: maxScrapes,
+		ErrorLog:            slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn),
+	})
+	mux := http.NewServeMux()
+	handle := func(pattern string, required access.Permission, timeout time.Duration, h http.HandlerFunc) {
+		mux.HandleFunc(pattern, s.withAudit(func(w http.ResponseWriter, r *http.Request) {
+			// httptest.ResponseRecorder does not support deadlines.
+			err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout))
+			if err != nil && !errors.Is(err, http.ErrNotSupported) {
+				s.cfg.Log.Warn("failed to set the deadline of an HTTP response", "err", err)
+			}
+			w.Header().Set("Cache-Control", "no-store")
+			w.Header().Set("X-Content-Type-Options", "nosniff")
+			if httpErr := s.checkPermission(w, r, required); httpErr != nil {
+				s.writeError(w, *httpErr)
+				return
+			}
+			h(w, r)
+		}))
+	}
+	routeList := baseRouteList
+	if s.cfg.Cluster != nil {
+		routeList += clusterRouteList
+	}
+	if s.cfg.Recoverer != nil {
+		routeList += "/v1/recover    POST: start a recovery; /plan previews it, /acknowledge clears its losses\n"
+		handle("POST /v1/recover", access.Operate, changeTimeout, s.handleStartRecovery)
+		handle("POST /v1/recover/plan", access.Operate, changeTimeout, s.handlePlanRecovery)
+		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
+	}
+	if s.cfg.Events != nil {
+		routeList += "/v1/events     recent administrative requests, node failures and jobs, JSON\n"
+		handle("GET /v1/events", access.Monitor, defaultTimeout, s.handleEvents)
+	}
+	if s.cfg.Clients != nil {
+		routeList += keysRouteList
+	}
+	if s.cfg.Backup != nil {
+		routeList += backupRouteList
+		handle("POST /v1/backup", access.Operate, defaultTimeout, s.handleBackup)
+		handle("POST /v1/backup/completed", access.Operate, defaultTimeout, s.handleBackupCompleted)
+	}
+	handle("GET /{$}", noPermission, defaultTimeout, s.newIndexHandler(routeList))
+	handle("GET /healthz", noPermission, defaultTimeout, func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })
+	handle("GET /readyz", noPermission, defaultTimeout, s.handleReady)
+	handle("GET /v1/status", access.Monitor, defaultTimeout, s.handleStatus)
+	handle("GET /v1/identity", noPermission, defaultTimeout, s.handleIdentity)
+	if s.cfg.Cluster != nil {
+		handle("GET /v1/nodes", access.Monitor, defaultTimeout, s.handleNodes)
+		handle("GET /v1/locate", access.Monitor, defaultTimeout, s.handleLocate)
+		handle("GET /v1/explain", access.Operate, defaultTimeout, s.handleExplain)
+		handle("GET /v1/hot", access.Monitor, defaultTimeout, s.handleHotKeys)
+		handle("GET /v1/history", access.Monitor, defaultTimeout, s.handleHistory)
+		handle("GET /v1/slow", access.Monitor, defaultTimeout, s.handleSlowLog)
+		handle("POST /v1/slow", access.Operate, defaultTimeout, s.handleSetSlowThreshold)
+		handle("GET /v1/jobs", access.Monitor, defaultTimeout, s.handleJobs)
+		handle("POST /v1/jobs", access.Operate, changeTimeout, s.handleStartJob)
+		handle("POST /v1/plan", access.Operate, defaultTimeout, s.handlePlanJob)
+		handle("POST /v1/job", access.Operate, changeTimeout, s.handleControlJob)
+		handle("GET /v1/repair", access.Monitor, defaultTimeout, s.handleRepairProgress)
+		handle("POST /v1/repair", access.Operate, changeTimeout, s.handleStartRepair)
+		handle("GET /v1/upgrade", access.Monitor, defaultTimeout, s.handleUpgradeStatus)
+		handle("POST /v1/upgrade", access.Operate, changeTimeout, s.handleFinishUpgrade)
+		handle("GET /v1/namespaces", noPermission, defaultTimeout, s.handleNamespaces)
+		handle("POST /v1/namespaces", access.Operate, countTimeout, s.handleSetNamespace)
+		handle("GET /v1/indexes", access.Monitor, defaultTimeout, s.handleIndexes)
+		handle("POST /v1/indexes", access.Operate, changeTimeout, s.handleChangeIndexes)
+		handle("GET /v1/users", access.Operate, defaultTimeout, s.handleUsers)
+		handle("POST /v1/users", access.Operate, changeTimeout, s.handleChangeUsers)
+	}
+	if s.cfg.Clients != nil {
+		handle("GET /v1/keys", noPermission, listTimeout, s.handleListKeys)
+	}
+	handle("GET /metrics", access.Monitor, defaultTimeout, metrics.ServeHTTP)
+	handle("GET /debug/pprof/", access.Monitor, pprofTimeout, s.handleProfile)
+	return addErrorCodes(mux)
+}
+
+// handleReady reports whether clients should be sent to this process. A full store counts as ready,
+// because it still serves reads and deletes. With ?replicas, a node must also hold its replicas, so
+// that an orchestrator does not count an empty node when it decides to stop another.
+func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
+	status := s.cfg.Status()
+	switch {
+	case !status.Ready || status.RejectReason != "":
+		s.writeError(w, httpError{api.CodeNotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
+	case status.AwaitingReplicas && r.URL.Query().Has("replicas"):
+		s.writeError(w, httpError{api.CodeNotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
+	case status.Store != nil && status.Store.Full:
+		s.writeText(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
+	case status.Problem != "":
+		s.writeText(w, http.StatusOK, "ready; "+status.Problem+"\n")
+	default:
+		s.writeText(w, http.StatusOK, "ready\n")
+	}
+}
+
+func (s *Server) handleStatus(w http.ResponseWriter, _ *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Status(), nil })
+}
+
+// notReadyError returns the response to a request that needs a serving process.
+func (s *Server) notReadyError() httpError {
+	if status := s.cfg.Status(); !status.Ready {
+		return httpError{api.CodeNotReady, "not ready: " + status.State}
+	}
+	return httpError{api.CodeNotReady, "not ready: starting"}
+}
+
+// writeJSON sends encoded JSON. It escapes the control characters that encoding/json leaves raw.
+func (s *Server) writeJSON(w http.ResponseWriter, encoded []byte) {
+	w.Header().Set("Content-Type", "application/json")
+	s.writeBody(w, []byte(api.EscapeControls(string(encoded))+"\n"))
+}
+
+func (s *Server) writeText(w http.ResponseWriter, code int, text string) {
+	text = api.EscapeControls(text)
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+	w.WriteHeader(code)
+	s.writeBody(w, []byte(text))
+}
+
+func (s *Server) writeBody(w http.ResponseWriter, b []byte) {
+	if _, err := w.Write(b); err != nil {
+		s.cfg.Log.Debug("failed to write an HTTP response", "err", err)
+	}
+}
+
+const bugHint = "this is a bug in Unkai; report it with this log entry"

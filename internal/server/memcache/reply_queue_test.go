@@ -1,0 +1,182 @@
+package memcache
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+
+	"unkai/internal/base/socket"
+	"unkai/internal/test/testenv"
+)
+
+// newQueueingConn returns a connection that can use the reply queue, and its client end.
+func newQueueingConn(t *testing.T, s *Server) (*conn, net.Conn) {
+	t.Helper()
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = ln.Close() }()
+	client, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = client.Close() })
+	nc, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := newConn(s, nc)
+	t.Cleanup(c.close)
+	c.receiver, c.sender = socket.NewReceiver(nc), socket.NewSender(nc)
+	c.buf, c.requests = make([]byte, 1), make([]request, 1)
+	if c.receiver == nil || c.sender == nil {
+		testenv.SkipOrFailInCI(t, "this platform does not support TCP_INQ")
+	}
+	return c, client
+}
+
+// A direct write and a half-close must both wait for an earlier queued reply.
+func TestQueuedRepliesKeepTheirOrder(t *testing.T) {
+	s := startServer(t, nil).Server
+	s.open.Add(2)
+	defer s.open.Add(-2)
+	for suffix, next := range map[string]func(c *conn){
+		"2": func(c *conn) { c.out = append(c.out, "2"...); c.flush(); _ = c.nc.Close() },
+		"":  (*conn).halfClose,
+	} {
+		first, _ := newQueueingConn(t, s)
+		c, client := newQueueingConn(t, s)
+		first.writeMu.Lock()
+		first.replyQueue.enqueue(first) // Later replies now wait for this caller to send
+		c.out = append(c.out, "1"...)
+		if !c.tryQueueReply() {
+			t.Fatal("the reply was not queued")
+		}
+		done := make(chan struct{})
+		go func() { next(c); close(done) }()
+		for range 1000 {
+			runtime.Gosched() // Give the goroutine a chance to write too early
+		}
+		first.replyQueue.sendQueued()
+		if got, err := io.ReadAll(client); err != nil || string(got) != "1"+suffix {
+			t.Errorf("%q, %v, want 1%s", got, err, suffix)
+		}
+		_ = client.Close()
+		<-done
+	}
+}
+
+func TestStalledSenderDoesNotBlockQueue(t *testing.T) {
+	s := startServer(t, nil).Server
+	stuck, _ := newQueueingConn(t, s)
+	second, client := newQueueingConn(t, s)
+	queue := stuck.replyQueue
+	for _, c := range []*conn{stuck, second} {
+		c.writeMu.Lock()
+		c.queuedReply = []byte("1")
+		queue.enqueue(c)
+	}
+	started := func() bool {
+		queue.mu.Lock()
+		defer queue.mu.Unlock()
+		return queue.head != stuck
+	}
+	raw, err := stuck.nc.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = raw.Write(func(uintptr) bool { // Blocks other writes to this socket
+		go queue.sendQueued()
+		for !started() {
+			runtime.Gosched()
+		}
+		queue.sendQueued()
+		if !second.writeMu.TryLock() {
+			t.Error("the reply is blocked by the reply to another client")
+			return true
+		}
+		second.writeMu.Unlock()
+		return true
+	})
+	if _, readErr := client.Read(make([]byte, 1)); err != nil || readErr != nil {
+		t.Error(err, readErr)
+	}
+}
+
+// A draining connection closes right after its last reply, so it must write that reply itself.
+func TestDrainingConnectionDoesNotQueueReply(t *testing.T) {
+	s := startServer(t, nil).Server
+	s.open.Add(2)
+	defer s.open.Add(-2)
+	c, _ := newQueueingConn(t, s)
+	c.out = append(c.out, "1"...)
+	if c.startDrain(); c.tryQueueReply() {
+		t.Error("the reply was queued")
+	}
+}
+
+// timeoutConn is a connection whose writes time out and whose Close has no effect yet.
+type timeoutConn struct{ *net.TCPConn }
+
+func (timeoutConn) Write([]byte) (int, error) { return 0, os.ErrDeadlineExceeded }
+func (timeoutConn) Close() error              { return nil }
+
+// The client would read a later reply as the rest of the abandoned one.
+func TestNoReplyFollowsPartialWrite(t *testing.T) {
+	c, client := newQueueingConn(t, startServer(t, nil).Server)
+	nc := c.nc.(*net.TCPConn)
+	c.nc = timeoutConn{nc}
+	c.writeMu.Lock()
+	c.writeRemainder([]byte("1"))
+	c.out = append(c.out, "2"...)
+	c.flush()
+	_ = nc.Close()
+	if got, err := io.ReadAll(client); err != nil || len(got) > 0 {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+// panicConn is a connection that panics on Write.
+type panicConn struct{ net.Conn }
+
+func (panicConn) Write([]byte) (int, error) { panic("no") }
+
+// Closing the connection needs writeMu.
+func TestPanicInWriteReleasesLock(t *testing.T) {
+	s := startServer(t, nil).Server
+	c, _ := newQueueingConn(t, s)
+	nc := c.nc
+	c.nc, c.sender, c.out = panicConn{nc}, nil, append(c.out, "1"...)
+	func() {
+		defer c.recoverPanic()
+		c.flush()
+	}()
+	if !c.writeMu.TryLock() {
+		t.Error("writeMu is still locked")
+	}
+	c.writeMu.Unlock()
+}
+
+// A client that does not read blocks no other client, and gets all its replies once it reads.
+func TestSlowReaderDoesNotBlockOtherClients(t *testing.T) {
+	h := startServer(t, nil)
+	value := strings.Repeat("v", maxQueuedReplyLen-100)
+	slow, quick := h.dial(t), h.dial(t)
+	quick.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", len(value), value))
+	quick.want("STORED\r\n")
+	const requests = 4000 // More than the socket buffers hold
+	reply := fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", len(value), value)
+	for range requests {
+		slow.send("get k\r\n")
+		quick.send("get k\r\n")
+		quick.want(reply)
+	}
+	for range requests {
+		slow.want(reply)
+	}
+}

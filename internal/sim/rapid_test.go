@@ -1,5 +1,0 @@
-package sim_test
-
-import "unkai/internal/testenv"
-
-func init() { testenv.FixRapidSeed() }

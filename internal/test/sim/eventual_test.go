@@ -1,0 +1,54 @@
+package sim_test
+
+import (
+	"flag"
+	"strconv"
+	"testing"
+	"time"
+
+	"unkai/internal/test/sim"
+)
+
+var eventualRuns = flag.Int("eventual-runs", 0, "number of runs of TestAlwaysWritable; 0 makes three short ones")
+
+func eventualConfig(s uint64) sim.Config {
+	cfg := randomConfig(s)
+	cfg.EventualW, cfg.Clients = 1+int(s%2), 2
+	return cfg
+}
+
+// Under random faults, always-writable keys lose no update, deleted values never return, and
+// counters are exact.
+func TestAlwaysWritable(t *testing.T) {
+	seedList, divisor := []uint64{*seed}, time.Duration(1)
+	if *seed == 0 {
+		seedList = nil
+		if *eventualRuns == 0 {
+			*eventualRuns, divisor = 3, 4
+		}
+		for range *eventualRuns {
+			seedList = append(seedList, nextSeed())
+		}
+	}
+	for _, s := range seedList {
+		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
+			start := time.Now()
+			cfg := eventualConfig(s)
+			cfg.Length /= divisor
+			r := run(t, cfg)
+			t.Logf("%+v: %d answered, %d not applied, %d in doubt, %d events, faults %v, actions %v, %v", cfg, r.Completed, r.NotApplied, r.InDoubt, r.Events, r.Faults, r.Actions, time.Since(start))
+			checkResult(t, r, s)
+			if t.Failed() {
+				logReproCommand(t, "-run TestAlwaysWritable -seed %d -length %v", s, cfg.Length)
+			}
+		})
+	}
+}
+
+// Without faults, always-writable keys are linearizable.
+func TestAlwaysWritableWithoutFaults(t *testing.T) {
+	for _, w := range []int{1, 2} {
+		s := nextSeed()
+		checkResult(t, run(t, sim.Config{Seed: s, Length: *length / 4, NoFaults: true, EventualW: w, Network: &sim.NetworkFaults{}}), s)
+	}
+}

@@ -1,0 +1,264 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/topology"
+	"unkai/internal/node"
+	"unkai/internal/peer"
+	"unkai/internal/store"
+	"unkai/internal/store/datadir"
+)
+
+// host is a simulated machine that runs one node. boot counts the node's starts.
+type host struct {
+	sim          *Simulation
+	number       int
+	boot         int
+	addr         string
+	dir          string
+	disk         *Disk
+	hints        *Disk     // Hints for other nodes
+	endpoint     *endpoint // Nil while down; owned by the bus goroutine
+	stalledUntil time.Time
+	skew         time.Duration // Clock offset
+	backup       hostBackup    // Latest backup
+	backups      int           // Number of backups taken
+	manual       bool          // Waits for an operator to attach it
+	fenced       bool          // The node has exited because a recovery left it out
+
+	mu         sync.Mutex
+	node       *node.Node
+	stopped    chan struct{} // Closed when the current boot ends
+	shutdown   chan struct{} // Closed to shut the current boot down gracefully
+	cancel     context.CancelFunc
+	engine     *Engine
+	hintEngine *Engine // Nil until the hint store is opened
+	removed    bool    // The node was removed and its data discarded
+}
+
+// startHost boots h's node in a new goroutine. It runs on the bus goroutine. The new goroutine
+// waits until the node crashes, is removed or fails. An error during startup fails the simulation,
+// unless the node crashed or was removed.
+func (sim *Simulation) startHost(h *host) {
+	h.boot++
+	h.removed = false
+	dir := filepath.Join(sim.cfg.Dir, fmt.Sprintf("%d.%d", h.number, h.boot))
+	if err := copyDataDir(h.dir, dir); err != nil {
+		sim.fail(err)
+		return
+	}
+	h.dir = dir
+	seed := sim.bus.rng.Uint64()
+	rng := rand.New(rand.NewPCG(seed, uint64(h.number)))
+	var mu sync.Mutex
+	cfg := node.DefaultConfig()
+	cfg.DataDir, cfg.Listen, cfg.HTTP, cfg.Peer, cfg.Buckets = dir, "", "", h.addr, buckets
+	cfg.Log = slog.New(slog.DiscardHandler)
+	if sim.cfg.Log != nil {
+		cfg.Log = slog.New(slog.NewTextHandler(sim.cfg.Log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("host", h.number)
+	}
+	if h.manual {
+		cfg.Attach = node.AttachManual
+	}
+	if sim.cfg.Zones > 0 {
+		cfg.Zone = zoneName(h.number % sim.cfg.Zones)
+	}
+	cfg.AutoReplace, cfg.MinAutoReplace = sim.cfg.AutoReplace, time.Second
+	cfg.Now = func() int64 { return sim.now().Add(h.clockSkew()).UnixMilli() }
+	cfg.Rand = func() uint64 {
+		mu.Lock()
+		defer mu.Unlock()
+		return rng.Uint64()
+	}
+	disk := h.disk
+	if sim.cfg.Memory {
+		cfg.Store, disk = node.StoreMemory, sim.newDisk()
+	}
+	engine := Open(disk, seed, func(order []byte, done func()) {
+		sim.bus.submitEvent(&event{name: "durable", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
+			e.do = done
+			sim.bus.scheduleAfter(0, e)
+		}})
+	})
+	engine.onBulkWrite = func() {
+		sim.bus.submitEvent(&event{name: "schedule bulk write fault", from: unkai.NodeID(h.number), schedule: func(*event) { sim.onBulkWrite(h) }})
+	}
+	engine.onBulkInterrupted = func() { sim.countAction("bulk write interrupted") }
+	cfg.Engine = engine
+	stopped := make(chan struct{})
+	if sim.cfg.EventualW > 0 {
+		cfg.OpenHints = sim.newHintOpener(h, seed, stopped)
+	}
+	if sim.cfg.Memory { // Hide WriteNew, which internal/store/memory lacks
+		cfg.Engine = struct{ store.Engine }{engine}
+	}
+	cfg.Expect = sim.cfg.Expect
+	for i, o := range sim.hosts {
+		if cfg.Expect > 0 && i < sim.cfg.Nodes || cfg.Expect == 0 && o != h && (h.number > 0 || h.boot > 1) { // Host 0 bootstraps the cluster on its first boot
+			cfg.Join = append(cfg.Join, o.addr)
+		}
+	}
+	e := &endpoint{sim: sim, host: h, addr: h.addr, bootID: uint64(h.boot), addrs: map[unkai.NodeID]string{}, up: map[unkai.NodeID]uint64{}}
+	cfg.Network = func(self unkai.NodeID) peer.Network {
+		e.id = self
+		sim.mu.Lock()
+		sim.hostByID[self] = h
+		sim.mu.Unlock()
+		sim.bus.submitEvent(&event{name: "boot", from: self, schedule: func(*event) {
+			h.endpoint = e
+			sim.recheckLinks()
+		}})
+		return e
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	shutdown := make(chan struct{})
+	h.mu.Lock()
+	h.engine, h.hintEngine, h.cancel, h.stopped, h.shutdown = engine, nil, cancel, stopped, shutdown
+	h.mu.Unlock()
+	sim.nodeGoroutines.Go(func() {
+		n, err := node.Start(ctx, cfg)
+		select {
+		case <-stopped: // Crashed while starting
+			if n != nil {
+				sim.stopCrashedNode(n)
+			} else if err := engine.Close(); err != nil {
+				sim.fail(err)
+			}
+			return
+		default:
+		}
+		if err != nil {
+			if err := engine.Close(); err != nil {
+				sim.fail(err)
+			}
+			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, err) })
+			return
+		}
+		h.mu.Lock()
+		h.node = n
+		h.mu.Unlock()
+		select {
+		case <-stopped:
+			sim.stopCrashedNode(n)
+		case <-shutdown:
+			sim.stopAndRestart(h, n, stopped)
+		case <-n.Done():
+			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, n.Err()) })
+		}
+	})
+}
+
+// onNodeExit does what a service manager would. An unexpected cause fails the simulation.
+func (sim *Simulation) onNodeExit(h *host, stopped chan struct{}, err error) {
+	select {
+	case <-stopped: // Already crashed
+		return
+	default:
+	}
+	sim.logf("EXITED host %d: %v", h.number, err)
+	switch {
+	case errors.Is(err, recovery.ErrFenced):
+		h.fenced = true
+		sim.crashHost(h)
+	case errors.Is(err, topology.ErrRemoved):
+		h.engine.Crash() // A waiting node has not opened it, and so has not closed it
+		sim.onNodeRemoved(h, stopped)
+	case errors.Is(err, node.ErrRestart):
+		sim.crashHost(h)
+		sim.restartInPlace(h, sim.randomDuration(100*time.Millisecond))
+	case errors.Is(err, datadir.ErrStaleCopy):
+		sim.countFault("restart after failure")
+		sim.crashHost(h)
+		sim.scheduleRestart(h, 2*time.Second)
+	default:
+		sim.fail(fmt.Errorf("host %d stopped unexpectedly: %w", h.number, err))
+		sim.crashHost(h)
+	}
+}
+
+// restartInPlace restarts a crashed host at its address after a delay.
+func (sim *Simulation) restartInPlace(h *host, delay time.Duration) {
+	boot := h.boot
+	sim.bus.scheduleAfter(delay, &event{name: "restart", do: func() {
+		if h.boot == boot && h.endpoint == nil {
+			sim.startHost(h)
+		}
+	}})
+}
+
+func (sim *Simulation) newDisk() *Disk { return &Disk{FakeSync: sim.cfg.FakeSync, SkipSome: true} }
+
+// stopCrashedNode ends the goroutines of a crashed node.
+func (sim *Simulation) stopCrashedNode(n *node.Node) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	_ = n.Stop(ctx) // Fails because the disk has crashed
+}
+
+// crashHost stops h's node as a power loss would.
+func (sim *Simulation) crashHost(h *host) {
+	e := h.endpoint
+	if e == nil {
+		return
+	}
+	h.endpoint = nil
+	e.mu.Lock()
+	e.dead = true
+	e.mu.Unlock()
+	e.failCalls(0)
+	for _, o := range sim.hosts {
+		if o.endpoint != nil {
+			o.endpoint.failCalls(e.id)
+		}
+	}
+	h.mu.Lock()
+	h.node = nil
+	h.cancel()
+	h.engine.Crash()
+	if h.hintEngine != nil {
+		h.hintEngine.Crash()
+	}
+	close(h.stopped)
+	h.mu.Unlock()
+	if sim.cfg.Memory {
+		sim.recordLostCopies(h, "", h.durableDisks())
+	}
+	sim.recheckLinks()
+}
+
+// copyDataDir copies a data directory, so that a crashed node cannot modify the files of the next
+// boot. An empty from copies nothing.
+func copyDataDir(from, to string) error {
+	if from == "" {
+		return nil
+	}
+	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
+		return fmt.Errorf("copy a node's files: %w", err)
+	}
+	return nil
+}
+
+func (h *host) runningNode() (*node.Node, chan struct{}) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.node, h.stopped
+}
+
+func (h *host) isStalled() bool { return h.stalledUntil.After(time.Now()) }
+
+func (h *host) clockSkew() time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.skew
+}

@@ -1,0 +1,5 @@
+package sim_test
+
+import "unkai/internal/test/testenv"
+
+func init() { testenv.FixRapidSeed() }

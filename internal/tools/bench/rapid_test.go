@@ -1,0 +1,5 @@
+package bench
+
+import "unkai/internal/test/testenv"
+
+func init() { testenv.FixRapidSeed() }

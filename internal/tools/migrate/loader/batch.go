@@ -1,0 +1,123 @@
+package loader
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/terms"
+	"unkai/internal/tools/migrate/records"
+)
+
+// batch is a group of writes that are pipelined together.
+type batch struct {
+	bytes []byte // copies of the keys and values, which the items point into
+	items []request
+	keys  map[uint64]struct{} // hashes of the keys in it
+}
+
+// request is the write of one record.
+type request struct {
+	op             unkai.Op
+	size           int   // Total size of the key and values
+	expiry         int64 // of the last value to expire, in milliseconds since 1970; 0: never
+	inDoubt        bool  // An earlier attempt may have stored the record
+	valueCount     int   // 0 if the key has no siblings
+	termsDropped   bool  // the server cannot store the record's index terms
+	expiryExtended bool  // an expiration time was moved to afterGap
+}
+
+// The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap
+// (February 2106): Unkai reads them as negative 32-bit numbers.
+const (
+	gapStart = 4102444800
+	afterGap = 1 << 32
+)
+
+// addRecord adds a write of as much of a record as the server supports.
+func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSupport) {
+	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
+	if len(r.Siblings) > 0 {
+		req.valueCount = 1 + len(r.Siblings)
+	}
+	explicitTerms, value := terms.SplitRawValue(r.Value)
+	req.termsDropped, req.expiryExtended = len(explicitTerms) > 0, isInExpiryGap(r.Expiry)
+	for i := range r.Siblings {
+		explicitTerms, _ := terms.SplitRawValue(r.Siblings[i].Value)
+		req.termsDropped = req.termsDropped || len(explicitTerms) > 0
+		req.expiryExtended = req.expiryExtended || isInExpiryGap(r.Siblings[i].Expiry)
+	}
+	req.termsDropped = req.termsDropped && support != supportTerms
+	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
+	if overwrite {
+		req.op.Kind = unkai.Set
+	}
+	if support <= supportOneValue {
+		req.op.Value = b.copyBytes(value)
+		b.items = append(b.items, req)
+		return
+	}
+	req.op.Kept, req.op.Value = true, b.copyRawValue(r.Value, support)
+	neverExpires := r.Expiry == 0
+	for _, it := range r.Siblings {
+		req.op.Beside = append(req.op.Beside, unkai.Item{Value: b.copyRawValue(it.Value, support), Flags: it.Flags, Expiry: toWritableExpiry(it.Expiry)})
+		req.size += len(it.Value)
+		req.expiry, neverExpires = max(req.expiry, it.Expiry), neverExpires || it.Expiry == 0
+	}
+	if neverExpires {
+		req.expiry = 0
+	}
+	b.items = append(b.items, req)
+}
+
+// copyBytes copies data into the batch, because the caller of Add may reuse its record.
+func (b *batch) copyBytes(data []byte) []byte {
+	from := len(b.bytes)
+	b.bytes = append(b.bytes, data...)
+	return slices.Clip(b.bytes[from:])
+}
+
+// copyRawValue is copyBytes, but drops the index terms if the server cannot store them.
+func (b *batch) copyRawValue(raw []byte, support serverSupport) []byte {
+	if explicit, value := terms.SplitRawValue(raw); len(explicit) > 0 && support != supportTerms {
+		raw = append(terms.AppendExplicit(nil, nil), value...)
+	}
+	return b.copyBytes(raw)
+}
+
+// toWritableExpiry returns an expiration time that every server accepts.
+func toWritableExpiry(expiry int64) int64 {
+	switch {
+	case expiry < 0: // An operation would read it as a TTL
+		return 1
+	case isInExpiryGap(expiry):
+		return afterGap * 1000
+	case (expiry-1)/1000+1 == gapStart: // a popular way to write "never"
+		return (gapStart - 1) * 1000
+	}
+	return expiry
+}
+
+func isInExpiryGap(expiry int64) bool { return expiry > gapStart*1000 && expiry <= (afterGap-1)*1000 }
+
+// dropExpired removes the expired records and returns their number.
+func (b *batch) dropExpired(clock ServerClock) int {
+	keep := b.items[:0]
+	for _, req := range b.items {
+		if !clock.hasExpired(req.expiry) {
+			keep = append(keep, req)
+		}
+	}
+	n := len(b.items) - len(keep)
+	b.items = keep
+	return n
+}
+
+func (b *batch) reset() {
+	clear(b.items[:cap(b.items)])
+	b.items = b.items[:0]
+	clear(b.keys)
+	if cap(b.bytes) > 4*maxBatchBytes {
+		b.bytes = nil
+	}
+	b.bytes = b.bytes[:0]
+}

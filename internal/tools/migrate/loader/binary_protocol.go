@@ -1,0 +1,65 @@
+package loader
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"time"
+
+	"unkai/internal/tools/migrate/records"
+)
+
+// The parts of memcached's binary protocol that a get needs.
+const (
+	packetHeaderLen   = 24
+	magicRequest      = 0x80
+	magicResponse     = 0x81
+	statusKeyNotFound = 1
+	maxPacket         = 1 << 30
+)
+
+// getBinary fetches the next key that the text protocol cannot express.
+func (m *MemcachedReader) getBinary() (*records.Record, error) {
+	k := m.current.binaryKeys[0]
+	m.current.binaryKeys = m.current.binaryKeys[1:]
+	m.keysRead++
+	if m.binaryConn == nil {
+		conn, err := m.dial()
+		if err != nil {
+			return nil, err
+		}
+		m.binaryConn = conn
+	}
+	if err := m.binaryConn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
+		return nil, err
+	}
+	req := make([]byte, packetHeaderLen, packetHeaderLen+len(k.key))
+	req[0] = magicRequest
+	binary.BigEndian.PutUint16(req[2:], uint16(len(k.key)))
+	binary.BigEndian.PutUint32(req[8:], uint32(len(k.key)))
+	if _, err := m.binaryConn.Write(append(req, k.key...)); err != nil {
+		return nil, err
+	}
+	head := req[:packetHeaderLen]
+	if _, err := io.ReadFull(m.binaryConn, head); err != nil {
+		return nil, fmt.Errorf("get key %q, which requires the binary protocol: %w", k.key, err)
+	}
+	extras, status, size := int(head[4]), binary.BigEndian.Uint16(head[6:]), int(binary.BigEndian.Uint32(head[8:]))
+	if head[0] != magicResponse || size > maxPacket || size < extras {
+		return nil, fmt.Errorf("unexpected response: %x", head)
+	}
+	body := make([]byte, size)
+	if _, err := io.ReadFull(m.binaryConn, body); err != nil {
+		return nil, err
+	}
+	switch {
+	case status == statusKeyNotFound:
+		m.Missing++
+		return nil, nil
+	case status != 0 || extras != 4:
+		return nil, fmt.Errorf("key %q: status %d: %q", k.key, status, body)
+	}
+	rec := &records.Record{Key: k.key}
+	rec.Flags, rec.Value, rec.Expiry = binary.BigEndian.Uint32(body), body[extras:], k.expiry*1000
+	return rec, nil
+}

@@ -1,0 +1,51 @@
+package loader
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"strconv"
+	"time"
+
+	"unkai/internal/clients/netclient"
+)
+
+// ServerClock tracks a server's clock from one reading and the local monotonic clock. The local
+// wall clock may be wrong, so it is not used to expire records.
+type ServerClock struct {
+	server time.Time // zero: the server does not report its time
+	readAt time.Time
+}
+
+// readClock reads the statistic "time". It has whole seconds, so the result is never ahead of the
+// server.
+func readClock(conn net.Conn, r *bufio.Reader) (c ServerClock, err error) {
+	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
+		return c, err
+	}
+	stats, err := netclient.ReadStats(conn, r, "stats")
+	if netclient.IsConnectionError(err) { // A server may refuse stats and still store keys
+		return c, fmt.Errorf("read the server's time: %w", err)
+	}
+	if seconds, err := strconv.ParseInt(stats["time"], 10, 64); err == nil {
+		c = ServerClock{time.Unix(seconds, 0), time.Now()}
+	}
+	return c, nil
+}
+
+func (c ServerClock) isKnown() bool { return !c.server.IsZero() }
+
+// now returns the server's time, or the local time if the server does not report one.
+func (c ServerClock) now() time.Time {
+	if !c.isKnown() {
+		return time.Now()
+	}
+	return c.server.Add(time.Since(c.readAt))
+}
+
+// hasExpired reports whether an expiration time has certainly passed. Uncertain cases are left to
+// the server.
+func (c ServerClock) hasExpired(expiry int64) bool {
+	const maxTTL = 30 * 24 * 60 * 60 * 1000 // the server would read an earlier time as a TTL
+	return expiry != 0 && (expiry <= maxTTL || c.isKnown() && expiry <= c.now().UnixMilli())
+}

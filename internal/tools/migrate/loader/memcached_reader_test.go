@@ -1,0 +1,220 @@
+package loader
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai/internal/clients/netclient"
+)
+
+// startOldMemcached imitates memcached 1.4, which has no meta commands and no hash table crawl.
+// If there is an item "login", the server requires that text login, like memcached -Y.
+// A get of the key "disconnect" closes the connection.
+func startOldMemcached(t *testing.T, items map[string]string, listed []string) (endpoint string) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	go func() {
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		defer func() { _ = c.Close() }()
+		go serveBinaryGets(l, items)
+		busy, needsLogin := true, items["login"] != ""
+		for r := bufio.NewReader(c); ; {
+			line, err := r.ReadString('\n')
+			if err != nil {
+				return
+			}
+			words := strings.Fields(line)
+			response := "ERROR\r\n"
+			switch {
+			case needsLogin && words[0] == "set":
+				response = "CLIENT_ERROR authentication failure\r\n"
+				if login, _ := r.ReadString('\n'); login == items["login"]+"\r\n" {
+					response, needsLogin = "STORED\r\n", false
+				}
+			case needsLogin:
+				response = "CLIENT_ERROR unauthenticated\r\n"
+			case line == "lru_crawler metadump all\r\n" && busy:
+				response, busy = "BUSY currently processing crawler request\r\n", false
+			case line == "lru_crawler metadump all\r\n":
+				response = ""
+				for i, key := range listed {
+					response += fmt.Sprintf("key=%s exp=%d la=1 cas=%d fetch=no\r\n", key, i%2*1893456000-(i+1)%2, i)
+				}
+				response += "END\r\n"
+			case words[0] == "get":
+				response = ""
+				for _, key := range words[1:] {
+					if key == "disconnect" {
+						return
+					}
+					if value, ok := items[key]; ok {
+						response += fmt.Sprintf("VALUE %s 7 %d\r\n%s\r\n", key, len(value), value)
+					}
+				}
+				response += "END\r\n"
+			}
+			if _, err := io.WriteString(c, response); err != nil {
+				return
+			}
+		}
+	}()
+	return l.Addr().String()
+}
+
+func serveBinaryGets(l net.Listener, items map[string]string) {
+	c, err := l.Accept()
+	if err != nil {
+		return
+	}
+	defer func() { _ = c.Close() }()
+	for head := make([]byte, packetHeaderLen); ; {
+		if _, err := io.ReadFull(c, head); err != nil {
+			return
+		}
+		key := make([]byte, head[3])
+		if _, err := io.ReadFull(c, key); err != nil {
+			return
+		}
+		response := append([]byte{magicResponse, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0}, make([]byte, 12)...)
+		value, ok := items[string(key)]
+		if response = append(response, 0, 0, 0, 7); !ok {
+			response[7] = statusKeyNotFound
+		}
+		response = append(response, value...)
+		response[11] = byte(4 + len(value))
+		if _, err := c.Write(response); err != nil {
+			return
+		}
+	}
+}
+
+// A source that goes away must not look like the end of its keys.
+func TestMemcachedDisconnectIsAnError(t *testing.T) {
+	m, err := OpenMemcached(t.Context(), netclient.Config{}, startOldMemcached(t, nil, []string{"disconnect"}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if _, err := m.Read(); err == nil || errors.Is(err, io.EOF) {
+		t.Errorf("got %v, want an error other than io.EOF", err)
+	}
+}
+
+func TestOldMemcached(t *testing.T) {
+	items, listed := map[string]string{}, []string{"gone", "a%20b", "a%25b", "gone%20too"}
+	items["a b"] = "has no name in text"
+	items["a%b"] = "x\r\nEND\r\n"
+	for i := range 500 {
+		key := fmt.Sprint("k", i)
+		listed = append(listed, key)
+		if i%7 != 3 && i < 490 { // The last listed keys are missing too
+			items[key] = strings.Repeat("v", i)
+		}
+	}
+	m, err := OpenMemcached(t.Context(), netclient.Config{}, startOldMemcached(t, items, listed))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	n := 0
+	for {
+		rec, err := m.Read()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n++; items[string(rec.Key)] != string(rec.Value) || rec.Flags != 7 || rec.Expiry != 0 && rec.Expiry != 1893456000000 {
+			t.Errorf("%q: %+v", rec.Key, rec.Item)
+		}
+	}
+	done, total := m.Progress()
+	if n != len(items) || int(m.Missing) != len(listed)-n || done != total || int(total) != len(listed) {
+		t.Errorf("read %d of %d items, %d missing, progress %d of %d", n, len(items), m.Missing, done, total)
+	}
+}
+
+// A consumer that is slower than replyTimeout causes no timeout and extends no TTL.
+func TestMemcachedReaderToleratesSlowConsumer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 1000
+		expiry := time.Now().Unix() + 1e6
+		var keys bytes.Buffer
+		for i := range n {
+			keys.Write(binary.LittleEndian.AppendUint64([]byte{4}, uint64(expiry)))
+			_, _ = fmt.Fprintf(&keys, "k%03d", i)
+		}
+		list, err := os.CreateTemp(t.TempDir(), "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		clientConn, serverConn := net.Pipe()
+		go func() {
+			for r := bufio.NewReader(serverConn); ; {
+				if _, err := r.ReadString('\n'); err != nil {
+					return
+				}
+				if _, err := fmt.Fprintf(serverConn, "VA 1 t%d f0\r\nv\r\n", expiry-time.Now().Unix()); err != nil {
+					return
+				}
+			}
+		}()
+		m := &MemcachedReader{
+			conn: clientConn, r: bufio.NewReader(clientConn), stopCancel: func() bool { return true }, supportsMeta: true, keyFile: list, keyReader: bufio.NewReader(&keys),
+			inFlight: make(chan keyGroup, 4), quit: make(chan struct{}),
+		}
+		defer m.Close()
+		go m.sendRequests()
+		for i := range n {
+			if rec, err := m.Read(); err != nil || rec.Expiry != expiry*1000 {
+				t.Fatalf("key %d: %+v, want expiry %d: %v", i, rec, expiry*1000, err)
+			}
+			if i%30 == 0 {
+				time.Sleep(2 * replyTimeout)
+			}
+		}
+		if _, err := m.Read(); !errors.Is(err, io.EOF) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestMemcachedLogin(t *testing.T) {
+	for _, test := range []struct {
+		cfg  netclient.Config
+		want error
+	}{
+		{netclient.Config{}, netclient.ErrLoginRequired},
+		{netclient.Config{Username: "app", Password: "wrong"}, netclient.ErrAuth},
+		{netclient.Config{Username: "app", Password: "secret"}, nil},
+	} {
+		m, err := OpenMemcached(t.Context(), test.cfg, startOldMemcached(t, map[string]string{"login": "app secret", "a": "v"}, []string{"a"}))
+		if !errors.Is(err, test.want) {
+			t.Errorf("password %q: %v, want %v", test.cfg.Password, err, test.want)
+		}
+		if err != nil {
+			continue
+		}
+		if rec, err := m.Read(); err != nil || string(rec.Value) != "v" {
+			t.Errorf("%+v, %v", rec, err)
+		}
+		m.Close()
+	}
+}

@@ -1,0 +1,48 @@
+package loader
+
+import (
+	"time"
+
+	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/core/terms"
+	"unkai/internal/tools/migrate/records"
+)
+
+// serverSupport describes what the server can store with one request.
+type serverSupport byte
+
+const (
+	supportUnknown serverSupport = iota
+	supportOneValue
+	supportSiblings
+	supportTerms // Siblings and explicit index terms
+)
+
+const maxMultiValueBytes = 15 << 20
+
+// supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,
+// without index terms.
+func (l *Loader) supportFor(r *records.Record) serverSupport {
+	if len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value) || len(r.Siblings) > unkai.MaxBeside || r.Size() > maxMultiValueBytes {
+		return supportOneValue
+	}
+	deadline := time.Now().Add(l.cfg.RetryTimeout)
+	for i := 0; l.support == supportUnknown && l.ctx.Err() == nil; i++ {
+		hasSiblings, hasTerms, err := netclient.ProbeValueSupport(l.ctx, &l.cfg.Client, l.cfg.Endpoints[i%len(l.cfg.Endpoints)])
+		switch {
+		case err == nil && hasTerms:
+			l.support = supportTerms
+		case err == nil && hasSiblings:
+			l.support = supportSiblings
+		case err == nil:
+			l.support = supportOneValue
+		case time.Now().After(deadline):
+			l.fail(err)
+		case (i+1)%len(l.cfg.Endpoints) == 0:
+			_ = wait.Sleep(l.ctx, maxBackoff) // The loop condition checks ctx
+		}
+	}
+	return l.support
+}

@@ -1,0 +1,41 @@
+package loader
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"unkai/internal/clients/netclient"
+)
+
+// ErrLoginRequired means that a server rejects clients without credentials.
+var ErrLoginRequired = errors.New("the cluster requires authentication: pass --login")
+
+const statsTimeout = 5 * time.Second
+
+// RequestStats returns the merged replies to stats commands, and the server's IP address and port.
+func RequestStats(ctx context.Context, cfg *netclient.Config, endpoint string, requests ...string) (stats map[string]string, remote string, err error) {
+	c, err := netclient.Connect(ctx, cfg, endpoint)
+	if err != nil {
+		return nil, "", err
+	}
+	defer c.Close()
+	if err := c.SetDeadline(time.Now().Add(statsTimeout)); err != nil {
+		return nil, "", err
+	}
+	stats, r := map[string]string{}, bufio.NewReader(c)
+	for _, request := range requests {
+		reply, err := netclient.ReadStats(c, r, request)
+		if errors.Is(err, netclient.ErrLoginRequired) {
+			return nil, "", ErrLoginRequired
+		}
+		if err != nil {
+			return nil, "", fmt.Errorf("%s failed: %w", request, err)
+		}
+		maps.Copy(stats, reply)
+	}
+	return stats, c.RemoteAddr().String(), nil
+}

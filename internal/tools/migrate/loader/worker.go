@@ -1,0 +1,189 @@
+package loader
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/clients/netclient"
+)
+
+// worker stores batches in order over one connection.
+type worker struct {
+	l             *Loader
+	queue         chan *batch
+	pending       *batch // used only by the goroutine that calls Add
+	endpointIndex int
+	endpoint      string
+	client        *netclient.Client // pinned to endpoint; nil after a connection error
+	sent          unkai.Batch       // reused by sendBatch
+}
+
+const (
+	minBackoff = 20 * time.Millisecond
+	maxBackoff = time.Second
+	// batchTimeout limits one attempt to store a batch. Each MiB adds a second.
+	batchTimeout    = 30 * time.Second
+	maxBatchTimeout = batchTimeout + 2*(unkai.MaxValueLen>>20)*time.Second
+)
+
+func (w *worker) run() {
+	defer w.disconnect()
+	for b := range w.queue {
+		if w.l.ctx.Err() == nil {
+			if err := w.storeBatch(b); err != nil {
+				w.l.fail(err)
+			}
+		}
+		b.reset()
+		w.l.batchPool.Put(b)
+	}
+}
+
+func (w *worker) disconnect() {
+	if w.client != nil {
+		_ = w.client.Close() // No request is in flight
+		w.client = nil
+	}
+}
+
+// storeBatch retries until every record has an outcome, or no worker has succeeded for
+// RetryTimeout.
+func (w *worker) storeBatch(b *batch) error {
+	start := time.Since(w.l.started) // time spent waiting for input does not count
+	firstEndpoint := w.endpointIndex % len(w.l.cfg.Endpoints)
+	for backoff := minBackoff; ; {
+		w.l.expired.Add(int64(b.dropExpired(w.l.clock)))
+		if len(b.items) == 0 {
+			return nil
+		}
+		before := len(b.items)
+		err := w.sendBatch(b)
+		// After a connection error, try each endpoint before backing off or giving up.
+		hasNextEndpoint := w.client == nil && w.endpointIndex%len(w.l.cfg.Endpoints) != firstEndpoint
+		var fatal fatalError
+		switch {
+		case errors.As(err, &fatal):
+			return err
+		case w.l.ctx.Err() != nil:
+			return nil // Loader.err reports the cancellation
+		case len(b.items) < before:
+			w.l.lastSuccess.Store(int64(time.Since(w.l.started)))
+			backoff = minBackoff
+		case !hasNextEndpoint && time.Since(w.l.started)-max(start, time.Duration(w.l.lastSuccess.Load())) > w.l.cfg.RetryTimeout:
+			return fmt.Errorf("nothing could be stored for %v: %w", w.l.cfg.RetryTimeout, err)
+		}
+		if err == nil || hasNextEndpoint {
+			continue
+		}
+		if wait.Sleep(w.l.ctx, backoff) != nil {
+			return nil // Loader.err reports the cancellation
+		}
+		backoff = min(2*backoff, maxBackoff)
+	}
+}
+
+// outOfMemory precedes the reason why a write lacks space.
+const outOfMemory = "SERVER_ERROR out of memory storing object: "
+
+type fatalError struct{ error }
+
+var errUnauthenticated = errors.New("authentication is required: pass a valid login file with --login")
+
+// sendBatch sends a batch and removes the records that got a final response. The error explains why
+// the others remain.
+func (w *worker) sendBatch(b *batch) error {
+	if w.client == nil {
+		cfg := w.l.cfg.Client
+		cfg.Timeout = maxBatchTimeout
+		w.endpoint = w.l.cfg.Endpoints[w.endpointIndex%len(w.l.cfg.Endpoints)]
+		w.client = netclient.NewPinned(cfg, w.endpoint)
+	}
+	w.sent.Ops, w.sent.Results = w.sent.Ops[:0], w.sent.Results[:0]
+	for i := range b.items {
+		w.sent.Ops = append(w.sent.Ops, b.items[i].op)
+	}
+	defer clear(w.sent.Ops) // Do not keep large values alive
+	ctx, cancel := context.WithTimeout(w.l.ctx, batchTimeout+time.Duration(len(b.bytes)>>20)*time.Second)
+	defer cancel()
+	w.client.Do(ctx, &w.sent)
+
+	var retryErr error
+	keep := b.items[:0]
+	for i := range b.items {
+		req, res := &b.items[i], &w.sent.Results[i]
+		err := w.countResult(req, res)
+		if err == nil {
+			continue
+		}
+		if errors.As(err, new(fatalError)) {
+			return err
+		}
+		if w.client != nil && netclient.IsConnectionError(res.Err) {
+			w.disconnect()
+			w.endpointIndex++
+		}
+		retryErr, keep = err, append(keep, *req)
+	}
+	b.items = keep
+	return retryErr
+}
+
+// countResult counts the outcome of a record. After an error that is not a fatalError, the record
+// must be sent again.
+func (w *worker) countResult(req *request, res *unkai.Result) error {
+	switch {
+	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1:
+		w.l.recordRejection(req.op.Key, "the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
+	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt stored it
+		if req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount {
+			w.l.withoutSiblings.Add(1)
+		}
+		if req.termsDropped {
+			w.l.withoutTerms.Add(1)
+		}
+		if req.expiryExtended {
+			w.l.expiryExtended.Add(1)
+		}
+		w.l.stored.Add(1)
+		w.l.bytes.Add(int64(req.size))
+	case res.Status == unkai.NotStored:
+		w.l.existing.Add(1)
+	case res.Status == unkai.TooLarge:
+		w.l.recordRejection(req.op.Key, "object too large for cache")
+	case res.Err == nil:
+		return fatalError{fmt.Errorf("unexpected response from %s: %v", w.endpoint, res.Status)}
+	default:
+		req.inDoubt = req.inDoubt || res.Status == unkai.InDoubt
+		return w.classifyFailure(req, res.Err)
+	}
+	return nil
+}
+
+// classifyFailure returns a fatalError, an error that calls for a retry, or nil after it has counted
+// the record as rejected.
+func (w *worker) classifyFailure(req *request, err error) error {
+	reply, isReply := errors.AsType[*netclient.ServerError](err)
+	switch {
+	case errors.Is(err, netclient.ErrLoginRequired), isReply && strings.HasPrefix(reply.Reply, "CLIENT_ERROR authentication"):
+		return fatalError{fmt.Errorf("%s: %w", w.endpoint, errUnauthenticated)}
+	case errors.Is(err, netclient.ErrUnexpectedReply):
+		return fatalError{err}
+	case !isReply:
+		return err // It names the endpoint
+	case strings.HasPrefix(reply.Reply, outOfMemory+"namespace "): // Keys of other namespaces still fit
+		w.l.recordFullNamespace(strings.TrimPrefix(reply.Reply, outOfMemory))
+		return nil
+	case strings.HasPrefix(reply.Reply, "ERROR"):
+		return fatalError{fmt.Errorf("%s does not support the command ms: --endpoint must be an Unkai node or gateway, or memcached 1.6 or later", w.endpoint)}
+	case strings.HasPrefix(reply.Reply, "CLIENT_ERROR"),
+		strings.HasPrefix(reply.Reply, "SERVER_ERROR not applied") && strings.Contains(reply.Reply, " may not "):
+		w.l.recordRejection(req.op.Key, reply.Error())
+		return nil
+	}
+	return fmt.Errorf("%s: %w", w.endpoint, err)
+}

@@ -1,0 +1,332 @@
+package records
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"unkai"
+	"unkai/internal/base/textfile"
+	"unkai/internal/core/terms"
+)
+
+const (
+	// maxContent limits a line, with each \u00XX escape counted as one byte. It fits the largest value
+	// in base64, or with every byte escaped.
+	maxContent = 2*unkai.MaxValueLen + 1<<20
+	// maxLine limits a line in bytes. It fits the largest value if every byte is a \u00XX escape.
+	maxLine = 6*unkai.MaxValueLen + 1<<20
+)
+
+// utf8BOM is the byte-order mark that some editors write at the start of a file.
+var utf8BOM = []byte("\xef\xbb\xbf")
+
+// Reader reads JSON Lines as editors and scripts save them: in UTF-8 or UTF-16, with LF, CRLF or CR.
+type Reader struct {
+	r       *bufio.Reader
+	lines   int
+	bytes   int64
+	afterCR bool // the previous line ended with CR, so an LF belongs to it
+}
+
+// NewReader returns a Reader for a file.
+func NewReader(file io.Reader) *Reader {
+	return &Reader{r: bufio.NewReaderSize(textfile.NewReader(file), 256<<10)}
+}
+
+// BytesRead returns the number of bytes read so far, as UTF-8.
+func (r *Reader) BytesRead() int64 { return r.bytes }
+
+// Read returns the next record, or io.EOF. The caller owns the record. After a *LineError, the next
+// call continues with the following line.
+func (r *Reader) Read() (*Record, error) {
+	for {
+		line, err := r.readLine()
+		switch {
+		case errors.Is(err, errTooLong):
+			return nil, &LineError{r.lines, err}
+		case err != nil && !errors.Is(err, io.EOF):
+			return nil, fmt.Errorf("line %d: %w", r.lines, err)
+		}
+		text := bytes.TrimSpace(line)
+		if len(text) == 0 {
+			if err != nil {
+				return nil, io.EOF
+			}
+			continue
+		}
+		rec, err := parseLine(text)
+		if err != nil {
+			return nil, &LineError{r.lines, err}
+		}
+		return rec, nil
+	}
+}
+
+// LineError describes an invalid line.
+type LineError struct {
+	Line int
+	Err  error
+}
+
+// Error returns the line number and the cause, without control characters.
+func (e *LineError) Error() string {
+	return fmt.Sprintf("line %d: %s", e.Line, strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return utf8.RuneError
+	}, e.Err.Error()))
+}
+
+// Unwrap returns the cause.
+func (e *LineError) Unwrap() error { return e.Err }
+
+var errTooLong = fmt.Errorf("the line is too long: each line must hold one record, with a value of at most %d MiB", unkai.MaxValueLen>>20)
+
+// readLine returns the next line without its leading space. The result is valid until the next
+// call. If a long line is not a JSON object, only its start is returned.
+func (r *Reader) readLine() ([]byte, error) {
+	r.lines++
+	var parts [][]byte
+	var size, content int
+	for {
+		part, ended, err := r.readPart()
+		if size == 0 {
+			part = bytes.TrimLeft(bytes.TrimPrefix(part, utf8BOM), " \t") // Concatenated files each start with a BOM
+			if ended {
+				return part, err
+			}
+		}
+		size += len(part)
+		content += len(part) - 5*bytes.Count(part, []byte(`\u00`))
+		tooLong := size > maxLine || content > maxContent
+		isObject := len(parts) == 0 || parts[0][0] == '{'
+		if len(part) > 0 && isObject && !tooLong {
+			parts = append(parts, bytes.Clone(part))
+		}
+		if !ended {
+			continue
+		}
+		if isObject && tooLong && (err == nil || errors.Is(err, io.EOF)) {
+			return nil, errTooLong
+		}
+		return bytes.Join(parts, nil), err
+	}
+}
+
+// readPart returns buffered bytes up to the end of the line, and whether the line ends there.
+func (r *Reader) readPart() (part []byte, ended bool, err error) {
+	if _, err := r.r.Peek(len(utf8BOM) + 1); err != nil && (r.r.Buffered() == 0 || !errors.Is(err, io.EOF)) {
+		return nil, true, err
+	}
+	buffered, _ := r.r.Peek(r.r.Buffered()) // cannot fail
+	part = buffered
+	if r.afterCR {
+		part, r.afterCR = bytes.TrimPrefix(part, []byte("\n")), false
+	}
+	used := len(buffered)
+	if end := bytes.IndexAny(part, "\r\n"); end >= 0 {
+		used -= len(part) - end - 1
+		part, ended, r.afterCR = part[:end], true, part[end] == '\r'
+	}
+	r.bytes += int64(used)
+	_, err = r.r.Discard(used)
+	return part, ended, err
+}
+
+type jsonItem struct {
+	Value   *jsonText  `json:"value"`
+	Value64 *string    `json:"value_base64"`
+	Flags   jsonFlags  `json:"flags"`
+	Expires jsonExpiry `json:"expires"`
+	Terms   string     `json:"terms"`
+}
+
+type jsonLine struct {
+	Key   *jsonText `json:"key"`
+	Key64 *string   `json:"key_base64"`
+	jsonItem
+	Siblings []jsonItem `json:"siblings"`
+}
+
+// parseLine decodes one JSON object into a record, and rejects unknown fields. b must not be empty.
+func parseLine(b []byte) (*Record, error) {
+	switch {
+	case b[0] == '[':
+		return nil, errors.New("found a JSON array, expected one object per line: convert the file with jq -c '.[]'")
+	case bytes.HasPrefix(b, []byte("\x1f\x8b")), bytes.HasPrefix(b, []byte("\x28\xb5\x2f\xfd")): // gzip, zstd
+		return nil, errors.New("the file is compressed: decompress it first")
+	case bytes.IndexByte(b, 0) >= 0:
+		return nil, errors.New("found a NUL byte: the file is binary, or must be saved as UTF-8")
+	case b[0] != '{':
+		return nil, errors.New(`expected an object like {"key":"k","value":"v"}`)
+	case !utf8.Valid(b):
+		return nil, errors.New("invalid UTF-8: save the file as UTF-8, and write other bytes as key_base64 and value_base64")
+	}
+	var l jsonLine
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&l); err != nil {
+		if errors.Is(err, io.ErrUnexpectedEOF) {
+			err = errors.New("the object does not end on this line: the file is truncated, or needs jq -c to put each object on one line")
+		}
+		return nil, simplifyJSONError(err)
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("unexpected text after the object: expected one object per line")
+	}
+	rec := &Record{}
+	var err error
+	if rec.Key, err = decodeField("key", l.Key, l.Key64); err != nil {
+		return nil, err
+	}
+	if n := len(rec.Key); n == 0 || n > unkai.MaxKeyLen {
+		return nil, fmt.Errorf("key: has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen)
+	}
+	if rec.Item, err = l.toItem(); err != nil {
+		return nil, err
+	}
+	for i := range l.Siblings {
+		it, err := l.Siblings[i].toItem()
+		if err != nil {
+			return nil, fmt.Errorf("siblings: %w", err)
+		}
+		rec.Siblings = append(rec.Siblings, it)
+	}
+	return rec, nil
+}
+
+func (i *jsonItem) toItem() (it unkai.Item, err error) {
+	it.Value, err = decodeField("value", i.Value, i.Value64)
+	it.Flags, it.Expiry = uint32(i.Flags), int64(i.Expires)
+	if err == nil && len(it.Value) > unkai.MaxValueLen {
+		err = fmt.Errorf("value: larger than %d MiB", unkai.MaxValueLen>>20)
+	}
+	if err != nil {
+		return it, err
+	}
+	explicitTerms, err := terms.ParseExplicit([]string{i.Terms})
+	if err != nil {
+		return it, fmt.Errorf("terms: %w", err)
+	}
+	if len(explicitTerms) > 0 || terms.HasMagicPrefix(it.Value) {
+		it.Value = append(terms.AppendExplicit(nil, explicitTerms), it.Value...)
+	}
+	return it, nil
+}
+
+func decodeField(name string, plain *jsonText, encoded *string) ([]byte, error) {
+	switch {
+	case plain != nil && encoded != nil:
+		return nil, fmt.Errorf("%s: given twice, as %[1]s and %[1]s_base64", name)
+	case plain != nil:
+		return []byte(*plain), nil
+	case encoded == nil:
+		return nil, fmt.Errorf("%s: missing or null", name)
+	}
+	s := strings.TrimRight(*encoded, "=")
+	encoding := base64.RawStdEncoding
+	if strings.ContainsAny(s, "-_") {
+		encoding = base64.RawURLEncoding
+	}
+	b, err := encoding.DecodeString(s)
+	if err != nil {
+		return nil, fmt.Errorf("%s_base64: %w", name, err)
+	}
+	return b, nil
+}
+
+// simplifyJSONError removes the names of Go types from an error.
+func simplifyJSONError(err error) error {
+	var typeErr *json.UnmarshalTypeError
+	if errors.As(err, &typeErr) {
+		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(typeErr.Field, "item."), typeErr.Value)
+	}
+	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
+		return fmt.Errorf("unknown field %s: the fields are key, key_base64, value, value_base64, flags, expires, terms and siblings", name)
+	}
+	return errors.New(strings.TrimPrefix(err.Error(), "json: "))
+}
+
+// jsonText is a JSON string, or a number taken literally.
+type jsonText string
+
+func (t *jsonText) UnmarshalJSON(b []byte) error {
+	switch {
+	case b[0] == '"':
+		if err := json.Unmarshal(b, (*string)(t)); err != nil {
+			return err
+		}
+		if n := strings.Count(string(*t), "\ufffd"); n > 0 && n > bytes.Count(b, []byte("\ufffd"))+bytes.Count(bytes.ToLower(b), []byte(`\ufffd`)) {
+			return fmt.Errorf("%s has an unpaired surrogate, like \\ud83d: write its bytes in base64", truncateInput(b))
+		}
+		return nil
+	case b[0] == '-' || b[0] >= '0' && b[0] <= '9':
+		*t = jsonText(b)
+		return nil
+	}
+	return fmt.Errorf("%s is not a string: put it in quotes, as jq -c '.value|=tostring' does", truncateInput(b))
+}
+
+func truncateInput(b []byte) string {
+	if r := []rune(string(b[:min(len(b), 21*utf8.UTFMax)])); len(r) > 20 {
+		return string(r[:20]) + "…"
+	}
+	return string(b)
+}
+
+// jsonFlags is a 32-bit integer, with or without quotes.
+type jsonFlags uint32
+
+func (n *jsonFlags) UnmarshalJSON(b []byte) error {
+	s := strings.TrimSpace(strings.Trim(string(b), `"`))
+	if s == "null" || s == "" {
+		return nil
+	}
+	v, err := strconv.ParseUint(strings.TrimSuffix(s, ".0"), 10, 32)
+	if err != nil {
+		return fmt.Errorf("flags: %s must be an integer from 0 to %d", truncateInput(b), uint32(math.MaxUint32))
+	}
+	*n = jsonFlags(v)
+	return nil
+}
+
+// jsonExpiry is an expiration time in Unix milliseconds, or 0 for none. In JSON it is a date or
+// Unix seconds.
+type jsonExpiry int64
+
+// dateLayouts all include a time zone, because a local time is ambiguous.
+var dateLayouts = []string{time.RFC3339Nano, "2006-01-02 15:04:05.999999999Z07:00", "2006-01-02 15:04:05.999999999 Z07:00", "2006-01-02T15:04:05.999999999Z0700", "2006-01-02 15:04:05.999999999 Z0700"}
+
+func (m *jsonExpiry) UnmarshalJSON(b []byte) error {
+	s := strings.TrimSpace(strings.Trim(string(b), `"`))
+	if s == "null" || s == "" || s == "0" {
+		return nil
+	}
+	var at time.Time
+	if seconds, err := strconv.ParseFloat(s, 64); err == nil {
+		if !(seconds > -1e11 && seconds < 1e11) {
+			return fmt.Errorf("expires: %s is out of range: expected seconds since 1970, not milliseconds", truncateInput(b))
+		}
+		at = time.UnixMilli(int64(math.Round(seconds * 1000)))
+	} else if i := slices.IndexFunc(dateLayouts, func(layout string) bool { at, err = time.Parse(layout, s); return err == nil }); i < 0 {
+		return fmt.Errorf(`expires: %s must be a time with a zone, like "2030-01-31T23:59:59Z", or seconds since 1970`, truncateInput(b))
+	}
+	if y := at.UTC().Year(); y < 2000 || y > 9999 {
+		return fmt.Errorf("expires: %s is in the year %d: expected a date or seconds since 1970, not a TTL", s, y)
+	}
+	*m = jsonExpiry(at.UnixMilli())
+	return nil
+}

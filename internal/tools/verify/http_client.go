@@ -1,0 +1,88 @@
+package verify
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+
+	"unkai"
+	"unkai/internal/clients/adminclient"
+)
+
+// httpClient is a client of one node. The HTTP API returns all siblings of a key.
+type httpClient struct{ *adminclient.KeyClient }
+
+func newHTTPClient(address string, cfg *Config) *httpClient {
+	var login *adminclient.Login
+	if cfg.Client.Username != "" {
+		login = &adminclient.Login{Name: cfg.Client.Username, Password: cfg.Client.Password}
+	}
+	return &httpClient{adminclient.NewKeyClient(address, cfg.Client.TLS, login, cfg.Timeout)}
+}
+
+func (c *httpClient) close() { c.Close() }
+
+func statusError(code int, body []byte) error {
+	return fmt.Errorf("%d %s: %s", code, http.StatusText(code), bytes.TrimSpace(body))
+}
+
+// readKey returns the sorted values of a key and the ETag that covers them.
+func (c *httpClient) readKey(key string) (values []string, etag string, res unkai.Result) {
+	r, etag, err := c.Send(context.Background(), http.MethodGet, key, "", nil)
+	code, body := r.Status, r.Body
+	switch {
+	case err != nil:
+	case code == http.StatusOK:
+		return []string{string(body)}, etag, unkai.Result{Status: unkai.OK}
+	case code == http.StatusNotFound:
+		return nil, "", unkai.Result{Status: unkai.Miss}
+	case code == http.StatusMultipleChoices:
+		var siblings struct{ Values []struct{ Value []byte } }
+		if err = json.Unmarshal(body, &siblings); err != nil {
+			break
+		}
+		for _, v := range siblings.Values {
+			values = append(values, string(v.Value))
+		}
+		slices.Sort(values)
+		return values, etag, unkai.Result{Status: unkai.OK}
+	default:
+		err = statusError(code, body)
+	}
+	return nil, "", unkai.Result{Status: unkai.Failed, Err: err}
+}
+
+// writeKey replaces the values that etag covers. With an empty etag it replaces none. An empty
+// value deletes the covered values, or all values if etag is also empty.
+func (c *httpClient) writeKey(key, value, etag string) unkai.Result {
+	method, header := http.MethodPut, http.Header{}
+	if value == "" {
+		method = http.MethodDelete
+	}
+	if etag != "" {
+		header.Set("If-Match", etag)
+	} else if value != "" {
+		header.Set("If-None-Match", "*")
+	}
+	r, _, err := c.Send(context.Background(), method, key, value, header)
+	code, body := r.Status, r.Body
+	var opErr *net.OpError
+	switch {
+	case err != nil && errors.As(err, &opErr) && opErr.Op == "dial":
+		return unkai.Result{Status: unkai.Failed, Err: err}
+	case err != nil && code == 0:
+		return unkai.Result{Status: unkai.InDoubt, Err: err}
+	case code == http.StatusCreated, code == http.StatusNoContent:
+		return unkai.Result{Status: unkai.OK}
+	case code == http.StatusPreconditionFailed, code == http.StatusNotFound:
+		return unkai.Result{Status: unkai.Exists}
+	case code < http.StatusInternalServerError, code == http.StatusServiceUnavailable, code == http.StatusInsufficientStorage:
+		return unkai.Result{Status: unkai.Failed, Err: statusError(code, body)}
+	}
+	return unkai.Result{Status: unkai.InDoubt, Err: statusError(code, body)}
+}
