@@ -56,7 +56,7 @@ type identity struct {
 const (
 	oldestFormat = 1
 	blobFormat   = 4
-	newestFormat = 5
+	newestFormat = 6
 )
 
 // The files of a data directory.
