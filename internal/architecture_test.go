@@ -31,7 +31,7 @@ var sharedLibraries = []string{"golang.org/x/sync", "golang.org/x/sys", "golang.
 
 // impureImports are forbidden in internal/core: I/O, time, randomness and concurrency.
 var impureImports = []string{
-	"bufio", "context", "crypto", "database", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "time", "unsafe",
+	"bufio", "context", "crypto/rand", "crypto/tls", "crypto/x509", "database", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "time", "unsafe",
 	"golang.org/x", module + "/internal/base/wait",
 }
 

@@ -1,0 +1,59 @@
+package rediskey
+
+import (
+	"encoding/binary"
+	"errors"
+)
+
+// HashFlags marks an item whose value is a hash. An item with any other flags is a string.
+const HashFlags uint32 = 0x52485331 // "RHS1"
+
+// ErrMalformedHash means that a memcached client stored something else under HashFlags.
+var ErrMalformedHash = errors.New("the value is not a valid hash")
+
+// Field is one entry of a hash.
+type Field struct {
+	Name  []byte
+	Value []byte
+}
+
+// AppendHash appends fields to an encoded hash. The caller keeps the names unique.
+// A hash is a sequence of names and values, each preceded by its length as an unsigned varint.
+func AppendHash(hash []byte, fields ...Field) []byte {
+	for _, field := range fields {
+		hash = append(binary.AppendUvarint(hash, uint64(len(field.Name))), field.Name...)
+		hash = append(binary.AppendUvarint(hash, uint64(len(field.Value))), field.Value...)
+	}
+	return hash
+}
+
+// CutField returns the first field of an encoded hash, and the remaining fields. Both alias hash.
+func CutField(hash []byte) (field Field, rest []byte, err error) {
+	if field.Name, rest, err = cutString(hash); err == nil {
+		field.Value, rest, err = cutString(rest)
+	}
+	return field, rest, err
+}
+
+// DecodeHash returns the fields of an encoded hash in their stored order. They alias hash.
+func DecodeHash(hash []byte) ([]Field, error) {
+	var fields []Field
+	for len(hash) > 0 {
+		field, rest, err := CutField(hash)
+		if err != nil {
+			return nil, err
+		}
+		fields = append(fields, field)
+		hash = rest
+	}
+	return fields, nil
+}
+
+func cutString(b []byte) (s, rest []byte, err error) {
+	size, n := binary.Uvarint(b)
+	if n <= 0 || size > uint64(len(b)-n) {
+		return nil, nil, ErrMalformedHash
+	}
+	b = b[n:]
+	return b[:size:size], b[size:], nil
+}

@@ -1,0 +1,75 @@
+// Package rediskey maps Redis databases, keys and hashes to Unkai's keys and items.
+//
+// The mapping is a storage format: data directories and backups depend on it.
+package rediskey
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"strconv"
+
+	"unkai"
+)
+
+const (
+	// Databases is the number of databases.
+	Databases = 16
+	// ReservedPrefix starts the stored keys of every database except 0.
+	ReservedPrefix = "@redis:"
+
+	digestLen = 43 // A SHA-256 digest in base64 without padding
+)
+
+// Reasons why a key cannot be stored.
+var (
+	ErrEmpty    = errors.New("empty keys are not supported")
+	ErrReserved = errors.New("keys that start with " + ReservedPrefix + " are reserved in database 0")
+	ErrDatabase = errors.New("DB index is out of range")
+)
+
+var prefixes = func() (all [Databases]string) {
+	for db := 1; db < Databases; db++ {
+		all[db] = ReservedPrefix + strconv.Itoa(db) + ":"
+	}
+	return all
+}()
+
+// Prefix returns the prefix of a valid database's stored keys. It is empty for database 0.
+func Prefix(db int) string { return prefixes[db] }
+
+// Encode returns the stored key for a key of a database. The result may be key itself.
+//
+// If prefix and key together exceed unkai.MaxKeyLen, a digest of both replaces their end.
+func Encode(db int, key []byte) ([]byte, error) {
+	switch {
+	case db < 0 || db >= Databases:
+		return nil, ErrDatabase
+	case len(key) == 0:
+		return nil, ErrEmpty
+	case db != 0:
+		prefixed := make([]byte, 0, len(prefixes[db])+len(key))
+		key = append(append(prefixed, prefixes[db]...), key...)
+	case isReserved(key):
+		return nil, ErrReserved
+	}
+	if len(key) <= unkai.MaxKeyLen {
+		return key, nil
+	}
+	const kept = unkai.MaxKeyLen - digestLen
+	digest := sha256.Sum256(key)
+	return base64.RawURLEncoding.AppendEncode(key[:kept:kept], digest[:]), nil
+}
+
+// Decode returns the name of a stored key in a valid database, or false if the key is not in that
+// database. A long key keeps its shortened name, which Encode maps to the same stored key.
+func Decode(db int, stored []byte) ([]byte, bool) {
+	if db == 0 {
+		return stored, !isReserved(stored)
+	}
+	key, ok := bytes.CutPrefix(stored, []byte(prefixes[db]))
+	return key, ok && len(key) > 0
+}
+
+func isReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(ReservedPrefix)) }

@@ -1,0 +1,61 @@
+package rediskey
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+func TestEncode(t *testing.T) {
+	long := strings.Repeat("k", 250)
+	for _, test := range []struct {
+		db   int
+		key  string
+		want string
+		err  error
+	}{
+		{0, "a \x00", "a \x00", nil},
+		{0, long, long, nil},
+		{15, "@redis:1:a", "@redis:15:@redis:1:a", nil},
+		{3, long, "@redis:3:" + long[:198] + "LqU7RrxMtsIsbQpU8FLMcAl6GXR5rmpB48oarUjY__k", nil},
+		{0, "@redis:1:a", "", ErrReserved},
+		{1, "", "", ErrEmpty},
+		{16, "a", "", ErrDatabase},
+	} {
+		stored, err := Encode(test.db, []byte(test.key))
+		if string(stored) != test.want || !errors.Is(err, test.err) {
+			t.Errorf("Encode(%d, %q) = %q, %v", test.db, test.key, stored, err)
+		}
+		for db := 0; err == nil && db < Databases; db++ {
+			name, ok := Decode(db, stored)
+			again, _ := Encode(db, name)
+			if ok != (db == test.db) || ok && string(again) != test.want {
+				t.Errorf("Decode(%d, %q) = %q, %v", db, stored, name, ok)
+			}
+		}
+	}
+}
+
+func TestHashFormat(t *testing.T) {
+	const want = "\x01a\x02bc\x00\x00"
+	if got := AppendHash(nil, Field{[]byte("a"), []byte("bc")}, Field{}); string(got) != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if _, err := DecodeHash([]byte(want[:4])); !errors.Is(err, ErrMalformedHash) {
+		t.Errorf("truncated hash: got %v", err)
+	}
+}
+
+func FuzzDecodeHash(f *testing.F) {
+	f.Add([]byte("\x01a\x02bc\x00\x00"))
+	f.Fuzz(func(t *testing.T, hash []byte) {
+		fields, err := DecodeHash(hash)
+		if err != nil {
+			return
+		}
+		if again, err := DecodeHash(AppendHash(nil, fields...)); err != nil || !reflect.DeepEqual(again, fields) {
+			t.Fatalf("got %q, %v, want %q", again, err, fields)
+		}
+	})
+}
