@@ -97,7 +97,11 @@ type Write struct {
 	// The write fails with ErrConflict if Get finds no corruption. The corrupt record's promise is
 	// lost, so the caller must ensure that no proposer relies on it.
 	ReplaceCorrupt bool
-	Record         Record
+	// KeepValue gives Record, a strong item without a value, the value of the item that it replaces.
+	// The write fails with ErrConflict if that is no strong item. It may fail with ErrCorrupt if the
+	// value is corrupt; otherwise such a value stays corrupt.
+	KeepValue bool
+	Record    Record
 	// Fetched and LastAccess set the key's access metadata. A LastAccess of 0 means the time of the
 	// write.
 	Fetched    bool

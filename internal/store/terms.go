@@ -27,6 +27,7 @@ func TermBounds(index uint32) (first, last Term) {
 type Indexer struct {
 	// Extract appends a record's terms to dst. It must be pure and fast, and must not retain its
 	// arguments. Its output for an index must never change; different terms require a new index.
+	// The terms of a strong item depend only on its key and value.
 	Extract func(dst []Term, e Entry) []Term
 	// ExtractNew returns the same terms as Extract and may also update counters. Engines call it
 	// for a value that they store or index for the first time. If it is nil, they call Extract.

@@ -19,11 +19,17 @@ const (
 
 // Write implements store.Engine.
 func (e *Engine) Write(w *store.Write) {
-	err := w.Record.Validate()
+	err := w.Validate()
+	if err == nil && w.KeepValue {
+		w.Record.Item.Value, err = store.LoadKeptValue(e, w, nil)
+	}
 	if err == nil {
 		err = e.applyWrite(w, opReplace)
 	}
 	if err != nil {
+		if w.KeepValue {
+			w.Record.Item.Value = nil
+		}
 		w.Err = fmt.Errorf("writing a record: %w", err)
 		w.Callback.WriteDone(w)
 	}
@@ -133,6 +139,9 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	w.Err = nil
 	e.delay.onWrite(e.pendingBytes.Add(pendingWeight(w, terms.entries)))
 	s.applyWrite(id, w, terms.entries, old, now)
+	if w.KeepValue {
+		w.Record.Item.Value = nil
+	}
 	if bit := uint64(1) << shardIndex; e.dirtyShards.Load()&bit == 0 {
 		e.dirtyShards.Or(bit)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"sync"
 
 	"unkai"
 	"unkai/internal/store"
@@ -17,9 +18,23 @@ func (e *Engine) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
+var keptValuePool = sync.Pool{New: func() any { return new([]byte) }}
+
 func (e *Engine) applyWrite(w *store.Write) error {
-	if err := w.Record.Validate(); err != nil {
+	if err := w.Validate(); err != nil {
 		return fmt.Errorf("memory: write of %q: %w", w.Key, err)
+	}
+	if w.KeepValue {
+		buf := keptValuePool.Get().(*[]byte)
+		defer func() {
+			w.Record.Item.Value = nil
+			keptValuePool.Put(buf)
+		}()
+		var err error
+		if *buf, err = store.LoadKeptValue(e, w, (*buf)[:0]); err != nil {
+			return err
+		}
+		w.Record.Item.Value = *buf
 	}
 	if e.indexer.Load() == nil {
 		if err := e.writeWithTerms(w, &noTerms); err != errIndexerChanged { //nolint:errorlint // an unwrapped sentinel
@@ -29,7 +44,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	update := termUpdatePool.Get().(*termUpdate)
 	defer termUpdatePool.Put(update)
 	for {
-		e.extractTerms(update, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
+		e.extractTerms(update, w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot && !w.KeepValue)
 		err := e.writeWithTerms(w, update)
 		if err == errFull && len(update.terms) > 0 { //nolint:errorlint // an unwrapped sentinel
 			update.indexer.OnOutdated(w.Hash, w.Key) // some of the terms may have been inserted

@@ -86,7 +86,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	if err := e.checkAlive(); err != nil {
 		return err
 	}
-	if err := w.Record.Validate(); err != nil {
+	if err := w.Validate(); err != nil {
 		return err
 	}
 	key, b := string(w.Key), w.Bucket
@@ -100,10 +100,20 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	case old.Ballot != w.ExpectedBallot || old.Promise != w.ExpectedPromise:
 		return store.ErrConflict
 	}
-	if e.full && !w.UseReserve && needsMoreSpace(&prev.record, &w.Record) {
+	next := w.Record
+	if w.KeepValue {
+		if prev.record.Kind() != store.KindItem || len(prev.record.CausalMeta) > 0 {
+			return store.ErrNoValueToKeep
+		}
+		if prev.corrupt != nil {
+			return prev.corruptionError(key)
+		}
+		next.Item.Value = prev.record.Item.Value
+	}
+	if e.full && !w.UseReserve && needsMoreSpace(&prev.record, &next) {
 		return fmt.Errorf("simulated disk: %w", store.ErrFull)
 	}
-	e.putRecord(b, w.Hash, key, w.Record, accessInfo{w.Fetched, w.LastAccess}, newWriteWaiter(w, w.Key, w.Record.Promise, 1), false)
+	e.putRecord(b, w.Hash, key, next, accessInfo{w.Fetched, w.LastAccess}, newWriteWaiter(w, w.Key, w.Record.Promise, 1), false)
 	return nil
 }
 

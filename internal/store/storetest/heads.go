@@ -1,0 +1,132 @@
+package storetest
+
+import (
+	"errors"
+	"math"
+	"strings"
+	"testing"
+
+	"unkai/internal/store"
+)
+
+// valueSizes lie on both sides of the sizes at which the engines change a record's layout.
+var valueSizes = []int{0, 2, 100, 600, 1000, 4000, 16 << 10, 300 << 10}
+
+// newKeepValue returns a write that replaces old with r, and omits r's value.
+func newKeepValue(key []byte, old, r store.Record) *store.Write {
+	r.Item.Value = nil
+	w := newOverwrite(bucketOf(hashOf(key)), key, old, r)
+	w.KeepValue = true
+	return w
+}
+
+func skipIfCausal(t *testing.T, e store.Engine) {
+	if _, ok := e.(causalEngine); ok {
+		t.Skip("only strong items can keep their value")
+	}
+}
+
+// Touches and promises keep the value, its terms and its size, also while earlier writes are pending.
+func testKeepValue(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{ExactBuckets: true})
+	skipIfCausal(t, e)
+	e.SetIndexer(wordIndexer)
+	var wantBytes int64
+	for i, size := range valueSizes {
+		key := keyN(i)
+		b := bucketOf(hashOf(key))
+		r := newItem(ballotN(1), ("a" + strings.Repeat(" ", size))[:size])
+		const writes = 7
+		done := make(completions, writes)
+		e.Write(newWrite(b, key, 0, r, done))
+		for n := uint64(2); n <= writes; n++ {
+			old := r
+			if r.Promise = ballotN(10 * n); n%2 == 0 {
+				r.Ballot = r.Promise
+				r.Epoch++
+				r.Item.Expiry = int64(n % 4 * 1000)
+			}
+			w := newKeepValue(key, old, r)
+			w.Callback = done
+			e.Write(w)
+			checkRecord(t, e, b, key, r)
+			if n > 3 {
+				awaitBarrier(t, e)
+			}
+		}
+		for range writes {
+			if w := <-done; w.Err != nil || w.KeepValue && w.Record.Item.Value != nil {
+				t.Fatalf("write at %v has the error %v and %d bytes", w.Record.Promise, w.Err, w.Record.Len())
+			}
+		}
+		checkRecord(t, e, b, key, r)
+		if d := diffRecords(collectScan(t, e.Scan(b))[string(key)], r); d != "" {
+			t.Errorf("scan of %d bytes: %s", size, d)
+		}
+		wantBytes += int64(len(key) + size)
+	}
+	if got := e.Stats().Bytes; got != wantBytes {
+		t.Errorf("the store counts %d bytes, want %d", got, wantBytes)
+	}
+	checkIndex(t, e)
+}
+
+// KeepValue needs the expected strong item.
+func testKeepValueConflicts(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{})
+	skipIfCausal(t, e)
+	item := newItem(ballotN(1), strings.Repeat("v", 5000))
+	eventual := item
+	eventual.CausalMeta = []byte("meta")
+	for i, old := range []store.Record{{}, {Promise: ballotN(1)}, newTombstone(ballotN(1)), eventual, item} {
+		key := keyN(i)
+		w := newKeepValue(key, old, newItem(ballotN(5), ""))
+		if old.Kind() != store.KindNone {
+			mustPut(t, e, w.Bucket, key, 0, old)
+		}
+		if diffRecords(old, item) == "" {
+			w.ExpectedPromise = ballotN(2)
+		}
+		if err := tryWrite(e, w); !errors.Is(err, store.ErrConflict) {
+			t.Errorf("record %d: got %v, want ErrConflict", i, err)
+		}
+		if err := tryWrite(e, newKeepValue(key, old, newTombstone(ballotN(5)))); !errors.Is(err, store.ErrInvalidRecord) {
+			t.Errorf("tombstone over record %d: got %v, want ErrInvalidRecord", i, err)
+		}
+		checkRecord(t, e, w.Bucket, key, old)
+	}
+}
+
+// ScanHeads agrees with ScanRanges.
+func testScanHeads(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{})
+	fillBucket(t, e, 3, 50)
+	for i, size := range valueSizes {
+		r := newItem(ballotN(1), strings.Repeat("v", size))
+		mustPut(t, e, 3, keyN(1000+i), 0, r)
+		r.CausalMeta = []byte("meta")
+		mustPut(t, e, 3, keyN(2000+i), 0, r)
+	}
+	ranges := []store.HashRange{{First: 0, Last: 1 << 62}, {First: 1 << 63, Last: math.MaxUint64}}
+	var want []store.HeadEntry
+	for x, err := range store.ScanRanges(e, 3, ranges) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		want = append(want, x.Clone().Head())
+	}
+	for got, err := range store.ScanHeads(e, 3, ranges) {
+		if err != nil || len(want) == 0 {
+			t.Fatalf("unexpected key %q, error %v", got.Key, err)
+		}
+		w := want[0]
+		if string(got.Key) != string(w.Key) || got.Hash != w.Hash || diffRecords(got.Record, w.Record) != "" ||
+			got.ValueLen != w.ValueLen || got.CausalMetaLen != w.CausalMetaLen {
+			t.Fatalf("got %+v, want %+v", got, w)
+		}
+		want = want[1:]
+	}
+	if len(want) > 0 {
+		t.Errorf("%d keys are missing", len(want))
+	}
+}
