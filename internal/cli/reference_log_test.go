@@ -86,7 +86,7 @@ func findLogMessages(t *testing.T, dir string) (messages []logMessage) {
 }
 
 // warnWrappers names the methods that log a warning with a rate limit.
-var warnWrappers = []string{"warn", "logWarning"}
+var warnWrappers = []string{"warn", "logWarning", "LogWarning"}
 
 // splitLogCall returns the level of a call in the declaration decl, and its arguments from the
 // message on. The level is empty unless the call logs a warning or an error.

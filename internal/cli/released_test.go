@@ -25,7 +25,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/node"
 	"unkai/internal/server/admin"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 	"unkai/internal/tools/bench"
 )
 
@@ -196,7 +196,7 @@ func addAdminNames(t *testing.T, add func(string, ...any)) {
 	s := admin.New(admin.Config{
 		Events:  func(context.Context) (api.EventList, error) { return api.EventList{}, nil },
 		Cluster: struct{ api.ClusterInspector }{}, // Registers the routes; never called
-		Clients: func() *memcache.Server { return nil },
+		Clients: func() *frontend.Server { return nil },
 		Status:  fullStatus,
 		Log:     slog.New(slog.DiscardHandler),
 	})

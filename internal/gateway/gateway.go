@@ -28,6 +28,7 @@ import (
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
+	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
 )
@@ -106,7 +107,7 @@ type Gateway struct {
 	watcher         *watch.Watcher
 	router          atomic.Pointer[router.Router] // nil until the cluster is found
 	authenticator   *auth.Authenticator
-	clients         *memcache.Server
+	clients         *frontend.Server
 	admin           *admin.RunningServer
 	clientListener  net.Listener
 	httpListener    net.Listener
@@ -202,7 +203,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: gw.transport, Clock: gw.clock, Log: gw.cfg.Log})
 	watcher.Store(gw.watcher)
 	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
-	gw.openMemcache()
+	gw.openFrontend()
 	gw.openAdmin()
 	gw.process.Go(gw.watcher.Run)
 	gw.process.Go(gw.reportEvents)
@@ -241,7 +242,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		Timeout: gw.cfg.RequestTimeout, MaxRunning: gw.cfg.MaxRunning(),
 	}))
 	gw.process.Go(func(context.Context) {
-		if err := gw.clients.Serve(clientListener); err != nil {
+		if err := gw.clients.Serve(clientListener, memcache.New(gw.clients)); err != nil {
 			gw.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
 		}
 	})
@@ -289,8 +290,8 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 	return nil
 }
 
-func (gw *Gateway) openMemcache() {
-	gw.clients = memcache.New(memcache.Config{
+func (gw *Gateway) openFrontend() {
+	gw.clients = frontend.New(frontend.Config{
 		Handler: gw, FlushAll: gw.flushAll, DisableFlushAll: gw.cfg.DisableFlushAll, Audit: gw.recordAudit, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
 		Version: gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
 		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), MaxBufferBytes: gw.cfg.BufferBytes, Guard: gw.authenticator, Lister: (*prefixLister)(gw),
@@ -301,7 +302,7 @@ func (gw *Gateway) openMemcache() {
 
 func systemTime() int64 { return time.Now().UnixMilli() }
 
-// Do implements memcache.Handler.
+// Do implements frontend.Handler.
 func (gw *Gateway) Do(b *unkai.Batch) {
 	r := gw.router.Load() // Non-nil, because it is set before clients are served.
 	if gw.cfg.Prefix == "" {
@@ -328,14 +329,14 @@ var errFlushWithPrefix = errors.New("flush_all is disabled on a gateway with --p
 
 func (gw *Gateway) flushAll(at int64) error {
 	if gw.cfg.Prefix != "" {
-		return memcache.NotAppliedError{Err: errFlushWithPrefix}
+		return frontend.NotAppliedError{Err: errFlushWithPrefix}
 	}
 	err := gw.watcher.Flush(at)
 	if errors.Is(err, watch.ErrFlushDisabled) {
-		return memcache.ErrFlushDisabled
+		return frontend.ErrFlushDisabled
 	}
 	if errors.Is(err, watch.ErrNotSent) {
-		return memcache.NotAppliedError{Err: err}
+		return frontend.NotAppliedError{Err: err}
 	}
 	return err
 }

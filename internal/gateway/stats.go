@@ -8,7 +8,7 @@ import (
 
 	"unkai/internal/base/wait"
 	"unkai/internal/monitor/stats"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 const (
@@ -89,7 +89,7 @@ func (gw *Gateway) fetchStats(ctx context.Context) *stats.Cluster {
 
 // statsSection returns the gateway's part of a section of the memcached command "stats". Values
 // about stored data are the cluster's, and are omitted until a node has reported them.
-func (gw *Gateway) statsSection(section string) ([]memcache.Stat, bool) {
+func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 	var out stats.Lines
 	switch top := gw.watcher.Topology(); section {
 	case "":

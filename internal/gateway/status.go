@@ -7,7 +7,7 @@ import (
 	"unkai/internal/monitor/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 func (gw *Gateway) openAdmin() {
@@ -16,12 +16,12 @@ func (gw *Gateway) openAdmin() {
 		gw.metricsServer = admin.StartMetrics(gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns), admin.Config{Status: gw.status, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
 	}
 	if gw.httpListener != nil {
-		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.memcacheServer, Authenticator: gw.authenticator, Audit: gw.recordAudit, Events: gw.listEvents, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
+		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.clientServer, Authenticator: gw.authenticator, Audit: gw.recordAudit, Events: gw.listEvents, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
 	}
 }
 
-// memcacheServer returns the server that runs key operations, or nil until the cluster is found.
-func (gw *Gateway) memcacheServer() *memcache.Server {
+// clientServer returns the server that runs key operations, or nil until the cluster is found.
+func (gw *Gateway) clientServer() *frontend.Server {
 	if gw.router.Load() == nil {
 		return nil
 	}

@@ -22,7 +22,7 @@ import (
 	"unkai/internal/replication/scrub"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/replication/transfer"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 )
@@ -44,7 +44,7 @@ type components struct {
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
 	Router      *router.Router
-	Memcache    *memcache.Server // Nil if the node has no memcached listener
+	Frontend    *frontend.Server // Nil if the node has no memcached listener
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
 	History     activity.History
@@ -93,7 +93,7 @@ func (n *instance) fillStatus(out *api.Status) {
 	throttleState := p.Throttle.State()
 	reads, writes := p.Latencies.Recent()
 	out.Store = n.storeCounters(p)
-	out.Clients = stats.Clients(p.Memcache, n.cfg.MaxConns)
+	out.Clients = stats.Clients(p.Frontend, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Operations = stats.Operations(p.Router)
 	out.Operations.Prepared = c.Prepared

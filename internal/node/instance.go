@@ -18,7 +18,7 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 	"unkai/internal/store/datadir"
 )
 
@@ -174,7 +174,7 @@ func (n *instance) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.
 // and Flush returns once no node can read an earlier write.
 func (n *instance) Flush(at int64) error {
 	if n.members.IsQuarantined() {
-		return memcache.NotAppliedError{Err: membership.ErrQuarantined}
+		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
 	}
 	return n.members.Flush(at)
 }

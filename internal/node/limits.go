@@ -3,7 +3,7 @@ package node
 import (
 	"unkai"
 	"unkai/internal/datapath/limits"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 func (n *instance) newLimiter(p *components) *limits.Limiter {
@@ -20,7 +20,7 @@ func (n *instance) newLimiter(p *components) *limits.Limiter {
 	})
 }
 
-var _ memcache.CacheChecker = (*instance)(nil)
+var _ frontend.CacheChecker = (*instance)(nil)
 
 func (n *instance) IsEvictable(key []byte) bool { return n.members.Topology().IsEvictable(key) }
 

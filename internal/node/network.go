@@ -174,8 +174,8 @@ func (n *instance) membershipReport() membership.Report {
 	if n.port != nil {
 		r.OldGateways = n.port.OldGatewayCount()
 	}
-	if p := n.servingComponents(); p != nil && p.Memcache != nil {
-		r.Clients = p.Memcache.OpenConnections()
+	if p := n.servingComponents(); p != nil && p.Frontend != nil {
+		r.Clients = p.Frontend.OpenConnections()
 	}
 	return r
 }

@@ -7,7 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // Node is one running node.
@@ -47,7 +47,7 @@ func (n *Node) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, er
 // Flush implements flush_all at a time in Unix milliseconds, or immediately if at is 0.
 func (n *Node) Flush(at int64) (err error) {
 	if err := n.withOpenInstance(func(in *instance) { err = in.Flush(at) }); err != nil {
-		return memcache.NotAppliedError{Err: err}
+		return frontend.NotAppliedError{Err: err}
 	}
 	return err
 }

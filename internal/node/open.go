@@ -48,7 +48,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		OnForecasts:    n.members.SetForecasts,
 	})
 	n.store.checkpoint = checkpoint{} // Frees its memory
-	p.Memcache = n.newMemcache()
+	p.Frontend = n.newFrontend()
 	n.components.Store(p)
 	n.startTasks(p)
 	n.admitPeers(p)

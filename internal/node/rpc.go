@@ -69,8 +69,8 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	}
 	s := p.Engine.Stats()
 	r.Items, r.Bytes, r.Used, r.Limit, r.Full = s.Items, s.Bytes, s.UsedBytes, s.LimitBytes, s.Full
-	if p.Memcache != nil {
-		r.Clients = p.Memcache.OpenConnections()
+	if p.Frontend != nil {
+		r.Clients = p.Frontend.OpenConnections()
 	}
 	switch {
 	case n.members.IsQuarantined():

@@ -31,8 +31,8 @@ func (p *components) runSampler(ctx context.Context, now func() int64, onSample 
 
 // clientTotals returns the reads, writes and failures of clients since the process started.
 func (p *components) clientTotals() (s activity.Sample) {
-	if p.Memcache != nil {
-		s[0], s[1], s[2] = stats.CountOperations(p.Memcache)
+	if p.Frontend != nil {
+		s[0], s[1], s[2] = stats.CountOperations(p.Frontend)
 	}
 	return s
 }

@@ -9,7 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/monitor/activity"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // failDeletes is a handler that fails deletes and accepts all other operations.
@@ -28,13 +28,13 @@ func (failDeletes) Do(b *unkai.Batch) {
 // Each sample holds the counts and latencies since the previous sample.
 func TestSamplerRecordsDeltas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &components{Memcache: memcache.New(memcache.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
+		p := &components{Frontend: frontend.New(frontend.Config{Handler: failDeletes{}, Now: func() int64 { return 0 }})}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.runSampler(ctx, func() int64 { return time.Now().UnixMilli() }, func(int64) {})
 		do := func(times int, kind unkai.Kind) {
 			for range times {
-				x := p.Memcache.NewSession()
+				x := p.Frontend.NewSession()
 				x.Do(&unkai.Op{Kind: kind, Key: []byte("k")})
 				x.Close()
 			}

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
+	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
 )
@@ -23,7 +24,7 @@ type servers struct {
 	metrics            listen.PausableListener // Nil if disabled
 	authenticator      *auth.Authenticator
 	certs              *certs.Store // Nil if no certificates are configured
-	memcache           *memcache.Server
+	frontend           *frontend.Server
 	admin              *admin.RunningServer
 	metricsServer      *admin.RunningServer
 	eventReporter      *status.EventReporter // Serves /v1/events
@@ -69,13 +70,13 @@ func (n *instance) bindAddress(address string) (listen.PausableListener, error) 
 	return l, nil
 }
 
-// newMemcache creates the memcached server. It also runs the key operations of the HTTP API, so it
+// newFrontend creates the server for clients. It also runs the key operations of the HTTP API, so it
 // is nil only if both ports are disabled.
-func (n *instance) newMemcache() *memcache.Server {
+func (n *instance) newFrontend() *frontend.Server {
 	if n.servers.listen == nil && n.servers.http == nil {
 		return nil
 	}
-	n.servers.memcache = memcache.New(memcache.Config{
+	n.servers.frontend = frontend.New(frontend.Config{
 		Handler:         n,
 		FlushAll:        n.Flush,
 		DisableFlushAll: n.cfg.DisableFlushAll,
@@ -96,7 +97,7 @@ func (n *instance) newMemcache() *memcache.Server {
 		ClusterID:       func() uint64 { return n.members.Topology().PublicID() },
 		SupportsTerms:   func() bool { return n.members.Topology().SupportsExplicitTerms() },
 	})
-	return n.servers.memcache
+	return n.servers.frontend
 }
 
 // recordFailure adds a failed operation to the slow log, unless a coordinator already has.
@@ -111,7 +112,7 @@ func (n *instance) recordFailure(op *unkai.Op, res *unkai.Result) {
 func (n *instance) serveMemcache() {
 	if s := &n.servers; s.listen != nil {
 		n.process.Go(func(context.Context) {
-			if err := s.memcache.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns)); err != nil {
+			if err := s.frontend.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns), memcache.New(s.frontend)); err != nil {
 				n.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
 			}
 		})
@@ -121,8 +122,8 @@ func (n *instance) serveMemcache() {
 // closeClients finishes the client requests in flight and closes the connections.
 func (s *servers) closeClients(ctx context.Context) error {
 	switch {
-	case s.memcache != nil:
-		return s.memcache.Shutdown(ctx)
+	case s.frontend != nil:
+		return s.frontend.Shutdown(ctx)
 	case s.listen != nil:
 		return s.listen.Close()
 	}
@@ -187,12 +188,12 @@ func (n *instance) backupSource() admin.BackupSource {
 	return nil
 }
 
-// clientServer returns the memcached server, or nil unless the node is ready.
-func (n *instance) clientServer() *memcache.Server {
+// clientServer returns the server for clients, or nil unless the node is ready.
+func (n *instance) clientServer() *frontend.Server {
 	if !n.isReady() {
 		return nil
 	}
-	return n.components.Load().Memcache
+	return n.components.Load().Frontend
 }
 
 func (s *servers) closeAdmin() error {

@@ -21,7 +21,7 @@ import (
 // Coordinator runs at least one of the operations of a batch that have no result yet.
 type Coordinator interface{ Do(*unkai.Batch) }
 
-// Router implements memcache.Handler. It is safe for concurrent use, but a Batch must not be
+// Router implements frontend.Handler. It is safe for concurrent use, but a Batch must not be
 // shared.
 type Router struct {
 	cfg         Config

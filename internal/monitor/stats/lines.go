@@ -8,7 +8,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/process/lifecycle"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // Store holds the values behind "stats", for one node or the whole cluster.
@@ -45,11 +45,11 @@ type Cluster struct {
 }
 
 // Lines are lines of the memcached command "stats".
-type Lines []memcache.Stat
+type Lines []frontend.Stat
 
 // Add adds a line.
 func (lines *Lines) Add(name string, value any) {
-	*lines = append(*lines, memcache.Stat{Name: name, Value: fmt.Sprint(value)})
+	*lines = append(*lines, frontend.Stat{Name: name, Value: fmt.Sprint(value)})
 }
 
 // AddFlag adds a line whose value is 1 or 0.

@@ -13,7 +13,7 @@ import (
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // NewStatus returns the fields that a process reports whether or not it serves. notReady is the
@@ -37,7 +37,7 @@ func JoinProblems(problem string, s *api.Status) string {
 }
 
 // Clients returns the counters of a memcached server, which may be nil.
-func Clients(server *memcache.Server, maxConns int) *api.ClientsStatus {
+func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
 	if server == nil {
 		return &api.ClientsStatus{MaxConnections: maxConns}
 	}
@@ -51,7 +51,7 @@ func Clients(server *memcache.Server, maxConns int) *api.ClientsStatus {
 
 // CountOperations returns the reads, writes and failures of a server's clients since it started.
 // Each operation is either a read or a write, even if it failed.
-func CountOperations(server *memcache.Server) (reads, writes, failures int64) {
+func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
 	for kind, durations := range server.Durations() {
 		if unkai.Kind(kind) == unkai.Get {
 			reads = int64(durations.Count())

@@ -4,11 +4,11 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/stats"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // Stats returns the node's part of a section of "stats". Package memcache adds the rest.
-func (s *Reporter) Stats(section string) ([]memcache.Stat, bool) {
+func (s *Reporter) Stats(section string) ([]frontend.Stat, bool) {
 	var out stats.Lines
 	var local api.Status
 	top := s.Members.Topology()

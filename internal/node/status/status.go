@@ -25,7 +25,7 @@ import (
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/security/certs"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
@@ -34,7 +34,7 @@ type Reporter struct {
 	Version      string
 	Listen, HTTP string          // addresses, or "off"
 	Store, Sync  string          // storage engine and sync policy
-	Settings     []memcache.Stat // the configuration, for "stats settings"
+	Settings     []frontend.Stat // the configuration, for "stats settings"
 
 	Members *membership.Membership
 	RPC     *rpc.Endpoint

@@ -23,7 +23,7 @@ import (
 	"unkai/internal/core/access"
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // longName is the host name of the third node. It is wider than a phone's screen.
@@ -145,7 +145,7 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 		{Name: "watcher", Grant: access.Grant{Permissions: access.Monitor}, PasswordHash: string(hash)},
 	}}
 	log, items := slog.New(slog.DiscardHandler), newItemStore()
-	clients := memcache.New(memcache.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *unkai.Op) unkai.Result {
+	clients := frontend.New(frontend.Config{Lister: items, Now: func() int64 { return 1 }, Log: log, Handler: opHandler(func(op *unkai.Op) unkai.Result {
 		if op.Kind != unkai.Get {
 			t.Errorf("a write to %q reached the store", op.Key)
 		}
@@ -155,7 +155,7 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 		return unkai.Result{Status: unkai.Miss}
 	})})
 	return New(Config{
-		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Clients: func() *memcache.Server { return clients },
+		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Clients: func() *frontend.Server { return clients },
 		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Hosts: []string{"store.example", "example.com"}, Log: log,
 		Events: func(context.Context) (api.EventList, error) {
 			return api.EventList{Events: []api.Event{{Kind: api.EventAudit, Action: "user add", Target: "<i>ann", User: "<i>joe", Client: "10.0.1.1:50000", Outcome: api.OutcomeDenied, Error: "<i>no"}}}, nil

@@ -8,7 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // conditions are the If-Match and If-None-Match headers of a request (RFC 9110, section 13).
@@ -54,7 +54,7 @@ func (c conditions) applyTo(op *unkai.Op) bool {
 
 // readAndCheck reads the key, checks the conditions against it, and makes op conditional on the
 // version that it read.
-func (c conditions) readAndCheck(clients *memcache.Server, op *unkai.Op) error {
+func (c conditions) readAndCheck(clients *frontend.Server, op *unkai.Op) error {
 	session := clients.NewSession()
 	defer session.Close()
 	get := unkai.Op{Kind: unkai.Get, Key: op.Key, NoValue: true, Siblings: true}

@@ -14,7 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/terms"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 func TestConditionalRequests(t *testing.T) {
@@ -85,7 +85,7 @@ func TestOversizedPutIsRejectedBeforeItsBody(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = c.Close() })
-		if err := c.SetDeadline(time.Now().Add(memcache.TransferTimeout(0) / 2)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(frontend.TransferTimeout(0) / 2)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := fmt.Fprintf(c, "PUT %sk HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", keysPath, length); err != nil {
@@ -119,8 +119,8 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	if got, want := sendRequest(s, "GET", keysPath+"k", "").Header().Get(termsHeader), `a="x\u009b\\", b="\u009b", c=1`; got != want {
 		t.Errorf("terms %q, want %q", got, want)
 	}
-	lister := memcache.New(memcache.Config{Now: func() int64 { return 1 }, Lister: oneKey("k\u009b")})
-	s.cfg.Clients = func() *memcache.Server { return lister }
+	lister := frontend.New(frontend.Config{Now: func() int64 { return 1 }, Lister: oneKey("k\u009b")})
+	s.cfg.Clients = func() *frontend.Server { return lister }
 	for _, path := range []string{"/v1/keys", "/v1/keys?count=true"} {
 		if got := sendRequest(s, "GET", path, "").Body.String(); !strings.Contains(got, `k\u009b`) {
 			t.Errorf("%s: %q", path, got)

@@ -12,7 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 const (
@@ -126,7 +126,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	if httpErr != nil {
 		return *httpErr
 	}
-	timeout := memcache.TransferTimeout(maxValue)
+	timeout := frontend.TransferTimeout(maxValue)
 	s.setDeadlines(w, timeout, 2*timeout)
 	session := clients.NewSession()
 	defer session.Close()
@@ -140,7 +140,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 			length += int64(len(op.Value))
 		}
 		if op.Value, err = session.ReadValue(io.MultiReader(bytes.NewReader(op.Value), r.Body), length); err != nil {
-			if errors.Is(err, memcache.ErrTooLarge) && conditionsInOp && op.Kind == unkai.Set && !op.Compare {
+			if errors.Is(err, frontend.ErrTooLarge) && conditionsInOp && op.Kind == unkai.Set && !op.Compare {
 				session.RemoveOldValue(op.Key)
 			}
 			return readValueError(err, maxValue)

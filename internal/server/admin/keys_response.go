@@ -11,7 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/terms"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 	"unkai/internal/store"
 )
 
@@ -126,9 +126,9 @@ func operationError(op *unkai.Op, res *unkai.Result) error {
 
 func readValueError(err error, maxValue int) error {
 	switch {
-	case errors.Is(err, memcache.ErrTooLarge):
+	case errors.Is(err, frontend.ErrTooLarge):
 		return httpError{api.CodeValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
-	case errors.Is(err, memcache.ErrNoBufferMemory):
+	case errors.Is(err, frontend.ErrNoBufferMemory):
 		return httpError{api.CodeOverloaded, err.Error()}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return httpError{api.CodeRequestTimeout, "timed out reading the value"}

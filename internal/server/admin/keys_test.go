@@ -15,7 +15,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/terms"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 	"unkai/internal/store"
 )
 
@@ -25,11 +25,11 @@ type opHandler func(*unkai.Op) unkai.Result
 func (f opHandler) Do(b *unkai.Batch) { b.Results = append(b.Results, f(&b.Ops[len(b.Results)])) }
 
 // startKeyServer starts a server whose operations f handles. The last result is its address.
-func startKeyServer(t *testing.T, f opHandler) (*Server, *memcache.Server, string) {
+func startKeyServer(t *testing.T, f opHandler) (*Server, *frontend.Server, string) {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	clients := memcache.New(memcache.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
-	s := New(Config{Status: fixedStatus(servingStatus()), Clients: func() *memcache.Server { return clients }, Log: log})
+	clients := frontend.New(frontend.Config{Handler: f, Now: func() int64 { return 1 }, MaxValueLen: 1000, Log: log})
+	s := New(Config{Status: fixedStatus(servingStatus()), Clients: func() *frontend.Server { return clients }, Log: log})
 	addr, served := startServing(t, s)
 	t.Cleanup(func() {
 		if err := errors.Join(s.Shutdown(context.Background()), <-served); err != nil {
@@ -141,7 +141,7 @@ func TestTooManyRequestsForKeys(t *testing.T) {
 
 func TestKeysAreUnavailableWhileStarting(t *testing.T) {
 	s := New(Config{
-		Status: fixedStatus(api.Status{State: "starting"}), Clients: func() *memcache.Server { return nil }, Log: slog.New(slog.DiscardHandler),
+		Status: fixedStatus(api.Status{State: "starting"}), Clients: func() *frontend.Server { return nil }, Log: slog.New(slog.DiscardHandler),
 	})
 	if w := doRequest(s, "GET", keysPath+"k"); w.Code != 503 || !strings.Contains(w.Body.String(), "starting") || w.Header().Get("Retry-After") == "" {
 		t.Errorf("%d %s", w.Code, w.Body)

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"unkai/internal/monitor/stats"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 var (
@@ -129,7 +129,7 @@ func TestMetrics(t *testing.T) {
 // stat.
 func TestEveryCountHasAMetric(t *testing.T) {
 	s := servingStatus()
-	s.Clients = stats.Clients(memcache.New(memcache.Config{Now: func() int64 { return 0 }}), 0)
+	s.Clients = stats.Clients(frontend.New(frontend.Config{Now: func() int64 { return 0 }}), 0)
 	for name := range s.Clients.Counts {
 		s.Clients.Counts[name] = -1
 		samples, _ := parseMetrics(t, doRequest(newServer(fixedStatus(s)), "GET", "/metrics").Body.String())

@@ -18,7 +18,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/security/auth"
-	"unkai/internal/server/memcache"
+	"unkai/internal/server/frontend"
 )
 
 // MaxConns is the maximum number of open connections.
@@ -51,7 +51,7 @@ type Config struct {
 	Recoverer api.Recoverer
 	// Clients returns the server that runs key operations, or nil while the node is not serving. If
 	// Clients itself is nil, /v1/keys does not exist.
-	Clients func() *memcache.Server
+	Clients func() *frontend.Server
 	// Backup returns the source of backups, or nil while the node is not serving. If Backup itself
 	// is nil, /v1/backup does not exist.
 	Backup func() BackupSource

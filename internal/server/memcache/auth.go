@@ -2,15 +2,12 @@ package memcache
 
 import (
 	"bytes"
-	"container/list"
-	"crypto/tls"
 	"errors"
-	"strings"
 	"time"
 
-	"unkai"
 	"unkai/internal/core/access"
 	"unkai/internal/security/auth"
+	"unkai/internal/server/frontend"
 )
 
 // maxLoginLen is the maximum length of a client's credentials in bytes.
@@ -25,51 +22,13 @@ const (
 	loginRequired            // No operation runs before a login succeeds
 )
 
-// authState is a client's identity and permissions. It is unused if Config.Guard is nil.
-type authState struct {
-	client        auth.Client
-	grant         *access.Grant // Permissions for the current batch; nil allows everything
-	login         loginState
-	awaitingLogin bool // The connection is in Server.unauthenticated
-	delayClose    bool // See throttleDeniedReads
-	// afterSASL lets the next request choose the protocol, so that text clients can log in with SASL.
-	afterSASL bool
-}
-
-// updateAuth loads the client's permissions before a batch. On a new connection it first identifies
-// the client by its address and TLS certificate.
-func (c *conn) updateAuth() {
-	if c.protocol != unknownProtocol {
-		if c.client.GrantChanged() {
-			c.refreshGrant()
-		}
-		return
-	}
-	var tlsState *tls.ConnectionState
-	if t, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
-		state := t.ConnectionState()
-		tlsState = &state
-	}
-	c.client = c.s.cfg.Guard.NewClient(c.nc.RemoteAddr().String(), tlsState)
-	c.login = loginOptional
-	c.refreshGrant()
-}
-
-// refreshGrant applies the client's current permissions and login state from the next request on.
-func (c *conn) refreshGrant() {
-	c.grant = c.client.Grant()
+// updateLoginState follows a change of the client's identity or permissions.
+func (c *conn) updateLoginState() {
 	switch {
-	case c.client.NeedsLogin():
+	case c.Client.NeedsLogin():
 		c.login = loginRequired
-		return
-	case c.client.Username() != "" || c.login == loginRequired:
+	case c.Client.Username() != "" || c.login == loginRequired:
 		c.login = loginDone
-	}
-	if c.awaitingLogin {
-		c.awaitingLogin = false
-		c.s.mu.Lock()
-		c.s.unauthenticated.remove(c)
-		c.s.mu.Unlock()
 	}
 }
 
@@ -98,7 +57,7 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 		}
 		user, password, found := bytes.Cut(value, []byte(" "))
 		if required || found && c.looksLikeLogin(loginKey, user, password) {
-			c.r += lineLen + len(value) + 2
+			c.Consume(lineLen + len(value) + 2)
 			if !found {
 				c.addLineReply(badLogin)
 				return nil, true, true
@@ -111,7 +70,7 @@ func (c *conn) parseTextLogin(name, rest []byte, lineLen int) (deferred func(), 
 		c.login = loginDone
 		return nil, false, false
 	}
-	c.r += lineLen
+	c.Consume(lineLen)
 	text := unauthenticated
 	switch string(name) {
 	case "get", "gets", "gat", "gats", "mg", "me", "quit":
@@ -159,21 +118,12 @@ func (c *conn) peekLoginValue(name, rest []byte, lineLen int) (value []byte, isL
 
 // authenticate logs the client in and returns the reply text.
 func (c *conn) authenticate(user, password, successReply, failureReply string) string {
-	c.counts[authCmds]++
-	previousUser := c.client.Username()
-	err := c.client.Login(user, password)
-	c.refreshGrant()
-	if err == nil {
+	err := c.Login(user, password)
+	c.updateLoginState()
+	switch {
+	case err == nil:
 		return successReply
-	}
-	c.counts[authErrors]++
-	c.quit = c.quit || previousUser != "" // A failed login must not keep the previous identity
-	if !c.s.cfg.Guard.IsUser(user) {
-		user = "unknown" // Do not log it: it may be the start of a value, or a password
-	}
-	c.s.authFailureLog.warn(c.s, c.nc, "client authentication failed", "user", user, "err", err,
-		"hint", "check the client's username and password; 'unkai user list' shows the users")
-	if errors.Is(err, auth.ErrTooManyLogins) {
+	case errors.Is(err, auth.ErrTooManyLogins):
 		return "SERVER_ERROR " + err.Error()
 	}
 	return failureReply
@@ -184,7 +134,7 @@ func (c *conn) rejectUnauthenticated(text string) {
 	if text != "" {
 		c.appendLine(text)
 	}
-	c.failed, c.quit = true, true
+	c.Abort()
 }
 
 // rejectUnauthenticatedPacket returns a deferred command that closes the connection. It is for
@@ -192,7 +142,7 @@ func (c *conn) rejectUnauthenticated(text string) {
 // requests get an error and the connection stays open, because bmemcached treats a close as a miss.
 func (c *conn) rejectUnauthenticatedPacket(o *opcodeSpec) func() {
 	return func() {
-		c.throttleDeniedReads(&request{format: o.format, quiet: o.quiet}, permissionError("unauthenticated"))
+		c.throttleDeniedReads(&request{format: o.format, quiet: o.quiet}, frontend.PermissionError("unauthenticated"))
 		c.rejectUnauthenticated("")
 	}
 }
@@ -202,10 +152,8 @@ func (c *conn) rejectUnauthenticatedPacket(o *opcodeSpec) func() {
 func (c *conn) handleSASLList(req *request) {
 	const mechanisms = "PLAIN"
 	c.appendPacketHeader(req, success, 0, 0, len(mechanisms), c.clusterFingerprint())
-	c.out = append(c.out, mechanisms...)
-	if c.shouldFlush() && !c.flush() {
-		c.quit = true
-	}
+	c.Out = append(c.Out, mechanisms...)
+	c.FlushIfFull()
 }
 
 func (c *conn) clusterFingerprint() uint64 {
@@ -232,49 +180,19 @@ func (c *conn) handleSASL(req *request, body []byte) {
 	}
 }
 
-// executePermitted runs the pending operations up to the first one that the client may not perform.
-// If that is the next one, it fails that operation instead.
-func (c *conn) executePermitted() {
-	b := &c.batch
-	all, first := b.Ops, len(b.Results)
-	last := first
-	for last < len(all) && c.grant.AllowsOp(&all[last]) {
-		last++
-	}
-	if last == first {
-		required := strings.Join(access.RequiredPermissions(&all[first]).Names(), " and ")
-		b.Results = append(b.Results, *c.deniedResult(required + " this key"))
-		return
-	}
-	b.Ops = all[:last]
-	c.s.cfg.Handler.Do(b)
-	b.Ops = all
-}
-
-// deniedResult returns the result for an action that the client has no permission for.
-func (c *conn) deniedResult(action string) *unkai.Result {
-	subject := "an unauthenticated client"
-	if name := c.client.Username(); name != "" {
-		subject = "user " + name
-	}
-	return &unkai.Result{Status: unkai.Failed, Err: permissionError(subject + " may not " + action)}
-}
-
-type permissionError string
-
-func (d permissionError) Error() string { return string(d) }
-
 // throttleDeniedReads delays closing the connection if many quiet reads were denied recently. Dalli
 // reconnects and retries a multi-get as soon as its connection closes, without limit.
 func (c *conn) throttleDeniedReads(req *request, err error) {
-	var denied permissionError
+	var denied frontend.PermissionError
 	if !req.quiet || !req.format.isRead() || !errors.As(err, &denied) {
 		return
 	}
 	now := time.Now().UnixNano()
 	backlogEnd := max(c.s.deniedBacklogEnd.Load(), now) + int64(deniedCloseDelay/4)
 	c.s.deniedBacklogEnd.Store(backlogEnd) // A lost concurrent update is harmless
-	c.delayClose = backlogEnd-now > int64(deniedCloseDelay)
+	if backlogEnd-now > int64(deniedCloseDelay) {
+		c.CloseDelay = deniedCloseDelay
+	}
 }
 
 // deniedCloseDelay exceeds Dalli's default timeout, after which Dalli stops retrying.
@@ -285,54 +203,13 @@ const deniedCloseDelay = 2 * time.Second
 func (c *conn) checkStatsPermission(section string) error {
 	required := access.Monitor
 	switch {
-	case c.grant == nil, section == "":
+	case c.Grant == nil, section == "":
 		return nil
 	case section == "reset":
 		required = access.Operate
 	}
-	if c.grant.Has(required) {
+	if c.Grant.Has(required) {
 		return nil
 	}
-	return c.deniedResult(required.String()).Err
-}
-
-// loginQueue holds the connections that have not logged in yet, oldest first.
-type loginQueue struct {
-	order    list.List
-	elements map[*conn]*list.Element
-}
-
-func (q *loginQueue) remove(c *conn) {
-	if e := q.elements[c]; e != nil {
-		q.order.Remove(e)
-		delete(q.elements, c)
-	}
-}
-
-// trackUnauthenticated adds a new connection to s.unauthenticated if authentication is required.
-// s.mu must be held.
-func (s *Server) trackUnauthenticated(c *conn) {
-	if s.cfg.Guard == nil || !s.cfg.Guard.AuthRequired() {
-		return
-	}
-	c.awaitingLogin = true
-	if s.unauthenticated.elements == nil {
-		s.unauthenticated.elements = map[*conn]*list.Element{}
-	}
-	s.unauthenticated.elements[c] = s.unauthenticated.order.PushBack(c)
-}
-
-// evictUnauthenticated frees a connection slot by closing the oldest connection that has not logged
-// in. It returns false if there is none. s.mu must be held.
-func (s *Server) evictUnauthenticated() bool {
-	first := s.unauthenticated.order.Front()
-	if first == nil {
-		return false
-	}
-	c := first.Value.(*conn)
-	s.unauthenticated.remove(c)
-	delete(s.conns, c)
-	s.total.rejected.Add(1)
-	c.forceClose() // The connection's goroutine notices when its read fails
-	return true
+	return c.DeniedResult(required.String()).Err
 }

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/access"
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
+	"unkai/internal/server/frontend"
 )
 
 // testUsers manages the users in a test server's topology.
@@ -50,7 +51,7 @@ func (p *testUsers) setAuthRequired(required bool) {
 
 // startAuthServer starts a server that requires authentication. The user ops may do everything. The
 // user app may only read and write keys with the prefix "cart:".
-func startAuthServer(t testing.TB, configure func(*Config)) (*testServer, *testUsers) {
+func startAuthServer(t testing.TB, configure func(*frontend.Config)) (*testServer, *testUsers) {
 	t.Helper()
 	p := &testUsers{t: t}
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
@@ -58,7 +59,7 @@ func startAuthServer(t testing.TB, configure func(*Config)) (*testServer, *testU
 	p.update(func(t *topology.Topology) (topology.Topology, error) {
 		return t.RaiseFeatureLevel(topology.MaxFeatureLevel)
 	})
-	h := startServer(t, func(c *Config) {
+	h := startServer(t, func(c *frontend.Config) {
 		c.Guard = auth.New(auth.Config{Topology: p.top.Load})
 		if configure != nil {
 			configure(c)
@@ -216,7 +217,7 @@ func TestPermissionChangesApplyToOpenConnections(t *testing.T) {
 
 // At the connection limit, a new connection replaces one that has not logged in.
 func TestUnauthenticatedConnectionsAreEvicted(t *testing.T) {
-	h, _ := startAuthServer(t, func(c *Config) { c.MaxConns = 10 })
+	h, _ := startAuthServer(t, func(c *frontend.Config) { c.MaxConns = 10 })
 	var loggedIn, unauthenticated []*client
 	for range 5 {
 		c := h.dial(t)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // hitHandler returns one fixed value for every get and stores nothing.
@@ -52,16 +53,14 @@ func withKey(f frame) string {
 
 // BenchmarkProcessBatch measures a connection's work per operation, without system calls.
 func BenchmarkProcessBatch(b *testing.B) {
-	s := New(Config{Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxValueLen: 1 << 20})
+	s := frontend.New(frontend.Config{Handler: hitHandler{make([]byte, 100)}, Now: func() int64 { return testNow }, MaxConns: 100, MaxValueLen: 1 << 20})
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
-			c := newConn(s, &scriptedConn{})
-			c.buf = pipelineOf16(r.text)
+			run := startRepeater(b, s, pipelineOf16(r.text))
 			b.ReportAllocs()
 			for n := 0; b.Loop(); n++ {
 				if n%16 == 0 {
-					c.r, c.w, c.out = 0, len(c.buf), c.out[:0]
-					c.processBatch()
+					run()
 				}
 			}
 		})
@@ -72,7 +71,7 @@ func BenchmarkProcessBatch(b *testing.B) {
 func BenchmarkPipelined(b *testing.B) {
 	for _, r := range benchRequests {
 		b.Run(r.name, func(b *testing.B) {
-			h := startServer(b, func(c *Config) { c.Handler = hitHandler{make([]byte, 100)} })
+			h := startServer(b, func(c *frontend.Config) { c.Handler = hitHandler{make([]byte, 100)} })
 			in := pipelineOf16(r.text)
 			c := h.dial(b)
 			c.send(string(in))

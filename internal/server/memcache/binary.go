@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // A binary request is a 24-byte header with the lengths of the extras, key and value, which follow
@@ -96,7 +97,7 @@ func (o *opcodeSpec) allowsLengths(code byte, extras, key, value int) bool {
 // parsePacket parses one binary request. Its results are those of parseRequest.
 func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	if data[0] != requestMagic {
-		c.quit = true // The next request cannot be located; memcached closes too
+		c.Quit = true // The next request cannot be located; memcached closes too
 		return nil, false
 	}
 	if len(data) < headerLen {
@@ -135,7 +136,7 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 		if isSet && len(data) < keyEnd {
 			return nil, false
 		}
-		c.counts[storeTooLarge]++
+		c.Counts[frontend.StoreTooLarge]++
 		c.rejectPacket(req, valueTooLarge, int(bodyLen))
 		if isSet {
 			c.removeOldValue(data[keyEnd-keyLen : keyEnd : keyEnd])
@@ -144,11 +145,11 @@ func (c *conn) parsePacket(data []byte) (deferred func(), complete bool) {
 	}
 	total := headerLen + int(bodyLen)
 	if len(data) < total {
-		c.need, c.noMemoryReply = total, req
+		c.Need, c.noMemoryReply = total, req
 		c.noMemoryReply.status = outOfMemory
 		return nil, false
 	}
-	c.r += total
+	c.Consume(total)
 	payload := data[headerLen:total:total]
 	if o.format == formatPlainPacket {
 		return c.parseControlPacket(req, payload), true
@@ -215,7 +216,7 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 		req, payload := req, payload
 		return func() { c.handleSASL(&req, payload) }
 	case opQuit, opQuitQ:
-		c.quit = true
+		c.Quit = true
 	case opVersion:
 		req.text = protocolVersion
 	}
@@ -226,14 +227,14 @@ func (c *conn) parseControlPacket(req request, payload []byte) (deferred func())
 }
 
 func (c *conn) addPacketReply(req request) {
-	req.firstOp = len(c.batch.Ops)
+	req.firstOp = len(c.Batch.Ops)
 	c.requests = append(c.requests, req)
 }
 
 func (c *conn) rejectPacket(req request, status status, body int) {
 	req.status = status
-	c.r += headerLen
-	c.skip = body
+	c.Consume(headerLen)
+	c.Skip = body
 	c.addPacketReply(req)
 }
 
@@ -242,5 +243,5 @@ func (c *conn) rejectPacket(req request, status status, body int) {
 func (c *conn) rejectMalformedPacket(req request, status status) {
 	req.status = status
 	c.addPacketReply(req)
-	c.quit = true
+	c.Quit = true
 }

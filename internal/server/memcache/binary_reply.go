@@ -37,11 +37,11 @@ var statusTexts = [256]string{
 
 // appendPacketHeader appends a reply header. The body length includes the extras and the key.
 func (c *conn) appendPacketHeader(req *request, s status, extras, key, body int, cas uint64) {
-	out := c.out
+	out := c.Out
 	out = append(out, responseMagic, req.opcode, byte(key>>8), byte(key), byte(extras), 0, 0, byte(s))
 	out = binary.BigEndian.AppendUint32(out, uint32(body))
 	out = binary.BigEndian.AppendUint32(out, req.opaque)
-	c.out = binary.BigEndian.AppendUint64(out, cas)
+	c.Out = binary.BigEndian.AppendUint64(out, cas)
 }
 
 // appendTextPacket appends a reply whose body is text, or the status's message if text is empty.
@@ -50,7 +50,7 @@ func (c *conn) appendTextPacket(req *request, s status, text string) {
 		text = statusTexts[s]
 	}
 	c.appendPacketHeader(req, s, 0, 0, len(text), 0)
-	c.out = append(c.out, text...)
+	c.Out = append(c.Out, text...)
 }
 
 func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) {
@@ -59,20 +59,20 @@ func (c *conn) appendPacketReply(req *request, op *unkai.Op, res *unkai.Result) 
 	case res.Status != unkai.OK && isGet && req.quiet, res.Status == unkai.OK && !isGet && req.quiet:
 	case res.Status != unkai.OK && len(req.key) > 0:
 		c.appendPacketHeader(req, keyNotFound, 0, len(req.key), len(req.key), 0)
-		c.out = append(c.out, req.key...)
+		c.Out = append(c.Out, req.key...)
 	case res.Status != unkai.OK:
 		c.appendTextPacket(req, binaryStatus(op, res.Status), "")
 	case isGet:
 		c.appendPacketHeader(req, success, 4, len(req.key), 4+len(req.key)+len(res.Item.Value), res.Item.CAS)
-		c.out = binary.BigEndian.AppendUint32(c.out, res.Item.Flags)
-		c.out = append(c.out, req.key...)
-		c.appendValue(res.Item.Value)
+		c.Out = binary.BigEndian.AppendUint32(c.Out, res.Item.Flags)
+		c.Out = append(c.Out, req.key...)
+		c.AppendValue(res.Item.Value)
 	case req.format == formatTouchedPacket:
 		c.appendPacketHeader(req, success, 4, 0, 4, res.Item.CAS)
-		c.out = binary.BigEndian.AppendUint32(c.out, res.Item.Flags)
+		c.Out = binary.BigEndian.AppendUint32(c.Out, res.Item.Flags)
 	case req.format == formatNumberPacket:
 		c.appendPacketHeader(req, success, 0, 0, 8, res.Item.CAS)
-		c.out = binary.BigEndian.AppendUint64(c.out, res.Number)
+		c.Out = binary.BigEndian.AppendUint64(c.Out, res.Number)
 	default:
 		c.appendPacketHeader(req, success, 0, 0, 0, res.Item.CAS)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // frame is a request or reply of the binary protocol.
@@ -111,7 +112,7 @@ func TestInvalidLengthsCloseConnection(t *testing.T) {
 }
 
 func TestRejectedPacketsAreSkipped(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxValueLen = 1000 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxValueLen = 1000 })
 	c := h.dial(t)
 	big := strings.Repeat("x", 50_000)
 	c.send(encodeRequests(
@@ -127,7 +128,7 @@ func TestRejectedPacketsAreSkipped(t *testing.T) {
 }
 
 func TestBinaryWriteRejectedAtBufferLimit(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
 	big := frame{op: opSet, extras: noExtras, key: "k", value: strings.Repeat("v", 200_000), opaque: 7}
 	c := h.dial(t)
 	c.send(encodeRequests(big, frame{op: opNoop}))
@@ -141,7 +142,7 @@ func TestBinaryWriteRejectedAtBufferLimit(t *testing.T) {
 // As in the text protocol, the connection closes where client libraries would skip an error or
 // treat it as a miss.
 func TestBinaryFailures(t *testing.T) {
-	h := startFailingServer(t, func(c *Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
+	h := startFailingServer(t, func(c *frontend.Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
 	good := frame{op: opGet, key: "good"}
 	found := frame{op: opGet, extras: "\x00\x00\x00\x00", value: "1", cas: 1}
 	for _, f := range []frame{

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // fixedValueHandler returns the same value for every operation, and pauses at the batch's limit.
@@ -45,42 +46,40 @@ func (w *hookedConn) Write(b []byte) (int, error) {
 // No matter how much a client requests at once, the connection buffers little of it at a time and
 // charges that to the budget.
 func TestRepliesAreBounded(t *testing.T) {
-	for _, n := range []int{100, 5_000, smallBuffer - 1, smallBuffer, 1 << 20} {
+	for _, n := range []int{100, 5_000, frontend.SmallBuffer - 1, frontend.SmallBuffer, 1 << 20} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			value := bytes.Repeat([]byte("v"), n)
-			s := New(Config{Handler: fixedValueHandler{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
-			w := &hookedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\n", maxOps))}}}
+			s := frontend.New(frontend.Config{Handler: fixedValueHandler{value}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+			w := &hookedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\n", frontend.MaxOps))}}}
 			c := newConn(s, w)
 			w.onWrite = func() {
-				if len(c.out) > flushThreshold+2*smallBuffer {
-					t.Fatalf("%d bytes of replies wait", len(c.out))
+				if len(c.Out) > flushThreshold+2*frontend.SmallBuffer {
+					t.Fatalf("%d bytes of replies wait", len(c.Out))
 				}
-				if size := cap(c.batch.Values); size > 2*maxBatchValueBytes+2*n {
+				if size := cap(c.Batch.Values); size > 2*maxBatchValueBytes+2*n {
 					t.Fatalf("%d bytes of values are held", size)
 				}
-				minCharge := cap(c.out) + cap(c.batch.Values) - 2*smallBuffer - flushThreshold
-				if charged := s.cfg.MaxBufferBytes - s.budget.available.Load(); charged < int64(minCharge) {
+				minCharge := cap(c.Out) + cap(c.Batch.Values) - 2*frontend.SmallBuffer - flushThreshold
+				if charged := s.Stats().BufferBytes; charged < int64(minCharge) {
 					t.Fatalf("%d bytes are charged, for at least %d", charged, minCharge)
 				}
 			}
-			s.active.Add(1)
 			c.serve()
-			want := strings.Repeat(fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", n, value), maxOps)
+			want := strings.Repeat(fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", n, value), frontend.MaxOps)
 			if got := w.out.String(); got != want {
 				t.Fatalf("%d bytes, want %d", len(got), len(want))
 			}
-			if left := s.budget.available.Load(); left != s.cfg.MaxBufferBytes {
-				t.Errorf("%d bytes were not given back", s.cfg.MaxBufferBytes-left)
+			if left := s.Stats().BufferBytes; left != 0 {
+				t.Errorf("%d bytes were not given back", left)
 			}
 		})
 	}
 }
 
 func TestSmallRepliesAreOneWrite(t *testing.T) {
-	s := New(Config{Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
-	p := &scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\nmg k v\r\n", maxOps))}}
+	s := frontend.New(frontend.Config{Handler: fixedValueHandler{[]byte("value")}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
+	p := &scriptedConn{in: [][]byte{[]byte(strings.Repeat("get k\r\nmg k v\r\n", frontend.MaxOps))}}
 	c := newConn(s, p)
-	s.active.Add(1)
 	c.serve()
 	if p.writes != 1 {
 		t.Errorf("%d writes", p.writes)
@@ -88,7 +87,7 @@ func TestSmallRepliesAreOneWrite(t *testing.T) {
 }
 
 func TestWriteRejectedAtBufferLimit(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
 	value := strings.Repeat("v", 200_000)
 	c := h.dial(t)
 	c.send("cas k 0 0 200000 1\r\n" + value + "\r\nms k 200000\r\n" + value + "\r\nmn\r\n")
@@ -106,7 +105,7 @@ func TestWriteRejectedAtBufferLimit(t *testing.T) {
 
 // A read fails if its value exceeds the budget. Later reads of small values succeed.
 func TestReadFailsAtBufferLimit(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
 	h.handler.items["big"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
 	h.handler.items["small"] = unkai.Item{Value: []byte("s"), CAS: 1}
 	c := h.dial(t)
@@ -119,7 +118,7 @@ func TestReadFailsAtBufferLimit(t *testing.T) {
 
 // Many connections can share a small budget if they use it one at a time.
 func TestIdleConnectionsKeepLittle(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 1 << 20 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 1 << 20 })
 	h.handler.items["k"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
 	reply := fmt.Sprintf("VALUE k 0 200000\r\n%s\r\nEND\r\n", make([]byte, 200_000))
 	for range 20 {
@@ -133,35 +132,34 @@ func TestIdleConnectionsKeepLittle(t *testing.T) {
 // none of them.
 func TestWaitingConnectionsHoldNothing(t *testing.T) {
 	value := strings.Repeat("v", 100_000)
-	s := New(Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+	s := frontend.New(frontend.Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
 	w := &hookedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"), []byte("mg k v\r\n")}}}
 	c := newConn(s, w)
 	waited := 0
-	used := c.workspace
-	w.onWrite = func() { used = c.workspace }
+	used := new(frontend.Workspace)
+	w.onWrite = func() { used = c.Workspace }
 	w.onRead = func() {
 		if c.workspace != nil {
 			t.Error("the connection holds a workspace while reading")
 		}
-		if c.w > 0 || c.skip > 0 {
+		if len(c.Input()) > 0 || c.Skip > 0 {
 			return // Waiting for the rest of a request
 		}
 		waited++
-		if c.charged != 0 || s.budget.available.Load() != s.cfg.MaxBufferBytes {
-			t.Errorf("the idle connection holds %d bytes", c.charged)
+		if n := s.Stats().BufferBytes; n != 0 {
+			t.Errorf("the idle connection holds %d bytes", n)
 		}
-		for _, op := range used.batch.Ops[:cap(used.batch.Ops)] {
-			if len(op.Value) > smallBuffer {
+		for _, op := range used.Batch.Ops[:cap(used.Batch.Ops)] {
+			if len(op.Value) > frontend.SmallBuffer {
 				t.Error("the workspace still references a value")
 			}
 		}
-		for _, res := range used.batch.Results[:cap(used.batch.Results)] {
-			if len(res.Item.Value) > smallBuffer {
+		for _, res := range used.Batch.Results[:cap(used.Batch.Results)] {
+			if len(res.Item.Value) > frontend.SmallBuffer {
 				t.Error("the workspace still references a result")
 			}
 		}
 	}
-	s.active.Add(1)
 	c.serve()
 	if waited != 4 {
 		t.Errorf("got %d idle reads, want 4", waited)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // parseLRUCrawler parses the lru_crawler command. For metadump and mgdump it returns a deferred
@@ -44,31 +45,31 @@ func (c *conn) parseLRUCrawler(rest []byte) func() {
 // 0. It holds one page of keys at a time. After an error it closes the connection, so that the
 // client cannot mistake a partial list for a complete one.
 func (c *conn) dumpKeys(appendLine func(out []byte, entry *unkai.Listed) []byte, end string, limit int) error {
-	prefixes, ok := c.authorizeListing(nil, false)
+	prefixes, ok := c.AuthorizeListing(nil, false)
 	if !ok {
-		c.appendLine("CLIENT_ERROR " + c.deniedResult("read").Err.Error())
+		c.appendLine("CLIENT_ERROR " + c.DeniedResult("read").Err.Error())
 		return nil
 	}
 	written := 0
 	for query := (unkai.List{Prefixes: prefixes, Limit: min(limit, dumpPageSize)}); ; {
 		page, err := c.s.cfg.Lister.ListPage(context.Background(), &query)
-		if err == nil && c.draining.Load() {
-			err = errShutdown
+		if err == nil && c.IsDraining() {
+			err = frontend.ErrShutdown
 		}
 		if err != nil {
-			c.quit = true
+			c.Quit = true
 			return err
 		}
 		for i := range page.Keys {
-			before := len(c.out)
-			if c.out = appendLine(c.out, &page.Keys[i]); len(c.out) > before {
+			before := len(c.Out)
+			if c.Out = appendLine(c.Out, &page.Keys[i]); len(c.Out) > before {
 				written++
 			}
 			if limit > 0 && written == limit {
 				page.Done = true
 				break
 			}
-			if len(c.out) >= flushThreshold && !c.flush() {
+			if !c.FlushIfFull() {
 				return nil
 			}
 		}

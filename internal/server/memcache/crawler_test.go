@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/server/frontend"
 )
 
 // fakeLister lists one key per page.
@@ -37,7 +38,7 @@ func (*fakeLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error)
 
 func TestLRUCrawlerListsKeys(t *testing.T) {
 	lister := &fakeLister{keys: []string{"cart:7", "a%b", "with space", "\xff"}}
-	c := startServer(t, func(c *Config) { c.Lister = lister }).dial(t)
+	c := startServer(t, func(c *frontend.Config) { c.Lister = lister }).dial(t)
 	c.send("lru_crawler metadump all\r\nmn\r\n")
 	c.want("key=cart%3A7 exp=-1 la=0 cas=7 fetch=no cls=1 size=9\nkey=a%25b exp=5 la=0 cas=7 fetch=no cls=1 size=6\n" +
 		"key=with%20space exp=10 la=0 cas=7 fetch=no cls=1 size=13\nkey=%FF exp=15 la=0 cas=7 fetch=no cls=1 size=4\nEND\r\nMN\r\n")
@@ -54,7 +55,7 @@ func TestLRUCrawlerListsKeys(t *testing.T) {
 }
 
 func TestLRUCrawlerListsOnlyReadableKeys(t *testing.T) {
-	h, p := startAuthServer(t, func(c *Config) { c.Lister = &fakeLister{keys: []string{"cart:7", "stock:1", "cart:8"}} })
+	h, p := startAuthServer(t, func(c *frontend.Config) { c.Lister = &fakeLister{keys: []string{"cart:7", "stock:1", "cart:8"}} })
 	p.setUser("watch", "word", access.Monitor)
 	for name, want := range map[string]string{
 		"app word":   "mg cart:7\r\nmg cart:8\r\nEN\r\n",

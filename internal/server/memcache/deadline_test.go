@@ -6,22 +6,22 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // newPipeServer returns a server and an in-memory client connection, for use with synctest.
-func newPipeServer(t *testing.T, h Handler) (*Server, net.Conn) {
+func newPipeServer(t *testing.T, h frontend.Handler) (*frontend.Server, net.Conn) {
 	t.Helper()
-	s := New(Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test", MaxConns: 1, MaxValueLen: 64 << 20})
+	s := frontend.New(frontend.Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test", MaxConns: 1, MaxValueLen: 64 << 20})
 	client, server := net.Pipe()
 	t.Cleanup(func() { _ = client.Close() })
-	s.startConn(server)
+	go newConn(s, server).serve()
 	return s, client
 }
 
@@ -124,43 +124,6 @@ func TestShutdownGivesUpOnHungHandler(t *testing.T) {
 			t.Errorf("Shutdown took %v", elapsed)
 		}
 		close(h)
-	})
-}
-
-// deadlineConn is a scriptedConn that enforces its write deadline.
-type deadlineConn struct {
-	scriptedConn
-	writeDeadline time.Time
-}
-
-func (c *deadlineConn) SetWriteDeadline(t time.Time) error {
-	c.writeDeadline = t
-	return nil
-}
-
-func (c *deadlineConn) Write(b []byte) (int, error) {
-	if !c.writeDeadline.IsZero() && !time.Now().Before(c.writeDeadline) {
-		return 0, os.ErrDeadlineExceeded
-	}
-	return c.scriptedConn.Write(b)
-}
-
-// The deadline of a large reply must not fail a later small one.
-func TestWriteDeadlineIsRenewedAfterLargeReply(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), Version: "test"})
-		p := &deadlineConn{}
-		c := newConn(s, p)
-		for _, n := range []int{10, 100_000, 10, 10, 100_000, 10} {
-			c.out = append(c.out, make([]byte, n)...)
-			if !c.flush() {
-				t.Fatalf("%d bytes were not written", n)
-			}
-			time.Sleep(61 * time.Second)
-		}
-		if p.out.Len() != 200_040 {
-			t.Errorf("%d bytes", p.out.Len())
-		}
 	})
 }
 

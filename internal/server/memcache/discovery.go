@@ -42,9 +42,7 @@ func (c *conn) handleRoutes(knownVersion uint64) {
 	}
 	c.appendLine(fmt.Sprintf("VA %d", len(block)))
 	c.appendDataBlock(block)
-	if !c.flush() { // Pipelined requests must not accumulate tables
-		c.quit = true
-	}
+	c.Flush() // Pipelined requests must not accumulate tables
 }
 
 // parseConfig parses "config get cluster", the auto-discovery command of Amazon ElastiCache.
@@ -64,9 +62,7 @@ func (c *conn) handleClusterConfig() {
 		return
 	}
 	c.appendLine(fmt.Sprintf("CONFIG cluster 0 %d\r\n%s\r\nEND", len(body), body))
-	if !c.flush() {
-		c.quit = true
-	}
+	c.Flush()
 }
 
 // handleBinaryConfig replies like a binary get of an item whose flags are 0.
@@ -79,17 +75,15 @@ func (c *conn) handleBinaryConfig(req *request, name string) {
 		c.appendTextPacket(req, internalError, err.Error())
 	default:
 		c.appendPacketHeader(req, success, len(flags), 0, len(flags)+len(body), 0)
-		c.out = append(c.out, flags+body...)
+		c.Out = append(c.Out, flags+body...)
 	}
-	if !c.flush() {
-		c.quit = true
-	}
+	c.Flush()
 }
 
 // formatClusterConfig lists the live nodes. A gateway lists only itself, so that its clients do not
 // bypass it.
 func (c *conn) formatClusterConfig() (string, error) {
-	local, err := netip.ParseAddrPort(c.nc.LocalAddr().String())
+	local, err := netip.ParseAddrPort(c.NetConn().LocalAddr().String())
 	if err != nil {
 		return "", errors.New("auto-discovery requires a TCP connection")
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // A request sent during shutdown gets its reply, and the connection closes right after it.
@@ -34,7 +34,7 @@ func TestRequestDuringShutdownGetsReply(t *testing.T) {
 		{"the rest of one", "set a 0 0 3\r\nx", []string{"yz\r\n"}, 700 * time.Millisecond, "STORED\r\n", [2]time.Duration{700 * time.Millisecond, 700 * time.Millisecond}},
 		{"never the rest", "set a 0 0 3\r\nx", nil, 0, "", [2]time.Duration{drainIdleTime + drainTimeout, drainIdleTime + drainTimeout}},
 		{"several at once, and more", "", []string{"get a\r\nget b\r\n", "get c\r\nget d\r\n"}, 60 * time.Millisecond, "END\r\nEND\r\nEND\r\nEND\r\n", [2]time.Duration{120*time.Millisecond + drainIdleTime + finalReadTimeout, 120*time.Millisecond + drainIdleTime + finalReadTimeout}},
-		{"more than a batch, and more", "", []string{strings.Repeat("get a\r\n", maxOps), "get b\r\n"}, 60 * time.Millisecond, strings.Repeat("END\r\n", maxOps+1), [2]time.Duration{120 * time.Millisecond, 120 * time.Millisecond}},
+		{"more than a batch, and more", "", []string{strings.Repeat("get a\r\n", frontend.MaxOps), "get b\r\n"}, 60 * time.Millisecond, strings.Repeat("END\r\n", frontend.MaxOps+1), [2]time.Duration{120 * time.Millisecond, 120 * time.Millisecond}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -98,60 +98,6 @@ func TestDrainTimesOutForBusyClient(t *testing.T) {
 			t.Errorf("Shutdown took %v", elapsed)
 		}
 	})
-}
-
-// pausedConn simulates a process that was paused past its read deadline: the first read times out
-// although input has arrived.
-type pausedConn struct {
-	scriptedConn
-	resumed bool
-}
-
-func (s *pausedConn) Read(b []byte) (int, error) {
-	if !s.resumed {
-		s.resumed = true
-		return 0, os.ErrDeadlineExceeded
-	}
-	return s.scriptedConn.Read(b)
-}
-
-func TestRequestDuringProcessPauseGetsReply(t *testing.T) {
-	s := New(Config{Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
-	p := &pausedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("get a\r\n")}}}
-	c := newConn(s, p)
-	c.startDrain()
-	s.active.Add(1)
-	c.serve()
-	if got := p.out.String(); got != "END\r\n" {
-		t.Errorf("%q", got)
-	}
-}
-
-// lateDrainConn simulates a drain that starts just after the first reply was sent.
-type lateDrainConn struct {
-	scriptedConn
-	startDrain func()
-}
-
-func (s *lateDrainConn) Write(b []byte) (int, error) {
-	defer s.startDrain()
-	return s.scriptedConn.Write(b)
-}
-
-// A client that got its reply before the drain started may already have sent its next request.
-func TestRequestAfterEarlierReplyIsServedDuringDrain(t *testing.T) {
-	for _, size := range []int{1, 1 << 20} { // A reply with a large value is sent earlier
-		items := map[string]unkai.Item{"a": {Value: make([]byte, size), CAS: 1}}
-		s := New(Config{Handler: &mapHandler{items: items}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
-		nc := &lateDrainConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("get a\r\n"), []byte("get b\r\n")}}}
-		c := newConn(s, nc)
-		nc.startDrain = c.startDrain
-		s.active.Add(1)
-		c.serve()
-		if got := nc.out.String(); len(got) < size || !strings.HasSuffix(got, "END\r\nEND\r\n") {
-			t.Errorf("value of %d bytes: got %q, want two replies", size, truncate(got))
-		}
-	}
 }
 
 // waitForClose reports whether the connection closes within timeout. It checks twice, because the

@@ -3,10 +3,8 @@ package memcache
 import (
 	"errors"
 	"testing"
-	"time"
 
 	"unkai"
-	"unkai/internal/test/testenv"
 )
 
 func TestEachOperationIsObservedOnce(t *testing.T) {
@@ -23,13 +21,5 @@ func TestEachOperationIsObservedOnce(t *testing.T) {
 		if got.Count() != want[kind] {
 			t.Errorf("observed %d %v operations, want %d", got.Count(), unkai.Kind(kind), want[kind])
 		}
-	}
-}
-
-func TestObservingDoesNotAllocate(t *testing.T) {
-	testenv.SkipAllocsUnderRace(t)
-	h, ops := new(durations), make([]unkai.Op, 10)
-	if n := testing.AllocsPerRun(10, func() { h.observe(ops, time.Millisecond) }); n != 0 {
-		t.Errorf("got %v allocations per batch", n)
 	}
 }

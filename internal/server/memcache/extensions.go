@@ -3,10 +3,8 @@ package memcache
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"math"
 	"strconv"
-	"time"
 
 	"unkai"
 	"unkai/internal/core/terms"
@@ -29,7 +27,7 @@ func (c *conn) parseExtensions(rest []byte) func() {
 		if c.s.cfg.ClusterID != nil {
 			clusterID = c.s.cfg.ClusterID()
 		}
-		c.extended = true
+		c.extended, c.DrainNotice = true, "CLOSING\r\n"
 		c.appendLine(fmt.Sprintf("OK @%d %d %d %d", c.s.cfg.Now(), clusterID, extensionsRevision, c.clusterFingerprint()))
 	}
 }
@@ -61,10 +59,10 @@ func appendTime(out []byte, expiry int64) []byte {
 
 // appendTTLFlag appends the return flag t.
 func (c *conn) appendTTLFlag(expiry int64) {
-	if c.out = append(c.out, " t"...); c.extended && expiry != 0 {
-		c.out = appendTime(c.out, expiry)
+	if c.Out = append(c.Out, " t"...); c.extended && expiry != 0 {
+		c.Out = appendTime(c.Out, expiry)
 	} else {
-		c.out = strconv.AppendInt(c.out, remainingTTL(expiry, c.s.cfg.Now()), 10)
+		c.Out = strconv.AppendInt(c.Out, remainingTTL(expiry, c.s.cfg.Now()), 10)
 	}
 }
 
@@ -107,22 +105,8 @@ func valuesBlockLen(op *unkai.Op, res *unkai.Result) (n int) {
 // appendValuesBlock appends the data block of mg with the V flag, which ms with V accepts.
 func (c *conn) appendValuesBlock(op *unkai.Op, res *unkai.Result) {
 	visitValues(op, res, func(header, explicit, value []byte) {
-		c.out = append(append(c.out, header...), explicit...)
+		c.Out = append(append(c.Out, header...), explicit...)
 		c.appendDataBlock(value)
 	})
 	c.appendLine("")
-}
-
-// announceClose tells a client that the requests without a reply will never run, so that it can
-// send them to another server. It must follow all replies.
-func (c *conn) announceClose() {
-	c.writeMu.Lock() // The previous reply may still be queued
-	err := c.nc.SetWriteDeadline(time.Now().Add(drainTimeout))
-	if err == nil {
-		_, err = io.WriteString(c.nc, "CLOSING\r\n")
-	}
-	c.writeMu.Unlock()
-	if err == nil {
-		c.halfClose()
-	}
 }

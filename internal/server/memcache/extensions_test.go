@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/routes"
+	"unkai/internal/server/frontend"
 )
 
 func dialExtended(t *testing.T, s *testServer) *client {
@@ -50,7 +51,7 @@ func TestShutdownIsAnnounced(t *testing.T) {
 }
 
 func TestClusterConfig(t *testing.T) {
-	c := startServer(t, func(cfg *Config) {
+	c := startServer(t, func(cfg *frontend.Config) {
 		cfg.Routes = func() *routes.Table {
 			return &routes.Table{Version: 3, DiscoveryVersion: 12, Nodes: []routes.Node{
 				{Host: "db1", IP: "10.0.0.1", Port: 11211, Live: true}, {Port: 11212, Live: true}, {IP: "10.0.0.3", Port: 11211},
@@ -75,14 +76,14 @@ func TestClusterConfig(t *testing.T) {
 }
 
 // echoLister returns one key that is the query's prefix, with the first condition as its value.
-type echoLister struct{ Lister }
+type echoLister struct{ frontend.Lister }
 
 func (echoLister) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
 	return unkai.Page{Next: q.First + 1, Keys: []unkai.Listed{{Key: q.Prefixes[0], Item: unkai.Item{Value: []byte(q.Where[0]), CAS: 9}}}}, nil
 }
 
 func TestList(t *testing.T) {
-	c := startServer(t, func(cfg *Config) { cfg.Lister = echoLister{} }).dial(t)
+	c := startServer(t, func(cfg *frontend.Config) { cfg.Lister = echoLister{} }).dial(t)
 	for query, want := range map[string]string{
 		"prefix=a+b&where=n%3D1&values=1&cursor=4": "KEY YSBi 3 0 0 9\r\nn=1\r\nNEXT 5\r\n",
 		"cursor=x": "CLIENT_ERROR invalid query: invalid or repeated parameter cursor\r\n",

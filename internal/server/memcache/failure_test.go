@@ -9,10 +9,11 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // startFailingServer starts a server on which every operation on the key "bad" fails.
-func startFailingServer(t *testing.T, configure func(*Config)) *testServer {
+func startFailingServer(t *testing.T, configure func(*frontend.Config)) *testServer {
 	t.Helper()
 	h := startServer(t, configure)
 	h.handler.items["good"] = unkai.Item{Value: []byte("1"), CAS: 1}
@@ -31,7 +32,7 @@ func TestFailedReadClosesConnection(t *testing.T) {
 		{"gets bad good\r\n", ""},
 		{"gat 0 good bad\r\n", good},
 		{"gats 0 bad\r\n", ""},
-		{"get" + strings.Repeat(" good", maxOps+5) + " bad good\r\n", strings.Repeat(good, maxOps+5)},
+		{"get" + strings.Repeat(" good", frontend.MaxOps+5) + " bad good\r\n", strings.Repeat(good, frontend.MaxOps+5)},
 		{"mg bad v k O1\r\n", ""},
 		{"mg good v q\r\nmg bad v q\r\nmg good v q\r\nmn\r\n", "VA 1\r\n1\r\n"},
 		{"mg bad\r\n", ""},
@@ -50,7 +51,7 @@ func TestFailedReadClosesConnection(t *testing.T) {
 // A noreply client does not expect an error line. It would skip the line or attribute it to another
 // request.
 func TestFailedNoreplyWriteClosesConnection(t *testing.T) {
-	h := startFailingServer(t, func(c *Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
+	h := startFailingServer(t, func(c *frontend.Config) { c.FlushAll = func(int64) error { return errors.New("no quorum") } })
 	for _, request := range []string{
 		"set bad 0 0 1 noreply\r\nx\r\n", "cas bad 0 0 1 5 noreply\r\nx\r\n", "delete bad noreply\r\n", "incr bad 1 noreply\r\n",
 		"touch bad 1 noreply\r\n", "ms bad 1 q\r\nx\r\n", "md bad q\r\n", "ma bad q\r\n", "flush_all noreply\r\n",
@@ -67,7 +68,7 @@ func TestLaterBatchesDoNotRunAfterFailure(t *testing.T) {
 	c.send("get bad\r\nflush_all\r\n")
 	c.wantThenEOF("")
 	c = h.dial(t)
-	c.send("get bad\r\n" + strings.Repeat("mn\r\n", maxOps) + "delete good\r\n")
+	c.send("get bad\r\n" + strings.Repeat("mn\r\n", frontend.MaxOps) + "delete good\r\n")
 	c.wantThenEOF("")
 	c = h.dial(t)
 	c.send("get good\r\n")
@@ -96,7 +97,7 @@ func TestRepliesBeforeAFailureArrive(t *testing.T) {
 
 func TestFailureClosesAreLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
-	h := startFailingServer(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	h := startFailingServer(t, func(c *frontend.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	for range 20 {
 		c := h.dial(t)
 		c.send("get bad\r\n")

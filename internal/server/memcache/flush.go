@@ -2,16 +2,12 @@ package memcache
 
 import (
 	"errors"
-	"time"
 
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/server/frontend"
 )
-
-// ErrFlushDisabled is the error with which Config.FlushAll reports that flush_all is disabled
-// elsewhere. The client gets the same reply as with Config.DisableFlushAll.
-var ErrFlushDisabled = errors.New("flush_all is disabled by --disable-flush-all")
 
 func (c *conn) parseFlushAll(rest []byte) func() {
 	var f [maxFields][]byte
@@ -39,20 +35,20 @@ func (c *conn) parseFlushAll(rest []byte) func() {
 
 // handleFlushAll invalidates all items at the given time in Unix milliseconds and replies to req.
 func (c *conn) handleFlushAll(req *request, at int64) {
-	c.counts[cmdFlush]++
+	c.Counts[frontend.CmdFlush]++
 	if c.s.cfg.DisableFlushAll {
 		c.rejectDisabledFlush(req, at)
 		return
 	}
-	if c.grant != nil && !c.grant.AllowsAllKeys(access.Write) {
-		res := c.deniedResult("write all keys")
+	if c.Grant != nil && !c.Grant.AllowsAllKeys(access.Write) {
+		res := c.DeniedResult("write all keys")
 		c.auditFlush(at, api.OutcomeDenied, res.Err.Error())
 		c.reportFailure(req, nil, res)
 		return
 	}
-	var notApplied NotAppliedError
+	var notApplied frontend.NotAppliedError
 	switch err := c.s.cfg.FlushAll(at); {
-	case errors.Is(err, ErrFlushDisabled):
+	case errors.Is(err, frontend.ErrFlushDisabled):
 		c.rejectDisabledFlush(req, at)
 	case errors.As(err, &notApplied):
 		c.auditFlush(at, api.OutcomeFailed, err.Error())
@@ -73,7 +69,7 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 // rejectDisabledFlush replies as memcached -F does: noreply suppresses the text error, but a quiet
 // binary request gets one. The connection stays open.
 func (c *conn) rejectDisabledFlush(req *request, at int64) {
-	c.auditFlush(at, api.OutcomeDenied, ErrFlushDisabled.Error())
+	c.auditFlush(at, api.OutcomeDenied, frontend.ErrFlushDisabled.Error())
 	if req.format.isBinary() {
 		c.appendTextPacket(req, authFailure, "")
 	} else if !req.quiet {
@@ -87,14 +83,5 @@ func (c *conn) auditUnauthenticatedFlush() {
 }
 
 func (c *conn) auditFlush(at int64, outcome, reason string) {
-	c.audit(api.Event{Action: "flush_all", Target: "cluster", Detail: FormatFlushTime(at), Error: reason}, outcome)
-}
-
-// FormatFlushTime returns the detail of the audit event of a flush at the given time in Unix
-// milliseconds. It is empty for an immediate flush.
-func FormatFlushTime(at int64) string {
-	if at == 0 {
-		return ""
-	}
-	return "at=" + time.UnixMilli(at).UTC().Format(time.RFC3339)
+	c.Audit(api.Event{Action: "flush_all", Target: "cluster", Detail: frontend.FormatFlushTime(at), Error: reason}, outcome)
 }

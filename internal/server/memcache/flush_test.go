@@ -4,12 +4,13 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/server/frontend"
 )
 
 // The expected replies are those of memcached 1.6.18 with -F.
 func TestDisabledFlushAllRepliesLikeMemcached(t *testing.T) {
 	events := make(chan api.Event, 16)
-	s := startServer(t, func(c *Config) {
+	s := startServer(t, func(c *frontend.Config) {
 		c.DisableFlushAll, c.Audit = true, func(e api.Event) { events <- e }
 		c.FlushAll = func(int64) error { t.Error("the flush ran"); return nil }
 	})

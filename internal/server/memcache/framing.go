@@ -1,6 +1,10 @@
 package memcache
 
-import "bytes"
+import (
+	"bytes"
+
+	"unkai"
+)
 
 // The data block of a rejected command must never run as commands. If its length is certain, the
 // server skips it. Otherwise the server replies and closes the connection. The usual causes are a
@@ -8,8 +12,8 @@ import "bytes"
 
 // rejectValue discards a command line and its n-byte data block, and replies with text, if any.
 func (c *conn) rejectValue(lineLen, n int, text string) {
-	c.r += lineLen
-	c.skip = n + len("\r\n")
+	c.Consume(lineLen)
+	c.Skip = n + len("\r\n")
 	if text != "" {
 		c.addLineReply(text)
 	}
@@ -18,8 +22,7 @@ func (c *conn) rejectValue(lineLen, n int, text string) {
 // rejectAndClose replies with text, if any, and closes the connection without parsing more input.
 func (c *conn) rejectAndClose(text string) {
 	c.addLineReply(text)
-	c.lostFraming = true
-	c.quit = true
+	c.CloseAfterBatch()
 }
 
 // skipRejectedData discards the buffered part of a rejected body. A text block that does not end
@@ -29,16 +32,16 @@ func (c *conn) skipRejectedData() {
 	if c.protocol == textProtocol {
 		terminator = "\r\n"
 	}
-	n := min(max(c.skip-len(terminator), 0), c.w-c.r)
-	c.r += n
-	c.skip -= n
-	for c.skip > 0 && c.r < c.w {
-		if c.buf[c.r] != terminator[len(terminator)-c.skip] {
+	n := min(max(c.Skip-len(terminator), 0), len(c.Input()))
+	c.Consume(n)
+	c.Skip -= n
+	for c.Skip > 0 && len(c.Input()) > 0 {
+		if c.Input()[0] != terminator[len(terminator)-c.Skip] {
 			c.rejectAndClose("")
 			return
 		}
-		c.r++
-		c.skip--
+		c.Consume(1)
+		c.Skip--
 	}
 }
 
@@ -65,4 +68,13 @@ func resemblesStorageCommand(line []byte) bool {
 		return true
 	}
 	return false
+}
+
+// removeOldValue makes the last request, a rejected set with a fixed reply, first delete key if it
+// belongs to a cache namespace.
+func (c *conn) removeOldValue(key []byte) {
+	if c.s.IsEvictable(key) {
+		op := c.addOp(key)
+		op.Kind, op.Evict = unkai.Delete, true
+	}
 }

@@ -3,10 +3,12 @@ package memcache
 import (
 	"strings"
 	"testing"
+
+	"unkai/internal/server/frontend"
 )
 
 func TestDataOfMalformedCommandNeverRuns(t *testing.T) {
-	s := startServer(t, func(c *Config) { c.MaxValueLen = 20 })
+	s := startServer(t, func(c *frontend.Config) { c.MaxValueLen = 20 })
 	for request, want := range map[string]string{
 		"set my new key 0 0 12\r\n":                  "ERROR",
 		"add my key 0 0 12 noreply\r\n":              "ERROR",

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // scriptedConn is a connection that delivers fixed chunks of input and records the output.
@@ -55,23 +56,22 @@ func (p *scriptedConn) SetReadDeadline(at time.Time) error {
 
 // serveInput sends the chunks to a new server and returns its output.
 func serveInput(t *testing.T, in ...[]byte) string {
-	s := New(Config{
+	s := frontend.New(frontend.Config{
 		Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 1, MaxValueLen: 1 << 16, FlushAll: func(int64) error { return nil },
-		Stats: func(string) ([]Stat, bool) { return nil, false },
+		Stats: func(string) ([]frontend.Stat, bool) { return nil, false },
 	})
 	p := &scriptedConn{in: in}
 	c := newConn(s, p)
-	s.active.Add(1)
 	text := fmt.Sprintf("%q", in)
 	watchdog := time.AfterFunc(10*time.Second, func() { panic("timed out serving " + text) })
 	c.serve()
 	watchdog.Stop()
-	if n := s.total.panics.Load(); n != 0 {
+	if n := s.Stats().Panics; n != 0 {
 		t.Fatal("the connection panicked")
 	}
-	if left := s.budget.available.Load(); left != s.cfg.MaxBufferBytes {
-		t.Fatalf("%d bytes of the budget were not released", s.cfg.MaxBufferBytes-left)
+	if left := s.Stats().BufferBytes; left != 0 {
+		t.Fatalf("%d bytes of the budget were not released", left)
 	}
 	return p.out.String()
 }

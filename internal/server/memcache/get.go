@@ -2,6 +2,8 @@ package memcache
 
 import (
 	"bytes"
+
+	"unkai/internal/server/frontend"
 )
 
 // keyList is the parser's position in a multi-key get, which may span several batches. The line
@@ -17,7 +19,7 @@ type keyList struct {
 // parseGet parses the keys of a get, or of a gat if retouch is set.
 func (c *conn) parseGet(f format, rest []byte, lineLen int, retouch bool, expiry int64) {
 	if errText := c.validateKeys(rest, retouch); errText != "" {
-		c.r += lineLen
+		c.Consume(lineLen)
 		c.addLineReply(errText)
 		return
 	}
@@ -31,12 +33,12 @@ func (c *conn) addListedKeys() {
 	c.addRequest(l.format, false)
 	limit := c.batchLimit()
 	if l.retouch {
-		limit = maxOps
+		limit = frontend.MaxOps
 	}
-	for len(c.batch.Ops) < limit {
+	for len(c.Batch.Ops) < limit {
 		var key []byte
 		if key, l.rest = nextToken(l.rest); len(key) == 0 {
-			c.r += l.lineLen
+			c.Consume(l.lineLen)
 			l.lineLen, l.rest = 0, nil
 			return
 		}
@@ -76,13 +78,13 @@ func (c *conn) parseGetAndTouch(withCAS bool, rest []byte, lineLen int) {
 	}
 	token, rest := nextToken(rest)
 	if len(token) == 0 {
-		c.r += lineLen
+		c.Consume(lineLen)
 		c.addLineReply("ERROR")
 		return
 	}
 	seconds, ok := parseInt(token)
 	if !ok {
-		c.r += lineLen
+		c.Consume(lineLen)
 		c.addLineReply(badExpiry)
 		return
 	}

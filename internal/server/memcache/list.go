@@ -9,6 +9,7 @@ import (
 	"net/url"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // maxListQueryLen limits the data block of the list command, in bytes.
@@ -32,7 +33,7 @@ func (c *conn) parseList(rest []byte, lineLen int) (deferred func(), complete bo
 	if !complete {
 		return nil, false
 	}
-	c.r += lineLen + int(length) + 2
+	c.Consume(lineLen + int(length) + 2)
 	q, prefix, err := parseListQuery(string(block))
 	switch {
 	case !terminated:
@@ -80,8 +81,8 @@ func parseListQuery(text string) (q unkai.List, prefix []byte, err error) {
 // handleList replies with one page of the keys that the client may read.
 func (c *conn) handleList(q *unkai.List, prefix []byte) {
 	var ok bool
-	if q.Prefixes, ok = c.authorizeListing(prefix, q.Values); !ok {
-		c.appendLine("CLIENT_ERROR " + c.deniedResult("read these keys").Err.Error())
+	if q.Prefixes, ok = c.AuthorizeListing(prefix, q.Values); !ok {
+		c.appendLine("CLIENT_ERROR " + c.DeniedResult("read these keys").Err.Error())
 		return
 	}
 	page, err := c.s.cfg.Lister.ListPage(context.Background(), q)
@@ -94,32 +95,28 @@ func (c *conn) handleList(q *unkai.List, prefix []byte) {
 		size += len(page.Keys[i].Key) + len(page.Keys[i].Item.Value)
 	}
 	// The page stays in memory for as long as the client takes to read it.
-	if size = chargedBytes(size); err == nil && !c.s.budget.tryAcquire(size) {
-		c.s.total.noMemory.Add(1)
-		err = bufferLimitError{}
+	if size = frontend.ChargedBytes(size); err == nil && !c.s.Reserve(size) {
+		err = frontend.ErrNoBufferMemory
 	}
 	if err != nil {
 		c.appendLine("SERVER_ERROR not applied: " + oneLine(err.Error()))
 		return
 	}
-	defer c.s.budget.release(size)
+	defer c.s.Release(size)
 	for i := range page.Keys {
 		entry := &page.Keys[i]
-		c.out = base64.StdEncoding.AppendEncode(append(c.out, "KEY "...), entry.Key)
+		c.Out = base64.StdEncoding.AppendEncode(append(c.Out, "KEY "...), entry.Key)
 		if q.Values {
 			entry.Size = len(entry.Item.Value)
 		}
-		c.out = appendTime(fmt.Appendf(c.out, " %d %d ", entry.Size, entry.Item.Flags), entry.Item.Expiry)
-		if c.out = fmt.Appendf(c.out, " %d\r\n", entry.Item.CAS); q.Values {
+		c.Out = appendTime(fmt.Appendf(c.Out, " %d %d ", entry.Size, entry.Item.Flags), entry.Item.Expiry)
+		if c.Out = fmt.Appendf(c.Out, " %d\r\n", entry.Item.CAS); q.Values {
 			c.appendDataBlock(entry.Item.Value)
 		}
-		if (len(c.out) >= flushThreshold || len(c.largeValues) > 0) && !c.flush() {
-			c.quit = true
+		if !c.FlushValues() || !c.FlushIfFull() {
 			return
 		}
 	}
-	clear(c.largeValues[:cap(c.largeValues)]) // The pooled workspace must not keep the page reachable
-	clear(c.writeBufs[:cap(c.writeBufs)])
 	if page.Done {
 		c.appendLine("END")
 	} else {

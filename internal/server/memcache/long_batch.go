@@ -1,10 +1,13 @@
 package memcache
 
-import "unkai/internal/core/command"
+import (
+	"unkai/internal/core/command"
+	"unkai/internal/server/frontend"
+)
 
 // Each batch costs a round trip if the replicas are distant. A batch of reads may then be long: it
-// may grow beyond maxOps. Only a few batches are long at a time, which bounds their memory and the
-// load on the replicas. The others end at maxOps as usual.
+// may grow beyond frontend.MaxOps. Only a few batches are long at a time, which bounds their memory and the
+// load on the replicas. The others end at frontend.MaxOps as usual.
 
 const (
 	// maxLongBatchOps limits the operations in a long batch.
@@ -18,15 +21,15 @@ func (c *conn) batchLimit() int {
 	if c.isLongBatch {
 		return maxLongBatchOps
 	}
-	return maxOps
+	return frontend.MaxOps
 }
 
 // canExtendBatch reports whether the parser may add to the batch. It makes the batch long if needed.
 func (c *conn) canExtendBatch() bool {
-	ops := c.batch.Ops
+	ops := c.Batch.Ops
 	size := max(len(ops), len(c.requests))
 	switch {
-	case size < maxOps:
+	case size < frontend.MaxOps:
 		return true
 	case size >= maxLongBatchOps, len(ops) == 0, c.list.lineLen > 0 && c.list.retouch:
 		return false
@@ -46,8 +49,8 @@ func (c *conn) canExtendBatch() bool {
 // hasOnlyValueReads reports whether all operations from index first on return a value and change
 // nothing. The handler can limit such reads by bytes.
 func (c *conn) hasOnlyValueReads(first int) bool {
-	for i := first; i < len(c.batch.Ops); i++ {
-		if op := &c.batch.Ops[i]; !command.IsReadOnly(op) || op.NoValue {
+	for i := first; i < len(c.Batch.Ops); i++ {
+		if op := &c.Batch.Ops[i]; !command.IsReadOnly(op) || op.NoValue {
 			return false
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/terms"
+	"unkai/internal/server/frontend"
 )
 
 const (
@@ -233,7 +234,7 @@ func (c *conn) parseMetaArithmetic(rest []byte) {
 
 func (c *conn) rejectLastRequest(text string) {
 	c.requests = c.requests[:len(c.requests)-1]
-	c.batch.Ops = c.batch.Ops[:len(c.batch.Ops)-1]
+	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
 	c.addLineReply(text)
 }
 
@@ -291,7 +292,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 		limit = max(limit, maxSiblingsBlockLen)
 	}
 	if errText == "" && length > uint64(limit) {
-		c.counts[storeTooLarge]++
+		c.Counts[frontend.StoreTooLarge]++
 		errText = tooLarge
 	}
 	if errText != "" {
@@ -310,7 +311,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 		c.scratch = c.scratch[:scratch]
 		return false
 	}
-	c.r += lineLen + int(length) + 2
+	c.Consume(lineLen + int(length) + 2)
 	if !terminated {
 		c.rejectAndClose(badChunk)
 		return true

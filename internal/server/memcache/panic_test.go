@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // A panic while parsing a request or formatting a reply affects only its connection.
 func TestAPanicClosesOneConnection(t *testing.T) {
 	var broken atomic.Bool
-	h := startServer(t, func(c *Config) {
+	h := startServer(t, func(c *frontend.Config) {
 		c.Now = func() int64 {
 			if broken.Load() {
 				panic("there is no time")
@@ -37,13 +38,12 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 // A panic in the handler may leave work unfinished, so the process must exit.
 func TestHandlerPanicIsNotRecovered(t *testing.T) {
 	for _, request := range []string{"get k\r\n", "flush_all\r\n", "stats\r\n"} {
-		s := New(Config{
+		s := frontend.New(frontend.Config{
 			Handler: &mapHandler{panic: true}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1,
 			FlushAll: func(int64) error { panic("no flush") },
-			Stats:    func(string) ([]Stat, bool) { panic("no stats") },
+			Stats:    func(string) ([]frontend.Stat, bool) { panic("no stats") },
 		})
 		c := newConn(s, &scriptedConn{in: [][]byte{[]byte(request)}})
-		s.active.Add(1)
 		func() {
 			defer func() {
 				if recover() == nil {
@@ -56,9 +56,8 @@ func TestHandlerPanicIsNotRecovered(t *testing.T) {
 }
 
 func TestPanicAfterHandlerIsRecovered(t *testing.T) {
-	s := New(Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler)})
+	s := frontend.New(frontend.Config{Handler: nilErrorHandler{}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1})
 	c := newConn(s, &scriptedConn{in: [][]byte{[]byte("delete k\r\n")}})
-	s.active.Add(1)
 	c.serve()
 	if n := s.Stats().Panics; n != 1 {
 		t.Errorf("%d panics", n)

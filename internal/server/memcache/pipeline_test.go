@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // distantHandler takes 20 ms for a batch of any size.
@@ -31,13 +32,12 @@ func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 		name                   string
 		usedBudget             int
 		minBatches, maxBatches int
-	}{{"free budget", 0, 1, 2}, {"scarce budget", DefaultMaxBufferBytes/2 + 1, 25, 34}} {
+	}{{"free budget", 0, 1, 2}, {"scarce budget", frontend.DefaultMaxBufferBytes/2 + 1, 25, 34}} {
 		synctest.Test(t, func(t *testing.T) {
 			h := new(distantHandler)
-			s := New(Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
-			s.budget.tryAcquire(tc.usedBudget)
+			s := frontend.New(frontend.Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+			s.Reserve(tc.usedBudget)
 			client, server := net.Pipe()
-			s.active.Add(1)
 			go newConn(s, server).serve()
 			go func() { _, _ = io.WriteString(client, strings.Repeat(request, sets)) }()
 			want := strings.Repeat("STORED\r\n", sets)
@@ -49,26 +49,11 @@ func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 			if h.batches < tc.minBatches || h.batches > tc.maxBatches {
 				t.Errorf("%s: %d batches, want %d to %d", tc.name, h.batches, tc.minBatches, tc.maxBatches)
 			}
-			if used := DefaultMaxBufferBytes - s.budget.available.Load(); used != int64(tc.usedBudget) {
+			if used := s.Stats().BufferBytes; used != int64(tc.usedBudget) {
 				t.Errorf("%s: the idle connection holds %d bytes", tc.name, used-int64(tc.usedBudget))
 			}
 			_ = client.Close()
-			s.active.Wait()
+			synctest.Wait()
 		})
-	}
-}
-
-// Many concurrent multi-gets get a smaller Room each, so that their values fit into the budget.
-func TestLargeBatchesShareRoom(t *testing.T) {
-	s := New(Config{})
-	if room := s.beginLargeBatch(); room != maxBatchValueBytes {
-		t.Errorf("the first batch has a Room of %d bytes", room)
-	}
-	total := 0
-	for range 1024 {
-		total += s.beginLargeBatch()
-	}
-	if total > DefaultMaxBufferBytes/8 {
-		t.Errorf("1,024 batches have %d bytes of Room", total)
 	}
 }

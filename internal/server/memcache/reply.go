@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // request is a parsed command: a range of the batch's operations and how to format their replies.
@@ -49,7 +50,7 @@ const (
 )
 
 func (c *conn) addLineReply(text string) {
-	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.batch.Ops)})
+	c.requests = append(c.requests, request{format: formatLine, text: text, firstOp: len(c.Batch.Ops)})
 }
 
 func (c *conn) finishReply(req *request) {
@@ -59,7 +60,7 @@ func (c *conn) finishReply(req *request) {
 			c.appendLine(req.text)
 		}
 	case formatValues, formatValuesCAS:
-		c.out = append(c.out, "END\r\n"...)
+		c.Out = append(c.Out, "END\r\n"...)
 	case formatPlainPacket:
 		c.appendTextPacket(req, req.status, req.text)
 	}
@@ -80,19 +81,19 @@ func (f format) isBinary() bool { return f >= formatPlainPacket && f <= formatNu
 func (f format) isMeta() bool { return f >= formatMetaGet }
 
 func (c *conn) appendLine(text string) {
-	c.out = append(c.out, text...)
-	c.out = append(c.out, '\r', '\n')
+	c.Out = append(c.Out, text...)
+	c.Out = append(c.Out, '\r', '\n')
 }
 
 // appendReply counts operation i of the batch and appends its reply.
 func (c *conn) appendReply(req *request, i int) {
-	op, res := &c.batch.Ops[i], &c.batch.Results[i]
+	op, res := &c.Batch.Ops[i], &c.Batch.Results[i]
 	if op.Evict { // See removeOldValue.
 		return
 	}
-	c.counts.recordResult(op, res)
+	c.Counts.RecordResult(op, res)
 	if req.format.isMeta() {
-		c.counts[cmdMeta]++
+		c.Counts[frontend.CmdMeta]++
 	}
 	if res.Err != nil {
 		c.reportFailure(req, op, res)
@@ -111,8 +112,8 @@ func (c *conn) appendReply(req *request, i int) {
 		c.appendStatusLine(req, res.Status, "TOUCHED")
 	case formatNumber:
 		if res.Status == unkai.OK && !req.quiet {
-			c.out = strconv.AppendUint(c.out, res.Number, 10)
-			c.out = append(c.out, '\r', '\n')
+			c.Out = strconv.AppendUint(c.Out, res.Number, 10)
+			c.Out = append(c.Out, '\r', '\n')
 			return
 		}
 		c.appendStatusLine(req, res.Status, "")
@@ -134,7 +135,7 @@ func (c *conn) appendGetReply(op *unkai.Op, res *unkai.Result, withCAS bool) {
 }
 
 func (c *conn) appendItem(key []byte, it *unkai.Item, withCAS bool) {
-	out := c.out
+	out := c.Out
 	out = append(out, "VALUE "...)
 	out = append(out, key...)
 	out = append(out, ' ')
@@ -146,7 +147,7 @@ func (c *conn) appendItem(key []byte, it *unkai.Item, withCAS bool) {
 		out = strconv.AppendUint(out, it.CAS, 10)
 	}
 	out = append(out, '\r', '\n')
-	c.out = out
+	c.Out = out
 	c.appendDataBlock(it.Value)
 }
 
@@ -175,19 +176,16 @@ func (c *conn) appendStatusLine(req *request, s unkai.Status, okText string) {
 	}
 }
 
-// storeFullError is the error of a full store. It supplies memcached's wording.
-type storeFullError interface{ MemcacheText() string }
-
 const maxErrorLen = 200
 
 // reportFailure tells the client that an operation failed. Client libraries treat an error in place
 // of an item as a miss. Where they expect no reply, they skip an error or attribute it to another
 // request. In those cases reportFailure closes the connection, which every library reports.
 func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
-	full := c.s.recordFailure(&c.counts, op, res)
+	full := c.s.RecordFailure(&c.Counts, op, res)
 	if req.clientIgnoresErrors() && (!c.extended || req.quiet || !req.format.isMeta()) {
 		c.throttleDeniedReads(req, res.Err)
-		c.closeOnFailure(res.Err)
+		c.CloseOnFailure(res.Err)
 		return
 	}
 	if full != nil && req.format.isBinary() {
@@ -210,16 +208,8 @@ func (c *conn) reportFailure(req *request, op *unkai.Op, res *unkai.Result) {
 		c.appendTextPacket(req, internalError, text[:min(len(text), maxErrorLen)])
 		return
 	}
-	c.out = append(c.out, "SERVER_ERROR "...)
+	c.Out = append(c.Out, "SERVER_ERROR "...)
 	c.appendLine(text[:min(len(text), maxErrorLen)])
-}
-
-// closeOnFailure closes the connection to signal a failed operation.
-func (c *conn) closeOnFailure(err error) {
-	c.failed, c.quit = true, true
-	c.s.total.failureCloses.Add(1)
-	c.s.failureCloseLog.warn(c.s, c.nc, "closed a connection to signal a failed operation", "err", err,
-		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
 }
 
 // oneLine replaces control characters with spaces, so that text cannot end a reply line.
@@ -281,33 +271,33 @@ func (c *conn) appendMetaReply(req *request, op *unkai.Op, res *unkai.Result) {
 	switch {
 	case withValue && req.format == formatMetaNumber:
 		number = strconv.AppendUint(number, res.Number, 10)
-		c.out = append(c.out, "VA "...)
-		c.out = strconv.AppendUint(c.out, uint64(len(number)), 10)
+		c.Out = append(c.Out, "VA "...)
+		c.Out = strconv.AppendUint(c.Out, uint64(len(number)), 10)
 	case withValue && op.Siblings:
-		c.out = append(c.out, "VA "...)
-		c.out = strconv.AppendInt(c.out, int64(valuesBlockLen(op, res)), 10)
+		c.Out = append(c.Out, "VA "...)
+		c.Out = strconv.AppendInt(c.Out, int64(valuesBlockLen(op, res)), 10)
 	case withValue:
-		c.out = append(c.out, "VA "...)
-		c.out = strconv.AppendUint(c.out, uint64(len(res.Item.Value)), 10)
+		c.Out = append(c.Out, "VA "...)
+		c.Out = strconv.AppendUint(c.Out, uint64(len(res.Item.Value)), 10)
 	default:
-		c.out = append(c.out, metaStatus(req, res)...)
+		c.Out = append(c.Out, metaStatus(req, res)...)
 	}
 	c.appendMetaFlags(req, op, res, ok)
 	if ok && req.format == formatMetaGet {
 		if res.WonBefore {
-			c.out = append(c.out, " Z"...)
+			c.Out = append(c.Out, " Z"...)
 		}
 		if res.Item.Stale {
-			c.out = append(c.out, " X"...)
+			c.Out = append(c.Out, " X"...)
 		}
 		if res.Won {
-			c.out = append(c.out, " W"...)
+			c.Out = append(c.Out, " W"...)
 		}
 	}
-	c.out = append(c.out, '\r', '\n')
+	c.Out = append(c.Out, '\r', '\n')
 	switch {
 	case withValue && req.format == formatMetaNumber:
-		c.out = append(append(c.out, number...), '\r', '\n')
+		c.Out = append(append(c.Out, number...), '\r', '\n')
 	case withValue && op.Siblings:
 		c.appendValuesBlock(op, res)
 	case withValue:
@@ -326,12 +316,12 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 		}
 		switch f[0] {
 		case 'O':
-			c.out = append(append(c.out, ' '), f...)
+			c.Out = append(append(c.Out, ' '), f...)
 			continue
 		case 'k':
-			c.out = append(append(c.out, " k"...), req.key...)
+			c.Out = append(append(c.Out, " k"...), req.key...)
 			if req.base64 {
-				c.out = append(c.out, " b"...)
+				c.Out = append(c.Out, " b"...)
 			}
 			continue
 		case 'T':
@@ -351,16 +341,16 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 			}
 			switch f[0] {
 			case 'c':
-				c.out = strconv.AppendUint(append(c.out, " c"...), cas, 10)
+				c.Out = strconv.AppendUint(append(c.Out, " c"...), cas, 10)
 			case 's':
-				c.out = strconv.AppendInt(append(c.out, " s"...), int64(size), 10)
+				c.Out = strconv.AppendInt(append(c.Out, " s"...), int64(size), 10)
 			case 't':
 				if ok && c.extended {
 					c.appendTTLFlag(res.Item.Expiry)
 				}
 			case 'V': // Number of values now stored; always 1 for a strong key
 				if ok {
-					c.out = strconv.AppendInt(append(c.out, " V"...), int64(1+len(res.Siblings)), 10)
+					c.Out = strconv.AppendInt(append(c.Out, " V"...), int64(1+len(res.Siblings)), 10)
 				}
 			}
 			continue
@@ -370,7 +360,7 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 		}
 		switch f[0] {
 		case 'c':
-			c.out = strconv.AppendUint(append(c.out, " c"...), res.Item.CAS, 10)
+			c.Out = strconv.AppendUint(append(c.Out, " c"...), res.Item.CAS, 10)
 		case 't':
 			c.appendTTLFlag(expiry)
 		}
@@ -379,17 +369,17 @@ func (c *conn) appendMetaFlags(req *request, op *unkai.Op, res *unkai.Result, ok
 		}
 		switch f[0] {
 		case 's':
-			c.out = strconv.AppendInt(append(c.out, " s"...), int64(res.Size), 10)
+			c.Out = strconv.AppendInt(append(c.Out, " s"...), int64(res.Size), 10)
 		case 'f':
-			c.out = strconv.AppendUint(append(c.out, " f"...), uint64(res.Item.Flags), 10)
+			c.Out = strconv.AppendUint(append(c.Out, " f"...), uint64(res.Item.Flags), 10)
 		case 'h':
 			h := byte('0')
 			if res.Fetched {
 				h = '1'
 			}
-			c.out = append(c.out, ' ', 'h', h)
+			c.Out = append(c.Out, ' ', 'h', h)
 		case 'l':
-			c.out = strconv.AppendInt(append(c.out, " l"...), secondsSinceAccess(res, c.s.cfg.Now()), 10)
+			c.Out = strconv.AppendInt(append(c.Out, " l"...), secondsSinceAccess(res, c.s.cfg.Now()), 10)
 		}
 	}
 }
@@ -441,21 +431,27 @@ func (c *conn) appendMetaDebugReply(req *request, op *unkai.Op, res *unkai.Resul
 		return
 	}
 	now := c.s.cfg.Now()
-	c.out = append(append(c.out, "ME "...), req.key...)
+	c.Out = append(append(c.Out, "ME "...), req.key...)
 	exp := remainingTTL(res.Item.Expiry, now)
 	if exp > 0 {
 		exp = -exp
 	}
-	c.out = strconv.AppendInt(append(c.out, " exp="...), exp, 10)
-	c.out = strconv.AppendInt(append(c.out, " la="...), secondsSinceAccess(res, now), 10)
-	c.out = strconv.AppendUint(append(c.out, " cas="...), res.Item.CAS, 10)
+	c.Out = strconv.AppendInt(append(c.Out, " exp="...), exp, 10)
+	c.Out = strconv.AppendInt(append(c.Out, " la="...), secondsSinceAccess(res, now), 10)
+	c.Out = strconv.AppendUint(append(c.Out, " cas="...), res.Item.CAS, 10)
 	fetch := " fetch=no"
 	if res.Fetched {
 		fetch = " fetch=yes"
 	}
-	c.out = append(c.out, fetch...)
-	c.out = strconv.AppendInt(append(c.out, " cls=1 size="...), int64(len(op.Key)+res.Size), 10)
-	c.out = append(c.out, '\r', '\n')
+	c.Out = append(c.Out, fetch...)
+	c.Out = strconv.AppendInt(append(c.Out, " cls=1 size="...), int64(len(op.Key)+res.Size), 10)
+	c.Out = append(c.Out, '\r', '\n')
 }
 
 func appendBase64(dst, src []byte) ([]byte, error) { return base64.StdEncoding.AppendDecode(dst, src) }
+
+// appendDataBlock appends a value and CRLF to a text reply.
+func (c *conn) appendDataBlock(value []byte) {
+	c.AppendValue(value)
+	c.Out = append(c.Out, '\r', '\n')
+}

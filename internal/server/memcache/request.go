@@ -9,7 +9,7 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 		c.addListedKeys()
 		return nil, true
 	}
-	data := c.buf[c.r:c.w]
+	data := c.Input()
 	if c.protocol == unknownProtocol || c.afterSASL {
 		c.protocol, c.afterSASL = textProtocol, false
 		if data[0] == requestMagic {
@@ -31,7 +31,7 @@ func (c *conn) parseRequest() (deferred func(), complete bool) {
 	}
 	c.scanned = 0
 	if lineLen > maxLine && (lineLen > maxKeysLine || !isKeysLine(data) || c.login == loginRequired) {
-		c.quit = true // memcached also closes on an overlong line
+		c.Quit = true // memcached also closes on an overlong line
 		return nil, false
 	}
 	if end < 0 {
@@ -60,10 +60,10 @@ func isKeysLine(line []byte) bool {
 // reports whether CRLF follows the block. If the block is incomplete, noMemoryText is saved as the
 // reply for when the buffer cannot grow; "" closes the connection instead.
 func (c *conn) peekDataBlock(lineLen, n int, noMemoryText string) (value []byte, terminated, complete bool) {
-	data := c.buf[c.r:c.w]
+	data := c.Input()
 	total := lineLen + n + 2
 	if len(data) < total {
-		c.need, c.noMemoryReply = total, request{text: noMemoryText, quiet: noMemoryText == ""}
+		c.Need, c.noMemoryReply = total, request{text: noMemoryText, quiet: noMemoryText == ""}
 		return nil, false, false
 	}
 	value = data[lineLen : lineLen+n : lineLen+n]

@@ -24,9 +24,9 @@ func TestResetAfterRequestClosesConnection(t *testing.T) {
 	last.send("mn\r\n")
 	last.want("MN\r\n")
 	_ = last.Close()
-	for deadline := time.Now().Add(testTimeout); h.open.Load() > 0; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); h.OpenConnections() > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d connections are still open", h.open.Load())
+			t.Fatalf("%d connections are still open", h.OpenConnections())
 		}
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/server/frontend"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -72,15 +72,15 @@ func (s *mapHandler) Do(b *unkai.Batch) {
 }
 
 type testServer struct {
-	*Server
+	*frontend.Server
 	handler *mapHandler
 	addr    string
 }
 
-func startServer(t testing.TB, configure func(*Config)) *testServer {
+func startServer(t testing.TB, configure func(*frontend.Config)) *testServer {
 	t.Helper()
 	h := &testServer{handler: &mapHandler{items: map[string]unkai.Item{}}}
-	c := Config{
+	c := frontend.Config{
 		Handler: h.handler, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
 		Version: "test", MaxConns: 100, MaxValueLen: 1 << 20,
 		FlushAll: func(int64) error {
@@ -89,27 +89,29 @@ func startServer(t testing.TB, configure func(*Config)) *testServer {
 			h.handler.mu.Unlock()
 			return nil
 		},
-		Stats: func(section string) ([]Stat, bool) { return []Stat{{"section", section}}, section != "none" },
+		Stats: func(section string) ([]frontend.Stat, bool) {
+			return []frontend.Stat{{Name: "section", Value: section}}, section != "none"
+		},
 	}
 	if configure != nil {
 		configure(&c)
 	}
-	h.Server = New(c)
+	h.Server = frontend.New(c)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	h.addr = ln.Addr().String()
 	served := make(chan error, 1)
-	go func() { served <- h.Serve(ln) }()
+	go func() { served <- h.Serve(ln, New(h.Server)) }()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := errors.Join(h.Shutdown(ctx), <-served); err != nil {
 			t.Error(err)
 		}
-		if n := h.budget.available.Load(); n != h.cfg.MaxBufferBytes {
-			t.Errorf("%d bytes of buffers were not given back", h.cfg.MaxBufferBytes-n)
+		if n := h.Stats().BufferBytes; n != 0 {
+			t.Errorf("%d bytes of buffers were not given back", n)
 		}
 	})
 	return h
@@ -208,7 +210,7 @@ func TestManyLongKeysInOneGet(t *testing.T) {
 }
 
 func TestRejectedValueAffectsOnlyItsRequest(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxValueLen = 1000 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxValueLen = 1000 })
 	c := h.dial(t)
 	big := strings.Repeat("x", 5000)
 	c.send("set k 0 0 1\r\na\r\n")
@@ -218,9 +220,9 @@ func TestRejectedValueAffectsOnlyItsRequest(t *testing.T) {
 }
 
 func TestLargeValues(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxValueLen = 4 << 20 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxValueLen = 4 << 20 })
 	c := h.dial(t)
-	for _, n := range []int{smallBuffer - 20, smallBuffer, smallBuffer + 1, 1 << 20, 3<<20 + 7} {
+	for _, n := range []int{frontend.SmallBuffer - 20, frontend.SmallBuffer, frontend.SmallBuffer + 1, 1 << 20, 3<<20 + 7} {
 		value := strings.Repeat("v", n)
 		c.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\nget k\r\n", n, value))
 		c.want(fmt.Sprintf("STORED\r\nVALUE k 0 %d\r\n%s\r\nEND\r\n", n, value))
@@ -243,7 +245,7 @@ func TestLargeMultiGetReply(t *testing.T) {
 
 // An exhausted buffer budget rejects the value but keeps the connection open.
 func TestBuffersAreBounded(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
 	c := h.dial(t)
 	value := strings.Repeat("v", 200_000)
 	c.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\nset k 0 0 1\r\nx\r\n", len(value), value))
@@ -269,7 +271,7 @@ func TestOverlongLineClosesConnection(t *testing.T) {
 }
 
 func TestTooManyConnections(t *testing.T) {
-	h := startServer(t, func(c *Config) { c.MaxConns = 2 })
+	h := startServer(t, func(c *frontend.Config) { c.MaxConns = 2 })
 	a, b := h.dial(t), h.dial(t)
 	for _, c := range []*client{a, b} {
 		c.send("version\r\n")
@@ -289,68 +291,6 @@ func TestTooManyConnections(t *testing.T) {
 	if h.Stats().RejectedConnections == 0 {
 		t.Error("no rejection was counted")
 	}
-}
-
-// pipeListener is an in-memory listener for use with synctest.
-type pipeListener struct {
-	in   chan net.Conn
-	once sync.Once
-}
-
-func (p *pipeListener) Accept() (net.Conn, error) {
-	if c, ok := <-p.in; ok {
-		return c, nil
-	}
-	return nil, net.ErrClosed
-}
-
-func (p *pipeListener) Close() error {
-	p.once.Do(func() { close(p.in) })
-	return nil
-}
-
-func (*pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
-
-func TestIdleConnectionsAreClosed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const idle = time.Minute
-		s := New(Config{
-			Handler: &mapHandler{items: map[string]unkai.Item{}}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler),
-			Version: "test", MaxConns: 2, IdleTimeout: idle,
-		})
-		in := &pipeListener{in: make(chan net.Conn)}
-		served := make(chan error, 1)
-		go func() { served <- s.Serve(in) }()
-		nc, serverEnd := net.Pipe()
-		in.in <- serverEnd
-		c := &client{nc, t}
-		for range 3 { // An occasionally active client stays connected
-			time.Sleep(idle / 2)
-			c.send("version\r\n")
-			c.want("VERSION 1.6.18\r\n")
-		}
-		var slow *conn
-		s.mu.Lock()
-		for slow = range s.conns {
-		}
-		s.mu.Unlock()
-		slow.writeMu.Lock() // A client that is still receiving a reply is not idle
-		time.Sleep(3 * idle)
-		slow.writeMu.Unlock()
-		c.send("version\r\n")
-		c.want("VERSION 1.6.18\r\n")
-		start := time.Now()
-		c.wantThenEOF("")
-		if elapsed := time.Since(start); elapsed < idle || elapsed > 2*idle {
-			t.Errorf("closed after %v", elapsed)
-		}
-		if n := s.Stats().IdleKicks; n != 1 {
-			t.Errorf("got %d idle kicks, want 1", n)
-		}
-		if err := errors.Join(s.Shutdown(t.Context()), <-served, nc.Close()); err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 func TestShutdownClosesIdleAndPartialConnections(t *testing.T) {
@@ -457,3 +397,38 @@ func TestRequestFollowedByEOFGetsReply(t *testing.T) {
 		c.wantThenEOF("END\r\n")
 	}
 }
+
+// A client that does not read blocks no other client, and gets all its replies once it reads.
+func TestSlowReaderDoesNotBlockOtherClients(t *testing.T) {
+	h := startServer(t, nil)
+	value := strings.Repeat("v", 4000) // Small enough for the reply queue
+	slow, quick := h.dial(t), h.dial(t)
+	quick.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", len(value), value))
+	quick.want("STORED\r\n")
+	const requests = 4000 // More than the socket buffers hold
+	reply := fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", len(value), value)
+	for range requests {
+		slow.send("get k\r\n")
+		quick.send("get k\r\n")
+		quick.want(reply)
+	}
+	for range requests {
+		slow.want(reply)
+	}
+}
+
+// The limits of package frontend that clients can observe.
+const (
+	flushThreshold     = 64 << 10
+	maxBatchValueBytes = 256 << 10
+	readTimeout        = time.Minute
+	drainIdleTime      = 100 * time.Millisecond
+	drainTimeout       = time.Second
+	finalReadTimeout   = 10 * time.Millisecond
+	forceCloseTimeout  = time.Second
+	gatherWait         = time.Millisecond
+)
+
+func newConn(s *frontend.Server, nc net.Conn) *conn { return New(s)(s.Admit(nc)).(*conn) }
+
+func (c *conn) serve() { c.Serve(c) }

@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"unkai/internal/server/frontend"
 )
 
 // If any part of the block is invalid, nothing is stored.
 func TestSiblingsBlockIsValidated(t *testing.T) {
-	c := startServer(t, func(c *Config) { c.MaxValueLen = 1000 }).dial(t)
+	c := startServer(t, func(c *frontend.Config) { c.MaxValueLen = 1000 }).dial(t)
 	ms := func(flags, block string) string {
 		return fmt.Sprintf("ms k %d %s\r\n%s\r\n", len(block), flags, block)
 	}
@@ -34,7 +36,7 @@ func TestSiblingsBlockIsValidated(t *testing.T) {
 
 // Appended or prepended data must carry no index terms, which would end up inside the value.
 func TestAppendWithSiblingsFlagDropsTerms(t *testing.T) {
-	c := startServer(t, func(c *Config) { c.SupportsTerms = func() bool { return true } }).dial(t)
+	c := startServer(t, func(c *frontend.Config) { c.SupportsTerms = func() bool { return true } }).dial(t)
 	block := "6 0 0 3\r\na=1new\r\n"
 	for _, x := range []struct{ request, reply string }{
 		{"ms k 3\r\nold\r\n", "HD"},

@@ -1,21 +1,17 @@
 package memcache
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
 	"math"
-	"net"
 	"os"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // maxSlabClass is the highest slab class that memcached accepts. All items here are in class 1.
@@ -33,7 +29,8 @@ func (c *conn) handleStats(request string) {
 	}
 	switch name {
 	case "reset":
-		c.resetStats()
+		c.PublishCounts()
+		c.s.ResetStats()
 		c.appendLine("RESET")
 		return
 	case "detail":
@@ -44,7 +41,7 @@ func (c *conn) handleStats(request string) {
 		case reply == nil:
 			c.appendLine("OK")
 		default:
-			c.out = append(c.out, reply...)
+			c.Out = append(c.Out, reply...)
 		}
 		return
 	}
@@ -66,15 +63,16 @@ func (c *conn) handleBinaryStats(req *request, key string) {
 		c.appendTextPacket(req, internalError, err.Error())
 		return
 	}
-	var stats []Stat
+	var stats []frontend.Stat
 	ok := true
 	switch name {
 	case "reset":
-		c.resetStats()
+		c.PublishCounts()
+		c.s.ResetStats()
 	case "detail":
 		var reply []byte
 		if reply, ok = c.handleStatsDetail(args); reply != nil {
-			stats = []Stat{{"detailed", string(reply)}}
+			stats = []frontend.Stat{{Name: "detailed", Value: string(reply)}}
 		}
 	default:
 		stats, ok = c.statsSection(name)
@@ -85,7 +83,7 @@ func (c *conn) handleBinaryStats(req *request, key string) {
 	}
 	for _, st := range stats {
 		c.appendPacketHeader(req, success, 0, len(st.Name), len(st.Name)+len(st.Value), 0)
-		c.out = append(append(c.out, st.Name...), st.Value...)
+		c.Out = append(append(c.Out, st.Name...), st.Value...)
 	}
 	c.appendPacketHeader(req, success, 0, 0, 0, 0)
 }
@@ -112,9 +110,9 @@ func (c *conn) handleStatsDetail(args []string) (reply []byte, ok bool) {
 	case len(args) == 0:
 		return nil, false
 	case args[0] == "dump":
-		return c.s.detail.dump(c.grant), true
+		return c.s.Detail.Dump(c.Grant), true
 	case args[0] == "on", args[0] == "off":
-		c.s.detail.enabled.Store(args[0] == "on")
+		c.s.Detail.Enabled.Store(args[0] == "on")
 		return nil, true
 	}
 	return nil, false
@@ -140,7 +138,7 @@ func (c *conn) handleCachedump(args []string) {
 	default:
 		if err := c.dumpKeys(appendCachedumpLine, "END", int(min(limit, math.MaxInt32))); err != nil {
 			// Send no error line: libmemcached would treat it as the end of a complete list.
-			c.s.dumpFailureLog.warn(c.s, c.nc, "stats cachedump failed; closing the connection", "err", err)
+			c.s.dumpFailureLog.LogWarning(c.s.Server, c.NetConn(), "stats cachedump failed; closing the connection", "err", err)
 		}
 	}
 }
@@ -148,30 +146,24 @@ func (c *conn) handleCachedump(args []string) {
 // appendCachedumpLine appends a line of "stats cachedump". Like memcached, it skips keys that the
 // text protocol cannot carry; lru_crawler metadump lists those too.
 func appendCachedumpLine(out []byte, entry *unkai.Listed) []byte {
-	if !isValidToken(entry.Key) {
+	if !frontend.IsValidToken(entry.Key) {
 		return out
 	}
 	return fmt.Appendf(out, "ITEM %s [%d b; %d s]\r\n", entry.Key, entry.Size, entry.Item.Expiry/1000)
 }
 
-func (c *conn) resetStats() {
-	c.publishCounts()
-	c.s.ResetStats()
-	c.s.detail.reset()
-}
-
 // statsSection returns the statistics of a section, or false if the section does not exist.
-func (c *conn) statsSection(name string) (stats []Stat, ok bool) {
+func (c *conn) statsSection(name string) (stats []frontend.Stat, ok bool) {
 	switch name {
 	case "":
-		c.publishCounts()
+		c.PublishCounts()
 		stats = c.s.generalStats()
 	case "sizes", "sizes_disable":
-		return []Stat{{"sizes_status", "disabled"}}, true
+		return []frontend.Stat{{Name: "sizes_status", Value: "disabled"}}, true
 	case "sizes_enable":
-		return []Stat{{"sizes_status", "error"}, {"sizes_error", "not_supported"}}, true
+		return []frontend.Stat{{Name: "sizes_status", Value: "error"}, {Name: "sizes_error", Value: "not_supported"}}, true
 	case "conns":
-		return c.s.connStats(), true
+		return c.s.ConnStats(), true
 	case "extstore":
 		return nil, true
 	}
@@ -179,26 +171,12 @@ func (c *conn) statsSection(name string) (stats []Stat, ok bool) {
 	stats = append(stats, more...)
 	if name == "settings" {
 		detail := "no"
-		if c.s.detail.enabled.Load() {
+		if c.s.Detail.Enabled.Load() {
 			detail = "yes"
 		}
-		stats = append(stats, Stat{"stat_key_prefix", prefixDelimiter}, Stat{"detail_enabled", detail})
+		stats = append(stats, frontend.Stat{Name: "stat_key_prefix", Value: frontend.PrefixDelimiter}, frontend.Stat{Name: "detail_enabled", Value: detail})
 	}
 	return stats, ok || name == ""
-}
-
-// connStats lists the open connections, numbered in the order in which they were accepted.
-func (s *Server) connStats() (out []Stat) {
-	s.mu.Lock()
-	conns := slices.Collect(maps.Keys(s.conns))
-	s.mu.Unlock()
-	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
-	address := func(a net.Addr) string { return a.Network() + ":" + a.String() }
-	for _, c := range conns {
-		id := strconv.FormatInt(c.id, 10)
-		out = append(out, Stat{id + ":addr", address(c.nc.RemoteAddr())}, Stat{id + ":listen_addr", address(c.nc.LocalAddr())})
-	}
-	return out
 }
 
 // protocolVersion is the memcached release whose protocol Unkai implements. Clients derive the
@@ -206,12 +184,12 @@ func (s *Server) connStats() (out []Stat) {
 const protocolVersion = "1.6.18"
 
 // generalStats returns the server's part of the reply to plain "stats".
-func (s *Server) generalStats() []Stat {
-	var out []Stat
-	add := func(name string, value any) { out = append(out, Stat{name, fmt.Sprint(value)}) }
+func (s *server) generalStats() []frontend.Stat {
+	var out []frontend.Stat
+	add := func(name string, value any) { out = append(out, frontend.Stat{Name: name, Value: fmt.Sprint(value)}) }
 	now := s.cfg.Now()
 	add("pid", os.Getpid())
-	add("uptime", int64(time.Since(s.started).Seconds()))
+	add("uptime", int64(s.Uptime().Seconds()))
 	add("time", now/1000)
 	add("version", protocolVersion)
 	add("unkai_version", s.cfg.Version)
@@ -227,7 +205,7 @@ func (s *Server) generalStats() []Stat {
 	add("total_connections", st.TotalConnections)
 	add("rejected_connections", st.RejectedConnections)
 	add("idle_kicks", st.IdleKicks)
-	for _, name := range countNames {
+	for _, name := range frontend.CountNames {
 		add(name, st.Commands[name])
 	}
 	add("bytes_write", st.Commands["bytes_written"]) // Kai's name
@@ -241,6 +219,3 @@ func (s *Server) generalStats() []Stat {
 	add("unkai_no_memory", st.NoMemory)
 	return out
 }
-
-// OpenConnections returns the number of open client connections.
-func (s *Server) OpenConnections() int64 { return s.open.Load() }

@@ -2,19 +2,18 @@ package memcache
 
 import (
 	"encoding/binary"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/server/frontend"
 )
 
 func TestCachedump(t *testing.T) {
 	lister := &fakeLister{keys: []string{"cart:7", "with space", "line\r\nEND", "b"}}
-	c := startServer(t, func(c *Config) { c.Lister = lister }).dial(t)
+	c := startServer(t, func(c *frontend.Config) { c.Lister = lister }).dial(t)
 	for request, want := range map[string]string{
 		"1 0":  "ITEM cart:7 [3 b; 0 s]\r\nITEM b [3 b; 15 s]\r\nEND",
 		"1  2": "ITEM cart:7 [3 b; 0 s]\r\nITEM b [3 b; 15 s]\r\nEND",
@@ -34,7 +33,7 @@ func TestCachedump(t *testing.T) {
 }
 
 func TestStatsRespectPermissions(t *testing.T) {
-	h, p := startAuthServer(t, func(c *Config) { c.Lister = &fakeLister{keys: []string{"cart:7", "stock:1"}} })
+	h, p := startAuthServer(t, func(c *frontend.Config) { c.Lister = &fakeLister{keys: []string{"cart:7", "stock:1"}} })
 	p.setUser("watch", "word", access.Monitor)
 	as := func(name, password string) *client {
 		c := h.dial(t)
@@ -58,16 +57,6 @@ func TestStatsDetail(t *testing.T) {
 	c.want("END\r\nOK\r\nSTORED\r\nVALUE a:b 0 1\r\nx\r\nEND\r\nNOT_FOUND\r\nOK\r\nVALUE a:b 0 1\r\nx\r\nEND\r\nPREFIX a get 2 hit 1 set 1 del 1\r\nEND\r\n")
 	c.send("stats reset\r\nstats detail dump\r\nstats detail\r\nstats detail x\r\n")
 	c.want("RESET\r\nEND\r\n" + strings.Repeat("CLIENT_ERROR usage: stats detail on|off|dump\r\n", 2))
-}
-
-func TestStatsDetailIsBounded(t *testing.T) {
-	var d detailStats
-	for i := range maxDetailPrefixes + 10 {
-		d.record(&unkai.Op{Key: fmt.Appendf(nil, "%d:k", i)}, &unkai.Result{})
-	}
-	if len(d.prefixes) != maxDetailPrefixes {
-		t.Errorf("%d prefixes are counted", len(d.prefixes))
-	}
 }
 
 func TestStatsSizesAndConns(t *testing.T) {
@@ -107,8 +96,8 @@ func TestVersionHasNoSuffix(t *testing.T) {
 	c := s.dial(t)
 	c.send("version\n")
 	c.want("VERSION 1.6.18\r\n")
-	for _, want := range []Stat{{"version", "1.6.18"}, {"unkai_version", "test"}} {
-		if !slices.Contains(s.generalStats(), want) {
+	for _, want := range []frontend.Stat{{Name: "version", Value: "1.6.18"}, {"unkai_version", "test"}} {
+		if !slices.Contains((&server{Server: s.Server, cfg: s.Config()}).generalStats(), want) {
 			t.Errorf("stats lacks %v", want)
 		}
 	}

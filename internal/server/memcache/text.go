@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 const (
@@ -51,7 +52,7 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	case "list":
 		return c.parseList(rest, lineLen)
 	}
-	c.r += lineLen
+	c.Consume(lineLen)
 	switch string(name) {
 	case "incr":
 		c.parseArithmetic(unkai.Increment, rest)
@@ -76,7 +77,7 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 	case "verbosity":
 		c.parseVerbosity(rest)
 	case "quit":
-		c.quit = true
+		c.Quit = true
 	case "flush_all":
 		return c.parseFlushAll(rest), true
 	case "stats":
@@ -106,7 +107,7 @@ func (c *conn) parseCommand(line []byte, lineLen int) (deferred func(), complete
 }
 
 func (c *conn) addOp(key []byte) *unkai.Op {
-	op := c.batch.Add()
+	op := c.Batch.Add()
 	op.Key = key
 	c.requests[len(c.requests)-1].numOps++
 	return op
@@ -116,7 +117,7 @@ func (c *conn) addOp(key []byte) *unkai.Op {
 func (c *conn) addRequest(f format, quiet bool) *request {
 	c.requests = append(c.requests, request{})
 	req := &c.requests[len(c.requests)-1]
-	req.format, req.quiet, req.firstOp = f, quiet, len(c.batch.Ops)
+	req.format, req.quiet, req.firstOp = f, quiet, len(c.Batch.Ops)
 	return req
 }
 
@@ -158,7 +159,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 		return true
 	}
 	if length > uint64(c.s.cfg.MaxValueLen) {
-		c.counts[storeTooLarge]++
+		c.Counts[frontend.StoreTooLarge]++
 		c.rejectValue(lineLen, int(length), "")
 		c.addLineReply(unlessQuiet(tooLarge))
 		if kind == unkai.Set && !cas {
@@ -170,7 +171,7 @@ func (c *conn) parseStorage(kind unkai.Kind, cas bool, rest []byte, lineLen int)
 	if !ok {
 		return false
 	}
-	c.r += lineLen + int(length) + 2
+	c.Consume(lineLen + int(length) + 2)
 	if !terminated {
 		c.rejectAndClose(unlessQuiet(badChunk))
 		return true

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // syncBuffer is a buffer that is safe for concurrent use.
@@ -41,7 +42,7 @@ func TestOtherProtocolsRunNoCommands(t *testing.T) {
 		{"\x16\x03\x01\x02\x00\x01\nflush_all\r\n", "TLS", ""},
 	} {
 		var log syncBuffer
-		h := startServer(t, func(cfg *Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+		h := startServer(t, func(cfg *frontend.Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 		h.handler.items["k"] = unkai.Item{Value: []byte("v"), CAS: 1}
 		conn := h.dial(t)
 		conn.send(c.request)

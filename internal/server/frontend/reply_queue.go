@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"runtime"
@@ -17,7 +17,7 @@ const (
 // client with several connections wakes once for all of them.
 type replyQueue struct {
 	mu         sync.Mutex
-	head, tail *conn // Linked by nextQueued; the writeMu of each is locked
+	head, tail *Conn // Linked by nextQueued; the writeMu of each is locked
 	length     int
 	added      int // Replies added since sendQueued last started
 }
@@ -26,7 +26,7 @@ type replyQueue struct {
 func newReplyQueues() []replyQueue { return make([]replyQueue, 1+runtime.GOMAXPROCS(0)/4) }
 
 // enqueue adds c's reply to the queue. If either result is true, the caller must call sendQueued.
-func (q *replyQueue) enqueue(c *conn) (first, full bool) {
+func (q *replyQueue) enqueue(c *Conn) (first, full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.head == nil {
@@ -63,16 +63,16 @@ func (q *replyQueue) sendQueued() {
 
 // tryQueueReply queues the reply to a single, unpipelined request, to be sent with the replies of
 // other connections. It returns false if the caller must flush the reply itself.
-func (c *conn) tryQueueReply() bool {
-	if len(c.requests) != 1 || len(c.out) == 0 || len(c.out) > maxQueuedReplyLen || len(c.largeValues) > 0 ||
-		c.receiver == nil || c.sender == nil || c.writeFailed || c.quit || c.failed || c.draining.Load() || c.s.open.Load() < 2 {
+func (c *Conn) tryQueueReply() bool {
+	if c.last.Requests != 1 || len(c.Out) == 0 || len(c.Out) > maxQueuedReplyLen || len(c.largeValues) > 0 ||
+		c.receiver == nil || c.sender == nil || c.writeFailed || c.Quit || c.failed || c.draining.Load() || c.s.open.Load() < 2 {
 		return false
 	}
 	c.writeMu.Lock()
-	c.queuedReply = append(c.queuedReply[:0], c.out...)
+	c.queuedReply = append(c.queuedReply[:0], c.Out...)
 	first, full := c.replyQueue.enqueue(c)
-	c.counts[bytesWritten] += int64(len(c.out))
-	c.out = c.out[:0]
+	c.Counts[BytesWritten] += int64(len(c.Out))
+	c.Out = c.Out[:0]
 	if first {
 		runtime.Gosched() // Let other connections queue their replies
 	}
@@ -83,7 +83,7 @@ func (c *conn) tryQueueReply() bool {
 }
 
 // writeRemainder finishes a partial write and unlocks writeMu. A failure closes the connection.
-func (c *conn) writeRemainder(b []byte) {
+func (c *Conn) writeRemainder(b []byte) {
 	defer c.writeMu.Unlock()
 	c.writeDeadline = time.Now().Add(writeTimeout)
 	err := c.nc.SetWriteDeadline(c.writeDeadline)

@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import "time"
 
@@ -19,18 +19,18 @@ const (
 
 // updateGatherLimit sets how much input to collect after a batch that parsed the given number of
 // bytes. The limit fits a full batch of requests of the same size.
-func (c *conn) updateGatherLimit(parsed int, elapsed time.Duration) {
-	switch ops := len(c.batch.Ops); {
+func (c *Conn) updateGatherLimit(parsed int) {
+	switch ops := len(c.Batch.Ops); {
 	case ops == 0:
-	case elapsed < slowBatch:
+	case c.handlerTime < slowBatch:
 		c.gatherLimit = 0
 	default:
-		c.gatherLimit = min(parsed/ops*c.batchLimit(), maxGatherBytes)
+		c.gatherLimit = min(parsed/ops*c.last.Limit, maxGatherBytes)
 	}
 }
 
 // gatherInput appends waiting input to the read buffer, up to c.gatherLimit.
-func (c *conn) gatherInput() {
+func (c *Conn) gatherInput() {
 	for c.w-c.r < c.gatherLimit && !c.draining.Load() {
 		// Leave half of the budget to requests that cannot do without a large buffer.
 		if c.w == len(c.buf) && (c.s.budget.available.Load() < c.s.cfg.MaxBufferBytes/2 || !c.growBuffer(2*len(c.buf))) {
@@ -41,13 +41,13 @@ func (c *conn) gatherInput() {
 			return
 		}
 		c.w += n
-		c.counts[bytesRead] += int64(n)
+		c.Counts[BytesRead] += int64(n)
 	}
 }
 
 // readWaitingInput returns 0 if no input is waiting. It ignores errors, because the next regular
 // read fails too.
-func (c *conn) readWaitingInput() int {
+func (c *Conn) readWaitingInput() int {
 	if c.receiver != nil {
 		return c.receiver.TryRead(c.readSpace())
 	}
@@ -63,7 +63,7 @@ func (c *conn) readWaitingInput() int {
 }
 
 // readBlocking reads from a connection that has no socket.Receiver.
-func (c *conn) readBlocking() (int, error) {
+func (c *Conn) readBlocking() (int, error) {
 	if c.gatherLimit == 0 {
 		return c.nc.Read(c.readSpace())
 	}
@@ -83,5 +83,5 @@ const (
 // beginLargeBatch counts a batch with many operations in s.largeBatches and returns its Room.
 func (s *Server) beginLargeBatch() int {
 	share := s.cfg.MaxBufferBytes / roomDivisor / s.largeBatches.Add(1)
-	return int(min(max(share, smallBuffer), maxBatchValueBytes))
+	return int(min(max(share, SmallBuffer), maxBatchValueBytes))
 }

@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"bytes"
@@ -13,26 +13,26 @@ import (
 )
 
 const (
-	// prefixDelimiter ends the prefix of a key, as in memcached.
-	prefixDelimiter = ":"
+	// PrefixDelimiter ends the prefix of a key, as in memcached.
+	PrefixDelimiter = ":"
 	// maxDetailPrefixes is how many prefixes are counted. Later ones are ignored until stats reset.
 	maxDetailPrefixes = 4096
 )
 
 type prefixCounts struct{ gets, hits, sets, deletes int64 }
 
-// detailStats counts operations per key prefix while "stats detail on" is in effect.
-type detailStats struct {
-	enabled atomic.Bool
+// DetailStats counts operations per key prefix while "stats detail on" is in effect.
+type DetailStats struct {
+	Enabled atomic.Bool
 
 	mu       sync.Mutex
 	prefixes map[string]*prefixCounts
 }
 
-// record counts one operation. The caller checks enabled first.
-func (d *detailStats) record(op *unkai.Op, res *unkai.Result) {
-	prefix, _, found := bytes.Cut(op.Key, []byte(prefixDelimiter))
-	if !found || !isValidToken(prefix) || res.Err != nil {
+// record counts one operation. The caller checks Enabled first.
+func (d *DetailStats) record(op *unkai.Op, res *unkai.Result) {
+	prefix, _, found := bytes.Cut(op.Key, []byte(PrefixDelimiter))
+	if !found || !IsValidToken(prefix) || res.Err != nil {
 		return
 	}
 	d.mu.Lock()
@@ -61,22 +61,23 @@ func (d *detailStats) record(op *unkai.Op, res *unkai.Result) {
 	}
 }
 
-// dump returns the reply to "stats detail dump", with the prefixes that grant can read.
-func (d *detailStats) dump(grant *access.Grant) (out []byte) {
+// Dump returns the reply to "stats detail dump", with the prefixes that grant can read.
+func (d *DetailStats) Dump(grant *access.Grant) (out []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, prefix := range slices.Sorted(maps.Keys(d.prefixes)) {
-		if n := d.prefixes[prefix]; grant == nil || grant.AllowsKey(access.Read, []byte(prefix+prefixDelimiter)) {
+		if n := d.prefixes[prefix]; grant == nil || grant.AllowsKey(access.Read, []byte(prefix+PrefixDelimiter)) {
 			out = fmt.Appendf(out, "PREFIX %s get %d hit %d set %d del %d\r\n", prefix, n.gets, n.hits, n.sets, n.deletes)
 		}
 	}
 	return append(out, "END\r\n"...)
 }
 
-func (d *detailStats) reset() {
+func (d *DetailStats) reset() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.prefixes = nil
 }
 
-func isValidToken(key []byte) bool { return len(key) > 0 && !bytes.ContainsAny(key, " \r\n\x00") }
+// IsValidToken reports whether the memcached text protocol can carry key.
+func IsValidToken(key []byte) bool { return len(key) > 0 && !bytes.ContainsAny(key, " \r\n\x00") }

@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"time"
@@ -27,8 +27,8 @@ func (h *durations) observe(ops []unkai.Op, d time.Duration) {
 	}
 }
 
-// uptime reads only the monotonic clock, which is cheaper than time.Now.
-func (s *Server) uptime() time.Duration { return time.Since(s.started) }
+// Uptime returns the age of the server. It is cheaper than time.Now.
+func (s *Server) Uptime() time.Duration { return time.Since(s.started) }
 
 // Durations returns the latency of all completed operations by kind, including failed ones.
 // ResetStats does not affect it.

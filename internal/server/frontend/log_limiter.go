@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"net"
@@ -8,12 +8,12 @@ import (
 
 const logInterval = time.Minute
 
-// logLimiter logs one kind of warning at most once per logInterval, for events that many clients
+// LogLimiter logs one kind of warning at most once per logInterval, for events that many clients
 // can trigger at once. The zero value is ready to use.
-type logLimiter struct{ count, lastLogged atomic.Int64 }
+type LogLimiter struct{ count, lastLogged atomic.Int64 }
 
-// warn counts an event and, if a log entry is due, logs it with the count since the last entry.
-func (l *logLimiter) warn(s *Server, client net.Conn, text string, args ...any) {
+// LogWarning counts an event and, if a log entry is due, logs it with the count since the last entry.
+func (l *LogLimiter) LogWarning(s *Server, client net.Conn, text string, args ...any) {
 	count, now, last := l.count.Add(1), time.Now().UnixNano(), l.lastLogged.Load()
 	if last != 0 && now-last < int64(logInterval) || !l.lastLogged.CompareAndSwap(last, now) {
 		return

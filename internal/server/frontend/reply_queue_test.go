@@ -1,12 +1,10 @@
-package memcache
+package frontend
 
 import (
-	"fmt"
 	"io"
 	"net"
 	"os"
 	"runtime"
-	"strings"
 	"testing"
 
 	"unkai/internal/base/socket"
@@ -14,7 +12,7 @@ import (
 )
 
 // newQueueingConn returns a connection that can use the reply queue, and its client end.
-func newQueueingConn(t *testing.T, s *Server) (*conn, net.Conn) {
+func newQueueingConn(t *testing.T, s *Server) (*Conn, net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -33,7 +31,7 @@ func newQueueingConn(t *testing.T, s *Server) (*conn, net.Conn) {
 	c := newConn(s, nc)
 	t.Cleanup(c.close)
 	c.receiver, c.sender = socket.NewReceiver(nc), socket.NewSender(nc)
-	c.buf, c.requests = make([]byte, 1), make([]request, 1)
+	c.buf, c.Workspace, c.last.Requests = make([]byte, 1), new(Workspace), 1
 	if c.receiver == nil || c.sender == nil {
 		testenv.SkipOrFailInCI(t, "this platform does not support TCP_INQ")
 	}
@@ -42,18 +40,18 @@ func newQueueingConn(t *testing.T, s *Server) (*conn, net.Conn) {
 
 // A direct write and a half-close must both wait for an earlier queued reply.
 func TestQueuedRepliesKeepTheirOrder(t *testing.T) {
-	s := startServer(t, nil).Server
+	s := newTestServer()
 	s.open.Add(2)
 	defer s.open.Add(-2)
-	for suffix, next := range map[string]func(c *conn){
-		"2": func(c *conn) { c.out = append(c.out, "2"...); c.flush(); _ = c.nc.Close() },
-		"":  (*conn).halfClose,
+	for suffix, next := range map[string]func(c *Conn){
+		"2": func(c *Conn) { c.Out = append(c.Out, "2"...); c.Flush(); _ = c.nc.Close() },
+		"":  (*Conn).halfClose,
 	} {
 		first, _ := newQueueingConn(t, s)
 		c, client := newQueueingConn(t, s)
 		first.writeMu.Lock()
 		first.replyQueue.enqueue(first) // Later replies now wait for this caller to send
-		c.out = append(c.out, "1"...)
+		c.Out = append(c.Out, "1"...)
 		if !c.tryQueueReply() {
 			t.Fatal("the reply was not queued")
 		}
@@ -72,11 +70,11 @@ func TestQueuedRepliesKeepTheirOrder(t *testing.T) {
 }
 
 func TestStalledSenderDoesNotBlockQueue(t *testing.T) {
-	s := startServer(t, nil).Server
+	s := newTestServer()
 	stuck, _ := newQueueingConn(t, s)
 	second, client := newQueueingConn(t, s)
 	queue := stuck.replyQueue
-	for _, c := range []*conn{stuck, second} {
+	for _, c := range []*Conn{stuck, second} {
 		c.writeMu.Lock()
 		c.queuedReply = []byte("1")
 		queue.enqueue(c)
@@ -110,11 +108,11 @@ func TestStalledSenderDoesNotBlockQueue(t *testing.T) {
 
 // A draining connection closes right after its last reply, so it must write that reply itself.
 func TestDrainingConnectionDoesNotQueueReply(t *testing.T) {
-	s := startServer(t, nil).Server
+	s := newTestServer()
 	s.open.Add(2)
 	defer s.open.Add(-2)
 	c, _ := newQueueingConn(t, s)
-	c.out = append(c.out, "1"...)
+	c.Out = append(c.Out, "1"...)
 	if c.startDrain(); c.tryQueueReply() {
 		t.Error("the reply was queued")
 	}
@@ -128,13 +126,13 @@ func (timeoutConn) Close() error              { return nil }
 
 // The client would read a later reply as the rest of the abandoned one.
 func TestNoReplyFollowsPartialWrite(t *testing.T) {
-	c, client := newQueueingConn(t, startServer(t, nil).Server)
+	c, client := newQueueingConn(t, newTestServer())
 	nc := c.nc.(*net.TCPConn)
 	c.nc = timeoutConn{nc}
 	c.writeMu.Lock()
 	c.writeRemainder([]byte("1"))
-	c.out = append(c.out, "2"...)
-	c.flush()
+	c.Out = append(c.Out, "2"...)
+	c.Flush()
 	_ = nc.Close()
 	if got, err := io.ReadAll(client); err != nil || len(got) > 0 {
 		t.Errorf("%q, %v", got, err)
@@ -148,35 +146,16 @@ func (panicConn) Write([]byte) (int, error) { panic("no") }
 
 // Closing the connection needs writeMu.
 func TestPanicInWriteReleasesLock(t *testing.T) {
-	s := startServer(t, nil).Server
+	s := newTestServer()
 	c, _ := newQueueingConn(t, s)
 	nc := c.nc
-	c.nc, c.sender, c.out = panicConn{nc}, nil, append(c.out, "1"...)
+	c.nc, c.sender, c.Out = panicConn{nc}, nil, append(c.Out, "1"...)
 	func() {
 		defer c.recoverPanic()
-		c.flush()
+		c.Flush()
 	}()
 	if !c.writeMu.TryLock() {
 		t.Error("writeMu is still locked")
 	}
 	c.writeMu.Unlock()
-}
-
-// A client that does not read blocks no other client, and gets all its replies once it reads.
-func TestSlowReaderDoesNotBlockOtherClients(t *testing.T) {
-	h := startServer(t, nil)
-	value := strings.Repeat("v", maxQueuedReplyLen-100)
-	slow, quick := h.dial(t), h.dial(t)
-	quick.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", len(value), value))
-	quick.want("STORED\r\n")
-	const requests = 4000 // More than the socket buffers hold
-	reply := fmt.Sprintf("VALUE k 0 %d\r\n%s\r\nEND\r\n", len(value), value)
-	for range requests {
-		slow.send("get k\r\n")
-		quick.send("get k\r\n")
-		quick.want(reply)
-	}
-	for range requests {
-		slow.want(reply)
-	}
 }

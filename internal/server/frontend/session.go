@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"errors"
@@ -8,7 +8,7 @@ import (
 	"unkai"
 )
 
-// Session runs one operation for a client of another protocol, such as HTTP. It shares the server's
+// Session runs one operation for a client without a Conn, as in HTTP. It shares the server's
 // limits and counters, and Shutdown waits for it. It is not safe for concurrent use.
 type Session struct {
 	s       *Server
@@ -19,8 +19,8 @@ type Session struct {
 // Errors with which a session rejects a request.
 var (
 	ErrTooLarge       = errors.New("the value is too large")
-	ErrNoBufferMemory = error(bufferLimitError{})
-	errShutdown       = errors.New("this server is shutting down; use another one")
+	ErrNoBufferMemory = errors.New("not enough buffer memory for a value of this size")
+	ErrShutdown       = errors.New("this server is shutting down; use another one")
 )
 
 // maxInitialAlloc limits the bytes allocated for a declared length before any data arrives.
@@ -32,18 +32,6 @@ func (s *Server) NewSession() *Session { return &Session{s: s} }
 // Close releases the session's memory, including the value of its result.
 func (sess *Session) Close() { sess.release(sess.charged) }
 
-// Limits returns the maximum key and value lengths.
-func (s *Server) Limits() (key, value int) { return s.cfg.MaxKeyLen, s.cfg.MaxValueLen }
-
-// SupportsTerms reports whether the cluster stores client-supplied index terms.
-func (s *Server) SupportsTerms() bool { return s.cfg.SupportsTerms != nil && s.cfg.SupportsTerms() }
-
-// Lister returns the key lister, or nil if listing is unavailable.
-func (s *Server) Lister() Lister { return s.cfg.Lister }
-
-// Now returns the time that expiration is checked against, in Unix milliseconds.
-func (s *Server) Now() int64 { return s.cfg.Now() }
-
 // TransferTimeout returns the time allowed for transferring a request or reply of size bytes.
 func TransferTimeout(size int) time.Duration { return readTimeout + transferTime(size) }
 
@@ -51,11 +39,11 @@ func TransferTimeout(size int) time.Duration { return readTimeout + transferTime
 func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 	limit := sess.s.cfg.MaxValueLen
 	if length > int64(limit) {
-		return nil, sess.countRejection(storeTooLarge, ErrTooLarge)
+		return nil, sess.countRejection(StoreTooLarge, ErrTooLarge)
 	}
 	maxLen, next := int(length), maxInitialAlloc
 	if length < 0 {
-		maxLen, next = limit, smallBuffer
+		maxLen, next = limit, SmallBuffer
 	}
 	var value []byte
 	for {
@@ -63,7 +51,7 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 			size := min(next, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
 			next *= 2
 			if !sess.tryAcquire(size) {
-				return nil, sess.countRejection(storeNoMemory, ErrNoBufferMemory)
+				return nil, sess.countRejection(StoreNoMemory, ErrNoBufferMemory)
 			}
 			larger := make([]byte, len(value), size)
 			copy(larger, value)
@@ -74,7 +62,7 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 		value = value[:len(value)+n]
 		switch {
 		case len(value) > limit:
-			return nil, sess.countRejection(storeTooLarge, ErrTooLarge)
+			return nil, sess.countRejection(StoreTooLarge, ErrTooLarge)
 		case errors.Is(err, io.EOF):
 			return value, nil
 		case err != nil:
@@ -90,8 +78,7 @@ func (sess *Session) release(n int) {
 
 // tryAcquire reserves n bytes from the server's budget.
 func (sess *Session) tryAcquire(n int) bool {
-	if !sess.s.budget.tryAcquire(n) {
-		sess.s.total.noMemory.Add(1)
+	if !sess.s.Reserve(n) {
 		return false
 	}
 	sess.charged += n
@@ -99,11 +86,11 @@ func (sess *Session) tryAcquire(n int) bool {
 }
 
 func (sess *Session) countRejection(counter int, err error) error {
-	sess.updateCounts(func(t *commandCounts) { t[counter]++ })
+	sess.updateCounts(func(t *CommandCounts) { t[counter]++ })
 	return err
 }
 
-func (sess *Session) updateCounts(f func(*commandCounts)) {
+func (sess *Session) updateCounts(f func(*CommandCounts)) {
 	sess.s.mu.Lock()
 	defer sess.s.mu.Unlock()
 	f(&sess.s.total.commands)
@@ -119,31 +106,39 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	}
 	s.mu.Unlock()
 	if closing {
-		return unkai.Result{Status: unkai.Failed, Err: errShutdown}
+		return unkai.Result{Status: unkai.Failed, Err: ErrShutdown}
 	}
 	defer s.active.Done()
 	*sess.batch.Add() = *op
-	done, start := make(chan struct{}), s.uptime()
+	done, start := make(chan struct{}), s.Uptime()
 	go func() { // A handler panic must end the process even if the caller recovers; see recoverPanic
 		s.cfg.Handler.Do(&sess.batch)
 		close(done)
 	}()
 	<-done
-	s.durations[0][op.Kind].Observe(s.uptime()-start, 1)
+	s.durations[0][op.Kind].Observe(s.Uptime()-start, 1)
 	res := &sess.batch.Results[0]
-	if s.detail.enabled.Load() {
-		s.detail.record(op, res)
+	if s.Detail.Enabled.Load() {
+		s.Detail.record(op, res)
 	}
-	sess.updateCounts(func(t *commandCounts) {
-		t.recordResult(op, res)
-		t[bytesRead] += int64(len(op.Value))
-		t[bytesWritten] += int64(len(res.Item.Value))
+	sess.updateCounts(func(t *CommandCounts) {
+		t.RecordResult(op, res)
+		t[BytesRead] += int64(len(op.Value))
+		t[BytesWritten] += int64(len(res.Item.Value))
 		if res.Err != nil {
-			s.recordFailure(t, op, res)
+			s.RecordFailure(t, op, res)
 		}
 	})
 	if !sess.tryAcquire(len(res.Item.Value)) {
 		*res = unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
 	}
 	return *res
+}
+
+// RemoveOldValue deletes key after a set was rejected with ErrTooLarge, if the key belongs to a cache
+// namespace. The client gets the error of its set even if the delete fails.
+func (sess *Session) RemoveOldValue(key []byte) {
+	if sess.s.IsEvictable(key) {
+		sess.Do(&unkai.Op{Kind: unkai.Delete, Key: key, Evict: true})
+	}
 }

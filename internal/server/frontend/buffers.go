@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"sync/atomic"
@@ -21,10 +21,10 @@ func (b *budget) release(n int) { b.available.Add(int64(n)) }
 
 // updateBudget adjusts the connection's charge to the memory that it uses beyond its small buffers.
 // If the budget cannot cover an increase, it returns false and leaves the charge unchanged.
-func (c *conn) updateBudget() bool {
+func (c *Conn) updateBudget() bool {
 	used := 0
-	if c.workspace != nil {
-		used = chargedBytes(cap(c.out)) + chargedBytes(cap(c.batch.Values)+c.batch.HeldBytes())
+	if c.Workspace != nil {
+		used = ChargedBytes(cap(c.Out)) + ChargedBytes(cap(c.Batch.Values)+c.Batch.HeldBytes())
 	}
 	if c.small == nil {
 		used += len(c.buf)
@@ -41,12 +41,12 @@ func (c *conn) updateBudget() bool {
 	return true
 }
 
-// chargedBytes returns how many bytes of an n-byte buffer count against the budget.
-func chargedBytes(n int) int { return max(n-smallBuffer, 0) }
+// ChargedBytes returns how many bytes of an n-byte buffer count against the budget.
+func ChargedBytes(n int) int { return max(n-SmallBuffer, 0) }
 
 // ensureReadSpace moves the incomplete request to the front of the read buffer, and grows the
 // buffer if it is still full.
-func (c *conn) ensureReadSpace() {
+func (c *Conn) ensureReadSpace() {
 	if c.r > 0 {
 		copy(c.buf, c.buf[c.r:c.w])
 		c.w -= c.r
@@ -58,8 +58,8 @@ func (c *conn) ensureReadSpace() {
 	// Double the buffer as data arrives. Allocating the declared length up front would let a client
 	// reserve memory without sending anything.
 	size := 2 * len(c.buf)
-	if c.need > 0 && c.need < size {
-		size = max(c.need, len(c.buf)+smallBuffer)
+	if c.Need > 0 && c.Need < size {
+		size = max(c.Need, len(c.buf)+SmallBuffer)
 	}
 	if !c.growBuffer(size) {
 		c.rejectForMemory()
@@ -67,7 +67,7 @@ func (c *conn) ensureReadSpace() {
 }
 
 // growBuffer replaces the read buffer with one of the given size, if the budget allows.
-func (c *conn) growBuffer(size int) bool {
+func (c *Conn) growBuffer(size int) bool {
 	if !c.s.budget.tryAcquire(size) {
 		return false
 	}
@@ -83,41 +83,52 @@ func (c *conn) growBuffer(size int) bool {
 	return true
 }
 
-// noMemory is memcached's reply when it cannot allocate memory for a value.
-const noMemory = "SERVER_ERROR out of memory storing object"
-
 // rejectForMemory discards a request that does not fit in the budget. It closes the connection if
 // the client would not notice an error reply.
-func (c *conn) rejectForMemory() {
+func (c *Conn) rejectForMemory() {
 	c.s.total.noMemory.Add(1)
-	if c.need > 0 {
-		c.counts[storeNoMemory]++
+	if c.Need > 0 {
+		c.Counts[StoreNoMemory]++
 	}
-	if c.need == 0 || c.noMemoryReply.quiet { // A long key list, or a client that expects no reply
-		c.closeOnFailure(bufferLimitError{})
-		return
+	if !c.protocol.RejectRequest() {
+		c.CloseOnFailure(ErrNoBufferMemory)
 	}
-	c.finishReply(&c.noMemoryReply)
-	c.skip = c.need - (c.w - c.r)
-	c.r, c.w = 0, 0
 }
 
-// workspace holds the buffers that a connection needs while it processes requests. Workspaces are
+// Reserve charges n bytes that the caller holds to the buffer budget, if it has space.
+func (s *Server) Reserve(n int) bool {
+	ok := s.budget.tryAcquire(n)
+	if !ok {
+		s.total.noMemory.Add(1)
+	}
+	return ok
+}
+
+// Release returns reserved bytes to the buffer budget.
+func (s *Server) Release(n int) { s.budget.release(n) }
+
+// Workspace holds the buffers that a connection needs while it processes requests. Workspaces are
 // pooled, so idle connections use little memory and active ones get cache-warm buffers.
-type workspace struct {
-	batch       unkai.Batch
-	requests    []request
-	scratch     []byte // Keys decoded from base64
-	out         []byte // Pending replies
+type Workspace struct {
+	Batch       unkai.Batch
+	Out         []byte // Pending replies
 	largeValues []largeValue
 	writeBufs   [][]byte // out interleaved with largeValues, during a write
 	stripe      uint32   // Index into Server.durations
 }
 
+// NewWorkspace returns an empty workspace.
+func (s *Server) NewWorkspace() Workspace {
+	return Workspace{stripe: s.workspaces.Add(1) % durationStripes}
+}
+
 // releaseBuffers frees what the connection does not need while it waits for input: its workspace
 // and an empty large read buffer.
-func (c *conn) releaseBuffers() {
-	ws := c.workspace
+func (c *Conn) releaseBuffers() {
+	ws := c.Workspace
+	if ws == nil {
+		return
+	}
 	large := c.small == nil && c.buf != nil
 	if c.r == c.w {
 		c.r, c.w = 0, 0
@@ -125,20 +136,17 @@ func (c *conn) releaseBuffers() {
 			c.buf = nil
 		}
 	}
-	if cap(ws.out) > 2*flushThreshold {
-		ws.out = nil
+	if cap(ws.Out) > 2*flushThreshold {
+		ws.Out = nil
 	}
-	if cap(ws.batch.Values) > 2*maxBatchValueBytes {
-		ws.batch.Values, large = nil, true
+	if cap(ws.Batch.Values) > 2*maxBatchValueBytes {
+		ws.Batch.Values, large = nil, true
 	}
 	if large { // The pooled workspace must not keep the large buffer reachable
-		clear(ws.batch.Ops[:cap(ws.batch.Ops)])
-		clear(ws.batch.Results[:cap(ws.batch.Results)])
-		clear(ws.requests[:cap(ws.requests)])
-		clear(ws.largeValues[:cap(ws.largeValues)])
-		clear(ws.writeBufs[:cap(ws.writeBufs)])
+		clear(ws.Batch.Ops[:cap(ws.Batch.Ops)])
+		clear(ws.Batch.Results[:cap(ws.Batch.Results)])
 	}
-	c.s.workspaces.Put(ws)
-	c.workspace = nil
+	c.protocol.ReleaseWorkspace(large)
+	c.Workspace = nil
 	c.updateBudget()
 }

@@ -1,12 +1,13 @@
-package memcache
+package frontend
 
 import (
 	"crypto/tls"
+	"io"
 	"time"
 )
 
 // If a connection closes just as the client sends a request, the client cannot know whether the
-// request was applied. The protocol has no way to announce a shutdown, so the server closes each
+// request was applied. The protocols have no way to announce a shutdown, so the server closes each
 // connection when the client is unlikely to be waiting: right after the reply to a single request,
 // which the client has yet to read, or after a short idle period.
 const (
@@ -20,14 +21,14 @@ const (
 )
 
 // startDrain tells the connection to close soon, because the server is shutting down.
-func (c *conn) startDrain() {
+func (c *Conn) startDrain() {
 	c.draining.Store(true)
 	_ = c.nc.SetReadDeadline(time.Now().Add(drainIdleTime)) // Fails only if the connection is already closed
 }
 
 // forceClose closes the connection without blocking, from any goroutine. It bypasses TLS, whose
 // Close would send an alert and block on a client that does not read.
-func (c *conn) forceClose() {
+func (c *Conn) forceClose() {
 	nc := c.nc
 	if t, ok := nc.(*tls.Conn); ok {
 		nc = t.NetConn()
@@ -37,7 +38,7 @@ func (c *conn) forceClose() {
 
 // setDrainDeadline sets the read deadline of a draining connection. It returns false once
 // drainTimeout has passed.
-func (c *conn) setDrainDeadline(partial bool) bool {
+func (c *Conn) setDrainDeadline(partial bool) bool {
 	now := time.Now()
 	if c.drainDeadline.IsZero() {
 		c.drainDeadline = now.Add(drainTimeout)
@@ -52,7 +53,7 @@ func (c *conn) setDrainDeadline(partial bool) bool {
 // setRetryDeadline sets the deadline for one more read after a read on a draining connection has
 // failed. The deadline from startDrain is too short for a partial request. A paused process can
 // also see a timeout although a request arrived in time, so there is always a final read.
-func (c *conn) setRetryDeadline(partial bool) bool {
+func (c *Conn) setRetryDeadline(partial bool) bool {
 	if partial {
 		return c.setDrainDeadline(partial)
 	}
@@ -62,9 +63,9 @@ func (c *conn) setRetryDeadline(partial bool) bool {
 // halfClose shuts down the write side and gives the client time to read the replies in flight.
 // Closing a socket with unread input sends a TCP reset, which can destroy replies that the client
 // has not read yet.
-func (c *conn) halfClose() {
-	if c.delayClose {
-		c.discardInput(deniedCloseDelay)
+func (c *Conn) halfClose() {
+	if c.CloseDelay > 0 {
+		c.discardInput(c.CloseDelay)
 	}
 	c.writeMu.Lock() // The previous reply may still be queued
 	ok := c.closeWrite()
@@ -75,13 +76,13 @@ func (c *conn) halfClose() {
 }
 
 // closeWrite shuts down the write side and reports whether it succeeded.
-func (c *conn) closeWrite() bool {
+func (c *Conn) closeWrite() bool {
 	closer, ok := c.nc.(interface{ CloseWrite() error })
 	return ok && closer.CloseWrite() == nil
 }
 
 // discardInput reads and drops input until the client disconnects or d has passed.
-func (c *conn) discardInput(d time.Duration) {
+func (c *Conn) discardInput(d time.Duration) {
 	err := c.nc.SetReadDeadline(time.Now().Add(d))
 	for err == nil {
 		_, err = c.nc.Read(c.buf)
@@ -90,6 +91,40 @@ func (c *conn) discardInput(d time.Duration) {
 
 // isClientDone reports whether the client appears to have received replies to all its requests.
 // That cannot be known for a pipelining client, which may have more in flight.
-func (c *conn) isClientDone() bool {
-	return len(c.requests) == 1 && !c.requests[0].quiet && c.r == c.w && c.skip == 0
+func (c *Conn) isClientDone() bool {
+	return c.last.Requests == 1 && !c.last.Quiet && c.r == c.w && c.Skip == 0
 }
+
+// announceClose tells a client that the requests without a reply will never run, so that it can
+// send them to another server. It must follow all replies.
+func (c *Conn) announceClose() {
+	c.writeMu.Lock() // The previous reply may still be queued
+	err := c.nc.SetWriteDeadline(time.Now().Add(drainTimeout))
+	if err == nil {
+		_, err = io.WriteString(c.nc, c.DrainNotice)
+	}
+	c.writeMu.Unlock()
+	if err == nil {
+		c.halfClose()
+	}
+}
+
+// IsDraining reports whether the server is shutting down.
+func (c *Conn) IsDraining() bool { return c.draining.Load() }
+
+// CloseAfterBatch closes the connection once the requests parsed so far have their replies.
+func (c *Conn) CloseAfterBatch() { c.lostFraming, c.Quit = true, true }
+
+// Abort closes the connection after the replies appended so far. Later requests get no reply.
+func (c *Conn) Abort() { c.failed, c.Quit = true, true }
+
+// CloseOnFailure closes the connection to signal a failed operation.
+func (c *Conn) CloseOnFailure(err error) {
+	c.Abort()
+	c.s.total.failureCloses.Add(1)
+	c.s.failureCloseLog.LogWarning(c.s, c.nc, "closed a connection to signal a failed operation", "err", err,
+		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
+}
+
+// IsAborted reports whether Abort was called.
+func (c *Conn) IsAborted() bool { return c.failed }

@@ -1,59 +1,65 @@
-package memcache
+package frontend
 
 import (
+	"cmp"
 	"errors"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
 	"sync/atomic"
 
 	"unkai"
 )
 
-// commandCounts holds command statistics. It is not safe for concurrent use.
-type commandCounts [numCounts]int64
+// CommandCounts holds command statistics. It is not safe for concurrent use.
+type CommandCounts [numCounts]int64
 
-// Indexes into commandCounts, named after memcached's stats.
+// Indexes into CommandCounts, named after memcached's stats.
 const (
-	bytesRead = iota
-	bytesWritten
-	cmdGet
-	cmdSet
-	cmdTouch
-	cmdFlush
-	cmdMeta
-	getHits
-	getMisses
-	getExpired
-	getFlushed
-	deleteHits
-	deleteMisses
-	incrHits
-	incrMisses
-	decrHits
-	decrMisses
-	casHits
-	casMisses
-	casBadval
-	touchHits
-	touchMisses
-	storeTooLarge
-	storeNoMemory
-	totalItems
-	authCmds
-	authErrors
+	BytesRead = iota
+	BytesWritten
+	CmdGet
+	CmdSet
+	CmdTouch
+	CmdFlush
+	CmdMeta
+	GetHits
+	GetMisses
+	GetExpired
+	GetFlushed
+	DeleteHits
+	DeleteMisses
+	IncrHits
+	IncrMisses
+	DecrHits
+	DecrMisses
+	CasHits
+	CasMisses
+	CasBadval
+	TouchHits
+	TouchMisses
+	StoreTooLarge
+	StoreNoMemory
+	TotalItems
+	AuthCmds
+	AuthErrors
 	numCounts
 )
 
-var countNames = [numCounts]string{
+// CountNames holds the name of each index.
+var CountNames = [numCounts]string{
 	"bytes_read", "bytes_written", "cmd_get", "cmd_set", "cmd_touch", "cmd_flush", "cmd_meta",
 	"get_hits", "get_misses", "get_expired", "get_flushed", "delete_hits", "delete_misses", "incr_hits", "incr_misses",
 	"decr_hits", "decr_misses", "cas_hits", "cas_misses", "cas_badval", "touch_hits", "touch_misses", "store_too_large",
 	"store_no_memory", "total_items", "auth_cmds", "auth_errors",
 }
 
-// recordResult counts the outcome of an operation. A failed operation is neither a hit nor a miss.
-func (t *commandCounts) recordResult(op *unkai.Op, res *unkai.Result) {
+// RecordResult counts the outcome of an operation. A failed operation is neither a hit nor a miss.
+func (t *CommandCounts) RecordResult(op *unkai.Op, res *unkai.Result) {
 	hit := res.Status == unkai.OK
 	if res.Created {
-		t[totalItems]++
+		t[TotalItems]++
 	}
 	countHitOrMiss := func(hits, misses int) {
 		switch {
@@ -65,36 +71,36 @@ func (t *commandCounts) recordResult(op *unkai.Op, res *unkai.Result) {
 	}
 	switch op.Kind {
 	case unkai.Get:
-		t[cmdGet]++
-		countHitOrMiss(getHits, getMisses)
+		t[CmdGet]++
+		countHitOrMiss(GetHits, GetMisses)
 		if op.Retouch {
-			t[cmdTouch]++
-			countHitOrMiss(touchHits, touchMisses)
+			t[CmdTouch]++
+			countHitOrMiss(TouchHits, TouchMisses)
 		}
 		t.recordExpiredOrFlushed(res)
 	case unkai.Touch:
-		t[cmdTouch]++
-		countHitOrMiss(touchHits, touchMisses)
+		t[CmdTouch]++
+		countHitOrMiss(TouchHits, TouchMisses)
 		t.recordExpiredOrFlushed(res)
 	case unkai.Increment:
-		countHitOrMiss(incrHits, incrMisses)
+		countHitOrMiss(IncrHits, IncrMisses)
 	case unkai.Decrement:
-		countHitOrMiss(decrHits, decrMisses)
+		countHitOrMiss(DecrHits, DecrMisses)
 	case unkai.Delete:
-		countHitOrMiss(deleteHits, deleteMisses)
+		countHitOrMiss(DeleteHits, DeleteMisses)
 	default:
-		t[cmdSet]++
+		t[CmdSet]++
 		if hit && !res.Created {
-			t[totalItems]++
+			t[TotalItems]++
 		}
 		if op.Compare {
 			switch res.Status {
 			case unkai.OK:
-				t[casHits]++
+				t[CasHits]++
 			case unkai.Miss:
-				t[casMisses]++
+				t[CasMisses]++
 			case unkai.Exists:
-				t[casBadval]++
+				t[CasBadval]++
 			}
 		}
 	}
@@ -102,19 +108,19 @@ func (t *commandCounts) recordResult(op *unkai.Op, res *unkai.Result) {
 
 // recordExpiredOrFlushed counts an item that was found expired or flushed. As in memcached, only
 // gets and touches count, including those that create a new item in its place.
-func (t *commandCounts) recordExpiredOrFlushed(res *unkai.Result) {
+func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
 	switch {
 	case res.Status != unkai.Miss && !res.Created:
 	case res.Flushed:
-		t[getFlushed]++
+		t[GetFlushed]++
 	case res.ExpiryBefore != 0:
-		t[getExpired]++
+		t[GetExpired]++
 	}
 }
 
-// recordFailure counts a failed operation. If a full store was the cause, it returns that error. op
+// RecordFailure counts a failed operation. If a full store was the cause, it returns that error. op
 // is nil for flush_all.
-func (s *Server) recordFailure(t *commandCounts, op *unkai.Op, res *unkai.Result) (full storeFullError) {
+func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result) (full StoreFullError) {
 	if s.cfg.OnFailure != nil && op != nil {
 		s.cfg.OnFailure(op, res)
 	}
@@ -123,19 +129,19 @@ func (s *Server) recordFailure(t *commandCounts, op *unkai.Op, res *unkai.Result
 		s.total.inDoubt.Add(1)
 	}
 	if res.Status == unkai.Failed && errors.As(res.Err, &full) {
-		t[storeNoMemory]++
+		t[StoreNoMemory]++
 	}
 	return full
 }
 
-func (t *commandCounts) add(o *commandCounts) {
+func (t *CommandCounts) add(o *CommandCounts) {
 	for i := range t {
 		t[i] += o[i]
 	}
 }
 
 type serverCounters struct {
-	commands                                                                        commandCounts // Of sessions and closed connections; guarded by Server.mu
+	commands                                                                        CommandCounts // Of sessions and closed connections; guarded by Server.mu
 	opened, rejected, idleKicks, panics, noMemory, failures, failureCloses, inDoubt atomic.Int64
 }
 
@@ -176,7 +182,7 @@ func (s *Server) Stats() Stats {
 		Panics: t.panics.Load(), NoMemory: t.noMemory.Load(), Failures: t.failures.Load(), FailureCloses: t.failureCloses.Load(), InDoubt: t.inDoubt.Load(),
 		BufferBytes: s.cfg.MaxBufferBytes - s.budget.available.Load(),
 	}
-	for i, name := range countNames {
+	for i, name := range CountNames {
 		out.Commands[name] = sum[i]
 	}
 	return out
@@ -184,6 +190,7 @@ func (s *Server) Stats() Stats {
 
 // ResetStats resets the command counters to 0.
 func (s *Server) ResetStats() {
+	s.Detail.reset()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.countsAtReset = s.total.commands
@@ -194,9 +201,29 @@ func (s *Server) ResetStats() {
 	}
 }
 
-// publishCounts makes the connection's counters visible to Stats.
-func (c *conn) publishCounts() {
+// PublishCounts makes the connection's counters visible to Stats.
+func (c *Conn) PublishCounts() {
 	c.mu.Lock()
-	c.published = c.counts
+	c.published = c.Counts
 	c.mu.Unlock()
 }
+
+// ConnStats lists the open connections, numbered in the order in which they were accepted.
+func (s *Server) ConnStats() (out []Stat) {
+	s.mu.Lock()
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	slices.SortFunc(conns, func(a, b *Conn) int { return cmp.Compare(a.ID, b.ID) })
+	address := func(a net.Addr) string { return a.Network() + ":" + a.String() }
+	for _, c := range conns {
+		id := strconv.FormatInt(c.ID, 10)
+		out = append(out, Stat{id + ":addr", address(c.nc.RemoteAddr())}, Stat{id + ":listen_addr", address(c.nc.LocalAddr())})
+	}
+	return out
+}
+
+// OpenConnections returns the number of open client connections.
+func (s *Server) OpenConnections() int64 { return s.open.Load() }
+
+// StoreFullError is the error of a full store. It supplies memcached's wording.
+type StoreFullError interface{ MemcacheText() string }

@@ -1,4 +1,4 @@
-package memcache
+package frontend
 
 import (
 	"crypto/ed25519"
@@ -37,7 +37,7 @@ func TestForceCloseDoesNotBlockOnTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		start := time.Now()
-		(&conn{nc: server}).forceClose()
+		(&Conn{nc: server}).forceClose()
 		if waited := time.Since(start); waited > 0 {
 			t.Errorf("forceClose blocked for %v", waited)
 		}

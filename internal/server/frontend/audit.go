@@ -1,0 +1,41 @@
+package frontend
+
+import (
+	"time"
+
+	"unkai/internal/api"
+)
+
+// Audit records an event with this connection's user and address.
+func (c *Conn) Audit(e api.Event, outcome string) {
+	if c.s.cfg.Audit == nil {
+		return
+	}
+	addr := c.nc.RemoteAddr()
+	e.Outcome = outcome
+	e.User = c.Client.Username()
+	e.Client = addr.String()
+	if addr.Network() == "unix" { // The client end has no name.
+		e.Client = "unix:" + c.nc.LocalAddr().String()
+	}
+	c.s.cfg.Audit(e)
+}
+
+// AuthorizeListing returns the prefixes under prefix that the client may read, and audits the decision.
+func (c *Conn) AuthorizeListing(prefix []byte, withValues bool) (prefixes [][]byte, ok bool) {
+	outcome := api.OutcomeOK
+	if prefixes, ok = c.Grant.ReadablePrefixes(prefix); !ok {
+		outcome = api.OutcomeDenied
+	}
+	c.Audit(api.NewListEvent(prefix, withValues), outcome)
+	return prefixes, ok
+}
+
+// FormatFlushTime returns the detail of the audit event of a flush at the given time in Unix
+// milliseconds. It is empty for an immediate flush.
+func FormatFlushTime(at int64) string {
+	if at == 0 {
+		return ""
+	}
+	return "at=" + time.UnixMilli(at).UTC().Format(time.RFC3339)
+}

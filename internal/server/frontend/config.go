@@ -1,0 +1,115 @@
+package frontend
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/routes"
+	"unkai/internal/security/auth"
+)
+
+// Handler executes operations.
+type Handler interface {
+	// Do appends the results of b.Ops[len(b.Results):] to b.Results, in order. It may stop early
+	// when b.Values exceeds b.Room, but completes at least one operation.
+	Do(b *unkai.Batch)
+}
+
+// CacheChecker is a Handler that knows which keys belong to a cache namespace. For those keys, a set
+// whose value is too large removes the old value, as in memcached.
+type CacheChecker interface {
+	IsEvictable(key []byte) bool
+}
+
+// Lister lists keys.
+type Lister interface {
+	ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error)
+	EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error)
+}
+
+// Config configures a Server. Handler, FlushAll, Stats and Now are required.
+type Config struct {
+	Handler Handler
+	// IsDistant, if set, reports whether a batch of reads that starts with key waits for another data
+	// center. Such a batch may have up to 1,024 operations instead of 128.
+	IsDistant func(key []byte) bool
+	// FlushAll invalidates all items at the given time in Unix milliseconds; a past time means now.
+	// It returns when the flush is done or durably scheduled. After any error other than
+	// NotAppliedError, the outcome is in doubt.
+	FlushAll func(idleSince int64) error
+	// DisableFlushAll rejects flush_all, as memcached -F does.
+	DisableFlushAll bool
+	// Audit, if set, is called once for each flush_all and key listing, whatever its outcome.
+	Audit func(api.Event)
+	// Stats returns the node's lines for a section of the stats command, or false if the section
+	// does not exist.
+	Stats func(section string) ([]Stat, bool)
+	Now   func() int64
+	Log   *slog.Logger
+	// Guard authenticates clients. If it is nil, every client may do everything.
+	Guard *auth.Authenticator
+	// OnFailure, if set, is called for each failed operation.
+	OnFailure func(*unkai.Op, *unkai.Result)
+	// Lister lists keys. If it is nil, listing is unavailable.
+	Lister Lister
+	// SupportsTerms reports whether the cluster stores client-supplied index terms. nil means
+	// false.
+	SupportsTerms func() bool
+	// Routes returns the routing table, and ClusterID the cluster's ID. Both are nil at a gateway.
+	Routes    func() *routes.Table
+	ClusterID func() uint64
+	// Version is the Unkai release, which stats reports.
+	Version string
+	// MaxConns limits the number of connections. MaxValueLen limits values, in bytes.
+	MaxConns, MaxValueLen int
+	// MaxKeyLen limits keys, in bytes. 0 means unkai.MaxKeyLen.
+	MaxKeyLen int
+	// IdleTimeout closes connections that send nothing for this long. 0 disables it.
+	IdleTimeout time.Duration
+	// MaxBufferBytes limits the total memory for requests and replies that exceed the connections'
+	// small buffers.
+	MaxBufferBytes int64
+}
+
+// DefaultMaxBufferBytes is the default for Config.MaxBufferBytes.
+const DefaultMaxBufferBytes = 512 << 20
+
+// Stat is one line of the reply to the stats command.
+type Stat struct{ Name, Value string }
+
+// NotAppliedError wraps the error of an action that certainly had no effect.
+type NotAppliedError struct{ Err error }
+
+func (e NotAppliedError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the underlying error.
+func (e NotAppliedError) Unwrap() error { return e.Err }
+
+// ErrFlushDisabled is the error with which Config.FlushAll reports that flush_all is disabled
+// elsewhere. The client gets the same reply as with Config.DisableFlushAll.
+var ErrFlushDisabled = errors.New("flush_all is disabled by --disable-flush-all")
+
+// Config returns the server's configuration, with defaults applied.
+func (s *Server) Config() Config { return s.cfg }
+
+// Limits returns the maximum key and value lengths.
+func (s *Server) Limits() (key, value int) { return s.cfg.MaxKeyLen, s.cfg.MaxValueLen }
+
+// SupportsTerms reports whether the cluster stores client-supplied index terms.
+func (s *Server) SupportsTerms() bool { return s.cfg.SupportsTerms != nil && s.cfg.SupportsTerms() }
+
+// Lister returns the key lister, or nil if listing is unavailable.
+func (s *Server) Lister() Lister { return s.cfg.Lister }
+
+// Now returns the time that expiration is checked against, in Unix milliseconds.
+func (s *Server) Now() int64 { return s.cfg.Now() }
+
+// IsEvictable reports whether key belongs to a cache namespace.
+func (s *Server) IsEvictable(key []byte) bool {
+	checker, ok := s.cfg.Handler.(CacheChecker)
+	return ok && checker.IsEvictable(key)
+}

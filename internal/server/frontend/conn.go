@@ -1,0 +1,305 @@
+package frontend
+
+import (
+	"io"
+	"net"
+	"runtime"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai/internal/base/socket"
+)
+
+const (
+	// SmallBuffer is the size up to which a buffer does not count against the budget.
+	SmallBuffer = 16 << 10
+	// MaxOps limits the operations in a batch, and so the time until replies are written.
+	MaxOps = 128
+	// maxBatchValueBytes is the size of returned values at which the handler may pause a batch.
+	maxBatchValueBytes = 256 << 10
+	// flushThreshold is the size of pending replies, in bytes, that triggers an early write.
+	flushThreshold = 64 << 10
+	// readTimeout limits the time to receive a whole request after its first byte. writeTimeout
+	// limits the time for a client to accept one write. Both are extended for large payloads at
+	// minTransferRate bytes per second.
+	readTimeout     = 60 * time.Second
+	writeTimeout    = 60 * time.Second
+	minTransferRate = 64 << 10
+)
+
+// closedForIdle is the value of Conn.idleSince after the idle timeout has closed the connection.
+const closedForIdle = 1
+
+// Protocol parses the requests of one connection and formats their replies.
+type Protocol interface {
+	// AcquireWorkspace is called when input arrives, and ReleaseWorkspace before the connection waits
+	// for more. If dropReferences is set, the workspace must not keep requests or values reachable.
+	AcquireWorkspace() *Workspace
+	ReleaseWorkspace(dropReferences bool)
+	// ProcessBatch consumes some complete requests, runs them and appends their replies.
+	ProcessBatch() Progress
+	// RejectRequest is called if the buffer budget has no space for the incomplete request. It
+	// returns true if it has appended a reply and will discard the request.
+	RejectRequest() bool
+}
+
+// Progress describes a processed batch.
+type Progress struct {
+	Requests   int
+	Limit      int  // The number of operations that the batch could have had
+	Quiet      bool // The client expects no reply to the first request
+	Finished   bool // The end of a request was consumed
+	NeedsInput bool // No complete request is left
+}
+
+// Conn is a client connection. Its own goroutine owns all fields except the atomic ones and those
+// guarded by a lock.
+type Conn struct {
+	s         *Server
+	ID        int64 // Counts from 1 in the order of acceptance
+	nc        net.Conn
+	idleSince atomic.Int64 // Unix nanoseconds; 0 while busy
+	draining  atomic.Bool
+	protocol  Protocol
+	identity
+
+	*Workspace  // nil while waiting for input
+	Counts      CommandCounts
+	Need        int           // Length that Input must reach before parsing can continue, if known
+	Skip        int           // Bytes of a rejected request that the protocol has yet to discard
+	Quit        bool          // Close after the current batch
+	CloseDelay  time.Duration // How long to wait before closing after a failure
+	DrainNotice string        // Sent before the connection closes during shutdown
+
+	small   *[]byte // Pooled read buffer; nil while buf is a large buffer
+	buf     []byte  // Unparsed input is buf[r:w]
+	r, w    int
+	charged int // Bytes acquired from the server's budget
+
+	gatherLimit     int  // Bytes of waiting input to collect before the next batch; see pipeline.go
+	inputWasWaiting bool // The last read did not block; only for connections without a receiver
+
+	receiver    *socket.Receiver // nil if the kernel or connection type does not support it
+	sender      *socket.Sender   // nil if unsupported
+	writeMu     sync.Mutex       // Held until the latest reply is written, possibly by another goroutine
+	replyQueue  *replyQueue      // Shared with other connections
+	queuedReply []byte           // The reply that waits in replyQueue
+	nextQueued  *Conn            // Guarded by replyQueue.mu
+	partial     bool             // Part of a request has arrived
+	finalRead   bool             // A draining connection is in its last read
+
+	partialSince                time.Time // When the partial request was first seen
+	partialSize                 int       // Its length, as far as known
+	readDeadline, writeDeadline time.Time
+	drainDeadline               time.Time // When a draining connection closes even if it is still active
+	writeFailed                 bool
+	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
+	failed                      bool // Closing because an operation failed; later requests get no reply
+	lostFraming                 bool // Closing because the start of the next request is unknown
+
+	last        Progress      // Of the latest batch
+	handlerTime time.Duration // Of the latest batch
+	yieldCount  uint32
+
+	mu        sync.Mutex
+	published CommandCounts // Copy of counts for other goroutines; guarded by mu
+}
+
+func newConn(s *Server, nc net.Conn) *Conn {
+	opened := s.total.opened.Load()
+	queue := int(opened) % len(s.replyQueues)
+	return &Conn{s: s, ID: opened + 1, nc: nc, replyQueue: &s.replyQueues[queue]}
+}
+
+// Serve processes requests until the connection closes.
+func (c *Conn) Serve(protocol Protocol) {
+	c.protocol = protocol
+	defer c.s.removeConn(c)
+	defer c.close()
+	defer c.recoverPanic()
+	c.receiver, c.sender = socket.NewReceiver(c.nc), socket.NewSender(c.nc)
+	for c.prepareRead() && c.processInput(c.read()) {
+		c.maybeYield()
+	}
+	switch {
+	case c.writeFailed:
+	case c.failed, c.lostFraming:
+		c.halfClose()
+	case c.DrainNotice != "" && c.draining.Load():
+		c.announceClose()
+	}
+}
+
+// processInput handles the result of a read of n bytes: it executes all complete requests and sends
+// their replies. It returns false if the connection must close.
+func (c *Conn) processInput(n int, err error) bool {
+	if !c.partial && c.s.cfg.IdleTimeout > 0 && c.idleSince.Swap(0) == closedForIdle {
+		return false
+	}
+	c.w += n
+	c.Counts[BytesRead] += int64(n)
+	if err != nil {
+		return false
+	}
+	c.gatherInput()
+	c.Workspace = c.protocol.AcquireWorkspace()
+	// Only a drain that starts before the reply is sent may close the connection at once. Afterwards
+	// the client may have sent its next request.
+	draining := c.draining.Load()
+	singleBatch := true
+	for !c.Quit && c.processBatch() {
+		singleBatch = false
+	}
+	draining = draining || len(c.Out) > 0 && c.draining.Load() // processBatch may have sent the reply
+	if !c.tryQueueReply() && !c.Flush() {
+		return false
+	}
+	c.PublishCounts()
+	return !c.failed && (!draining || !singleBatch || !c.isClientDone())
+}
+
+// maybeYield lets other goroutines run before the next read. A client that sends one request at a
+// time may send its next one during the yield, which saves a read that returns EAGAIN. Every third
+// call does not yield, because the runtime does not poll the network while goroutines keep
+// yielding.
+func (c *Conn) maybeYield() {
+	if c.last.Requests > 1 || c.s.open.Load() < 2 {
+		return
+	}
+	if c.yieldCount++; c.yieldCount%3 != 0 {
+		runtime.Gosched()
+	}
+}
+
+// recoverPanic confines a panic in protocol code to this connection. A panic in the handler is not
+// recovered and ends the process, because it may leave state that other clients would wait on.
+func (c *Conn) recoverPanic() {
+	if c.inHandler {
+		return
+	}
+	if p := recover(); p != nil {
+		c.s.total.panics.Add(1)
+		c.s.cfg.Log.Error("closing a connection after a panic", "client", c.nc.RemoteAddr(), "panic", p, "stack", string(debug.Stack()),
+			"hint", "this is a bug in Unkai; report it with this log entry")
+	}
+}
+
+func (c *Conn) close() {
+	c.writeMu.Lock()
+	_ = c.nc.Close() // The client can no longer be notified of an error
+	c.writeMu.Unlock()
+	c.s.budget.release(c.charged)
+	if c.small != nil {
+		c.s.buffers.Put(c.small)
+	}
+}
+
+// prepareRead sets up the next read's buffer and deadline. It returns false to end the connection.
+func (c *Conn) prepareRead() bool {
+	if c.Quit {
+		return false
+	}
+	c.releaseBuffers()
+	if c.buf == nil {
+		c.small = c.s.buffers.Get().(*[]byte)
+		c.buf = *c.small
+	}
+	c.partial, c.finalRead = c.w > c.r || c.Skip > 0, false
+	if !c.updateReadDeadline(c.partial) {
+		return false
+	}
+	if !c.partial && c.s.cfg.IdleTimeout > 0 {
+		c.idleSince.Store(time.Now().UnixNano())
+	}
+	return true
+}
+
+// read blocks until input arrives. On a draining connection it retries once after an error.
+func (c *Conn) read() (int, error) {
+	for {
+		n, err := c.readOnce()
+		if err == nil || n > 0 || c.Quit || c.finalRead || !c.draining.Load() || !c.setRetryDeadline(c.partial) {
+			return n, err
+		}
+		c.finalRead = true
+	}
+}
+
+func (c *Conn) readOnce() (int, error) {
+	if c.receiver == nil {
+		return c.readBlocking()
+	}
+	return 0, c.receiver.ReadLoop(c.readSpace, c.onRead)
+}
+
+func (c *Conn) readSpace() []byte { return c.buf[c.w:] }
+
+// onRead is the receiver's callback. It processes n new bytes and prepares the next read.
+func (c *Conn) onRead(n int) (written bool, err error) {
+	before := c.Counts[BytesWritten]
+	if !c.processInput(n, nil) || !c.prepareRead() {
+		c.Quit = true
+		return false, io.EOF
+	}
+	return c.Counts[BytesWritten] > before, nil
+}
+
+// updateReadDeadline sets one deadline for the whole of a partial request, no matter how many reads
+// it takes. Between requests there is no deadline. It returns false if the connection must close.
+func (c *Conn) updateReadDeadline(partial bool) bool {
+	if c.draining.Load() {
+		return c.setDrainDeadline(partial)
+	}
+	var deadline time.Time
+	if partial {
+		if c.partialSince.IsZero() {
+			c.partialSince = time.Now()
+		}
+		deadline = c.partialSince.Add(readTimeout + transferTime(c.partialSize))
+	}
+	if deadline.Equal(c.readDeadline) {
+		return true
+	}
+	c.readDeadline = deadline
+	if c.nc.SetReadDeadline(deadline) != nil {
+		return false
+	}
+	// startDrain may have run concurrently, and its deadline may just have been overwritten. It
+	// sets draining first, so check again.
+	return !c.draining.Load() || c.setDrainDeadline(partial)
+}
+
+func transferTime(size int) time.Duration {
+	return time.Duration(size) * (time.Second / minTransferRate)
+}
+
+// processBatch processes one batch. It reports whether more requests may be buffered.
+func (c *Conn) processBatch() bool {
+	c.Batch.Reset()
+	c.Need, c.handlerTime = 0, 0
+	parsedFrom := c.r
+	c.last = c.protocol.ProcessBatch()
+	if c.Quit {
+		return false
+	}
+	if c.last.Finished { // Each request gets its own read deadline
+		c.partialSince, c.partialSize = time.Time{}, 0
+	}
+	c.partialSize = max(c.partialSize, c.Need, c.Skip)
+	c.updateGatherLimit(c.r - parsedFrom)
+	if c.last.NeedsInput {
+		c.ensureReadSpace()
+	}
+	return !c.last.NeedsInput
+}
+
+// Input returns the bytes that have not been consumed. They stay valid until the batch ends.
+func (c *Conn) Input() []byte { return c.buf[c.r:c.w] }
+
+// Consume removes n bytes from the start of Input.
+func (c *Conn) Consume(n int) { c.r += n }
+
+// NetConn returns the network connection, for its addresses.
+func (c *Conn) NetConn() net.Conn { return c.nc }

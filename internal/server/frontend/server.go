@@ -1,0 +1,203 @@
+package frontend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/wait"
+)
+
+// Server holds the state that all client ports of a process share. Use New.
+type Server struct {
+	cfg           Config
+	started       time.Time
+	budget        budget
+	buffers       sync.Pool     // Of *[]byte
+	workspaces    atomic.Uint32 // The number created so far
+	replyQueues   []replyQueue
+	open          atomic.Int64
+	largeBatches  atomic.Int64 // Running batches with more than manyOps operations
+	total         serverCounters
+	countsAtReset CommandCounts // Guarded by mu
+
+	Detail    DetailStats
+	durations [durationStripes]durations
+
+	failureCloseLog, connLimitLog, authFailureLog LogLimiter
+
+	mu              sync.Mutex
+	conns           map[*Conn]struct{}
+	unauthenticated loginQueue // Subset of conns, if authentication is required
+	closing         bool
+	active          sync.WaitGroup
+	listeners       []net.Listener
+}
+
+// New returns a Server. Call Serve to accept connections.
+func New(cfg Config) *Server {
+	cfg.MaxBufferBytes = cmp.Or(cfg.MaxBufferBytes, DefaultMaxBufferBytes)
+	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
+	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
+	s.budget.available.Store(cfg.MaxBufferBytes)
+	s.buffers.New = func() any { b := make([]byte, SmallBuffer); return &b }
+	return s
+}
+
+// Serve accepts connections until Shutdown, and then returns nil.
+func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error {
+	s.mu.Lock()
+	s.listeners = append(s.listeners, ln)
+	isFirst := len(s.listeners) == 1
+	closing := s.closing
+	if !closing {
+		s.active.Add(1) // Shutdown must also wait for a connection that is being accepted
+		defer s.active.Done()
+	}
+	s.mu.Unlock()
+	if closing {
+		return ln.Close()
+	}
+	if isFirst && s.cfg.IdleTimeout > 0 {
+		stop := make(chan struct{})
+		defer close(stop)
+		go s.closeIdleConns(stop)
+	}
+	backoff := wait.Backoff{Min: 5 * time.Millisecond, Max: time.Second}
+	for {
+		nc, err := ln.Accept()
+		if err == nil {
+			backoff.Reset()
+			if c := s.Admit(nc); c != nil {
+				go c.Serve(newProtocol(c))
+			}
+			continue
+		}
+		s.mu.Lock()
+		closing := s.closing
+		s.mu.Unlock()
+		if closing {
+			return nil
+		}
+		var ne net.Error
+		if !errors.As(err, &ne) {
+			return fmt.Errorf("accept a connection: %w", err)
+		}
+		// Most likely out of file descriptors, which resolves when a client disconnects.
+		s.cfg.Log.Warn("failed to accept a connection", "err", err, "hint", "check the limit on open files")
+		time.Sleep(backoff.Next())
+	}
+}
+
+// Admit registers a connection, which the caller must serve. At the connection limit it closes nc
+// and returns nil. A connection accepted during shutdown is drained like the others.
+func (s *Server) Admit(nc net.Conn) *Conn {
+	s.mu.Lock()
+	if len(s.conns) >= s.cfg.MaxConns && !s.evictUnauthenticated() {
+		s.mu.Unlock()
+		s.total.rejected.Add(1)
+		// Omit memcached's error line, which libmemcached treats as a miss.
+		_ = nc.Close()
+		s.connLimitLog.LogWarning(s, nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
+		return nil
+	}
+	c := newConn(s, nc)
+	s.conns[c] = struct{}{}
+	s.trackUnauthenticated(c)
+	s.total.opened.Add(1)
+	s.open.Add(1)
+	s.active.Add(1)
+	if s.closing {
+		c.startDrain()
+	}
+	s.mu.Unlock()
+	return c
+}
+
+func (s *Server) removeConn(c *Conn) {
+	s.mu.Lock()
+	delete(s.conns, c)
+	s.unauthenticated.remove(c)
+	s.total.commands.add(&c.Counts)
+	s.mu.Unlock()
+	s.open.Add(-1)
+	s.active.Done()
+}
+
+func (s *Server) closeIdleConns(stop chan struct{}) {
+	interval := min(max(s.cfg.IdleTimeout/4, 10*time.Millisecond), 10*time.Second)
+	for range wait.Ticks(stop, interval) {
+		oldest := time.Now().Add(-s.cfg.IdleTimeout).UnixNano()
+		s.mu.Lock()
+		for c := range s.conns {
+			idleSince := c.idleSince.Load()
+			switch {
+			case idleSince == 0 || idleSince >= oldest:
+			case !c.writeMu.TryLock(): // The client is still receiving its last reply
+				c.idleSince.CompareAndSwap(idleSince, time.Now().UnixNano())
+			default:
+				if c.idleSince.CompareAndSwap(idleSince, closedForIdle) {
+					s.total.idleKicks.Add(1)
+					c.forceClose() // The connection's goroutine notices when its read fails
+				}
+				c.writeMu.Unlock()
+			}
+		}
+		s.mu.Unlock()
+	}
+}
+
+// Shutdown stops accepting connections and closes each open one when its client appears to have no
+// request in flight. When ctx ends, it closes the remaining connections forcibly, waits up to one
+// more second for them, and returns an error.
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.mu.Lock()
+	s.closing = true
+	listeners := s.listeners
+	s.mu.Unlock()
+	var err error
+	for _, ln := range listeners { // Close them first, so that drained clients cannot reconnect
+		if closeErr := ln.Close(); !errors.Is(closeErr, net.ErrClosed) {
+			err = errors.Join(err, closeErr)
+		}
+	}
+	s.mu.Lock()
+	for c := range s.conns {
+		c.startDrain()
+	}
+	s.mu.Unlock()
+	done := make(chan struct{})
+	go func() { s.active.Wait(); close(done) }()
+	select {
+	case <-done:
+		return err
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	n := len(s.conns)
+	for c := range s.conns {
+		c.forceClose()
+	}
+	s.mu.Unlock()
+	err = errors.Join(err, fmt.Errorf("%d connections were closed forcibly: %w", n, ctx.Err()))
+	grace := time.NewTimer(forceCloseTimeout)
+	defer grace.Stop()
+	select {
+	case <-done:
+		return err
+	case <-grace.C:
+	}
+	s.mu.Lock()
+	n = len(s.conns)
+	s.mu.Unlock()
+	return errors.Join(err, fmt.Errorf("%d connections did not close because their operations hang", n))
+}
+
+// forceCloseTimeout is how long Shutdown waits for forcibly closed connections to exit.
+const forceCloseTimeout = time.Second
