@@ -51,11 +51,11 @@ func (n *instance) takeCheckpoint(e store.Engine) checkpoint {
 func (n *instance) restoreTrees(p *components, s *nodeStore) {
 	switch {
 	case s.checkpoint.replica != nil:
-		if err := p.Replica.RestoreCheckpoint(s.checkpoint.replica); err != nil {
+		if err := p.Replica.Trees.RestoreCheckpoint(s.checkpoint.replica); err != nil {
 			n.logUnusableCheckpoint(err)
 		}
 	case n.cfg.Store == StoreDisk && (n.dir.IsNew() || s.discarded):
-		p.Replica.InitTreesIfEmpty()
+		p.Replica.Trees.InitTreesIfEmpty()
 	}
 }
 

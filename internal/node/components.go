@@ -11,6 +11,7 @@ import (
 	"unkai/internal/datapath/limits"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/monitor/stats"
@@ -39,7 +40,7 @@ type components struct {
 	Migrator    *transfer.Migrator
 	Lister      *listing.Lister
 	Indexes     *indexes.Maintainer
-	Sweeper     *replica.Sweeper
+	Sweeper     *sweep.Sweeper
 	Scrubber    *scrub.Scrubber
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
@@ -79,7 +80,7 @@ func (n *instance) storeFaults() api.StoreFaults {
 	}
 	if buckets := p.Replica.CorruptBuckets(); len(buckets) > 0 {
 		out.Buckets = topology.NewBucketSet(buckets)
-		out.CorruptKeys = p.Replica.CorruptCount()
+		out.CorruptKeys = p.Replica.Corrupt.Count()
 		out.MissingFiles = p.Engine.Stats().MissingFiles
 	}
 	return out
@@ -178,8 +179,8 @@ func (p *components) repairStatus(now int64) *api.RepairStatus {
 		Failed:           records.Failed.Load(),
 		Bytes:            records.BytesSent.Load() + records.BytesReceived.Load(),
 		Purged:           p.Replica.Stats().Purged,
-		CorruptKeys:      p.Replica.CorruptCount(),
-		Restored:         p.Replica.RestoredCount(),
+		CorruptKeys:      p.Replica.Corrupt.Count(),
+		Restored:         p.Replica.Corrupt.RestoredCount(),
 		PurgeBacklog:     []api.PurgeBacklog{},
 		Scrubbed:         scrubbed.Records,
 		ScrubPasses:      scrubbed.Passes,
@@ -202,11 +203,11 @@ func (p *components) repairStatus(now int64) *api.RepairStatus {
 }
 
 // blockReasons are the released names of the reasons why tombstones cannot be purged.
-var blockReasons = map[replica.BlockReason]string{
-	replica.BlockedByUnreachable:  "away",
-	replica.BlockedByUnresponsive: "silent",
-	replica.BlockedByStaleReplica: "different",
-	replica.BlockedByMigration:    "moving",
-	replica.BlockedByLostReplica:  "lost",
-	replica.BlockedUntilSweep:     "due",
+var blockReasons = map[sweep.BlockReason]string{
+	sweep.BlockedByUnreachable:  "away",
+	sweep.BlockedByUnresponsive: "silent",
+	sweep.BlockedByStaleReplica: "different",
+	sweep.BlockedByMigration:    "moving",
+	sweep.BlockedByLostReplica:  "lost",
+	sweep.BlockedUntilSweep:     "due",
 }

@@ -12,7 +12,7 @@ import (
 func (n *instance) openReplica(p *components) {
 	p.Replica = replica.New(p.Engine, n.id, n.members.Topology)
 	// A memory store scans quickly, and would notice the cache misses.
-	p.Replica.PresizeTrees = n.cfg.Store == StoreDisk
+	p.Replica.Trees.Presize = n.cfg.Store == StoreDisk
 	n.restoreTrees(p, &n.store)
 }
 
@@ -46,7 +46,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 	p.Replica.Lineage = p.Coordinator.Lineage
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,
-		Hints:         func() *replica.Local { return p.Eventual.Hints() }, // Eventual needs the counter first
+		Hints:         func() *replica.Hints { return p.Eventual.Hints() }, // Eventual needs the counter first
 		Topology:      n.members.Topology,
 		IsCoordinator: n.isCoordinator,
 		Now:           n.process.clock.Earliest,

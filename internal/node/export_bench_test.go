@@ -8,7 +8,7 @@ import (
 
 // Tree returns the state of the local Merkle tree of a bucket.
 func (n *Node) Tree(b unkai.Bucket) replica.TreeInfo {
-	return n.current.Load().components.Load().Replica.TreeInfo(b)
+	return n.current.Load().components.Load().Replica.Trees.TreeInfo(b)
 }
 
 // RepairStats returns this node's anti-entropy statistics.

@@ -11,7 +11,7 @@ func (n *instance) newLimiter(p *components) *limits.Limiter {
 		Self:           n.id,
 		Topology:       n.members.Topology,
 		Engine:         p.Engine,
-		NamespaceBytes: p.Replica.NamespaceBytes,
+		NamespaceBytes: p.Replica.Trees.NamespaceBytes,
 		Route:          func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.
 		Now:            n.process.clock.Now,
 		Earliest:       n.process.clock.Earliest,

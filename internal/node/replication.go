@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"unkai"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
@@ -63,8 +63,9 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 			return same, err
 		},
 	}
-	p.Sweeper = &replica.Sweeper{
+	p.Sweeper = &sweep.Sweeper{
 		Replica:        p.Replica,
+		Schedule:       p.Replica.Sweeps,
 		Expire:         n.expireKeys,
 		ShouldExpire:   n.shouldExpire,
 		Now:            n.process.clock.Earliest,

@@ -52,8 +52,7 @@ func ExpiryDueTime(expiry int64) int64 {
 // DueNow if a watermark may make a part obsolete: a tombstone, a retry entry, or a version that a
 // flush may separate from the others.
 func siblingsDueTime(r *Record) int64 {
-	head := causal.Head{Ballot: r.Ballot, Digest: uint64(r.Promise), Epoch: r.Epoch, Item: r.Item}
-	decoded, err := causal.Decode(head, r.CausalMeta)
+	decoded, err := DecodeCausal(r)
 	if err != nil || len(decoded.Seen.Retries) > 0 {
 		return DueNow
 	}

@@ -13,7 +13,6 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
@@ -105,7 +104,7 @@ func item(epoch unkai.Epoch, counter uint64, value string) store.Record {
 
 func sibling(seat unkai.Seat, counter uint64, value string) store.Record {
 	dot := unkai.MakeBallot(counter, seat)
-	r, _ := replica.EncodeCausal(&causal.Record{
+	r, _ := store.EncodeCausal(&causal.Record{
 		Versions: []causal.Version{{Dot: dot, ValueDot: dot, Epoch: 2, Item: unkai.Item{CAS: uint64(dot), Value: []byte(value)}}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: seat, First: counter, Last: counter}}},
 	}, nil)

@@ -6,7 +6,6 @@ import (
 	"unkai"
 	"unkai/internal/base/humanize"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 )
@@ -68,7 +67,7 @@ func (s *source) takeCopy(key *store.Entry, isWanted bool) keyCopy {
 		watermark:  s.reader.Watermark(s.bucket),
 	}
 	if s.hasNext && compareKeys(&s.next.Entry, key) == 0 {
-		decoded, err := replica.DecodeCausal(&s.next.Record)
+		decoded, err := store.DecodeCausal(&s.next.Record)
 		if c.isUnreadable = s.next.IsUnreadable || err != nil; !c.isUnreadable {
 			c.record, c.causal = s.next.Record, decoded
 		}

@@ -21,7 +21,7 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/backup/source"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
 	"unkai/internal/test/testenv"
@@ -180,7 +180,7 @@ func (w *modelCluster) repairAndPurge() {
 	}
 	time.Sleep(20 * time.Second)
 	for _, n := range w.Nodes {
-		s := replica.Sweeper{Replica: n.Local, CheckPurge: n.CanPurge, Now: w.Now.Load, Expire: func(keys [][]byte) {
+		s := sweep.Sweeper{Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, Now: w.Now.Load, Expire: func(keys [][]byte) {
 			for _, k := range keys {
 				b := unkai.Batch{Ops: []unkai.Op{{Key: k}}}
 				n.Lister.RunBatch(&b)
@@ -329,8 +329,8 @@ func testPurgedKey(t *testing.T, copied, restarted bool) {
 	}
 	set("late", "", 3)
 	for _, n := range w.Nodes {
-		s := replica.Sweeper{Replica: n.Local, Now: w.Now.Load, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []replica.Tombstone) []replica.PurgeBlocker {
-			return make([]replica.PurgeBlocker, len(tombstones))
+		s := sweep.Sweeper{Replica: n.Local, Schedule: n.Local.Sweeps, Now: w.Now.Load, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+			return make([]sweep.PurgeBlocker, len(tombstones))
 		}}
 		if err := s.Sweep(t.Context(), bucket); err != nil {
 			t.Fatal(err)

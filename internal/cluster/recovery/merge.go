@@ -193,11 +193,11 @@ func resolveStrong(bucket *disaster.Bucket, records []store.Record) store.Record
 func resolveEventual(bucket *disaster.Bucket, records []store.Record) (_ store.Record, err error) {
 	decoded := make([]causal.Record, len(records))
 	for i := range records {
-		if decoded[i], err = replica.DecodeCausal(&records[i]); err != nil {
+		if decoded[i], err = store.DecodeCausal(&records[i]); err != nil {
 			return store.Record{}, err
 		}
 	}
 	merged := bucket.ResolveEventual(decoded)
-	record, _ := replica.EncodeCausal(&merged, nil)
+	record, _ := store.EncodeCausal(&merged, nil)
 	return record, nil
 }

@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
@@ -217,7 +218,7 @@ func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	record, err := replica.DecodeCausal(&f.Record)
+	record, err := store.DecodeCausal(&f.Record)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -286,8 +287,8 @@ func (c *cluster) SetWatermark(_ context.Context, to unkai.NodeID, p *WatermarkR
 func (c *cluster) sweep(t *testing.T) {
 	t.Helper()
 	for _, n := range c.nodes {
-		s := replica.Sweeper{
-			Replica: n.cfg.Local, Now: n.cfg.Now, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
+		s := sweep.Sweeper{
+			Replica: n.cfg.Local, Schedule: n.cfg.Local.Sweeps, Now: n.cfg.Now, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 			Expire: func(keys [][]byte) {
 				var b unkai.Batch
 				for _, k := range keys {

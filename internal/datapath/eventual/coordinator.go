@@ -65,7 +65,7 @@ type Coordinator struct {
 	buckets    []bucketState
 	watch      peerWatch
 	order      orderWatch
-	hints      atomic.Pointer[replica.Local] // Nil until OpenHints succeeds
+	hints      atomic.Pointer[replica.Hints] // Nil until OpenHints succeeds
 	hintEngine store.Engine
 
 	running    batchTracker
@@ -160,7 +160,7 @@ func (c *Coordinator) OpenHints() bool {
 }
 
 // Hints returns the hint store, or nil if it is not open yet.
-func (c *Coordinator) Hints() *replica.Local { return c.hints.Load() }
+func (c *Coordinator) Hints() *replica.Hints { return c.hints.Load() }
 
 // Close syncs and closes the hint store. No other method may be running.
 func (c *Coordinator) Close() error {

@@ -43,7 +43,7 @@ func (c *Coordinator) HandOffHints(ctx context.Context) {
 	}
 }
 
-func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Local, b unkai.Bucket) {
+func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b unkai.Bucket) {
 	route := c.cfg.Topology().Route(b)
 	if !slices.ContainsFunc(route.Members, func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }) {
 		return
@@ -72,7 +72,7 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Local, b
 
 // handOffHint delivers one hint, and deletes it if W replicas confirm and it has not changed.
 // Repair reaches the other replicas.
-func (c *Coordinator) handOffHint(hints *replica.Local, b unkai.Bucket, e *store.Entry) {
+func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store.Entry) {
 	top := c.cfg.Topology()
 	route := top.Route(b)
 	_, want := top.KeyQuorum(e.Key)

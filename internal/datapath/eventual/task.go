@@ -83,7 +83,10 @@ func (t *task) resolveRoute() {
 	if slices.Contains(t.route.Members, c.cfg.Self) {
 		return
 	}
-	t.localStore = c.hints.Load()
+	t.localStore = nil
+	if hints := c.hints.Load(); hints != nil {
+		t.localStore = hints.Local
+	}
 	if t.localStore == nil || slices.ContainsFunc(t.route.CurrentReplicas(), c.isLivePeer) {
 		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
 	}
@@ -166,7 +169,7 @@ func (t *task) mergeFetched(req *request) {
 	if req.Status != replica.OK {
 		return
 	}
-	if record, err := replica.DecodeCausal(&req.Found.Record); err == nil {
+	if record, err := store.DecodeCausal(&req.Found.Record); err == nil {
 		t.peerRecord = causal.Merge(t.peerRecord, record)
 	}
 }
@@ -202,7 +205,7 @@ func (t *task) setReadResult(req *request) bool {
 	res.Flushed = flushed && rec.Item.Exists()
 	res.Fetched, res.Accessed = req.Found.Fetched, req.Found.LastAccess
 	if causal.HasMultipleVersions(rec.CausalMeta) && !flushed {
-		if record, err := replica.DecodeCausal(rec); err == nil {
+		if record, err := store.DecodeCausal(rec); err == nil {
 			t.outcome.Record = record
 		}
 		if len(t.outcome.Record.Siblings(nil, t.batch.top.FlushEpoch)) > 1 {

@@ -12,7 +12,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 )
 
 const (
@@ -95,7 +95,7 @@ func (t *batchTracker) waitForRunning(ctx context.Context) error {
 // HandlePromise promises the watermark for each requested bucket whose epoch matches and for which
 // this node has no hints.
 func (c *Coordinator) HandlePromise(ctx context.Context, req *WatermarkRequest) (PromiseResponse, error) {
-	if len(req.Buckets) != len(req.Epochs) || req.Counter > replica.MaxPurgedCounter {
+	if len(req.Buckets) != len(req.Epochs) || req.Counter > sweep.MaxPurgedCounter {
 		return PromiseResponse{}, errPromise
 	}
 	// After a restart, this node's dots must still exceed the watermark.
@@ -161,9 +161,9 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	now := clockCounter(c.cfg.Now())
 	req := WatermarkRequest{Counter: clockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
 	for b := range c.buckets {
-		if b := unkai.Bucket(b); c.cfg.Local.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.Route(b).Epoch) {
+		if b := unkai.Bucket(b); c.cfg.Local.Sweeps.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.Route(b).Epoch) {
 			req.Buckets, req.Epochs = append(req.Buckets, b), append(req.Epochs, top.Route(b).Epoch)
-			if n := c.cfg.Local.MaxTombstoneCounter(b); n > now && n <= replica.MaxPurgedCounter {
+			if n := c.cfg.Local.Sweeps.MaxTombstoneCounter(b); n > now && n <= sweep.MaxPurgedCounter {
 				req.Counter = max(req.Counter, n) // The clock may take hours to reach n
 			}
 		}

@@ -135,14 +135,14 @@ func (t *tree) dropJournal() {
 // StartBackup returns the digests of at most 2^level hash ranges of a bucket, or nil if they are
 // unknown, and starts tracking changes for backup c. complete reports whether ChangedKeys can
 // return all changes since c.PrevRun.
-func (r *Local) StartBackup(b unkai.Bucket, level int, c BackupID) (digests []uint64, complete bool) {
-	t := &r.trees[b]
+func (ts *Trees) StartBackup(b unkai.Bucket, level int, c BackupID) (digests []uint64, complete bool) {
+	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.built || t.skippedCorrupt {
 		return nil, false
 	}
-	level = min(level, r.usefulDepth(t))
+	level = min(level, ts.usefulDepth(t))
 	digests = make([]uint64, 1<<level)
 	for n := range digests {
 		digests[n] = t.digests.Digest(level, uint32(n))
@@ -151,7 +151,7 @@ func (r *Local) StartBackup(b unkai.Bucket, level int, c BackupID) (digests []ui
 		return digests, false
 	}
 	if t.journal == nil {
-		t.journal = &journal{totalBytes: &r.journalBytes}
+		t.journal = &journal{totalBytes: &ts.journalBytes}
 	}
 	t.tracking = true
 	return digests, t.journal.startRun(c)
@@ -160,8 +160,8 @@ func (r *Local) StartBackup(b unkai.Bucket, level int, c BackupID) (digests []ui
 // ChangedKeys returns the keys that changed between c.PrevRun and c.Run, sorted by hash and key. It
 // includes keys that changed back, because the backup may hold the intermediate state. complete is
 // false if the changes are no longer tracked.
-func (r *Local) ChangedKeys(b unkai.Bucket, c BackupID) (all []ChangedKey, complete bool) {
-	t := &r.trees[b]
+func (ts *Trees) ChangedKeys(b unkai.Bucket, c BackupID) (all []ChangedKey, complete bool) {
+	t := &ts.buckets[b]
 	t.mu.Lock()
 	var closed []*changeSet
 	if t.journal != nil {

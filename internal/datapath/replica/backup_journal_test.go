@@ -12,8 +12,8 @@ import (
 
 // newEmptyReplica returns a replica with one empty bucket whose Merkle tree is built.
 func newEmptyReplica() *Local {
-	r := &Local{trees: make([]tree, 1)}
-	r.trees[0].resetToEmpty(0, merkle.MinDepth)
+	r := &Local{Trees: &Trees{buckets: make([]tree, 1)}}
+	r.Trees.buckets[0].resetToEmpty(0, merkle.MinDepth)
 	return r
 }
 
@@ -39,7 +39,7 @@ func TestJournalTracksChangesPerBackup(t *testing.T) {
 			for range rng.IntN(20) {
 				i, next := rng.IntN(200), unkai.Ballot(rng.Uint64N(2)*rng.Uint64())
 				hash, key := testKey(i)
-				r.trees[0].applyChange(hash, key, current[i], next)
+				r.Trees.buckets[0].applyChange(hash, key, current[i], next)
 				if current[i] = next; next == 0 {
 					delete(current, i)
 				}
@@ -48,10 +48,10 @@ func TestJournalTracksChangesPerBackup(t *testing.T) {
 			id := rng.IntN(len(backups))
 			backup := &backups[id]
 			c := BackupID{ID: uint64(id + 1), PrevRun: backup.run, Run: runs}
-			digests, ok := r.StartBackup(0, 0, c)
+			digests, ok := r.Trees.StartBackup(0, 0, c)
 			if ok {
 				incremental++
-				changes, ok := r.ChangedKeys(0, c)
+				changes, ok := r.Trees.ChangedKeys(0, c)
 				if !ok {
 					t.Fatalf("seed %d: ChangedKeys is incomplete after StartBackup reported complete", seed)
 				}
@@ -80,8 +80,8 @@ func TestJournalTracksChangesPerBackup(t *testing.T) {
 		if incremental < 200 {
 			t.Errorf("seed %d: %d of 300 runs were incremental, want at least 200", seed, incremental)
 		}
-		if r.trees[0].invalidate(); r.journalBytes.Load() != 0 || r.trees[0].tracking {
-			t.Errorf("seed %d: %d bytes are left", seed, r.journalBytes.Load())
+		if r.Trees.buckets[0].invalidate(); r.Trees.journalBytes.Load() != 0 || r.Trees.buckets[0].tracking {
+			t.Errorf("seed %d: %d bytes are left", seed, r.Trees.journalBytes.Load())
 		}
 	}
 }
@@ -92,33 +92,33 @@ func TestJournalIsBounded(t *testing.T) {
 	set := func(r *Local, from, to int, old, next unkai.Ballot) {
 		for i := from; i < to; i++ {
 			hash, key := testKey(i)
-			r.trees[0].applyChange(hash, key, old, next)
+			r.Trees.buckets[0].applyChange(hash, key, old, next)
 		}
 	}
 	r := newEmptyReplica()
-	tree := &r.trees[0]
-	if set(r, 0, 8000, 0, 1); tree.journal != nil || r.journalBytes.Load() != 0 {
+	tree := &r.Trees.buckets[0]
+	if set(r, 0, 8000, 0, 1); tree.journal != nil || r.Trees.journalBytes.Load() != 0 {
 		t.Fatal("changes are tracked without a backup")
 	}
-	r.StartBackup(0, merkle.MaxDepth, BackupID{ID: 1, Run: 1})
+	r.Trees.StartBackup(0, merkle.MaxDepth, BackupID{ID: 1, Run: 1})
 	for range 100 { // Repeat the same keys
 		set(r, 0, 1000, 1, 2)
 		set(r, 0, 1000, 2, 1)
 	}
-	if n := r.journalBytes.Load(); n == 0 || n > 1000*(changeOverhead+8) {
+	if n := r.Trees.journalBytes.Load(); n == 0 || n > 1000*(changeOverhead+8) {
 		t.Errorf("1000 keys take %d bytes", n)
 	}
-	if set(r, 1000, 2000, 1, 2); tree.journal != nil || tree.tracking || r.journalBytes.Load() != 0 {
-		t.Errorf("journal uses %d bytes after a quarter of the keys changed, want 0", r.journalBytes.Load())
+	if set(r, 1000, 2000, 1, 2); tree.journal != nil || tree.tracking || r.Trees.journalBytes.Load() != 0 {
+		t.Errorf("journal uses %d bytes after a quarter of the keys changed, want 0", r.Trees.journalBytes.Load())
 	}
 	for id := range uint64(10) {
-		r.StartBackup(0, 0, BackupID{ID: id + 1, Run: 1})
+		r.Trees.StartBackup(0, 0, BackupID{ID: id + 1, Run: 1})
 	}
 	if n := len(tree.journal.backups); n != maxBackups {
 		t.Errorf("journal tracks %d backups, want maxBackups", n)
 	}
-	r.journalBytes.Store(maxJournalBytes)
-	if set(r, 0, maxBackups, 1, 2); tree.journal != nil || r.journalBytes.Load() != maxJournalBytes {
-		t.Errorf("journals use %d bytes, limit is %d", r.journalBytes.Load(), int64(maxJournalBytes))
+	r.Trees.journalBytes.Store(maxJournalBytes)
+	if set(r, 0, maxBackups, 1, 2); tree.journal != nil || r.Trees.journalBytes.Load() != maxJournalBytes {
+		t.Errorf("journals use %d bytes, limit is %d", r.Trees.journalBytes.Load(), int64(maxJournalBytes))
 	}
 }

@@ -57,7 +57,7 @@ func compareEntries(a, b store.Entry) int {
 func (a *BulkInstall) Wait() (installed int, singleCalls []*Call, err error) {
 	a.pending.Wait()
 	if a.installed > 0 { // A sweep that ran before the commit has missed the new index entries
-		a.r.scheduleIndexLookup(a.bucket)
+		a.r.Sweeps.RequestLookup(a.bucket)
 	}
 	if a.err != nil {
 		return 0, a.singleCalls, fmt.Errorf("install: %w", a.err)
@@ -105,7 +105,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	r, b := a.r, a.bucket
 	locked := r.lockAll(entries)
 	defer r.unlockAll(&locked)
-	t := &r.trees[b]
+	t := &r.Trees.buckets[b]
 	if !r.admitCall(&Call{Bucket: b, Epoch: a.epoch}) || !t.tryBeginBulk() {
 		for i := range entries {
 			a.queueSingle(&entries[i])
@@ -124,7 +124,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	}
 	a.pending.Add(1)
 	a.skipped = store.WriteNew(r.engine, b, batch, a.skipped[:0], &store.Write{Callback: a})
-	r.syncUsage()
+	r.Trees.syncUsage()
 	t.endBulk(batch, a.skipped)
 	a.finishEntries(batch)
 }
@@ -164,8 +164,8 @@ func (a *BulkInstall) finishEntries(entries []store.Entry) {
 			continue
 		}
 		a.installed++
-		a.r.clearCorrupt(a.bucket, t.Key)
-		a.r.scheduleSweep(a.bucket, &t.Record)
+		a.r.Corrupt.clearKey(a.bucket, t.Key)
+		a.r.Sweeps.AddRecord(a.bucket, &t.Record)
 	}
 }
 

@@ -58,7 +58,7 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 		const bucket = 3
 		keys := h.keysInBucket(bucket, 700)
 		for _, x := range []*harness{h, reference} {
-			if err := x.RebuildTree(t.Context(), bucket); err != nil {
+			if err := x.Trees.RebuildTree(t.Context(), bucket); err != nil {
 				t.Fatal(err)
 			}
 			r := rand.New(rand.NewPCG(5, 6))
@@ -80,7 +80,7 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 					}
 				}
 			}
-			if err := x.RebuildTree(t.Context(), bucket); err != nil { // The purges above bypassed the tree
+			if err := x.Trees.RebuildTree(t.Context(), bucket); err != nil { // The purges above bypassed the tree
 				t.Fatal(err)
 			}
 		}
@@ -114,7 +114,7 @@ func TestInstallAllMatchesIndividualInstalls(t *testing.T) {
 		if len(statuses) < 3 || len(many) < 100 || len(keys)-len(many) < 100 {
 			t.Errorf("the test did not cover all outcomes: %v", statuses)
 		}
-		if a, b := h.TreeInfo(bucket), reference.TreeInfo(bucket); a.Root != b.Root || a.Records != b.Records || a.Root != h.treeFromScan(t, bucket, 3).Root() {
+		if a, b := h.Trees.TreeInfo(bucket), reference.Trees.TreeInfo(bucket); a.Root != b.Root || a.Records != b.Records || a.Root != h.treeFromScan(t, bucket, 3).Root() {
 			t.Errorf("got tree %+v, want %+v", a, b)
 		}
 	})
@@ -125,7 +125,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		const bucket = 3
 		keys := h.keysInBucket(bucket, 2000)
-		if err := h.RebuildTree(t.Context(), bucket); err != nil {
+		if err := h.Trees.RebuildTree(t.Context(), bucket); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -148,7 +148,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		})
 		others.Go(func() {
 			for ctx.Err() == nil {
-				if err := h.RebuildTree(ctx, bucket); err != nil && ctx.Err() == nil {
+				if err := h.Trees.RebuildTree(ctx, bucket); err != nil && ctx.Err() == nil {
 					t.Error(err)
 				}
 			}
@@ -161,7 +161,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		}
 		cancel()
 		others.Wait()
-		if got, want := h.TreeInfo(bucket), h.treeFromScan(t, bucket, 3).Root(); !got.Built || got.Root != want {
+		if got, want := h.Trees.TreeInfo(bucket), h.treeFromScan(t, bucket, 3).Root(); !got.Built || got.Root != want {
 			t.Errorf("got tree %+v, want root %d", got, want)
 		}
 		if n := h.TreeCorrections(bucket); n != 0 { // The next rebuild would hide a wrong tree

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -127,7 +128,7 @@ func (c *Call) setStatus(operation string) {
 	switch {
 	case c.write.Err == nil:
 		c.Status = OK
-	case isInDoubt(c.write.Err):
+	case errors.Is(c.write.Err, store.ErrFailed):
 		c.Status, c.Err = Unknown, fmt.Errorf("%s: %w", operation, c.write.Err)
 	default:
 		c.Status, c.Err = Failed, fmt.Errorf("%s: %w", operation, c.write.Err)
@@ -155,7 +156,7 @@ func (a *writeCallback) WriteDone(w *store.Write) {
 	c := (*Call)(a)
 	c.setStatus("write")
 	if c.Status == OK && w.Key != nil { // A barrier has no key
-		c.replica.scheduleSweep(w.Bucket, &w.Record)
+		c.replica.Sweeps.AddRecord(w.Bucket, &w.Record)
 	}
 	if c.Status != OK && c.Causal != nil {
 		c.replica.missedWrites.Add(1)

@@ -39,15 +39,15 @@ func (r *Local) Checkpoint() []byte {
 		r.dropping[b].Store(true) // admitCall now fails
 	}
 	r.WaitForInFlight()
-	layout := r.syncUsage().layout
+	layout := r.Trees.syncUsage().layout
 	hasCorrupt := map[unkai.Bucket]bool{}
-	for _, k := range r.CorruptKeys() {
+	for _, k := range r.Corrupt.Keys() {
 		hasCorrupt[k.Bucket] = true
 	}
 	out := wire.AppendU64([]byte{checkpointVersion}, r.topology().ClusterID)
-	out = wire.AppendBytes(binary.AppendUvarint(out, uint64(len(r.trees))), layout.appendIdentity(nil))
-	for i := range r.trees {
-		t := &r.trees[i]
+	out = wire.AppendBytes(binary.AppendUvarint(out, uint64(len(r.Trees.buckets))), layout.appendIdentity(nil))
+	for i := range r.Trees.buckets {
+		t := &r.Trees.buckets[i]
 		t.mu.Lock()
 		t.blockPurges = true
 		if t.built && t.activePurges == 0 && !t.skippedCorrupt && !hasCorrupt[unkai.Bucket(i)] {
@@ -98,26 +98,26 @@ var errMalformedCheckpoint = errors.New("the checkpoint is malformed")
 // RestoreCheckpoint restores the trees and counters from the result of Checkpoint. The records must
 // not have changed since, and the replica must not be in use yet. After an error, nothing is
 // restored. The counters are not restored if the namespaces have changed.
-func (r *Local) RestoreCheckpoint(data []byte) error {
+func (ts *Trees) RestoreCheckpoint(data []byte) error {
 	in := wire.NewReader(data)
 	if version := in.U8(); version != checkpointVersion {
 		return fmt.Errorf("the checkpoint has unknown version %d", version)
 	}
-	if in.U64() != r.topology().ClusterID || in.Uvarint() != uint64(len(r.trees)) {
+	if in.U64() != ts.replica.topology().ClusterID || in.Uvarint() != uint64(len(ts.buckets)) {
 		return errors.New("the checkpoint belongs to another cluster")
 	}
 	identity := in.Bytes()
 	var saved []savedBucket
 	for in.Len() > 0 {
-		saved = append(saved, r.readSavedBucket(in))
+		saved = append(saved, ts.readSavedBucket(in))
 	}
 	if in.Failed() {
 		return errMalformedCheckpoint
 	}
-	layout := r.syncUsage().layout
+	layout := ts.syncUsage().layout
 	sameLayout := bytes.Equal(identity, layout.appendIdentity(nil))
 	for _, s := range saved {
-		t := &r.trees[s.bucket]
+		t := &ts.buckets[s.bucket]
 		t.mu.Lock()
 		t.digests, t.built = *s.digests, true
 		if s.counted && sameLayout && (s.counters == nil || len(s.counters) == layout.slots) {
@@ -130,20 +130,20 @@ func (r *Local) RestoreCheckpoint(data []byte) error {
 
 // InitTreesIfEmpty gives every bucket an empty tree and empty counters if the store has no records.
 // The replica must not be in use yet.
-func (r *Local) InitTreesIfEmpty() {
-	if s := r.engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
+func (ts *Trees) InitTreesIfEmpty() {
+	if s := ts.replica.engine.Stats(); s.Items+s.Tombstones+s.Promises+s.Corrupt > 0 {
 		return
 	}
-	r.syncUsage()
-	for b := range r.trees {
-		r.trees[b].resetToEmpty(r.bucketBits(), r.minTreeDepth())
+	ts.syncUsage()
+	for b := range ts.buckets {
+		ts.buckets[b].resetToEmpty(ts.bucketBits(), ts.minTreeDepth())
 	}
 }
 
-func (r *Local) readSavedBucket(in *wire.Reader) (s savedBucket) {
+func (ts *Trees) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	s.bucket = unkai.Bucket(in.U16())
 	depth, records := int(in.U8()), in.Varint()
-	if int(s.bucket) >= len(r.trees) || depth < merkle.MinDepth || depth > merkle.MaxDepth || 1<<depth > in.Len() {
+	if int(s.bucket) >= len(ts.buckets) || depth < merkle.MinDepth || depth > merkle.MaxDepth || 1<<depth > in.Len() {
 		in.Fail()
 		return s
 	}
@@ -151,7 +151,7 @@ func (r *Local) readSavedBucket(in *wire.Reader) (s savedBucket) {
 	for i := range leaves {
 		leaves[i] = in.Uvarint()
 	}
-	s.digests = merkle.FromLeaves(r.bucketBits(), leaves, records)
+	s.digests = merkle.FromLeaves(ts.bucketBits(), leaves, records)
 	n := in.Uvarint()
 	if s.counted = n > 0; n > 1+uint64(in.Len()) {
 		in.Fail()

@@ -26,7 +26,7 @@ func openFilled(t *testing.T) *harness {
 func (h *harness) restart(t *testing.T, checkpoint []byte) {
 	t.Helper()
 	h.Local = replica.New(h.engine, 1, h.top.Load)
-	if err := h.RestoreCheckpoint(checkpoint); err != nil {
+	if err := h.Trees.RestoreCheckpoint(checkpoint); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -52,7 +52,7 @@ func TestCheckpointWithOtherNamespacesRestoresOnlyTrees(t *testing.T) {
 	h.setNamespaces(t, "ab")
 	h.restart(t, checkpoint)
 	h.checkTrees(t)
-	if got := h.NamespaceBytes([]byte("ab")); got.Complete {
+	if got := h.Trees.NamespaceBytes([]byte("ab")); got.Complete {
 		t.Errorf("got %+v before a scan", got)
 	}
 	h.rebuildIfNeeded(t)
@@ -76,7 +76,7 @@ func FuzzRestoreCheckpoint(f *testing.F) {
 	hash := top.Space().Hash([]byte("a"))
 	b := top.Space().Bucket(hash)
 	r.Accept(&replica.Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("a"), Ballot: ballot(1), Item: unkai.Item{CAS: 1}})
-	if err := r.RebuildTree(f.Context(), b); err != nil {
+	if err := r.Trees.RebuildTree(f.Context(), b); err != nil {
 		f.Fatal(err)
 	}
 	valid := r.Checkpoint()
@@ -85,15 +85,15 @@ func FuzzRestoreCheckpoint(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r := newReplica()
-		err := r.RestoreCheckpoint(data)
+		err := r.Trees.RestoreCheckpoint(data)
 		for b := range unkai.Bucket(buckets) {
-			if err != nil && r.TreeInfo(b).Built {
+			if err != nil && r.Trees.TreeInfo(b).Built {
 				t.Fatalf("bucket %d was restored despite %v", b, err)
 			}
-			r.NeedsRebuild(b)
+			r.Trees.NeedsRebuild(b)
 		}
-		r.NamespaceUsage(func(unkai.Bucket) bool { return true })
-		if err := newReplica().RestoreCheckpoint(r.Checkpoint()); err != nil {
+		r.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })
+		if err := newReplica().Trees.RestoreCheckpoint(r.Checkpoint()); err != nil {
 			t.Fatal(err)
 		}
 	})

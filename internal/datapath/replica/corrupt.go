@@ -12,12 +12,12 @@ import (
 	"unkai/internal/store"
 )
 
-// corruptKeys tracks the keys whose records are corrupt, so that the replica has lost what it
+// CorruptSet tracks the keys whose records are corrupt, so that the replica has lost what it
 // promised and accepted for them. Requests for such a key fail until its bucket is in a later epoch
 // than the one in which the corruption was detected. No lost promise belongs to the later epoch,
 // and the replica makes no promise in between. A value accepted in that epoch can therefore replace
 // the corrupt record. See docs/decisions/recovery.md.
-type corruptKeys struct {
+type CorruptSet struct {
 	mu         sync.Mutex
 	count      atomic.Int64 // Lets callers skip mu when no key is corrupt
 	full       bool
@@ -35,9 +35,8 @@ type CorruptKey struct {
 	Epoch  unkai.Epoch // The bucket's epoch when the corruption was detected
 }
 
-// markCorrupt records that a key is corrupt. The caller must hold the key lock.
-func (r *Local) markCorrupt(b unkai.Bucket, key []byte, e unkai.Epoch) {
-	set := &r.corrupt
+// markKey records that a key is corrupt. The caller must hold the key lock.
+func (set *CorruptSet) markKey(b unkai.Bucket, key []byte, e unkai.Epoch) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	if _, ok := set.detectedAt[b][string(key)]; ok {
@@ -57,10 +56,10 @@ func (r *Local) markCorrupt(b unkai.Bucket, key []byte, e unkai.Epoch) {
 	set.count.Add(1)
 }
 
-func (r *Local) isMarkedCorrupt(b unkai.Bucket, key []byte) bool {
-	r.corrupt.mu.Lock()
-	defer r.corrupt.mu.Unlock()
-	_, ok := r.corrupt.detectedAt[b][string(key)]
+func (set *CorruptSet) hasKey(b unkai.Bucket, key []byte) bool {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	_, ok := set.detectedAt[b][string(key)]
 	return ok
 }
 
@@ -69,7 +68,7 @@ func (r *Local) isMarkedCorrupt(b unkai.Bucket, key []byte) bool {
 func (r *Local) markScanned(b unkai.Bucket, suspects []hashedKey) {
 	space := r.topology().Space()
 	for _, s := range suspects {
-		if space.Hash(s.key) == s.hash && !r.isMarkedCorrupt(b, s.key) && !r.HasTooManyCorrupt() {
+		if space.Hash(s.key) == s.hash && !r.Corrupt.hasKey(b, s.key) && !r.Corrupt.IsFull() {
 			r.CheckRecord(b, s.hash, s.key)
 		}
 	}
@@ -79,17 +78,17 @@ func (r *Local) markScanned(b unkai.Bucket, suspects []hashedKey) {
 // the store lacks files, that includes the buckets that have not been scanned yet.
 func (r *Local) CorruptBuckets() (out []unkai.Bucket) {
 	stats, top := r.engine.Stats(), r.topology()
-	if stats.Corrupt == 0 && stats.MissingFiles == 0 && r.CorruptCount() == 0 {
+	if stats.Corrupt == 0 && stats.MissingFiles == 0 && r.Corrupt.Count() == 0 {
 		return nil
 	}
-	for i := range r.trees {
-		b, t := unkai.Bucket(i), &r.trees[i]
+	for i := range r.Trees.buckets {
+		b, t := unkai.Bucket(i), &r.Trees.buckets[i]
 		t.mu.Lock()
 		isCorrupt := t.skippedCorrupt || stats.MissingFiles > 0 && !t.built
 		t.mu.Unlock()
-		r.corrupt.mu.Lock()
-		isCorrupt = isCorrupt || len(r.corrupt.detectedAt[b]) > 0
-		r.corrupt.mu.Unlock()
+		r.Corrupt.mu.Lock()
+		isCorrupt = isCorrupt || len(r.Corrupt.detectedAt[b]) > 0
+		r.Corrupt.mu.Unlock()
 		if isCorrupt && r.isMember(top.Route(b)) {
 			out = append(out, b)
 		}
@@ -97,10 +96,9 @@ func (r *Local) CorruptBuckets() (out []unkai.Bucket) {
 	return out
 }
 
-// clearCorrupt records that a key is readable. The caller must hold the key lock, so that a new
+// clearKey records that a key is readable. The caller must hold the key lock, so that a new
 // promise is not mistaken for one that predates the corruption.
-func (r *Local) clearCorrupt(b unkai.Bucket, key []byte) {
-	set := &r.corrupt
+func (set *CorruptSet) clearKey(b unkai.Bucket, key []byte) {
 	if set.count.Load() == 0 {
 		return
 	}
@@ -119,23 +117,21 @@ func (r *Local) clearCorrupt(b unkai.Bucket, key []byte) {
 
 // checkReplaceable reports whether err indicates a corrupt record that c may replace. It also marks
 // a newly detected key as corrupt. The caller must hold the key lock and have admitted c.
-func (r *Local) checkReplaceable(c *Call, err error) bool {
+func (set *CorruptSet) checkReplaceable(c *Call, err error) bool {
 	if !errors.Is(err, store.ErrCorrupt) {
 		return false
 	}
-	set := &r.corrupt
 	set.mu.Lock()
 	epoch, ok := set.detectedAt[c.Bucket][string(c.Key)]
 	set.mu.Unlock()
 	if !ok {
-		r.markCorrupt(c.Bucket, c.Key, c.Epoch)
+		set.markKey(c.Bucket, c.Key, c.Epoch)
 	}
 	return ok && epoch < c.Epoch
 }
 
-// CorruptKeys returns the known corrupt keys, sorted by bucket and key.
-func (r *Local) CorruptKeys() []CorruptKey {
-	set := &r.corrupt
+// Keys returns the known corrupt keys, sorted by bucket and key.
+func (set *CorruptSet) Keys() []CorruptKey {
 	if set.count.Load() == 0 {
 		return nil
 	}
@@ -151,33 +147,32 @@ func (r *Local) CorruptKeys() []CorruptKey {
 	return out
 }
 
-// HasTooManyCorrupt reports whether more keys are corrupt than can be tracked at once.
-func (r *Local) HasTooManyCorrupt() bool {
-	r.corrupt.mu.Lock()
-	defer r.corrupt.mu.Unlock()
-	return r.corrupt.full
+// IsFull reports whether more keys are corrupt than can be tracked at once.
+func (set *CorruptSet) IsFull() bool {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.full
 }
 
-// CorruptCount returns the number of known corrupt keys.
-func (r *Local) CorruptCount() int64 { return r.corrupt.count.Load() }
+// Count returns the number of known corrupt keys.
+func (set *CorruptSet) Count() int64 { return set.count.Load() }
 
 // RestoredCount returns the number of corrupt records that have been replaced.
-func (r *Local) RestoredCount() int64 { return r.corrupt.restored.Load() }
+func (set *CorruptSet) RestoredCount() int64 { return set.restored.Load() }
 
 // markRestored records that a corrupt record was replaced. It invalidates the Merkle tree, because
 // the old record's digest is unknown. The caller must hold the key lock.
 func (r *Local) markRestored(c *Call) {
-	r.clearCorrupt(c.Bucket, c.Key)
-	r.corrupt.restored.Add(1)
-	t := &r.trees[c.Bucket]
+	r.Corrupt.clearKey(c.Bucket, c.Key)
+	r.Corrupt.restored.Add(1)
+	t := &r.Trees.buckets[c.Bucket]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.omitted, c.Hash) // The key's next write must not abort the rebuild
 	t.invalidateLocked()
 }
 
-func (r *Local) clearCorruptBucket(b unkai.Bucket) {
-	set := &r.corrupt
+func (set *CorruptSet) clearBucket(b unkai.Bucket) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	set.count.Add(-int64(len(set.detectedAt[b])))
@@ -195,9 +190,9 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 	}
 	// Use Get, not Head, to verify the value too.
 	if _, _, err := r.engine.Get(b, hash, key, nil, store.NoAccess); errors.Is(err, store.ErrCorrupt) {
-		r.markCorrupt(b, key, c.Epoch)
+		r.Corrupt.markKey(b, key, c.Epoch)
 	} else if err == nil {
-		r.clearCorrupt(b, key)
+		r.Corrupt.clearKey(b, key)
 	}
 }
 
@@ -218,9 +213,9 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Ep
 		return nil // The epoch changed, so the caller must repeat the round
 	}
 	_, err := r.engine.Head(corrupt.Bucket, hash, c.Key)
-	if err == nil || !r.checkReplaceable(&c, err) {
+	if err == nil || !r.Corrupt.checkReplaceable(&c, err) {
 		if err == nil {
-			r.clearCorrupt(corrupt.Bucket, c.Key)
+			r.Corrupt.clearKey(corrupt.Bucket, c.Key)
 		}
 		l.Unlock()
 		return err
@@ -247,6 +242,6 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Ep
 	if err != nil {
 		return fmt.Errorf("replace %q: %w", corrupt.Key, err)
 	}
-	r.scheduleSweep(corrupt.Bucket, &write.Record)
+	r.Sweeps.AddRecord(corrupt.Bucket, &write.Record)
 	return nil
 }

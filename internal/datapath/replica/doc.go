@@ -1,6 +1,7 @@
 // Package replica serves the buckets that this node stores. Local is the Paxos acceptor for
 // strong keys and merges the records of always-writable keys. Remote and Server carry the same
-// calls between nodes. A second Local, from NewHints, stores hints for hinted handoff.
+// calls between nodes. Hints is a second Local, for hinted handoff. Trees summarizes the records, and
+// CorruptSet tracks the unreadable ones.
 //
 // A write takes these steps:
 //
@@ -22,13 +23,10 @@
 // # Goroutines and locks
 //
 // Calls run on the caller's goroutine. A call that waits for an fsync or an RPC completes on a
-// goroutine of the store or the network, so a DoneHandler must not block. The node runs
-// Sweeper.Run in the background. Each of the sweeper's three loops uses up to
-// maxSweepWorkers goroutines. Sweeper.Reclaim does the same work on a client's goroutine, so two
-// sweeps of one bucket can overlap.
+// goroutine of the store or the network, so a DoneHandler must not block.
 //
 // Keys share numKeyLocks striped locks. Only InstallAll holds several, in ascending order. The
-// engine's locks, usageTracker.mu, tree.mu and corruptKeys.mu are acquired under a key lock, never
+// engine's locks, usageTracker.mu, tree.mu and CorruptSet.mu are acquired under a key lock, never
 // the reverse.
 //
 // A purge removes a record without its key lock: the engine checks that the record is unchanged.

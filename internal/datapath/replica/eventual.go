@@ -3,8 +3,6 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"iter"
-	"slices"
 
 	"unkai"
 	"unkai/internal/core/causal"
@@ -44,36 +42,6 @@ const (
 	MergeRepair                     // The sender is a replica and found this one out of date
 )
 
-// EncodeCausal converts a causal record to a store record, whose value and CausalMeta may alias the
-// returned buffer.
-func EncodeCausal(r *causal.Record, buf []byte) (store.Record, []byte) {
-	if len(r.Versions) == 0 {
-		return store.Record{}, buf
-	}
-	h := r.Head()
-	start := len(buf)
-	buf = r.AppendCausalMeta(buf, &h)
-	return store.Record{
-		Ballot: h.Ballot, Promise: unkai.Ballot(h.Digest), Epoch: h.Epoch, Tombstone: h.Tombstone,
-		Item: h.Item, CausalMeta: buf[start:len(buf):len(buf)],
-	}, buf
-}
-
-// DecodeCausal is the inverse of EncodeCausal. It returns an empty record if r is left over from
-// when the key was strong.
-func DecodeCausal(r *store.Record) (causal.Record, error) {
-	if len(r.CausalMeta) == 0 {
-		return causal.Record{}, nil
-	}
-	decoded, err := causal.Decode(causal.Head{
-		Ballot: r.Ballot, Digest: uint64(r.Promise), Epoch: r.Epoch, Tombstone: r.Tombstone, Item: r.Item,
-	}, r.CausalMeta)
-	if err != nil {
-		return decoded, fmt.Errorf("%w: %w", store.ErrCorrupt, err)
-	}
-	return decoded, nil
-}
-
 // Update applies c.Causal.Mutate to an always-writable key. It reports whether the call has
 // completed; if not, c.Done is notified later. Unless the call fails, the change is applied and the
 // key and value are copied before Update returns.
@@ -91,13 +59,13 @@ func (r *Local) tryUpdate(c *Call) bool {
 	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
 	stored := causal.Record{}
 	if err == nil {
-		stored, err = DecodeCausal(&f.Record)
+		stored, err = store.DecodeCausal(&f.Record)
 	}
 	replacing := err != nil && args.ReplaceCorrupt && errors.Is(err, store.ErrCorrupt)
 	if args.WasCorrupt = replacing; replacing {
 		f, stored = store.ReadResult{}, causal.Record{}
 	} else if err != nil {
-		_ = r.checkReplaceable(c, err)
+		_ = r.Corrupt.checkReplaceable(c, err)
 		l.Unlock()
 		r.counters.failed.Add(1)
 		return c.completeWith(Failed, fmt.Errorf("update: %w", err))
@@ -122,13 +90,10 @@ func (r *Local) tryUpdate(c *Call) bool {
 		r.engine.Barrier(&c.write)
 		return c.isDoneOrDefer()
 	}
-	args.Record, args.metaBuf = EncodeCausal(&next, args.metaBuf[:0])
-	if r.isHintStore {
-		if r.engine.Stats().Bytes > r.maxHintBytes {
-			l.Unlock()
-			return c.completeWith(Failed, fmt.Errorf("store hints: %w", store.ErrFull))
-		}
-		r.mayHaveHints[c.Bucket].Store(true)
+	args.Record, args.metaBuf = store.EncodeCausal(&next, args.metaBuf[:0])
+	if r.hints != nil && !r.hints.admitHint(c.Bucket) {
+		l.Unlock()
+		return c.completeWith(Failed, fmt.Errorf("store hints: %w", store.ErrFull))
 	}
 	return r.writeAndUnlock(c, l, &f, args.Record, c.Fetched, c.Accessed, replacing)
 }
@@ -145,7 +110,7 @@ var errWriteTooLate = errors.New("the write arrived too late: a later delete may
 // mergeIncoming merges the call's record with stored, and reports whether the result differs from
 // stored.
 func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, bool, error) {
-	incoming, err := DecodeCausal(&c.Causal.Record)
+	incoming, err := store.DecodeCausal(&c.Causal.Record)
 	if err != nil {
 		return stored, false, err
 	}
@@ -214,46 +179,6 @@ func (r *Local) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	if err := r.engine.SetWatermark(b, w); err != nil {
 		return fmt.Errorf("store the watermark of bucket %d: %w", b, err)
 	}
-	r.schedulePurgeNow(b) // Some tombstones may be purgeable now
-	return nil
-}
-
-// HasHints reports whether there may be hints for a bucket.
-func (r *Local) HasHints(b unkai.Bucket) bool { return r.mayHaveHints[b].Load() }
-
-// RefreshHasHints recomputes HasHints for a bucket by scanning it.
-func (r *Local) RefreshHasHints(b unkai.Bucket) {
-	r.mayHaveHints[b].Store(false) // Later writes set it again
-	r.WaitForInFlight()            // Earlier writes become visible to the scan
-	for _, err := range r.engine.Scan(b) {
-		if err == nil || !errors.Is(err, store.ErrCorrupt) {
-			r.mayHaveHints[b].Store(true)
-			return
-		}
-	}
-}
-
-// EventualEntries yields copies of a bucket's always-writable records, which the caller may retain.
-func (r *Local) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
-	return func(yield func(store.Entry, error) bool) {
-		for e, err := range r.engine.Scan(b) {
-			if errors.Is(err, store.ErrCorrupt) || err == nil && len(e.Record.CausalMeta) == 0 {
-				continue
-			}
-			e.Key, e.Record.CausalMeta = slices.Clone(e.Key), slices.Clone(e.Record.CausalMeta)
-			e.Record.Item.Value = slices.Clone(e.Record.Item.Value)
-			if !yield(e, err) {
-				return
-			}
-		}
-	}
-}
-
-// DeleteHint removes an always-writable record. It returns store.ErrConflict if the record has
-// changed or is not always-writable.
-func (r *Local) DeleteHint(b unkai.Bucket, e *store.Entry) error {
-	if err := r.engine.PurgeEventual(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
-		return fmt.Errorf("delete a hint: %w", err)
-	}
+	r.Sweeps.RequestPurge(b) // Some tombstones may be purgeable now
 	return nil
 }

@@ -45,7 +45,7 @@ func TestFetchUnsyncedRecord(t *testing.T) {
 	r.Update(c)
 	c = call()
 	r.Fetch(c)
-	decoded, err := DecodeCausal(&c.Found.Record)
+	decoded, err := store.DecodeCausal(&c.Found.Record)
 	if err != nil || string(decoded.Winner(0).Value) != "value" {
 		t.Errorf("%+v, %v", decoded, err)
 	}
@@ -81,10 +81,10 @@ func TestLateMergeDoesNotResurrectDeletes(t *testing.T) {
 		v := causal.Version{Dot: d, ValueDot: d, Epoch: top.Route(b).Epoch, Item: unkai.Item{Value: []byte{byte(n)}, CAS: uint64(d)}}
 		late = causal.Merge(late, causal.Record{Versions: []causal.Version{v}, Seen: causal.Context{Intervals: []causal.Interval{{Seat: unkai.Seat(n), First: n, Last: n}}}})
 	}
-	rec, _ := EncodeCausal(&late, nil)
+	rec, _ := store.EncodeCausal(&late, nil)
 	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Causal: &CausalArgs{Record: rec}, Done: ignoreDone{}}
 	r.Merge(c)
-	decoded, err := DecodeCausal(&c.Causal.Record)
+	decoded, err := store.DecodeCausal(&c.Causal.Record)
 	if all := decoded.Siblings(nil, 0); err != nil || c.Status != OK || len(all) != 1 || all[0].Value[0] != 15 {
 		t.Errorf("%v %v: %+v, %v", c.Status, c.Err, all, err)
 	}

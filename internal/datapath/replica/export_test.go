@@ -3,4 +3,4 @@ package replica
 import "unkai"
 
 // TreeCorrections returns the number of rebuilds that found a bucket's tree or counters wrong.
-func (r *Local) TreeCorrections(b unkai.Bucket) int64 { return r.trees[b].corrections.Load() }
+func (r *Local) TreeCorrections(b unkai.Bucket) int64 { return r.Trees.buckets[b].corrections.Load() }

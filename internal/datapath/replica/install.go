@@ -10,6 +10,7 @@ import (
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -37,7 +38,7 @@ func (r *Local) tryInstall(c *Call) bool {
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	restore := err != nil && r.checkReplaceable(c, err)
+	restore := err != nil && r.Corrupt.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()
 		r.counters.failed.Add(1)
@@ -98,7 +99,7 @@ func isCovered(f *store.ReadResult, e unkai.Epoch, b, minBallot unkai.Ballot, to
 
 // CanPurge reports whether this replica's state covers another replica's tombstone, so that no
 // older value can return from here. That state may not be durable yet.
-func (r *Local) CanPurge(b unkai.Bucket, t *Tombstone) bool {
+func (r *Local) CanPurge(b unkai.Bucket, t *sweep.Tombstone) bool {
 	f, err := r.engine.Head(b, t.Hash, t.Key)
 	if errors.Is(err, store.ErrCorrupt) {
 		// Repair sees no difference if the minimum ballot is above the tombstone, so mark the key
@@ -142,7 +143,7 @@ func (d doneChan) WriteDone(w *store.Write) { d <- w.Err }
 // DurableMinBallot returns the ballot up to which the bucket's keys without a record are durably
 // known to be purged.
 func (r *Local) DurableMinBallot(b unkai.Bucket) unkai.Ballot {
-	t := &r.trees[b]
+	t := &r.Trees.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.activePurges > 0 {
@@ -175,11 +176,11 @@ func (r *Local) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
 func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{}, yield func(*store.Entry) bool) error {
 	ranges := make([]store.HashRange, 0, len(nodes))
 	for _, n := range slices.Sorted(maps.Keys(nodes)) {
-		first, last := merkle.HashRange(uint64(b), r.bucketBits(), level, n)
+		first, last := merkle.HashRange(uint64(b), r.Trees.bucketBits(), level, n)
 		ranges = append(ranges, store.HashRange{First: first, Last: last})
 	}
 	listed := int64(0)
-	defer func() { r.trees[b].countListed(listed) }()
+	defer func() { r.Trees.buckets[b].countListed(listed) }()
 	for e, err := range r.scanned.countRecords(scanForRepair, store.ScanRanges(r.engine, b, ranges)) {
 		listed++
 		if errors.Is(err, store.ErrCorrupt) {
@@ -218,7 +219,7 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 			continue
 		}
 		if top.IsFlushed(e.Record.Epoch) {
-			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= MaxPurgedCounter { // Same limit as in the sweeper
+			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter { // Same limit as in the sweeper
 				maxFlushed = max(maxFlushed, e.Record.Promise)
 			}
 			continue

@@ -30,7 +30,7 @@ func newReplicaWithLeftover(t *testing.T) (*Local, store.Engine, func(ballot uin
 		Versions: []causal.Version{{Dot: unkai.MakeBallot(500, 1), ValueDot: unkai.MakeBallot(400, 1), Epoch: 1, Tombstone: true}},
 		Seen:     causal.Context{Intervals: []causal.Interval{{Seat: 1, First: 400, Last: 500}}},
 	}
-	rec, _ := EncodeCausal(&record, nil)
+	rec, _ := store.EncodeCausal(&record, nil)
 	done := make(doneChan, 1)
 	e.Write(&store.Write{Bucket: b, Hash: hash, Key: []byte("key"), Record: rec, Callback: done})
 	if err := <-done; err != nil {
@@ -64,10 +64,10 @@ func TestReplacingLeftoverRecordUpdatesTree(t *testing.T) {
 	c := call(100_000)
 	rebuild := func(r *Local) []uint64 {
 		t.Helper()
-		if err := r.RebuildTreeToDepth(t.Context(), c.Bucket, 0); err != nil {
+		if err := r.Trees.RebuildTreeToDepth(t.Context(), c.Bucket, 0); err != nil {
 			t.Fatal(err)
 		}
-		digests, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
+		digests, ok := r.Trees.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
 		if !ok {
 			t.Fatal("the tree is not built")
 		}
@@ -78,7 +78,7 @@ func TestReplacingLeftoverRecordUpdatesTree(t *testing.T) {
 	if r.Accept(c); c.Status != OK {
 		t.Fatalf("%v %v", c.Status, c.Err)
 	}
-	incremental, ok := r.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
+	incremental, ok := r.Trees.AppendDigests(nil, c.Bucket, 0, slices.Values([]uint32{0}))
 	if fresh := rebuild(New(e, 1, r.topology)); !ok || !slices.Equal(incremental, fresh) {
 		t.Errorf("got digests %x, want %x as after a rebuild", incremental, fresh)
 	}

@@ -111,7 +111,7 @@ func (out *outboundCall) CallDone(*peer.Call) {
 type Server struct {
 	Replica *Local
 	// Hints returns the node's hint store, or nil if it has none yet.
-	Hints func() *Local
+	Hints func() *Hints
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
 	// OnGatewayRead, if set, restricts the server to the reads that gateways may send, and is
@@ -144,7 +144,7 @@ func (s *Server) ReplicaOrHints(b unkai.Bucket) *Local {
 		return s.Replica
 	}
 	if hints := s.Hints(); hints != nil {
-		return hints
+		return hints.Local
 	}
 	return s.Replica // It responds with Fenced
 }

@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -19,33 +20,25 @@ type Local struct {
 	// Lineage, if set, returns what this node's coordinator remembers of its proposals for a key
 	// hash. It must be set before the first call.
 	Lineage func(hash uint64) register.Lineage
-	// PresizeTrees gives small buckets deeper Merkle trees than they need, so that they can grow
-	// without a scan. It must be set before the first call.
-	PresizeTrees bool
 
-	engine              store.Engine
-	device              store.DeviceReader // The engine, or nil if it has no device
-	self                unkai.NodeID
-	topology            func() *topology.Topology
-	locks               [numKeyLocks]keyLock
-	sweeps              sweepSchedule
-	dropping            []atomic.Bool   // Per bucket: Drop is running
-	drainedEpoch        atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
-	trees               []tree          // Per bucket
-	journalBytes        atomic.Int64    // Memory used by all backup journals
-	promisedWatermarks  []atomic.Uint64 // Per bucket, encoded as a ballot
-	pendingTombstones   []atomic.Int64  // Per bucket
-	maxTombstoneCounter []atomic.Uint64 // Per bucket
-	missedWrites        atomic.Uint32
-	corrupt             corruptKeys
-	usage               usageTracker
-	scanned             scanCounters
-	counters            counters
-	isHintStore         bool
-	maxHintBytes        int64
-	mayHaveHints        []atomic.Bool // Per bucket; hint stores only
+	// These parts follow the replica's writes.
+	Trees   *Trees
+	Sweeps  *sweep.Schedule
+	Corrupt CorruptSet
 
-	backgroundReads backgroundReads
+	engine             store.Engine
+	device             store.DeviceReader // The engine, or nil if it has no device
+	self               unkai.NodeID
+	topology           func() *topology.Topology
+	locks              [numKeyLocks]keyLock
+	dropping           []atomic.Bool   // Per bucket: Drop is running
+	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
+	promisedWatermarks []atomic.Uint64 // Per bucket, encoded as a ballot
+	missedWrites       atomic.Uint32
+	scanned            scanCounters
+	counters           counters
+	hints              *Hints // Set if the records are hints
+	backgroundReads    backgroundReads
 }
 
 const numKeyLocks = 1024
@@ -65,27 +58,17 @@ type Stats struct{ Rejected, Fenced, Failed, Purged int64 }
 
 // New returns the replica of node self, which stores its records in engine.
 func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) *Local {
-	current := top()
-	buckets := current.Buckets
+	buckets := top().Buckets
 	r := &Local{
-		engine: engine, self: self, topology: top,
-		dropping: make([]atomic.Bool, buckets), trees: make([]tree, buckets),
-		promisedWatermarks: make([]atomic.Uint64, buckets), pendingTombstones: make([]atomic.Int64, buckets),
-		maxTombstoneCounter: make([]atomic.Uint64, buckets),
+		Sweeps:             sweep.NewSchedule(engine, top),
+		engine:             engine,
+		self:               self,
+		topology:           top,
+		dropping:           make([]atomic.Bool, buckets),
+		promisedWatermarks: make([]atomic.Uint64, buckets),
 	}
+	r.Trees = &Trees{replica: r, buckets: make([]tree, buckets)}
 	r.device, _ = engine.(store.DeviceReader)
-	r.initSweeps(current)
-	return r
-}
-
-// NewHints returns a hint store. It holds up to maxBytes of always-writable records for buckets of
-// which this node is not a replica.
-func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.Topology, maxBytes int64) *Local {
-	r := New(engine, self, top)
-	r.isHintStore, r.maxHintBytes, r.mayHaveHints = true, maxBytes, make([]atomic.Bool, len(r.trees))
-	for b := range r.mayHaveHints {
-		r.mayHaveHints[b].Store(true) // Unknown until the first scan
-	}
 	return r
 }
 
@@ -118,7 +101,7 @@ func (r *Local) Read(c *Call) bool {
 	}
 	if err != nil {
 		r.counters.failed.Add(1)
-		if errors.Is(err, store.ErrCorrupt) && !r.isMarkedCorrupt(c.Bucket, c.Key) {
+		if errors.Is(err, store.ErrCorrupt) && !r.Corrupt.hasKey(c.Bucket, c.Key) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
 		return c.completeWith(Failed, fmt.Errorf("read: %w", err))
@@ -177,7 +160,7 @@ func (r *Local) tryPrepare(c *Call) bool {
 	start := len(c.Buf)
 	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, store.NoAccess)
 	if err != nil {
-		_ = r.checkReplaceable(c, err) // Only marks the key: a promise needs the accepted value, which is lost
+		_ = r.Corrupt.checkReplaceable(c, err) // Only marks the key: a promise needs the accepted value, which is lost
 		l.Unlock()
 		r.counters.failed.Add(1)
 		return c.completeWith(Failed, fmt.Errorf("prepare: %w", err))
@@ -205,7 +188,7 @@ func (r *Local) tryAccept(c *Call) bool {
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	restore := err != nil && r.checkReplaceable(c, err)
+	restore := err != nil && r.Corrupt.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()
 		r.counters.failed.Add(1)
@@ -235,7 +218,7 @@ func (r *Local) tryAccept(c *Call) bool {
 }
 
 // writeAndUnlock replaces record f with rec, updates the Merkle tree and releases l. restore means
-// that the old record is corrupt; see corruptKeys. It reports whether the call has completed.
+// that the old record is corrupt; see CorruptSet. It reports whether the call has completed.
 func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
 	c.stage.Store(stageStarted)
 	c.write = store.Write{
@@ -249,9 +232,9 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult, rec sto
 	case restore:
 		r.markRestored(c)
 	default:
-		r.clearCorrupt(c.Bucket, c.Key)
-		r.syncUsage()
-		r.trees[c.Bucket].applyWrite(c.Hash, c.Key, f, &rec)
+		r.Corrupt.clearKey(c.Bucket, c.Key)
+		r.Trees.syncUsage()
+		r.Trees.buckets[c.Bucket].applyWrite(c.Hash, c.Key, f, &rec)
 	}
 	l.Unlock()
 	return c.isDoneOrDefer()
@@ -299,20 +282,20 @@ func (r *Local) Drop(b unkai.Bucket) error {
 	defer r.dropping[b].Store(false)
 	// A node admits no writes for buckets of which it is not a replica, so one wait per epoch
 	// covers all of them.
-	if epoch := uint64(r.topology().Epoch); r.isHintStore || r.drainedEpoch.Load() != epoch {
+	if epoch := uint64(r.topology().Epoch); r.hints != nil || r.drainedEpoch.Load() != epoch {
 		r.WaitForInFlight()
 		r.drainedEpoch.Store(epoch)
 	}
 	if r.isMember(r.topology().Route(b)) {
 		return nil
 	}
-	t := &r.trees[b]
+	t := &r.Trees.buckets[b]
 	if err := r.engine.DropBucket(b); err != nil {
 		t.invalidate()
 		return fmt.Errorf("drop bucket %d: %w", b, err)
 	}
-	t.resetToEmpty(r.bucketBits(), r.minTreeDepth())
-	r.clearCorruptBucket(b)
+	t.resetToEmpty(r.Trees.bucketBits(), r.Trees.minTreeDepth())
+	r.Corrupt.clearBucket(b)
 	return nil
 }
 
@@ -329,7 +312,7 @@ func (r *Local) isMember(route *topology.Route) bool { return slices.Contains(ro
 // epoch. If not, it sets c.Status.
 func (r *Local) admitCall(c *Call) bool {
 	route := r.topology().Route(c.Bucket)
-	if c.Epoch == route.Epoch && (r.isHintStore || r.isMember(route)) {
+	if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {
 		if r.dropping[c.Bucket].Load() {
 			return !c.completeWith(Failed, errDropping)
 		}

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
@@ -160,13 +161,13 @@ func TestOldEpochIsFenced(t *testing.T) {
 	}
 }
 
-func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *replica.Sweeper {
-	return &replica.Sweeper{
-		Replica: h.Local, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []replica.Tombstone) []replica.PurgeBlocker {
+func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *sweep.Sweeper {
+	return &sweep.Sweeper{
+		Replica: h.Local, Schedule: h.Local.Sweeps, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 			if canPurge {
-				return make([]replica.PurgeBlocker, len(tombstones))
+				return make([]sweep.PurgeBlocker, len(tombstones))
 			}
-			return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByStaleReplica, Node: 1}}, len(tombstones))
+			return slices.Repeat([]sweep.PurgeBlocker{{Reason: sweep.BlockedByStaleReplica, Node: 1}}, len(tombstones))
 		},
 		Expire: func(keys [][]byte) {
 			for _, k := range keys {
@@ -177,7 +178,7 @@ func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *replica.
 	}
 }
 
-func (h *harness) sweepAll(t *testing.T, s *replica.Sweeper) {
+func (h *harness) sweepAll(t *testing.T, s *sweep.Sweeper) {
 	t.Helper()
 	for b := range buckets {
 		if err := s.Sweep(t.Context(), unkai.Bucket(b)); err != nil {
@@ -200,7 +201,7 @@ func TestPurgeRaisesMinBallot(t *testing.T) {
 	if s := h.engine.Stats(); s.Tombstones != 100 || s.Items != 100 {
 		t.Fatalf("blocked tombstones were purged: %+v", s)
 	}
-	if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != replica.BlockedByStaleReplica || w[0].Node != 1 || w[0].Items != 100 || w[0].Bytes < 100*6 {
+	if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != sweep.BlockedByStaleReplica || w[0].Node != 1 || w[0].Items != 100 || w[0].Bytes < 100*6 {
 		t.Errorf("got blocked tombstones %+v, want 100 blocked by node 1", w)
 	}
 	s.CheckPurge = h.sweeper(0, true, nil).CheckPurge

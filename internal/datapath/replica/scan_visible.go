@@ -39,7 +39,7 @@ func countVisibleValues(top *topology.Topology, rec *store.Record, now int64) (n
 		}
 		return 0
 	}
-	decoded, err := DecodeCausal(rec)
+	decoded, err := store.DecodeCausal(rec)
 	if err != nil {
 		return 1 // Assume that it has a value
 	}

@@ -23,7 +23,7 @@ const (
 type VerifyCounters struct{ Records, Corrupt, Mismatches atomic.Int64 }
 
 // BucketCount returns the number of buckets in the cluster.
-func (r *Local) BucketCount() int { return len(r.trees) }
+func (r *Local) BucketCount() int { return len(r.Trees.buckets) }
 
 // VerifyBucket reads a bucket, marks its corrupt records, and checks its Merkle tree and usage
 // counters. It calls pause with the size of each chunk, including the last, partial one.
@@ -33,13 +33,13 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 	}
 	var suspects []hashedKey
 	untracked, bytesRead := false, 0
-	check := r.beginTreeCheck(b)
+	check := r.Trees.beginTreeCheck(b)
 	for e, err := range r.scanned.countRecords(scanForScrub, r.engine.Scan(b)) {
 		counters.Records.Add(1)
 		switch {
 		case err == nil:
 			check.addRecord(&e)
-			r.scheduleSweep(b, &e.Record) // Finds a flushed record whose scan a crash has canceled
+			r.Sweeps.AddRecord(b, &e.Record) // Finds a flushed record whose scan a crash has canceled
 		case errors.Is(err, store.ErrCorrupt):
 			counters.Corrupt.Add(1)
 			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(suspects) < maxScrubSuspects {
@@ -67,16 +67,16 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 	case untracked:
 		// After a rebuild the tree differs from the other replicas' trees, so repair restores the
 		// record.
-		r.trees[b].invalidate()
+		r.Trees.buckets[b].invalidate()
 	case len(suspects) > 0: // Restoring them rebuilds the tree
-	case !r.endTreeCheck(check):
-		before := r.trees[b].corrections.Load()
-		err := r.RebuildTree(ctx, b)
-		counters.Mismatches.Add(r.trees[b].corrections.Load() - before) // The check may be a false alarm
+	case !r.Trees.endTreeCheck(check):
+		before := r.Trees.buckets[b].corrections.Load()
+		err := r.Trees.RebuildTree(ctx, b)
+		counters.Mismatches.Add(r.Trees.buckets[b].corrections.Load() - before) // The check may be a false alarm
 		return err
-	case r.TreeInfo(b).Shallow && len(r.topology().Route(b).Members) > 1:
+	case r.Trees.TreeInfo(b).Shallow && len(r.topology().Route(b).Members) > 1:
 		// Deepen the tree before an outage needs it, while the records are in the page cache.
-		return r.RebuildTree(ctx, b)
+		return r.Trees.RebuildTree(ctx, b)
 	}
 	return ctx.Err()
 }

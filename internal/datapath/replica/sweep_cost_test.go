@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -93,7 +94,7 @@ func (e *countingStore) SetSweptEpoch(epoch unkai.Epoch) error {
 
 // newLiveSweeper restarts the replica, and returns a sweeper on the test's clock whose Expire takes
 // roundTrip and writes tombstones.
-func (h *harness) newLiveSweeper(t *testing.T, roundTrip time.Duration) *replica.Sweeper {
+func (h *harness) newLiveSweeper(t *testing.T, roundTrip time.Duration) *sweep.Sweeper {
 	h.Local = replica.New(h.engine, 1, h.top.Load)
 	s := h.sweeper(0, true, nil)
 	s.Now = func() int64 { return time.Now().UnixMilli() }
@@ -108,7 +109,7 @@ func (h *harness) newLiveSweeper(t *testing.T, roundTrip time.Duration) *replica
 }
 
 // runFor runs the sweeper for d of virtual time.
-func runFor(t *testing.T, s *replica.Sweeper, d time.Duration) {
+func runFor(t *testing.T, s *sweep.Sweeper, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	s.Run(ctx)
@@ -219,7 +220,7 @@ func TestSweeperAddsWorkersForOldBacklog(t *testing.T) {
 			t.Errorf("got a backlog of %v during the round, want over a minute", age)
 		}
 		time.Sleep(3 * time.Second)
-		if n, backlog := h.engine.Stats().Items, s.Backlog(); n > 0 || backlog != (replica.SweepBacklog{}) {
+		if n, backlog := h.engine.Stats().Items, s.Backlog(); n > 0 || backlog != (sweep.Backlog{}) {
 			t.Errorf("%d items remain, and the backlog is %+v", n, backlog)
 		}
 	})
@@ -245,8 +246,8 @@ func TestBlockedTombstonesAreCountedWithoutReads(t *testing.T) {
 		h.accept(t, fmt.Sprint("key", i), "", ballot(1), 0)
 	}
 	s := h.sweeper(0, false, nil)
-	s.CheckPurge = func(_ context.Context, _ unkai.Bucket, tombstones []replica.Tombstone) []replica.PurgeBlocker {
-		return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByUnresponsive, Node: 1}}, len(tombstones))
+	s.CheckPurge = func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+		return slices.Repeat([]sweep.PurgeBlocker{{Reason: sweep.BlockedByUnresponsive, Node: 1}}, len(tombstones))
 	}
 	h.sweepAll(t, s)
 	e.reads.Store(0)

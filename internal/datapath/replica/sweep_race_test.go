@@ -1,13 +1,16 @@
 package replica
 
 import (
+	"iter"
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -27,24 +30,29 @@ func TestSweepKeepsWriteAfterModeChange(t *testing.T) {
 	}
 	apply(*top, nil)
 	apply(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
-	apply(top.SetNamespace([]byte("cart:"), 1, 1, 1))
 	r, key := New(e, 1, func() *topology.Topology { return top }), []byte("cart:1")
 	hash := top.Space().Hash(key)
 	b := top.Space().Bucket(hash)
-	pass := (&Sweeper{Replica: r, Now: func() int64 { return 1 }}).beginPass(b)
-
-	apply(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
-	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Done: ignoreDone{}}
-	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
-		env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: unkai.MakeBallot(100, 1)}
-		out, _ := env.Apply(stored, &unkai.Op{Kind: unkai.Set, Key: key, Value: []byte("value")}, nil)
-		return out.Record, true
-	}}
-	if !r.Update(c) || c.Status != OK {
-		t.Fatalf("write: %v, %v", c.Status, c.Err)
+	apply(top.Flush(), nil) // The next sweep scans the bucket
+	apply(top.SetNamespace([]byte("cart:"), 1, 1, 1))
+	changeModeAndWrite := func() {
+		apply(top.CommitModeChange([]topology.KeyCount{{Node: 1, Epoch: top.Epoch}}))
+		c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Done: ignoreDone{}}
+		c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
+			env := causal.Env{Now: 1, MaxValueLen: 1 << 20, Epoch: c.Epoch, Dot: unkai.MakeBallot(100, 1)}
+			out, _ := env.Apply(stored, &unkai.Op{Kind: unkai.Set, Key: key, Value: []byte("value")}, nil)
+			return out.Record, true
+		}}
+		if !r.Update(c) || c.Status != OK {
+			t.Fatalf("write: %v, %v", c.Status, c.Err)
+		}
 	}
-
-	if err := pass.finishPass(pass.sweepRecords(t.Context())); err != nil {
+	s := sweep.Sweeper{
+		Replica:  beforeScanReplica{r, changeModeAndWrite},
+		Schedule: r.Sweeps,
+		Now:      func() int64 { return 1 },
+	}
+	if err := s.Sweep(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
 	if got := e.Stats().Items; got != 1 {
@@ -52,25 +60,45 @@ func TestSweepKeepsWriteAfterModeChange(t *testing.T) {
 	}
 }
 
+type beforeScanReplica struct {
+	*Local
+	beforeScan func()
+}
+
+func (r beforeScanReplica) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	r.beforeScan()
+	return r.Local.ScanForSweep(b)
+}
+
 // The disk engine adds index entries only when it commits. A sweep before the commit finds nothing
 // and clears the schedule, so the install must schedule the bucket again.
-func TestBulkInstallSchedulesSweepAfterCommit(t *testing.T) {
+func TestBulkInstallSchedulesSweepAfterCommit(t *testing.T) { synctest.Test(t, testSweepAfterCommit) }
+
+func testSweepAfterCommit(t *testing.T) {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
 	r, key := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top }), []byte("key")
+	cleared := sweep.NewSchedule(r.engine, r.topology)
 	hash := top.Space().Hash(key)
 	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)
 	install := r.InstallAll(b, top.Epoch, []store.Entry{{Hash: hash, Key: key, Record: store.Record{
 		Ballot: ballot, Promise: ballot, Epoch: top.Epoch, Item: unkai.Item{Value: []byte("value"), CAS: uint64(ballot), Expiry: 1000},
 	}}})
-	sched := &r.sweeps.buckets[b]
-	sched.expireDue.Store(store.NeverDue)
+	r.Sweeps = cleared
 	if installed, _, err := install.Wait(); installed != 1 || err != nil {
 		t.Fatalf("installed %d records: %v", installed, err)
 	}
-	if !isDue(sched.expireDue.Load(), 1000) {
+	expired := false
+	s := sweep.Sweeper{
+		Replica:  r,
+		Schedule: r.Sweeps,
+		Now:      func() int64 { return 1000 },
+		Expire:   func([][]byte) { expired = true },
+	}
+	s.Reclaim(func() bool { return true })
+	if !expired {
 		t.Error("the bucket is not due when its item expires")
 	}
 }
@@ -95,18 +123,18 @@ func TestPurgeDuringWriteKeepsTreeCorrect(t *testing.T) {
 	}
 	e := &afterWriteEngine{Engine: newEmptyEngine(t)}
 	r, key := New(e, 1, func() *topology.Topology { return &top }), []byte("key")
-	r.InitTreesIfEmpty()
+	r.Trees.InitTreesIfEmpty()
 	hash := top.Space().Hash(key)
 	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)
 	hasRebuildStarted := func() bool {
-		r.trees[b].mu.Lock()
-		defer r.trees[b].mu.Unlock()
-		return r.trees[b].blockPurges
+		r.Trees.buckets[b].mu.Lock()
+		defer r.Trees.buckets[b].mu.Unlock()
+		return r.Trees.buckets[b].blockPurges
 	}
 	var others sync.WaitGroup
 	e.afterWrite = func() {
 		others.Go(func() {
-			if purged, _, err := r.purgeRecords(b, []Tombstone{{Hash: hash, Key: key, Ballot: ballot}}); purged != 1 || err != nil {
+			if purged, _, err := r.PurgeRecords(b, []sweep.Tombstone{{Hash: hash, Key: key, Ballot: ballot}}); purged != 1 || err != nil {
 				t.Errorf("purged %d records, want 1: %v", purged, err)
 			}
 		})
@@ -116,11 +144,11 @@ func TestPurgeDuringWriteKeepsTreeCorrect(t *testing.T) {
 		for range 1000 { // The purge now waits for the key lock, which a test cannot observe
 			runtime.Gosched()
 		}
-		if got := r.TreeInfo(b).Records; got != 0 {
+		if got := r.Trees.TreeInfo(b).Records; got != 0 {
 			t.Errorf("got %d records in the tree before the write has updated it, want 0", got)
 		}
 		others.Go(func() {
-			if err := r.RebuildTree(t.Context(), b); err != nil {
+			if err := r.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Error(err)
 			}
 		})
@@ -133,7 +161,7 @@ func TestPurgeDuringWriteKeepsTreeCorrect(t *testing.T) {
 		t.Fatalf("write: %v, %v", c.Status, c.Err)
 	}
 	others.Wait()
-	if got := r.TreeInfo(b); !got.Built || got.Records != 0 || got.Root != 0 {
+	if got := r.Trees.TreeInfo(b); !got.Built || got.Records != 0 || got.Root != 0 {
 		t.Errorf("got tree %+v, want an empty tree", got)
 	}
 }

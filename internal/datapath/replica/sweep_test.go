@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
@@ -24,7 +25,9 @@ func newEmptyEngine(t *testing.T) *memory.Engine {
 	return e
 }
 
-func TestSweepRetriesPurgeAfterBulkInstall(t *testing.T) {
+func TestSweepRetriesPurgeAfterBulkInstall(t *testing.T) { synctest.Test(t, testPurgeAfterBulkInstall) }
+
+func testPurgeAfterBulkInstall(t *testing.T) {
 	e := newEmptyEngine(t)
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {
@@ -36,27 +39,24 @@ func TestSweepRetriesPurgeAfterBulkInstall(t *testing.T) {
 	if c := (&Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Ballot: 1 << 32}); !r.Accept(c) || c.Status != OK {
 		t.Fatalf("%+v", c)
 	}
-	s := &Sweeper{
-		Replica: r, Now: func() int64 { return 0 },
-		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []Tombstone) []PurgeBlocker {
-			return make([]PurgeBlocker, len(tombstones))
+	s := &sweep.Sweeper{
+		Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 0 },
+		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+			return make([]sweep.PurgeBlocker, len(tombstones))
 		},
 	}
-	sweep := func() {
-		t.Helper()
-		if err := s.Sweep(t.Context(), b); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if !r.trees[b].tryBeginBulk() {
+	if !r.Trees.buckets[b].tryBeginBulk() {
 		t.Fatal("tryBeginBulk failed with no purge running")
 	}
-	if sweep(); e.Stats().Tombstones != 1 || r.sweeps.buckets[b].purgeDue.Load() == 0 {
-		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweeps.buckets[b].purgeDue.Load())
+	if err := s.Sweep(t.Context(), b); err != nil || e.Stats().Tombstones != 1 {
+		t.Errorf("got %d tombstones during the install, want 1: %v", e.Stats().Tombstones, err)
 	}
-	r.trees[b].endBulk(nil, nil)
-	if sweep(); e.Stats().Tombstones != 0 || r.sweeps.buckets[b].purgeDue.Load() != 0 {
-		t.Errorf("%d tombstones, due at %d", e.Stats().Tombstones, r.sweeps.buckets[b].purgeDue.Load())
+	r.Trees.buckets[b].endBulk(nil, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	s.Run(ctx)
+	if n := e.Stats().Tombstones; n != 0 {
+		t.Errorf("got %d tombstones after the install, want 0", n)
 	}
 }
 
@@ -68,9 +68,9 @@ func TestDropClearsCorruptKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := New(e, 2, func() *topology.Topology { return &top }) // Node 2 stores no bucket
-	r.markCorrupt(3, []byte("key"), 1)
-	if err := r.Drop(3); err != nil || r.CorruptCount() != 0 {
-		t.Errorf("%v, %d corrupt keys", err, r.CorruptCount())
+	r.Corrupt.markKey(3, []byte("key"), 1)
+	if err := r.Drop(3); err != nil || r.Corrupt.Count() != 0 {
+		t.Errorf("%v, %d corrupt keys", err, r.Corrupt.Count())
 	}
 }
 
@@ -82,17 +82,17 @@ func TestSweepRespectsMaxPurgedCounter(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := New(e, 1, func() *topology.Topology { return &top })
-	s := &Sweeper{
-		Replica: r, Now: func() int64 { return 0 },
-		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []Tombstone) []PurgeBlocker {
-			return make([]PurgeBlocker, len(tombstones))
+	s := &sweep.Sweeper{
+		Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 0 },
+		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+			return make([]sweep.PurgeBlocker, len(tombstones))
 		},
 	}
 	for _, c := range []struct {
 		key     string
 		counter uint64
 		purged  bool
-	}{{"low", MaxPurgedCounter, true}, {"high", MaxPurgedCounter + 1, false}} {
+	}{{"low", sweep.MaxPurgedCounter, true}, {"high", sweep.MaxPurgedCounter + 1, false}} {
 		hash := top.Space().Hash([]byte(c.key))
 		call := &Call{Epoch: top.Epoch, Bucket: top.Space().Bucket(hash), Hash: hash, Key: []byte(c.key), Ballot: unkai.MakeBallot(c.counter, 1)}
 		if !r.Accept(call) || call.Status != OK {
@@ -122,27 +122,27 @@ func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 			t.Fatalf("%+v", c)
 		}
 		var alive atomic.Bool
-		s := &Sweeper{
-			Replica: r, Now: func() int64 { return 1 << 40 }, Alive: func(id unkai.NodeID) bool { return id != 2 || alive.Load() },
-			CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []Tombstone) []PurgeBlocker {
+		s := &sweep.Sweeper{
+			Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 1 << 40 }, Alive: func(id unkai.NodeID) bool { return id != 2 || alive.Load() },
+			CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 				if alive.Load() {
-					return make([]PurgeBlocker, len(tombstones))
+					return make([]sweep.PurgeBlocker, len(tombstones))
 				}
-				return slices.Repeat([]PurgeBlocker{{BlockedByUnreachable, 2}}, len(tombstones))
+				return slices.Repeat([]sweep.PurgeBlocker{{Reason: sweep.BlockedByUnreachable, Node: 2}}, len(tombstones))
 			},
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() { s.Run(ctx); close(ended) }()
-		time.Sleep(10*maxSweepBackoff + minSweepBackoff) // Reach the maximum backoff, and stop well before the next sweep
-		if w := s.BlockedTombstones(); len(w) != 1 || w[0].PurgeBlocker != (PurgeBlocker{BlockedByUnreachable, 2}) || w[0].Items != 1 {
+		time.Sleep(810 * time.Second) // Reach the maximum backoff, and stop well before the next sweep
+		if w := s.BlockedTombstones(); len(w) != 1 || w[0].PurgeBlocker != (sweep.PurgeBlocker{Reason: sweep.BlockedByUnreachable, Node: 2}) || w[0].Items != 1 {
 			t.Errorf("while the replica is unreachable: %+v", w)
 		}
 		alive.Store(true)
-		if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != BlockedUntilSweep {
+		if w := s.BlockedTombstones(); len(w) != 1 || w[0].Reason != sweep.BlockedUntilSweep {
 			t.Errorf("after the replica returned: %+v", w)
 		}
-		time.Sleep(minSweepBackoff + 2*sweepPollInterval)
+		time.Sleep(12 * time.Second)
 		if n := e.Stats().Tombstones; n != 0 {
 			t.Errorf("%d tombstones are left", n)
 		}
@@ -183,6 +183,7 @@ func TestFlushedRecordSchedulesScan(t *testing.T) {
 	before := top.Epoch
 	top = top.Flush()
 	r := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top })
+	s := sweep.Sweeper{Schedule: r.Sweeps, Now: func() int64 { return 0 }}
 	for _, c := range []struct {
 		record store.Record
 		scan   bool
@@ -191,7 +192,7 @@ func TestFlushedRecordSchedulesScan(t *testing.T) {
 		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Tombstone: true}, false}, // The due index lists it
 		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Item: unkai.Item{CAS: 1}}, true},
 	} {
-		if r.scheduleSweep(3, &c.record); r.needsScan(3) != c.scan {
+		if r.Sweeps.AddRecord(3, &c.record); (s.Backlog().Scans > 0) != c.scan {
 			t.Errorf("%+v after a flush in epoch %d: needs a scan: %v", c.record, top.FlushEpoch, !c.scan)
 		}
 	}

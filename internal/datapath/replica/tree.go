@@ -11,6 +11,19 @@ import (
 	"unkai/internal/store"
 )
 
+// Trees summarizes a replica's buckets: their Merkle trees, their usage per namespace, and their
+// changes since each backup.
+type Trees struct {
+	// Presize gives small buckets deeper Merkle trees than they need, so that they can grow without a
+	// scan. It must be set before the replica's first call.
+	Presize bool
+
+	replica      *Local // The source of rebuilds
+	buckets      []tree
+	journalBytes atomic.Int64 // Memory used by all backup journals
+	usage        usageTracker
+}
+
 // tree holds the Merkle tree and the usage counters of one bucket. One scan builds both, and every
 // change updates them.
 //
@@ -236,20 +249,20 @@ type TreeInfo struct {
 }
 
 // TreeInfo returns a summary of a bucket's Merkle tree.
-func (r *Local) TreeInfo(b unkai.Bucket) TreeInfo {
-	t := &r.trees[b]
+func (ts *Trees) TreeInfo(b unkai.Bucket) TreeInfo {
+	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.built {
 		return TreeInfo{}
 	}
-	return TreeInfo{Built: true, SkippedCorrupt: t.skippedCorrupt, Shallow: t.isShallow(), Depth: r.usefulDepth(t), Records: t.digests.Records(), Root: t.digests.Root()}
+	return TreeInfo{Built: true, SkippedCorrupt: t.skippedCorrupt, Shallow: t.isShallow(), Depth: ts.usefulDepth(t), Records: t.digests.Records(), Root: t.digests.Root()}
 }
 
 // AppendDigests appends the digests of the given nodes at one level of a bucket's Merkle tree. It
 // returns false if the tree is not built or lacks one of the nodes.
-func (r *Local) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
-	t := &r.trees[b]
+func (ts *Trees) AppendDigests(dst []uint64, b unkai.Bucket, level int, nodes iter.Seq[uint32]) ([]uint64, bool) {
+	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.built || level > t.digests.Depth() {
@@ -284,43 +297,43 @@ func (t *tree) countListed(n int64) {
 // NeedsRebuild reports whether a bucket's Merkle tree is not built or its usage is not counted. A
 // bucket that has merely grown needs no rebuild until repair has listed about as many of its records
 // as the rebuild reads. NeedsRebuild shrinks a tree that is too deep.
-func (r *Local) NeedsRebuild(b unkai.Bucket) bool {
-	r.syncUsage()
-	t := &r.trees[b]
+func (ts *Trees) NeedsRebuild(b unkai.Bucket) bool {
+	ts.syncUsage()
+	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.built || t.countsUsage && !t.usage.counted {
 		return true
 	}
-	if target := max(t.digests.TargetDepth(), r.minTreeDepth()); target < t.digests.Depth() {
+	if target := max(t.digests.TargetDepth(), ts.minTreeDepth()); target < t.digests.Depth() {
 		t.digests.Shrink(target)
 	}
 	return t.isShallow() && t.listed >= min(t.digests.Records(), maxListedWhileShallow)
 }
 
 const (
-	// With PresizeTrees, all trees together have at least 2^presizedLeafBits leaves, or 4 MiB. That
+	// With Trees.Presize, all trees together have at least 2^presizedLeafBits leaves, or 4 MiB. That
 	// is enough for ten million records.
 	presizedLeafBits = 19
 	maxPresizedDepth = 10
 )
 
-func (r *Local) minTreeDepth() int {
-	if !r.PresizeTrees {
+func (ts *Trees) minTreeDepth() int {
+	if !ts.Presize {
 		return merkle.MinDepth
 	}
-	return min(max(presizedLeafBits-int(r.bucketBits()), merkle.MinDepth), maxPresizedDepth)
+	return min(max(presizedLeafBits-int(ts.bucketBits()), merkle.MinDepth), maxPresizedDepth)
 }
 
 // usefulDepth returns the depth at which t should be compared. It hides the levels of a presized
 // tree that its records do not need yet, which would only add requests. The caller must hold t.mu.
-func (r *Local) usefulDepth(t *tree) int {
+func (ts *Trees) usefulDepth(t *tree) int {
 	depth := t.digests.Depth()
-	if depth > r.minTreeDepth() {
+	if depth > ts.minTreeDepth() {
 		return depth
 	}
 	return min(depth, max(merkle.DepthFor(t.digests.Records()), t.requestedDepth))
 }
 
 // bucketBits returns the number of hash bits that select the bucket.
-func (r *Local) bucketBits() uint { return uint(bits.TrailingZeros(uint(len(r.trees)))) }
+func (ts *Trees) bucketBits() uint { return uint(bits.TrailingZeros(uint(len(ts.buckets)))) }

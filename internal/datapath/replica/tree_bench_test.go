@@ -45,7 +45,7 @@ func BenchmarkTreeWrites(b *testing.B) {
 			write(without)
 			write(with)
 			for k := range unkai.Bucket(benchBuckets) {
-				if err := with.RebuildTree(b.Context(), k); err != nil {
+				if err := with.Trees.RebuildTree(b.Context(), k); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -162,15 +162,15 @@ func TestTreeIsLaidOutForWrites(t *testing.T) {
 // BenchmarkTreeChange measures the Merkle tree update of a write in isolation.
 func BenchmarkTreeChange(b *testing.B) {
 	r := benchReplica(b, func() (store.Engine, error) { return memory.Open(memory.Config{Buckets: benchBuckets}) })
-	for k := range r.trees {
-		r.trees[k].digests, r.trees[k].built = *merkle.New(r.bucketBits(), merkle.DepthFor(1000)), true
+	for k := range r.Trees.buckets {
+		r.Trees.buckets[k].digests, r.Trees.buckets[k].built = *merkle.New(r.Trees.bucketBits(), merkle.DepthFor(1000)), true
 	}
 	hash := uint64(1)
 	key := []byte("key")
 	b.ReportAllocs()
 	for b.Loop() {
 		hash = hash*6364136223846793005 + 1442695040888963407
-		r.trees[hash>>54].applyChange(hash, key, 1<<20, 2<<20)
+		r.Trees.buckets[hash>>54].applyChange(hash, key, 1<<20, 2<<20)
 	}
 }
 

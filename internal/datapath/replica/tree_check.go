@@ -25,13 +25,13 @@ type treeCheck struct {
 }
 
 // beginTreeCheck must be called before the scan starts.
-func (r *Local) beginTreeCheck(b unkai.Bucket) *treeCheck {
-	t := &r.trees[b]
+func (ts *Trees) beginTreeCheck(b unkai.Bucket) *treeCheck {
+	t := &ts.buckets[b]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := &treeCheck{bucket: b, generation: t.generation}
 	if t.built {
-		c.before, c.digests = slices.Clone(t.digests.Leaves()), merkle.New(r.bucketBits(), t.digests.Depth())
+		c.before, c.digests = slices.Clone(t.digests.Leaves()), merkle.New(ts.bucketBits(), t.digests.Depth())
 	}
 	if t.usage.counted {
 		c.layout, c.churn = t.usage.layout, t.usage.churn
@@ -50,9 +50,9 @@ func (c *treeCheck) addRecord(e *store.Entry) {
 }
 
 // endTreeCheck reports whether the tree and the counters match the scan, as far as it can tell.
-func (r *Local) endTreeCheck(c *treeCheck) bool {
-	r.WaitForInFlight() // Every write that the scan saw has now been reported to the tree
-	t := &r.trees[c.bucket]
+func (ts *Trees) endTreeCheck(c *treeCheck) bool {
+	ts.replica.WaitForInFlight() // Every write that the scan saw has now been reported to the tree
+	t := &ts.buckets[c.bucket]
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	after := t.digests.Leaves()

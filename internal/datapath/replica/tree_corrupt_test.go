@@ -39,10 +39,10 @@ func TestTreeIsCorrectAfterOmittedRecordChanges(t *testing.T) {
 	for name, change := range changes {
 		t.Run(name+" after the rebuild", func(t *testing.T) {
 			h, b, _ := openWithCorruptRecord(t)
-			if err := h.RebuildTree(t.Context(), b); err != nil {
+			if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
-			if tree := h.TreeInfo(b); !tree.Built || !tree.SkippedCorrupt || tree.Records != 0 {
+			if tree := h.Trees.TreeInfo(b); !tree.Built || !tree.SkippedCorrupt || tree.Records != 0 {
 				t.Fatalf("the tree does not omit the record: %+v", tree)
 			}
 			change(t, h)
@@ -54,8 +54,8 @@ func TestTreeIsCorrectAfterOmittedRecordChanges(t *testing.T) {
 				h, b, e := openWithCorruptRecord(t)
 				e.duringScan = map[int]func(){i: func() { change(t, h) }}
 				// The second scan cannot account for the change, so that rebuild fails.
-				err := h.RebuildTree(t.Context(), b)
-				if built := h.TreeInfo(b).Built; built != (scan == "first") || built != (err == nil) {
+				err := h.Trees.RebuildTree(t.Context(), b)
+				if built := h.Trees.TreeInfo(b).Built; built != (scan == "first") || built != (err == nil) {
 					t.Fatalf("the rebuild returned %v, and built is %t", err, built)
 				}
 				h.rebuildIfNeeded(t)
@@ -69,13 +69,13 @@ func TestTreeIsCorrectAfterOmittedRecordChanges(t *testing.T) {
 func TestOmittedRecordDoesNotRepeatScans(t *testing.T) {
 	h, b, e := openWithCorruptRecord(t)
 	for _, want := range []int{2, 3} {
-		if err := h.RebuildTree(t.Context(), b); err != nil || e.scans != want {
+		if err := h.Trees.RebuildTree(t.Context(), b); err != nil || e.scans != want {
 			t.Fatalf("got %d scans and error %v, want %d scans", e.scans, err, want)
 		}
 	}
-	for key := "other"; h.TreeInfo(b).Records == 0; key += "x" {
+	for key := "other"; h.Trees.TreeInfo(b).Records == 0; key += "x" {
 		h.acceptWait(t, key, ballot(1))
-		if h.NeedsRebuild(b) {
+		if h.Trees.NeedsRebuild(b) {
 			t.Fatalf("the write of %s invalidated the tree", key)
 		}
 	}

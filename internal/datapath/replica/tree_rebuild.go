@@ -25,29 +25,29 @@ const (
 
 // RebuildTree rebuilds a bucket's Merkle tree and usage counters from a snapshot while writes
 // continue. It does nothing if a rebuild is already running.
-func (r *Local) RebuildTree(ctx context.Context, b unkai.Bucket) error {
-	return r.RebuildTreeToDepth(ctx, b, 0)
+func (ts *Trees) RebuildTree(ctx context.Context, b unkai.Bucket) error {
+	return ts.RebuildTreeToDepth(ctx, b, 0)
 }
 
 // RebuildTreeToDepth is like RebuildTree, but gives the tree at least minDepth levels. It skips the
 // scan if minDepth is positive and the tree has that depth.
-func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth int) error {
-	t := &r.trees[b]
-	if minDepth > 0 && t.tryDeepen(r.bucketBits(), minDepth) {
+func (ts *Trees) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth int) error {
+	t := &ts.buckets[b]
+	if minDepth > 0 && t.tryDeepen(ts.bucketBits(), minDepth) {
 		return nil
 	}
 	if !t.rebuilding.CompareAndSwap(false, true) {
 		return nil
 	}
 	defer t.rebuilding.Store(false)
-	job, err := r.scanForTree(ctx, b, minDepth)
+	job, err := ts.scanForTree(ctx, b, minDepth)
 	if err == nil && t.trackOmitted(job.omitted) {
 		// A change during the first scan may have subtracted a record that the scan left out.
-		if job, err = r.scanForTree(ctx, b, minDepth); err == nil {
+		if job, err = ts.scanForTree(ctx, b, minDepth); err == nil {
 			t.trackOmitted(job.omitted)
 		}
 	}
-	r.markScanned(b, job.suspects)
+	ts.replica.markScanned(b, job.suspects)
 	if err == nil {
 		err = job.install()
 	}
@@ -62,9 +62,9 @@ func (r *Local) RebuildTreeToDepth(ctx context.Context, b unkai.Bucket, minDepth
 }
 
 // scanForTree scans a snapshot of a bucket and returns a rebuild that is ready to install.
-func (r *Local) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) (*rebuild, error) {
-	t, depth := &r.trees[b], r.estimateDepth()
-	r.syncUsage()
+func (ts *Trees) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) (*rebuild, error) {
+	t, depth := &ts.buckets[b], ts.estimateDepth()
+	ts.syncUsage()
 	job := &rebuild{tree: t, omitted: hashSet{}}
 	t.mu.Lock()
 	job.generation = t.generation
@@ -75,10 +75,10 @@ func (r *Local) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) (
 		job.layout = t.usage.layout
 	}
 	t.mu.Unlock()
-	job.digests = merkle.New(r.bucketBits(), max(depth, minDepth, r.minTreeDepth()))
-	snapshot, err := r.takeSnapshot(ctx, b, job)
+	job.digests = merkle.New(ts.bucketBits(), max(depth, minDepth, ts.minTreeDepth()))
+	snapshot, err := ts.takeSnapshot(ctx, b, job)
 	if err == nil {
-		err = errors.Join(job.scanRecords(ctx, r.scanned.countRecords(scanForRebuild, snapshot.All())), snapshot.Close())
+		err = errors.Join(job.scanRecords(ctx, ts.replica.scanned.countRecords(scanForRebuild, snapshot.All())), snapshot.Close())
 	}
 	return job, err
 }
@@ -99,11 +99,11 @@ func (t *tree) trackOmitted(hashes hashSet) (hasNew bool) {
 
 // EnsureTree rebuilds a bucket's Merkle tree if it is not built, or if it has fewer than minDepth
 // levels although its records warrant more.
-func (r *Local) EnsureTree(ctx context.Context, b unkai.Bucket, minDepth int) error {
-	if t := r.TreeInfo(b); t.Built && (!t.Shallow || t.Depth >= minDepth) {
+func (ts *Trees) EnsureTree(ctx context.Context, b unkai.Bucket, minDepth int) error {
+	if t := ts.TreeInfo(b); t.Built && (!t.Shallow || t.Depth >= minDepth) {
 		return nil
 	}
-	return r.RebuildTree(ctx, b)
+	return ts.RebuildTree(ctx, b)
 }
 
 // rebuild is the state of one rebuild of a tree.
@@ -126,13 +126,13 @@ type rebuild struct {
 }
 
 // takeSnapshot returns a snapshot of a bucket. Later changes accumulate in tree.afterSnapshot.
-func (r *Local) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild) (store.Snapshot, error) {
+func (ts *Trees) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild) (store.Snapshot, error) {
 	t := job.tree
 	if err := t.beginSnapshot(ctx); err != nil {
 		return nil, err
 	}
-	s, err := r.engine.Snapshot(b)
-	r.WaitForInFlight() // Every write in the snapshot has now been reported to the tree
+	s, err := ts.replica.engine.Snapshot(b)
+	ts.replica.WaitForInFlight() // Every write in the snapshot has now been reported to the tree
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	job.changed = t.duringSnapshot
@@ -141,7 +141,7 @@ func (r *Local) takeSnapshot(ctx context.Context, b unkai.Bucket, job *rebuild) 
 	} else {
 		job.layout = nil
 	}
-	t.duringSnapshot, t.afterSnapshot, t.blockPurges = nil, merkle.New(r.bucketBits(), job.digests.Depth()), false
+	t.duringSnapshot, t.afterSnapshot, t.blockPurges = nil, merkle.New(ts.bucketBits(), job.digests.Depth()), false
 	return s, err
 }
 
@@ -238,12 +238,12 @@ func (job *rebuild) install() error {
 }
 
 // estimateDepth returns the tree depth for an average bucket of this node.
-func (r *Local) estimateDepth() int {
-	s := r.engine.Stats()
+func (ts *Trees) estimateDepth() int {
+	s := ts.replica.engine.Stats()
 	localBuckets := int64(0)
-	top := r.topology()
+	top := ts.replica.topology()
 	for b := range top.Buckets {
-		if r.isMember(top.Route(unkai.Bucket(b))) {
+		if ts.replica.isMember(top.Route(unkai.Bucket(b))) {
 			localBuckets++
 		}
 	}

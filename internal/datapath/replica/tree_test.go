@@ -64,7 +64,7 @@ func (h *harness) treeFromScan(t *testing.T, b unkai.Bucket, depth int) *merkle.
 func (h *harness) checkTrees(t *testing.T) {
 	t.Helper()
 	for b := range unkai.Bucket(buckets) {
-		tree := h.TreeInfo(b)
+		tree := h.Trees.TreeInfo(b)
 		if !tree.Built {
 			t.Fatalf("bucket %d: the tree is not built", b)
 		}
@@ -72,7 +72,7 @@ func (h *harness) checkTrees(t *testing.T) {
 		if tree.Root != want.Root() || tree.Records != want.Records() {
 			t.Errorf("bucket %d: got %d records and root %x, want %d and %x", b, tree.Records, tree.Root, want.Records(), want.Root())
 		}
-		digests, ok := h.AppendDigests(nil, b, tree.Depth, func(yield func(uint32) bool) {
+		digests, ok := h.Trees.AppendDigests(nil, b, tree.Depth, func(yield func(uint32) bool) {
 			for n := range uint32(1) << tree.Depth {
 				if !yield(n) {
 					return
@@ -94,7 +94,7 @@ func (h *harness) checkTrees(t *testing.T) {
 func TestTreeMatchesScan(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		for b := range unkai.Bucket(buckets) {
-			if err := h.RebuildTree(t.Context(), b); err != nil {
+			if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -130,7 +130,7 @@ func TestTreeMatchesScan(t *testing.T) {
 		})
 		for range 40 {
 			for b := range unkai.Bucket(buckets) {
-				if err := h.RebuildTree(ctx, b); err != nil {
+				if err := h.Trees.RebuildTree(ctx, b); err != nil {
 					t.Error(err)
 				}
 			}
@@ -160,16 +160,16 @@ func TestRejectedWriteLeavesTreeUnchanged(t *testing.T) {
 	h.acceptWait(t, "k", ballot(1))
 	c := h.call("k")
 	b := c.Bucket
-	if err := h.RebuildTree(t.Context(), b); err != nil {
+	if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
-	before := h.TreeInfo(b)
+	before := h.Trees.TreeInfo(b)
 	h.engine.(*fullEngine).full.Store(true)
 	c.Ballot, c.Item = ballot(2), unkai.Item{CAS: 2}
 	if callAndWait(c, h.Accept); c.Status != replica.Failed {
 		t.Fatalf("%+v", c)
 	}
-	if got := h.TreeInfo(b); got != before {
+	if got := h.Trees.TreeInfo(b); got != before {
 		t.Errorf("got %+v, want %+v", got, before)
 	}
 }
@@ -201,7 +201,7 @@ func TestTreeGrowsOnDemand(t *testing.T) {
 		t.Fatalf("%d buckets were rebuilt during the fill", n)
 	}
 	for leaf := range uint32(1) << merkle.MinDepth {
-		if h.NeedsRebuild(0) {
+		if h.Trees.NeedsRebuild(0) {
 			t.Fatalf("a rebuild is due after %d leaves were listed", leaf)
 		}
 		if err := h.ScanSubtrees(0, merkle.MinDepth, map[uint32]struct{}{leaf: {}}, func(*store.Entry) bool { return true }); err != nil {
@@ -213,10 +213,10 @@ func TestTreeGrowsOnDemand(t *testing.T) {
 	}
 	for _, minDepth := range []int{merkle.MinDepth, merkle.MaxDepth, merkle.MaxDepth} {
 		for b := range unkai.Bucket(buckets) {
-			if err := h.EnsureTree(t.Context(), b, minDepth); err != nil {
+			if err := h.Trees.EnsureTree(t.Context(), b, minDepth); err != nil {
 				t.Fatal(err)
 			}
-			tree := h.TreeInfo(b)
+			tree := h.Trees.TreeInfo(b)
 			if wantShallow := b > 0 && minDepth == merkle.MinDepth; tree.Shallow != wantShallow || int64(8)<<tree.Depth > 2*tree.Records {
 				t.Errorf("bucket %d at minimum depth %d: %+v", b, minDepth, tree)
 			}
@@ -231,19 +231,19 @@ func TestTreeGrowsOnDemand(t *testing.T) {
 // A presized tree reveals its levels as the bucket grows or a migration asks for them.
 func TestPresizedTreeGrowsWithoutScan(t *testing.T) {
 	h := open(t)
-	h.PresizeTrees = true
+	h.Trees.Presize = true
 	h.rebuildIfNeeded(t)
-	if err := h.RebuildTreeToDepth(t.Context(), 1, 6); err != nil {
+	if err := h.Trees.RebuildTreeToDepth(t.Context(), 1, 6); err != nil {
 		t.Fatal(err)
 	}
-	if a, b := h.TreeInfo(0), h.TreeInfo(1); a.Depth != merkle.MinDepth || b.Depth != 6 {
+	if a, b := h.Trees.TreeInfo(0), h.Trees.TreeInfo(1); a.Depth != merkle.MinDepth || b.Depth != 6 {
 		t.Errorf("empty trees have depths %d and %d, want %d and 6", a.Depth, b.Depth, merkle.MinDepth)
 	}
 	for i := range 20_000 {
 		h.acceptWait(t, fmt.Sprint("key", i), ballot(1))
 	}
 	h.rebuildIfNeeded(t)
-	if tree := h.TreeInfo(0); tree.Shallow || tree.Depth != merkle.DepthFor(tree.Records) || h.ScannedRecords()["rebuild"] > 0 {
+	if tree := h.Trees.TreeInfo(0); tree.Shallow || tree.Depth != merkle.DepthFor(tree.Records) || h.ScannedRecords()["rebuild"] > 0 {
 		t.Errorf("got %+v after scans of %v", tree, h.ScannedRecords())
 	}
 	h.checkTrees(t)
@@ -256,7 +256,7 @@ func TestDroppedBucketHasEmptyTree(t *testing.T) { forEachEngine(t, testDroppedB
 func testDroppedBucket(t *testing.T, h *harness) {
 	h.acceptWait(t, "k", ballot(1))
 	b := h.call("k").Bucket
-	if err := h.RebuildTree(t.Context(), b); err != nil {
+	if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
 	top := topology.New(7, buckets, 3, 2, 2, topology.Node{ID: 2, Weight: 1})
@@ -269,14 +269,14 @@ func testDroppedBucket(t *testing.T, h *harness) {
 		t.Fatal(err)
 	}
 	h.top.Store(original)
-	if tree := h.TreeInfo(b); !tree.Built || tree.Records != 0 || tree.Root != 0 {
+	if tree := h.Trees.TreeInfo(b); !tree.Built || tree.Records != 0 || tree.Root != 0 {
 		t.Errorf("%+v", tree)
 	}
-	if err := h.RebuildTreeToDepth(t.Context(), b, 7); err != nil {
+	if err := h.Trees.RebuildTreeToDepth(t.Context(), b, 7); err != nil {
 		t.Fatal(err)
 	}
 	h.acceptWait(t, "k", ballot(2))
-	if tree, want := h.TreeInfo(b), h.treeFromScan(t, b, 7); tree.Depth != 7 || tree.Records != 1 || tree.Root != want.Root() {
+	if tree, want := h.Trees.TreeInfo(b), h.treeFromScan(t, b, 7); tree.Depth != 7 || tree.Records != 1 || tree.Root != want.Root() {
 		t.Errorf("got %+v, want root %x", tree, want.Root())
 	}
 }
@@ -285,7 +285,7 @@ func TestTreeAllocatesNothing(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
 	h := open(t)
 	c := h.call("k")
-	if err := h.RebuildTree(t.Context(), c.Bucket); err != nil {
+	if err := h.Trees.RebuildTree(t.Context(), c.Bucket); err != nil {
 		t.Fatal(err)
 	}
 	n := uint64(0)
@@ -341,7 +341,7 @@ func BenchmarkAccept(b *testing.B) {
 
 func rebuildAllTrees(b *testing.B, r *replica.Local) {
 	for i := range 1024 {
-		if err := r.RebuildTree(context.Background(), unkai.Bucket(i)); err != nil {
+		if err := r.Trees.RebuildTree(context.Background(), unkai.Bucket(i)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -360,11 +360,11 @@ func TestRebuildDuringWrite(t *testing.T) {
 			h.acceptWait(t, "k", ballot(i+1))
 		}()
 		<-e.applied
-		if err := h.RebuildTree(t.Context(), b); err != nil {
+		if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 			t.Fatal(err)
 		}
 		<-done
-		if tree := h.TreeInfo(b); tree.Records != 1 || tree.Root != h.treeFromScan(t, b, tree.Depth).Root() {
+		if tree := h.Trees.TreeInfo(b); tree.Records != 1 || tree.Root != h.treeFromScan(t, b, tree.Depth).Root() {
 			t.Fatalf("round %d: %+v", i, tree)
 		}
 	}

@@ -125,7 +125,7 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 		return Usage{} // Left over from a mode change
 	}
 	if causal.HasMultipleVersions(rec.CausalMeta) {
-		if decoded, err := DecodeCausal(rec); err == nil {
+		if decoded, err := store.DecodeCausal(rec); err == nil {
 			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushEpoch))
 		}
 	}
@@ -266,17 +266,17 @@ type usageTracker struct {
 // syncUsage makes the counters follow the current topology. A write must call it between its
 // admission and its change of the counters, so that a flush resets them before the first write of
 // the new epoch is counted.
-func (r *Local) syncUsage() *usageState {
-	if s := r.usage.state.Load(); s != nil && s.top == r.topology() {
+func (ts *Trees) syncUsage() *usageState {
+	if s := ts.usage.state.Load(); s != nil && s.top == ts.replica.topology() {
 		return s
 	}
-	return r.updateUsageState()
+	return ts.updateUsageState()
 }
 
-func (r *Local) updateUsageState() *usageState {
-	r.usage.mu.Lock()
-	defer r.usage.mu.Unlock()
-	prev, top := r.usage.state.Load(), r.topology()
+func (ts *Trees) updateUsageState() *usageState {
+	ts.usage.mu.Lock()
+	defer ts.usage.mu.Unlock()
+	prev, top := ts.usage.state.Load(), ts.replica.topology()
 	if prev != nil && prev.top == top {
 		return prev
 	}
@@ -284,23 +284,23 @@ func (r *Local) updateUsageState() *usageState {
 	if prev != nil && prev.layout.isValidFor(top) {
 		next.layout = prev.layout
 	} else {
-		next.layout = newUsageLayout(top, !r.isHintStore)
+		next.layout = newUsageLayout(top, ts.replica.hints == nil)
 		if prev != nil {
 			next.layout.findInheritedSlots(prev)
 		}
 	}
 	if next.layout.slots > 0 || prev != nil && prev.layout.slots > 0 {
 		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch
-		for i := range r.trees {
+		for i := range ts.buckets {
 			b := unkai.Bucket(i)
-			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), r.self)
-			r.trees[b].setUsageLayout(next.layout, next.layout.isSampled(b), isReplica, flushed)
+			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), ts.replica.self)
+			ts.buckets[b].setUsageLayout(next.layout, next.layout.isSampled(b), isReplica, flushed)
 			if isReplica && next.layout.isSampled(b) {
 				next.sampled++
 			}
 		}
 	}
-	r.usage.state.Store(next)
+	ts.usage.state.Store(next)
 	return next
 }
 
@@ -339,8 +339,8 @@ type LocalBytes struct {
 // NamespaceBytes returns the size of the namespace of key, which may be the namespace's prefix. It
 // covers the buckets of which this node is a current replica. It takes no lock and does not
 // allocate, except on the first call after a topology change.
-func (r *Local) NamespaceBytes(key []byte) LocalBytes {
-	s := r.syncUsage()
+func (ts *Trees) NamespaceBytes(key []byte) LocalBytes {
+	s := ts.syncUsage()
 	l := s.layout
 	if l.slots == 0 {
 		return LocalBytes{}
@@ -356,14 +356,14 @@ func (r *Local) NamespaceBytes(key []byte) LocalBytes {
 // include returns true. The empty prefix covers all other keys. The result is an estimate if only a
 // sample of the buckets is counted. complete is false if some buckets still have to be scanned.
 // Without namespaces, nothing is counted.
-func (r *Local) NamespaceUsage(include func(unkai.Bucket) bool) (byPrefix map[string]Usage, complete bool) {
-	l := r.syncUsage().layout
+func (ts *Trees) NamespaceUsage(include func(unkai.Bucket) bool) (byPrefix map[string]Usage, complete bool) {
+	l := ts.syncUsage().layout
 	sums, complete := make([]Usage, l.slots), l.slots > 0
-	for i := range r.trees {
+	for i := range ts.buckets {
 		if b := unkai.Bucket(i); !l.isSampled(b) || !include(b) {
 			continue
 		}
-		t := &r.trees[i]
+		t := &ts.buckets[i]
 		t.mu.Lock()
 		if t.usage.layout == l && t.usage.counted {
 			for slot, u := range t.usage.counters {

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )
 
@@ -35,9 +36,9 @@ func (h *harness) setNamespaces(t *testing.T, prefixes ...string) {
 func (h *harness) rebuildIfNeeded(t *testing.T) (rebuilt int) {
 	t.Helper()
 	for b := range unkai.Bucket(buckets) {
-		if h.NeedsRebuild(b) {
+		if h.Trees.NeedsRebuild(b) {
 			rebuilt++
-			if err := h.RebuildTree(t.Context(), b); err != nil {
+			if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -85,7 +86,7 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 				t.Fatal(err)
 			}
 			var items []unkai.Item
-			if decoded, _ := replica.DecodeCausal(&e.Record); len(decoded.Versions) > 0 {
+			if decoded, _ := store.DecodeCausal(&e.Record); len(decoded.Versions) > 0 {
 				items = decoded.Siblings(nil, top.FlushEpoch)
 			} else if e.Record.Item.Exists() && !top.IsFlushed(e.Record.Epoch) {
 				items = append(items, e.Record.Item)
@@ -105,12 +106,12 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 			want[prefix] = u
 		}
 	}
-	got, complete := h.NamespaceUsage(func(unkai.Bucket) bool { return true })
+	got, complete := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true })
 	if !complete || !maps.Equal(got, want) {
 		t.Fatalf("got %v (complete: %t), want %v", got, complete, want)
 	}
 	for _, ns := range top.Namespaces {
-		if got, want := h.NamespaceBytes(ns.Prefix), (replica.LocalBytes{Bytes: want[string(ns.Prefix)].Bytes, Buckets: buckets, Complete: true}); got != want {
+		if got, want := h.Trees.NamespaceBytes(ns.Prefix), (replica.LocalBytes{Bytes: want[string(ns.Prefix)].Bytes, Buckets: buckets, Complete: true}); got != want {
 			t.Fatalf("namespace %s: got %+v, want %+v", ns.Prefix, got, want)
 		}
 	}
@@ -144,7 +145,7 @@ func TestUsageMatchesScan(t *testing.T) {
 				h.setNamespaces(t, "a", "e")
 			}
 			for b := range unkai.Bucket(buckets) {
-				if err := h.RebuildTree(t.Context(), b); err != nil {
+				if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
 					t.Error(err)
 				}
 			}
@@ -174,7 +175,7 @@ func TestUsageNeedsNoScan(t *testing.T) {
 	h.checkUsage(t)
 
 	h.setNamespaces(t, "e", "key", "key1")
-	if got := h.NamespaceBytes([]byte("key")); got.Complete || got.Buckets == buckets {
+	if got := h.Trees.NamespaceBytes([]byte("key")); got.Complete || got.Buckets == buckets {
 		t.Fatalf("after a new prefix: %+v", got)
 	}
 	h.rebuildIfNeeded(t)
@@ -203,16 +204,16 @@ func TestUsageSurvivesUnrelatedChanges(t *testing.T) {
 		h.acceptWait(t, fmt.Sprint("c", i), ballot(1))
 	}
 	for i, prefixes := range [][]string{{"a", "b", "c", "c1"}, {"b", "c", "c1"}, {"", "b", "c"}} {
-		before := h.NamespaceBytes([]byte("b"))
+		before := h.Trees.NamespaceBytes([]byte("b"))
 		h.setNamespaces(t, prefixes...)
-		if got := h.NamespaceBytes([]byte("b")); got != before || !got.Complete {
+		if got := h.Trees.NamespaceBytes([]byte("b")); got != before || !got.Complete {
 			t.Fatalf("with namespaces %q: got %+v, want %+v", prefixes, got, before)
 		}
-		if got := h.NamespaceBytes([]byte("c")); got.Complete {
+		if got := h.Trees.NamespaceBytes([]byte("c")); got.Complete {
 			t.Fatalf("with namespaces %q, the size of c is unknown, but got %+v", prefixes, got)
 		}
 		h.acceptWait(t, fmt.Sprint("b-new", i), ballot(1))
-		if got := h.NamespaceBytes([]byte("b")); got.Bytes <= before.Bytes {
+		if got := h.Trees.NamespaceBytes([]byte("b")); got.Bytes <= before.Bytes {
 			t.Fatalf("a write was not counted: %+v", got)
 		}
 	}
@@ -237,16 +238,16 @@ func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	h := &harness{engine: e, space: top.Space()}
 	h.top.Store(&top)
 	h.Local = replica.New(e, 1, h.top.Load)
-	h.NamespaceBytes(nil)
+	h.Trees.NamespaceBytes(nil)
 	h.applyTopology(t, top.Flush(), nil) // Completes the count
 	const keys = 2000
 	for i := range keys {
 		h.acceptWait(t, fmt.Sprint("007:", i), ballot(1))
 	}
-	if got := h.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 || !got.Complete {
+	if got := h.Trees.NamespaceBytes([]byte("007:")); got.Buckets != top.Buckets/2 || !got.Complete {
 		t.Errorf("got %+v, want half of the buckets", got)
 	}
-	if got, _ := h.NamespaceUsage(func(unkai.Bucket) bool { return true }); got["007:"].Keys < keys*9/10 || got["007:"].Keys > keys*11/10 {
+	if got, _ := h.Trees.NamespaceUsage(func(unkai.Bucket) bool { return true }); got["007:"].Keys < keys*9/10 || got["007:"].Keys > keys*11/10 {
 		t.Errorf("got %v, want about %d keys", got, keys)
 	}
 }

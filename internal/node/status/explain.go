@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
+	"unkai/internal/store"
 )
 
 // Locate implements api.ClusterInspector.
@@ -113,7 +114,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
 	out.Size, out.Checksum = describeValue(rec.Item.Value)
-	causalState, err := replica.DecodeCausal(rec)
+	causalState, err := store.DecodeCausal(rec)
 	if err != nil {
 		return api.ReplicaState{Node: out.Node, Error: err.Error()}
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -289,7 +289,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	}
 	live := map[store.Candidate]bool{} // Entries that match a record, without their versions
 	blocked := map[uint64]bool{}       // By hash
-	var records []replica.Tombstone
+	var records []sweep.Tombstone
 	var terms []store.Term
 	read := len(ranges) * m.SeekCost
 	for e, err := range store.ScanRanges(m.Engine, b, ranges) {
@@ -309,18 +309,18 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 			live[store.Candidate{Term: t, Hash: e.Hash}] = true
 		}
 		if len(e.Record.CausalMeta) == 0 && e.Record.Ballot != 0 { // Always-writable records merge, so they need no check
-			records = append(records, replica.Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Epoch: e.Record.Epoch})
+			records = append(records, sweep.Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Epoch: e.Record.Epoch})
 		}
 	}
 	// Of the entries that match no record, keep those for which another replica may hold an older
 	// record.
 	batch = slices.DeleteFunc(slices.Clone(batch), func(c store.Candidate) bool { return live[store.Candidate{Term: c.Term, Hash: c.Hash}] })
-	records = slices.DeleteFunc(records, func(g replica.Tombstone) bool {
+	records = slices.DeleteFunc(records, func(g sweep.Tombstone) bool {
 		return !slices.ContainsFunc(batch, func(c store.Candidate) bool { return c.Hash == g.Hash })
 	})
 	if len(records) > 0 {
 		for i, blocker := range m.CanPurge(ctx, b, records) {
-			if blocker.Reason != replica.NotBlocked {
+			if blocker.Reason != sweep.NotBlocked {
 				blocked[records[i].Hash] = true
 				m.dirty.setBit(records[i].Hash)
 			}

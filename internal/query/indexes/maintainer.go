@@ -17,7 +17,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
 )
@@ -37,7 +37,7 @@ type Config struct {
 	// RelaxedSync means that a power loss may undo writes that the store has acknowledged.
 	RelaxedSync bool
 	// CanPurge checks for each record that no other replica holds an older version.
-	CanPurge func(ctx context.Context, b unkai.Bucket, removed []replica.Tombstone) []replica.PurgeBlocker
+	CanPurge func(ctx context.Context, b unkai.Bucket, removed []sweep.Tombstone) []sweep.PurgeBlocker
 	Log      *slog.Logger
 }
 

@@ -13,7 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/query/indexes"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -119,9 +119,9 @@ const seekCost = 1 << 20
 // openMaintainer opens a new Maintainer, as a restart would.
 func (f *fixture) openMaintainer(relaxedSync bool) {
 	n := f.Nodes[0]
-	canPurge := func(ctx context.Context, b unkai.Bucket, entries []replica.Tombstone) []replica.PurgeBlocker {
+	canPurge := func(ctx context.Context, b unkai.Bucket, entries []sweep.Tombstone) []sweep.PurgeBlocker {
 		if f.behind {
-			return slices.Repeat([]replica.PurgeBlocker{{Reason: replica.BlockedByStaleReplica}}, len(entries))
+			return slices.Repeat([]sweep.PurgeBlocker{{Reason: sweep.BlockedByStaleReplica}}, len(entries))
 		}
 		return n.CanPurge(ctx, b, entries)
 	}

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"unkai/internal/core/terms"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -88,7 +87,7 @@ func (s indexSet) coversKey(key []byte) bool {
 func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
 	switch {
 	case len(r.CausalMeta) > 0:
-		state, err := replica.DecodeCausal(r)
+		state, err := store.DecodeCausal(r)
 		if err != nil { // The overflow term makes a corrupt record a candidate for every query
 			return append(dst, store.Term{Index: x.number, Value: terms.OverflowTerm})
 		}

@@ -49,7 +49,7 @@ func (l *Lister) handleChanges(b unkai.Bucket, in *wire.Reader) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	changes, known := l.Replica.ChangedKeys(b, c)
+	changes, known := l.Replica.Trees.ChangedKeys(b, c)
 	if !known {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}

@@ -132,10 +132,10 @@ func (l *Lister) handleKeyDigests(b unkai.Bucket, in *wire.Reader) ([]byte, erro
 	if err := in.Finish(); err != nil || level > merkle.MaxDepth {
 		return nil, wire.ErrMalformed
 	}
-	if err := l.Replica.EnsureTree(context.Background(), b, level); err != nil {
+	if err := l.Replica.Trees.EnsureTree(context.Background(), b, level); err != nil {
 		l.Log.Debug("failed to build a bucket's Merkle tree for a backup", "bucket", b, "err", err)
 	}
-	digests, hasJournal := l.Replica.StartBackup(b, level, c) // No digests while the Merkle tree is being rebuilt
+	digests, hasJournal := l.Replica.Trees.StartBackup(b, level, c) // No digests while the Merkle tree is being rebuilt
 	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(digests)))
 	for _, s := range digests {
 		out = wire.AppendU64(out, s)

@@ -168,7 +168,7 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 		r.flags = flagCorrupt
 	case len(e.Record.CausalMeta) > 0:
 		r.flags = flagEventual
-		state, err := replica.DecodeCausal(&e.Record)
+		state, err := store.DecodeCausal(&e.Record)
 		if err != nil {
 			r.flags |= flagCorrupt
 			break

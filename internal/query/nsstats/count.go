@@ -34,7 +34,7 @@ const MaxCount = 10_000
 // Config holds the dependencies of a Counter. All fields are required.
 type Config struct {
 	Replica  *replica.Local
-	Hints    func() *replica.Local // Returns nil until the hint store is open
+	Hints    func() *replica.Hints // Returns nil until the hint store is open
 	Topology func() *topology.Topology
 	// IsCoordinator reports whether this node is the first live replica of a bucket.
 	IsCoordinator func(unkai.Bucket) bool
@@ -127,7 +127,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 		}
 	}
 	if hints := c.Hints(); hints != nil {
-		stores = append(stores, hints)
+		stores = append(stores, hints.Local)
 	}
 	for _, local := range stores {
 		local.WaitForInFlight() // Wait for writes admitted under an earlier topology

@@ -105,7 +105,7 @@ func (c *Counter) RecordEviction(key []byte) {
 // Report returns this node's statistics.
 func (c *Counter) Report() Report {
 	out := Report{Stats: map[string]Stats{}}
-	usage, complete := c.Replica.NamespaceUsage(c.IsCoordinator)
+	usage, complete := c.Replica.Trees.NamespaceUsage(c.IsCoordinator)
 	for prefix, u := range usage {
 		out.Stats[prefix] = Stats{Keys: u.Keys, Bytes: u.Bytes, Siblings: u.Siblings}
 	}

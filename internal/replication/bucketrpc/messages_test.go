@@ -13,10 +13,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-	"unkai/internal/datapath/replica"
-	"unkai/internal/test/nodetest"
 
 	"unkai"
+	"unkai/internal/datapath/sweep"
+	"unkai/internal/test/nodetest"
 )
 
 // loadGoldenMessages returns one request and response of each kind, as earlier releases send them.
@@ -92,8 +92,8 @@ func exchangeAll(t *testing.T, seen map[[2]string]bool) {
 		cancel()
 		wg.Wait()
 		for _, n := range c.Nodes {
-			s := replica.Sweeper{
-				Replica: n.Local, CheckPurge: n.CanPurge, Now: c.Now.Load, Expire: func([][]byte) {},
+			s := sweep.Sweeper{
+				Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, Now: c.Now.Load, Expire: func([][]byte) {},
 				OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 			}
 			if err := s.Sweep(t.Context(), c.NewCall("deleted").Bucket); err != nil {

@@ -9,7 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
 )
 
 // Replicas that were written to during a partition converge and keep every concurrent value.
@@ -65,7 +65,7 @@ func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 		}
 		for key, writers := range writersByKey {
 			rec := c.StoredRecord(t, c.Nodes[0], key)
-			state, err := replica.DecodeCausal(&rec)
+			state, err := store.DecodeCausal(&rec)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -40,7 +40,7 @@ func (r *Repairer) handleRoots(in *wire.Reader) ([]byte, error) {
 		if in.Failed() || int(b) >= buckets || n >= bucketrpc.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
-		t, s := r.Replica.TreeInfo(b), bucketrpc.StatusOK
+		t, s := r.Replica.Trees.TreeInfo(b), bucketrpc.StatusOK
 		switch {
 		case !r.isReplicaInEpoch(b, e):
 			s = bucketrpc.StatusFenced
@@ -70,7 +70,7 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch)
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	digests, ok := r.Replica.AppendDigests(nil, b, level, slices.Values(nodes))
+	digests, ok := r.Replica.Trees.AppendDigests(nil, b, level, slices.Values(nodes))
 	if !ok {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}

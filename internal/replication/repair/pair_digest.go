@@ -77,7 +77,7 @@ func (r *Repairer) pairDigest(top *topology.Topology, p *nodePair) (digest uint6
 	h := fnv.New64a()
 	var b [14]byte
 	for _, bucket := range p.buckets {
-		t := r.Replica.TreeInfo(bucket)
+		t := r.Replica.Trees.TreeInfo(bucket)
 		if !t.Built || t.SkippedCorrupt {
 			return 0, false
 		}

@@ -137,7 +137,7 @@ func (r *Repairer) startComparisons(top *topology.Topology, requestedOnly bool) 
 
 func (r *Repairer) newComparison(b unkai.Bucket, route *topology.Route) comparison {
 	timestamp := r.currentTimestamp()
-	t := r.Replica.TreeInfo(b)
+	t := r.Replica.Trees.TreeInfo(b)
 	return comparison{bucket: b, route: route, complete: true, local: t, depth: t.Depth, maxRecords: t.Records, timestamp: timestamp}
 }
 

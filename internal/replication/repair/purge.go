@@ -7,7 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -15,20 +15,20 @@ import (
 // be purged once every other replica durably has no older record of the key and can never accept
 // one. All are blocked while the bucket is migrating or a replica does not respond for its current
 // epoch.
-func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []replica.Tombstone) []replica.PurgeBlocker {
-	blockAll := func(reason replica.BlockReason, id unkai.NodeID) []replica.PurgeBlocker {
-		return slices.Repeat([]replica.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
+func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
+		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
 	}
 	route := r.Topology().Route(b)
 	if route.Migrating || !slices.Contains(route.Members, r.Self) {
-		return blockAll(replica.BlockedByMigration, 0)
+		return blockAll(sweep.BlockedByMigration, 0)
 	}
 	for _, id := range route.Members {
 		if id == 0 {
-			return blockAll(replica.BlockedByLostReplica, 0)
+			return blockAll(sweep.BlockedByLostReplica, 0)
 		}
 		if id != r.Self && !r.Reachable(id) {
-			return blockAll(replica.BlockedByUnreachable, id) // skip the RPCs to the other replicas
+			return blockAll(sweep.BlockedByUnreachable, id) // skip the RPCs to the other replicas
 		}
 	}
 	responses := make([][]bool, len(route.Members))
@@ -39,17 +39,17 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []re
 		return nil // a failed call leaves its response short
 	})
 	if r.Topology().Route(b).Epoch != route.Epoch {
-		return blockAll(replica.BlockedByMigration, 0)
+		return blockAll(sweep.BlockedByMigration, 0)
 	}
-	blockers := blockAll(replica.NotBlocked, 0)
+	blockers := blockAll(sweep.NotBlocked, 0)
 	for i, id := range route.Members {
 		for k := range blockers {
 			switch {
-			case id == r.Self || blockers[k].Reason != replica.NotBlocked:
+			case id == r.Self || blockers[k].Reason != sweep.NotBlocked:
 			case k >= len(responses[i]):
-				blockers[k] = replica.PurgeBlocker{Reason: replica.BlockedByUnresponsive, Node: id}
+				blockers[k] = sweep.PurgeBlocker{Reason: sweep.BlockedByUnresponsive, Node: id}
 			case !responses[i][k]:
-				blockers[k] = replica.PurgeBlocker{Reason: replica.BlockedByStaleReplica, Node: id}
+				blockers[k] = sweep.PurgeBlocker{Reason: sweep.BlockedByStaleReplica, Node: id}
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []re
 }
 
 // fetchCanPurge asks one replica about each tombstone. The result ends early if a call fails.
-func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []replica.Tombstone) (canPurge []bool) {
+func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) (canPurge []bool) {
 	for chunk := range slices.Chunk(tombstones, maxKeys) {
 		reply, err := r.Call(ctx, to, appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgCanPurge, b, e), chunk))
 		if err != nil || len(reply) != 1+len(chunk) || bucketrpc.Status(reply[0]) != bucketrpc.StatusOK {
@@ -70,7 +70,7 @@ func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 	return canPurge
 }
 
-func appendTombstones(request []byte, tombstones []replica.Tombstone) []byte {
+func appendTombstones(request []byte, tombstones []sweep.Tombstone) []byte {
 	request = wire.AppendU32(request, uint32(len(tombstones)))
 	for _, t := range tombstones {
 		request = wire.AppendKey(wire.AppendU32(wire.AppendU64(wire.AppendU64(request, t.Hash), uint64(t.Ballot)), uint32(t.Epoch)), t.Key)
@@ -78,10 +78,10 @@ func appendTombstones(request []byte, tombstones []replica.Tombstone) []byte {
 	return request
 }
 
-func readTombstones(in *wire.Reader) ([]replica.Tombstone, error) {
-	tombstones := make([]replica.Tombstone, in.ListLen(21, maxKeys))
+func readTombstones(in *wire.Reader) ([]sweep.Tombstone, error) {
+	tombstones := make([]sweep.Tombstone, in.ListLen(21, maxKeys))
 	for i := range tombstones {
-		tombstones[i] = replica.Tombstone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
+		tombstones[i] = sweep.Tombstone{Hash: in.U64(), Ballot: unkai.Ballot(in.U64()), Epoch: unkai.Epoch(in.U32()), Key: in.Key()}
 	}
 	return tombstones, in.Finish()
 }
@@ -111,7 +111,7 @@ const purgeLevel = 4
 // PurgeOnPeers makes the other replicas of a bucket purge tombstones that CanPurge has allowed in
 // the given epoch. The replicas' Merkle trees then stay equal. A replica that misses the request
 // purges the tombstones in its own sweep.
-func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []replica.Tombstone) {
+func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []sweep.Tombstone) {
 	top := r.Topology()
 	route := top.Route(b)
 	if top.FeatureLevel() < purgeLevel || route.Epoch != epoch || len(route.Members) == 1 {

@@ -7,14 +7,15 @@ import (
 
 	"unkai"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/nodetest"
 )
 
 // sweepNode purges all the tombstones that one node may purge.
 func (c *cluster) sweepNode(t testing.TB, n *nodetest.Node) {
 	t.Helper()
-	s := replica.Sweeper{
-		Replica: n.Local, CheckPurge: n.CanPurge, Now: func() int64 { return c.Now.Load() },
+	s := sweep.Sweeper{
+		Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, Now: func() int64 { return c.Now.Load() },
 		Expire: func([][]byte) {}, OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 	}
 	for b := range c.Topology.Load().Buckets {

@@ -11,7 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
 )
@@ -38,8 +38,8 @@ func deleteSteadily(t *testing.T, level int) (requests map[bucketrpc.Kind]int64)
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		for _, n := range c.Nodes {
-			s := &replica.Sweeper{
-				Replica: n.Local, CheckPurge: n.CanPurge, PurgeOnPeers: n.PurgeOnPeers, Now: c.Now.Load,
+			s := &sweep.Sweeper{
+				Replica: n.Local, Schedule: n.Local.Sweeps, CheckPurge: n.CanPurge, PurgeOnPeers: n.PurgeOnPeers, Now: c.Now.Load,
 				OnError: func(_ unkai.Bucket, err error) { t.Error(err) },
 			}
 			running.Go(func() { s.Run(ctx) })
@@ -92,7 +92,7 @@ func TestPurgeOnPeersSparesOtherRecords(t *testing.T) {
 	c.Accept(t, c.Nodes[1], "k", "", 2<<20)
 	c.Accept(t, c.Nodes[2], "k", "v", 3<<20)
 	purge := func(epoch unkai.Epoch, ballot unkai.Ballot) {
-		c.Nodes[0].PurgeOnPeers(t.Context(), call.Bucket, epoch, []replica.Tombstone{{Hash: call.Hash, Key: call.Key, Ballot: ballot}})
+		c.Nodes[0].PurgeOnPeers(t.Context(), call.Bucket, epoch, []sweep.Tombstone{{Hash: call.Hash, Key: call.Key, Ballot: ballot}})
 	}
 	purge(call.Epoch-1, 2<<20)
 	purge(call.Epoch, 3<<20)

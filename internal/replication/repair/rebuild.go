@@ -54,7 +54,7 @@ func (r *Repairer) needsRebuildFunc(top *topology.Topology) func(unkai.Bucket) b
 	isCorrupt := stats.MissingFiles > 0 || stats.Corrupt > 0
 	return func(b unkai.Bucket) bool {
 		route := top.Route(b)
-		return slices.Contains(route.Members, r.Self) && (isCorrupt || needsTree(top, route)) && r.Replica.NeedsRebuild(b)
+		return slices.Contains(route.Members, r.Self) && (isCorrupt || needsTree(top, route)) && r.Replica.Trees.NeedsRebuild(b)
 	}
 }
 
@@ -81,7 +81,7 @@ func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 			continue
 		}
 		start := time.Now()
-		err := r.Replica.RebuildTree(ctx, bucket)
+		err := r.Replica.Trees.RebuildTree(ctx, bucket)
 		switch {
 		case ctx.Err() != nil:
 			return false

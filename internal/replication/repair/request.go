@@ -289,7 +289,7 @@ func (r *Repairer) finishRequests() {
 		if !req.report.Running || time.Since(req.startedAt) < minRequestDuration {
 			continue
 		}
-		req.report.Running = req.recordCorruption(corrupt, r.Replica.RestoredCount())
+		req.report.Running = req.recordCorruption(corrupt, r.Replica.Corrupt.RestoredCount())
 		for b := range req.buckets {
 			if req.buckets[b].pending && r.isLeader(top.Route(unkai.Bucket(b))) {
 				req.report.Running = true

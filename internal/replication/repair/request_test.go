@@ -140,7 +140,7 @@ func TestRequestedRepairWithReplicaDown(t *testing.T) {
 			t.Errorf("%d buckets are reported: %+v", n, reports)
 		}
 		for b := range unkai.Bucket(16) {
-			if c.Nodes[0].Local.TreeInfo(b).Root != c.Nodes[1].Local.TreeInfo(b).Root {
+			if c.Nodes[0].Local.Trees.TreeInfo(b).Root != c.Nodes[1].Local.Trees.TreeInfo(b).Root {
 				t.Errorf("bucket %d differs between the reachable replicas", b)
 			}
 		}

@@ -66,12 +66,12 @@ func (r *Restorer) Run(ctx context.Context) {
 
 // Step requests the epoch renewals that are due and restores the keys whose epoch has been renewed.
 func (r *Restorer) Step(ctx context.Context) {
-	corrupt := r.Replica.CorruptKeys()
+	corrupt := r.Replica.Corrupt.Keys()
 	if len(corrupt) == 0 {
 		r.nextRenewal, r.pause, r.cursor, r.migrations = time.Time{}, 0, 0, nil
 		return
 	}
-	if r.Replica.HasTooManyCorrupt() && !r.warned {
+	if r.Replica.Corrupt.IsFull() && !r.warned {
 		r.warned = true
 		r.Log.Error("too many corrupt records to restore individually", "records", len(corrupt),
 			"hint", "repair restores them in stages; check the disk, keep its files, and see docs/RECOVERY.md#records-are-corrupt")
@@ -116,7 +116,7 @@ func (r *Restorer) renewEpochsIfDue(ctx context.Context, renewals []topology.Epo
 	if now.Before(r.nextRenewal) {
 		return
 	}
-	if restored := r.Replica.RestoredCount(); restored > r.restored {
+	if restored := r.Replica.Corrupt.RestoredCount(); restored > r.restored {
 		r.restored, r.pause = restored, 0
 	}
 	r.pause = min(max(2*r.pause, minRenewalBackoff), maxRenewalBackoff)

@@ -15,6 +15,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/scrub"
 	"unkai/internal/store"
@@ -200,12 +201,12 @@ func TestCorruptRecordsAreRestored(t *testing.T) {
 			for _, key := range keys { // not every read reaches this replica
 				n.Local.Read(h.NewCall(key))
 			}
-			if got := n.Local.CorruptCount(); got != 60 {
+			if got := n.Local.Corrupt.Count(); got != 60 {
 				t.Errorf("got %d corrupt keys, want 60", got)
 			}
 			h.runRestorer(t, 5*time.Second)
-			if len(h.bad) > 0 || n.Local.CorruptCount() != 0 || n.Local.RestoredCount() != 60 {
-				t.Errorf("%d records are still corrupt; %d known, %d restored", len(h.bad), n.Local.CorruptCount(), n.Local.RestoredCount())
+			if len(h.bad) > 0 || n.Local.Corrupt.Count() != 0 || n.Local.Corrupt.RestoredCount() != 60 {
+				t.Errorf("%d records are still corrupt; %d known, %d restored", len(h.bad), n.Local.Corrupt.Count(), n.Local.Corrupt.RestoredCount())
 			}
 			check("afterwards")
 			for i, key := range keys {
@@ -347,7 +348,7 @@ func TestCorruptUnchosenRecordIsDiscarded(t *testing.T) {
 				n.Local.Read(h.NewCall(key))
 			}
 			h.runRestorer(t, 5*time.Second)
-			if len(h.bad) > 0 || n.Local.CorruptCount() != 0 {
+			if len(h.bad) > 0 || n.Local.Corrupt.Count() != 0 {
 				t.Errorf("%d nodes: still corrupt: %v", size, h.bad)
 			}
 			if got := h.StoredRecord(t, n, "k"); got.Item.Exists() {
@@ -411,8 +412,8 @@ func TestCorruptionDuringMigration(t *testing.T) {
 				h.corruptKeys("k")
 				k := h.NewCall("k")
 				h.Nodes[0].Local.Read(k)
-				if h.Nodes[0].Local.CorruptCount() != 1 || !top().Route(k.Bucket).Joining {
-					t.Fatalf("%d corrupt keys, %+v", h.Nodes[0].Local.CorruptCount(), top().ReplicaSets[k.Bucket])
+				if h.Nodes[0].Local.Corrupt.Count() != 1 || !top().Route(k.Bucket).Joining {
+					t.Fatalf("%d corrupt keys, %+v", h.Nodes[0].Local.Corrupt.Count(), top().ReplicaSets[k.Bucket])
 				}
 				h.runRestorer(t, max(c.rollbackWithin/2, 30*time.Second)*4/5)
 				if c.rollbackWithin > 10*time.Second && h.renewCalls > 0 || c.completes && h.renewCalls > 0 {
@@ -458,8 +459,8 @@ func TestScrubFindsCorruptionAtLimitedRate(t *testing.T) {
 		if took := time.Since(start); took < 19*time.Second/8 || took > 20*time.Second/2 {
 			t.Errorf("scrubbing 20 MiB at the maximum rate took %v", took)
 		}
-		if got := s.Stats(); got.Corrupt != 2 || got.Records < 320 || n.Local.CorruptCount() != 2 {
-			t.Errorf("%+v, %d keys are known to be corrupt", got, n.Local.CorruptCount())
+		if got := s.Stats(); got.Corrupt != 2 || got.Records < 320 || n.Local.Corrupt.Count() != 2 {
+			t.Errorf("%+v, %d keys are known to be corrupt", got, n.Local.Corrupt.Count())
 		}
 		h.runRestorer(t, 5*time.Second)
 		if len(h.bad) > 0 {
@@ -499,7 +500,7 @@ func TestCorruptRecordWithUnknownKeyIsRepaired(t *testing.T) {
 		if err := s.Scrub(t.Context(), b, 0); err != nil {
 			t.Fatal(err)
 		}
-		if !n.Local.NeedsRebuild(b) {
+		if !n.Local.Trees.NeedsRebuild(b) {
 			t.Fatal("the tree was not marked for a rebuild")
 		}
 		h.RebuildTrees(t)
@@ -508,7 +509,7 @@ func TestCorruptRecordWithUnknownKeyIsRepaired(t *testing.T) {
 			h.runRestorer(t, time.Second)
 			h.RebuildTrees(t)
 		}
-		if len(h.bad) > 0 || n.Local.CorruptCount() != 0 || h.DifferingBuckets() != 0 {
+		if len(h.bad) > 0 || n.Local.Corrupt.Count() != 0 || h.DifferingBuckets() != 0 {
 			t.Errorf("%v, %d buckets differ", h.bad, h.DifferingBuckets())
 		}
 	})
@@ -541,7 +542,7 @@ func TestCorruptionDoesNotBlockTransfer(t *testing.T) {
 			if finished < 2 {
 				t.Errorf("%d of 3 replicas have transferred everything", finished)
 			}
-			if h.Nodes[1].Local.CorruptCount() == 0 {
+			if h.Nodes[1].Local.Corrupt.Count() == 0 {
 				t.Error("the corruption was not detected")
 			}
 		})
@@ -556,11 +557,11 @@ func TestPurgeCheckDetectsCorruptTombstone(t *testing.T) {
 		stored := h.StoredRecord(t, h.Nodes[0], "k")
 		h.corruptKeys("k")
 		c := h.NewCall("k")
-		tombstones := []replica.Tombstone{{Hash: c.Hash, Key: c.Key, Ballot: stored.Ballot, Epoch: stored.Epoch}}
-		if blockers := h.Nodes[0].CanPurge(t.Context(), c.Bucket, tombstones); blockers[0].Reason != replica.BlockedByStaleReplica {
+		tombstones := []sweep.Tombstone{{Hash: c.Hash, Key: c.Key, Ballot: stored.Ballot, Epoch: stored.Epoch}}
+		if blockers := h.Nodes[0].CanPurge(t.Context(), c.Bucket, tombstones); blockers[0].Reason != sweep.BlockedByStaleReplica {
 			t.Errorf("got blocker %+v, want BlockedByStaleReplica", blockers[0])
 		}
-		if got := h.Nodes[1].Local.CorruptCount(); got != 1 {
+		if got := h.Nodes[1].Local.Corrupt.Count(); got != 1 {
 			t.Errorf("got %d corrupt keys, want 1", got)
 		}
 	})
@@ -588,8 +589,8 @@ func TestCorruptRecordBelowMinBallotIsRestored(t *testing.T) {
 			n.Local.Read(c)
 			h.runRestorer(t, 5*time.Second)
 			want := h.StoredRecord(t, h.Nodes[0], key)
-			if got := h.StoredRecord(t, n, key); n.Local.CorruptCount() != 0 || got.Ballot != want.Ballot || got.Tombstone != want.Tombstone {
-				t.Errorf("%s: %d corrupt keys; got %+v, want %+v", key, n.Local.CorruptCount(), got, want)
+			if got := h.StoredRecord(t, n, key); n.Local.Corrupt.Count() != 0 || got.Ballot != want.Ballot || got.Tombstone != want.Tombstone {
+				t.Errorf("%s: %d corrupt keys; got %+v, want %+v", key, n.Local.Corrupt.Count(), got, want)
 			}
 		}
 	})
@@ -619,7 +620,7 @@ func TestCorruptTombstoneRaisesMinBallot(t *testing.T) {
 			h.corruptKeys("k")
 			n.Local.Read(c)
 			h.runRestorer(t, 5*time.Second)
-			if n.Local.CorruptCount() != 0 {
+			if n.Local.Corrupt.Count() != 0 {
 				t.Fatalf("%d nodes: the record is still corrupt", size)
 			}
 			if err := h.Purge(c.Bucket, c.Hash, c.Key, h.StoredRecord(t, n, "k").Ballot); err != nil {
@@ -650,7 +651,7 @@ func TestScannedCorruptionIsRestoredWithoutReads(t *testing.T) {
 			h.corruptKeys(key)
 		}
 		h.RebuildTrees(t)
-		if keys, buckets := n.Local.CorruptCount(), n.Local.CorruptBuckets(); keys != 50 || len(buckets) == 0 {
+		if keys, buckets := n.Local.Corrupt.Count(), n.Local.CorruptBuckets(); keys != 50 || len(buckets) == 0 {
 			t.Fatalf("the scan found %d corrupt keys in buckets %v, want 50", keys, buckets)
 		}
 		renew := h.restorer.RenewEpochs

@@ -156,7 +156,7 @@ func (s *session) fetchDigests(ctx context.Context, level int, nodes []uint32) (
 	out := make([][]uint64, len(s.replicas))
 	err := s.forEachReplica(ctx, func(w int) error {
 		if w == 0 {
-			digests, ok := s.Replica.AppendDigests(nil, s.bucket, level, slices.Values(nodes))
+			digests, ok := s.Replica.Trees.AppendDigests(nil, s.bucket, level, slices.Values(nodes))
 			if !ok {
 				return bucketrpc.ErrReplicaNotReady
 			}

@@ -6,7 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/wire"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -14,9 +14,9 @@ func TestEntryWithBallotOutOfRangeIsRejected(t *testing.T) {
 	space, key := ring.NewSpace(7, 16), []byte("key")
 	hash := space.Hash(key)
 	for ballot, valid := range map[unkai.Ballot]bool{
-		unkai.MakeBallot(1, 1):                        true,
-		unkai.MakeBallot(replica.MaxPurgedCounter, 1): true,
-		unkai.MakeBallot(1<<48-1, 1):                  false,
+		unkai.MakeBallot(1, 1):                      true,
+		unkai.MakeBallot(sweep.MaxPurgedCounter, 1): true,
+		unkai.MakeBallot(1<<48-1, 1):                false,
 	} {
 		in := wire.NewReader(appendEntry(nil, &entry{hash: hash, key: key, record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}}))
 		if _, err := readEntry(in, space, space.Bucket(hash)); (err == nil) != valid {

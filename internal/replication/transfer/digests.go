@@ -163,14 +163,14 @@ const (
 // deepened at any size.
 func (m *Migrator) ensureTree(ctx context.Context, b unkai.Bucket, level int) (replica.TreeInfo, error) {
 	for {
-		tree := m.Replica.TreeInfo(b)
+		tree := m.Replica.Trees.TreeInfo(b)
 		if tree.Built && (tree.Depth >= level || tree.Records > 8<<level && !tree.Shallow) {
 			return tree, nil
 		}
-		if err := m.Replica.RebuildTreeToDepth(ctx, b, level); err != nil {
+		if err := m.Replica.Trees.RebuildTreeToDepth(ctx, b, level); err != nil {
 			return tree, err
 		}
-		if tree = m.Replica.TreeInfo(b); tree.Built {
+		if tree = m.Replica.Trees.TreeInfo(b); tree.Built {
 			return tree, nil
 		}
 		if wait.Sleep(ctx, rebuildPollInterval) != nil { // another goroutine is rebuilding the tree
@@ -186,7 +186,7 @@ func (m *Migrator) localDigests(ctx context.Context, b unkai.Bucket, level int) 
 		return 0, nil, err
 	}
 	for ; level >= 0; level-- {
-		if digests, ok := m.Replica.AppendDigests(nil, b, level, nodesAtLevel(level)); ok {
+		if digests, ok := m.Replica.Trees.AppendDigests(nil, b, level, nodesAtLevel(level)); ok {
 			if !slices.ContainsFunc(digests, func(s uint64) bool { return s != 0 }) {
 				return level, digests, nil // an empty bucket needs no fsync
 			}

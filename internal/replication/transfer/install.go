@@ -118,7 +118,7 @@ func (m *Migrator) startDigests(b unkai.Bucket, level byte) func() ([]byte, erro
 		return func() ([]byte, error) { return nil, nil }
 	}
 	for n := int(level); n >= 0; n-- {
-		if digests, ok := m.Replica.AppendDigests(nil, b, n, nodesAtLevel(n)); ok {
+		if digests, ok := m.Replica.Trees.AppendDigests(nil, b, n, nodesAtLevel(n)); ok {
 			waitForSync := m.Replica.StartSync()
 			return func() ([]byte, error) { return appendDigests(nil, n, digests), waitForSync() }
 		}

@@ -10,7 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -74,8 +74,8 @@ func TestTransferRejectsLevelAboveMax(t *testing.T) {
 func TestRecordWithBallotOutOfRangeIsRejected(t *testing.T) {
 	top := topology.New(42, 1, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	for ballot, valid := range map[unkai.Ballot]bool{
-		unkai.MakeBallot(replica.MaxPurgedCounter, 1): true,
-		unkai.MakeBallot(1<<48-1, 1):                  false,
+		unkai.MakeBallot(sweep.MaxPurgedCounter, 1): true,
+		unkai.MakeBallot(1<<48-1, 1):                false,
 	} {
 		message := appendRecord(wire.AppendU32(nil, 1), &store.Entry{Key: []byte("key"), Record: store.Record{Ballot: ballot, Tombstone: true, Epoch: 1}})
 		if _, err := readRecords(wire.NewReader(message), nil, top.Space(), 0); (err == nil) != valid {

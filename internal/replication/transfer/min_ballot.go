@@ -8,7 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/wire"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 )
 
@@ -59,7 +59,7 @@ func (m *Migrator) handleMinBallot(in *wire.Reader, b unkai.Bucket, _ unkai.Epoc
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}
-	if minBallot.Counter() > replica.MaxPurgedCounter {
+	if minBallot.Counter() > sweep.MaxPurgedCounter {
 		return nil, fmt.Errorf("apply minimum ballot %v to bucket %d: %w", minBallot, b, errBallotOutOfRange)
 	}
 	if err := m.Replica.RaiseMinBallot(b, minBallot); err != nil {

@@ -142,7 +142,7 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 	joining := map[unkai.NodeID][]int{}
 	for i, task := range todo {
 		route := top.Route(task.bucket)
-		local[i] = m.Replica.TreeInfo(task.bucket)
+		local[i] = m.Replica.Trees.TreeInfo(task.bucket)
 		for j, id := range route.Members {
 			switch {
 			case !route.Write.Joining.Members.Has(j):
@@ -172,7 +172,7 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 	for i, task := range todo {
 		route := top.Route(task.bucket)
 		rule := quorum.Rule{Current: route.Write.Joining}
-		isValid := route.ChangedEpoch == task.startEpoch && local[i].Built && !local[i].SkippedCorrupt && !m.Replica.TreeInfo(task.bucket).SkippedCorrupt
+		isValid := route.ChangedEpoch == task.startEpoch && local[i].Built && !local[i].SkippedCorrupt && !m.Replica.Trees.TreeInfo(task.bucket).SkippedCorrupt
 		if _, err := m.jobRateLimit(task.bucket, task.startEpoch); err == nil && isValid && matching[i] == required[i] && rule.IsMet(matching[i]) {
 			m.markTransferred(task.bucket, unknownSize)
 		} else {
@@ -209,7 +209,7 @@ func (m *Migrator) handleSummary(in *wire.Reader) ([]byte, error) {
 		if in.Failed() || int(b) >= top.Buckets || n >= bucketrpc.MaxBuckets {
 			return nil, wire.ErrMalformed
 		}
-		t, s := m.Replica.TreeInfo(b), bucketrpc.StatusOK
+		t, s := m.Replica.Trees.TreeInfo(b), bucketrpc.StatusOK
 		switch route := top.Route(b); {
 		case route.Epoch != epoch || !slices.Contains(route.Members, m.Self):
 			s = bucketrpc.StatusFenced

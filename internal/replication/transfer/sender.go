@@ -50,7 +50,7 @@ const (
 // it was down or that it rejected in both passes of rounds. Other reachable members get the records
 // if possible.
 func (s *sender) transferRecords(ctx context.Context) error {
-	if err := s.Replica.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
+	if err := s.Replica.Trees.EnsureTree(ctx, s.bucket, maxLevel); err != nil {
 		return err
 	}
 	tree, err := s.ensureTree(ctx, s.bucket, 0)
@@ -66,7 +66,7 @@ func (s *sender) transferRecords(ctx context.Context) error {
 		return err
 	}
 	differing := s.differingNodes(digests, nodesAtLevel(digests.level))
-	if len(differing) == 0 && !tree.SkippedCorrupt && !s.Replica.TreeInfo(s.bucket).SkippedCorrupt {
+	if len(differing) == 0 && !tree.SkippedCorrupt && !s.Replica.Trees.TreeInfo(s.bucket).SkippedCorrupt {
 		s.bytes = s.measureBucket() // this node or another has already sent the bucket
 		return nil                  // the digests cover everything that this node has accepted
 	}

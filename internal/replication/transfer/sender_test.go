@@ -107,13 +107,13 @@ func TestCoarseDigestsAreFetchedAgain(t *testing.T) {
 		digestRequests := g.countDigestRequests(4)
 		for _, n := range g.Nodes[:3] {
 			b := g.MigratingBuckets()[0]
-			if err := n.Local.RebuildTreeToDepth(t.Context(), b, 6); err != nil {
+			if err := n.Local.Trees.RebuildTreeToDepth(t.Context(), b, 6); err != nil {
 				t.Fatal(err)
 			}
 			next := n.Send
 			n.Send = func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
 				if to == 4 && (request[0] == msgTransfer || request[0] == msgTransferCompressed) {
-					g.Nodes[3].Local.NeedsRebuild(b) // folds the tree
+					g.Nodes[3].Local.Trees.NeedsRebuild(b) // folds the tree
 				}
 				return next(ctx, to, request)
 			}
@@ -454,7 +454,7 @@ func TestBucketWithCorruptRecordIsNotTransferred(t *testing.T) {
 		}
 		g.Accept(t, g.Nodes[2], name, "once", 1<<40)
 		for _, n := range g.Nodes[:3] {
-			if err := n.Local.RebuildTree(t.Context(), b); err != nil {
+			if err := n.Local.Trees.RebuildTree(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -293,8 +293,8 @@ func (c *Cluster) RebuildTrees(t testing.TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
 		for b := range c.Topology.Load().Buckets {
-			if n.Local.NeedsRebuild(unkai.Bucket(b)) {
-				if err := n.Local.RebuildTree(t.Context(), unkai.Bucket(b)); err != nil {
+			if n.Local.Trees.NeedsRebuild(unkai.Bucket(b)) {
+				if err := n.Local.Trees.RebuildTree(t.Context(), unkai.Bucket(b)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -339,7 +339,7 @@ func (c *Cluster) StoredRecord(t testing.TB, n *Node, key string) store.Record {
 func (c *Cluster) DifferingBuckets() (n int) {
 	for b := range unkai.Bucket(c.Topology.Load().Buckets) {
 		for _, o := range c.Nodes[1:] {
-			if o.Local.TreeInfo(b).Root != c.Nodes[0].Local.TreeInfo(b).Root {
+			if o.Local.Trees.TreeInfo(b).Root != c.Nodes[0].Local.Trees.TreeInfo(b).Root {
 				n++
 				break
 			}

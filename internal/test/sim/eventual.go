@@ -9,7 +9,6 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/causal"
-	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -102,7 +101,7 @@ func mergeCausalRecords(all map[string]causal.Record, disks [2]*Disk) {
 				if h.corrupt != nil || len(h.record.CausalMeta) == 0 {
 					continue
 				}
-				r, err := replica.DecodeCausal(&h.record)
+				r, err := store.DecodeCausal(&h.record)
 				if err != nil {
 					panic(fmt.Errorf("%s is %+v: %w", key, h.record, err)) // Corrupt records were skipped above
 				}
@@ -183,7 +182,7 @@ func (e *Engine) causalRecord(key string) (r causal.Record) {
 	defer e.mu.Unlock()
 	for _, k := range e.applied.buckets {
 		if h, ok := k.records[key]; ok && h.corrupt == nil && len(h.record.CausalMeta) > 0 {
-			r, err := replica.DecodeCausal(&h.record)
+			r, err := store.DecodeCausal(&h.record)
 			if err != nil {
 				panic(err) // Corrupt records were skipped above
 			}

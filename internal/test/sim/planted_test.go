@@ -53,8 +53,8 @@ var plantedBugs = []plantedBug{
 	}}, randomFaults},
 	{"a request from an old epoch is not fenced", 40, []edit{{
 		"internal/datapath/replica/replica.go",
-		"if c.Epoch == route.Epoch && (r.isHintStore || r.isMember(route)) {",
-		"if (PLANTED || c.Epoch == route.Epoch) && (r.isHintStore || r.isMember(route)) {",
+		"if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {",
+		"if (PLANTED || c.Epoch == route.Epoch) && (r.hints != nil || r.isMember(route)) {",
 	}}, []string{"-test.run", "^TestFaultAtMigrationStep$/stall_leaving$", "-all-steps"}},
 	{"a recovery keeps the ID of the handshake", 10, []edit{{
 		"internal/core/topology/recovery.go",
@@ -77,7 +77,7 @@ var plantedBugs = []plantedBug{
 		"m.joinCluster(ctx, !PLANTED && !m.cfg.Dir.IsNew()",
 	}}, randomFaults},
 	{"a tombstone is purged without confirmation from the replicas", 40, []edit{{
-		"internal/datapath/replica/sweep_purge.go",
+		"internal/datapath/sweep/purge.go",
 		"		if blocker.Reason == NotBlocked {\n",
 		"		if PLANTED || blocker.Reason == NotBlocked {\n",
 	}}, randomFaults},
@@ -119,9 +119,9 @@ var plantedBugs = []plantedBug{
 		"	if !PLANTED && acks < max(want, 1) {",
 	}}, alwaysWritable},
 	{"an always-writable tombstone is purged after a fixed time", 60, []edit{{
-		"internal/datapath/replica/sweep_eventual.go",
-		"	remaining, changed := stored.Purge(r.engine.Watermark(w.bucket), w.top.FlushEpoch)",
-		"	mark := r.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark = unkai.Watermark{Counter: uint64(w.now-10_000-1_704_067_200_000) / 16 * unkai.Stride, Seat: 1 << 15}\n	}\n	remaining, changed := stored.Purge(mark, w.top.FlushEpoch)",
+		"internal/datapath/sweep/eventual.go",
+		"	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpoch)",
+		"	mark := w.Schedule.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark = unkai.Watermark{Counter: uint64(w.now-10_000-1_704_067_200_000) / 16 * unkai.Stride, Seat: 1 << 15}\n	}\n	remaining, changed := stored.Purge(mark, w.top.FlushEpoch)",
 	}}, alwaysWritable},
 	{"a replica that rejected a write still serves reads alone", 1, []edit{{
 		"internal/datapath/replica/call.go",

@@ -1,4 +1,4 @@
-package replica
+package sweep
 
 import (
 	"cmp"
@@ -88,7 +88,7 @@ func (s *Sweeper) hasClearedBlocker(b unkai.Bucket) bool {
 }
 
 func (s *Sweeper) isCleared(b unkai.Bucket, blocker PurgeBlocker) bool {
-	route := s.Replica.topology().Route(b)
+	route := s.Schedule.topology().Route(b)
 	member := slices.Contains(route.Members, blocker.Node)
 	switch blocker.Reason {
 	case BlockedByUnreachable:

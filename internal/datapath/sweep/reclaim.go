@@ -1,4 +1,4 @@
-package replica
+package sweep
 
 import (
 	"context"
@@ -30,7 +30,7 @@ func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 			return
 		}
 		last := s.lastRemoval.Load()
-		removedRecently := last != 0 && s.Replica.sweeps.now()-last < int64(reclaimTimeout)
+		removedRecently := last != 0 && s.Schedule.now()-last < int64(reclaimTimeout)
 		if removedRecently && retry() || !worked && !othersRunning {
 			return
 		}
@@ -40,17 +40,17 @@ func (s *Sweeper) Reclaim(retry func() (succeeded bool)) {
 // reclaimSome sweeps the next few buckets that have records to remove, ahead of their schedule. It
 // reports whether there were any. It skips buckets whose last sweep failed to remove a record.
 func (s *Sweeper) reclaimSome(ctx context.Context) bool {
-	r, now, report := s.Replica, s.Now(), s.errorReporter(ctx)
+	now, report := s.Now(), s.errorReporter(ctx)
 	mayPurge := func(b unkai.Bucket) bool {
-		sched := &r.sweeps.buckets[b]
+		sched := &s.Schedule.buckets[b]
 		return isDue(sched.purgeDue.Load(), now) && !sched.hasRemainder.Load()
 	}
 	var expiring, chosen []unkai.Bucket
-	total, first := len(r.sweeps.buckets), int(s.reclaimCursor.Load())
+	total, first := len(s.Schedule.buckets), int(s.reclaimCursor.Load())
 	for i := 0; i < total && len(chosen) < maxSweepWorkers; i++ {
 		b := unkai.Bucket((first + i) % total)
 		switch {
-		case len(chosen) == 0 && r.needsScan(b) && !r.sweeps.buckets[b].scanFailed.Load():
+		case len(chosen) == 0 && s.Schedule.needsScan(b) && !s.Schedule.buckets[b].scanFailed.Load():
 			s.reclaimCursor.Store(uint32(b) + 1)
 			report(b, s.scanBucket(ctx, b))
 			return true

@@ -1,4 +1,4 @@
-package replica
+package sweep
 
 import (
 	"context"
@@ -25,15 +25,13 @@ type Tombstone struct {
 	Ballot unkai.Ballot // 0 if the record holds only a promise
 	Epoch  unkai.Epoch
 	size   int // Bytes of key and record
-	// digest is the RecordVersion of an always-writable record, and 0 for a strong one.
-	digest unkai.Ballot
+	// Digest is the Promise of an always-writable record, and 0 for a strong one.
+	Digest unkai.Ballot
 }
-
-func (g *Tombstone) treeVersion() unkai.Ballot { return max(g.Ballot, g.digest) }
 
 // runPurges purges tombstones until ctx is done.
 func (s *Sweeper) runPurges(ctx context.Context) {
-	sweeps := &s.Replica.sweeps
+	sweeps := s.Schedule
 	tick := time.NewTicker(sweepPollInterval)
 	defer tick.Stop()
 	var buckets []unkai.Bucket
@@ -84,11 +82,11 @@ func forEachBucket(buckets []unkai.Bucket, f func(unkai.Bucket)) {
 }
 
 func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {
-	sched := &s.Replica.sweeps.buckets[b]
+	sched := &s.Schedule.buckets[b]
 	if !isDue(sched.purgeDue.Load(), now) {
 		return false
 	}
-	elapsed := s.Replica.sweeps.now()
+	elapsed := s.Schedule.now()
 	return elapsed >= sched.purgeAfter.Load() ||
 		sched.hasRemainder.Load() && elapsed >= sched.lastPurge.Load()+int64(minSweepBackoff) && s.hasClearedBlocker(b)
 }
@@ -127,12 +125,12 @@ type sweepPass struct {
 // beginPass starts a pass. The caller must call finishPass.
 func (s *Sweeper) beginPass(b unkai.Bucket) *sweepPass {
 	s.running.Add(1)
-	sched, start := &s.Replica.sweeps.buckets[b], s.Replica.sweeps.now()
+	sched, start := &s.Schedule.buckets[b], s.Schedule.now()
 	sched.lastPurge.Store(start)
 	sched.purgeAfter.Store(start + int64(minSweepBackoff))
 	sched.purgeDue.Store(store.NeverDue) // Later writes make the bucket due again
 	w := &sweepPass{
-		Sweeper: s, bucket: b, sched: sched, top: s.Replica.topology(), now: s.Now(), shouldExpire: s.shouldExpire(b),
+		Sweeper: s, bucket: b, sched: sched, top: s.Schedule.topology(), now: s.Now(), shouldExpire: s.shouldExpire(b),
 		batchSize: sweepBatch, blockers: map[PurgeBlocker]BlockedTombstones{},
 	}
 	if sched.purgeBackoff.Load() > 0 {
@@ -144,10 +142,10 @@ func (s *Sweeper) beginPass(b unkai.Bucket) *sweepPass {
 // finishPass publishes the results of a pass that ended with err, and schedules the next one.
 func (w *sweepPass) finishPass(err error) error {
 	defer w.running.Add(-1)
-	r, b, sched := w.Replica, w.bucket, w.sched
+	b, sched := w.bucket, w.sched
 	w.blocked.setBucket(b, w.blockers)
-	r.maxTombstoneCounter[b].Store(w.maxCounter)
-	r.pendingTombstones[b].Store(w.pendingTombstones)
+	sched.maxTombstoneCounter.Store(w.maxCounter)
+	sched.pendingTombstones.Store(w.pendingTombstones)
 	if err != nil || w.incomplete {
 		w.revisitAt(store.DueNow)
 	}
@@ -178,10 +176,9 @@ func (w *sweepPass) revisitAt(at int64) {
 var approxTombstoneLen = store.EncodedLen(&store.Record{Ballot: 1, Promise: 1, Tombstone: true})
 
 func (w *sweepPass) sweepIndex(ctx context.Context) error {
-	r := w.Replica
 	var buf []byte
 	var stale []store.DueEntry
-	for entry, err := range r.engine.ScanDue(w.bucket, store.DueNow, store.DueNow) {
+	for entry, err := range w.Schedule.engine.ScanDue(w.bucket, store.DueNow, store.DueNow) {
 		if err != nil {
 			return err
 		}
@@ -189,7 +186,7 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 			addBlocked(w.blockers, w.bucketBlocker, 1, int64(len(entry.Key)+approxTombstoneLen))
 			continue
 		}
-		switch f, matches, err := r.readDue(w.bucket, entry, &buf); {
+		switch f, matches, err := w.readDue(w.bucket, entry, &buf); {
 		case errors.Is(err, store.ErrCorrupt): // Never purge a corrupt record
 		case err != nil:
 			return err
@@ -204,7 +201,7 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(w.processBatches(ctx, 1), r.removeStaleDue(w.bucket, stale))
+	return errors.Join(w.processBatches(ctx, 1), w.removeStaleDue(w.bucket, stale))
 }
 
 // isHidden reports whether a flush or a consistency mode change has made a record invisible.
@@ -216,7 +213,7 @@ func isHidden(top *topology.Topology, key []byte, rec *store.Record) bool {
 func (w *sweepPass) classifyRecord(e *store.Entry) {
 	// Read the topology after the record. To an older topology, a record that was written after a
 	// mode change looks like a leftover.
-	w.top = w.Replica.topology()
+	w.top = w.Schedule.topology()
 	rec := &e.Record
 	newTombstone := func() Tombstone {
 		return Tombstone{
@@ -267,7 +264,7 @@ func (w *sweepPass) processBatches(ctx context.Context, minBatch int) error {
 
 // purgeTombstones purges the queued tombstones that all replicas cover, on all replicas at once.
 func (w *sweepPass) purgeTombstones(ctx context.Context) error {
-	epoch := w.Replica.topology().Route(w.bucket).Epoch
+	epoch := w.Schedule.topology().Route(w.bucket).Epoch
 	var purgeable []Tombstone
 	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
 		if blocker.Reason == NotBlocked {
@@ -297,61 +294,10 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 }
 
 func (w *sweepPass) purgeLocally(tombstones []Tombstone) error {
-	purged, started, err := w.Replica.purgeRecords(w.bucket, tombstones)
+	purged, started, err := w.Replica.PurgeRecords(w.bucket, tombstones)
 	if w.incomplete = w.incomplete || !started; purged > 0 {
 		w.numPurged += purged
 		w.recordRemoval()
 	}
 	return err
-}
-
-// purgeRecords removes the records that have not changed since they were read. started is false if
-// a snapshot or a bulk install prevents purges. The caller must not hold a key lock.
-func (r *Local) purgeRecords(b unkai.Bucket, tombstones []Tombstone) (purged int, started bool, err error) {
-	t := &r.trees[b]
-	if !t.tryBeginPurge() {
-		return 0, false, nil
-	}
-	requests := make([]store.PurgeRequest, len(tombstones))
-	for i, g := range tombstones {
-		requests[i] = store.PurgeRequest{Hash: g.Hash, Key: g.Key, Ballot: g.Ballot, Digest: g.digest}
-	}
-	store.PurgeAll(r.engine, b, requests)
-	for i := range requests {
-		switch g, purgeErr := &tombstones[i], requests[i].Err; {
-		case purgeErr == nil:
-			l := &r.locks[g.Hash%numKeyLocks]
-			l.Lock() // The write of the purged record may not have updated the tree yet
-			t.applyChange(g.Hash, g.Key, g.treeVersion(), 0)
-			l.Unlock()
-			purged++
-		case !errors.Is(purgeErr, store.ErrConflict):
-			err = purgeErr
-		}
-	}
-	t.endPurge()
-	r.counters.purged.Add(int64(purged))
-	return purged, true, err
-}
-
-// PurgeConfirmed purges tombstones for which another replica has collected the confirmations of all
-// replicas. It skips keys whose record is not that tombstone.
-//
-// It also delays this node's next purge of the bucket, so that only one replica does the work while
-// that replica keeps up.
-func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []Tombstone) error {
-	tombstones = slices.DeleteFunc(tombstones, func(g Tombstone) bool {
-		f, err := r.engine.Head(b, g.Hash, g.Key)
-		rec := &f.Record
-		return err != nil || !rec.Tombstone || rec.Ballot != g.Ballot || f.CausalMetaLen > 0 || rec.Promise.Counter() > MaxPurgedCounter
-	})
-	sched := &r.sweeps.buckets[b]
-	if old := sched.purgeAfter.Load(); !sched.hasRemainder.Load() {
-		delayed := min(r.sweeps.now()+int64(minSweepBackoff+2*maxSweepPeriod), sched.lastPurge.Load()+int64(maxSweepBackoff))
-		sched.purgeAfter.CompareAndSwap(old, max(old, delayed))
-	}
-	if _, _, err := r.purgeRecords(b, tombstones); err != nil {
-		return fmt.Errorf("purge tombstones of bucket %d: %w", b, err)
-	}
-	return nil
 }

@@ -1,4 +1,4 @@
-package replica
+package sweep
 
 import (
 	"context"
@@ -64,10 +64,10 @@ func (s *Sweeper) runExpiryRound(ctx context.Context) (worked, more bool) {
 	defer s.roundOldest.Store(store.NeverDue)
 	var buckets []unkai.Bucket
 	now := s.Now()
-	for i := range s.Replica.sweeps.buckets {
+	for i := range s.Schedule.buckets {
 		if b := unkai.Bucket(i); s.isReadyToExpire(b, now) {
 			buckets = append(buckets, b)
-			if due := s.Replica.sweeps.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
+			if due := s.Schedule.buckets[b].expireDue.Load(); due > store.MinExpiry && s.shouldExpire(b) {
 				lowerDueTime(&s.roundOldest, due)
 			}
 		}
@@ -83,7 +83,7 @@ func (s *Sweeper) runExpiryRound(ctx context.Context) (worked, more bool) {
 // and the store is nearly full. Such a store must not hold expired values for long: a write that
 // only some replicas have space for ends in doubt, and Reclaim cannot retry it.
 func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
-	sweeps := &s.Replica.sweeps
+	sweeps := s.Schedule
 	now, elapsed := s.Now(), sweeps.now()
 	next := now + sweepPollInterval.Milliseconds()
 	for i := range sweeps.buckets {
@@ -92,7 +92,7 @@ func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
 			next, urgent = due, true
 		}
 	}
-	if !urgent || !s.Replica.isShortOfSpace() {
+	if !urgent || !s.isShortOfSpace() {
 		return 0, false
 	}
 	return max(time.Duration(next-now)*time.Millisecond, minUrgentDelay), true
@@ -100,9 +100,9 @@ func (s *Sweeper) urgentExpiryDelay() (delay time.Duration, urgent bool) {
 
 // isReadyToExpire reports whether a bucket may have index entries for expireBuckets.
 func (s *Sweeper) isReadyToExpire(b unkai.Bucket, now int64) bool {
-	sched := &s.Replica.sweeps.buckets[b]
+	sched := &s.Schedule.buckets[b]
 	due := sched.expireDue.Load()
-	return isDue(due, now) && sched.expireAfter.Load() <= s.Replica.sweeps.now() && (isDue(due, now-followerDelay.Milliseconds()) || s.shouldExpire(b))
+	return isDue(due, now) && sched.expireAfter.Load() <= s.Schedule.now() && (isDue(due, now-followerDelay.Milliseconds()) || s.shouldExpire(b))
 }
 
 // expiryRound expires the due items of some buckets, in batches that span buckets.
@@ -178,9 +178,9 @@ func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, tru
 			limit = followerEntries
 		}
 	}
-	due := &s.Replica.sweeps.buckets[b].expireDue
+	due := &s.Schedule.buckets[b].expireDue
 	due.Store(store.NeverDue) // Later writes lower it again
-	for entry, err := range s.Replica.engine.ScanDue(b, store.MinExpiry, store.MaxDue) {
+	for entry, err := range s.Schedule.engine.ScanDue(b, store.MinExpiry, store.MaxDue) {
 		if err != nil {
 			return queue, false, err
 		}
@@ -196,32 +196,32 @@ func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, tru
 
 // postponeExpiry schedules a bucket for an entry that the sweeper could not remove.
 func (s *Sweeper) postponeExpiry(b unkai.Bucket, due int64) {
-	sched := &s.Replica.sweeps.buckets[b]
-	sched.expireAfter.Store(s.Replica.sweeps.now() + int64(minSweepBackoff))
+	sched := &s.Schedule.buckets[b]
+	sched.expireAfter.Store(s.Schedule.now() + int64(minSweepBackoff))
 	lowerDueTime(&sched.expireDue, due)
 }
 
 // retryExpiryLater schedules a bucket for an entry that may remain. Unlike postponeExpiry, it does not
 // delay the bucket's other entries.
 func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
-	lowerDueTime(&s.Replica.sweeps.buckets[b].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
+	lowerDueTime(&s.Schedule.buckets[b].expireDue, s.Now()+maxSweepBackoff.Milliseconds())
 }
 
 // expireBatch expires the items of some index entries and removes the stale entries. It also purges
 // hidden items, whose entries would block the later ones until a scan reaches their bucket. It
 // reports whether it removed any entry.
 func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
-	r, top := s.Replica, s.Replica.topology()
+	top := s.Schedule.topology()
 	var buf []byte
 	var expired, stale []dueKey
 	var hidden []*sweepPass // One per bucket
 	size := 0
 	for _, k := range batch {
 		if ctx.Err() != nil {
-			lowerDueTime(&r.sweeps.buckets[k.bucket].expireDue, k.Due)
+			lowerDueTime(&s.Schedule.buckets[k.bucket].expireDue, k.Due)
 			continue
 		}
-		f, matches, err := r.readDue(k.bucket, k.DueEntry, &buf)
+		f, matches, err := s.readDue(k.bucket, k.DueEntry, &buf)
 		switch {
 		case err != nil && !errors.Is(err, store.ErrCorrupt):
 			s.postponeExpiry(k.bucket, k.Due)
@@ -260,7 +260,7 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 		for ; len(stale) > 0 && stale[0].bucket == first.bucket; stale = stale[1:] {
 			entries = append(entries, stale[0].DueEntry)
 		}
-		err := r.removeStaleDue(first.bucket, entries)
+		err := s.removeStaleDue(first.bucket, entries)
 		if progressed = progressed || err == nil; err != nil {
 			s.postponeExpiry(first.bucket, first.Due)
 			onError(first.bucket, err)
@@ -281,7 +281,7 @@ func (s *Sweeper) expireKeys(expired []dueKey, buf *[]byte) (progressed bool) {
 	}
 	s.Expire(keys)
 	for _, k := range expired {
-		if _, remains, err := s.Replica.readDue(k.bucket, k.DueEntry, buf); remains || err != nil {
+		if _, remains, err := s.readDue(k.bucket, k.DueEntry, buf); remains || err != nil {
 			s.postponeExpiry(k.bucket, k.Due)
 		} else {
 			progressed = true

@@ -1,0 +1,80 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// Hints stores always-writable records for the buckets of which this node is not a replica.
+type Hints struct {
+	*Local
+	maxBytes     int64
+	mayHaveHints []atomic.Bool // Per bucket
+}
+
+// NewHints returns a hint store that holds up to maxBytes.
+func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.Topology, maxBytes int64) *Hints {
+	h := &Hints{
+		Local:        New(engine, self, top),
+		maxBytes:     maxBytes,
+		mayHaveHints: make([]atomic.Bool, top().Buckets),
+	}
+	h.hints = h
+	for b := range h.mayHaveHints {
+		h.mayHaveHints[b].Store(true) // Unknown until the first scan
+	}
+	return h
+}
+
+// admitHint reports whether there is space for another hint. The caller must hold the key lock.
+func (h *Hints) admitHint(b unkai.Bucket) bool {
+	if h.engine.Stats().Bytes > h.maxBytes {
+		return false
+	}
+	h.mayHaveHints[b].Store(true)
+	return true
+}
+
+// HasHints reports whether there may be hints for a bucket.
+func (h *Hints) HasHints(b unkai.Bucket) bool { return h.mayHaveHints[b].Load() }
+
+// RefreshHasHints recomputes HasHints for a bucket by scanning it.
+func (h *Hints) RefreshHasHints(b unkai.Bucket) {
+	h.mayHaveHints[b].Store(false) // Later writes set it again
+	h.WaitForInFlight()            // Earlier writes become visible to the scan
+	for _, err := range h.engine.Scan(b) {
+		if err == nil || !errors.Is(err, store.ErrCorrupt) {
+			h.mayHaveHints[b].Store(true)
+			return
+		}
+	}
+}
+
+// EventualEntries yields copies of a bucket's always-writable records, which the caller may retain.
+func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return func(yield func(store.Entry, error) bool) {
+		for e, err := range h.engine.Scan(b) {
+			if errors.Is(err, store.ErrCorrupt) || err == nil && len(e.Record.CausalMeta) == 0 {
+				continue
+			}
+			if !yield(e.Clone(), err) {
+				return
+			}
+		}
+	}
+}
+
+// DeleteHint removes an always-writable record. It returns store.ErrConflict if the record has
+// changed or is not always-writable.
+func (h *Hints) DeleteHint(b unkai.Bucket, e *store.Entry) error {
+	if err := h.engine.PurgeEventual(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
+		return fmt.Errorf("delete a hint: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/datapath/sweep"
+	"unkai/internal/store"
+)
+
+// PurgeRecords removes the records that have not changed since they were read. started is false if
+// a snapshot or a bulk install prevents purges. The caller must not hold a key lock.
+func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purged int, started bool, err error) {
+	t := &r.Trees.buckets[b]
+	if !t.tryBeginPurge() {
+		return 0, false, nil
+	}
+	requests := make([]store.PurgeRequest, len(tombstones))
+	for i, g := range tombstones {
+		requests[i] = store.PurgeRequest{Hash: g.Hash, Key: g.Key, Ballot: g.Ballot, Digest: g.Digest}
+	}
+	store.PurgeAll(r.engine, b, requests)
+	for i := range requests {
+		switch g, purgeErr := &tombstones[i], requests[i].Err; {
+		case purgeErr == nil:
+			l := &r.locks[g.Hash%numKeyLocks]
+			l.Lock() // The write of the purged record may not have updated the tree yet
+			t.applyChange(g.Hash, g.Key, max(g.Ballot, g.Digest), 0)
+			l.Unlock()
+			purged++
+		case !errors.Is(purgeErr, store.ErrConflict):
+			err = purgeErr
+		}
+	}
+	t.endPurge()
+	r.counters.purged.Add(int64(purged))
+	return purged, true, err
+}
+
+// PurgeConfirmed purges tombstones for which another replica has collected the confirmations of all
+// replicas. It skips keys whose record is not that tombstone.
+func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) error {
+	tombstones = slices.DeleteFunc(tombstones, func(g sweep.Tombstone) bool {
+		f, err := r.engine.Head(b, g.Hash, g.Key)
+		rec := &f.Record
+		return err != nil || !rec.Tombstone || rec.Ballot != g.Ballot || f.CausalMetaLen > 0 || rec.Promise.Counter() > sweep.MaxPurgedCounter
+	})
+	r.Sweeps.DelayPurge(b)
+	if _, _, err := r.PurgeRecords(b, tombstones); err != nil {
+		return fmt.Errorf("purge tombstones of bucket %d: %w", b, err)
+	}
+	return nil
+}
+
+// TrimRecord removes the flushed parts of a record and those that the watermark makes obsolete. It
+// reports whether the change was applied.
+func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch unkai.Epoch) bool {
+	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
+	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
+		remaining, changed := stored.Purge(r.engine.Watermark(b), flushEpoch)
+		return remaining, changed && len(remaining.Versions) > 0
+	}}
+	// A node that is not a replica drops the whole bucket.
+	return !r.Update(c) || c.Status == OK || !r.isMember(r.topology().Route(b))
+}
+
+type ignoreDone struct{}
+
+func (ignoreDone) OnCallDone(*Call) {}
+
+// ScanForSweep yields all records of a bucket.
+func (r *Local) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return r.scanned.countRecords(scanForSweep, r.engine.Scan(b))
+}

@@ -1,0 +1,61 @@
+package sweep
+
+import (
+	"slices"
+
+	"unkai/internal/core/causal"
+	"unkai/internal/store"
+)
+
+// classifyEventual decides what the sweep does with the record of an always-writable key.
+// Tombstones below the bucket's watermark need no confirmation from other replicas.
+func (w *sweepPass) classifyEventual(e *store.Entry) {
+	stored, err := store.DecodeCausal(&e.Record)
+	if err != nil {
+		return // Never purge a corrupt record
+	}
+	expired := false
+	for i := range stored.Versions {
+		switch expiry := stored.Versions[i].Item.Expiry; {
+		case expiry == 0:
+		case expiry > w.now:
+			w.revisitAt(expiry)
+		case w.shouldExpire:
+			expired = true
+		default:
+			w.revisitAt(store.DueNow)
+		}
+	}
+	if expired {
+		w.queueExpired(e)
+		return
+	}
+	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpoch)
+	switch {
+	case len(remaining.Versions) == 0:
+		w.garbage = append(w.garbage, eventualTombstone(e))
+	case changed:
+		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpoch) {
+			w.incomplete = true
+		}
+	}
+	if n := countAwaitingWatermark(remaining.WithWatermark(w.Schedule.engine.Watermark(w.bucket))); n > 0 {
+		w.pendingTombstones, w.maxCounter = w.pendingTombstones+n, max(w.maxCounter, remaining.MaxDot().Counter())
+		w.revisitAt(store.DueNow)
+	}
+}
+
+func eventualTombstone(e *store.Entry) Tombstone {
+	return Tombstone{Hash: e.Hash, Key: slices.Clone(e.Key), Ballot: e.Record.Ballot, Digest: e.Record.Promise}
+}
+
+// countAwaitingWatermark counts the tombstones and retry entries of a record.
+func countAwaitingWatermark(r causal.Record) int64 {
+	n := int64(len(r.Seen.Retries))
+	for i := range r.Versions {
+		if r.Versions[i].Tombstone {
+			n++
+		}
+	}
+	return n
+}
