@@ -1,0 +1,63 @@
+package script
+
+import (
+	"container/list"
+	"sync"
+)
+
+// cache holds compiled scripts up to a total size, and evicts the least recently used.
+type cache struct {
+	capacity int
+
+	mu     sync.Mutex
+	size   int
+	bySHA  map[string]*list.Element
+	recent list.List // Of *cacheEntry, most recently used first
+}
+
+type cacheEntry struct {
+	sha  string
+	run  Script
+	size int
+}
+
+func newCache(capacity int) *cache {
+	return &cache{
+		capacity: capacity,
+		bySHA:    map[string]*list.Element{},
+	}
+}
+
+func (c *cache) get(sha []byte) Script {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	element := c.bySHA[string(sha)]
+	if element == nil {
+		return nil
+	}
+	c.recent.MoveToFront(element)
+	return element.Value.(*cacheEntry).run
+}
+
+func (c *cache) add(sha string, run Script, size int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.bySHA[sha] != nil {
+		return
+	}
+	c.bySHA[sha] = c.recent.PushFront(&cacheEntry{sha, run, size})
+	c.size += size
+	for c.size > c.capacity {
+		oldest := c.recent.Remove(c.recent.Back()).(*cacheEntry)
+		delete(c.bySHA, oldest.sha)
+		c.size -= oldest.size
+	}
+}
+
+func (c *cache) flush() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.bySHA)
+	c.recent.Init()
+	c.size = 0
+}

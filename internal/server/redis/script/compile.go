@@ -1,0 +1,252 @@
+package script
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/yuin/gopher-lua/ast"
+	"github.com/yuin/gopher-lua/parse"
+)
+
+// syntaxError is the panic value for invalid source.
+type syntaxError struct {
+	line    int
+	message string
+}
+
+func (e syntaxError) Error() string {
+	return fmt.Sprintf("ERR Error compiling script (new function): %s:%d: %.200s", chunkName, e.line, e.message)
+}
+
+// compile returns a script's main function, and its estimated size in bytes.
+func compile(source []byte, b *budget) (main *function, size int, err error) {
+	usage := b.reserve()
+	defer usage.release()
+	defer func() {
+		switch cause := recover().(type) {
+		case nil:
+		case limitError:
+			err = cause
+		case syntaxError:
+			err = cause
+		case *parse.Error:
+			err = convertParseError(cause, source)
+		default:
+			err = fmt.Errorf("%s: %v", internalError, cause)
+		}
+	}()
+	usage.chargeMemory(2 * len(source))
+	tokens := countTokens(source)
+	usage.chargeMemory(tokens * parsedTokenBytes)
+	chunk, err := parse.Parse(bytes.NewReader(source), chunkName)
+	if err != nil {
+		panic(err)
+	}
+	parsed := usage.allocated
+	c := &compiler{meter: &usage}
+	main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
+	upvalueBytes := usage.allocated - parsed
+	const emptyScriptBytes = 1024
+	return main, emptyScriptBytes + 2*len(source) + tokens*compiledTokenBytes + upvalueBytes, nil
+}
+
+// countTokens bounds the parser, which is not recursive but keeps a large stack entry per token.
+func countTokens(source []byte) int {
+	scanner := parse.NewScanner(bytes.NewReader(source), chunkName)
+	var lexer parse.Lexer
+	parentheses := 0 // The syntax tree omits them, so the compiler cannot check their nesting.
+	for count := range maxTokens + 1 {
+		token, err := scanner.Scan(&lexer)
+		if err != nil {
+			panic(err)
+		}
+		switch token.Type {
+		case parse.EOF:
+			return count
+		case '(':
+			parentheses++
+			checkNesting(parentheses)
+		case ')':
+			parentheses--
+		}
+	}
+	panic(errTokens)
+}
+
+func convertParseError(err *parse.Error, source []byte) syntaxError {
+	message := strings.TrimSpace(err.Message)
+	if err.Pos.Line == parse.EOF {
+		return syntaxError{1 + bytes.Count(source, []byte("\n")), message + " near '<eof>'"}
+	}
+	return syntaxError{err.Pos.Line, message + " near '" + err.Token + "'"}
+}
+
+// Lua 5.1 has the same limits for each function.
+const (
+	maxLocals   = 200
+	maxUpvalues = 60
+)
+
+// compiler compiles one function.
+type compiler struct {
+	*meter
+	parent   *compiler   // Of the enclosing function
+	scope    []*variable // The visible local variables, indexed by slot
+	upvalues []*variable // The variables of enclosing functions that this function captures
+	slots    int         // The highest length of scope
+	depth    int         // The current nesting in the whole script
+	deepest  int
+	loops    int // Number of enclosing loops
+	line     int
+	variadic bool
+}
+
+// variable is a local variable.
+type variable struct {
+	name     string
+	slot     int
+	captured bool // The slot holds a *cell. This is final only when compilation ends.
+}
+
+// bind creates a new instance of the variable.
+func (v *variable) bind(m *machine, initial value) {
+	if v.captured {
+		m.chargeMemory(slotBytes)
+		initial = &cell{initial}
+	}
+	m.stack[m.base+v.slot] = initial
+}
+
+// locate returns the variable's address, which is valid until the next push.
+func (v *variable) locate(m *machine) *value {
+	slot := &m.stack[m.base+v.slot]
+	if v.captured {
+		return &(*slot).(*cell).value
+	}
+	return slot
+}
+
+// bindAll pops stack[base:] into new instances of the variables.
+func bindAll(m *machine, variables []*variable, base int) {
+	m.resize(base + len(variables))
+	for i, v := range variables {
+		v.bind(m, m.stack[base+i])
+	}
+	m.resize(base)
+}
+
+func (c *compiler) fail(message string) { panic(syntaxError{c.line, message}) }
+
+// enter starts a level of nesting, and leave ends it.
+func (c *compiler) enter(node ast.PositionHolder) {
+	c.line = node.Line()
+	c.depth++
+	c.deepest = max(c.deepest, c.depth)
+	checkNesting(c.depth)
+}
+
+func (c *compiler) leave() { c.depth-- }
+
+func (c *compiler) declare(names ...string) []*variable {
+	first := len(c.scope)
+	for _, name := range names {
+		c.scope = append(c.scope, &variable{name: name, slot: len(c.scope)})
+	}
+	c.slots = max(c.slots, len(c.scope))
+	if c.slots > maxLocals {
+		c.fail(fmt.Sprintf("function has more than %d local variables", maxLocals))
+	}
+	return slices.Clone(c.scope[first:])
+}
+
+func (c *compiler) closeScope(size int) { c.scope = c.scope[:size] }
+
+// resolve returns the variable with the given name, or nil for a global.
+// It also returns the variable's index among the upvalues, or -1.
+func (c *compiler) resolve(name string) (v *variable, upvalue int) {
+	for _, v := range slices.Backward(c.scope) {
+		if v.name == name {
+			return v, -1
+		}
+	}
+	for i, v := range c.upvalues {
+		if v.name == name {
+			return v, i
+		}
+	}
+	if c.parent != nil {
+		v, _ = c.parent.resolve(name)
+	}
+	if v == nil {
+		return nil, -1
+	}
+	if len(c.upvalues) == maxUpvalues {
+		c.fail(fmt.Sprintf("function has more than %d upvalues", maxUpvalues))
+	}
+	c.chargeMemory(slotBytes)
+	v.captured = true
+	c.upvalues = append(c.upvalues, v)
+	return v, len(c.upvalues) - 1
+}
+
+// prototype is a compiled function without its upvalues.
+type prototype struct {
+	parameters []*variable
+	body       statement
+	slots      int
+	nesting    int
+}
+
+func (c *compiler) compileBody(parameters *ast.ParList, body []ast.Stmt) *prototype {
+	c.variadic = parameters.HasVargs
+	c.deepest = c.depth
+	p := &prototype{parameters: c.declare(parameters.Names...)}
+	p.body = c.compileBlock(body)
+	p.slots = c.slots
+	p.nesting = c.deepest - c.depth
+	return p
+}
+
+func (p *prototype) instantiate(upvalues []*cell) *function {
+	body := func(m *machine, args arguments) {
+		m.base = len(m.stack)
+		m.upvalues = upvalues
+		m.varargs = args.from(len(p.parameters))
+		m.resize(m.base + p.slots)
+		for i, parameter := range p.parameters {
+			parameter.bind(m, args.at(i))
+		}
+		p.body(m)
+		m.remove(m.base, m.base+p.slots)
+	}
+	return &function{nesting: p.nesting, body: body}
+}
+
+func (c *compiler) compileClosure(node *ast.FunctionExpr) expression {
+	inner := &compiler{
+		meter:  c.meter,
+		parent: c,
+		depth:  c.depth,
+		line:   c.line,
+	}
+	p := inner.compileBody(node.ParList, node.Stmts)
+	captured := inner.upvalues
+	inherited := make([]int, len(captured))
+	for i, v := range captured {
+		inherited[i] = slices.Index(c.upvalues, v)
+	}
+	return func(m *machine) value {
+		m.chargeMemory(objectBytes + len(captured)*slotBytes)
+		cells := make([]*cell, len(captured))
+		for i, v := range captured {
+			if inherited[i] >= 0 {
+				cells[i] = m.upvalues[inherited[i]]
+			} else {
+				cells[i] = m.stack[m.base+v.slot].(*cell)
+			}
+		}
+		return p.instantiate(cells)
+	}
+}

@@ -1,0 +1,115 @@
+// Package script runs the Lua 5.1 scripts of the Redis port within fixed limits.
+//
+// A script is parsed by gopher-lua and compiled to a tree of Go closures. The package has its own
+// evaluator and library, because they must keep these invariants:
+//
+//   - An operation charges its time and memory to the run's meter, in proportion to its operands.
+//   - A run has its own machine. Runs share only compiled code and read-only library tables.
+//   - The caller's function behind redis.call is a script's only access to the outside.
+//
+// Lua errors and exceeded limits unwind the Go stack as panics, which never leave the package.
+package script
+
+import (
+	"bytes"
+	"crypto/sha1"
+	"encoding/hex"
+	"fmt"
+
+	"unkai/internal/core/resp"
+)
+
+// Script runs a compiled script. It is safe for concurrent use, and may wait for the memory budget.
+//
+// The function call executes a command. It must not block or run another script. If it returns an
+// error that starts with LimitExceeded, the run ends even inside pcall.
+// If ok is false, the script failed and the caller must discard the effects of its commands.
+//
+// Script is an alias, so that a caller can declare the type without linking this package.
+type Script = func(keys, args [][]byte, call func(command [][]byte) resp.Value) (reply resp.Value, ok bool)
+
+// Engine holds the script cache and the memory budget of a process. It is safe for concurrent use.
+type Engine struct {
+	budget *budget
+	cache  *cache
+}
+
+// NewEngine returns an engine with an empty cache.
+func NewEngine() *Engine {
+	return &Engine{
+		budget: newBudget(),
+		cache:  newCache(cacheBytes),
+	}
+}
+
+// Load compiles and caches a script. The text of an error is a Redis error reply.
+func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
+	if len(source) > maxSource {
+		return "", nil, errSource
+	}
+	sha = hashSource(source)
+	if run = e.cache.get([]byte(sha)); run != nil {
+		return sha, run, nil
+	}
+	main, size, err := compile(source, e.budget)
+	if err != nil {
+		return "", nil, err
+	}
+	p := &program{
+		sha:    sha,
+		main:   main,
+		budget: e.budget,
+	}
+	e.cache.add(sha, p.run, size)
+	return sha, p.run, nil
+}
+
+// Lookup returns the cached script with the given hexadecimal SHA-1, or nil.
+func (e *Engine) Lookup(sha []byte) Script {
+	if len(sha) != hex.EncodedLen(sha1.Size) {
+		return nil
+	}
+	return e.cache.get(bytes.ToLower(sha))
+}
+
+// Flush empties the cache. Scripts that were returned earlier remain valid.
+func (e *Engine) Flush() { e.cache.flush() }
+
+func hashSource(source []byte) string {
+	digest := sha1.Sum(source)
+	return hex.EncodeToString(digest[:])
+}
+
+// internalError starts the reply for a bug in this package.
+const internalError = "ERR internal error in the script interpreter"
+
+// program is a compiled script.
+type program struct {
+	sha    string
+	main   *function
+	budget *budget
+}
+
+func (p *program) run(keys, args [][]byte, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
+	m := &machine{
+		meter:   p.budget.reserve(),
+		execute: call,
+	}
+	defer m.release()
+	defer func() {
+		switch cause := recover().(type) {
+		case nil:
+		case limitError:
+			reply = resp.Error(cause.Error())
+		case luaError:
+			reply = resp.Error(fmt.Sprintf("%s script: %s, on @%s:%d.", m.describeThrown(), p.sha, chunkName, m.line))
+		default:
+			reply = resp.Error(fmt.Sprintf("%s: %v", internalError, cause))
+		}
+	}()
+	m.keys = m.newStringList(keys)
+	m.args = m.newStringList(args)
+	result := m.callForValue(p.main)
+	encoder := replyEncoder{m: m, remaining: maxReply + m.largestResult}
+	return encoder.encode(result, 0), true
+}

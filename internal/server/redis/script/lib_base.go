@@ -1,0 +1,164 @@
+package script
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// globals holds every global variable except KEYS and ARGV. Scripts cannot change it.
+var globals = mergeMembers(map[string]functionBody{
+	"assert":   baseAssert,
+	"error":    baseError,
+	"ipairs":   func(m *machine, args arguments) { m.push(ipairsIterator, args.table(0), number(0)) },
+	"pairs":    func(m *machine, args arguments) { m.push(pairsIterator, args.table(0), nil) },
+	"pcall":    basePcall,
+	"rawequal": func(m *machine, args arguments) { m.push(boolean(m.isEqual(args.required(0), args.required(1)))) },
+	"rawget":   func(m *machine, args arguments) { m.push(args.table(0).get(m, args.required(1))) },
+	"select":   baseSelect,
+	"tonumber": baseTonumber,
+	"tostring": baseTostring,
+	"type":     func(m *machine, args arguments) { m.push(text(typeOf(args.required(0)))) },
+	"unpack":   baseUnpack,
+}, map[string]value{
+	"_VERSION": text("Lua 5.1"),
+	"cjson":    jsonLibrary,
+	"math":     mathLibrary,
+	"next":     pairsIterator,
+	"redis":    redisLibrary,
+	"server":   redisLibrary, // Valkey's name
+	"string":   stringLibrary,
+	"table":    tableLibrary,
+})
+
+var (
+	pairsIterator  = &function{name: "next", body: baseNext}
+	ipairsIterator = &function{name: "ipairs", body: nextElement}
+)
+
+func mergeMembers(functions map[string]functionBody, constants map[string]value) map[string]value {
+	members := map[string]value{}
+	maps.Copy(members, constants)
+	for name, body := range functions {
+		members[name] = &function{name: name, body: body}
+	}
+	return members
+}
+
+func newLibrary(functions map[string]functionBody, constants map[string]value) *table {
+	members := mergeMembers(functions, constants)
+	library := &table{readOnly: true}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		library.addEntry(text(name), members[name])
+	}
+	return library
+}
+
+func baseAssert(m *machine, args arguments) {
+	if !isTrue(args.required(0)) {
+		m.fail(string(args.textOr(1, "assertion failed!")))
+	}
+	m.push(args.values...)
+}
+
+func baseError(m *machine, args arguments) {
+	if message, ok := m.toText(args.at(0)); ok && args.integerOr(1, 1) > 0 {
+		m.fail(string(message))
+	}
+	m.throw(args.at(0))
+}
+
+func basePcall(m *machine, args arguments) {
+	callee := args.required(0)
+	succeeded := m.try(func() {
+		m.push(boolean(true))
+		base := len(m.stack)
+		m.push(args.from(1)...)
+		m.call(callee, "", base)
+	})
+	if succeeded {
+		return
+	}
+	cause := m.thrown
+	// Redis passes the error of a command as a string.
+	if t, ok := cause.(*table); ok {
+		if message, ok := t.getText("err"); ok {
+			cause = message
+		}
+	}
+	m.push(boolean(false), cause)
+}
+
+func baseNext(m *machine, args arguments) {
+	key, v := args.table(0).next(m, args.at(1))
+	m.push(key)
+	if key != nil {
+		m.push(v)
+	}
+}
+
+func nextElement(m *machine, args arguments) {
+	key := value(args.number(1) + 1)
+	if v := args.table(0).get(m, key); v != nil {
+		m.push(key, v)
+	}
+}
+
+func baseSelect(m *machine, args arguments) {
+	if args.at(0) == text("#") {
+		m.push(number(len(args.values) - 1))
+		return
+	}
+	first := args.integer(0)
+	if first < 0 {
+		first += len(args.values)
+	}
+	if first < 1 {
+		args.fail(0, "index out of range")
+	}
+	m.push(args.from(first)...)
+}
+
+func baseTonumber(m *machine, args arguments) {
+	var result value
+	switch base := args.integerOr(1, 10); {
+	case base == 10:
+		if n, ok := m.toNumber(args.required(0)); ok {
+			result = n
+		}
+	case base < 2 || base > 36:
+		args.fail(1, "base out of range")
+	default:
+		digits := string(args.text(0))
+		m.chargeInstructions(len(digits))
+		digits = strings.Trim(digits, whitespace)
+		if base == 16 {
+			digits = strings.TrimPrefix(digits, "0x")
+		}
+		if n, err := strconv.ParseUint(digits, base, 64); err == nil {
+			result = number(n)
+		}
+	}
+	m.push(result)
+}
+
+// baseTostring returns only the type of a table or function, because an address would reveal the heap.
+func baseTostring(m *machine, args arguments) {
+	switch v := args.required(0).(type) {
+	case boolean:
+		m.push(text(strconv.FormatBool(bool(v))))
+	case number, text:
+		m.push(args.text(0))
+	default:
+		m.push(text(typeOf(v)))
+	}
+}
+
+func baseUnpack(m *machine, args arguments) {
+	t := args.table(0)
+	last := args.integerOr(2, t.length())
+	for i := args.integerOr(1, 1); i <= last; i++ {
+		m.push(t.get(m, number(i)))
+	}
+}

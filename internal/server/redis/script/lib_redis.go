@@ -1,0 +1,98 @@
+package script
+
+import (
+	"bytes"
+	"math"
+	"strconv"
+	"strings"
+
+	"unkai/internal/core/resp"
+)
+
+var redisLibrary = newLibrary(map[string]functionBody{
+	"call":               redisCall,
+	"error_reply":        redisErrorReply,
+	"log":                func(*machine, arguments) {}, // Clients must not write to the server's log.
+	"pcall":              func(m *machine, args arguments) { m.pushResult(m.runCommand(args.values)) },
+	"replicate_commands": func(m *machine, _ arguments) { m.push(boolean(true)) },
+	"setresp":            redisSetresp,
+	"sha1hex":            redisSha1hex,
+	"status_reply":       func(m *machine, args arguments) { m.push(m.newTagged("ok", args.text(0))) },
+}, map[string]value{
+	"LOG_DEBUG":   number(0),
+	"LOG_VERBOSE": number(1),
+	"LOG_NOTICE":  number(2),
+	"LOG_WARNING": number(3),
+})
+
+func redisCall(m *machine, args arguments) {
+	result := m.runCommand(args.values)
+	if result.IsError() {
+		m.throw(m.decodeResult(result))
+	}
+	m.pushResult(result)
+}
+
+func redisErrorReply(m *machine, args arguments) {
+	message := strings.TrimPrefix(string(args.text(0)), "-")
+	m.chargeMemory(len(message))
+	if !strings.Contains(message, " ") {
+		message = "ERR " + message
+	}
+	m.push(m.newTagged("err", text(message)))
+}
+
+func redisSetresp(m *machine, args arguments) {
+	if args.integer(0) != int(resp.RESP2) {
+		m.fail("scripts support only redis.setresp(2)")
+	}
+}
+
+func redisSha1hex(m *machine, args arguments) {
+	m.chargeMemory(objectBytes)
+	m.push(text(hashSource(m.copyToBytes(args.text(0)))))
+}
+
+func (m *machine) runCommand(args []value) resp.Value {
+	m.commands++
+	if m.commands > maxCommands {
+		panic(errCommands)
+	}
+	if len(args) == 0 {
+		return resp.Error("ERR Please specify at least one argument for this redis lib call")
+	}
+	m.chargeMemory(len(args) * slotBytes)
+	command := make([][]byte, len(args))
+	for i, arg := range args {
+		switch arg := arg.(type) {
+		case text:
+			command[i] = m.copyToBytes(arg)
+		case number:
+			command[i] = formatArgument(arg)
+		default:
+			return resp.Error("ERR Lua redis lib command arguments must be strings or integers")
+		}
+	}
+	result := m.execute(command)
+	if result.IsError() && bytes.HasPrefix(result.Bytes, []byte(LimitExceeded)) {
+		panic(limitError(result.Bytes))
+	}
+	return result
+}
+
+// formatArgument keeps all digits of a number, unlike tostring.
+func formatArgument(n number) []byte {
+	if whole := n.truncate(); number(whole) == n {
+		return strconv.AppendInt(nil, whole, 10)
+	}
+	if size := math.Abs(float64(n)); size >= 1e-6 && size < 1<<63 {
+		return strconv.AppendFloat(nil, float64(n), 'f', -1, 64)
+	}
+	return []byte(n.format(-1))
+}
+
+func (m *machine) pushResult(result resp.Value) {
+	before := m.allocated
+	m.push(m.decodeResult(result))
+	m.largestResult = max(m.largestResult, m.allocated-before)
+}

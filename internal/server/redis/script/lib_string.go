@@ -1,0 +1,276 @@
+package script
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+var stringLibrary = newLibrary(map[string]functionBody{
+	"byte":    stringByte,
+	"char":    stringChar,
+	"find":    stringFind,
+	"format":  stringFormat,
+	"gmatch":  stringGmatch,
+	"gsub":    stringGsub,
+	"len":     func(m *machine, args arguments) { m.push(number(len(args.text(0)))) },
+	"lower":   transformBytes(func(b []byte) { flipCase(b, 'A', 'Z') }),
+	"match":   stringMatch,
+	"rep":     stringRep,
+	"reverse": transformBytes(slices.Reverse[[]byte]),
+	"sub":     func(m *machine, args arguments) { m.push(args.text(0).slice(args.integer(1), args.integerOr(2, -1))) },
+	"upper":   transformBytes(func(b []byte) { flipCase(b, 'a', 'z') }),
+}, nil)
+
+// resolve converts a position that may count from the end to one that counts from 1.
+func (s text) resolve(position int) int {
+	if position < 0 {
+		return position + len(s) + 1
+	}
+	return position
+}
+
+// slice implements string.sub. The result shares the memory of s.
+func (s text) slice(first, last int) text {
+	first = max(s.resolve(first), 1)
+	last = min(s.resolve(last), len(s))
+	if first > last {
+		return ""
+	}
+	return s[first-1 : last]
+}
+
+func transformBytes(transform func([]byte)) functionBody {
+	return func(m *machine, args arguments) {
+		b := m.copyToBytes(args.text(0))
+		transform(b)
+		m.push(m.copyToText(b))
+	}
+}
+
+const caseBit = 'a' - 'A'
+
+func flipCase(b []byte, first, last byte) {
+	for i, c := range b {
+		if first <= c && c <= last {
+			b[i] ^= caseBit
+		}
+	}
+}
+
+func stringByte(m *machine, args arguments) {
+	first := args.integerOr(1, 1)
+	s := args.text(0).slice(first, args.integerOr(2, first))
+	for i := range len(s) {
+		m.push(number(s[i]))
+	}
+}
+
+func stringChar(m *machine, args arguments) {
+	b := make([]byte, len(args.values))
+	for i := range b {
+		code := args.integer(i)
+		if code < 0 || code > math.MaxUint8 {
+			args.fail(i, "invalid value")
+		}
+		b[i] = byte(code)
+	}
+	m.push(m.copyToText(b))
+}
+
+func stringRep(m *machine, args arguments) {
+	s := args.text(0)
+	count := max(args.integer(1), 0)
+	m.chargeMemory(int(min(int64(len(s))*int64(count), maxMemory+1)))
+	m.push(text(strings.Repeat(string(s), count)))
+}
+
+// directivePattern matches what follows a % in a format. As in Lua, widths have at most two digits.
+var directivePattern = regexp.MustCompile(`^([-+ #0]{0,5})(\d{0,2})(\.\d{0,2})?([cdiouxXeEfgGs%])`)
+
+// directive is one conversion of string.format.
+type directive struct {
+	flags     string
+	width     string
+	precision string // Empty, or starts with a dot
+	verb      string
+}
+
+func stringFormat(m *machine, args arguments) {
+	format := string(args.text(0))
+	out := textBuilder{m: m}
+	for next := 1; ; {
+		literal, rest, found := strings.Cut(format, "%")
+		out.write(text(literal))
+		if !found {
+			m.push(out.text())
+			return
+		}
+		m.chargeInstructions(slowInstructions)
+		parts := directivePattern.FindStringSubmatch(rest[:min(len(rest), len("-+ #099.99f"))])
+		if parts == nil {
+			m.fail(fmt.Sprintf("invalid option '%%%.1s' to 'format'", rest))
+		}
+		format = rest[len(parts[0]):]
+		if d := (directive{parts[1], parts[2], parts[3], parts[4]}); d.verb == "%" {
+			out.write("%")
+		} else {
+			d.write(&out, args, next)
+			next++
+		}
+	}
+}
+
+func (d directive) write(out *textBuilder, args arguments, i int) {
+	switch d.verb {
+	case "s":
+		s := args.text(i)
+		if d.precision != "" {
+			s = s.slice(1, parseWidth(d.precision[1:]))
+		}
+		d.writePadded(out, s)
+	case "c":
+		d.writePadded(out, text([]byte{byte(args.integer(i))}))
+	case "d", "i":
+		out.write(text(fmt.Sprintf(d.goFormat("d"), args.number(i).truncate())))
+	case "o", "u", "x", "X":
+		verb := strings.ReplaceAll(d.verb, "u", "d")
+		out.write(text(fmt.Sprintf(d.goFormat(verb), uint64(args.number(i).truncate()))))
+	default:
+		d.writeFloat(out, args.number(i))
+	}
+}
+
+func (d directive) writeFloat(out *textBuilder, n number) {
+	if !n.isFinite() {
+		d.writePadded(out, text(n.format(-1)))
+		return
+	}
+	if d.precision == "" {
+		d.precision = ".6"
+	}
+	out.m.chargeMagnitude(n)
+	out.write(text(fmt.Sprintf(d.goFormat(d.verb), float64(n))))
+}
+
+func (d directive) goFormat(verb string) string { return "%" + d.flags + d.width + d.precision + verb }
+
+// writePadded counts the width in bytes, unlike package fmt.
+func (d directive) writePadded(out *textBuilder, s text) {
+	padding := text(strings.Repeat(" ", max(parseWidth(d.width)-len(s), 0)))
+	if strings.Contains(d.flags, "-") {
+		s, padding = padding, s
+	}
+	out.write(padding)
+	out.write(s)
+}
+
+func parseWidth(digits string) int {
+	width, _ := strconv.Atoi(digits) // It fails only without digits, which means 0.
+	return width
+}
+
+// startOffset returns the offset at which string.find or string.match starts.
+func startOffset(s text, args arguments) int {
+	return min(max(s.resolve(args.integerOr(2, 1))-1, 0), len(s))
+}
+
+func stringFind(m *machine, args arguments) {
+	p := newMatcher(args)
+	p.plain = isTrue(args.at(3))
+	if !p.search(startOffset(p.subject, args)) {
+		m.push(nil)
+		return
+	}
+	m.push(number(p.start+1), number(p.end))
+	if len(p.captures) > 0 {
+		p.pushCaptures()
+	}
+}
+
+func stringMatch(m *machine, args arguments) {
+	if p := newMatcher(args); p.search(startOffset(p.subject, args)) {
+		p.pushCaptures()
+	} else {
+		m.push(nil)
+	}
+}
+
+func stringGmatch(m *machine, args arguments) {
+	p := newMatcher(args)
+	p.anchored = false
+	offset := 0
+	m.chargeMemory(objectBytes)
+	m.push(&function{body: func(*machine, arguments) {
+		if p.search(offset) {
+			offset = p.nextOffset()
+			p.pushCaptures()
+		}
+	}})
+}
+
+func stringGsub(m *machine, args arguments) {
+	p := newMatcher(args)
+	limit := args.integerOr(3, math.MaxInt)
+	if p.anchored {
+		limit = min(limit, 1)
+	}
+	out := textBuilder{m: m}
+	copied := 0
+	count := 0
+	for offset := 0; count < limit && p.search(offset); offset = p.nextOffset() {
+		out.write(p.subject[copied:p.start])
+		p.writeReplacement(&out, args)
+		copied = p.end
+		count++
+	}
+	out.write(p.subject[copied:])
+	m.push(out.text(), number(count))
+}
+
+func (p *matcher) writeReplacement(out *textBuilder, args arguments) {
+	m := p.m
+	var replacement value
+	switch source := args.at(2).(type) {
+	case *table:
+		replacement = source.get(m, p.capture(0))
+	case *function:
+		base := len(m.stack)
+		p.pushCaptures()
+		m.call(source, "", base)
+		replacement = m.popFirst(base)
+	default:
+		p.expandTemplate(out, args.text(2))
+		return
+	}
+	if !isTrue(replacement) {
+		replacement = p.subject[p.start:p.end]
+	}
+	s, ok := m.toText(replacement)
+	if !ok {
+		m.fail("invalid replacement value (a " + typeOf(replacement) + ")")
+	}
+	out.write(s)
+}
+
+func (p *matcher) expandTemplate(out *textBuilder, template text) {
+	for {
+		literal, rest, _ := strings.Cut(string(template), "%")
+		out.write(text(literal))
+		switch {
+		case rest == "":
+			return
+		case rest[0] == '0':
+			out.write(p.subject[p.start:p.end])
+		case isDigit(rest[0]):
+			s, _ := p.m.toText(p.capture(int(rest[0] - '1'))) // A capture is a string or a number.
+			out.write(s)
+		default:
+			out.write(text(rest[:1]))
+		}
+		template = text(rest[1:])
+	}
+}

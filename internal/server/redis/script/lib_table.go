@@ -1,0 +1,77 @@
+package script
+
+import (
+	"fmt"
+	"sort"
+)
+
+var tableLibrary = newLibrary(map[string]functionBody{
+	"concat": tableConcat,
+	"getn":   func(m *machine, args arguments) { m.push(number(args.table(0).length())) },
+	"insert": tableInsert,
+	"remove": tableRemove,
+	"sort":   tableSort,
+}, nil)
+
+func tableConcat(m *machine, args arguments) {
+	t := args.table(0)
+	separator := args.textOr(1, "")
+	last := args.integerOr(3, t.length())
+	out := textBuilder{m: m}
+	for i := args.integerOr(2, 1); i <= last; i++ {
+		element := t.get(m, number(i))
+		s, ok := m.toText(element)
+		if !ok {
+			m.fail(fmt.Sprintf("invalid value (%s) at index %d in table for 'concat'", typeOf(element), i))
+		}
+		out.write(s)
+		if i < last {
+			out.write(separator)
+		}
+	}
+	m.push(out.text())
+}
+
+func tableInsert(m *machine, args arguments) {
+	t := args.table(0)
+	end := number(t.length() + 1)
+	switch len(args.values) {
+	case 2:
+		t.set(m, end, args.at(1))
+	case 3:
+		position := number(args.number(1).truncate())
+		for i := end; i > position; i-- {
+			t.set(m, i, t.get(m, i-1))
+		}
+		t.set(m, position, args.at(2))
+	default:
+		m.fail("wrong number of arguments to 'insert'")
+	}
+}
+
+func tableRemove(m *machine, args arguments) {
+	t := args.table(0)
+	last := t.length()
+	position := args.integerOr(1, last)
+	if position < 1 || position > last {
+		return
+	}
+	m.chargeInstructions(last - position)
+	m.push(t.array[position-1])
+	copy(t.array[position-1:], t.array[position:last])
+	t.array[last-1] = nil
+}
+
+func tableSort(m *machine, args arguments) {
+	const sortNesting = 32 // Covers the recursion of sort.Slice
+	m.nesting += sortNesting
+	t := args.table(0)
+	elements := t.array[:t.length()]
+	sort.Slice(elements, func(i, j int) bool {
+		m.chargeInstructions(1)
+		if less := args.at(1); less != nil {
+			return isTrue(m.callForValue(less, elements[i], elements[j]))
+		}
+		return m.isLess(elements[i], elements[j])
+	})
+}

@@ -1,0 +1,125 @@
+package script
+
+import "fmt"
+
+// The limits of one script. The manual lists them.
+const (
+	maxSource       = 128 << 10
+	maxTokens       = 16_000
+	maxNesting      = 200 // Of syntax, patterns, replies and JSON
+	maxCallDepth    = 1000
+	maxInstructions = 1_000_000
+	maxCommands     = 1000
+	maxMemory       = 16 << 20 // All allocations of a run, including garbage
+	maxReply        = 1 << 20  // In addition to the largest result of a command
+	maxErrorText    = 4 << 10
+)
+
+// The limits of an engine. Running scripts use at most 64 MiB together.
+const (
+	smallMemory = 256 << 10
+	smallRuns   = 64
+	largeRuns   = 3
+	cacheBytes  = 16 << 20
+)
+
+// Upper estimates of memory use in bytes. They include the spare capacity of slices, maps and stacks.
+const (
+	slotBytes          = 64   // A value in an array, on the stack or in a reply
+	entryBytes         = 192  // A key and value in a table
+	objectBytes        = 96   // An empty table or a closure
+	nestingBytes       = 512  // The Go stack for one level of syntax
+	parsedTokenBytes   = 1024 // A token during parsing
+	compiledTokenBytes = 192  // A token in compiled code
+)
+
+// Costs in instructions.
+const (
+	bytesPerInstruction = 64 // To compare, hash or search a string
+	slowInstructions    = 20 // To throw an error or format a number
+)
+
+// LimitExceeded starts the error reply for every limit.
+const LimitExceeded = "ERR script limit exceeded"
+
+// limitError is the panic value that ends a run. A script cannot catch it.
+type limitError string
+
+func (e limitError) Error() string { return string(e) }
+
+func newLimitError(limit int, unit string) limitError {
+	return limitError(fmt.Sprintf("%s: more than %d %s", LimitExceeded, limit, unit))
+}
+
+var (
+	errSource       = newLimitError(maxSource>>10, "KiB of source")
+	errTokens       = newLimitError(maxTokens, "tokens of source")
+	errNesting      = newLimitError(maxNesting, "levels of nesting")
+	errCallDepth    = newLimitError(maxCallDepth, "nested calls")
+	errInstructions = newLimitError(maxInstructions, "instructions")
+	errCommands     = newLimitError(maxCommands, "commands")
+	errMemory       = newLimitError(maxMemory>>20, "MiB of memory")
+	errReply        = newLimitError(maxReply>>20, "MiB of reply")
+)
+
+func checkNesting(depth int) {
+	if depth > maxNesting {
+		panic(errNesting)
+	}
+}
+
+// budget is the memory that concurrent runs share. Every run holds a small reservation. A run that
+// outgrows it waits for a large one, which covers maxMemory. The holder of a large reservation never
+// waits again, so there is no deadlock, and a script's result does not depend on other scripts.
+type budget struct {
+	small chan struct{}
+	large chan struct{}
+}
+
+func newBudget() *budget {
+	return &budget{
+		small: make(chan struct{}, smallRuns),
+		large: make(chan struct{}, largeRuns),
+	}
+}
+
+// reserve waits for a small reservation. The caller must release the meter.
+func (b *budget) reserve() meter {
+	b.small <- struct{}{}
+	return meter{budget: b}
+}
+
+// meter counts the resources of one run or compilation.
+type meter struct {
+	budget       *budget
+	instructions int
+	allocated    int // Above smallMemory only with a large reservation
+}
+
+func (m *meter) release() {
+	if m.allocated > smallMemory {
+		<-m.budget.large
+	}
+	<-m.budget.small
+}
+
+func (m *meter) chargeInstructions(n int) {
+	m.instructions += n
+	if m.instructions > maxInstructions {
+		panic(errInstructions)
+	}
+}
+
+// chargeScan charges for one fast pass over s.
+func (m *meter) chargeScan(s text) { m.chargeInstructions(len(s) / bytesPerInstruction) }
+
+// chargeMemory must precede the allocation, unless its size has a small bound.
+func (m *meter) chargeMemory(bytes int) {
+	if bytes > maxMemory-m.allocated {
+		panic(errMemory)
+	}
+	if m.allocated <= smallMemory && m.allocated+bytes > smallMemory {
+		m.budget.large <- struct{}{}
+	}
+	m.allocated += bytes
+}

@@ -1,0 +1,162 @@
+package script
+
+import (
+	"math/rand/v2"
+	"strconv"
+
+	"unkai/internal/core/resp"
+)
+
+// chunkName is the file name of a script in error messages.
+const chunkName = "user_script"
+
+// machine is the whole mutable state of one run.
+type machine struct {
+	meter
+	frame
+	stack   []value // Arguments, local variables and results
+	deepest int     // The highest nesting whose Go stack has been charged
+
+	throwing bool  // A luaError is unwinding the Go stack
+	thrown   value // Its Lua value
+
+	keys          *table
+	args          *table
+	execute       func(command [][]byte) resp.Value
+	commands      int
+	largestResult int        // In bytes
+	random        *rand.Rand // Nil until first used
+}
+
+// frame describes the current call.
+type frame struct {
+	base     int // Position of the first local variable in the stack
+	upvalues []*cell
+	varargs  []value
+	line     int
+	calls    int // Number of active calls
+	nesting  int // Sum of their functions' nesting
+}
+
+// cell holds a local variable that a closure captures. It takes the variable's place in the stack.
+type cell struct{ value value }
+
+func (*cell) typeName() string { return "upvalue" }
+
+// push may move the stack. Slices of the old stack remain valid for reading.
+func (m *machine) push(values ...value) {
+	m.chargeInstructions(len(values))
+	if need := len(m.stack) + len(values); need > cap(m.stack) {
+		need = max(need, 16)
+		m.chargeMemory(need * slotBytes)
+		m.stack = append(make([]value, 0, 2*need), m.stack...)
+	}
+	m.stack = append(m.stack, values...)
+}
+
+// resize drops values or pushes nils until the stack has the given size.
+func (m *machine) resize(size int) {
+	for len(m.stack) < size {
+		m.push(nil)
+	}
+	m.stack = m.stack[:size]
+}
+
+// remove deletes stack[from:to].
+func (m *machine) remove(from, to int) {
+	m.chargeInstructions(len(m.stack) - to)
+	m.stack = append(m.stack[:from], m.stack[to:]...)
+}
+
+// popFirst drops stack[base:] and returns the first of those values, or nil.
+func (m *machine) popFirst(base int) value {
+	m.resize(base + 1)
+	first := m.stack[base]
+	m.resize(base)
+	return first
+}
+
+// call replaces the arguments in stack[base:] with the results of the callee.
+func (m *machine) call(callee value, origin string, base int) {
+	f, ok := callee.(*function)
+	if !ok {
+		m.failOperand("call", origin, callee)
+	}
+	const callNesting = 3 // Covers this function and a library function
+	caller := m.frame
+	m.calls++
+	if m.calls > maxCallDepth {
+		panic(errCallDepth)
+	}
+	m.nesting += callNesting + f.nesting
+	if m.nesting > m.deepest {
+		m.chargeMemory((m.nesting - m.deepest) * nestingBytes)
+		m.deepest = m.nesting
+	}
+	m.chargeInstructions(1)
+	top := len(m.stack)
+	f.body(m, arguments{m, f, m.stack[base:top:top]})
+	m.remove(base, top)
+	m.frame = caller
+}
+
+// callForValue returns the first result of a call.
+func (m *machine) callForValue(callee value, args ...value) value {
+	base := len(m.stack)
+	m.push(args...)
+	m.call(callee, "", base)
+	return m.popFirst(base)
+}
+
+// luaError is the panic value of an error that a script can catch.
+type luaError struct{}
+
+func (m *machine) throw(v value) {
+	m.chargeInstructions(slowInstructions + m.nesting)
+	m.throwing = true
+	m.thrown = v
+	panic(luaError{})
+}
+
+// try runs f and reports whether it succeeded. If not, the error is in m.thrown.
+func (m *machine) try(f func()) (ok bool) {
+	caller := m.frame
+	size := len(m.stack)
+	defer func() {
+		if m.throwing && recover() != nil {
+			m.throwing = false
+			m.frame = caller
+			m.resize(size)
+		}
+	}()
+	f()
+	return true
+}
+
+// fail throws a message that starts with the current line.
+func (m *machine) fail(message string) {
+	m.chargeMemory(objectBytes + len(message))
+	m.throw(text(chunkName + ":" + strconv.Itoa(m.line) + ": " + message))
+}
+
+// failOperand reports an operand of the wrong type. Its origin is empty, or like "local 'x'".
+func (m *machine) failOperand(action, origin string, v value) {
+	what := "a " + typeOf(v) + " value"
+	if origin != "" {
+		what = origin + " (" + what + ")"
+	}
+	m.fail("attempt to " + action + " " + what)
+}
+
+// describeThrown returns the text of the error reply for an uncaught error.
+func (m *machine) describeThrown() text {
+	switch v := m.thrown.(type) {
+	case text:
+		return "ERR " + v[:min(len(v), maxErrorText)]
+	case *table:
+		if s, ok := v.getText("err"); ok {
+			return s[:min(len(s), maxErrorText)]
+		}
+	}
+	return "ERR unknown error"
+}

@@ -1,0 +1,264 @@
+package script
+
+import "strings"
+
+const maxCaptures = 32
+
+// matcher matches a Lua pattern by backtracking. Every step counts as an instruction.
+// It supports everything except %b, %f and back references.
+type matcher struct {
+	m        *machine
+	subject  text
+	pattern  text
+	plain    bool // The pattern is a literal string
+	anchored bool
+
+	// The latest match
+	start    int
+	end      int
+	captures []span
+}
+
+// span is a capture. Its end is an offset, spanOpen or spanPosition.
+type span struct {
+	start int
+	end   int
+}
+
+const (
+	spanOpen     = -1
+	spanPosition = -2
+)
+
+func newMatcher(args arguments) *matcher {
+	args.m.chargeMemory(objectBytes)
+	p := &matcher{
+		m:       args.m,
+		subject: args.text(0),
+		pattern: args.text(1),
+	}
+	p.anchored = strings.HasPrefix(string(p.pattern), "^")
+	return p
+}
+
+// search finds the first match at or after offset.
+func (p *matcher) search(offset int) bool {
+	p.captures = p.captures[:0]
+	for p.start = offset; p.start <= len(p.subject); p.start++ {
+		switch {
+		case p.plain:
+			p.m.chargeInstructions(1)
+			p.m.chargeScan(p.pattern)
+			if strings.HasPrefix(string(p.subject[p.start:]), string(p.pattern)) {
+				p.end = p.start + len(p.pattern)
+				return true
+			}
+		case p.anchored:
+			return p.match(p.start, p.pattern[1:], 0)
+		case p.match(p.start, p.pattern, 0):
+			return true
+		}
+	}
+	return false
+}
+
+// nextOffset returns where to search after the latest match, which may be empty.
+func (p *matcher) nextOffset() int { return max(p.end, p.start+1) }
+
+// match reports whether the rest of a pattern matches at an offset, and sets p.end if it does.
+func (p *matcher) match(at int, pattern text, depth int) bool {
+	checkNesting(depth)
+	for ; ; at++ {
+		p.m.chargeInstructions(1)
+		switch {
+		case pattern == "" || pattern == "$":
+			p.end = at
+			return pattern == "" || at == len(p.subject)
+		case pattern[0] == '(':
+			return p.openCapture(at, pattern[1:], depth+1)
+		case pattern[0] == ')':
+			return p.closeCapture(at, pattern[1:], depth+1)
+		}
+		class := pattern[:p.measureClass(pattern)]
+		pattern = pattern[len(class):]
+		if pattern != "" && strings.IndexByte("*+-?", pattern[0]) >= 0 {
+			return p.matchRepeated(at, class, pattern[0], pattern[1:], depth+1)
+		}
+		if !p.matchByte(at, class) {
+			return false
+		}
+	}
+}
+
+func (p *matcher) matchRepeated(at int, class text, quantifier byte, rest text, depth int) bool {
+	switch quantifier {
+	case '?':
+		return p.matchByte(at, class) && p.match(at+1, rest, depth) || p.match(at, rest, depth)
+	case '-':
+		for ; !p.match(at, rest, depth); at++ {
+			if !p.matchByte(at, class) {
+				return false
+			}
+		}
+		return true
+	}
+	end := at
+	for p.matchByte(end, class) {
+		end++
+	}
+	if quantifier == '+' {
+		at++
+	}
+	for ; end >= at; end-- {
+		if p.match(end, rest, depth) {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *matcher) openCapture(at int, rest text, depth int) bool {
+	count := len(p.captures)
+	if count == maxCaptures {
+		p.m.fail("too many captures")
+	}
+	if count == cap(p.captures) {
+		p.m.chargeMemory((count + 1) * slotBytes)
+	}
+	p.captures = append(p.captures, span{at, spanOpen})
+	if rest != "" && rest[0] == ')' {
+		p.captures[count].end = spanPosition
+		rest = rest[1:]
+	}
+	if p.match(at, rest, depth) {
+		return true
+	}
+	p.captures = p.captures[:count]
+	return false
+}
+
+func (p *matcher) closeCapture(at int, rest text, depth int) bool {
+	i := len(p.captures) - 1
+	for i >= 0 && p.captures[i].end != spanOpen {
+		i--
+	}
+	if i < 0 {
+		p.m.fail("invalid pattern capture")
+	}
+	p.captures[i].end = at
+	if p.match(at, rest, depth) {
+		return true
+	}
+	p.captures[i].end = spanOpen
+	return false
+}
+
+// measureClass returns the length of the character class that starts a pattern.
+func (p *matcher) measureClass(pattern text) int {
+	switch pattern[0] {
+	case '%':
+		if len(pattern) == 1 {
+			p.m.fail("malformed pattern (ends with '%')")
+		}
+		if c := pattern[1]; c == 'b' || c == 'f' || isDigit(c) {
+			p.m.fail("'" + string(pattern[:2]) + "' is not supported in patterns")
+		}
+		return 2
+	case '[':
+		first := 1 // The first member may be a closing bracket.
+		if strings.HasPrefix(string(pattern), "[^") {
+			first++
+		}
+		for i := first; i < len(pattern); i++ {
+			p.m.chargeInstructions(1)
+			if pattern[i] == '%' {
+				i++
+			} else if pattern[i] == ']' && i > first {
+				return i + 1
+			}
+		}
+		p.m.fail("malformed pattern (missing ']')")
+	}
+	return 1
+}
+
+func (p *matcher) matchByte(at int, class text) bool {
+	p.m.chargeInstructions(len(class))
+	if at >= len(p.subject) {
+		return false
+	}
+	c := p.subject[at]
+	switch class[0] {
+	case '.':
+		return true
+	case '%':
+		return isInClass(c, class[1])
+	case '[':
+		set, negated := strings.CutPrefix(string(class[1:len(class)-1]), "^")
+		return isInSet(c, set) != negated
+	}
+	return c == class[0]
+}
+
+func isInSet(c byte, set string) (found bool) {
+	for set != "" && !found {
+		switch {
+		case len(set) >= 2 && set[0] == '%':
+			found = isInClass(c, set[1])
+			set = set[2:]
+		case len(set) >= 3 && set[1] == '-':
+			found = set[0] <= c && c <= set[2]
+			set = set[3:]
+		default:
+			found = c == set[0]
+			set = set[1:]
+		}
+	}
+	return found
+}
+
+func isDigit(c byte) bool  { return '0' <= c && c <= '9' }
+func isLower(c byte) bool  { return 'a' <= c && c <= 'z' }
+func isLetter(c byte) bool { return isLower(c | caseBit) }
+
+var classes = [256]func(c byte) bool{
+	'a': isLetter,
+	'c': func(c byte) bool { return c < ' ' || c == 0x7f },
+	'd': isDigit,
+	'l': isLower,
+	'p': func(c byte) bool { return '!' <= c && c <= '~' && !isLetter(c) && !isDigit(c) },
+	's': func(c byte) bool { return strings.IndexByte(whitespace, c) >= 0 },
+	'u': func(c byte) bool { return isLetter(c) && !isLower(c) },
+	'w': func(c byte) bool { return isLetter(c) || isDigit(c) },
+	'x': func(c byte) bool { return isDigit(c) || isLetter(c) && c|caseBit <= 'f' },
+	'z': func(c byte) bool { return c == 0 },
+}
+
+// isInClass matches c against %name. An upper-case name selects the complement.
+func isInClass(c, name byte) bool {
+	if contains := classes[name|caseBit]; contains != nil {
+		return contains(c) == isLower(name)
+	}
+	return c == name
+}
+
+// capture returns a capture of the latest match. A pattern without captures yields the whole match.
+func (p *matcher) capture(i int) value {
+	switch {
+	case i == 0 && len(p.captures) == 0:
+		return p.subject[p.start:p.end]
+	case i >= len(p.captures):
+		p.m.fail("invalid capture index")
+	case p.captures[i].end == spanOpen:
+		p.m.fail("unfinished capture")
+	case p.captures[i].end == spanPosition:
+		return number(p.captures[i].start + 1)
+	}
+	return p.subject[p.captures[i].start:p.captures[i].end]
+}
+
+func (p *matcher) pushCaptures() {
+	for i := range max(len(p.captures), 1) {
+		p.m.push(p.capture(i))
+	}
+}

@@ -1,0 +1,212 @@
+package script
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+
+	"unkai/internal/core/resp"
+	"unkai/internal/test/testenv"
+)
+
+var (
+	testKeys = [][]byte{[]byte("k")}
+	testArgs = [][]byte{[]byte("5"), []byte("b")}
+)
+
+// executeFake responds to the tests' commands as an empty Redis does.
+func executeFake(command [][]byte) resp.Value {
+	switch string(command[0]) {
+	case "echo":
+		return resp.Bulk(command[len(command)-1])
+	case "ping":
+		return resp.Status("PONG")
+	case "exists":
+		return resp.Int(0)
+	case "mget":
+		return resp.Array(resp.Null)
+	case "incrby":
+		return resp.Error("ERR value is not an integer or out of range")
+	case "costly":
+		return resp.Error(LimitExceeded)
+	}
+	return resp.Null
+}
+
+func evaluate(e *Engine, source string) (resp.Value, bool) {
+	_, run, err := e.Load([]byte(source))
+	if err != nil {
+		return resp.Error(err.Error()), false
+	}
+	return run(testKeys, testArgs, executeFake)
+}
+
+func readScripts(t testing.TB) (scripts []string) {
+	file, err := os.ReadFile("testdata/scripts.lua")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.SplitSeq(string(file), "\n") {
+		if line != "" && !strings.HasPrefix(line, "--") {
+			scripts = append(scripts, line)
+		}
+	}
+	return scripts
+}
+
+func TestRepliesMatchRedis(t *testing.T) {
+	conn, err := net.Dial("tcp", testenv.StartRedis(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	lines := bufio.NewScanner(conn)
+	e := NewEngine()
+	for _, source := range append(readScripts(t), "local a = 1\n\nlocal b = a .. {}\nreturn b") {
+		if _, err := fmt.Fprintf(conn, "EVAL %q 1 k 5 b\r\nEVAL \"return {ok='END'}\" 0\r\n", source); err != nil {
+			t.Fatal(err)
+		}
+		want := ""
+		for lines.Scan() && lines.Text() != "+END" {
+			want += lines.Text() + "\r\n"
+		}
+		if got, _ := evaluate(e, source); got.String() != want {
+			t.Errorf("%s\n got %q\nwant %q", source, got, want)
+		}
+	}
+}
+
+func TestOutcome(t *testing.T) {
+	const invalid = "-ERR Error compiling script (new function): user_script:"
+	for _, test := range []struct {
+		source string
+		prefix string
+		ok     bool
+	}{
+		{"return redis.error_reply('BAD thing')", "-BAD thing", true},
+		{"error(redis.error_reply('BAD thing'))", "-BAD thing", false},
+		{"error()", "-ERR unknown error", false},
+		{"return redis.call('echo', 0.1)", "$3\r\n0.1", true},
+		{"return redis.call('echo', ('a'):rep(2e6))", "$2000000\r\n", true},
+		{"return {double = 1}", "-ERR scripts cannot return", false},
+		{"return ('a'):find('%b()')", "-ERR user_script:1: '%b' is not supported", false},
+		{"return loadstring", "-ERR user_script:1: Script attempted to access", false},
+		{"\nreturn (", invalid + "2: syntax error near '<eof>'", false},
+		{"while true do local f = function() break end end", invalid + "1: no loop", false},
+		{"goto x", invalid, false},
+		{"\x1bLua", invalid, false},
+	} {
+		if got, ok := evaluate(NewEngine(), test.source); !strings.HasPrefix(got.String(), test.prefix) || ok != test.ok {
+			t.Errorf("%s: got %.200q, %v", test.source, got, ok)
+		}
+	}
+}
+
+func TestRunsShareNoState(t *testing.T) {
+	const source = `
+		local changed = 0
+		local own = {}
+		for _, t in ipairs{KEYS, ARGV, own, redis.call('ping'), redis, math, string, table, cjson} do
+			if t.mark or t[#t] == 'mark' then changed = changed + 1 end
+			pcall(function() t.mark = 1 end)
+			pcall(table.insert, t, 'mark')
+		end
+		local before = math.random()
+		math.randomseed(1)
+		if before == math.random() then changed = changed + 1 end
+		math.randomseed(1)
+		return changed`
+	e := NewEngine()
+	var runs sync.WaitGroup
+	for range 4 {
+		runs.Go(func() {
+			for range 3 {
+				if got, _ := evaluate(e, source); got.String() != ":0\r\n" {
+					t.Errorf("got %q", got)
+				}
+			}
+		})
+	}
+	runs.Wait()
+}
+
+func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
+	e := NewEngine()
+	e.cache = newCache(16 << 10)
+	used := []byte("E0E1F9FABFC9D4800C877A703B823AC0578FF8DB") // "return 1"
+	for i := 1; i < 100; i++ {
+		evaluate(e, fmt.Sprint("return ", i))
+		if e.Lookup(used) == nil || e.cache.size > e.cache.capacity {
+			t.Fatalf("after %d scripts, the cache lost the used script or holds too much: %d bytes", i, e.cache.size)
+		}
+	}
+	if e.Lookup([]byte(hashSource([]byte("return 2")))) != nil {
+		t.Error("the unused script is still cached")
+	}
+	e.Flush()
+	if e.Lookup(used) != nil {
+		t.Error("Flush kept a script")
+	}
+}
+
+func checkNoInternalError(t *testing.T, e *Engine, reply resp.Value) {
+	if strings.HasPrefix(reply.String(), "-"+internalError) {
+		t.Fatal(reply)
+	}
+	if len(e.budget.small)+len(e.budget.large) != 0 {
+		t.Fatal("a reservation was not released")
+	}
+}
+
+func FuzzSource(f *testing.F) {
+	for _, source := range readScripts(f) {
+		f.Add(source)
+	}
+	f.Fuzz(func(t *testing.T, source string) {
+		e := NewEngine()
+		reply, _ := evaluate(e, source)
+		checkNoInternalError(t, e, reply)
+	})
+}
+
+// FuzzLibrary reaches the library directly, because most mutated source does not parse.
+func FuzzLibrary(f *testing.F) {
+	e := NewEngine()
+	_, run, err := e.Load([]byte(`
+		local a, b, n = ARGV[1], ARGV[2], tonumber(ARGV[3])
+		pcall(function() for _ in a:gmatch(b) do end end)
+		for _, library in ipairs{cjson, math, string, table, {tonumber, select, unpack, next}} do
+			for _, f in pairs(library) do
+				pcall(f, a, b, n) pcall(f, a, b, a) pcall(f, a, n, b) pcall(f, n, b) pcall(f, {a, b}, n, b)
+			end
+		end`))
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add("%5.2f %s %1", "^([^%d-]*)().-%s?$", 1.0)
+	f.Add(`{"a":[1,null]}`, "2", -1.0)
+	f.Fuzz(func(t *testing.T, a, b string, n float64) {
+		reply, _ := run(nil, [][]byte{[]byte(a), []byte(b), fmt.Append(nil, n)}, executeFake)
+		checkNoInternalError(t, e, reply)
+	})
+}
+
+func BenchmarkRateLimiter(b *testing.B) {
+	_, run, err := NewEngine().Load([]byte(`
+		local count = redis.call('incr', KEYS[1])
+		if count == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end
+		return {count, redis.call('pttl', KEYS[1])}`))
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		if reply, ok := run(testKeys, testArgs, func([][]byte) resp.Value { return resp.Int(2) }); !ok {
+			b.Fatal(reply)
+		}
+	}
+}

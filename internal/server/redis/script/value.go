@@ -1,0 +1,134 @@
+package script
+
+import (
+	"errors"
+	"math"
+	"strconv"
+	"strings"
+)
+
+// value is a Lua value: nil, boolean, number, text, *table, *function or jsonNull.
+type value interface{ typeName() string }
+
+type (
+	boolean bool
+	number  float64
+	text    string
+)
+
+// function is a Lua closure or a library function.
+type function struct {
+	name    string // For errors about arguments
+	nesting int    // Depth of the body's syntax, which determines its use of the Go stack
+	body    functionBody
+}
+
+// functionBody pushes the results of a call on the machine's stack.
+type functionBody func(m *machine, args arguments)
+
+func (boolean) typeName() string   { return "boolean" }
+func (number) typeName() string    { return "number" }
+func (text) typeName() string      { return "string" }
+func (*table) typeName() string    { return "table" }
+func (*function) typeName() string { return "function" }
+
+func typeOf(v value) string {
+	if v == nil {
+		return "nil"
+	}
+	return v.typeName()
+}
+
+func isTrue(v value) bool { return v != nil && v != boolean(false) }
+
+// toNumber converts a number or a numeric string.
+func (m *machine) toNumber(v value) (number, bool) {
+	if s, ok := v.(text); ok {
+		m.chargeInstructions(len(s))
+		n, ok := parseNumber(string(s))
+		m.chargeMagnitude(n)
+		if ok && (n == 0 || !n.isFinite()) && strings.ContainsAny(string(s), "eE") {
+			m.chargeMagnitude(math.MaxFloat64) // The exponent may have been out of range.
+		}
+		return n, ok
+	}
+	n, ok := v.(number)
+	return n, ok
+}
+
+// toText converts a string or a number.
+func (m *machine) toText(v value) (text, bool) {
+	if n, ok := v.(number); ok {
+		m.chargeInstructions(slowInstructions)
+		return text(n.format(14)), true
+	}
+	s, ok := v.(text)
+	return s, ok
+}
+
+// chargeMagnitude charges for an exact decimal conversion, which is slow for extreme exponents.
+func (m *machine) chargeMagnitude(n number) {
+	_, exponent := math.Frexp(float64(n))
+	m.chargeInstructions(exponent * exponent / 512)
+}
+
+func (m *machine) copyToText(b []byte) text {
+	m.chargeMemory(len(b))
+	return text(b)
+}
+
+func (m *machine) copyToBytes(s text) []byte {
+	m.chargeMemory(len(s))
+	return []byte(s)
+}
+
+const whitespace = " \t\n\v\f\r"
+
+// parseNumber accepts the syntax of C's strtod.
+func parseNumber(s string) (number, bool) {
+	s = strings.Trim(s, whitespace)
+	if strings.Contains(s, "_") {
+		return 0, false
+	}
+	if strings.ContainsAny(s, "xX") && !strings.ContainsAny(s, "pP") {
+		s += "p0"
+	}
+	f, err := strconv.ParseFloat(s, 64)
+	return number(f), err == nil || errors.Is(err, strconv.ErrRange)
+}
+
+// format works like %g in C.
+func (n number) format(digits int) string {
+	s := strconv.FormatFloat(float64(n), 'g', digits, 64)
+	if !n.isFinite() {
+		return strings.ToLower(strings.TrimPrefix(s, "+"))
+	}
+	return s
+}
+
+func (n number) isFinite() bool { return math.Abs(float64(n)) <= math.MaxFloat64 }
+
+// truncate drops the fraction. Out of range, it returns what Redis does on x86-64.
+func (n number) truncate() int64 {
+	if math.Abs(float64(n)) < 1<<63 {
+		return int64(n)
+	}
+	return math.MinInt64
+}
+
+// textBuilder builds a string of unknown length within the memory limit.
+type textBuilder struct {
+	m       *machine
+	builder strings.Builder
+}
+
+func (b *textBuilder) write(s text) {
+	b.m.chargeInstructions(1)
+	if b.builder.Len()+len(s) > b.builder.Cap() {
+		b.m.chargeMemory(2*b.builder.Cap() + len(s)) // The capacity that Grow chooses
+		b.builder.Grow(len(s))
+	}
+	b.builder.WriteString(string(s))
+}
+
+func (b *textBuilder) text() text { return text(b.builder.String()) }
