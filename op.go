@@ -125,6 +125,17 @@ type Op struct {
 	// Limits, if not nil, restricts what the operation may store. The coordinating node sets it, and
 	// it is not sent to other nodes.
 	Limits Limits
+
+	// Placement caches the lookup of Key for all layers of the data path. The router resets it, and
+	// it is not sent to other nodes.
+	Placement Placement
+}
+
+// Placement is the result of looking up a key in one topology.
+type Placement struct {
+	Epoch     Epoch  // Of that topology; 0 if the key has not been looked up
+	Namespace uint32 // 1 + the index of the key's namespace, or 0
+	Hash      uint64
 }
 
 // Limits supplies the limits of a key's namespace at the moment when an operation is applied.

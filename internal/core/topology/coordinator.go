@@ -8,13 +8,13 @@ import (
 // Coordinator returns the first node in the key's order of coordinators for which usable is true, or
 // 0 if there is none. The order holds the route's current replicas, starting with those in the key's
 // home zone. It depends only on the topology, so all routers fail over to the same node.
-func (t *Topology) Coordinator(key []byte, r *Route, usable func(unkai.NodeID) bool) unkai.NodeID {
-	return t.CoordinatorInZone(t.HomeZone(t.Namespace(key)), r, usable)
+func (t *Topology) Coordinator(p Place, usable func(unkai.NodeID) bool) unkai.NodeID {
+	return t.CoordinatorInZone(t.HomeZone(p.Namespace), p.Route, usable)
 }
 
 // PrimaryCoordinator returns the node that coordinates the key while all replicas are up.
-func (t *Topology) PrimaryCoordinator(key []byte, r *Route) unkai.NodeID {
-	return t.Coordinator(key, r, func(unkai.NodeID) bool { return true })
+func (t *Topology) PrimaryCoordinator(p Place) unkai.NodeID {
+	return t.Coordinator(p, func(unkai.NodeID) bool { return true })
 }
 
 // CoordinatorInZone is like Coordinator, but prefers the given zone. An empty zone prefers none.
@@ -34,11 +34,4 @@ func (t *Topology) CoordinatorInZone(zone string, r *Route, usable func(unkai.No
 func (t *Topology) ZoneOf(id unkai.NodeID) string {
 	n, _ := t.Node(id)
 	return n.Zone
-}
-
-// IsLocal reports whether key is served in the zone of each client. Such a key has one coordinator
-// per zone, and its home zone has no effect.
-func (t *Topology) IsLocal(key []byte) bool {
-	ns := t.Namespace(key)
-	return ns != nil && ns.Local
 }

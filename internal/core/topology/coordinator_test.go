@@ -10,7 +10,7 @@ import (
 // coordinatorOrder returns the nodes that coordinate key as one after another fails.
 func coordinatorOrder(top *Topology, key string, r *Route) (order []unkai.NodeID) {
 	for {
-		id := top.Coordinator([]byte(key), r, func(id unkai.NodeID) bool { return !slices.Contains(order, id) })
+		id := top.Coordinator(Place{Route: r, Namespace: top.Namespace([]byte(key))}, func(id unkai.NodeID) bool { return !slices.Contains(order, id) })
 		if id == 0 {
 			return order
 		}
@@ -51,7 +51,7 @@ func TestCoordinatorsStartInTheHomeZone(t *testing.T) {
 		}
 	}
 	key := []byte("b:k")
-	if n := testing.AllocsPerRun(10, func() { top.PrimaryCoordinator(key, top.Route(0)) }); n > 0 {
+	if n := testing.AllocsPerRun(10, func() { top.PrimaryCoordinator(top.Locate(&unkai.Op{Key: key})) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
 }

@@ -77,16 +77,13 @@ func (t *Topology) IsEventual(key []byte) bool {
 
 // KeyQuorum returns R and W for key. An always-writable key needs them only as far as that many
 // nodes are reachable.
-func (t *Topology) KeyQuorum(key []byte) (r, w int) { return t.quorumOf(t.Namespace(key)) }
+func (t *Topology) KeyQuorum(key []byte) (r, w int) { return t.QuorumOf(t.Namespace(key)) }
 
 // MinWriteReplicas returns how many current replicas must store a write to a strong key before it
 // is acknowledged, if the key's namespace requires more than Route.Write. Otherwise it returns 0.
-func (t *Topology) MinWriteReplicas(key []byte, r *Route) int {
-	if !t.HasNamespaces() {
-		return 0
-	}
-	ns := t.Namespace(key)
-	if n := len(r.CurrentReplicas()); ns == nil || n < t.N || ns.W <= r.Write.Current.Required {
+func (t *Topology) MinWriteReplicas(p Place) int {
+	ns, r := p.Namespace, p.Route
+	if ns == nil || len(r.CurrentReplicas()) < t.N || ns.W <= r.Write.Current.Required {
 		return 0
 	}
 	return ns.W

@@ -137,7 +137,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	if pos, found := t.findPrefix(prefix); found {
 		prev, ns = &t.Namespaces[pos], t.Namespaces[pos]
 	} else {
-		ns.R, ns.W = t.quorumOf(prev)
+		ns.R, ns.W = t.QuorumOf(prev)
 		ns.ClusterQuorum = t.FeatureLevel() >= settingsLevel && (prev == nil || prev.ClusterQuorum)
 		ns.Siblings = prev != nil && prev.Siblings && u.R == 0 && u.W == 0
 	}
@@ -193,7 +193,7 @@ func (t *Topology) RemoveNamespace(prefix []byte, now int64) (Topology, error) {
 		next.fenceEvictions(&t.Namespaces[pos], parent)
 		return next, nil
 	}
-	r, w := t.quorumOf(parent)
+	r, w := t.QuorumOf(parent)
 	return next.startModeChange(pos, &t.Namespaces[pos], ModeChange{R: r, W: w, Removed: true, Deadline: now + modeChangeTimeout})
 }
 
@@ -237,7 +237,7 @@ func (t *Topology) startModeChange(pos int, prev *Namespace, c ModeChange) (Topo
 		return Topology{}, ErrMigrating
 	}
 	ns := &t.Namespaces[pos]
-	ns.R, ns.W = t.quorumOf(prev)
+	ns.R, ns.W = t.QuorumOf(prev)
 	ns.Change, t.ModeEpoch = &c, t.Epoch
 	return *t, nil
 }
@@ -330,8 +330,9 @@ func (t *Topology) parentNamespace(prefix []byte) (out *Namespace) {
 	return out
 }
 
-// quorumOf returns R and W of ns, or the cluster's if ns is nil.
-func (t *Topology) quorumOf(ns *Namespace) (r, w int) {
+// QuorumOf returns R and W of ns, or the cluster's if ns is nil.
+// QuorumOf returns R and W for a namespace, which may be nil.
+func (t *Topology) QuorumOf(ns *Namespace) (r, w int) {
 	if ns == nil {
 		return t.R, t.W
 	}

@@ -261,7 +261,7 @@ func TestModeChange(t *testing.T) {
 		before := c.top.Namespace(item)
 		next := mustSeal(t)(c.step(&c.top))
 		ns := next.Namespace(item)
-		if r, w := c.top.quorumOf(before); ns == nil || ns.Change == nil || ns.R != r || ns.W != w || ns.Change.Deadline != 5+modeChangeTimeout {
+		if r, w := c.top.QuorumOf(before); ns == nil || ns.Change == nil || ns.R != r || ns.W != w || ns.Change.Deadline != 5+modeChangeTimeout {
 			t.Errorf("%s: got pending namespace %+v, previously %+v", name, ns, before)
 			continue
 		}
@@ -288,7 +288,7 @@ func TestModeChange(t *testing.T) {
 			t.Errorf("%s: after cancelling, got %+v, want %+v", name, cancelled.Namespaces, c.top.Namespaces)
 		}
 		done := mustSeal(t)(next.CommitModeChange(keyCounts(&next, 0)))
-		if r, w := done.quorumOf(done.Namespace(item)); done.ChangingNamespace() != nil || done.Route(0).Epoch != done.Epoch || c.r > 0 && (r != c.r || w != c.w) {
+		if r, w := done.QuorumOf(done.Namespace(item)); done.ChangingNamespace() != nil || done.Route(0).Epoch != done.Epoch || c.r > 0 && (r != c.r || w != c.w) {
 			t.Errorf("%s: it became %+v", name, done.Namespaces)
 		}
 		if c.r == 0 && done.Namespaces != nil {

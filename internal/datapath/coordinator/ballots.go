@@ -77,7 +77,7 @@ func (s *stripe) ownsKey(hash uint64, e unkai.Epoch, local register.State) bool 
 // precedes this one, or the proposer of the local record unless it is a replica that is down. A blind
 // write is safe either way, but a rival could leave it in doubt.
 func (c *Coordinator) mayHaveRival(r *round) bool {
-	if !r.isPrimary && !c.isCoordinator(r.key, r.route) {
+	if !r.isPrimary && !c.isCoordinator(r.key, &r.placement) {
 		return true
 	}
 	rec := &r.call.Found.Record

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -257,13 +256,13 @@ const (
 	minPrefetch  = 4 // Smallest group worth prefetching
 )
 
-// prefetchRecords hashes the next keys and prefetches their stripes and records.
+// prefetchRecords locates the next keys and prefetches their records.
 func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
+	top := c.cfg.Topology()
 	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
-		hash := c.space.Hash(ops[i].Key)
-		w.locations[i] = store.Location{Bucket: c.space.Bucket(hash), Hash: hash, Key: ops[i].Key}
-		store.PrefetchLine(unsafe.Pointer(c.stripeFor(hash)))
+		place := top.Locate(&ops[i])
+		w.locations[i] = store.Location{Bucket: place.Bucket, Hash: ops[i].Placement.Hash, Key: ops[i].Key}
 	}
 	if c.cfg.Prefetch != nil && len(ops) >= minPrefetch {
 		c.cfg.Prefetch(w.locations[:len(ops)])

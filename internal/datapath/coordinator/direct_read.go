@@ -17,13 +17,13 @@ import (
 // if the read needs a round, for example because it changes the item or the epoch is stale.
 func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	top := c.cfg.Topology()
-	bucket := c.space.Bucket(t.hash)
-	route := top.Route(bucket)
+	place := top.Locate(t.op)
+	route := place.Route
 	if len(route.Members) > 1 || route.Members[0] != c.cfg.Self {
 		return c.startQuorumRead(w, t, route)
 	}
 	call := w.call
-	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, bucket, t.hash, t.op.Key, false
+	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, place.Bucket, t.hash, t.op.Key, false
 	call.Access, call.Buf, call.Done, call.Tag = accessTime(t.op, w.now), w.batch.Values, w, t.index
 	if !w.readLocalWithinBudget(call, t.op.Quota) {
 		w.call = new(replica.Call) // The replica owns call until it responds
@@ -149,7 +149,7 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 	defer q.release()
 	withItem := q.votes.Yes & q.wantItem
 	if !q.isChosen() || withItem == 0 || q.fenced {
-		return c.redirectToCoordinator(w, t, q.route)
+		return c.redirectToCoordinator(w, t)
 	}
 	call := &q.requests[bits.TrailingZeros64(uint64(withItem))].Call
 	if v := call.Found.Record.Item.Value; len(v) > 0 && !t.op.NoValue {
@@ -163,14 +163,15 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
 // coordinator, and reports whether it did. A round here would contend with the coordinator's
 // rounds.
-func (c *Coordinator) redirectToCoordinator(w *worker, t *task, route *topology.Route) bool {
-	return !c.isCoordinator(t.op.Key, route) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
+func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
+	return !c.isCoordinator(t.op.Key, &t.op.Placement) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
 }
 
 // isCoordinator reports whether this node currently coordinates the key.
-func (c *Coordinator) isCoordinator(key []byte, route *topology.Route) bool {
+func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
+	top := c.cfg.Topology()
 	isUp := func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isAlive(id) }
-	return c.cfg.Topology().Coordinator(key, route, isUp) == c.cfg.Self
+	return top.Coordinator(top.LocateKey(key, cache), isUp) == c.cfg.Self
 }
 
 // retryQuorumRead contacts the remaining members after the first ones disagreed or failed. It
@@ -182,5 +183,5 @@ func (c *Coordinator) retryQuorumRead(q *quorumCall) bool {
 	// If the coordinator's own replica is stale, it reads the key in a round, which repairs it.
 	missing, _ := q.missingValue()
 	q.reopen()
-	return !c.readUnsentMembers(q, missing && !c.isCoordinator(q.task.op.Key, q.route))
+	return !c.readUnsentMembers(q, missing && !c.isCoordinator(q.task.op.Key, &q.task.op.Placement))
 }

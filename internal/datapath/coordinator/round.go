@@ -28,6 +28,7 @@ type round struct {
 	maxRejected unkai.Ballot // Highest ballot that caused a rejection
 	taskLimit   int          // Maximum tasks per round; 0 means maxTasksPerRound
 	top         *topology.Topology
+	placement   unkai.Placement
 	route       *topology.Route
 	self        int   // This node's index in route.Members, or -1
 	isPrimary   bool  // This node is first in the key's order of coordinators
@@ -88,6 +89,7 @@ func (c *Coordinator) joinRound(s *stripe, t *task) *round {
 	}
 	r = c.roundPool.Get().(*round)
 	r.c, r.hash, r.key = c, t.hash, append(r.key[:0], t.op.Key...)
+	r.placement = t.op.Placement
 	r.queueHead, r.queueTail = t, t
 	r.next, s.rounds = s.rounds, r
 	s.numRounds.Add(1)

@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -59,22 +60,29 @@ func (r *round) wakeLeader() {
 	}
 }
 
+// adoptTopology makes the round use the current topology.
+func (r *round) adoptTopology() topology.Place {
+	r.top = r.c.cfg.Topology()
+	place := r.top.LocateKey(r.key, &r.placement)
+	r.route = place.Route
+	r.minReplicas = r.top.MinWriteReplicas(place)
+	r.self = r.c.selfIndex(r.route)
+	return place
+}
+
 func (c *Coordinator) readLocal(w *worker, r *round) bool {
-	bucket := c.space.Bucket(r.hash)
-	r.step = stepLocalRead
-	r.top, r.now = c.cfg.Topology(), w.currentTime()
-	r.route = r.top.Route(bucket)
-	r.minReplicas = r.top.MinWriteReplicas(r.key, r.route)
+	place := r.adoptTopology()
+	r.step, r.now = stepLocalRead, w.currentTime()
 	if r.tries == 0 {
 		r.timings = timings{startedAt: r.now}
 	}
 	call := &r.call
-	if r.self = c.selfIndex(r.route); r.self < 0 {
+	if r.self < 0 {
 		call.Status, call.Err = replica.Failed, ErrNotReplica
 		return true
 	}
-	r.isPrimary = r.hasSingleReplica() || r.top.PrimaryCoordinator(r.key, r.route) == c.cfg.Self
-	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = r.route.Epoch, bucket, r.hash, r.key, false
+	r.isPrimary = r.hasSingleReplica() || r.top.PrimaryCoordinator(place) == c.cfg.Self
+	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = r.route.Epoch, place.Bucket, r.hash, r.key, false
 	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
 	s := c.stripeFor(r.hash)
 	s.Lock()
@@ -476,11 +484,9 @@ func (c *Coordinator) retryBackoff(r *round) time.Duration {
 // if this node is no longer a replica of the key, because no other node knows of the proposal.
 func (c *Coordinator) retryPrepare(w *worker, r *round) bool {
 	r.reclaimTasks()
-	r.top, r.now = c.cfg.Topology(), c.cfg.Now()
-	r.route = r.top.Route(r.call.Bucket)
-	r.minReplicas = r.top.MinWriteReplicas(r.key, r.route)
+	r.adoptTopology()
+	r.now = c.cfg.Now()
 	r.proposer.Epoch = r.route.Epoch
-	r.self = c.selfIndex(r.route)
 	return c.sendPrepare(w, r)
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
-	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
@@ -60,7 +59,6 @@ type Config struct {
 // must not be shared.
 type Coordinator struct {
 	cfg        Config
-	space      ring.Space
 	batches    sync.Pool
 	buckets    []bucketState
 	watch      peerWatch
@@ -112,7 +110,7 @@ func New(cfg Config) *Coordinator {
 		cfg.Silence = func(unkai.NodeID) (time.Duration, bool) { return 0, false }
 	}
 	top := cfg.Topology()
-	c := &Coordinator{cfg: cfg, space: top.Space(), buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets)}
+	c := &Coordinator{cfg: cfg, buckets: make([]bucketState, top.Buckets), watermarks: make([]watermarkState, top.Buckets)}
 	c.order.current.Store(newCoordinatorOrder(top))
 	c.running.waiterSlot = make(chan struct{}, 1)
 	c.batches.New = func() any { return newBatch(c) }

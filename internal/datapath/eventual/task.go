@@ -65,9 +65,7 @@ func newTask(bt *batch) *task {
 
 func (t *task) startOp(op *unkai.Op, result *unkai.Result) {
 	t.reset()
-	c := t.batch.coord
-	t.op, t.result, t.hash = op, result, c.space.Hash(op.Key)
-	t.bucket = c.space.Bucket(t.hash)
+	t.op, t.result = op, result
 	t.resolveRoute()
 }
 
@@ -75,10 +73,10 @@ func (t *task) startOp(op *unkai.Op, result *unkai.Result) {
 // not a replica fails the operation unless all replicas are unreachable.
 func (t *task) resolveRoute() {
 	bt, c := t.batch, t.batch.coord
-	t.route = bt.top.Route(t.bucket)
-	t.readQuorum, t.writeQuorum = bt.top.KeyQuorum(t.op.Key)
-	ns := bt.top.Namespace(t.op.Key)
-	t.home, t.isLocal = bt.top.HomeZone(ns), ns != nil && ns.Local
+	place := bt.top.Locate(t.op)
+	t.hash, t.bucket, t.route = t.op.Placement.Hash, place.Bucket, place.Route
+	t.readQuorum, t.writeQuorum = bt.top.QuorumOf(place.Namespace)
+	t.home, t.isLocal = bt.top.HomeZone(place.Namespace), place.IsLocal()
 	t.localStore, t.trustsLocalRecord = c.cfg.Local, t.canTrustLocalRecord()
 	if slices.Contains(t.route.Members, c.cfg.Self) {
 		return
@@ -428,7 +426,7 @@ func (t *task) publishResult() {
 }
 
 func (t *task) wantsSiblings() bool {
-	ns := t.batch.top.Namespace(t.op.Key)
+	ns := t.batch.top.Locate(t.op).Namespace
 	return t.op.Siblings || ns != nil && ns.Siblings && !t.op.Meta
 }
 

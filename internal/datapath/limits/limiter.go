@@ -31,7 +31,7 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// Limiter enforces the namespace limits. It implements unkai.Limits and is safe for concurrent use.
+// Limiter enforces the namespace limits. It is safe for concurrent use.
 type Limiter struct {
 	cfg  Config
 	wake wait.Signal
@@ -60,6 +60,7 @@ type Limiter struct {
 type plan struct {
 	top       *topology.Topology
 	hasLimits bool
+	limits    []namespaceLimits // One for each of top.Namespaces
 	caches    []*topology.Namespace
 	sized     []*topology.Namespace // Namespaces with MaxBytes
 	targets   map[string]*target    // One for each of sized, by prefix
@@ -79,29 +80,43 @@ const unlimited = math.MaxInt64 / 2
 // Evictions returns the number of keys that this node has evicted.
 func (l *Limiter) Evictions() int64 { return l.evictions.Load() }
 
+// namespaceLimits implements unkai.Limits for the keys of one namespace.
+type namespaceLimits struct {
+	*Limiter
+	top *topology.Topology
+	ns  *topology.Namespace
+}
+
+// currentNamespace returns the namespace of key. It looks the key up only after a topology change.
+func (l *namespaceLimits) currentNamespace(key []byte) *topology.Namespace {
+	if top := l.cfg.Topology(); top != l.top {
+		return top.Namespace(key)
+	}
+	return l.ns
+}
+
 // MaxExpiry implements unkai.Limits.
-func (l *Limiter) MaxExpiry(key []byte) int64 {
-	if ns := l.cfg.Topology().Namespace(key); ns != nil && ns.MaxTTL != 0 {
+func (l *namespaceLimits) MaxExpiry(key []byte) int64 {
+	if ns := l.currentNamespace(key); ns != nil && ns.MaxTTL != 0 {
 		return l.cfg.Now() + ns.MaxTTL
 	}
 	return 0
 }
 
 // AdmitGrowth implements unkai.Limits.
-func (l *Limiter) AdmitGrowth(key []byte, bytes int) error {
-	top := l.cfg.Topology()
-	ns := top.Namespace(key)
+func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
+	ns := l.currentNamespace(key)
 	if ns == nil || ns.MaxBytes == 0 {
 		return nil
 	}
-	if used, share := l.measure(top, ns); used+int64(bytes) > share {
+	if used, share := l.measure(l.top, ns); used+int64(bytes) > share {
 		return namespaceFullError{ns: ns, awaitsEviction: ns.Evict && int64(bytes) <= share}
 	}
 	return nil
 }
 
 // IsEvictable implements unkai.Limits.
-func (l *Limiter) IsEvictable(key []byte) bool { return l.cfg.Topology().IsEvictable(key) }
+func (l *namespaceLimits) IsEvictable(key []byte) bool { return l.cfg.Topology().IsEvictable(key) }
 
 // measure returns the size of a namespace on this node, and this node's share of its MaxBytes. The
 // share is unlimited until all buckets are counted, because a part of them is a poor sample.
@@ -148,6 +163,9 @@ func (l *Limiter) currentPlan() *plan {
 		return prev
 	}
 	p := newPlan(top, l.cfg.Self, prev)
+	for i := range top.Namespaces {
+		p.limits = append(p.limits, namespaceLimits{l, top, &top.Namespaces[i]})
+	}
 	l.plan.Store(p)
 	if p.hasLimits {
 		l.wake.Notify()

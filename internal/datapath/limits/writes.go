@@ -64,14 +64,15 @@ func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth, cacheGrowth int
 			continue
 		}
 		growth += maxGrowth(op)
-		ns := p.top.Namespace(op.Key)
+		ns := p.top.Locate(op).Namespace
 		if !hasLimits(ns) {
 			continue
 		}
 		if ns.Evict {
 			cacheGrowth += maxGrowth(op)
 		}
-		if op.Limits = l; ns.MaxBytes == 0 || maxGrowth(op) == 0 {
+		op.Limits = &p.limits[op.Placement.Namespace-1]
+		if ns.MaxBytes == 0 || maxGrowth(op) == 0 {
 			continue
 		}
 		used, share := l.measure(p.top, ns)
@@ -173,7 +174,7 @@ func (c *limitedCoordinator) handleRejections(p *plan, b *unkai.Batch, first int
 	var removals unkai.Batch
 	for _, r := range rejected {
 		if op := &b.Ops[r.index]; command.IsBlindWrite(op) && !r.isOverwritten && p.top.IsEvictable(op.Key) {
-			*removals.Add() = unkai.Op{Kind: unkai.Delete, Key: op.Key, Evict: true, Limits: c.Limiter}
+			*removals.Add() = unkai.Op{Kind: unkai.Delete, Key: op.Key, Evict: true, Limits: op.Limits}
 		}
 	}
 	runAll(c.next.Do, &removals) // If a removal fails too, the client still gets the error of its set.

@@ -76,9 +76,9 @@ func (r *Router) canReadDirectly(reads []unkai.Op) bool {
 // isAllLocal reports whether the local coordinator can run ops without a fanout. Their keys must
 // have one consistency mode, because the dispatcher waits at each change of mode.
 func (r *Router) isAllLocal(top *topology.Topology, ops []unkai.Op, readOnly, direct bool) bool {
-	eventual := top.IsEventual(ops[0].Key)
+	eventual := top.Locate(&ops[0]).IsEventual
 	for i := range ops {
-		if i > 0 && top.IsEventual(ops[i].Key) != eventual {
+		if i > 0 && top.Locate(&ops[i]).IsEventual != eventual {
 			return false
 		}
 		if (eventual || !direct) && r.pickNode(top, &ops[i], nil, readOnly, r.alive) != r.cfg.Self {
@@ -91,7 +91,7 @@ func (r *Router) isAllLocal(top *topology.Topology, ops []unkai.Op, readOnly, di
 // distanceAllowance returns the time that a batch gets in addition to Config.Timeout: one hop more
 // than its coordinators get. The replicas of one key represent the distances between the zones.
 func (r *Router) distanceAllowance(op *unkai.Op) time.Duration {
-	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * r.farthestReplica(r.cfg.Topology(), op.Key)
+	return (replica.HopRoundTrips + coordinator.TimeoutRoundTrips) * r.farthestReplica(r.cfg.Topology().Locate(op))
 }
 
 // sortOps orders a group's operations as in the batch, but with the always-writable keys first.
@@ -104,7 +104,7 @@ func (gr *group) sortOps(top *topology.Topology) {
 	var strong []int
 	eventual := gr.ops[:0]
 	for _, i := range gr.ops {
-		if top.IsEventual(gr.fanout.batch.Ops[i].Key) {
+		if top.Locate(&gr.fanout.batch.Ops[i]).IsEventual {
 			eventual = append(eventual, i)
 		} else {
 			strong = append(strong, i)

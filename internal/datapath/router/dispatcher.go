@@ -80,7 +80,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 	first, deadline := len(b.Results), time.Time{}
 	for len(b.Results) < len(b.Ops) && (len(b.Results) == first || b.Room == 0 || len(b.Values) < b.Room) {
 		start := len(b.Results)
-		ns := top.Namespace(b.Ops[start].Key)
+		ns := top.Locate(&b.Ops[start]).Namespace
 		if ns != nil && ns.Change != nil && !command.IsReadOnly(&b.Ops[start]) {
 			if deadline.IsZero() {
 				deadline = time.Now().Add(modeChangeTimeout)
@@ -93,7 +93,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 		}
 		mode, end := top.Mode(ns), start+1
 		for end < len(b.Ops) {
-			if ns := top.Namespace(b.Ops[end].Key); top.Mode(ns) != mode || ns != nil && ns.Change != nil {
+			if ns := top.Locate(&b.Ops[end]).Namespace; top.Mode(ns) != mode || ns != nil && ns.Change != nil {
 				break
 			}
 			end++

@@ -11,21 +11,20 @@ import (
 )
 
 // pickEventualNode returns the node for an operation on an always-writable key, even for a read: the
-// first live coordinator, or with nearby the replica that serves this zone. Without a live replica it
+// first live coordinator, or for a local key the replica that serves this zone. Without a live replica it
 // returns the first live fallback node. It skips the nodes in tried and returns 0 if none is left.
-func (r *Router) pickEventualNode(top *topology.Topology, key []byte, nearby bool, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
-	b := r.space.Bucket(r.space.Hash(key))
+func (r *Router) pickEventualNode(top *topology.Topology, place topology.Place, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
 	usable := func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }
 	var id unkai.NodeID
-	if nearby {
-		id = r.pickNearbyReplica(top, top.Route(b), usable)
+	if place.IsLocal() {
+		id = r.pickNearbyReplica(top, place.Route, usable)
 	} else {
-		id = top.Coordinator(key, top.Route(b), usable)
+		id = top.Coordinator(place, usable)
 	}
 	if id != 0 {
 		return id
 	}
-	if fallbacks := top.Fallbacks(b, 1, usable); len(fallbacks) > 0 {
+	if fallbacks := top.Fallbacks(place.Bucket, 1, usable); len(fallbacks) > 0 {
 		return fallbacks[0]
 	}
 	return 0
@@ -37,14 +36,14 @@ func (f *fanout) isFullEverywhere(top *topology.Topology, i int, next unkai.Node
 	if !errors.Is(f.batch.Results[i].Err, store.ErrFull) {
 		return false
 	}
-	return !slices.Contains(f.router.routeOf(top, f.batch.Ops[i].Key).Members, next)
+	return !slices.Contains(top.Locate(&f.batch.Ops[i]).Route.Members, next)
 }
 
 // extendForFailover extends the deadline by half the timeout, once per batch, if the failed group
 // has operations on always-writable keys. Detecting the failure may have used up the timeout.
 func (f *fanout) extendForFailover(gr *group) {
 	top := f.router.cfg.Topology()
-	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.IsEventual(f.batch.Ops[i].Key) }) {
+	if !f.extended && slices.ContainsFunc(gr.ops, func(i int) bool { return top.Locate(&f.batch.Ops[i]).IsEventual }) {
 		f.deadline, f.extended = f.deadline.Add(f.router.cfg.Timeout/2), true
 	}
 }

@@ -242,8 +242,8 @@ func (f *fanout) sleepBackoff() {
 func (f *fanout) pickNode(top *topology.Topology, i int) unkai.NodeID {
 	switch op := &f.batch.Ops[i]; {
 	case f.isHedge:
-		return f.router.pickNearbyReplica(top, f.router.routeOf(top, op.Key), func(id unkai.NodeID) bool { return f.router.isUsable(id, f.tried[i], f.isAlive) })
-	case f.direct && len(f.tried[i]) == 0 && !top.IsEventual(op.Key):
+		return f.router.pickNearbyReplica(top, top.Locate(op).Route, func(id unkai.NodeID) bool { return f.router.isUsable(id, f.tried[i], f.isAlive) })
+	case f.direct && len(f.tried[i]) == 0 && !top.Locate(op).IsEventual:
 		return f.router.cfg.Self
 	default:
 		return f.router.pickNode(top, op, f.tried[i], f.readOnly, f.isAlive)
@@ -369,7 +369,7 @@ func (gr *group) sendRequest() {
 	gr.isProbe = false
 	for _, i := range gr.ops {
 		op := &gr.fanout.batch.Ops[i]
-		if len(op.Beside) > 0 && !top.IsEventual(op.Key) { // A strong key has no siblings
+		if len(op.Beside) > 0 && !top.Locate(op).IsEventual { // A strong key has no siblings
 			single := *op
 			single.Beside, op = nil, &single
 		}
@@ -382,7 +382,7 @@ func (gr *group) sendRequest() {
 				gr.Body, gr.isProbe = appendClockProbe(gr.Body[:0]), true
 				break
 			}
-			deadline, gr.expiresAt = gr.requestDeadline(top, op.Key)
+			deadline, gr.expiresAt = gr.requestDeadline(top.Locate(op))
 		}
 		attempt := *op
 		attempt.Attempt = gr.fanout.attemptID(top, i)

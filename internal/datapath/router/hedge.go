@@ -26,12 +26,12 @@ func (gr *group) hedgeDelay(top *topology.Topology) time.Duration {
 	}
 	var fetchTime time.Duration
 	for _, i := range gr.ops {
-		key := f.batch.Ops[i].Key
-		if !top.IsEventual(key) {
+		place := top.Locate(&f.batch.Ops[i])
+		if !place.IsEventual {
 			return 0
 		}
-		if readQuorum, _ := top.KeyQuorum(key); readQuorum > 1 && fetchTime == 0 {
-			fetchTime = f.router.farthestReplica(top, key)
+		if readQuorum, _ := top.QuorumOf(place.Namespace); readQuorum > 1 && fetchTime == 0 {
+			fetchTime = f.router.farthestReplica(place)
 		}
 	}
 	return distance.HedgeDelay(f.router.cfg.Network.RoundTrip(gr.to) + fetchTime)

@@ -53,7 +53,8 @@ func (r *Router) assignQuotas(top *topology.Topology, b *unkai.Batch) (last int)
 		}
 		isWrite, mayBeWritten := !command.IsReadOnly(op), false
 		if hasWrites = hasWrites || isWrite; hasWrites {
-			hash := r.space.Hash(op.Key)
+			top.Locate(op)
+			hash := op.Placement.Hash
 			word, bit := &written[hash>>6%32], uint64(1)<<(hash%64)
 			if mayBeWritten = *word&bit != 0; isWrite {
 				*word |= bit

@@ -14,7 +14,7 @@ func isRetryable(top *topology.Topology, op *unkai.Op) bool {
 	switch {
 	case command.IsReadOnly(op):
 		return true
-	case top.IsEventual(op.Key):
+	case top.Locate(op).IsEventual:
 		return needsDeadline(top, op)
 	}
 	return isAtMostOnce(top, op)
@@ -24,7 +24,7 @@ func isRetryable(top *topology.Topology, op *unkai.Op) bool {
 // can be retried once the first node can no longer start it. The client is still waiting, so the
 // retry may be ordered after other clients' writes.
 func needsDeadline(top *topology.Topology, op *unkai.Op) bool {
-	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.IsEventual(op.Key)
+	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.Locate(op).IsEventual
 }
 
 // isAtMostOnce reports whether op takes effect at most once, however often it is sent. That holds

@@ -11,7 +11,6 @@ import (
 	"unkai"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/quorum"
-	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/activity"
@@ -25,7 +24,6 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // shared.
 type Router struct {
 	cfg         Config
-	space       ring.Space
 	alive       func(unkai.NodeID) bool
 	running     atomic.Int64
 	uncounted   atomic.Int64 // Running operations that do not count against MaxRunning
@@ -65,7 +63,7 @@ var (
 	errNoReplica = errors.New("none of the key's replicas can be reached, or none completed the operation in time")
 )
 
-// New returns a Router. The cluster's hash space must not change afterwards.
+// New returns a Router.
 func New(cfg Config) *Router {
 	if cfg.SlowLog == nil {
 		cfg.SlowLog = new(activity.SlowLog)
@@ -73,7 +71,7 @@ func New(cfg Config) *Router {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
-	r := &Router{cfg: cfg, space: cfg.Topology().Space(), alive: func(id unkai.NodeID) bool { return cfg.Network.IsAlive(id) }}
+	r := &Router{cfg: cfg, alive: func(id unkai.NodeID) bool { return cfg.Network.IsAlive(id) }}
 	r.lastWriteID.Store(cfg.Rand())
 	return r
 }
@@ -124,6 +122,9 @@ func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Backg
 
 // runBatch completes at least one pending operation of a batch that Do has admitted.
 func (r *Router) runBatch(b *unkai.Batch) {
+	for i := len(b.Results); i < len(b.Ops); i++ {
+		b.Ops[i].Placement.Epoch = 0 // The caller may have changed the key
+	}
 	top := r.cfg.Topology()
 	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self && len(b.Held) == 0 {
 		clearQuotas(b.Ops[len(b.Results):]) // The cluster may have shrunk since the previous call
@@ -137,24 +138,24 @@ func (r *Router) runBatch(b *unkai.Batch) {
 // many such keys.
 func (r *Router) IsDistant(key []byte) bool {
 	top := r.cfg.Topology()
-	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top, key))
+	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top.LocateKey(key, new(unkai.Placement))))
 }
 
 // pickNode returns the node to send op to, skipping those in tried. That is this node if it is a
 // replica and this is the first try of a read-only batch. Otherwise it is the key's first live
 // coordinator, or else the first that appears down. It returns 0 if none is left.
 func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, readOnly bool, alive func(unkai.NodeID) bool) unkai.NodeID {
-	if top.IsEventual(op.Key) {
-		return r.pickEventualNode(top, op.Key, top.IsLocal(op.Key), tried, alive)
+	place := top.Locate(op)
+	if place.IsEventual {
+		return r.pickEventualNode(top, place, tried, alive)
 	}
-	route := r.routeOf(top, op.Key)
-	if readOnly && len(tried) == 0 && slices.Contains(route.CurrentReplicas(), r.cfg.Self) {
+	if readOnly && len(tried) == 0 && slices.Contains(place.Route.CurrentReplicas(), r.cfg.Self) {
 		return r.cfg.Self
 	}
-	if id := top.Coordinator(op.Key, route, func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }); id != 0 {
+	if id := top.Coordinator(place, func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }); id != 0 {
 		return id
 	}
-	return top.Coordinator(op.Key, route, func(id unkai.NodeID) bool { return !slices.Contains(tried, id) })
+	return top.Coordinator(place, func(id unkai.NodeID) bool { return !slices.Contains(tried, id) })
 }
 
 // isUsable reports whether a node is up and not in tried.
@@ -162,12 +163,8 @@ func (r *Router) isUsable(id unkai.NodeID, tried []unkai.NodeID, alive func(unka
 	return !slices.Contains(tried, id) && (id == r.cfg.Self || alive(id))
 }
 
-func (r *Router) routeOf(top *topology.Topology, key []byte) *topology.Route {
-	return top.Route(r.space.Bucket(r.space.Hash(key)))
-}
-
 // farthestReplica returns the round trip to the farthest replica of a key.
-func (r *Router) farthestReplica(top *topology.Topology, key []byte) time.Duration {
-	members := r.routeOf(top, key).Members
+func (r *Router) farthestReplica(place topology.Place) time.Duration {
+	members := place.Route.Members
 	return distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.RoundTrip)
 }

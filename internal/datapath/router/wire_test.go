@@ -36,7 +36,7 @@ func TestOpRoundTrip(t *testing.T) {
 	v := reflect.ValueOf(&op).Elem()
 	for i := range v.NumField() {
 		switch f := v.Field(i); f.Kind() {
-		case reflect.Interface: // Limits is local to a process.
+		case reflect.Interface, reflect.Struct: // Limits and Placement are local to a process.
 		case reflect.Bool:
 			f.SetBool(true)
 		case reflect.Slice:

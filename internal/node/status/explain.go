@@ -29,7 +29,7 @@ func (s *Reporter) Locate(key []byte) (api.Location, error) {
 	r := top.Route(bucket)
 	out := api.Location{Key: string(key), Hash: fmt.Sprintf("%016x", hash), Bucket: int(bucket), Epoch: uint32(r.Epoch)}
 	zone := top.HomeZone(top.Namespace(key))
-	if top.IsLocal(key) {
+	if ns := top.Namespace(key); ns != nil && ns.Local {
 		zone = top.ZoneOf(s.Self)
 	}
 	if id := top.CoordinatorInZone(zone, r, s.Members.IsReachable); id != 0 {

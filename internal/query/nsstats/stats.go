@@ -37,8 +37,8 @@ type Report struct {
 	CountedAt int64 `json:"counted"`
 }
 
-func prefixOf(top *topology.Topology, key []byte) []byte {
-	if ns := top.Namespace(key); ns != nil {
+func prefixOf(ns *topology.Namespace) []byte {
+	if ns != nil {
 		return ns.Prefix
 	}
 	return nil
@@ -67,7 +67,7 @@ func (t *traffic) countersFor(top *topology.Topology, prefix []byte) *opCounters
 		maps.Copy(next, *m)
 	}
 	maps.DeleteFunc(next, func(prefix string, _ *opCounters) bool {
-		return prefix != "" && string(prefixOf(top, []byte(prefix))) != prefix
+		return prefix != "" && string(prefixOf(top.Namespace([]byte(prefix)))) != prefix
 	})
 	c := next[string(prefix)]
 	if c == nil {
@@ -81,11 +81,11 @@ func (t *traffic) countersFor(top *topology.Topology, prefix []byte) *opCounters
 // RecordOps counts operations that this node has run.
 func (c *Counter) RecordOps(top *topology.Topology, ops []unkai.Op) {
 	for len(ops) > 0 {
-		prefix, n := prefixOf(top, ops[0].Key), 1
-		for n < len(ops) && string(prefixOf(top, ops[n].Key)) == string(prefix) {
+		ns, n := top.Locate(&ops[0]).Namespace, 1
+		for n < len(ops) && top.Locate(&ops[n]).Namespace == ns {
 			n++
 		}
-		c.traffic.countersFor(top, prefix).operations.Add(int64(n))
+		c.traffic.countersFor(top, prefixOf(ns)).operations.Add(int64(n))
 		ops = ops[n:]
 	}
 }
@@ -93,13 +93,13 @@ func (c *Counter) RecordOps(top *topology.Topology, ops []unkai.Op) {
 // RecordConflict counts a read that found siblings.
 func (c *Counter) RecordConflict(key []byte) {
 	top := c.Topology()
-	c.traffic.countersFor(top, prefixOf(top, key)).conflicts.Add(1)
+	c.traffic.countersFor(top, prefixOf(top.Namespace(key))).conflicts.Add(1)
 }
 
 // RecordEviction counts a key that this node has evicted.
 func (c *Counter) RecordEviction(key []byte) {
 	top := c.Topology()
-	c.traffic.countersFor(top, prefixOf(top, key)).evictions.Add(1)
+	c.traffic.countersFor(top, prefixOf(top.Namespace(key))).evictions.Add(1)
 }
 
 // Report returns this node's statistics.
