@@ -5,6 +5,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/invariants"
 	"unkai/internal/store"
 )
 
@@ -62,6 +63,9 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 	unique := unkai.MakeBallot(ballot.Counter()-n, ballot.Seat()) // Each task gets the next unique, up to ballot
 	free := 0                                                     // Index of the scratch buffer that item does not alias
 	for t := r.serving; t != nil; t = t.next {
+		if invariants.Enabled && atomic.LoadUint32(&t.state) != taskApplying {
+			invariants.Fail("the round of key %q accesses a task that its batch may have abandoned", r.key)
+		}
 		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
 		env := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
 		oldCAS, existed := item.CAS, item.Exists()

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"unkai/internal/core/invariants"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -133,6 +134,9 @@ func (q *quorumCall) callReplica(req *request) bool {
 // onResponse records a response and reports whether it decided the call.
 func (q *quorumCall) onResponse(req *request) bool {
 	q.mu.Lock()
+	if invariants.Enabled && q.pending <= 0 {
+		invariants.Fail("a replica responded twice to one request")
+	}
 	q.pending--
 	decided := false
 	if q.decided {
@@ -262,6 +266,9 @@ func (q *quorumCall) notifyLeader() {
 // release marks the call as no longer needed by its leader.
 func (q *quorumCall) release() {
 	q.mu.Lock()
+	if invariants.Enabled && (q.released || q.route == nil) {
+		invariants.Fail("a quorum call is released twice")
+	}
 	q.released = true
 	q.decided = true
 	unused := q.pending == 0

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/invariants"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -241,6 +242,9 @@ func (s *stripe) removeRound(r *round) {
 }
 
 func (r *round) returnToPool() {
+	if invariants.Enabled && (r.leader == nil || r.serving != nil || r.queueHead != nil || r.quorumCall != nil) {
+		invariants.Fail("the round of key %q returns to the pool twice, or while it is in use", r.key)
+	}
 	r.leader, r.top, r.route, r.item, r.taskLimit = nil, nil, nil, unkai.Item{}, 0
 	r.call.Reset()
 	clear(r.attempts)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/invariants"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
@@ -29,6 +30,9 @@ func (r *round) resetForNewTasks() {
 // leader; the caller must then not touch r.
 func (c *Coordinator) runRound(w *worker, r *round) {
 	for {
+		if invariants.Enabled && r.leader != w {
+			invariants.Fail("a worker runs a round that it does not lead")
+		}
 		var more bool
 		switch r.step {
 		case stepStart:
@@ -242,6 +246,9 @@ func (r *round) isPastDeadline() bool {
 // startQuorumCall sends the current phase's request to members. It reports whether the call was
 // decided synchronously.
 func (c *Coordinator) startQuorumCall(w *worker, r *round, members quorum.Mask, fill func(*request)) bool {
+	if invariants.Enabled && r.proposer.Phase != register.Confirming && r.proposer.Ballot.Counter() > c.reserved.upTo.Load() {
+		invariants.Fail("ballot %v is sent before it is reserved", r.proposer.Ballot)
+	}
 	q := c.newQuorumCall(w, r.route, r.proposer.Phase)
 	q.round, r.quorumCall, r.step, q.votes, q.minReplicas = r, q, stepQuorumResult, r.proposer.Votes, r.minReplicas
 	if q.phase == register.Accepting {

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/invariants"
 	"unkai/internal/core/quorum"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -115,6 +116,9 @@ func (w *worker) currentTime() int64 {
 // releaseBatch clears w's references to the batch, so that a pooled worker retains no connection's
 // memory.
 func (w *worker) releaseBatch() {
+	if invariants.Enabled && (w.pendingTasks != 0 || w.directReads != 0) {
+		invariants.Fail("a worker returns to the pool with %d tasks and %d reads pending", w.pendingTasks, w.directReads)
+	}
 	clear(w.tasks)
 	if !w.waitStart.IsZero() {
 		w.blockedKeys = hashFilter{}

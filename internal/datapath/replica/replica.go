@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/core/invariants"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
@@ -198,6 +199,9 @@ func (r *Local) tryAccept(c *Call) bool {
 	if restore {
 		minBallot = 0 // Applies only to keys without a record
 	}
+	if invariants.Enabled {
+		checkRepeatedBallot(c, &f)
+	}
 	old := registerState(&f, minBallot)
 	s, ok := old.Accept(c.Ballot, c.NextBallot)
 	if !ok {
@@ -220,6 +224,9 @@ func (r *Local) tryAccept(c *Call) bool {
 // writeAndUnlock replaces record f with rec, updates the Merkle tree and releases l. restore means
 // that the old record is corrupt; see CorruptSet. It reports whether the call has completed.
 func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
+	if invariants.Enabled {
+		checkWrite(c, l, f, &rec)
+	}
 	c.stage.Store(stageStarted)
 	c.write = store.Write{
 		Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, ExpectedBallot: f.Record.Ballot, ExpectedPromise: f.Record.Promise,

@@ -1,0 +1,28 @@
+package replica
+
+import (
+	"unkai/internal/core/invariants"
+	"unkai/internal/store"
+)
+
+// checkWrite checks that the caller holds the key lock, and that an acceptor's ballots only rise.
+func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) {
+	if l.TryLock() {
+		invariants.Fail("key %q is written without its lock", c.Key)
+	}
+	if old.CausalMetaLen > 0 || len(next.CausalMeta) > 0 {
+		return
+	}
+	prev := &old.Record
+	if next.Promise < prev.Promise || next.Ballot != prev.Ballot && next.Ballot < prev.Promise {
+		invariants.Fail("key %q has promised %v, but stores ballot %v and promise %v", c.Key, prev.Promise, next.Ballot, next.Promise)
+	}
+}
+
+// checkRepeatedBallot checks that a ballot is used for one value only.
+func checkRepeatedBallot(c *Call, stored *store.ReadResult) {
+	item := &stored.Record.Item
+	if stored.CausalMetaLen == 0 && stored.Record.Ballot == c.Ballot && (item.CAS != c.Item.CAS || item.Expiry != c.Item.Expiry) {
+		invariants.Fail("ballot %v proposes two values for key %q", c.Ballot, c.Key)
+	}
+}
