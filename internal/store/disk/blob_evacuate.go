@@ -28,30 +28,30 @@ type evacuation struct {
 }
 
 // runEvacuation evacuates a blob file, and requests the pass that drops the old references.
-func (e *Engine) runEvacuation(id uint64) error {
-	state := &e.reclaim.evacuation
+func (r *reclaimer) runEvacuation(id uint64) error {
+	state := &r.evacuation
 	if state.fileID != id {
 		*state = evacuation{fileID: id}
 	}
-	remains, err := e.evacuateBlobFile(id, state.attempts >= maxEvacuations)
+	remains, err := r.evacuateBlobFile(id, state.attempts >= maxEvacuations)
 	if err != nil {
 		return err
 	}
 	state.attempts++
 	if !remains {
-		e.requestRewritePass()
+		r.requestRewritePass()
 	}
 	return nil
 }
 
 // resumeRewrites runs after a pass. It ends the pause if no SSTable references the evacuated file.
 // Otherwise, for example while a snapshot needs the file, the pause limits how often passes repeat.
-func (e *Engine) resumeRewrites() error {
-	state := &e.reclaim.evacuation
+func (r *reclaimer) resumeRewrites() error {
+	state := &r.evacuation
 	if state.attempts == 0 {
 		return nil
 	}
-	levels, err := e.db.SSTables()
+	levels, err := r.db.SSTables()
 	if err != nil {
 		return err
 	}
@@ -62,8 +62,8 @@ func (e *Engine) resumeRewrites() error {
 			}
 		}
 	}
-	e.rewrites.corruptFile.CompareAndSwap(state.fileID, 0)
-	e.rewrites.limitPause(0)
+	r.db.rewrites.corruptFile.CompareAndSwap(state.fileID, 0)
+	r.db.rewrites.limitPause(0)
 	*state = evacuation{}
 	return nil
 }
@@ -72,8 +72,8 @@ func (e *Engine) resumeRewrites() error {
 // file. With replaceCorrupt, it also writes a placeholder for each corrupt value. It never replaces
 // a value after an I/O error or in a missing file, because that value may become readable again. It
 // reports whether any record remains in the file.
-func (e *Engine) evacuateBlobFile(id uint64, replaceCorrupt bool) (remains bool, err error) {
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: []byte{recordSpace}, UpperBound: []byte{recordSpace + 1}})
+func (r *reclaimer) evacuateBlobFile(id uint64, replaceCorrupt bool) (remains bool, err error) {
+	it, err := r.db.NewIter(&pebble.IterOptions{LowerBound: []byte{recordSpace}, UpperBound: []byte{recordSpace + 1}})
 	if err != nil {
 		return true, err
 	}
@@ -84,14 +84,14 @@ func (e *Engine) evacuateBlobFile(id uint64, replaceCorrupt bool) (remains bool,
 		if len(keys) == 0 {
 			return nil
 		}
-		return e.runExclusive(func() error {
-			skipped, err := e.copyRecords(keys, id, replaceCorrupt)
+		return r.commits.runExclusive(func() error {
+			skipped, err := r.copyRecords(keys, id, replaceCorrupt)
 			remains, keys, size = remains || skipped, keys[:0], 0
 			return err
 		})
 	}
 	for it.First(); it.Valid(); it.Next() {
-		if err := e.ctx.Err(); err != nil {
+		if err := r.ctx.Err(); err != nil {
 			return true, err
 		}
 		value := it.LazyValue()
@@ -120,13 +120,13 @@ func isInBlobFile(value pebble.LazyValue, id uint64) bool {
 
 // copyRecords writes the values of Pebble keys again if they are still in a blob file. It reports
 // whether it skipped an unreadable value. It must run under runExclusive.
-func (e *Engine) copyRecords(keys [][]byte, id uint64, replaceCorrupt bool) (skipped bool, err error) {
-	it, err := e.db.NewIter(nil)
+func (r *reclaimer) copyRecords(keys [][]byte, id uint64, replaceCorrupt bool) (skipped bool, err error) {
+	it, err := r.db.NewIter(nil)
 	if err != nil {
 		return true, err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
-	batch := e.db.NewBatch()
+	batch := r.db.NewBatch()
 	for _, key := range keys {
 		if !it.SeekPrefixGE(key) {
 			skipped = skipped || it.Error() != nil
@@ -147,10 +147,10 @@ func (e *Engine) copyRecords(keys [][]byte, id uint64, replaceCorrupt bool) (ski
 			return true, err
 		}
 	}
-	if err := e.space.admitReserved(int64(batch.Len())); err != nil {
+	if err := r.space.admitReserved(int64(batch.Len())); err != nil {
 		return true, err
 	}
-	return skipped, e.commitBatch(batch)
+	return skipped, r.commits.commitBatch(batch)
 }
 
 // encodePlaceholder returns a record with an invalid checksum, so that reads still return

@@ -42,20 +42,20 @@ type blobPolicy struct {
 
 // valueSeparationPolicy returns the policy for the next flush or compaction. Pebble may call it
 // under its lock.
-func (e *Engine) valueSeparationPolicy() pebble.ValueSeparationPolicy {
+func (d *database) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
-		Enabled:               e.cfg.SeparateValues(),
+		Enabled:               d.cfg.SeparateValues(),
 		MinimumSize:           minSeparatedBytes,
-		MaxBlobReferenceDepth: int(e.blobs.maxDepth.Load()),
-		TargetGarbageRatio:    math.Float64frombits(e.blobs.garbageRatio.Load()),
+		MaxBlobReferenceDepth: int(d.blobs.maxDepth.Load()),
+		TargetGarbageRatio:    math.Float64frombits(d.blobs.garbageRatio.Load()),
 	}
 	switch {
-	case e.space.lacksSpaceToCopyValues(): // Copied values use space twice until their old files are rewritten
+	case d.space.lacksSpaceToCopyValues(): // Copied values use space twice until their old files are rewritten
 		p.MaxBlobReferenceDepth = math.MaxInt32
-	case e.blobs.migrations.Load() > 0:
+	case d.blobs.migrations.Load() > 0:
 		p.MaxBlobReferenceDepth = 0
 	}
-	if e.rewrites.isPaused() || e.hasFailed.Load() {
+	if d.rewrites.isPaused() || d.health.hasFailed.Load() {
 		p.TargetGarbageRatio = 1
 	}
 	return p

@@ -30,7 +30,7 @@ const (
 //   - After a read error it keeps a reference to the input, and panics when it deletes that file or
 //     closes. blobRewriter verifies the input first, and evacuates a corrupt file instead.
 type blobRewriter struct {
-	e           *Engine
+	db          *database
 	pausedUntil atomic.Pointer[time.Time]
 	corruptFile atomic.Uint64 // ID of the blob file to evacuate, or 0
 
@@ -66,7 +66,7 @@ func (r *blobRewriter) onBegin(info pebble.BlobFileRewriteInfo) { r.input, r.out
 // createOutput is the first step of a rewrite, and the last at which it can fail safely with an
 // unreadable input. Pebble holds no lock here.
 func (r *blobRewriter) createOutput(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	fs := r.e.guard
+	fs := r.db.guard
 	if err := pebblefs.VerifyBlobFile(fs, fs.PathJoin(fs.Dir, pebblefmt.BlobName(uint64(r.input.DiskFileNum)))); err != nil {
 		return nil, err
 	}
@@ -80,28 +80,28 @@ func (r *blobRewriter) createOutput(name string, c vfs.DiskWriteCategory) (vfs.F
 
 // onEnd runs under Pebble's lock.
 func (r *blobRewriter) onEnd(info pebble.BlobFileRewriteInfo) {
-	e, err := r.e, info.Err
+	d, err := r.db, info.Err
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 		return
 	case err == nil && info.Output.ValueSize < info.Input.ValueSize:
 		r.pause = 0
-		e.space.requestSample()
+		d.space.requestSample()
 		return
 	case err == nil:
 		// After exciseRange, an SSTable still pins the values that were cut from it.
 	case errors.Is(err, pebblefs.ErrBlobUnreadable) && r.output == nil:
 		r.corruptFile.Store(uint64(info.Input.BlobFileID))
-		e.onBackgroundError(err)
+		d.onBackgroundError(err)
 	case errors.Is(err, pebblefs.ErrBlobUnreadable): // The input became unreadable after it was verified
-		e.pebbleStuck.Store(true)
-		e.fail(fmt.Errorf("rewriting a blob file: %w", err))
+		d.health.pebbleStuck.Store(true)
+		d.health.fail(fmt.Errorf("rewriting a blob file: %w", err))
 	default:
-		e.onBackgroundError(err)
+		d.onBackgroundError(err)
 	}
 	if err != nil && r.output != nil && info.Output.DiskFileNum == 0 {
 		_ = r.output.Close()
-		_ = e.guard.Remove(r.output.name) // Otherwise Pebble removes it at the next Open
+		_ = d.guard.Remove(r.output.name) // Otherwise Pebble removes it at the next Open
 	}
 	if r.pause = min(max(2*r.pause, minRewritePause), maxRewritePause); pebblefs.IsDiskFull(err) {
 		r.pause = minRewritePause

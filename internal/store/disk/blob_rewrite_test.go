@@ -19,9 +19,9 @@ import (
 
 // skipRewritePause ends the current pause and reports whether there was one.
 func (s *blobStore) skipRewritePause() bool {
-	wasPaused := s.e.rewrites.isPaused()
+	wasPaused := s.e.db.rewrites.isPaused()
 	if wasPaused {
-		s.e.rewrites.pausedUntil.Store(nil)
+		s.e.db.rewrites.pausedUntil.Store(nil)
 	}
 	s.e.space.requestSample()
 	return wasPaused
@@ -30,7 +30,7 @@ func (s *blobStore) skipRewritePause() bool {
 // deleteMostKeys deletes the first 400 keys and four fifths of the others, except for those in keep.
 // That makes the first blob file the emptiest. It leaves the rewrites paused.
 func (s *blobStore) deleteMostKeys(count int, keep []string) {
-	s.e.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
+	s.e.db.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
 	keys := slices.DeleteFunc(numberedKeys(400, count, 1), func(key string) bool { return testHash(key)%5 == 0 })
 	s.deleteKeys(slices.DeleteFunc(append(keys, numberedKeys(0, 400, 1)...), func(key string) bool { return slices.Contains(keep, key) }))
 	s.compactAll()
@@ -85,7 +85,7 @@ func checkRewritesAfterDamage(t *testing.T, duringScan bool, damage func(*blobSt
 			if err != nil {
 				t.Fatal(err)
 			}
-			if remains, err := s.e.evacuateBlobFile(id, true); remains || err != nil {
+			if remains, err := s.e.reclaim.evacuateBlobFile(id, true); remains || err != nil {
 				t.Fatalf("the evacuation left records: %t, %v", remains, err)
 			}
 		})
@@ -144,10 +144,10 @@ func TestReadErrorsDoNotDestroyValues(t *testing.T) {
 // A long pause ends early when the store becomes full.
 func TestFullStoreShortensRewritePause(t *testing.T) {
 	s := openBlobStore(t, always)
-	s.e.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
+	s.e.db.rewrites.pausedUntil.Store(new(time.Now().Add(maxRewritePause)))
 	s.disk.setFreeBytes(7 << 20)
 	eventually(t, func() error {
-		if s.e.space.requestSample(); time.Until(*s.e.rewrites.pausedUntil.Load()) > time.Minute {
+		if s.e.space.requestSample(); time.Until(*s.e.db.rewrites.pausedUntil.Load()) > time.Minute {
 			return errors.New("the rewrites are still paused for more than a minute")
 		}
 		return nil

@@ -262,7 +262,7 @@ func TestDamagedBlobFile(t *testing.T) {
 			}))
 			eventually(t, func() error {
 				s.forceBlobRewrite()
-				if s.e.space.requestSample(); s.e.rewrites.pausedUntil.Load() == nil {
+				if s.e.space.requestSample(); s.e.db.rewrites.pausedUntil.Load() == nil {
 					return errors.New("no rewrite was refused")
 				}
 				return nil
@@ -332,7 +332,7 @@ func TestCompactionOfMissingValuesFails(t *testing.T) {
 		}
 	})
 	corrupt := s.checkValues()
-	s.e.blobs.migrations.Add(1) // Like a depth above the limit
+	s.e.db.blobs.migrations.Add(1) // Like a depth above the limit
 	s.setKeys(numberedKeys(1000, 1100, 1))
 	if err := s.e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); !pebblefs.IsCorruption(err) {
 		t.Errorf("the compaction returned %v", err)
@@ -386,9 +386,9 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 	if !slices.ContainsFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return bytes.Compare(t.Smallest.UserKey, from) < 0 }) {
 		t.Fatalf("no SSTable needs to be cut: %v", err)
 	}
-	dropped, err := s.e.countBucket(3)
+	dropped, err := s.e.db.countBucket(3)
 	if err == nil {
-		err = s.e.runExclusive(func() error { return s.e.deleteBucket(3, dropped, true) })
+		err = s.e.commits.runExclusive(func() error { return s.e.deleteBucket(3, dropped, true) })
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -421,8 +421,8 @@ func TestFailedBlobRewriteIsRetried(t *testing.T) {
 	s.deleteKeys(numberedKeys(0, 6000, 2))
 	eventually(t, func() error {
 		s.e.space.requestSample()
-		if blobs, _ := s.listFiles(".blob"); !s.e.rewrites.isPaused() || len(blobs) != int(s.e.db.Metrics().BlobFiles.LiveCount) {
-			return fmt.Errorf("the directory has %d blob files; paused: %t", len(blobs), s.e.rewrites.isPaused())
+		if blobs, _ := s.listFiles(".blob"); !s.e.db.rewrites.isPaused() || len(blobs) != int(s.e.db.Metrics().BlobFiles.LiveCount) {
+			return fmt.Errorf("the directory has %d blob files; paused: %t", len(blobs), s.e.db.rewrites.isPaused())
 		}
 		return nil
 	})
@@ -434,7 +434,7 @@ func TestFailedBlobRewriteIsRetried(t *testing.T) {
 // forceBlobRewrite makes Pebble rewrite a blob file even if the store tolerates its garbage.
 // Otherwise the few files with the least garbage remain, and flush timing decides which those are.
 func (s *blobStore) forceBlobRewrite() {
-	s.e.blobs.setGarbageRatio(0)
+	s.e.db.blobs.setGarbageRatio(0)
 	_ = s.e.db.NewSnapshot().Close() // Makes Pebble pick a compaction
 }
 
@@ -460,7 +460,7 @@ func testEndOfBlobFileWaitsForSpace(t *testing.T, reserveBytes int64) {
 		t.Fatal(err)
 	}
 	eventually(t, func() error {
-		if s.e.warnings.last.Load() == 0 {
+		if s.e.health.warnings.last.Load() == 0 {
 			return errors.New("the flush is not waiting")
 		}
 		return nil

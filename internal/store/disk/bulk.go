@@ -36,7 +36,7 @@ func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, 
 		skipped = e.writeRun(b, entries[at:at+n], at, skipped, completion)
 		at += n
 	}
-	e.wakeCommitter()
+	e.commits.wakeCommitter()
 	completion.finishRun(nil)
 	return skipped
 }
@@ -131,14 +131,14 @@ func (rb *runBuilder) shardEntries(shard int) []uint8 {
 // probeMemory records the version counters of the remaining keys and skips keys with pending
 // writes. It ignores the cache, because Pebble has every cached record.
 func (rb *runBuilder) probeMemory() {
-	for i := range rb.e.shards {
+	for i := range rb.e.mem.shards {
 		indexes := rb.shardEntries(i)
 		if len(indexes) == 0 {
 			continue
 		}
-		s := &rb.e.shards[i]
+		s := &rb.e.mem.shards[i]
 		s.mu.Lock()
-		gen := rb.e.bucketGens[rb.bucket].Load()
+		gen := rb.e.buckets.gens[rb.bucket].Load()
 		for _, at := range indexes {
 			probe, entry := &rb.probes[at], &rb.entries[at]
 			if probe.outcome == outcomeRetry {
@@ -148,7 +148,7 @@ func (rb *runBuilder) probeMemory() {
 				continue
 			}
 			probe.version = s.versions[versionSlot(probe.mixed)]
-			if _, p := s.findPending(keyID{probe.mixed, gen, rb.bucket}, entry.Key); p != nil || rb.e.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
+			if _, p := s.findPending(keyID{probe.mixed, gen, rb.bucket}, entry.Key); p != nil || rb.e.mem.runs.findRecord(rb.bucket, entry.Hash, entry.Key) != nil {
 				probe.outcome = outcomeSkipped
 			}
 		}
@@ -159,8 +159,8 @@ func (rb *runBuilder) probeMemory() {
 // probePebble skips the keys that have a record in Pebble.
 func (rb *runBuilder) probePebble() (err error) {
 	e := rb.e
-	if e.testHookLoaded != nil {
-		defer e.testHookLoaded()
+	if e.db.testHookLoaded != nil {
+		defer e.db.testHookLoaded()
 	}
 	first, last := &rb.entries[0], &rb.entries[len(rb.entries)-1]
 	bounds := appendRecordKey(make([]byte, 0, 2*(recordKeyPrefixLen+maxKeyLength)+1), rb.bucket, first.Hash, first.Key)
@@ -202,9 +202,9 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 		return false
 	}
 	e := rb.e
-	for i := range e.shards {
+	for i := range e.mem.shards {
 		if len(rb.shardEntries(i)) > 0 {
-			e.shards[i].mu.Lock() // Lock order: ascending shard index
+			e.mem.shards[i].mu.Lock() // Lock order: ascending shard index
 		}
 	}
 	if e.canApplyRun(r) {
@@ -213,12 +213,12 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 			rb.markApplied(r)
 			completion.pending.Add(1)
 			r.completion = completion
-			e.runs.addRun(r)
+			e.mem.runs.addRun(r)
 		}
 	}
-	for i := range e.shards {
+	for i := range e.mem.shards {
 		if len(rb.shardEntries(i)) > 0 {
-			e.shards[i].mu.Unlock()
+			e.mem.shards[i].mu.Unlock()
 		}
 	}
 	return retry
@@ -252,7 +252,7 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 
 // canApplyRun reports whether the engine accepts r now. The caller holds the locks of r's shards.
 func (e *Engine) canApplyRun(r *sortedRun) bool {
-	return e.checkOpen() == nil && r.found.indexer == e.indexer.Load() && e.dropGates[r.bucket].Load() == nil && e.pendingBytes.Load() < e.space.pendingLimit() &&
+	return e.health.checkOpen() == nil && r.found.indexer == e.indexer.Load() && e.buckets.dropGates[r.bucket].Load() == nil && e.mem.pendingBytes.Load() < e.space.pendingLimit() &&
 		e.space.admitAny() == nil && (!r.grows || e.space.admitValue(true) == nil)
 }
 
@@ -262,7 +262,7 @@ func (rb *runBuilder) removeChanged(r *sortedRun) bool {
 	before := len(r.entries)
 	r.entries = slices.DeleteFunc(r.entries, func(x runEntry) bool {
 		probe := &rb.probes[x.index]
-		if probe.version == rb.e.shards[shardOf(probe.mixed)].versions[versionSlot(probe.mixed)] {
+		if probe.version == rb.e.mem.shards[shardOf(probe.mixed)].versions[versionSlot(probe.mixed)] {
 			return false
 		}
 		probe.outcome = outcomeRetry
@@ -278,7 +278,7 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 		at := r.entries[i].index
 		probe, entry := &rb.probes[at], &rb.entries[at]
 		probe.outcome = outcomeWritten
-		s := &rb.e.shards[shardOf(probe.mixed)]
+		s := &rb.e.mem.shards[shardOf(probe.mixed)]
 		s.invalidateLookups(probe.mixed)
 		s.writes++
 		c := countOfEntry(entry)
@@ -288,5 +288,5 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 	}
 	rb.e.bumpTermVersions(r.found.entries)
 	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.found.entries)*termKeySize)
-	rb.e.pendingBytes.Add(r.weight)
+	rb.e.mem.pendingBytes.Add(r.weight)
 }

@@ -26,8 +26,8 @@ func TestWriteNewSkipsKeyWrittenDuringLookup(t *testing.T) {
 	}
 	done := make(writeChan, 2)
 	first := &store.Write{Bucket: 1, Hash: 2, Key: []byte("k"), Record: rec(2), Callback: done}
-	e.testHookLoaded = func() {
-		e.testHookLoaded = nil
+	e.db.testHookLoaded = func() {
+		e.db.testHookLoaded = nil
 		e.Write(first)
 	}
 	entries := []store.Entry{{Hash: 1, Key: []byte("k"), Record: rec(1)}, {Hash: 2, Key: []byte("k"), Record: rec(1)}}
@@ -54,8 +54,8 @@ func TestWriteConflictsWithWriteNewDuringLookup(t *testing.T) {
 	at := unkai.MakeBallot(1, 1)
 	rec := store.Record{Ballot: at, Promise: at, Tombstone: true}
 	done := make(writeChan, 2)
-	e.testHookLoaded = func() {
-		e.testHookLoaded = nil
+	e.db.testHookLoaded = func() {
+		e.db.testHookLoaded = nil
 		if skipped := e.WriteNew(1, []store.Entry{{Hash: 2, Key: []byte("k"), Record: rec}}, nil, &store.Write{Callback: done}); len(skipped) > 0 {
 			t.Error(skipped)
 		}
@@ -125,7 +125,7 @@ func TestOverwrittenRunRecordDoesNotReappear(t *testing.T) {
 	}
 	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
-		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
+		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	<-paused // The committer is now blocked
 	d := readOnCompletion{e, make(chan unkai.Ballot, 1)}
@@ -143,7 +143,7 @@ func TestWriteNewIsCountedWhenApplied(t *testing.T) {
 	defer mustClose(t, e)
 	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
-		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
+		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	<-paused // The committer is now blocked
 	at, done := unkai.MakeBallot(1, 1), make(writeChan, 2)
@@ -174,7 +174,7 @@ func TestWriteNewIsBounded(t *testing.T) {
 	defer mustClose(t, e)
 	paused, release := make(chan struct{}), make(chan struct{})
 	go func() {
-		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
+		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	<-paused // The committer is now blocked
 	at, done := unkai.MakeBallot(1, 1), make(writeChan, 100)
@@ -186,19 +186,19 @@ func TestWriteNewIsBounded(t *testing.T) {
 		return e.WriteNew(b, entries, nil, &store.Write{Callback: done})
 	}
 	writeRun(0, 10)
-	if n := e.pendingBytes.Load(); n < 40*maxRunEntries || n > 80*maxRunEntries {
+	if n := e.mem.pendingBytes.Load(); n < 40*maxRunEntries || n > 80*maxRunEntries {
 		t.Errorf("%d records with values of 10 bytes weigh %d", maxRunEntries, n)
 	}
 	b := unkai.Bucket(1)
 	for len(writeRun(b, 40<<10)) == 0 {
 		b++
 	}
-	if n := e.pendingBytes.Load(); n < maxPendingBytes || n > maxPendingBytes+maxRunEntries<<16 {
+	if n := e.mem.pendingBytes.Load(); n < maxPendingBytes || n > maxPendingBytes+maxRunEntries<<16 {
 		t.Errorf("%d bytes are pending", n)
 	}
 	close(release)
 	mustBarrier(t, e)
-	if n := e.pendingBytes.Load(); n != 0 {
+	if n := e.mem.pendingBytes.Load(); n != 0 {
 		t.Errorf("got %d pending bytes, want 0", n)
 	}
 }
@@ -213,10 +213,10 @@ func TestWriteNewInDoubt(t *testing.T) {
 		"queued": func(e *Engine, _ *faultInjector) func() {
 			paused, release := make(chan struct{}), make(chan struct{})
 			go func() {
-				_ = e.runExclusive(func() error { close(paused); <-release; return nil })
+				_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 			}()
 			<-paused
-			return func() { e.fail(syscall.EIO); close(release) }
+			return func() { e.health.fail(syscall.EIO); close(release) }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

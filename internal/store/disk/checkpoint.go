@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"unkai/internal/store"
 )
 
@@ -46,7 +44,7 @@ func (e *Engine) SaveCheckpoint(data []byte) error {
 }
 
 func (e *Engine) writeCheckpoint(data []byte) error {
-	if e.hasFailed.Load() {
+	if e.health.hasFailed.Load() {
 		return store.ErrFailed
 	}
 	switch s := e.Stats(); {
@@ -58,11 +56,7 @@ func (e *Engine) writeCheckpoint(data []byte) error {
 	if err := errors.Join(e.dir.writeFile(checkpointFile, data), e.dir.sync()); err != nil {
 		return err
 	}
-	b := e.db.NewBatch()
-	if err := b.Set(checkpointKey, e.sealCheckpoint(data), nil); err != nil {
-		return err
-	}
-	return e.runExclusive(func() error { return e.commitBatch(b) })
+	return e.commits.runExclusive(func() error { return e.commits.commitKey(checkpointKey, e.sealCheckpoint(data)) })
 }
 
 // TakeCheckpoint implements store.Checkpointer. Call it before SetGeneration.
@@ -83,15 +77,9 @@ func (e *Engine) TakeCheckpoint() ([]byte, error) {
 var errStaleCheckpoint = errors.New("the file is corrupt, or the store has changed since it was saved")
 
 func (e *Engine) checkSeal(data []byte) error {
-	seal, closer, err := e.db.Get(checkpointKey)
-	if errors.Is(err, pebble.ErrNotFound) {
+	seal, ok, err := e.db.getValue(bytes.Clone(checkpointKey), 0)
+	if err == nil && (!ok || !bytes.Equal(seal, e.sealCheckpoint(data))) {
 		return errStaleCheckpoint
 	}
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(seal, e.sealCheckpoint(data)) {
-		err = errStaleCheckpoint
-	}
-	return errors.Join(err, closer.Close())
+	return err
 }

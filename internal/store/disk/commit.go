@@ -6,17 +6,62 @@ import (
 	"math/bits"
 	"runtime"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/store"
 )
 
 // maxRetainedBatch is how much batch memory is kept for the next commit group. It fits a group
 // during a bucket transfer, because regrowing the batch copies everything twice.
 const maxRetainedBatch = 16 << 20
+
+// committer writes all batches, one commit group at a time.
+type committer struct {
+	storage
+	mem     *memoryTier
+	buckets *bucketTable
+
+	mu               sync.Mutex // Guards barriers, inFlightBarriers and exclusiveOps
+	barriers         writeList
+	inFlightBarriers *store.Write // Barriers of the group being committed
+	exclusiveOps     []exclusiveOp
+	wakeup           wait.Signal
+	lazySync         lazySyncTimer
+	delay            *commitDelay
+	draining         atomic.Bool
+	writesAborted    chan struct{} // Closed when abortWrites has completed all pending writes
+	generation       atomic.Uint64
+	due              dueWriter
+
+	// Only the committer's goroutine uses these fields.
+	batch             *pebble.Batch
+	sortBuf           []sortedEntry // Reused by sortGroup
+	position          positionTracker
+	total             counts
+	countsBuf         []byte
+	countsProvisional bool // The stored counts include a delta; see legacy_ingest.go
+	purgedBuckets     []unkai.Bucket
+}
+
+func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
+	c := &committer{
+		storage:       s,
+		mem:           mem,
+		buckets:       buckets,
+		wakeup:        wait.NewSignal(),
+		delay:         newCommitDelay(),
+		writesAborted: make(chan struct{}),
+		due:           dueWriter{heads: make([]dueHead, len(buckets.gens))},
+	}
+	c.lazySync.initTimer(c.wakeCommitter)
+	return c
+}
 
 // exclusiveOp is a function that the committer runs between two commit groups. At that point, all
 // writes applied before the op was queued are durable and no batch is in flight.
@@ -26,6 +71,22 @@ type exclusiveOp struct {
 }
 
 type writeList struct{ first, last *store.Write }
+
+func (l *writeList) pushWrite(w *store.Write) {
+	if w.Next = nil; l.last == nil {
+		l.first = w
+	} else {
+		l.last.Next = w
+	}
+	l.last = w
+}
+
+// takeWrites empties the list and returns its first write.
+func (l *writeList) takeWrites() *store.Write {
+	first := l.first
+	*l = writeList{}
+	return first
+}
 
 // completeWrites runs each write's callback and returns the number of writes. A callback may reuse
 // its Write, so Next is read before the call.
@@ -41,23 +102,23 @@ func completeWrites(w *store.Write, err error) (n int) {
 
 // wakeCommitter notifies the committer of new work. It is cheap if a notification is already
 // pending.
-func (e *Engine) wakeCommitter() { e.wakeup.Notify() }
+func (c *committer) wakeCommitter() { c.wakeup.Notify() }
 
 // commitLoop is the committer goroutine. The next group accumulates while the current one is
 // written, so the group size follows the load and a lone write is not delayed.
-func (e *Engine) commitLoop() {
-	defer close(e.committerDone)
+func (c *committer) commitLoop() {
+	defer close(c.health.committerDone)
 	for {
-		<-e.wakeup                    // Every new piece of work is followed by a notification
-		draining := e.draining.Load() // If set, no more work arrives
-		for e.commitGroup() && draining {
+		<-c.wakeup                    // Every new piece of work is followed by a notification
+		draining := c.draining.Load() // If set, no more work arrives
+		for c.commitGroup() && draining {
 		}
-		if e.hasFailed.Load() {
+		if c.health.hasFailed.Load() {
 			return
 		}
 		if draining {
-			if err := e.finalizeCounts(); err != nil {
-				e.fail(err)
+			if err := c.finalizeCounts(); err != nil {
+				c.health.fail(err)
 			}
 			return
 		}
@@ -66,36 +127,34 @@ func (e *Engine) commitLoop() {
 
 // commitGroup makes the accumulated writes durable, then completes the barriers and runs the
 // exclusive ops that were queued before. It returns false if there was no work or the store failed.
-func (e *Engine) commitGroup() bool {
-	e.delay.awaitWriters(&e.pendingBytes)
-	e.yieldToWriters()
+func (c *committer) commitGroup() bool {
+	c.delay.awaitWriters(&c.mem.pendingBytes)
+	c.yieldToWriters()
 	// A compaction can free replaced records only after this commit.
-	defer e.space.garbage.Add(e.replacedBytes.Swap(0))
+	defer c.space.garbage.Add(c.mem.replacedBytes.Swap(0))
 	// Take the barriers and ops before the writes, so that the group includes every write that
 	// precedes them.
-	e.mu.Lock()
-	barriers, ops := e.barriers.first, e.exclusiveOps
-	e.barriers, e.exclusiveOps, e.inFlightBarriers = writeList{}, nil, barriers
-	e.mu.Unlock()
-	e.lazySync.disarmTimer()
-	dirtyShards := e.dirtyShards.Swap(0)
-	hasRuns := e.runs.hasQueued()
+	c.mu.Lock()
+	barriers, ops := c.barriers.first, c.exclusiveOps
+	c.barriers, c.exclusiveOps, c.inFlightBarriers = writeList{}, nil, barriers
+	c.mu.Unlock()
+	c.lazySync.disarmTimer()
+	dirtyShards := c.mem.dirtyShards.Swap(0)
+	hasRuns := c.mem.runs.hasQueued()
 	if dirtyShards == 0 && !hasRuns && barriers == nil && len(ops) == 0 {
 		return false
 	}
 	if dirtyShards != 0 || hasRuns {
 		start := time.Now()
-		e.space.throttleCommit(e.failedCh)
-		if err := e.writeGroup(dirtyShards); err != nil {
-			e.fail(err)
+		c.space.throttleCommit(c.health.failedCh)
+		if err := c.writeGroup(dirtyShards); err != nil {
+			c.health.fail(err)
 			return false
 		}
-		e.delay.lastCommit = time.Now()
-		e.delay.lastDuration = e.delay.lastCommit.Sub(start)
+		c.delay.lastCommit = time.Now()
+		c.delay.lastDuration = c.delay.lastCommit.Sub(start)
 	}
-	if w := e.takeInFlightBarriers(); w != nil {
-		completeWrites(w, nil)
-	}
+	completeWrites(c.takeInFlightBarriers(), nil)
 	for _, op := range ops {
 		op.done <- op.run()
 	}
@@ -104,11 +163,11 @@ func (e *Engine) commitGroup() bool {
 
 // yieldToWriters lets runnable goroutines add to the group for as long as it grows. This is free on
 // an idle machine. On a busy one it makes groups about 50% larger, which saves CPU time.
-func (e *Engine) yieldToWriters() {
-	previous := e.pendingBytes.Load()
+func (c *committer) yieldToWriters() {
+	previous := c.mem.pendingBytes.Load()
 	for range 3 {
 		runtime.Gosched()
-		current := e.pendingBytes.Load()
+		current := c.mem.pendingBytes.Load()
 		if current == previous {
 			return
 		}
@@ -117,65 +176,65 @@ func (e *Engine) yieldToWriters() {
 }
 
 // takeInFlightBarriers returns the current group's barriers, unless fail has already taken them.
-func (e *Engine) takeInFlightBarriers() *store.Write {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	w := e.inFlightBarriers
-	e.inFlightBarriers = nil
+func (c *committer) takeInFlightBarriers() *store.Write {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := c.inFlightBarriers
+	c.inFlightBarriers = nil
 	return w
 }
 
 // writeGroup writes the queued runs and the pending writes of the shards in mask as one batch. It
 // completes the writes once the batch is durable.
-func (e *Engine) writeGroup(mask uint64) error {
-	b := e.batch
+func (c *committer) writeGroup(mask uint64) error {
+	b := c.batch
 	b.Reset()
-	e.purgedBuckets = e.purgedBuckets[:0]
+	c.purgedBuckets = c.purgedBuckets[:0]
 	for m := mask; m != 0; m &= m - 1 {
-		s := &e.shards[bits.TrailingZeros64(m)]
+		s := &c.mem.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
-		e.total.add(s.startCommit())
+		c.total.add(s.startCommit())
 		s.mu.Unlock()
 	}
 	// Take the runs after the shards, so that a write that replaces a run's record is never in an
 	// earlier group than the run. Put the runs first in the batch, so that the later write wins.
-	for _, r := range e.runs.startCommit() {
-		if err := r.appendTo(b, &e.due); err != nil {
+	for _, r := range c.mem.runs.startCommit() {
+		if err := r.appendTo(b, &c.due); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
-		e.total.add(r.counts)
+		c.total.add(r.counts)
 	}
-	if err := e.encodeGroup(b, mask); err != nil {
+	if err := c.encodeGroup(b, mask); err != nil {
 		return err
 	}
-	for _, bucket := range e.purgedBuckets {
+	for _, bucket := range c.purgedBuckets {
 		key := minBallotKey(bucket)
-		if err := b.Set(key, encodeNumbers(nil, key, e.minBallots[bucket].Load()), nil); err != nil {
+		if err := b.Set(key, encodeNumbers(nil, key, c.buckets.minBallots[bucket].Load()), nil); err != nil {
 			return fmt.Errorf("writing a bucket's minimum ballot: %w", err)
 		}
 	}
 	if !b.Empty() {
-		if err := e.putCounts(b); err != nil {
+		if err := c.putCounts(b); err != nil {
 			return err
 		}
-		if err := e.commitBatch(b); err != nil {
+		if err := c.commitBatch(b); err != nil {
 			return err
 		}
-		e.due.publishAdded()
+		c.due.publishAdded()
 	}
-	e.delay.lastWeight, e.delay.lastWrites = 0, 0
-	e.runs.unpublishInFlight() // Retire the runs first: the shards' writes are newer
+	c.delay.lastWeight, c.delay.lastWrites = 0, 0
+	c.mem.runs.unpublishInFlight() // Retire the runs first: the shards' writes are newer
 	for m := mask; m != 0; m &= m - 1 {
-		s := &e.shards[bits.TrailingZeros64(m)]
+		s := &c.mem.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
-		w, weight := s.finishCommit(e.bucketGens)
+		w, weight := s.finishCommit(c.buckets.gens)
 		s.mu.Unlock()
-		e.pendingBytes.Add(-weight)
-		e.delay.lastWeight += weight
-		e.delay.lastWrites += completeWrites(w, nil)
+		c.mem.pendingBytes.Add(-weight)
+		c.delay.lastWeight += weight
+		c.delay.lastWrites += completeWrites(w, nil)
 	}
-	for _, r := range e.runs.takeInFlight() {
-		e.pendingBytes.Add(-r.weight)
+	for _, r := range c.mem.runs.takeInFlight() {
+		c.mem.pendingBytes.Add(-r.weight)
 		r.completion.finishRun(nil)
 	}
 	return nil
@@ -193,11 +252,11 @@ const maxRetainedSortEntries = 64 << 10
 
 // sortGroup returns the in-flight entries of the shards in mask in key order. Pebble can then
 // insert each one into its skip list next to the previous one.
-func (e *Engine) sortGroup(mask uint64) []sortedEntry {
-	all := e.sortBuf[:0]
+func (c *committer) sortGroup(mask uint64) []sortedEntry {
+	all := c.sortBuf[:0]
 	for m := mask; m != 0; m &= m - 1 {
 		s := bits.TrailingZeros64(m)
-		entries := e.shards[s].inFlightBuffer().entries
+		entries := c.mem.shards[s].inFlightBuffer().entries
 		for i := range entries {
 			if entry := &entries[i]; !entry.dead { // Do not copy the entry: Get updates its access fields concurrently
 				all = append(all, sortedEntry{uint64(entry.bucket)<<48 | entry.hash>>16, uint32(s), uint32(i)})
@@ -205,27 +264,27 @@ func (e *Engine) sortGroup(mask uint64) []sortedEntry {
 		}
 	}
 	slices.SortFunc(all, func(a, b sortedEntry) int { return cmp.Compare(a.sortKey, b.sortKey) })
-	if e.sortBuf = nil; cap(all) <= maxRetainedSortEntries {
-		e.sortBuf = all
+	if c.sortBuf = nil; cap(all) <= maxRetainedSortEntries {
+		c.sortBuf = all
 	}
 	return all
 }
 
 // encodeGroup appends the in-flight writes of the shards in mask to the batch. It needs no lock,
 // because the bytes of an in-flight group are immutable.
-func (e *Engine) encodeGroup(b *pebble.Batch, mask uint64) error {
-	sorted := e.sortGroup(mask)
+func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
+	sorted := c.sortGroup(mask)
 	for _, ref := range sorted {
-		p := e.shards[ref.shard].inFlightBuffer()
+		p := c.mem.shards[ref.shard].inFlightBuffer()
 		entry := &p.entries[ref.entry]
 		key := p.keyOf(entry)
 		var op *pebble.DeferredBatchOp
 		if entry.isPurge() {
 			op = b.DeleteDeferred(recordKeyPrefixLen + len(key))
-			e.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
+			c.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
 		} else {
-			if entry.kind == store.KindTombstone && !e.space.hasDeletes.Load() {
-				e.space.hasDeletes.Store(true)
+			if entry.kind == store.KindTombstone && !c.space.hasDeletes.Load() {
+				c.space.hasDeletes.Store(true)
 			}
 			rec := p.recordOf(entry)
 			op = b.SetDeferred(recordKeyPrefixLen+len(key), len(rec))
@@ -237,31 +296,31 @@ func (e *Engine) encodeGroup(b *pebble.Batch, mask uint64) error {
 		}
 	}
 	for _, ref := range sorted { // A second loop keeps the batch nearly sorted
-		p := e.shards[ref.shard].inFlightBuffer()
+		p := c.mem.shards[ref.shard].inFlightBuffer()
 		entry := &p.entries[ref.entry]
-		if err := e.due.moveEntry(b, entry.bucket, entry.hash, p.keyOf(entry), entry.oldDue, entry.due); err != nil {
+		if err := c.due.moveEntry(b, entry.bucket, entry.hash, p.keyOf(entry), entry.oldDue, entry.due); err != nil {
 			return err
 		}
 	}
 	for m := mask; m != 0; m &= m - 1 {
-		if err := appendTerms(b, e.shards[bits.TrailingZeros64(m)].inFlightBuffer().terms); err != nil {
+		if err := appendTerms(b, c.mem.shards[bits.TrailingZeros64(m)].inFlightBuffer().terms); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (e *Engine) recordPurge(b unkai.Bucket) {
-	e.space.hasDeletes.Store(true)
-	if n := len(e.purgedBuckets); n == 0 || e.purgedBuckets[n-1] != b { // The group is sorted by bucket
-		e.purgedBuckets = append(e.purgedBuckets, b)
+func (c *committer) recordPurge(b unkai.Bucket) {
+	c.space.hasDeletes.Store(true)
+	if n := len(c.purgedBuckets); n == 0 || c.purgedBuckets[n-1] != b { // The group is sorted by bucket
+		c.purgedBuckets = append(c.purgedBuckets, b)
 	}
 }
 
-func (e *Engine) putCounts(b *pebble.Batch) error {
-	e.countsProvisional = false
-	e.countsBuf = e.total.appendTo(e.countsBuf[:0])
-	if err := b.Set(countsKey, e.countsBuf, nil); err != nil {
+func (c *committer) putCounts(b *pebble.Batch) error {
+	c.countsProvisional = false
+	c.countsBuf = c.total.appendTo(c.countsBuf[:0])
+	if err := b.Set(countsKey, c.countsBuf, nil); err != nil {
 		return fmt.Errorf("writing record counts: %w", err)
 	}
 	return nil
@@ -269,42 +328,103 @@ func (e *Engine) putCounts(b *pebble.Batch) error {
 
 // commitBatch writes a batch and waits until it is durable under the sync policy. pebblefs.Guard hides I/O
 // errors from Pebble, so it also checks whether the store has failed.
-func (e *Engine) commitBatch(b *pebble.Batch) error {
+func (c *committer) commitBatch(b *pebble.Batch) error {
 	if b.Empty() {
 		return nil
 	}
-	if err := e.position.stampBatch(b); err != nil {
+	if err := c.position.stampBatch(b); err != nil {
 		return err
 	}
-	e.space.recordWritten(int64(b.Len()))
-	e.memFilter.stageBatch(b)
-	err := e.db.Apply(b, pebble.Sync)
-	e.memFilter.addStaged(b)
-	if e.hasFailed.Load() {
+	c.space.recordWritten(int64(b.Len()))
+	c.db.memFilter.stageBatch(b)
+	err := c.db.Apply(b, pebble.Sync)
+	c.db.memFilter.addStaged(b)
+	if c.health.hasFailed.Load() {
 		return store.ErrFailed
 	}
 	if err != nil {
 		return fmt.Errorf("writing to the WAL: %w", err)
 	}
-	e.position.recordCommit()
+	c.position.recordCommit()
 	return nil
 }
 
 // runExclusive runs f on the committer between two commit groups and returns its error.
-func (e *Engine) runExclusive(f func() error) error {
+func (c *committer) runExclusive(f func() error) error {
 	op := exclusiveOp{run: f, done: make(chan error, 1)}
-	e.mu.Lock()
-	if err := e.checkOpen(); err != nil {
-		e.mu.Unlock()
+	c.mu.Lock()
+	if err := c.health.checkOpen(); err != nil {
+		c.mu.Unlock()
 		return err
 	}
-	e.exclusiveOps = append(e.exclusiveOps, op)
-	e.mu.Unlock()
-	e.wakeCommitter()
+	c.exclusiveOps = append(c.exclusiveOps, op)
+	c.mu.Unlock()
+	c.wakeCommitter()
 	select {
 	case err := <-op.done:
 		return err
-	case <-e.failedCh:
+	case <-c.health.failedCh:
 		return store.ErrFailed
 	}
+}
+
+// commitKey durably sets one key. It must run in runExclusive.
+func (c *committer) commitKey(key, value []byte) error {
+	batch := c.db.NewBatch()
+	if err := batch.Set(key, value, nil); err != nil {
+		return err
+	}
+	return c.commitBatch(batch)
+}
+
+// Barrier implements store.Engine.
+func (e *Engine) Barrier(w *store.Write) { e.commits.addBarrier(w) }
+
+func (c *committer) addBarrier(w *store.Write) {
+	w.Next, w.Err = nil, nil
+	c.mu.Lock()
+	if err := c.health.checkOpen(); err != nil {
+		c.mu.Unlock()
+		w.Err = fmt.Errorf("waiting for the disk: %w", err)
+		w.Callback.WriteDone(w)
+		return
+	}
+	c.barriers.pushWrite(w)
+	c.mu.Unlock()
+	c.wakeCommitter()
+}
+
+// fenceWriters waits for every goroutine that currently holds a shard's lock or c.mu. Afterwards,
+// no goroutine is still acting on a check that it made before the call.
+func (c *committer) fenceWriters() {
+	for i := range c.mem.shards {
+		c.mem.shards[i].mu.Lock()
+		c.mem.shards[i].mu.Unlock() //nolint:staticcheck // Acquiring the lock is the barrier
+	}
+	c.mu.Lock()
+	c.mu.Unlock() //nolint:staticcheck // As above
+}
+
+// abortWrites completes all pending writes and barriers after the store has failed.
+func (c *committer) abortWrites(cause error) {
+	for i := range c.mem.shards {
+		s := &c.mem.shards[i]
+		s.mu.Lock()
+		// Each list is taken only once, here or by the committer.
+		inFlight, queued := s.inFlightBuffer().takeWrites(), s.activeBuffer().takeWrites()
+		s.mu.Unlock()
+		completeWrites(inFlight, cause)
+		completeWrites(queued, cause)
+	}
+	for _, r := range c.mem.runs.takeAll() {
+		r.completion.finishRun(cause)
+	}
+	c.mu.Lock()
+	queuedBarriers, inFlightBarriers := c.barriers.first, c.inFlightBarriers
+	c.barriers, c.inFlightBarriers = writeList{}, nil
+	c.mu.Unlock()
+	completeWrites(queuedBarriers, cause)
+	completeWrites(inFlightBarriers, cause)
+	c.wakeCommitter()
+	close(c.writesAborted)
 }

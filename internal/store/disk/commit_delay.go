@@ -20,7 +20,7 @@ const (
 //
 // Only the committer uses the fields other than target and reached.
 type commitDelay struct {
-	target       atomic.Int64 // Engine.pendingBytes at which the delay ends
+	target       atomic.Int64 // memoryTier.pendingBytes at which the delay ends
 	reached      wait.Signal  // Signaled when target is reached
 	timer        *time.Timer
 	lastWeight   int64         // Weight of the previous group
@@ -39,7 +39,7 @@ func newCommitDelay() *commitDelay {
 	return c
 }
 
-// onWrite is called after each write with the new value of Engine.pendingBytes.
+// onWrite is called after each write with the new value of memoryTier.pendingBytes.
 func (c *commitDelay) onWrite(pendingBytes int64) {
 	if pendingBytes >= c.target.Load() {
 		c.reached.Notify()

@@ -125,9 +125,9 @@ func TestCompactionBackoffDoesNotBlockStore(t *testing.T) {
 				e, put := openWithCorruptTable(t, fraction)
 				time.Sleep(time.Minute)
 				synctest.Wait()
-				e.backoff.mu.Lock()
-				delayed, delay := len(e.backoff.retryJobs), e.backoff.delay
-				e.backoff.mu.Unlock()
+				e.db.backoff.mu.Lock()
+				delayed, delay := len(e.db.backoff.retryJobs), e.db.backoff.delay
+				e.db.backoff.mu.Unlock()
 				if delayed == 0 || delay != maxCompactionBackoff {
 					t.Errorf("%d compactions are delayed, by %v", delayed, delay)
 				}

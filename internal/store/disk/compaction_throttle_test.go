@@ -12,7 +12,7 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 	fs := &blockTablesFS{vfs.NewMem(), make(chan struct{})}
 	e := mustOpen(t, testConfig(fs))
 	defer mustClose(t, e)
-	if e.guard.Unthrottled.Load() {
+	if e.db.guard.Unthrottled.Load() {
 		t.Error("an idle store is not throttled")
 	}
 	v := incompressibleBytes(64 << 10)
@@ -23,7 +23,7 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 		}
 	}
 	awaitFreshSample(t, e)
-	if !e.guard.Unthrottled.Load() {
+	if !e.db.guard.Unthrottled.Load() {
 		t.Error("the store is throttled although a memtable is queued")
 	}
 	close(fs.release)
@@ -31,7 +31,7 @@ func TestThrottlingStopsWhenBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitFreshSample(t, e)
-	if e.guard.Unthrottled.Load() {
+	if e.db.guard.Unthrottled.Load() {
 		t.Error("the store is not throttled after all flushes")
 	}
 }

@@ -111,7 +111,7 @@ func TestLookupDetectsConcurrentChange(t *testing.T) {
 			e = mustOpen(t, testConfig(mem)) // Empties the cache
 			defer func() { mustClose(t, e) }()
 			overtaken := false
-			e.testHookLoaded = func() {
+			e.db.testHookLoaded = func() {
 				if !overtaken {
 					overtaken = true
 					if err := c.overtake(e); err != nil {
@@ -132,7 +132,7 @@ func TestLookupDetectsConcurrentChange(t *testing.T) {
 			mustClose(t, e)
 			e = mustOpen(t, testConfig(mem))
 			overtaken = false
-			e.testHookLoaded = func() {
+			e.db.testHookLoaded = func() {
 				if !overtaken {
 					overtaken = true
 					w := newWaiter()
@@ -203,7 +203,7 @@ func TestReadsReportUnsyncedWrites(t *testing.T) {
 	write(first, 0, benchRecord(1<<16, make([]byte, 4000)))
 	checkRead(1<<16, true)
 	// Wait until Pebble has the group and only the fsync remains.
-	for e.db.Metrics().WAL.BytesIn == 0 || e.pendingBytes.Load() == 0 {
+	for e.db.Metrics().WAL.BytesIn == 0 || e.mem.pendingBytes.Load() == 0 {
 	}
 	checkRead(1<<16, true)
 	write(second, 1<<16, benchRecord(2<<16, []byte("new")))
@@ -255,7 +255,7 @@ func TestBackPressure(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if pending := e.pendingBytes.Load(); pending != 0 {
+	if pending := e.mem.pendingBytes.Load(); pending != 0 {
 		t.Errorf("got %d pending bytes, want 0", pending)
 	}
 	checkCounts(t, e)

@@ -169,7 +169,7 @@ func TestCorruptCacheEntryIsReadFromDisk(t *testing.T) {
 	if err := d.wait(); err != nil {
 		t.Fatal(err)
 	}
-	s := &e.shards[shardOf(mixHash(1, 9))]
+	s := &e.mem.shards[shardOf(mixHash(1, 9))]
 	s.mu.Lock()
 	slot := s.cache.findSlot(keyID{mixHash(1, 9), 0, 1}, key)
 	s.cache.entryAt(slot).record()[15] ^= 4
@@ -304,9 +304,9 @@ func restoreOneRecord(t *testing.T, e *Engine, n int) {
 		if err := d.wait(); err != nil {
 			t.Fatalf("restoring %s: %v", key, err)
 		}
-		s := &e.shards[shardOf(mixHash(3, hash))]
+		s := &e.mem.shards[shardOf(mixHash(3, hash))]
 		s.mu.Lock()
-		s.cache.removeSlot(s.cache.findSlot(keyID{mixHash(3, hash), e.bucketGens[3].Load(), 3}, key))
+		s.cache.removeSlot(s.cache.findSlot(keyID{mixHash(3, hash), e.buckets.gens[3].Load(), 3}, key))
 		s.mu.Unlock()
 		e.Write(&store.Write{Bucket: 3, Hash: hash, Key: key, Record: benchRecord(3<<16, nil), Callback: d})
 		if err := d.wait(); !errors.Is(err, store.ErrConflict) {
@@ -353,7 +353,7 @@ func TestDropOfCorruptBucketKeepsOtherBuckets(t *testing.T) {
 		if err != nil {
 			continue // The flip hit the index block
 		}
-		if _, err := e.countBucket(1); errors.Is(err, store.ErrCorrupt) {
+		if _, err := e.db.countBucket(1); errors.Is(err, store.ErrCorrupt) {
 			dropped++
 			if err := e.DropBucket(1); err != nil {
 				t.Errorf("byte %d: drop: %v", at, err)

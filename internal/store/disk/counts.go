@@ -1,6 +1,8 @@
 package disk
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 
@@ -86,30 +88,18 @@ func (c *counts) decodePlain(v []byte) {
 }
 
 // readCounts loads the stored counts and resolves a provisional delta.
-func (e *Engine) readCounts() error {
-	v, closer, err := e.db.Get(countsKey)
-	if err != nil {
-		return fmt.Errorf("reading record counts: %w", err)
-	}
-	v = append([]byte(nil), v...)
-	if err := closer.Close(); err != nil {
-		return fmt.Errorf("reading record counts: %w", err)
-	}
-	delta, key, err := e.total.decode(v)
-	if err != nil {
-		return fmt.Errorf("reading record counts: %w", err)
-	}
-	e.countsProvisional = key != nil
-	if key != nil {
-		ingested, err := e.wasIngested(key)
-		if err != nil {
-			return fmt.Errorf("reading record counts: %w", err)
-		}
-		if ingested {
-			e.total.add(delta)
+func (c *committer) readCounts() error {
+	stored, _, readErr := c.db.getValue(bytes.Clone(countsKey), 0)
+	delta, key, err := c.total.decode(stored)
+	if c.countsProvisional = key != nil; c.countsProvisional {
+		var ingested bool
+		if ingested, err = c.db.wasIngested(key); ingested {
+			c.total.add(delta)
 		}
 	}
-	total := e.total
-	e.baseCounts.Store(&total)
+	if err := cmp.Or(readErr, err); err != nil {
+		return fmt.Errorf("reading record counts: %w", err)
+	}
+	c.mem.baseCounts.Store(new(c.total))
 	return nil
 }

@@ -290,7 +290,7 @@ func TestPeriodicSyncSurvivesPowerCut(t *testing.T) {
 	writeRandomKeys(t, e, l, rng, 100)
 	mustBarrier(t, e)
 	acked := l.copyAcked()
-	e.guard.WALs.SyncAll() // Simulates the ticker
+	e.db.guard.WALs.SyncAll() // Simulates the ticker
 	reopenCfg := testConfig(mem.CrashClone(vfs.CrashCloneCfg{}))
 	r := mustOpen(t, reopenCfg)
 	checkSurvivors(t, r, acked, l.written)

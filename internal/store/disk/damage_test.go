@@ -129,7 +129,7 @@ func newStoreHistory(t *testing.T, crash bool) *storeHistory {
 		s.setKeys([]string{key})
 	}
 	if crash {
-		s.e.fail(errors.New("killed"))
+		s.e.health.fail(errors.New("killed"))
 	}
 	close(gate.release)
 	if err := s.e.Close(); (err != nil) != crash {
@@ -377,7 +377,7 @@ func TestLostBlobFileCanBePutBack(t *testing.T) {
 	mem := lost.mount(t)
 	s := &blobStore{testClient: newTestClient(t, mustOpen(t, nodeConfig(mem, 1)))}
 	for _, id := range blobs {
-		_, err := s.e.evacuateBlobFile(id, true)
+		_, err := s.e.reclaim.evacuateBlobFile(id, true)
 		check(t, err)
 	}
 	if s.compactAll(); s.e.Stats().MissingFiles == 0 {
@@ -423,11 +423,11 @@ func TestReaderMatchesEngine(t *testing.T) {
 		}
 		return nil
 	})
-	check(t, s.e.runExclusive(func() error { return s.e.exciseRange(bucketRange(droppedBucket)) }))
+	check(t, s.e.commits.runExclusive(func() error { return s.e.db.exciseRange(bucketRange(droppedBucket)) }))
 	b, hash := locateKey("key2")
 	purge := s.e.db.NewBatch()
 	check(t, purge.Delete(appendRecordKey(nil, b, hash, []byte("key2")), nil))
-	check(t, s.e.runExclusive(func() error { return s.e.commitBatch(purge) }))
+	check(t, s.e.commits.runExclusive(func() error { return s.e.commits.commitBatch(purge) }))
 	var want, got [][]byte
 	for b := range unkai.Bucket(storetest.Buckets) {
 		for entry, err := range s.e.Scan(b) {

@@ -45,7 +45,7 @@ func (d *deviceReads) decayScore() { d.score.Store(d.score.Load() / 2) }
 var _ store.DeviceReader = (*Engine)(nil)
 
 // IsDeviceBound implements store.DeviceReader.
-func (e *Engine) IsDeviceBound() bool { return e.device.score.Load() >= deviceBoundScore }
+func (e *Engine) IsDeviceBound() bool { return e.db.device.score.Load() >= deviceBoundScore }
 
 // loadConcurrently reads the uncached records into the record cache, so that their disk reads
 // overlap. It stops early if the engine has no loader to spare.
@@ -53,23 +53,23 @@ func (e *Engine) loadConcurrently(keys []store.Location) {
 	var loaders sync.WaitGroup
 	defer loaders.Wait()
 	for _, k := range keys {
-		if e.seemsCached(k) {
+		if e.mem.seemsCached(k) {
 			continue
 		}
-		if e.device.loaders.Add(1) > maxLoaders {
-			e.device.loaders.Add(-1)
+		if e.db.device.loaders.Add(1) > maxLoaders {
+			e.db.device.loaders.Add(-1)
 			return
 		}
 		loaders.Go(func() {
-			defer e.device.loaders.Add(-1)
+			defer e.db.device.loaders.Add(-1)
 			_, _ = e.Head(k.Bucket, k.Hash, k.Key) // The caller's own read reports any error
 		})
 	}
 }
 
-func (e *Engine) seemsCached(k store.Location) bool {
+func (m *memoryTier) seemsCached(k store.Location) bool {
 	mixed := mixHash(k.Bucket, k.Hash)
-	s := &e.shards[shardOf(mixed)]
+	s := &m.shards[shardOf(mixed)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cache.guessEntry(uint32(mixed)) != nil

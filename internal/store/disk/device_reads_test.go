@@ -12,14 +12,14 @@ import (
 )
 
 func TestDeviceBoundFollowsShareOfWaits(t *testing.T) {
-	e := new(Engine)
+	e := newEngine(testConfig(nil))
 	runLookups := func(waitEvery int) {
 		for i := 1; i <= 1000; i++ {
-			start := e.device.startLookup()
+			start := e.db.device.startLookup()
 			if i%waitEvery == 0 {
-				e.device.count.Add(1)
+				e.db.device.count.Add(1)
 			}
-			e.device.finishLookup(start)
+			e.db.device.finishLookup(start)
 		}
 	}
 	for _, step := range []struct {
@@ -30,8 +30,8 @@ func TestDeviceBoundFollowsShareOfWaits(t *testing.T) {
 			t.Errorf("one in %d lookups waits: got IsDeviceBound %t", step.waitEvery, !step.want)
 		}
 	}
-	e.device.decayScore()
-	e.device.decayScore()
+	e.db.device.decayScore()
+	e.db.device.decayScore()
 	if e.IsDeviceBound() {
 		t.Error("the store is still device-bound after two intervals without lookups")
 	}
@@ -56,19 +56,19 @@ func TestPrefetchOverlapsLookups(t *testing.T) {
 
 	var lookups sync.WaitGroup
 	lookups.Add(len(keys))
-	e.testHookLoaded = func() {
+	e.db.testHookLoaded = func() {
 		lookups.Done()
 		lookups.Wait()
 	}
-	e.device.score.Store(math.MaxInt32)
+	e.db.device.score.Store(math.MaxInt32)
 	e.Prefetch(keys)
-	e.testHookLoaded = func() { t.Error("a prefetched key was looked up again") }
+	e.db.testHookLoaded = func() { t.Error("a prefetched key was looked up again") }
 	for _, k := range keys {
 		if f, _, err := e.Get(k.Bucket, k.Hash, k.Key, nil, store.NoAccess); err != nil || string(f.Record.Item.Value) != string(k.Key) {
 			t.Errorf("key %s: got %q and error %v", k.Key, f.Record.Item.Value, err)
 		}
 	}
-	if n := e.device.loaders.Load(); n != 0 {
+	if n := e.db.device.loaders.Load(); n != 0 {
 		t.Errorf("%d loaders were not released", n)
 	}
 }

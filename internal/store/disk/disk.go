@@ -2,7 +2,6 @@ package disk
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,15 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
-	"unkai/internal/store/disk/pebblefs"
 )
 
 // FS is the file system that holds a store. Tests substitute their own.
@@ -140,95 +136,68 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// Engine implements store.Engine on top of Pebble.
+// Engine implements store.Engine on top of Pebble. The package comment describes its parts.
 type Engine struct {
-	cfg              Config
-	log              *slog.Logger
-	fs               vfs.FS
-	guard            *pebblefs.Guard // Wraps fs for Pebble
-	stopHealthChecks func()
-	dir              directory
-	lock             *pebble.Lock
-	db               *pebble.DB
-	space            *spaceMonitor
-	reclaimFlush     <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
+	storage
+	dueIndex
+	termIndex
+	mem     *memoryTier
+	buckets *bucketTable
+	commits *committer
+	reclaim *reclaimer
 
-	sizes      sizes
-	blobs      blobPolicy
-	rewrites   blobRewriter
-	blobFiles  *pebblefs.BlobFS
-	reclaim    reclaimer
-	memFilter  memTableFilter
-	filtersFit atomic.Bool // See canCacheFilters
-	device     deviceReads
-	ctx        context.Context // Canceled by Close
-	cancel     func()
-
-	generation atomic.Uint64
+	cfg        Config
+	dir        directory
 	isNew      bool
+	scratch    sync.Pool // *[]byte
+	background sync.WaitGroup
+}
 
-	shards       [shardCount]shard
-	cacheIndexes [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
-	minBallots   []atomic.Uint64      // Indexed by bucket, as are the next three
-	watermarks   []atomic.Pointer[unkai.Watermark]
-	bucketGens   []atomic.Uint32 // Incremented by a drop, which invalidates cached records
-	dropGates    []atomic.Pointer[dropGate]
-	runs         runSet
-	due          dueIndex
+// storage holds the lowest parts of an engine, which the other parts share.
+type storage struct {
+	health *health
+	space  *spaceMonitor
+	db     *database
+}
 
-	indexer      atomic.Pointer[store.Indexer]      // Nil if there are no indexes
-	termVersions atomic.Pointer[store.TermVersions] // Nil until the first indexer is set
-	indexCorrupt atomic.Bool                        // Some index entries were unreadable
-
-	dirtyShards   atomic.Uint64 // Bit set of the shards with queued writes
-	pendingBytes  atomic.Int64  // Weight of all writes that are not durable yet
-	replacedBytes atomic.Int64  // Size of the records that those writes replace
-
-	mu               sync.Mutex // Guards barriers, inFlightBarriers and exclusiveOps
-	barriers         writeList
-	inFlightBarriers *store.Write // Barriers of the group being committed
-	exclusiveOps     []exclusiveOp
-	wakeup           wait.Signal
-	lazySync         lazySyncTimer
-	delay            *commitDelay
-
-	// Only the committer uses these fields.
-	batch         *pebble.Batch
-	sortBuf       []sortedEntry // Reused by sortGroup
-	position      positionTracker
-	total         counts
-	countsBuf     []byte
-	purgedBuckets []unkai.Bucket
-
-	countsProvisional bool // The stored counts include a delta; see legacy_ingest.go
-	readerOptions     sstable.ReaderOptions
-
-	baseCounts     atomic.Pointer[counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
-	corruptRecords atomic.Int64
-	warnings       logLimiter
-	backoff        compactionBackoff
-	scratch        sync.Pool // *[]byte
-	hasFailed      atomic.Bool
-	failure        error       // Valid once failedCh is closed
-	testHookLoaded func()      // Called after a Pebble lookup, before its result is validated
-	pebbleStuck    atomic.Bool // Pebble cannot be closed; see Fatalf and watchReads
-	flushMayWait   atomic.Bool // The current flush started while waiting for space was allowed
-	closing        atomic.Bool
-	draining       atomic.Bool
-	failedCh       chan struct{} // Closed when the store fails
-	writesAborted  chan struct{} // Closed when fail has completed all pending writes
-	done           chan struct{} // Closed to stop the background goroutines
-	committerDone  chan struct{} // Closed when the committer exits
-	readStalled    chan struct{} // Closed when a disk read has stalled
-	stopReadWatch  chan struct{} // Closed when no more reads can happen
-	background     sync.WaitGroup
+// newEngine connects the parts of an engine. It opens no file.
+func newEngine(cfg Config) *Engine {
+	e := &Engine{cfg: cfg, mem: new(memoryTier), buckets: newBucketTable(cfg.Buckets)}
+	e.scratch.New = func() any { return new([]byte) }
+	e.mem.runs.byBucket = make([]atomic.Pointer[[]*sortedRun], cfg.Buckets)
+	e.mem.baseCounts.Store(new(counts))
+	e.health = &health{
+		log:           cfg.Log.With("store", cfg.Dir),
+		failedCh:      make(chan struct{}),
+		done:          make(chan struct{}),
+		committerDone: make(chan struct{}),
+		onFailure: func(cause error) {
+			if e.commits.abortWrites(cause); cfg.OnFailure != nil {
+				cfg.OnFailure(cause) // May call Close
+			}
+		},
+	}
+	e.space = &spaceMonitor{dir: cfg.Dir, warn: e.health.log.Warn, wakeup: wait.NewSignal()}
+	e.db = &database{
+		cfg:           &e.cfg,
+		health:        e.health,
+		space:         e.space,
+		readStalled:   make(chan struct{}),
+		stopReadWatch: make(chan struct{}),
+	}
+	e.commits = newCommitter(e.storage, e.mem, e.buckets)
+	e.dueIndex = dueIndex{storage: e.storage, commits: e.commits, records: e, now: cfg.Now}
+	e.termIndex = termIndex{storage: e.storage, commits: e.commits, records: e}
+	e.reclaim = &reclaimer{storage: e.storage, commits: e.commits, readStats: e.Stats}
+	e.space.samplePebble = e.reclaim.samplePebble
+	return e
 }
 
 var _ store.Engine = (*Engine)(nil)
 
 // SyncDurations returns the latency of the WAL's fsyncs.
 func (e *Engine) SyncDurations() (s latency.Snapshot) {
-	s.Add(&e.guard.SyncDurations)
+	s.Add(&e.db.guard.SyncDurations)
 	return s
 }
 
@@ -236,12 +205,12 @@ func (e *Engine) SyncDurations() (s latency.Snapshot) {
 func (e *Engine) Stats() store.Stats {
 	st := store.Stats{
 		UsedBytes: e.space.usage.Load(), LimitBytes: e.space.limit.Load(), Full: e.space.full.Load(),
-		Corrupt: e.corruptRecords.Load(), Syncs: e.guard.Syncs.Load(),
-		MissingFiles: int64(e.blobFiles.CountLostFiles()),
+		Corrupt: e.health.corruptRecords.Load(), Syncs: e.db.guard.Syncs.Load(),
+		MissingFiles: int64(e.db.blobFiles.CountLostFiles()),
 	}
-	c := *e.baseCounts.Load()
-	for i := range e.shards {
-		s := &e.shards[i]
+	c := *e.mem.baseCounts.Load()
+	for i := range e.mem.shards {
+		s := &e.mem.shards[i]
 		s.mu.Lock()
 		c.add(s.counts)
 		st.Writes += s.writes
@@ -258,33 +227,33 @@ func (e *Engine) Stats() store.Stats {
 // stalled, it returns without releasing the files and the directory lock, which may still be in
 // use.
 func (e *Engine) Close() error {
-	if !e.closing.CompareAndSwap(false, true) {
+	if !e.health.closing.CompareAndSwap(false, true) {
 		return fmt.Errorf("closing the store: %w", store.ErrClosed)
 	}
-	e.guard.WaitForSpace.Store(false)
-	e.fenceWriters()
-	e.draining.Store(true)
-	e.wakeCommitter()
+	e.db.guard.WaitForSpace.Store(false)
+	e.commits.fenceWriters()
+	e.commits.draining.Store(true)
+	e.commits.wakeCommitter()
 	select {
-	case <-e.committerDone:
-	case <-e.failedCh:
+	case <-e.health.committerDone:
+	case <-e.health.failedCh:
 	}
-	close(e.done)
-	e.cancel()
+	close(e.health.done)
+	e.reclaim.cancel()
 	err := e.closePebble()
-	close(e.stopReadWatch)
-	if e.hasFailed.Load() {
-		<-e.writesAborted
+	close(e.db.stopReadWatch)
+	if e.health.hasFailed.Load() {
+		<-e.commits.writesAborted
 		err = errors.Join(store.ErrFailed, err)
 	} else if err == nil {
-		e.position.syncState()
+		e.commits.position.syncState()
 		err = e.dir.remove(unsyncedFile)
 	}
-	if !e.pebbleStuck.Load() { // A stuck Pebble may still write
-		err = errors.Join(err, e.position.close(), e.lock.Close())
+	if !e.health.pebbleStuck.Load() { // A stuck Pebble may still write
+		err = errors.Join(err, e.commits.position.close(), e.db.lock.Close())
 	}
-	err = errors.Join(err, e.freeCaches())
-	e.stopHealthChecks()
+	err = errors.Join(err, e.mem.freeCaches())
+	e.db.stopHealthChecks()
 	if err != nil {
 		return fmt.Errorf("closing the store: %w", err)
 	}
@@ -293,43 +262,22 @@ func (e *Engine) Close() error {
 
 // closePebble waits for all background work and closes Pebble. It gives up if a disk read stalls.
 func (e *Engine) closePebble() error {
-	if e.pebbleStuck.Load() {
+	if e.health.pebbleStuck.Load() {
 		return nil
 	}
 	closed := make(chan error, 1)
 	go func() {
-		<-e.committerDone
+		<-e.health.committerDone
 		e.background.Wait()
-		e.guard.Unthrottled.Store(true)
-		e.guard.CancelCompactions.Store(true)
+		e.reclaim.jobs.Wait()
+		e.db.guard.Unthrottled.Store(true)
+		e.db.guard.CancelCompactions.Store(true)
 		closed <- e.db.Close()
 	}()
 	select {
 	case err := <-closed:
 		return err
-	case <-e.readStalled:
+	case <-e.db.readStalled:
 		return errReadStalled
 	}
-}
-
-// fenceWriters waits for every goroutine that currently holds a shard's lock or e.mu. Afterwards,
-// no goroutine is still acting on a check that it made before the call.
-func (e *Engine) fenceWriters() {
-	for i := range e.shards {
-		e.shards[i].mu.Lock()
-		e.shards[i].mu.Unlock() //nolint:staticcheck // Acquiring the lock is the barrier
-	}
-	e.mu.Lock()
-	e.mu.Unlock() //nolint:staticcheck // As above
-}
-
-func (e *Engine) freeCaches() error {
-	var err error
-	for i := range e.shards {
-		s := &e.shards[i]
-		s.mu.Lock()
-		err = errors.Join(err, s.cache.close())
-		s.mu.Unlock()
-	}
-	return err
 }

@@ -1,6 +1,9 @@
 // Package disk is the durable storage engine. It keeps records in Pebble, an LSM tree, and adds
 // group commit and a record cache.
 //
+// An Engine consists of health, spaceMonitor, database, memoryTier, bucketTable, committer, dueIndex,
+// termIndex and reclaimer. Each part refers only to the types before it.
+//
 // # Writes and reads
 //
 //  1. Write locks the key's shard, checks the expected ballots and the free space, and adds the
@@ -37,7 +40,7 @@
 //
 // # Lock order
 //
-// Shard locks are acquired in ascending order, and before runSet.mu. Engine.mu is never held
+// Shard locks are acquired in ascending order, and before runSet.mu. committer.mu is never held
 // together with those. The engine holds no lock while it runs a write's callback.
 // It holds the shard's lock while it calls
 // store.Indexer.OnOutdated or extracts the terms of a replaced record.

@@ -17,22 +17,22 @@ type dropGate struct {
 // must call unblock.
 func (e *Engine) blockBucket(b unkai.Bucket) (unblock func()) {
 	g := &dropGate{opened: make(chan struct{})}
-	for !e.dropGates[b].CompareAndSwap(nil, g) {
-		if other := e.dropGates[b].Load(); other != nil {
+	for !e.buckets.dropGates[b].CompareAndSwap(nil, g) {
+		if other := e.buckets.dropGates[b].Load(); other != nil {
 			<-other.opened
 		}
 	}
-	e.fenceWriters()
+	e.commits.fenceWriters()
 	return func() {
-		e.dropGates[b].Store(nil)
+		e.buckets.dropGates[b].Store(nil)
 		close(g.opened)
 	}
 }
 
 // awaitDrop waits until the bucket is not being dropped. The caller holds s.mu, which awaitDrop
 // releases while it waits. The bucket's generation then stays valid until the caller unlocks s.mu.
-func (e *Engine) awaitDrop(s *shard, b unkai.Bucket) {
-	for g := e.dropGates[b].Load(); g != nil; g = e.dropGates[b].Load() {
+func (t *bucketTable) awaitDrop(s *shard, b unkai.Bucket) {
+	for g := t.dropGates[b].Load(); g != nil; g = t.dropGates[b].Load() {
 		s.mu.Unlock()
 		<-g.opened
 		s.mu.Lock()
@@ -56,9 +56,9 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 
 // delayClose makes Close wait until the caller calls e.background.Done.
 func (e *Engine) delayClose() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	err := e.checkOpen()
+	e.commits.mu.Lock()
+	defer e.commits.mu.Unlock()
+	err := e.health.checkOpen()
 	if err == nil {
 		e.background.Add(1)
 	}
@@ -69,71 +69,67 @@ func (e *Engine) delayClose() error {
 // buckets continue during the count.
 func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
 	// Wait until the admitted writes are in Pebble. After that, the bucket cannot change.
-	if err := e.runExclusive(func() error { return nil }); err != nil {
+	if err := e.commits.runExclusive(func() error { return nil }); err != nil {
 		return err
 	}
-	bucketCounts, err := e.countBucket(b)
+	bucketCounts, err := e.db.countBucket(b)
 	corrupt := errors.Is(err, store.ErrCorrupt)
 	switch {
 	case err != nil && !corrupt:
 		return err
-	case !corrupt && bucketCounts == counts{} && e.MinBallot(b) == 0 && e.watermarks[b].Load() == nil:
+	case !corrupt && bucketCounts == counts{} && e.MinBallot(b) == 0 && e.buckets.watermarks[b].Load() == nil:
 		return nil
 	}
-	return e.runExclusive(func() error { return e.deleteBucket(b, bucketCounts, corrupt) })
+	return e.commits.runExclusive(func() error { return e.deleteBucket(b, bucketCounts, corrupt) })
 }
 
 // deleteBucket deletes a bucket's records and metadata. It must run in runExclusive.
 func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) error {
 	if corrupt {
 		// The corrupt bucket cannot be counted, so count all the others.
-		remaining, err := e.countOtherBuckets(b)
+		remaining, err := e.db.countOtherBuckets(b)
 		if err != nil {
 			return err
 		}
-		dropped = e.total
+		dropped = e.commits.total
 		dropped.sub(remaining)
 	}
 	from, to := bucketRange(b)
 	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
 	batch := e.db.NewBatch()
-	e.total.sub(dropped)
+	e.commits.total.sub(dropped)
 	if err := errors.Join(
 		batch.DeleteRange(from, to, nil),
 		batch.DeleteRange(dueFrom, dueTo, nil),
 		batch.Delete(minBallotKey(b), nil),
-		e.dropWatermark(batch, b),
-		e.putCounts(batch),
+		batch.Delete(watermarkKey(b), nil),
+		e.commits.putCounts(batch),
 	); err != nil {
-		e.total.add(dropped)
+		e.commits.total.add(dropped)
 		return err
 	}
-	if err := e.commitBatch(batch); err != nil {
+	if err := e.commits.commitBatch(batch); err != nil {
 		return err
 	}
 	e.space.garbage.Add(dropped.bytes)
 	e.space.hasDeletes.Store(true)
-	e.updateBaseCounts(func(c *counts) { c.sub(dropped) })
-	e.minBallots[b].Store(0)
-	e.watermarks[b].Store(nil)
-	e.bucketGens[b].Add(1)
+	base := *e.mem.baseCounts.Load()
+	base.sub(dropped)
+	e.mem.baseCounts.Store(&base)
+	e.buckets.minBallots[b].Store(0)
+	e.buckets.watermarks[b].Store(nil)
+	e.buckets.gens[b].Add(1)
 	if corrupt {
-		return e.exciseRange(from, to)
+		return e.db.exciseRange(from, to)
 	}
 	return nil
 }
 
-func (e *Engine) updateBaseCounts(update func(*counts)) {
-	c := *e.baseCounts.Load()
-	update(&c)
-	e.baseCounts.Store(&c)
-}
-
 // countBucket counts a bucket's records. After ErrCorrupt, the bucket may hold more.
-func (e *Engine) countBucket(b unkai.Bucket) (counts, error) {
+func (d *database) countBucket(b unkai.Bucket) (counts, error) {
 	var c counts
 	var corruptErr error
-	for rec, err := range e.iterateRecords(e.db, b, allHashes) {
+	for rec, err := range d.iterateRecords(d.DB, b, allHashes) {
 		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
 		case isLost:
@@ -149,11 +145,11 @@ func (e *Engine) countBucket(b unkai.Bucket) (counts, error) {
 	return c, corruptErr
 }
 
-func (e *Engine) countOtherBuckets(except unkai.Bucket) (counts, error) {
+func (d *database) countOtherBuckets(except unkai.Bucket) (counts, error) {
 	var total counts
-	for i := range e.cfg.Buckets {
+	for i := range d.cfg.Buckets {
 		if b := unkai.Bucket(i); b != except {
-			c, err := e.countBucket(b)
+			c, err := d.countBucket(b)
 			if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return total, err
 			}

@@ -105,7 +105,7 @@ func TestDropAfterWrites(t *testing.T) {
 		}
 		e.Write(&store.Write{Bucket: 3, Hash: entries[0].Hash, Key: entries[0].Key, Record: entries[0].Record, Callback: l})
 		go func() { dropped <- e.DropBucket(3) }()
-		for e.dropGates[3].Load() == nil && len(dropped) == 0 {
+		for e.buckets.dropGates[3].Load() == nil && len(dropped) == 0 {
 			runtime.Gosched()
 		}
 	})
@@ -130,9 +130,9 @@ func TestRaiseMinBallotCompletesBeforeDrop(t *testing.T) {
 	defer mustClose(t, e)
 	waitForOps := func(n int) {
 		for {
-			e.mu.Lock()
-			queued := len(e.exclusiveOps)
-			e.mu.Unlock()
+			e.commits.mu.Lock()
+			queued := len(e.commits.exclusiveOps)
+			e.commits.mu.Unlock()
 			if queued >= n {
 				return
 			}
@@ -146,7 +146,7 @@ func TestRaiseMinBallotCompletesBeforeDrop(t *testing.T) {
 		withCommitsPaused(e, func() {
 			go func() { results <- e.RaiseMinBallot(3, at) }()
 			waitForOps(1)
-			go func() { results <- e.runExclusive(func() error { seen = e.MinBallot(3); return nil }) }()
+			go func() { results <- e.commits.runExclusive(func() error { seen = e.MinBallot(3); return nil }) }()
 			waitForOps(2)
 		})
 		for range 2 {

@@ -43,16 +43,24 @@ func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
 	return appendDueKey(nil, b, from, 0, nil)[:timePrefixLen], prefixEnd(appendDueKey(nil, b, to, 0, nil)[:timePrefixLen])
 }
 
-// dueIndex holds the in-memory state of the due index.
+// dueIndex scans and rebuilds the due index.
 type dueIndex struct {
-	heads      []dueHead     // Indexed by bucket
+	storage
+	commits    *committer
+	records    store.RangeScanner
+	now        func() int64
 	backfilled atomic.Int64  // The buckets below this one have all their entries
 	sweptEpoch atomic.Uint32 // See store.PersistentDueIndex
 
 	// Only the committer uses these fields.
-	added     []dueAddition // Expiration times in the batch being built
 	resets    int
 	lastReset int64 // Unix milliseconds
+}
+
+// dueWriter adds index changes to the committer's batches.
+type dueWriter struct {
+	heads []dueHead     // Indexed by bucket
+	added []dueAddition // Expiration times in the batch being built
 }
 
 type dueAddition struct {
@@ -103,7 +111,7 @@ func (h *dueHead) endSeek(first int64) {
 // It uses SingleDelete, which Pebble drops together with the entry as soon as the two meet. If a
 // backfill has set the entry a second time, the entry can reappear. The sweeper then removes it as
 // stale. A SingleDelete never affects a later Set, so no valid entry is lost.
-func (x *dueIndex) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, key []byte, old, due int64) error {
+func (x *dueWriter) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, key []byte, old, due int64) error {
 	if old == due {
 		return nil
 	}
@@ -128,7 +136,7 @@ func (x *dueIndex) moveEntry(batch *pebble.Batch, b unkai.Bucket, hash uint64, k
 }
 
 // publishAdded makes the entries of the batch that was just committed visible to scans.
-func (x *dueIndex) publishAdded() {
+func (x *dueWriter) publishAdded() {
 	for _, a := range x.added {
 		x.heads[a.bucket].lowerBound(a.due)
 	}
@@ -139,7 +147,7 @@ func (x *dueIndex) publishAdded() {
 
 // ScanDue implements store.Engine. If the index is corrupt, ScanDue reads the bucket's records
 // instead and resets the index.
-func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
+func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
 	return func(yield func(store.DueEntry, error) bool) {
 		from, to := max(from, store.DueNow), min(to, store.MaxDue)
 		last, more := store.DueEntry{Due: from}, true
@@ -148,25 +156,25 @@ func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntr
 			more = yield(entry, nil)
 			return more
 		}
-		err := e.checkOpen()
+		err := x.health.checkOpen()
 		if err == nil && from == store.DueNow && to >= store.DueNow {
-			err = e.iterateDue(b, store.DueNow, store.DueNow, visit)
+			err = x.iterateDue(b, store.DueNow, store.DueNow, visit)
 		}
 		if err == nil && more {
-			err = e.iterateExpiring(b, from, to, visit)
+			err = x.iterateExpiring(b, from, to, visit)
 		}
 		if err == nil || !more {
 			return
 		}
-		if closedErr := e.checkOpen(); closedErr != nil {
+		if closedErr := x.health.checkOpen(); closedErr != nil {
 			yield(store.DueEntry{}, fmt.Errorf("scanning the due index of bucket %d: %w", b, closedErr))
 			return
 		}
-		if err := e.resetCorruptDueIndex(err); err != nil {
+		if err := x.resetCorruptDueIndex(err); err != nil {
 			yield(store.DueEntry{}, err)
 			return
 		}
-		for entry, err := range store.SortByDue(e.Scan(b), last.Due, to) {
+		for entry, err := range store.SortByDue(x.records.ScanRanges(b, allHashes), last.Due, to) {
 			if (err != nil || entry.Due > last.Due || entry.Hash >= last.Hash) && !yield(entry, err) {
 				return
 			}
@@ -176,12 +184,12 @@ func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntr
 
 // iterateExpiring is iterateDue for the entries with an expiration time. It maintains the bucket's
 // dueHead.
-func (e *Engine) iterateExpiring(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
-	head := &e.due.heads[b]
+func (x *dueIndex) iterateExpiring(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
+	head := &x.commits.due.heads[b]
 	start, seeking := head.beginSeek(from)
 	var err error
 	if start <= to {
-		err = e.iterateDue(b, start, to, func(entry store.DueEntry) bool {
+		err = x.iterateDue(b, start, to, func(entry store.DueEntry) bool {
 			if seeking {
 				seeking = false
 				head.endSeek(entry.Due)
@@ -201,9 +209,9 @@ func (e *Engine) iterateExpiring(b unkai.Bucket, from, to int64, visit func(stor
 
 // iterateDue calls visit for a bucket's entries with due times from from to to, until it returns
 // false.
-func (e *Engine) iterateDue(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) (err error) {
+func (x *dueIndex) iterateDue(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) (err error) {
 	lower, upper := dueRange(b, from, to)
-	it, err := e.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return err
 	}

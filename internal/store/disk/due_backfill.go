@@ -36,31 +36,31 @@ const (
 	minDueResetInterval = time.Hour
 )
 
-func (e *Engine) currentDueState() dueState {
-	return dueState{e.generation.Load(), e.due.backfilled.Load(), e.SweptEpoch()}
+func (x *dueIndex) currentDueState() dueState {
+	return dueState{x.commits.generation.Load(), x.backfilled.Load(), x.SweptEpoch()}
 }
 
 // commitWithDueState commits a batch together with a new state, which includes the generation. It
 // must run in runExclusive or in Open.
-func (e *Engine) commitWithDueState(batch *pebble.Batch, s dueState) error {
+func (x *dueIndex) commitWithDueState(batch *pebble.Batch, s dueState) error {
 	v := binary.LittleEndian.AppendUint64(nil, s.generation)
 	v = binary.LittleEndian.AppendUint32(v, uint32(s.backfilled))
 	v = binary.LittleEndian.AppendUint32(v, uint32(s.sweptEpoch))
 	if err := batch.Set(dueStateKey, appendChecksum(dueStateKey, v), nil); err != nil {
 		return err
 	}
-	if err := e.commitBatch(batch); err != nil {
+	if err := x.commits.commitBatch(batch); err != nil {
 		return err
 	}
-	e.generation.Store(s.generation)
-	e.due.backfilled.Store(s.backfilled)
-	e.due.sweptEpoch.Store(uint32(s.sweptEpoch))
+	x.commits.generation.Store(s.generation)
+	x.backfilled.Store(s.backfilled)
+	x.sweptEpoch.Store(uint32(s.sweptEpoch))
 	return nil
 }
 
 // readDueState returns the stored state, or false if it is missing or corrupt.
-func (e *Engine) readDueState() (dueState, bool) {
-	stored, _, err := e.getValue(slices.Clone(dueStateKey), 0)
+func (x *dueIndex) readDueState() (dueState, bool) {
+	stored, _, err := x.db.getValue(slices.Clone(dueStateKey), 0)
 	if err != nil {
 		return dueState{}, false
 	}
@@ -73,25 +73,24 @@ func (e *Engine) readDueState() (dueState, bool) {
 }
 
 // openDueIndex loads the state of the index. It discards an index that is out of date.
-func (e *Engine) openDueIndex() error {
-	e.due.heads = make([]dueHead, e.cfg.Buckets)
-	s, hadIndex := e.readDueState()
-	if hadIndex && s.generation == e.generation.Load() {
-		e.due.backfilled.Store(s.backfilled)
-		e.due.sweptEpoch.Store(uint32(s.sweptEpoch))
+func (x *dueIndex) openDueIndex() error {
+	s, hadIndex := x.readDueState()
+	if hadIndex && s.generation == x.commits.generation.Load() {
+		x.backfilled.Store(s.backfilled)
+		x.sweptEpoch.Store(uint32(s.sweptEpoch))
 		return nil
 	}
-	batch := e.db.NewBatch()
-	s = dueState{generation: e.generation.Load()}
-	if e.total == (counts{}) {
-		s.backfilled = int64(e.cfg.Buckets)
+	batch := x.db.NewBatch()
+	s = dueState{generation: x.commits.generation.Load()}
+	if x.commits.total == (counts{}) {
+		s.backfilled = int64(len(x.commits.due.heads))
 	}
 	var err error
 	if hadIndex {
 		err = batch.DeleteRange([]byte{dueSpace}, []byte{dueSpace + 1}, nil)
 	}
 	if err == nil {
-		err = e.commitWithDueState(batch, s)
+		err = x.commitWithDueState(batch, s)
 	}
 	if err != nil {
 		return fmt.Errorf("creating the due index: %w", err)
@@ -101,24 +100,24 @@ func (e *Engine) openDueIndex() error {
 
 // resetCorruptDueIndex deletes the whole index, so that the backfill starts again. A corrupt block
 // usually holds the entries of several buckets.
-func (e *Engine) resetCorruptDueIndex(cause error) error {
-	err := e.runExclusive(func() error {
-		now := e.cfg.Now()
-		if e.due.resets > 0 && now-e.due.lastReset < minDueResetInterval.Milliseconds() {
+func (x *dueIndex) resetCorruptDueIndex(cause error) error {
+	err := x.commits.runExclusive(func() error {
+		now := x.now()
+		if x.resets > 0 && now-x.lastReset < minDueResetInterval.Milliseconds() {
 			return nil
 		}
-		e.due.resets, e.due.lastReset = e.due.resets+1, now
-		e.log.Warn("the index of expiration times is corrupt; rebuilding it", "err", cause, "hint", diskHint)
+		x.resets, x.lastReset = x.resets+1, now
+		x.health.log.Warn("the index of expiration times is corrupt; rebuilding it", "err", cause, "hint", diskHint)
 		from, to := []byte{dueSpace}, []byte{dueSpace + 1}
-		batch, s := e.db.NewBatch(), e.currentDueState()
+		batch, s := x.db.NewBatch(), x.currentDueState()
 		s.backfilled = 0
 		if err := batch.DeleteRange(from, to, nil); err != nil {
 			return err
 		}
-		if err := e.commitWithDueState(batch, s); err != nil {
+		if err := x.commitWithDueState(batch, s); err != nil {
 			return err
 		}
-		return e.exciseRange(from, to)
+		return x.db.exciseRange(from, to)
 	})
 	if err != nil {
 		return fmt.Errorf("resetting the due index: %w", err)
@@ -127,37 +126,37 @@ func (e *Engine) resetCorruptDueIndex(cause error) error {
 }
 
 // HasDueIndex implements store.PersistentDueIndex.
-func (e *Engine) HasDueIndex(b unkai.Bucket) bool { return int64(b) < e.due.backfilled.Load() }
+func (x *dueIndex) HasDueIndex(b unkai.Bucket) bool { return int64(b) < x.backfilled.Load() }
 
 // BackfillDue implements store.PersistentDueIndex. A record that changes during the backfill gets
 // its entry from the write, and may get a stale one from the backfill.
-func (e *Engine) BackfillDue(b unkai.Bucket) error {
+func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 	var resets int
 	var entries []store.DueEntry
 	flush := func(isLast bool) error {
-		return e.runExclusive(func() error {
-			if err := e.space.admitValue(true); err != nil && len(entries) > 0 {
+		return x.commits.runExclusive(func() error {
+			if err := x.space.admitValue(true); err != nil && len(entries) > 0 {
 				return err
 			}
-			batch, s := e.db.NewBatch(), e.currentDueState()
+			batch, s := x.db.NewBatch(), x.currentDueState()
 			for _, entry := range entries {
-				if err := e.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due); err != nil {
+				if err := x.commits.due.moveEntry(batch, b, entry.Hash, entry.Key, store.NeverDue, entry.Due); err != nil {
 					return err
 				}
 			}
 			entries = entries[:0]
-			if isLast && s.backfilled == int64(b) && resets == e.due.resets {
+			if isLast && s.backfilled == int64(b) && resets == x.resets {
 				s.backfilled++
 			}
-			defer e.due.publishAdded()
-			return e.commitWithDueState(batch, s)
+			defer x.commits.due.publishAdded()
+			return x.commitWithDueState(batch, s)
 		})
 	}
 	backfill := func() error {
-		if err := e.runExclusive(func() error { resets = e.due.resets; return nil }); err != nil {
+		if err := x.commits.runExclusive(func() error { resets = x.resets; return nil }); err != nil {
 			return err
 		}
-		for entry, err := range e.Scan(b) {
+		for entry, err := range x.records.ScanRanges(b, allHashes) {
 			if errors.Is(err, store.ErrCorrupt) {
 				continue // The write that restores the record adds its entry
 			}
@@ -181,12 +180,12 @@ func (e *Engine) BackfillDue(b unkai.Bucket) error {
 
 // RemoveStaleDue implements store.PersistentDueIndex. It compares each entry with the record in
 // Pebble while no batch is in flight. Pending writes move the entry of that same record.
-func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+func (x *dueIndex) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
 	for chunk := range slices.Chunk(entries, staleDueBatch) {
-		err := e.runExclusive(func() error {
-			batch := e.db.NewBatch()
+		err := x.commits.runExclusive(func() error {
+			batch := x.db.NewBatch()
 			for _, entry := range chunk {
-				rec, _, _, err := e.loadRecord(b, entry.Hash, entry.Key, nil, false)
+				rec, _, _, err := x.db.loadRecord(b, entry.Hash, entry.Key, nil, false)
 				if err != nil || store.DueTime(&rec) == entry.Due {
 					continue // The entry of an unreadable record may be valid
 				}
@@ -194,10 +193,7 @@ func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error 
 					return err
 				}
 			}
-			if batch.Empty() {
-				return nil
-			}
-			return e.commitBatch(batch)
+			return x.commits.commitBatch(batch)
 		})
 		if err != nil {
 			return fmt.Errorf("removing stale entries from the due index: %w", err)
@@ -207,14 +203,14 @@ func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error 
 }
 
 // SweptEpoch implements store.PersistentDueIndex.
-func (e *Engine) SweptEpoch() unkai.Epoch { return unkai.Epoch(e.due.sweptEpoch.Load()) }
+func (x *dueIndex) SweptEpoch() unkai.Epoch { return unkai.Epoch(x.sweptEpoch.Load()) }
 
 // SetSweptEpoch implements store.PersistentDueIndex.
-func (e *Engine) SetSweptEpoch(epoch unkai.Epoch) error {
-	err := e.runExclusive(func() error {
-		s := e.currentDueState()
+func (x *dueIndex) SetSweptEpoch(epoch unkai.Epoch) error {
+	err := x.commits.runExclusive(func() error {
+		s := x.currentDueState()
 		s.sweptEpoch = epoch
-		return e.commitWithDueState(e.db.NewBatch(), s)
+		return x.commitWithDueState(x.db.NewBatch(), s)
 	})
 	if err != nil {
 		return fmt.Errorf("recording the swept epoch: %w", err)

@@ -148,7 +148,7 @@ func TestScanDueStartsAfterDeletedEntries(t *testing.T) {
 		t.Errorf("90 purges took %d fsyncs", e.Stats().Syncs-syncs)
 	}
 	checkDueIndex(t, e)
-	if start, _ := e.due.heads[1].beginSeek(store.MinExpiry); start != 1090 {
+	if start, _ := e.commits.due.heads[1].beginSeek(store.MinExpiry); start != 1090 {
 		t.Errorf("the next scan starts at %d, want 1090", start)
 	}
 }
@@ -175,7 +175,7 @@ func TestCorruptDueIndexFallsBackAndIsRebuilt(t *testing.T) {
 		if err != nil {
 			continue // The flip hit the store's metadata
 		}
-		if _, err := e.countBucket(1); err == nil { // The records are intact
+		if _, err := e.db.countBucket(1); err == nil { // The records are intact
 			checkDueIndex(t, e)
 			if !e.HasDueIndex(1) {
 				rebuilt++
@@ -230,7 +230,7 @@ func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
 		case 3:
 			err = e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		case 4:
-			e.due.heads[1].lowerBound(0) // As after a restart
+			e.commits.due.heads[1].lowerBound(0) // As after a restart
 			entries := listDue(t, e, 1)
 			stale += len(entries) - len(ballots)
 			err = e.RemoveStaleDue(1, entries)

@@ -18,32 +18,32 @@ import (
 // Pebble reads the keys next to the range. If it cannot, it treats that side of the SSTable as
 // empty and loses its records. exciseRange therefore does nothing if a neighboring key is in a
 // corrupt block.
-func (e *Engine) exciseRange(from, to []byte) error {
-	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to))
+func (d *database) exciseRange(from, to []byte) error {
+	levels, err := d.SSTables(pebble.WithKeyRangeFilter(from, to))
 	if err != nil {
 		return fmt.Errorf("removing corrupt blocks: %w", err)
 	}
 	for _, tables := range levels {
 		for i := range tables {
-			if err := e.checkNeighbors(&tables[i], from, to); err != nil {
-				e.logWarning("cannot remove a corrupt block that also holds other data", "hint", corruptBlockHint, "err", err)
+			if err := d.checkNeighbors(&tables[i], from, to); err != nil {
+				d.health.logWarning("cannot remove a corrupt block that also holds other data", "hint", corruptBlockHint, "err", err)
 				return nil
 			}
 		}
 	}
-	if err := e.db.Excise(context.Background(), pebble.KeyRange{Start: from, End: to}); err != nil {
+	if err := d.Excise(context.Background(), pebble.KeyRange{Start: from, End: to}); err != nil {
 		return fmt.Errorf("removing corrupt blocks: %w", err)
 	}
 	return nil
 }
 
 // checkNeighbors verifies that an SSTable's keys on both sides of a range are readable.
-func (e *Engine) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err error) {
+func (d *database) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err error) {
 	left, right := bytes.Compare(t.Smallest.UserKey, from) < 0, bytes.Compare(t.Largest.UserKey, to) >= 0
 	if !left && !right {
 		return nil
 	}
-	f, err := e.fs.Open(e.fs.PathJoin(e.cfg.Dir, t.BackingSSTNum.String()+".sst"), vfs.RandomReadsOption)
+	f, err := d.fs.Open(d.fs.PathJoin(d.cfg.Dir, t.BackingSSTNum.String()+".sst"), vfs.RandomReadsOption)
 	if errors.Is(err, fs.ErrNotExist) { // A compaction has read the SSTable successfully and removed it
 		return nil
 	}
@@ -54,7 +54,7 @@ func (e *Engine) checkNeighbors(t *pebble.SSTableInfo, from, to []byte) (err err
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	r, err := sstable.NewReader(context.Background(), source, e.readerOptions)
+	r, err := sstable.NewReader(context.Background(), source, d.readerOptions)
 	if err != nil {
 		return errors.Join(err, source.Close())
 	}

@@ -302,7 +302,7 @@ func TestRewriteFreesDeletedValues(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	e.requestRewritePass()
+	e.reclaim.requestRewritePass()
 	eventually(t, func() error {
 		e.space.requestSample()
 		if m := e.db.Metrics().Total(); m.TablesSize > 1<<20 {
@@ -327,16 +327,16 @@ func eventually(t *testing.T, f func() error) {
 // A flush that started before Close and ran out of space is retried once.
 func TestCloseRetriesOutOfSpaceFlushOnce(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
-	l := e.newEventListener()
+	l := e.db.newEventListener()
 	l.FlushBegin(pebble.FlushInfo{})
-	e.guard.WaitForSpace.Store(false) // As Close does
+	e.db.guard.WaitForSpace.Store(false) // As Close does
 	l.FlushEnd(pebble.FlushInfo{Err: syscall.ENOSPC})
-	if e.hasFailed.Load() {
+	if e.health.hasFailed.Load() {
 		t.Error("a flush that started before Close failed the store")
 	}
 	l.FlushBegin(pebble.FlushInfo{})
 	l.FlushEnd(pebble.FlushInfo{Err: syscall.ENOSPC})
-	if !e.hasFailed.Load() {
+	if !e.health.hasFailed.Load() {
 		t.Error("a flush that started during Close did not fail the store")
 	}
 	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
@@ -348,13 +348,13 @@ func TestCloseRetriesOutOfSpaceFlushOnce(t *testing.T) {
 // compaction can be retried later.
 func TestOpenFailsOnOutOfSpaceFlush(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
-	e.guard.WaitForSpace.Store(false) // As during Open
-	e.onBackgroundError(syscall.ENOSPC)
-	if e.hasFailed.Load() {
+	e.db.guard.WaitForSpace.Store(false) // As during Open
+	e.db.onBackgroundError(syscall.ENOSPC)
+	if e.health.hasFailed.Load() {
 		t.Error("an out-of-space compaction failed the store")
 	}
-	e.onFlushEnd(pebble.FlushInfo{Err: syscall.ENOSPC})
-	if !e.hasFailed.Load() {
+	e.db.onFlushEnd(pebble.FlushInfo{Err: syscall.ENOSPC})
+	if !e.health.hasFailed.Load() {
 		t.Error("an out-of-space flush did not fail the store")
 	}
 	if err := e.Close(); !errors.Is(err, store.ErrFailed) {

@@ -37,14 +37,14 @@ func (d *idleDetector) addSample(written int64) {
 
 // garbageLimit returns how many of total bytes may be garbage. The limit shrinks with the free
 // space, so that garbage is reclaimed before it causes writes to be rejected.
-func (e *Engine) garbageLimit(total int64) int64 {
-	memTable := int64(e.sizes.memTable)
+func (r *reclaimer) garbageLimit(total int64) int64 {
+	memTable := int64(r.db.sizes.memTable)
 	limit := max(total/busyGarbageDivisor, 2*memTable)
-	if e.reclaim.activity.isIdle {
+	if r.activity.isIdle {
 		limit = max(total/idleGarbageDivisor, memTable/4)
 	}
-	if free := e.space.free.Load(); free > 0 { // Otherwise the file system does not report it
-		limit = min(limit, max((free-int64(e.space.reserve))/4, total/minGarbageDivisor, memTable/4))
+	if free := r.space.free.Load(); free > 0 { // Otherwise the file system does not report it
+		limit = min(limit, max((free-int64(r.space.reserve))/4, total/minGarbageDivisor, memTable/4))
 	}
 	return limit
 }

@@ -138,8 +138,8 @@ func TestIdleStoreEmptiesSpareWALs(t *testing.T) {
 		s.setKeys(numberedKeys(round*3000, round*3000+3000, 1))
 		s.awaitSamples()
 		eventually(t, func() error {
-			if s.e.space.requestSample(); s.e.guard.WALs.DiskUsage() > 1500<<10 || s.e.guard.HasSpareWALs() {
-				return fmt.Errorf("WAL files use %d bytes", s.e.guard.WALs.DiskUsage())
+			if s.e.space.requestSample(); s.e.db.guard.WALs.DiskUsage() > 1500<<10 || s.e.db.guard.HasSpareWALs() {
+				return fmt.Errorf("WAL files use %d bytes", s.e.db.guard.WALs.DiskUsage())
 			}
 			return nil
 		})
@@ -163,7 +163,7 @@ func TestFailedStoreKeepsWALs(t *testing.T) {
 	s := &blobStore{testClient: newTestClient(t, mustOpen(t, cfg))}
 	s.setKeys(numberedKeys(0, 10, 1))
 	failing.Store(true)
-	if err := errors.Join(s.e.db.Flush(), s.e.guard.EmptySpareWALs(s.e.db)); err != nil {
+	if err := errors.Join(s.e.db.Flush(), s.e.db.guard.EmptySpareWALs(s.e.db.DB)); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.e.Close(); !errors.Is(err, store.ErrFailed) {

@@ -15,7 +15,7 @@ import (
 func TestLazyWritesShareOneFsync(t *testing.T) {
 	cfg := testConfig(vfs.NewMem())
 	e := mustOpen(t, cfg)
-	e.lazySync.delay = time.Hour
+	e.commits.lazySync.delay = time.Hour
 	n := 0
 	write := func(lazy bool) waiter {
 		t.Helper()
@@ -43,7 +43,7 @@ func TestLazyWritesShareOneFsync(t *testing.T) {
 			mustComplete("the barrier", d)
 		},
 		"the timer": func() {
-			e.lazySync.timer.Reset(time.Millisecond)
+			e.commits.lazySync.timer.Reset(time.Millisecond)
 		},
 	} {
 		before := e.Stats().Syncs

@@ -2,7 +2,6 @@ package disk
 
 import (
 	"bytes"
-	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -16,15 +15,11 @@ const incomingPrefix = "incoming-"
 
 // wasIngested reports whether the SSTable that starts with key was ingested. If the key is
 // unreadable, it consults the SSTable bounds in Pebble's metadata.
-func (e *Engine) wasIngested(key []byte) (bool, error) {
-	_, closer, err := e.db.Get(key)
-	switch {
-	case err == nil:
-		return true, closer.Close()
-	case errors.Is(err, pebble.ErrNotFound):
-		return false, nil
+func (d *database) wasIngested(key []byte) (bool, error) {
+	if _, ok, err := d.getValue(bytes.Clone(key), 0); err == nil {
+		return ok, nil
 	}
-	levels, err := e.db.SSTables()
+	levels, err := d.SSTables()
 	for _, tables := range levels {
 		for i := range tables {
 			if first := &tables[i].Smallest; first.Kind() == pebble.InternalKeyKindSet && bytes.Equal(first.UserKey, key) {
@@ -36,13 +31,9 @@ func (e *Engine) wasIngested(key []byte) (bool, error) {
 }
 
 // finalizeCounts replaces provisional counts with the plain format, which every release can read.
-func (e *Engine) finalizeCounts() error {
-	if !e.countsProvisional || e.hasFailed.Load() {
+func (c *committer) finalizeCounts() error {
+	if !c.countsProvisional || c.health.hasFailed.Load() {
 		return nil
 	}
-	b := e.db.NewBatch()
-	if err := e.putCounts(b); err != nil {
-		return err
-	}
-	return e.commitBatch(b)
+	return c.commitKey(countsKey, c.total.appendTo(nil))
 }

@@ -101,8 +101,8 @@ func TestOpenAfterIngestionByEarlierRelease(t *testing.T) {
 			mustClose(t, mustOpen(t, testConfig(mem)))
 			e := mustOpen(t, testConfig(mem))
 			defer mustClose(t, e)
-			if st := e.Stats(); st.Items != c.items || st.Bytes != 2*c.items || e.countsProvisional {
-				t.Errorf("got %+v, provisional=%v, want %d items and final counts", st, e.countsProvisional, c.items)
+			if st := e.Stats(); st.Items != c.items || st.Bytes != 2*c.items || e.commits.countsProvisional {
+				t.Errorf("got %+v, provisional=%v, want %d items and final counts", st, e.commits.countsProvisional, c.items)
 			}
 			if s := listStrayFiles(t, mem); len(s) > 0 {
 				t.Errorf("stray files: %v", s)

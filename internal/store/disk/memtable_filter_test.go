@@ -17,7 +17,7 @@ func TestMemTableFilter(t *testing.T) {
 	expect := func(when, key string, wantFound bool) {
 		t.Helper()
 		b, hash := locateKey(key)
-		if _, found, err := s.e.seekValue(appendRecordKey(nil, b, hash, []byte(key)), 0); found != wantFound || err != nil {
+		if _, found, err := s.e.db.seekValue(appendRecordKey(nil, b, hash, []byte(key)), 0); found != wantFound || err != nil {
 			t.Errorf("%s: %s found: %t, error: %v", when, key, found, err)
 		}
 	}
@@ -27,7 +27,7 @@ func TestMemTableFilter(t *testing.T) {
 		if err := s.e.db.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		if !s.e.memFilter.canSkipMemTables(testHash("new")) {
+		if !s.e.db.memFilter.canSkipMemTables(testHash("new")) {
 			t.Error("a lookup after a flush searches the memtables")
 		}
 	}

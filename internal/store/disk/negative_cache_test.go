@@ -13,7 +13,7 @@ func TestNewKeyIsLookedUpOnce(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	lookups := 0
-	e.testHookLoaded = func() { lookups++ }
+	e.db.testHookLoaded = func() { lookups++ }
 	key, done := []byte("new"), newWaiter()
 	if f, _, err := e.Get(0, 1, key, nil, store.NoAccess); err != nil || f.Record.Ballot != 0 {
 		t.Fatal(f, err)

@@ -63,7 +63,7 @@ func TestOpenRejectsOtherData(t *testing.T) {
 	})
 	t.Run("another Pebble database", func(t *testing.T) {
 		cfg := testConfig(vfs.NewMem())
-		db, err := pebble.Open(cfg.Dir, &pebble.Options{FS: cfg.FS, Logger: pebbleLogger{&Engine{log: discardLog}}})
+		db, err := pebble.Open(cfg.Dir, &pebble.Options{FS: cfg.FS, Logger: pebbleLogger{&health{log: discardLog}}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ const pebbleAssumptions = `
   - pebblefs.NoRecycleCleaner: a cleaner that needs file contents disables WAL recycling.
   - compactionBackoff: Pebble queries the disk usage where a compaction may wait.
   - blobRewriter: one rewrite runs at a time, and it creates its output first.
-  - dueIndex.moveEntry: a SingleDelete after two Sets at worst leaves the entry.
+  - dueWriter.moveEntry: a SingleDelete after two Sets at worst leaves the entry.
   - memTableFilter: OnlyReadGuaranteedDurable reads exactly the SSTables.
   - readFlushedMetadata: a read-only Open writes nothing but the lock file.`
 

@@ -16,8 +16,8 @@ type writeBuffer struct {
 	terms   []store.TermEntry
 	// The writes to complete, in order. They can outnumber the live entries, because a later write
 	// to a key replaces the earlier entry.
-	first, last *store.Write
-	weight      int64 // Sum of pendingWeight over those writes
+	writeList
+	weight int64 // Sum of pendingWeight over those writes
 }
 
 type pendingEntry struct {
@@ -92,13 +92,7 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, terms []store.TermEntry
 
 	p.terms = append(p.terms, terms...)
 	p.weight += pendingWeight(w, terms)
-	w.Next = nil
-	if p.last == nil {
-		p.first = w
-	} else {
-		p.last.Next = w
-	}
-	p.last = w
+	p.pushWrite(w)
 }
 
 func (p *writeBuffer) addToIndex(i int) {
@@ -130,8 +124,8 @@ const (
 // reset empties p and returns the writes to complete, and their weight. It divides the limits on
 // retained memory by 2^retainShift.
 func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
-	first, weight := p.first, p.weight
-	p.first, p.last, p.weight = nil, nil, 0
+	first, weight := p.takeWrites(), p.weight
+	p.weight = 0
 	if cap(p.data) > maxRetainedBytes>>retainShift || max(cap(p.entries), cap(p.terms)) > maxRetainedEntries>>retainShift {
 		*p = writeBuffer{}
 		return first, weight
@@ -143,12 +137,4 @@ func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
 	}
 	p.data, p.entries, p.terms = p.data[:0], p.entries[:0], p.terms[:0]
 	return first, weight
-}
-
-// takeWrites removes and returns the writes to complete. It leaves the data intact, because the
-// committer may be reading it.
-func (p *writeBuffer) takeWrites() *store.Write {
-	first := p.first
-	p.first, p.last = nil, nil
-	return first
 }

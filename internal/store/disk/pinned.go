@@ -37,31 +37,31 @@ func (c *pinnedCounter) takeReleased(m *pebble.Metrics) int64 {
 // markPinnedTables makes the next compaction of a key range rewrite the SSTables that start in the
 // range and hold pinned values. It writes a marker after the first key of each. Markers are small,
 // and they let a compaction free space, so it writes them even if the store rejects all other writes.
-func (e *Engine) markPinnedTables(from, to []byte) error {
-	all, err := e.db.SSTables()
+func (r *reclaimer) markPinnedTables(from, to []byte) error {
+	all, err := r.db.SSTables()
 	if err != nil {
 		return err
 	}
-	e.reclaim.markers = e.reclaim.markers.pruneMarkers(all)
+	r.markers = r.markers.pruneMarkers(all)
 	from = append([]byte{}, from...) // Pebble ignores a filter with a nil bound
-	inRange, err := e.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
+	inRange, err := r.db.SSTables(pebble.WithKeyRangeFilter(from, to), pebble.WithProperties())
 	if err != nil {
 		return err
 	}
-	missing := e.reclaim.markers.findMissingMarkers(inRange, from)
+	missing := r.markers.findMissingMarkers(inRange, from)
 	if len(missing) == 0 {
 		return nil
 	}
-	batch := e.db.NewBatch()
+	batch := r.db.NewBatch()
 	for _, marker := range missing {
 		if err := batch.Delete(marker, nil); err != nil {
 			return err
 		}
 	}
-	if err := e.runExclusive(func() error { return e.commitBatch(batch) }); err != nil {
+	if err := r.commits.runExclusive(func() error { return r.commits.commitBatch(batch) }); err != nil {
 		return err
 	}
-	maps.Copy(e.reclaim.markers, missing)
+	maps.Copy(r.markers, missing)
 	return nil
 }
 

@@ -25,7 +25,7 @@ func (s *blobStore) pinValues(change func()) {
 	s.compactAll()
 	s.awaitSamples()
 	eventually(s.t, func() error {
-		if s.e.reclaim.isWorking.Load() {
+		if s.e.db.isReclaiming.Load() {
 			return errors.New("a pass is still running")
 		}
 		return nil

@@ -16,13 +16,13 @@ func (e *Engine) Prefetch(keys []store.Location) {
 	}
 	for _, k := range keys {
 		mixed := mixHash(k.Bucket, k.Hash)
-		s := &e.shards[shardOf(mixed)]
+		s := &e.mem.shards[shardOf(mixed)]
 		store.PrefetchLines(unsafe.Pointer(s), int(unsafe.Offsetof(s.buffers)/store.CacheLineSize)+1)
-		store.PrefetchLine(unsafe.Pointer(&e.cacheIndexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.cacheIndexes[0])-1)]))
+		store.PrefetchLine(unsafe.Pointer(&e.mem.cacheIndexes[shardOf(mixed)][uint32(mixed)&uint32(len(e.mem.cacheIndexes[0])-1)]))
 	}
 	for _, k := range keys {
 		mixed := mixHash(k.Bucket, k.Hash)
-		s := &e.shards[shardOf(mixed)]
+		s := &e.mem.shards[shardOf(mixed)]
 		s.mu.Lock()
 		if b := s.cache.guessEntry(uint32(mixed)); len(b) > 0 {
 			store.PrefetchLines(unsafe.Pointer(&b[0]), store.RecordCacheLines)

@@ -14,16 +14,16 @@ import (
 // absent keys, in that order, and then reads from Pebble.
 func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (result store.ReadResult, _ []byte, err error) {
 	mixed := mixHash(b, hash)
-	s := &e.shards[shardOf(mixed)]
+	s := &e.mem.shards[shardOf(mixed)]
 	start := len(dst)
 	for {
 		s.mu.Lock()
-		if err := e.checkOpen(); err != nil {
+		if err := e.health.checkOpen(); err != nil {
 			s.mu.Unlock()
 			return store.ReadResult{}, dst, fmt.Errorf("reading a record: %w", err)
 		}
 		// Read the generation under the lock, so that it reflects every completed drop.
-		id := keyID{mixed, e.bucketGens[b].Load(), b}
+		id := keyID{mixed, e.buckets.gens[b].Load(), b}
 		if p, entry := s.findPending(id, key); entry != nil {
 			result.Unsynced, result.Fetched, result.LastAccess = true, entry.fetched, entry.lastAccess
 			if a != store.NoAccess {
@@ -39,7 +39,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 			dst, err = e.decodeResult(&result, key, dst, start)
 			return result, dst, err
 		}
-		if rec := e.runs.findRecord(b, hash, key); rec != nil {
+		if rec := e.mem.runs.findRecord(b, hash, key); rec != nil {
 			s.hits++
 			dst = append(dst, rec...)
 			s.mu.Unlock()
@@ -80,12 +80,12 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 		// The key is not in memory. Read it from Pebble without the lock.
 		var rec store.Record
 		var ok bool
-		rec, dst, ok, err = e.loadRecord(b, hash, key, dst, expectMiss)
+		rec, dst, ok, err = e.db.loadRecord(b, hash, key, dst, expectMiss)
 
 		s.mu.Lock()
 		// Pebble had every write that was applied before version was read. After a later write, the
 		// result may be stale or not durable, so retry.
-		if version != s.versions[versionSlot(mixed)] || id.gen != e.bucketGens[b].Load() {
+		if version != s.versions[versionSlot(mixed)] || id.gen != e.buckets.gens[b].Load() {
 			s.mu.Unlock()
 			dst = dst[:start]
 			continue
@@ -97,7 +97,7 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 			s.mu.Unlock()
 			return store.ReadResult{}, dst[:start], err
 		}
-		if e.checkOpen() == nil {
+		if e.health.checkOpen() == nil {
 			s.cache.putRecord(id, key, dst[start:], entryMeta{
 				ballot: rec.Ballot, kind: rec.Kind(), payloadLen: rec.Len(),
 				lastAccess: uint32(a), fetched: a != store.NoAccess,
@@ -112,10 +112,10 @@ func (e *Engine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.Acces
 // Head implements store.Engine. It verifies the whole record, including the value.
 func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (result store.ReadResult, _ error) {
 	mixed := mixHash(b, hash)
-	s := &e.shards[shardOf(mixed)]
+	s := &e.mem.shards[shardOf(mixed)]
 	s.mu.Lock()
-	id := keyID{mixed, e.bucketGens[b].Load(), b}
-	if e.checkOpen() == nil {
+	id := keyID{mixed, e.buckets.gens[b].Load(), b}
+	if e.health.checkOpen() == nil {
 		var raw []byte
 		inMemory := true
 		if p, entry := s.findPending(id, key); entry != nil {
@@ -125,7 +125,7 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (result store.Rea
 				s.mu.Unlock()
 				return store.ReadResult{Unsynced: true}, nil
 			}
-		} else if rec := e.runs.findRecord(b, hash, key); rec != nil {
+		} else if rec := e.mem.runs.findRecord(b, hash, key); rec != nil {
 			result, raw = store.ReadResult{Unsynced: true}, rec
 		} else if slot := s.cache.findSlot(id, key); slot >= 0 {
 			entry := s.cache.entryAt(slot)
@@ -157,7 +157,7 @@ func (e *Engine) Head(b unkai.Bucket, hash uint64, key []byte) (result store.Rea
 func (e *Engine) decodeResult(result *store.ReadResult, key, dst []byte, start int) ([]byte, error) {
 	if err := result.Record.Decode(key, dst[start:]); err != nil {
 		*result = store.ReadResult{}
-		return dst[:start], e.reportCorrupt(key, err)
+		return dst[:start], e.health.reportCorrupt(key, err)
 	}
 	result.ValueLen, result.CausalMetaLen = len(result.Record.Item.Value), len(result.Record.CausalMeta)
 	return compactPayload(&result.Record, dst, start), nil
@@ -179,39 +179,39 @@ func compactPayload(r *store.Record, dst []byte, start int) []byte {
 // loadRecord reads a record from Pebble and appends its encoding to dst, even if it is corrupt.
 // expectMiss selects a lookup that is cheaper for an absent key, provided that the Bloom filters
 // stay cached. Reading a filter costs much more than reading the data block that it avoids.
-func (e *Engine) loadRecord(b unkai.Bucket, hash uint64, key, dst []byte, expectMiss bool) (store.Record, []byte, bool, error) {
-	if e.testHookLoaded != nil {
-		defer e.testHookLoaded()
+func (d *database) loadRecord(b unkai.Bucket, hash uint64, key, dst []byte, expectMiss bool) (store.Record, []byte, bool, error) {
+	if d.testHookLoaded != nil {
+		defer d.testHookLoaded()
 	}
-	defer e.device.finishLookup(e.device.startLookup())
+	defer d.device.finishLookup(d.device.startLookup())
 	start := len(dst)
 	dst = appendRecordKey(dst, b, hash, key)
-	find := e.getValue
-	if expectMiss = expectMiss && e.filtersFit.Load(); expectMiss {
-		find = e.seekValue
+	find := d.getValue
+	if expectMiss = expectMiss && d.filtersFit.Load(); expectMiss {
+		find = d.seekValue
 	}
 	dst, ok, err := find(dst, start)
 	if err != nil && expectMiss {
 		// A restored record shadows a corrupt block below it, but seekValue reads all levels.
 		dst = appendRecordKey(dst[:start], b, hash, key)
-		dst, ok, err = e.getValue(dst, start)
+		dst, ok, err = d.getValue(dst, start)
 	}
 	if err != nil {
-		return store.Record{}, dst[:start], false, e.reportReadError(key, err)
+		return store.Record{}, dst[:start], false, d.health.reportReadError(key, err)
 	}
 	if !ok {
 		return store.Record{}, dst[:start], false, nil
 	}
 	rec, err := store.DecodeRecord(key, dst[start:])
 	if err != nil {
-		return store.Record{}, dst, false, e.reportCorrupt(key, err)
+		return store.Record{}, dst, false, d.health.reportCorrupt(key, err)
 	}
 	return rec, dst, true, nil
 }
 
 // getValue replaces the Pebble key in dst[start:] with its value.
-func (e *Engine) getValue(dst []byte, start int) ([]byte, bool, error) {
-	raw, closer, err := e.db.Get(dst[start:])
+func (d *database) getValue(dst []byte, start int) ([]byte, bool, error) {
+	raw, closer, err := d.Get(dst[start:])
 	if errors.Is(err, pebble.ErrNotFound) {
 		return dst, false, nil
 	}
@@ -229,12 +229,12 @@ var (
 
 // seekValue is like getValue but also uses the Bloom filters of the last level, which has most
 // blocks. It is slower for an existing key, but reads no data block there for an absent key.
-func (e *Engine) seekValue(dst []byte, start int) ([]byte, bool, error) {
+func (d *database) seekValue(dst []byte, start int) ([]byte, bool, error) {
 	options := &withFilters
-	if hash, _, _ := splitRecordKey(dst[start:]); e.memFilter.canSkipMemTables(hash) {
+	if hash, _, _ := splitRecordKey(dst[start:]); d.memFilter.canSkipMemTables(hash) {
 		options = &withoutMemTables
 	}
-	it, err := e.db.NewIter(options)
+	it, err := d.NewIter(options)
 	if err != nil {
 		return dst, false, err
 	}
@@ -249,15 +249,15 @@ func (e *Engine) seekValue(dst []byte, start int) ([]byte, bool, error) {
 // currentState releases while it reads from Pebble or waits for a drop.
 func (e *Engine) currentState(s *shard, w *store.Write, mixed uint64) (keyID, recordState, error) {
 	for {
-		e.awaitDrop(s, w.Bucket)
-		id := keyID{mixed, e.bucketGens[w.Bucket].Load(), w.Bucket}
+		e.buckets.awaitDrop(s, w.Bucket)
+		id := keyID{mixed, e.buckets.gens[w.Bucket].Load(), w.Bucket}
 		if state, ok := s.stateInMemory(id, w.Key); ok {
 			return id, state, nil
 		}
-		if raw := e.runs.findRecord(w.Bucket, w.Hash, w.Key); raw != nil {
+		if raw := e.mem.runs.findRecord(w.Bucket, w.Hash, w.Key); raw != nil {
 			rec, err := store.DecodeRecord(w.Key, raw)
 			if err != nil {
-				err = e.reportCorrupt(w.Key, err)
+				err = e.health.reportCorrupt(w.Key, err)
 			}
 			return id, stateOf(&rec), err
 		}
@@ -269,8 +269,8 @@ func (e *Engine) currentState(s *shard, w *store.Write, mixed uint64) (keyID, re
 		s.mu.Unlock()
 		state, err := e.loadState(w)
 		s.mu.Lock()
-		e.awaitDrop(s, w.Bucket)
-		if version == s.versions[versionSlot(mixed)] && id.gen == e.bucketGens[w.Bucket].Load() {
+		e.buckets.awaitDrop(s, w.Bucket)
+		if version == s.versions[versionSlot(mixed)] && id.gen == e.buckets.gens[w.Bucket].Load() {
 			return id, state, err
 		}
 	}
@@ -278,12 +278,12 @@ func (e *Engine) currentState(s *shard, w *store.Write, mixed uint64) (keyID, re
 
 func (e *Engine) loadState(w *store.Write) (recordState, error) {
 	buf := e.scratch.Get().(*[]byte)
-	rec, raw, _, err := e.loadRecord(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.ExpectedBallot == 0)
+	rec, raw, _, err := e.db.loadRecord(w.Bucket, w.Hash, w.Key, (*buf)[:0], w.ExpectedBallot == 0)
 	state := stateOf(&rec)
 	if err != nil && (w.ReplaceCorrupt || w.Record.Kind() == store.KindNone) {
 		if len(raw) > 0 {
 			state.kind, state.payloadLen = store.GuessCorruptRecord(w.Key, raw)
-		} else if n := e.separatedLen(w); n > 0 {
+		} else if n := e.db.separatedLen(w); n > 0 {
 			state.kind, state.payloadLen = store.KindItem, guessPayloadLen(n)
 		}
 	}
@@ -296,8 +296,8 @@ func (e *Engine) loadState(w *store.Write) (recordState, error) {
 
 // separatedLen returns the encoded length of the record that w would replace, without reading its
 // value. It returns 0 unless the record is in a blob file.
-func (e *Engine) separatedLen(w *store.Write) int {
-	it, err := e.db.NewIter(nil)
+func (d *database) separatedLen(w *store.Write) int {
+	it, err := d.NewIter(nil)
 	if err != nil {
 		return 0
 	}

@@ -116,8 +116,9 @@ func TestStalledReadFailsStore(t *testing.T) {
 // goroutines, because Pebble panics if they use it after it is closed.
 func closeAbandonedPebble(t *testing.T, e *Engine) {
 	t.Helper()
-	<-e.committerDone
+	<-e.health.committerDone
 	e.background.Wait()
+	e.reclaim.jobs.Wait()
 	if err := e.db.Close(); err != nil {
 		t.Error(err)
 	}
@@ -128,7 +129,7 @@ func closeAbandonedPebble(t *testing.T, e *Engine) {
 func TestCloseReturnsDespiteStalledRead(t *testing.T) {
 	t.Run("committer", func(t *testing.T) {
 		testCloseDuringStalledRead(t, func(e *Engine) error {
-			return e.runExclusive(func() error { _, err := e.countBucket(1); return err })
+			return e.commits.runExclusive(func() error { _, err := e.db.countBucket(1); return err })
 		}, true)
 	})
 	t.Run("drop", func(t *testing.T) {

@@ -2,38 +2,41 @@ package disk
 
 import (
 	"bytes"
+	"context"
 	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
 )
 
 // flushDeletes flushes the memtable, so that compactions can drop deleted data. A full store
 // rejects most writes, so the memtable would otherwise never fill and the disk would stay full.
 // Only one such flush runs at a time, because each creates a WAL file that uses space.
-func (e *Engine) flushDeletes() {
-	if e.space.pressure.Load() > 0 {
-		e.requestRewritePass()
+func (r *reclaimer) flushDeletes() {
+	if r.space.pressure.Load() > 0 {
+		r.requestRewritePass()
 	}
-	if e.reclaimFlush != nil {
+	if r.reclaimFlush != nil {
 		select {
-		case <-e.reclaimFlush:
+		case <-r.reclaimFlush:
 		default:
-			e.space.hasDeletes.Store(true) // Retry at the next sample
+			r.space.hasDeletes.Store(true) // Retry at the next sample
 			return
 		}
 	}
-	if e.db.Metrics().MemTable.Count > 2 { // The flush would queue behind others
-		e.space.hasDeletes.Store(true)
+	if r.db.Metrics().MemTable.Count > 2 { // The flush would queue behind others
+		r.space.hasDeletes.Store(true)
 		return
 	}
 	var err error
-	if e.reclaimFlush, err = e.db.AsyncFlush(); err != nil && !e.hasFailed.Load() {
-		e.log.Warn("failed to flush deletes to free space; retrying", "err", err)
-		e.space.hasDeletes.Store(true)
+	if r.reclaimFlush, err = r.db.AsyncFlush(); err != nil && !r.health.hasFailed.Load() {
+		r.health.log.Warn("failed to flush deletes to free space; retrying", "err", err)
+		r.space.hasDeletes.Store(true)
 	}
 }
 
@@ -46,99 +49,106 @@ const (
 	summarySamples = 4
 )
 
-// reclaimer is the state of reclaimSpace.
+// reclaimer turns garbage into free space. See reclaimSpace.
 type reclaimer struct {
-	statsLoaded atomic.Bool // Pebble has loaded the statistics of the SSTables
-	isWorking   atomic.Bool // A compaction or evacuation is running
-	passWanted  atomic.Bool // See requestRewritePass
-	evacuation  evacuation
-	markers     markerSet // Only the running job uses it
+	storage
+	commits    *committer
+	readStats  func() store.Stats
+	ctx        context.Context // Canceled by Close
+	cancel     func()
+	jobs       sync.WaitGroup
+	passWanted atomic.Bool // See requestRewritePass
+	evacuation evacuation
+	markers    markerSet // Only the running job uses it
 
 	// Only the space monitor's goroutine uses these fields.
-	activity    idleDetector
-	pinned      pinnedCounter
-	samples     int
-	hasGuessed  bool   // spaceMonitor.garbage includes the garbage from before Open
-	didEvacuate bool   // The previous job was an evacuation
-	inPass      bool   // A rewrite pass is in progress
-	cursor      []byte // Key that the pass has reached
+	reclaimFlush <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
+	activity     idleDetector
+	pinned       pinnedCounter
+	samples      int
+	hasGuessed   bool   // spaceMonitor.garbage includes the garbage from before Open
+	didEvacuate  bool   // The previous job was an evacuation
+	inPass       bool   // A rewrite pass is in progress
+	cursor       []byte // Key that the pass has reached
 }
 
 // requestRewritePass schedules a compaction of the whole store. A pass in progress finishes first.
-func (e *Engine) requestRewritePass() { e.reclaim.passWanted.Store(true) }
+func (r *reclaimer) requestRewritePass() { r.passWanted.Store(true) }
 
 // reclaimSpace starts the work that turns garbage into free space. It runs after each space sample.
 // Pebble compacts only when its levels grow, which they do not while the store is idle or full, or
 // when small tombstones replace large values.
-func (e *Engine) reclaimSpace() {
-	r := &e.reclaim
-	r.activity.addSample(e.space.totalWritten.Load())
-	e.limitBlobGarbage()
+func (r *reclaimer) reclaimSpace() {
+	if r.space.full.Load() && r.space.hasDeletes.Swap(false) {
+		r.flushDeletes()
+	}
+	r.activity.addSample(r.space.totalWritten.Load())
+	r.limitBlobGarbage()
 	if r.activity.isIdle {
-		if err := e.guard.EmptySpareWALs(e.db); err != nil && !pebblefs.IsDiskFull(err) {
-			e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
+		if err := r.db.guard.EmptySpareWALs(r.db.DB); err != nil && !pebblefs.IsDiskFull(err) {
+			r.health.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 		}
 	}
-	if r.isWorking.Load() {
+	if r.db.isReclaiming.Load() {
 		return
 	}
 	// An evacuation scans all keys. It alternates with passes, so that neither starves the other.
-	if r.didEvacuate = !r.didEvacuate && !r.inPass && e.rewrites.corruptFile.Load() != 0; r.didEvacuate {
-		id := e.rewrites.corruptFile.Swap(0)
-		e.startReclaimJob(func() error { return e.runEvacuation(id) })
+	if r.didEvacuate = !r.didEvacuate && !r.inPass && r.db.rewrites.corruptFile.Load() != 0; r.didEvacuate {
+		id := r.db.rewrites.corruptFile.Swap(0)
+		r.startReclaimJob(func() error { return r.runEvacuation(id) })
 		return
 	}
-	if !r.inPass && (r.passWanted.Swap(false) || e.needsRewritePass()) {
-		e.space.garbage.Store(0)
+	if !r.inPass && (r.passWanted.Swap(false) || r.needsRewritePass()) {
+		r.space.garbage.Store(0)
 		r.inPass = true
 	}
 	if r.inPass {
-		e.rewriteNextRange()
+		r.rewriteNextRange()
 	}
 }
 
 // limitBlobGarbage makes Pebble rewrite blob files while they hold too many unreferenced values. A
 // full store tolerates none if that lets writes resume, or if the ballast is running out.
-func (e *Engine) limitBlobGarbage() {
-	space := e.space
+func (r *reclaimer) limitBlobGarbage() {
+	space := r.space
 	total, garbage := space.blobBytes.Load(), space.blobGarbage.Load()
-	limit := e.garbageLimit(total)
+	limit := r.garbageLimit(total)
 	if space.full.Load() && (garbage >= space.shortfall() || space.pressure.Load() > 0) {
 		limit = 0
 	}
 	if space.full.Load() {
-		e.rewrites.limitPause(maxFullRewritePause)
+		r.db.rewrites.limitPause(maxFullRewritePause)
 	}
-	e.blobs.setGarbageRatio(min(1, float64(limit)/float64(max(total, 1))))
-	if garbage > limit && !e.rewrites.isPaused() {
-		_ = e.db.NewSnapshot().Close() // Makes Pebble pick a compaction; closing cannot fail
+	r.db.blobs.setGarbageRatio(min(1, float64(limit)/float64(max(total, 1))))
+	if garbage > limit && !r.db.rewrites.isPaused() {
+		_ = r.db.NewSnapshot().Close() // Makes Pebble pick a compaction; closing cannot fail
 	}
 }
 
 // needsRewritePass reports whether enough data is shadowed to justify a pass. A full store starts
 // one if it could free enough space for writes to resume, or after any delete if the ballast is
 // running out.
-func (e *Engine) needsRewritePass() bool {
-	r, space := &e.reclaim, e.space
+func (r *reclaimer) needsRewritePass() bool {
+	space := r.space
 	replaced := space.garbage.Load()
 	if space.full.Load() && replaced > 0 && (replaced+space.blobGarbage.Load() >= space.shortfall() || space.pressure.Load() > 0) {
 		return true
 	}
-	if r.samples++; r.samples%summarySamples != 0 || !r.statsLoaded.Load() || r.hasGuessed && replaced < e.garbageLimit(0) {
+	if r.samples++; r.samples%summarySamples != 0 || !r.db.statsLoaded.Load() || r.hasGuessed && replaced < r.garbageLimit(0) {
 		return false
 	}
-	levels, err := e.db.SSTables()
+	levels, err := r.db.SSTables()
 	if err != nil {
-		e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
+		r.health.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 		return false
 	}
-	tables, live := summarizeTables(levels), e.Stats()
+	tables, live := summarizeTables(levels), r.readStats()
 	if !r.hasGuessed {
 		replaced, r.hasGuessed = space.garbage.Add(tables.guessShadowed(&live)), true
 	}
 	// Pebble's own compactions free some of the replaced data. A pass cannot free shadowed data that
 	// a snapshot needs, and must not repeat until that snapshot closes.
-	return min(replaced, tables.minShadowed(&live)) >= e.garbageLimit(tables.valueBytes)
+	return min(replaced, tables.minShadowed(&live)) >= r.garbageLimit(tables.valueBytes)
 }
 
 // rewriteStepLimits returns how many bytes of SSTables and of separated values one step of a pass may
@@ -163,25 +173,25 @@ func rewriteStepLimits(baseLevel, free int64, isIdle, isFull bool) (tableBytes, 
 }
 
 // rewriteNextRange compacts the next key range of a pass.
-func (e *Engine) rewriteNextRange() {
-	r, space := &e.reclaim, e.space
+func (r *reclaimer) rewriteNextRange() {
+	space := r.space
 	free := max(space.ballast.Target(), space.free.Load())
-	tableBytes, valueBytes := rewriteStepLimits(e.sizes.baseLevel, free, r.activity.isIdle, space.full.Load())
+	tableBytes, valueBytes := rewriteStepLimits(r.db.sizes.baseLevel, free, r.activity.isIdle, space.full.Load())
 	from := r.cursor
-	to, err := e.endOfRange(from, tableBytes, valueBytes)
+	to, err := r.endOfRange(from, tableBytes, valueBytes)
 	if r.cursor = to; to == nil {
 		to, r.inPass = []byte{0xff}, false
 	}
 	isLast := !r.inPass
-	e.startReclaimJob(func() error {
+	r.startReclaimJob(func() error {
 		if err == nil {
-			if err := e.markPinnedTables(from, to); err != nil && e.checkOpen() == nil {
-				e.logWarning("failed to free disk space", "err", err, "hint", diskHint)
+			if err := r.markPinnedTables(from, to); err != nil && r.health.checkOpen() == nil {
+				r.health.logWarning("failed to free disk space", "err", err, "hint", diskHint)
 			}
-			err = e.db.Compact(e.ctx, from, to, false)
+			err = r.db.Compact(r.ctx, from, to, false)
 		}
 		if err == nil && isLast {
-			err = e.resumeRewrites()
+			err = r.resumeRewrites()
 		}
 		if pebblefs.IsDiskFull(err) {
 			space.garbage.Add(space.usage.Load()) // Another pass returns to this range
@@ -190,23 +200,23 @@ func (e *Engine) rewriteNextRange() {
 	})
 }
 
-func (e *Engine) startReclaimJob(job func() error) {
-	e.reclaim.isWorking.Store(true)
-	e.background.Go(func() {
+func (r *reclaimer) startReclaimJob(job func() error) {
+	r.db.isReclaiming.Store(true)
+	r.jobs.Go(func() {
 		err := job()
-		e.reclaim.isWorking.Store(false)
+		r.db.isReclaiming.Store(false)
 		if err == nil {
-			e.space.requestSample()
-		} else if e.checkOpen() == nil {
-			e.logWarning("failed to compact a key range to free space", "err", err)
+			r.space.requestSample()
+		} else if r.health.checkOpen() == nil {
+			r.health.logWarning("failed to compact a key range to free space", "err", err)
 		}
 	})
 }
 
 // endOfRange returns the key at which the SSTables after from add up to a file size or to a size of
 // separated values, or nil if they never do.
-func (e *Engine) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byte, error) {
-	levels, err := e.db.SSTables()
+func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byte, error) {
+	levels, err := r.db.SSTables()
 	if err != nil {
 		return nil, err
 	}
@@ -224,4 +234,23 @@ func (e *Engine) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byte, 
 		}
 	}
 	return nil, nil
+}
+
+// samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
+// file deletions will free. It also updates the settings that depend on the store's size and backlog.
+func (r *reclaimer) samplePebble() (total, transient int64) {
+	m, live := r.db.Metrics(), r.readStats()
+	r.db.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || r.space.full.Load())
+	r.db.filtersFit.Store(r.db.canCacheFilters(live.Items + live.Tombstones + live.Promises))
+	blobs := &m.BlobFiles
+	tables := m.Total()
+	r.db.blobs.maxDepth.Store(blobDepthFor(tables.TablesCount, r.db.sizes.memTable))
+	r.db.guard.WarmTables.Store(int64(blobs.LiveSize) > minBlobsPerTableByte*tables.TablesSize)
+	r.space.blobBytes.Store(int64(blobs.ValueSize))
+	r.space.blobGarbage.Store(int64(blobs.ValueSize - blobs.ReferencedValueSize))
+	r.space.garbage.Add(r.pinned.takeReleased(m))
+	blobs.Local.LiveSize = blobs.LiveSize // Pebble omits the files that existed at Open
+	// Pebble knows the length of its WAL files but not their preallocated size.
+	total = int64(m.DiskSpaceUsage()-m.WAL.PhysicalSize-m.WAL.ObsoletePhysicalSize) + r.db.guard.WALs.DiskUsage()
+	return total, m.Compact.InProgressBytes + int64(m.Table.Local.ObsoleteSize+blobs.Local.ObsoleteSize)
 }

@@ -33,7 +33,7 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 			if err := e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 				t.Fatal(err)
 			}
-			e.reclaim.isWorking.Store(true) // Blocks passes: setFreeBytes would take the space that they free
+			e.db.isReclaiming.Store(true) // Blocks passes: setFreeBytes would take the space that they free
 			if err := client.writeRecords(slices.Collect(maps.Keys(client.ballots)), func(b unkai.Ballot) store.Record {
 				return store.Record{Ballot: b, Promise: b, Tombstone: true}
 			}); err != nil {
@@ -48,7 +48,7 @@ func TestFullStoreReclaimsDeletedValues(t *testing.T) {
 				e = mustOpen(t, withInlineValues(configOnDisk(d)))
 				client.e = e
 			} else {
-				e.reclaim.isWorking.Store(false)
+				e.db.isReclaiming.Store(false)
 			}
 			defer mustClose(t, e)
 			eventually(t, func() error {
@@ -138,7 +138,7 @@ func startBlockedPass(t *testing.T) (s *blobStore, g *compactionGate, release fu
 	t.Cleanup(release)
 	s.restart(func() { s.cfg.FS = g })
 	s.setKeys(numberedKeys(0, 800, 20))
-	s.e.requestRewritePass()
+	s.e.reclaim.requestRewritePass()
 	eventually(t, func() error {
 		if s.e.space.requestSample(); g.created.Load() == 0 {
 			return errors.New("the pass has not started")
@@ -154,7 +154,7 @@ func TestCloseCancelsCompaction(t *testing.T) {
 	var closing sync.WaitGroup
 	closing.Go(func() { mustClose(t, s.e) })
 	eventually(t, func() error {
-		if !s.e.guard.CancelCompactions.Load() {
+		if !s.e.db.guard.CancelCompactions.Load() {
 			return errors.New("Close has not reached Pebble")
 		}
 		return nil

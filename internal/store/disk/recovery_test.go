@@ -28,7 +28,7 @@ const killedRecords = 40
 // killStore stops a store without another write to its files.
 func killStore(t *testing.T, e *Engine) *killedStore {
 	t.Helper()
-	e.fail(errors.New("killed"))
+	e.health.fail(errors.New("killed"))
 	if err := e.Close(); !errors.Is(err, store.ErrFailed) {
 		t.Fatal(err)
 	}
@@ -236,7 +236,7 @@ func TestTruncatedOlderWALIsRejected(t *testing.T) {
 	if _, err := e.db.AsyncFlush(); err != nil {
 		t.Fatal(err)
 	}
-	e.fail(errors.New("killed before the flush"))
+	e.health.fail(errors.New("killed before the flush"))
 	close(fs.release)
 	k := killStore(t, e)
 	name, _ := k.editFile(filepath.Base(slices.Min(k.globFiles("*.log"))), func(data []byte) []byte { return data[:recordOffsets(data)[10]] })

@@ -147,7 +147,7 @@ func (s *salvager) buildStore() error {
 		return err
 	}
 	c := &storeCopier{from: from, to: to, batch: to.db.NewBatch(), lastLog: time.Now()}
-	if err := errors.Join(to.runExclusive(c.copyStore), to.Close()); err != nil {
+	if err := errors.Join(to.commits.runExclusive(c.copyStore), to.Close()); err != nil {
 		return err
 	}
 	s.report.Unreadable = c.unreadable

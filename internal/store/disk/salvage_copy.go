@@ -36,7 +36,7 @@ func (c *storeCopier) copyStore() error {
 			c.unreadable++
 		}
 		c.bucket = rec.Bucket
-		c.to.total.add(count)
+		c.to.commits.total.add(count)
 		if err := c.setKey(rec.pebbleKey, rec.encoded); err != nil {
 			return err
 		}
@@ -53,15 +53,15 @@ func (c *storeCopier) setKey(key, value []byte) error {
 	if err := c.batch.Set(key, value, nil); err != nil || c.batch.Len() < copyBatchBytes {
 		return err
 	}
-	if err := cmp.Or(c.to.checkOpen(), c.to.space.admitValue(true)); err != nil {
+	if err := cmp.Or(c.to.health.checkOpen(), c.to.space.admitValue(true)); err != nil {
 		return err
 	}
 	if time.Since(c.lastLog) >= copyLogInterval {
 		c.lastLog = time.Now()
-		c.to.log.Info("copying the readable records of the damaged store", "percent", 100*int(c.bucket)/c.to.cfg.Buckets)
+		c.to.health.log.Info("copying the readable records of the damaged store", "percent", 100*int(c.bucket)/c.to.cfg.Buckets)
 	}
 	c.to.space.recordWritten(int64(c.batch.Len()))
-	c.to.guard.Unthrottled.Store(true) // No client competes for the disk
+	c.to.db.guard.Unthrottled.Store(true) // No client competes for the disk
 	defer c.batch.Reset()
 	return c.to.db.Apply(c.batch, pebble.NoSync)
 }
@@ -72,7 +72,7 @@ func (c *storeCopier) copyMetadata() error {
 	err := errors.Join(
 		b.Set(generationKey, encodeNumbers(nil, generationKey, meta.position.generation), nil),
 		b.Delete(dueStateKey, nil),
-		c.to.putCounts(b),
+		c.to.commits.putCounts(b),
 	)
 	for bucket, ballot := range meta.minBallots {
 		key := minBallotKey(bucket)
@@ -85,5 +85,5 @@ func (c *storeCopier) copyMetadata() error {
 	if err != nil {
 		return err
 	}
-	return c.to.commitBatch(b)
+	return c.to.commits.commitBatch(b)
 }

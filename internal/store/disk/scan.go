@@ -27,11 +27,7 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 			return
 		}
 		defer func() { _ = s.Close() }() // Closing a snapshot cannot fail
-		for entry, err := range e.iterateRecords(s.view, b, ranges) {
-			if !yield(entry, err) {
-				return
-			}
-		}
+		e.db.iterateRecords(s.view, b, ranges)(yield)
 	}
 }
 
@@ -46,11 +42,11 @@ func (e *Engine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 }
 
 func (e *Engine) newSnapshot(b unkai.Bucket) (*snapshot, error) {
-	s := &snapshot{e: e, bucket: b}
+	s := &snapshot{db: e.db, bucket: b}
 	if e.indexer.Load() != nil {
-		e.fenceWriters() // Ensures that each write whose term versions were incremented is in a commit group
+		e.commits.fenceWriters() // Ensures that each write whose term versions were incremented is in a commit group
 	}
-	err := e.runExclusive(func() error {
+	err := e.commits.runExclusive(func() error {
 		s.view = e.db.NewSnapshot()
 		return nil
 	})
@@ -61,24 +57,24 @@ func (e *Engine) newSnapshot(b unkai.Bucket) (*snapshot, error) {
 }
 
 type snapshot struct {
-	e      *Engine
+	db     *database
 	bucket unkai.Bucket
 	view   *pebble.Snapshot
 }
 
 func (s *snapshot) All() iter.Seq2[store.Entry, error] {
-	return s.e.iterateRecords(s.view, s.bucket, allHashes)
+	return s.db.iterateRecords(s.view, s.bucket, allHashes)
 }
 
 func (s *snapshot) Close() error { return s.view.Close() }
 
 // iterateRecords yields a bucket's records in the given hash ranges, ordered by hash and key.
-func (e *Engine) iterateRecords(r pebble.Reader, b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+func (d *database) iterateRecords(r pebble.Reader, b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		from, to := bucketRange(b)
 		it, err := r.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 		if err != nil {
-			yield(store.Entry{}, e.reportReadError(nil, err))
+			yield(store.Entry{}, d.health.reportReadError(nil, err))
 			return
 		}
 		defer func() { _ = it.Close() }() // it.Error is checked below
@@ -86,38 +82,38 @@ func (e *Engine) iterateRecords(r pebble.Reader, b unkai.Bucket, ranges []store.
 		for _, r := range ranges {
 			key = appendRecordKey(key[:0], b, r.First, nil)
 			for it.SeekGE(key); it.Valid(); it.Next() {
-				if e.hasFailed.Load() {
+				if d.health.hasFailed.Load() {
 					yield(store.Entry{}, store.ErrFailed)
 					return
 				}
 				if hash, _, ok := splitRecordKey(it.Key()); ok && hash > r.Last {
 					break
 				}
-				if !yield(e.decodeEntry(it)) {
+				if !yield(d.decodeEntry(it)) {
 					return
 				}
 			}
 			if err := it.Error(); err != nil {
-				yield(store.Entry{}, e.reportReadError(nil, err))
+				yield(store.Entry{}, d.health.reportReadError(nil, err))
 				return
 			}
 		}
 	}
 }
 
-func (e *Engine) decodeEntry(it *pebble.Iterator) (store.Entry, error) {
+func (d *database) decodeEntry(it *pebble.Iterator) (store.Entry, error) {
 	hash, key, ok := splitRecordKey(it.Key())
 	if !ok {
-		return store.Entry{}, e.reportCorrupt(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrCorrupt, len(it.Key())))
+		return store.Entry{}, d.health.reportCorrupt(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrCorrupt, len(it.Key())))
 	}
 	value := it.LazyValue() // Unlike ValueAndErr, this lets the scan continue after an error
 	raw, _, err := value.Value(nil)
 	if err != nil {
-		return store.Entry{Hash: hash, Key: key}, e.reportReadError(key, &lostValueError{err, value.Len()})
+		return store.Entry{Hash: hash, Key: key}, d.health.reportReadError(key, &lostValueError{err, value.Len()})
 	}
 	rec, err := store.DecodeRecord(key, raw)
 	if err != nil {
-		return store.Entry{Hash: hash, Key: key}, e.reportCorrupt(key, err)
+		return store.Entry{Hash: hash, Key: key}, d.health.reportCorrupt(key, err)
 	}
 	return store.Entry{Hash: hash, Key: key, Record: rec}, nil
 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -10,6 +11,17 @@ import (
 
 // shardCount is 64 so that a set of shards fits in one word.
 const shardCount = 64
+
+// memoryTier holds the records in front of Pebble: the pending writes and the cache.
+type memoryTier struct {
+	shards        [shardCount]shard
+	cacheIndexes  [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
+	runs          runSet
+	baseCounts    atomic.Pointer[counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
+	dirtyShards   atomic.Uint64          // Bit set of the shards with queued writes
+	pendingBytes  atomic.Int64           // Weight of all writes that are not durable yet
+	replacedBytes atomic.Int64           // Size of the records that those writes replace
+}
 
 // shard holds the pending writes and cached records for one part of the key space.
 type shard struct {
@@ -143,4 +155,15 @@ func (s *shard) finishCommit(bucketGens []atomic.Uint32) (*store.Write, int64) {
 	}
 	s.filters[1-s.active] = 0
 	return p.reset(s.retainShift)
+}
+
+func (m *memoryTier) freeCaches() error {
+	var err error
+	for i := range m.shards {
+		s := &m.shards[i]
+		s.mu.Lock()
+		err = errors.Join(err, s.cache.close())
+		s.mu.Unlock()
+	}
+	return err
 }

@@ -26,7 +26,7 @@ type sortedRun struct {
 	data       []byte // Pebble key and record of each entry
 	found      termSet
 	counts     counts
-	weight     int64 // Contribution to Engine.pendingBytes
+	weight     int64 // Contribution to memoryTier.pendingBytes
 	grows      bool  // Contains records other than tombstones
 	completion *runCompletion
 }
@@ -158,7 +158,7 @@ func (r *runSet) takeAll() []*sortedRun {
 	return out
 }
 
-func (r *sortedRun) appendTo(b *pebble.Batch, due *dueIndex) error {
+func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 	for i := range r.entries {
 		x := &r.entries[i]
 		if err := b.Set(r.keyOf(x), r.recordOf(x), nil); err != nil {

@@ -53,7 +53,7 @@ func withCommitsPaused(e *Engine, f func()) {
 	paused, release, finished := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(finished)
-		_ = e.runExclusive(func() error { close(paused); <-release; return nil })
+		_ = e.commits.runExclusive(func() error { close(paused); <-release; return nil })
 	}()
 	select {
 	case <-paused:
@@ -235,7 +235,7 @@ func testRunFault(t *testing.T, p *faultInjector) {
 		t.Errorf("the store failed without a fault: %v", err)
 	}
 	p.armed.Store(false)
-	if err := e.Close(); e.hasFailed.Load() != errors.Is(err, store.ErrFailed) { // Background work may have failed the store
+	if err := e.Close(); e.health.hasFailed.Load() != errors.Is(err, store.ErrFailed) { // Background work may have failed the store
 		t.Error(err)
 	}
 	e = mustOpen(t, testConfig(mem))

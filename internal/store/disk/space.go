@@ -21,8 +21,6 @@ type spaceMonitor struct {
 	reserve      uint64
 	samplePebble func() (total, transient int64)
 	warn         func(string, ...any)
-	flushDeletes func()
-	reclaimSpace func()
 	ballast      *pebblefs.Ballast
 
 	full         atomic.Bool  // Writes that need more space are rejected
@@ -104,7 +102,7 @@ func (m *spaceMonitor) throttleCommit(done <-chan struct{}) {
 	}
 }
 
-// pendingLimit returns the maximum of Engine.pendingBytes. The ballast must fit all admitted writes
+// pendingLimit returns the maximum of memoryTier.pendingBytes. The ballast must fit all admitted writes
 // if another process fills the disk. The limit is therefore lower on a small disk, and lowest when
 // space is low.
 func (m *spaceMonitor) pendingLimit() int64 {
@@ -139,7 +137,7 @@ func (m *spaceMonitor) recordWritten(n int64) {
 func (m *spaceMonitor) requestSample() { m.wakeup.Notify() }
 
 // run samples the disk and reclaims space until done is closed.
-func (m *spaceMonitor) run(done <-chan struct{}) {
+func (m *spaceMonitor) run(done <-chan struct{}, reclaimSpace func()) {
 	t := time.NewTicker(spaceSampleInterval)
 	defer t.Stop()
 	for {
@@ -150,10 +148,7 @@ func (m *spaceMonitor) run(done <-chan struct{}) {
 		case <-m.wakeup:
 		}
 		m.sampleDisk()
-		if m.full.Load() && m.hasDeletes.Swap(false) {
-			m.flushDeletes()
-		}
-		m.reclaimSpace()
+		reclaimSpace()
 	}
 }
 

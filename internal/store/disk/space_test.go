@@ -45,7 +45,7 @@ func TestFlushDeletesCreatesOneWALAtATime(t *testing.T) {
 	for range 5 {
 		writeRandomKeys(t, e, l, rng, 5)
 		mustBarrier(t, e)
-		e.flushDeletes()
+		e.reclaim.flushDeletes()
 	}
 	if n := countWALs() - before; n != 1 {
 		t.Errorf("got %d new WAL files, want 1", n)
@@ -54,10 +54,10 @@ func TestFlushDeletesCreatesOneWALAtATime(t *testing.T) {
 		t.Error("no retry is scheduled")
 	}
 	close(fs.release)
-	<-e.reclaimFlush
-	first := e.reclaimFlush
-	e.flushDeletes()
-	if e.reclaimFlush == first {
+	<-e.reclaim.reclaimFlush
+	first := e.reclaim.reclaimFlush
+	e.reclaim.flushDeletes()
+	if e.reclaim.reclaimFlush == first {
 		t.Error("no new flush started after the first one finished")
 	}
 }

@@ -6,12 +6,23 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"unkai"
 	"unkai/internal/store"
 )
+
+// termIndex stores the entries of the secondary indexes.
+type termIndex struct {
+	storage
+	commits      *committer
+	records      store.RangeScanner
+	indexer      atomic.Pointer[store.Indexer]      // Nil if there are no indexes
+	termVersions atomic.Pointer[store.TermVersions] // Nil until the first indexer is set
+	indexCorrupt atomic.Bool                        // Some index entries were unreadable
+}
 
 // termSet holds index entries and the indexer that produced them.
 type termSet struct {
@@ -49,11 +60,11 @@ func (ts *termSet) removeUnchanged(w *store.Write, old recordState) {
 }
 
 // bumpTermVersions increments the versions of entries. Call it before their records become visible.
-func (e *Engine) bumpTermVersions(entries []store.TermEntry) {
+func (x *termIndex) bumpTermVersions(entries []store.TermEntry) {
 	if len(entries) == 0 {
 		return
 	}
-	for i, v := 0, e.termVersions.Load(); i < len(entries); i++ {
+	for i, v := 0, x.termVersions.Load(); i < len(entries); i++ {
 		v.Increment(&entries[i])
 	}
 }
@@ -70,38 +81,38 @@ func appendTerms(b *pebble.Batch, entries []store.TermEntry) error {
 }
 
 // SetIndexer implements store.Engine.
-func (e *Engine) SetIndexer(f *store.Indexer) {
+func (x *termIndex) SetIndexer(f *store.Indexer) {
 	if f != nil {
-		e.termVersions.CompareAndSwap(nil, new(store.TermVersions))
+		x.termVersions.CompareAndSwap(nil, new(store.TermVersions))
 	}
-	e.indexer.Store(f)
-	e.fenceWriters()
+	x.indexer.Store(f)
+	x.commits.fenceWriters()
 }
 
 const termBatchSize = 4 << 10
 
 // BackfillTerms implements store.Engine.
-func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
-	ts := termSet{indexer: e.indexer.Load()}
+func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
+	ts := termSet{indexer: x.indexer.Load()}
 	flush := func() error {
-		return e.runExclusive(func() error {
-			if ts.indexer != e.indexer.Load() {
+		return x.commits.runExclusive(func() error {
+			if ts.indexer != x.indexer.Load() {
 				return errIndexerChanged
 			}
-			if err := e.space.admitValue(true); err != nil {
+			if err := x.space.admitValue(true); err != nil {
 				return err
 			}
-			e.bumpTermVersions(ts.entries)
-			batch := e.db.NewBatch()
+			x.bumpTermVersions(ts.entries)
+			batch := x.db.NewBatch()
 			if err := appendTerms(batch, ts.entries); err != nil {
 				return err
 			}
 			ts.entries = ts.entries[:0]
-			return e.commitBatch(batch)
+			return x.commits.commitBatch(batch)
 		})
 	}
 	var scanErr, err error
-	for t, entryErr := range e.ScanRanges(b, []store.HashRange{r}) {
+	for t, entryErr := range x.records.ScanRanges(b, []store.HashRange{r}) {
 		if entryErr != nil {
 			scanErr = entryErr
 			continue
@@ -116,7 +127,7 @@ func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 		err = flush()
 	}
 	if errors.Is(err, errIndexerChanged) {
-		return e.BackfillTerms(b, r)
+		return x.BackfillTerms(b, r)
 	}
 	if err := errors.Join(err, scanErr); err != nil {
 		return fmt.Errorf("indexing bucket %d: %w", b, err)
@@ -128,24 +139,24 @@ func (e *Engine) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 var errIndexerChanged = errors.New("the indexes changed during the operation")
 
 // ScanCandidates implements store.Engine.
-func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
+func (x *termIndex) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		first, end := from.Term.Entry(from.Hash), last.Entry(math.MaxUint64)
-		it, err := e.db.NewIter(&pebble.IterOptions{
+		it, err := x.db.NewIter(&pebble.IterOptions{
 			LowerBound: appendTermKey(nil, &first), UpperBound: append(appendTermKey(nil, &end), 0),
 		})
 		if err != nil {
-			yield(store.Candidate{}, e.reportReadError(nil, err))
+			yield(store.Candidate{}, x.health.reportReadError(nil, err))
 			return
 		}
 		defer func() { _ = it.Close() }() // it.Error is checked below
 		for it.First(); it.Valid(); it.Next() {
 			entry, ok := splitTermKey(it.Key())
-			if e.hasFailed.Load() || !ok {
+			if x.health.hasFailed.Load() || !ok {
 				break
 			}
 			c := entry.Candidate()
-			c.Version = e.termVersions.Load().Get(&entry)
+			c.Version = x.termVersions.Load().Get(&entry)
 			if !yield(c, nil) {
 				return
 			}
@@ -155,21 +166,21 @@ func (e *Engine) ScanCandidates(from store.Candidate, last store.Term) iter.Seq2
 			err = fmt.Errorf("index entry has invalid key length %d", len(it.Key()))
 		}
 		if err != nil {
-			e.indexCorrupt.Store(true)
-			yield(store.Candidate{}, e.reportReadError(nil, err))
+			x.indexCorrupt.Store(true)
+			yield(store.Candidate{}, x.health.reportReadError(nil, err))
 		}
 	}
 }
 
 // RemoveTerms implements store.Engine. It works in batches, so that writes can commit in between.
-func (e *Engine) RemoveTerms(stale []store.Candidate) (skipped []store.Candidate, err error) {
+func (x *termIndex) RemoveTerms(stale []store.Candidate) (skipped []store.Candidate, err error) {
 	for chunk := range slices.Chunk(stale, termBatchSize) {
-		err := e.runExclusive(func() error {
-			batch := e.db.NewBatch()
+		err := x.commits.runExclusive(func() error {
+			batch := x.db.NewBatch()
 			for i := range chunk {
 				// An entry that is written after this check is in a later commit group.
 				entry := chunk[i].Term.Entry(chunk[i].Hash)
-				if chunk[i].Version != e.termVersions.Load().Get(&entry) {
+				if chunk[i].Version != x.termVersions.Load().Get(&entry) {
 					skipped = append(skipped, chunk[i])
 					continue
 				}
@@ -177,9 +188,9 @@ func (e *Engine) RemoveTerms(stale []store.Candidate) (skipped []store.Candidate
 					return err
 				}
 			}
-			e.space.garbage.Add(int64(batch.Len()))
-			e.space.hasDeletes.Store(true)
-			return e.commitBatch(batch)
+			x.space.garbage.Add(int64(batch.Len()))
+			x.space.hasDeletes.Store(true)
+			return x.commits.commitBatch(batch)
 		})
 		if err != nil {
 			return nil, fmt.Errorf("removing index entries: %w", err)
@@ -189,20 +200,20 @@ func (e *Engine) RemoveTerms(stale []store.Candidate) (skipped []store.Candidate
 }
 
 // DropIndex implements store.Engine.
-func (e *Engine) DropIndex(index uint32) error {
+func (x *termIndex) DropIndex(index uint32) error {
 	first, last := store.TermBounds(index)
 	low, high := first.Entry(0), last.Entry(math.MaxUint64)
 	from, to := appendTermKey(nil, &low), append(appendTermKey(nil, &high), 0)
-	err := e.runExclusive(func() error {
-		batch := e.db.NewBatch()
+	err := x.commits.runExclusive(func() error {
+		batch := x.db.NewBatch()
 		if err := batch.DeleteRange(from, to, nil); err != nil {
 			return err
 		}
-		e.space.hasDeletes.Store(true)
-		if err := e.commitBatch(batch); err != nil || !e.indexCorrupt.Load() {
+		x.space.hasDeletes.Store(true)
+		if err := x.commits.commitBatch(batch); err != nil || !x.indexCorrupt.Load() {
 			return err
 		}
-		return e.exciseRange(from, to)
+		return x.db.exciseRange(from, to)
 	})
 	if err != nil {
 		return fmt.Errorf("dropping index %d: %w", index, err)

@@ -62,7 +62,7 @@ func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 			done.Done()
 		}
 	}
-	e.wakeCommitter()
+	e.commits.wakeCommitter()
 	done.Wait()
 	for i := range requests {
 		if requests[i].Err = nil; writes[i].Err != nil {
@@ -111,7 +111,7 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	mixed := mixHash(w.Bucket, w.Hash)
 	now := uint32(e.cfg.Now() / 1000)
 	shardIndex := shardOf(mixed)
-	s := &e.shards[shardIndex]
+	s := &e.mem.shards[shardIndex]
 	s.mu.Lock()
 	id, old, err := e.currentState(s, w, mixed)
 	switch {
@@ -134,37 +134,37 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	if op == opPurge {
 		// Raise the minimum ballot before readers see that the record is gone. It is safe if an
 		// earlier group persists it before the purge.
-		e.publishMinBallot(w.Bucket, old.promise)
+		e.buckets.publishMinBallot(w.Bucket, old.promise)
 	}
 	w.Err = nil
-	e.delay.onWrite(e.pendingBytes.Add(pendingWeight(w, terms.entries)))
+	e.commits.delay.onWrite(e.mem.pendingBytes.Add(pendingWeight(w, terms.entries)))
 	s.applyWrite(id, w, terms.entries, old, now)
 	if w.KeepValue {
 		w.Record.Item.Value = nil
 	}
-	if bit := uint64(1) << shardIndex; e.dirtyShards.Load()&bit == 0 {
-		e.dirtyShards.Or(bit)
+	if bit := uint64(1) << shardIndex; e.mem.dirtyShards.Load()&bit == 0 {
+		e.mem.dirtyShards.Or(bit)
 	}
 	if old.kind != store.KindNone {
-		e.replacedBytes.Add(int64(len(w.Key) + old.payloadLen + store.MaxRecordOverhead))
+		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
-	if w.LazySync && e.pendingBytes.Load() < e.space.pendingLimit()/2 {
-		e.lazySync.armTimer()
+	if w.LazySync && e.mem.pendingBytes.Load() < e.space.pendingLimit()/2 {
+		e.commits.lazySync.armTimer()
 	} else {
-		e.wakeCommitter()
+		e.commits.wakeCommitter()
 	}
 	return nil
 }
 
-// pendingWeight returns a write's contribution to Engine.pendingBytes.
+// pendingWeight returns a write's contribution to memoryTier.pendingBytes.
 func pendingWeight(w *store.Write, terms []store.TermEntry) int64 {
 	return int64(len(w.Key) + w.Record.Len() + len(terms)*termKeySize + writeOverhead)
 }
 
 // admitWrite returns an error if w may not replace old. The caller holds the shard's lock.
 func (e *Engine) admitWrite(w *store.Write, op writeOp, old recordState) error {
-	if err := e.checkOpen(); err != nil {
+	if err := e.health.checkOpen(); err != nil {
 		return err
 	}
 	switch {
@@ -185,10 +185,10 @@ func (e *Engine) admitWrite(w *store.Write, op writeOp, old recordState) error {
 // checkCapacity returns an error if the store has no capacity for w. The caller holds the shard's
 // lock.
 func (e *Engine) checkCapacity(w *store.Write, old recordState) error {
-	if err := e.checkOpen(); err != nil {
+	if err := e.health.checkOpen(); err != nil {
 		return err
 	}
-	if e.pendingBytes.Load() >= e.space.pendingLimit() {
+	if e.mem.pendingBytes.Load() >= e.space.pendingLimit() {
 		return store.ErrBusy
 	}
 	if err := e.space.admitAny(); err != nil {
@@ -205,59 +205,6 @@ func (e *Engine) checkCapacity(w *store.Write, old recordState) error {
 	default:
 		return nil
 	}
-}
-
-func (e *Engine) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
-	f := &e.minBallots[b]
-	for {
-		old := f.Load()
-		if old >= uint64(at) || f.CompareAndSwap(old, uint64(at)) {
-			return
-		}
-	}
-}
-
-// MinBallot implements store.Engine.
-func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot { return unkai.Ballot(e.minBallots[b].Load()) }
-
-// RaiseMinBallot implements store.Engine.
-func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
-	err := e.runExclusive(func() error {
-		batch := e.db.NewBatch()
-		key := minBallotKey(b)
-		if err := batch.Set(key, encodeNumbers(nil, key, max(e.minBallots[b].Load(), uint64(at))), nil); err != nil {
-			return err
-		}
-		if err := e.commitBatch(batch); err != nil {
-			return err
-		}
-		e.publishMinBallot(b, at) // Publish only when durable, and before a drop can run
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("raising the minimum ballot of bucket %d: %w", b, err)
-	}
-	return nil
-}
-
-// Barrier implements store.Engine.
-func (e *Engine) Barrier(w *store.Write) {
-	w.Next, w.Err = nil, nil
-	e.mu.Lock()
-	if err := e.checkOpen(); err != nil {
-		e.mu.Unlock()
-		w.Err = fmt.Errorf("waiting for the disk: %w", err)
-		w.Callback.WriteDone(w)
-		return
-	}
-	if e.barriers.last == nil {
-		e.barriers.first = w
-	} else {
-		e.barriers.last.Next = w
-	}
-	e.barriers.last = w
-	e.mu.Unlock()
-	e.wakeCommitter()
 }
 
 // waiter is a store.WriteCallback that a goroutine can block on.

@@ -1,0 +1,95 @@
+package disk
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync/atomic"
+
+	"unkai"
+)
+
+// bucketTable holds the state of each bucket apart from its records.
+type bucketTable struct {
+	minBallots []atomic.Uint64
+	watermarks []atomic.Pointer[unkai.Watermark]
+	gens       []atomic.Uint32 // Incremented by a drop, which invalidates cached records
+	dropGates  []atomic.Pointer[dropGate]
+}
+
+func newBucketTable(n int) *bucketTable {
+	return &bucketTable{
+		minBallots: make([]atomic.Uint64, n),
+		watermarks: make([]atomic.Pointer[unkai.Watermark], n),
+		gens:       make([]atomic.Uint32, n),
+		dropGates:  make([]atomic.Pointer[dropGate], n),
+	}
+}
+
+// A stored watermark is an 8-byte counter and a 2-byte seat, followed by a checksum. A store
+// without always-writable keys has none.
+const watermarkSize = 8 + 2
+
+// Watermark implements store.Engine.
+func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
+	if w := e.buckets.watermarks[b].Load(); w != nil {
+		return *w
+	}
+	return unkai.Watermark{}
+}
+
+// SetWatermark implements store.Engine.
+func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
+	err := e.commits.runExclusive(func() error {
+		key := watermarkKey(b)
+		if err := e.commits.commitKey(key, encodeWatermark(key, w)); err != nil {
+			return err
+		}
+		e.buckets.watermarks[b].Store(&w) // Publish only when durable, and before a drop can run
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("setting the watermark of bucket %d: %w", b, err)
+	}
+	return nil
+}
+
+func encodeWatermark(key []byte, w unkai.Watermark) []byte {
+	v := binary.LittleEndian.AppendUint64(nil, w.Counter)
+	return appendChecksum(key, binary.LittleEndian.AppendUint16(v, uint16(w.Seat)))
+}
+
+func decodeWatermark(key, stored []byte) (unkai.Watermark, error) {
+	v, err := stripChecksum(key, stored)
+	if err != nil || len(v) != watermarkSize {
+		return unkai.Watermark{}, errCorruptMeta
+	}
+	return unkai.Watermark{Counter: binary.LittleEndian.Uint64(v), Seat: unkai.Seat(binary.LittleEndian.Uint16(v[8:]))}, nil
+}
+
+// MinBallot implements store.Engine.
+func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot {
+	return unkai.Ballot(e.buckets.minBallots[b].Load())
+}
+
+func (t *bucketTable) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
+	f := &t.minBallots[b]
+	for old := f.Load(); old < uint64(at) && !f.CompareAndSwap(old, uint64(at)); {
+		old = f.Load()
+	}
+}
+
+// RaiseMinBallot implements store.Engine.
+func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
+	err := e.commits.runExclusive(func() error {
+		key := minBallotKey(b)
+		if err := e.commits.commitKey(key, encodeNumbers(nil, key, max(e.buckets.minBallots[b].Load(), uint64(at)))); err != nil {
+			return err
+		}
+		e.buckets.publishMinBallot(b, at) // Publish only when durable, and before a drop can run
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("raising the minimum ballot of bucket %d: %w", b, err)
+	}
+	return nil
+}
