@@ -108,10 +108,11 @@ func (x *exporter) chooseTopology() error {
 		x.addProblem("no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
 		return nil
 	}
-	x.top, x.buckets, x.flushEpoch = newest.top, newest.top.Buckets, newest.top.FlushEpoch
-	if x.top.FlushAt != 0 && x.top.FlushAt <= x.opts.Now {
-		x.flushEpoch = x.top.Epoch + 1
-		x.addNote("a delayed flush_all is due, so all keys count as deleted")
+	x.top, x.buckets, x.flushes = newest.top, newest.top.Buckets, newest.top
+	if next, isDue := x.top.RunDueFlushes(x.opts.Now); isDue {
+		x.addNote("a delayed flush_all is due, so the keys that it covers count as deleted")
+		x.flushes = &next
+		return next.Seal()
 	}
 	return nil
 }

@@ -88,15 +88,15 @@ type exporter struct {
 	write  func(*unkai.Listed) error
 	report Report
 
-	dirs       []*nodeDir
-	sources    []*source
-	top        *topology.Topology // The newest one; nil if none is readable
-	buckets    int
-	flushEpoch unkai.Epoch
+	dirs    []*nodeDir
+	sources []*source
+	top     *topology.Topology // The newest one; nil if none is readable
+	buckets int
+	flushes *topology.Topology // top after its due flushes
 }
 
 func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
-	rules := mergeRules{quorum: math.MaxInt, flushEpoch: x.flushEpoch}
+	rules := mergeRules{quorum: math.MaxInt}
 	if x.top != nil && !x.top.DataLoss.Suspect.Has(b) && !x.top.DataLoss.Lost.Has(b) {
 		rules.quorum = x.top.Route(b).Prepare.Current.Required
 	}
@@ -139,6 +139,9 @@ func compareKeys(a, b *store.Entry) int {
 }
 
 func (x *exporter) exportKey(key *store.Entry, copies []keyCopy, rules mergeRules) error {
+	if x.flushes != nil {
+		rules.flushEpoch = x.flushes.FlushEpochOf(key.Key)
+	}
 	merge := rules.mergeStrong
 	if x.top != nil && x.top.IsEventual(key.Key) || x.top == nil && looksEventual(copies) {
 		merge = rules.mergeEventual

@@ -30,6 +30,19 @@ func (m *Manager) Flush(at int64) error {
 	return err
 }
 
+// FlushPrefix is Flush for the keys with a prefix.
+func (m *Manager) FlushPrefix(prefix []byte, at int64) error {
+	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
+	defer cancel()
+	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		if at > m.earliestTime() {
+			return t.FlushPrefix(prefix, at)
+		}
+		return t.FlushPrefix(prefix, 0)
+	})
+	return err
+}
+
 func (m *Manager) earliestTime() int64 {
 	if m.cfg.Earliest != nil {
 		return m.cfg.Earliest()
@@ -50,11 +63,11 @@ func (m *Manager) armFlushTimer() {
 		m.flushTimer.Stop()
 		m.flushTimer = nil
 	}
-	t := m.current.Load()
-	if t.FlushAt == 0 || m.closed {
+	at := m.current.Load().NextFlushTime()
+	if at == 0 || m.closed {
 		return
 	}
-	wait := min(max(t.FlushAt-m.earliestTime(), 0), maxFlushWaitMillis)
+	wait := min(max(at-m.earliestTime(), 0), maxFlushWaitMillis)
 	m.flushTimer = time.AfterFunc(time.Duration(wait)*time.Millisecond, m.onFlushDue)
 }
 
@@ -69,10 +82,10 @@ func (m *Manager) onFlushDue() {
 	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
 	defer cancel()
 	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if t.FlushAt == 0 || t.FlushAt > m.earliestTime() {
-			return topology.Topology{}, errNotDue
+		if next, isDue := t.RunDueFlushes(m.earliestTime()); isDue {
+			return next, nil
 		}
-		return t.Flush(), nil
+		return topology.Topology{}, errNotDue
 	})
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -80,10 +80,10 @@ func TestFlushPersistsAndNotifies(t *testing.T) {
 	if err := m.Flush(0); err != nil {
 		t.Fatal(err)
 	}
-	if top := m.Topology(); top.Epoch != 2 || !top.IsFlushed(1) || changes != 1 {
+	if top := m.Topology(); top.Epoch != 2 || !top.IsFlushed(nil, 1) || changes != 1 {
 		t.Errorf("%+v after %d changes", top, changes)
 	}
-	if top := openManager(t, f, func() {}).Topology(); top.Epoch != 2 || !top.IsFlushed(1) {
+	if top := openManager(t, f, func() {}).Topology(); top.Epoch != 2 || !top.IsFlushed(nil, 1) {
 		t.Errorf("after a restart: %+v", top)
 	}
 }
@@ -100,7 +100,7 @@ func TestScheduledFlushRunsOnTime(t *testing.T) {
 			t.Error("flushed too early")
 		}
 		time.Sleep(2 * time.Second)
-		if top := m.Topology(); !top.IsFlushed(top.FlushEpoch-1) || top.FlushAt != 0 {
+		if top := m.Topology(); !top.IsFlushed(nil, top.FlushEpoch-1) || top.FlushAt != 0 {
 			t.Errorf("not flushed: %+v", top)
 		}
 	})

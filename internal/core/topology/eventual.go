@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"bytes"
 	"slices"
 
 	"unkai"
@@ -125,3 +126,16 @@ const stampLevel = 4
 
 // SupportsVersionStamps reports whether every node can read causal.Version's Attempt and Clock.
 func (t *Topology) SupportsVersionStamps() bool { return t.FeatureLevel() >= stampLevel }
+
+// ModesOfPrefix reports which consistency modes the keys with a prefix can have.
+func (t *Topology) ModesOfPrefix(prefix []byte) (strong, eventual bool) {
+	eventual = t.IsEventual(prefix)
+	strong = !eventual
+	for i := range t.Namespaces {
+		if ns := &t.Namespaces[i]; bytes.HasPrefix(ns.Prefix, prefix) {
+			strong = strong || t.Mode(ns) == Strong
+			eventual = eventual || t.Mode(ns) == Eventual
+		}
+	}
+	return strong, eventual
+}

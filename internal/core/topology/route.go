@@ -109,6 +109,7 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 	}
 	setsDigest := t.buildRoutes(prev, changed)
 	t.lookup = newNamespaceLookup(t.Namespaces)
+	t.flushIndex = newFlushIndex(t.FlushedPrefixes)
 	t.prevSeal, t.seal = nil, &sealState{
 		t.Epoch, t.fenceEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
 		head, setsDigest, mix64(hashHead(head) ^ setsDigest),
@@ -142,7 +143,9 @@ func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest 
 }
 
 // fenceEpoch returns the epoch of the last change that raised the epoch of all buckets.
-func (t *Topology) fenceEpoch() unkai.Epoch { return max(t.FlushEpoch, t.ModeEpoch, t.CacheEpoch) }
+func (t *Topology) fenceEpoch() unkai.Epoch {
+	return max(t.LastFlushEpoch(), t.ModeEpoch, t.CacheEpoch)
+}
 
 // canReuseRoutes reports whether an unchanged replica set has the same route as under prev.
 func (t *Topology) canReuseRoutes(prev *sealState) bool {

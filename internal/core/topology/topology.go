@@ -23,10 +23,14 @@ type Topology struct {
 	Managers []unkai.NodeID `json:"managers"`
 	MaxSeat  unkai.Seat     `json:"seats"` // The highest seat ever assigned
 	// FlushEpoch is the epoch of the last flush_all. Records accepted in earlier epochs count as
-	// deleted.
+	// deleted. Use FlushEpochOf for a key, because its prefix may have been flushed since.
 	FlushEpoch unkai.Epoch `json:"flushed"`
 	// FlushAt is when a delayed flush_all is due, in Unix milliseconds, or 0.
 	FlushAt int64 `json:"flush_at,omitempty"`
+	// FlushedPrefixes are sorted by prefix. PrefixFlushEpoch is the epoch of the last such flush.
+	FlushedPrefixes  []FlushedPrefix  `json:"flushed_prefixes,omitempty"`
+	PrefixFlushEpoch unkai.Epoch      `json:"prefix_flush_epoch,omitempty"`
+	ScheduledFlushes []ScheduledFlush `json:"scheduled_flushes,omitempty"`
 	// Removed lists the most recently removed nodes, which cannot rejoin with their old IDs.
 	Removed []unkai.NodeID `json:"removed,omitempty"`
 	// Job is the current job, or nil. JobHistory lists recently finished jobs, oldest first.
@@ -58,10 +62,11 @@ type Topology struct {
 	Recovery Recovery `json:"recovery,omitzero"`
 	DataLoss DataLoss `json:"data_loss,omitzero"`
 
-	routes   []*Route
-	lookup   *namespaceLookup
-	seal     *sealState // Set by Seal
-	prevSeal *sealState // The predecessor's seal, kept until Seal
+	routes     []*Route
+	lookup     *namespaceLookup
+	flushIndex *prefixIndex // Of FlushedPrefixes
+	seal       *sealState   // Set by Seal
+	prevSeal   *sealState   // The predecessor's seal, kept until Seal
 
 	deferredBuckets int // Buckets that this change could not start because of pending deletes
 	givenUpBuckets  int // Buckets that may lose acknowledged writes in this change
@@ -173,7 +178,8 @@ func (t *Topology) RaiseFeatureLevel(level int) (Topology, error) {
 }
 
 // cloneNext returns an unsealed copy with the next epoch. The copy still shares Namespaces, Users,
-// Indexes and the seat lists with t, so callers must replace those instead of modifying them.
+// Indexes, the flushes and the seat lists with t, so callers must replace those instead of modifying
+// them.
 func (t *Topology) cloneNext() Topology {
 	next := *t
 	next.Epoch++
@@ -190,6 +196,7 @@ func (t *Topology) cloneNext() Topology {
 		next.prevSeal = t.seal
 	}
 	next.routes, next.lookup, next.seal, next.deferredBuckets, next.givenUpBuckets = nil, nil, nil, 0, 0
+	next.flushIndex = nil
 	return next
 }
 
@@ -240,23 +247,6 @@ func (t *Topology) SetAutoReplace(delay int64) (Topology, error) {
 	next.AutoReplaceAfter = delay
 	return next, nil
 }
-
-// Flush implements flush_all: it starts an epoch in which all earlier records count as deleted.
-func (t *Topology) Flush() Topology {
-	next := t.cloneNext()
-	next.FlushEpoch, next.FlushAt = next.Epoch, 0
-	return next
-}
-
-// ScheduleFlush schedules a flush_all for a time in Unix milliseconds.
-func (t *Topology) ScheduleFlush(at int64) Topology {
-	next := t.cloneNext()
-	next.FlushAt = at
-	return next
-}
-
-// IsFlushed reports whether records accepted in epoch e have been flushed.
-func (t *Topology) IsFlushed(e unkai.Epoch) bool { return e < t.FlushEpoch }
 
 // Space returns the cluster's hash space.
 func (t *Topology) Space() ring.Space { return ring.NewSpace(t.ClusterID, t.Buckets) }

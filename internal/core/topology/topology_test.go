@@ -83,7 +83,7 @@ func TestCheckQuorum(t *testing.T) {
 
 func TestFlushHidesEarlierEpochs(t *testing.T) {
 	top := newSingleNode(t, 3, 2, 2)
-	if top.IsFlushed(top.Epoch) {
+	if top.IsFlushed(nil, top.Epoch) {
 		t.Error("a new cluster's first epoch is flushed")
 	}
 	later := top.ScheduleFlush(99)
@@ -91,7 +91,7 @@ func TestFlushHidesEarlierEpochs(t *testing.T) {
 	if err := next.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	if next.Epoch != 3 || next.FlushAt != 0 || !next.IsFlushed(2) || next.IsFlushed(3) {
+	if next.Epoch != 3 || next.FlushAt != 0 || !next.IsFlushed(nil, 2) || next.IsFlushed(nil, 3) {
 		t.Errorf("%+v", next)
 	}
 	if e := next.Route(0).Epoch; e != 3 {

@@ -25,8 +25,6 @@ func (t *Topology) validate() error {
 		return fmt.Errorf("no managers")
 	case len(t.ReplicaSets) != t.Buckets:
 		return fmt.Errorf("%d replica sets for %d buckets", len(t.ReplicaSets), t.Buckets)
-	case t.FlushEpoch > t.Epoch:
-		return fmt.Errorf("flushed in future epoch %d", t.FlushEpoch)
 	case len(t.Removed) > maxRemoved || len(t.JobHistory) > maxHistory:
 		return fmt.Errorf("the history of %d removed nodes and %d jobs exceeds its limit", len(t.Removed), len(t.JobHistory))
 	case t.FeatureLevel() > MaxFeatureLevel:
@@ -56,6 +54,9 @@ func (t *Topology) validate() error {
 	}
 	if ModeOf(t.N, t.R, t.W) != Strong {
 		return fmt.Errorf("quorums %d:%d:%d do not overlap, which strong keys require", t.N, t.R, t.W)
+	}
+	if err := t.validateFlushes(); err != nil {
+		return err
 	}
 	if err := t.validateNamespaces(); err != nil {
 		return err

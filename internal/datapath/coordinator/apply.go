@@ -49,7 +49,7 @@ func (r *round) isBlindWrite() bool { return r.serving != nil && command.IsBlind
 // reports whether the item changed. The results are valid only once r.item is chosen or, if nothing
 // changed, once found is known to be chosen.
 func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (changed bool) {
-	item, flushed := visibleItem(r.top, &found.Record), isFlushedItem(r.top, &found.Record)
+	item, flushed := visibleItem(r.top, r.key, &found.Record), isFlushedItem(r.top, r.key, &found.Record)
 	fetched, accessed := found.Fetched, found.LastAccess
 	n := uint64(0)
 	for t := r.serving; t != nil; t = t.next {

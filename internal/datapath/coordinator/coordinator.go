@@ -339,8 +339,8 @@ func accessTime(op *unkai.Op, now int64) store.AccessTime {
 }
 
 // visibleItem returns the item of a record, or the zero Item if it is deleted or flushed.
-func visibleItem(top *topology.Topology, r *store.Record) unkai.Item {
-	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(r.Epoch) {
+func visibleItem(top *topology.Topology, key []byte, r *store.Record) unkai.Item {
+	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(key, r.Epoch) {
 		return unkai.Item{}
 	}
 	item := r.Item
@@ -349,8 +349,8 @@ func visibleItem(top *topology.Topology, r *store.Record) unkai.Item {
 }
 
 // isFlushedItem reports whether a record holds an item that flush_all has hidden.
-func isFlushedItem(top *topology.Topology, r *store.Record) bool {
-	return r.Item.Exists() && !r.Tombstone && top.IsFlushed(r.Epoch)
+func isFlushedItem(top *topology.Topology, key []byte, r *store.Record) bool {
+	return r.Item.Exists() && !r.Tombstone && top.IsFlushed(key, r.Epoch)
 }
 
 func failureResult(call *replica.Call) unkai.Result {

@@ -49,7 +49,7 @@ func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topolog
 		return w.completeRead(t, DeferredResult(call.Found.ValueLen))
 	}
 	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
-	item := visibleItem(top, &call.Found.Record)
+	item := visibleItem(top, t.op.Key, &call.Found.Record)
 	if effect, _ := env.ApplyInPlace(&item, t.op, t.result, nil); effect.Changed {
 		*t.result = unkai.Result{}
 		// The round reads the key again. Save the access metadata from before this read.
@@ -59,7 +59,7 @@ func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topolog
 	if t.op.NoValue {
 		t.result.Item.Value = nil // The value aliases the call's buffer, which is reused
 	}
-	t.result.Flushed = isFlushedItem(top, &call.Found.Record)
+	t.result.Flushed = isFlushedItem(top, t.op.Key, &call.Found.Record)
 	t.result.Fetched, t.result.Accessed = call.Found.Fetched, call.Found.LastAccess
 	t.state = taskDone
 	w.onTaskDone(t)

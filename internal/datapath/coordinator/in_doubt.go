@@ -43,12 +43,12 @@ func (a attemptResults) restoreTo(r *round) {
 // proposalOutcome returns the outcome of the round's failed proposals and the index of the
 // surviving attempt. highest is the response with the newest version in a prepare quorum.
 func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
-	item := visibleItem(r.top, &highest.Found.Record)
+	item := visibleItem(r.top, r.key, &highest.Found.Record)
 	outcome, attempt := r.proposer.Outcome(item.CAS)
 	switch {
 	case outcome == register.OutcomeUnknown && r.servesOnlyReads():
 		return register.OutcomeNotChosen, attempt // Reads can be repeated, whatever became of their write-back
-	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(highest.Found.Record.Epoch):
+	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(r.key, highest.Found.Record.Epoch):
 		return outcome, attempt
 	case r.proposer.MaybeChosen():
 		return register.OutcomeUnknown, attempt // If it was chosen, the flush has removed it

@@ -89,7 +89,7 @@ func (c *Coordinator) onLineage(w *worker, r *round) bool {
 	case outcome == register.OutcomeNotChosen:
 		p.Propose()
 		c.applyTasks(w, r, &t.highest)
-	case outcome == register.OutcomeSurvived && !r.top.IsFlushed(rec.Epoch):
+	case outcome == register.OutcomeSurvived && !r.top.IsFlushed(r.key, rec.Epoch):
 		r.item, r.fetched, r.accessed = rec.Item, t.highest.Fetched, t.highest.LastAccess
 		if rec.Tombstone {
 			r.item = unkai.Item{}

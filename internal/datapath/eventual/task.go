@@ -193,7 +193,7 @@ func (t *task) tryLocalRead() bool {
 // setReadResult sets the result of a plain read. It returns false if the read must change the item.
 func (t *task) setReadResult(req *request) bool {
 	rec, item := &req.Found.Record, unkai.Item{}
-	flushed := t.batch.top.IsFlushed(rec.Epoch)
+	flushed := t.batch.top.IsFlushed(t.op.Key, rec.Epoch)
 	if req.Found.CausalMetaLen > 0 && !rec.Tombstone && !flushed {
 		item = rec.Item
 	}
@@ -206,7 +206,7 @@ func (t *task) setReadResult(req *request) bool {
 		if record, err := store.DecodeCausal(rec); err == nil {
 			t.outcome.Record = record
 		}
-		if len(t.outcome.Record.Siblings(nil, t.batch.top.FlushEpoch)) > 1 {
+		if len(t.outcome.Record.Siblings(nil, t.batch.top.FlushEpochOf(t.op.Key))) > 1 {
 			t.batch.coord.counters.siblingReads.Add(1)
 			if onConflict := t.batch.coord.cfg.OnConflict; onConflict != nil {
 				onConflict(t.op.Key)
@@ -358,7 +358,7 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 		record = record.WithWatermark(t.localStore.Watermark(t.bucket))
 	}
 	env := causal.Env{
-		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: bt.top.FlushEpoch,
+		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: bt.top.FlushEpochOf(t.op.Key),
 		Stable: t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
 	}
 	if bt.top.SupportsVersionStamps() {
@@ -413,7 +413,7 @@ func (t *task) publishResult() {
 	if t.result.Status != unkai.OK || !t.wantsSiblings() {
 		return
 	}
-	if siblings := t.outcome.Record.Siblings(nil, t.batch.top.FlushEpoch); len(siblings) > 1 {
+	if siblings := t.outcome.Record.Siblings(nil, t.batch.top.FlushEpochOf(t.op.Key)); len(siblings) > 1 {
 		t.result.Siblings = siblings[1:] // The first is the item itself
 		for i := range t.result.Siblings {
 			it := &t.result.Siblings[i]

@@ -39,7 +39,7 @@ type candidate struct {
 // so, it sets cas and size. A corrupt record is left to repair.
 func (s *search) isStored(c *candidate) bool {
 	found, err := s.engine.Head(c.bucket, c.hash, c.key)
-	if rec := &found.Record; err != nil || !s.isVisible(rec) || rec.Item.Expiry != c.expiry {
+	if rec := &found.Record; err != nil || !s.isVisible(c.key, rec) || rec.Item.Expiry != c.expiry {
 		return false
 	}
 	c.cas, c.size = found.Record.Item.CAS, int64(len(c.key)+found.ValueLen)
@@ -49,8 +49,8 @@ func (s *search) isStored(c *candidate) bool {
 	return true
 }
 
-func (s *search) isVisible(rec *store.Record) bool {
-	return rec.Ballot != 0 && !rec.Tombstone && !s.top.IsFlushed(rec.Epoch)
+func (s *search) isVisible(key []byte, rec *store.Record) bool {
+	return rec.Ballot != 0 && !rec.Tombstone && !s.top.IsFlushed(key, rec.Epoch)
 }
 
 // picker chooses keys in order of expiration, and then keys without a TTL.
@@ -196,7 +196,7 @@ func (p *picker) scanNextBucket(s *search) error {
 		}
 		read++
 		rec := &e.Record
-		if !s.isVisible(rec) || !s.matches(e.Key) || isIndexed && rec.Item.Expiry != 0 && store.DueTime(rec) == rec.Item.Expiry {
+		if !s.isVisible(e.Key, rec) || !s.matches(e.Key) || isIndexed && rec.Item.Expiry != 0 && store.DueTime(rec) == rec.Item.Expiry {
 			continue
 		}
 		p.withoutTTL = append(p.withoutTTL, candidate{bucket: b, hash: e.Hash, key: bytes.Clone(e.Key), expiry: rec.Item.Expiry})

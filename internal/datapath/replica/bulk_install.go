@@ -165,7 +165,7 @@ func (a *BulkInstall) finishEntries(entries []store.Entry) {
 		}
 		a.installed++
 		a.r.Corrupt.clearKey(a.bucket, t.Key)
-		a.r.Sweeps.AddRecord(a.bucket, &t.Record)
+		a.r.Sweeps.AddRecord(a.bucket, t.Key, &t.Record)
 	}
 }
 

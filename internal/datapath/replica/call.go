@@ -156,7 +156,7 @@ func (a *writeCallback) WriteDone(w *store.Write) {
 	c := (*Call)(a)
 	c.setStatus("write")
 	if c.Status == OK && w.Key != nil { // A barrier has no key
-		c.replica.Sweeps.AddRecord(w.Bucket, &w.Record)
+		c.replica.Sweeps.AddRecord(w.Bucket, w.Key, &w.Record)
 	}
 	if c.Status != OK && c.Causal != nil {
 		c.replica.missedWrites.Add(1)

@@ -60,7 +60,7 @@ func (r *Local) Checkpoint() []byte {
 
 // appendIdentity appends everything that isValidFor compares, and the sample.
 func (l *usageLayout) appendIdentity(dst []byte) []byte {
-	dst = wire.AppendU32(wire.AppendU32(dst, uint32(l.top.FlushEpoch)), uint32(l.top.ModeEpoch))
+	dst = wire.AppendU32(wire.AppendU32(dst, uint32(l.top.LastFlushEpoch())), uint32(l.top.ModeEpoch))
 	dst = wire.AppendU32(dst, uint32(l.stride))
 	for i := range l.top.Namespaces {
 		ns := &l.top.Namespaces[i]

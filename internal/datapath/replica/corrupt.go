@@ -242,6 +242,6 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Ep
 	if err != nil {
 		return fmt.Errorf("replace %q: %w", corrupt.Key, err)
 	}
-	r.Sweeps.AddRecord(corrupt.Bucket, &write.Record)
+	r.Sweeps.AddRecord(corrupt.Bucket, write.Key, &write.Record)
 	return nil
 }

@@ -66,7 +66,7 @@ func (r *Local) tryInstall(c *Call) bool {
 // decideInstall decides whether the record in c replaces the stored record f. It returns the record
 // to write and Pending, or OK or Rejected if there is nothing to write.
 func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) (store.Record, Status) {
-	if r.topology().IsFlushed(c.RecordEpoch) || !needsInstall(c, f, minBallot) {
+	if r.topology().IsFlushed(c.Key, c.RecordEpoch) || !needsInstall(c, f, minBallot) {
 		return store.Record{}, OK
 	}
 	old := registerState(f, minBallot)
@@ -218,7 +218,7 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 		if e.Record.Ballot == 0 {
 			continue
 		}
-		if top.IsFlushed(e.Record.Epoch) {
+		if top.IsFlushed(e.Key, e.Record.Epoch) {
 			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter { // Same limit as in the sweeper
 				maxFlushed = max(maxFlushed, e.Record.Promise)
 			}
@@ -246,7 +246,7 @@ func (r *Local) ScanEventual(b unkai.Bucket, yield func(*store.Entry) bool) erro
 		if err != nil {
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
-		if e = entry; len(e.Record.CausalMeta) > 0 && !top.IsFlushed(e.Record.Epoch) && !yield(&e) {
+		if e = entry; len(e.Record.CausalMeta) > 0 && !top.IsFlushed(e.Key, e.Record.Epoch) && !yield(&e) {
 			return nil
 		}
 	}

@@ -21,7 +21,7 @@ func (r *Local) ScanVisible(b unkai.Bucket, now int64, yield func(key []byte) bo
 			}
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
-		if countVisibleValues(top, &e.Record, now) > 0 && !yield(e.Key) {
+		if countVisibleValues(top, e.Key, &e.Record, now) > 0 && !yield(e.Key) {
 			return nil
 		}
 	}
@@ -31,10 +31,10 @@ func (r *Local) ScanVisible(b unkai.Bucket, now int64, yield func(key []byte) bo
 // StoreStats returns the storage engine's statistics.
 func (r *Local) StoreStats() store.Stats { return r.engine.Stats() }
 
-func countVisibleValues(top *topology.Topology, rec *store.Record, now int64) (n int) {
+func countVisibleValues(top *topology.Topology, key []byte, rec *store.Record, now int64) (n int) {
 	isLive := func(it *unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
 	if !causal.HasMultipleVersions(rec.CausalMeta) {
-		if rec.Ballot != 0 && !rec.Tombstone && !top.IsFlushed(rec.Epoch) && isLive(&rec.Item) {
+		if rec.Ballot != 0 && !rec.Tombstone && !top.IsFlushed(key, rec.Epoch) && isLive(&rec.Item) {
 			return 1
 		}
 		return 0
@@ -43,7 +43,7 @@ func countVisibleValues(top *topology.Topology, rec *store.Record, now int64) (n
 	if err != nil {
 		return 1 // Assume that it has a value
 	}
-	siblings := decoded.Siblings(nil, top.FlushEpoch)
+	siblings := decoded.Siblings(nil, top.FlushEpochOf(key))
 	for i := range siblings {
 		if isLive(&siblings[i]) {
 			n++

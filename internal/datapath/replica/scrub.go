@@ -39,7 +39,7 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 		switch {
 		case err == nil:
 			check.addRecord(&e)
-			r.Sweeps.AddRecord(b, &e.Record) // Finds a flushed record whose scan a crash has canceled
+			r.Sweeps.AddRecord(b, e.Key, &e.Record) // Finds a flushed record whose scan a crash has canceled
 		case errors.Is(err, store.ErrCorrupt):
 			counters.Corrupt.Add(1)
 			if hash := r.topology().Space().Hash(e.Key); len(e.Key) > 0 && hash == e.Hash && len(suspects) < maxScrubSuspects {

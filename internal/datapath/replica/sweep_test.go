@@ -192,7 +192,7 @@ func TestFlushedRecordSchedulesScan(t *testing.T) {
 		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Tombstone: true}, false}, // The due index lists it
 		{store.Record{Ballot: 1, Promise: 1, Epoch: before, Item: unkai.Item{CAS: 1}}, true},
 	} {
-		if r.Sweeps.AddRecord(3, &c.record); (s.Backlog().Scans > 0) != c.scan {
+		if r.Sweeps.AddRecord(3, nil, &c.record); (s.Backlog().Scans > 0) != c.scan {
 			t.Errorf("%+v after a flush in epoch %d: needs a scan: %v", c.record, top.FlushEpoch, !c.scan)
 		}
 	}

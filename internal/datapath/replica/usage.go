@@ -57,6 +57,11 @@ type usageLayout struct {
 	// also include the inheriting buckets, which are not yet covered.
 	source     []int
 	inheriting atomic.Int64
+
+	// flushed marks the slots whose keys were all flushed since the previous layout. onlyFlushed means
+	// that nothing else has changed, so no bucket needs another scan.
+	flushed     []bool
+	onlyFlushed bool
 }
 
 func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
@@ -64,6 +69,7 @@ func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
 	if enabled && top.HasNamespaces() {
 		l.slots = len(top.Namespaces) + 1
 		l.bytes, l.source = make([]atomic.Int64, l.slots), make([]int, l.slots)
+		l.flushed = make([]bool, l.slots)
 	}
 	for top.Buckets/l.stride*l.slots > maxUsageCounters {
 		l.stride *= 2
@@ -73,7 +79,11 @@ func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
 
 // isValidFor reports whether top counts every record as the layout does.
 func (l *usageLayout) isValidFor(top *topology.Topology) bool {
-	return l.top.FlushEpoch == top.FlushEpoch && l.top.ModeEpoch == top.ModeEpoch &&
+	return l.top.LastFlushEpoch() == top.LastFlushEpoch() && l.hasSameNamespaces(top)
+}
+
+func (l *usageLayout) hasSameNamespaces(top *topology.Topology) bool {
+	return l.top.ModeEpoch == top.ModeEpoch &&
 		slices.EqualFunc(l.top.Namespaces, top.Namespaces, func(a, b topology.Namespace) bool {
 			return bytes.Equal(a.Prefix, b.Prefix) && l.top.Mode(&a) == top.Mode(&b)
 		})
@@ -104,12 +114,38 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 			l.source[to] = 0
 		}
 	}
+	l.findFlushedSlots(old)
+}
+
+// findFlushedSlots accounts for the prefixes that were flushed since the previous layout. A slot that
+// has lost only some of its keys must be counted again.
+func (l *usageLayout) findFlushedSlots(old *usageLayout) {
+	since := old.top.LastFlushEpoch()
+	for i := range l.top.Namespaces {
+		l.flushed[i+1] = l.top.FlushEpochOf(l.top.Namespaces[i].Prefix) > since
+	}
+	l.onlyFlushed = old.hasSameNamespaces(l.top)
+	for _, f := range l.top.FlushedPrefixes {
+		if slot := l.top.NamespaceNumber(f.Prefix); f.Epoch > since && !l.flushed[slot] {
+			l.source[slot], l.onlyFlushed = 0, false
+		}
+	}
+}
+
+// dropFlushed returns a copy of a bucket's counters in which the flushed slots are zero.
+func (l *usageLayout) dropFlushed(old usageCounters) (out usageCounters) {
+	for slot, u := range old {
+		if !l.flushed[slot] {
+			out.add(l, slot, u, 1)
+		}
+	}
+	return out
 }
 
 // inheritCounters converts a bucket's counters from the previous layout.
 func (l *usageLayout) inheritCounters(old usageCounters) (out usageCounters) {
 	for slot, from := range l.source {
-		if from != 0 && old != nil {
+		if from != 0 && old != nil && !l.flushed[slot] {
 			out.add(l, slot, old[from], 1)
 		}
 	}
@@ -126,10 +162,10 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 	}
 	if causal.HasMultipleVersions(rec.CausalMeta) {
 		if decoded, err := store.DecodeCausal(rec); err == nil {
-			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushEpoch))
+			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushEpochOf(key)))
 		}
 	}
-	if rec.Ballot == 0 || rec.Tombstone || l.top.IsFlushed(rec.Epoch) {
+	if rec.Ballot == 0 || rec.Tombstone || l.top.IsFlushed(key, rec.Epoch) {
 		return Usage{}
 	}
 	return Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}
@@ -317,7 +353,9 @@ func (t *tree) setUsageLayout(l *usageLayout, isSampled, isReplica, flushed bool
 			old := t.usage
 			t.countsUsage = isSampled
 			t.usage = bucketUsage{layout: l, counted: isSampled && (flushed || t.built && t.digests.Records() == 0)}
-			if isSampled && !t.usage.counted && (old.counted || old.inherited && old.isReplica) {
+			if l.onlyFlushed && old.counted {
+				t.usage.counters, t.usage.counted = l.dropFlushed(old.counters), true
+			} else if isSampled && !t.usage.counted && (old.counted || old.inherited && old.isReplica) {
 				t.usage.counters, t.usage.inherited = l.inheritCounters(old.counters), true
 			}
 		}

@@ -87,8 +87,8 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 			}
 			var items []unkai.Item
 			if decoded, _ := store.DecodeCausal(&e.Record); len(decoded.Versions) > 0 {
-				items = decoded.Siblings(nil, top.FlushEpoch)
-			} else if e.Record.Item.Exists() && !top.IsFlushed(e.Record.Epoch) {
+				items = decoded.Siblings(nil, top.FlushEpochOf(e.Key))
+			} else if e.Record.Item.Exists() && !top.IsFlushed(e.Key, e.Record.Epoch) {
 				items = append(items, e.Record.Item)
 			}
 			if len(items) == 0 {
@@ -123,7 +123,7 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 func TestUsageMatchesScan(t *testing.T) {
 	forEachEngine(t, func(t *testing.T, h *harness) {
 		h.setNamespaces(t, "a", "e")
-		for round := range 12 {
+		for round := range 14 {
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
 			for w := range 3 {
@@ -136,13 +136,15 @@ func TestUsageMatchesScan(t *testing.T) {
 				})
 			}
 			h.sweepAll(t, h.sweeper(0, true, new([]string)))
-			switch round % 4 {
+			switch round % 7 {
 			case 1:
 				h.setNamespaces(t, "a", "ab", "e")
 			case 2:
 				h.applyTopology(t, h.top.Load().Flush(), nil)
 			case 3:
 				h.setNamespaces(t, "a", "e")
+			case 4, 5, 6:
+				h.flushPrefix(t, []string{"a", "e", "ab"}[round%7-4])
 			}
 			for b := range unkai.Bucket(buckets) {
 				if err := h.Trees.RebuildTree(t.Context(), b); err != nil {
@@ -191,6 +193,34 @@ func TestUsageNeedsNoScan(t *testing.T) {
 	h.checkUsage(t)
 	if n := h.rebuildIfNeeded(t); n > 0 {
 		t.Errorf("%d buckets were scanned after a flush", n)
+	}
+}
+
+func (h *harness) flushPrefix(t *testing.T, prefix string) {
+	t.Helper()
+	next, err := h.top.Load().FlushPrefix([]byte(prefix), 0)
+	h.applyTopology(t, next, err)
+}
+
+// A flush needs a recount only if it covers part of a namespace.
+func TestUsageAfterPrefixFlush(t *testing.T) {
+	h := open(t)
+	h.rebuildIfNeeded(t)
+	h.setNamespaces(t, "a", "ab", "c", "e")
+	rng := rand.New(rand.NewPCG(1, 2))
+	for i, prefix := range []string{"ab", "a", "e", "a1", "z"} {
+		for n := range 200 {
+			h.writeRandomly(rng, fmt.Sprint([]string{"a", "ab", "c", "e", "z"}[n%5], n%19), ballot(uint64(1+i*1000+n)))
+		}
+		before := h.Trees.NamespaceBytes([]byte("c"))
+		h.flushPrefix(t, prefix)
+		if got := h.Trees.NamespaceBytes([]byte("c")); got != before {
+			t.Errorf("the flush of %s changed another namespace from %+v to %+v", prefix, before, got)
+		}
+		if n := h.rebuildIfNeeded(t); (n > 0) != (i > 2) {
+			t.Errorf("%d buckets were scanned after the flush of %s", n, prefix)
+		}
+		h.checkUsage(t)
 	}
 }
 

@@ -30,12 +30,12 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 		w.queueExpired(e)
 		return
 	}
-	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpoch)
+	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpochOf(e.Key))
 	switch {
 	case len(remaining.Versions) == 0:
 		w.garbage = append(w.garbage, eventualTombstone(e))
 	case changed:
-		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpoch) {
+		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpochOf(e.Key)) {
 			w.incomplete = true
 		}
 	}

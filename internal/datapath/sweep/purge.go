@@ -206,7 +206,7 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 
 // isHidden reports whether a flush or a consistency mode change has made a record invisible.
 func isHidden(top *topology.Topology, key []byte, rec *store.Record) bool {
-	return top.IsFlushed(rec.Epoch) || top.IsEventual(key) != (len(rec.CausalMeta) > 0)
+	return top.IsFlushed(key, rec.Epoch) || top.IsEventual(key) != (len(rec.CausalMeta) > 0)
 }
 
 // classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.

@@ -70,11 +70,11 @@ func NewSchedule(engine store.Engine, top func() *topology.Topology) *Schedule {
 }
 
 // AddRecord makes a bucket due when the newly written rec needs a sweep.
-func (s *Schedule) AddRecord(b unkai.Bucket, rec *store.Record) {
+func (s *Schedule) AddRecord(b unkai.Bucket, key []byte, rec *store.Record) {
 	switch sched, due := &s.buckets[b], store.DueTime(rec); {
 	case due == store.DueNow:
 		lowerDueTime(&sched.purgeDue, due)
-	case s.topology().IsFlushed(rec.Epoch): // The sender has not swept since the flush
+	case s.topology().IsFlushed(key, rec.Epoch): // The sender has not swept since the flush
 		sched.scannedEpoch.Store(0)
 	case due != store.NeverDue:
 		lowerDueTime(&sched.expireDue, due)
@@ -131,7 +131,9 @@ func (s *Schedule) MaxTombstoneCounter(b unkai.Bucket) uint64 {
 
 // hidingEpoch returns the epoch of the last flush or consistency mode change. Both leave hidden
 // records behind, which only a scan finds.
-func hidingEpoch(top *topology.Topology) uint32 { return uint32(max(top.FlushEpoch, top.ModeEpoch)) }
+func hidingEpoch(top *topology.Topology) uint32 {
+	return uint32(max(top.LastFlushEpoch(), top.ModeEpoch))
+}
 
 func (s *Schedule) needsScan(b unkai.Bucket) bool {
 	return s.buckets[b].scannedEpoch.Load() != hidingEpoch(s.topology())

@@ -109,7 +109,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 		return out
 	}
 	rec := &c.Found.Record
-	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && top.IsFlushed(rec.Epoch)
+	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && top.IsFlushed(key, rec.Epoch)
 	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
@@ -120,7 +120,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 	}
 	for _, v := range causalState.Versions {
 		version := api.KeyVersion{
-			ID: v.Dot.String(), Tombstone: v.Tombstone, Flushed: top.IsFlushed(v.Epoch), Counter: v.Counter != nil,
+			ID: v.Dot.String(), Tombstone: v.Tombstone, Flushed: top.IsFlushed(key, v.Epoch), Counter: v.Counter != nil,
 			Flags: v.Item.Flags, Expiry: v.Item.Expiry,
 		}
 		version.Size, version.Checksum = describeValue(v.Item.Value)

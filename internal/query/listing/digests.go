@@ -50,7 +50,7 @@ func (l *Lister) fetchDigests(ctx context.Context, b unkai.Bucket, level int, c 
 
 func (p *quorumCall) mergeDigests() (Digests, error) {
 	space := p.top.Space()
-	out := Digests{FenceEpoch: max(p.top.FlushEpoch, p.top.ModeEpoch), Hashes: store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}}
+	out := Digests{FenceEpoch: max(p.top.LastFlushEpoch(), p.top.ModeEpoch), Hashes: store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}}
 	for i, reply := range p.replies[:len(p.route.CurrentReplicas())] {
 		if !p.responded.Has(i) {
 			continue

@@ -145,7 +145,7 @@ func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Liste
 	}
 	// Ignore records that were flushed, or that remain from when the key was always-writable.
 	hasRecord := func(r *recordCursor) bool {
-		return r.isAt(listed) && r.current.flags&flagEventual == 0 && !bl.top.IsFlushed(r.current.epoch)
+		return r.isAt(listed) && r.current.flags&flagEventual == 0 && !bl.top.IsFlushed(listed.Key, r.current.epoch)
 	}
 	var newest *record
 	hasItem := false // If no replica has an item, the key did not exist at the time of the request

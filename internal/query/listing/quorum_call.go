@@ -80,26 +80,12 @@ func withRetries(ctx context.Context, do func(context.Context) error) error {
 // consistencyModes reports which modes the keys with these prefixes can have. No prefixes means all
 // keys.
 func consistencyModes(top *topology.Topology, prefixes [][]byte) (strong, eventual bool) {
-	if !top.HasNamespaces() {
-		return true, false
-	}
-	addMode := func(ns *topology.Namespace) {
-		if top.Mode(ns) == topology.Strong {
-			strong = true
-		} else {
-			eventual = true
-		}
-	}
 	if len(prefixes) == 0 {
-		prefixes = [][]byte{nil}
+		return top.ModesOfPrefix(nil)
 	}
 	for _, p := range prefixes {
-		addMode(top.Namespace(p))
-		for i := range top.Namespaces {
-			if len(top.Namespaces[i].Prefix) > len(p) && hasAnyPrefix(top.Namespaces[i].Prefix, [][]byte{p}) {
-				addMode(&top.Namespaces[i])
-			}
-		}
+		s, e := top.ModesOfPrefix(p)
+		strong, eventual = strong || s, eventual || e
 	}
 	return strong, eventual
 }

@@ -73,7 +73,7 @@ func (s *session) diffKey(lists []versionList, key string) (keyDiff, bool) {
 	d := keyDiff{key: key, from: -1}
 	for w := range lists {
 		v, ok := lists[w].versions[key]
-		if !ok || s.top.IsFlushed(v.epoch) {
+		if !ok || s.top.IsFlushed([]byte(key), v.epoch) {
 			continue
 		}
 		if d.from < 0 || (register.State{Accepted: v.ballot, Epoch: v.epoch}).IsNewerThan(d.version.epoch, d.version.ballot) {

@@ -1,0 +1,179 @@
+package topology
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"unkai"
+)
+
+// FlushedPrefix hides the records with a key prefix that were accepted before Epoch. It is
+// independent of namespaces, and remains until a flush of the same or a shorter prefix replaces it.
+// Among the entries that match a key, the longest prefix therefore has the highest epoch.
+type FlushedPrefix struct {
+	Prefix []byte      `json:"prefix"`
+	Epoch  unkai.Epoch `json:"epoch"`
+}
+
+// ScheduledFlush is a delayed flush of a prefix. At is in Unix milliseconds.
+type ScheduledFlush struct {
+	Prefix []byte `json:"prefix"`
+	At     int64  `json:"at"`
+}
+
+const (
+	// MaxPrefixFlushes limits FlushedPrefixes and ScheduledFlushes together.
+	MaxPrefixFlushes = 4096
+	prefixFlushLevel = 6
+)
+
+// Reasons why a prefix cannot be flushed.
+var (
+	ErrPrefixFlushUnsupported = errors.New("the earlier release cannot flush a prefix: upgrade all nodes and gateways, and run 'unkai upgrade finish'")
+	ErrTooManyPrefixFlushes   = errors.New("the cluster has too many flushed prefixes: flush a shorter prefix that covers some of them")
+)
+
+// Flush implements flush_all: it starts an epoch in which all earlier records count as deleted.
+func (t *Topology) Flush() Topology {
+	next := t.cloneNext()
+	next.flushAll()
+	return next
+}
+
+// ScheduleFlush schedules a flush_all for a time in Unix milliseconds.
+func (t *Topology) ScheduleFlush(at int64) Topology {
+	next := t.cloneNext()
+	next.FlushAt = at
+	return next
+}
+
+// FlushPrefix is Flush for the keys with a prefix, or ScheduleFlush if at is not 0. It replaces a
+// scheduled flush of the same prefix.
+func (t *Topology) FlushPrefix(prefix []byte, at int64) (Topology, error) {
+	if err := t.CheckPrefixFlush(prefix, at, MaxPrefixFlushes); err != nil {
+		return Topology{}, err
+	}
+	next := t.cloneNext()
+	next.flushPrefix(slices.Clone(prefix), at)
+	return next, nil
+}
+
+// CheckPrefixFlush returns an error if FlushPrefix would fail, or would raise the number of flushed
+// and scheduled prefixes above limit.
+func (t *Topology) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
+	if t.FeatureLevel() < prefixFlushLevel {
+		return ErrPrefixFlushUnsupported
+	}
+	if !isValidFlushPrefix(prefix) {
+		return fmt.Errorf("the prefix to flush must have 1 to %d bytes", unkai.MaxKeyLen)
+	}
+	trial := Topology{FlushedPrefixes: t.FlushedPrefixes, ScheduledFlushes: t.ScheduledFlushes}
+	trial.flushPrefix(prefix, at)
+	if trial.countPrefixFlushes() > max(limit, t.countPrefixFlushes()) {
+		return ErrTooManyPrefixFlushes
+	}
+	return nil
+}
+
+// NextFlushTime returns when the next delayed flush is due, or 0 if none is scheduled.
+func (t *Topology) NextFlushTime() int64 {
+	at := t.FlushAt
+	for _, s := range t.ScheduledFlushes {
+		if at == 0 || s.At < at {
+			at = s.At
+		}
+	}
+	return at
+}
+
+// RunDueFlushes performs the delayed flushes that are due at now. It returns false if none is.
+func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
+	if at := t.NextFlushTime(); at == 0 || at > now {
+		return Topology{}, false
+	}
+	next := t.cloneNext()
+	for _, s := range t.ScheduledFlushes {
+		if s.At <= now {
+			next.flushPrefix(s.Prefix, 0)
+		}
+	}
+	if t.FlushAt != 0 && t.FlushAt <= now {
+		next.flushAll()
+	}
+	return next, true
+}
+
+func (t *Topology) flushAll() {
+	t.FlushEpoch = t.Epoch
+	t.FlushAt = 0
+	t.FlushedPrefixes = nil
+}
+
+func (t *Topology) flushPrefix(prefix []byte, at int64) {
+	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) })
+	if at != 0 {
+		t.ScheduledFlushes = append(t.ScheduledFlushes, ScheduledFlush{Prefix: prefix, At: at})
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) })
+	pos, _ := slices.BinarySearchFunc(kept, prefix, func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) })
+	t.FlushedPrefixes = slices.Insert(kept, pos, FlushedPrefix{Prefix: prefix, Epoch: t.Epoch})
+	t.PrefixFlushEpoch = t.Epoch
+}
+
+// LastFlushEpoch returns the epoch of the last flush of any keys.
+func (t *Topology) LastFlushEpoch() unkai.Epoch { return max(t.FlushEpoch, t.PrefixFlushEpoch) }
+
+// FlushEpochOf returns the epoch of the last flush that covered key. The topology must be sealed.
+func (t *Topology) FlushEpochOf(key []byte) unkai.Epoch {
+	if len(t.FlushedPrefixes) > 0 {
+		if pos := t.flushIndex.findPrefix(key); pos > 0 {
+			return t.FlushedPrefixes[pos-1].Epoch
+		}
+	}
+	return t.FlushEpoch
+}
+
+// IsFlushed reports whether a record of key that was accepted in epoch e has been flushed.
+func (t *Topology) IsFlushed(key []byte, e unkai.Epoch) bool {
+	return e < t.FlushEpoch || e < t.PrefixFlushEpoch && e < t.FlushEpochOf(key)
+}
+
+func newFlushIndex(list []FlushedPrefix) *prefixIndex {
+	if len(list) == 0 {
+		return nil
+	}
+	prefixes := make([][]byte, len(list))
+	for i := range list {
+		prefixes[i] = list[i].Prefix
+	}
+	return new(newPrefixIndex(prefixes))
+}
+
+func (t *Topology) countPrefixFlushes() int { return len(t.FlushedPrefixes) + len(t.ScheduledFlushes) }
+
+func isValidFlushPrefix(prefix []byte) bool { return len(prefix) > 0 && len(prefix) <= unkai.MaxKeyLen }
+
+func (t *Topology) validateFlushes() error {
+	switch {
+	case t.LastFlushEpoch() > t.Epoch:
+		return fmt.Errorf("flushed in future epoch %d", t.LastFlushEpoch())
+	case t.countPrefixFlushes() > MaxPrefixFlushes:
+		return ErrTooManyPrefixFlushes
+	}
+	var prev []byte
+	for _, f := range t.FlushedPrefixes {
+		if !isValidFlushPrefix(f.Prefix) || bytes.Compare(prev, f.Prefix) >= 0 || f.Epoch <= t.FlushEpoch || f.Epoch > t.PrefixFlushEpoch {
+			return fmt.Errorf("flushed prefix %q is invalid or out of order", f.Prefix)
+		}
+		prev = f.Prefix
+	}
+	for _, s := range t.ScheduledFlushes {
+		if !isValidFlushPrefix(s.Prefix) || s.At <= 0 {
+			return fmt.Errorf("the scheduled flush of prefix %q is invalid", s.Prefix)
+		}
+	}
+	return nil
+}
