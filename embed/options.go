@@ -45,6 +45,9 @@ type Options struct {
 	// DisableFlushAll rejects flush_all from memcached clients and gateways. To protect a cluster,
 	// set it or --disable-flush-all on every node.
 	DisableFlushAll bool
+	// FlushPrefix makes flush_all from this node's memcached clients clear only the keys with this
+	// prefix, even with DisableFlushAll.
+	FlushPrefix string
 	// CacheBytes is the size of the read cache. The default is 256 MiB, allocated as it fills.
 	CacheBytes int64
 	// MaxValueBytes limits the size of a value. The default is 1 MiB, and the maximum is 64 MiB.
@@ -84,6 +87,7 @@ func (o *Options) newConfig(dir string) node.Config {
 	cfg.Zone = o.Zone
 	cfg.Weight = cmp.Or(o.Weight, cfg.Weight)
 	cfg.DisableFlushAll = o.DisableFlushAll
+	cfg.FlushPrefix = o.FlushPrefix
 	cfg.CacheBytes = cmp.Or(o.CacheBytes, cfg.CacheBytes)
 	cfg.MaxValue = cmp.Or(o.MaxValueBytes, cfg.MaxValue)
 	cfg.RequestTimeout = cmp.Or(o.RequestTimeout, cfg.RequestTimeout)

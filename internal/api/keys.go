@@ -35,3 +35,13 @@ type KeyCount struct {
 	// Margin is the margin of error at 95% confidence; 0 means that the count is exact.
 	Margin int64 `json:"within"`
 }
+
+// DeleteProgress is the JSON of DELETE /v1/keys. With progress=true the response has one per line, and
+// the last one has Done or Error.
+type DeleteProgress struct {
+	Deleted int64 `json:"deleted"`
+	// Fraction is the part of all keys that has been searched, from 0 to 1.
+	Fraction float64 `json:"fraction"`
+	Done     bool    `json:"done"`
+	Error    string  `json:"error,omitempty"`
+}

@@ -32,8 +32,8 @@ func newKeyCommand(app *app, cmd *cobra.Command, run func(ctx context.Context, o
 	cmd.Flags().BoolVar(&opts.json, "json", false, "print JSON")
 	timeout := cmd.Flags().Duration("timeout", changeTimeout, "how long to wait for the response")
 	return opts.bindAdmin(app, cmd, "HTTP address of a node or gateway", func(ctx context.Context, opts *clientOptions, args []string) error {
-		if n := len(args[0]); n < 1 || n > unkai.MaxKeyLen {
-			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d", n, unkai.MaxKeyLen)}
+		if len(args) > 0 && (args[0] == "" || len(args[0]) > unkai.MaxKeyLen) {
+			return usageError{fmt.Errorf("invalid key: it is %d bytes long, but must be 1 to %d", len(args[0]), unkai.MaxKeyLen)}
 		}
 		if *timeout <= 0 {
 			return usageError{errors.New("timeout: must be greater than 0")}

@@ -176,10 +176,13 @@ func printKeys(app *app, p *api.KeyPage, asJSON bool) error {
 // formatListProgress formats a progress line. The cursor is a key hash, so its position in the hash
 // space gives the fraction done.
 func formatListProgress(n int, after string, elapsed time.Duration) string {
-	at, err := strconv.ParseUint(after, 16, 64)
-	if err != nil || at == 0 {
+	at, _ := strconv.ParseUint(after, 16, 64) // An invalid cursor gives no fraction.
+	return formatKeyProgress(n, float64(at)/math.MaxUint64, elapsed)
+}
+
+func formatKeyProgress(n int, done float64, elapsed time.Duration) string {
+	if done == 0 {
 		return fmt.Sprintf("%d keys", n)
 	}
-	done := float64(at) / math.MaxUint64
 	return fmt.Sprintf("%s  %d keys, %s left", render.ProgressBar(done), n, render.Duration(elapsed.Seconds()*(1-done)/done))
 }

@@ -64,27 +64,6 @@ For compare-and-swap, pass the CAS unique from 'unkai get --json' with --cas.
 	return cmd
 }
 
-func newDeleteCommand(app *app) *cobra.Command {
-	var cond adminclient.Condition
-	cmd := newKeyCommand(app, &cobra.Command{
-		Use:        "delete KEY",
-		Short:      "Delete a key",
-		Long:       "Delete a key.\n\n" + fmt.Sprintf(writeHelpFooter, ""),
-		Example:    "  unkai delete greeting\n  unkai delete stock --cas 395030006146793473",
-		Args:       cobra.ExactArgs(1),
-		SuggestFor: []string{"rm", "remove"},
-	}, func(ctx context.Context, opts *clientOptions, timeout time.Duration, args []string) error {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		if err := opts.client.DeleteKey(ctx, args[0], cond); err != nil || !opts.json {
-			return explainCondition(err, cond)
-		}
-		return app.printJSON(newKeyOutput(args[0], 0))
-	})
-	cmd.Flags().Var((*casFlag)(&cond.CAS), "cas", "delete only if the key still has this CAS unique")
-	return cmd
-}
-
 // readValue returns the optional VALUE argument, or else standard input.
 func readValue(app *app, args []string) ([]byte, error) {
 	if len(args) > 0 && args[0] != "-" {

@@ -25,6 +25,7 @@ import (
 	"unkai/internal/monitor/audit"
 	"unkai/internal/peer"
 	"unkai/internal/process/lifecycle"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
@@ -87,6 +88,8 @@ func (c *Config) Validate() error {
 		"%d bytes is too long: prefix and key together must fit in %d bytes", len(c.Prefix), unkai.MaxKeyLen)
 	errs.AddIf(strings.ContainsFunc(c.Prefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "prefix",
 		"%q must not contain spaces or control characters", c.Prefix)
+	errs.AddIf(c.Prefix != "" && c.FlushPrefix != "" && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
+		"must fit in %d bytes together with --prefix", unkai.MaxKeyLen)
 	return errors.Join(append(errs, c.ClientLimits.Validate())...)
 }
 
@@ -106,6 +109,7 @@ type Gateway struct {
 	transport       *peer.Transport
 	watcher         *watch.Watcher
 	router          atomic.Pointer[router.Router] // nil until the cluster is found
+	deleter         *bulkdelete.Deleter
 	authenticator   *auth.Authenticator
 	clients         *frontend.Server
 	admin           *admin.RunningServer
@@ -202,6 +206,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	}
 	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: gw.transport, Clock: gw.clock, Log: gw.cfg.Log})
 	watcher.Store(gw.watcher)
+	gw.deleter = gw.newDeleter()
 	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
 	gw.openFrontend()
 	gw.openAdmin()
@@ -292,9 +297,10 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 
 func (gw *Gateway) openFrontend() {
 	gw.clients = frontend.New(frontend.Config{
-		Handler: gw, FlushAll: gw.flushAll, DisableFlushAll: gw.cfg.DisableFlushAll, Audit: gw.recordAudit, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
+		Handler: gw, FlushAll: gw.flushAll, DisableFlushAll: gw.cfg.RejectsFlushAll(), Audit: gw.recordAudit, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
 		Version: gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
 		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), MaxBufferBytes: gw.cfg.BufferBytes, Guard: gw.authenticator, Lister: (*prefixLister)(gw),
+		FlushPrefix:   gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),
 		IsDistant:     func(key []byte) bool { return gw.router.Load().IsDistant(key) },
 		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
 	})
@@ -325,22 +331,6 @@ func (gw *Gateway) Do(b *unkai.Batch) {
 	}
 }
 
-var errFlushWithPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster")
-
-func (gw *Gateway) flushAll(at int64) error {
-	if gw.cfg.Prefix != "" {
-		return frontend.NotAppliedError{Err: errFlushWithPrefix}
-	}
-	err := gw.watcher.Flush(at)
-	if errors.Is(err, watch.ErrFlushDisabled) {
-		return frontend.ErrFlushDisabled
-	}
-	if errors.Is(err, watch.ErrNotSent) {
-		return frontend.NotAppliedError{Err: err}
-	}
-	return err
-}
-
 func (gw *Gateway) logFailure(err error) {
 	gw.cfg.Log.Error("stopping the gateway after a fatal error", "err", err, "hint", "fix the cause and restart the gateway")
 }
@@ -369,6 +359,7 @@ func (gw *Gateway) Stop(ctx context.Context) error { return gw.process.Stop(ctx)
 func (gw *Gateway) close(ctx context.Context) error {
 	var errs []error
 	if gw.clients != nil {
+		gw.deleter.Close()
 		errs = append(errs, gw.clients.Shutdown(ctx))
 	}
 	if gw.router.Load() == nil && gw.clientListener != nil { // the memcached server does not own the listener yet

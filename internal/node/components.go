@@ -16,6 +16,7 @@ import (
 	"unkai/internal/monitor/latency"
 	"unkai/internal/monitor/stats"
 	"unkai/internal/node/status"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/listing"
 	"unkai/internal/query/nsstats"
@@ -39,6 +40,7 @@ type components struct {
 	Repairer    *repair.Repairer
 	Migrator    *transfer.Migrator
 	Lister      *listing.Lister
+	Deleter     *bulkdelete.Deleter
 	Indexes     *indexes.Maintainer
 	Sweeper     *sweep.Sweeper
 	Scrubber    *scrub.Scrubber

@@ -72,6 +72,7 @@ func (n *instance) openQuery(p *components, client *bucketrpc.Client) {
 		p.Indexes.OnStoreDiscarded()
 	}
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
+	p.Deleter = n.newDeleter()
 }
 
 // seekCost is the number of bytes that each store can scan in the time of one point lookup.

@@ -78,8 +78,9 @@ func (n *instance) newFrontend() *frontend.Server {
 	}
 	n.servers.frontend = frontend.New(frontend.Config{
 		Handler:         n,
-		FlushAll:        n.Flush,
-		DisableFlushAll: n.cfg.DisableFlushAll,
+		FlushAll:        n.flushForClient,
+		FlushPrefix:     n.cfg.ClientFlushPrefix(""),
+		DisableFlushAll: n.cfg.RejectsFlushAll(),
 		Audit:           n.process.events.Record,
 		Stats:           n.status.Stats,
 		Now:             n.cfg.Now,
@@ -169,6 +170,7 @@ func (n *instance) openAdmin() {
 			FormatNode:    n.servers.eventReporter.FormatNode,
 			Events:        n.servers.eventReporter.Events,
 			Clients:       n.clientServer,
+			Deleter:       n.servingDeleter,
 			Backup:        n.backupSource,
 			Authenticator: n.servers.authenticator,
 			OpenPeerPort:  n.isPeerPortUnprotected(),

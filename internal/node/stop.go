@@ -20,8 +20,11 @@ func (n *instance) close(ctx context.Context) error {
 	if n.cfg.OnStop != nil {
 		n.cfg.OnStop()
 	}
-	errs := []error{n.servers.closeClients(ctx)}
 	p := n.components.Load()
+	if p != nil {
+		p.Deleter.Close()
+	}
+	errs := []error{n.servers.closeClients(ctx)}
 	if p != nil {
 		p.Router.Stop()
 	}

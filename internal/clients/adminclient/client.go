@@ -175,7 +175,7 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: tlsConfig}}
 	// A redirect would take a password to another server, or turn a write into a GET.
-	if c.Login != nil || path == usersPath || strings.HasPrefix(path, keysPath) {
+	if c.Login != nil || method == http.MethodDelete || path == usersPath || strings.HasPrefix(path, keysPath) {
 		client.CheckRedirect = refuseRedirect
 	}
 	resp, err := client.Do(r)

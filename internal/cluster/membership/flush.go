@@ -15,40 +15,55 @@ import (
 // Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an
 // immediate flush, at is 0, and Flush returns once no quorum can use an earlier topology.
 func (m *Membership) Flush(at int64) error {
+	return m.commitFlush(func(mgr *manager.Manager) error { return mgr.Flush(at) })
+}
+
+// FlushPrefix is Flush for the keys with a prefix.
+func (m *Membership) FlushPrefix(prefix []byte, at int64) error {
+	return m.commitFlush(func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
+}
+
+// stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. They serve
+// always-writable keys alone. It is well below the one second for which many clients wait.
+const stragglerTimeout = 400 * time.Millisecond
+
+func (m *Membership) commitFlush(commit func(*manager.Manager) error) error {
 	mgr := m.manager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
 		return errNotMember
 	}
-	if err := mgr.Flush(at); err != nil {
+	if err := commit(mgr); err != nil {
 		return err
 	}
 	top := mgr.Topology()
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
-	for {
-		if top.IsFenced(m.seatsAtEpoch(ctx, top)) {
-			return nil
-		}
+	for timeout := stragglerTimeout; !top.IsFenced(m.awaitEpoch(ctx, top, timeout)); timeout = time.Second {
 		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
 	}
+	return nil
 }
 
-// seatsAtEpoch returns the seats of the nodes that know top or a newer topology.
-func (m *Membership) seatsAtEpoch(ctx context.Context, top *topology.Topology) (seats []unkai.Seat) {
+// awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
+// those that do within the timeout.
+func (m *Membership) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration) (seats []unkai.Seat) {
 	h := m.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
-	ids := make([]unkai.NodeID, len(top.Nodes))
-	for i, n := range top.Nodes {
-		ids[i] = n.ID
-	}
-	upToDate := peer.FanOut(ctx, ids, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
+	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id unkai.NodeID) bool {
 		if id == m.cfg.Self.ID {
 			return true
 		}
-		resp, err := m.exchangeHeartbeats(ctx, id, h)
-		return err == nil && resp.Epoch >= top.Epoch
+		for delay := 2 * time.Millisecond; ; delay *= 2 {
+			resp, err := m.exchangeHeartbeats(ctx, id, h)
+			if err == nil && resp.Epoch >= top.Epoch {
+				return true
+			}
+			if err != nil || wait.Sleep(ctx, delay) != nil {
+				return false
+			}
+		}
 	})
 	for i, n := range top.Nodes {
 		if upToDate[i] {

@@ -9,14 +9,17 @@ import (
 	"unkai/internal/cluster/clock"
 )
 
-// request is a long poll for changes to the topology or addresses, unless FlushAt, Event, List or
-// Report is set.
+// request is a long poll for changes to the topology or addresses, unless FlushAt, FlushPrefix,
+// Event, List or Report is set.
 type request struct {
 	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
 	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.
 	AddrsDigest uint64 `json:"places,omitempty"`
 	// FlushAt, if set, requests a flush_all at that time.
 	FlushAt *int64 `json:"flush,omitempty"`
+	// FlushPrefix, if set, requests a flush of one prefix. It requires feature level 6. It does not
+	// use FlushAt, so that an earlier release cannot mistake it for a flush of all keys.
+	FlushPrefix *prefixFlush `json:"flush_prefix,omitempty"`
 	// Audited means that the gateway logs the flush. Gateways of earlier releases do not.
 	Audited bool `json:"audited,omitempty"`
 	// Event, if set, is an audit event that the gateway has logged. An earlier release treats the
@@ -31,6 +34,11 @@ type request struct {
 	Stats bool `json:"stats,omitempty"`
 	// Report, if set, delivers the gateway's counters. Earlier releases ignore it.
 	Report *api.GatewayReport `json:"report,omitempty"`
+}
+
+type prefixFlush struct {
+	Prefix []byte `json:"prefix"`
+	At     int64  `json:"at,omitempty"`
 }
 
 // response is the reply to a long poll or flush. It holds no changes if the poll timed out.

@@ -26,6 +26,8 @@ type ServerConfig struct {
 	MemberAddrs func() map[string]string
 	// Flush runs flush_all. After manager.ErrInDoubt, the flush may have happened.
 	Flush func(at int64) error
+	// FlushPrefix is Flush for the keys with a prefix.
+	FlushPrefix func(prefix []byte, at int64) error
 	// OnUnauditedFlush, if set, receives the result of each flush that the gateway does not log.
 	OnUnauditedFlush func(gateway unkai.NodeID, at int64, err error, inDoubt bool)
 	// OnEvent, if set, receives the audit events of gateways.
@@ -129,8 +131,8 @@ func (s *Server) Serve(r *peer.Request) {
 		r.Reject("invalid request: " + err.Error())
 		return
 	}
-	if req.FlushAt != nil {
-		s.handleFlush(r, *req.FlushAt, req.Audited)
+	if req.FlushAt != nil || req.FlushPrefix != nil {
+		s.handleFlush(r, &req)
 		return
 	}
 	if req.Event != nil && s.cfg.OnEvent != nil {
@@ -161,7 +163,7 @@ func (s *Server) Serve(r *peer.Request) {
 	s.respondIfReady(r, map[string]json.RawMessage{})
 }
 
-func (s *Server) handleFlush(r *peer.Request, at int64, isAudited bool) {
+func (s *Server) handleFlush(r *peer.Request, req *request) {
 	select {
 	case s.flushSlots <- struct{}{}:
 	default:
@@ -171,12 +173,8 @@ func (s *Server) handleFlush(r *peer.Request, at int64, isAudited bool) {
 	go func() {
 		defer func() { <-s.flushSlots }()
 		var resp response
-		err := s.cfg.Flush(at)
-		inDoubt := errors.Is(err, manager.ErrInDoubt)
-		if !isAudited && s.cfg.OnUnauditedFlush != nil {
-			s.cfg.OnUnauditedFlush(r.From, at, err, inDoubt)
-		}
-		if err != nil && !inDoubt {
+		err := s.runFlush(r.From, req)
+		if err != nil && !errors.Is(err, manager.ErrInDoubt) {
 			r.Reject(err.Error()) // another node may succeed
 			return
 		}
@@ -185,6 +183,17 @@ func (s *Server) handleFlush(r *peer.Request, at int64, isAudited bool) {
 		}
 		sendResponse(r, &resp)
 	}()
+}
+
+func (s *Server) runFlush(gateway unkai.NodeID, req *request) error {
+	if f := req.FlushPrefix; f != nil {
+		return s.cfg.FlushPrefix(f.Prefix, f.At)
+	}
+	err := s.cfg.Flush(*req.FlushAt)
+	if !req.Audited && s.cfg.OnUnauditedFlush != nil {
+		s.cfg.OnUnauditedFlush(gateway, *req.FlushAt, err, errors.Is(err, manager.ErrInDoubt))
+	}
+	return err
 }
 
 // completePolls responds to the pending polls that are outdated or have expired.

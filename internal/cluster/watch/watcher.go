@@ -306,7 +306,14 @@ func (w *Watcher) applyAddrs(resp *response) {
 // Flush runs flush_all at the given time, in milliseconds since 1970; 0 means now. It returns
 // ErrNotSent if the flush certainly did not happen, joined with ErrFlushDisabled if a node has
 // rejected it for that reason.
-func (w *Watcher) Flush(at int64) error {
+func (w *Watcher) Flush(at int64) error { return w.sendFlush(request{FlushAt: &at, Audited: true}) }
+
+// FlushPrefix is Flush for the keys with a prefix. The cluster must have feature level 6.
+func (w *Watcher) FlushPrefix(prefix []byte, at int64) error {
+	return w.sendFlush(request{FlushPrefix: &prefixFlush{Prefix: prefix, At: at}})
+}
+
+func (w *Watcher) sendFlush(req request) error {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	var errs []error
@@ -314,7 +321,7 @@ func (w *Watcher) Flush(at int64) error {
 		if !w.cfg.Network.IsAlive(id) {
 			continue
 		}
-		resp, err := w.callNode(ctx, id, request{FlushAt: &at, Audited: true})
+		resp, err := w.callNode(ctx, id, req)
 		if err == nil && resp.InDoubtReason != "" {
 			return errors.New(resp.InDoubtReason)
 		}

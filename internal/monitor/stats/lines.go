@@ -69,7 +69,7 @@ func (lines *Lines) AddLimits(l *lifecycle.ClientLimits, listen string) {
 	lines.Add("inter", listen)
 	lines.Add("cas_enabled", "yes")
 	flushEnabled := "yes"
-	if l.DisableFlushAll {
+	if l.RejectsFlushAll() {
 		flushEnabled = "no"
 	}
 	lines.Add("flush_enabled", flushEnabled)

@@ -2,7 +2,9 @@ package lifecycle
 
 import (
 	"errors"
+	"strings"
 	"time"
+	"unicode"
 
 	"unkai"
 	"unkai/internal/base/setting"
@@ -22,7 +24,8 @@ type ClientLimits struct {
 	MaxConns        int           // maximum number of client connections
 	IdleTimeout     time.Duration // closes idle connections; 0 disables it
 	RequestTimeout  time.Duration // fails an operation that takes longer
-	DisableFlushAll bool          // rejects flush_all
+	DisableFlushAll bool          // rejects a flush_all of all keys
+	FlushPrefix     string        // restricts flush_all to the keys with this prefix, unless empty
 	BufferBytes     int64         // total size of the buffers for large requests and replies; 0 selects the default
 }
 
@@ -34,6 +37,18 @@ func DefaultClientLimits() ClientLimits {
 // MaxRunning returns the number of operations in flight above which the router rejects new ones.
 func (l *ClientLimits) MaxRunning() int64 { return int64(l.MaxConns) * opsPerConn }
 
+// RejectsFlushAll reports whether this process rejects the flush_all of its own clients.
+func (l *ClientLimits) RejectsFlushAll() bool { return l.DisableFlushAll && l.FlushPrefix == "" }
+
+// ClientFlushPrefix returns FlushPrefix as the clients of a gateway with keyPrefix see it, or nil if
+// it is not set. The result is empty if the two are equal.
+func (l *ClientLimits) ClientFlushPrefix(keyPrefix string) []byte {
+	if l.FlushPrefix == "" {
+		return nil
+	}
+	return []byte(strings.TrimPrefix(l.FlushPrefix, keyPrefix))
+}
+
 // Validate returns a setting.Error for each invalid limit.
 func (l *ClientLimits) Validate() error {
 	var errs setting.Errors
@@ -42,5 +57,8 @@ func (l *ClientLimits) Validate() error {
 	errs.AddIf(l.MaxConns < 1, "max-connections", "%d is less than 1", l.MaxConns)
 	errs.AddIf(l.IdleTimeout < 0, "idle-timeout", "%v is negative", l.IdleTimeout)
 	errs.AddIf(l.RequestTimeout < minRequestTimeout, "request-timeout", "%v is less than %v", l.RequestTimeout, minRequestTimeout)
+	errs.AddIf(len(l.FlushPrefix) > unkai.MaxKeyLen, "flush-prefix", "must have at most %d bytes", unkai.MaxKeyLen)
+	errs.AddIf(strings.ContainsFunc(l.FlushPrefix, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), "flush-prefix",
+		"%q must not contain spaces or control characters", l.FlushPrefix)
 	return errors.Join(errs...)
 }

@@ -47,7 +47,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 		}
 	}
 	grant := client.Grant()
-	setAuditUser(r, client.Username())
+	auditEventOf(r).User = client.Username()
 	if isRevoked(r, &client) {
 		return nil, requestCredentials(w, "the user was removed: log in again")
 	}

@@ -33,28 +33,32 @@ func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 		event := s.describeRequest(r)
 		event.Client = r.RemoteAddr
 		response := &auditWriter{ResponseWriter: w, status: http.StatusOK}
-		next(response, r.WithContext(context.WithValue(r.Context(), auditUserKey{}, &event.User)))
+		next(response, r.WithContext(context.WithValue(r.Context(), auditEventKey{}, &event)))
 		code := api.Code(w.Header().Get(api.CodeHeader))
-		event.Outcome, event.Error = outcomeOf(response.status, code), strings.TrimSpace(string(response.errorText))
+		if event.Outcome == "" { // A handler sets it if it fails after sending the status.
+			event.Outcome, event.Error = outcomeOf(response.status, code), strings.TrimSpace(string(response.errorText))
+		}
 		if event.IsBulkRead() && event.Outcome == api.OutcomeInDoubt {
 			event.Outcome = api.OutcomeFailed
 		}
 		if (r.Pattern == "POST /v1/users" || r.Pattern == "GET /v1/keys") && event.Outcome != api.OutcomeDenied {
 			event.Error = string(code) // The text may quote a password or a query condition.
 		}
-		if event.Outcome == api.OutcomeDenied || !slices.Contains(readOnlyPosts, r.Pattern) {
+		if event.Outcome == api.OutcomeDenied || !slices.Contains(readOnlyPosts, r.Pattern) && !isDeleteDryRun(r) {
 			s.cfg.Audit(event)
 		}
 	}
 }
 
-type auditUserKey struct{}
+type auditEventKey struct{}
 
-// setAuditUser sets the user of the request's audit event, if it has one.
-func setAuditUser(r *http.Request, name string) {
-	if user, ok := r.Context().Value(auditUserKey{}).(*string); ok {
-		*user = name
+// auditEventOf returns the request's audit event for the handler to complete. If the request is not
+// audited, changes to the result have no effect.
+func auditEventOf(r *http.Request) *api.Event {
+	if event, ok := r.Context().Value(auditEventKey{}).(*api.Event); ok {
+		return event
 	}
+	return new(api.Event)
 }
 
 func outcomeOf(status int, code api.Code) string {

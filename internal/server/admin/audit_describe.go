@@ -21,6 +21,8 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 	case "GET /v1/keys":
 		q, _, _ := parseListQuery(r) // The handler rejects an invalid query.
 		return api.NewListEvent(bytes.Join(q.Prefixes, nil), q.Values)
+	case deletePrefixRoute:
+		return api.Event{Action: "delete prefix", Target: r.URL.Query().Get("prefix")}
 	case "POST /v1/backup":
 		q := r.URL.Query()
 		return api.Event{

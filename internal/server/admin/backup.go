@@ -45,7 +45,7 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	out := &streamWriter{w: w, controller: http.NewResponseController(w)}
-	_ = out.controller.SetReadDeadline(time.Time{}) // An expired read deadline would cancel the request.
+	out.clearDeadlines()
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if err := source.WritePart(r.Context(), &req, out); err != nil && !out.started {
 		s.writeError(w, err)
@@ -64,6 +64,13 @@ type streamWriter struct {
 	w          io.Writer
 	controller *http.ResponseController
 	started    bool
+}
+
+// clearDeadlines lets the handler work for any time before it writes. An expired read deadline would
+// cancel the request.
+func (sw *streamWriter) clearDeadlines() {
+	_ = sw.controller.SetReadDeadline(time.Time{}) // Unsupported by httptest.ResponseRecorder.
+	_ = sw.controller.SetWriteDeadline(time.Time{})
 }
 
 func (sw *streamWriter) Write(b []byte) (int, error) {

@@ -24,7 +24,7 @@ const (
 var keyMethods = []string{http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete}
 
 const keysRouteList = `
-/v1/keys       list keys by ?prefix=… and by indexed &FIELD=…, JSON
+/v1/keys       list keys by ?prefix=… and by indexed &FIELD=…, JSON; DELETE a ?prefix=…
 /v1/keys/KEY   GET, PUT or DELETE a value
 `
 

@@ -17,6 +17,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 )
@@ -52,6 +53,9 @@ type Config struct {
 	// Clients returns the server that runs key operations, or nil while the node is not serving. If
 	// Clients itself is nil, /v1/keys does not exist.
 	Clients func() *frontend.Server
+	// Deleter returns nil while the node is not serving. If Deleter itself is nil, prefixes cannot be
+	// deleted. It requires Clients.
+	Deleter func() *bulkdelete.Deleter
 	// Backup returns the source of backups, or nil while the node is not serving. If Backup itself
 	// is nil, /v1/backup does not exist.
 	Backup func() BackupSource
@@ -221,6 +225,9 @@ func (s *Server) newMux() http.Handler {
 	}
 	if s.cfg.Clients != nil {
 		handle("GET /v1/keys", noPermission, listTimeout, s.handleListKeys)
+	}
+	if s.cfg.Deleter != nil {
+		handle(deletePrefixRoute, noPermission, listTimeout, s.handleDeletePrefix)
 	}
 	handle("GET /metrics", access.Monitor, defaultTimeout, metrics.ServeHTTP)
 	handle("GET /debug/pprof/", access.Monitor, pprofTimeout, s.handleProfile)

@@ -41,6 +41,8 @@ type Config struct {
 	// It returns when the flush is done or durably scheduled. After any error other than
 	// NotAppliedError, the outcome is in doubt.
 	FlushAll func(idleSince int64) error
+	// FlushPrefix, if not nil, is the prefix to which FlushAll is restricted, as clients see it.
+	FlushPrefix []byte
 	// DisableFlushAll rejects flush_all, as memcached -F does.
 	DisableFlushAll bool
 	// Audit, if set, is called once for each flush_all and key listing, whatever its outcome.

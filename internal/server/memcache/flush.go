@@ -1,6 +1,7 @@
 package memcache
 
 import (
+	"cmp"
 	"errors"
 
 	"unkai"
@@ -40,8 +41,12 @@ func (c *conn) handleFlushAll(req *request, at int64) {
 		c.rejectDisabledFlush(req, at)
 		return
 	}
-	if c.Grant != nil && !c.Grant.AllowsAllKeys(access.Write) {
-		res := c.DeniedResult("write all keys")
+	if c.Grant != nil && !c.Grant.AllowsKey(access.Write, c.s.cfg.FlushPrefix) {
+		action := "write all keys"
+		if len(c.s.cfg.FlushPrefix) > 0 {
+			action += " that start with " + string(c.s.cfg.FlushPrefix)
+		}
+		res := c.DeniedResult(action)
 		c.auditFlush(at, api.OutcomeDenied, res.Err.Error())
 		c.reportFailure(req, nil, res)
 		return
@@ -83,5 +88,9 @@ func (c *conn) auditUnauthenticatedFlush() {
 }
 
 func (c *conn) auditFlush(at int64, outcome, reason string) {
-	c.Audit(api.Event{Action: "flush_all", Target: "cluster", Detail: frontend.FormatFlushTime(at), Error: reason}, outcome)
+	target := "cluster"
+	if c.s.cfg.FlushPrefix != nil {
+		target = cmp.Or(string(c.s.cfg.FlushPrefix), api.AllKeys)
+	}
+	c.Audit(api.Event{Action: "flush_all", Target: target, Detail: frontend.FormatFlushTime(at), Error: reason}, outcome)
 }

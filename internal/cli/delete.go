@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
+)
+
+func newDeleteCommand(app *app) *cobra.Command {
+	var cond adminclient.Condition
+	var prefix string
+	cmd := newKeyCommand(app, &cobra.Command{
+		Use:   "delete {KEY | --prefix PREFIX}",
+		Short: "Delete a key, or all keys with a prefix",
+		Long: `Delete a key, or all keys with a prefix.
+
+With --prefix, the command shows an estimate of the number of keys and asks for
+confirmation, unless you pass --yes. It needs the write permission for that
+prefix. When it succeeds, every key that was written before it started is gone.
+If it fails or is interrupted, some keys may remain; run it again.
+
+` + fmt.Sprintf(writeHelpFooter, " (not with --prefix)"),
+		Example: `  unkai delete greeting
+  unkai delete stock --cas 395030006146793473
+  unkai delete --prefix user:7:`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case !cmd.Flags().Changed("prefix"):
+				return cobra.ExactArgs(1)(cmd, args)
+			case len(args) > 0 || cond.CAS != 0:
+				return usageError{errors.New("prefix: cannot be combined with a KEY or --cas")}
+			case prefix == "" || len(prefix) > unkai.MaxKeyLen:
+				return usageError{fmt.Errorf("prefix: must have 1 to %d bytes", unkai.MaxKeyLen)}
+			}
+			return nil
+		},
+		SuggestFor: []string{"rm", "remove"},
+	}, func(ctx context.Context, opts *clientOptions, timeout time.Duration, args []string) error {
+		if len(args) == 0 {
+			if err := confirmDeletePrefix(ctx, app, opts, prefix, timeout); err != nil {
+				return err
+			}
+			return deletePrefix(ctx, app, opts, prefix)
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		if err := opts.client.DeleteKey(ctx, args[0], cond); err != nil || !opts.json {
+			return explainCondition(err, cond)
+		}
+		return app.printJSON(newKeyOutput(args[0], 0))
+	})
+	cmd.Flags().Var((*casFlag)(&cond.CAS), "cas", "delete only if the key still has this CAS unique")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "delete all keys that start with this prefix")
+	return cmd
+}
+
+func confirmDeletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix string, timeout time.Duration) error {
+	if opts.json && !opts.yes {
+		return usageError{errors.New("--json requires --yes, because it cannot prompt for confirmation")}
+	}
+	warnAboutWildcard(app, prefix)
+	if opts.json {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	n, err := opts.client.EstimateDelete(ctx, prefix)
+	if err != nil {
+		return err
+	}
+	count := formatKeyCount(n.Count)
+	if n.Margin > 0 {
+		count = "about " + count
+	}
+	app.printErr("The prefix %s has %s.\n", render.Printable(prefix), count)
+	if opts.yes {
+		return nil
+	}
+	return app.confirm("Delete all keys with this prefix permanently?")
+}
+
+func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix string) error {
+	ctx, interrupted, release := app.withSignals(ctx)
+	defer release()
+	var last api.DeleteProgress
+	start := time.Now()
+	err := opts.client.DeletePrefix(ctx, prefix, func(p api.DeleteProgress) {
+		last = p
+		app.showProgress(formatKeyProgress(int(p.Deleted), p.Fraction, time.Since(start)))
+	})
+	app.showProgress("")
+	incomplete := fmt.Sprintf("deleted at least %s; run the command again to delete the rest", formatKeyCount(last.Deleted))
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return interrupted("%s", incomplete)
+	case errors.Is(err, adminclient.ErrUnavailable):
+		return fmt.Errorf("%w\n%s", err, incomplete)
+	case err != nil:
+		return err
+	case opts.json:
+		return app.printJSON(last)
+	}
+	return app.printf("deleted %s\n", formatKeyCount(last.Deleted))
+}
+
+func formatKeyCount(n int64) string {
+	if n == 1 {
+		return "1 key"
+	}
+	return fmt.Sprintf("%d keys", n)
+}

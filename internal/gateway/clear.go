@@ -1,0 +1,59 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+
+	"unkai"
+	"unkai/internal/cluster/watch"
+	"unkai/internal/query/bulkdelete"
+	"unkai/internal/server/frontend"
+)
+
+// unprefixed accesses the cluster without adding the gateway's --prefix.
+type unprefixed Gateway
+
+func (u *unprefixed) Do(b *unkai.Batch) { u.router.Load().Do(b) }
+
+func (u *unprefixed) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	return u.watcher.ListPage(ctx, q)
+}
+
+func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
+	return bulkdelete.New(bulkdelete.Config{
+		Cluster:     (*unprefixed)(gw),
+		Topology:    gw.watcher.Topology,
+		Flush:       gw.watcher.FlushPrefix,
+		IsReachable: gw.transport.IsAlive,
+		KeyPrefix:   gw.cfg.Prefix,
+	})
+}
+
+func (gw *Gateway) servingDeleter() *bulkdelete.Deleter { return gw.deleter }
+
+var errFlushWithPrefix = errors.New("flush_all is disabled on a gateway with --prefix, because it would empty the whole cluster; set --flush-prefix")
+
+func (gw *Gateway) flushAll(at int64) error {
+	switch {
+	case gw.cfg.FlushPrefix != "":
+		return translateFlushError(gw.deleter.Flush(gw.cfg.ClientFlushPrefix(gw.cfg.Prefix), at))
+	case gw.cfg.Prefix != "":
+		return frontend.NotAppliedError{Err: errFlushWithPrefix}
+	}
+	return translateFlushError(gw.watcher.Flush(at))
+}
+
+// ClearPrefix removes keys as bulkdelete.Deleter.Clear does.
+func (gw *Gateway) ClearPrefix(ctx context.Context, prefix []byte, keep func(key []byte) bool) error {
+	return translateFlushError(gw.deleter.Clear(ctx, prefix, keep))
+}
+
+func translateFlushError(err error) error {
+	switch {
+	case errors.Is(err, watch.ErrFlushDisabled):
+		return frontend.ErrFlushDisabled
+	case errors.Is(err, watch.ErrNotSent), errors.Is(err, bulkdelete.ErrNotStarted):
+		return frontend.NotAppliedError{Err: err}
+	}
+	return err
+}

@@ -1,0 +1,116 @@
+package bulkdelete
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// fakeCluster lists one key per page. The prefix app:cart: is always-writable.
+type fakeCluster struct {
+	deleted, flushed []string
+	failures         int // Deletes that are in doubt before the next one succeeds
+	isNodeDown       bool
+}
+
+var (
+	storedKeys = []string{"app:a1", "app:a2", "app:cart:1", "other"}
+	errTimeout = errors.New("timeout")
+)
+
+func (c *fakeCluster) ListPage(_ context.Context, q *unkai.List) (unkai.Page, error) {
+	page := unkai.Page{Next: q.First + 1, Done: int(q.First) == len(storedKeys)-1}
+	if key := []byte(storedKeys[q.First]); bytes.HasPrefix(key, q.Prefixes[0]) {
+		page.Keys = []unkai.Listed{{Key: key}}
+	}
+	return page, nil
+}
+
+func (c *fakeCluster) Do(b *unkai.Batch) {
+	if c.failures > 0 {
+		c.failures--
+		b.Results = append(b.Results, unkai.Result{Status: unkai.InDoubt, Err: errTimeout})
+		return
+	}
+	c.deleted = append(c.deleted, string(b.Ops[len(b.Results)].Key))
+	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+}
+
+func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
+	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	top.RaisedLevel = level
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("app:cart:"), R: 1, W: 1}}
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	return New(Config{
+		Cluster:     c,
+		Topology:    func() *topology.Topology { return &top },
+		IsReachable: func(unkai.NodeID) bool { return !c.isNodeDown },
+		KeyPrefix:   "app:",
+		Flush: func(prefix []byte, _ int64) error {
+			c.flushed = append(c.flushed, string(prefix))
+			return nil
+		},
+	})
+}
+
+func TestDeleterChoosesMethod(t *testing.T) {
+	flush := func(at int64) func(*Deleter) error {
+		return func(d *Deleter) error { return d.Flush([]byte("a"), at) }
+	}
+	remove := func(prefix string) func(*Deleter) error {
+		return func(d *Deleter) error { return d.Delete(context.Background(), []byte(prefix), func(Progress) {}) }
+	}
+	keepA1 := func(d *Deleter) error {
+		return d.Clear(context.Background(), nil, func(key []byte) bool { return string(key) == "a1" })
+	}
+	down := fakeCluster{isNodeDown: true}
+	for name, tc := range map[string]struct {
+		level            int
+		cluster          fakeCluster
+		run              func(*Deleter) error
+		deleted, flushed []string
+		err              error
+	}{
+		"flush":                        {level: 6, run: flush(0), flushed: []string{"app:a"}},
+		"flush before upgrade":         {level: 5, run: flush(0), deleted: storedKeys[:2]},
+		"delayed flush before upgrade": {level: 5, run: flush(9), err: ErrNotStarted},
+		"filter":                       {level: 6, run: keepA1, deleted: storedKeys[1:3]},
+		"filter, node down":            {level: 6, cluster: down, run: keepA1, err: ErrNotStarted},
+		"strong, node down":            {level: 6, cluster: down, run: remove("a"), deleted: storedKeys[:2]},
+		"eventual, node down":          {level: 6, cluster: down, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"the same before upgrade":      {level: 5, cluster: down, run: remove("c"), err: ErrNotStarted},
+		"brief failure":                {level: 6, cluster: fakeCluster{failures: 3}, run: remove("a"), deleted: storedKeys[:2]},
+		"lasting failure":              {level: 6, cluster: fakeCluster{failures: 1000}, run: remove("a"), err: errTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &tc.cluster
+			if err := tc.run(c.newDeleter(t, tc.level)); !errors.Is(err, tc.err) || !slices.Equal(c.deleted, tc.deleted) || !slices.Equal(c.flushed, tc.flushed) {
+				t.Errorf("%s: deleted %q, flushed %q, error %v", name, c.deleted, c.flushed, err)
+			}
+		})
+	}
+}
+
+func TestCloseInterruptsDelete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := (&fakeCluster{failures: 1000}).newDeleter(t, 6)
+		done := make(chan error, 1)
+		go func() { done <- d.Delete(t.Context(), []byte("a"), func(Progress) {}) }()
+		synctest.Wait()
+		d.Close()
+		if err := <-done; !errors.Is(err, errStopping) {
+			t.Errorf("the running delete returned %v", err)
+		}
+		if err := d.Delete(t.Context(), []byte("a"), nil); !errors.Is(err, ErrNotStarted) {
+			t.Errorf("a later delete returned %v", err)
+		}
+	})
+}
