@@ -58,7 +58,7 @@ linters:
               desc: the histogram library stays in internal/tools/bench
         memcached-client:
           list-mode: lax
-          files: ["$all", "!**/e2e/**", "!**/bench/peers/**"]
+          files: ["$all", "!**/e2e/**", "!**/bench/internal/system/**"]
           deny:
             - pkg: github.com/bradfitz/gomemcache
               desc: the third-party client is only for e2e and the comparison benchmarks

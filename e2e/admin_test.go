@@ -56,7 +56,7 @@ func TestStats(t *testing.T) {
 		conn := connect(t, p)
 		conn.mustRequest(t, "set a 0 0 1\r\n1\r\nset b 0 0 1\r\nx\r\nget a\r\nget none\r\nincr a 1\r\nincr none 1\r\ndecr a 1\r\ndelete b\r\ndelete none\r\ntouch a 0\r\ncas a 0 0 1 1\r\nx\r\n")
 		for name, want := range map[string]string{
-			"pid": fmt.Sprint(p.command.Process.Pid), "pointer_size": "64", "curr_items": "1",
+			"pid": fmt.Sprint(p.Cmd.Process.Pid), "pointer_size": "64", "curr_items": "1",
 			"cmd_set": "3", "get_hits": "1", "incr_hits": "1", "incr_misses": "1", "decr_hits": "1", "decr_misses": "0",
 			"delete_hits": "1", "delete_misses": "1", "touch_hits": "1", "touch_misses": "0", "cas_badval": "1", "cas_hits": "0",
 			"evictions": "0",

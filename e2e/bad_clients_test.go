@@ -69,8 +69,8 @@ func maxResidentBytes() int64 {
 // checkHealthy checks that the server still serves requests and uses bounded memory.
 func checkHealthy(t *testing.T, p *process) {
 	t.Helper()
-	if p.hasExited() {
-		t.Fatalf("the server exited: %v", p.command.ProcessState)
+	if p.HasExited() {
+		t.Fatalf("the server exited: %v", p.Cmd.ProcessState)
 	}
 	connect(t, p).expectReply(t, "set fine 0 0 1\r\nx\r\nget fine\r\n", "STORED\nVALUE fine 0 1\nx\nEND")
 	if rss := p.residentBytes(t); rss > maxResidentBytes() {

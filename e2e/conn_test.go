@@ -26,7 +26,7 @@ type rawConn struct {
 func connect(t testing.TB, p *process) (conn *rawConn) {
 	t.Helper()
 	eventually(t, p.name+" accepts a connection", func() (err error) {
-		if p.hasExited() {
+		if p.HasExited() {
 			t.Fatalf("%s has exited", p.name)
 		}
 		conn, err = dial(p)

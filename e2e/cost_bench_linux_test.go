@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
-	"golang.org/x/sys/unix"
 
 	"unkai/internal/api"
 )
@@ -235,12 +234,11 @@ func (c *costCluster) countRequests(b *testing.B) (n int64) {
 // readCPUTime reads the CPU clocks of the processes, which costs them nothing.
 func (c *costCluster) readCPUTime(b *testing.B) (total time.Duration) {
 	for _, m := range c.servers {
-		const schedulerClock = 2 // see clock_getcpuclockid(3)
-		var t unix.Timespec
-		if err := unix.ClockGettime(int32(^m.command.Process.Pid<<3|schedulerClock), &t); err != nil {
+		used, err := m.CPUTime()
+		if err != nil {
 			b.Fatal(err)
 		}
-		total += time.Duration(t.Nano())
+		total += used
 	}
 	return total
 }

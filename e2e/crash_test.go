@@ -63,7 +63,7 @@ func TestKillUnderLoad(t *testing.T) {
 			// Kill the server again at a random time during startup.
 			p = s.startAsync(t)
 			select {
-			case <-p.exited:
+			case <-p.Exited:
 			case <-time.After(time.Duration(r.IntN(100)) * time.Millisecond):
 			}
 			p.kill(t)

@@ -17,22 +17,12 @@ func TestDevCluster(t *testing.T) {
 	t.Parallel()
 	program := binaryPath(t)
 	in, stdin := io.Pipe()
-	p := &process{name: "unkai dev", command: exec.Command(program, "dev", "--nodes", "3", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new")), output: new(outputBuffer), exited: make(chan struct{})}
-	p.command.Stdin, p.command.Stdout, p.command.Stderr = in, p.output, p.output
-	killOnParentExit(p.command)
-	if err := p.command.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		_ = p.command.Wait() // ProcessState records the exit status
-		close(p.exited)
-	}()
+	cmd := exec.Command(program, "dev", "--nodes", "3", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new"))
+	cmd.Stdin = in
+	p := startCommand(t, "unkai dev", cmd)
 	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("unkai dev printed:\n%s", p.output.tail())
-		}
-		_ = p.command.Process.Signal(syscall.SIGTERM) // The process may have exited
-		_ = stdin.Close()                             // Wait waits for its input to be copied
+		_ = p.Cmd.Process.Signal(syscall.SIGTERM) // The process may have exited
+		_ = stdin.Close()                         // Wait waits for its input to be copied
 		p.awaitExit(t)
 	})
 	awaitOutput := func(what string) {
@@ -41,7 +31,7 @@ func TestDevCluster(t *testing.T) {
 			if strings.Contains(p.output.String(), what) {
 				return nil
 			}
-			if p.hasExited() {
+			if p.HasExited() {
 				t.Fatalf("unkai dev exited:\n%s", p.output.tail())
 			}
 			return fmt.Errorf("so far:\n%s", p.output.tail())

@@ -189,7 +189,7 @@ func TestDrainFailsNoRequest(t *testing.T) {
 		pool.stop() // Let the node exit immediately
 	}
 	select {
-	case <-m[2].exited: // Takes a minute in the full tier
+	case <-m[2].Exited: // Takes a minute in the full tier
 	case <-time.After(time.Minute + waitTimeout):
 		t.Fatal("the drained node did not exit")
 	}

@@ -261,12 +261,12 @@ func (c *cluster) awaitReplicasEqual() {
 func (m *member) awaitLog(t testing.TB, text string) {
 	t.Helper()
 	eventually(t, m.name+" logs "+strconv.Quote(text), func() error {
-		exited := m.hasExited()
+		exited := m.HasExited()
 		if strings.Contains(m.output.String(), text) {
 			return nil
 		}
 		if exited {
-			t.Fatalf("%s exited with %v:\n%s", m.name, m.command.ProcessState, m.output.tail())
+			t.Fatalf("%s exited with %v:\n%s", m.name, m.Cmd.ProcessState, m.output.tail())
 		}
 		return errNotYet
 	})

@@ -77,7 +77,7 @@ func TestLargeCluster(t *testing.T) {
 	}
 	startTime = time.Now()
 	for _, i := range dead {
-		if err := c.members[i].command.Process.Kill(); err != nil {
+		if err := c.members[i].Cmd.Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -170,7 +170,7 @@ func (c *largeCluster) checkAttached(n int) error {
 // checkLiveness returns an error unless every running node reports the given liveness for ids.
 func (c *largeCluster) checkLiveness(ids map[string]bool, alive bool) error {
 	for i, m := range c.members {
-		if m.hasExited() {
+		if m.HasExited() {
 			continue
 		}
 		var s api.Status
@@ -221,7 +221,14 @@ func (c *largeCluster) measureUsage() (u resourceUsage) {
 	u.at = time.Now()
 	n := float64(len(c.members))
 	for _, m := range c.members {
-		dir := fmt.Sprintf("/proc/%d/", m.command.Process.Pid)
+		dir := fmt.Sprintf("/proc/%d/", m.Cmd.Process.Pid)
+		read := func(file, name string) float64 {
+			value, err := m.ReadProcField(file, name)
+			if err != nil {
+				c.t.Fatal(err)
+			}
+			return float64(value)
+		}
 		tasks, err := filepath.Glob(dir + "task/*")
 		if err != nil || len(tasks) == 0 {
 			c.t.Fatalf("%s has exited: %v", m.name, err)
@@ -237,11 +244,12 @@ func (c *largeCluster) measureUsage() (u resourceUsage) {
 				c.t.Fatal(err)
 			}
 			u.cpu += ns / 1e9 / n
-			u.switches += (readProcField(c.t, task+"/status", "voluntary_ctxt_switches") + readProcField(c.t, task+"/status", "nonvoluntary_ctxt_switches")) / n
+			status := strings.TrimPrefix(task, dir) + "/status"
+			u.switches += (read(status, "voluntary_ctxt_switches") + read(status, "nonvoluntary_ctxt_switches")) / n
 		}
-		u.syscalls += (readProcField(c.t, dir+"io", "syscr") + readProcField(c.t, dir+"io", "syscw")) / n
-		u.bytes += readProcField(c.t, dir+"io", "wchar") / n
-		anonRSS := readProcField(c.t, dir+"status", "RssAnon") * 1024
+		u.syscalls += (read("io", "syscr") + read("io", "syscw")) / n
+		u.bytes += read("io", "wchar") / n
+		anonRSS := read("status", "RssAnon") * 1024
 		u.memory += anonRSS / n
 		u.maxMemory = max(u.maxMemory, anonRSS)
 	}
@@ -253,24 +261,4 @@ func (u resourceUsage) rateSince(v resourceUsage) resourceUsage {
 	s := u.at.Sub(v.at).Seconds()
 	u.cpu, u.switches, u.syscalls, u.bytes = (u.cpu-v.cpu)/s, (u.switches-v.switches)/s, (u.syscalls-v.syscalls)/s, (u.bytes-v.bytes)/s
 	return u
-}
-
-// readProcField returns a numeric field of a file in /proc.
-func readProcField(t testing.TB, path, name string) float64 {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(text)) {
-		if value, ok := strings.CutPrefix(line, name+":"); ok {
-			n, err := strconv.ParseFloat(strings.Fields(value)[0], 64)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return n
-		}
-	}
-	t.Fatalf("%s has no %s", path, name)
-	return 0
 }

@@ -20,7 +20,7 @@ func TestExporter(t *testing.T) {
 		e := startProcess(t, "the exporter", program, "--memcached.address="+p.addr, "--web.listen-address="+addr)
 		var page string
 		eventually(t, "the exporter responds", func() error {
-			if e.hasExited() {
+			if e.HasExited() {
 				t.Fatalf("the exporter exited:\n%s", e.output)
 			}
 			client := http.Client{Timeout: waitTimeout}

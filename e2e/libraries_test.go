@@ -108,31 +108,24 @@ type scriptApp struct {
 
 func startScript(t testing.TB, program string, args ...string) *scriptApp {
 	t.Helper()
-	p := &process{name: strings.Join(args[:2], " "), command: exec.Command(program, args...), output: new(outputBuffer), exited: make(chan struct{})}
+	cmd := exec.Command(program, args...)
 	out, stdout := io.Pipe()
-	p.command.Stdout, p.command.Stderr = stdout, p.output
-	in, err := p.command.StdinPipe()
+	cmd.Stdout = stdout
+	in, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	killOnParentExit(p.command)
-	if err := p.command.Start(); err != nil {
-		t.Fatal(err)
-	}
+	p := startCommand(t, strings.Join(args[:2], " "), cmd)
 	go func() {
-		_ = p.command.Wait() // ProcessState records the exit status
-		_ = stdout.Close()   // Never fails
-		close(p.exited)
+		<-p.Exited
+		_ = stdout.Close() // Never fails
 	}()
-	t.Cleanup(func() {
-		_ = out.Close() // Never fails
-		p.kill(t)
-	})
+	t.Cleanup(func() { _ = out.Close() }) // Unblocks the output before the process is killed
 	return &scriptApp{p, in, bufio.NewReader(out)}
 }
 
 func (s *scriptApp) runOp(op string, first, end int) (string, error) {
-	watchdog := time.AfterFunc(waitTimeout, func() { _ = s.p.command.Process.Kill() }) // The process may have exited
+	watchdog := time.AfterFunc(waitTimeout, func() { _ = s.p.Cmd.Process.Kill() }) // The process may have exited
 	defer watchdog.Stop()
 	if _, err := fmt.Fprintln(s.in, op, first, end); err != nil {
 		return "", fmt.Errorf("%w:\n%s", err, s.p.output)
@@ -184,7 +177,7 @@ func startNginx(t *testing.T, skipT testing.TB, prefix string, servers []string)
 	}
 	p := startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	eventually(t, "nginx listens", func() error {
-		if p.hasExited() {
+		if p.HasExited() {
 			t.Fatalf("nginx exited:\n%s", p.output)
 		}
 		c, err := net.Dial("tcp", n.addr)

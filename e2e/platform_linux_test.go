@@ -13,11 +13,6 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// killOnParentExit makes the kernel kill a process when the test binary exits, however it exits.
-func killOnParentExit(c *exec.Cmd) {
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-}
-
 // mountSmallDisk mounts a tmpfs of 1 GiB and returns its path.
 func mountSmallDisk(t *testing.T) string {
 	t.Helper()

@@ -3,13 +3,10 @@
 package e2e
 
 import (
-	"os/exec"
 	"testing"
 
 	"unkai/internal/test/testenv"
 )
-
-func killOnParentExit(*exec.Cmd) {}
 
 func mountSmallDisk(t *testing.T) string {
 	t.Helper()

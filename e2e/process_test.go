@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -16,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/base/child"
 	"unkai/internal/test/testenv"
 )
 
@@ -29,9 +29,8 @@ type process struct {
 	addr     string // Address of the memcached protocol
 	httpAddr string // Empty for memcached
 
-	command *exec.Cmd
-	output  *outputBuffer
-	exited  chan struct{} // Closed when the process has exited
+	*child.Process
+	output *outputBuffer
 }
 
 // outputBuffer keeps the beginning and the end of a process's output.
@@ -77,17 +76,22 @@ func (o *outputBuffer) tail() string {
 // startProcess starts a server and does not wait for it to serve.
 func startProcess(t testing.TB, name, program string, args ...string) *process {
 	t.Helper()
-	p := &process{name: name, command: exec.Command(program, args...), output: new(outputBuffer), exited: make(chan struct{})}
-	p.command.Stdout, p.command.Stderr = p.output, p.output
-	killOnParentExit(p.command)
-	if err := p.command.Start(); err != nil {
+	return startCommand(t, name, exec.Command(program, args...))
+}
+
+// startCommand starts cmd, and kills it when the test ends. It captures the standard error, and the
+// standard output unless cmd redirects it.
+func startCommand(t testing.TB, name string, cmd *exec.Cmd) *process {
+	t.Helper()
+	p := &process{name: name, output: new(outputBuffer)}
+	cmd.Stderr = p.output
+	if cmd.Stdout == nil {
+		cmd.Stdout = p.output
+	}
+	var err error
+	if p.Process, err = child.Start(cmd); err != nil {
 		t.Fatalf("starting %s: %v", name, err)
 	}
-	go func() {
-		// ProcessState records the exit status.
-		_ = p.command.Wait()
-		close(p.exited)
-	}()
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("%s printed:\n%s", name, p.output.tail())
@@ -100,7 +104,7 @@ func startProcess(t testing.TB, name, program string, args ...string) *process {
 // kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill(t testing.TB) {
 	t.Helper()
-	if err := p.command.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.Signal(syscall.SIGKILL); err != nil {
 		t.Errorf("killing %s: %v", p.name, err)
 	}
 	p.awaitExit(t)
@@ -117,7 +121,7 @@ func (p *process) stopGracefully(t testing.TB) {
 
 func (p *process) sendSignal(t testing.TB, s os.Signal) {
 	t.Helper()
-	if err := p.command.Process.Signal(s); err != nil {
+	if err := p.Cmd.Process.Signal(s); err != nil {
 		t.Fatalf("sending %v to %s: %v", s, p.name, err)
 	}
 }
@@ -126,28 +130,19 @@ func (p *process) sendSignal(t testing.TB, s os.Signal) {
 func (p *process) awaitExit(t testing.TB) int {
 	t.Helper()
 	select {
-	case <-p.exited:
+	case <-p.Exited:
 	case <-time.After(waitTimeout):
 		t.Fatalf("%s is still running after %v", p.name, waitTimeout)
 	}
-	return p.command.ProcessState.ExitCode()
-}
-
-func (p *process) hasExited() bool {
-	select {
-	case <-p.exited:
-		return true
-	default:
-		return false
-	}
+	return p.Cmd.ProcessState.ExitCode()
 }
 
 // awaitServing waits until the server responds to a request.
 func (p *process) awaitServing(t testing.TB) {
 	t.Helper()
 	eventually(t, p.name+" serves", func() error {
-		if p.hasExited() {
-			t.Fatalf("%s exited with %v:\n%s", p.name, p.command.ProcessState, p.output.tail())
+		if p.HasExited() {
+			t.Fatalf("%s exited with %v:\n%s", p.name, p.Cmd.ProcessState, p.output.tail())
 		}
 		return p.checkServing()
 	})
@@ -180,21 +175,11 @@ func (p *process) checkServing() error {
 // residentBytes returns the resident set size (RSS) of the process.
 func (p *process) residentBytes(t testing.TB) int64 {
 	t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.command.Process.Pid))
+	kb, err := p.ReadProcField("status", "VmRSS")
 	if err != nil {
 		testenv.SkipOrFailInCI(t, "cannot read the memory usage of a process: %v", err)
 	}
-	for line := range strings.Lines(string(b)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-			kb, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-			if err != nil {
-				t.Fatalf("reading the memory of %s: %v", p.name, err)
-			}
-			return kb << 10
-		}
-	}
-	t.Fatalf("no VmRSS of %s", p.name)
-	return 0
+	return kb << 10
 }
 
 // eventually polls try until it returns nil, and fails the test after waitTimeout.

@@ -160,11 +160,11 @@ func TestListContinuesOnAnotherNode(t *testing.T) {
 	c.writeKeys(keys)
 	listed, victim := map[string]bool{}, c.members[2]
 	for n, after := 0, ""; ; n++ {
-		if len(listed) >= keys/2 && !victim.hasExited() {
+		if len(listed) >= keys/2 && !victim.HasExited() {
 			victim.kill(t)
 		}
 		node := victim
-		if victim.hasExited() {
+		if victim.HasExited() {
 			node = c.members[n%2]
 		}
 		var page api.KeyPage
@@ -180,7 +180,7 @@ func TestListContinuesOnAnotherNode(t *testing.T) {
 		}
 		after = "&after=" + page.Cursor
 	}
-	if len(listed) != keys || !victim.hasExited() {
-		t.Errorf("listed %d of %d keys; node killed: %v", len(listed), keys, victim.hasExited())
+	if len(listed) != keys || !victim.HasExited() {
+		t.Errorf("listed %d of %d keys; node killed: %v", len(listed), keys, victim.HasExited())
 	}
 }

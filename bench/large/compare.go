@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os/exec"
 	"slices"
-	"strings"
-	"time"
 
-	"unkai/bench/internal/host"
+	"unkai/bench/internal/harness"
+	"unkai/bench/internal/system"
 )
 
 // comparison is the result of compareSystems.
@@ -18,90 +15,60 @@ type comparison []systemResult
 
 type systemResult struct {
 	Name, Version string
-	Phases        []phase // The fill, and then one for each of comparedLoads
+	Phases        []phase // The fill, and then each load
 	DiskBytes     int64   // After the fill
 	PeakMemory    int64
 }
 
-// The systems take turns, so that a change in the machine's speed affects them equally.
-const (
-	fillTurns = 10
-	loadTurns = 3
-)
-
-var comparedLoads = []struct {
-	name     string
-	setShare float64
-}{{"get", 0}, {"50/50", 0.5}, {"overwrite", 1}}
-
-// compareSystems fills each system, and then measures it under comparedLoads.
-func compareSystems(ctx context.Context, s settings) (_ result, err error) {
-	var servers []*server
-	var c comparison
-	for name := range strings.SplitSeq(s.only, ",") {
-		srv, newErr := newServer(ctx, s, name)
-		if newErr != nil {
-			return nil, newErr
-		}
-		defer func() { err = errors.Join(err, srv.remove()) }()
-		if _, err := exec.LookPath(srv.program); err != nil {
-			return nil, fmt.Errorf("%w; install it, or leave %s out with --only", err, name)
-		}
-		if err := srv.start(ctx); err != nil {
+// compareSystems fills each system, and then measures gets and overwrites.
+func (s *settings) compareSystems(ctx context.Context, env *harness.Env) (harness.Report, error) {
+	keys := keysFor(s.gigabytes)
+	configs, err := harness.Select(s.only, []system.Config{
+		{Name: "unkai", Kind: system.Unkai},
+		{Name: "kvrocks", Kind: system.Kvrocks},
+		{Name: "extstore", Kind: system.Extstore(keys, s.gigabytes)},
+	})
+	if err != nil {
+		return nil, err
+	}
+	servers, err := env.Start(ctx, configs...)
+	if err != nil {
+		return nil, err
+	}
+	fill, err := env.Fill(ctx, 0, keys, setKey)
+	if err != nil {
+		return nil, err
+	}
+	c := make(comparison, len(servers))
+	for i, srv := range servers {
+		c[i] = systemResult{Name: srv.Name, Version: srv.Version(ctx), Phases: []phase{newPhase("fill", fill[srv.Name]...)}}
+		if c[i].DiskBytes, err = system.DiskUsage(srv.Dir); err != nil {
 			return nil, err
 		}
-		r := systemResult{Name: name, Version: host.ProgramVersion(ctx, srv.program), Phases: []phase{{Name: "fill"}}}
-		for _, load := range comparedLoads {
-			r.Phases = append(r.Phases, phase{Name: load.name})
-		}
-		servers, c = append(servers, srv), append(c, r)
 	}
-	keys := keysFor(s.gigabytes)
-	for turn := range fillTurns + loadTurns {
-		logProgress("turn %d of %d", turn+1, fillTurns+loadTurns)
-		for i, srv := range servers {
-			if turn < fillTurns {
-				err = c[i].runFillTurn(ctx, srv, keys*turn/fillTurns, keys*(turn+1)/fillTurns)
-			} else {
-				err = c[i].runLoadTurn(ctx, srv, keys, s.duration/loadTurns)
-			}
-			if err != nil {
-				return nil, err
-			}
-		}
-	}
-	return c, nil
-}
-
-func (r *systemResult) runFillTurn(ctx context.Context, srv *server, from, to int) (err error) {
-	if err := srv.measureTurn(ctx, &r.Phases[0], fillKeys(from, to, noTTL)); err != nil {
-		return err
-	}
-	r.DiskBytes, err = host.DiskUsage(srv.Dir)
-	return err
-}
-
-func (r *systemResult) runLoadTurn(ctx context.Context, srv *server, keys int, d time.Duration) error {
 	pickKey := func() int { return rand.IntN(keys) }
-	if err := srv.resetPageCache(ctx, d/2, pickKey); err != nil {
-		return err
+	loads := []harness.Load{
+		{Name: "get", Workload: randomRequests(0, pickKey), Cold: randomRequests(0, pickKey)},
+		{Name: "50/50", Workload: randomRequests(0.5, pickKey)},
+		{Name: "overwrite", Workload: randomRequests(1, pickKey)},
 	}
-	for i, load := range comparedLoads {
-		if err := srv.measureTurn(ctx, &r.Phases[1+i], randomRequests(d, load.setShare, pickKey)); err != nil {
-			return err
+	const rounds = 5
+	results, err := env.Compare(ctx, harness.Schedule{Rounds: rounds, Duration: s.duration / rounds, Conns: connections}, loads...)
+	for i, srv := range servers {
+		for j, r := range results {
+			c[i].Phases = append(c[i].Phases, newPhase(loads[j].Name, r[srv.Name]...))
+			c[i].PeakMemory = system.Sum(r[srv.Name]).Used.PeakMemory
 		}
 	}
-	used, err := srv.Usage()
-	r.PeakMemory = used.PeakMemory
-	return err
+	return c, err
 }
 
-func (c comparison) printTable(printf func(format string, args ...any)) {
-	printf("system\twritten\tto the device\tdisk GB\tpeak memory MB\n")
+func (c comparison) Print(out *harness.Markdown) {
+	out.Table("System | Written | To the device | Disk GB | Peak memory MB")
 	for _, r := range c {
-		printf("%s\t%.1f×\t%.1f×\t%.1f\t%.0f\n", r.Version, r.Phases[0].Written, r.Phases[0].Stored, toGB(r.DiskBytes), toMB(r.PeakMemory))
+		out.Row("%s | %.1f× | %.1f× | %.1f | %.0f", r.Version, r.Phases[0].Written, r.Phases[0].Stored, toGB(r.DiskBytes), toMB(r.PeakMemory))
 	}
-	printf("\nload\tsystem\tper second\tCPU µs\tmissing\trejected\tUnkai's rate, CPU\n")
+	out.Table("Load | System | Per second | CPU µs | Missing | Rejected | Unkai's rate, CPU")
 	unkai := slices.IndexFunc(c, func(r systemResult) bool { return r.Name == "unkai" })
 	for i := range c[0].Phases {
 		for j, r := range c {
@@ -110,7 +77,7 @@ func (c comparison) printTable(printf func(format string, args ...any)) {
 				u := c[unkai].Phases[i]
 				ratios = fmt.Sprintf("%.2f, %.2f", u.PerSecond/p.PerSecond, u.CPUMicros/p.CPUMicros)
 			}
-			printf("%s\t%s\t%.0f\t%.1f\t%d\t%d\t%s\n", p.Name, r.Name, p.PerSecond, p.CPUMicros, p.Missing, p.Rejected, ratios)
+			out.Row("%s | %s | %.0f | %.1f | %d | %d | %s", p.Name, r.Name, p.PerSecond, p.CPUMicros, p.Missing, p.Rejected, ratios)
 		}
 	}
 }

@@ -2,15 +2,18 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"log"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"unkai/bench/internal/host"
+	"unkai/bench/internal/harness"
+	"unkai/bench/internal/load"
+	"unkai/bench/internal/system"
+	"unkai/internal/base/wait"
 )
 
 // expiryRun is the result of expireKeys.
@@ -29,57 +32,50 @@ type expirySample struct {
 const expirySamples = 40
 
 // expireKeys writes new keys with TTLs at a fixed rate, and compares the store with the live keys.
-func expireKeys(ctx context.Context, s settings) (_ result, err error) {
-	srv, err := newServer(ctx, s, "unkai")
+func (s *settings) expireKeys(ctx context.Context, env *harness.Env) (harness.Report, error) {
+	servers, err := env.Start(ctx, system.Config{Name: "unkai", Kind: system.Unkai, Nodes: s.nodes})
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, srv.remove()) }()
-	if err := srv.start(ctx); err != nil {
-		return nil, err
-	}
-	empty, err := host.DiskUsage(srv.nodeDir(0))
+	srv := servers[0]
+	empty, err := system.DiskUsage(srv.NodeDir(0))
 	if err != nil {
 		return nil, err
 	}
-	r, stream := new(expiryRun), newKeyStream(s)
-	var responses tally
-	used, err := srv.measureUsage(func() error {
-		g, ctx := errgroup.WithContext(ctx)
-		g.Go(func() (err error) {
-			responses, err = srv.runLoad(ctx, stream.nextRequests)
-			return err
-		})
-		g.Go(func() error {
-			for i := 1; i <= expirySamples; i++ {
-				if err := sleep(ctx, time.Until(stream.start.Add(s.duration*time.Duration(i)/expirySamples))); err != nil {
-					return err
-				}
-				sample, err := takeSample(ctx, srv, stream)
-				if err != nil {
-					return err
-				}
-				sample.ReserveBytes = empty
-				logProgress("after %d s: %d live keys, %d items, %.0f MB", sample.Seconds, sample.Live, sample.Items, toMB(sample.DiskBytes))
-				r.Samples = append(r.Samples, sample)
-			}
-			return nil
-		})
-		return g.Wait()
+	r, stream := new(expiryRun), newKeyStream(*s)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error {
+		result, err := srv.Run(ctx, connections, stream.sendKeys, 0)
+		r.phase = newPhase("", result)
+		return err
 	})
-	r.addTurn(responses, time.Since(stream.start), used)
-	return r, err
+	g.Go(func() error {
+		for i := 1; i <= expirySamples; i++ {
+			if err := wait.Sleep(ctx, time.Until(stream.start.Add(s.duration*time.Duration(i)/expirySamples))); err != nil {
+				return err
+			}
+			now, err := takeSample(ctx, srv, stream)
+			if err != nil {
+				return err
+			}
+			now.ReserveBytes = empty
+			log.Printf("after %d s: %d live keys, %d items, %.0f MB", now.Seconds, now.Live, now.Items, toMB(now.DiskBytes))
+			r.Samples = append(r.Samples, now)
+		}
+		return nil
+	})
+	return r, g.Wait()
 }
 
-func takeSample(ctx context.Context, srv *server, stream *keyStream) (s expirySample, err error) {
+func takeSample(ctx context.Context, srv *system.Server, stream *keyStream) (s expirySample, err error) {
 	s.Seconds = int(time.Since(stream.start).Seconds())
 	s.Live = stream.countLive(time.Since(stream.start))
-	for node := range srv.addrs {
-		items, err := srv.countItems(ctx, node)
+	for node := range srv.Nodes {
+		items, err := srv.CountItems(ctx, node)
 		if err != nil {
 			return s, err
 		}
-		size, err := host.DiskUsage(srv.nodeDir(node))
+		size, err := system.DiskUsage(srv.NodeDir(node))
 		if err != nil {
 			return s, err
 		}
@@ -88,23 +84,13 @@ func takeSample(ctx context.Context, srv *server, stream *keyStream) (s expirySa
 	return s, nil
 }
 
-// countItems returns the items that a node stores, including expired ones that it has not removed.
-func (s *server) countItems(ctx context.Context, node int) (int, error) {
-	c, err := dial(ctx, s.addrs[node], s.protocol)
-	if err != nil {
-		return 0, fmt.Errorf("count items: %w", err)
-	}
-	defer func() { _ = c.Close() }()
-	return c.fetchStat("curr_items")
-}
-
 // keyStream hands out new keys at a fixed rate, and remembers when they expire.
 type keyStream struct {
 	settings
 	start time.Time
+	next  atomic.Int64
 
 	mu       sync.Mutex
-	next     int
 	expiring []int // Keys by the second after start in which they expire
 }
 
@@ -112,22 +98,21 @@ func newKeyStream(s settings) *keyStream {
 	return &keyStream{settings: s, start: time.Now(), expiring: make([]int, int((s.duration+s.maxTTL)/time.Second)+1)}
 }
 
-// nextRequests waits until the next key is due. If the server is too slow, fewer keys are written.
-func (k *keyStream) nextRequests(dst []request) []request {
-	k.mu.Lock()
-	key := k.next
-	k.next++
-	k.mu.Unlock()
-	time.Sleep(time.Until(k.start.Add(time.Duration(key) * time.Second / time.Duration(k.rate))))
-	now := time.Since(k.start)
-	if now >= k.duration {
-		return dst
+// sendKeys writes each key when it is due. If the server is too slow, fewer keys are written.
+func (k *keyStream) sendKeys(_ int, send func(load.Request) bool) {
+	for ok := true; ok; {
+		r := setKey(int(k.next.Add(1) - 1))
+		time.Sleep(time.Until(k.start.Add(time.Duration(r.Key) * time.Second / time.Duration(k.rate))))
+		now := time.Since(k.start)
+		if now >= k.duration {
+			return
+		}
+		r.TTL = int(k.minTTL/time.Second) + rand.IntN(int((k.maxTTL-k.minTTL)/time.Second)+1)
+		k.mu.Lock()
+		k.expiring[int(now/time.Second)+r.TTL]++
+		k.mu.Unlock()
+		ok = send(r)
 	}
-	ttl := int(k.minTTL/time.Second) + rand.IntN(int((k.maxTTL-k.minTTL)/time.Second)+1)
-	k.mu.Lock()
-	k.expiring[int(now/time.Second)+ttl]++
-	k.mu.Unlock()
-	return append(dst, request{key: key, isSet: true, ttl: ttl})
 }
 
 // countLive returns the number of written keys that expire in a later second than now.
@@ -140,12 +125,12 @@ func (k *keyStream) countLive(now time.Duration) (n int) {
 	return n
 }
 
-func (r *expiryRun) printTable(printf func(format string, args ...any)) {
-	printf("%.0f keys per second; %d rejected %s\n", r.PerSecond, r.Rejected, r.FirstRejection)
-	printf("per key, on all nodes: %.0f µs of CPU, %.1f× its value written to the device\n\n", r.CPUMicros, r.Stored)
-	printf("seconds\tlive keys\titems / live\tdisk MB\tof which reserve\ttwice the live data\n")
+func (r *expiryRun) Print(out *harness.Markdown) {
+	out.Text("%.0f keys per second; %d rejected %s", r.PerSecond, r.Rejected, r.FirstRejection)
+	out.Text("per key, on all nodes: %.0f µs of CPU, %.1f× its value written to the device", r.CPUMicros, r.Stored)
+	out.Table("Seconds | Live keys | Items / live | Disk MB | Of which reserve | Twice the live data")
 	for _, s := range r.Samples {
-		printf("%d\t%d\t%.2f\t%.0f\t%.0f\t%.0f\n", s.Seconds, s.Live, float64(s.Items)/float64(max(s.Live, 1)),
+		out.Row("%d | %d | %.2f | %.0f | %.0f | %.0f", s.Seconds, s.Live, float64(s.Items)/float64(max(s.Live, 1)),
 			toMB(s.DiskBytes), toMB(s.ReserveBytes), toMB(2*int64(s.Live)*valueLen))
 	}
 }

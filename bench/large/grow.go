@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"log"
 	"math/rand/v2"
 	"time"
 
-	"unkai/bench/internal/host"
+	"unkai/bench/internal/harness"
+	"unkai/bench/internal/load"
+	"unkai/bench/internal/system"
 )
 
 // growth is the result of growNode.
@@ -33,30 +35,28 @@ type restart struct {
 const expiringEvery = 1000
 
 // growNode fills one node to the base size and then to the full size, and measures it at both.
-func growNode(ctx context.Context, s settings) (_ result, err error) {
-	srv, err := newServer(ctx, s, "unkai")
+func (s *settings) growNode(ctx context.Context, env *harness.Env) (harness.Report, error) {
+	servers, err := env.Start(ctx, system.Config{Name: "unkai", Kind: system.Unkai})
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, srv.remove()) }()
-	if err := srv.start(ctx); err != nil {
-		return nil, err
-	}
+	srv := servers[0]
 	g := new(growth)
 	base, full := keysFor(s.baseGigabytes), keysFor(s.gigabytes)
-	ttlOf := func(key int) int {
-		if key%expiringEvery != 0 {
-			return 0
+	setSomeTTLs := func(key int) load.Request {
+		r := setKey(key)
+		if key%expiringEvery == 0 {
+			r.TTL = 1 + rand.IntN(3600)
 		}
-		return 1 + rand.IntN(3600)
+		return r
 	}
-	if err := g.fillAndRead(ctx, srv, s.duration, fillKeys(0, base, ttlOf), base); err != nil {
+	if err := g.fillAndRead(ctx, env, s.duration, 0, base, setSomeTTLs); err != nil {
 		return nil, err
 	}
 	if err := g.measureIdle(ctx, srv, 6*s.duration); err != nil {
 		return nil, err
 	}
-	if err := g.fillAndRead(ctx, srv, s.duration, fillKeys(base, full, noTTL), full); err != nil {
+	if err := g.fillAndRead(ctx, env, s.duration, base, full, setKey); err != nil {
 		return nil, err
 	}
 	used, err := srv.Usage()
@@ -64,18 +64,20 @@ func growNode(ctx context.Context, s settings) (_ result, err error) {
 		return nil, err
 	}
 	g.PeakMemory = used.PeakMemory
-	if g.DiskBytes, err = host.DiskUsage(srv.Dir); err != nil {
+	if g.DiskBytes, err = system.DiskUsage(srv.Dir); err != nil {
 		return nil, err
 	}
 	// Write just before the kill, so that the node has a log to replay.
-	if _, err := srv.runLoad(ctx, randomRequests(s.duration/4, 1, func() int { return pickLastingKey(full) })); err != nil {
+	if _, err := srv.Run(ctx, connections, randomRequests(1, func() int { return pickLastingKey(full) }), s.duration/4); err != nil {
 		return nil, err
 	}
-	if g.AfterKill, err = restartServer(ctx, srv, srv.Procs[0].Kill); err != nil {
+	if g.AfterKill, err = restartServer(ctx, srv); err != nil {
 		return nil, err
 	}
-	logProgress("served %.1f s after kill -9", g.AfterKill.Seconds)
-	g.AfterShutdown, err = restartServer(ctx, srv, srv.Stop)
+	if err := srv.Procs[0].Stop(time.Minute); err != nil {
+		return nil, err
+	}
+	g.AfterShutdown, err = restartServer(ctx, srv)
 	return g, err
 }
 
@@ -88,48 +90,47 @@ func pickLastingKey(n int) int {
 	}
 }
 
-// fillAndRead runs fill, and then measures gets of the first n keys from the device.
-func (g *growth) fillAndRead(ctx context.Context, srv *server, d time.Duration, fill nextRequests, n int) error {
-	measure := func(name string, next nextRequests) error {
-		g.Phases = append(g.Phases, phase{Name: fmt.Sprintf("%s, %g GB", name, toGB(int64(n)*valueLen))})
-		return srv.measureTurn(ctx, &g.Phases[len(g.Phases)-1], next)
-	}
-	pickKey := func() int { return pickLastingKey(n) }
-	if err := measure("fill", fill); err != nil {
+// fillAndRead sets the keys in [from, to), and then measures gets of all keys from the device.
+func (g *growth) fillAndRead(ctx context.Context, env *harness.Env, d time.Duration, from, to int, set func(key int) load.Request) error {
+	fill, err := env.Fill(ctx, from, to, set)
+	if err != nil {
 		return err
 	}
-	if err := srv.resetPageCache(ctx, d, pickKey); err != nil {
+	gets := randomRequests(0, func() int { return pickLastingKey(to) })
+	read, err := env.Compare(ctx, harness.Schedule{Rounds: 1, Duration: d, Conns: connections}, harness.Load{Name: "get", Workload: gets, Cold: gets})
+	if err != nil {
 		return err
 	}
-	return measure("get", randomRequests(d, 0, pickKey))
+	size := fmt.Sprintf(", %g GB", toGB(int64(to)*valueLen))
+	g.Phases = append(g.Phases, newPhase("fill"+size, fill["unkai"]...), newPhase("get"+size, read[0]["unkai"]...))
+	return nil
 }
 
-func (g *growth) measureIdle(ctx context.Context, srv *server, d time.Duration) error {
-	logProgress("measuring the idle node for %v", d)
-	before, err := srv.countItems(ctx, 0)
+func (g *growth) measureIdle(ctx context.Context, srv *system.Server, d time.Duration) error {
+	log.Printf("measuring the idle node for %v", d)
+	before, err := srv.CountItems(ctx, 0)
 	if err != nil {
 		return err
 	}
-	used, err := srv.measureUsage(func() error { return sleep(ctx, d) })
+	used, err := srv.MeasureIdle(ctx, d)
 	if err != nil {
 		return err
 	}
-	after, err := srv.countItems(ctx, 0)
+	after, err := srv.CountItems(ctx, 0)
 	g.IdleCoreShare, g.IdleExpired, g.IdleReadBytes = used.CPU.Seconds()/d.Seconds(), before-after, used.Read
-	logProgress("idle: %.2f %% of a core, %d keys expired, %d bytes read", 100*g.IdleCoreShare, g.IdleExpired, g.IdleReadBytes)
 	return err
 }
 
-func restartServer(ctx context.Context, srv *server, stop func() error) (r restart, err error) {
-	if err := stop(); err != nil {
+func restartServer(ctx context.Context, srv *system.Server) (r restart, err error) {
+	if err := srv.Kill(); err != nil {
 		return r, err
 	}
 	start := time.Now()
-	if err := srv.start(ctx); err != nil {
+	if err := srv.Start(ctx); err != nil {
 		return r, err
 	}
 	r.Seconds = time.Since(start).Seconds()
-	if err := srv.waitUntilIdle(ctx); err != nil {
+	if _, err := srv.WaitUntilIdle(ctx); err != nil {
 		return r, err
 	}
 	used, err := srv.Usage()
@@ -137,13 +138,14 @@ func restartServer(ctx context.Context, srv *server, stop func() error) (r resta
 	return r, err
 }
 
-func (g *growth) printTable(printf func(format string, args ...any)) {
-	printf("load\tper second\tCPU µs\twritten to the device\n")
+func (g *growth) Print(out *harness.Markdown) {
+	out.Table("Load | Per second | CPU µs | Written to the device")
 	for _, p := range g.Phases {
-		printf("%s\t%.0f\t%.1f\t%.1f×\n", p.Name, p.PerSecond, p.CPUMicros, p.Stored)
+		out.Row("%s | %.0f | %.1f | %.1f×", p.Name, p.PerSecond, p.CPUMicros, p.Stored)
 	}
-	printf("\nidle\t%.2f %% of a core; %d keys expired; %.1f MB read, with scrubbing\n", 100*g.IdleCoreShare, g.IdleExpired, toMB(g.IdleReadBytes))
-	printf("at the end\t%.1f GB on disk; peak memory %.0f MB\n", toGB(g.DiskBytes), toMB(g.PeakMemory))
-	printf("after kill -9\tserves in %.1f s; reads %.0f MB until idle\n", g.AfterKill.Seconds, toMB(g.AfterKill.ReadBytes))
-	printf("after a shutdown\tserves in %.1f s; reads %.0f MB until idle\n", g.AfterShutdown.Seconds, toMB(g.AfterShutdown.ReadBytes))
+	out.Table("When | Result")
+	out.Row("idle | %.2f %% of a core; %d keys expired; %.1f MB read, with scrubbing", 100*g.IdleCoreShare, g.IdleExpired, toMB(g.IdleReadBytes))
+	out.Row("at the end | %.1f GB on disk; peak memory %.0f MB", toGB(g.DiskBytes), toMB(g.PeakMemory))
+	out.Row("after kill -9 | serves in %.1f s; reads %.0f MB until idle", g.AfterKill.Seconds, toMB(g.AfterKill.ReadBytes))
+	out.Row("after a shutdown | serves in %.1f s; reads %.0f MB until idle", g.AfterShutdown.Seconds, toMB(g.AfterShutdown.ReadBytes))
 }

@@ -1,12 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
+
+	"unkai/bench/internal/load"
+	"unkai/bench/internal/system"
+	"unkai/internal/base/sample"
+	"unkai/internal/base/wait"
 )
 
 const (
@@ -38,8 +44,8 @@ type opSample struct {
 }
 
 // measureFailover kills a node with SIGKILL while the clients of the other nodes run an open loop.
-func (p workload) measureFailover(ctx context.Context, cl cluster, round int) (*failoverResult, error) {
-	victim, err := cl.findLeader(ctx)
+func (s *settings) measureFailover(ctx context.Context, srv *system.Server, round int) (*failoverResult, error) {
+	victim, err := srv.FindLeader(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("find the leader: %w", err)
 	}
@@ -47,50 +53,44 @@ func (p workload) measureFailover(ctx context.Context, cl cluster, round int) (*
 	if !leader {
 		victim = round % numNodes
 	}
-	clients, err := p.connectClients(ctx, cl, killClients, func(node int) bool { return node != victim })
+	all, err := srv.Connect(ctx, killClients/(numNodes-1)*numNodes)
 	if err != nil {
 		return nil, err
 	}
-	defer closeAll(clients)
-	start, duration := time.Now(), killDelay+p.afterKill
+	var clients []load.Client
+	for i, c := range all {
+		if i%numNodes != victim {
+			clients = append(clients, c)
+		}
+	}
+	start, duration := time.Now(), killDelay+s.afterKill
 	samples := make([][]opSample, len(clients))
 	var wg sync.WaitGroup
 	for clientID, c := range clients {
-		wg.Go(func() { samples[clientID] = p.runOpenLoop(ctx, c, clientID, start, duration) })
+		wg.Go(func() { samples[clientID] = s.runOpenLoop(ctx, c, clientID, start, duration) })
 	}
-	select {
-	case <-time.After(time.Until(start.Add(killDelay))):
-	case <-ctx.Done():
-	}
+	err = wait.Sleep(ctx, killDelay)
 	killedAt := time.Since(start)
-	err = cl.processes().Procs[victim].Kill()
+	err = errors.Join(err, srv.Procs[victim].Kill())
 	wg.Wait()
-	if err == nil {
-		err = ctx.Err()
-	}
 	res := summarizeFailover(samples, killedAt, duration)
 	res.Leader = leader
-	return &res, err
+	return &res, cmp.Or(err, ctx.Err())
 }
 
 // runOpenLoop sends operations on a fixed schedule. A late operation is sent immediately, and the
 // delay counts as latency.
-func (p workload) runOpenLoop(ctx context.Context, c client, clientID int, start time.Time, duration time.Duration) (out []opSample) {
+func (s *settings) runOpenLoop(ctx context.Context, c load.Client, clientID int, start time.Time, duration time.Duration) (out []opSample) {
 	const step = killClients * time.Second / killRate
-	r, v := rand.New(rand.NewPCG(uint64(clientID), 2)), make([]byte, valueLen)
+	var buf []byte
 	for i := 0; ctx.Err() == nil; i++ {
 		due := step*time.Duration(i) + step*time.Duration(clientID)/killClients
-		if due >= duration || time.Since(start) > duration+opTimeout {
+		if due >= duration || time.Since(start) > duration+system.FailoverTimeout {
 			return out
 		}
 		time.Sleep(time.Until(start.Add(due)))
-		var err error
-		if (i+clientID)%2 == 0 {
-			err = c.get(p.randomKey(r))
-		} else {
-			randomizeValue(r, v)
-			err = c.put(p.randomKey(r), v)
-		}
+		op := []load.Op{load.Get, load.Set}[(i+clientID)%2]
+		err := c.Send(ctx, load.Request{Op: op, Key: rand.IntN(s.keys), Size: valueLen}, &buf)
 		out = append(out, opSample{due: due, end: time.Since(start), err: err})
 	}
 	return out
@@ -136,9 +136,7 @@ func (res *failoverResult) recordFailure(op opSample, killedAt time.Duration) {
 	} else {
 		res.FailedLater++
 	}
-	if res.Error == "" {
-		res.Error = op.err.Error()
-	}
+	res.Error = cmp.Or(res.Error, op.err.Error())
 }
 
 // recordGap records an interval in which a client had no successful operation.
@@ -153,9 +151,6 @@ func (res *failoverResult) recordGap(from, to, killedAt time.Duration) {
 	}
 }
 
-func p99(latency []time.Duration) float64 {
-	slices.Sort(latency)
-	return toMillis(quantile(latency, 0.99))
-}
+func p99(latencies []time.Duration) float64 { return toMillis(sample.Quantile(latencies, 0.99)) }
 
 func toMillis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

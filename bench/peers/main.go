@@ -4,142 +4,88 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"os"
-	"os/signal"
-	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
 
-	"unkai/bench/internal/host"
+	"unkai/bench/internal/harness"
+	"unkai/bench/internal/system"
 )
 
-func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if errors.Is(err, flag.ErrHelp) {
-		return
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "peers:", err)
-		os.Exit(1)
-	}
+func main() { harness.Main("peers", new(settings)) }
+
+// numNodes is the number of data nodes in every system.
+const numNodes = 3
+
+// peer is a system, with the guarantees of its writes and reads.
+type peer struct {
+	system.Config
+	writes, reads string
+}
+
+var allPeers = []peer{
+	{system.Config{Name: "unkai", Kind: system.Unkai}, "synced on 2 of 3 nodes", "linearizable, from any node"},
+	{system.Config{Name: "etcd", Kind: system.Etcd}, "synced on 2 of 3 nodes", "linearizable, from any node"},
+	{system.Config{Name: "nats", Kind: system.NATS("always")}, "synced on 2 of 3 nodes (sync_interval: always)", "from any replica, may be stale"},
+	{system.Config{Name: "valkey", Kind: system.Valkey}, "synced on the master, in memory on 1 of 2 replicas (WAIT 1)", "from the master, not confirmed by others"},
+	{system.Config{Name: "nats-lazy", Kind: system.NATS("2m")}, "in memory on 2 of 3 nodes, synced every 2 minutes (its default)", "from any replica, may be stale"},
 }
 
 // settings holds the command-line flags.
 type settings struct {
-	workload
-	rounds               int
-	only, unkai, dir     string
-	json, keep, ownConns bool
+	harness.Schedule
+	afterKill time.Duration
+	keys      int
+	only      string
+	ownConns  bool
+	peers     []peer
 }
 
-func parseFlags(args []string) (s settings, err error) {
-	f := flag.NewFlagSet("peers", flag.ContinueOnError)
-	f.IntVar(&s.rounds, "rounds", 3, "number of times to measure each system")
-	f.DurationVar(&s.duration, "duration", 3*time.Second, "length of each measurement")
+func (s *settings) ParseFlags(f *flag.FlagSet, args []string) (err error) {
+	f.IntVar(&s.Rounds, "rounds", 3, "number of times to measure each system")
+	f.DurationVar(&s.Duration, "duration", 3*time.Second, "length of each measurement")
 	f.DurationVar(&s.afterKill, "after-kill", 12*time.Second, "how long to measure after killing a node; 0 skips the kill")
-	f.IntVar(&s.connections, "connections", 64, "number of concurrent clients, spread over all nodes")
+	f.IntVar(&s.Conns, "connections", 64, "number of concurrent clients, spread over all nodes")
 	f.IntVar(&s.keys, "keys", 5000, "keys that reads and writes choose from")
-	f.StringVar(&s.only, "only", "", "comma-separated systems to compare: "+strings.Join(systemNames(), ","))
-	f.StringVar(&s.unkai, "unkai", "", "path of the unkai binary; by default it is built from the parent directory")
-	f.StringVar(&s.dir, "dir", os.TempDir(), "parent of the data directories; must be on a disk")
+	f.StringVar(&s.only, "only", "", fmt.Sprint("comma-separated systems to compare, from ", allPeers))
 	f.BoolVar(&s.ownConns, "own-connections", false, "give each etcd and NATS client its own connection, which is slower")
-	f.BoolVar(&s.json, "json", false, "print everything that was measured as JSON")
-	f.BoolVar(&s.keep, "keep", false, "keep data and logs")
 	if err := f.Parse(args); err != nil {
-		return s, err
-	}
-	if f.NArg() > 0 || s.rounds < 1 || s.duration <= 0 || s.connections < numNodes || s.keys < 1 {
-		return s, errors.New("expected no arguments, a positive duration, and at least 1 round, 3 connections and 1 key")
-	}
-	for _, name := range splitCommas(s.only) {
-		if !slices.Contains(systemNames(), name) {
-			return s, fmt.Errorf("--only: unknown system %q: choose from %s", name, strings.Join(systemNames(), ", "))
-		}
-	}
-	return s, nil
-}
-
-func splitCommas(s string) []string {
-	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' })
-}
-
-func run(ctx context.Context, args []string) (err error) {
-	s, err := parseFlags(args)
-	if err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp(s.dir, "peers-")
-	if err != nil {
-		return fmt.Errorf("create a data directory: %w", err)
+	if s.Rounds < 1 || s.Duration < time.Millisecond || s.Conns < numNodes || s.keys < 1 {
+		return errors.New("expected at least 1 round, 1 ms, 3 connections and 1 key")
 	}
-	defer func() {
-		if !s.keep {
-			err = errors.Join(err, os.RemoveAll(dir))
-		}
-	}()
-	disk, err := host.DescribeDisk(dir)
-	if err != nil {
-		return err
-	}
-	rep := report{Command: "go run ./peers " + strings.Join(args, " "), Disk: disk, LoadBefore: host.LoadAverage()}
-	available, err := prepareSystems(ctx, s, filepath.Join(dir, "bin"), &rep)
-	if err != nil {
-		return err
-	}
-	for round := range s.rounds {
-		for turn := range available {
-			// Rotate the order in each round.
-			c := available[(round+turn)%len(available)]
-			fmt.Fprintf(os.Stderr, "round %d of %d: %s\n", round+1, s.rounds, c.name)
-			m, err := s.measureSystem(ctx, c, filepath.Join(dir, fmt.Sprintf("%d-%s", round+1, c.name)), round)
-			if err != nil {
-				return fmt.Errorf("%s: %w", c.name, err)
-			}
-			m.Round = round + 1
-			rep.Measured = append(rep.Measured, m)
-		}
-	}
-	rep.LoadAfter = host.LoadAverage()
-	rep.computeRatios()
-	if s.json {
-		out := json.NewEncoder(os.Stdout)
-		out.SetIndent("", "  ")
-		return out.Encode(rep)
-	}
-	return rep.printTables(os.Stdout)
+	s.peers, err = harness.Select(cmp.Or(s.only, "unkai,etcd,nats,valkey"), allPeers)
+	return err
 }
 
-// prepareSystems finds or builds each system's program. A missing system is added to the report, or
-// is an error if --only lists it.
-func prepareSystems(ctx context.Context, s settings, bin string, rep *report) (available []systemSpec, err error) {
-	if err := os.Mkdir(bin, 0o755); err != nil {
-		return nil, fmt.Errorf("create a directory for programs: %w", err)
-	}
-	wanted := splitCommas(s.only)
-	for _, c := range allSystems() {
-		if len(wanted) > 0 && !slices.Contains(wanted, c.name) || len(wanted) == 0 && c.optional {
-			continue
-		}
-		c.program, err = c.find(ctx, bin, s)
-		switch {
+// Measure runs all rounds. A missing system is reported, or is an error if --only lists it.
+func (s *settings) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
+	r := &report{Conditions: env.Conditions}
+	var available []system.Config
+	for _, p := range s.peers {
+		p.Nodes, p.Failover, p.OwnConns = numNodes, true, s.ownConns
+		switch err := env.Locate(ctx, &p.Config); {
 		case err == nil:
-			available = append(available, c)
-			rep.Systems = append(rep.Systems, systemInfo{Name: c.name, Version: host.ProgramVersion(ctx, c.program), Writes: c.writes, Reads: c.reads})
-		case len(wanted) > 0:
-			return nil, fmt.Errorf("%s is missing: %w\nget it: %s", c.name, err, c.installHint)
+			available = append(available, p.Config)
+			r.Systems = append(r.Systems, systemInfo{Name: p.Name, Version: p.Version(ctx), Writes: p.writes, Reads: p.reads})
+		case s.only != "" || ctx.Err() != nil:
+			return nil, err
 		default:
-			rep.Missing = append(rep.Missing, missingSystem{Name: c.name, Why: err.Error(), Get: c.installHint})
-			fmt.Fprintf(os.Stderr, "%s is MISSING: %v; get it: %s\n", c.name, err, c.installHint)
+			r.Missing = append(r.Missing, missingSystem{Name: p.Name, Why: err.Error(), Get: p.Kind.Install})
 		}
 	}
-	return available, nil
+	for round, c := range harness.Alternate("peers", s.Rounds, available) {
+		m, err := s.measureSystem(ctx, env, c, round)
+		if err = errors.Join(err, env.StopServers()); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.Name, err)
+		}
+		r.Measured = append(r.Measured, m)
+	}
+	r.LoadAfter = harness.LoadAverage()
+	r.computeRatios()
+	return r, nil
 }

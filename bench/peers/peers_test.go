@@ -2,16 +2,17 @@ package main
 
 import (
 	"bytes"
-	"context"
+	"cmp"
+	"encoding/json"
 	"errors"
-	"math/rand/v2"
+	"flag"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"unkai/bench/internal/host"
+	"unkai/bench/internal/harness"
 )
 
 func TestRatiosCompareTheSameRound(t *testing.T) {
@@ -26,12 +27,12 @@ func TestRatiosCompareTheSameRound(t *testing.T) {
 	if got.What != "reads" || got.Peer != "etcd" || got.Median != 3 || got.Min != 2 || got.Max != 4 || got.CPU != 0.25 {
 		t.Errorf("got %+v, want 3 (2–4), CPU 0.25", got)
 	}
-	if v := got.targetStatus(); v != "≥ 4: MISSED" {
-		t.Errorf("targetStatus() = %q", v)
+	if v := describeTarget(got.Target, got.Median); v != "≥ 4: MISSED" {
+		t.Errorf("describeTarget() = %q", v)
 	}
 	got.Median = 4
-	if v := got.targetStatus(); v != "≥ 4: met" {
-		t.Errorf("targetStatus() = %q", v)
+	if v := describeTarget(got.Target, got.Median); v != "≥ 4: met" {
+		t.Errorf("describeTarget() = %q", v)
 	}
 	if slices.ContainsFunc(r.Ratios, func(x ratio) bool { return x.Peer != "etcd" }) {
 		t.Errorf("got ratios for a system that did not run: %+v", r.Ratios)
@@ -39,11 +40,9 @@ func TestRatiosCompareTheSameRound(t *testing.T) {
 }
 
 func TestMissingSystemsAreReported(t *testing.T) {
-	var out bytes.Buffer
+	var out harness.Markdown
 	r := report{Missing: []missingSystem{{Name: "valkey", Why: "not installed", Get: "micromamba install -c conda-forge valkey-server"}}}
-	if err := r.printTables(&out); err != nil {
-		t.Fatal(err)
-	}
+	r.Print(&out)
 	if s := out.String(); !strings.Contains(s, "MISSING") || !strings.Contains(s, "micromamba install -c conda-forge valkey-server") {
 		t.Errorf("the output does not report the missing system:\n%s", s)
 	}
@@ -75,40 +74,9 @@ func TestFailoverLatencyCountsFromDueTime(t *testing.T) {
 	}
 }
 
-// flakyClient wins every second compare-and-swap and fails every tenth.
-type flakyClient struct {
-	client
-	n int
-}
-
-var errFlaky = errors.New("wobbly")
-
-func (w *flakyClient) compareAndSwap(string, []byte) (bool, error) {
-	if w.n++; w.n%10 == 0 {
-		return false, errFlaky
-	}
-	time.Sleep(10 * time.Microsecond)
-	return w.n%2 == 0, nil
-}
-
-func TestOnlySuccessfulOperationsAreCounted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := &flakyClient{}
-		l, err := workload{keys: 1}.runPhase(t.Context(), []client{w}, &host.Group{}, func(c client, _ int, _ *rand.Rand, v []byte) (bool, error) {
-			return c.compareAndSwap("", v)
-		}, 20*time.Millisecond)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if l.Failed != w.n/10 || l.Won != w.n/2-l.Failed || l.Lost != w.n-w.n/2 || l.Error != errFlaky.Error() {
-			t.Errorf("of %d: %+v", w.n, l)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		if _, err := (workload{}).runPhase(ctx, nil, &host.Group{}, nil, time.Second); err == nil {
-			t.Error("a canceled phase returned no error")
-		}
-	})
+func parseFlags(args []string) (*settings, error) {
+	s := new(settings)
+	return s, s.ParseFlags(flag.NewFlagSet("", flag.ContinueOnError), args)
 }
 
 func TestFlags(t *testing.T) {
@@ -116,7 +84,7 @@ func TestFlags(t *testing.T) {
 		t.Error("an unknown system was accepted")
 	}
 	s, err := parseFlags([]string{"--rounds", "2", "--only", "unkai,valkey"})
-	if err != nil || s.rounds != 2 || s.connections != 64 {
+	if err != nil || s.Rounds != 2 || s.Conns != 64 {
 		t.Errorf("%+v, %v", s, err)
 	}
 }
@@ -126,23 +94,21 @@ func TestAllSystemsWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and starts whole clusters: left out with -short")
 	}
-	s, err := parseFlags([]string{"--duration", "300ms", "--keys", "100", "--dir", t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	bin := t.TempDir()
-	for _, c := range allSystems() {
-		t.Run(c.name, func(t *testing.T) {
-			if c.program, err = c.find(t.Context(), bin, s); err != nil {
-				t.Skipf("%v; get it: %s", err, c.installHint)
+	t.Chdir("..")
+	for _, p := range allPeers {
+		t.Run(p.Name, func(t *testing.T) {
+			var out bytes.Buffer
+			args := []string{"--only", p.Name, "--rounds=1", "--duration=300ms", "--keys=100", "--after-kill=0", "--json", "--dir", t.TempDir()}
+			err := harness.Run(t.Context(), "peers", new(settings), args, &out)
+			if errors.Is(err, exec.ErrNotFound) {
+				t.Skip(err)
 			}
-			s.afterKill = 0
-			m, err := s.measureSystem(t.Context(), c, t.TempDir()+"/data", 0)
-			if err != nil {
+			var r report
+			if err := cmp.Or(err, json.Unmarshal(out.Bytes(), &r)); err != nil {
 				t.Fatal(err)
 			}
 			for _, ph := range phases {
-				if l := ph.result(m); l.Won == 0 || l.Failed > 0 || l.ServerCPU == 0 {
+				if l := ph.result(&r.Measured[0]); l.Won == 0 || l.Failed > 0 || l.ServerCPU == 0 {
 					t.Errorf("%s: %+v", ph.name, l)
 				}
 			}

@@ -2,119 +2,70 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"slices"
-	"text/tabwriter"
+
+	"unkai/bench/internal/harness"
 )
 
-func (r *report) printTables(out io.Writer) error {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	printf := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format, args...) } // errors come with Flush
-	printf("%s\ndata on %s; load average %s before, %s after\n\n", r.Command, r.Disk, r.LoadBefore, r.LoadAfter)
-	printf("system\tversion\ta write is\ta read is\n")
+func (r *report) Print(out *harness.Markdown) {
+	out.Table("System | Version | A write is | A read is")
 	for _, s := range r.Systems {
-		printf("%s\t%s\t%s\t%s\n", s.Name, s.Version, s.Writes, s.Reads)
+		out.Row("%s | %s | %s | %s", s.Name, s.Version, s.Writes, s.Reads)
 	}
 	for _, m := range r.Missing {
-		printf("%s\tMISSING\t%s\tget it: %s\n", m.Name, m.Why, m.Get)
+		out.Row("%s | MISSING | %s | get it: %s", m.Name, m.Why, m.Get)
 	}
-	printf("\nUnkai's throughput and server CPU time per operation relative to the peer, median of rounds (min–max):\n\n")
-	printf("what\tpeer\tratio\ttarget\tservers' CPU\n")
-	for _, x := range r.Ratios {
-		printf("%s\t%s\t%.2f (%.2f–%.2f)\t%s\t%.2f\n", x.What, x.Peer, x.Median, x.Min, x.Max, x.targetStatus(), x.CPU)
-	}
-	printf("\nMedians. CPU is per operation, of all servers and of the load generator:\n\n")
-	printf("what\tsystem\tper second\tp50 µs\tp99 µs\tservers' CPU µs\tgenerator's CPU µs\tlost/won\tfailed\n")
+	out.Text("Medians. CPU is per successful operation.")
+	out.Table("Load | System | Operations/s | p50 (ms) | p99 (ms) | CPU (µs) | Client CPU (µs) | Conflicts per success | Unkai's throughput relative to it | Target")
 	for _, ph := range phases {
 		for _, s := range r.Systems {
-			medianOf := func(f func(l loadResult) float64) float64 {
-				return r.medianOverRounds(s.Name, func(m roundResult) float64 { return f(ph.result(m)) })
+			median := func(metric func(loadResult) float64) float64 { return r.collect(s.Name, ph, metric).Median() }
+			relative, target := "", ""
+			if i := slices.IndexFunc(r.Ratios, func(x ratio) bool { return x.What == ph.name && x.Peer == s.Name }); i >= 0 {
+				relative = harness.FormatRatio(r.collect("unkai", ph, perSecond), r.collect(s.Name, ph, perSecond))
+				target = describeTarget(r.Ratios[i].Target, r.collect("unkai", ph, perSecond).Median()/median(perSecond))
 			}
-			printf("%s\t%s\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%.1f\t%.0f\n", ph.name, s.Name,
-				medianOf(func(l loadResult) float64 { return l.PerSecond }), medianOf(func(l loadResult) float64 { return l.P50 }),
-				medianOf(func(l loadResult) float64 { return l.P99 }), medianOf(func(l loadResult) float64 { return l.ServerCPU }),
-				medianOf(func(l loadResult) float64 { return l.Generate }),
-				medianOf(loadResult.conflictsPerSuccess), medianOf(func(l loadResult) float64 { return float64(l.Failed) }))
+			out.Row("%s | %s | %.0f | %.1f | %.1f | %.0f | %.0f | %.1f | %s | %s", ph.name, s.Name, median(perSecond),
+				median(func(l loadResult) float64 { return l.P50 / 1000 }),
+				median(func(l loadResult) float64 { return l.P99 / 1000 }),
+				median(serverCPU),
+				median(func(l loadResult) float64 { return l.Generate }),
+				median(func(l loadResult) float64 { return float64(l.Lost) / float64(max(l.Won, 1)) }),
+				relative, target)
 		}
 	}
-	r.printFailovers(printf)
 	for _, m := range r.Measured {
 		for _, ph := range phases {
-			if l := ph.result(m); l.Failed > 0 {
-				printf("\n%s, round %d, %s: %d failed, first: %s", m.System, m.Round, ph.name, l.Failed, l.Error)
+			if l := ph.result(&m); l.Failed > 0 {
+				out.Text("%s, round %d, %s: %d failed, first: %s", m.System, m.Round, ph.name, l.Failed, l.Error)
 			}
 		}
 	}
-	printf("\n")
-	return w.Flush()
+	if len(r.Measured) > 0 && r.Measured[0].Kill != nil {
+		r.printFailovers(out)
+	}
 }
 
 // printFailovers prints how a kill -9 affected the clients of the other two nodes.
-func (r *report) printFailovers(printf func(format string, args ...any)) {
-	if !slices.ContainsFunc(r.Measured, func(m roundResult) bool { return m.Kill != nil }) {
-		return
-	}
-	printf("\nkill -9 of one node, %d operations per second by clients of the others; median (max), ms:\n\n", killRate)
-	printf("system\tkilled\tp99 before\tp99 in the first second\tp99 afterwards\tgap before\tgap in the first second\tgap afterwards\tfailed at first\tfailed later\n")
+func (r *report) printFailovers(out *harness.Markdown) {
+	out.Text("kill -9 of one node, while clients of the others send %d operations per second. Times are in ms.", killRate)
+	out.Table("System | Round | Leader killed | p99 before | p99 in the first second | p99 later | " +
+		"Gap before | Gap in the first second | Gap later | Recovered | Failed at first | Failed later")
 	for _, s := range r.Systems {
-		var results []failoverResult
-		for _, m := range r.Measured {
-			if m.System == s.Name && m.Kill != nil {
-				results = append(results, *m.Kill)
-			}
+		for _, m := range r.roundsOf(s.Name) {
+			k := m.Kill
+			out.Row("%s | %d | %t | %.1f | %.1f | %.1f | %.1f | %.1f | %.1f | %t | %d | %d", m.System, m.Round, k.Leader,
+				k.Before, k.First, k.Later, k.GapBefore, k.GapFirst, k.GapLater, !k.GapOpen, k.FailedFirst, k.FailedLater)
 		}
-		if len(results) == 0 {
-			continue
-		}
-		victim, gapSuffix := "each in turn", ""
-		for _, k := range results {
-			if k.Leader {
-				victim = "the leader"
-			}
-			if k.GapOpen {
-				gapSuffix = ", to the end"
-			}
-		}
-		cell := func(f func(k failoverResult) float64) string {
-			var samples []float64
-			for _, k := range results {
-				samples = append(samples, f(k))
-			}
-			return fmt.Sprintf("%.1f (%.1f)", median(samples), slices.Max(samples))
-		}
-		printf("%s\t%s\t%s\t%s\t%s\t%s\t%s%s\t%s\t%s\t%s\n", s.Name, victim,
-			cell(func(k failoverResult) float64 { return k.Before }), cell(func(k failoverResult) float64 { return k.First }),
-			cell(func(k failoverResult) float64 { return k.Later }), cell(func(k failoverResult) float64 { return k.GapBefore }),
-			cell(func(k failoverResult) float64 { return k.GapFirst }), gapSuffix, cell(func(k failoverResult) float64 { return k.GapLater }),
-			cell(func(k failoverResult) float64 { return float64(k.FailedFirst) }),
-			cell(func(k failoverResult) float64 { return float64(k.FailedLater) }))
 	}
 }
 
-func (r *report) medianOverRounds(name string, metric func(m roundResult) float64) float64 {
-	var samples []float64
-	for _, m := range r.Measured {
-		if m.System == name {
-			samples = append(samples, metric(m))
-		}
-	}
-	return median(samples)
-}
-
-func (l loadResult) conflictsPerSuccess() float64 {
-	if l.PerSecond == 0 {
-		return 0
-	}
-	return float64(l.Lost) / float64(l.Won)
-}
-
-func (x ratio) targetStatus() string {
+func describeTarget(target, ratio float64) string {
 	switch {
-	case x.Target == 0:
-		return "–"
-	case x.Median >= x.Target:
-		return fmt.Sprintf("≥ %g: met", x.Target)
-	default:
-		return fmt.Sprintf("≥ %g: MISSED", x.Target)
+	case target == 0:
+		return ""
+	case ratio >= target:
+		return fmt.Sprintf("≥ %g: met", target)
 	}
+	return fmt.Sprintf("≥ %g: MISSED", target)
 }

@@ -1,19 +1,20 @@
 package main
 
 import (
-	"math"
 	"slices"
+
+	"unkai/bench/internal/harness"
+	"unkai/internal/base/sample"
 )
 
 // report holds all results of one run.
 type report struct {
-	Command               string
-	Disk                  string
-	LoadBefore, LoadAfter string
-	Systems               []systemInfo
-	Missing               []missingSystem
-	Measured              []roundResult
-	Ratios                []ratio
+	harness.Conditions
+	LoadAfter string
+	Systems   []systemInfo
+	Missing   []missingSystem
+	Measured  []roundResult
+	Ratios    []ratio
 }
 
 type systemInfo struct{ Name, Version, Writes, Reads string }
@@ -35,47 +36,36 @@ var targets = map[[2]string]float64{
 	{"reads", "valkey"}: 0.7, {"writes", "valkey"}: 0.7,
 }
 
-var phases = []struct {
-	name   string
-	result func(m roundResult) loadResult
-}{
-	{"reads", func(m roundResult) loadResult { return m.Reads }},
-	{"writes", func(m roundResult) loadResult { return m.Writes }},
-	{"cas", func(m roundResult) loadResult { return m.Cas }},
-	{"cas apart", func(m roundResult) loadResult { return m.Apart }},
+func perSecond(l loadResult) float64 { return l.PerSecond }
+
+func serverCPU(l loadResult) float64 { return l.ServerCPU }
+
+func (r *report) roundsOf(name string) []roundResult {
+	return slices.DeleteFunc(slices.Clone(r.Measured), func(m roundResult) bool { return m.System != name })
+}
+
+// collect returns one metric of a system in each round of a phase.
+func (r *report) collect(name string, ph phase, metric func(loadResult) float64) sample.Values {
+	return sample.Collect(r.roundsOf(name), func(m roundResult) float64 { return metric(*ph.result(&m)) })
 }
 
 func (r *report) computeRatios() {
 	for _, ph := range phases {
 		for _, s := range r.Systems {
-			var ratios, cpu []float64
-			for _, unkaiRound := range r.Measured {
-				for _, peerRound := range r.Measured {
-					if unkaiRound.System == "unkai" && s.Name != "unkai" && peerRound.System == s.Name && unkaiRound.Round == peerRound.Round {
-						unkaiLoad, peerLoad := ph.result(unkaiRound), ph.result(peerRound)
-						ratios, cpu = append(ratios, unkaiLoad.PerSecond/peerLoad.PerSecond), append(cpu, unkaiLoad.ServerCPU/peerLoad.ServerCPU)
-					}
-				}
+			if s.Name == "unkai" || len(r.roundsOf("unkai")) == 0 {
+				continue
 			}
-			if len(ratios) > 0 {
+			if rates := r.collect("unkai", ph, perSecond).Divide(r.collect(s.Name, ph, perSecond)); len(rates) > 0 {
 				r.Ratios = append(r.Ratios, ratio{
-					What: ph.name, Peer: s.Name, Median: median(ratios), Min: slices.Min(ratios), Max: slices.Max(ratios), CPU: median(cpu),
+					What:   ph.name,
+					Peer:   s.Name,
+					Median: rates.Median(),
+					Min:    slices.Min(rates),
+					Max:    slices.Max(rates),
+					CPU:    r.collect("unkai", ph, serverCPU).Divide(r.collect(s.Name, ph, serverCPU)).Median(),
 					Target: targets[[2]string{ph.name, s.Name}],
 				})
 			}
 		}
 	}
-}
-
-// median sorts samples in place.
-func median(samples []float64) float64 {
-	if len(samples) == 0 {
-		return math.NaN()
-	}
-	slices.Sort(samples)
-	half := len(samples) / 2
-	if len(samples)%2 == 1 {
-		return samples[half]
-	}
-	return (samples[half-1] + samples[half]) / 2
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/backup"
+	"unkai/internal/base/child"
 )
 
 // BenchmarkBackup backs up three disk nodes, changes 1% of the keys and updates the backup. It
@@ -68,7 +69,7 @@ func (p *preloadedCluster) updateBackup(b *testing.B, dir string) (took, cpu tim
 		}
 		return resp.Body, nil
 	}
-	start, before := time.Now(), cpuTime()
+	start, before := time.Now(), child.SelfCPUTime()
 	to, err := backup.Open(dir, true)
 	if err != nil {
 		b.Fatal(err)
@@ -77,5 +78,5 @@ func (p *preloadedCluster) updateBackup(b *testing.B, dir string) (took, cpu tim
 	if err := errors.Join(run.UpdateOnce(b.Context()), to.Close()); err != nil {
 		b.Fatal(err)
 	}
-	return time.Since(start), cpuTime() - before
+	return time.Since(start), child.SelfCPUTime() - before
 }

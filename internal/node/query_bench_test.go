@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/child"
 	"unkai/internal/node"
 )
 
@@ -46,7 +47,7 @@ func BenchmarkIndexedSets(b *testing.B) {
 				prefixes := []string{"a:", "b:"}
 				for i := 0; b.Loop(); i++ {
 					for _, which := range []int{i % 2, 1 - i%2} {
-						start, before := time.Now(), cpuTime()
+						start, before := time.Now(), child.SelfCPUTime()
 						for range 100 {
 							for _, c := range clients {
 								c.sendSets(b, prefixes[which])
@@ -56,7 +57,7 @@ func BenchmarkIndexedSets(b *testing.B) {
 							}
 						}
 						took[which] += time.Since(start)
-						used[which] += cpuTime() - before
+						used[which] += child.SelfCPUTime() - before
 					}
 				}
 				b.ReportMetric(float64(used[1].Microseconds())/float64(b.N*100*len(clients)*pipelineDepth), "cpu-µs-without")

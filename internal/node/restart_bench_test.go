@@ -2,11 +2,11 @@ package node_test
 
 import (
 	"fmt"
-	"syscall"
 	"testing"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/child"
 	"unkai/internal/node"
 )
 
@@ -30,14 +30,14 @@ func measureCatchUp(b *testing.B, records, missed int) {
 	p.stop(b, 2)
 	fillFast(b, p.nodes[0], missed, 100)
 	before := p.repairBytes()
-	start, used := time.Now(), cpuTime()
+	start, used := time.Now(), child.SelfCPUTime()
 	p.start(b, 2)
 	b.ReportMetric(time.Since(start).Seconds(), "serves-s")
 	p.awaitTreesBuilt(b)
 	b.ReportMetric(time.Since(start).Seconds(), "known-s")
 	p.awaitRootsEqual(b)
 	b.ReportMetric(time.Since(start).Seconds(), "equal-s")
-	b.ReportMetric((cpuTime() - used).Seconds(), "cpu-s")
+	b.ReportMetric((child.SelfCPUTime() - used).Seconds(), "cpu-s")
 	await(b, "no key is known to differ", time.Minute, func() bool { return p.unreconciled() == 0 })
 	b.ReportMetric(time.Since(start).Seconds(), "status-s")
 	b.ReportMetric(float64(p.repairBytes()-before)/1e6, "MB")
@@ -65,7 +65,7 @@ func BenchmarkRestart(b *testing.B) {
 
 func restartAll(b *testing.B, records int) {
 	p := preloadCluster(b, records, 100)
-	start, used := time.Now(), cpuTime()
+	start, used := time.Now(), child.SelfCPUTime()
 	p.startAll(b)
 	for n := range p.runningNodes() {
 		await(b, "the node serves keys", time.Minute, func() bool { return canReadKeys(n, records) })
@@ -73,7 +73,7 @@ func restartAll(b *testing.B, records int) {
 	b.ReportMetric(time.Since(start).Seconds(), "serves-s")
 	p.awaitTreesBuilt(b)
 	b.ReportMetric(time.Since(start).Seconds(), "known-s")
-	b.ReportMetric((cpuTime() - used).Seconds(), "cpu-s")
+	b.ReportMetric((child.SelfCPUTime() - used).Seconds(), "cpu-s")
 }
 
 // canReadKeys reports whether a node finds a sample of keys spread over the buckets.
@@ -91,13 +91,4 @@ func canReadKeys(n *node.Node, records int) bool {
 		}
 	}
 	return true
-}
-
-// cpuTime returns the CPU time that this process has used.
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

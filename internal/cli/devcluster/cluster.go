@@ -10,11 +10,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"unkai/internal/base/child"
 	"unkai/internal/clients/adminclient"
 )
 
@@ -56,19 +58,9 @@ type localCluster struct {
 type nodeProcess struct {
 	number             int // Starts at 1
 	listen, peer, http string
-	cmd                *exec.Cmd
+	process            *child.Process
 	logPath            string
-	done               chan struct{} // Closed when the process has exited
-	exitExpected       bool          // Set when the node is stopped on purpose
-}
-
-func (n *nodeProcess) hasExited() bool {
-	select {
-	case <-n.done:
-		return true
-	default:
-		return false
-	}
+	exitExpected       bool // Set when the node is stopped on purpose
 }
 
 var errInterrupted = errors.New("interrupted during startup")
@@ -100,8 +92,8 @@ func Run(cfg Config) (err error) {
 		case <-l.Signals:
 			return nil
 		case n := <-l.exited:
-			if n.hasExited() && !n.exitExpected { // The node may have been restarted since
-				l.Printf("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.logPath, readLogTail(n.logPath))
+			if n.process.HasExited() && !n.exitExpected { // The node may have been restarted since
+				l.Printf("node %d exited unexpectedly; last lines of %s:\n%s\n", n.number, n.logPath, child.ReadLogTail(n.logPath))
 			}
 		case line, ok := <-lines:
 			if !ok {
@@ -127,10 +119,10 @@ func (l *localCluster) startNodes(count int) error {
 			return err
 		}
 		n := &nodeProcess{number: i + 1, listen: listen, peer: peer, http: web, logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
-		l.nodes = append(l.nodes, n)
 		if err := l.startNode(n); err != nil {
 			return err
 		}
+		l.nodes = append(l.nodes, n)
 		if oldest := i + 1 - maxConcurrentStarts; oldest >= 0 {
 			if err := l.waitUntil(func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[oldest]) }); err != nil {
 				return err
@@ -185,25 +177,20 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 			args = append(args, "--join", other.peer)
 		}
 	}
-	out, err := os.OpenFile(n.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	cmd := exec.Command(program, args...)                 //nolint:gosec // The program is this binary
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must reach only this process
+	if l.Size > maxConcurrentStarts {                     // Many processes with many threads only compete for CPUs
+		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+	}
+	process, err := child.StartLogged(cmd, n.logPath)
 	if err != nil {
-		return fmt.Errorf("open the log file of node %d: %w", n.number, err)
-	}
-	n.cmd = exec.Command(program, args...) //nolint:gosec // The program is this binary
-	n.cmd.Stdout, n.cmd.Stderr = out, out
-	if l.Size > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
-		n.cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
-	}
-	tieToParent(n.cmd)
-	if err := errors.Join(n.cmd.Start(), out.Close()); err != nil {
 		return fmt.Errorf("start node %d: %w", n.number, err)
 	}
-	n.exitExpected, n.done = false, make(chan struct{})
-	go func(cmd *exec.Cmd, done chan struct{}) {
-		_ = cmd.Wait() // The node's log explains the exit
-		close(done)
+	n.process, n.exitExpected = process, false
+	go func() {
+		<-process.Exited
 		l.exited <- n
-	}(n.cmd, n.done)
+	}()
 	return nil
 }
 
@@ -230,7 +217,7 @@ func (l *localCluster) waitUntil(check func(context.Context) error) error {
 		case <-l.Signals:
 			return errInterrupted
 		case n := <-l.exited:
-			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.logPath, readLogTail(n.logPath))
+			return fmt.Errorf("node %d failed to start; last lines of %s:\n%s", n.number, n.logPath, child.ReadLogTail(n.logPath))
 		case <-time.After(max(100*time.Millisecond, 4*time.Since(start))): // Back off: a check may query all nodes
 		}
 		if time.Now().After(deadline) {
@@ -243,18 +230,8 @@ func (l *localCluster) waitUntil(check func(context.Context) error) error {
 // migrating. It skips nodes that passed an earlier call, because one request timeout is too short
 // to check many nodes.
 func (l *localCluster) checkReady(ctx context.Context) error {
-	n, _, err := adminclient.Client{Address: l.nodes[0].http}.Nodes(ctx)
-	if err != nil {
+	if err := (adminclient.Client{Address: l.nodes[0].http}).CheckSettled(ctx, len(l.nodes)); err != nil {
 		return err
-	}
-	attached := 0
-	for _, m := range n.Nodes {
-		if m.Alive && m.State == "attached" {
-			attached++
-		}
-	}
-	if attached < len(l.nodes) || n.Migrating > 0 {
-		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, len(l.nodes), n.Migrating)
 	}
 	for ; l.serving < len(l.nodes); l.serving++ {
 		if err := l.checkServing(ctx, l.nodes[l.serving]); err != nil {
@@ -273,45 +250,18 @@ func (l *localCluster) checkServing(ctx context.Context, n *nodeProcess) error {
 	return err
 }
 
-// readLogTail returns the last 1000 bytes of a file, or the text of the read error.
-func readLogTail(path string) string {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return err.Error()
-	}
-	return string(b[max(0, len(b)-1000):])
-}
-
 // stopNodes stops the nodes gracefully, one at a time, newest first. It kills a node that exceeds
 // StopTimeout. If the data is discarded, it kills all of them together instead.
 func (l *localCluster) stopNodes() error {
 	var errs []error
-	signals := []os.Signal{syscall.SIGCONT, syscall.SIGTERM}
 	if l.discardData {
-		signals = nil
 		for _, n := range l.nodes {
-			if n.cmd != nil && n.cmd.Process != nil {
-				n.exitExpected = true
-				_ = n.cmd.Process.Kill() // The process may have exited already
-			}
+			errs = append(errs, n.process.Signal(syscall.SIGKILL))
 		}
 	}
-	for i := len(l.nodes) - 1; i >= 0; i-- {
-		n := l.nodes[i]
-		if n.cmd == nil || n.cmd.Process == nil {
-			continue
-		}
-		n.exitExpected = true
-		for _, s := range signals {
-			if err := n.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
-				errs = append(errs, fmt.Errorf("stop node %d: %w", n.number, err))
-			}
-		}
-		select {
-		case <-n.done:
-		case <-time.After(l.StopTimeout):
-			errs = append(errs, fmt.Errorf("node %d did not stop and was killed", n.number), n.cmd.Process.Kill())
-			<-n.done
+	for _, n := range slices.Backward(l.nodes) {
+		if err := n.process.Stop(l.StopTimeout); err != nil {
+			errs = append(errs, fmt.Errorf("stop node %d: %w", n.number, err))
 		}
 	}
 	return errors.Join(errs...)

@@ -78,7 +78,7 @@ func (l *localCluster) printStatus() {
 
 // signalNode kills, pauses or heals a node. Healing resumes a paused node or restarts a dead one.
 func (l *localCluster) signalNode(action string, n *nodeProcess) error {
-	alive := !n.hasExited()
+	alive := !n.process.HasExited()
 	switch {
 	case action == "heal" && !alive:
 		if err := l.startNode(n); err != nil {
@@ -94,11 +94,11 @@ func (l *localCluster) signalNode(action string, n *nodeProcess) error {
 	}
 	s := map[string]syscall.Signal{"kill": syscall.SIGKILL, "pause": syscall.SIGSTOP, "heal": syscall.SIGCONT}[action]
 	n.exitExpected = action == "kill"
-	if err := n.cmd.Process.Signal(s); err != nil {
+	if err := n.process.Signal(s); err != nil {
 		return fmt.Errorf("%s node %d: %w", action, n.number, err)
 	}
 	if action == "kill" {
-		<-n.done // The next command must see the node as exited
+		<-n.process.Exited // The next command must see the node as exited
 	}
 	l.Printf("%s node %d: done\n", action, n.number)
 	return nil

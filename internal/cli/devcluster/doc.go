@@ -13,6 +13,5 @@
 // also kills the children if the parent dies.
 //
 // The goroutine that calls Run owns all state, so there are no locks. One goroutine reads the
-// input. One goroutine per child waits for it to exit, closes its done channel, and reports it on
-// the exited channel.
+// input. One goroutine per child waits for it to exit, and reports it on the exited channel.
 package devcluster

@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -20,6 +21,24 @@ func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
 // Nodes lists the nodes of the cluster.
 func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
 	return get[api.NodeList](ctx, c, "/v1/nodes")
+}
+
+// CheckSettled returns an error unless size nodes are attached and no bucket is migrating.
+func (c Client) CheckSettled(ctx context.Context, size int) error {
+	list, _, err := c.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	attached := 0
+	for _, n := range list.Nodes {
+		if n.Alive && n.State == "attached" {
+			attached++
+		}
+	}
+	if attached < size || list.Migrating > 0 {
+		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, size, list.Migrating)
+	}
+	return nil
 }
 
 // HotKeys returns the most requested keys.

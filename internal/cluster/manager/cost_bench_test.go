@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/child"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 )
@@ -126,7 +126,7 @@ func BenchmarkChange(b *testing.B) {
 			}
 			var deciding, propagating time.Duration
 			iterations := 0
-			startCPU := cpuTime()
+			startCPU := child.SelfCPUTime()
 			for b.Loop() {
 				iterations++
 				start := time.Now()
@@ -149,18 +149,10 @@ func BenchmarkChange(b *testing.B) {
 			n := float64(iterations)
 			b.ReportMetric(deciding.Seconds()*1000/n, "ms-decided")
 			b.ReportMetric(propagating.Seconds()*1000/n, "ms-known")
-			b.ReportMetric((cpuTime()-startCPU).Seconds()*1000/n, "ms-cpu")
+			b.ReportMetric((child.SelfCPUTime()-startCPU).Seconds()*1000/n, "ms-cpu")
 			b.ReportMetric(float64(sent[1].Load())/n, "sent-B")
 			b.ReportMetric(float64(saves[1].Load())/n, "written-B")
 			b.ReportMetric(float64(saves[0].Load())/n, "saves")
 		})
 	}
-}
-
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

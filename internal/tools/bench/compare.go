@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"unkai/internal/base/child"
 )
 
 // Comparison runs the same scenarios against several servers. The servers take turns in each round,
@@ -104,7 +106,13 @@ func (c *Comparison) measureServer(ctx context.Context, s Scenario, spec ServerS
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
-	profile := c.newProfiler(ctx, spec, srv, fmt.Sprintf("%s-%s-%d.pprof", s.Name, spec.Name, round))
+	profile := func() error {
+		if c.ProfileDir == "" || !spec.ServesProfiles {
+			return nil
+		}
+		name := fmt.Sprintf("%s-%s-%d.pprof", s.Name, spec.Name, round)
+		return SaveProfile(ctx, srv.HTTP, c.Workload.Duration, filepath.Join(c.ProfileDir, name))
+	}
 	report, cpuTime, err := loadServer(ctx, &l, srv, profile)
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
@@ -114,7 +122,7 @@ func (c *Comparison) measureServer(ctx context.Context, s Scenario, spec ServerS
 	}
 	if report.Failed() {
 		return nil, fmt.Errorf("%d operations, %d wrong values, %d errors: %v; server output: %s",
-			report.Operations, report.WrongValues, report.Errors, report.ErrorsByText, &srv.output)
+			report.Operations, report.WrongValues, report.Errors, report.ErrorsByText, child.ReadLogTail(srv.logPath()))
 	}
 	return &Measurement{
 		Round: round, Scenario: s.Name, Server: spec.Name, Version: srv.version,
@@ -143,35 +151,22 @@ func loadServer(ctx context.Context, l *Workload, srv *server, profile func() er
 		}
 		l.Duration = measured
 	}
-	before, err := srv.cpuTime()
+	before, err := srv.process.CPUTime()
 	if err != nil {
 		return nil, 0, err
 	}
 	profileErr := make(chan error, 1)
 	go func() { profileErr <- profile() }()
 	report, err := r.measure(ctx)
-	after, cpuErr := srv.cpuTime()
+	after, cpuErr := srv.process.CPUTime()
 	return report, after - before, errors.Join(err, cpuErr, <-profileErr)
 }
 
-// newProfiler returns a function that downloads a CPU profile of the measurement.
-func (c *Comparison) newProfiler(ctx context.Context, spec ServerSpec, srv *server, name string) func() error {
-	if c.ProfileDir == "" || !spec.ServesProfiles {
-		return func() error { return nil }
-	}
-	seconds := max(1, int(c.Workload.Duration/time.Second))
-	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", srv.HTTP, seconds)
-	return func() error {
-		ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+startTimeout)
-		defer cancel()
-		if err := downloadFile(ctx, url, filepath.Join(c.ProfileDir, name)); err != nil {
-			return fmt.Errorf("profile: %w", err)
-		}
-		return nil
-	}
-}
-
-func downloadFile(ctx context.Context, url, path string) (err error) {
+// SaveProfile profiles a node's CPU use for d, in whole seconds, and saves the profile at path.
+func SaveProfile(ctx context.Context, httpAddr string, d time.Duration, path string) error {
+	ctx, cancel := context.WithTimeout(ctx, d+startTimeout)
+	defer cancel()
+	url := fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", httpAddr, max(1, int(d/time.Second)))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err

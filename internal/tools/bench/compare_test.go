@@ -134,14 +134,3 @@ func TestFindScenarios(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
-
-func TestMedian(t *testing.T) {
-	for _, c := range []struct {
-		v    []float64
-		want float64
-	}{{[]float64{3}, 3}, {[]float64{4, 2}, 3}, {[]float64{9, 1, 2}, 2}, {[]float64{4, 1, 3, 100}, 3.5}} {
-		if got := median(c.v); got != c.want {
-			t.Errorf("median of %v is %v, want %v", c.v, got, c.want)
-		}
-	}
-}

@@ -1,11 +1,12 @@
 package bench
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
 	"text/tabwriter"
+
+	"unkai/internal/base/sample"
 )
 
 // ComparisonResult is the result of a Comparison. Scripts depend on its JSON keys.
@@ -44,19 +45,13 @@ func (r *ComparisonResult) computeRatios(c *Comparison) {
 	for _, s := range c.Scenarios {
 		for _, spec := range c.Candidates {
 			for _, metric := range comparedMetrics {
-				var samples []float64
-				for round := 1; round <= r.Rounds; round++ {
-					base := r.findMeasurement(round, s.Name, c.Baseline.Name)
-					candidate := r.findMeasurement(round, s.Name, spec.Name)
-					if b := metric.value(base); b > 0 {
-						samples = append(samples, metric.value(candidate)/b)
-					}
-				}
+				base := r.collectRounds(s.Name, c.Baseline.Name, metric.value)
+				samples := r.collectRounds(s.Name, spec.Name, metric.value).Divide(base)
 				if len(samples) == 0 {
 					continue // The metric is unavailable on this system
 				}
 				ratio := Ratio{Scenario: s.Name, Server: spec.Name, Metric: metric.name,
-					Median: median(samples), Min: slices.Min(samples), Max: slices.Max(samples)}
+					Median: samples.Median(), Min: slices.Min(samples), Max: slices.Max(samples)}
 				ratio.checkTarget(s.Targets[spec.Name])
 				r.Ratios = append(r.Ratios, ratio)
 			}
@@ -79,21 +74,14 @@ func (r *Ratio) checkTarget(t Target) {
 	r.TargetMet = &met
 }
 
-func (r *ComparisonResult) findMeasurement(round int, scenario, server string) *Measurement {
-	for i := range r.Measurements {
-		m := &r.Measurements[i]
-		if m.Round == round && m.Scenario == scenario && m.Server == server {
-			return m
+// collectRounds returns one metric of a server in each round of a scenario.
+func (r *ComparisonResult) collectRounds(scenario, server string, metric func(*Measurement) float64) (v sample.Values) {
+	for _, m := range r.Measurements {
+		if m.Scenario == scenario && m.Server == server {
+			v = append(v, metric(&m))
 		}
 	}
-	panic(fmt.Sprintf("bench: %s was not measured under %s in round %d", server, scenario, round))
-}
-
-func median(v []float64) float64 {
-	v = slices.Clone(v)
-	slices.SortFunc(v, cmp.Compare[float64])
-	n := len(v)
-	return (v[(n-1)/2] + v[n/2]) / 2
+	return v
 }
 
 // WriteText writes the result as human-readable tables.
@@ -125,11 +113,7 @@ func (r *ComparisonResult) medianMeasurements() (rows []Measurement) {
 			continue
 		}
 		medianOf := func(value func(*Measurement) float64) float64 {
-			var samples []float64
-			for round := 1; round <= r.Rounds; round++ {
-				samples = append(samples, value(r.findMeasurement(round, m.Scenario, m.Server)))
-			}
-			return median(samples)
+			return r.collectRounds(m.Scenario, m.Server, value).Median()
 		}
 		m.Throughput = medianOf(func(m *Measurement) float64 { return m.Throughput })
 		m.P50 = medianOf(func(m *Measurement) float64 { return m.P50 })

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"unkai/internal/base/child"
 )
 
 // maxConcurrentDials keeps the server's listen backlog from overflowing.
@@ -186,10 +188,10 @@ func (r *runner) measure(ctx context.Context) (*Report, error) {
 		}
 	}
 	stop := r.startProgress()
-	cpuTime := selfCPUTime()
+	cpuTime := child.SelfCPUTime()
 	sched := newSchedule(l, r.clock())
 	err := r.runPhase(ctx, sched)
-	cpuTime = selfCPUTime() - cpuTime
+	cpuTime = child.SelfCPUTime() - cpuTime
 	stop()
 	if err != nil {
 		return nil, err

@@ -8,25 +8,21 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
-	"sync"
 	"time"
+
+	"unkai/internal/base/child"
 )
 
-const (
-	startTimeout   = 30 * time.Second
-	maxOutputBytes = 4 << 10
-)
+const startTimeout = 30 * time.Second
 
 type server struct {
 	ServerConfig
 	version string      // From the version command
 	tls     *tls.Config // Client configuration; nil without TLS
-
-	name   string
-	cmd    *exec.Cmd
-	output tailBuffer
-	exited chan struct{} // closed when the process has ended
+	name    string
+	process *child.Process
 }
 
 // startServer starts a server in a new subdirectory of dir and waits until it responds. The process
@@ -41,28 +37,20 @@ func startServer(ctx context.Context, spec ServerSpec, dir string) (_ *server, e
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	cfg, err := newServerConfig(dir)
+	addrs, err := child.FreeAddrs(3)
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
-	var tlsConfig *tls.Config
+	s := &server{name: spec.Name, ServerConfig: ServerConfig{Listen: addrs[0], HTTP: addrs[1], Peer: addrs[2], Dir: dir}}
 	if spec.TLS {
-		if tlsConfig, err = cfg.generateCert(); err != nil {
+		if s.tls, err = s.generateCert(); err != nil {
 			return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 		}
 	}
-	args := spec.Command(cfg)
-	s := &server{ServerConfig: cfg, tls: tlsConfig, name: spec.Name, exited: make(chan struct{})}
-	s.cmd = exec.CommandContext(ctx, args[0], args[1:]...)
-	s.cmd.Stdout, s.cmd.Stderr = &s.output, &s.output
-	s.cmd.WaitDelay = time.Second
-	if err := s.cmd.Start(); err != nil {
+	args := spec.Command(s.ServerConfig)
+	if s.process, err = child.StartLogged(exec.CommandContext(ctx, args[0], args[1:]...), s.logPath()); err != nil {
 		return nil, fmt.Errorf("start %s: %w", spec.Name, err)
 	}
-	go func() {
-		_ = s.cmd.Wait() // ProcessState has the exit status
-		close(s.exited)
-	}()
 	if err := s.waitUntilReady(ctx); err != nil {
 		return nil, errors.Join(err, s.stop())
 	}
@@ -79,10 +67,10 @@ func (s *server) waitUntilReady(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-s.exited:
-			return s.exitError()
+		case <-s.process.Exited:
+			return s.checkRunning()
 		case <-ctx.Done():
-			return fmt.Errorf("start %s: no response: %w; its output: %s", s.name, err, &s.output)
+			return fmt.Errorf("start %s: no response: %w; its output: %s", s.name, err, child.ReadLogTail(s.logPath()))
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
@@ -118,55 +106,19 @@ func fetchVersion(ctx context.Context, addr string, tlsConfig *tls.Config) (stri
 	return version, nil
 }
 
+func (s *server) logPath() string { return filepath.Join(s.Dir, "log") }
+
 func (s *server) checkRunning() error {
-	select {
-	case <-s.exited:
-		return s.exitError()
-	default:
+	if !s.process.HasExited() {
 		return nil
 	}
+	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s", s.name, s.process.Cmd.ProcessState, child.ReadLogTail(s.logPath()))
 }
-
-func (s *server) exitError() error {
-	return fmt.Errorf("%s exited unexpectedly (%v); its output: %s", s.name, s.cmd.ProcessState, &s.output)
-}
-
-func (s *server) cpuTime() (time.Duration, error) { return processCPUTime(s.cmd.Process.Pid) }
 
 // stop kills the process and removes its data directory.
 func (s *server) stop() error {
-	err := s.cmd.Process.Kill()
-	if errors.Is(err, os.ErrProcessDone) {
-		err = nil
-	}
-	<-s.exited
-	if err = errors.Join(err, os.RemoveAll(s.Dir)); err != nil {
+	if err := errors.Join(s.process.Kill(), os.RemoveAll(s.Dir)); err != nil {
 		return fmt.Errorf("stop %s: %w", s.name, err)
 	}
 	return nil
-}
-
-// tailBuffer keeps the last maxOutputBytes that were written to it.
-type tailBuffer struct {
-	mu  sync.Mutex
-	buf []byte
-}
-
-func (t *tailBuffer) Write(b []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.buf = append(t.buf, b...)
-	if excess := len(t.buf) - maxOutputBytes; excess > 0 {
-		t.buf = append(t.buf[:0], t.buf[excess:]...)
-	}
-	return len(b), nil
-}
-
-func (t *tailBuffer) String() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.buf) == 0 {
-		return "nothing"
-	}
-	return string(t.buf)
 }

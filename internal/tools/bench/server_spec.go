@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"time"
 )
 
@@ -48,7 +47,7 @@ func MemcachedSpec(name, path string) ServerSpec {
 	return ServerSpec{Name: name, Command: func(cfg ServerConfig) []string {
 		host, port, err := net.SplitHostPort(cfg.Listen)
 		if err != nil {
-			panic(err) // newServerConfig returns only valid addresses
+			panic(err) // child.FreeAddrs returns only valid addresses
 		}
 		args := []string{path, "-l", host, "-p", port, "-U", "0", "-t", "2", "-m", "4096", "-c", "4096"}
 		if os.Geteuid() == 0 {
@@ -72,30 +71,4 @@ func UnkaiSpec(path, store string) ServerSpec {
 		}
 		return args
 	}}
-}
-
-// newServerConfig picks free loopback ports for a server.
-func newServerConfig(dir string) (cfg ServerConfig, err error) {
-	for _, addr := range []*string{&cfg.Listen, &cfg.HTTP, &cfg.Peer} {
-		l, err := net.Listen("tcp", loopbackHost()+":0")
-		if err != nil {
-			return cfg, fmt.Errorf("find a free port: %w", err)
-		}
-		// Keep each listener open until the function returns, so that the ports differ.
-		defer func() { _ = l.Close() }()
-		*addr = l.Addr().String()
-	}
-	cfg.Dir = dir
-	return cfg, nil
-}
-
-// loopbackHost returns a loopback address derived from the process ID. Outgoing connections take
-// their ephemeral ports on 127.0.0.1, so a free port on this address stays free until the server
-// binds it. On systems other than Linux it returns 127.0.0.1, where the port may be taken first.
-func loopbackHost() string {
-	if runtime.GOOS != "linux" {
-		return "127.0.0.1"
-	}
-	pid := os.Getpid()
-	return fmt.Sprintf("127.%d.%d.%d", 129+pid>>16&63, pid>>8&255, pid&255)
 }

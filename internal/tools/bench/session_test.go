@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"bytes"
 	"testing"
 
 	"unkai/internal/test/testenv"
@@ -130,20 +129,5 @@ func BenchmarkClient(b *testing.B) {
 			b.ReportMetric(r.ClientCPUMicros, "cpu-us/op")
 			b.ReportMetric(r.Throughput, "op/s")
 		})
-	}
-}
-
-func TestTailKeepsTheEnd(t *testing.T) {
-	var buf tailBuffer
-	for range 100 {
-		if n, err := buf.Write(bytes.Repeat([]byte("x"), 100)); n != 100 || err != nil {
-			t.Fatal(n, err)
-		}
-	}
-	if _, err := buf.Write([]byte("the end")); err != nil {
-		t.Fatal(err)
-	}
-	if s := buf.String(); len(s) != maxOutputBytes || s[len(s)-7:] != "the end" {
-		t.Errorf("%d bytes, ending in %q", len(s), s[len(s)-7:])
 	}
 }

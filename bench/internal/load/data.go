@@ -1,15 +1,10 @@
-package main
+package load
 
 import (
-	"encoding/binary"
-	"encoding/hex"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 )
-
-const valueLen = 1000
-
-func keysFor(gigabytes float64) int { return int(gigabytes * 1e9 / valueLen) }
 
 // scatter is the finalizer of SplitMix64. It is a bijection, so distinct numbers give distinct keys.
 func scatter(i int) uint64 {
@@ -19,13 +14,9 @@ func scatter(i int) uint64 {
 	return x ^ x>>31
 }
 
-// appendKey appends the name of key i. Consecutive keys are far apart in byte order, which keeps an
+// keyName returns the name of key i. Consecutive keys are far apart in byte order, which keeps an
 // LSM tree from simply appending them.
-func appendKey(dst []byte, i int) []byte {
-	var id [8]byte
-	binary.BigEndian.PutUint64(id[:], scatter(i))
-	return hex.AppendEncode(append(dst, "key:"...), id[:])
-}
+func keyName(i int) string { return "key-" + strconv.FormatUint(scatter(i), 16) }
 
 // randomBytes is so much larger than a compression block that values in one block do not overlap.
 var randomBytes = sync.OnceValue(func() []byte {
@@ -35,7 +26,7 @@ var randomBytes = sync.OnceValue(func() []byte {
 })
 
 // valueOf returns the value of key i, so that every get can be verified.
-func valueOf(i int) []byte {
+func valueOf(i, size int) []byte {
 	b := randomBytes()
-	return b[scatter(i)%uint64(len(b)-valueLen):][:valueLen]
+	return b[scatter(i)%uint64(len(b)-size):][:size]
 }

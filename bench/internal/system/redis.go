@@ -1,0 +1,155 @@
+package system
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/redis/rueidis"
+
+	"unkai/bench/internal/load"
+)
+
+// Valkey is a primary with replicas, all with appendfsync always. Its clients use the primary, and
+// wait until one replica has received each write. Sentinels fail over after a second.
+var Valkey = &Kind{
+	Program:    "valkey-server",
+	Install:    "micromamba install -c conda-forge valkey-server",
+	start:      startValkey,
+	connect:    connectRedis,
+	findLeader: findPrimary,
+}
+
+// Kvrocks is one node that fsyncs each write.
+var Kvrocks = &Kind{
+	Program: "kvrocks",
+	Install: "micromamba install -c conda-forge kvrocks",
+	start:   startKvrocks,
+	connect: connectRedis,
+}
+
+func startKvrocks(_ context.Context, s *Server) error {
+	return s.startNodes(func(node int) (string, []string) {
+		ip, port, _ := strings.Cut(s.Addrs[node], ":")
+		return "", []string{
+			"--bind", ip, "--port", port, "--dir", s.NodeDir(node),
+			"--workers", "64", // A worker blocks on the disk, so the default of 8 is much slower
+			"--rocksdb.write_options.sync", "yes", "--rocksdb.block_cache_size", strconv.Itoa(cacheMiB),
+			"--rocksdb.wal_ttl_seconds", "0", "--rocksdb.wal_size_limit_mb", "0", // No archive of logs
+		}
+	})
+}
+
+func startValkey(ctx context.Context, s *Server) error {
+	ip, primaryPort, _ := strings.Cut(s.Addrs[0], ":")
+	err := s.startNodes(func(node int) (string, []string) {
+		args := []string{
+			"--bind", ip, "--port", s.Addrs[node][len(ip)+1:], "--replica-announce-ip", ip, "--save", "",
+			"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
+		}
+		if node > 0 {
+			args = append(args, "--replicaof", ip, primaryPort)
+		}
+		return "", args
+	})
+	if err == nil {
+		err = s.waitForNodes(ctx, "the replicas follow", func(ctx context.Context, _ int) error {
+			return checkInfo(ctx, s.Addrs[0], "state=online", s.Nodes-1)
+		})
+	}
+	if err != nil || !s.Failover {
+		return err
+	}
+	err = s.startNodes(func(node int) (string, []string) {
+		return fmt.Sprintf(`bind %[1]s
+port %[2]s
+sentinel announce-ip %[1]s
+sentinel monitor peers %[1]s %[3]s 2
+sentinel down-after-milliseconds peers 1000
+sentinel failover-timeout peers 5000
+`, ip, s.Admin[node][len(ip)+1:], primaryPort), []string{"config", "--sentinel"}
+	})
+	if err != nil {
+		return err
+	}
+	return s.waitForNodes(ctx, "the sentinels know all processes", func(ctx context.Context, node int) error {
+		return checkInfo(ctx, s.Admin[node], fmt.Sprintf("status=ok,address=%s,slaves=%d,sentinels=%d", s.Addrs[0], s.Nodes-1, s.Nodes), 1)
+	})
+}
+
+// checkInfo returns an error unless text occurs n times in the INFO of a server or sentinel.
+func checkInfo(ctx context.Context, addr, text string, n int) error {
+	c, err := rueidis.NewClient(redisOptions(addr))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	info, err := c.Do(ctx, c.B().Info().Build()).ToString()
+	if got := strings.Count(info, text); err == nil && got != n {
+		return fmt.Errorf("INFO contains %q %d times instead of %d", text, got, n)
+	}
+	return err
+}
+
+func findPrimary(ctx context.Context, s *Server) (node int, err error) {
+	for node, addr := range s.Addrs {
+		if err = checkInfo(ctx, addr, "role:master", 1); err == nil {
+			return node, nil
+		}
+	}
+	return 0, err
+}
+
+// redisOptions configures a client with one connection and no cache.
+func redisOptions(addrs ...string) rueidis.ClientOption {
+	return rueidis.ClientOption{InitAddress: addrs, ForceSingleClient: true, DisableCache: true, PipelineMultiplex: -1}
+}
+
+func connectRedis(_ context.Context, s *Server, _ int) (load.Client, error) {
+	options := redisOptions(s.Addrs[0])
+	if s.Failover {
+		options = redisOptions(s.Admin...)
+		options.Sentinel.MasterSet = "peers"
+	}
+	options.ConnWriteTimeout = s.timeout()
+	c, err := rueidis.NewClient(options)
+	if err != nil {
+		return nil, err
+	}
+	s.closers = append(s.closers, c.Close)
+	return func(ctx context.Context, r load.Request, key string, value []byte) (got []byte, err error) {
+		ctx, cancel := context.WithTimeout(ctx, s.timeout())
+		defer cancel()
+		switch text := rueidis.BinaryString(value); {
+		case r.Op == load.Get:
+			got, err = c.Do(ctx, c.B().Get().Key(key).Build()).AsBytes()
+		case r.Op == load.Set:
+			_, err = writeRedis(ctx, s, c, c.B().Set().Key(key).Value(text).Build())
+		case r.Op == load.CompareAndSwap: // The connection has no other user, so WATCH is safe
+			read := c.DoMulti(ctx, c.B().Watch().Key(key).Build(), c.B().Get().Key(key).Build())
+			if err = cmp.Or(read[0].Error(), read[1].Error()); err != nil {
+				break
+			}
+			_, err = writeRedis(ctx, s, c, c.B().Multi().Build(), c.B().Set().Key(key).Value(text).Build(), c.B().Exec().Build())
+			if rueidis.IsRedisNil(err) {
+				err = load.ErrConflict
+			}
+		}
+		return got, translateError(err, rueidis.Nil, load.ErrConflict)
+	}, nil
+}
+
+// writeRedis pipelines commands, followed by WAIT if there are replicas. It returns the response to
+// the last command.
+func writeRedis(ctx context.Context, s *Server, c rueidis.Client, commands ...rueidis.Completed) (rueidis.RedisMessage, error) {
+	last := len(commands) - 1
+	if s.Nodes == 1 {
+		return c.DoMulti(ctx, commands...)[last].ToMessage()
+	}
+	// The library would send a command that it knows to be blocking on another connection.
+	responses := c.DoMulti(ctx, append(commands, c.B().Arbitrary("WAIT", "1", "0").Build())...)
+	response, err := responses[last].ToMessage()
+	return response, cmp.Or(responses[last+1].Error(), err)
+}

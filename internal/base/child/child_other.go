@@ -1,0 +1,13 @@
+//go:build !linux
+
+package child
+
+import (
+	"os/exec"
+	"time"
+)
+
+func killOnParentExit(*exec.Cmd) {}
+
+// CPUTime returns 0 on this system.
+func (*Process) CPUTime() (time.Duration, error) { return 0, nil }
