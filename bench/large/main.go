@@ -78,7 +78,10 @@ func (s *settings) Measure(ctx context.Context, env *harness.Env) (harness.Repor
 		return nil, err
 	}
 	result, err := s.measure(ctx, env)
-	return report{env.Conditions, result}, err
+	if err != nil {
+		return nil, err
+	}
+	return report{env.Conditions, result}, nil
 }
 
 func toGB(bytes int64) float64 { return float64(bytes) / 1e9 }

@@ -28,6 +28,7 @@ import (
 type Benchmark interface {
 	// ParseFlags adds the program's flags to f, parses args and checks the values.
 	ParseFlags(f *flag.FlagSet, args []string) error
+	// Measure runs the benchmark. It may return a partial report with an error.
 	Measure(context.Context, *Env) (Report, error)
 }
 
@@ -87,17 +88,17 @@ func Run(ctx context.Context, name string, b Benchmark, args []string, out io.Wr
 	}
 	defer func() { err = errors.Join(err, e.StopServers(), e.remove(e.Dir)) }()
 	report, err := b.Measure(ctx, e)
-	if err != nil {
+	if report == nil {
 		return err
 	}
 	if *asJSON {
-		return json.NewEncoder(out).Encode(report)
+		return errors.Join(err, json.NewEncoder(out).Encode(report))
 	}
 	var m Markdown
 	m.Text("`%s`\n\nData on %s. Load average before the run: %s.", e.Command, e.Disk, e.LoadBefore)
 	report.Print(&m)
-	_, err = io.WriteString(out, m.String())
-	return err
+	_, writeErr := io.WriteString(out, m.String())
+	return errors.Join(err, writeErr)
 }
 
 // Locate sets c.Path to an absolute path. If it is empty, Locate finds or builds the program.

@@ -2,9 +2,11 @@ package harness
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
+	"unkai/bench/internal/system"
 	"unkai/internal/base/sample"
 )
 
@@ -28,6 +30,39 @@ func FormatRatio(v, base sample.Values) string {
 	if base.Median() == 0 {
 		return "–"
 	}
+	if len(v) == 1 {
+		return fmt.Sprintf("%.2f", v[0]/base[0])
+	}
 	ratios := v.Divide(base)
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", v.Median()/base.Median(), slices.Min(ratios), slices.Max(ratios))
+}
+
+// FormatNumber rounds a non-negative x to three significant digits, and separates thousands.
+func FormatNumber(x float64) string {
+	if x < 99.95 {
+		return fmt.Sprintf("%#.3g", x)
+	}
+	unit := math.Pow10(max(0, int(math.Log10(x))-2))
+	text := fmt.Sprintf("%.0f", math.Round(x/unit)*unit)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// MedianColumns is the header of the cells that FormatMedians returns.
+const MedianColumns = "Requests/s | p50 (ms) | p99 (ms) | CPU (µs)"
+
+// FormatMedians returns the median throughput, latencies and CPU time of a server as table cells.
+func (r Results) FormatMedians(server string) string {
+	var cells []string
+	for _, metric := range []func(system.Result) float64{
+		system.Result.PerSecond,
+		func(r system.Result) float64 { return r.P50.Seconds() * 1000 },
+		func(r system.Result) float64 { return r.P99.Seconds() * 1000 },
+		system.Result.CPUMicros,
+	} {
+		cells = append(cells, FormatNumber(sample.Collect(r[server], metric).Median()))
+	}
+	return strings.Join(cells, " | ")
 }

@@ -19,11 +19,15 @@ import (
 // Op is the operation of a Request.
 type Op int
 
-// The operations. CompareAndSwap reads a key and replaces that version.
+// The operations.
 const (
 	Get Op = iota
 	Set
-	CompareAndSwap
+	Delete
+	Touch
+	CompareAndSwap // Reads a key and replaces that version
+	GetAndTouch    // One round trip
+	GetThenTouch   // Two round trips, which Send passes to the Client separately
 )
 
 // Request is one operation on a numbered key.
@@ -32,6 +36,18 @@ type Request struct {
 	Key  int
 	Size int // Length of the key's value
 	TTL  int // Seconds; 0 means none
+}
+
+// WithKey returns r for another key.
+func (r Request) WithKey(key int) Request {
+	r.Key = key
+	return r
+}
+
+// WithOp returns r with another operation.
+func (r Request) WithOp(op Op) Request {
+	r.Op = op
+	return r
 }
 
 // Client sends one request at a time. It returns the value that a read has found.
@@ -45,13 +61,19 @@ var (
 
 // Send sends r and verifies the response. It builds the value of a write in buf.
 func (c Client) Send(ctx context.Context, r Request, buf *[]byte) error {
+	if r.Op == GetThenTouch {
+		if err := c.Send(ctx, r.WithOp(Get), buf); err != nil {
+			return err
+		}
+		r.Op = Touch
+	}
 	const stampLen = 8 // A random prefix makes each write differ from the stored value
 	want := valueOf(r.Key, r.Size)
 	if r.Op == Set || r.Op == CompareAndSwap {
 		*buf = append(binary.BigEndian.AppendUint64((*buf)[:0], rand.Uint64()), want[stampLen:]...)
 	}
 	got, err := c(ctx, r, keyName(r.Key), *buf)
-	isRead := r.Op == Get
+	isRead := r.Op == Get || r.Op == GetAndTouch
 	if err == nil && isRead && (len(got) != len(want) || !bytes.Equal(got[stampLen:], want[stampLen:])) {
 		return fmt.Errorf("the value of %s is wrong", keyName(r.Key))
 	}
@@ -64,7 +86,7 @@ type Workload func(client int, send func(Request) bool)
 // Random sends r for keys that it chooses uniformly from the n keys that start at r.Key.
 func Random(r Request, n int) Workload {
 	return func(_ int, send func(Request) bool) {
-		for send(Request{Op: r.Op, Key: r.Key + rand.IntN(n), Size: r.Size, TTL: r.TTL}) {
+		for send(r.WithKey(r.Key + rand.IntN(n))) {
 		}
 	}
 }

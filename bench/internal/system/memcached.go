@@ -11,6 +11,9 @@ import (
 	"unkai/bench/internal/load"
 )
 
+// Memcached keeps up to 4 GiB in memory, and persists nothing.
+var Memcached = newMemcached("-m", "4096")
+
 // Extstore returns memcached with a file for the given gigabytes of values.
 func Extstore(keys int, gigabytes float64) *Kind {
 	const bytesPerKey = 128 // Every key stays in memory, in addition to the cache of values
@@ -43,11 +46,19 @@ func connectMemcached(_ context.Context, s *Server, node int) (load.Client, erro
 			item, err = c.Get(key)
 		case load.Set:
 			err = c.Set(item)
+		case load.Delete:
+			err = c.Delete(key)
+		case load.Touch:
+			err = c.Touch(key, item.Expiration)
+		case load.GetAndTouch:
+			item, err = c.GetAndTouch(key, item.Expiration)
 		case load.CompareAndSwap:
 			if item, err = c.Get(key); err == nil {
 				item.Value = value
 				err = c.CompareAndSwap(item)
 			}
+		default:
+			err = errors.ErrUnsupported
 		}
 		if err != nil {
 			return nil, translateError(err, memcache.ErrCacheMiss, memcache.ErrCASConflict)

@@ -3,6 +3,7 @@ package system
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -119,26 +120,50 @@ func connectRedis(_ context.Context, s *Server, _ int) (load.Client, error) {
 		return nil, err
 	}
 	s.closers = append(s.closers, c.Close)
-	return func(ctx context.Context, r load.Request, key string, value []byte) (got []byte, err error) {
+	return func(ctx context.Context, r load.Request, key string, value []byte) ([]byte, error) {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout())
 		defer cancel()
-		switch text := rueidis.BinaryString(value); {
-		case r.Op == load.Get:
-			got, err = c.Do(ctx, c.B().Get().Key(key).Build()).AsBytes()
-		case r.Op == load.Set:
-			_, err = writeRedis(ctx, s, c, c.B().Set().Key(key).Value(text).Build())
-		case r.Op == load.CompareAndSwap: // The connection has no other user, so WATCH is safe
-			read := c.DoMulti(ctx, c.B().Watch().Key(key).Build(), c.B().Get().Key(key).Build())
-			if err = cmp.Or(read[0].Error(), read[1].Error()); err != nil {
-				break
-			}
-			_, err = writeRedis(ctx, s, c, c.B().Multi().Build(), c.B().Set().Key(key).Value(text).Build(), c.B().Exec().Build())
-			if rueidis.IsRedisNil(err) {
-				err = load.ErrConflict
+		response, err := sendRedis(ctx, s, c, r, key, rueidis.BinaryString(value))
+		if err == nil && response.IsString() {
+			return response.AsBytes()
+		}
+		if err == nil && response.IsInt64() {
+			if changed, _ := response.AsInt64(); changed == 0 {
+				err = load.ErrMiss
 			}
 		}
-		return got, translateError(err, rueidis.Nil, load.ErrConflict)
+		return nil, translateError(err, rueidis.Nil, load.ErrConflict)
 	}, nil
+}
+
+func sendRedis(ctx context.Context, s *Server, c rueidis.Client, r load.Request, key, value string) (response rueidis.RedisMessage, err error) {
+	switch b, ttl := c.B(), int64(r.TTL); r.Op {
+	case load.Get:
+		return c.Do(ctx, b.Get().Key(key).Build()).ToMessage()
+	case load.Set:
+		if ttl > 0 {
+			return writeRedis(ctx, s, c, b.Set().Key(key).Value(value).ExSeconds(ttl).Build())
+		}
+		return writeRedis(ctx, s, c, b.Set().Key(key).Value(value).Build())
+	case load.Delete:
+		return writeRedis(ctx, s, c, b.Del().Key(key).Build())
+	case load.Touch:
+		return writeRedis(ctx, s, c, b.Expire().Key(key).Seconds(ttl).Build())
+	case load.GetAndTouch:
+		return writeRedis(ctx, s, c, b.Getex().Key(key).ExSeconds(ttl).Build())
+	case load.CompareAndSwap: // The connection has no other user, so WATCH is safe
+		read := c.DoMulti(ctx, b.Watch().Key(key).Build(), b.Get().Key(key).Build())
+		if err := cmp.Or(read[0].Error(), read[1].Error()); err != nil {
+			return response, err
+		}
+		response, err = writeRedis(ctx, s, c, b.Multi().Build(), b.Set().Key(key).Value(value).Build(), b.Exec().Build())
+		if rueidis.IsRedisNil(err) {
+			err = load.ErrConflict
+		}
+		return response, err
+	default:
+		return response, errors.ErrUnsupported
+	}
 }
 
 // writeRedis pipelines commands, followed by WAIT if there are replicas. It returns the response to

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -36,8 +37,9 @@ type Kind struct {
 type Config struct {
 	Name  string
 	Kind  *Kind
-	Path  string // Path of the executable
-	Nodes int    // Number of data nodes; the default is 1
+	Path  string  // Path of the executable
+	Nodes int     // Number of data nodes; the default is 1
+	Cores float64 // CPU quota of each node after LimitCPU
 	// Failover selects short timeouts, and gives Valkey sentinels. Otherwise a stalled disk shows up
 	// as latency instead of errors.
 	Failover bool
@@ -65,12 +67,16 @@ type Server struct {
 	peers   []string      // Address of each node for the other nodes
 	clients []load.Client // Client i uses node i % Nodes
 	closers []func()
+	cgroups []string
+
+	goClient     load.Client
+	usesGoClient bool
 }
 
 // Start starts the processes and waits until each node serves a get. The caller must call Kill,
 // even after an error. It may then call Start again.
 func (s *Server) Start(ctx context.Context) error {
-	s.Nodes, s.Procs = max(s.Nodes, 1), nil
+	s.Nodes = max(s.Nodes, 1)
 	addrs, err := child.FreeAddrs(3 * s.Nodes)
 	if err != nil {
 		return err
@@ -98,15 +104,21 @@ func (s *Server) Kill() (err error) {
 	for _, closeClient := range slices.Backward(s.closers) {
 		closeClient()
 	}
-	s.clients, s.closers = nil, nil
 	for _, p := range s.Procs {
 		err = errors.Join(err, p.Kill())
 	}
+	for _, dir := range s.cgroups {
+		err = errors.Join(err, os.Remove(dir))
+	}
+	*s = Server{Config: s.Config, Dir: s.Dir, Addrs: s.Addrs, Admin: s.Admin, peers: s.peers}
 	return err
 }
 
 // Connect returns n clients, of which client i uses node i % Nodes. Later calls reuse them.
 func (s *Server) Connect(ctx context.Context, n int) ([]load.Client, error) {
+	if s.usesGoClient {
+		return slices.Repeat([]load.Client{s.goClient}, n), nil
+	}
 	for i := len(s.clients); i < n; i++ {
 		if i >= s.Nodes && s.Kind.sharesConns && !s.OwnConns {
 			s.clients = append(s.clients, s.clients[i%s.Nodes])
@@ -157,6 +169,9 @@ func (s *Server) startNodes(describe func(node int) (config string, args []strin
 		config, args := describe(node)
 		cmd := exec.Command(s.Path, args...)
 		cmd.Dir = s.NodeDir(len(s.Procs))
+		if s.Cores > 0 { // Go would choose this value if the quota applied from the start
+			cmd.Env = append(os.Environ(), fmt.Sprint("GOMAXPROCS=", max(2, math.Ceil(s.Cores))))
+		}
 		err := os.MkdirAll(cmd.Dir, 0o700)
 		if err == nil && config != "" {
 			err = os.WriteFile(filepath.Join(cmd.Dir, "config"), []byte(config), 0o600)

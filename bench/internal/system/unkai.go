@@ -2,10 +2,14 @@ package system
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
+	"unkai/bench/internal/load"
+	"unkai/client"
 	"unkai/internal/clients/adminclient"
 )
 
@@ -44,4 +48,29 @@ func startUnkai(ctx context.Context, s *Server) error {
 func (s *Server) CountItems(ctx context.Context, node int) (int, error) {
 	status, _, err := adminclient.Client{Address: s.Admin[node]}.Status(ctx)
 	return int(status.Store.Items), err
+}
+
+// UseGoClient replaces gomemcache with Unkai's own client, or the reverse. All goroutines share one
+// Go client, which sends each request to a replica of its key.
+func (s *Server) UseGoClient(ctx context.Context, use bool) error {
+	if s.usesGoClient = use; !use || s.goClient != nil {
+		return nil
+	}
+	c, err := client.Dial(ctx, s.Addrs, client.Options{Timeout: s.timeout()})
+	if err != nil {
+		return err
+	}
+	s.closers = append(s.closers, func() { _ = c.Close() })
+	s.goClient = func(ctx context.Context, r load.Request, key string, value []byte) ([]byte, error) {
+		switch r.Op {
+		case load.Get:
+			item, err := c.Get(ctx, key)
+			return item.Value, err
+		case load.Set:
+			return nil, c.Set(ctx, client.Item{Key: key, Value: value, TTL: time.Duration(r.TTL) * time.Second})
+		default:
+			return nil, errors.ErrUnsupported
+		}
+	}
+	return nil
 }

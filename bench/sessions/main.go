@@ -1,0 +1,158 @@
+// Sessions measures the load of a web application that reads a session and extends its TTL on each
+// request. It compares one Unkai node with memcached and Kvrocks, and three nodes with Valkey. It
+// runs only on Linux.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"slices"
+	"strings"
+
+	"unkai/bench/internal/harness"
+	"unkai/bench/internal/load"
+	"unkai/bench/internal/system"
+)
+
+func main() { harness.Main("sessions", new(benchmark)) }
+
+var allSystems = []system.Config{
+	{Name: "unkai", Kind: system.Unkai},
+	{Name: "memcached", Kind: system.Memcached},
+	{Name: "kvrocks", Kind: system.Kvrocks},
+	{Name: "unkai3", Kind: system.Unkai, Nodes: 3},
+	{Name: "valkey", Kind: system.Valkey, Nodes: 3},
+}
+
+// descriptions holds each system's label, and the Unkai setup with the same number of nodes.
+var descriptions = map[string]struct{ label, counterpart string }{
+	"unkai":     {"Unkai, 1 node", ""},
+	"memcached": {"memcached, not durable", "unkai"},
+	"kvrocks":   {"Kvrocks, 1 node", "unkai"},
+	"unkai3":    {"Unkai, 3 nodes", ""},
+	"valkey":    {"Valkey, 3 nodes", "unkai3"},
+}
+
+// benchmark holds the flags, and later the results.
+type benchmark struct {
+	harness.Conditions
+	harness.Schedule
+	Sessions  int
+	Gigabytes float64
+	Versions  []string
+	Loads     []loadResults
+
+	systems []system.Config
+	chart   string
+}
+
+type loadResults struct {
+	Name    string
+	Systems []string
+	Results harness.Results
+}
+
+func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
+	only := f.String("only", "unkai,memcached,kvrocks,unkai3,valkey", "comma-separated systems to measure")
+	f.IntVar(&b.Sessions, "sessions", 20_000, "number of sessions in memory; 0 skips this part")
+	f.Float64Var(&b.Gigabytes, "gb", 3, "gigabytes of sessions beyond memory; 0 skips this part")
+	f.IntVar(&b.Conns, "connections", 64, "number of concurrent clients")
+	f.StringVar(&b.chart, "chart", "", "write a chart to this SVG file")
+	if err := b.Schedule.ParseFlags(f, args); err != nil {
+		return err
+	}
+	if b.Conns < 1 || b.Sessions < 0 || b.Gigabytes < 0 || b.Sessions+b.sessionsOnDisk() == 0 {
+		return errors.New("expected at least 1 connection and 1 session")
+	}
+	b.systems, err = harness.Select(*only, allSystems)
+	return err
+}
+
+func (b *benchmark) sessionsOnDisk() int { return int(b.Gigabytes * 1e9 / meanSize) }
+
+func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
+	b.Conditions = env.Conditions
+	var diskStores []system.Config // memcached and Valkey keep all data in memory
+	copies := 0
+	for _, c := range b.systems {
+		if err := env.Locate(ctx, &c); err != nil {
+			return nil, err
+		}
+		if version := c.Version(ctx); !slices.Contains(b.Versions, version) {
+			b.Versions = append(b.Versions, version)
+		}
+		if c.Kind == system.Unkai || c.Kind == system.Kvrocks {
+			diskStores = append(diskStores, c)
+			copies += max(c.Nodes, 1)
+		}
+	}
+	if err := env.CheckSpace(b.Gigabytes * float64(copies)); err != nil {
+		return nil, err
+	}
+	if err := b.measureSessions(ctx, env, "In memory", b.systems, b.Sessions, nil); err != nil {
+		return nil, err
+	}
+	n := b.sessionsOnDisk()
+	if err := b.measureSessions(ctx, env, "Beyond memory", diskStores, n, newWorkload(n, load.Get)); err != nil {
+		return nil, err
+	}
+	return b, b.buildChart().Save(b.chart)
+}
+
+// measureSessions fills the systems with n sessions, and measures both ways to extend a TTL.
+func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where string, systems []system.Config, n int, cold load.Workload) error {
+	if n == 0 || len(systems) == 0 {
+		return nil
+	}
+	if _, err := env.Start(ctx, systems...); err != nil {
+		return err
+	}
+	if _, err := env.Fill(ctx, 0, n, setSession); err != nil {
+		return err
+	}
+	loads := []harness.Load{
+		{Name: where + ", gat", Workload: newWorkload(n, load.GetAndTouch), Cold: cold},
+		{Name: where + ", get and touch", Workload: newWorkload(n, load.GetThenTouch), Cold: cold},
+	}
+	results, err := env.Compare(ctx, b.Schedule, loads...)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, c := range systems {
+		names = append(names, c.Name)
+	}
+	for i, l := range loads {
+		b.Loads = append(b.Loads, loadResults{l.Name, names, results[i]})
+	}
+	return env.StopServers()
+}
+
+func (b *benchmark) buildChart() harness.Chart {
+	chart := harness.Chart{Title: "Session requests per second"}
+	for _, l := range b.Loads {
+		panel := harness.Panel{Title: l.Name}
+		for _, name := range l.Systems {
+			d := descriptions[name]
+			panel.Bars = append(panel.Bars, harness.Bar{Label: d.label, Rounds: l.Results.Rates(name), Highlight: d.counterpart == ""})
+		}
+		chart.Panels = append(chart.Panels, panel)
+	}
+	return chart
+}
+
+func (b *benchmark) Print(out *harness.Markdown) {
+	out.Text("Versions: %s.", strings.Join(b.Versions, "; "))
+	out.Text("Medians of %d rounds of %v. A get and its touch count as one request. Ratios compare equal numbers of nodes.", b.Rounds, b.Duration)
+	out.Table("Load | System | " + harness.MedianColumns + " | Unkai's throughput relative to it")
+	for _, l := range b.Loads {
+		for _, name := range l.Systems {
+			d, relative := descriptions[name], ""
+			if unkai := l.Results.Rates(d.counterpart); unkai != nil {
+				relative = harness.FormatRatio(unkai, l.Results.Rates(name))
+			}
+			out.Row("%s | %s | %s | %s", l.Name, d.label, l.Results.FormatMedians(name), relative)
+		}
+	}
+}

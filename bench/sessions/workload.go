@@ -1,0 +1,52 @@
+package main
+
+import (
+	"math"
+	"math/rand/v2"
+
+	"unkai/bench/internal/load"
+)
+
+const (
+	minSize = 200
+	maxSize = 16_000
+	// ttl outlasts every run, so a miss means that a session was lost.
+	ttl = 24 * 60 * 60
+)
+
+// meanSize is the mean size of a session, about 3,600 bytes.
+var meanSize = (maxSize - minSize) / math.Log(maxSize/minSize)
+
+// setSession returns the request that writes a session. The sizes are log-uniform: each doubling is
+// equally likely.
+func setSession(key int) load.Request {
+	const goldenRatio = 0x9e3779b97f4a7c15 // Spreads consecutive keys evenly
+	position := float64(uint64(key)*goldenRatio) / (1 << 64)
+	return load.Request{Op: load.Set, Key: key, Size: int(minSize * math.Pow(maxSize/minSize, position)), TTL: ttl}
+}
+
+// newWorkload returns the requests of a web application with n sessions. 90 % read a session with
+// the operation read, 9 % rewrite one, and 1 % are logins and logouts. A login creates a new key,
+// and the same client's next logout deletes it.
+func newWorkload(n int, read load.Op) load.Workload {
+	return func(_ int, send func(load.Request) bool) {
+		loggedIn := 0
+		for {
+			r := setSession(rand.IntN(n))
+			switch percent := rand.IntN(100); {
+			case percent < 90:
+				r.Op = read
+			case percent < 99: // A rewrite
+			case loggedIn == 0:
+				loggedIn = n + rand.IntN(math.MaxInt-n)
+				r = setSession(loggedIn)
+			default:
+				r = load.Request{Op: load.Delete, Key: loggedIn}
+				loggedIn = 0
+			}
+			if !send(r) {
+				return
+			}
+		}
+	}
+}
