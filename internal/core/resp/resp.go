@@ -1,4 +1,4 @@
-// Package resp defines the replies of the Redis protocol and encodes them as RESP2 or RESP3.
+// Package resp parses the requests of the Redis protocol, and encodes its replies as RESP2 or RESP3.
 package resp
 
 import "strconv"
@@ -51,6 +51,14 @@ func Error(text string) Value { return Value{Kind: KindError, Bytes: []byte(text
 
 // Int returns an integer.
 func Int(n int64) Value { return Value{Kind: KindInt, Int: n} }
+
+// Bool returns the integer 1 or 0.
+func Bool(b bool) Value {
+	if b {
+		return Int(1)
+	}
+	return Int(0)
+}
 
 // Bulk returns a bulk string that shares b. A nil slice is the empty string.
 func Bulk(b []byte) Value { return Value{Kind: KindBulk, Bytes: b} }

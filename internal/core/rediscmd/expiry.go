@@ -1,0 +1,136 @@
+package rediscmd
+
+import (
+	"fmt"
+	"math"
+
+	"unkai"
+	"unkai/internal/core/resp"
+)
+
+// timeUnit is the meaning of a time in a request or reply.
+type timeUnit struct {
+	milliseconds int64
+	isAbsolute   bool
+}
+
+var (
+	seconds          = timeUnit{milliseconds: 1000}
+	milliseconds     = timeUnit{milliseconds: 1}
+	unixSeconds      = timeUnit{milliseconds: 1000, isAbsolute: true}
+	unixMilliseconds = timeUnit{milliseconds: 1, isAbsolute: true}
+)
+
+// parseExpiry converts an argument of at least minimum to an expiration time, which is never 0.
+func (u timeUnit) parseExpiry(command string, arg []byte, minimum, now int64) (expiry int64, failure resp.Value) {
+	n, ok := ParseInt(arg)
+	if !ok {
+		return 0, NotInteger
+	}
+	if u.isAbsolute {
+		now = 0
+	}
+	if n < minimum || n < math.MinInt64/u.milliseconds || n > (math.MaxInt64-now)/u.milliseconds {
+		return 0, resp.Error("ERR invalid expire time in '" + command + "' command")
+	}
+	return max(now+n*u.milliseconds, 1), resp.Null
+}
+
+// expireConditions are the options of EXPIRE.
+type expireConditions struct{ nx, xx, gt, lt bool }
+
+func parseExpireConditions(args [][]byte) (c expireConditions, failure resp.Value) {
+	for _, arg := range args {
+		switch Keyword(arg) {
+		case "nx":
+			c.nx = true
+		case "xx":
+			c.xx = true
+		case "gt":
+			c.gt = true
+		case "lt":
+			c.lt = true
+		default:
+			return c, resp.Error(fmt.Sprintf("ERR Unsupported option %.128s", arg))
+		}
+	}
+	switch {
+	case c.nx && (c.xx || c.gt || c.lt):
+		return c, resp.Error("ERR NX and XX, GT or LT options at the same time are not compatible")
+	case c.gt && c.lt:
+		return c, resp.Error("ERR GT and LT options at the same time are not compatible")
+	}
+	return c, resp.Null
+}
+
+func (c expireConditions) allow(current, next int64) bool {
+	if current == 0 {
+		return !c.xx && !c.gt
+	}
+	return !c.nx && (!c.gt || next > current) && (!c.lt || next < current)
+}
+
+func newExpire(name string, unit timeUnit) *Command {
+	c := &Command{Name: name, Arity: -3, Writes: true, reply: replyCount}
+	c.Run = func(k *Key, args [][]byte) resp.Value {
+		conditions, failure := parseExpireConditions(args[3:])
+		if failure.IsError() {
+			return failure
+		}
+		expiry, failure := unit.parseExpiry(name, args[2], math.MinInt64, k.Now)
+		if failure.IsError() {
+			return failure
+		}
+		applies := k.Exists && conditions.allow(k.Expiry, expiry)
+		if applies {
+			k.setExpiry(expiry)
+		}
+		return resp.Bool(applies)
+	}
+	c.toOp = func(op *unkai.Op, args [][]byte, clock func() int64) bool {
+		now := clock()
+		expiry, failure := unit.parseExpiry(name, args[2], math.MinInt64, now)
+		if expiry <= now {
+			op.Kind = unkai.Delete
+		} else {
+			op.Kind, op.Expiry = unkai.Touch, expiry
+		}
+		return len(args) == 3 && !failure.IsError()
+	}
+	return c
+}
+
+func newTTL(name string, unit timeUnit) *Command {
+	c := &Command{Name: name, Arity: 2, ignoresValue: true}
+	c.Run = func(k *Key, _ [][]byte) resp.Value {
+		t := k.Expiry
+		switch {
+		case !k.Exists:
+			return resp.Int(-2)
+		case t == 0:
+			return resp.Int(-1)
+		case !unit.isAbsolute:
+			t = max(t-k.Now, 0)
+		}
+		// Round to the nearest unit without overflowing.
+		return resp.Int(t/unit.milliseconds + t%unit.milliseconds*2/unit.milliseconds)
+	}
+	return c
+}
+
+func runPersist(k *Key, _ [][]byte) resp.Value {
+	hadTTL := k.Expiry != 0
+	if hadTTL {
+		k.setExpiry(0)
+	}
+	return resp.Bool(hadTTL)
+}
+
+func persistToOp(op *unkai.Op, _ [][]byte, _ func() int64) bool {
+	op.Kind = unkai.Touch
+	return true
+}
+
+func replyPersisted(res *unkai.Result) resp.Value {
+	return resp.Bool(res.Status == unkai.OK && res.ExpiryBefore != 0)
+}

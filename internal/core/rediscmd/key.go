@@ -1,0 +1,102 @@
+package rediscmd
+
+import (
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+)
+
+// Key is the state on which commands run. Commands never modify the bytes of Value, so a copy of a
+// Key is a snapshot.
+type Key struct {
+	Now         int64 // Unix milliseconds
+	MaxValueLen int
+
+	Exists bool
+	Value  []byte
+	Flags  uint32
+	Expiry int64 // Unix milliseconds; 0 means never
+
+	// Changes counts the writes, including those that stored the same value again.
+	Changes int
+	// Replaced means that the loaded item was deleted or overwritten, and not just modified.
+	Replaced bool
+}
+
+// Load sets the key's item.
+func (k *Key) Load(it *unkai.Item) {
+	k.Exists, k.Value, k.Flags, k.Expiry = true, it.Value, it.Flags, it.Expiry
+}
+
+func (k *Key) isHash() bool { return k.Flags == rediskey.HashFlags }
+
+func (k *Key) remove() {
+	if k.Exists {
+		*k = Key{Now: k.Now, MaxValueLen: k.MaxValueLen, Changes: k.Changes + 1, Replaced: true}
+	}
+}
+
+// update changes the value, keeps the flags and the expiration time, and returns reply or an error.
+func (k *Key) update(value []byte, reply resp.Value) resp.Value {
+	if len(value) > k.MaxValueLen {
+		return TooLarge
+	}
+	k.Exists, k.Value = true, value
+	k.Changes++
+	return reply
+}
+
+// replace stores a string in place of any item, and returns reply or an error.
+func (k *Key) replace(value []byte, expiry int64, reply resp.Value) resp.Value {
+	if reply = k.update(value, reply); !reply.IsError() {
+		k.Flags, k.Replaced = 0, true
+		if expiry != k.Expiry {
+			k.setExpiry(expiry)
+		}
+	}
+	return reply
+}
+
+func (k *Key) setExpiry(expiry int64) {
+	if expiry != 0 && expiry <= k.Now {
+		k.remove()
+		return
+	}
+	k.Expiry = expiry
+	k.Changes++
+}
+
+func runDel(k *Key, _ [][]byte) resp.Value {
+	existed := k.Exists
+	k.remove()
+	return resp.Bool(existed)
+}
+
+func delToOp(op *unkai.Op, _ [][]byte, _ func() int64) bool {
+	op.Kind = unkai.Delete
+	return true
+}
+
+func replyCount(res *unkai.Result) resp.Value { return resp.Bool(res.Status == unkai.OK) }
+
+func runExists(k *Key, args [][]byte) resp.Value {
+	if !k.Exists {
+		return resp.Int(0)
+	}
+	return resp.Int(int64(len(args) - 1))
+}
+
+func runType(k *Key, _ [][]byte) resp.Value {
+	if !k.Exists {
+		return resp.Status("none")
+	}
+	return resp.Status(TypeName(k.Flags))
+}
+
+// TypeName returns the Redis type of an item with the given flags.
+func TypeName(flags uint32) string {
+	if flags == rediskey.HashFlags {
+		return "hash"
+	}
+	return "string"
+}

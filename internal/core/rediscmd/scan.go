@@ -1,0 +1,124 @@
+package rediscmd
+
+import (
+	"slices"
+	"strconv"
+
+	"unkai/internal/core/resp"
+)
+
+// Scan holds the arguments of SCAN or HSCAN.
+type Scan struct {
+	Cursor  uint64
+	Pattern Pattern
+	Count   int64  // 0 if not given
+	Type    string // Empty if not given
+}
+
+// ParseScan parses a cursor and the options after it.
+func ParseScan(args [][]byte) (scan Scan, failure resp.Value) {
+	cursor, err := strconv.ParseUint(string(args[0]), 10, 64)
+	if err != nil {
+		return scan, resp.Error("ERR invalid cursor")
+	}
+	scan = Scan{Cursor: cursor, Pattern: Pattern("*")}
+	for pair := range slices.Chunk(args[1:], 2) {
+		if len(pair) < 2 {
+			return scan, SyntaxError
+		}
+		switch Keyword(pair[0]) {
+		case "match":
+			scan.Pattern = pair[1]
+		case "type":
+			scan.Type = Keyword(pair[1])
+		case "count":
+			var ok bool
+			if scan.Count, ok = ParseInt(pair[1]); !ok {
+				return scan, NotInteger
+			}
+			if scan.Count < 1 {
+				return scan, SyntaxError
+			}
+		default:
+			return scan, SyntaxError
+		}
+	}
+	return scan, scan.Pattern.Check()
+}
+
+// Pattern is a glob with *, ?, [a-z], [^a-z] and backslash escapes.
+type Pattern []byte
+
+// maxPatternLen bounds the time of a match, which is at most the product of the two lengths.
+const maxPatternLen = 512
+
+// Check returns an error if the pattern is too long.
+func (p Pattern) Check() (failure resp.Value) {
+	if len(p) > maxPatternLen {
+		return resp.Error("ERR the pattern is longer than " + strconv.Itoa(maxPatternLen) + " bytes")
+	}
+	return resp.Null
+}
+
+// Prefix returns the bytes with which every match starts.
+func (p Pattern) Prefix() (prefix []byte) {
+	for i := 0; i < len(p) && p[i] != '*' && p[i] != '?' && p[i] != '['; i++ {
+		if p[i] == '\\' && i+1 < len(p) {
+			i++
+		}
+		prefix = append(prefix, p[i])
+	}
+	return prefix
+}
+
+// Matches reports whether the pattern matches all of text.
+func (p Pattern) Matches(text []byte) bool {
+	// After a mismatch, only the latest star needs to consume another byte.
+	var afterStar Pattern
+	var atStar []byte
+	for len(p) > 0 || len(text) > 0 {
+		if len(p) > 0 && p[0] == '*' {
+			p = p[1:]
+			afterStar, atStar = p, text
+			continue
+		}
+		if len(p) > 0 && len(text) > 0 {
+			if rest, ok := p.matchByte(text[0]); ok {
+				p, text = rest, text[1:]
+				continue
+			}
+		}
+		if len(atStar) == 0 {
+			return false
+		}
+		atStar = atStar[1:]
+		p, text = afterStar, atStar
+	}
+	return true
+}
+
+// matchByte matches c against the pattern's first element.
+func (p Pattern) matchByte(c byte) (rest Pattern, ok bool) {
+	switch {
+	case p[0] == '\\' && len(p) > 1:
+		return p[2:], p[1] == c
+	case p[0] != '[':
+		return p[1:], p[0] == '?' || p[0] == c
+	}
+	p = p[1:]
+	negated := len(p) > 0 && p[0] == '^'
+	if negated {
+		p = p[1:]
+	}
+	for len(p) > 0 && p[0] != ']' {
+		low, high, n := p[0], p[0], 1
+		switch {
+		case p[0] == '\\' && len(p) > 1:
+			low, high, n = p[1], p[1], 2
+		case len(p) > 2 && p[1] == '-':
+			low, high, n = min(p[0], p[2]), max(p[0], p[2]), 3
+		}
+		p, ok = p[n:], ok || low <= c && c <= high
+	}
+	return p[min(len(p), 1):], ok != negated
+}

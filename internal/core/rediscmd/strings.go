@@ -1,0 +1,119 @@
+package rediscmd
+
+import (
+	"bytes"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+)
+
+func runGet(k *Key, _ [][]byte) resp.Value {
+	switch {
+	case !k.Exists:
+		return resp.Null
+	case k.isHash():
+		return wrongType
+	}
+	return resp.Bulk(k.Value)
+}
+
+func replyValue(res *unkai.Result) resp.Value {
+	switch {
+	case res.Status != unkai.OK:
+		return resp.Null
+	case res.Item.Flags == rediskey.HashFlags:
+		return wrongType
+	}
+	return resp.Bulk(res.Item.Value)
+}
+
+func runMGet(k *Key, args [][]byte) resp.Value {
+	value := resp.Null
+	if !k.isHash() {
+		value = runGet(k, args)
+	}
+	return resp.Array(slices.Repeat([]resp.Value{value}, len(args)-1)...)
+}
+
+func runGetSet(k *Key, args [][]byte) resp.Value {
+	if k.isHash() {
+		return wrongType
+	}
+	return k.replace(args[2], 0, runGet(k, args))
+}
+
+func runGetDel(k *Key, args [][]byte) resp.Value {
+	value := runGet(k, args)
+	if !value.IsError() {
+		k.remove()
+	}
+	return value
+}
+
+func runDelIfEq(k *Key, args [][]byte) resp.Value {
+	switch {
+	case k.isHash():
+		return wrongType
+	case !bytes.Equal(k.Value, args[2]):
+		return resp.Int(0)
+	}
+	return runDel(k, args)
+}
+
+func runAppend(k *Key, args [][]byte) resp.Value {
+	if k.isHash() {
+		return wrongType
+	}
+	value := slices.Concat(k.Value, args[2])
+	return k.update(value, resp.Int(int64(len(value))))
+}
+
+func runStrLen(k *Key, _ [][]byte) resp.Value {
+	if k.isHash() {
+		return wrongType
+	}
+	return resp.Int(int64(len(k.Value)))
+}
+
+func runGetRange(k *Key, args [][]byte) resp.Value {
+	first, firstOK := ParseInt(args[2])
+	last, lastOK := ParseInt(args[3])
+	switch {
+	case !firstOK || !lastOK:
+		return NotInteger
+	case k.isHash():
+		return wrongType
+	case last < first && first < 0:
+		return resp.Bulk(nil)
+	}
+	length := int64(len(k.Value))
+	if first < 0 {
+		first = max(length+first, 0)
+	}
+	if last < 0 {
+		last = max(length+last, 0)
+	}
+	end := min(last, length-1) + 1
+	return resp.Bulk(k.Value[min(first, end):end])
+}
+
+func runSetRange(k *Key, args [][]byte) resp.Value {
+	offset, ok := ParseInt(args[2])
+	patch := args[3]
+	switch {
+	case !ok:
+		return NotInteger
+	case offset < 0:
+		return resp.Error("ERR offset is out of range")
+	case k.isHash(), len(patch) == 0:
+		return runStrLen(k, args)
+	case offset > int64(k.MaxValueLen-len(patch)):
+		return TooLarge
+	}
+	value := make([]byte, max(len(k.Value), int(offset)+len(patch)))
+	copy(value, k.Value)
+	copy(value[offset:], patch)
+	return k.update(value, resp.Int(int64(len(value))))
+}
