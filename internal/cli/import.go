@@ -27,15 +27,16 @@ The exit code is 1 unless every unexpired record was stored or already existed.`
 func newImportCommand(app *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import",
-		Short: "Import keys from memcached, kumofs or JSON Lines",
-		Long:  `Import keys from a running memcached, kumofs data files or JSON Lines.` + importHelpFooter,
+		Short: "Import keys from memcached, Redis, kumofs or JSON Lines",
+		Long:  `Import keys from a running memcached or Redis, kumofs data files or JSON Lines.` + importHelpFooter,
 		Example: `  unkai import memcached 10.0.0.9:11211
+  unkai import redis 10.0.0.9:6379
   unkai import kumofs --flags server1.tch server2.tch server3.tch
   unkai import json keys.jsonl`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newImportMemcachedCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
+	cmd.AddCommand(newImportMemcachedCommand(app), newImportRedisCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
 	return cmd
 }
 

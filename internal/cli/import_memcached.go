@@ -48,12 +48,7 @@ The --source-* flags apply to memcached. --login and --tls-* apply to Unkai.` + 
 		}
 		return &memcachedSource{m}, nil
 	})
-	f := cmd.Flags()
-	f.StringVar(&source.login, "source-login", "", "file with the NAME:PASSWORD for memcached (its -Y option)")
-	f.BoolVar(&source.useTLS, "source-tls", false, "connect to memcached with TLS; implied by --source-tls-*")
-	f.StringVar(&source.tls.CA, "source-tls-ca", "", "PEM file with memcached's CA; defaults to the system's CAs")
-	f.StringVar(&source.tls.Cert, "source-tls-cert", "", "PEM client certificate file for memcached")
-	f.StringVar(&source.tls.Key, "source-tls-key", "", "PEM private key file for --source-tls-cert")
+	source.bind(cmd, "memcached")
 	return cmd
 }
 
@@ -62,6 +57,15 @@ type sourceOptions struct {
 	login  string
 	useTLS bool
 	tls    certs.Files
+}
+
+func (o *sourceOptions) bind(cmd *cobra.Command, server string) {
+	f := cmd.Flags()
+	f.StringVar(&o.login, "source-login", "", "file with the NAME:PASSWORD for "+server)
+	f.BoolVar(&o.useTLS, "source-tls", false, "connect to "+server+" with TLS; implied by --source-tls-*")
+	f.StringVar(&o.tls.CA, "source-tls-ca", "", "PEM file with "+server+"'s CA; defaults to the system's CAs")
+	f.StringVar(&o.tls.Cert, "source-tls-cert", "", "PEM client certificate file for "+server)
+	f.StringVar(&o.tls.Key, "source-tls-key", "", "PEM private key file for --source-tls-cert")
 }
 
 func (o *sourceOptions) loadConfig() (cfg netclient.Config, err error) {

@@ -27,7 +27,7 @@ const (
 // importSummary is the summary of an import. Its JSON names are stable.
 type importSummary struct {
 	loader.Counts
-	Missing      int64   `json:"gone"`      // expired or deleted in memcached during the import
+	Missing      int64   `json:"gone"`      // expired or deleted in the source during the import
 	Deleted      int64   `json:"deleted"`   // in kumofs
 	Superseded   int64   `json:"older"`     // duplicate or outdated kumofs replicas
 	Mismatched   int64   `json:"unlike"`    // not kumofs records, or not matching the options
@@ -38,6 +38,11 @@ type importSummary struct {
 
 	Problems []backup.Problem  `json:"problems,omitempty"` // the bad files of a backup
 	Gaps     []backup.GapGroup `json:"gaps,omitempty"`     // what an incomplete backup lacks
+
+	Unselected      int64            `json:"other_databases,omitempty"` // Redis keys outside the URL's database
+	Skipped         map[string]int64 `json:"skipped,omitempty"`         // Redis keys that cannot be copied, by type
+	SkippedExamples []string         `json:"skipped_examples,omitempty"`
+	Caveats         []string         `json:"caveats,omitempty"` // Other reasons why a copy of Redis is incomplete
 }
 
 var errImportIncomplete = errors.New("some data was not imported")
@@ -58,6 +63,12 @@ func (summary *importSummary) checkComplete() error {
 		if c.n > 0 {
 			errs = append(errs, fmt.Errorf(c.cause, c.n))
 		}
+	}
+	for _, kind := range slices.Sorted(maps.Keys(summary.Skipped)) {
+		errs = append(errs, fmt.Errorf("skipped %s of type %s", render.Plural(int(summary.Skipped[kind]), "key"), render.Printable(kind)))
+	}
+	for _, caveat := range summary.Caveats {
+		errs = append(errs, errors.New(caveat))
 	}
 	if len(errs) == 0 && summary.Rejected+summary.InvalidLines == 0 {
 		return nil
@@ -96,8 +107,8 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	if err != nil {
 		return err
 	}
-	if m, ok := from.(*memcachedSource); ok {
-		m.UseClock(to.Clock())
+	if live, ok := from.(liveSource); ok {
+		live.UseClock(to.Clock())
 	}
 	start, lastProgress := time.Now(), time.Now()
 	summary := importSummary{}
@@ -175,8 +186,9 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		what string
 	}{
 		{summary.Existing, "already existed and were not changed"},
-		{summary.Missing, "expired or were deleted in memcached during the import"},
+		{summary.Missing, "expired or were deleted in the source during the import"},
 		{summary.Expired, "had already expired"},
+		{summary.Unselected, "are in other databases; to import them, omit the database from the URL"},
 		{summary.Deleted, "were deleted in kumofs"},
 		{summary.Superseded, "records were duplicate or outdated replicas"},
 		{summary.Mismatched, "records did not match the kumofs format or the options"},
@@ -193,6 +205,9 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 	}
 	for _, r := range rejections {
 		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", render.Printable(string(r.Key)), render.Printable(r.Reason)), "      "))
+	}
+	for _, example := range summary.SkippedExamples {
+		b.WriteString(render.Wrap("  skipped "+example+"\n", "    "))
 	}
 	return b.String()
 }

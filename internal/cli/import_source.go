@@ -21,6 +21,11 @@ type recordSource interface {
 	Close() error
 }
 
+// liveSource is a server whose TTLs must be converted to the destination's clock.
+type liveSource interface {
+	UseClock(destination loader.ServerClock)
+}
+
 type memcachedSource struct{ *loader.MemcachedReader }
 
 func (m memcachedSource) CountSkipped(summary *importSummary) { summary.Missing = m.Missing }

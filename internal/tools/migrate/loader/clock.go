@@ -43,6 +43,15 @@ func (c ServerClock) now() time.Time {
 	return c.server.Add(time.Since(c.readAt))
 }
 
+// Offset returns how far the server's clock is ahead of the local one, or 0 if the reading is too
+// coarse to show a difference.
+func (c ServerClock) Offset() time.Duration {
+	if offset := time.Until(c.now()); offset.Abs() > clockPrecision*time.Second {
+		return offset
+	}
+	return 0
+}
+
 // hasExpired reports whether an expiration time has certainly passed. Uncertain cases are left to
 // the server.
 func (c ServerClock) hasExpired(expiry int64) bool {

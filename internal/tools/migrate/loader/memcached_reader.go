@@ -398,7 +398,7 @@ func (m *MemcachedReader) readValue(rec *records.Record, size string) error {
 	}
 	b := make([]byte, n+2)
 	_, err = io.ReadFull(m.r, b)
-	rec.Value = b[:n]
+	rec.SetPlainValue(b[:n])
 	return err
 }
 

@@ -1,7 +1,10 @@
 // Package records reads and writes keys as JSON Lines, the format of unkai export and unkai import json.
 package records
 
-import "unkai"
+import (
+	"unkai"
+	"unkai/internal/core/terms"
+)
 
 // Record is a key with its item. CAS values belong to a cluster and are not exported.
 type Record struct {
@@ -9,6 +12,14 @@ type Record struct {
 	unkai.Item
 	// Siblings are the conflicting versions of an always-writable key.
 	Siblings []unkai.Item
+}
+
+// SetPlainValue sets a value that has no index terms, even if it starts like one that has.
+func (r *Record) SetPlainValue(value []byte) {
+	if terms.HasMagicPrefix(value) {
+		value = append(terms.AppendExplicit(nil, nil), value...)
+	}
+	r.Value = value
 }
 
 // Size estimates the memory that the record uses.

@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/security/certs"
+	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/migrate/redis"
+)
+
+func newImportRedisCommand(app *app) *cobra.Command {
+	var options sourceOptions
+	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
+		Use:   "redis ADDR",
+		Short: "Import strings and hashes from a running Redis or Valkey",
+		Long: `Import the strings and hashes of a running Redis or Valkey with their TTLs. Keys
+of other types are counted and skipped. The source is not modified.
+
+ADDR is HOST:PORT or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]; rediss://
+selects TLS. All databases are imported unless the URL names one. For a Redis
+Cluster, import each primary; each of those runs exits with 1.
+
+The --source-* flags apply to Redis. --login and --tls-* apply to Unkai. If
+Redis has only a password, write default:PASSWORD in the --source-login file.` + importHelpFooter,
+		Example: `  unkai import redis 10.0.0.9:6379
+  unkai import redis redis://10.0.0.9/2 --print | head
+  unkai import redis rediss://old:6380 --source-login old.login`,
+		Args: cobra.ExactArgs(1),
+	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
+		source, err := options.describeRedis(args[0])
+		if err != nil {
+			return nil, usageError{err}
+		}
+		r, err := redis.Open(ctx, source)
+		if err != nil {
+			return nil, explainRedisError(source.Addr, err)
+		}
+		return redisSource{r}, nil
+	})
+	options.bind(cmd, "Redis")
+	return cmd
+}
+
+// describeRedis combines an address or URL with the flags, which take precedence.
+func (o *sourceOptions) describeRedis(address string) (redis.Source, error) {
+	source, err := redis.ParseSource(address)
+	if err != nil {
+		return source, err
+	}
+	access, err := o.loadConfig()
+	if access.TLS != nil {
+		source.TLS = access.TLS
+	}
+	if access.Username != "" {
+		source.Username = access.Username
+		source.Password = access.Password
+	}
+	return source, err
+}
+
+// explainRedisError adds advice. It does not wrap err, for which the CLI might print advice about Unkai.
+func explainRedisError(address string, err error) error {
+	reply, _ := errors.AsType[redis.ServerError](err)
+	advice := ""
+	switch code, _, _ := strings.Cut(string(reply), " "); {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return fmt.Errorf("no Redis is listening at %s (connection refused)", address)
+	case code == "NOAUTH", code == "WRONGPASS":
+		advice = "\nPass --source-login with a file that contains NAME:PASSWORD or default:PASSWORD"
+	case code == "NOPERM":
+		advice = "\nThe Redis user needs the permissions ~* +@read +info +select"
+	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET),
+		errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
+		advice = "\nCheck the address. Pass --source-tls or --source-tls-ca FILE if, and only if, Redis uses TLS"
+	}
+	return fmt.Errorf("cannot import from %s: %s%s", address, renameTLSFlags(certs.ExplainError(err)), advice)
+}
+
+type redisSource struct{ *redis.Reader }
+
+func (r redisSource) UseClock(destination loader.ServerClock) { r.ClockOffset = destination.Offset() }
+
+func (r redisSource) CountSkipped(summary *importSummary) {
+	summary.Missing = r.Report.Missing
+	summary.Unselected = r.Report.Unselected
+	summary.Skipped = r.Report.Skipped
+	summary.SkippedExamples = r.Report.Examples
+	summary.Caveats = r.Report.Caveats
+}

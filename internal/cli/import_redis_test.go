@@ -1,0 +1,158 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/terms"
+	"unkai/internal/node"
+	"unkai/internal/test/testenv"
+	"unkai/internal/tools/migrate/records"
+)
+
+// sendRedis runs inline commands, which must succeed.
+func sendRedis(t *testing.T, addr string, commands ...string) {
+	t.Helper()
+	if got := sendMemcached(t, addr, strings.Join(commands, "\r\n")+"\r\nPING", "+PONG"); strings.Contains("\n"+got, "\n-") {
+		t.Fatal(got)
+	}
+}
+
+func exportItems(t *testing.T, n *node.Node) (lines string, items map[string]unkai.Item) {
+	t.Helper()
+	s := newTestApp()
+	s.mustRun(t, exitOK, "export", "--http", n.HTTPAddr().String())
+	items = map[string]unkai.Item{}
+	for r := records.NewReader(strings.NewReader(s.out.String())); ; {
+		record, err := r.Read()
+		if isEndOfInput(err) {
+			return s.out.String(), items
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		_, record.Value = terms.SplitRawValue(record.Value)
+		items[string(record.Key)] = record.Item
+	}
+}
+
+func TestImportedRedisKeysSurviveBackupAndExport(t *testing.T) {
+	const expiry = 4_000_000_000_000
+	long := strings.Repeat("a \xff", 200)
+	resemblesTerms := append(terms.AppendExplicit(nil, []byte("a=b")), 'v')
+	old := testenv.StartRedis(t)
+	sendRedis(t, old,
+		`EVAL "for i = 1, 1500 do redis.call('SET', i, i) end" 0`,
+		`SET "a\r\n\x00" ""`,
+		`SET far v PXAT 9223372036854775807`,
+		fmt.Sprintf(`SET terms "\x%s"`, strings.ReplaceAll(fmt.Sprintf("% x", resemblesTerms), " ", `\x`)),
+		`SELECT 15`,
+		fmt.Sprintf(`HSET %q f "\xff" "" ""`, long),
+		fmt.Sprintf(`PEXPIREAT %q %d`, long, expiry))
+	imported := startNode(t)
+	if summary, _ := runImport(t, exitOK, "", "redis", old, "--endpoint", imported.ClientAddr().String()); summary.Stored != 1504 {
+		t.Errorf("%+v", summary)
+	}
+
+	lines, items := exportItems(t, imported)
+	storedKey, _ := rediskey.Encode(15, []byte(long))
+	hash := items[string(storedKey)]
+	if string(hash.Value) != "\x01f\x01\xff\x00\x00" || hash.Flags != rediskey.HashFlags || hash.Expiry < expiry-60_000 || hash.Expiry > expiry+1000 {
+		t.Errorf("the hash is %+v", hash)
+	}
+	for key, want := range map[string]string{"1500": "1500", "a\r\n\x00": "", "far": "v", "terms": string(resemblesTerms)} {
+		if got, ok := items[key]; !ok || string(got.Value) != want || got.Flags != 0 || (got.Expiry != 0) != (key == "far") {
+			t.Errorf("%q is %+v", key, got)
+		}
+	}
+
+	dir := filepath.Join(t.TempDir(), "backup")
+	newTestApp().mustRun(t, exitOK, "backup", dir, "--http", imported.HTTPAddr().String())
+	for _, args := range [][]string{{"restore", dir}, {"import", "json", "-"}} {
+		target := startNode(t)
+		s := newTestApp()
+		s.in = lines
+		s.mustRun(t, exitOK, append(args, "--endpoint", target.ClientAddr().String())...)
+		_, copied := exportItems(t, target)
+		if !maps.EqualFunc(items, copied, func(a, b unkai.Item) bool {
+			return bytes.Equal(a.Value, b.Value) && a.Flags == b.Flags && a.Expiry == b.Expiry
+		}) {
+			t.Errorf("%s changed the keys", args[0])
+		}
+	}
+}
+
+func TestImportRedisCountsWhatItCannotCopy(t *testing.T) {
+	old := testenv.StartRedis(t, "--databases", "17")
+	sendRedis(t, old, "SET kept v", "RPUSH l1 a", "RPUSH l2 a", "SADD s a", "ZADD z 1 a", "XADD x * a b",
+		`SET "" v`, "SET @redis:1:a v", "SETRANGE huge 70000000 v", "SETRANGE large 9000000 v",
+		"SELECT 16", "HSET h a b", "SELECT 2", "SET kept v")
+	at := startNode(t).ClientAddr().String()
+	summary, s := runImport(t, exitFailed, "", "redis", old, "--endpoint", at)
+	want := map[string]int64{"list": 2, "set": 1, "zset": 1, "stream": 1, "string": 3, "hash": 1}
+	if summary.Stored != 2 || summary.Rejected != 1 || !maps.Equal(summary.Skipped, want) {
+		t.Errorf("%+v", summary)
+	}
+	checkContains(t, "stderr", s.err.String(), "skipped 2 keys of type list")
+	newTestApp().mustRun(t, exitFailed, "import", "redis", "redis://"+old+"/16", "--print")
+
+	if summary, _ := runImport(t, exitOK, "", "redis", "redis://"+old+"/2", "--endpoint", at); summary.Existing != 1 || summary.Unselected != 11 {
+		t.Errorf("database 2: %+v", summary)
+	}
+}
+
+func TestImportRedisConnections(t *testing.T) {
+	dir := t.TempDir()
+	login := filepath.Join(dir, "login")
+	if err := os.WriteFile(login, []byte("default:s3cret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	guarded := testenv.StartRedis(t, "--requirepass", "s3cret")
+	sendRedis(t, guarded, "AUTH s3cret", "SELECT 1", "SET k v", "HSET h f v",
+		"ACL SETUSER reader on >s3cret ~* +@read +info +select",
+		"ACL SETUSER narrow on >s3cret ~k +@read +info +select",
+		"ACL SETUSER noinfo on >s3cret ~* +@read")
+
+	cert := filepath.Join(dir, "cert")
+	key := filepath.Join(dir, "key")
+	request := "req -x509 -newkey ed25519 -nodes -subj /CN=old -addext subjectAltName=IP:127.0.0.1 -out " + cert + " -keyout " + key
+	if out, err := exec.Command(testenv.RequireProgram(t, "openssl", "openssl"), strings.Fields(request)...).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	encrypted := testenv.StartRedis(t, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", cert)
+
+	for _, test := range []struct {
+		args   string
+		code   int
+		output string
+	}{
+		{guarded + " --source-login " + login, exitOK, "@redis:1:k"},
+		{"redis://:s3cret@" + guarded, exitOK, "@redis:1:k"},
+		{"redis://reader:s3cret@" + guarded, exitOK, "@redis:1:h"},
+		{"redis://narrow:s3cret@" + guarded, exitFailed, "1 key of type unknown"},
+		{"redis://noinfo:s3cret@" + guarded, exitFailed, "+info"},
+		{"redis://:s3cret2@" + guarded, exitFailed, "WRONGPASS"},
+		{"redis://:s3cret/@" + guarded, exitUsage, "percent-encoded"},
+		{guarded, exitFailed, "--source-login"},
+		{encrypted, exitFailed, "--source-tls"},
+		{"rediss://" + encrypted, exitFailed, "--source-tls-ca"},
+		{encrypted + " --source-tls-ca " + cert + " --source-tls-cert " + cert + " --source-tls-key " + key, exitOK, ""},
+		{testenv.StartRedis(t, "--cluster-enabled", "yes"), exitFailed, "Redis Cluster"},
+		{testenv.RefusingAddr(t), exitFailed, "no Redis is listening"},
+		{startNode(t).ClientAddr().String(), exitFailed, "Check the address"},
+	} {
+		s := newTestApp()
+		code := s.run(strings.Fields("import redis --print " + test.args)...)
+		output := strings.Join(strings.Fields(s.out.String()+s.err.String()), " ")
+		if code != test.code || !strings.Contains(output, test.output) || strings.Contains(output, "s3cret") {
+			t.Errorf("%s: exit code %d: %s", test.args, code, output)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package redis
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// serverInfo holds the fields of the reply to INFO.
+type serverInfo map[string]string
+
+// database describes a database that has keys.
+type database struct {
+	number        int
+	keys          int64
+	fieldTTLCount int64 // Hashes in which a field has its own TTL
+}
+
+func parseFields(text, separator, assignment string) map[string]string {
+	fields := map[string]string{}
+	for field := range strings.SplitSeq(text, separator) {
+		name, value, _ := strings.Cut(strings.TrimSpace(field), assignment)
+		fields[name] = value
+	}
+	return fields
+}
+
+// checkReadable rejects a server that would wrongly appear to have few keys or none.
+func (info serverInfo) checkReadable() error {
+	_, hasKeyspace := info["# Keyspace"]
+	switch {
+	case info["unkai_version"] != "":
+		return errors.New("the source is Unkai: copy it with unkai backup and unkai restore")
+	case info["sentinel_masters"] != "":
+		return errors.New("the source is a Sentinel: pass the address of the primary")
+	case info["loading"] == "1":
+		return errors.New("the source is still loading its data: try again later")
+	case !hasKeyspace:
+		return errors.New("the source does not list its databases in INFO: if it is a proxy, pass the address of a server")
+	}
+	return nil
+}
+
+func (info serverInfo) listDatabases() (databases []database) {
+	for name, description := range info {
+		digits, found := strings.CutPrefix(name, "db")
+		number, err := strconv.Atoi(digits)
+		if !found || err != nil {
+			continue
+		}
+		fields := parseFields(description, ",", "=")
+		count := func(name string) int64 {
+			n, _ := strconv.ParseInt(fields[name], 10, 64) // A missing field counts as 0.
+			return n
+		}
+		databases = append(databases, database{
+			number:        number,
+			keys:          count("keys"),
+			fieldTTLCount: count("subexpiry") + count("keys_with_volatile_items"), // Redis and Valkey
+		})
+	}
+	slices.SortFunc(databases, func(a, b database) int { return a.number - b.number })
+	return databases
+}
+
+// listCaveats returns the reasons why a copy of all keys in the databases is still incomplete.
+func (info serverInfo) listCaveats(databases []database) (caveats []string) {
+	if info["cluster_enabled"] == "1" {
+		caveats = append(caveats, "the source is one node of a Redis Cluster and has only the keys of its own slots: import every primary")
+	}
+	if info["master_link_status"] == "down" {
+		caveats = append(caveats, "the source is a replica without a link to its primary, so keys may be missing or outdated: import the primary")
+	}
+	for _, db := range databases {
+		if db.fieldTTLCount > 0 {
+			caveats = append(caveats, fmt.Sprintf("%d hashes in database %d have TTLs on single fields, which were not copied", db.fieldTTLCount, db.number))
+		}
+	}
+	return caveats
+}

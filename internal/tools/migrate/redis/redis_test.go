@@ -1,0 +1,99 @@
+package redis
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"testing"
+)
+
+func TestParseSource(t *testing.T) {
+	for address, want := range map[string]Source{
+		"old":                        {Addr: "old:6379", Database: AllDatabases},
+		"[::1]:7":                    {Addr: "[::1]:7", Database: AllDatabases},
+		"redis://secret@old/":        {Addr: "old:6379", Password: "secret", Database: AllDatabases},
+		"redis://:secret@old/0":      {Addr: "old:6379", Password: "secret"},
+		"redis://joe:a%2F@b@old:7/3": {Addr: "old:7", Username: "joe", Password: "a/@b", Database: 3},
+	} {
+		if got, err := ParseSource(address); err != nil || got != want {
+			t.Errorf("%s: got %+v, %v", address, got, err)
+		}
+	}
+	for _, address := range []string{"", "http://old", "redis://old/x", "redis://old/-1", "redis://old?db=1", "redis://joe:a/b@old"} {
+		if _, err := ParseSource(address); !errors.Is(err, errAddress) {
+			t.Errorf("%s: got %v", address, err)
+		}
+	}
+}
+
+func TestPartialSourcesAreNoticed(t *testing.T) {
+	for text, want := range map[string]string{
+		"redis_version:7":                                   "proxy",
+		"sentinel_masters:1":                                "Sentinel",
+		"loading:1\n# Keyspace":                             "loading",
+		"unkai_version:1\n# Keyspace":                       "unkai backup",
+		"master_link_status:down\n# Keyspace":               "replica",
+		"# Keyspace\ndb1:keys=3,subexpiry=2":                "2 hashes in database 1",
+		"# Keyspace\ndb0:keys=3,keys_with_volatile_items=2": "2 hashes in database 0",
+	} {
+		info := serverInfo(parseFields(text, "\n", ":"))
+		got := strings.Join(info.listCaveats(info.listDatabases()), "")
+		if err := info.checkReadable(); err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+// transcript has the replies for a hash, a string that disappears, and a string that becomes a list.
+const transcript = "*2\r\n$1\r\n0\r\n*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n" +
+	"+hash\r\n+string\r\n+string\r\n:1\r\n:1\r\n:1\r\n" +
+	"*2\r\n$1\r\nf\r\n$1\r\nv\r\n:5\r\n" +
+	"$1\r\nv\r\n:-2\r\n" +
+	"-WRONGTYPE\r\n:-1\r\n"
+
+// replay reads one database from a server that sends the given replies.
+func replay(replies string) (count int, report Report, err error) {
+	client, server := net.Pipe()
+	defer client.Close()
+	go func() { _, _ = io.Copy(io.Discard, server) }()
+	r := &Reader{
+		Report: Report{Skipped: map[string]int64{}},
+		conn:   &conn{socket: client, in: bufio.NewReader(strings.NewReader(replies))},
+		cursor: firstCursor,
+	}
+	for ; ; count++ {
+		if _, err := r.Read(); err == io.EOF { //nolint:errorlint // A wrapped EOF is a broken connection.
+			return count, r.Report, nil
+		} else if err != nil {
+			return count, r.Report, err
+		}
+	}
+}
+
+func TestKeysChangeDuringTheScan(t *testing.T) {
+	if count, report, err := replay(transcript); err != nil || count != 1 || report.Missing != 1 || report.Skipped["string"] != 1 {
+		t.Errorf("got %d records, %+v, %v", count, report, err)
+	}
+}
+
+func TestBrokenConnectionIsAnError(t *testing.T) {
+	for size := range len(transcript) {
+		if _, _, err := replay(transcript[:size]); err == nil {
+			t.Errorf("no error after %q", transcript[:size])
+		}
+	}
+}
+
+func FuzzReplies(f *testing.F) {
+	f.Add(transcript)
+	f.Fuzz(func(t *testing.T, replies string) {
+		if count, _, _ := replay(replies); count > strings.Count(replies, "+")+strings.Count(replies, "$") {
+			t.Errorf("%d records from %q", count, replies)
+		}
+	})
+}
