@@ -98,6 +98,9 @@ type Op struct {
 	// NoValue omits the value from the result of a Get.
 	NoValue bool
 
+	// NoSize, with NoValue, leaves Result.Size undefined, so that the value need not be read.
+	NoSize bool
+
 	// Siblings makes a Get of an always-writable key return all conflicting versions.
 	Siblings bool
 
@@ -175,7 +178,8 @@ type Result struct {
 	// Siblings are the versions that conflict with Item, if Op.Siblings was set. Their values are
 	// valid as long as Item.Value. After a write with Op.Beside they have no values.
 	Siblings []Item
-	// Size is the size of the item's value in bytes, even if the value is omitted.
+	// Size is the size of the item's value in bytes, even if the value is omitted. It is undefined
+	// after a Touch or a Delete.
 	Size int
 	// ExpiryBefore is the item's expiration time before the operation. It is set even if the item
 	// had expired and the operation treated it as absent.

@@ -36,8 +36,7 @@ func (n *instance) isCoordinatorFull(b unkai.Bucket) bool {
 func (n *instance) expireKeys(keys [][]byte) {
 	var b unkai.Batch
 	for _, k := range keys {
-		op := b.Add()
-		op.Key, op.NoValue, op.NoBump, op.Background = k, true, true, true
+		*b.Add() = unkai.Op{Key: k, NoValue: true, NoSize: true, NoBump: true, Background: true}
 	}
 	for len(b.Results) < len(b.Ops) {
 		n.inbound.local.Dispatch(&b)

@@ -66,7 +66,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	}
 	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen}
 	for i := 1; i < len(live); i++ {
-		itemEnv.SiblingBytes += len(live[i].item.Value)
+		itemEnv.UnseenBytes += len(live[i].item.Value)
 	}
 	out, scratch := itemEnv.Apply(winner.item, op, scratch)
 	outcome := Outcome{Record: r, Changed: out.Changed || expired, Replaced: out.Replaced, Result: out.Result}

@@ -40,8 +40,9 @@ type Env struct {
 	CAS uint64
 	// MaxValueLen is the maximum length of a resulting value, in bytes.
 	MaxValueLen int
-	// SiblingBytes is the size of the other values that a write replaces along with the item.
-	SiblingBytes int
+	// UnseenBytes is the size of what a write replaces apart from the item's Value: its siblings, or
+	// a value that was not read.
+	UnseenBytes int
 }
 
 // Apply applies op to old, which is the zero Item if the key is absent. It may append a new value
@@ -148,6 +149,24 @@ func IsBlindWrite(op *unkai.Op) bool { return op.Kind == unkai.Set && !op.Compar
 // nor expired.
 func IsReadOnly(op *unkai.Op) bool {
 	return op.Kind == unkai.Get && !op.Retouch && !op.Vivify && op.Recache == 0
+}
+
+// NeedsValue reports whether the outcome of op depends on the bytes of the existing value. The size
+// that a client sees does, because it excludes the index terms.
+func NeedsValue(op *unkai.Op) bool {
+	switch op.Kind {
+	case unkai.Touch, unkai.Set, unkai.Add, unkai.Replace, unkai.Delete:
+		return false
+	case unkai.Get:
+		return !op.NoValue || !op.NoSize
+	default:
+		return true
+	}
+}
+
+// KeepsValue reports whether op, which had this effect and left an item, left its value unchanged.
+func (e Effect) KeepsValue(op *unkai.Op) bool {
+	return !e.Changed || !e.Replaced && op.Kind != unkai.Increment && op.Kind != unkai.Decrement
 }
 
 func reject(s unkai.Status) (unkai.Status, Effect) { return s, Effect{} }

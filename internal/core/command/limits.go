@@ -25,7 +25,7 @@ func (env Env) applyLimited(it *unkai.Item, op *unkai.Op, res *unkai.Result, scr
 	if res.Status != unkai.OK || !it.Exists() {
 		return effect, scratch
 	}
-	growth := storedSize(op.Key, it) - storedSize(op.Key, &old) - env.SiblingBytes
+	growth := storedSize(op.Key, it) - storedSize(op.Key, &old) - env.UnseenBytes
 	for i := range op.Beside {
 		growth += len(op.Beside[i].Value)
 	}

@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/invariants"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
@@ -51,6 +52,7 @@ func (r *round) isBlindWrite() bool { return r.serving != nil && command.IsBlind
 func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (changed bool) {
 	item, flushed := visibleItem(r.top, r.key, &found.Record), isFlushedItem(r.top, r.key, &found.Record)
 	fetched, accessed := found.Fetched, found.LastAccess
+	keepsValue := item.Exists() // item has the value of found, which may be omitted
 	n := uint64(0)
 	for t := r.serving; t != nil; t = t.next {
 		n++
@@ -68,9 +70,13 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		}
 		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
 		env := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
+		if keepsValue {
+			env.UnseenBytes = found.ValueLen - len(item.Value)
+		}
 		oldCAS, existed := item.CAS, item.Exists()
 		var effect command.Effect
 		effect, r.scratch[free] = env.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
+		keepsValue = keepsValue && item.Exists() && effect.KeepsValue(t.op)
 		t.result.Flushed = flushed
 		t.modified = effect.Changed || inDoubt && t.modified
 		switch {
@@ -104,6 +110,11 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		}
 	}
 	r.item, r.fetched, r.accessed = item, fetched, accessed
+	r.valueOf = replica.Version{}
+	if keepsValue {
+		r.omitKeptValue(found, changed)
+		w.valueBytes = max(w.valueBytes, found.ValueLen) // A replica may still need it
+	}
 	r.storesValue = changed && item.Exists()
 	w.valueBytes = max(w.valueBytes, len(item.Value)) // The value may be much larger than the request
 	if changed && n > 1 {

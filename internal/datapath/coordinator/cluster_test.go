@@ -23,13 +23,14 @@ import (
 // cluster is four coordinators with their replicas, on a network that delays and loses messages.
 // Initially three of the replicas store all keys.
 type cluster struct {
-	tops     [clusterSize]atomic.Pointer[topology.Topology] // Each node's view
-	now      atomic.Int64
-	engines  []*fakeEngine
-	locals   []*replica.Local
-	nodes    []*coordinator.Coordinator
-	calls    atomic.Int64
-	prepares atomic.Int64
+	tops       [clusterSize]atomic.Pointer[topology.Topology] // Each node's view
+	now        atomic.Int64
+	engines    []*fakeEngine
+	locals     []*replica.Local
+	nodes      []*coordinator.Coordinator
+	calls      atomic.Int64
+	prepares   atomic.Int64
+	valueBytes atomic.Int64 // Sent between nodes
 
 	reportedFull [clusterSize]atomic.Bool
 
@@ -85,6 +86,7 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 	}
 	top = top.AdvanceMigrations(all, nil, 1<<16, nil)
 	top = top.AdvanceMigrations(nil, all, 1<<16, nil)
+	top.RaisedLevel = topology.MaxFeatureLevel
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
@@ -148,6 +150,7 @@ func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.C
 		if !do(r.c.locals[r.to], q) {
 			<-done
 		}
+		r.c.valueBytes.Add(int64(len(q.Item.Value) + len(q.Found.Record.Item.Value)))
 		responses <- q
 	}
 	if !cut && !requestLost {
@@ -178,7 +181,7 @@ func cloneCall(call *replica.Call) *replica.Call {
 	q := &replica.Call{
 		Epoch: call.Epoch, Bucket: call.Bucket, Hash: call.Hash, Key: append([]byte(nil), call.Key...), Access: call.Access,
 		NoValue: call.NoValue, WantLineage: call.WantLineage, Ballot: call.Ballot, NextBallot: call.NextBallot, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
-		Reserved: call.Reserved,
+		Reserved: call.Reserved, ValueOf: call.ValueOf,
 	}
 	q.Item.Value = append([]byte(nil), call.Item.Value...)
 	return q

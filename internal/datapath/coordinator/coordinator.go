@@ -28,10 +28,17 @@ type Replica interface {
 	Accept(*replica.Call) bool
 }
 
+// LocalReplica is this node's replica. A later Read sees every Accept that has not failed
+// synchronously.
+type LocalReplica interface {
+	Replica
+	AttachValue(c *replica.Call, done func(ok bool))
+}
+
 // Config configures a Coordinator.
 type Config struct {
 	Self  unkai.NodeID
-	Local Replica // This node's replica
+	Local LocalReplica
 	// Prefetch tells the local store which records will be read next. It may be nil.
 	Prefetch func([]store.Location)
 	// Remote returns another node's replica, or nil if there is no connection to it. A single-node

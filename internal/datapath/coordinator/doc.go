@@ -14,7 +14,7 @@
 // A round that changes nothing only confirms that the local value is chosen. A plain read needs no
 // round if a quorum holds the same version (direct_read.go). Such reads go to the nearest replicas
 // (read_replicas.go), share one message per node (read_quota.go), and precede later operations on
-// their key (read_order.go).
+// their key (read_order.go). A value that no operation needs is neither read nor sent (kept_value.go).
 //
 // # Invariants
 //

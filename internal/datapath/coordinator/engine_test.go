@@ -24,6 +24,7 @@ type fakeEngine struct {
 	rejectErr   error // Error for the next writes
 	rejectCount int   // Writes left to reject; 0 means all
 	writes      int
+	valueBytes  int           // Read or written
 	arrived     chan struct{} // Signaled for each queued write and barrier
 }
 
@@ -50,12 +51,16 @@ func (e *fakeEngine) Get(_ unkai.Bucket, _ uint64, key, dst []byte, _ store.Acce
 	start := len(dst)
 	dst = append(dst, r.Item.Value...)
 	r.Item.Value = dst[start:]
+	e.valueBytes += len(r.Item.Value)
 	return store.ReadResult{Record: r, ValueLen: len(r.Item.Value), Unsynced: e.isUnsynced(string(key))}, dst, nil
 }
 
 func (e *fakeEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	f, _, err := e.Get(b, hash, key, nil, store.NoAccess)
 	f.Record.Item.Value = nil
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.valueBytes -= f.ValueLen
 	return f, err
 }
 
@@ -75,6 +80,10 @@ func (e *fakeEngine) Write(w *store.Write) {
 		e.writes++
 		r := w.Record
 		r.Item.Value = append([]byte(nil), r.Item.Value...)
+		e.valueBytes += len(r.Item.Value)
+		if w.KeepValue {
+			r.Item.Value = old.Item.Value
+		}
 		e.records[string(w.Key)] = r
 	}
 	if w.Err == nil && e.manualSync {

@@ -78,8 +78,8 @@ func (c *Coordinator) needsFullReplica(r *round) bool {
 }
 
 // needsMoreSpace reports whether the round's value is larger than the record it replaces.
-func (r *round) needsMoreSpace(old *store.Record) bool {
-	return old.Kind() != store.KindItem || len(r.item.Value) > len(old.Item.Value)
+func (r *round) needsMoreSpace(old *store.ReadResult) bool {
+	return old.Record.Kind() != store.KindItem || len(r.item.Value) > old.ValueLen
 }
 
 // canUseReserve reports whether the round's next request may use reserved space.

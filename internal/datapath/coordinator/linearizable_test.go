@@ -34,9 +34,11 @@ func randomOp(r *rand.Rand, seen map[string]uint64) unkai.Op {
 	op := unkai.Op{Key: []byte("k" + strconv.Itoa(r.IntN(10))), Value: []byte(strconv.Itoa(r.IntN(1000)))}
 	op.Kind = []unkai.Kind{
 		unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend,
-		unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Delete,
-	}[r.IntN(14)]
+		unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Delete, unkai.Touch, unkai.Touch,
+	}[r.IntN(16)]
 	switch op.Kind {
+	case unkai.Touch:
+		op.Expiry = 1e12 + r.Int64N(1000)
 	case unkai.Get:
 		op.Meta, op.Vivify = r.IntN(2) == 0, r.IntN(8) == 0
 	case unkai.Increment, unkai.Decrement:

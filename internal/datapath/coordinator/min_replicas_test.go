@@ -7,17 +7,13 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 )
 
 // setNamespaceW requires writes to keys with the prefix to reach w replicas.
 func (c *cluster) setNamespaceW(t *testing.T, prefix string, w int) {
 	t.Helper()
-	next, err := c.tops[0].Load().RaiseFeatureLevel(topology.MaxFeatureLevel)
-	if err == nil {
-		next, err = next.SetNamespace([]byte(prefix), 1, w, 0)
-	}
+	next, err := c.tops[0].Load().SetNamespace([]byte(prefix), 1, w, 0)
 	if err == nil {
 		err = next.Seal()
 	}

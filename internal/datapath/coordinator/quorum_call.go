@@ -27,6 +27,7 @@ type quorumCall struct {
 	round    *round
 	task     *task
 	requests []request
+	key      []byte // A copy for requests that may outlive the round
 	// For a direct read, wantItem holds the members that return the item and not just its version.
 	// The leader changes it under mu.
 	wantItem       quorum.Mask
@@ -114,7 +115,7 @@ func (q *quorumCall) callReplica(req *request) bool {
 			return false
 		}
 	}
-	target := q.c.cfg.Local
+	var target Replica = q.c.cfg.Local
 	if id != q.c.cfg.Self {
 		if target = q.c.remoteReplica(id); target == nil {
 			req.Status, req.Err = replica.Failed, ErrTooFewReplicas
@@ -133,6 +134,9 @@ func (q *quorumCall) callReplica(req *request) bool {
 
 // onResponse records a response and reports whether it decided the call.
 func (q *quorumCall) onResponse(req *request) bool {
+	if q.tryResendWithValue(req) {
+		return false
+	}
 	q.mu.Lock()
 	if invariants.Enabled && q.pending <= 0 {
 		invariants.Fail("a replica responded twice to one request")

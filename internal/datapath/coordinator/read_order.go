@@ -65,6 +65,6 @@ func (w *worker) startFollowers(t *task, hasResult bool) {
 
 // isSameRead reports whether b is a plain read that has the same result as the plain read a.
 func isSameRead(a, b *unkai.Op) bool {
-	return command.IsReadOnly(b) && bytes.Equal(a.Key, b.Key) && a.Meta == b.Meta && a.NoValue == b.NoValue &&
+	return command.IsReadOnly(b) && bytes.Equal(a.Key, b.Key) && a.Meta == b.Meta && a.NoValue == b.NoValue && a.NoSize == b.NoSize &&
 		a.NoBump == b.NoBump && a.Kept == b.Kept && a.Compare == b.Compare && a.CAS == b.CAS && (a.Quota > 0) == (b.Quota > 0)
 }

@@ -38,6 +38,7 @@ type round struct {
 	deadline    time.Time
 	// call reads from the local replica, and writes to it if it is the only one.
 	call       replica.Call
+	rereads    bool // The local read is repeated with the value
 	proposer   register.Proposer
 	lineage    register.Lineage // Last lineage published to other coordinators
 	quorumCall *quorumCall
@@ -51,6 +52,7 @@ type round struct {
 	readsFullOnly bool // the quorum call reads only the full replicas
 	// The item to propose and its access metadata.
 	item     unkai.Item
+	valueOf  replica.Version // Unless it is zero, the record that has the value of item; see kept_value.go
 	fetched  bool
 	accessed uint32
 	// scratch holds new values. The item may alias one buffer while the next value is built in the

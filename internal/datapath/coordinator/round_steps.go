@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"errors"
 	"time"
 
 	"unkai"
@@ -23,6 +24,7 @@ func (r *round) resetForNewTasks() {
 	clear(r.attempts)
 	r.step, r.tries, r.traces, r.deadline, r.maxRejected, r.attempts = stepStart, 0, 0, time.Time{}, 0, r.attempts[:0]
 	r.storesValue, r.useReserve, r.readsFullOnly = false, false, false
+	r.rereads = false
 }
 
 // runRound advances a round until it ends or must wait. Each step function returns true to continue
@@ -86,12 +88,14 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		return true
 	}
 	r.isPrimary = r.hasSingleReplica() || r.top.PrimaryCoordinator(place) == c.cfg.Self
-	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = r.route.Epoch, place.Bucket, r.hash, r.key, false
+	call.Epoch, call.Bucket, call.Hash, call.Key = r.route.Epoch, place.Bucket, r.hash, r.key
+	call.NoValue = r.mayOmitValue() && !r.rereads
 	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
 	s := c.stripeFor(r.hash)
 	s.Lock()
 	for t := r.queueHead; t != nil && call.Access == store.NoAccess; t = t.next {
 		call.Access = accessTime(t.op, r.now)
+		call.NoValue = call.NoValue && !t.needsValue()
 	}
 	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, ClockCounter(r.now))
 	if r.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
@@ -124,6 +128,11 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	}
 	if r.serving == nil { // All tasks have timed out
 		return c.finishRound(w, r)
+	}
+	if r.mustReadAgain() {
+		c.requeueTasks(r, r.serving)
+		r.step, r.rereads = stepStart, true
+		return true
 	}
 	if call.Status != replica.OK && (call.Status != replica.Failed || r.self < 0 || r.hasSingleReplica()) {
 		return c.failTasks(w, r, failureResult(call))
@@ -159,7 +168,7 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	}
 	changed := c.applyTasks(w, r, &call.Found)
 	needsFull := c.needsFullReplica(r)
-	if needsFull && r.needsMoreSpace(&call.Found.Record) {
+	if needsFull && r.needsMoreSpace(&call.Found) {
 		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}
 	// Skip phase 1 if this node holds a piggybacked promise, or writes blindly without a rival.
@@ -190,6 +199,7 @@ func (c *Coordinator) acceptLocal(w *worker, r *round) bool {
 	r.step = stepLocalAccept
 	call := &r.call
 	call.Ballot, call.NextBallot, call.Item, call.Fetched, call.Accessed = p.Ballot, 0, r.item, r.fetched, r.accessed
+	call.ValueOf = r.valueOf
 	if call.Accessed == 0 {
 		call.Accessed = uint32(r.now / 1000) // Saves the store a clock read
 	}
@@ -207,7 +217,7 @@ func (c *Coordinator) onLocalAccept(w *worker, r *round) bool {
 		return c.finishRound(w, r)
 	}
 	r.reclaimTasks()
-	if status == replica.Fenced || status == replica.Rejected {
+	if status == replica.Fenced || status == replica.Rejected || errors.Is(r.call.Err, replica.ErrValueMissing) {
 		if r.tryRestart() {
 			c.requeueTasks(r, r.serving)
 			return true
@@ -254,8 +264,9 @@ func (c *Coordinator) startQuorumCall(w *worker, r *round, members quorum.Mask, 
 	if q.phase == register.Accepting {
 		q.minReplicas = r.requiredReplicas()
 	}
+	q.key = append(q.key[:0], r.key...)
 	decided := q.sendRequests(members, func(req *request) {
-		req.Epoch, req.Bucket, req.Hash, req.Key, req.NoValue, req.Access = r.route.Epoch, r.call.Bucket, r.hash, r.key, false, store.NoAccess
+		req.Epoch, req.Bucket, req.Hash, req.Key, req.NoValue, req.Access = r.route.Epoch, r.call.Bucket, r.hash, q.key, false, store.NoAccess
 		fill(req)
 	})
 	if !decided {
@@ -283,8 +294,10 @@ func (c *Coordinator) sendPrepare(w *worker, r *round) bool {
 	if err := c.reserved.reserveBallot(r.proposer.Ballot); err != nil {
 		return c.abortRound(w, r, err)
 	}
-	members := r.route.Prepare.Members()
-	return c.startQuorumCall(w, r, members, func(req *request) { req.Ballot, req.Reserved = r.proposer.Ballot, r.canUseReserve() })
+	members, local := r.route.Prepare.Members(), r.localVersion()
+	return c.startQuorumCall(w, r, members, func(req *request) {
+		req.Ballot, req.Reserved, req.ValueOf = r.proposer.Ballot, r.canUseReserve(), local
+	})
 }
 
 // sendAccept runs phase 2 for r.item.
@@ -302,7 +315,7 @@ func (c *Coordinator) sendAccept(w *worker, r *round) bool {
 	}
 	return c.startQuorumCall(w, r, c.allMembers(r), func(req *request) {
 		req.Ballot, req.NextBallot, req.Item, req.Fetched, req.Accessed = p.Ballot, p.Ballot.Heir(), r.item, r.fetched, r.accessed
-		req.Reserved = r.canUseReserve()
+		req.Reserved, req.ValueOf = r.canUseReserve(), r.valueOf
 	})
 }
 
@@ -371,6 +384,13 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 // applies the tasks to the highest value and proposes the result.
 func (c *Coordinator) onPrepareQuorum(w *worker, r *round, q *quorumCall) bool {
 	p, highest := &r.proposer, q.highestResponse()
+	if highest.IsValueOmitted() {
+		if invariants.Enabled && (p.IsInDoubt() || replica.ItemVersion(&highest.Found) != replica.ItemVersion(&r.call.Found)) {
+			invariants.Fail("a promise for key %q omits a value that the round needs", r.key)
+		}
+		highest.Found.Record.Item.Value = r.call.Found.Record.Item.Value
+	}
+	r.valueOf = replica.Version{}
 	for t := r.serving; t != nil; t = t.next {
 		if t.ensure != nil {
 			*t.ensure = p.Ballot
@@ -401,7 +421,7 @@ func (c *Coordinator) onPrepareQuorum(w *worker, r *round, q *quorumCall) bool {
 	if !c.applyTasks(w, r, &highest.Found) && !p.IsInDoubt() && (absent || r.route.IsChosen(q.votes.Epoch, q.highestHolders())) && !r.needsReplication(q) {
 		return c.finishRound(w, r)
 	}
-	if !p.IsInDoubt() && c.needsFullReplica(r) && r.needsMoreSpace(&highest.Found.Record) {
+	if !p.IsInDoubt() && c.needsFullReplica(r) && r.needsMoreSpace(&highest.Found) {
 		c.releaseOwnership(r)
 		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}

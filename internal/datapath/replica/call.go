@@ -55,6 +55,10 @@ type Call struct {
 	Fetched    bool
 	Accessed   uint32
 
+	// ValueOf, unless it is zero, is a record whose value need not be sent. Prepare omits the value if
+	// the replica has that record. Accept gives its value to Item, which has none.
+	ValueOf Version
+
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
 	Reserved bool
 
@@ -89,7 +93,7 @@ type Call struct {
 // them. It keeps Buf.
 func (c *Call) Reset() {
 	c.Key, c.Item, c.Found, c.Err, c.write, c.WantLineage, c.Causal = nil, unkai.Item{}, store.ReadResult{}, nil, store.Write{}, false, nil
-	c.Reserved = false
+	c.Reserved, c.ValueOf = false, Version{}
 }
 
 // DoneHandler is notified, on any goroutine, when a call completes. It must not block.

@@ -95,7 +95,14 @@ func (r *Local) tryUpdate(c *Call) bool {
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("store hints: %w", store.ErrFull))
 	}
-	return r.writeAndUnlock(c, l, &f, args.Record, c.Fetched, c.Accessed, replacing)
+	c.write = store.Write{
+		Record:         args.Record,
+		ReplaceCorrupt: replacing,
+		LazySync:       args.Mutate == nil && args.Relaxed,
+		Fetched:        c.Fetched,
+		LastAccess:     c.Accessed,
+	}
+	return r.writeAndUnlock(c, l, &f)
 }
 
 // Merge merges another node's record of an always-writable key. It completes like Update, and with

@@ -60,7 +60,8 @@ func (r *Local) tryInstall(c *Call) bool {
 		}
 		return true
 	}
-	return r.writeAndUnlock(c, l, &f, rec, c.Fetched, c.Accessed, restore)
+	c.write = store.Write{Record: rec, ReplaceCorrupt: restore, Fetched: c.Fetched, LastAccess: c.Accessed}
+	return r.writeAndUnlock(c, l, &f)
 }
 
 // decideInstall decides whether the record in c replaces the stored record f. It returns the record

@@ -159,7 +159,7 @@ func (r *Local) tryPrepare(c *Call) bool {
 		return true
 	}
 	start := len(c.Buf)
-	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, store.NoAccess)
+	f, buf, err := r.readForPrepare(c)
 	if err != nil {
 		_ = r.Corrupt.checkReplaceable(c, err) // Only marks the key: a promise needs the accepted value, which is lost
 		l.Unlock()
@@ -179,7 +179,11 @@ func (r *Local) tryPrepare(c *Call) bool {
 	c.HighestBallot = s.Promised
 	rec := c.Found.Record
 	rec.Promise = s.Promised
-	return r.writeAndUnlock(c, l, &f, rec, f.Fetched, f.LastAccess, false)
+	c.write = store.Write{Record: rec, Fetched: f.Fetched, LastAccess: f.LastAccess}
+	if c.IsValueOmitted() || r.canKeepValue(c, &f) {
+		c.write.KeepValue, c.write.Record.Item.Value = true, nil
+	}
+	return r.writeAndUnlock(c, l, &f)
 }
 
 func (r *Local) tryAccept(c *Call) bool {
@@ -216,32 +220,48 @@ func (r *Local) tryAccept(c *Call) bool {
 		r.engine.Barrier(&c.write)
 		return c.isDoneOrDefer()
 	}
-	return r.writeAndUnlock(c, l, &f, store.Record{
-		Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item,
-	}, c.Fetched, c.Accessed, restore)
+	keepValue := !c.ValueOf.IsZero()
+	if keepValue && (restore || ItemVersion(&f) != c.ValueOf || !r.canKeepValue(c, &f)) {
+		l.Unlock()
+		return c.completeWith(Failed, ErrValueMissing)
+	}
+	c.write = store.Write{
+		Record:         store.Record{Ballot: s.Accepted, Promise: s.Promised, Epoch: c.Epoch, Tombstone: !c.Item.Exists(), Item: c.Item},
+		KeepValue:      keepValue,
+		ReplaceCorrupt: restore,
+		Fetched:        c.Fetched,
+		LastAccess:     c.Accessed,
+	}
+	return r.writeAndUnlock(c, l, &f)
 }
 
-// writeAndUnlock replaces record f with rec, updates the Merkle tree and releases l. restore means
-// that the old record is corrupt; see CorruptSet. It reports whether the call has completed.
-func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult, rec store.Record, fetched bool, accessed uint32, restore bool) bool {
+// writeAndUnlock replaces record f with the one in c.write, updates the Merkle tree and releases l.
+// It reports whether the call has completed.
+func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
+	w := &c.write
+	w.Bucket, w.Hash, w.Key = c.Bucket, c.Hash, c.Key
+	w.ExpectedBallot, w.ExpectedPromise = f.Record.Ballot, f.Record.Promise
+	w.UseReserve = c.Reserved
+	w.Callback = (*writeCallback)(c)
+	rec, valueLen, restore := w.Record, len(w.Record.Item.Value), w.ReplaceCorrupt // The engine will own w
+	if w.KeepValue {
+		valueLen = f.ValueLen
+	}
 	if invariants.Enabled {
 		checkWrite(c, l, f, &rec)
 	}
 	c.stage.Store(stageStarted)
-	c.write = store.Write{
-		Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, ExpectedBallot: f.Record.Ballot, ExpectedPromise: f.Record.Promise,
-		Fetched: fetched, LastAccess: accessed, Record: rec, Callback: (*writeCallback)(c), ReplaceCorrupt: restore, UseReserve: c.Reserved,
-		LazySync: c.Causal != nil && c.Causal.Mutate == nil && c.Causal.Relaxed,
-	}
-	r.engine.Write(&c.write)
+	r.engine.Write(w)
 	switch applied := c.isApplied(); {
+	case !applied && errors.Is(w.Err, store.ErrCorrupt): // The engine has read a value to keep
+		r.Corrupt.markKey(c.Bucket, c.Key, c.Epoch)
 	case !applied:
 	case restore:
 		r.markRestored(c)
 	default:
 		r.Corrupt.clearKey(c.Bucket, c.Key)
 		r.Trees.syncUsage()
-		r.Trees.buckets[c.Bucket].applyWrite(c.Hash, c.Key, f, &rec)
+		r.Trees.buckets[c.Bucket].applyWrite(c.Hash, c.Key, f, &rec, valueLen)
 	}
 	l.Unlock()
 	return c.isDoneOrDefer()

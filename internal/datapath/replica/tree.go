@@ -82,8 +82,8 @@ func RecordVersion(r *store.Record) unkai.Ballot {
 	return r.Ballot
 }
 
-// applyWrite records that next has replaced old.
-func (t *tree) applyWrite(hash uint64, key []byte, old *store.ReadResult, next *store.Record) {
+// applyWrite records that next, which may lack its value of valueLen bytes, has replaced old.
+func (t *tree) applyWrite(hash uint64, key []byte, old *store.ReadResult, next *store.Record, valueLen int) {
 	oldVersion, nextVersion := RecordVersion(&old.Record), RecordVersion(next)
 	if old.CausalMetaLen > 0 {
 		oldVersion = old.Record.Promise // RecordVersion needs CausalMeta, which Head omits
@@ -99,7 +99,7 @@ func (t *tree) applyWrite(hash uint64, key []byte, old *store.ReadResult, next *
 	t.mu.Lock()
 	t.applyChangeLocked(hash, key, oldVersion, nextVersion)
 	if t.countsUsage {
-		t.countChange(key, old, next)
+		t.countChange(key, old, next, valueLen)
 	}
 	t.mu.Unlock()
 }
@@ -187,7 +187,7 @@ func (t *tree) endBulk(entries []store.Entry, skipped []int) {
 		e := &entries[i]
 		t.applyChangeLocked(e.Hash, e.Key, 0, RecordVersion(&e.Record))
 		if t.countsUsage {
-			t.countChange(e.Key, &noRecord, &e.Record)
+			t.countChange(e.Key, &noRecord, &e.Record, len(e.Record.Item.Value))
 		}
 	}
 }

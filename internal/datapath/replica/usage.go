@@ -270,9 +270,10 @@ func (t *tree) setCounters(counters usageCounters, counted bool) {
 
 // countChange adds the replacement of old by next to the usage counters. The caller must hold t.mu
 // and must have called applyChangeLocked.
-func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record) {
+func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record, valueLen int) {
 	l := t.usage.layout
-	slot, delta := l.measureEntry(key, next)
+	slot := l.top.NamespaceNumber(key)
+	delta := l.measureRecord(slot, key, next, valueLen, len(next.CausalMeta) > 0)
 	if t.duringSnapshot != nil {
 		v := t.duringSnapshot[string(key)]
 		v.slot, v.usage = slot, delta

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"errors"
-	"fmt"
 
 	"unkai"
 	"unkai/internal/core/register"
@@ -16,6 +15,7 @@ import (
 // Request:
 //
 //	1 type, 4 epoch, 2 bucket, 8 hash, 1 flags, 4 access time, 1 key length, key
+//	flagValueOf adds: 8 ballot, 4 epoch
 //	Prepare adds: 8 ballot
 //	Accept adds:  8 ballot, 8 next ballot, item
 //	Merge adds:   1 reason, 8 watermark, record
@@ -56,6 +56,9 @@ const (
 	flagLineage
 	flagReserved // see Call.Reserved; earlier releases ignore it
 	flagCorrupt  // The error is store.ErrCorrupt; earlier releases ignore it
+	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing. It requires
+	// feature level 6.
+	flagValueOf
 )
 
 const (
@@ -74,6 +77,9 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	}
 	if c.Reserved && (msg == msgPrepare || msg == msgAccept) {
 		flags |= flagReserved
+	}
+	if !c.ValueOf.IsZero() && (msg == msgPrepare || msg == msgAccept) {
+		flags |= flagValueOf
 	}
 	if msg == msgAccept { // In other calls, these fields are stale from an earlier use
 		access = c.Accessed
@@ -99,6 +105,10 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 		dst = appendWatermark(append(dst, reason), c.Causal.Watermark)
 		return store.AppendRecord(dst, c.Key, &c.Causal.Record)
 	default:
+	}
+	if flags&flagValueOf != 0 {
+		dst = wire.AppendU64(dst, uint64(c.ValueOf.Ballot))
+		dst = wire.AppendU32(dst, uint32(c.ValueOf.Epoch))
 	}
 	dst = wire.AppendU64(dst, uint64(c.Ballot))
 	if msg == msgPrepare {
@@ -155,6 +165,13 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	c.Reserved = (msg == msgPrepare || msg == msgAccept) && flags&flagReserved != 0
 	access := r.U32()
 	c.Key, c.Accessed = r.Key(), 0
+	c.ValueOf = Version{}
+	if flags&flagValueOf != 0 && (msg == msgPrepare || msg == msgAccept) {
+		c.ValueOf = Version{unkai.Ballot(r.U64()), unkai.Epoch(r.U32())}
+		if c.ValueOf.IsZero() {
+			r.Fail()
+		}
+	}
 	var ballot, next unkai.Ballot
 	switch msg {
 	case msgRead, msgFetch:
@@ -203,6 +220,9 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 		}
 		if errors.Is(c.Err, store.ErrCorrupt) {
 			flags |= flagCorrupt
+		}
+		if errors.Is(c.Err, ErrValueMissing) {
+			flags |= flagValueOf
 		}
 		text := c.Err.Error()
 		return append(append(dst, flags), text[:min(len(text), maxErrorText)]...)
@@ -264,11 +284,15 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	}
 	if c.Status == Failed || c.Status == Unknown {
 		text := r.Rest()
-		c.Err = fmt.Errorf("%s", text)
-		if flags&flagFull != 0 {
+		switch {
+		case flags&flagFull != 0:
 			c.Err = remoteFullError(text)
-		} else if flags&flagCorrupt != 0 {
+		case flags&flagCorrupt != 0:
 			c.Err = remoteCorruptError(text)
+		case flags&flagValueOf != 0:
+			c.Err = ErrValueMissing
+		default:
+			c.Err = errors.New(string(text))
 		}
 		return nil
 	}

@@ -17,6 +17,7 @@ func calls() []*Call {
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: []byte("k"), NoValue: true, WantLineage: true},
 		{Epoch: 3, Bucket: 9, Hash: 77, Key: bytes.Repeat([]byte("k"), unkai.MaxKeyLen), Ballot: 8, NextBallot: 9, Reserved: true},
+		{Epoch: 3, Key: []byte("k"), Ballot: 8, NextBallot: 9, ValueOf: Version{7, 2}, Item: unkai.Item{CAS: 7}},
 		{Epoch: 3, Bucket: 65535, Hash: 77, Key: []byte("k"), Ballot: 8, NextBallot: 9, Fetched: true, Accessed: 12,
 			Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: -1, CAS: 99, Stale: true, Won: true}},
 	}
@@ -30,7 +31,7 @@ func TestRequestRoundTrip(t *testing.T) {
 			}
 			sent := want
 			if a == msgPrepare {
-				sent = &Call{Epoch: want.Epoch, Bucket: want.Bucket, Hash: want.Hash, Key: want.Key, Ballot: want.Ballot, Reserved: want.Reserved}
+				sent = &Call{Epoch: want.Epoch, Bucket: want.Bucket, Hash: want.Hash, Key: want.Key, Ballot: want.Ballot, Reserved: want.Reserved, ValueOf: want.ValueOf}
 			}
 			got := new(Call)
 			b := appendRequest(nil, a, sent)
@@ -61,6 +62,7 @@ func TestResponseRoundTrip(t *testing.T) {
 		{Status: Failed, Err: errors.New("no")},
 		{Status: Unknown, Err: store.ErrFailed},
 		{Status: Failed, Err: store.ErrFull},
+		{Status: Failed, Err: ErrValueMissing},
 	} {
 		got := new(Call)
 		b := appendResponse(nil, msgRead, sent)
@@ -72,6 +74,7 @@ func TestResponseRoundTrip(t *testing.T) {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
 		if (got.Err == nil) != (sent.Err == nil) || sent.Err != nil && got.Err.Error() != sent.Err.Error() ||
+			errors.Is(got.Err, ErrValueMissing) != errors.Is(sent.Err, ErrValueMissing) ||
 			errors.Is(got.Err, store.ErrFull) != errors.Is(sent.Err, store.ErrFull) {
 			t.Errorf("sent %v, got %v", sent.Err, got.Err)
 		}

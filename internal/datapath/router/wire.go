@@ -37,6 +37,7 @@ const (
 	// With flagDetectTouch, ReadExpiry replaces VivifyExpiry, which a Set does not use. Releases before
 	// 0.4.0 therefore run a plain compare-and-swap.
 	flagDetectTouch
+	flagNoSize // Releases before 0.4.0 ignore it
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -52,7 +53,7 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
 		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
-		flagIf(op.Background, flagBackground)
+		flagIf(op.Background, flagBackground) | flagIf(op.NoSize, flagNoSize)
 	secondExpiry := op.VivifyExpiry
 	if op.DetectTouch {
 		flags |= flagDetectTouch
@@ -111,6 +112,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
 	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
 	op.Siblings, op.Kept, op.Evict = flags&flagSiblings != 0, flags&flagKept != 0, flags&flagEvict != 0
+	op.NoSize = flags&flagNoSize != 0
 	op.Background = flags&flagBackground != 0
 	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
 		op.Quota > 0 && !command.IsReadOnly(op) {

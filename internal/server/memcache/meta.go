@@ -25,6 +25,7 @@ const (
 // flags again for those that select fields of the reply.
 type metaFlags struct {
 	value, quiet, noBump, base64, invalidate, drop bool
+	size                                           bool
 	siblings                                       bool
 	mode                                           byte
 	hasMode, hasCAS, hasExpiry, vivify             bool
@@ -62,7 +63,9 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 			if len(token) > maxOpaque {
 				return f, badOpaque
 			}
-		case 'k', 's', 't', 'c', 'f', 'l', 'h', 'P', 'L':
+		case 'k', 't', 'c', 'f', 'l', 'h', 'P', 'L':
+		case 's':
+			f.size = true
 		case 'v':
 			f.value = true
 		case 'q':
@@ -193,6 +196,7 @@ func (c *conn) parseMetaGet(rest []byte) {
 		return
 	}
 	op.Meta, op.NoValue, op.NoBump, op.Recache, op.NewCAS = true, !f.value, f.noBump, f.recache, f.newCAS
+	op.NoSize = op.NoValue && !f.size
 	op.Retouch, op.Expiry, op.RecacheLast = f.hasExpiry, f.expiry, f.lastRecache
 	op.Compare, op.CAS = f.hasCAS, f.cas
 	op.Vivify, op.VivifyExpiry = f.vivify, f.createdExpiry()

@@ -236,6 +236,10 @@ func (sim *Simulation) randomOp(r *rand.Rand, key []byte, seen map[string]uint64
 	if r.IntN(10) == 0 { // Expires within 20 seconds
 		op.Expiry = sim.now().UnixMilli() + 1 + r.Int64N(20_000)
 	}
+	op.Retouch = op.Kind == unkai.Get && r.IntN(4) == 0
+	if (op.Retouch || op.Kind == unkai.Touch) && op.Expiry == 0 { // A session is refreshed
+		op.Expiry = sim.now().Add(24 * time.Hour).UnixMilli()
+	}
 	if cas := seen[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
 		op.Compare, op.CAS = true, cas
 	}

@@ -6,3 +6,8 @@ const readQuotaLevel = 4
 // SupportsReadQuotas reports whether every node understands unkai.Op.Quota and serves many replica
 // reads in one message.
 func (t *Topology) SupportsReadQuotas() bool { return t.FeatureLevel() >= readQuotaLevel }
+
+const keptValueLevel = 6
+
+// SupportsKeptValues reports whether a round may omit a value that the replicas already store.
+func (t *Topology) SupportsKeptValues() bool { return t.FeatureLevel() >= keptValueLevel }

@@ -1,0 +1,138 @@
+package coordinator_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+var session = strings.Repeat("s", 16<<10)
+
+func touch(key string, expiry int64) unkai.Op {
+	return unkai.Op{Kind: unkai.Touch, Key: []byte(key), Expiry: expiry}
+}
+
+// newSessionCluster returns a cluster and a key of node 1 whose value is session.
+func newSessionCluster(t *testing.T) (*cluster, string) {
+	c := newCluster(t, 1, 0)
+	c.noTimeouts = true
+	key := c.keyOfFirstNode()
+	c.mustRun(t, 0, set(key, session))
+	return c, key
+}
+
+// mustRun runs ops on a node, and waits for the stragglers.
+func (c *cluster) mustRun(t *testing.T, node int, ops ...unkai.Op) []unkai.Result {
+	t.Helper()
+	results := runOps(c.nodes[node], ops...)
+	time.Sleep(time.Second)
+	synctest.Wait()
+	for i, res := range results {
+		if res.Status != unkai.OK {
+			t.Fatalf("%v: %s", ops[i].Kind, formatResult(res))
+		}
+	}
+	return results
+}
+
+// takeValueBytes returns and resets the bytes of values that the stores and the network have moved.
+func (c *cluster) takeValueBytes() (stored, sent int) {
+	for _, e := range c.engines {
+		stored += e.valueBytes
+		e.valueBytes = 0
+	}
+	return stored, int(c.valueBytes.Swap(0))
+}
+
+func (c *cluster) wantItem(t *testing.T, node int, key, value string, expiry int64) {
+	t.Helper()
+	if it := c.engines[node].records[key].Item; string(it.Value) != value || it.Expiry != expiry {
+		t.Errorf("node %d has %.10q until %d, want %.10q until %d", node+1, it.Value, it.Expiry, value, expiry)
+	}
+}
+
+func TestUnneededValueIsNeitherReadNorSent(t *testing.T) {
+	for name, tc := range map[string]struct {
+		op    unkai.Op
+		reads int
+		value string
+	}{
+		"touch":      {unkai.Op{Kind: unkai.Touch, Expiry: 1e9}, 0, session},
+		"gat":        {unkai.Op{Retouch: true, Expiry: 1e9}, 1, session},
+		"mg T":       {unkai.Op{Retouch: true, Expiry: 1e9, NoValue: true, NoSize: true}, 0, session},
+		"mg u":       {unkai.Op{NoBump: true, NoValue: true, NoSize: true}, 0, session},
+		"invalidate": {unkai.Op{Kind: unkai.Delete, Invalidate: true}, 0, session},
+		"drop value": {unkai.Op{Kind: unkai.Delete, DropValue: true}, 0, ""},
+		"delete":     {unkai.Op{Kind: unkai.Delete}, 0, ""},
+		"replace":    {unkai.Op{Kind: unkai.Replace}, 0, ""},
+	} {
+		for node := range 2 { // The second node must prepare
+			synctest.Test(t, func(t *testing.T) {
+				c, key := newSessionCluster(t)
+				c.takeValueBytes()
+				tc.op.Key = []byte(key)
+				res := c.mustRun(t, node, tc.op)[0]
+				want := tc.reads * len(session)
+				if stored, sent := c.takeValueBytes(); stored != want || sent != 0 || len(res.Item.Value) != want {
+					t.Errorf("%s on node %d: read or wrote %d bytes, sent %d and returned %d", name, node+1, stored, sent, len(res.Item.Value))
+				}
+				for i := range 3 {
+					c.wantItem(t, i, key, tc.value, tc.op.Expiry)
+				}
+			})
+		}
+	}
+}
+
+func TestReplicaWithOldValueGetsWholeRecord(t *testing.T) {
+	for _, isNeeded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, key := newSessionCluster(t)
+			c.cut[0][2] = true
+			c.mustRun(t, 0, set(key, "new"))
+			c.cut[0][2], c.cut[0][1] = false, isNeeded
+			c.mustRun(t, 0, touch(key, 1e9))
+			c.wantItem(t, 2, key, "new", 1e9)
+		})
+	}
+}
+
+func TestStaleCoordinatorTouchesNewValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newSessionCluster(t)
+		c.cut[1][0] = true
+		c.mustRun(t, 1, set(key, "new"))
+		c.mustRun(t, 0, touch(key, 1e9))
+		for i := range 3 {
+			c.wantItem(t, i, key, "new", 1e9)
+		}
+	})
+}
+
+func TestTouchSharesRoundWithTasksThatNeedValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newSessionCluster(t)
+		add := unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("+")}
+		results := c.mustRun(t, 0, touch(key, 1e9), touch(key, 2e9), get(key), add, touch(key, 3e9))
+		if n := len(results[2].Item.Value); n != len(session) {
+			t.Errorf("the get returned %d bytes, want %d", n, len(session))
+		}
+		c.wantItem(t, 1, key, session+"+", 3e9)
+	})
+}
+
+func TestTouchSendsValueBeforeUpgradeIsFinished(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newSessionCluster(t)
+		c.tops[0].Load().RaisedLevel = topology.RecoveryLevel
+		c.takeValueBytes()
+		c.mustRun(t, 0, touch(key, 1e9))
+		if _, sent := c.takeValueBytes(); sent != 2*len(session) {
+			t.Errorf("sent %d bytes, want the value for both replicas", sent)
+		}
+	})
+}
