@@ -6,16 +6,15 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/core/invariants"
 	"unkai/internal/core/register"
 )
 
-// ownedKey is a cache entry for a key whose last value this coordinator got chosen. The replicas
-// that accepted the value also promised the next ballot, so the next change can skip phase 1. An
-// evicted entry costs one round trip. The stripe's lock guards the entries.
+// ownedKey is a cache entry for a key that this coordinator has recently changed. The stripe's lock
+// guards the entries.
 type ownedKey struct {
 	hash   uint64
-	ballot unkai.Ballot
-	epoch  unkai.Epoch
+	ballot unkai.Ballot // Of the last value that this coordinator got chosen, or 0
 	// lineage describes the last value proposed for the key, even if it was not chosen.
 	lineage register.Lineage
 }
@@ -30,8 +29,8 @@ func (s *stripe) slotFor(hash uint64) *ownedKey {
 }
 
 // recordChosen records that ballot b was chosen. The caller holds the stripe's lock.
-func (s *stripe) recordChosen(hash uint64, e unkai.Epoch, b unkai.Ballot, l register.Lineage) {
-	*s.slotFor(hash) = ownedKey{hash, b, e, l}
+func (s *stripe) recordChosen(hash uint64, b unkai.Ballot, l register.Lineage) {
+	*s.slotFor(hash) = ownedKey{hash, b, l}
 }
 
 // recordLineage records the lineage of a value that is about to be proposed. The caller holds the
@@ -61,16 +60,28 @@ func (s *stripe) clearOwnership(hash uint64, b unkai.Ballot) {
 		o.ballot = 0
 	}
 	s.minCounter = max(s.minCounter, b.Counter())
+	s.failedCounter = max(s.failedCounter, b.Counter())
 }
 
 // ownsKey reports whether the local replica holds the value that this coordinator last got chosen,
-// with the piggybacked promise intact.
-func (s *stripe) ownsKey(hash uint64, e unkai.Epoch, local register.State) bool {
-	if s.ownedKeys == nil {
+// with the piggybacked promise intact and unused. The caller holds the lock of s.
+//
+// A key needs no cache entry for that. If this process proposed the local value, and no proposal in
+// the stripe has failed at that ballot or above, then the value was chosen and is the key's last.
+func (c *Coordinator) ownsKey(s *stripe, r *round, local register.State) bool {
+	b := local.Accepted
+	if b.Seat() != r.proposer.Seat || local.Epoch != r.route.Epoch || local.Promised != b.Heir() {
 		return false
 	}
-	o := s.slotFor(hash)
-	return o.ballot != 0 && o.hash == hash && o.ballot == local.Accepted && o.epoch == e && local.Promised == o.ballot.Heir()
+	neverFailed := b.Counter() > max(s.failedCounter, c.cfg.MinCounter)
+	o := s.slotFor(r.hash)
+	if o.hash != r.hash {
+		return neverFailed
+	}
+	if invariants.Enabled && neverFailed && o.ballot != 0 && o.ballot != b {
+		invariants.Fail("the local replica has key %q at ballot %v, but has accepted %v", r.key, b, o.ballot)
+	}
+	return o.ballot == b
 }
 
 // mayHaveRival reports whether another node may be coordinating the round's key: a live node that

@@ -134,7 +134,9 @@ type stripe struct {
 	rounds     *round
 	ownedKeys  *[ownedPerStripe]ownedKey
 	minCounter uint64 // Ballot counters up to this one may have been used for the stripe's keys
-	_          [24]byte
+	// failedCounter is the highest counter of a proposal that a quorum or the local replica may lack.
+	failedCounter uint64
+	_             [16]byte
 }
 
 // New returns a coordinator. The cluster's hash space must not change afterwards.

@@ -28,6 +28,8 @@ type quorumCall struct {
 	task     *task
 	requests []request
 	key      []byte // A copy for requests that may outlive the round
+	// isAppliedLocally means that the local replica has executed the request. Only the leader uses it.
+	isAppliedLocally bool
 	// For a direct read, wantItem holds the members that return the item and not just its version.
 	// The leader changes it under mu.
 	wantItem       quorum.Mask
@@ -97,7 +99,11 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (dec
 		req := &q.requests[i]
 		req.Done, req.Buf = req, req.Buf[:0]
 		fill(req)
-		if q.callReplica(req) && q.onResponse(req) {
+		done := q.callReplica(req)
+		if q.route.Members[i] == q.c.cfg.Self {
+			q.isAppliedLocally = !done || req.Status == replica.OK
+		}
+		if done && q.onResponse(req) {
 			decided = true
 		}
 	}
@@ -293,7 +299,7 @@ func (q *quorumCall) returnToPool() {
 		clear(q.requests)
 	}
 	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
-	q.wantItem, q.full = 0, 0
+	q.wantItem, q.full, q.isAppliedLocally = 0, 0, false
 	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, false
 	q.c.quorumCallPool.Put(q)
 }

@@ -154,7 +154,7 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	}
 	s := c.stripeFor(r.hash)
 	s.Lock()
-	ownsKey := s.ownsKey(r.hash, r.route.Epoch, local)
+	ownsKey := c.ownsKey(s, r, local)
 	p.Lineage = s.lineageOf(r.hash)
 	r.lineage = p.Lineage
 	s.Unlock()
@@ -363,13 +363,17 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 		if q.isAccepted(p.Votes.Yes) {
 			s := c.stripeFor(r.hash)
 			s.Lock()
-			s.recordChosen(r.hash, r.route.Epoch, p.Ballot, p.Lineage)
+			s.recordChosen(r.hash, p.Ballot, p.Lineage)
 			// Record the counter here, because the local replica may never store this ballot or may
 			// drop it when the bucket migrates.
 			s.minCounter = max(s.minCounter, p.Ballot.Counter())
+			if !q.isAppliedLocally {
+				s.failedCounter = max(s.failedCounter, p.Ballot.Counter())
+			}
 			s.Unlock()
 			return c.finishRound(w, r)
 		}
+		c.releaseOwnership(r)
 	}
 	// The prepare or accept did not reach a quorum.
 	p.AbortPhase(q.sent, !q.route.Write.IsImpossible(p.Votes.No))
