@@ -133,7 +133,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 		others.Go(func() {
 			for i := uint64(0); ctx.Err() == nil; i++ {
 				c := h.call(keys[i*7%2000])
-				c.Ballot = ballot(100 + i)
+				c.Ballot = unkai.MakeBallot(100+i, 2) // Another seat than the installs
 				callAndWait(c, h.Accept) // a tombstone
 			}
 		})
