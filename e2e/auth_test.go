@@ -6,11 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 // Client libraries authenticate with SASL. A forbidden key yields an error rather than a miss, and
 // so does every request with a wrong password.
 func TestLibrariesAuthenticate(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("word\n"), 0o600); err != nil {
 		t.Fatal(err)

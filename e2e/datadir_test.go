@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 // expectStartFailure checks that a node fails to start with a message that names its data
@@ -96,6 +98,7 @@ func TestPortInUse(t *testing.T) {
 // With a full disk, a node rejects writes that need more space, but still serves reads and deletes.
 // It recovers automatically once space is free.
 func TestDiskFull(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	disk := mountDisk(t, 256<<20)
 	s := newServerConfig(t, "disk")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/test/testenv"
 )
 
 // pooledClients behave like a connection pool. Before each request they check whether the server
@@ -164,6 +165,7 @@ func (c *cluster) awaitJobDone(at *member, id int) {
 // connections are closed, and no operation fails. The test stops the first as soon as it is
 // drained. The second exits automatically; in the full tier its clients stay connected.
 func TestDrainFailsNoRequest(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(4)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 // startGateway starts a gateway with the given seed addresses and flags, and waits until it serves.
@@ -25,6 +27,7 @@ func (c *cluster) startGateway(join string, args ...string) *member {
 // A gateway hides node restarts, joins and removals from its clients. Only requests in flight at a
 // killed node may be in doubt.
 func TestGatewayHidesNodeChanges(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	markTimingSensitive(t)
 	c := &cluster{t: t}
 	c.growTo(3)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 // Differential testing: a seed generates a sequence of commands on a few keys. Two servers receive
@@ -481,6 +483,7 @@ func generatedCommands() int {
 }
 
 func TestGenerated(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	for _, run := range []struct {
 		name, store string
@@ -504,6 +507,7 @@ func TestGenerated(t *testing.T) {
 
 // Two memcached servers agree, so the comparison has no false positives.
 func TestGeneratedHasNoFalsePositives(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	reference, subject := startMemcached(t), startMemcached(t)
 	// Make the servers' CAS uniques differ.

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -132,6 +134,7 @@ type netnsCluster struct {
 // node serves a key exactly when it can reach a quorum, and no request exceeds the request timeout.
 // After the partition heals, every node serves every acknowledged write.
 func TestPartitions(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	markTimingSensitive(t)
 	p := &netnsCluster{cluster: &cluster{t: t, useDefaultTimeout: true}, network: newNetwork(t, numHosts)}
 	for i := range numHosts {

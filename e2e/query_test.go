@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/test/testenv"
 )
 
 const sessionKeys, sessionUsers = 400, 5
@@ -153,6 +154,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 // The node that served the first pages of a key listing is killed. Other nodes continue from its
 // cursor, and each key is listed once.
 func TestListContinuesOnAnotherNode(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(3)

@@ -41,8 +41,9 @@ var (
 )
 
 // forEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
-// the last one.
+// the last one. The quick tier builds none.
 func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
+	testenv.SkipIfQuick(t)
 	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			if i < len(releases)-1 {

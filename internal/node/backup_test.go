@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // A cluster restored from copies of its data directories returns to the state at the time of the
 // copy.
 func TestRestoreClusterFromDirectoryCopies(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	dirs, copies := [3]string{}, [3]string{}
 	peers := [3]string{stableAddr(), stableAddr(), stableAddr()}

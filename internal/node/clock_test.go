@@ -13,6 +13,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // skewedClock is a system clock that a test can set wrong.
@@ -64,6 +65,7 @@ func fetchMetrics(t *testing.T, address string) string {
 }
 
 func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	for _, size := range []int{2, 3} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
@@ -150,6 +152,7 @@ func TestGatewayUsesTheClusterTime(t *testing.T) {
 }
 
 func TestIsolatedNodeServesAlwaysWritableKeysAfterAClockJump(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	var system skewedClock
 	writable := func(c *node.Config) { c.R, c.W = 1, 1 }

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // startMember starts a cluster node on free ports.
@@ -226,6 +227,7 @@ func startThreeMembers(t *testing.T, kind string) (dirs []string, all []*node.No
 
 // All nodes restart at new addresses. One new address is enough for them to find each other.
 func TestAllAddressesChange(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	dirs, all := startThreeMembers(t, node.StoreDisk)
 	dial(t, all[0]).fillKeys(0, 100)
@@ -245,6 +247,7 @@ func TestAllAddressesChange(t *testing.T) {
 // A node that knows no current address is found by the nodes that have its address in --join, even
 // if they found each other much earlier.
 func TestAllAddressesChangeAndOneNodeStartsLate(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		dirs, all := startThreeMembers(t, node.StoreDisk)
 		for _, n := range all {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // corruptTables flips one bit per stride bytes in a store's SSTables and blob files, and returns
@@ -44,6 +45,7 @@ func corruptTables(t *testing.T, dir string, stride int) (n int) {
 // After bits flip in one node's SSTables, all keys stay readable and the node restores the corrupt
 // records from its peers.
 func TestCorruptRecordsAreRestored(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	dir := t.TempDir()
 	all := startCluster(t, 2, withDefaults)

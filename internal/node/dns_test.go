@@ -61,6 +61,7 @@ func serveDNS(c net.Conn) error {
 
 // Nodes with DNS names find each other after all IP addresses change, as when containers restart.
 func TestPeersAreResolvedAfterAddressChange(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	if runtime.GOOS != "linux" {
 		testenv.SkipOrFailInCI(t, "requires more than one loopback address")
 	}

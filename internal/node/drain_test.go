@@ -15,6 +15,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // pooledClients behave like a good connection pool. Before each request they check whether the
@@ -213,6 +214,7 @@ func removeWithClients(t *testing.T, p *pooledClients, kind string, leaver, via,
 
 // A job that waits only for clients can be canceled, and the node is then attached again.
 func TestCancelWhileClientsLeave(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 4, withLongDrain)
 		p := startPooledClients(t, all...)

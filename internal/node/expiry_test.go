@@ -11,6 +11,7 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/testenv"
 )
 
 func startSmallMemoryNode(t *testing.T) *node.Node {
@@ -73,6 +74,7 @@ func TestShortTTLsNeverFillStore(t *testing.T) {
 
 // Keys in all buckets expire at once in three distant zones. Purging them must not start repairs.
 func TestSweeperKeepsUpAtDistance(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	for _, prefix := range []string{"strong:", "cart:"} {
 		t.Run(prefix, func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
@@ -131,6 +133,7 @@ func (e *fullDisk) Write(w *store.Write) {
 
 // A full node cannot expire the keys that it has rejected, so the other replicas must.
 func TestKeysExpireWhileOneNodeIsFull(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		var disks []*fullDisk
 		all := startCluster(t, 3, func(c *node.Config) {

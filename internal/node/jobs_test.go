@@ -18,6 +18,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // startWith starts a cluster node after set has adjusted its configuration.
@@ -216,6 +217,7 @@ func fetchNodeID(t *testing.T, n *node.Node) string {
 }
 
 func TestAttachWaitsForTheOperator(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		extra := []*node.Node{startWith(t, withManualAttach, all[0].PeerAddr()), startWith(t, withManualAttach, all[0].PeerAddr())}

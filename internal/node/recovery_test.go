@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/node"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 // virtualCluster is a cluster with both kinds of key whose nodes keep their addresses.
@@ -135,6 +136,7 @@ func (c *virtualCluster) startRecovery(at int, lost ...int) {
 
 // The newest snapshot wins, also for keys whose tombstones it has purged, however the nodes start.
 func TestMismatchedSnapshotsAreMerged(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	for name, restore := range map[string]func(c *virtualCluster){
 		"together":                 func(c *virtualCluster) { c.startRestored(0, 1, 2) },

@@ -12,10 +12,12 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 // Three nodes were started separately and are then configured as one cluster.
 func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	var dirs, join []string
 	var all []*node.Node

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/node"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 // unreadableStore reports one key as corrupt, even after it is overwritten.
@@ -50,6 +51,7 @@ func (s *unreadableStore) Write(w *store.Write) {
 // Every node counts another node's corruption until it is gone, with or without gossip. The Merkle
 // trees stay equal, but a repair must not succeed.
 func TestAllNodesReportCorruption(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	for _, size := range []int{3, 18} {
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) { testAllNodesReportCorruption(t, size) })

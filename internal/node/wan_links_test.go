@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/test/testenv"
 )
 
 func fetchStatusAt(t *testing.T, httpAddr net.Addr) (s api.Status) {
@@ -95,6 +96,7 @@ func TestRepeatedZoneOutageIsDetectedPromptly(t *testing.T) {
 
 // Very distant zones bootstrap with --expect and exchange large values without any warning.
 func TestDistantZonesLogNoWarnings(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedClusterAt(t, 250*time.Millisecond, 250*time.Millisecond, 250*time.Millisecond)
 		conn, value := dialAddr(t, c.gateways[zoneA].ClientAddr()), strings.Repeat("v", 1<<20)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/test/testenv"
 )
 
 // nearestZone is the round trip from each zone of a zonedCluster to the nearest other zone.
@@ -122,6 +123,7 @@ func (c *client) getQuietBinary(keys []string, size int) time.Duration {
 }
 
 func TestReadsAndPipelinesAcrossZones(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 4096
 		c := startZonedCluster(t)
@@ -163,6 +165,7 @@ func TestReadsAndPipelinesAcrossZones(t *testing.T) {
 
 // Values that exceed the budget of one round trip are deferred, and still arrive in order.
 func TestMultiGetOfLargeValuesAcrossZones(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 300_000
 		c, keys := startZonedCluster(t), numberedKeys("k", 20)
@@ -178,6 +181,7 @@ func TestMultiGetOfLargeValuesAcrossZones(t *testing.T) {
 
 // Hedging serves strong reads before the failure detector notices a silent zone.
 func TestStrongReadsHideSilentZone(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		c, keys := startZonedCluster(t), numberedKeys("k", 20)
 		dial(t, c.nodes[0]).setPipelined(keys, 100)

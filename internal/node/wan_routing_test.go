@@ -11,6 +11,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/node"
+	"unkai/internal/test/testenv"
 )
 
 const (
@@ -64,6 +65,7 @@ func locateCoordinator(t *testing.T, n *node.Node, key string) string {
 }
 
 func TestHomeZoneWritesInOneRoundTrip(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Home: new("b")})
@@ -100,6 +102,7 @@ func TestHomeZoneWritesInOneRoundTrip(t *testing.T) {
 }
 
 func TestLocalNamespaceStaysInItsZone(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Prefix: "w1:", R: 1, W: 1, Local: new(true)})
@@ -140,6 +143,7 @@ func TestLocalNamespaceStaysInItsZone(t *testing.T) {
 
 // Reads of always-writable keys do not wait until a silent zone is detected.
 func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 1})
@@ -177,6 +181,7 @@ func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
 }
 
 func TestEventualWritesOverLongLinks(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		const roundTrip = 250 * time.Millisecond

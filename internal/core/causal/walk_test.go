@@ -23,7 +23,7 @@ func runRandomHistory(seed uint64, r rules) (violation string, c *cluster) {
 
 func TestRandomHistories(t *testing.T) {
 	n := testenv.ByTier(2000, 6000)
-	if testing.Short() {
+	if testenv.IsReduced() {
 		n = 1000
 	}
 	for seed := range n {

@@ -21,19 +21,10 @@ func explore(t *testing.T, bug string, l limits, scripts ...string) *explorer {
 	return x
 }
 
-// skipIfShort skips a slow test with -short. These tests have no concurrency, so they need not run
-// under the race detector.
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("slow; skipped with -short")
-	}
-}
-
 var exhaustive = flag.Bool("exhaustive", false, "also explore the configurations that take minutes")
 
 func TestEveryInterleavingIsLinearizable(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipIfReduced(t)
 	for _, c := range []struct {
 		scripts []string
 		limits  limits
@@ -63,7 +54,7 @@ func TestEveryInterleavingIsLinearizable(t *testing.T) {
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipIfReduced(t)
 	some := limits{lostResponses: 1, timeouts: 1, tries: 1}
 	for _, c := range []struct {
 		bug     string
@@ -90,7 +81,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 
 // Each starting state is safe with the correct purge rules and unsafe with a planted bug.
 func TestTombstonePurgeIsSafe(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipIfReduced(t)
 	for bug, setup := range map[string]func(*explorer) *model{
 		"purge alone": func(*explorer) *model { // One acceptor missed the delete
 			w := modelAfterDelete()

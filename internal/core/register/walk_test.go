@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/register"
+	"unkai/internal/test/testenv"
 )
 
 // walk follows one random execution to its end.
@@ -50,7 +51,7 @@ func runRandomWalks(t *testing.T, bug string, n int, scripts ...string) *explore
 }
 
 func TestWalks(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipIfReduced(t)
 	for _, scripts := range [][]string{{"a", "a"}, {"at", "t"}, {"t", "ta"}, {"sa", "rd"}, {"ta", "dr"}, {"a", "a", "a"}, {"at", "ta", "rs"}} {
 		doubts := 0
 		for _, bug := range []string{"ballots alone", "no memory", ""} { // The first two are safe but resolve fewer doubts

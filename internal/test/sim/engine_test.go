@@ -10,10 +10,12 @@ import (
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // The simulated engine passes the conformance tests of the real engines.
 func TestEngine(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("the simulated disk is never full")

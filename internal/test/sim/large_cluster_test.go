@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 // Gossip spreads liveness quickly in a cluster too large for all-to-all heartbeats.
@@ -15,6 +16,7 @@ func TestLargeClusterRestartsMemoryNodes(t *testing.T) { testLargeCluster(t, tru
 
 func testLargeCluster(t *testing.T, memory bool) {
 	t.Helper()
+	testenv.SkipIfQuick(t)
 	s := *seed
 	if s == 0 {
 		s = nextSeed()

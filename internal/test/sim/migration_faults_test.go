@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 var allSteps = flag.Bool("all-steps", false, "inject every fault at every migration step, instead of one fault per step")
@@ -15,6 +16,7 @@ var allSteps = flag.Bool("all-steps", false, "inject every fault at every migrat
 // A migration finishes and loses no data after any fault at any step. A second job is rejected
 // while it runs.
 func TestFaultAtMigrationStep(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	s := *seed
 	if s == 0 {
 		s = nextSeed()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 var outageSeeds = flag.Int("outage-runs", 0, "number of runs of TestRandomOutages; 0 makes one")
@@ -18,6 +19,7 @@ func withOutages(s uint64, nodes int, outages ...sim.Outage) sim.Config {
 
 // Each of these outages once made always-writable keys return wrong data or fail.
 func TestOutages(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	for _, c := range []struct {
 		name   string
 		nodes  int

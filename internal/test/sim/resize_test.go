@@ -3,12 +3,15 @@ package sim_test
 import (
 	"flag"
 	"testing"
+
+	"unkai/internal/test/testenv"
 )
 
 var resizeRuns = flag.Int("resize-runs", 3, "number of runs of TestReplicationFactorChange")
 
 // Under random faults, changing the replication factor loses no write and causes no stale read.
 func TestReplicationFactorChange(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	seedList := []uint64{*seed}
 	if *seed == 0 {
 		seedList = nil

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 var (
@@ -138,7 +139,7 @@ var minCounts = eventCounts{
 // Under random faults, each key is a linearizable register, and afterwards every node serves every
 // key.
 func TestRandomFaults(t *testing.T) {
-	if testing.Short() {
+	if testing.Short() || testenv.IsQuick() {
 		*seeds = min(*seeds, 2)
 	}
 	minimums := minCounts
@@ -180,6 +181,7 @@ func TestSeedIsDeterministic(t *testing.T) {
 
 // The checks detect a disk that acknowledges writes that are not durable.
 func TestFakeSyncIsDetected(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	const maxRuns = 60
 	for s := range uint64(maxRuns) {
 		cfg := randomConfig(s + 1)

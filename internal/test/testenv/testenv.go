@@ -13,23 +13,38 @@ import (
 // rounds and bounds on latency.
 func IsFull() bool { return os.Getenv("UNKAI_FULL") == "1" }
 
-// ByTier returns quick in the default tier and full in the full tier.
-func ByTier[T any](quick, full T) T {
+// ByTier returns full in the full tier, and usual otherwise.
+func ByTier[T any](usual, full T) T {
 	if IsFull() {
 		return full
 	}
-	return quick
+	return usual
 }
 
-// IsReduced reports whether this is a run with -short in the default tier. The gate runs each test
-// at its usual size, and then with -short under the race detector, which is ten times slower.
-func IsReduced() bool { return testing.Short() && !IsFull() }
+// IsQuick reports whether this is the quick tier, which a plain "go test" runs. UNKAI_GATE=1 selects
+// the gate's tier instead. So does -run, so that a test that is requested by name runs whole.
+func IsQuick() bool {
+	return !IsFull() && os.Getenv("UNKAI_GATE") != "1" && flag.Lookup("test.run").Value.String() == ""
+}
+
+// SkipIfQuick skips a slow test in the quick tier.
+func SkipIfQuick(t testing.TB) {
+	t.Helper()
+	if IsQuick() {
+		t.Skip("slow; select it with -run, or set UNKAI_GATE=1")
+	}
+}
+
+// IsReduced reports whether tests use their smallest sizes: in the quick tier, and with -short
+// outside the full tier. The gate runs each test at its usual size, and then with -short under the
+// race detector, which is ten times slower.
+func IsReduced() bool { return IsQuick() || testing.Short() && !IsFull() }
 
 // SkipIfReduced skips a slow test in a reduced run.
 func SkipIfReduced(t *testing.T) {
 	t.Helper()
 	if IsReduced() {
-		t.Skip("slow under the race detector; run it without -short, or with UNKAI_FULL=1")
+		t.Skip("slow; select it with -run or set UNKAI_GATE=1, and omit -short")
 	}
 }
 
