@@ -144,7 +144,7 @@ func TestErrorsNameOptions(t *testing.T) {
 		opts      Options
 	}{
 		{"", "the dir argument", Options{}},
-		{used, "in use by another node", Options{}},
+		{used, "in use by another process or embedded node", Options{}},
 		{t.TempDir(), "Options.Listen", Options{Listen: running.ListenAddr()}},
 		{t.TempDir(), "Options.HTTP", Options{HTTP: running.ListenAddr()}},
 		{t.TempDir(), "Options.Peer:", Options{Peer: "no port"}},

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/setting"
 	"unkai/internal/node"
 	"unkai/internal/peer"
 	"unkai/internal/process/lifecycle"
@@ -99,23 +99,25 @@ func (o *Options) newConfig(dir string) node.Config {
 }
 
 // optionNames maps the flags of "unkai serve" to their equivalents in this package.
-var optionNames = map[string]string{
-	"data": "the dir argument", "listen": "Options.Listen", "http": "Options.HTTP", "peer": "Options.Peer",
-	"join": "Options.Join", "peer-key": "Options.PeerKeyFile", "tls-cert": "Options.TLSCertFile",
-	"tls-key": "Options.TLSKeyFile", "tls-ca": "Options.TLSCAFile", "cache": "Options.CacheBytes",
-	"max-value": "Options.MaxValueBytes", "request-timeout": "Options.RequestTimeout",
-	"expect": "Options.Expect", "zone": "Options.Zone", "weight": "Options.Weight",
-}
-
-// flagPattern matches a flag in an error of the node: "NAME:" at the start of a line, or " --NAME".
-var flagPattern = regexp.MustCompile(`(?m)^[a-z-]+:| --[a-z-]+`)
-
-// flagAdvice rewrites advice that has no direct equivalent in Options.
-var flagAdvice = strings.NewReplacer(
-	", or use --http off", "",
-	"a different --data directory", "a different directory",
-	"with --store memory, not disk", "with a memory store",
-	"is in use by another process", "is in use by another node",
+var optionNames = strings.NewReplacer(
+	" --cache", " Options.CacheBytes",
+	" --data", " the dir argument",
+	" --expect", " Options.Expect",
+	" --flush-prefix", " Options.FlushPrefix",
+	" --http off", " an empty Options.HTTP",
+	" --http", " Options.HTTP",
+	" --join", " Options.Join",
+	" --listen", " Options.Listen",
+	" --max-value", " Options.MaxValueBytes",
+	" --peer-key", " Options.PeerKeyFile",
+	" --peer", " Options.Peer",
+	" --request-timeout", " Options.RequestTimeout",
+	" --store", " the store",
+	" --tls-ca", " Options.TLSCAFile",
+	" --tls-cert", " Options.TLSCertFile",
+	" --tls-key", " Options.TLSKeyFile",
+	" --weight", " Options.Weight",
+	" --zone", " Options.Zone",
 )
 
 // optionError is an error of the node whose message names options instead of flags.
@@ -124,14 +126,11 @@ type optionError struct{ cause error }
 func (e optionError) Unwrap() error { return e.cause }
 
 func (e optionError) Error() string {
-	return flagPattern.ReplaceAllStringFunc(flagAdvice.Replace(e.cause.Error()), func(match string) string {
-		flag := strings.Trim(match, " -:")
-		option, ok := optionNames[flag]
-		if !ok {
-			return match
-		}
-		return strings.Replace(strings.Replace(match, "--", "", 1), flag, option, 1)
-	})
+	text := e.cause.Error()
+	for _, invalid := range setting.Find(e.cause) {
+		text = strings.Replace(text, invalid.Error(), strings.TrimSpace(optionNames.Replace(" --"+invalid.Error())), 1)
+	}
+	return optionNames.Replace(text)
 }
 
 func wrapOptionError(err error) error {

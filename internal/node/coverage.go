@@ -26,7 +26,7 @@ const coverageInterval = 500 * time.Millisecond
 func (n *instance) awaitCoverage(ctx context.Context, damage *storeDamage) error {
 	isAlone := len(n.members.KnownTopology().Nodes) == 1 && !n.members.IsStale()
 	if isAlone && (damage.condition == disaster.Empty || n.servers.http == nil) {
-		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty with a different --data directory; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
+		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty in another directory with --data; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
 	}
 	n.process.damage.Store(damage)
 	n.process.setPhase("checking whether other replicas hold the data of this node's store")

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/base/setting"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
 )
@@ -75,7 +76,7 @@ func (n *instance) configurePeerTLS(c *peer.Config) error {
 		return fmt.Errorf("read the peer key: %w", err)
 	}
 	if c.TLS, err = peer.SharedKeyTLS(text); err != nil {
-		return fmt.Errorf("peer-key: %s: %w", n.cfg.PeerKeyFile, err)
+		return setting.Errorf("peer-key", "%s: %w", n.cfg.PeerKeyFile, err)
 	}
 	c.IsGateway, err = peer.NewGatewayKeyVerifier(text)
 	return err

@@ -88,7 +88,7 @@ func (l *LimitedHandler) Close() {
 	defer l.mu.Unlock()
 	l.closed = true
 	for _, req := range l.queue {
-		req.Reject(errStopped.Error())
+		req.RejectError(errStopped)
 	}
 	l.queue = nil
 	for l.running > 0 {
@@ -102,7 +102,7 @@ func (l *LimitedHandler) Serve(req *Request) {
 	defer l.mu.Unlock()
 	switch {
 	case l.closed:
-		req.Reject(errStopped.Error())
+		req.RejectError(errStopped)
 	case l.running < MaxConcurrent:
 		l.running++
 		go l.runWorker(req)
@@ -118,7 +118,7 @@ func (l *LimitedHandler) runWorker(req *Request) {
 	for req != nil {
 		reply, err := l.handle(req.From, req.Body)
 		if err != nil {
-			req.Reject(encodeRejection(err))
+			req.RejectError(err)
 		} else {
 			req.Respond(reply)
 		}

@@ -11,13 +11,14 @@ const (
 	codeClose = "]"
 )
 
-// encodeRejection encodes an error for Request.Reject, with its code if it has one.
-func encodeRejection(err error) string {
+// RejectError is like Reject, and also sends the error's code if it has one.
+func (req *Request) RejectError(err error) {
+	reason := err.Error()
 	var coded interface{ ErrorCode() string }
 	if errors.As(err, &coded) && coded.ErrorCode() != "" {
-		return err.Error() + codeOpen + coded.ErrorCode() + codeClose
+		reason += codeOpen + coded.ErrorCode() + codeClose
 	}
-	return err.Error()
+	req.Reject(reason)
 }
 
 func decodeRejection(rejection string) (text, code string) {

@@ -26,13 +26,13 @@ func forward(err error) *RemoteError {
 
 func TestErrorCodeSurvivesForwarding(t *testing.T) {
 	got := forward(fmt.Errorf("node 2: %w", forward(corewire.ErrMalformed)))
-	if got.ErrorCode() != "malformed_message" || !corewire.IsMalformed(got) || strings.Contains(got.Error(), codeOpen) {
+	if got.ErrorCode() != "malformed_message" || !corewire.Is(got, corewire.ErrMalformed) || strings.Contains(got.Error(), codeOpen) {
 		t.Errorf("code %q, text %q", got.ErrorCode(), got)
 	}
-	if got := forward(errors.New("plain [text]")); got.ErrorCode() != "" || corewire.IsMalformed(got) || !strings.HasSuffix(got.Error(), "plain [text]") {
+	if got := forward(errors.New("plain [text]")); got.ErrorCode() != "" || corewire.Is(got, corewire.ErrMalformed) || !strings.HasSuffix(got.Error(), "plain [text]") {
 		t.Errorf("code %q, text %q", got.ErrorCode(), got)
 	}
-	if old := (&RemoteError{"a message between nodes is not well formed"}); !corewire.IsMalformed(old) {
+	if old := (&RemoteError{"a message between nodes is not well formed"}); !corewire.Is(old, corewire.ErrMalformed) {
 		t.Error("the rejection from an earlier release is not recognized")
 	}
 }

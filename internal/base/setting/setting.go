@@ -18,6 +18,21 @@ func Errorf(name, format string, args ...any) error {
 	return &Error{Names: []string{name}, Err: fmt.Errorf("%s: %w", name, fmt.Errorf(format, args...))}
 }
 
+// Find returns each Error that err wraps or joins.
+func Find(err error) (found []*Error) {
+	switch e := err.(type) { //nolint:errorlint // errors.As finds only the first
+	case *Error:
+		return []*Error{e}
+	case interface{ Unwrap() error }:
+		return Find(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, part := range e.Unwrap() {
+			found = append(found, Find(part)...)
+		}
+	}
+	return found
+}
+
 // Errors collects the errors of a validation, for errors.Join.
 type Errors []error
 

@@ -269,7 +269,7 @@ func (g *gossiper) Serve(req *peer.Request) {
 	resp, err := g.state.HandleRequest(g.nowMillis(), req.From, req.Body)
 	g.mu.Unlock()
 	if err != nil {
-		req.Reject(err.Error())
+		req.RejectError(err)
 		return
 	}
 	req.Respond(resp)

@@ -52,7 +52,7 @@ type quarantineHandler struct {
 
 func (h *quarantineHandler) Serve(r *peer.Request) {
 	if h.q.active.Load() {
-		r.Reject(ErrQuarantined.Error())
+		r.RejectError(ErrQuarantined)
 		return
 	}
 	h.next.Serve(r)

@@ -175,7 +175,7 @@ func (s *Server) handleFlush(r *peer.Request, req *request) {
 		var resp response
 		err := s.runFlush(r.From, req)
 		if err != nil && !errors.Is(err, manager.ErrInDoubt) {
-			r.Reject(err.Error()) // another node may succeed
+			r.RejectError(err) // another node may succeed
 			return
 		}
 		if err != nil {
@@ -236,7 +236,7 @@ func (s *Server) respondIfReady(r *peer.Request, updates map[string]json.RawMess
 		var err error
 		if change, err = s.cfg.UpdateSince(poll.KnownVersion); err != nil {
 			delete(s.waiting, r)
-			r.Reject(err.Error())
+			r.RejectError(err)
 			return
 		}
 		updates[string(poll.KnownVersion)] = change
@@ -269,7 +269,7 @@ func (s *Server) clockSteps() uint64 {
 func sendResponse(r *peer.Request, resp *response) {
 	text, err := json.Marshal(resp)
 	if err != nil {
-		r.Reject(err.Error())
+		r.RejectError(err)
 		return
 	}
 	r.Respond(text)

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 )
 
@@ -328,7 +328,7 @@ func (w *Watcher) sendFlush(req request) error {
 		if err == nil || peer.MayHaveExecuted(err) {
 			return err
 		}
-		if strings.HasSuffix(err.Error(), ErrFlushDisabled.Error()) {
+		if wire.Is(err, ErrFlushDisabled) {
 			err = ErrFlushDisabled
 		}
 		errs = append(errs, err)
@@ -338,9 +338,8 @@ func (w *Watcher) sendFlush(req request) error {
 
 const flushTimeout = 12 * time.Second
 
-// ErrFlushDisabled is a node's rejection of a flush because of its configuration. Gateways match the
-// text, so it must not change.
-var ErrFlushDisabled = errors.New("flush_all is disabled on this node")
+// ErrFlushDisabled is a node's rejection of a flush because of its configuration.
+var ErrFlushDisabled error = wire.Error{Code: "flush_disabled", Text: "flush_all is disabled on this node"}
 
 // ErrNotSent means that no node accepted the flush.
 var ErrNotSent = errors.New("could not send the flush to any node")

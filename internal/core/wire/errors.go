@@ -6,22 +6,23 @@ import (
 )
 
 // ErrMalformed means that a message is truncated, too long, or has an invalid field.
-var ErrMalformed error = malformedError{}
+var ErrMalformed error = Error{Code: "malformed_message", Text: "a message between nodes is not well formed"}
 
-type malformedError struct{}
+// Error is an error that another node can recognize. Text must not change while a supported release
+// matches it or sends it without the code.
+type Error struct{ Code, Text string }
 
-// Error returns a text that must not change: releases up to 24ab650 match it in error responses.
-func (malformedError) Error() string { return "a message between nodes is not well formed" }
+func (e Error) Error() string { return e.Text }
 
-// ErrorCode returns the code that package peer sends with an error response.
-func (malformedError) ErrorCode() string { return "malformed_message" }
+// ErrorCode returns the code that package peer sends with a rejection.
+func (e Error) ErrorCode() string { return e.Code }
 
-// IsMalformed reports whether err is ErrMalformed, on this node or on the node that rejected a
-// call. It falls back to the text, because earlier releases send no code.
-func IsMalformed(err error) bool {
-	var coded interface{ ErrorCode() string }
-	if errors.As(err, &coded) && coded.ErrorCode() != "" {
-		return coded.ErrorCode() == malformedError{}.ErrorCode()
+// Is reports whether err is target, on this node or on the node that rejected a call. It falls back
+// to the text, because earlier releases send no code.
+func Is(err, target error) bool {
+	var got, want interface{ ErrorCode() string }
+	if errors.As(err, &got) && got.ErrorCode() != "" && errors.As(target, &want) {
+		return got.ErrorCode() == want.ErrorCode()
 	}
-	return err != nil && strings.Contains(err.Error(), ErrMalformed.Error())
+	return err != nil && strings.Contains(err.Error(), target.Error())
 }

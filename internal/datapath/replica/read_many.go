@@ -115,7 +115,7 @@ func (s *Server) serveReads(req *peer.Request) {
 	if count == 0 {
 		in.call.Reset()
 		inboundReadsPool.Put(in)
-		req.Reject(wire.ErrMalformed.Error())
+		req.RejectError(wire.ErrMalformed)
 		return
 	}
 	in.request, in.pending, in.budget = req, count+1, budget

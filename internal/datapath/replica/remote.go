@@ -174,7 +174,7 @@ func (s *Server) Serve(req *peer.Request) {
 		err = cmp.Or(err, errReadOnly)
 	}
 	if err != nil {
-		req.Reject(err.Error())
+		req.RejectError(err)
 		in.returnToPool()
 		return
 	}

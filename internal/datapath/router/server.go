@@ -49,7 +49,7 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	if s.workers.Add(1) > maxWorkers {
 		s.workers.Add(-1)
-		req.Reject(errOverload.Error())
+		req.RejectError(errOverload)
 		return
 	}
 	s.mu.Lock()
@@ -60,7 +60,7 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	s.workers.Add(-1)
 	if s.closed {
-		req.Reject(errStopped.Error())
+		req.RejectError(errStopped)
 		return
 	}
 	s.held = append(s.held, req)
@@ -93,7 +93,7 @@ func (s *Server) Close() {
 	s.held = nil
 	s.mu.Unlock()
 	for _, req := range held {
-		req.Reject(errStopped.Error())
+		req.RejectError(errStopped)
 	}
 	s.Drain(context.Background())
 }
@@ -124,7 +124,7 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 	b.Reset()
 	b.Room = maxReply
 	if err := readOps(req.Body, b, s.clock); err != nil {
-		req.Reject(err.Error())
+		req.RejectError(err)
 		return reply
 	}
 	if hasExpiredOp(b) {

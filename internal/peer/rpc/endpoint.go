@@ -54,7 +54,7 @@ func (e *Endpoint) serveInPool(p pool, r *peer.Request) {
 			defer func() { <-p.slots }()
 			resp, err := e.dispatch(r.From, r.Body)
 			if err != nil {
-				r.Reject(err.Error())
+				r.RejectError(err)
 				return
 			}
 			r.Respond(resp)

@@ -161,7 +161,7 @@ func (p *quorumCall) callReplica(ctx context.Context, id unkai.NodeID, values bo
 	q := append(bucketrpc.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
 	reply, err := p.callNode(ctx, id, q)
 	if err != nil {
-		if wire.IsMalformed(err) {
+		if wire.Is(err, wire.ErrMalformed) {
 			err = errOldRelease
 		}
 		return nil, err

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"unkai/internal/base/setting"
 )
 
 // Files are the paths of PEM files. Errors refer to them by their flags.
@@ -35,7 +37,7 @@ func (f Files) computeDigest() ([sha256.Size]byte, error) {
 		if file.path != "" {
 			var err error
 			if b, err = os.ReadFile(file.path); err != nil {
-				return [sha256.Size]byte{}, fmt.Errorf("%s: %w", file.flag, err)
+				return [sha256.Size]byte{}, setting.Errorf(file.flag, "%w", err)
 			}
 		}
 		fileDigest := sha256.Sum256(b)
@@ -46,7 +48,7 @@ func (f Files) computeDigest() ([sha256.Size]byte, error) {
 
 func (f Files) load() (*bundle, error) {
 	if f.Cert == "" && f.Key != "" {
-		return nil, errors.New("tls-cert: required with --tls-key")
+		return nil, setting.Errorf("tls-cert", "required with --tls-key")
 	}
 	loaded := new(bundle)
 	var err error
@@ -61,10 +63,10 @@ func (f Files) load() (*bundle, error) {
 	if f.CA != "" {
 		contents, certs, err := readPEMFile(f.CA)
 		if err != nil {
-			return nil, fmt.Errorf("tls-ca: %w", err)
+			return nil, setting.Errorf("tls-ca", "%w", err)
 		}
 		if len(certs) == 0 {
-			return nil, fmt.Errorf("tls-ca: %s %w", f.CA, contents.missingError("certificate"))
+			return nil, setting.Errorf("tls-ca", "%s %w", f.CA, contents.missingError("certificate"))
 		}
 		loaded.roots = x509.NewCertPool()
 		for _, c := range certs {
@@ -78,20 +80,20 @@ func (f Files) load() (*bundle, error) {
 func (f Files) loadKeyPair() (*tls.Certificate, error) {
 	contents, certs, err := readPEMFile(f.Cert)
 	if err != nil {
-		return nil, fmt.Errorf("tls-cert: %w", err)
+		return nil, setting.Errorf("tls-cert", "%w", err)
 	}
 	if len(certs) == 0 {
 		err := contents.missingError("certificate")
 		if len(contents.keys) > 0 && f.Key != "" {
 			err = errors.New("contains a key and no certificate: are --tls-cert and --tls-key swapped?")
 		}
-		return nil, fmt.Errorf("tls-cert: %s %w", f.Cert, err)
+		return nil, setting.Errorf("tls-cert", "%s %w", f.Cert, err)
 	}
 	flag, path := "tls-cert", f.Cert
 	if f.Key != "" {
 		flag, path = "tls-key", f.Key
 		if contents, _, err = readPEMFile(f.Key); err != nil {
-			return nil, fmt.Errorf("tls-key: %w", err)
+			return nil, setting.Errorf("tls-key", "%w", err)
 		}
 	}
 	key, err := contents.parsePrivateKey()
@@ -99,7 +101,7 @@ func (f Files) loadKeyPair() (*tls.Certificate, error) {
 		err = errors.New("contains no private key: pass the key file with --tls-key")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %s %w", flag, path, err)
+		return nil, setting.Errorf(flag, "%s %w", path, err)
 	}
 	out := &tls.Certificate{PrivateKey: key}
 	var chain [][]byte
@@ -111,7 +113,7 @@ func (f Files) loadKeyPair() (*tls.Certificate, error) {
 		}
 	}
 	if out.Leaf == nil {
-		return nil, fmt.Errorf("%s: the key in %s does not match the certificate in %s, which is for %s", flag, path, f.Cert, SubjectNames(certs[0]))
+		return nil, setting.Errorf(flag, "the key in %s does not match the certificate in %s, which is for %s", path, f.Cert, SubjectNames(certs[0]))
 	}
 	out.Certificate = append([][]byte{out.Leaf.Raw}, chain...)
 	return out, nil

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/base/setting"
 )
 
 const pollInterval = 5 * time.Second
@@ -122,7 +124,7 @@ func (s *Store) reload() (changed bool, err error) {
 // validateReload rejects new certificates that are worse than the current ones.
 func (s *Store) validateReload(next *bundle) error {
 	if old, now := s.current.Load().cert.Leaf, time.Now(); old.NotAfter.After(now) && !next.cert.Leaf.NotAfter.After(now) {
-		return fmt.Errorf("tls-cert: %s %w", s.settings.Cert, expiredError(next.cert.Leaf))
+		return setting.Errorf("tls-cert", "%s %w", s.settings.Cert, expiredError(next.cert.Leaf))
 	}
 	if s.usedForPeers.Load() {
 		if err := s.checkNodeName(next); err != nil {
@@ -139,25 +141,25 @@ func (s *Store) checkTrust(old, next *bundle) error {
 		return nil // the old certificate is refused already
 	}
 	if leaf.NotBefore.After(time.Now()) {
-		return fmt.Errorf("tls-cert: %s is not valid before %s", path, leaf.NotBefore.Format(time.RFC3339))
+		return setting.Errorf("tls-cert", "%s is not valid before %s", path, leaf.NotBefore.Format(time.RFC3339))
 	}
 	if old.roots == nil || old.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
 		return nil // the CA file is only for the certificates of others
 	}
 	if err := next.verifyOwnCert(next.cert, x509.ExtKeyUsageAny); err != nil {
-		return fmt.Errorf("tls-cert: %s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w", path, leaf.Issuer, err)
+		return setting.Errorf("tls-cert", "%s, issued by %s, is not trusted by --tls-ca: add its CA to that file on every node first, or add the missing intermediate: %w", path, leaf.Issuer, err)
 	}
 	if old.verifyOwnCert(old.cert, x509.ExtKeyUsageServerAuth) == nil && next.verifyOwnCert(next.cert, x509.ExtKeyUsageServerAuth) != nil {
-		return fmt.Errorf("tls-cert: %s lacks serverAuth in its extendedKeyUsage", path)
+		return setting.Errorf("tls-cert", "%s lacks serverAuth in its extendedKeyUsage", path)
 	}
 	if !s.usedForPeers.Load() {
 		return nil
 	}
 	if old.verifyOwnCert(next.cert, x509.ExtKeyUsageAny) != nil && next.verifyOwnCert(old.cert, x509.ExtKeyUsageAny) != nil {
-		return fmt.Errorf("tls-ca: %s and the certificate both changed to %s, which other nodes may not trust: put both CAs in that file on every node first, or restart the node", s.settings.CA, leaf.Issuer)
+		return setting.Errorf("tls-ca", "%s and the certificate both changed to %s, which other nodes may not trust: put both CAs in that file on every node first, or restart the node", s.settings.CA, leaf.Issuer)
 	}
 	if !old.isNode(leaf) {
-		return fmt.Errorf("tls-cert: %s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, SubjectNames(leaf))
+		return setting.Errorf("tls-cert", "%s is for %s and shares no DNS name with the old certificate, so other nodes would reject it", path, SubjectNames(leaf))
 	}
 	return nil
 }
@@ -317,7 +319,7 @@ const localhost = "localhost"
 // checkNodeName checks that the certificate has a DNS name that can identify nodes.
 func (s *Store) checkNodeName(b *bundle) error {
 	if !b.isNode(b.cert.Leaf) {
-		return fmt.Errorf("tls-cert: %s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has", s.settings.Cert, SubjectNames(b.cert.Leaf))
+		return setting.Errorf("tls-cert", "%s is for %s: all node certificates must share a DNS name, other than localhost, that no client certificate has", s.settings.Cert, SubjectNames(b.cert.Leaf))
 	}
 	return nil
 }

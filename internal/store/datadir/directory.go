@@ -152,7 +152,7 @@ func lockDirectory(path string) (*os.File, error) {
 		return nil, fmt.Errorf("open the data directory's lock file: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		err = fmt.Errorf("%s is in use by another process (%w); stop it, or choose another directory with --data", filepath.Dir(path), err)
+		err = fmt.Errorf("%s is in use by another process or embedded node (%w); stop it, or choose another directory with --data", filepath.Dir(path), err)
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
