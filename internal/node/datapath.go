@@ -43,10 +43,9 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		// A full memory store still accepts values that fit into its free slots.
 		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
-	p.Replica.Lineage = p.Coordinator.Lineage
+	p.Replica.Lineage = p.Coordinator.Lineage // Set afterwards, because each needs the other
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,
-		Hints:         func() *replica.Hints { return p.Eventual.Hints() }, // Eventual needs the counter first
 		Topology:      n.members.Topology,
 		IsCoordinator: n.isCoordinator,
 		Now:           n.process.clock.Earliest,

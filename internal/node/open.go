@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"time"
 
 	"unkai/internal/cluster/controller"
 	"unkai/internal/datapath/eventual"
@@ -91,9 +90,7 @@ func (n *instance) startTasks(p *components) {
 		RenewEpochs:      n.members.RenewEpochs,
 		Log:              n.cfg.Log,
 	}
-	// Stagger the tasks so that timers with the same period never fire together. This also makes
-	// their order deterministic in the simulation.
-	for i, run := range []func(context.Context){
+	for _, run := range []func(context.Context){
 		p.Sweeper.Run,
 		n.servers.admission.run,
 		p.Throttle.Run,
@@ -101,7 +98,7 @@ func (n *instance) startTasks(p *components) {
 		p.Repairer.Run,
 		restorer.Run,
 		p.Scrubber.Run,
-		p.KeyCounter.Run,
+		func(ctx context.Context) { p.KeyCounter.Run(ctx, p.Eventual.Hints) },
 		n.members.Run,
 		n.inbound.watchServer.Run,
 		p.Controller.Run,
@@ -112,9 +109,6 @@ func (n *instance) startTasks(p *components) {
 		p.Limiter.Run,
 		p.Router.Run,
 	} {
-		n.process.Go(func(ctx context.Context) {
-			time.Sleep(time.Duration(i) * time.Microsecond)
-			run(ctx)
-		})
+		n.process.Go(run)
 	}
 }

@@ -5,9 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/base/child"
-	"unkai/internal/node"
 )
 
 // BenchmarkReturn stops one of three nodes, updates 10,000 records and restarts the node. It
@@ -49,46 +47,4 @@ func (p *preloadedCluster) repairBytes() (sum int64) {
 		sum += n.ExchangedBytes()
 	}
 	return sum
-}
-
-// BenchmarkRestart restarts three preloaded nodes. It reports the time until all serve keys, the
-// time until their Merkle trees are built, and the CPU time. Run it with -benchtime 1x.
-func BenchmarkRestart(b *testing.B) {
-	for _, records := range []int{1_000_000, 10_000_000} {
-		b.Run(fmt.Sprint(records), func(b *testing.B) {
-			for b.Loop() {
-				restartAll(b, records)
-			}
-		})
-	}
-}
-
-func restartAll(b *testing.B, records int) {
-	p := preloadCluster(b, records, 100)
-	start, used := time.Now(), child.SelfCPUTime()
-	p.startAll(b)
-	for n := range p.runningNodes() {
-		await(b, "the node serves keys", time.Minute, func() bool { return canReadKeys(n, records) })
-	}
-	b.ReportMetric(time.Since(start).Seconds(), "serves-s")
-	p.awaitTreesBuilt(b)
-	b.ReportMetric(time.Since(start).Seconds(), "known-s")
-	b.ReportMetric((child.SelfCPUTime() - used).Seconds(), "cpu-s")
-}
-
-// canReadKeys reports whether a node finds a sample of keys spread over the buckets.
-func canReadKeys(n *node.Node, records int) bool {
-	var q unkai.Batch
-	for i := range uint32(100) {
-		q.Add().Key = benchKey(nil, i*uint32(records/100))
-	}
-	for len(q.Results) < len(q.Ops) {
-		n.Do(&q)
-	}
-	for i := range q.Results {
-		if !q.Results[i].Item.Exists() {
-			return false
-		}
-	}
-	return true
 }

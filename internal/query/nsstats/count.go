@@ -34,7 +34,6 @@ const MaxCount = 10_000
 // Config holds the dependencies of a Counter. All fields are required.
 type Config struct {
 	Replica  *replica.Local
-	Hints    func() *replica.Hints // Returns nil until the hint store is open
 	Topology func() *topology.Topology
 	// IsCoordinator reports whether this node is the first live replica of a bucket.
 	IsCoordinator func(unkai.Bucket) bool
@@ -75,8 +74,8 @@ func (c *Counter) HandleCount(q CountRequest) (CountRequest, error) {
 	return c.request, nil
 }
 
-// Run serves count requests until the context ends.
-func (c *Counter) Run(ctx context.Context) {
+// Run serves count requests until the context ends. hintStore returns nil until that store is open.
+func (c *Counter) Run(ctx context.Context, hintStore func() *replica.Hints) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -86,7 +85,7 @@ func (c *Counter) Run(ctx context.Context) {
 		c.mu.Lock()
 		q := c.request
 		c.mu.Unlock()
-		resp := c.countKeys(ctx, q)
+		resp := c.countKeys(ctx, q, hintStore)
 		c.mu.Lock()
 		if c.request.isSame(&q) {
 			c.request = resp
@@ -113,11 +112,11 @@ func (c *Counter) isCurrent(q *CountRequest) bool {
 
 // countKeys counts the local keys that belong to the namespace q.Prefix, or would if it existed. It
 // stops at MaxCount or when q is no longer current, and reports failures in the Error field.
-func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
+func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func() *replica.Hints) CountRequest {
 	top := c.Topology()
 	resp := CountRequest{ID: q.ID, Prefix: q.Prefix, Epoch: top.Epoch, Done: true}
-	stores := []*replica.Local{c.Replica}                  // Scan the replica first: it stores a record as a hint before dropping it
-	for top.MayHaveEventualRecords() && c.Hints() == nil { // The hint store is about to open
+	stores := []*replica.Local{c.Replica}                    // Scan the replica first: it stores a record as a hint before dropping it
+	for top.MayHaveEventualRecords() && hintStore() == nil { // The hint store is about to open
 		if wait.Sleep(ctx, hintsPollInterval) != nil {
 			resp.Error = stoppingMessage
 			return resp
@@ -126,7 +125,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest) CountRequest {
 			return resp
 		}
 	}
-	if hints := c.Hints(); hints != nil {
+	if hints := hintStore(); hints != nil {
 		stores = append(stores, hints.Local)
 	}
 	for _, local := range stores {

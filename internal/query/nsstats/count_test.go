@@ -21,17 +21,19 @@ func TestInterruptedCountReportsError(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = e.Close() })
 	currentTopology := func() *topology.Topology { return &top }
-	c := New(Config{Replica: replica.New(e, 1, currentTopology), Hints: func() *replica.Hints { return nil }, Topology: currentTopology, Now: func() int64 { return 1 }})
+	c := New(Config{Replica: replica.New(e, 1, currentTopology), Topology: currentTopology, Now: func() int64 { return 1 }})
 	q := CountRequest{ID: 1, Prefix: []byte("cart:")}
 	if _, err := c.HandleCount(q); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if resp := c.countKeys(ctx, q); resp.Error != "" {
+	if resp := c.countKeys(ctx, q, noHints); resp.Error != "" {
 		t.Errorf("got %+v, want no error", resp)
 	}
 	cancel()
-	if resp := c.countKeys(ctx, q); resp.Error == "" {
+	if resp := c.countKeys(ctx, q, noHints); resp.Error == "" {
 		t.Errorf("got %+v, want an error", resp)
 	}
 }
+
+func noHints() *replica.Hints { return nil }
