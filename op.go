@@ -58,7 +58,7 @@ type Op struct {
 	Initial      uint64
 
 	// Retouch applies Expiry during a Get (gat, mg T), an Increment or Decrement (ma T), or an
-	// invalidating Delete (md I T).
+	// invalidating Delete (md I T). A Get with Flags other than 0 skips an item with those flags.
 	Retouch bool
 
 	// Recache, if not 0, lets a Get win the right to recache an item that expires before this time
@@ -74,6 +74,10 @@ type Op struct {
 	// unique. If Expiry equals ReadExpiry, the item keeps its current expiration time. Otherwise the
 	// comparison also requires that time to equal ReadExpiry.
 	DetectTouch bool
+
+	// CompareExpiry makes a compare-and-swap Set or Delete also require the item's expiration time to
+	// equal ReadExpiry.
+	CompareExpiry bool
 
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool

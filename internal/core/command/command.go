@@ -197,7 +197,7 @@ func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.
 	if wins {
 		it.Won = true
 	}
-	if op.Retouch {
+	if op.Retouch && (op.Flags == 0 || op.Flags != it.Flags) {
 		it.Expiry = op.Expiry
 	}
 	return unkai.OK, Effect{Changed: wins || it.Expiry != before}
@@ -225,6 +225,9 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 			return reject(unkai.Miss)
 		}
 		if outdated = op.CAS != it.CAS; outdated && (!op.Invalidate || op.CAS == 0 || op.CAS > it.CAS) {
+			return reject(unkai.Exists)
+		}
+		if op.CompareExpiry && it.Expiry != op.ReadExpiry {
 			return reject(unkai.Exists)
 		}
 		if op.DetectTouch && it.Expiry != op.ReadExpiry {
@@ -350,7 +353,7 @@ func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) 
 	if !it.Exists() {
 		return reject(unkai.Miss)
 	}
-	if op.Compare && op.CAS != it.CAS {
+	if op.Compare && (op.CAS != it.CAS || op.CompareExpiry && it.Expiry != op.ReadExpiry) {
 		return reject(unkai.Exists)
 	}
 	if !op.Invalidate && !op.DropValue {

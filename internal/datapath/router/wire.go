@@ -37,7 +37,8 @@ const (
 	// With flagDetectTouch, ReadExpiry replaces VivifyExpiry, which a Set does not use. Releases before
 	// 0.4.0 therefore run a plain compare-and-swap.
 	flagDetectTouch
-	flagNoSize // Releases before 0.4.0 ignore it
+	flagNoSize        // Releases before 0.4.0 ignore it
+	flagCompareExpiry // Encoded like flagDetectTouch
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -55,8 +56,8 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
 		flagIf(op.Background, flagBackground) | flagIf(op.NoSize, flagNoSize)
 	secondExpiry := op.VivifyExpiry
-	if op.DetectTouch {
-		flags |= flagDetectTouch
+	if op.DetectTouch || op.CompareExpiry {
+		flags |= flagIf(op.DetectTouch, flagDetectTouch) | flagIf(op.CompareExpiry, flagCompareExpiry)
 		secondExpiry = op.ReadExpiry
 	}
 	dst = append(dst, byte(op.Kind))
@@ -92,8 +93,8 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Flags, op.CAS, op.NewCAS = uint32(r.Uvarint()), r.Uvarint(), r.Uvarint()
 	op.Delta, op.Initial = r.Uvarint(), r.Uvarint()
 	op.Expiry, op.VivifyExpiry, op.Recache = r.Varint(), r.Varint(), r.Varint()
-	if flags&flagDetectTouch != 0 {
-		op.DetectTouch = true
+	op.DetectTouch, op.CompareExpiry = flags&flagDetectTouch != 0, flags&flagCompareExpiry != 0
+	if op.DetectTouch || op.CompareExpiry {
 		op.ReadExpiry, op.VivifyExpiry = op.VivifyExpiry, 0
 	}
 	if flags&flagDeadline != 0 {
