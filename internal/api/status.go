@@ -93,6 +93,7 @@ type Addresses struct {
 	Listen string `json:"listen"`
 	Peer   string `json:"peer"`
 	HTTP   string `json:"http"`
+	Redis  string `json:"redis"`
 }
 
 // TLSStatus describes the certificate of a process.

@@ -26,6 +26,7 @@ func newDevCommand(app *app) *cobra.Command {
 			"SIGINT, SIGTERM and Ctrl-D on a terminal also stop the cluster. The data is\n" +
 			"deleted on exit unless you pass --data.",
 		Example: "  unkai dev --nodes 3\n" +
+			"  unkai dev --redis\n" +
 			"  unkai dev --nodes 5 --store memory\n" +
 			"  unkai dev --nodes 3 --data ./try    # keeps the data for the next run",
 		Args: cobra.NoArgs,
@@ -35,6 +36,8 @@ func newDevCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.Size, "nodes", cfg.Size, "number of nodes")
 	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	f.StringVar(&cfg.Dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
+	f.BoolVar(&cfg.Redis, "redis", false, "also serve Redis clients, on the first free ports from 6379")
+	f.BoolVar(&cfg.RedisNonAtomic, "redis-non-atomic", false, redisNonAtomicHelp)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if _, err := loadSettings(f, app.env); err != nil {
 			return usageError{err}

@@ -46,6 +46,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	f.StringVar(&cfg.KeyFile, "key", "", "file with the gateway key; see 'unkai gateway key'")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
 	f.StringVar(&cfg.SocketMode, "socket-mode", "", "permissions of the Unix socket in octal, such as 0660; by default the umask decides")
+	addRedisFlags(f, &cfg.Redis)
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "address for HTTP (health, metrics, status and keys); \"off\" disables it")
 	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
@@ -55,7 +56,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangups := app.notifyHangups()
-		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics)
+		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen)
 		if err != nil {
 			return err
 		}

@@ -52,6 +52,7 @@ func newServeCommand(app *app) *cobra.Command {
 	f.StringVar(&cfg.DataDir, "data", cfg.DataDir, "data directory")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
+	addRedisFlags(f, &cfg.Redis)
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
 	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
@@ -77,7 +78,7 @@ func newServeCommand(app *app) *cobra.Command {
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangups := app.notifyHangups()
-		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics)
+		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen)
 		if err != nil {
 			return err
 		}
@@ -128,8 +129,10 @@ func warnAboutOpenPorts(log *slog.Logger, cfg *node.Config, n server) {
 		return
 	}
 	const closes = "run 'unkai user add' and then 'unkai user require'"
-	if !adminclient.IsLoopback(cfg.Listen) {
-		log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", cfg.Listen, "hint", closes)
+	for _, addr := range []string{cfg.Listen, cfg.Redis.Listen} {
+		if addr != "" && !adminclient.IsLoopback(addr) {
+			log.Warn("authentication is off: anyone who can reach this address can read and write all keys", "listen", addr, "hint", closes)
+		}
 	}
 	if cfg.HTTP != "" && !adminclient.IsLoopback(cfg.HTTP) {
 		log.Warn("authentication is off: anyone who can reach this address can read and write keys, read profiles and remove nodes", "http", cfg.HTTP, "hint", closes)

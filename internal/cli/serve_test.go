@@ -28,6 +28,8 @@ type fakeServer struct {
 
 func (p *fakeServer) ClientAddr() net.Addr { return resolveAddr(p.cfg.Listen) }
 
+func (*fakeServer) RedisAddr() net.Addr { return nil }
+
 func (p *fakeServer) HTTPAddr() net.Addr { return resolveAddr(p.cfg.HTTP) }
 
 func (p *fakeServer) Done() <-chan struct{} { return p.done }

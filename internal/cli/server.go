@@ -18,10 +18,13 @@ import (
 	"unkai/internal/node"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/certs"
+	"unkai/internal/server/redis"
+	"unkai/internal/server/redis/script"
 )
 
 type server interface {
 	ClientAddr() net.Addr
+	RedisAddr() net.Addr
 	HTTPAddr() net.Addr
 	Done() <-chan struct{}
 	Err() error
@@ -51,6 +54,14 @@ func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
 	f.BoolVar(&l.DisableFlushAll, "disable-flush-all", l.DisableFlushAll, "reject flush_all, like memcached -F; a node also rejects it from gateways")
 	f.StringVar(&l.FlushPrefix, "flush-prefix", l.FlushPrefix, "make flush_all from this server's clients clear only the keys with this prefix, even with --disable-flush-all")
 	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, "timeout for an operation, extended for large values and distant replicas")
+}
+
+const redisNonAtomicHelp = "allow MSET and MULTI with several keys, and apply them key by key"
+
+func addRedisFlags(f *pflag.FlagSet, s *redis.Settings) {
+	s.Scripts = script.NewEngine()
+	f.StringVar(&s.Listen, "redis", "", "listen address for Redis clients, such as 127.0.0.1:6379; off by default")
+	f.BoolVar(&s.NonAtomic, "redis-non-atomic", false, redisNonAtomicHelp)
 }
 
 func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
@@ -204,11 +215,23 @@ func printConnectHelp(app *app, n server, tlsSettings *certs.Settings, isText bo
 		return
 	}
 	app.printErr("\n  Connect with any memcached client, or try\n    %s\n", try)
+	if n.RedisAddr() != nil {
+		app.printErr("  Connect with a Redis client, or try\n    %s\n", formatRedisCommand(tlsSettings, n.RedisAddr()))
+	}
 	if n.HTTPAddr() != nil {
 		host, port := localHostPort(n.HTTPAddr())
 		app.printErr("  Check its health with\n    unkai status --http %s%s\n", net.JoinHostPort(host, port), secure)
 	}
 	app.printErr("  Stop with Ctrl-C\n\n")
+}
+
+func formatRedisCommand(s *certs.Settings, addr net.Addr) string {
+	host, port := localHostPort(addr)
+	command := "redis-cli -h " + host + " -p " + port
+	if s.Cert != "" && !s.AllowsPlaintext(certs.PortClients) {
+		command += " --tls --cacert " + cmp.Or(s.CA, "FILE")
+	}
+	return command + " ping"
 }
 
 // connectCommand returns a shell command that connects to a server with these settings, and the flag that

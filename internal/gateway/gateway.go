@@ -32,6 +32,7 @@ import (
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
+	"unkai/internal/server/redis"
 )
 
 // Config configures a gateway.
@@ -43,6 +44,8 @@ type Config struct {
 	// Listen is the address or Unix socket path for memcached clients. HTTP is the admin address,
 	// or "" to disable HTTP.
 	Listen, HTTP string
+	// Redis configures the Redis port.
+	Redis redis.Settings
 	// Metrics is the address that serves only metrics and health checks, or "" for none.
 	Metrics string
 	// SocketMode is the octal file mode of the Unix socket. If it is empty, the umask decides.
@@ -90,7 +93,7 @@ func (c *Config) Validate() error {
 		"%q must not contain spaces or control characters", c.Prefix)
 	errs.AddIf(c.Prefix != "" && c.FlushPrefix != "" && len(c.Prefix)+len(c.ClientFlushPrefix(c.Prefix)) > unkai.MaxKeyLen, "flush-prefix",
 		"must fit in %d bytes together with --prefix", unkai.MaxKeyLen)
-	return errors.Join(append(errs, c.ClientLimits.Validate())...)
+	return errors.Join(append(errs, c.ClientLimits.Validate(), c.Redis.Validate())...)
 }
 
 func isHostPort(addr string) bool {
@@ -114,6 +117,7 @@ type Gateway struct {
 	clients         *frontend.Server
 	admin           *admin.RunningServer
 	clientListener  net.Listener
+	redisListener   listen.PausableListener
 	httpListener    net.Listener
 	metricsListener net.Listener
 	metricsServer   *admin.RunningServer
@@ -165,6 +169,9 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
 		}
 		gw.metricsListener = l
+	}
+	if err := gw.bindRedis(); err != nil {
+		return err
 	}
 	resumeListener := func() error { return nil }
 	if !isSocketPath(gw.cfg.Listen) { // Reserve the address, but refuse connections until the cluster is found.
@@ -251,10 +258,13 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 			gw.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
 		}
 	})
+	if err := gw.serveRedis(); err != nil {
+		return err
+	}
 	gw.process.Go(gw.runReporter)
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
-	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
+	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "redis", addrOrOff(gw.redisListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
 }
 
@@ -364,6 +374,9 @@ func (gw *Gateway) close(ctx context.Context) error {
 	}
 	if gw.router.Load() == nil && gw.clientListener != nil { // the memcached server does not own the listener yet
 		errs = append(errs, gw.clientListener.Close())
+	}
+	if gw.router.Load() == nil && gw.redisListener != nil {
+		errs = append(errs, gw.redisListener.Close())
 	}
 	gw.process.StopTasks()
 	if gw.router.Load() != nil { // report the last operations

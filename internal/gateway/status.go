@@ -52,7 +52,7 @@ func (gw *Gateway) countReachableNodes() (n int) {
 
 func (gw *Gateway) status() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
-	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: addrOrOff(gw.httpListener)}
+	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: addrOrOff(gw.httpListener), Redis: addrOrOff(gw.redisListener)}
 	if !s.Ready {
 		return s
 	}

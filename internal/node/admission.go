@@ -37,7 +37,7 @@ const (
 	availableAll
 )
 
-// admission pauses the memcached listener while the node cannot serve any key. A client whose
+// admission pauses the client listeners while the node cannot serve any key. A client whose
 // connection is refused fails over to another server, whereas many libraries report an error reply
 // as a cache miss.
 type admission struct {
@@ -83,7 +83,7 @@ func (a *admission) checkInterval() time.Duration {
 	return min(admitMinInterval*time.Duration(1+len(a.alive)/admitNodesPerStep), admitMaxInterval)
 }
 
-// updateListener resumes or pauses the memcached listener according to the availability.
+// updateListener resumes or pauses the client listeners according to the availability.
 func (a *admission) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -94,8 +94,10 @@ func (a *admission) updateListener() error {
 	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
 	switch {
 	case a.current == availableAll, a.current == availableSome && stable:
-		if err := l.Resume(); err != nil {
-			return fmt.Errorf("listen for memcached clients: %w", err)
+		for _, l := range a.n.servers.clientListeners() {
+			if err := l.Resume(); err != nil {
+				return fmt.Errorf("listen for clients: %w", err)
+			}
 		}
 		a.resumed = true
 		if a.warned {
@@ -104,7 +106,9 @@ func (a *admission) updateListener() error {
 		}
 	case !a.resumed && l.IsPaused() && time.Since(a.since) < admitStartupGrace:
 	case a.current == availableNone && stable && !a.warned && a.n.isReady():
-		l.Pause()
+		for _, l := range a.n.servers.clientListeners() {
+			l.Pause()
+		}
 		a.warned = true
 		a.n.cfg.Log.Warn(isolatedReason, "listen", addrOf(l),
 			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")

@@ -18,6 +18,7 @@ import (
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/listen"
+	"unkai/internal/server/redis"
 	"unkai/internal/store"
 )
 
@@ -55,6 +56,8 @@ type Addresses struct {
 	// API. An empty HTTP disables that port. Listen may be empty only if Network or OnStop is set;
 	// clients then call Node.Do. Peer may be empty only if Network is set.
 	Listen, Peer, HTTP string
+	// Redis configures the Redis port, which requires Listen.
+	Redis redis.Settings
 	// Metrics is the address that serves only metrics and health checks, or "" for none.
 	Metrics string
 	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
@@ -205,7 +208,7 @@ func (c *Config) Validate() error {
 		"%d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)
 	errs.AddIf(c.MemoryBytes < minMemory, "memory", "%d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
-	errs = append(errs, c.ClientLimits.Validate())
+	errs = append(errs, c.ClientLimits.Validate(), c.Redis.Validate())
 	defaults := DefaultConfig()
 	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
 		if a.addr == "" && (a.name == "http" || c.Network != nil || a.name == "listen" && c.OnStop != nil) {

@@ -119,6 +119,7 @@ func (n *instance) openStatus() {
 		Self:         n.id,
 		Version:      n.cfg.Version,
 		Listen:       addrOf(n.servers.listen),
+		Redis:        addrOf(n.servers.redis),
 		HTTP:         addrOf(n.servers.http),
 		Store:        n.cfg.Store,
 		Sync:         n.cfg.syncPolicy(),

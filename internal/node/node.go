@@ -73,6 +73,9 @@ func (n *Node) AuthRequired() bool { return n.current.Load().servers.authenticat
 // ClientAddr is the address for memcached clients, or nil if it is disabled.
 func (n *Node) ClientAddr() net.Addr { return listenerAddr(n.current.Load().servers.listen) }
 
+// RedisAddr returns the address for Redis clients, or nil if that port is disabled.
+func (n *Node) RedisAddr() net.Addr { return listenerAddr(n.current.Load().servers.redis) }
+
 // HTTPAddr is the address of the admin API, or nil if it is disabled.
 func (n *Node) HTTPAddr() net.Addr { return listenerAddr(n.current.Load().servers.http) }
 

@@ -78,7 +78,7 @@ func (n *instance) openQuery(p *components, client *bucketrpc.Client) {
 var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 
 func (n *instance) startTasks(p *components) {
-	n.serveMemcache()
+	n.serveClients()
 	if n.servers.http != nil || n.servers.metrics != nil { // Only the metrics use the result
 		n.process.Go(n.status.SyncLastBackup)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 
 	"unkai"
 	"unkai/internal/api"
@@ -16,12 +18,13 @@ import (
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
+	"unkai/internal/server/redis"
 )
 
-// servers holds the node's listeners and its memcached and HTTP servers.
+// servers holds the node's listeners and its client and HTTP servers.
 type servers struct {
 	listen, http, peer listen.PausableListener // Nil if disabled
-	metrics            listen.PausableListener // Nil if disabled
+	metrics, redis     listen.PausableListener // Nil if disabled
 	authenticator      *auth.Authenticator
 	certs              *certs.Store // Nil if no certificates are configured
 	frontend           *frontend.Server
@@ -40,6 +43,12 @@ func (n *instance) bindListeners() (err error) {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
 		s.listen.Pause()
+	}
+	if n.cfg.Redis.Listen != "" {
+		if s.redis, err = n.bindAddress(n.cfg.Redis.Listen); err != nil {
+			return fmt.Errorf("listen for Redis clients: %w; choose another address with --redis", err)
+		}
+		s.redis.Pause()
 	}
 	if n.cfg.HTTP != "" {
 		if s.http, err = n.bindAddress(n.cfg.HTTP); err != nil {
@@ -108,27 +117,44 @@ func (n *instance) recordFailure(op *unkai.Op, res *unkai.Result) {
 	}
 }
 
-// serveMemcache starts the memcached server, if there is one. Its listener refuses connections
-// until admission resumes it.
-func (n *instance) serveMemcache() {
-	if s := &n.servers; s.listen != nil {
+// serveClients serves the client ports that are enabled. Their listeners refuse connections until
+// admission resumes them.
+func (n *instance) serveClients() {
+	s := &n.servers
+	serve := func(name string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {
 		n.process.Go(func(context.Context) {
-			if err := s.frontend.Serve(n.servers.certs.WrapListener(s.listen, certs.PortClients, n.cfg.MaxConns), memcache.New(s.frontend)); err != nil {
-				n.process.Fail(fmt.Errorf("serve memcached clients: %w", err))
+			if err := s.frontend.Serve(s.certs.WrapListener(l, certs.PortClients, n.cfg.MaxConns), newProtocol); err != nil {
+				n.process.Fail(fmt.Errorf("serve %s clients: %w", name, err))
 			}
 		})
 	}
+	if s.listen != nil {
+		serve("memcached", s.listen, memcache.New(s.frontend))
+	}
+	if s.redis != nil {
+		serve("Redis", s.redis, redis.New(s.frontend, redis.Config{
+			Settings:    n.cfg.Redis,
+			Topology:    n.members.Topology,
+			ClearPrefix: n.ClearPrefix,
+			Timeout:     n.cfg.RequestTimeout,
+		}))
+	}
+}
+
+// clientListeners returns the enabled listeners for memcached and Redis clients.
+func (s *servers) clientListeners() []listen.PausableListener {
+	return slices.DeleteFunc([]listen.PausableListener{s.redis, s.listen}, func(l listen.PausableListener) bool { return l == nil })
 }
 
 // closeClients finishes the client requests in flight and closes the connections.
-func (s *servers) closeClients(ctx context.Context) error {
-	switch {
-	case s.frontend != nil:
+func (s *servers) closeClients(ctx context.Context) (err error) {
+	if s.frontend != nil {
 		return s.frontend.Shutdown(ctx)
-	case s.listen != nil:
-		return s.listen.Close()
 	}
-	return nil
+	for _, l := range s.clientListeners() {
+		err = errors.Join(err, l.Close())
+	}
+	return err
 }
 
 // openAuthenticator creates the authenticator. It writes a login file, so that any process that can

@@ -179,6 +179,7 @@ func (s *servers) pinPorts(a *Addresses) {
 		}
 	}
 	pin(&a.Listen, s.listen)
+	pin(&a.Redis.Listen, s.redis)
 	pin(&a.HTTP, s.http)
 	pin(&a.Metrics, s.metrics)
 	pin(&a.Peer, s.peer)

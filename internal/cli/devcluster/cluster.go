@@ -35,6 +35,9 @@ type Config struct {
 	Dir   string // for data and logs; if empty, Run uses a temporary directory
 	Store string // value of each node's --store
 
+	Redis          bool // whether each node has a Redis port
+	RedisNonAtomic bool
+
 	In       io.Reader // commands, one per line
 	Terminal bool      // whether the end of In stops the cluster
 	Printf   func(format string, args ...any)
@@ -58,6 +61,7 @@ type localCluster struct {
 type nodeProcess struct {
 	number             int // Starts at 1
 	listen, peer, http string
+	redis              string // Or "off"
 	process            *child.Process
 	logPath            string
 	exitExpected       bool // Set when the node is stopped on purpose
@@ -112,14 +116,14 @@ func Run(cfg Config) (err error) {
 
 // startNodes starts count nodes, a few at a time, and waits until they form one cluster.
 func (l *localCluster) startNodes(count int) error {
-	ports := newPortAllocator(11211, 11011, 11080)
+	ports := portAllocator{}
 	for i := range count {
-		listen, peer, web, err := ports()
-		if err != nil {
-			return err
+		n := &nodeProcess{number: i + 1, redis: "off", logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
+		err := errors.Join(ports.allocate(&n.listen, 11211), ports.allocate(&n.peer, 11011), ports.allocate(&n.http, 11080))
+		if err == nil && l.Redis {
+			err = ports.allocate(&n.redis, 6379)
 		}
-		n := &nodeProcess{number: i + 1, listen: listen, peer: peer, http: web, logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
-		if err := l.startNode(n); err != nil {
+		if err != nil {
 			return err
 		}
 		l.nodes = append(l.nodes, n)
@@ -132,32 +136,23 @@ func (l *localCluster) startNodes(count int) error {
 	return l.waitUntil(l.checkReady)
 }
 
-// newPortAllocator returns a function that allocates three free loopback addresses per call. It
-// searches upward from the three ports in first, and never returns a port twice.
-func newPortAllocator(first ...int) func() (a, b, c string, err error) {
-	allocated := map[int]bool{}
-	next := func(i int) (string, error) {
-		for range 1000 {
-			port := first[i]
-			first[i]++
-			if allocated[port] { // Its node may not be listening yet
-				continue
-			}
-			addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
-			if l, err := net.Listen("tcp", addr); err == nil {
-				allocated[port] = true
-				return addr, l.Close()
-			}
+// portAllocator holds the allocated ports, on which the nodes may not be listening yet.
+type portAllocator map[int]bool
+
+// allocate sets addr to a loopback address with the first free port from first on.
+func (allocated portAllocator) allocate(addr *string, first int) error {
+	end := first + len(allocated) + 1000
+	for port := first; port < end; port++ {
+		if allocated[port] {
+			continue
 		}
-		return "", fmt.Errorf("no free port below %d", first[i])
+		*addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+		if l, err := net.Listen("tcp", *addr); err == nil {
+			allocated[port] = true
+			return l.Close()
+		}
 	}
-	return func() (a, b, c string, err error) {
-		var errs [3]error
-		a, errs[0] = next(0)
-		b, errs[1] = next(1)
-		c, errs[2] = next(2)
-		return a, b, c, errors.Join(errs[:]...)
-	}
+	return fmt.Errorf("no free port below %d", end)
 }
 
 // startNode starts or restarts n's process, and does not wait until it is ready. The seeds are the
@@ -170,6 +165,7 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 	args := []string{
 		"serve", "--data", filepath.Join(l.Dir, fmt.Sprintf("node%d", n.number)), "--store", l.Store,
 		"--listen", n.listen, "--peer", n.peer, "--http", n.http, "--log-format", "text",
+		"--redis", n.redis, "--redis-non-atomic=" + strconv.FormatBool(l.RedisNonAtomic),
 		"--tls-cert", "", "--tls-key", "", "--tls-ca", "", // Override UNKAI_TLS_* variables meant for client commands
 	}
 	for _, other := range l.nodes[:min(len(l.nodes), maxSeeds)] {

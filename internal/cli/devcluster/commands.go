@@ -30,6 +30,9 @@ func (l *localCluster) printBanner() {
 	var all []string
 	for _, n := range l.nodes {
 		l.Printf("  node %d   clients %s   http %s\n", n.number, n.listen, n.http)
+		if l.Redis {
+			l.Printf("           redis   %s\n", n.redis)
+		}
 		all = append(all, n.listen)
 	}
 	l.Printf("\n  unkai nodes --http %s\n  unkai verify --endpoints %s\n\n%s", l.nodes[0].http, strings.Join(all, ","), commandHelp)

@@ -147,7 +147,7 @@ func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
 	if c.Writes {
 		return c.toOp != nil && c.toOp(op, args, now)
 	}
-	op.NoValue = c.ignoresValue
+	op.NoValue, op.NoSize = c.ignoresValue, c.ignoresValue
 	return true
 }
 

@@ -26,6 +26,7 @@ const (
 var (
 	ErrEmpty    = errors.New("empty keys are not supported")
 	ErrReserved = errors.New("keys that start with " + ReservedPrefix + " are reserved in database 0")
+	ErrTooLong  = errors.New("the key is too long for the gateway's prefix")
 	ErrDatabase = errors.New("DB index is out of range")
 )
 
@@ -42,7 +43,11 @@ func Prefix(db int) string { return prefixes[db] }
 // Encode returns the stored key for a key of a database. The result may be key itself.
 //
 // If prefix and key together exceed unkai.MaxKeyLen, a digest of both replaces their end.
-func Encode(db int, key []byte) ([]byte, error) {
+func Encode(db int, key []byte) ([]byte, error) { return EncodeUnder("", db, key) }
+
+// EncodeUnder is Encode for a gateway that adds outer to the result. outer counts toward the length
+// and the digest, so a client without the gateway can address the same record.
+func EncodeUnder(outer string, db int, key []byte) ([]byte, error) {
 	switch {
 	case db < 0 || db >= Databases:
 		return nil, ErrDatabase
@@ -51,14 +56,17 @@ func Encode(db int, key []byte) ([]byte, error) {
 	case db != 0:
 		prefixed := make([]byte, 0, len(prefixes[db])+len(key))
 		key = append(append(prefixed, prefixes[db]...), key...)
-	case isReserved(key):
+	case IsReserved(key):
 		return nil, ErrReserved
 	}
-	if len(key) <= unkai.MaxKeyLen {
+	if len(outer)+len(key) <= unkai.MaxKeyLen {
 		return key, nil
 	}
-	const kept = unkai.MaxKeyLen - digestLen
-	digest := sha256.Sum256(key)
+	kept := unkai.MaxKeyLen - digestLen - len(outer)
+	if kept < len(prefixes[db]) {
+		return nil, ErrTooLong
+	}
+	digest := sha256.Sum256(append([]byte(outer), key...))
 	return base64.RawURLEncoding.AppendEncode(key[:kept:kept], digest[:]), nil
 }
 
@@ -66,10 +74,11 @@ func Encode(db int, key []byte) ([]byte, error) {
 // database. A long key keeps its shortened name, which Encode maps to the same stored key.
 func Decode(db int, stored []byte) ([]byte, bool) {
 	if db == 0 {
-		return stored, !isReserved(stored)
+		return stored, !IsReserved(stored)
 	}
 	key, ok := bytes.CutPrefix(stored, []byte(prefixes[db]))
 	return key, ok && len(key) > 0
 }
 
-func isReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(ReservedPrefix)) }
+// IsReserved reports whether a stored key is hidden from database 0.
+func IsReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(ReservedPrefix)) }

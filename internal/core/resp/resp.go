@@ -100,15 +100,19 @@ func (v Value) Append(dst []byte, version Version) []byte {
 		return appendText(dst, v.Bytes, version)
 	case KindArray, KindMap:
 	}
-	if v.Kind == KindMap && version == RESP3 {
-		dst = AppendHeader(dst, '%', int64(len(v.Elems)/2))
-	} else {
-		dst = AppendHeader(dst, '*', int64(len(v.Elems)))
-	}
+	dst = v.AppendAggregateHeader(dst, version)
 	for _, elem := range v.Elems {
 		dst = elem.Append(dst, version)
 	}
 	return dst
+}
+
+// AppendAggregateHeader appends the line that precedes the elements of an array or a map.
+func (v Value) AppendAggregateHeader(dst []byte, version Version) []byte {
+	if v.Kind == KindMap && version == RESP3 {
+		return AppendHeader(dst, '%', int64(len(v.Elems)/2))
+	}
+	return AppendHeader(dst, '*', int64(len(v.Elems)))
 }
 
 // AppendHeader appends a line that consists of a type marker and a number.

@@ -30,11 +30,11 @@ import (
 
 // Reporter builds the reports. Set its fields, then call RegisterHandlers before the network starts.
 type Reporter struct {
-	Self         unkai.NodeID
-	Version      string
-	Listen, HTTP string          // addresses, or "off"
-	Store, Sync  string          // storage engine and sync policy
-	Settings     []frontend.Stat // the configuration, for "stats settings"
+	Self                unkai.NodeID
+	Version             string
+	Listen, HTTP, Redis string          // addresses, or "off"
+	Store, Sync         string          // storage engine and sync policy
+	Settings            []frontend.Stat // the configuration, for "stats settings"
 
 	Members *membership.Membership
 	RPC     *rpc.Endpoint
@@ -107,7 +107,7 @@ func (s *Reporter) Status() api.Status {
 	m := s.Members
 	out := stats.NewStatus(s.Version, time.Duration(s.Clock.Monotonic())*time.Millisecond, s.notReadyReason(), s.Certs.Status())
 	out.Node, out.StoreKind, out.Sync = s.Self.String(), s.Store, s.Sync
-	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP}
+	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis}
 	if !out.Ready {
 		out.Damage = m.StoreFaults()[s.Self].Damage
 		if top := m.Topology(); top != nil && out.Damage != "" {

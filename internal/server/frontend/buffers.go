@@ -47,11 +47,7 @@ func ChargedBytes(n int) int { return max(n-SmallBuffer, 0) }
 // ensureReadSpace moves the incomplete request to the front of the read buffer, and grows the
 // buffer if it is still full.
 func (c *Conn) ensureReadSpace() {
-	if c.r > 0 {
-		copy(c.buf, c.buf[c.r:c.w])
-		c.w -= c.r
-		c.r = 0
-	}
+	c.compactInput()
 	if c.w < len(c.buf) {
 		return
 	}
@@ -63,6 +59,15 @@ func (c *Conn) ensureReadSpace() {
 	}
 	if !c.growBuffer(size) {
 		c.rejectForMemory()
+		c.compactInput()
+	}
+}
+
+func (c *Conn) compactInput() {
+	if c.r > 0 {
+		copy(c.buf, c.buf[c.r:c.w])
+		c.w -= c.r
+		c.r = 0
 	}
 }
 

@@ -43,11 +43,14 @@ type Protocol interface {
 	// RejectRequest is called if the buffer budget has no space for the incomplete request. It
 	// returns true if it has appended a reply and will discard the request.
 	RejectRequest() bool
+	// Close releases what the protocol has reserved.
+	Close()
 }
 
 // Progress describes a processed batch.
 type Progress struct {
 	Requests   int
+	Ops        int
 	Limit      int  // The number of operations that the batch could have had
 	Quiet      bool // The client expects no reply to the first request
 	Finished   bool // The end of a request was consumed
@@ -118,6 +121,7 @@ func (c *Conn) Serve(protocol Protocol) {
 	c.protocol = protocol
 	defer c.s.removeConn(c)
 	defer c.close()
+	defer protocol.Close()
 	defer c.recoverPanic()
 	c.receiver, c.sender = socket.NewReceiver(c.nc), socket.NewSender(c.nc)
 	for c.prepareRead() && c.processInput(c.read()) {

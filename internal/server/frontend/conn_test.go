@@ -23,6 +23,7 @@ func newEcho(c *Conn) Protocol { return echo{c} }
 
 func (echo) AcquireWorkspace() *Workspace { return new(Workspace) }
 func (echo) ReleaseWorkspace(bool)        {}
+func (echo) Close()                       {}
 func (echo) RejectRequest() bool          { return false }
 
 func (e echo) ProcessBatch() Progress {

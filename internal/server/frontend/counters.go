@@ -44,6 +44,8 @@ const (
 	TotalItems
 	AuthCmds
 	AuthErrors
+	RedisCommands
+	RedisRetries
 	numCounts
 )
 
@@ -52,7 +54,7 @@ var CountNames = [numCounts]string{
 	"bytes_read", "bytes_written", "cmd_get", "cmd_set", "cmd_touch", "cmd_flush", "cmd_meta",
 	"get_hits", "get_misses", "get_expired", "get_flushed", "delete_hits", "delete_misses", "incr_hits", "incr_misses",
 	"decr_hits", "decr_misses", "cas_hits", "cas_misses", "cas_badval", "touch_hits", "touch_misses", "store_too_large",
-	"store_no_memory", "total_items", "auth_cmds", "auth_errors",
+	"store_no_memory", "total_items", "auth_cmds", "auth_errors", "unkai_redis_commands", "unkai_redis_retries",
 }
 
 // RecordResult counts the outcome of an operation. A failed operation is neither a hit nor a miss.

@@ -27,6 +27,12 @@ func (h *durations) observe(ops []unkai.Op, d time.Duration) {
 	}
 }
 
+// ObserveLatency records an operation of the current batch that did not run through Execute.
+func (c *Conn) ObserveLatency(kind unkai.Kind, d time.Duration) {
+	c.s.durations[c.stripe][kind].Observe(d, 1)
+	c.handlerTime = max(c.handlerTime, d)
+}
+
 // Uptime returns the age of the server. It is cheaper than time.Now.
 func (s *Server) Uptime() time.Duration { return time.Since(s.started) }
 

@@ -20,7 +20,7 @@ const (
 // updateGatherLimit sets how much input to collect after a batch that parsed the given number of
 // bytes. The limit fits a full batch of requests of the same size.
 func (c *Conn) updateGatherLimit(parsed int) {
-	switch ops := len(c.Batch.Ops); {
+	switch ops := c.last.Ops; {
 	case ops == 0:
 	case c.handlerTime < slowBatch:
 		c.gatherLimit = 0

@@ -17,6 +17,8 @@ import (
 // Server holds the state that all client ports of a process share. Use New.
 type Server struct {
 	cfg           Config
+	ctx           context.Context
+	cancel        context.CancelFunc
 	started       time.Time
 	budget        budget
 	buffers       sync.Pool     // Of *[]byte
@@ -45,10 +47,14 @@ func New(cfg Config) *Server {
 	cfg.MaxBufferBytes = cmp.Or(cfg.MaxBufferBytes, DefaultMaxBufferBytes)
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.budget.available.Store(cfg.MaxBufferBytes)
 	s.buffers.New = func() any { b := make([]byte, SmallBuffer); return &b }
 	return s
 }
+
+// Context returns a context for long commands, which ends when the shutdown starts.
+func (s *Server) Context() context.Context { return s.ctx }
 
 // Serve accepts connections until Shutdown, and then returns nil.
 func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error {
@@ -157,6 +163,7 @@ func (s *Server) closeIdleConns(stop chan struct{}) {
 // request in flight. When ctx ends, it closes the remaining connections forcibly, waits up to one
 // more second for them, and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
+	s.cancel()
 	s.mu.Lock()
 	s.closing = true
 	listeners := s.listeners

@@ -52,6 +52,8 @@ func (c *conn) ReleaseWorkspace(dropReferences bool) {
 	c.workspace = nil
 }
 
+func (*conn) Close() {}
+
 func (c *conn) ProcessBatch() (p frontend.Progress) {
 	defer c.endLongBatch()
 	c.requests, c.scratch = c.requests[:0], c.scratch[:0]
@@ -73,7 +75,7 @@ func (c *conn) ProcessBatch() (p frontend.Progress) {
 	if c.executeBatch() && deferred != nil {
 		c.RunCommand(deferred)
 	}
-	p.Requests, p.Limit = len(c.requests), c.batchLimit()
+	p.Requests, p.Ops, p.Limit = len(c.requests), len(c.Batch.Ops), c.batchLimit()
 	p.Quiet = p.Requests > 0 && c.requests[0].quiet
 	return p
 }

@@ -1,0 +1,107 @@
+package rediscmd
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/terms"
+)
+
+const testNow = 1_000_000
+
+func describeKey(k *Key) string {
+	if !k.Exists || k.Expiry != 0 && k.Expiry <= testNow {
+		return "absent"
+	}
+	return fmt.Sprintf("%q %d %d", k.Value, k.Flags, k.Expiry)
+}
+
+// Run must count its changes and change nothing after an error, and ToOp must have the same effect.
+func FuzzCommands(f *testing.F) {
+	for _, args := range []string{
+		"k", "k 5", "k -1", "k f", "k 5 v", "k f 1.5", "k -3 -1", "k v NX", "k v XX PX 5", "k v EXAT 1", "k EX 9", "k PXAT 1",
+		"k PERSIST", "k 9 GT", "k v IFEQ 1", "k 0 MATCH [^a-c]*", "k 9223372036854775807", "k 1e4000",
+	} {
+		f.Add([]byte(args), []byte("1"))
+		f.Add([]byte(args), []byte("\x01f\x011"))
+	}
+	f.Fuzz(func(t *testing.T, line, value []byte) {
+		for _, cmd := range All {
+			args := append([][]byte{[]byte(cmd.Name)}, bytes.Split(line, []byte(" "))...)
+			if len(line) > 1000 || terms.HasMagicPrefix(value) || !cmd.AcceptsLen(len(args)) || cmd.HasSeveralKeys(args) {
+				continue
+			}
+			checkCommand(t, cmd, args, unkai.Item{})
+			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Flags: 7})
+			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Expiry: testNow + 1500})
+			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Expiry: testNow + 1500, Flags: rediskey.HashFlags})
+		}
+	})
+}
+
+func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
+	k := &Key{Now: testNow, MaxValueLen: 2000}
+	if it.Exists() {
+		k.Load(&it)
+	}
+	snapshot, before := *k, describeKey(k)
+	reply := cmd.Run(k, args)
+	after := describeKey(k)
+	if describeKey(&snapshot) != before || k.Changes == 0 && after != before || k.Changes > 0 && (reply.IsError() || !cmd.Writes) {
+		t.Errorf("%q on %s: %q and %s after %d changes", args, before, reply, after, k.Changes)
+	}
+	var op unkai.Op
+	now := func() int64 { return testNow }
+	if !cmd.ToOp(&op, args, now) {
+		return
+	}
+	var res unkai.Result
+	command.Env{Now: testNow, CAS: 2}.ApplyInPlace(&it, &op, &res, nil)
+	if op.NoValue {
+		res.Item.Value = nil
+	}
+	_, value := terms.SplitRawValue(it.Value)
+	opAfter := describeKey(&Key{Exists: it.Exists(), Value: value, Flags: it.Flags, Expiry: it.Expiry})
+	if opReply := cmd.Reply(&res, args, now); opReply.String() != reply.String() || opAfter != after {
+		t.Errorf("%q on %s: Run gives %q and %s, the operation gives %q and %s", args, before, reply, after, opReply, opAfter)
+	}
+}
+
+// Redis 7.0 lacks some of these commands, and its clock cannot be fixed.
+func TestReplies(t *testing.T) {
+	k := &Key{Now: testNow, MaxValueLen: 4}
+	for _, step := range [][2]string{
+		{"SET k a IFEQ a", "$-1"},
+		{"SET k a PX 1499", "+OK"},
+		{"TTL k", ":1"},
+		{"PEXPIRE k 1500", ":1"},
+		{"PEXPIRE k 1500 GT", ":0"},
+		{"SET k b IFEQ b", "$-1"},
+		{"SET k b IFEQ a KEEPTTL", "+OK"},
+		{"TTL k", ":2"},
+		{"PTTL k", ":1500"},
+		{"APPEND k 1234", "-ERR value exceeds --max-value"},
+		{"DELIFEQ k a", ":0"},
+		{"DELIFEQ k b", ":1"},
+		{"HSET k name value", "-ERR value exceeds --max-value"},
+		{"INCRBYFLOAT k 1e999999", "-ERR value is not a valid float"},
+		{"TYPE k", "+none"},
+	} {
+		args := bytes.Fields([]byte(step[0]))
+		if got := Lookup(args[0]).Run(k, args).String(); got != step[1]+"\r\n" {
+			t.Errorf("%s: got %q, want %s", step[0], got, step[1])
+		}
+	}
+}
+
+// A backtracking matcher would not finish.
+func TestPatternWithManyStars(t *testing.T) {
+	if Pattern(strings.Repeat("a*", 100) + "b").Matches(bytes.Repeat([]byte("a"), 250)) {
+		t.Error("the pattern matches")
+	}
+}

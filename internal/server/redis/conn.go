@@ -1,0 +1,179 @@
+package redis
+
+import (
+	"errors"
+
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+const (
+	maxArgs = 1 << 20
+	// maxRequestLen is how far a request or a transaction may exceed the maximum value size.
+	maxRequestLen = 64 << 20
+	// minArgLimit leaves space for keys and scripts if the maximum value size is small.
+	minArgLimit = 1 << 20
+	// manyArgs is the number of arguments from which a request's bookkeeping counts against the
+	// buffer budget, at argOverhead bytes each.
+	manyArgs    = 1024
+	argOverhead = 128
+)
+
+// loginLimits apply until a client has authenticated, if it must.
+var loginLimits = resp.Limits{Args: 16, ArgLen: 4 << 10, RequestLen: 8 << 10}
+
+// conn is the protocol state of a connection. It implements frontend.Protocol.
+type conn struct {
+	*frontend.Conn
+	*workspace // nil while waiting for input
+
+	s       *server
+	parser  resp.Parser
+	version resp.Version
+	db      int
+	name    string       // From CLIENT SETNAME
+	multi   *transaction // nil outside MULTI
+	watch   *watch       // nil without WATCH
+}
+
+// workspace holds the state of a batch.
+type workspace struct {
+	shared frontend.Workspace
+	args   [][]byte // Of all requests
+	steps  []step   // Not run yet
+	tasks  []*task  // Of those steps
+	merger *merger  // If set, it receives the replies in place of the client
+	memory reservation
+}
+
+func (c *conn) AcquireWorkspace() *frontend.Workspace {
+	c.workspace = c.s.workspaces.Get().(*workspace)
+	return &c.shared
+}
+
+func (c *conn) ReleaseWorkspace(dropReferences bool) {
+	if dropReferences {
+		c.args = nil
+	}
+	c.s.workspaces.Put(c.workspace)
+	c.workspace = nil
+}
+
+func (c *conn) Close() { c.discardTransaction() }
+
+func (c *conn) ProcessBatch() frontend.Progress {
+	defer c.memory.release(c.s.front)
+	c.UpdateGrant()
+	c.updateLimits()
+	c.args = c.args[:0]
+	p := frontend.Progress{Limit: frontend.MaxOps}
+	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < manyArgs {
+		if p.NeedsInput = len(c.Input()) == 0 || !c.parseRequest(); p.NeedsInput {
+			break
+		}
+		p.Requests++
+	}
+	c.runSteps()
+	c.Need, c.Skip = c.parser.RequestLen(), 0
+	if c.parser.IsDiscarding() {
+		c.Skip = 1 // The length is unknown
+	}
+	p.Ops, p.Finished = p.Requests, p.Requests > 0
+	return p
+}
+
+func (c *conn) updateLimits() {
+	maxValue := c.s.shared.MaxValueLen
+	c.parser.Limits = resp.Limits{Args: maxArgs, ArgLen: max(maxValue, minArgLimit), RequestLen: maxValue + maxRequestLen}
+	if c.Client.NeedsLogin() {
+		c.parser.Limits = loginLimits
+	}
+}
+
+// parseRequest consumes one request and handles it. It returns false if the request is incomplete.
+func (c *conn) parseRequest() bool {
+	first := len(c.args)
+	all, n, err := c.parser.Parse(c.Input(), c.args)
+	c.args = all
+	c.Consume(n)
+	switch args := all[first:len(all):len(all)]; {
+	case err != nil:
+		return c.handleParseError(err)
+	case len(args) >= manyArgs && !c.memory.grow(c.s.front, len(args)*argOverhead):
+		c.reject(noMemory)
+	case len(args) > 0:
+		c.Counts[frontend.RedisCommands]++
+		c.dispatch(args)
+	}
+	return true
+}
+
+func (c *conn) handleParseError(err error) (complete bool) {
+	if errors.Is(err, resp.ErrIncomplete) {
+		return false
+	}
+	reply := resp.Error("ERR " + err.Error())
+	switch _, lostFraming := errors.AsType[resp.ProtocolError](err); {
+	case lostFraming:
+		c.s.wrongProtocolLog.LogWarning(c.s.front, c.NetConn(), "rejected a client that does not use the Redis protocol", "err", err,
+			"hint", "check the client's port and TLS settings")
+		c.CloseAfterBatch()
+	case c.Client.NeedsLogin():
+		reply = needsLogin
+	case errors.Is(err, resp.ErrArgTooLarge):
+		c.Counts[frontend.StoreTooLarge]++
+	case errors.Is(err, frontend.ErrNoBufferMemory):
+		reply = noMemory
+	}
+	c.reject(reply)
+	return true
+}
+
+func (c *conn) RejectRequest() bool {
+	c.Skip = 1
+	return c.parser.Reject(frontend.ErrNoBufferMemory) && !c.parseRequest()
+}
+
+// dispatch handles one request.
+func (c *conn) dispatch(args [][]byte) {
+	switch cmd := rediscmd.Lookup(args[0]); {
+	case cmd == nil:
+		c.dispatchServerCommand(args)
+	case !cmd.AcceptsLen(len(args)):
+		c.reject(rediscmd.WrongArity(cmd.Name))
+	case c.Client.NeedsLogin():
+		c.reject(needsLogin)
+	case c.multi != nil:
+		c.queueRequest(args)
+	case cmd.HasSeveralKeys(args):
+		c.runMultiKey(cmd, args)
+	default:
+		c.addCommand(cmd, args)
+	}
+}
+
+// reject replies to an invalid request, which also spoils an open transaction.
+func (c *conn) reject(reply resp.Value) {
+	if c.multi != nil {
+		c.multi.spoiled = true
+	}
+	c.addReply(reply)
+}
+
+// writeReply appends a reply to the output. It sends a large reply in pieces.
+func (c *conn) writeReply(v *resp.Value) {
+	switch v.Kind {
+	case resp.KindBulk:
+		c.Out = resp.AppendHeader(c.Out, '$', int64(len(v.Bytes)))
+		c.AppendValue(v.Bytes)
+		c.Out = append(c.Out, "\r\n"...)
+	case resp.KindArray, resp.KindMap:
+		c.Out = v.AppendAggregateHeader(c.Out, c.version)
+		for i := 0; i < len(v.Elems) && c.FlushIfFull(); i++ {
+			c.writeReply(&v.Elems[i])
+		}
+	default:
+		c.Out = v.Append(c.Out, c.version)
+	}
+}

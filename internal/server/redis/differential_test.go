@@ -1,0 +1,175 @@
+package redis
+
+import (
+	"flag"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
+)
+
+var seedFlag = flag.Uint64("seed", 1, "the first seed of TestRepliesMatchRedis")
+
+// keyTemplates generate the commands with one key. generator.expand defines the placeholders.
+var keyTemplates = strings.Split(
+	"GET $key,SET $key $value,set $key $int,SET $key $value $option,SET $key $value $option $option,"+
+		"SET $key $value $option $option $option,SETNX $key $value,SETEX $key $s $value,PSETEX $key $ms $value,"+
+		"SETEX $key $bad $value,MSET $key $value,MSETNX $key $value $key $value,MGET $key $key,GETSET $key $value,"+
+		"GETDEL $key,GETEX $key,GETEX $key $option,GETEX $key $option $option,APPEND $key $value,STRLEN $key,"+
+		"GETRANGE $key $index $index,SETRANGE $key $index $value,INCR $key,Decr $key,INCRBY $key $int,DECRBY $key $int,"+
+		"INCRBYFLOAT $key $float,DEL $key,DEL $key $key,UNLINK $key,EXISTS $key $key,TOUCH $key,TYPE $key,"+
+		"EXPIRE $key $s,EXPIRE $key $bad,EXPIRE $key $s $if,PEXPIRE $key $ms $if $if,PEXPIRE $key $bad $if,"+
+		"EXPIREAT $key $at,PEXPIREAT $key $msat $if,TTL $key,PTTL $key,EXPIRETIME $key,PEXPIRETIME $key,PERSIST $key,"+
+		"HSET $key $field $int,HSET $key $field $value $field $value,HMSET $key $field $value,HMSET $key $field $value $field,"+
+		"HSETNX $key $field $value,HDEL $key $field $field,HINCRBY $key $field $int,HINCRBYFLOAT $key $field $float,"+
+		"HGET $key $field,HMGET $key $field $field $field,HGETALL $key,HKEYS $key,HVALS $key,HLEN $key,"+
+		"HEXISTS $key $field,HSTRLEN $key $field,HSCAN $key 0 MATCH $pattern", ",")
+
+var multiKeyTemplates = []string{"MGET a b $key", "DEL a $key", "EXISTS a b $key", "MSET a $value $key $value", "PING", "ECHO $value"}
+
+var otherTemplates = []string{
+	"SELECT $index", "SELECT 0", "SELECT 0", "DBSIZE", "KEYS $pattern", "FLUSHDB", "FLUSHALL $value", "EXEC", "DISCARD", "UNWATCH",
+	"GET", "TTL a b", "MSET a b c", "PING a b", "CLIENT SETNAME $value", "CLIENT GETNAME", "HELLO 4", "SCAN x", "SCAN 0 COUNT 0",
+	"EVAL return(KEYS) $index a b", "EVALSHA 0000000000000000000000000000000000000000 0",
+}
+
+type generator struct {
+	*rand.Rand
+	key string
+}
+
+func (g *generator) pick(choices ...string) string { return choices[g.IntN(len(choices))] }
+
+func (g *generator) expand(template string) (args []string) {
+	for word := range strings.FieldsSeq(template) {
+		// Times are far apart, so that the servers' clocks do not affect a comparison.
+		seconds := 20_000_000 + g.Int64N(2_000_000_000)
+		switch word {
+		case "$option":
+			args = append(args, g.expand(g.pick("NX", "xx", "GET", "KEEPTTL", "PERSIST", "EX $s", "PX $ms", "EXAT $at", "PXAT $msat", "EX $bad", "PX"))...)
+			continue
+		case "$key":
+			word = g.key
+		case "$value":
+			word = g.pick("", "v", "7", "-3", "007", "1.5", "a b\r\n", "\xff")
+		case "$int":
+			word = g.pick("0", "1", "-5", "12", "+1", "-0", "1 ", "9223372036854775807", "-9223372036854775808", "9223372036854775808")
+		case "$float":
+			word = g.pick("0.5", "-1.25", "3", "2e2", ".5", "inf", "nan", " 1", "")
+			if runtime.GOARCH == "amd64" && g.IntN(3) == 0 { // Rounding depends on the size of a long double
+				word = "0.1"
+			}
+		case "$index":
+			word = g.pick("0", "1", "2", "-1", "-2", "-20", "20", "x")
+		case "$field":
+			word = g.pick("a", "b", "ab", "c*")
+		case "$pattern":
+			word = g.pick("*", "?", "a*", "*b", "[a-b]", "[^a]*", `c\*`, "[b", "*?*?", `[\]c]*`)
+		case "$if":
+			word = g.pick("NX", "XX", "GT", "lt", "no")
+		case "$bad":
+			word = g.pick("0", "-1", "x", "9223372036854775807")
+		case "$s":
+			word = fmt.Sprint(seconds)
+		case "$ms":
+			word = fmt.Sprint(seconds * 1000)
+		case "$at":
+			word = fmt.Sprint(7_000_000_000 + seconds)
+		case "$msat":
+			word = fmt.Sprint((7_000_000_000 + seconds) * 1000)
+		}
+		args = append(args, word)
+	}
+	return args
+}
+
+// keyCommand returns a command with one key, which may run inside a script.
+func (g *generator) keyCommand() []string {
+	args := g.expand(g.pick(keyTemplates...))
+	const source = "return redis.pcall(unpack(ARGV))"
+	switch g.IntN(12) {
+	case 0:
+		return append([]string{"EVAL", source, "1", g.key}, args...)
+	case 1:
+		return append([]string{"EVAL", source, "0"}, args...)
+	}
+	return args
+}
+
+func (g *generator) appendRequests(requests [][]string) [][]string {
+	g.key = g.pick("a", "b", "c*\r\n")
+	extra := multiKeyTemplates
+	switch g.IntN(20) {
+	case 0:
+		return append(requests, g.expand(g.pick(otherTemplates...)))
+	case 1:
+		return append(requests, g.expand(g.pick(multiKeyTemplates...)))
+	case 2, 3:
+		requests = append(requests, g.expand("WATCH $key"), g.keyCommand())
+		extra = []string{"PING", "UNWATCH", "GET", "MULTI", "WATCH a"}
+	case 4:
+	default:
+		return append(requests, g.keyCommand())
+	}
+	requests = append(requests, []string{"MULTI"})
+	for range g.IntN(4) {
+		if requests = append(requests, g.keyCommand()); g.IntN(4) == 0 {
+			requests = append(requests, g.expand(g.pick(extra...)))
+		}
+	}
+	return append(requests, []string{g.pick("EXEC", "EXEC", "EXEC", "DISCARD")})
+}
+
+// isSameWord lets times in seconds or milliseconds differ by an hour.
+func isSameWord(a, b string) bool {
+	if a == b || a[0] != ':' || b[0] != ':' {
+		return a == b
+	}
+	x, _ := strconv.ParseFloat(a[1:], 64)
+	y, _ := strconv.ParseFloat(b[1:], 64)
+	return x > 1e7 && x < 1e13 && (math.Abs(x-y) < 3600 || x > 1e10 && math.Abs(x-y) < 3600e3)
+}
+
+func TestRepliesMatchRedis(t *testing.T) {
+	addr := testenv.StartRedis(t)
+	for i := range uint64(testenv.ByTier(8, 400)) {
+		seed := *seedFlag + i
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			s := newTestServer(t, allowNonAtomic)
+			if seed%4 == 0 {
+				s.setFeatureLevel(5)
+			}
+			ours, theirs := s.dial(), redistest.Dial(t, addr)
+			g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+			setup := "HELLO " + g.pick("2", "3") + "; FLUSHALL"
+			ours.Want(setup, "+OK")
+			theirs.Want(setup, "+OK")
+			var history []string
+			for range 500 {
+				var requests [][]string
+				for range 1 + g.IntN(2)*g.IntN(12) {
+					requests = g.appendRequests(requests)
+				}
+				got, want := ours.Pipeline(requests...), theirs.Pipeline(requests...)
+				for i, request := range requests {
+					history = append(history, fmt.Sprintf("%q: %s", request, want[i]))
+					a, b := strings.Fields(got[i]), strings.Fields(want[i])
+					if request[0] == "KEYS" {
+						slices.Sort(a)
+						slices.Sort(b)
+					}
+					if !slices.EqualFunc(a, b, isSameWord) {
+						t.Fatalf("Redis:\n%s\nUnkai: %s", strings.Join(history[max(len(history)-10, 0):], "\n"), got[i])
+					}
+				}
+			}
+		})
+	}
+}

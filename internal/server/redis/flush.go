@@ -1,0 +1,75 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+// isFlushMode reports whether the options of a flush are valid. ASYNC waits too.
+func isFlushMode(options [][]byte) bool {
+	return len(options) == 0 || len(options) == 1 && slices.Contains([]string{"sync", "async"}, rediscmd.Keyword(options[0]))
+}
+
+func (c *conn) runFlushAll(args [][]byte) resp.Value {
+	prefix := c.s.shared.FlushPrefix
+	event := api.Event{Action: "flush_all", Target: "cluster"}
+	if prefix != nil {
+		event.Target = cmp.Or(string(prefix), api.AllKeys)
+	}
+	return c.flushKeys(args, event, prefix, func() error { return c.s.shared.FlushAll(0) })
+}
+
+func (c *conn) runFlushDB(args [][]byte) resp.Value {
+	prefix := append([]byte(rediskey.Prefix(c.db)), c.s.shared.FlushPrefix...)
+	var keep func(key []byte) bool
+	if c.db == 0 && (rediskey.IsReserved(prefix) || bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix)) {
+		keep = rediskey.IsReserved
+	}
+	event := api.Event{Action: "flushdb", Target: cmp.Or(string(prefix), api.AllKeys), Detail: "db=" + strconv.Itoa(c.db)}
+	return c.flushKeys(args, event, prefix, func() error { return c.s.ClearPrefix(c.s.front.Context(), prefix, keep) })
+}
+
+// flushKeys calls flush if the client may remove the keys with a prefix, and audits the outcome.
+func (c *conn) flushKeys(args [][]byte, event api.Event, prefix []byte, flush func() error) resp.Value {
+	c.Counts[frontend.CmdFlush]++
+	reply, outcome := needsLogin, api.OutcomeDenied
+	switch {
+	case c.Client.NeedsLogin():
+	case !isFlushMode(args[1:]):
+		reply, outcome = rediscmd.SyntaxError, api.OutcomeRejected
+	case c.s.shared.DisableFlushAll:
+		reply, outcome = describeFlush(frontend.ErrFlushDisabled)
+	case c.Grant != nil && !c.Grant.AllowsKey(access.Write, prefix):
+		reply = c.deny("write all of these keys")
+	default:
+		reply, outcome = describeFlush(flush())
+	}
+	if reply.IsError() {
+		_, event.Error, _ = strings.Cut(string(reply.Bytes), " ")
+	}
+	c.Audit(event, outcome)
+	return reply
+}
+
+func describeFlush(err error) (reply resp.Value, outcome string) {
+	switch {
+	case err == nil:
+		return resp.OK, api.OutcomeOK
+	case errors.Is(err, frontend.ErrFlushDisabled):
+		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled by --disable-flush-all"), api.OutcomeDenied
+	case errors.As(err, new(frontend.NotAppliedError)):
+		return notApplied(err), api.OutcomeFailed
+	}
+	return inDoubt(err), api.OutcomeInDoubt
+}

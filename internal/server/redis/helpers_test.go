@@ -1,0 +1,187 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"hash/crc64"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/security/auth"
+	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/script"
+	"unkai/internal/test/redistest"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// testServer serves the Redis protocol over a map, with the real command logic.
+type testServer struct {
+	front    *frontend.Server
+	protocol func(*frontend.Conn) frontend.Protocol
+	top      atomic.Pointer[topology.Topology]
+	now      int64
+	t        *testing.T
+	addr     string // Empty until a client dials
+
+	// intercept, if set, runs before each operation. It may return the result.
+	intercept atomic.Pointer[func(*unkai.Op) *unkai.Result]
+	batches   atomic.Int64
+
+	mu     sync.Mutex
+	items  map[string]unkai.Item
+	cas    uint64
+	events []string
+}
+
+func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *testServer {
+	s := &testServer{t: t, now: time.Now().UnixMilli(), items: map[string]unkai.Item{}}
+	s.setFeatureLevel(topology.MaxFeatureLevel)
+	shared := frontend.Config{
+		Handler:     s,
+		Lister:      s,
+		FlushAll:    func(int64) error { return s.clearPrefix(t.Context(), nil, nil) },
+		Audit:       s.recordEvent,
+		Stats:       func(string) ([]frontend.Stat, bool) { return nil, true },
+		Now:         func() int64 { return s.now },
+		Log:         slog.New(slog.DiscardHandler),
+		Guard:       auth.New(auth.Config{Topology: s.top.Load}),
+		MaxConns:    100,
+		MaxValueLen: 1 << 20,
+	}
+	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.top.Load, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
+	for _, option := range options {
+		option(&shared, &cfg)
+	}
+	s.front = frontend.New(shared)
+	s.protocol = New(s.front, cfg)
+	t.Cleanup(func() {
+		err := s.front.Shutdown(context.Background())
+		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != 0 {
+			t.Errorf("after shutdown: %v, %d bytes reserved, %d panics", err, stats.BufferBytes, stats.Panics)
+		}
+	})
+	return s
+}
+
+func allowNonAtomic(_ *frontend.Config, cfg *Config) { cfg.NonAtomic = true }
+
+func (s *testServer) setFeatureLevel(level int) {
+	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	s.setTopology(top.RaiseFeatureLevel(level))
+}
+
+func (s *testServer) setTopology(top topology.Topology, err error) {
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.top.Store(&top)
+}
+
+func (s *testServer) setIntercept(f func(*unkai.Op) *unkai.Result) { s.intercept.Store(&f) }
+
+// dial connects over TCP.
+func (s *testServer) dial() *redistest.Client {
+	if s.addr == "" {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.addr = ln.Addr().String()
+		go func() { _ = s.front.Serve(ln, s.protocol) }() // Clients notice a failure
+	}
+	return redistest.Dial(s.t, s.addr)
+}
+
+// pipe connects in memory. The server gets a small pipeline in one read.
+func (s *testServer) pipe() *redistest.Client {
+	client, server := net.Pipe()
+	c := s.front.Admit(server)
+	go c.Serve(s.protocol(c))
+	return redistest.New(s.t, client)
+}
+
+func (s *testServer) Do(b *unkai.Batch) {
+	s.batches.Add(1)
+	for len(b.Results) < len(b.Ops) {
+		op := &b.Ops[len(b.Results)]
+		var res *unkai.Result
+		if intercept := s.intercept.Load(); intercept != nil {
+			res = (*intercept)(op)
+		}
+		if res == nil {
+			res = s.apply(op)
+		}
+		res.Item.Value = b.Keep(res.Item.Value)
+		if b.Results = append(b.Results, *res); b.Room > 0 && len(b.Values) >= b.Room {
+			return
+		}
+	}
+}
+
+func (s *testServer) apply(op *unkai.Op) *unkai.Result {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cas++
+	it, res := s.items[string(op.Key)], new(unkai.Result)
+	command.Env{Now: s.now, CAS: s.cas, MaxValueLen: 1 << 20}.ApplyInPlace(&it, op, res, nil)
+	it.Value = bytes.Clone(it.Value)
+	if s.items[string(op.Key)] = it; !it.Exists() {
+		delete(s.items, string(op.Key))
+	}
+	if op.Kind != unkai.Get || op.NoValue {
+		res.Item.Value = nil
+	}
+	return res
+}
+
+func (s *testServer) ListPage(_ context.Context, q *unkai.List) (page unkai.Page, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, it := range s.items {
+		hash := crc64.Checksum([]byte(key), crc64.MakeTable(crc64.ECMA))
+		hasPrefix := func(prefix []byte) bool { return strings.HasPrefix(key, string(prefix)) }
+		if hash >= q.First && (len(q.Prefixes) == 0 || slices.ContainsFunc(q.Prefixes, hasPrefix)) {
+			page.Keys = append(page.Keys, unkai.Listed{Key: []byte(key), Hash: hash, Item: it})
+		}
+	}
+	slices.SortFunc(page.Keys, func(a, b unkai.Listed) int { return cmp.Compare(a.Hash, b.Hash) })
+	if page.Done = q.Limit == 0 || len(page.Keys) <= q.Limit; !page.Done {
+		page.Keys, page.Next = page.Keys[:q.Limit], page.Keys[q.Limit-1].Hash+1
+	}
+	return page, nil
+}
+
+func (s *testServer) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	page, err := s.ListPage(ctx, &unkai.List{Prefixes: prefixes})
+	return unkai.Count{Keys: int64(len(page.Keys))}, err
+}
+
+func (s *testServer) clearPrefix(_ context.Context, prefix []byte, keep func([]byte) bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.items, func(key string, _ unkai.Item) bool {
+		return strings.HasPrefix(key, string(prefix)) && (keep == nil || !keep([]byte(key)))
+	})
+	return nil
+}
+
+func (s *testServer) recordEvent(e api.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.events = append(s.events, e.User+":"+e.Action+":"+e.Outcome)
+}

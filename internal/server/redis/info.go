@@ -1,0 +1,146 @@
+package redis
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+)
+
+// redisVersion is the Redis release whose replies the port imitates. Libraries derive from it the
+// commands that they may use.
+const redisVersion = "7.0.15"
+
+// infoWriter formats the requested sections of INFO.
+type infoWriter struct {
+	requested [][]byte
+	skipping  bool
+	text      []byte
+}
+
+func (w *infoWriter) startSection(title string) {
+	w.skipping = len(w.requested) > 0 && !slices.ContainsFunc(w.requested, func(name []byte) bool {
+		return slices.Contains([]string{strings.ToLower(title), "all", "default", "everything"}, rediscmd.Keyword(name))
+	})
+	if w.skipping {
+		return
+	}
+	if len(w.text) > 0 {
+		w.text = append(w.text, "\r\n"...)
+	}
+	w.text = fmt.Appendf(w.text, "# %s\r\n", title)
+}
+
+// add omits a field whose value is unknown.
+func (w *infoWriter) add(name, value string) {
+	if !w.skipping && value != "" {
+		w.text = fmt.Appendf(w.text, "%s:%s\r\n", name, value)
+	}
+}
+
+func (w *infoWriter) addInt(name string, value int64) { w.add(name, strconv.FormatInt(value, 10)) }
+
+// loadStats returns a section of memcached's stats command.
+func (s *server) loadStats(section string) map[string]string {
+	values := map[string]string{}
+	stats, _ := s.shared.Stats(section)
+	for _, stat := range stats {
+		values[stat.Name] = stat.Value
+	}
+	return values
+}
+
+// runInfo needs no permission, because libraries use INFO as a health check. It reveals no more
+// than memcached's plain stats.
+func (c *conn) runInfo(args [][]byte) resp.Value {
+	c.PublishCounts()
+	clients, store := c.s.front.Stats(), c.s.loadStats("")
+	_, port, _ := net.SplitHostPort(c.NetConn().LocalAddr().String())
+	uptime := c.s.front.Uptime()
+	w := infoWriter{requested: args[1:]}
+
+	w.startSection("Server")
+	w.add("redis_version", redisVersion)
+	w.add("unkai_version", c.s.shared.Version)
+	w.add("redis_mode", "standalone")
+	w.addInt("process_id", int64(os.Getpid()))
+	w.add("tcp_port", port)
+	w.addInt("uptime_in_seconds", int64(uptime.Seconds()))
+	w.addInt("uptime_in_days", int64(uptime.Hours()/24))
+
+	w.startSection("Clients")
+	w.addInt("connected_clients", clients.OpenConnections)
+	w.addInt("maxclients", int64(c.s.shared.MaxConns))
+	w.addInt("blocked_clients", 0)
+
+	w.startSection("Memory")
+	w.add("used_memory", store["bytes"])
+	w.add("maxmemory", store["limit_maxbytes"])
+
+	w.startSection("Persistence")
+	w.addInt("loading", 0)
+
+	w.startSection("Stats")
+	w.addInt("total_connections_received", clients.TotalConnections)
+	w.addInt("total_commands_processed", clients.Commands["unkai_redis_commands"])
+	w.addInt("total_net_input_bytes", clients.Commands["bytes_read"])
+	w.addInt("total_net_output_bytes", clients.Commands["bytes_written"])
+	w.addInt("rejected_connections", clients.RejectedConnections)
+	w.add("expired_keys", store["reclaimed"])
+	w.add("evicted_keys", store["evictions"])
+	w.addInt("keyspace_hits", clients.Commands["get_hits"])
+	w.addInt("keyspace_misses", clients.Commands["get_misses"])
+
+	w.startSection("Replication")
+	w.add("role", "master")
+	w.addInt("connected_slaves", 0)
+
+	w.startSection("Cluster")
+	w.addInt("cluster_enabled", 0)
+
+	w.startSection("Keyspace")
+	if keys := store["curr_items"]; keys != "" {
+		w.add("db0", "keys="+keys+",expires=0,avg_ttl=0") // Parsers need all three fields
+	}
+	return resp.Text(w.text)
+}
+
+// runConfig handles CONFIG GET for the parameters that tools read when they connect.
+func (c *conn) runConfig(args [][]byte) resp.Value {
+	switch {
+	case rediscmd.Keyword(args[1]) != "get":
+		return unknownSubcommand(args[1])
+	case len(args) < 3:
+		return rediscmd.WrongArity("config|get")
+	}
+	appendOnly := "yes"
+	if c.s.loadStats("settings")["store"] == "memory" {
+		appendOnly = "no"
+	}
+	var pairs []resp.Value
+	for _, parameter := range []struct{ name, value string }{
+		{"appendonly", appendOnly},
+		{"databases", strconv.Itoa(rediskey.Databases)},
+		{"maxclients", strconv.Itoa(c.s.shared.MaxConns)},
+		{"maxmemory", cmp.Or(c.s.loadStats("")["limit_maxbytes"], "0")},
+		{"proto-max-bulk-len", strconv.Itoa(c.s.shared.MaxValueLen)},
+		{"save", ""},
+		{"timeout", strconv.Itoa(int(c.s.shared.IdleTimeout.Seconds()))},
+	} {
+		matches := func(pattern []byte) bool {
+			return rediscmd.Pattern(bytes.ToLower(pattern)).Matches([]byte(parameter.name))
+		}
+		if slices.ContainsFunc(args[2:], matches) {
+			pairs = append(pairs, resp.String(parameter.name), resp.String(parameter.value))
+		}
+	}
+	return resp.Map(pairs...)
+}

@@ -1,0 +1,63 @@
+package redis
+
+import (
+	"bytes"
+
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+const (
+	// freeBytes is the part of a reservation that does not count against the buffer budget, so that
+	// small requests work while it is exhausted.
+	freeBytes = 1 << 10
+	// valueOverhead is the size of a resp.Value.
+	valueOverhead = 64
+)
+
+// reservation is memory that counts against the buffer budget. The zero value is empty.
+type reservation struct{ bytes int }
+
+func (r reservation) charged() int { return max(r.bytes-freeBytes, 0) }
+
+// grow adds n bytes, if the budget has space.
+func (r *reservation) grow(front *frontend.Server, n int) bool {
+	grown := reservation{r.bytes + n}
+	if more := grown.charged() - r.charged(); more > 0 && !front.Reserve(more) {
+		return false
+	}
+	*r = grown
+	return true
+}
+
+func (r *reservation) release(front *frontend.Server) {
+	if n := r.charged(); n > 0 {
+		front.Release(n)
+	}
+	r.bytes = 0
+}
+
+// keep returns a copy of v that references no request or item, if the budget has space.
+func (r *reservation) keep(front *frontend.Server, v resp.Value) (resp.Value, bool) {
+	if !r.grow(front, sizeOf(v)) {
+		return resp.Null, false
+	}
+	return cloneValue(v), true
+}
+
+func sizeOf(v resp.Value) int {
+	n := valueOverhead + len(v.Bytes)
+	for _, elem := range v.Elems {
+		n += sizeOf(elem)
+	}
+	return n
+}
+
+func cloneValue(v resp.Value) resp.Value {
+	elems := v.Elems
+	v.Bytes, v.Elems = bytes.Clone(v.Bytes), make([]resp.Value, len(elems))
+	for i, elem := range elems {
+		v.Elems[i] = cloneValue(elem)
+	}
+	return v
+}

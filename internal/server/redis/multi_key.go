@@ -1,0 +1,76 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+// merger collects the replies to the steps of a request with several keys.
+type merger struct {
+	replies        []resp.Value
+	failure        resp.Value // The first error
+	mayHaveWritten bool
+}
+
+func (m *merger) add(reply resp.Value, mayHaveWritten bool) {
+	m.replies = append(m.replies, reply)
+	m.mayHaveWritten = m.mayHaveWritten || mayHaveWritten
+	if reply.IsError() && !m.failure.IsError() {
+		m.failure = reply
+	}
+}
+
+// runMerged runs n steps, which addStep adds one at a time, and replies with their merged replies.
+// It stops at the first failure.
+func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) resp.Value) {
+	c.runSteps()
+	m := &merger{replies: make([]resp.Value, 0, n)}
+	c.merger = m
+	for i := 0; i < n && !m.failure.IsError() && !c.Quit; i++ {
+		if addStep(i); len(c.steps) == frontend.MaxOps {
+			c.runSteps()
+		}
+	}
+	c.runSteps()
+	c.merger = nil
+	switch {
+	case c.Quit: // The client is gone
+	case !m.failure.IsError():
+		c.addReply(merge(m.replies))
+	case m.mayHaveWritten:
+		reason := m.failure.Bytes
+		for _, prefix := range []string{"ERR ", "not applied: ", "in doubt: "} {
+			reason = bytes.TrimPrefix(reason, []byte(prefix))
+		}
+		c.addReply(inDoubt(fmt.Errorf("some of the keys may have changed: %s", reason)))
+	default:
+		c.addReply(m.failure)
+	}
+}
+
+// runMultiKey runs a command with several keys, key by key.
+func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
+	switch {
+	case cmd.Merge == nil:
+		c.addReply(notSplit)
+		return
+	case cmd.Name == "mset" && !c.s.NonAtomic:
+		c.addReply(notAtomic)
+		return
+	}
+	requests := cmd.Split(args)
+	op := new(unkai.Op)
+	for _, request := range requests { // Change nothing if any key is invalid or forbidden
+		*op = unkai.Op{}
+		if plan, failure := c.planCommand(op, cmd, request); plan == planRejected {
+			c.addReply(failure)
+			return
+		}
+	}
+	c.runMerged(len(requests), func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
+}

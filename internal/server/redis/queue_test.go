@@ -1,0 +1,141 @@
+package redis
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/terms"
+	"unkai/internal/server/frontend"
+)
+
+func TestWaitingTasksShareOneCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t)
+		s.setIntercept(func(*unkai.Op) *unkai.Result {
+			time.Sleep(time.Second)
+			return nil
+		})
+		var clients sync.WaitGroup
+		for i := range 20 {
+			clients.Go(func() { s.pipe().Want("INCR k", fmt.Sprint(":", i+1)) })
+			synctest.Wait()
+		}
+		if clients.Wait(); s.batches.Load() != 2 {
+			t.Errorf("got %d batches, want a read and a write", s.batches.Load())
+		}
+	})
+}
+
+func TestKeysOfPipelineShareBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t)
+		s.pipe().Want("SET a 1; INCR a; EXPIRE a 9; MULTI; INCR b; EXEC; DEL c; HSET c f v; GET a", `$"2"`)
+		if n := s.batches.Load(); n != 2 {
+			t.Errorf("got %d batches, want a read and a write", n)
+		}
+	})
+}
+
+// A read that began before a request arrived may have missed an acknowledged write.
+func TestEarlierReadDoesNotAnswerTask(t *testing.T) {
+	for _, first := range []string{"GETDEL k", "INCR k; GETDEL k"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTestServer(t)
+			s.setIntercept(func(op *unkai.Op) *unkai.Result {
+				defer time.Sleep(time.Second)
+				return s.apply(op)
+			})
+			var earlier sync.WaitGroup
+			earlier.Go(func() { s.pipe().Want(first, "...") })
+			synctest.Wait()
+			s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k"), Flags: rediskey.HashFlags, Value: []byte("\x01f\x01v")})
+			s.pipe().Want("MULTI; EXISTS k; EXEC", "*[ :1 ]")
+			earlier.Wait()
+		})
+	}
+}
+
+// A touch keeps the CAS unique, but the task must still run again.
+func TestCommitNoticesTouch(t *testing.T) {
+	for _, write := range []string{"INCR k", "DEL k"} {
+		s := newTestServer(t)
+		c := s.pipe()
+		c.Want("SET k 1 EX 5", "+OK")
+		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			if op.Compare {
+				s.apply(&unkai.Op{Kind: unkai.Touch, Key: op.Key, Expiry: s.now + 9000})
+			}
+			return nil
+		})
+		c.Want("MULTI; TTL k; "+write+"; EXEC", "*[ :9 ...")
+	}
+}
+
+// An older node would ignore CompareExpiry, so EXPIRE must change the CAS unique.
+func TestExpireIsTouchOnlyAfterUpgrade(t *testing.T) {
+	for level, wantTouch := range map[int]bool{5: false, 6: true} {
+		s := newTestServer(t)
+		s.setFeatureLevel(level)
+		before := s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k")}).Item.CAS
+		s.pipe().Want("EXPIRE k 5; GETEX k EX 9; TTL k", ":9")
+		if after := s.apply(&unkai.Op{Key: []byte("k")}).Item.CAS; (after == before) != wantTouch {
+			t.Errorf("level %d: the CAS unique went from %d to %d", level, before, after)
+		}
+	}
+}
+
+func TestWriteInDoubtIsNotRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t)
+		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			if op.Kind == unkai.Get {
+				return nil
+			}
+			s.apply(op)
+			return &unkai.Result{Status: unkai.InDoubt, Err: errors.New("no quorum")}
+		})
+		c := s.pipe()
+		got := c.Pipeline([]string{"GET", "k"}, []string{"INCR", "k"}, []string{"GET", "k"})
+		if want := []string{"$nil", "-ERR in doubt: no quorum", "-ERR not applied: no quorum"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		c.Want("GET k", `$"1"`)
+		if stats := s.front.Stats(); stats.InDoubt != 1 || stats.Failures != 2 {
+			t.Errorf("wrong counters: %+v", stats)
+		}
+	})
+}
+
+func TestEndlessConflictsTimeOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, func(_ *frontend.Config, cfg *Config) { cfg.Timeout = time.Second })
+		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			time.Sleep(10 * time.Millisecond)
+			s.apply(&unkai.Op{Kind: unkai.Set, Key: op.Key, Value: []byte("0")})
+			return nil
+		})
+		s.pipe().Want("INCR k", "-ERR not applied: timed out...")
+	})
+}
+
+func TestModifiedItemKeepsFlagsAndIndexTerms(t *testing.T) {
+	s := newTestServer(t)
+	c, header := s.pipe(), string(terms.AppendExplicit(nil, []byte("user=joe")))
+	s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("k"), Value: []byte(header + "1"), Flags: 7, Kept: true})
+	check := func(value string, flags uint32) {
+		if it := s.apply(&unkai.Op{Key: []byte("k"), Kept: true}).Item; string(it.Value) != value || it.Flags != flags {
+			t.Errorf("got %q with flags %d, want %q with %d", it.Value, it.Flags, value, flags)
+		}
+	}
+	c.Want("INCR k", ":2")
+	check(header+"2", 7)
+	c.Want("GETSET k v", `$"2"`)
+	check("v", 0)
+}

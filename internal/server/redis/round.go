@@ -1,0 +1,159 @@
+package redis
+
+import (
+	"time"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/core/terms"
+	"unkai/internal/server/frontend"
+)
+
+const (
+	// roundBytes is the size of the values that a round reads before it applies their tasks, and of
+	// the values that it prepares before it commits them.
+	roundBytes = 128 << 10
+	// maxApplyTime is how long a round applies a key's tasks before it leaves the rest to the next one.
+	maxApplyTime = 20 * time.Millisecond
+)
+
+// roundBatches holds the operations of a round.
+type roundBatches struct {
+	reads, writes unkai.Batch
+	writers       []*queue    // Parallel to writes.Ops
+	memory        reservation // For the values in writes
+}
+
+// runRound reads the keys of some queues, applies their tasks, and commits the changes. After a
+// conflict the tasks stay queued.
+func (qs *queues) runRound(round ...*queue) {
+	b := qs.batches.Get().(*roundBatches)
+	b.reads.Room = roundBytes
+	for _, q := range round {
+		qs.takeArrived(q)
+		*b.reads.Add() = unkai.Op{Key: q.key, Kept: true}
+	}
+	for i := 0; i < len(round); {
+		qs.shared.Handler.Do(&b.reads)
+		var values reservation
+		fits := values.grow(qs.front, len(b.reads.Values))
+		for ; i < len(b.reads.Results); i++ {
+			switch read := &b.reads.Results[i]; {
+			case read.Err != nil:
+				round[i].failTasks(len(round[i].tasks), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
+			case !fits && len(read.Item.Value) > freeBytes:
+				round[i].failTasks(len(round[i].tasks), &noMemoryResult)
+			default:
+				qs.prepareWrite(b, round[i], read)
+			}
+			if b.memory.bytes >= roundBytes {
+				qs.commit(b)
+			}
+		}
+		qs.commit(b) // The new values may alias the old ones
+		values.release(qs.front)
+		b.reads.Values = b.reads.Values[:0]
+	}
+	if b.reads.Reset(); cap(b.reads.Values) <= 2*roundBytes {
+		qs.batches.Put(b)
+	}
+}
+
+var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBufferMemory}
+
+// prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
+// succeeds only if the key still has that version.
+func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
+	k := &rediscmd.Key{Now: qs.shared.Now(), MaxValueLen: qs.shared.MaxValueLen}
+	var explicitTerms []byte
+	if read.Status == unkai.OK {
+		k.Load(&read.Item)
+		explicitTerms, k.Value = terms.SplitRawValue(k.Value)
+	}
+	loaded := versionOf(read)
+	if qs.applyTasks(q, k, loaded); q.applied == 0 {
+		return
+	}
+	if !b.memory.grow(qs.front, len(k.Value)) {
+		q.failTasks(q.applied, &noMemoryResult)
+		return
+	}
+	op := b.writes.Add()
+	*op = unkai.Op{Kind: unkai.Set, Key: q.key, Value: k.Value, Flags: k.Flags, Expiry: k.Expiry}
+	switch {
+	case read.Status != unkai.OK && k.Exists:
+		op.Kind = unkai.Add
+	case read.Status != unkai.OK: // The tasks created the key and deleted it, so it must still be absent
+		op.Kind, op.NoValue, op.NoSize = unkai.Get, true, true
+	case !k.Exists:
+		op.Kind = unkai.Delete
+	case len(explicitTerms) > 0 && !k.Replaced:
+		op.Value, op.Kept = append(terms.AppendExplicit(nil, explicitTerms), k.Value...), true
+	}
+	if read.Status == unkai.OK {
+		op.Compare, op.CAS = true, loaded.cas
+		op.CompareExpiry, op.ReadExpiry = true, loaded.expiry
+	}
+	b.writers = append(b.writers, q)
+}
+
+// applyTasks runs tasks in order. Those before the first change take effect at the read, so they are
+// finished. The others take effect at the commit, which tasks that arrived during the read can join.
+func (qs *queues) applyTasks(q *queue, k *rediscmd.Key, loaded version) {
+	start := time.Now()
+	for q.applied = 0; q.applied < len(q.tasks); {
+		if q.tasks[q.applied].apply(k, loaded, qs.front); k.Changes == 0 {
+			q.finish(1)
+		} else if q.applied++; q.applied == 1 {
+			qs.takeArrived(q)
+		}
+		if time.Since(start) > maxApplyTime {
+			return
+		}
+	}
+}
+
+// commit runs the prepared writes and finishes their tasks, except after a conflict.
+func (qs *queues) commit(b *roundBatches) {
+	for len(b.writes.Results) < len(b.writes.Ops) {
+		qs.shared.Handler.Do(&b.writes)
+	}
+	for i, q := range b.writers {
+		success := unkai.OK
+		if b.writes.Ops[i].Kind == unkai.Get {
+			success = unkai.Miss
+		}
+		switch res := &b.writes.Results[i]; {
+		case res.Status == success:
+			q.finish(q.applied)
+		case res.Err != nil:
+			q.failTasks(q.applied, res)
+		case res.Status == unkai.TooLarge:
+			q.failTasks(q.applied, &unkai.Result{Status: unkai.Failed, Err: resp.ErrArgTooLarge})
+		default:
+			for _, t := range q.tasks[:q.applied] {
+				t.conflicts++
+			}
+		}
+	}
+	clear(b.writes.Ops)
+	clear(b.writes.Results)
+	clear(b.writers)
+	b.writes.Reset()
+	b.writers = b.writers[:0]
+	b.memory.release(qs.front)
+}
+
+// failTasks finishes the first n tasks with the error of res. Only a task that wrote can be in doubt.
+func (q *queue) failTasks(n int, res *unkai.Result) {
+	for _, t := range q.tasks[:n] {
+		if t.wrote && res.Status == unkai.InDoubt {
+			t.status, t.err = res.Status, res.Err
+		} else {
+			t.fail(res.Err)
+		}
+		t.logged = res.Noted
+	}
+	q.finish(n)
+}

@@ -1,0 +1,122 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+const (
+	// A cursor is the top 53 bits of a hash, so that a JavaScript number can hold it.
+	cursorShift = 64 - 53
+	// A page needs requests to other nodes, so it is larger than Redis's default of 10 keys.
+	minScanCount = 100
+	maxScanCount = 10_000
+)
+
+// authorizeScan returns the readable prefixes of the stored keys that can match a pattern.
+func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bool) {
+	prefix := append([]byte(rediskey.Prefix(c.db)), pattern.Prefix()...)
+	return c.AuthorizeListing(prefix[:min(len(prefix), c.s.shared.MaxKeyLen)], false)
+}
+
+// appendMatches appends the names of the listed keys that belong to the database and match scan.
+func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *rediscmd.Scan) ([]resp.Value, error) {
+	for i := range keys {
+		name, ok := rediskey.Decode(c.db, keys[i].Key)
+		if !ok || !scan.Pattern.Matches(name) || scan.Type != "" && scan.Type != rediscmd.TypeName(keys[i].Item.Flags) {
+			continue
+		}
+		kept, ok := c.memory.keep(c.s.front, resp.Bulk(name))
+		if !ok {
+			return nil, frontend.ErrNoBufferMemory
+		}
+		names = append(names, kept)
+	}
+	return names, nil
+}
+
+func (c *conn) runScan(args [][]byte) resp.Value {
+	scan, failure := rediscmd.ParseScan(args[1:])
+	switch {
+	case failure.IsError():
+		return failure
+	case scan.Cursor > math.MaxUint64>>cursorShift:
+		return resp.Error("ERR invalid cursor")
+	}
+	prefixes, ok := c.authorizeScan(scan.Pattern)
+	if !ok {
+		return c.deny("read these keys")
+	}
+	query := unkai.List{First: scan.Cursor << cursorShift, Prefixes: prefixes, Limit: int(min(max(scan.Count, minScanCount), maxScanCount))}
+	page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
+	if err != nil {
+		return notApplied(err)
+	}
+	var next uint64
+	if !page.Done {
+		if next = page.Next >> cursorShift; next == 0 { // The client would take it for the end
+			return notApplied(errors.New("the listing made no progress; try again"))
+		}
+		// The next page repeats the keys that share its cursor.
+		page.Keys = slices.DeleteFunc(page.Keys, func(key unkai.Listed) bool { return key.Hash>>cursorShift == next })
+	}
+	names, err := c.appendMatches(nil, page.Keys, &scan)
+	if err != nil {
+		return notApplied(err)
+	}
+	return resp.Array(resp.String(strconv.FormatUint(next, 10)), resp.Array(names...))
+}
+
+func (c *conn) runKeys(args [][]byte) resp.Value {
+	scan := rediscmd.Scan{Pattern: args[1]}
+	if failure := scan.Pattern.Check(); failure.IsError() {
+		return failure
+	}
+	prefixes, ok := c.authorizeScan(scan.Pattern)
+	if !ok {
+		return c.deny("read these keys")
+	}
+	var names []resp.Value
+	for query := (unkai.List{Prefixes: prefixes}); !c.IsDraining(); {
+		page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
+		if err == nil {
+			names, err = c.appendMatches(names, page.Keys, &scan)
+		}
+		switch {
+		case err != nil:
+			return notApplied(err)
+		case len(names) > maxArgs:
+			return resp.Error("ERR too many keys match; use SCAN")
+		case page.Done:
+			return resp.Array(names...)
+		}
+		query.First = page.Next
+	}
+	return notApplied(frontend.ErrShutdown)
+}
+
+// runDBSize counts the readable keys of a small database, and estimates those of a large one.
+func (c *conn) runDBSize([][]byte) resp.Value {
+	prefixes, ok := c.Grant.ReadablePrefixes([]byte(rediskey.Prefix(c.db)))
+	if !ok {
+		return c.deny("read these keys")
+	}
+	all, err := c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
+	var hidden unkai.Count
+	if prefixes, ok = c.Grant.ReadablePrefixes([]byte(rediskey.ReservedPrefix)); ok && c.db == 0 && err == nil {
+		hidden, err = c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
+	}
+	if err != nil {
+		return notApplied(err)
+	}
+	return resp.Int(max(all.Keys-hidden.Keys, 0))
+}

@@ -1,0 +1,113 @@
+// Package redis serves the single-key subset of the Redis protocol on the connections of package
+// frontend.
+//
+// # Request processing
+//
+// A connection turns each request into a step, and runs the steps of a pipeline together. A step is
+// one of these:
+//
+//   - A fixed reply.
+//   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.
+//   - A task: any other command, a script or a transaction. The key's queue reads the item, applies
+//     the waiting tasks, and commits them with one conditional write.
+//
+// A command with several keys runs as one step per key, and its replies are merged.
+//
+// # Invariants
+//
+//   - A connection's steps on one key take effect in order.
+//   - A task takes effect at most once: the queue retries a conflict, but never a failed write.
+//   - A failure is the reply to the whole request. It is never an element of an array, where client
+//     libraries would treat it as a miss.
+//   - Queued commands and unsent replies count against the frontend's buffer budget.
+//
+// # Goroutines and locks
+//
+// Exactly one goroutine runs a key's queue. The connection that creates the queue runs its first
+// round, and starts a goroutine if tasks remain. queues.mu is never held during other calls.
+package redis
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"unkai/internal/base/setting"
+	"unkai/internal/core/resp"
+	"unkai/internal/core/topology"
+	"unkai/internal/server/frontend"
+)
+
+// Script runs a compiled script, which sends its commands to call. If ok is false, the script has
+// failed and its changes must be discarded.
+type Script = func(keys, args [][]byte, call func(command [][]byte) resp.Value) (reply resp.Value, ok bool)
+
+// Scripts compiles and caches scripts. It is an interface so that programs which embed a node do
+// not link the interpreter.
+type Scripts interface {
+	// Load returns an error whose text is a Redis error reply.
+	Load(source []byte) (sha string, run Script, err error)
+	// Lookup returns nil if the script is not cached.
+	Lookup(sha []byte) Script
+	Flush()
+}
+
+// Settings are the options of the Redis port that nodes and gateways share.
+type Settings struct {
+	// Listen is the port's address, or "" to disable it.
+	Listen string
+	// NonAtomic allows MSET and MULTI with several keys.
+	NonAtomic bool
+	// Scripts is required if Listen is set.
+	Scripts Scripts
+}
+
+// Validate returns a setting.Error for each invalid setting.
+func (s *Settings) Validate() error {
+	var errs setting.Errors
+	_, _, err := net.SplitHostPort(s.Listen)
+	errs.AddIf(s.Listen != "" && err != nil, "redis", "%q is not HOST:PORT, as in 127.0.0.1:6379", s.Listen)
+	return errors.Join(errs...)
+}
+
+// Config connects the Redis port to its process.
+type Config struct {
+	Settings
+	Topology func() *topology.Topology
+	// ClearPrefix removes the keys with a prefix, except those that keep accepts. keep may be nil.
+	// The errors are those of frontend.Config.FlushAll.
+	ClearPrefix func(ctx context.Context, prefix []byte, keep func(key []byte) bool) error
+	// KeyPrefix is the prefix that the frontend's handler adds to every key.
+	KeyPrefix string
+	// Timeout limits how long a task waits in its queue.
+	Timeout time.Duration
+}
+
+// server is the state that Redis connections share.
+type server struct {
+	Config
+	front            *frontend.Server
+	shared           frontend.Config
+	commands         map[string]serverCommand
+	queues           *queues
+	workspaces       sync.Pool // Of *workspace
+	wrongProtocolLog frontend.LogLimiter
+}
+
+// New returns the protocol's constructor for frontend.Server.Serve.
+func New(front *frontend.Server, cfg Config) func(*frontend.Conn) frontend.Protocol {
+	s := &server{Config: cfg, front: front, shared: front.Config(), commands: newServerCommands()}
+	s.queues = newQueues(front, cfg.Timeout)
+	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace()} }
+	return func(fc *frontend.Conn) frontend.Protocol { return &conn{Conn: fc, s: s, version: resp.RESP2} }
+}
+
+// isEventual reports whether a stored key is always-writable.
+func (s *server) isEventual(key []byte) bool {
+	if s.KeyPrefix != "" {
+		key = append([]byte(s.KeyPrefix), key...)
+	}
+	return s.Topology().IsEventual(key)
+}

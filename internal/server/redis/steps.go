@@ -1,0 +1,216 @@
+package redis
+
+import (
+	"strings"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/access"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+// step produces one reply. Exactly one of cmd, task and reply is set.
+type step struct {
+	cmd   *rediscmd.Command // The step has an operation in the batch
+	args  [][]byte
+	task  *task
+	reply *resp.Value
+}
+
+func (c *conn) addReply(reply resp.Value) { c.steps = append(c.steps, step{reply: &reply}) }
+
+// resolveKey returns the stored key for a key of the current database, or an error.
+func (c *conn) resolveKey(name []byte, required access.Permission) (key []byte, failure resp.Value) {
+	key, err := rediskey.EncodeUnder(c.s.KeyPrefix, c.db, name)
+	switch {
+	case err != nil:
+		return nil, resp.Error("ERR " + err.Error())
+	case c.Grant != nil && !c.Grant.AllowsKey(required, key):
+		res := c.DeniedResult(strings.Join(required.Names(), " and ") + " this key")
+		op := &unkai.Op{Key: key}
+		if required != access.Read {
+			op.Kind = unkai.Set
+		}
+		c.s.front.RecordFailure(&c.Counts, op, res)
+		return nil, describeFailure(res)
+	}
+	return key, resp.Null
+}
+
+// plan is the way in which a command with one key runs.
+type plan uint8
+
+const (
+	planRejected plan = iota
+	planOp
+	planTask
+)
+
+// planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for a task.
+func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
+	isOp := cmd.ToOp(op, args, c.s.shared.Now)
+	required := access.Read | access.Write
+	if isOp {
+		required = access.RequiredPermissions(op)
+	}
+	if op.Key, failure = c.resolveKey(args[1], required); failure.IsError() {
+		return planRejected, failure
+	}
+	isConditional := !isOp || op.Kind == unkai.Add || op.Kind == unkai.Replace
+	switch {
+	case len(op.Value) > c.s.shared.MaxValueLen:
+		c.Counts[frontend.StoreTooLarge]++
+		return planRejected, rediscmd.TooLarge
+	case isConditional && c.s.isEventual(op.Key): // A condition can hold on both sides of a partition
+		return planRejected, notStrong
+	case !isOp, (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key):
+		return planTask, resp.Null
+	}
+	return planOp, resp.Null
+}
+
+// canTouch reports whether an expiration time may change without a task. A touch would make the
+// key's running queue retry, and the commit of an older node would not notice it.
+func (c *conn) canTouch(key []byte) bool {
+	return c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isRunning(key) || c.s.isEventual(key)
+}
+
+// addCommand adds the step for a command with one key.
+func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
+	op := c.Batch.Add()
+	plan, failure := c.planCommand(op, cmd, args)
+	if plan == planOp {
+		c.steps = append(c.steps, step{cmd: cmd, args: args})
+		return
+	}
+	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
+	if plan == planRejected {
+		c.addReply(failure)
+	} else {
+		c.addTask(newTask(op.Key, call{cmd: cmd, args: args}))
+	}
+}
+
+func (c *conn) addTask(t *task) {
+	if t.isEventual = c.s.isEventual(t.key); t.isEventual {
+		c.runSteps() // Earlier writes to this key cannot become tasks
+	}
+	c.steps = append(c.steps, step{task: t})
+	c.tasks = append(c.tasks, t)
+}
+
+// runSteps runs the pending steps, first the tasks and then the operations, and delivers their
+// replies in order.
+func (c *conn) runSteps() {
+	defer c.resetSteps()
+	if len(c.tasks) > 0 {
+		c.convertOpsToTasks()
+		start := c.s.front.Uptime()
+		c.RunCommand(func() { c.s.queues.run(c.tasks) })
+		c.countTasks(c.s.front.Uptime() - start)
+	}
+	pending := c.deliverFinished(c.steps)
+	c.Execute(func(i int) {
+		c.deliverResult(&pending[0], &c.Batch.Ops[i], &c.Batch.Results[i])
+		pending = c.deliverFinished(pending[1:])
+	})
+	c.FlushValues()
+}
+
+func (c *conn) resetSteps() {
+	for _, t := range c.tasks {
+		t.memory.release(c.s.front)
+	}
+	clear(c.steps)
+	clear(c.tasks)
+	c.steps, c.tasks = c.steps[:0], c.tasks[:0]
+	c.Batch.Reset()
+}
+
+// convertOpsToTasks moves the operations on keys that also have a task to the queue. That keeps
+// each key's steps in order, and commits them together.
+func (c *conn) convertOpsToTasks() {
+	ops := c.Batch.Ops
+	if len(ops) == 0 {
+		return
+	}
+	queued := make(map[string]bool, len(c.tasks))
+	for _, t := range c.tasks {
+		queued[string(t.key)] = !t.isEventual
+	}
+	c.Batch.Ops, c.tasks = ops[:0], c.tasks[:0]
+	for i := range c.steps {
+		s := &c.steps[i]
+		if s.cmd != nil {
+			if key := ops[0].Key; queued[string(key)] {
+				*s = step{task: newTask(key, call{cmd: s.cmd, args: s.args})}
+			} else {
+				c.Batch.Ops = append(c.Batch.Ops, ops[0])
+			}
+			ops = ops[1:]
+		}
+		if s.task != nil {
+			c.tasks = append(c.tasks, s.task)
+		}
+	}
+}
+
+// countTasks records each finished task as one get or set, however often it ran.
+func (c *conn) countTasks(elapsed time.Duration) {
+	for _, t := range c.tasks {
+		op, res := &unkai.Op{Key: t.key}, &unkai.Result{Status: t.status, Err: t.err, Noted: t.logged}
+		if t.wrote || t.err != nil && t.mayWrite() {
+			op.Kind = unkai.Set
+		}
+		c.Counts[frontend.RedisRetries] += int64(t.conflicts)
+		c.Counts.RecordResult(op, res)
+		c.ObserveLatency(op.Kind, elapsed)
+		if t.err != nil {
+			c.s.front.RecordFailure(&c.Counts, op, res)
+			t.reply = describeFailure(res)
+		}
+	}
+}
+
+// deliverFinished delivers the replies of the steps before the next operation, and returns the rest.
+func (c *conn) deliverFinished(steps []step) []step {
+	for ; len(steps) > 0 && steps[0].cmd == nil; steps = steps[1:] {
+		if t := steps[0].task; t != nil {
+			c.deliver(&t.reply, t.wrote && t.status != unkai.Failed)
+		} else {
+			c.deliver(steps[0].reply, false)
+		}
+		c.FlushIfFull()
+	}
+	return steps
+}
+
+func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
+	c.Counts.RecordResult(op, res)
+	var reply resp.Value
+	if res.Err == nil {
+		reply = s.cmd.Reply(res, s.args, c.s.shared.Now)
+	} else {
+		if !s.cmd.Writes {
+			res.Status = unkai.Failed
+		}
+		c.s.front.RecordFailure(&c.Counts, op, res)
+		reply = describeFailure(res)
+	}
+	c.deliver(&reply, s.cmd.Writes && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
+}
+
+func (c *conn) deliver(reply *resp.Value, mayHaveWritten bool) {
+	if c.merger == nil {
+		c.writeReply(reply)
+		return
+	}
+	kept, ok := c.memory.keep(c.s.front, *reply)
+	if !ok {
+		kept = noMemory
+	}
+	c.merger.add(kept, mayHaveWritten)
+}

@@ -1,0 +1,125 @@
+package redis
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+// maxTaskWork limits the sum of the value's size over the commands of a script or transaction. A
+// command on a hash takes time in proportion to that size.
+const maxTaskWork = 256 << 20
+
+var errTooMuchWork = errors.New("the transaction has too many commands for a value of this size; split it")
+
+// call is a command with one key, or a script.
+type call struct {
+	cmd    *rediscmd.Command
+	args   [][]byte
+	script *scriptCall
+}
+
+func (c call) mayWrite() bool {
+	if c.script != nil {
+		return !c.script.readOnly
+	}
+	return c.cmd.Writes
+}
+
+// version identifies a state of a key. A touch changes only the expiration time. An absent key has
+// the zero version.
+type version struct {
+	cas    uint64
+	expiry int64
+}
+
+func versionOf(res *unkai.Result) version {
+	if res.Status != unkai.OK {
+		return version{}
+	}
+	return version{cas: res.Item.CAS, expiry: res.Item.Expiry}
+}
+
+// task is a sequence of calls that takes effect on one key atomically. It may run several times.
+type task struct {
+	key        []byte // As stored
+	calls      []call
+	isExec     bool     // The reply is the array of the calls' replies
+	watched    *version // If set, the calls run only if the key has this version
+	isEventual bool     // The key is always-writable, so a script may only read it
+
+	// The queue owns the remaining fields until it signals done.
+	deadline  time.Time
+	done      *sync.WaitGroup
+	conflicts int
+	memory    reservation // For the reply
+	outcome
+}
+
+// outcome is the result of a task's latest run.
+type outcome struct {
+	reply  resp.Value // Valid if err is nil
+	wrote  bool
+	status unkai.Status
+	err    error
+	logged bool // The slow log already has the failure
+}
+
+func newTask(key []byte, c call) *task { return &task{key: key, calls: []call{c}} }
+
+func (t *task) mayWrite() bool { return slices.ContainsFunc(t.calls, call.mayWrite) }
+
+// fail records that the task has no effect.
+func (t *task) fail(err error) { t.outcome = outcome{status: unkai.Failed, err: err} }
+
+// apply runs the task on k, which was loaded at the given version.
+func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server) {
+	t.memory.release(front)
+	t.outcome = outcome{status: unkai.OK}
+	if t.watched != nil && (k.Changes > 0 || *t.watched != loaded) {
+		t.reply = resp.NullArray
+		return
+	}
+	before := *k
+	if err := t.runCalls(k, front); err != nil {
+		*k = before
+		t.fail(err)
+		return
+	}
+	if t.wrote = k.Changes != before.Changes; !t.wrote && !k.Exists {
+		t.status = unkai.Miss
+	}
+}
+
+func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server) error {
+	var replies []resp.Value
+	work := 0
+	for _, call := range t.calls {
+		switch work += len(k.Value); {
+		case work > maxTaskWork:
+			return errTooMuchWork
+		case call.script != nil:
+			t.reply = call.script.apply(k, t.isEventual, &work)
+		default:
+			t.reply = call.cmd.Run(k, call.args)
+		}
+		var ok bool
+		if t.reply, ok = t.memory.keep(front, t.reply); !ok {
+			return frontend.ErrNoBufferMemory
+		}
+		if !t.isExec {
+			return nil
+		}
+		if replies = append(replies, t.reply); call.script != nil && time.Now().After(t.deadline) {
+			return errTimeout
+		}
+	}
+	t.reply = resp.Array(replies...)
+	return nil
+}
