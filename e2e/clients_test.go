@@ -133,16 +133,21 @@ func TestClientDalli(t *testing.T) {
 	})
 }
 
-// requireMemjs returns a Node.js that has memjs, or skips the test.
-func requireMemjs(t testing.TB) string {
+func useGlobalNodeModules(t testing.TB) {
 	t.Helper()
-	program := testenv.RequireProgram(t, "node", "nodejs")
 	if global, err := exec.Command(testenv.RequireProgram(t, "npm", "npm"), "root", "-g").Output(); err == nil {
 		// Never unset the variable, because parallel tests share the environment.
 		if err := os.Setenv("NODE_PATH", strings.TrimSpace(string(global))); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// requireMemjs returns a Node.js that has memjs, or skips the test.
+func requireMemjs(t testing.TB) string {
+	t.Helper()
+	program := testenv.RequireProgram(t, "node", "nodejs")
+	useGlobalNodeModules(t)
 	if err := exec.Command(program, "-e", "require('memjs')").Run(); err != nil {
 		testenv.SkipOrFailInCI(t, "memjs is missing (npm install -g memjs)")
 	}
