@@ -23,6 +23,9 @@ var Valkey = &Kind{
 	findLeader: findPrimary,
 }
 
+// SentinelMaster is the name by which the sentinels know Valkey's primary.
+const SentinelMaster = "peers"
+
 // Kvrocks is one node that fsyncs each write.
 var Kvrocks = &Kind{
 	Program: "kvrocks",
@@ -44,14 +47,15 @@ func startKvrocks(_ context.Context, s *Server) error {
 }
 
 func startValkey(ctx context.Context, s *Server) error {
-	ip, primaryPort, _ := strings.Cut(s.Addrs[0], ":")
+	primaryIP, primaryPort, _ := strings.Cut(s.Addrs[0], ":")
 	err := s.startNodes(func(node int) (string, []string) {
+		ip, port, _ := strings.Cut(s.Addrs[node], ":")
 		args := []string{
-			"--bind", ip, "--port", s.Addrs[node][len(ip)+1:], "--replica-announce-ip", ip, "--save", "",
+			"--bind", ip, "--port", port, "--protected-mode", "no", "--replica-announce-ip", ip, "--save", "",
 			"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
 		}
 		if node > 0 {
-			args = append(args, "--replicaof", ip, primaryPort)
+			args = append(args, "--replicaof", primaryIP, primaryPort)
 		}
 		return "", args
 	})
@@ -64,13 +68,14 @@ func startValkey(ctx context.Context, s *Server) error {
 		return err
 	}
 	err = s.startNodes(func(node int) (string, []string) {
+		ip, port, _ := strings.Cut(s.Admin[node], ":")
 		return fmt.Sprintf(`bind %[1]s
 port %[2]s
 sentinel announce-ip %[1]s
-sentinel monitor peers %[1]s %[3]s 2
-sentinel down-after-milliseconds peers 1000
-sentinel failover-timeout peers 5000
-`, ip, s.Admin[node][len(ip)+1:], primaryPort), []string{"config", "--sentinel"}
+sentinel monitor %[3]s %[4]s %[5]s 2
+sentinel down-after-milliseconds %[3]s 1000
+sentinel failover-timeout %[3]s 5000
+`, ip, port, SentinelMaster, primaryIP, primaryPort), []string{"config", "--sentinel"}
 	})
 	if err != nil {
 		return err
@@ -112,7 +117,7 @@ func connectRedis(_ context.Context, s *Server, _ int) (load.Client, error) {
 	options := redisOptions(s.Addrs[0])
 	if s.Failover {
 		options = redisOptions(s.Admin...)
-		options.Sentinel.MasterSet = "peers"
+		options.Sentinel.MasterSet = SentinelMaster
 	}
 	options.ConnWriteTimeout = s.timeout()
 	c, err := rueidis.NewClient(options)

@@ -46,6 +46,8 @@ type Config struct {
 	// OwnConns gives each client of etcd or NATS its own connection. By default they share one for
 	// each node, as their authors recommend.
 	OwnConns bool
+	Hosts    []Host   // One for each node; by default all nodes listen on loopback
+	Args     []string // Additional flags for the data nodes
 }
 
 func (c Config) String() string { return c.Name }
@@ -77,7 +79,7 @@ type Server struct {
 // even after an error. It may then call Start again.
 func (s *Server) Start(ctx context.Context) error {
 	s.Nodes = max(s.Nodes, 1)
-	addrs, err := child.FreeAddrs(3 * s.Nodes)
+	addrs, err := s.chooseAddrs()
 	if err != nil {
 		return err
 	}
@@ -167,7 +169,10 @@ func (s *Server) timeout() time.Duration {
 func (s *Server) startNodes(describe func(node int) (config string, args []string)) error {
 	for node := range s.Nodes {
 		config, args := describe(node)
-		cmd := exec.Command(s.Path, args...)
+		if len(s.Procs) < s.Nodes {
+			args = append(args, s.Args...)
+		}
+		cmd := s.host(node).Command(s.Path, args...)
 		cmd.Dir = s.NodeDir(len(s.Procs))
 		if s.Cores > 0 { // Go would choose this value if the quota applied from the start
 			cmd.Env = append(os.Environ(), fmt.Sprint("GOMAXPROCS=", max(2, math.Ceil(s.Cores))))
