@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -74,6 +75,15 @@ type source struct {
 
 func readSources(t *testing.T) []source {
 	t.Helper()
+	out, err := parseSources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// parseSources parses the module once for all tests.
+var parseSources = sync.OnceValues(func() ([]source, error) {
 	var out []source
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() && filepath.Ext(path) != ".go" {
@@ -100,11 +110,8 @@ func readSources(t *testing.T) []source {
 		out = append(out, source{path: rel, pkg: pkg, test: strings.HasSuffix(path, "_test.go"), file: file})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
-}
+	return out, err
+})
 
 func importPaths(s source) (out []string) {
 	for _, i := range s.file.Imports {

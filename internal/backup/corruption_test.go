@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/test/testenv"
 )
 
 // files is the content of a backup directory.
@@ -181,6 +182,7 @@ func frameOffsets(data []byte) []int {
 // never returns a wrong key or setting, and salvages all other parts. The next backup repairs the
 // directory.
 func TestCorruptDirectory(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	c, intact, others := newHistory(t, rng)
 	for i := range 200 {

@@ -69,6 +69,7 @@ func TestWalks(t *testing.T) {
 }
 
 func TestWalksFindPlantedBugs(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	for _, c := range []struct {
 		bug     string
 		scripts []string

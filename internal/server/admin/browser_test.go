@@ -24,6 +24,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
+	"unkai/internal/test/testenv"
 )
 
 // longName is the host name of the third node. It is wider than a phone's screen.
@@ -214,6 +215,7 @@ func (s *pageSite) countResponses(prefix string, status int) (n int) {
 
 // The subtests share one browser, whose window is 390 pixels wide.
 func TestPageInABrowser(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	b := startBrowser(t)
 	t.Run("overview", func(t *testing.T) { testOverview(t, b) })
 	t.Run("disasters", func(t *testing.T) { testDisasters(t, b) })
