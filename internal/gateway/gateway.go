@@ -68,7 +68,8 @@ type Config struct {
 // DefaultConfig returns the default settings. The caller must set Join.
 func DefaultConfig() Config {
 	return Config{
-		Listen: "127.0.0.1:11211", HTTP: "127.0.0.1:11080",
+		Listen:       "127.0.0.1:11211",
+		HTTP:         "127.0.0.1:11080",
 		TLS:          certs.Settings{PlaintextPorts: []string{certs.PortClients, certs.PortHTTP}},
 		ClientLimits: lifecycle.DefaultClientLimits(),
 	}
@@ -190,7 +191,10 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.id = self
 	var watcher atomic.Pointer[watch.Watcher]
 	peerCfg := peer.Config{
-		Gateway: true, Self: self, Log: gw.cfg.Log, Dial: gw.cfg.Dial,
+		Gateway: true,
+		Self:    self,
+		Log:     gw.cfg.Log,
+		Dial:    gw.cfg.Dial,
 		ClusterID: func() uint64 {
 			if w := watcher.Load(); w != nil {
 				return w.ClusterID()
@@ -242,16 +246,26 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	// A local coordinator reads directly from the replicas, which saves a hop.
 	replicas := &replica.Remotes{Network: gw.transport, Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
 	reader := coordinator.New(coordinator.Config{
-		Self: self, Topology: gw.watcher.Topology, Alive: gw.transport.SupportsReads, RoundTrip: gw.transport.RoundTrip, Now: gw.clock.Now, MaxValue: gw.cfg.MaxValue, Timeout: gw.cfg.RequestTimeout,
-		Remote: func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
+		Self:      self,
+		Topology:  gw.watcher.Topology,
+		Alive:     gw.transport.SupportsReads,
+		RoundTrip: gw.transport.RoundTrip,
+		Now:       gw.clock.Now,
+		MaxValue:  gw.cfg.MaxValue,
+		Timeout:   gw.cfg.RequestTimeout,
+		Remote:    func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
 	})
 	clientListener := gw.clientListener
 	if !isSocketPath(gw.cfg.Listen) {
 		clientListener = gw.certs.WrapListener(clientListener, certs.PortClients, gw.cfg.MaxConns)
 	}
 	gw.router.Store(router.New(router.Config{
-		Local: reader, Self: self, Topology: gw.watcher.Topology, Network: gw.transport,
-		Timeout: gw.cfg.RequestTimeout, MaxRunning: gw.cfg.MaxRunning(),
+		Local:      reader,
+		Self:       self,
+		Topology:   gw.watcher.Topology,
+		Network:    gw.transport,
+		Timeout:    gw.cfg.RequestTimeout,
+		MaxRunning: gw.cfg.MaxRunning(),
 	}))
 	gw.process.Go(func(context.Context) {
 		if err := gw.clients.Serve(clientListener, memcache.New(gw.clients)); err != nil {
@@ -307,12 +321,24 @@ func (gw *Gateway) configurePeerTLS(c *peer.Config) error {
 
 func (gw *Gateway) openFrontend() {
 	gw.clients = frontend.New(frontend.Config{
-		Handler: gw, FlushAll: gw.flushAll, DisableFlushAll: gw.cfg.RejectsFlushAll(), Audit: gw.recordAudit, Stats: gw.statsSection, Now: gw.clock.Now, Log: gw.cfg.Log,
-		Version: gw.cfg.Version, MaxConns: gw.cfg.MaxConns, MaxValueLen: gw.cfg.MaxValue, IdleTimeout: gw.cfg.IdleTimeout,
-		MaxKeyLen: unkai.MaxKeyLen - len(gw.cfg.Prefix), MaxBufferBytes: gw.cfg.BufferBytes, Guard: gw.authenticator, Lister: (*prefixLister)(gw),
-		FlushPrefix:   gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),
-		IsDistant:     func(key []byte) bool { return gw.router.Load().IsDistant(key) },
-		SupportsTerms: func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
+		Handler:         gw,
+		FlushAll:        gw.flushAll,
+		DisableFlushAll: gw.cfg.RejectsFlushAll(),
+		Audit:           gw.recordAudit,
+		Stats:           gw.statsSection,
+		Now:             gw.clock.Now,
+		Log:             gw.cfg.Log,
+		Version:         gw.cfg.Version,
+		MaxConns:        gw.cfg.MaxConns,
+		MaxValueLen:     gw.cfg.MaxValue,
+		IdleTimeout:     gw.cfg.IdleTimeout,
+		MaxKeyLen:       unkai.MaxKeyLen - len(gw.cfg.Prefix),
+		MaxBufferBytes:  gw.cfg.BufferBytes,
+		Guard:           gw.authenticator,
+		Lister:          (*prefixLister)(gw),
+		FlushPrefix:     gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),
+		IsDistant:       func(key []byte) bool { return gw.router.Load().IsDistant(key) },
+		SupportsTerms:   func() bool { return gw.watcher.Topology().SupportsExplicitTerms() },
 	})
 }
 

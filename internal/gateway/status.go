@@ -16,7 +16,17 @@ func (gw *Gateway) openAdmin() {
 		gw.metricsServer = admin.StartMetrics(gw.certs.WrapMetricsListener(gw.metricsListener, admin.MaxMetricsConns), admin.Config{Status: gw.status, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
 	}
 	if gw.httpListener != nil {
-		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{Status: gw.status, Clients: gw.clientServer, Deleter: gw.servingDeleter, Authenticator: gw.authenticator, Audit: gw.recordAudit, Events: gw.listEvents, Hosts: gw.cfg.HTTPHosts, ListenAddrs: addrs, Log: gw.cfg.Log}, gw.process.Fail)
+		gw.admin = admin.Start(gw.certs.WrapListener(gw.httpListener, certs.PortHTTP, admin.MaxConns), admin.Config{
+			Status:        gw.status,
+			Clients:       gw.clientServer,
+			Deleter:       gw.servingDeleter,
+			Authenticator: gw.authenticator,
+			Audit:         gw.recordAudit,
+			Events:        gw.listEvents,
+			Hosts:         gw.cfg.HTTPHosts,
+			ListenAddrs:   addrs,
+			Log:           gw.cfg.Log,
+		}, gw.process.Fail)
 	}
 }
 

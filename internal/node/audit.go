@@ -20,7 +20,13 @@ func (n *instance) flushForGateway(at int64) error {
 // auditGatewayFlush logs a flush_all from a gateway of an earlier release. Such a gateway has no
 // audit log, and does not identify its client.
 func (n *instance) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {
-	e := api.Event{Action: "flush_all", Target: "cluster", Detail: frontend.FormatFlushTime(at), Outcome: api.OutcomeOK, Gateway: gateway.String()}
+	e := api.Event{
+		Action:  "flush_all",
+		Target:  "cluster",
+		Detail:  frontend.FormatFlushTime(at),
+		Outcome: api.OutcomeOK,
+		Gateway: gateway.String(),
+	}
 	switch {
 	case err == nil:
 	case inDoubt:

@@ -157,11 +157,19 @@ const defaultMinAutoReplace = 30 * time.Second
 // DefaultConfig returns the default configuration.
 func DefaultConfig() Config {
 	return Config{
-		Identity:      Identity{DataDir: "unkai-data", Weight: 1, Attach: AttachAuto},
-		Addresses:     Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
-		ClusterConfig: ClusterConfig{N: 3, R: 2, W: 2, Buckets: unkai.DefaultBuckets, FeatureLevel: topology.MaxFeatureLevel, MinAutoReplace: defaultMinAutoReplace, DrainTimeout: defaultDrainTimeout},
-		Storage:       Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
-		Limits:        Limits{ClientLimits: lifecycle.DefaultClientLimits(), MaxGateways: 4096},
+		Identity:  Identity{DataDir: "unkai-data", Weight: 1, Attach: AttachAuto},
+		Addresses: Addresses{Listen: "127.0.0.1:11211", Peer: "127.0.0.1:11011", HTTP: "127.0.0.1:11080"},
+		ClusterConfig: ClusterConfig{
+			N:              3,
+			R:              2,
+			W:              2,
+			Buckets:        unkai.DefaultBuckets,
+			FeatureLevel:   topology.MaxFeatureLevel,
+			MinAutoReplace: defaultMinAutoReplace,
+			DrainTimeout:   defaultDrainTimeout,
+		},
+		Storage: Storage{Store: StoreDisk, Sync: "always", CacheBytes: 256 << 20, MemoryBytes: 1 << 30},
+		Limits:  Limits{ClientLimits: lifecycle.DefaultClientLimits(), MaxGateways: 4096},
 		Environment: Environment{
 			Log: slog.Default(),
 			Now: func() int64 { return time.Now().UnixMilli() },

@@ -58,7 +58,14 @@ func (s *SlowLog) SetThreshold(d time.Duration) { s.threshold.Store(int64(d)) }
 // Record logs a slow or failed operation and sets res.Noted.
 func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration, timings Timings) {
 	res.Noted = true
-	entry := SlowOp{EndedAt: time.Now().UnixMilli(), Key: bytes.Clone(op.Key), Kind: op.Kind.String(), Duration: duration.Milliseconds(), Timings: timings, InDoubt: res.Status == unkai.InDoubt}
+	entry := SlowOp{
+		EndedAt:  time.Now().UnixMilli(),
+		Key:      bytes.Clone(op.Key),
+		Kind:     op.Kind.String(),
+		Duration: duration.Milliseconds(),
+		Timings:  timings,
+		InDoubt:  res.Status == unkai.InDoubt,
+	}
 	if res.Err != nil {
 		entry.Error = res.Err.Error()
 	}

@@ -43,9 +43,19 @@ func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
 	}
 	c := server.Stats()
 	return &api.ClientsStatus{
-		Connections: c.OpenConnections, MaxConnections: maxConns, Accepted: c.TotalConnections, Rejected: c.RejectedConnections,
-		IdleClosed: c.IdleKicks, Failures: c.Failures, FailureCloses: c.FailureCloses, InDoubt: c.InDoubt, NoMemory: c.NoMemory, Panics: c.Panics,
-		BufferBytes: c.BufferBytes, Counts: c.Commands, Durations: server.Durations(),
+		Connections:    c.OpenConnections,
+		MaxConnections: maxConns,
+		Accepted:       c.TotalConnections,
+		Rejected:       c.RejectedConnections,
+		IdleClosed:     c.IdleKicks,
+		Failures:       c.Failures,
+		FailureCloses:  c.FailureCloses,
+		InDoubt:        c.InDoubt,
+		NoMemory:       c.NoMemory,
+		Panics:         c.Panics,
+		BufferBytes:    c.BufferBytes,
+		Counts:         c.Commands,
+		Durations:      server.Durations(),
 	}
 }
 

@@ -23,8 +23,12 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		return api.NodeList{}, jobs.ErrNoTopology
 	}
 	out := api.NodeList{
-		Cluster: fmt.Sprintf("%016x", top.PublicID()), Epoch: uint32(top.Epoch), Buckets: top.Buckets, Migrating: top.CountMigrating(),
-		FaultTolerance: s.faultTolerance(top), LiveReplicas: countLiveReplicas(top, s.servingFunc(top, m.StoreFaults())),
+		Cluster:        fmt.Sprintf("%016x", top.PublicID()),
+		Epoch:          uint32(top.Epoch),
+		Buckets:        top.Buckets,
+		Migrating:      top.CountMigrating(),
+		FaultTolerance: s.faultTolerance(top),
+		LiveReplicas:   countLiveReplicas(top, s.servingFunc(top, m.StoreFaults())),
 	}
 	out.GatewayList = s.gateways.list(s.connectedGateways())
 	out.Gateways = len(out.GatewayList)

@@ -14,10 +14,21 @@ import (
 
 func storeStats(s *api.Status) stats.Store {
 	out := stats.Store{
-		Items: s.Store.Items, Tombstones: s.Store.Tombstones, Bytes: s.Store.Bytes, Used: s.Store.Used, Limit: s.Store.Limit,
+		Items:                s.Store.Items,
+		Tombstones:           s.Store.Tombstones,
+		Bytes:                s.Store.Bytes,
+		Used:                 s.Store.Used,
+		Limit:                s.Store.Limit,
 		ExpiryBacklogSeconds: s.Store.ExpiryBacklogSeconds,
-		Corrupt:              s.Store.Corrupt, CorruptKeys: s.Repair.CorruptKeys, Restored: s.Repair.Restored, Syncs: s.Store.Syncs, Evictions: s.Store.Evictions,
-		Expired: s.Rounds.Expired, Shared: s.Rounds.Shared, Timeouts: s.Rounds.Timeouts, Siblings: s.Operations.SiblingReads,
+		Corrupt:              s.Store.Corrupt,
+		CorruptKeys:          s.Repair.CorruptKeys,
+		Restored:             s.Repair.Restored,
+		Syncs:                s.Store.Syncs,
+		Evictions:            s.Store.Evictions,
+		Expired:              s.Rounds.Expired,
+		Shared:               s.Rounds.Shared,
+		Timeouts:             s.Rounds.Timeouts,
+		Siblings:             s.Operations.SiblingReads,
 	}
 	if s.Store.Full {
 		out.FullStores = 1

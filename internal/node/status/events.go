@@ -73,7 +73,13 @@ func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
 	for i, id := range j.Nodes {
 		nodes[i] = s.FormatNode(id)
 	}
-	started := api.Event{Time: j.StartedAt, Kind: api.EventJob, Action: "job started", Target: "job " + strconv.Itoa(j.ID), Detail: strings.TrimSpace(j.Kind + " " + strings.Join(nodes, ", "))}
+	started := api.Event{
+		Time:   j.StartedAt,
+		Kind:   api.EventJob,
+		Action: "job started",
+		Target: "job " + strconv.Itoa(j.ID),
+		Detail: strings.TrimSpace(j.Kind + " " + strings.Join(nodes, ", ")),
+	}
 	if j.Auto {
 		started.Detail = "automatic " + started.Detail
 	}

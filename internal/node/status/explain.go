@@ -120,8 +120,12 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 	}
 	for _, v := range causalState.Versions {
 		version := api.KeyVersion{
-			ID: v.Dot.String(), Tombstone: v.Tombstone, Flushed: top.IsFlushed(key, v.Epoch), Counter: v.Counter != nil,
-			Flags: v.Item.Flags, Expiry: v.Item.Expiry,
+			ID:        v.Dot.String(),
+			Tombstone: v.Tombstone,
+			Flushed:   top.IsFlushed(key, v.Epoch),
+			Counter:   v.Counter != nil,
+			Flags:     v.Item.Flags,
+			Expiry:    v.Item.Expiry,
 		}
 		version.Size, version.Checksum = describeValue(v.Item.Value)
 		out.Versions = append(out.Versions, version)

@@ -66,8 +66,17 @@ func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) 
 func newSlowOperation(node unkai.NodeID, o *activity.SlowOp) api.SlowOperation {
 	seconds := func(ms int64) float64 { return float64(ms) / 1000 }
 	out := api.SlowOperation{
-		EndedAt: o.EndedAt, Node: node.String(), Kind: o.Kind, Key: string(o.Key), Seconds: seconds(o.Duration), QueueSeconds: seconds(o.Queue),
-		StoreSeconds: seconds(o.Store), ReplicaSeconds: seconds(o.Replicas), RoundTrips: o.RoundTrips, Error: o.Error, InDoubt: o.InDoubt,
+		EndedAt:        o.EndedAt,
+		Node:           node.String(),
+		Kind:           o.Kind,
+		Key:            string(o.Key),
+		Seconds:        seconds(o.Duration),
+		QueueSeconds:   seconds(o.Queue),
+		StoreSeconds:   seconds(o.Store),
+		ReplicaSeconds: seconds(o.Replicas),
+		RoundTrips:     o.RoundTrips,
+		Error:          o.Error,
+		InDoubt:        o.InDoubt,
 	}
 	switch {
 	case o.LastNode == 0:
