@@ -200,6 +200,7 @@ func (n *instance) diskConfig(buckets int) (disk.Config, error) {
 		MemTableBytes:  n.cfg.MemTableBytes,
 		MaxOpenFiles:   n.cfg.MaxStoreFiles,
 		SeparateValues: n.dir.AllowsBlobFiles,
+		ExtendRecords:  n.dir.AllowsExtendedRecords,
 		OnFailure:      n.process.Fail,
 		Now:            n.cfg.Now,
 		Log:            n.cfg.Log,

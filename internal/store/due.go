@@ -69,17 +69,20 @@ func siblingsDueTime(r *Record) int64 {
 	return due
 }
 
-// PeekDueTime returns the due time of an encoded record, or NeverDue if b is empty. It need not
-// verify the record, so the result for a corrupt one is arbitrary.
+// PeekDueTime returns the time of an encoded record's entry in the due index, or NeverDue if b is
+// empty. It need not verify the record, so the result for a corrupt one is arbitrary.
 func PeekDueTime(key, b []byte) int64 {
 	if len(b) < recordHeaderSize {
 		return NeverDue
 	}
-	if HasCausalMeta(b) {
+	if b[0]&extendedDue != 0 {
+		return peekExtension(b).IndexedDue
+	}
+	if HasCausalMeta(b) && !IsSplit(b) { // A split record has no siblings
 		r, _ := DecodeRecord(key, b) // An error yields the zero Record
 		return DueTime(&r)
 	}
-	fields, end := b[1], recordHeaderSize+optionalLen(b[0], b[1])
+	fields, end := b[1], recordHeaderSize+optionalLen(versionPlain, b[1])
 	switch {
 	case fields&fieldTombstone != 0 || binary.LittleEndian.Uint64(b[6:]) == 0:
 		return DueNow
@@ -123,7 +126,8 @@ type PersistentDueIndex interface {
 	// BackfillDue reads all records of a bucket and adds their entries. Call it for the buckets in
 	// ascending order: HasDueIndex becomes true only if it is true for all lower buckets.
 	BackfillDue(b unkai.Bucket) error
-	// RemoveStaleDue removes those entries whose due time differs from their record's.
+	// RemoveStaleDue removes those entries whose due time differs from their record's. If an
+	// entry was left in place when the TTL was extended, it moves to the record's due time.
 	RemoveStaleDue(b unkai.Bucket, entries []DueEntry) error
 	// SweptEpoch returns the last value of SetSweptEpoch, or 0 if an earlier release has opened the
 	// store since.

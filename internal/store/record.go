@@ -19,6 +19,8 @@ import (
 //	8     CAS unique, unless it equals the ballot
 //	4     flags, unless 0
 //	8     expiration time, unless 0
+//	6     Extension.IndexedDue, if the version has the bit 0x10
+//	4, 4  Extension.ValueLen and BodyChecksum, if it has the bit 0x20; the value is then omitted
 //	4     length of the causal metadata, never 0 (version 2 only)
 //	...   value
 //	...   causal metadata (version 2 only)
@@ -75,10 +77,10 @@ func optionalLen(version, fields byte) (n int) {
 			n += f.size
 		}
 	}
-	if version == versionCausal {
+	if version&^extendedBits == versionCausal {
 		n += causalLenSize
 	}
-	return n
+	return n + extensionLen(version)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -110,7 +112,10 @@ func EncodedLen(r *Record) int {
 
 // AppendRecord appends the encoding of r to dst. The checksum covers the key, so a record that is
 // found under the wrong key is detected as corrupt.
-func AppendRecord(dst, key []byte, r *Record) []byte {
+func AppendRecord(dst, key []byte, r *Record) []byte { return AppendExtended(dst, key, r, Extension{}) }
+
+// AppendExtended is like AppendRecord, but also encodes an extension.
+func AppendExtended(dst, key []byte, r *Record, x Extension) []byte {
 	start := len(dst)
 	fields := r.promiseField()
 	if r.Tombstone {
@@ -141,11 +146,14 @@ func AppendRecord(dst, key []byte, r *Record) []byte {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(r.Item.Expiry))
 	}
 	dst[start+1] = fields
+	dst = x.appendTo(dst, start)
 	if len(r.CausalMeta) > 0 {
-		dst[start] = versionCausal
+		dst[start] = dst[start]&extendedBits | versionCausal
 		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(r.CausalMeta)))
 	}
-	dst = append(dst, r.Item.Value...)
+	if x.ValueLen == 0 {
+		dst = append(dst, r.Item.Value...)
+	}
 	dst = append(dst, r.CausalMeta...)
 	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, dst[start:])
 	return binary.LittleEndian.AppendUint32(dst, checksum)
@@ -162,24 +170,33 @@ func DecodeRecord(key, b []byte) (r Record, err error) {
 
 // Decode is like DecodeRecord but decodes into r. After an error, r is undefined.
 func (r *Record) Decode(key, b []byte) error {
+	x, err := r.DecodeExtended(key, b)
+	if err == nil && x != (Extension{}) {
+		return fmt.Errorf("%w: unknown format version %d", ErrCorrupt, b[0])
+	}
+	return err
+}
+
+// DecodeExtended is like Decode, but accepts the output of AppendExtended.
+func (r *Record) DecodeExtended(key, b []byte) (x Extension, _ error) {
 	if len(b) < recordHeaderSize+checksumSize {
-		return fmt.Errorf("%w: too short (%d bytes)", ErrCorrupt, len(b))
+		return x, fmt.Errorf("%w: too short (%d bytes)", ErrCorrupt, len(b))
 	}
 	body := b[:len(b)-checksumSize]
 	checksum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, body)
 	if want := binary.LittleEndian.Uint32(b[len(body):]); checksum != want {
-		return fmt.Errorf("%w: checksum is %08x, want %08x", ErrCorrupt, checksum, want)
+		return x, fmt.Errorf("%w: checksum is %08x, want %08x", ErrCorrupt, checksum, want)
 	}
 	version, fields := b[0], b[1]
-	if version != versionPlain && version != versionCausal {
-		return fmt.Errorf("%w: unknown format version %d", ErrCorrupt, version)
+	if v := version &^ extendedBits; v != versionPlain && v != versionCausal {
+		return x, fmt.Errorf("%w: unknown format version %d", ErrCorrupt, version)
 	}
 	rest := r.decodeHeader(body)
 	if len(rest) < optionalLen(version, fields) {
-		return fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrCorrupt, len(b), fields)
+		return x, fmt.Errorf("%w: too short (%d bytes) for fields %#x", ErrCorrupt, len(b), fields)
 	}
 	if fields&fieldPromise != 0 && fields&fieldNextBallot != 0 || fields&itemFields != 0 && (r.Tombstone || r.Ballot == 0) {
-		return fmt.Errorf("%w: fields %#x contradict each other", ErrCorrupt, fields)
+		return x, fmt.Errorf("%w: fields %#x contradict each other", ErrCorrupt, fields)
 	}
 	r.Promise = r.Ballot
 	if fields&fieldNextBallot != 0 {
@@ -201,11 +218,14 @@ func (r *Record) Decode(key, b []byte) error {
 	if fields&fieldExpiry != 0 {
 		r.Item.Expiry, rest = int64(binary.LittleEndian.Uint64(rest)), rest[8:]
 	}
-	if version == versionCausal {
+	if version&extendedBits != 0 {
+		x, rest = decodeExtension(version, rest), rest[extensionLen(version):]
+	}
+	if version&^extendedBits == versionCausal {
 		n := int(binary.LittleEndian.Uint32(rest))
 		valueLen := len(rest) - causalLenSize - n
 		if n <= 0 || valueLen < 0 {
-			return fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrCorrupt, n, len(b))
+			return x, fmt.Errorf("%w: invalid causal metadata length %d in a record of %d bytes", ErrCorrupt, n, len(b))
 		}
 		rest = rest[causalLenSize:]
 		r.CausalMeta, rest = rest[valueLen:], rest[:valueLen:valueLen]
@@ -213,10 +233,13 @@ func (r *Record) Decode(key, b []byte) error {
 	if len(rest) > 0 || r.Kind() == KindItem {
 		r.Item.Value = rest
 	}
-	if err := r.Validate(); err != nil {
-		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+	if version&extendedBits != 0 && !x.isValidFor(version, r) {
+		return x, fmt.Errorf("%w: version %#x contradicts the fields", ErrCorrupt, version)
 	}
-	return nil
+	if err := r.Validate(); err != nil {
+		return x, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	return x, nil
 }
 
 // decodeHeader resets r, decodes the fixed-size header and returns the remaining bytes.
@@ -230,7 +253,7 @@ func (r *Record) decodeHeader(body []byte) []byte {
 
 // HasCausalMeta reports whether an encoded record has causal metadata. It does not verify the
 // record.
-func HasCausalMeta(b []byte) bool { return len(b) > 0 && b[0] == versionCausal }
+func HasCausalMeta(b []byte) bool { return len(b) > 0 && b[0]&^extendedBits == versionCausal }
 
 // PeekPromise returns the promise of an encoded record. It does not verify the record.
 func PeekPromise(b []byte) unkai.Ballot {

@@ -1,14 +1,17 @@
 package store
 
+import "unkai"
+
 // GuessCorruptRecord estimates the kind and Record.Len of a corrupt record. Use the result only for
 // statistics. It is exact if a single bit before the value was flipped, or if all corruption is in
 // or after the value.
 func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
+	var r Record
 	candidate := append([]byte(nil), b...)
-	for i := range 8 * min(len(candidate), MaxRecordOverhead-checksumSize) {
+	for i := range 8 * min(len(candidate), MaxHeaderLen-checksumSize) {
 		candidate[i/8] ^= 1 << (i % 8)
-		if r, err := DecodeRecord(key, candidate); err == nil {
-			return r.Kind(), r.Len()
+		if x, err := r.DecodeExtended(key, candidate); err == nil {
+			return r.Kind(), r.Len() + int(x.ValueLen)
 		}
 		candidate[i/8] ^= 1 << (i % 8)
 	}
@@ -16,8 +19,7 @@ func GuessCorruptRecord(key, b []byte) (k Kind, length int) {
 	if len(b) < recordHeaderSize+checksumSize {
 		return KindItem, 0
 	}
-	var r Record
 	rest := r.decodeHeader(b[:len(b)-checksumSize])
 	r.Promise = max(r.Ballot, 1)
-	return r.Kind(), max(0, len(rest)-optionalLen(b[0], b[1]))
+	return r.Kind(), max(0, len(rest)-optionalLen(b[0], b[1])) + int(min(peekExtension(b).ValueLen, unkai.MaxValueLen))
 }

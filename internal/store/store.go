@@ -17,6 +17,8 @@ type Location struct {
 	Bucket unkai.Bucket
 	Hash   uint64
 	Key    []byte
+	// HeadOnly tells Prefetch that the value will not be read.
+	HeadOnly bool
 }
 
 // Prefetcher is an Engine that loads several records faster together than one at a time.
@@ -99,7 +101,7 @@ type Write struct {
 	ReplaceCorrupt bool
 	// KeepValue gives Record, a strong item without a value, the value of the item that it replaces.
 	// The write fails with ErrConflict if that is no strong item. It may fail with ErrCorrupt if the
-	// value is corrupt; otherwise such a value stays corrupt.
+	// value is corrupt; otherwise such a value stays corrupt. The engine need not index the value again.
 	KeepValue bool
 	Record    Record
 	// Fetched and LastAccess set the key's access metadata. A LastAccess of 0 means the time of the
@@ -184,7 +186,10 @@ type Engine interface {
 	// completed write, and skips or survives corruption. An entry is valid only during the call to
 	// yield, and no lock is held during that call.
 	//
-	// An entry may be stale, so check the record before acting on it. Entries may be missing until
+	// A PersistentDueIndex may leave an entry in place when the record's TTL is extended, so the
+	// entry's time is a lower bound. RemoveStaleDue moves such an entry.
+	//
+	// An entry may also be stale, so check the record before acting on it. Entries may be missing until
 	// a backfill ends; see PersistentDueIndex.
 	ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[DueEntry, error]
 

@@ -71,6 +71,7 @@ func (n testNode) create(t *testing.T, top *topology.Topology) string {
 	write := func(path, synced string, r store.Record) {
 		cfg := disk.Config{Dir: path, SyncedFile: synced, Buckets: testBuckets, CacheBytes: 1, ReserveBytes: 1, Log: slog.New(slog.DiscardHandler)}
 		cfg.SeparateValues = func() bool { return true }
+		cfg.ExtendRecords = cfg.SeparateValues
 		e, err := disk.Open(cfg)
 		check(t, err)
 		if done := make(doneChan, 1); r.Ballot != 0 {

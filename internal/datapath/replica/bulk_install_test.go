@@ -134,7 +134,7 @@ func TestInstallAllWithConcurrentWritesAndPurges(t *testing.T) {
 			for i := uint64(0); ctx.Err() == nil; i++ {
 				c := h.call(keys[i*7%2000])
 				c.Ballot = unkai.MakeBallot(100+i, 2) // Another seat than the installs
-				callAndWait(c, h.Accept) // a tombstone
+				callAndWait(c, h.Accept)              // a tombstone
 			}
 		})
 		var expired []string

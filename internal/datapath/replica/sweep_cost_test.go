@@ -12,9 +12,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
+	"unkai/internal/store/disk"
+	"unkai/internal/test/testenv"
 )
 
 // countingStore counts reads, and imitates a store whose due index is persistent.
@@ -204,6 +207,78 @@ func TestSweeperRemovesStaleEntries(t *testing.T) {
 				t.Errorf("responsible: %v; %d stale entries remain", responsible, n)
 			}
 		})
+	}
+}
+
+// blockingDisk completes each write before Write returns, as the harness expects.
+type blockingDisk struct{ *disk.Engine }
+
+type writeSignal chan struct{}
+
+func (s writeSignal) WriteDone(*store.Write) { close(s) }
+
+func (e blockingDisk) Write(w *store.Write) {
+	callback, done := w.Callback, make(writeSignal)
+	w.Callback = done
+	e.Engine.Write(w)
+	<-done
+	w.Callback = callback
+	callback.WriteDone(w)
+}
+
+// The disk engine leaves an entry in place when its TTL is extended. The sweeper must move the entry,
+// and return for it although no write schedules the bucket again.
+func TestSweeperMovesEntriesOfExtendedTTLs(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	for _, responsible := range []bool{true, false} {
+		e, err := disk.Open(disk.Config{
+			Dir:           t.TempDir(),
+			Buckets:       buckets,
+			Sync:          disk.SyncOff,
+			ReserveBytes:  1,
+			ExtendRecords: func() bool { return true },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = e.Close() })
+		h := openOver(t, blockingDisk{e})
+		const first, extended = 100_000, 200_000
+		for i := range 200 {
+			h.accept(t, fmt.Sprint("key", i), "x", ballot(1), first)
+			h.accept(t, fmt.Sprint("key", i), "x", ballot(3), extended)
+		}
+		s := h.newLiveSweeper(t, 0)
+		sweepUntil := func(now int64, what string, isDone func() bool) {
+			s.Now = func() int64 { return now }
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			var running sync.WaitGroup
+			defer running.Wait()
+			defer cancel()
+			running.Go(func() { s.Run(ctx) })
+			for range wait.Ticks(ctx.Done(), 10*time.Millisecond) {
+				if isDone() {
+					return
+				}
+			}
+			t.Fatalf("responsible: %v; the sweeper did not %s", responsible, what)
+		}
+		hasMovedAll := func() bool {
+			for b := range unkai.Bucket(buckets) {
+				for range e.ScanDue(b, first, first) {
+					return false
+				}
+			}
+			return true
+		}
+		if hasMovedAll() {
+			t.Fatal("the writes have moved the entries")
+		}
+		s.ShouldExpire = func(unkai.Bucket) bool { return responsible }
+		sweepUntil(extended-1, "move the entries", hasMovedAll)
+		h.wantRecords(t, 200, 0)
+		s.ShouldExpire = nil
+		sweepUntil(extended, "expire the keys", func() bool { return e.Stats().Items == 0 })
 	}
 }
 

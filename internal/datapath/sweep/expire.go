@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,7 +23,7 @@ const (
 	minUrgentDelay = 20 * time.Millisecond
 
 	// A node that is not responsible for a bucket checks only a few long overdue entries, to remove
-	// the stale ones. See also Sweeper.ShouldTakeOver.
+	// or move the stale ones. See also Sweeper.ShouldTakeOver.
 	followerDelay   = minSweepBackoff
 	followerEntries = 8
 )
@@ -213,7 +214,8 @@ func (s *Sweeper) retryExpiryLater(b unkai.Bucket) {
 func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(unkai.Bucket, error)) (progressed bool) {
 	top := s.Schedule.topology()
 	var buf []byte
-	var expired, stale []dueKey
+	var expired []dueKey
+	var stale []*staleEntries
 	var hidden []*sweepPass // One per bucket
 	size := 0
 	for _, k := range batch {
@@ -227,7 +229,7 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 			s.postponeExpiry(k.bucket, k.Due)
 			onError(k.bucket, fmt.Errorf("expire the keys of bucket %d: %w", k.bucket, err))
 		case err == nil && !matches:
-			stale = append(stale, k)
+			stale = appendStale(stale, k, store.DueTime(&f.Record))
 		case !k.expire:
 			s.postponeExpiry(k.bucket, k.Due)
 		case err != nil: // A restore replaces the corrupt record
@@ -254,19 +256,49 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 		}
 		progressed = progressed || w.numPurged > 0
 	}
-	for len(stale) > 0 {
-		first := stale[0]
-		var entries []store.DueEntry
-		for ; len(stale) > 0 && stale[0].bucket == first.bucket; stale = stale[1:] {
-			entries = append(entries, stale[0].DueEntry)
-		}
-		err := s.removeStaleDue(first.bucket, entries)
-		if progressed = progressed || err == nil; err != nil {
-			s.postponeExpiry(first.bucket, first.Due)
-			onError(first.bucket, err)
-		}
+	return s.correctEntries(stale, onError) || progressed
+}
+
+// staleEntries holds index entries of one bucket that differ from their records.
+type staleEntries struct {
+	bucket  unkai.Bucket
+	entries []store.DueEntry
+	nextDue atomic.Int64 // The earliest expiration time of those records
+}
+
+// appendStale adds an entry whose record is due at another time.
+func appendStale(all []*staleEntries, k dueKey, due int64) []*staleEntries {
+	if len(all) == 0 || all[len(all)-1].bucket != k.bucket {
+		all = append(all, &staleEntries{bucket: k.bucket})
 	}
-	return progressed
+	last := all[len(all)-1]
+	last.entries = append(last.entries, k.DueEntry)
+	if due >= store.MinExpiry {
+		lowerDueTime(&last.nextDue, due)
+	}
+	return all
+}
+
+// correctEntries removes stale entries, or moves them if the TTL was extended. The buckets run
+// concurrently, so that their moves share an fsync. It reports whether any bucket succeeded.
+func (s *Sweeper) correctEntries(all []*staleEntries, onError func(unkai.Bucket, error)) bool {
+	var buckets sync.WaitGroup
+	var progressed atomic.Bool
+	for _, stale := range all {
+		buckets.Go(func() {
+			if err := s.removeStaleDue(stale.bucket, stale.entries); err != nil {
+				s.postponeExpiry(stale.bucket, stale.entries[0].Due)
+				onError(stale.bucket, err)
+				return
+			}
+			progressed.Store(true)
+			if due := stale.nextDue.Load(); due != store.NeverDue {
+				lowerDueTime(&s.Schedule.buckets[stale.bucket].expireDue, due)
+			}
+		})
+	}
+	buckets.Wait()
+	return progressed.Load()
 }
 
 // expireKeys calls Expire, and schedules a retry for the items that remain. It reports whether any

@@ -54,9 +54,10 @@ type identity struct {
 // All directory formats have the same files. The format rises with the cluster's feature level, so
 // that earlier releases refuse to open the directory.
 const (
-	oldestFormat = 1
-	blobFormat   = 4
-	newestFormat = 6
+	oldestFormat   = 1
+	blobFormat     = 4
+	extendedFormat = 6
+	newestFormat   = 6
 )
 
 // The files of a data directory.
@@ -218,10 +219,16 @@ func (d *Directory) RaiseFormat(format int) error {
 
 // AllowsBlobFiles reports whether the format keeps out the releases that cannot handle blob files in
 // the store.
-func (d *Directory) AllowsBlobFiles() bool {
+func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(blobFormat) }
+
+// AllowsExtendedRecords reports whether the format keeps out the releases that cannot read a
+// store.Extension.
+func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(extendedFormat) }
+
+func (d *Directory) hasFormat(format int) bool {
 	d.formatMu.Lock()
 	defer d.formatMu.Unlock()
-	return d.identity.Format >= blobFormat
+	return d.identity.Format >= format
 }
 
 // NodeID returns the ID of the node that owns the directory.

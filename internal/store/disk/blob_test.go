@@ -310,7 +310,7 @@ func (s *blobStore) restoreKeys(keys []string) {
 	for _, key := range keys {
 		b, hash := locateKey(key)
 		w := store.Write{Bucket: b, Hash: hash, Key: []byte(key), Record: benchRecord(s.ballots[key], valueFor(key, s.ballots[key])), Callback: done}
-		if s.e.Write(&w); !errors.Is(done.wait(), store.ErrCorrupt) {
+		if s.e.Write(&w); !errors.Is(done.wait(), store.ErrCorrupt) && !errors.Is(w.Err, store.ErrConflict) { // The header may be intact
 			s.t.Fatalf("writing over the corrupt %s: %v", key, w.Err)
 		}
 		w.ReplaceCorrupt = true

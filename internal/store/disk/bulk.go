@@ -104,7 +104,7 @@ func (rb *runBuilder) groupByShard() {
 		entry := &rb.entries[i]
 		probe := &rb.probes[i]
 		probe.mixed = mixHash(rb.bucket, entry.Hash)
-		if len(entry.Key) > maxKeyLength || entry.Record.Validate() != nil {
+		if checkKey(entry.Hash, entry.Key) != nil || entry.Record.Validate() != nil {
 			probe.outcome = outcomeSkipped
 		}
 		rb.ends[shardOf(probe.mixed)]++
@@ -225,10 +225,10 @@ func (rb *runBuilder) applyRun(completion *runCompletion) (retry bool) {
 }
 
 func (rb *runBuilder) encodeRun() *sortedRun {
-	size, n := 0, 0
+	size, n, maySplit := 0, 0, rb.e.mayExtendRecords()
 	for i := range rb.entries {
 		if entry := &rb.entries[i]; rb.probes[i].outcome == outcomeAbsent {
-			size += recordKeyPrefixLen + len(entry.Key) + store.EncodedLen(&entry.Record)
+			size += len(entry.Key) + store.MaxHeaderLen + entry.Record.Len()
 			n++
 		}
 	}
@@ -239,9 +239,9 @@ func (rb *runBuilder) encodeRun() *sortedRun {
 			continue
 		}
 		x := runEntry{hash: entry.Hash, due: store.DueTime(&entry.Record), index: uint8(i), key: uint32(len(r.data))}
-		r.data = appendRecordKey(r.data, rb.bucket, entry.Hash, entry.Key)
+		r.data = append(r.data, entry.Key...)
 		x.record = uint32(len(r.data))
-		r.data = store.AppendRecord(r.data, entry.Key, &entry.Record)
+		r.data = appendStored(r.data, entry.Key, &entry.Record, store.Extension{}, maySplit)
 		x.end = uint32(len(r.data))
 		r.found.addRecord(entry.Hash, entry.Key, &entry.Record, true)
 		r.grows = r.grows || entry.Record.Kind() != store.KindTombstone

@@ -156,13 +156,17 @@ func (c *cache) entryAt(slot int) cacheEntry {
 }
 
 // putRecord caches a record and replaces the key's previous entry. Very large records are not
-// cached.
+// cached. A header without a body keeps the cached body.
 func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
-	size := (entryHeaderSize + len(key) + len(record) + 7) &^ 7
+	header, body := store.CutHeader(record)
 	slot := c.findSlot(id, key)
+	if slot >= 0 && lacksBody(record) && c.entryAt(slot).replaceHeader(id, header, meta) {
+		return
+	}
+	size := entrySize(key, header, body)
 	if slot >= 0 {
 		if ent := c.entryAt(slot); ent.size() == size {
-			c.writeEntry(ent, id, key, record, meta, size)
+			ent.writeRecord(id, key, record, meta, size)
 			return
 		}
 		c.removeSlot(slot)
@@ -174,11 +178,50 @@ func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 		c.evictHead(false)
 	}
 	off := c.allocEntry(size)
-	c.writeEntry(cacheEntry(c.ring[off:]), id, key, record, meta, size)
+	cacheEntry(c.ring[off:]).writeRecord(id, key, record, meta, size)
 	c.addToIndex(id.mixed, off)
 }
 
-func (c *cache) writeEntry(ent cacheEntry, id keyID, key, record []byte, meta entryMeta, size int) {
+// entrySize leaves space for the longest header before a body, so that replaceHeader works in place.
+func entrySize(key, header, body []byte) int {
+	n := len(header)
+	if len(body) > 0 {
+		n = max(n, store.MaxHeaderLen) + len(body)
+	}
+	return (entryHeaderSize + len(key) + n + 7) &^ 7
+}
+
+// replaceHeader replaces the header before the entry's body, and reports whether it fitted.
+func (ent cacheEntry) replaceHeader(id keyID, header []byte, meta entryMeta) bool {
+	old, body := store.CutHeader(ent.record())
+	if len(body) == 0 || entrySize(ent.key(), header, body) > ent.size() {
+		return false
+	}
+	if len(header) != len(old) {
+		copy(ent[entryHeaderSize+ent.keyLen()+len(header):], body)
+	}
+	isRecent := ent.hasFlag(flagRecent)
+	ent.writeRecord(id, ent.key(), header, meta, ent.size())
+	binary.LittleEndian.PutUint32(ent[4:], uint32(len(header)+len(body)))
+	ent.setFlag(flagRecent, isRecent)
+	return true
+}
+
+// findBody returns the cached body of a key, or nil.
+func (c *cache) findBody(id keyID, key []byte) (body []byte) {
+	if slot := c.findSlot(id, key); slot >= 0 {
+		_, body = store.CutHeader(c.entryAt(slot).record())
+	}
+	return body
+}
+
+func (c *cache) removeRecord(id keyID, key []byte) {
+	if slot := c.findSlot(id, key); slot >= 0 {
+		c.removeSlot(slot)
+	}
+}
+
+func (ent cacheEntry) writeRecord(id keyID, key, record []byte, meta entryMeta, size int) {
 	binary.LittleEndian.PutUint32(ent, uint32(size))
 	binary.LittleEndian.PutUint32(ent[4:], uint32(len(record)))
 	binary.LittleEndian.PutUint64(ent[8:], id.mixed)

@@ -31,7 +31,7 @@ func TestCacheModel(t *testing.T) {
 			n := keyID{mixHash(0, uint64(i%97)), gen, 0}
 			switch op := rng.IntN(20); {
 			case op < 8:
-				w := want{bytes.Repeat([]byte{byte(step)}, rng.IntN(300)), unkai.Ballot(step)}
+				w := want{bytes.Repeat([]byte{1, byte(step)}, 150)[:rng.IntN(300)], unkai.Ballot(step)} // Version 1 is not split
 				c.putRecord(n, key, w.value, entryMeta{ballot: w.ballot, payloadLen: len(w.value), lastAccess: uint32(step)})
 				model[i] = w
 			case op < 9:

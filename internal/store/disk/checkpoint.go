@@ -77,7 +77,7 @@ func (e *Engine) TakeCheckpoint() ([]byte, error) {
 var errStaleCheckpoint = errors.New("the file is corrupt, or the store has changed since it was saved")
 
 func (e *Engine) checkSeal(data []byte) error {
-	seal, ok, err := e.db.getValue(bytes.Clone(checkpointKey), 0)
+	seal, ok, err := readKey(e.db, bytes.Clone(checkpointKey), 0)
 	if err == nil && (!ok || !bytes.Equal(seal, e.sealCheckpoint(data))) {
 		return errStaleCheckpoint
 	}

@@ -14,6 +14,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/invariants"
 	"unkai/internal/store"
 )
 
@@ -229,7 +230,9 @@ func (c *committer) writeGroup(mask uint64) error {
 		s.mu.Lock()
 		w, weight := s.finishCommit(c.buckets.gens)
 		s.mu.Unlock()
-		c.mem.pendingBytes.Add(-weight)
+		if left := c.mem.pendingBytes.Add(-weight); invariants.Enabled && left < 0 {
+			invariants.Fail("the pending writes weigh %d bytes", left)
+		}
 		c.delay.lastWeight += weight
 		c.delay.lastWrites += completeWrites(w, nil)
 	}
@@ -277,21 +280,16 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 	for _, ref := range sorted {
 		p := c.mem.shards[ref.shard].inFlightBuffer()
 		entry := &p.entries[ref.entry]
-		key := p.keyOf(entry)
-		var op *pebble.DeferredBatchOp
-		if entry.isPurge() {
-			op = b.DeleteDeferred(recordKeyPrefixLen + len(key))
-			c.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
-		} else {
-			if entry.kind == store.KindTombstone && !c.space.hasDeletes.Load() {
-				c.space.hasDeletes.Store(true)
-			}
-			rec := p.recordOf(entry)
-			op = b.SetDeferred(recordKeyPrefixLen+len(key), len(rec))
-			copy(op.Value, rec)
+		if invariants.Enabled {
+			p.checkEntry(entry)
 		}
-		appendRecordKey(op.Key[:0], entry.bucket, entry.hash, key)
-		if err := op.Finish(); err != nil {
+		if entry.isPurge() {
+			c.recordPurge(entry.bucket) // After PurgeEventual, this rewrites an unchanged minimum ballot
+		} else if entry.kind == store.KindTombstone && !c.space.hasDeletes.Load() {
+			c.space.hasDeletes.Store(true)
+		}
+		at := store.Location{Bucket: entry.bucket, Hash: entry.hash, Key: p.keyOf(entry)}
+		if err := putStored(b, at, p.recordOf(entry), entry.body); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 	}

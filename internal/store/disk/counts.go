@@ -89,7 +89,7 @@ func (c *counts) decodePlain(v []byte) {
 
 // readCounts loads the stored counts and resolves a provisional delta.
 func (c *committer) readCounts() error {
-	stored, _, readErr := c.db.getValue(bytes.Clone(countsKey), 0)
+	stored, _, readErr := readKey(c.db, bytes.Clone(countsKey), 0)
 	delta, key, err := c.total.decode(stored)
 	if c.countsProvisional = key != nil; c.countsProvisional {
 		var ingested bool

@@ -425,9 +425,7 @@ func TestReaderMatchesEngine(t *testing.T) {
 	})
 	check(t, s.e.commits.runExclusive(func() error { return s.e.db.exciseRange(bucketRange(droppedBucket)) }))
 	b, hash := locateKey("key2")
-	purge := s.e.db.NewBatch()
-	check(t, purge.Delete(appendRecordKey(nil, b, hash, []byte("key2")), nil))
-	check(t, s.e.commits.runExclusive(func() error { return s.e.commits.commitBatch(purge) }))
+	check(t, s.e.Purge(b, hash, []byte("key2"), s.ballots["key2"]))
 	var want, got [][]byte
 	for b := range unkai.Bucket(storetest.Buckets) {
 		for entry, err := range s.e.Scan(b) {
@@ -440,7 +438,7 @@ func TestReaderMatchesEngine(t *testing.T) {
 		check(t, err)
 		defer r.Close()
 		for rec, ok := r.Next(); ok; rec, ok = r.Next() {
-			got = append(got, rec.encoded)
+			got = append(got, store.AppendRecord(nil, rec.Key, &rec.Record))
 		}
 		if !slices.EqualFunc(got, want, bytes.Equal) || r.Damage() != nil || r.Losses() != nil {
 			t.Errorf("read %d of %d records, with damage %v and losses %v", len(got), len(want), r.Damage(), r.Losses())

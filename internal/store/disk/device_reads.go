@@ -62,7 +62,10 @@ func (e *Engine) loadConcurrently(keys []store.Location) {
 		}
 		loaders.Go(func() {
 			defer e.db.device.loaders.Add(-1)
-			_, _ = e.Head(k.Bucket, k.Hash, k.Key) // The caller's own read reports any error
+			scratch := e.scratch.Get().(*[]byte)
+			r := recordRead{at: k, buf: *scratch}
+			_ = e.readRecord(&r) // The caller's own read reports any error
+			e.releaseScratch(scratch, r.buf)
 		})
 	}
 }
@@ -72,5 +75,6 @@ func (m *memoryTier) seemsCached(k store.Location) bool {
 	s := &m.shards[shardOf(mixed)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.cache.guessEntry(uint32(mixed)) != nil
+	entry := cacheEntry(s.cache.guessEntry(uint32(mixed)))
+	return entry != nil && (k.HeadOnly || !lacksBody(entry.record()))
 }

@@ -91,6 +91,9 @@ type Config struct {
 	// SeparateValues reports whether large values may be written to blob files, which earlier
 	// releases cannot handle. It is called before each flush and compaction. The default is never.
 	SeparateValues func() bool
+	// ExtendRecords reports whether records may have a store.Extension, which earlier releases cannot
+	// read. It is called before each write until it returns true. The default is never.
+	ExtendRecords func() bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64
@@ -145,11 +148,13 @@ type Engine struct {
 	buckets *bucketTable
 	commits *committer
 	reclaim *reclaimer
+	convert *converter
 
 	cfg        Config
 	dir        directory
 	isNew      bool
-	scratch    sync.Pool // *[]byte
+	extends    atomic.Bool // Config.ExtendRecords has returned true
+	scratch    sync.Pool   // *[]byte
 	background sync.WaitGroup
 }
 
@@ -186,14 +191,28 @@ func newEngine(cfg Config) *Engine {
 		stopReadWatch: make(chan struct{}),
 	}
 	e.commits = newCommitter(e.storage, e.mem, e.buckets)
-	e.dueIndex = dueIndex{storage: e.storage, commits: e.commits, records: e, now: cfg.Now}
+	e.dueIndex = dueIndex{storage: e.storage, commits: e.commits, scanStored: e.scanStored, now: cfg.Now}
 	e.termIndex = termIndex{storage: e.storage, commits: e.commits, records: e}
 	e.reclaim = &reclaimer{storage: e.storage, commits: e.commits, readStats: e.Stats}
+	e.convert = &converter{
+		storage:      e.storage,
+		scanStored:   e.scanStored,
+		rewriteItems: e.rewriteItems,
+		wanted:       make([]atomic.Bool, cfg.Buckets),
+		wakeup:       wait.NewSignal(),
+	}
 	e.space.samplePebble = e.reclaim.samplePebble
 	return e
 }
 
 var _ store.Engine = (*Engine)(nil)
+
+func (e *Engine) mayExtendRecords() bool {
+	if !e.extends.Load() && e.cfg.ExtendRecords != nil && e.cfg.ExtendRecords() {
+		e.extends.Store(true)
+	}
+	return e.extends.Load()
+}
 
 // SyncDurations returns the latency of the WAL's fsyncs.
 func (e *Engine) SyncDurations() (s latency.Snapshot) {

@@ -2,7 +2,7 @@
 // group commit and a record cache.
 //
 // An Engine consists of health, spaceMonitor, database, memoryTier, bucketTable, committer, dueIndex,
-// termIndex and reclaimer. Each part refers only to the types before it.
+// termIndex, reclaimer and converter. Each part refers only to the types before it.
 //
 // # Writes and reads
 //
@@ -17,12 +17,15 @@
 // It then reads Pebble without the lock, and retries if the key was written during the lookup.
 //
 // Large records are stored in blob files once Config.SeparateValues allows it. See pebblefs.BlobFS and
-// blobRewriter for the errors that Pebble does not handle.
+// blobRewriter for the errors that Pebble does not handle. Once Config.ExtendRecords allows it, they
+// are split into a header and a body. See split.go.
 //
 // # Invariants
 //
 //   - Record counts, due index entries and the minimum ballots of purges are written in the same
 //     batch as the records, so they are exact after a crash.
+//   - A body is written and deleted in the same batch as a header. A header in the memory tier
+//     lacks its body only if Pebble has that body.
 //   - Open changes no file of a store that may lack a synced write. See inspectStore and position.
 //   - An unreadable record is reported as store.ErrCorrupt, never as absent.
 //   - An I/O error on the WAL or the manifest stops the store permanently. See pebblefs.Guard.
@@ -34,6 +37,7 @@
 //     to run between two commit groups.
 //   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
 //     See reclaimSpace.
+//   - converter.run splits the large records of earlier releases.
 //   - watchReads stops the store if a disk read stalls.
 //   - pebblefs.WALSet.SyncLoop fsyncs the WAL under the SyncInterval policy.
 //   - fail starts a goroutine that completes the pending writes with store.ErrFailed.

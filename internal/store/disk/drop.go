@@ -129,7 +129,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) erro
 func (d *database) countBucket(b unkai.Bucket) (counts, error) {
 	var c counts
 	var corruptErr error
-	for rec, err := range d.iterateRecords(d.DB, b, allHashes) {
+	for rec, err := range d.iterateRecords(d.DB, b, allHashes, false) {
 		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
 		case isLost:
@@ -139,7 +139,7 @@ func (d *database) countBucket(b unkai.Bucket) (counts, error) {
 		case err != nil:
 			return c, err
 		default:
-			c.add(countOfEntry(&rec))
+			c.add(countOf(rec.Record.Kind(), len(rec.Key)+rec.Record.Len()+int(rec.extension.ValueLen)))
 		}
 	}
 	return c, corruptErr

@@ -16,7 +16,8 @@ import (
 )
 
 // The due index has one entry for each record whose store.DueTime is not NeverDue. The entry is
-// written in the record's batch. See docs/decisions/deletes-and-expiration.md.
+// written in the record's batch. Its time is the record's store.Extension.IndexedDue if that is set,
+// and otherwise the due time. See docs/decisions/deletes-and-expiration.md.
 
 const (
 	dueKeyPrefixLen = 1 + 2 + 6 + 8
@@ -47,7 +48,7 @@ func dueRange(b unkai.Bucket, from, to int64) (lower, upper []byte) {
 type dueIndex struct {
 	storage
 	commits    *committer
-	records    store.RangeScanner
+	scanStored func(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan
 	now        func() int64
 	backfilled atomic.Int64  // The buckets below this one have all their entries
 	sweptEpoch atomic.Uint32 // See store.PersistentDueIndex
@@ -174,7 +175,7 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 			yield(store.DueEntry{}, err)
 			return
 		}
-		for entry, err := range store.SortByDue(x.records.ScanRanges(b, allHashes), last.Due, to) {
+		for entry, err := range store.SortByDue(plainEntries(x.scanStored(b, allHashes, false)), last.Due, to) {
 			if (err != nil || entry.Due > last.Due || entry.Hash >= last.Hash) && !yield(entry, err) {
 				return
 			}

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -60,7 +61,7 @@ func (x *dueIndex) commitWithDueState(batch *pebble.Batch, s dueState) error {
 
 // readDueState returns the stored state, or false if it is missing or corrupt.
 func (x *dueIndex) readDueState() (dueState, bool) {
-	stored, _, err := x.db.getValue(slices.Clone(dueStateKey), 0)
+	stored, _, err := readKey(x.db, slices.Clone(dueStateKey), 0)
 	if err != nil {
 		return dueState{}, false
 	}
@@ -156,11 +157,11 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 		if err := x.commits.runExclusive(func() error { resets = x.resets; return nil }); err != nil {
 			return err
 		}
-		for entry, err := range x.records.ScanRanges(b, allHashes) {
+		for entry, err := range x.scanStored(b, allHashes, false) {
 			if errors.Is(err, store.ErrCorrupt) {
 				continue // The write that restores the record adds its entry
 			}
-			if due := store.DueTime(&entry.Record); due != store.NeverDue {
+			if due := cmp.Or(entry.extension.IndexedDue, store.DueTime(&entry.Record)); due != store.NeverDue {
 				entries = append(entries, store.DueEntry{Due: due, Hash: entry.Hash, Key: slices.Clone(entry.Key)})
 			}
 			if err == nil && len(entries) >= dueBackfillBatch {
@@ -178,15 +179,34 @@ func (x *dueIndex) BackfillDue(b unkai.Bucket) error {
 	return nil
 }
 
-// RemoveStaleDue implements store.PersistentDueIndex. It compares each entry with the record in
+// RemoveStaleDue implements store.PersistentDueIndex. To move an entry, it writes the record again.
+func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+	var moves []store.Write
+	var others []store.DueEntry
+	for _, entry := range entries {
+		r := recordRead{at: store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}}
+		if e.readRecord(&r) == nil && r.extension.IndexedDue == entry.Due {
+			moves = append(moves, store.Write{Bucket: b, Hash: entry.Hash, Key: entry.Key, Fetched: r.result.Fetched, LastAccess: r.result.LastAccess})
+		} else {
+			others = append(others, entry)
+		}
+	}
+	if err := e.rewriteItems(moves); err != nil {
+		return fmt.Errorf("moving entries of the due index: %w", err)
+	}
+	return e.removeOrphans(b, others)
+}
+
+// removeOrphans removes the entries of no record. It compares each entry with the record in
 // Pebble while no batch is in flight. Pending writes move the entry of that same record.
-func (x *dueIndex) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error {
+func (x *dueIndex) removeOrphans(b unkai.Bucket, entries []store.DueEntry) error {
 	for chunk := range slices.Chunk(entries, staleDueBatch) {
 		err := x.commits.runExclusive(func() error {
 			batch := x.db.NewBatch()
 			for _, entry := range chunk {
-				rec, _, _, err := x.db.loadRecord(b, entry.Hash, entry.Key, nil, false)
-				if err != nil || store.DueTime(&rec) == entry.Due {
+				at := store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}
+				raw, readErr := x.db.loadStored(lookup{Location: at}, nil, 0)
+				if state, err := decodeState(entry.Key, raw, false); readErr != nil || err != nil || state.due == entry.Due {
 					continue // The entry of an unreadable record may be valid
 				}
 				if err := batch.Delete(appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key), nil); err != nil {

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -33,9 +34,11 @@ func checkDueIndex(t *testing.T, e *Engine) {
 		for _, entry := range listDue(t, e, b) {
 			got[fmt.Sprint(entry)] = 1
 		}
-		for entry, err := range store.SortByDue(e.Scan(b), store.DueNow, store.MaxDue) {
-			if want[fmt.Sprint(entry)] = 1; err != nil {
-				t.Fatal(err)
+		for entry, err := range e.scanStored(b, allHashes, true) {
+			check(t, err)
+			if due := store.DueTime(&entry.Record); due != store.NeverDue {
+				due = min(due, cmp.Or(entry.extension.IndexedDue, due))
+				want[fmt.Sprint(store.DueEntry{Due: due, Hash: entry.Hash, Key: entry.Key})] = 1
 			}
 		}
 		if !maps.Equal(got, want) {

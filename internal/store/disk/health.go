@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -92,7 +93,10 @@ func (h *health) reportReadError(key []byte, err error) error {
 	if h.hasFailed.Load() {
 		return fmt.Errorf("reading a record: %w", store.ErrFailed)
 	}
-	return h.reportCorrupt(key, fmt.Errorf("%w: %w", store.ErrCorrupt, err))
+	if !errors.Is(err, store.ErrCorrupt) {
+		err = fmt.Errorf("%w: %w", store.ErrCorrupt, err)
+	}
+	return h.reportCorrupt(key, err)
 }
 
 // logWarning logs at most one warning per second and counts the suppressed ones.

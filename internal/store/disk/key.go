@@ -3,6 +3,7 @@ package disk
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 
 	"unkai"
@@ -13,7 +14,8 @@ import (
 // is the suffix, so keys with colliding hashes remain distinct.
 //
 //	1 | name                                store metadata
-//	2 | bucket, 2 B | hash, 8 B | key       record
+//	2 | bucket, 2 B | hash, 8 B | key       record, or the header of a split record
+//	2 | bucket | hash | key | hash          body of a split record
 //	3 | index, 4 B | value, 24 B | hash     index entry for a record with that hash
 //	4 | bucket | due time, 6 B | hash | key due index entry
 //
@@ -26,6 +28,7 @@ const (
 	dueSpace    = 4
 
 	recordKeyPrefixLen = 1 + 2 + 8
+	bodySuffixLen      = 8
 	termKeySize        = 1 + len(store.TermEntry{})
 )
 
@@ -74,6 +77,27 @@ func splitRecordKey(p []byte) (hash uint64, key []byte, ok bool) {
 		return 0, nil, false
 	}
 	return binary.BigEndian.Uint64(p[3:]), p[recordKeyPrefixLen:], true
+}
+
+func appendBodyKey(dst []byte, at store.Location) []byte {
+	return binary.BigEndian.AppendUint64(appendRecordKey(dst, at.Bucket, at.Hash, at.Key), at.Hash)
+}
+
+// isBodyKey reports whether the results of splitRecordKey belong to a body. User keys can hold any
+// bytes, so no constant suffix would do. The chance that one ends with its own hash is 2^-64.
+func isBodyKey(hash uint64, key []byte) bool {
+	return len(key) > bodySuffixLen && binary.BigEndian.Uint64(key[len(key)-bodySuffixLen:]) == hash
+}
+
+// checkKey returns an error if a user key cannot be stored.
+func checkKey(hash uint64, key []byte) error {
+	switch {
+	case len(key) > maxKeyLength:
+		return fmt.Errorf("key of %d bytes is longer than %d", len(key), maxKeyLength)
+	case isBodyKey(hash, key):
+		return fmt.Errorf("%w: the key ends with its own hash", store.ErrInvalidRecord)
+	}
+	return nil
 }
 
 func appendTermKey(dst []byte, e *store.TermEntry) []byte {

@@ -16,7 +16,7 @@ const incomingPrefix = "incoming-"
 // wasIngested reports whether the SSTable that starts with key was ingested. If the key is
 // unreadable, it consults the SSTable bounds in Pebble's metadata.
 func (d *database) wasIngested(key []byte) (bool, error) {
-	if _, ok, err := d.getValue(bytes.Clone(key), 0); err == nil {
+	if _, ok, err := readKey(d, bytes.Clone(key), 0); err == nil {
 		return ok, nil
 	}
 	levels, err := d.SSTables()

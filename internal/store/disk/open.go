@@ -130,6 +130,7 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	e.reclaim.ctx, e.reclaim.cancel = context.WithCancel(context.Background())
 	e.db.guard.WaitForSpace.Store(true)
 	e.background.Go(func() { e.space.run(e.health.done, e.reclaim.reclaimSpace) })
+	e.background.Go(func() { e.convert.run(e.reclaim.ctx) })
 	if e.cfg.Sync == SyncInterval {
 		e.background.Go(func() { e.db.guard.WALs.SyncLoop(e.cfg.SyncInterval, e.health.done) })
 	}

@@ -2,8 +2,10 @@ package disk
 
 import (
 	"bytes"
+	"cmp"
 
 	"unkai"
+	"unkai/internal/core/invariants"
 	"unkai/internal/store"
 )
 
@@ -25,8 +27,8 @@ type pendingEntry struct {
 	hash       uint64
 	ballot     unkai.Ballot
 	promise    unkai.Ballot
-	due        int64  // store.DueTime
-	oldDue     int64  // Due time of the record before this buffer's first write to the key
+	due        int64  // Time of the entry in the due index
+	oldDue     int64  // The same before this buffer's first write to the key
 	key        uint32 // offsets in data
 	record     uint32
 	end        uint32
@@ -37,6 +39,8 @@ type pendingEntry struct {
 	kind       store.Kind // KindNone for a purge
 	dead       bool       // Replaced by a later entry
 	fetched    bool
+	skipsCache bool
+	body       bodyChange // Includes the changes of the entries that this one replaced
 }
 
 func (entry *pendingEntry) isPurge() bool { return entry.kind == store.KindNone }
@@ -59,26 +63,41 @@ func (p *writeBuffer) findEntry(id keyID, key []byte) *pendingEntry {
 	return nil
 }
 
-// addWrite appends w. A zero Record means a purge.
-func (p *writeBuffer) addWrite(id keyID, w *store.Write, terms []store.TermEntry, oldDue int64, now uint32) {
+// addWrite appends w, which replaces old with next.
+func (p *writeBuffer) addWrite(id keyID, w *store.Write, next *replacement, old *recordState) {
 	entry := pendingEntry{
-		mixed: id.mixed, hash: w.Hash, bucket: w.Bucket, kind: w.Record.Kind(), due: store.DueTime(&w.Record), oldDue: oldDue,
-		ballot: w.Record.Ballot, promise: w.Record.Promise, lastAccess: now, fetched: w.Fetched, payloadLen: uint32(w.Record.Len()),
-	}
-	if w.LastAccess != 0 {
-		entry.lastAccess = w.LastAccess
+		mixed:      id.mixed,
+		hash:       w.Hash,
+		bucket:     w.Bucket,
+		kind:       next.record.Kind(),
+		due:        next.due,
+		oldDue:     old.due,
+		ballot:     next.record.Ballot,
+		promise:    next.record.Promise,
+		lastAccess: next.lastAccess,
+		fetched:    w.Fetched,
+		skipsCache: next.skipsCache,
+		payloadLen: uint32(next.payloadLen()),
 	}
 	entry.key = uint32(len(p.data))
 	p.data = append(p.data, w.Key...)
 	entry.record = uint32(len(p.data))
 	if !entry.isPurge() {
-		p.data = store.AppendRecord(p.data, w.Key, &w.Record)
+		p.data = append(appendStored(p.data, w.Key, &next.record, next.extension, next.mayExtend), next.keptBody...)
 	}
 	entry.end = uint32(len(p.data))
+	switch {
+	case next.extension.ValueLen > 0:
+	case store.IsSplit(p.recordOf(&entry)):
+		entry.body = bodyWritten
+	case old.mayHaveBody:
+		entry.body = bodyDeleted
+	}
 
-	if old := p.findEntry(id, w.Key); old != nil {
-		old.dead = true
-		entry.slot, entry.oldDue = old.slot, old.oldDue
+	if prev := p.findEntry(id, w.Key); prev != nil {
+		prev.dead = true
+		entry.slot, entry.oldDue = prev.slot, prev.oldDue
+		entry.body = cmp.Or(entry.body, prev.body)
 		p.entries = append(p.entries, entry)
 		p.index[entry.slot] = uint32(len(p.entries))
 	} else {
@@ -90,8 +109,8 @@ func (p *writeBuffer) addWrite(id keyID, w *store.Write, terms []store.TermEntry
 		}
 	}
 
-	p.terms = append(p.terms, terms...)
-	p.weight += pendingWeight(w, terms)
+	p.terms = append(p.terms, next.terms...)
+	p.weight += next.pendingWeight(w.Key)
 	p.pushWrite(w)
 }
 
@@ -137,4 +156,15 @@ func (p *writeBuffer) reset(retainShift uint8) (*store.Write, int64) {
 	}
 	p.data, p.entries, p.terms = p.data[:0], p.entries[:0], p.terms[:0]
 	return first, weight
+}
+
+// checkEntry checks that committing an entry leaves its record, body and due entry consistent.
+func (p *writeBuffer) checkEntry(entry *pendingEntry) {
+	key, raw := p.keyOf(entry), p.recordOf(entry)
+	if due := store.PeekDueTime(key, raw); due != entry.due {
+		invariants.Fail("key %q is indexed at %d, but its record says %d", key, entry.due, due)
+	}
+	if _, body := store.CutHeader(raw); entry.body == bodyWritten && len(body) == 0 || entry.body == bodyDeleted && store.IsSplit(raw) {
+		invariants.Fail("key %q would lose its body", key)
+	}
 }

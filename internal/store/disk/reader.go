@@ -22,7 +22,8 @@ type Reader struct {
 	scanner *pebblefmt.Scanner
 	damage  *DamageError
 	meta    metadata
-	next    []pebblefmt.Version // Of the first key that was not returned yet
+	next    []pebblefmt.Version   // Of the first key that is not in group
+	group   [][]pebblefmt.Version // Of the remaining keys with the current hash
 }
 
 // StoredRecord is the newest version of a key in a store. Its bytes stay valid.
@@ -33,7 +34,8 @@ type StoredRecord struct {
 	IsUnreadable bool
 
 	pebbleKey  []byte
-	encoded    []byte
+	encoded    []byte // The record, or the header of a split one
+	body       []byte
 	encodedLen int
 }
 
@@ -143,31 +145,89 @@ func (r *Reader) Watermark(b unkai.Bucket) unkai.Watermark { return r.meta.water
 
 // Next returns the next record, or false at the end.
 func (r *Reader) Next() (rec StoredRecord, ok bool) {
-	for ; !ok && r.isBefore(termSpace); r.next = r.scanner.Next() {
-		if rec.Hash, rec.Key, ok = splitRecordKey(r.next[0].Key); ok {
-			r.readRecord(&rec)
-		}
+	if r.fillGroup(); len(r.group) == 0 {
+		return rec, false
 	}
-	return rec, ok
+	key := ownerKey(r.group[0])
+	rec = StoredRecord{Bucket: bucketOf(key, 0), IsUnreadable: true, pebbleKey: key}
+	rec.Hash, rec.Key, _ = splitRecordKey(key)
+	var x store.Extension
+	if len(r.group[0][0].Key) == len(key) { // Otherwise only the body is left
+		x = r.readHeader(&rec, r.group[0])
+		r.group = r.group[1:]
+	}
+	var bodies []pebblefmt.Version
+	if len(r.group) > 0 && bytes.Equal(ownerKey(r.group[0]), key) {
+		bodies, r.group = r.group[0], r.group[1:]
+	}
+	if x.ValueLen > 0 {
+		r.readBody(&rec, x, bodies)
+	}
+	return rec, true
 }
 
-func (r *Reader) readRecord(rec *StoredRecord) {
-	newest := &r.next[0]
-	rec.Bucket = unkai.Bucket(binary.BigEndian.Uint16(newest.Key[1:]))
-	rec.IsUnreadable, rec.pebbleKey, rec.encodedLen = true, newest.Key, newest.ValueLen()
+// fillGroup reads the keys with the next hash once the group is empty. It puts each body after its
+// header.
+func (r *Reader) fillGroup() {
+	if len(r.group) > 0 {
+		return
+	}
+	for ; r.isBefore(termSpace); r.next = r.scanner.Next() {
+		if len(r.group) > 0 && !bytes.HasPrefix(r.next[0].Key, r.group[0][0].Key[:recordKeyPrefixLen]) {
+			break
+		}
+		if _, _, ok := splitRecordKey(r.next[0].Key); ok {
+			r.group = append(r.group, slices.Clone(r.next))
+		}
+	}
+	slices.SortStableFunc(r.group, func(a, b []pebblefmt.Version) int { return bytes.Compare(ownerKey(a), ownerKey(b)) })
+}
+
+// ownerKey returns the Pebble key of the record that some versions are part of.
+func ownerKey(versions []pebblefmt.Version) []byte {
+	p := versions[0].Key
+	if hash, key, _ := splitRecordKey(p); isBodyKey(hash, key) {
+		return p[:len(p)-bodySuffixLen]
+	}
+	return p
+}
+
+// readHeader reads the newest version of a whole record, or of a split record's header.
+func (r *Reader) readHeader(rec *StoredRecord, versions []pebblefmt.Version) (extension store.Extension) {
+	rec.encodedLen = versions[0].ValueLen()
 	keepNewer := func(value []byte) bool {
-		found, err := store.DecodeRecord(rec.Key, value)
+		var found store.Record
+		x, err := found.DecodeExtended(rec.Key, value)
 		if err == nil && (rec.IsUnreadable || found.Ballot > rec.Record.Ballot && found.Epoch >= rec.Record.Epoch) {
 			rec.Record, rec.encoded, rec.IsUnreadable = found, value, false
+			extension = x
 		}
 		return err == nil
 	}
-	for i := range r.next {
+	for i := range versions {
 		// If obsolete files are read too, a version whose sequence number was reset may be the newest.
-		v := &r.next[i]
-		if v.SeqNum == newest.SeqNum || v.SeqNum == 0 && r.damage != nil && rec.Record.Ballot != 0 {
+		v := &versions[i]
+		if v.SeqNum == versions[0].SeqNum || v.SeqNum == 0 && r.damage != nil && rec.Record.Ballot != 0 {
 			r.scanner.ReadValue(v, keepNewer)
 		}
+	}
+	return extension
+}
+
+// readBody attaches the version of a body that matches the header, or marks rec as unreadable.
+func (r *Reader) readBody(rec *StoredRecord, x store.Extension, versions []pebblefmt.Version) {
+	for i := 0; i < len(versions) && rec.body == nil; i++ {
+		r.scanner.ReadValue(&versions[i], func(body []byte) bool {
+			matches := attachBody(&rec.Record, x, body) == nil
+			if matches {
+				rec.body = body
+			}
+			return matches
+		})
+	}
+	if rec.body == nil {
+		rec.encodedLen = store.EncodedLen(&rec.Record) + int(x.ValueLen)
+		rec.Record, rec.IsUnreadable = store.Record{}, true
 	}
 }
 

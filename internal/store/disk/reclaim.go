@@ -241,7 +241,8 @@ func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byt
 func (r *reclaimer) samplePebble() (total, transient int64) {
 	m, live := r.db.Metrics(), r.readStats()
 	r.db.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || r.space.full.Load())
-	r.db.filtersFit.Store(r.db.canCacheFilters(live.Items + live.Tombstones + live.Promises))
+	maxBodies := min(live.Items, int64(m.BlobFiles.ValueSize/minSplitBytes))
+	r.db.filtersFit.Store(r.db.canCacheFilters(maxBodies + live.Items + live.Tombstones + live.Promises))
 	blobs := &m.BlobFiles
 	tables := m.Total()
 	r.db.blobs.maxDepth.Store(blobDepthFor(tables.TablesCount, r.db.sizes.memTable))

@@ -37,7 +37,11 @@ func (c *storeCopier) copyStore() error {
 		}
 		c.bucket = rec.Bucket
 		c.to.commits.total.add(count)
-		if err := c.setKey(rec.pebbleKey, rec.encoded); err != nil {
+		err := c.setKey(rec.pebbleKey, rec.encoded)
+		if err == nil && rec.body != nil {
+			err = c.setKey(appendBodyKey(nil, store.Location{Bucket: rec.Bucket, Hash: rec.Hash, Key: rec.Key}), rec.body)
+		}
+		if err != nil {
 			return err
 		}
 	}

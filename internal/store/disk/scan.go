@@ -1,9 +1,13 @@
 package disk
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -20,14 +24,49 @@ var allHashes = []store.HashRange{{First: 0, Last: math.MaxUint64}}
 
 // ScanRanges implements store.RangeScanner.
 func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	return plainEntries(e.scanStored(b, ranges, true))
+}
+
+// ScanHeads implements store.HeadScanner.
+func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return func(yield func(store.HeadEntry, error) bool) {
+		for entry, err := range e.scanStored(b, ranges, false) {
+			if shouldSplit(entry.Key, &entry.Record) && e.mayExtendRecords() {
+				e.convert.requestBucket(b)
+			}
+			head := entry.Head()
+			if head.ValueLen += int(entry.extension.ValueLen); !yield(head, err) {
+				return
+			}
+		}
+	}
+}
+
+// storedEntry is a scanned record with its extension.
+type storedEntry struct {
+	store.Entry
+	extension store.Extension
+}
+
+// storedScan is a scan. It reuses the entry that it yields, which is never nil.
+type storedScan = iter.Seq2[*storedEntry, error]
+
+func plainEntries(entries storedScan) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
+		entries(func(entry *storedEntry, err error) bool { return yield(entry.Entry, err) })
+	}
+}
+
+// scanStored runs iterateRecords on a new snapshot.
+func (e *Engine) scanStored(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan {
+	return func(yield func(*storedEntry, error) bool) {
 		s, err := e.newSnapshot(b)
 		if err != nil {
-			yield(store.Entry{}, err)
+			yield(new(storedEntry), err)
 			return
 		}
 		defer func() { _ = s.Close() }() // Closing a snapshot cannot fail
-		e.db.iterateRecords(s.view, b, ranges)(yield)
+		e.db.iterateRecords(s.view, b, ranges, withBodies)(yield)
 	}
 }
 
@@ -63,59 +102,105 @@ type snapshot struct {
 }
 
 func (s *snapshot) All() iter.Seq2[store.Entry, error] {
-	return s.db.iterateRecords(s.view, s.bucket, allHashes)
+	return plainEntries(s.db.iterateRecords(s.view, s.bucket, allHashes, true))
 }
 
 func (s *snapshot) Close() error { return s.view.Close() }
 
-// iterateRecords yields a bucket's records in the given hash ranges, ordered by hash and key.
-func (d *database) iterateRecords(r pebble.Reader, b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
-	return func(yield func(store.Entry, error) bool) {
+// iterateRecords yields a bucket's records in the given hash ranges, ordered by hash and key. Without
+// withBodies, split records have no value.
+func (d *database) iterateRecords(view pebble.Reader, b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan {
+	return func(yield func(*storedEntry, error) bool) {
 		from, to := bucketRange(b)
-		it, err := r.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+		it, err := view.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 		if err != nil {
-			yield(store.Entry{}, d.health.reportReadError(nil, err))
+			yield(new(storedEntry), d.health.reportReadError(nil, err))
 			return
 		}
 		defer func() { _ = it.Close() }() // it.Error is checked below
-		var key []byte
+		c := recordCursor{view: view, it: it, withBodies: withBodies}
 		for _, r := range ranges {
-			key = appendRecordKey(key[:0], b, r.First, nil)
-			for it.SeekGE(key); it.Valid(); it.Next() {
+			c.buf = appendRecordKey(c.buf[:0], b, r.First, nil)
+			for it.SeekGE(c.buf); it.Valid(); c.advance() {
 				if d.health.hasFailed.Load() {
-					yield(store.Entry{}, store.ErrFailed)
+					yield(new(storedEntry), store.ErrFailed)
 					return
 				}
-				if hash, _, ok := splitRecordKey(it.Key()); ok && hash > r.Last {
+				if hash, key, _ := splitRecordKey(it.Key()); hash > r.Last {
 					break
+				} else if isBodyKey(hash, key) {
+					continue
 				}
-				if !yield(d.decodeEntry(it)) {
+				if err = c.decodeEntry(); err != nil {
+					c.entry.Record, c.entry.extension = store.Record{}, store.Extension{}
+					err = d.health.reportReadError(c.entry.Key, err)
+				}
+				if !yield(&c.entry, err) {
 					return
 				}
 			}
 			if err := it.Error(); err != nil {
-				yield(store.Entry{}, d.health.reportReadError(nil, err))
+				yield(new(storedEntry), d.health.reportReadError(nil, err))
 				return
 			}
 		}
 	}
 }
 
-func (d *database) decodeEntry(it *pebble.Iterator) (store.Entry, error) {
-	hash, key, ok := splitRecordKey(it.Key())
-	if !ok {
-		return store.Entry{}, d.health.reportCorrupt(it.Key(), fmt.Errorf("%w: invalid key length %d", store.ErrCorrupt, len(it.Key())))
+// recordCursor decodes the records at an iterator.
+type recordCursor struct {
+	view       pebble.Reader
+	it         *pebble.Iterator
+	withBodies bool
+	entry      storedEntry
+	buf        []byte
+	isAhead    bool // The iterator has already left the entry
+}
+
+func (c *recordCursor) advance() {
+	if !c.isAhead {
+		c.it.Next()
 	}
-	value := it.LazyValue() // Unlike ValueAndErr, this lets the scan continue after an error
+	c.isAhead = false
+}
+
+func (c *recordCursor) decodeEntry() error {
+	e := &c.entry
+	var ok bool
+	if e.Hash, e.Key, ok = splitRecordKey(c.it.Key()); !ok {
+		return fmt.Errorf("invalid key length %d", len(c.it.Key()))
+	}
+	raw, err := c.readValue()
+	if err != nil {
+		return err
+	}
+	if !c.withBodies || !store.IsSplit(raw) {
+		e.extension, err = e.Record.DecodeExtended(e.Key, raw)
+		return err
+	}
+	// Copy the header and the key before the iterator moves.
+	c.buf = binary.BigEndian.AppendUint64(append(append(c.buf[:0], raw...), c.it.Key()...), e.Hash)
+	header, bodyKey := c.buf[:len(raw)], c.buf[len(raw):]
+	e.Key = slices.Clip(bodyKey[recordKeyPrefixLen : len(bodyKey)-bodySuffixLen])
+	if e.extension, err = e.Record.DecodeExtended(e.Key, header); err != nil {
+		return err
+	}
+	var body []byte
+	if c.isAhead = !c.it.Next() || !bytes.Equal(c.it.Key(), bodyKey); c.isAhead {
+		body, _, err = readKey(c.view, bytes.Clone(bodyKey), 0) // A key with the same hash may lie between
+	} else {
+		body, err = c.readValue()
+	}
+	return cmp.Or(err, attachBody(&e.Record, e.extension, body))
+}
+
+func (c *recordCursor) readValue() ([]byte, error) {
+	value := c.it.LazyValue() // Unlike ValueAndErr, this lets the scan continue after an error
 	raw, _, err := value.Value(nil)
 	if err != nil {
-		return store.Entry{Hash: hash, Key: key}, d.health.reportReadError(key, &lostValueError{err, value.Len()})
+		return nil, &lostValueError{err, value.Len()}
 	}
-	rec, err := store.DecodeRecord(key, raw)
-	if err != nil {
-		return store.Entry{Hash: hash, Key: key}, d.health.reportCorrupt(key, err)
-	}
-	return store.Entry{Hash: hash, Key: key, Record: rec}, nil
+	return raw, nil
 }
 
 // lostValueError means that a record's key is intact, but its separated value is unreadable.

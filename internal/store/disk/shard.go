@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/core/invariants"
 	"unkai/internal/store"
 )
 
@@ -77,32 +78,34 @@ func (s *shard) findPending(id keyID, key []byte) (*writeBuffer, *pendingEntry) 
 	return nil, nil
 }
 
-// recordState is what a write needs to know about the record that it replaces.
-type recordState struct {
-	ballot, promise unkai.Ballot
-	kind            store.Kind
-	payloadLen      int // store.Record.Len
-	hasCausalMeta   bool
-	due             int64  // store.DueTime
-	raw             []byte // The encoded record if it is in memory; valid while the shard is locked
-}
-
-func stateOf(r *store.Record) recordState {
-	return recordState{r.Ballot, r.Promise, r.Kind(), r.Len(), len(r.CausalMeta) > 0, store.DueTime(r), nil}
-}
-
-// stateInMemory returns a key's state if it is in a write buffer or the cache.
-func (s *shard) stateInMemory(id keyID, key []byte) (recordState, bool) {
-	if p, entry := s.findPending(id, key); entry != nil {
-		raw := p.recordOf(entry)
-		return recordState{entry.ballot, entry.promise, entry.kind, int(entry.payloadLen), store.HasCausalMeta(raw), entry.due, raw}, true
+// findRecord returns a key's stored record from the pending writes, the runs or the cache, in that
+// order. raw is empty if the key is known to be absent. It records r's access, and fills in the
+// metadata of r's result. The caller holds s.mu.
+func (m *memoryTier) findRecord(s *shard, id keyID, r *recordRead) (raw []byte, isKnown bool) {
+	f := &r.result
+	if p, entry := s.findPending(id, r.at.Key); entry != nil {
+		if f.Unsynced = true; !entry.isPurge() {
+			f.Fetched, f.LastAccess = entry.fetched, entry.lastAccess
+		}
+		if r.access != store.NoAccess {
+			entry.fetched, entry.lastAccess = true, uint32(r.access)
+		}
+		return p.recordOf(entry), true
 	}
-	if slot := s.cache.findSlot(id, key); slot >= 0 {
+	if raw := m.runs.findRecord(id.bucket, r.at.Hash, r.at.Key); raw != nil {
+		f.Unsynced = true
+		return raw, true
+	}
+	if slot := s.cache.findSlot(id, r.at.Key); slot >= 0 {
 		entry := s.cache.entryAt(slot)
-		raw := entry.record()
-		return recordState{entry.ballot(), entry.promise(), entry.kind(), entry.payloadLen(), store.HasCausalMeta(raw), store.PeekDueTime(key, raw), raw}, true
+		f.Fetched, f.LastAccess = entry.hasFlag(flagFetched), entry.lastAccess()
+		if r.access != store.NoAccess {
+			entry.setFlag(flagFetched|flagRecent, true)
+			entry.setLastAccess(uint32(r.access))
+		}
+		return entry.record(), true
 	}
-	return recordState{}, false
+	return nil, s.absent.hasKey(id, r.at.Key)
 }
 
 // invalidateLookups invalidates running and negatively cached Pebble lookups of a key.
@@ -112,18 +115,21 @@ func (s *shard) invalidateLookups(mixed uint64) {
 }
 
 // applyWrite queues an admitted write and updates the counts.
-func (s *shard) applyWrite(id keyID, w *store.Write, terms []store.TermEntry, old recordState, now uint32) {
+func (s *shard) applyWrite(id keyID, w *store.Write, next *replacement, old *recordState) {
 	s.counts.sub(countOf(old.kind, len(w.Key)+old.payloadLen))
-	s.counts.add(countOf(w.Record.Kind(), len(w.Key)+w.Record.Len()))
+	s.counts.add(countOf(next.record.Kind(), len(w.Key)+next.payloadLen()))
 	s.writes++
 	s.invalidateLookups(id.mixed)
 	s.filters[s.active] |= filterBit(id.mixed)
-	s.activeBuffer().addWrite(id, w, terms, old.due, now)
+	s.activeBuffer().addWrite(id, w, next, old)
 }
 
 // startCommit swaps the buffers, which puts the queued writes in flight, and returns their count
 // delta.
 func (s *shard) startCommit() counts {
+	if invariants.Enabled && len(s.inFlightBuffer().entries) > 0 {
+		invariants.Fail("a commit group starts while another is in flight")
+	}
 	s.active = 1 - s.active
 	delta := s.counts
 	delta.sub(s.takenCounts)
@@ -144,13 +150,13 @@ func (s *shard) finishCommit(bucketGens []atomic.Uint32) (*store.Write, int64) {
 		if s.activeBuffer().findEntry(id, key) != nil {
 			continue // A newer write is queued and will update the cache
 		}
-		if !entry.isPurge() {
+		if !entry.isPurge() && !entry.skipsCache {
 			s.cache.putRecord(id, key, p.recordOf(entry), entryMeta{
 				ballot: entry.ballot, kind: entry.kind, payloadLen: int(entry.payloadLen),
 				lastAccess: entry.lastAccess, fetched: entry.fetched,
 			})
-		} else if slot := s.cache.findSlot(id, key); slot >= 0 {
-			s.cache.removeSlot(slot)
+		} else {
+			s.cache.removeRecord(id, key)
 		}
 	}
 	s.filters[1-s.active] = 0

@@ -23,7 +23,7 @@ import (
 type sortedRun struct {
 	bucket     unkai.Bucket
 	entries    []runEntry
-	data       []byte // Pebble key and record of each entry
+	data       []byte // Key and stored record of each entry
 	found      termSet
 	counts     counts
 	weight     int64 // Contribution to memoryTier.pendingBytes
@@ -47,7 +47,7 @@ func (r *sortedRun) recordOf(x *runEntry) []byte { return r.data[x.record:x.end]
 func (r *sortedRun) findRecord(hash uint64, key []byte) []byte {
 	i := sort.Search(len(r.entries), func(i int) bool { return r.entries[i].hash >= hash })
 	for ; i < len(r.entries) && r.entries[i].hash == hash; i++ {
-		if x := &r.entries[i]; bytes.Equal(r.keyOf(x)[recordKeyPrefixLen:], key) {
+		if x := &r.entries[i]; bytes.Equal(r.keyOf(x), key) {
 			return r.recordOf(x)
 		}
 	}
@@ -161,13 +161,17 @@ func (r *runSet) takeAll() []*sortedRun {
 func (r *sortedRun) appendTo(b *pebble.Batch, due *dueWriter) error {
 	for i := range r.entries {
 		x := &r.entries[i]
-		if err := b.Set(r.keyOf(x), r.recordOf(x), nil); err != nil {
+		change := bodyUnchanged
+		if store.IsSplit(r.recordOf(x)) {
+			change = bodyWritten
+		}
+		if err := putStored(b, store.Location{Bucket: r.bucket, Hash: x.hash, Key: r.keyOf(x)}, r.recordOf(x), change); err != nil {
 			return err
 		}
 	}
 	for i := range r.entries {
 		x := &r.entries[i]
-		if err := due.moveEntry(b, r.bucket, x.hash, r.keyOf(x)[recordKeyPrefixLen:], store.NeverDue, x.due); err != nil {
+		if err := due.moveEntry(b, r.bucket, x.hash, r.keyOf(x), store.NeverDue, x.due); err != nil {
 			return err
 		}
 	}

@@ -42,13 +42,14 @@ func (ts *termSet) addRecord(hash uint64, key []byte, r *store.Record, isNew boo
 
 // removeUnchanged drops the entries that the replaced record already has, and calls OnOutdated if
 // old entries may become stale. The caller holds the shard's lock.
-func (ts *termSet) removeUnchanged(w *store.Write, old recordState) {
+func (ts *termSet) removeUnchanged(w *store.Write, old *recordState) {
 	if ts.indexer == nil || old.kind != store.KindItem && !old.hasCausalMeta && !w.ReplaceCorrupt {
 		return
 	}
 	outdated := true
 	if len(ts.entries) > 0 && old.raw != nil && old.payloadLen <= store.MaxTermDiffLen {
-		if r, err := store.DecodeRecord(w.Key, old.raw); err == nil { // On error, the copy in memory is corrupt
+		var r store.Record
+		if _, err := decodeStored(&r, w.Key, old.raw, true); err == nil { // Otherwise the copy in memory is incomplete or corrupt
 			oldTerms := termSet{indexer: ts.indexer}
 			oldTerms.addRecord(w.Hash, w.Key, &r, false)
 			ts.entries, outdated = store.DiffTerms(ts.entries, oldTerms.entries, ts.indexer.IsIndexed(&r))

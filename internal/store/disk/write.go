@@ -20,16 +20,10 @@ const (
 // Write implements store.Engine.
 func (e *Engine) Write(w *store.Write) {
 	err := w.Validate()
-	if err == nil && w.KeepValue {
-		w.Record.Item.Value, err = store.LoadKeptValue(e, w, nil)
-	}
 	if err == nil {
 		err = e.applyWrite(w, opReplace)
 	}
 	if err != nil {
-		if w.KeepValue {
-			w.Record.Item.Value = nil
-		}
 		w.Err = fmt.Errorf("writing a record: %w", err)
 		w.Callback.WriteDone(w)
 	}
@@ -55,12 +49,8 @@ func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 		if r.Digest != 0 {
 			op = opPurgeEventual
 		}
-		*w = store.Write{Bucket: b, Hash: r.Hash, Key: r.Key, ExpectedBallot: r.Ballot, ExpectedPromise: r.Digest, LazySync: true, Callback: done}
-		done.Add(1)
-		if err := e.applyWrite(w, op); err != nil {
-			w.Err = err
-			done.Done()
-		}
+		*w = store.Write{Bucket: b, Hash: r.Hash, Key: r.Key, ExpectedBallot: r.Ballot, ExpectedPromise: r.Digest}
+		e.startWrite(w, op, done)
 	}
 	e.commits.wakeCommitter()
 	done.Wait()
@@ -68,6 +58,33 @@ func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 		if requests[i].Err = nil; writes[i].Err != nil {
 			requests[i].Err = fmt.Errorf("purging a record: %w", writes[i].Err)
 		}
+	}
+}
+
+// rewriteItems applies opRewrite and waits for the disk. It skips keys without a readable item.
+func (e *Engine) rewriteItems(writes []store.Write) error {
+	done := new(writeCounter)
+	for i := range writes {
+		e.startWrite(&writes[i], opRewrite, done)
+	}
+	e.commits.wakeCommitter()
+	done.Wait()
+	for i := range writes {
+		if err := writes[i].Err; err != nil && !errors.Is(err, store.ErrConflict) && !errors.Is(err, store.ErrCorrupt) {
+			return err
+		}
+	}
+	return nil
+}
+
+// startWrite applies one of many writes that share an fsync. The caller must wake the committer and
+// wait for done before it reads w.Err.
+func (e *Engine) startWrite(w *store.Write, op writeOp, done *writeCounter) {
+	w.LazySync, w.Callback = true, done
+	done.Add(1)
+	if err := e.applyWrite(w, op); err != nil {
+		w.Err = err
+		done.Done()
 	}
 }
 
@@ -82,7 +99,15 @@ const (
 	opReplace       writeOp = iota
 	opPurge                 // Removes a strong record and raises the minimum ballot to its promise
 	opPurgeEventual         // Removes a record that has causal metadata
+	opRewrite               // Stores an item again in the current format, and moves its due entry to its due time
 )
+
+// removesCorrupt reports whether w may replace or purge a corrupt record.
+func (op writeOp) removesCorrupt(w *store.Write) bool {
+	return w.ReplaceCorrupt || op == opPurge && w.ExpectedBallot == 0
+}
+
+func (op writeOp) keepsValue(w *store.Write) bool { return w.KeepValue || op == opRewrite }
 
 // purgeRecord removes a record and waits until the removal is durable.
 func (e *Engine) purgeRecord(w *store.Write, op writeOp) error {
@@ -101,55 +126,64 @@ func (e *Engine) purgeRecord(w *store.Write, op writeOp) error {
 // applyWrite checks w's conditions and queues it for the next commit group. After an error, w was
 // not applied and its callback is not called.
 func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
-	if len(w.Key) > maxKeyLength {
-		return fmt.Errorf("key of %d bytes is longer than %d", len(w.Key), maxKeyLength)
-	}
-	terms := termSet{indexer: e.indexer.Load()}
-	if op == opReplace {
-		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
-	}
-	mixed := mixHash(w.Bucket, w.Hash)
-	now := uint32(e.cfg.Now() / 1000)
-	shardIndex := shardOf(mixed)
-	s := &e.mem.shards[shardIndex]
-	s.mu.Lock()
-	id, old, err := e.currentState(s, w, mixed)
-	switch {
-	case err == nil:
-		err = e.admitWrite(w, op, old)
-	case errors.Is(err, store.ErrCorrupt) && (w.ReplaceCorrupt || op == opPurge && w.ExpectedBallot == 0):
-		err = e.checkCapacity(w, old)
-	}
-	if err != nil {
-		s.mu.Unlock()
+	if err := checkKey(w.Hash, w.Key); err != nil {
 		return err
 	}
-	// SetIndexer ran after the terms were extracted, so start again.
-	if terms.indexer != e.indexer.Load() {
-		s.mu.Unlock()
-		return e.applyWrite(w, op)
+	terms := termSet{indexer: e.indexer.Load()}
+	if op == opReplace && !w.KeepValue {
+		terms.addRecord(w.Hash, w.Key, &w.Record, w.Record.Ballot != w.ExpectedBallot)
 	}
-	terms.removeUnchanged(w, old)
-	e.bumpTermVersions(terms.entries)
+	next := replacement{record: w.Record, mayExtend: e.mayExtendRecords(), lastAccess: w.LastAccess}
+	if next.lastAccess == 0 && op == opReplace {
+		next.lastAccess = uint32(e.cfg.Now() / 1000)
+	}
+	mixed, isLazy := mixHash(w.Bucket, w.Hash), w.LazySync
+	s := &e.mem.shards[shardOf(mixed)]
+	s.mu.Lock()
+	var old recordState
+	id, err := e.readState(s, w, op, mixed, &old)
+	switch {
+	case err == nil:
+		err = e.admitWrite(w, op, &old)
+	case errors.Is(err, store.ErrCorrupt) && op.removesCorrupt(w):
+		err = e.checkCapacity(w, op, &old)
+	}
+	// If SetIndexer ran after the terms were extracted, start again.
+	mustRetry := err == nil && terms.indexer != e.indexer.Load()
+	if err == nil && op.keepsValue(w) {
+		if err = next.keepValue(w.Key, op, &old); err != nil {
+			err, mustRetry = e.health.reportCorrupt(w.Key, err), old.isCached
+			s.cache.removeRecord(id, w.Key)
+		}
+	}
+	if err != nil || mustRetry {
+		if s.mu.Unlock(); mustRetry {
+			return e.applyWrite(w, op)
+		}
+		return err
+	}
+	if !op.keepsValue(w) {
+		terms.removeUnchanged(w, &old)
+		e.bumpTermVersions(terms.entries)
+		next.terms = terms.entries
+	}
 	if op == opPurge {
 		// Raise the minimum ballot before readers see that the record is gone. It is safe if an
 		// earlier group persists it before the purge.
 		e.buckets.publishMinBallot(w.Bucket, old.promise)
 	}
 	w.Err = nil
-	e.commits.delay.onWrite(e.mem.pendingBytes.Add(pendingWeight(w, terms.entries)))
-	s.applyWrite(id, w, terms.entries, old, now)
-	if w.KeepValue {
-		w.Record.Item.Value = nil
-	}
-	if bit := uint64(1) << shardIndex; e.mem.dirtyShards.Load()&bit == 0 {
+	next.placeDueEntry(w, op, &old)
+	e.commits.delay.onWrite(e.mem.pendingBytes.Add(next.pendingWeight(w.Key)))
+	s.applyWrite(id, w, &next, &old)
+	if bit := uint64(1) << shardOf(mixed); e.mem.dirtyShards.Load()&bit == 0 {
 		e.mem.dirtyShards.Or(bit)
 	}
 	if old.kind != store.KindNone {
-		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen + store.MaxRecordOverhead))
+		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead))
 	}
 	s.mu.Unlock()
-	if w.LazySync && e.mem.pendingBytes.Load() < e.space.pendingLimit()/2 {
+	if isLazy && e.mem.pendingBytes.Load() < e.space.pendingLimit()/2 {
 		e.commits.lazySync.armTimer()
 	} else {
 		e.commits.wakeCommitter()
@@ -157,17 +191,15 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	return nil
 }
 
-// pendingWeight returns a write's contribution to memoryTier.pendingBytes.
-func pendingWeight(w *store.Write, terms []store.TermEntry) int64 {
-	return int64(len(w.Key) + w.Record.Len() + len(terms)*termKeySize + writeOverhead)
-}
-
 // admitWrite returns an error if w may not replace old. The caller holds the shard's lock.
-func (e *Engine) admitWrite(w *store.Write, op writeOp, old recordState) error {
+func (e *Engine) admitWrite(w *store.Write, op writeOp, old *recordState) error {
 	if err := e.health.checkOpen(); err != nil {
 		return err
 	}
 	switch {
+	case op.keepsValue(w) && old.kind != store.KindItem, w.KeepValue && old.hasCausalMeta:
+		return store.ErrNoValueToKeep
+	case op == opRewrite: // It changes nothing that a reader sees, so any version will do
 	case w.ReplaceCorrupt:
 		return fmt.Errorf("%w: the record to restore is not corrupt", store.ErrConflict)
 	case w.ExpectedBallot != old.ballot:
@@ -179,12 +211,12 @@ func (e *Engine) admitWrite(w *store.Write, op writeOp, old recordState) error {
 	case op != opPurge && w.ExpectedPromise != old.promise:
 		return fmt.Errorf("%w: promised ballot is %v, expected %v", store.ErrConflict, old.promise, w.ExpectedPromise)
 	}
-	return e.checkCapacity(w, old)
+	return e.checkCapacity(w, op, old)
 }
 
 // checkCapacity returns an error if the store has no capacity for w. The caller holds the shard's
 // lock.
-func (e *Engine) checkCapacity(w *store.Write, old recordState) error {
+func (e *Engine) checkCapacity(w *store.Write, op writeOp, old *recordState) error {
 	if err := e.health.checkOpen(); err != nil {
 		return err
 	}
@@ -194,7 +226,7 @@ func (e *Engine) checkCapacity(w *store.Write, old recordState) error {
 	if err := e.space.admitAny(); err != nil {
 		return err
 	}
-	if w.UseReserve {
+	if w.UseReserve || op == opRewrite {
 		return e.space.admitReserved(int64(w.Record.Len() - old.payloadLen))
 	}
 	switch w.Record.Kind() {

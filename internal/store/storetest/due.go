@@ -20,10 +20,39 @@ func newExpiring(b unkai.Ballot, expiry int64) store.Record {
 	return r
 }
 
+// moveEarlyEntries moves the entries up to a time that were left in place when a TTL was extended. It
+// checks that no other entry differs from its record, and that no key has two.
+func moveEarlyEntries(t tester, e store.Engine, b unkai.Bucket, to int64, records map[string]store.Record) {
+	t.Helper()
+	if wrapper, ok := e.(causalEngine); ok {
+		e = wrapper.Engine
+	}
+	index, ok := e.(store.PersistentDueIndex)
+	if !ok {
+		return
+	}
+	var early []store.DueEntry
+	seen := map[string]bool{}
+	for entry, err := range e.ScanDue(b, store.MinExpiry, to) {
+		due := store.DueTime(new(records[string(entry.Key)]))
+		if err != nil || entry.Due > due || seen[string(entry.Key)] {
+			t.Fatalf("key %q is due at %d and has a surplus entry at %d: %v", entry.Key, due, entry.Due, err)
+		}
+		if seen[string(entry.Key)] = true; entry.Due < due {
+			entry.Key = slices.Clone(entry.Key)
+			early = append(early, entry)
+		}
+	}
+	if err := index.RemoveStaleDue(b, early); err != nil {
+		t.Fatalf("moving entries: %v", err)
+	}
+}
+
 // checkDue checks that ScanDue yields, in order and once each, the keys of records that are due
 // from from to to.
 func checkDue(t tester, e store.Engine, b unkai.Bucket, from, to int64, records map[string]store.Record) {
 	t.Helper()
+	moveEarlyEntries(t, e, b, to, records)
 	want, got := map[string]int64{}, map[string]int64{}
 	for key, r := range records {
 		if due := store.DueTime(&r); due != store.NeverDue && due >= from && due <= to {

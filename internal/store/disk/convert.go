@@ -1,0 +1,87 @@
+package disk
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/store"
+)
+
+const (
+	convertBatchBytes = 1 << 20
+	// convertPauseFactor is the pause after a batch, relative to the time worked.
+	convertPauseFactor = 4
+)
+
+// converter splits the large records that were stored whole. Any write does that for its key. The
+// converter handles the buckets in which ScanHeads had to read such values, so a store that is never
+// listed is not rewritten. It keeps no state across restarts.
+type converter struct {
+	storage
+	scanStored   func(b unkai.Bucket, ranges []store.HashRange, withBodies bool) storedScan
+	rewriteItems func([]store.Write) error
+	wanted       []atomic.Bool // Indexed by bucket
+	wakeup       wait.Signal
+}
+
+func (c *converter) requestBucket(b unkai.Bucket) {
+	if !c.wanted[b].Swap(true) {
+		c.wakeup.Notify()
+	}
+}
+
+// run converts the requested buckets until ctx is done.
+func (c *converter) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.wakeup:
+		}
+		for b := range c.wanted {
+			if c.wanted[b].Swap(false) {
+				if err := c.convertBucket(ctx, unkai.Bucket(b)); err != nil {
+					c.health.log.Debug("postponed splitting large records until the next scan", "bucket", b, "err", err)
+				}
+			}
+		}
+	}
+}
+
+func (c *converter) convertBucket(ctx context.Context, b unkai.Bucket) error {
+	for from := uint64(0); !c.space.lacksSpaceToCopyValues(); {
+		start := time.Now()
+		batch, isLast := c.collectBatch(ctx, b, from)
+		if err := c.rewriteItems(batch); err != nil {
+			return err
+		}
+		if err := wait.Sleep(ctx, convertPauseFactor*time.Since(start)); err != nil || isLast {
+			return err
+		}
+		from = batch[len(batch)-1].Hash
+	}
+	return store.ErrFull
+}
+
+// collectBatch returns the next records to split. It skips unreadable ones, which the scan reports.
+// Each batch has its own scan, because a long snapshot would pin the replaced values.
+func (c *converter) collectBatch(ctx context.Context, b unkai.Bucket, from uint64) (batch []store.Write, isLast bool) {
+	size := int64(0)
+	for entry, err := range c.scanStored(b, []store.HashRange{{First: from, Last: math.MaxUint64}}, false) {
+		if ctx.Err() != nil {
+			break
+		}
+		if err == nil && shouldSplit(entry.Key, &entry.Record) {
+			batch = append(batch, store.Write{Bucket: b, Hash: entry.Hash, Key: slices.Clone(entry.Key)})
+			if size += int64(entry.Record.Len()); size >= min(convertBatchBytes, c.space.pendingLimit()/8) {
+				return batch, false
+			}
+		}
+	}
+	return batch, true
+}

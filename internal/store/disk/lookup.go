@@ -1,0 +1,107 @@
+package disk
+
+import (
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/store"
+)
+
+// lookup describes a read of one record from Pebble.
+type lookup struct {
+	store.Location
+	// expectMiss selects a method that is cheaper for an absent key, provided that the Bloom filters
+	// stay cached. Reading a filter costs much more than reading the data block that it avoids.
+	expectMiss bool
+}
+
+// loadStored reads a stored record into dst[start:], which may already hold its header. It appends
+// nothing for an absent key. It does not verify the record, and a concurrent commit may give it
+// the body of another version.
+func (d *database) loadStored(l lookup, dst []byte, start int) (_ []byte, err error) {
+	if d.testHookLoaded != nil {
+		defer d.testHookLoaded()
+	}
+	defer d.device.finishLookup(d.device.startLookup())
+	if len(dst) == start && !isBodyKey(l.Hash, l.Key) {
+		dst, err = d.appendHeader(l, dst)
+	}
+	if err == nil && !l.HeadOnly && lacksBody(dst[start:]) {
+		dst, _, err = readKey(d.DB, appendBodyKey(dst, l.Location), len(dst))
+	}
+	return dst, err
+}
+
+// appendHeader appends a whole record, or the header of a split one.
+func (d *database) appendHeader(l lookup, dst []byte) (_ []byte, err error) {
+	start, found := len(dst), false
+	seeks := l.expectMiss && d.filtersFit.Load()
+	if seeks {
+		dst, found, err = d.seekValue(appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
+	}
+	// A restored record shadows a corrupt block below it, but seekValue reads all levels.
+	if !seeks || err != nil {
+		dst, found, err = readKey(d.DB, appendRecordKey(dst[:start], l.Bucket, l.Hash, l.Key), start)
+	}
+	switch {
+	case err != nil || !found:
+		return dst[:start], err
+	case len(dst) == start:
+		return dst, errors.New("the record is empty")
+	}
+	return dst, nil
+}
+
+// readKey replaces the Pebble key in dst[start:] with its value, if it has one.
+func readKey(r pebble.Reader, dst []byte, start int) (_ []byte, found bool, _ error) {
+	raw, closer, err := r.Get(dst[start:])
+	if errors.Is(err, pebble.ErrNotFound) {
+		return dst[:start], false, nil
+	}
+	if err != nil {
+		return dst[:start], false, err
+	}
+	dst = append(dst[:start], raw...)
+	return dst, true, closer.Close() // Only Close reports an unreadable separated value
+}
+
+var (
+	withFilters      = pebble.IterOptions{UseL6Filters: true}
+	withoutMemTables = pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true}
+)
+
+// seekValue is like readKey but also uses the Bloom filters of the last level, which has most
+// blocks. It is slower for an existing key, but reads no data block there for an absent key.
+func (d *database) seekValue(dst []byte, start int) ([]byte, bool, error) {
+	options := &withFilters
+	if hash, _, _ := splitRecordKey(dst[start:]); d.memFilter.canSkipMemTables(hash) {
+		options = &withoutMemTables
+	}
+	it, err := d.NewIter(options)
+	if err != nil {
+		return dst, false, err
+	}
+	ok := it.SeekPrefixGE(dst[start:])
+	if ok {
+		dst = append(dst[:start], it.Value()...)
+	}
+	return dst, ok, errors.Join(it.Error(), it.Close())
+}
+
+// separatedLen returns the encoded length of the record that w would replace, without reading its
+// value. It returns 0 unless the record is in a blob file.
+func (d *database) separatedLen(w *store.Write) int {
+	it, err := d.NewIter(nil)
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = it.Close() }() // The caller has already reported the record as corrupt
+	if !it.SeekPrefixGE(appendRecordKey(nil, w.Bucket, w.Hash, w.Key)) {
+		return 0
+	}
+	if value := it.LazyValue(); value.Fetcher != nil {
+		return value.Len()
+	}
+	return 0
+}

@@ -1,0 +1,165 @@
+package disk
+
+import (
+	"bytes"
+	"cmp"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// recordState is what a write needs to know about the record that it replaces.
+type recordState struct {
+	ballot, promise unkai.Ballot
+	kind            store.Kind
+	hasCausalMeta   bool
+	mayHaveBody     bool
+	isCached        bool
+	payloadLen      int    // store.Record.Len
+	due             int64  // Time of the entry in the due index
+	raw             []byte // The stored record if it is in memory; valid while the shard is locked
+}
+
+// decodeState returns the state of a stored record. After an error, the state is an estimate that
+// keeps the counts right.
+func decodeState(key, raw []byte, withBody bool) (recordState, error) {
+	if len(raw) == 0 {
+		return recordState{}, nil
+	}
+	var r store.Record
+	header, body := store.CutHeader(raw)
+	x, err := r.DecodeExtended(key, header)
+	if err != nil {
+		kind, n := store.GuessCorruptRecord(key, raw)
+		return recordState{kind: kind, payloadLen: n, mayHaveBody: true}, err
+	}
+	state := recordState{kind: r.Kind(), payloadLen: r.Len() + int(x.ValueLen), due: cmp.Or(x.IndexedDue, store.DueTime(&r))}
+	if state.mayHaveBody = x.ValueLen > 0; state.mayHaveBody && withBody {
+		if err := attachBody(&r, x, body); err != nil {
+			return state, err
+		}
+	}
+	state.setRecord(r.Ballot, r.Promise, raw)
+	return state, nil
+}
+
+func (s *recordState) setRecord(ballot, promise unkai.Ballot, raw []byte) {
+	s.ballot = ballot
+	s.promise = promise
+	s.raw = raw
+	s.hasCausalMeta = store.HasCausalMeta(raw)
+	s.mayHaveBody = store.IsSplit(raw)
+}
+
+// findState reads a key's state from a write buffer or the cache, and reports whether one has it.
+func (s *shard) findState(id keyID, key []byte, state *recordState) bool {
+	if p, entry := s.findPending(id, key); entry != nil {
+		*state = recordState{kind: entry.kind, payloadLen: int(entry.payloadLen), due: entry.due}
+		state.setRecord(entry.ballot, entry.promise, p.recordOf(entry))
+		return true
+	}
+	if slot := s.cache.findSlot(id, key); slot >= 0 {
+		entry := s.cache.entryAt(slot)
+		*state = recordState{kind: entry.kind(), payloadLen: entry.payloadLen(), due: store.PeekDueTime(key, entry.record()), isCached: true}
+		state.setRecord(entry.ballot(), entry.promise(), entry.record())
+		return true
+	}
+	*state = recordState{}
+	return false
+}
+
+// readState reads the state of the record that w would replace. The caller holds s.mu, which
+// readState releases while it reads from Pebble or waits for a drop.
+func (e *Engine) readState(s *shard, w *store.Write, op writeOp, mixed uint64, state *recordState) (id keyID, err error) {
+	for {
+		e.buckets.awaitDrop(s, w.Bucket)
+		id = keyID{mixed, e.buckets.gens[w.Bucket].Load(), w.Bucket}
+		if s.findState(id, w.Key, state) {
+			if !op.removesCorrupt(w) || !lacksBody(state.raw) {
+				return id, nil
+			}
+		} else if raw := e.mem.runs.findRecord(w.Bucket, w.Hash, w.Key); raw != nil || s.absent.hasKey(id, w.Key) {
+			*state, err = decodeState(w.Key, raw, false)
+			break
+		}
+		s.misses++
+		version, header := s.versions[versionSlot(mixed)], bytes.Clone(state.raw)
+		s.mu.Unlock()
+		*state, err = e.loadState(w, op, header)
+		s.mu.Lock()
+		e.buckets.awaitDrop(s, w.Bucket)
+		if version == s.versions[versionSlot(mixed)] && id.gen == e.buckets.gens[w.Bucket].Load() {
+			break
+		}
+	}
+	if err != nil {
+		return id, e.health.reportReadError(w.Key, err)
+	}
+	return id, nil
+}
+
+// loadState reads a state from Pebble. It reads a body only to find out whether that is corrupt.
+// header is nil unless the memory tier has it.
+func (e *Engine) loadState(w *store.Write, op writeOp, header []byte) (recordState, error) {
+	at := store.Location{Bucket: w.Bucket, Hash: w.Hash, Key: w.Key, HeadOnly: !op.removesCorrupt(w)}
+	scratch := e.scratch.Get().(*[]byte)
+	raw, readErr := e.db.loadStored(lookup{at, w.ExpectedBallot == 0}, append(*scratch, header...), 0)
+	defer e.releaseScratch(scratch, raw)
+	state, err := decodeState(w.Key, raw, !at.HeadOnly)
+	if readErr != nil && len(raw) == 0 && op.removesCorrupt(w) {
+		state.mayHaveBody = true
+		if n := e.db.separatedLen(w); n > 0 {
+			state.kind, state.payloadLen = store.KindItem, guessPayloadLen(n)
+		}
+	}
+	if state.raw = nil; op.keepsValue(w) {
+		state.raw = bytes.Clone(raw)
+	}
+	return state, cmp.Or(readErr, err)
+}
+
+// replacement is a record that is about to be applied, with the decisions on how to store it.
+type replacement struct {
+	record     store.Record    // Zero for a purge
+	extension  store.Extension // Has a ValueLen if the stored body is kept
+	keptBody   []byte          // That body, if Pebble may not have it yet
+	mayExtend  bool
+	due        int64 // Time of the entry in the due index
+	terms      []store.TermEntry
+	lastAccess uint32
+	skipsCache bool // No client has asked for the record
+}
+
+func (n *replacement) payloadLen() int { return n.record.Len() + int(n.extension.ValueLen) }
+
+// pendingWeight returns the write's contribution to memoryTier.pendingBytes.
+func (n *replacement) pendingWeight(key []byte) int64 {
+	return int64(len(key) + n.record.Len() + len(n.keptBody) + len(n.terms)*termKeySize + writeOverhead)
+}
+
+// keepValue takes the value from old. For opRewrite, it takes the whole record.
+func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error {
+	var r store.Record
+	header, body := store.CutHeader(old.raw)
+	x, err := r.DecodeExtended(key, header)
+	if err != nil {
+		return err
+	}
+	if n.record.Item.Value = r.Item.Value; op == opRewrite {
+		n.record, n.skipsCache = r, !old.isCached
+	}
+	n.extension = store.Extension{ValueLen: x.ValueLen, BodyChecksum: x.BodyChecksum}
+	if !old.isCached {
+		n.keptBody = body
+	}
+	return nil
+}
+
+// placeDueEntry decides on the time of the record's entry in the due index. A write that extends a
+// TTL leaves the entry in place, and notes its time in the record.
+func (n *replacement) placeDueEntry(w *store.Write, op writeOp, old *recordState) {
+	n.due = store.DueTime(&n.record)
+	if n.mayExtend && op == opReplace && !w.ReplaceCorrupt && old.due >= store.MinExpiry && n.due > old.due {
+		n.due, n.extension.IndexedDue = old.due, old.due
+	}
+}

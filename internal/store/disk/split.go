@@ -1,0 +1,123 @@
+package disk
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"unkai/internal/core/causal"
+	"unkai/internal/store"
+)
+
+// A record with a large value is split into a header and a body, which Pebble stores under adjacent
+// keys. An operation that does not need the value reads and writes only the header. See
+// docs/decisions/split-records.md.
+//
+// The body is an 8-byte stamp followed by the value, and the header holds the body's checksum. The
+// stamp derives from the ballots of the write. Without it, all values of one length that end with
+// their own CRC would have the same checksum.
+//
+// In memory, the body follows the header. It may be omitted once Pebble has it.
+
+const (
+	minSplitBytes = minSeparatedBytes // Of the value
+	stampSize     = 8
+)
+
+var (
+	errBodyMissing  = fmt.Errorf("%w: the value is missing", store.ErrCorrupt)
+	errBodyMismatch = fmt.Errorf("%w: the value does not match its header", store.ErrCorrupt)
+)
+
+// shouldSplit reports whether r has a large value. A record with siblings stays whole, because its
+// due time cannot be derived from a header.
+func shouldSplit(key []byte, r *store.Record) bool {
+	return len(key) > 0 && len(r.Item.Value) >= minSplitBytes && !causal.NeedsSweep(r.CausalMeta)
+}
+
+// lacksBody reports whether raw is only the header of a split record.
+func lacksBody(raw []byte) bool {
+	if !store.IsSplit(raw) {
+		return false
+	}
+	_, body := store.CutHeader(raw)
+	return len(body) == 0
+}
+
+// appendStored appends the stored form of r to dst. With maySplit, it splits a large record.
+func appendStored(dst, key []byte, r *store.Record, x store.Extension, maySplit bool) []byte {
+	if !maySplit || !shouldSplit(key, r) {
+		return store.AppendExtended(dst, key, r, x)
+	}
+	start, stamp := len(dst), uint64(r.Ballot+r.Promise)
+	dst = binary.LittleEndian.AppendUint64(dst, stamp) // A local array would escape to the heap
+	x.ValueLen = uint32(len(r.Item.Value))
+	x.BodyChecksum = crc32.Update(crc32.Checksum(dst[start:], castagnoli), castagnoli, r.Item.Value)
+	dst = store.AppendExtended(dst[:start], key, r, x)
+	return append(binary.LittleEndian.AppendUint64(dst, stamp), r.Item.Value...)
+}
+
+// attachBody verifies a body and makes r's value alias it.
+func attachBody(r *store.Record, x store.Extension, body []byte) error {
+	switch {
+	case len(body) == 0:
+		return errBodyMissing
+	case len(body) != stampSize+int(x.ValueLen) || crc32.Checksum(body, castagnoli) != x.BodyChecksum:
+		return errBodyMismatch
+	}
+	r.Item.Value = body[stampSize:]
+	return nil
+}
+
+// decodeStored decodes a stored record into r, which then aliases raw. Without withBody, a split
+// record gets no value.
+func decodeStored(r *store.Record, key, raw []byte, withBody bool) (store.Extension, error) {
+	header, body := store.CutHeader(raw)
+	x, err := r.DecodeExtended(key, header)
+	if err == nil && withBody && x.ValueLen > 0 {
+		err = attachBody(r, x, body)
+	}
+	return x, err
+}
+
+// valueLenOf returns the length of a decoded record's value, which need not be attached.
+func valueLenOf(r *store.Record, x store.Extension) int {
+	return max(len(r.Item.Value), int(x.ValueLen))
+}
+
+// bodyChange is what a commit does with the body of a key.
+type bodyChange uint8
+
+const (
+	bodyUnchanged bodyChange = iota
+	bodyWritten
+	bodyDeleted
+)
+
+// putStored adds a stored record to a batch. If raw is empty, it deletes the record.
+func putStored(b *pebble.Batch, at store.Location, raw []byte, change bodyChange) error {
+	header, body := store.CutHeader(raw)
+	keyLen := recordKeyPrefixLen + len(at.Key)
+	op := deferPut(b, keyLen, header)
+	appendRecordKey(op.Key[:0], at.Bucket, at.Hash, at.Key)
+	err := op.Finish()
+	if change != bodyUnchanged {
+		op = deferPut(b, keyLen+bodySuffixLen, body)
+		appendBodyKey(op.Key[:0], at)
+		err = errors.Join(err, op.Finish())
+	}
+	return err
+}
+
+// deferPut starts to set a key to value, or to delete it if value is empty.
+func deferPut(b *pebble.Batch, keyLen int, value []byte) *pebble.DeferredBatchOp {
+	if len(value) == 0 {
+		return b.DeleteDeferred(keyLen)
+	}
+	op := b.SetDeferred(keyLen, len(value))
+	copy(op.Value, value)
+	return op
+}
