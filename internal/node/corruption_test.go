@@ -84,7 +84,7 @@ func TestCorruptRecordsAreRestored(t *testing.T) {
 		}
 		return n
 	}
-	other := dial(t, all[1]) // One of the two confirms its reads on the corrupt node
+	other := dial(t, victim) // The other nodes ask it only for versions, which need no value
 	for until := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
 		for i, want := range values {
 			key := "long" + strconv.Itoa(i)

@@ -271,7 +271,7 @@ func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
 		place := top.Locate(&ops[i])
-		w.locations[i] = store.Location{Bucket: place.Bucket, Hash: ops[i].Placement.Hash, Key: ops[i].Key}
+		w.locations[i] = store.Location{Bucket: place.Bucket, Hash: ops[i].Placement.Hash, Key: ops[i].Key, HeadOnly: !command.NeedsValue(&ops[i])}
 	}
 	if c.cfg.Prefetch != nil && len(ops) >= minPrefetch {
 		c.cfg.Prefetch(w.locations[:len(ops)])

@@ -212,7 +212,7 @@ func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Ep
 		l.Unlock()
 		return nil // The epoch changed, so the caller must repeat the round
 	}
-	_, err := r.engine.Head(corrupt.Bucket, hash, c.Key)
+	_, _, err := r.engine.Get(corrupt.Bucket, hash, c.Key, nil, store.NoAccess) // Head misses a corrupt value
 	if err == nil || !r.Corrupt.checkReplaceable(&c, err) {
 		if err == nil {
 			r.Corrupt.clearKey(corrupt.Bucket, c.Key)

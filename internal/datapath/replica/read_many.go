@@ -172,7 +172,7 @@ func (s *Server) prefetchReads(r wire.Reader, scratch *Call) {
 	next := make([]store.Location, 0, store.PrefetchSize)
 	for r.Len() > 0 && len(next) < cap(next) {
 		_, _ = readRequest(r.Next(int(r.U16())), scratch) // countValidReads has checked it
-		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key})
+		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key, HeadOnly: scratch.NoValue})
 	}
 	s.Replica.device.Prefetch(next)
 }

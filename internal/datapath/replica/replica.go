@@ -246,6 +246,8 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 	rec, valueLen, restore := w.Record, len(w.Record.Item.Value), w.ReplaceCorrupt // The engine will own w
 	if w.KeepValue {
 		valueLen = f.ValueLen
+	} else if f.ValueLen > len(f.Record.Item.Value) && r.Corrupt.Count() > 0 { // Head misses a corrupt value
+		restore = restore || r.Corrupt.hasKey(c.Bucket, c.Key)
 	}
 	if invariants.Enabled {
 		checkWrite(c, l, f, &rec)
