@@ -4,7 +4,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"sync"
-	"time"
 
 	"unkai"
 	"unkai/internal/store"
@@ -15,6 +14,7 @@ import (
 type Disk struct {
 	buckets    map[unkai.Bucket]*bucket
 	terms      termSet
+	due        dueState
 	checkpoint []byte // Set only between a graceful shutdown and the next start
 	// FakeSync makes the engine acknowledge writes that are not durable. It tests the simulation
 	// itself.
@@ -33,6 +33,7 @@ type bucket struct {
 type storedRecord struct {
 	hash   uint64
 	record store.Record
+	due    int64 // Of the record's entry in the due index
 	// corrupt, if not nil, is the corrupted encoding of the record. Reads of it fail.
 	corrupt   []byte
 	valueOnly bool // Only the value is corrupt, so Head succeeds
@@ -80,7 +81,12 @@ type accessInfo struct {
 	accessed uint32
 }
 
-var _ store.Engine = (*Engine)(nil)
+var _ interface {
+	store.Engine
+	store.BulkPurger
+	store.PersistentDueIndex
+	store.RangeScanner
+} = (*Engine)(nil)
 
 // Open returns an engine on d. The seed determines fsync latency and what survives a crash.
 //
@@ -101,7 +107,7 @@ func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine 
 }
 
 func (d *Disk) clone() *Disk {
-	c := &Disk{FakeSync: d.FakeSync, SkipSome: d.SkipSome, terms: maps.Clone(d.terms)}
+	c := &Disk{FakeSync: d.FakeSync, SkipSome: d.SkipSome, due: d.due, terms: maps.Clone(d.terms)}
 	for b, k := range d.buckets {
 		c.bucket(b).minBallot, c.bucket(b).watermark = k.minBallot, k.watermark
 		maps.Copy(c.bucket(b).records, k.records)
@@ -162,46 +168,6 @@ func (e *Engine) Watermark(b unkai.Bucket) unkai.Watermark {
 // SetWatermark implements store.Engine.
 func (e *Engine) SetWatermark(b unkai.Bucket, w unkai.Watermark) error {
 	return e.commitBucketChange(func(*bucket) error { return nil }, b, func(d *Disk) { d.bucket(b).watermark = w })
-}
-
-// Purge implements store.Engine. It sleeps by key hash, so that concurrent purges run in a
-// deterministic order.
-func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, ballot unkai.Ballot) error {
-	keyCopy, floor := string(key), unkai.Ballot(0)
-	time.Sleep(1 + time.Duration(hash%(1<<14)))
-	return e.commitChange(func(k *bucket) error {
-		h, ok := k.records[keyCopy]
-		switch {
-		case h.corrupt != nil && ballot == 0:
-			return nil
-		case h.corrupt != nil:
-			return h.corruptionError(keyCopy)
-		case !ok || h.record.Ballot != ballot || len(h.record.CausalMeta) > 0:
-			return store.ErrConflict
-		}
-		floor = max(k.minBallot, h.record.Promise)
-		return nil
-	}, change{bucket: b, key: keyCopy, do: func(d *Disk) {
-		k := d.bucket(b)
-		delete(k.records, keyCopy)
-		k.minBallot = max(k.minBallot, floor)
-	}})
-}
-
-// PurgeEventual implements store.Engine. It orders concurrent calls as Purge does.
-func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, promised unkai.Ballot) error {
-	keyCopy := string(key)
-	time.Sleep(1 + time.Duration(hash%(1<<14)))
-	return e.commitChange(func(k *bucket) error {
-		h, ok := k.records[keyCopy]
-		switch {
-		case h.corrupt != nil:
-			return h.corruptionError(keyCopy)
-		case !ok || h.record.Ballot != ballot || h.record.Promise != promised || len(h.record.CausalMeta) == 0:
-			return store.ErrConflict
-		}
-		return nil
-	}, change{bucket: b, key: keyCopy, do: func(d *Disk) { delete(d.bucket(b).records, keyCopy) }})
 }
 
 // Stats implements store.Engine.

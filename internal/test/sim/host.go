@@ -16,7 +16,6 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/peer"
-	"unkai/internal/store"
 	"unkai/internal/store/datadir"
 )
 
@@ -85,6 +84,9 @@ func (sim *Simulation) startHost(h *host) {
 	if sim.cfg.Memory {
 		cfg.Store, disk = node.StoreMemory, sim.newDisk()
 	}
+	if seed%4 == 0 { // As after a rollback to a release without the index
+		disk.due = dueState{isLost: true}
+	}
 	engine := Open(disk, seed, func(order []byte, done func()) {
 		sim.bus.submitEvent(&event{name: "durable", from: unkai.NodeID(h.number), body: order, schedule: func(e *event) {
 			e.do = done
@@ -100,8 +102,8 @@ func (sim *Simulation) startHost(h *host) {
 	if sim.cfg.EventualW > 0 {
 		cfg.OpenHints = sim.newHintOpener(h, seed, stopped)
 	}
-	if sim.cfg.Memory { // Hide WriteNew, which internal/store/memory lacks
-		cfg.Engine = struct{ store.Engine }{engine}
+	if sim.cfg.Memory {
+		cfg.Engine = memoryEngine{engine}
 	}
 	cfg.Expect = sim.cfg.Expect
 	for i, o := range sim.hosts {

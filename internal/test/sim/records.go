@@ -2,6 +2,8 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -127,6 +129,10 @@ func (e *Engine) putRecord(b unkai.Bucket, hash uint64, key string, r store.Reco
 	e.access[bucketKey(b, key)] = m
 	e.stats.Writes++
 	prev, exists := e.applied.bucket(b).records[key]
+	h.due = store.DueTime(&r)
+	if prev.due >= store.MinExpiry && prev.due < h.due { // A longer TTL leaves the entry in place
+		h.due = prev.due
+	}
 	if exists && e.indexer != nil {
 		e.indexer.OnOutdated(hash, []byte(key))
 	}
@@ -163,9 +169,18 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// ScanDue implements store.Engine.
-func (e *Engine) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {
-	return store.SortByDue(e.Scan(b), from, to)
+// ScanRanges implements store.RangeScanner. Unlike a full scan, it misses the corrupt records outside
+// the ranges.
+func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	var matches snapshot
+	for entry, err := range e.Scan(b) {
+		contains := func(r store.HashRange) bool { return r.First <= entry.Hash && entry.Hash <= r.Last }
+		if errors.Is(err, store.ErrFailed) || slices.ContainsFunc(ranges, contains) {
+			matches = append(matches, scanResult{entry, err})
+		}
+	}
+	slices.SortStableFunc(matches, func(a, b scanResult) int { return cmp.Compare(a.Hash, b.Hash) })
+	return matches.All()
 }
 
 type snapshot []scanResult

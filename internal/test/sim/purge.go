@@ -1,0 +1,69 @@
+package sim
+
+import (
+	"cmp"
+	"time"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// Purge implements store.Engine.
+func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, ballot unkai.Ballot) error {
+	return e.PurgeEventual(b, hash, key, ballot, 0)
+}
+
+// PurgeEventual implements store.Engine.
+func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, promised unkai.Ballot) error {
+	requests := []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot, Digest: promised}}
+	e.PurgeAll(b, requests)
+	return requests[0].Err
+}
+
+// PurgeAll implements store.BulkPurger. It sleeps by key hash, so that concurrent calls run in a
+// deterministic order.
+func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+	if len(requests) == 0 {
+		return
+	}
+	time.Sleep(1 + time.Duration(requests[0].Hash%(1<<14)))
+	done := make(writeSignal, 1)
+	w := &store.Write{Callback: done}
+	waiter, applied := newWriteWaiter(w, nil, 0, 0), 0
+	err := e.runLocked(func() {
+		for i := range requests {
+			requests[i].Err = e.applyPurge(b, &requests[i], waiter)
+		}
+		applied = waiter.remaining
+	})
+	if applied > 0 {
+		<-done
+		err = w.Err
+	}
+	for i := range requests {
+		requests[i].Err = cmp.Or(requests[i].Err, err)
+	}
+}
+
+// applyPurge removes a record if it matches r. e.mu must be held.
+func (e *Engine) applyPurge(b unkai.Bucket, r *store.PurgeRequest, waiter *writeWaiter) error {
+	key, minBallot := string(r.Key), unkai.Ballot(0)
+	h, ok := e.applied.bucket(b).records[key]
+	isCausal := len(h.record.CausalMeta) > 0
+	switch {
+	case h.corrupt != nil && r.Ballot == 0:
+	case h.corrupt != nil:
+		return h.corruptionError(key)
+	case !ok || h.record.Ballot != r.Ballot || isCausal != (r.Digest != 0) || isCausal && h.record.Promise != r.Digest:
+		return store.ErrConflict
+	case !isCausal:
+		minBallot = max(e.applied.bucket(b).minBallot, h.record.Promise)
+	}
+	waiter.remaining++
+	e.applyChange(change{bucket: b, key: key, waiter: waiter, do: func(d *Disk) {
+		k := d.bucket(b)
+		delete(k.records, key)
+		k.minBallot = max(k.minBallot, minBallot)
+	}})
+	return nil
+}
