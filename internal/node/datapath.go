@@ -52,6 +52,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 	})
 	p.Eventual = n.newEventual(p, minCounter)
 	p.Limiter = n.newLimiter(p)
+	p.Replica.Observer = p.Limiter
 }
 
 // openRouter creates the dispatcher and the router. It needs the coordinators and the sweeper.

@@ -141,17 +141,20 @@ func TestMaxBytesRejectsGrowth(t *testing.T) {
 	})
 }
 
-func TestCacheEvictsSoonestToExpire(t *testing.T) {
+// Every node evicts, but only one of them serves the reads of the hot key.
+func TestCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	inBothModes(t, api.NamespaceRequest{MaxBytes: new(int64(100_000)), Evict: new(true)}, func(t *testing.T, all []*node.Node) {
 		setNamespace(t, all[0], api.NamespaceRequest{Action: "set", Prefix: "c:keep:", Evict: new(false)})
 		time.Sleep(5 * time.Second)
 		conn := dial(t, all[0])
 		conn.mustSetSized("c:keep:1", 500, 1000)
 		conn.mustSetSized("other", 500, 1000)
-		conn.mustSetSized("c:lasting", 0, 1000)
+		conn.mustSetSized("c:hot", 500, 1000)
 		const keys = 300
 		for i := range keys {
-			conn.mustSetSized(fmt.Sprint("c:", i), 1000+i, 1000)
+			conn.mustSetSized(fmt.Sprint("c:", i), 1000*(i%2), 1000)
+			conn.get("c:hot")
+			time.Sleep(5 * time.Millisecond)
 		}
 		time.Sleep(time.Second)
 		kept := 0
@@ -159,10 +162,10 @@ func TestCacheEvictsSoonestToExpire(t *testing.T) {
 			if conn.has(fmt.Sprint("c:", i)) {
 				kept++
 			} else if kept > 0 {
-				t.Errorf("c:%d was evicted before a key that expires sooner", i)
+				t.Errorf("c:%d was evicted before an older key", i)
 			}
 		}
-		if evicted := countEvictions(t, all...); kept < 85 || kept > 95 || evicted != keys-kept || !conn.has("c:lasting") {
+		if evicted := countEvictions(t, all...); kept < 85 || kept > 95 || evicted != keys-kept || !conn.has("c:hot") {
 			t.Errorf("%d keys remain after %d evictions", kept, evicted)
 		}
 		if list, err := all[1].Operator().Namespaces(t.Context()); err != nil || list.Namespaces[1].Evictions != int64(keys-kept) {
@@ -170,6 +173,7 @@ func TestCacheEvictsSoonestToExpire(t *testing.T) {
 		}
 		for i := range keys {
 			conn.mustSetSized(fmt.Sprint("c:lasting", i), 0, 1000)
+			time.Sleep(5 * time.Millisecond)
 		}
 		conn.mustSetSized("c:large", 0, 60_000)
 		if conn.has(fmt.Sprint("c:", keys-1)) || !conn.has("c:keep:1") || !conn.has("other") {

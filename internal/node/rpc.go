@@ -10,6 +10,7 @@ import (
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/disaster"
 	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/limits"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/throttle"
 )
@@ -25,6 +26,12 @@ func (n *instance) registerHandlers() {
 			return p.Throttle.Report(), nil
 		}
 		return &throttle.Report{}, nil
+	})
+	limits.AccessMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, tags []byte) ([]byte, error) {
+		if p := n.components.Load(); p != nil {
+			return p.Limiter.ReportAccesses(tags), nil
+		}
+		return nil, errNotOpen
 	})
 	repair.PairDigestMethod.Handle(n.inbound.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
 		if r := n.repairer(); r != nil {

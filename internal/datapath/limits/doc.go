@@ -1,5 +1,5 @@
 // Package limits enforces the limits of namespaces on one node, and evicts the keys of cache
-// namespaces. See docs/decisions/namespace-limits.md.
+// namespaces. See docs/decisions/namespace-limits.md and docs/decisions/eviction.md.
 //
 // Limiter.Wrap attaches the limits to the operations that this node coordinates, and core/command
 // applies them. Limiter.Run deletes keys through the router, so an eviction is an ordinary
@@ -16,7 +16,10 @@
 //
 // # Concurrency
 //
-// Run is the only goroutine. It owns the pickers and the store budget. Writers communicate with it
-// through the atomic fields of a target, and wait for it for at most maxWait. That limit includes the
-// delay from backpressure.
+// Run is the only long-lived goroutine. It owns the samplers and the store budget. Writers communicate
+// with it through the atomic fields of a target, and wait for it for at most maxWait. That limit
+// includes the delay from backpressure.
+//
+// The replica reports writes while it holds a key lock. They take keySet.mu and may take
+// Limiter.planMu. No other lock is taken while either is held.
 package limits

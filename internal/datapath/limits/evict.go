@@ -42,8 +42,9 @@ type target struct {
 	// retryAt is nil or the time before which another attempt to free space is futile.
 	retryAt atomic.Pointer[time.Time]
 
-	// Only Run uses these fields.
-	picker            picker
+	// Only Run uses these fields, except for sampler.known.
+	sampler           sampler
+	expiredPicker     expiredPicker
 	draining          bool // The namespace has exceeded namespaceHigh and not yet reached namespaceLow
 	failures, empties wait.Backoff
 }
@@ -122,6 +123,7 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 		return false
 	}
 	stats := l.cfg.Engine.Stats()
+	l.accesses.growIfCrowded(stats.Items)
 	l.backpressure.updateRate(&stats)
 	excess := l.budget.computeExcess(time.Now(), &stats, l.cacheBytes(p))
 	busy = excess > 0 && !t.isBackingOff()
@@ -159,7 +161,7 @@ func (l *Limiter) removeExpired(p *plan, wanted int64) (freed int64, mayHaveMore
 		return 0, false
 	}
 	if l.expiredBy == 0 {
-		l.expiredBy, t.picker = l.cfg.Earliest(), picker{}
+		l.expiredBy, t.expiredPicker = l.cfg.Earliest(), expiredPicker{}
 	}
 	prevRetryAt := t.retryAt.Load()
 	freed = l.freeSpace(p, t, wanted, search{expiredOnly: true, now: l.expiredBy, matches: func([]byte) bool { return true }})
@@ -187,7 +189,13 @@ func (l *Limiter) cacheBytes(p *plan) (total int64) {
 func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
 	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureBackoff, maxFailureBackoff, minEmptyBackoff, maxEmptyBackoff
 	s.engine, s.top, s.buckets = l.cfg.Engine, p.top, p.buckets
-	victims, exhausted, err := t.picker.pickVictims(&s, wanted)
+	s.fetchAccesses = l.fetchAccesses
+	s.maxKnownBytes = maxKeySetBytes / (len(p.caches) + 1)
+	pickVictims := t.sampler.pickVictims
+	if s.expiredOnly {
+		pickVictims = t.expiredPicker.pickVictims
+	}
+	victims, exhausted, err := pickVictims(&s, wanted)
 	switch {
 	case err != nil:
 		l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
@@ -211,7 +219,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 		}
 	}
 	runAll(l.cfg.Route, &b)
-	if s.expiredOnly && slices.ContainsFunc(victims, func(v candidate) bool { return s.isStored(&v) }) {
+	if s.expiredOnly && slices.ContainsFunc(victims, s.isStored) {
 		time.Sleep(tombstoneDelay)
 	}
 	for i, v := range victims {
@@ -220,7 +228,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 			l.evictions.Add(1)
 			l.cfg.OnEvict(v.key)
 			freed += v.size
-		case status == unkai.Miss && !s.isStored(&v): // Expired, or evicted by another replica
+		case status == unkai.Miss && !s.isStored(v): // Expired, or evicted by another replica
 			freed += v.size
 		}
 	}

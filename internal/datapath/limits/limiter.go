@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -26,6 +27,8 @@ type Config struct {
 	Route func(*unkai.Batch)
 	// Now and Earliest are the upper and the lower bound of the time, in Unix milliseconds.
 	Now, Earliest func() int64
+	// FetchAccesses calls AccessMethod on another node, with a short timeout.
+	FetchAccesses func(id unkai.NodeID, request []byte) ([]byte, error)
 	// OnEvict is called for each key that this node has evicted.
 	OnEvict func(key []byte)
 	Log     *slog.Logger
@@ -33,8 +36,9 @@ type Config struct {
 
 // Limiter enforces the namespace limits. It is safe for concurrent use.
 type Limiter struct {
-	cfg  Config
-	wake wait.Signal
+	cfg      Config
+	wake     wait.Signal
+	accesses *accessTable
 
 	planMu sync.Mutex // Serializes updates of plan
 	plan   atomic.Pointer[plan]
@@ -69,7 +73,7 @@ type plan struct {
 
 // New returns a Limiter. Nothing is evicted until Run is called.
 func New(cfg Config) *Limiter {
-	l := &Limiter{cfg: cfg, wake: wait.NewSignal()}
+	l := &Limiter{cfg: cfg, wake: wait.NewSignal(), accesses: newAccessTable()}
 	l.nextPass.Store(new(make(chan struct{})))
 	l.allowance.Store(unlimited)
 	return l
@@ -198,6 +202,10 @@ func newPlan(top *topology.Topology, self unkai.NodeID, prev *plan) *plan {
 				p.buckets = append(p.buckets, unkai.Bucket(b))
 			}
 		}
+	}
+	if len(p.buckets) > 0 { // Replicas that scanned in the same order would evict the same keys.
+		first := int(uint64(self) % uint64(len(p.buckets)))
+		p.buckets = slices.Concat(p.buckets[first:], p.buckets[:first])
 	}
 	return p
 }

@@ -21,6 +21,8 @@ type Local struct {
 	// Lineage, if set, returns what this node's coordinator remembers of its proposals for a key
 	// hash. It must be set before the first call.
 	Lineage func(hash uint64) register.Lineage
+	// Observer is optional. It must be set before the first call.
+	Observer Observer
 
 	// These parts follow the replica's writes.
 	Trees   *Trees
@@ -40,6 +42,14 @@ type Local struct {
 	counters           counters
 	hints              *Hints // Set if the records are hints
 	backgroundReads    backgroundReads
+}
+
+// Observer is notified of accesses to single keys. Its methods must not block or keep their arguments.
+type Observer interface {
+	// OnRead reports that a client's read has found an item. One replica reports each read.
+	OnRead(hash uint64, key []byte)
+	// OnWrite reports a new item or tombstone.
+	OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Record)
 }
 
 const numKeyLocks = 1024
@@ -112,6 +122,9 @@ func (r *Local) Read(c *Call) bool {
 	}
 	c.Buf = buf
 	c.HighestBallot = registerState(f, r.engine.MinBallot(c.Bucket)).Promised
+	if c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {
+		r.Observer.OnRead(c.Hash, c.Key)
+	}
 	if !f.Unsynced {
 		c.Status = OK
 		return true
@@ -262,6 +275,9 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 		r.markRestored(c)
 	default:
 		r.Corrupt.clearKey(c.Bucket, c.Key)
+		if r.Observer != nil && rec.Ballot != f.Record.Ballot {
+			r.Observer.OnWrite(c.Bucket, c.Hash, c.Key, rec)
+		}
 		r.Trees.syncUsage()
 		r.Trees.buckets[c.Bucket].applyWrite(c.Hash, c.Key, f, &rec, valueLen)
 	}

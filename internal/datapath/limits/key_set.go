@@ -1,0 +1,82 @@
+package limits
+
+import (
+	"bytes"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+)
+
+const (
+	// maxKeySetBytes limits the memory of all of a node's key sets.
+	maxKeySetBytes = 32 << 20
+	// keySetOverhead is the approximate memory of an entry, without its key.
+	keySetOverhead = 96
+)
+
+// keySet holds the keys of a target in memory, so that a sample needs no scan. It is only a hint. It
+// deactivates itself when the keys do not fit. The zero value is inactive and ignores changes.
+type keySet struct {
+	isActive atomic.Bool // Whether keys is not nil
+
+	mu        sync.Mutex
+	keys      map[uint64]keyVersion // By hash
+	freeBytes int
+}
+
+// activate starts an empty set.
+func (k *keySet) activate(maxBytes int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.keys, k.freeBytes = map[uint64]keyVersion{}, maxBytes
+	k.isActive.Store(true)
+}
+
+// putKey adds or updates a key. It copies v.key.
+func (k *keySet) putKey(hash uint64, v keyVersion) {
+	if !k.isActive.Load() {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if old, ok := k.keys[hash]; ok {
+		v.key = old.key
+	} else {
+		v.key = bytes.Clone(v.key)
+		k.freeBytes -= len(v.key) + keySetOverhead
+	}
+	if k.freeBytes < 0 {
+		k.keys = nil
+		k.isActive.Store(false)
+		return
+	}
+	k.keys[hash] = v
+}
+
+// removeKey removes a key, unless it has been written at a later ballot.
+func (k *keySet) removeKey(hash uint64, ballot unkai.Ballot) {
+	if !k.isActive.Load() {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if v, ok := k.keys[hash]; ok && v.ballot <= ballot {
+		delete(k.keys, hash)
+		k.freeBytes += len(v.key) + keySetOverhead
+	}
+}
+
+// sampleKeys returns up to n random keys.
+func (k *keySet) sampleKeys(n int) []candidate {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	sample := make([]candidate, 0, min(n, len(k.keys)))
+	for hash, v := range k.keys { // The iteration starts at a random key.
+		if len(sample) == n {
+			break
+		}
+		sample = append(sample, candidate{keyVersion: v, hash: hash})
+	}
+	return sample
+}

@@ -1,0 +1,192 @@
+package limits
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"unkai/internal/store"
+)
+
+// sampler chooses the keys to evict. It takes a sample of a target's keys, and picks the least useful
+// part of it.
+//
+// Samples come from a scan that cycles through the store. That scan also passes the keys of other
+// namespaces, which would make a small cache in a large store expensive. The sampler therefore
+// remembers the keys if they fit in memory. After one cycle it samples those, and scans only slowly
+// for keys that repair or a migration has installed in bulk.
+type sampler struct {
+	known keySet // The only field that other goroutines use
+
+	knownSince  time.Time // When known was last activated
+	scope       samplerScope
+	bucketsLeft int // Until the scan has completed a cycle
+
+	nextBucket int // Index in search.buckets
+	nextHash   uint64
+	scanned    []candidate // Found since the last sample
+	scanCost   int         // Of those keys, in records
+	hasFound   bool        // The current cycle has found a key
+
+	victims  []candidate // The rest of the last sample's victims, least useful first
+	rankedAt time.Time
+}
+
+// samplerScope changes when a target has probably gained keys without a write.
+type samplerScope struct{ buckets, namespaces, maxKnownBytes int }
+
+const (
+	minSample, maxSample = 64, 4096
+	// One of samplesPerVictim keys of a sample is evicted. If the scan has read over sparseCost
+	// records per key, it is one of sparseSamplesPerVictim.
+	samplesPerVictim, sparseSamplesPerVictim = 8, 3
+	sparseCost                               = 16
+	// seekCost is the cost of starting to scan a bucket, in records.
+	seekCost = 8
+	// maxRankingAge limits how long a ranking is used, because it ignores later reads.
+	maxRankingAge = time.Second
+	// knownRetryInterval is the time between attempts to fit a target's keys in memory.
+	knownRetryInterval = 10 * time.Minute
+)
+
+// pickVictims returns keys that together have about wanted bytes. It may return none although more
+// exist. exhausted means that none exist.
+func (p *sampler) pickVictims(s *search, wanted int64) (victims []candidate, exhausted bool, err error) {
+	if len(p.victims) == 0 || time.Since(p.rankedAt) > maxRankingAge {
+		p.victims = nil
+		exhausted, err = p.rankNextSample(s)
+	}
+	for len(p.victims) > 0 && wanted > 0 && len(victims) < maxDeletesPerPass {
+		c := p.victims[0]
+		p.victims = p.victims[1:]
+		switch ranked := c.ballot; {
+		case !s.matches(c.key) || !s.reload(&c):
+			p.known.removeKey(c.hash, ranked)
+		case c.ballot != ranked:
+			p.known.putKey(c.hash, c.keyVersion)
+		default:
+			victims = append(victims, c)
+			wanted -= c.size
+		}
+	}
+	return victims, exhausted, err
+}
+
+// rankNextSample advances the scan, and fills p.victims if it has a sample.
+func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
+	if len(s.buckets) == 0 {
+		return true, nil
+	}
+	scope := samplerScope{len(s.buckets), len(s.top.Namespaces), s.maxKnownBytes}
+	if scope != p.scope || !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval {
+		p.known.activate(s.maxKnownBytes)
+		p.scope, p.knownSince = scope, time.Now()
+		p.startCycle(s)
+	}
+	if p.bucketsLeft <= 0 {
+		if sample := p.known.sampleKeys(maxSample); len(sample) > 0 {
+			p.chooseVictims(s, sample, samplesPerVictim)
+			err = p.scanKeys(s, len(sample)/2)
+			p.scanned, p.scanCost = nil, 0
+			return false, err
+		}
+		p.startCycle(s)
+	}
+	if err := p.scanKeys(s, maxStepRecords); err != nil {
+		return false, err
+	}
+	if len(p.scanned) < minSample && p.bucketsLeft > 0 {
+		return false, nil
+	}
+	perVictim := samplesPerVictim
+	if p.scanCost > sparseCost*len(p.scanned) {
+		perVictim = sparseSamplesPerVictim
+	}
+	p.chooseVictims(s, p.scanned, perVictim)
+	p.scanned, p.scanCost = nil, 0
+	return !p.hasFound, nil
+}
+
+func (p *sampler) startCycle(s *search) {
+	p.bucketsLeft = len(s.buckets)
+	p.nextHash = 0
+	p.hasFound = false
+	p.scanned, p.scanCost = nil, 0
+}
+
+// scanKeys continues the scan for about budget records, or until it has a full sample or completes
+// a cycle.
+func (p *sampler) scanKeys(s *search, budget int) error {
+	limit := p.scanCost + seekCost + max(budget, 1)
+	for p.scanCost < limit && len(p.scanned) < maxSample {
+		if isComplete, err := p.scanBucket(s, limit); err != nil || !isComplete {
+			return err
+		}
+		p.nextBucket++
+		p.nextHash = 0
+		if p.bucketsLeft--; p.bucketsLeft == 0 {
+			break
+		}
+	}
+	return nil
+}
+
+func (p *sampler) scanBucket(s *search, costLimit int) (isComplete bool, err error) {
+	b := s.buckets[p.nextBucket%len(s.buckets)]
+	p.scanCost += seekCost
+	for e, err := range store.ScanHeads(s.engine, b, []store.HashRange{{First: p.nextHash, Last: math.MaxUint64}}) {
+		switch {
+		case errors.Is(err, store.ErrCorrupt):
+			continue
+		case err != nil:
+			return false, err
+		case e.Hash > p.nextHash && (p.scanCost >= costLimit || len(p.scanned) >= maxSample):
+			p.nextHash = e.Hash
+			return false, nil
+		}
+		p.scanCost++
+		if s.isVisible(e.Key, &e.Record) && s.matches(e.Key) {
+			v := newKeyVersion(b, bytes.Clone(e.Key), &e.Record)
+			p.known.putKey(e.Hash, v)
+			p.scanned = append(p.scanned, candidate{keyVersion: v, hash: e.Hash})
+			p.hasFound = true
+		}
+	}
+	return true, nil
+}
+
+// chooseVictims sets p.victims to the least useful keys of a sample.
+func (p *sampler) chooseVictims(s *search, sample []candidate, perVictim int) {
+	s.fetchAccesses(sample)
+	scoreSample(s, sample)
+	slices.SortFunc(sample, func(a, b candidate) int {
+		if a.score != b.score {
+			return cmp.Compare(b.score, a.score)
+		}
+		return cmp.Compare(a.ballot, b.ballot) // Ballots roughly follow the time of the write.
+	})
+	p.victims = slices.Clone(sample[:(len(sample)+perVictim-1)/perVictim])
+	p.rankedAt = time.Now()
+}
+
+// scoreSample scores each key by the time since its last use. Reads discount that time for at most
+// half of the keys, so that formerly popular keys cannot crowd out new ones.
+func scoreSample(s *search, sample []candidate) {
+	var read []*candidate
+	for i := range sample {
+		c := &sample[i]
+		c.score = c.access.age()
+		if s.hasExpired(c.expiry) || s.top.IsFlushed(c.key, c.epoch) {
+			c.score = math.Inf(1)
+		} else if c.access.reads > 0 {
+			read = append(read, c)
+		}
+	}
+	slices.SortFunc(read, func(a, b *candidate) int { return cmp.Compare(a.access.discountedAge(), b.access.discountedAge()) })
+	for _, c := range read[:min(len(read), len(sample)/2)] {
+		c.score = c.access.discountedAge()
+	}
+}

@@ -1,0 +1,117 @@
+package limits
+
+import (
+	"bytes"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// maxStepRecords limits the records or index entries that one pass reads for a target.
+const maxStepRecords = 1 << 14
+
+// search describes the keys that may be removed.
+type search struct {
+	matches     func(key []byte) bool
+	expiredOnly bool
+
+	engine  store.Engine
+	top     *topology.Topology
+	buckets []unkai.Bucket
+	now     int64 // Unix milliseconds
+	// fetchAccesses sets the access field of candidates.
+	fetchAccesses func([]candidate)
+	// maxKnownBytes limits the memory of a keySet.
+	maxKnownBytes int
+}
+
+func (s *search) hasExpired(expiry int64) bool { return expiry != 0 && expiry <= s.now }
+
+// keyVersion identifies the item that a key had when it was last seen.
+type keyVersion struct {
+	key    []byte
+	ballot unkai.Ballot
+	expiry int64
+	epoch  unkai.Epoch
+	bucket unkai.Bucket
+}
+
+func newKeyVersion(b unkai.Bucket, key []byte, rec *store.Record) keyVersion {
+	return keyVersion{key: key, ballot: rec.Ballot, expiry: rec.Item.Expiry, epoch: rec.Epoch, bucket: b}
+}
+
+// candidate is a key that may be removed.
+type candidate struct {
+	keyVersion
+	hash   uint64
+	access access
+	score  float64 // The highest is evicted first
+	// reload sets these fields.
+	cas  uint64
+	size int64
+}
+
+// reload updates a candidate from the store, and reports whether its key has a visible item. A
+// corrupt record is left to repair.
+func (s *search) reload(c *candidate) bool {
+	found, err := s.engine.Head(c.bucket, c.hash, c.key)
+	rec := &found.Record
+	if err != nil || !s.isVisible(c.key, rec) {
+		return false
+	}
+	c.keyVersion = newKeyVersion(c.bucket, c.key, rec)
+	c.cas, c.size = rec.Item.CAS, int64(len(c.key)+found.ValueLen)
+	if found.CausalMetaLen == 0 {
+		c.cas = s.top.VisibleCAS(rec.Epoch, c.cas)
+	}
+	return true
+}
+
+// isStored reports whether the candidate's key still has an item with the same expiration time.
+func (s *search) isStored(c candidate) bool {
+	expiry := c.expiry
+	return s.reload(&c) && c.expiry == expiry
+}
+
+func (s *search) isVisible(key []byte, rec *store.Record) bool {
+	return rec.Ballot != 0 && !rec.Tombstone && !s.top.IsFlushed(key, rec.Epoch)
+}
+
+// expiredPicker finds expired keys in the due index, one bucket after another.
+type expiredPicker struct {
+	nextBucket   int // Index in search.buckets
+	emptyBuckets int // Buckets read since the last pick
+}
+
+// pickVictims returns keys that together have about wanted bytes. It may return none although more
+// exist. exhausted means that none exist.
+func (p *expiredPicker) pickVictims(s *search, wanted int64) (victims []candidate, exhausted bool, err error) {
+	read := 0
+	for i := 0; i < len(s.buckets) && read < maxStepRecords; i++ {
+		p.nextBucket = (p.nextBucket + 1) % len(s.buckets)
+		p.emptyBuckets++
+		b := s.buckets[p.nextBucket]
+		for e, err := range s.engine.ScanDue(b, store.MinExpiry, s.now) {
+			if err != nil {
+				return nil, false, err
+			}
+			read++
+			// An entry is earlier than its record if the TTL has been extended.
+			c := candidate{keyVersion: keyVersion{key: e.Key, bucket: b}, hash: e.Hash}
+			if !s.matches(e.Key) || !s.reload(&c) || !s.hasExpired(c.expiry) {
+				continue
+			}
+			c.key = bytes.Clone(e.Key)
+			victims = append(victims, c)
+			p.emptyBuckets = 0
+			if wanted -= c.size; wanted <= 0 || len(victims) == maxDeletesPerPass {
+				return victims, false, nil
+			}
+		}
+	}
+	if exhausted = p.emptyBuckets >= len(s.buckets); exhausted {
+		p.emptyBuckets = 0
+	}
+	return victims, exhausted, nil
+}
