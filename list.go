@@ -25,6 +25,8 @@ type List struct {
 	// Values requests each key's value. Siblings also requests the conflicting versions of
 	// always-writable keys.
 	Values, Siblings bool
+	// KeysOnly lets Listed.Size be 0, so that replicas need not read values. Values overrides it.
+	KeysOnly bool
 	// Kept requests raw values, including their index terms. See Op.Kept.
 	Kept bool
 	// Limit is the maximum number of keys in a page, and Bytes is the maximum total size of its

@@ -7,6 +7,10 @@ type KeyPage struct {
 	Cursor string `json:"after,omitempty"`
 }
 
+// PreferKeysOnly is the value of the Prefer header (RFC 7240) with which a listing may report every
+// size as 0. It is a header because earlier releases take an unknown parameter for a field condition.
+const PreferKeysOnly = "return=minimal"
+
 // Key is a listed key with its metadata.
 type Key struct {
 	Key string `json:"key,omitempty"`

@@ -117,6 +117,7 @@ func listKeys(ctx context.Context, app *app, opts *clientOptions, query url.Valu
 		fetchPage := func(client adminclient.Client) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, adminclient.ListTimeout)
 			defer cancel()
+			client.KeysOnly = !opts.json
 			p, _, err = client.ListKeys(ctx, query.Encode()+where)
 			return err
 		}

@@ -40,6 +40,8 @@ type Client struct {
 	TLS     certs.Files // zero: use TLS only for an https:// address
 	// Cluster, if set, keeps this client and its copies with the first cluster that responds.
 	Cluster *netclient.ClusterPin
+	// KeysOnly makes listings faster by omitting the sizes of values.
+	KeysOnly bool
 
 	isDiscovered bool // At has replaced the address
 }
@@ -137,6 +139,9 @@ func (c Client) send(ctx context.Context, method, path string, body []byte) (*ht
 	header := http.Header{}
 	if body != nil {
 		header.Set("Content-Type", "application/json")
+	}
+	if c.KeysOnly {
+		header.Set("Prefer", api.PreferKeysOnly)
 	}
 	return c.sendWithHeader(ctx, method, path, body, header)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
 	"unkai"
@@ -72,7 +73,8 @@ type ignoreDone struct{}
 
 func (ignoreDone) OnCallDone(*Call) {}
 
-// ScanForSweep yields all records of a bucket.
+// ScanForSweep yields all records of a bucket. It may omit the values of strong keys.
 func (r *Local) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
-	return r.scanned.countRecords(scanForSweep, r.engine.Scan(b))
+	isCausal := func(e *store.HeadEntry) bool { return e.CausalMetaLen > 0 }
+	return r.scanned.countRecords(scanForSweep, scanSelected(r.engine, b, []store.HashRange{{Last: math.MaxUint64}}, isCausal))
 }

@@ -158,7 +158,7 @@ func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte
 	if err := d.checkAllReachable(); needsAllNodes && err != nil {
 		return fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
-	q := unkai.List{Limit: pageKeys}
+	q := unkai.List{Limit: pageKeys, KeysOnly: true}
 	if len(prefix) > 0 {
 		q.Prefixes = [][]byte{prefix}
 	}

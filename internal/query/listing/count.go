@@ -21,7 +21,7 @@ const (
 // all hashes.
 func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
 	deadline, start := time.Now().Add(countTimeout), rand.Uint64()|2
-	q := unkai.List{First: start, Prefixes: prefixes}
+	q := unkai.List{First: start, Prefixes: prefixes, KeysOnly: true}
 	n, wrapped := int64(0), false // wrapped is set once the scan has passed the last hash
 	for {
 		p, err := l.ListPage(ctx, &q)

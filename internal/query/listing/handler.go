@@ -89,7 +89,12 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 		ranges = []store.HashRange{q.hashes}
 	}
 	s := listScan{listRequest: q, flags: flags}
-	err = l.runScan(&s, func() error { return l.Replica.ScanRanges(b, ranges, s.addRecord) })
+	err = l.runScan(&s, func() error {
+		if len(q.prefixes) == 0 && flags&omitSizes == 0 {
+			return l.Replica.ScanRanges(b, ranges, s.addRecord)
+		}
+		return l.Replica.ScanSelected(b, ranges, s.needsValue, s.addRecord)
+	})
 	if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
@@ -148,6 +153,12 @@ type listScan struct {
 	read    int // Bytes read from the store
 	covered uint64
 	last    uint64 // Hash of the previous record
+}
+
+// needsValue reports whether addRecord needs the whole record. A value's size excludes its index
+// terms, so it cannot be taken from the header.
+func (s *listScan) needsValue(e *store.HeadEntry) bool {
+	return (s.flags&omitSizes == 0 || e.CausalMetaLen > 0) && hasAnyPrefix(e.Key, s.prefixes)
 }
 
 // addRecord adds a record to the response. If the response is full, it stops the scan at the next

@@ -24,6 +24,7 @@ import (
 const (
 	wantValues  = 1 << iota // Include the values in the response
 	countValues             // Count the values against the byte limit, even if they are omitted
+	omitSizes               // The lengths of the values may be 0. Earlier releases ignore this flag.
 )
 
 const (

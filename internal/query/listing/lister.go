@@ -91,6 +91,11 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	} else {
 		page, err = p.buildPage(ctx)
 	}
+	if q.KeysOnly && !q.Values {
+		for i := range page.Keys {
+			page.Keys[i].Size = 0 // Some replicas report it anyway.
+		}
+	}
 	if q.Values && !q.Kept {
 		for i := range page.Keys {
 			StripTerms(&page.Keys[i])

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -93,6 +94,54 @@ func (l *maxScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) ite
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.records = max(l.records, n)
+	}
+}
+
+// valueCountingEngine counts the values that it returns.
+type valueCountingEngine struct {
+	store.Engine
+	values atomic.Int64
+}
+
+func (e *valueCountingEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, a store.AccessTime) (store.ReadResult, []byte, error) {
+	e.values.Add(1)
+	return e.Engine.Get(b, hash, key, dst, a)
+}
+
+func (e *valueCountingEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.ScanHeads(e.Engine, b, ranges)
+}
+
+func (e *valueCountingEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	return func(yield func(store.Entry, error) bool) {
+		for x, err := range store.ScanRanges(e.Engine, b, ranges) {
+			if e.values.Add(1); !yield(x, err) {
+				return
+			}
+		}
+	}
+}
+
+func TestListingReadsOnlyTheValuesItNeeds(t *testing.T) {
+	engine := new(valueCountingEngine)
+	c := nodetest.New(t, 1, 16, func(e store.Engine) store.Engine {
+		engine.Engine = e
+		return engine
+	})
+	for i := range 600 {
+		c.Accept(t, c.Nodes[0], fmt.Sprint("user:", i, ":"), "value", 1<<20)
+	}
+	for _, tc := range []struct {
+		prefix             string
+		keysOnly           bool
+		keys, values, size int
+	}{{"user:7:", false, 1, 1, 5}, {"user:", true, 600, 0, 0}, {"user:", false, 600, 600, 5}} {
+		engine.values.Store(0)
+		p, err := c.Nodes[0].Lister.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(tc.prefix)}, KeysOnly: tc.keysOnly})
+		hasWrongSize := slices.ContainsFunc(p.Keys, func(k unkai.Listed) bool { return k.Size != tc.size })
+		if n := int(engine.values.Load()); err != nil || len(p.Keys) != tc.keys || n != tc.values || hasWrongSize {
+			t.Errorf("%+v: listed %d keys, read %d values, wrong size: %t, %v", tc, len(p.Keys), n, hasWrongSize, err)
+		}
 	}
 }
 

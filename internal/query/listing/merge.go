@@ -35,6 +35,8 @@ func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketList
 			if values {
 				flags |= wantValues
 			}
+		} else if query.KeysOnly {
+			flags = omitSizes
 		}
 		return q.appendTo(nil, flags)
 	})

@@ -53,6 +53,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 		}
 		response = api.KeyCount{Count: n.Keys, Margin: n.Within}
 	} else {
+		q.KeysOnly = r.Header.Get("Prefer") == api.PreferKeysOnly
 		p, err := lister.ListPage(r.Context(), &q)
 		if err != nil {
 			return err

@@ -1,0 +1,57 @@
+package replica
+
+import (
+	"iter"
+	"slices"
+
+	"unkai"
+	"unkai/internal/store"
+)
+
+// A lookup costs about as much as scanning recordsPerLookup records. A scan makes freeLookups lookups
+// before it compares the two.
+const recordsPerLookup, freeLookups = 8, 8
+
+// scanSelected is store.ScanHeads, but includes the value and the causal metadata of the records for
+// which needsValue returns true. It looks those up one by one. If there are many, it switches to a
+// scan with values, and then yields all records whole.
+func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool) iter.Seq2[store.Entry, error] {
+	return func(yield func(store.Entry, error) bool) {
+		var rest []store.HashRange
+		var e store.HeadEntry
+		var buf []byte
+		credit := freeLookups * recordsPerLookup
+		for head, err := range store.ScanHeads(engine, b, ranges) {
+			if err == nil && credit < 0 && head.Hash > e.Hash {
+				rest = rangesFrom(ranges, head.Hash)
+				break
+			}
+			e = head
+			credit++
+			if err == nil && e.ValueLen+e.CausalMetaLen > 0 && needsValue(&e) {
+				credit -= recordsPerLookup
+				var found store.ReadResult
+				found, buf, err = engine.Get(b, e.Hash, e.Key, buf[:0], store.NoAccess)
+				if err == nil && found.Record.Kind() == store.KindNone { // Purged since the scan started
+					continue
+				}
+				e.Record = found.Record
+			}
+			if !yield(e.Entry, err) {
+				return
+			}
+		}
+		if len(rest) > 0 {
+			store.ScanRanges(engine, b, rest)(yield)
+		}
+	}
+}
+
+// rangesFrom returns the parts of the ranges from a hash on.
+func rangesFrom(ranges []store.HashRange, first uint64) []store.HashRange {
+	rest := slices.DeleteFunc(slices.Clone(ranges), func(r store.HashRange) bool { return r.Last < first })
+	if len(rest) > 0 {
+		rest[0].First = max(rest[0].First, first)
+	}
+	return rest
+}
