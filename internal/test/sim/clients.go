@@ -128,6 +128,9 @@ func (sim *Simulation) runClients(d time.Duration) {
 			clients.Go(func() { sim.runCartClient(ctx, i) })
 		}
 	}
+	if sim.cfg.Clear {
+		sim.startClearClients(ctx, &clients)
+	}
 	if sim.cfg.ChangeRouting {
 		sim.startRoutingClients(ctx, &clients)
 	}

@@ -27,14 +27,19 @@ func (sim *Simulation) now() time.Time {
 }
 
 func (sim *Simulation) createCartNamespace() {
+	sim.createNamespace(api.NamespaceRequest{Prefix: cartPrefix, R: 1, W: sim.cfg.EventualW})
+	sim.carts.startedAt = time.Now()
+}
+
+func (sim *Simulation) createNamespace(req api.NamespaceRequest) {
+	req.Action = "set"
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
 	n, _ := sim.hosts[0].runningNode()
-	if _, err := n.Operator().SetNamespace(ctx, api.NamespaceRequest{Action: "set", Prefix: cartPrefix, R: 1, W: sim.cfg.EventualW}); err != nil {
+	if _, err := n.Operator().SetNamespace(ctx, req); err != nil {
 		sim.fail(fmt.Errorf("set a namespace: %w", err))
 	}
 	sim.awaitSettled("after creating a namespace")
-	sim.carts.startedAt = time.Now()
 }
 
 // newHintOpener returns a function that opens h's hint store for one boot. The function fails once

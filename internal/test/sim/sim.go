@@ -42,6 +42,8 @@ type Config struct {
 	Resize bool
 	// Flush adds flush_all to the faults.
 	Flush bool
+	// Clear adds clients that write, flush and delete prefixes. It requires EventualW and Find.
+	Clear bool
 	// List adds a client that lists all keys.
 	List bool
 	// Find makes that client run index queries too. It requires List.
@@ -120,6 +122,7 @@ type Simulation struct {
 	watcher        *stepWatcher
 	flushes        flushTracker
 	carts          cartHistory
+	clears         clearHistory
 	replicaLost    bool // A replica was lost and is not yet known to be restored
 	endedJobs      map[int]topology.Job
 	faultsEnd      time.Time // End of faults and operator actions
@@ -240,6 +243,9 @@ func (sim *Simulation) runPhases() {
 		sim.stopAll()
 		return
 	}
+	if sim.cfg.Clear {
+		sim.createClearNamespaces()
+	}
 	if sim.cfg.Find {
 		sim.createIndex()
 	}
@@ -275,6 +281,9 @@ func (sim *Simulation) runPhases() {
 	sim.verifyWithRepair()
 	sim.readAllKeys()
 	sim.checkCarts()
+	if sim.cfg.Clear {
+		sim.checkClears()
+	}
 	sim.runOnBus(0, "tally", sim.collectEndedJobs)
 	sim.countEndedJobs()
 	sim.checkNoSecondCluster()

@@ -1,0 +1,42 @@
+package sim_test
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+)
+
+var clearRuns = flag.Int("clear-runs", 1, "number of runs of TestClearPrefix")
+
+// Flushed and deleted prefixes stay cleared through random faults and jobs, and other keys remain.
+func TestClearPrefix(t *testing.T) {
+	cleared := map[string]int{}
+	for range *clearRuns {
+		s := *seed
+		if s == 0 {
+			s = nextSeed()
+		}
+		t.Run(fmt.Sprint(s), func(t *testing.T) {
+			cfg := randomConfig(s)
+			cfg.Clear, cfg.List, cfg.Find, cfg.Flush = true, true, true, false
+			cfg.Nodes = max(cfg.Nodes, 3)
+			cfg.EventualW = 1 + int(s%2)
+			cfg.Length = 40 * time.Second
+			cfg.ClientPause = 200 * time.Millisecond
+			r := run(t, cfg)
+			t.Logf("faults %v, actions %v", r.Faults, r.Actions)
+			for action, n := range r.Actions {
+				cleared[action] += n
+			}
+			if checkResult(t, r, s); t.Failed() {
+				logReproCommand(t, "-run TestClearPrefix -seed %d", s)
+			}
+		})
+	}
+	for _, action := range []string{"flush page:", "flush feed:", "delete page:", "delete feed:"} {
+		if cleared[action] < *clearRuns/4 {
+			t.Errorf("%q succeeded only %d times in %d runs", action, cleared[action], *clearRuns)
+		}
+	}
+}
