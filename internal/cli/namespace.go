@@ -76,7 +76,7 @@ func newSetNamespaceCommand(app *app) *cobra.Command {
 			"node. The exit code is 3 if the namespace has keys or cannot be changed now.\n" +
 			"All other settings can change while the namespace has keys.\n\n" +
 			"--evict makes the namespace a cache. When the namespace or a node's store is\n" +
-			"full, its keys are deleted, soonest to expire first. Without --evict, writes\n" +
+			"full, its keys are deleted, least used first. Without --evict, writes\n" +
 			"that would exceed --max-bytes are rejected. The home zone of the empty prefix\n" +
 			"applies to all namespaces that have none.",
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cart: --r 1 --w 2 --yes\n" +
