@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 var clearRuns = flag.Int("clear-runs", 1, "number of runs of TestClearPrefix")
 
 // Flushed and deleted prefixes stay cleared through random faults and jobs, and other keys remain.
 func TestClearPrefix(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	cleared := map[string]int{}
 	for range *clearRuns {
 		s := *seed

@@ -1,0 +1,240 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"unkai/internal/test/testenv"
+)
+
+func newCacheCluster(t *testing.T, nodes int) *cluster {
+	c := &cluster{t: t, flags: []string{"--buckets", "16", "--flush-prefix", "cache:", "--disable-flush-all"}}
+	c.growTo(nodes)
+	c.mustRunCLI(c.members[0], "namespace", "set", "cache:", "--max-bytes", "10GB", "--evict")
+	return c
+}
+
+func (c *cluster) storeKeys(m *member, keys string) {
+	c.t.Helper()
+	conn := connect(c.t, m.process)
+	for key := range strings.FieldsSeq(keys) {
+		conn.expectWithRetry(c.t, "set "+key+" 0 0 1\r\n1\r\n", "STORED")
+	}
+}
+
+func (c *cluster) expectListing(m *member, want string) {
+	c.t.Helper()
+	if got := strings.Join(slices.Sorted(strings.FieldsSeq(c.mustRunCLI(m, "keys"))), " "); got != want {
+		c.t.Fatalf("the keys are %q, want %q", got, want)
+	}
+}
+
+// The recipes in docs/CACHES.md clear the cache and log no user out.
+func TestFrameworksClearOnlyTheirCache(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	c := newCacheCluster(t, 3)
+	for _, f := range []struct{ script, program, flag, probe, packages string }{
+		{"django_cache.py", "/usr/bin/python3", "-c", "import django, pymemcache", "python3-django python3-pymemcache"},
+		{"rails_cache.rb", "ruby", "-e", "gem 'railties'; gem 'dalli'", "ruby-railties ruby-dalli"},
+	} {
+		t.Run(f.script, func(t *testing.T) {
+			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
+				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: "+f.packages+")")
+			}
+			t.Log(runProgram(t, 0, f.program, "testdata/clients/"+f.script, "../docs/CACHES.md", c.members[1].addr))
+		})
+	}
+}
+
+func TestFlushPrefix(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	c := newCacheCluster(t, 1)
+	node, backup := c.members[0], filepath.Join(t.TempDir(), "backup")
+	c.storeKeys(node, "cache:1 old:1 session:1 shop:cache:1 shop:cart:1")
+	c.mustRunCLI(node, "backup", backup)
+
+	connect(t, c.startGateway(node.peer).process).expectWithRetry(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
+	shop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "cache:")
+	connect(t, shop.process).expectWithRetry(t, "flush_all\r\n", "OK")
+	c.expectListing(node, "cache:1 old:1 session:1 shop:cart:1")
+	wholeShop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "shop:")
+	connect(t, wholeShop.process).expectWithRetry(t, "flush_all 1\r\n", "OK")
+	c.awaitCLIOutput(node, "0", "keys", "shop:", "--count")
+
+	c.mustRunCLI(node, "delete", "--prefix", "old:", "--yes")
+	connect(t, node.process).expectReply(t, "flush_all\r\n", "OK")
+	c.storeKeys(node, "cache:2")
+	c.mustRunCLI(node, "backup", backup)
+	c.mustRunCLI(node, "namespace", "remove", "cache:")
+	c.expectListing(node, "cache:2 session:1")
+	restored := &member{process: newServerConfig(t, "memory", "--buckets", "16").start(t)}
+	c.mustRunCLI(restored, "restore", backup, "--endpoint", restored.addr)
+	c.expectListing(restored, "cache:2 session:1")
+
+	connect(t, node.process).expectReply(t, "flush_all\r\n", "OK")
+	node.kill(t)
+	if out := runProgram(t, 0, binaryPath(t), "export", "--data", node.dir); strings.Count(out, `"key"`) != 1 {
+		t.Errorf("the offline export is %s", out)
+	}
+	c.startNode(0, "")
+	c.expectListing(node, "session:1")
+}
+
+// The only survivor of a disaster was down during a delete and a flush.
+func TestClearedKeysDoNotReturn(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	c := disasterCluster{newCacheCluster(t, 3), t}
+	first, last := c.members[0], c.members[2]
+	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
+	last.kill(t)
+	c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes")
+	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
+	connect(t, first.process).expectWithRetry(t, "flush_all\r\n", "OK")
+	c.startNode(2, "")
+	connect(t, last.process).expectWithRetry(t, "get cart:1 cart:2 cache:1 user:1\r\n", "END")
+	c.awaitExitCode(0, first, "repair")
+	c.runRecover(last, c.loseNodes(0, 1))
+	c.expectListing(last, "session:1")
+}
+
+func TestClearingNeedsOnlyWritePermission(t *testing.T) {
+	t.Parallel()
+	c := newCacheCluster(t, 1)
+	node, dir := c.members[0], t.TempDir()
+	for name, text := range map[string]string{"password": "word\n", "login": "app:word\n"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for user, prefix := range map[string]string{"app": "cache:", "part": "cache:a"} {
+		c.mustRunCLI(node, "user", "add", user, "--can", "write", "--prefix", prefix, "--password-file", filepath.Join(dir, "password"))
+	}
+	c.storeKeys(node, "cache:a1 cache:a2 cache:b1 cart")
+	deleteAsApp := func(exitCode int, args ...string) string {
+		t.Helper()
+		return runProgram(t, exitCode, binaryPath(t), append([]string{"delete", "--http", node.httpAddr, "--login", filepath.Join(dir, "login")}, args...)...)
+	}
+	deleteAsApp(2, "--prefix", "", "--yes")
+	deleteAsApp(2, "--prefix", "cache:") // There is no terminal for the confirmation.
+	deleteAsApp(1, "--prefix", "ca", "--yes", "--json")
+	if out := deleteAsApp(0, "--prefix", "cache:a", "--yes"); !strings.Contains(out, "deleted 2 keys") {
+		t.Errorf("got %s", out)
+	}
+	node.awaitLog(t, `"action":"delete prefix","target":"cache:a"`)
+	c.expectListing(node, "cache:b1 cart")
+
+	c.mustRunCLI(node, "user", "add", "ops", "--can", "operate")
+	c.mustRunCLI(node, "user", "require", "--yes")
+	for request, want := range map[string]string{
+		"set any 0 0 9\r\npart word\r\nflush_all\r\n":                   "user part may not write all keys that start with cache:\r\n",
+		"set any 0 0 8\r\napp word\r\nflush_all\r\ndelete cache:b1\r\n": "OK\r\nNOT_FOUND\r\n",
+	} {
+		conn := connect(t, node.process)
+		if _, err := io.WriteString(conn, request+"quit\r\n"); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := io.ReadAll(conn.r); !strings.HasSuffix(string(got), want) {
+			t.Errorf("%q: got %q, %v", request, got, err)
+		}
+	}
+}
+
+// Before the upgrade is finished, a flush deletes the keys, so that a rollback cannot reveal them.
+func TestFlushPrefixWithEarlierRelease(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	forEachRelease(t, releases[4:5], func(t *testing.T, old string) {
+		c, node := startSingleNode(t, old)
+		c.storeKeys(node, "cache:1 session:1")
+		conn := connect(t, c.startGateway(node.peer, "--flush-prefix", "cache:").process)
+		conn.expectWithRetry(t, "flush_all\r\n", "OK")
+		if got := conn.mustRequest(t, "flush_all 5\r\n"); !strings.Contains(got, "not applied") {
+			t.Errorf("a delayed flush got %s", got)
+		}
+		c.expectListing(node, "session:1")
+	})
+}
+
+const cachedItemBytes = 1000
+
+func cacheSetRequest(n int) string {
+	key := fmt.Sprintf("cache:%07d", n)
+	size := cachedItemBytes - len(key)
+	return fmt.Sprintf("set %s 0 %d %d\r\n%s\r\n", key, n%2*3600, size, strings.Repeat("x", size))
+}
+
+// measureHitRate reads keys with Zipf 0.99 popularity and stores those that miss. It returns the
+// percentage of hits after a warm-up.
+func measureHitRate(t *testing.T, p *process, keys int) float64 {
+	const batches, batchSize = 4000, 25
+	cumulative, total := make([]float64, keys), 0.0
+	for i := range cumulative {
+		total += math.Pow(float64(i+1), -0.99)
+		cumulative[i] = total
+	}
+	conn, r, hits := connect(t, p), newRand(1, 0), 0
+	for batch := range batches {
+		var gets, sets strings.Builder
+		var picked [batchSize]int
+		for i := range picked {
+			picked[i], _ = slices.BinarySearch(cumulative, r.Float64()*total)
+			fmt.Fprintf(&gets, "mg cache:%07d\r\n", picked[i])
+		}
+		for i, reply := range strings.Split(conn.mustRequest(t, gets.String()), "\n") {
+			if !strings.HasPrefix(reply, "HD") {
+				sets.WriteString(cacheSetRequest(picked[i]))
+			} else if batch >= batches/2 {
+				hits++
+			}
+		}
+		if replies := conn.mustRequest(t, sets.String()); strings.Contains(replies, "ERROR") {
+			t.Logf("a set failed: %s", replies)
+		}
+	}
+	return 100 * float64(hits) / (batches / 2 * batchSize)
+}
+
+// With room for a tenth of the keys, the hit rate is close to that of memcached's segmented LRU.
+func TestCacheHitRate(t *testing.T) {
+	requireFullTier(t)
+	const keys = 35_400 // memcached fits 3,540 items into 4 MiB.
+	reference := startMemcached(t, "-m", "4", "-o", "lru_maintainer")
+	want := measureHitRate(t, reference, keys)
+	items, err := strconv.Atoi(connect(t, reference).readStat(t, "curr_items"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, setup := range []struct {
+		store, quorum string
+		useGateway    bool
+	}{{"disk", "2", false}, {"memory", "2", true}, {"disk", "1", true}} {
+		t.Run(fmt.Sprintf("%+v", setup), func(t *testing.T) {
+			c := &cluster{t: t, flags: []string{"--store", setup.store}}
+			c.growTo(3)
+			entry := c.members[0]
+			c.changeCluster(entry, "namespace", "set", "cache:", "--evict", "--max-bytes", fmt.Sprint(items*cachedItemBytes),
+				"--r", setup.quorum, "--w", setup.quorum, "--yes")
+			if setup.useGateway {
+				entry = c.startGateway(entry.peer)
+			}
+			got := measureHitRate(t, entry.process, keys)
+			kept := strings.Count(c.mustRunCLI(entry, "keys"), "\n")
+			t.Logf("%.1f %% hits with %d items; memcached has %.1f %% with %d", got, kept, want, items)
+			if got < want-5 || kept > items {
+				t.Error("the hit rate is too low, or the cache is too large")
+			}
+		})
+	}
+}
