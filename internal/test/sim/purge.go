@@ -10,21 +10,24 @@ import (
 
 // Purge implements store.Engine.
 func (e *Engine) Purge(b unkai.Bucket, hash uint64, key []byte, ballot unkai.Ballot) error {
-	return e.PurgeEventual(b, hash, key, ballot, 0)
+	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot}}, false)[0].Err
 }
 
 // PurgeEventual implements store.Engine.
 func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, promised unkai.Ballot) error {
-	requests := []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot, Digest: promised}}
-	e.PurgeAll(b, requests)
-	return requests[0].Err
+	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot, Digest: promised}}, true)[0].Err
 }
 
-// PurgeAll implements store.BulkPurger. It sleeps by key hash, so that concurrent calls run in a
-// deterministic order.
+// PurgeAll implements store.BulkPurger.
 func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+	e.purgeRecords(b, requests, false)
+}
+
+// purgeRecords completes and returns the requests. With allCausal, even a Digest of 0 is a digest. It
+// sleeps by key hash, so that concurrent calls run in a deterministic order.
+func (e *Engine) purgeRecords(b unkai.Bucket, requests []store.PurgeRequest, allCausal bool) []store.PurgeRequest {
 	if len(requests) == 0 {
-		return
+		return nil
 	}
 	time.Sleep(1 + time.Duration(requests[0].Hash%(1<<14)))
 	done := make(writeSignal, 1)
@@ -32,7 +35,7 @@ func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	waiter, applied := newWriteWaiter(w, nil, 0, 0), 0
 	err := e.runLocked(func() {
 		for i := range requests {
-			requests[i].Err = e.applyPurge(b, &requests[i], waiter)
+			requests[i].Err = e.applyPurge(b, &requests[i], allCausal || requests[i].Digest != 0, waiter)
 		}
 		applied = waiter.remaining
 	})
@@ -43,18 +46,18 @@ func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	for i := range requests {
 		requests[i].Err = cmp.Or(requests[i].Err, err)
 	}
+	return requests
 }
 
 // applyPurge removes a record if it matches r. e.mu must be held.
-func (e *Engine) applyPurge(b unkai.Bucket, r *store.PurgeRequest, waiter *writeWaiter) error {
+func (e *Engine) applyPurge(b unkai.Bucket, r *store.PurgeRequest, isCausal bool, waiter *writeWaiter) error {
 	key, minBallot := string(r.Key), unkai.Ballot(0)
 	h, ok := e.applied.bucket(b).records[key]
-	isCausal := len(h.record.CausalMeta) > 0
 	switch {
-	case h.corrupt != nil && r.Ballot == 0:
+	case h.corrupt != nil && r.Ballot == 0 && !isCausal:
 	case h.corrupt != nil:
 		return h.corruptionError(key)
-	case !ok || h.record.Ballot != r.Ballot || isCausal != (r.Digest != 0) || isCausal && h.record.Promise != r.Digest:
+	case !ok || h.record.Ballot != r.Ballot || isCausal != (len(h.record.CausalMeta) > 0) || isCausal && h.record.Promise != r.Digest:
 		return store.ErrConflict
 	case !isCausal:
 		minBallot = max(e.applied.bucket(b).minBallot, h.record.Promise)
