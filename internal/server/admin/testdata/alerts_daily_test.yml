@@ -1,5 +1,5 @@
 # Tests of alerts that take a day to fire. The long evaluation interval keeps them quick.
-rule_files: [../../../monitoring/alerts.yml]
+rule_files: [../../../../monitoring/alerts.yml]
 evaluation_interval: 1h
 tests:
   - interval: 30m

@@ -1,6 +1,6 @@
 # Unit tests for the alerts: promtool test rules alerts_test.yml
 # Each test checks a time at which the alert must be quiet, and one at which it must fire.
-rule_files: [../../../monitoring/alerts.yml]
+rule_files: [../../../../monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
