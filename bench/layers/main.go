@@ -28,9 +28,9 @@ var layers = []struct {
 }{
 	{"syncs and the log", regexp.MustCompile(`pebble/v2/record\.\(\*LogWriter\)`)},
 	{"flushes, compactions", regexp.MustCompile(`pebble/v2\.\(\*DB\)\.(runCompaction|compact1|flush1)|internal/compact\.`)},
-	{"clients' connections", regexp.MustCompile(`memcache\.\(\*(conn\)\.(readOnce|writeReplies|writeRemainder)|replyQueue\)\.sendQueued)`)},
+	{"clients' connections", regexp.MustCompile(`frontend\.\(\*(Conn\)\.(readOnce|writeReplies|writeRemainder)|replyQueue\)\.sendQueued)`)},
 	{"nodes' connections", regexp.MustCompile(`internal/peer\.`)},
-	{"protocol", regexp.MustCompile(`internal/server/memcache\.`)},
+	{"protocol", regexp.MustCompile(`internal/server/(memcache|redis|frontend)\b`)},
 	{"store", regexp.MustCompile(`internal/store|pebble/v2`)},
 	{"repair", regexp.MustCompile(`internal/replication/repair\.`)},
 	{"operation", regexp.MustCompile(`^unkai`)},

@@ -17,7 +17,7 @@ func TestLayers(t *testing.T) {
 -----------+-------------------------------------------------------
       10ms   internal/runtime/syscall/linux.Syscall6
              unkai/internal/base/socket.send (inline)
-             unkai/internal/server/memcache.(*replyQueue).sendQueued
+             unkai/internal/server/frontend.(*replyQueue).sendQueued
 -----------+-------------------------------------------------------
                 pebble:  flush
       1.5s   runtime.memmove

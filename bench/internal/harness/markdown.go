@@ -14,7 +14,9 @@ import (
 type Markdown struct{ strings.Builder }
 
 // Text adds a paragraph.
-func (m *Markdown) Text(format string, args ...any) { fmt.Fprintf(m, "\n"+format+"\n", args...) }
+func (m *Markdown) Text(format string, args ...any) {
+	fmt.Fprintf(&m.Builder, "\n"+format+"\n", args...)
+}
 
 // Table starts a table. Bars separate the columns of header.
 func (m *Markdown) Table(header string) {
@@ -22,7 +24,9 @@ func (m *Markdown) Table(header string) {
 }
 
 // Row adds a row to the table.
-func (m *Markdown) Row(format string, args ...any) { fmt.Fprintf(m, "| "+format+" |\n", args...) }
+func (m *Markdown) Row(format string, args ...any) {
+	fmt.Fprintf(&m.Builder, "| "+format+" |\n", args...)
+}
 
 // FormatRatio returns the ratio of two medians, with the lowest and highest ratio within a round.
 // Unlike the median of the ratios, it agrees with the medians that a table shows.
