@@ -35,8 +35,8 @@ func TestPartialSourcesAreNoticed(t *testing.T) {
 		"loading:1\n# Keyspace":                             "loading",
 		"unkai_version:1\n# Keyspace":                       "unkai backup",
 		"master_link_status:down\n# Keyspace":               "replica",
-		"# Keyspace\ndb1:keys=3,subexpiry=2":                "2 hashes in database 1",
-		"# Keyspace\ndb0:keys=3,keys_with_volatile_items=2": "2 hashes in database 0",
+		"# Keyspace\ndb1:keys=3,subexpiry=2":                "2 of the hashes in database 1",
+		"# Keyspace\ndb0:keys=3,keys_with_volatile_items=2": "2 of the hashes in database 0",
 	} {
 		info := serverInfo(parseFields(text, "\n", ":"))
 		got := strings.Join(info.listCaveats(info.listDatabases()), "")
