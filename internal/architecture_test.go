@@ -294,3 +294,25 @@ func TestNodeHasNoLargeTypes(t *testing.T) {
 		})
 	}
 }
+
+func TestLibrariesDoNotLinkTheInterpreter(t *testing.T) {
+	imports := map[string][]string{}
+	for _, s := range readSources(t) {
+		if !s.test {
+			imports[s.pkg] = append(imports[s.pkg], importPaths(s)...)
+		}
+	}
+	for root, want := range map[string]bool{"client": false, "embed": false, "embed/embedtest": false, "cmd/unkai": true} {
+		linked := []string{root}
+		for i := 0; i < len(linked); i++ {
+			for _, path := range imports[linked[i]] {
+				if pkg := strings.TrimPrefix(path, module+"/"); !slices.Contains(linked, pkg) {
+					linked = append(linked, pkg)
+				}
+			}
+		}
+		if got := slices.Contains(linked, "internal/server/redis/script"); got != want {
+			t.Errorf("%s links the Lua interpreter: got %v, want %v", root, got, want)
+		}
+	}
+}

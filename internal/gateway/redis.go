@@ -27,15 +27,17 @@ func (gw *Gateway) serveRedis() error {
 	if gw.redisListener == nil {
 		return nil
 	}
-	protocol := redis.New(gw.clients, redis.Config{
+	server := redis.New(gw.clients, redis.Config{
 		Settings:    gw.cfg.Redis,
+		Self:        gw.id,
+		Network:     gw.transport,
 		Topology:    gw.watcher.Topology,
 		ClearPrefix: gw.ClearPrefix,
 		KeyPrefix:   gw.cfg.Prefix,
 		Timeout:     gw.cfg.RequestTimeout,
 	})
 	gw.process.Go(func(context.Context) {
-		if err := gw.clients.Serve(gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns), protocol); err != nil {
+		if err := gw.clients.Serve(gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns), server.NewConn); err != nil {
 			gw.process.Fail(fmt.Errorf("serve Redis clients: %w", err))
 		}
 	})

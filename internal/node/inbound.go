@@ -21,6 +21,7 @@ type inbound struct {
 	reads           gatedHandler // Reads that gateways send directly to this replica
 	operations      gatedHandler
 	bucketRPCs      gatedHandler
+	redisTasks      gatedHandler
 	local           *router.Dispatcher   // This node's coordinators, shared by all routers
 	operationServer *router.Server       // Serves operations
 	bucketServer    *peer.LimitedHandler // Serves bucketRPCs

@@ -57,6 +57,9 @@ func (n *instance) openNetwork() error {
 	m.Network().Handle(peer.MsgOperations, &in.operations)
 	m.Network().Handle(peer.MsgBucketRPC, &in.bucketRPCs)
 	m.Network().Handle(peer.MsgWatch, in.watchServer)
+	if n.servers.redis != nil {
+		m.Network().Handle(peer.MsgRedis, &in.redisTasks)
+	}
 	return nil
 }
 

@@ -132,12 +132,16 @@ func (n *instance) serveClients() {
 		serve("memcached", s.listen, memcache.New(s.frontend))
 	}
 	if s.redis != nil {
-		serve("Redis", s.redis, redis.New(s.frontend, redis.Config{
+		server := redis.New(s.frontend, redis.Config{
 			Settings:    n.cfg.Redis,
+			Self:        n.id,
+			Network:     n.members.Network(),
 			Topology:    n.members.Topology,
 			ClearPrefix: n.ClearPrefix,
 			Timeout:     n.cfg.RequestTimeout,
-		}))
+		})
+		n.inbound.redisTasks.open(server)
+		serve("Redis", s.redis, server.NewConn)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 //   - 6 adds pair digests and gossip.
 //   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
 //   - 8 adds MsgRecovery, and the Lineage in the listener's hello.
-//   - 9 adds prepares and accepts without a value, sent from feature level 6 on.
+//   - 9 adds MsgRedis, and prepares and accepts without a value, sent from feature level 6 on.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4

@@ -95,7 +95,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 		req.Respond(nil)
 	case h == nil:
 		req.Reject("unsupported request type")
-	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch:
+	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch && f.kind != MsgRedis:
 		req.Reject("gateways may only send client operations")
 	default:
 		h.Serve(req)

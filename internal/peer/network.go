@@ -24,6 +24,7 @@ const (
 	MsgReads      Kind = 8  // Router to replica; see Transport.SupportsReads
 	MsgGossip     Kind = 9  // Between the members of a large cluster
 	MsgRecovery   Kind = 10 // Records that a recovery reads and writes
+	MsgRedis      Kind = 11 // Redis commands on a contended key, to its coordinator
 )
 
 // Message size limits.

@@ -66,7 +66,7 @@ var All = []*Command{
 	{Name: "del", Arity: -2, Writes: true, KeyStep: 1, Run: runDel, Merge: mergeCounts, toOp: delToOp, reply: replyCount},
 	{Name: "unlink", Arity: -2, Writes: true, KeyStep: 1, Run: runDel, Merge: mergeCounts, toOp: delToOp, reply: replyCount},
 	{Name: "exists", Arity: -2, KeyStep: 1, Run: runExists, Merge: mergeCounts, ignoresValue: true},
-	{Name: "touch", Arity: -2, KeyStep: 1, Run: runExists, Merge: mergeCounts, ignoresValue: true},
+	{Name: "touch", Arity: -2, KeyStep: 1, Run: runExists, Merge: mergeCounts},
 	{Name: "type", Arity: 2, Run: runType, ignoresValue: true},
 
 	newExpire("expire", seconds),
@@ -147,8 +147,15 @@ func (c *Command) ToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
 	if c.Writes {
 		return c.toOp != nil && c.toOp(op, args, now)
 	}
-	op.NoValue, op.NoSize = c.ignoresValue, c.ignoresValue
+	if c.ignoresValue {
+		*op = NewMetadataRead(nil)
+	}
 	return true
+}
+
+// NewMetadataRead returns a read for which no replica loads the value.
+func NewMetadataRead(key []byte) unkai.Op {
+	return unkai.Op{Key: key, NoValue: true, NoSize: true, NoBump: true}
 }
 
 // Reply returns the reply to a request whose operation from ToOp has completed without an error.

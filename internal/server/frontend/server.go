@@ -25,6 +25,7 @@ type Server struct {
 	workspaces    atomic.Uint32 // The number created so far
 	replyQueues   []replyQueue
 	open          atomic.Int64
+	requests      atomic.Int64 // Started by TryGo
 	largeBatches  atomic.Int64 // Running batches with more than manyOps operations
 	total         serverCounters
 	countsAtReset CommandCounts // Guarded by mu
@@ -208,3 +209,28 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 // forceCloseTimeout is how long Shutdown waits for forcibly closed connections to exit.
 const forceCloseTimeout = time.Second
+
+// beginRequest adds a request without a Conn to s.active, unless the server is shutting down.
+func (s *Server) beginRequest() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closing {
+		s.active.Add(1)
+	}
+	return !s.closing
+}
+
+// TryGo runs a request in a goroutine that Shutdown waits for. It returns false during shutdown, or
+// if Config.MaxConns such requests are running.
+func (s *Server) TryGo(request func()) bool {
+	if s.requests.Add(1) > int64(s.cfg.MaxConns) || !s.beginRequest() {
+		s.requests.Add(-1)
+		return false
+	}
+	go func() {
+		defer s.active.Done()
+		defer s.requests.Add(-1)
+		request()
+	}()
+	return true
+}

@@ -99,13 +99,7 @@ func (sess *Session) updateCounts(f func(*CommandCounts)) {
 // Do runs an operation. The result's value is valid until Close.
 func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	s := sess.s
-	s.mu.Lock()
-	closing := s.closing
-	if !closing {
-		s.active.Add(1)
-	}
-	s.mu.Unlock()
-	if closing {
+	if !s.beginRequest() {
 		return unkai.Result{Status: unkai.Failed, Err: ErrShutdown}
 	}
 	defer s.active.Done()

@@ -28,7 +28,7 @@ type conn struct {
 	*frontend.Conn
 	*workspace // nil while waiting for input
 
-	s       *server
+	s       *Server
 	parser  resp.Parser
 	version resp.Version
 	db      int

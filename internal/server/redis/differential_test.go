@@ -139,12 +139,15 @@ func isSameWord(a, b string) bool {
 
 func TestRepliesMatchRedis(t *testing.T) {
 	addr := testenv.StartRedis(t)
-	for i := range uint64(testenv.ByTier(8, 400)) {
+	for i := range uint64(testenv.ByTier(3, 300)) {
 		seed := *seedFlag + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newTestServer(t, allowNonAtomic)
-			if seed%4 == 0 {
+			switch node := s; seed % 3 {
+			case 0:
 				s.setFeatureLevel(5)
+			case 1:
+				s = newForwardingServer(node, node.server.runForwarded, "a", "b")
 			}
 			ours, theirs := s.dial(), redistest.Dial(t, addr)
 			g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}

@@ -20,6 +20,7 @@ var (
 
 // scriptCall is one invocation of a script.
 type scriptCall struct {
+	sha        string
 	run        Script
 	keys, args [][]byte
 	readOnly   bool
@@ -60,10 +61,12 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: readOnly}
 	if name == "eval" {
 		var err error
-		if _, s.run, err = c.s.Scripts.Load(args[1]); err != nil {
+		if s.sha, s.run, err = c.s.Scripts.Load(args[1]); err != nil {
 			return nil, resp.Error(err.Error())
 		}
-	} else if s.run = c.s.Scripts.Lookup(args[1]); s.run == nil {
+	} else if s.run = c.s.Scripts.Lookup(args[1]); s.run != nil {
+		s.sha = strings.ToLower(string(args[1]))
+	} else {
 		return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
 	}
 	if numKeys == 1 && len(s.keys[0]) > 0 {

@@ -31,12 +31,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // testServer serves the Redis protocol over a map, with the real command logic.
 type testServer struct {
-	front    *frontend.Server
-	protocol func(*frontend.Conn) frontend.Protocol
-	top      atomic.Pointer[topology.Topology]
-	now      int64
-	t        *testing.T
-	addr     string // Empty until a client dials
+	front  *frontend.Server
+	server *Server
+	top    atomic.Pointer[topology.Topology]
+	now    int64
+	t      *testing.T
+	addr   string // Empty until a client dials
 
 	// intercept, if set, runs before each operation. It may return the result.
 	intercept atomic.Pointer[func(*unkai.Op) *unkai.Result]
@@ -63,12 +63,12 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		MaxConns:    100,
 		MaxValueLen: 1 << 20,
 	}
-	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Topology: s.top.Load, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
+	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Self: 1, Topology: s.top.Load, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
 	for _, option := range options {
 		option(&shared, &cfg)
 	}
 	s.front = frontend.New(shared)
-	s.protocol = New(s.front, cfg)
+	s.server = New(s.front, cfg)
 	t.Cleanup(func() {
 		err := s.front.Shutdown(context.Background())
 		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != 0 {
@@ -86,7 +86,7 @@ func (s *testServer) setFeatureLevel(level int) {
 }
 
 func (s *testServer) setTopology(top topology.Topology, err error) {
-	if err != nil {
+	if err = cmp.Or(err, top.Seal()); err != nil {
 		s.t.Fatal(err)
 	}
 	s.top.Store(&top)
@@ -102,7 +102,7 @@ func (s *testServer) dial() *redistest.Client {
 			s.t.Fatal(err)
 		}
 		s.addr = ln.Addr().String()
-		go func() { _ = s.front.Serve(ln, s.protocol) }() // Clients notice a failure
+		go func() { _ = s.front.Serve(ln, s.server.NewConn) }() // Clients notice a failure
 	}
 	return redistest.Dial(s.t, s.addr)
 }
@@ -111,7 +111,7 @@ func (s *testServer) dial() *redistest.Client {
 func (s *testServer) pipe() *redistest.Client {
 	client, server := net.Pipe()
 	c := s.front.Admit(server)
-	go c.Serve(s.protocol(c))
+	go c.Serve(s.server.NewConn(c))
 	return redistest.New(s.t, client)
 }
 

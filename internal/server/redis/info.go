@@ -49,7 +49,7 @@ func (w *infoWriter) add(name, value string) {
 func (w *infoWriter) addInt(name string, value int64) { w.add(name, strconv.FormatInt(value, 10)) }
 
 // loadStats returns a section of memcached's stats command.
-func (s *server) loadStats(section string) map[string]string {
+func (s *Server) loadStats(section string) map[string]string {
 	values := map[string]string{}
 	stats, _ := s.shared.Stats(section)
 	for _, stat := range stats {

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -14,10 +15,11 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // queues holds a queue for each key that has unfinished tasks. A connection waits for its tasks, so
 // the connection limit bounds their number.
 type queues struct {
-	front   *frontend.Server
-	shared  frontend.Config
-	timeout time.Duration
-	batches sync.Pool // Of *roundBatches
+	front     *frontend.Server
+	shared    frontend.Config
+	timeout   time.Duration
+	forwarder *forwarder
+	batches   sync.Pool // Of *roundBatches
 
 	mu    sync.Mutex
 	byKey map[string]*queue
@@ -33,8 +35,9 @@ type queue struct {
 	applied int     // The first tasks, whose outcome depends on the running commit
 }
 
-func newQueues(front *frontend.Server, timeout time.Duration) *queues {
-	qs := &queues{front: front, shared: front.Config(), timeout: timeout, byKey: map[string]*queue{}}
+func newQueues(front *frontend.Server, cfg Config) *queues {
+	qs := &queues{front: front, shared: front.Config(), timeout: cfg.Timeout, byKey: map[string]*queue{}}
+	qs.forwarder = &forwarder{Config: cfg, front: front, contended: map[string]contention{}}
 	qs.batches.New = func() any { return new(roundBatches) }
 	return qs
 }
@@ -46,10 +49,20 @@ func (qs *queues) run(tasks []*task) {
 	deadline := time.Now().Add(qs.timeout)
 	for _, t := range tasks {
 		t.done, t.deadline = &done, deadline
+		if !t.isForwarded || t.maxValueLen > qs.shared.MaxValueLen {
+			t.maxValueLen = qs.shared.MaxValueLen
+		}
 	}
-	created := qs.enqueue(tasks)
-	qs.runRound(created...)
-	for _, q := range created {
+	var local []*queue
+	for _, q := range qs.enqueue(tasks) {
+		if qs.forwarder.findTarget(q.key) == 0 {
+			local = append(local, q)
+		} else {
+			go qs.runUntilIdle(q)
+		}
+	}
+	qs.runRound(local...)
+	for _, q := range local {
 		if !qs.removeIfIdle(q) {
 			go qs.runUntilIdle(q)
 		}
@@ -73,7 +86,11 @@ func (qs *queues) enqueue(tasks []*task) (created []*queue) {
 	return created
 }
 
-func (qs *queues) isRunning(key []byte) bool {
+// isBusy reports whether this process or the key's coordinator is likely to be running its queue.
+func (qs *queues) isBusy(key []byte) bool {
+	if qs.forwarder.findTarget(key) != 0 {
+		return true
+	}
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	return qs.byKey[string(key)] != nil
@@ -81,9 +98,25 @@ func (qs *queues) isRunning(key []byte) bool {
 
 func (qs *queues) runUntilIdle(q *queue) {
 	for {
-		if qs.runRound(q); qs.removeIfIdle(q) {
+		qs.takeArrived(q)
+		if n := qs.forwarder.forward(q.key, q.tasks); n > 0 {
+			q.finish(n)
+		} else {
+			start := time.Now()
+			qs.runRound(q)
+			q.backOff(time.Since(start))
+		}
+		if qs.removeIfIdle(q) {
 			return
 		}
+	}
+}
+
+// backOff sleeps for a random part of a round after repeated conflicts. Otherwise two queues can run
+// in step, and the same one loses every time.
+func (q *queue) backOff(roundTime time.Duration) {
+	if len(q.tasks) > 0 && q.tasks[0].conflicts > 1 {
+		time.Sleep(rand.N(roundTime + 1))
 	}
 }
 
@@ -96,6 +129,7 @@ func (qs *queues) takeArrived(q *queue) {
 
 // removeIfIdle fails the tasks that have timed out, and removes the queue if none remain.
 func (qs *queues) removeIfIdle(q *queue) bool {
+	qs.takeArrived(q)
 	for len(q.tasks) > 0 && time.Now().After(q.tasks[0].deadline) {
 		q.tasks[0].fail(errTimeout)
 		q.finish(1)

@@ -65,7 +65,7 @@ var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBuffe
 // prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
-	k := &rediscmd.Key{Now: qs.shared.Now(), MaxValueLen: qs.shared.MaxValueLen}
+	k := &rediscmd.Key{Now: qs.shared.Now()}
 	var explicitTerms []byte
 	if read.Status == unkai.OK {
 		k.Load(&read.Item)
@@ -85,7 +85,7 @@ func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
 	case read.Status != unkai.OK && k.Exists:
 		op.Kind = unkai.Add
 	case read.Status != unkai.OK: // The tasks created the key and deleted it, so it must still be absent
-		op.Kind, op.NoValue, op.NoSize = unkai.Get, true, true
+		*op = rediscmd.NewMetadataRead(q.key)
 	case !k.Exists:
 		op.Kind = unkai.Delete
 	case len(explicitTerms) > 0 && !k.Replaced:
@@ -132,6 +132,7 @@ func (qs *queues) commit(b *roundBatches) {
 		case res.Status == unkai.TooLarge:
 			q.failTasks(q.applied, &unkai.Result{Status: unkai.Failed, Err: resp.ErrArgTooLarge})
 		default:
+			qs.forwarder.recordConflict(q.key)
 			for _, t := range q.tasks[:q.applied] {
 				t.conflicts++
 			}
@@ -145,11 +146,11 @@ func (qs *queues) commit(b *roundBatches) {
 	b.memory.release(qs.front)
 }
 
-// failTasks finishes the first n tasks with the error of res. Only a task that wrote can be in doubt.
+// failTasks finishes the first n tasks with the error of res.
 func (q *queue) failTasks(n int, res *unkai.Result) {
 	for _, t := range q.tasks[:n] {
-		if t.wrote && res.Status == unkai.InDoubt {
-			t.status, t.err = res.Status, res.Err
+		if res.Status == unkai.InDoubt {
+			t.loseReply(res.Err)
 		} else {
 			t.fail(res.Err)
 		}

@@ -11,7 +11,8 @@
 //   - A task: any other command, a script or a transaction. The key's queue reads the item, applies
 //     the waiting tasks, and commits them with one conditional write.
 //
-// A command with several keys runs as one step per key, and its replies are merged.
+// A command with several keys runs as one step per key, and its replies are merged. The tasks of a
+// contended key are forwarded to the queue on its coordinator.
 //
 // # Invariants
 //
@@ -24,7 +25,7 @@
 // # Goroutines and locks
 //
 // Exactly one goroutine runs a key's queue. The connection that creates the queue runs its first
-// round, and starts a goroutine if tasks remain. queues.mu is never held during other calls.
+// round, and starts a goroutine if tasks remain. No lock is held during a call or with another lock.
 package redis
 
 import (
@@ -34,9 +35,11 @@ import (
 	"sync"
 	"time"
 
+	"unkai"
 	"unkai/internal/base/setting"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
+	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
 )
 
@@ -51,6 +54,8 @@ type Scripts interface {
 	Load(source []byte) (sha string, run Script, err error)
 	// Lookup returns nil if the script is not cached.
 	Lookup(sha []byte) Script
+	// Source returns nil if the script is not cached.
+	Source(sha string) []byte
 	Flush()
 }
 
@@ -75,6 +80,8 @@ func (s *Settings) Validate() error {
 // Config connects the Redis port to its process.
 type Config struct {
 	Settings
+	Self     unkai.NodeID
+	Network  peer.Network
 	Topology func() *topology.Topology
 	// ClearPrefix removes the keys with a prefix, except those that keep accepts. keep may be nil.
 	// The errors are those of frontend.Config.FlushAll.
@@ -85,8 +92,8 @@ type Config struct {
 	Timeout time.Duration
 }
 
-// server is the state that Redis connections share.
-type server struct {
+// Server is the state that Redis connections share.
+type Server struct {
 	Config
 	front            *frontend.Server
 	shared           frontend.Config
@@ -96,16 +103,21 @@ type server struct {
 	wrongProtocolLog frontend.LogLimiter
 }
 
-// New returns the protocol's constructor for frontend.Server.Serve.
-func New(front *frontend.Server, cfg Config) func(*frontend.Conn) frontend.Protocol {
-	s := &server{Config: cfg, front: front, shared: front.Config(), commands: newServerCommands()}
-	s.queues = newQueues(front, cfg.Timeout)
+// New returns a Server. Pass its NewConn to front.Serve.
+func New(front *frontend.Server, cfg Config) *Server {
+	s := &Server{Config: cfg, front: front, shared: front.Config(), commands: newServerCommands()}
+	s.queues = newQueues(front, cfg)
 	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace()} }
-	return func(fc *frontend.Conn) frontend.Protocol { return &conn{Conn: fc, s: s, version: resp.RESP2} }
+	return s
+}
+
+// NewConn returns the protocol state of a new connection.
+func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
+	return &conn{Conn: fc, s: s, version: resp.RESP2}
 }
 
 // isEventual reports whether a stored key is always-writable.
-func (s *server) isEventual(key []byte) bool {
+func (s *Server) isEventual(key []byte) bool {
 	if s.KeyPrefix != "" {
 		key = append([]byte(s.KeyPrefix), key...)
 	}

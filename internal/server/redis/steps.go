@@ -75,7 +75,7 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 // canTouch reports whether an expiration time may change without a task. A touch would make the
 // key's running queue retry, and the commit of an older node would not notice it.
 func (c *conn) canTouch(key []byte) bool {
-	return c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isRunning(key) || c.s.isEventual(key)
+	return c.s.Topology().SupportsExpiryComparison() && !c.s.queues.isBusy(key) || c.s.isEventual(key)
 }
 
 // addCommand adds the step for a command with one key.

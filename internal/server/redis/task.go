@@ -48,11 +48,13 @@ func versionOf(res *unkai.Result) version {
 
 // task is a sequence of calls that takes effect on one key atomically. It may run several times.
 type task struct {
-	key        []byte // As stored
-	calls      []call
-	isExec     bool     // The reply is the array of the calls' replies
-	watched    *version // If set, the calls run only if the key has this version
-	isEventual bool     // The key is always-writable, so a script may only read it
+	key         []byte // As stored
+	calls       []call
+	isExec      bool     // The reply is the array of the calls' replies
+	watched     *version // If set, the calls run only if the key has this version
+	isEventual  bool     // The key is always-writable, so a script may only read it
+	isForwarded bool     // The task came from another process
+	maxValueLen int      // Of the process that received the task
 
 	// The queue owns the remaining fields until it signals done.
 	deadline  time.Time
@@ -78,6 +80,14 @@ func (t *task) mayWrite() bool { return slices.ContainsFunc(t.calls, call.mayWri
 // fail records that the task has no effect.
 func (t *task) fail(err error) { t.outcome = outcome{status: unkai.Failed, err: err} }
 
+// loseReply records a failure after the task has run. It is in doubt if the task wrote.
+func (t *task) loseReply(err error) {
+	wrote := t.wrote
+	if t.fail(err); wrote {
+		t.status, t.wrote = unkai.InDoubt, true
+	}
+}
+
 // apply runs the task on k, which was loaded at the given version.
 func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server) {
 	t.memory.release(front)
@@ -86,6 +96,7 @@ func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server) {
 		t.reply = resp.NullArray
 		return
 	}
+	k.MaxValueLen = t.maxValueLen
 	before := *k
 	if err := t.runCalls(k, front); err != nil {
 		*k = before

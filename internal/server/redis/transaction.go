@@ -107,7 +107,7 @@ func (c *conn) watchKey(name []byte) (failure resp.Value) {
 	}
 	defer c.Batch.Reset()
 	op := c.Batch.Add()
-	op.Key, op.NoValue, op.NoSize = key, true, true
+	*op = rediscmd.NewMetadataRead(key)
 	c.Execute(func(int) {
 		res := &c.Batch.Results[0]
 		c.Counts.RecordResult(op, res)

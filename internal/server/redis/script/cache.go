@@ -16,9 +16,10 @@ type cache struct {
 }
 
 type cacheEntry struct {
-	sha  string
-	run  Script
-	size int
+	sha    string
+	source []byte
+	run    Script
+	size   int
 }
 
 func newCache(capacity int) *cache {
@@ -39,13 +40,22 @@ func (c *cache) get(sha []byte) Script {
 	return element.Value.(*cacheEntry).run
 }
 
-func (c *cache) add(sha string, run Script, size int) {
+func (c *cache) getSource(sha string) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if element := c.bySHA[sha]; element != nil {
+		return element.Value.(*cacheEntry).source
+	}
+	return nil
+}
+
+func (c *cache) add(sha string, source []byte, run Script, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.bySHA[sha] != nil {
 		return
 	}
-	c.bySHA[sha] = c.recent.PushFront(&cacheEntry{sha, run, size})
+	c.bySHA[sha] = c.recent.PushFront(&cacheEntry{sha, source, run, size})
 	c.size += size
 	for c.size > c.capacity {
 		oldest := c.recent.Remove(c.recent.Back()).(*cacheEntry)

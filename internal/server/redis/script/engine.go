@@ -60,7 +60,7 @@ func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
 		main:   main,
 		budget: e.budget,
 	}
-	e.cache.add(sha, p.run, size)
+	e.cache.add(sha, bytes.Clone(source), p.run, size+len(source))
 	return sha, p.run, nil
 }
 
@@ -71,6 +71,9 @@ func (e *Engine) Lookup(sha []byte) Script {
 	}
 	return e.cache.get(bytes.ToLower(sha))
 }
+
+// Source returns the source of the cached script with the given SHA-1 in lower case, or nil.
+func (e *Engine) Source(sha string) []byte { return e.cache.getSource(sha) }
 
 // Flush empties the cache. Scripts that were returned earlier remain valid.
 func (e *Engine) Flush() { e.cache.flush() }
