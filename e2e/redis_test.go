@@ -35,6 +35,7 @@ func startNodeWithRedisClient(t *testing.T, flags ...string) (*process, *rediste
 }
 
 func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	source, c := startNodeWithRedisClient(t)
 	key := strings.Repeat("long\xff\n", 100)
@@ -69,9 +70,10 @@ func TestRedisRefusesConditionsOnAlwaysWritableKeys(t *testing.T) {
 }
 
 func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
+	testenv.SkipIfQuick(t)
 	t.Parallel()
 	dir, peer, addr := createCertificates(t), freeAddr(t), freeAddr(t)
-	node, direct := startNodeWithRedisClient(t, "--peer", peer, "--disable-flush-all")
+	node, direct := startNodeWithRedisClient(t, "--peer", peer)
 	gateway := (&cluster{t: t}).startGateway(peer, "--redis", addr, "--prefix", "shop:",
 		"--tls-cert", filepath.Join(dir, "node.crt"), "--tls-key", filepath.Join(dir, "node.key"))
 	gateway.awaitLog(t, `"msg":"serving"`)
@@ -93,6 +95,19 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	gateway.awaitLog(t, "flushdb")
 	gateway.stopGracefully(t)
 	node.stopGracefully(t)
+}
+
+func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
+	t.Parallel()
+	peer, addr := freeAddr(t), freeAddr(t)
+	_, direct := startNodeWithRedisClient(t, "--peer", peer, "--disable-flush-all")
+	gateway := (&cluster{t: t}).startGateway(peer, "--redis", addr)
+	gateway.awaitLog(t, `"msg":"serving"`)
+	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	for _, request := range []string{"FLUSHALL", "FLUSHDB", "SELECT 1; FLUSHDB"} {
+		redistest.Dial(t, addr).Want(request, "-ERR FLUSHDB and FLUSHALL are disabled...")
+	}
+	direct.Want("DBSIZE", ":1")
 }
 
 // The Redis port of an upgraded node works while older nodes coordinate its keys.

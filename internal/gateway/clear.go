@@ -43,8 +43,14 @@ func (gw *Gateway) flushAll(at int64) error {
 	return translateFlushError(gw.watcher.Flush(at))
 }
 
-// ClearPrefix removes keys as bulkdelete.Deleter.Clear does.
+// ClearPrefix removes keys as bulkdelete.Deleter.Clear does. Like flush_all, it obeys the nodes'
+// --disable-flush-all unless the gateway has --flush-prefix.
 func (gw *Gateway) ClearPrefix(ctx context.Context, prefix []byte, keep func(key []byte) bool) error {
+	if gw.cfg.FlushPrefix == "" {
+		if err := gw.watcher.CheckFlush(ctx); err != nil {
+			return translateFlushError(err)
+		}
+	}
 	return translateFlushError(gw.deleter.Clear(ctx, prefix, keep))
 }
 

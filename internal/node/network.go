@@ -152,6 +152,7 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 		BootID:           func() uint64 { return network.BootID(n.id) },
 		OnReport:         n.status.RecordGatewayReport,
 		Flush:            n.flushForGateway,
+		FlushDisabled:    n.cfg.DisableFlushAll,
 		FlushPrefix:      n.members.FlushPrefix,
 		OnUnauditedFlush: n.auditGatewayFlush,
 		OnEvent:          n.process.events.Add,

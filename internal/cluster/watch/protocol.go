@@ -10,7 +10,7 @@ import (
 )
 
 // request is a long poll for changes to the topology or addresses, unless FlushAt, FlushPrefix,
-// Event, List or Report is set.
+// CheckFlush, Event, List or Report is set.
 type request struct {
 	KnownVersion json.RawMessage `json:"known,omitempty"` // see manager.EncodeVersion
 	// AddrsDigest is the digest of the addresses that the gateway knows, or 0 if it knows none.
@@ -20,6 +20,8 @@ type request struct {
 	// FlushPrefix, if set, requests a flush of one prefix. It requires feature level 6. It does not
 	// use FlushAt, so that an earlier release cannot mistake it for a flush of all keys.
 	FlushPrefix *prefixFlush `json:"flush_prefix,omitempty"`
+	// CheckFlush asks whether the node allows flush_all. An earlier release treats it as a poll.
+	CheckFlush bool `json:"check_flush,omitempty"`
 	// Audited means that the gateway logs the flush. Gateways of earlier releases do not.
 	Audited bool `json:"audited,omitempty"`
 	// Event, if set, is an audit event that the gateway has logged. An earlier release treats the
@@ -49,6 +51,8 @@ type response struct {
 	AddrsDigest uint64            `json:"sum,omitempty"`
 	// InDoubtReason is set if the outcome of a flush is unknown.
 	InDoubtReason string `json:"doubt,omitempty"`
+	// FlushAllowed answers request.CheckFlush.
+	FlushAllowed bool `json:"flush_allowed,omitempty"`
 	// EventStored acknowledges request.Event.
 	EventStored bool `json:"event_stored,omitempty"`
 	// StoppingBootID is set if this process of the node is stopping and must get no more requests.

@@ -26,6 +26,8 @@ type ServerConfig struct {
 	MemberAddrs func() map[string]string
 	// Flush runs flush_all. After manager.ErrInDoubt, the flush may have happened.
 	Flush func(at int64) error
+	// FlushDisabled means that Flush returns ErrFlushDisabled.
+	FlushDisabled bool
 	// FlushPrefix is Flush for the keys with a prefix.
 	FlushPrefix func(prefix []byte, at int64) error
 	// OnUnauditedFlush, if set, receives the result of each flush that the gateway does not log.
@@ -133,6 +135,10 @@ func (s *Server) Serve(r *peer.Request) {
 	}
 	if req.FlushAt != nil || req.FlushPrefix != nil {
 		s.handleFlush(r, &req)
+		return
+	}
+	if req.CheckFlush {
+		sendResponse(r, &response{FlushAllowed: !s.cfg.FlushDisabled})
 		return
 	}
 	if req.Event != nil && s.cfg.OnEvent != nil {

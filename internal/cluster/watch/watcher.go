@@ -313,6 +313,26 @@ func (w *Watcher) FlushPrefix(prefix []byte, at int64) error {
 	return w.sendFlush(request{FlushPrefix: &prefixFlush{Prefix: prefix, At: at}})
 }
 
+// CheckFlush returns nil if a node would accept Flush, and otherwise ErrFlushDisabled or ErrNotSent.
+func (w *Watcher) CheckFlush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	result := ErrNotSent
+	for id := range w.cloneAddrs() {
+		if !w.cfg.Network.IsAlive(id) {
+			continue
+		}
+		switch resp, err := w.callNode(ctx, id, request{CheckFlush: true}); {
+		case err != nil, resp.Update != nil: // An earlier release sends the topology instead
+		case resp.FlushAllowed:
+			return nil
+		default:
+			result = ErrFlushDisabled
+		}
+	}
+	return result
+}
+
 func (w *Watcher) sendFlush(req request) error {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
