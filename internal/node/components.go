@@ -47,7 +47,7 @@ type components struct {
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
 	Router      *router.Router
-	Frontend    *frontend.Server // Nil if the node has no memcached listener
+	Frontend    *frontend.Server // Nil if the node has no client or HTTP listener
 	HotKeys     activity.KeyTracker
 	SlowLog     activity.SlowLog
 	History     activity.History

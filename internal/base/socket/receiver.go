@@ -1,5 +1,6 @@
 // Package socket reads and writes connections with as few system calls as the kernel allows. It
 // issues non-blocking calls directly, bypassing the Go scheduler's system call bookkeeping.
+// Without that, an unpipelined request takes about 7% more CPU time; see docs/decisions/networking.md.
 package socket
 
 import (
@@ -36,7 +37,7 @@ func ReadLoop(c net.Conn, nextBuf func() []byte, onRead func(n int) (written boo
 }
 
 // Receiver reads from a TCP connection and uses TCP_INQ to learn whether more input is queued. This
-// saves the read that would only return EAGAIN.
+// saves the read that would only return EAGAIN, which adds about 18% to the CPU time of a request.
 type Receiver struct {
 	raw syscall.RawConn
 	fd  uintptr // Valid while ReadLoop calls onRead
