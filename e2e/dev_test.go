@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"unkai/internal/test/redistest"
 )
 
 // unkai dev runs a cluster that serves clients, survives a killed node, restarts it, and exits on
@@ -17,7 +19,7 @@ func TestDevCluster(t *testing.T) {
 	t.Parallel()
 	program := binaryPath(t)
 	in, stdin := io.Pipe()
-	cmd := exec.Command(program, "dev", "--nodes", "3", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new"))
+	cmd := exec.Command(program, "dev", "--nodes", "3", "--redis", "--store", "memory", "--data", filepath.Join(t.TempDir(), "new"))
 	cmd.Stdin = in
 	p := startCommand(t, "unkai dev", cmd)
 	t.Cleanup(func() {
@@ -39,6 +41,7 @@ func TestDevCluster(t *testing.T) {
 	}
 	awaitOutput("ready: 3 nodes")
 	awaitOutput("unkai verify --endpoints") // Printed after the endpoints
+	redistest.Dial(t, regexp.MustCompile(`redis +(\S+)`).FindStringSubmatch(p.output.String())[1]).Want("PING", "+PONG")
 	addrs := regexp.MustCompile(`clients (\S+)`).FindAllStringSubmatch(p.output.String(), -1)
 	if len(addrs) != 3 {
 		t.Fatalf("%d endpoints:\n%s", len(addrs), p.output.tail())

@@ -126,6 +126,9 @@ func (l *localCluster) startNodes(count int) error {
 		if err != nil {
 			return err
 		}
+		if err := l.startNode(n); err != nil {
+			return err
+		}
 		l.nodes = append(l.nodes, n)
 		if oldest := i + 1 - maxConcurrentStarts; oldest >= 0 {
 			if err := l.waitUntil(func(ctx context.Context) error { return l.checkServing(ctx, l.nodes[oldest]) }); err != nil {
