@@ -96,7 +96,7 @@ func TestVersionHasNoSuffix(t *testing.T) {
 	c := s.dial(t)
 	c.send("version\n")
 	c.want("VERSION 1.6.18\r\n")
-	for _, want := range []frontend.Stat{{Name: "version", Value: "1.6.18"}, {"unkai_version", "test"}} {
+	for _, want := range []frontend.Stat{{Name: "version", Value: "1.6.18"}, {Name: "unkai_version", Value: "test"}} {
 		if !slices.Contains((&server{Server: s.Server, cfg: s.Config()}).generalStats(), want) {
 			t.Errorf("stats lacks %v", want)
 		}

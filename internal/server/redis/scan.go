@@ -56,7 +56,7 @@ func (c *conn) runScan(args [][]byte) resp.Value {
 	if !ok {
 		return c.deny("read these keys")
 	}
-	query := unkai.List{First: scan.Cursor << cursorShift, Prefixes: prefixes, Limit: int(min(max(scan.Count, minScanCount), maxScanCount))}
+	query := unkai.List{First: scan.Cursor << cursorShift, Prefixes: prefixes, KeysOnly: true, Limit: int(min(max(scan.Count, minScanCount), maxScanCount))}
 	page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
 	if err != nil {
 		return notApplied(err)
@@ -86,7 +86,7 @@ func (c *conn) runKeys(args [][]byte) resp.Value {
 		return c.deny("read these keys")
 	}
 	var names []resp.Value
-	for query := (unkai.List{Prefixes: prefixes}); !c.IsDraining(); {
+	for query := (unkai.List{Prefixes: prefixes, KeysOnly: true}); !c.IsDraining(); {
 		page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
 		if err == nil {
 			names, err = c.appendMatches(names, page.Keys, &scan)
