@@ -48,7 +48,7 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 	} {
 		t.Run(f.script, func(t *testing.T) {
 			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
-				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: "+f.packages+")")
+				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
 			t.Log(runProgram(t, 0, f.program, "testdata/clients/"+f.script, "../docs/CACHES.md", c.members[1].addr))
 		})
