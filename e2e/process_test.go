@@ -137,6 +137,9 @@ func (p *process) awaitExit(t testing.TB) int {
 	return p.Cmd.ProcessState.ExitCode()
 }
 
+// HasExited is false for a server that the test knows only by its address.
+func (p *process) HasExited() bool { return p.Process != nil && p.Process.HasExited() }
+
 // awaitServing waits until the server responds to a request.
 func (p *process) awaitServing(t testing.TB) {
 	t.Helper()
