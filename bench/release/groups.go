@@ -32,6 +32,7 @@ var allGroups = []group{
 	{"single", oneNode, system.Memcached, 256, (*benchmark).measureSingleNode},
 	{"cluster", threeNodes, nil, 64, (*benchmark).measureCluster},
 	{"touch", threeNodes, nil, 64, (*benchmark).measureTouch},
+	{"fairness", threeNodes, nil, smallClients, (*benchmark).measureFairness},
 	{"etcd", threeNodes, system.Etcd, 64, (*benchmark).measureEtcd},
 	{"overwrite", oneNode, system.Kvrocks, 64, (*benchmark).measureOverwrites},
 	{"scaling", withQuotas, nil, 0, (*benchmark).measureScaling},

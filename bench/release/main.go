@@ -32,6 +32,7 @@ type benchmark struct {
 	oldPath string
 	groups  []group
 	env     *harness.Env
+	servers []*system.Server // Of the current group
 }
 
 // row is one metric of both builds in each round.
@@ -41,7 +42,7 @@ type row struct {
 }
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
-	only := f.String("only", "single,cluster,touch,etcd,overwrite,scaling,idle", "comma-separated groups of rows to measure")
+	only := f.String("only", "single,cluster,touch,fairness,etcd,overwrite,scaling,idle", "comma-separated groups of rows to measure")
 	f.StringVar(&b.oldPath, "old", "", "path of the binary to compare with; by default the last release is built")
 	f.IntVar(&b.Keys, "keys", 100_000, "number of keys in memory; touch and etcd use a twentieth")
 	f.Float64Var(&b.Gigabytes, "gb", 2, "gigabytes of values for overwrite")
@@ -95,7 +96,7 @@ func (b *benchmark) measureGroup(ctx context.Context, g group) error {
 		return err
 	}
 	b.Old, b.New = servers[0].Version(ctx), servers[1].Version(ctx)
-	b.Conns = g.conns
+	b.Conns, b.servers = g.conns, servers
 	return g.measure(b, ctx)
 }
 

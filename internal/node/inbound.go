@@ -48,11 +48,13 @@ func (h *gatedHandler) close() { h.target.Store(nil) }
 func (n *instance) admitPeers(p *components) {
 	in := &n.inbound
 	in.replicas.open(&replica.Server{
+		OnRead:          in.local.Gate.RecordSmallRequest,
 		Replica:         p.Replica,
 		Hints:           p.Eventual.Hints,
 		OnNewerTopology: n.members.NotifyNewerTopology,
 	})
 	in.reads.open(&replica.Server{
+		OnRead:    in.local.Gate.RecordSmallRequest,
 		Replica:   p.Replica,
 		Latencies: &p.GatewayReads,
 		OnGatewayRead: func(c *replica.Call) {

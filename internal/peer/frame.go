@@ -127,9 +127,10 @@ func parseFrame(b []byte) (f frame, size int, ok bool, err error) {
 const (
 	// The read buffer starts at minReadBuffer, because a node may have thousands of connections. It
 	// doubles up to maxReadBuffer while reads fill it. For a longer frame it grows further as the
-	// bytes arrive, and shrinks afterward.
-	minReadBuffer = 4 << 10
-	maxReadBuffer = 64 << 10
+	// bytes arrive, and shrinks afterward if it exceeds maxRetainedBuffer.
+	minReadBuffer     = 4 << 10
+	maxReadBuffer     = 64 << 10
+	maxRetainedBuffer = 512 << 10
 	// shrinkAfterReads is the number of consecutive small reads after which the buffer returns to
 	// its minimum.
 	shrinkAfterReads = 64
@@ -187,7 +188,7 @@ func (r *frameReader) ensureSpace(size int) {
 	switch {
 	case len(r.buf) == 0 || len(r.buf) > minReadBuffer && buffered == 0 && r.smallReads >= shrinkAfterReads:
 		r.resizeBuffer(minReadBuffer)
-	case len(r.buf) > maxReadBuffer && buffered < maxReadBuffer && size <= maxReadBuffer:
+	case len(r.buf) > maxRetainedBuffer && buffered < maxReadBuffer && size <= maxReadBuffer:
 		r.resizeBuffer(maxReadBuffer)
 	case r.filled && len(r.buf) < maxReadBuffer:
 		r.resizeBuffer(min(2*len(r.buf), maxReadBuffer))

@@ -85,7 +85,7 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 }
 
 // maxPooledBuffer is the largest buffer that a pool retains, in bytes.
-const maxPooledBuffer = 64 << 10
+const maxPooledBuffer = 512 << 10
 
 func (out *outboundCall) CallDone(*peer.Call) {
 	c := out.call
@@ -114,6 +114,8 @@ type Server struct {
 	Hints func() *Hints
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
+	// OnRead, if set, is called for each message with reads.
+	OnRead func()
 	// OnGatewayRead, if set, restricts the server to the reads that gateways may send, and is
 	// called for each.
 	OnGatewayRead func(*Call)
@@ -159,7 +161,11 @@ var inboundPool = sync.Pool{New: func() any { return new(inboundCall) }}
 
 // Serve implements peer.Handler.
 func (s *Server) Serve(req *peer.Request) {
-	if len(req.Body) > 0 && msgType(req.Body[0]) == msgReadMany {
+	kind := msgType(wire.NewReader(req.Body).U8())
+	if s.OnRead != nil && (kind == msgRead || kind == msgReadMany) {
+		s.OnRead()
+	}
+	if kind == msgReadMany {
 		s.serveReads(req)
 		return
 	}

@@ -25,6 +25,8 @@ type Dispatcher struct {
 		Start(mayWrite bool) latency.BatchTimer
 		End(latency.BatchTimer) time.Duration
 	}
+	// Gate, if not nil, keeps large writes from delaying small requests.
+	Gate *BulkGate
 	// OnClientOps receives the operations that Do has completed.
 	OnClientOps func([]unkai.Op)
 	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until
@@ -54,7 +56,7 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 	}
 	b.Last = 0
 	timer := d.Latencies.Start(mayWrite)
-	d.Dispatch(b)
+	d.Gate.runBatch(b, d.Dispatch)
 	if mayWrite && d.Reclaim != nil {
 		d.retryAfterReclaim(b, first)
 	}

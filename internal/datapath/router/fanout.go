@@ -126,7 +126,7 @@ func (f *fanout) logSlowBatch(first, last int, elapsed time.Duration) {
 }
 
 // maxPooledBuffers limits the total buffer size that a pooled fanout retains, in bytes.
-const maxPooledBuffers = 64 << 10
+const maxPooledBuffers = 2 << 20
 
 // reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
 func (f *fanout) reset() {
