@@ -30,7 +30,14 @@ type edit struct {
 	file, original, replacement string
 }
 
+var clearRun = []string{"-test.run", "TestClearPrefix"}
+
 var plantedBugs = []plantedBug{
+	{"a prefix delete misses the always-writable keys of unreachable nodes", 40, []edit{{
+		"internal/query/bulkdelete/deleter.go",
+		"	if endsWithFlush {",
+		"	if endsWithFlush && !PLANTED {",
+	}}, clearRun},
 	{"a write is acknowledged by W-1 replicas", 20, []edit{{
 		"internal/datapath/coordinator/round_steps.go",
 		"		if q.isAccepted(p.Votes.Yes) {\n			s := c.stripeFor",
