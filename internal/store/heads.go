@@ -36,6 +36,21 @@ func ScanHeads(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry
 	}
 }
 
+// HeadPeeker is an Engine whose scans normally wait for the pending writes.
+type HeadPeeker interface {
+	// PeekHeads is like HeadScanner.ScanHeads, but does not wait. It may miss the writes that have
+	// not completed.
+	PeekHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
+}
+
+// PeekHeads implements HeadPeeker.PeekHeads for any engine. It falls back to ScanHeads.
+func PeekHeads(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error] {
+	if p, ok := e.(HeadPeeker); ok {
+		return p.PeekHeads(b, ranges)
+	}
+	return ScanHeads(e, b, ranges)
+}
+
 // Head returns the entry without its value and causal metadata.
 func (e Entry) Head() HeadEntry {
 	h := HeadEntry{Entry: e, ValueLen: len(e.Record.Item.Value), CausalMetaLen: len(e.Record.CausalMeta)}

@@ -12,7 +12,8 @@
 //     cannot delete any other key.
 //   - An eviction names the CAS unique and the expiration time of the chosen version, so it spares
 //     a key that was written or touched since.
-//   - The limiter reads records only while a namespace or the store is above its target.
+//   - The limiter reads records only while a namespace or the store is above its target, apart
+//     from one scan of the keys when a cache is half full.
 //
 // # Concurrency
 //

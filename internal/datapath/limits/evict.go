@@ -102,12 +102,27 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 	} else {
 		t.draining = requested > 0
 	}
-	if t.draining = t.draining && used > goal; !t.draining || t.isBackingOff() {
+	t.draining = t.draining && used > goal
+	if t.isBackingOff() {
 		return false
 	}
-	l.freeSpace(p, t, used-goal, search{
-		expiredOnly: !ns.Evict, now: l.cfg.Earliest(), matches: func(key []byte) bool { return p.top.Namespace(key) == ns },
-	})
+	s := search{
+		matches:          func(key []byte) bool { return p.top.Namespace(key) == ns },
+		expiredOnly:      !ns.Evict,
+		hasWaitingWrites: requested > 0,
+		now:              l.cfg.Earliest(),
+	}
+	if !t.draining {
+		if ns.Evict && used > share/2 {
+			l.completeSearch(p, &s)
+			if err := t.sampler.loadKeys(&s); err != nil {
+				l.logSearchFailure(err)
+				t.backOffFor(idlePollInterval)
+			}
+		}
+		return false
+	}
+	l.freeSpace(p, t, used-goal, s)
 	return true
 }
 
@@ -132,7 +147,7 @@ func (l *Limiter) trimStore(p *plan) (busy bool) {
 	case busy:
 		var mayHaveMore bool
 		if freed, mayHaveMore = l.removeExpired(p, excess); !mayHaveMore {
-			freed += l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable, now: l.cfg.Earliest()})
+			freed += l.freeSpace(p, t, excess, search{matches: p.top.IsEvictable, hasWaitingWrites: requested > 0, now: l.cfg.Earliest()})
 		}
 	case requested > 0 && !t.isBackingOff():
 		t.backOffFor(pollInterval)
@@ -184,13 +199,22 @@ func (l *Limiter) cacheBytes(p *plan) (total int64) {
 	return total
 }
 
+// completeSearch sets the fields that are the same for all targets.
+func (l *Limiter) completeSearch(p *plan, s *search) {
+	s.engine, s.top, s.buckets = l.cfg.Engine, p.top, p.buckets
+	s.fetchAccesses = l.fetchAccesses
+	s.maxKnownBytes = maxKeySetBytes / (len(p.caches) + 1)
+}
+
+func (l *Limiter) logSearchFailure(err error) {
+	l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
+}
+
 // freeSpace removes one batch of keys, of about wanted bytes at most, and returns their size. It
 // makes the target back off if another call would not help.
 func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed int64) {
 	t.failures.Min, t.failures.Max, t.empties.Min, t.empties.Max = minFailureBackoff, maxFailureBackoff, minEmptyBackoff, maxEmptyBackoff
-	s.engine, s.top, s.buckets = l.cfg.Engine, p.top, p.buckets
-	s.fetchAccesses = l.fetchAccesses
-	s.maxKnownBytes = maxKeySetBytes / (len(p.caches) + 1)
+	l.completeSearch(p, &s)
 	pickVictims := t.sampler.pickVictims
 	if s.expiredOnly {
 		pickVictims = t.expiredPicker.pickVictims
@@ -198,7 +222,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 	victims, exhausted, err := pickVictims(&s, wanted)
 	switch {
 	case err != nil:
-		l.cfg.Log.Warn("failed to search for keys to evict; retrying", "err", err, "hint", "run 'unkai status' to check this node's store")
+		l.logSearchFailure(err)
 		t.backOffFor(t.empties.Next())
 		return 0
 	case exhausted && s.expiredOnly:
@@ -213,7 +237,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 	var b unkai.Batch
 	for _, v := range victims {
 		if s.hasExpired(v.expiry) { // A read makes the coordinator write the tombstone.
-			*b.Add() = unkai.Op{Kind: unkai.Get, Key: v.key, NoValue: true, NoBump: true, Background: true}
+			*b.Add() = unkai.Op{Kind: unkai.Get, Key: v.key, NoValue: true, NoSize: true, NoBump: true, Background: true}
 		} else {
 			*b.Add() = unkai.Op{Kind: unkai.Delete, Key: v.key, Evict: true, Compare: true, CAS: v.cas, Expiry: v.expiry, Background: true}
 		}

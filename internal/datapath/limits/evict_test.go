@@ -32,7 +32,7 @@ func newCacheTopology(t *testing.T, maxBytes *int64) func() *topology.Topology {
 	return func() *topology.Topology { return &top }
 }
 
-// A limiter reads nothing while the cache is within its limit. If the counters report an excess that
+// A limiter reads the keys once while the cache is within its limit. If the counters report an excess that
 // no key explains, it searches more and more rarely.
 func TestLimiterGoesIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestLimiterGoesIdle(t *testing.T) {
 			return s.read
 		}
 		size.Store(90)
-		if n := readsDuring(time.Minute); n != 0 {
+		if n := readsDuring(time.Minute); n != others {
 			t.Errorf("read %d entries within the limit", n)
 		}
 		size.Store(200)

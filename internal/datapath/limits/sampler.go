@@ -38,6 +38,10 @@ type sampler struct {
 // samplerScope changes when a target has probably gained keys without a write.
 type samplerScope struct{ buckets, namespaces, maxKnownBytes int }
 
+func scopeOf(s *search) samplerScope {
+	return samplerScope{len(s.buckets), len(s.top.Namespaces), s.maxKnownBytes}
+}
+
 const (
 	minSample, maxSample = 64, 4096
 	// One of samplesPerVictim keys of a sample is evicted. If the scan has read over sparseCost
@@ -80,16 +84,13 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	if len(s.buckets) == 0 {
 		return true, nil
 	}
-	scope := samplerScope{len(s.buckets), len(s.top.Namespaces), s.maxKnownBytes}
-	if scope != p.scope || !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval {
-		p.known.activate(s.maxKnownBytes)
-		p.scope, p.knownSince = scope, time.Now()
-		p.startCycle(s)
+	if p.scope != scopeOf(s) || !p.known.isActive.Load() && time.Since(p.knownSince) > knownRetryInterval {
+		p.restart(s)
 	}
 	if p.bucketsLeft <= 0 {
 		if sample := p.known.sampleKeys(maxSample); len(sample) > 0 {
 			p.chooseVictims(s, sample, samplesPerVictim)
-			err = p.scanKeys(s, len(sample)/2)
+			err = p.scanKeys(s, len(p.victims))
 			p.scanned, p.scanCost = nil, 0
 			return false, err
 		}
@@ -97,6 +98,11 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	}
 	if err := p.scanKeys(s, maxStepRecords); err != nil {
 		return false, err
+	}
+	// A complete key set is the better sample. An incomplete one overrepresents new keys, but
+	// evicting those is better than rejecting writes.
+	if p.known.isActive.Load() && (p.bucketsLeft == 0 || s.hasWaitingWrites && len(p.scanned) < maxSample) {
+		p.scanned = p.known.sampleKeys(maxSample)
 	}
 	if len(p.scanned) < minSample && p.bucketsLeft > 0 {
 		return false, nil
@@ -107,7 +113,26 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	}
 	p.chooseVictims(s, p.scanned, perVictim)
 	p.scanned, p.scanCost = nil, 0
-	return !p.hasFound, nil
+	return !p.hasFound && len(p.victims) == 0, nil
+}
+
+// loadKeys advances the first cycle by one step, so that the first eviction need not wait for it.
+func (p *sampler) loadKeys(s *search) error {
+	if p.scope != scopeOf(s) {
+		p.restart(s)
+	}
+	if p.bucketsLeft <= 0 || !p.known.isActive.Load() {
+		return nil
+	}
+	err := p.scanKeys(s, maxStepRecords)
+	p.scanned, p.scanCost = nil, 0
+	return err
+}
+
+func (p *sampler) restart(s *search) {
+	p.known.activate(s.maxKnownBytes)
+	p.scope, p.knownSince = scopeOf(s), time.Now()
+	p.startCycle(s)
 }
 
 func (p *sampler) startCycle(s *search) {
@@ -137,7 +162,11 @@ func (p *sampler) scanKeys(s *search, budget int) error {
 func (p *sampler) scanBucket(s *search, costLimit int) (isComplete bool, err error) {
 	b := s.buckets[p.nextBucket%len(s.buckets)]
 	p.scanCost += seekCost
-	for e, err := range store.ScanHeads(s.engine, b, []store.HashRange{{First: p.nextHash, Last: math.MaxUint64}}) {
+	space := s.top.Space()
+	if space.Bucket(p.nextHash) != b { // The scan starts this bucket, or the node's buckets have changed.
+		p.nextHash = space.FirstHash(b)
+	}
+	for e, err := range store.PeekHeads(s.engine, b, []store.HashRange{{First: p.nextHash, Last: space.LastHash(b)}}) {
 		switch {
 		case errors.Is(err, store.ErrCorrupt):
 			continue

@@ -70,7 +70,7 @@ func newCountingStore(t *testing.T) (*countingStore, *search) {
 	}
 	t.Cleanup(func() { _ = engine.Close() })
 	s := &countingStore{Engine: engine, t: t}
-	q := &search{engine: s, top: new(topology.Topology), now: 100, matches: func(key []byte) bool { return bytes.HasPrefix(key, []byte("cache:")) }}
+	q := &search{engine: s, top: &topology.Topology{Buckets: testBuckets}, now: 100, matches: func(key []byte) bool { return bytes.HasPrefix(key, []byte("cache:")) }}
 	q.fetchAccesses = func([]candidate) {}
 	for b := range testBuckets {
 		q.buckets = append(q.buckets, unkai.Bucket(b))
@@ -246,6 +246,24 @@ func TestEvictionCostIsIndependentOfOtherKeys(t *testing.T) {
 			t.Errorf("%d keys remain after reading %d records, want at most %d", len(c.keys), c.store.read, limit)
 		}
 	})
+}
+
+// Waiting writes get space although the scan has not reached any key of the cache.
+func TestWaitingWritesDoNotDependOnTheScan(t *testing.T) {
+	s, q := newCountingStore(t)
+	q.maxKnownBytes, q.hasWaitingWrites = maxKeySetBytes, true
+	s.add("other:", 2*maxStepRecords, func(int) int64 { return 0 })
+	var p sampler
+	p.restart(q)
+	for i := range uint64(minSample) {
+		w := store.Write{Bucket: testBuckets - 1, Hash: ^i, Key: fmt.Append(nil, "cache:", i), Callback: s}
+		w.Record = store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: unkai.Item{CAS: 1}}
+		s.Write(&w)
+		p.known.putKey(w.Hash, newKeyVersion(w.Bucket, w.Key, &w.Record))
+	}
+	if victims, exhausted, err := p.pickVictims(q, 1); len(victims) != 1 || exhausted || err != nil {
+		t.Errorf("got %d victims, exhausted: %t, %v", len(victims), exhausted, err)
+	}
 }
 
 func TestAccessTableIsBoundedAndKeepsReadKeys(t *testing.T) {

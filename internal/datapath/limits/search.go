@@ -13,8 +13,9 @@ const maxStepRecords = 1 << 14
 
 // search describes the keys that may be removed.
 type search struct {
-	matches     func(key []byte) bool
-	expiredOnly bool
+	matches          func(key []byte) bool
+	expiredOnly      bool
+	hasWaitingWrites bool
 
 	engine  store.Engine
 	top     *topology.Topology

@@ -29,8 +29,17 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 
 // ScanHeads implements store.HeadScanner.
 func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return e.headEntries(b, e.scanStored(b, ranges, false))
+}
+
+// PeekHeads implements store.HeadPeeker.
+func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false))
+}
+
+func (e *Engine) headEntries(b unkai.Bucket, entries storedScan) iter.Seq2[store.HeadEntry, error] {
 	return func(yield func(store.HeadEntry, error) bool) {
-		for entry, err := range e.scanStored(b, ranges, false) {
+		for entry, err := range entries {
 			if shouldSplit(entry.Key, &entry.Record) && e.mayExtendRecords() {
 				e.convert.requestBucket(b)
 			}

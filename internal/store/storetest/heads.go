@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"errors"
+	"iter"
 	"math"
 	"strings"
 	"testing"
@@ -97,7 +98,7 @@ func testKeepValueConflicts(t *testing.T, open OpenFunc) {
 	}
 }
 
-// ScanHeads agrees with ScanRanges.
+// ScanHeads and PeekHeads agree with ScanRanges.
 func testScanHeads(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	fillBucket(t, e, 3, 50)
@@ -115,7 +116,13 @@ func testScanHeads(t *testing.T, open OpenFunc) {
 		}
 		want = append(want, x.Clone().Head())
 	}
-	for got, err := range store.ScanHeads(e, 3, ranges) {
+	checkHeads(t, store.PeekHeads(e, 3, ranges), want)
+	checkHeads(t, store.ScanHeads(e, 3, ranges), want)
+}
+
+func checkHeads(t *testing.T, heads iter.Seq2[store.HeadEntry, error], want []store.HeadEntry) {
+	t.Helper()
+	for got, err := range heads {
 		if err != nil || len(want) == 0 {
 			t.Fatalf("unexpected key %q, error %v", got.Key, err)
 		}
