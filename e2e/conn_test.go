@@ -26,7 +26,7 @@ type rawConn struct {
 func connect(t testing.TB, p *process) (conn *rawConn) {
 	t.Helper()
 	eventually(t, p.name+" accepts a connection", func() (err error) {
-		if p.HasExited() {
+		if p.Process != nil && p.HasExited() { // Some tests know only the address
 			t.Fatalf("%s has exited", p.name)
 		}
 		conn, err = dial(p)
