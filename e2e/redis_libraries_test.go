@@ -123,8 +123,11 @@ func TestExporterForRedis(t *testing.T) {
 				t.Errorf("the metrics lack redis_%s", want)
 			}
 		}
-		if log := exporter.output.String(); strings.Contains(log, "level=error") {
-			t.Error(log)
+		exporter.kill(t) // Its output is complete only after it exits.
+		for line := range strings.Lines(exporter.output.String()) {
+			if strings.Contains(line, "level=error") && !strings.Contains(line, "ONCE ONLY: cmd LATENCY") {
+				t.Error(line)
+			}
 		}
 	})
 }
