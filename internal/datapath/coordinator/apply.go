@@ -42,9 +42,11 @@ func (r *round) markInFlight() {
 	}
 }
 
-// isBlindWrite reports whether the round's first operation overwrites the item without depending on
-// it.
-func (r *round) isBlindWrite() bool { return r.serving != nil && command.IsBlindWrite(r.serving.op) }
+// isBlindWrite reports whether the round's first operation has overwritten the item without depending
+// on it. A set that a limit has refused leaves the local item, which may be stale.
+func (r *round) isBlindWrite() bool {
+	return r.serving != nil && command.IsBlindWrite(r.serving.op) && r.serving.result.Status == unkai.OK
+}
 
 // applyTasks applies the round's tasks to found in order, writes their results and sets r.item. It
 // reports whether the item changed. The results are valid only once r.item is chosen or, if nothing

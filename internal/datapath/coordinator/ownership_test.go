@@ -55,3 +55,29 @@ func TestUncachedKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 		})
 	}
 }
+
+// fullNamespace refuses all growth.
+type fullNamespace struct{}
+
+func (fullNamespace) MaxExpiry([]byte) int64        { return 0 }
+func (fullNamespace) AdmitGrowth([]byte, int) error { return store.ErrFull }
+func (fullNamespace) IsEvictable([]byte) bool       { return false }
+
+// A refused set does not overwrite the item, so the round's result depends on the local record.
+func TestRefusedSetIsNotBlindWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newSessionCluster(t)
+		c.mustRun(t, 0, touch(key, c.now.Load()+1000))
+		c.engines[0].rejectWrites(store.ErrBusy, 1)
+		c.mustRun(t, 0, set(key, "new"))
+		c.now.Add(2000) // Only the coordinator's stale item expires
+		larger := set(key, session+session)
+		larger.Limits = fullNamespace{}
+		if res := runOps(c.nodes[0], larger)[0]; res.Status != unkai.Failed {
+			t.Errorf("got %s, want a refusal", formatResult(res))
+		}
+		if got := formatResult(c.mustRun(t, 0, get(key))[0]); got != "ok new" {
+			t.Errorf("got %.20s, want the acknowledged value", got)
+		}
+	})
+}
