@@ -38,6 +38,7 @@ type cluster struct {
 	rng           *rand.Rand
 	loss          float64
 	cut           [clusterSize][clusterSize]bool
+	extraDelay    [clusterSize]time.Duration // Of the requests to each node
 	dropResponses bool
 	// noTimeouts keeps all delays below callTimeout.
 	noTimeouts bool
@@ -135,7 +136,7 @@ var errLost = errors.New("no response")
 func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
 	r.c.calls.Add(1)
 	r.c.mu.Lock()
-	requestDelay, responseDelay := r.c.randomDelay(), r.c.randomDelay()
+	requestDelay, responseDelay := r.c.randomDelay()+r.c.extraDelay[r.to], r.c.randomDelay()
 	requestLost, responseLost := r.c.rng.Float64() < r.c.loss, r.c.rng.Float64() < r.c.loss || r.c.dropResponses
 	duplicate := r.c.rng.Float64() < r.c.loss
 	duplicateDelay := time.Duration(r.c.rng.IntN(400)) * time.Millisecond

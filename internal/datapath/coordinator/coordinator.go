@@ -136,7 +136,9 @@ type stripe struct {
 	minCounter uint64 // Ballot counters up to this one may have been used for the stripe's keys
 	// failedCounter is the highest counter of a proposal that a quorum or the local replica may lack.
 	failedCounter uint64
-	_             [16]byte
+	// laggingKey is the hash of a key whose value a replica lacks. Its next round sends the value.
+	laggingKey atomic.Uint64
+	_          [8]byte
 }
 
 // New returns a coordinator. The cluster's hash space must not change afterwards.

@@ -22,7 +22,7 @@ import (
 // mayOmitValue reports whether the round's next request may omit the local value. The new replicas of
 // a migrating bucket would lack it.
 func (r *round) mayOmitValue() bool {
-	return r.tries == 0 && !r.route.Migrating && (r.hasSingleReplica() || r.top.SupportsKeptValues())
+	return r.tries == 0 && !r.sendsValue && !r.route.Migrating && (r.hasSingleReplica() || r.top.SupportsKeptValues())
 }
 
 // needsValue reports whether t needs more than the header of its key's record.
@@ -78,6 +78,9 @@ func (q *quorumCall) tryResendWithValue(req *request) bool {
 		return false
 	}
 	q.c.cfg.Local.AttachValue(&req.Call, func(ok bool) {
+		if !ok { // The key may change faster than the replica responds
+			q.c.stripeFor(req.Hash).laggingKey.Store(req.Hash)
+		}
 		if !ok || q.callReplica(req) {
 			req.OnCallDone(&req.Call)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/store"
 )
 
 var session = strings.Repeat("s", 16<<10)
@@ -134,5 +135,22 @@ func TestTouchSendsValueBeforeUpgradeIsFinished(t *testing.T) {
 		if _, sent := c.takeValueBytes(); sent != 2*len(session) {
 			t.Errorf("sent %d bytes, want the value for both replicas", sent)
 		}
+	})
+}
+
+// A distant replica reports the missing value only after the coordinator has accepted later touches.
+func TestDistantReplicaCatchesUpWithHotKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := newSessionCluster(t)
+		c.cut[0][2] = true
+		c.mustRun(t, 0, set(key, "new"))
+		c.cut[0][2], c.extraDelay[2] = false, 80*time.Millisecond
+		for i := range int64(200) {
+			runOps(c.nodes[0], touch(key, 1e9+i))
+		}
+		if _, value, _ := c.engines[2].Get(0, 0, []byte(key), nil, store.NoAccess); string(value) != "new" {
+			t.Errorf("the distant replica still has %.10q", value)
+		}
+		time.Sleep(10 * time.Second) // Let delayed messages arrive
 	})
 }

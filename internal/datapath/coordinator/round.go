@@ -38,6 +38,7 @@ type round struct {
 	deadline    time.Time
 	// call reads from the local replica, and writes to it if it is the only one.
 	call       replica.Call
+	sendsValue bool // See stripe.laggingKey
 	rereads    bool // The local read is repeated with the value
 	proposer   register.Proposer
 	lineage    register.Lineage // Last lineage published to other coordinators

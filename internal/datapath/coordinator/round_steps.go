@@ -24,7 +24,7 @@ func (r *round) resetForNewTasks() {
 	clear(r.attempts)
 	r.step, r.tries, r.traces, r.deadline, r.maxRejected, r.attempts = stepStart, 0, 0, time.Time{}, 0, r.attempts[:0]
 	r.storesValue, r.useReserve, r.readsFullOnly = false, false, false
-	r.rereads = false
+	r.rereads, r.sendsValue = false, false
 }
 
 // runRound advances a round until it ends or must wait. Each step function returns true to continue
@@ -89,9 +89,12 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 	}
 	r.isPrimary = r.hasSingleReplica() || r.top.PrimaryCoordinator(place) == c.cfg.Self
 	call.Epoch, call.Bucket, call.Hash, call.Key = r.route.Epoch, place.Bucket, r.hash, r.key
+	s := c.stripeFor(r.hash)
+	if s.laggingKey.Load() == r.hash {
+		r.sendsValue = s.laggingKey.CompareAndSwap(r.hash, 0)
+	}
 	call.NoValue = r.mayOmitValue() && !r.rereads
 	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
-	s := c.stripeFor(r.hash)
 	s.Lock()
 	for t := r.queueHead; t != nil && call.Access == store.NoAccess; t = t.next {
 		call.Access = accessTime(t.op, r.now)
