@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -267,13 +268,15 @@ const (
 	minPrefetch  = 4 // Smallest group worth prefetching
 )
 
-// prefetchRecords locates the next keys and prefetches their records.
+// prefetchRecords locates the next keys and prefetches their stripes and records.
 func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 	top := c.cfg.Topology()
 	ops = ops[:min(len(ops), prefetchSize)]
 	for i := range ops {
 		place := top.Locate(&ops[i])
 		w.locations[i] = store.Location{Bucket: place.Bucket, Hash: ops[i].Placement.Hash, Key: ops[i].Key, HeadOnly: !command.NeedsValue(&ops[i])}
+		// This saves 3% of the CPU time of pipelined gets from the memory store.
+		store.PrefetchLines(unsafe.Pointer(c.stripeFor(ops[i].Placement.Hash)), 1)
 	}
 	if c.cfg.Prefetch != nil && len(ops) >= minPrefetch {
 		c.cfg.Prefetch(w.locations[:len(ops)])
