@@ -2,10 +2,8 @@ package indexes
 
 import (
 	"sync/atomic"
-	"unsafe"
 
 	"unkai/internal/core/wire"
-	"unkai/internal/store"
 )
 
 // dirtySet is a bitmap of the hashes whose records have lost terms, and so may have stale entries.
@@ -17,12 +15,6 @@ type dirtySet struct {
 
 func (t *dirtySet) bitOf(hash uint64) (*atomic.Uint64, uint64) {
 	return &t.words[hash>>6%uint64(len(t.words))], 1 << (hash % 64)
-}
-
-// prefetchHash loads the cache line that markDirty may soon need.
-func (t *dirtySet) prefetchHash(hash uint64) {
-	word, _ := t.bitOf(hash)
-	store.PrefetchLine(unsafe.Pointer(word))
 }
 
 func (t *dirtySet) markDirty(hash uint64) {

@@ -146,17 +146,10 @@ func (m *Maintainer) installIndexer(selected []indexState) {
 		m.dirty = new(dirtySet)
 	}
 	active, dirty := m.active, m.dirty
-	extract := func(dst []store.Term, e store.Entry) []store.Term {
-		if !active.coversKey(e.Key) {
-			return dst
-		}
-		dirty.prefetchHash(e.Hash)
-		return active.appendTerms(dst, e)
-	}
 	m.Engine.SetIndexer(&store.Indexer{
-		Extract: extract,
+		Extract: active.appendTerms,
 		ExtractNew: func(dst []store.Term, e store.Entry) []store.Term {
-			out := extract(dst, e)
+			out := active.appendTerms(dst, e)
 			if active.coversKey(e.Key) && active.countUnreadable(&e, out[len(dst):]) {
 				m.unreadable.Add(1)
 			}

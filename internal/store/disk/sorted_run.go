@@ -6,7 +6,6 @@ import (
 	"sort"
 	"sync"
 	"sync/atomic"
-	"unsafe"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -38,7 +37,7 @@ type runEntry struct {
 	index            uint8  // Position in runBuilder.entries
 }
 
-const runEntrySize = int(unsafe.Sizeof(runEntry{}))
+const runEntrySize = 32
 
 func (r *sortedRun) keyOf(x *runEntry) []byte    { return r.data[x.key:x.record] }
 func (r *sortedRun) recordOf(x *runEntry) []byte { return r.data[x.record:x.end] }
