@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"unkai"
@@ -37,7 +36,7 @@ func testCorruptRecord(t *testing.T, r store.Record) {
 		} else {
 			bad = bad[:len(bad)-1]
 		}
-		if err := e.db.Set(appendRecordKey(nil, bucket, hash, key), bad, pebble.Sync); err != nil {
+		if err := setRawKey(e, appendRecordKey(nil, bucket, hash, key), bad); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 { // The second read checks that nothing wrong was cached
@@ -113,7 +112,7 @@ func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
 	mustClose(t, e) // Empties the cache
 	e = mustOpen(t, testConfig(mem))
 	for _, h := range all {
-		if err := e.db.Set(appendRecordKey(nil, bucket, testHash(string(h.key)), h.key), h.data, pebble.NoSync); err != nil {
+		if err := setRawKey(e, appendRecordKey(nil, bucket, testHash(string(h.key)), h.key), h.data); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -135,6 +135,9 @@ func (d *database) openPebble() (*pebble.DB, error) {
 	db, err := pebble.Open(d.cfg.Dir, o)
 	if err == nil {
 		d.readerOptions = o.MakeReaderOptions()
+		if db.Metrics().MemTable.Count == 1 { // Open has flushed the WAL that it replayed
+			d.memFilter.markEmpty()
+		}
 	}
 	if err == nil && d.health.hasFailed.Load() {
 		err = errors.Join(store.ErrFailed, db.Close())

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -57,13 +56,13 @@ func TestDropWritesOnlyIfBucketIsNotEmpty(t *testing.T) {
 			}
 		}, true},
 		{"a corrupt record", func(t *testing.T, e *Engine) {
-			if err := e.db.Set(appendRecordKey(nil, bucket, 7, key), []byte("?"), pebble.Sync); err != nil {
+			if err := setRawKey(e, appendRecordKey(nil, bucket, 7, key), []byte("?")); err != nil {
 				t.Fatal(err)
 			}
 		}, true},
 		{"a malformed key", func(t *testing.T, e *Engine) {
 			from, _ := bucketRange(bucket)
-			if err := e.db.Set(append(from, 255), nil, pebble.Sync); err != nil {
+			if err := setRawKey(e, append(from, 255), nil); err != nil {
 				t.Fatal(err)
 			}
 		}, true},

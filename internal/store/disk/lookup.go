@@ -25,12 +25,42 @@ func (d *database) loadStored(l lookup, dst []byte, start int) (_ []byte, err er
 	}
 	defer d.device.finishLookup(d.device.startLookup())
 	if len(dst) == start && !isBodyKey(l.Hash, l.Key) {
+		if whole, ok := d.trySeekWhole(l, dst); ok {
+			return whole, nil
+		}
 		dst, err = d.appendHeader(l, dst)
 	}
 	if err == nil && !l.HeadOnly && lacksBody(dst[start:]) {
 		dst, _, err = readKey(d.DB, appendBodyKey(dst, l.Location), len(dst))
 	}
 	return dst, err
+}
+
+// trySeekWhole appends a record with one iterator over the SSTables, which then already has the body's
+// block. That costs a tenth less than two lookups. An iterator also reads the shadowed versions, so
+// it is used only if the SSTables are likely to be in the page cache, and gives up after any error.
+func (d *database) trySeekWhole(l lookup, dst []byte) (_ []byte, ok bool) {
+	if l.HeadOnly || l.expectMiss || !d.guard.WarmTables.Load() || !d.memFilter.canSkipMemTables(l.Hash) {
+		return dst, false
+	}
+	it, err := d.NewIter(&tablesOnly)
+	if err != nil {
+		return dst, false
+	}
+	start := len(dst)
+	dst, found := seekKey(it, appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
+	if it.Error() == nil && lacksBody(dst[start:]) {
+		dst, _ = seekKey(it, appendBodyKey(dst, l.Location), len(dst))
+	}
+	return dst, errors.Join(it.Error(), it.Close()) == nil && found == (len(dst) > start)
+}
+
+// seekKey is like readKey for an iterator, which keeps any error.
+func seekKey(it *pebble.Iterator, dst []byte, start int) (_ []byte, found bool) {
+	if !it.SeekPrefixGE(dst[start:]) {
+		return dst[:start], false
+	}
+	return append(dst[:start], it.Value()...), true
 }
 
 // appendHeader appends a whole record, or the header of a split one.
@@ -67,6 +97,7 @@ func readKey(r pebble.Reader, dst []byte, start int) (_ []byte, found bool, _ er
 }
 
 var (
+	tablesOnly       = pebble.IterOptions{OnlyReadGuaranteedDurable: true}
 	withFilters      = pebble.IterOptions{UseL6Filters: true}
 	withoutMemTables = pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true}
 )
@@ -82,10 +113,7 @@ func (d *database) seekValue(dst []byte, start int) ([]byte, bool, error) {
 	if err != nil {
 		return dst, false, err
 	}
-	ok := it.SeekPrefixGE(dst[start:])
-	if ok {
-		dst = append(dst[:start], it.Value()...)
-	}
+	dst, ok := seekKey(it, dst, start)
 	return dst, ok, errors.Join(it.Error(), it.Close())
 }
 

@@ -17,7 +17,7 @@ import (
 type memTableFilter struct {
 	slots []atomic.Uint64 // The length is a power of two
 	// lastWide is the sequence number of the last batch that may have changed any record. It is 0 until
-	// the first batch, which stands for the WAL that Open replayed.
+	// markEmpty or the first batch, which then stands for the WAL that Open replayed.
 	lastWide atomic.Uint64
 	flushed  atomic.Uint64 // All batches up to this sequence number are in SSTables
 
@@ -30,6 +30,12 @@ const memTableBytesPerSlot = 64
 
 func (f *memTableFilter) init(memTableBytes uint64) {
 	f.slots = make([]atomic.Uint64, 1<<bits.Len64(memTableBytes/memTableBytesPerSlot/2))
+}
+
+// markEmpty records that the memtables hold no record. Call it before the first batch.
+func (f *memTableFilter) markEmpty() {
+	f.lastWide.Store(1)
+	f.flushed.CompareAndSwap(0, 1)
 }
 
 func (f *memTableFilter) slotOf(hash uint64) uint32 {

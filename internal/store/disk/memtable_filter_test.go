@@ -60,3 +60,18 @@ func TestMemTableFilter(t *testing.T) {
 	}
 	expect("after a large batch", "large0", true)
 }
+
+// A store that serves only reads never flushes, so the filter must work from the start.
+func TestMemTablesAreSkippedAfterRestart(t *testing.T) {
+	s := openSplitStore(t)
+	s.set("old", 1000, 0)
+	s.losePower()
+	s.set("new", 1000, 0)
+	s.awaitWrites()
+	if f := &s.e.db.memFilter; !f.canSkipMemTables(testHash("old")) || f.canSkipMemTables(testHash("new")) {
+		t.Error("the filter does not tell the replayed record from the new one")
+	}
+	if _, found, err := s.e.db.seekValue(appendRecordKey(nil, 1, testHash("old"), []byte("old")), 0); !found || err != nil {
+		t.Errorf("the replayed record is not in an SSTable: %v", err)
+	}
+}

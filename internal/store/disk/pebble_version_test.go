@@ -18,7 +18,8 @@ const pebbleAssumptions = `
   - compactionBackoff: Pebble queries the disk usage where a compaction may wait.
   - blobRewriter: one rewrite runs at a time, and it creates its output first.
   - dueWriter.moveEntry: a SingleDelete after two Sets at worst leaves the entry.
-  - memTableFilter: OnlyReadGuaranteedDurable reads exactly the SSTables.
+  - memTableFilter: OnlyReadGuaranteedDurable reads exactly the SSTables, and Open replays no WAL into
+    the mutable memtable.
   - readFlushedMetadata: a read-only Open writes nothing but the lock file.`
 
 func TestPebbleVersionWasReviewed(t *testing.T) {

@@ -222,6 +222,10 @@ func TestSplitRecordsMatchModel(t *testing.T) {
 				}
 			case n < 180:
 				check(t, s.e.RemoveStaleDue(1, listDue(t, s.e, 1)))
+			case n < 185: // Lets lookups skip the memtables
+				s.awaitWrites()
+				check(t, s.e.db.Flush())
+				s.e.db.guard.WarmTables.Store(true)
 			case n < 198:
 				s.checkAll()
 			default:

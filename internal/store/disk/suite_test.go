@@ -139,3 +139,8 @@ func TestSuiteDurable(t *testing.T) {
 		})
 	}
 }
+
+// setRawKey stores a Pebble key through the committer, so that the memtable filter knows of it.
+func setRawKey(e *Engine, key, value []byte) error {
+	return e.commits.runExclusive(func() error { return e.commits.commitKey(key, value) })
+}
