@@ -36,6 +36,8 @@ var (
 	releasesWithoutCheckpoints = releases[:4]
 	// lastLevel3Release lacks blob files, attempt IDs and backup format 3.
 	lastLevel3Release = releases[3:4]
+	// lastLevel4Release cannot read extended records.
+	lastLevel4Release = releases[4:5]
 	// mixedClusterReleases are tested in one cluster with nodes of this version.
 	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
 )
