@@ -139,6 +139,7 @@ func (n *instance) serveClients() {
 			Topology:    n.members.Topology,
 			ClearPrefix: n.ClearPrefix,
 			Timeout:     n.cfg.RequestTimeout,
+			SlowLog:     &n.components.Load().SlowLog,
 		})
 		n.inbound.redisTasks.open(server)
 		serve("Redis", s.redis, server.NewConn)

@@ -101,7 +101,8 @@ func TestReplies(t *testing.T) {
 
 // A backtracking matcher would not finish.
 func TestPatternWithManyStars(t *testing.T) {
-	if Pattern(strings.Repeat("a*", 100) + "b").Matches(bytes.Repeat([]byte("a"), 250)) {
-		t.Error("the pattern matches")
+	var m Matcher
+	if m.Matches(Pattern(strings.Repeat("a*", 100)+"b"), bytes.Repeat([]byte("a"), 250)) || m.Err() != nil {
+		t.Error("want a mismatch, got a match or the error", m.Err())
 	}
 }

@@ -204,10 +204,14 @@ func runHScan(k *Key, args [][]byte) resp.Value {
 		return SyntaxError
 	}
 	var pairs []resp.Value
+	var matcher Matcher
 	for field := range k.fields {
-		if scan.Pattern.Matches(field.Name) {
+		if matcher.Matches(scan.Pattern, field.Name) {
 			pairs = append(pairs, resp.Bulk(field.Name), resp.Bulk(field.Value))
 		}
+	}
+	if err := matcher.Err(); err != nil {
+		return resp.Error("ERR not applied: " + err.Error())
 	}
 	return resp.Array(resp.String("0"), resp.Array(pairs...))
 }

@@ -1,6 +1,7 @@
 package rediscmd
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 
@@ -49,7 +50,6 @@ func ParseScan(args [][]byte) (scan Scan, failure resp.Value) {
 // Pattern is a glob with *, ?, [a-z], [^a-z] and backslash escapes.
 type Pattern []byte
 
-// maxPatternLen bounds the time of a match, which is at most the product of the two lengths.
 const maxPatternLen = 512
 
 // Check returns an error if the pattern is too long.
@@ -71,19 +71,50 @@ func (p Pattern) Prefix() (prefix []byte) {
 	return prefix
 }
 
-// Matches reports whether the pattern matches all of text.
-func (p Pattern) Matches(text []byte) bool {
+// A match can take as many steps as the product of the two lengths. A request may take freeMatchSteps,
+// and matchStepsPerByte for each byte of the texts. A step examines one byte of the pattern.
+const (
+	freeMatchSteps    = 1 << 20
+	matchStepsPerByte = 32
+)
+
+var errTooManySteps = errors.New("the pattern takes too many steps to match; simplify it")
+
+// Matcher limits the steps of the matches of one request. The zero value is ready to use.
+type Matcher struct {
+	steps int64 // Beyond those allowed for the texts
+}
+
+// Err returns an error if the limit was exceeded. The results of Matches are then invalid.
+func (m *Matcher) Err() error {
+	if m.steps > freeMatchSteps {
+		return errTooManySteps
+	}
+	return nil
+}
+
+// Matches reports whether p matches all of text.
+func (m *Matcher) Matches(p Pattern, text []byte) bool {
+	if m.Err() != nil {
+		return false
+	}
+	m.steps -= matchStepsPerByte * int64(len(text))
 	// After a mismatch, only the latest star needs to consume another byte.
 	var afterStar Pattern
 	var atStar []byte
 	for len(p) > 0 || len(text) > 0 {
+		if m.steps++; m.Err() != nil {
+			return false
+		}
 		if len(p) > 0 && p[0] == '*' {
 			p = p[1:]
 			afterStar, atStar = p, text
 			continue
 		}
 		if len(p) > 0 && len(text) > 0 {
-			if rest, ok := p.matchByte(text[0]); ok {
+			rest, ok := p.matchByte(text[0])
+			m.steps += int64(len(p) - len(rest) - 1)
+			if ok {
 				p, text = rest, text[1:]
 				continue
 			}

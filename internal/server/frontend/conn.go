@@ -1,7 +1,9 @@
 package frontend
 
 import (
+	"context"
 	"io"
+	"log/slog"
 	"net"
 	"runtime"
 	"runtime/debug"
@@ -184,10 +186,15 @@ func (c *Conn) recoverPanic() {
 		return
 	}
 	if p := recover(); p != nil {
-		c.s.total.panics.Add(1)
-		c.s.cfg.Log.Error("closing a connection after a panic", "client", c.nc.RemoteAddr(), "panic", p, "stack", string(debug.Stack()),
-			"hint", "this is a bug in Unkai; report it with this log entry")
+		c.s.RecordPanic("closing a connection after a panic", slog.Any("client", c.nc.RemoteAddr()), slog.Any("panic", p))
 	}
+}
+
+// RecordPanic counts and logs a panic. Call it from the function that recovered.
+func (s *Server) RecordPanic(message string, attrs ...slog.Attr) {
+	s.total.panics.Add(1)
+	attrs = append(attrs, slog.String("stack", string(debug.Stack())), slog.String("hint", "this is a bug in Unkai; report it with this log entry"))
+	s.cfg.Log.LogAttrs(context.Background(), slog.LevelError, message, attrs...)
 }
 
 func (c *Conn) close() {

@@ -81,7 +81,7 @@ func newServerCommands() map[string]serverCommand {
 
 		"info":    {arity: -1, handle: runAlone((*conn).runInfo)},
 		"config":  {arity: -2, handle: runAlone((*conn).runConfig)},
-		"command": {arity: -1, handle: runAlone((*conn).runCommandList)},
+		"command": {arity: -1, handle: func(c *conn, args [][]byte) { c.addLargeReply(c.runCommandList(args)) }},
 		"role":    {arity: 1, handle: replyWith(resp.Array(resp.String("master"), resp.Int(0), resp.Array()))},
 		// Libraries recognize a standalone server by this text.
 		"cluster": {arity: -2, handle: replyWith(resp.Error("ERR This instance has cluster support disabled"))},

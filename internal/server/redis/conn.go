@@ -39,12 +39,13 @@ type conn struct {
 
 // workspace holds the state of a batch.
 type workspace struct {
-	shared frontend.Workspace
-	args   [][]byte // Of all requests
-	steps  []step   // Not run yet
-	tasks  []*task  // Of those steps
-	merger *merger  // If set, it receives the replies in place of the client
-	memory reservation
+	shared  frontend.Workspace
+	args    [][]byte // Of all requests
+	steps   []step   // Not run yet
+	tasks   []*task  // Of those steps
+	merger  *merger  // If set, it receives the replies in place of the client
+	memory  reservation
+	sources map[string][]byte // The scripts that memory covers, by SHA-1
 }
 
 func (c *conn) AcquireWorkspace() *frontend.Workspace {
@@ -75,6 +76,7 @@ func (c *conn) ProcessBatch() frontend.Progress {
 		p.Requests++
 	}
 	c.runSteps()
+	clear(c.sources)
 	c.Need, c.Skip = c.parser.RequestLen(), 0
 	if c.parser.IsDiscarding() {
 		c.Skip = 1 // The length is unknown

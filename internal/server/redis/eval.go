@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"strings"
 
+	"unkai"
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
+	"unkai/internal/monitor/activity"
 )
 
 var (
@@ -18,30 +20,64 @@ var (
 	readOnlyScript = resp.Error("ERR Write commands are not allowed from read-only scripts.")
 )
 
-// scriptCall is one invocation of a script.
+// maxRunningScripts limits the compiled scripts that are in use, and so may outlive their cache entry.
+const maxRunningScripts = 64
+
+// scriptCall is one invocation of a script. It holds the source, because compiled code is up to 200
+// times larger.
 type scriptCall struct {
 	sha        string
-	run        Script
+	source     []byte
 	keys, args [][]byte
 	readOnly   bool
 	keyName    []byte // The only key that the script may use
+	keyTime    int64  // The result of TIME when the script chose keyName
+}
+
+// scriptRunner runs the scripts of a process.
+type scriptRunner struct {
+	scripts Scripts
+	running chan struct{} // A semaphore
+}
+
+// run compiles the script again if the cache has evicted it.
+func (r scriptRunner) run(s *scriptCall, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
+	r.running <- struct{}{}
+	defer func() { <-r.running }()
+	run := r.scripts.Lookup([]byte(s.sha))
+	if run == nil {
+		var err error
+		if _, run, err = r.scripts.Load(s.source); err != nil {
+			return resp.Error(err.Error()), false
+		}
+	}
+	return run(s.keys, s.args, call)
 }
 
 // handleEval handles EVAL, EVALSHA and their read-only variants.
 func (c *conn) handleEval(args [][]byte) {
 	script, reply := c.prepareScript(args)
 	if script == nil {
-		c.addReply(reply)
-		if len(reply.Bytes) > freeBytes || len(reply.Elems) > 0 {
-			c.runSteps() // A pipeline must not accumulate large replies
-		}
+		c.addLargeReply(reply)
 		return
 	}
-	if key, failure := c.resolveKey(script.keyName, script.requiredPermissions()); failure.IsError() {
+	if key, failure := c.admitScript(script); failure.IsError() {
 		c.addReply(failure)
 	} else {
 		c.addTask(newTask(key, call{script: script}))
 	}
+}
+
+// admitScript returns the stored key of a call, or an error. It charges each source once per batch,
+// because the cache may evict it while the call waits.
+func (c *conn) admitScript(s *scriptCall) (key []byte, failure resp.Value) {
+	if source, ok := c.sources[s.sha]; ok {
+		s.source = source
+	} else if !c.memory.grow(c.s.front, len(s.source)) {
+		return nil, noMemory
+	}
+	c.sources[s.sha] = s.source
+	return c.resolveKey(s.keyName, s.requiredPermissions())
 }
 
 // prepareScript returns either a call that needs a key, or the final reply.
@@ -61,17 +97,21 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: readOnly}
 	if name == "eval" {
 		var err error
-		if s.sha, s.run, err = c.s.Scripts.Load(args[1]); err != nil {
+		s.source = args[1]
+		if s.sha, _, err = c.s.Scripts.Load(s.source); err != nil {
 			return nil, resp.Error(err.Error())
 		}
-	} else if s.run = c.s.Scripts.Lookup(args[1]); s.run != nil {
-		s.sha = strings.ToLower(string(args[1]))
 	} else {
-		return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
+		s.sha = strings.ToLower(string(args[1]))
+		if s.source = c.s.Scripts.Source(s.sha); s.source == nil {
+			return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
+		}
 	}
-	if numKeys == 1 && len(s.keys[0]) > 0 {
-		s.keyName = s.keys[0]
-	} else if reply := s.findKey(c.s.shared.Now()); s.keyName == nil {
+	start := c.s.front.Uptime()
+	if reply := s.findKey(c.s.queues.scripts, c.s.shared.Now()); s.keyName == nil {
+		if took := c.s.front.Uptime() - start; took >= c.s.SlowLog.Threshold() {
+			c.s.SlowLog.Record(new(unkai.Op), new(unkai.Result), took, activity.Timings{})
+		}
 		return nil, reply
 	}
 	return s, resp.Null
@@ -85,9 +125,10 @@ func (s *scriptCall) requiredPermissions() access.Permission {
 }
 
 // findKey runs the script until it first uses a key, and sets keyName. If the script uses none, the
-// result is its reply.
-func (s *scriptCall) findKey(now int64) resp.Value {
-	reply, _ := s.run(s.keys, s.args, func(args [][]byte) resp.Value {
+// result is its reply. KEYS is no substitute, because a script may derive another key from it.
+func (s *scriptCall) findKey(runner scriptRunner, now int64) resp.Value {
+	s.keyTime = now
+	reply, _ := runner.run(s, func(args [][]byte) resp.Value {
 		if cmd, reply := lookupInScript(args, now); cmd == nil {
 			return reply
 		}
@@ -97,28 +138,35 @@ func (s *scriptCall) findKey(now int64) resp.Value {
 	return reply
 }
 
-// apply runs the script on k and adds to *work. A script that fails changes nothing.
-func (s *scriptCall) apply(k *rediscmd.Key, isEventual bool, work *int) resp.Value {
+// runScript runs s on k and adds to t.work. A script that fails changes nothing. TIME returns now.
+func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, now int64) resp.Value {
 	before := *k
 	var violation resp.Value // The script must not catch it and commit half of its work
-	reply, ok := s.run(s.keys, s.args, func(args [][]byte) resp.Value {
-		cmd, reply := lookupInScript(args, k.Now)
-		switch *work += len(k.Value); {
+	var usedKey, usedOtherKey bool
+	reply, ok := runner.run(s, func(args [][]byte) resp.Value {
+		cmd, reply := lookupInScript(args, now)
+		switch t.work += len(k.Value); {
+		case t.isLate():
+			violation = notApplied(errRunTimeout)
 		case cmd == nil:
 			return reply
 		case cmd.Writes && s.readOnly:
 			return readOnlyScript
 		case !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args):
-			violation = secondKey
-		case cmd.Writes && isEventual:
+			violation, usedOtherKey = secondKey, true
+		case cmd.Writes && t.isEventual:
 			violation = notStrong
-		case *work > maxTaskWork:
+		case t.work > maxTaskWork:
 			violation = tooMuchScriptWork
 		default:
+			usedKey = true
 			return cmd.Run(k, args)
 		}
 		return stopScript
 	})
+	if usedOtherKey && !usedKey && now != s.keyTime { // The key's name may depend on the time
+		return t.runScript(runner, s, k, s.keyTime)
+	}
 	if violation.IsError() {
 		reply, ok = violation, false
 	}

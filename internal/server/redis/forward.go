@@ -77,10 +77,11 @@ func (f *forwarder) forward(key []byte, tasks []*task) int {
 	if target == 0 {
 		return 0
 	}
-	request, n := encodeTasks(append([]byte(f.KeyPrefix), key...), tasks, f.Scripts)
+	request, n := encodeTasks(append([]byte(f.KeyPrefix), key...), tasks)
 	if n == 0 {
 		return 0
 	}
+	start := time.Now()
 	response, err := peer.CallSyncWithTimeout(context.Background(), callTimeouts*f.Timeout, f.Network, target, peer.MsgRedis, request)
 	if err == nil {
 		err = decodeOutcomes(response, tasks[:n])
@@ -90,6 +91,7 @@ func (f *forwarder) forward(key []byte, tasks []*task) int {
 		return 0
 	}
 	for _, t := range tasks[:n] {
+		t.waited, t.ran = start.Sub(t.arrival), 0
 		if t.memory.release(f.front); err != nil {
 			t.wrote = t.mayWrite()
 			t.loseReply(err)

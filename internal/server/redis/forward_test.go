@@ -54,13 +54,10 @@ func TestForwardedTaskRunsAtMostOnce(t *testing.T) {
 
 func FuzzForwardedMessages(f *testing.F) {
 	scripts := script.NewEngine()
-	sha, _, err := scripts.Load([]byte("return {1, {redis.call('get', 'k')}}"))
-	if err != nil {
-		f.Fatal(err)
-	}
-	eval := call{script: &scriptCall{sha: sha, keyName: []byte("k")}}
+	source := []byte("return {1, {redis.call('get', 'k')}}")
+	eval := call{script: &scriptCall{source: source, keyName: []byte("k")}}
 	exec := &task{isExec: true, watched: new(version), maxValueLen: 100, calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
-	request, _ := encodeTasks([]byte("k"), []*task{exec}, scripts)
+	request, _ := encodeTasks([]byte("k"), []*task{exec})
 	f.Add(request)
 	f.Fuzz(func(t *testing.T, message []byte) {
 		_ = decodeOutcomes(message, []*task{{}}) // It must not panic

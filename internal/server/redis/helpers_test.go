@@ -38,6 +38,8 @@ type testServer struct {
 	t      *testing.T
 	addr   string // Empty until a client dials
 
+	wantPanics int64
+
 	// intercept, if set, runs before each operation. It may return the result.
 	intercept atomic.Pointer[func(*unkai.Op) *unkai.Result]
 	batches   atomic.Int64
@@ -71,7 +73,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 	s.server = New(s.front, cfg)
 	t.Cleanup(func() {
 		err := s.front.Shutdown(context.Background())
-		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != 0 {
+		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {
 			t.Errorf("after shutdown: %v, %d bytes reserved, %d panics", err, stats.BufferBytes, stats.Panics)
 		}
 	})

@@ -126,6 +126,7 @@ func (c *conn) runConfig(args [][]byte) resp.Value {
 		appendOnly = "no"
 	}
 	var pairs []resp.Value
+	var matcher rediscmd.Matcher
 	for _, parameter := range []struct{ name, value string }{
 		{"appendonly", appendOnly},
 		{"databases", strconv.Itoa(rediskey.Databases)},
@@ -136,11 +137,14 @@ func (c *conn) runConfig(args [][]byte) resp.Value {
 		{"timeout", strconv.Itoa(int(c.s.shared.IdleTimeout.Seconds()))},
 	} {
 		matches := func(pattern []byte) bool {
-			return rediscmd.Pattern(bytes.ToLower(pattern)).Matches([]byte(parameter.name))
+			return matcher.Matches(bytes.ToLower(pattern), []byte(parameter.name))
 		}
 		if slices.ContainsFunc(args[2:], matches) {
 			pairs = append(pairs, resp.String(parameter.name), resp.String(parameter.value))
 		}
+	}
+	if err := matcher.Err(); err != nil {
+		return notApplied(err)
 	}
 	return resp.Map(pairs...)
 }

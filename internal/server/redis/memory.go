@@ -53,6 +53,14 @@ func sizeOf(v resp.Value) int {
 	return n
 }
 
+func countValues(v resp.Value) int {
+	n := 1
+	for _, elem := range v.Elems {
+		n += countValues(elem)
+	}
+	return n
+}
+
 func cloneValue(v resp.Value) resp.Value {
 	elems := v.Elems
 	v.Bytes, v.Elems = bytes.Clone(v.Bytes), make([]resp.Value, len(elems))

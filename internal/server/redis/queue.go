@@ -1,12 +1,14 @@
 package redis
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
+	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
 )
 
@@ -19,6 +21,8 @@ type queues struct {
 	shared    frontend.Config
 	timeout   time.Duration
 	forwarder *forwarder
+	scripts   scriptRunner
+	slowLog   *activity.SlowLog
 	batches   sync.Pool // Of *roundBatches
 
 	mu    sync.Mutex
@@ -31,13 +35,15 @@ type queue struct {
 	arrived []*task // Guarded by queues.mu
 
 	// The goroutine that runs the queue owns the remaining fields.
-	tasks   []*task // They precede arrived
-	applied int     // The first tasks, whose outcome depends on the running commit
+	tasks      []*task // They precede arrived
+	applied    int     // The first tasks, whose outcome depends on the running commit
+	roundStart time.Time
 }
 
 func newQueues(front *frontend.Server, cfg Config) *queues {
-	qs := &queues{front: front, shared: front.Config(), timeout: cfg.Timeout, byKey: map[string]*queue{}}
+	qs := &queues{front: front, shared: front.Config(), timeout: cfg.Timeout, slowLog: cfg.SlowLog, byKey: map[string]*queue{}}
 	qs.forwarder = &forwarder{Config: cfg, front: front, contended: map[string]contention{}}
+	qs.scripts = scriptRunner{scripts: cfg.Scripts, running: make(chan struct{}, maxRunningScripts)}
 	qs.batches.New = func() any { return new(roundBatches) }
 	return qs
 }
@@ -46,9 +52,9 @@ func newQueues(front *frontend.Server, cfg Config) *queues {
 func (qs *queues) run(tasks []*task) {
 	var done sync.WaitGroup
 	done.Add(len(tasks))
-	deadline := time.Now().Add(qs.timeout)
+	start := time.Now()
 	for _, t := range tasks {
-		t.done, t.deadline = &done, deadline
+		t.done, t.arrival, t.deadline = &done, start, start.Add(qs.timeout)
 		if !t.isForwarded || t.maxValueLen > qs.shared.MaxValueLen {
 			t.maxValueLen = qs.shared.MaxValueLen
 		}
@@ -68,6 +74,17 @@ func (qs *queues) run(tasks []*task) {
 		}
 	}
 	done.Wait()
+	qs.logSlowest(tasks)
+}
+
+// logSlowest adds at most one task of a batch to the slow log. The data path logs slow reads and commits.
+func (qs *queues) logSlowest(tasks []*task) {
+	t := slices.MaxFunc(tasks, func(a, b *task) int { return cmp.Compare(a.waited+a.ran, b.waited+b.ran) })
+	if !t.logged && t.waited+t.ran >= qs.slowLog.Threshold() {
+		op, res := t.describe()
+		qs.slowLog.Record(op, res, time.Since(t.arrival), activity.Timings{Queue: t.waited.Milliseconds()})
+		t.logged = true
+	}
 }
 
 // enqueue adds tasks to their queues. The caller must run the queues that it has created.
@@ -130,7 +147,8 @@ func (qs *queues) takeArrived(q *queue) {
 // removeIfIdle fails the tasks that have timed out, and removes the queue if none remain.
 func (qs *queues) removeIfIdle(q *queue) bool {
 	qs.takeArrived(q)
-	for len(q.tasks) > 0 && time.Now().After(q.tasks[0].deadline) {
+	for len(q.tasks) > 0 && q.tasks[0].isLate() {
+		q.tasks[0].waited = time.Since(q.tasks[0].arrival)
 		q.tasks[0].fail(errTimeout)
 		q.finish(1)
 	}

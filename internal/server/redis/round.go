@@ -30,7 +30,9 @@ type roundBatches struct {
 func (qs *queues) runRound(round ...*queue) {
 	b := qs.batches.Get().(*roundBatches)
 	b.reads.Room = roundBytes
+	start := time.Now()
 	for _, q := range round {
+		q.roundStart = start
 		qs.takeArrived(q)
 		*b.reads.Add() = unkai.Op{Key: q.key, Kept: true}
 	}
@@ -102,14 +104,17 @@ func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
 // finished. The others take effect at the commit, which tasks that arrived during the read can join.
 func (qs *queues) applyTasks(q *queue, k *rediscmd.Key, loaded version) {
 	start := time.Now()
-	for q.applied = 0; q.applied < len(q.tasks); {
-		if q.tasks[q.applied].apply(k, loaded, qs.front); k.Changes == 0 {
+	var elapsed time.Duration
+	for q.applied = 0; q.applied < len(q.tasks) && elapsed <= maxApplyTime; {
+		t := q.tasks[q.applied]
+		t.waited = max(q.roundStart.Sub(t.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(t.arrival))
+		t.apply(k, loaded, qs.front, qs.scripts)
+		t.ran = time.Since(start) - elapsed
+		elapsed += t.ran
+		if k.Changes == 0 {
 			q.finish(1)
 		} else if q.applied++; q.applied == 1 {
 			qs.takeArrived(q)
-		}
-		if time.Since(start) > maxApplyTime {
-			return
 		}
 	}
 }

@@ -30,9 +30,10 @@ func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bo
 
 // appendMatches appends the names of the listed keys that belong to the database and match scan.
 func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *rediscmd.Scan) ([]resp.Value, error) {
+	var matcher rediscmd.Matcher
 	for i := range keys {
 		name, ok := rediskey.Decode(c.db, keys[i].Key)
-		if !ok || !scan.Pattern.Matches(name) || scan.Type != "" && scan.Type != rediscmd.TypeName(keys[i].Item.Flags) {
+		if !ok || !matcher.Matches(scan.Pattern, name) || scan.Type != "" && scan.Type != rediscmd.TypeName(keys[i].Item.Flags) {
 			continue
 		}
 		kept, ok := c.memory.keep(c.s.front, resp.Bulk(name))
@@ -41,7 +42,7 @@ func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *redi
 		}
 		names = append(names, kept)
 	}
-	return names, nil
+	return names, matcher.Err()
 }
 
 func (c *conn) runScan(args [][]byte) resp.Value {

@@ -39,6 +39,7 @@ import (
 	"unkai/internal/base/setting"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
 )
@@ -88,8 +89,10 @@ type Config struct {
 	ClearPrefix func(ctx context.Context, prefix []byte, keep func(key []byte) bool) error
 	// KeyPrefix is the prefix that the frontend's handler adds to every key.
 	KeyPrefix string
-	// Timeout limits how long a task waits in its queue.
+	// Timeout limits how long a task waits in its queue and runs.
 	Timeout time.Duration
+	// SlowLog, if set, receives slow scripts and tasks.
+	SlowLog *activity.SlowLog
 }
 
 // Server is the state that Redis connections share.
@@ -105,9 +108,12 @@ type Server struct {
 
 // New returns a Server. Pass its NewConn to front.Serve.
 func New(front *frontend.Server, cfg Config) *Server {
+	if cfg.SlowLog == nil {
+		cfg.SlowLog = new(activity.SlowLog)
+	}
 	s := &Server{Config: cfg, front: front, shared: front.Config(), commands: newServerCommands()}
 	s.queues = newQueues(front, cfg)
-	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace()} }
+	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace(), sources: map[string][]byte{}} }
 	return s
 }
 

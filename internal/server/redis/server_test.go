@@ -129,12 +129,14 @@ func TestPermissions(t *testing.T) {
 		return c
 	}
 	check("AUTH app wrong", "-NOAUTH...", "GET other", "HELLO 3", "INFO", "EVAL return 0", "MULTI", "FLUSHDB", "AUTH "+strings.Repeat("x", 9000))
-	check("AUTH pw", "-NOPERM...", "DEL other", "GETEX other EX 1", "INCR other", "EVAL return 1 other", "MULTI; DEL other; EXEC", "SCRIPT FLUSH")
+	check("AUTH pw", "-NOPERM...", "DEL other", "GETEX other EX 1", "INCR other", "EVAL redis.call('del','other') 1 other", "MULTI; DEL other; EXEC", "SCRIPT FLUSH")
 	check("AUTH writer:pw", "-NOPERM...", "SET other 2 GET", "GETDEL other", "INCR other", "WATCH other", "DBSIZE", "EVAL return 0")
 	c := check("HELLO 2 AUTH app pw", "-NOPERM...",
 		"GET other", "DEL app:k other", "EVAL redis.call('get','other') 0", "MULTI; DEL app:k; GET other; EXEC", "FLUSHALL", "SELECT 1; GET app:k")
 	c.Want("SELECT 0; KEYS *", `*[ $"app:k" ]`)
 	c.Want("DBSIZE", ":1")
+	c.Want("EVAL return(redis.call('get',KEYS[1]..':k')) 1 app", `$"1"`)
+	c.Want("EVAL return(redis.call('get','other')) 1 app:k", "-NOPERM...")
 
 	c.Want("MULTI; DEL app:k", "+QUEUED")
 	setUser("app", access.Read) // A new password ends the login

@@ -22,6 +22,19 @@ type step struct {
 
 func (c *conn) addReply(reply resp.Value) { c.steps = append(c.steps, step{reply: &reply}) }
 
+// addLargeReply is addReply for a request that has no effect and may have a large reply. It sends such
+// a reply at once, so that a pipeline does not accumulate them.
+func (c *conn) addLargeReply(reply resp.Value) {
+	var memory reservation
+	defer memory.release(c.s.front)
+	if !memory.grow(c.s.front, sizeOf(reply)) {
+		reply = noMemory
+	}
+	if c.addReply(reply); memory.charged() > 0 {
+		c.runSteps()
+	}
+}
+
 // resolveKey returns the stored key for a key of the current database, or an error.
 func (c *conn) resolveKey(name []byte, required access.Permission) (key []byte, failure resp.Value) {
 	key, err := rediskey.EncodeUnder(c.s.KeyPrefix, c.db, name)
@@ -161,10 +174,7 @@ func (c *conn) convertOpsToTasks() {
 // countTasks records each finished task as one get or set, however often it ran.
 func (c *conn) countTasks(elapsed time.Duration) {
 	for _, t := range c.tasks {
-		op, res := &unkai.Op{Key: t.key}, &unkai.Result{Status: t.status, Err: t.err, Noted: t.logged}
-		if t.wrote || t.err != nil && t.mayWrite() {
-			op.Kind = unkai.Set
-		}
+		op, res := t.describe()
 		c.Counts[frontend.RedisRetries] += int64(t.conflicts)
 		c.Counts.RecordResult(op, res)
 		c.ObserveLatency(op.Kind, elapsed)
@@ -199,6 +209,13 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 		}
 		c.s.front.RecordFailure(&c.Counts, op, res)
 		reply = describeFailure(res)
+	}
+	if len(reply.Elems) > 0 { // Only reads return elements. Their bytes belong to the batch.
+		var memory reservation
+		defer memory.release(c.s.front)
+		if !memory.grow(c.s.front, countValues(reply)*valueOverhead) {
+			reply = noMemory
+		}
 	}
 	c.deliver(&reply, s.cmd.Writes && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
 }

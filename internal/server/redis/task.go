@@ -2,6 +2,7 @@ package redis
 
 import (
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -16,7 +17,11 @@ import (
 // command on a hash takes time in proportion to that size.
 const maxTaskWork = 256 << 20
 
-var errTooMuchWork = errors.New("the transaction has too many commands for a value of this size; split it")
+var (
+	errTooMuchWork = errors.New("the transaction has too many commands for a value of this size; split it")
+	errRunTimeout  = errors.New("the script or transaction timed out")
+	errPanic       = errors.New("internal error; see the server's log")
+)
 
 // call is a command with one key, or a script.
 type call struct {
@@ -57,10 +62,14 @@ type task struct {
 	maxValueLen int      // Of the process that received the task
 
 	// The queue owns the remaining fields until it signals done.
+	arrival   time.Time
 	deadline  time.Time
 	done      *sync.WaitGroup
 	conflicts int
-	memory    reservation // For the reply
+	work      int           // Of the latest run; see maxTaskWork
+	waited    time.Duration // Until its latest round, and for the earlier tasks of that round
+	ran       time.Duration // In its latest round
+	memory    reservation   // For the reply
 	outcome
 }
 
@@ -70,12 +79,23 @@ type outcome struct {
 	wrote  bool
 	status unkai.Status
 	err    error
-	logged bool // The slow log already has the failure
+	logged bool // The slow log already has the task
 }
 
 func newTask(key []byte, c call) *task { return &task{key: key, calls: []call{c}} }
 
 func (t *task) mayWrite() bool { return slices.ContainsFunc(t.calls, call.mayWrite) }
+
+func (t *task) isLate() bool { return time.Until(t.deadline) < 0 }
+
+// describe returns the finished task as one get or set.
+func (t *task) describe() (*unkai.Op, *unkai.Result) {
+	op := &unkai.Op{Key: t.key}
+	if t.wrote || t.err != nil && t.mayWrite() {
+		op.Kind = unkai.Set
+	}
+	return op, &unkai.Result{Status: t.status, Err: t.err, Noted: t.logged}
+}
 
 // fail records that the task has no effect.
 func (t *task) fail(err error) { t.outcome = outcome{status: unkai.Failed, err: err} }
@@ -89,7 +109,7 @@ func (t *task) loseReply(err error) {
 }
 
 // apply runs the task on k, which was loaded at the given version.
-func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server) {
+func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server, runner scriptRunner) {
 	t.memory.release(front)
 	t.outcome = outcome{status: unkai.OK}
 	if t.watched != nil && (k.Changes > 0 || *t.watched != loaded) {
@@ -98,7 +118,7 @@ func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server) {
 	}
 	k.MaxValueLen = t.maxValueLen
 	before := *k
-	if err := t.runCalls(k, front); err != nil {
+	if err := t.runCalls(k, front, runner); err != nil {
 		*k = before
 		t.fail(err)
 		return
@@ -108,17 +128,26 @@ func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server) {
 	}
 }
 
-func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server) error {
+func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server, runner scriptRunner) (err error) {
+	defer func() { // The calls change only k, so the queue can continue
+		if p := recover(); p != nil {
+			front.RecordPanic("a Redis command failed after a panic", slog.Any("panic", p))
+			err = errPanic
+		}
+	}()
 	var replies []resp.Value
-	work := 0
+	t.work = 0
 	for _, call := range t.calls {
-		switch work += len(k.Value); {
-		case work > maxTaskWork:
+		switch t.work += len(k.Value); {
+		case t.work > maxTaskWork:
 			return errTooMuchWork
 		case call.script != nil:
-			t.reply = call.script.apply(k, t.isEventual, &work)
+			t.reply = t.runScript(runner, call.script, k, k.Now)
 		default:
 			t.reply = call.cmd.Run(k, call.args)
+		}
+		if (t.isExec || call.script != nil) && t.isLate() {
+			return errRunTimeout
 		}
 		var ok bool
 		if t.reply, ok = t.memory.keep(front, t.reply); !ok {
@@ -127,9 +156,7 @@ func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server) error {
 		if !t.isExec {
 			return nil
 		}
-		if replies = append(replies, t.reply); call.script != nil && time.Now().After(t.deadline) {
-			return errTimeout
-		}
+		replies = append(replies, t.reply)
 	}
 	t.reply = resp.Array(replies...)
 	return nil

@@ -175,11 +175,14 @@ func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Va
 		i := p.findTask(w.key)
 		p.tasks[i].watched = &w.version
 	}
+	deadline := c.s.front.Uptime() + c.s.Timeout // Planning compiles and runs scripts
 	for _, args := range tx.requests {
 		reply, failure := c.planRequest(p, args)
 		switch {
 		case failure.IsError():
 			return nil, failure
+		case c.s.front.Uptime() > deadline:
+			return nil, notApplied(errRunTimeout)
 		case !tx.memory.grow(c.s.front, sizeOf(reply.fixed)):
 			return nil, noMemory
 		}
@@ -235,7 +238,7 @@ func (c *conn) planServerCommand(p *execPlan, args [][]byte) (reply plannedReply
 	if script == nil {
 		return plannedReply{fixed: fixed}, resp.Null
 	}
-	key, failure := c.resolveKey(script.keyName, script.requiredPermissions())
+	key, failure := c.admitScript(script)
 	if !failure.IsError() {
 		reply.calls = []callIndex{p.addCall(key, call{script: script})}
 	}

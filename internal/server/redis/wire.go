@@ -61,9 +61,9 @@ func readArgs(r *wire.Reader) [][]byte {
 	return args
 }
 
-// encodeTasks returns a request with the first n tasks. It stops at a task that does not fit, was
-// already forwarded, or has a script that is no longer cached.
-func encodeTasks(key []byte, tasks []*task, scripts Scripts) (request []byte, n int) {
+// encodeTasks returns a request with the first n tasks. It stops at a task that does not fit or was
+// already forwarded.
+func encodeTasks(key []byte, tasks []*task) (request []byte, n int) {
 	request = appendLen(wire.AppendKey([]byte{wireVersion}, key), tasks[0].maxValueLen)
 	var sent []string // The SHA-1 of each script in the request
 	for ; n < len(tasks) && !tasks[n].isForwarded; n++ {
@@ -74,7 +74,7 @@ func encodeTasks(key []byte, tasks []*task, scripts Scripts) (request []byte, n 
 		}
 		next = appendLen(next, len(t.calls))
 		for _, c := range t.calls {
-			if next = appendCall(next, c, scripts, &sent); next == nil || len(next) > maxForwardedBytes {
+			if next = appendCall(next, c, &sent); len(next) > maxForwardedBytes {
 				return request, n
 			}
 		}
@@ -84,8 +84,8 @@ func encodeTasks(key []byte, tasks []*task, scripts Scripts) (request []byte, n 
 }
 
 // appendCall encodes a script as an empty command and an index into sent. The source follows the
-// first use of an index. appendCall returns nil if the source is unknown.
-func appendCall(dst []byte, c call, scripts Scripts, sent *[]string) []byte {
+// first use of an index.
+func appendCall(dst []byte, c call, sent *[]string) []byte {
 	s := c.script
 	if dst = appendArgs(dst, c.args); s == nil {
 		return dst
@@ -93,14 +93,11 @@ func appendCall(dst []byte, c call, scripts Scripts, sent *[]string) []byte {
 	if i := slices.Index(*sent, s.sha); i >= 0 {
 		dst = appendLen(dst, i)
 	} else {
-		source := scripts.Source(s.sha)
-		if source == nil {
-			return nil
-		}
-		dst = wire.AppendBytes(appendLen(dst, len(*sent)), source)
+		dst = wire.AppendBytes(appendLen(dst, len(*sent)), s.source)
 		*sent = append(*sent, s.sha)
 	}
 	dst = wire.AppendBytes(appendBool(dst, s.readOnly), s.keyName)
+	dst = binary.AppendVarint(dst, s.keyTime)
 	return appendArgs(appendArgs(dst, s.keys), s.args)
 }
 
@@ -111,7 +108,7 @@ func decodeTasks(request []byte, scripts Scripts) (tasks []*task, _ error) {
 	if format != wireVersion || len(key) == 0 || len(key) > unkai.MaxKeyLen || r.Len() == 0 || r.Len() > 2*maxForwardedBytes {
 		r.Fail()
 	}
-	var loaded []Script
+	var loaded []scriptCall
 	for r.Len() > 0 {
 		t := &task{key: key, maxValueLen: int(maxValueLen), isForwarded: true, isExec: r.U8() != 0}
 		if r.U8() != 0 {
@@ -126,7 +123,7 @@ func decodeTasks(request []byte, scripts Scripts) (tasks []*task, _ error) {
 }
 
 // readCall fails r if this release cannot run the call.
-func readCall(r *wire.Reader, scripts Scripts, loaded *[]Script) (c call) {
+func readCall(r *wire.Reader, scripts Scripts, loaded *[]scriptCall) (c call) {
 	if c.args = readArgs(r); len(c.args) > 0 {
 		if c.cmd = rediscmd.Lookup(c.args[0]); c.cmd == nil || !c.cmd.AcceptsLen(len(c.args)) {
 			r.Fail()
@@ -135,15 +132,20 @@ func readCall(r *wire.Reader, scripts Scripts, loaded *[]Script) (c call) {
 	}
 	i := r.Uvarint()
 	if i == uint64(len(*loaded)) {
-		if _, run, err := scripts.Load(r.Bytes()); err == nil {
-			*loaded = append(*loaded, run)
+		source := r.Bytes()
+		if sha, _, err := scripts.Load(source); err == nil {
+			*loaded = append(*loaded, scriptCall{sha: sha, source: source})
 		}
 	}
 	if i >= uint64(len(*loaded)) {
 		r.Fail()
 		return c
 	}
-	c.script = &scriptCall{run: (*loaded)[i], readOnly: r.U8() != 0, keyName: r.Bytes(), keys: readArgs(r), args: readArgs(r)}
+	s := (*loaded)[i]
+	s.readOnly = r.U8() != 0
+	s.keyName, s.keyTime = r.Bytes(), r.Varint()
+	s.keys, s.args = readArgs(r), readArgs(r)
+	c.script = &s
 	return c
 }
 
