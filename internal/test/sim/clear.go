@@ -219,14 +219,18 @@ func (sim *Simulation) checkClearedNamespace(n *node.Node, stopped chan struct{}
 	})
 }
 
-// awaitSuccess retries step for a minute, and then fails the run.
+// awaitSuccess retries step for a minute, and then fails the run. It does not retry in a run that has
+// already failed, because a minute for each key would add up to hours.
 func (sim *Simulation) awaitSuccess(step func() error) {
 	for start := time.Now(); ; time.Sleep(997 * time.Millisecond) {
 		err := step()
 		if err == nil {
 			return
 		}
-		if time.Since(start) > time.Minute {
+		sim.mu.Lock()
+		hasFailed := len(sim.errs) > 0
+		sim.mu.Unlock()
+		if hasFailed || time.Since(start) > time.Minute {
 			sim.fail(err)
 			return
 		}
