@@ -361,8 +361,8 @@ func TestRecordsAreSplitOnceAllowed(t *testing.T) {
 		}
 	}
 	countPlain := func() (n int) {
-		for entry := range s.e.scanStored(1, allHashes, false) {
-			if entry.extension == (store.Extension{}) {
+		for entry, err := range s.e.scanStored(1, allHashes, false) {
+			if check(t, err); entry.extension == (store.Extension{}) {
 				n++
 			}
 		}
