@@ -3,7 +3,9 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 
+	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
@@ -11,11 +13,23 @@ import (
 
 func (n *instance) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:     n,
-		Topology:    n.members.Topology,
-		Flush:       n.commitPrefixFlush,
-		IsReachable: n.members.IsReachable,
+		Cluster:      n,
+		Topology:     n.members.Topology,
+		Flush:        n.commitPrefixFlush,
+		IsReachable:  n.members.IsReachable,
+		CheckHandoff: n.checkHandoff,
 	})
+}
+
+// checkHandoff returns an error unless every node reports that it has delivered its hints.
+func (n *instance) checkHandoff(ctx context.Context) error {
+	ids := n.members.Topology().NodeIDs()
+	for i, r := range controller.ReportMethod.CallAll(ctx, n.inbound.rpc, ids, nil, n.cfg.RequestTimeout, controller.NodeReport{}) {
+		if r == nil || r.HandoffPending {
+			return fmt.Errorf("node %v may still hold always-writable keys for other nodes; try again", ids[i])
+		}
+	}
+	return nil
 }
 
 // servingDeleter returns nil unless the node is ready.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"unkai"
 	"unkai/internal/store"
 )
 
@@ -35,11 +36,14 @@ type sampler struct {
 	rankedAt time.Time
 }
 
-// samplerScope changes when a target has probably gained keys without a write.
-type samplerScope struct{ buckets, namespaces, maxKnownBytes int }
+// samplerScope changes when a target has probably gained or lost keys without a write.
+type samplerScope struct {
+	buckets, namespaces, maxKnownBytes int
+	flushEpoch                         unkai.Epoch
+}
 
 func scopeOf(s *search) samplerScope {
-	return samplerScope{len(s.buckets), len(s.top.Namespaces), s.maxKnownBytes}
+	return samplerScope{len(s.buckets), len(s.top.Namespaces), s.maxKnownBytes, s.top.LastFlushEpoch()}
 }
 
 const (

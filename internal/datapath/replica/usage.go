@@ -118,7 +118,7 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 }
 
 // findFlushedSlots accounts for the prefixes that were flushed since the previous layout. A slot that
-// has lost only some of its keys must be counted again.
+// has lost only some of its keys must be counted again. Until then, its old count is an upper bound.
 func (l *usageLayout) findFlushedSlots(old *usageLayout) {
 	since := old.top.LastFlushEpoch()
 	for i := range l.top.Namespaces {
@@ -127,7 +127,7 @@ func (l *usageLayout) findFlushedSlots(old *usageLayout) {
 	l.onlyFlushed = old.hasSameNamespaces(l.top)
 	for _, f := range l.top.FlushedPrefixes {
 		if slot := l.top.NamespaceNumber(f.Prefix); f.Epoch > since && !l.flushed[slot] {
-			l.source[slot], l.onlyFlushed = 0, false
+			l.onlyFlushed = false
 		}
 	}
 }

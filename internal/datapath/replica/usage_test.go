@@ -217,6 +217,9 @@ func TestUsageAfterPrefixFlush(t *testing.T) {
 		if got := h.Trees.NamespaceBytes([]byte("c")); got != before {
 			t.Errorf("the flush of %s changed another namespace from %+v to %+v", prefix, before, got)
 		}
+		if !h.Trees.NamespaceBytes([]byte("a")).Complete {
+			t.Errorf("the flush of %s suspended the limit of a namespace", prefix)
+		}
 		if n := h.rebuildIfNeeded(t); (n > 0) != (i > 2) {
 			t.Errorf("%d buckets were scanned after the flush of %s", n, prefix)
 		}

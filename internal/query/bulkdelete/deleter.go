@@ -34,6 +34,8 @@ type Config struct {
 	// Flush commits a flush of a prefix at a time in Unix milliseconds, or immediately if at is 0.
 	Flush       func(prefix []byte, at int64) error
 	IsReachable func(unkai.NodeID) bool
+	// CheckHandoff returns an error if any node may hold undelivered hints. It is nil on a gateway.
+	CheckHandoff func(context.Context) error
 	// KeyPrefix is a gateway's --prefix. The Deleter's callers do not see it.
 	KeyPrefix string
 }
@@ -155,8 +157,10 @@ func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte
 	_, hasEventual := top.ModesOfPrefix(prefix)
 	endsWithFlush := hasEventual && keep == nil && top.CheckPrefixFlush(prefix, 0, maxDeleteFlushes) == nil
 	needsAllNodes := hasEventual && !endsWithFlush
-	if err := d.checkAllReachable(); needsAllNodes && err != nil {
-		return fmt.Errorf("%w: %w", ErrNotStarted, err)
+	if needsAllNodes {
+		if err := d.awaitHandoff(ctx, prefix); err != nil {
+			return fmt.Errorf("%w: %w", ErrNotStarted, err)
+		}
 	}
 	q := unkai.List{Limit: pageKeys, KeysOnly: true}
 	if len(prefix) > 0 {
@@ -175,7 +179,35 @@ func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte
 		}
 	}
 	if endsWithFlush {
-		return d.cfg.Flush(prefix, 0)
+		return d.flushKeepingSchedule(prefix)
+	}
+	return nil
+}
+
+// flushKeepingSchedule flushes a prefix, and restores the delayed flush that this replaces.
+func (d *Deleter) flushKeepingSchedule(prefix []byte) error {
+	scheduled := d.cfg.Topology().ScheduledFlushes
+	if err := d.cfg.Flush(prefix, 0); err != nil {
+		return err
+	}
+	for _, s := range scheduled {
+		if slices.Equal(s.Prefix, prefix) {
+			return d.cfg.Flush(prefix, s.At)
+		}
+	}
+	return nil
+}
+
+// awaitHandoff waits briefly until no node holds hints, which a listing would miss.
+func (d *Deleter) awaitHandoff(ctx context.Context, prefix []byte) error {
+	if err := d.checkAllReachable(); err != nil {
+		return err
+	}
+	if d.cfg.CheckHandoff != nil {
+		return withRetries(ctx, func() error { return d.cfg.CheckHandoff(ctx) })
+	}
+	if errors.Is(d.cfg.Topology().CheckPrefixFlush(prefix, 0, maxDeleteFlushes), topology.ErrTooManyPrefixFlushes) {
+		return errors.New("the cluster has too many flushed prefixes for a gateway to delete always-writable keys; send the request to a node")
 	}
 	return nil
 }

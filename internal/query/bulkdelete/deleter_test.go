@@ -114,3 +114,28 @@ func TestCloseInterruptsDelete(t *testing.T) {
 		}
 	})
 }
+
+func TestDeleteWithoutFlushFailsWhileHintsRemain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := new(fakeCluster).newDeleter(t, 5)
+		d.cfg.CheckHandoff = func(context.Context) error { return errors.New("hints remain") }
+		if err := d.Delete(t.Context(), []byte("cart:"), func(Progress) {}); !errors.Is(err, ErrNotStarted) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestDeleteKeepsScheduledFlush(t *testing.T) {
+	d := new(fakeCluster).newDeleter(t, 6)
+	top := d.cfg.Topology()
+	d.cfg.Topology = func() *topology.Topology { return top }
+	d.cfg.Flush = func(prefix []byte, at int64) error {
+		next, err := top.FlushPrefix(prefix, at)
+		top = &next
+		return errors.Join(err, next.Seal())
+	}
+	err := errors.Join(d.Flush([]byte("cart:"), 99), d.Delete(t.Context(), []byte("cart:"), func(Progress) {}))
+	if err != nil || top.NextFlushTime() != 99 || len(top.FlushedPrefixes) != 1 {
+		t.Errorf("scheduled %v, flushed %v, %v", top.ScheduledFlushes, top.FlushedPrefixes, err)
+	}
+}
