@@ -30,14 +30,25 @@ func (c *conn) runFlushAll(args [][]byte) resp.Value {
 	return c.flushKeys(args, event, prefix, func() error { return c.s.shared.FlushAll(0) })
 }
 
+var errOutsideFlushPrefix = errors.New("this database has no keys within --flush-prefix")
+
 func (c *conn) runFlushDB(args [][]byte) resp.Value {
-	prefix := append([]byte(rediskey.Prefix(c.db)), c.s.shared.FlushPrefix...)
+	prefix, allowed := []byte(rediskey.Prefix(c.db)), c.s.shared.FlushPrefix
+	if bytes.HasPrefix(allowed, prefix) {
+		prefix = allowed
+	}
+	isOutside := !bytes.HasPrefix(prefix, allowed) || c.db == 0 && rediskey.IsReserved(prefix)
 	var keep func(key []byte) bool
-	if c.db == 0 && (rediskey.IsReserved(prefix) || bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix)) {
+	if c.db == 0 && bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix) {
 		keep = rediskey.IsReserved
 	}
 	event := api.Event{Action: "flushdb", Target: cmp.Or(string(prefix), api.AllKeys), Detail: "db=" + strconv.Itoa(c.db)}
-	return c.flushKeys(args, event, prefix, func() error { return c.s.ClearPrefix(c.s.front.Context(), prefix, keep) })
+	return c.flushKeys(args, event, prefix, func() error {
+		if isOutside {
+			return errOutsideFlushPrefix
+		}
+		return c.s.ClearPrefix(c.s.front.Context(), prefix, keep)
+	})
 }
 
 // flushKeys calls flush if the client may remove the keys with a prefix, and audits the outcome.
@@ -68,6 +79,8 @@ func describeFlush(err error) (reply resp.Value, outcome string) {
 		return resp.OK, api.OutcomeOK
 	case errors.Is(err, frontend.ErrFlushDisabled):
 		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled by --disable-flush-all"), api.OutcomeDenied
+	case errors.Is(err, errOutsideFlushPrefix):
+		return resp.Error("ERR " + err.Error()), api.OutcomeDenied
 	case errors.As(err, new(frontend.NotAppliedError)):
 		return notApplied(err), api.OutcomeFailed
 	}

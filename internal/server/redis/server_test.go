@@ -156,9 +156,10 @@ func TestFlushObeysSettings(t *testing.T) {
 	c.Want("SET k v; FLUSHDB", "-ERR FLUSHDB and FLUSHALL are disabled...")
 	c.Want("FLUSHALL; DBSIZE", ":1")
 
-	c = newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.FlushPrefix = []byte("cache:") }).dial()
-	for _, db := range []string{"0", "1"} {
-		c.Want("SELECT "+db+"; SET cache:k v; SET k v; FLUSHDB ASYNC; KEYS *", `*[ $"k" ]`)
+	for db, prefix := range []string{"cache:", "@redis:1:cache:"} {
+		c = newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.FlushPrefix = []byte(prefix) }).dial()
+		c.Want(fmt.Sprintf("SELECT %d; SET cache:k v; SET k v; FLUSHDB ASYNC; KEYS *", db), `*[ $"k" ]`)
+		c.Want(fmt.Sprintf("SELECT %d; FLUSHDB", 1-db), "-ERR this database has no keys within...")
 	}
 }
 
