@@ -1,12 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"unkai"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/topology"
 )
 
@@ -256,7 +258,7 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	if g := ft.GrowingWrites; g != nil {
 		fullNodes := strings.Join(ft.Full, ", ")
 		addLine(g.WithoutQuorum > 0, "FULL", "%s: %d of %d buckets reject new data until space is freed", fullNodes, g.WithoutQuorum, ft.Buckets)
-		addLine(g.WithoutQuorum == 0, "FULL", "%s: writes of new data tolerate %s", fullNodes, formatFailures(g.Nodes, "node"))
+		addLine(g.WithoutQuorum == 0, "FULL", "%s: writes of new data tolerate %s", fullNodes, humanize.Plural(g.Nodes, "node failure"))
 	}
 	if ft.Writes.Zones != nil && ft.Unavailable == 0 {
 		addLine(true, "zones", "%s", ft.describeZoneFailures())
@@ -292,44 +294,34 @@ func (ft *FaultTolerance) describeNodeFailures() string {
 	case writes < 0 && reads < 0:
 		return "no further failures: some " + subject + " cannot be read or written"
 	case writes < 0:
-		return "reads tolerate " + formatFailures(reads, "node") + "; some " + subject + " cannot be written"
+		return "reads tolerate " + humanize.Plural(reads, "node failure") + "; some " + subject + " cannot be written"
 	case reads < 0:
-		return "writes tolerate " + formatFailures(writes, "node") + "; some " + subject + " cannot be read"
+		return "writes tolerate " + humanize.Plural(writes, "node failure") + "; some " + subject + " cannot be read"
 	case writes == 0 && reads == 0:
 		return "0 node failures: if another node fails, some " + subject + " become unavailable"
 	case writes == reads:
-		return formatFailures(writes, "node") + " with all " + subject + " still available"
+		return humanize.Plural(writes, "node failure") + " with all " + subject + " still available"
 	}
-	return "writes tolerate " + formatFailures(writes, "node") + ", reads " + formatFailures(reads, "node")
+	return "writes tolerate " + humanize.Plural(writes, "node failure") + ", reads " + humanize.Plural(reads, "node failure")
 }
 
 const maxPrefixes = 4
 
 func (n *NamespaceTolerance) describeTolerance() string {
 	names := slices.Clone(n.Prefixes[:min(len(n.Prefixes), maxPrefixes)])
-	if names[0] == "" {
-		names[0] = "keys without a namespace"
-	}
+	names[0] = cmp.Or(names[0], "keys without a namespace")
 	list := strings.Join(names, ", ")
 	if more := len(n.Prefixes) - maxPrefixes; more > 0 {
 		list += fmt.Sprintf(" and %d more", more)
 	}
-	summary := "tolerates " + formatFailures(n.Nodes, "node")
+	summary := "tolerates " + humanize.Plural(n.Nodes, "node failure")
 	switch {
 	case n.Nodes < 0:
 		return fmt.Sprintf("%s (%s): some keys are unavailable", list, n.Mode)
 	case n.Nodes == 0:
 		summary = "available, tolerates 0 node failures"
 	}
-	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Mode, summary, formatFailures(n.Disks, "disk"))
-}
-
-// formatFailures returns a phrase such as "2 node failures".
-func formatFailures(n int, unit string) string {
-	if n == 1 {
-		return "1 " + unit + " failure"
-	}
-	return fmt.Sprintf("%d %s failures", n, unit)
+	return fmt.Sprintf("%s (%s): %s; acknowledged writes survive %s", list, n.Mode, summary, humanize.Plural(n.Disks, "disk failure"))
 }
 
 func (ft *FaultTolerance) describeZoneFailures() string {

@@ -70,8 +70,7 @@ func (a *app) withSignals(ctx context.Context) (_ context.Context, interrupted f
 	}()
 	interrupted = func(format string, args ...any) error {
 		text := fmt.Sprintf(format, args...)
-		var sig signalError
-		if errors.As(context.Cause(ctx), &sig) {
+		if sig, ok := errors.AsType[signalError](context.Cause(ctx)); ok {
 			return interruptError{sig, text}
 		}
 		return fmt.Errorf("%s: %w", text, ctx.Err())
@@ -130,8 +129,7 @@ func (a *app) run(args []string) int {
 	if errors.Is(err, topology.ErrRemoved) {
 		return exitRemoved
 	}
-	var sig signalError
-	if errors.As(err, &sig) {
+	if sig, ok := errors.AsType[signalError](err); ok {
 		return sig.exitCode()
 	}
 	return exitFailed

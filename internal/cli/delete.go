@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 )
@@ -76,7 +77,7 @@ func confirmDeletePrefix(ctx context.Context, app *app, opts *clientOptions, pre
 	if err != nil {
 		return err
 	}
-	count := formatKeyCount(n.Count)
+	count := humanize.Plural(n.Count, "key")
 	if n.Margin > 0 {
 		count = "about " + count
 	}
@@ -97,7 +98,7 @@ func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix str
 		app.showProgress(formatKeyProgress(int(p.Deleted), p.Fraction, time.Since(start)))
 	})
 	app.showProgress("")
-	incomplete := fmt.Sprintf("deleted at least %s; run the command again to delete the rest", formatKeyCount(last.Deleted))
+	incomplete := fmt.Sprintf("deleted at least %s; run the command again to delete the rest", humanize.Plural(last.Deleted, "key"))
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return interrupted("%s", incomplete)
@@ -108,12 +109,5 @@ func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix str
 	case opts.json:
 		return app.printJSON(last)
 	}
-	return app.printf("deleted %s\n", formatKeyCount(last.Deleted))
-}
-
-func formatKeyCount(n int64) string {
-	if n == 1 {
-		return "1 key"
-	}
-	return fmt.Sprintf("%d keys", n)
+	return app.printf("deleted %s\n", humanize.Plural(last.Deleted, "key"))
 }

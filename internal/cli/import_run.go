@@ -115,8 +115,7 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	for err == nil {
 		var rec *records.Record
 		rec, err = from.Read()
-		var line *records.LineError
-		if errors.As(err, &line) && summary.InvalidLines < maxBadLines {
+		if _, ok := errors.AsType[*records.LineError](err); ok && summary.InvalidLines < maxBadLines {
 			summary.InvalidLines++
 			if summary.InvalidLines <= 10 {
 				app.showProgress("")
@@ -146,11 +145,7 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	if b, ok := from.(*backupSource); ok && b.target != nil && b.corruption == nil && err == nil {
 		b.target.ApplyLimits(ctx)
 	}
-	if asJSON {
-		err = errors.Join(err, app.printJSON(summary))
-	} else {
-		err = errors.Join(err, app.printf("%s", formatImportSummary(&summary, to.Rejections())))
-	}
+	err = errors.Join(err, app.printResult(asJSON, summary, formatImportSummary(&summary, to.Rejections())))
 	switch {
 	case ctx.Err() != nil:
 		return interrupted("interrupted: run the same command again to finish")

@@ -15,7 +15,7 @@ import (
 )
 
 func newIndexCommand(app *app) *cobra.Command {
-	cmd := &cobra.Command{
+	return newGroupCommand(&cobra.Command{
 		Use:   "index",
 		Short: "Manage secondary indexes",
 		Long: "Manage secondary indexes. An index lets 'unkai find' query keys by a field of\n" +
@@ -23,11 +23,7 @@ func newIndexCommand(app *app) *cobra.Command {
 			"values that are not JSON, a client can supply index terms in a header of its\n" +
 			"HTTP PUT request.",
 		Example: "  unkai index add session: user\n  unkai index list",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	cmd.AddCommand(newAddIndexCommand(app), newListIndexesCommand(app), newRemoveIndexCommand(app))
-	return cmd
+	}, newAddIndexCommand(app), newListIndexesCommand(app), newRemoveIndexCommand(app))
 }
 
 func newAddIndexCommand(app *app) *cobra.Command {

@@ -14,7 +14,7 @@ import (
 )
 
 func newJobCommand(app *app) *cobra.Command {
-	job := &cobra.Command{
+	job := newGroupCommand(&cobra.Command{
 		Use:   "job",
 		Short: "Pause, resume, cancel or throttle the running job",
 		Long: "Pause, resume, cancel or throttle the running job. You can send these commands\n" +
@@ -23,9 +23,7 @@ func newJobCommand(app *app) *cobra.Command {
 			"automatically. Without an ID, the command shows the running job and, on a\n" +
 			"terminal, asks for confirmation unless you pass --yes.",
 		Example: "  unkai job pause\n  unkai job throttle 20MiB\n  unkai job cancel 7",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
+	})
 	for _, c := range []struct{ use, short, long, example string }{
 		{"pause [ID]", "Pause the running job", "Stop copying data until the job is resumed. Buckets that are migrating stay in\n" +
 			"that state: writes to them still go to both the old and the new replicas.", "  unkai job pause"},

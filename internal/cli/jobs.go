@@ -51,12 +51,8 @@ func newJobsCommand(app *app) *cobra.Command {
 }
 
 // printEndedJob prints a job's summary, and returns an error unless the job completed.
-func printEndedJob(app *app, j *api.Job, asJSON bool) (err error) {
-	if asJSON {
-		err = app.printJSON(j)
-	} else {
-		err = app.printf("%s", render.EndedJob(j))
-	}
+func printEndedJob(app *app, j *api.Job, asJSON bool) error {
+	err := app.printResult(asJSON, j, render.EndedJob(j))
 	if err == nil && j.State != api.JobDone {
 		err = fmt.Errorf("job %d was %s", j.ID, j.State)
 	}

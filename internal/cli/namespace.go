@@ -17,7 +17,7 @@ import (
 )
 
 func newNamespaceCommand(app *app) *cobra.Command {
-	cmd := &cobra.Command{
+	return newGroupCommand(&cobra.Command{
 		Use:   "namespace",
 		Short: "Set the consistency mode and limits of a key prefix",
 		Long: "Set the consistency mode, limits and home zone of the keys that start with a\n" +
@@ -27,11 +27,7 @@ func newNamespaceCommand(app *app) *cobra.Command {
 			"  always writable  Eventually consistent. Writes succeed while any node is\n" +
 			"                   reachable, and conflicting writes are merged later.",
 		Example: "  unkai namespace set cart: --r 1 --w 1\n  unkai namespace set cache: --max-bytes 10GB --evict\n  unkai namespace list",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	cmd.AddCommand(newSetNamespaceCommand(app), newListNamespacesCommand(app), newRemoveNamespaceCommand(app))
-	return cmd
+	}, newSetNamespaceCommand(app), newListNamespacesCommand(app), newRemoveNamespaceCommand(app))
 }
 
 func newListNamespacesCommand(app *app) *cobra.Command {

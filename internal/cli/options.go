@@ -35,6 +35,14 @@ type clientOptions struct {
 	warnNoUsers func()
 }
 
+// newGroupCommand adds subcommands to cmd, which itself only prints its help.
+func newGroupCommand(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+	cmd.AddCommand(subcommands...)
+	return cmd
+}
+
 // adminFunc is the body of a command that uses a node's HTTP address.
 type adminFunc func(ctx context.Context, opts *clientOptions, args []string) error
 

@@ -85,3 +85,11 @@ func (w escapingWriter) Write(b []byte) (int, error) {
 	}
 	return len(b), nil
 }
+
+// printResult prints v as JSON if asJSON is set, and text otherwise.
+func (a *app) printResult(asJSON bool, v any, text string) error {
+	if asJSON {
+		return a.printJSON(v)
+	}
+	return a.printf("%s", text)
+}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -12,16 +13,12 @@ import (
 )
 
 func newPlacementCommand(app *app) *cobra.Command {
-	p := &cobra.Command{
+	return newGroupCommand(&cobra.Command{
 		Use:     "placement",
 		Short:   "Simulate data placement without a cluster",
 		Long:    "Simulate how buckets are placed on nodes. No cluster is needed.",
 		Example: "  unkai placement simulate --nodes 6 --zones 3 --add 1",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	p.AddCommand(newSimulateCommand(app, node.DefaultConfig()))
-	return p
+	}, newSimulateCommand(app, node.DefaultConfig()))
 }
 
 func newSimulateCommand(app *app, defaults node.Config) *cobra.Command {
@@ -51,7 +48,7 @@ func newSimulateCommand(app *app, defaults node.Config) *cobra.Command {
 	cmd.RunE = func(*cobra.Command, []string) error {
 		steps, err := l.Simulate()
 		if err != nil {
-			return usageError{fmt.Errorf("%s", strings.TrimPrefix(err.Error(), "topology: "))}
+			return usageError{errors.New(topology.FormatError(err))}
 		}
 		shown := make([]simulationStep, len(steps))
 		for i := range steps {

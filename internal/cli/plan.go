@@ -10,7 +10,7 @@ import (
 )
 
 func newPlanCommand(app *app) *cobra.Command {
-	plan := &cobra.Command{
+	plan := newGroupCommand(&cobra.Command{
 		Use:   "plan",
 		Short: "Preview a cluster change (dry run)",
 		Long: "Preview a cluster change without making it (dry run). The plan shows how much\n" +
@@ -20,9 +20,7 @@ func newPlanCommand(app *app) *cobra.Command {
 			"after and at the peak. Sizes are estimates that assume a node's data is spread\n" +
 			"evenly over its buckets.",
 		Example: "  unkai plan detach 10.0.0.2:11011\n  unkai plan weigh 7f3a 3 --json",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
+	})
 	for _, e := range changeSpecs {
 		var loss lossFlags
 		var verbose bool

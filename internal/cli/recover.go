@@ -100,11 +100,7 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	if err := awaitRecovery(ctx, app, opts, &result); err != nil {
 		return err
 	}
-	if opts.json {
-		err = app.printJSON(result)
-	} else {
-		err = app.printf("\nrecovered\n%s", render.RecoveryResult(&result))
-	}
+	err = app.printResult(opts.json, result, "\nrecovered\n"+render.RecoveryResult(&result))
 	isAsPlanned := isSubset(result.Lost, plan.Lost) && isSubset(result.Suspect, slices.Concat(plan.Suspect, plan.Lost))
 	if err == nil && !isAsPlanned {
 		err = errors.New("the cluster serves, but the stores had more damage than the plan showed")

@@ -5,13 +5,14 @@ import (
 	"os"
 	"sync"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/security/certs"
 )
 
 // reloadOnHangup makes the server with these settings reload its certificates on each SIGHUP, until
 // stop is called. Call it before the server starts.
 func reloadOnHangup(hangups <-chan os.Signal, log *slog.Logger, settings *certs.Settings) (stop func()) {
-	requests, done := make(chan struct{}, 1), make(chan struct{})
+	requests, done := wait.NewSignal(), make(chan struct{})
 	settings.Reload = requests
 	hasCert := settings.Cert != ""
 	var wg sync.WaitGroup
@@ -27,10 +28,7 @@ func reloadOnHangup(hangups <-chan os.Signal, log *slog.Logger, settings *certs.
 				continue
 			}
 			log.Info("received SIGHUP; reloading the certificate", "hint", "other settings need a restart")
-			select {
-			case requests <- struct{}{}:
-			default: // A reload is already pending
-			}
+			requests.Notify()
 		}
 	})
 	return func() { close(done); wg.Wait() }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -79,11 +80,7 @@ func runRepair(ctx context.Context, app *app, opts *clientOptions, req api.Repai
 	if err != nil {
 		return err
 	}
-	if opts.json {
-		err = app.printJSON(r)
-	} else {
-		err = app.printf("%s", formatRepair(r))
-	}
+	err = app.printResult(opts.json, r, formatRepair(r))
 	if unverified := r.Buckets - r.Equal; err == nil && unverified > 0 {
 		err = fmt.Errorf("%d of %d buckets could not be verified: %w", unverified, r.Buckets, errUnverified)
 	}
@@ -130,12 +127,7 @@ func waitForRepair(ctx context.Context, app *app, client adminclient.Client, req
 }
 
 func hasPendingReports(r *api.RepairRun) bool {
-	for _, s := range r.Unresponsive {
-		if s.Alive {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.Unresponsive, func(n api.UnresponsiveNode) bool { return n.Alive })
 }
 
 func formatRepairProgress(r *api.RepairRun) string {

@@ -303,8 +303,5 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 	if s := from.Settings; s != nil && !s.ManifestLost {
 		summary, incomplete = summary+formatClusterSettings(s), checkHashes(s)
 	}
-	if asJSON {
-		return errors.Join(app.printJSON(result), incomplete)
-	}
-	return errors.Join(app.printf("%s", summary), incomplete)
+	return errors.Join(app.printResult(asJSON, result, summary), incomplete)
 }

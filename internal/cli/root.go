@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -33,10 +34,7 @@ func newRootCommand(a *app) *cobra.Command {
 			}
 			err := fmt.Errorf("unknown command %q", args[0])
 			if suggestion := cmd.SuggestionsFor(args[0]); len(suggestion) > 0 {
-				best := closestName(args[0], suggestion)
-				if best == "" {
-					best = suggestion[0]
-				}
+				best := cmp.Or(closestName(args[0], suggestion), suggestion[0])
 				err = fmt.Errorf("%w; did you mean %q?", err, best)
 			}
 			return err
@@ -58,14 +56,12 @@ func newRootCommand(a *app) *cobra.Command {
 	root.AddCommand(newCompletionCommand())
 	root.AddCommand(newChangeCommands(a)...)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		var invalid *pflag.InvalidValueError
-		if errors.As(err, &invalid) {
+		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 			f := invalid.GetFlag()
 			return usageError{fmt.Errorf("invalid value %q for --%s: %w", invalid.GetValue(), f.Name, explainValueError(f, invalid.Unwrap()))}
 		}
 		takesText := cmd.Parent() == root && slices.Contains(keyCommands, cmd.Name())
-		var unknown *pflag.NotExistError
-		if errors.As(err, &unknown) {
+		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 			if suggestion := closestName(unknown.GetSpecifiedName(), settingNames(cmd.Flags())); suggestion != "" {
 				err = fmt.Errorf("%w; did you mean --%s?", err, suggestion)
 			}

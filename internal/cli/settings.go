@@ -166,8 +166,7 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 	}
 	var values map[string]any
 	if err := toml.Unmarshal(b, &values); err != nil {
-		var decodeErr *toml.DecodeError
-		if errors.As(err, &decodeErr) {
+		if decodeErr, ok := errors.AsType[*toml.DecodeError](err); ok {
 			row, column := decodeErr.Position()
 			if line := suggestQuotedLine(b, row, known); line != "" {
 				return nil, fmt.Errorf("%s:%d: a string must be in straight quotes: %s", path, row, line)
@@ -220,8 +219,7 @@ func suggestQuotedLine(file []byte, row int, known []string) string {
 // this, but strict decoding into an empty struct reports every key as unknown.
 func listTOMLKeys(document []byte) []toml.DecodeError {
 	d := toml.NewDecoder(bytes.NewReader(document)).DisallowUnknownFields()
-	var all *toml.StrictMissingError
-	if errors.As(d.Decode(new(struct{})), &all) {
+	if all, ok := errors.AsType[*toml.StrictMissingError](d.Decode(new(struct{}))); ok {
 		return all.Errors
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 )
 
@@ -45,7 +46,7 @@ func newSlowCommand(app *app) *cobra.Command {
 		names := fetchNames(ctx, opts.client)
 		text := fmt.Sprintf("recording operations that fail or take at least %s\n", formatMillis(s.ThresholdSeconds))
 		if len(s.Unresponsive) > 0 {
-			text += fmt.Sprintf("no response from %s\n", render.ShortList(names.LookupAll(s.Unresponsive)))
+			text += fmt.Sprintf("no response from %s\n", humanize.ShortList(names.LookupAll(s.Unresponsive)))
 		}
 		if above == 0 {
 			text += formatSlowLog(&s, names, time.Now())

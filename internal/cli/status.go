@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 )
 
@@ -60,7 +61,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = fmt.Errorf("the node at %s is not serving: %s", opts.client.Address, s.State)
 	}
 	if err == nil && len(s.ForeignAddresses) > 0 {
-		err = fmt.Errorf("--join leads to another cluster at %s", render.Printable(render.ShortList(s.ForeignAddresses)))
+		err = fmt.Errorf("--join leads to another cluster at %s", render.Printable(humanize.ShortList(s.ForeignAddresses)))
 	}
 	if err == nil {
 		err = checkAvailable(s.FaultTolerance)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,9 +83,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 				return err
 			}
 		}
-		if cfg.Seed == 0 {
-			cfg.Seed = rand.Uint64()
-		}
+		cfg.Seed = cmp.Or(cfg.Seed, rand.Uint64())
 		if given["namespace"] != "" {
 			if given["endpoints"] == "" {
 				cfg.Endpoints = nil
@@ -145,11 +144,7 @@ func verifyLinearizable(ctx context.Context, app *app, cfg verify.Config, report
 		}
 		out.Report = report
 	}
-	if asJSON {
-		err = app.printJSON(out)
-	} else {
-		err = app.printf("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed)
-	}
+	err = app.printResult(asJSON, out, fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)\n", r.Completed, r.NotApplied, r.InDoubt, cfg.Seed))
 	if err != nil {
 		return err
 	}

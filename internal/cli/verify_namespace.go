@@ -48,11 +48,9 @@ func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg ver
 		return err
 	}
 	problems := slices.Concat(result.Diverged, result.Violations)
-	if opts.json {
-		err = app.printJSON(namespaceVerifySummary{result.Counts, prefix, len(problems) == 0, append([]string{}, result.Diverged...), append([]string{}, result.Violations...), cfg.Seed})
-	} else {
-		err = app.printf("%s\n", render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  "))
-	}
+	summary := namespaceVerifySummary{result.Counts, prefix, len(problems) == 0, append([]string{}, result.Diverged...), append([]string{}, result.Violations...), cfg.Seed}
+	text := render.Wrap(fmt.Sprintf("%d operations completed, %d not applied, %d in doubt (seed %d)", result.Completed, result.NotApplied, result.InDoubt, cfg.Seed), "  ")
+	err = app.printResult(opts.json, summary, text+"\n")
 	switch {
 	case err != nil:
 		return err

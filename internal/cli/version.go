@@ -60,10 +60,7 @@ func newVersionCommand(app *app) *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := currentBuild()
-			if asJSON {
-				return app.printJSON(b)
-			}
-			return app.printf("%s\n", b)
+			return app.printResult(asJSON, b, b.String()+"\n")
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")

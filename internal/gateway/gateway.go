@@ -184,9 +184,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		gw.clientListener, resumeListener = l, l.Resume
 	}
 	var id [8]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		return fmt.Errorf("generate a gateway ID: %w", err)
-	}
+	_, _ = rand.Read(id[:]) // It never fails
 	self := unkai.NodeID(binary.LittleEndian.Uint64(id[:]) | 1)
 	gw.id = self
 	var watcher atomic.Pointer[watch.Watcher]
@@ -278,7 +276,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.process.Go(gw.runReporter)
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
-	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", addrOrOff(gw.httpListener), "metrics", addrOrOff(gw.metricsListener), "redis", addrOrOff(gw.redisListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
+	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", listen.FormatAddr(gw.httpListener), "metrics", listen.FormatAddr(gw.metricsListener), "redis", listen.FormatAddr(gw.redisListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
 }
 
@@ -287,13 +285,6 @@ func (gw *Gateway) bindAddress(address string) (listen.PausableListener, error) 
 		return gw.cfg.Bind(address)
 	}
 	return listen.Open(address)
-}
-
-func addrOrOff(l net.Listener) string {
-	if l == nil {
-		return "off"
-	}
-	return l.Addr().String()
 }
 
 // configurePeerTLS sets up TLS to the nodes, using the gateway key if there is one and otherwise

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/monitor/stats"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/listen"
 )
 
 const (
@@ -107,7 +108,7 @@ func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 		out.Add("prefix", gw.cfg.Prefix)
 		out.AddEvictionSetting(top)
 		out.Add("buckets", top.Buckets)
-		out.Add("http", addrOrOff(gw.httpListener))
+		out.Add("http", listen.FormatAddr(gw.httpListener))
 	case "items":
 		if cluster := gw.clusterStats.get(); cluster != nil {
 			out.AddItems(&cluster.Total)

@@ -8,6 +8,7 @@ import (
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/listen"
 )
 
 func (gw *Gateway) openAdmin() {
@@ -62,7 +63,7 @@ func (gw *Gateway) countReachableNodes() (n int) {
 
 func (gw *Gateway) status() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
-	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: addrOrOff(gw.httpListener), Redis: addrOrOff(gw.redisListener)}
+	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: listen.FormatAddr(gw.httpListener), Redis: listen.FormatAddr(gw.redisListener)}
 	if !s.Ready {
 		return s
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/server/listen"
 )
 
 const (
@@ -102,7 +103,7 @@ func (a *admission) updateListener() error {
 		a.resumed = true
 		if a.warned {
 			a.warned = false
-			a.n.cfg.Log.Info("accepting clients again", "listen", addrOf(l))
+			a.n.cfg.Log.Info("accepting clients again", "listen", listen.FormatAddr(l))
 		}
 	case !a.resumed && l.IsPaused() && time.Since(a.since) < admitStartupGrace:
 	case a.current == availableNone && stable && !a.warned && a.n.isReady():
@@ -110,7 +111,7 @@ func (a *admission) updateListener() error {
 			l.Pause()
 		}
 		a.warned = true
-		a.n.cfg.Log.Warn(isolatedReason, "listen", addrOf(l),
+		a.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
 			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
+	"unkai/internal/server/listen"
 	"unkai/internal/store/datadir"
 )
 
@@ -118,7 +119,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	s := n.components.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
-		"listen", addrOf(n.servers.listen), "peer", n.peerAddress(), "http", addrOf(n.servers.http), "metrics", addrOf(n.servers.metrics), "redis", addrOf(n.servers.redis), "data", n.cfg.DataDir,
+		"listen", listen.FormatAddr(n.servers.listen), "peer", n.peerAddress(), "http", listen.FormatAddr(n.servers.http), "metrics", listen.FormatAddr(n.servers.metrics), "redis", listen.FormatAddr(n.servers.redis), "data", n.cfg.DataDir,
 		"store", n.cfg.Store, "sync", n.cfg.Sync, "node", n.id.String(), "epoch", top.Epoch, "buckets", top.Buckets,
 		"items", s.Items, "tombstones", s.Tombstones, "bytes", s.Bytes, "recovered_in", time.Since(start).Round(time.Millisecond))
 	n.members.WarnAddressReused()

@@ -121,9 +121,9 @@ func (n *instance) openStatus() {
 	n.status = &status.Reporter{
 		Self:         n.id,
 		Version:      n.cfg.Version,
-		Listen:       addrOf(n.servers.listen),
-		Redis:        addrOf(n.servers.redis),
-		HTTP:         addrOf(n.servers.http),
+		Listen:       listen.FormatAddr(n.servers.listen),
+		Redis:        listen.FormatAddr(n.servers.redis),
+		HTTP:         listen.FormatAddr(n.servers.http),
 		Store:        n.cfg.Store,
 		Sync:         n.cfg.syncPolicy(),
 		Settings:     n.cfg.settingsLines(),

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/datapath/limits"
 	"unkai/internal/replication/repair"
 	"unkai/internal/replication/throttle"
+	"unkai/internal/server/listen"
 )
 
 var errNotOpen = errors.New("this node is starting")
@@ -54,7 +55,7 @@ func (n *instance) registerHandlers() {
 }
 
 func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
-	r := &controller.NodeReport{State: n.process.Phase(), Listen: addrOf(n.servers.listen), HTTP: addrOf(n.servers.http)}
+	r := &controller.NodeReport{State: n.process.Phase(), Listen: listen.FormatAddr(n.servers.listen), HTTP: listen.FormatAddr(n.servers.http)}
 	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()
 	if top := n.members.Topology(); top != nil {
 		r.Epoch = uint32(n.members.Epoch())

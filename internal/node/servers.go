@@ -232,10 +232,3 @@ func (n *instance) clientServer() *frontend.Server {
 func (s *servers) closeAdmin() error {
 	return errors.Join(admin.Stop(s.admin, s.http), admin.Stop(s.metricsServer, s.metrics))
 }
-
-func addrOf(l listen.PausableListener) string {
-	if l == nil {
-		return "off"
-	}
-	return l.Addr().String()
-}

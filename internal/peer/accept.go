@@ -150,19 +150,12 @@ func (t *Transport) logRejection(c net.Conn, err error) {
 		"hint", "check that the other process belongs to this cluster, connects to the right port, and has a matching key or certificate")
 }
 
-// handleConn runs the handshake on an accepted connection and then serves it until it closes. A
-// connection that uses another protocol goes to Config.OnOtherProtocol.
+// handleConn runs the handshake on an accepted connection and then serves it until it closes.
 func (t *Transport) handleConn(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(t.ctx, t.scaleTimeout(handshakeTimeout))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	c, first, err := t.readFirstByte(ctx, raw)
-	if err == nil && first != magicByte && t.cfg.OnOtherProtocol != nil {
-		if stop() {
-			t.cfg.OnOtherProtocol(first, &prefixedConn{Conn: c, prefix: []byte{first}})
-		}
-		return
-	}
 	var hc *establishedConn
 	if err == nil {
 		hc, err = t.serverHandshake(&prefixedConn{Conn: c, prefix: []byte{first}}, t.isGateway(c))

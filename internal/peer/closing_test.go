@@ -33,7 +33,7 @@ func TestBulkCallsFailWhileTransportCloses(t *testing.T) {
 	a.closed = true // As if Close had started
 	done := make(callChan, 8)
 	for range cap(done) {
-		go a.Call(2, &Call{Kind: MsgTransfer, Timeout: time.Hour, Done: done})
+		go a.Call(2, &Call{Kind: MsgBucketRPC, Timeout: time.Hour, Done: done})
 	}
 	time.Sleep(20 * time.Millisecond) // Let the calls block on the locks
 	a.mu.Unlock()

@@ -20,7 +20,7 @@ func TestConnStats(t *testing.T) {
 		startOnHost(t, n.addHost("c"), 3, nil)
 		a.SetAddr(3, "c")
 		a.SetAddr(2, "b")
-		for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTransfer, peer.MsgReplica} {
+		for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgBucketRPC, peer.MsgReplica} {
 			if _, err := callSync(a, 2, k, "x", time.Second); err != nil {
 				t.Fatal(err)
 			}

@@ -215,31 +215,6 @@ func TestInvalidConnectionsAreRejected(t *testing.T) {
 	waitFor(t, "the rejections to be counted", func() bool { return b.Stats().RejectedConns >= 7 })
 }
 
-func TestAnotherProtocolOnTheSamePort(t *testing.T) {
-	got := make(chan string, 1)
-	_, addr := startOnLoopback(t, 2, func(cfg *peer.Config, _ *peer.Transport) {
-		cfg.OnOtherProtocol = func(first byte, c net.Conn) {
-			b, err := io.ReadAll(c)
-			if err != nil || b[0] != first {
-				t.Errorf("%q, %v", b, err)
-			}
-			_ = c.Close()
-			got <- string(b)
-		}
-	})
-	c, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.WriteString(c, "gossip"); err != nil {
-		t.Fatal(err)
-	}
-	_ = c.Close()
-	if s := <-got; s != "gossip" {
-		t.Errorf("handed over %q", s)
-	}
-}
-
 // testCA signs certificates for 127.0.0.1.
 type testCA struct {
 	t    *testing.T

@@ -14,9 +14,9 @@ func sampleFrames() []frame {
 	return []frame{
 		{typ: frameRequest, kind: MsgReplica, id: 1, body: []byte("hello")},
 		{typ: frameHeartbeat},
-		{typ: frameResponse, kind: MsgTransfer, id: 1<<40 + 7, body: bytes.Repeat([]byte("x"), maxReadBuffer+1)},
+		{typ: frameResponse, kind: MsgBucketRPC, id: 1<<40 + 7, body: bytes.Repeat([]byte("x"), maxReadBuffer+1)},
 		{typ: frameRejection, kind: 255, id: 2, body: []byte("no")},
-		{typ: frameResponse, kind: MsgTransfer, id: 3, body: bytes.Repeat([]byte("large"), LargeBodyLen)},
+		{typ: frameResponse, kind: MsgBucketRPC, id: 3, body: bytes.Repeat([]byte("large"), LargeBodyLen)},
 		{typ: frameResponse, id: 4},
 	}
 }

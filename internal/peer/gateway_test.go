@@ -109,7 +109,7 @@ func TestAGatewayMayRunOperationsOnly(t *testing.T) {
 			if got, err := callSync(g, 2, peer.MsgReads, "x", time.Minute); got != "x" || err != nil || !g.SupportsReads(2) {
 				t.Errorf("%q, %v", got, err)
 			}
-			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTopology, peer.MsgControl, peer.MsgTransfer, peer.MsgBucketRPC} {
+			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTopology, peer.MsgControl, peer.MsgBucketRPC} {
 				var rejected *peer.RemoteError
 				if _, err := callSync(g, 2, k, "x", time.Minute); !errors.As(err, &rejected) {
 					t.Errorf("kind %d: %v", k, err)

@@ -91,7 +91,7 @@ func TestPresumedBootIDDeterminesLiveness(t *testing.T) {
 		if !a.IsAlive(2) || a.BootID(2) != b.BootID(2) {
 			t.Error("a node reported alive counts as dead")
 		}
-		if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
+		if _, err := callSync(a, 2, peer.MsgBucketRPC, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -141,7 +141,7 @@ func TestIdleCloseDoesNotReviveDeadNode(t *testing.T) {
 		b.KeepConnected([]unkai.NodeID{})
 		a.SetAddr(2, "b")
 		a.SetPresumedBootID(2, b.BootID(2))
-		if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
+		if _, err := callSync(a, 2, peer.MsgBucketRPC, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(25 * time.Second) // The last ping was a while ago

@@ -26,7 +26,7 @@ func TestFrozenNodeIsDetected(t *testing.T) {
 			if s := a.Stats(); !a.IsAlive(2) || s.Connects != 1 {
 				t.Fatalf("after idling: alive %v, %+v", a.IsAlive(2), s)
 			}
-			if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
+			if _, err := callSync(a, 2, peer.MsgBucketRPC, "x", time.Second); err != nil {
 				t.Fatal(err)
 			}
 			at.freeze()
@@ -49,7 +49,7 @@ func TestFrozenNodeIsDetected(t *testing.T) {
 			}
 			at.thaw()
 			time.Sleep(3 * time.Second)
-			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgTransfer} {
+			for _, k := range []peer.Kind{peer.MsgReplica, peer.MsgBucketRPC} {
 				if _, err := callSync(a, 2, k, "x", time.Second); err != nil || !a.IsAlive(2) {
 					t.Errorf("a thawed node: %v", err)
 				}
@@ -154,7 +154,7 @@ func TestBackPressure(t *testing.T) {
 		a := startOnHost(t, n.addHost("a"), 1, nil)
 		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{
 			peer.MsgOperations: handlerFunc(func(req *peer.Request) { pending <- req }),
-			peer.MsgTransfer:   handlerFunc(func(req *peer.Request) { pending <- req }),
+			peer.MsgBucketRPC:  handlerFunc(func(req *peer.Request) { pending <- req }),
 		})
 		a.SetAddr(2, "b")
 		done := make(callChan, maxCalls+1)
@@ -192,7 +192,7 @@ func TestBackPressure(t *testing.T) {
 		// it has read. The sender has one being written and one queued.
 		bulk := make(callChan, 8)
 		for range 8 {
-			a.Call(2, &peer.Call{Kind: peer.MsgTransfer, Body: make([]byte, 20<<20), Timeout: time.Minute, Done: bulk})
+			a.Call(2, &peer.Call{Kind: peer.MsgBucketRPC, Body: make([]byte, 20<<20), Timeout: time.Minute, Done: bulk})
 			synctest.Wait()
 		}
 		if s := b.Stats(); s.Served != maxCalls+3 || len(bulk) != 2 {
@@ -290,7 +290,7 @@ func TestBulkConnectionOpensOnDemand(t *testing.T) {
 		startOnHost(t, n.addHost("b"), 2, nil)
 		a.SetAddr(2, "b")
 		for i := range int64(2) {
-			if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
+			if _, err := callSync(a, 2, peer.MsgBucketRPC, "x", time.Second); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait() // The small connection may still be dialing

@@ -11,13 +11,12 @@ import (
 // Kind is the message type. It selects the Handler on the receiving node.
 type Kind uint8
 
-// Message kinds. MsgTransfer, MsgBucketRPC, MsgRecovery and all requests longer than LargeBodyLen
-// use a separate connection, so that bulk data does not delay quorum messages.
+// Message kinds. MsgBucketRPC, MsgRecovery and all requests longer than LargeBodyLen use a separate
+// connection, so that bulk data does not delay quorum messages. Kind 4 is unused.
 const (
 	MsgReplica    Kind = 1  // Coordinator to replica
 	MsgOperations Kind = 2  // Router to coordinator
 	MsgTopology   Kind = 3  // Between managers, and from other nodes to managers
-	MsgTransfer   Kind = 4  // Reserved for bulk data; only tests send it
 	MsgControl    Kind = 5  // Membership, status and operator requests
 	MsgBucketRPC  Kind = 6  // Repair, migration, listings and queries; see package bucketrpc
 	MsgWatch      Kind = 7  // A gateway watches the topology or requests a flush

@@ -58,7 +58,7 @@ func (l *serialCaller) run(p *peer.Transport, addrs [2]string, r *rand.Rand, sto
 		l.call.Kind = peer.MsgOperations
 		switch r.IntN(20) {
 		case 0:
-			l.call.Kind = peer.MsgTransfer
+			l.call.Kind = peer.MsgBucketRPC
 		case 1, 2, 3, 4, 5, 6, 7, 8, 9:
 			l.call.Kind = peer.MsgReplica
 		}
@@ -146,7 +146,7 @@ func checkCallsCompleteOnce(t *testing.T, callers int, wrapConn func(net.Conn) n
 		if p != nil {
 			p.Handle(peer.MsgOperations, handler)
 			p.Handle(peer.MsgReplica, handler)
-			p.Handle(peer.MsgTransfer, handler)
+			p.Handle(peer.MsgBucketRPC, handler)
 		}
 	})
 	a.SetAddr(2, addr)

@@ -82,7 +82,7 @@ func startTransport(t testing.TB, cfg peer.Config, configure func(*peer.Config, 
 		t.Fatal(err)
 	}
 	p.Handle(peer.MsgReplica, echo)
-	p.Handle(peer.MsgTransfer, echo)
+	p.Handle(peer.MsgBucketRPC, echo)
 	if configure != nil {
 		configure(&cfg, p)
 	}
@@ -147,12 +147,12 @@ func TestMaxBodyLen(t *testing.T) {
 	_, addr := startOnLoopback(t, 2, nil)
 	a.SetAddr(2, addr)
 	body := strings.Repeat("x", peer.MaxBodyLen)
-	got, err := callSync(a, 2, peer.MsgTransfer, body, time.Minute)
+	got, err := callSync(a, 2, peer.MsgBucketRPC, body, time.Minute)
 	for range 4 { // On a very busy machine one side may time out
 		if err == nil {
 			break
 		}
-		got, err = callSync(a, 2, peer.MsgTransfer, body, time.Minute)
+		got, err = callSync(a, 2, peer.MsgBucketRPC, body, time.Minute)
 	}
 	if got != body || err != nil {
 		t.Errorf("%d came back, %v", len(got), err)

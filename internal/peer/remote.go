@@ -82,7 +82,7 @@ func (r *remote) currentAddr() string {
 
 // routeCall passes c to the right connection. If there is none, it leaves c and returns false.
 func (r *remote) routeCall(c *Call) bool {
-	large := c.Kind == MsgTransfer || c.Kind == MsgBucketRPC || c.Kind == MsgRecovery || len(c.Body) > LargeBodyLen
+	large := c.Kind == MsgBucketRPC || c.Kind == MsgRecovery || len(c.Body) > LargeBodyLen
 	for {
 		o := r.small.Load()
 		if o == nil {

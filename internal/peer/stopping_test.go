@@ -19,7 +19,7 @@ func TestMarkStoppingClosesAfterCallsComplete(t *testing.T) {
 		delayed := handlerFunc(func(req *peer.Request) { time.AfterFunc(200*time.Millisecond, func() { req.Respond(req.Body) }) })
 		b := startOnHost(t, n.addHost("b"), 2, map[peer.Kind]peer.Handler{peer.MsgOperations: delayed, peer.MsgBucketRPC: delayed})
 		a.SetAddr(2, "b")
-		if _, err := callSync(a, 2, peer.MsgTransfer, "x", time.Second); err != nil {
+		if _, err := callSync(a, 2, peer.MsgBucketRPC, "x", time.Second); err != nil {
 			t.Fatal(err)
 		}
 		calls := make(callChan, 20)

@@ -43,10 +43,6 @@ type Config struct {
 	TLSForHost func(host string) *tls.Config
 	// AllowPlaintext also permits connections without TLS, while a cluster migrates to TLS.
 	AllowPlaintext bool
-	// OnOtherProtocol receives inbound connections whose first byte (inside TLS, if any) belongs to
-	// another protocol. It can read that byte again from c, and it owns c. If it is nil, such
-	// connections are closed.
-	OnOtherProtocol func(first byte, c net.Conn)
 	// MaxIncoming limits the connections from other nodes; 0 means 1024. MaxGateways limits those
 	// from gateways; 0 allows none.
 	MaxIncoming, MaxGateways int
@@ -118,9 +114,7 @@ func Open(cfg Config) (*Transport, error) {
 	}
 	cfg.MaxIncoming = cmp.Or(cfg.MaxIncoming, 1024)
 	var bootID [8]byte
-	if _, err := rand.Read(bootID[:]); err != nil {
-		return nil, fmt.Errorf("opening the peer port: %w", err)
-	}
+	_, _ = rand.Read(bootID[:]) // It never fails
 	t := &Transport{
 		cfg: cfg, bootID: binary.LittleEndian.Uint64(bootID[:]), clock: newClock(),
 		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{}, rejectionsLogged: map[string]time.Time{},

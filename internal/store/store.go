@@ -348,3 +348,11 @@ type Stats struct {
 	CacheMisses  int64
 	CacheBytes   int64
 }
+
+// AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
+func AccessTimeOf(op *unkai.Op, now int64) AccessTime {
+	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
+		return NoAccess
+	}
+	return AccessTime(now / 1000)
+}

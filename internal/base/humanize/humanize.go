@@ -18,7 +18,7 @@ func Printable(s string) string {
 }
 
 // Plural formats a count of a noun whose plural ends in s.
-func Plural(n int, label string) string {
+func Plural[N int | int64](n N, label string) string {
 	if n == 1 {
 		return "1 " + label
 	}
@@ -57,4 +57,13 @@ func ExactSeconds(seconds int64) string {
 		}
 	}
 	return fmt.Sprintf("%ds", seconds)
+}
+
+// ShortList joins the first three items and counts the rest.
+func ShortList(all []string) string {
+	const most = 3
+	if len(all) <= most {
+		return strings.Join(all, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(all[:most], ", "), len(all)-most)
 }

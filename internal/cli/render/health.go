@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // Headline summarizes a cluster's health. A healthy cluster takes one line. Otherwise each problem
@@ -29,7 +30,7 @@ func Headline(s *api.FaultTolerance, names Names) string {
 			if len(group.ids) == 1 {
 				verb = "is"
 			}
-			problems = append(problems, fmt.Sprintf("%d of %s %s %s: %s", len(group.ids), Plural(s.Nodes, "node"), verb, group.how, ShortList(names.LookupAll(group.ids))))
+			problems = append(problems, fmt.Sprintf("%d of %s %s %s: %s", len(group.ids), Plural(s.Nodes, "node"), verb, group.how, humanize.ShortList(names.LookupAll(group.ids))))
 		}
 	}
 	if s.UnderReplicated != nil {

@@ -49,10 +49,7 @@ func NamesOf(all []api.Node) Names {
 
 // Lookup returns a node's name, or id if it has none.
 func (n Names) Lookup(id string) string {
-	if name := n[id]; name != "" {
-		return name
-	}
-	return id
+	return cmp.Or(n[id], id)
 }
 
 // LookupAll applies Lookup to each ID.
@@ -85,9 +82,6 @@ var nodeIDPattern = regexp.MustCompile(`\b([0-9a-f]{16})\b( \([^ ()]+:[0-9]+\))?
 // ReplaceIDs replaces the node IDs in text with names.
 func (n Names) ReplaceIDs(text string) string {
 	return nodeIDPattern.ReplaceAllStringFunc(text, func(found string) string {
-		if name := n[found[:16]]; name != "" {
-			return name
-		}
-		return found
+		return cmp.Or(n[found[:16]], found)
 	})
 }

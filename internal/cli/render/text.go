@@ -2,7 +2,6 @@ package render
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"unicode/utf8"
 
@@ -94,15 +93,6 @@ func Printable(s string) string { return humanize.Printable(s) }
 // OrDash returns s, or "-" if s is empty.
 func OrDash(s string) string {
 	return cmp.Or(s, "-")
-}
-
-// ShortList joins the first three items and counts the rest.
-func ShortList(all []string) string {
-	const most = 3
-	if len(all) <= most {
-		return strings.Join(all, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(all[:most], ", "), len(all)-most)
 }
 
 // HiddenKey is shown in place of a key that the user may not read.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 )
 
@@ -46,7 +47,7 @@ func formatHotKeysPage(hot *api.HotKeys, names render.Names, width int) string {
 	case lines == nil:
 		return "no hot keys\n"
 	case len(hot.Unresponsive) > 0:
-		lines = append(lines, "", "no response from "+render.ShortList(names.LookupAll(hot.Unresponsive)))
+		lines = append(lines, "", "no response from "+humanize.ShortList(names.LookupAll(hot.Unresponsive)))
 	}
 	return strings.Join(lines, "\n") + "\n"
 }

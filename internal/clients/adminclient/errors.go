@@ -49,8 +49,7 @@ func explainStatus(address string, r Response) error {
 
 // stripURL unwraps a url.Error, because its text repeats the address.
 func stripURL(err error) error {
-	var urlErr *url.Error
-	if errors.As(err, &urlErr) {
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		return urlErr.Err
 	}
 	return err

@@ -55,7 +55,6 @@ type Client struct {
 	ctx         context.Context // Ends at Close
 	cancel      context.CancelCauseFunc
 	view        atomic.Pointer[view]
-	lastServer  atomic.Pointer[serverInfo] // From the latest handshake
 	activeCalls atomic.Int64
 	wakeMonitor wait.Signal
 	wakePoller  wait.Signal
@@ -195,14 +194,6 @@ func (c *Client) Close() error {
 	c.mu.Unlock()
 	c.tasks.Wait()
 	return nil
-}
-
-// Now estimates the cluster time in Unix milliseconds. It returns 0 if no server has reported it.
-func (c *Client) Now() int64 {
-	if s := c.lastServer.Load(); s != nil && s.time != 0 {
-		return s.now()
-	}
-	return 0
 }
 
 // Do runs the operations of b that have no result yet, and appends their results. A negative

@@ -77,7 +77,6 @@ func (n *node) acceptServer(server serverInfo) error {
 	if n.isDiscovered && !server.isNode { // A gateway may add a prefix to keys
 		return errUnidentified
 	}
-	n.client.lastServer.Store(&server)
 	return nil
 }
 

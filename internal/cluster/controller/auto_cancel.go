@@ -17,7 +17,7 @@ func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topol
 	if len(overdue) == 0 || 2*ctl.countReachableManagers(top) <= len(top.Managers) {
 		return false
 	}
-	unreachable := ctl.unreachableNodes(top)
+	unreachable := slices.DeleteFunc(top.NodeIDs(), ctl.cfg.Nodes.IsReachable)
 	if _, err := top.AbandonJob(overdue, unreachable...); err != nil {
 		return false // the job cannot be cancelled and keeps waiting
 	}
@@ -30,15 +30,6 @@ func (ctl *Controller) cancelStalledJob(ctx context.Context, top *topology.Topol
 			"hint", "the nodes receive their buckets when they return; run 'unkai detach' for any that will not")
 	}
 	return committed
-}
-
-func (ctl *Controller) unreachableNodes(top *topology.Topology) (out []unkai.NodeID) {
-	for _, m := range top.Nodes {
-		if !ctl.cfg.Nodes.IsReachable(m.ID) {
-			out = append(out, m.ID)
-		}
-	}
-	return out
 }
 
 // overdueNodes returns the nodes that an automatic job needs and that have been unreachable for the

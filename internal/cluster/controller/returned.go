@@ -20,7 +20,7 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 	if id == 0 || !ctl.hasReturned(ctx, top, id) {
 		return false
 	}
-	unreachable := ctl.unreachableNodes(top)
+	unreachable := slices.DeleteFunc(top.NodeIDs(), ctl.cfg.Nodes.IsReachable)
 	if _, err := top.CancelAutoReplace(unreachable...); err != nil {
 		return false // the job can no longer be undone
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/topology"
 )
 
@@ -15,7 +16,7 @@ func (o *Operator) drainWaitReasons(top *topology.Topology) (out []string) {
 	}
 	for _, id := range top.DrainedNodes() {
 		if c := o.cfg.Nodes.ClientCount(id); c > 0 && o.cfg.Nodes.IsReachable(id) {
-			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)", formatClients(c), id, o.cfg.DrainTimeout.Seconds()))
+			out = append(out, fmt.Sprintf("%s to disconnect from drained node %v (at most %.0f seconds)", humanize.Plural(c, "client"), id, o.cfg.DrainTimeout.Seconds()))
 		}
 	}
 	return out
@@ -32,7 +33,7 @@ func (o *Operator) clientWarnings(top *topology.Topology, p *topology.Plan, load
 		if l.Clients == 1 {
 			verb = "is"
 		}
-		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds", formatClients(l.Clients), verb, id, o.cfg.DrainTimeout.Seconds()))
+		out = append(out, fmt.Sprintf("%s %s connected to node %v; point clients at other nodes. Once drained, the node serves them for at most %.0f more seconds", humanize.Plural(l.Clients, "client"), verb, id, o.cfg.DrainTimeout.Seconds()))
 	}
 	return out
 }
@@ -40,5 +41,3 @@ func (o *Operator) clientWarnings(top *topology.Topology, p *topology.Plan, load
 func isRemovedByPlan(p *topology.Plan, id unkai.NodeID) bool {
 	return p.Kind == topology.KindDetach && slices.Contains(p.Change.Nodes, id) || p.Kind == topology.KindReplace && p.Change.Nodes[0] == id
 }
-
-func formatClients(n int64) string { return pluralize(int(n), "client") }

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/topology"
 )
 
@@ -80,9 +81,9 @@ func planWarnings(top *topology.Topology, p *topology.Plan, loads []topology.Nod
 	lost := top.CountLost()
 	warn(lost > 0 && !p.GiveUpLost, "%d buckets have permanently lost their quorum and will not move; 'unkai rebalance --give-up-lost' "+
 		"makes them available with the remaining data", lost)
-	warn(after < before && p.Kind != topology.KindReplicas, "fewer than %d nodes remain: each key will have %s instead of %d", top.N, pluralize(after, "replica"), before)
+	warn(after < before && p.Kind != topology.KindReplicas, "fewer than %d nodes remain: each key will have %s instead of %d", top.N, humanize.Plural(after, "replica"), before)
 	missingNodes := p.Replicas - len(top.AttachedNodes())
-	warn(missingNodes > 0, "each key will have %s until %s", pluralize(after, "replica"), formatJoining(missingNodes))
+	warn(missingNodes > 0, "each key will have %s until %s", humanize.Plural(after, "replica"), formatJoining(missingNodes))
 	warn(p.ToleranceAfter < p.ToleranceBefore, "fault tolerance after the job drops to %d (from %d) node failures", max(p.ToleranceAfter, 0), max(p.ToleranceBefore, 0))
 	warn(p.ToleranceDuring < p.ToleranceBefore, "fault tolerance during the job drops to %d (from %d) node failures", max(p.ToleranceDuring, 0), max(p.ToleranceBefore, 0))
 	if z := p.Zones; z != nil {
@@ -254,12 +255,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 			shrinking++
 		}
 	}
-	var unreachable []unkai.NodeID
-	for _, m := range top.Nodes {
-		if !o.cfg.Nodes.IsReachable(m.ID) {
-			unreachable = append(unreachable, m.ID)
-		}
-	}
+	unreachable := slices.DeleteFunc(top.NodeIDs(), o.cfg.Nodes.IsReachable)
 	unreachableNames := make([]string, len(unreachable))
 	for i, id := range unreachable {
 		unreachableNames[i] = o.formatNode(id)

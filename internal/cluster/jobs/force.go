@@ -63,11 +63,3 @@ func suggestAlternative(top *topology.Topology, p *topology.Plan, loads []topolo
 	}
 	return "first start another node with --join, or "
 }
-
-// pluralize formats a count with a noun whose plural ends in s.
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}

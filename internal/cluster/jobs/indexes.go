@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,17 +47,8 @@ func (o *Operator) ChangeIndexes(ctx context.Context, req api.IndexRequest) (api
 	return o.describeIndexes(ctx, top), nil
 }
 
-// classifyIndexError maps err to api.ErrConflict if the cluster's state prevents the change, and
-// otherwise to api.ErrBadRequest.
 func classifyIndexError(err error) error {
-	if err == nil {
-		return nil
-	}
-	kind := api.ErrBadRequest
-	if errors.Is(err, topology.ErrIndexesUnsupported) || errors.Is(err, topology.ErrIndexExists) {
-		kind = api.ErrConflict
-	}
-	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), "topology: "))
+	return classifyError(err, topology.ErrIndexesUnsupported, topology.ErrIndexExists)
 }
 
 func (o *Operator) describeIndexes(ctx context.Context, top *topology.Topology) api.IndexList {

@@ -192,18 +192,9 @@ func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topolo
 	}, nil
 }
 
-// classifyNamespaceError maps err to api.ErrConflict if the cluster's state prevents the change,
-// and otherwise to api.ErrBadRequest.
 func classifyNamespaceError(err error) error {
-	if err == nil {
-		return nil
-	}
-	kind := api.ErrBadRequest
-	if errors.Is(err, topology.ErrMigrating) || errors.Is(err, topology.ErrModeChanging) || errors.Is(err, topology.ErrReplicasChanging) ||
-		errors.Is(err, topology.ErrNamespacesUnsupported) || errors.Is(err, topology.ErrSettingsUnsupported) {
-		kind = api.ErrConflict
-	}
-	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(err.Error(), "topology: "))
+	return classifyError(err, topology.ErrMigrating, topology.ErrModeChanging, topology.ErrReplicasChanging,
+		topology.ErrNamespacesUnsupported, topology.ErrSettingsUnsupported)
 }
 
 // commitModeChange commits a consistency mode change if no member has a key in the namespace.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"unkai"
@@ -89,19 +88,27 @@ func (o *Operator) planChange(ctx context.Context, top *topology.Topology, c top
 	return out, nil
 }
 
-// classifyJobError maps err to a conflict if the cluster's state prevents the change, and otherwise
-// to api.ErrBadRequest.
+// classifyError maps err to api.ErrConflict if it is one of conflicts, which mean that the cluster's
+// state prevents the change. It maps other errors to api.ErrBadRequest.
+func classifyError(err error, conflicts ...error) error {
+	if err == nil {
+		return nil
+	}
+	kind := api.ErrBadRequest
+	if slices.ContainsFunc(conflicts, func(c error) bool { return errors.Is(err, c) }) {
+		kind = api.ErrConflict
+	}
+	return fmt.Errorf("%w: %s", kind, topology.FormatError(err))
+}
+
 func classifyJobError(top *topology.Topology, err error) error {
-	text := strings.TrimPrefix(err.Error(), "topology: ")
 	switch j := top.Job; {
 	case errors.Is(err, topology.ErrJobRunning), errors.Is(err, topology.ErrMigrating) && j != nil:
 		return api.WithCode(api.CodeJobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
 	case errors.Is(err, topology.ErrDeletePending):
 		return api.ErrCleanupPending
-	case errors.Is(err, topology.ErrMigrating), errors.Is(err, topology.ErrNoJob), errors.Is(err, topology.ErrTooFewManagers):
-		return fmt.Errorf("%w: %s", api.ErrConflict, text)
 	}
-	return fmt.Errorf("%w: %s", api.ErrBadRequest, text)
+	return classifyError(err, topology.ErrMigrating, topology.ErrNoJob, topology.ErrTooFewManagers)
 }
 
 // StartJob implements api.Operator.
@@ -175,19 +182,14 @@ func (o *Operator) ControlJob(ctx context.Context, action api.JobAction) (api.Jo
 	if top == nil {
 		return api.JobList{}, ErrNoTopology
 	}
-	var unreachable []unkai.NodeID
-	for _, m := range top.Nodes {
-		if !o.cfg.Nodes.IsReachable(m.ID) {
-			unreachable = append(unreachable, m.ID)
-		}
-	}
+	unreachable := slices.DeleteFunc(top.NodeIDs(), o.cfg.Nodes.IsReachable)
 	next, err := o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if action.JobID != 0 && (t.Job == nil || t.Job.ID != action.JobID) {
 			return topology.Topology{}, fmt.Errorf("%w: job %d is not running; see 'unkai jobs'", api.ErrConflict, action.JobID)
 		}
 		next, err := o.applyJobAction(t, action, unreachable)
 		if err != nil && !errors.Is(err, api.ErrBadRequest) {
-			err = fmt.Errorf("%w: %s", api.ErrConflict, strings.TrimPrefix(err.Error(), "topology: "))
+			err = fmt.Errorf("%w: %s", api.ErrConflict, topology.FormatError(err))
 		}
 		return next, err
 	})

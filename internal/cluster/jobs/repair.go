@@ -120,7 +120,7 @@ func (o *Operator) collectRepairReports(ctx context.Context, top *topology.Topol
 func (o *Operator) describeRepair(top *topology.Topology, id uint64, results []repairResult) (api.RepairRun, error) {
 	out := api.RepairRun{ID: fmt.Sprintf("%016x", id), Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}
 	var earliest *repair.Report
-	var differed, busy repair.BucketSet
+	var differed, busy topology.BucketSet
 	for i, m := range top.Nodes {
 		result := results[i]
 		if result.Report == nil {
@@ -173,7 +173,7 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, results []r
 }
 
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
-func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *repair.BucketSet) {
+func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet) {
 	if i := slices.IndexFunc(results, func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }); i >= 0 {
 		if !results[i].Running {
 			addUnrepaired(out, b, fmt.Sprintf("node %v has corrupt records that could not be restored; run 'unkai status'", top.Nodes[i].ID))

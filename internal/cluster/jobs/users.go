@@ -121,14 +121,9 @@ func parseUserRequest(req api.UserRequest) (func(*topology.Topology) (topology.T
 	return nil, fmt.Errorf("unknown action %q: must be add, allow, password, remove, require or open", req.Action)
 }
 
-// classifyUserError maps err to api.ErrConflict if the cluster's state prevents the change, and
-// otherwise to api.ErrBadRequest.
 func classifyUserError(err error) error {
-	switch {
-	case err == nil || errors.Is(err, api.ErrConflict):
+	if errors.Is(err, api.ErrConflict) {
 		return err
-	case errors.Is(err, topology.ErrUsersUnsupported), errors.Is(err, topology.ErrNoOperator), errors.Is(err, topology.ErrLastOperator):
-		return fmt.Errorf("%w: %s", api.ErrConflict, strings.TrimPrefix(err.Error(), "topology: "))
 	}
-	return fmt.Errorf("%w: %s", api.ErrBadRequest, strings.TrimPrefix(err.Error(), "topology: "))
+	return classifyError(err, topology.ErrUsersUnsupported, topology.ErrNoOperator, topology.ErrLastOperator)
 }

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
@@ -310,12 +310,8 @@ func (m *Membership) requestVotes(ctx context.Context, ids []unkai.NodeID, req *
 
 // formatList joins the first few items and counts the rest.
 func formatList(items []string) string {
-	const maxItems = 3
 	if len(items) == 0 {
 		return "none"
 	}
-	if len(items) > maxItems {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:maxItems], ", "), len(items)-maxItems)
-	}
-	return strings.Join(items, ", ")
+	return humanize.ShortList(items)
 }

@@ -281,12 +281,7 @@ func (m *Membership) AnnounceShutdown(ctx context.Context) {
 	if !m.IsQuarantined() && !m.book.IsStaleCopy() {
 		m.announceSelf() // any copy from before the shutdown is now detectably older
 	}
-	var others []unkai.NodeID
-	for _, id := range m.Topology().NodeIDs() {
-		if id != m.cfg.Self.ID && m.network.IsAlive(id) {
-			others = append(others, id)
-		}
-	}
+	others := m.selectLivePeers(m.Topology().NodeIDs())
 	h := m.briefHeartbeat()
 	peer.FanOut(ctx, others, peer.DefaultCallTimeout, func(ctx context.Context, id unkai.NodeID) struct{} {
 		m.sendHeartbeat(ctx, id, h)

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -142,4 +143,8 @@ func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bo
 // reachable.
 func (m *Membership) leaderID(top *topology.Topology) unkai.NodeID {
 	return top.Leader(m.InServiceFunc(top), m.IsReachable)
+}
+
+func (m *Membership) selectLivePeers(ids []unkai.NodeID) []unkai.NodeID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool { return id == m.cfg.Self.ID || !m.network.IsAlive(id) })
 }

@@ -97,12 +97,7 @@ func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
 	if top == nil {
 		return nil
 	}
-	var others []unkai.NodeID
-	for _, id := range top.Managers {
-		if id != m.cfg.Self.ID && m.network.IsAlive(id) {
-			others = append(others, id)
-		}
-	}
+	others := m.selectLivePeers(top.Managers)
 	peer.FanOut(ctx, others, time.Second, func(ctx context.Context, id unkai.NodeID) error {
 		err := m.manager.Load().FetchTopology(ctx, id)
 		if err != nil {

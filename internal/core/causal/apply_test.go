@@ -47,8 +47,8 @@ func TestSingleNodeMatchesMemcached(t *testing.T) {
 			}
 			r = got.Record
 			if !reflect.DeepEqual(got.Result, want.Result) || got.Changed != want.Changed || got.Replaced != want.Replaced ||
-				!reflect.DeepEqual(r.Winner(0), item) {
-				t.Fatalf("seed %d, %+v:\n%+v, holds %+v; want\n%+v, %+v", seed, op, got, r.Winner(0), want, item)
+				!reflect.DeepEqual(winnerOf(&r, 0), item) {
+				t.Fatalf("seed %d, %+v:\n%+v, holds %+v; want\n%+v, %+v", seed, op, got, winnerOf(&r, 0), want, item)
 			}
 		}
 	}

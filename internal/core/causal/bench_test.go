@@ -23,7 +23,6 @@ func TestAllocations(t *testing.T) {
 		maxAllocs float64
 		do        func()
 	}{
-		"read":        {0, func() { newer.Winner(0) }},
 		"merge":       {0, func() { causal.Merge(older, newer) }},
 		"merge back":  {0, func() { causal.Merge(newer, older) }},
 		"merge same":  {0, func() { causal.Merge(newer, newer) }},

@@ -31,7 +31,7 @@ func (n *node) applyOp(op unkai.Op) unkai.Result {
 	return out.Result
 }
 
-func (n *node) winnerValue() string { return string(n.record.Winner(n.flushEpoch).Value) }
+func (n *node) winnerValue() string { return string(winnerOf(&n.record, n.flushEpoch).Value) }
 
 // partitionedPair returns two partitioned nodes that start with the same record.
 func partitionedPair(before ...unkai.Op) (a, b *node) {
@@ -141,7 +141,7 @@ func TestCountersKeepIndexTerms(t *testing.T) {
 	}
 	check := func(n *node, want string) {
 		t.Helper()
-		if got, value := terms.SplitRawValue(n.record.Winner(0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, 0)) != 1 {
+		if got, value := terms.SplitRawValue(winnerOf(&n.record, 0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, 0)) != 1 {
 			t.Errorf("got %q with terms %q and %d values, want %s", value, got, len(n.record.Siblings(nil, 0)), want)
 		}
 	}
@@ -162,4 +162,12 @@ func TestCountersKeepIndexTerms(t *testing.T) {
 	}
 	mergeBothWays(t, a, b)
 	check(b, "4")
+}
+
+// winnerOf returns the item that a get returns, or the zero Item.
+func winnerOf(r *causal.Record, flushEpoch unkai.Epoch) unkai.Item {
+	if all := r.Siblings(nil, flushEpoch); len(all) > 0 {
+		return all[0]
+	}
+	return unkai.Item{}
 }

@@ -95,7 +95,7 @@ func (r *Record) AppendCausalMeta(dst []byte, h *Head) []byte {
 	flagsPos := len(dst)
 	dst = append(dst, 0)
 	flags := byte(0)
-	extras := flagIf(len(r.Seen.Retries) > 0, extraRetries)
+	extras := wire.FlagIf(len(r.Seen.Retries) > 0, extraRetries)
 	if len(r.Versions) == 1 {
 		extras |= r.Versions[0].stampFlags()
 	}
@@ -162,8 +162,8 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 	if v.Tombstone {
 		return append(dst, versionTombstone)
 	}
-	flags := flagIf(v.Item.Stale, versionStale) | flagIf(v.Item.Won, versionWon) | v.stampFlags() |
-		flagIf(v.Counter != nil, versionCounter) | flagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
+	flags := wire.FlagIf(v.Item.Stale, versionStale) | wire.FlagIf(v.Item.Won, versionWon) | v.stampFlags() |
+		wire.FlagIf(v.Counter != nil, versionCounter) | wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
 	dst = wire.AppendU32(append(dst, flags), v.Item.Flags)
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Item.Expiry)), v.Item.CAS)
 	if flags&versionInHead == 0 {
@@ -177,7 +177,7 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 }
 
 func (v *Version) stampFlags() byte {
-	return flagIf(v.Attempt != 0, versionAttempt) | flagIf(v.Clock != 0, versionClock)
+	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock)
 }
 
 func (v *Version) appendStamp(dst []byte) []byte {
@@ -188,13 +188,6 @@ func (v *Version) appendStamp(dst []byte) []byte {
 		dst = wire.AppendU64(dst, v.Clock)
 	}
 	return dst
-}
-
-func flagIf(set bool, m byte) byte {
-	if set {
-		return m
-	}
-	return 0
 }
 
 func (c *Counter) appendTo(dst []byte) []byte {

@@ -75,23 +75,8 @@ func (s *sibling) addVersion(v *Version) {
 	s.newest, s.writtenAt, s.epoch, s.item = v, max(s.writtenAt, v.writtenAt()), max(s.epoch, v.Epoch), it
 }
 
-// Winner returns the item that a get returns, or the zero Item. Nodes with the same versions pick
-// the same winner. Its CAS unique covers all siblings.
-func (r *Record) Winner(flushEpoch unkai.Epoch) unkai.Item {
-	if len(r.Versions) == 1 {
-		if v := &r.Versions[0]; !v.Tombstone && v.Epoch >= flushEpoch {
-			return v.Item
-		}
-		return unkai.Item{}
-	}
-	var buf [4]sibling
-	if all := r.appendSiblings(buf[:0], flushEpoch); len(all) > 0 {
-		return all[0].item
-	}
-	return unkai.Item{}
-}
-
 // Siblings appends all live items, winner first. Each has the CAS unique that covers them all.
+// Nodes with the same versions pick the same winner.
 func (r *Record) Siblings(dst []unkai.Item, flushEpoch unkai.Epoch) []unkai.Item {
 	var buf [4]sibling
 	for _, s := range r.appendSiblings(buf[:0], flushEpoch) {

@@ -10,6 +10,7 @@ import (
 	"cmp"
 
 	"unkai"
+	"unkai/internal/core/wire"
 )
 
 // Dot identifies one change of a key. It is a ballot that is used once and is higher than any its
@@ -89,8 +90,5 @@ func (r *Record) Digest() uint64 {
 
 // mixHash adds n to hash h, using the SplitMix64 finalizer.
 func mixHash(h, n uint64) uint64 {
-	h = (h ^ n) + 0x9e3779b97f4a7c15
-	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
-	h = (h ^ h>>27) * 0x94d049bb133111eb
-	return h ^ h>>31
+	return wire.Mix64(h ^ n)
 }

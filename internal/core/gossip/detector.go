@@ -1,6 +1,10 @@
 package gossip
 
-import "slices"
+import (
+	"slices"
+
+	"unkai/internal/core/wire"
+)
 
 // Step does the work that is due and returns the messages to send. Call it again at NextStepAt.
 func (g *Gossip) Step(now int64) []Message {
@@ -79,7 +83,7 @@ func (g *Gossip) chooseNeighbours(now int64) {
 func (g *Gossip) chooseTargets() {
 	g.targets = slices.Clone(g.monitored)
 	for i := range uint64(numExtraTargets) {
-		from := splitMix64(uint64(g.cfg.Self) + i)
+		from := wire.Mix64(uint64(g.cfg.Self) + i)
 		var next *member
 		for _, m := range g.ring {
 			if m.State != Dead && (next == nil || m.hash-from < next.hash-from) {

@@ -81,15 +81,7 @@ func (e *Entry) digest() uint64 {
 	if e.Version == 0 {
 		return 0
 	}
-	return splitMix64(uint64(e.ID) ^ splitMix64(e.BootID^splitMix64(e.Version<<2|uint64(e.State))))
-}
-
-// splitMix64 is a 64-bit permutation in which each output bit depends on every input bit.
-func splitMix64(x uint64) uint64 {
-	x += 0x9e3779b97f4a7c15
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
+	return wire.Mix64(uint64(e.ID) ^ wire.Mix64(e.BootID^wire.Mix64(e.Version<<2|uint64(e.State))))
 }
 
 // message is the format of both requests and responses.
@@ -120,7 +112,7 @@ const (
 
 func (m *message) encode() []byte {
 	b := make([]byte, 0, headerSize+len(m.entries)*baseEntrySize)
-	b = append(b, flagIf(m.fullSync, 1))
+	b = append(b, wire.FlagIf(m.fullSync, 1))
 	b = wire.AppendU32(b, uint32(m.epoch))
 	b = wire.AppendU64(b, m.digest)
 	for i := range m.entries {
@@ -133,17 +125,10 @@ func (e *Entry) maxEncodedSize() int {
 	return baseEntrySize + len(e.Status.Addr.Peer) + len(e.Status.Addr.Name)
 }
 
-func flagIf(set bool, value byte) byte {
-	if set {
-		return value
-	}
-	return 0
-}
-
 func (e *Entry) appendTo(b []byte) []byte {
 	b = wire.AppendU64(wire.AppendU64(b, uint64(e.ID)), e.BootID)
 	b = binary.AppendUvarint(b, e.Version)
-	b = append(b, byte(e.State)|flagIf(e.Status.Serving, flagServing)|flagIf(e.Status.Full, flagFull))
+	b = append(b, byte(e.State)|wire.FlagIf(e.Status.Serving, flagServing)|wire.FlagIf(e.Status.Full, flagFull))
 	b = binary.AppendUvarint(b, uint64(e.Status.Epoch))
 	b = binary.AppendUvarint(b, e.Status.Clients)
 	b = wire.AppendBytes(wire.AppendBytes(b, []byte(e.Status.Addr.Peer)), []byte(e.Status.Addr.Name))

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/wire"
 )
 
 const (
@@ -130,7 +131,7 @@ func (g *Gossip) SetMembers(now int64, ring Ring, epoch unkai.Epoch) {
 	for _, n := range ring {
 		m := g.members[n.ID]
 		if m == nil {
-			m = &member{Entry: Entry{ID: n.ID}, hash: splitMix64(uint64(n.ID))}
+			m = &member{Entry: Entry{ID: n.ID}, hash: wire.Mix64(uint64(n.ID))}
 		}
 		members[n.ID] = m
 		if m == g.self {

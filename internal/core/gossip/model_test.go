@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/wire"
 	"unkai/internal/test/testenv"
 )
 
@@ -153,7 +154,7 @@ func (m *model) transmit(from, to *process, body []byte, onArrival func()) {
 	m.maxMessageSize = max(m.maxMessageSize, len(body))
 	h := fnv.New64a()
 	_, _ = h.Write(body)
-	m.trace = splitMix64(m.trace ^ splitMix64(uint64(m.now)<<32|uint64(from.number)<<16|uint64(to.number)) ^ h.Sum64())
+	m.trace = wire.Mix64(m.trace ^ wire.Mix64(uint64(m.now)<<32|uint64(from.number)<<16|uint64(to.number)) ^ h.Sum64())
 	if m.rng.IntN(100) >= m.lossPercent {
 		m.scheduleEvent(1+m.rng.Int64N(10*max(from.slowdown, to.slowdown)), func() {
 			if m.canReach(from, to) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/wire"
 )
 
 // Member is a node of the topology.
@@ -35,7 +36,7 @@ func NewRing(members []Member) Ring {
 	}
 	zones, arcBits := map[arcZone][]slot{}, max(0, bits.Len(uint(len(members)/minArcSize))-1)
 	for _, m := range members {
-		p := slot{Member: m, hash: splitMix64(uint64(m.ID))}
+		p := slot{Member: m, hash: wire.Mix64(uint64(m.ID))}
 		key := arcZone{p.hash >> (64 - arcBits), m.Zone}
 		zones[key] = append(zones[key], p)
 	}

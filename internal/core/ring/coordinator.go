@@ -1,5 +1,7 @@
 package ring
 
+import "slices"
+
 // PickCoordinator returns the index of the replica that coordinates a key, or -1 if none is usable.
 // It defines the order of coordinators for nodes, gateways and clients: first the replicas in the
 // preferred zone, then the others, each in the bucket's order. A nil inZone prefers no zone.
@@ -11,10 +13,5 @@ func PickCoordinator[T any](replicas []T, inZone, usable func(T) bool) int {
 			}
 		}
 	}
-	for i, r := range replicas {
-		if usable(r) {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(replicas, usable)
 }

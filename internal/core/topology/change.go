@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"unkai"
 	"unkai/internal/core/ring"
@@ -344,3 +345,6 @@ func subtractSeats(a, b []unkai.Seat) (out []unkai.Seat) {
 	}
 	return out
 }
+
+// FormatError returns the text of an error for an operator, without the name of this package.
+func FormatError(err error) string { return strings.TrimPrefix(err.Error(), "topology: ") }

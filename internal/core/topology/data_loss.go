@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"math/bits"
 	"slices"
 
 	"unkai"
@@ -30,19 +31,32 @@ func (t *Topology) AcknowledgeDataLoss() Topology {
 	return next
 }
 
-// BucketSet is an immutable bitmap of buckets. The empty set is nil.
+// BucketSet is a bitmap of buckets. The empty set is nil.
 type BucketSet []byte
 
 // NewBucketSet returns the set of the given buckets.
 func NewBucketSet(buckets []unkai.Bucket) BucketSet {
-	if len(buckets) == 0 {
-		return nil
-	}
-	s := make(BucketSet, slices.Max(buckets)/8+1)
+	var s BucketSet
 	for _, b := range buckets {
-		s[b/8] |= 1 << (b % 8)
+		s.Add(b)
 	}
 	return s
+}
+
+// Add adds a bucket. A set that belongs to a Topology must not be modified.
+func (s *BucketSet) Add(b unkai.Bucket) {
+	if at := int(b) / 8; at >= len(*s) {
+		*s = append(*s, make(BucketSet, at+1-len(*s))...)
+	}
+	(*s)[b/8] |= 1 << (b % 8)
+}
+
+// Len returns the number of buckets in the set.
+func (s BucketSet) Len() (n int) {
+	for _, x := range s {
+		n += bits.OnesCount8(x)
+	}
+	return n
 }
 
 // Has reports whether b is in the set.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/wire"
 )
 
 // Digest returns a checksum of the entire sealed topology. Topologies with the same epoch and
@@ -19,7 +20,9 @@ func hashHead(head []byte) uint64 {
 
 // bucketDigest returns one bucket's contribution to the digest. Contributions are summed, so that
 // the digest can be updated incrementally.
-func bucketDigest(b int, setHash uint64) uint64 { return mix64(setHash + uint64(b)*0x9e3779b97f4a7c15) }
+func bucketDigest(b int, setHash uint64) uint64 {
+	return wire.Mix64(setHash + uint64(b)*0x9e3779b97f4a7c15)
+}
 
 func (s *ReplicaSet) hash() uint64 {
 	h := hashCombine(0, uint64(s.Epoch))
@@ -29,22 +32,13 @@ func (s *ReplicaSet) hash() uint64 {
 			h = hashCombine(h, uint64(seat))
 		}
 	}
-	return mix64(h)
+	return wire.Mix64(h)
 }
 
 // hashCombine mixes n into h. It is a bijection in each argument.
 func hashCombine(h, n uint64) uint64 {
 	h = (h ^ n) * 0x9fb21c651e98df25
 	return h ^ h>>32
-}
-
-// mix64 is the splitmix64 finalizer (Steele, Lea and Flood 2014), a bijection in which each output
-// bit depends on all input bits.
-func mix64(x uint64) uint64 {
-	x += 0x9e3779b97f4a7c15
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
 }
 
 func (s *ReplicaSet) seatLists() [5]*[]unkai.Seat {

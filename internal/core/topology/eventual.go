@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/wire"
 )
 
 // HasNamespaces reports whether any namespace exists. If none does, all keys are strong. The
@@ -104,7 +105,7 @@ func (t *Topology) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.Node
 		if n.State == Recognised || slices.Contains(members, n.ID) {
 			continue
 		}
-		c := candidate{n.ID, mix64(uint64(n.Seat)<<32 | uint64(b))}
+		c := candidate{n.ID, wire.Mix64(uint64(n.Seat)<<32 | uint64(b))}
 		pos := len(best)
 		for pos > 0 && best[pos-1].rank > c.rank {
 			pos--

@@ -59,8 +59,6 @@ type Plan struct {
 	// while every bucket stays readable and writable.
 	ToleranceBefore, ToleranceDuring, ToleranceAfter int
 	Zones                                            *ZoneTolerance // Nil unless there are several zones
-	// Namespaces covers the namespaces whose R and W differ from the cluster's.
-	Namespaces []NamespacePlan
 	// WaitingBuckets counts the buckets that cannot migrate until dead replicas or targets return.
 	// BlockedBuckets counts those that are available now but would not be while migrating. They
 	// stay queued while the nodes are known to be dead; see StartableBuckets.
@@ -121,9 +119,6 @@ func (t *Topology) afterMigrations() Topology {
 	return next
 }
 
-// NamespacePlan is the fault tolerance of a group of namespaces before, during and after a change.
-type NamespacePlan struct{ Before, During, After NamespaceTolerance }
-
 // ZoneTolerance counts how many entire zones can fail before, during and after a change while every
 // bucket stays readable and writable.
 type ZoneTolerance struct{ Before, During, After int }
@@ -141,10 +136,6 @@ func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 	p.ToleranceDuring, zones.During = min(p.ToleranceDuring, p.ToleranceAfter), min(zones.During, zones.After)
 	if max(len(before.Zones), len(after.Zones)) > 1 {
 		p.Zones = &zones
-	}
-	nsBefore, nsDuring, nsAfter := t.NamespaceTolerances(alive, nil), p.next.NamespaceTolerances(alive, nil), final.NamespaceTolerances(alive, nil)
-	for i := range nsBefore { // All three list the same namespaces.
-		p.Namespaces = append(p.Namespaces, NamespacePlan{Before: nsBefore[i], During: nsDuring[i].minWith(&nsAfter[i]), After: nsAfter[i]})
 	}
 }
 

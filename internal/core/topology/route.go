@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/quorum"
+	"unkai/internal/core/wire"
 )
 
 // Route holds the replicas and quorum rules of one bucket under one topology.
@@ -112,7 +113,7 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 	t.flushIndex = newFlushIndex(t.FlushedPrefixes)
 	t.prevSeal, t.seal = nil, &sealState{
 		t.Epoch, t.fenceEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
-		head, setsDigest, mix64(hashHead(head) ^ setsDigest),
+		head, setsDigest, wire.Mix64(hashHead(head) ^ setsDigest),
 	}
 	return nil
 }

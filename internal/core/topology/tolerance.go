@@ -49,13 +49,6 @@ func (t *Topology) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bo
 	return out
 }
 
-// minWith returns the field-wise minimum of t and o.
-func (t *NamespaceTolerance) minWith(o *NamespaceTolerance) NamespaceTolerance {
-	out := *t
-	out.Nodes, out.Zones, out.Disks = min(t.Nodes, o.Nodes), min(t.Zones, o.Zones), min(t.Disks, o.Disks)
-	return out
-}
-
 // Shortfall describes the buckets that a change reduces to fewer failure domains than the
 // configured W. Fewer than W failures could then lose an acknowledged write.
 type Shortfall struct {

@@ -272,10 +272,12 @@ func TestNamespaceTolerances(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if cart := p.Namespaces[0]; cart.Before.Nodes != 3 || cart.During.Nodes != 1 || cart.After.Nodes != 1 {
+	final := p.next.afterMigrations()
+	after := final.NamespaceTolerances(func(unkai.NodeID) bool { return true }, nil)
+	if cart := after[0]; cart.Nodes != 1 {
 		t.Errorf("any remaining member should accept writes: %+v", cart)
 	}
-	if stock := p.Namespaces[1]; stock.Before.Disks != 2 || stock.During.Disks != 1 || stock.After.Disks != 1 {
+	if stock := after[1]; stock.Disks != 1 {
 		t.Errorf("%+v", stock)
 	}
 	if text := p.DescribeShortfall(); text != `each key would keep 2 replicas, fewer than the 3 that namespace "stock:" requires` {

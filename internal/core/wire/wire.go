@@ -125,6 +125,24 @@ func (r *Reader) ListLen(size, maxLen int) int {
 	return n
 }
 
+// ReadList reads an element count as ListLen does, and then calls read once for each element.
+func ReadList[T any](r *Reader, size, maxLen int, read func() T) []T {
+	list := make([]T, r.ListLen(size, maxLen))
+	for i := range list {
+		list[i] = read()
+	}
+	return list
+}
+
+// AppendList appends a 4-byte element count, and then the elements.
+func AppendList[T any](b []byte, list []T, appendOne func([]byte, T) []byte) []byte {
+	b = AppendU32(b, uint32(len(list)))
+	for _, x := range list {
+		b = appendOne(b, x)
+	}
+	return b
+}
+
 // AppendU16 appends n in 2 bytes.
 func AppendU16(b []byte, n uint16) []byte { return binary.LittleEndian.AppendUint16(b, n) }
 
@@ -140,4 +158,21 @@ func AppendKey(b, key []byte) []byte { return append(append(b, byte(len(key))), 
 // AppendBytes appends bytes with a varint length prefix.
 func AppendBytes(b, bytes []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(bytes))), bytes...)
+}
+
+// Mix64 is the splitmix64 finalizer (Steele, Lea and Flood 2014), a bijection in which each output
+// bit depends on all input bits. Nodes compare digests that use it, so it must not change.
+func Mix64(x uint64) uint64 {
+	x += 0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// FlagIf returns flag if set is true, and 0 otherwise.
+func FlagIf(set bool, flag byte) byte {
+	if set {
+		return flag
+	}
+	return 0
 }

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"unkai"
@@ -13,9 +14,7 @@ import (
 // dequeueTasks moves queued tasks to r.serving, up to the round's limit.
 func (c *Coordinator) dequeueTasks(r *round) {
 	limit := r.taskLimit
-	if limit == 0 {
-		limit = maxTasksPerRound
-	}
+	limit = cmp.Or(limit, maxTasksPerRound)
 	s := c.stripeFor(r.hash)
 	s.Lock()
 	defer s.Unlock()
@@ -107,7 +106,7 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		if effect.Replaced {
 			fetched, accessed = false, 0
 		}
-		if a := accessTime(t.op, r.now); a != store.NoAccess && t.result.Status == unkai.OK {
+		if a := store.AccessTimeOf(t.op, r.now); a != store.NoAccess && t.result.Status == unkai.OK {
 			fetched, accessed = true, uint32(a)
 		}
 	}

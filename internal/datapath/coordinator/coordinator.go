@@ -344,14 +344,6 @@ func (c *Coordinator) liveMembers(route *topology.Route) (m quorum.Mask) {
 	return m
 }
 
-// accessTime returns the last access time that op sets on its key, or store.NoAccess.
-func accessTime(op *unkai.Op, now int64) store.AccessTime {
-	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
-		return store.NoAccess
-	}
-	return store.AccessTime(now / 1000)
-}
-
 // visibleItem returns the item of a record, or the zero Item if it is deleted or flushed.
 func visibleItem(top *topology.Topology, key []byte, r *store.Record) unkai.Item {
 	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(key, r.Epoch) {

@@ -24,7 +24,7 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	}
 	call := w.call
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, place.Bucket, t.hash, t.op.Key, !t.needsValue()
-	call.Access, call.Buf, call.Done, call.Tag = accessTime(t.op, w.now), w.batch.Values, w, t.index
+	call.Access, call.Buf, call.Done, call.Tag = store.AccessTimeOf(t.op, w.now), w.batch.Values, w, t.index
 	if !w.readLocalWithinBudget(call, t.op.Quota) {
 		w.call = new(replica.Call) // The replica owns call until it responds
 		w.beginDirectRead(t)
@@ -131,7 +131,7 @@ func (c *Coordinator) sendReads(q *quorumCall, members quorum.Mask) bool {
 		req.Epoch, req.Bucket, req.Hash, req.Key = q.route.Epoch, bucket, t.hash, t.op.Key
 		req.Access, req.NoValue = store.NoAccess, !q.wantItem.Has(req.member) || !t.needsValue()
 		if !req.NoValue {
-			req.Access = accessTime(t.op, q.worker.now)
+			req.Access = store.AccessTimeOf(t.op, q.worker.now)
 		}
 	})
 }

@@ -39,7 +39,7 @@ func (r *round) mustReadAgain() bool {
 		return false
 	}
 	for t := r.serving; t != nil; t = t.next {
-		access := accessTime(t.op, r.now)
+		access := store.AccessTimeOf(t.op, r.now)
 		isRecorded := access == store.NoAccess || found.Fetched && found.LastAccess == uint32(access)
 		if t.needsValue() || !isRecorded && t.op.Expiry == found.Record.Item.Expiry {
 			return true

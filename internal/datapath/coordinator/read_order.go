@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/store"
 )
 
 // A direct read does not queue in its key's round, so the queue cannot order it. A later operation
@@ -53,7 +54,7 @@ func (w *worker) startFollowers(t *task, hasResult bool) {
 		if hasResult = hasResult && isSameRead(t.op, next.op); hasResult {
 			*next.result, next.state = *t.result, taskDone
 			if t.result.Status == unkai.OK && !t.op.NoBump {
-				next.result.Fetched, next.result.Accessed = true, uint32(accessTime(t.op, w.now))
+				next.result.Fetched, next.result.Accessed = true, uint32(store.AccessTimeOf(t.op, w.now))
 			}
 			w.onTaskDone(next)
 		} else {

@@ -97,7 +97,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
 	s.Lock()
 	for t := r.queueHead; t != nil && call.Access == store.NoAccess; t = t.next {
-		call.Access = accessTime(t.op, r.now)
+		call.Access = store.AccessTimeOf(t.op, r.now)
 		call.NoValue = call.NoValue && !t.needsValue()
 	}
 	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, ClockCounter(r.now))

@@ -177,7 +177,7 @@ func (t *task) mergeFetched(req *request) {
 func (t *task) tryLocalRead() bool {
 	bt := t.batch
 	req := bt.newRequest(t, 0)
-	t.localReq, t.local, req.isLocalRead, req.NoValue, req.Access = req, localPending, true, false, accessTime(t.op, bt.now)
+	t.localReq, t.local, req.isLocalRead, req.NoValue, req.Access = req, localPending, true, false, store.AccessTimeOf(t.op, bt.now)
 	if !t.localStore.Read(&req.Call) {
 		return true
 	}
@@ -228,7 +228,7 @@ func (t *task) applyLocally() {
 	for try := 0; ; try++ {
 		req := bt.newRequest(t, 0)
 		t.localReq, t.local = req, localPending
-		req.args.Mutate, req.args.ReplaceCorrupt, req.Access = t.mutateFn, t.countFetched() > 0, accessTime(t.op, bt.now)
+		req.args.Mutate, req.args.ReplaceCorrupt, req.Access = t.mutateFn, t.countFetched() > 0, store.AccessTimeOf(t.op, bt.now)
 		if !t.localStore.Update(&req.Call) {
 			break // Applied; replicate it while the fsync is pending
 		}
@@ -394,7 +394,7 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	if t.outcome.Replaced {
 		req.Fetched, req.Accessed = false, 0
 	}
-	if a := accessTime(t.op, bt.now); a != store.NoAccess && res.Status == unkai.OK {
+	if a := store.AccessTimeOf(t.op, bt.now); a != store.NoAccess && res.Status == unkai.OK {
 		req.Fetched, req.Accessed = true, uint32(a)
 	}
 	return next, next.Digest() != old.Digest() && len(next.Versions) > 0
@@ -428,14 +428,6 @@ func (t *task) publishResult() {
 func (t *task) wantsSiblings() bool {
 	ns := t.batch.top.Locate(t.op).Namespace
 	return t.op.Siblings || ns != nil && ns.Siblings && !t.op.Meta
-}
-
-// accessTime returns the access time to record for op, or store.NoAccess.
-func accessTime(op *unkai.Op, now int64) store.AccessTime {
-	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
-		return store.NoAccess
-	}
-	return store.AccessTime(now / 1000)
 }
 
 func (t *task) replicateWrite() {

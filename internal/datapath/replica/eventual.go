@@ -67,7 +67,6 @@ func (r *Local) tryUpdate(c *Call) bool {
 	} else if err != nil {
 		_ = r.Corrupt.checkReplaceable(c, err)
 		l.Unlock()
-		r.counters.failed.Add(1)
 		return c.completeWith(Failed, fmt.Errorf("update: %w", err))
 	}
 	c.Found, c.Buf = f, buf

@@ -46,7 +46,7 @@ func TestFetchUnsyncedRecord(t *testing.T) {
 	c = call()
 	r.Fetch(c)
 	decoded, err := store.DecodeCausal(&c.Found.Record)
-	if err != nil || string(decoded.Winner(0).Value) != "value" {
+	if err != nil || string(decoded.Siblings(nil, 0)[0].Value) != "value" {
 		t.Errorf("%+v, %v", decoded, err)
 	}
 }

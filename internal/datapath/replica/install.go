@@ -41,7 +41,6 @@ func (r *Local) tryInstall(c *Call) bool {
 	restore := err != nil && r.Corrupt.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()
-		r.counters.failed.Add(1)
 		return c.completeWith(Failed, fmt.Errorf("install: %w", err))
 	}
 	minBallot := r.engine.MinBallot(c.Bucket) // Read after the record, because a purge raises it first

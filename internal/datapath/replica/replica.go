@@ -61,11 +61,10 @@ type keyLock struct {
 	_ [56]byte
 }
 
-type counters struct{ rejected, fenced, failed, purged atomic.Int64 }
+type counters struct{ fenced, purged atomic.Int64 }
 
-// Stats counts calls rejected for their ballot, calls fenced for their epoch, unreadable records,
-// and purged records.
-type Stats struct{ Rejected, Fenced, Failed, Purged int64 }
+// Stats counts calls fenced for their epoch, and purged records.
+type Stats struct{ Fenced, Purged int64 }
 
 // New returns the replica of node self, which stores its records in engine.
 func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) *Local {
@@ -86,7 +85,7 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) 
 // Stats returns the current counters.
 func (r *Local) Stats() Stats {
 	c := &r.counters
-	return Stats{c.rejected.Load(), c.fenced.Load(), c.failed.Load(), c.purged.Load()}
+	return Stats{c.fenced.Load(), c.purged.Load()}
 }
 
 // MissedWrites counts the writes of always writable keys that the store rejected. Other replicas
@@ -111,7 +110,6 @@ func (r *Local) Read(c *Call) bool {
 		*f, buf, err = r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
 	}
 	if err != nil {
-		r.counters.failed.Add(1)
 		if errors.Is(err, store.ErrCorrupt) && !r.Corrupt.hasKey(c.Bucket, c.Key) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
@@ -176,7 +174,6 @@ func (r *Local) tryPrepare(c *Call) bool {
 	if err != nil {
 		_ = r.Corrupt.checkReplaceable(c, err) // Only marks the key: a promise needs the accepted value, which is lost
 		l.Unlock()
-		r.counters.failed.Add(1)
 		return c.completeWith(Failed, fmt.Errorf("prepare: %w", err))
 	}
 	c.Found, c.Buf = f, buf
@@ -209,7 +206,6 @@ func (r *Local) tryAccept(c *Call) bool {
 	restore := err != nil && r.Corrupt.checkReplaceable(c, err)
 	if err != nil && !restore {
 		l.Unlock()
-		r.counters.failed.Add(1)
 		return c.completeWith(Failed, fmt.Errorf("accept: %w", err))
 	}
 	minBallot := r.engine.MinBallot(c.Bucket)
@@ -345,7 +341,6 @@ func (r *Local) Drop(b unkai.Bucket) error {
 }
 
 func (r *Local) rejectBallot(c *Call, promised unkai.Ballot) bool {
-	r.counters.rejected.Add(1)
 	c.Status, c.HighestBallot = Rejected, promised
 	return true
 }

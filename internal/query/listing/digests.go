@@ -26,14 +26,9 @@ type Digests struct {
 	Values []uint64
 }
 
-// FetchDigests returns a bucket's digests for at most 2^level slices, or fewer if it has few keys.
+// fetchDigests returns a bucket's digests for at most 2^level slices, or fewer if it has few keys.
 // Call it before listing the keys, so that ChangedSince finds the changes made during the listing.
-func (l *Lister) FetchDigests(ctx context.Context, b unkai.Bucket, level int) (Digests, error) {
-	out, _, err := l.fetchDigests(ctx, b, level, BackupID{})
-	return out, err
-}
-
-// fetchDigests also returns the call, which records the replicas that responded. Those replicas
+// It also returns the call, which records the replicas that responded. Those replicas
 // start a change journal for backup c.
 func (l *Lister) fetchDigests(ctx context.Context, b unkai.Bucket, level int, c BackupID) (out Digests, p *quorumCall, err error) {
 	level = min(max(level, 0), merkle.MaxDepth)
@@ -56,10 +51,7 @@ func (p *quorumCall) mergeDigests() (Digests, error) {
 			continue
 		}
 		in := wire.NewReader(reply)
-		digests := make([]uint64, in.ListLen(8, 1<<merkle.MaxDepth))
-		for i := range digests {
-			digests[i] = in.U64()
-		}
+		digests := wire.ReadList(in, 8, 1<<merkle.MaxDepth, in.U64)
 		if in.Len() > 0 && in.U8() != 0 {
 			p.journals = p.journals.With(i)
 		}
@@ -136,10 +128,7 @@ func (l *Lister) handleKeyDigests(b unkai.Bucket, in *wire.Reader) ([]byte, erro
 		l.Log.Debug("failed to build a bucket's Merkle tree for a backup", "bucket", b, "err", err)
 	}
 	digests, hasJournal := l.Replica.Trees.StartBackup(b, level, c) // No digests while the Merkle tree is being rebuilt
-	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(digests)))
-	for _, s := range digests {
-		out = wire.AppendU64(out, s)
-	}
+	out := wire.AppendList([]byte{byte(bucketrpc.StatusOK)}, digests, wire.AppendU64)
 	if hasJournal {
 		out = append(out, 1)
 	}

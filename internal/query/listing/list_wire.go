@@ -58,10 +58,7 @@ type listRequest struct {
 func (q *listRequest) appendTo(b []byte, flags byte) []byte {
 	b = append(wire.AppendU64(wire.AppendU64(b, q.hashes.First), q.hashes.Last), flags)
 	b = wire.AppendU32(wire.AppendU32(b, uint32(q.limit)), uint32(q.bytes))
-	b = wire.AppendU32(b, uint32(len(q.prefixes)))
-	for _, p := range q.prefixes {
-		b = wire.AppendKey(b, p)
-	}
+	b = wire.AppendList(b, q.prefixes, wire.AppendKey)
 	b = wire.AppendU32(b, uint32(len(q.only)))
 	for _, r := range q.only {
 		b = wire.AppendU64(wire.AppendU64(b, r.First), r.Last)
@@ -73,10 +70,7 @@ func readListRequest(in *wire.Reader) (q listRequest, flags byte, err error) {
 	q.hashes = store.HashRange{First: in.U64(), Last: in.U64()}
 	flags = in.U8()
 	q.limit, q.bytes = int(in.U32()), int(in.U32())
-	q.prefixes = make([][]byte, in.ListLen(1, maxPrefixes))
-	for i := range q.prefixes {
-		q.prefixes[i] = in.Key()
-	}
+	q.prefixes = wire.ReadList(in, 1, maxPrefixes, in.Key)
 	q.only = make([]store.HashRange, in.ListLen(16, unkai.MaxOnly))
 	for i := range q.only {
 		q.only[i] = store.HashRange{First: in.U64(), Last: in.U64()}
@@ -102,9 +96,7 @@ type item struct {
 func appendRecord(b []byte, r *record, values bool) []byte {
 	b = wire.AppendU32(wire.AppendU64(wire.AppendU64(b, r.hash), uint64(r.version)), uint32(r.epoch))
 	flags := r.flags &^ flagItems
-	if len(r.items) > 0 {
-		flags |= flagItems
-	}
+	flags |= wire.FlagIf(len(r.items) > 0, flagItems)
 	b = wire.AppendKey(append(b, flags), r.key)
 	if len(r.items) == 0 {
 		return b
@@ -113,15 +105,9 @@ func appendRecord(b []byte, r *record, values bool) []byte {
 	for i := range r.items {
 		it := &r.items[i]
 		flags := byte(0)
-		if it.Stale {
-			flags |= itemStale
-		}
-		if it.Won {
-			flags |= itemWon
-		}
-		if values {
-			flags |= itemHasValue
-		}
+		flags |= wire.FlagIf(it.Stale, itemStale)
+		flags |= wire.FlagIf(it.Won, itemWon)
+		flags |= wire.FlagIf(values, itemHasValue)
 		b = wire.AppendU64(wire.AppendU64(wire.AppendU32(b, it.Flags), uint64(it.Expiry)), it.CAS)
 		b = binary.AppendUvarint(append(b, flags), uint64(it.size))
 		if values {

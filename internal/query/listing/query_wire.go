@@ -43,10 +43,7 @@ const maxRanges = 16
 func (q *queryRequest) appendTo(b []byte) []byte {
 	b = wire.AppendU64(wire.AppendU64(wire.AppendU32(b, uint32(q.epoch)), q.first), q.last)
 	b = wire.AppendU32(wire.AppendU32(b, uint32(q.limit)), uint32(q.bytes))
-	b = wire.AppendU32(b, uint32(len(q.prefixes)))
-	for _, p := range q.prefixes {
-		b = wire.AppendKey(b, p)
-	}
+	b = wire.AppendList(b, q.prefixes, wire.AppendKey)
 	b = wire.AppendU32(b, uint32(len(q.conditions)))
 	for _, c := range q.conditions {
 		b = wire.AppendU32(wire.AppendU32(b, c.index), uint32(len(c.terms)))
@@ -60,10 +57,7 @@ func (q *queryRequest) appendTo(b []byte) []byte {
 func readQueryRequest(in *wire.Reader) (q queryRequest, err error) {
 	q.epoch, q.first, q.last = unkai.Epoch(in.U32()), in.U64(), in.U64()
 	q.limit, q.bytes = int(in.U32()), int(in.U32())
-	q.prefixes = make([][]byte, in.ListLen(1, maxPrefixes))
-	for i := range q.prefixes {
-		q.prefixes[i] = in.Key()
-	}
+	q.prefixes = wire.ReadList(in, 1, maxPrefixes, in.Key)
 	q.conditions = make([]indexCondition, in.ListLen(8, terms.MaxConditions))
 	for i := range q.conditions {
 		c := &q.conditions[i]
@@ -96,10 +90,7 @@ type queryResponse struct {
 
 func (resp *queryResponse) appendTo(b []byte) []byte {
 	b = wire.AppendU64(wire.AppendU32(b, uint32(resp.epoch)), resp.covered)
-	tooMany := byte(0)
-	if resp.tooMany {
-		tooMany = 1
-	}
+	tooMany := wire.FlagIf(resp.tooMany, 1)
 	b = wire.AppendU32(append(b, tooMany), uint32(len(resp.excluded)))
 	for _, l := range resp.excluded {
 		b = wire.AppendU16(b, uint16(l))

@@ -58,10 +58,7 @@ func readNodes(in *wire.Reader) (level int, nodes []uint32) {
 		in.Fail()
 		level = 0
 	}
-	nodes = make([]uint32, in.ListLen(4, maxNodes))
-	for i := range nodes {
-		nodes[i] = in.U32()
-	}
+	nodes = wire.ReadList(in, 4, maxNodes, in.U32)
 	return level, nodes
 }
 
@@ -74,11 +71,7 @@ func (r *Repairer) handleDigests(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch)
 	if !ok {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
-	out := wire.AppendU32([]byte{byte(bucketrpc.StatusOK)}, uint32(len(digests)))
-	for _, s := range digests {
-		out = wire.AppendU64(out, s)
-	}
-	return out, nil
+	return wire.AppendList([]byte{byte(bucketrpc.StatusOK)}, digests, wire.AppendU64), nil
 }
 
 func (r *Repairer) handleListVersions(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch) ([]byte, error) {

@@ -65,10 +65,7 @@ func (r *Repairer) recordInstalls(calls []replica.Call) []bucketrpc.InstallResul
 }
 
 func (r *Repairer) handleReplicate(in *wire.Reader, _ unkai.Bucket, _ unkai.Epoch) ([]byte, error) {
-	keys := make([][]byte, in.ListLen(1, maxKeys))
-	for i := range keys {
-		keys[i] = in.Key()
-	}
+	keys := wire.ReadList(in, 1, maxKeys, in.Key)
 	if err := in.Finish(); err != nil {
 		return nil, err
 	}

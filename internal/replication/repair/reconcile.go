@@ -289,10 +289,7 @@ func (s *session) runRoundsOn(ctx context.Context, w int, keys [][]byte) error {
 		return s.ReplicateKeys(keys)
 	}
 	for chunk := range slices.Chunk(keys, maxReplicateKeys) {
-		request := wire.AppendU32(s.newRequest(bucketrpc.MsgReplicate), uint32(len(chunk)))
-		for _, key := range chunk {
-			request = wire.AppendKey(request, key)
-		}
+		request := wire.AppendList(s.newRequest(bucketrpc.MsgReplicate), chunk, wire.AppendKey)
 		if _, err := s.callReplica(ctx, s.replicas[w], request); err != nil {
 			return err
 		}

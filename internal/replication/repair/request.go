@@ -2,12 +2,12 @@ package repair
 
 import (
 	"fmt"
-	"math/bits"
 	"slices"
 	"sync"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 )
 
 // Report is one node's progress in a requested repair. It covers the buckets that the node leads.
@@ -19,45 +19,23 @@ type Report struct {
 	Buckets []unkai.Bucket `json:"buckets,omitempty"`
 	// Equal holds the buckets found equal on all replicas. Busy is the subset that was being
 	// written to at every comparison; its differences were repaired.
-	Equal      BucketSet           `json:"equal,omitempty"`
-	Busy       BucketSet           `json:"busy,omitempty"`
+	Equal      topology.BucketSet  `json:"equal,omitempty"`
+	Busy       topology.BucketSet  `json:"busy,omitempty"`
 	Unrepaired []UnrepairedBuckets `json:"unequal,omitempty"`
-	Differed   BucketSet           `json:"differed,omitempty"` // buckets whose roots differed
+	Differed   topology.BucketSet  `json:"differed,omitempty"` // buckets whose roots differed
 	Sent       int64               `json:"brought"`            // records installed on replicas that lacked them
 	Rounds     int64               `json:"settled"`            // keys that needed a round
 	Failed     int64               `json:"failed"`             // records that a store failed to install
 	Bytes      int64               `json:"bytes"`              // bytes exchanged
 	// Corrupt holds the requested buckets in which this node has unreadable records, whether or not
 	// it leads them. Merkle trees omit such records, so equal trees do not show that they are intact.
-	Corrupt BucketSet `json:"corrupt,omitempty"`
+	Corrupt topology.BucketSet `json:"corrupt,omitempty"`
 }
 
 // UnrepairedBuckets groups the buckets that could not be verified for the same reason.
 type UnrepairedBuckets struct {
-	Reason  string    `json:"why"`
-	Buckets BucketSet `json:"buckets"`
-}
-
-// BucketSet is a bitmap of buckets.
-type BucketSet []byte
-
-// Add adds a bucket.
-func (s *BucketSet) Add(b unkai.Bucket) {
-	if at := int(b) / 8; at >= len(*s) {
-		*s = append(*s, make(BucketSet, at+1-len(*s))...)
-	}
-	(*s)[b/8] |= 1 << (b % 8)
-}
-
-// Has reports whether the set contains a bucket.
-func (s BucketSet) Has(b unkai.Bucket) bool { return int(b)/8 < len(s) && s[b/8]&(1<<(b%8)) != 0 }
-
-// Len returns the number of buckets in the set.
-func (s BucketSet) Len() (n int) {
-	for _, x := range s {
-		n += bits.OnesCount8(x)
-	}
-	return n
+	Reason  string             `json:"why"`
+	Buckets topology.BucketSet `json:"buckets"`
 }
 
 const (

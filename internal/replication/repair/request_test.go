@@ -7,9 +7,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-	"unkai/internal/replication/repair"
 
 	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/replication/repair"
 )
 
 // startRepair requests a repair on all reachable nodes.
@@ -26,7 +27,7 @@ func (c *cluster) startRepair(t *testing.T, id uint64, buckets []unkai.Bucket) {
 
 // waitForRepair waits until a repair has ended on all nodes. It returns the equal buckets and the
 // reports.
-func (c *cluster) waitForRepair(t *testing.T, id uint64) (equal repair.BucketSet, reports []repair.Report) {
+func (c *cluster) waitForRepair(t *testing.T, id uint64) (equal topology.BucketSet, reports []repair.Report) {
 	t.Helper()
 	for range 100 * 60 * 20 {
 		reports = reports[:0]
@@ -91,7 +92,7 @@ func TestRequestedRepairStartsImmediately(t *testing.T) {
 		before := c.Nodes[0].Stats().Compared
 		c.startRepair(t, 1, []unkai.Bucket{3, 5})
 		synctest.Wait()
-		equal, _ := repair.BucketSet(nil), 0
+		equal, _ := topology.BucketSet(nil), 0
 		for _, n := range c.Nodes {
 			report, _ := n.Report(1)
 			for b := range unkai.Bucket(16) {

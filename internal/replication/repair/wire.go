@@ -67,28 +67,18 @@ type entry struct {
 }
 
 func appendNodes(q []byte, level int, nodes []uint32) []byte {
-	q = wire.AppendU32(append(q, byte(level)), uint32(len(nodes)))
-	for _, n := range nodes {
-		q = wire.AppendU32(q, n)
-	}
-	return q
+	return wire.AppendList(append(q, byte(level)), nodes, wire.AppendU32)
 }
 
 func appendVersion(b []byte, key []byte, v *version) []byte {
 	b = wire.AppendU32(wire.AppendU64(wire.AppendU64(b, v.hash), uint64(v.ballot)), uint32(v.epoch))
-	flags := byte(0)
-	if v.tombstone {
-		flags = flagTombstone
-	}
+	flags := wire.FlagIf(v.tombstone, flagTombstone)
 	return wire.AppendKey(append(b, flags), key)
 }
 
 // appendEntry encodes an entry. It omits the Paxos promise, which is local to each replica.
 func appendEntry(b []byte, e *entry) []byte {
-	flags := byte(0)
-	if e.fetched {
-		flags = flagFetched
-	}
+	flags := wire.FlagIf(e.fetched, flagFetched)
 	b = wire.AppendKey(wire.AppendU32(append(wire.AppendU64(b, e.hash), flags), e.accessed), e.key)
 	rec := e.record
 	rec.Promise = rec.Ballot

@@ -22,7 +22,6 @@ const maxLevel = 16
 // replicaDigests holds one level of the Merkle tree of each member of a migrating bucket. The
 // digests cover only durable data.
 type replicaDigests struct {
-	route   *topology.Route
 	self    int
 	level   int
 	digests [][]uint64 // by member; nil if it is unreachable or returned none
@@ -50,7 +49,7 @@ func foldDigests(digests []uint64) []uint64 {
 
 func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *replicaDigests {
 	n := len(route.Members)
-	return &replicaDigests{route: route, self: slices.Index(route.Members, self), level: level, digests: make([][]uint64, n), levels: make([]int, n)}
+	return &replicaDigests{self: slices.Index(route.Members, self), level: level, digests: make([][]uint64, n), levels: make([]int, n)}
 }
 
 // collectDigests returns the digests of this node and of the selected members that are reachable. A
@@ -106,21 +105,14 @@ func (m *Migrator) fetchDigests(ctx context.Context, to unkai.NodeID, b unkai.Bu
 const noDigests = 0xff
 
 func appendDigests(b []byte, level int, digests []uint64) []byte {
-	b = wire.AppendU32(append(slices.Grow(b, 5+8*len(digests)), byte(level)), uint32(len(digests)))
-	for _, s := range digests {
-		b = wire.AppendU64(b, s)
-	}
-	return b
+	return wire.AppendList(append(slices.Grow(b, 5+8*len(digests)), byte(level)), digests, wire.AppendU64)
 }
 
 // readDigests decodes the digests that end a message, and returns their level. That level must not
 // be deeper than the requested one.
 func readDigests(in *wire.Reader, level int) (int, []uint64, error) {
 	actualLevel := int(in.U8())
-	digests := make([]uint64, in.ListLen(8, 1<<maxLevel))
-	for i := range digests {
-		digests[i] = in.U64()
-	}
+	digests := wire.ReadList(in, 8, 1<<maxLevel, in.U64)
 	if err := in.Finish(); err != nil || actualLevel > level || len(digests) != 1<<actualLevel {
 		return 0, nil, errors.Join(wire.ErrMalformed, err)
 	}

@@ -155,8 +155,7 @@ func (l *Listener) negotiateTLS(c net.Conn) (net.Conn, error) {
 	}
 	t := tls.Server(c, l.cfg.TLS)
 	if err := t.HandshakeContext(context.Background()); err != nil {
-		var plain tls.RecordHeaderError
-		if errors.As(err, &plain) && plain.Conn != nil && slices.Contains(httpPrefixes, string(plain.RecordHeader[:])) {
+		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil && slices.Contains(httpPrefixes, string(plain.RecordHeader[:])) {
 			_, _ = io.WriteString(c, tlsRequiredResponse)
 		}
 		return nil, err

@@ -10,15 +10,20 @@ import (
 	"unkai/internal/core/access"
 )
 
-// respondRedacted is like respondJSON for reports that contain keys. It passes f a function that
-// hides a key if the client may not read it.
-func (s *Server) respondRedacted(w http.ResponseWriter, r *http.Request, f func(hide func(key *string, hidden *bool)) (any, error)) {
+// respondToUser is like respondJSON, but first authenticates the client and passes its grant to f.
+func (s *Server) respondToUser(w http.ResponseWriter, r *http.Request, f func(*access.Grant) (any, error)) {
 	grant, httpErr := s.authenticate(w, r)
 	if httpErr != nil {
 		s.writeError(w, *httpErr)
 		return
 	}
-	s.respondJSON(w, func() (any, error) {
+	s.respondJSON(w, func() (any, error) { return f(grant) })
+}
+
+// respondRedacted is like respondJSON for reports that contain keys. It passes f a function that
+// hides a key if the client may not read it.
+func (s *Server) respondRedacted(w http.ResponseWriter, r *http.Request, f func(hide func(key *string, hidden *bool)) (any, error)) {
+	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		return f(func(key *string, hidden *bool) {
 			if grant != nil && !grant.AllowsKey(access.Read, []byte(*key)) {
 				*key, *hidden = "", true

@@ -112,12 +112,7 @@ func (w *auditWriter) Write(b []byte) (int, error) {
 // handleEvents lists the recent events. Audit events name users and their addresses, so they
 // require the operate permission, as the list of users does.
 func (s *Server) handleEvents(w http.ResponseWriter, r *http.Request) {
-	grant, httpErr := s.authenticate(w, r)
-	if httpErr != nil {
-		s.writeError(w, *httpErr)
-		return
-	}
-	s.respondJSON(w, func() (any, error) {
+	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		list, err := s.cfg.Events(r.Context())
 		if list.AuditHidden = grant != nil && !grant.Has(access.Operate); list.AuditHidden {
 			list.Events = slices.DeleteFunc(list.Events, func(e api.Event) bool { return e.Kind == api.EventAudit })

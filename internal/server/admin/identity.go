@@ -5,15 +5,12 @@ import (
 	"strconv"
 
 	"unkai/internal/api"
+	"unkai/internal/core/access"
 )
 
 // handleIdentity returns the ID and addresses of this process to any user.
 func (s *Server) handleIdentity(w http.ResponseWriter, r *http.Request) {
-	if _, httpErr := s.authenticate(w, r); httpErr != nil {
-		s.writeError(w, *httpErr)
-		return
-	}
-	s.respondJSON(w, func() (any, error) {
+	s.respondToUser(w, r, func(*access.Grant) (any, error) {
 		status := s.cfg.Status()
 		return api.Identity{Node: status.Node, Gateway: status.Gateway, Addresses: status.Addresses}, nil
 	})

@@ -11,12 +11,7 @@ import (
 // handleNamespaces lists the namespaces. A client without the monitor permission sees only those
 // whose keys it may read.
 func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
-	grant, httpErr := s.authenticate(w, r)
-	if httpErr != nil {
-		s.writeError(w, *httpErr)
-		return
-	}
-	s.respondJSON(w, func() (any, error) {
+	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		list, err := s.cfg.Operator.Namespaces(r.Context())
 		if grant != nil && !grant.Has(access.Monitor) {
 			list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool { return !grant.AllowsKey(access.Read, []byte(ns.Prefix)) })

@@ -295,3 +295,11 @@ func (l *Listener) Close() error {
 
 // Addr returns the first address.
 func (l *Listener) Addr() net.Addr { return l.sockets[0].Addr() }
+
+// FormatAddr returns the address of l, or "off" if l is nil.
+func FormatAddr(l net.Listener) string {
+	if l == nil {
+		return "off"
+	}
+	return l.Addr().String()
+}

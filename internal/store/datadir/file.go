@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 )
 
@@ -96,4 +97,21 @@ func syncDirectory(path string) error {
 		return err
 	}
 	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// loadUint reads a decimal number of at most bitSize bits, or 0 if the file does not exist. Errors
+// refer to the number by name.
+func (f File) loadUint(name string, bitSize int) (uint64, error) {
+	text, err := f.Load()
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the %s: %w", name, err)
+	}
+	n, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, bitSize)
+	if err != nil {
+		return 0, fmt.Errorf("read the %s: %s: %w", name, string(f), err)
+	}
+	return n, nil
 }

@@ -1,11 +1,8 @@
 package datadir
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"strconv"
-	"strings"
 )
 
 // GenerationFile records the store's last generation number outside the store. It reveals a store
@@ -14,18 +11,7 @@ type GenerationFile struct{ file File }
 
 // Load returns the recorded generation, or 0 for a new node.
 func (f GenerationFile) Load() (uint64, error) {
-	text, err := f.file.Load()
-	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
-	}
-	if err != nil {
-		return 0, fmt.Errorf("read the store generation: %w", err)
-	}
-	n, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("read the store generation: %s: %w", string(f.file), err)
-	}
-	return n, nil
+	return f.file.loadUint("store generation", 64)
 }
 
 // GenerationStore is a storage engine that persists a generation number.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"slices"
 	"testing"
 
 	"unkai"
@@ -422,13 +421,4 @@ func testPurge(t *testing.T, open OpenFunc) {
 			t.Errorf("the minimum ballot raised to %v is %v, want %v (%v)", at, e.MinBallot(3), want, err)
 		}
 	}
-}
-
-func sortedKeys(m contents) []string {
-	var keys []string
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"fmt"
+	"maps"
 	"testing"
 
 	"unkai"
@@ -75,9 +76,7 @@ func (m *model) runWorkload(t tester, e store.Engine, round int) {
 			t.Fatalf("WriteNew skipped %v", skipped)
 		}
 		m.minBallots[2], m.watermarks[2], m.buckets[2] = 0, unkai.Watermark{}, contents{}
-		for k, r := range m.buckets[0] {
-			m.buckets[2][k] = r
-		}
+		maps.Copy(m.buckets[2], m.buckets[0])
 	} else {
 		m.setWatermark(t, e, 2, unkai.Watermark{Counter: 1, Seat: 1})
 	}

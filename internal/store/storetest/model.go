@@ -208,7 +208,7 @@ func (m *model) checkEngine(t tester, e store.Engine) {
 	t.Helper()
 	for b := range m.buckets {
 		checkContents(t, fmt.Sprint("bucket ", b), collectScan(t, e.Scan(unkai.Bucket(b))), m.buckets[b])
-		for _, k := range sortedKeys(m.buckets[b]) {
+		for _, k := range slices.Sorted(maps.Keys(m.buckets[b])) {
 			checkRecord(t, e, unkai.Bucket(b), []byte(k), m.buckets[b][k])
 		}
 		if f := e.MinBallot(unkai.Bucket(b)); f != m.minBallots[b] {

@@ -253,11 +253,7 @@ func testCandidates(t *testing.T, open OpenFunc) {
 			t.Fatal(err)
 		}
 	}
-	var all []indexEntry
-	for x := range maps.Keys(allCandidates(t, e)) {
-		all = append(all, x)
-	}
-	slices.SortFunc(all, func(a, b indexEntry) int {
+	all := slices.SortedFunc(maps.Keys(allCandidates(t, e)), func(a, b indexEntry) int {
 		x, y := a.term.Entry(a.hash), b.term.Entry(b.hash)
 		return bytes.Compare(x[:], y[:])
 	})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/peer"
 )
 
@@ -21,8 +22,8 @@ import (
 // therefore determines the run, except for node timers that fire at the same instant.
 type bus struct {
 	mu      sync.Mutex
-	pending []*event      // Submitted but not yet scheduled
-	wake    chan struct{} // Signals that pending is not empty
+	pending []*event    // Submitted but not yet scheduled
+	wake    wait.Signal // Signals that pending is not empty
 
 	// Only the goroutine in run may use the remaining fields.
 	rng       *rand.Rand
@@ -54,7 +55,7 @@ type event struct {
 const gcInterval = 1 << 13
 
 func newBus(seed uint64) *bus {
-	return &bus{wake: make(chan struct{}, 1), rng: rand.New(rand.NewPCG(seed, 0xb05))}
+	return &bus{wake: wait.NewSignal(), rng: rand.New(rand.NewPCG(seed, 0xb05))}
 }
 
 // submitEvent queues e from any goroutine. The bus calls e.schedule once all goroutines are
@@ -63,10 +64,7 @@ func (b *bus) submitEvent(e *event) {
 	b.mu.Lock()
 	b.pending = append(b.pending, e)
 	b.mu.Unlock()
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	b.wake.Notify()
 }
 
 // scheduleAfter schedules e to run after d. Only the bus goroutine may call it.

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"unkai"
+	"unkai/internal/tools/check"
 )
 
 // keyPool hands out keys. Each slot moves to a new key (its next generation) after opsPerKey
@@ -143,12 +143,7 @@ var errCrashed = errors.New("the node crashed")
 func (sim *Simulation) runClient(ctx context.Context, number int) {
 	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+1000))
 	seen := map[string]uint64{}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Duration(r.ExpFloat64() * float64(sim.cfg.ClientPause))):
-		}
+	for waitForTurn(ctx, r, sim.cfg.ClientPause) {
 		h := sim.hosts[r.IntN(len(sim.hosts))]
 		n, stopped := h.runningNode()
 		if n == nil {
@@ -225,17 +220,7 @@ func (sim *Simulation) countOutcome(res unkai.Result) {
 }
 
 func (sim *Simulation) randomOp(r *rand.Rand, key []byte, seen map[string]uint64) unkai.Op {
-	op := unkai.Op{Key: key, Meta: true}
-	op.Kind = []unkai.Kind{
-		unkai.Get, unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace,
-		unkai.Append, unkai.Prepend, unkai.Increment, unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Touch,
-	}[r.IntN(16)]
-	switch op.Kind {
-	case unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend:
-		op.Value = strconv.AppendInt(nil, r.Int64N(1000), 10)
-	case unkai.Increment, unkai.Decrement:
-		op.Delta = uint64(1 + r.IntN(5))
-	}
+	op := check.RandomOp(r, key)
 	if r.IntN(10) == 0 { // Expires within 20 seconds
 		op.Expiry = sim.now().UnixMilli() + 1 + r.Int64N(20_000)
 	}

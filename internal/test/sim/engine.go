@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/store"
 )
 
@@ -66,7 +67,7 @@ type Engine struct {
 	rng               *rand.Rand
 	dead              bool
 	closing           bool
-	wake              chan struct{}
+	wake              wait.Signal
 	ended             chan struct{}
 	stats             store.Stats
 	notify            func(order []byte, done func())
@@ -95,7 +96,7 @@ var _ interface {
 func Open(d *Disk, seed uint64, notify func(order []byte, done func())) *Engine {
 	e := &Engine{
 		disk: d, access: map[string]accessInfo{}, unsynced: map[string]int{}, seed: seed, rng: rand.New(rand.NewPCG(seed, 0xd15c)),
-		wake: make(chan struct{}, 1), ended: make(chan struct{}), notify: notify,
+		wake: wait.NewSignal(), ended: make(chan struct{}), notify: notify,
 	}
 	e.onBulkWrite, e.onBulkInterrupted = func() {}, func() {}
 	if notify == nil {

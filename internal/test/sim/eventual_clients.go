@@ -110,12 +110,7 @@ type cartClient struct {
 // key's kind: t for a token set, p for a plain value, c for a counter.
 func (sim *Simulation) runCartClient(ctx context.Context, number int) {
 	r := rand.New(rand.NewPCG(sim.cfg.Seed, uint64(number)+5000))
-	for i := 0; ; i++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Duration(r.ExpFloat64() * float64(sim.cfg.ClientPause))):
-		}
+	for i := 0; waitForTurn(ctx, r, sim.cfg.ClientPause); i++ {
 		h, kind, slot := sim.hosts[r.IntN(len(sim.hosts))], r.IntN(3), r.IntN(cartSlots)
 		n, stopped := h.runningNode()
 		if n == nil {

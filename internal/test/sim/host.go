@@ -21,7 +21,6 @@ import (
 
 // host is a simulated machine that runs one node. boot counts the node's starts.
 type host struct {
-	sim          *Simulation
 	number       int
 	boot         int
 	addr         string

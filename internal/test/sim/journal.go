@@ -91,10 +91,7 @@ func (e *Engine) isOneIn(n uint64, subject ...any) bool {
 }
 
 func (e *Engine) wakeSyncer() {
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	e.wake.Notify()
 }
 
 // runSyncer makes applied changes durable in groups, with a random fsync latency.

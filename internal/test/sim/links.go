@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -33,10 +34,7 @@ func (sim *Simulation) recheckLinks() {
 			continue
 		}
 		e.mu.Lock()
-		others := make([]unkai.NodeID, 0, len(e.addrs))
-		for id := range e.addrs {
-			others = append(others, id)
-		}
+		others := slices.Collect(maps.Keys(e.addrs))
 		e.mu.Unlock()
 		slices.Sort(others)
 		for _, id := range others {

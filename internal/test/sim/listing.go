@@ -21,12 +21,7 @@ const listInterval = 500 * time.Millisecond
 // every key in use.
 func (sim *Simulation) runListClient(ctx context.Context) {
 	r, last := rand.New(rand.NewPCG(sim.cfg.Seed, 999)), "7"
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Duration(r.ExpFloat64() * float64(listInterval))):
-		}
+	for waitForTurn(ctx, r, listInterval) {
 		h := sim.hosts[r.IntN(len(sim.hosts))]
 		n, stopped := h.runningNode()
 		if n == nil {

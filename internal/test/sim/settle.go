@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -50,9 +51,7 @@ func (sim *Simulation) describeUnsettled() string {
 		if top.CountMigrating() > 0 || top.Job != nil {
 			return fmt.Sprintf("host %d: %d buckets are migrating, %+v", h.number, top.CountMigrating(), top.Job)
 		}
-		if epoch == 0 {
-			epoch = top.Epoch
-		}
+		epoch = cmp.Or(epoch, top.Epoch)
 		if epoch != top.Epoch {
 			return fmt.Sprintf("host %d is at epoch %d, another at %d", h.number, top.Epoch, epoch)
 		}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -144,8 +145,8 @@ func Run(cfg Config) *Result {
 		seedGo(cfg.Seed | 1<<63)
 		defer seedGo(0)
 	}
-	cfg.Nodes, cfg.MaxNodes = orDefault(cfg.Nodes, 3), orDefault(cfg.MaxNodes, 5)
-	cfg.Clients, cfg.ClientPause = orDefault(cfg.Clients, 6), orDefault(cfg.ClientPause, 100*time.Millisecond)
+	cfg.Nodes, cfg.MaxNodes = cmp.Or(cfg.Nodes, 3), cmp.Or(cfg.MaxNodes, 5)
+	cfg.Clients, cfg.ClientPause = cmp.Or(cfg.Clients, 6), cmp.Or(cfg.ClientPause, 100*time.Millisecond)
 	sim := &Simulation{cfg: cfg, bus: newBus(cfg.Seed), network: NetworkFaults{Loss: 3, Duplicate: 5, Slow: 3}}
 	sim.result.History, sim.result.Faults, sim.result.Actions = new(check.History), map[string]int{}, map[string]int{}
 	sim.endedJobs, sim.jobNames = map[int]topology.Job{}, map[int]string{}
@@ -156,7 +157,7 @@ func Run(cfg Config) *Result {
 		sim.linkDelay.Store(int64(cfg.Network.Delay))
 	}
 	for i := range cfg.MaxNodes {
-		sim.hosts = append(sim.hosts, &host{sim: sim, number: i, addr: fmt.Sprintf("host%d:1", i), disk: sim.newDisk(), hints: sim.newDisk()})
+		sim.hosts = append(sim.hosts, &host{number: i, addr: fmt.Sprintf("host%d:1", i), disk: sim.newDisk(), hints: sim.newDisk()})
 		sim.cut = append(sim.cut, make([]bool, cfg.MaxNodes))
 	}
 	if cfg.MigrationFault.Step != "" {
@@ -176,13 +177,6 @@ func Run(cfg Config) *Result {
 	sim.result.Trace, sim.result.Events = sim.bus.trace, sim.bus.scheduled
 	sim.result.Err = errors.Join(sim.errs...)
 	return &sim.result
-}
-
-func orDefault[T int | time.Duration](v, fallback T) T {
-	if v == 0 {
-		return fallback
-	}
-	return v
 }
 
 func (sim *Simulation) logf(format string, args ...any) {

@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 const (
@@ -58,14 +60,7 @@ func (d *goroutineDriver) run() error {
 // abortWritesAfterDrain unblocks pending writes once an interrupted run stops waiting for replies.
 // It returns when done is closed.
 func (d *goroutineDriver) abortWritesAfterDrain(done <-chan struct{}) {
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-ticker.C:
-		}
+	for range wait.Ticks(done, pollInterval) {
 		if d.worker.schedule.isDrainExpired(d.worker.clock()) {
 			d.mu.Lock()
 			for _, c := range d.conns {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"unkai/internal/base/child"
+	"unkai/internal/base/wait"
 )
 
 // maxConcurrentDials keeps the server's listen backlog from overflowing.
@@ -221,15 +222,8 @@ func (r *runner) startProgress() (stop func()) {
 	go func() {
 		defer close(ended)
 		start := time.Now()
-		tick := time.NewTicker(time.Second)
-		defer tick.Stop()
 		var prev Progress
-		for {
-			select {
-			case <-done:
-				return
-			case <-tick.C:
-			}
+		for range wait.Ticks(done, time.Second) {
 			p := collectProgress(stats, time.Since(start), &prev)
 			r.workload.OnProgress(p)
 		}

@@ -10,7 +10,9 @@ import (
 	"io"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -273,4 +275,20 @@ func describeOp(op unkai.Op, res unkai.Result) string {
 		return s + "in doubt"
 	}
 	return s + fmt.Sprintf("status %d", res.Status)
+}
+
+// RandomOp returns a random operation on key, of a kind that a History can check.
+func RandomOp(r *rand.Rand, key []byte) unkai.Op {
+	op := unkai.Op{Key: key, Meta: true}
+	op.Kind = []unkai.Kind{
+		unkai.Get, unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace,
+		unkai.Append, unkai.Prepend, unkai.Increment, unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Touch,
+	}[r.IntN(16)]
+	switch op.Kind {
+	case unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend:
+		op.Value = strconv.AppendInt(nil, r.Int64N(1000), 10)
+	case unkai.Increment, unkai.Decrement:
+		op.Delta = uint64(1 + r.IntN(5))
+	}
+	return op
 }

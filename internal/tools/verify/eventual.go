@@ -56,16 +56,7 @@ func RunEventual(ctx context.Context, cfg Config) (report EventualReport, _ erro
 	if err := v.initCounters(); err != nil {
 		return EventualReport{}, err
 	}
-	runCtx, cancel := context.WithTimeout(ctx, cfg.Duration)
-	defer cancel()
-	var wg sync.WaitGroup
-	for i := range cfg.Clients {
-		wg.Go(func() { v.runClient(runCtx, i) })
-	}
-	if cfg.OnProgress != nil {
-		wg.Go(func() { v.reportProgress(runCtx) })
-	}
-	wg.Wait()
+	v.runClients(ctx, v.runClient)
 	report = EventualReport{Counts: v.loadCounts()}
 	if report.Completed == 0 {
 		return report, fmt.Errorf("no operation completed: %w", v.lastErr)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -86,22 +85,27 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	}
 	groups := (cfg.Clients + clientsPerKey - 1) / clientsPerKey
 	v := &verifier{cfg: cfg, slotOps: make([]atomic.Int64, groups*slotsPerGroup)}
-	ctx, cancel := context.WithTimeout(ctx, cfg.Duration)
-	defer cancel()
-	var wg sync.WaitGroup
-	for i := range cfg.Clients {
-		wg.Go(func() { v.runClient(ctx, i, i%groups) })
-	}
-	if cfg.OnProgress != nil {
-		wg.Go(func() { v.reportProgress(ctx) })
-	}
-	wg.Wait()
+	v.runClients(ctx, func(ctx context.Context, i int) { v.runClient(ctx, i, i%groups) })
 	r := Report{Counts: v.loadCounts(), LastErr: v.lastErr, CleanupErr: v.deleteTestKeys()}
 	if r.Completed == 0 {
 		return r, fmt.Errorf("no operation completed: %w", v.lastErr)
 	}
 	r.Result = v.history.Check(checkTimeout)
 	return r, nil
+}
+
+// runClients runs all clients until Duration has passed or ctx is done.
+func (v *verifier) runClients(ctx context.Context, runClient func(context.Context, int)) {
+	ctx, cancel := context.WithTimeout(ctx, v.cfg.Duration)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i := range v.cfg.Clients {
+		wg.Go(func() { runClient(ctx, i) })
+	}
+	if v.cfg.OnProgress != nil {
+		wg.Go(func() { v.reportProgress(ctx) })
+	}
+	wg.Wait()
 }
 
 // awaitEndpoint waits until an endpoint accepts a connection, for at most Timeout or Duration. The
@@ -181,17 +185,7 @@ func (v *verifier) recordOutcome(ctx context.Context, res *unkai.Result) bool {
 }
 
 func randomOp(r *rand.Rand, key []byte, lastCAS map[string]uint64) unkai.Op {
-	op := unkai.Op{Key: key, Meta: true}
-	op.Kind = []unkai.Kind{
-		unkai.Get, unkai.Get, unkai.Get, unkai.Get, unkai.Set, unkai.Set, unkai.Set, unkai.Add, unkai.Replace,
-		unkai.Append, unkai.Prepend, unkai.Increment, unkai.Increment, unkai.Decrement, unkai.Delete, unkai.Touch,
-	}[r.IntN(16)]
-	switch op.Kind {
-	case unkai.Set, unkai.Add, unkai.Replace, unkai.Append, unkai.Prepend:
-		op.Value = strconv.AppendInt(nil, r.Int64N(1000), 10)
-	case unkai.Increment, unkai.Decrement:
-		op.Delta = uint64(1 + r.IntN(5))
-	}
+	op := check.RandomOp(r, key)
 	if cas := lastCAS[string(key)]; cas != 0 && r.IntN(2) == 0 && (op.Kind == unkai.Set || op.Kind == unkai.Delete) {
 		op.Compare, op.CAS = true, cas
 	}

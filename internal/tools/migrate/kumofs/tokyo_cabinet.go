@@ -2,6 +2,7 @@ package kumofs
 
 import (
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"encoding/binary"
 	"errors"
@@ -237,9 +238,7 @@ func (t *table) findRecord(key []byte) (b block, found bool, err error) {
 			return b, false, errCorrupt
 		}
 		order := int(secondaryHash) - int(b.hash)
-		if order == 0 {
-			order = len(key) - b.keyLen
-		}
+		order = cmp.Or(order, len(key)-b.keyLen)
 		if order == 0 {
 			other, err := t.lookupBuf.readAt(b.keyOffset, b.keyLen)
 			if err != nil {

@@ -101,15 +101,9 @@ func isInExpiryGap(expiry int64) bool { return expiry > gapStart*1000 && expiry 
 
 // dropExpired removes the expired records and returns their number.
 func (b *batch) dropExpired(clock ServerClock) int {
-	keep := b.items[:0]
-	for _, req := range b.items {
-		if !clock.hasExpired(req.expiry) {
-			keep = append(keep, req)
-		}
-	}
-	n := len(b.items) - len(keep)
-	b.items = keep
-	return n
+	before := len(b.items)
+	b.items = slices.DeleteFunc(b.items, func(req request) bool { return clock.hasExpired(req.expiry) })
+	return before - len(b.items)
 }
 
 func (b *batch) reset() {

@@ -51,9 +51,6 @@ type Counts struct {
 // Total returns the number of records that have an outcome.
 func (c *Counts) Total() int64 { return c.Stored + c.Existing + c.Expired + c.Rejected }
 
-// Incomplete returns the number of records that were rejected or stored only in part.
-func (c *Counts) Incomplete() int64 { return c.Rejected + c.WithoutSiblings + c.WithoutTerms }
-
 // Rejection is the reason why a record was permanently rejected.
 type Rejection struct {
 	Key    []byte

@@ -350,7 +350,7 @@ func TestUnconfirmedSiblingsAreReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := l.Counts(); n.Incomplete() != 1 {
+	if n := l.Counts(); n.Rejected+n.WithoutSiblings+n.WithoutTerms != 1 {
 		t.Errorf("got %+v, want one incomplete record", n)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -404,10 +405,5 @@ func (m *MemcachedReader) readValue(rec *records.Record, size string) error {
 
 // needsBase64 reports whether the text protocol needs a key in base64.
 func needsBase64(key []byte) bool {
-	for _, c := range key {
-		if c <= ' ' || c == 0x7f {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(key, func(c byte) bool { return c <= ' ' || c == 0x7f })
 }

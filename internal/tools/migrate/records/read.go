@@ -250,8 +250,7 @@ func decodeField(name string, plain *jsonText, encoded *string) ([]byte, error) 
 
 // simplifyJSONError removes the names of Go types from an error.
 func simplifyJSONError(err error) error {
-	var typeErr *json.UnmarshalTypeError
-	if errors.As(err, &typeErr) {
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return fmt.Errorf("%s: unexpected JSON %s", strings.TrimPrefix(typeErr.Field, "item."), typeErr.Value)
 	}
 	if name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); unknown {
