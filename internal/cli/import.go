@@ -25,7 +25,7 @@ To tolerate a node failure, pass a gateway or several nodes in --http.
 The exit code is 1 unless every unexpired record was stored or already existed.`
 
 func newImportCommand(app *app) *cobra.Command {
-	cmd := &cobra.Command{
+	return newGroupCommand(&cobra.Command{
 		Use:   "import",
 		Short: "Import keys from memcached, Redis, kumofs or JSON Lines",
 		Long:  `Import keys from a running memcached or Redis, kumofs data files or JSON Lines.` + importHelpFooter,
@@ -33,11 +33,7 @@ func newImportCommand(app *app) *cobra.Command {
   unkai import redis 10.0.0.9:6379
   unkai import kumofs --flags server1.tch server2.tch server3.tch
   unkai import json keys.jsonl`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	cmd.AddCommand(newImportMemcachedCommand(app), newImportRedisCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
-	return cmd
+	}, newImportMemcachedCommand(app), newImportRedisCommand(app), newImportKumofsCommand(app), newImportJSONCommand(app))
 }
 
 func newImportKumofsCommand(app *app) *cobra.Command {

@@ -15,7 +15,7 @@ import (
 )
 
 func newUserCommand(app *app) *cobra.Command {
-	cmd := &cobra.Command{
+	return newGroupCommand(&cobra.Command{
 		Use:   "user",
 		Short: "Manage users, permissions and authentication",
 		Long: `A user has a name, a password or client certificate, and permissions. Until you
@@ -24,13 +24,9 @@ docs/SECURITY.md for how clients log in.`,
 		Example: `  unkai user add ops --can operate,read,write --save ops.login
   unkai user add app --can read,write --prefix cart: --save app.login
   unkai user require`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	cmd.AddCommand(
+	},
 		newAddUserCommand(app), newAllowCommand(app), newPasswordCommand(app), newListUsersCommand(app), newRemoveUserCommand(app), newRequireCommand(app), newOpenCommand(app),
 	)
-	return cmd
 }
 
 const permissionsHelp = "permissions: read, write, monitor, operate\n(operate changes the cluster and its users)"

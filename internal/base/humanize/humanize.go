@@ -67,3 +67,13 @@ func ShortList(all []string) string {
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(all[:most], ", "), len(all)-most)
 }
+
+// ReplaceUnprintable replaces the characters that a terminal or a log would interpret.
+func ReplaceUnprintable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return unicode.ReplacementChar
+	}, text)
+}

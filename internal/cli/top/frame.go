@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 )
 
@@ -216,17 +216,9 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 		p.lines = append(p.lines[:height-1], keyLegend)
 	}
 	for i, line := range p.lines {
-		p.lines[i] = render.Truncate(strings.Map(replaceUnprintable, line), width)
+		p.lines[i] = render.Truncate(humanize.ReplaceUnprintable(line), width)
 	}
 	return p
-}
-
-// replaceUnprintable keeps control characters from reaching the terminal.
-func replaceUnprintable(r rune) rune {
-	if !unicode.IsPrint(r) {
-		return '�'
-	}
-	return r
 }
 
 func formatTotals(prev, cur *Sample) string {

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"unkai/internal/base/humanize"
 )
 
 // The parts of the memcached binary protocol that SASL needs.
@@ -172,9 +174,9 @@ func (l credentials) authenticateByText(c net.Conn) error {
 
 func (l credentials) rejectionError(reply string) error {
 	if strings.HasPrefix(reply, "SERVER_ERROR") {
-		return fmt.Errorf("%w: %s", errLoginDeferred, toPrintable(reply))
+		return fmt.Errorf("%w: %s", errLoginDeferred, humanize.ReplaceUnprintable(reply))
 	}
-	return fmt.Errorf("%w for user %s (%s)", ErrAuth, toPrintable(l.user), toPrintable(reply))
+	return fmt.Errorf("%w for user %s (%s)", ErrAuth, humanize.ReplaceUnprintable(l.user), humanize.ReplaceUnprintable(reply))
 }
 
 type saslReply struct {

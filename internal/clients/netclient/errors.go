@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode"
 
 	"unkai"
+	"unkai/internal/base/humanize"
 )
 
 // ErrUnexpectedReply means that the server violated the protocol.
@@ -49,7 +49,7 @@ func (e *ServerError) Error() string {
 	for _, prefix := range []string{"SERVER_ERROR ", "CLIENT_ERROR ", "not applied: ", "in doubt: "} {
 		text = strings.TrimPrefix(text, prefix)
 	}
-	return toPrintable(text)
+	return humanize.ReplaceUnprintable(text)
 }
 
 // Is matches unkai.ErrQuestion if the server rejected a query as invalid, and ErrDenied.
@@ -86,14 +86,4 @@ func isTransient(err error) bool {
 
 func unexpectedReplyError(line []byte) error {
 	return fmt.Errorf("%w %.80q: use the memcached address of a node or gateway", ErrUnexpectedReply, line)
-}
-
-// toPrintable replaces the characters that a terminal or a log would interpret.
-func toPrintable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, text)
 }

@@ -104,8 +104,7 @@ func appendRecord(b []byte, r *record, values bool) []byte {
 	b = binary.AppendUvarint(b, uint64(len(r.items)))
 	for i := range r.items {
 		it := &r.items[i]
-		flags := byte(0)
-		flags |= wire.FlagIf(it.Stale, itemStale)
+		flags := wire.FlagIf(it.Stale, itemStale)
 		flags |= wire.FlagIf(it.Won, itemWon)
 		flags |= wire.FlagIf(values, itemHasValue)
 		b = wire.AppendU64(wire.AppendU64(wire.AppendU32(b, it.Flags), uint64(it.Expiry)), it.CAS)

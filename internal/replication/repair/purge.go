@@ -93,8 +93,7 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 	}
 	out := []byte{byte(bucketrpc.StatusOK)}
 	for i := range tombstones {
-		canPurge := wire.FlagIf(r.Replica.CanPurge(b, &tombstones[i]), 1)
-		out = append(out, canPurge)
+		out = append(out, wire.FlagIf(r.Replica.CanPurge(b, &tombstones[i]), 1))
 	}
 	if err := r.Replica.Sync(); err != nil { // the caller relies on this state being durable
 		return nil, err

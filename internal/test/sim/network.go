@@ -20,8 +20,6 @@ type NetworkFaults struct {
 	Loss, Duplicate int
 	// Slow is how many of 1,000 messages are delayed by up to a second.
 	Slow int
-	// Delay is added to every message.
-	Delay time.Duration
 }
 
 // endpoint is the peer.Network of one boot of a node. Only the bus goroutine may call its

@@ -113,7 +113,7 @@ type Simulation struct {
 	cfg            Config
 	bus            *bus
 	network        NetworkFaults
-	linkDelay      atomic.Int64 // The current NetworkFaults.Delay, which endpoint.RoundTrip reads too
+	linkDelay      atomic.Int64 // Added to every message; endpoint.RoundTrip reads it too
 	hosts          []*host
 	cut            [][]bool // cut[from][to] drops messages in that direction
 	nodeGoroutines sync.WaitGroup
@@ -154,7 +154,6 @@ func Run(cfg Config) *Result {
 	sim.keys.cfg = cfg
 	if cfg.Network != nil {
 		sim.network = *cfg.Network
-		sim.linkDelay.Store(int64(cfg.Network.Delay))
 	}
 	for i := range cfg.MaxNodes {
 		sim.hosts = append(sim.hosts, &host{number: i, addr: fmt.Sprintf("host%d:1", i), disk: sim.newDisk(), hints: sim.newDisk()})

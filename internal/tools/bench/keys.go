@@ -4,6 +4,8 @@ import (
 	"math"
 	"math/bits"
 	"math/rand/v2"
+
+	"unkai/internal/core/wire"
 )
 
 // zipfExponent is the value that key-value store benchmarks commonly use.
@@ -36,7 +38,7 @@ func newGenerator(l *Workload, z *zipf, conn int) *generator {
 	if !g.onlyGets {
 		g.getThreshold = uint64(l.ReadPercent / 100 * (1 << 63) * 2)
 	}
-	g.rng.Seed(l.Seed, splitmix64(uint64(conn)))
+	g.rng.Seed(l.Seed, wire.Mix64(uint64(conn)))
 	return g
 }
 

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"math/rand/v2"
 	"slices"
+
+	"unkai/internal/core/wire"
 )
 
 // patternWords must be a power of two. A value repeats only after 128 KiB, and the values of two
@@ -32,7 +34,7 @@ func (v *valueGenerator) wordAt(mask uint64, i int) uint64 {
 }
 
 // keyMask returns the XOR mask that makes a stream unique to its key and seed.
-func (v *valueGenerator) keyMask(id uint64) uint64 { return splitmix64(id ^ splitmix64(v.seed)) }
+func (v *valueGenerator) keyMask(id uint64) uint64 { return wire.Mix64(id ^ wire.Mix64(v.seed)) }
 
 func (v *valueGenerator) appendValue(dst []byte, id uint64, size int) []byte {
 	mask := v.keyMask(id)
@@ -69,12 +71,4 @@ func (v *valueGenerator) isValuePart(id uint64, offset int, b []byte) bool {
 		offset, b = offset+1, b[1:]
 	}
 	return true
-}
-
-// splitmix64 is the SplitMix64 finalizer. It spreads adjacent numbers over all 64 bits.
-func splitmix64(x uint64) uint64 {
-	x += 0x9e3779b97f4a7c15
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
 }
