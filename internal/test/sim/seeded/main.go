@@ -102,7 +102,7 @@ func writeOverlay(dir string) error {
 	}
 	runtime := filepath.Join(goroot, "src", "runtime")
 	texts := map[string][]byte{
-		filepath.Join(runtime, "seeded.go"):                                 []byte(runtimeSource),
+		filepath.Join(runtime, "seeded.go"):                                         []byte(runtimeSource),
 		filepath.Join(filepath.Dir(module), "internal", "test", "sim", "seeded.go"): []byte(simSource),
 	}
 	for _, e := range edits {
