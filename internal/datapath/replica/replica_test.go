@@ -163,7 +163,7 @@ func TestOldEpochIsFenced(t *testing.T) {
 
 func (h *harness) sweeper(now int64, canPurge bool, expired *[]string) *sweep.Sweeper {
 	return &sweep.Sweeper{
-		Replica: h.Local, Schedule: h.Local.Sweeps, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
+		Replica: h.Local, Schedule: h.Sweeps, Now: func() int64 { return now }, CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 			if canPurge {
 				return make([]sweep.PurgeBlocker, len(tombstones))
 			}

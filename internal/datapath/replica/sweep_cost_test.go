@@ -265,7 +265,10 @@ func TestSweeperMovesEntriesOfExtendedTTLs(t *testing.T) {
 		}
 		hasMovedAll := func() bool {
 			for b := range unkai.Bucket(buckets) {
-				for range e.ScanDue(b, first, first) {
+				for _, err := range e.ScanDue(b, first, first) {
+					if err != nil {
+						t.Fatal(err)
+					}
 					return false
 				}
 			}
