@@ -128,6 +128,9 @@ func tryHTTP(t *testing.T, n *node.Node, request string, authenticated bool, aut
 	if !authenticated {
 		authorization = ""
 	}
+	if request == "DELETE /v1/keys" {
+		path += "?prefix=cart:"
+	}
 	a := doHTTP(t, n, method, "/"+strings.Replace(path, "KEY", "cart:1", 1), authorization, tlsConfig)
 	switch a.code {
 	case http.StatusUnauthorized:
