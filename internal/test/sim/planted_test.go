@@ -128,7 +128,7 @@ var plantedBugs = []plantedBug{
 	{"an always-writable tombstone is purged after a fixed time", 60, []edit{{
 		"internal/datapath/sweep/eventual.go",
 		"	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpochOf(e.Key))",
-		"	mark := w.Schedule.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark = unkai.Watermark{Counter: uint64(w.now-10_000-1_704_067_200_000) / 16 * unkai.Stride, Seat: 1 << 15}\n	}\n	remaining, changed := stored.Purge(mark, w.top.FlushEpochOf(e.Key))",
+		"	mark := w.Schedule.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark.Counter, mark.Seat = uint64(w.now-10_000-1_704_067_200_000)/16*1024, 1<<15\n	}\n	remaining, changed := stored.Purge(mark, w.top.FlushEpochOf(e.Key))",
 	}}, alwaysWritable},
 	{"a replica that rejected a write still serves reads alone", 1, []edit{{
 		"internal/datapath/replica/call.go",
