@@ -51,6 +51,9 @@ func (n *instance) openComponents(ctx context.Context) error {
 	n.components.Store(p)
 	n.startTasks(p)
 	n.admitPeers(p)
+	// The first heartbeat must report that this node serves. Otherwise its peers count it as down
+	// until the next one.
+	n.process.Go(n.members.Run)
 	return nil
 }
 
@@ -99,7 +102,6 @@ func (n *instance) startTasks(p *components) {
 		restorer.Run,
 		p.Scrubber.Run,
 		func(ctx context.Context) { p.KeyCounter.Run(ctx, p.Eventual.Hints) },
-		n.members.Run,
 		n.inbound.watchServer.Run,
 		p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
