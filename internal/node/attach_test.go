@@ -98,11 +98,7 @@ func TestSpareReplacesDeadNode(t *testing.T) {
 		}
 		after = 1
 		controlJob(t, all[0], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: &after})
-		for until := time.Now().Add(testTimeout); len(fetchNodes(t, all[0]).Nodes) != 3; time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(until) {
-				t.Fatalf("%+v", fetchNodes(t, all[0]))
-			}
-		}
+		awaitNodes(t, all[0], func(l api.NodeList) bool { return len(l.Nodes) == 3 })
 		awaitSettled(t, 3, all...)
 		last := fetchJobs(t, all[1]).Ended
 		if j := last[len(last)-1]; j.Kind != "replace" || !j.Auto || j.State != api.JobDone || j.Nodes[0] != dead || j.Nodes[1] != id {

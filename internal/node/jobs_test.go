@@ -306,9 +306,7 @@ func TestDetachADeadNode(t *testing.T) {
 		dial(t, all[0]).fillKeys(0, 300)
 		id, peer := fetchNodeID(t, dead), dead.PeerAddr()
 		stop(t, dead)
-		for len(fetchNodes(t, all[1]).Nodes) != 5 || fetchNodes(t, all[1]).ToleratedFailures != 0 {
-			time.Sleep(20 * time.Millisecond)
-		}
+		awaitNodes(t, all[1], func(l api.NodeList) bool { return len(l.Nodes) == 5 && l.ToleratedFailures == 0 })
 		p, j := startJob(t, all[1], "detach", id)
 		if p.NodeTolerance.Before != 0 || p.NodeTolerance.After != 1 || len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], id) {
 			t.Errorf("%+v", p)
@@ -446,9 +444,7 @@ func TestJobRequestsAreIdempotent(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		extra := startWith(t, withManualAttach, all[0].PeerAddr())
-		for len(fetchNodes(t, all[0]).Nodes) < 4 {
-			time.Sleep(20 * time.Millisecond)
-		}
+		awaitNodes(t, all[0], func(l api.NodeList) bool { return len(l.Nodes) == 4 })
 		requestJob := func(kind string, n *node.Node) (code int, p api.Plan, j api.Job) {
 			t.Helper()
 			w := api.JobRequest{Kind: kind, Nodes: []string{n.ID().String()}}
@@ -576,13 +572,7 @@ func TestAutoReplace(t *testing.T) {
 		// Enable it only now: a stall of the machine can make a live node unresponsive for a
 		// second.
 		controlJob(t, all[0], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: new(1.0)})
-		until := time.Now().Add(testTimeout)
-		for len(fetchNodes(t, all[0]).Nodes) != 4 {
-			if time.Now().After(until) {
-				t.Fatalf("%+v", fetchNodes(t, all[0]))
-			}
-			time.Sleep(50 * time.Millisecond)
-		}
+		awaitNodes(t, all[0], func(l api.NodeList) bool { return len(l.Nodes) == 4 })
 		awaitSettled(t, 4, all[:4]...)
 		last := fetchJobs(t, all[1]).Ended
 		if j := last[len(last)-1]; j.Kind != "detach" || !j.Auto || j.State != api.JobDone {
@@ -606,13 +596,7 @@ func TestAutoReplaceSkipsUnsafeCases(t *testing.T) {
 				stop(t, n)
 			}
 			controlJob(t, all[0], api.JobAction{Action: "auto-replace", AutoReplaceSeconds: new(1.0)})
-			until := time.Now().Add(testTimeout)
-			for !strings.Contains(log.String(), test.wantLog) {
-				if time.Now().After(until) {
-					t.Fatalf("the log does not contain %q", test.wantLog)
-				}
-				time.Sleep(50 * time.Millisecond)
-			}
+			pollUntil(t, "the log message: "+test.wantLog, func() bool { return strings.Contains(log.String(), test.wantLog) })
 			time.Sleep(time.Second) // No job may start later either
 			if list := fetchNodes(t, all[0]); len(list.Nodes) != test.nodes || list.Job != nil {
 				t.Errorf("%+v", list)

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"unkai/internal/node"
 )
@@ -22,15 +21,6 @@ func scrapeMetrics(t *testing.T, n *node.Node) string {
 		t.Fatal(err)
 	}
 	return string(body)
-}
-
-func pollUntil(t *testing.T, what string, isDone func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !isDone(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
 }
 
 // A node lists a gateway's operations, but leaves them out of its own histogram.

@@ -27,6 +27,16 @@ const testTimeout = 2 * time.Minute
 // disk.
 const testRequestTimeout = 20 * time.Second
 
+// pollUntil waits for a condition, and fails the test after testTimeout.
+func pollUntil(t *testing.T, what string, isDone func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(testTimeout); !isDone(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
 func testConfig(t *testing.T, kind string) node.Config {
 	t.Helper()
 	c := node.DefaultConfig()

@@ -248,15 +248,7 @@ func TestNodeIsQuarantinedUntilPeerResponds(t *testing.T) {
 		}
 		other = startMember(t, node.StoreDisk, dirs[1], first.PeerAddr())
 		awaitSettled(t, 2, first, other)
-		for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
-			code, text := mustReadyz(t, first)
-			if code == http.StatusOK {
-				break
-			}
-			if time.Now().After(until) {
-				t.Fatalf("not ready after a peer responded: %d %s", code, text)
-			}
-		}
+		awaitReadyz(t, first.HTTPAddr().String(), http.StatusOK, "ready")
 		dial(t, first).checkKeys(20)
 		dial(t, other).checkKeys(20)
 	})

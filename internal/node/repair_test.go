@@ -59,9 +59,7 @@ func TestRepair(t *testing.T) {
 		id := fetchNodeID(t, third)
 		stop(t, third)
 		for _, n := range all {
-			for fetchNodes(t, n).ToleratedFailures != 0 {
-				time.Sleep(20 * time.Millisecond)
-			}
+			awaitNodes(t, n, func(l api.NodeList) bool { return l.ToleratedFailures == 0 })
 		}
 		r = runRepair(t, api.RepairRequest{}, all...)
 		if r.Equal != 0 || r.Compared != 64 || len(r.Unrepaired) != 1 || r.Unrepaired[0].Buckets != 64 || r.Unrepaired[0].Reason != "node "+id+" is unreachable" ||

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/node"
@@ -47,8 +46,9 @@ func TestReplaceDeadNodeWithAlwaysWritableKeys(t *testing.T) {
 				if slices.Contains(job.RetiredNodes, old.ID().String()) == (ending == "disk lost") {
 					t.Errorf("the job reports the retired nodes %v", job.RetiredNodes)
 				}
-				list := fetchNodes(t, a)
-				if ft := list.FaultTolerance; len(list.Nodes) != 3 || ft.Nodes != 3 || len(ft.Unreachable) > 0 || (len(list.Retired) == 0) != (ending == "disk lost") {
+				// The job can end before a heartbeat reports that the spare serves.
+				list := awaitNodes(t, a, func(l api.NodeList) bool { return len(l.FaultTolerance.Unreachable) == 0 })
+				if ft := list.FaultTolerance; len(list.Nodes) != 3 || ft.Nodes != 3 || (len(list.Retired) == 0) != (ending == "disk lost") {
 					t.Fatalf("after the job: %+v, %+v", list, ft)
 				}
 				switch ending {
@@ -57,11 +57,7 @@ func TestReplaceDeadNodeWithAlwaysWritableKeys(t *testing.T) {
 				case "declared lost later":
 					runJob(api.JobRequest{Kind: "detach", Nodes: []string{old.ID().String()}, DiskLost: true})
 				}
-				for deadline := time.Now().Add(testTimeout); len(a.Topology().Nodes) > 3; time.Sleep(20 * time.Millisecond) {
-					if time.Now().After(deadline) {
-						t.Fatal("the old node is still a member")
-					}
-				}
+				pollUntil(t, "the removal of the old node", func() bool { return len(a.Topology().Nodes) == 3 })
 				runRepair(t, api.RepairRequest{}, a, b, spare)
 				if got := dial(t, a).get("cart:isolated"); ending == "returns" && got != "only copy" {
 					t.Errorf("the isolated write is %q", got)

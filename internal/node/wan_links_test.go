@@ -82,7 +82,9 @@ func TestRepeatedZoneOutageIsDetectedPromptly(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
 				c := startZonedClusterAt(t, 20*time.Millisecond, roundTrip, roundTrip)
 				for outage := range 2 {
-					if got, limit := timeUntilUnreachable(t, c), 700*time.Millisecond+roundTrip; got > limit {
+					// The ping may be staggered by 50 ms and coalesced by 40 ms, and ticks and polls take 10 ms
+					// each. A timeout that the first outage had raised would add a whole second.
+					if got, limit := timeUntilUnreachable(t, c), 800*time.Millisecond+roundTrip; got > limit {
 						t.Errorf("outage %d was detected after %v, want at most %v", outage+1, got, limit)
 					}
 					time.Sleep(3500 * time.Millisecond) // Too long for a stall

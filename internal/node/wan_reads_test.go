@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -149,9 +150,15 @@ func TestReadsAndPipelinesAcrossZones(t *testing.T) {
 			for _, key := range strong[:6] {
 				check("a get", conn.getMany([]string{key}, size), oneTrip)
 			}
-			bytesBefore := c.wan.bytes.Load()
-			check("a get of 100 keys", conn.getMany(strong, size), oneTrip)
-			if perKey := (c.wan.bytes.Load() - bytesBefore) / 100; perKey > 250 {
+			// Heartbeats and repair also cross the zones, in bursts. The cheapest get has the least of them.
+			var costs []int64
+			for range 3 {
+				bytesBefore := c.wan.bytes.Load()
+				check("a get of 100 keys", conn.getMany(strong, size), oneTrip)
+				costs = append(costs, c.wan.bytes.Load()-bytesBefore)
+				time.Sleep(100 * time.Millisecond)
+			}
+			if perKey := slices.Min(costs) / 100; perKey > 250 {
 				t.Errorf("%s: %d bytes per key crossed the zones", name, perKey)
 			}
 			check("a get of repeated keys", conn.getMany(append(strong[:50:50], strong[:50]...), size), oneTrip)

@@ -132,7 +132,13 @@ func TestLocalNamespaceStaysInItsZone(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(routingSettled)
+		// The zones converge after a redial with random backoff, and then handoff or repair.
+		for zone, clients := range zones {
+			pollUntil(t, "all writes in zone "+zoneName(zone), func() bool {
+				return clients[0].get("w1:count") == fmt.Sprint(increments) && clients[2].get("w1:b11") == "35"
+			})
+		}
+		time.Sleep(routingSettled) // Later repair passes must not count an increment twice
 		for zone, clients := range zones {
 			if count, last := clients[0].get("w1:count"), clients[2].get("w1:b11"); count != fmt.Sprint(increments) || last != "35" {
 				t.Errorf("zone %s: count %q after %d increments; zone b's last write is %q", zoneName(zone), count, increments, last)
