@@ -103,7 +103,9 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
 	connect(t, first.process).expectWithRetry(t, "flush_all\r\n", "OK")
 	c.startNode(2, "")
-	connect(t, last.process).expectWithRetry(t, "get cart:1 cart:2 cache:1 user:1\r\n", "END")
+	connect(t, last.process).expectWithRetry(t, "get cache:1 user:1\r\n", "END")
+	c.awaitStable(3) // A node serves always-writable keys alone, so it must first learn of their flush.
+	connect(t, last.process).expectWithRetry(t, "get cart:1 cart:2\r\n", "END")
 	c.awaitExitCode(0, first, "repair")
 	c.runRecover(last, c.loseNodes(0, 1))
 	c.expectListing(last, "session:1")

@@ -3,12 +3,15 @@ package e2e
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"unkai/internal/test/redistest"
@@ -32,6 +35,39 @@ func startNodeWithRedisClient(t *testing.T, flags ...string) (*process, *rediste
 	addr := freeAddr(t)
 	node := newServerConfig(t, "disk", append(flags, "--redis", addr)...).start(t)
 	return node, redistest.Dial(t, addr)
+}
+
+// expectRedisWithRetry repeats a request while it is not applied or in doubt, which happens when a
+// stalled process loses its peer connections. The final reply must start with want. It returns the
+// number of attempts that are in doubt.
+func expectRedisWithRetry(t *testing.T, c *redistest.Client, request, want string) (doubts int64) {
+	t.Helper()
+	retryBriefly(t, fmt.Sprintf("%.80q is served", request), func() error {
+		switch got := c.Do(strings.Fields(request)...); {
+		case strings.HasPrefix(got, "-ERR in doubt"):
+			doubts++
+			return errors.New(got)
+		case strings.HasPrefix(got, "-ERR not applied"):
+			return errors.New(got)
+		case !strings.HasPrefix(got, want):
+			t.Errorf("%.80q: got %.200q, want %q", request, got, want)
+		}
+		return nil
+	})
+	return doubts
+}
+
+// expectCounter checks that a key's value is want, plus at most one for each increment in doubt.
+func expectCounter(t *testing.T, conn *rawConn, key string, want, doubts int64) {
+	t.Helper()
+	var reply string
+	retryBriefly(t, key+" is read", func() (err error) {
+		reply, err = conn.tryRequest("incr " + key + " 0\r\n")
+		return err
+	})
+	if got, err := strconv.ParseInt(reply, 10, 64); err != nil || got < want || got > want+doubts {
+		t.Errorf("%s is %q, want %d with %d increments in doubt", key, reply, want, doubts)
+	}
 }
 
 func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
@@ -87,10 +123,13 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	}
 	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
 	c, long := redistest.New(t, conn), strings.Repeat("x", 248)
-	c.Want("SET "+long+" v; INCR k; KEYS k*", `*[ $"k" ]`)
-	direct.Want("SET other v; MGET shop:k shop:"+long, `*[ $"2" $"v" ]`)
+	expectRedisWithRetry(t, c, "SET "+long+" v", "+OK")
+	doubts := expectRedisWithRetry(t, c, "INCR k", ":")
+	expectRedisWithRetry(t, c, "KEYS k*", `*[ $"k" ]`)
+	expectCounter(t, connect(t, node), "shop:k", 2, doubts)
+	direct.Want("SET other v; GET shop:"+long, `$"v"`)
 	c.Want("FLUSHALL", "-ERR not applied...")
-	c.Want("FLUSHDB", "+OK")
+	expectRedisWithRetry(t, c, "FLUSHDB", "+OK")
 	direct.Want("KEYS *", `*[ $"other" ]`)
 	gateway.awaitLog(t, "flushdb")
 	gateway.stopGracefully(t)
@@ -104,9 +143,12 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	gateway := (&cluster{t: t}).startGateway(peer, "--redis", addr)
 	gateway.awaitLog(t, `"msg":"serving"`)
 	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
-	for _, request := range []string{"FLUSHALL", "FLUSHDB", "SELECT 1; FLUSHDB"} {
-		redistest.Dial(t, addr).Want(request, "-ERR FLUSHDB and FLUSHALL are disabled...")
-	}
+	const disabled = "-ERR FLUSHDB and FLUSHALL are disabled"
+	c := redistest.Dial(t, addr)
+	expectRedisWithRetry(t, c, "FLUSHALL", disabled)
+	expectRedisWithRetry(t, c, "FLUSHDB", disabled)
+	c.Want("SELECT 1", "+OK")
+	expectRedisWithRetry(t, c, "FLUSHDB", disabled)
 	direct.Want("DBSIZE", ":1")
 }
 
@@ -121,21 +163,23 @@ func TestRedisBesidePreviousRelease(t *testing.T) {
 			c.growTo(2 + i)
 		}
 		const keys, increments = 12, 10
+		var doubts [keys]atomic.Int64
 		var clients sync.WaitGroup
 		for i, addr := range addrs {
 			c.members[1+i].awaitServing(t)
 			client := redistest.Dial(t, addr)
 			clients.Go(func() {
 				for i := range keys * increments {
-					client.Want(fmt.Sprint("INCR k", i/increments), ":...")
-					client.Want(fmt.Sprint("EXPIRE k", i/increments, " 9000"), ":1")
+					key := i / increments
+					doubts[key].Add(expectRedisWithRetry(t, client, fmt.Sprint("INCR k", key), ":"))
+					expectRedisWithRetry(t, client, fmt.Sprint("EXPIRE k", key, " 9000"), ":1")
 				}
 			})
 		}
 		clients.Wait()
 		conn := connect(t, first.process)
 		for i := range keys {
-			conn.expectReply(t, fmt.Sprintf("incr k%d 0\r\n", i), fmt.Sprint(2*increments))
+			expectCounter(t, conn, fmt.Sprint("k", i), 2*increments, doubts[i].Load())
 		}
 	})
 }
