@@ -14,21 +14,25 @@ import (
 // Hints stores always-writable records for the buckets of which this node is not a replica.
 type Hints struct {
 	*Local
-	maxBytes     int64
-	mayHaveHints []atomic.Bool // Per bucket
+	maxBytes int64
+	states   []atomic.Uint32 // Per bucket
 }
+
+// The states of a bucket in a hint store.
+const (
+	hintsPossible = iota // Also the state until the first scan
+	hintsScanning
+	hintsAbsent
+)
 
 // NewHints returns a hint store that holds up to maxBytes.
 func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.Topology, maxBytes int64) *Hints {
 	h := &Hints{
-		Local:        New(engine, self, top),
-		maxBytes:     maxBytes,
-		mayHaveHints: make([]atomic.Bool, top().Buckets),
+		Local:    New(engine, self, top),
+		maxBytes: maxBytes,
+		states:   make([]atomic.Uint32, top().Buckets),
 	}
 	h.hints = h
-	for b := range h.mayHaveHints {
-		h.mayHaveHints[b].Store(true) // Unknown until the first scan
-	}
 	return h
 }
 
@@ -37,23 +41,24 @@ func (h *Hints) admitHint(b unkai.Bucket) bool {
 	if h.engine.Stats().Bytes > h.maxBytes {
 		return false
 	}
-	h.mayHaveHints[b].Store(true)
+	h.states[b].Store(hintsPossible)
 	return true
 }
 
 // HasHints reports whether there may be hints for a bucket.
-func (h *Hints) HasHints(b unkai.Bucket) bool { return h.mayHaveHints[b].Load() }
+func (h *Hints) HasHints(b unkai.Bucket) bool { return h.states[b].Load() != hintsAbsent }
 
-// RefreshHasHints recomputes HasHints for a bucket by scanning it.
+// RefreshHasHints recomputes HasHints for a bucket by scanning it. Calls must not overlap.
 func (h *Hints) RefreshHasHints(b unkai.Bucket) {
-	h.mayHaveHints[b].Store(false) // Later writes set it again
-	h.WaitForInFlight()            // Earlier writes become visible to the scan
+	h.states[b].Store(hintsScanning) // Later writes change it again
+	h.WaitForInFlight()              // Earlier writes become visible to the scan
 	for _, err := range h.engine.Scan(b) {
 		if err == nil || !errors.Is(err, store.ErrCorrupt) {
-			h.mayHaveHints[b].Store(true)
+			h.states[b].Store(hintsPossible)
 			return
 		}
 	}
+	h.states[b].CompareAndSwap(hintsScanning, hintsAbsent)
 }
 
 // EventualEntries yields copies of a bucket's always-writable records, which the caller may retain.

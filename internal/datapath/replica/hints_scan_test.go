@@ -1,0 +1,41 @@
+package replica
+
+import (
+	"iter"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+	"unkai/internal/store/memory"
+)
+
+type scanObserver struct {
+	store.Engine
+	onScan func()
+}
+
+func (e *scanObserver) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	e.onScan()
+	return e.Engine.Scan(b)
+}
+
+func TestHasHintsUntilScanEnds(t *testing.T) {
+	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+	if err := top.Seal(); err != nil {
+		t.Fatal(err)
+	}
+	engine, err := memory.Open(memory.Config{Buckets: top.Buckets})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = engine.Close() })
+	observer := &scanObserver{Engine: engine}
+	hints := NewHints(observer, 1, func() *topology.Topology { return &top }, 1<<20)
+	during := false
+	observer.onScan = func() { during = hints.HasHints(0) }
+	hints.RefreshHasHints(0)
+	if !during || hints.HasHints(0) {
+		t.Errorf("HasHints is %t during the scan and %t after it", during, hints.HasHints(0))
+	}
+}
