@@ -27,6 +27,9 @@ type List struct {
 	Values, Siblings bool
 	// KeysOnly lets Listed.Size be 0, so that replicas need not read values. Values overrides it.
 	KeysOnly bool
+	// AllReplicas makes the listing fail unless every replica responds. It then returns, without an
+	// item, each always-writable key that may exist on any replica. Where must be empty.
+	AllReplicas bool
 	// Kept requests raw values, including their index terms. See Op.Kept.
 	Kept bool
 	// Limit is the maximum number of keys in a page, and Bytes is the maximum total size of its

@@ -99,7 +99,13 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
 	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
 	last.kill(t)
-	c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes")
+	if out := runProgram(t, 2, binaryPath(t), "delete", "--http", first.httpAddr, "--prefix", "cart:"); !strings.Contains(out, "warning: unreachable nodes") {
+		t.Errorf("no warning before the confirmation: %s", out)
+	}
+	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
+		t.Errorf("no warning in the result: %s", out)
+	}
+	first.awaitLog(t, "discards_later_writes_on=")
 	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
 	connect(t, first.process).expectWithRetry(t, "flush_all\r\n", "OK")
 	c.startNode(2, "")

@@ -48,4 +48,17 @@ type DeleteProgress struct {
 	Fraction float64 `json:"fraction"`
 	Done     bool    `json:"done"`
 	Error    string  `json:"error,omitempty"`
+	DeleteWarning
+}
+
+// DeleteEstimate is the JSON of DELETE /v1/keys?dry_run=true.
+type DeleteEstimate struct {
+	KeyCount
+	DeleteWarning
+}
+
+// DeleteWarning names the nodes whose later writes a prefix delete discards. It is usually empty.
+type DeleteWarning struct {
+	Unreachable []string `json:"unreachable,omitempty"`
+	Warning     string   `json:"warning,omitempty"`
 }

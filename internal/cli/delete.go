@@ -28,6 +28,9 @@ confirmation, unless you pass --yes. It needs the write permission for that
 prefix. When it succeeds, every key that was written before it started is gone.
 If it fails or is interrupted, some keys may remain; run it again.
 
+If the prefix can have always-writable keys, the command warns about unreachable
+nodes. Their writes to the prefix are lost until they reconnect.
+
 ` + fmt.Sprintf(writeHelpFooter, " (not with --prefix)"),
 		Example: `  unkai delete greeting
   unkai delete stock --cas 395030006146793473
@@ -82,10 +85,17 @@ func confirmDeletePrefix(ctx context.Context, app *app, opts *clientOptions, pre
 		count = "about " + count
 	}
 	app.printErr("The prefix %s has %s.\n", render.Printable(prefix), count)
-	if opts.yes {
+	if opts.yes { // The result has the warning.
 		return nil
 	}
+	printDeleteWarning(app, n.DeleteWarning)
 	return app.confirm("Delete all keys with this prefix permanently?")
+}
+
+func printDeleteWarning(app *app, w api.DeleteWarning) {
+	if w.Warning != "" {
+		app.printErr("%s\n", render.Wrap("warning: "+w.Warning, "  "))
+	}
 }
 
 func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix string) error {
@@ -98,6 +108,7 @@ func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix str
 		app.showProgress(formatKeyProgress(int(p.Deleted), p.Fraction, time.Since(start)))
 	})
 	app.showProgress("")
+	printDeleteWarning(app, last.DeleteWarning)
 	incomplete := fmt.Sprintf("deleted at least %s; run the command again to delete the rest", humanize.Plural(last.Deleted, "key"))
 	switch {
 	case err != nil && ctx.Err() != nil:

@@ -19,13 +19,20 @@ func (u *unprefixed) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, e
 	return u.watcher.ListPage(ctx, q)
 }
 
+func (u *unprefixed) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
+	return u.watcher.SurveyNodes(ctx)
+}
+
+func (u *unprefixed) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
+	return u.watcher.DeleteEverywhere(ctx, keys)
+}
+
 func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:     (*unprefixed)(gw),
-		Topology:    gw.watcher.Topology,
-		Flush:       gw.watcher.FlushPrefix,
-		IsReachable: gw.transport.IsAlive,
-		KeyPrefix:   gw.cfg.Prefix,
+		Cluster:   (*unprefixed)(gw),
+		Topology:  gw.watcher.Topology,
+		Flush:     gw.watcher.FlushPrefix,
+		KeyPrefix: gw.cfg.Prefix,
 	})
 }
 

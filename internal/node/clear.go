@@ -4,32 +4,91 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
+	"unkai"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/datapath/eventual"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
 
 func (n *instance) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:      n,
-		Topology:     n.members.Topology,
-		Flush:        n.commitPrefixFlush,
-		IsReachable:  n.members.IsReachable,
-		CheckHandoff: n.checkHandoff,
+		Cluster:  n,
+		Topology: n.members.Topology,
+		Flush:    n.commitPrefixFlush,
 	})
 }
 
-// checkHandoff returns an error unless every node reports that it has delivered its hints.
-func (n *instance) checkHandoff(ctx context.Context) error {
-	ids := n.members.Topology().NodeIDs()
+// SurveyNodes implements bulkdelete.Replicas.
+func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
+	top := n.members.Topology()
+	s := bulkdelete.Survey{Nodes: len(top.Nodes)}
+	for b := range top.Buckets {
+		s.PlacementEpoch = max(s.PlacementEpoch, top.Route(unkai.Bucket(b)).ChangedEpoch)
+	}
+	var flushEpoch unkai.Epoch
+	for _, f := range top.FlushedPrefixes {
+		flushEpoch = max(flushEpoch, f.Epoch)
+	}
+	ids := top.NodeIDs()
 	for i, r := range controller.ReportMethod.CallAll(ctx, n.inbound.rpc, ids, nil, n.cfg.RequestTimeout, controller.NodeReport{}) {
-		if r == nil || r.HandoffPending {
-			return fmt.Errorf("node %v may still hold always-writable keys for other nodes; try again", ids[i])
+		if r == nil {
+			s.Unreachable = append(s.Unreachable, ids[i])
+			continue
+		}
+		// A node with another placement may consider itself a replica of other buckets.
+		epoch := unkai.Epoch(r.Epoch)
+		if r.HandoffPending || r.HintStoreClosed || epoch < s.PlacementEpoch || epoch > top.Epoch {
+			s.HandoffPending = append(s.HandoffPending, ids[i])
+		}
+		if epoch < flushEpoch {
+			s.MissedFlush = append(s.MissedFlush, ids[i])
 		}
 	}
-	return nil
+	return s, ctx.Err()
+}
+
+// DeleteEverywhere implements bulkdelete.Replicas. It passes each key to one of its replicas, and
+// prefers this node, because the others may run an earlier release.
+func (n *instance) DeleteEverywhere(ctx context.Context, keys [][]byte) (deleted int64, err error) {
+	top := n.members.Topology()
+	byNode := map[unkai.NodeID][][]byte{}
+	for _, key := range keys {
+		id := n.id
+		if replicas := top.Locate(&unkai.Op{Key: key}).Route.CurrentReplicas(); !slices.Contains(replicas, id) {
+			id = replicas[0]
+		}
+		byNode[id] = append(byNode[id], key)
+	}
+	for _, id := range slices.Sorted(maps.Keys(byNode)) {
+		resp, err := eventual.DeleteMethod.Call(ctx, n.inbound.rpc, id, byNode[id])
+		deleted += resp.Deleted
+		switch {
+		case err != nil:
+			return deleted, fmt.Errorf("delete keys on node %v: %w; check that it is up and runs release 0.4.0 or later", id, err)
+		case resp.Error != "":
+			return deleted, fmt.Errorf("delete keys on all replicas: %s", resp.Error)
+		}
+	}
+	return deleted, nil
+}
+
+// maxDeleteRequests limits the concurrent calls of handleDeleteEverywhere by other nodes.
+const maxDeleteRequests = 64
+
+func (n *instance) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {
+	p := n.servingComponents()
+	if p == nil || n.members.IsQuarantined() {
+		return resp, errNotOpen
+	}
+	if resp.Deleted, err = p.Eventual.DeleteEverywhere(keys); err != nil {
+		resp.Error = err.Error()
+	}
+	return resp, nil
 }
 
 // servingDeleter returns nil unless the node is ready.

@@ -154,6 +154,7 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 		Flush:            n.flushForGateway,
 		FlushDisabled:    n.cfg.DisableFlushAll,
 		FlushPrefix:      n.members.FlushPrefix,
+		Replicas:         n,
 		OnUnauditedFlush: n.auditGatewayFlush,
 		OnEvent:          n.process.events.Add,
 		Lister: func() watch.Lister {

@@ -40,6 +40,7 @@ func (n *instance) registerHandlers() {
 		}
 		return false, errNotOpen
 	})
+	eventual.DeleteMethod.HandleBlocking(n.inbound.rpc, maxDeleteRequests, n.handleDeleteEverywhere)
 	eventual.PromiseMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
 		if p := n.components.Load(); p != nil {
 			return p.Eventual.HandlePromise(context.Background(), req) // Has its own timeout
@@ -73,7 +74,9 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		return r, nil
 	}
 	if self, ok := top.Node(n.id); ok && top.MayHaveEventualRecords() {
-		r.HandoffPending = p.Eventual.HasHints() || len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat))
+		r.HintStoreClosed = p.Eventual.Hints() == nil
+		// Dropping a bucket creates hints, so check the hints last.
+		r.HandoffPending = len(p.Migrator.DroppedBuckets()) < len(top.PendingDeletes(self.Seat)) || p.Eventual.HasHints()
 	}
 	s := p.Engine.Stats()
 	r.Items, r.Bytes, r.Used, r.Limit, r.Full = s.Items, s.Bytes, s.UsedBytes, s.LimitBytes, s.Full

@@ -20,15 +20,15 @@ func deletePrefixPath(prefix string) string { return "/v1/keys?prefix=" + url.Qu
 
 // EstimateDelete estimates how many keys DeletePrefix would delete. It needs only the permission to
 // write them.
-func (c Client) EstimateDelete(ctx context.Context, prefix string) (api.KeyCount, error) {
+func (c Client) EstimateDelete(ctx context.Context, prefix string) (api.DeleteEstimate, error) {
 	r, err := c.fetchOnce(ctx, http.MethodDelete, deletePrefixPath(prefix)+"&dry_run=true", nil)
 	if err != nil {
-		return api.KeyCount{}, err
+		return api.DeleteEstimate{}, err
 	}
 	if r.Status != http.StatusOK {
-		return api.KeyCount{}, c.explainDeleteStatus(r)
+		return api.DeleteEstimate{}, c.explainDeleteStatus(r)
 	}
-	n, _, err := decodeResponse[api.KeyCount](c.Address, r)
+	n, _, err := decodeResponse[api.DeleteEstimate](c.Address, r)
 	return n, err
 }
 

@@ -30,6 +30,8 @@ type NodeReport struct {
 	HTTP   string `json:"http"`
 	// HandoffPending means that the node has always-writable records that other nodes still need.
 	HandoffPending bool `json:"keeps,omitempty"`
+	// HintStoreClosed means that the node may hold hints that HandoffPending does not reflect.
+	HintStoreClosed bool `json:"hint_store_closed,omitempty"`
 }
 
 // Members is this node's view of the cluster.

@@ -12,6 +12,7 @@ import (
 
 	"unkai"
 	"unkai/internal/peer"
+	"unkai/internal/query/bulkdelete"
 )
 
 // Lister lists the keys of the cluster.
@@ -29,6 +30,13 @@ type listResponse struct {
 	// Wrong describes an invalid query, which no other node would accept either. Gob sends the
 	// field name.
 	Wrong string
+
+	// AllReplicas confirms List.AllReplicas, which earlier releases ignore.
+	AllReplicas bool
+	Survey      bulkdelete.Survey
+	Deleted     int64
+	// ReplicaError is the error of a request that needs all replicas. Other nodes would fail too.
+	ReplicaError string
 }
 
 const (
@@ -41,7 +49,7 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, &req); err != nil {
 		return nil, err
 	}
-	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(req.List.Prefixes, func(p []byte) bool { return len(p) > unkai.MaxKeyLen }) {
+	if len(req.List.Only) > unkai.MaxOnly || slices.ContainsFunc(slices.Concat(req.List.Prefixes, req.Delete), func(p []byte) bool { return len(p) > unkai.MaxKeyLen }) {
 		return encodeListResponse(&listResponse{Wrong: fmt.Sprintf("a key can have at most %d bytes, and a listing at most %d ranges", unkai.MaxKeyLen, unkai.MaxOnly)})
 	}
 	lister := s.cfg.Lister()
@@ -50,9 +58,16 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, listTimeout)
 	defer cancel()
-	var resp listResponse
+	resp := listResponse{AllReplicas: req.List.AllReplicas}
 	var err error
 	switch {
+	case req.Survey:
+		resp.Survey, err = s.cfg.Replicas.SurveyNodes(ctx)
+		if 2*len(resp.Survey.Unreachable) > resp.Survey.Nodes { // This node is probably the partitioned one
+			return nil, errors.New("most nodes are unreachable; start them, or send the request to a node")
+		}
+	case len(req.Delete) > 0:
+		resp.Deleted, err = s.cfg.Replicas.DeleteEverywhere(ctx, req.Delete)
 	case req.Stats:
 		resp.Stats, err = s.cfg.Stats(ctx)
 	case req.Count:
@@ -63,6 +78,8 @@ func (s *Server) handleList(_ unkai.NodeID, body []byte) ([]byte, error) {
 	switch {
 	case errors.Is(err, unkai.ErrQuestion):
 		resp.Wrong = err.Error()
+	case err != nil && req.List.AllReplicas:
+		resp.ReplicaError = err.Error()
 	case err != nil:
 		return nil, err
 	}
@@ -96,6 +113,18 @@ func (w *Watcher) Stats(ctx context.Context) ([]byte, unkai.Count, error) {
 	return resp.Stats, resp.Count, err
 }
 
+// SurveyNodes implements bulkdelete.Replicas.
+func (w *Watcher) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
+	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true, Last: 1}, Survey: true})
+	return resp.Survey, err
+}
+
+// DeleteEverywhere implements bulkdelete.Replicas.
+func (w *Watcher) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
+	resp, err := w.callList(ctx, request{List: &unkai.List{AllReplicas: true, Last: 1}, Delete: keys})
+	return resp.Deleted, err
+}
+
 // callList tries the connected nodes one at a time until one responds.
 func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse, err error) {
 	text, err := json.Marshal(req)
@@ -125,6 +154,14 @@ func (w *Watcher) callList(ctx context.Context, req request) (resp listResponse,
 		}
 		if resp.Wrong != "" {
 			return listResponse{}, invalidQueryError(resp.Wrong)
+		}
+		if req.List.AllReplicas && !resp.AllReplicas {
+			resp = listResponse{} // Decoding the next response would keep these fields
+			err = fmt.Errorf("node %v runs a release that cannot delete always-writable keys by prefix; upgrade it first", id)
+			continue
+		}
+		if resp.ReplicaError != "" {
+			return resp, errors.New(resp.ReplicaError)
 		}
 		return resp, nil
 	}

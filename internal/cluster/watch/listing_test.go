@@ -102,3 +102,17 @@ func TestReleasedListRequestIsAccepted(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+// Release 0.3.0 ignores the unknown fields of a request, and responds with an ordinary page.
+func TestWatcherRequiresConfirmationOfAllReplicas(t *testing.T) {
+	page, err := encodeListResponse(&listResponse{Page: unkai.Page{Done: true}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	old := func(r *peer.Request) { r.Respond(page) }
+	watcher := NewWatcher(WatcherConfig{Network: &fakeNetwork{to: map[unkai.NodeID]func(*peer.Request){1: old}}})
+	watcher.addrs[1] = "somewhere"
+	if _, err := watcher.SurveyNodes(t.Context()); err == nil || !strings.Contains(err.Error(), "upgrade") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -30,6 +30,10 @@ type request struct {
 	// List, if set, requests a page of keys or, with Count, the number of keys.
 	List  *unkai.List `json:"list,omitempty"`
 	Count bool        `json:"count,omitempty"`
+	// Survey and Delete, sent with List.AllReplicas, call the methods of bulkdelete.Replicas. An
+	// earlier release lists keys instead.
+	Survey bool     `json:"survey,omitempty"`
+	Delete [][]byte `json:"delete,omitempty"`
 	// NoWait requests an immediate reply, because the gateway needs the time. Earlier releases ignore it.
 	NoWait bool `json:"no_wait,omitempty"`
 	// Stats, sent with Count, requests the cluster's statistics. An earlier release counts keys instead.

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/peer"
+	"unkai/internal/query/bulkdelete"
 )
 
 // ServerConfig configures a Server.
@@ -36,6 +37,8 @@ type ServerConfig struct {
 	OnEvent func(api.Event)
 	// Lister returns the key lister, or nil while the node is starting or stopping.
 	Lister func() Lister
+	// Replicas serves the prefix deletes of gateways. It is used only while Lister returns a lister.
+	Replicas bulkdelete.Replicas
 	// Stats returns the cluster's statistics in a form that gateways decode.
 	Stats func(context.Context) ([]byte, error)
 	// OnReport receives the counters of a gateway. It must not block.

@@ -32,7 +32,8 @@ type batch struct {
 	refetchStart time.Time // Shared by all awaitFetches calls; zero until the first
 	pendingNodes []pendingNode
 
-	repairOnly bool // EnsureReplicated: merge the replicas' records and apply no operation
+	repairOnly  bool // EnsureReplicated: merge the replicas' records and apply no operation
+	allReplicas bool // DeleteEverywhere: read and wait for every replica
 
 	wake       wait.Signal
 	timer      *time.Timer
@@ -165,6 +166,7 @@ func (bt *batch) returnToPool() {
 		t.reset()
 	}
 	bt.client, bt.top, bt.repairOnly = nil, nil, false
+	bt.allReplicas = false
 	bt.coord.batches.Put(bt)
 }
 

@@ -12,7 +12,15 @@ const (
 	PromiseMethod rpc.Method[*WatermarkRequest, PromiseResponse] = "promise"
 	// WatermarkMethod calls Coordinator.HandleWatermark on a node. The response is always true.
 	WatermarkMethod rpc.Method[*WatermarkRequest, bool] = "watermark"
+	// DeleteMethod calls Coordinator.DeleteEverywhere on a node.
+	DeleteMethod rpc.Method[[][]byte, DeleteResponse] = "delete_everywhere"
 )
+
+// DeleteResponse is the result of Coordinator.DeleteEverywhere.
+type DeleteResponse struct {
+	Deleted int64  `json:"deleted"`
+	Error   string `json:"error,omitempty"`
+}
 
 // RPCClient implements WatermarkClient with calls to other nodes.
 type RPCClient struct{ RPC *rpc.Endpoint }

@@ -77,7 +77,7 @@ func (t *task) resolveRoute() {
 	t.hash, t.bucket, t.route = t.op.Placement.Hash, place.Bucket, place.Route
 	t.readQuorum, t.writeQuorum = bt.top.QuorumOf(place.Namespace)
 	t.home, t.isLocal = bt.top.HomeZone(place.Namespace), place.IsLocal()
-	t.localStore, t.trustsLocalRecord = c.cfg.Local, t.canTrustLocalRecord()
+	t.localStore, t.trustsLocalRecord = c.cfg.Local, !bt.allReplicas && t.canTrustLocalRecord()
 	if slices.Contains(t.route.Members, c.cfg.Self) {
 		return
 	}
@@ -85,7 +85,7 @@ func (t *task) resolveRoute() {
 	if hints := c.hints.Load(); hints != nil {
 		t.localStore = hints.Local
 	}
-	if t.localStore == nil || slices.ContainsFunc(t.route.CurrentReplicas(), c.isLivePeer) {
+	if t.localStore == nil || bt.allReplicas || slices.ContainsFunc(t.route.CurrentReplicas(), c.isLivePeer) {
 		*t.result = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNotReplica}
 	}
 }
@@ -443,7 +443,7 @@ func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark 
 	bt := t.batch
 	req := bt.newRequest(t, id)
 	req.args.Record, req.args.Reason, req.args.Watermark = t.localReq.args.Record, reason, watermark
-	req.args.Relaxed = reason == replica.MergeWrite && t.writeQuorum <= 1 && !bt.repairOnly // The local copy satisfies W=1
+	req.args.Relaxed = reason == replica.MergeWrite && t.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas // The local copy satisfies W=1
 	t.pendingMerges++
 	if req.isPreferred = t.isPreferred(id); req.isPreferred {
 		t.pendingPreferred++
@@ -465,7 +465,7 @@ func (t *task) countCopies() int {
 
 // shouldWait reports whether the operation needs a response that is still outstanding.
 func (t *task) shouldWait() bool {
-	if t.batch.repairOnly && t.pendingMerges > 0 {
+	if (t.batch.repairOnly || t.batch.allReplicas) && t.pendingMerges > 0 {
 		return true
 	}
 	return t.local == localPending || t.written && t.local != localFailed && (t.pendingPreferred > 0 || t.pendingMerges > 0 && t.countCopies() < t.writeQuorum)

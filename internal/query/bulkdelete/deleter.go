@@ -2,16 +2,17 @@
 // docs/decisions/clearing-a-prefix.md.
 //
 // There are two methods. A flush is one topology change that hides all earlier records of the
-// prefix. A delete lists the keys and deletes them as a client would.
+// prefix. A delete lists the keys and deletes them. It falls back to a flush if it cannot check
+// every replica of always-writable keys.
 //
 // The package starts no goroutines. Deleter.mu is never held during a call to another package.
 package bulkdelete
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -25,6 +26,27 @@ import (
 type Cluster interface {
 	Do(*unkai.Batch)
 	ListPage(context.Context, *unkai.List) (unkai.Page, error)
+	Replicas
+}
+
+// Replicas has the operations that involve all replicas. A gateway forwards them to a node.
+type Replicas interface {
+	SurveyNodes(context.Context) (Survey, error)
+	// DeleteEverywhere deletes always-writable keys on all their replicas. It returns the number of
+	// keys that existed, even with an error.
+	DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error)
+}
+
+// Survey is the state of all nodes. Gateways receive it as gob, which sends the field names.
+type Survey struct {
+	Nodes       int
+	Unreachable []unkai.NodeID
+	// HandoffPending lists the reachable nodes that may hold writes that no replica has.
+	HandoffPending []unkai.NodeID
+	// MissedFlush lists the reachable nodes that do not know of the last prefix flush.
+	MissedFlush []unkai.NodeID
+	// PlacementEpoch is the last epoch in which the replicas of any bucket changed.
+	PlacementEpoch unkai.Epoch
 }
 
 // Config configures a Deleter.
@@ -32,10 +54,7 @@ type Config struct {
 	Cluster  Cluster
 	Topology func() *topology.Topology
 	// Flush commits a flush of a prefix at a time in Unix milliseconds, or immediately if at is 0.
-	Flush       func(prefix []byte, at int64) error
-	IsReachable func(unkai.NodeID) bool
-	// CheckHandoff returns an error if any node may hold undelivered hints. It is nil on a gateway.
-	CheckHandoff func(context.Context) error
+	Flush func(prefix []byte, at int64) error
 	// KeyPrefix is a gateway's --prefix. The Deleter's callers do not see it.
 	KeyPrefix string
 }
@@ -56,6 +75,9 @@ type Progress struct {
 	Deleted int64
 	// Fraction is the part of the hash space that has been searched, from 0 to 1.
 	Fraction float64
+	// Unreachable lists the nodes that missed the delete's final flush. The flush also discards the
+	// writes to the prefix that they acknowledge until they learn of it.
+	Unreachable []unkai.NodeID
 }
 
 const (
@@ -118,6 +140,15 @@ func (d *Deleter) Delete(ctx context.Context, prefix []byte, report func(Progres
 	return d.runDelete(ctx, d.addKeyPrefix(prefix), nil, report)
 }
 
+// PredictUnreachable returns the Progress.Unreachable that a delete would report now.
+func (d *Deleter) PredictUnreachable(ctx context.Context, prefix []byte) ([]unkai.NodeID, error) {
+	if !d.mayEndWithFlush(d.addKeyPrefix(prefix)) {
+		return nil, nil
+	}
+	s, err := d.cfg.Cluster.SurveyNodes(ctx)
+	return s.Unreachable, err
+}
+
 func (d *Deleter) addKeyPrefix(prefix []byte) []byte {
 	return slices.Concat([]byte(d.cfg.KeyPrefix), prefix)
 }
@@ -151,37 +182,46 @@ func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte
 	defer cancel(nil)
 	defer context.AfterFunc(d.ctx, func() { cancel(errStopping) })()
 
-	// A listing misses the always-writable keys that only an unreachable node or a hint holds. A
-	// final flush covers them. Without one, every node must be reachable throughout.
+	del := &deletion{
+		Cluster:    d.cfg.Cluster,
+		isEventual: func(key []byte) bool { return d.cfg.Topology().IsEventual(key) },
+		keep:       func(key []byte) bool { return keep != nil && keep(key[len(d.cfg.KeyPrefix):]) },
+		report:     report,
+		query:      unkai.List{Limit: pageKeys, KeysOnly: true},
+	}
+	if len(prefix) > 0 {
+		del.query.Prefixes = [][]byte{prefix}
+	}
+	if _, hasEventual := d.cfg.Topology().ModesOfPrefix(prefix); !hasEventual {
+		return del.deletePages(ctx, false)
+	}
+	err := del.deleteFromAllReplicas(ctx)
+	if err == nil || ctx.Err() != nil || keep != nil || !d.mayEndWithFlush(prefix) {
+		return err
+	}
+	if err := del.deletePages(ctx, false); err != nil {
+		return err
+	}
+	return d.endWithFlush(ctx, del, prefix)
+}
+
+func (d *Deleter) mayEndWithFlush(prefix []byte) bool {
 	top := d.cfg.Topology()
 	_, hasEventual := top.ModesOfPrefix(prefix)
-	endsWithFlush := hasEventual && keep == nil && top.CheckPrefixFlush(prefix, 0, maxDeleteFlushes) == nil
-	needsAllNodes := hasEventual && !endsWithFlush
-	if needsAllNodes {
-		if err := d.awaitHandoff(ctx, prefix); err != nil {
-			return fmt.Errorf("%w: %w", ErrNotStarted, err)
-		}
-	}
-	q := unkai.List{Limit: pageKeys, KeysOnly: true}
-	if len(prefix) > 0 {
-		q.Prefixes = [][]byte{prefix}
-	}
-	var progress Progress
-	for done := false; !done; {
-		var err error
-		done, err = d.deletePage(ctx, &q, keep, &progress)
-		report(progress)
-		if err == nil && needsAllNodes {
-			err = d.checkAllReachable()
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if endsWithFlush {
-		return d.flushKeepingSchedule(prefix)
-	}
-	return nil
+	return hasEventual && top.CheckPrefixFlush(prefix, 0, maxDeleteFlushes) == nil
+}
+
+// endWithFlush hides the writes that the listing may have missed, and reports the nodes that do not
+// know of it. A flush that returns an error may still take effect, so it reports them then too.
+func (d *Deleter) endWithFlush(ctx context.Context, del *deletion, prefix []byte) error {
+	flushErr := d.flushKeepingSchedule(prefix)
+	err := withRetries(ctx, func() error {
+		s, err := del.SurveyNodes(ctx)
+		del.progress.Unreachable = slices.Concat(s.Unreachable, s.MissedFlush)
+		return err
+	})
+	del.report(del.progress)
+	return cmp.Or(flushErr, err)
 }
 
 // flushKeepingSchedule flushes a prefix, and restores the delayed flush that this replaces.
@@ -196,84 +236,6 @@ func (d *Deleter) flushKeepingSchedule(prefix []byte) error {
 		}
 	}
 	return nil
-}
-
-// awaitHandoff waits briefly until no node holds hints, which a listing would miss.
-func (d *Deleter) awaitHandoff(ctx context.Context, prefix []byte) error {
-	if err := d.checkAllReachable(); err != nil {
-		return err
-	}
-	if d.cfg.CheckHandoff != nil {
-		return withRetries(ctx, func() error { return d.cfg.CheckHandoff(ctx) })
-	}
-	if errors.Is(d.cfg.Topology().CheckPrefixFlush(prefix, 0, maxDeleteFlushes), topology.ErrTooManyPrefixFlushes) {
-		return errors.New("the cluster has too many flushed prefixes for a gateway to delete always-writable keys; send the request to a node")
-	}
-	return nil
-}
-
-func (d *Deleter) checkAllReachable() error {
-	for _, id := range d.cfg.Topology().NodeIDs() {
-		if !d.cfg.IsReachable(id) {
-			return fmt.Errorf("node %v is unreachable and may hold always-writable keys that no other node has; start or replace it first", id)
-		}
-	}
-	return nil
-}
-
-// deletePage deletes the keys of one page, and advances q and progress.
-func (d *Deleter) deletePage(ctx context.Context, q *unkai.List, keep func([]byte) bool, progress *Progress) (done bool, err error) {
-	var page unkai.Page
-	err = withRetries(ctx, func() (err error) {
-		page, err = d.cfg.Cluster.ListPage(ctx, q)
-		return err
-	})
-	if err != nil {
-		return false, err
-	}
-	var keys [][]byte
-	for i := range page.Keys {
-		if key := page.Keys[i].Key; keep == nil || !keep(key[len(d.cfg.KeyPrefix):]) {
-			keys = append(keys, key)
-		}
-	}
-	for pending := range slices.Chunk(keys, batchKeys) {
-		err = withRetries(ctx, func() (err error) {
-			pending, err = d.deleteKeys(pending, progress)
-			return err
-		})
-		if err != nil {
-			return false, err
-		}
-	}
-	q.First = page.Next
-	progress.Fraction = float64(page.Next) / math.MaxUint64
-	if page.Done {
-		progress.Fraction = 1
-	}
-	return page.Done, nil
-}
-
-// deleteKeys returns the keys whose deletes failed or are in doubt, with one of the errors.
-func (d *Deleter) deleteKeys(keys [][]byte, progress *Progress) (failed [][]byte, err error) {
-	var b unkai.Batch
-	for _, key := range keys {
-		*b.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
-	}
-	for len(b.Results) < len(b.Ops) {
-		d.cfg.Cluster.Do(&b)
-	}
-	for i := range b.Results {
-		switch res := &b.Results[i]; res.Status {
-		case unkai.OK:
-			progress.Deleted++
-		case unkai.Miss:
-		default:
-			failed = append(failed, keys[i])
-			err = fmt.Errorf("delete a key: %w", res.Err)
-		}
-	}
-	return failed, err
 }
 
 // withRetries calls step until it succeeds, ctx ends or retryTimeout has passed.

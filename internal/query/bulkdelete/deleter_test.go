@@ -16,7 +16,9 @@ import (
 type fakeCluster struct {
 	deleted, flushed []string
 	failures         int // Deletes that are in doubt before the next one succeeds
-	isNodeDown       bool
+	survey           Survey
+	isMigrating      bool
+	replicaErr       error
 }
 
 var (
@@ -42,6 +44,21 @@ func (c *fakeCluster) Do(b *unkai.Batch) {
 	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
 }
 
+func (c *fakeCluster) SurveyNodes(context.Context) (Survey, error) {
+	if c.isMigrating {
+		c.survey.PlacementEpoch++
+	}
+	return c.survey, nil
+}
+
+func (c *fakeCluster) DeleteEverywhere(_ context.Context, keys [][]byte) (int64, error) {
+	if c.replicaErr != nil {
+		return 0, c.replicaErr
+	}
+	c.deleted = append(c.deleted, string(keys[0]))
+	return 1, nil
+}
+
 func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	top.RaisedLevel = level
@@ -50,10 +67,9 @@ func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
 		t.Fatal(err)
 	}
 	return New(Config{
-		Cluster:     c,
-		Topology:    func() *topology.Topology { return &top },
-		IsReachable: func(unkai.NodeID) bool { return !c.isNodeDown },
-		KeyPrefix:   "app:",
+		Cluster:   c,
+		Topology:  func() *topology.Topology { return &top },
+		KeyPrefix: "app:",
 		Flush: func(prefix []byte, _ int64) error {
 			c.flushed = append(c.flushed, string(prefix))
 			return nil
@@ -71,7 +87,10 @@ func TestDeleterChoosesMethod(t *testing.T) {
 	keepA1 := func(d *Deleter) error {
 		return d.Clear(context.Background(), nil, func(key []byte) bool { return string(key) == "a1" })
 	}
-	down := fakeCluster{isNodeDown: true}
+	down := fakeCluster{survey: Survey{Unreachable: []unkai.NodeID{2}}}
+	hints := fakeCluster{survey: Survey{HandoffPending: []unkai.NodeID{2}}}
+	migrating := fakeCluster{isMigrating: true}
+	failing := fakeCluster{replicaErr: errTimeout}
 	for name, tc := range map[string]struct {
 		level            int
 		cluster          fakeCluster
@@ -87,6 +106,13 @@ func TestDeleterChoosesMethod(t *testing.T) {
 		"strong, node down":            {level: 6, cluster: down, run: remove("a"), deleted: storedKeys[:2]},
 		"eventual, node down":          {level: 6, cluster: down, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
 		"the same before upgrade":      {level: 5, cluster: down, run: remove("c"), err: ErrNotStarted},
+		"eventual":                     {level: 6, run: remove("c"), deleted: storedKeys[2:3]},
+		"hints":                        {level: 6, cluster: hints, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"hints before upgrade":         {level: 5, cluster: hints, run: remove("c"), err: ErrNotStarted},
+		"migration":                    {level: 6, cluster: migrating, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"migration before upgrade":     {level: 5, cluster: migrating, run: remove("c"), deleted: storedKeys[2:3], err: errBucketsMoved},
+		"replica fails":                {level: 6, cluster: failing, run: remove("c"), deleted: storedKeys[2:3], flushed: []string{"app:c"}},
+		"filter, replica fails":        {level: 6, cluster: failing, run: keepA1, deleted: storedKeys[1:2], err: errTimeout},
 		"brief failure":                {level: 6, cluster: fakeCluster{failures: 3}, run: remove("a"), deleted: storedKeys[:2]},
 		"lasting failure":              {level: 6, cluster: fakeCluster{failures: 1000}, run: remove("a"), err: errTimeout},
 	} {
@@ -115,18 +141,8 @@ func TestCloseInterruptsDelete(t *testing.T) {
 	})
 }
 
-func TestDeleteWithoutFlushFailsWhileHintsRemain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := new(fakeCluster).newDeleter(t, 5)
-		d.cfg.CheckHandoff = func(context.Context) error { return errors.New("hints remain") }
-		if err := d.Delete(t.Context(), []byte("cart:"), func(Progress) {}); !errors.Is(err, ErrNotStarted) {
-			t.Errorf("got %v", err)
-		}
-	})
-}
-
 func TestDeleteKeepsScheduledFlush(t *testing.T) {
-	d := new(fakeCluster).newDeleter(t, 6)
+	d := (&fakeCluster{isMigrating: true}).newDeleter(t, 6)
 	top := d.cfg.Topology()
 	d.cfg.Topology = func() *topology.Topology { return top }
 	d.cfg.Flush = func(prefix []byte, at int64) error {

@@ -40,6 +40,7 @@ func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketList
 		}
 		return q.appendTo(nil, flags)
 	})
+	call.needsAll = query.AllReplicas
 	return &bucketListing{quorumCall: call, query: query, last: q.hashes.Last}
 }
 
@@ -139,7 +140,8 @@ func (c *recordCursor) isAt(listed *unkai.Listed) bool {
 func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
 	for _, r := range cursors {
 		if r.isAt(listed) && r.current.flags&flagCorrupt != 0 {
-			return false, false
+			skipsRead := bl.listsWithoutItem(listed.Key)
+			return skipsRead, skipsRead
 		}
 	}
 	if bl.top.IsEventual(listed.Key) {
@@ -178,6 +180,11 @@ func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Liste
 	return bl.fillItem(listed, from.items)
 }
 
+// listsWithoutItem reports whether a key must not be read, because a read may skip some replicas.
+func (bl *bucketListing) listsWithoutItem(key []byte) bool {
+	return bl.needsAll && bl.top.IsEventual(key)
+}
+
 // resolveEventualKey is resolveKey for an always-writable key.
 func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unkai.Listed) (exists, certain bool) {
 	var from *record
@@ -192,6 +199,9 @@ func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unk
 		if from == nil || len(r.current.items) > 0 && r.current.items[0].hasValue {
 			from = &r.current
 		}
+	}
+	if bl.needsAll { // A replica that lacks a tombstone may still receive the deleted value
+		return from != nil && (!allEmpty || !allEqual), true
 	}
 	if allEmpty {
 		return false, true
@@ -229,7 +239,7 @@ func (bl *bucketListing) finalizeKeys(m *mergeResult) error {
 	if err := bl.readUncertainKeys(m); err != nil {
 		return err
 	}
-	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() })
+	m.keys = slices.DeleteFunc(m.keys, func(k unkai.Listed) bool { return !k.Item.Exists() && !bl.listsWithoutItem(k.Key) })
 	return nil
 }
 

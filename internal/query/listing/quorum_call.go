@@ -42,6 +42,7 @@ type quorumCall struct {
 	route     *topology.Route
 	strong    bool // The request may cover strong keys
 	eventual  bool // The request may cover always-writable keys
+	needsAll  bool // Every member must respond
 	tried     quorum.Mask
 	responded quorum.Mask
 	hasValues bool // A replica has returned the values
@@ -126,7 +127,7 @@ func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
 			untried = untried.With(i)
 		}
 	}
-	if callAll || p.eventual || p.route.Migrating {
+	if callAll || p.needsAll || p.eventual || p.route.Migrating {
 		return untried
 	}
 	current := quorum.FirstN(len(p.route.CurrentReplicas()))
@@ -192,12 +193,16 @@ func (l *Lister) callNode(ctx context.Context, id unkai.NodeID, q []byte) ([]byt
 // checkQuorum returns nil if enough replicas have responded, or else an error that lists the
 // missing ones.
 func (p *quorumCall) checkQuorum() error {
-	have := (p.responded & quorum.FirstN(len(p.route.CurrentReplicas()))).Count()
-	if have >= p.requiredResponses() {
+	replicas, required := p.route.CurrentReplicas(), p.requiredResponses()
+	if p.needsAll {
+		replicas, required = p.route.Members, len(p.route.Members)
+	}
+	have := (p.responded & quorum.FirstN(len(replicas))).Count()
+	if have >= required {
 		return nil
 	}
 	var causes []error
-	for i, id := range p.route.CurrentReplicas() {
+	for i, id := range replicas {
 		switch {
 		case p.responded.Has(i):
 		case id == 0:
@@ -209,5 +214,5 @@ func (p *quorumCall) checkQuorum() error {
 		}
 	}
 	return fmt.Errorf("cannot list the keys of bucket %d: %d of its %d replicas must respond, but %d did: %w",
-		p.bucket, p.requiredResponses(), len(p.route.CurrentReplicas()), have, errors.Join(causes...))
+		p.bucket, required, len(replicas), have, errors.Join(causes...))
 }

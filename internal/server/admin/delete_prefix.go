@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
+	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/query/bulkdelete"
@@ -84,9 +86,28 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 	}
 	s.respondJSON(w, func() (any, error) {
 		n, err := clients.Lister().EstimateCount(r.Context(), [][]byte{q.prefix})
-		return api.KeyCount{Count: n.Keys, Margin: n.Within}, err
+		if err != nil {
+			return nil, err
+		}
+		unreachable, err := deleter.PredictUnreachable(r.Context(), q.prefix)
+		return api.DeleteEstimate{
+			KeyCount:      api.KeyCount{Count: n.Keys, Margin: n.Within},
+			DeleteWarning: newDeleteWarning(unreachable),
+		}, err
 	})
 	return nil
+}
+
+func newDeleteWarning(unreachable []unkai.NodeID) (w api.DeleteWarning) {
+	for _, id := range unreachable {
+		w.Unreachable = append(w.Unreachable, id.String())
+	}
+	if len(unreachable) > 0 {
+		w.Warning = "unreachable nodes: " + strings.Join(w.Unreachable, ", ") +
+			". If such a node is still running, it serves the old always-writable keys until it reconnects. " +
+			"Its writes to this prefix until then are lost, even those after the delete. Stop it or move its clients to other nodes."
+	}
+	return w
 }
 
 // runDelete deletes the keys and writes the response, unless it returns an error.
@@ -104,13 +125,16 @@ func (s *Server) runDelete(w http.ResponseWriter, r *http.Request, deleter *bulk
 		w.Header().Set("Content-Type", "application/x-ndjson")
 	}
 	err := deleter.Delete(r.Context(), q.prefix, func(p bulkdelete.Progress) {
-		state = api.DeleteProgress{Deleted: p.Deleted, Fraction: p.Fraction}
+		state = api.DeleteProgress{Deleted: p.Deleted, Fraction: p.Fraction, DeleteWarning: newDeleteWarning(p.Unreachable)}
 		if q.progress {
 			sendState()
 		}
 	})
 	event := auditEventOf(r)
 	event.Detail = fmt.Sprint("deleted=", state.Deleted)
+	if len(state.Unreachable) > 0 {
+		event.Detail += " discards_later_writes_on=" + strings.Join(state.Unreachable, ",")
+	}
 	state.Done = err == nil
 	if err != nil {
 		if !out.started {

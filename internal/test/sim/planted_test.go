@@ -35,8 +35,8 @@ var clearRun = []string{"-test.run", "TestClearPrefix"}
 var plantedBugs = []plantedBug{
 	{"a prefix delete misses the always-writable keys of unreachable nodes", 40, []edit{{
 		"internal/query/bulkdelete/deleter.go",
-		"	if endsWithFlush {",
-		"	if endsWithFlush && !PLANTED {",
+		"	return d.endWithFlush(",
+		"	if PLANTED {\n		return nil\n	}\n	return d.endWithFlush(",
 	}}, clearRun},
 	{"a write is acknowledged by W-1 replicas", 20, []edit{{
 		"internal/datapath/coordinator/round_steps.go",

@@ -1,0 +1,55 @@
+package eventual
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+)
+
+// DeleteEverywhere deletes keys of which this node is a replica, whatever their R and W. It returns
+// nil only if every replica has durably dropped every value that any replica held before the call.
+// It also returns the number of keys that existed, even with an error.
+func (c *Coordinator) DeleteEverywhere(keys [][]byte) (deleted int64, err error) {
+	running := c.running.registerBatch()
+	defer running.Add(-1)
+	bt := c.batches.Get().(*batch)
+	defer bt.returnToPool()
+	bt.top = c.cfg.Topology()
+	self, ok := bt.top.Node(c.cfg.Self)
+	if !ok || slices.ContainsFunc(keys, func(key []byte) bool { return !bt.top.IsEventual(key) }) {
+		return 0, coordinator.ErrNotReplica
+	}
+	bt.self = self
+	bt.now = c.cfg.Now()
+	bt.allReplicas = true
+	c.observeOrder(bt.top)
+	for chunk := range slices.Chunk(keys, maxTasks) {
+		bt.client = &unkai.Batch{Results: make([]unkai.Result, len(chunk))}
+		for _, key := range chunk {
+			*bt.client.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
+		}
+		bt.runOps(bt.client.Ops, bt.client.Results)
+		for _, t := range bt.tasks[:len(chunk)] {
+			if t.result.Status == unkai.OK {
+				deleted++
+			}
+			err = cmp.Or(err, t.result.Err, t.checkAllReplicas())
+		}
+	}
+	return deleted, err
+}
+
+// checkAllReplicas returns an error unless the operation has read and updated every replica.
+func (t *task) checkAllReplicas() error {
+	for _, id := range t.route.Members {
+		wasRead := slices.ContainsFunc(t.fetchResponses, func(req *request) bool { return req.to == id && req.Status == replica.OK })
+		if id != t.batch.coord.cfg.Self && (!wasRead || !slices.Contains(t.acked, id)) {
+			return fmt.Errorf("node %v: %w", id, errUnconfirmed)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+package bulkdelete
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"unkai"
+)
+
+// deletion is one running delete.
+type deletion struct {
+	Cluster
+	isEventual func(key []byte) bool
+	keep       func(key []byte) bool
+	report     func(Progress)
+	query      unkai.List // Requests the next page
+	progress   Progress
+	done       bool // The last page is deleted
+}
+
+var errBucketsMoved = errors.New("buckets migrated during the delete, so always-writable keys may remain; try again when the running job has finished")
+
+// deleteFromAllReplicas returns nil only if no node or hint holds an earlier write. While no hints
+// exist, every acknowledged write is on a replica. It stays there unless its bucket migrates.
+func (d *deletion) deleteFromAllReplicas(ctx context.Context) error {
+	before, err := d.awaitHandoff(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNotStarted, err)
+	}
+	if err := d.deletePages(ctx, true); err != nil {
+		return err
+	}
+	after, err := d.awaitHandoff(ctx)
+	if err == nil && after.PlacementEpoch != before.PlacementEpoch {
+		return errBucketsMoved
+	}
+	return err
+}
+
+// awaitHandoff waits briefly until all nodes have delivered their hints. It does not wait for an
+// unreachable node.
+func (d *deletion) awaitHandoff(ctx context.Context) (s Survey, err error) {
+	err = withRetries(ctx, func() (err error) {
+		s, err = d.SurveyNodes(ctx)
+		if err == nil && len(s.Unreachable) == 0 && len(s.HandoffPending) > 0 {
+			return fmt.Errorf("node %v may still hold always-writable keys for other nodes; try again", s.HandoffPending[0])
+		}
+		return err
+	})
+	if err == nil && len(s.Unreachable) > 0 {
+		err = fmt.Errorf("node %v is unreachable and may hold always-writable keys that no other node has; start or replace it first", s.Unreachable[0])
+	}
+	return s, err
+}
+
+// deletePages deletes the keys of the remaining pages.
+func (d *deletion) deletePages(ctx context.Context, allReplicas bool) (err error) {
+	d.query.AllReplicas = allReplicas
+	for err == nil && !d.done {
+		err = d.deletePage(ctx)
+		d.report(d.progress)
+	}
+	return err
+}
+
+func (d *deletion) deletePage(ctx context.Context) error {
+	var page unkai.Page
+	err := withRetries(ctx, func() (err error) {
+		page, err = d.ListPage(ctx, &d.query)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for batch := range slices.Chunk(page.Keys, batchKeys) {
+		if err := d.deleteBatch(ctx, batch); err != nil {
+			return err
+		}
+	}
+	d.query.First = page.Next
+	d.done = page.Done
+	d.progress.Fraction = float64(page.Next) / math.MaxUint64
+	if page.Done {
+		d.progress.Fraction = 1
+	}
+	return nil
+}
+
+func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error {
+	var ordinary, everywhere [][]byte
+	for i := range batch {
+		switch key := batch[i].Key; {
+		case d.keep(key):
+		case d.query.AllReplicas && d.isEventual(key):
+			everywhere = append(everywhere, key)
+		default:
+			ordinary = append(ordinary, key)
+		}
+	}
+	return withRetries(ctx, func() (err error) {
+		if ordinary, err = d.deleteKeys(ordinary); err != nil || len(everywhere) == 0 {
+			return err
+		}
+		n, err := d.DeleteEverywhere(ctx, everywhere)
+		d.progress.Deleted += n
+		return err
+	})
+}
+
+// deleteKeys returns the keys whose deletes failed or are in doubt, with one of the errors.
+func (d *deletion) deleteKeys(keys [][]byte) (failed [][]byte, err error) {
+	var b unkai.Batch
+	for _, key := range keys {
+		*b.Add() = unkai.Op{Kind: unkai.Delete, Key: key}
+	}
+	for len(b.Results) < len(b.Ops) {
+		d.Do(&b)
+	}
+	for i := range b.Results {
+		switch res := &b.Results[i]; res.Status {
+		case unkai.OK:
+			d.progress.Deleted++
+		case unkai.Miss:
+		default:
+			failed = append(failed, keys[i])
+			err = fmt.Errorf("delete a key: %w", res.Err)
+		}
+	}
+	return failed, err
+}
