@@ -397,7 +397,23 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	if a := store.AccessTimeOf(t.op, bt.now); a != store.NoAccess && res.Status == unkai.OK {
 		req.Fetched, req.Accessed = true, uint32(a)
 	}
-	return next, next.Digest() != old.Digest() && len(next.Versions) > 0
+	return next, (next.Digest() != old.Digest() || t.hasFetchedUnseenVersion(&old)) && len(next.Versions) > 0
+}
+
+// hasFetchedUnseenVersion reports whether another node holds a version that old's context lacks. The
+// merge may drop that version because of a third node's context. The merged context must still be
+// stored, or read repair could never remove the version from the node that holds it.
+func (t *task) hasFetchedUnseenVersion(old *causal.Record) bool {
+	for _, req := range t.fetchResponses {
+		if req.Status != replica.OK || uint64(req.Found.Record.Promise) == old.Digest() {
+			continue
+		}
+		record, err := store.DecodeCausal(&req.Found.Record)
+		if err == nil && slices.ContainsFunc(record.Versions, func(v causal.Version) bool { return !old.Seen.Has(v.Dot) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // publishResult copies the outcome to the operation's result. It copies the values of a Get into
