@@ -103,16 +103,19 @@ func deletePrefix(ctx context.Context, app *app, opts *clientOptions, prefix str
 	defer release()
 	var last api.DeleteProgress
 	start := time.Now()
+	app.showProgress(render.ProgressBar(0)) // The first report can take several seconds.
 	err := opts.client.DeletePrefix(ctx, prefix, func(p api.DeleteProgress) {
 		last = p
 		app.showProgress(formatKeyProgress(int(p.Deleted), p.Fraction, time.Since(start)))
 	})
 	app.showProgress("")
 	printDeleteWarning(app, last.DeleteWarning)
-	incomplete := fmt.Sprintf("deleted at least %s; run the command again to delete the rest", humanize.Plural(last.Deleted, "key"))
+	incomplete := fmt.Sprintf("deleted at least %s\nrun the command again to delete the rest", humanize.Plural(last.Deleted, "key"))
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return interrupted("%s", incomplete)
+		return interrupted("interrupted; %s", incomplete)
+	case errors.Is(err, adminclient.ErrUnavailable) && last.Deleted == 0:
+		return fmt.Errorf("%w\nthe delete is incomplete; run the command again", err)
 	case errors.Is(err, adminclient.ErrUnavailable):
 		return fmt.Errorf("%w\n%s", err, incomplete)
 	case err != nil:

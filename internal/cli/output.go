@@ -66,6 +66,9 @@ func (a *app) confirm(prompt string) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read the confirmation: %w", err)
 	}
+	if err != nil { // The terminal echoes no newline for Ctrl-D.
+		a.printErr("\n")
+	}
 	switch strings.ToLower(strings.TrimSpace(line)) {
 	case "y", "yes":
 		return nil
