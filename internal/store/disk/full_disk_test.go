@@ -255,6 +255,23 @@ func TestManyDeletesOnAFullDisk(t *testing.T) {
 	client.checkAll()
 }
 
+// Deletes must leave the space that their own compaction needs, however slow that compaction is.
+func TestDeletesWaitForASlowRewrite(t *testing.T) {
+	e := mustOpen(t, testConfig(vfs.NewMem())) // This file system reports no usage, so the pressure stays set
+	defer mustClose(t, e)
+	e.db.isReclaiming.Store(true)
+	e.space.pressure.Store(rewritePressure)
+	if err := e.space.admitAny(); err != nil {
+		t.Fatalf("the first delete: %v", err)
+	}
+	e.space.recordWritten(int64(e.space.ballast.MinFree()) + 1)
+	if err := e.space.admitAny(); !errors.Is(err, store.ErrFull) {
+		t.Fatalf("a delete during the rewrite returned %v, want ErrFull", err)
+	}
+	e.db.isReclaiming.Store(false)
+	eventually(t, e.space.admitAny)
+}
+
 // Causal metadata holds siblings, so it counts as growth like a value. Writes that do not grow and
 // deletes still work.
 func TestCausalMetaCountsAsGrowth(t *testing.T) {

@@ -70,6 +70,7 @@ type reclaimer struct {
 	didEvacuate  bool   // The previous job was an evacuation
 	inPass       bool   // A rewrite pass is in progress
 	cursor       []byte // Key that the pass has reached
+	passBacklog  int64  // The part of spaceMonitor.backlog that the pass covers
 }
 
 // requestRewritePass schedules a compaction of the whole store. A pass in progress finishes first.
@@ -98,8 +99,13 @@ func (r *reclaimer) reclaimSpace() {
 		r.startReclaimJob(func() error { return r.runEvacuation(id) })
 		return
 	}
-	if !r.inPass && (r.passWanted.Swap(false) || r.needsRewritePass()) {
+	if !r.inPass {
+		r.space.backlog.Add(-r.passBacklog)
+		r.passBacklog = 0
+	}
+	if !r.inPass && (r.passWanted.Swap(false) || r.space.awaitsRewrite() || r.needsRewritePass()) {
 		r.space.garbage.Store(0)
+		r.passBacklog = r.space.backlog.Load()
 		r.inPass = true
 	}
 	if r.inPass {

@@ -30,6 +30,7 @@ type spaceMonitor struct {
 	free         atomic.Int64 // Bytes, including the ballast
 	spare        atomic.Int64 // Bytes by which reserved writes may still grow the store
 	garbage      atomic.Int64 // Estimated bytes replaced or deleted since the last rewrite started
+	backlog      atomic.Int64 // Bytes written under pressure that no finished rewrite pass has covered
 	blobBytes    atomic.Int64 // Values in blob files, before compression
 	blobGarbage  atomic.Int64 // The part of blobBytes that no SSTable references
 	usage        atomic.Int64
@@ -48,6 +49,7 @@ const (
 
 	throttleStep     = 50 * time.Millisecond // Delay of a commit group at full pressure
 	maxThrottleSteps = 20                    // Limit on consecutive delays at full pressure
+	rewritePressure  = 50                    // Half of the ballast is left
 )
 
 // admitValue returns ErrFull if a value may not be written. grows means that it needs more space
@@ -121,13 +123,25 @@ func (m *spaceMonitor) admitAny() error {
 	if m.rejectAll.Load() {
 		return fmt.Errorf("%w: the space reserved for deletes is used up", store.ErrFull)
 	}
+	if m.awaitsRewrite() {
+		return fmt.Errorf("%w: the space of earlier deletes is not free yet; try again", store.ErrFull)
+	}
 	return nil
+}
+
+// awaitsRewrite reports whether deletes have outrun the rewrite pass despite throttling. More of them
+// would take the space that the pass needs, and the store could then never free any.
+func (m *spaceMonitor) awaitsRewrite() bool {
+	return m.pressure.Load() >= rewritePressure && m.backlog.Load() > int64(m.ballast.MinFree()/2)
 }
 
 // recordWritten counts bytes that are about to be written, and requests a sample after enough of
 // them.
 func (m *spaceMonitor) recordWritten(n int64) {
 	m.totalWritten.Add(n)
+	if m.pressure.Load() > 0 {
+		m.backlog.Add(n)
+	}
 	if m.written.Add(n) > min(spaceSampleBytes, max(1<<20, int64(m.reserve/16))) {
 		m.written.Store(0)
 		m.requestSample()
