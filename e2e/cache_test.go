@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -99,9 +100,12 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
 	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
 	last.kill(t)
-	if out := runProgram(t, 2, binaryPath(t), "delete", "--http", first.httpAddr, "--prefix", "cart:"); !strings.Contains(out, "warning: unreachable nodes") {
-		t.Errorf("no warning before the confirmation: %s", out)
-	}
+	retryBriefly(t, "the delete warns and asks for confirmation", func() error {
+		if out, err := c.runCLI(first, "delete", "--prefix", "cart:"); err == nil || !strings.Contains(out, "warning: unreachable or lagging nodes") {
+			return errors.New(out)
+		}
+		return nil
+	})
 	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
 		t.Errorf("no warning in the result: %s", out)
 	}
@@ -171,6 +175,25 @@ func TestFlushPrefixWithEarlierRelease(t *testing.T) {
 		if got := conn.mustRequest(t, "flush_all 5\r\n"); !strings.Contains(got, "not applied") {
 			t.Errorf("a delayed flush got %s", got)
 		}
+		c.expectListing(node, "session:1")
+	})
+}
+
+// A node of the previous release cannot delete a key on all replicas, so another replica does.
+func TestDeletePrefixBesideEarlierRelease(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	forEachRelease(t, releases[4:5], func(t *testing.T, old string) {
+		c, _ := startSingleNode(t, old)
+		c.growTo(4)
+		node := c.members[3]
+		c.changeCluster(node, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+		var keys strings.Builder
+		for i := range 100 {
+			fmt.Fprint(&keys, " cart:", i)
+		}
+		c.storeKeys(node, "session:1"+keys.String())
+		c.awaitCLIOutput(node, "", "delete", "--prefix", "cart:", "--yes")
 		c.expectListing(node, "session:1")
 	})
 }

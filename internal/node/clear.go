@@ -10,7 +10,9 @@ import (
 	"unkai"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/membership"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
+	"unkai/internal/peer"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/server/frontend"
 )
@@ -45,6 +47,7 @@ func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 		if r.HandoffPending || r.HintStoreClosed || epoch < s.PlacementEpoch || epoch > top.Epoch {
 			s.HandoffPending = append(s.HandoffPending, ids[i])
 		}
+		s.IsOutdated = s.IsOutdated || epoch > top.Epoch
 		if epoch < flushEpoch {
 			s.MissedFlush = append(s.MissedFlush, ids[i])
 		}
@@ -52,26 +55,36 @@ func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 	return s, ctx.Err()
 }
 
-// DeleteEverywhere implements bulkdelete.Replicas. It passes each key to one of its replicas, and
-// prefers this node, because the others may run an earlier release.
-func (n *instance) DeleteEverywhere(ctx context.Context, keys [][]byte) (deleted int64, err error) {
-	top := n.members.Topology()
+// DeleteEverywhere implements bulkdelete.Replicas.
+func (n *instance) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
+	return n.deleteThroughReplica(ctx, n.members.Topology(), keys, 0)
+}
+
+// deleteThroughReplica passes each key to this node if it is a replica, and otherwise to the replica
+// at a position. After a rejection it tries the next position, because a node may run an earlier release.
+func (n *instance) deleteThroughReplica(ctx context.Context, top *topology.Topology, keys [][]byte, position int) (deleted int64, err error) {
 	byNode := map[unkai.NodeID][][]byte{}
 	for _, key := range keys {
 		id := n.id
 		if replicas := top.Locate(&unkai.Op{Key: key}).Route.CurrentReplicas(); !slices.Contains(replicas, id) {
-			id = replicas[0]
+			id = replicas[position%len(replicas)]
 		}
 		byNode[id] = append(byNode[id], key)
 	}
+	copies, _, _ := top.Quorum()
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {
 		resp, err := eventual.DeleteMethod.Call(ctx, n.inbound.rpc, id, byNode[id])
-		deleted += resp.Deleted
 		switch {
+		case errors.As(err, new(*peer.RemoteError)) && position+1 < copies:
+			resp.Deleted, err = n.deleteThroughReplica(ctx, top, byNode[id], position+1)
 		case err != nil:
-			return deleted, fmt.Errorf("delete keys on node %v: %w; check that it is up and runs release 0.4.0 or later", id, err)
+			err = fmt.Errorf("delete keys on node %v: %w; check that it is up and runs release 0.4.0 or later", id, err)
 		case resp.Error != "":
-			return deleted, fmt.Errorf("delete keys on all replicas: %s", resp.Error)
+			err = fmt.Errorf("delete keys on all replicas: %s", resp.Error)
+		}
+		deleted += resp.Deleted
+		if err != nil {
+			return deleted, err
 		}
 	}
 	return deleted, nil

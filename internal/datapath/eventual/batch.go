@@ -198,6 +198,9 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 	// Wait for the write quorums, then send hints in place of the replicas that did not confirm.
 	done := func() bool { return !slices.ContainsFunc(tasks, (*task).shouldWait) }
 	timeout := bt.coord.peerTimeout() + replica.TransferTime(valueBytes, bt.coord.farthestRoundTrip())
+	if bt.allReplicas {
+		timeout = max(timeout, bt.coord.cfg.Timeout/2)
+	}
 	bt.waitUntil(timeout, done)
 	for _, t := range tasks {
 		t.sendHints()

@@ -23,7 +23,7 @@ func TestDeleteEverywhere(t *testing.T) {
 		if _, err := first.DeleteEverywhere(keys); !errors.Is(err, errUnconfirmed) {
 			t.Errorf("with a slow replica: %v", err)
 		}
-		other.latency = 10 * time.Millisecond
+		other.latency = 2 * peerGrace
 		c.repair(t, 0, nil) // The coordinator now trusts its own record.
 		if n, err := first.DeleteEverywhere(keys); n != 1 || err != nil {
 			t.Errorf("deleted %d keys: %v", n, err)

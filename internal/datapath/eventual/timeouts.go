@@ -72,7 +72,11 @@ func (bt *batch) waitForFetches(start time.Time, done func() bool) {
 // responses.
 func (bt *batch) awaitFirstFetches(tasks []*task) {
 	start := time.Now()
-	bt.waitForFetches(start, func() bool { return !slices.ContainsFunc(tasks, (*task).needsFetchResponse) })
+	done := func() bool { return !slices.ContainsFunc(tasks, (*task).needsFetchResponse) }
+	if bt.allReplicas { // No other node can stand in for a slow replica
+		bt.waitUntil(bt.coord.cfg.Timeout, done)
+	}
+	bt.waitForFetches(start, done)
 	// If every replica is late, this node is probably the slow one, and its own copy may be stale.
 	// The limit leaves half of the time of a batch for the later steps.
 	bt.waitUntil(bt.coord.cfg.Timeout/2-time.Since(start), func() bool { return !slices.ContainsFunc(tasks, (*task).awaitsFirstReplica) })

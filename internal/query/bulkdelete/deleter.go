@@ -45,6 +45,8 @@ type Survey struct {
 	HandoffPending []unkai.NodeID
 	// MissedFlush lists the reachable nodes that do not know of the last prefix flush.
 	MissedFlush []unkai.NodeID
+	// IsOutdated means that the surveying node lacks the newest topology, so MissedFlush may be incomplete.
+	IsOutdated bool
 	// PlacementEpoch is the last epoch in which the replicas of any bucket changed.
 	PlacementEpoch unkai.Epoch
 }
@@ -218,6 +220,9 @@ func (d *Deleter) endWithFlush(ctx context.Context, del *deletion, prefix []byte
 	err := withRetries(ctx, func() error {
 		s, err := del.SurveyNodes(ctx)
 		del.progress.Unreachable = slices.Concat(s.Unreachable, s.MissedFlush)
+		if s.IsOutdated {
+			return errors.New("cannot check that all nodes know of the delete, because the topology keeps changing")
+		}
 		return err
 	})
 	del.report(del.progress)

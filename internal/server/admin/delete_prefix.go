@@ -103,7 +103,7 @@ func newDeleteWarning(unreachable []unkai.NodeID) (w api.DeleteWarning) {
 		w.Unreachable = append(w.Unreachable, id.String())
 	}
 	if len(unreachable) > 0 {
-		w.Warning = "unreachable nodes: " + strings.Join(w.Unreachable, ", ") +
+		w.Warning = "unreachable or lagging nodes: " + strings.Join(w.Unreachable, ", ") +
 			". If such a node is still running, it serves the old always-writable keys until it reconnects. " +
 			"Its writes to this prefix until then are lost, even those after the delete. Stop it or move its clients to other nodes."
 	}
