@@ -104,9 +104,15 @@ func TestDiskFullToLastByte(t *testing.T) {
 				conn = connect(t, p)
 				checkReadsAndDeletes()
 			}
-			if reply := set("during"); !strings.Contains(reply, "store is full") {
-				t.Errorf("set of a new key: got %q, want a full store", reply)
-			}
+			attempts := 0
+			eventually(t, "the node rejects a new key", func() error {
+				fillDisk(t, disk, fillerPath, 0) // The deletes may still be freeing space
+				attempts++
+				if reply := set(fmt.Sprint("during", attempts)); !strings.Contains(reply, "store is full") {
+					return errors.New(reply)
+				}
+				return nil
+			})
 			if err := os.Remove(fillerPath); err != nil {
 				t.Fatal(err)
 			}

@@ -173,7 +173,7 @@ func TestDiskRestored(t *testing.T) {
 		checker.awaitAcks(200)
 		restoreDir(t, dirCopy, second.dir)
 		c.startNode(1, "")
-		second.awaitLog(t, "the data directory is an older copy: this node rejoins empty")
+		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
 		c.awaitStable(3)
 		c.expectNewIncarnation(second, before)
 
@@ -188,8 +188,7 @@ func TestDiskRestored(t *testing.T) {
 }
 
 // A data directory is restored from an older copy while all nodes are stopped. That node starts
-// first, so no peer can tell it that it is stale. Once its peers are up, it exits with an
-// explanation. On the next start it rejoins empty.
+// first, so no peer can tell it that it is stale. Once its peers are up, it rejoins empty.
 func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
@@ -213,12 +212,7 @@ func TestDiskRestoredWhilePeersAreDown(t *testing.T) {
 		c.awaitMarkUpdate(second) // This write must not hide that the directory is stale
 		c.startNode(0, "")
 		c.startNode(2, "")
-		if code := second.awaitExit(t); code != 1 {
-			t.Errorf("exit code %d, want 1", code)
-		}
-		second.awaitLog(t, "start it again, and it will copy its data")
-		c.startNode(1, "")
-		second.awaitLog(t, "the data directory is an older copy: this node rejoins empty")
+		second.awaitLog(t, `"reason":"the data directory is an older copy"`)
 		c.awaitStable(3)
 		c.expectNewIncarnation(second, before)
 	})
