@@ -51,7 +51,8 @@ func (r *round) isBlindWrite() bool {
 // reports whether the item changed. The results are valid only once r.item is chosen or, if nothing
 // changed, once found is known to be chosen.
 func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (changed bool) {
-	item, flushed := visibleItem(r.top, r.key, &found.Record), isFlushedItem(r.top, r.key, &found.Record)
+	var item unkai.Item
+	flushed := loadVisibleItem(&item, r.top, r.key, &found.Record)
 	fetched, accessed := found.Fetched, found.LastAccess
 	keepsValue := item.Exists() // item has the value of found, which may be omitted
 	n := uint64(0)

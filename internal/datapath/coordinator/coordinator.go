@@ -100,9 +100,9 @@ var (
 // Coordinator runs operations on strong keys. It is safe for concurrent use, but each batch belongs
 // to one goroutine.
 type Coordinator struct {
+	stripes        [4096]stripe // First, so that each stripe is within one cache line
 	cfg            Config
 	space          ring.Space
-	stripes        [4096]stripe
 	workerPool     sync.Pool
 	roundPool      sync.Pool
 	quorumCallPool sync.Pool
@@ -344,19 +344,17 @@ func (c *Coordinator) liveMembers(route *topology.Route) (m quorum.Mask) {
 	return m
 }
 
-// visibleItem returns the item of a record, or the zero Item if it is deleted or flushed.
-func visibleItem(top *topology.Topology, key []byte, r *store.Record) unkai.Item {
-	if r.Tombstone || r.Ballot == 0 || top.IsFlushed(key, r.Epoch) {
-		return unkai.Item{}
+// loadVisibleItem sets item to that of a record, or to the zero Item if it is deleted or flushed. It
+// reports whether a flush has hidden an item.
+func loadVisibleItem(item *unkai.Item, top *topology.Topology, key []byte, r *store.Record) (isFlushed bool) {
+	isFlushed = top.IsFlushed(key, r.Epoch)
+	if isFlushed || r.Tombstone || r.Ballot == 0 {
+		*item = unkai.Item{}
+		return isFlushed && !r.Tombstone && r.Item.Exists()
 	}
-	item := r.Item
-	item.CAS = top.VisibleCAS(r.Epoch, item.CAS)
-	return item
-}
-
-// isFlushedItem reports whether a record holds an item that flush_all has hidden.
-func isFlushedItem(top *topology.Topology, key []byte, r *store.Record) bool {
-	return r.Item.Exists() && !r.Tombstone && top.IsFlushed(key, r.Epoch)
+	*item = r.Item
+	item.CAS = top.VisibleCAS(r.Epoch, r.Item.CAS)
+	return false
 }
 
 func failureResult(call *replica.Call) unkai.Result {

@@ -17,13 +17,13 @@ import (
 // if the read needs a round, for example because it changes the item or the epoch is stale.
 func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	top := c.cfg.Topology()
-	place := top.Locate(t.op)
-	route := place.Route
+	bucket := c.space.Bucket(t.hash)
+	route := top.Route(bucket)
 	if len(route.Members) > 1 || route.Members[0] != c.cfg.Self {
 		return c.startQuorumRead(w, t, route)
 	}
 	call := w.call
-	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, place.Bucket, t.hash, t.op.Key, !t.needsValue()
+	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, bucket, t.hash, t.op.Key, !t.needsValue()
 	call.Access, call.Buf, call.Done, call.Tag = store.AccessTimeOf(t.op, w.now), w.batch.Values, w, t.index
 	if !w.readLocalWithinBudget(call, t.op.Quota) {
 		w.call = new(replica.Call) // The replica owns call until it responds
@@ -49,7 +49,8 @@ func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topolog
 		return w.completeRead(t, DeferredResult(call.Found.ValueLen))
 	}
 	env := command.Env{Now: w.now, MaxValueLen: c.cfg.MaxValue}
-	item := visibleItem(top, t.op.Key, &call.Found.Record)
+	var item unkai.Item
+	isFlushed := loadVisibleItem(&item, top, t.op.Key, &call.Found.Record)
 	if effect, _ := env.ApplyInPlace(&item, t.op, t.result, nil); effect.Changed {
 		*t.result = unkai.Result{}
 		// The round reads the key again. Save the access metadata from before this read.
@@ -59,7 +60,7 @@ func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topolog
 	if t.op.NoValue {
 		t.result.Item.Value = nil // The value aliases the call's buffer, which is reused
 	}
-	t.result.Flushed = isFlushedItem(top, t.op.Key, &call.Found.Record)
+	t.result.Flushed = isFlushed
 	t.result.Fetched, t.result.Accessed = call.Found.Fetched, call.Found.LastAccess
 	t.state = taskDone
 	w.onTaskDone(t)

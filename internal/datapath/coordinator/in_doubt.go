@@ -43,7 +43,8 @@ func (a attemptResults) restoreTo(r *round) {
 // proposalOutcome returns the outcome of the round's failed proposals and the index of the
 // surviving attempt. highest is the response with the newest version in a prepare quorum.
 func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
-	item := visibleItem(r.top, r.key, &highest.Found.Record)
+	var item unkai.Item
+	loadVisibleItem(&item, r.top, r.key, &highest.Found.Record)
 	outcome, attempt := r.proposer.Outcome(item.CAS)
 	switch {
 	case outcome == register.OutcomeUnknown && r.servesOnlyReads():

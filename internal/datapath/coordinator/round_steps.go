@@ -411,7 +411,8 @@ func (c *Coordinator) onPrepareQuorum(w *worker, r *round, q *quorumCall) bool {
 	case outcome == register.OutcomeUnknown:
 		return c.startTrace(w, r, q)
 	case outcome == register.OutcomeSurvived:
-		r.item, r.fetched, r.accessed = visibleItem(r.top, r.key, &highest.Found.Record), highest.Found.Fetched, highest.Found.LastAccess
+		loadVisibleItem(&r.item, r.top, r.key, &highest.Found.Record)
+		r.fetched, r.accessed = highest.Found.Fetched, highest.Found.LastAccess
 		r.attempts[attempt].restoreTo(r)
 		if r.isFullyReplicated(q) {
 			c.releaseOwnership(r)
