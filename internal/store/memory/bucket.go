@@ -1,6 +1,10 @@
 package memory
 
-import "unkai"
+import (
+	"slices"
+
+	"unkai"
+)
 
 // DropBucket implements store.Engine. It detaches all records atomically, and then frees their
 // slots one table at a time.
@@ -14,7 +18,7 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 	e.lockBucket(b)
 	for i := range parts {
 		p, s := &parts[i], e.shardOf(first+i)
-		dropped[i] = index{p.dir, p.depth}
+		dropped[i] = index{slices.Clone(p.dir), p.depth}
 		s.counts.sub(p.counts)
 		p.dir, p.depth, p.counts, p.due = nil, 0, counts{}, nil
 	}

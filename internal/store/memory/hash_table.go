@@ -57,8 +57,9 @@ type table struct {
 
 // partition holds the records and hash tables of a bucket, or of a fraction of one.
 type partition struct {
-	dir    []table // indexed by the upper bits of the tag
-	depth  uint8   // log2(len(dir))
+	dir    []table  // indexed by the upper bits of the tag
+	depth  uint8    // log2(len(dir))
+	first  [1]table // backs dir until the first split, which saves a cache miss
 	pins   *pinSet
 	counts counts
 	due    dueSummary
@@ -141,7 +142,8 @@ func (s *shard) insertEntry(p *partition, tag, loc uint32, prio allocPriority) b
 		if !ok {
 			return false
 		}
-		p.dir = []table{{loc: l, size: minTable}}
+		p.first[0] = table{loc: l, size: minTable}
+		p.dir = p.first[:]
 		clear(s.tableEntries(&p.dir[0]))
 	}
 	for {

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"slices"
 	"unsafe"
 
 	"unkai/internal/store"
@@ -13,30 +14,32 @@ const prefetchBatch = 16
 // the records into the CPU cache. Get repeats the lookup. This saves about 9% of a node's CPU time
 // per get, with pipelines of 16 over 300,000 keys.
 func (e *Engine) Prefetch(keys []store.Location) {
-	for len(keys) > 0 {
-		n := min(len(keys), prefetchBatch)
-		for _, k := range keys[:n] {
-			p, s, _ := e.locateKey(k.Bucket, k.Hash)
-			store.PrefetchLine(unsafe.Pointer(p))
-			store.PrefetchLines(unsafe.Pointer(s), 2)
+	var places [prefetchBatch]struct {
+		p   *partition
+		s   *shard
+		tag uint32
+	}
+	for batch := range slices.Chunk(keys, prefetchBatch) {
+		for i := range batch {
+			at := &places[i]
+			at.p, at.s, at.tag = e.locateKey(batch[i].Bucket, batch[i].Hash)
+			store.PrefetchLines(unsafe.Pointer(at.p), 2)
+			store.PrefetchLines(unsafe.Pointer(at.s), 2)
 		}
-		for _, k := range keys[:n] {
-			p, s, tag := e.locateKey(k.Bucket, k.Hash)
-			s.mu.Lock()
-			if t := p.tableFor(tag); t != nil {
-				store.PrefetchLine(unsafe.Pointer(&s.tableEntries(t)[t.homeIndex(tag)]))
+		for _, at := range places[:len(batch)] {
+			at.s.mu.Lock()
+			if t := at.p.tableFor(at.tag); t != nil {
+				store.PrefetchLine(unsafe.Pointer(&at.s.tableEntries(t)[t.homeIndex(at.tag)]))
 			}
-			s.mu.Unlock()
+			at.s.mu.Unlock()
 		}
-		for _, k := range keys[:n] {
-			p, s, tag := e.locateKey(k.Bucket, k.Hash)
-			s.mu.Lock()
-			if m := s.likelyRecord(p, tag); len(m) > 0 {
+		for _, at := range places[:len(batch)] {
+			at.s.mu.Lock()
+			if m := at.s.likelyRecord(at.p, at.tag); len(m) > 0 {
 				store.PrefetchLines(unsafe.Pointer(&m[0]), store.RecordCacheLines)
 			}
-			s.mu.Unlock()
+			at.s.mu.Unlock()
 		}
-		keys = keys[n:]
 	}
 }
 
