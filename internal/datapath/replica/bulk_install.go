@@ -106,7 +106,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 	locked := r.lockAll(entries)
 	defer r.unlockAll(&locked)
 	t := &r.Trees.buckets[b]
-	if !r.admitCall(&Call{Bucket: b, Epoch: a.epoch}) || !t.tryBeginBulk() {
+	if !r.admitCall(r.topology(), &Call{Bucket: b, Epoch: a.epoch}) || !t.tryBeginBulk() {
 		for i := range entries {
 			a.queueSingle(&entries[i])
 		}

@@ -18,7 +18,7 @@ var (
 // which must predate the mode change. That call succeeds without effect, so the sender can discard
 // the record.
 func (r *Local) admitChange(c *Call, mode topology.Mode, isReplay bool) bool {
-	if !r.admitCall(c) {
+	if !r.admitCall(r.topology(), c) {
 		return false
 	}
 	top := r.topology()

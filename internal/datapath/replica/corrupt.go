@@ -185,7 +185,7 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 	c := Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch}
 	l := r.lockKey(&c)
 	defer l.Unlock()
-	if !r.admitCall(&c) {
+	if !r.admitCall(r.topology(), &c) {
 		return
 	}
 	// Use Get, not Head, to verify the value too.
@@ -208,7 +208,7 @@ func (r *Local) CheckRecord(b unkai.Bucket, hash uint64, key []byte) {
 func (r *Local) ReplaceWithEmpty(corrupt CorruptKey, hash uint64, epoch unkai.Epoch, promised unkai.Ballot) error {
 	c := Call{Bucket: corrupt.Bucket, Hash: hash, Key: []byte(corrupt.Key), Epoch: epoch}
 	l := r.lockKey(&c)
-	if !r.admitCall(&c) {
+	if !r.admitCall(r.topology(), &c) {
 		l.Unlock()
 		return nil // The epoch changed, so the caller must repeat the round
 	}

@@ -46,7 +46,8 @@ type Local struct {
 
 // Observer is notified of accesses to single keys. Its methods must not block or keep their arguments.
 type Observer interface {
-	// OnRead reports that a client's read has found an item. One replica reports each read.
+	// OnRead reports that a client's read has found an item. One replica reports each read, if the
+	// cluster has namespaces.
 	OnRead(hash uint64, key []byte)
 	// OnWrite reports a new item or tombstone.
 	OnWrite(b unkai.Bucket, hash uint64, key []byte, rec store.Record)
@@ -96,7 +97,8 @@ func (r *Local) MissedWrites() uint32 { return r.missedWrites.Load() }
 // later. The returned record is durable.
 func (r *Local) Read(c *Call) bool {
 	c.Status, c.Err, c.HighestBallot, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
-	if !r.admitCall(c) {
+	top := r.topology()
+	if !r.admitCall(top, c) {
 		return true
 	}
 	if c.WantLineage && r.Lineage != nil {
@@ -120,7 +122,7 @@ func (r *Local) Read(c *Call) bool {
 	}
 	c.Buf = buf
 	c.HighestBallot = registerState(f, r.engine.MinBallot(c.Bucket)).Promised
-	if c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {
+	if top.HasNamespaces() && c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {
 		r.Observer.OnRead(c.Hash, c.Key)
 	}
 	if !f.Unsynced {
@@ -350,8 +352,8 @@ func (r *Local) isMember(route *topology.Route) bool { return slices.Contains(ro
 
 // admitCall is the epoch fence. It reports whether this node serves the call's bucket in the call's
 // epoch. If not, it sets c.Status.
-func (r *Local) admitCall(c *Call) bool {
-	route := r.topology().Route(c.Bucket)
+func (r *Local) admitCall(top *topology.Topology, c *Call) bool {
+	route := top.Route(c.Bucket)
 	if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {
 		if r.dropping[c.Bucket].Load() {
 			return !c.completeWith(Failed, errDropping)
