@@ -67,7 +67,7 @@ func (n *instance) openRouter(p *components) {
 		Latencies:      &p.Latencies,
 		OnClientOps:    p.HotKeys.RecordOps,
 		SlowLog:        &p.SlowLog,
-		Gate:           router.NewBulkGate(max(runtime.GOMAXPROCS(0)/2, 1), n.members.Topology, n.members.Network().RoundTrip),
+		Gate:           router.NewBulkGate(max(runtime.GOMAXPROCS(0)/2, 2), n.members.Topology, n.members.Network().RoundTrip),
 		Reclaim:        p.Sweeper.Reclaim,
 	}
 	p.Router = router.New(router.Config{

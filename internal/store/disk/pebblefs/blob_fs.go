@@ -113,7 +113,7 @@ func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 	if err != nil || !strings.HasSuffix(name, ".blob") {
 		return f, err
 	}
-	return &blobWriter{File: f, g: b.Guard, name: name}, nil
+	return &blobWriter{File: f, g: b.Guard, name: name, isFlush: c == flushCategory}, nil
 }
 
 // blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates

@@ -3,6 +3,7 @@ package pebblefs
 import (
 	"bytes"
 	"fmt"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -23,6 +24,7 @@ type blobWriter struct {
 	g         *Guard
 	name      string
 	buf       []byte
+	isFlush   bool
 	finishing bool // The last call of Write may have completed the file
 }
 
@@ -33,6 +35,10 @@ func (w *blobWriter) Write(p []byte) (int, error) {
 	}
 	if err := w.filterError(w.flushBuffer()); err != nil {
 		return 0, err
+	}
+	// A flush of large values writes too little to its SSTable for throttledFile to slow it.
+	if w.isFlush && !w.g.Unthrottled.Load() {
+		time.Sleep(minThrottleSleep)
 	}
 	return len(p), nil
 }

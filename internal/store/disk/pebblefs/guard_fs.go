@@ -75,6 +75,7 @@ func (g *Guard) filterError(op, name string, err error) error {
 // The categories with which Pebble creates the output of background work.
 const (
 	CompactionCategory  vfs.DiskWriteCategory = "pebble-compaction"
+	flushCategory       vfs.DiskWriteCategory = "pebble-memtable-flush"
 	blobRewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 )
 

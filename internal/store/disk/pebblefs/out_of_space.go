@@ -25,7 +25,7 @@ const (
 // returns 0 if they may use all of it.
 func (g *Guard) ballastKeepDivisor(name string, c vfs.DiskWriteCategory) int64 {
 	switch {
-	case g.isCritical(name) || c == "pebble-memtable-flush" && g.PathDir(name) == g.Dir:
+	case g.isCritical(name) || c == flushCategory && g.PathDir(name) == g.Dir:
 		return 0
 	case g.PathDir(name) != g.Dir:
 		return keepAll
