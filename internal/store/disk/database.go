@@ -50,6 +50,7 @@ type database struct {
 
 	readerOptions  sstable.ReaderOptions
 	memFilter      memTableFilter
+	iterators      tableIterators
 	filtersFit     atomic.Bool // See canCacheFilters
 	device         deviceReads
 	testHookLoaded func() // Called after a Pebble lookup, before its result is validated
@@ -198,6 +199,7 @@ func (d *database) onBackgroundError(err error) {
 // such a flush forever, which would block Open or Close. During those, the store fails instead, but
 // only for a flush that started after waiting was disabled.
 func (d *database) onFlushEnd(info pebble.FlushInfo) {
+	d.iterators.invalidate() // Before the filter sends lookups of the flushed keys to the SSTables
 	d.memFilter.onFlushEnd(&info)
 	if !pebblefs.IsDiskFull(info.Err) || d.guard.WaitForSpace.Load() || d.flushMayWait.Load() {
 		return

@@ -43,16 +43,16 @@ func (d *database) trySeekWhole(l lookup, dst []byte) (_ []byte, ok bool) {
 	if l.HeadOnly || l.expectMiss || !d.guard.WarmTables.Load() || !d.memFilter.canSkipMemTables(l.Hash) {
 		return dst, false
 	}
-	it, err := d.NewIter(&tablesOnly)
+	it, err := d.iterators.acquire(d.DB)
 	if err != nil {
 		return dst, false
 	}
 	start := len(dst)
-	dst, found := seekKey(it, appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
+	dst, found := seekKey(it.Iterator, appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
 	if it.Error() == nil && lacksBody(dst[start:]) {
-		dst, _ = seekKey(it, appendBodyKey(dst, l.Location), len(dst))
+		dst, _ = seekKey(it.Iterator, appendBodyKey(dst, l.Location), len(dst))
 	}
-	return dst, errors.Join(it.Error(), it.Close()) == nil && found == (len(dst) > start)
+	return dst, d.iterators.release(it) == nil && found == (len(dst) > start)
 }
 
 // seekKey is like readKey for an iterator, which keeps any error.

@@ -245,6 +245,7 @@ func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byt
 // samplePebble returns Pebble's disk usage, and the part of it that running compactions and pending
 // file deletions will free. It also updates the settings that depend on the store's size and backlog.
 func (r *reclaimer) samplePebble() (total, transient int64) {
+	r.db.iterators.closeAll()
 	m, live := r.db.Metrics(), r.readStats()
 	r.db.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || r.space.full.Load())
 	maxBodies := min(live.Items, int64(m.BlobFiles.ValueSize/minSplitBytes))
