@@ -34,6 +34,7 @@ var allGroups = []group{
 	{"touch", threeNodes, nil, 64, (*benchmark).measureTouch},
 	{"fairness", threeNodes, nil, smallClients, (*benchmark).measureFairness},
 	{"etcd", threeNodes, system.Etcd, 64, (*benchmark).measureEtcd},
+	{"device", oneNode, nil, 64, (*benchmark).measureDeviceGets},
 	{"overwrite", oneNode, system.Kvrocks, 64, (*benchmark).measureOverwrites},
 	{"scaling", withQuotas, nil, 0, (*benchmark).measureScaling},
 	{"idle", idleNodes, nil, 1, (*benchmark).measureIdle},
@@ -130,26 +131,40 @@ func (b *benchmark) measureEtcd(ctx context.Context) error {
 	return nil
 }
 
-func (b *benchmark) measureOverwrites(ctx context.Context) error {
+// compareBeyondMemory stores values of 1 kB, and measures op while they are not in the page cache.
+func (b *benchmark) compareBeyondMemory(ctx context.Context, name string, op load.Op) ([]harness.Results, error) {
 	set := load.Request{Op: load.Set, Size: 1000}
 	n := int(b.Gigabytes*1e9) / set.Size
-	if err := b.env.CheckSpace(3 * b.Gigabytes); err != nil {
-		return err
+	if err := b.env.CheckSpace(float64(len(b.servers)) * b.Gigabytes); err != nil {
+		return nil, err
 	}
 	if _, err := b.env.Fill(ctx, 0, n, set.WithKey); err != nil {
-		return err
+		return nil, err
 	}
-	gets := load.Random(set.WithOp(load.Get), n)
-	r, err := b.env.Compare(ctx, b.Schedule,
-		harness.Load{Name: "device get", Workload: gets, Cold: gets},
-		harness.Load{Name: "device overwrite", Workload: load.Random(set, n), Cold: gets})
+	return b.env.Compare(ctx, b.Schedule, harness.Load{
+		Name:     name,
+		Workload: load.Random(set.WithOp(op), n),
+		Cold:     load.Random(set.WithOp(load.Get), n),
+	})
+}
+
+func (b *benchmark) measureDeviceGets(ctx context.Context) error {
+	r, err := b.compareBeyondMemory(ctx, "device get", load.Get)
 	if err != nil {
 		return err
 	}
 	b.addRow("Gets beyond memory, CPU (µs)", r[0].CPU)
+	return nil
+}
+
+func (b *benchmark) measureOverwrites(ctx context.Context) error {
+	r, err := b.compareBeyondMemory(ctx, "device overwrite", load.Set)
+	if err != nil {
+		return err
+	}
 	// A median would hide the compactions that occur in only some rounds.
 	b.addRow("Overwrites beyond memory, CPU relative to Kvrocks, total of all rounds", func(build string) sample.Values {
-		return sample.Values{system.Sum(r[1][build]).CPUMicros() / system.Sum(r[1]["peer"]).CPUMicros()}
+		return sample.Values{system.Sum(r[0][build]).CPUMicros() / system.Sum(r[0]["peer"]).CPUMicros()}
 	})
 	return nil
 }
