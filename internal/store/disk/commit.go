@@ -335,7 +335,11 @@ func (c *committer) commitBatch(b *pebble.Batch) error {
 	}
 	c.space.recordWritten(int64(b.Len()))
 	c.db.memFilter.stageBatch(b)
+	view := c.db.iterators.view.Load()
 	err := c.db.Apply(b, pebble.Sync)
+	if c.db.iterators.view.Load() != view { // Pebble may flush a batch before new iterators can see it
+		c.db.iterators.invalidate()
+	}
 	c.db.memFilter.addStaged(b)
 	if c.health.hasFailed.Load() {
 		return store.ErrFailed

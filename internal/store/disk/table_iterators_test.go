@@ -2,7 +2,12 @@ package disk
 
 import (
 	"errors"
+	"strings"
+	"sync/atomic"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 func TestReusedIteratorSeesTheLastFlush(t *testing.T) {
@@ -24,5 +29,27 @@ func TestReusedIteratorSeesTheLastFlush(t *testing.T) {
 			t.Errorf("the iterator lacks %q", key)
 		}
 		check(t, pool.release(it)) // Close fails if the pool leaks it
+	}
+}
+
+// An iterator that is opened after a flush, but during a commit, may not see the flushed batch.
+func TestFlushDuringCommitEndsIteratorReuse(t *testing.T) {
+	var pool atomic.Pointer[tableIterators]
+	var viewDuringCommit atomic.Uint64
+	e := mustOpen(t, testConfig(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind != errorfs.OpFileWrite || !strings.HasSuffix(op.Path, ".log") {
+			return nil
+		}
+		if p := pool.Swap(nil); p != nil {
+			p.invalidate() // As the end of a flush does
+			viewDuringCommit.Store(p.view.Load())
+		}
+		return nil
+	}))))
+	defer mustClose(t, e)
+	pool.Store(&e.db.iterators)
+	check(t, e.SetGeneration(1))
+	if during, after := viewDuringCommit.Load(), e.db.iterators.view.Load(); during == 0 || after == during {
+		t.Errorf("the view is %d during the commit and %d after it", during, after)
 	}
 }
