@@ -105,7 +105,8 @@ func TestTreeMatchesScan(t *testing.T) {
 				r := rand.New(rand.NewPCG(uint64(w), 5))
 				for n := uint64(1); ctx.Err() == nil; n++ {
 					c := h.call(fmt.Sprint("key", r.IntN(100)))
-					c.Ballot = unkai.MakeBallot(n*1000+r.Uint64N(10_000), unkai.Seat(w+1))
+					// Ballots arrive out of order. The last digit keeps them unique, as a proposer does.
+					c.Ballot = unkai.MakeBallot((n+r.Uint64N(10))*1000+n%10, unkai.Seat(w+1))
 					if r.IntN(3) > 0 {
 						c.Item = unkai.Item{Value: []byte("v"), CAS: uint64(c.Ballot)}
 					}
