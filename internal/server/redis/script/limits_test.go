@@ -182,7 +182,8 @@ func TestLimitsUnderMemoryCap(t *testing.T) {
 	const capped = "UNKAI_TEST_MEMORY_CAPPED"
 	if os.Getenv(capped) == "" {
 		cmd := exec.Command("sh", "-c", `ulimit -s 1024 && ulimit -d 393216 && exec "$0" -test.run="^$1\$"`, os.Args[0], t.Name())
-		cmd.Env = append(os.Environ(), capped+"=1", "GOMEMLIMIT=128MiB", "GOMAXPROCS=4")
+		// With a concurrent collector, the peak amount of garbage would depend on the schedule.
+		cmd.Env = append(os.Environ(), capped+"=1", "GOMEMLIMIT=128MiB", "GOMAXPROCS=4", "GODEBUG=gcstoptheworld=2")
 		if output, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %.2000s", err, output)
 		}
