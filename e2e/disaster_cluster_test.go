@@ -72,6 +72,31 @@ func (c disasterCluster) countVersions(m *member) map[string]int {
 	return counts
 }
 
+// getItem reads a key that must exist.
+func (c disasterCluster) getItem(client *memcache.Client, key string) (item *memcache.Item) {
+	c.t.Helper()
+	retryBriefly(c.t, "a get succeeds", func() (err error) {
+		if item, err = client.Get(key); errors.Is(err, memcache.ErrCacheMiss) {
+			c.t.Fatalf("%s is missing", key)
+		}
+		return err
+	})
+	return item
+}
+
+// compareAndSwap repeats a cas until the server stores or rejects it. Each attempt calls nextItem,
+// because an attempt in doubt may have changed the CAS unique.
+func (c disasterCluster) compareAndSwap(client *memcache.Client, nextItem func() *memcache.Item) (err error) {
+	c.t.Helper()
+	retryBriefly(c.t, "a cas is served", func() error {
+		if err = client.CompareAndSwap(nextItem()); err != nil && strings.Contains(err.Error(), "SERVER_ERROR") {
+			return err
+		}
+		return nil
+	})
+	return err
+}
+
 func (c disasterCluster) expectAll(m *member, version string) {
 	c.t.Helper()
 	if got := c.countVersions(m); got[version] != disasterKeys {
@@ -125,7 +150,16 @@ func (c disasterCluster) runRecover(m *member, args ...string) (result api.Recov
 	c.t.Helper()
 	args = append([]string{"recover", "--json"}, args...)
 	c.awaitExitCode(0, m, append(args, "--dry-run")...)
-	out, err := c.runCLI(m, append(args, "--yes")...)
+	var out string
+	var err error
+	retryBriefly(c.t, "the recovery starts", func() error {
+		out, err = c.runCLI(m, append(args, "--yes")...)
+		// With this code, a stalled survivor did not respond and nothing has changed.
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {
+			return errors.New(out)
+		}
+		return nil
+	})
 	if err == nil {
 		_, fields, _ := strings.Cut(out, "{") // Progress lines may come first
 		err = json.Unmarshal([]byte("{"+fields), &result)

@@ -159,8 +159,7 @@ func TestDisasterMajorityLost(t *testing.T) {
 	c := newDisasterCluster(t, 3)
 	survivor, gateway := c.members[2], c.startGateway(c.members[0].peer)
 	c.expectAll(gateway, "old")
-	before, err := c.clientOf(gateway).Get(disasterKey(0))
-	c.check(err)
+	before := c.getItem(c.clientOf(gateway), disasterKey(0))
 	c.awaitExitCode(3, survivor, "recover", "--yes", "--lost", c.members[0].peer)
 	lost := c.loseNodes(0, 1)
 	c.awaitExitCode(3, survivor, "recover", "--yes", "--lost", c.members[0].peer)
@@ -172,12 +171,10 @@ func TestDisasterMajorityLost(t *testing.T) {
 	}
 	c.expectAll(gateway, "old")
 	client := c.clientOf(gateway)
-	if err := client.CompareAndSwap(before); !errors.Is(err, memcache.ErrCASConflict) {
+	if err := c.compareAndSwap(client, func() *memcache.Item { return before }); !errors.Is(err, memcache.ErrCASConflict) {
 		t.Errorf("a CAS unique from before the recovery got %v", err)
 	}
-	after, err := client.Get(disasterKey(0))
-	c.check(err)
-	c.check(client.CompareAndSwap(after))
+	c.check(c.compareAndSwap(client, func() *memcache.Item { return c.getItem(client, disasterKey(0)) }))
 
 	c.launchNodes(0, 1)
 	for _, m := range c.members[:2] {

@@ -18,7 +18,7 @@ def retry_failures(method):
         while True:
             try:
                 return method(*args, **kwargs)
-            except (pymemcache.MemcacheServerError, ConnectionRefusedError) as error:
+            except (pymemcache.MemcacheServerError, ConnectionError) as error:
                 if time.monotonic() > deadline:
                     raise
                 print("retrying", method.__name__, "after", error, flush=True)
