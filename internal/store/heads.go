@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"unkai"
+	"unkai/internal/core/causal"
 )
 
 // HeadEntry is a key with its record as Engine.Head returns it: without the value and the causal
@@ -58,15 +59,21 @@ func (e Entry) Head() HeadEntry {
 	return h
 }
 
-// ErrNoValueToKeep is the ErrConflict of a write with KeepValue that replaces no strong item.
+// ErrNoValueToKeep is the ErrConflict of a write with KeepValue that replaces no item of its
+// consistency mode.
 var ErrNoValueToKeep = fmt.Errorf("%w: the record has no value to keep", ErrConflict)
 
 // Validate checks that the write is consistent. Its errors wrap ErrInvalidRecord.
 func (w *Write) Validate() error {
-	if w.KeepValue && (w.Record.Kind() != KindItem || w.Record.Len() > 0 || w.ReplaceCorrupt) {
-		return fmt.Errorf("%w: only a strong item without a value can keep the stored value", ErrInvalidRecord)
+	if w.KeepValue && (w.Record.Kind() != KindItem || len(w.Record.Item.Value) > 0 || causal.NeedsSweep(w.Record.CausalMeta) || w.ReplaceCorrupt) {
+		return fmt.Errorf("%w: only an item without a value and siblings can keep the stored value", ErrInvalidRecord)
 	}
 	return w.Record.Validate()
+}
+
+// CanKeepValueOf reports whether a write with KeepValue may replace a record.
+func (w *Write) CanKeepValueOf(kind Kind, hasCausalMeta bool) bool {
+	return kind == KindItem && hasCausalMeta == (len(w.Record.CausalMeta) > 0)
 }
 
 // LoadKeptValue implements Write.KeepValue by reading the value. It appends the value to dst.
@@ -77,8 +84,8 @@ func LoadKeptValue(e Engine, w *Write, dst []byte) ([]byte, error) {
 		return dst, err
 	case old.Record.Ballot != w.ExpectedBallot || old.Record.Promise != w.ExpectedPromise:
 		return dst, ErrConflict
-	case old.Record.Kind() != KindItem || old.CausalMetaLen > 0:
+	case !w.CanKeepValueOf(old.Record.Kind(), old.CausalMetaLen > 0):
 		return dst, ErrNoValueToKeep
 	}
-	return dst, nil
+	return dst[:len(dst)-old.CausalMetaLen], nil
 }

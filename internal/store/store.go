@@ -99,9 +99,10 @@ type Write struct {
 	// The write fails with ErrConflict if Get finds no corruption. The corrupt record's promise is
 	// lost, so the caller must ensure that no proposer relies on it.
 	ReplaceCorrupt bool
-	// KeepValue gives Record, a strong item without a value, the value of the item that it replaces.
-	// The write fails with ErrConflict if that is no strong item. It may fail with ErrCorrupt if the
-	// value is corrupt; otherwise such a value stays corrupt. The engine need not index the value again.
+	// KeepValue gives Record, an item without a value, the value of the item that it replaces. Neither
+	// may have siblings. The write fails with ErrConflict unless it replaces an item of the same
+	// consistency mode. It may fail with ErrCorrupt if the value is corrupt; otherwise such a value
+	// stays corrupt. The engine need not index the value again.
 	KeepValue bool
 	Record    Record
 	// Fetched and LastAccess set the key's access metadata. A LastAccess of 0 means the time of the

@@ -64,6 +64,16 @@ func (r *Record) MaxDot() (d Dot) {
 	return d
 }
 
+// FindValue returns the value that a change created, unless the record no longer holds it.
+func (r *Record) FindValue(valueDot Dot) (value []byte, ok bool) {
+	for i := range r.Versions {
+		if v := &r.Versions[i]; v.ValueDot == valueDot && !v.Tombstone {
+			return v.Item.Value, true
+		}
+	}
+	return nil, false
+}
+
 // hashBit distinguishes hashes from dots. Counters that follow the clock stay below it.
 const hashBit = 1 << 63
 

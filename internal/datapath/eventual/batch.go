@@ -76,6 +76,9 @@ func (bt *batch) newRequest(t *task, to unkai.NodeID) *request {
 }
 
 func (req *request) OnCallDone(*replica.Call) {
+	if req.tryResendWithValue() {
+		return
+	}
 	bt := req.batch
 	bt.mu.Lock()
 	current := req.generation == bt.generation

@@ -31,6 +31,19 @@ type node struct {
 	id      unkai.NodeID
 	latency time.Duration // Delay of its responses
 	store   *memory.Engine
+
+	receivedBytes atomic.Int64 // Of the values in merges
+	writtenBytes  atomic.Int64 // Of the values in store writes
+}
+
+type countingStore struct {
+	*memory.Engine
+	valueBytes *atomic.Int64
+}
+
+func (s countingStore) Write(w *store.Write) {
+	s.valueBytes.Add(int64(len(w.Record.Item.Value)))
+	s.Engine.Write(w)
 }
 
 var errPartitioned = errors.New("cut off")
@@ -105,7 +118,7 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	}
 	n.store = engine()
 	n.Coordinator = New(Config{
-		Self: id, Local: replica.New(n.store, id, topology), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
+		Self: id, Local: replica.New(countingStore{n.store, &n.writtenBytes}, id, topology), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
 		Remote:          func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
 		Alive:           func(to unkai.NodeID) bool { return c.side[id-1].Load() == c.side[to-1].Load() },
 		OnNewerTopology: func(unkai.NodeID) {},
@@ -139,7 +152,7 @@ func (l link) deliver(c *replica.Call, do func(*replica.Local, *replica.Call) bo
 	// Copy the request, because the caller may continue before it is delivered.
 	args := replica.CausalArgs{Record: c.Causal.Record, Reason: c.Causal.Reason, Watermark: c.Causal.Watermark}
 	args.Record.Item.Value, args.Record.CausalMeta = bytes.Clone(args.Record.Item.Value), bytes.Clone(args.Record.CausalMeta)
-	copied := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), Causal: &args}
+	copied := replica.Call{Epoch: c.Epoch, Bucket: c.Bucket, Hash: c.Hash, Key: bytes.Clone(c.Key), ValueOf: c.ValueOf, Causal: &args}
 	time.AfterFunc(l.to.latency, func() {
 		do(s.ReplicaOrHints(c.Bucket), &copied)
 		c.Status, c.Err, c.Found, c.Causal.Watermark = copied.Status, copied.Err, copied.Found, args.Watermark
@@ -148,7 +161,11 @@ func (l link) deliver(c *replica.Call, do func(*replica.Local, *replica.Call) bo
 	return false
 }
 
-func (l link) Merge(c *replica.Call) bool { return l.deliver(c, (*replica.Local).Merge) }
+func (l link) Merge(c *replica.Call) bool {
+	l.to.receivedBytes.Add(int64(len(c.Causal.Record.Item.Value)))
+	return l.deliver(c, (*replica.Local).Merge)
+}
+
 func (l link) Fetch(c *replica.Call) bool { return l.deliver(c, (*replica.Local).Fetch) }
 
 // partition puts the given nodes on side 1 and the rest on side 0.

@@ -465,7 +465,10 @@ func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark 
 		t.pendingPreferred++
 		req.args.Relaxed = false
 	}
-	if bt.coord.cfg.Remote(id).Merge(&req.Call) {
+	if reason == replica.MergeWrite && t.mayOmitValue() {
+		req.OmitKeptValue(t.localReq.args.Kept)
+	}
+	if bt.coord.cfg.Remote(id).Merge(&req.Call) && !req.tryResendWithValue() {
 		bt.finishRequest(req)
 	}
 }

@@ -56,7 +56,7 @@ type Call struct {
 	Accessed   uint32
 
 	// ValueOf, unless it is zero, is a record whose value need not be sent. Prepare omits the value if
-	// the replica has that record. Accept gives its value to Item, which has none.
+	// the replica has that record. Accept and Merge give its value to their item, which has none.
 	ValueOf Version
 
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.

@@ -15,6 +15,8 @@ import (
 type CausalArgs struct {
 	// Record is the input of Merge and the result of Update. It may alias the call's Buf.
 	Record store.Record
+	// Kept, unless it is zero, is the value of both Record and the record that Update has replaced.
+	Kept Version
 	// Reason is the cause of a Merge. For MergeRepair, Watermark is the replica's watermark at the
 	// time of the comparison, as returned by Fetch.
 	Reason    MergeReason
@@ -56,6 +58,7 @@ func (r *Local) tryUpdate(c *Call) bool {
 		return true
 	}
 	args := c.Causal
+	args.Kept = Version{}
 	f, buf, err := r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, c.Access)
 	stored := causal.Record{}
 	if err == nil {
@@ -75,6 +78,9 @@ func (r *Local) tryUpdate(c *Call) bool {
 		next, changed = args.Mutate(stored)
 	} else if next, changed, err = r.mergeIncoming(c, stored); err != nil {
 		l.Unlock()
+		if errors.Is(err, ErrValueMissing) {
+			return c.completeWith(Failed, err)
+		}
 		return c.completeWith(Rejected, err)
 	}
 	if !changed && (!replacing || len(next.Versions) == 0) {
@@ -101,6 +107,10 @@ func (r *Local) tryUpdate(c *Call) bool {
 		Fetched:        c.Fetched,
 		LastAccess:     c.Accessed,
 	}
+	if v := soleVersion(&next); !v.IsZero() && v == soleVersion(&stored) && !r.isKnownCorrupt(c) {
+		args.Kept = v
+		c.write.KeepValue, c.write.Record.Item.Value = true, nil
+	}
 	return r.writeAndUnlock(c, l, &f)
 }
 
@@ -116,7 +126,7 @@ var errWriteTooLate = errors.New("the write arrived too late: a later delete may
 // mergeIncoming merges the call's record with stored, and reports whether the result differs from
 // stored.
 func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, bool, error) {
-	incoming, err := store.DecodeCausal(&c.Causal.Record)
+	incoming, err := decodeIncoming(c, &stored)
 	if err != nil {
 		return stored, false, err
 	}

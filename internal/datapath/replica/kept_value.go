@@ -4,10 +4,12 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/store"
 )
 
-// Version identifies an accepted record of a key, and so its value. The zero Version identifies none.
+// Version identifies an accepted record of a key, and so its value. For an always-writable key, it
+// holds the dot and the epoch of the value. The zero Version identifies none.
 type Version struct {
 	Ballot unkai.Ballot
 	Epoch  unkai.Epoch
@@ -21,16 +23,53 @@ func ItemVersion(f *store.ReadResult) Version {
 	return Version{f.Record.Ballot, f.Record.Epoch}
 }
 
+// soleVersion returns the version of an always-writable item without siblings and retries, and the
+// zero Version for any other record.
+func soleVersion(r *causal.Record) Version {
+	if len(r.Versions) != 1 || r.Versions[0].Tombstone || len(r.Seen.Retries) > 0 {
+		return Version{}
+	}
+	return Version{r.Versions[0].ValueDot, r.Versions[0].Epoch}
+}
+
 // IsZero reports whether v identifies no record.
 func (v Version) IsZero() bool { return v.Ballot == 0 }
 
-// ErrValueMissing means that a replica does not store the value of Call.ValueOf. The Accept had no
-// effect, and can be sent again with the value.
+// ErrValueMissing means that a replica does not store the value of Call.ValueOf. The Accept or Merge
+// had no effect, and can be sent again with the value.
 var ErrValueMissing = errors.New("the replica does not store the value")
 
 // canKeepValue reports whether f is a strong item whose value is not known to be corrupt.
 func (r *Local) canKeepValue(c *Call, f *store.ReadResult) bool {
-	return !ItemVersion(f).IsZero() && (r.Corrupt.Count() == 0 || !r.Corrupt.hasKey(c.Bucket, c.Key))
+	return !ItemVersion(f).IsZero() && !r.isKnownCorrupt(c)
+}
+
+func (r *Local) isKnownCorrupt(c *Call) bool {
+	return r.Corrupt.Count() > 0 && r.Corrupt.hasKey(c.Bucket, c.Key)
+}
+
+// OmitKeptValue makes a Merge refer to the value that an Update has kept. The call then owns its record,
+// so AttachValue can complete it at any time.
+func (c *Call) OmitKeptValue(kept Version) {
+	args := c.Causal
+	args.metaBuf = append(args.metaBuf[:0], args.Record.CausalMeta...)
+	args.Record.CausalMeta = args.metaBuf
+	args.Record.Item.Value = nil
+	c.ValueOf = kept
+}
+
+// decodeIncoming decodes the record of a Merge, and takes an omitted value from stored.
+func decodeIncoming(c *Call, stored *causal.Record) (causal.Record, error) {
+	incoming, err := store.DecodeCausal(&c.Causal.Record)
+	if err != nil || c.ValueOf.IsZero() {
+		return incoming, err
+	}
+	value, ok := stored.FindValue(c.ValueOf.Ballot)
+	if !ok || soleVersion(&incoming) != c.ValueOf {
+		return incoming, ErrValueMissing
+	}
+	incoming.Versions[0].Item.Value = value
+	return incoming, nil
 }
 
 // readForPrepare reads the record that a Prepare returns, without a value that the proposer has.
@@ -44,8 +83,9 @@ func (r *Local) readForPrepare(c *Call) (store.ReadResult, []byte, error) {
 	return r.engine.Get(c.Bucket, c.Hash, c.Key, c.Buf, store.NoAccess)
 }
 
-// AttachValue adds the value to an Accept that has failed with ErrValueMissing on another replica. It
-// clears c.ValueOf, and reports to done whether this replica still had the value. It does not block.
+// AttachValue adds the value to an Accept or a Merge that has failed with ErrValueMissing on another
+// replica. It clears c.ValueOf, and reports to done whether this replica still had the value. It does
+// not block.
 func (r *Local) AttachValue(c *Call, done func(ok bool)) {
 	base := c.ValueOf
 	c.ValueOf = Version{}
@@ -59,8 +99,19 @@ func (r *Local) AttachValue(c *Call, done func(ok bool)) {
 		if errors.Is(err, store.ErrCorrupt) {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
-		c.Buf, c.Item.Value = buf, f.Record.Item.Value
-		stored := ItemVersion(&f)
-		done(err == nil && (stored == base || stored == Version{c.Ballot, c.Epoch}))
+		c.Buf = buf
+		done(err == nil && c.takeValue(&f, base))
 	}()
+}
+
+// takeValue gives the call the value of version base, and reports whether f has that value.
+func (c *Call) takeValue(f *store.ReadResult, base Version) (ok bool) {
+	if c.Causal != nil {
+		stored, err := store.DecodeCausal(&f.Record)
+		c.Causal.Record.Item.Value, ok = stored.FindValue(base.Ballot)
+		return ok && err == nil
+	}
+	c.Item.Value = f.Record.Item.Value
+	stored := ItemVersion(f)
+	return stored == base || stored == Version{c.Ballot, c.Epoch}
 }

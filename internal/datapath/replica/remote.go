@@ -95,7 +95,7 @@ func (out *outboundCall) CallDone(*peer.Call) {
 	}
 	if err != nil {
 		c.Status, c.Err = Failed, fmt.Errorf("node %v: %w", out.to, err)
-		if out.msg != msgRead && out.msg != msgFetch && peer.MayHaveExecuted(err) {
+		if out.msg.isWrite() && peer.MayHaveExecuted(err) {
 			c.Status = Unknown
 		}
 	}

@@ -44,6 +44,8 @@ const (
 	msgReadMany // See read_many.go
 )
 
+func (m msgType) isWrite() bool { return m == msgPrepare || m == msgAccept || m == msgMerge }
+
 // flagRelaxed shares a byte with the MergeReason.
 const flagRelaxed = 0x80
 
@@ -78,7 +80,7 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	if c.Reserved && (msg == msgPrepare || msg == msgAccept) {
 		flags |= flagReserved
 	}
-	if !c.ValueOf.IsZero() && (msg == msgPrepare || msg == msgAccept) {
+	if !c.ValueOf.IsZero() && msg.isWrite() {
 		flags |= flagValueOf
 	}
 	if msg == msgAccept { // In other calls, these fields are stale from an earlier use
@@ -94,6 +96,10 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, access)
 	dst = wire.AppendKey(dst, c.Key)
+	if flags&flagValueOf != 0 {
+		dst = wire.AppendU64(dst, uint64(c.ValueOf.Ballot))
+		dst = wire.AppendU32(dst, uint32(c.ValueOf.Epoch))
+	}
 	switch msg {
 	case msgRead, msgFetch:
 		return dst
@@ -105,10 +111,6 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 		dst = appendWatermark(append(dst, reason), c.Causal.Watermark)
 		return store.AppendRecord(dst, c.Key, &c.Causal.Record)
 	default:
-	}
-	if flags&flagValueOf != 0 {
-		dst = wire.AppendU64(dst, uint64(c.ValueOf.Ballot))
-		dst = wire.AppendU32(dst, uint32(c.ValueOf.Epoch))
 	}
 	dst = wire.AppendU64(dst, uint64(c.Ballot))
 	if msg == msgPrepare {
@@ -166,7 +168,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	access := r.U32()
 	c.Key, c.Accessed = r.Key(), 0
 	c.ValueOf = Version{}
-	if flags&flagValueOf != 0 && (msg == msgPrepare || msg == msgAccept) {
+	if flags&flagValueOf != 0 && msg.isWrite() {
 		c.ValueOf = Version{unkai.Ballot(r.U64()), unkai.Epoch(r.U32())}
 		if c.ValueOf.IsZero() {
 			r.Fail()

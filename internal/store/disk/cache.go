@@ -182,11 +182,18 @@ func (c *cache) putRecord(id keyID, key, record []byte, meta entryMeta) {
 	c.addToIndex(id.mixed, off)
 }
 
+// usualCausalMetaLen covers the causal metadata of a value that one node has written and touched.
+const usualCausalMetaLen = 48
+
 // entrySize leaves space for the longest header before a body, so that replaceHeader works in place.
 func entrySize(key, header, body []byte) int {
 	n := len(header)
 	if len(body) > 0 {
-		n = max(n, store.MaxHeaderLen) + len(body)
+		room := store.MaxHeaderLen
+		if store.HasCausalMeta(header) {
+			room += usualCausalMetaLen
+		}
+		n = max(n, room) + len(body)
 	}
 	return (entryHeaderSize + len(key) + n + 7) &^ 7
 }

@@ -197,7 +197,7 @@ func (e *Engine) admitWrite(w *store.Write, op writeOp, old *recordState) error 
 		return err
 	}
 	switch {
-	case op.keepsValue(w) && old.kind != store.KindItem, w.KeepValue && old.hasCausalMeta:
+	case op == opRewrite && old.kind != store.KindItem, w.KeepValue && !w.CanKeepValueOf(old.kind, old.hasCausalMeta):
 		return store.ErrNoValueToKeep
 	case op == opRewrite: // It changes nothing that a reader sees, so any version will do
 	case w.ReplaceCorrupt:

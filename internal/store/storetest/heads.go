@@ -21,16 +21,9 @@ func newKeepValue(key []byte, old, r store.Record) *store.Write {
 	return w
 }
 
-func skipIfCausal(t *testing.T, e store.Engine) {
-	if _, ok := e.(causalEngine); ok {
-		t.Skip("only strong items can keep their value")
-	}
-}
-
 // Touches and promises keep the value, its terms and its size, also while earlier writes are pending.
 func testKeepValue(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{ExactBuckets: true})
-	skipIfCausal(t, e)
 	e.SetIndexer(wordIndexer)
 	var wantBytes int64
 	for i, size := range valueSizes {
@@ -72,14 +65,17 @@ func testKeepValue(t *testing.T, open OpenFunc) {
 	checkIndex(t, e)
 }
 
-// KeepValue needs the expected strong item.
+// KeepValue needs the expected item, in the same consistency mode.
 func testKeepValueConflicts(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
-	skipIfCausal(t, e)
 	item := newItem(ballotN(1), strings.Repeat("v", 5000))
-	eventual := item
-	eventual.CausalMeta = []byte("meta")
-	for i, old := range []store.Record{{}, {Promise: ballotN(1)}, newTombstone(ballotN(1)), eventual, item} {
+	olds := []store.Record{{}, {Promise: ballotN(1)}, newTombstone(ballotN(1)), item}
+	if _, hasOneMode := e.(causalEngine); !hasOneMode {
+		eventual := item
+		eventual.CausalMeta = []byte("meta")
+		olds = append(olds, eventual)
+	}
+	for i, old := range olds {
 		key := keyN(i)
 		w := newKeepValue(key, old, newItem(ballotN(5), ""))
 		if old.Kind() != store.KindNone {

@@ -126,6 +126,9 @@ func (sim *Simulation) runCartClient(ctx context.Context, number int) {
 		case 2:
 			c.updateCounter(key, r.IntN(4) == 0, uint64(1+r.IntN(5)))
 		}
+		if i%4 == 0 { // A touch sends no value, and must not change any
+			c.runOp(unkai.Op{Kind: unkai.Touch, Key: key, Expiry: time.Now().AddDate(100, 0, 0).UnixMilli()})
+		}
 	}
 }
 

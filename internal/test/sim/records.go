@@ -104,7 +104,7 @@ func (e *Engine) applyWrite(w *store.Write) error {
 	}
 	next := w.Record
 	if w.KeepValue {
-		if prev.record.Kind() != store.KindItem || len(prev.record.CausalMeta) > 0 {
+		if !w.CanKeepValueOf(prev.record.Kind(), len(prev.record.CausalMeta) > 0) {
 			return store.ErrNoValueToKeep
 		}
 		if prev.corrupt != nil {

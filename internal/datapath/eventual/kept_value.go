@@ -1,0 +1,33 @@
+package eventual
+
+import (
+	"errors"
+
+	"unkai/internal/datapath/replica"
+)
+
+// A write that keeps the value, such as a touch, sends the value's dot in its place. A replica that
+// lacks the value gets the same record again, with the value. To the protocol that is a delayed
+// message. Hints and repairs always carry whole records.
+
+// mayOmitValue reports whether the replicas are likely to have the value of the task's write. The new
+// replicas of a migrating bucket would lack it.
+func (t *task) mayOmitValue() bool {
+	return !t.localReq.args.Kept.IsZero() && t.localStore == t.batch.coord.cfg.Local &&
+		!t.route.Migrating && t.batch.top.SupportsKeptValues()
+}
+
+// tryResendWithValue repeats a merge whose value the replica lacks, also after the operation has ended.
+// It reports whether the request will complete again.
+func (req *request) tryResendWithValue() bool {
+	if req.ValueOf.IsZero() || !errors.Is(req.Err, replica.ErrValueMissing) {
+		return false
+	}
+	cfg := &req.batch.coord.cfg
+	cfg.Local.AttachValue(&req.Call, func(ok bool) {
+		if !ok || cfg.Remote(req.to).Merge(&req.Call) {
+			req.OnCallDone(&req.Call)
+		}
+	})
+	return true
+}
