@@ -21,7 +21,7 @@ const (
 
 	// minBlobsPerTableByte is the ratio of blob files to SSTables from which the SSTables are assumed
 	// to fit into the operating system's page cache.
-	minBlobsPerTableByte = 8
+	minBlobsPerTableByte = 4
 
 	bottomLevel = 6
 )

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
 )
 
 // maxIdleIterators covers the lookups that wait for the device at one time.
@@ -23,7 +24,14 @@ type tableIterators struct {
 
 type tableIterator struct {
 	*pebble.Iterator
-	view uint64
+	buffers *block.BufferPool
+	view    uint64
+}
+
+// Close closes the iterator and frees its buffers.
+func (it tableIterator) Close() error {
+	defer it.buffers.Release()
+	return it.Iterator.Close()
 }
 
 // invalidate ends the reuse of all existing iterators. It may run under Pebble's lock.
@@ -47,7 +55,9 @@ func (p *tableIterators) acquire(db *pebble.DB) (it tableIterator, err error) {
 		}
 	}
 	it.view = view
-	it.Iterator, err = db.NewIter(&tablesOnly)
+	if it.Iterator, err = db.NewIter(&tablesOnly); err == nil {
+		it.buffers = bypassBlockCache(it.Iterator)
+	}
 	return it, err
 }
 

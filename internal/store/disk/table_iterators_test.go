@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -51,5 +52,26 @@ func TestFlushDuringCommitEndsIteratorReuse(t *testing.T) {
 	check(t, e.SetGeneration(1))
 	if during, after := viewDuringCommit.Load(), e.db.iterators.view.Load(); during == 0 || after == during {
 		t.Errorf("the view is %d during the commit and %d after it", during, after)
+	}
+}
+
+func TestValuesBypassBlockCache(t *testing.T) {
+	const keys = 100
+	s := openSplitStore(t)
+	for i := range keys {
+		s.set(fmt.Sprint(i), blockSize, 0)
+	}
+	s.awaitWrites()
+	check(t, s.e.db.Flush())
+	it, err := s.e.db.iterators.acquire(s.e.db.DB)
+	check(t, err)
+	for i := range keys {
+		if body, _ := seekKey(it.Iterator, appendBodyKey(nil, s.locate(fmt.Sprint(i))), 0); len(body) != stampSize+blockSize {
+			t.Errorf("the body of key %d has %d bytes", i, len(body))
+		}
+	}
+	check(t, s.e.db.iterators.release(it))
+	if blocks := s.e.db.Metrics().BlockCache.Count; blocks > keys/2 {
+		t.Errorf("the cache has %d blocks after reads of %d values", blocks, keys)
 	}
 }
