@@ -95,7 +95,7 @@ const maxDeleteRequests = 64
 
 func (n *instance) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {
 	p := n.servingComponents()
-	if p == nil || n.members.IsQuarantined() {
+	if p == nil || !n.members.MayServe() {
 		return resp, errNotOpen
 	}
 	if resp.Deleted, err = p.Eventual.DeleteEverywhere(keys); err != nil {
@@ -113,7 +113,7 @@ func (n *instance) servingDeleter() *bulkdelete.Deleter {
 }
 
 func (n *instance) commitPrefixFlush(prefix []byte, at int64) error {
-	if n.members.IsQuarantined() {
+	if !n.members.MayServe() {
 		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
 	}
 	return n.members.FlushPrefix(prefix, at)

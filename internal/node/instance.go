@@ -135,7 +135,7 @@ func (n *instance) servingComponents() *components {
 }
 
 // isReady reports whether the node is running and not quarantined.
-func (n *instance) isReady() bool { return n.process.Phase() == "" && !n.members.IsQuarantined() }
+func (n *instance) isReady() bool { return n.process.Phase() == "" && n.members.MayServe() }
 
 func (n *instance) randomID() (uint64, error) {
 	if n.cfg.Rand != nil {
@@ -148,7 +148,7 @@ func (n *instance) randomID() (uint64, error) {
 
 // Do executes operations for an in-process client. Each call appends at least one result to b.
 func (n *instance) Do(b *unkai.Batch) {
-	if n.members.IsQuarantined() {
+	if !n.members.MayServe() {
 		b.Reject(membership.ErrQuarantined)
 		return
 	}
@@ -157,7 +157,7 @@ func (n *instance) Do(b *unkai.Batch) {
 
 // ListPage lists keys as listing.Lister does.
 func (n *instance) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	if n.members.IsQuarantined() {
+	if !n.members.MayServe() {
 		return unkai.Page{}, membership.ErrQuarantined
 	}
 	return n.components.Load().Lister.ListPage(ctx, q)
@@ -165,7 +165,7 @@ func (n *instance) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, err
 
 // EstimateCount estimates the number of keys as listing.Lister does.
 func (n *instance) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	if n.members.IsQuarantined() {
+	if !n.members.MayServe() {
 		return unkai.Count{}, membership.ErrQuarantined
 	}
 	return n.components.Load().Lister.EstimateCount(ctx, prefixes)
@@ -174,7 +174,7 @@ func (n *instance) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.
 // Flush implements flush_all at a time in Unix milliseconds. If at is 0, the flush is immediate,
 // and Flush returns once no node can read an earlier write.
 func (n *instance) Flush(at int64) error {
-	if n.members.IsQuarantined() {
+	if !n.members.MayServe() {
 		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
 	}
 	return n.members.Flush(at)

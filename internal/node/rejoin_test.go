@@ -11,10 +11,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
@@ -344,4 +346,36 @@ func TestLateNewIncarnationLosesNoWrites(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A node that leaves quarantine with an outdated topology would serve keys that were flushed since.
+func TestNodeCatchesUpBeforeItLeavesQuarantine(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		const roundTrip = 50 * time.Millisecond
+		var lastConfig node.Config
+		c := startZonedClusterAt(t, roundTrip, roundTrip, roundTrip, func(cfg *node.Config) { lastConfig = *cfg })
+		stop(t, c.nodes[len(c.nodes)-1])
+		stop(t, c.nodes[zoneC])
+		if err := c.nodes[zoneA].Flush(0); err != nil {
+			t.Fatal(err)
+		}
+		flushed := c.nodes[zoneA].Topology().FlushEpoch
+		c.wan.setCut(zoneC, true)
+		last, err := startNode(t.Context(), t, lastConfig)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stop(t, last)
+		c.wan.setCut(zoneC, false)
+		for start := time.Now(); ; time.Sleep(roundTrip / 10) {
+			b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("k")}}}
+			if synctest.Wait(); last.Topology().FlushEpoch >= flushed {
+				break
+			}
+			if last.Do(&b); !errors.Is(b.Results[0].Err, membership.ErrQuarantined) || time.Since(start) > testTimeout {
+				t.Fatalf("after %v, the node lacks the flush and responds with %+v", time.Since(start), b.Results[0])
+			}
+		}
+		awaitReadyz(t, last.HTTPAddr().String(), http.StatusOK, "ready")
+	})
 }

@@ -84,7 +84,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		r.Clients = p.Frontend.OpenConnections()
 	}
 	switch {
-	case n.members.IsQuarantined():
+	case !n.members.MayServe():
 		r.State = membership.ErrQuarantined.Error()
 	case s.Full:
 		r.State = "FULL: rejects writes that need more space"

@@ -195,7 +195,7 @@ func (m *Membership) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *hear
 	} else if err != nil {
 		m.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
 	} else if !h.Brief && m.IsQuarantined() {
-		m.leaveQuarantine(id)
+		m.catchUpWith(ctx, id, resp.Epoch)
 	}
 	if resp.Faults == nil && !h.Stopping {
 		m.fetchLegacyFaults(ctx, id, resp.BootID)
@@ -245,7 +245,7 @@ func (m *Membership) fullHeartbeat() *heartbeat {
 
 // briefHeartbeat returns this node's heartbeat with only its own address.
 func (m *Membership) briefHeartbeat() *heartbeat {
-	serving := m.cfg.IsServing() && !m.IsQuarantined()
+	serving := m.cfg.IsServing() && m.MayServe()
 	self := m.cfg.Self.ID
 	own := m.peers.get(self)
 	h := &heartbeat{AddressBook: m.book.Lookup(self), Brief: true, StoreFull: own.storeFull, BootID: m.network.BootID(self), Serving: &serving, Stopping: m.stopping.Load(), Clients: own.clients, OldGateways: own.oldGateways}

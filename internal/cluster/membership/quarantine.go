@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 
@@ -16,7 +17,8 @@ var ErrQuarantined = errors.New("this node is checking with other nodes whether 
 // not vote, propose, commit changes alone or serve clients until a peer has responded.
 type quarantine struct {
 	peer.Network
-	active atomic.Bool
+	active  atomic.Bool
+	fetches atomic.Int32 // Running calls of catchUpWith
 }
 
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
@@ -61,6 +63,22 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 // IsQuarantined reports whether this node is waiting for a peer to confirm that its data directory
 // is current.
 func (m *Membership) IsQuarantined() bool { return m.network.active.Load() }
+
+// MayServe reports whether this node has left the quarantine and fetched the topology that it missed.
+func (m *Membership) MayServe() bool { return !m.IsQuarantined() && m.network.fetches.Load() == 0 }
+
+// catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.
+// Clients wait for that peer's topology, because this node could otherwise serve flushed keys alone.
+func (m *Membership) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
+	if top := m.Topology(); top == nil || top.Epoch >= epoch {
+		m.leaveQuarantine(id)
+		return
+	}
+	m.network.fetches.Add(1)
+	defer m.network.fetches.Add(-1)
+	m.leaveQuarantine(id)
+	m.fetchTopology(ctx, id)
+}
 
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
 // no peer.

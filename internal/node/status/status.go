@@ -96,7 +96,7 @@ func (s *Reporter) servingSources() *Sources {
 
 // notReadyReason returns why the node does not serve, or "".
 func (s *Reporter) notReadyReason() string {
-	if reason := s.Phase(); reason != "" || !s.Members.IsQuarantined() {
+	if reason := s.Phase(); reason != "" || s.Members.MayServe() {
 		return reason
 	}
 	return membership.ErrQuarantined.Error()
