@@ -64,7 +64,8 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 // is current.
 func (m *Membership) IsQuarantined() bool { return m.network.active.Load() }
 
-// MayServe reports whether this node has left the quarantine and fetched the topology that it missed.
+// MayServe reports whether this node has left the quarantine and is not fetching the topology that it
+// missed.
 func (m *Membership) MayServe() bool { return !m.IsQuarantined() && m.network.fetches.Load() == 0 }
 
 // catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.

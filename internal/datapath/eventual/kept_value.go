@@ -8,7 +8,8 @@ import (
 
 // A write that keeps the value, such as a touch, sends the value's dot in its place. A replica that
 // lacks the value gets the same record again, with the value. To the protocol that is a delayed
-// message. Hints and repairs always carry whole records.
+// message. Hints and repairs always carry whole records. So do the merges for a preferred replica,
+// which trusts its own record and therefore must not miss a write.
 
 // mayOmitValue reports whether the replicas are likely to have the value of the task's write. The new
 // replicas of a migrating bucket would lack it.

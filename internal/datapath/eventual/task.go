@@ -465,7 +465,7 @@ func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark 
 		t.pendingPreferred++
 		req.args.Relaxed = false
 	}
-	if reason == replica.MergeWrite && t.mayOmitValue() {
+	if reason == replica.MergeWrite && !req.isPreferred && t.mayOmitValue() {
 		req.OmitKeptValue(t.localReq.args.Kept)
 	}
 	if bt.coord.cfg.Remote(id).Merge(&req.Call) && !req.tryResendWithValue() {

@@ -47,6 +47,20 @@ func TestRequestRoundTrip(t *testing.T) {
 	}
 }
 
+func TestMergeNamesOmittedValue(t *testing.T) {
+	kept := Version{7, 2}
+	record := store.Record{Ballot: 8, Promise: 9, Item: unkai.Item{CAS: 7, Value: []byte("value")}, CausalMeta: []byte{1}}
+	sent := &Call{Key: []byte("k"), Causal: &CausalArgs{Record: record}}
+	sent.OmitKeptValue(kept)
+	got := new(Call)
+	if _, err := readRequest(appendRequest(nil, msgMerge, sent), got); err != nil {
+		t.Fatal(err)
+	}
+	if r := got.Causal.Record; got.ValueOf != kept || r.Ballot != record.Ballot || len(r.Item.Value) > 0 {
+		t.Errorf("got %+v with the value of %v", r, got.ValueOf)
+	}
+}
+
 func TestResponseRoundTrip(t *testing.T) {
 	found := store.ReadResult{Fetched: true, LastAccess: 5, ValueLen: 5, Record: store.Record{
 		Ballot: 7, Promise: 8, Epoch: 2, Item: unkai.Item{Value: []byte("value"), Flags: 4, Expiry: 6, CAS: 7, Won: true},

@@ -13,7 +13,7 @@ import (
 const (
 	// valueBuffers covers the five blob files that an iterator keeps open, and one decompression.
 	valueBuffers = 6
-	// maxUncachedBlock limits the buffers that an idle iterator keeps.
+	// maxUncachedBlock limits the compressed size of the blocks whose buffers an idle iterator keeps.
 	maxUncachedBlock = 32 << 10
 )
 
