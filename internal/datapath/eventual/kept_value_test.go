@@ -29,6 +29,9 @@ func TestTouchSendsValueOnlyWhereItIsMissing(t *testing.T) {
 			missWrite(t, c, last)
 			last.latency = 10 * time.Second
 		}, 1, 1},
+		{"the replicas are preferred during a transition", func(_ *testing.T, c *cluster, _ *node) {
+			c.coordinatorOf(key, 0).order.inTransition.Store(true)
+		}, 2, 0},
 		{"the upgrade is not finished", func(_ *testing.T, c *cluster, _ *node) { c.top.RaisedLevel = topology.RecoveryLevel }, 2, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
