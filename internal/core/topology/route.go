@@ -12,7 +12,8 @@ import (
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
-	// to other buckets does not disturb this one.
+	// to other buckets does not disturb this one. It stays the same when a seat is retired, so a node
+	// must also check that it is one of the Members.
 	Epoch unkai.Epoch
 	// ChangedEpoch is the epoch in which the replica set last changed. During a migration, only
 	// values accepted before it can be chosen without the other set.

@@ -63,12 +63,7 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 		}
 		read += lookup.read
 	}
-	latest := l.Topology() // Buckets that migrated during the scan may have lost records
-	for b := range latest.Buckets {
-		if latest.Route(unkai.Bucket(b)).Epoch > q.epoch {
-			resp.excluded = append(resp.excluded, unkai.Bucket(b))
-		}
-	}
+	resp.excluded = l.appendChangedBuckets(resp.excluded, q.epoch) // After the scan, during which they may move
 	slices.Sort(resp.excluded)
 	resp.excluded = slices.Compact(resp.excluded)
 	if read > maxReadBytes {
@@ -77,6 +72,21 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 		_ = l.WaitForThrottle(ctx, read) // After a timeout, later callers wait longer instead
 	}
 	return resp.appendTo([]byte{byte(bucketrpc.StatusOK)}), nil
+}
+
+// appendChangedBuckets appends the buckets for which a requester with the topology of epoch e must
+// not count this node. A node that rejoins empty leaves its buckets without raising their epochs.
+func (l *Lister) appendChangedBuckets(dst []unkai.Bucket, e unkai.Epoch) []unkai.Bucket {
+	top := l.Topology()
+	if top.Epoch <= e {
+		return dst
+	}
+	for b := range top.Buckets {
+		if route := top.Route(unkai.Bucket(b)); route.Epoch > e || !slices.Contains(route.Members, l.Self) {
+			dst = append(dst, unkai.Bucket(b))
+		}
+	}
+	return dst
 }
 
 func (l *Lister) hasBuiltIndexes(q *queryRequest) bool {

@@ -265,6 +265,30 @@ func TestQueryFindsOldValueWhileWriteIsInDoubt(t *testing.T) {
 	}
 }
 
+// A node that rejoins empty leaves its buckets without raising their epochs. A requester with the
+// previous topology still takes it for a replica.
+func TestRejoinedNodeIsNotPartOfAQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t}
+		w.addIndexes("user")
+		requester, holder, rejoined := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+		w.Accept(t, holder, "k", `{"user":"joe"}`, 1<<20) // The rejoined node has lost the second copy
+		holder.DropsBucketRPCs.Store(true)
+		previous := w.Topology.Load()
+		requester.Lister.Topology = func() *topology.Topology { return previous }
+		next, err := previous.StartNewIncarnation(rejoined.ID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.SetTopology(t, next)
+		for _, where := range [][]string{nil, {"user=joe"}} {
+			if p, err := requester.Lister.ListPage(t.Context(), &unkai.List{Where: where}); err == nil {
+				t.Errorf("conditions %q: got %d keys, want an error", where, len(p.Keys))
+			}
+		}
+	})
+}
+
 // A query fails with a helpful error if its index is missing or still being built.
 func TestQueryWithoutUsableIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
