@@ -32,7 +32,7 @@ type readiness struct {
 	bootID   uint64
 	serving  bool
 	stopping bool        // final; delayed earlier reports are ignored
-	epoch    unkai.Epoch // its epoch at the time of the report; 0 once this node has reached that epoch
+	epoch    unkai.Epoch // its epoch at the time of the report
 }
 
 const nonMemberTTL = time.Minute
@@ -71,19 +71,9 @@ func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, c
 // isServing reports whether the given process of a node has reported that it serves. A rejoining
 // node serves as a new incarnation, so the report counts only once localEpoch has reached the
 // report's epoch.
-func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.Epoch) (ok bool) {
+func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.Epoch) bool {
 	p := t.get(id).readiness
-	if bootID == 0 || p.bootID != bootID || !p.serving || p.epoch > localEpoch {
-		return false
-	}
-	if p.epoch != 0 { // the epoch check is needed only once
-		t.updatePeer(id, func(current *peerState) {
-			if current.readiness == p {
-				current.readiness.epoch = 0
-			}
-		})
-	}
-	return true
+	return bootID != 0 && p.bootID == bootID && p.serving && p.epoch <= localEpoch
 }
 
 func (t *peerTable) pruneNonMembers(top *topology.Topology) {

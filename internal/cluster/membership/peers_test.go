@@ -27,6 +27,7 @@ func TestReadinessIsPerProcess(t *testing.T) {
 	s.recordStatus(2, readiness{bootID: 1, serving: true, epoch: 5}, false, 0)
 	expect(1, 4, false) // it may be a new incarnation at 5
 	expect(1, 5, true)
+	expect(1, 4, false) // another caller still uses the previous topology
 	s.recordStatus(2, readiness{bootID: 1, serving: true, epoch: 7}, false, 0)
 	expect(1, 5, true) // the same process has been serving since epoch 5
 	expect(2, 9, false)
