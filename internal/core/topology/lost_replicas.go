@@ -25,6 +25,9 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 			return Topology{}, err
 		}
 		n.Incarnation++
+		if t.FeatureLevel() >= settingsLevel { // Nodes of lower levels would drop the field.
+			next.FenceEpoch = next.Epoch
+		}
 		if n.State != Leaving {
 			n.ManualAttach = n.ManualAttach && n.State == Recognised // A node that had buckets is reattached automatically.
 			n.State = Recognised
@@ -206,7 +209,7 @@ func (t *Topology) RenewEpochs(renewals []EpochRenewal) (Topology, bool) {
 		}
 		s := &next.ReplicaSets[r.Bucket]
 		switch running := t.Job != nil && t.Job.Outcome == JobRunning; {
-		case max(s.Epoch, t.fenceEpoch()) > r.Epoch:
+		case max(s.Epoch, t.minRouteEpoch()) > r.Epoch:
 			continue
 		case s.isStable():
 			s.Epoch = next.Epoch

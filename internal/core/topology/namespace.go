@@ -370,8 +370,8 @@ func (t *Topology) validateNamespaces() error {
 	if len(t.Namespaces) > MaxNamespaces {
 		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
 	}
-	if epoch := max(t.ModeEpoch, t.CacheEpoch); epoch > t.Epoch {
-		return fmt.Errorf("namespaces changed in future epoch %d", epoch)
+	if epoch := max(t.ModeEpoch, t.FenceEpoch); epoch > t.Epoch {
+		return fmt.Errorf("buckets were fenced in future epoch %d", epoch)
 	}
 	changing := 0
 	for i := range t.Namespaces {

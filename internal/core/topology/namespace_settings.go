@@ -73,10 +73,10 @@ func (t *Topology) RemovalEnablesEviction(prefix []byte) bool {
 	return found && !t.Namespaces[pos].Evict && parent != nil && parent.Evict
 }
 
-// fenceEvictions raises CacheEpoch if keys move from a cache namespace to one that is not.
+// fenceEvictions raises FenceEpoch if keys move from a cache namespace to one that is not.
 func (t *Topology) fenceEvictions(from, to *Namespace) {
 	if from != nil && from.Evict && (to == nil || !to.Evict) {
-		t.CacheEpoch = t.Epoch
+		t.FenceEpoch = t.Epoch
 	}
 }
 

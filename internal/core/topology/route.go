@@ -12,8 +12,8 @@ import (
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
-	// to other buckets does not disturb this one. It stays the same when a seat is retired, so a node
-	// must also check that it is one of the Members.
+	// to other buckets does not disturb this one. Earlier releases keep it when they retire a seat,
+	// so a node must also check that it is one of the Members.
 	Epoch unkai.Epoch
 	// ChangedEpoch is the epoch in which the replica set last changed. During a migration, only
 	// values accepted before it can be chosen without the other set.
@@ -89,14 +89,14 @@ func (t *Topology) Seal() error {
 // sealState holds the results and inputs of Seal, so that the next topology can be sealed
 // incrementally.
 type sealState struct {
-	epoch, fenceEpoch  unkai.Epoch
-	maxSeat            unkai.Seat
-	n, r, w            int
-	nodes              []Node
-	sets               []ReplicaSet
-	routes             []*Route
-	head               []byte // Encoding of everything except the replica sets
-	setsDigest, digest uint64 // Of the replica sets, and of the whole topology
+	epoch, minRouteEpoch unkai.Epoch
+	maxSeat              unkai.Seat
+	n, r, w              int
+	nodes                []Node
+	sets                 []ReplicaSet
+	routes               []*Route
+	head                 []byte // Encoding of everything except the replica sets
+	setsDigest, digest   uint64 // Of the replica sets, and of the whole topology
 }
 
 // sealFrom seals a topology that differs from prev only in the changed buckets. If prev is nil, it
@@ -113,7 +113,7 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 	t.lookup = newNamespaceLookup(t.Namespaces)
 	t.flushIndex = newFlushIndex(t.FlushedPrefixes)
 	t.prevSeal, t.seal = nil, &sealState{
-		t.Epoch, t.fenceEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
+		t.Epoch, t.minRouteEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
 		head, setsDigest, wire.Mix64(hashHead(head) ^ setsDigest),
 	}
 	return nil
@@ -144,14 +144,14 @@ func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest 
 	return digest
 }
 
-// fenceEpoch returns the epoch of the last change that raised the epoch of all buckets.
-func (t *Topology) fenceEpoch() unkai.Epoch {
-	return max(t.LastFlushEpoch(), t.ModeEpoch, t.CacheEpoch)
+// minRouteEpoch returns the epoch of the last change that raised the epoch of all buckets.
+func (t *Topology) minRouteEpoch() unkai.Epoch {
+	return max(t.LastFlushEpoch(), t.ModeEpoch, t.FenceEpoch)
 }
 
 // canReuseRoutes reports whether an unchanged replica set has the same route as under prev.
 func (t *Topology) canReuseRoutes(prev *sealState) bool {
-	return t.fenceEpoch() == prev.fenceEpoch && t.N == prev.n && t.R == prev.r && t.W == prev.w &&
+	return t.minRouteEpoch() == prev.minRouteEpoch && t.N == prev.n && t.R == prev.r && t.W == prev.w &&
 		slices.EqualFunc(t.Nodes, prev.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Seat == b.Seat })
 }
 
@@ -179,7 +179,7 @@ func (r *routeBuilder) newRoute(s *ReplicaSet) *Route {
 	if len(other) == 0 {
 		other = s.Leaving // A bucket never has both.
 	}
-	out := &Route{Epoch: max(s.Epoch, r.fenceEpoch()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
+	out := &Route{Epoch: max(s.Epoch, r.minRouteEpoch()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
 	current := quorum.FirstN(len(s.Replicas))
 	var joining quorum.Mask
 	for _, seat := range other {

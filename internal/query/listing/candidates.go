@@ -75,7 +75,7 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 }
 
 // appendChangedBuckets appends the buckets for which a requester with the topology of epoch e must
-// not count this node. A node that rejoins empty leaves its buckets without raising their epochs.
+// not count this node. A node that has rejoined empty may have left buckets whose epochs are unchanged.
 func (l *Lister) appendChangedBuckets(dst []unkai.Bucket, e unkai.Epoch) []unkai.Bucket {
 	top := l.Topology()
 	if top.Epoch <= e {

@@ -265,8 +265,7 @@ func TestQueryFindsOldValueWhileWriteIsInDoubt(t *testing.T) {
 	}
 }
 
-// A node that rejoins empty leaves its buckets without raising their epochs. A requester with the
-// previous topology still takes it for a replica.
+// A requester with the previous topology takes a node that has rejoined empty for a replica.
 func TestRejoinedNodeIsNotPartOfAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &modelCluster{Cluster: nodetest.New(t, 3, 16), t: t}
@@ -280,6 +279,7 @@ func TestRejoinedNodeIsNotPartOfAQuorum(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		next.FenceEpoch = 0 // An earlier release has made the change
 		w.SetTopology(t, next)
 		for _, where := range [][]string{nil, {"user=joe"}} {
 			if p, err := requester.Lister.ListPage(t.Context(), &unkai.List{Where: where}); err == nil {
