@@ -15,23 +15,33 @@ const (
 	idleGarbageDivisor = 16 // An idle store tolerates a sixteenth
 	minGarbageDivisor  = 64 // A store that is almost full tolerates a sixty-fourth
 
+	// A store under load also tolerates as much as it has written recently, within these numbers of
+	// memtables. A small store would otherwise copy values that are about to be replaced.
+	minBusyMemTables = 2
+	maxBusyMemTables = 16
+
 	// A store is idle if it wrote less than idleBytes during idleSamples space samples.
 	idleBytes   = 1 << 20
 	idleSamples = 40
 )
 
-// idleDetector reports whether a store receives few writes.
-type idleDetector struct {
+// writeActivity tracks how much a store writes.
+type writeActivity struct {
 	isIdle       bool
+	recentBytes  int64 // A moving sum over about idleSamples samples
 	samples      int
 	startWritten int64
+	lastWritten  int64
 }
 
 // addSample takes the total number of bytes that the store has written.
-func (d *idleDetector) addSample(written int64) {
-	d.samples++
-	if isBusy := written-d.startWritten >= idleBytes; isBusy || d.samples == idleSamples {
-		*d = idleDetector{isIdle: !isBusy, startWritten: written}
+func (a *writeActivity) addSample(written int64) {
+	a.recentBytes += written - a.lastWritten - a.recentBytes/idleSamples
+	a.lastWritten = written
+	a.samples++
+	if isBusy := written-a.startWritten >= idleBytes; isBusy || a.samples == idleSamples {
+		a.isIdle = !isBusy
+		a.samples, a.startWritten = 0, written
 	}
 }
 
@@ -39,7 +49,7 @@ func (d *idleDetector) addSample(written int64) {
 // space, so that garbage is reclaimed before it causes writes to be rejected.
 func (r *reclaimer) garbageLimit(total int64) int64 {
 	memTable := int64(r.db.sizes.memTable)
-	limit := max(total/busyGarbageDivisor, 2*memTable)
+	limit := max(total/busyGarbageDivisor, minBusyMemTables*memTable, min(r.activity.recentBytes, maxBusyMemTables*memTable))
 	if r.activity.isIdle {
 		limit = max(total/idleGarbageDivisor, memTable/4)
 	}

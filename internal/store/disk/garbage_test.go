@@ -76,6 +76,30 @@ func TestIdleStoreReclaimsSpace(t *testing.T) {
 	})
 }
 
+func TestGarbageLimitFollowsRecentWrites(t *testing.T) {
+	const mb = 1 << 20
+	var r reclaimer
+	r.db = &database{sizes: defaultSizes}
+	r.space = new(spaceMonitor)
+	written := int64(0)
+	for _, c := range []struct{ bytesPerSample, free, wantMB int64 }{
+		{5 * mb, 0, 200},
+		{16 * mb, 0, 512},
+		{16 * mb, 400 * mb, 100},
+		{mb, 0, 64},
+		{0, 0, 8},
+	} {
+		r.space.free.Store(c.free)
+		for range 10 * idleSamples {
+			written += c.bytesPerSample
+			r.activity.addSample(written)
+		}
+		if got := (r.garbageLimit(100*mb) + mb/2) / mb; got != c.wantMB {
+			t.Errorf("%+v: the limit is %d MB", c, got)
+		}
+	}
+}
+
 // A little garbage does not justify a pass, and neither does a restart on a full disk.
 func TestReclaimIsProportionalToGarbage(t *testing.T) {
 	testenv.SkipIfReduced(t)

@@ -63,7 +63,7 @@ type reclaimer struct {
 
 	// Only the space monitor's goroutine uses these fields.
 	reclaimFlush <-chan struct{} // Closed when the last flushDeletes finishes; nil before the first
-	activity     idleDetector
+	activity     writeActivity
 	pinned       pinnedCounter
 	samples      int
 	hasGuessed   bool   // spaceMonitor.garbage includes the garbage from before Open

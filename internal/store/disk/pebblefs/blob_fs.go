@@ -113,7 +113,11 @@ func (b *BlobFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 	if err != nil || !strings.HasSuffix(name, ".blob") {
 		return f, err
 	}
-	return &blobWriter{File: f, g: b.Guard, name: name, isFlush: c == flushCategory}, nil
+	w := &blobWriter{File: f, g: b.Guard, name: name}
+	if c == flushCategory {
+		w.pacer = b.newFlushPacer()
+	}
+	return w, nil
 }
 
 // blobReadahead is how much is prefetched when blocks are read in order. A bucket scan alternates

@@ -3,7 +3,6 @@ package pebblefs
 import (
 	"bytes"
 	"fmt"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -24,8 +23,8 @@ type blobWriter struct {
 	g         *Guard
 	name      string
 	buf       []byte
-	isFlush   bool
-	finishing bool // The last call of Write may have completed the file
+	pacer     *flushPacer // Nil unless a flush writes the file
+	finishing bool        // The last call of Write may have completed the file
 }
 
 func (w *blobWriter) Write(p []byte) (int, error) {
@@ -33,12 +32,12 @@ func (w *blobWriter) Write(p []byte) (int, error) {
 	if w.buf = append(w.buf, p...); len(w.buf) < blobWriteSize {
 		return len(p), nil
 	}
+	buffered := len(w.buf)
 	if err := w.filterError(w.flushBuffer()); err != nil {
 		return 0, err
 	}
-	// A flush of large values writes too little to its SSTable for throttledFile to slow it.
-	if w.isFlush && !w.g.Unthrottled.Load() {
-		time.Sleep(minThrottleSleep)
+	if w.pacer != nil {
+		w.pacer.pauseAfterWrite(buffered)
 	}
 	return len(p), nil
 }

@@ -1,6 +1,7 @@
 package pebblefs
 
 import (
+	"errors"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -74,6 +75,37 @@ func TestSSTableWritesAreThrottled(t *testing.T) {
 			}
 			if err := f.Close(); err != nil {
 				t.Fatal(err)
+			}
+		})
+	}
+}
+
+func TestFlushPausesOnlyWhileItIsAheadOfTheWAL(t *testing.T) {
+	const writes = 10
+	for _, c := range []struct {
+		category    vfs.DiskWriteCategory
+		unthrottled bool
+		logged      int // Bytes written to the WAL for each write to the blob file
+		want        time.Duration
+	}{
+		{flushCategory, false, blobWriteSize / 2, writes * maxFlushPauses * minThrottleSleep},
+		{flushCategory, false, blobWriteSize, 0},
+		{flushCategory, true, 0, 0},
+		{CompactionCategory, false, 0, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := &Guard{FS: vfs.NewMem(), Dir: ".", HasFailed: new(atomic.Bool)}
+			g.Unthrottled.Store(c.unthrottled)
+			g.WALs.written.Store(1 << 30) // Earlier writes do not count
+			wal, walErr := g.Create("000001.log", vfs.WriteCategoryUnspecified)
+			blob, blobErr := NewBlobFS(g, nil, nil).Create("000002.blob", c.category)
+			start := time.Now()
+			for i := 0; i < writes && walErr == nil && blobErr == nil; i++ {
+				_, walErr = wal.Write(make([]byte, c.logged))
+				_, blobErr = blob.Write(make([]byte, blobWriteSize))
+			}
+			if took, err := time.Since(start), errors.Join(walErr, blobErr); took != c.want || err != nil {
+				t.Errorf("%+v: the writes took %s and returned %v", c, took, err)
 			}
 		})
 	}

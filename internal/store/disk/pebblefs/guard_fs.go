@@ -35,7 +35,7 @@ type Guard struct {
 	OnOutOfSpace func()      // Called before each wait for free space
 
 	// These switches may change at any time.
-	Unthrottled  atomic.Bool // Disables the throttling of SSTable writes
+	Unthrottled  atomic.Bool // Disables the throttling of background work
 	WarmTables   atomic.Bool // Enables tableWarmup
 	WaitForSpace atomic.Bool // Whether writes to critical files wait when the disk is full
 	// CancelCompactions ends each compaction before its next SSTable. Pebble's Close would wait for
@@ -139,6 +139,9 @@ func (g *Guard) Remove(name string) error {
 	g.WALs.onRemove(name)
 	if g.Ballast != nil && g.PathDir(name) == g.Dir && g.Ballast.adoptFile(name) {
 		return nil
+	}
+	if strings.HasSuffix(name, ".blob") {
+		return g.removeGradually(name)
 	}
 	return g.FS.Remove(name)
 }

@@ -18,6 +18,7 @@ type WALSet struct {
 	PreallocSize int64 // Bytes that a WAL preallocates at a time
 
 	Newest  atomic.Uint64 // Number of the last WAL that Pebble has finished creating
+	written atomic.Int64  // Bytes written to all WALs
 	spareMu sync.Mutex    // Held while an obsolete WAL is reused, removed or emptied; acquired before mu
 
 	mu        sync.Mutex
@@ -119,6 +120,7 @@ func (l *walFile) Write(p []byte) (int, error) {
 	defer l.mu.Unlock()
 	l.growAllocation(len(p))
 	l.dirty = true
+	l.g.WALs.written.Add(int64(len(p)))
 	return l.guardFile.Write(p)
 }
 

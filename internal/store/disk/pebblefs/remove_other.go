@@ -1,0 +1,5 @@
+//go:build !unix
+
+package pebblefs
+
+func (g *Guard) removeGradually(name string) error { return g.FS.Remove(name) }
