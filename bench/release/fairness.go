@@ -71,6 +71,10 @@ func (b *benchmark) runFairnessRound(ctx context.Context, s *system.Server) (r f
 	if err = errors.Join(err, bulk.Wait()); err != nil {
 		return r, err
 	}
+	// The nodes limit the writer for another second.
+	if _, err = sendLargeSets(s, time.Second); err != nil {
+		return r, err
+	}
 	if r.rateAlone, err = sendLargeSets(s, b.Duration); err != nil {
 		return r, err
 	}
