@@ -55,7 +55,8 @@ func (g *BulkGate) RecordSmallRequest() {
 	}
 }
 
-func (g *BulkGate) hasSmallRequests() bool {
+// HasSmallRequests reports whether this node has recently served a small request.
+func (g *BulkGate) HasSmallRequests() bool {
 	now := int64(coordinator.Uptime())
 	if g.sawSmall.Swap(false) {
 		g.activeUntil.Store(now + int64(smallRequestMemory))
@@ -85,7 +86,7 @@ func (g *BulkGate) runBatch(b *unkai.Batch, dispatch func(*unkai.Batch)) {
 	case g == nil:
 	case bytes == 0:
 		g.RecordSmallRequest()
-	case n < len(pending) && g.hasSmallRequests() && !g.isDistant(&pending[0]):
+	case n < len(pending) && g.HasSmallRequests() && !g.isDistant(&pending[0]):
 		g.runSlices(b, dispatch)
 		return
 	}

@@ -56,6 +56,9 @@ func (c *Conn) ensureReadSpace() {
 	size := 2 * len(c.buf)
 	if c.Need > 0 && c.Need < size {
 		size = max(c.Need, len(c.buf)+SmallBuffer)
+		if c.bulk.bytes > 0 { // See readSpace
+			size += SmallBuffer
+		}
 	}
 	if !c.growBuffer(size) {
 		c.rejectForMemory()

@@ -85,6 +85,7 @@ type Conn struct {
 
 	gatherLimit     int  // Bytes of waiting input to collect before the next batch; see pipeline.go
 	inputWasWaiting bool // The last read did not block; only for connections without a receiver
+	bulk            bulkLimit
 
 	receiver    *socket.Receiver // nil if the kernel or connection type does not support it
 	sender      *socket.Sender   // nil if unsupported
@@ -244,8 +245,6 @@ func (c *Conn) readOnce() (int, error) {
 	}
 	return 0, c.receiver.ReadLoop(c.readSpace, c.onRead)
 }
-
-func (c *Conn) readSpace() []byte { return c.buf[c.w:] }
 
 // onRead is the receiver's callback. It processes n new bytes and prepares the next read.
 func (c *Conn) onRead(n int) (written bool, err error) {

@@ -20,13 +20,15 @@ const (
 // updateGatherLimit sets how much input to collect after a batch that parsed the given number of
 // bytes. The limit fits a full batch of requests of the same size.
 func (c *Conn) updateGatherLimit(parsed int) {
-	switch ops := c.last.Ops; {
-	case ops == 0:
-	case c.handlerTime < slowBatch:
-		c.gatherLimit = 0
-	default:
-		c.gatherLimit = min(parsed/ops*c.last.Limit, maxGatherBytes)
+	if c.last.Ops == 0 {
+		return
 	}
+	requestSize := parsed / c.last.Ops
+	c.gatherLimit = 0
+	if c.handlerTime >= slowBatch {
+		c.gatherLimit = min(requestSize*c.last.Limit, maxGatherBytes)
+	}
+	c.updateBulkLimit(requestSize)
 }
 
 // gatherInput appends waiting input to the read buffer, up to c.gatherLimit.

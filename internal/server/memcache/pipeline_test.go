@@ -1,6 +1,7 @@
 package memcache
 
 import (
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -13,29 +14,55 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-// distantHandler takes 20 ms for a batch of any size.
-type distantHandler struct{ batches int }
+// slowHandler takes the same time for a batch of any size.
+type slowHandler struct {
+	latency time.Duration
+	batches int
+}
 
-func (h *distantHandler) Do(b *unkai.Batch) {
+func (h *slowHandler) Do(b *unkai.Batch) {
 	h.batches++
-	time.Sleep(20 * time.Millisecond)
+	time.Sleep(h.latency)
 	for len(b.Results) < len(b.Ops) {
 		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
 	}
 }
 
 // A connection grows its read buffer for a pipeline, but only while half of the budget is free.
+// Beside small requests, it limits large values according to the latency.
 func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
-	const sets = 100
-	request := "set k 0 0 4096\r\n" + strings.Repeat("v", 4096) + "\r\n"
+	const (
+		sets    = 100
+		near    = 3 * time.Millisecond
+		distant = 70 * time.Millisecond
+		never   = sets + 1
+	)
 	for _, tc := range []struct {
 		name                   string
+		valueLen               int
+		latency                time.Duration
+		smallRequestsFrom      int // In batches
 		usedBudget             int
 		minBatches, maxBatches int
-	}{{"free budget", 0, 1, 2}, {"scarce budget", frontend.DefaultMaxBufferBytes/2 + 1, 25, 34}} {
+	}{
+		{"free budget", 4096, near, 0, 0, 1, 2},
+		{"scarce budget", 4096, near, never, frontend.DefaultMaxBufferBytes/2 + 1, 25, 34},
+		{"large values alone", 100_000, near, never, 0, 7, 12},
+		{"beside small requests", 100_000, near, 0, 0, 100, 100},
+		{"after the buffer has grown", 100_000, near, 2, 0, 80, 95},
+		{"distant replicas", 100_000, distant, 0, 0, 7, 12},
+	} {
+		request := fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", tc.valueLen, strings.Repeat("v", tc.valueLen))
 		synctest.Test(t, func(t *testing.T) {
-			h := new(distantHandler)
-			s := frontend.New(frontend.Config{Handler: h, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
+			h := &slowHandler{latency: tc.latency}
+			s := frontend.New(frontend.Config{
+				Handler:          h,
+				HasSmallRequests: func() bool { return h.batches >= tc.smallRequestsFrom },
+				Now:              func() int64 { return testNow },
+				Log:              slog.New(slog.DiscardHandler),
+				MaxConns:         1,
+				MaxValueLen:      1 << 20,
+			})
 			s.Reserve(tc.usedBudget)
 			client, server := net.Pipe()
 			go newConn(s, server).serve()
