@@ -26,7 +26,7 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 		}
 		n.Incarnation++
 		if t.FeatureLevel() >= settingsLevel { // Nodes of lower levels would drop the field.
-			next.FenceEpoch = next.Epoch
+			next.RouteFenceEpoch = next.Epoch
 		}
 		if n.State != Leaving {
 			n.ManualAttach = n.ManualAttach && n.State == Recognised // A node that had buckets is reattached automatically.

@@ -370,7 +370,7 @@ func (t *Topology) validateNamespaces() error {
 	if len(t.Namespaces) > MaxNamespaces {
 		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
 	}
-	if epoch := max(t.ModeEpoch, t.FenceEpoch); epoch > t.Epoch {
+	if epoch := max(t.ModeEpoch, t.RouteFenceEpoch); epoch > t.Epoch {
 		return fmt.Errorf("buckets were fenced in future epoch %d", epoch)
 	}
 	changing := 0

@@ -73,10 +73,10 @@ func (t *Topology) RemovalEnablesEviction(prefix []byte) bool {
 	return found && !t.Namespaces[pos].Evict && parent != nil && parent.Evict
 }
 
-// fenceEvictions raises FenceEpoch if keys move from a cache namespace to one that is not.
+// fenceEvictions raises RouteFenceEpoch if keys move from a cache namespace to one that is not.
 func (t *Topology) fenceEvictions(from, to *Namespace) {
 	if from != nil && from.Evict && (to == nil || !to.Evict) {
-		t.FenceEpoch = t.Epoch
+		t.RouteFenceEpoch = t.Epoch
 	}
 }
 

@@ -146,7 +146,7 @@ func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest 
 
 // minRouteEpoch returns the epoch of the last change that raised the epoch of all buckets.
 func (t *Topology) minRouteEpoch() unkai.Epoch {
-	return max(t.LastFlushEpoch(), t.ModeEpoch, t.FenceEpoch)
+	return max(t.LastFlushEpoch(), t.ModeEpoch, t.RouteFenceEpoch)
 }
 
 // canReuseRoutes reports whether an unchanged replica set has the same route as under prev.

@@ -49,9 +49,9 @@ type Topology struct {
 	// change started or was committed.
 	Namespaces []Namespace `json:"namespaces,omitempty"`
 	ModeEpoch  unkai.Epoch `json:"regimes,omitempty"`
-	// FenceEpoch is the last epoch in which keys stopped being evictable or a node rejoined empty.
+	// RouteFenceEpoch is the last epoch in which keys stopped being evictable or a node rejoined empty.
 	// It fences all buckets, so replicas reject a coordinator that has missed the change.
-	FenceEpoch unkai.Epoch `json:"cache_epoch,omitempty"`
+	RouteFenceEpoch unkai.Epoch `json:"cache_epoch,omitempty"`
 	// Users are sorted by name. AuthRequired makes clients authenticate as one of them.
 	Users        []User `json:"users,omitempty"`
 	AuthRequired bool   `json:"users_only,omitempty"`

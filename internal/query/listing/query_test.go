@@ -279,7 +279,7 @@ func TestRejoinedNodeIsNotPartOfAQuorum(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		next.FenceEpoch = 0 // An earlier release has made the change
+		next.RouteFenceEpoch = 0 // An earlier release has made the change
 		w.SetTopology(t, next)
 		for _, where := range [][]string{nil, {"user=joe"}} {
 			if p, err := requester.Lister.ListPage(t.Context(), &unkai.List{Where: where}); err == nil {
