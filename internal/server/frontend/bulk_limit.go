@@ -1,6 +1,11 @@
 package frontend
 
-import "time"
+import (
+	"slices"
+	"time"
+
+	"unkai"
+)
 
 // Small requests wait for the large values that are in flight. While the server has small requests,
 // a connection therefore leaves most of a pipeline of large values in its socket. See
@@ -37,18 +42,28 @@ func (c *Conn) updateBulkLimit(requestSize int) {
 	} else {
 		b.latency += (c.handlerTime - b.latency) / latencyWindow
 	}
-	if c.s.cfg.HasSmallRequests() {
+	if c.s.cfg.HasSmallRequests() && !c.hasDistantKey() {
 		b.bytes = max(minBulkBytes, int(b.latency.Milliseconds())*bulkBytesPerMilli)
 		c.gatherLimit = min(c.gatherLimit, b.bytes)
 	}
 }
 
+// hasDistantKey reports whether the last batch waited for another data center. The latency does not
+// show that if other batches of the connection are fast.
+func (c *Conn) hasDistantKey() bool {
+	isDistant := c.s.cfg.IsDistant
+	return isDistant != nil && slices.ContainsFunc(c.Batch.Ops, func(op unkai.Op) bool { return isDistant(op.Key) })
+}
+
 // readSpace returns the part of the buffer that the next read may fill. A limited read includes the
 // start of the following request, so that the connection keeps its buffer.
 func (c *Conn) readSpace() []byte {
-	if c.bulk.bytes == 0 {
+	if c.bulk.bytes == 0 || c.draining.Load() {
 		return c.buf[c.w:]
 	}
-	end := max(c.w, c.r+max(c.bulk.bytes, c.Need)) + SmallBuffer
-	return c.buf[c.w:min(end, len(c.buf))]
+	end := c.r + max(c.bulk.bytes, c.Need)
+	if end <= c.w { // The request's length is not known yet
+		end = c.w + c.bulk.bytes
+	}
+	return c.buf[c.w:min(end+SmallBuffer, len(c.buf))]
 }
