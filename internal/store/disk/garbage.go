@@ -59,6 +59,16 @@ func (r *reclaimer) garbageLimit(total int64) int64 {
 	return limit
 }
 
+// areDeletionsBehind reports whether the blob files that await deletion use too much space. One pass
+// can make all the tolerated garbage obsolete.
+func (r *reclaimer) areDeletionsBehind(m *pebble.Metrics) bool {
+	limit := 2 * maxBusyMemTables * int64(r.db.sizes.memTable)
+	if free := r.space.free.Load(); free > 0 {
+		limit = min(limit, max(free-int64(r.space.reserve), 0)/4)
+	}
+	return int64(m.BlobFiles.Local.ObsoleteSize) > limit
+}
+
 // tableSummary describes the contents of all SSTables. Sizes are before compression and include
 // separated values. An SSTable whose statistics Pebble has not loaded yet counts as empty.
 type tableSummary struct {

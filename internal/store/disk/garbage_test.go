@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
@@ -96,6 +98,22 @@ func TestGarbageLimitFollowsRecentWrites(t *testing.T) {
 		}
 		if got := (r.garbageLimit(100*mb) + mb/2) / mb; got != c.wantMB {
 			t.Errorf("%+v: the limit is %d MB", c, got)
+		}
+	}
+}
+
+func TestBacklogOfDeletionsIsLimited(t *testing.T) {
+	var r reclaimer
+	r.db = &database{sizes: defaultSizes}
+	r.space = &spaceMonitor{reserve: 100}
+	for free, limit := range map[int64]uint64{0: 1 << 30, 1 << 40: 1 << 30, 500: 100, 50: 0} {
+		r.space.free.Store(free)
+		for _, obsolete := range []uint64{limit, limit + 1} {
+			var m pebble.Metrics
+			m.BlobFiles.Local.ObsoleteSize = obsolete
+			if got := r.areDeletionsBehind(&m); got != (obsolete > limit) {
+				t.Errorf("%d bytes are free and %d obsolete: got %t", free, obsolete, got)
+			}
 		}
 	}
 }

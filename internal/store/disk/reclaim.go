@@ -247,7 +247,7 @@ func (r *reclaimer) endOfRange(from []byte, tableBytes, valueBytes int64) ([]byt
 func (r *reclaimer) samplePebble() (total, transient int64) {
 	r.db.iterators.closeAll()
 	m, live := r.db.Metrics(), r.readStats()
-	r.db.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || r.space.full.Load())
+	r.db.guard.Unthrottled.Store(pebblefs.IsBackgroundBehind(m) || r.areDeletionsBehind(m) || r.space.full.Load())
 	maxBodies := min(live.Items, int64(m.BlobFiles.ValueSize/minSplitBytes))
 	r.db.filtersFit.Store(r.db.canCacheFilters(maxBodies + live.Items + live.Tombstones + live.Promises))
 	blobs := &m.BlobFiles

@@ -74,10 +74,13 @@ func (l *lostBlobFiles) remove(name string) {
 	}
 }
 
-// Remove implements vfs.FS.
+// Remove implements vfs.FS. Unlike Guard.Remove, it may sleep.
 func (b *BlobFS) Remove(name string) error {
+	if !strings.HasSuffix(name, ".blob") {
+		return b.Guard.Remove(name)
+	}
 	b.lost.remove(b.PathBase(name))
-	return b.Guard.Remove(name)
+	return b.removeWith(name, b.removeGradually)
 }
 
 // List implements vfs.FS. It includes the missing blob files, so that Pebble tries to open them.

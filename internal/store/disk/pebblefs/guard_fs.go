@@ -132,7 +132,9 @@ func (g *Guard) Rename(oldname, newname string) error {
 
 // Remove implements vfs.FS. It may keep the file as ballast. A failed removal does not stop the
 // store.
-func (g *Guard) Remove(name string) error {
+func (g *Guard) Remove(name string) error { return g.removeWith(name, g.FS.Remove) }
+
+func (g *Guard) removeWith(name string, remove func(string) error) error {
 	if g.HasFailed.Load() {
 		return nil
 	}
@@ -140,10 +142,7 @@ func (g *Guard) Remove(name string) error {
 	if g.Ballast != nil && g.PathDir(name) == g.Dir && g.Ballast.adoptFile(name) {
 		return nil
 	}
-	if strings.HasSuffix(name, ".blob") {
-		return g.removeGradually(name)
-	}
-	return g.FS.Remove(name)
+	return remove(name)
 }
 
 // RemoveAll implements vfs.FS.

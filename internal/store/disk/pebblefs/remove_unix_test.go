@@ -25,7 +25,7 @@ func TestRemoveTruncatesOnlyBlobFilesWithoutOtherNames(t *testing.T) {
 		{"000001.blob", false, true, size},
 		{"000001.sst", false, false, size},
 	} {
-		g := &Guard{FS: vfs.Default, Dir: t.TempDir(), HasFailed: new(atomic.Bool)}
+		g := NewBlobFS(&Guard{FS: vfs.Default, Dir: t.TempDir(), HasFailed: new(atomic.Bool)}, nil, nil)
 		g.Unthrottled.Store(c.unthrottled)
 		path := filepath.Join(g.Dir, c.name)
 		f, err := os.Create(path)
