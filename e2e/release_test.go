@@ -27,6 +27,7 @@ var releases = []string{
 	"2b6d454068fc1b213bd6856da7d45f8e85be0efc", // 0.2.0
 	"24ab650f3622e7960a8b6eb849318c91a8cfbebf", // 0.2.0
 	"5f1c5efc378aa82d727b368d9eb69ec2b9443a31", // 0.3.0
+	"396947e996bd9df6a7879650fda37fd657c3cea3", // 0.4.0
 }
 
 var (
