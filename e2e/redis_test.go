@@ -152,10 +152,11 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	direct.Want("DBSIZE", ":1")
 }
 
-// The Redis port of an upgraded node works while older nodes coordinate its keys.
+// The Redis port of an upgraded node works while older nodes coordinate its keys. Release 0.3.0
+// rejects forwarded Redis commands, and later releases run them.
 func TestRedisBesidePreviousRelease(t *testing.T) {
 	testenv.SkipIfQuick(t)
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, []string{lastLevel4Release[0], releases[len(releases)-1]}, func(t *testing.T, old string) {
 		c, first := startSingleNode(t, old)
 		addrs := []string{freeAddr(t), freeAddr(t)}
 		for i, addr := range addrs {

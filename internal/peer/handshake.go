@@ -19,13 +19,14 @@ import (
 //   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
 //   - 8 adds MsgRecovery, and the Lineage in the listener's hello.
 //   - 9 adds MsgRedis, and prepares and accepts without a value, sent from feature level 6 on.
+//   - 10 marks a release that supports feature level 7.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4
 	pingVersion       = 5
 	pairDigestVersion = 6
 	recoveryVersion   = 8
-	newestVersion     = 9
+	newestVersion     = 10
 )
 
 // lane is the purpose of a connection.

@@ -161,7 +161,7 @@ func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
 // that an operator finishes the upgrade. Until then, any node can be rolled back.
 const (
 	MinFeatureLevel = 1
-	MaxFeatureLevel = 6
+	MaxFeatureLevel = 7
 )
 
 // FeatureLevel returns the cluster's feature level.
