@@ -8,7 +8,7 @@ import (
 	"unkai"
 )
 
-// Execute runs the batch's operations and calls reply for each in order. A result's value is valid
+// Execute runs the pending operations and calls reply for each in order. A result's value is valid
 // only during that call, unless it is passed to AppendValue. Execute returns false, and sets Quit,
 // if the connection must close.
 func (c *Conn) Execute(reply func(i int)) bool {
@@ -18,7 +18,7 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		defer c.s.largeBatches.Add(-1)
 	}
 	// The handler may complete only some operations per call, to bound the memory for values.
-	for first := 0; first < len(c.Batch.Ops); {
+	for first := len(c.Batch.Results); first < len(c.Batch.Ops); {
 		start := c.s.Uptime()
 		c.inHandler = true
 		if c.Grant == nil {

@@ -31,6 +31,7 @@ type conn struct {
 	scanned       int     // Length of the prefix of the input known to have no newline
 	noMemoryReply request // Sent if the buffer cannot grow to Need; if quiet, the connection closes
 	list          keyList
+	stages        stageSplitter
 }
 
 type workspace struct {
@@ -90,7 +91,7 @@ func (c *conn) executeBatch() bool {
 		}
 	}
 	finishReplies(0)
-	return c.Execute(func(i int) {
+	return c.executeStages(func(i int) {
 		if c.appendReply(&pending[0], i); !c.IsAborted() {
 			finishReplies(i + 1)
 		}

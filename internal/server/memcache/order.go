@@ -1,0 +1,114 @@
+package memcache
+
+import (
+	"bytes"
+	"hash/maphash"
+	"slices"
+
+	"unkai"
+)
+
+// The handler runs the operations of a batch concurrently, and orders only those on one key. A lock
+// needs more: its release must not overtake the writes that it protects. A connection therefore
+// divides its batch into stages, and runs one stage at a time. docs/CONSISTENCY.md states the rule.
+
+// orderClass is a set of commands. Consecutive operations of one class share a stage.
+type orderClass uint32
+
+const (
+	classRead  orderClass = 1 << iota
+	classTouch            // Both a read and a plain write
+	classSet
+	classDelete
+	classFirstConditional // This bit and each higher one is a conditional command
+
+	conditionalClasses = ^(classFirstConditional - 1)
+	writeClasses       = ^classRead
+)
+
+// classifyOp returns the class of op, and the classes of the earlier operations that it must wait for.
+func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
+	isGet := op.Kind == unkai.Get
+	switch {
+	case op.Evict: // Stands for a rejected set
+		return classSet, 0
+	case op.Compare && !isGet:
+		class = classFirstConditional << (unkai.Kinds + op.Kind)
+	case op.Vivify || op.Recache != 0:
+		class = classFirstConditional << op.Kind
+	case isGet && !op.Retouch:
+		return classRead, conditionalClasses
+	case !isGet && op.Kind != unkai.Touch && op.Kind != unkai.Set && op.Kind != unkai.Delete:
+		class = classFirstConditional << op.Kind
+	case op.Kind == unkai.Delete || op.Expiry == alreadyExpired:
+		class = classDelete
+	case op.Kind == unkai.Set:
+		return classSet, 0
+	default:
+		return classTouch, conditionalClasses
+	}
+	return class, writeClasses &^ class
+}
+
+// stageSplitter divides the batches of one connection into stages.
+type stageSplitter struct {
+	// addedKeys holds the hashes of the keys of the last adds, newest first. They may be locks. Without
+	// them, a release would look like the end of a multi-key delete.
+	addedKeys [4]uint32
+}
+
+// findStageEnd returns how many of ops may run concurrently. The caller must run them all.
+func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
+	var running orderClass
+	hasOneKey := true
+	for i := range ops {
+		op := &ops[i]
+		class, waitsFor := classifyOp(op)
+		if running&class != 0 && s.mayReleaseLock(op, class) {
+			waitsFor = writeClasses
+		}
+		hasOneKey = hasOneKey && bytes.Equal(op.Key, ops[0].Key)
+		if running&waitsFor != 0 && !hasOneKey {
+			return i
+		}
+		running |= class
+		if op.Kind == unkai.Add {
+			s.recordAdd(op.Key)
+		}
+	}
+	return len(ops)
+}
+
+func (s *stageSplitter) mayReleaseLock(op *unkai.Op, class orderClass) bool {
+	isRelease := class == classDelete || op.Compare && op.Kind != unkai.Get
+	return isRelease && s.addedKeys[0] != 0 && slices.Contains(s.addedKeys[:], hashKey(op.Key))
+}
+
+func (s *stageSplitter) recordAdd(key []byte) {
+	if hash := hashKey(key); hash != s.addedKeys[0] { // A client that waits for a lock repeats its add
+		copy(s.addedKeys[1:], s.addedKeys[:])
+		s.addedKeys[0] = hash
+	}
+}
+
+var keySeed = maphash.MakeSeed()
+
+// hashKey never returns 0. A collision costs only an extra stage.
+func hashKey(key []byte) uint32 { return uint32(maphash.Bytes(keySeed, key)) | 1 }
+
+// executeStages is frontend.Conn.Execute, one stage at a time.
+func (c *conn) executeStages(reply func(i int)) bool {
+	ops := c.Batch.Ops
+	// A cluster-aware client shares a connection among callers that each wait for their replies.
+	if c.extended || len(ops) == 0 {
+		return c.Execute(reply)
+	}
+	ok := true
+	for end := 0; ok && end < len(ops); {
+		end += c.stages.findStageEnd(ops[end:])
+		c.Batch.Ops = ops[:end]
+		ok = c.Execute(reply)
+	}
+	c.Batch.Ops = ops
+	return ok
+}
