@@ -44,10 +44,10 @@ func expectRedisWithRetry(t *testing.T, c *redistest.Client, request, want strin
 	t.Helper()
 	retryBriefly(t, fmt.Sprintf("%.80q is served", request), func() error {
 		switch got := c.Do(strings.Fields(request)...); {
-		case strings.HasPrefix(got, "-ERR in doubt"):
+		case strings.Contains(got, "ERR in doubt"):
 			doubts++
 			return errors.New(got)
-		case strings.HasPrefix(got, "-ERR not applied"):
+		case strings.Contains(got, "ERR not applied"):
 			return errors.New(got)
 		case !strings.HasPrefix(got, want):
 			t.Errorf("%.80q: got %.200q, want %q", request, got, want)
@@ -98,9 +98,9 @@ func TestRedisRefusesConditionsOnAlwaysWritableKeys(t *testing.T) {
 	c.Want("SET k 1 EX 500; EXPIREAT k 4000000000; EVAL return(redis.call('expiretime','k')) 1 k", ":4000000000")
 	c.Want("PERSIST k", ":1")
 	for _, request := range []string{"SET lock 1 NX", "INCR k", "HSET h f v", "WATCH k", "EVAL redis.call('del','k') 1 k"} {
-		c.Want(request, "-ERR an always-writable key...")
+		c.Want(request, "-UNSUPPORTED ERR an always-writable key...")
 	}
-	c.Want("UNWATCH; MULTI; DEL k; EXEC", "-ERR a transaction cannot...")
+	c.Want("UNWATCH; MULTI; DEL k; EXEC", "-UNSUPPORTED ERR a transaction cannot...")
 	c.Want("GETEX k EX 500", `$"1"`)
 	c.Want("DEL k lock h", ":1")
 }
@@ -128,7 +128,7 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	expectRedisWithRetry(t, c, "KEYS k*", `*[ $"k" ]`)
 	expectCounter(t, connect(t, node), "shop:k", 2, doubts)
 	direct.Want("SET other v; GET shop:"+long, `$"v"`)
-	c.Want("FLUSHALL", "-ERR not applied...")
+	c.Want("FLUSHALL", "-MASTERDOWN ERR not applied...")
 	expectRedisWithRetry(t, c, "FLUSHDB", "+OK")
 	direct.Want("KEYS *", `*[ $"other" ]`)
 	gateway.awaitLog(t, "flushdb")

@@ -10,10 +10,14 @@ import (
 var (
 	SyntaxError = resp.Error("ERR syntax error")
 	NotInteger  = resp.Error("ERR value is not an integer or out of range")
-	TooLarge    = resp.Error("ERR " + resp.ErrArgTooLarge.Error())
+	TooLarge    = Unsupported(resp.ErrArgTooLarge.Error())
 
 	wrongType = resp.Error("WRONGTYPE Operation against a key holding the wrong kind of value")
 )
+
+// Unsupported returns the reply to a request that Redis would serve. Its code is not ERR, because
+// phpredis returns the same for ERR as for a miss. Programs may search for the text from ERR on.
+func Unsupported(reason string) resp.Value { return resp.Error("UNSUPPORTED ERR " + reason) }
 
 // WrongArity returns the reply to a request with the wrong number of arguments.
 func WrongArity(name string) resp.Value {

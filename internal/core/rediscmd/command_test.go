@@ -31,9 +31,9 @@ func FuzzCommands(f *testing.F) {
 		f.Add([]byte(args), []byte("\x01f\x011"))
 	}
 	f.Fuzz(func(t *testing.T, line, value []byte) {
-		for _, cmd := range All {
+		for cmd := range All {
 			args := append([][]byte{[]byte(cmd.Name)}, bytes.Split(line, []byte(" "))...)
-			if len(line) > 1000 || terms.HasMagicPrefix(value) || !cmd.AcceptsLen(len(args)) || cmd.HasSeveralKeys(args) {
+			if cmd.Class != Keyed || len(line) > 1000 || terms.HasMagicPrefix(value) || !cmd.AcceptsLen(len(args)) || cmd.HasSeveralKeys(args) {
 				continue
 			}
 			checkCommand(t, cmd, args, unkai.Item{})
@@ -45,14 +45,14 @@ func FuzzCommands(f *testing.F) {
 }
 
 func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
-	k := &Key{Now: testNow, MaxValueLen: 2000}
+	k := &Key{Env: Env{Now: testNow, MaxValueLen: 2000}}
 	if it.Exists() {
 		k.Load(&it)
 	}
 	snapshot, before := *k, describeKey(k)
 	reply := cmd.Run(k, args)
 	after := describeKey(k)
-	if describeKey(&snapshot) != before || k.Changes == 0 && after != before || k.Changes > 0 && (reply.IsError() || !cmd.Writes) {
+	if describeKey(&snapshot) != before || k.Changes == 0 && after != before || k.Changes > 0 && (reply.IsError() || !cmd.Writes()) {
 		t.Errorf("%q on %s: %q and %s after %d changes", args, before, reply, after, k.Changes)
 	}
 	var op unkai.Op
@@ -74,7 +74,7 @@ func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
 
 // Redis 7.0 lacks some of these commands, and its clock cannot be fixed.
 func TestReplies(t *testing.T) {
-	k := &Key{Now: testNow, MaxValueLen: 4}
+	k := &Key{Env: Env{Now: testNow, MaxValueLen: 4}}
 	for _, step := range [][2]string{
 		{"SET k a IFEQ a", "$-1"},
 		{"SET k a PX 1499", "+OK"},
@@ -85,10 +85,10 @@ func TestReplies(t *testing.T) {
 		{"SET k b IFEQ a KEEPTTL", "+OK"},
 		{"TTL k", ":2"},
 		{"PTTL k", ":1500"},
-		{"APPEND k 1234", "-ERR value exceeds --max-value"},
+		{"APPEND k 1234", "-UNSUPPORTED ERR value exceeds --max-value"},
 		{"DELIFEQ k a", ":0"},
 		{"DELIFEQ k b", ":1"},
-		{"HSET k name value", "-ERR value exceeds --max-value"},
+		{"HSET k name value", "-UNSUPPORTED ERR value exceeds --max-value"},
 		{"INCRBYFLOAT k 1e999999", "-ERR value is not a valid float"},
 		{"TYPE k", "+none"},
 	} {

@@ -22,7 +22,7 @@ var (
 )
 
 // parseExpiry converts an argument of at least minimum to an expiration time, which is never 0.
-func (u timeUnit) parseExpiry(command string, arg []byte, minimum, now int64) (expiry int64, failure resp.Value) {
+func (u timeUnit) parseExpiry(command, arg []byte, minimum, now int64) (expiry int64, failure resp.Value) {
 	n, ok := ParseInt(arg)
 	if !ok {
 		return 0, NotInteger
@@ -31,7 +31,7 @@ func (u timeUnit) parseExpiry(command string, arg []byte, minimum, now int64) (e
 		now = 0
 	}
 	if n < minimum || n < math.MinInt64/u.milliseconds || n > (math.MaxInt64-now)/u.milliseconds {
-		return 0, resp.Error("ERR invalid expire time in '" + command + "' command")
+		return 0, resp.Error("ERR invalid expire time in '" + Keyword(command) + "' command")
 	}
 	return max(now+n*u.milliseconds, 1), resp.Null
 }
@@ -70,14 +70,13 @@ func (c expireConditions) allow(current, next int64) bool {
 	return !c.nx && (!c.gt || next > current) && (!c.lt || next < current)
 }
 
-func newExpire(name string, unit timeUnit) *Command {
-	c := &Command{Name: name, Arity: -3, Writes: true, reply: replyCount}
-	c.Run = func(k *Key, args [][]byte) resp.Value {
+func runExpire(unit timeUnit) RunFunc {
+	return func(k *Key, args [][]byte) resp.Value {
 		conditions, failure := parseExpireConditions(args[3:])
 		if failure.IsError() {
 			return failure
 		}
-		expiry, failure := unit.parseExpiry(name, args[2], math.MinInt64, k.Now)
+		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, k.Now)
 		if failure.IsError() {
 			return failure
 		}
@@ -87,9 +86,12 @@ func newExpire(name string, unit timeUnit) *Command {
 		}
 		return resp.Bool(applies)
 	}
-	c.toOp = func(op *unkai.Op, args [][]byte, clock func() int64) bool {
+}
+
+func expireToOp(unit timeUnit) opFunc {
+	return func(op *unkai.Op, args [][]byte, clock func() int64) bool {
 		now := clock()
-		expiry, failure := unit.parseExpiry(name, args[2], math.MinInt64, now)
+		expiry, failure := unit.parseExpiry(args[0], args[2], math.MinInt64, now)
 		if expiry <= now {
 			op.Kind = unkai.Delete
 		} else {
@@ -97,12 +99,10 @@ func newExpire(name string, unit timeUnit) *Command {
 		}
 		return len(args) == 3 && !failure.IsError()
 	}
-	return c
 }
 
-func newTTL(name string, unit timeUnit) *Command {
-	c := &Command{Name: name, Arity: 2, ignoresValue: true}
-	c.Run = func(k *Key, _ [][]byte) resp.Value {
+func runTTL(unit timeUnit) RunFunc {
+	return func(k *Key, _ [][]byte) resp.Value {
 		t := k.Expiry
 		switch {
 		case !k.Exists:
@@ -115,7 +115,6 @@ func newTTL(name string, unit timeUnit) *Command {
 		// Round to the nearest unit without overflowing.
 		return resp.Int(t/unit.milliseconds + t%unit.milliseconds*2/unit.milliseconds)
 	}
-	return c
 }
 
 func runPersist(k *Key, _ [][]byte) resp.Value {

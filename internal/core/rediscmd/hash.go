@@ -22,7 +22,7 @@ func (k *Key) checkHash() (failure resp.Value) {
 	return resp.Null
 }
 
-func requireHash(run func(*Key, [][]byte) resp.Value) func(*Key, [][]byte) resp.Value {
+func requireHash(run RunFunc) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
 		if failure := k.checkHash(); failure.IsError() {
 			return failure
@@ -211,7 +211,7 @@ func runHScan(k *Key, args [][]byte) resp.Value {
 		}
 	}
 	if err := matcher.Err(); err != nil {
-		return resp.Error("ERR not applied: " + err.Error())
+		return Unsupported("not applied: " + err.Error())
 	}
 	return resp.Array(resp.String("0"), resp.Array(pairs...))
 }

@@ -6,11 +6,17 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// Env holds the inputs of a command other than its request and its key.
+type Env struct {
+	Now         int64 // Unix milliseconds
+	Micros      int64 // The result of TIME, in Unix microseconds
+	MaxValueLen int
+}
+
 // Key is the state on which commands run. Commands never modify the bytes of Value, so a copy of a
 // Key is a snapshot.
 type Key struct {
-	Now         int64 // Unix milliseconds
-	MaxValueLen int
+	Env
 
 	Exists bool
 	Value  []byte
@@ -32,7 +38,7 @@ func (k *Key) isHash() bool { return k.Flags == rediskey.HashFlags }
 
 func (k *Key) remove() {
 	if k.Exists {
-		*k = Key{Now: k.Now, MaxValueLen: k.MaxValueLen, Changes: k.Changes + 1, Replaced: true}
+		*k = Key{Env: k.Env, Changes: k.Changes + 1, Replaced: true}
 	}
 }
 

@@ -34,7 +34,7 @@ func numberText(v resp.Value) []byte {
 func addInts(a, b int64) (sum int64, ok bool) { return a + b, (a+b > a) == (b > 0) }
 
 // runIncrement returns INCR and INCRBY for the sign 1, and DECR and DECRBY for -1.
-func runIncrement(sign int64) func(*Key, [][]byte) resp.Value {
+func runIncrement(sign int64) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
 		delta, ok := int64(1), true
 		if len(args) > 2 {

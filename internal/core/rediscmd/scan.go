@@ -55,7 +55,7 @@ const maxPatternLen = 512
 // Check returns an error if the pattern is too long.
 func (p Pattern) Check() (failure resp.Value) {
 	if len(p) > maxPatternLen {
-		return resp.Error("ERR the pattern is longer than " + strconv.Itoa(maxPatternLen) + " bytes")
+		return Unsupported("the pattern is longer than " + strconv.Itoa(maxPatternLen) + " bytes")
 	}
 	return resp.Null
 }
@@ -78,7 +78,8 @@ const (
 	matchStepsPerByte = 32
 )
 
-var errTooManySteps = errors.New("the pattern takes too many steps to match; simplify it")
+// ErrTooManySteps is the error of a Matcher.
+var ErrTooManySteps = errors.New("the pattern takes too many steps to match; simplify it")
 
 // Matcher limits the steps of the matches of one request. The zero value is ready to use.
 type Matcher struct {
@@ -88,7 +89,7 @@ type Matcher struct {
 // Err returns an error if the limit was exceeded. The results of Matches are then invalid.
 func (m *Matcher) Err() error {
 	if m.steps > freeMatchSteps {
-		return errTooManySteps
+		return ErrTooManySteps
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (o *options) parse(args [][]byte, allowed option) bool {
 func hasAtMostOne(set option) bool { return set&(set-1) == 0 }
 
 // parseExpiry returns the expiration time, or 0 if the options have none.
-func (o *options) parseExpiry(command string, now int64) (expiry int64, failure resp.Value) {
+func (o *options) parseExpiry(command []byte, now int64) (expiry int64, failure resp.Value) {
 	if !o.has(timeOptions) {
 		return 0, resp.Null
 	}
@@ -97,7 +97,7 @@ func runSet(k *Key, args [][]byte) resp.Value {
 	if !o.parse(args[3:], setOptions) {
 		return SyntaxError
 	}
-	expiry, failure := o.parseExpiry("set", k.Now)
+	expiry, failure := o.parseExpiry(args[0], k.Now)
 	switch {
 	case failure.IsError():
 		return failure
@@ -134,7 +134,7 @@ func setToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
 	case o.has(optionXX):
 		op.Kind = unkai.Replace
 	}
-	expiry, failure := o.parseExpiry("set", now())
+	expiry, failure := o.parseExpiry(args[0], now())
 	op.Expiry = expiry
 	return !failure.IsError()
 }
@@ -146,21 +146,22 @@ func replyOK(res *unkai.Result) resp.Value {
 	return resp.OK
 }
 
-func newSetWithTTL(name string, unit timeUnit) *Command {
-	c := &Command{Name: name, Arity: 4, Writes: true, reply: replyOK}
-	c.Run = func(k *Key, args [][]byte) resp.Value {
-		expiry, failure := unit.parseExpiry(name, args[2], 1, k.Now)
+func runSetEx(unit timeUnit) RunFunc {
+	return func(k *Key, args [][]byte) resp.Value {
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1, k.Now)
 		if failure.IsError() {
 			return failure
 		}
 		return k.replace(args[3], expiry, resp.OK)
 	}
-	c.toOp = func(op *unkai.Op, args [][]byte, now func() int64) bool {
-		expiry, failure := unit.parseExpiry(name, args[2], 1, now())
+}
+
+func setExToOp(unit timeUnit) opFunc {
+	return func(op *unkai.Op, args [][]byte, now func() int64) bool {
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1, now())
 		op.Kind, op.Value, op.Expiry = unkai.Set, args[3], expiry
 		return !failure.IsError()
 	}
-	return c
 }
 
 func runSetNX(k *Key, args [][]byte) resp.Value {
@@ -173,7 +174,7 @@ func runSetNX(k *Key, args [][]byte) resp.Value {
 func runMSet(k *Key, args [][]byte) resp.Value { return k.replace(args[len(args)-1], 0, resp.OK) }
 
 // storeToOp translates a command that stores its last argument.
-func storeToOp(kind unkai.Kind) func(*unkai.Op, [][]byte, func() int64) bool {
+func storeToOp(kind unkai.Kind) opFunc {
 	return func(op *unkai.Op, args [][]byte, _ func() int64) bool {
 		op.Kind, op.Value = kind, args[len(args)-1]
 		return true
@@ -189,7 +190,7 @@ func runGetEx(k *Key, args [][]byte) resp.Value {
 	if value.Kind != resp.KindBulk || o.given == 0 {
 		return value
 	}
-	expiry, failure := o.parseExpiry("getex", k.Now)
+	expiry, failure := o.parseExpiry(args[0], k.Now)
 	if failure.IsError() {
 		return failure
 	}
@@ -204,7 +205,7 @@ func getExToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
 	if !o.parse(args[2:], getExOptions) {
 		return false
 	}
-	expiry, failure := o.parseExpiry("getex", now())
+	expiry, failure := o.parseExpiry(args[0], now())
 	op.Retouch, op.Expiry = o.given != 0, expiry
 	op.Flags = rediskey.HashFlags // A hash keeps its expiration time
 	return !failure.IsError()

@@ -22,9 +22,14 @@ const (
 // deny returns the reply to an action that the client has no permission for.
 func (c *conn) deny(action string) resp.Value { return describeFailure(c.DeniedResult(action)) }
 
-func (c *conn) runAuth(args [][]byte) resp.Value {
+func (c *conn) RunAuth(args [][]byte) resp.Value {
 	switch len(args) {
 	case 2:
+		if !c.hasUsers() {
+			// Libraries recognize the first sentence.
+			return resp.Error("ERR AUTH <password> called without any password configured for the default user. " +
+				"Remove the password, or run 'unkai user add'.")
+		}
 		return c.authenticate(defaultUser, string(args[1]))
 	case 3:
 		return c.authenticate(string(args[1]), string(args[2]))
@@ -32,12 +37,12 @@ func (c *conn) runAuth(args [][]byte) resp.Value {
 	return rediscmd.SyntaxError
 }
 
+func (c *conn) hasUsers() bool { return c.s.shared.Guard != nil && c.s.shared.Guard.HasUsers() }
+
 func (c *conn) authenticate(user, password string) resp.Value {
 	guard := c.s.shared.Guard
-	if guard == nil || !guard.HasUsers() && user == defaultUser {
-		// Libraries recognize the first sentence.
-		return resp.Error("ERR AUTH <password> called without any password configured for the default user. " +
-			"Remove the password, or run 'unkai user add'.")
+	if guard == nil || !c.hasUsers() && user == defaultUser {
+		return resp.OK // As in Redis, a default user without a password accepts any
 	}
 	// Some libraries have no setting for a username.
 	if name, rest, ok := strings.Cut(password, ":"); ok && user == defaultUser && guard.IsUser(name) {
@@ -54,7 +59,7 @@ func (c *conn) authenticate(user, password string) resp.Value {
 	return resp.Error("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
-func (c *conn) runHello(args [][]byte) resp.Value {
+func (c *conn) RunHello(args [][]byte) resp.Value {
 	version := int64(c.version)
 	if len(args) > 1 {
 		var ok bool
@@ -72,6 +77,7 @@ func (c *conn) runHello(args [][]byte) resp.Value {
 		return needsLogin
 	}
 	c.version = resp.Version(version)
+	c.isIntroduced = true
 	return resp.Map(
 		resp.String("server"), resp.String("redis"),
 		resp.String("version"), resp.String(redisVersion),
@@ -109,12 +115,24 @@ func (c *conn) setName(name []byte) resp.Value {
 	return resp.OK
 }
 
-func (c *conn) runQuit([][]byte) resp.Value {
+// RunReset returns the connection to its initial state.
+func (c *conn) RunReset([][]byte) resp.Value {
+	c.discardTransaction()
+	c.watch = nil
+	c.version = resp.RESP2
+	c.db = 0
+	c.name = ""
+	c.Logout()
+	c.updateLimits()
+	return resp.Status("RESET")
+}
+
+func (c *conn) RunQuit([][]byte) resp.Value {
 	c.CloseAfterBatch()
 	return resp.OK
 }
 
-func (c *conn) runSelect(args [][]byte) resp.Value {
+func (c *conn) RunSelect(args [][]byte) resp.Value {
 	db, ok := rediscmd.ParseInt(args[1])
 	switch {
 	case !ok:
@@ -128,7 +146,7 @@ func (c *conn) runSelect(args [][]byte) resp.Value {
 
 var clientArities = map[string]int{"id": 2, "info": 2, "getname": 2, "setname": 3, "setinfo": 4}
 
-func (c *conn) runClient(args [][]byte) resp.Value {
+func (c *conn) RunClient(args [][]byte) resp.Value {
 	name := rediscmd.Keyword(args[1])
 	if arity, ok := clientArities[name]; ok && len(args) != arity {
 		return rediscmd.WrongArity("client|" + name)
@@ -147,6 +165,7 @@ func (c *conn) runClient(args [][]byte) resp.Value {
 	case "setname":
 		return c.setName(args[2])
 	case "setinfo": // The library's name and version, which no command shows
+		c.isIntroduced = true
 		return resp.OK
 	}
 	return unknownSubcommand(args[1])

@@ -35,17 +35,23 @@ type conn struct {
 	name    string       // From CLIENT SETNAME
 	multi   *transaction // nil outside MULTI
 	watch   *watch       // nil without WATCH
+	locks   recentLocks
+
+	isIntroduced bool // The client has sent HELLO or CLIENT SETINFO, so it is not phpredis
 }
 
 // workspace holds the state of a batch.
 type workspace struct {
-	shared  frontend.Workspace
-	args    [][]byte // Of all requests
-	steps   []step   // Not run yet
-	tasks   []*task  // Of those steps
-	merger  *merger  // If set, it receives the replies in place of the client
-	memory  reservation
-	sources map[string][]byte // The scripts that memory covers, by SHA-1
+	shared   frontend.Workspace
+	exchange exchange
+	args     [][]byte // Of all requests
+	request  [][]byte // The one that is being handled; empty if the parser has discarded it
+	stage    stage    // Of steps
+	steps    []step   // Not run yet
+	tasks    []*task  // Of those steps
+	merger   *merger  // If set, it receives the replies in place of the client
+	memory   reservation
+	sources  map[string][]byte // The scripts that memory covers, by SHA-1
 }
 
 func (c *conn) AcquireWorkspace() *frontend.Workspace {
@@ -55,7 +61,7 @@ func (c *conn) AcquireWorkspace() *frontend.Workspace {
 
 func (c *conn) ReleaseWorkspace(dropReferences bool) {
 	if dropReferences {
-		c.args = nil
+		c.args, c.request = nil, nil
 	}
 	c.s.workspaces.Put(c.workspace)
 	c.workspace = nil
@@ -68,6 +74,7 @@ func (c *conn) ProcessBatch() frontend.Progress {
 	c.UpdateGrant()
 	c.updateLimits()
 	c.args = c.args[:0]
+	c.exchange = exchange{}
 	p := frontend.Progress{Limit: frontend.MaxOps}
 	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < manyArgs {
 		if p.NeedsInput = len(c.Input()) == 0 || !c.parseRequest(); p.NeedsInput {
@@ -99,11 +106,13 @@ func (c *conn) parseRequest() bool {
 	all, n, err := c.parser.Parse(c.Input(), c.args)
 	c.args = all
 	c.Consume(n)
-	switch args := all[first:len(all):len(all)]; {
+	c.request = all[first:len(all):len(all)]
+	c.exchange.isPipelined = c.exchange.isPipelined || len(c.Input()) > 0
+	switch args := c.request; {
 	case err != nil:
 		return c.handleParseError(err)
 	case len(args) >= manyArgs && !c.memory.grow(c.s.front, len(args)*argOverhead):
-		c.reject(noMemory)
+		c.rejectValid(noMemory)
 	case len(args) > 0:
 		c.Counts[frontend.RedisCommands]++
 		c.dispatch(args)
@@ -115,9 +124,10 @@ func (c *conn) handleParseError(err error) (complete bool) {
 	if errors.Is(err, resp.ErrIncomplete) {
 		return false
 	}
-	reply := resp.Error("ERR " + err.Error())
+	reply := rediscmd.Unsupported(err.Error())
 	switch _, lostFraming := errors.AsType[resp.ProtocolError](err); {
 	case lostFraming:
+		reply = resp.Error("ERR " + err.Error())
 		c.s.wrongProtocolLog.LogWarning(c.s.front, c.NetConn(), "rejected a client that does not use the Redis protocol", "err", err,
 			"hint", "check the client's port and TLS settings")
 		c.CloseAfterBatch()
@@ -128,39 +138,13 @@ func (c *conn) handleParseError(err error) (complete bool) {
 	case errors.Is(err, frontend.ErrNoBufferMemory):
 		reply = noMemory
 	}
-	c.reject(reply)
+	c.rejectValid(reply)
 	return true
 }
 
 func (c *conn) RejectRequest() bool {
 	c.Skip = 1
 	return c.parser.Reject(frontend.ErrNoBufferMemory) && !c.parseRequest()
-}
-
-// dispatch handles one request.
-func (c *conn) dispatch(args [][]byte) {
-	switch cmd := rediscmd.Lookup(args[0]); {
-	case cmd == nil:
-		c.dispatchServerCommand(args)
-	case !cmd.AcceptsLen(len(args)):
-		c.reject(rediscmd.WrongArity(cmd.Name))
-	case c.Client.NeedsLogin():
-		c.reject(needsLogin)
-	case c.multi != nil:
-		c.queueRequest(args)
-	case cmd.HasSeveralKeys(args):
-		c.runMultiKey(cmd, args)
-	default:
-		c.addCommand(cmd, args)
-	}
-}
-
-// reject replies to an invalid request, which also spoils an open transaction.
-func (c *conn) reject(reply resp.Value) {
-	if c.multi != nil {
-		c.multi.spoiled = true
-	}
-	c.addReply(reply)
 }
 
 // writeReply appends a reply to the output. It sends a large reply in pieces.

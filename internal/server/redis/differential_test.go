@@ -32,11 +32,11 @@ var keyTemplates = strings.Split(
 		"HGET $key $field,HMGET $key $field $field $field,HGETALL $key,HKEYS $key,HVALS $key,HLEN $key,"+
 		"HEXISTS $key $field,HSTRLEN $key $field,HSCAN $key 0 MATCH $pattern", ",")
 
-var multiKeyTemplates = []string{"MGET a b $key", "DEL a $key", "EXISTS a b $key", "MSET a $value $key $value", "PING", "ECHO $value"}
+var multiKeyTemplates = []string{"MGET a b $key", "DEL a $key", "EXISTS a b $key", "MSET a $value $key $value", "PING", "ECHO $value", "SELECT $index"}
 
 var otherTemplates = []string{
 	"SELECT $index", "SELECT 0", "SELECT 0", "DBSIZE", "KEYS $pattern", "FLUSHDB", "FLUSHALL $value", "EXEC", "DISCARD", "UNWATCH",
-	"GET", "TTL a b", "MSET a b c", "PING a b", "CLIENT SETNAME $value", "CLIENT GETNAME", "HELLO 4", "SCAN x", "SCAN 0 COUNT 0",
+	"GET", "TTL a b", "MSET a b c", "PING a b", "CLIENT SETNAME $value", "CLIENT GETNAME", "HELLO 4", "AUTH default x", "SCAN x", "SCAN 0 COUNT 0",
 	"EVAL return(KEYS) $index a b", "EVALSHA 0000000000000000000000000000000000000000 0",
 }
 

@@ -1,10 +1,12 @@
 package redis
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 
 	"unkai"
+	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
@@ -14,14 +16,36 @@ var (
 	notIsolated = resp.Error("CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic")
 	notSplit    = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key")
 	secondKey   = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout")
-	notStrong   = resp.Error("ERR an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
+	notStrong   = rediscmd.Unsupported("an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
+	notQueued   = resp.Error("ERR Command not allowed inside a transaction")
 	needsLogin  = resp.Error("NOAUTH Authentication required.")
 	noMemory    = notApplied(frontend.ErrNoBufferMemory)
 )
 
-func notApplied(err error) resp.Value { return resp.Error("ERR not applied: " + err.Error()) }
+// The codes of failures. None is ERR, because phpredis returns the same for ERR as for a miss.
+const (
+	codeRetry   = "MASTERDOWN " // Not applied; some libraries retry automatically
+	codeNoRetry = "NOTAPPLIED " // Not applied, but an automatic retry would be unsafe
+	codeInDoubt = "INDOUBT "
+)
 
-func inDoubt(err error) resp.Value { return resp.Error("ERR in doubt: " + err.Error()) }
+func notApplied(err error) resp.Value {
+	if errors.Is(err, errTooMuchWork) || errors.Is(err, rediscmd.ErrTooManySteps) { // A retry cannot succeed
+		return rediscmd.Unsupported("not applied: " + err.Error())
+	}
+	return resp.Error(codeRetry + "ERR not applied: " + err.Error())
+}
+
+func inDoubt(err error) resp.Value { return resp.Error(codeInDoubt + "ERR in doubt: " + err.Error()) }
+
+// partlyApplied returns the reply to a request with several keys that failed after a write.
+func partlyApplied(failure resp.Value) resp.Value {
+	reason := failure.Bytes
+	for _, prefix := range []string{codeRetry, codeInDoubt, "ERR ", "not applied: ", "in doubt: "} {
+		reason = bytes.TrimPrefix(reason, []byte(prefix))
+	}
+	return inDoubt(fmt.Errorf("some of the keys may have changed: %s", reason))
+}
 
 // describeFailure returns the reply for a result that has an error.
 func describeFailure(res *unkai.Result) resp.Value {
@@ -41,4 +65,8 @@ func unknownCommand(name []byte) resp.Value {
 
 func unknownSubcommand(name []byte) resp.Value {
 	return resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", name))
+}
+
+func unknownInScript(name []byte) resp.Value {
+	return rediscmd.Unsupported(fmt.Sprintf("Unknown Redis command called from script: '%.128s'", name))
 }

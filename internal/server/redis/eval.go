@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"fmt"
 	"strings"
 
 	"unkai"
@@ -31,13 +30,14 @@ type scriptCall struct {
 	keys, args [][]byte
 	readOnly   bool
 	keyName    []byte // The only key that the script may use
-	keyTime    int64  // The result of TIME when the script chose keyName
+	keyTime    int64  // The result of TIME when the script chose keyName, in Unix microseconds
 }
 
 // scriptRunner runs the scripts of a process.
 type scriptRunner struct {
 	scripts Scripts
 	running chan struct{} // A semaphore
+	clock   *microClock
 }
 
 // run compiles the script again if the cache has evicted it.
@@ -54,8 +54,8 @@ func (r scriptRunner) run(s *scriptCall, call func([][]byte) resp.Value) (reply 
 	return run(s.keys, s.args, call)
 }
 
-// handleEval handles EVAL, EVALSHA and their read-only variants.
-func (c *conn) handleEval(args [][]byte) {
+// HandleEval handles EVAL, EVALSHA and their read-only variants.
+func (c *conn) HandleEval(args [][]byte) {
 	script, reply := c.prepareScript(args)
 	if script == nil {
 		c.addLargeReply(reply)
@@ -93,9 +93,9 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	case numKeys > int64(len(args)-3):
 		return nil, resp.Error("ERR Number of keys can't be greater than number of args")
 	}
-	name, readOnly := strings.CutSuffix(rediscmd.Keyword(args[0]), "_ro")
-	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: readOnly}
-	if name == "eval" {
+	cmd := rediscmd.Lookup(args[0])
+	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: !cmd.Writes()}
+	if !strings.HasPrefix(cmd.Name, "evalsha") {
 		var err error
 		s.source = args[1]
 		if s.sha, _, err = c.s.Scripts.Load(s.source); err != nil {
@@ -108,7 +108,7 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 		}
 	}
 	start := c.s.front.Uptime()
-	if reply := s.findKey(c.s.queues.scripts, c.s.shared.Now()); s.keyName == nil {
+	if reply := s.findKey(c.s.queues.scripts, c.s.readMicros()); s.keyName == nil {
 		if took := c.s.front.Uptime() - start; took >= c.s.SlowLog.Threshold() {
 			c.s.SlowLog.Record(new(unkai.Op), new(unkai.Result), took, activity.Timings{})
 		}
@@ -150,11 +150,11 @@ func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, no
 			violation = notApplied(errRunTimeout)
 		case cmd == nil:
 			return reply
-		case cmd.Writes && s.readOnly:
+		case cmd.Writes() && s.readOnly:
 			return readOnlyScript
 		case !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args):
 			violation, usedOtherKey = secondKey, true
-		case cmd.Writes && t.isEventual:
+		case cmd.Writes() && t.isEventual:
 			violation = notStrong
 		case t.work > maxTaskWork:
 			violation = tooMuchScriptWork
@@ -178,22 +178,19 @@ func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, no
 
 // lookupInScript returns either a command that needs a key, or the reply to a script's request.
 func lookupInScript(args [][]byte, now int64) (*rediscmd.Command, resp.Value) {
-	cmd := rediscmd.Lookup(args[0])
-	if cmd != nil && cmd.AcceptsLen(len(args)) {
+	switch cmd := rediscmd.Lookup(args[0]); {
+	case cmd == nil || cmd.Run == nil:
+		return nil, unknownInScript(args[0])
+	case !cmd.AcceptsLen(len(args)):
+		return nil, resp.Error("ERR Wrong number of args calling Redis command from script")
+	case cmd.Class == rediscmd.Stateless:
+		return nil, runStateless(cmd, args, now)
+	default:
 		return cmd, resp.Null
 	}
-	if cmd == nil {
-		switch stateless, ok := statelessCommands[rediscmd.Keyword(args[0])]; {
-		case !ok:
-			return nil, resp.Error(fmt.Sprintf("ERR Unknown Redis command called from script: '%.128s'", args[0]))
-		case rediscmd.MatchesArity(stateless.arity, len(args)):
-			return nil, stateless.run(args, now)
-		}
-	}
-	return nil, resp.Error("ERR Wrong number of args calling Redis command from script")
 }
 
-func (c *conn) runScriptCommand(args [][]byte) resp.Value {
+func (c *conn) RunScriptCommand(args [][]byte) resp.Value {
 	if c.Grant != nil && !c.Grant.Has(access.Read) {
 		return c.deny("run scripts")
 	}
@@ -212,8 +209,6 @@ func (c *conn) runScriptCommand(args [][]byte) resp.Value {
 		return resp.Array(found...)
 	case name == "load", name == "exists":
 		return rediscmd.WrongArity("script|" + name)
-	case name != "flush":
-		return unknownSubcommand(args[1])
 	case !isFlushMode(args[2:]):
 		return rediscmd.SyntaxError
 	case c.Grant != nil && !c.Grant.AllowsAllKeys(access.Write):

@@ -21,7 +21,7 @@ func isFlushMode(options [][]byte) bool {
 	return len(options) == 0 || len(options) == 1 && slices.Contains([]string{"sync", "async"}, rediscmd.Keyword(options[0]))
 }
 
-func (c *conn) runFlushAll(args [][]byte) resp.Value {
+func (c *conn) RunFlushAll(args [][]byte) resp.Value {
 	prefix := c.s.shared.FlushPrefix
 	event := api.Event{Action: "flush_all", Target: "cluster"}
 	if prefix != nil {
@@ -32,7 +32,7 @@ func (c *conn) runFlushAll(args [][]byte) resp.Value {
 
 var errOutsideFlushPrefix = errors.New("this database has no keys within --flush-prefix")
 
-func (c *conn) runFlushDB(args [][]byte) resp.Value {
+func (c *conn) RunFlushDB(args [][]byte) resp.Value {
 	prefix, allowed := []byte(rediskey.Prefix(c.db)), c.s.shared.FlushPrefix
 	if bytes.HasPrefix(allowed, prefix) {
 		prefix = allowed

@@ -37,7 +37,7 @@ func newForwardingServer(node *testServer, handle func([]byte) ([]byte, error), 
 }
 
 func TestForwardedTaskRunsAtMostOnce(t *testing.T) {
-	for err, want := range map[error]string{nil: ":1", &peer.RemoteError{}: ":1", peer.ErrConnLost: "-ERR in doubt..."} {
+	for err, want := range map[error]string{nil: ":1", &peer.RemoteError{}: ":1", peer.ErrConnLost: "-INDOUBT ERR in doubt..."} {
 		node, calls := newTestServer(t), 0
 		c := newForwardingServer(node, func(request []byte) (response []byte, _ error) {
 			if calls++; peer.MayHaveExecuted(err) {

@@ -58,9 +58,9 @@ func (s *Server) loadStats(section string) map[string]string {
 	return values
 }
 
-// runInfo needs no permission, because libraries use INFO as a health check. It reveals no more
+// RunInfo needs no permission, because libraries use INFO as a health check. It reveals no more
 // than memcached's plain stats.
-func (c *conn) runInfo(args [][]byte) resp.Value {
+func (c *conn) RunInfo(args [][]byte) resp.Value {
 	c.PublishCounts()
 	clients, store := c.s.front.Stats(), c.s.loadStats("")
 	_, port, _ := net.SplitHostPort(c.NetConn().LocalAddr().String())
@@ -113,12 +113,9 @@ func (c *conn) runInfo(args [][]byte) resp.Value {
 	return resp.Text(w.text)
 }
 
-// runConfig handles CONFIG GET for the parameters that tools read when they connect.
-func (c *conn) runConfig(args [][]byte) resp.Value {
-	switch {
-	case rediscmd.Keyword(args[1]) != "get":
-		return unknownSubcommand(args[1])
-	case len(args) < 3:
+// RunConfig handles CONFIG GET for the parameters that tools read when they connect.
+func (c *conn) RunConfig(args [][]byte) resp.Value {
+	if len(args) < 3 {
 		return rediscmd.WrongArity("config|get")
 	}
 	appendOnly := "yes"

@@ -12,6 +12,7 @@ import (
 	"weak"
 
 	"unkai"
+	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/monitor/activity"
@@ -52,7 +53,7 @@ func delayPing(_ *frontend.Config, cfg *Config) {
 
 // newIncrTask returns a transaction of n increments of the key k, each followed by a call to after.
 func newIncrTask(n int, after func()) *task {
-	cmd := &rediscmd.Command{Writes: true, Run: func(k *rediscmd.Key, args [][]byte) resp.Value {
+	cmd := &rediscmd.Command{Permission: access.Write, Run: func(k *rediscmd.Key, args [][]byte) resp.Value {
 		defer after()
 		return rediscmd.Lookup(args[0]).Run(k, args)
 	}}
@@ -65,7 +66,7 @@ func newIncrTask(n int, after func()) *task {
 
 func TestPatternStepsAreLimited(t *testing.T) {
 	c := newTestServer(t).dial()
-	c.Want("HSET h "+strings.Repeat("a", 10_000)+" v", ":1")
+	c.Want("HELLO 2; HSET h "+strings.Repeat("a", 10_000)+" v", ":1")
 	for i := range 20 {
 		c.Want(fmt.Sprintf("SET %0240d v", i), "+OK")
 	}
@@ -77,7 +78,7 @@ func TestPatternStepsAreLimited(t *testing.T) {
 		"KEYS " + class,
 		"CONFIG GET" + strings.Repeat(" "+class, 500),
 	} {
-		c.Want(request, "-ERR not applied: the pattern takes too many steps...")
+		c.Want(request, "-UNSUPPORTED ERR not applied: the pattern takes too many steps...")
 	}
 	c.Want("HSCAN h 0 MATCH *[a-zA-Z0-9]b*", `*[ $"0" ...`)
 }
@@ -85,7 +86,7 @@ func TestPatternStepsAreLimited(t *testing.T) {
 func TestDeadlineStopsScriptsAndTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, delayPing, func(_ *frontend.Config, cfg *Config) { cfg.Timeout = 2 * time.Second })
-		c, want := s.pipe(), "-ERR not applied: the script or transaction timed out..."
+		c, want := s.pipe(), "-MASTERDOWN ERR not applied: the script or transaction timed out..."
 		c.Want("EVAL redis.call('incr','k')"+strings.Repeat(";pcall(redis.pcall,'ping')", 5)+" 1 k", want)
 		c.Want("MULTI; INCR k; "+strings.Repeat("EVAL redis.call('ping') 0; ", 5)+"EXEC", want)
 		s.server.queues.run([]*task{newIncrTask(5, func() { time.Sleep(time.Second) })})
@@ -121,6 +122,7 @@ func TestWaitingTasksHoldNoCompiledScripts(t *testing.T) {
 func TestRepliesAndSourcesCountAgainstBudget(t *testing.T) {
 	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.MaxBufferBytes = 200_000 })
 	c, want := s.dial(), "-"+string(noMemory.Bytes)
+	c.Do("HELLO")
 	var scripts []string
 	for i := range 10 {
 		request := []string{"HSET", "h"}
@@ -169,7 +171,7 @@ func TestSlowLogHasScriptsAndQueueWaits(t *testing.T) {
 		s := newTestServer(t, delayPing, func(_ *frontend.Config, cfg *Config) { cfg.SlowLog = &log })
 		s.pipe().Want("INCR k; EVAL return(redis.call('ping')) 0", "+PONG")
 		var slow sync.WaitGroup
-		slow.Go(func() { s.pipe().Want("INCR quick; EVAL redis.call('get','k');redis.call('ping') 1 k", "$nil") })
+		slow.Go(func() { s.pipe().Want("EVAL redis.call('get','k');redis.call('ping') 1 k", "$nil") })
 		synctest.Wait()
 		s.pipe().Want("INCR k", ":2")
 		slow.Wait()

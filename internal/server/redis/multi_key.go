@@ -1,9 +1,6 @@
 package redis
 
 import (
-	"bytes"
-	"fmt"
-
 	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
@@ -43,11 +40,7 @@ func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) re
 	case !m.failure.IsError():
 		c.addReply(merge(m.replies))
 	case m.mayHaveWritten:
-		reason := m.failure.Bytes
-		for _, prefix := range []string{"ERR ", "not applied: ", "in doubt: "} {
-			reason = bytes.TrimPrefix(reason, []byte(prefix))
-		}
-		c.addReply(inDoubt(fmt.Errorf("some of the keys may have changed: %s", reason)))
+		c.addReply(partlyApplied(m.failure))
 	default:
 		c.addReply(m.failure)
 	}
@@ -59,7 +52,7 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	case cmd.Merge == nil:
 		c.addReply(notSplit)
 		return
-	case cmd.Name == "mset" && !c.s.NonAtomic:
+	case cmd.IsAtomic && !c.s.NonAtomic:
 		c.addReply(notAtomic)
 		return
 	}

@@ -43,7 +43,7 @@ type queue struct {
 func newQueues(front *frontend.Server, cfg Config) *queues {
 	qs := &queues{front: front, shared: front.Config(), timeout: cfg.Timeout, slowLog: cfg.SlowLog, byKey: map[string]*queue{}}
 	qs.forwarder = &forwarder{Config: cfg, front: front, contended: map[string]contention{}}
-	qs.scripts = scriptRunner{scripts: cfg.Scripts, running: make(chan struct{}, maxRunningScripts)}
+	qs.scripts = scriptRunner{scripts: cfg.Scripts, running: make(chan struct{}, maxRunningScripts), clock: new(microClock)}
 	qs.batches.New = func() any { return new(roundBatches) }
 	return qs
 }

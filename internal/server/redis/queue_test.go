@@ -33,16 +33,6 @@ func TestWaitingTasksShareOneCommit(t *testing.T) {
 	})
 }
 
-func TestKeysOfPipelineShareBatches(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t)
-		s.pipe().Want("SET a 1; INCR a; EXPIRE a 9; MULTI; INCR b; EXEC; DEL c; HSET c f v; GET a", `$"2"`)
-		if n := s.batches.Load(); n != 2 {
-			t.Errorf("got %d batches, want a read and a write", n)
-		}
-	})
-}
-
 // A read that began before a request arrived may have missed an acknowledged write.
 func TestEarlierReadDoesNotAnswerTask(t *testing.T) {
 	for _, first := range []string{"GETDEL k", "INCR k; GETDEL k"} {
@@ -103,7 +93,7 @@ func TestWriteInDoubtIsNotRetried(t *testing.T) {
 		})
 		c := s.pipe()
 		got := c.Pipeline([]string{"GET", "k"}, []string{"INCR", "k"}, []string{"GET", "k"})
-		if want := []string{"$nil", "-ERR in doubt: no quorum", "-ERR not applied: no quorum"}; !slices.Equal(got, want) {
+		if want := []string{"$nil", "-INDOUBT ERR in doubt: no quorum", "-MASTERDOWN ERR not applied: no quorum"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		c.Want("GET k", `$"1"`)
@@ -121,7 +111,7 @@ func TestEndlessConflictsTimeOut(t *testing.T) {
 			s.apply(&unkai.Op{Kind: unkai.Set, Key: op.Key, Value: []byte("0")})
 			return nil
 		})
-		s.pipe().Want("INCR k", "-ERR not applied: timed out...")
+		s.pipe().Want("INCR k", "-MASTERDOWN ERR not applied: timed out...")
 	})
 }
 

@@ -67,7 +67,7 @@ var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBuffe
 // prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
-	k := &rediscmd.Key{Now: qs.shared.Now()}
+	k := &rediscmd.Key{Env: rediscmd.Env{Now: qs.shared.Now()}}
 	var explicitTerms []byte
 	if read.Status == unkai.OK {
 		k.Load(&read.Item)

@@ -45,7 +45,7 @@ func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *redi
 	return names, matcher.Err()
 }
 
-func (c *conn) runScan(args [][]byte) resp.Value {
+func (c *conn) RunScan(args [][]byte) resp.Value {
 	scan, failure := rediscmd.ParseScan(args[1:])
 	switch {
 	case failure.IsError():
@@ -77,7 +77,7 @@ func (c *conn) runScan(args [][]byte) resp.Value {
 	return resp.Array(resp.String(strconv.FormatUint(next, 10)), resp.Array(names...))
 }
 
-func (c *conn) runKeys(args [][]byte) resp.Value {
+func (c *conn) RunKeys(args [][]byte) resp.Value {
 	scan := rediscmd.Scan{Pattern: args[1]}
 	if failure := scan.Pattern.Check(); failure.IsError() {
 		return failure
@@ -105,8 +105,8 @@ func (c *conn) runKeys(args [][]byte) resp.Value {
 	return notApplied(frontend.ErrShutdown)
 }
 
-// runDBSize counts the readable keys of a small database, and estimates those of a large one.
-func (c *conn) runDBSize([][]byte) resp.Value {
+// RunDBSize counts the readable keys of a small database, and estimates those of a large one.
+func (c *conn) RunDBSize([][]byte) resp.Value {
 	prefixes, ok := c.Grant.ReadablePrefixes([]byte(rediskey.Prefix(c.db)))
 	if !ok {
 		return c.deny("read these keys")

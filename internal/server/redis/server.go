@@ -3,7 +3,7 @@
 //
 // # Request processing
 //
-// A connection turns each request into a step, and runs the steps of a pipeline together. A step is
+// A connection turns each request into a step, and runs the steps of a stage together. A step is
 // one of these:
 //
 //   - A fixed reply.
@@ -16,7 +16,7 @@
 //
 // # Invariants
 //
-//   - A connection's steps on one key take effect in order.
+//   - A connection's steps on one key take effect in order. Its stages run one at a time.
 //   - A task takes effect at most once: the queue retries a conflict, but never a failed write.
 //   - A failure is the reply to the whole request. It is never an element of an array, where client
 //     libraries would treat it as a miss.
@@ -100,7 +100,6 @@ type Server struct {
 	Config
 	front            *frontend.Server
 	shared           frontend.Config
-	commands         map[string]serverCommand
 	queues           *queues
 	workspaces       sync.Pool // Of *workspace
 	wrongProtocolLog frontend.LogLimiter
@@ -111,7 +110,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 	if cfg.SlowLog == nil {
 		cfg.SlowLog = new(activity.SlowLog)
 	}
-	s := &Server{Config: cfg, front: front, shared: front.Config(), commands: newServerCommands()}
+	s := &Server{Config: cfg, front: front, shared: front.Config()}
 	s.queues = newQueues(front, cfg)
 	s.workspaces.New = func() any { return &workspace{shared: front.NewWorkspace(), sources: map[string][]byte{}} }
 	return s

@@ -39,12 +39,12 @@ func TestSeveralKeysAreRefused(t *testing.T) {
 func TestFailedScriptOrTransactionChangesNothing(t *testing.T) {
 	c := newTestServer(t).dial()
 	c.Want("EVAL redis.call('set','k',1);error('no') 1 k", "-ERR...")
-	c.Want("EVAL redis.call('set','k',1);redis.call('flushall') 1 k", "-ERR Unknown Redis command...")
+	c.Want("EVAL redis.call('set','k',1);redis.call('flushall') 1 k", "-UNSUPPORTED ERR Unknown Redis command...")
 	c.Want("EVAL_RO redis.call('set','k',1) 1 k", "-ERR Write commands are not allowed...")
-	c.Want("MULTI; SET k 1; LPUSH k 1", "-ERR unknown command 'LPUSH'")
+	c.Want("MULTI; SET k 1; NONE k 1", "-ERR unknown command 'NONE'")
 	c.Want("EXEC", "-EXECABORT...")
-	c.Want("MULTI; SELECT 1; SET k 1; EXEC", "-EXECABORT...")
-	c.Want("MULTI; SETRANGE k 1000000 v; "+strings.Repeat("STRLEN k; ", 300)+"EXEC", "-ERR not applied: the transaction has too many...")
+	c.Want("MULTI; DBSIZE; SET k 1; EXEC", "-EXECABORT...")
+	c.Want("MULTI; SETRANGE k 1000000 v; "+strings.Repeat("STRLEN k; ", 300)+"EXEC", "-UNSUPPORTED ERR not applied: the transaction has too many...")
 	c.Want("EXISTS k", ":0")
 }
 
@@ -59,11 +59,11 @@ func TestFailureOfOneKeyFailsTheRequest(t *testing.T) {
 	})
 	c := s.dial()
 	for _, request := range []string{"GET bad", "TTL bad", "INCR bad", "EXISTS a bad", "DEL a bad", "MGET " + strings.Repeat("a ", 300) + "bad", "WATCH bad"} {
-		c.Want(request, "-ERR not applied: no quorum")
+		c.Want(request, "-MASTERDOWN ERR not applied: no quorum")
 	}
 	c.Want("MULTI; EXEC", "-EXECABORT...")
 	for _, request := range []string{"MSET a 1 bad 1", "DEL a bad", "MULTI; INCR a; INCR bad; EXEC"} {
-		c.Want(request, "-ERR in doubt: some of the keys may have changed: no quorum")
+		c.Want(request, "-INDOUBT ERR in doubt: some of the keys may have changed: no quorum")
 	}
 }
 
@@ -71,8 +71,8 @@ func TestLargeValues(t *testing.T) {
 	c := newTestServer(t).dial()
 	a, b := strings.Repeat("a", 1<<20-1), strings.Repeat("b", 1<<20-1)
 	c.Want("SET a "+a+"; SET b "+b+"; APPEND a 1; APPEND b 2; MGET a b", fmt.Sprintf("*[ $%q $%q ]", a+"1", b+"2"))
-	c.Want("SET a "+a+"12", "-ERR value exceeds --max-value")
-	c.Want("APPEND a 1", "-ERR value exceeds --max-value")
+	c.Want("SET a "+a+"12", "-UNSUPPORTED ERR value exceeds --max-value")
+	c.Want("APPEND a 1", "-UNSUPPORTED ERR value exceeds --max-value")
 	c.Want("MULTI; DEL a; SET a "+a+b+"; EXEC", "-EXECABORT...")
 	c.Want("GET b; GETDEL a", fmt.Sprintf("$%q", a+"1"))
 }
@@ -129,6 +129,7 @@ func TestPermissions(t *testing.T) {
 		return c
 	}
 	check("AUTH app wrong", "-NOAUTH...", "GET other", "HELLO 3", "INFO", "EVAL return 0", "MULTI", "FLUSHDB", "AUTH "+strings.Repeat("x", 9000))
+	check("AUTH ops pw; MULTI; RESET", "-NOAUTH...", "GET other")
 	check("AUTH pw", "-NOPERM...", "DEL other", "GETEX other EX 1", "INCR other", "EVAL redis.call('del','other') 1 other", "MULTI; DEL other; EXEC", "SCRIPT FLUSH")
 	check("AUTH writer:pw", "-NOPERM...", "SET other 2 GET", "GETDEL other", "INCR other", "WATCH other", "DBSIZE", "EVAL return 0")
 	c := check("HELLO 2 AUTH app pw", "-NOPERM...",
@@ -180,7 +181,7 @@ func TestScanReturnsEachKeyOnce(t *testing.T) {
 	if got := c.Do(names...); got != ":351" || len(names) != 1+351 {
 		t.Errorf("listed %d keys and deleted %s, want 351", len(names)-1, got)
 	}
-	c.Want("SELECT 0; GET @redis:3:unmatched", "-ERR keys that start with @redis: are reserved...")
+	c.Want("SELECT 0; GET @redis:3:unmatched", "-UNSUPPORTED ERR keys that start with @redis: are reserved...")
 }
 
 // No input may cause a panic or leak the buffer budget, which newTestServer checks.
@@ -193,4 +194,24 @@ func FuzzConnection(f *testing.F) {
 		go func() { _, _ = io.Copy(io.Discard, c.Conn) }()
 		_, _ = c.Write(input) // The server may close the connection
 	})
+}
+
+func TestSelectTakesEffectOnlyIfTransactionRuns(t *testing.T) {
+	c := newTestServer(t).pipe()
+	c.Want("MULTI; SELECT 0; SET k 0; EXEC", "*[ +OK +OK ]")
+	c.Want("MULTI; GET k; SELECT 1; GET k; EXEC; GET k", `$"0"`)
+	c.Want("WATCH k; INCR k; MULTI; SELECT 1; EXEC; GET k", `$"1"`)
+	c.Want("MULTI; SELECT 1; SET k other; EXEC; GET k", `$"other"`)
+}
+
+func TestReset(t *testing.T) {
+	c := newTestServer(t).pipe()
+	c.Want("SET k v; HELLO 3 AUTH default x SETNAME app; SELECT 1; WATCH k; MULTI; RESET", "+RESET")
+	c.Want("CLIENT GETNAME", "$nil")
+	c.Want("MULTI; GET k; EXEC", `*[ $"v" ]`)
+}
+
+func TestScriptsGetDistinctTimes(t *testing.T) {
+	const record = "EVAL redis.call('hset','k',table.concat(redis.call('time')),1) 0; "
+	newTestServer(t).dial().Want(strings.Repeat(record, 100)+"HLEN k", ":100")
 }

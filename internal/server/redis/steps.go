@@ -20,7 +20,9 @@ type step struct {
 	reply *resp.Value
 }
 
-func (c *conn) addReply(reply resp.Value) { c.steps = append(c.steps, step{reply: &reply}) }
+func (c *conn) addReply(reply resp.Value) {
+	c.steps = append(c.steps, step{reply: &reply, args: c.request})
+}
 
 // addLargeReply is addReply for a request that has no effect and may have a large reply. It sends such
 // a reply at once, so that a pipeline does not accumulate them.
@@ -40,7 +42,7 @@ func (c *conn) resolveKey(name []byte, required access.Permission) (key []byte, 
 	key, err := rediskey.EncodeUnder(c.s.KeyPrefix, c.db, name)
 	switch {
 	case err != nil:
-		return nil, resp.Error("ERR " + err.Error())
+		return nil, rediscmd.Unsupported(err.Error())
 	case c.Grant != nil && !c.Grant.AllowsKey(required, key):
 		res := c.DeniedResult(strings.Join(required.Names(), " and ") + " this key")
 		op := &unkai.Op{Key: key}
@@ -60,12 +62,13 @@ const (
 	planRejected plan = iota
 	planOp
 	planTask
+	planTouchTask // A task with the effect of a touch operation
 )
 
-// planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for a task.
+// planCommand checks a command with one key, and fills in a zero Op. Only op.Key is valid for planTask.
 func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (_ plan, failure resp.Value) {
 	isOp := cmd.ToOp(op, args, c.s.shared.Now)
-	required := access.Read | access.Write
+	required := cmd.Permission
 	if isOp {
 		required = access.RequiredPermissions(op)
 	}
@@ -79,8 +82,10 @@ func (c *conn) planCommand(op *unkai.Op, cmd *rediscmd.Command, args [][]byte) (
 		return planRejected, rediscmd.TooLarge
 	case isConditional && c.s.isEventual(op.Key): // A condition can hold on both sides of a partition
 		return planRejected, notStrong
-	case !isOp, (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key):
+	case !isOp:
 		return planTask, resp.Null
+	case (op.Kind == unkai.Touch || op.Retouch) && !c.canTouch(op.Key):
+		return planTouchTask, resp.Null
 	}
 	return planOp, resp.Null
 }
@@ -95,23 +100,41 @@ func (c *conn) canTouch(key []byte) bool {
 func (c *conn) addCommand(cmd *rediscmd.Command, args [][]byte) {
 	op := c.Batch.Add()
 	plan, failure := c.planCommand(op, cmd, args)
-	if plan == planOp {
+	isInStage := (plan == planOp || plan == planTouchTask) && c.joinStageWithOp(op)
+	if plan == planOp && isInStage {
 		c.steps = append(c.steps, step{cmd: cmd, args: args})
 		return
 	}
+	planned := *op
 	c.Batch.Ops = c.Batch.Ops[:len(c.Batch.Ops)-1]
-	if plan == planRejected {
+	switch plan {
+	case planRejected:
 		c.addReply(failure)
-	} else {
-		c.addTask(newTask(op.Key, call{cmd: cmd, args: args}))
+	case planOp:
+		c.startStage(planned.Key, classifyOp(&planned))
+		*c.Batch.Add() = planned
+		c.steps = append(c.steps, step{cmd: cmd, args: args})
+	case planTouchTask:
+		if !isInStage {
+			c.startStage(planned.Key, stepKind{})
+		}
+		c.appendTask(newTask(planned.Key, call{cmd: cmd, args: args}))
+	case planTask:
+		c.addTask(newTask(planned.Key, call{cmd: cmd, args: args}))
 	}
 }
 
 func (c *conn) addTask(t *task) {
-	if t.isEventual = c.s.isEventual(t.key); t.isEventual {
-		c.runSteps() // Earlier writes to this key cannot become tasks
+	t.isEventual = c.s.isEventual(t.key)
+	// Earlier writes to an always-writable key cannot become tasks, so they must finish first.
+	if kind := (stepKind{task: t}); !c.joinStage(t.key, kind) || t.isEventual && len(c.Batch.Ops) > 0 {
+		c.startStage(t.key, kind)
 	}
-	c.steps = append(c.steps, step{task: t})
+	c.appendTask(t)
+}
+
+func (c *conn) appendTask(t *task) {
+	c.steps = append(c.steps, step{task: t, args: c.request})
 	c.tasks = append(c.tasks, t)
 }
 
@@ -140,6 +163,7 @@ func (c *conn) resetSteps() {
 	clear(c.steps)
 	clear(c.tasks)
 	c.steps, c.tasks = c.steps[:0], c.tasks[:0]
+	c.stage = stage{}
 	c.Batch.Reset()
 }
 
@@ -159,7 +183,7 @@ func (c *conn) convertOpsToTasks() {
 		s := &c.steps[i]
 		if s.cmd != nil {
 			if key := ops[0].Key; queued[string(key)] {
-				*s = step{task: newTask(key, call{cmd: s.cmd, args: s.args})}
+				*s = step{task: newTask(key, call{cmd: s.cmd, args: s.args}), args: s.args}
 			} else {
 				c.Batch.Ops = append(c.Batch.Ops, ops[0])
 			}
@@ -189,9 +213,9 @@ func (c *conn) countTasks(elapsed time.Duration) {
 func (c *conn) deliverFinished(steps []step) []step {
 	for ; len(steps) > 0 && steps[0].cmd == nil; steps = steps[1:] {
 		if t := steps[0].task; t != nil {
-			c.deliver(&t.reply, t.wrote && t.status != unkai.Failed)
+			c.deliver(steps[0].args, &t.reply, t.wrote && t.status != unkai.Failed)
 		} else {
-			c.deliver(steps[0].reply, false)
+			c.deliver(steps[0].args, steps[0].reply, false)
 		}
 		c.FlushIfFull()
 	}
@@ -204,7 +228,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	if res.Err == nil {
 		reply = s.cmd.Reply(res, s.args, c.s.shared.Now)
 	} else {
-		if !s.cmd.Writes {
+		if !s.cmd.Writes() {
 			res.Status = unkai.Failed
 		}
 		c.s.front.RecordFailure(&c.Counts, op, res)
@@ -217,12 +241,17 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 			reply = noMemory
 		}
 	}
-	c.deliver(&reply, s.cmd.Writes && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
+	c.deliver(s.args, &reply, s.cmd.Writes() && (res.Status == unkai.OK || res.Status == unkai.InDoubt))
 }
 
-func (c *conn) deliver(reply *resp.Value, mayHaveWritten bool) {
+func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool) {
 	if c.merger == nil {
-		c.writeReply(reply)
+		if reply.IsError() {
+			c.writeError(request, *reply)
+		} else {
+			c.writeReply(reply)
+		}
+		c.exchange.hasReply = true
 		return
 	}
 	kept, ok := c.memory.keep(c.s.front, *reply)

@@ -34,7 +34,7 @@ func (c call) mayWrite() bool {
 	if c.script != nil {
 		return !c.script.readOnly
 	}
-	return c.cmd.Writes
+	return c.cmd.Writes()
 }
 
 // version identifies a state of a key. A touch changes only the expiration time. An absent key has
@@ -142,7 +142,7 @@ func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server, runner scriptRu
 		case t.work > maxTaskWork:
 			return errTooMuchWork
 		case call.script != nil:
-			t.reply = t.runScript(runner, call.script, k, k.Now)
+			t.reply = t.runScript(runner, call.script, k, runner.clock.read(k.Now))
 		default:
 			t.reply = call.cmd.Run(k, call.args)
 		}

@@ -21,6 +21,8 @@ type transaction struct {
 	requests [][][]byte
 	spoiled  bool // A request was rejected, so EXEC runs none
 	memory   reservation
+
+	lacksValidRequest bool // Redis would have accepted a rejected request
 }
 
 // watch is the state of WATCH.
@@ -30,7 +32,7 @@ type watch struct {
 	failed  bool // A key could not be watched, so EXEC must not run unprotected
 }
 
-func (c *conn) handleMulti([][]byte) {
+func (c *conn) HandleMulti([][]byte) {
 	if c.multi != nil {
 		c.addReply(resp.Error("ERR MULTI calls can not be nested"))
 		return
@@ -47,9 +49,9 @@ func (c *conn) queueRequest(args [][]byte) {
 	}
 	switch tx := c.multi; {
 	case tx.memory.bytes+size > c.parser.Limits.RequestLen:
-		c.reject(resp.Error("ERR the transaction is too large; split it"))
+		c.rejectValid(rediscmd.Unsupported("the transaction is too large; split it"))
 	case !tx.memory.grow(c.s.front, size):
-		c.reject(noMemory)
+		c.rejectValid(noMemory)
 	default:
 		request := make([][]byte, len(args))
 		for i, arg := range args {
@@ -60,7 +62,7 @@ func (c *conn) queueRequest(args [][]byte) {
 	}
 }
 
-func (c *conn) handleDiscard([][]byte) {
+func (c *conn) HandleDiscard([][]byte) {
 	if c.multi == nil {
 		c.addReply(resp.Error("ERR DISCARD without MULTI"))
 		return
@@ -76,7 +78,7 @@ func (c *conn) discardTransaction() {
 	}
 }
 
-func (c *conn) handleWatch(args [][]byte) {
+func (c *conn) HandleWatch(args [][]byte) {
 	if c.multi != nil {
 		c.addReply(resp.Error("ERR WATCH inside MULTI is not allowed"))
 		return
@@ -121,12 +123,12 @@ func (c *conn) watchKey(name []byte) (failure resp.Value) {
 	return failure
 }
 
-func (c *conn) handleUnwatch([][]byte) {
+func (c *conn) HandleUnwatch([][]byte) {
 	c.watch = nil
 	c.addReply(resp.OK)
 }
 
-func (c *conn) handleExec([][]byte) {
+func (c *conn) HandleExec([][]byte) {
 	tx, w := c.multi, c.watch
 	if tx == nil {
 		c.addReply(resp.Error("ERR EXEC without MULTI"))
@@ -134,14 +136,25 @@ func (c *conn) handleExec([][]byte) {
 	}
 	c.multi, c.watch = nil, nil
 	defer tx.memory.release(c.s.front)
+	c.exchange.endsWatch = c.exchange.endsWatch || w != nil
+	c.exchange.expectsResults = len(tx.requests) > 0 && (!tx.spoiled || tx.lacksValidRequest)
+	db := c.db
 	p, failure := c.planExec(tx, w)
+	selected := c.db
+	c.db = db // SELECT takes effect only if the transaction runs
 	switch {
 	case failure.IsError():
 		c.addReply(failure)
 	case len(p.tasks) == 1 && len(p.tasks[0].calls) == len(p.replies) && !p.hasSplit:
 		c.addTask(p.tasks[0]) // The usual case, which can share a batch with other requests
 	default:
-		c.runMerged(len(p.tasks), func(i int) { c.addTask(p.tasks[i]) }, p.mergeReplies)
+		c.runMerged(len(p.tasks), func(i int) { c.addTask(p.tasks[i]) }, func(byTask []resp.Value) resp.Value {
+			if len(byTask) == 1 && byTask[0].Kind == resp.KindNullArray { // The watched key has changed
+				return byTask[0]
+			}
+			c.db = selected
+			return p.mergeReplies(byTask)
+		})
 	}
 	if tx.memory.bytes > frontend.SmallBuffer {
 		c.runSteps() // While its memory is still reserved
@@ -202,8 +215,8 @@ func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Va
 // planRequest adds the calls of one request to p.
 func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, failure resp.Value) {
 	cmd := rediscmd.Lookup(args[0])
-	if cmd == nil {
-		return c.planServerCommand(p, args)
+	if cmd.Class != rediscmd.Keyed {
+		return c.planServerCommand(p, cmd, args)
 	}
 	requests := [][][]byte{args}
 	if cmd.HasSeveralKeys(args) {
@@ -217,8 +230,8 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 		if plan, failure := c.planCommand(&op, cmd, request); plan == planRejected {
 			return reply, failure
 		}
-		if cmd.Writes && c.s.isEventual(op.Key) {
-			return reply, resp.Error("ERR a transaction cannot change an always-writable key")
+		if cmd.Writes() && c.s.isEventual(op.Key) {
+			return reply, rediscmd.Unsupported("a transaction cannot change an always-writable key")
 		}
 		reply.calls = append(reply.calls, p.addCall(op.Key, call{cmd: cmd, args: request}))
 	}
@@ -226,12 +239,13 @@ func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, fail
 }
 
 // planServerCommand is planRequest for the other commands that a transaction may contain.
-func (c *conn) planServerCommand(p *execPlan, args [][]byte) (reply plannedReply, failure resp.Value) {
-	name := rediscmd.Keyword(args[0])
-	if stateless, ok := statelessCommands[name]; ok {
-		return plannedReply{fixed: stateless.run(args, c.s.shared.Now())}, resp.Null
-	}
-	if name == "unwatch" {
+func (c *conn) planServerCommand(p *execPlan, cmd *rediscmd.Command, args [][]byte) (reply plannedReply, failure resp.Value) {
+	switch {
+	case cmd.Class == rediscmd.Stateless:
+		return plannedReply{fixed: runStateless(cmd, args, c.s.readMicros())}, resp.Null
+	case cmd.Name == "select":
+		return plannedReply{fixed: c.RunSelect(args)}, resp.Null
+	case cmd.Name == "unwatch":
 		return plannedReply{fixed: resp.OK}, resp.Null
 	}
 	script, fixed := c.prepareScript(args)
@@ -264,9 +278,6 @@ func (p *execPlan) addCall(key []byte, c call) callIndex {
 
 // mergeReplies returns the reply to EXEC, given the reply of each task.
 func (p *execPlan) mergeReplies(byTask []resp.Value) resp.Value {
-	if len(byTask) == 1 && byTask[0].Kind == resp.KindNullArray { // The watched key has changed
-		return byTask[0]
-	}
 	replies := make([]resp.Value, len(p.replies))
 	for i, planned := range p.replies {
 		var parts []resp.Value

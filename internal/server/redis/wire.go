@@ -97,7 +97,7 @@ func appendCall(dst []byte, c call, sent *[]string) []byte {
 		*sent = append(*sent, s.sha)
 	}
 	dst = wire.AppendBytes(appendBool(dst, s.readOnly), s.keyName)
-	dst = binary.AppendVarint(dst, s.keyTime)
+	dst = binary.AppendVarint(dst, s.keyTime/1000)
 	return appendArgs(appendArgs(dst, s.keys), s.args)
 }
 
@@ -125,7 +125,7 @@ func decodeTasks(request []byte, scripts Scripts) (tasks []*task, _ error) {
 // readCall fails r if this release cannot run the call.
 func readCall(r *wire.Reader, scripts Scripts, loaded *[]scriptCall) (c call) {
 	if c.args = readArgs(r); len(c.args) > 0 {
-		if c.cmd = rediscmd.Lookup(c.args[0]); c.cmd == nil || !c.cmd.AcceptsLen(len(c.args)) {
+		if c.cmd = rediscmd.Lookup(c.args[0]); c.cmd == nil || c.cmd.Class != rediscmd.Keyed || !c.cmd.AcceptsLen(len(c.args)) {
 			r.Fail()
 		}
 		return c
@@ -143,7 +143,7 @@ func readCall(r *wire.Reader, scripts Scripts, loaded *[]scriptCall) (c call) {
 	}
 	s := (*loaded)[i]
 	s.readOnly = r.U8() != 0
-	s.keyName, s.keyTime = r.Bytes(), r.Varint()
+	s.keyName, s.keyTime = r.Bytes(), r.Varint()*1000
 	s.keys, s.args = readArgs(r), readArgs(r)
 	c.script = &s
 	return c

@@ -1,0 +1,43 @@
+package rediscmd
+
+import "strings"
+
+// Administration is the feature of the commands that monitoring tools and operators send.
+const Administration = "Redis administration"
+
+var missingFeatures = func() map[string]string {
+	byCommand := map[string]string{}
+	for feature, names := range map[string]string{
+		"blocking commands": "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin",
+		"pub/sub":           "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+		"streams":           "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
+		"commands that combine keys": "copy lcs lmpop move sdiff sdiffstore sinter sintercard sinterstore smove sort sort_ro " +
+			"sunion sunionstore zdiff zdiffstore zinter zintercard zinterstore zmpop zrangestore zunion zunionstore",
+		"bitmaps":             "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
+		"HyperLogLog":         "pfadd pfcount pfmerge",
+		"geospatial indexes":  "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
+		"TTLs of hash fields": "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl",
+		"functions":           "fcall fcall_ro function",
+		"client tracking":     "client|caching client|tracking",
+		Administration: "acl bgrewriteaof bgsave client|kill client|list config|resetstat config|rewrite config|set debug failover " +
+			"lastsave latency memory module monitor psync replconf replicaof save shutdown slaveof slowlog sync",
+	} {
+		for name := range strings.FieldsSeq(names) {
+			byCommand[name] = feature
+		}
+	}
+	return byCommand
+}()
+
+// FindMissingFeature returns the unsupported feature of Redis to which a command belongs, or "". The
+// name is in lower case, and has the form "client|list" for a subcommand.
+func FindMissingFeature(name string) string {
+	if feature, ok := missingFeatures[name]; ok {
+		return feature
+	}
+	command, _, _ := strings.Cut(name, "|")
+	return missingFeatures[command]
+}
+
+// IsProbe reports whether libraries send an unsupported command when they connect, and ignore the error.
+func IsProbe(name string) bool { return name == "command|docs" || name == "client|maint_notifications" }

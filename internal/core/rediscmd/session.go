@@ -1,0 +1,62 @@
+package rediscmd
+
+import (
+	"strconv"
+
+	"unkai/internal/core/resp"
+)
+
+// Session is a client's connection. It implements the commands that are not pure functions.
+type Session interface {
+	// RunAlone calls run once the earlier requests have their replies, and adds its reply.
+	RunAlone(run func() resp.Value)
+
+	// These methods add one reply.
+	HandleMulti(args [][]byte)
+	HandleExec(args [][]byte)
+	HandleDiscard(args [][]byte)
+	HandleWatch(args [][]byte)
+	HandleUnwatch(args [][]byte)
+	HandleEval(args [][]byte)
+	HandleCommandList(args [][]byte)
+
+	// These methods run inside RunAlone.
+	RunScriptCommand(args [][]byte) resp.Value
+	RunSelect(args [][]byte) resp.Value
+	RunScan(args [][]byte) resp.Value
+	RunKeys(args [][]byte) resp.Value
+	RunDBSize(args [][]byte) resp.Value
+	RunFlushDB(args [][]byte) resp.Value
+	RunFlushAll(args [][]byte) resp.Value
+	RunHello(args [][]byte) resp.Value
+	RunAuth(args [][]byte) resp.Value
+	RunReset(args [][]byte) resp.Value
+	RunQuit(args [][]byte) resp.Value
+	RunClient(args [][]byte) resp.Value
+	RunInfo(args [][]byte) resp.Value
+	RunConfig(args [][]byte) resp.Value
+}
+
+func runAlone(run func(Session, [][]byte) resp.Value) func(Session, [][]byte) {
+	return func(s Session, args [][]byte) {
+		s.RunAlone(func() resp.Value { return run(s, args) })
+	}
+}
+
+func replyWith(reply resp.Value) func(Session, [][]byte) {
+	return runAlone(func(Session, [][]byte) resp.Value { return reply })
+}
+
+func runPing(_ *Key, args [][]byte) resp.Value {
+	switch len(args) {
+	case 1:
+		return resp.Status("PONG")
+	case 2:
+		return resp.Bulk(args[1])
+	}
+	return WrongArity("ping")
+}
+
+func runTime(k *Key, _ [][]byte) resp.Value {
+	return resp.Array(resp.String(strconv.FormatInt(k.Micros/1e6, 10)), resp.String(strconv.FormatInt(k.Micros%1e6, 10)))
+}

@@ -1,0 +1,130 @@
+package rediscmd
+
+import (
+	"unkai"
+	"unkai/internal/core/access"
+	"unkai/internal/core/resp"
+)
+
+// Group is a row of the manual's list of commands.
+type Group struct {
+	Title    string
+	Commands []*Command
+}
+
+const (
+	read      = access.Read
+	write     = access.Write
+	readWrite = read | write
+)
+
+var (
+	allKeys    = Keys{Step: 1, Last: -1}
+	pairedKeys = Keys{Step: 2, Last: -1}
+)
+
+// Groups is the table of commands. A row without a class is Keyed.
+var Groups = []Group{
+	{"Strings", []*Command{
+		{Name: "get", Arity: 2, Permission: read, Run: runGet, reply: replyValue},
+		{Name: "set", Arity: -3, Permission: readWrite, Run: runSet, toOp: setToOp, reply: replyOK},
+		{Name: "setex", Arity: 4, Permission: write, Run: runSetEx(seconds), toOp: setExToOp(seconds), reply: replyOK},
+		{Name: "psetex", Arity: 4, Permission: write, Run: runSetEx(milliseconds), toOp: setExToOp(milliseconds), reply: replyOK},
+		{Name: "setnx", Arity: 3, Permission: readWrite, Run: runSetNX, toOp: storeToOp(unkai.Add), reply: replyCount},
+		{Name: "msetnx", Arity: -3, Keys: pairedKeys, Permission: readWrite, IsAtomic: true, Run: runSetNX, toOp: storeToOp(unkai.Add), reply: replyCount},
+		{Name: "mset", Arity: -3, Keys: pairedKeys, Permission: write, IsAtomic: true, Run: runMSet, Merge: mergeOK, toOp: storeToOp(unkai.Set), reply: replyOK},
+		{Name: "mget", Arity: -2, Keys: allKeys, Permission: read, Run: runMGet, Merge: mergeArrays},
+		{Name: "getset", Arity: 3, Permission: readWrite, Run: runGetSet},
+		{Name: "getdel", Arity: 2, Permission: readWrite, Run: runGetDel},
+		{Name: "getex", Arity: -2, Permission: readWrite, Run: runGetEx, toOp: getExToOp, reply: replyValue},
+		{Name: "append", Arity: 3, Permission: readWrite, Run: runAppend},
+		{Name: "strlen", Arity: 2, Permission: read, Run: runStrLen},
+		{Name: "getrange", Arity: 4, Permission: read, Run: runGetRange},
+		{Name: "setrange", Arity: 4, Permission: readWrite, Run: runSetRange},
+		{Name: "delifeq", Arity: 3, Permission: readWrite, Run: runDelIfEq},
+	}},
+	{"Counters", []*Command{
+		{Name: "incr", Arity: 2, Permission: readWrite, Run: runIncrement(1)},
+		{Name: "decr", Arity: 2, Permission: readWrite, Run: runIncrement(-1)},
+		{Name: "incrby", Arity: 3, Permission: readWrite, Run: runIncrement(1)},
+		{Name: "decrby", Arity: 3, Permission: readWrite, Run: runIncrement(-1)},
+		{Name: "incrbyfloat", Arity: 3, Permission: readWrite, Run: runIncrByFloat},
+	}},
+	{"Keys", []*Command{
+		{Name: "del", Arity: -2, Keys: allKeys, Permission: write, Run: runDel, Merge: mergeCounts, toOp: delToOp, reply: replyCount},
+		{Name: "unlink", Arity: -2, Keys: allKeys, Permission: write, Run: runDel, Merge: mergeCounts, toOp: delToOp, reply: replyCount},
+		{Name: "exists", Arity: -2, Keys: allKeys, Permission: read, Run: runExists, Merge: mergeCounts, ignoresValue: true},
+		{Name: "touch", Arity: -2, Keys: allKeys, Permission: read, Run: runExists, Merge: mergeCounts},
+		{Name: "type", Arity: 2, Permission: read, Run: runType, ignoresValue: true},
+	}},
+	{"TTLs", []*Command{
+		{Name: "expire", Arity: -3, Permission: readWrite, Run: runExpire(seconds), toOp: expireToOp(seconds), reply: replyCount},
+		{Name: "pexpire", Arity: -3, Permission: readWrite, Run: runExpire(milliseconds), toOp: expireToOp(milliseconds), reply: replyCount},
+		{Name: "expireat", Arity: -3, Permission: readWrite, Run: runExpire(unixSeconds), toOp: expireToOp(unixSeconds), reply: replyCount},
+		{Name: "pexpireat", Arity: -3, Permission: readWrite, Run: runExpire(unixMilliseconds), toOp: expireToOp(unixMilliseconds), reply: replyCount},
+		{Name: "ttl", Arity: 2, Permission: read, Run: runTTL(seconds), ignoresValue: true},
+		{Name: "pttl", Arity: 2, Permission: read, Run: runTTL(milliseconds), ignoresValue: true},
+		{Name: "expiretime", Arity: 2, Permission: read, Run: runTTL(unixSeconds), ignoresValue: true},
+		{Name: "pexpiretime", Arity: 2, Permission: read, Run: runTTL(unixMilliseconds), ignoresValue: true},
+		{Name: "persist", Arity: 2, Permission: readWrite, Run: runPersist, toOp: persistToOp, reply: replyPersisted},
+	}},
+	{"Hashes", []*Command{
+		{Name: "hset", Arity: -4, Permission: readWrite, Run: runHSet},
+		{Name: "hmset", Arity: -4, Permission: readWrite, Run: runHMSet},
+		{Name: "hsetnx", Arity: 4, Permission: readWrite, Run: requireHash(runHSetNX)},
+		{Name: "hdel", Arity: -3, Permission: readWrite, Run: requireHash(runHDel)},
+		{Name: "hincrby", Arity: 4, Permission: readWrite, Run: runHIncrBy},
+		{Name: "hincrbyfloat", Arity: 4, Permission: readWrite, Run: runHIncrByFloat},
+		{Name: "hget", Arity: 3, Permission: read, Run: requireHash(runHGet)},
+		{Name: "hmget", Arity: -3, Permission: read, Run: requireHash(runHMGet)},
+		{Name: "hgetall", Arity: 2, Permission: read, Run: requireHash(runHGetAll)},
+		{Name: "hkeys", Arity: 2, Permission: read, Run: requireHash(runHKeys)},
+		{Name: "hvals", Arity: 2, Permission: read, Run: requireHash(runHVals)},
+		{Name: "hlen", Arity: 2, Permission: read, Run: requireHash(runHLen)},
+		{Name: "hexists", Arity: 3, Permission: read, Run: requireHash(runHExists)},
+		{Name: "hstrlen", Arity: 3, Permission: read, Run: requireHash(runHStrLen)},
+		{Name: "hscan", Arity: -3, Permission: read, Run: requireHash(runHScan)},
+	}},
+	{"Transactions", []*Command{
+		{Name: "multi", Arity: 1, Class: Immediate, Handle: Session.HandleMulti},
+		{Name: "exec", Arity: 1, Class: Immediate, Handle: Session.HandleExec},
+		{Name: "discard", Arity: 1, Class: Immediate, Handle: Session.HandleDiscard},
+		{Name: "watch", Arity: -2, Keys: allKeys, Permission: read, Class: Immediate, Handle: Session.HandleWatch},
+		{Name: "unwatch", Arity: 1, Class: Queued, Handle: Session.HandleUnwatch},
+	}},
+	{"Scripts", []*Command{
+		{Name: "eval", Arity: -3, Permission: readWrite, Class: Script, Handle: Session.HandleEval},
+		{Name: "evalsha", Arity: -3, Permission: readWrite, Class: Script, Handle: Session.HandleEval},
+		{Name: "eval_ro", Arity: -3, Permission: read, Class: Script, Handle: Session.HandleEval},
+		{Name: "evalsha_ro", Arity: -3, Permission: read, Class: Script, Handle: Session.HandleEval},
+		{Name: "script", Arity: -2, Class: Exclusive, Subcommands: []string{"load", "exists", "flush"}, Handle: runAlone(Session.RunScriptCommand)},
+	}},
+	{"Databases", []*Command{
+		{Name: "select", Arity: 2, Class: Queued, Handle: runAlone(Session.RunSelect)},
+		{Name: "scan", Arity: -2, Permission: read, Class: Exclusive, Handle: runAlone(Session.RunScan)},
+		{Name: "keys", Arity: 2, Permission: read, Class: Exclusive, Handle: runAlone(Session.RunKeys)},
+		{Name: "dbsize", Arity: 1, Permission: read, Class: Exclusive, Handle: runAlone(Session.RunDBSize)},
+		// A flush checks the login itself, so that the audit log has the attempt.
+		{Name: "flushdb", Arity: -1, Permission: write, Class: Exclusive, BeforeLogin: true, Handle: runAlone(Session.RunFlushDB)},
+		{Name: "flushall", Arity: -1, Permission: write, Class: Exclusive, BeforeLogin: true, Handle: runAlone(Session.RunFlushAll)},
+	}},
+	{"Connections", []*Command{
+		{Name: "hello", Arity: -1, Class: Exclusive, BeforeLogin: true, Handle: runAlone(Session.RunHello)},
+		{Name: "auth", Arity: -2, Class: Exclusive, BeforeLogin: true, Handle: runAlone(Session.RunAuth)},
+		{Name: "reset", Arity: 1, Class: Immediate, BeforeLogin: true, Handle: runAlone(Session.RunReset)},
+		{Name: "quit", Arity: -1, Class: Immediate, BeforeLogin: true, Handle: runAlone(Session.RunQuit)},
+		{Name: "ping", Arity: -1, Class: Stateless, Run: runPing},
+		{Name: "echo", Arity: 2, Class: Stateless, Run: runPing},
+		{Name: "client", Arity: -2, Class: Exclusive, Subcommands: []string{"id", "info", "getname", "setname", "setinfo"}, Handle: runAlone(Session.RunClient)},
+	}},
+	{"Server", []*Command{
+		{Name: "info", Arity: -1, Class: Exclusive, Handle: runAlone(Session.RunInfo)},
+		{Name: "time", Arity: 1, Class: Stateless, Run: runTime},
+		{Name: "role", Arity: 1, Class: Exclusive, Handle: replyWith(resp.Array(resp.String("master"), resp.Int(0), resp.Array()))},
+		// Libraries recognize a standalone server by this text.
+		{Name: "cluster", Arity: -2, Class: Exclusive, Handle: replyWith(resp.Error("ERR This instance has cluster support disabled"))},
+		{Name: "config", Arity: -2, Class: Exclusive, Subcommands: []string{"get"}, Handle: runAlone(Session.RunConfig)},
+		// Without COMMAND DOCS, redis-cli uses its own help.
+		{Name: "command", Arity: -1, Class: Exclusive, Subcommands: []string{"count", "info", "list"}, Handle: Session.HandleCommandList},
+	}},
+}

@@ -1,0 +1,53 @@
+package redis
+
+import (
+	"bytes"
+	"strings"
+	"time"
+
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+)
+
+// exchange holds the facts about a batch that determine when and in which form replies are sent.
+type exchange struct {
+	isPipelined bool // The client sent a request before it had the previous reply
+	hasReply    bool
+	replyDelay  time.Duration // The time that stages have taken since replies were last sent
+	endsWatch   bool          // An EXEC followed WATCH
+	// expectsResults means that Redis would reply to the batch's EXEC with one or more results.
+	expectsResults bool
+}
+
+// writeError appends an error reply in a form that no known library misreads.
+func (c *conn) writeError(request [][]byte, reply resp.Value) {
+	if text, ok := bytes.CutPrefix(reply.Bytes, []byte(codeRetry)); ok && !c.exchange.isRetrySafe() {
+		reply = resp.Error(codeNoRetry + string(text))
+	}
+	c.writeReply(&reply)
+	if !c.isIntroduced && c.exchange.derailsPHPRedis(request, reply) {
+		c.CloseAfterBatch()
+	}
+}
+
+// isRetrySafe reports whether the next reply may invite a retry. After such a first reply, go-redis
+// repeats a whole pipeline, including the writes that succeeded. It repeats a transaction without its
+// WATCH.
+func (e *exchange) isRetrySafe() bool { return !e.endsWatch && (e.hasReply || !e.isPipelined) }
+
+// derailsPHPRedis reports whether phpredis 5 would lose its place in the replies. After an error for
+// EXEC, it waits for the results. After an error for a scan, it returns each reply for the next request.
+// The connection stays open after the errors for invalid requests, as with Redis.
+func (e *exchange) derailsPHPRedis(request [][]byte, reply resp.Value) bool {
+	if e.isPipelined || len(request) == 0 {
+		return false
+	}
+	switch rediscmd.Keyword(request[0]) {
+	case "exec":
+		return e.expectsResults
+	case "scan", "hscan", "sscan", "zscan":
+		code, _, _ := strings.Cut(string(reply.Bytes), " ")
+		return code != "ERR" && code != "WRONGTYPE" && code != "NOAUTH"
+	}
+	return false
+}

@@ -1,0 +1,56 @@
+package redis
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"unkai"
+)
+
+// newFailingServer returns a server on which all writes fail, and reads of the key "bad".
+func newFailingServer(t *testing.T) *testServer {
+	s := newTestServer(t)
+	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		if op.Kind == unkai.Get && string(op.Key) != "bad" {
+			return nil
+		}
+		return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+	})
+	return s
+}
+
+func TestFailureInvitesOnlySafeRetries(t *testing.T) {
+	const noRetry = "-NOTAPPLIED ERR not applied: no quorum"
+	c := newFailingServer(t).pipe()
+	c.Want("MULTI; INCR a; EXEC", "-MASTERDOWN ERR not applied: no quorum")
+	c.Want("WATCH a; MULTI; INCR a; EXEC", noRetry)
+	if got := c.Pipeline([]string{"GET", "bad"}, []string{"INCR", "a"})[0]; got != noRetry {
+		t.Errorf("the first reply of a pipeline is %q", got)
+	}
+}
+
+func TestConnectionClosesAfterErrorThatDerailsPHPRedis(t *testing.T) {
+	for requests, wantClosed := range map[string]bool{
+		"MULTI, SET a 1, EXEC":                   true,
+		"MULTI, GET a, GET b, EXEC":              true,
+		"MULTI, GET a, PUBLISH a b, EXEC":        true,
+		"HSCAN bad 0":                            true,
+		"HSCAN a x":                              false,
+		"GET bad":                                false,
+		"MULTI, GET a, GET, EXEC":                false,
+		"MULTI; SET a 1; EXEC":                   false,
+		"HELLO 3, MULTI, SET a 1, EXEC":          false,
+		"CLIENT SETINFO lib-name x, HSCAN bad 0": false,
+	} {
+		c := newFailingServer(t).pipe()
+		steps := strings.Split(requests, ", ")
+		for _, request := range steps[:len(steps)-1] {
+			c.Want(request, "...")
+		}
+		c.Want(steps[len(steps)-1], "-...")
+		if got := c.Do("PING"); (got != "+PONG") != wantClosed {
+			t.Errorf("%s: PING then returns %q", requests, got)
+		}
+	}
+}

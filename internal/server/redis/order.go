@@ -1,0 +1,110 @@
+package redis
+
+import (
+	"bytes"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"unkai"
+)
+
+// The data path orders only the operations on one key. A lock needs more: the requests that it protects
+// must follow its acquisition and precede its release. A connection therefore runs its steps in stages,
+// one at a time. The steps of a stage run concurrently and share an fsync. They either use one key, or
+// are all of one kind.
+
+// maxReplyDelay is how long the replies of finished stages may wait for later stages to start.
+const maxReplyDelay = time.Millisecond
+
+// stepKind identifies the steps that may overtake each other. The zero value stands for all reads and
+// unconditional changes of a value or TTL.
+type stepKind struct {
+	op   unkai.Kind // Of a delete or a conditional operation
+	task *task      // An example of the calls
+}
+
+func classifyOp(op *unkai.Op) stepKind {
+	if op.Kind == unkai.Get || op.Kind == unkai.Set || op.Kind == unkai.Touch {
+		return stepKind{}
+	}
+	return stepKind{op: op.Kind}
+}
+
+func (k stepKind) matches(other stepKind) bool {
+	if k.task == nil || other.task == nil {
+		return k == other
+	}
+	return slices.EqualFunc(k.task.calls, other.task.calls, isSameCall)
+}
+
+func isSameCall(a, b call) bool {
+	return a.cmd == b.cmd && (a.script == nil || a.script.sha == b.script.sha)
+}
+
+// stage describes the pending steps that have a key. The zero value is empty.
+type stage struct {
+	kind         stepKind // Of the first step
+	lastKey      []byte
+	severalKeys  bool
+	severalKinds bool
+}
+
+// add reports whether a step may join the stage. If it returns false, the stage is invalid.
+func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
+	if s.lastKey == nil {
+		s.kind = kind
+	} else {
+		s.severalKeys = s.severalKeys || !bytes.Equal(key, s.lastKey)
+		s.severalKinds = s.severalKinds || mayReleaseLock || !s.kind.matches(kind)
+	}
+	s.lastKey = key
+	return !s.severalKeys || !s.severalKinds
+}
+
+// joinStage reports whether a step may run together with the pending ones. Otherwise the caller must
+// call startStage.
+func (c *conn) joinStage(key []byte, kind stepKind) bool {
+	if kind.op == unkai.Add {
+		c.locks.add(key)
+	}
+	mayRemove := kind.op == unkai.Delete || kind.task != nil
+	return c.stage.add(key, kind, mayRemove && c.locks.contains(key))
+}
+
+// joinStageWithOp is joinStage for an operation. An EXPIRE counts as a part of the preceding command on
+// its key, so that pairs of INCR and EXPIRE share a stage.
+func (c *conn) joinStageWithOp(op *unkai.Op) bool {
+	return op.Kind == unkai.Touch && bytes.Equal(op.Key, c.stage.lastKey) || c.joinStage(op.Key, classifyOp(op))
+}
+
+// startStage runs the pending steps, and starts a stage for the next one.
+func (c *conn) startStage(key []byte, kind stepKind) {
+	start := c.s.front.Uptime()
+	c.runSteps()
+	if c.exchange.replyDelay += c.s.front.Uptime() - start; c.exchange.replyDelay > maxReplyDelay {
+		c.exchange.replyDelay = 0
+		c.Flush() // A failure ends the batch
+	}
+	c.stage = stage{kind: kind, lastKey: key}
+}
+
+// recentLocks holds the hashes of the last keys that a connection tried to create with SET NX. Without
+// them, the release of a lock would look like the end of a run of deletes.
+type recentLocks [4]uint32
+
+var lockSeed = maphash.MakeSeed()
+
+// hashLock never returns 0. A collision costs only an extra stage.
+func hashLock(key []byte) uint32 { return uint32(maphash.Bytes(lockSeed, key)) | 1 }
+
+func (l *recentLocks) add(key []byte) {
+	if hash := hashLock(key); hash != l[0] { // A waiting client repeats its request
+		copy(l[1:], l[:])
+		l[0] = hash
+	}
+}
+
+func (l *recentLocks) contains(key []byte) bool {
+	return l[0] != 0 && slices.Contains(l[:], hashLock(key))
+}

@@ -1,0 +1,66 @@
+package redis
+
+import (
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/server/frontend"
+)
+
+// batchRecorder records the keys of each batch, in upper case for a write.
+type batchRecorder struct {
+	frontend.Handler
+	batches []string
+}
+
+func (r *batchRecorder) Do(b *unkai.Batch) {
+	var keys strings.Builder
+	for _, op := range b.Ops {
+		if op.Kind == unkai.Get {
+			keys.Write(op.Key)
+		} else {
+			keys.WriteString(strings.ToUpper(string(op.Key)))
+		}
+	}
+	r.batches = append(r.batches, keys.String())
+	r.Handler.Do(b)
+}
+
+func TestPipelineRunsInStages(t *testing.T) {
+	scripts := strings.NewReplacer("$incr", "EVAL redis.call('incr',KEYS[1]) 1", "$del", "EVAL redis.call('del',KEYS[1]) 1")
+	for pipeline, want := range map[string]string{
+		// The key l is a lock.
+		"SET a 1; $del l":                 "A l L",
+		"$incr a; $del l":                 "a A l L",
+		"SET a 1; DEL l":                  "A L",
+		"GET a; DEL l":                    "a L",
+		"SET a 1; PEXPIRE l 0":            "A L",
+		"SET a 1; GET l; DEL l":           "Al L",
+		"HSET a f v; DELIFEQ l 1":         "a A l L",
+		"SET a 1; MULTI; DEL l; EXEC":     "A l L",
+		"MULTI; SET a 1; DEL l; EXEC":     "a A l L",
+		"SET l 1 NX; GET a":               "L a",
+		"SET l 1 NX; DEL a; DEL b; DEL l": "L AB L",
+		"DEL a; SET a 1; DEL l":           "AA L",
+
+		"GET a; SET b 1; HGETALL c; SETEX d 9 1; EXPIRE e 9": "aBcDE",
+		"DEL a; UNLINK b; DEL c":                             "ABC",
+		"SET a 1 NX; SETNX b 1":                              "AB",
+		"$incr a; $incr b":                                   "ab AB",
+		"INCR a; EXPIRE a 9; INCR b; EXPIRE b 9":             "ab AB",
+		"MULTI; INCR a; EXEC; MULTI; INCR b; EXEC":           "ab AB",
+		"SET a 1; INCR a; EXPIRE a 9; $incr a; GET a":        "a A",
+	} {
+		var recorder batchRecorder
+		s := newTestServer(t, allowNonAtomic, func(shared *frontend.Config, _ *Config) {
+			recorder.Handler = shared.Handler
+			shared.Handler = &recorder
+		})
+		s.apply(&unkai.Op{Kind: unkai.Set, Key: []byte("l"), Value: []byte("1")})
+		s.pipe().Want(scripts.Replace(pipeline), "...")
+		if got := strings.Join(recorder.batches, " "); got != want {
+			t.Errorf("%s: got the batches %q, want %q", pipeline, got, want)
+		}
+	}
+}
