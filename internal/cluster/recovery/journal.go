@@ -76,7 +76,7 @@ func (o *outcome) install(dir *datadir.Directory) error {
 	return errors.Join(
 		dir.RaiseFormat(topology.RecoveryLevel),
 		dir.BallotFile().Reserve(o.Counter),
-		dir.ResetAddressBook(o.Request.Survivors),
+		dir.ResetAddressBook(o.Request.Survivors, o.Request.StartedAt),
 		dir.PaxosFile().Remove(),
 		dir.IndexesFile().Remove(), // Merged records were not indexed
 		dir.TopologyFile().Save(o.Topology),

@@ -246,9 +246,10 @@ func (b *AddressBook) PeerAddr(id unkai.NodeID) string {
 	return b.addrs[id].Peer
 }
 
-// ResetAddressBook sets the given addresses and drops their timestamps, so that none of those
-// nodes counts as an older copy. The book must not be open.
-func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string) error {
+// ResetAddressBook sets the given addresses, so that none of those nodes counts as an older copy. It
+// drops the other nodes' timestamps. This node's own rises to now, because a node that waits to join
+// may still report an earlier one. The book must not be open.
+func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string, now int64) error {
 	b, err := d.OpenAddressBook("", func(unkai.NodeID, string) {})
 	if err != nil {
 		return err
@@ -257,6 +258,9 @@ func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string) error {
 		reset := Address{Peer: addr}
 		if old := b.addrs[id]; old.Peer == addr {
 			reset.HostPort = old.HostPort
+		}
+		if id == b.self {
+			reset.AnnouncedAt = max(b.addrs[id].AnnouncedAt, now)
 		}
 		b.addrs[id] = reset
 	}
