@@ -52,6 +52,7 @@ type Watcher struct {
 	mu           sync.Mutex
 	addrs        map[unkai.NodeID]string
 	addrsDigest  uint64
+	formerIDs    []uint64       // earlier values of clusterID, newest first
 	polled       []unkai.NodeID // nodes with a long poll in flight
 	discoveredAt time.Time      // when the seeds were last tried
 	discoverErr  error          // set if no seed responded then
@@ -85,18 +86,6 @@ func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 
 // ClusterID returns the cluster's ID in the peer handshake, or 0 if no cluster has been found yet.
 func (w *Watcher) ClusterID() uint64 { return w.clusterID.Load() }
-
-// OnMismatch follows a recovery of the cluster, which disconnects the nodes that it has fenced. A
-// seed may belong to a copy of the cluster, so it counts only while no member is connected.
-func (w *Watcher) OnMismatch(m peer.Mismatch) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	isConnected := slices.ContainsFunc(slices.Collect(maps.Keys(w.addrs)), w.cfg.Network.IsAlive)
-	if m.Fences(w.ClusterID()) && (m.IsMember || !isConnected) {
-		w.clusterID.Store(m.Cluster)
-		w.cfg.Log.Info("following a recovery of the cluster", "node", m.Node.String())
-	}
-}
 
 // Run tracks the cluster until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
