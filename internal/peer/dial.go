@@ -58,7 +58,7 @@ func (t *Transport) dialOnce(ctx context.Context, addr string, l lane, want unka
 	}
 	if err != nil {
 		_ = c.Close()
-		return hc, fmt.Errorf("handshake with %s: %w", addr, t.explainHangUp(err, tlsConfig != nil))
+		return hc, &HandshakeError{Addr: addr, Node: hc.remoteHello.self, Err: t.explainHangUp(err, tlsConfig != nil)}
 	}
 	return hc, nil
 }
