@@ -25,6 +25,8 @@ type DamageError struct {
 	Missing bool
 	// Reason is one short sentence for the operator.
 	Reason string
+	// NeedsCopy means that Salvage must copy the records; see SpaceShortfall.
+	NeedsCopy bool
 
 	cause error
 }
@@ -74,9 +76,13 @@ type inspection struct {
 
 // inspectStore checks that a store's files are consistent, and that it has every write that cfg
 // requires. With a DamageError, it also returns what it has found so far.
-func inspectStore(cfg *Config) (*inspection, error) {
-	in := &inspection{dir: cfg.directory(), bootID: cfg.readBootID()}
-	var err error
+func inspectStore(cfg *Config) (in *inspection, err error) {
+	in = &inspection{dir: cfg.directory(), bootID: cfg.readBootID()}
+	defer func() {
+		if damage, ok := errors.AsType[*DamageError](err); ok {
+			damage.NeedsCopy = !damage.Missing && !in.isSalvageableInPlace()
+		}
+	}()
 	if in.synced, err = cfg.syncedFile().load(); err != nil {
 		return in, err
 	}
@@ -231,6 +237,13 @@ func (in *inspection) checkBlobs() error {
 func isDamage(err error) bool {
 	_, ok := errors.AsType[*DamageError](err)
 	return ok
+}
+
+// isSalvageableInPlace reports whether the store only lacks its last writes. The files of another
+// node or incarnation are preserved, because a recovery may overwrite their records.
+func (in *inspection) isSalvageableInPlace() bool {
+	isForeign := in.synced.storeID != 0 && in.meta.storeID != 0 && in.synced.storeID != in.meta.storeID
+	return in.isConsistent && !isForeign && !in.hasUnlistedFiles()
 }
 
 // hasUnlistedFiles reports whether Pebble would delete files that a lost edit may have added.

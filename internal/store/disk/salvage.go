@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"unkai/internal/store"
 	"unkai/internal/store/disk/pebblefs"
 )
 
@@ -94,7 +95,7 @@ func (s *salvager) makeConsistent() error {
 		return err
 	}
 	s.report.Reason = damage.Reason
-	if in.isConsistent && !in.hasUnlistedFiles() {
+	if in.isSalvageableInPlace() {
 		return s.dir.remove(checkpointFile)
 	}
 	s.report.Rebuilt = true
@@ -182,7 +183,7 @@ func (s *salvager) moveDamagedFiles() error {
 func (s *salvager) installStore() error {
 	built := s.dir.child(salvageInstalling)
 	if built.contains(keptPrefix) {
-		s.report.KeptIn = s.nextKeptPath()
+		s.report.KeptIn = nextKeptPath(s.dir)
 		if err := s.dir.fs.Rename(built.join(keptPrefix), s.report.KeptIn); err != nil {
 			return err
 		}
@@ -208,10 +209,40 @@ func (s *salvager) installStore() error {
 	return s.removeTemp()
 }
 
-func (s *salvager) nextKeptPath() string {
-	for n := 1; ; n++ {
-		if name := keptPrefix + strconv.Itoa(n); !s.dir.contains(name) {
-			return s.dir.join(name)
+// SpaceShortfall estimates how many more bytes must be free for Salvage or Rebuild to copy a store,
+// which may be open. It is 0 if there is enough space.
+func SpaceShortfall(cfg Config) (int64, error) {
+	dir := cfg.directory()
+	names, err := dir.list()
+	if err != nil || len(names) == 0 || findSalvagedStore(dir) != "" {
+		return 0, err
+	}
+	usage, err := dir.fs.GetDiskUsage(dir.path)
+	if err != nil {
+		return 0, err
+	}
+	leftovers, err := dir.child(salvageTemp).list()
+	free := int64(usage.AvailBytes) + sumFileSizes(dir.child(salvageTemp), leftovers...)
+	needed := int64(defaultReserve(dir.fs, dir.path))
+	for _, name := range names {
+		if size := sumFileSizes(dir, name); strings.HasPrefix(name, pebblefs.BallastPrefix) {
+			free += size
+		} else {
+			needed += size
 		}
 	}
+	return max(0, needed-free), err
 }
+
+// sumFileSizes skips the files that no longer exist.
+func sumFileSizes(dir directory, names ...string) (total int64) {
+	for _, name := range names {
+		if info, err := dir.fs.Stat(dir.join(name)); err == nil {
+			total += info.Size()
+		}
+	}
+	return total
+}
+
+// IsOutOfSpace reports whether more free space can fix an error of Open, Salvage or Rebuild.
+func IsOutOfSpace(err error) bool { return errors.Is(err, store.ErrFull) || pebblefs.IsDiskFull(err) }

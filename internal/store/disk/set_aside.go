@@ -1,0 +1,115 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"unkai/internal/store/disk/pebblefmt"
+	"unkai/internal/store/disk/pebblefs"
+)
+
+// keptTemp collects the files until SetAside has moved all of them.
+const keptTemp = keptPrefix + "new"
+
+// SetAside is like Discard, but moves the files into a subdirectory that only an operator deletes. It
+// returns that directory, or "" if there were no files. It can be repeated after a crash.
+func SetAside(cfg Config) (keptIn string, err error) {
+	dir := cfg.directory()
+	lock, err := dir.lock()
+	if err == nil {
+		keptIn, err = moveFilesAside(dir)
+		err = errors.Join(err, lock.Close())
+	}
+	if err != nil {
+		return "", fmt.Errorf("setting aside the store in %s: %w", cfg.Dir, err)
+	}
+	return keptIn, cfg.syncedFile().remove()
+}
+
+func moveFilesAside(dir directory) (keptIn string, err error) {
+	if err := dir.removeByPrefix(pebblefs.BallastPrefix); err != nil {
+		return "", err
+	}
+	names, err := dir.list()
+	names = slices.DeleteFunc(names, outlivesStore)
+	if err != nil || len(names) == 0 && !dir.contains(keptTemp) {
+		return "", err
+	}
+	kept := dir.child(keptTemp)
+	if slices.ContainsFunc(names, kept.contains) { // Another store has arrived since a crash
+		if err := dir.fs.Rename(kept.path, nextKeptPath(dir)); err != nil {
+			return "", err
+		}
+	}
+	if err := kept.create(); err != nil {
+		return "", err
+	}
+	// The markers move first, so that a part of the files never opens as a store.
+	for _, wantMarkers := range []bool{true, false} {
+		for _, name := range names {
+			if strings.HasPrefix(name, pebblefmt.ManifestMarkerPrefix) != wantMarkers {
+				continue
+			}
+			if err := dir.fs.Rename(dir.join(name), kept.join(name)); err != nil {
+				return "", err
+			}
+		}
+		if err := errors.Join(kept.sync(), dir.sync()); err != nil {
+			return "", err
+		}
+	}
+	keptIn = nextKeptPath(dir)
+	return keptIn, errors.Join(dir.fs.Rename(kept.path, keptIn), dir.sync())
+}
+
+func nextKeptPath(dir directory) string {
+	for n := 1; ; n++ {
+		if name := keptPrefix + strconv.Itoa(n); !dir.contains(name) {
+			return dir.join(name)
+		}
+	}
+}
+
+// ListKept returns the directories in which SetAside and Salvage have kept files.
+func ListKept(cfg Config) (paths []string, err error) {
+	dir := cfg.directory()
+	names, err := dir.list()
+	for _, name := range names {
+		if strings.HasPrefix(name, keptPrefix) {
+			paths = append(paths, dir.join(name))
+		}
+	}
+	return paths, err
+}
+
+// HasDataFiles reports whether a directory directly contains SSTables or WALs.
+func HasDataFiles(cfg Config) bool {
+	names, _ := cfg.directory().list() // An unreadable directory has none
+	files := pebblefmt.ClassifyFiles(names)
+	return len(files.Tables)+len(files.WALs) > 0
+}
+
+// IsLastUsed reports whether the files of a closed store are known to be those that its node used last.
+// They may be corrupt. It is false for an older copy, for another node's store, and if the directory
+// contains a further store.
+func IsLastUsed(cfg Config) (bool, error) {
+	r, err := OpenReader(cfg)
+	if err != nil {
+		return false, err
+	}
+	defer r.Close()
+	dir := cfg.directory()
+	names, err := dir.list()
+	if err != nil {
+		return false, err
+	}
+	hasNestedStore := slices.ContainsFunc(names, func(name string) bool {
+		return name == keptTemp || !outlivesStore(name) && HasDataFiles(Config{FS: cfg.FS, Dir: dir.join(name)})
+	})
+	synced, err := cfg.syncedFile().load()
+	isSameStore := synced.storeID != 0 && r.meta.storeID == synced.storeID
+	return isSameStore && !r.meta.position.isBefore(synced.acked) && !hasNestedStore, err
+}
