@@ -172,3 +172,22 @@ func TestIsolatedNodeServesAlwaysWritableKeysAfterAClockJump(t *testing.T) {
 	}
 	awaitStatus(t, n, func(*api.Status) bool { return c.get("short") == "" })
 }
+
+func TestSmallClockOffsetDoesNotShortenLocks(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		var system skewedClock
+		system.set(450 * time.Millisecond)
+		all := startCluster(t, 2, withDefaults)
+		all = append(all, startWith(t, func(c *node.Config) { c.Now = system.now }, all[0].PeerAddr()))
+		awaitSettled(t, 3, all...)
+		c := dial(t, all[0])
+		for i := range 12 {
+			acquire := fmt.Sprintf("add lock%d 0 1 1\r\nx\r\n", i)
+			first := c.roundTrip(acquire)
+			time.Sleep(900 * time.Millisecond)
+			if second := c.roundTrip(acquire); first != "STORED" || second != "NOT_STORED" {
+				t.Errorf("lock %d: got %s and then %s", i, first, second)
+			}
+		}
+	})
+}

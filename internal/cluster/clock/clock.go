@@ -65,7 +65,7 @@ func New(system func() int64, log *slog.Logger) *Clock {
 // expiration time that is computed from it is never too early.
 func (c *Clock) Now() int64 { return c.Monotonic() + c.estimate.Load().Hi }
 
-// Earliest returns a time that has certainly passed. It equals Now once the time is verified.
+// Earliest returns a time that has certainly passed. It equals Now if the clocks are synchronized.
 // Decisions that remove data use it.
 func (c *Clock) Earliest() int64 {
 	e := c.estimate.Load()

@@ -26,7 +26,7 @@ func (c *Clock) Read() *Reading {
 
 // toSample converts a reading that was taken between two monotonic times.
 func (r *Reading) toSample(sent, received int64) clocksync.Sample {
-	s := clocksync.Sample{MeasuredAt: sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
+	s := clocksync.Sample{MeasuredAt: sent, RoundTrip: received - sent, System: clocksync.Interval{Lo: r.System - received, Hi: r.System - sent}}
 	s.Cluster.Interval = clocksync.Interval{Lo: r.Earliest - received, Hi: r.Latest - sent}
 	switch {
 	case r.Earliest == 0:
@@ -88,7 +88,7 @@ func (c *Clock) SyncToNode(sent, waited int64, r *Reading) (precise bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.isFollowing = true
-	c.publishState(c.state.Follow(c.measureSystem(), s.Cluster))
+	c.publishState(c.state.Follow(c.measureSystem(), s))
 	c.updateLocked()
 	return s.System.IsPrecise()
 }

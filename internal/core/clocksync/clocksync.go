@@ -15,6 +15,8 @@ const (
 	Tolerance = 500
 	// jitter is the largest change that is ignored as measurement noise.
 	jitter = 10
+	// rounding is the error that comes from reading clocks in whole milliseconds.
+	rounding = 2
 )
 
 // Interval contains an offset that is not known exactly.
@@ -43,6 +45,18 @@ func (i Interval) Refine(newer Interval) Interval {
 
 func (i Interval) midpoint() int64 { return i.Lo + (i.Hi-i.Lo)/2 }
 
+// pickOffset returns the offset within i that is nearest to a reference. Measurement noise thus does
+// not move the time. If the reference is far off, it returns the middle.
+func (i Interval) pickOffset(reference int64) int64 {
+	switch gap := i.Gap(Point(reference)); {
+	case abs(gap) <= rounding:
+		return reference
+	case abs(gap) <= Tolerance:
+		return reference + gap
+	}
+	return i.midpoint()
+}
+
 func abs(n int64) int64 { return max(n, -n) }
 
 // Confidence says how much is known about the cluster time.
@@ -53,7 +67,8 @@ const (
 	Unknown Confidence = iota
 	// Bounded means that the time is within the interval, but the clocks disagree about where.
 	Bounded
-	// Verified means that a majority agreed on the time, now or earlier.
+	// Verified means that a majority agreed on the time, now or earlier. The interval contains the
+	// median clock, and is a point unless the node cannot tell which clock that is.
 	Verified
 )
 
@@ -68,13 +83,12 @@ func (e Estimate) Differs(other Estimate) bool {
 	return e.Confidence != other.Confidence || abs(e.Lo-other.Lo) > Tolerance || abs(e.Hi-other.Hi) > Tolerance
 }
 
-func verifiedEstimate(offset int64) Estimate { return Estimate{Point(offset), Verified} }
-
 // Sample is a measurement of another node's clocks.
 type Sample struct {
 	MeasuredAt int64    // monotonic time at which the measurement started
 	System     Interval // the node's system clock
-	Cluster    Estimate // the node's estimate of the cluster time
+	Cluster    Estimate // the node's estimate of the cluster time, widened by RoundTrip
+	RoundTrip  int64
 }
 
 // State is the cluster time of one process. The zero value knows nothing.
@@ -107,7 +121,10 @@ func (s State) Vote(now, own int64, members int, samples []Sample) State {
 }
 
 // Follow returns the next state of a gateway, which has no vote, after a node reported its estimate.
-func (s State) Follow(own int64, node Estimate) State {
+func (s State) Follow(own int64, node Sample) State {
+	if s.Confidence == Verified {
+		own = s.midpoint() // Otherwise each slow reply would move the time toward a wrong system clock
+	}
 	next := adoptEstimate(own, node)
 	if s.Confidence == Verified && (next.Confidence == Unknown || next.Confidence == Bounded && s.Agrees(next.Interval)) {
 		return s
@@ -116,7 +133,7 @@ func (s State) Follow(own int64, node Estimate) State {
 }
 
 func (s State) moveTo(next Estimate) State {
-	if s.Confidence == Verified && next.Confidence == Verified && abs(s.Lo-next.Lo) <= jitter {
+	if s.Confidence == Verified && next.Confidence == Verified && abs(s.Lo-next.Lo) <= jitter && abs(s.Hi-next.Hi) <= jitter {
 		next = s.Estimate
 	}
 	return State{Estimate: next}
@@ -136,12 +153,13 @@ func estimateTime(current Estimate, own int64, members int, samples []Sample) Es
 		}
 		return Estimate{Interval: Point(slices.MaxFunc(clocks, compareLo).Lo)}
 	}
-	if countAgreeing(clocks, own) >= majority {
-		return verifiedEstimate(own)
-	}
 	bounds := findBounds(clocks, majority)
-	if bounds.IsPrecise() {
-		return verifiedEstimate(bounds.midpoint())
+	if countAgreeing(clocks, own) >= majority || bounds.IsPrecise() {
+		// If each node used its own clock, a TTL could shrink by the difference between two clocks.
+		for i, c := range clocks {
+			clocks[i] = Point(c.pickOffset(own))
+		}
+		return Estimate{findBounds(clocks, majority), Verified}
 	}
 	if current = holdOver(current, own, samples); current.Confidence != Unknown && current.Agrees(bounds) {
 		return current
@@ -175,28 +193,23 @@ func holdOver(current Estimate, own int64, samples []Sample) Estimate {
 	if current.Confidence == Verified {
 		return current
 	}
-	var times []Interval
-	for _, s := range samples {
-		if s.Cluster.Confidence == Verified {
-			times = append(times, s.Cluster.Interval)
-		}
-	}
-	if len(times) == 0 {
+	verified := slices.DeleteFunc(slices.Clone(samples), func(s Sample) bool { return s.Cluster.Confidence != Verified })
+	if len(verified) == 0 {
 		return Estimate{}
 	}
-	slices.SortFunc(times, compareLo)
-	return adoptEstimate(own, Estimate{times[(len(times)-1)/2], Verified})
+	slices.SortFunc(verified, func(a, b Sample) int { return compareLo(a.Cluster.Interval, b.Cluster.Interval) })
+	return adoptEstimate(own, verified[(len(verified)-1)/2])
 }
 
 // adoptEstimate converts another node's estimate, which includes the measurement error, into a local one.
-func adoptEstimate(own int64, e Estimate) Estimate {
+func adoptEstimate(reference int64, s Sample) Estimate {
+	e := s.Cluster
+	earliest, latest := Interval{e.Lo, e.Lo + s.RoundTrip}, Interval{e.Hi - s.RoundTrip, e.Hi}
 	switch {
 	case e.Confidence != Verified:
 		return e
-	case !e.IsPrecise():
+	case !earliest.IsPrecise():
 		return Estimate{e.Interval, Bounded}
-	case e.Agrees(Point(own)):
-		return verifiedEstimate(own)
 	}
-	return verifiedEstimate(e.midpoint())
+	return Estimate{Interval{earliest.pickOffset(reference), latest.pickOffset(reference)}, Verified}
 }

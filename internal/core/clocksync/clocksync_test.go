@@ -8,6 +8,8 @@ import (
 // In these tests the correct offset is 0.
 const hour = 3_600_000
 
+func verifiedEstimate(offset int64) Estimate { return Estimate{Point(offset), Verified} }
+
 func makeSamples(at int64, offsets ...int64) (samples []Sample) {
 	for _, o := range offsets {
 		samples = append(samples, Sample{MeasuredAt: at, System: Point(o)})
@@ -28,7 +30,8 @@ func TestFirstVote(t *testing.T) {
 		{"single node", hour, 1, nil, verifiedEstimate(hour)},
 		{"not joined", hour, 0, nil, Estimate{Point(hour), Unknown}},
 		{"nothing measured", hour, 3, nil, Estimate{Point(hour), Unknown}},
-		{"two of three agree", 100, 3, makeSamples(0, 0), verifiedEstimate(100)},
+		{"two of three agree", 100, 3, makeSamples(0, 0), Estimate{Interval{0, 100}, Verified}},
+		{"slightly ahead", 450, 3, makeSamples(0, 0, 0), verifiedEstimate(0)},
 		{"ahead", hour, 3, makeSamples(0, 0, 0), verifiedEstimate(0)},
 		{"behind", -hour, 3, makeSamples(0, 0, 0), verifiedEstimate(0)},
 		{"one ahead and one behind", hour, 3, makeSamples(0, 0, -hour), verifiedEstimate(0)},
@@ -72,13 +75,13 @@ func TestVerifiedTimeStepsOnlyWithAMajority(t *testing.T) {
 }
 
 func TestGatewayKeepsAVerifiedTime(t *testing.T) {
-	s := State{}.Follow(hour, verifiedEstimate(0))
+	s := State{}.Follow(hour, Sample{Cluster: verifiedEstimate(0)})
 	for _, report := range []Estimate{{Point(hour), Unknown}, {Interval{0, hour}, Bounded}, {Interval{-1, 5_000}, Verified}} {
-		if s = s.Follow(hour, report); s.Estimate != verifiedEstimate(0) {
+		if s = s.Follow(hour, Sample{Cluster: report, RoundTrip: report.Hi - report.Lo}); s.Estimate != verifiedEstimate(0) {
 			t.Errorf("got %+v after %+v", s, report)
 		}
 	}
-	if s = s.Follow(hour, verifiedEstimate(-hour)); s.Estimate != verifiedEstimate(-hour) {
+	if s = s.Follow(hour, Sample{Cluster: verifiedEstimate(-hour)}); s.Estimate != verifiedEstimate(-hour) {
 		t.Errorf("got %+v after the cluster time stepped", s)
 	}
 }
@@ -98,13 +101,41 @@ func TestMinorityCannotExpireKeysEarly(t *testing.T) {
 			var samples []Sample
 			for j := range n {
 				if j != i && r.IntN(2) == 0 {
-					samples = append(samples, Sample{now, Point(clocks[j]), states[j].Estimate})
+					samples = append(samples, Sample{now, Point(clocks[j]), states[j].Estimate, 0})
 				}
 			}
 			states[i] = states[i].Vote(now, clocks[i], n, samples)
 			if s := states[i]; s.Confidence != Unknown && (s.Lo > 0 || s.Hi < 0) {
 				t.Fatalf("seed %d: %+v excludes the correct time; clocks %v", seed, s, clocks)
 			}
+		}
+	}
+}
+
+// One process computes an expiration time from Hi, and another compares it with Lo. All clocks are
+// slightly off, and each node has measured only some of them.
+func TestSmallOffsetsDoNotShortenTTLs(t *testing.T) {
+	for seed := range uint64(500) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		clocks := make([]int64, 2+r.IntN(6))
+		for i := range clocks {
+			clocks[i] = r.Int64N(2 * Tolerance)
+		}
+		earliest, latest := int64(-hour), int64(hour)
+		for i, own := range clocks {
+			var samples []Sample
+			for j, other := range clocks {
+				if j != i && r.IntN(4) > 0 {
+					samples = append(samples, makeSamples(0, other)...)
+				}
+			}
+			if node := (State{}).Vote(0, own, len(clocks), samples); node.Confidence != Unknown {
+				gateway := State{}.Follow(r.Int64N(2*Tolerance), Sample{Cluster: node.Estimate})
+				earliest, latest = max(earliest, node.Lo, gateway.Lo), min(latest, node.Hi, gateway.Hi)
+			}
+		}
+		if earliest-latest > 4*rounding {
+			t.Fatalf("seed %d: a key can expire %d ms early; clocks %v", seed, earliest-latest, clocks)
 		}
 	}
 }
