@@ -16,14 +16,14 @@ import (
 	"unkai/internal/base/humanize"
 )
 
-// enumFlag is a string flag that accepts only a fixed set of values.
+// enumFlag is a string flag that accepts only a fixed set of values. It ignores case.
 type enumFlag struct {
 	value   *string
 	allowed []string
 }
 
 func (c enumFlag) Set(text string) error {
-	if !slices.Contains(c.allowed, text) {
+	if text = strings.ToLower(text); !slices.Contains(c.allowed, text) {
 		last := len(c.allowed) - 1
 		return fmt.Errorf("must be %s or %s", strings.Join(c.allowed[:last], ", "), c.allowed[last])
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
@@ -168,6 +169,9 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 	if err := toml.Unmarshal(b, &values); err != nil {
 		if decodeErr, ok := errors.AsType[*toml.DecodeError](err); ok {
 			row, column := decodeErr.Position()
+			if r, ok := findInvisibleRune(b, row); ok {
+				return nil, fmt.Errorf("%s:%d: the line contains a non-breaking space or another invisible character (%U); type it again", path, row, r)
+			}
 			if line := suggestQuotedLine(b, row, known); line != "" {
 				return nil, fmt.Errorf("%s:%d: a string must be in straight quotes: %s", path, row, line)
 			}
@@ -196,6 +200,22 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 		file[name] = fileSetting{text: text, location: where}
 	}
 	return file, errors.Join(errs...)
+}
+
+// findInvisibleRune returns a character of a line that looks like a space or like nothing, and is not
+// ASCII. Text that was pasted from a web page can have one. It ignores comments.
+func findInvisibleRune(file []byte, row int) (rune, bool) {
+	lines := strings.Split(string(file), "\n")
+	if row < 1 || row > len(lines) {
+		return 0, false
+	}
+	line, _, _ := strings.Cut(lines[row-1], "#")
+	for _, r := range line {
+		if r > unicode.MaxASCII && !unicode.IsPrint(r) {
+			return r, true
+		}
+	}
+	return 0, false
 }
 
 // suggestQuotedLine returns the corrected form of a line whose value has no quotes or typographic

@@ -138,6 +138,7 @@ func TestBadSettings(t *testing.T) {
 		{"bad list", "join = [1, 2]\n", nil, []string{`unkai.toml:1: join: 1 is not a string`}},
 		{"no quotes", "count = 3\nname = 10.0.0.1:11211 # here\n", nil, []string{`unkai.toml:2: a string must be in straight quotes: name = "10.0.0.1:11211"` + "\n"}},
 		{"a word processor's quotes", "name = “a b”\r\n", nil, []string{`unkai.toml:1: a string must be in straight quotes: name = "a b"` + "\n"}},
+		{"non-breaking space", "name\u00a0= 'x'\n", nil, []string{`unkai.toml:1: the line contains a non-breaking space`, "U+00A0"}},
 		{"bad syntax", "name = 'x'\ncount = = 3\n", nil, []string{`unkai.toml:2:`}},
 		{"twice", "name = 'x'\nname = 'y'\n", nil, []string{`unkai.toml`}},
 		{"environment", "", map[string]string{"UNKAI_MAX_VALUE": "huge", "UNKAI_COUNT": "x"}, []string{`UNKAI_MAX_VALUE: max-value: "huge": must be a size`, `UNKAI_COUNT: count: "x": `}},
@@ -199,5 +200,12 @@ func TestConfigFileEncodings(t *testing.T) {
 	}
 	if _, err := read([]byte("# gr\xf6\xdfer\nname = 'a'\n")); err == nil || !strings.Contains(err.Error(), "save the file as UTF-8") {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestNamedValuesIgnoreCase(t *testing.T) {
+	s := newTestFlags()
+	if err := s.flags.Set("mode", "B"); err != nil || s.mode != "b" {
+		t.Errorf("got %q, %v", s.mode, err)
 	}
 }
