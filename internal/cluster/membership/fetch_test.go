@@ -54,6 +54,10 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		m.manager.Store(open(1, top))
 		m.opened.Store(m.manager.Load())
 		net.third = open(3, top.Flush())
+		if m.catchUpWith(t.Context(), 2, 2); m.MayServe() {
+			t.Error("the node may serve although it failed to fetch the flush")
+		}
+		net.calls = 0
 		ctx, cancel := context.WithCancel(t.Context())
 		stopped := make(chan struct{})
 		go func() {
@@ -75,8 +79,8 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		time.Sleep(fetchHedgeDelay)
 		m.NotifyNewerTopology(3)
 		synctest.Wait()
-		if e := m.Topology().Epoch; e != 2 {
-			t.Errorf("epoch %d", e)
+		if e := m.Topology().Epoch; e != 2 || !m.MayServe() {
+			t.Errorf("epoch %d, may serve: %v", e, m.MayServe())
 		}
 		cancel()
 		<-stopped

@@ -111,6 +111,7 @@ func New(cfg Config) (*Membership, error) {
 	}
 	m := &Membership{cfg: cfg, newerPeer: make(chan unkai.NodeID, 1)}
 	m.network.Network = cfg.Network
+	m.network.mayServe = m.MayServe
 	m.rejoins.proposing = make(chan struct{}, 1)
 	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
 	heartbeatMethod.Handle(cfg.RPC, m.onHeartbeat)

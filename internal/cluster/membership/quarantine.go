@@ -17,8 +17,11 @@ var ErrQuarantined = errors.New("this node is checking with other nodes whether 
 // not vote, propose, commit changes alone or serve clients until a peer has responded.
 type quarantine struct {
 	peer.Network
-	active  atomic.Bool
-	fetches atomic.Int32 // Running calls of catchUpWith
+	active atomic.Bool
+	// missedEpoch is the epoch that a peer reported while this node was starting or quarantined. The node
+	// serves no clients before it has that topology, because it could serve flushed keys alone.
+	missedEpoch atomic.Uint32
+	mayServe    func() bool // Membership.MayServe
 }
 
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
@@ -41,7 +44,7 @@ func (q *quarantine) BootID(id unkai.NodeID) uint64 {
 
 func (q *quarantine) Handle(kind peer.Kind, h peer.Handler) {
 	if kind != peer.MsgControl {
-		h = &quarantineHandler{q, h}
+		h = &quarantineHandler{q, kind, h}
 	}
 	q.Network.Handle(kind, h)
 }
@@ -49,11 +52,12 @@ func (q *quarantine) Handle(kind peer.Kind, h peer.Handler) {
 // quarantineHandler rejects requests during quarantine and otherwise passes them on.
 type quarantineHandler struct {
 	q    *quarantine
+	kind peer.Kind
 	next peer.Handler
 }
 
 func (h *quarantineHandler) Serve(r *peer.Request) {
-	if h.q.active.Load() {
+	if h.q.active.Load() || h.kind == peer.MsgOperations && !h.q.mayServe() {
 		r.RejectError(ErrQuarantined)
 		return
 	}
@@ -64,21 +68,33 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 // is current.
 func (m *Membership) IsQuarantined() bool { return m.network.active.Load() }
 
-// MayServe reports whether this node has left the quarantine and is not fetching the topology that it
-// missed.
-func (m *Membership) MayServe() bool { return !m.IsQuarantined() && m.network.fetches.Load() == 0 }
+// MayServe reports whether this node has left the quarantine and has the topology that it missed.
+func (m *Membership) MayServe() bool {
+	if m.IsQuarantined() {
+		return false
+	}
+	top := m.Topology()
+	return top == nil || uint32(top.Epoch) >= m.network.missedEpoch.Load()
+}
 
 // catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.
-// Clients wait for that peer's topology, because this node could otherwise serve flushed keys alone.
+// If the fetch of that topology fails, a later heartbeat triggers another.
 func (m *Membership) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
-	if top := m.Topology(); top == nil || top.Epoch >= epoch {
-		m.leaveQuarantine(id)
-		return
-	}
-	m.network.fetches.Add(1)
-	defer m.network.fetches.Add(-1)
+	m.network.requireEpoch(epoch)
 	m.leaveQuarantine(id)
-	m.fetchTopology(ctx, id)
+	if top := m.Topology(); top != nil && top.Epoch < epoch {
+		m.fetchTopology(ctx, id)
+	}
+}
+
+// requireEpoch raises missedEpoch.
+func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
+	for {
+		old := q.missedEpoch.Load()
+		if old >= uint32(epoch) || q.missedEpoch.CompareAndSwap(old, uint32(epoch)) {
+			return
+		}
+	}
 }
 
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is

@@ -70,6 +70,7 @@ func (p *newestPeer) record(id unkai.NodeID, epoch unkai.Epoch) {
 // fetchNewestTopology catches up with the last check, so that a removed node never starts to serve.
 func (m *Membership) fetchNewestTopology(ctx context.Context) {
 	if m.newest.epoch > m.KnownTopology().Epoch {
+		m.network.requireEpoch(m.newest.epoch)
 		m.fetchTopology(ctx, m.newest.id)
 	}
 	m.newest.epoch = 0
