@@ -76,12 +76,12 @@ func (b Ballot) Counter() uint64 { return uint64(b) >> 16 }
 // Seat returns the seat of the ballot's proposer.
 func (b Ballot) Seat() Seat { return Seat(b) }
 
-// Stride is the step between a seat's successive ballot counters for one key. The counters in
-// between supply the CAS uniques of the writes that share a round.
+// Stride is the distance of a new ballot's counter from the highest that its proposer has seen. The
+// counters in between supply the CAS uniques of the writes that share a round.
 const Stride = 1024
 
-// Heir returns the ballot of the same seat's next round. A replica that accepts at b also promises
-// b.Heir(), so that the next round can skip the prepare phase.
+// Heir returns the highest ballot of the same seat's next round. A replica that accepts at b also
+// promises b.Heir(), so that the next round can skip the prepare phase.
 func (b Ballot) Heir() Ballot { return MakeBallot(b.Counter()+Stride, b.Seat()) }
 
 // Watermark is a per-bucket bound on the ballots of always-writable keys. It covers the ballots

@@ -216,6 +216,8 @@ type RoundsStatus struct {
 	Expired  int64 `json:"expired"`
 	Retried  int64 `json:"retried"`
 	Timeouts int64 `json:"timeouts"`
+	// BallotsUsed is the fraction of the ballot counters that the node has used, from 0 to 1.
+	BallotsUsed float64 `json:"ballots_used"`
 }
 
 // PurgeBacklog groups the tombstones that cannot be purged yet for the same reason.

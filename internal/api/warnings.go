@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"math"
 	"strings"
 
 	"unkai/internal/core/topology"
@@ -16,7 +17,22 @@ func FindWarnings(top *topology.Topology, ft *FaultTolerance) (out []string) {
 		out = append(out, fmt.Sprintf("the cluster has used %d of its %d node incarnations; at the limit, no node can join or rejoin empty. "+
 			"Stop any node that restarts repeatedly with --store memory, and restore a backup into a new cluster before the limit", used, topology.MaxSeats))
 	}
+	if top.Epoch > math.MaxUint32/2 {
+		out = append(out, "the cluster has used half of its epochs; at the limit, flushes and all other topology changes fail. "+
+			"Flush less often, and restore a backup into a new cluster before the limit")
+	}
 	return out
+}
+
+// DescribeBallotUsage returns the problem of a node with this RoundsStatus.BallotsUsed, or "".
+func DescribeBallotUsage(used float64) string {
+	switch {
+	case used >= 1:
+		return "the ballot counter is used up, so writes can fail: restore a backup into a new cluster"
+	case used >= 0.7: // Clocks alone stay below this
+		return fmt.Sprintf("%d%% of the ballot counter is used: restore a backup into a new cluster before it reaches 85%%", int(100*used))
+	}
+	return ""
 }
 
 func (ft *FaultTolerance) describeCriticalZones() string {

@@ -98,6 +98,7 @@ func (n *instance) fillStatus(out *api.Status) {
 	out.Store = n.storeCounters(p)
 	out.Clients = stats.Clients(p.Frontend, n.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
+	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
 	out.Operations = stats.Operations(p.Router)
 	out.Operations.Prepared = c.Prepared
 	out.Operations.Hedged = c.Hedged

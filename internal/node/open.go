@@ -16,14 +16,13 @@ import (
 // openComponents opens the components that use the store, starts the background tasks, and admits
 // peers.
 func (n *instance) openComponents(ctx context.Context) error {
-	ballots := n.dir.BallotFile()
-	minCounter, err := ballots.MinCounter()
+	minCounter, err := n.loadBallots(ctx)
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return err
 	}
 	p := &components{Engine: n.store.engine}
 	n.openReplica(p)
-	n.openCoordinators(p, minCounter, ballots.Reserve)
+	n.openCoordinators(p, minCounter, n.dir.BallotFile().Reserve)
 	p.Throttle = n.newPacer(p)
 	client := n.newBucketClient(p)
 	n.openRepair(p, client)

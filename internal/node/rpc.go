@@ -1,11 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/membership"
 	"unkai/internal/core/disaster"
@@ -89,7 +91,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	case s.Full:
 		r.State = "FULL: rejects writes that need more space"
 	default:
-		r.State = n.members.Problem()
+		r.State = cmp.Or(n.members.Problem(), api.DescribeBallotUsage(p.Coordinator.BallotsUsed()))
 	}
 	return r, nil
 }

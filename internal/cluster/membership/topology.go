@@ -37,7 +37,7 @@ func (m *Membership) openManager(ctx context.Context) error {
 		}
 	}
 	mgr, err := manager.Open(manager.Config{
-		Self: m.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: managerFile{m.cfg.Dir.PaxosFile()}, Network: managerNetwork{m},
+		Self: m.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{m.cfg.Dir.PaxosFile(), m.cfg.Log}, Network: managerNetwork{m},
 		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, OnTopologyChange: m.onTopologyChange, Rand: m.cfg.Rand, Timeout: time.Second,
 	}, initial)
 	if err != nil {

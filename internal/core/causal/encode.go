@@ -11,7 +11,7 @@ import (
 // is the causal metadata, which a get need not read.
 type Head struct {
 	Ballot unkai.Ballot // The newest dot
-	Digest uint64       // see Record.Digest; never below Ballot
+	Digest uint64       // see Record.Digest
 	// Epoch is the winner's epoch. If it precedes the last flush_all, every version is flushed.
 	Epoch     unkai.Epoch
 	Tombstone bool

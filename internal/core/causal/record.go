@@ -79,7 +79,7 @@ const hashBit = 1 << 63
 
 // Digest identifies the record's versions. Records with equal digests are equivalent: their
 // contexts can differ only by changes that no longer matter. The digest is usually the newest dot,
-// and otherwise higher.
+// and otherwise a hash.
 func (r *Record) Digest() uint64 {
 	if len(r.Versions) == 0 {
 		return 0

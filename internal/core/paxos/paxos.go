@@ -33,6 +33,11 @@ type State struct {
 	Value    []byte      `json:"value,omitempty"` // Value accepted at ballot Accepted
 }
 
+// Precedes reports whether an acceptor had state s before it had state next.
+func (s State) Precedes(next State) bool {
+	return s.Epoch < next.Epoch || s.Epoch == next.Epoch && (s.Promised.Less(next.Promised) || s.Accepted.Less(next.Accepted))
+}
+
 // ForEpoch returns s if it belongs to epoch e, or else an empty state for e.
 func (s State) ForEpoch(e unkai.Epoch) State {
 	if s.Epoch != e {

@@ -10,7 +10,7 @@ import "unkai"
 //
 // Invariant: Accepted ≤ Promised.
 type State struct {
-	Promised unkai.Ballot // Lower ballots are rejected
+	Promised unkai.Ballot // Lower ballots are rejected, unless IsReservedFor applies
 	Accepted unkai.Ballot // Ballot of the stored value; 0 if there is none
 	// Epoch is the epoch in which the value was accepted. The caller of Accept sets it.
 	Epoch unkai.Epoch
@@ -47,10 +47,19 @@ func (s State) Accept(b, next unkai.Ballot) (State, bool) {
 		return s, false
 	case b == s.Accepted:
 		return s, s.Promised == max(b, next)
+	case s.IsReservedFor(b):
+		next = b.Heir()
 	case b < s.Promised:
 		return s, false
 	}
 	return State{Promised: max(b, next), Accepted: b}, true
+}
+
+// IsReservedFor reports whether b lies between the accepted ballot and its piggybacked promise, and
+// belongs to their proposer. The promise keeps all other proposers out of that range, so this one can
+// use any ballot in it. A prepare that follows b is at least a Stride above b, and so ends the range.
+func (s State) IsReservedFor(b unkai.Ballot) bool {
+	return b.Seat() == s.Accepted.Seat() && s.Accepted < b && b < s.Promised && s.Promised == s.Accepted.Heir()
 }
 
 // Prepare returns the acceptor's state after promising ballot b, and whether it promises (phase 1).
@@ -64,5 +73,26 @@ func (s State) Prepare(b unkai.Ballot) (State, bool) {
 
 // NextBallot returns a ballot for seat whose counter is above both that of seen and minCounter.
 func NextBallot(seen unkai.Ballot, minCounter uint64, seat unkai.Seat) unkai.Ballot {
-	return unkai.MakeBallot(max(seen.Counter(), minCounter)+unkai.Stride, seat)
+	return advanceBallot(max(seen.Counter(), minCounter), unkai.Stride, seat)
+}
+
+// MaxCounter is seven eighths of the range of ballot counters. Replicas reject higher counters, and
+// coordinators stay below it.
+const MaxCounter = 7 << 45
+
+// advanceBallot never wraps around. At the end of the range it returns a ballot above MaxCounter.
+func advanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
+	return unkai.MakeBallot(min(counter, MaxCounter)+step, seat)
+}
+
+// ClockCounter returns a ballot counter that grows with the time now, in Unix milliseconds. If
+// clocks roughly agree, a coordinator whose replica missed another coordinator's recent ballots
+// still outbids them on its first try. Safety does not depend on it.
+func ClockCounter(now int64) uint64 {
+	const (
+		origin      = 1_704_067_200_000 // 2024-01-01 in Unix milliseconds
+		msPerStride = 16
+		maxCounter  = 1 << 47 // Half of the counter range, however wrong the clock is
+	)
+	return min(uint64(max(now-origin, 0))/msPerStride*unkai.Stride, maxCounter)
 }

@@ -102,3 +102,24 @@ func TestBallotsAreOneStrideApart(t *testing.T) {
 		}
 	}
 }
+
+func TestPiggybackedPromiseCoversRange(t *testing.T) {
+	first, second := unkai.MakeBallot(3, 1), unkai.MakeBallot(5, 1)
+	s, _ := register.State{}.Accept(first, first.Heir())
+	if _, ok := s.Accept(unkai.MakeBallot(5, 2), 0); ok {
+		t.Error("accepted another proposer's ballot within the range")
+	}
+	for seat := unkai.Seat(1); seat <= 2; seat++ {
+		prepared, _ := s.Prepare(register.NextBallot(second, 0, seat))
+		if _, ok := prepared.Accept(second, 0); ok {
+			t.Errorf("accepted a delayed ballot after a prepare by seat %d", seat)
+		}
+	}
+	s, ok := s.Accept(second, 0)
+	if !ok || s.Promised != second.Heir() {
+		t.Errorf("got %v, %v", s, ok)
+	}
+	if _, ok := s.Accept(unkai.MakeBallot(4, 1), 0); ok {
+		t.Error("accepted a ballot below the accepted one")
+	}
+}

@@ -326,7 +326,7 @@ func (w *model) normalizeState() {
 		if w.isAwaited(m) {
 			return false
 		}
-		return m.phase == register.Confirming || m.ballot < a.Promised || m.ballot == a.Promised && m.phase == register.Preparing || m.ballot == a.Accepted
+		return m.phase == register.Confirming || m.ballot < a.Promised && !a.IsReservedFor(m.ballot) || m.ballot == a.Promised && m.phase == register.Preparing || m.ballot == a.Accepted
 	})
 	for i := range w.net {
 		if m := &w.net[i]; !w.isAwaited(*m) {
@@ -412,7 +412,7 @@ func (x *explorer) startOp(w *model, i int) {
 	case pr.current == opDelete && local.Accepted == 0: // Check that the key is really absent
 		pr.p.Prepare()
 	case ownsKey:
-		pr.p.ProposeAtNextBallot(pr.owned)
+		pr.p.ProposeAtNextBallot(pr.owned, [...]uint64{1, unkai.Stride, 2}[i%3])
 		x.applyOp(pr)
 	default:
 		pr.p.Prepare()

@@ -102,17 +102,24 @@ func (p *Proposer) Repropose(attempt int) {
 }
 
 // ProposeBlind starts phase 2 without promises. It is for a value that does not depend on the
-// previous one, or for a key with a single acceptor.
+// previous one.
 func (p *Proposer) ProposeBlind() {
 	p.Ballot = NextBallot(p.maxSeen, p.MinCounter, p.Seat)
 	p.Lineage = Lineage{Since: p.Ballot, Base: p.Ballot, Epoch: p.Epoch} // The preceding value is unknown
 	p.startPhase(Accepting)
 }
 
+// ProposeAlone starts phase 2 for a key with a single acceptor. It uses up step counters.
+func (p *Proposer) ProposeAlone(step uint64) {
+	p.Ballot = advanceBallot(max(p.maxSeen.Counter(), p.MinCounter), step, p.Seat)
+	p.startPhase(Accepting)
+}
+
 // ProposeAtNextBallot starts phase 2 for a value derived from the one that this proposer got chosen
-// at ballot last. It uses the promises piggybacked on that accept.
-func (p *Proposer) ProposeAtNextBallot(last unkai.Ballot) {
-	p.Ballot = last.Heir()
+// at ballot last. It uses the promises piggybacked on that accept. It uses up step counters, from 1
+// to unkai.Stride.
+func (p *Proposer) ProposeAtNextBallot(last unkai.Ballot, step uint64) {
+	p.Ballot = advanceBallot(last.Counter(), step, last.Seat())
 	if p.Lineage.Since == 0 {
 		p.Lineage = Lineage{Since: p.Ballot, Base: last, Epoch: p.Epoch}
 	}

@@ -11,3 +11,9 @@ const keptValueLevel = 6
 
 // SupportsKeptValues reports whether a round may omit a value that the replicas already store.
 func (t *Topology) SupportsKeptValues() bool { return t.FeatureLevel() >= keptValueLevel }
+
+const ballotRangeLevel = 7
+
+// SupportsBallotRanges reports whether every replica accepts its last proposer's ballots below the
+// piggybacked promise.
+func (t *Topology) SupportsBallotRanges() bool { return t.FeatureLevel() >= ballotRangeLevel }

@@ -41,6 +41,13 @@ func (r *round) markInFlight() {
 	}
 }
 
+func (r *round) countTasks() (n uint64) {
+	for t := r.serving; t != nil; t = t.next {
+		n++
+	}
+	return n
+}
+
 // isBlindWrite reports whether the round's first operation has overwritten the item without depending
 // on it. A set that a limit has refused leaves the local item, which may be stale.
 func (r *round) isBlindWrite() bool {
@@ -55,10 +62,7 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 	flushed := loadVisibleItem(&item, r.top, r.key, &found.Record)
 	fetched, accessed := found.Fetched, found.LastAccess
 	keepsValue := item.Exists() // item has the value of found, which may be omitted
-	n := uint64(0)
-	for t := r.serving; t != nil; t = t.next {
-		n++
-	}
+	n := r.countTasks()
 	p := &r.proposer
 	inDoubt, ballot := p.IsInDoubt(), p.Ballot
 	if p.BaseCAS, p.CAS = item.CAS, 0; !IsGeneratedCAS(r.top, item.CAS) {
@@ -118,6 +122,7 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		w.valueBytes = max(w.valueBytes, found.ValueLen) // A replica may still need it
 	}
 	r.storesValue = changed && item.Exists()
+	r.keepsValue = keepsValue
 	w.valueBytes = max(w.valueBytes, len(item.Value)) // The value may be much larger than the request
 	if changed && n > 1 {
 		c.counters.shared.Add(int64(n - 1))

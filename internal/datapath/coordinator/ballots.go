@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"errors"
 	"math/bits"
 	"sync"
 	"sync/atomic"
@@ -104,16 +105,33 @@ func (c *Coordinator) mayHaveRival(r *round) bool {
 	return true
 }
 
-// ClockCounter returns a ballot counter that grows with the time now, in Unix milliseconds. If
-// clocks roughly agree, a coordinator whose replica missed another coordinator's recent ballots
-// still outbids them on its first try. Safety does not depend on it.
-func ClockCounter(now int64) uint64 {
-	const (
-		origin      = 1_704_067_200_000 // 2024-01-01 in Unix milliseconds
-		msPerStride = 16
-		maxCounter  = 1 << 47 // Half of the counter range, however wrong the clock is
-	)
-	return min(uint64(max(now-origin, 0))/msPerStride*unkai.Stride, maxCounter)
+// countersToUse returns how far a round that needs no prepare advances the key's counter. Each task
+// needs one counter for its CAS unique.
+func (r *round) countersToUse() uint64 {
+	if r.hasSingleReplica() || r.top.SupportsBallotRanges() {
+		return r.countTasks()
+	}
+	return unkai.Stride
+}
+
+const (
+	// lastCounter leaves space for the piggybacked promise.
+	lastCounter = register.MaxCounter - unkai.Stride
+	// maxValueCounter leaves a billion strides for reads and deletes.
+	maxValueCounter = register.MaxCounter - 1<<40
+)
+
+// errOutOfBallots makes the router try the key's other coordinators, whose counters may be lower.
+var errOutOfBallots = WrapTooFewReplicas(errors.New("the ballot counter is used up; restore a backup into a new cluster"))
+
+func (r *round) isOutOfBallots() bool {
+	return r.storesValue && r.proposer.Ballot.Counter() > maxValueCounter
+}
+
+// BallotsUsed returns the fraction of the ballot counters that this node has reserved. At 1, it
+// stores no more values.
+func (c *Coordinator) BallotsUsed() float64 {
+	return min(float64(c.reserved.upTo.Load())/maxValueCounter, 1)
 }
 
 // reservation persists an upper bound on the ballot counters in use, so that a restarted node never
@@ -124,12 +142,15 @@ type reservation struct {
 	persist func(uint64) error
 }
 
-// reserveStep is the number of counters reserved at a time. It is large enough that even a hot key
-// rarely waits for the disk.
-const reserveStep = 1 << 20 * unkai.Stride
+// reserveStep is the number of counters reserved at a time. A hot key rarely waits for the disk, and
+// the counters last for millions of restarts.
+const reserveStep = 1 << 16 * unkai.Stride
 
 // reserveBallot extends the reservation if it does not cover b's counter.
 func (r *reservation) reserveBallot(b unkai.Ballot) error {
+	if b.Counter() > lastCounter {
+		return errOutOfBallots
+	}
 	if b.Counter() <= r.upTo.Load() {
 		return nil
 	}

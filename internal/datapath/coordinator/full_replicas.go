@@ -15,8 +15,8 @@ import (
 //
 //  1. If no write quorum has free space, a value that grows is rejected before any replica sees it.
 //     Other values run phase 1 first, which a replica without any space rejects.
-//  2. A read, a delete or an in-doubt write that fails on full replicas is retried once with access
-//     to their reserved space.
+//  2. A read, a delete, a touch or an in-doubt write that fails on full replicas is retried once with
+//     access to their reserved space.
 //  3. If that fails too, a read returns the version on which the full replicas agree, provided
 //     that they are a write quorum.
 //
@@ -84,7 +84,7 @@ func (r *round) needsMoreSpace(old *store.ReadResult) bool {
 
 // canUseReserve reports whether the round's next request may use reserved space.
 func (r *round) canUseReserve() bool {
-	return r.useReserve && (!r.storesValue || r.proposer.IsInDoubt())
+	return r.useReserve && (!r.storesValue || r.keepsValue || r.proposer.IsInDoubt())
 }
 
 // retryOnFullReplicas continues a round after full replicas rejected a request and no other
@@ -92,7 +92,7 @@ func (r *round) canUseReserve() bool {
 func (c *Coordinator) retryOnFullReplicas(w *worker, r *round, q *quorumCall) bool {
 	switch p := &r.proposer; {
 	case r.serving == nil:
-	case r.storesValue && !p.IsInDoubt():
+	case r.storesValue && !r.keepsValue && !p.IsInDoubt():
 		if p.Phase == register.Preparing && r.serving.next != nil { // reads and deletes must not share the failure
 			c.releaseOwnership(r)
 			return c.splitRound(w, r)

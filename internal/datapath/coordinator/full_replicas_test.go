@@ -144,3 +144,24 @@ func TestFullDisksAreLinearizable(t *testing.T) {
 		})
 	}
 }
+
+// Applications refresh a session whenever they read it.
+func TestFullQuorumServesTouches(t *testing.T) {
+	for _, full := range [][]int{{1, 2}, {0, 1, 2}} {
+		withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+			for _, i := range full {
+				c.engines[i].setFull(true, true)
+				c.reportedFull[i].Store(true)
+			}
+			c.now.Add(1000)
+			c.expectResult(t, 0, unkai.Op{Key: []byte(key), Retouch: true, Expiry: 1e9}, "ok old")
+		})
+	}
+	h := newSingleNode(time.Minute)
+	h.runOps(set("k", "old"))
+	h.engine.setFull(true, true)
+	res := h.runOps(touch("k", 1e9), set("k", "new"))
+	if res[0].Status != unkai.OK || res[1].Status != unkai.Failed {
+		t.Errorf("single node: touch: %s; set: %s", formatResult(res[0]), formatResult(res[1]))
+	}
+}

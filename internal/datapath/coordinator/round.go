@@ -49,6 +49,7 @@ type round struct {
 	timings    timings
 	// See full_replicas.go.
 	storesValue   bool // the tasks have produced a new value, not a tombstone
+	keepsValue    bool // that value differs from the old one only in its metadata, such as the TTL
 	useReserve    bool // full replicas have rejected a request once
 	readsFullOnly bool // the quorum call reads only the full replicas
 	// The item to propose and its access metadata.

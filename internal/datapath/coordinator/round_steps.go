@@ -100,9 +100,9 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		call.Access = store.AccessTimeOf(t.op, r.now)
 		call.NoValue = call.NoValue && !t.needsValue()
 	}
-	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, ClockCounter(r.now))
+	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, register.ClockCounter(r.now))
 	if r.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
-		r.proposer.MinCounter = max(r.proposer.MinCounter, ClockCounter(r.now)+2*unkai.Stride)
+		r.proposer.MinCounter = max(r.proposer.MinCounter, register.ClockCounter(r.now)+2*unkai.Stride)
 	}
 	s.Unlock()
 	if c.cfg.Local.Read(call) {
@@ -165,11 +165,14 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 		return c.sendPrepare(w, r)
 	}
 	if ownsKey {
-		p.ProposeAtNextBallot(local.Accepted)
+		p.ProposeAtNextBallot(local.Accepted, r.countersToUse())
 	} else {
 		p.ProposeBlind()
 	}
 	changed := c.applyTasks(w, r, &call.Found)
+	if r.isOutOfBallots() {
+		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errOutOfBallots})
+	}
 	needsFull := c.needsFullReplica(r)
 	if needsFull && r.needsMoreSpace(&call.Found) {
 		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
@@ -192,9 +195,12 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 // acceptLocal applies the tasks and writes the result to the key's only replica.
 func (c *Coordinator) acceptLocal(w *worker, r *round) bool {
 	p := &r.proposer
-	p.ProposeBlind()
+	p.ProposeAlone(r.countersToUse())
 	if !c.applyTasks(w, r, &r.call.Found) {
 		return c.finishRound(w, r)
+	}
+	if r.isOutOfBallots() {
+		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errOutOfBallots})
 	}
 	if err := c.reserved.reserveBallot(p.Ballot); err != nil {
 		return c.failTasks(w, r, unkai.Result{Status: unkai.Failed, Err: err})
@@ -202,7 +208,7 @@ func (c *Coordinator) acceptLocal(w *worker, r *round) bool {
 	r.step = stepLocalAccept
 	call := &r.call
 	call.Ballot, call.NextBallot, call.Item, call.Fetched, call.Accessed = p.Ballot, 0, r.item, r.fetched, r.accessed
-	call.ValueOf = r.valueOf
+	call.ValueOf, call.Reserved = r.valueOf, r.storesValue && r.keepsValue
 	if call.Accessed == 0 {
 		call.Accessed = uint32(r.now / 1000) // Saves the store a clock read
 	}

@@ -10,8 +10,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -197,9 +197,9 @@ func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.
 	if state.lastStore != target { // The other store has this node's earlier writes
 		state.lastStore, state.completeSince = target, max(state.completeSince, state.maxCounter)
 	}
-	n = max(n, state.completeSince+1) + uint64(numSiblings)
+	n = min(max(n, state.completeSince+1), register.MaxCounter) + uint64(numSiblings) // ReserveBallot rejects the maximum
 	state.maxCounter = max(state.maxCounter, n)
 	return unkai.MakeBallot(n, seat), state.completeSince
 }
 
-func clockCounter(now int64) uint64 { return coordinator.ClockCounter(now) }
+func clockCounter(now int64) uint64 { return register.ClockCounter(now) }

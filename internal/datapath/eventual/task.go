@@ -370,10 +370,11 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 			return old, false
 		}
 		env.Dot, env.CompleteSince = c.nextDot(t.bucket, t.localStore, bt.self.Seat, bt.now, &record, len(t.op.Beside))
-		if t.err = c.cfg.ReserveBallot(env.Dot); t.err != nil {
-			return old, false
+		if t.outcome, t.scratch = env.Apply(record, t.op, t.scratch[:0]); t.outcome.Changed {
+			if t.err = c.cfg.ReserveBallot(env.Dot); t.err != nil {
+				return old, false
+			}
 		}
-		t.outcome, t.scratch = env.Apply(record, t.op, t.scratch[:0])
 	} else {
 		t.outcome = causal.Outcome{Record: record, Result: unkai.Result{Status: unkai.OK}}
 	}

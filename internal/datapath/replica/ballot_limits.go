@@ -5,11 +5,8 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/core/register"
 )
-
-// maxBallotCounter limits ballots received from other nodes to seven eighths of the range. This
-// leaves ballots for a bucket whose minimum ballot is at sweep.MaxPurgedCounter.
-const maxBallotCounter = 7 << 45
 
 var errTooHigh = errors.New("ballot out of range")
 
@@ -17,7 +14,7 @@ var errTooHigh = errors.New("ballot out of range")
 // that promised it would reject all lower ballots, and a purge would make it the bucket's minimum.
 func ValidateBallots(ballots ...unkai.Ballot) error {
 	for _, b := range ballots {
-		if b.Counter() > maxBallotCounter {
+		if b.Counter() > register.MaxCounter {
 			return fmt.Errorf("%w: %v", errTooHigh, b)
 		}
 	}

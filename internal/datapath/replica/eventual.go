@@ -109,6 +109,7 @@ func (r *Local) tryUpdate(c *Call) bool {
 	}
 	if v := soleVersion(&next); !v.IsZero() && v == soleVersion(&stored) && !r.isKnownCorrupt(c) {
 		args.Kept = v
+		c.write.UseReserve = true // A touch adds no data
 		c.write.KeepValue, c.write.Record.Item.Value = true, nil
 	}
 	return r.writeAndUnlock(c, l, &f)

@@ -14,7 +14,7 @@ func checkWrite(c *Call, l *keyLock, old *store.ReadResult, next *store.Record) 
 		return
 	}
 	prev := &old.Record
-	if next.Promise < prev.Promise || next.Ballot != prev.Ballot && next.Ballot < prev.Promise {
+	if next.Promise < prev.Promise || next.Ballot != prev.Ballot && next.Ballot < prev.Promise && !registerState(old, 0).IsReservedFor(next.Ballot) {
 		invariants.Fail("key %q has promised %v, but stores ballot %v and promise %v", c.Key, prev.Promise, next.Ballot, next.Promise)
 	}
 }

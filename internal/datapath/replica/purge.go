@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -30,7 +31,7 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 		case purgeErr == nil:
 			l := &r.locks[g.Hash%numKeyLocks]
 			l.Lock() // The write of the purged record may not have updated the tree yet
-			t.applyChange(g.Hash, g.Key, max(g.Ballot, g.Digest), 0)
+			t.applyChange(g.Hash, g.Key, cmp.Or(g.Digest, g.Ballot), 0)
 			l.Unlock()
 			purged++
 		case !errors.Is(purgeErr, store.ErrConflict):

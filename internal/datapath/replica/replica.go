@@ -252,7 +252,7 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 	w := &c.write
 	w.Bucket, w.Hash, w.Key = c.Bucket, c.Hash, c.Key
 	w.ExpectedBallot, w.ExpectedPromise = f.Record.Ballot, f.Record.Promise
-	w.UseReserve = c.Reserved
+	w.UseReserve = w.UseReserve || c.Reserved
 	w.Callback = (*writeCallback)(c)
 	rec, valueLen, restore := w.Record, len(w.Record.Item.Value), w.ReplaceCorrupt // The engine will own w
 	if w.KeepValue {

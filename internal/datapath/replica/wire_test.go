@@ -98,8 +98,8 @@ func TestResponseRoundTrip(t *testing.T) {
 // Requests and responses with out-of-range ballots are rejected, and the ballot does not remain in
 // a reused Call.
 func TestOutOfRangeBallotsAreRejected(t *testing.T) {
-	low, last := unkai.MakeBallot(1<<46, 1), unkai.MakeBallot(maxBallotCounter, 1)
-	for _, high := range []unkai.Ballot{unkai.MakeBallot(maxBallotCounter+1, 1), ^unkai.Ballot(0)} {
+	low, last := unkai.MakeBallot(1<<46, 1), unkai.MakeBallot(register.MaxCounter, 1)
+	for _, high := range []unkai.Ballot{unkai.MakeBallot(register.MaxCounter+1, 1), ^unkai.Ballot(0)} {
 		used := new(Call)
 		for _, q := range []*struct {
 			msg  msgType

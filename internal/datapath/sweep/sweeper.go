@@ -25,9 +25,8 @@ import (
 
 // MaxPurgedCounter limits the counter of a bucket's minimum ballot to three quarters of the range.
 // A minimum ballot never decreases and is copied with the bucket, so one near the end of the range
-// would leave no ballots for new keys. Clocks reach only the middle of the range. Beyond it,
-// counters grow by one stride per round or by the reservation at startup, so no bucket reaches this
-// limit. A lower limit is unsafe, because a busy key's counter can run ahead of every clock.
+// would leave no ballots for new keys. A lower limit is unsafe, because a busy key's counter can run
+// ahead of every clock. See docs/reference/LIMITS.md for the time to reach it.
 const MaxPurgedCounter = 3 << 46
 
 // Replica makes the sweeper's changes, because they need the key locks and the Merkle trees.

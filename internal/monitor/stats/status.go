@@ -26,10 +26,13 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *cert
 	return out
 }
 
-// JoinProblems combines a problem with the problems of the clock and the certificate in s.
+// JoinProblems combines a problem with the problems of the clock, the ballots and the certificate in s.
 // Without any, it returns the reason why s rejects clients.
 func JoinProblems(problem string, s *api.Status) string {
 	all := []string{problem, s.Clock.Problem}
+	if s.Rounds != nil {
+		all = append(all, api.DescribeBallotUsage(s.Rounds.BallotsUsed))
+	}
 	if s.TLS != nil {
 		all = append(all, s.TLS.Problem)
 	}

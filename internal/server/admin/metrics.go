@@ -112,6 +112,7 @@ var nodeMetrics = []metric{
 	newCounter("operations_shared", "Operations that shared a consensus round with another operation on the same key.", func(s *api.Status) int64 { return s.Rounds.Shared }),
 	newCounter("operations_timeout", "Operations that timed out at this node's coordinator.", func(s *api.Status) int64 { return s.Rounds.Timeouts }),
 	newCounter("items_expired", "Expired items that this node found and removed.", func(s *api.Status) int64 { return s.Rounds.Expired }),
+	newGauge("ballots_used_ratio", "Fraction of the ballot counters that this node has used. At 1, it stores no more values.", func(s *api.Status) float64 { return s.Rounds.BallotsUsed }),
 	newCounter("rounds_retried", "Consensus rounds retried because of a newer topology or ballot.", func(s *api.Status) int64 { return s.Rounds.Retried }),
 
 	newGauge("unreconciled", "Keys known to differ between replicas, in the buckets that this node repairs.", func(s *api.Status) int64 { return s.Repair.Unreconciled }),

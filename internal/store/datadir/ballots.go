@@ -9,14 +9,28 @@ import (
 // never reuses a counter after a restart.
 type BallotFile struct{ file File }
 
-// MinCounter returns the reserved counter, or 0 for a new node.
+// MinCounter returns the highest reservation in the file or its mirror, or 0 if there is none.
 func (b BallotFile) MinCounter() (uint64, error) {
-	return b.file.loadUint("ballot reservation", 48)
+	counter, _, err := b.Load()
+	return counter, err
+}
+
+// Load is like MinCounter. isCurrent is false if the file is missing or is an older copy, in which case
+// the node may have used higher counters.
+func (b BallotFile) Load() (counter uint64, isCurrent bool, err error) {
+	const name = "ballot reservation"
+	if counter, err = b.file.loadUint(name, 63); err != nil { // Earlier releases could exceed 48 bits
+		return 0, false, fmt.Errorf("%w; if the file is corrupt, delete it, and the node rebuilds it", err)
+	}
+	if mirrored, err := b.file.Mirror().loadUint(name, 63); err == nil && mirrored > counter {
+		return mirrored, false, nil
+	}
+	return counter, counter > 0, nil
 }
 
 // Reserve durably reserves all counters up to upTo.
 func (b BallotFile) Reserve(upTo uint64) error {
-	if err := b.file.Save([]byte(strconv.FormatUint(upTo, 10) + "\n")); err != nil {
+	if err := b.file.SaveWithMirror([]byte(strconv.FormatUint(upTo, 10) + "\n")); err != nil {
 		return fmt.Errorf("reserve ballots: %w", err)
 	}
 	return nil

@@ -63,10 +63,12 @@ func (f File) Save(b []byte) error {
 	return nil
 }
 
-// Remove deletes the file if it exists.
+// Remove deletes the file and its mirror if they exist.
 func (f File) Remove() error {
-	if err := os.Remove(string(f)); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, file := range []File{f.Mirror(), f} {
+		if err := os.Remove(string(file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	return nil
 }

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"unkai"
+	"unkai/internal/core/register"
+	"unkai/internal/store"
+)
+
+// lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
+// them: 64 reservations of release 0.4.0.
+const lostBallotsGap = 1 << 36
+
+// loadBallots returns a counter above which this node has used no ballot. It rebuilds a reservation
+// that is missing or outdated.
+func (n *instance) loadBallots(ctx context.Context) (uint64, error) {
+	file := n.dir.BallotFile()
+	counter, isCurrent, err := file.Load()
+	if err != nil || isCurrent {
+		return counter, err
+	}
+	top := n.members.Topology()
+	stored, err := findHighestCounter(ctx, n.store.engine, top.Buckets)
+	if err != nil {
+		return 0, fmt.Errorf("rebuild the ballot reservation: %w", err)
+	}
+	keepsSeatWithoutData := n.cfg.Store == StoreMemory && len(top.Nodes) == 1 && !n.dir.IsNew()
+	if counter = max(counter, stored); counter == 0 && !keepsSeatWithoutData {
+		return 0, file.Reserve(1) // A new node. The next start needs no scan.
+	}
+	n.cfg.Log.Warn("rebuilt the ballot reservation, which was missing or outdated", "data", n.cfg.DataDir,
+		"hint", "no data is affected; do not delete or restore single files of a data directory")
+	counter = max(counter, register.ClockCounter(n.cfg.Now())) + lostBallotsGap
+	return counter, file.Reserve(counter)
+}
+
+// findHighestCounter returns the highest ballot counter in a store. It skips corrupt records.
+func findHighestCounter(ctx context.Context, engine store.Engine, buckets int) (highest uint64, err error) {
+	for i := range buckets {
+		b := unkai.Bucket(i)
+		highest = max(highest, engine.MinBallot(b).Counter(), engine.Watermark(b).Counter)
+		for e, err := range store.ScanHeads(engine, b, []store.HashRange{{Last: math.MaxUint64}}) {
+			switch {
+			case errors.Is(err, store.ErrCorrupt):
+			case err != nil || ctx.Err() != nil:
+				return 0, errors.Join(err, ctx.Err())
+			default:
+				highest = max(highest, e.Record.Ballot.Counter())
+			}
+		}
+	}
+	return highest, nil
+}
