@@ -109,7 +109,7 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
 		t.Errorf("no warning in the result: %s", out)
 	}
-	first.awaitLog(t, "discards_later_writes_on=")
+	first.awaitLog(t, " unreachable=")
 	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
 	connect(t, first.process).expectWithRetry(t, "flush_all\r\n", "OK")
 	c.startNode(2, "")

@@ -57,7 +57,7 @@ type DeleteEstimate struct {
 	DeleteWarning
 }
 
-// DeleteWarning names the nodes whose later writes a prefix delete discards. It is usually empty.
+// DeleteWarning names the nodes that a prefix delete has not reached. It is usually empty.
 type DeleteWarning struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	Warning     string   `json:"warning,omitempty"`

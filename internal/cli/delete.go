@@ -29,7 +29,7 @@ prefix. When it succeeds, every key that was written before it started is gone.
 If it fails or is interrupted, some keys may remain; run it again.
 
 If the prefix can have always-writable keys, the command warns about unreachable
-nodes. Their writes to the prefix are lost until they reconnect.
+nodes. They can serve the deleted keys until they reconnect.
 
 ` + fmt.Sprintf(writeHelpFooter, " (not with --prefix)"),
 		Example: `  unkai delete greeting

@@ -29,6 +29,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		Timeout:         n.cfg.RequestTimeout * 3 / 4,
 		MinCounter:      minCounter,
 		ReserveBallot:   p.Coordinator.ReserveBallot,
+		IsStarting:      n.members.HasJustStarted,
 		OnConflict:      p.KeyCounter.RecordConflict,
 		Log:             n.cfg.Log,
 	})

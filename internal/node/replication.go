@@ -64,15 +64,16 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		},
 	}
 	p.Sweeper = &sweep.Sweeper{
-		Replica:        p.Replica,
-		Schedule:       p.Replica.Sweeps,
-		Expire:         n.expireKeys,
-		ShouldExpire:   n.shouldExpire,
-		Now:            n.process.clock.Earliest,
-		CheckPurge:     p.Repairer.CanPurge,
-		PurgeOnPeers:   p.Repairer.PurgeOnPeers,
-		Alive:          n.members.Network().IsAlive,
-		ShouldTakeOver: n.isCoordinatorFull,
+		Replica:         p.Replica,
+		Schedule:        p.Replica.Sweeps,
+		Expire:          n.expireKeys,
+		ShouldExpire:    n.shouldExpire,
+		Now:             n.process.clock.Earliest,
+		CheckPurge:      p.Repairer.CanPurge,
+		PurgeOnPeers:    p.Repairer.PurgeOnPeers,
+		Alive:           n.members.Network().IsAlive,
+		RefreshTopology: n.members.RefreshTopology,
+		ShouldTakeOver:  n.isCoordinatorFull,
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},

@@ -140,7 +140,7 @@ func compareKeys(a, b *store.Entry) int {
 
 func (x *exporter) exportKey(key *store.Entry, copies []keyCopy, rules mergeRules) error {
 	if x.flushes != nil {
-		rules.flushEpoch = x.flushes.FlushEpochOf(key.Key)
+		rules.flush = x.flushes.FlushOf(key.Key)
 	}
 	merge := rules.mergeStrong
 	if x.top != nil && x.top.IsEventual(key.Key) || x.top == nil && looksEventual(copies) {

@@ -38,8 +38,8 @@ const (
 
 // mergeRules decides the keys of one bucket.
 type mergeRules struct {
-	quorum     int // So many intact replicas together have every acknowledged write of a strong key
-	flushEpoch unkai.Epoch
+	quorum int // So many intact replicas together have every acknowledged write of a strong key
+	flush  causal.Flush
 }
 
 // mergeStrong returns the newest item of a strong key, if it has one.
@@ -55,7 +55,7 @@ func (r mergeRules) mergeStrong(copies []keyCopy) ([]unkai.Item, doubt) {
 			newest = c
 		}
 	}
-	if newest == nil || newest.record.Tombstone || newest.record.Epoch < r.flushEpoch {
+	if newest == nil || newest.record.Tombstone || newest.record.Epoch < r.flush.Epoch {
 		return nil, noDoubt
 	}
 	purgers := countCopies(copies, func(c *keyCopy) bool {
@@ -92,7 +92,7 @@ func (r mergeRules) mergeEventual(copies []keyCopy) ([]unkai.Item, doubt) {
 		}
 	}
 	merged := causal.Merge(current.WithWatermark(watermark), behind)
-	return merged.Siblings(nil, r.flushEpoch), noDoubt
+	return merged.Siblings(nil, r.flush), noDoubt
 }
 
 // looksEventual infers a key's consistency mode from its newest record.

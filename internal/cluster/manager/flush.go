@@ -21,7 +21,7 @@ const (
 func (m *Manager) Flush(at int64) error {
 	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
 	defer cancel()
-	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if at > m.earliestTime() {
 			return t.ScheduleFlush(at), nil
 		}
@@ -34,11 +34,23 @@ func (m *Manager) Flush(at int64) error {
 func (m *Manager) FlushPrefix(prefix []byte, at int64) error {
 	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
 	defer cancel()
-	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if at > m.earliestTime() {
 			return t.FlushPrefix(prefix, at)
 		}
 		return t.FlushPrefix(prefix, 0)
+	})
+	return err
+}
+
+// commitFlush is ChangeTopology for a change that may flush keys.
+func (m *Manager) commitFlush(ctx context.Context, flush func(*topology.Topology) (topology.Topology, error)) error {
+	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		next, err := flush(t)
+		if err == nil && m.cfg.PredictLateWrites != nil {
+			t.AddLateWrites(&next, next.Epoch, m.cfg.PredictLateWrites(t))
+		}
+		return next, err
 	})
 	return err
 }
@@ -81,7 +93,7 @@ func (m *Manager) onFlushDue() {
 	defer m.running.Done()
 	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
 	defer cancel()
-	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if next, isDue := t.RunDueFlushes(m.earliestTime()); isDue {
 			return next, nil
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 )
@@ -41,6 +42,8 @@ type Config struct {
 	// Earliest returns a time that has certainly passed, which decides whether a delayed flush
 	// is due. Nil means Now.
 	Earliest func() int64
+	// PredictLateWrites, if set, returns the writes that a flush must spare if it is committed now.
+	PredictLateWrites func(*topology.Topology) causal.LateWrites
 	// OnTopologyChange is called after each new topology is installed, except the first.
 	OnTopologyChange func()
 	// Rand supplies the jitter of the retry backoff. Nil means math/rand.

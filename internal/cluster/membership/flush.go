@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -15,45 +16,57 @@ import (
 // Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an
 // immediate flush, at is 0, and Flush returns once no quorum can use an earlier topology.
 func (m *Membership) Flush(at int64) error {
-	return m.commitFlush(func(mgr *manager.Manager) error { return mgr.Flush(at) })
+	return m.commitFlush(nil, at, func(mgr *manager.Manager) error { return mgr.Flush(at) })
 }
 
 // FlushPrefix is Flush for the keys with a prefix.
 func (m *Membership) FlushPrefix(prefix []byte, at int64) error {
-	return m.commitFlush(func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
+	return m.commitFlush(prefix, at, func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
 }
 
 // stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. They serve
 // always-writable keys alone. It is well below the one second for which many clients wait.
 const stragglerTimeout = 400 * time.Millisecond
 
-func (m *Membership) commitFlush(commit func(*manager.Manager) error) error {
+func (m *Membership) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
 	mgr := m.manager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
 		return errNotMember
 	}
+	start := time.Now()
 	if err := commit(mgr); err != nil {
 		return err
 	}
 	top := mgr.Topology()
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
-	for timeout := stragglerTimeout; !top.IsFenced(m.awaitEpoch(ctx, top, timeout)); timeout = time.Second {
+	informed := m.awaitEpoch(ctx, top, stragglerTimeout, 0)
+	for !top.IsFenced(informed) {
 		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
+		informed = m.awaitEpoch(ctx, top, time.Second, 0)
+	}
+	if at > m.cfg.Clock.Earliest() || !top.KeepsLateWrites(prefix) {
+		return nil
+	}
+	if err := m.protectLateWrites(ctx, top, prefix, informed, start); err != nil {
+		return fmt.Errorf("%w: the flush is committed, but may also remove the later writes of unreachable nodes: %w", manager.ErrInDoubt, err)
 	}
 	return nil
 }
 
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
-// those that do within the timeout.
-func (m *Membership) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration) (seats []unkai.Seat) {
+// those that do within the timeout. It does not contact the nodes in skip.
+func (m *Membership) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
 	h := m.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
 	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id unkai.NodeID) bool {
 		if id == m.cfg.Self.ID {
 			return true
+		}
+		if n, _ := top.Node(id); skip.Has(n.Seat) {
+			return false
 		}
 		for delay := 2 * time.Millisecond; ; delay *= 2 {
 			resp, err := m.exchangeHeartbeats(ctx, id, h)

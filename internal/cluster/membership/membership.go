@@ -159,6 +159,7 @@ func (m *Membership) Addresses() map[unkai.NodeID]datadir.Address { return m.boo
 
 // Run exchanges heartbeats and gossip, and fetches newer topologies, until ctx ends.
 func (m *Membership) Run(ctx context.Context) {
+	m.markStarted()
 	var wg sync.WaitGroup
 	wg.Go(func() { m.sendHeartbeats(ctx) })
 	wg.Go(func() { m.followTopology(ctx) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"unkai"
 	"unkai/internal/peer"
@@ -20,8 +21,9 @@ type quarantine struct {
 	active atomic.Bool
 	// missedEpoch is the epoch that a peer reported while this node was starting or quarantined. The node
 	// serves no clients before it has that topology, because it could serve flushed keys alone.
-	missedEpoch atomic.Uint32
-	mayServe    func() bool // Membership.MayServe
+	missedEpoch  atomic.Uint32
+	mayServe     func() bool // Membership.MayServe
+	servingSince atomic.Pointer[time.Time]
 }
 
 func (q *quarantine) Call(to unkai.NodeID, c *peer.Call) {
@@ -77,6 +79,17 @@ func (m *Membership) MayServe() bool {
 	return top == nil || uint32(top.Epoch) >= m.network.missedEpoch.Load()
 }
 
+// startupPeriod is how long nodes that start together need to connect and to leave the quarantine.
+const startupPeriod = 2 * heartbeatInterval
+
+// HasJustStarted reports whether this node began to serve less than startupPeriod ago.
+func (m *Membership) HasJustStarted() bool {
+	at := m.network.servingSince.Load()
+	return at == nil || time.Since(*at) < startupPeriod
+}
+
+func (m *Membership) markStarted() { m.network.servingSince.Store(new(time.Now())) }
+
 // catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.
 // If the fetch of that topology fails, a later heartbeat triggers another.
 func (m *Membership) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
@@ -106,6 +119,7 @@ func (m *Membership) leaveQuarantine(confirmedBy unkai.NodeID) {
 	if !m.announceSelf() {
 		return
 	}
+	m.markStarted()
 	if m.network.active.Swap(false) {
 		m.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", confirmedBy.String())
 	}

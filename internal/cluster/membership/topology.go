@@ -39,6 +39,7 @@ func (m *Membership) openManager(ctx context.Context) error {
 	mgr, err := manager.Open(manager.Config{
 		Self: m.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{m.cfg.Dir.PaxosFile(), m.cfg.Log}, Network: managerNetwork{m},
 		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, OnTopologyChange: m.onTopologyChange, Rand: m.cfg.Rand, Timeout: time.Second,
+		PredictLateWrites: m.predictLateWrites,
 	}, initial)
 	if err != nil {
 		return err
@@ -93,18 +94,9 @@ func (m *Membership) Topology() *topology.Topology {
 // LatestTopology is like Topology, but first fetches from the reachable managers, so that an
 // operator sees the changes that were committed through other nodes.
 func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
-	top := m.Topology()
-	if top == nil {
-		return nil
+	if m.Topology() != nil {
+		m.RefreshTopology(ctx)
 	}
-	others := m.selectLivePeers(top.Managers)
-	peer.FanOut(ctx, others, time.Second, func(ctx context.Context, id unkai.NodeID) error {
-		err := m.manager.Load().FetchTopology(ctx, id)
-		if err != nil {
-			m.cfg.Log.Debug("failed to fetch the topology from a manager", "node", id.String(), "err", err)
-		}
-		return err
-	})
 	return m.Topology()
 }
 

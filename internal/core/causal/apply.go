@@ -18,8 +18,9 @@ type Env struct {
 	// operation use the preceding counters.
 	Dot Dot
 	// Epoch is this node's current epoch. It must be at least that of every node whose records it
-	// has merged. FlushEpoch is the epoch of the last flush_all.
-	Epoch, FlushEpoch unkai.Epoch
+	// has merged.
+	Epoch unkai.Epoch
+	Flush Flush
 	// CompleteSince is the counter from which this node's records of the bucket include all of its
 	// own changes. It rises to the highest counter used when the process starts, when the node
 	// drops a record of the bucket other than by Purge, and when its store rejects a change that
@@ -49,7 +50,7 @@ type Outcome struct {
 // operation that replaces the winner replaces all siblings.
 func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	var buf [4]sibling
-	live := r.appendSiblings(buf[:0], env.FlushEpoch)
+	live := r.appendSiblings(buf[:0], env.Flush)
 	var winner sibling // Zero if the key is absent
 	if len(live) > 0 {
 		winner = live[0]
@@ -58,7 +59,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	if slices.ContainsFunc(live, env.isExpired) {
 		versions, expired = env.expireValues(r.Versions, live), true
 		unexpired := Record{Versions: versions}
-		if remaining := unexpired.appendSiblings(nil, env.FlushEpoch); len(remaining) > 0 {
+		if remaining := unexpired.appendSiblings(nil, env.Flush); len(remaining) > 0 {
 			live, winner = remaining, remaining[0]
 		} else {
 			live = nil // command.Env.Apply gets the old winner and finds it expired
@@ -165,7 +166,7 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 	for len(versions) > 0 {
 		var value Record
 		value.Versions, versions = splitFirstValue(versions)
-		visible := value.appendSiblings(nil, env.FlushEpoch)
+		visible := value.appendSiblings(nil, env.Flush)
 		if len(visible) == 0 || !op.Retouch && op.Kind == unkai.Get && !live[0].hasVersion(visible[0].newest) {
 			out = append(out, value.Versions...)
 			continue

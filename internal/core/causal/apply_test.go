@@ -78,7 +78,7 @@ func TestCASCoversAllSiblings(t *testing.T) {
 	if s := a.applyOp(cas(u)).Status; s != unkai.Exists {
 		t.Errorf("with that unique again: %v", s)
 	}
-	if mergeBothWays(t, a, b); a.winnerValue() != "both" || len(a.record.Siblings(nil, 0)) != 1 {
+	if mergeBothWays(t, a, b); a.winnerValue() != "both" || len(a.record.Siblings(nil, causal.Flush{})) != 1 {
 		t.Errorf("after the merge: %+v", a.record)
 	}
 }
@@ -95,7 +95,7 @@ func TestFlushHidesOlderSiblings(t *testing.T) {
 	b.applyOp(set("older side again"))
 	b.epoch, b.flushEpoch = 2, 2
 	mergeBothWays(t, a, b)
-	if all := a.record.Siblings(nil, 2); len(all) != 1 || string(all[0].Value) != "new" {
+	if all := a.record.Siblings(nil, causal.Flush{Epoch: 2}); len(all) != 1 || string(all[0].Value) != "new" {
 		t.Errorf("got siblings %+v, want only the new value", all)
 	}
 	if h := a.record.Head(); string(h.Item.Value) != "new" || h.Epoch != 2 {
@@ -112,7 +112,7 @@ func TestOneOperationStoresSiblings(t *testing.T) {
 	if res := a.applyOp(restore); res.Status != unkai.OK || len(res.Siblings) != 2 || res.Item.CAS != a.record.CAS() {
 		t.Errorf("%+v, and the unique is %d", res, a.record.CAS())
 	}
-	all := a.record.Siblings(nil, 0)
+	all := a.record.Siblings(nil, causal.Flush{})
 	if len(all) != 3 || string(all[0].Value) != "first" || string(all[1].Value) != "0" || all[1].Flags != 7 || all[1].Expiry != 9000 || len(all[2].Value) != 0 {
 		t.Fatalf("%+v", all)
 	}
@@ -122,11 +122,11 @@ func TestOneOperationStoresSiblings(t *testing.T) {
 	before := a.record
 	b.applyOp(set("other"))
 	mergeBothWays(t, a, b)
-	if n := len(a.record.Siblings(nil, 0)); n != 4 || a.winnerValue() != "other" {
+	if n := len(a.record.Siblings(nil, causal.Flush{})); n != 4 || a.winnerValue() != "other" {
 		t.Errorf("%d values, and %q is read", n, a.winnerValue())
 	}
 	a.applyOp(set("new"))
-	if late := causal.Merge(a.record, before); len(late.Siblings(nil, 0)) != 1 {
+	if late := causal.Merge(a.record, before); len(late.Siblings(nil, causal.Flush{})) != 1 {
 		t.Errorf("the replaced siblings reappeared: %+v", late)
 	}
 }

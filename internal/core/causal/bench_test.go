@@ -31,7 +31,7 @@ func TestAllocations(t *testing.T) {
 		"set":         {2, func() { env.Apply(newer, &write, buf) }},
 		"encode":      {0, func() { h := newer.Head(); newer.AppendCausalMeta(buf, &h) }},
 		"decode":      {1, func() { _, _ = causal.Decode(h, meta) }},
-		"purge check": {0, func() { newer.Purge(w, 0) }},
+		"purge check": {0, func() { newer.Purge(w, causal.Flush{}) }},
 	} {
 		if got := testing.AllocsPerRun(100, c.do); got > c.maxAllocs {
 			t.Errorf("%s: %v allocations, want %v", name, got, c.maxAllocs)

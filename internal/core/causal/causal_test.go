@@ -24,7 +24,7 @@ type node struct {
 func (n *node) applyOp(op unkai.Op) unkai.Result {
 	*n.counter += unkai.Stride
 	out, _ := causal.Env{
-		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, FlushEpoch: n.flushEpoch,
+		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
 		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable,
 	}.Apply(n.record, &op, nil)
 	n.record = out.Record
@@ -107,7 +107,7 @@ func TestMergeAfterPartition(t *testing.T) {
 				b.applyOp(op)
 			}
 			mergeBothWays(t, a, b)
-			if got, n := a.winnerValue(), len(a.record.Siblings(nil, 0)); got != c.want || n != c.values {
+			if got, n := a.winnerValue(), len(a.record.Siblings(nil, causal.Flush{})); got != c.want || n != c.values {
 				t.Errorf("got %q with %d values, want %q with %d", got, n, c.want, c.values)
 			}
 		})
@@ -141,8 +141,8 @@ func TestCountersKeepIndexTerms(t *testing.T) {
 	}
 	check := func(n *node, want string) {
 		t.Helper()
-		if got, value := terms.SplitRawValue(winnerOf(&n.record, 0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, 0)) != 1 {
-			t.Errorf("got %q with terms %q and %d values, want %s", value, got, len(n.record.Siblings(nil, 0)), want)
+		if got, value := terms.SplitRawValue(winnerOf(&n.record, 0).Value); string(got) != "user=joe" || string(value) != want || len(n.record.Siblings(nil, causal.Flush{})) != 1 {
+			t.Errorf("got %q with terms %q and %d values, want %s", value, got, len(n.record.Siblings(nil, causal.Flush{})), want)
 		}
 	}
 	a, b := partitionedPair(setWithTerms("5"))
@@ -166,7 +166,7 @@ func TestCountersKeepIndexTerms(t *testing.T) {
 
 // winnerOf returns the item that a get returns, or the zero Item.
 func winnerOf(r *causal.Record, flushEpoch unkai.Epoch) unkai.Item {
-	if all := r.Siblings(nil, flushEpoch); len(all) > 0 {
+	if all := r.Siblings(nil, causal.Flush{Epoch: flushEpoch}); len(all) > 0 {
 		return all[0]
 	}
 	return unkai.Item{}

@@ -89,9 +89,9 @@ func (env *Env) newZeroCounter(r *Record, value []byte) *Counter {
 	if _, value = terms.SplitRawValue(value); string(value) != "0" {
 		return nil
 	}
-	origin := mixHash(mixHash(1, uint64(env.FlushEpoch)), 0)
+	origin := mixHash(mixHash(1, uint64(env.Flush.Epoch)), 0)
 	for i := range r.Versions {
-		if v := &r.Versions[i]; v.Epoch >= env.FlushEpoch {
+		if v := &r.Versions[i]; v.Epoch >= env.Flush.Epoch {
 			origin = mixHash(0, uint64(v.ValueDot))
 		}
 	}

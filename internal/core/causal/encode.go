@@ -12,7 +12,7 @@ import (
 type Head struct {
 	Ballot unkai.Ballot // The newest dot
 	Digest uint64       // see Record.Digest
-	// Epoch is the winner's epoch. If it precedes the last flush_all, every version is flushed.
+	// Epoch is the winner's epoch. If it precedes the last flush, only late writes are visible.
 	Epoch     unkai.Epoch
 	Tombstone bool
 	Item      unkai.Item // The winner
@@ -22,7 +22,7 @@ type Head struct {
 func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var buf [4]sibling
-	if all := r.appendSiblings(buf[:0], 0); len(all) > 0 {
+	if all := r.appendSiblings(buf[:0], Flush{}); len(all) > 0 {
 		h.Epoch, h.Item = all[0].epoch, all[0].item
 		return h
 	}

@@ -143,7 +143,7 @@ func (h *history) total(all []value) int64 {
 // applyOp applies op to the versions that survive the changes in seen.
 func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env) (after []value, delta int64, changed bool) {
 	all, index := h.survivingVersions(seen), len(h.changes)
-	for _, g := range h.groupSiblings(all, env.FlushEpoch) {
+	for _, g := range h.groupSiblings(all, env.Flush.Epoch) {
 		if g.expiry == 0 || g.expiry > env.Now {
 			continue
 		}
@@ -153,7 +153,7 @@ func (h *history) applyOp(seen changeSet, op *unkai.Op, env causal.Env) (after [
 			all = append(all, value{madeBy: index, value: v.value, epoch: v.epoch, tombstone: true})
 		}
 	}
-	read := h.groupSiblings(all, env.FlushEpoch)
+	read := h.groupSiblings(all, env.Flush.Epoch)
 	written := value{madeBy: index, value: index, epoch: env.Epoch, text: string(op.Value), expiry: op.Expiry}
 	switch {
 	case op.Kind == unkai.Set:
@@ -215,7 +215,7 @@ func (h *history) expectedSiblings(s changeSet, flushEpoch unkai.Epoch) string {
 
 func actualSiblings(r *causal.Record, flushEpoch unkai.Epoch) string {
 	var b strings.Builder
-	for _, it := range r.Siblings(nil, flushEpoch) {
+	for _, it := range r.Siblings(nil, causal.Flush{Epoch: flushEpoch}) {
 		fmt.Fprintf(&b, "%s until %d; ", strings.TrimRight(string(it.Value), " "), it.Expiry)
 	}
 	return b.String()

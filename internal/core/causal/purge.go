@@ -12,7 +12,8 @@ import "unkai"
 //  3. All replicas are compared, and differences are merged durably.
 //  4. WatermarkRounds.Complete returns the watermark that the replicas may store.
 //
-// A missing response, a hint or a new epoch aborts the round, which is harmless.
+// A missing response, a hint or a change of the bucket's replicas aborts the round, which is harmless.
+// A flush does not, because it moves no records.
 //
 // Invariant: every change below the watermark has been merged by every replica, or was never
 // acknowledged and will never be seen. The same holds for every change made without having seen it.
@@ -23,7 +24,7 @@ type WatermarkRounds struct {
 	compared unkai.Watermark
 }
 
-// Complete ends a round for w that ran within one bucket epoch. It returns the watermark that all
+// Complete ends a round for w that ran within one placement epoch. It returns the watermark that all
 // replicas may store: that of the previous round, or zero if the epoch changed or w is lower. A
 // change made during the previous round may be based on a record from before the comparison, and
 // only this round has waited for it.
@@ -61,14 +62,14 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 }
 
 // Purge removes the tombstones and flushed values that are no longer needed, given the bucket's
-// watermark and the epoch of the last flush_all. It reports whether the record changed. The caller
+// watermark and the last flush. It reports whether the record changed. The caller
 // must delete a record that has no versions left. Replicas purge without coordination.
-func (r Record) Purge(w unkai.Watermark, flushEpoch unkai.Epoch) (Record, bool) {
+func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 	purgeable, hasLive := 0, false
 	for i := range r.Versions {
 		v := &r.Versions[i]
 		switch {
-		case !v.Tombstone && v.Epoch >= flushEpoch:
+		case !v.Tombstone && !flush.Hides(v):
 			hasLive = true
 		case w.Covers(v.Dot):
 			purgeable++
@@ -92,7 +93,7 @@ func (r Record) Purge(w unkai.Watermark, flushEpoch unkai.Epoch) (Record, bool) 
 	}
 	out.Versions = make([]Version, 0, len(r.Versions)-purgeable)
 	for _, v := range r.Versions {
-		dead := v.Tombstone || v.Epoch < flushEpoch
+		dead := v.Tombstone || flush.Hides(&v)
 		switch {
 		case purgeable > 0 && dead && w.Covers(v.Dot):
 			continue

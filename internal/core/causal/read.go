@@ -28,13 +28,13 @@ func (s sibling) compare(o sibling) int {
 	return cmp.Or(cmp.Compare(o.epoch, s.epoch), cmp.Compare(o.writtenAt, s.writtenAt), cmp.Compare(o.newest.ValueDot, s.newest.ValueDot))
 }
 
-// appendSiblings appends the live siblings, winner first. It skips values from before flushEpoch.
-func (r *Record) appendSiblings(dst []sibling, flushEpoch unkai.Epoch) []sibling {
+// appendSiblings appends the live siblings, winner first. It skips flushed values.
+func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 	start := len(dst)
 next:
 	for i := range r.Versions {
 		v := &r.Versions[i]
-		if v.Tombstone || v.Epoch < flushEpoch {
+		if v.Tombstone || flush.Hides(v) {
 			continue
 		}
 		for j := range dst[start:] {
@@ -77,9 +77,9 @@ func (s *sibling) addVersion(v *Version) {
 
 // Siblings appends all live items, winner first. Each has the CAS unique that covers them all.
 // Nodes with the same versions pick the same winner.
-func (r *Record) Siblings(dst []unkai.Item, flushEpoch unkai.Epoch) []unkai.Item {
+func (r *Record) Siblings(dst []unkai.Item, flush Flush) []unkai.Item {
 	var buf [4]sibling
-	for _, s := range r.appendSiblings(buf[:0], flushEpoch) {
+	for _, s := range r.appendSiblings(buf[:0], flush) {
 		dst = append(dst, s.item)
 	}
 	return dst

@@ -17,7 +17,7 @@ func attempt(v string, earlier uint8) unkai.Op {
 }
 
 func (n *node) values() (out []string) {
-	for _, it := range n.record.Siblings(nil, n.flushEpoch) {
+	for _, it := range n.record.Siblings(nil, causal.Flush{Epoch: n.flushEpoch}) {
 		out = append(out, string(it.Value))
 	}
 	return out
@@ -70,7 +70,7 @@ func TestCanceledAttemptStaysDeletedAboveWatermark(t *testing.T) {
 	a.applyOp(attempt("v", 0))
 	late := a.record
 	mergeBothWays(t, a, b)
-	purged, _ := b.record.Purge(watermark, 0)
+	purged, _ := b.record.Purge(watermark, causal.Flush{})
 	b.record = causal.Merge(purged.WithWatermark(watermark), late)
 	if got := b.values(); len(got) > 0 || len(b.record.Seen.Retries) > 0 {
 		t.Errorf("values are %q and retries %v, want none", got, b.record.Seen.Retries)

@@ -134,7 +134,7 @@ func (c *cluster) purgeRecord(n *member) {
 	if c.purgeAtOnce && c.areReplicasEqual() {
 		w = unkai.Watermark{Counter: 1 << 40, Seat: 1 << 15}
 	}
-	if r, changed := n.record.Purge(w, n.flushEpoch); changed {
+	if r, changed := n.record.Purge(w, causal.Flush{Epoch: n.flushEpoch}); changed {
 		c.logEvent("%d purges below %v", n.seat, w)
 		n.record = r
 		c.markSeen(n, 0)
@@ -302,7 +302,7 @@ func (c *cluster) healAndCheck() string {
 			if n := &c.members[i]; n.replica {
 				c.storeWatermark(n, unkai.Watermark{Counter: c.clock, Seat: c.seats})
 				c.purgeRecord(n)
-				if r := &n.record; len(r.Siblings(nil, n.flushEpoch)) == 0 && len(r.Versions) > 0 {
+				if r := &n.record; len(r.Siblings(nil, causal.Flush{Epoch: n.flushEpoch})) == 0 && len(r.Versions) > 0 {
 					c.recordViolation("node %d did not purge a deleted record: %+v", n.seat, r)
 				}
 			}

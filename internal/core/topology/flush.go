@@ -7,14 +7,16 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
 )
 
 // FlushedPrefix hides the records with a key prefix that were accepted before Epoch. It is
 // independent of namespaces, and remains until a flush of the same or a shorter prefix replaces it.
 // Among the entries that match a key, the longest prefix therefore has the highest epoch.
 type FlushedPrefix struct {
-	Prefix []byte      `json:"prefix"`
-	Epoch  unkai.Epoch `json:"epoch"`
+	Prefix []byte            `json:"prefix"`
+	Epoch  unkai.Epoch       `json:"epoch"`
+	Late   causal.LateWrites `json:"late,omitzero"`
 }
 
 // ScheduledFlush is a delayed flush of a prefix. At is in Unix milliseconds.
@@ -107,6 +109,7 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 
 func (t *Topology) flushAll() {
 	t.FlushEpoch = t.Epoch
+	t.LateWrites = causal.LateWrites{}
 	t.FlushAt = 0
 	t.FlushedPrefixes = nil
 }
@@ -123,20 +126,27 @@ func (t *Topology) flushPrefix(prefix []byte, at int64) {
 	t.PrefixFlushEpoch = t.Epoch
 }
 
-// LastFlushEpoch returns the epoch of the last flush of any keys.
-func (t *Topology) LastFlushEpoch() unkai.Epoch { return max(t.FlushEpoch, t.PrefixFlushEpoch) }
-
-// FlushEpochOf returns the epoch of the last flush that covered key. The topology must be sealed.
-func (t *Topology) FlushEpochOf(key []byte) unkai.Epoch {
-	if len(t.FlushedPrefixes) > 0 {
-		if pos := t.flushIndex.findPrefix(key); pos > 0 {
-			return t.FlushedPrefixes[pos-1].Epoch
-		}
-	}
-	return t.FlushEpoch
+// LastFlushEpoch returns the last epoch that changed which records are flushed.
+func (t *Topology) LastFlushEpoch() unkai.Epoch {
+	return max(t.FlushEpoch, t.PrefixFlushEpoch, t.LateWritesEpoch)
 }
 
-// IsFlushed reports whether a record of key that was accepted in epoch e has been flushed.
+// FlushOf returns the last flush that covered key. The topology must be sealed.
+func (t *Topology) FlushOf(key []byte) causal.Flush {
+	if len(t.FlushedPrefixes) > 0 {
+		if pos := t.flushIndex.findPrefix(key); pos > 0 {
+			f := &t.FlushedPrefixes[pos-1]
+			return causal.Flush{Epoch: f.Epoch, Late: f.Late}
+		}
+	}
+	return causal.Flush{Epoch: t.FlushEpoch, Late: t.LateWrites}
+}
+
+// FlushEpochOf returns the epoch of FlushOf.
+func (t *Topology) FlushEpochOf(key []byte) unkai.Epoch { return t.FlushOf(key).Epoch }
+
+// IsFlushed reports whether a record of key that was accepted in epoch e has been flushed. For an
+// always-writable key it ignores late writes; see FlushOf.
 func (t *Topology) IsFlushed(key []byte, e unkai.Epoch) bool {
 	return e < t.FlushEpoch || e < t.PrefixFlushEpoch && e < t.FlushEpochOf(key)
 }

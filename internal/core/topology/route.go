@@ -149,6 +149,11 @@ func (t *Topology) minRouteEpoch() unkai.Epoch {
 	return max(t.LastFlushEpoch(), t.ModeEpoch, t.RouteFenceEpoch)
 }
 
+// PlacementEpoch returns the epoch of a bucket's route as if there had been no flushes.
+func (t *Topology) PlacementEpoch(b unkai.Bucket) unkai.Epoch {
+	return max(t.ReplicaSets[b].Epoch, t.ModeEpoch, t.RouteFenceEpoch)
+}
+
 // canReuseRoutes reports whether an unchanged replica set has the same route as under prev.
 func (t *Topology) canReuseRoutes(prev *sealState) bool {
 	return t.minRouteEpoch() == prev.minRouteEpoch && t.N == prev.n && t.R == prev.r && t.W == prev.w &&

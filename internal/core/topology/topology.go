@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/ring"
 )
 
@@ -31,6 +32,10 @@ type Topology struct {
 	FlushedPrefixes  []FlushedPrefix  `json:"flushed_prefixes,omitempty"`
 	PrefixFlushEpoch unkai.Epoch      `json:"prefix_flush_epoch,omitempty"`
 	ScheduledFlushes []ScheduledFlush `json:"scheduled_flushes,omitempty"`
+	// LateWrites belongs to FlushEpoch. LateWritesEpoch is the last epoch in which any flush got late
+	// writes.
+	LateWrites      causal.LateWrites `json:"late,omitzero"`
+	LateWritesEpoch unkai.Epoch       `json:"late_epoch,omitempty"`
 	// Removed lists the most recently removed nodes, which cannot rejoin with their old IDs.
 	Removed []unkai.NodeID `json:"removed,omitempty"`
 	// Job is the current job, or nil. JobHistory lists recently finished jobs, oldest first.

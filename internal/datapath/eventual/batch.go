@@ -34,6 +34,7 @@ type batch struct {
 
 	repairOnly  bool // EnsureReplicated: merge the replicas' records and apply no operation
 	allReplicas bool // DeleteEverywhere: read and wait for every replica
+	isStarting  bool // See Config.IsStarting
 
 	wake       wait.Signal
 	timer      *time.Timer
@@ -118,6 +119,7 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 		return
 	}
 	bt.self = self
+	bt.isStarting = c.cfg.IsStarting != nil && c.cfg.IsStarting()
 	c.observeOrder(bt.top)
 	limit := maxTasks
 	if b.Room > 0 {
@@ -170,6 +172,7 @@ func (bt *batch) returnToPool() {
 	}
 	bt.client, bt.top, bt.repairOnly = nil, nil, false
 	bt.allReplicas = false
+	bt.isStarting = false
 	bt.coord.batches.Put(bt)
 }
 
@@ -180,18 +183,13 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 	}
 	tasks := bt.tasks[:len(ops)]
 	bt.refetchStart = time.Time{}
-	fetching := false
 	valueBytes := 0
-	for i, t := range tasks {
+	for i := range ops {
 		valueBytes += len(ops[i].Value)
-		results[i] = unkai.Result{}
-		t.startOp(&ops[i], &results[i])
-		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() {
-			fetching = bt.fetchFromPeers(t) || fetching
-		}
 	}
-	if fetching {
-		bt.awaitFirstFetches(tasks)
+	bt.startTasks(tasks, ops, results)
+	if bt.awaitNewerTopology(tasks) {
+		bt.startTasks(tasks, ops, results)
 	}
 	for _, t := range tasks { // In order, so that each operation sees the earlier ones
 		if t.result.Status == unkai.Unanswered {
@@ -204,7 +202,7 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 	if bt.allReplicas {
 		timeout = max(timeout, bt.coord.cfg.Timeout/2)
 	}
-	bt.waitUntil(timeout, done)
+	bt.awaitMerges(tasks, timeout, done)
 	for _, t := range tasks {
 		t.sendHints()
 	}
@@ -215,6 +213,21 @@ func (bt *batch) runOps(ops []unkai.Op, results []unkai.Result) {
 		t.setFinalStatus()
 	}
 	bt.abandonRequests()
+}
+
+// startTasks assigns the operations to tasks, and fetches the keys that need it.
+func (bt *batch) startTasks(tasks []*task, ops []unkai.Op, results []unkai.Result) {
+	fetching := false
+	for i, t := range tasks {
+		results[i] = unkai.Result{}
+		t.startOp(&ops[i], &results[i])
+		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() {
+			fetching = bt.fetchFromPeers(t) || fetching
+		}
+	}
+	if fetching {
+		bt.awaitFirstFetches(tasks)
+	}
 }
 
 // abandonRequests processes the responses received so far and discards all later ones.

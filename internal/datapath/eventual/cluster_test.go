@@ -239,7 +239,7 @@ func (c *cluster) siblings(t *testing.T, n *node, key string) (out []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, it := range record.Siblings(nil, c.top.FlushEpoch) {
+	for _, it := range record.Siblings(nil, c.top.FlushOf([]byte(key))) {
 		out = append(out, string(it.Value))
 	}
 	slices.Sort(out)

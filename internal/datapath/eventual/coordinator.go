@@ -46,6 +46,9 @@ type Config struct {
 	// WriteTime is the best estimate of the time, which orders siblings. Now is only a lower bound,
 	// and far too low while the clock is not verified. Nil: Now is used.
 	WriteTime func() int64
+	// IsStarting, if set, reports whether this node has only just begun to serve. A replica that
+	// appears to be down may then only lack a connection.
+	IsStarting func() bool
 	// OnConflict, if set, is called when a read finds siblings.
 	OnConflict func(key []byte)
 	// ReserveBallot durably records that a ballot may have been used.

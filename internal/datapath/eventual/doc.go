@@ -9,7 +9,7 @@
 //  2. Merge the fetched records into the local record and apply the operation, in batch order.
 //  3. Send a changed record to the live replicas. After a fetch without a change, send the
 //     record to the replicas that differ (read repair).
-//  4. Wait for W copies. Send hints to fallback nodes if too few replicas confirm.
+//  4. Wait for W copies (retry.go). Send hints to fallback nodes if too few replicas confirm.
 //  5. Set the results. A write succeeds once the local copy is durable, even with fewer than W.
 //
 // # Invariants

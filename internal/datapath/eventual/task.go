@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -46,6 +47,10 @@ type task struct {
 	pendingMerges    int            // Merges without a response
 	acked            []unkai.NodeID // Nodes known to have the record
 	pendingPreferred int            // The subset of pendingMerges for which isPreferred is true
+
+	// See retry.go.
+	newerEpoch unkai.Epoch    // The highest epoch with which another node has fenced a request
+	retryTo    []unkai.NodeID // Replicas that may accept the merge shortly
 }
 
 type localState uint8
@@ -126,6 +131,10 @@ func (bt *batch) sendFetch(t *task, id unkai.NodeID) {
 // handleResponse processes a completed request and reports whether the caller may return it to the
 // pool.
 func (t *task) handleResponse(req *request) bool {
+	if req.Status == replica.Fenced && req.to != 0 && req.Epoch > t.route.Epoch {
+		t.newerEpoch = max(t.newerEpoch, req.Epoch)
+		t.batch.coord.cfg.OnNewerTopology(req.to)
+	}
 	switch {
 	case req.isFetch:
 		t.pendingFetches--
@@ -138,13 +147,15 @@ func (t *task) handleResponse(req *request) bool {
 			t.pendingPreferred--
 		}
 		if req.Status == replica.OK {
-			t.acked = append(t.acked, req.to)
+			if !slices.Contains(t.acked, req.to) { // A former replica can also be a fallback node
+				t.acked = append(t.acked, req.to)
+			}
 		} else if req.Status == replica.Rejected && req.args.Reason == replica.MergeWrite && !t.batch.draining {
 			// The replica promised a watermark above this write. Resend it as a handoff, which is
 			// safe because this node makes no promise while the operation runs.
 			t.sendMerge(req.to, replica.MergeHandoff, unkai.Watermark{})
-		} else if req.Status == replica.Fenced && req.Epoch > t.route.Epoch {
-			t.batch.coord.cfg.OnNewerTopology(req.to)
+		} else if req.Status == replica.Fenced || t.batch.isStarting && !errors.Is(req.Err, store.ErrFull) {
+			t.retryTo = append(t.retryTo, req.to)
 		}
 		return true
 	}
@@ -193,8 +204,12 @@ func (t *task) tryLocalRead() bool {
 // setReadResult sets the result of a plain read. It returns false if the read must change the item.
 func (t *task) setReadResult(req *request) bool {
 	rec, item := &req.Found.Record, unkai.Item{}
-	flushed := t.batch.top.IsFlushed(t.op.Key, rec.Epoch)
-	if req.Found.CausalMetaLen > 0 && !rec.Tombstone && !flushed {
+	flushed := sweep.IsFlushed(t.batch.top, t.op.Key, rec)
+	switch {
+	case req.Found.CausalMetaLen == 0 || rec.Tombstone || flushed:
+	case causal.HasMultipleVersions(rec.CausalMeta):
+		item = t.readWinner(rec)
+	default:
 		item = rec.Item
 	}
 	out, _ := command.Env{Now: t.batch.now, MaxValueLen: t.batch.coord.cfg.MaxValue}.Apply(item, t.op, nil)
@@ -202,19 +217,28 @@ func (t *task) setReadResult(req *request) bool {
 	res := &t.outcome.Result
 	res.Flushed = flushed && rec.Item.Exists()
 	res.Fetched, res.Accessed = req.Found.Fetched, req.Found.LastAccess
-	if causal.HasMultipleVersions(rec.CausalMeta) && !flushed {
-		if record, err := store.DecodeCausal(rec); err == nil {
-			t.outcome.Record = record
-		}
-		if len(t.outcome.Record.Siblings(nil, t.batch.top.FlushEpochOf(t.op.Key))) > 1 {
-			t.batch.coord.counters.siblingReads.Add(1)
-			if onConflict := t.batch.coord.cfg.OnConflict; onConflict != nil {
-				onConflict(t.op.Key)
-			}
-		}
-	}
 	t.publishResult()
 	return !out.Changed
+}
+
+// readWinner decodes a record with several versions, and returns the first sibling that is not flushed.
+func (t *task) readWinner(rec *store.Record) unkai.Item {
+	record, err := store.DecodeCausal(rec)
+	if err != nil {
+		return rec.Item
+	}
+	t.outcome.Record = record
+	siblings := record.Siblings(nil, t.batch.top.FlushOf(t.op.Key))
+	if len(siblings) == 0 {
+		return unkai.Item{}
+	}
+	if c := t.batch.coord; len(siblings) > 1 {
+		c.counters.siblingReads.Add(1)
+		if c.cfg.OnConflict != nil {
+			c.cfg.OnConflict(t.op.Key)
+		}
+	}
+	return siblings[0]
 }
 
 // applyLocally applies the operation to the local record, and then starts replication or read
@@ -358,7 +382,7 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 		record = record.WithWatermark(t.localStore.Watermark(t.bucket))
 	}
 	env := causal.Env{
-		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, FlushEpoch: bt.top.FlushEpochOf(t.op.Key),
+		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, Flush: bt.top.FlushOf(t.op.Key),
 		Stable: t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
 	}
 	if bt.top.SupportsVersionStamps() {
@@ -430,7 +454,7 @@ func (t *task) publishResult() {
 	if t.result.Status != unkai.OK || !t.wantsSiblings() {
 		return
 	}
-	if siblings := t.outcome.Record.Siblings(nil, t.batch.top.FlushEpochOf(t.op.Key)); len(siblings) > 1 {
+	if siblings := t.outcome.Record.Siblings(nil, t.batch.top.FlushOf(t.op.Key)); len(siblings) > 1 {
 		t.result.Siblings = siblings[1:] // The first is the item itself
 		for i := range t.result.Siblings {
 			it := &t.result.Siblings[i]
@@ -451,6 +475,8 @@ func (t *task) replicateWrite() {
 	for _, id := range t.route.Members {
 		if t.batch.coord.isLivePeer(id) {
 			t.sendMerge(id, replica.MergeWrite, unkai.Watermark{})
+		} else if t.batch.isStarting && id != 0 && id != t.batch.coord.cfg.Self {
+			t.retryTo = append(t.retryTo, id)
 		}
 	}
 }

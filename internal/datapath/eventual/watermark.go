@@ -53,7 +53,7 @@ type watermarkState struct {
 	mu     sync.Mutex
 	rounds causal.WatermarkRounds
 	// The current round: all nodes have promised, and repair must still compare the replicas.
-	epoch      unkai.Epoch // 0 if there is no round
+	epoch      unkai.Epoch // The placement epoch, or 0 if there is no round
 	watermark  unkai.Watermark
 	promiseSeq uint32 // Only comparisons that start at or after this Coordinator.promiseSeq count
 	ready      bool   // Such a comparison found the replicas identical
@@ -161,7 +161,7 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	now := clockCounter(c.cfg.Now())
 	req := WatermarkRequest{Counter: clockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
 	for b := range c.buckets {
-		if b := unkai.Bucket(b); c.cfg.Local.Sweeps.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.Route(b).Epoch) {
+		if b := unkai.Bucket(b); c.cfg.Local.Sweeps.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.PlacementEpoch(b)) {
 			req.Buckets, req.Epochs = append(req.Buckets, b), append(req.Epochs, top.Route(b).Epoch)
 			if n := c.cfg.Local.Sweeps.MaxTombstoneCounter(b); n > now && n <= sweep.MaxPurgedCounter {
 				req.Counter = max(req.Counter, n) // The clock may take hours to reach n
@@ -190,7 +190,7 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 			granted[k] = granted[k] && len(resp.Granted) == len(granted) && resp.Granted[k]
 		}
 		if granted[k] {
-			c.watermarks[b].startRound(req.Epochs[k], unkai.Watermark{Counter: req.Counter, Seat: req.Seat}, seq)
+			c.watermarks[b].startRound(top.PlacementEpoch(b), unkai.Watermark{Counter: req.Counter, Seat: req.Seat}, seq)
 		}
 	}
 }
@@ -214,11 +214,12 @@ func (s *watermarkState) startRound(epoch unkai.Epoch, w unkai.Watermark, seq ui
 	s.ready = false
 }
 
-// markCompared records that a comparison that started at seq found all replicas identical.
+// markCompared records that a comparison that started at seq found all replicas identical. If the
+// placement has changed before epoch, setWatermarks discards the round.
 func (s *watermarkState) markCompared(epoch unkai.Epoch, seq uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.epoch == epoch && seq >= s.promiseSeq {
+	if s.epoch != 0 && epoch >= s.epoch && seq >= s.promiseSeq {
 		s.ready = true
 	}
 }
@@ -248,7 +249,7 @@ func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology,
 	for b := range c.watermarks {
 		epoch, w := c.watermarks[b].finishRound()
 		route := top.Route(unkai.Bucket(b))
-		if epoch == 0 || epoch != route.Epoch {
+		if epoch == 0 || epoch != top.PlacementEpoch(unkai.Bucket(b)) {
 			continue
 		}
 		for _, id := range route.Members {
@@ -257,7 +258,7 @@ func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology,
 				req = &WatermarkRequest{Counter: w.Counter, Seat: w.Seat}
 				requests[target{id, w}] = req
 			}
-			req.Buckets, req.Epochs = append(req.Buckets, unkai.Bucket(b)), append(req.Epochs, epoch)
+			req.Buckets, req.Epochs = append(req.Buckets, unkai.Bucket(b)), append(req.Epochs, route.Epoch)
 		}
 	}
 	var wg sync.WaitGroup

@@ -76,7 +76,11 @@ func (s *search) isStored(c candidate) bool {
 }
 
 func (s *search) isVisible(key []byte, rec *store.Record) bool {
-	return rec.Ballot != 0 && !rec.Tombstone && !s.top.IsFlushed(key, rec.Epoch)
+	if rec.Ballot == 0 || rec.Tombstone {
+		return false
+	}
+	// The header does not show whether a write is late, and a late write must remain evictable.
+	return !s.top.IsFlushed(key, rec.Epoch) || !s.top.FlushOf(key).Late.IsZero() && s.top.IsEventual(key)
 }
 
 // expiredPicker finds expired keys in the due index, one bucket after another.

@@ -148,7 +148,7 @@ func (r *Local) mergeIncoming(c *Call, stored causal.Record) (causal.Record, boo
 	next := causal.Merge(stored, incoming)
 	// Do not restore tombstones that this replica has purged and others still hold.
 	if len(stored.Versions) == 0 {
-		if remaining, _ := next.Purge(watermark, r.topology().FlushEpochOf(c.Key)); len(remaining.Versions) == 0 {
+		if remaining, _ := next.Purge(watermark, r.topology().FlushOf(c.Key)); len(remaining.Versions) == 0 {
 			return stored, false, nil
 		}
 	}

@@ -46,7 +46,7 @@ func TestFetchUnsyncedRecord(t *testing.T) {
 	c = call()
 	r.Fetch(c)
 	decoded, err := store.DecodeCausal(&c.Found.Record)
-	if err != nil || string(decoded.Siblings(nil, 0)[0].Value) != "value" {
+	if err != nil || string(decoded.Siblings(nil, causal.Flush{})[0].Value) != "value" {
 		t.Errorf("%+v, %v", decoded, err)
 	}
 }
@@ -85,7 +85,7 @@ func TestLateMergeDoesNotResurrectDeletes(t *testing.T) {
 	c := &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Causal: &CausalArgs{Record: rec}, Done: ignoreDone{}}
 	r.Merge(c)
 	decoded, err := store.DecodeCausal(&c.Causal.Record)
-	if all := decoded.Siblings(nil, 0); err != nil || c.Status != OK || len(all) != 1 || all[0].Value[0] != 15 {
+	if all := decoded.Siblings(nil, causal.Flush{}); err != nil || c.Status != OK || len(all) != 1 || all[0].Value[0] != 15 {
 		t.Errorf("%v %v: %+v, %v", c.Status, c.Err, all, err)
 	}
 }

@@ -218,7 +218,7 @@ func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error 
 		if e.Record.Ballot == 0 {
 			continue
 		}
-		if top.IsFlushed(e.Key, e.Record.Epoch) {
+		if sweep.IsFlushed(top, e.Key, &e.Record) {
 			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter { // Same limit as in the sweeper
 				maxFlushed = max(maxFlushed, e.Record.Promise)
 			}
@@ -246,7 +246,7 @@ func (r *Local) ScanEventual(b unkai.Bucket, yield func(*store.Entry) bool) erro
 		if err != nil {
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
-		if e = entry; len(e.Record.CausalMeta) > 0 && !top.IsFlushed(e.Key, e.Record.Epoch) && !yield(&e) {
+		if e = entry; len(e.Record.CausalMeta) > 0 && !sweep.IsFlushed(top, e.Key, &e.Record) && !yield(&e) {
 			return nil
 		}
 	}

@@ -60,10 +60,10 @@ func (r *Local) PurgeConfirmed(b unkai.Bucket, tombstones []sweep.Tombstone) err
 
 // TrimRecord removes the flushed parts of a record and those that the watermark makes obsolete. It
 // reports whether the change was applied.
-func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch unkai.Epoch) bool {
+func (r *Local) TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal.Flush) bool {
 	c := &Call{Bucket: b, Hash: hash, Key: key, Epoch: r.topology().Route(b).Epoch, Done: ignoreDone{}}
 	c.Causal = &CausalArgs{Mutate: func(stored causal.Record) (causal.Record, bool) {
-		remaining, changed := stored.Purge(r.engine.Watermark(b), flushEpoch)
+		remaining, changed := stored.Purge(r.engine.Watermark(b), flush)
 		return remaining, changed && len(remaining.Versions) > 0
 	}}
 	// A node that is not a replica drops the whole bucket.

@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -34,7 +35,7 @@ func (r *Local) StoreStats() store.Stats { return r.engine.Stats() }
 func countVisibleValues(top *topology.Topology, key []byte, rec *store.Record, now int64) (n int) {
 	isLive := func(it *unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
 	if !causal.HasMultipleVersions(rec.CausalMeta) {
-		if rec.Ballot != 0 && !rec.Tombstone && !top.IsFlushed(key, rec.Epoch) && isLive(&rec.Item) {
+		if rec.Ballot != 0 && !rec.Tombstone && !sweep.IsFlushed(top, key, rec) && isLive(&rec.Item) {
 			return 1
 		}
 		return 0
@@ -43,7 +44,7 @@ func countVisibleValues(top *topology.Topology, key []byte, rec *store.Record, n
 	if err != nil {
 		return 1 // Assume that it has a value
 	}
-	siblings := decoded.Siblings(nil, top.FlushEpochOf(key))
+	siblings := decoded.Siblings(nil, top.FlushOf(key))
 	for i := range siblings {
 		if isLive(&siblings[i]) {
 			n++

@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -121,6 +122,9 @@ func (l *usageLayout) findInheritedSlots(prev *usageState) {
 // has lost only some of its keys must be counted again. Until then, its old count is an upper bound.
 func (l *usageLayout) findFlushedSlots(old *usageLayout) {
 	since := old.top.LastFlushEpoch()
+	if l.top.LateWritesEpoch > since { // Only a scan finds the keys that remain
+		return
+	}
 	for i := range l.top.Namespaces {
 		l.flushed[i+1] = l.top.FlushEpochOf(l.top.Namespaces[i].Prefix) > since
 	}
@@ -162,10 +166,10 @@ func (l *usageLayout) measureRecord(slot int, key []byte, rec *store.Record, val
 	}
 	if causal.HasMultipleVersions(rec.CausalMeta) {
 		if decoded, err := store.DecodeCausal(rec); err == nil {
-			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushEpochOf(key)))
+			return measureSiblings(key, decoded.Siblings(nil, l.top.FlushOf(key)))
 		}
 	}
-	if rec.Ballot == 0 || rec.Tombstone || l.top.IsFlushed(key, rec.Epoch) {
+	if rec.Ballot == 0 || rec.Tombstone || sweep.IsFlushed(l.top, key, rec) {
 		return Usage{}
 	}
 	return Usage{Keys: 1, Bytes: int64(len(key) + valueLen)}
@@ -327,7 +331,7 @@ func (ts *Trees) updateUsageState() *usageState {
 		}
 	}
 	if next.layout.slots > 0 || prev != nil && prev.layout.slots > 0 {
-		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch
+		flushed := prev != nil && top.FlushEpoch > prev.top.FlushEpoch && top.LateWritesEpoch < top.FlushEpoch
 		for i := range ts.buckets {
 			b := unkai.Bucket(i)
 			isReplica := slices.Contains(top.Route(b).CurrentReplicas(), ts.replica.self)

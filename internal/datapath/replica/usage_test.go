@@ -87,7 +87,7 @@ func (h *harness) checkUsage(t *testing.T) map[string]replica.Usage {
 			}
 			var items []unkai.Item
 			if decoded, _ := store.DecodeCausal(&e.Record); len(decoded.Versions) > 0 {
-				items = decoded.Siblings(nil, top.FlushEpochOf(e.Key))
+				items = decoded.Siblings(nil, top.FlushOf(e.Key))
 			} else if e.Record.Item.Exists() && !top.IsFlushed(e.Key, e.Record.Epoch) {
 				items = append(items, e.Record.Item)
 			}

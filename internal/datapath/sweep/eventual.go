@@ -14,10 +14,14 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 	if err != nil {
 		return // Never purge a corrupt record
 	}
+	if !w.confirmFlush(e.Key, &stored) {
+		w.incomplete = true
+		return
+	}
 	expired := false
 	for i := range stored.Versions {
 		switch expiry := stored.Versions[i].Item.Expiry; {
-		case expiry == 0:
+		case expiry == 0, w.top.FlushOf(e.Key).Hides(&stored.Versions[i]): // A read does not expire a flushed value
 		case expiry > w.now:
 			w.revisitAt(expiry)
 		case w.shouldExpire:
@@ -30,12 +34,12 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 		w.queueExpired(e)
 		return
 	}
-	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpochOf(e.Key))
+	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushOf(e.Key))
 	switch {
 	case len(remaining.Versions) == 0:
 		w.garbage = append(w.garbage, eventualTombstone(e))
 	case changed:
-		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushEpochOf(e.Key)) {
+		if !w.Replica.TrimRecord(w.bucket, e.Hash, slices.Clone(e.Key), w.top.FlushOf(e.Key)) {
 			w.incomplete = true
 		}
 	}

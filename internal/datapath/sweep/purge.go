@@ -100,21 +100,22 @@ func (s *Sweeper) purgeBucket(ctx context.Context, b unkai.Bucket) error {
 // sweepPass is one sweep of a bucket, over its index entries or over all its records.
 type sweepPass struct {
 	*Sweeper
-	bucket       unkai.Bucket
-	sched        *bucketSchedule
-	top          *topology.Topology
-	now          int64
-	shouldExpire bool
-	batchSize    int
-	nextDue      int64 // When the next pass is due, or store.NeverDue
-	incomplete   bool  // A record that the index may not list could not be removed
-	expired      [][]byte
-	expiredBytes int
-	tombstones   []Tombstone // Purged only after CheckPurge
-	garbage      []Tombstone // Promise-only, flushed or leftover records; purged without CheckPurge
-	numBlocked   int         // Tombstones that could not be purged
-	numPurged    int
-	blockers     map[PurgeBlocker]BlockedTombstones
+	bucket        unkai.Bucket
+	sched         *bucketSchedule
+	top           *topology.Topology
+	now           int64
+	shouldExpire  bool
+	batchSize     int
+	nextDue       int64 // When the next pass is due, or store.NeverDue
+	incomplete    bool  // A record that the index may not list could not be removed
+	refreshFailed bool  // See confirmFlush
+	expired       [][]byte
+	expiredBytes  int
+	tombstones    []Tombstone // Purged only after CheckPurge
+	garbage       []Tombstone // Promise-only, flushed or leftover records; purged without CheckPurge
+	numBlocked    int         // Tombstones that could not be purged
+	numPurged     int
+	blockers      map[PurgeBlocker]BlockedTombstones
 	// bucketBlocker, once set, blocks all tombstones of the bucket.
 	bucketBlocker PurgeBlocker
 	// Number and highest counter of the always-writable tombstones that wait for a watermark.
@@ -206,7 +207,7 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 
 // isHidden reports whether a flush or a consistency mode change has made a record invisible.
 func isHidden(top *topology.Topology, key []byte, rec *store.Record) bool {
-	return top.IsFlushed(key, rec.Epoch) || top.IsEventual(key) != (len(rec.CausalMeta) > 0)
+	return IsFlushed(top, key, rec) || top.IsEventual(key) != (len(rec.CausalMeta) > 0)
 }
 
 // classifyRecord queues a record for purging or expiration, or schedules a later sweep for it.

@@ -74,7 +74,7 @@ func (s *Schedule) AddRecord(b unkai.Bucket, key []byte, rec *store.Record) {
 	switch sched, due := &s.buckets[b], store.DueTime(rec); {
 	case due == store.DueNow:
 		lowerDueTime(&sched.purgeDue, due)
-	case s.topology().IsFlushed(key, rec.Epoch): // The sender has not swept since the flush
+	case IsFlushed(s.topology(), key, rec): // The sender has not swept since the flush
 		sched.scannedEpoch.Store(0)
 	case due != store.NeverDue:
 		lowerDueTime(&sched.expireDue, due)

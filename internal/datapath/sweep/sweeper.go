@@ -20,6 +20,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/causal"
 	"unkai/internal/store"
 )
 
@@ -33,7 +34,7 @@ const MaxPurgedCounter = 3 << 46
 // replica.Local implements and documents it.
 type Replica interface {
 	PurgeRecords(unkai.Bucket, []Tombstone) (purged int, started bool, err error)
-	TrimRecord(b unkai.Bucket, hash uint64, key []byte, flushEpoch unkai.Epoch) bool
+	TrimRecord(b unkai.Bucket, hash uint64, key []byte, flush causal.Flush) bool
 	CheckRecord(b unkai.Bucket, hash uint64, key []byte)
 	ScanForSweep(unkai.Bucket) iter.Seq2[store.Entry, error]
 	Sync() error
@@ -60,16 +61,20 @@ type Sweeper struct {
 	PurgeOnPeers func(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []Tombstone)
 	// Alive reports whether a node appears to be up. Nil means true.
 	Alive func(unkai.NodeID) bool
+	// RefreshTopology fetches the newest topology within a short time, and reports whether it
+	// succeeded. It may be nil.
+	RefreshTopology func(context.Context) bool
 	// Now returns the time in Unix milliseconds.
 	Now func() int64
 	// OnError is called when the sweep of a bucket fails. The sweep is retried.
 	OnError func(unkai.Bucket, error)
 
-	blocked       blockedByBucket
-	running       atomic.Int32  // Operations in progress that may remove records
-	lastRemoval   atomic.Int64  // When a record was last expired or purged, on Schedule's clock
-	roundOldest   atomic.Int64  // Earliest due time in the running round of runExpiry, or 0
-	reclaimCursor atomic.Uint32 // The bucket after the last one that reclaimSome chose
+	blocked        blockedByBucket
+	running        atomic.Int32  // Operations in progress that may remove records
+	lastRemoval    atomic.Int64  // When a record was last expired or purged, on Schedule's clock
+	roundOldest    atomic.Int64  // Earliest due time in the running round of runExpiry, or 0
+	confirmedEpoch atomic.Uint32 // The epoch before a successful RefreshTopology
+	reclaimCursor  atomic.Uint32 // The bucket after the last one that reclaimSome chose
 }
 
 const (

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/peer"
 	"unkai/internal/store"
 )
@@ -109,7 +110,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 		return out
 	}
 	rec := &c.Found.Record
-	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && top.IsFlushed(key, rec.Epoch)
+	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && sweep.IsFlushed(top, key, rec)
 	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry
@@ -122,7 +123,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 		version := api.KeyVersion{
 			ID:        v.Dot.String(),
 			Tombstone: v.Tombstone,
-			Flushed:   top.IsFlushed(key, v.Epoch),
+			Flushed:   top.FlushOf(key).Hides(&v),
 			Counter:   v.Counter != nil,
 			Flags:     v.Item.Flags,
 			Expiry:    v.Item.Expiry,

@@ -77,8 +77,8 @@ type Progress struct {
 	Deleted int64
 	// Fraction is the part of the hash space that has been searched, from 0 to 1.
 	Fraction float64
-	// Unreachable lists the nodes that missed the delete's final flush. The flush also discards the
-	// writes to the prefix that they acknowledge until they learn of it.
+	// Unreachable lists the nodes that missed the delete's final flush. They serve the old keys until
+	// they learn of it.
 	Unreachable []unkai.NodeID
 }
 
@@ -149,6 +149,11 @@ func (d *Deleter) PredictUnreachable(ctx context.Context, prefix []byte) ([]unka
 	}
 	s, err := d.cfg.Cluster.SurveyNodes(ctx)
 	return s.Unreachable, err
+}
+
+// KeepsLateWrites reports whether the writes that unreachable nodes accept after a delete survive it.
+func (d *Deleter) KeepsLateWrites(prefix []byte) bool {
+	return d.cfg.Topology().KeepsLateWrites(d.addKeyPrefix(prefix))
 }
 
 func (d *Deleter) addKeyPrefix(prefix []byte) []byte {

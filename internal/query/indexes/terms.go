@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"unkai/internal/core/causal"
 	"unkai/internal/core/terms"
 	"unkai/internal/store"
 )
@@ -91,7 +92,7 @@ func (x *index) appendRecord(dst []store.Term, r *store.Record) []store.Term {
 		if err != nil { // The overflow term makes a corrupt record a candidate for every query
 			return append(dst, store.Term{Index: x.number, Value: terms.OverflowTerm})
 		}
-		for _, it := range state.Siblings(nil, 0) {
+		for _, it := range state.Siblings(nil, causal.Flush{}) {
 			dst = x.appendValue(dst, it.Value)
 		}
 		return dst

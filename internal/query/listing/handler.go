@@ -184,7 +184,7 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 			r.flags |= flagCorrupt
 			break
 		}
-		for _, it := range state.Siblings(nil, s.top.FlushEpochOf(e.Key)) {
+		for _, it := range state.Siblings(nil, s.top.FlushOf(e.Key)) {
 			r.items = append(r.items, item{Item: it, size: len(it.Value)})
 		}
 	case e.Record.Tombstone:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -70,7 +71,7 @@ func TestAlwaysWritableKeysBecomeEqual(t *testing.T) {
 				t.Fatal(err)
 			}
 			siblings := 0
-			for _, it := range state.Siblings(nil, 0) {
+			for _, it := range state.Siblings(nil, causal.Flush{}) {
 				siblings |= 1 << (it.Value[3] - '0')
 			}
 			if siblings != writers {

@@ -43,6 +43,7 @@ type clearHistory struct {
 	clock  int
 	writes map[string][]*span // By key; a write's value is its index
 	clears []*clearOp
+	lostAt map[string]int // When a fault last destroyed the only copy of an always-writable key
 }
 
 // checkValue returns an error if a read that started at the given time must not return value.
@@ -62,7 +63,7 @@ func (c *clearHistory) checkValue(key string, value []byte, readAt int) error {
 // mustExist reports whether a key has an acknowledged write that no clear can have removed.
 func (c *clearHistory) mustExist(key string, readAt int) bool {
 	return slices.ContainsFunc(c.writes[key], func(w *span) bool {
-		return w.end < readAt && !slices.ContainsFunc(c.clears, func(op *clearOp) bool { return strings.HasPrefix(key, op.prefix) && op.end > w.start })
+		return w.end < readAt && w.start > c.lostAt[key] && !slices.ContainsFunc(c.clears, func(op *clearOp) bool { return strings.HasPrefix(key, op.prefix) && op.end > w.start })
 	})
 }
 
@@ -76,6 +77,7 @@ func (sim *Simulation) atNextTick(update func(now int)) {
 
 func (sim *Simulation) createClearNamespaces() {
 	sim.clears.writes = map[string][]*span{}
+	sim.clears.lostAt = map[string]int{}
 	sim.createNamespace(api.NamespaceRequest{Prefix: strongClearPrefix, MaxBytes: new(int64(1 << 30))})
 	sim.createNamespace(api.NamespaceRequest{Prefix: eventualClearPrefix, R: 1, W: sim.cfg.EventualW})
 }
@@ -139,7 +141,7 @@ func (sim *Simulation) readClearedKey(n *node.Node, stopped chan struct{}, key s
 				sim.errs = append(sim.errs, err)
 			}
 		}
-	case res.Status == unkai.Miss && strings.HasPrefix(key, strongClearPrefix) && sim.clears.mustExist(key, readAt):
+	case res.Status == unkai.Miss && sim.clears.mustExist(key, readAt):
 		sim.errs = append(sim.errs, fmt.Errorf("%s is missing, although it was written after the last clear", key))
 	}
 	return res

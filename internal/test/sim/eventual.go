@@ -143,6 +143,9 @@ func (sim *Simulation) recordLostCopies(h *host, onlyKey string, disks [2]*Disk)
 		sim.logf("LOST only host %d had the last changes of %s", h.number, key)
 		sim.countFault("only copy lost")
 		sim.carts.markLost(key)
+		if sim.cfg.Clear {
+			sim.atNextTick(func(now int) { sim.clears.lostAt[key] = now })
+		}
 		soleCopies = append(soleCopies, key)
 	}
 	return soleCopies
@@ -156,14 +159,14 @@ func (sim *Simulation) readSiblings(key []byte, it unkai.Item) (values []string,
 		return []string{string(it.Value)}, []uint64{it.CAS}, true
 	}
 	sim.runOnBus(0, "siblings", func() {
-		flushEpoch := sim.newestTopology().FlushEpoch
+		flush := sim.newestTopology().FlushOf(key)
 		for _, h := range sim.hosts {
 			h.mu.Lock()
 			engines := []*Engine{h.engine, h.hintEngine}
 			h.mu.Unlock()
 			for _, e := range engines {
 				if r := e.causalRecord(string(key)); r.CAS() == it.CAS {
-					for _, s := range r.Siblings(nil, flushEpoch) {
+					for _, s := range r.Siblings(nil, flush) {
 						values = append(values, string(s.Value))
 					}
 					for i := range r.Versions {
@@ -195,29 +198,4 @@ func (e *Engine) causalRecord(key string) (r causal.Record) {
 		}
 	}
 	return r
-}
-
-// markCartsFlushed tells the checker that all changes so far may have been flushed. A partitioned
-// node may keep writing in the old flush epoch, so this repeats until every node has the new one. A
-// flush in doubt (err != nil) may apply at any later time.
-func (sim *Simulation) markCartsFlushed(err error) {
-	if sim.cfg.EventualW == 0 {
-		return
-	}
-	for propagated := false; !propagated; {
-		sim.carts.markFlushed(err != nil)
-		if err != nil {
-			return
-		}
-		sim.runOnBus(time.Second, "heard of flush", func() {
-			propagated = true
-			newest := sim.newestTopology()
-			for _, h := range sim.hosts {
-				n, _ := h.runningNode()
-				down := h.boot > 0 && !h.removed && n == nil
-				propagated = propagated && newest != nil && !down && (n == nil || n.Topology().FlushEpoch == newest.FlushEpoch)
-			}
-		})
-	}
-	sim.carts.markFlushed(false)
 }

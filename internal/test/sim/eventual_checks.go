@@ -31,10 +31,9 @@ func (sim *Simulation) checkCarts() {
 		}
 		mergeCausalRecords(all, [2]*Disk{disk, {}})
 	}
-	flushEpoch := top.FlushEpoch
 	for _, key := range slices.Sorted(maps.Keys(sim.carts.keys)) {
 		r := all[key]
-		items := r.Siblings(nil, flushEpoch)
+		items := r.Siblings(nil, top.FlushOf([]byte(key)))
 		values := make([]string, len(items))
 		for i, it := range items {
 			values[i] = string(it.Value)

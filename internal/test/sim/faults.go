@@ -186,6 +186,9 @@ func (sim *Simulation) healPartitions() {
 // skewClock offsets h's clock by up to 100 ms, 5 seconds or an hour.
 func (sim *Simulation) skewClock(h *host) {
 	limit := []time.Duration{100 * time.Millisecond, 5 * time.Second, time.Hour}[sim.bus.rng.IntN(3)]
+	if sim.cfg.EventualW > 0 && (sim.cfg.Flush || sim.cfg.Clear) { // Clocks order the writes of a node that missed a flush
+		limit = 50 * time.Millisecond
+	}
 	skew := time.Duration(sim.bus.rng.Int64N(int64(2*limit))) - limit
 	h.mu.Lock()
 	h.skew = skew

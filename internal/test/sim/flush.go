@@ -57,7 +57,7 @@ func (sim *Simulation) startFlush(h *host) {
 			sim.flushes.lastAcked = max(sim.flushes.lastAcked, startedAt)
 			sim.mu.Unlock()
 		}
-		sim.markCartsFlushed(err)
+		sim.carts.markFlushed(err != nil) // A flush in doubt may apply at any later time
 	})
 }
 

@@ -38,6 +38,16 @@ var plantedBugs = []plantedBug{
 		"	return d.endWithFlush(",
 		"	if PLANTED {\n		return nil\n	}\n	return d.endWithFlush(",
 	}}, clearRun},
+	{"a flush removes the later writes of a node that missed it", 40, []edit{{
+		"internal/core/topology/late_writes.go",
+		"	return hasEventual &&",
+		"	return !PLANTED && hasEventual &&",
+	}}, clearRun},
+	{"the release of a lock overtakes a write", 10, []edit{{
+		"internal/server/memcache/order.go",
+		"	if c.extended ||",
+		"	if PLANTED || c.extended ||",
+	}}, []string{"-test.run", "^TestLocksProtectUpdates$"}},
 	{"a write is acknowledged by W-1 replicas", 20, []edit{{
 		"internal/datapath/coordinator/round_steps.go",
 		"		if q.isAccepted(p.Votes.Yes) {\n			s := c.stripeFor",
@@ -127,8 +137,8 @@ var plantedBugs = []plantedBug{
 	}}, alwaysWritable},
 	{"an always-writable tombstone is purged after a fixed time", 60, []edit{{
 		"internal/datapath/sweep/eventual.go",
-		"	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushEpochOf(e.Key))",
-		"	mark := w.Schedule.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark.Counter, mark.Seat = uint64(w.now-10_000-1_704_067_200_000)/16*1024, 1<<15\n	}\n	remaining, changed := stored.Purge(mark, w.top.FlushEpochOf(e.Key))",
+		"	remaining, changed := stored.Purge(w.Schedule.engine.Watermark(w.bucket), w.top.FlushOf(e.Key))",
+		"	mark := w.Schedule.engine.Watermark(w.bucket)\n	if PLANTED {\n		mark.Counter, mark.Seat = uint64(w.now-10_000-1_704_067_200_000)/16*1024, 1<<15\n	}\n	remaining, changed := stored.Purge(mark, w.top.FlushOf(e.Key))",
 	}}, alwaysWritable},
 	{"a replica that rejected a write still serves reads alone", 1, []edit{{
 		"internal/datapath/replica/call.go",

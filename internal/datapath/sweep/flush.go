@@ -1,0 +1,45 @@
+package sweep
+
+import (
+	"context"
+	"slices"
+
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/store"
+)
+
+// IsFlushed reports whether a flush has made a whole record obsolete. The record of an
+// always-writable key must include its causal metadata.
+func IsFlushed(top *topology.Topology, key []byte, rec *store.Record) bool {
+	return top.IsFlushed(key, rec.Epoch) && (len(rec.CausalMeta) == 0 || !mayHaveLateWrite(top.FlushOf(key), rec))
+}
+
+func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
+	if flush.Late.IsZero() {
+		return false
+	}
+	decoded, err := store.DecodeCausal(rec)
+	// A tombstone has no write time, and may have replaced a late value.
+	return err != nil || slices.ContainsFunc(decoded.Versions, func(v causal.Version) bool { return v.Tombstone || !flush.Hides(&v) })
+}
+
+// confirmFlush reports whether the pass may drop the flushed values of a record. A node can learn of a
+// flush before it learns that the flush spares its late writes, so it first asks the managers.
+func (w *sweepPass) confirmFlush(key []byte, rec *causal.Record) bool {
+	isConfirmed := func() bool {
+		confirmed := w.confirmedEpoch.Load()
+		w.top = w.Schedule.topology() // At least as new as the refresh that confirmed the epoch
+		flush := w.top.FlushOf(key)
+		return uint32(flush.Epoch) <= confirmed ||
+			!slices.ContainsFunc(rec.Versions, func(v causal.Version) bool { return !v.Tombstone && flush.Hides(&v) })
+	}
+	if w.RefreshTopology == nil || isConfirmed() {
+		return true
+	}
+	if w.refreshFailed = w.refreshFailed || !w.RefreshTopology(context.Background()); w.refreshFailed {
+		return false
+	}
+	w.confirmedEpoch.Store(uint32(w.top.Epoch))
+	return isConfirmed()
+}
