@@ -22,6 +22,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 	cfg := verify.Config{Duration: 10 * time.Second, Clients: 12, Timeout: 5 * time.Second}
 	opts := new(clientOptions)
 	var namespace string
+	var locks bool
 	report := "unkai-verify.html"
 	cmd := &cobra.Command{
 		Use:   "verify",
@@ -35,6 +36,8 @@ func newVerifyCommand(app *app) *cobra.Command {
 			"the end.\n\n" +
 			"The exit code is 0 if the history is linearizable. Otherwise it is 1, and the\n" +
 			"command writes an HTML report of the violation (--report).\n\n" +
+			"With --locks, clients instead increment one key under a lock on another, and\n" +
+			"pipeline their requests. The exit code is 1 if an update is lost.\n\n" +
 			"With --namespace PREFIX ('' for keys without a namespace), the command checks\n" +
 			"always-writable (eventually consistent) keys instead. Clients update shopping\n" +
 			"carts through the --http addresses, and increment counters through --endpoints\n" +
@@ -53,6 +56,7 @@ func newVerifyCommand(app *app) *cobra.Command {
 	f.SortFlags = false
 	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{"127.0.0.1:11211"}, "memcached addresses of the nodes to test, instead of --http")
 	f.StringVar(&namespace, "namespace", "", "check always-writable keys with this prefix")
+	f.BoolVar(&locks, "locks", false, "check pipelined updates under a lock")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to run")
 	f.IntVar(&cfg.Clients, "clients", cfg.Clients, "total number of concurrent clients")
 	f.DurationVar(&cfg.Timeout, "timeout", cfg.Timeout, "timeout of each operation")
@@ -64,6 +68,8 @@ func newVerifyCommand(app *app) *cobra.Command {
 		switch {
 		case cfg.Duration <= 0 || cfg.Timeout <= 0:
 			return usageError{errors.New("--duration and --timeout must be greater than 0")}
+		case locks && given["namespace"] != "":
+			return usageError{errors.New("--locks needs strong keys, so it cannot be combined with --namespace")}
 		case cfg.Clients < 1 || cfg.Clients > maxVerifyClients:
 			return usageError{fmt.Errorf("clients: must be from 1 to %[2]d, not %[1]d", cfg.Clients, maxVerifyClients)}
 		}
@@ -89,6 +95,9 @@ func newVerifyCommand(app *app) *cobra.Command {
 				cfg.Endpoints = nil
 			}
 			return verifyNamespace(cmd.Context(), app, opts, cfg, namespace)
+		}
+		if locks {
+			return certs.SuggestTLS(verifyLocks(cmd.Context(), app, cfg, opts.json), cfg.Client.TLS)
 		}
 		return certs.SuggestTLS(verifyLinearizable(cmd.Context(), app, cfg, report, opts.json), cfg.Client.TLS)
 	}

@@ -128,6 +128,9 @@ func (sim *Simulation) runClients(d time.Duration) {
 			clients.Go(func() { sim.runCartClient(ctx, i) })
 		}
 	}
+	if sim.cfg.Locks {
+		clients.Go(func() { sim.runLockClients(ctx) })
+	}
 	if sim.cfg.Clear {
 		sim.startClearClients(ctx, &clients)
 	}

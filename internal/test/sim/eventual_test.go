@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/sim"
 )
 
@@ -14,6 +15,9 @@ var eventualRuns = flag.Int("eventual-runs", 0, "number of runs of TestAlwaysWri
 func eventualConfig(s uint64) sim.Config {
 	cfg := randomConfig(s)
 	cfg.EventualW, cfg.Clients = 1+int(s%2), 2
+	if s%3 == 0 { // The last counters at which tombstones are still purged
+		cfg.FirstCounter = sweep.MaxPurgedCounter - 1<<40
+	}
 	return cfg
 }
 

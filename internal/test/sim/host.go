@@ -79,6 +79,9 @@ func (sim *Simulation) startHost(h *host) {
 		defer mu.Unlock()
 		return rng.Uint64()
 	}
+	if sim.cfg.FirstCounter != 0 && h.number == 0 && h.boot == 1 {
+		sim.reserveFirstCounter(&cfg)
+	}
 	disk := h.disk
 	if sim.cfg.Memory {
 		cfg.Store, disk = node.StoreMemory, sim.newDisk()
@@ -158,6 +161,21 @@ func (sim *Simulation) startHost(h *host) {
 			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, n.Err()) })
 		}
 	})
+}
+
+// reserveFirstCounter creates a data directory whose ballots start at Config.FirstCounter.
+func (sim *Simulation) reserveFirstCounter(cfg *node.Config) {
+	kind := node.StoreDisk
+	if sim.cfg.Memory {
+		kind = node.StoreMemory
+	}
+	dir, err := datadir.Open(cfg.DataDir, kind, func() (uint64, error) { return cfg.Rand(), nil })
+	if err == nil {
+		err = errors.Join(dir.BallotFile().Reserve(sim.cfg.FirstCounter), dir.Close())
+	}
+	if err != nil {
+		sim.fail(err)
+	}
 }
 
 // onNodeExit does what a service manager would. An unexpected cause fails the simulation.

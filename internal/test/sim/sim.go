@@ -45,6 +45,10 @@ type Config struct {
 	Flush bool
 	// Clear adds clients that write, flush and delete prefixes. It requires EventualW and Find.
 	Clear bool
+	// Locks adds clients that update one key under a lock on another. It excludes Flush.
+	Locks bool
+	// FirstCounter, if not 0, is the ballot counter at which the first node starts.
+	FirstCounter uint64
 	// List adds a client that lists all keys.
 	List bool
 	// Find makes that client run index queries too. It requires List.

@@ -13,6 +13,8 @@
 //  3. Package check compares those values with the recorded writes.
 //  4. The test keys are deleted.
 //
+// [RunLocks] tests that a lock protects another key when clients pipeline their requests.
+//
 // A write that may have reached a server but got no response is in doubt. The checks allow it to
 // have taken effect or not.
 //

@@ -15,7 +15,7 @@ import (
 	"unkai/internal/tools/check"
 )
 
-// Config configures Run and RunEventual.
+// Config configures Run, RunEventual and RunLocks.
 type Config struct {
 	// Endpoints are memcached addresses (HOST:PORT), assigned to the clients round-robin.
 	Endpoints []string

@@ -67,6 +67,25 @@ func TestANodeIsLinearizable(t *testing.T) {
 	}
 }
 
+func TestLocksProtectUpdates(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	r, err := verify.RunLocks(ctx, verify.Config{
+		Endpoints: []string{startNode(t)},
+		Duration:  testTimeout,
+		Clients:   4,
+		Timeout:   testTimeout,
+		OnProgress: func(c verify.Counts) {
+			if c.Completed >= 100 {
+				stop()
+			}
+		},
+	})
+	if err := errors.Join(err, r.Violation, r.CleanupErr); err != nil || r.NotApplied+r.InDoubt > 0 {
+		t.Errorf("%+v: %v", r.Counts, err)
+	}
+}
+
 func TestRunFailsEarlyWithoutAListener(t *testing.T) {
 	_, err := verify.Run(t.Context(), verify.Config{Endpoints: []string{testenv.RefusingAddr(t)}, Duration: time.Hour, Clients: 1, Timeout: time.Second})
 	if !errors.Is(err, syscall.ECONNREFUSED) {

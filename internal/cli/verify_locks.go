@@ -1,0 +1,39 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"unkai/internal/tools/verify"
+)
+
+type lockSummary struct {
+	verify.Counts
+	Passed    bool   `json:"passed"`
+	Violation string `json:"violation,omitempty"`
+}
+
+func verifyLocks(ctx context.Context, app *app, cfg verify.Config, asJSON bool) error {
+	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
+	defer release()
+	r, err := verify.RunLocks(ctx, cfg)
+	if cfg.OnProgress != nil {
+		app.printErr("\n")
+	}
+	if r.CleanupErr != nil {
+		app.printNote("%v", r.CleanupErr)
+	}
+	if err != nil {
+		return err
+	}
+	out := lockSummary{Counts: r.Counts, Passed: r.Violation == nil}
+	text := fmt.Sprintf("%d updates completed, %d not applied, %d in doubt\n", r.Completed, r.NotApplied, r.InDoubt)
+	if out.Passed {
+		return app.printResult(asJSON, out, text+"passed: each holder of the lock read the previous holder's write\n")
+	}
+	out.Violation = r.Violation.Error()
+	if err := app.printResult(asJSON, out, text); err != nil {
+		return err
+	}
+	return fmt.Errorf("an update was LOST: %w. Locks need strong keys, and release 0.5.0 or later at every endpoint", r.Violation)
+}

@@ -1,0 +1,27 @@
+package sim_test
+
+import (
+	"flag"
+	"testing"
+	"time"
+)
+
+var lockRuns = flag.Int("lock-runs", 1, "number of runs of TestLocksProtectUpdates")
+
+// Under random faults, pipelining clients lose no update that they make under a lock.
+func TestLocksProtectUpdates(t *testing.T) {
+	runWithCoverage(t, *lockRuns, eventCounts{"update under a lock": *lockRuns}, func(t *testing.T, s uint64, counts eventCounts) {
+		cfg := randomConfig(s)
+		cfg.Locks = true
+		cfg.Flush = false
+		cfg.Clients = 1
+		cfg.Nodes = max(cfg.Nodes, 3)
+		cfg.Length = 20 * time.Second
+		cfg.ClientPause = 20 * time.Millisecond
+		r := run(t, cfg)
+		counts.addResult(r)
+		if checkResult(t, r, s); t.Failed() {
+			logReproCommand(t, "-run TestLocksProtectUpdates -seed %d", s)
+		}
+	})
+}

@@ -1,0 +1,74 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"unkai"
+	"unkai/internal/clients/netclient"
+	"unkai/internal/tools/check"
+)
+
+// LockReport is the result of RunLocks. An update under the lock counts as one operation.
+type LockReport struct {
+	Counts
+	// Violation describes a lost update, or is nil.
+	Violation error
+	// CleanupErr is set if some test keys could not be deleted.
+	CleanupErr error
+}
+
+// RunLocks runs a check.LockWorkload until Duration has passed or ctx is done, and deletes its keys.
+func RunLocks(ctx context.Context, cfg Config) (LockReport, error) {
+	if len(cfg.Endpoints) == 0 || cfg.Clients < 1 {
+		return LockReport{}, errors.New("verify: no endpoints or no clients")
+	}
+	if err := cfg.awaitEndpoint(ctx); err != nil {
+		return LockReport{}, err
+	}
+	v, w := &verifier{cfg: cfg}, &check.LockWorkload{Prefix: cfg.Prefix}
+	v.runClients(ctx, func(ctx context.Context, i int) {
+		for ctx.Err() == nil {
+			if res := v.updateUntilFailure(ctx, w, cfg.Endpoints[i%len(cfg.Endpoints)]); res.Err != nil {
+				v.recordOutcome(ctx, &res)
+			}
+		}
+	})
+	r := LockReport{
+		Counts:     v.loadCounts(),
+		Violation:  w.Check(),
+		CleanupErr: v.deleteAtEndpoints(w.Keys(), nil),
+	}
+	if r.Completed == 0 {
+		return r, fmt.Errorf("no operation completed: %w", v.lastErr)
+	}
+	return r, nil
+}
+
+// updateUntilFailure runs updates on one connection. It returns the failure, unless ctx ends first.
+// The connection does not use the extensions, which would disable the order under test.
+func (v *verifier) updateUntilFailure(ctx context.Context, w *check.LockWorkload, endpoint string) unkai.Result {
+	connectCtx, cancel := context.WithTimeout(context.Background(), v.cfg.Timeout)
+	defer cancel()
+	conn, err := netclient.Connect(connectCtx, &v.cfg.Client, endpoint)
+	if err != nil {
+		return unkai.Result{Status: unkai.Failed, Err: err}
+	}
+	defer conn.Close()
+	for ctx.Err() == nil {
+		if err := conn.SetDeadline(time.Now().Add(v.cfg.Timeout)); err != nil {
+			return unkai.Result{Status: unkai.Failed, Err: err}
+		}
+		switch acquired, err := w.TryUpdate(conn); {
+		case err != nil && acquired:
+			return unkai.Result{Status: unkai.InDoubt, Err: err}
+		case err != nil:
+			return unkai.Result{Status: unkai.Failed, Err: err}
+		case acquired:
+			v.counts.completed.Add(1)
+		}
+	}
+	return unkai.Result{}
+}
