@@ -7,11 +7,13 @@ import "unkai/internal/core/topology"
 type DataLoss struct {
 	Suspect []int `json:"suspect_buckets"` // May lack acknowledged writes
 	Lost    []int `json:"lost_buckets"`    // Restarted empty
+	// BackupMerged means that unkai restore --merge has completed since the last loss.
+	BackupMerged bool `json:"backup_merged,omitempty"`
 }
 
 // NewDataLoss lists the buckets of l. The lists are never nil.
 func NewDataLoss(l topology.DataLoss) DataLoss {
-	return DataLoss{Suspect: bucketNumbers(l.Suspect), Lost: bucketNumbers(l.Lost)}
+	return DataLoss{Suspect: bucketNumbers(l.Suspect), Lost: bucketNumbers(l.Lost), BackupMerged: l.BackupMerged}
 }
 
 func bucketNumbers(s topology.BucketSet) []int {

@@ -213,11 +213,9 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	for _, n := range ft.Damaged {
 		addLine(true, "DAMAGED", "node %s: %s", n.Node, n.Reason)
 	}
-	addLine(len(ft.Damaged) > 0, "next step", "%s", DamageAdvice)
 	for _, n := range ft.Corrupt {
 		addLine(true, "CORRUPT", "node %s: %s", n.Node, n.Describe())
 	}
-	addLine(len(ft.Corrupt) > 0, "next step", "%s", ft.corruptionAdvice())
 	usable := "reachable"
 	if len(ft.Corrupt)+len(ft.Damaged) > 0 {
 		usable = "reachable and intact"
@@ -240,15 +238,11 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 		}
 	}
 	down := ft.DownNodes()
-	needsDownNodes := slices.ContainsFunc(ft.Recoveries, func(r NodeRecovery) bool { return !ft.IsDamaged(r.Node) })
 	lacksManagers := ft.Managers.Spare < 0 && len(down) > 0
 	addLine(lacksManagers, "NO MAJORITY", "%d of %d managers are available, so the topology cannot change", ft.Managers.Alive, len(ft.Managers.Nodes))
-	addLine(needsDownNodes || lacksManagers, "next step", "%s", downNodesAdvice(down))
 	addLine(ft.LostBuckets > 0, "LOST", "%d buckets have no quorum even if all nodes return: too many of their replicas lost their data", ft.LostBuckets)
-	addLine(ft.LostBuckets > 0, "next step", "%s", lostBucketsAdvice)
 	if h := ft.UnderReplicated; h != nil && h.Buckets > ft.LostBuckets {
 		addLine(true, "REPLICAS LOST", "%d buckets are under-replicated because a replica lost its data", h.Buckets)
-		addLine(true, "next step", "%s", h.Remedy)
 	}
 	addLine(len(down) > 0, "down", "%s", strings.Join(down, ", "))
 	for _, id := range ft.HandoffPending {

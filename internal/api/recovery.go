@@ -8,6 +8,8 @@ type Recoverer interface {
 	PlanRecovery(ctx context.Context, req RecoveryRequest) (RecoveryPlan, error)
 	// StartRecovery starts or resumes a recovery, which then continues without the caller.
 	StartRecovery(ctx context.Context, req RecoveryRequest) (RecoveryPlan, error)
+	// CancelRecovery cancels a recovery that has not begun to merge the stores.
+	CancelRecovery(ctx context.Context) error
 	// AcknowledgeLoss clears the list of suspect and lost buckets, and returns it.
 	AcknowledgeLoss(ctx context.Context) (DataLoss, error)
 }
@@ -18,6 +20,8 @@ type RecoveryRequest struct {
 	Lost []string `json:"lost,omitempty"`
 	// NewIdentity gives the cluster a new ID, because it is a copy of another cluster.
 	NewIdentity bool `json:"new_identity,omitempty"`
+	// Force ignores a process that accepts connections at the address of a lost node.
+	Force bool `json:"force,omitempty"`
 }
 
 // RecoveryPlan describes a recovery. The stores are read only during the recovery, so its result
@@ -46,7 +50,17 @@ type RecoveryNode struct {
 	Peer      string `json:"peer"`
 	Condition string `json:"condition"` // "intact", "outdated", "damaged", "empty" or "lost"
 	Reason    string `json:"reason,omitempty"`
+	// LastContact is when a survivor last heard from a lost node, in Unix milliseconds. It can be
+	// about a minute too early.
+	LastContact int64 `json:"last_contact,omitempty"`
+	// Unchecked lists the addresses of a lost node that the survivor cannot reach. The caller should
+	// check them, because the survivor may be cut off by a network partition.
+	Unchecked []string `json:"unchecked_addresses,omitempty"`
 }
+
+// RunningNodeAdvice follows the report that a node in RecoveryRequest.Lost is running.
+const RunningNodeAdvice = "a recovery would fence that node and undo its writes: fix the network, peer key or certificates instead; " +
+	"if another program listens at that address, pass --force"
 
 // SetResult replaces the predicted buckets with those that a recovered node reports.
 func (p *RecoveryPlan) SetResult(s *Status) {

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"fmt"
 	"strings"
 
 	"unkai"
@@ -42,31 +41,6 @@ func findUnderReplication(top *topology.Topology, isAlive func(unkai.NodeID) boo
 		out.Remedy = "unkai rebalance"
 	}
 	return out
-}
-
-// DamageAdvice is the next step for a node whose store is damaged, missing or outdated.
-const DamageAdvice = "put the files back and restart the node, start the other replicas, or run 'unkai recover'; see docs/RECOVERY.md"
-
-const lostBucketsAdvice = "run 'unkai recover', which shows the data loss before it changes anything; see docs/RECOVERY.md"
-
-// downNodesAdvice returns the advice for nodes that a quorum or the managers' majority needs.
-func downNodesAdvice(down []string) string {
-	const maxListed = 8
-	list := "NODE,…"
-	if len(down) > 0 && len(down) <= maxListed {
-		list = strings.Join(down, ",")
-	}
-	return "restart the nodes that are down with their data; if they are permanently lost, run 'unkai recover --lost " + list + "'; see docs/RECOVERY.md"
-}
-
-func (ft *FaultTolerance) corruptionAdvice() string {
-	switch {
-	case ft.CorruptBuckets > 0:
-		return fmt.Sprintf("%d buckets have too few intact replicas, so keep every store; if this persists, put the files back and restart, or run 'unkai recover'; see docs/RECOVERY.md", ft.CorruptBuckets)
-	case len(ft.Unreachable) > 0:
-		return "keep the store; the records are restored automatically once their other replicas are up"
-	}
-	return "wait for the records to be restored from other replicas; if this persists, see docs/RECOVERY.md#records-are-corrupt"
 }
 
 // DescribeRetired explains the state of a node in HandoffPending.

@@ -64,6 +64,7 @@ type Status struct {
 	Repair      *RepairStatus  `json:"repair,omitempty"`
 	// Recoveries is the number of the cluster's last finished recovery.
 	Recoveries int `json:"recoveries,omitempty"`
+	RecoveryAdvice
 
 	// The remaining fields are for /readyz and the metrics only.
 

@@ -25,13 +25,14 @@ const (
 
 func newRecoverCommand(app *app) *cobra.Command {
 	var req api.RecoveryRequest
-	var dryRun, acknowledge bool
+	var dryRun, acknowledge, cancel bool
 	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "recover",
 		Short: "Return the surviving nodes to service after a disaster",
 		Long: "Return the surviving nodes to service after a loss of replicas or managers that\n" +
 			"the cluster cannot repair automatically. Every member must be running, even\n" +
-			"with a damaged store, or be named with --lost.\n\n" +
+			"with a damaged store, or be named with --lost. The command checks from this\n" +
+			"machine that the named nodes are not running.\n\n" +
 			"The command shows a plan and asks for confirmation. The survivors then stop\n" +
 			"serving, merge their data, and fence the lost nodes. Each bucket is exact,\n" +
 			"suspect (it may lack acknowledged writes) or lost (it restarts empty). A\n" +
@@ -39,7 +40,8 @@ func newRecoverCommand(app *app) *cobra.Command {
 			"Exit codes:\n" +
 			"  0  the cluster serves, and has lost no more than the plan showed\n" +
 			"  1  the recovery has not finished, or it found more damage than the plan showed\n" +
-			"  3  a member neither responds nor is named, or a named node is reachable",
+			"  3  nothing has changed: a member neither responds nor is named, a named node\n" +
+			"     is running, or a survivor lacks disk space",
 		Example: "  unkai recover --lost db2,db3 --dry-run\n" +
 			"  unkai recover --lost db2,db3\n\n" +
 			"  # Accept what is left of damaged stores\n" +
@@ -51,6 +53,10 @@ func newRecoverCommand(app *app) *cobra.Command {
 		switch {
 		case acknowledge && (len(req.Lost) > 0 || req.NewIdentity || dryRun):
 			return usageError{errors.New("--acknowledge cannot be combined with --lost, --new-identity or --dry-run")}
+		case cancel && (len(req.Lost) > 0 || req.NewIdentity || dryRun || acknowledge):
+			return usageError{errors.New("--cancel cannot be combined with --lost, --new-identity, --dry-run or --acknowledge")}
+		case cancel:
+			return cancelRecovery(ctx, app, opts)
 		case acknowledge:
 			return acknowledgeLoss(ctx, app, opts)
 		case opts.json && !opts.yes && !dryRun:
@@ -63,10 +69,34 @@ func newRecoverCommand(app *app) *cobra.Command {
 	f.BoolVar(&req.NewIdentity, "new-identity", false, "give this copy of a cluster its own ID")
 	f.BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
 	f.BoolVar(&acknowledge, "acknowledge", false, "clear the list of suspect and lost buckets")
+	f.BoolVar(&cancel, "cancel", false, "cancel a recovery that has not begun to merge")
+	f.BoolVar(&req.Force, "force", false, "ignore a process at a lost node's address")
+	f.Lookup("force").Annotations = map[string][]string{commandLineOnlyAnnotation: nil}
 	return cmd
 }
 
+func cancelRecovery(ctx context.Context, app *app, opts *clientOptions) error {
+	body, err := opts.client.CancelRecovery(ctx)
+	if err != nil {
+		return err
+	}
+	return opts.printResponse(app, body, "cancelled the recovery; run 'unkai status' for the next step\n")
+}
+
 func acknowledgeLoss(ctx context.Context, app *app, opts *clientOptions) error {
+	s, _, err := opts.client.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if s.DataLoss != nil && !s.DataLoss.BackupMerged {
+		app.printNote("no backup was merged. The next 'unkai backup' drops the keys that the cluster lacks from its directory, " +
+			"so keep a copy of that directory. 'unkai restore' adds those keys")
+		if app.terminal && !opts.yes && !opts.json {
+			if err := app.confirm("Accept the loss?"); err != nil {
+				return err
+			}
+		}
+	}
 	loss, body, err := opts.client.AcknowledgeLoss(ctx)
 	if err != nil {
 		return err
@@ -79,9 +109,12 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	if err != nil {
 		return err
 	}
+	if addr := findRunningNode(ctx, plan.Nodes, lostNodeTimeout); addr != "" {
+		return conflictError{fmt.Errorf("the node at %s appears to be running, although the survivors cannot reach it\n%s", render.Printable(addr), api.RunningNodeAdvice)}
+	}
 	isFinal := dryRun || !plan.Needed
 	if isFinal || !opts.json {
-		if err := opts.printResponse(app, body, render.RecoveryPlan(&plan)); err != nil || isFinal {
+		if err := opts.printResponse(app, body, render.RecoveryPlan(&plan, time.Now())); err != nil || isFinal {
 			return err
 		}
 	}
@@ -122,12 +155,16 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 	defer release()
 	defer app.showProgress("")
 	respondedAt, notedAt := time.Now(), time.Now()
+	startedAt, lastAdvice := time.Now(), ""
 	for wait.Sleep(ctx, recoveryPollInterval) == nil {
 		s, _, err := opts.client.Status(ctx)
 		if err != nil && time.Since(respondedAt) > recoveryDownLimit {
 			return fmt.Errorf("the recovery has not finished; it resumes when all survivors run: %w", err)
 		} else if err != nil {
 			continue
+		}
+		if s.CancelledRecovery >= plan.Number {
+			return errors.New("the recovery was cancelled")
 		}
 		if s.Ready && s.Recoveries >= plan.Number {
 			if probe, _ := opts.client.ProbeReady(ctx); s.FaultTolerance.Unavailable == 0 && (probe.Status == http.StatusOK || len(s.ForeignAddresses) > 0) {
@@ -141,6 +178,11 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 		if !app.terminal && time.Since(notedAt) > recoveryNoteInterval {
 			notedAt = time.Now()
 			app.printErr("%s\n", s.State)
+		}
+		if advice := render.NextStep(s.NextStep); advice != lastAdvice && !s.Ready && time.Since(startedAt) > recoveryNoteInterval {
+			lastAdvice = advice
+			app.showProgress("")
+			app.printErr("%s", advice)
 		}
 	}
 	return interrupted("stopped waiting; the recovery continues, and 'unkai status' shows its progress")

@@ -19,7 +19,7 @@ func newStatusCommand(app *app) *cobra.Command {
 		Short: "Show cluster health and fault tolerance",
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
 			"cluster takes one line. Otherwise the output shows the problem, which keys are\n" +
-			"unavailable, which nodes to recover, whether a restart is safe, and the\n" +
+			"unavailable, the next command to run, whether a restart is safe, and the\n" +
 			"progress of the running job. A replica with corrupt records counts as down until\n" +
 			"they are restored. WARNING and DATA LOSS lines do not change the exit code.\n\n" +
 			"--verbose adds the node's own details and the full fault tolerance by node and\n" +
@@ -55,6 +55,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
 			names = fetchNames(ctx, opts.client)
 		}
+		s.NextStep = checkNextStep(ctx, opts, &s)
 		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
 	}
 	if err == nil && !s.Ready {

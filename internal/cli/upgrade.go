@@ -101,5 +101,12 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 	case u.FeatureLevel == u.NextLevel:
 		next = "no upgrade is pending"
 	}
+	if release := oldestReleases[u.FeatureLevel]; release != "" && u.FeatureLevel < u.NextLevel {
+		next = fmt.Sprintf("releases before %s cannot run in this cluster\n%s", release, next)
+	}
 	return fmt.Sprintf("%s\n%s\n", t, next)
 }
+
+// oldestReleases maps a feature level to the first release that supports it. A recovery can raise the
+// level beyond that of the release from which the upgrade started.
+var oldestReleases = map[int]string{4: "0.3.0", 5: "0.4.0", 6: "0.4.0", 7: "0.5.0"}

@@ -14,6 +14,8 @@ import (
 type carryover struct {
 	loginKey string
 	events   *audit.Log
+	// hasRestoredFlag is Config.Restored of the first instance, and hasRestarted is true for later ones.
+	hasRestoredFlag, hasRestarted bool
 	// store and hints are set only if they are in memory.
 	store, hints store.Engine
 	hasStore     atomic.Bool

@@ -17,6 +17,8 @@ import (
 type storeDamage struct {
 	condition disaster.Condition
 	reason    string
+	needsCopy bool // See disk.DamageError
+	isForeign bool // The store belongs to another cluster
 }
 
 const coverageInterval = 500 * time.Millisecond
@@ -25,7 +27,10 @@ const coverageInterval = 500 * time.Millisecond
 // operator's recovery ends the wait through ctx.
 func (n *instance) awaitCoverage(ctx context.Context, damage *storeDamage) error {
 	isAlone := len(n.members.KnownTopology().Nodes) == 1 && !n.members.IsStale()
-	if isAlone && (damage.condition == disaster.Empty || n.servers.http == nil) {
+	if isAlone && damage.condition != disaster.Empty && n.servers.http == nil {
+		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
+	}
+	if isAlone && damage.condition == disaster.Empty {
 		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty in another directory with --data; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
 	}
 	n.process.damage.Store(damage)

@@ -37,10 +37,12 @@ type instance struct {
 
 // localData is what outlives an instance.
 type localData struct {
-	dir     *datadir.Directory
-	journal *recovery.Journal
-	store   nodeStore
-	carried *carryover
+	dir          *datadir.Directory
+	journal      *recovery.Journal
+	restoredFlag recovery.RestoredFlag
+	store        nodeStore
+	kept         keptStores
+	carried      *carryover
 }
 
 // clusterServices are the parts of a node that work without an open store. openNetwork creates them.

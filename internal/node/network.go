@@ -130,6 +130,7 @@ func (n *instance) openStatus() {
 		Members:      n.members,
 		RPC:          n.inbound.rpc,
 		Jobs:         n.jobs,
+		Advisor:      &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.kept.list},
 		Port:         n.port,
 		Remotes:      n.remotes,
 		Clock:        n.process.clock,

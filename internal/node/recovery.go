@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
-	"unkai/internal/store"
 	"unkai/internal/store/disk"
 )
 
@@ -20,6 +20,16 @@ func (n *instance) openJournal() error {
 		return err
 	}
 	n.journal = journal
+	n.restoredFlag = recovery.RestoredFlag{
+		Journal: journal,
+		Dir:     n.dir,
+		Address: cmp.Or(n.peerHostname(), n.peerAddress()),
+		IsSet:   n.carried.hasRestoredFlag,
+	}
+	if !n.carried.hasRestarted && n.restoredFlag.IsLeftOver() {
+		n.cfg.Restored = false
+		n.cfg.Log.Warn("ignoring --restored: the data directory is unchanged since this node last ran with it", "hint", "remove the setting")
+	}
 	if installed {
 		n.cfg.Restored = false
 		n.cfg.Log.Info("finished a recovery")
@@ -27,26 +37,28 @@ func (n *instance) openJournal() error {
 	if journal.IsFenced() && !n.cfg.Restored {
 		return fmt.Errorf("%s: %w", n.cfg.DataDir, recovery.ErrFenced)
 	}
-	return nil
+	return n.kept.load(n.dir.StorePath())
 }
 
 func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 	return recovery.New(recovery.Config{
-		Self:        n.id,
-		Dir:         n.dir,
-		Journal:     n.journal,
-		Members:     n.members,
-		Network:     network,
-		RPC:         n.inbound.rpc,
-		Address:     n.peerAddress,
-		Join:        n.cfg.Join,
-		Restored:    n.cfg.Restored,
-		StoreStatus: n.storeStatus,
-		Interrupt:   n.process.interrupt,
-		OnPhase:     n.process.setPhase,
-		NewID:       n.randomID,
-		Now:         n.cfg.Now,
-		Log:         n.cfg.Log,
+		Self:           n.id,
+		Dir:            n.dir,
+		Journal:        n.journal,
+		Members:        n.members,
+		Network:        network,
+		RPC:            n.inbound.rpc,
+		Address:        n.peerAddress,
+		Join:           n.cfg.Join,
+		Restored:       n.cfg.Restored,
+		Unchanged:      n.restoredFlag.IsUnchanged(),
+		StoreStatus:    n.storeStatus,
+		SpaceShortfall: recoveringStore{instance: n}.findSpaceShortfall,
+		Interrupt:      n.process.interrupt,
+		OnPhase:        n.process.setPhase,
+		NewID:          n.randomID,
+		Now:            n.cfg.Now,
+		Log:            n.cfg.Log,
 	})
 }
 
@@ -59,6 +71,7 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 	switch damage, p := n.process.damage.Load(), n.components.Load(); {
 	case damage != nil:
 		s.Condition, s.Reason = damage.condition, damage.reason
+		s.NeedsCopy = damage.needsCopy
 	case p != nil:
 		if s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets()); s.Corrupt != nil {
 			s.Reason = "the store has corrupt records"
@@ -74,7 +87,7 @@ func (n *instance) inspectSnapshot() error {
 	if !n.recovery.IsRestoring() || n.recovery.Pending() != nil || n.cfg.Store == StoreMemory {
 		return nil
 	}
-	damage, err := classifyOpenError(n.openEngine(n.members.KnownTopology().Buckets))
+	damage, err := n.tryOpenEngine(n.members.KnownTopology().Buckets)
 	n.process.damage.Store(damage)
 	return err
 }
@@ -101,58 +114,6 @@ func (n *instance) runRecovery(ctx context.Context) error {
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
 	return n.recovery.Run(ctx, recoveringStore{n, n.recovery.Pending().Buckets})
-}
-
-// recoveringStore implements recovery.Store.
-type recoveringStore struct {
-	instance *instance
-	buckets  int
-}
-
-func (s recoveringStore) Open() (store.Engine, error) {
-	n := s.instance
-	if n.hasLostMemory() {
-		if err := n.journal.SetCondition(disaster.Empty); err != nil {
-			return nil, err
-		}
-	}
-	damage, err := classifyOpenError(n.openEngine(s.buckets))
-	switch {
-	case damage == nil:
-		return n.store.engine, err
-	case n.journal.HasInventory():
-		return nil, fmt.Errorf("the store was damaged during a recovery: %s; put the right files back, or repeat 'unkai recover' with this node in --lost", damage.reason)
-	}
-	if err := n.journal.SetCondition(damage.condition); err != nil {
-		return nil, err
-	}
-	return s.salvageWith(disk.Salvage)
-}
-
-func (s recoveringStore) Rebuild() (store.Engine, error) {
-	n := s.instance
-	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
-		return nil, errors.New("the store is corrupt, and only a disk store can be rebuilt")
-	}
-	if err := n.closeEngine(); err != nil {
-		return nil, err
-	}
-	return s.salvageWith(disk.Rebuild)
-}
-
-func (s recoveringStore) salvageWith(salvage func(disk.Config) (disk.SalvageReport, error)) (store.Engine, error) {
-	n := s.instance
-	cfg, err := n.diskConfig(s.buckets)
-	if err != nil {
-		return nil, err
-	}
-	report, err := salvage(cfg)
-	if err != nil {
-		return nil, err
-	}
-	n.logSalvage(cfg.Dir, report)
-	err = n.openEngine(s.buckets)
-	return n.store.engine, err
 }
 
 func (n *instance) logSalvage(dir string, report disk.SalvageReport) {

@@ -51,7 +51,7 @@ func (n *instance) close(ctx context.Context) error {
 		n.saveCheckpoint(p)
 		err := n.closeEngine()
 		if err == nil {
-			err = p.Indexes.Close()
+			err = errors.Join(p.Indexes.Close(), n.restoredFlag.RecordStop())
 		}
 		errs = append(errs, err)
 	}

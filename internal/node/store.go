@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/disaster"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/datadir"
 	"unkai/internal/store/disk"
@@ -38,6 +39,9 @@ func (n *instance) openStore(ctx context.Context) (err error) {
 		return fmt.Errorf("open the store: %w", err)
 	}
 	n.process.damage.Store(nil)
+	if err := n.restoredFlag.RecordStart(); err != nil {
+		return err
+	}
 	if n.members.IsStale() {
 		return n.members.AnnounceAddress()
 	}
@@ -104,24 +108,39 @@ func (n *instance) tryRejoin(ctx context.Context) (bool, error) {
 
 func (n *instance) openIfIntact() (*storeDamage, error) {
 	if n.members.IsStale() {
-		return &storeDamage{disaster.Outdated, "the data directory is an older copy"}, nil
+		return &storeDamage{condition: disaster.Outdated, reason: "the data directory is an older copy"}, nil
 	}
 	if n.journal.Condition() != disaster.Intact {
-		return &storeDamage{disaster.Damaged, "the store belongs to an earlier incarnation"}, nil
+		return &storeDamage{condition: disaster.Damaged, reason: "the store belongs to an earlier incarnation"}, nil
 	}
-	return classifyOpenError(n.openEngine(n.members.Topology().Buckets))
+	return n.tryOpenEngine(n.members.Topology().Buckets)
 }
 
-// classifyOpenError separates damage from other errors of openEngine.
-func classifyOpenError(err error) (*storeDamage, error) {
+// tryOpenEngine opens the store, or returns its damage.
+func (n *instance) tryOpenEngine(buckets int) (*storeDamage, error) {
+	err := n.openEngine(buckets)
 	switch damage, ok := errors.AsType[*disk.DamageError](err); {
 	case !ok:
 		return nil, err
 	case damage.Missing:
-		return &storeDamage{disaster.Empty, damage.Reason}, nil
+		return &storeDamage{condition: disaster.Empty, reason: damage.Reason}, nil
+	case isForeignStore(n.dir.StorePath(), n.members.KnownTopology()):
+		return &storeDamage{condition: disaster.Empty, reason: "the store belongs to another cluster", isForeign: true}, nil
 	default:
-		return &storeDamage{disaster.Damaged, damage.Reason}, nil
+		return &storeDamage{condition: disaster.Damaged, reason: damage.Reason, needsCopy: damage.NeedsCopy}, nil
 	}
+}
+
+// isForeignStore reports whether a store is known to belong to another cluster, whose ID seeds the
+// hashes of its keys. top may be nil.
+func isForeignStore(dir string, top *topology.Topology) bool {
+	reader, err := disk.OpenReader(disk.Config{Dir: dir})
+	if err != nil {
+		return false
+	}
+	defer reader.Close()
+	first, ok := reader.Next()
+	return ok && top != nil && top.Space().Hash(first.Key) != first.Hash
 }
 
 // replaceStore gives a new incarnation an empty store.
@@ -147,7 +166,15 @@ func (n *instance) openEmptyEngine(buckets int) error {
 	if err != nil {
 		return err
 	}
-	if err := disk.Discard(cfg); err != nil {
+	// The other replicas cover only the store that this node used last. Any other may hold keys that
+	// a recovery gave up, or that the operator wants back.
+	remove := n.kept.add
+	if !n.members.IsStale() && n.journal.Condition() == disaster.Intact {
+		if isLastUsed, err := disk.IsLastUsed(cfg); err == nil && isLastUsed {
+			remove = disk.Discard
+		}
+	}
+	if err := remove(cfg); err != nil {
 		return err
 	}
 	cfg.MinGeneration = 0

@@ -59,6 +59,7 @@ func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarte
 	defer close(s.done)
 	defer s.cancel()
 	carried := newCarryover()
+	carried.hasRestoredFlag = cfg.Restored
 	defer func() { s.stopErr = errors.Join(s.stopErr, carried.close()) }()
 	onStop := func() {}
 	if cfg.OnStop != nil {
@@ -88,6 +89,7 @@ func (s *supervisor) runInstances(lifetime context.Context, cfg Config, onStarte
 		if !willRestart() || s.stopErr != nil || n.process.Err() != nil {
 			return
 		}
+		carried.hasRestarted = true
 		cfg.Restored = errors.Is(s.err, recovery.ErrRestartRestored)
 		n.servers.pinPorts(&cfg.Addresses)
 	}

@@ -2,52 +2,57 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"unkai/internal/api"
 )
 
 // RecoveryPlan formats the plan that an operator confirms.
-func RecoveryPlan(p *api.RecoveryPlan) string {
+func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	if !p.Needed {
 		return "nothing to recover: all members respond, and none reports damage\n" + RecoveryResult(p)
 	}
 	t := NewTable()
-	t.AddRow("NODE", "PEER", "DATA")
+	t.AddRow("NODE", "PEER", "DATA", "LAST CONTACT")
 	var notes strings.Builder
 	addNote := func(applies bool, text string) {
 		if applies {
 			notes.WriteString(Wrap("- "+Printable(text), "  ") + "\n")
 		}
 	}
-	hasLostNodes := false
+	hasLostNodes := slices.ContainsFunc(p.Nodes, func(n api.RecoveryNode) bool { return n.Condition == api.ConditionLost })
+	mayBeStale := hasLostNodes && len(p.Suspect) > 0
 	for _, n := range p.Nodes {
-		t.AddRow(n.Node, OrDash(Printable(n.Peer)), n.Condition)
+		condition, contact := n.Condition, ""
+		if condition == "intact" && mayBeStale {
+			condition = "may be stale"
+		}
+		if n.LastContact != 0 {
+			contact = Duration(max(1, now.Sub(time.UnixMilli(n.LastContact)).Seconds())) + " ago"
+		}
+		t.AddRow(n.Node, OrDash(Printable(n.Peer)), condition, OrDash(contact))
 		addNote(n.Reason != "", fmt.Sprintf("Node %s: %s.", n.Node, n.Reason))
-		hasLostNodes = hasLostNodes || n.Condition == api.ConditionLost
 	}
 	addNote(p.Resumes, "This recovery has already started.")
+	addNote(mayBeStale, "Writes that the lost nodes acknowledged after their last contact with a survivor are lost.")
 	addNote(true, "All nodes stop serving while they read and merge their stores.")
 	addNote(len(p.Suspect) > 0, "In suspect buckets, keys may be missing or have older values, and deleted keys may return.")
 	addNote(hasLostNodes || len(p.Suspect) > 0, "Changes that no survivor has seen are undone, so a revoked user may return.")
-	addNote(hasLostNodes, "A lost node exits when it reaches a survivor. Lost nodes that reach only each other can still serve clients, "+
+	addNote(hasLostNodes && !p.FinishesUpgrade, "A lost node exits when it reaches a survivor. Lost nodes that reach only each other can still serve clients, "+
 		"so disable their services or keep them off the network.")
-	addNote(p.FinishesUpgrade, "The recovery finishes the upgrade. Nodes and gateways of earlier releases cannot connect afterwards.")
+	addNote(p.FinishesUpgrade, "Afterwards you cannot roll back to a release before 0.4.0, and gateways of such a release cannot connect.")
+	addNote(p.FinishesUpgrade && hasLostNodes, "A lost node of such a release does not exit when it returns, and can still serve clients. "+
+		"Disable the services of all lost nodes, or keep them off the network.")
 	return fmt.Sprintf("%s\n%s\n%s", t, formatBucketCounts(p), notes.String())
 }
 
 // RecoveryResult formats the state of the buckets and the operator's next steps.
 func RecoveryResult(p *api.RecoveryPlan) string {
 	text := formatBucketCounts(p)
-	if len(p.Suspect) > 0 {
-		text += "to list the suspect keys:    unkai keys --suspect\n"
-	}
-	if len(p.Lost) > 0 {
-		text += "to fill the lost buckets:    unkai restore DIR --lost-buckets\n"
-	}
 	if len(p.Suspect)+len(p.Lost) > 0 {
-		text += "to list the buckets:         unkai recover --dry-run --json\n" +
-			"to clear the list when done: unkai recover --acknowledge\n"
+		text += NextStep(p.NextStep())
 	}
 	return text
 }

@@ -76,11 +76,9 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	}
 	if s.Damage != "" && (s.FaultTolerance == nil || !s.FaultTolerance.IsDamaged(s.Node)) {
 		problem("DAMAGED", "node %s: %s", s.Node, s.Damage)
-		problem("next step", "%s", api.DamageAdvice)
 	}
 	if l := s.DataLoss; l != nil {
 		problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", Plural(len(l.Suspect), "suspect bucket"), Plural(len(l.Lost), "lost bucket"))
-		problem("next step", "%s", formatDataLossAdvice(l))
 	}
 	if c := s.Clock; c != nil && c.Verified {
 		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
@@ -177,25 +175,19 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	if d := s.Manager; d != nil && d.IsLeader {
 		detail("leader", "this node has been the leader of the managers since %s", time.UnixMilli(d.LeaderSince).UTC().Format(time.RFC3339))
 	}
+	for _, path := range s.KeptStores {
+		write("KEPT FILES", describeKeptStore(path))
+	}
 	_ = w.Flush() // Writes to memory cannot fail
 	if s.Job != nil {
 		b.WriteString(RunningJob(s.Job, names))
 	}
+	b.WriteString(formatStatusStep(s, names, terminal))
 	first := summarizeStatus(s, names)
 	if hasProblem {
 		first = strings.TrimPrefix(first, "healthy: ")
 	}
 	return Wrap(first, "  ") + "\n" + b.String()
-}
-
-func formatDataLossAdvice(l *api.DataLoss) (text string) {
-	if len(l.Suspect) > 0 {
-		text += "list the keys to check with 'unkai keys --suspect'; "
-	}
-	if len(l.Lost) > 0 {
-		text += "fill the lost buckets from a backup with 'unkai restore DIR --lost-buckets'; "
-	}
-	return text + "then run 'unkai recover --acknowledge'; see docs/RECOVERY.md"
 }
 
 func formatRestored(r *api.RepairStatus) string {

@@ -106,6 +106,12 @@ func (c Client) StartRecovery(ctx context.Context, req api.RecoveryRequest) (api
 	return post[api.RecoveryPlan](ctx, c, "/v1/recover", req)
 }
 
+// CancelRecovery cancels a recovery that has not begun to merge the stores.
+func (c Client) CancelRecovery(ctx context.Context) ([]byte, error) {
+	_, body, err := post[struct{}](ctx, c, "/v1/recover/cancel", struct{}{})
+	return body, err
+}
+
 // AcknowledgeLoss clears the list of suspect and lost buckets.
 func (c Client) AcknowledgeLoss(ctx context.Context) (api.DataLoss, []byte, error) {
 	return post[api.DataLoss](ctx, c, "/v1/recover/acknowledge", struct{}{})

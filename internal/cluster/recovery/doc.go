@@ -13,7 +13,8 @@
 //  4. It commits when all survivors have merged, or when one of them has committed.
 //  5. It restarts, and OpenJournal installs the new topology.
 //
-// Survivors poll each other with the request, so a recovery resumes when its nodes run.
+// Survivors poll each other with the request, so a recovery resumes when its nodes run. A survivor that
+// has not finished step 2 can cancel the request.
 //
 // # Invariants
 //

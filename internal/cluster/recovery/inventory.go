@@ -44,12 +44,17 @@ func (p *Participant) takeInventory(ctx context.Context, st Store, engine store.
 // removeCorruption replaces corrupt records with empty ones. It rebuilds the store if even some keys
 // are unreadable.
 func (p *Participant) removeCorruption(ctx context.Context, st Store, engine store.Engine, buckets []unkai.Bucket) (store.Engine, storeScan, error) {
+	if hasUnreadableBlock(ctx, engine, buckets) { // A cancellation during this wait leaves the store unchanged.
+		if err := p.AwaitSpace(ctx); err != nil {
+			return nil, storeScan{}, err
+		}
+	}
 	scan, err := p.clearAndRescan(ctx, engine, buckets)
 	if err != nil || len(scan.corrupt) == 0 {
 		return engine, scan, err
 	}
 	p.cfg.OnPhase("recovering: rebuilding the store without its unreadable blocks")
-	if engine, err = st.Rebuild(); err != nil {
+	if engine, err = st.Rebuild(ctx); err != nil {
 		return nil, scan, err
 	}
 	if scan, err = p.clearAndRescan(ctx, engine, scan.corrupt); err == nil && len(scan.corrupt) > 0 {
@@ -58,12 +63,31 @@ func (p *Participant) removeCorruption(ctx context.Context, st Store, engine sto
 	return engine, scan, err
 }
 
+// hasUnreadableBlock reports whether it finds corruption that hides even the keys before ctx ends.
+func hasUnreadableBlock(ctx context.Context, engine store.Engine, buckets []unkai.Bucket) bool {
+	for _, b := range buckets {
+		for e, err := range engine.Scan(b) {
+			if ctx.Err() != nil {
+				return false
+			}
+			if errors.Is(err, store.ErrCorrupt) && len(e.Key) == 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 func (p *Participant) clearAndRescan(ctx context.Context, engine store.Engine, buckets []unkai.Bucket) (storeScan, error) {
 	err := p.cfg.Journal.advance(p.frozenFor, func(s *state) {
 		s.Corrupt = topology.NewBucketSet(slices.Concat(s.Corrupt.Buckets(), buckets))
 	})
 	for i := 0; i < len(buckets) && err == nil; i++ {
-		err = errors.Join(clearCorruptRecords(engine, buckets[i]), ctx.Err())
+		err = clearCorruptRecords(engine, buckets[i])
+		for errors.Is(err, store.ErrFull) && p.PauseForSpace(ctx, "more", time.Second) == nil {
+			err = clearCorruptRecords(engine, buckets[i])
+		}
+		err = errors.Join(err, ctx.Err())
 	}
 	if err != nil {
 		return storeScan{}, err

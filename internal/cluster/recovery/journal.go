@@ -33,6 +33,14 @@ type state struct {
 	Outcome   *outcome `json:"outcome,omitempty"`
 	Committed bool     `json:"committed,omitempty"`
 
+	// Cancelled is the last request that an operator has cancelled.
+	Cancelled *disaster.Request `json:"cancelled,omitempty"`
+
+	// RestoredRun is zero unless the node last served with --restored.
+	RestoredRun restoredRun `json:"restored_run,omitzero"`
+	// WasUnchanged is Request.Unchanged of the last finished recovery.
+	WasUnchanged bool `json:"was_unchanged,omitempty"`
+
 	// Fenced means that the cluster was recovered without this node.
 	Fenced bool `json:"fenced,omitempty"`
 }
@@ -66,7 +74,7 @@ func OpenJournal(dir *datadir.Directory) (j *Journal, installed bool, err error)
 		return nil, false, fmt.Errorf("finish a recovery: %w", err)
 	}
 	return j, true, j.update(func(s *state) bool {
-		*s = state{}
+		*s = state{WasUnchanged: s.Outcome.Request.Unchanged}
 		return true
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/disaster"
@@ -24,10 +25,11 @@ const maxConcurrentMerges = 8
 
 // merger makes the surviving replicas of buckets identical.
 type merger struct {
-	records   *RecordServer
-	requestID uint64
-	plan      *disaster.Plan
-	onPhase   func(string)
+	records    *RecordServer
+	requestID  uint64
+	plan       *disaster.Plan
+	onPhase    func(string)
+	onObstacle func(*api.NextStep)
 }
 
 // mergeBuckets merges the buckets that the plan assigns to node self. It retries until ctx ends.
@@ -47,10 +49,12 @@ func (m *merger) mergeBuckets(ctx context.Context, self unkai.NodeID) error {
 			for ctx.Err() == nil {
 				err := m.mergeBucket(ctx, b)
 				if err == nil {
+					m.onObstacle(nil)
 					m.onPhase(formatProgress("merging", int(done.Add(1)), len(own), start))
 					return nil
 				}
 				m.onPhase(fmt.Sprintf("recovering: retrying the merge of bucket %d: %v", b, err))
+				m.onObstacle(&api.NextStep{Text: fmt.Sprintf("fix this error, or stop the node that has it; the recovery then continues: %v", err)})
 				_ = wait.Sleep(ctx, time.Second)
 			}
 			return ctx.Err()

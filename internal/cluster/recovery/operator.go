@@ -42,7 +42,7 @@ func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err 
 	defer cancel()
 	_, err = o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		loss = api.NewDataLoss(t.DataLoss)
-		return t.AcknowledgeDataLoss(), nil
+		return t.SetDataLoss(topology.DataLoss{}), nil
 	})
 	return loss, err
 }
@@ -66,8 +66,11 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 		return out, nil, err
 	}
 	req.NewIdentity = in.NewIdentity
-	if old := s.latestRequest(); old != nil && !old.AwaitOthers && old.NewIdentity == req.NewIdentity && slices.Equal(old.SurvivorIDs(), req.SurvivorIDs()) {
+	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0
+	if old := s.latestRequest(); old != nil && canResume && !old.AwaitOthers && old.NewIdentity == req.NewIdentity && slices.Equal(old.SurvivorIDs(), req.SurvivorIDs()) {
 		req, out.Resumes = old, true
+	} else if err := s.checkSpace(); err != nil {
+		return out, nil, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
 	after := s.top
 	if out.Needed = in.NewIdentity || s.needsRecovery(); out.Needed {
@@ -82,7 +85,13 @@ func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (
 	out.DataLoss = api.NewDataLoss(after.DataLoss)
 	out.Exact = after.Buckets - len(out.Suspect) - len(out.Lost)
 	for _, id := range s.top.NodeIDs() {
-		out.Nodes = append(out.Nodes, s.describeNode(id, req))
+		n := s.describeNode(id, req)
+		if n.Condition == api.ConditionLost && !in.Force && !out.Resumes {
+			if n.Unchecked, err = s.checkNotRunning(id, in.NewIdentity); err != nil {
+				return out, nil, err
+			}
+		}
+		out.Nodes = append(out.Nodes, n)
 	}
 	return out, req, nil
 }
@@ -126,10 +135,11 @@ func (s *survey) describeNode(id unkai.NodeID, req *disaster.Request) api.Recove
 	condition := r.Preview.Condition
 	if len(r.Preview.Corrupt) > 0 {
 		condition = max(condition, disaster.Damaged)
-	} else if req.Restored || slices.Contains(req.Outdated, id) {
+	} else if req.IsOutdated(id) {
 		condition = max(condition, disaster.Outdated)
 	}
 	n.Condition, n.Reason = condition.String(), r.Reason
+	n.LastContact = s.findLastContact(r)
 	return n
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
@@ -30,6 +31,10 @@ type Config struct {
 	Join    []string
 	// Restored means that the operator has declared the data directory to be a snapshot.
 	Restored bool
+	// Unchanged is the result of RestoredFlag.IsUnchanged.
+	Unchanged bool
+	// SpaceShortfall returns how many more bytes must be free to copy the store.
+	SpaceShortfall func() int64
 	// StoreStatus returns what the node knows about its store without reading it.
 	StoreStatus func() StoreStatus
 	// Interrupt stops the node. After an error that wraps ErrRestart, it must start again.
@@ -55,6 +60,7 @@ type StoreStatus struct {
 	Reason    string // Why the store is not intact
 	Corrupt   topology.BucketSet
 	IsMemory  bool
+	NeedsCopy bool // A salvage must copy the records
 }
 
 // The reasons for Config.Interrupt.
@@ -76,6 +82,8 @@ type Participant struct {
 	frozenFor   *disaster.Request
 	isRestoring bool
 	contacts    contacts
+	// ownObstacle is what keeps this node from continuing. anyObstacle is that of any survivor.
+	ownObstacle, anyObstacle atomic.Pointer[api.NextStep]
 	// isInterrupted means that the journal is ahead of what the node is doing.
 	isInterrupted atomic.Bool
 }
@@ -86,11 +94,12 @@ func New(cfg Config) *Participant {
 	if p.frozenFor != nil {
 		p.isRestoring = p.frozenFor.Restored
 	} else if top := cfg.Members.KnownTopology(); top != nil {
-		p.isRestoring = cfg.Restored && len(top.Nodes)+len(cfg.Join) > 1
+		p.isRestoring = cfg.Restored && (len(top.Nodes)+len(cfg.Join) > 1 || !cfg.StoreStatus().IsMemory)
 	}
 	surveyMethod.Handle(cfg.RPC, p.handleSurvey)
 	contactMethod.Handle(cfg.RPC, p.handleContact)
 	pollMethod.Handle(cfg.RPC, p.handlePoll)
+	cancelMethod.Handle(cfg.RPC, p.handleCancel)
 	return p
 }
 
@@ -174,7 +183,7 @@ func (p *Participant) acceptRequest(req *disaster.Request) error {
 	}
 	status, accepted := p.cfg.StoreStatus(), false
 	err := p.cfg.Journal.update(func(s *state) bool {
-		accepted = req.IsLaterThan(s.Request) && !s.Committed
+		accepted = req.IsLaterThan(s.Request) && req.IsLaterThan(s.Cancelled) && !s.Committed
 		s.Request, s.Inventory = req, nil
 		s.Fenced = false
 		if status.Condition == disaster.Outdated { // Opening the store reveals the other conditions.

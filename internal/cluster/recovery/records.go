@@ -66,7 +66,9 @@ func (s *RecordServer) verifyBucket(ctx context.Context, id unkai.NodeID, b unka
 func (s *RecordServer) call(ctx context.Context, to unkai.NodeID, req message) (resp message, err error) {
 	var reply []byte
 	if to == s.self {
-		reply, err = s.handle(to, req.encode())
+		if reply, err = s.handle(to, req.encode()); err != nil {
+			err = fmt.Errorf("node %v: %w", to, err)
+		}
 	} else {
 		reply, err = peer.CallSyncWithTimeout(ctx, recordTimeout, s.network, to, peer.MsgRecovery, req.encode())
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/peer"
@@ -35,6 +36,8 @@ type progress struct {
 	Finished  bool                `json:"finished,omitempty"`
 	Inventory *disaster.Inventory `json:"inventory,omitempty"`
 	Merged    bool                `json:"merged,omitempty"`
+	Cancelled bool                `json:"cancelled,omitempty"`
+	Obstacle  *api.NextStep       `json:"obstacle,omitempty"`
 }
 
 func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) {
@@ -45,10 +48,12 @@ func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) 
 	if err := p.acceptRequest(in.Request); err != nil {
 		return nil, err
 	}
-	out := new(progress)
+	out := &progress{Obstacle: p.ownObstacle.Load()}
 	switch s, top := p.cfg.Journal.load(), p.cfg.Members.KnownTopology(); {
 	case top != nil && top.Recovery.ID == in.Request.ID:
 		out.Merged = true
+	case s.Cancelled != nil && s.Cancelled.ID == in.Request.ID:
+		out.Cancelled = true
 	case s.Request == nil:
 		out.Finished = true
 	case s.Request.ID != in.Request.ID:
@@ -64,9 +69,9 @@ func (p *Participant) handlePoll(from unkai.NodeID, in poll) (*progress, error) 
 // Store gives a recovery access to the node's records. The node closes the engine.
 type Store interface {
 	// Open opens the store, and salvages it if it is damaged.
-	Open() (store.Engine, error)
+	Open(context.Context) (store.Engine, error)
 	// Rebuild replaces the open store with one that holds only its readable records.
-	Rebuild() (store.Engine, error)
+	Rebuild(context.Context) (store.Engine, error)
 }
 
 // Run takes the node through the pending recovery. It returns when ctx ends, which a commit or a
@@ -96,7 +101,7 @@ func (p *Participant) Run(ctx context.Context, st Store) error {
 func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
 	req := p.frozenFor
 	p.cfg.OnPhase("recovering: opening the store")
-	engine, err := st.Open()
+	engine, err := st.Open(ctx)
 	if err == nil && !p.cfg.Journal.HasInventory() {
 		engine, err = p.takeInventory(ctx, st, engine)
 	}
@@ -121,7 +126,7 @@ func (p *Participant) mergeOwnShare(ctx context.Context, st Store) error {
 	if err != nil {
 		return fmt.Errorf("plan the recovery: %w", err)
 	}
-	m := merger{records: p.Records, requestID: req.ID, plan: plan, onPhase: p.cfg.OnPhase}
+	m := merger{records: p.Records, requestID: req.ID, plan: plan, onPhase: p.cfg.OnPhase, onObstacle: p.ownObstacle.Store}
 	if err := m.mergeBuckets(ctx, p.cfg.Self); err != nil {
 		return err
 	}
@@ -155,14 +160,17 @@ func (p *Participant) pollSurvivors(ctx context.Context, w *survivorWait) error 
 		p.connectSurvivors(ctx)
 		in := poll{Request: p.frozenFor, Address: p.cfg.Address(), WantInventory: w.wantInventory}
 		var down, busy []unkai.NodeID
+		var obstacle *api.NextStep
 		for i, r := range pollMethod.CallAll(ctx, p.cfg.RPC, pending, nil, peer.DefaultCallTimeout, in) {
 			if r == nil {
 				down = append(down, pending[i])
 			} else if !w.isDone(r) {
 				busy = append(busy, pending[i])
+				obstacle = cmp.Or(obstacle, r.Obstacle)
 				p.followLaterRequest(r)
 			}
 		}
+		p.anyObstacle.Store(obstacle)
 		if pending = slices.Concat(down, busy); len(pending) == 0 {
 			return nil
 		}
@@ -201,10 +209,14 @@ func (p *Participant) connectSurvivors(ctx context.Context) {
 	})
 }
 
-// followLaterRequest reacts to a survivor that has moved on to a later request. A snapshot that
-// such a request has left out starts over, and is merged afterwards.
+// followLaterRequest reacts to a survivor that has cancelled the request or has a later one. A
+// snapshot that a later request has left out starts over, and is merged afterwards.
 func (p *Participant) followLaterRequest(r *progress) {
 	switch {
+	case r.Cancelled:
+		if _, err := p.dropRequest(p.frozenFor, func(s *state) bool { return !s.hasMerged() }); err != nil {
+			p.cfg.Interrupt(err)
+		}
 	case r.Later != nil && r.Later.Includes(p.cfg.Self):
 		if err := p.acceptRequest(r.Later); err != nil {
 			p.cfg.Interrupt(err)

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/paxos"
@@ -35,10 +38,18 @@ func (p *Participant) GatherSnapshots(ctx context.Context) error {
 		if err != nil {
 			p.cfg.OnPhase("restoring: " + err.Error())
 		}
+		blocked, _ := errors.AsType[blockedError](err)
+		p.anyObstacle.Store(blocked.step)
 		if err := wait.Sleep(ctx, gatherInterval); err != nil {
 			return err
 		}
 	}
+}
+
+// blockedError means that a restore needs an operator.
+type blockedError struct {
+	error
+	step *api.NextStep
 }
 
 // tryRestore starts the recovery, or returns why this node does not.
@@ -49,13 +60,17 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 			managers++
 		}
 	}
+	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id unkai.NodeID) bool { return s.reports[id] != nil }))
 	switch {
 	case s.latestRequest() != nil:
 		return errors.New("waiting for a running recovery")
 	case len(s.reports) == len(s.top.Nodes):
 	case managers >= paxos.Majority(len(s.top.Managers)) && waited >= gatherDelay:
 	default:
-		return fmt.Errorf("%d of %d nodes have started with --restored; start the others, or run 'unkai recover --lost NODE,…'", len(s.reports), len(s.top.Nodes))
+		return blockedError{fmt.Errorf("%d of %d nodes have started with --restored", len(s.reports), len(s.top.Nodes)), api.NewRecoverStep(absent, nil)}
+	}
+	if err := s.checkSpace(); err != nil {
+		return blockedError{errors.New("waiting for free disk space"), &api.NextStep{Text: err.Error()}}
 	}
 	req, err := p.newRequest(s)
 	if err != nil {
@@ -64,10 +79,10 @@ func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
 	req.AwaitOthers = true
 	plan, err := disaster.NewPlan(req, s.listPreviews())
 	if err != nil {
-		return err
+		return blockedError{err, &api.NextStep{Text: err.Error()}}
 	}
 	if len(plan.Lost) > 0 && s.find(func(r *report) bool { return !r.IsMemory }) != 0 {
-		return fmt.Errorf("no snapshot holds %d of the buckets; put the missing stores back and restart their nodes, or run 'unkai recover' to accept the loss", len(plan.Lost))
+		return blockedError{fmt.Errorf("no snapshot holds %d of the buckets", len(plan.Lost)), api.NewRecoverStep(nil, absent)}
 	}
 	if first := s.find(func(r *report) bool { return r.Restoring }); first != p.cfg.Self {
 		return fmt.Errorf("waiting for node %v to merge the snapshots", first)

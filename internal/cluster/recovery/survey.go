@@ -3,12 +3,14 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
@@ -41,6 +43,13 @@ type report struct {
 	Restoring   bool               `json:"restoring,omitempty"`
 	Quarantined bool               `json:"quarantined,omitempty"`
 	IsMemory    bool               `json:"memory,omitempty"`
+
+	// Release 0.4.0 sends none of these fields.
+	CanCancel bool `json:"can_cancel,omitempty"`
+	Unchanged bool `json:"unchanged,omitempty"` // See disaster.Request
+	// NeedsNewRequest means that the node's inventory no longer describes its store.
+	NeedsNewRequest bool  `json:"needs_new_request,omitempty"`
+	SpaceShortfall  int64 `json:"space_shortfall,omitempty"` // Bytes
 
 	Reachable []unkai.NodeID                   `json:"reachable,omitempty"`
 	Book      map[unkai.NodeID]datadir.Address `json:"book"`
@@ -104,11 +113,16 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 		IsMemory:    status.IsMemory,
 		Book:        p.cfg.Members.Addresses(),
 		Contacts:    p.contacts.list(),
+
+		CanCancel:       !status.IsMemory && !p.isRestoring,
+		Unchanged:       p.isRestoring && p.cfg.Unchanged || !p.isRestoring && p.cfg.Journal.load().WasUnchanged,
+		NeedsNewRequest: status.Reason != "" && p.cfg.Journal.HasInventory(),
+		SpaceShortfall:  p.findSpaceShortfall(status),
 	}
 	if r.Request != nil {
 		r.Number = r.Request.Number
 	} else if top := p.cfg.Members.KnownTopology(); top != nil {
-		r.Number = top.Recovery.Number
+		r.Number = max(top.Recovery.Number, p.LastCancelled())
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.Book)) {
 		if id != p.cfg.Self && p.cfg.Network.IsAlive(id) {
@@ -124,6 +138,8 @@ type survey struct {
 	reports map[unkai.NodeID]*report
 	// failures holds the errors of nodes that accept connections but sent no report.
 	failures map[unkai.NodeID]error
+	// dialed holds the result for each address that was tried.
+	dialed map[string]fetchedReport
 }
 
 // runSurvey requests a report at every address that this node or a responding node knows.
@@ -133,11 +149,14 @@ func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
 		return nil, err
 	}
 	s := &survey{reports: map[unkai.NodeID]*report{p.cfg.Self: own}, failures: map[unkai.NodeID]error{}}
-	tried := map[string]bool{"": true}
+	s.dialed = map[string]fetchedReport{}
 	for range maxSurveyRounds {
-		addresses := slices.DeleteFunc(s.listAddresses(p.cfg.Join), func(addr string) bool { return tried[addr] })
+		addresses := slices.DeleteFunc(s.listAddresses(p.cfg.Join), func(addr string) bool {
+			_, isDialed := s.dialed[addr]
+			return isDialed || addr == ""
+		})
 		for i, r := range peer.FanOut(ctx, addresses, surveyTimeout, p.fetchReport) {
-			tried[addresses[i]] = true
+			s.dialed[addresses[i]] = r
 			if r.err == nil {
 				s.reports[r.id] = r.report
 			} else if r.id != 0 {
@@ -153,7 +172,8 @@ func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
 		return !isMember
 	})
 	if s.reports[p.cfg.Self] == nil {
-		return nil, errors.New("this node is not a member in the newest topology; use another node")
+		return nil, fmt.Errorf("%w: this node is not a member; run the command at the node with the peer address %s",
+			api.ErrConflict, s.addressOf(s.find(func(*report) bool { return true })))
 	}
 	return s, ctx.Err()
 }
@@ -237,11 +257,16 @@ func (s *survey) latestRequest() (latest *disaster.Request) {
 func (p *Participant) newRequest(s *survey) (*disaster.Request, error) {
 	id, err := p.cfg.NewID()
 	req := &disaster.Request{ID: id | 1, Survivors: map[unkai.NodeID]string{}, Buckets: s.top.Buckets, StartedAt: p.cfg.Now()}
+	req.Unchanged = true
+	req.Cancellable = s.latestRequest() == nil // An earlier request may have merged records.
 	for id, r := range s.reports {
 		req.Survivors[id] = r.Address
 		req.Number = max(req.Number, r.Number+1)
 		req.Restored = req.Restored || r.Restoring
-		if r.Quarantined && s.find(func(other *report) bool { return other.Book[id].AnnouncedAt > r.Preview.AliveAt }) != 0 {
+		isSeenLater := s.find(func(other *report) bool { return other.Book[id].AnnouncedAt > r.Preview.AliveAt }) != 0
+		req.Unchanged = req.Unchanged && r.Unchanged && (!r.Restoring || !isSeenLater)
+		req.Cancellable = req.Cancellable && r.CanCancel
+		if r.Quarantined && isSeenLater {
 			req.Outdated = append(req.Outdated, id)
 		}
 	}

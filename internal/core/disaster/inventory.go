@@ -28,6 +28,11 @@ type Request struct {
 	// not survivors are late instead of lost.
 	Restored    bool `json:"restored,omitempty"`
 	AwaitOthers bool `json:"await_others,omitempty"`
+	// Unchanged means that the directories are not snapshots despite Restored. Release 0.4.0 ignores
+	// this field and the next, so they are set only if no survivor runs it.
+	Unchanged bool `json:"unchanged,omitempty"`
+	// Cancellable means that the survivors can return to their old topology until the merge begins.
+	Cancellable bool `json:"cancellable,omitempty"`
 	// NewIdentity gives the cluster a new public ID.
 	NewIdentity bool  `json:"new_identity,omitempty"`
 	Buckets     int   `json:"buckets"`
@@ -46,6 +51,11 @@ func (r *Request) SurvivorIDs() []unkai.NodeID { return slices.Sorted(maps.Keys(
 func (r *Request) Includes(id unkai.NodeID) bool {
 	_, ok := r.Survivors[id]
 	return ok
+}
+
+// IsOutdated reports whether the directory of node id is a copy from an earlier time.
+func (r *Request) IsOutdated(id unkai.NodeID) bool {
+	return r.Restored && !r.Unchanged || slices.Contains(r.Outdated, id)
 }
 
 // Condition is the state of a copy of the data. A higher value is worse.

@@ -213,7 +213,7 @@ func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 		if !c.IsReplica && c.Digest == 0 {
 			continue
 		}
-		if p.req.Restored || slices.Contains(p.req.Outdated, s.Node) {
+		if p.req.IsOutdated(s.Node) {
 			c.Condition = max(c.Condition, Outdated)
 		}
 		// An empty store has records if an unfinished recovery has written them.
@@ -261,7 +261,7 @@ func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
 // isExactSnapshot reports whether enough snapshots of b are complete, and all of them agree.
 func (p *planner) isExactSnapshot(b unkai.Bucket, bucket *Bucket, awaited int) bool {
 	isPreview := p.survivors[0].Buckets == nil
-	complete := bucket.count(func(c Copy) bool { return c.Condition == Outdated })
+	complete := bucket.count(func(c Copy) bool { return c.Condition <= Outdated })
 	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 && complete+awaited >= p.base.CoveringReplicas(b)
 }
 

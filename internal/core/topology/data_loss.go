@@ -12,6 +12,8 @@ import (
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
+	// BackupMerged only selects the operator's next step, so earlier releases may drop it.
+	BackupMerged bool `json:"backup_merged,omitempty"`
 }
 
 // IsZero reports whether no bucket is listed.
@@ -24,10 +26,10 @@ func (l DataLoss) with(suspect, lost []unkai.Bucket) DataLoss {
 	return DataLoss{Suspect: NewBucketSet(suspect), Lost: allLost}
 }
 
-// AcknowledgeDataLoss clears the list of suspect and lost buckets.
-func (t *Topology) AcknowledgeDataLoss() Topology {
+// SetDataLoss replaces the list of suspect and lost buckets.
+func (t *Topology) SetDataLoss(l DataLoss) Topology {
 	next := t.cloneNext()
-	next.DataLoss = DataLoss{}
+	next.DataLoss = l
 	return next
 }
 

@@ -75,7 +75,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 	for _, d := range ft.Damaged {
 		if d.Node == n.ID {
-			return "DAMAGED: " + d.Reason + "; " + api.DamageAdvice
+			return "DAMAGED: " + d.Reason + "; run 'unkai status' for the next step"
 		}
 	}
 	for _, c := range ft.Corrupt {

@@ -39,6 +39,7 @@ type Reporter struct {
 	Members *membership.Membership
 	RPC     *rpc.Endpoint
 	Jobs    *jobs.Operator
+	Advisor *Advisor
 	Port    *peer.Transport // nil on a simulated network
 	Remotes *replica.Remotes
 	Clock   *clock.Clock
@@ -113,6 +114,7 @@ func (s *Reporter) Status() api.Status {
 		if top := m.Topology(); top != nil && out.Damage != "" {
 			out.FaultTolerance = s.faultTolerance(top)
 		}
+		out.RecoveryAdvice = s.Advisor.advise(&out)
 		return out
 	}
 	top, sources := m.Topology(), s.Sources()
@@ -137,6 +139,7 @@ func (s *Reporter) Status() api.Status {
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
 	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(top)
 	out.Warnings = api.FindWarnings(top, out.FaultTolerance)
+	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
 	if top.HasNamespaces() {

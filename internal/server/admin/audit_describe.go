@@ -62,7 +62,10 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		var p parameters
 		p.add(len(req.Lost) > 0, "lost", strings.Join(req.Lost, ","))
 		p.add(req.NewIdentity, "new_identity", true)
+		p.add(req.Force, "force", true)
 		return p.toEvent("recover", wholeCluster)
+	case "POST /v1/recover/cancel":
+		return api.Event{Action: "recover cancel", Target: wholeCluster}
 	case "POST /v1/recover/acknowledge":
 		return api.Event{Action: "recover acknowledge", Target: wholeCluster}
 	case "POST /v1/upgrade":

@@ -19,3 +19,7 @@ func (s *Server) handleStartRecovery(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handleAcknowledgeLoss(w http.ResponseWriter, r *http.Request) {
 	s.handleJSON(w, r, new(struct{}), func() (any, error) { return s.cfg.Recoverer.AcknowledgeLoss(r.Context()) })
 }
+
+func (s *Server) handleCancelRecovery(w http.ResponseWriter, r *http.Request) {
+	s.handleJSON(w, r, new(struct{}), func() (any, error) { return struct{}{}, s.cfg.Recoverer.CancelRecovery(r.Context()) })
+}

@@ -181,6 +181,7 @@ func (s *Server) newMux() http.Handler {
 		routeList += "/v1/recover    POST: start a recovery; /plan previews it, /acknowledge clears its losses\n"
 		handle("POST /v1/recover", access.Operate, changeTimeout, s.handleStartRecovery)
 		handle("POST /v1/recover/plan", access.Operate, changeTimeout, s.handlePlanRecovery)
+		handle("POST /v1/recover/cancel", access.Operate, changeTimeout, s.handleCancelRecovery)
 		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
 	}
 	if s.cfg.Events != nil {

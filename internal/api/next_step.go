@@ -1,0 +1,123 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"unkai/internal/base/humanize"
+)
+
+// RecoveryAdvice is the part of a Status that guides an operator after a failure. A node sets it even
+// while it does not serve.
+type RecoveryAdvice struct {
+	NextStep *NextStep `json:"next_step,omitempty"`
+	// KeptStores lists the directories on this node that hold the files of replaced stores.
+	KeptStores []string `json:"kept_stores,omitempty"`
+	// CancelledRecovery is the number of a recovery that was cancelled since the last finished one.
+	CancelledRecovery int `json:"cancelled_recovery,omitempty"`
+}
+
+// NextStep is the most urgent thing for an operator to do.
+type NextStep struct {
+	Text string `json:"text"`
+	// Command is empty if the step needs none. Text gives the condition for running it.
+	Command string `json:"command,omitempty"`
+	// GivesUp lists the nodes that Command treats as permanently lost.
+	GivesUp []RecoveryNode `json:"gives_up,omitempty"`
+}
+
+// The commands that follow a loss of data.
+const (
+	MergeBackupCommand = "unkai restore BACKUP --merge"
+	AcknowledgeCommand = "unkai recover --acknowledge"
+)
+
+// RecoverCommand returns the command that recovers a cluster without the lost nodes.
+func RecoverCommand(lost []string) string {
+	if len(lost) == 0 {
+		return "unkai recover"
+	}
+	return "unkai recover --lost " + strings.Join(lost, ",")
+}
+
+// NewRecoverStep advises a recovery without the nodes that are down and those that are already given up.
+func NewRecoverStep(down, givenUp []string) *NextStep {
+	command := RecoverCommand(slices.Concat(down, givenUp))
+	if len(down) == 0 {
+		return &NextStep{Text: "put the missing files back and restart their nodes; if you cannot, recover what is left", Command: command}
+	}
+	return newGiveUpStep(down, "recover the survivors", command)
+}
+
+func newGiveUpStep(down []string, action, command string) *NextStep {
+	subject := "it is"
+	if len(down) > 1 {
+		subject = "they are"
+	}
+	step := &NextStep{Text: fmt.Sprintf("start %s; if %s permanently lost, %s", humanize.ShortList(down), subject, action), Command: command}
+	for _, id := range down {
+		step.GivesUp = append(step.GivesUp, RecoveryNode{Node: id, Condition: ConditionLost})
+	}
+	return step
+}
+
+// Situation is what decides the next step outside a recovery.
+type Situation struct {
+	// FaultTolerance should count the nodes that are starting as up.
+	*FaultTolerance
+	DataLoss *DataLoss
+	HasJob   bool
+	// Spare lists the running nodes that have no buckets.
+	Spare []string
+	// Unattached lists the nodes without buckets that are down.
+	Unattached []string
+	// LacksNodes means that fewer attached nodes are running than the replication factor needs.
+	LacksNodes bool
+}
+
+// ChooseNextStep returns nil if the operator has nothing to do.
+func (s *Situation) ChooseNextStep() *NextStep {
+	switch down := s.DownNodes(); {
+	case s.Unavailable > 0 || s.Managers.Spare < 0:
+		return NewRecoverStep(down, s.HandoffPending)
+	case len(s.Damaged) > 0:
+		return &NextStep{Text: "wait for the damaged node to copy its data from the other replicas"}
+	case len(down) > 0:
+		return s.chooseReplacement(down)
+	case len(s.Corrupt) > 0:
+		return &NextStep{Text: "wait for the records to be restored from other replicas; if this persists, see docs/RECOVERY.md#records-are-corrupt"}
+	case s.DataLoss != nil:
+		return s.DataLoss.NextStep()
+	case s.UnderReplicated == nil:
+		return nil
+	case strings.HasPrefix(s.UnderReplicated.Remedy, "unkai "):
+		return &NextStep{Text: "re-create the lost replicas", Command: s.UnderReplicated.Remedy}
+	}
+	return &NextStep{Text: s.UnderReplicated.Remedy}
+}
+
+func (s *Situation) chooseReplacement(down []string) *NextStep {
+	switch {
+	case s.HasJob:
+		return &NextStep{Text: "wait for the running job; if it waits for a node that is permanently lost, run 'unkai job cancel'"}
+	case len(s.Unattached) > 0:
+		return newGiveUpStep(s.Unattached[:1], "remove it", "unkai detach "+s.Unattached[0])
+	case len(s.Spare) > 0:
+		return newGiveUpStep(down[:1], "replace it", "unkai replace "+down[0]+" "+s.Spare[0])
+	case s.LacksNodes:
+		return newGiveUpStep(down[:1], "start an empty node with --join to replace it", "")
+	}
+	return newGiveUpStep(down, "re-replicate the data on the other nodes", "unkai detach "+strings.Join(down, " "))
+}
+
+// NextStep returns what an operator does about the loss.
+func (l *DataLoss) NextStep() *NextStep {
+	if l.BackupMerged {
+		return &NextStep{Text: "check the keys that 'unkai keys --suspect' lists, and then accept the loss", Command: AcknowledgeCommand}
+	}
+	return &NextStep{
+		Text:    "if you have no backup, run '" + AcknowledgeCommand + "'; otherwise merge the newest one, which also returns the keys that were deleted since",
+		Command: MergeBackupCommand,
+	}
+}

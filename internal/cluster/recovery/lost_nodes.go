@@ -1,0 +1,50 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/peer"
+)
+
+// checkNotRunning returns an error if a lost node may have rejected a handshake. Otherwise it returns
+// the addresses at which the node may be running beyond a network partition.
+func (s *survey) checkNotRunning(id unkai.NodeID, newIdentity bool) (unchecked []string, err error) {
+	// The originals of a cluster's copy are running, and the copy cannot fence them.
+	mayBeCopy := s.top.IsAwaited(id) || s.find(func(r *report) bool { return r.Restoring }) != 0
+	for _, addr := range s.listAddressesOf(id) {
+		result, isDialed := s.dialed[addr] // The addresses of survivors are not dialed.
+		rejection, isRejected := errors.AsType[*peer.HandshakeError](result.err)
+		switch {
+		case !isDialed || result.id != 0:
+		case mayBeCopy && (newIdentity || errors.Is(result.err, peer.ErrOtherCluster)):
+		case !isRejected:
+			unchecked = append(unchecked, addr)
+		case rejection.Node == 0 || rejection.Node == id:
+			return nil, fmt.Errorf("%w: node %v appears to be running: %w\n%s", api.ErrConflict, id, rejection, api.RunningNodeAdvice)
+		}
+	}
+	return unchecked, nil
+}
+
+func (s *survey) listAddressesOf(id unkai.NodeID) (out []string) {
+	for _, r := range s.reports {
+		out = append(out, r.Book[id].Peer, r.Book[id].HostPort)
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// findLastContact returns the time of the latest announcement that a survivor has received from a lost
+// node, or 0.
+func (s *survey) findLastContact(survivor *report) (at int64) {
+	for _, id := range s.top.NodeIDs() {
+		if s.reports[id] == nil {
+			at = max(at, survivor.Book[id].AnnouncedAt)
+		}
+	}
+	return at
+}

@@ -1,0 +1,111 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/base/humanize"
+	"unkai/internal/base/wait"
+)
+
+// A node that cannot continue a recovery does not exit, because it could then not receive the
+// operator's next command. It reports an obstacle, which every survivor's status shows.
+
+// AwaitSpace waits until the disk has enough free space for a copy of the store.
+func (p *Participant) AwaitSpace(ctx context.Context) error {
+	for {
+		missing := p.cfg.SpaceShortfall()
+		if missing == 0 {
+			return nil
+		}
+		if err := p.PauseForSpace(ctx, humanize.Bytes(missing)+" more", time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// PauseForSpace reports that the node needs an amount of free space, and sleeps for delay.
+func (p *Participant) PauseForSpace(ctx context.Context, amount string, delay time.Duration) error {
+	step := &api.NextStep{Text: fmt.Sprintf("node %v needs %s free disk space; the recovery continues when you free it", p.cfg.Self, amount)}
+	if p.frozenFor.Cancellable && !p.cfg.Journal.HasInventory() {
+		step.Text += "; if you cannot, cancel the recovery"
+		step.Command = "unkai recover --cancel"
+	} else {
+		step.Text += "; if you cannot, stop that node"
+	}
+	p.cfg.OnPhase("recovering: waiting for free disk space")
+	p.ownObstacle.Store(step)
+	defer p.ownObstacle.Store(nil)
+	return wait.Sleep(ctx, delay)
+}
+
+// AwaitNewRequest reports that the store was damaged after its inventory, and waits until ctx ends.
+func (p *Participant) AwaitNewRequest(ctx context.Context) error {
+	p.cfg.OnPhase("recovering: the store was damaged during the recovery")
+	p.ownObstacle.Store(&api.NextStep{
+		Text:    fmt.Sprintf("put the files of node %v back and restart it; if you cannot, repeat the recovery with what is left", p.cfg.Self),
+		Command: api.RecoverCommand(api.FormatNodeIDs(p.listLostNodes())),
+	})
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (p *Participant) listLostNodes() []unkai.NodeID {
+	if top := p.cfg.Members.KnownTopology(); top != nil {
+		return slices.DeleteFunc(top.NodeIDs(), p.frozenFor.Includes)
+	}
+	return nil
+}
+
+// IsConnected reports whether a node is running and reachable, even if it does not serve.
+func (p *Participant) IsConnected(id unkai.NodeID) bool {
+	return id == p.cfg.Self || p.cfg.Network.IsAlive(id)
+}
+
+// NextStep returns the operator's next step during a recovery or a restore, and otherwise nil.
+func (p *Participant) NextStep() *api.NextStep {
+	if p.frozenFor == nil && !p.isRestoring {
+		return nil
+	}
+	if p.frozenFor != nil {
+		if down := slices.DeleteFunc(p.frozenFor.SurvivorIDs(), p.IsConnected); len(down) > 0 {
+			return api.NewRecoverStep(api.FormatNodeIDs(down), api.FormatNodeIDs(p.listLostNodes()))
+		}
+	}
+	if step := p.anyObstacle.Load(); step != nil {
+		return new(*step)
+	}
+	return &api.NextStep{Text: "wait for the recovery to finish"}
+}
+
+// checkSpace returns an error if a survivor is known to lack the space for its part.
+func (s *survey) checkSpace() error {
+	id := s.find(func(r *report) bool { return r.SpaceShortfall > 0 })
+	if id == 0 {
+		return nil
+	}
+	return fmt.Errorf("node %v at %s needs %s more free disk space to copy its damaged store; free the space, "+
+		"move its data directory to a larger disk, or stop it and name it with --lost",
+		id, s.addressOf(id), humanize.Bytes(s.reports[id].SpaceShortfall))
+}
+
+// findSpaceShortfall returns the bytes that this node lacks, if it is known to need a copy of its store.
+func (p *Participant) findSpaceShortfall(status StoreStatus) int64 {
+	if !status.NeedsCopy && len(status.Corrupt) == 0 {
+		return 0
+	}
+	missing, served := p.cfg.SpaceShortfall(), p.Records.store.Load()
+	if missing == 0 || status.NeedsCopy || served == nil {
+		return missing
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3)
+	defer cancel()
+	if hasUnreadableBlock(ctx, served.Engine, status.Corrupt.Buckets()) {
+		return missing
+	}
+	return 0
+}

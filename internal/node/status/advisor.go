@@ -1,0 +1,80 @@
+package status
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/cluster/recovery"
+	"unkai/internal/core/topology"
+)
+
+// Advisor chooses the operator's next step after a failure. Set all fields.
+type Advisor struct {
+	Members    *membership.Membership
+	Recovery   *recovery.Participant
+	KeptStores func() []string
+}
+
+func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
+	step := a.Recovery.NextStep()
+	if step == nil {
+		step = a.chooseNextStep(s)
+	}
+	if step != nil {
+		step.GivesUp = a.addAddresses(step.GivesUp)
+	}
+	return api.RecoveryAdvice{NextStep: step, KeptStores: a.KeptStores(), CancelledRecovery: a.Recovery.LastCancelled()}
+}
+
+func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
+	top := a.Members.KnownTopology()
+	if top == nil {
+		return &api.NextStep{Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data"}
+	}
+	isRunning := a.Recovery.IsConnected
+	if s.Ready {
+		isRunning = a.Members.IsReachable
+	}
+	situation := api.Situation{FaultTolerance: s.FaultTolerance, DataLoss: s.DataLoss, HasJob: top.Job != nil}
+	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 { // A node that is starting needs no operator.
+		faults := a.Members.StoreFaults()
+		isUp := func(id unkai.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }
+		situation.FaultTolerance = api.NewFaultTolerance(top, isUp, a.Members.IsFull, faults)
+	}
+	if down := situation.DownNodes(); a.Members.IsQuarantined() && len(down) > 0 {
+		return api.NewRecoverStep(down, situation.HandoffPending)
+	}
+	attached := 0
+	for _, n := range top.Nodes {
+		switch {
+		case n.State == topology.Attached && isRunning(n.ID):
+			attached++
+		case n.State != topology.Recognised:
+		case isRunning(n.ID):
+			situation.Spare = append(situation.Spare, n.ID.String())
+		default:
+			situation.Unattached = append(situation.Unattached, n.ID.String())
+		}
+	}
+	situation.LacksNodes = attached < top.N
+	return situation.ChooseNextStep()
+}
+
+// addAddresses returns a copy of nodes with the addresses at which they may still be running.
+func (a *Advisor) addAddresses(nodes []api.RecoveryNode) []api.RecoveryNode {
+	addresses, isReused := map[string]string{}, map[string]bool{}
+	for id, address := range a.Members.Addresses() {
+		addresses[id.String()] = address.Peer
+		isReused[address.Peer] = isReused[address.Peer] || a.Recovery.IsConnected(id)
+	}
+	nodes = slices.Clone(nodes)
+	for i := range nodes {
+		n := &nodes[i]
+		if n.Peer = addresses[n.Node]; n.Peer != "" && !isReused[n.Peer] && !a.Recovery.IsRestoring() {
+			n.Unchecked = []string{n.Peer}
+		}
+	}
+	return nodes
+}
