@@ -74,6 +74,8 @@ type Situation struct {
 	Unattached []string
 	// LacksNodes means that fewer attached nodes are running than the replication factor needs.
 	LacksNodes bool
+	// HasShrunk means that the cluster was recovered and has lost members.
+	HasShrunk bool
 }
 
 // ChooseNextStep returns nil if the operator has nothing to do.
@@ -90,7 +92,7 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	case s.DataLoss != nil:
 		return s.DataLoss.NextStep()
 	case s.UnderReplicated == nil:
-		return nil
+		return s.chooseGrowth()
 	case strings.HasPrefix(s.UnderReplicated.Remedy, "unkai "):
 		return &NextStep{Text: "re-create the lost replicas", Command: s.UnderReplicated.Remedy}
 	}
@@ -109,6 +111,16 @@ func (s *Situation) chooseReplacement(down []string) *NextStep {
 		return newGiveUpStep(down[:1], "start an empty node with --join to replace it", "")
 	}
 	return newGiveUpStep(down, "re-replicate the data on the other nodes", "unkai detach "+strings.Join(down, " "))
+}
+
+func (s *Situation) chooseGrowth() *NextStep {
+	switch {
+	case !s.HasShrunk || !s.LacksNodes || s.HasJob:
+		return nil
+	case len(s.Spare) > 0:
+		return &NextStep{Text: "attach the empty nodes, unless that happens automatically", Command: "unkai attach " + strings.Join(s.Spare, " ")}
+	}
+	return &NextStep{Text: "start an empty node with --join, because there are fewer nodes than the replication factor"}
 }
 
 // NextStep returns what an operator does about the loss.

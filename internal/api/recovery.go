@@ -10,6 +10,10 @@ type Recoverer interface {
 	StartRecovery(ctx context.Context, req RecoveryRequest) (RecoveryPlan, error)
 	// CancelRecovery cancels a recovery that has not begun to merge the stores.
 	CancelRecovery(ctx context.Context) error
+	// CompareKeys compares keys of a backup with those of the cluster.
+	CompareKeys(ctx context.Context, req CompareRequest) (CompareResponse, error)
+	// RecordBackupMerged sets DataLoss.BackupMerged.
+	RecordBackupMerged(ctx context.Context) error
 	// AcknowledgeLoss clears the list of suspect and lost buckets, and returns it.
 	AcknowledgeLoss(ctx context.Context) (DataLoss, error)
 }

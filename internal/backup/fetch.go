@@ -25,6 +25,8 @@ type Request struct {
 	PrevDigests []Digests
 	// RawValue asks for client-supplied index terms before each value. Older clients do not set it.
 	RawValue bool
+	// WantsCAS asks for the CAS unique of each key. Older clients do not set it.
+	WantsCAS bool
 	// BackupID asks the nodes to journal changes for this directory, and to send only those.
 	BackupID ID
 	// AllowGaps asks the node to send a Gap for keys that it cannot read, without waiting for their
@@ -43,7 +45,7 @@ type ID struct {
 
 // Encode encodes the request as an HTTP path, with the digests in the body.
 func (q *Request) Encode() (path string, body []byte, err error) {
-	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}}
+	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}, "cas": {"1"}}
 	if c := q.BackupID; c.ID != 0 {
 		v.Set("copy", fmt.Sprintf("%x.%x.%x", c.ID, c.PrevRun, c.Run))
 	}
@@ -80,6 +82,7 @@ func DecodeRequest(query url.Values, body io.Reader) (q Request, err error) {
 		}
 	}
 	q.Prefix, q.RawValue = []byte(query.Get("prefix")), query.Has("terms")
+	q.WantsCAS = query.Has("cas")
 	q.AllowGaps = query.Has("gaps")
 	q.KnowsDataLoss = query.Has("data_loss")
 	r, err := NewReader(body)

@@ -18,16 +18,18 @@ import (
 
 // A part is a sequence of frames (see frames.go) of these kinds.
 const (
-	kindHeader   = 'H' // Header as JSON; the first frame
-	kindDigests  = 'S' // Digests of a bucket
-	kindRange    = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
-	kindKeys     = 'K' // keys in hash order
-	kindTerms    = 'T' // like K, with index terms before values; releases without terms reject it
-	kindChanges  = 'C' // individually changed keys; a key without values was deleted
-	kindGap      = 'G' // Gap as JSON; release 0.3.0 reports it as corruption and reads on
-	kindProgress = 'N' // all hashes below this one were sent; only nodes send it
-	kindFooter   = 'F' // Footer as JSON; the last frame
-	kindError    = 'E' // an error message from the node, instead of the remaining frames
+	kindHeader     = 'H' // Header as JSON; the first frame
+	kindDigests    = 'S' // Digests of a bucket
+	kindRange      = 'R' // first and last hash, 8 bytes each; the following keys are all keys in that range
+	kindKeys       = 'K' // keys in hash order
+	kindTerms      = 'T' // like K, with index terms before values; releases without terms reject it
+	kindChanges    = 'C' // individually changed keys; a key without values was deleted
+	kindKeysCAS    = 'V' // like T, with a CAS unique after each key; release 0.4.0 reports it as corruption
+	kindChangesCAS = 'W' // like C, with a CAS unique after each key
+	kindGap        = 'G' // Gap as JSON; release 0.3.0 reports it as corruption and reads on
+	kindProgress   = 'N' // all hashes below this one were sent; only nodes send it
+	kindFooter     = 'F' // Footer as JSON; the last frame
+	kindError      = 'E' // an error message from the node, instead of the remaining frames
 
 	// Format is the format in which nodes send parts. Backups in formats 1 and 2 store them
 	// unchanged.
@@ -104,6 +106,9 @@ type Digests struct {
 
 // Writer writes a part.
 type Writer struct {
+	// OmitCAS keeps the part readable by release 0.4.0.
+	OmitCAS bool
+
 	w      io.Writer
 	frame  []byte // the unfinished frame
 	seed   uint32
@@ -189,16 +194,16 @@ func (w *Writer) WriteGap(g *Gap) error {
 
 // WriteKey adds a key.
 func (w *Writer) WriteKey(k *unkai.Listed) error {
-	if len(w.frame) == 0 {
-		w.startFrame(kindKeys)
+	if err := w.prepareFrame(k, kindKeys, kindKeysCAS); err != nil {
+		return err
 	}
 	return w.appendKey(k, 1+len(k.Siblings))
 }
 
 // WriteChange adds an individually changed or deleted key. Such keys come before all ranges.
 func (w *Writer) WriteChange(k *unkai.Listed, deleted bool) error {
-	if len(w.frame) == 0 {
-		w.startFrame(kindChanges)
+	if err := w.prepareFrame(k, kindChanges, kindChangesCAS); err != nil {
+		return err
 	}
 	if deleted {
 		return w.appendKey(k, 0)
@@ -206,8 +211,27 @@ func (w *Writer) WriteChange(k *unkai.Listed, deleted bool) error {
 	return w.appendKey(k, 1+len(k.Siblings))
 }
 
+func hasCAS(kind byte) bool { return kind == kindKeysCAS || kind == kindChangesCAS }
+
+// prepareFrame starts a frame, unless the unfinished one can hold k.
+func (w *Writer) prepareFrame(k *unkai.Listed, kind, kindWithCAS byte) error {
+	needsCAS := k.Item.CAS != 0 && !w.OmitCAS
+	if len(w.frame) > 0 && (!needsCAS || hasCAS(w.frame[0])) {
+		return nil
+	}
+	if needsCAS {
+		kind = kindWithCAS
+	}
+	err := w.flushFrame()
+	w.startFrame(kind)
+	return err
+}
+
 func (w *Writer) appendKey(k *unkai.Listed, values int) error {
 	w.frame = wire.AppendKey(wire.AppendU64(w.frame, k.Hash), k.Key)
+	if hasCAS(w.frame[0]) {
+		w.frame = wire.AppendU64(w.frame, k.Item.CAS)
+	}
 	w.frame = binary.AppendUvarint(w.frame, uint64(values))
 	if values > 0 {
 		w.appendItem(&k.Item)
@@ -264,11 +288,12 @@ type Reader struct {
 	// IsChange reports that the last key changed individually, and Deleted that it was deleted.
 	IsChange, Deleted bool
 
-	frames   *frameReader
-	keyRange Range // range of the current keys
-	keys     *wire.Reader
-	computed Footer // computed from the frames read, to compare with Footer
-	ended    bool   // the footer was read
+	frames      *frameReader
+	keyRange    Range // range of the current keys
+	keys        *wire.Reader
+	keysHaveCAS bool
+	computed    Footer // computed from the frames read, to compare with Footer
+	ended       bool   // the footer was read
 }
 
 var errNotBackup = errors.New("corrupt, or not an Unkai backup: it does not start with a valid header")
@@ -354,8 +379,9 @@ func (r *Reader) Next() (*unkai.Listed, error) {
 			}
 		case kindGap:
 			err = r.handleGap(in.Next(in.Len()))
-		case kindKeys, kindTerms, kindChanges:
-			r.keys, r.IsChange = in, kind == kindChanges
+		case kindKeys, kindTerms, kindChanges, kindKeysCAS, kindChangesCAS:
+			r.keys, r.keysHaveCAS = in, hasCAS(kind)
+			r.IsChange = kind == kindChanges || kind == kindChangesCAS
 			continue
 		case kindFooter:
 			r.ended = true
@@ -410,6 +436,10 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 	in := r.keys
 	k := &unkai.Listed{Hash: in.U64()}
 	k.Key = append([]byte(nil), in.Key()...)
+	var unique uint64
+	if r.keysHaveCAS {
+		unique = in.U64()
+	}
 	n := in.Uvarint()
 	for i := uint64(0); i < n && !in.Failed(); i++ {
 		it := unkai.Item{Flags: in.U32(), Expiry: int64(in.U64())}
@@ -421,6 +451,7 @@ func (r *Reader) decodeKey() (*unkai.Listed, error) {
 			k.Siblings = append(k.Siblings, it)
 		}
 	}
+	k.Item.CAS = unique
 	r.Deleted = n == 0
 	if in.Failed() || len(k.Key) == 0 || !r.IsChange && (r.Deleted || k.Hash < r.keyRange.First || k.Hash > r.keyRange.Last) {
 		return nil, wire.ErrMalformed

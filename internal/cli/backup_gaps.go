@@ -34,7 +34,7 @@ func checkGaps(what string, from *backup.Source) error {
 	}
 	advice := "check 'unkai status', and repeat the command when all keys are available"
 	if len(from.DataLoss) > 0 {
-		advice = "fill the lost buckets with 'unkai restore --lost-buckets', run 'unkai recover --acknowledge', and repeat the command"
+		advice = "merge the backup with 'unkai restore BACKUP --merge', run 'unkai recover --acknowledge', and repeat the command"
 	}
 	return fmt.Errorf("%s\nthe %s is incomplete: %s", formatGaps(groups), what, advice)
 }

@@ -106,7 +106,7 @@ func TestCommandsAfterDataLoss(t *testing.T) {
 	runExpecting(t, exitUsage, "restore", dir, "--lost-buckets", "--overwrite", damaged)
 	checkContains(t, "no loss", runExpecting(t, exitFailed, "restore", dir, "--lost-buckets", httpFlag(n)), "no lost or suspect buckets")
 	checkContains(t, "other cluster", runExpecting(t, exitFailed, "restore", dir, "--lost-buckets", reportDataLoss(t, startNode(t), loss)), "another cluster")
-	checkContains(t, "nothing lost", runExpecting(t, exitOK, "restore", dir, "--lost-buckets", reportDataLoss(t, n, &api.DataLoss{Suspect: loss.Suspect})), "stored 0 keys")
+	checkContains(t, "nothing lost", runExpecting(t, exitFailed, "restore", dir, "--lost-buckets", reportDataLoss(t, n, &api.DataLoss{Suspect: loss.Suspect})), "use --merge")
 	runExpecting(t, exitOK, "restore", dir, "--suspect-buckets", "--dry-run", damaged)
 	runExpecting(t, exitOK, "restore", dir, "--lost-buckets", damaged)
 	checkLines(wantAfterLost, exitOK, "export", httpFlag(n))

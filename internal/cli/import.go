@@ -102,7 +102,7 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 			value, _ := f.GetBool(name) // Only restore has these flags
 			return value
 		}
-		connects := !printOnly && !isSet("dry-run") || isSet("lost-buckets") || isSet("suspect-buckets")
+		connects := !printOnly && !isSet("dry-run") || isSet("merge") || isSet("lost-buckets") || isSet("suspect-buckets")
 		if connects {
 			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
@@ -25,6 +26,7 @@ type restoreOptions struct {
 	dryRun, keysOnly, allowStale bool
 	lostBuckets                  bool
 	suspectBuckets               bool
+	merge                        bool
 }
 
 // errDryRunPassed ends a successful dry run before anything is stored.
@@ -33,6 +35,7 @@ var errDryRunPassed = errors.New("dry run passed")
 func newRestoreCommand(app *app) *cobra.Command {
 	var r restoreOptions
 	var cmd *cobra.Command
+	var from *backupSource
 	cmd = newLoadCommand(app, &r.clientOptions, &cobra.Command{
 		Use:   "restore BACKUP",
 		Short: "Restore keys and settings from a backup",
@@ -52,37 +55,51 @@ Every file is checked against the backup's manifest. If the backup is corrupt,
 the command restores what is readable, names the bad files, and exits with
 code 1. --dry-run runs the same checks without connecting to a cluster.
 
-After 'unkai recover', --lost-buckets adds only the missing keys of the lost
-buckets, and --suspect-buckets those of the suspect buckets. In those buckets,
-keys that were deleted after the backup return. Settings are not changed.`,
+After 'unkai recover', --merge adds the keys that the suspect and lost buckets
+lack, and replaces the values that are older than the backup's. In those
+buckets, keys that were deleted after the backup return. If it is unknown which
+value is newer, the command keeps the cluster's and exits with code 1, unless
+you add --overwrite. Settings and writes since the recovery are not changed.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
-  unkai restore /backup/unkai --lost-buckets
+  unkai restore /backup/unkai --merge
   zstdcat unkai.zst | unkai restore -`,
 		Args: cobra.ExactArgs(1),
-	}, func(ctx context.Context, cfg *loader.Config, args []string) (recordSource, error) {
-		return startRestore(ctx, app, cmd, &r, cfg, args[0])
+	}, func(ctx context.Context, cfg *loader.Config, args []string) (_ recordSource, err error) {
+		if from, err = startRestore(ctx, app, cmd, &r, cfg, args[0]); err != nil {
+			return nil, err
+		}
+		return from, nil
 	})
 	f := cmd.Flags()
 	f.StringVar(&r.prefix, "prefix", "", "restore only keys with this prefix")
 	f.BoolVar(&r.dryRun, "dry-run", false, "check the backup and store nothing")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "skip namespaces, indexes, users and settings")
 	f.BoolVar(&r.allowStale, "allow-stale", false, "also use files whose later changes are lost; this\nmay restore old values and deleted keys")
-	f.BoolVar(&r.lostBuckets, "lost-buckets", false, "only fill the buckets that a recovery lost")
-	f.BoolVar(&r.suspectBuckets, "suspect-buckets", false, "only fill the buckets that a recovery left suspect")
+	f.BoolVar(&r.merge, "merge", false, "restore what a recovery has lost")
+	f.BoolVar(&r.lostBuckets, "lost-buckets", false, "only add the missing keys of lost buckets")
+	f.BoolVar(&r.suspectBuckets, "suspect-buckets", false, "only add the missing keys of suspect buckets")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := run(cmd, args); !errors.Is(err, errDryRunPassed) {
+		switch err := run(cmd, args); {
+		case errors.Is(err, errDryRunPassed):
+			return nil
+		case err != nil || from.merger == nil:
 			return err
 		}
-		return nil
+		coversAllKeys := r.prefix == "" && len(from.Prefix) == 0 && !isPrinting(cmd)
+		err := from.merger.Finish(cmd.Context(), coversAllKeys)
+		if err == nil && coversAllKeys {
+			app.printErr("%s", render.NextStep((&api.DataLoss{BackupMerged: true}).NextStep()))
+		}
+		return err
 	}
 	return cmd
 }
 
 // startRestore opens a backup and restores its settings. The caller stores the keys.
-func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (recordSource, error) {
+func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreOptions, cfg *loader.Config, path string) (*backupSource, error) {
 	from, err := openBackup(app, path)
 	if err != nil {
 		return nil, err
@@ -91,8 +108,9 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 	app.printErr("%s", formatPrefix(cmd, r.prefix))
 	printBackupNotes(app, from.Iterator)
 	from.OnGap = from.recordGap
-	if r.lostBuckets || r.suspectBuckets {
-		if from.selected, err = selectDamagedBuckets(ctx, app, r, cfg, from.Cluster); err != nil {
+	from.read = from.readBackup
+	if r.merge || r.lostBuckets || r.suspectBuckets {
+		if err := from.selectDamagedBuckets(ctx, app, r, cfg); err != nil {
 			return nil, errors.Join(err, from.Close())
 		}
 	}
@@ -105,7 +123,7 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 			return nil, err
 		}
 		return nil, errDryRunPassed
-	case cmd.Flags().Lookup("print").Value.String() == "true":
+	case isPrinting(cmd):
 	case from.Settings != nil:
 		from.target = newRestoreTarget(app, r, cfg)
 		if err := from.target.RestoreSettings(ctx, from.Iterator); err != nil {
@@ -114,6 +132,8 @@ func startRestore(ctx context.Context, app *app, cmd *cobra.Command, r *restoreO
 	}
 	return from, nil
 }
+
+func isPrinting(cmd *cobra.Command) bool { return cmd.Flag("print").Value.String() == "true" }
 
 func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.Target {
 	target := &restore.Target{
@@ -126,27 +146,40 @@ func newRestoreTarget(app *app, r *restoreOptions, cfg *loader.Config) *restore.
 	return target
 }
 
-// selectDamagedBuckets returns the hashes that --lost-buckets and --suspect-buckets select.
-func selectDamagedBuckets(ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config, cluster string) (*backup.Ranges, error) {
-	if cfg.Overwrite {
-		return nil, usageError{errors.New("overwrite: cannot be used with --lost-buckets or --suspect-buckets, because it would replace newer values")}
+// selectDamagedBuckets applies --merge, --lost-buckets and --suspect-buckets.
+func (b *backupSource) selectDamagedBuckets(ctx context.Context, app *app, r *restoreOptions, cfg *loader.Config) error {
+	switch {
+	case r.merge && (r.lostBuckets || r.suspectBuckets):
+		return usageError{errors.New("merge: already includes --lost-buckets and --suspect-buckets")}
+	case cfg.Overwrite && !r.merge:
+		return usageError{errors.New("overwrite: cannot be used with --lost-buckets or --suspect-buckets, because it would replace newer values; use --merge")}
 	}
-	loss, buckets, err := newRestoreTarget(app, r, cfg).ReadDataLoss(ctx, cluster)
+	target := newRestoreTarget(app, r, cfg)
+	loss, buckets, err := target.ReadDataLoss(ctx, b.Cluster)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var selected []int
-	if r.lostBuckets {
+	if r.merge || r.lostBuckets {
 		selected = append(selected, loss.Lost...)
 		app.printErr("selected %s\n", render.Plural(len(loss.Lost), "lost bucket"))
 	}
-	if r.suspectBuckets {
+	switch suspect := render.Plural(len(loss.Suspect), "suspect bucket"); {
+	case r.merge || r.suspectBuckets:
 		selected = append(selected, loss.Suspect...)
-		app.printErr("selected %s\n", render.Plural(len(loss.Suspect), "suspect bucket"))
-	} else if len(loss.Suspect) > 0 {
-		app.printNote("not filling %s; see --suspect-buckets", render.Plural(len(loss.Suspect), "suspect bucket"))
+		app.printErr("selected %s\n", suspect)
+	case len(selected) == 0:
+		return fmt.Errorf("no bucket is lost, but %s may lack keys: use --merge instead of --lost-buckets", suspect)
+	case len(loss.Suspect) > 0:
+		app.printNote("not filling %s; see --merge", suspect)
 	}
-	return new(backup.BucketRanges(selected, buckets)), nil
+	b.selected = new(backup.BucketRanges(selected, buckets))
+	if r.merge {
+		b.merger = &restore.Merger{Target: target, Next: b.readBackup, PreferBackup: cfg.Overwrite}
+		b.read = func() (*records.Record, error) { return b.merger.Read(ctx) }
+		cfg.Overwrite = false // Each record names the value that it may replace.
+	}
+	return nil
 }
 
 func openBackup(app *app, path string) (*backupSource, error) {
@@ -197,7 +230,9 @@ type backupSource struct {
 	file         *os.File        // of a saved stream
 	target       *restore.Target // nil if no settings are restored
 
-	selected *backup.Ranges // the buckets to fill after a recovery; nil for all keys
+	selected *backup.Ranges  // the buckets to fill after a recovery; nil for all keys
+	merger   *restore.Merger // nil without --merge
+	read     func() (*records.Record, error)
 
 	corruption *backup.CorruptionError
 	gaps       backup.GapReport
@@ -214,9 +249,11 @@ func (b *backupSource) recordGap(g *backup.Gap) {
 	}
 }
 
-// Read implements recordSource. It leaves corruption for Close to report, so that all readable keys
-// are stored.
-func (b *backupSource) Read() (*records.Record, error) {
+// Read implements recordSource.
+func (b *backupSource) Read() (*records.Record, error) { return b.read() }
+
+// readBackup leaves corruption for Close to report, so that all readable keys are stored.
+func (b *backupSource) readBackup() (*records.Record, error) {
 	for {
 		k, err := b.Next()
 		if errors.As(err, &b.corruption) {
@@ -238,6 +275,9 @@ func (b *backupSource) Progress() (done, all int64) {
 
 func (b *backupSource) CountSkipped(summary *importSummary) {
 	summary.Gaps = b.gaps.Groups()
+	if b.merger != nil {
+		summary.Existing += b.merger.Skipped
+	}
 	if b.corruption != nil {
 		summary.Problems = b.corruption.Problems
 	}
@@ -288,7 +328,7 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 			app.showProgress(fmt.Sprintf("%s  %d keys, %.0f per second", render.ProgressBar(float64(done)/float64(max(1, all))), result.Keys, float64(result.Keys)/now.Sub(start).Seconds()))
 		}
 	}
-	if app.showProgress(""); !errors.Is(err, io.EOF) {
+	if app.showProgress(""); !isEndOfInput(err) {
 		return err
 	}
 	summary := render.Plural(result.Keys, "key") + ", no damage found\n"

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"unkai"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
@@ -63,7 +64,16 @@ func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 }
 
 func (n *instance) recoveryOperator() *recovery.Operator {
-	return &recovery.Operator{Participant: n.recovery, ResolveNode: n.jobs.ResolveNode, ChangeTopology: n.members.ChangeTopology}
+	replicaOf := func(id unkai.NodeID) recovery.KeyReader {
+		switch p := n.servingComponents(); {
+		case p == nil || !n.members.IsReachable(id):
+			return nil
+		case id == n.id:
+			return p.Replica
+		}
+		return n.remotes.Get(id)
+	}
+	return &recovery.Operator{Participant: n.recovery, Replica: replicaOf, ResolveNode: n.jobs.ResolveNode, ChangeTopology: n.members.ChangeTopology}
 }
 
 func (n *instance) storeStatus() recovery.StoreStatus {

@@ -16,7 +16,7 @@ import (
 // nodeDir is one data directory. A field is zero if its file is unreadable.
 type nodeDir struct {
 	path          string
-	files         *datadir.Stopped
+	files         *datadir.Stopped // Nil if the directory holds only the files of a store
 	id            unkai.NodeID
 	top           *topology.Topology
 	generation    uint64
@@ -61,6 +61,10 @@ func (x *exporter) addNote(format string, args ...any) {
 }
 
 func (x *exporter) openDir(path string) error {
+	if disk.HasDataFiles(disk.Config{Dir: path}) && !datadir.IsPartOfNode(path) {
+		x.dirs = append(x.dirs, &nodeDir{path: path})
+		return nil
+	}
 	files, err := datadir.OpenStopped(path)
 	if err != nil {
 		return err
@@ -105,7 +109,7 @@ func (x *exporter) chooseTopology() error {
 		}
 	}
 	if newest == nil {
-		x.addProblem("no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
+		x.addNote("no directory has a topology: flushed keys may reappear, and other clusters' directories are not detected")
 		return nil
 	}
 	x.top, x.buckets, x.flushes = newest.top, newest.top.Buckets, newest.top
@@ -118,14 +122,19 @@ func (x *exporter) chooseTopology() error {
 }
 
 func (x *exporter) openStores(d *nodeDir) error {
-	if d.files.StoreKind() == "memory" {
+	var stores []disk.Config // The records, and then the hints
+	switch {
+	case d.files == nil:
+		stores = []disk.Config{{Dir: d.path}}
+	case d.files.StoreKind() == "memory":
 		x.addProblem("%s: the node kept its keys in memory (--store memory)", d.path)
-		return nil
+	default:
+		records, hints := disk.Config{MinGeneration: d.generation}, disk.Config{}
+		records.Dir, records.SyncedFile = d.files.StorePaths()
+		hints.Dir, hints.SyncedFile = d.files.HintsPaths()
+		stores = []disk.Config{records, hints}
 	}
-	records, hints := disk.Config{MinGeneration: d.generation}, disk.Config{}
-	records.Dir, records.SyncedFile = d.files.StorePaths()
-	hints.Dir, hints.SyncedFile = d.files.HintsPaths()
-	for _, cfg := range []disk.Config{records, hints} {
+	for i, cfg := range stores {
 		reader, err := disk.OpenReader(cfg)
 		if errors.Is(err, disk.ErrNewerFormat) {
 			return err
@@ -134,7 +143,7 @@ func (x *exporter) openStores(d *nodeDir) error {
 			x.addProblem("%v", err)
 			continue
 		}
-		s := &source{dir: d, path: cfg.Dir, reader: reader, isHints: cfg.Dir == hints.Dir}
+		s := &source{dir: d, path: cfg.Dir, reader: reader, isHints: i > 0}
 		s.next, s.hasNext = reader.Next()
 		s.isMissing = !s.hasNext && reader.Buckets() == 0
 		x.sources = append(x.sources, s)
@@ -160,6 +169,8 @@ func (x *exporter) closeDirs() {
 		s.reader.Close()
 	}
 	for _, d := range x.dirs {
-		d.files.Close()
+		if d.files != nil {
+			d.files.Close()
+		}
 	}
 }

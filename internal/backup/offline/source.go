@@ -42,7 +42,7 @@ func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
 
 func (s *source) findRole(top *topology.Topology, b unkai.Bucket) role {
 	switch d := s.dir; {
-	case s.isHints || d.isOldCopy:
+	case s.isHints || d.isOldCopy || d.files == nil:
 		return roleOutdated
 	case top == nil || d.id == 0:
 		return rolePartial

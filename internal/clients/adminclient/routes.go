@@ -112,6 +112,17 @@ func (c Client) CancelRecovery(ctx context.Context) ([]byte, error) {
 	return body, err
 }
 
+// CompareKeys compares keys of a backup with those of the cluster.
+func (c Client) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, []byte, error) {
+	return post[api.CompareResponse](ctx, c, "/v1/recover/compare", req)
+}
+
+// RecordBackupMerged reports that a backup was merged into the suspect and lost buckets.
+func (c Client) RecordBackupMerged(ctx context.Context) error {
+	_, _, err := post[struct{}](ctx, c, "/v1/recover/merged", struct{}{})
+	return err
+}
+
 // AcknowledgeLoss clears the list of suspect and lost buckets.
 func (c Client) AcknowledgeLoss(ctx context.Context) (api.DataLoss, []byte, error) {
 	return post[api.DataLoss](ctx, c, "/v1/recover/acknowledge", struct{}{})

@@ -16,6 +16,8 @@ import (
 // Operator implements api.Recoverer. Set all fields.
 type Operator struct {
 	Participant *Participant
+	// Replica returns a node's replica, or nil if it is unreachable.
+	Replica func(unkai.NodeID) KeyReader
 	// ResolveNode returns the current or former member that a name denotes.
 	ResolveNode    func(top *topology.Topology, name string) (unkai.NodeID, error)
 	ChangeTopology func(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error)
@@ -45,6 +47,18 @@ func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err 
 		return t.SetDataLoss(topology.DataLoss{}), nil
 	})
 	return loss, err
+}
+
+// RecordBackupMerged implements api.Recoverer.
+func (o *Operator) RecordBackupMerged(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err := o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		loss := t.DataLoss
+		loss.BackupMerged = !loss.IsZero()
+		return t.SetDataLoss(loss), nil
+	})
+	return err
 }
 
 // prepareRequest returns a new request, or the unfinished one if that does the same.

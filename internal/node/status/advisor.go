@@ -59,6 +59,7 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 		}
 	}
 	situation.LacksNodes = attached < top.N
+	situation.HasShrunk = top.Recovery.Number > 0 && len(top.Removed) > 0
 	return situation.ChooseNextStep()
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 // readOnlyPosts are the POST routes that change nothing. They are audited only when denied.
-var readOnlyPosts = []string{"POST /v1/plan", "POST /v1/recover/plan"}
+var readOnlyPosts = []string{"POST /v1/plan", "POST /v1/recover/plan", "POST /v1/recover/compare"}
 
 // maxAuditedError is how much of an error response an audit event keeps, in bytes.
 const maxAuditedError = 1 << 10

@@ -64,6 +64,8 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 		p.add(req.NewIdentity, "new_identity", true)
 		p.add(req.Force, "force", true)
 		return p.toEvent("recover", wholeCluster)
+	case "POST /v1/recover/merged":
+		return api.Event{Action: "restore merge", Target: wholeCluster}
 	case "POST /v1/recover/cancel":
 		return api.Event{Action: "recover cancel", Target: wholeCluster}
 	case "POST /v1/recover/acknowledge":

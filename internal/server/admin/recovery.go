@@ -23,3 +23,12 @@ func (s *Server) handleAcknowledgeLoss(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handleCancelRecovery(w http.ResponseWriter, r *http.Request) {
 	s.handleJSON(w, r, new(struct{}), func() (any, error) { return struct{}{}, s.cfg.Recoverer.CancelRecovery(r.Context()) })
 }
+
+func (s *Server) handleCompareKeys(w http.ResponseWriter, r *http.Request) {
+	var req api.CompareRequest
+	s.handleJSON(w, r, &req, func() (any, error) { return s.cfg.Recoverer.CompareKeys(r.Context(), req) })
+}
+
+func (s *Server) handleBackupMerged(w http.ResponseWriter, r *http.Request) {
+	s.handleJSON(w, r, new(struct{}), func() (any, error) { return struct{}{}, s.cfg.Recoverer.RecordBackupMerged(r.Context()) })
+}

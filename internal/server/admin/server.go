@@ -182,6 +182,8 @@ func (s *Server) newMux() http.Handler {
 		handle("POST /v1/recover", access.Operate, changeTimeout, s.handleStartRecovery)
 		handle("POST /v1/recover/plan", access.Operate, changeTimeout, s.handlePlanRecovery)
 		handle("POST /v1/recover/cancel", access.Operate, changeTimeout, s.handleCancelRecovery)
+		handle("POST /v1/recover/compare", access.Operate, changeTimeout, s.handleCompareKeys)
+		handle("POST /v1/recover/merged", access.Operate, changeTimeout, s.handleBackupMerged)
 		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
 	}
 	if s.cfg.Events != nil {

@@ -49,6 +49,19 @@ func OpenStopped(path string) (*Stopped, error) {
 	return s, nil
 }
 
+// IsPartOfNode reports whether path is a data directory, or the current store or hints of one.
+func IsPartOfNode(path string) bool {
+	hasEntry := func(dir, name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	}
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	isStore := slices.Contains([]string{storeDir, hintsDir}, filepath.Base(path))
+	return hasEntry(path, identityFile) || isStore && hasEntry(filepath.Dir(path), identityFile)
+}
+
 // NodeID returns the directory's owner, or false if the identity file is unreadable.
 func (s *Stopped) NodeID() (unkai.NodeID, bool) {
 	id, err := unkai.ParseNodeID(s.dir.identity.Node)

@@ -40,7 +40,7 @@ function describeDataLoss(loss) {
   const suspect = loss.suspect_buckets?.length || 0, lost = loss.lost_buckets?.length || 0
   return `DATA LOSS: a recovery left ${pluralize(suspect, 'suspect bucket')}, which may lack writes, and ${pluralize(lost, 'lost bucket')}. ` +
     (suspect ? 'List the keys to check with unkai keys --suspect. ' : '') +
-    (lost ? 'Fill the lost buckets from a backup with unkai restore DIR --lost-buckets. ' : '') +
+    (loss.backup_merged ? '' : 'Merge the newest backup with unkai restore BACKUP --merge. ') +
     'Then run unkai recover --acknowledge.'
 }
 

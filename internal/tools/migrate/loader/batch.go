@@ -48,8 +48,9 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	}
 	req.termsDropped = req.termsDropped && support != supportTerms
 	req.op = unkai.Op{Kind: unkai.Add, Key: b.copyBytes(r.Key), Flags: r.Flags, Expiry: toWritableExpiry(r.Expiry)}
-	if overwrite {
+	if overwrite || r.ReplacesCAS != 0 {
 		req.op.Kind = unkai.Set
+		req.op.Compare, req.op.CAS = r.ReplacesCAS != 0, r.ReplacesCAS
 	}
 	if support <= supportOneValue {
 		req.op.Value = b.copyBytes(value)

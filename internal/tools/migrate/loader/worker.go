@@ -151,7 +151,7 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 		}
 		w.l.stored.Add(1)
 		w.l.bytes.Add(int64(req.size))
-	case res.Status == unkai.NotStored:
+	case res.Status == unkai.NotStored, req.op.Compare && (res.Status == unkai.Exists || res.Status == unkai.Miss):
 		w.l.existing.Add(1)
 	case res.Status == unkai.TooLarge:
 		w.l.recordRejection(req.op.Key, "object too large for cache")

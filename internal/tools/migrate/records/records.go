@@ -12,6 +12,8 @@ type Record struct {
 	unkai.Item
 	// Siblings are the conflicting versions of an always-writable key.
 	Siblings []unkai.Item
+	// ReplacesCAS, if not 0, stores the record only in place of the item with this CAS unique.
+	ReplacesCAS uint64
 }
 
 // SetPlainValue sets a value that has no index terms, even if it starts like one that has.

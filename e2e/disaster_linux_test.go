@@ -1,0 +1,74 @@
+package e2e
+
+import (
+	"testing"
+
+	"unkai/internal/test/testenv"
+)
+
+// A survivor finds out during the recovery that it must copy its store, and lacks the space.
+func TestDisasterRunsOutOfSpace(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	start := func(t *testing.T) (*drill, *process) {
+		d := newDrill(t)
+		d.destroyNodes(0)
+		d.fillDisk()
+		d.awaitExitCode(0, d.members[1], "recover", "--dry-run", "--lost", d.ids[0])
+		d.removeManifest(2)
+		command := startProcess(t, "unkai recover", binaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.members[1].httpAddr)
+		d.awaitStatusText(d.members[1], "unkai recover --cancel")
+		return d, command
+	}
+	t.Run("continue", func(t *testing.T) {
+		d, command := start(t)
+		d.loseNodes(2)
+		d.launchNodes(2)
+		d.awaitStatusText(d.members[2], "more free disk space")
+		d.freeDisk()
+		command.awaitExit(t)
+		d.expectAll(d.members[2], "old")
+	})
+	t.Run("cancel", func(t *testing.T) {
+		d, command := start(t)
+		d.expectCLI(0, "cancelled", d.members[1], "recover", "--cancel")
+		if code := command.awaitExit(t); code != 1 {
+			t.Errorf("the cancelled command exited with %d", code)
+		}
+		d.awaitWaiting(2)
+		d.awaitStatusText(d.members[1], "DAMAGED")
+		d.expectCLI(3, "more free disk space", d.members[1], "recover", "--yes", "--lost", d.ids[0])
+		d.freeDisk()
+		d.launchNodes(0) // It was not fenced
+		d.awaitStable(3)
+		d.expectAll(d.members[0], "old")
+	})
+	t.Run("a store is lost during the wait", func(t *testing.T) {
+		d, _ := start(t)
+		d.awaitStatusText(d.members[1], "to read its store")
+		d.loseNodes(1)
+		d.swapStore(1, "")
+		d.launchNodes(1)
+		d.freeDisk()
+		d.followAdvice()
+		d.expectAll(d.members[1], "old")
+	})
+}
+
+func TestDisasterPartitionIsNoLoss(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	t.Parallel()
+	c, network := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, newNetwork(t, 3)
+	for i := range 3 {
+		ip := network.hostIP(i)
+		m := &member{dir: t.TempDir(), peer: ip + ":21011", commandPrefix: network.execPrefix(i)}
+		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
+		c.members = append(c.members, m)
+		c.startNode(i, c.members[0].peer)
+	}
+	c.awaitStable(3)
+	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
+	c.awaitStatusText(c.members[2], "2 of 3 nodes are down")
+	c.expectCLI(3, "appears to be running", c.members[2], "recover", "--yes", "--lost", c.members[0].peer+","+c.members[1].peer)
+	c.awaitStatusText(c.members[2], "so it is not lost")
+}

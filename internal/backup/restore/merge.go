@@ -1,0 +1,103 @@
+package restore
+
+import (
+	"context"
+	"fmt"
+
+	"unkai/internal/api"
+	"unkai/internal/tools/migrate/records"
+)
+
+const (
+	// A batch ends before its request exceeds the admin server's limit, or its values use much memory.
+	maxRequestBytes = 48 << 10
+	maxBatchBytes   = 16 << 20
+	keyOverhead     = 80 // JSON bytes
+	maxExampleKeys  = 5
+)
+
+// Merger selects the records of a backup that a recovered cluster lacks or has in an older version.
+type Merger struct {
+	Target *Target // ReadDataLoss must have succeeded
+	Next   func() (*records.Record, error)
+	// PreferBackup also selects a record if it is unknown which version is newer.
+	PreferBackup bool
+
+	// Skipped counts the records that were not selected.
+	Skipped int64
+
+	undecided int
+	examples  []string
+	selected  []*records.Record
+	err       error // Of Next
+}
+
+// Read returns the next selected record. After the last one, it returns the error of Next.
+func (m *Merger) Read(ctx context.Context) (*records.Record, error) {
+	for len(m.selected) == 0 {
+		if m.err != nil {
+			return nil, m.err
+		}
+		if err := m.selectRecords(ctx, m.readBatch()); err != nil {
+			return nil, fmt.Errorf("compare the backup with the cluster, which needs the operate permission and release 0.5.0 or later: %w", err)
+		}
+	}
+	r := m.selected[0]
+	m.selected = m.selected[1:]
+	return r, nil
+}
+
+func (m *Merger) readBatch() (batch []*records.Record) {
+	for requestBytes, batchBytes := 0, 0; requestBytes < maxRequestBytes && batchBytes < maxBatchBytes; {
+		var r *records.Record
+		if r, m.err = m.Next(); m.err != nil {
+			break
+		}
+		batch = append(batch, r)
+		requestBytes += 2*len(r.Key) + keyOverhead
+		batchBytes += r.Size()
+	}
+	return batch
+}
+
+func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) error {
+	var req api.CompareRequest
+	for _, r := range batch {
+		req.Keys = append(req.Keys, api.BackupKey{Key: r.Key, CAS: r.CAS, Digest: api.DigestItems(r.Item) + api.DigestItems(r.Siblings...)})
+	}
+	resp, _, err := m.Target.admin.CompareKeys(ctx, req)
+	if err != nil {
+		return err
+	}
+	if len(resp.Results) != len(batch) {
+		return fmt.Errorf("got %d results for %d keys", len(resp.Results), len(batch))
+	}
+	for i, r := range batch {
+		switch result := resp.Results[i]; {
+		case result.State == api.KeyCurrent:
+			m.Skipped++
+		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
+			r.ReplacesCAS = result.CAS
+			m.selected = append(m.selected, r)
+		default:
+			m.Skipped++
+			if m.undecided++; m.undecided <= maxExampleKeys {
+				m.examples = append(m.examples, string(r.Key))
+			}
+		}
+	}
+	return nil
+}
+
+// Finish must be called after all selected records are stored. It fails if keys need a decision.
+// Otherwise it records the merge in the cluster, provided that it has covered all keys.
+func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) error {
+	if m.undecided > 0 {
+		return fmt.Errorf("kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
+			"to store the backup's values, repeat the command with --overwrite; to keep the cluster's, run '%s'", m.undecided, m.examples, api.AcknowledgeCommand)
+	}
+	if !coversAllKeys {
+		return nil
+	}
+	return m.Target.admin.RecordBackupMerged(ctx)
+}
