@@ -1,6 +1,6 @@
 // Package recovery returns the surviving nodes of a cluster to service after a loss that the
 // quorums do not tolerate. core/disaster makes the decisions. See
-// docs/decisions/disaster-recovery.md.
+// docs/decisions/recovery.md.
 //
 // # Steps
 //

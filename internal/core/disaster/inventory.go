@@ -1,7 +1,7 @@
 // Package disaster decides how the surviving nodes of a cluster continue: which topology they use,
 // which buckets are exact, suspect or lost, and which version of each key wins. Every survivor
 // computes the same Plan from the same inventories, so a recovery needs no leader. See
-// docs/decisions/disaster-recovery.md.
+// docs/decisions/recovery.md.
 package disaster
 
 import (

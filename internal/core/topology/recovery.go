@@ -11,7 +11,7 @@ import (
 
 // Recovery describes the cluster's last recovery, in which the surviving nodes replaced the
 // topology without a vote of the managers. It is zero if there was none. See
-// docs/decisions/disaster-recovery.md.
+// docs/decisions/recovery.md.
 type Recovery struct {
 	// ID is random, and replaces the cluster ID in the peer handshake.
 	ID uint64 `json:"id"`
