@@ -22,9 +22,9 @@ type nodeDir struct {
 	generation    uint64
 	announcements map[unkai.NodeID]int64
 
-	seat      unkai.Seat
-	isOldCopy bool // Another directory knows a later state of the node
-	isRepeat  bool // An earlier directory is the same state of the node
+	seat        unkai.Seat
+	seenLaterBy []unkai.NodeID // The nodes whose directories know a later state of this one
+	isRepeat    bool           // An earlier directory is the same state of the node
 }
 
 func (x *exporter) openDirs() error {
@@ -41,10 +41,15 @@ func (x *exporter) openDirs() error {
 			self, _ := top.Node(d.id)
 			d.seat = self.Seat
 		}
-		if d.isOldCopy = slices.ContainsFunc(x.dirs, d.isOlderThan); d.isOldCopy {
+		for _, other := range x.dirs {
+			if d.isOlderThan(other) {
+				d.seenLaterBy = append(d.seenLaterBy, other.id)
+			}
+		}
+		if d.isOldCopy() {
 			x.addNote("%s is an older copy: another directory knows a later state of its node", d.path)
 		}
-		d.isRepeat = slices.ContainsFunc(x.dirs[:i], func(o *nodeDir) bool { return o.id == d.id && !o.isOldCopy })
+		d.isRepeat = slices.ContainsFunc(x.dirs[:i], func(o *nodeDir) bool { return o.id == d.id && !o.isOldCopy() })
 		if err := x.openStores(d); err != nil {
 			return err
 		}
@@ -91,6 +96,8 @@ func (x *exporter) openDir(path string) error {
 	}
 	return nil
 }
+
+func (d *nodeDir) isOldCopy() bool { return len(d.seenLaterBy) > 0 }
 
 func (d *nodeDir) isOlderThan(other *nodeDir) bool {
 	own, ok := d.announcements[d.id]

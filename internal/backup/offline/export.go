@@ -10,6 +10,8 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -96,29 +98,30 @@ type exporter struct {
 }
 
 func (x *exporter) exportBucket(ctx context.Context, b unkai.Bucket) error {
-	rules := mergeRules{quorum: math.MaxInt}
-	if x.top != nil && !x.top.DataLoss.Suspect.Has(b) && !x.top.DataLoss.Lost.Has(b) {
-		rules.quorum = x.top.Route(b).Prepare.Current.Required
+	var copies keyCopies
+	// A store without its data directory may hold keys that a recovery gave up.
+	if x.top != nil && !slices.ContainsFunc(x.dirs, func(d *nodeDir) bool { return d.files == nil }) {
+		copies.Quorum = disaster.QuorumOf(x.top, b)
 	}
 	for _, s := range x.sources {
 		s.startBucket(x.top, b)
 	}
-	copies := make([]keyCopy, len(x.sources))
 	for {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		key, ok := x.findNextKey(b)
 		if !ok {
-			x.reportCoverage(b, max(rules.quorum, x.countEventualQuorum(b)))
+			x.reportCoverage(b, max(cmp.Or(copies.Quorum, math.MaxInt), x.countEventualQuorum(b)))
 			return nil
 		}
 		isWanted := bytes.HasPrefix(key.Key, x.opts.Prefix)
-		for i, s := range x.sources {
-			copies[i] = s.takeCopy(&key, isWanted)
+		copies.reset()
+		for _, s := range x.sources {
+			s.takeCopy(&key, isWanted, &copies)
 		}
 		if isWanted {
-			if err := x.exportKey(&key, copies, rules); err != nil {
+			if err := x.exportKey(&key, &copies); err != nil {
 				return err
 			}
 		}
@@ -138,28 +141,31 @@ func compareKeys(a, b *store.Entry) int {
 	return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key))
 }
 
-func (x *exporter) exportKey(key *store.Entry, copies []keyCopy, rules mergeRules) error {
+func (x *exporter) exportKey(key *store.Entry, copies *keyCopies) error {
+	var flush causal.Flush
 	if x.flushes != nil {
-		rules.flush = x.flushes.FlushOf(key.Key)
+		flush = x.flushes.FlushOf(key.Key)
 	}
-	merge := rules.mergeStrong
-	if x.top != nil && x.top.IsEventual(key.Key) || x.top == nil && looksEventual(copies) {
-		merge = rules.mergeEventual
+	resolve := copies.resolveStrong
+	if x.top != nil && x.top.IsEventual(key.Key) || x.top == nil && copies.looksEventual() {
+		resolve = copies.resolveEventual
 	}
-	items, doubt := merge(copies)
+	items, verdict := resolve(flush)
 	items = slices.DeleteFunc(items, func(it unkai.Item) bool { return it.Expiry != 0 && it.Expiry <= x.opts.Now })
 	if len(items) == 0 {
-		if hasOnlyUnreadable(copies) {
+		if copies.hasOnlyUnreadable() {
 			x.report.Unreadable.add(key.Key)
 		}
 		return nil
 	}
-	switch doubt {
-	case probablyDeleted:
+	switch verdict {
+	case disaster.ProbablyDeleted:
 		x.report.ProbablyDeleted.add(key.Key)
-		return nil
-	case maybeDeleted:
+	case disaster.MaybeDeleted:
 		x.report.MaybeDeleted.add(key.Key)
+	}
+	if !verdict.Survives() {
+		return nil
 	}
 	x.report.Keys++
 	return x.write(&unkai.Listed{Key: key.Key, Hash: key.Hash, Item: items[0], Siblings: items[1:]})
@@ -168,8 +174,8 @@ func (x *exporter) exportKey(key *store.Entry, copies []keyCopy, rules mergeRule
 func (x *exporter) reportCoverage(b unkai.Bucket, quorum int) {
 	intact, isCovered := 0, x.top == nil
 	for _, s := range x.sources {
-		isCovered = isCovered || s.role == roleReplica && !s.isMissing
-		if s.isIntactReplica() && !s.hasUnreadable {
+		isCovered = isCovered || s.isReplica && !s.dir.isOldCopy()
+		if s.findCondition() == disaster.Intact && !s.hasUnreadable {
 			intact++
 		}
 	}

@@ -5,18 +5,11 @@ import (
 
 	"unkai"
 	"unkai/internal/base/humanize"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
-)
-
-// role is a store's relation to a bucket in the newest topology.
-type role uint8
-
-const (
-	roleReplica  role = iota // Serves the bucket
-	rolePartial              // Has current records, but maybe not all: a migrating or unidentified replica
-	roleOutdated             // May have keys that were deleted and purged: a former replica, an old copy or hints
 )
 
 // source is a node's store or its hints.
@@ -32,53 +25,60 @@ type source struct {
 
 	// These fields describe the current bucket.
 	bucket        unkai.Bucket
-	role          role
+	isReplica     bool // The newest topology assigns the bucket to this store
 	hasUnreadable bool
 }
 
 func (s *source) startBucket(top *topology.Topology, b unkai.Bucket) {
-	s.bucket, s.role, s.hasUnreadable = b, s.findRole(top, b), false
+	d := s.dir
+	s.bucket, s.hasUnreadable = b, false
+	s.isReplica = top != nil && !s.isHints && !s.isMissing && d.id != 0 && (!d.isRepeat || d.isOldCopy()) &&
+		slices.Contains(top.Route(b).Members, d.id) && slices.Contains(top.ReplicaSets[b].Replicas, d.seat)
 }
 
-func (s *source) findRole(top *topology.Topology, b unkai.Bucket) role {
-	switch d := s.dir; {
-	case s.isHints || d.isOldCopy || d.files == nil:
-		return roleOutdated
-	case top == nil || d.id == 0:
-		return rolePartial
-	case !top.Route(b).HasSeat(d.seat) || !slices.Contains(top.Route(b).Members, d.id):
-		return roleOutdated
-	case !d.isRepeat && slices.Contains(top.ReplicaSets[b].Replicas, d.seat):
-		return roleReplica
+// findCondition describes the current bucket as far as it has been read. Any store but a replica may
+// lack records, and so counts as damaged.
+func (s *source) findCondition() disaster.Condition {
+	hasLoss := slices.ContainsFunc(s.reader.Losses(), func(l disk.Loss) bool { return l.First <= s.bucket && s.bucket <= l.Last })
+	switch {
+	case !s.isReplica || s.reader.Damage() != nil || hasLoss:
+		return disaster.Damaged
+	case s.dir.isOldCopy():
+		return disaster.Outdated
 	}
-	return rolePartial
+	return disaster.Intact
 }
 
-func (s *source) isIntactReplica() bool {
-	return s.role == roleReplica && s.reader.Damage() == nil && !s.isMissing &&
-		!slices.ContainsFunc(s.reader.Losses(), func(l disk.Loss) bool { return l.First <= s.bucket && s.bucket <= l.Last })
-}
-
-// takeCopy returns the store's state of a key, which must not be after s.next.
-func (s *source) takeCopy(key *store.Entry, isWanted bool) keyCopy {
-	c := keyCopy{
-		isOutdated: s.role == roleOutdated,
-		minBallot:  s.reader.MinBallot(s.bucket),
-		watermark:  s.reader.Watermark(s.bucket),
-	}
+// takeCopy adds the store's state of a key, which must not be after s.next, to copies.
+func (s *source) takeCopy(key *store.Entry, isWanted bool, copies *keyCopies) {
+	var record store.Record
+	var versions causal.Record
+	isUnreadable := false
 	if s.hasNext && compareKeys(&s.next.Entry, key) == 0 {
 		decoded, err := store.DecodeCausal(&s.next.Record)
-		if c.isUnreadable = s.next.IsUnreadable || err != nil; !c.isUnreadable {
-			c.record, c.causal = s.next.Record, decoded
+		if isUnreadable = s.next.IsUnreadable || err != nil; !isUnreadable {
+			record, versions = s.next.Record, decoded
 		}
 		s.next, s.hasNext = s.reader.Next()
 	}
-	if c.isUnreadable && isWanted {
-		s.unreadable++
-		s.hasUnreadable = true
+	if !isWanted {
+		return
 	}
-	c.isIntact = !c.isUnreadable && s.isIntactReplica()
-	return c
+	c := disaster.Copy{Node: s.dir.id, Condition: s.findCondition(), SeenLaterBy: s.dir.seenLaterBy}
+	if isUnreadable {
+		s.unreadable++
+		s.hasUnreadable, copies.hasUnreadable = true, true
+		c.Condition = disaster.Damaged
+	}
+	if !s.isHints {
+		c.Summary = disaster.Summary{MinBallot: s.reader.MinBallot(s.bucket), Watermark: s.reader.Watermark(s.bucket)}
+	}
+	if c.Condition <= disaster.Outdated && s.dir.top != nil {
+		c.WitnessUpTo = s.dir.top.Epoch
+	}
+	copies.Copies = append(copies.Copies, c)
+	copies.records = append(copies.records, record)
+	copies.causal = append(copies.causal, versions)
 }
 
 func (s *source) describeDamage() (problems []string) {

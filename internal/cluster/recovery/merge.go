@@ -181,11 +181,11 @@ func resolveStrong(bucket *disaster.Bucket, records []store.Record) store.Record
 			versions[i] = register.State{Accepted: r.Ballot, Epoch: r.Epoch}
 		}
 	}
-	i, deleted := bucket.ResolveStrong(versions)
+	i, verdict := bucket.ResolveStrong(versions)
 	switch newest := records[i]; {
 	case versions[i].Accepted == 0:
 		return store.Record{}
-	case deleted && !newest.Tombstone:
+	case !verdict.Survives() && !newest.Tombstone:
 		// The tombstone follows the value directly, so a snapshot that arrives later still wins
 		// with any newer version.
 		return store.Record{Ballot: newest.Ballot + 1, Promise: newest.Ballot + 1, Epoch: newest.Epoch, Tombstone: true}

@@ -24,8 +24,9 @@ type Plan struct {
 // Bucket lists the surviving copies of one bucket.
 type Bucket struct {
 	Copies []Copy
-	// Covered means that the intact copies together hold every acknowledged write.
-	Covered bool
+	// Quorum is the number of intact copies that together hold every acknowledged write, or 0 if no
+	// number does.
+	Quorum int
 }
 
 // Copy is one survivor's copy of a bucket.
@@ -83,8 +84,9 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 		b := unkai.Bucket(i)
 		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
+		isCovered := bucket.count(func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
 		switch awaited := len(replicas) - bucket.count(func(c Copy) bool { return c.IsReplica }); {
-		case bucket.Covered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
+		case isCovered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
 		case awaited == 0 && bucket.count(func(c Copy) bool { return c.Condition != Empty }) == 0:
 			s.Lost = append(s.Lost, b)
 		default:
@@ -225,7 +227,7 @@ func (p *planner) listCopies(b unkai.Bucket) (out Bucket) {
 		}
 		out.Copies = append(out.Copies, c)
 	}
-	out.Covered = out.count(func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
+	out.Quorum = QuorumOf(p.base, b)
 	return out
 }
 

@@ -112,21 +112,24 @@ func TestMissingRecordProvesDelete(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		holder, other disaster.Copy
-		covered, want bool
+		quorum        int
+		want          bool
 	}{
 		"purged later":               {holder: outdated, other: purgedUpTo(60, 5), want: true},
 		"the holder lost its WAL":    {holder: disaster.Copy{Condition: disaster.Damaged, SeenLaterBy: []unkai.NodeID{2}}, other: purgedUpTo(60, 5)},
 		"the holder never ran again": {holder: disaster.Copy{Condition: disaster.Outdated}, other: purgedUpTo(60, 5)},
-		"absent from a quorum":       {holder: outdated, covered: true, want: true},
-		"the holder is intact":       {other: purgedUpTo(60, 5), covered: true},
+		"absent from a quorum":       {holder: outdated, quorum: 1, want: true},
+		"the holder is intact":       {quorum: 1},
+		"absent after a loss":        {holder: outdated},
+		"purged by a quorum":         {other: disaster.Copy{Summary: disaster.Summary{MinBallot: 60}, WitnessUpTo: 5}, quorum: 1, want: true},
 		"purged before the write":    {holder: outdated, other: purgedUpTo(40, 5)},
 		"purged at an equal ballot":  {holder: purgedUpTo(60, 5), other: purgedUpTo(60, 5), want: true},
 		"written after the snapshot": {holder: outdated, other: purgedUpTo(60, 4)},
 		"the other store is damaged": {holder: outdated, other: purgedUpTo(60, 0)},
 	} {
-		b := disaster.Bucket{Copies: []disaster.Copy{c.other, c.holder}, Covered: c.covered}
-		if newest, deleted := b.ResolveStrong([]register.State{{}, {Accepted: 50, Epoch: 5}}); newest != 1 || deleted != c.want {
-			t.Errorf("%s: copy %d is the newest, and deleted is %v", name, newest, deleted)
+		b := disaster.Bucket{Copies: []disaster.Copy{c.other, c.holder}, Quorum: c.quorum}
+		if newest, verdict := b.ResolveStrong([]register.State{{}, {Accepted: 50, Epoch: 5}}); newest != 1 || verdict.Survives() == c.want {
+			t.Errorf("%s: copy %d is the newest, and the verdict is %v", name, newest, verdict)
 		}
 	}
 }

@@ -3,46 +3,80 @@ package disaster
 import (
 	"slices"
 
+	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/register"
+	"unkai/internal/core/topology"
 )
 
+// Verdict states whether a key was deleted after its newest version, and its tombstone purged.
+type Verdict uint8
+
+// The verdicts, in the order of the evidence for a delete.
+const (
+	Kept            Verdict = iota
+	MaybeDeleted            // A complete copy has either missed the version or purged it
+	ProbablyDeleted         // A later copy has seen purges that the snapshots with the key have not
+	Deleted                 // The version was deleted or never acknowledged
+)
+
+// Survives reports whether the newest version is the key's value.
+func (v Verdict) Survives() bool { return v <= MaybeDeleted }
+
 // ResolveStrong returns the index of the newest version of a strong key. versions has one element
-// per copy, which is zero if the copy has no record. deleted means that the key was deleted after
-// that version, and that its tombstone was purged.
-func (b *Bucket) ResolveStrong(versions []register.State) (newest int, deleted bool) {
+// per copy, which is zero if the copy has no record. A recovery and the offline export both use it.
+func (b *Bucket) ResolveStrong(versions []register.State) (newest int, _ Verdict) {
+	var holders []*Copy
 	for i, v := range versions {
 		if v.IsNewerThan(versions[newest].Epoch, versions[newest].Accepted) {
 			newest = i
 		}
+		if v.Accepted != 0 {
+			holders = append(holders, &b.Copies[i])
+		}
 	}
-	var holders []Copy
-	for i, c := range b.Copies {
+	// No tombstone is purged before every replica has it, so an intact holder calls for more evidence.
+	hasIntactHolder := slices.ContainsFunc(holders, func(c *Copy) bool { return c.Condition == Intact })
+	verdict, witnesses := Kept, 0
+	for i := range b.Copies {
+		c := &b.Copies[i]
 		if versions[i].Accepted != 0 {
-			holders = append(holders, c)
+			continue
+		}
+		mayHavePurged := c.mayHavePurged(versions[newest])
+		if c.Condition == Intact && (mayHavePurged || !hasIntactHolder) {
+			witnesses++
+		}
+		if mayHavePurged && c.isLaterThan(holders) {
+			verdict = ProbablyDeleted
+		} else if mayHavePurged {
+			verdict = max(verdict, MaybeDeleted)
 		}
 	}
-	if slices.ContainsFunc(holders, func(c Copy) bool { return c.Condition == Intact }) {
-		return newest, false // No tombstone is purged before every replica has it.
+	if b.Quorum > 0 && witnesses >= b.Quorum {
+		return newest, Deleted
 	}
-	for i, c := range b.Copies {
-		if versions[i].Accepted == 0 && c.hasPurged(versions[newest], holders) {
-			return newest, true
-		}
-	}
-	return newest, b.Covered
+	return newest, verdict
 }
 
-// hasPurged reports whether c lacks a key because it has purged its tombstone, which raises the
-// minimum ballot above the value's. Purged promises raise it too, so that alone proves nothing. Every
-// holder must also be a snapshot of a node that ran on, and so could have confirmed the purge.
-func (c *Copy) hasPurged(version register.State, holders []Copy) bool {
-	for _, h := range holders {
-		if h.Condition != Outdated || !slices.Contains(h.SeenLaterBy, c.Node) {
-			return false
-		}
-	}
+// mayHavePurged reports whether c's minimum ballot is above a version's, as after a purge of its
+// tombstone. Purged promises raise it too, so that alone proves nothing.
+func (c *Copy) mayHavePurged(version register.State) bool {
 	return c.WitnessUpTo >= version.Epoch && c.MinBallot > version.Accepted
+}
+
+// isLaterThan reports whether all holders are snapshots of nodes that ran on, and so could have
+// confirmed a purge to c.
+func (c *Copy) isLaterThan(holders []*Copy) bool {
+	return !slices.ContainsFunc(holders, func(h *Copy) bool { return h.Condition != Outdated || !slices.Contains(h.SeenLaterBy, c.Node) })
+}
+
+// QuorumOf returns the Quorum of bucket b. After a loss, its replicas may all lack an acknowledged write.
+func QuorumOf(top *topology.Topology, b unkai.Bucket) int {
+	if top.DataLoss.Suspect.Has(b) || top.DataLoss.Lost.Has(b) {
+		return 0
+	}
+	return top.CoveringReplicas(b)
 }
 
 // ResolveEventual merges the records of an always-writable key, of which there is one per copy. The
