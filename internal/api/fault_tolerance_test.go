@@ -101,10 +101,8 @@ func TestDescribeRareStates(t *testing.T) {
 		"not safe: 5 nodes are each needed for a quorum":                 {CriticalNodes: []string{"1", "2", "3", "4", "5"}, Nodes: 7},
 		"not safe: every live node is needed for a quorum":               {CriticalNodes: []string{"1"}, Unreachable: []string{"2"}, Nodes: 2},
 		"3 buckets have no quorum even if all nodes return":              {LostBuckets: 3},
-		"run 'unkai recover', which shows the data loss":                 {LostBuckets: 3},
 		"not safe: some buckets are LOST, and no returning node":         {LostBuckets: 3, Unavailable: 3},
 		"not safe: first recover the nodes that are down":                {LostBuckets: 3, Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
-		"run 'unkai recover --lost NODE,…'":                              {Unavailable: 4, Recoveries: []NodeRecovery{{"n", 1, 1}}},
 		"of 3 zones, writes tolerate the failure of any 1 and reads of any 2": {
 			Zones: []string{"a", "b", "c"}, Writes: Tolerance{Nodes: 1, Zones: &one}, Reads: Tolerance{Nodes: 1, Zones: &two}},
 		"cannot tolerate the failure of b; tolerates the failure of any one of a, c": {
@@ -195,7 +193,7 @@ func TestRemediesForLostReplicas(t *testing.T) {
 	for _, l := range s.Describe() {
 		description += l[0] + ": " + l[1] + "\n"
 	}
-	if !strings.Contains(description, "REPLICAS LOST: ") || !strings.Contains(description, "next step: unkai attach 0000000000000005") {
+	if !strings.Contains(description, "REPLICAS LOST: ") || (&Situation{FaultTolerance: s}).ChooseNextStep().Command != "unkai attach 0000000000000005" {
 		t.Error(description)
 	}
 	if h := underReplication(top, 5); h.Remedy != "unkai rebalance" {

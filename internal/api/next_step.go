@@ -45,7 +45,7 @@ func RecoverCommand(lost []string) string {
 func NewRecoverStep(down, givenUp []string) *NextStep {
 	command := RecoverCommand(slices.Concat(down, givenUp))
 	if len(down) == 0 {
-		return &NextStep{Text: "put the missing files back and restart their nodes; if you cannot, recover what is left", Command: command}
+		return &NextStep{Text: "keep every store; put the right files back and restart their nodes; if you cannot, recover what is left", Command: command}
 	}
 	return newGiveUpStep(down, "recover the survivors", command)
 }
@@ -84,7 +84,7 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	case s.Unavailable > 0 || s.Managers.Spare < 0:
 		return NewRecoverStep(down, s.HandoffPending)
 	case len(s.Damaged) > 0:
-		return &NextStep{Text: "wait for the damaged node to copy its data from the other replicas"}
+		return &NextStep{Text: "wait for the damaged node to copy its data from the other replicas; if this persists, see docs/RECOVERY.md"}
 	case len(down) > 0:
 		return s.chooseReplacement(down)
 	case len(s.Corrupt) > 0:

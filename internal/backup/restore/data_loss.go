@@ -27,7 +27,8 @@ func (t *Target) ReadDataLoss(ctx context.Context, backupCluster string) (loss *
 	case status.Buckets == 0:
 		return nil, 0, fmt.Errorf("the node at %s is not serving: %s", t.admin.Address, status.State)
 	case status.DataLoss == nil:
-		return nil, 0, errors.New("the cluster reports no lost or suspect buckets: it lists them only between 'unkai recover' and 'unkai recover --acknowledge'")
+		return nil, 0, errors.New("the cluster reports no lost or suspect buckets: it lists them only between 'unkai recover' and 'unkai recover --acknowledge'; " +
+			"without this flag, the command adds all keys that the cluster lacks")
 	}
 	namespaces, _, err := t.admin.Namespaces(ctx)
 	if err != nil {

@@ -31,11 +31,19 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	return text + "\n"
 }
 
-// formatStatusStep refers to the manual if a node of an earlier release has sent no step.
+// formatStatusStep derives the step for a node of an earlier release, which sends none.
 func formatStatusStep(s *api.Status, names Names, terminal bool) string {
 	step := s.NextStep
-	if step == nil && (s.Damage != "" || s.DataLoss != nil || s.FaultTolerance != nil && s.FaultTolerance.Unavailable > 0) {
-		step = &api.NextStep{Text: "if this state persists, see docs/RECOVERY.md"}
+	if step == nil && s.FaultTolerance != nil && !s.Gateway {
+		step = (&api.Situation{FaultTolerance: s.FaultTolerance, LacksNodes: true}).ChooseNextStep()
+	}
+	switch {
+	case step != nil:
+	case s.Damage != "":
+		step = api.NewRecoverStep(nil, nil)
+	case s.DataLoss != nil:
+		step = s.DataLoss.NextStep()
+		step.Command = "unkai restore BACKUP --lost-buckets --suspect-buckets"
 	}
 	return formatStep(step, names, terminal)
 }

@@ -60,7 +60,11 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 	}
 	situation.LacksNodes = attached < top.N
 	situation.HasShrunk = top.Recovery.Number > 0 && len(top.Removed) > 0
-	return situation.ChooseNextStep()
+	step := situation.ChooseNextStep()
+	if step == nil && s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0 {
+		return &api.NextStep{Text: "wait for the nodes that are starting or stopping"}
+	}
+	return step
 }
 
 // addAddresses returns a copy of nodes with the addresses at which they may still be running.

@@ -1,0 +1,29 @@
+package api
+
+import "testing"
+
+func TestChooseNextStep(t *testing.T) {
+	healthy, oneDown := new(FaultTolerance), &FaultTolerance{Unreachable: []string{"a"}}
+	for want, s := range map[string]Situation{
+		"unkai recover": {FaultTolerance: &FaultTolerance{Unavailable: 3, LostBuckets: 3}},
+		"unkai recover --lost a,retired": {DataLoss: new(DataLoss), FaultTolerance: &FaultTolerance{
+			Unavailable:    1,
+			Unreachable:    []string{"a", "b"},
+			Damaged:        []DamagedNode{{Node: "b"}},
+			HandoffPending: []string{"retired"},
+		}},
+		"unkai replace a new": {FaultTolerance: oneDown, Spare: []string{"new"}, DataLoss: new(DataLoss)},
+		"unkai detach a":      {FaultTolerance: oneDown},
+		"":                    {FaultTolerance: oneDown, LacksNodes: true},
+		MergeBackupCommand:    {FaultTolerance: healthy, DataLoss: new(DataLoss)},
+		AcknowledgeCommand:    {FaultTolerance: healthy, DataLoss: &DataLoss{BackupMerged: true}},
+		"unkai attach new":    {FaultTolerance: healthy, HasShrunk: true, LacksNodes: true, Spare: []string{"new"}},
+	} {
+		if step := s.ChooseNextStep(); step == nil || step.Command != want {
+			t.Errorf("got %+v, want the command %q", step, want)
+		}
+	}
+	if step := (&Situation{FaultTolerance: healthy, LacksNodes: true}).ChooseNextStep(); step != nil {
+		t.Errorf("a small, healthy cluster has the step %+v", step)
+	}
+}
