@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"unkai"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 )
 
@@ -197,7 +198,7 @@ func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.
 	if wins {
 		it.Won = true
 	}
-	if op.Retouch && (op.Flags == 0 || op.Flags != it.Flags) {
+	if op.Retouch && (op.Flags != rediskey.HashFlags || rediskey.IsString(it.Flags)) {
 		it.Expiry = op.Expiry
 	}
 	return unkai.OK, Effect{Changed: wins || it.Expiry != before}

@@ -157,14 +157,14 @@ func NewMetadataRead(key []byte) unkai.Op {
 }
 
 // Reply returns the reply to a request whose operation from ToOp has completed without an error.
-func (c *Command) Reply(res *unkai.Result, args [][]byte, now func() int64) resp.Value {
+func (c *Command) Reply(res *unkai.Result, args [][]byte, env func() Env) resp.Value {
 	switch {
 	case res.Status == unkai.TooLarge:
 		return TooLarge
 	case c.reply != nil:
 		return c.reply(res)
 	}
-	k := Key{Env: Env{Now: now()}}
+	k := Key{Env: env()}
 	if res.Status == unkai.OK {
 		k.Load(&res.Item)
 	}

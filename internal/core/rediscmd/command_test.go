@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
 	"unkai/internal/core/terms"
 )
 
@@ -26,8 +27,11 @@ func FuzzCommands(f *testing.F) {
 	for _, args := range []string{
 		"k", "k 5", "k -1", "k f", "k 5 v", "k f 1.5", "k -3 -1", "k v NX", "k v XX PX 5", "k v EXAT 1", "k EX 9", "k PXAT 1",
 		"k PERSIST", "k 9 GT", "k v IFEQ 1", "k 0 MATCH [^a-c]*", "k 9223372036854775807", "k 1e4000",
+		"k CH 2 f 1 g 3 f", "k inf (1 BYSCORE REV LIMIT 1 1", "k - [g", "k k LEFT RIGHT", "k f RANK -1", "k -9223372036854775808 1",
 	} {
 		f.Add([]byte(args), []byte("1"))
+		f.Add([]byte(args), []byte{})
+		f.Add([]byte(args), []byte("\x01f@0000000\x01g?0000000"))
 		f.Add([]byte(args), []byte("\x01f\x011"))
 	}
 	f.Fuzz(func(t *testing.T, line, value []byte) {
@@ -38,14 +42,15 @@ func FuzzCommands(f *testing.F) {
 			}
 			checkCommand(t, cmd, args, unkai.Item{})
 			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Flags: 7})
-			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Expiry: testNow + 1500})
-			checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Expiry: testNow + 1500, Flags: rediskey.HashFlags})
+			for _, flags := range []uint32{0, rediskey.HashFlags, listType, setType, sortedSetType} {
+				checkCommand(t, cmd, args, unkai.Item{CAS: 1, Value: value, Expiry: testNow + 1500, Flags: flags})
+			}
 		}
 	})
 }
 
 func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
-	k := &Key{Env: Env{Now: testNow, MaxValueLen: 2000}}
+	k := &Key{Env: Env{Now: testNow, MaxValueLen: 2000, AllowsCollections: true}}
 	if it.Exists() {
 		k.Load(&it)
 	}
@@ -67,7 +72,7 @@ func checkCommand(t *testing.T, cmd *Command, args [][]byte, it unkai.Item) {
 	}
 	_, value := terms.SplitRawValue(it.Value)
 	opAfter := describeKey(&Key{Exists: it.Exists(), Value: value, Flags: it.Flags, Expiry: it.Expiry})
-	if opReply := cmd.Reply(&res, args, now); opReply.String() != reply.String() || opAfter != after {
+	if opReply := cmd.Reply(&res, args, func() Env { return snapshot.Env }); opReply.String() != reply.String() || opAfter != after {
 		t.Errorf("%q on %s: Run gives %q and %s, the operation gives %q and %s", args, before, reply, after, opReply, opAfter)
 	}
 }
@@ -104,5 +109,28 @@ func TestPatternWithManyStars(t *testing.T) {
 	var m Matcher
 	if m.Matches(Pattern(strings.Repeat("a*", 100)+"b"), bytes.Repeat([]byte("a"), 250)) || m.Err() != nil {
 		t.Error("want a mismatch, got a match or the error", m.Err())
+	}
+}
+
+func TestRandomMembersAreUniform(t *testing.T) {
+	run := func(k *Key, line string) resp.Value {
+		args := bytes.Fields([]byte(line))
+		return Lookup(args[0]).Run(k, args)
+	}
+	for _, line := range []string{"SPOP k 2", "SRANDMEMBER k 2", "SRANDMEMBER k -2"} {
+		counts := map[string]int{}
+		for seed := range uint64(1000) {
+			k := &Key{Env: Env{Seed: seed, MaxValueLen: 100, AllowsCollections: true}}
+			run(k, "SADD k a b c d")
+			for _, member := range run(k, line).Elems {
+				counts[string(member.Bytes)]++
+				if isGone := run(k, "SISMEMBER k "+string(member.Bytes)).Int == 0; isGone != strings.HasPrefix(line, "SPOP") {
+					t.Fatalf("%s returned %q and left %q", line, member.Bytes, k.Value)
+				}
+			}
+		}
+		if min(counts["a"], counts["b"], counts["c"], counts["d"]) < 440 {
+			t.Errorf("%s: got %v, want about 500 each", line, counts)
+		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // checkHash returns an error unless the key is a valid hash or absent.
 func (k *Key) checkHash() (failure resp.Value) {
-	if k.Exists && !k.isHash() {
+	if k.Exists && k.Flags != rediskey.HashFlags {
 		return wrongType
 	}
 	for rest := k.Value; len(rest) > 0; {
@@ -194,24 +194,6 @@ func runHStrLen(k *Key, args [][]byte) resp.Value {
 	return resp.Int(int64(len(runHGet(k, args).Bytes)))
 }
 
-// runHScan returns all matching fields at once, as Redis does for a small hash.
 func runHScan(k *Key, args [][]byte) resp.Value {
-	scan, failure := ParseScan(args[2:])
-	switch {
-	case failure.IsError():
-		return failure
-	case scan.Type != "":
-		return SyntaxError
-	}
-	var pairs []resp.Value
-	var matcher Matcher
-	for field := range k.fields {
-		if matcher.Matches(scan.Pattern, field.Name) {
-			pairs = append(pairs, resp.Bulk(field.Name), resp.Bulk(field.Value))
-		}
-	}
-	if err := matcher.Err(); err != nil {
-		return Unsupported("not applied: " + err.Error())
-	}
-	return resp.Array(resp.String("0"), resp.Array(pairs...))
+	return scanElements(runHGetAll(k, args).Elems, 2, args)
 }

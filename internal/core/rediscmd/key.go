@@ -11,6 +11,9 @@ type Env struct {
 	Now         int64 // Unix milliseconds
 	Micros      int64 // The result of TIME, in Unix microseconds
 	MaxValueLen int
+	Seed        uint64 // For the commands that choose random members
+	// AllowsCollections is false while the cluster may have nodes that would treat a collection as a string.
+	AllowsCollections bool
 }
 
 // Key is the state on which commands run. Commands never modify the bytes of Value, so a copy of a
@@ -34,7 +37,7 @@ func (k *Key) Load(it *unkai.Item) {
 	k.Exists, k.Value, k.Flags, k.Expiry = true, it.Value, it.Flags, it.Expiry
 }
 
-func (k *Key) isHash() bool { return k.Flags == rediskey.HashFlags }
+func (k *Key) isString() bool { return rediskey.IsString(k.Flags) }
 
 func (k *Key) remove() {
 	if k.Exists {
@@ -96,13 +99,15 @@ func runType(k *Key, _ [][]byte) resp.Value {
 	if !k.Exists {
 		return resp.Status("none")
 	}
-	return resp.Status(TypeName(k.Flags))
+	return resp.Status(rediskey.TypeName(k.Flags))
 }
 
-// TypeName returns the Redis type of an item with the given flags.
-func TypeName(flags uint32) string {
-	if flags == rediskey.HashFlags {
-		return "hash"
+// runRename is RENAME of a key to itself.
+func runRename(reply resp.Value) RunFunc {
+	return func(k *Key, _ [][]byte) resp.Value {
+		if !k.Exists {
+			return NoSuchKey
+		}
+		return reply
 	}
-	return "string"
 }

@@ -45,7 +45,7 @@ func runIncrement(sign int64) RunFunc {
 			return NotInteger
 		case sign < 0 && delta == math.MinInt64:
 			return resp.Error("ERR decrement would overflow")
-		case k.isHash():
+		case !k.isString():
 			return wrongType
 		}
 		n, ok := ParseInt(numberText(runGet(k, args)))
@@ -109,7 +109,7 @@ func addFloats(a, b *big.Float) []byte {
 }
 
 func runIncrByFloat(k *Key, args [][]byte) resp.Value {
-	if k.isHash() {
+	if !k.isString() {
 		return wrongType
 	}
 	n, delta := parseFloat(numberText(runGet(k, args))), parseFloat(args[2])

@@ -8,7 +8,7 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// Scan holds the arguments of SCAN or HSCAN.
+// Scan holds the arguments of SCAN, or of a scan of one key.
 type Scan struct {
 	Cursor  uint64
 	Pattern Pattern
@@ -45,6 +45,31 @@ func ParseScan(args [][]byte) (scan Scan, failure resp.Value) {
 		}
 	}
 	return scan, scan.Pattern.Check()
+}
+
+// scanElements returns all matching entries at once, as Redis does for a small key. An entry has width
+// elements, of which the first is its name.
+func scanElements(elems []resp.Value, width int, args [][]byte) resp.Value {
+	scan, failure := ParseScan(args[2:])
+	switch {
+	case failure.IsError():
+		return failure
+	case scan.Type != "":
+		return SyntaxError
+	}
+	var matches []resp.Value
+	var matcher Matcher
+	for entry := range slices.Chunk(elems, width) {
+		if matcher.Matches(scan.Pattern, entry[0].Bytes) {
+			for _, elem := range entry {
+				matches = append(matches, resp.Bulk(elem.Bytes))
+			}
+		}
+	}
+	if err := matcher.Err(); err != nil {
+		return Unsupported("not applied: " + err.Error())
+	}
+	return resp.Array(resp.String("0"), resp.Array(matches...))
 }
 
 // Pattern is a glob with *, ?, [a-z], [^a-z] and backslash escapes.

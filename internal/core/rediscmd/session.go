@@ -17,6 +17,7 @@ type Session interface {
 	HandleDiscard(args [][]byte)
 	HandleWatch(args [][]byte)
 	HandleUnwatch(args [][]byte)
+	HandleRename(args [][]byte)
 	HandleEval(args [][]byte)
 	HandleCommandList(args [][]byte)
 

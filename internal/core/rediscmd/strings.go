@@ -13,7 +13,7 @@ func runGet(k *Key, _ [][]byte) resp.Value {
 	switch {
 	case !k.Exists:
 		return resp.Null
-	case k.isHash():
+	case !k.isString():
 		return wrongType
 	}
 	return resp.Bulk(k.Value)
@@ -23,7 +23,7 @@ func replyValue(res *unkai.Result) resp.Value {
 	switch {
 	case res.Status != unkai.OK:
 		return resp.Null
-	case res.Item.Flags == rediskey.HashFlags:
+	case !rediskey.IsString(res.Item.Flags):
 		return wrongType
 	}
 	return resp.Bulk(res.Item.Value)
@@ -31,14 +31,14 @@ func replyValue(res *unkai.Result) resp.Value {
 
 func runMGet(k *Key, args [][]byte) resp.Value {
 	value := resp.Null
-	if !k.isHash() {
+	if k.isString() {
 		value = runGet(k, args)
 	}
 	return resp.Array(slices.Repeat([]resp.Value{value}, len(args)-1)...)
 }
 
 func runGetSet(k *Key, args [][]byte) resp.Value {
-	if k.isHash() {
+	if !k.isString() {
 		return wrongType
 	}
 	return k.replace(args[2], 0, runGet(k, args))
@@ -54,7 +54,7 @@ func runGetDel(k *Key, args [][]byte) resp.Value {
 
 func runDelIfEq(k *Key, args [][]byte) resp.Value {
 	switch {
-	case k.isHash():
+	case !k.isString():
 		return wrongType
 	case !bytes.Equal(k.Value, args[2]):
 		return resp.Int(0)
@@ -63,7 +63,7 @@ func runDelIfEq(k *Key, args [][]byte) resp.Value {
 }
 
 func runAppend(k *Key, args [][]byte) resp.Value {
-	if k.isHash() {
+	if !k.isString() {
 		return wrongType
 	}
 	value := slices.Concat(k.Value, args[2])
@@ -71,7 +71,7 @@ func runAppend(k *Key, args [][]byte) resp.Value {
 }
 
 func runStrLen(k *Key, _ [][]byte) resp.Value {
-	if k.isHash() {
+	if !k.isString() {
 		return wrongType
 	}
 	return resp.Int(int64(len(k.Value)))
@@ -83,7 +83,7 @@ func runGetRange(k *Key, args [][]byte) resp.Value {
 	switch {
 	case !firstOK || !lastOK:
 		return NotInteger
-	case k.isHash():
+	case !k.isString():
 		return wrongType
 	case last < first && first < 0:
 		return resp.Bulk(nil)
@@ -107,7 +107,7 @@ func runSetRange(k *Key, args [][]byte) resp.Value {
 		return NotInteger
 	case offset < 0:
 		return resp.Error("ERR offset is out of range")
-	case k.isHash(), len(patch) == 0:
+	case !k.isString(), len(patch) == 0:
 		return runStrLen(k, args)
 	case offset > int64(k.MaxValueLen-len(patch)):
 		return TooLarge

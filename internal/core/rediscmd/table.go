@@ -3,6 +3,7 @@ package rediscmd
 import (
 	"unkai"
 	"unkai/internal/core/access"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
 
@@ -16,10 +17,15 @@ const (
 	read      = access.Read
 	write     = access.Write
 	readWrite = read | write
+
+	listType      = rediskey.ListFlags
+	setType       = rediskey.SetFlags
+	sortedSetType = rediskey.SortedSetFlags
 )
 
 var (
 	allKeys    = Keys{Step: 1, Last: -1}
+	twoKeys    = Keys{Step: 1, Last: 2}
 	pairedKeys = Keys{Step: 2, Last: -1}
 )
 
@@ -56,6 +62,8 @@ var Groups = []Group{
 		{Name: "exists", Arity: -2, Keys: allKeys, Permission: read, Run: runExists, Merge: mergeCounts, ignoresValue: true},
 		{Name: "touch", Arity: -2, Keys: allKeys, Permission: read, Run: runExists, Merge: mergeCounts},
 		{Name: "type", Arity: 2, Permission: read, Run: runType, ignoresValue: true},
+		{Name: "rename", Arity: 3, Keys: twoKeys, Permission: readWrite, IsAtomic: true, Run: runRename(resp.OK), Handle: Session.HandleRename},
+		{Name: "renamenx", Arity: 3, Keys: twoKeys, Permission: readWrite, IsAtomic: true, Run: runRename(resp.Int(0)), Handle: Session.HandleRename},
 	}},
 	{"TTLs", []*Command{
 		{Name: "expire", Arity: -3, Permission: readWrite, Run: runExpire(seconds), toOp: expireToOp(seconds), reply: replyCount},
@@ -84,6 +92,60 @@ var Groups = []Group{
 		{Name: "hexists", Arity: 3, Permission: read, Run: requireHash(runHExists)},
 		{Name: "hstrlen", Arity: 3, Permission: read, Run: requireHash(runHStrLen)},
 		{Name: "hscan", Arity: -3, Permission: read, Run: requireHash(runHScan)},
+	}},
+	{"Lists", []*Command{
+		{Name: "lpush", Arity: -3, Permission: readWrite, Run: runPush(forward)},
+		{Name: "rpush", Arity: -3, Permission: readWrite, Run: runPush(backward)},
+		{Name: "lpushx", Arity: -3, Permission: readWrite, Run: runPushX(forward)},
+		{Name: "rpushx", Arity: -3, Permission: readWrite, Run: runPushX(backward)},
+		{Name: "lpop", Arity: -2, Permission: readWrite, Run: runPop(forward)},
+		{Name: "rpop", Arity: -2, Permission: readWrite, Run: runPop(backward)},
+		{Name: "lset", Arity: 4, Permission: readWrite, Run: requireType(listType, runLSet)},
+		{Name: "linsert", Arity: 5, Permission: readWrite, Run: runLInsert},
+		{Name: "lrem", Arity: 4, Permission: readWrite, Run: runLRem},
+		{Name: "ltrim", Arity: 4, Permission: readWrite, Run: requireRange(listType, byRank, runLTrim)},
+		{Name: "lmove", Arity: 5, Keys: twoKeys, Permission: readWrite, Run: runLMove},
+		{Name: "rpoplpush", Arity: 3, Keys: twoKeys, Permission: readWrite, Run: runRPopLPush},
+		{Name: "llen", Arity: 2, Permission: read, Run: requireType(listType, runLen)},
+		{Name: "lindex", Arity: 3, Permission: read, Run: requireType(listType, runLIndex)},
+		{Name: "lrange", Arity: 4, Permission: read, Run: requireRange(listType, byRank, runLRange)},
+		{Name: "lpos", Arity: -3, Permission: read, Run: runLPos},
+	}},
+	{"Sets", []*Command{
+		{Name: "sadd", Arity: -3, Permission: readWrite, Run: requireType(setType, runSAdd)},
+		{Name: "srem", Arity: -3, Permission: readWrite, Run: requireType(setType, runRemove)},
+		{Name: "spop", Arity: -2, Permission: readWrite, Run: runSPop},
+		{Name: "scard", Arity: 2, Permission: read, Run: requireType(setType, runLen)},
+		{Name: "sismember", Arity: 3, Permission: read, Run: requireType(setType, runSIsMember)},
+		{Name: "smismember", Arity: -3, Permission: read, Run: requireType(setType, runSMIsMember)},
+		{Name: "smembers", Arity: 2, Permission: read, Run: requireType(setType, runSMembers)},
+		{Name: "srandmember", Arity: -2, Permission: read, Run: runRandMember(setType)},
+		{Name: "sscan", Arity: -3, Permission: read, Run: requireType(setType, runSScan)},
+	}},
+	{"Sorted sets", []*Command{
+		{Name: "zadd", Arity: -4, Permission: readWrite, Run: runZAdd(zaddOptions{})},
+		{Name: "zincrby", Arity: 4, Permission: readWrite, Run: runZAdd(zaddOptions{incr: true})},
+		{Name: "zrem", Arity: -3, Permission: readWrite, Run: requireType(sortedSetType, runRemove)},
+		{Name: "zremrangebyrank", Arity: 4, Permission: readWrite, Run: requireRange(sortedSetType, byRank, runRemoveRange)},
+		{Name: "zremrangebyscore", Arity: 4, Permission: readWrite, Run: requireRange(sortedSetType, byScore, runRemoveRange)},
+		{Name: "zremrangebylex", Arity: 4, Permission: readWrite, Run: requireRange(sortedSetType, byLex, runRemoveRange)},
+		{Name: "zpopmin", Arity: -2, Permission: readWrite, Run: runZPop(forward)},
+		{Name: "zpopmax", Arity: -2, Permission: readWrite, Run: runZPop(backward)},
+		{Name: "zcard", Arity: 2, Permission: read, Run: requireType(sortedSetType, runLen)},
+		{Name: "zcount", Arity: 4, Permission: read, Run: requireRange(sortedSetType, byScore, runCountRange)},
+		{Name: "zlexcount", Arity: 4, Permission: read, Run: requireRange(sortedSetType, byLex, runCountRange)},
+		{Name: "zscore", Arity: 3, Permission: read, Run: requireType(sortedSetType, runZScore)},
+		{Name: "zmscore", Arity: -3, Permission: read, Run: requireType(sortedSetType, runZMScore)},
+		{Name: "zrank", Arity: 3, Permission: read, Run: runZRank(forward)},
+		{Name: "zrevrank", Arity: 3, Permission: read, Run: runZRank(backward)},
+		{Name: "zrange", Arity: -4, Permission: read, Run: runZRange(byRank, forward)},
+		{Name: "zrevrange", Arity: -4, Permission: read, Run: runZRange(byRank, backward)},
+		{Name: "zrangebyscore", Arity: -4, Permission: read, Run: runZRange(byScore, forward)},
+		{Name: "zrevrangebyscore", Arity: -4, Permission: read, Run: runZRange(byScore, backward)},
+		{Name: "zrangebylex", Arity: -4, Permission: read, Run: runZRange(byLex, forward)},
+		{Name: "zrevrangebylex", Arity: -4, Permission: read, Run: runZRange(byLex, backward)},
+		{Name: "zrandmember", Arity: -2, Permission: read, Run: runRandMember(sortedSetType)},
+		{Name: "zscan", Arity: -3, Permission: read, Run: requireType(sortedSetType, runZScan)},
 	}},
 	{"Transactions", []*Command{
 		{Name: "multi", Arity: 1, Class: Immediate, Handle: Session.HandleMulti},

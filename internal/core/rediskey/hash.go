@@ -5,9 +5,6 @@ import (
 	"errors"
 )
 
-// HashFlags marks an item whose value is a hash. An item with any other flags is a string.
-const HashFlags uint32 = 0x52485331 // "RHS1"
-
 // ErrMalformedHash means that a memcached client stored something else under HashFlags.
 var ErrMalformedHash = errors.New("the value is not a valid hash")
 
@@ -21,8 +18,7 @@ type Field struct {
 // A hash is a sequence of names and values, each preceded by its length as an unsigned varint.
 func AppendHash(hash []byte, fields ...Field) []byte {
 	for _, field := range fields {
-		hash = append(binary.AppendUvarint(hash, uint64(len(field.Name))), field.Name...)
-		hash = append(binary.AppendUvarint(hash, uint64(len(field.Value))), field.Value...)
+		hash = appendString(appendString(hash, field.Name), field.Value)
 	}
 	return hash
 }
@@ -56,4 +52,8 @@ func cutString(b []byte) (s, rest []byte, err error) {
 	}
 	b = b[n:]
 	return b[:size:size], b[size:], nil
+}
+
+func appendString(dst, s []byte) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }

@@ -1,4 +1,4 @@
-// Package rediskey maps Redis databases, keys and hashes to Unkai's keys and items.
+// Package rediskey maps Redis databases, keys and types to Unkai's keys and items.
 //
 // The mapping is a storage format: data directories and backups depend on it.
 package rediskey

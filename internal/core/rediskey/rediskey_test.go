@@ -59,3 +59,18 @@ func FuzzDecodeHash(f *testing.F) {
 		}
 	})
 }
+
+func TestCollectionFormat(t *testing.T) {
+	if got := AppendMembers(nil, []byte("ab"), nil); string(got) != "\x02ab\x00" {
+		t.Errorf("got the list %q", got)
+	}
+	value := AppendScored(nil, Scored{[]byte("a"), 1.5})
+	if string(value) != "\x01a\x3f\xf8\x00\x00\x00\x00\x00\x00" {
+		t.Errorf("got the sorted set %q", value)
+	}
+	for n := 1; n < len(value); n++ {
+		if _, err := DecodeCollection(SortedSetFlags, value[:n]); !errors.Is(err, ErrMalformedCollection) {
+			t.Errorf("%d bytes of a sorted set: got %v", n, err)
+		}
+	}
+}

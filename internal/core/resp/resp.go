@@ -1,7 +1,10 @@
 // Package resp parses the requests of the Redis protocol, and encodes its replies as RESP2 or RESP3.
 package resp
 
-import "strconv"
+import (
+	"math"
+	"strconv"
+)
 
 // Version is a protocol version, as a client selects it with HELLO.
 type Version uint8
@@ -25,14 +28,17 @@ const (
 	KindBulk
 	KindText // Text for people: a verbatim string in RESP3 and a bulk string in RESP2
 	KindArray
-	KindMap // A flat array in RESP2
+	KindMap    // A flat array in RESP2
+	KindSet    // An array in RESP2
+	KindPairs  // A flat array in RESP2, and an array of pairs in RESP3
+	KindDouble // A bulk string in RESP2
 )
 
 // Value is a reply. The zero Value is null. Values share their slices, so treat them as immutable.
 type Value struct {
 	Kind  Kind
 	Int   int64
-	Bytes []byte  // The text of a status, error, bulk string or text
+	Bytes []byte  // The text of a status, error, bulk string, text or double
 	Elems []Value // The elements of an array, or the alternating keys and values of a map
 }
 
@@ -75,6 +81,26 @@ func Array(elems ...Value) Value { return Value{Kind: KindArray, Elems: elems} }
 // Map returns a map of alternating keys and values.
 func Map(pairs ...Value) Value { return Value{Kind: KindMap, Elems: pairs} }
 
+// Set returns a set.
+func Set(elems ...Value) Value { return Value{Kind: KindSet, Elems: elems} }
+
+// Pairs returns an array of pairs, given their alternating elements.
+func Pairs(elems ...Value) Value { return Value{Kind: KindPairs, Elems: elems} }
+
+// Double returns a floating-point number, with 17 significant digits as in Redis 7.0.
+func Double(f float64) Value {
+	var text []byte
+	switch {
+	case math.IsInf(f, 1):
+		text = []byte("inf")
+	case math.IsInf(f, -1):
+		text = []byte("-inf")
+	default:
+		text = strconv.AppendFloat(nil, f, 'g', 17, 64)
+	}
+	return Value{Kind: KindDouble, Bytes: text}
+}
+
 // IsError reports whether v is an error.
 func (v Value) IsError() bool { return v.Kind == KindError }
 
@@ -98,21 +124,40 @@ func (v Value) Append(dst []byte, version Version) []byte {
 		return AppendBulk(dst, v.Bytes)
 	case KindText:
 		return appendText(dst, v.Bytes, version)
-	case KindArray, KindMap:
+	case KindDouble:
+		if version == RESP3 {
+			return appendLine(dst, ',', v.Bytes)
+		}
+		return AppendBulk(dst, v.Bytes)
+	case KindArray, KindMap, KindSet, KindPairs:
 	}
 	dst = v.AppendAggregateHeader(dst, version)
-	for _, elem := range v.Elems {
-		dst = elem.Append(dst, version)
+	for i, elem := range v.Elems {
+		dst = elem.Append(v.AppendElementPrefix(dst, i, version), version)
 	}
 	return dst
 }
 
-// AppendAggregateHeader appends the line that precedes the elements of an array or a map.
+// AppendAggregateHeader appends the line that precedes the elements of v.
 func (v Value) AppendAggregateHeader(dst []byte, version Version) []byte {
-	if v.Kind == KindMap && version == RESP3 {
+	switch {
+	case version != RESP3:
+	case v.Kind == KindSet:
+		return AppendHeader(dst, '~', int64(len(v.Elems)))
+	case v.Kind == KindPairs:
+		return AppendHeader(dst, '*', int64(len(v.Elems)/2))
+	case v.Kind == KindMap:
 		return AppendHeader(dst, '%', int64(len(v.Elems)/2))
 	}
 	return AppendHeader(dst, '*', int64(len(v.Elems)))
+}
+
+// AppendElementPrefix appends the header of a pair if element i starts one.
+func (v Value) AppendElementPrefix(dst []byte, i int, version Version) []byte {
+	if v.Kind == KindPairs && version == RESP3 && i%2 == 0 {
+		return AppendHeader(dst, '*', 2)
+	}
+	return dst
 }
 
 // AppendHeader appends a line that consists of a type marker and a number.

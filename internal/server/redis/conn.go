@@ -154,9 +154,10 @@ func (c *conn) writeReply(v *resp.Value) {
 		c.Out = resp.AppendHeader(c.Out, '$', int64(len(v.Bytes)))
 		c.AppendValue(v.Bytes)
 		c.Out = append(c.Out, "\r\n"...)
-	case resp.KindArray, resp.KindMap:
+	case resp.KindArray, resp.KindMap, resp.KindSet, resp.KindPairs:
 		c.Out = v.AppendAggregateHeader(c.Out, c.version)
 		for i := 0; i < len(v.Elems) && c.FlushIfFull(); i++ {
+			c.Out = v.AppendElementPrefix(c.Out, i, c.version)
 			c.writeReply(&v.Elems[i])
 		}
 	default:

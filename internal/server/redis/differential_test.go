@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"unkai/internal/core/rediscmd"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -24,7 +25,7 @@ var keyTemplates = strings.Split(
 		"SETEX $key $bad $value,MSET $key $value,MSETNX $key $value $key $value,MGET $key $key,GETSET $key $value,"+
 		"GETDEL $key,GETEX $key,GETEX $key $option,GETEX $key $option $option,APPEND $key $value,STRLEN $key,"+
 		"GETRANGE $key $index $index,SETRANGE $key $index $value,INCR $key,Decr $key,INCRBY $key $int,DECRBY $key $int,"+
-		"INCRBYFLOAT $key $float,DEL $key,DEL $key $key,UNLINK $key,EXISTS $key $key,TOUCH $key,TYPE $key,"+
+		"INCRBYFLOAT $key $float,DEL $key,DEL $key $key,UNLINK $key,EXISTS $key $key,TOUCH $key,TYPE $key,RENAME $key $key,RENAMENX $key $key,"+
 		"EXPIRE $key $s,EXPIRE $key $bad,EXPIRE $key $s $if,PEXPIRE $key $ms $if $if,PEXPIRE $key $bad $if,"+
 		"EXPIREAT $key $at,PEXPIREAT $key $msat $if,TTL $key,PTTL $key,EXPIRETIME $key,PEXPIRETIME $key,PERSIST $key,"+
 		"HSET $key $field $int,HSET $key $field $value $field $value,HMSET $key $field $value,HMSET $key $field $value $field,"+
@@ -32,23 +33,65 @@ var keyTemplates = strings.Split(
 		"HGET $key $field,HMGET $key $field $field $field,HGETALL $key,HKEYS $key,HVALS $key,HLEN $key,"+
 		"HEXISTS $key $field,HSTRLEN $key $field,HSCAN $key 0 MATCH $pattern", ",")
 
+// collectionTemplates generate the commands of each type. Random choices have only one possible result.
+var collectionTemplates = [][]string{
+	strings.Split("LPUSH $key $field $value,RPUSH $key $field $field $field,RPUSH $key $field $value,LPUSHX $key $field,RPUSHX $key $field,"+
+		"LPOP $key,RPOP $key,LPOP $key $index,RPOP $key $index,LPOP $key 1 1,LSET $key $index $value,LINSERT $key BEFORE $field $value,"+
+		"LINSERT $key after $field $field,LINSERT $key $end a b,LREM $key $index $field,LTRIM $key $index $index,LLEN $key,"+
+		"LMOVE $key $key $end $end,RPOPLPUSH $key $key,LINDEX $key $index,LINDEX $key $int,LRANGE $key $index $index,LRANGE $key $int $int,"+
+		"LRANGE $key 0 -1,LPOS $key $field,LPOS $key $field $search,LPOS $key $field $search $search", ","),
+	strings.Split("SADD $key $field,SADD $key $field $value $field,SREM $key $field $field $value,SCARD $key,SISMEMBER $key $field,"+
+		"SMISMEMBER $key $field $value $field,SMEMBERS $key,SSCAN $key 0 MATCH $pattern,SPOP $key 99,SPOP $key $bad,SPOP $key 1 1,"+
+		"SRANDMEMBER $key 99,SRANDMEMBER $key 0,SRANDMEMBER $key x,SRANDMEMBER $key 1 1", ","),
+	strings.Split("ZADD $key $score $field,ZADD $key 1 $value 2 $field $score $field,ZADD $key $zadd $score $field,"+
+		"ZADD $key $zadd $zadd $score $field,ZADD $key CH $zadd $score $field $score $field,ZADD $key 1 a 2,ZINCRBY $key $score $field,"+
+		"ZREM $key $field $field,ZREMRANGEBYRANK $key $index $index,ZREMRANGEBYSCORE $key $bound $bound,ZPOPMIN $key,ZPOPMAX $key,"+
+		"ZPOPMIN $key $index,ZPOPMAX $key $index,ZCARD $key,ZCOUNT $key $bound $bound,ZSCORE $key $field,ZMSCORE $key $field $value $field,"+
+		"ZRANK $key $field,ZREVRANK $key $field,ZRANGE $key 0 -1 WITHSCORES,ZRANGE $key $index $index $range $range,"+
+		"ZRANGE $key $bound $bound BYSCORE $range $range,ZREVRANGE $key $index $index $range,ZRANGEBYSCORE $key $bound $bound $range,"+
+		"ZRANGEBYSCORE $key -inf inf $range $range,ZREVRANGEBYSCORE $key inf $bound $range,ZRANDMEMBER $key 99 WITHSCORES,"+
+		"ZRANDMEMBER $key 0,ZRANDMEMBER $key 1 x,ZSCAN $key 0 MATCH $pattern", ","),
+	// Ranges of members are defined only if all scores are equal.
+	strings.Split("ZADD $key 0 $field 0 $field 0 $value,ZLEXCOUNT $key $lex $lex,ZRANGEBYLEX $key $lex $lex $range,"+
+		"ZREVRANGEBYLEX $key $lex $lex $range,ZRANGE $key $lex $lex BYLEX $range $range,ZREMRANGEBYLEX $key $lex $lex", ","),
+	strings.Split("SADD $key a,SPOP $key,SRANDMEMBER $key,SRANDMEMBER $key -3,ZADD $key $score a,ZPOPMIN $key,ZRANDMEMBER $key,"+
+		"ZRANDMEMBER $key -2 WITHSCORES", ","),
+}
+
+// placeholders lists the expansions of the placeholders in collectionTemplates.
+var placeholders = map[string][]string{
+	"$end":    {"LEFT", "right", "left", "RIGHT", "up"},
+	"$search": {"RANK $index", "COUNT $index", "MAXLEN $index", "COUNT"},
+	"$score":  {"0", "1", "2", "-1.5", "0.1", "1e30", "1e-7", "1700000000123456", "+inf", "-Infinity", "nan", "1e999", "1_0"},
+	"$bound":  {"-inf", "+inf", "(-inf", "0", "1", "(1", "2", "(2", "0.1", "(", "x"},
+	"$lex":    {"-", "+", "[a", "(a", "[b", "(b", "[", "(c", "a", "+a"},
+	"$zadd":   {"NX", "XX", "GT", "lt", "CH", "INCR"},
+	"$range":  {"", "", "WITHSCORES", "REV", "BYSCORE", "LIMIT $index $index", "LIMIT 1 2", "LIMIT 1"},
+}
+
 var multiKeyTemplates = []string{"MGET a b $key", "DEL a $key", "EXISTS a b $key", "MSET a $value $key $value", "PING", "ECHO $value", "SELECT $index"}
 
 var otherTemplates = []string{
 	"SELECT $index", "SELECT 0", "SELECT 0", "DBSIZE", "KEYS $pattern", "FLUSHDB", "FLUSHALL $value", "EXEC", "DISCARD", "UNWATCH",
 	"GET", "TTL a b", "MSET a b c", "PING a b", "CLIENT SETNAME $value", "CLIENT GETNAME", "HELLO 4", "AUTH default x", "SCAN x", "SCAN 0 COUNT 0",
+	"RENAME a $key", "RENAME $key b", "RENAMENX $key a", "RENAMENX b $key",
 	"EVAL return(KEYS) $index a b", "EVALSHA 0000000000000000000000000000000000000000 0",
 }
 
 type generator struct {
 	*rand.Rand
-	key string
+	key       string
+	templates []string // Of most commands
 }
 
 func (g *generator) pick(choices ...string) string { return choices[g.IntN(len(choices))] }
 
 func (g *generator) expand(template string) (args []string) {
 	for word := range strings.FieldsSeq(template) {
+		if choices, ok := placeholders[word]; ok {
+			args = append(args, g.expand(g.pick(choices...))...)
+			continue
+		}
 		// Times are far apart, so that the servers' clocks do not affect a comparison.
 		seconds := 20_000_000 + g.Int64N(2_000_000_000)
 		switch word {
@@ -92,7 +135,13 @@ func (g *generator) expand(template string) (args []string) {
 
 // keyCommand returns a command with one key, which may run inside a script.
 func (g *generator) keyCommand() []string {
-	args := g.expand(g.pick(keyTemplates...))
+	args := g.expand(g.pick(g.templates...))
+	switch g.IntN(30) {
+	case 0:
+		args = g.expand(g.pick(keyTemplates...))
+	case 1:
+		args = g.expand("DEL $key")
+	}
 	const source = "return redis.pcall(unpack(ARGV))"
 	switch g.IntN(12) {
 	case 0:
@@ -139,40 +188,66 @@ func isSameWord(a, b string) bool {
 
 func TestRepliesMatchRedis(t *testing.T) {
 	addr := testenv.StartRedis(t)
-	for i := range uint64(testenv.ByTier(3, 300)) {
+	for i := range uint64(testenv.ByTier(6, 300)) {
 		seed := *seedFlag + i
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newTestServer(t, allowNonAtomic)
+			groups := append([][]string{keyTemplates}, collectionTemplates...)
 			switch node := s; seed % 3 {
 			case 0:
+				groups = groups[:1]
 				s.setFeatureLevel(5)
 			case 1:
 				s = newForwardingServer(node, node.server.runForwarded, "a", "b")
 			}
 			ours, theirs := s.dial(), redistest.Dial(t, addr)
 			g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
-			setup := "HELLO " + g.pick("2", "3") + "; FLUSHALL"
-			ours.Want(setup, "+OK")
-			theirs.Want(setup, "+OK")
-			var history []string
-			for range 500 {
-				var requests [][]string
-				for range 1 + g.IntN(2)*g.IntN(12) {
-					requests = g.appendRequests(requests)
-				}
-				got, want := ours.Pipeline(requests...), theirs.Pipeline(requests...)
-				for i, request := range requests {
-					history = append(history, fmt.Sprintf("%q: %s", request, want[i]))
-					a, b := strings.Fields(got[i]), strings.Fields(want[i])
-					if request[0] == "KEYS" {
-						slices.Sort(a)
-						slices.Sort(b)
-					}
-					if !slices.EqualFunc(a, b, isSameWord) {
-						t.Fatalf("Redis:\n%s\nUnkai: %s", strings.Join(history[max(len(history)-10, 0):], "\n"), got[i])
-					}
-				}
+			for _, g.templates = range groups {
+				setup := fmt.Sprintf("RESET; HELLO %d; FLUSHALL", 2+seed%2)
+				ours.Want(setup, "+OK")
+				theirs.Want(setup, "+OK")
+				compareReplies(t, g, ours, theirs)
 			}
 		})
+	}
+}
+
+func compareReplies(t *testing.T, g *generator, ours, theirs *redistest.Client) {
+	var history []string
+	isUnordered := false // The reply, or a part of the reply to the next EXEC
+	for range 200 {
+		var requests [][]string
+		for range 1 + g.IntN(2)*g.IntN(12) {
+			requests = g.appendRequests(requests)
+		}
+		got, want := ours.Pipeline(requests...), theirs.Pipeline(requests...)
+		for i, request := range requests {
+			history = append(history, fmt.Sprintf("%q: %s", request, want[i]))
+			a, b := strings.Fields(got[i]), strings.Fields(want[i])
+			if isUnordered = isUnordered || slices.ContainsFunc(request, hasUnorderedReply); isUnordered {
+				slices.Sort(a)
+				slices.Sort(b)
+				isUnordered = want[i] == "+QUEUED" || want[i][0] == '-'
+			}
+			if !slices.EqualFunc(a, b, isSameWord) {
+				t.Fatalf("Redis:\n%s\nUnkai: %s", strings.Join(history[max(len(history)-10, 0):], "\n"), got[i])
+			}
+		}
+	}
+}
+
+func hasUnorderedReply(name string) bool {
+	return slices.Contains([]string{"KEYS", "SMEMBERS", "SSCAN", "SPOP", "SRANDMEMBER", "ZRANDMEMBER"}, name)
+}
+
+func TestTemplatesCoverAllKeyedCommands(t *testing.T) {
+	covered := map[string]bool{"delifeq": true} // Only Valkey has it
+	for _, template := range append(slices.Concat(collectionTemplates...), keyTemplates...) {
+		covered[strings.ToLower(strings.Fields(template)[0])] = true
+	}
+	for cmd := range rediscmd.All {
+		if cmd.Class == rediscmd.Keyed && !covered[cmd.Name] {
+			t.Errorf("no template has the command %s", cmd.Name)
+		}
 	}
 }

@@ -12,14 +12,15 @@ import (
 )
 
 var (
-	notAtomic   = resp.Error("CROSSSLOT writing several keys is not atomic; allow it with --redis-non-atomic")
-	notIsolated = resp.Error("CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic")
-	notSplit    = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key")
-	secondKey   = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout")
-	notStrong   = rediscmd.Unsupported("an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
-	notQueued   = resp.Error("ERR Command not allowed inside a transaction")
-	needsLogin  = resp.Error("NOAUTH Authentication required.")
-	noMemory    = notApplied(frontend.ErrNoBufferMemory)
+	notAtomic       = resp.Error("CROSSSLOT writing several keys is not atomic; allow it with --redis-non-atomic")
+	notIsolated     = resp.Error("CROSSSLOT a transaction with several keys is not atomic; allow it with --redis-non-atomic")
+	notSplit        = resp.Error("CROSSSLOT this command must be atomic, so it accepts only one key")
+	secondKey       = resp.Error("CROSSSLOT scripts and WATCH must use the same key throughout")
+	notStrong       = rediscmd.Unsupported("an always-writable key supports only reads, DEL, and SET and EXPIRE without conditions")
+	eventualInMulti = rediscmd.Unsupported("a transaction cannot change an always-writable key atomically; allow it with --redis-non-atomic")
+	notQueued       = resp.Error("ERR Command not allowed inside a transaction")
+	needsLogin      = resp.Error("NOAUTH Authentication required.")
+	noMemory        = notApplied(frontend.ErrNoBufferMemory)
 )
 
 // The codes of failures. None is ERR, because phpredis returns the same for ERR as for a miss.

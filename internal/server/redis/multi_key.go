@@ -49,11 +49,11 @@ func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) re
 // runMultiKey runs a command with several keys, key by key.
 func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 	switch {
+	case cmd.Handle != nil:
+		cmd.Handle(c, args)
+		return
 	case cmd.Merge == nil:
 		c.addReply(notSplit)
-		return
-	case cmd.IsAtomic && !c.s.NonAtomic:
-		c.addReply(notAtomic)
 		return
 	}
 	requests := cmd.Split(args)
@@ -62,6 +62,10 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 		*op = unkai.Op{}
 		if plan, failure := c.planCommand(op, cmd, request); plan == planRejected {
 			c.addReply(failure)
+			return
+		}
+		if cmd.IsAtomic && !c.s.allowsNonAtomic(op.Key) {
+			c.addReply(notAtomic)
 			return
 		}
 	}

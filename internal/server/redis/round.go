@@ -1,12 +1,14 @@
 package redis
 
 import (
+	"math/rand/v2"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/terms"
+	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
 )
 
@@ -64,10 +66,18 @@ func (qs *queues) runRound(round ...*queue) {
 
 var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBufferMemory}
 
+func (qs *queues) newEnv() rediscmd.Env {
+	return rediscmd.Env{
+		Now:               qs.shared.Now(),
+		Seed:              rand.Uint64(),
+		AllowsCollections: qs.forwarder.Topology().FeatureLevel() >= topology.CollectionsLevel,
+	}
+}
+
 // prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
-	k := &rediscmd.Key{Env: rediscmd.Env{Now: qs.shared.Now()}}
+	k := &rediscmd.Key{Env: qs.newEnv()}
 	var explicitTerms []byte
 	if read.Status == unkai.OK {
 		k.Load(&read.Item)

@@ -33,7 +33,7 @@ func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *redi
 	var matcher rediscmd.Matcher
 	for i := range keys {
 		name, ok := rediskey.Decode(c.db, keys[i].Key)
-		if !ok || !matcher.Matches(scan.Pattern, name) || scan.Type != "" && scan.Type != rediscmd.TypeName(keys[i].Item.Flags) {
+		if !ok || !matcher.Matches(scan.Pattern, name) || scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags) {
 			continue
 		}
 		kept, ok := c.memory.keep(c.s.front, resp.Bulk(name))

@@ -64,7 +64,7 @@ type Scripts interface {
 type Settings struct {
 	// Listen is the port's address, or "" to disable it.
 	Listen string
-	// NonAtomic allows MSET and MULTI with several keys.
+	// NonAtomic allows MSET, RENAME and MULTI with several keys outside cache namespaces.
 	NonAtomic bool
 	// Scripts is required if Listen is set.
 	Scripts Scripts
@@ -122,9 +122,17 @@ func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
 }
 
 // isEventual reports whether a stored key is always-writable.
-func (s *Server) isEventual(key []byte) bool {
-	if s.KeyPrefix != "" {
-		key = append([]byte(s.KeyPrefix), key...)
+func (s *Server) isEventual(key []byte) bool { return s.Topology().IsEventual(s.addKeyPrefix(key)) }
+
+// allowsNonAtomic reports whether a stored key may be part of a request that runs key by key, although
+// Redis runs it atomically. A cache can lose any key at any time, so its clients cannot rely on atomicity.
+func (s *Server) allowsNonAtomic(key []byte) bool {
+	return s.NonAtomic || s.Topology().IsEvictable(s.addKeyPrefix(key))
+}
+
+func (s *Server) addKeyPrefix(key []byte) []byte {
+	if s.KeyPrefix == "" {
+		return key
 	}
-	return s.Topology().IsEventual(key)
+	return append([]byte(s.KeyPrefix), key...)
 }

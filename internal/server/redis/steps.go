@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bytes"
 	"strings"
 	"time"
 
@@ -226,7 +227,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	c.Counts.RecordResult(op, res)
 	var reply resp.Value
 	if res.Err == nil {
-		reply = s.cmd.Reply(res, s.args, c.s.shared.Now)
+		reply = s.cmd.Reply(res, s.args, c.s.queues.newEnv)
 	} else {
 		if !s.cmd.Writes() {
 			res.Status = unkai.Failed
@@ -259,4 +260,20 @@ func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool)
 		kept = noMemory
 	}
 	c.merger.add(kept, mayHaveWritten)
+}
+
+// runOp runs and counts one operation while no steps are pending. The caller owns the result's value.
+func (c *conn) runOp(op unkai.Op) (res unkai.Result) {
+	defer c.Batch.Reset()
+	*c.Batch.Add() = op
+	c.Execute(func(int) {
+		res = c.Batch.Results[0]
+		res.Item.Value = bytes.Clone(res.Item.Value)
+	})
+	c.Batch.Ops[0].Value = nil // The pooled batch must not keep it in memory
+	c.Counts.RecordResult(&op, &res)
+	if res.Err != nil {
+		c.s.front.RecordFailure(&c.Counts, &op, &res)
+	}
+	return res
 }

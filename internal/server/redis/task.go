@@ -14,7 +14,7 @@ import (
 )
 
 // maxTaskWork limits the sum of the value's size over the commands of a script or transaction. A
-// command on a hash takes time in proportion to that size.
+// command on a hash or collection takes time in proportion to that size.
 const maxTaskWork = 256 << 20
 
 var (

@@ -28,9 +28,9 @@ func (m *machine) decodeResult(result resp.Value) value {
 		return m.newTagged("err", m.copyToText(result.Bytes))
 	case resp.KindInt:
 		return number(result.Int)
-	case resp.KindBulk, resp.KindText:
+	case resp.KindBulk, resp.KindText, resp.KindDouble:
 		return m.copyToText(result.Bytes)
-	case resp.KindArray, resp.KindMap:
+	case resp.KindArray, resp.KindMap, resp.KindSet, resp.KindPairs:
 		t := m.newTable()
 		for _, element := range result.Elems {
 			t.extend(m, m.decodeResult(element))

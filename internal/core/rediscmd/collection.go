@@ -1,0 +1,260 @@
+package rediscmd
+
+import (
+	"slices"
+	"strconv"
+
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+)
+
+// maxRepeatedPicks limits a reply whose size does not depend on the collection.
+const maxRepeatedPicks = 1 << 16
+
+var notPositive = resp.Error("ERR value is out of range, must be positive")
+
+// collection is the list, set or sorted set of a key at the start of a command. That of an absent key is
+// empty. A command ends with at most one change.
+type collection struct {
+	rediskey.Collection
+	key *Key
+}
+
+// span is a range of positions that excludes end.
+type span struct {
+	start int
+	end   int
+}
+
+func (s span) len() int { return s.end - s.start }
+
+// withCollection calls run if the key is absent or has the type that flags mark.
+func (k *Key) withCollection(flags uint32, run func(c *collection) resp.Value) resp.Value {
+	if k.Exists && k.Flags != flags {
+		return wrongType
+	}
+	decoded, err := rediskey.DecodeCollection(flags, k.Value)
+	if err != nil {
+		return resp.Error("ERR " + err.Error())
+	}
+	return run(&collection{Collection: decoded, key: k})
+}
+
+// requireType adapts a command that checks the key's type before its arguments.
+func requireType(flags uint32, run func(*collection, [][]byte) resp.Value) RunFunc {
+	return func(k *Key, args [][]byte) resp.Value {
+		return k.withCollection(flags, func(c *collection) resp.Value { return run(c, args) })
+	}
+}
+
+func (c *collection) all() span { return span{0, c.Len()} }
+
+// store replaces the members, and returns reply or an error. It deletes a key without members.
+func (c *collection) store(value []byte, reply resp.Value) resp.Value {
+	switch {
+	case len(value) == 0:
+		c.key.remove()
+		return reply
+	case !c.key.AllowsCollections:
+		return NeedsUpgrade
+	}
+	if reply = c.key.update(value, reply); !reply.IsError() {
+		c.key.Flags = c.Flags
+	}
+	return reply
+}
+
+// splice replaces a span with encoded members, and returns reply or an error.
+func (c *collection) splice(s span, inserted []byte, reply resp.Value) resp.Value {
+	switch {
+	case len(inserted) == 0 && s.len() == 0:
+		return reply
+	case len(inserted) == 0 && s.start == 0: // A sliding window needs no copy
+		return c.store(c.Slice(s.end, c.Len()), reply)
+	}
+	return c.store(slices.Concat(c.Slice(0, s.start), inserted, c.Slice(s.end, c.Len())), reply)
+}
+
+// removeAt removes the members at distinct positions, and returns reply or an error.
+func (c *collection) removeAt(positions []int, reply resp.Value) resp.Value {
+	if len(positions) == 0 {
+		return reply
+	}
+	slices.Sort(positions)
+	value := make([]byte, 0, len(c.key.Value))
+	return c.store(c.appendExcept(value, c.all(), positions), reply)
+}
+
+// appendExcept appends the encoded members of a span, except those at the sorted positions.
+func (c *collection) appendExcept(value []byte, s span, positions []int) []byte {
+	i, _ := slices.BinarySearch(positions, s.start)
+	for ; i < len(positions) && positions[i] < s.end; i++ {
+		value = append(value, c.Slice(s.start, positions[i])...)
+		s.start = positions[i] + 1
+	}
+	return append(value, c.Slice(s.start, s.end)...)
+}
+
+// findEach returns the position of each member in a set or sorted set, or -1.
+func (c *collection) findEach(members [][]byte) []int {
+	if len(members) == 1 {
+		return []int{c.Find(members[0])}
+	}
+	found := make(map[string]int, len(members))
+	for _, member := range members {
+		found[string(member)] = -1
+	}
+	for i := range c.Len() {
+		if member := c.Member(i); found[string(member)] < 0 {
+			found[string(member)] = i
+		}
+	}
+	positions := make([]int, len(members))
+	for i, member := range members {
+		positions[i] = found[string(member)]
+	}
+	return positions
+}
+
+// resolveRanks converts inclusive positions, of which negative ones count from the end.
+func (c *collection) resolveRanks(first, last int64) span {
+	n := int64(c.Len())
+	if first < 0 {
+		first = max(first+n, 0)
+	}
+	if last < 0 {
+		last += n
+	}
+	if first > last || first >= n {
+		return span{}
+	}
+	return span{int(first), int(min(last, n-1)) + 1}
+}
+
+// takeEnd returns up to count positions at one end of s.
+func (s span) takeEnd(count int64, dir direction) span {
+	n := int(min(count, int64(s.len())))
+	if dir == backward {
+		return span{s.end - n, s.end}
+	}
+	return span{s.start, s.start + n}
+}
+
+// direction is the order in which a command visits the members.
+type direction bool
+
+const (
+	forward  direction = false
+	backward direction = true
+)
+
+// at returns the i-th position of s in a direction.
+func (s span) at(i int, dir direction) int {
+	if dir == backward {
+		return s.end - 1 - i
+	}
+	return s.start + i
+}
+
+// listMembers returns an array of n members, whose positions at supplies.
+func (c *collection) listMembers(n int, withScores bool, at func(int) int) resp.Value {
+	reply := resp.Array(make([]resp.Value, 0, n)...)
+	if withScores {
+		reply = resp.Pairs(make([]resp.Value, 0, 2*n)...)
+	}
+	for i := range n {
+		position := at(i)
+		reply.Elems = append(reply.Elems, resp.Bulk(c.Member(position)))
+		if withScores {
+			reply.Elems = append(reply.Elems, resp.Double(c.Score(position)))
+		}
+	}
+	return reply
+}
+
+func (c *collection) listSpan(s span, dir direction, withScores bool) resp.Value {
+	return c.listMembers(s.len(), withScores, func(i int) int { return s.at(i, dir) })
+}
+
+func (c *collection) listPositions(positions []int, withScores bool) resp.Value {
+	return c.listMembers(len(positions), withScores, func(i int) int { return positions[i] })
+}
+
+func firstOrNull(array resp.Value) resp.Value {
+	if len(array.Elems) == 0 {
+		return resp.Null
+	}
+	return array.Elems[0]
+}
+
+// parseCount parses the optional count of a pop, which is 1 by default.
+func parseCount(args [][]byte) (count int64, failure resp.Value) {
+	switch {
+	case len(args) == 2:
+		return 1, resp.Null
+	case len(args) > 3:
+		return 0, SyntaxError
+	}
+	if count, ok := ParseInt(args[2]); ok && count >= 0 {
+		return count, resp.Null
+	}
+	return 0, notPositive
+}
+
+// nextRandom returns a number below n from the SplitMix64 sequence.
+func (e *Env) nextRandom(n int) int {
+	e.Seed += 0x9e3779b97f4a7c15
+	x := (e.Seed ^ e.Seed>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return int((x ^ x>>31) % uint64(n))
+}
+
+// pickRandom returns up to count distinct positions. A negative count allows repetitions.
+func (c *collection) pickRandom(count int64) (positions []int) {
+	for ; count < 0 && c.Len() > 0; count++ {
+		positions = append(positions, c.key.nextRandom(c.Len()))
+	}
+	for i := 0; i < c.Len() && count > 0; i++ {
+		if int64(c.key.nextRandom(c.Len()-i)) < count {
+			positions = append(positions, i)
+			count--
+		}
+	}
+	return positions
+}
+
+// runRandMember returns SRANDMEMBER or ZRANDMEMBER.
+func runRandMember(flags uint32) RunFunc {
+	return func(k *Key, args [][]byte) resp.Value {
+		count, ok := int64(1), true
+		if len(args) > 2 {
+			count, ok = ParseInt(args[2])
+		}
+		withScores := flags == sortedSetType && len(args) == 4 && Keyword(args[3]) == "withscores"
+		switch {
+		case !ok:
+			return NotInteger
+		case len(args) > 3 && !withScores:
+			return SyntaxError
+		case count < -maxRepeatedPicks:
+			return Unsupported("value is out of range, must be at least " + strconv.Itoa(-maxRepeatedPicks))
+		}
+		return k.withCollection(flags, func(c *collection) resp.Value {
+			picked := c.listPositions(c.pickRandom(count), withScores)
+			if len(args) == 2 {
+				return firstOrNull(picked)
+			}
+			return picked
+		})
+	}
+}
+
+func runLen(c *collection, _ [][]byte) resp.Value { return resp.Int(int64(c.Len())) }
+
+// runRemove is SREM and ZREM.
+func runRemove(c *collection, args [][]byte) resp.Value {
+	positions := slices.DeleteFunc(c.findEach(args[2:]), func(i int) bool { return i < 0 })
+	slices.Sort(positions)
+	positions = slices.Compact(positions)
+	return c.removeAt(positions, resp.Int(int64(len(positions))))
+}

@@ -1,0 +1,212 @@
+package rediscmd
+
+import (
+	"bytes"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
+)
+
+// option is a set of options of SET and GETEX.
+type option uint16
+
+const (
+	optionNX option = 1 << iota
+	optionXX
+	optionIfEq
+	optionGet
+	optionKeepTTL
+	optionPersist
+	optionEX
+	optionPX
+	optionEXAT
+	optionPXAT
+
+	conditionOptions = optionNX | optionXX | optionIfEq
+	timeOptions      = optionEX | optionPX | optionEXAT | optionPXAT
+	expiryOptions    = timeOptions | optionKeepTTL | optionPersist
+	setOptions       = conditionOptions | timeOptions | optionKeepTTL | optionGet
+	getExOptions     = timeOptions | optionPersist
+)
+
+// options holds the options of one request.
+type options struct {
+	given    option
+	unit     timeUnit
+	time     []byte
+	expected []byte // The operand of IFEQ
+}
+
+func (o *options) has(oneOf option) bool { return o.given&oneOf != 0 }
+
+// parse returns false after a syntax error.
+func (o *options) parse(args [][]byte, allowed option) bool {
+	for i := 0; i < len(args); i++ {
+		var next option
+		switch Keyword(args[i]) {
+		case "nx":
+			next = optionNX
+		case "xx":
+			next = optionXX
+		case "ifeq":
+			next = optionIfEq
+		case "get":
+			next = optionGet
+		case "keepttl":
+			next = optionKeepTTL
+		case "persist":
+			next = optionPersist
+		case "ex":
+			next, o.unit = optionEX, seconds
+		case "px":
+			next, o.unit = optionPX, milliseconds
+		case "exat":
+			next, o.unit = optionEXAT, unixSeconds
+		case "pxat":
+			next, o.unit = optionPXAT, unixMilliseconds
+		}
+		if next&(timeOptions|optionIfEq) != 0 {
+			i++
+		}
+		switch {
+		case next&allowed == 0, i == len(args):
+			return false
+		case next == optionIfEq:
+			o.expected = args[i]
+		case next&timeOptions != 0:
+			o.time = args[i]
+		}
+		o.given |= next
+	}
+	return hasAtMostOne(o.given&conditionOptions) && hasAtMostOne(o.given&expiryOptions)
+}
+
+func hasAtMostOne(set option) bool { return set&(set-1) == 0 }
+
+// parseExpiry returns the expiration time, or 0 if the options have none.
+func (o *options) parseExpiry(command []byte, now int64) (expiry int64, failure resp.Value) {
+	if !o.has(timeOptions) {
+		return 0, resp.Null
+	}
+	return o.unit.parseExpiry(command, o.time, 1, now)
+}
+
+func runSet(k *Key, args [][]byte) resp.Value {
+	var o options
+	if !o.parse(args[3:], setOptions) {
+		return SyntaxError
+	}
+	expiry, failure := o.parseExpiry(args[0], k.Now)
+	switch {
+	case failure.IsError():
+		return failure
+	case o.has(optionGet|optionIfEq) && !k.isString():
+		return wrongType
+	case o.has(optionKeepTTL):
+		expiry = k.Expiry
+	}
+	stored, skipped := resp.OK, resp.Null
+	if o.has(optionGet) {
+		stored = runGet(k, args)
+		skipped = stored
+	}
+	switch {
+	case o.has(optionNX) && k.Exists,
+		o.has(optionXX|optionIfEq) && !k.Exists,
+		o.has(optionIfEq) && !bytes.Equal(k.Value, o.expected):
+		return skipped
+	}
+	return k.replace(args[2], expiry, stored)
+}
+
+func setToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+	op.Kind, op.Value = unkai.Set, args[2]
+	if len(args) == 3 {
+		return true
+	}
+	var o options
+	switch {
+	case !o.parse(args[3:], timeOptions|optionNX|optionXX):
+		return false
+	case o.has(optionNX):
+		op.Kind = unkai.Add
+	case o.has(optionXX):
+		op.Kind = unkai.Replace
+	}
+	expiry, failure := o.parseExpiry(args[0], now())
+	op.Expiry = expiry
+	return !failure.IsError()
+}
+
+func replyOK(res *unkai.Result) resp.Value {
+	if res.Status != unkai.OK {
+		return resp.Null
+	}
+	return resp.OK
+}
+
+func runSetEx(unit timeUnit) RunFunc {
+	return func(k *Key, args [][]byte) resp.Value {
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1, k.Now)
+		if failure.IsError() {
+			return failure
+		}
+		return k.replace(args[3], expiry, resp.OK)
+	}
+}
+
+func setExToOp(unit timeUnit) opFunc {
+	return func(op *unkai.Op, args [][]byte, now func() int64) bool {
+		expiry, failure := unit.parseExpiry(args[0], args[2], 1, now())
+		op.Kind, op.Value, op.Expiry = unkai.Set, args[3], expiry
+		return !failure.IsError()
+	}
+}
+
+func runSetNX(k *Key, args [][]byte) resp.Value {
+	if k.Exists {
+		return resp.Int(0)
+	}
+	return k.replace(args[len(args)-1], 0, resp.Int(1))
+}
+
+func runMSet(k *Key, args [][]byte) resp.Value { return k.replace(args[len(args)-1], 0, resp.OK) }
+
+// storeToOp translates a command that stores its last argument.
+func storeToOp(kind unkai.Kind) opFunc {
+	return func(op *unkai.Op, args [][]byte, _ func() int64) bool {
+		op.Kind, op.Value = kind, args[len(args)-1]
+		return true
+	}
+}
+
+func runGetEx(k *Key, args [][]byte) resp.Value {
+	var o options
+	if !o.parse(args[2:], getExOptions) {
+		return SyntaxError
+	}
+	value := runGet(k, args)
+	if value.Kind != resp.KindBulk || o.given == 0 {
+		return value
+	}
+	expiry, failure := o.parseExpiry(args[0], k.Now)
+	if failure.IsError() {
+		return failure
+	}
+	if expiry != 0 || k.Expiry != 0 {
+		k.setExpiry(expiry)
+	}
+	return value
+}
+
+func getExToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+	var o options
+	if !o.parse(args[2:], getExOptions) {
+		return false
+	}
+	expiry, failure := o.parseExpiry(args[0], now())
+	op.Retouch, op.Expiry = o.given != 0, expiry
+	op.Flags = rediskey.HashFlags // Other types keep their expiration time
+	return !failure.IsError()
+}

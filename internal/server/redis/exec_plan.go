@@ -1,0 +1,198 @@
+package redis
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+)
+
+// execPlan divides a transaction into parts that are each atomic.
+type execPlan struct {
+	parts    []*execPart          // In the order of their last calls, so that the release of a lock stays last
+	byKey    map[string]*execPart // The parts that can take further calls
+	replies  []plannedReply       // One per request
+	calls    int
+	hasSplit bool // A request has several calls
+	db       int  // The selected database at the end
+}
+
+// execPart is the calls on one key. A task cannot change an always-writable key, so each such write is
+// a part of its own and runs as an operation.
+type execPart struct {
+	*task
+	isOp     bool
+	db       int // Of an operation
+	lastCall int
+	results  []resp.Value // One per call
+}
+
+func (p *execPlan) isOneTask() bool {
+	return len(p.parts) == 1 && p.calls == len(p.replies) && !p.hasSplit && !p.parts[0].isOp
+}
+
+func (c *conn) addPart(part *execPart) {
+	if !part.isOp {
+		c.addTask(part.task)
+		return
+	}
+	defer c.restoreDatabase(c.db)
+	c.db = part.db
+	c.addCommand(part.calls[0].cmd, part.calls[0].args)
+}
+
+func (c *conn) restoreDatabase(db int) { c.db = db }
+
+// plannedReply describes where the reply to a request comes from.
+type plannedReply struct {
+	fixed resp.Value // For a request without a key
+	calls []callIndex
+	merge func([]resp.Value) resp.Value // For several calls
+}
+
+type callIndex struct {
+	part *execPart
+	call int
+}
+
+// planExec checks a transaction. If it returns a failure, no request may run.
+func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Value) {
+	if tx.spoiled || w != nil && w.failed {
+		return nil, execAborted
+	}
+	defer c.restoreDatabase(c.db) // SELECT takes effect only if the transaction runs
+	p := &execPlan{byKey: map[string]*execPart{}}
+	if w != nil {
+		p.findPart(w.key).watched = &w.version
+	}
+	deadline := c.s.front.Uptime() + c.s.Timeout // Planning compiles and runs scripts
+	for _, args := range tx.requests {
+		reply, failure := c.planRequest(p, args)
+		switch {
+		case failure.IsError():
+			return nil, failure
+		case c.s.front.Uptime() > deadline:
+			return nil, notApplied(errRunTimeout)
+		case !tx.memory.grow(c.s.front, sizeOf(reply.fixed)):
+			return nil, noMemory
+		}
+		p.replies = append(p.replies, reply)
+	}
+	p.db = c.db
+	slices.SortFunc(p.parts, func(a, b *execPart) int { return a.lastCall - b.lastCall })
+	switch {
+	case len(p.parts) <= 1:
+		return p, resp.Null
+	case w != nil:
+		return nil, secondKey
+	case !slices.ContainsFunc(p.parts, func(part *execPart) bool { return !c.s.allowsNonAtomic(part.key) }):
+		return p, resp.Null
+	case slices.ContainsFunc(p.parts, (*execPart).mayWrite):
+		return nil, notAtomic
+	}
+	return nil, notIsolated
+}
+
+// planRequest adds the calls of one request to p.
+func (c *conn) planRequest(p *execPlan, args [][]byte) (reply plannedReply, failure resp.Value) {
+	cmd := rediscmd.Lookup(args[0])
+	if cmd.Class != rediscmd.Keyed {
+		return c.planServerCommand(p, cmd, args)
+	}
+	requests := [][][]byte{args}
+	if cmd.HasSeveralKeys(args) {
+		if cmd.Merge == nil {
+			return reply, notSplit
+		}
+		requests, reply.merge, p.hasSplit = cmd.Split(args), cmd.Merge, true
+	}
+	for _, request := range requests {
+		var op unkai.Op
+		if plan, failure := c.planCommand(&op, cmd, request); plan == planRejected {
+			return reply, failure
+		}
+		switch next := (call{cmd: cmd, args: request}); {
+		case !cmd.Writes() || !c.s.isEventual(op.Key):
+			reply.calls = append(reply.calls, p.addCall(op.Key, next))
+		case c.s.allowsNonAtomic(op.Key):
+			reply.calls = append(reply.calls, p.addOp(op.Key, next, c.db))
+		default:
+			return reply, eventualInMulti
+		}
+	}
+	return reply, resp.Null
+}
+
+// planServerCommand is planRequest for the other commands that a transaction may contain.
+func (c *conn) planServerCommand(p *execPlan, cmd *rediscmd.Command, args [][]byte) (reply plannedReply, failure resp.Value) {
+	switch {
+	case cmd.Class == rediscmd.Stateless:
+		return plannedReply{fixed: runStateless(cmd, args, c.s.readMicros())}, resp.Null
+	case cmd.Name == "select":
+		return plannedReply{fixed: c.RunSelect(args)}, resp.Null
+	case cmd.Name == "unwatch":
+		return plannedReply{fixed: resp.OK}, resp.Null
+	}
+	script, fixed := c.prepareScript(args)
+	if script == nil {
+		return plannedReply{fixed: fixed}, resp.Null
+	}
+	key, failure := c.admitScript(script)
+	if !failure.IsError() {
+		reply.calls = []callIndex{p.addCall(key, call{script: script})}
+	}
+	return reply, failure
+}
+
+// findPart returns the part for a key's next call, which it creates if needed.
+func (p *execPlan) findPart(key []byte) *execPart {
+	part := p.byKey[string(key)]
+	if part == nil {
+		part = &execPart{task: &task{key: key, isExec: true}}
+		p.byKey[string(key)] = part
+		p.parts = append(p.parts, part)
+	}
+	return part
+}
+
+func (p *execPlan) addCall(key []byte, c call) callIndex {
+	p.calls++
+	part := p.findPart(key)
+	part.calls = append(part.calls, c)
+	part.lastCall = p.calls
+	return callIndex{part: part, call: len(part.calls) - 1}
+}
+
+func (p *execPlan) addOp(key []byte, c call, db int) callIndex {
+	p.calls++
+	part := &execPart{task: newTask(key, c), isOp: true, db: db, lastCall: p.calls}
+	p.parts = append(p.parts, part)
+	delete(p.byKey, string(key)) // Later reads must follow it
+	return callIndex{part: part}
+}
+
+// mergeReplies returns the reply to EXEC, given the reply of each part.
+func (p *execPlan) mergeReplies(byPart []resp.Value) resp.Value {
+	for i, part := range p.parts {
+		if part.results = byPart[i].Elems; part.isOp {
+			part.results = byPart[i : i+1]
+		}
+	}
+	replies := make([]resp.Value, len(p.replies))
+	for i, planned := range p.replies {
+		var results []resp.Value
+		for _, at := range planned.calls {
+			results = append(results, at.part.results[at.call])
+		}
+		switch len(results) {
+		case 0:
+			replies[i] = planned.fixed
+		case 1:
+			replies[i] = results[0]
+		default:
+			replies[i] = planned.merge(results)
+		}
+	}
+	return resp.Array(replies...)
+}
