@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/merkle"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/store"
 )
 
@@ -39,6 +40,8 @@ type tree struct {
 	blockPurges bool
 	// skippedCorrupt means that the last rebuild left out corrupt records.
 	skippedCorrupt bool
+	isSurveyed     bool                 // A scan is collecting surveyed
+	absent         rediskey.DatabaseSet // The Redis databases of which the bucket has no visible record
 	digests        merkle.Tree
 	// During a rebuild, duringSnapshot has the latest versions of keys that changed while the
 	// snapshot was taken, and afterSnapshot has the changes since.
@@ -61,7 +64,8 @@ type tree struct {
 	hasOmitted  atomic.Bool // Lets a promise skip mu when omitted is empty
 	journal     *journal    // Nil if no backup tracks changes
 	usage       bucketUsage
-	_           [40]byte
+	surveyed    rediskey.DatabaseSet // The databases that were written during that scan
+	_           [38]byte
 }
 
 type hashSet map[uint64]struct{}
@@ -111,6 +115,7 @@ func (t *tree) applyChange(hash uint64, key []byte, old, next unkai.Ballot) {
 }
 
 func (t *tree) applyChangeLocked(hash uint64, key []byte, old, next unkai.Ballot) {
+	t.markPresent(rediskey.DatabaseOf(key))
 	if t.built {
 		t.digests.Update(hash, old, next)
 	}
@@ -206,6 +211,7 @@ func (t *tree) invalidate() {
 }
 
 func (t *tree) invalidateLocked() {
+	t.markPresent(rediskey.AllDatabases)
 	t.built, t.digests, t.afterSnapshot = false, merkle.Tree{}, nil
 	t.setCounters(nil, false)
 	t.dropJournal()
@@ -221,6 +227,7 @@ func (t *tree) resetToEmpty(bucketBits uint, depth int) {
 	if t.activePurges == 0 { // A running purge would still subtract its record
 		t.digests, t.built, t.skippedCorrupt = *merkle.New(bucketBits, depth), true, false
 	}
+	t.absent = rediskey.AllDatabases
 	t.omitted = nil
 	t.updateTracking()
 	t.setCounters(nil, true)

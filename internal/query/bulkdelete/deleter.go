@@ -19,6 +19,7 @@ import (
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 )
 
@@ -89,6 +90,8 @@ const (
 	// retryTimeout is long enough for a failover.
 	retryTimeout  = 5 * time.Second
 	retryInterval = 100 * time.Millisecond
+	// probeTimeout leaves time for a flush within the one second for which frameworks wait.
+	probeTimeout = 200 * time.Millisecond
 	// maxDeleteFlushes keeps deletes, whose prefixes any client can choose, from using up the
 	// topology's entries for --flush-prefix.
 	maxDeleteFlushes = topology.MaxPrefixFlushes / 4
@@ -119,9 +122,26 @@ func (d *Deleter) Close() {
 func (d *Deleter) Clear(ctx context.Context, prefix []byte, keep func(key []byte) bool) error {
 	prefix = d.addKeyPrefix(prefix)
 	if keep == nil && d.cfg.Topology().CheckPrefixFlush(prefix, 0, topology.MaxPrefixFlushes) == nil {
+		if d.isEmptyDatabase(ctx, prefix) {
+			return nil
+		}
 		return d.cfg.Flush(prefix, 0)
 	}
 	return d.runDelete(ctx, prefix, keep, func(Progress) {})
+}
+
+// isEmptyDatabase reports whether a prefix lies in a Redis database and certainly has no keys. Replicas
+// can usually tell without a scan, whereas a flush makes every node scan its store.
+func (d *Deleter) isEmptyDatabase(ctx context.Context, prefix []byte) bool {
+	top := d.cfg.Topology()
+	_, hasEventual := top.ModesOfPrefix(prefix) // A listing can miss such keys
+	if hasEventual || len(top.ScheduledFlushes) > 0 || rediskey.DatabaseOf(prefix) == rediskey.DefaultDatabase {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	page, err := d.cfg.Cluster.ListPage(ctx, &unkai.List{Prefixes: [][]byte{prefix}, KeysOnly: true, Brief: true, Limit: 1})
+	return err == nil && page.Done && len(page.Keys) == 0
 }
 
 // Flush implements flush_all for a prefix, at a time in Unix milliseconds or immediately if at is 0.

@@ -44,6 +44,10 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	if l.activeScans.Add(1) > maxScans {
 		return nil, errTooManyScans
 	}
+	if len(q.conditions) == 0 {
+		resp, err := l.searchBuckets(&q)
+		return l.encodeCandidates(&resp, q.epoch), err
+	}
 	if !l.hasBuiltIndexes(&q) {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
@@ -63,15 +67,20 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 		}
 		read += lookup.read
 	}
-	resp.excluded = l.appendChangedBuckets(resp.excluded, q.epoch) // After the scan, during which they may move
-	slices.Sort(resp.excluded)
-	resp.excluded = slices.Compact(resp.excluded)
 	if read > maxReadBytes {
 		ctx, cancel := context.WithTimeout(context.Background(), maxYield)
 		defer cancel()
 		_ = l.WaitForThrottle(ctx, read) // After a timeout, later callers wait longer instead
 	}
-	return resp.appendTo([]byte{byte(bucketrpc.StatusOK)}), nil
+	return l.encodeCandidates(&resp, q.epoch), nil
+}
+
+// encodeCandidates completes the response to a requester with the topology of epoch e.
+func (l *Lister) encodeCandidates(resp *queryResponse, e unkai.Epoch) []byte {
+	resp.excluded = l.appendChangedBuckets(resp.excluded, e) // After the scan, during which they may move
+	slices.Sort(resp.excluded)
+	resp.excluded = slices.Compact(resp.excluded)
+	return resp.appendTo([]byte{byte(bucketrpc.StatusOK)})
 }
 
 // appendChangedBuckets appends the buckets for which a requester with the topology of epoch e must

@@ -54,7 +54,8 @@ const (
 	keysPerStep = 1000
 	// pageTimeout ends a page even if it is nearly empty, as it can be for a rare prefix. The
 	// client continues with the next page.
-	pageTimeout = 3 * time.Second
+	pageTimeout      = 3 * time.Second
+	briefPageTimeout = 200 * time.Millisecond
 
 	defaultLimit = 10_000
 	maxLimit     = 100_000
@@ -139,12 +140,25 @@ type bucketResult struct {
 func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 	p.distanceFactor = p.DistanceFactor(p.Topology().NodeIDs())
 	deadline, cursor, buckets := time.Now().Add(pageTimeout), p.query.First, 1
-	for {
+	if p.query.Brief {
+		deadline = time.Now().Add(briefPageTimeout)
+	}
+	for canSearch := p.canSearch(); ; {
 		ranges := p.bucketRanges(cursor, buckets)
 		keysBefore, bytesBefore := len(p.out), p.bytes
 		next, err := p.listRanges(ctx, ranges)
 		if err != nil {
 			return unkai.Page{}, err
+		}
+		isSparse := len(p.out)-keysBefore < sparseKeys
+		for isSparse && canSearch && next != 0 && !p.isFull() {
+			searched, err := p.searchNodes(ctx, next)
+			if canSearch = err == nil; !canSearch { // The listing of each bucket retries, and explains a failure
+				break
+			}
+			if next = searched; time.Now().After(deadline) {
+				break
+			}
 		}
 		switch {
 		case next == 0:
@@ -231,7 +245,9 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 			if p.isFull() && p.out[len(p.out)-1].Hash != listed.Hash {
 				return listed.Hash, nil
 			}
-			p.addKey(listed)
+			if !isExcepted(listed.Key, p.query.Except) {
+				p.addKey(listed)
+			}
 		}
 		if results[i].covered < ranges[i].Last {
 			return results[i].covered + 1, nil

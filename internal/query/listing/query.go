@@ -185,6 +185,9 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Result, error) {
 	for i := range keys {
 		op := b.Add()
 		op.Key, op.NoBump, op.Siblings, op.Kept = keys[i].key, true, true, true
+		if len(f.where) == 0 { // A sparse listing
+			op.NoValue, op.NoSize, op.Siblings = true, true, f.query.Siblings
+		}
 	}
 	for len(b.Results) < len(b.Ops) {
 		f.RunBatch(&b)

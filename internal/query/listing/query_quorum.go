@@ -34,7 +34,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	}
 	q := queryRequest{
 		epoch: top.Epoch, first: cursor, last: f.query.Last, conditions: indexes, prefixes: f.query.Prefixes,
-		limit: f.limit + 1, bytes: maxBytes / 4,
+		limit: f.limit + 1, bytes: maxBytes / 4, except: f.query.Except,
 	}
 	msg := q.appendTo([]byte{byte(bucketrpc.MsgQuery)})
 	v := queryQuorum{top: top, responded: make([]quorum.Mask, top.Buckets), first: top.Space().Bucket(cursor), last: top.Space().Bucket(f.query.Last)}

@@ -17,6 +17,7 @@ import (
 //	4 topology epoch   8 first hash   8 last hash   4 max keys   4 max bytes
 //	list of prefixes, each encoded as a key
 //	list of conditions: 4 index number, list of ranges (24 first term, 24 last term)
+//	without conditions, from feature level 7: the prefix of the keys to omit, encoded as a key
 //
 // The response, after the status, which is StatusUnknown while an index is being built:
 //
@@ -36,6 +37,7 @@ type queryRequest struct {
 	limit, bytes int
 	prefixes     [][]byte
 	conditions   []indexCondition
+	except       []byte // Only without conditions
 }
 
 const maxRanges = 16
@@ -50,6 +52,9 @@ func (q *queryRequest) appendTo(b []byte) []byte {
 		for _, r := range c.terms {
 			b = append(append(b, r.First[:]...), r.Last[:]...)
 		}
+	}
+	if len(q.conditions) == 0 {
+		b = wire.AppendKey(b, q.except)
 	}
 	return b
 }
@@ -68,7 +73,10 @@ func readQueryRequest(in *wire.Reader) (q queryRequest, err error) {
 			copy(c.terms[k].Last[:], in.Next(len(terms.Term{})))
 		}
 	}
-	if len(q.conditions) == 0 || q.limit < 1 || q.last < q.first {
+	if len(q.conditions) == 0 {
+		q.except = in.Key()
+	}
+	if q.limit < 1 || q.last < q.first {
 		in.Fail()
 	}
 	return q, in.Finish()

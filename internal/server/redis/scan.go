@@ -28,6 +28,14 @@ func (c *conn) authorizeScan(pattern rediscmd.Pattern) (prefixes [][]byte, ok bo
 	return c.AuthorizeListing(prefix[:min(len(prefix), c.s.shared.MaxKeyLen)], false)
 }
 
+func (c *conn) newListing(prefixes [][]byte) unkai.List {
+	query := unkai.List{Prefixes: prefixes, KeysOnly: true}
+	if c.db == 0 {
+		query.Except = c.s.addKeyPrefix([]byte(rediskey.ReservedPrefix))
+	}
+	return query
+}
+
 // appendMatches appends the names of the listed keys that belong to the database and match scan.
 func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *rediscmd.Scan) ([]resp.Value, error) {
 	var matcher rediscmd.Matcher
@@ -57,7 +65,10 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 	if !ok {
 		return c.deny("read these keys")
 	}
-	query := unkai.List{First: scan.Cursor << cursorShift, Prefixes: prefixes, KeysOnly: true, Limit: int(min(max(scan.Count, minScanCount), maxScanCount))}
+	query := c.newListing(prefixes)
+	query.First = scan.Cursor << cursorShift
+	query.Limit = int(min(max(scan.Count, minScanCount), maxScanCount))
+	query.Brief = true
 	page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
 	if err != nil {
 		return notApplied(err)
@@ -87,7 +98,7 @@ func (c *conn) RunKeys(args [][]byte) resp.Value {
 		return c.deny("read these keys")
 	}
 	var names []resp.Value
-	for query := (unkai.List{Prefixes: prefixes, KeysOnly: true}); !c.IsDraining(); {
+	for query := c.newListing(prefixes); !c.IsDraining(); {
 		page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
 		if err == nil {
 			names, err = c.appendMatches(names, page.Keys, &scan)

@@ -1,0 +1,39 @@
+package rediskey
+
+import (
+	"bytes"
+	"strings"
+)
+
+// DatabaseSet has one bit for each database.
+type DatabaseSet uint16
+
+// Frequent sets.
+const (
+	DefaultDatabase DatabaseSet = 1
+	AllDatabases    DatabaseSet = 1<<Databases - 1
+)
+
+// DatabaseOf returns the database of a stored key. A key of no other database counts for database 0.
+func DatabaseOf(key []byte) DatabaseSet {
+	if len(key) == 0 || key[0] != ReservedPrefix[0] {
+		return DefaultDatabase
+	}
+	for db := 1; db < Databases; db++ {
+		if bytes.HasPrefix(key, []byte(prefixes[db])) {
+			return 1 << db
+		}
+	}
+	return DefaultDatabase
+}
+
+// DatabasesUnder returns the databases of all stored keys that can start with prefix.
+func DatabasesUnder(prefix []byte) DatabaseSet {
+	set := DatabaseOf(prefix)
+	for db := 1; db < Databases; db++ {
+		if strings.HasPrefix(prefixes[db], string(prefix)) {
+			set |= 1 << db
+		}
+	}
+	return set
+}

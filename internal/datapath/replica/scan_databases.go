@@ -1,0 +1,69 @@
+package replica
+
+import (
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/store"
+)
+
+// Keys are stored in hash order, so a small Redis database is spread among the keys of a large one. Each
+// bucket therefore remembers the databases that it lacks. A write removes its database from that set,
+// and a scan of the whole bucket computes the set again.
+
+// markPresent records that the bucket may have keys of some databases. The caller must hold t.mu.
+func (t *tree) markPresent(databases rediskey.DatabaseSet) {
+	t.absent &^= databases
+	if t.isSurveyed {
+		t.surveyed |= databases
+	}
+}
+
+// beginSurvey reports whether the bucket needs a scan, and whether the caller must call endSurvey.
+func (t *tree) beginSurvey(wanted rediskey.DatabaseSet) (needsScan, began bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	needsScan = wanted&^t.absent != 0 || t.activeBulks > 0
+	if began = needsScan && !t.isSurveyed; began {
+		t.isSurveyed = true
+		t.surveyed = 0
+	}
+	return needsScan, began
+}
+
+func (t *tree) endSurvey(found rediskey.DatabaseSet) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.absent |= ^(found | t.surveyed)
+	t.isSurveyed = false
+}
+
+// ScanDatabases yields a bucket's records in a hash range, without their values. It may skip flushed
+// records and those of other databases. The caller must first call WaitForInFlight, because a write can
+// be acknowledged before its bucket has noticed it.
+func (r *Local) ScanDatabases(b unkai.Bucket, hashes store.HashRange, wanted rediskey.DatabaseSet, yield func(e *store.Entry, corrupt bool) bool) error {
+	t := &r.Trees.buckets[b]
+	needsScan, began := t.beginSurvey(wanted)
+	if !needsScan {
+		return nil
+	}
+	top := r.topology()
+	isComplete := hashes.First <= top.Space().FirstHash(b) && hashes.Last >= top.Space().LastHash(b)
+	var found rediskey.DatabaseSet
+	needsValue := func(*store.HeadEntry) bool { return false }
+	err := r.ScanSelected(b, []store.HashRange{hashes}, needsValue, func(e *store.Entry, corrupt bool) bool {
+		if !corrupt && top.IsFlushed(e.Key, e.Record.Epoch) && !top.IsEventual(e.Key) {
+			return true
+		}
+		found |= rediskey.DatabaseOf(e.Key)
+		more := yield(e, corrupt)
+		isComplete = isComplete && more
+		return more
+	})
+	if err != nil || !isComplete {
+		found = rediskey.AllDatabases
+	}
+	if began {
+		t.endSurvey(found)
+	}
+	return err
+}

@@ -1,0 +1,116 @@
+package listing
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/rediskey"
+	"unkai/internal/store"
+)
+
+// A listing of a rare prefix would spend one request per bucket to find almost nothing. It continues as
+// a query without conditions, for which each node searches many buckets in one request.
+
+const (
+	sparseLevel = 7
+	// A listing is sparse if a step finds fewer than sparseKeys keys.
+	sparseKeys = 8
+	// searchTimeout is how long a node searches for one request, and how long it waits for the throttle.
+	searchTimeout = 100 * time.Millisecond
+	// keysPerClockCheck is the number of keys that a search reads between two checks of its timeout.
+	keysPerClockCheck = 1024
+)
+
+func isExcepted(key, except []byte) bool { return len(except) > 0 && bytes.HasPrefix(key, except) }
+
+func (p *pager) canSearch() bool {
+	q := &p.query
+	return len(q.Prefixes)+len(q.Except) > 0 && q.KeysOnly && !q.Values && !q.AllReplicas && len(q.Only) == 0 &&
+		p.Topology().FeatureLevel() >= sparseLevel
+}
+
+// searchNodes is like listRanges for as many buckets as the nodes search in one request. After an error
+// the page is unchanged.
+func (p *pager) searchNodes(ctx context.Context, cursor uint64) (next uint64, err error) {
+	search := queryPager{pager: *p}
+	ctx = WithoutRetries(ctx)
+	found, err := search.fetchCandidates(ctx, cursor)
+	if err == nil {
+		next, err = search.readCandidates(ctx, &found)
+	}
+	if err != nil {
+		return 0, err
+	}
+	*p = search.pager
+	if next == 0 && found.covered < p.query.Last {
+		next = found.covered + 1
+	}
+	return next, nil
+}
+
+// findDatabases returns the Redis databases that can have matching keys.
+func (q *queryRequest) findDatabases() (databases rediskey.DatabaseSet) {
+	switch {
+	case string(q.except) == rediskey.ReservedPrefix:
+		return rediskey.DefaultDatabase
+	case len(q.prefixes) == 0:
+		return rediskey.AllDatabases
+	}
+	for _, prefix := range q.prefixes {
+		databases |= rediskey.DatabasesUnder(prefix)
+	}
+	return databases
+}
+
+// searchBuckets serves a query without conditions. Its candidates include deleted keys, because another
+// replica may still have their items.
+func (l *Lister) searchBuckets(q *queryRequest) (queryResponse, error) {
+	top := l.Topology()
+	space, databases := top.Space(), q.findDatabases()
+	resp := queryResponse{epoch: top.Epoch, covered: q.last}
+	search := keySearch{keyLookup: keyLookup{queryRequest: q, queryResponse: &resp}, start: time.Now()}
+	l.Replica.WaitForInFlight()
+	for i := int(space.Bucket(q.first)); i <= int(space.Bucket(q.last)) && !search.ended; i++ {
+		b := unkai.Bucket(i)
+		if !slices.Contains(top.Route(b).Members, l.Self) {
+			continue
+		}
+		hashes := store.HashRange{First: max(q.first, space.FirstHash(b)), Last: min(q.last, space.LastHash(b))}
+		switch err := l.Replica.ScanDatabases(b, hashes, databases, search.visit); {
+		case errors.Is(err, store.ErrCorrupt): // Other replicas must respond for this bucket
+			resp.excluded = append(resp.excluded, b)
+		case err != nil:
+			return resp, err
+		}
+		if !search.ended && time.Since(search.start) > searchTimeout {
+			resp.covered, search.ended = hashes.Last, true
+		}
+	}
+	if search.scannedBytes > 0 {
+		ctx, cancel := context.WithTimeout(context.Background(), searchTimeout)
+		defer cancel()
+		_ = l.WaitForThrottle(ctx, search.scannedBytes) // After a timeout, later callers wait longer instead
+	}
+	return resp, nil
+}
+
+type keySearch struct {
+	keyLookup
+	start        time.Time
+	scannedKeys  int
+	scannedBytes int
+}
+
+func (s *keySearch) visit(e *store.Entry, corrupt bool) bool {
+	s.scannedKeys++
+	s.scannedBytes += len(e.Key) + store.MaxRecordOverhead
+	if s.scannedKeys%keysPerClockCheck == 0 && !corrupt && e.Hash > s.first && time.Since(s.start) > 2*searchTimeout { // A very large bucket
+		s.covered, s.ended = e.Hash-1, true
+		return false
+	}
+	return !hasAnyPrefix(e.Key, s.prefixes) || isExcepted(e.Key, s.except) || s.addKey(e, corrupt)
+}
