@@ -16,6 +16,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/rediskey"
 )
 
 // keyCommands are the commands whose arguments are arbitrary text.
@@ -58,6 +59,9 @@ func newGetCommand(app *app) *cobra.Command {
 escaped and a newline is added. --json adds the flags, the remaining TTL in
 seconds (max_age) and the CAS unique for 'unkai set --cas'.
 
+A Redis list, set or sorted set is printed with one member per line, and so is a
+hash on a terminal. --json has their type, members and stored bytes.
+
 An always-writable key can have conflicting values (siblings). To see them, pass
 --siblings or --json. To replace them all, use 'unkai set --cas'.
 
@@ -83,14 +87,20 @@ Exit codes:
 		case len(values) > 1:
 			return fmt.Errorf("%w: show all %d with --siblings or --json, and replace them with 'unkai set --cas %d'", errSiblings, len(values), cas)
 		}
-		return printValue(app, values[0].Value)
+		return printValue(app, values[0].Flags, values[0].Value)
 	})
 	cmd.Flags().BoolVar(&siblings, "siblings", false, "print each value on its own line, quoted if necessary")
 	return cmd
 }
 
-func printValue(app *app, value []byte) error {
-	if out, ok := app.out.(*os.File); ok && isTerminal(out) {
+func printValue(app *app, flags uint32, value []byte) error {
+	out, isFile := app.out.(*os.File)
+	onTerminal := isFile && isTerminal(out)
+	// Scripts rely on the stored bytes of a hash.
+	if members := decodeMembers(flags, value); members != nil && (onTerminal || flags != rediskey.HashFlags) {
+		return app.printf("%s", formatMembers(members))
+	}
+	if onTerminal {
 		return app.printf("%s\n", strings.TrimSuffix(string(value), "\n"))
 	}
 	if _, err := app.out.Write(value); err != nil {
@@ -121,6 +131,9 @@ type valueOutput struct {
 	ValueBase64 []byte  `json:"value_base64,omitempty"`
 	Flags       uint32  `json:"flags"`
 	MaxAge      int64   `json:"max_age,omitempty"` // Remaining TTL in seconds
+
+	Type    string         `json:"type,omitempty"` // Of a Redis hash or collection
+	Members []memberOutput `json:"members,omitempty"`
 }
 
 type getOutput struct {
@@ -142,6 +155,9 @@ func newGetOutput(key string, values []api.Sibling, cas uint64) getOutput {
 	for i, v := range values {
 		all[i] = valueOutput{Flags: v.Flags, MaxAge: v.MaxAge}
 		all[i].Value, all[i].ValueBase64 = splitTextOrBinary(v.Value)
+		if all[i].Members = decodeMembers(v.Flags, v.Value); all[i].Members != nil {
+			all[i].Type = rediskey.TypeName(v.Flags)
+		}
 	}
 	return getOutput{newKeyOutput(key, cas), all[0], all[1:]}
 }

@@ -99,10 +99,10 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 	f.BoolVar(&opts.json, "json", false, "print the summary as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		isSet := func(name string) bool {
-			value, _ := f.GetBool(name) // Only restore has these flags
+			value, _ := f.GetBool(name) // Only some commands have these flags
 			return value
 		}
-		connects := !printOnly && !isSet("dry-run") || isSet("merge") || isSet("lost-buckets") || isSet("suspect-buckets")
+		connects := !printOnly && !isSet("dry-run") && !isSet("check") || isSet("merge") || isSet("lost-buckets") || isSet("suspect-buckets")
 		if connects {
 			if err := opts.findEndpoints(cmd.Context(), app, "endpoint", &cfg.Endpoints); err != nil {
 				return err
@@ -125,7 +125,7 @@ func newLoadCommand(app *app, opts *clientOptions, cmd *cobra.Command, open func
 		ctx, interrupted, release := app.withSignals(cmd.Context())
 		defer release()
 		from, err := open(ctx, &cfg, args)
-		if err != nil {
+		if err != nil || isSet("check") { // A check returns no records
 			return err
 		}
 		if printOnly {

@@ -18,11 +18,18 @@ import (
 
 func newImportRedisCommand(app *app) *cobra.Command {
 	var options sourceOptions
-	cmd := newLoadCommand(app, new(clientOptions), &cobra.Command{
+	var check bool
+	opts := new(clientOptions)
+	cmd := newLoadCommand(app, opts, &cobra.Command{
 		Use:   "redis ADDR",
-		Short: "Import strings and hashes from a running Redis or Valkey",
-		Long: `Import the strings and hashes of a running Redis or Valkey with their TTLs. Keys
-of other types are counted and skipped. The source is not modified.
+		Short: "Import keys from a running Redis or Valkey",
+		Long: `Import the strings, hashes, lists, sets and sorted sets of a running Redis or
+Valkey with their TTLs. Keys of other types are counted and skipped. The source
+is not modified.
+
+--check imports nothing and needs no cluster. From the source's statistics and a
+sample of its keys, it lists what Unkai would refuse and the flags that you
+need. It exits with 1 if Unkai would refuse something despite those flags.
 
 ADDR is HOST:PORT or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]; rediss://
 selects TLS. All databases are imported unless the URL names one. For a Redis
@@ -30,7 +37,8 @@ Cluster, import each primary; each of those runs exits with 1.
 
 The --source-* flags apply to Redis. --login and --tls-* apply to Unkai. If
 Redis has only a password, write default:PASSWORD in the --source-login file.` + importHelpFooter,
-		Example: `  unkai import redis 10.0.0.9:6379
+		Example: `  unkai import redis 10.0.0.9:6379 --check
+  unkai import redis 10.0.0.9:6379
   unkai import redis redis://10.0.0.9/2 --print | head
   unkai import redis rediss://old:6380 --source-login old.login`,
 		Args: cobra.ExactArgs(1),
@@ -43,9 +51,13 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
 		if err != nil {
 			return nil, explainRedisError(source.Addr, err)
 		}
+		if check {
+			return nil, errors.Join(printAssessment(app, r, source.Addr, opts.json), r.Close())
+		}
 		return redisSource{r}, nil
 	})
 	options.bind(cmd, "Redis")
+	cmd.Flags().BoolVar(&check, "check", false, "report whether the source's clients can switch, and store nothing")
 	return cmd
 }
 

@@ -53,12 +53,28 @@ func TestImportedRedisKeysSurviveBackupAndExport(t *testing.T) {
 		`SET "a\r\n\x00" ""`,
 		`SET far v PXAT 9223372036854775807`,
 		fmt.Sprintf(`SET terms "\x%s"`, strings.ReplaceAll(fmt.Sprintf("% x", resemblesTerms), " ", `\x`)),
+		`RPUSH l b "\n" b`,
+		`SADD s m`,
+		`ZADD z 0.1 a -inf b`,
 		`SELECT 15`,
 		fmt.Sprintf(`HSET %q f "\xff" "" ""`, long),
 		fmt.Sprintf(`PEXPIREAT %q %d`, long, expiry))
 	imported := startNode(t)
-	if summary, _ := runImport(t, exitOK, "", "redis", old, "--endpoint", imported.ClientAddr().String()); summary.Stored != 1504 {
+	if summary, _ := runImport(t, exitOK, "", "redis", old, "--endpoint", imported.ClientAddr().String()); summary.Stored != 1507 {
 		t.Errorf("%+v", summary)
+	}
+
+	for args, want := range map[string]string{
+		"l":        "b\n\"\\n\"\nb\n",
+		"z":        "-Inf\tb\n0.1\ta\n",
+		"s --json": `"type": "set"`,
+		"z --json": `"score": "0.1"`,
+	} {
+		s := newTestApp()
+		s.mustRun(t, exitOK, strings.Fields("get "+args+" --http "+imported.HTTPAddr().String())...)
+		if !strings.Contains(s.out.String(), want) {
+			t.Errorf("get %s: got %q, want %q", args, s.out.String(), want)
+		}
 	}
 
 	lines, items := exportItems(t, imported)
@@ -91,16 +107,16 @@ func TestImportedRedisKeysSurviveBackupAndExport(t *testing.T) {
 
 func TestImportRedisCountsWhatItCannotCopy(t *testing.T) {
 	old := testenv.StartRedis(t, "--databases", "17")
-	sendRedis(t, old, "SET kept v", "RPUSH l1 a", "RPUSH l2 a", "SADD s a", "ZADD z 1 a", "XADD x * a b",
+	sendRedis(t, old, "SET kept v", "RPUSH l1 a", "XADD y * a b", "SADD s a", "ZADD z 1 a", "XADD x * a b",
 		`SET "" v`, "SET @redis:1:a v", "SETRANGE huge 70000000 v", "SETRANGE large 9000000 v",
 		"SELECT 16", "HSET h a b", "SELECT 2", "SET kept v")
 	at := startNode(t).ClientAddr().String()
 	summary, s := runImport(t, exitFailed, "", "redis", old, "--endpoint", at)
-	want := map[string]int64{"list": 2, "set": 1, "zset": 1, "stream": 1, "string": 3, "hash": 1}
-	if summary.Stored != 2 || summary.Rejected != 1 || !maps.Equal(summary.Skipped, want) {
+	want := map[string]int64{"stream": 2, "string": 3, "hash": 1}
+	if summary.Stored != 5 || summary.Rejected != 1 || !maps.Equal(summary.Skipped, want) {
 		t.Errorf("%+v", summary)
 	}
-	checkContains(t, "stderr", s.err.String(), "skipped 2 keys of type list")
+	checkContains(t, "stderr", s.err.String(), "skipped 2 keys of type stream")
 	newTestApp().mustRun(t, exitFailed, "import", "redis", "redis://"+old+"/16", "--print")
 
 	if summary, _ := runImport(t, exitOK, "", "redis", "redis://"+old+"/2", "--endpoint", at); summary.Existing != 1 || summary.Unselected != 11 {
@@ -155,4 +171,25 @@ func TestImportRedisConnections(t *testing.T) {
 			t.Errorf("%s: exit code %d: %s", test.args, code, output)
 		}
 	}
+}
+
+func TestImportRedisCheck(t *testing.T) {
+	old := testenv.StartRedis(t)
+	check := func(code int, flag string, want ...string) {
+		t.Helper()
+		s := newTestApp()
+		s.mustRun(t, code, "import", "redis", old, "--check", flag)
+		for _, text := range want {
+			checkContains(t, "stdout", strings.Join(strings.Fields(s.out.String()), " "), text)
+		}
+	}
+	sendRedis(t, old, "ZADD z 1 a", "SLOWLOG LEN", "CLIENT SETNAME app")
+	check(exitOK, "--json=false", "prevents a switch.", "zset: 1 key", "SLOWLOG LEN", "the keys of scripts")
+	check(exitOK, "--json", `"compatible": true`, `"flags": []`) // The first check has used no refused command
+
+	sendRedis(t, old, "RENAME z y", "SETRANGE large 2500000 v", "SELECT 1", `EVAL "for i = 1, 15000 do redis.call('SET', i, i) end" 0`)
+	check(exitOK, "--json=false", "--redis-non-atomic: for RENAME", "--max-value 3MiB", `"large"`, "clients use EVAL", "outside the sample")
+
+	sendRedis(t, old, "SELECT 2", "XADD x * a b", "PUBLISH c m", "CLIENT TRACKING off")
+	check(exitFailed, "--json=false", "PUBLISH: 1 call (pub/sub)", "CLIENT TRACKING", "stream: 1 key", `"x" in database 2`)
 }

@@ -120,6 +120,7 @@ func (lines *Lines) AddProcess(self unkai.NodeID, top *topology.Topology, o *api
 	lines.Add("kai_number_of_buckets", top.Buckets)
 	lines.Add("kai_vnodes", vnodes)
 	lines.Add("kai_number_of_virtual_nodes", vnodes)
+	lines.Add("unkai_feature_level", top.FeatureLevel())
 	lines.Add("kai_curr_nodes", len(top.Nodes))
 	lines.Add("unkai_cluster", fmt.Sprintf("%016x", top.PublicID()))
 	lines.Add("unkai_epoch", top.Epoch)

@@ -19,18 +19,27 @@ type ServerClock struct {
 
 // readClock reads the statistic "time". It has whole seconds, so the result is never ahead of the
 // server.
-func readClock(conn net.Conn, r *bufio.Reader) (c ServerClock, err error) {
+func readClock(conn net.Conn, r *bufio.Reader) (ServerClock, error) {
+	stats, err := readPlainStats(conn, r)
+	return parseClock(stats), err
+}
+
+func readPlainStats(conn net.Conn, r *bufio.Reader) (map[string]string, error) {
 	if err := conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
-		return c, err
+		return nil, err
 	}
 	stats, err := netclient.ReadStats(conn, r, "stats")
 	if netclient.IsConnectionError(err) { // A server may refuse stats and still store keys
-		return c, fmt.Errorf("read the server's time: %w", err)
+		return nil, fmt.Errorf("read the server's time: %w", err)
 	}
+	return stats, nil
+}
+
+func parseClock(stats map[string]string) (c ServerClock) {
 	if seconds, err := strconv.ParseInt(stats["time"], 10, 64); err == nil {
 		c = ServerClock{time.Unix(seconds, 0), time.Now()}
 	}
-	return c, nil
+	return c
 }
 
 func (c ServerClock) isKnown() bool { return !c.server.IsZero() }

@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -75,6 +76,8 @@ type Loader struct {
 	started     time.Time
 	support     serverSupport
 
+	lacksCollections bool
+
 	mu             sync.Mutex
 	rejected       int64
 	examples       []Rejection
@@ -88,7 +91,7 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 	for i := range cfg.Connections {
 		l.workers = append(l.workers, &worker{l: l, endpointIndex: i, queue: make(chan *batch, 1)})
 	}
-	if err := l.readClusterClock(ctx); err != nil {
+	if err := l.readClusterStats(ctx); err != nil {
 		return nil, err
 	}
 	l.ctx, l.fail = context.WithCancelCause(ctx)
@@ -98,14 +101,17 @@ func New(ctx context.Context, cfg Config) (*Loader, error) {
 	return l, nil
 }
 
-// readClusterClock sets l.clock from the first endpoint that responds.
-func (l *Loader) readClusterClock(ctx context.Context) error {
+// readClusterStats reads the clock and the feature level from the first endpoint that responds.
+func (l *Loader) readClusterStats(ctx context.Context) error {
 	var errs []error
 	for _, endpoint := range l.cfg.Endpoints {
 		conn, err := netclient.Connect(ctx, &l.cfg.Client, endpoint)
 		if err == nil {
 			stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-			l.clock, err = readClock(conn, bufio.NewReader(conn))
+			var stats map[string]string
+			stats, err = readPlainStats(conn, bufio.NewReader(conn))
+			l.clock = parseClock(stats)
+			l.lacksCollections = lacksCollections(stats)
 			stop()
 			_ = conn.Close() // Nothing was written that could be lost
 		}
@@ -128,6 +134,9 @@ func (l *Loader) Add(r *records.Record) error {
 	switch n := len(r.Key); {
 	case n == 0 || n > unkai.MaxKeyLen:
 		l.recordRejection(r.Key, fmt.Sprintf("the key has %d bytes, but must have 1 to %d", n, unkai.MaxKeyLen))
+		return l.err()
+	case l.lacksCollections && rediskey.IsCollection(r.Flags):
+		l.recordRejection(r.Key, "lists, sets and sorted sets need release 0.5.0 and 'unkai upgrade finish'")
 		return l.err()
 	case len(r.Value) > unkai.MaxValueLen:
 		l.recordRejection(r.Key, "the value is too large")

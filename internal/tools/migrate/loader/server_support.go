@@ -1,12 +1,14 @@
 package loader
 
 import (
+	"strconv"
 	"time"
 
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/terms"
+	"unkai/internal/core/topology"
 	"unkai/internal/tools/migrate/records"
 )
 
@@ -45,4 +47,11 @@ func (l *Loader) supportFor(r *records.Record) serverSupport {
 		}
 	}
 	return l.support
+}
+
+// lacksCollections reports whether stats come from an Unkai cluster that may have nodes which would treat
+// a Redis collection as a string.
+func lacksCollections(stats map[string]string) bool {
+	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // Earlier releases do not report it
+	return stats["kai_node"] != "" && level < topology.CollectionsLevel
 }

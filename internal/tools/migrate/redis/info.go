@@ -75,7 +75,7 @@ func (info serverInfo) listCaveats(databases []database) (caveats []string) {
 	}
 	for _, db := range databases {
 		if db.fieldTTLCount > 0 {
-			caveats = append(caveats, fmt.Sprintf("TTLs of single fields were not copied; this affects %d of the hashes in database %d", db.fieldTTLCount, db.number))
+			caveats = append(caveats, fmt.Sprintf("TTLs of single fields are not copied; this affects %d of the hashes in database %d", db.fieldTTLCount, db.number))
 		}
 	}
 	return caveats

@@ -1,4 +1,4 @@
-// Package redis reads the strings and hashes of a running Redis or Valkey as records.
+// Package redis reads the keys of a running Redis or Valkey as records.
 //
 // The reader scans one database at a time. For each page of keys it pipelines requests for their types,
 // then for their sizes, and then for their values in groups of limited size. The sizes keep the
@@ -53,6 +53,9 @@ type Reader struct {
 	requestedAt time.Time
 	scanned     int64
 	total       int64
+
+	maxPages int // Per database; 0 means all
+	pages    int
 }
 
 // sourceKey is a key that the scan found in the current database.
@@ -66,12 +69,16 @@ type sourceKey struct {
 // supportedKinds describes how to read each Redis type.
 var supportedKinds = map[string]struct {
 	lengthCommand string
-	readCommand   string
+	readCommand   []string // Without the key
 	maxLength     int64
 	unitBytes     int64
+	flags         uint32
 }{
-	"string": {"STRLEN", "GET", unkai.MaxValueLen, 1},
-	"hash":   {"HLEN", "HGETALL", maxFields, assumedFieldBytes},
+	"string": {"STRLEN", []string{"GET"}, unkai.MaxValueLen, 1, 0},
+	"hash":   {"HLEN", []string{"HGETALL"}, maxFields, assumedFieldBytes, rediskey.HashFlags},
+	"list":   {"LLEN", []string{"LRANGE", "0", "-1"}, maxFields, assumedFieldBytes, rediskey.ListFlags},
+	"set":    {"SCARD", []string{"SMEMBERS"}, maxFields, assumedFieldBytes, rediskey.SetFlags},
+	"zset":   {"ZCARD", []string{"ZRANGE", "0", "-1", "WITHSCORES"}, maxFields, assumedFieldBytes, rediskey.SortedSetFlags},
 }
 
 // Open connects to a server. Cancelling ctx interrupts the Reader.
@@ -154,6 +161,7 @@ func (r *Reader) selectNextDatabase() (err error) {
 	r.database = r.databases[0].number
 	r.databases = r.databases[1:]
 	r.cursor = firstCursor
+	r.pages = 0
 	if r.database != 0 { // Database 0 comes first, and some servers forbid SELECT.
 		_, err = r.conn.do("SELECT", strconv.Itoa(r.database))
 	}
@@ -168,7 +176,8 @@ func (r *Reader) scanPage() error {
 	if len(reply.Elems) != 2 || len(reply.Elems[0].Bytes) == 0 {
 		return errNotRESP
 	}
-	if r.cursor = string(reply.Elems[0].Bytes); r.cursor == firstCursor {
+	r.pages++
+	if r.cursor = string(reply.Elems[0].Bytes); r.cursor == firstCursor || r.pages == r.maxPages {
 		r.cursor = ""
 	}
 	names := reply.Elems[1].Elems
@@ -234,7 +243,8 @@ func (r *Reader) requestGroup() {
 	count := 0
 	for size := int64(0); count < len(r.waiting) && size < groupBytes; count++ {
 		key := r.waiting[count]
-		r.conn.queue(supportedKinds[key.kind].readCommand, key.name)
+		command := supportedKinds[key.kind].readCommand
+		r.conn.queue(slices.Concat(command[:1], []string{key.name}, command[1:])...)
 		r.conn.queue("PTTL", key.name)
 		size += key.size
 	}
@@ -257,35 +267,57 @@ func (r *Reader) receiveRecord() (*records.Record, error) {
 		return nil, err
 	case valueErr != nil || err != nil:
 		r.skip(key, cmp.Or(valueErr, err))
-	case len(value.Elems)%2 != 0 || ttl.Kind != resp.KindInt:
+	case ttl.Kind != resp.KindInt:
 		return nil, errNotRESP
 	case ttl.Int == ttlOfMissingKey, value.Kind != resp.KindBulk && len(value.Elems) == 0:
 		r.Report.Missing++
 	default:
-		return r.newRecord(key, value, ttl.Int), nil
+		return r.newRecord(key, value, ttl.Int)
 	}
 	return nil, nil
 }
 
-func (r *Reader) newRecord(key sourceKey, value resp.Value, ttlMillis int64) *records.Record {
+func (r *Reader) newRecord(key sourceKey, value resp.Value, ttlMillis int64) (*records.Record, error) {
 	const lastExpiry = 253402300799000 // The end of the year 9999, the last that an export can show
 	record := &records.Record{Key: key.stored}
-	content := value.Bytes
-	for pair := range slices.Chunk(value.Elems, 2) {
-		content = rediskey.AppendHash(content, rediskey.Field{Name: pair[0].Bytes, Value: pair[1].Bytes})
-		record.Flags = rediskey.HashFlags
+	record.Flags = supportedKinds[key.kind].flags
+	content, err := encodeValue(record.Flags, value)
+	if err != nil {
+		return nil, err
 	}
 	record.SetPlainValue(content)
 	if ttlMillis >= 0 {
 		now := r.requestedAt.Add(r.ClockOffset).UnixMilli()
 		record.Expiry = now + min(ttlMillis, lastExpiry-now)
 	}
-	return record
+	return record, nil
+}
+
+// encodeValue converts the reply to a type's read command.
+func encodeValue(flags uint32, reply resp.Value) ([]byte, error) {
+	if (flags == rediskey.HashFlags || flags == rediskey.SortedSetFlags) && len(reply.Elems)%2 != 0 {
+		return nil, errNotRESP
+	}
+	value := reply.Bytes
+	if flags != rediskey.SortedSetFlags { // A hash is encoded as the list of its names and values
+		for _, elem := range reply.Elems {
+			value = rediskey.AppendMembers(value, elem.Bytes)
+		}
+		return value, nil
+	}
+	for pair := range slices.Chunk(reply.Elems, 2) {
+		score, err := strconv.ParseFloat(string(pair[1].Bytes), 64)
+		if err != nil {
+			return nil, errNotRESP
+		}
+		value = rediskey.AppendScored(value, rediskey.Scored{Member: pair[0].Bytes, Score: score})
+	}
+	return value, nil
 }
 
 func (r *Reader) skip(key sourceKey, reason error) {
 	r.Report.Skipped[key.kind]++
-	// Each type gets an example, so that thousands of lists do not hide why a string was skipped.
+	// Each type gets an example, so that thousands of streams do not hide why a string was skipped.
 	if len(r.Report.Examples) < maxExamples || r.Report.Skipped[key.kind] == 1 {
 		r.Report.Examples = append(r.Report.Examples, fmt.Sprintf("%.100q in database %d: %v", key.name, r.database, reason))
 	}

@@ -1,0 +1,81 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"unkai/internal/cli/render"
+	"unkai/internal/node"
+	"unkai/internal/tools/migrate/redis"
+)
+
+// printAssessment implements import redis --check.
+func printAssessment(app *app, r *redis.Reader, address string, asJSON bool) error {
+	a, err := r.Assess(int(node.DefaultConfig().MaxValue))
+	if err != nil {
+		return explainRedisError(address, err)
+	}
+	if err := app.printResult(asJSON, a, formatAssessment(a)); err != nil || a.Compatible {
+		return err
+	}
+	return errors.New("the check did not pass; keep the refused commands and keys in Redis, and see docs/REDIS.md")
+}
+
+func formatAssessment(a *redis.Assessment) string {
+	var b strings.Builder
+	addSection := func(title string, lines []string) {
+		if len(lines) > 0 {
+			b.WriteString("\n" + title + ":\n")
+		}
+		for _, line := range lines {
+			b.WriteString(render.Wrap("  "+render.Printable(line), "    ") + "\n")
+		}
+	}
+	switch {
+	case len(a.Commands)+len(a.SkippedKeys) > 0:
+		b.WriteString("Unkai would refuse some of this server's commands or keys.\n")
+	case !a.Compatible:
+		b.WriteString("The check is incomplete.\n")
+	case len(a.Flags) > 0:
+		b.WriteString("Found nothing that prevents a switch, if you set the flags below.\n")
+	default:
+		b.WriteString("Found nothing that prevents a switch.\n")
+	}
+	var types, refused, flags []string
+	for _, name := range slices.Sorted(maps.Keys(a.Types)) {
+		use := a.Types[name]
+		types = append(types, fmt.Sprintf("%s: %s, up to %s", name, render.Plural(int(use.Keys), "key"), render.Bytes(use.MaxBytes)))
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.SkippedKeys)) {
+		refused = append(refused, name+": "+render.Plural(int(a.SkippedKeys[name]), "key"))
+	}
+	for _, example := range a.Examples {
+		refused = append(refused, "for example "+example)
+	}
+	for _, f := range a.Flags {
+		flags = append(flags, f.Flag+": "+f.Reason)
+	}
+	fmt.Fprintf(&b, "Sampled %d of %s.\n", a.Sampled, render.Plural(int(a.Keys), "key"))
+	addSection("Refused commands", formatCommandUses(a.Commands))
+	addSection("Refused keys", refused)
+	addSection("Flags for nodes and gateways", flags)
+	addSection("Warnings", a.Warnings)
+	addSection("Refused commands that usually only tools send", formatCommandUses(a.ToolCommands))
+	addSection("Supported types", types)
+	addSection("Not checked", a.Unseen)
+	return b.String()
+}
+
+func formatCommandUses(uses []redis.CommandUse) (lines []string) {
+	for _, use := range uses {
+		line := use.Name + ": " + render.Plural(int(use.Calls), "call")
+		if use.Feature != "" {
+			line += " (" + use.Feature + ")"
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}

@@ -1,0 +1,186 @@
+package redis
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
+)
+
+const (
+	// samplePages limits the sample to about 10,000 keys of each database.
+	samplePages = 10
+	// slowValueLen is the size from which a change to a hash or collection is much slower than in Redis.
+	slowValueLen = 128 << 10
+)
+
+// Assessment describes what would prevent the clients of a server from using Unkai. Its JSON is stable.
+type Assessment struct {
+	// Compatible means that Commands and SkippedKeys are empty, and that the commands are known.
+	Compatible bool         `json:"compatible"`
+	Keys       int64        `json:"keys"`
+	Sampled    int64        `json:"sampled"`
+	Commands   []CommandUse `json:"refused_commands"`
+	// ToolCommands would be refused too, but usually come from monitoring tools and operators.
+	ToolCommands []CommandUse       `json:"refused_tool_commands"`
+	SkippedKeys  map[string]int64   `json:"refused_keys"` // Of the sample, by type
+	Examples     []string           `json:"examples"`
+	Types        map[string]TypeUse `json:"types"`
+	Flags        []NeededFlag       `json:"flags"`
+	Warnings     []string           `json:"warnings"`
+	Unseen       []string           `json:"not_checked"`
+}
+
+// CommandUse is an unsupported command that the source has served.
+type CommandUse struct {
+	Name    string `json:"name"`
+	Calls   int64  `json:"calls"`
+	Feature string `json:"feature,omitempty"`
+}
+
+// TypeUse describes the sampled keys of a supported type.
+type TypeUse struct {
+	Keys     int64 `json:"keys"`
+	MaxBytes int64 `json:"max_bytes"`
+}
+
+// NeededFlag is a flag for the nodes and gateways.
+type NeededFlag struct {
+	Flag   string `json:"flag"`
+	Reason string `json:"reason"`
+}
+
+// Assess reads the source's command statistics and a sample of its keys. It replaces the calls of Read.
+func (r *Reader) Assess(defaultMaxValue int) (*Assessment, error) {
+	a := &Assessment{
+		Keys:         r.total,
+		Commands:     []CommandUse{},
+		ToolCommands: []CommandUse{},
+		Examples:     []string{},
+		Types:        map[string]TypeUse{},
+		Flags:        []NeededFlag{},
+		Warnings:     append([]string{}, r.Report.Caveats...),
+	}
+	reply, err := r.conn.do("INFO", "all")
+	if err != nil {
+		return nil, err
+	}
+	info := serverInfo(parseFields(string(reply.Bytes), "\n", ":"))
+	calls := info.countCalls()
+	a.checkCommands(calls)
+	a.checkServer(info)
+	if err := a.sampleKeys(r, defaultMaxValue); err != nil {
+		return nil, err
+	}
+	a.Compatible = len(calls) > 0 && len(a.Commands) == 0 && len(a.SkippedKeys) == 0
+	return a, nil
+}
+
+// countCalls returns the calls of each command, by a name such as "get" or "client|list".
+func (info serverInfo) countCalls() map[string]int64 {
+	calls := map[string]int64{}
+	for field, text := range info {
+		name, isCommand := strings.CutPrefix(strings.ToLower(field), "cmdstat_")
+		if n, err := strconv.ParseInt(parseFields(text, ",", "=")["calls"], 10, 64); isCommand && err == nil && n > 0 {
+			calls[name] = n
+		}
+	}
+	return calls
+}
+
+func (a *Assessment) checkCommands(calls map[string]int64) {
+	var nonAtomic, oneKeyOnly []string
+	for _, name := range slices.Sorted(maps.Keys(calls)) {
+		use := CommandUse{
+			Name:    strings.ToUpper(strings.ReplaceAll(name, "|", " ")),
+			Calls:   calls[name],
+			Feature: rediscmd.FindMissingFeature(name),
+		}
+		command, subcommand, hasSubcommand := strings.Cut(name, "|")
+		switch cmd := rediscmd.Lookup([]byte(command)); {
+		case rediscmd.IsProbe(name):
+		case use.Feature == rediscmd.Administration:
+			a.ToolCommands = append(a.ToolCommands, use)
+		case cmd == nil, hasSubcommand && !cmd.AcceptsSubcommand([]byte(subcommand)):
+			a.Commands = append(a.Commands, use)
+		case cmd.Class == rediscmd.Script, name == "watch", cmd.Keys.Step > 0 && cmd.Merge == nil && cmd.Handle == nil:
+			oneKeyOnly = append(oneKeyOnly, use.Name)
+		case cmd.IsAtomic, name == "multi":
+			nonAtomic = append(nonAtomic, use.Name)
+		}
+	}
+	if len(nonAtomic) > 0 {
+		a.Flags = append(a.Flags, NeededFlag{"--redis-non-atomic",
+			"for " + strings.Join(nonAtomic, ", ") + " with several keys, unless all those keys are in cache namespaces"})
+	}
+	if len(oneKeyOnly) > 0 {
+		a.Warnings = append(a.Warnings, "clients use "+strings.Join(oneKeyOnly, ", ")+", which Unkai refuses with more than one key")
+	}
+	if len(calls) == 0 {
+		a.Unseen = append(a.Unseen, "any command, because the source does not report INFO commandstats")
+	}
+	a.Unseen = append(a.Unseen,
+		"the keys of scripts and transactions, the Lua functions of scripts, and the options of commands",
+		"commands sent to other servers, or before the last restart or CONFIG RESETSTAT")
+}
+
+func (a *Assessment) checkServer(info serverInfo) {
+	if limit, policy := info["maxmemory"], info["maxmemory_policy"]; limit != "" && limit != "0" && policy != "noeviction" {
+		a.Warnings = append(a.Warnings, "the source evicts keys, but Unkai does so only in a cache namespace; see docs/CACHES.md")
+	}
+	if info["cluster_enabled"] == "1" {
+		a.Warnings = append(a.Warnings, "Unkai lacks the Redis Cluster protocol; configure the clients for a standalone server")
+	}
+	if info["role"] == "slave" {
+		a.Warnings = append(a.Warnings, "the source is a replica, so it has not seen most commands; check the primary")
+	}
+}
+
+func (a *Assessment) sampleKeys(r *Reader, defaultMaxValue int) error {
+	var oversized, slow, maxLen int
+	var largest []byte
+	r.maxPages = samplePages
+	for {
+		record, err := r.Read()
+		if err == io.EOF { //nolint:errorlint // A wrapped EOF is a broken connection.
+			break
+		} else if err != nil {
+			return err
+		}
+		kind, size := rediskey.TypeName(record.Flags), len(record.Value)
+		if size > unkai.MaxValueLen {
+			r.skip(sourceKey{name: string(record.Key), kind: kind}, errTooLarge)
+			continue
+		}
+		a.Types[kind] = TypeUse{Keys: a.Types[kind].Keys + 1, MaxBytes: max(a.Types[kind].MaxBytes, int64(size))}
+		if size > maxLen {
+			maxLen, largest = size, record.Key
+		}
+		if size > defaultMaxValue {
+			oversized++
+		}
+		if size > slowValueLen && !rediskey.IsString(record.Flags) {
+			slow++
+		}
+	}
+	a.Sampled = min(r.scanned, a.Keys)
+	a.SkippedKeys = r.Report.Skipped
+	a.Examples = append(a.Examples, r.Report.Examples...)
+	if oversized > 0 {
+		a.Flags = append(a.Flags, NeededFlag{fmt.Sprintf("--max-value %dMiB", (maxLen-1)>>20+1),
+			fmt.Sprintf("the default is too small for %d of the sampled keys; the largest is %.100q", oversized, largest)})
+	}
+	if slow > 0 {
+		a.Warnings = append(a.Warnings, fmt.Sprintf("each change rewrites a whole hash or collection, which is slow for %d of the sampled keys (over %d KiB)", slow, slowValueLen>>10))
+	}
+	if unseen := a.Keys - a.Sampled + r.Report.Unselected; unseen > 0 {
+		a.Unseen = append(a.Unseen, fmt.Sprintf("the types and sizes of the keys outside the sample (%d)", unseen))
+	}
+	return nil
+}
