@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"bytes"
 	"errors"
 )
 
@@ -41,6 +42,8 @@ type Parser struct {
 	inBulk   bool  // offset follows the header of an argument
 	bulkLeft int   // Bytes of that argument after offset, without CRLF
 	rejected error // Why the request is being discarded
+
+	discardedName []byte
 }
 
 // Parse appends the arguments of the first request in input to args. They may alias input, and an
@@ -63,7 +66,11 @@ func (p *Parser) Parse(input []byte, args [][]byte) (_ [][]byte, n int, err erro
 			p.rejected = ErrRequestTooLarge
 		}
 	}
+	hasStart := p.rejected == nil
 	all, err := p.parseArgs(input, args, !resumed)
+	if hasStart && p.rejected != nil {
+		p.discardedName = findName(input)
+	}
 	if err != nil && p.rejected == nil {
 		return args, 0, err
 	}
@@ -167,3 +174,18 @@ func (p *Parser) Reject(reason error) bool {
 
 // IsDiscarding reports whether the parser is in the middle of a rejected request.
 func (p *Parser) IsDiscarding() bool { return p.rejected != nil }
+
+// TakeDiscardedName returns the command of the last request that was too large, or nil if it is unknown.
+func (p *Parser) TakeDiscardedName() []byte {
+	name := p.discardedName
+	p.discardedName = nil
+	return name
+}
+
+// findName returns a copy of a request's third line if it is short.
+func findName(request []byte) []byte {
+	if lines := bytes.SplitN(request[:min(len(request), 2*maxHeaderLen)], []byte("\r\n"), 4); len(lines) == 4 {
+		return bytes.Clone(lines[2])
+	}
+	return nil
+}

@@ -32,6 +32,7 @@ type Server struct {
 
 	Detail    DetailStats
 	durations [durationStripes]durations
+	refusals  refusalCounts
 
 	failureCloseLog, connLimitLog, authFailureLog LogLimiter
 

@@ -45,7 +45,7 @@ type workspace struct {
 	shared   frontend.Workspace
 	exchange exchange
 	args     [][]byte // Of all requests
-	request  [][]byte // The one that is being handled; empty if the parser has discarded it
+	request  [][]byte // The one that is being handled; only its name if the parser has discarded it
 	stage    stage    // Of steps
 	steps    []step   // Not run yet
 	tasks    []*task  // Of those steps
@@ -124,6 +124,7 @@ func (c *conn) handleParseError(err error) (complete bool) {
 	if errors.Is(err, resp.ErrIncomplete) {
 		return false
 	}
+	c.request = [][]byte{c.parser.TakeDiscardedName()}
 	reply := rediscmd.Unsupported(err.Error())
 	switch _, lostFraming := errors.AsType[resp.ProtocolError](err); {
 	case lostFraming:

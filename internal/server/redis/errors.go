@@ -60,14 +60,20 @@ func describeFailure(res *unkai.Result) resp.Value {
 	return notApplied(res.Err)
 }
 
+const (
+	unknownCommandText    = "ERR unknown command"
+	unknownSubcommandText = "ERR unknown subcommand"
+	unknownInScriptText   = "Unknown Redis command called from script:"
+)
+
 func unknownCommand(name []byte) resp.Value {
-	return resp.Error(fmt.Sprintf("ERR unknown command '%.128s'", name))
+	return resp.Error(fmt.Sprintf(unknownCommandText+" '%.128s'", name))
 }
 
 func unknownSubcommand(name []byte) resp.Value {
-	return resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", name))
+	return resp.Error(fmt.Sprintf(unknownSubcommandText+" '%.128s'", name))
 }
 
 func unknownInScript(name []byte) resp.Value {
-	return rediscmd.Unsupported(fmt.Sprintf("Unknown Redis command called from script: '%.128s'", name))
+	return rediscmd.Unsupported(fmt.Sprintf(unknownInScriptText+" '%.128s'", name))
 }

@@ -9,6 +9,10 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// execCloseDelay lets phpredis start to wait for the results of EXEC. If it finds the connection closed
+// before that, it does not reconnect automatically.
+const execCloseDelay = 100 * time.Millisecond
+
 // exchange holds the facts about a batch that determine when and in which form replies are sent.
 type exchange struct {
 	isPipelined bool // The client sent a request before it had the previous reply
@@ -19,6 +23,22 @@ type exchange struct {
 	expectsResults bool
 }
 
+// respond appends the reply to a request.
+func (c *conn) respond(request [][]byte, reply *resp.Value) {
+	if reply.IsError() {
+		c.recordRefusal(request, reply)
+		c.writeError(request, *reply)
+	} else {
+		c.writeReply(reply)
+	}
+	for i := range reply.Elems { // Of EXEC
+		if elem := &reply.Elems[i]; elem.IsError() {
+			c.recordRefusal(request, elem)
+		}
+	}
+	c.exchange.hasReply = true
+}
+
 // writeError appends an error reply in a form that no known library misreads.
 func (c *conn) writeError(request [][]byte, reply resp.Value) {
 	if text, ok := bytes.CutPrefix(reply.Bytes, []byte(codeRetry)); ok && !c.exchange.isRetrySafe() {
@@ -26,6 +46,9 @@ func (c *conn) writeError(request [][]byte, reply resp.Value) {
 	}
 	c.writeReply(&reply)
 	if !c.isIntroduced && c.exchange.derailsPHPRedis(request, reply) {
+		if c.exchange.expectsResults {
+			c.CloseDelay = execCloseDelay
+		}
 		c.CloseAfterBatch()
 	}
 }

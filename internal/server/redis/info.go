@@ -58,8 +58,8 @@ func (s *Server) loadStats(section string) map[string]string {
 	return values
 }
 
-// RunInfo needs no permission, because libraries use INFO as a health check. It reveals no more
-// than memcached's plain stats.
+// RunInfo needs no permission, because libraries use INFO as a health check. It reveals only
+// memcached's plain stats and the names of refused commands.
 func (c *conn) RunInfo(args [][]byte) resp.Value {
 	c.PublishCounts()
 	clients, store := c.s.front.Stats(), c.s.loadStats("")
@@ -102,6 +102,11 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	w.startSection("Replication")
 	w.add("role", "master")
 	w.addInt("connected_slaves", 0)
+
+	w.startSection("Errorstats")
+	for _, r := range c.s.front.Refusals() {
+		w.add("unkai_refused_"+r.Command+"_"+r.Reason, fmt.Sprintf("count=%d,seconds_ago=%.0f,remedy=%s", r.Count, r.SecondsAgo, r.Remedy))
+	}
 
 	w.startSection("Cluster")
 	w.addInt("cluster_enabled", 0)

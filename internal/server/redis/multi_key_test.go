@@ -10,7 +10,7 @@ import (
 
 func TestCacheNamespacesAllowSeveralKeys(t *testing.T) {
 	s := newTestServer(t)
-	cache := topology.NamespaceSettings{Evict: true}
+	cache := topology.NamespaceSettings{R: 2, W: 2, Evict: true}
 	top := *s.top.Load()
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("@redis:1:"), NamespaceSettings: cache}, {Prefix: []byte("c:"), NamespaceSettings: cache}}
 	s.setTopology(top, nil)

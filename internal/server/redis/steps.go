@@ -247,12 +247,7 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 
 func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool) {
 	if c.merger == nil {
-		if reply.IsError() {
-			c.writeError(request, *reply)
-		} else {
-			c.writeReply(reply)
-		}
-		c.exchange.hasReply = true
+		c.respond(request, reply)
 		return
 	}
 	kept, ok := c.memory.keep(c.s.front, *reply)

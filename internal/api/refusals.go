@@ -1,0 +1,12 @@
+package api
+
+// Refusal counts the requests that a process has refused for one reason, although Redis would serve them.
+type Refusal struct {
+	// Command is in lower case, such as "mset" or "client|list". It is "other" if the name is not recorded.
+	Command string `json:"command"`
+	Reason  string `json:"reason"`
+	Remedy  string `json:"remedy"`
+	Count   int64  `json:"count"`
+	// SecondsAgo is the age of the latest request.
+	SecondsAgo float64 `json:"seconds_ago"`
+}

@@ -1,0 +1,78 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+const (
+	reasonUnknown   = "unknown_command"
+	remedyUnknown   = "see docs/REDIS.md for the supported commands"
+	remedyNonAtomic = "put the keys in a cache namespace or pass --redis-non-atomic"
+	remedyOneKey    = "change the application to use one key per request or keep those keys in Redis"
+)
+
+// refusal describes an error for a request that Redis would serve. Such an error can pass through a script
+// or another node, so only the start of its text identifies it.
+type refusal struct {
+	start  resp.Value
+	reason string
+	remedy string
+}
+
+// refusals is searched in order. The remedies have no commas, which separate the fields of INFO.
+var refusals = []refusal{
+	{resp.Error(unknownCommandText), reasonUnknown, remedyUnknown},
+	{resp.Error(unknownSubcommandText), reasonUnknown, remedyUnknown},
+	{rediscmd.Unsupported(unknownInScriptText), "unknown_in_script", "scripts can use only the commands for one key; see docs/REDIS.md"},
+	{notAtomic, "crossslot", remedyNonAtomic},
+	{notIsolated, "crossslot", remedyNonAtomic},
+	{notSplit, "crossslot_atomic", remedyOneKey},
+	{secondKey, "crossslot_atomic", remedyOneKey},
+	{rediscmd.TooLarge, "too_large", "raise --max-value or store less in one key"},
+	{rediscmd.NeedsUpgrade, "needs_upgrade", "upgrade all nodes and gateways; then run 'unkai upgrade finish'"},
+	{notStrong, "always_writable", "move the key to a strong namespace"},
+	{eventualInMulti, "always_writable", remedyNonAtomic},
+	{notQueued, "in_transaction", "send the command outside MULTI"},
+	{stopScript, "script_limit", "see the script limits in docs/REDIS.md"},
+	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/REDIS.md"},
+}
+
+// recordRefusal reports an error reply to the operator if Redis would have served the request.
+func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
+	i := slices.IndexFunc(refusals, func(r refusal) bool { return bytes.HasPrefix(reply.Bytes, r.start.Bytes) })
+	if i < 0 || c.Client.NeedsLogin() {
+		return
+	}
+	r := refusals[i]
+	name := nameRefusedCommand(request, reply.Bytes)
+	if feature := rediscmd.FindMissingFeature(name); feature != "" {
+		r.remedy = "Unkai lacks " + feature + "; turn that off in the client or keep it on Redis"
+	}
+	if !rediscmd.IsProbe(name) {
+		c.RecordRefusal(name, r.reason, r.remedy)
+	}
+}
+
+// nameRefusedCommand returns only text that looks like a command, because a confused client may send a
+// password or a value in its place.
+func nameRefusedCommand(request [][]byte, reply []byte) (name string) {
+	switch _, quoted, inScript := bytes.Cut(reply, []byte(unknownInScriptText+" '")); {
+	case inScript:
+		called, _, _ := bytes.Cut(quoted, []byte("'"))
+		name = rediscmd.Keyword(called)
+	case len(request) > 1 && bytes.HasPrefix(reply, []byte(unknownSubcommandText)):
+		name = rediscmd.Keyword(request[0]) + "|" + rediscmd.Keyword(request[1])
+	case len(request) > 0:
+		name = rediscmd.Keyword(request[0])
+	}
+	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz._-|") != "" {
+		return frontend.OtherCommand
+	}
+	return name
+}

@@ -1,0 +1,60 @@
+package redis
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"strings"
+	"testing"
+
+	"unkai/internal/core/rediscmd"
+)
+
+func TestRefusalsAreCounted(t *testing.T) {
+	s := newTestServer(t)
+	c := s.dial()
+	c.Want("PUBLISH a b; publish a b; s3cret; CLIENT TRACKING on; MSET a 1 b 2; MULTI; SETRANGE k 9000000 v; EXEC; "+
+		"EVAL redis.call('scan',0) 0; EVAL redis.call('get','a');redis.call('get','b') 0; SETEX k 9 "+strings.Repeat("v", 2<<20)+"; "+
+		"COMMAND DOCS; GET; INCRBY k x; PING", "+PONG")
+	got := map[string]int64{}
+	for _, r := range s.front.Refusals() {
+		got[r.Command+" "+r.Reason] = r.Count
+	}
+	want := map[string]int64{
+		"publish unknown_command":         2,
+		"other unknown_command":           1,
+		"client|tracking unknown_command": 1,
+		"mset crossslot":                  1,
+		"exec too_large":                  1,
+		"scan unknown_in_script":          1,
+		"eval crossslot_atomic":           1,
+		"setex too_large":                 1,
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if info := c.Do("INFO"); !strings.Contains(info, "unkai_refused_publish_unknown_command:count=2,") || !strings.Contains(info, "--redis-non-atomic") {
+		t.Errorf("INFO is %s", info)
+	}
+	for i := range 26 * 26 {
+		c.Do(fmt.Sprintf("%c%c", 'a'+i/26, 'a'+i%26))
+	}
+	if n := len(s.front.Refusals()); n > 100 {
+		t.Errorf("clients created %d entries", n)
+	}
+}
+
+func TestManualListsCommands(t *testing.T) {
+	var table strings.Builder
+	for _, group := range rediscmd.Groups {
+		table.WriteString("| " + group.Title + " |")
+		for _, cmd := range group.Commands {
+			table.WriteString(" `" + strings.ToUpper(strings.TrimSpace(cmd.Name+" "+strings.Join(cmd.Subcommands, "/"))) + "`")
+		}
+		table.WriteString(" |\n")
+	}
+	manual, err := os.ReadFile("../../../docs/REDIS.md")
+	if err != nil || !strings.Contains(string(manual), "|---|\n"+table.String()+"\n") {
+		t.Errorf("docs/REDIS.md must have these rows (%v):\n%s", err, &table)
+	}
+}
