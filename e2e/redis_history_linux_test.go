@@ -127,9 +127,7 @@ func (c *mixedClient) send(request string) string {
 	return "*[ " + replies[1] + strings.TrimPrefix(last, "*[")
 }
 
-func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
-	testenv.SkipIfQuick(t)
-	const nodes, clientsPerNode, opsPerKey = 3, 3, 60
+func startPartitionableRedisCluster(t *testing.T, nodes int) (*cluster, *network) {
 	network := newNetwork(t, nodes)
 	c := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--redis", ":6379"}}
 	for i := range nodes {
@@ -143,6 +141,13 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 		c.startNode(i, c.members[0].peer)
 	}
 	c.awaitStable(nodes)
+	return c, network
+}
+
+func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	const nodes, clientsPerNode, opsPerKey = 3, 3, 60
+	c, network := startPartitionableRedisCluster(t, nodes)
 
 	var mu sync.Mutex
 	histories := map[string][]porcupine.Operation{}
@@ -223,4 +228,65 @@ func checkMixedHistories(t *testing.T, histories map[string][]porcupine.Operatio
 			t.Fatalf("the history of %s is not linearizable", key)
 		}
 	}
+}
+
+// slidingWindow takes the time as an argument. It returns the number of admitted requests, or 0 if it
+// rejects this one.
+const slidingWindow = "redis.call('zremrangebyscore',KEYS[1],'-inf','('..ARGV[1]);" +
+	"if(redis.call('zcard',KEYS[1])>=100)then(redis.call)('pexpire',KEYS[1],1e7);return(0)end;" +
+	"redis.call('zadd',KEYS[1],ARGV[1],ARGV[2]);return(redis.call('zcard',KEYS[1]))"
+
+func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
+	requireFullTier(t)
+	const nodes, clientsPerNode, limit = 3, 4, 100
+	c, network := startPartitionableRedisCluster(t, nodes)
+	var mu sync.Mutex
+	admitted := map[int64]int{} // By window
+	var window, requests atomic.Int64
+	var stopped atomic.Bool
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stopped.Store(true)
+	for i := range nodes * clientsPerNode {
+		client := &mixedClient{t, network.hostIP(i % nodes), map[string]*redistest.Client{}}
+		clients.Go(func() {
+			for !stopped.Load() {
+				now := window.Load()
+				switch reply := client.send(fmt.Sprintf("EVAL %s 1 k%d %d %d", slidingWindow, now%8, now, requests.Add(1))); {
+				case reply == replyNotApplied, reply == replyInDoubt:
+					pause(5 * time.Millisecond)
+				case reply == ":0":
+					window.CompareAndSwap(now, now+1)
+				case reply[0] != ':':
+					t.Errorf("got %s", reply)
+					return
+				case window.Load() < now+8: // A later window may have removed this one's members otherwise
+					mu.Lock()
+					if admitted[now]++; admitted[now] > limit {
+						t.Errorf("window %d admitted %d requests", now, admitted[now])
+					}
+					mu.Unlock()
+				}
+			}
+		})
+	}
+	awaitWindows := func() {
+		want := window.Load() + 10
+		eventually(t, "the clients fill ten windows", func() error {
+			if window.Load() < want {
+				return errNotYet
+			}
+			return nil
+		})
+	}
+	for a := range nodes {
+		network.setPartition(t, linksBetween([]int{a}, []int{(a + 1) % nodes, (a + 2) % nodes}[a%2:])...)
+		awaitWindows()
+		network.setPartition(t)
+		c.awaitStable(nodes)
+		awaitWindows()
+	}
+	c.members[0].kill(t)
+	awaitWindows()
+	t.Logf("%d requests filled %d windows", requests.Load(), window.Load())
 }

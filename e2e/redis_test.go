@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"unkai/internal/core/rediskey"
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
@@ -78,6 +79,7 @@ func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
 	c.Want("SELECT 2; HSET "+key+" a 1 b \xfe", ":2")
 	c.Want("PEXPIREAT "+key+" 4000000000000", ":1")
 	c.Want("GETEX "+key+" PERSIST", "-WRONGTYPE...")
+	c.Want("RPUSH l b \xfe; SADD s a; ZADD z 1.5 a; GETEX z EX 9; TTL z", ":-1")
 	dir := filepath.Join(t.TempDir(), "backup")
 	runUnkaiWithInput(t, "", "backup", dir, "--http", source.httpAddr)
 	lines := runUnkaiWithInput(t, "", "export", "--http", source.httpAddr)
@@ -88,6 +90,9 @@ func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
 		c.Want("EXPIRETIME "+key, ":4000000000")
 		c.Want("TYPE "+key, "+hash")
 		c.Want("SCAN 0 TYPE hash", `*[ $"0" *[ $"long...`)
+		c.Want("LRANGE l 0 -1", `*[ $"b" $"\xfe" ]`)
+		c.Want("SMEMBERS s", `*[ $"a" ]`)
+		c.Want("ZSCORE z a", `$"1.5"`)
 		c.Want("FLUSHDB; DBSIZE", ":0")
 	}
 }
@@ -182,5 +187,71 @@ func TestRedisBesidePreviousRelease(t *testing.T) {
 		for i := range keys {
 			expectCounter(t, conn, fmt.Sprint("k", i), 2*increments, doubts[i].Load())
 		}
+	})
+}
+
+// This is the recipe in docs/CACHES.md, for strong and for always-writable keys.
+func TestRedisDatabaseAsCache(t *testing.T) {
+	t.Parallel()
+	for _, quorum := range []string{"2", "1"} {
+		node, c := startNodeWithRedisClient(t, "--flush-prefix", "@redis:1:", "--disable-flush-all")
+		runUnkaiWithInput(t, "", "namespace", "set", "@redis:1:", "--max-bytes", "10GB", "--evict", "--r", quorum, "--w", quorum, "--yes", "--http", node.httpAddr)
+		c.Want("SET session v; SELECT 1; MULTI; GET a; MSET a 1 b 2; EXPIRE a 900; GET a; DEL b; EXEC", `*[ $nil +OK :1 $"1" :1 ]`)
+		c.Want("FLUSHDB", "+OK")
+		c.Want("EXISTS a b", ":0")
+		c.Want("SELECT 0; FLUSHDB", "-ERR this database has no keys within...")
+		c.Want("FLUSHALL; GET session", `$"v"`)
+	}
+}
+
+func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
+	t.Parallel()
+	const keys = 2000
+	node, c := startNodeWithRedisClient(t, "--redis-non-atomic")
+	request := []string{"MSET"}
+	for i := range keys {
+		request = append(request, fmt.Sprint("k", i), "v")
+	}
+	c.Pipeline([]string{"SELECT", "2"}, request)
+	c.Want("SELECT 0; KEYS *", "*[ ]")
+	c.Want("SELECT 1; KEYS *", "*[ ]")
+	_, metrics := node.httpGet(t, "/metrics")
+	_, rest, _ := strings.Cut(metrics, `unkai_scanned_records_total{purpose="listing"} `)
+	var scanned int
+	if _, err := fmt.Sscan(rest, &scanned); err != nil || scanned > keys/2 {
+		t.Errorf("the listings read %d records: %v", scanned, err)
+	}
+	c.Want("FLUSHDB; SET k v; KEYS *", `*[ $"k" ]`)
+	c.Want("FLUSHDB; EXISTS k", ":0")
+	c.Want("SELECT 2; EXISTS k1", ":1")
+}
+
+// Release 0.4.0 would treat a collection as a string, so neither a client nor an import may create one.
+func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		c, _ := startSingleNode(t, old)
+		addr := freeAddr(t)
+		c.flags = []string{"--redis", addr}
+		c.growTo(2)
+		c.members[1].awaitServing(t)
+		client := redistest.Dial(t, addr)
+		client.Want("ZADD z 1 a", "-UNSUPPORTED ERR lists, sets and sorted sets need...")
+		line := fmt.Sprintf(`{"key":"l","value":"\u0001a","flags":%d}`, rediskey.ListFlags)
+		for _, m := range c.members {
+			cmd := exec.Command(binaryPath(t), "import", "json", "-", "--endpoint", m.addr)
+			cmd.Stdin = strings.NewReader(line)
+			if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "sorted sets") {
+				t.Errorf("the import was not refused: %v\n%s", err, out)
+			}
+		}
+		client.Want("EXISTS z l", ":0")
+
+		c.flags = nil
+		c.switchBinary(0, "")
+		c.awaitStable(2)
+		c.mustRunCLI(c.members[1], "upgrade", "finish", "--yes")
+		runUnkaiWithInput(t, line, "import", "json", "-", "--endpoint", c.members[1].addr)
+		client.Want("RPUSH l b; LRANGE l 0 -1", `*[ $"a" $"b" ]`)
 	})
 }

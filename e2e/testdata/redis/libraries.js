@@ -1,11 +1,16 @@
 // Usage: libraries.js HOST PORT USE...
 const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const { default: KeyvRedis } = require('@keyv/redis');
+const { KeyvValkey } = require('@keyv/valkey');
+const SlidingLimiter = require('async-ratelimiter');
+const { Keyv } = require('keyv');
 const { RedisStore: SessionStore } = require('connect-redis');
 const IORedis = require('ioredis');
 const { RedisStore: LimitStore } = require('rate-limit-redis');
 const { RateLimiterRedis } = require('rate-limiter-flexible');
 const { createClient } = require('redis');
-const { Mutex } = require('redis-semaphore');
+const { Mutex, Semaphore } = require('redis-semaphore');
 const Redlock = require('redlock');
 
 const [host, port, ...selected] = process.argv.slice(2);
@@ -71,10 +76,47 @@ async function limiters() {
   assert.equal((await store.increment('joe')).totalHits, 1);
 }
 
+async function failover() {
+  const names = Array.from({ length: 20 }, (_, i) => `name${i}`);
+  const newSemaphore = (name) => new Semaphore(ioredis, name, 2, { lockTimeout: 600_000, acquireAttemptsLimit: 1, refreshInterval: 0 });
+  const holders = names.map(newSemaphore);
+  const limiter = new SlidingLimiter({ db: ioredis, max: 2 });
+  const stores = [new KeyvRedis(`${url}/4`), new KeyvValkey(`${url}/4`, { useSets: true })];
+  const caches = stores.map((store, i) => new Keyv({ store, namespace: `keyv${i}` }).on('error', assert.ifError));
+  for (const [i, id] of names.entries()) {
+    assert.ok(await holders[i].tryAcquire());
+    assert.equal((await limiter.get({ id })).remaining, 2);
+  }
+  for (const cache of caches) {
+    await cache.setMany(names.map((key) => ({ key, value: key, ttl: 600_000 })));
+  }
+
+  console.log('midway');
+  await once(process.stdin.resume(), 'end');
+
+  for (const [i, id] of names.entries()) {
+    assert.ok(await newSemaphore(id).tryAcquire());
+    assert.ok(!(await newSemaphore(id).tryAcquire()));
+    await holders[i].release();
+    assert.ok(await newSemaphore(id).tryAcquire());
+    assert.equal((await limiter.get({ id })).remaining, 1);
+    assert.equal((await limiter.get({ id })).remaining, 0);
+  }
+  for (const cache of caches) {
+    assert.deepEqual(await cache.getMany(names), names);
+    await cache.deleteMany(names.slice(0, 2));
+    assert.deepEqual(await cache.hasMany(names.slice(0, 3)), [false, false, true]);
+    assert.ok(await cache.set('one', 1));
+    await cache.clear();
+    assert.deepEqual(await cache.getMany(['one', names[5]]), [undefined, undefined]);
+    await cache.disconnect();
+  }
+}
+
 async function main() {
   await client.connect();
   for (const use of selected) {
-    await { sessions, locks, limiters }[use]();
+    await { sessions, locks, limiters, failover }[use]();
   }
   await client.quit();
   await ioredis.quit();

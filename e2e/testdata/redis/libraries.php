@@ -2,9 +2,11 @@
 // Usage: libraries.php HOST PORT USE...
 require 'Illuminate/autoload.php';
 require 'Predis/autoload.php';
+require 'Symfony/Component/Lock/autoload.php';
 
 use Illuminate\Cache\{RateLimiter, RedisStore, Repository};
 use Illuminate\Redis\RedisManager;
+use Symfony\Component\Lock\{LockFactory, Store};
 
 [, $host, $port] = $argv;
 error_reporting(E_ALL & ~E_DEPRECATED);
@@ -73,13 +75,48 @@ function caches(RedisManager $redis, Repository $cache): void
     check($cache->get('a'), null);
 }
 
+// failover yields where the test kills a node.
+function failover(RedisManager $redis, Repository $cache): Generator
+{
+    $factory = new LockFactory(new Store\RedisStore($redis->connection('sessions')->client()));
+    $name = uniqid();
+    $newLocks = fn () => array_map(fn ($i) => $factory->createLock("$name$i", 600, false), range(0, 19));
+    [$locks, $rivals] = [$newLocks(), $newLocks()];
+    foreach ($locks as $i => $lock) {
+        check($lock->acquire());
+        check($cache->tags(['all', "tag$i"])->put('page', [$i], 600));
+        check($cache->tags(['kept'])->forever("page$i", 'v'));
+    }
+    yield;
+    foreach ($locks as $i => $lock) {
+        $lock->refresh();
+        check([$lock->isAcquired(), $rivals[$i]->acquire(), $rivals[$i]->acquireRead()], [true, false, false]);
+        $lock->release();
+        check([$rivals[$i]->acquireRead(), $lock->acquireRead(), $lock->acquire()], [true, true, false]);
+        $tagged = $cache->tags(['all', "tag$i"]);
+        check($tagged->get('page'), [$i]);
+        $cache->tags(["tag$i"])->flush();
+        check([$tagged->get('page'), $cache->tags(['kept'])->get("page$i")], [null, 'v']);
+    }
+    caches($redis, $cache);
+}
+
+$paused = [];
 foreach ([1 => 'phpredis', 3 => 'predis'] as $database => $client) {
     $redis = new RedisManager(null, $client, [
         'default' => ['host' => $host, 'port' => $port, 'database' => $database],
         'sessions' => ['host' => $host, 'port' => $port, 'database' => 2],
     ]);
     foreach (array_slice($argv, 3) as $use) {
-        $use($redis, new Repository(new RedisStore($redis, 'app')));
+        if ($run = $use($redis, new Repository(new RedisStore($redis, $client)))) {
+            $run->current();
+            $paused[] = $run;
+        }
     }
+}
+if ($paused) {
+    echo "midway\n";
+    fgets(STDIN);
+    array_map(fn ($run) => $run->next(), $paused);
 }
 echo "ok\n";

@@ -69,7 +69,7 @@ def limiters():
     storage = limits.storage.storage_from_string(url)
     assert storage.check()
     rate = limits.parse("2/hour")
-    for strategy in "fixed-window", "fixed-window-elastic-expiry":
+    for strategy in "fixed-window", "fixed-window-elastic-expiry", "moving-window":
         limiter = limits.strategies.STRATEGIES[strategy](storage)
         assert [limiter.hit(rate, "joe") for _ in range(3)] == [True, True, False]
         assert limiter.get_window_stats(rate, "joe")[1] == 0
