@@ -21,6 +21,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
@@ -103,6 +104,8 @@ func newItemStore() itemStore {
 	for key, value := range map[string]string{"cart:html": scriptValue, "cart:\xff/%?": "\x00\xffA", "cart:" + strings.Repeat("x", 240): "", "cart:huge": strings.Repeat("é", 1<<20), "..": "two dots"} {
 		s[key] = []unkai.Item{{CAS: 1, Value: []byte(value), Flags: 42, Expiry: 90_001}}
 	}
+	s["cart:zset"] = []unkai.Item{{CAS: 1, Flags: rediskey.SortedSetFlags, Value: rediskey.AppendScored(nil, rediskey.Scored{Member: []byte("<i>joe"), Score: 12.5})}}
+	s["cart:list"] = []unkai.Item{{CAS: 1, Flags: rediskey.ListFlags, Value: rediskey.AppendMembers(nil, make([]byte, 200), []byte("second"), make([]byte, 2<<20))}}
 	s["cart:both"] = []unkai.Item{{CAS: 1, Value: []byte("apples")}, {CAS: 1, Value: []byte("<i>pears")}}
 	for i := range 60 {
 		s[fmt.Sprintf("stock:%02d", i)] = []unkai.Item{{CAS: 1, Value: fmt.Appendf(nil, "user=a&b %02d", i)}}
@@ -277,6 +280,8 @@ func testKeyBrowser(t *testing.T, b *browser) {
 		"cart:html":    {scriptValue, "TTL: 1m30s", "Flags: 42"},
 		`cart:\xff/%?`: {"binary", "00 ff 41"},
 		"cart:huge":    {"Size: 2 MiB", "ééé", "Showing the first 64 KiB"},
+		"cart:zset":    {"Redis sorted set", "<i>joe", "12.5"},
+		"cart:list":    {"Redis list", "second", "Showing the first 2 rows"},
 		"cart:both":    {"2 siblings", "apples", "<i>pears"},
 		"..":           {"two dots"},
 
@@ -289,7 +294,7 @@ func testKeyBrowser(t *testing.T, b *browser) {
 		}
 	}
 	b.click(t, "Next page")
-	b.waitForText(t, "16 keys on this page", "stock:59")
+	b.waitForText(t, "18 keys on this page", "stock:59")
 	b.click(t, "Previous page")
 	b.waitForText(t, "50 keys on this page")
 	b.evaluate(t, `[document.querySelector('#prefix').value = 'stock:', document.querySelector('#conditions input').value = 'user=a&b 5']`)

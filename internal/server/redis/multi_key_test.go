@@ -10,9 +10,9 @@ import (
 
 func TestCacheNamespacesAllowSeveralKeys(t *testing.T) {
 	s := newTestServer(t)
-	cache := topology.NamespaceSettings{R: 2, W: 2, Evict: true}
+	cache := topology.NamespaceSettings{Evict: true, MaxBytes: 1 << 30}
 	top := *s.top.Load()
-	top.Namespaces = []topology.Namespace{{Prefix: []byte("@redis:1:"), NamespaceSettings: cache}, {Prefix: []byte("c:"), NamespaceSettings: cache}}
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("@redis:1:"), R: 2, W: 2, NamespaceSettings: cache}, {Prefix: []byte("c:"), R: 2, W: 2, NamespaceSettings: cache}}
 	s.setTopology(top, nil)
 	c := s.pipe()
 	c.Want("MSET c:a 1 c:b 2; MULTI; INCR c:a; SELECT 1; INCR b; EXEC", "*[ :2 +OK :1 ]")

@@ -83,11 +83,55 @@ function hexDump(data) {
   return lines.join('\n')
 }
 
-// valuePanel shows a value as text, or as a hex dump if it is binary. size is null if unknown.
+// redisTypes describes the values with reserved flags. docs/reference/FORMATS.md has their encoding.
+const redisTypes = {
+  0x52485331: {name: 'hash', headings: ['Field', 'Value']},
+  0x524c5331: {name: 'list', headings: ['Member']},
+  0x52535331: {name: 'set', headings: ['Member']},
+  0x525a5331: {name: 'sorted set', headings: ['Member', '#Score']},
+}
+const maxMembers = 1000
+
+// decodeMembers returns a table row for each complete member, and whether they cover all of data.
+function decodeMembers(data, headings) {
+  const rows = []
+  let at = 0
+  const readScore = () => {
+    at += 8
+    return at <= data.length && String(new DataView(data.buffer, data.byteOffset).getFloat64(at - 8))
+  }
+  const readText = () => {
+    let length = 0
+    for (let factor = 1, byte = 128; byte >= 128; factor *= 128) {
+      byte = data[at++]
+      length += (byte & 127) * factor
+    }
+    at += length
+    return byteText(Array.from(data.subarray(at - length, at), b => String.fromCharCode(b)).join('')) || quiet('empty')
+  }
+  while (at < data.length && rows.length < maxMembers) {
+    const row = headings.map(heading => heading === '#Score' ? readScore() : readText())
+    if (at <= data.length) rows.push(row)
+  }
+  return {rows, complete: at === data.length}
+}
+
+// valuePanel shows a Redis hash or collection as a table. It shows another value as text,
+// or as a hex dump if it is binary. size is null if unknown.
 function valuePanel({data, truncated, size, flags, ttl}) {
+  const summary = `Size: ${size === null ? 'unknown' : bytes(size)} · TTL: ${formatTTL(ttl)}`
+  const type = redisTypes[flags]
+  const members = type && decodeMembers(data, type.headings)
+  if (members?.rows.length) {
+    return [
+      element('p', null, `${summary} · Redis ${type.name}`),
+      table(type.headings, members.rows, false),
+      (truncated || !members.complete) && note(`Showing the first ${pluralize(members.rows.length, 'row')}. Use unkai get for the whole value.`),
+    ]
+  }
   const text = decodeUTF8(data, truncated), binary = text === null || /[\0-\x08\x0e-\x1f]/.test(text), shown = binary ? data.subarray(0, maxHexBytes) : data
   return [
-    element('p', null, `Size: ${size === null ? 'unknown' : bytes(size)} · TTL: ${formatTTL(ttl)} · Flags: ${flags}${binary ? ' · binary' : ''}`),
+    element('p', null, `${summary} · Flags: ${flags}${binary ? ' · binary' : ''}`),
     !data.length ? note('The value is empty.') : binary ? element('pre.hex', {tabindex: 0}, hexDump(shown)) : element('pre', {tabindex: 0}, text.replace(/[^\t\n]+/g, escapeInvisible)),
     (truncated || shown.length < data.length) && note(`Showing the first ${bytes(shown.length)}. Use unkai get for the whole value.`),
   ]
