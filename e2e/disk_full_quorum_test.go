@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Two of three disks are full. Sets fail, and the keys can still be read and deleted.
+// Two of three disks are full. Sets fail, and the keys can still be read, touched and deleted.
 func TestDiskFullAtQuorum(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
@@ -39,6 +39,7 @@ func TestDiskFullAtQuorum(t *testing.T) {
 			continue
 		}
 		conn.expectWithRetry(t, "get "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
+		conn.expectWithRetry(t, "gat 9000 "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
 		c.deleteKey(conn, key)
 	}
 }

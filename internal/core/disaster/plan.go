@@ -44,7 +44,7 @@ type Copy struct {
 }
 
 const (
-	// counterGap covers 16 ballot reservations of a lost node that no survivor has seen.
+	// counterGap covers the ballots of a lost node that no survivor has seen.
 	counterGap = 1 << 34
 	// MaxFenced limits the handshake IDs that a topology lists as replaced.
 	MaxFenced = 32

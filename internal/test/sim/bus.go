@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"math/rand/v2"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"testing/synctest"
@@ -89,13 +90,19 @@ func (b *bus) schedulePending() {
 	}
 }
 
-// run executes events until stop is closed.
-func (b *bus) run(stop <-chan struct{}) {
+// run executes events until stop is closed. It panics after limit, in virtual time. The bus's timer
+// hides a deadlock from synctest, so the run would otherwise spin until the test times out.
+func (b *bus) run(stop <-chan struct{}, limit time.Duration) {
+	start := time.Now()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last *event
 	for {
 		synctest.Wait()
+		if time.Since(start) > limit {
+			debug.SetTraceback("all")
+			panic("the simulation is stuck; see the stack of runPhases")
+		}
 		b.schedulePending()
 		if last != nil && b.onEvent != nil {
 			b.onEvent(last)

@@ -105,6 +105,9 @@ type Result struct {
 
 const buckets = 16
 
+// maxOverrun is more virtual time than the phases around the fault period need, even if they fail.
+const maxOverrun = 24 * time.Hour
+
 // seedGo seeds the Go runtime; seed 0 restores its usual randomness. It is nil without the overlay
 // of internal/test/sim/seeded.
 var seedGo func(seed uint64)
@@ -176,7 +179,7 @@ func Run(cfg Config) *Result {
 		defer close(stop)
 		sim.runPhases()
 	}()
-	sim.bus.run(stop)
+	sim.bus.run(stop, cfg.Length+cfg.Idle+maxOverrun)
 	sim.result.Trace, sim.result.Events = sim.bus.trace, sim.bus.scheduled
 	sim.result.Err = errors.Join(sim.errs...)
 	return &sim.result
