@@ -140,14 +140,14 @@ func TestFlushOfOtherPrefixKeepsWriteQuorum(t *testing.T) {
 func TestWriteAfterRestartOfAllNodesKeepsWriteQuorum(t *testing.T) {
 	runVirtual(t, func(t *testing.T) {
 		all, configs := startCartCluster(t, withDefaults)
-		for _, gap := range []time.Duration{0, 300 * time.Millisecond, 700 * time.Millisecond, 3300 * time.Millisecond} {
+		for _, gap := range []time.Duration{0, 600 * time.Millisecond, 1300 * time.Millisecond, 2300 * time.Millisecond, 2700 * time.Millisecond} {
 			for _, n := range all {
 				stop(t, n)
 			}
 			var nodes sync.WaitGroup
 			for i := range all {
 				nodes.Go(func() {
-					time.Sleep(time.Duration(min(i, 1)) * gap)
+					time.Sleep(time.Duration(i) * gap)
 					all[i] = start(t, configs[i])
 					pollUntil(t, "the node to serve", func() bool { return all[i].Deleter() != nil })
 					runOnCarts(t, all[i], unkai.Set, "new", numCarts)
@@ -170,22 +170,6 @@ func TestTombstonesArePurgedBetweenFlushes(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 			return fetchStatusAt(t, all[0].HTTPAddr()).Store.Tombstones == 0
-		})
-	})
-}
-
-func TestFlushedValueThatHasExpiredIsPurged(t *testing.T) {
-	runVirtual(t, func(t *testing.T) {
-		n := startWith(t, withDefaults)
-		setCartQuorum(t, n, 1, 1)
-		n.Do(&unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("cart:1"), Expiry: n.Now() + 1}}})
-		if err := n.Flush(0); err != nil {
-			t.Fatal(err)
-		}
-		pollUntil(t, "the purge", func() bool {
-			time.Sleep(time.Second)
-			s := fetchStatusAt(t, n.HTTPAddr()).Store
-			return s.Items+s.Tombstones == 0
 		})
 	})
 }

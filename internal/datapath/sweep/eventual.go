@@ -21,7 +21,7 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 	expired := false
 	for i := range stored.Versions {
 		switch expiry := stored.Versions[i].Item.Expiry; {
-		case expiry == 0, w.top.FlushOf(e.Key).Hides(&stored.Versions[i]): // A read does not expire a flushed value
+		case expiry == 0:
 		case expiry > w.now:
 			w.revisitAt(expiry)
 		case w.shouldExpire:

@@ -1,0 +1,47 @@
+package eventual
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/sweep"
+)
+
+// A node learns of a flush before it learns that the flush spares its write.
+func TestSweepKeepsLateWriteUntilFlushIsConfirmed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 1)
+		install := func(next topology.Topology) {
+			if err := next.Seal(); err != nil {
+				t.Fatal(err)
+			}
+			c.top = &next
+		}
+		c.set(t, 0, "key", "late")
+		n := c.coordinatorOf("key", 0)
+		late := causal.LateWrites{
+			Seats: causal.SeatFilter(0).With(c.record(t, n, "key").Ballot.Seat()),
+			After: now() - 1000,
+		}
+		install(c.top.Flush())
+		s := sweep.Sweeper{Replica: n.cfg.Local, Schedule: n.cfg.Local.Sweeps, Now: now}
+		for _, reachesManagers := range []bool{false, true} {
+			s.RefreshTopology = func(context.Context) bool {
+				if reachesManagers {
+					install(c.top.AmendFlush(c.top.FlushEpoch, late))
+				}
+				return reachesManagers
+			}
+			if err := s.Sweep(t.Context(), c.top.Locate(&unkai.Op{Key: []byte("key")}).Bucket); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := c.get(t, 0, "key"); got != "late" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
