@@ -1,0 +1,106 @@
+package slowness
+
+import "slices"
+
+const (
+	// MinDelay is the longest delay that never counts as slow.
+	MinDelay Millis = 20
+	// A delay is an outlier if it also exceeds outlierFactor times that of the other nodes.
+	outlierFactor = 4
+	// An outlier below spikeDelay counts only after it has lasted for steadyTime. Busy machines
+	// produce such delays briefly.
+	spikeDelay Millis = 50
+	steadyTime Millis = 250
+
+	// A node is slow from slowScore until its score has drained to 0. The score drains drainDivisor
+	// times more slowly than it rises, so intermittent faults add up.
+	slowScore    Millis = 400
+	maxScore     Millis = 1500
+	drainDivisor        = 10
+	// A node that is slow again within relapseTime starts at maxScore. It may be slow only under its
+	// full load.
+	relapseTime Millis = 30_000
+
+	// stallDelay is the delay at which the requests of coordinators time out.
+	stallDelay Millis = 1000
+
+	// maxStep limits the time that one step counts, so that a pause of the observer is no evidence.
+	maxStep Millis = 100
+	// peakDecayTime is the time constant with which a peak falls.
+	peakDecayTime Millis = 300
+)
+
+// noReference means that there is no node to compare with.
+const noReference Millis = -1
+
+// gauge accumulates the evidence that one disk or peer is slow.
+type gauge struct {
+	peak        Millis // The highest recent delay
+	outlierTime Millis // For how long the delay has been an outlier
+	stallTime   Millis // For how long it has been stallDelay or more
+	score       Millis
+	isSlow      bool
+	stallLeft   Millis // For how much longer the node counts as stalled
+	relapseLeft Millis
+}
+
+func decayPeak(peak, delay, elapsed Millis) Millis {
+	return max(delay, peak*peakDecayTime/(peakDecayTime+elapsed))
+}
+
+// update records the current delay. reference is the delay of the other nodes, or noReference.
+func (g *gauge) update(elapsed, delay, reference Millis) {
+	step := min(elapsed, maxStep)
+	isOutlier := reference != noReference && delay > max(MinDelay, outlierFactor*reference)
+	g.outlierTime = extendIf(isOutlier, g.outlierTime, step)
+	g.stallTime = extendIf(delay >= stallDelay, g.stallTime, step)
+	g.stallLeft = max(g.stallLeft-elapsed, 0)
+	g.relapseLeft = max(g.relapseLeft-elapsed, 0)
+
+	if isOutlier && (delay >= spikeDelay || g.outlierTime >= steadyTime) {
+		g.score = min(g.score+step, maxScore)
+	} else {
+		g.score = max(g.score-elapsed/drainDivisor, 0)
+	}
+	switch {
+	case g.isSlow && g.score == 0:
+		g.isSlow = false
+		g.relapseLeft = relapseTime
+	case !g.isSlow && g.score >= slowScore:
+		g.isSlow = true
+		if g.relapseLeft > 0 {
+			g.score = maxScore
+		}
+	}
+	// A stall needs no comparison, because it fails requests even if all nodes share it.
+	if g.stallTime >= stallDelay || g.isSlow && g.stallTime > 0 {
+		g.stallLeft = stallDelay
+	}
+}
+
+func extendIf(holds bool, duration, step Millis) Millis {
+	if !holds {
+		return 0
+	}
+	return duration + step
+}
+
+// hasEvidence reports whether the gauge needs frequent measurements.
+func (g *gauge) hasEvidence() bool { return g.score+g.outlierTime+g.stallTime+g.stallLeft > 0 }
+
+func (g *gauge) verdict(cause Cause) Verdict {
+	if !g.isSlow && g.stallLeft == 0 {
+		return Verdict{}
+	}
+	return Verdict{Cause: cause, Stalled: g.stallLeft > 0}
+}
+
+// pickReference returns the upper median of other nodes' delays, so that no node is an outlier if
+// most are slow. lag is the observer's own scheduling delay, which inflates its measurements.
+func pickReference(others []Millis, lag Millis) Millis {
+	if len(others) == 0 {
+		return noReference
+	}
+	slices.Sort(others)
+	return max(others[len(others)/2], lag)
+}

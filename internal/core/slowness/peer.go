@@ -1,0 +1,107 @@
+package slowness
+
+import "unkai"
+
+const (
+	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
+	reportLifetime Millis = 2000
+	// maxDisconnect is how long a verdict outlives a connection. A link that drops large packets
+	// breaks each new connection. After a longer time the node is down, not slow.
+	maxDisconnect Millis = 1500
+	// longAgo precedes every time that a Detector sees.
+	longAgo Millis = -1 << 50
+)
+
+// Peer describes the connection to another node.
+type Peer struct {
+	ID        unkai.NodeID
+	BootID    uint64 // 0 if the node is unreachable
+	RoundTrip Millis // Negative if unknown
+	SameZone  bool
+}
+
+// peerState is what a Detector knows about one process of a peer.
+type peerState struct {
+	id             unkai.NodeID
+	bootID         uint64
+	isUp           bool
+	hasReconnected bool // Since the first evidence
+	upAt           Millis
+	distance       Millis // The part of a response time that is normal; negative if unknown
+	gauge          gauge
+
+	probedAt     Millis
+	respondedAt  Millis
+	watchedUntil Millis
+	isWaiting    bool   // A probe has been sent since the last response
+	waited       Millis // For that response
+	latency      Millis // Of the last response
+
+	report     Report
+	reportedAt Millis
+}
+
+func newPeerState(id unkai.NodeID, bootID uint64) peerState {
+	return peerState{
+		id:          id,
+		bootID:      bootID,
+		distance:    -1,
+		probedAt:    longAgo,
+		respondedAt: longAgo,
+		report:      Report{Disk: NoDisk},
+		reportedAt:  longAgo,
+	}
+}
+
+// observe applies the state of the connection, and the passing of time.
+func (p *peerState) observe(now, elapsed Millis, conn Peer) {
+	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > maxDisconnect) {
+		*p = newPeerState(p.id, conn.BootID)
+	}
+	wasUp := p.isUp
+	if p.isUp = conn.BootID != 0; !p.isUp {
+		return
+	}
+	p.upAt = now
+	p.hasReconnected = p.gauge.hasEvidence() && (p.hasReconnected || !wasUp)
+	// The route between zones can change. Within a zone, a longer round trip is a fault.
+	if conn.RoundTrip >= 0 && (!conn.SameZone || p.distance < 0 || conn.RoundTrip < p.distance) {
+		p.distance = conn.RoundTrip
+	}
+	if p.isWaiting {
+		p.waited += min(elapsed, maxStep)
+	}
+	if now-p.respondedAt > reportLifetime {
+		p.latency = 0
+	}
+	if now-p.reportedAt > reportLifetime {
+		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
+	}
+	p.gauge.peak = decayPeak(p.gauge.peak, p.delay(), elapsed)
+}
+
+// delay returns the response time that distance and its jitter do not explain.
+func (p *peerState) delay() Millis { return max(max(p.waited, p.latency)-2*max(p.distance, 0), 0) }
+
+func (p *peerState) isMeasured(now Millis) bool {
+	return p.isUp && (p.isWaiting || now-p.respondedAt <= reportLifetime)
+}
+
+// measuredVerdict returns the verdict from this process's own measurements.
+func (p *peerState) measuredVerdict() Verdict { return p.gauge.verdict(pickCause(p.report.Starved)) }
+
+func pickCause(isStarved bool) Cause {
+	if isStarved {
+		return CPU
+	}
+	return Link
+}
+
+// mergeVerdicts keeps the cause of the first verdict that has one.
+func mergeVerdicts(a, b Verdict) Verdict {
+	if !a.IsSlow() {
+		return b
+	}
+	a.Stalled = a.Stalled || b.Stalled
+	return a
+}
