@@ -14,12 +14,15 @@ import (
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
 	"unkai/internal/process/resources"
 )
 
 // app holds the process's streams, environment and signals. Tests substitute their own.
 type app struct {
+	logs *logqueue.Queue // Set by the commands that run a server
+
 	in            io.Reader
 	out, err      io.Writer
 	env           func(string) (string, bool)

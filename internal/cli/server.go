@@ -11,15 +11,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-
+	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 type server interface {
@@ -85,11 +86,12 @@ func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, op
 	if err := validate(); err != nil {
 		return nil, usageError{sources.addSource(err)}
 	}
-	log, err := s.logs.newLogger(app.err, app.terminal)
+	app.logs = logqueue.New(app.err)
+	log, err := s.logs.newLogger(app.logs, app.terminal)
 	if err != nil {
 		return nil, usageError{fmt.Errorf("log-level: %w", err)}
 	}
-	return log, nil
+	return app.logs.Logger(log.Handler()), nil
 }
 
 // shutdownTimeout limits how long a stopping server waits for requests in flight. It is below the
@@ -101,6 +103,7 @@ const shutdownTimeout = 8 * time.Second
 func runServer(app *app, log *slog.Logger, start func(context.Context) (server, error), onReady func(server)) error {
 	signals, release := app.notifySignals()
 	defer release()
+	defer app.logs.Flush()
 	n, stopped, err := startServer(log, start, signals)
 	if err != nil || n == nil {
 		return err
@@ -108,6 +111,7 @@ func runServer(app *app, log *slog.Logger, start func(context.Context) (server, 
 	if stopped {
 		return stopServer(n, signals, log)
 	}
+	app.logs.Flush() // onReady may write to the same terminal
 	onReady(n)
 	notifySystemd(log, daemon.SdNotifyReady)
 	select {

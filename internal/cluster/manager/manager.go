@@ -75,6 +75,8 @@ type Manager struct {
 
 	rounds, changes, changedAt atomic.Int64 // for Stats
 
+	published atomic.Pointer[updateSource] // readable while a write of a file holds mu
+
 	applyMu sync.Mutex // serializes updates, so concurrent duplicates are applied once
 
 	mu           sync.Mutex // guards the fields below; never held during an RPC
@@ -120,6 +122,7 @@ func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
 		return err
 	}
 	m.encoded = t.Encode()
+	m.publishUpdates(t)
 	m.current.Store(t)
 	m.changedAt.Store(m.cfg.Now())
 	m.state, m.stateDurable = state, state.Epoch != 0
@@ -167,6 +170,7 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 	m.encoded = text
 	m.appendHistory(old, deltas)
 	m.outcome.record(t, deltas)
+	m.publishUpdates(t)
 	m.current.Store(t)
 	m.countChange()
 	m.armFlushTimer()

@@ -42,20 +42,46 @@ func (m *Manager) updateFor(known version) (*update, error) {
 	if err := m.ensurePersisted(); err != nil {
 		return nil, err
 	}
-	t := m.current.Load()
-	if known.Epoch >= t.Epoch {
-		return nil, nil
+	return m.published.Load().updateFor(known), nil
+}
+
+// updateSource is an immutable copy of what updates are made from.
+type updateSource struct {
+	epoch     unkai.Epoch
+	encoded   []byte
+	history   []delta
+	isDurable bool
+}
+
+// publishUpdates makes t, which is about to become current, the source of updates. m.mu must be held.
+func (m *Manager) publishUpdates(t *topology.Topology) {
+	m.published.Store(&updateSource{t.Epoch, m.encoded, m.history, !m.needsRewrite})
+}
+
+// findUpdate is updateFor for a caller that does not hold m.mu. It does not wait for a running write.
+func (m *Manager) findUpdate(known version) (*update, error) {
+	if src := m.published.Load(); src.isDurable {
+		return src.updateFor(known), nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.updateFor(known)
+}
+
+func (src *updateSource) updateFor(known version) *update {
+	if known.Epoch >= src.epoch {
+		return nil
 	}
 	out := &update{}
-	for _, s := range m.history {
+	for _, s := range src.history {
 		if len(out.Deltas) > 0 || s.from == known {
 			out.Deltas = append(out.Deltas, s.encoded)
 		}
 	}
 	if len(out.Deltas) == 0 {
-		return &update{Snapshot: m.encoded}, nil
+		return &update{Snapshot: src.encoded}
 	}
-	return out, nil
+	return out
 }
 
 // installUpdate applies and persists committed changes. upd may be nil.

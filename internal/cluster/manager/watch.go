@@ -16,9 +16,7 @@ func (m *Manager) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
 			return nil, fmt.Errorf("invalid topology version: %w", err)
 		}
 	}
-	m.mu.Lock()
-	upd, err := m.updateFor(from)
-	m.mu.Unlock()
+	upd, err := m.findUpdate(from)
 	if upd == nil || err != nil {
 		return nil, err
 	}

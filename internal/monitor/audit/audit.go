@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/monitor/logqueue"
 )
 
 // class is a group of events with its own limit, so that a flood of one group cannot evict another.
@@ -85,7 +86,7 @@ func (l *Log) write(e api.Event) {
 	if !ok {
 		return
 	}
-	r := slog.NewRecord(time.Now(), slog.LevelInfo, "audit", 0)
+	r := slog.NewRecord(time.Now(), slog.LevelInfo, logqueue.AuditMessage, 0)
 	r.Add("action", e.Action, "target", e.Target, "outcome", e.Outcome, "user", e.User, "client", e.Client)
 	for _, attr := range [][2]string{{"detail", e.Detail}, {"gateway", e.Gateway}, {"err", e.Error}} {
 		if attr[1] != "" {

@@ -23,7 +23,10 @@ type AddressBook struct {
 	hostPort  string // of this node; see Address.HostPort
 	onAddress func(unkai.NodeID, string)
 
-	mu          sync.Mutex
+	saveMu sync.Mutex // serializes writes of the file; acquired before mu
+
+	mu          sync.Mutex // never held during file I/O
+	needsSave   bool
 	addrs       map[unkai.NodeID]Address
 	savedAt     map[unkai.NodeID]int64 // each node's AnnouncedAt as stored in the file
 	announced   bool                   // this process has announced or kept its own entry
@@ -92,6 +95,15 @@ func (b *AddressBook) IsStaleCopy() bool {
 // AnnounceSelf records this node's current address. The announcement supersedes all earlier ones,
 // even if the clock was set back.
 func (b *AddressBook) AnnounceSelf(addr string, now int64) error {
+	if err := b.saveAnnouncement(addr, now); err != nil {
+		return err
+	}
+	return b.saveChanges()
+}
+
+func (b *AddressBook) saveAnnouncement(addr string, now int64) error {
+	b.saveMu.Lock()
+	defer b.saveMu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// Include the timestamps that peers have reported: a stale node has rejoined by now.
@@ -117,9 +129,24 @@ func (b *AddressBook) KeepSelfEntry() {
 // ErrStaleCopy if it finds a later announcement of this node after this process has announced
 // itself.
 func (b *AddressBook) Merge(byID map[string]Address) error {
+	return errors.Join(b.mergeInMemory(byID), b.saveChanges())
+}
+
+// saveChanges persists merged addresses. If another goroutine is writing the file, that one does so.
+func (b *AddressBook) saveChanges() (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	needsSave, isStale := false, false
+	for err == nil && b.needsSave && b.saveMu.TryLock() {
+		err = b.saveLocked(b.addrs[b.self])
+		b.saveMu.Unlock()
+	}
+	return err
+}
+
+func (b *AddressBook) mergeInMemory(byID map[string]Address) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	isStale := false
 	for idText, a := range byID {
 		id, err := unkai.ParseNodeID(idText)
 		if err != nil {
@@ -148,16 +175,12 @@ func (b *AddressBook) Merge(byID map[string]Address) error {
 		}
 		b.addrs[id] = a
 		b.onAddress(id, a.Peer)
-		needsSave = needsSave || old.Peer != a.Peer || old.HostPort != a.HostPort || a.AnnouncedAt-b.savedAt[id] > maxSaveLag
-	}
-	var err error
-	if needsSave {
-		err = b.saveLocked(b.addrs[b.self])
+		b.needsSave = b.needsSave || old.Peer != a.Peer || old.HostPort != a.HostPort || a.AnnouncedAt-b.savedAt[id] > maxSaveLag
 	}
 	if isStale {
-		err = errors.Join(err, ErrStaleCopy)
+		return ErrStaleCopy
 	}
-	return err
+	return nil
 }
 
 // Remove drops the address of a node that is no longer a member.
@@ -169,8 +192,11 @@ func (b *AddressBook) Remove(id unkai.NodeID) {
 	b.onAddress(id, "")
 }
 
-// saveLocked persists the book with own as this node's entry.
+// saveLocked persists the book with own as this node's entry. The caller holds both locks.
+// saveLocked releases b.mu during the write.
 func (b *AddressBook) saveLocked(own Address) error {
+	saved := maps.Clone(b.addrs)
+	b.needsSave = false
 	byID := b.copyLocked()
 	delete(byID, b.self.String())
 	if own != (Address{}) {
@@ -178,12 +204,14 @@ func (b *AddressBook) saveLocked(own Address) error {
 	}
 	text, err := json.MarshalIndent(byID, "", "  ")
 	if err == nil {
+		b.mu.Unlock()
 		err = b.file.Save(append(text, '\n'))
+		b.mu.Lock()
 	}
 	if err != nil {
 		return fmt.Errorf("write the peer address book: %w", err)
 	}
-	for id, a := range b.addrs {
+	for id, a := range saved {
 		b.savedAt[id] = a.AnnouncedAt
 	}
 	return nil
@@ -264,5 +292,6 @@ func (d *Directory) ResetAddressBook(addresses map[unkai.NodeID]string, now int6
 		}
 		b.addrs[id] = reset
 	}
-	return b.saveLocked(b.addrs[b.self])
+	b.needsSave = true
+	return b.saveChanges()
 }
