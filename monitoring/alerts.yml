@@ -154,6 +154,14 @@ groups:
           summary: "The p99 latency of {{ $labels.instance }} is above 250 ms"
           description: "`unkai slow` shows where operations spend their time."
 
+      - alert: UnkaiNodeSlow
+        expr: max by (job, peer, cause) (unkai_node_slow) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} is slow ({{ $labels.cause }})"
+          description: "Requests avoid it. `unkai status` shows whether the cluster still tolerates a failure."
+
       - alert: UnkaiSlowFsync
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(unkai_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 10m

@@ -26,6 +26,8 @@ type FaultTolerance struct {
 	Nodes       int      `json:"nodes"` // Including unreachable nodes
 	// Damaged describes the nodes in Unreachable that run but cannot use their stores.
 	Damaged []DamagedNode `json:"damaged,omitempty"`
+	// NodeHealth lists slow nodes. Unreachable includes the stalled ones.
+	NodeHealth
 	// Corrupt lists the nodes with unreadable records. They count as down for the affected buckets.
 	Corrupt []CorruptNode `json:"corrupt,omitempty"`
 	// CorruptBuckets counts the buckets that corruption leaves without a quorum even if all nodes
@@ -196,7 +198,7 @@ func (ft *FaultTolerance) IsDamaged(id string) bool {
 
 // DownNodes returns the unreachable nodes that are not known to be running.
 func (ft *FaultTolerance) DownNodes() []string {
-	return slices.DeleteFunc(slices.Clone(ft.Unreachable), ft.IsDamaged)
+	return slices.DeleteFunc(slices.Clone(ft.Unreachable), func(id string) bool { return ft.IsDamaged(id) || ft.IsStalled(id) })
 }
 
 // ToleratedFailures returns how many nodes can fail before a bucket loses its read or write quorum,
@@ -215,6 +217,9 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	}
 	for _, n := range ft.Corrupt {
 		addLine(true, "CORRUPT", "node %s: %s", n.Node, n.Describe())
+	}
+	for _, p := range ft.ListProblems() {
+		addLine(true, p.Label, "node %s: %s", p.Node, p.Text)
 	}
 	usable := "reachable"
 	if len(ft.Corrupt)+len(ft.Damaged) > 0 {

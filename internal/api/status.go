@@ -68,6 +68,10 @@ type Status struct {
 
 	// The remaining fields are for /readyz and the metrics only.
 
+	// NodeHealth is also set at a gateway, which has no FaultTolerance.
+	NodeHealth NodeHealth `json:"-"`
+	// DroppedLogLines counts the lines that a blocked log has lost.
+	DroppedLogLines int64 `json:"-"`
 	// RejectReason is why new clients should use another node although this one is ready, or "".
 	RejectReason string `json:"-"`
 	// AwaitingReplicas is true while a node is empty or is being refilled.

@@ -24,6 +24,7 @@ import (
 	"unkai/internal/datapath/router"
 	"unkai/internal/monitor/audit"
 	"unkai/internal/peer"
+	"unkai/internal/peer/health"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
@@ -111,6 +112,7 @@ type Gateway struct {
 	startedAt       time.Time
 	clock           *clock.Clock
 	transport       *peer.Transport
+	health          *health.Monitor
 	watcher         *watch.Watcher
 	router          atomic.Pointer[router.Router] // nil until the cluster is found
 	deleter         *bulkdelete.Deleter
@@ -213,7 +215,8 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	if gw.transport, err = peer.Open(peerCfg); err != nil {
 		return err
 	}
-	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: gw.transport, Clock: gw.clock, Log: gw.cfg.Log})
+	gw.health = health.New(self, gw.transport, gw.cfg.Log)
+	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: watchNetwork{gw.transport, gw.health}, Clock: gw.clock, Log: gw.cfg.Log})
 	watcher.Store(gw.watcher)
 	gw.deleter = gw.newDeleter()
 	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
@@ -242,11 +245,12 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		gw.clientListener = l
 	}
 	// A local coordinator reads directly from the replicas, which saves a hop.
-	replicas := &replica.Remotes{Network: gw.transport, Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
+	replicas := &replica.Remotes{Network: gw.health.Sample(gw.transport), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
 	reader := coordinator.New(coordinator.Config{
 		Self:      self,
 		Topology:  gw.watcher.Topology,
 		Alive:     gw.transport.SupportsReads,
+		Slow:      gw.health.IsSlow,
 		RoundTrip: gw.transport.RoundTrip,
 		Now:       gw.clock.Now,
 		MaxValue:  gw.cfg.MaxValue,
@@ -261,7 +265,8 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		Local:      reader,
 		Self:       self,
 		Topology:   gw.watcher.Topology,
-		Network:    gw.transport,
+		Network:    gw.health.Sample(gw.transport),
+		Slow:       gw.health.IsSlow,
 		Timeout:    gw.cfg.RequestTimeout,
 		MaxRunning: gw.cfg.MaxRunning(),
 	}))
@@ -274,10 +279,21 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	gw.process.Go(gw.runReporter)
+	gw.process.Go(func(ctx context.Context) { gw.health.Run(ctx, health.Sources{Topology: gw.watcher.Topology}) })
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
 	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", listen.FormatAddr(gw.httpListener), "metrics", listen.FormatAddr(gw.metricsListener), "redis", listen.FormatAddr(gw.redisListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)
 	return nil
+}
+
+// watchNetwork keeps polls, flushes and listings away from slow nodes.
+type watchNetwork struct {
+	*peer.Transport
+	health *health.Monitor
+}
+
+func (n watchNetwork) IsAlive(id unkai.NodeID) bool {
+	return n.Transport.IsAlive(id) && !n.health.CanSkip(id)
 }
 
 func (gw *Gateway) bindAddress(address string) (listen.PausableListener, error) {

@@ -30,7 +30,7 @@ func (gw *Gateway) serveRedis() error {
 	server := redis.New(gw.clients, redis.Config{
 		Settings:    gw.cfg.Redis,
 		Self:        gw.id,
-		Network:     gw.transport,
+		Network:     gw.health.SkipSlow(gw.health.Sample(gw.transport)),
 		Topology:    gw.watcher.Topology,
 		ClearPrefix: gw.ClearPrefix,
 		KeyPrefix:   gw.cfg.Prefix,

@@ -37,7 +37,8 @@ func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 		flushEpoch = max(flushEpoch, f.Epoch)
 	}
 	ids := top.NodeIDs()
-	for i, r := range controller.ReportMethod.CallAll(ctx, n.inbound.rpc, ids, nil, n.cfg.RequestTimeout, controller.NodeReport{}) {
+	isFast := func(id unkai.NodeID) bool { return !n.health.CanSkip(id) }
+	for i, r := range controller.ReportMethod.CallAll(ctx, n.inbound.rpc, ids, isFast, n.cfg.RequestTimeout, controller.NodeReport{}) {
 		if r == nil {
 			s.Unreachable = append(s.Unreachable, ids[i])
 			continue
@@ -116,7 +117,7 @@ func (n *instance) commitPrefixFlush(prefix []byte, at int64) error {
 	if !n.members.MayServe() {
 		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
 	}
-	return n.members.FlushPrefix(prefix, at)
+	return n.commitFlush(n.id, func(f flusher) error { return f.FlushPrefix(prefix, at) })
 }
 
 // flushForClient runs a client's flush_all.

@@ -19,10 +19,8 @@ func (n *instance) isCoordinator(b unkai.Bucket) bool {
 // zone, because a tombstone from another node would cost the coordinator's next write a prepare.
 func (n *instance) shouldExpire(b unkai.Bucket) bool {
 	top := n.members.Topology()
-	if home := top.HomeZone(nil); home != "" {
-		return top.CoordinatorInZone(home, top.Route(b), func(id unkai.NodeID) bool { return id == n.id || n.members.IsReachable(id) }) == n.id
-	}
-	return n.isCoordinator(b)
+	isUsable := func(id unkai.NodeID) bool { return n.members.IsReachable(id) && !n.health.CanSkip(id) }
+	return top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), isUsable) == n.id
 }
 
 // isCoordinatorFull reports whether the node that expires the items of a bucket is full. That node

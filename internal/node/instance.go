@@ -16,6 +16,7 @@ import (
 	"unkai/internal/monitor/audit"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/peer/health"
 	"unkai/internal/process/lifecycle"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
@@ -50,6 +51,7 @@ type clusterServices struct {
 	port     *peer.Transport // Nil if Config.Network is set
 	members  *membership.Membership
 	recovery *recovery.Participant
+	health   *health.Monitor
 	remotes  *replica.Remotes
 	jobs     *jobs.Operator
 	status   *status.Reporter
@@ -179,5 +181,5 @@ func (n *instance) Flush(at int64) error {
 	if !n.members.MayServe() {
 		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
 	}
-	return n.members.Flush(at)
+	return n.commitFlush(n.id, func(f flusher) error { return f.Flush(at) })
 }

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
+	"unkai/internal/peer/health"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/indexes"
 	"unkai/internal/query/nsstats"
@@ -35,6 +36,7 @@ func (n *instance) openNetwork() error {
 		network = n.port
 	}
 	n.inbound.rpc = rpc.NewEndpoint(n.id, network)
+	n.health = health.New(n.id, network, n.cfg.Log)
 	m, err := n.newMembership(network)
 	if err != nil {
 		return err
@@ -46,7 +48,7 @@ func (n *instance) openNetwork() error {
 	}
 	isWired.Store(true)
 	m.ConnectPeers()
-	n.remotes = &replica.Remotes{Network: m.Network(), Timeout: n.cfg.RequestTimeout / 2}
+	n.remotes = &replica.Remotes{Network: n.clientNetwork(), Timeout: n.cfg.RequestTimeout / 2}
 	n.openJobs()
 	n.registerHandlers()
 	n.openStatus()
@@ -83,6 +85,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Dir:              n.dir,
 		Network:          network,
 		RPC:              n.inbound.rpc,
+		CanSkip:          n.health.CanSkip,
 		IsReady:          n.isReady,
 		IsServing:        n.inbound.isOpen.Load,
 		Report:           n.membershipReport,
@@ -133,6 +136,7 @@ func (n *instance) openStatus() {
 		Advisor:      &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.kept.list},
 		Port:         n.port,
 		Remotes:      n.remotes,
+		Health:       n.health,
 		Clock:        n.process.clock,
 		Certs:        n.servers.certs,
 		Address:      n.peerAddress,

@@ -64,6 +64,9 @@ func (n *Node) Topology() *topology.Topology { return n.current.Load().members.K
 // Reachable reports whether this node considers node id reachable.
 func (n *Node) Reachable(id unkai.NodeID) bool { return n.current.Load().members.IsReachable(id) }
 
+// IsSlow reports whether this node's requests avoid node id.
+func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.IsSlow(id) }
+
 // Now returns the cluster time in Unix milliseconds.
 func (n *Node) Now() int64 { return n.current.Load().cfg.Now() }
 

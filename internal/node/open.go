@@ -37,6 +37,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	p.Controller = controller.New(controller.Config{
 		Self:           n.id,
 		Managers:       n.members,
+		CanSkip:        n.health.CanSkip,
 		Nodes:          controller.Client{Members: n.members, RPC: n.inbound.rpc},
 		DrainTimeout:   n.cfg.DrainTimeout,
 		MinAutoReplace: n.cfg.MinAutoReplace,
@@ -109,6 +110,7 @@ func (n *instance) startTasks(p *components) {
 		n.servers.eventReporter.WatchNodes,
 		p.Limiter.Run,
 		p.Router.Run,
+		func(ctx context.Context) { n.runHealthMonitor(ctx, p) },
 	} {
 		n.process.Go(run)
 	}

@@ -43,6 +43,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		}
 		return ""
 	}
+	cfg.IsStalled = func() bool { return isWired.Load() && n.health.IsStalled(n.id) }
 	cfg.OnConnChange = func() {
 		if p := n.components.Load(); p != nil && p.Controller != nil {
 			p.Controller.NotifyChange()

@@ -23,7 +23,9 @@ func (n *instance) newPacer(p *components) *throttle.Pacer {
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
 		PollReceivers: func(ctx context.Context) throttle.Ratios {
-			return throttle.FetchReceiverRatios(ctx, n.inbound.rpc, n.members.Topology(), n.id, n.members.IsReachable)
+			return throttle.FetchReceiverRatios(ctx, n.inbound.rpc, n.members.Topology(), n.id, func(id unkai.NodeID) bool {
+				return n.members.IsReachable(id) && !n.health.CanSkip(id)
+			})
 		},
 	}
 }
@@ -31,10 +33,13 @@ func (n *instance) newPacer(p *components) *throttle.Pacer {
 func (n *instance) newBucketClient(p *components) *bucketrpc.Client {
 	network := n.members.Network()
 	return &bucketrpc.Client{
-		Self:            n.id,
-		Topology:        n.members.Topology,
-		Replica:         p.Replica,
-		Reachable:       network.IsAlive,
+		Self:     n.id,
+		Topology: n.members.Topology,
+		Replica:  p.Replica,
+		Reachable: func(id unkai.NodeID) bool {
+			return network.IsAlive(id) && (!n.health.CanSkip(id) || !n.health.IsStalled(id))
+		},
+		CanSkip:         n.health.CanSkip,
 		RoundTrip:       network.RoundTrip,
 		Throttle:        p.Throttle,
 		RebuildThrottle: &p.Throttle.Rebuild,

@@ -136,7 +136,7 @@ func (n *instance) serveClients() {
 		server := redis.New(s.frontend, redis.Config{
 			Settings:    n.cfg.Redis,
 			Self:        n.id,
-			Network:     n.members.Network(),
+			Network:     n.health.SkipSlow(n.clientNetwork()),
 			Topology:    n.members.Topology,
 			ClearPrefix: n.ClearPrefix,
 			Timeout:     n.cfg.RequestTimeout,

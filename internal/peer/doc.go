@@ -19,6 +19,7 @@
 //   - The transport never retries a call. MayHaveExecuted is false only if the request was not
 //     sent or was rejected.
 //   - Queues are bounded. A full sender fails calls with ErrBusy, and a full receiver stops reading.
+//     A stalled receiver rejects requests instead.
 //
 // # Failure detection
 //

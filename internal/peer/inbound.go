@@ -12,6 +12,9 @@ const (
 	maxOpenRequestBytes = MaxBodyLen
 )
 
+// errStalled rejects the requests beyond those limits; see Config.IsStalled.
+var errStalled = errors.New("this node is not completing its requests; its disk may hang")
+
 // inbound is a connection dialed by another node, which sends its requests over it.
 type inbound struct {
 	framedConn
@@ -82,20 +85,24 @@ func (i *inbound) dispatchRequest(f frame) error {
 	if req == nil {
 		req = new(Request)
 	}
-	if err := i.admitRequest(req, f); errors.Is(err, errDrained) {
+	err := i.admitRequest(req, f)
+	if errors.Is(err, errDrained) {
 		return nil // The caller will see the connection close
-	} else if err != nil {
+	} else if err != nil && !errors.Is(err, errStalled) {
 		return err
 	}
+	req.FromGateway = i.gateway
 	req.buf = append(req.buf[:0], f.body...)
 	req.From, req.Kind, req.Body = i.from, f.kind, req.buf
 	req.id, req.chargedBytes, req.responder = f.id, len(f.body), i
 	switch h := i.transport.handlers[f.kind]; {
+	case err != nil:
+		req.RejectError(err)
 	case f.kind == msgProbe:
 		req.Respond(nil)
 	case h == nil:
 		req.Reject("unsupported request type")
-	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch && f.kind != MsgRedis:
+	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch && f.kind != MsgRedis && f.kind != MsgHealth:
 		req.Reject("gateways may only send client operations")
 	default:
 		h.Serve(req)
@@ -104,10 +111,17 @@ func (i *inbound) dispatchRequest(f frame) error {
 }
 
 // admitRequest blocks until the connection is below its limits, then counts the request as open.
-func (i *inbound) admitRequest(req *Request, f frame) error {
+// After errStalled the request is open too, and the caller must reject it.
+func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for !i.hasCapacity(len(f.body)) && !i.closed && !i.draining {
+		if i.transport.isStalled() && !i.isQueueFull(0) {
+			if !isDiagnostic(f.kind) {
+				err = errStalled
+			}
+			break
+		}
 		i.flushQueue(false)
 		i.readerBlocked = true
 		i.readerCond.Wait()
@@ -127,7 +141,22 @@ func (i *inbound) admitRequest(req *Request, f frame) error {
 		i.batching = nil
 	}
 	i.flushQueue(false) // Earlier responses must not wait for this request
-	return nil
+	return err
+}
+
+// isDiagnostic reports whether a stalled connection serves a kind. The handlers of these kinds have
+// their own limits.
+func isDiagnostic(k Kind) bool {
+	return k == msgProbe || k == MsgHealth || k == MsgControl || k == MsgGossip
+}
+
+func (t *Transport) isStalled() bool { return t.cfg.IsStalled != nil && t.cfg.IsStalled() }
+
+// resumeReader makes a blocked reader check again whether it must wait.
+func (i *inbound) resumeReader() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.wakeReader()
 }
 
 // hasCapacity reports whether a request of the given size may be admitted. The limits on open

@@ -52,6 +52,9 @@ func (t *Transport) monitorConns() {
 			o.maybeRetire(ticks)
 		}
 		for _, i := range in {
+			if t.isStalled() {
+				i.resumeReader()
+			}
 			next = min(next, i.checkConn(ticks, 2*interval, cluster, minVersion))
 		}
 		if ticks >= nextSummary {

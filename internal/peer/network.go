@@ -24,6 +24,7 @@ const (
 	MsgGossip     Kind = 9  // Between the members of a large cluster
 	MsgRecovery   Kind = 10 // Records that a recovery reads and writes
 	MsgRedis      Kind = 11 // Redis commands on a contended key, to its coordinator
+	MsgHealth     Kind = 12 // A probe of a node that may be slow; see package health
 )
 
 // Message size limits.
@@ -60,18 +61,21 @@ func MayHaveExecuted(err error) bool {
 	return !errors.As(err, &rejected) && !errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrBusy) && !errors.Is(err, ErrTooLarge)
 }
 
-// Call is one RPC to another node. The caller sets the first four fields and must not touch the
+// Call is one RPC to another node. The caller sets the first five fields and must not touch the
 // Call until Done is invoked. After that, the Call may be reused.
 type Call struct {
 	Kind    Kind
 	Body    []byte        // Copied before Network.Call returns
 	Timeout time.Duration // Must be positive; the resolution is about 10 ms
 	Done    Callback
+	// Optional makes the call fail with ErrBusy unless few calls to the node are in flight.
+	Optional bool
 
 	Reply []byte // The buffer is reused when the Call is reused
 	Err   error  // nil, an error of this package, or a *RemoteError
 
 	deadline int64  // On the scale of clock.now
+	bytes    int    // Of Body
 	batch    uint64 // The write batch that holds the request; see failCalls
 	next     *Call  // Links calls that are about to complete
 }

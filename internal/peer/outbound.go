@@ -9,7 +9,12 @@ import (
 	"time"
 )
 
-const maxCalls = 16 << 10
+const (
+	maxCalls = 16 << 10
+	// An optional call starts only below these limits, which bound what waits for a slow node.
+	maxCallsForOptional = 64
+	maxBytesForOptional = 256 << 10
+)
 
 // outbound is a connection dialed by this node. It carries this node's requests and their
 // responses. Calls may be queued on it before it is connected.
@@ -27,6 +32,7 @@ type outbound struct {
 	slots        []slot
 	free         []uint32
 	numAwaited   int   // Calls and probes in flight that expect a prompt response
+	callBytes    int   // In the bodies of the calls
 	nextDeadline int64 // Lower bound on all call deadlines
 	lastUsed     int64 // Tick of the last call
 	retired      bool  // Accepts no new calls and closes when the last one completes
@@ -59,7 +65,7 @@ func (o *outbound) startCall(c *Call) bool {
 	switch {
 	case o.closed:
 		err = ErrUnreachable
-	case len(o.slots)-len(o.free) >= maxCalls || o.isQueueFull(len(c.Body)):
+	case !o.hasSpaceFor(c):
 		err = ErrBusy
 		o.stats.Busy++
 	}
@@ -81,6 +87,15 @@ func (o *outbound) startCall(c *Call) bool {
 	o.mu.Unlock()
 	o.clock.wakeBy(deadline)
 	return true
+}
+
+// hasSpaceFor reports whether c may start. o.mu must be held.
+func (o *outbound) hasSpaceFor(c *Call) bool {
+	calls := len(o.slots) - len(o.free)
+	if c.Optional {
+		return calls < maxCallsForOptional && o.callBytes+o.queuedBytes < maxBytesForOptional
+	}
+	return calls < maxCalls && !o.isQueueFull(len(c.Body))
 }
 
 // addAwaited records that one more response is due. o.mu must be held.
@@ -116,6 +131,8 @@ func (o *outbound) allocSlot(c *Call) (id uint64) {
 	}
 	s := &o.slots[index]
 	s.call = c
+	c.bytes = len(c.Body)
+	o.callBytes += c.bytes
 	return uint64(s.gen)<<32 | uint64(index)
 }
 
@@ -125,6 +142,7 @@ func (o *outbound) freeSlot(index uint32) *Call {
 	c := s.call
 	s.call = nil
 	s.gen++
+	o.callBytes -= c.bytes
 	o.free = append(o.free, index)
 	if len(o.free) == len(o.slots) {
 		o.nextDeadline = math.MaxInt64

@@ -8,6 +8,8 @@ type Request struct {
 	From unkai.NodeID
 	Kind Kind
 	Body []byte
+	// FromGateway means that From is the ID of a gateway.
+	FromGateway bool
 
 	responder Responder
 

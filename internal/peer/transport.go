@@ -52,6 +52,9 @@ type Config struct {
 	// OnConnChange, if set, is called when a connection to a node opens or is lost. It must not
 	// block.
 	OnConnChange func()
+	// IsStalled, if set, reports whether this node cannot complete writes. A full connection then rejects
+	// requests instead of blocking, because heartbeats and status requests wait behind them.
+	IsStalled func() bool
 	// IsGateway, if set, reports whether the other side authenticated as a gateway over TLS. Such a
 	// client cannot connect as a node.
 	IsGateway func(tls.ConnectionState) bool

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"time"
 
 	"unkai"
 )
@@ -36,6 +37,15 @@ type DeviceReader interface {
 	// IsDeviceBound reports whether many recent lookups waited for the device. Callers should then
 	// run their lookups concurrently.
 	IsDeviceBound() bool
+}
+
+// DiskMeter is an Engine that measures its disk.
+type DiskMeter interface {
+	// DiskLatency returns the latency of the last commit, or the age of a running disk operation if
+	// that is longer. It never waits for the disk. Only one goroutine may call it.
+	DiskLatency() time.Duration
+	// ProbeDisk writes to the disk and waits, unless other writes keep DiskLatency current.
+	ProbeDisk()
 }
 
 // Errors that an Engine returns, wrapped with the operation that failed.

@@ -94,6 +94,7 @@ const (
 	stateFull    = "! full"
 	stateDamaged = "! damaged"
 	stateCorrupt = "! corrupt"
+	stateSlow    = "! slow"
 	stateFilling = "◐ filling"
 	stateLeaving = "◐ leaving"
 	stateWaiting = "waiting"
@@ -102,6 +103,8 @@ const (
 // NodeState returns a node's state in one word. j is the running job or nil.
 func NodeState(m *api.Node, j *api.Job) string {
 	switch {
+	case strings.HasPrefix(m.Problem, "SLOW"):
+		return stateSlow
 	case !m.Alive:
 		return stateDead
 	case strings.HasPrefix(m.Problem, "FULL"):

@@ -31,7 +31,8 @@ func (c *Client) pollRoutes(delay time.Duration) {
 		case <-c.wakePoller:
 		}
 		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
-		source := c.view.Load().pickAnyNode(nil)
+		v := c.view.Load()
+		source := v.pickAnyNode(slices.DeleteFunc(slices.Clone(v.nodes), func(n *node) bool { return !n.isLate.Load() }))
 		// After any other failure the old table stays in use, which costs at most one hop.
 		if errors.Is(c.refreshRoutes(ctx, source), context.DeadlineExceeded) && !source.isDown.Swap(true) {
 			c.suspectConnectedNodes()
@@ -53,7 +54,11 @@ func (c *Client) monitorNodes() {
 		}
 		now := time.Now()
 		for _, n := range c.view.Load().nodes {
-			needsProbe := n.checkStalls(now) || n.isSuspect.Load() || n.isDown.Load() && n.isWanted.Load()
+			isLate := n.checkStalls(now)
+			if n.isLate.Store(isLate); isLate { // The cluster may have marked the node as slow
+				c.wakePoller.Notify()
+			}
+			needsProbe := isLate || n.isSuspect.Load() || n.isDown.Load() && n.isWanted.Load()
 			if needsProbe && !now.Before(n.nextProbe) && !n.isProbing.Swap(true) {
 				n.nextProbe = now.Add(probeInterval)
 				n.isSuspect.Store(false)

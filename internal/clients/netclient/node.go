@@ -36,6 +36,7 @@ type node struct {
 	isDown      atomic.Bool
 	isWanted    atomic.Bool // A request avoided the node because it was down
 	isSuspect   atomic.Bool // A connection to this or another node has stopped responding
+	isLate      atomic.Bool // A request has waited long enough to justify a probe
 	isProbing   atomic.Bool
 	isRedialing atomic.Bool
 	nextProbe   time.Time // Owned by the monitor

@@ -37,11 +37,13 @@ type Nodes interface {
 	IsStillDraining(ctx context.Context, id unkai.NodeID, e unkai.Epoch, timedOut bool) bool
 }
 
-// Config configures a Controller. All fields are required.
+// Config configures a Controller. All fields but CanSkip are required.
 type Config struct {
 	Self     unkai.NodeID
 	Managers Managers
 	Nodes    Nodes
+	// CanSkip reports whether a node is slow and not needed; see health.Monitor.
+	CanSkip func(unkai.NodeID) bool
 	// DrainTimeout is how long a drained node keeps serving clients before it is removed.
 	DrainTimeout time.Duration
 	// MinAutoReplace is the minimum time that a node is unreachable before it is auto-replaced. The

@@ -184,7 +184,7 @@ func (ctl *Controller) advanceJob(ctx context.Context, top *topology.Topology) {
 	}
 	loads := ctl.cfg.Nodes.FetchLoads(ctx, top)
 	size := top.EstimateBucketSizes(loads)
-	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads))
+	unreachable = slices.Concat(unreachable, topology.UnreachableNodes(loads), slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !ctl.isSkipped(id) }))
 	var handoffPending []unkai.NodeID
 	if ctl.changeTopology(ctx, top, "advance a job", func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.AdvanceJob(size, ctl.cfg.Now(), unreachable...)
@@ -208,7 +208,7 @@ func (ctl *Controller) confirmDeletes(ctx context.Context, top *topology.Topolog
 	}
 	deleted := map[unkai.Seat][]unkai.Bucket{}
 	deleting := slices.DeleteFunc(slices.Clone(top.Nodes), func(m topology.Node) bool {
-		return !ctl.cfg.Nodes.IsReachable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
+		return !ctl.isUsable(m.ID) || len(top.PendingDeletes(m.Seat)) == 0
 	})
 	for seat, report := range ctl.fetchProgress(ctx, top, deleting) {
 		if len(report.Dropped) > 0 {

@@ -18,7 +18,7 @@ const drainCheckTimeout = 5 * time.Second
 // Unreachable drained nodes are returned and are not waited for.
 func (ctl *Controller) checkDraining(ctx context.Context, top *topology.Topology) (unreachable []unkai.NodeID, mustWait bool) {
 	drained := ctl.trackDrained(top)
-	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.cfg.Nodes.IsReachable)
+	unreachable = slices.DeleteFunc(slices.Clone(drained), ctl.isUsable)
 	timedOut := time.Since(ctl.drainedAt) >= ctl.cfg.DrainTimeout
 	if timedOut && !top.MayHaveEventualRecords() {
 		return unreachable, false

@@ -106,3 +106,13 @@ func (ctl *Controller) addMissingManagers(ctx context.Context, top *topology.Top
 	}
 	ctl.changeTopology(ctx, top, "add managers", func(t *topology.Topology) (topology.Topology, error) { return t.ElectManagers(down...), nil })
 }
+
+// isSkipped reports whether jobs treat a slow node as down. Slowness never starts a replacement.
+func (ctl *Controller) isSkipped(id unkai.NodeID) bool {
+	return ctl.cfg.CanSkip != nil && ctl.cfg.CanSkip(id)
+}
+
+// isUsable reports whether jobs wait for a node.
+func (ctl *Controller) isUsable(id unkai.NodeID) bool {
+	return ctl.cfg.Nodes.IsReachable(id) && !ctl.isSkipped(id)
+}

@@ -57,7 +57,7 @@ func (ctl *Controller) advanceMigrations(ctx context.Context, top *topology.Topo
 			released = append(released, bucket)
 		}
 	}
-	hasClients, missingReport, unreachable := summarizeClients(top, reports, ctl.cfg.Nodes.IsReachable)
+	hasClients, missingReport, unreachable := summarizeClients(top, reports, ctl.isUsable)
 	if missingReport && migrating == 0 && time.Since(ctl.epochSeenAt) < clientReportTimeout {
 		return // the wave size depends on whether any node has clients
 	}
@@ -131,6 +131,9 @@ func (ctl *Controller) fetchProgress(ctx context.Context, top *topology.Topology
 	}
 	out := map[unkai.Seat]*TransferProgress{}
 	for i, report := range peer.FanOut(ctx, ids, progressTimeout, func(ctx context.Context, id unkai.NodeID) *TransferProgress {
+		if ctl.isSkipped(id) {
+			return nil
+		}
 		return ctl.cfg.Nodes.FetchTransferProgress(ctx, id, top.Epoch)
 	}) {
 		if report != nil { // otherwise the next poll retries

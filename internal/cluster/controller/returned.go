@@ -35,7 +35,7 @@ func (ctl *Controller) cancelReplacement(ctx context.Context, top *topology.Topo
 // still starting has not returned, because its disk may have failed.
 func (ctl *Controller) hasReturned(ctx context.Context, top *topology.Topology, id unkai.NodeID) bool {
 	if ctl.cfg.Nodes.IsReachable(id) {
-		return ctl.cfg.Nodes.InServiceFunc(top)(id)
+		return ctl.cfg.Nodes.InServiceFunc(top)(id) || ctl.isSkipped(id)
 	}
 	if time.Since(ctl.lastReturnCheck) < returnCheckInterval {
 		return false

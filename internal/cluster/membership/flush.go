@@ -57,7 +57,8 @@ func (m *Membership) commitFlush(prefix []byte, at int64, commit func(*manager.M
 }
 
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
-// those that do within the timeout. It does not contact the nodes in skip.
+// those that do within the timeout. It does not contact the nodes in skip. A slow node counts as
+// unreachable, except in a retry.
 func (m *Membership) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
 	h := m.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
@@ -65,7 +66,7 @@ func (m *Membership) awaitEpoch(ctx context.Context, top *topology.Topology, tim
 		if id == m.cfg.Self.ID {
 			return true
 		}
-		if n, _ := top.Node(id); skip.Has(n.Seat) {
+		if n, _ := top.Node(id); skip.Has(n.Seat) || timeout == stragglerTimeout && m.cfg.CanSkip(id) {
 			return false
 		}
 		for delay := 2 * time.Millisecond; ; delay *= 2 {

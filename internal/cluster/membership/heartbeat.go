@@ -72,6 +72,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	slots := make(chan struct{}, peer.MaxConcurrent)
+	diskSlot := make(chan struct{}, 1)
 	nonMemberSince := map[unkai.NodeID]time.Time{}
 	for round := 0; ; round++ {
 		top := m.Topology()
@@ -93,7 +94,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 		m.updateClock()
 		m.peers.pruneNonMembers(top)
 		if round%announceRounds == announceRounds-1 {
-			m.recordAlive()
+			tryGo(diskSlot, m.recordAlive)           // the disk may hang
 			if anyReachable || len(top.Nodes) == 1 { // an isolated node may have missed joins
 				m.pruneAddresses(m.Topology(), nonMemberSince) // reload the topology to include recent joins
 			}
@@ -126,6 +127,7 @@ func (m *Membership) sendHeartbeats(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			// Wait for the heartbeats in flight.
+			diskSlot <- struct{}{}
 			for range peer.MaxConcurrent {
 				slots <- struct{}{}
 			}

@@ -82,7 +82,7 @@ func (m *Membership) protectLateWrites(ctx context.Context, top *topology.Topolo
 func (m *Membership) RefreshTopology(ctx context.Context) bool {
 	managers := m.Topology().Managers
 	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
-		if id == m.cfg.Self.ID || !m.IsReachable(id) {
+		if id == m.cfg.Self.ID || !m.IsReachable(id) || m.cfg.CanSkip(id) {
 			return id == m.cfg.Self.ID
 		}
 		err := m.manager.Load().FetchTopology(ctx, id)

@@ -49,6 +49,8 @@ type Config struct {
 	// IsReady reports whether this node serves clients, and IsServing whether it serves other
 	// nodes. During shutdown, IsServing stays true for longer.
 	IsReady, IsServing func() bool
+	// CanSkip reports whether to treat a slow node as down; see health.Monitor. It may be nil.
+	CanSkip func(unkai.NodeID) bool
 	// Report returns the status to send in heartbeats. It is called only during Run.
 	Report func() Report
 	// StoreFaults returns the faults of this node's store. It is also called before Run, and may be nil.
@@ -108,6 +110,9 @@ type Membership struct {
 func New(cfg Config) (*Membership, error) {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
+	}
+	if cfg.CanSkip == nil {
+		cfg.CanSkip = func(unkai.NodeID) bool { return false }
 	}
 	m := &Membership{cfg: cfg, newerPeer: make(chan unkai.NodeID, 1)}
 	m.network.Network = cfg.Network

@@ -118,10 +118,14 @@ func (m *Membership) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool
 	}
 }
 
-// InServiceFunc is like ServingFunc, but is false for this node while it starts or stops.
+// InServiceFunc is like ServingFunc, but is false for a slow node, and for this node while it starts
+// or stops.
 func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	others := m.ServingFunc(top)
 	return func(id unkai.NodeID) bool {
+		if m.cfg.CanSkip(id) {
+			return false
+		}
 		if id == m.cfg.Self.ID {
 			return m.cfg.IsReady()
 		}

@@ -94,7 +94,7 @@ func (m *Membership) Topology() *topology.Topology {
 // LatestTopology is like Topology, but first fetches from the reachable managers, so that an
 // operator sees the changes that were committed through other nodes.
 func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
-	if m.Topology() != nil {
+	if m.Topology() != nil && !m.cfg.CanSkip(m.cfg.Self.ID) { // a newer topology would wait for the disk
 		m.RefreshTopology(ctx)
 	}
 	return m.Topology()

@@ -23,7 +23,7 @@ func (w *Watcher) ReportEvent(ctx context.Context, e *api.Event) bool {
 		if !w.cfg.Network.IsAlive(id) {
 			continue
 		}
-		resp, err := w.callNode(ctx, id, request{Event: e, NoWait: true})
+		resp, err := callNode(ctx, w.cfg.Network, id, request{Event: e, NoWait: true})
 		if err == nil && resp.EventStored {
 			return true
 		}

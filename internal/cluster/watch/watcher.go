@@ -18,7 +18,6 @@ import (
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
-	"unkai/internal/core/wire"
 	"unkai/internal/peer"
 )
 
@@ -210,7 +209,7 @@ func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
 	req := request{KnownVersion: known, AddrsDigest: w.addrsDigest, NoWait: !w.hasTime.Load()}
 	w.mu.Unlock()
 	sent := w.cfg.Clock.Monotonic()
-	resp, err := w.callNode(ctx, id, req)
+	resp, err := callNode(ctx, w.cfg.Network, id, req)
 	if err != nil {
 		return err
 	}
@@ -224,12 +223,12 @@ func (w *Watcher) pollNode(ctx context.Context, id unkai.NodeID) error {
 	return nil
 }
 
-func (w *Watcher) callNode(ctx context.Context, id unkai.NodeID, req request) (*response, error) {
+func callNode(ctx context.Context, network peer.Network, id unkai.NodeID, req request) (*response, error) {
 	text, err := json.Marshal(req)
 	if err != nil {
 		return nil, err
 	}
-	reply, err := peer.CallSyncWithTimeout(ctx, pollTimeout, w.cfg.Network, id, peer.MsgWatch, text)
+	reply, err := peer.CallSyncWithTimeout(ctx, pollTimeout, network, id, peer.MsgWatch, text)
 	if err != nil {
 		return nil, err
 	}
@@ -292,14 +291,16 @@ func (w *Watcher) applyAddrs(resp *response) {
 	w.addrs, w.addrsDigest = addrs, resp.AddrsDigest
 }
 
-// Flush runs flush_all at the given time, in milliseconds since 1970; 0 means now. It returns
-// ErrNotSent if the flush certainly did not happen, joined with ErrFlushDisabled if a node has
-// rejected it for that reason.
-func (w *Watcher) Flush(at int64) error { return w.sendFlush(request{FlushAt: &at, Audited: true}) }
+// Flush implements Flusher.Flush with all members.
+func (w *Watcher) Flush(at int64) error { return w.newFlusher().Flush(at) }
 
-// FlushPrefix is Flush for the keys with a prefix. The cluster must have feature level 6.
+// FlushPrefix implements Flusher.FlushPrefix with all members.
 func (w *Watcher) FlushPrefix(prefix []byte, at int64) error {
-	return w.sendFlush(request{FlushPrefix: &prefixFlush{Prefix: prefix, At: at}})
+	return w.newFlusher().FlushPrefix(prefix, at)
+}
+
+func (w *Watcher) newFlusher() Flusher {
+	return Flusher{w.cfg.Network, slices.Collect(maps.Keys(w.cloneAddrs()))}
 }
 
 // CheckFlush returns nil if a node would accept Flush, and otherwise ErrFlushDisabled or ErrNotSent.
@@ -311,7 +312,7 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 		if !w.cfg.Network.IsAlive(id) {
 			continue
 		}
-		switch resp, err := w.callNode(ctx, id, request{CheckFlush: true}); {
+		switch resp, err := callNode(ctx, w.cfg.Network, id, request{CheckFlush: true}); {
 		case err != nil, resp.Update != nil: // An earlier release sends the topology instead
 		case resp.FlushAllowed:
 			return nil
@@ -321,37 +322,6 @@ func (w *Watcher) CheckFlush(ctx context.Context) error {
 	}
 	return result
 }
-
-func (w *Watcher) sendFlush(req request) error {
-	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
-	defer cancel()
-	var errs []error
-	for id := range w.cloneAddrs() {
-		if !w.cfg.Network.IsAlive(id) {
-			continue
-		}
-		resp, err := w.callNode(ctx, id, req)
-		if err == nil && resp.InDoubtReason != "" {
-			return errors.New(resp.InDoubtReason)
-		}
-		if err == nil || peer.MayHaveExecuted(err) {
-			return err
-		}
-		if wire.Is(err, ErrFlushDisabled) {
-			err = ErrFlushDisabled
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(append(errs, ErrNotSent)...)
-}
-
-const flushTimeout = 12 * time.Second
-
-// ErrFlushDisabled is a node's rejection of a flush because of its configuration.
-var ErrFlushDisabled error = wire.Error{Code: "flush_disabled", Text: "flush_all is disabled on this node"}
-
-// ErrNotSent means that no node accepted the flush.
-var ErrNotSent = errors.New("could not send the flush to any node")
 
 func (w *Watcher) cloneAddrs() map[unkai.NodeID]string {
 	w.mu.Lock()

@@ -89,7 +89,7 @@ func (c *Coordinator) ownsKey(s *stripe, r *round, local register.State) bool {
 // precedes this one, or the proposer of the local record unless it is a replica that is down. A blind
 // write is safe either way, but a rival could leave it in doubt.
 func (c *Coordinator) mayHaveRival(r *round) bool {
-	if !r.isPrimary && !c.isCoordinator(r.key, &r.placement) {
+	if !r.isPrimary && !c.isCoordinator(r.key, &r.placement) || c.cfg.InHandover != nil && c.cfg.InHandover() {
 		return true
 	}
 	rec := &r.call.Found.Record
@@ -99,7 +99,7 @@ func (c *Coordinator) mayHaveRival(r *round) bool {
 	}
 	for _, id := range r.route.Members {
 		if n, ok := r.top.Node(id); ok && n.Seat == last.Seat() {
-			return c.isAlive(id)
+			return c.isAlive(id) && !c.isSlow(id)
 		}
 	}
 	return true

@@ -47,6 +47,9 @@ type Config struct {
 	Remote func(unkai.NodeID) Replica
 	// Alive reports whether a node appears reachable. If nil, all nodes do.
 	Alive func(unkai.NodeID) bool
+	// Slow and InHandover are the methods IsSlow and InHandover of health.Monitor. They may be nil.
+	Slow       func(unkai.NodeID) bool
+	InHandover func() bool
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.

@@ -104,7 +104,8 @@ func (w *worker) continueRead(t *task, served bool) {
 // startQuorumRead reads the item from the nearest replica, and only versions from the rest of a
 // quorum. It returns false if the read needs a round.
 func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route) bool {
-	live := c.liveMembers(route)
+	avoided := c.avoidedMembers(route)
+	live := c.liveMembers(route) &^ avoided
 	source := c.pickValueSource(route, live&route.Write.Current.Members)
 	if source < 0 && c.selfIndex(route) >= 0 {
 		return false
@@ -113,6 +114,7 @@ func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route)
 		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNotReplica})
 	}
 	q := c.newQuorumCall(w, route, register.Confirming)
+	q.avoided = avoided
 	q.task, q.wantItem, t.quorumCall = t, quorum.Mask(0).With(source), q
 	w.beginDirectRead(t)
 	members := c.pickReadQuorum(route, live, source, t.hash)
@@ -172,7 +174,11 @@ func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
 func (c *Coordinator) isCoordinator(key []byte, cache *unkai.Placement) bool {
 	top := c.cfg.Topology()
 	isUp := func(id unkai.NodeID) bool { return id == c.cfg.Self || c.isAlive(id) }
-	return top.Coordinator(top.LocateKey(key, cache), isUp) == c.cfg.Self
+	place := top.LocateKey(key, cache)
+	if id := top.Coordinator(place, func(id unkai.NodeID) bool { return isUp(id) && !c.isSlow(id) }); id != 0 {
+		return id == c.cfg.Self
+	}
+	return top.Coordinator(place, isUp) == c.cfg.Self
 }
 
 // retryQuorumRead contacts the remaining members after the first ones disagreed or failed. It

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
@@ -85,4 +86,17 @@ func (r *round) isOutcomeUnknown(q *quorumCall) bool {
 func IsGeneratedCAS(top *topology.Topology, unique uint64) bool {
 	b := unkai.Ballot(unique)
 	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
+}
+
+// pickWitnesses returns the members whose promises to await while the outcome is unknown. A failed
+// proposal is often only on the local replica. Its first promise shows whether another proposer has
+// seen the proposal, and later promises do not. After a failed trace, any live member may help.
+func (c *Coordinator) pickWitnesses(r *round) quorum.Mask {
+	switch {
+	case r.traces > 0:
+		return c.liveMembers(r.route)
+	case r.self >= 0:
+		return quorum.Mask(0).With(r.self)
+	}
+	return 0
 }

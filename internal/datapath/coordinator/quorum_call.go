@@ -21,7 +21,8 @@ type quorumCall struct {
 	c           *Coordinator
 	route       *topology.Route
 	phase       register.Phase
-	minReplicas int // See round.minReplicas
+	minReplicas int         // See round.minReplicas
+	avoided     quorum.Mask // See slow_replicas.go
 	// worker is notified of the result. Either round or, for a direct read, task is set.
 	worker   *worker
 	round    *round
@@ -98,6 +99,7 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (dec
 		}
 		req := &q.requests[i]
 		req.Done, req.Buf = req, req.Buf[:0]
+		req.Optional = q.avoided.Has(i)
 		fill(req)
 		done := q.callReplica(req)
 		if q.route.Members[i] == q.c.cfg.Self {
@@ -210,14 +212,14 @@ func (q *quorumCall) isDecided() bool {
 	switch q.phase {
 	case register.Confirming:
 		// A direct read also waits for the value, as long as a member may still return it.
-		return q.pending == 0 || q.isChosen() && (votes.Yes&q.wantItem != 0 || q.wantItem&^votes.Responded() == 0)
+		return q.pending == 0 || q.awaitsOnlyAvoided() || q.isChosen() && (votes.Yes&q.wantItem != 0 || q.wantItem&^votes.Responded() == 0)
 	case register.Preparing:
 		if q.pending > 0 && q.awaited&^votes.Responded() != 0 {
 			return false
 		}
-		return q.route.Prepare.IsMet(votes.Yes) || q.route.Prepare.IsImpossible(votes.No|votes.Unknown)
+		return q.route.Prepare.IsMet(votes.Yes) || q.route.Prepare.IsImpossible(q.missingVotes())
 	default:
-		return q.isAccepted(votes.Yes) || q.isAcceptImpossible(votes.No|votes.Unknown)
+		return q.isAccepted(votes.Yes) || q.isAcceptImpossible(q.missingVotes())
 	}
 }
 
@@ -301,5 +303,6 @@ func (q *quorumCall) returnToPool() {
 	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
 	q.wantItem, q.full, q.isAppliedLocally = 0, 0, false
 	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, false
+	q.avoided = 0
 	q.c.quorumCallPool.Put(q)
 }

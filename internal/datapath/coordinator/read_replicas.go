@@ -62,9 +62,9 @@ func (c *Coordinator) pickReadQuorum(route *topology.Route, live quorum.Mask, so
 	return members
 }
 
-// unsentMembers returns the members that a direct read has not contacted.
+// unsentMembers returns the members that a direct read may still contact.
 func (q *quorumCall) unsentMembers() quorum.Mask {
-	return quorum.FirstN(len(q.route.Members)) &^ q.sent
+	return quorum.FirstN(len(q.route.Members)) &^ q.sent &^ q.avoided
 }
 
 // missingValue reports whether a direct read lacks the value of the newest version that it has seen.

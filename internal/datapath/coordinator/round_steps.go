@@ -94,6 +94,8 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		r.sendsValue = s.laggingKey.CompareAndSwap(r.hash, 0)
 	}
 	call.NoValue = r.mayOmitValue() && !r.rereads
+	// With several replicas, every result depends on a quorum's durable responses and not on this read.
+	call.AllowUnsynced = !r.hasSingleReplica()
 	call.Access, call.Buf, call.Done = store.NoAccess, call.Buf[:0], r
 	s.Lock()
 	for t := r.queueHead; t != nil && call.Access == store.NoAccess; t = t.next {
@@ -273,6 +275,9 @@ func (c *Coordinator) startQuorumCall(w *worker, r *round, members quorum.Mask, 
 	if q.phase == register.Accepting {
 		q.minReplicas = r.requiredReplicas()
 	}
+	if r.minReplicas == 0 {
+		q.avoided = c.avoidedMembers(r.route)
+	}
 	q.key = append(q.key[:0], r.key...)
 	decided := q.sendRequests(members, func(req *request) {
 		req.Epoch, req.Bucket, req.Hash, req.Key, req.NoValue, req.Access = r.route.Epoch, r.call.Bucket, r.hash, q.key, false, store.NoAccess
@@ -338,10 +343,8 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 	q.mu.Unlock()
 	r.timings.recordRoundTrip(q)
 	r.reclaimTasks()
-	// If a lineage trace has already failed, wait for the slower live replicas, which may resolve
-	// the doubt.
-	if r.traces > 0 && r.isOutcomeUnknown(q) {
-		switch gotLate, mustWait := q.awaitStragglers(w, c.liveMembers(q.route)); {
+	if r.isOutcomeUnknown(q) {
+		switch gotLate, mustWait := q.awaitStragglers(w, c.pickWitnesses(r)&^q.avoided); {
 		case mustWait:
 			r.markInFlight()
 			return false
@@ -356,7 +359,7 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 		if r.readsFullOnly {
 			return c.finishFullRead(w, r, q)
 		}
-		if q.isChosen() && p.Votes.Yes.Has(r.self) && p.Votes.MaxAccepted == r.call.Found.Record.Ballot && !r.needsReplication(q) {
+		if q.isChosen() && r.hasConfirmedLocalRecord() && !r.needsReplication(q) {
 			return c.finishRound(w, r)
 		}
 		if q.fenced {
@@ -391,6 +394,13 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 		return c.retryOnFullReplicas(w, r, q)
 	}
 	return c.retryOrAbort(w, r, q)
+}
+
+// hasConfirmedLocalRecord reports whether the newest version in the responses is the one that the round
+// has read. The local replica need not be among them, because its response may wait for an fsync.
+func (r *round) hasConfirmedLocalRecord() bool {
+	votes, local := &r.proposer.Votes, &r.call.Found.Record
+	return votes.MaxAccepted == local.Ballot && (votes.Yes.Has(r.self) || local.Ballot != 0 && votes.Epoch == local.Epoch)
 }
 
 // onPrepareQuorum continues after a successful phase 1. It resolves any failed proposals, then

@@ -105,11 +105,9 @@ func (c *Coordinator) NeedsComparison(b unkai.Bucket) bool {
 	top := c.cfg.Topology()
 	route, homes := top.Route(b), c.observeOrder(top).homes
 	return !c.order.inTransition.Load() && !c.isVerified(b, route.Epoch) && slices.ContainsFunc(homes, func(zone string) bool {
-		return top.CoordinatorInZone(zone, route, c.isSelfOrLive) == c.cfg.Self
+		return top.CoordinatorInZone(zone, route, c.mayCoordinate) == c.cfg.Self
 	})
 }
-
-func (c *Coordinator) isSelfOrLive(id unkai.NodeID) bool { return id == c.cfg.Self || c.isLivePeer(id) }
 
 // canSkipFetch reports whether the local record is enough for the operation.
 func (t *task) canSkipFetch() bool {
@@ -124,7 +122,7 @@ func (t *task) canTrustLocalRecord() bool {
 		return slices.Contains(t.route.CurrentReplicas(), c.cfg.Self) && !c.hasRecentlyMissedWrites()
 	}
 	return !c.order.inTransition.Load() && c.isVerified(t.bucket, t.route.Epoch) &&
-		t.batch.top.CoordinatorInZone(t.home, t.route, c.isSelfOrLive) == c.cfg.Self
+		t.batch.top.CoordinatorInZone(t.home, t.route, c.mayCoordinate) == c.cfg.Self
 }
 
 // isPreferred reports whether routers prefer a replica to this node, or may still do so during a
@@ -132,7 +130,7 @@ func (t *task) canTrustLocalRecord() bool {
 // waits until that replica has either stored it or counted it as missed, whatever W is.
 func (t *task) isPreferred(id unkai.NodeID) bool {
 	c := t.batch.coord
-	if t.isLocal || !slices.Contains(t.route.CurrentReplicas(), id) {
+	if t.isLocal || c.isSlow(id) || !slices.Contains(t.route.CurrentReplicas(), id) {
 		return false
 	}
 	return c.order.inTransition.Load() ||

@@ -49,7 +49,7 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 			interval = watchInterval
 		}
 		// The last idle interval counts as a pause, because it can hide a failover.
-		changed := now.Sub(last) > interval+pauseThreshold
+		changed := now.Sub(last) > interval+pauseThreshold || c.cfg.InHandover != nil && c.cfg.InHandover()
 		last = now
 		c.observeOrder(top)
 		c.endTransitionIfDue()
@@ -64,7 +64,7 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 			if alive != wasAlive[n.ID] {
 				wasAlive[n.ID], changed = alive, true
 			}
-			if !alive && n.ID != c.cfg.Self {
+			if !c.mayCoordinate(n.ID) {
 				lastOutage = now
 			}
 			if alive {

@@ -85,7 +85,7 @@ func (t *task) checkReplicated() error {
 			continue
 		}
 		joining := t.route.Joining && i >= len(t.route.CurrentReplicas())
-		if !joining && !t.batch.coord.isLivePeer(id) {
+		if !joining && !t.shouldFetchFrom(id) {
 			continue
 		}
 		if !slices.Contains(t.acked, id) {

@@ -106,12 +106,12 @@ func (bt *batch) fetchFromPeers(t *task) bool {
 	t.fetched = true
 	c.counters.peerReads.Add(1)
 	for _, id := range t.route.Members {
-		if c.isLivePeer(id) {
+		if t.shouldFetchFrom(id) {
 			bt.sendFetch(t, id)
 		}
 	}
 	if !bt.repairOnly {
-		for _, id := range bt.top.Fallbacks(t.bucket, numFallbacks, c.isLivePeer) {
+		for _, id := range bt.top.Fallbacks(t.bucket, numFallbacks, c.isFastPeer) {
 			bt.sendFetch(t, id)
 		}
 	}
@@ -487,6 +487,7 @@ func (t *task) sendMerge(id unkai.NodeID, reason replica.MergeReason, watermark 
 	req := bt.newRequest(t, id)
 	req.args.Record, req.args.Reason, req.args.Watermark = t.localReq.args.Record, reason, watermark
 	req.args.Relaxed = reason == replica.MergeWrite && t.writeQuorum <= 1 && !bt.repairOnly && !bt.allReplicas // The local copy satisfies W=1
+	req.Optional = !bt.repairOnly && t.canAvoid(id, t.writeQuorum)
 	t.pendingMerges++
 	if req.isPreferred = t.isPreferred(id); req.isPreferred {
 		t.pendingPreferred++

@@ -45,6 +45,10 @@ type Call struct {
 
 	// WantLineage makes Read return the lineage of the proposals of the replica's node.
 	WantLineage bool
+	// AllowUnsynced makes a local Read return at once, even if the record is not durable yet.
+	AllowUnsynced bool
+	// Optional drops a request to another node if many are in flight; see peer.Call.
+	Optional bool
 
 	// Ballot is the ballot to promise (Prepare) or accept (Accept). The other fields are for
 	// Accept: the ballot to promise along with it (0 for none), the item (the zero Item is a
@@ -94,6 +98,8 @@ type Call struct {
 func (c *Call) Reset() {
 	c.Key, c.Item, c.Found, c.Err, c.write, c.WantLineage, c.Causal = nil, unkai.Item{}, store.ReadResult{}, nil, store.Write{}, false, nil
 	c.Reserved, c.ValueOf = false, Version{}
+	c.AllowUnsynced = false
+	c.Optional = false
 }
 
 // DoneHandler is notified, on any goroutine, when a call completes. It must not block.

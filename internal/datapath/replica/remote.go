@@ -79,6 +79,7 @@ func (r *Remote) sendRequest(msg msgType, c *Call) bool {
 	out.msg, out.call, out.to = msg, c, r.to
 	out.Body = appendRequest(out.Body[:0], msg, c)
 	out.Kind, out.Timeout, out.Done = r.kind, r.callTimeout(len(out.Body)), out
+	out.Optional = c.Optional
 	c.stage.Store(stageStarted)
 	r.network.Call(r.to, &out.Call)
 	return c.isDoneOrDefer()

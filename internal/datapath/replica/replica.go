@@ -94,7 +94,7 @@ func (r *Local) Stats() Stats {
 func (r *Local) MissedWrites() uint32 { return r.missedWrites.Load() }
 
 // Read reads a key's record. It reports whether the call has completed; if not, c.Done is notified
-// later. The returned record is durable.
+// later. The returned record is durable, unless c.AllowUnsynced is set.
 func (r *Local) Read(c *Call) bool {
 	c.Status, c.Err, c.HighestBallot, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
 	top := r.topology()
@@ -125,7 +125,7 @@ func (r *Local) Read(c *Call) bool {
 	if top.HasNamespaces() && c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {
 		r.Observer.OnRead(c.Hash, c.Key)
 	}
-	if !f.Unsynced {
+	if !f.Unsynced || c.AllowUnsynced {
 		c.Status = OK
 		return true
 	}

@@ -81,7 +81,7 @@ func (r *Router) isAllLocal(top *topology.Topology, ops []unkai.Op, readOnly, di
 		if i > 0 && top.Locate(&ops[i]).IsEventual != eventual {
 			return false
 		}
-		if (eventual || !direct) && r.pickNode(top, &ops[i], nil, readOnly, r.alive) != r.cfg.Self {
+		if (eventual || !direct) && r.pickNode(top, &ops[i], nil, readOnly, r.classify) != r.cfg.Self {
 			return false
 		}
 	}

@@ -10,26 +10,6 @@ import (
 	"unkai/internal/store"
 )
 
-// pickEventualNode returns the node for an operation on an always-writable key, even for a read: the
-// first live coordinator, or for a local key the replica that serves this zone. Without a live replica it
-// returns the first live fallback node. It skips the nodes in tried and returns 0 if none is left.
-func (r *Router) pickEventualNode(top *topology.Topology, place topology.Place, tried []unkai.NodeID, alive func(unkai.NodeID) bool) unkai.NodeID {
-	usable := func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }
-	var id unkai.NodeID
-	if place.IsLocal() {
-		id = r.pickNearbyReplica(top, place.Route, usable)
-	} else {
-		id = top.Coordinator(place, usable)
-	}
-	if id != 0 {
-		return id
-	}
-	if fallbacks := top.Fallbacks(place.Bucket, 1, usable); len(fallbacks) > 0 {
-		return fallbacks[0]
-	}
-	return 0
-}
-
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
 // Fallback nodes accept writes only while no replica is reachable.
 func (f *fanout) isFullEverywhere(top *topology.Topology, i int, next unkai.NodeID) bool {

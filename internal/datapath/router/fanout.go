@@ -50,7 +50,7 @@ type fanout struct {
 // same node.
 type nodeLiveness struct {
 	id    unkai.NodeID
-	alive bool
+	state nodeState
 }
 
 // group holds the operations of one round that go to the same node.
@@ -155,16 +155,16 @@ func (f *fanout) newGroup(to unkai.NodeID) *group {
 	return gr
 }
 
-// isAlive reports whether a node is alive. The result is stable within a round.
-func (f *fanout) isAlive(id unkai.NodeID) bool {
+// classifyNode returns a node's state. The result is stable within a round.
+func (f *fanout) classifyNode(id unkai.NodeID) nodeState {
 	for _, j := range f.liveness {
 		if j.id == id {
-			return j.alive
+			return j.state
 		}
 	}
-	j := nodeLiveness{id, f.router.cfg.Network.IsAlive(id)}
+	j := nodeLiveness{id, f.router.classifyNode(id)}
 	f.liveness = append(f.liveness, j)
-	return j.alive
+	return j.state
 }
 
 func (f *fanout) markTried(i int, node unkai.NodeID) {
@@ -242,11 +242,13 @@ func (f *fanout) sleepBackoff() {
 func (f *fanout) pickNode(top *topology.Topology, i int) unkai.NodeID {
 	switch op := &f.batch.Ops[i]; {
 	case f.isHedge:
-		return f.router.pickNearbyReplica(top, top.Locate(op).Route, func(id unkai.NodeID) bool { return f.router.isUsable(id, f.tried[i], f.isAlive) })
+		return f.router.pickNearbyReplica(top, top.Locate(op).Route, func(id unkai.NodeID) bool {
+			return !slices.Contains(f.tried[i], id) && f.classifyNode(id) == nodeHealthy
+		})
 	case f.direct && len(f.tried[i]) == 0 && !top.Locate(op).IsEventual:
 		return f.router.cfg.Self
 	default:
-		return f.router.pickNode(top, op, f.tried[i], f.readOnly, f.isAlive)
+		return f.router.pickNode(top, op, f.tried[i], f.readOnly, f.classifyNode)
 	}
 }
 
@@ -279,7 +281,7 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 		}
 		noQuorum := lacksQuorum(f.batch.Results[i])
 		// Give up if no usable node, round or time is left.
-		if node == 0 || (noQuorum || inDoubt) && node != router.cfg.Self && !f.isAlive(node) || round > maxRounds || round > 0 && laterOf(time.Now(), f.notBefore).After(f.deadline) {
+		if node == 0 || (noQuorum || inDoubt) && f.classifyNode(node) == nodeDown || round > maxRounds || round > 0 && laterOf(time.Now(), f.notBefore).After(f.deadline) {
 			if !noQuorum && (f.batch.Results[i].Status == unkai.Unanswered || shouldReroute(f.batch.Results[i])) {
 				f.batch.Results[i] = unkai.Result{Status: unkai.Failed, Err: errNoReplica}
 			}

@@ -3,7 +3,6 @@ package router
 import (
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +23,8 @@ type Coordinator interface{ Do(*unkai.Batch) }
 // shared.
 type Router struct {
 	cfg         Config
-	alive       func(unkai.NodeID) bool
+	classify    func(unkai.NodeID) nodeState
+	failures    failureHistory
 	running     atomic.Int64
 	uncounted   atomic.Int64 // Running operations that do not count against MaxRunning
 	rejected    atomic.Int64
@@ -45,6 +45,8 @@ type Config struct {
 	Topology func() *topology.Topology
 	// Network connects to the other nodes' coordinators. It may be nil in a single-node cluster.
 	Network peer.Network
+	// Slow reports whether to prefer other nodes to a node, which may be this one. It may be nil.
+	Slow func(unkai.NodeID) bool
 	// Timeout applies to each batch.
 	Timeout time.Duration
 	// MaxRunning limits the concurrent operations across all connections. A batch counts as at most
@@ -71,7 +73,8 @@ func New(cfg Config) *Router {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
-	r := &Router{cfg: cfg, alive: func(id unkai.NodeID) bool { return cfg.Network.IsAlive(id) }}
+	r := &Router{cfg: cfg}
+	r.classify = r.classifyNode
 	r.lastWriteID.Store(cfg.Rand())
 	return r
 }
@@ -114,7 +117,9 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.uncounted.Add(pending - n)
 		defer r.uncounted.Add(n - pending)
 	}
+	first := len(b.Results)
 	r.runBatch(b)
+	r.failures.recordResults(b.Results[first:])
 	r.running.Add(-n)
 }
 
@@ -139,28 +144,6 @@ func (r *Router) runBatch(b *unkai.Batch) {
 func (r *Router) IsDistant(key []byte) bool {
 	top := r.cfg.Topology()
 	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top.LocateKey(key, new(unkai.Placement))))
-}
-
-// pickNode returns the node to send op to, skipping those in tried. That is this node if it is a
-// replica and this is the first try of a read-only batch. Otherwise it is the key's first live
-// coordinator, or else the first that appears down. It returns 0 if none is left.
-func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, readOnly bool, alive func(unkai.NodeID) bool) unkai.NodeID {
-	place := top.Locate(op)
-	if place.IsEventual {
-		return r.pickEventualNode(top, place, tried, alive)
-	}
-	if readOnly && len(tried) == 0 && slices.Contains(place.Route.CurrentReplicas(), r.cfg.Self) {
-		return r.cfg.Self
-	}
-	if id := top.Coordinator(place, func(id unkai.NodeID) bool { return r.isUsable(id, tried, alive) }); id != 0 {
-		return id
-	}
-	return top.Coordinator(place, func(id unkai.NodeID) bool { return !slices.Contains(tried, id) })
-}
-
-// isUsable reports whether a node is up and not in tried.
-func (r *Router) isUsable(id unkai.NodeID, tried []unkai.NodeID, alive func(unkai.NodeID) bool) bool {
-	return !slices.Contains(tried, id) && (id == r.cfg.Self || alive(id))
 }
 
 // farthestReplica returns the round trip to the farthest replica of a key.

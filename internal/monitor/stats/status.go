@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/datapath/router"
+	"unkai/internal/monitor/logqueue"
 	"unkai/internal/peer"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/frontend"
@@ -20,6 +21,7 @@ import (
 // reason why it does not serve, or "". cert is nil if the process has no certificate.
 func NewStatus(version string, uptime time.Duration, notReady string, cert *certs.Status) api.Status {
 	out := api.Status{Ready: notReady == "", State: cmp.Or(notReady, "serving"), Version: version, Uptime: float64(uptime.Milliseconds()) / 1000}
+	out.DroppedLogLines = logqueue.Dropped()
 	if cert != nil {
 		out.TLS = &api.TLSStatus{Certificate: cert.Name, Expires: cert.Expires.UTC().Format(time.RFC3339), ExpiresUnix: cert.Expires.Unix(), Problem: cert.Problem}
 	}

@@ -83,6 +83,11 @@ func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 			return strings.TrimPrefix(n.Problem+"; CORRUPT: "+c.Describe(), "; ")
 		}
 	}
+	for _, p := range ft.ListProblems() {
+		if p.Node == n.ID && (n.Problem == "" || !n.Alive) {
+			return p.Label + ": " + p.Text
+		}
+	}
 	return n.Problem
 }
 

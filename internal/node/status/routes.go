@@ -20,7 +20,7 @@ import (
 
 const (
 	// routesMaxAge is how long clients share one routing table.
-	routesMaxAge = 250 * time.Millisecond
+	routesMaxAge = 100 * time.Millisecond
 	// listenTimeout is how long a routing table waits for another node's memcached address.
 	listenTimeout = 500 * time.Millisecond
 	// discoveryOrigin is the Unix time of 2026-01-01. Counting from it keeps the version of "config
@@ -116,7 +116,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 		listens[id] = s.routes.listens[id]
 		if id == s.Self {
 			listens[id] = listenAddress{addr: s.Listen}
-		} else if isServing(id) && listens[id].bootID != bootID(id) {
+		} else if isServing(id) && !s.Health.CanSkip(id) && listens[id].bootID != bootID(id) {
 			unknown = append(unknown, id)
 		}
 	}
@@ -137,7 +137,7 @@ func (s *Reporter) describeNodes(top *topology.Topology) (nodes []routes.Node) {
 			peerAddr = s.Address()
 		}
 		n := resolveClientAddress(listens[id].addr, peerAddr, s.Members.HostName(id))
-		n.Live, n.Zone = n.Port != 0 && isServing(id), top.ZoneOf(id)
+		n.Live, n.Zone = n.Port != 0 && isServing(id) && !s.Health.CanSkip(id), top.ZoneOf(id)
 		nodes = append(nodes, n)
 	}
 	return nodes

@@ -22,6 +22,7 @@ import (
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/stats"
 	"unkai/internal/peer"
+	"unkai/internal/peer/health"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/query/nsstats"
 	"unkai/internal/security/certs"
@@ -42,6 +43,7 @@ type Reporter struct {
 	Advisor *Advisor
 	Port    *peer.Transport // nil on a simulated network
 	Remotes *replica.Remotes
+	Health  *health.Monitor
 	Clock   *clock.Clock
 	Certs   *certs.Store // nil without TLS
 
@@ -134,6 +136,10 @@ func (s *Reporter) Status() api.Status {
 	if out.RejectReason = s.RejectReason(); out.RejectReason == "" && m.IsOutnumbered() {
 		out.RejectReason = problem
 	}
+	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
+	if out.RejectReason == "" && out.NodeHealth.IsStalled(out.Node) {
+		out.RejectReason = "this node is slow: " + out.NodeHealth.Slow[0].Describe() // Its own entry is first
+	}
 	out.Problem = stats.JoinProblems(problem, &out)
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
@@ -155,7 +161,13 @@ func (s *Reporter) Status() api.Status {
 
 func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 	faults := s.Members.StoreFaults()
-	return api.NewFaultTolerance(top, s.servingFunc(top, faults), s.Members.IsFull, faults)
+	nodes, isServing := stats.NodeHealth(s.Health.Findings()), s.servingFunc(top, faults)
+	acknowledgesWrites := func(id unkai.NodeID) bool {
+		return isServing(id) && (nodes.Slow == nil || !nodes.IsStalled(id.String()))
+	}
+	ft := api.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
+	ft.NodeHealth = nodes
+	return ft
 }
 
 // servingFunc is like Membership.ServingFunc, but is false for this node if its store is damaged.

@@ -51,7 +51,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 	}
 	replies, waiting := make(chan reply, len(top.Nodes)), 0
 	for _, n := range top.Nodes {
-		if n.ID != f.Self && !f.Reachable(n.ID) {
+		if !f.IsUsable(n.ID) {
 			v.recordFailure(n.ID, errUnreachable)
 			continue
 		}

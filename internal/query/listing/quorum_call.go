@@ -123,7 +123,7 @@ func (p *quorumCall) collectResponses(ctx context.Context, callAll bool) error {
 func (p *quorumCall) nextTargets(callAll bool) (m quorum.Mask) {
 	var untried quorum.Mask
 	for i, id := range p.route.Members {
-		if !p.tried.Has(i) && (id == p.Self || id != 0 && p.Reachable(id)) {
+		if !p.tried.Has(i) && p.IsUsable(id) {
 			untried = untried.With(i)
 		}
 	}

@@ -21,6 +21,8 @@ type Client struct {
 	Topology  func() *topology.Topology
 	Replica   *replica.Local
 	Reachable func(unkai.NodeID) bool
+	// CanSkip reports whether a node is slow and not needed; see health.Monitor. It may be nil.
+	CanSkip func(unkai.NodeID) bool
 	// RoundTrip returns the network round trip to a node. Nil means that all nodes are near.
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Send performs one RPC, with a timeout of a few seconds.
@@ -36,6 +38,11 @@ type Client struct {
 
 	Counters Counters
 	windows  sendWindows
+}
+
+// IsUsable reports whether a task should wait for a member of a route, which may be this node.
+func (c *Client) IsUsable(id unkai.NodeID) bool {
+	return (id == c.Self || id != 0 && c.Reachable(id)) && (c.CanSkip == nil || !c.CanSkip(id))
 }
 
 // Throttle limits background copying so that it does not slow clients down.

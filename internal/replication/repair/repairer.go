@@ -123,11 +123,8 @@ func (r *Repairer) waitForNextPass(ctx context.Context, worked time.Duration, ti
 // compares it.
 func (r *Repairer) isLeader(route *topology.Route) bool {
 	for _, id := range route.CurrentReplicas() {
-		if id == r.Self {
-			return true
-		}
-		if id != 0 && r.Reachable(id) {
-			return false
+		if r.IsUsable(id) {
+			return id == r.Self
 		}
 	}
 	return false

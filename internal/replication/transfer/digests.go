@@ -71,7 +71,7 @@ func (m *Migrator) collectMissingDigests(ctx context.Context, b unkai.Bucket, ro
 			levels[i], s.digests[i], err = m.localDigests(ctx, b, level)
 		case cached != nil && cached.digests[i] != nil && cached.levels[i] == level:
 			levels[i], s.digests[i] = cached.levels[i], cached.digests[i]
-		case id != 0 && selected.Has(i) && m.Reachable(id):
+		case id != 0 && selected.Has(i) && m.isUp(id):
 			levels[i], s.digests[i], err = m.fetchDigests(ctx, id, b, route.Epoch, level)
 		}
 		return err

@@ -21,7 +21,7 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 	if err != nil || tree.Records == 0 {
 		return err
 	}
-	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.Reachable(id) })
+	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.isUp(id) })
 	if reachable < 0 {
 		return errUnreachable
 	}

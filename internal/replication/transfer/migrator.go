@@ -156,8 +156,8 @@ func (m *Migrator) transferBucket(ctx context.Context, b unkai.Bucket, startEpoc
 	return s.bytes, err
 }
 
-// isUp reports whether a member of a route is this node or reachable.
-func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || id != 0 && m.Reachable(id) }
+// isUp reports whether a member of a route is this node or usable.
+func (m *Migrator) isUp(id unkai.NodeID) bool { return id == m.Self || m.IsUsable(id) }
 
 // bucketBits returns the number of hash bits that select the bucket.
 func (m *Migrator) bucketBits() uint { return uint(bits.TrailingZeros(uint(m.Topology().Buckets))) }

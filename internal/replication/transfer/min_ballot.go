@@ -41,7 +41,7 @@ func (s *sender) sendMinBallotTo(ctx context.Context, to unkai.NodeID, minBallot
 	if to == s.Self {
 		return nil
 	}
-	if to == 0 || !s.Reachable(to) {
+	if to == 0 || !s.isUp(to) {
 		return errUnreachable
 	}
 	in, err := bucketrpc.CheckResponse(s.Call(ctx, to, wire.AppendU64(bucketrpc.NewRequest(bucketrpc.MsgMinBallot, s.bucket, s.route.Epoch), uint64(minBallot))))

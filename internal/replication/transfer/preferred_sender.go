@@ -148,7 +148,7 @@ func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, tod
 			case !route.Write.Joining.Members.Has(j):
 			case id == m.Self:
 				matching[i], required[i] = matching[i].With(j), required[i].With(j)
-			case id != 0 && m.Reachable(id):
+			case id != 0 && m.isUp(id):
 				required[i] = required[i].With(j)
 				joining[id] = append(joining[id], i)
 			case !route.Write.Current.Members.Has(j):

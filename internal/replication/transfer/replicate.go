@@ -21,7 +21,7 @@ func newReplicas(r *topology.Route) quorum.Mask {
 func (m *Migrator) hasUnreachableNewReplica(route *topology.Route) bool {
 	added := newReplicas(route)
 	for i, id := range route.Members {
-		if added.Has(i) && id != m.Self && (id == 0 || !m.Reachable(id)) {
+		if added.Has(i) && id != m.Self && (id == 0 || !m.isUp(id)) {
 			return true
 		}
 	}

@@ -181,13 +181,14 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- commandsDesc
 	ch <- resultsDesc
 	ch <- scannedDesc
+	ch <- slowNodeDesc
 	ch <- requestDurationDesc
 	ch <- fsyncDurationDesc
 	ch <- tlsExpiresDesc
 	ch <- lastBackupDesc
 	ch <- zoneSentDesc
 	ch <- zoneReceivedDesc
-	for _, list := range [][]metric{clientMetrics, nodeMetrics, clusterMetrics, eventualMetrics} {
+	for _, list := range [][]metric{clientMetrics, healthMetrics, nodeMetrics, clusterMetrics, eventualMetrics} {
 		for i := range list {
 			ch <- list[i].desc
 		}
@@ -216,6 +217,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	collectMetrics(ch, &s, clientMetrics)
+	collectHealth(ch, &s)
 	collectHistograms(ch, &s)
 	collectTimestamps(ch, &s)
 	collectZoneTraffic(ch, &s)

@@ -10,16 +10,17 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"unkai/internal/api"
 	"unkai/internal/core/access"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
 // MaxConns is the maximum number of open connections.
@@ -242,6 +243,13 @@ func (s *Server) newMux() http.Handler {
 // that an orchestrator does not count an empty node when it decides to stop another.
 func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	status := s.cfg.Status()
+	var problems []string
+	if status.Problem != "" {
+		problems = append(problems, status.Problem)
+	}
+	for _, p := range status.NodeHealth.ListProblems() {
+		problems = append(problems, fmt.Sprintf("node %s is %s: %s", p.Node, strings.ToLower(p.Label), p.Text))
+	}
 	switch {
 	case !status.Ready || status.RejectReason != "":
 		s.writeError(w, httpError{api.CodeNotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
@@ -249,8 +257,8 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 		s.writeError(w, httpError{api.CodeNotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
 	case status.Store != nil && status.Store.Full:
 		s.writeText(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
-	case status.Problem != "":
-		s.writeText(w, http.StatusOK, "ready; "+status.Problem+"\n")
+	case len(problems) > 0:
+		s.writeText(w, http.StatusOK, "ready; "+strings.Join(problems, "; ")+"\n")
 	default:
 		s.writeText(w, http.StatusOK, "ready\n")
 	}

@@ -35,6 +35,7 @@ type committer struct {
 	wakeup           wait.Signal
 	lazySync         lazySyncTimer
 	delay            *commitDelay
+	timer            commitTimer
 	draining         atomic.Bool
 	writesAborted    chan struct{} // Closed when abortWrites has completed all pending writes
 	generation       atomic.Uint64
@@ -330,6 +331,8 @@ func (c *committer) commitBatch(b *pebble.Batch) error {
 	if b.Empty() {
 		return nil
 	}
+	c.timer.start(b.Len())
+	defer c.timer.finish()
 	if err := c.position.stampBatch(b); err != nil {
 		return err
 	}

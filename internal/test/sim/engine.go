@@ -69,6 +69,7 @@ type Engine struct {
 	closing           bool
 	wake              wait.Signal
 	ended             chan struct{}
+	syncs             syncTimer
 	stats             store.Stats
 	notify            func(order []byte, done func())
 	onBulkWrite       func() // Called for each WriteNew that writes a record
@@ -85,6 +86,7 @@ type accessInfo struct {
 var _ interface {
 	store.Engine
 	store.BulkPurger
+	store.DiskMeter
 	store.PersistentDueIndex
 	store.RangeScanner
 } = (*Engine)(nil)

@@ -64,6 +64,7 @@ func (sim *Simulation) injectRandomFault() {
 		{"full disk", 6, func() { sim.fillDisk(h) }},
 		{"long crash", map[bool]int{true: 10}[sim.cfg.AutoReplace > 0], func() { sim.retryFault("long crash", 20, sim.crashAndAddSpare) }},
 		{"shutdown", 12, func() { sim.shutDownHost(h) }},
+		{"slow", 12, func() { h.slowDown(randomSlowFault(r), sim.randomDuration(15*time.Second)) }},
 	}
 	total := 0
 	for i := range kinds {
@@ -212,6 +213,7 @@ func (sim *Simulation) healAll() {
 	sim.healPartitions()
 	for _, h := range sim.hosts {
 		h.stalledUntil = time.Time{}
+		h.slow.Store(nil)
 		if h.endpoint != nil {
 			h.engine.SetFull(false)
 		}

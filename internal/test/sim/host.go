@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -29,6 +30,7 @@ type host struct {
 	hints        *Disk     // Hints for other nodes
 	endpoint     *endpoint // Nil while down; owned by the bus goroutine
 	stalledUntil time.Time
+	slow         atomic.Pointer[runningSlowFault]
 	skew         time.Duration // Clock offset
 	backup       hostBackup    // Latest backup
 	backups      int           // Number of backups taken
@@ -99,6 +101,9 @@ func (sim *Simulation) startHost(h *host) {
 		sim.bus.submitEvent(&event{name: "schedule bulk write fault", from: unkai.NodeID(h.number), schedule: func(*event) { sim.onBulkWrite(h) }})
 	}
 	engine.onBulkInterrupted = func() { sim.countAction("bulk write interrupted") }
+	if !sim.cfg.Memory {
+		engine.setSyncDelay(func() time.Duration { return h.slowDelay(SlowDisk) })
+	}
 	cfg.Engine = engine
 	stopped := make(chan struct{})
 	if sim.cfg.EventualW > 0 {

@@ -113,7 +113,7 @@ func (e *Engine) runSyncer() {
 			<-e.wake
 			continue
 		}
-		time.Sleep(latency)
+		e.awaitSync(latency)
 		e.mu.Lock()
 		if e.dead {
 			e.mu.Unlock()

@@ -30,7 +30,7 @@ type endpoint struct {
 	id       unkai.NodeID
 	addr     string
 	bootID   uint64
-	handlers [peer.MsgRecovery + 1]peer.Handler
+	handlers [peer.MsgHealth + 1]peer.Handler
 
 	participant atomic.Pointer[recovery.Participant] // Supplies the handshake
 
@@ -172,7 +172,7 @@ func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 	case o == nil || o.dead || e.shakeHands(o) != nil:
 		e.finishCall(q, nil, peer.ErrConnLost)
 		return
-	case e.sim.cut[e.host.number][o.host.number]:
+	case e.sim.cut[e.host.number][o.host.number], isDroppedForSize(e.host, o.host, ev.body):
 		return
 	case o.host.isStalled():
 		copied := *ev
@@ -210,7 +210,7 @@ func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
 		}
 		ev.do = func() {
 			caller := a.q.from
-			if e.sim.cut[e.host.number][caller.host.number] {
+			if e.sim.cut[e.host.number][caller.host.number] || isDroppedForSize(e.host, caller.host, body) {
 				return
 			}
 			caller.recordInput(e.id)
@@ -266,9 +266,9 @@ func (sim *Simulation) messageDelay() time.Duration {
 	return d
 }
 
-// delayBetween returns messageDelay plus the distance and the remainder of the sender's stall.
+// delayBetween returns messageDelay plus the distance, slow faults and the remainder of the sender's stall.
 func (sim *Simulation) delayBetween(e *endpoint, to unkai.NodeID) time.Duration {
-	d := sim.messageDelay() + sim.cfg.Distances.oneWay(e.host, sim.hostOf(to))
+	d := sim.messageDelay() + sim.cfg.Distances.oneWay(e.host, sim.hostOf(to)) + slowMessageDelay(e.host, sim.hostOf(to))
 	if e.host.isStalled() {
 		d += time.Until(e.host.stalledUntil)
 	}

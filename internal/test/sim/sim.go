@@ -61,6 +61,8 @@ type Config struct {
 	// Outages, if not empty, replace the random faults, the operator and the clients. They require
 	// EventualW.
 	Outages []Outage
+	// SlowNode, if set, replaces them too, and also requires EventualW.
+	SlowNode *SlowNode
 	// NoFaults disables the random faults and the operator.
 	NoFaults bool
 	// Idle, if not 0, only measures an idle cluster for this duration.
@@ -237,6 +239,13 @@ func (sim *Simulation) runPhases() {
 	}
 	if sim.cfg.EventualW > 0 {
 		sim.createCartNamespace()
+	}
+	if sim.cfg.SlowNode != nil {
+		sim.runSlowNode(*sim.cfg.SlowNode)
+		sim.awaitSettled("after the slow fault")
+		sim.readAllKeys()
+		sim.stopAll()
+		return
 	}
 	if len(sim.cfg.Outages) > 0 {
 		sim.runOutages()

@@ -53,7 +53,8 @@ function describeStoreFaults(d) {
 }
 
 function summarizeAvailability(d) {
-  const faulty = faultyNodeIDs(d.survival), isDown = id => !faulty.includes(id)
+  const faulty = faultyNodeIDs(d.survival), slow = d.survival.slow || []
+  const isDown = id => !faulty.includes(id) && !slow.some(n => n.node === id)
   const s = d.survival, away = s.away.filter(isDown).map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
   const served = s.mixed ? 'Every strong key can be read and written.' : 'Every key can be read and written.'
   const dead = away.length && `${away.length} of ${pluralize(s.nodes, 'node')} ${away.length === 1 ? 'is' : 'are'} down: ${abbreviateList(away)}`
@@ -70,6 +71,7 @@ function summarizeAvailability(d) {
     return ['warn', dead, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Restart it, or replace it with a new node: unkai replace ${away[0]} NEW`]
   }
   if (faulty.length) return ['warn', `${faulty.length} of ${pluralize(s.nodes, 'node')} ${faulty.length === 1 ? 'has' : 'have'} damaged or corrupt data`, served]
+  if (slow.length) return ['warn', `${abbreviateList(slow.map(n => `${nodeName(n.node)} is slow (${n.cause})`))}`, served, 'Requests avoid a slow node until it recovers.']
   if (s.full) return ['warn', `${s.full.length} of ${pluralize(s.nodes, 'node')} ${s.full.length === 1 ? 'is' : 'are'} full: ${abbreviateList(s.full.map(id => nodeName(id)))}`, 'Reads and deletes work; writes that need more space are rejected. Add nodes or free space.']
   if (s.holes) return ['warn', `${pluralize(s.holes.buckets, 'bucket')} ${s.holes.buckets === 1 ? 'has' : 'have'} lost a replica`, served, `To fix it: ${replaceNodeIDs(s.holes.remedy)}.`]
   if (lost.length) return ['warn', `${nodeName(lost[0].id)}: ${replaceNodeIDs(lost[0].problem)}`, served, lost.length > 1 && `${lost.length - 1} more nodes report problems; see below.`]
@@ -126,7 +128,7 @@ const byName = (a, b) => nodeName(a.id).localeCompare(nodeName(b.id), 'en', {num
 
 // nodeState returns a symbol, a label, a CSS class and a sort rank (0 is most urgent).
 function nodeState(n, d) {
-  if (!n.alive) return ['✕', 'down', 'away', 0]
+  if (!n.alive && !n.problem?.startsWith('SLOW')) return ['✕', 'down', 'away', 0]
   if (n.problem) return ['!', replaceNodeIDs(n.problem), 'odd', 1]
   if (d.survival.needed.includes(n.id)) return ['▮', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
   if (n.joining) return ['◐', 'receiving data', 'odd', 3]

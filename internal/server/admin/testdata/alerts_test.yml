@@ -348,3 +348,16 @@ tests:
             exp_annotations:
               summary: "unkai has used 40000 of its 65535 node incarnations"
               description: "At the limit, no node can join. `unkai status` says what to do."
+
+  - interval: 1m
+    input_series:
+      - {series: 'unkai_node_slow{job="unkai",instance="n1",peer="c3",cause="disk"}', values: '1+0x10'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: UnkaiNodeSlow, exp_alerts: []}
+      - eval_time: 5m
+        alertname: UnkaiNodeSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai, peer: c3, cause: disk}
+            exp_annotations:
+              summary: "Node c3 is slow (disk)"
+              description: "Requests avoid it. `unkai status` shows whether the cluster still tolerates a failure."

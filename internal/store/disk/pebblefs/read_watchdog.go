@@ -25,8 +25,12 @@ const readSlots = 64
 
 // readTracker records the file reads in progress, each under a unique ID.
 type readTracker struct {
-	lastID atomic.Uint64
-	slots  [readSlots]atomic.Uint64 // Read ID, or 0 if free
+	lastID  atomic.Uint64
+	slots   [readSlots]atomic.Uint64 // Read ID, or 0 if free
+	sampled [readSlots]struct {      // Only SampleReadAge uses it
+		id uint64
+		at time.Time
+	}
 }
 
 // startRead registers a read and returns the slot to pass to finishRead, or -1 if none is free.
@@ -73,6 +77,21 @@ func (detector *stallDetector) checkStalled(r *readTracker) bool {
 // CheckStalledReads reports whether a read has stalled. One goroutine must call it every
 // StallCheckInterval.
 func (g *Guard) CheckStalledReads() bool { return g.stalls.checkStalled(&g.reads) }
+
+// SampleReadAge returns for how long its calls have seen the oldest running read. Reads then need no
+// clock. Only one goroutine may call it.
+func (g *Guard) SampleReadAge() (age time.Duration) {
+	now := time.Now()
+	for i := range g.reads.slots {
+		seen := &g.reads.sampled[i]
+		if id := g.reads.slots[i].Load(); id == 0 || id != seen.id {
+			seen.id = id
+			seen.at = now
+		}
+		age = max(age, now.Sub(seen.at))
+	}
+	return age
+}
 
 // Open implements vfs.FS.
 func (g *Guard) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {

@@ -1,0 +1,58 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/wire"
+	"unkai/internal/peer"
+)
+
+const flushTimeout = 12 * time.Second
+
+// ErrFlushDisabled is a node's rejection of a flush because of its configuration.
+var ErrFlushDisabled error = wire.Error{Code: "flush_disabled", Text: "flush_all is disabled on this node"}
+
+// ErrNotSent means that no node accepted the flush.
+var ErrNotSent = errors.New("could not send the flush to any node")
+
+// Flusher has the first live one of some nodes commit a flush.
+type Flusher struct {
+	Network peer.Network
+	Nodes   []unkai.NodeID
+}
+
+// Flush runs flush_all at the given time, in milliseconds since 1970; 0 means now. It returns
+// ErrNotSent if the flush certainly did not happen, joined with ErrFlushDisabled if a node has
+// rejected it for that reason.
+func (f Flusher) Flush(at int64) error { return f.send(request{FlushAt: &at, Audited: true}) }
+
+// FlushPrefix is Flush for the keys with a prefix. The cluster must have feature level 6.
+func (f Flusher) FlushPrefix(prefix []byte, at int64) error {
+	return f.send(request{FlushPrefix: &prefixFlush{Prefix: prefix, At: at}})
+}
+
+func (f Flusher) send(req request) error {
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
+	var errs []error
+	for _, id := range f.Nodes {
+		if !f.Network.IsAlive(id) {
+			continue
+		}
+		resp, err := callNode(ctx, f.Network, id, req)
+		if err == nil && resp.InDoubtReason != "" {
+			return errors.New(resp.InDoubtReason)
+		}
+		if err == nil || peer.MayHaveExecuted(err) {
+			return err
+		}
+		if wire.Is(err, ErrFlushDisabled) {
+			err = ErrFlushDisabled
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(append(errs, ErrNotSent)...)
+}

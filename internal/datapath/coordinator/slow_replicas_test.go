@@ -1,0 +1,84 @@
+package coordinator_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/store"
+)
+
+// newFirstNode returns a new coordinator for node 1, whose replicas respond after the given delays.
+func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coordinator.Coordinator {
+	return coordinator.New(coordinator.Config{
+		Self:  1,
+		Local: slowReplica{Local: c.locals[0], after: delays[0]},
+		Remote: func(to unkai.NodeID) coordinator.Replica {
+			return slowReplica{Local: c.locals[to-1], after: delays[to-1]}
+		},
+		Slow:     func(id unkai.NodeID) bool { return id == slow },
+		Topology: c.tops[0].Load,
+		Now:      c.now.Load,
+		MaxValue: 1 << 20,
+		Timeout:  time.Second,
+	})
+}
+
+// writeWithoutFirstNode stores a key on nodes 2 and 3, at a ballot that node 1 has not seen.
+func (c *cluster) writeWithoutFirstNode(key string) {
+	top, ballot := c.tops[0].Load(), unkai.MakeBallot(1<<40, 2)
+	hash := top.Space().Hash([]byte(key))
+	for _, e := range c.engines[1:3] {
+		w := &store.Write{Hash: hash, Bucket: top.Space().Bucket(hash), Key: []byte(key), Callback: make(writeDone, 1)}
+		w.Record = store.Record{Ballot: ballot, Promise: ballot.Heir(), Epoch: top.Route(w.Bucket).Epoch}
+		w.Record.Item = unkai.Item{Value: []byte("1"), CAS: uint64(ballot)}
+		e.Write(w)
+	}
+}
+
+// A node that takes its keys back proposes too low a ballot, which only its own replica accepts.
+func TestReturningCoordinatorResolvesItsRejectedSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		c.writeWithoutFirstNode(key)
+		node := c.newFirstNode(0, 5*time.Millisecond, time.Millisecond, time.Millisecond)
+		if res := runOps(node, set(key, "new"), get(key)); res[0].Err != nil || formatResult(res[1]) != "ok new" {
+			t.Errorf("got %s and %s", formatResult(res[0]), formatResult(res[1]))
+		}
+		time.Sleep(time.Second) // Let delayed messages arrive
+	})
+}
+
+func TestDisagreementDoesNotWaitForSlowReplica(t *testing.T) {
+	for _, newOp := range []func(string) unkai.Op{get, incr} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 0)
+			key := c.keyOfFirstNode()
+			c.writeWithoutFirstNode(key)
+			node := c.newFirstNode(3, time.Millisecond, time.Millisecond, time.Minute)
+			if res, took := runTimed(node, newOp(key)); res[0].Status != unkai.OK || took > 20*time.Millisecond {
+				t.Errorf("got %s after %v", formatResult(res[0]), took)
+			}
+			time.Sleep(2 * time.Minute) // Let delayed messages arrive
+		})
+	}
+}
+
+func TestRoundsDoNotWaitForOwnDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.noTimeouts = true
+		key := c.keyOfFirstNode()
+		c.engines[0].setManualSync(true)
+		for _, op := range []unkai.Op{set(key, "1"), incr(key), incr(key), {Kind: unkai.Add, Key: []byte(key)}} {
+			if res := runOps(c.nodes[0], op)[0]; res.Err != nil {
+				t.Errorf("%v: %v", op.Kind, res.Err)
+			}
+		}
+		c.engines[0].syncWrites(nil)
+		time.Sleep(time.Second) // Let delayed messages arrive
+	})
+}

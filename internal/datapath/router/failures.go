@@ -1,0 +1,50 @@
+package router
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/slowness"
+	"unkai/internal/store"
+)
+
+const (
+	// A process is failing while operations have failed in minFailedSlots of the last failureSlots
+	// slots. The brief errors of a failover do not count.
+	failureSlot    = 500 * time.Millisecond
+	failureSlots   = 8
+	minFailedSlots = 3
+)
+
+// failureHistory records when operations have failed.
+type failureHistory struct {
+	slots [failureSlots]atomic.Int64 // The number of the last slot with a failure
+}
+
+func currentFailureSlot() int64 { return time.Now().UnixNano() / int64(failureSlot) }
+
+// recordResults ignores a full store and a namespace's limit, which the status reports separately.
+func (h *failureHistory) recordResults(results []unkai.Result) {
+	for i := range results {
+		if err := results[i].Err; err != nil && !errors.Is(err, store.ErrFull) {
+			slot := currentFailureSlot()
+			h.slots[slot%failureSlots].Store(slot)
+			return
+		}
+	}
+}
+
+func (h *failureHistory) isFailing() bool {
+	now, failed := currentFailureSlot(), 0
+	for i := range h.slots {
+		if age := now - h.slots[i].Load(); age >= 0 && age < failureSlots {
+			failed++
+		}
+	}
+	return failed >= minFailedSlots
+}
+
+// Load describes how well this process serves its clients.
+func (r *Router) Load() slowness.Load { return slowness.Load{Failing: r.failures.isFailing()} }

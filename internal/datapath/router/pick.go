@@ -1,0 +1,60 @@
+package router
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// nodeState orders nodes by preference.
+type nodeState uint8
+
+const (
+	nodeHealthy nodeState = iota
+	nodeSlow
+	nodeDown
+)
+
+func (r *Router) classifyNode(id unkai.NodeID) nodeState {
+	switch {
+	case id != r.cfg.Self && !r.cfg.Network.IsAlive(id):
+		return nodeDown
+	case r.cfg.Slow != nil && r.cfg.Slow(id):
+		return nodeSlow
+	}
+	return nodeHealthy
+}
+
+// pickNode returns the node to send op to, or 0 if all are in tried. It prefers a healthy replica to a
+// slow one. Without a live replica, a strong key goes to one that appears down, and an always-writable
+// key to a fallback node.
+func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, readOnly bool, classify func(unkai.NodeID) nodeState) unkai.NodeID {
+	place, worst := top.Locate(op), nodeHealthy
+	usable := func(id unkai.NodeID) bool { return !slices.Contains(tried, id) && classify(id) <= worst }
+	if readOnly && !place.IsEventual && len(tried) == 0 && slices.Contains(place.Route.CurrentReplicas(), r.cfg.Self) {
+		return r.cfg.Self
+	}
+	for ; worst < nodeDown; worst++ {
+		if id := r.pickReplica(top, place, usable); id != 0 {
+			return id
+		}
+	}
+	if !place.IsEventual {
+		return top.Coordinator(place, usable)
+	}
+	for worst = nodeHealthy; worst < nodeDown; worst++ {
+		if fallbacks := top.Fallbacks(place.Bucket, 1, usable); len(fallbacks) > 0 {
+			return fallbacks[0]
+		}
+	}
+	return 0
+}
+
+// pickReplica returns the first usable coordinator, or for a local key the replica that serves this zone.
+func (r *Router) pickReplica(top *topology.Topology, place topology.Place, usable func(unkai.NodeID) bool) unkai.NodeID {
+	if place.IsEventual && place.IsLocal() {
+		return r.pickNearbyReplica(top, place.Route, usable)
+	}
+	return top.Coordinator(place, usable)
+}

@@ -1,0 +1,43 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/cluster/watch"
+	"unkai/internal/peer"
+	"unkai/internal/peer/health"
+	"unkai/internal/store"
+)
+
+// runHealthMonitor looks for slow nodes until ctx ends.
+func (s *clusterServices) runHealthMonitor(ctx context.Context, p *components) {
+	src := health.Sources{Topology: s.members.Topology, Load: p.Router.Load}
+	if disk, ok := p.Engine.(store.DiskMeter); ok {
+		src.Disk = disk
+	}
+	s.health.Run(ctx, src)
+}
+
+// clientNetwork returns the network for the requests of clients.
+func (s *clusterServices) clientNetwork() peer.Network { return s.health.Sample(s.members.Network()) }
+
+// flusher commits flushes.
+type flusher interface {
+	Flush(at int64) error
+	FlushPrefix(prefix []byte, at int64) error
+}
+
+// commitFlush runs a flush on this node. A slow node first tries the others, because a flush writes to
+// the disk of the node that commits it.
+func (s *clusterServices) commitFlush(self unkai.NodeID, flush func(flusher) error) error {
+	if s.health.CanSkip(self) {
+		others := slices.DeleteFunc(s.members.Topology().NodeIDs(), s.health.IsSlow)
+		if err := flush(watch.Flusher{Network: s.members.Network(), Nodes: others}); !errors.Is(err, watch.ErrNotSent) {
+			return err
+		}
+	}
+	return flush(s.members)
+}

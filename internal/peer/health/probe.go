@@ -1,0 +1,69 @@
+package health
+
+import (
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/slowness"
+	"unkai/internal/peer"
+)
+
+const (
+	// probeBytes exceeds an Ethernet frame, so that a probe fails on a link that drops large packets.
+	probeBytes   = 1600
+	probeTimeout = 3 * time.Second
+)
+
+// probe is a health request in flight. It shares a connection with the clients' requests, and so
+// waits in the same queues.
+type probe struct {
+	peer.Call
+	monitor *Monitor
+	to      unkai.NodeID
+	sentAt  time.Duration
+}
+
+func (m *Monitor) encodeReport(to unkai.NodeID) []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.detector.ReportFor(to).AppendTo(make([]byte, 0, probeBytes))[:probeBytes]
+}
+
+func (m *Monitor) sendProbe(to unkai.NodeID) {
+	p := &probe{monitor: m, to: to, sentAt: m.now()}
+	p.Call = peer.Call{Kind: peer.MsgHealth, Body: m.encodeReport(to), Timeout: probeTimeout, Done: p}
+	m.network.Call(to, &p.Call)
+}
+
+// CallDone records the response. An earlier release rejects a probe, which still shows its latency.
+func (p *probe) CallDone(*peer.Call) {
+	if p.Err != nil && !errors.As(p.Err, new(*peer.RemoteError)) {
+		return
+	}
+	m, now := p.monitor, p.monitor.now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.detector.RecordResponse(now.Milliseconds(), p.to, (now - p.sentAt).Milliseconds())
+	if report, err := slowness.DecodeReport(p.Reply); err == nil {
+		m.detector.RecordReport(now.Milliseconds(), p.to, report)
+	}
+}
+
+// Serve implements peer.Handler for probes.
+func (m *Monitor) Serve(req *peer.Request) {
+	report, err := slowness.DecodeReport(req.Body)
+	if err != nil {
+		req.RejectError(err)
+		return
+	}
+	from := req.From
+	if req.FromGateway { // A gateway chooses its own ID, and must not speak for a member
+		from = 0
+	}
+	m.mu.Lock()
+	m.detector.RecordReport(m.now().Milliseconds(), from, report)
+	m.mu.Unlock()
+	req.Respond(m.encodeReport(from))
+	m.wakeIfIdle()
+}

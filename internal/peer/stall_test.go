@@ -1,0 +1,57 @@
+package peer_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai/internal/peer"
+)
+
+// connectToHungNode returns a transport whose peer 2 never completes a replica request.
+func connectToHungNode(t *testing.T) *peer.Transport {
+	n := newPipeNetwork()
+	a := startOnHost(t, n.addHost("a"), 1, nil)
+	_, addr := n.startNode(t, 2, func(cfg *peer.Config, p *peer.Transport) {
+		if p == nil {
+			stalledAt := time.Now().Add(time.Second)
+			cfg.IsStalled = func() bool { return time.Now().After(stalledAt) }
+			return
+		}
+		p.Handle(peer.MsgReplica, handlerFunc(func(*peer.Request) {}))
+		p.Handle(peer.MsgControl, handlerFunc(func(req *peer.Request) { req.Respond(nil) }))
+	})
+	a.SetAddr(2, addr)
+	synctest.Wait()
+	return a
+}
+
+func TestHungNodeServesControlRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, done := connectToHungNode(t), make(callChan, 2000)
+		for range cap(done) {
+			a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Minute, Done: done})
+		}
+		if _, err := callSync(a, 2, peer.MsgControl, "status", 2*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		if c := <-done; peer.MayHaveExecuted(c.Err) {
+			t.Errorf("an excess request got %v, want a rejection", c.Err)
+		}
+	})
+}
+
+func TestOptionalCallsAreBounded(t *testing.T) {
+	for size, want := range map[int]int{10: 64, 100 << 10: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			a, done := connectToHungNode(t), make(callChan, 100)
+			for range cap(done) {
+				a.Call(2, &peer.Call{Kind: peer.MsgReplica, Body: make([]byte, size), Optional: true, Timeout: time.Minute, Done: done})
+				synctest.Wait()
+			}
+			if got := cap(done) - len(done); got != want {
+				t.Errorf("%d calls of %d bytes are in flight, want %d", got, size, want)
+			}
+		})
+	}
+}

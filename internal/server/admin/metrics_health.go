@@ -1,0 +1,21 @@
+package admin
+
+import (
+	"unkai/internal/api"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+var slowNodeDesc = prometheus.NewDesc("unkai_node_slow", "1 for each node that requests avoid, or 2 if it cannot acknowledge writes. The cause is disk, cpu or link.", []string{"peer", "cause"}, nil)
+
+var healthMetrics = []metric{
+	newGauge("nodes_slow", "Cluster members that requests avoid because they are slow.", func(s *api.Status) int64 { return int64(len(s.NodeHealth.Slow)) }),
+	newCounter("log_lines_dropped", "Log lines that were dropped because the log was blocked.", func(s *api.Status) int64 { return s.DroppedLogLines }),
+}
+
+func collectHealth(ch chan<- prometheus.Metric, s *api.Status) {
+	collectMetrics(ch, s, healthMetrics)
+	for _, n := range s.NodeHealth.Slow {
+		ch <- prometheus.MustNewConstMetric(slowNodeDesc, prometheus.GaugeValue, float64(1+boolToInt(n.Stalled)), n.Node, n.Cause)
+	}
+}

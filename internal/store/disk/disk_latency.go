@@ -1,0 +1,72 @@
+package disk
+
+import (
+	"sync"
+	"time"
+
+	"unkai/internal/store"
+)
+
+const (
+	// minWriteRate is the rate in bytes per second that a healthy disk exceeds. The time that a large
+	// batch takes at this rate is not latency.
+	minWriteRate = 16 << 20
+	// minProbeGap is how long after a commit ProbeDisk does nothing.
+	minProbeGap = 40 * time.Millisecond
+)
+
+var _ store.DiskMeter = (*Engine)(nil)
+
+// commitTimer measures the committer's writes. Its lock is never held during I/O.
+type commitTimer struct {
+	mu         sync.Mutex
+	dueAt      time.Time // Of the running commit; zero if there is none
+	finishedAt time.Time
+	latency    time.Duration // Of the last commit
+}
+
+func (t *commitTimer) start(bytes int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.dueAt = time.Now().Add(time.Duration(bytes) * (time.Second / minWriteRate))
+}
+
+func (t *commitTimer) finish() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.finishedAt = time.Now()
+	t.latency = max(t.finishedAt.Sub(t.dueAt), 0)
+	t.dueAt = time.Time{}
+}
+
+// read returns the latency of the running or the last commit, and whether that is recent.
+func (t *commitTimer) read() (latency time.Duration, isRecent bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.dueAt.IsZero() {
+		return max(t.latency, time.Since(t.dueAt)), true
+	}
+	return t.latency, time.Since(t.finishedAt) < minProbeGap
+}
+
+// DiskLatency implements store.DiskMeter.
+func (e *Engine) DiskLatency() time.Duration {
+	latency, _ := e.commits.timer.read()
+	return max(latency, e.db.guard.SampleReadAge())
+}
+
+// ProbeDisk implements store.DiskMeter. It stores the record counts again.
+func (e *Engine) ProbeDisk() {
+	c := e.commits
+	if latency, isRecent := c.timer.read(); isRecent || e.space.full.Load() && latency < minProbeGap/2 {
+		return
+	}
+	// A failed write stops the store, which reports the error.
+	_ = c.runExclusive(func() error {
+		c.batch.Reset()
+		if err := c.putCounts(c.batch); err != nil {
+			return err
+		}
+		return c.commitBatch(c.batch)
+	})
+}

@@ -1,0 +1,48 @@
+package sim_test
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+	"time"
+
+	"unkai/internal/test/sim"
+)
+
+var slowRuns = flag.Int("slow-runs", 0, "runs of each case of TestSlowNode; .ci/run sets it on the seeded runtime")
+
+// Clients of the healthy nodes do not notice one slow node.
+func TestSlowNode(t *testing.T) {
+	const delay = 300 * time.Millisecond
+	hungDisk := sim.SlowFault{Kind: sim.SlowDisk, Delay: time.Hour}
+	slowDisk := sim.SlowFault{Kind: sim.SlowDisk, Delay: delay}
+	slowCPU := sim.SlowFault{Kind: sim.SlowCPU, Delay: delay}
+	for _, c := range []struct {
+		name string
+		sim.SlowNode
+	}{
+		{"hung disk", sim.SlowNode{SlowFault: hungDisk}},
+		{"slow disk", sim.SlowNode{SlowFault: slowDisk}},
+		{"intermittent disk", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.SlowDisk, Delay: time.Hour, Intermittent: true}}},
+		{"cpu", sim.SlowNode{SlowFault: slowCPU}},
+		{"inbound", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.SlowInbound, Delay: delay}}},
+		{"intermittent outbound", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.SlowOutbound, Delay: delay, Intermittent: true}}},
+		{"large packets", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.NoLargePackets, Delay: delay}}},
+		{"replace a hung disk", sim.SlowNode{SlowFault: hungDisk, Replace: true}},
+		{"replace a slow cpu", sim.SlowNode{SlowFault: slowCPU, Replace: true}},
+		{"all disks", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.SlowDisk, Delay: delay / 3}, Everywhere: true}},
+		{"distant zones", sim.SlowNode{Everywhere: true}},
+	} {
+		for i := range uint64(*slowRuns) {
+			s := *from + i
+			t.Run(fmt.Sprint(c.name, " ", s), func(t *testing.T) {
+				cfg := sim.Config{Seed: s, Nodes: 3 + 2*int(1-s%2), MaxNodes: 6, EventualW: 2, Network: &sim.NetworkFaults{}, SlowNode: &c.SlowNode}
+				if c.Kind == "" {
+					cfg.Zones = 3
+					cfg.Distances = sim.ThreeSites()
+				}
+				checkResult(t, run(t, cfg), s)
+			})
+		}
+	}
+}
