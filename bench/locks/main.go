@@ -35,7 +35,7 @@ var systems = []system.Config{
 }
 
 func main() {
-	if err := enterPrivateNetwork(); err != nil {
+	if err := system.EnterPrivateNetwork("--map-root-user"); err != nil {
 		log.Fatalf("locks: %v", err)
 	}
 	logging.Disable() // The faults make the clients log thousands of errors.
@@ -75,9 +75,9 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 		}
 		r.Versions = append(r.Versions, b.systems[i].Version(ctx))
 	}
-	lan := new(network)
-	defer func() { err = errors.Join(err, lan.close()) }()
-	if err := lan.create(); err != nil {
+	lan := new(system.Network)
+	defer func() { err = errors.Join(err, lan.Close()) }()
+	if err := lan.Create(nodes); err != nil {
 		return nil, err
 	}
 	for _, f := range b.faults {
@@ -85,7 +85,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 		for _, config := range harness.Alternate(f.name, b.rounds, b.systems) {
 			config.Nodes = nodes
 			config.Failover = true
-			config.Hosts = lan.hosts
+			config.Hosts = lan.Hosts
 			servers, err := env.Start(ctx, config)
 			if err != nil {
 				return nil, err

@@ -75,10 +75,14 @@ func (c Chart) Save(path string) error {
 			drawText(high+8, "", FormatNumber(b.Rounds.Median()))
 		}
 	}
+	return saveSVG(path, c.Title, y+rowHeight, body.String())
+}
+
+func saveSVG(path, title string, height int, body string) error {
 	svg := fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" role="img" font-family="sans-serif" font-size="13" fill="#1f2328">
 <title>%[3]s</title>
 <rect width="100%%" height="100%%" fill="#fff"/>
 %[4]s</svg>
-`, chartWidth, y+rowHeight, html.EscapeString(c.Title), &body)
+`, chartWidth, height, html.EscapeString(title), body)
 	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(svg), 0o644)) //nolint:gosec // A chart is public
 }

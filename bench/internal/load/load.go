@@ -1,4 +1,4 @@
-// Package load runs the closed-loop clients of all benchmarks. Each client has its own goroutine
+// Package load runs the clients of all benchmarks. Each client has its own goroutine
 // and counters. Keys are scattered, values are incompressible, and each value that is read is
 // verified.
 package load

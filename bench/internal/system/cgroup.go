@@ -14,8 +14,8 @@ const (
 	quotaPeriodMicros = 100_000
 )
 
-// moveToCgroup moves a process into a new cgroup that may use s.Cores. Kill removes the cgroup.
-func (s *Server) moveToCgroup(p *child.Process) error {
+// SetCPUQuota moves a process into a new cgroup that may use the given cores. Kill removes the cgroup.
+func (s *Server) SetCPUQuota(p *child.Process, cores float64) error {
 	parent, quotaFile := filepath.Join(cgroupRoot, "cpu"), "cpu.cfs_quota_us"
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err == nil { // Version 2
 		parent, quotaFile = cgroupRoot, "cpu.max"
@@ -25,7 +25,7 @@ func (s *Server) moveToCgroup(p *child.Process) error {
 		return err
 	}
 	s.cgroups = append(s.cgroups, dir)
-	if err := os.WriteFile(filepath.Join(dir, quotaFile), fmt.Appendf(nil, "%.0f", s.Cores*quotaPeriodMicros), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, quotaFile), fmt.Appendf(nil, "%.0f", cores*quotaPeriodMicros), 0o600); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(dir, "cgroup.procs"), fmt.Append(nil, p.Cmd.Process.Pid), 0o600)
@@ -35,7 +35,7 @@ func (s *Server) moveToCgroup(p *child.Process) error {
 // full speed.
 func (s *Server) LimitCPU() error {
 	for _, p := range s.Procs {
-		if err := s.moveToCgroup(p); err != nil {
+		if err := s.SetCPUQuota(p, s.Cores); err != nil {
 			return fmt.Errorf("set a CPU quota, which needs root and the cgroup controller cpu: %w", err)
 		}
 	}

@@ -43,10 +43,12 @@ type Config struct {
 	// Failover selects short timeouts, and gives Valkey sentinels. Otherwise a stalled disk shows up
 	// as latency instead of errors.
 	Failover bool
+	Timeout  time.Duration // Of the clients, if not 0; the servers then keep their defaults
 	// OwnConns gives each client of etcd or NATS its own connection. By default they share one for
 	// each node, as their authors recommend.
 	OwnConns bool
 	Hosts    []Host   // One for each node; by default all nodes listen on loopback
+	Disks    []string // If set, a directory for the data of each node
 	Args     []string // Additional flags for the data nodes
 }
 
@@ -68,6 +70,7 @@ type Server struct {
 
 	peers   []string      // Address of each node for the other nodes
 	clients []load.Client // Client i uses node i % Nodes
+	gateway []string      // The memcached and the Redis address of UnkaiGateway
 	closers []func()
 	cgroups []string
 
@@ -158,6 +161,9 @@ func (c Config) Version(ctx context.Context) string {
 func (s *Server) NodeDir(node int) string { return filepath.Join(s.Dir, strconv.Itoa(node+1)) }
 
 func (s *Server) timeout() time.Duration {
+	if s.Timeout > 0 {
+		return s.Timeout
+	}
 	if s.Failover {
 		return FailoverTimeout
 	}
@@ -177,7 +183,7 @@ func (s *Server) startNodes(describe func(node int) (config string, args []strin
 		if s.Cores > 0 { // Go would choose this value if the quota applied from the start
 			cmd.Env = append(os.Environ(), fmt.Sprint("GOMAXPROCS=", max(2, math.Ceil(s.Cores))))
 		}
-		err := os.MkdirAll(cmd.Dir, 0o700)
+		err := s.createDir(len(s.Procs))
 		if err == nil && config != "" {
 			err = os.WriteFile(filepath.Join(cmd.Dir, "config"), []byte(config), 0o600)
 		}
@@ -191,6 +197,30 @@ func (s *Server) startNodes(describe func(node int) (config string, args []strin
 		s.Procs = append(s.Procs, p)
 	}
 	return nil
+}
+
+// createDir creates the directory of a process, as a link if the process has its own disk.
+func (s *Server) createDir(process int) error {
+	if process >= len(s.Disks) {
+		return os.MkdirAll(s.NodeDir(process), 0o700)
+	}
+	dir, err := os.MkdirTemp(s.Disks[process], "")
+	if err != nil {
+		return err
+	}
+	return os.Symlink(dir, s.NodeDir(process))
+}
+
+// RestartNode starts the process of a node that was killed.
+func (s *Server) RestartNode(node int) error {
+	old := s.Procs[node].Cmd
+	cmd := exec.Command(old.Path, old.Args[1:]...)
+	cmd.Dir = old.Dir
+	p, err := child.StartLogged(cmd, cmd.Dir+".log")
+	if err == nil {
+		s.Procs[node] = p
+	}
+	return err
 }
 
 // waitForNodes retries check until it has succeeded for each node. It fails after five minutes, or

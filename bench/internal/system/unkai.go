@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"strconv"
 	"strings"
 	"time"
 
 	"unkai/bench/internal/load"
 	"unkai/client"
+	"unkai/internal/base/child"
 	"unkai/internal/clients/adminclient"
 )
 
@@ -31,7 +33,7 @@ func startUnkai(ctx context.Context, s *Server) error {
 		if s.Nodes > 1 {
 			args = append(args, "--join", strings.Join(s.peers, ","), "--expect", strconv.Itoa(s.Nodes))
 		}
-		if !s.Failover {
+		if !s.Failover && s.Timeout == 0 {
 			args = append(args, "--request-timeout", s.timeout().String())
 		}
 		return "", args
@@ -42,6 +44,44 @@ func startUnkai(ctx context.Context, s *Server) error {
 	return s.waitForNodes(ctx, "all nodes are attached", func(ctx context.Context, node int) error {
 		return adminclient.Client{Address: s.Admin[node]}.CheckSettled(ctx, s.Nodes)
 	})
+}
+
+// UnkaiGateway is Unkai behind one gateway. Its clients alternate between gomemcache and rueidis.
+var UnkaiGateway = &Kind{
+	Program: Unkai.Program,
+	Package: Unkai.Package,
+	Install: Unkai.Install,
+	start:   startUnkaiGateway,
+	connect: connectGateway,
+}
+
+func startUnkaiGateway(ctx context.Context, s *Server) (err error) {
+	if err := startUnkai(ctx, s); err != nil {
+		return err
+	}
+	if s.gateway, err = child.FreeAddrs(2); err != nil {
+		return err
+	}
+	cmd := exec.Command(s.Path, "gateway", "--join", strings.Join(s.peers, ","), "--listen", s.gateway[0], "--redis", s.gateway[1], "--http", "off")
+	cmd.Dir = s.NodeDir(len(s.Procs))
+	if err := s.createDir(len(s.Procs)); err != nil {
+		return err
+	}
+	p, err := child.StartLogged(cmd, cmd.Dir+".log")
+	if err == nil {
+		s.Procs = append(s.Procs, p)
+	}
+	return err
+}
+
+func connectGateway(ctx context.Context, s *Server, _ int) (load.Client, error) {
+	protocol := len(s.clients) % 2
+	port := &Server{Config: Config{Nodes: 1, Timeout: s.timeout()}, Addrs: s.gateway[protocol:]}
+	defer func() { s.closers = append(s.closers, port.closers...) }()
+	if protocol == 0 {
+		return connectMemcached(ctx, port, 0)
+	}
+	return connectRedis(ctx, port, 0)
 }
 
 // CountItems returns the items of an Unkai node, including expired ones that it has not removed.

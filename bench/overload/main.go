@@ -1,0 +1,140 @@
+// Command overload offers three CPU-limited nodes from half to ten times their capacity, at a fixed
+// arrival rate. It reports the requests that succeed in time. It needs root for the cgroups.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"time"
+
+	"unkai/bench/internal/harness"
+	"unkai/bench/internal/load"
+	"unkai/bench/internal/system"
+)
+
+const (
+	nodes = 3
+	keys  = 5000
+	// capacityConns is the number of closed-loop clients that measure the capacity.
+	capacityConns = 192
+	clientTimeout = time.Second
+	// warmUp is the start of each step, in which queues fill or drain. It is not counted.
+	warmUp = 2 * time.Second
+)
+
+// factors are the offered loads, relative to the capacity. The last step shows the recovery.
+var factors = []float64{0.5, 0.8, 1, 2, 5, 10, 0.5}
+
+var systems = []system.Config{
+	{Name: "unkai", Kind: system.Unkai},
+	{Name: "etcd", Kind: system.Etcd},
+	{Name: "valkey", Kind: system.Valkey},
+}
+
+var set = load.Request{Op: load.Set, Size: 1000}
+
+// nextRequest returns as many gets as sets.
+func nextRequest() load.Request {
+	return set.WithKey(rand.IntN(keys)).WithOp([...]load.Op{load.Get, load.Set}[rand.IntN(2)])
+}
+
+func main() { harness.Main("overload", new(benchmark)) }
+
+type benchmark struct {
+	systems  []system.Config
+	cores    float64
+	conns    int
+	retries  int
+	duration time.Duration
+	etcd     string
+	chart    string
+}
+
+func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
+	only := f.String("only", "unkai,etcd,valkey", "systems to measure")
+	f.Float64Var(&b.cores, "cores", 0.05, "CPU quota of each node")
+	f.IntVar(&b.conns, "conns", 3000, "maximum number of requests in flight")
+	f.IntVar(&b.retries, "retries", 2, "retries after an error or a timeout")
+	f.DurationVar(&b.duration, "duration", 5*time.Second, "measured time at each load")
+	f.StringVar(&b.etcd, "etcd", "", "path of etcd; by default it is built")
+	f.StringVar(&b.chart, "chart", "", "write a chart to this SVG file")
+	if err := f.Parse(args); err != nil {
+		return err
+	}
+	if b.cores < 0.01 || b.conns < capacityConns || b.retries < 0 || b.duration < time.Second {
+		return fmt.Errorf("expected at least 0.01 cores, %d connections and one second", capacityConns)
+	}
+	b.systems, err = harness.Select(*only, systems)
+	return err
+}
+
+func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
+	r := &report{Conditions: env.Conditions}
+	for _, config := range harness.Alternate("overload", 1, b.systems) {
+		config.Nodes = nodes
+		config.Cores = b.cores
+		config.Timeout = clientTimeout
+		if config.Kind == system.Etcd {
+			config.Path = b.etcd
+		}
+		servers, err := env.Start(ctx, config)
+		if err != nil {
+			return r, err
+		}
+		result, err := b.runSteps(ctx, servers[0])
+		if err = errors.Join(err, env.StopServers()); err != nil {
+			return r, fmt.Errorf("%s: %w", config, err)
+		}
+		r.Rows = append(r.Rows, result)
+	}
+	return r, r.drawChart().Save(b.chart)
+}
+
+func (b *benchmark) runSteps(ctx context.Context, s *system.Server) (row, error) {
+	r := row{System: s.Name}
+	clients, err := s.Connect(ctx, b.conns)
+	if err != nil {
+		return r, err
+	}
+	if _, err := s.Measure(ctx, capacityConns, load.Fill(0, keys, set.WithKey), 0); err != nil {
+		return r, err
+	}
+	if err := s.LimitCPU(); err != nil {
+		return r, err
+	}
+	closedLoop, err := s.Run(ctx, capacityConns, func(_ int, send func(load.Request) bool) {
+		for send(nextRequest()) {
+		}
+	}, b.duration)
+	if err != nil {
+		return r, err
+	}
+	r.Capacity = closedLoop.PerSecond()
+	pools := []*load.Pool{{}, {}, {}}
+	for i, c := range clients {
+		pools[i%nodes].Put(c)
+	}
+	var steps []func() []load.Outcome
+	for _, factor := range factors {
+		log.Printf("%s: offering %v times %.0f requests per second", s.Name, factor, r.Capacity)
+		arrivals := load.Arrivals{Rate: factor * r.Capacity, Duration: warmUp + b.duration, Retries: b.retries, Next: nextRequest}
+		steps = append(steps, arrivals.Start(ctx, pools))
+	}
+	for _, await := range steps {
+		timely := 0.0
+		for _, o := range await() {
+			if errors.Is(o.Err, load.ErrMiss) {
+				err = errors.New("a stored key was reported as missing")
+			}
+			if o.At >= warmUp && o.Err == nil && o.Latency <= clientTimeout {
+				timely++
+			}
+		}
+		r.Timely = append(r.Timely, timely/b.duration.Seconds())
+	}
+	return r, errors.Join(err, ctx.Err())
+}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"fmt"
+
+	"unkai/bench/internal/harness"
+	"unkai/internal/base/sample"
+)
+
+type row struct {
+	System   string
+	Capacity float64   // Requests per second of the closed-loop clients
+	Timely   []float64 // Successes per second, for each of factors
+}
+
+func (r row) percentages() []float64 {
+	return sample.Collect(r.Timely, func(rate float64) float64 { return 100 * rate / max(r.Capacity, 1) })
+}
+
+type report struct {
+	harness.Conditions
+	Rows []row
+}
+
+func (r *report) Print(m *harness.Markdown) {
+	m.Text("Timely successes at each offered load, in percent of the capacity.")
+	header := "System | Capacity (requests/s)"
+	for _, factor := range factors {
+		header += fmt.Sprintf(" | %v×", factor)
+	}
+	m.Table(header + " again")
+	for _, row := range r.Rows {
+		cells := harness.FormatNumber(row.Capacity)
+		for _, percent := range row.percentages() {
+			cells += fmt.Sprintf(" | %.0f", percent)
+		}
+		m.Row("%s | %s", row.System, cells)
+	}
+}
+
+func (r *report) drawChart() harness.LineChart {
+	rising := len(factors) - 1
+	chart := harness.LineChart{Title: "Requests that succeed within a second", XLabel: "offered load ÷ capacity"}
+	relative := harness.Plot{Title: "Percent of the capacity", X: factors[:rising]}
+	absolute := harness.Plot{Title: "Per second", X: factors[:rising]}
+	for _, row := range r.Rows {
+		chart.Labels = append(chart.Labels, row.System)
+		relative.Lines = append(relative.Lines, row.percentages()[:rising])
+		absolute.Lines = append(absolute.Lines, row.Timely[:rising])
+	}
+	chart.Plots = []harness.Plot{relative, absolute}
+	return chart
+}
