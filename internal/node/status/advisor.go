@@ -61,6 +61,9 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 	situation.LacksNodes = attached < top.N
 	situation.HasShrunk = top.Recovery.Number > 0 && len(top.Removed) > 0
 	step := situation.ChooseNextStep()
+	if step == nil && len(s.NodeHealth.Slow) > 0 {
+		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
+	}
 	if step == nil && s.FaultTolerance != nil && len(s.FaultTolerance.Unreachable) > 0 {
 		return &api.NextStep{Text: "wait for the nodes that are starting or stopping"}
 	}
