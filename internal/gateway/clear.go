@@ -52,13 +52,13 @@ func (gw *Gateway) flushAll(at int64) error {
 
 // ClearPrefix removes keys as bulkdelete.Deleter.Clear does. Like flush_all, it obeys the nodes'
 // --disable-flush-all unless the gateway has --flush-prefix.
-func (gw *Gateway) ClearPrefix(ctx context.Context, prefix []byte, keep func(key []byte) bool) error {
+func (gw *Gateway) ClearPrefix(ctx context.Context, prefix, except []byte) error {
 	if gw.cfg.FlushPrefix == "" {
 		if err := gw.watcher.CheckFlush(ctx); err != nil {
 			return translateFlushError(err)
 		}
 	}
-	return translateFlushError(gw.deleter.Clear(ctx, prefix, keep))
+	return translateFlushError(gw.deleter.Clear(ctx, prefix, except))
 }
 
 func translateFlushError(err error) error {

@@ -129,8 +129,8 @@ func (n *instance) flushForClient(at int64) error {
 }
 
 // ClearPrefix removes keys as bulkdelete.Deleter.Clear does.
-func (n *instance) ClearPrefix(ctx context.Context, prefix []byte, keep func(key []byte) bool) error {
-	return markNotApplied(n.components.Load().Deleter.Clear(ctx, prefix, keep))
+func (n *instance) ClearPrefix(ctx context.Context, prefix, except []byte) error {
+	return markNotApplied(n.components.Load().Deleter.Clear(ctx, prefix, except))
 }
 
 func markNotApplied(err error) error {

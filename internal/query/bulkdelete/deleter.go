@@ -117,17 +117,17 @@ func (d *Deleter) Close() {
 	d.running.Wait()
 }
 
-// Clear removes the keys with a prefix, except those for which keep returns true. It flushes the
-// prefix if keep is nil and the cluster allows it, and deletes the keys otherwise.
-func (d *Deleter) Clear(ctx context.Context, prefix []byte, keep func(key []byte) bool) error {
+// Clear removes the keys with a prefix, except those that start with except. It flushes the
+// prefix if except is nil and the cluster allows it, and deletes the keys otherwise.
+func (d *Deleter) Clear(ctx context.Context, prefix, except []byte) error {
 	prefix = d.addKeyPrefix(prefix)
-	if keep == nil && d.cfg.Topology().CheckPrefixFlush(prefix, 0, topology.MaxPrefixFlushes) == nil {
+	if except == nil && d.cfg.Topology().CheckPrefixFlush(prefix, 0, topology.MaxPrefixFlushes) == nil {
 		if d.isEmptyDatabase(ctx, prefix) {
 			return nil
 		}
 		return d.cfg.Flush(prefix, 0)
 	}
-	return d.runDelete(ctx, prefix, keep, func(Progress) {})
+	return d.runDelete(ctx, prefix, except, func(Progress) {})
 }
 
 // isEmptyDatabase reports whether a prefix lies in a Redis database and certainly has no keys. Replicas
@@ -200,7 +200,7 @@ func (d *Deleter) releaseSlot() {
 	d.running.Done()
 }
 
-func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte) bool, report func(Progress)) error {
+func (d *Deleter) runDelete(ctx context.Context, prefix, except []byte, report func(Progress)) error {
 	if err := d.acquireSlot(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
@@ -212,9 +212,11 @@ func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte
 	del := &deletion{
 		Cluster:    d.cfg.Cluster,
 		isEventual: func(key []byte) bool { return d.cfg.Topology().IsEventual(key) },
-		keep:       func(key []byte) bool { return keep != nil && keep(key[len(d.cfg.KeyPrefix):]) },
 		report:     report,
 		query:      unkai.List{Limit: pageKeys, KeysOnly: true},
+	}
+	if except != nil {
+		del.query.Except = d.addKeyPrefix(except)
 	}
 	if len(prefix) > 0 {
 		del.query.Prefixes = [][]byte{prefix}
@@ -223,7 +225,7 @@ func (d *Deleter) runDelete(ctx context.Context, prefix []byte, keep func([]byte
 		return del.deletePages(ctx, false)
 	}
 	err := del.deleteFromAllReplicas(ctx)
-	if err == nil || ctx.Err() != nil || keep != nil || !d.mayEndWithFlush(prefix) {
+	if err == nil || ctx.Err() != nil || except != nil || !d.mayEndWithFlush(prefix) {
 		return err
 	}
 	if err := del.deletePages(ctx, false); err != nil {

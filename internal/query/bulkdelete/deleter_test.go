@@ -85,7 +85,7 @@ func TestDeleterChoosesMethod(t *testing.T) {
 		return func(d *Deleter) error { return d.Delete(context.Background(), []byte(prefix), func(Progress) {}) }
 	}
 	keepA1 := func(d *Deleter) error {
-		return d.Clear(context.Background(), nil, func(key []byte) bool { return string(key) == "a1" })
+		return d.Clear(context.Background(), nil, []byte("a1"))
 	}
 	down := fakeCluster{survey: Survey{Unreachable: []unkai.NodeID{2}}}
 	hints := fakeCluster{survey: Survey{HandoffPending: []unkai.NodeID{2}}}

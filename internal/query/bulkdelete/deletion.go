@@ -1,6 +1,7 @@
 package bulkdelete
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,6 @@ import (
 type deletion struct {
 	Cluster
 	isEventual func(key []byte) bool
-	keep       func(key []byte) bool
 	report     func(Progress)
 	query      unkai.List // Requests the next page
 	progress   Progress
@@ -93,7 +93,7 @@ func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error 
 	var ordinary, everywhere [][]byte
 	for i := range batch {
 		switch key := batch[i].Key; {
-		case d.keep(key):
+		case d.query.Except != nil && bytes.HasPrefix(key, d.query.Except): // Earlier releases list it
 		case d.query.AllReplicas && d.isEventual(key):
 			everywhere = append(everywhere, key)
 		default:

@@ -38,16 +38,16 @@ func (c *conn) RunFlushDB(args [][]byte) resp.Value {
 		prefix = allowed
 	}
 	isOutside := !bytes.HasPrefix(prefix, allowed) || c.db == 0 && rediskey.IsReserved(prefix)
-	var keep func(key []byte) bool
+	var except []byte
 	if c.db == 0 && bytes.HasPrefix([]byte(rediskey.ReservedPrefix), prefix) {
-		keep = rediskey.IsReserved
+		except = []byte(rediskey.ReservedPrefix)
 	}
 	event := api.Event{Action: "flushdb", Target: cmp.Or(string(prefix), api.AllKeys), Detail: "db=" + strconv.Itoa(c.db)}
 	return c.flushKeys(args, event, prefix, func() error {
 		if isOutside {
 			return errOutsideFlushPrefix
 		}
-		return c.s.ClearPrefix(c.s.front.Context(), prefix, keep)
+		return c.s.ClearPrefix(c.s.front.Context(), prefix, except)
 	})
 }
 

@@ -173,11 +173,11 @@ func (s *testServer) EstimateCount(ctx context.Context, prefixes [][]byte) (unka
 	return unkai.Count{Keys: int64(len(page.Keys))}, err
 }
 
-func (s *testServer) clearPrefix(_ context.Context, prefix []byte, keep func([]byte) bool) error {
+func (s *testServer) clearPrefix(_ context.Context, prefix, except []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.items, func(key string, _ unkai.Item) bool {
-		return strings.HasPrefix(key, string(prefix)) && (keep == nil || !keep([]byte(key)))
+		return strings.HasPrefix(key, string(prefix)) && (except == nil || !strings.HasPrefix(key, string(except)))
 	})
 	return nil
 }

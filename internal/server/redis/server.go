@@ -84,9 +84,9 @@ type Config struct {
 	Self     unkai.NodeID
 	Network  peer.Network
 	Topology func() *topology.Topology
-	// ClearPrefix removes the keys with a prefix, except those that keep accepts. keep may be nil.
+	// ClearPrefix removes the keys with a prefix, except those that start with except. It may be nil.
 	// The errors are those of frontend.Config.FlushAll.
-	ClearPrefix func(ctx context.Context, prefix []byte, keep func(key []byte) bool) error
+	ClearPrefix func(ctx context.Context, prefix, except []byte) error
 	// KeyPrefix is the prefix that the frontend's handler adds to every key.
 	KeyPrefix string
 	// Timeout limits how long a task waits in its queue and runs.
