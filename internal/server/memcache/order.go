@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"hash/maphash"
 	"slices"
+	"time"
 
 	"unkai"
 )
@@ -104,11 +105,33 @@ func (c *conn) executeStages(reply func(i int)) bool {
 		return c.Execute(reply)
 	}
 	ok := true
+	var flushedAt time.Duration
 	for end := 0; ok && end < len(ops); {
+		if end > 0 {
+			flushedAt = c.flushIfDelayed(flushedAt)
+		}
 		end += c.stages.findStageEnd(ops[end:])
 		c.Batch.Ops = ops[:end]
 		ok = c.Execute(reply)
 	}
 	c.Batch.Ops = ops
 	return ok
+}
+
+// maxReplyDelay is how long replies wait for later stages. A client could otherwise time out before
+// the first reply of a long pipeline.
+const maxReplyDelay = 10 * time.Millisecond
+
+// flushIfDelayed sends the replies if they have waited too long since an uptime, which is 0 at first.
+// It returns the uptime for the next call.
+func (c *conn) flushIfDelayed(since time.Duration) time.Duration {
+	now := c.s.Uptime()
+	switch {
+	case since == 0:
+	case now-since < maxReplyDelay:
+		return since
+	default:
+		c.Flush() // The next Execute reports a failure
+	}
+	return now
 }

@@ -6,6 +6,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"unkai"
 	"unkai/internal/server/frontend"
@@ -21,6 +23,31 @@ func (h *stageRecorder) Do(b *unkai.Batch) {
 		b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
 	}
 	h.stages = append(h.stages, keys)
+}
+
+func serveOneConn(h frontend.Handler, nc net.Conn) {
+	s := frontend.New(frontend.Config{
+		Handler:     h,
+		Now:         func() int64 { return testNow },
+		Log:         slog.New(slog.DiscardHandler),
+		MaxConns:    1,
+		MaxValueLen: 100,
+	})
+	newConn(s, nc).serve()
+}
+
+func TestRepliesDoNotWaitForAllStages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := net.Pipe()
+		go serveOneConn(&slowHandler{latency: maxReplyDelay}, server)
+		go func() { _, _ = io.WriteString(client, strings.Repeat("incr a 1\r\ndelete b\r\n", 50)+"quit\r\n") }()
+		start := time.Now()
+		if _, err := client.Read(make([]byte, 1)); err != nil || time.Since(start) > 2*maxReplyDelay {
+			t.Errorf("the first reply took %v: %v", time.Since(start), err)
+		}
+		_, _ = io.Copy(io.Discard, client)
+		_ = client.Close()
+	})
 }
 
 func TestPipelineRunsInStages(t *testing.T) {
@@ -50,13 +77,6 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"extensions":           {text("extensions on;ms a 1;x;md b;"), "ab"},
 	} {
 		h := new(stageRecorder)
-		s := frontend.New(frontend.Config{
-			Handler:     h,
-			Now:         func() int64 { return testNow },
-			Log:         slog.New(slog.DiscardHandler),
-			MaxConns:    1,
-			MaxValueLen: 100,
-		})
 		client, server := net.Pipe() // Delivers the pipeline in one read
 		go func() { _, _ = io.Copy(io.Discard, client) }()
 		go func() {
@@ -64,7 +84,7 @@ func TestPipelineRunsInStages(t *testing.T) {
 			_, _ = io.WriteString(client, " ") // Returns when the server has run the pipeline
 			_ = client.Close()
 		}()
-		newConn(s, server).serve()
+		serveOneConn(h, server)
 		if got := strings.Join(h.stages, " "); got != tc.want {
 			t.Errorf("%s: got stages %q, want %q", name, got, tc.want)
 		}
