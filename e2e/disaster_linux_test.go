@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"path/filepath"
 	"testing"
 
 	"unkai/internal/test/testenv"
@@ -71,4 +72,28 @@ func TestDisasterPartitionIsNoLoss(t *testing.T) {
 	c.awaitStatusText(c.members[2], "2 of 3 nodes are down")
 	c.expectCLI(3, "appears to be running", c.members[2], "recover", "--yes", "--lost", c.members[0].peer+","+c.members[1].peer)
 	c.awaitStatusText(c.members[2], "so it is not lost")
+}
+
+// A corrupt block that only a scan has found is reported, and the plan checks the space for the rebuild.
+func TestDisasterCorruptBlockOnSmallDisk(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	d := &drill{disk: mountDisk(t, 256<<20), disasterCluster: disasterCluster{&cluster{t: t}, t}}
+	m := &member{dir: filepath.Join(d.disk, "data")}
+	d.members = []*member{m}
+	d.startNode(0, "")
+	d.writeKeys(10_000)
+	d.stopNodes(0)
+	d.startNode(0, "") // Flushes the WAL
+	d.stopNodes(0)
+	m.corruptLargestFile(t, ".sst", 100<<10)
+	d.fillDisk()
+	d.startNode(0, "")
+	d.expectCLI(1, "incomplete", m, "export")
+	d.expectCLI(4, "unkai recover", m, "status")
+	d.expectCLI(3, "more free disk space", m, "recover", "--yes")
+	d.freeDisk()
+	d.runRecover(m)
+	d.expectCLI(0, "acknowledged", m, "recover", "--acknowledge")
+	d.expectCLI(0, "stays", m, "export")
 }

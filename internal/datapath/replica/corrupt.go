@@ -74,6 +74,17 @@ func (r *Local) markScanned(b unkai.Bucket, suspects []hashedKey) {
 	}
 }
 
+// markBucketCorrupt records corruption whose keys are unknown, until the next rebuild of the tree.
+func (r *Local) markBucketCorrupt(b unkai.Bucket) {
+	t := &r.Trees.buckets[b]
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.skippedCorrupt {
+		t.invalidateLocked()
+		t.skippedCorrupt = true
+	}
+}
+
 // CorruptBuckets returns this node's buckets that have unreadable records, in ascending order. While
 // the store lacks files, that includes the buckets that have not been scanned yet.
 func (r *Local) CorruptBuckets() (out []unkai.Bucket) {

@@ -35,6 +35,9 @@ func (r *Local) yieldAccepted(b unkai.Bucket, ranges []store.HashRange, records 
 				continue
 			}
 		} else if err != nil {
+			if errors.Is(err, store.ErrCorrupt) {
+				r.markBucketCorrupt(b)
+			}
 			return fmt.Errorf("scan bucket %d: %w", b, err)
 		}
 		if (err != nil || e.Record.Ballot != 0) && !yield(&e, err != nil) {
