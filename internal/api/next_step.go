@@ -66,8 +66,9 @@ func newGiveUpStep(down []string, action, command string) *NextStep {
 type Situation struct {
 	// FaultTolerance should count the nodes that are starting as up.
 	*FaultTolerance
-	DataLoss *DataLoss
-	HasJob   bool
+	DataLoss  *DataLoss
+	HasJob    bool
+	Forecasts []Forecast
 	// Spare lists the running nodes that have no buckets.
 	Spare []string
 	// Unattached lists the nodes without buckets that are down.
@@ -95,6 +96,10 @@ func (s *Situation) ChooseNextStep() *NextStep {
 		return s.chooseGrowth()
 	case strings.HasPrefix(s.UnderReplicated.Remedy, "unkai "):
 		return &NextStep{Text: "re-create the lost replicas", Command: s.UnderReplicated.Remedy}
+	}
+	if i := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
+		f := &s.Forecasts[i]
+		return &NextStep{Text: fmt.Sprintf("fix what keeps node %s from receiving its replicas: %s; its own status lists any kept files", f.Node, f.BlockedReason)}
 	}
 	return &NextStep{Text: s.UnderReplicated.Remedy}
 }

@@ -1,6 +1,9 @@
 package api
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestChooseNextStep(t *testing.T) {
 	healthy, oneDown := new(FaultTolerance), &FaultTolerance{Unreachable: []string{"a"}}
@@ -22,6 +25,10 @@ func TestChooseNextStep(t *testing.T) {
 		if step := s.ChooseNextStep(); step == nil || step.Command != want {
 			t.Errorf("got %+v, want the command %q", step, want)
 		}
+	}
+	blocked := Situation{FaultTolerance: &FaultTolerance{UnderReplicated: &UnderReplication{Remedy: "wait"}}, Forecasts: []Forecast{{BlockedReason: "no space"}}}
+	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "no space") {
+		t.Errorf("a node that cannot be refilled has the step %+v", step)
 	}
 	if step := (&Situation{FaultTolerance: healthy, LacksNodes: true}).ChooseNextStep(); step != nil {
 		t.Errorf("a small, healthy cluster has the step %+v", step)

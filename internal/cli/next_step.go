@@ -35,9 +35,8 @@ func findRunningNode(ctx context.Context, nodes []api.RecoveryNode, timeout time
 	})...)
 }
 
-// checkNextStep returns a node's advice, corrected by what this machine can see.
-func checkNextStep(ctx context.Context, opts *clientOptions, s *api.Status) *api.NextStep {
-	step := s.NextStep
+// checkNextStep returns a step, corrected by what this machine can see. Its command addresses the same node.
+func checkNextStep(ctx context.Context, opts *clientOptions, step *api.NextStep) *api.NextStep {
 	if step == nil {
 		return nil
 	}

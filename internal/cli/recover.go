@@ -133,7 +133,11 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 	if err := awaitRecovery(ctx, app, opts, &result); err != nil {
 		return err
 	}
-	err = app.printResult(opts.json, result, "\nrecovered\n"+render.RecoveryResult(&result))
+	text := "\nrecovered\n" + render.BucketCounts(&result)
+	if len(result.Suspect)+len(result.Lost) > 0 {
+		text += render.NextStep(checkNextStep(ctx, opts, result.NextStep()))
+	}
+	err = app.printResult(opts.json, result, text)
 	isAsPlanned := isSubset(result.Lost, plan.Lost) && isSubset(result.Suspect, slices.Concat(plan.Suspect, plan.Lost))
 	if err == nil && !isAsPlanned {
 		err = errors.New("the cluster serves, but the stores had more damage than the plan showed")
@@ -155,7 +159,7 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 	defer release()
 	defer app.showProgress("")
 	respondedAt, notedAt := time.Now(), time.Now()
-	startedAt, lastAdvice := time.Now(), ""
+	lastAdvice := ""
 	for wait.Sleep(ctx, recoveryPollInterval) == nil {
 		s, _, err := opts.client.Status(ctx)
 		if err != nil && time.Since(respondedAt) > recoveryDownLimit {
@@ -175,11 +179,13 @@ func awaitRecovery(ctx context.Context, app *app, opts *clientOptions, plan *api
 		}
 		respondedAt = time.Now()
 		app.showProgress(s.State)
-		if !app.terminal && time.Since(notedAt) > recoveryNoteInterval {
-			notedAt = time.Now()
+		if time.Since(notedAt) < recoveryNoteInterval {
+			continue
+		}
+		if notedAt = time.Now(); !app.terminal {
 			app.printErr("%s\n", s.State)
 		}
-		if advice := render.NextStep(s.NextStep); advice != lastAdvice && !s.Ready && time.Since(startedAt) > recoveryNoteInterval {
+		if advice := render.NextStep(checkNextStep(ctx, opts, s.NextStep)); advice != lastAdvice && !s.Ready {
 			lastAdvice = advice
 			app.showProgress("")
 			app.printErr("%s", advice)

@@ -91,7 +91,7 @@ you add --overwrite. Settings and writes since the recovery are not changed.`,
 		coversAllKeys := r.prefix == "" && len(from.Prefix) == 0 && !isPrinting(cmd)
 		err := from.merger.Finish(cmd.Context(), coversAllKeys)
 		if err == nil && coversAllKeys {
-			app.printErr("%s", render.NextStep((&api.DataLoss{BackupMerged: true}).NextStep()))
+			app.printErr("%s", render.NextStep(checkNextStep(cmd.Context(), &r.clientOptions, (&api.DataLoss{BackupMerged: true}).NextStep())))
 		}
 		return err
 	}

@@ -55,7 +55,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
 			names = fetchNames(ctx, opts.client)
 		}
-		s.NextStep = checkNextStep(ctx, opts, &s)
+		s.NextStep = checkNextStep(ctx, opts, s.NextStep)
 		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
 	}
 	if err == nil && !s.Ready {

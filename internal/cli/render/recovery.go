@@ -12,7 +12,7 @@ import (
 // RecoveryPlan formats the plan that an operator confirms.
 func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	if !p.Needed {
-		return "nothing to recover: all members respond, and none reports damage\n" + RecoveryResult(p)
+		return "nothing to recover: all members respond, and none reports damage\n" + BucketCounts(p)
 	}
 	t := NewTable()
 	t.AddRow("NODE", "PEER", "DATA", "LAST CONTACT")
@@ -45,18 +45,10 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	addNote(p.FinishesUpgrade, "Afterwards you cannot roll back to a release before 0.4.0, and gateways of such a release cannot connect.")
 	addNote(p.FinishesUpgrade && hasLostNodes, "A lost node of such a release does not exit when it returns, and can still serve clients. "+
 		"Disable the services of all lost nodes, or keep them off the network.")
-	return fmt.Sprintf("%s\n%s\n%s", t, formatBucketCounts(p), notes.String())
+	return fmt.Sprintf("%s\n%s\n%s", t, BucketCounts(p), notes.String())
 }
 
-// RecoveryResult formats the state of the buckets and the operator's next steps.
-func RecoveryResult(p *api.RecoveryPlan) string {
-	text := formatBucketCounts(p)
-	if len(p.Suspect)+len(p.Lost) > 0 {
-		text += NextStep(p.NextStep())
-	}
-	return text
-}
-
-func formatBucketCounts(p *api.RecoveryPlan) string {
+// BucketCounts formats how many buckets are exact, suspect and lost.
+func BucketCounts(p *api.RecoveryPlan) string {
 	return fmt.Sprintf("buckets: %d exact, %d suspect, %d lost\n", p.Exact, len(p.Suspect), len(p.Lost))
 }

@@ -55,6 +55,9 @@ func (m *Membership) StoreFaults() api.ClusterFaults {
 	return out
 }
 
+// HasHeardFrom reports whether this process has received the status of a member.
+func (m *Membership) HasHeardFrom(id unkai.NodeID) bool { return m.peers.get(id).readiness.bootID != 0 }
+
 func (m *Membership) ownFaults() api.StoreFaults {
 	if m.cfg.StoreFaults == nil {
 		return api.StoreFaults{}

@@ -111,7 +111,7 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
 	isRecovered, canOrder := top.Recovery.CAS != 0, isOrdered(key.CAS) && isOrdered(r.Item.CAS)
 	switch {
-	case isInLostBucket(top, key.Key) || isRecovered && out.CAS != top.Recovery.CAS: // Written since the loss
+	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && out.CAS != top.Recovery.CAS: // Written since the loss
 	case canOrder && key.CAS <= r.Item.CAS:
 	case canOrder && isRecovered:
 		out.State = api.KeyOutdated
@@ -129,7 +129,7 @@ func compareEventual(top *topology.Topology, key api.BackupKey, r *causal.Record
 	switch {
 	case len(items) == 0:
 		return api.KeyComparison{State: api.KeyMissing}
-	case isWrittenSince, isInLostBucket(top, key.Key), key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS)), api.DigestItems(items...) == key.Digest:
+	case isWrittenSince, top.Recovery.CAS == 0 && isInLostBucket(top, key.Key), key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS)), api.DigestItems(items...) == key.Digest:
 		return api.KeyComparison{State: api.KeyCurrent}
 	}
 	return api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -43,7 +44,7 @@ func (s *survey) listAddressesOf(id unkai.NodeID) (out []string) {
 func (s *survey) findLastContact(survivor *report) (at int64) {
 	for _, id := range s.top.NodeIDs() {
 		if s.reports[id] == nil {
-			at = max(at, survivor.Book[id].AnnouncedAt)
+			at = max(at, cmp.Or(survivor.HeardAt[id], survivor.Book[id].AnnouncedAt))
 		}
 	}
 	return at

@@ -66,12 +66,15 @@ func (p *Participant) IsConnected(id unkai.NodeID) bool {
 	return id == p.cfg.Self || p.cfg.Network.IsAlive(id)
 }
 
+// restartGrace covers the restarts that are part of a recovery, during which a survivor is unreachable.
+const restartGrace = 10 * time.Second
+
 // NextStep returns the operator's next step during a recovery or a restore, and otherwise nil.
 func (p *Participant) NextStep() *api.NextStep {
 	if p.frozenFor == nil && !p.isRestoring {
 		return nil
 	}
-	if p.frozenFor != nil {
+	if p.frozenFor != nil && time.Since(*p.connectedAt.Load()) > restartGrace {
 		if down := slices.DeleteFunc(p.frozenFor.SurvivorIDs(), p.IsConnected); len(down) > 0 {
 			return api.NewRecoverStep(api.FormatNodeIDs(down), api.FormatNodeIDs(p.listLostNodes()))
 		}

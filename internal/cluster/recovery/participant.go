@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"unkai"
 	"unkai/internal/api"
@@ -52,6 +53,7 @@ type Members interface {
 	KnownTopology() *topology.Topology
 	Addresses() map[unkai.NodeID]datadir.Address
 	IsQuarantined() bool
+	HasHeardFrom(unkai.NodeID) bool
 }
 
 // StoreStatus describes a node's store.
@@ -82,6 +84,9 @@ type Participant struct {
 	frozenFor   *disaster.Request
 	isRestoring bool
 	contacts    contacts
+	bookAtStart map[unkai.NodeID]datadir.Address
+	// connectedAt is when a recovery last reached all survivors, or else when the node started.
+	connectedAt atomic.Pointer[time.Time]
 	// ownObstacle is what keeps this node from continuing. anyObstacle is that of any survivor.
 	ownObstacle, anyObstacle atomic.Pointer[api.NextStep]
 	// isInterrupted means that the journal is ahead of what the node is doing.
@@ -91,6 +96,8 @@ type Participant struct {
 // New registers the RPC handlers. Call it before the network starts.
 func New(cfg Config) *Participant {
 	p := &Participant{cfg: cfg, frozenFor: cfg.Journal.Request(), Records: newRecordServer(cfg.Self, cfg.Network)}
+	p.bookAtStart = cfg.Members.Addresses()
+	p.connectedAt.Store(new(time.Now()))
 	if p.frozenFor != nil {
 		p.isRestoring = p.frozenFor.Restored
 	} else if top := cfg.Members.KnownTopology(); top != nil {

@@ -198,6 +198,9 @@ func (p *Participant) connectSurvivors(ctx context.Context) {
 		p.cfg.Network.SetAddr(id, cmp.Or(p.contacts.get(id), p.frozenFor.Survivors[id]))
 		names = append(append(names, p.cfg.Join...), book[id].HostPort)
 	}
+	if len(names) == 0 {
+		p.connectedAt.Store(new(time.Now()))
+	}
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
 	peer.FanOut(ctx, names, time.Second, func(ctx context.Context, name string) error {

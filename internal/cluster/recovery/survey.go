@@ -50,6 +50,8 @@ type report struct {
 	// NeedsNewRequest means that the node's inventory no longer describes its store.
 	NeedsNewRequest bool  `json:"needs_new_request,omitempty"`
 	SpaceShortfall  int64 `json:"space_shortfall,omitempty"` // Bytes
+	// HeardAt replaces the times in Book that other nodes have only passed on.
+	HeardAt map[unkai.NodeID]int64 `json:"heard_at,omitempty"`
 
 	Reachable []unkai.NodeID                   `json:"reachable,omitempty"`
 	Book      map[unkai.NodeID]datadir.Address `json:"book"`
@@ -124,7 +126,11 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 	} else if top := p.cfg.Members.KnownTopology(); top != nil {
 		r.Number = max(top.Recovery.Number, p.LastCancelled())
 	}
+	r.HeardAt = map[unkai.NodeID]int64{}
 	for _, id := range slices.Sorted(maps.Keys(r.Book)) {
+		if !p.cfg.Members.HasHeardFrom(id) {
+			r.HeardAt[id] = p.bookAtStart[id].AnnouncedAt
+		}
 		if id != p.cfg.Self && p.cfg.Network.IsAlive(id) {
 			r.Reachable = append(r.Reachable, id)
 		}

@@ -10,6 +10,9 @@ import (
 	"unkai/internal/core/topology"
 )
 
+// connectSeconds is how long a starting node may take to reach the others.
+const connectSeconds = 2
+
 // Advisor chooses the operator's next step after a failure. Set all fields.
 type Advisor struct {
 	Members    *membership.Membership
@@ -33,11 +36,14 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 	if top == nil {
 		return &api.NextStep{Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data"}
 	}
+	if !s.Ready && s.Uptime < connectSeconds {
+		return &api.NextStep{Text: "wait for this node to start"}
+	}
 	isRunning := a.Recovery.IsConnected
 	if s.Ready {
 		isRunning = a.Members.IsReachable
 	}
-	situation := api.Situation{FaultTolerance: s.FaultTolerance, DataLoss: s.DataLoss, HasJob: top.Job != nil}
+	situation := api.Situation{FaultTolerance: s.FaultTolerance, DataLoss: s.DataLoss, HasJob: top.Job != nil, Forecasts: s.Forecasts}
 	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 { // A node that is starting needs no operator.
 		faults := a.Members.StoreFaults()
 		isUp := func(id unkai.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }
@@ -59,7 +65,7 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 		}
 	}
 	situation.LacksNodes = attached < top.N
-	situation.HasShrunk = top.Recovery.Number > 0 && len(top.Removed) > 0
+	situation.HasShrunk = s.Ready && top.Recovery.Number > 0 && len(top.Removed) > 0
 	step := situation.ChooseNextStep()
 	if step == nil && len(s.NodeHealth.Slow) > 0 {
 		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
