@@ -196,7 +196,7 @@ func (d *drill) runCommand(args ...string) (out string) {
 	p := startProcess(d.t, "unkai "+args[0], binaryPath(d.t), args...)
 	eventually(d.t, fmt.Sprint(args, " ends"), func() error {
 		hasExited := p.HasExited()
-		if out = strings.Join(strings.Fields(p.output.String()), " "); strings.Contains(out, "free disk space") || strings.Contains(out, "of disk are free") {
+		if out = strings.Join(strings.Fields(p.output.String()), " "); strings.Contains(out, "free disk space") {
 			d.freeDisk()
 		}
 		if !hasExited {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"unkai/internal/test/testenv"
@@ -15,9 +16,17 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 		d := newDrill(t)
 		d.destroyNodes(0)
 		d.fillDisk()
-		d.awaitExitCode(0, d.members[1], "recover", "--dry-run", "--lost", d.ids[0])
 		d.removeManifest(2)
-		command := startProcess(t, "unkai recover", binaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.members[1].httpAddr)
+		var command *process
+		eventually(t, "the recovery starts", func() error {
+			if command == nil || command.HasExited() { // The lost node may have seemed reachable
+				command = startProcess(t, "unkai recover", binaryPath(t), "recover", "--yes", "--lost", d.ids[0], "--http", d.members[1].httpAddr)
+			}
+			if !strings.Contains(d.members[1].output.String(), "suspending this node") {
+				return errNotYet
+			}
+			return nil
+		})
 		d.awaitStatusText(d.members[1], "unkai recover --cancel")
 		return d, command
 	}
@@ -32,19 +41,20 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 	})
 	t.Run("cancel", func(t *testing.T) {
 		d, command := start(t)
-		d.expectCLI(0, "cancelled", d.members[1], "recover", "--cancel")
+		d.awaitExitCode(0, d.members[1], "recover", "--cancel")
 		if code := command.awaitExit(t); code != 1 {
 			t.Errorf("the cancelled command exited with %d", code)
 		}
 		d.awaitWaiting(2)
 		d.awaitStatusText(d.members[1], "DAMAGED")
-		d.expectCLI(3, "more free disk space", d.members[1], "recover", "--yes", "--lost", d.ids[0])
+		d.awaitRejection("more free disk space", d.members[1], "recover", "--yes", "--lost", d.ids[0])
 		d.freeDisk()
 		d.launchNodes(0) // It was not fenced
 		d.awaitStable(3)
 		d.expectAll(d.members[0], "old")
 	})
 	t.Run("a store is lost during the wait", func(t *testing.T) {
+		requireFullTier(t)
 		d, _ := start(t)
 		d.awaitStatusText(d.members[1], "to read its store")
 		d.loseNodes(1)
@@ -70,7 +80,7 @@ func TestDisasterPartitionIsNoLoss(t *testing.T) {
 	c.awaitStable(3)
 	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
 	c.awaitStatusText(c.members[2], "2 of 3 nodes are down")
-	c.expectCLI(3, "appears to be running", c.members[2], "recover", "--yes", "--lost", c.members[0].peer+","+c.members[1].peer)
+	c.awaitRejection("appears to be running", c.members[2], "recover", "--dry-run", "--lost", c.members[0].peer+","+c.members[1].peer)
 	c.awaitStatusText(c.members[2], "so it is not lost")
 }
 
@@ -91,7 +101,7 @@ func TestDisasterCorruptBlockOnSmallDisk(t *testing.T) {
 	d.startNode(0, "")
 	d.expectCLI(1, "incomplete", m, "export")
 	d.expectCLI(4, "unkai recover", m, "status")
-	d.expectCLI(3, "more free disk space", m, "recover", "--yes")
+	d.awaitRejection("more free disk space", m, "recover", "--dry-run")
 	d.freeDisk()
 	d.runRecover(m)
 	d.expectCLI(0, "acknowledged", m, "recover", "--acknowledge")

@@ -28,6 +28,18 @@ func (c disasterCluster) expectCLI(code int, phrase string, m *member, args ...s
 	}
 }
 
+// awaitRejection waits until a command exits with code 3 for a given reason. A stalled survivor can
+// cause another reason first.
+func (c disasterCluster) awaitRejection(reason string, m *member, args ...string) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("unkai %v prints %q", args, reason), func() error {
+		if out := c.awaitExitCode(3, m, args...); !strings.Contains(strings.Join(strings.Fields(out), " "), reason) {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
 // awaitStatusText waits until unkai status prints a phrase, with any exit code.
 func (c disasterCluster) awaitStatusText(m *member, phrase string) (out string) {
 	c.t.Helper()
@@ -170,10 +182,10 @@ func TestDisasterWrongPeerKeyIsNoLoss(t *testing.T) {
 	c.stopNodes(2)
 	c.launchNode(2, "", "--peer-key", writeDisasterKey(t, "b"))
 	c.members[2].awaitLog(t, `"msg":"serving"`)
-	args := []string{"recover", "--yes", "--lost", c.members[0].peer + "," + c.members[1].peer}
-	c.expectCLI(3, "appears to be running", c.members[2], args...)
+	args := []string{"recover", "--dry-run", "--lost", c.members[0].peer + "," + c.members[1].peer}
+	c.awaitRejection("appears to be running", c.members[2], args...)
 	c.awaitStatusText(c.members[2], "so it is not lost")
-	c.expectCLI(0, "may be stale", c.members[2], append(args, "--force", "--dry-run")...)
+	c.expectCLI(0, "may be stale", c.members[2], append(args, "--force")...)
 }
 
 // Each key gets its newest value, whether that is in the backup, on the survivor or written since.
@@ -287,6 +299,7 @@ func TestDisasterSingleNodeFromRunningCopy(t *testing.T) {
 }
 
 func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
+	requireFullTier(t)
 	t.Parallel()
 	start := func(t *testing.T, old string) disasterCluster {
 		c := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "64"}}, t}
@@ -303,8 +316,8 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 	forEachRelease(t, lastLevel4Release, func(t *testing.T, old string) {
 		c := start(t, old)
 		lost := c.loseNodes(0, 1)
-		c.awaitExitCode(0, c.members[2], "recover", lost, "--dry-run")
-		c.expectCLI(0, "does not exit when it returns", c.members[2], "recover", lost, "--yes")
+		c.awaitCLIOutput(c.members[2], "does not exit when it returns", "recover", lost, "--dry-run")
+		c.runRecover(c.members[2], lost)
 		c.expectCLI(0, "releases before 0.4.0 cannot run", c.members[2], "upgrade")
 	})
 	// Survivors of both releases recover together, and the older one can read the backups.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/disaster"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
@@ -100,12 +101,15 @@ func (s recoveringStore) salvageWith(salvage func(disk.Config) (disk.SalvageRepo
 	return n.openEngine(s.buckets)
 }
 
-// findSpaceShortfall returns 0 if the space is unknown, so that the recovery attempts the copy.
-func (s recoveringStore) findSpaceShortfall() int64 {
-	missing, err := disk.SpaceShortfall(disk.Config{Dir: s.instance.dir.StorePath()})
-	if err != nil {
-		s.instance.cfg.Log.Info("cannot check the free space for a recovery", "err", err)
-		return 0
+func (s recoveringStore) measureSpace() *recovery.Space {
+	n := s.instance
+	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
+		return nil
 	}
-	return missing
+	usage, err := disk.MeasureSpace(disk.Config{Dir: n.dir.StorePath()})
+	if err != nil {
+		n.cfg.Log.Info("cannot check the free space for a recovery", "err", err)
+		return nil
+	}
+	return new(recovery.Space(usage))
 }

@@ -18,11 +18,11 @@ import (
 // AwaitSpace waits until the disk has enough free space for a copy of the store.
 func (p *Participant) AwaitSpace(ctx context.Context) error {
 	for {
-		missing := p.cfg.SpaceShortfall()
-		if missing == 0 {
+		space := p.cfg.MeasureSpace()
+		if space == nil || space.CopyShortfall == 0 {
 			return nil
 		}
-		if err := p.PauseForSpace(ctx, humanize.Bytes(missing)+" more", time.Second); err != nil {
+		if err := p.PauseForSpace(ctx, humanize.Bytes(space.CopyShortfall)+" more", time.Second); err != nil {
 			return err
 		}
 	}
@@ -83,32 +83,4 @@ func (p *Participant) NextStep() *api.NextStep {
 		return new(*step)
 	}
 	return &api.NextStep{Text: "wait for the recovery to finish"}
-}
-
-// checkSpace returns an error if a survivor is known to lack the space for its part.
-func (s *survey) checkSpace() error {
-	id := s.find(func(r *report) bool { return r.SpaceShortfall > 0 })
-	if id == 0 {
-		return nil
-	}
-	return fmt.Errorf("node %v at %s needs %s more free disk space to copy its damaged store; free the space, "+
-		"move its data directory to a larger disk, or stop it and name it with --lost",
-		id, s.addressOf(id), humanize.Bytes(s.reports[id].SpaceShortfall))
-}
-
-// findSpaceShortfall returns the bytes that this node lacks, if it is known to need a copy of its store.
-func (p *Participant) findSpaceShortfall(status StoreStatus) int64 {
-	if !status.NeedsCopy && len(status.Corrupt) == 0 {
-		return 0
-	}
-	missing, served := p.cfg.SpaceShortfall(), p.Records.store.Load()
-	if missing == 0 || status.NeedsCopy || served == nil {
-		return missing
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3)
-	defer cancel()
-	if hasUnreadableBlock(ctx, served.Engine, status.Corrupt.Buckets()) {
-		return missing
-	}
-	return 0
 }

@@ -34,8 +34,8 @@ type Config struct {
 	Restored bool
 	// Unchanged is the result of RestoredFlag.IsUnchanged.
 	Unchanged bool
-	// SpaceShortfall returns how many more bytes must be free to copy the store.
-	SpaceShortfall func() int64
+	// MeasureSpace returns nil if the space is unknown. A recovery then assumes that it is enough.
+	MeasureSpace func() *Space
 	// StoreStatus returns what the node knows about its store without reading it.
 	StoreStatus func() StoreStatus
 	// Interrupt stops the node. After an error that wraps ErrRestart, it must start again.

@@ -88,7 +88,9 @@ func (s *RecordServer) handle(_ unkai.NodeID, body []byte) ([]byte, error) {
 	case int(req.bucket) >= st.buckets:
 		err = fmt.Errorf("invalid bucket %d", req.bucket)
 	case req.action == actionWrite:
-		err = st.writePage(&req)
+		if err = st.writePage(&req); errors.Is(err, store.ErrFull) {
+			err = fmt.Errorf("needs more free disk space, or memory for a memory store: %w", err)
+		}
 	default:
 		resp, err = st.readPage(&req)
 	}

@@ -48,8 +48,8 @@ type report struct {
 	CanCancel bool `json:"can_cancel,omitempty"`
 	Unchanged bool `json:"unchanged,omitempty"` // See disaster.Request
 	// NeedsNewRequest means that the node's inventory no longer describes its store.
-	NeedsNewRequest bool  `json:"needs_new_request,omitempty"`
-	SpaceShortfall  int64 `json:"space_shortfall,omitempty"` // Bytes
+	NeedsNewRequest bool   `json:"needs_new_request,omitempty"`
+	Space           *Space `json:"space,omitempty"`
 	// HeardAt replaces the times in Book that other nodes have only passed on.
 	HeardAt map[unkai.NodeID]int64 `json:"heard_at,omitempty"`
 
@@ -119,7 +119,7 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 		CanCancel:       !status.IsMemory && !p.isRestoring,
 		Unchanged:       p.isRestoring && p.cfg.Unchanged || !p.isRestoring && p.cfg.Journal.load().WasUnchanged,
 		NeedsNewRequest: status.Reason != "" && p.cfg.Journal.HasInventory(),
-		SpaceShortfall:  p.findSpaceShortfall(status),
+		Space:           p.measureSpace(status),
 	}
 	if r.Request != nil {
 		r.Number = r.Request.Number

@@ -25,7 +25,7 @@ type DamageError struct {
 	Missing bool
 	// Reason is one short sentence for the operator.
 	Reason string
-	// NeedsCopy means that Salvage must copy the records; see SpaceShortfall.
+	// NeedsCopy means that Salvage must copy the records; see MeasureSpace.
 	NeedsCopy bool
 
 	cause error

@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -209,29 +210,45 @@ func (s *salvager) installStore() error {
 	return s.removeTemp()
 }
 
-// SpaceShortfall estimates how many more bytes must be free for Salvage or Rebuild to copy a store,
-// which may be open. It is 0 if there is enough space.
-func SpaceShortfall(cfg Config) (int64, error) {
+// SpaceUsage describes a store's disk, in bytes.
+type SpaceUsage struct {
+	Data int64 // SSTables and blob files
+	Free int64 // Including the ballast
+	// CopyShortfall estimates how much more must be free for Salvage or Rebuild to copy the store.
+	CopyShortfall int64
+}
+
+// MeasureSpace measures a store, which may be open, damaged or missing.
+func MeasureSpace(cfg Config) (u SpaceUsage, err error) {
 	dir := cfg.directory()
 	names, err := dir.list()
-	if err != nil || len(names) == 0 || findSalvagedStore(dir) != "" {
-		return 0, err
+	if err != nil {
+		return u, err
 	}
 	usage, err := dir.fs.GetDiskUsage(dir.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		usage, err = dir.fs.GetDiskUsage(dir.parent().path)
+	}
 	if err != nil {
-		return 0, err
+		return u, err
 	}
 	leftovers, err := dir.child(salvageTemp).list()
-	free := int64(usage.AvailBytes) + sumFileSizes(dir.child(salvageTemp), leftovers...)
-	needed := int64(defaultReserve(dir.fs, dir.path))
+	u.Free = int64(usage.AvailBytes) + sumFileSizes(dir.child(salvageTemp), leftovers...)
+	overhead := int64(defaultReserve(dir.fs, dir.path))
 	for _, name := range names {
-		if size := sumFileSizes(dir, name); strings.HasPrefix(name, pebblefs.BallastPrefix) {
-			free += size
-		} else {
-			needed += size
+		switch size := sumFileSizes(dir, name); {
+		case strings.HasPrefix(name, pebblefs.BallastPrefix):
+			u.Free += size
+		case strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob"):
+			u.Data += size
+		default:
+			overhead += size
 		}
 	}
-	return max(0, needed-free), err
+	if len(names) > 0 && findSalvagedStore(dir) == "" {
+		u.CopyShortfall = max(0, u.Data+overhead-u.Free)
+	}
+	return u, err
 }
 
 // sumFileSizes skips the files that no longer exist.

@@ -1,0 +1,75 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"unkai"
+	"unkai/internal/base/humanize"
+	"unkai/internal/core/disaster"
+)
+
+// Space describes a node's disk, in bytes.
+type Space struct {
+	Data int64 `json:"data"`
+	Free int64 `json:"free"`
+	// CopyShortfall is how much more must be free to copy the store.
+	CopyShortfall int64 `json:"copy_shortfall,omitempty"`
+}
+
+// measureSpace reports a CopyShortfall only if the store is known to need a copy.
+func (p *Participant) measureSpace(status StoreStatus) *Space {
+	space, served := p.cfg.MeasureSpace(), p.Records.store.Load()
+	if space == nil || space.CopyShortfall == 0 || status.NeedsCopy {
+		return space
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout/3)
+	defer cancel()
+	if served == nil || !hasUnreadableBlock(ctx, served.Engine, status.Corrupt.Buckets()) {
+		space.CopyShortfall = 0
+	}
+	return space
+}
+
+// checkSpace returns an error if a survivor is known to lack the space for its part.
+func (s *survey) checkSpace() error {
+	for _, id := range s.top.NodeIDs() {
+		r := s.reports[id]
+		if r == nil || r.Space == nil {
+			continue
+		}
+		missing, purpose := r.Space.CopyShortfall, "copy its damaged store"
+		if r.Preview.Condition == disaster.Empty && r.Request == nil {
+			missing, purpose = s.estimateData(id)-r.Space.Free, "receive its buckets"
+		}
+		if missing > 0 {
+			return fmt.Errorf("node %v at %s needs %s more free disk space to %s; free the space, "+
+				"move its data directory to a larger disk, or stop it and name it with --lost", id, s.addressOf(id), humanize.Bytes(missing), purpose)
+		}
+	}
+	return nil
+}
+
+// estimateData returns the size that a node's buckets have on the other survivors.
+func (s *survey) estimateData(id unkai.NodeID) (total int64) {
+	bucketSize := map[unkai.NodeID]int64{}
+	for i, counts := range s.top.BucketCounts() {
+		other := s.top.Nodes[i].ID
+		if r := s.reports[other]; r != nil && r.Space != nil && r.Preview.Condition != disaster.Empty {
+			bucketSize[other] = r.Space.Data / int64(max(1, counts.Current+counts.Joining+counts.Leaving))
+		}
+	}
+	for b := range s.top.Buckets {
+		replicas := s.top.Route(unkai.Bucket(b)).CurrentReplicas()
+		if !slices.Contains(replicas, id) {
+			continue
+		}
+		var largest int64
+		for _, other := range replicas {
+			largest = max(largest, bucketSize[other])
+		}
+		total += largest
+	}
+	return total
+}
