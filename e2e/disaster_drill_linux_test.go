@@ -30,6 +30,7 @@ type drill struct {
 	lost         []int          // Nodes that never return
 	absentStores map[int]string // Stores that may return
 	lostStores   bool           // A recovery may have given up unsavedKey
+	hasOldBackup bool           // The backup was taken before the last writes
 	gaveUpBackup bool           // The operator has acknowledged a loss despite the warning
 }
 
@@ -64,6 +65,7 @@ func (d *drill) writeAndBackUp() {
 
 // writeWithoutBackup leaves the newest versions only in the stores.
 func (d *drill) writeWithoutBackup() {
+	d.hasOldBackup = true
 	d.setAll(d.members[0], "new")
 	d.awaitExitCode(0, d.members[0], "repair")
 }
@@ -137,7 +139,7 @@ func (d *drill) launchReplacement() {
 var advisedCommand = regexp.MustCompile(`(?m)^    unkai (.*)$`)
 
 // followAdvice does only what the status and the advised commands print, until the cluster is healthy.
-// Like an operator, it knows where the backup is and which machines are lost.
+// Like an operator, it knows where the backup is, when it was taken, and which machines are lost.
 func (d *drill) followAdvice() {
 	eventually(d.t, "the advice leads to a healthy cluster", func() (err error) {
 		for i, m := range d.members {
@@ -177,7 +179,11 @@ func (d *drill) followOutput(out string) {
 	if args[0] != "restore" {
 		args = append(args, "--yes")
 	}
-	if out = d.runCommand(args...); strings.Contains(out, "repeat the command with --overwrite") {
+	switch out = d.runCommand(args...); {
+	case !strings.Contains(out, "if the backup was taken after"):
+	case d.hasOldBackup:
+		d.runCommand("recover", "--acknowledge", "--http", d.members[2].httpAddr)
+	default:
 		d.runCommand(append(args, "--overwrite")...)
 	}
 }

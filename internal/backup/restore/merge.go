@@ -94,7 +94,7 @@ func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) err
 func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) error {
 	if m.undecided > 0 {
 		return fmt.Errorf("kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
-			"to store the backup's values, repeat the command with --overwrite; to keep the cluster's, run '%s'", m.undecided, m.examples, api.AcknowledgeCommand)
+			"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'", m.undecided, m.examples, api.AcknowledgeCommand)
 	}
 	if !coversAllKeys {
 		return nil

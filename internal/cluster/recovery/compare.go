@@ -105,7 +105,7 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 		return api.KeyComparison{State: api.KeyMissing}
 	}
 	isOrdered := func(unique uint64) bool {
-		b := unkai.Ballot(unique) // A touch after the recovery replaces the original unique.
+		b := unkai.Ballot(unique) // Any round after the recovery replaces the original unique.
 		return b.Counter() >= unkai.Stride && b.Seat() <= top.MaxSeat && unique != top.Recovery.CAS
 	}
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
