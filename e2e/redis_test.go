@@ -255,3 +255,22 @@ func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 		client.Want("RPUSH l b; LRANGE l 0 -1", `*[ $"a" $"b" ]`)
 	})
 }
+
+func TestOperatorSeesRefusedRedisCommands(t *testing.T) {
+	t.Parallel()
+	node, c := startNodeWithRedisClient(t)
+	c.Want("PUBLISH a b; MSET a 1 b 2", "-CROSSSLOT...")
+	(&member{process: node}).awaitLog(t, `"command":"publish"`)
+	(&member{process: node}).awaitLog(t, `"command":"mset"`)
+	_, metrics := node.httpGet(t, "/metrics")
+	status := runUnkaiWithInput(t, "", "status", "--http", node.httpAddr)
+	for want, text := range map[string]string{
+		`unkai_redis_refusals_total{command="mset",reason="crossslot"} 1`: metrics,
+		"Redis PUBLISH (unknown_command), 1 time":                         status,
+		"--redis-non-atomic": status,
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is missing from:\n%.1000s", want, text)
+		}
+	}
+}

@@ -182,6 +182,8 @@ type ClientsStatus struct {
 	NoMemory       int64 `json:"no_memory"`
 	Panics         int64 `json:"panics"`
 	BufferBytes    int64 `json:"buffer_bytes"`
+	// RedisRefusals lists the refused Redis commands, the most recent first.
+	RedisRefusals []Refusal `json:"redis_refusals,omitempty"`
 	// Counts is keyed by memcached stat names such as get_hits.
 	Counts map[string]int64 `json:"counts"`
 	// Durations is the latency of the operations, by kind.

@@ -14,7 +14,10 @@ import (
 // statusIndent is as wide as the label column of Status.
 const statusIndent = "                "
 
-const maxNamespaces = 10
+const (
+	maxNamespaces = 10
+	maxRefusals   = 10
+)
 
 func summarizeStatus(s *api.Status, names Names) string {
 	switch {
@@ -130,6 +133,11 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 		detail("reads", "%d, %s", c.Counts["cmd_get"], formatHitRate(c.Counts["get_hits"], c.Counts["get_misses"]))
 		detail("writes", "%d", c.Counts["cmd_set"])
 		detail("failures", "%d operations", c.Failures)
+		for i, r := range c.RedisRefusals {
+			if verbose || i < maxRefusals && r.SecondsAgo < time.Hour.Seconds() {
+				write("refused", formatRefusal(r))
+			}
+		}
 	}
 	if s.FaultTolerance != nil {
 		for _, l := range s.FaultTolerance.Describe() {
@@ -188,6 +196,11 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 		first = strings.TrimPrefix(first, "healthy: ")
 	}
 	return Wrap(first, "  ") + "\n" + b.String()
+}
+
+func formatRefusal(r api.Refusal) string {
+	command := strings.ToUpper(strings.ReplaceAll(r.Command, "|", " "))
+	return fmt.Sprintf("Redis %s (%s), %s, last %s ago: %s", command, r.Reason, Plural(int(r.Count), "time"), Duration(max(1, r.SecondsAgo)), r.Remedy)
 }
 
 func formatRestored(r *api.RepairStatus) string {

@@ -59,6 +59,7 @@ func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
 		NoMemory:       c.NoMemory,
 		Panics:         c.Panics,
 		BufferBytes:    c.BufferBytes,
+		RedisRefusals:  server.Refusals(),
 		Counts:         c.Commands,
 		Durations:      server.Durations(),
 	}

@@ -141,6 +141,7 @@ var (
 	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1. The labels give the version, node ID, storage engine and sync policy.", []string{"version", "node", "store", "sync"}, nil)
 	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Client operations, by command.", []string{"command"}, nil)
 	scannedDesc  = prometheus.NewDesc("unkai_scanned_records_total", "Records read by scans of this node's store, by purpose: rebuild, scrub, repair, migration, listing (also backups and queries), mode_change, sweep (after flush_all or a mode change) or index_cleanup.", []string{"purpose"}, nil)
+	refusalsDesc = prometheus.NewDesc("unkai_redis_refusals_total", "Redis requests that were refused although Redis would serve them, by command and reason. 'unkai status' shows the remedy.", []string{"command", "reason"}, nil)
 	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.", []string{"command", "result"}, nil)
 )
 
@@ -180,6 +181,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- unusableDesc
 	ch <- commandsDesc
 	ch <- resultsDesc
+	ch <- refusalsDesc
 	ch <- scannedDesc
 	ch <- slowNodeDesc
 	ch <- requestDurationDesc
@@ -225,6 +227,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		for _, m := range linkMetrics {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s.Links[i]), s.Links[i].Node)
 		}
+	}
+	for _, r := range s.Clients.RedisRefusals {
+		send(refusalsDesc, prometheus.CounterValue, r.Count, r.Command, r.Reason)
 	}
 	for _, l := range labeledCounts {
 		send(l.desc, prometheus.CounterValue, s.Clients.Counts[l.count], l.labels...)
