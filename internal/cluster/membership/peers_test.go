@@ -82,6 +82,8 @@ func (c connectedNetwork) BootID(id unkai.NodeID) uint64 { return c.bootIDs[id] 
 func TestLeaderIsFirstServingManager(t *testing.T) {
 	ready := false
 	m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }}}
+	var slow unkai.NodeID
+	m.cfg.CanSkip = func(id unkai.NodeID) bool { return id == slow }
 	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{1: 11, 3: 13}}
 	top := &topology.Topology{Epoch: 5, Managers: []unkai.NodeID{1, 2, 3}}
 	expectLeader := func(want unkai.NodeID) {
@@ -99,6 +101,9 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	expectLeader(2) // its store is being opened
 	m.peers.recordStatus(1, (&heartbeat{Epoch: 5}).toReadiness(11), false, 0)
 	expectLeader(1) // it runs an earlier release
+	slow = 1
+	expectLeader(2)
+	slow = 0
 	ready = false
 	m.peers.recordStatus(1, readiness{bootID: 12, serving: true, epoch: 5}, false, 0)
 	expectLeader(3) // the report is not from the connected process
