@@ -38,6 +38,8 @@ all keys are available; tolerates 0 node failures
 restart    not safe: every live node is needed for a quorum
 automatic  node 10.0.0.2:11011 will be replaced by node 10.0.0.4:11011
            automatically in 1m15s
+next step: start 10.0.0.2:11011; if it is permanently lost, start an empty node
+  with --join to replace it
 `,
 		"nodes": `1 of 3 nodes is down: 10.0.0.2:11011
 all keys are available; tolerates 0 node failures; gateways: 2
