@@ -88,6 +88,7 @@ func (a *app) run(args []string) int {
 	root.SetOut(a.out)
 	root.SetErr(a.err)
 	cmd, err := root.ExecuteC()
+	a.logs.Flush()
 	if err == nil {
 		return exitOK
 	}

@@ -103,7 +103,6 @@ const shutdownTimeout = 8 * time.Second
 func runServer(app *app, log *slog.Logger, start func(context.Context) (server, error), onReady func(server)) error {
 	signals, release := app.notifySignals()
 	defer release()
-	defer app.logs.Flush()
 	n, stopped, err := startServer(log, start, signals)
 	if err != nil || n == nil {
 		return err
