@@ -58,7 +58,8 @@ type Op struct {
 	Initial      uint64
 
 	// Retouch applies Expiry during a Get (gat, mg T), an Increment or Decrement (ma T), or an
-	// invalidating Delete (md I T). A Get with the Flags of a Redis hash changes only Redis strings.
+	// invalidating Delete (md I T). A Get with Flags other than 0 skips an item with those flags.
+	// The flags of a Redis hash also skip lists, sets and sorted sets.
 	Retouch bool
 
 	// Recache, if not 0, lets a Get win the right to recache an item that expires before this time

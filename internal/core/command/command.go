@@ -198,7 +198,8 @@ func (env Env) applyGet(it *unkai.Item, op *unkai.Op, res *unkai.Result) (unkai.
 	if wins {
 		it.Won = true
 	}
-	if op.Retouch && (op.Flags != rediskey.HashFlags || rediskey.IsString(it.Flags)) {
+	keepsExpiry := op.Flags != 0 && op.Flags == it.Flags || op.Flags == rediskey.HashFlags && rediskey.IsCollection(it.Flags)
+	if op.Retouch && !keepsExpiry {
 		it.Expiry = op.Expiry
 	}
 	return unkai.OK, Effect{Changed: wins || it.Expiry != before}

@@ -44,6 +44,7 @@ func TestApply(t *testing.T) {
 		{name: "recache of a long-lived item", old: unkai.Item{CAS: 5, Expiry: now + 10}, op: unkai.Op{Meta: true, Recache: now + 10}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 10}, unchanged: true},
 		{name: "recache of an item that expires sooner wins", old: unkai.Item{CAS: 5, Expiry: now + 9}, op: unkai.Op{Meta: true, Recache: now + 10}, status: unkai.OK, item: unkai.Item{CAS: 5, Expiry: now + 9, Won: true}},
 		{name: "recache of an item without expiration", old: item("x"), op: unkai.Op{Meta: true, Recache: math.MaxInt64}, status: unkai.OK, item: item("x"), unchanged: true},
+		{name: "gat skips the given flags", old: unkai.Item{CAS: 5, Flags: 3}, op: unkai.Op{Retouch: true, Flags: 3, Expiry: now + 9}, status: unkai.OK, item: unkai.Item{CAS: 5, Flags: 3}, unchanged: true},
 		{name: "vivify", op: unkai.Op{Meta: true, Vivify: true, VivifyExpiry: 8, Retouch: true, Expiry: 9}, status: unkai.OK, item: unkai.Item{CAS: 77, Expiry: 8, Won: true}},
 
 		{name: "set", op: unkai.Op{Kind: unkai.Set, Value: []byte("v"), Flags: 3}, status: unkai.OK, item: unkai.Item{Value: []byte("v"), Flags: 3, CAS: 77}},
