@@ -53,7 +53,7 @@ func (h *NodeHealth) ListProblems() (out []NodeProblem) {
 		out = append(out, NodeProblem{id, "OVERLOADED", "it gets more requests than it can serve; its own status lists the busiest clients"})
 	}
 	for _, id := range h.Failing {
-		out = append(out, NodeProblem{id, "FAILING", "requests of its clients fail; run 'unkai slow' to see why"})
+		out = append(out, NodeProblem{id, "FAILING", "requests of its clients fail; check its load and its log, and run 'unkai slow'"})
 	}
 	return out
 }

@@ -105,19 +105,20 @@ func (r *Router) Do(b *unkai.Batch) {
 		r.runBatch(b)
 		return
 	}
-	pending := int64(len(b.Ops) - len(b.Results))
+	first := len(b.Results)
+	pending := int64(len(b.Ops) - first)
 	n := min(pending, replica.ShortBatchOps)
 	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n && len(b.Held) == 0 {
 		r.running.Add(-n)
 		r.rejected.Add(pending)
 		b.Reject(errOverload)
+		r.failures.recordResults(b.Results[first:])
 		return
 	}
 	if pending > n {
 		r.uncounted.Add(pending - n)
 		defer r.uncounted.Add(n - pending)
 	}
-	first := len(b.Results)
 	r.runBatch(b)
 	r.failures.recordResults(b.Results[first:])
 	r.running.Add(-n)
