@@ -26,9 +26,7 @@ func (n SlowNode) Describe() string {
 // NodeHealth lists the nodes that run but do not serve requests well.
 type NodeHealth struct {
 	Slow []SlowNode `json:"slow,omitempty"`
-	// Overloaded lists the nodes that get more requests than they can serve.
-	Overloaded []string `json:"overloaded,omitempty"`
-	// Failing lists the nodes whose clients' requests fail for another reason.
+	// Failing lists the nodes whose clients' requests fail.
 	Failing []string `json:"failing,omitempty"`
 }
 
@@ -48,9 +46,6 @@ type NodeProblem struct {
 func (h *NodeHealth) ListProblems() (out []NodeProblem) {
 	for _, n := range h.Slow {
 		out = append(out, NodeProblem{n.Node, "SLOW", n.Describe()})
-	}
-	for _, id := range h.Overloaded {
-		out = append(out, NodeProblem{id, "OVERLOADED", "it gets more requests than it can serve; its own status lists the busiest clients"})
 	}
 	for _, id := range h.Failing {
 		out = append(out, NodeProblem{id, "FAILING", "requests of its clients fail; check its load and its log, and run 'unkai slow'"})

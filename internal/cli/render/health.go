@@ -24,7 +24,7 @@ func Headline(s *api.FaultTolerance, names Names) string {
 	for _, group := range []struct {
 		ids []string
 		how string
-	}{{s.DownNodes(), "down"}, {damaged, "damaged"}, {corrupt, "corrupt"}, {s.Full, "full"}, {s.Overloaded, "overloaded"}, {s.Failing, "failing requests"}} {
+	}{{s.DownNodes(), "down"}, {damaged, "damaged"}, {corrupt, "corrupt"}, {s.Full, "full"}, {s.Failing, "failing requests"}} {
 		if len(group.ids) > 0 {
 			verb := "are"
 			if len(group.ids) == 1 {
@@ -45,7 +45,7 @@ func Headline(s *api.FaultTolerance, names Names) string {
 		availability = s.DescribeUnavailable()
 	case minToleratedFailures(s) < 0:
 		availability = "some keys are unavailable"
-	case len(s.Failing)+len(s.Overloaded) > 0:
+	case len(s.Failing) > 0:
 		availability = "all keys have a quorum; " + formatTolerance(minToleratedFailures(s))
 	case s.HasEventual:
 		availability = "all strong keys are available; " + formatTolerance(minToleratedFailures(s))

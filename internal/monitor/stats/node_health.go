@@ -12,9 +12,6 @@ func NodeHealth(findings []slowness.Finding) (h api.NodeHealth) {
 		if f.IsSlow() {
 			h.Slow = append(h.Slow, api.SlowNode{Node: id, Cause: f.Cause.String(), Stalled: f.Stalled})
 		}
-		if f.Overloaded {
-			h.Overloaded = append(h.Overloaded, id)
-		}
 		if f.Failing {
 			h.Failing = append(h.Failing, id)
 		}
