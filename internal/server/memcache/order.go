@@ -2,11 +2,10 @@ package memcache
 
 import (
 	"bytes"
-	"hash/maphash"
-	"slices"
 	"time"
 
 	"unkai"
+	"unkai/internal/server/frontend"
 )
 
 // The handler runs the operations of a batch concurrently, and orders only those on one key. A lock
@@ -53,9 +52,7 @@ func classifyOp(op *unkai.Op) (class, waitsFor orderClass) {
 
 // stageSplitter divides the batches of one connection into stages.
 type stageSplitter struct {
-	// addedKeys holds the hashes of the keys of the last adds, newest first. They may be locks. Without
-	// them, a release would look like the end of a multi-key delete.
-	addedKeys [4]uint32
+	locks frontend.RecentLocks
 }
 
 // findStageEnd returns how many of ops may run concurrently. The caller must run them all.
@@ -74,7 +71,7 @@ func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
 		}
 		running |= class
 		if op.Kind == unkai.Add {
-			s.recordAdd(op.Key)
+			s.locks.Add(op.Key)
 		}
 	}
 	return len(ops)
@@ -82,20 +79,8 @@ func (s *stageSplitter) findStageEnd(ops []unkai.Op) int {
 
 func (s *stageSplitter) mayReleaseLock(op *unkai.Op, class orderClass) bool {
 	isRelease := class == classDelete || op.Compare && op.Kind != unkai.Get
-	return isRelease && s.addedKeys[0] != 0 && slices.Contains(s.addedKeys[:], hashKey(op.Key))
+	return isRelease && s.locks.MayContain(op.Key)
 }
-
-func (s *stageSplitter) recordAdd(key []byte) {
-	if hash := hashKey(key); hash != s.addedKeys[0] { // A client that waits for a lock repeats its add
-		copy(s.addedKeys[1:], s.addedKeys[:])
-		s.addedKeys[0] = hash
-	}
-}
-
-var keySeed = maphash.MakeSeed()
-
-// hashKey never returns 0. A collision costs only an extra stage.
-func hashKey(key []byte) uint32 { return uint32(maphash.Bytes(keySeed, key)) | 1 }
 
 // executeStages is frontend.Conn.Execute, one stage at a time.
 func (c *conn) executeStages(reply func(i int)) bool {

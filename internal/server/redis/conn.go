@@ -35,7 +35,7 @@ type conn struct {
 	name    string       // From CLIENT SETNAME
 	multi   *transaction // nil outside MULTI
 	watch   *watch       // nil without WATCH
-	locks   recentLocks
+	locks   frontend.RecentLocks
 
 	isIntroduced bool // The client has sent HELLO or CLIENT SETINFO, so it is not phpredis
 }

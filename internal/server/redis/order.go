@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"hash/maphash"
 	"slices"
 	"time"
 
@@ -66,10 +65,10 @@ func (s *stage) add(key []byte, kind stepKind, mayReleaseLock bool) bool {
 // call startStage.
 func (c *conn) joinStage(key []byte, kind stepKind) bool {
 	if kind.op == unkai.Add {
-		c.locks.add(key)
+		c.locks.Add(key)
 	}
 	mayRemove := kind.op == unkai.Delete || kind.task != nil
-	return c.stage.add(key, kind, mayRemove && c.locks.contains(key))
+	return c.stage.add(key, kind, mayRemove && c.locks.MayContain(key))
 }
 
 // joinStageWithOp is joinStage for an operation. An EXPIRE counts as a part of the preceding command on
@@ -87,24 +86,4 @@ func (c *conn) startStage(key []byte, kind stepKind) {
 		c.Flush() // A failure ends the batch
 	}
 	c.stage = stage{kind: kind, lastKey: key}
-}
-
-// recentLocks holds the hashes of the last keys that a connection tried to create with SET NX. Without
-// them, the release of a lock would look like the end of a run of deletes.
-type recentLocks [4]uint32
-
-var lockSeed = maphash.MakeSeed()
-
-// hashLock never returns 0. A collision costs only an extra stage.
-func hashLock(key []byte) uint32 { return uint32(maphash.Bytes(lockSeed, key)) | 1 }
-
-func (l *recentLocks) add(key []byte) {
-	if hash := hashLock(key); hash != l[0] { // A waiting client repeats its request
-		copy(l[1:], l[:])
-		l[0] = hash
-	}
-}
-
-func (l *recentLocks) contains(key []byte) bool {
-	return l[0] != 0 && slices.Contains(l[:], hashLock(key))
 }
