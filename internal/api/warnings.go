@@ -30,7 +30,7 @@ func DescribeBallotUsage(used float64) string {
 	case used >= 1:
 		return "the ballot counter is used up, so writes can fail: restore a backup into a new cluster"
 	case used >= 0.7: // Clocks alone stay below this
-		return fmt.Sprintf("%d%% of the ballot counter is used: restore a backup into a new cluster before it reaches 85%%", int(100*used))
+		return fmt.Sprintf("%d%% of the ballot counter is used: restore a backup into a new cluster; above 85%%, tombstones are not purged", int(100*used))
 	}
 	return ""
 }

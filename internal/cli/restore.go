@@ -59,7 +59,7 @@ After 'unkai recover', --merge adds the keys that the suspect and lost buckets
 lack, and replaces the values that are older than the backup's. In those
 buckets, keys that were deleted after the backup return. If it is unknown which
 value is newer, the command keeps the cluster's and exits with code 1, unless
-you add --overwrite. Settings and writes since the recovery are not changed.`,
+you add --overwrite. It keeps settings, and values stored since the recovery.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite

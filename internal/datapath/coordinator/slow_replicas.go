@@ -34,7 +34,7 @@ func (c *Coordinator) avoidedMembers(route *topology.Route) (slow quorum.Mask) {
 	return slow
 }
 
-// missingVotes returns the members that a prepare or accept no longer waits for. After a rejection,
+// missingVotes returns the members that a prepare or accept does not wait for. After a rejection,
 // another attempt is faster than the vote of an avoided member.
 func (q *quorumCall) missingVotes() quorum.Mask {
 	missing := q.votes.No | q.votes.Unknown

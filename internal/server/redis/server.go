@@ -84,7 +84,7 @@ type Config struct {
 	Self     unkai.NodeID
 	Network  peer.Network
 	Topology func() *topology.Topology
-	// ClearPrefix removes the keys with a prefix, except those that start with except. It may be nil.
+	// ClearPrefix removes the keys with a prefix, but keeps those that start with a non-nil except.
 	// The errors are those of frontend.Config.FlushAll.
 	ClearPrefix func(ctx context.Context, prefix, except []byte) error
 	// KeyPrefix is the prefix that the frontend's handler adds to every key.
