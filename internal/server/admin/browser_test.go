@@ -307,7 +307,7 @@ func testKeyBrowser(t *testing.T, b *browser) {
 func testRestrictedUsers(t *testing.T, b *browser) {
 	site := startPageSite(t, degradedCluster{nodes: 3}, "app")
 	b.open(t, site.url+"/#keys?key=stock:01")
-	if text := b.waitForText(t, "requires the monitor permission", "5 keys", "cart:html", "you may not read this key"); strings.Contains(text, "stock:02") {
+	if text := b.waitForText(t, "requires the monitor permission", "7 keys", "cart:html", "you may not read this key"); strings.Contains(text, "stock:02") {
 		t.Errorf("the page lists a key outside the user's prefix:\n%s", text)
 	}
 	b.click(t, "Configuration")
