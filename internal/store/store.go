@@ -358,6 +358,12 @@ type Stats struct {
 	CacheHits    int64 // Reads served without the disk, in engines that use one
 	CacheMisses  int64
 	CacheBytes   int64
+
+	CompactionDebt int64 // Bytes that compactions must rewrite to catch up
+	Level0Depth    int64
+	WriteStalls    int64         // Times that all writes stopped for a flush or a compaction
+	WriteDelay     time.Duration // Total delay of commits for the sake of compactions
+	IsDiskBound    bool          // Whether operations mostly wait for the disk
 }
 
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.

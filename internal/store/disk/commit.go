@@ -155,6 +155,7 @@ func (c *committer) commitGroup() bool {
 		}
 		c.delay.lastCommit = time.Now()
 		c.delay.lastDuration = c.delay.lastCommit.Sub(start)
+		c.db.backlog.paceCommit(c.batch.Len())
 	}
 	completeWrites(c.takeInFlightBarriers(), nil)
 	for _, op := range ops {

@@ -44,6 +44,7 @@ type database struct {
 	blobs        blobPolicy
 	rewrites     blobRewriter
 	backoff      compactionBackoff
+	backlog      compactionBacklog
 	flushMayWait atomic.Bool // The current flush started while waiting for space was allowed
 	statsLoaded  atomic.Bool // Pebble has loaded the statistics of the SSTables
 	isReclaiming atomic.Bool // The reclaimer is running a compaction or an evacuation
@@ -89,7 +90,7 @@ func (d *database) newPebbleOptions(fs *pebblefs.BlobFS, blockCache *pebble.Cach
 		MaxOpenFiles:                d.cfg.MaxOpenFiles,
 		MemTableSize:                d.sizes.memTable,
 		MemTableStopWritesThreshold: maxMemTables,
-		L0StopWritesThreshold:       1000, // The memtables bound L0; a write stall would hang
+		L0StopWritesThreshold:       1000, // A stall would hang; paceCommit slows writes long before
 		LBaseMaxBytes:               d.sizes.baseLevel,
 		MaxManifestFileSize:         d.sizes.manifest,
 		CompactionConcurrencyRange:  d.compactionConcurrency,
@@ -174,7 +175,8 @@ func (d *database) newEventListener() *pebble.EventListener {
 			d.health.logWarning("found a corrupt block; its keys are restored from other replicas when read", "hint", corruptBlockHint,
 				"details", details)
 		},
-		DiskSlow: d.health.onSlowDisk,
+		WriteStallBegin: func(pebble.WriteStallBeginInfo) { d.backlog.stalls.Add(1) },
+		DiskSlow:        d.health.onSlowDisk,
 	}
 }
 

@@ -227,6 +227,11 @@ func (e *Engine) Stats() store.Stats {
 		Corrupt: e.health.corruptRecords.Load(), Syncs: e.db.guard.Syncs.Load(),
 		MissingFiles: int64(e.db.blobFiles.CountLostFiles()),
 	}
+	st.CompactionDebt = e.db.backlog.debt.Load()
+	st.Level0Depth = e.db.backlog.sublevels.Load()
+	st.WriteStalls = e.db.backlog.stalls.Load()
+	st.WriteDelay = time.Duration(e.db.backlog.delayed.Load())
+	st.IsDiskBound = st.Level0Depth >= pacedSublevels || e.IsDeviceBound() || e.commits.timer.isSteadilySlow()
 	c := *e.mem.baseCounts.Load()
 	for i := range e.mem.shards {
 		s := &e.mem.shards[i]

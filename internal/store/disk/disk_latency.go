@@ -13,16 +13,20 @@ const (
 	minWriteRate = 16 << 20
 	// minProbeGap is how long after a commit ProbeDisk does nothing.
 	minProbeGap = 40 * time.Millisecond
+	// The disk limits the store after minSlowCommits slow commits. A lack of CPU time delays only some.
+	slowCommit     = 10 * time.Millisecond
+	minSlowCommits = 16
 )
 
 var _ store.DiskMeter = (*Engine)(nil)
 
 // commitTimer measures the committer's writes. Its lock is never held during I/O.
 type commitTimer struct {
-	mu         sync.Mutex
-	dueAt      time.Time // Of the running commit; zero if there is none
-	finishedAt time.Time
-	latency    time.Duration // Of the last commit
+	mu          sync.Mutex
+	dueAt       time.Time // Of the running commit; zero if there is none
+	finishedAt  time.Time
+	latency     time.Duration // Of the last commit
+	slowCommits int           // Consecutive commits of slowCommit or longer
 }
 
 func (t *commitTimer) start(bytes int) {
@@ -37,6 +41,15 @@ func (t *commitTimer) finish() {
 	t.finishedAt = time.Now()
 	t.latency = max(t.finishedAt.Sub(t.dueAt), 0)
 	t.dueAt = time.Time{}
+	if t.slowCommits++; t.latency < slowCommit {
+		t.slowCommits = 0
+	}
+}
+
+func (t *commitTimer) isSteadilySlow() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.slowCommits >= minSlowCommits
 }
 
 // read returns the latency of the running or the last commit, and whether that is recent.

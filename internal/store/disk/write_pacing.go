@@ -1,0 +1,41 @@
+package disk
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// From pacedSublevels on, commits slow down until compactions keep up. The rate starts at
+	// maxPacedRate bytes per second, and halves with every sublevelsPerHalving further sublevels.
+	pacedSublevels      = 20
+	sublevelsPerHalving = 4
+	maxPacedRate        = 64 << 20
+	minPacedRate        = 1 << 20
+	maxPacingDelay      = 250 * time.Millisecond
+)
+
+// compactionBacklog describes how far compactions are behind.
+type compactionBacklog struct {
+	debt      atomic.Int64
+	sublevels atomic.Int64 // Of level 0
+	stalls    atomic.Int64
+	delayed   atomic.Int64 // Nanoseconds
+}
+
+// pacingDelay returns the pause after a commit of the given size.
+func pacingDelay(sublevels int64, bytes int) time.Duration {
+	if sublevels < pacedSublevels {
+		return 0
+	}
+	rate := max(int64(maxPacedRate)>>((sublevels-pacedSublevels)/sublevelsPerHalving), minPacedRate)
+	return min(time.Duration(bytes)*time.Second/time.Duration(rate), maxPacingDelay)
+}
+
+// paceCommit delays the next commit. Admission control sees the latency, and admits fewer writes.
+func (b *compactionBacklog) paceCommit(bytes int) {
+	if delay := pacingDelay(b.sublevels.Load(), bytes); delay > 0 {
+		b.delayed.Add(int64(delay))
+		time.Sleep(delay)
+	}
+}
