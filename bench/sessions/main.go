@@ -1,12 +1,13 @@
 // Sessions measures the load of a web application that reads a session and extends its TTL on each
-// request. It compares one Unkai node with memcached and Kvrocks, and three nodes with Valkey. It
-// runs only on Linux.
+// request, and its locks and rate limiters. It compares one Unkai node with memcached and Kvrocks, and
+// three nodes with Valkey. It runs only on Linux.
 package main
 
 import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -22,16 +23,18 @@ var allSystems = []system.Config{
 	{Name: "memcached", Kind: system.Memcached},
 	{Name: "kvrocks", Kind: system.Kvrocks},
 	{Name: "unkai3", Kind: system.Unkai, Nodes: 3},
+	{Name: "unkai3-redis", Kind: system.UnkaiRedis, Nodes: 3},
 	{Name: "valkey", Kind: system.Valkey, Nodes: 3},
 }
 
-// descriptions holds each system's label, and the Unkai setup with the same number of nodes.
-var descriptions = map[string]struct{ label, counterpart string }{
-	"unkai":     {"Unkai, 1 node", ""},
-	"memcached": {"memcached, not durable", "unkai"},
-	"kvrocks":   {"Kvrocks, 1 node", "unkai"},
-	"unkai3":    {"Unkai, 3 nodes", ""},
-	"valkey":    {"Valkey, 3 nodes", "unkai3"},
+// descriptions holds each system's label. An Unkai setup also has the system that it is compared with.
+var descriptions = map[string]struct{ label, rival string }{
+	"unkai":        {"Unkai, 1 node", "kvrocks"},
+	"memcached":    {"memcached, not durable", ""},
+	"kvrocks":      {"Kvrocks, 1 node", ""},
+	"unkai3":       {"Unkai, 3 nodes", "valkey"},
+	"unkai3-redis": {"Unkai, 3 nodes, Redis port", "valkey"},
+	"valkey":       {"Valkey, 3 nodes", ""},
 }
 
 // benchmark holds the flags, and later the results.
@@ -44,6 +47,7 @@ type benchmark struct {
 	Loads     []loadResults
 
 	systems []system.Config
+	loads   []webLoad
 	chart   string
 }
 
@@ -54,7 +58,8 @@ type loadResults struct {
 }
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
-	only := f.String("only", "unkai,memcached,kvrocks,unkai3,valkey", "comma-separated systems to measure")
+	only := f.String("only", "unkai,memcached,kvrocks,unkai3,unkai3-redis,valkey", "comma-separated systems to measure")
+	loads := f.String("loads", "gat,touch,lock,limit", fmt.Sprint("comma-separated loads, from ", allLoads))
 	f.IntVar(&b.Sessions, "sessions", 20_000, "number of sessions in memory; 0 skips this part")
 	f.Float64Var(&b.Gigabytes, "gb", 3, "gigabytes of sessions beyond memory; 0 skips this part")
 	f.IntVar(&b.Conns, "connections", 64, "number of concurrent clients")
@@ -64,6 +69,9 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	}
 	if b.Conns < 1 || b.Sessions < 0 || b.Gigabytes < 0 || b.Sessions+b.sessionsOnDisk() == 0 {
 		return errors.New("expected at least 1 connection and 1 session")
+	}
+	if b.loads, err = harness.Select(*loads, allLoads); err != nil {
+		return err
 	}
 	b.systems, err = harness.Select(*only, allSystems)
 	return err
@@ -82,7 +90,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 		if version := c.Version(ctx); !slices.Contains(b.Versions, version) {
 			b.Versions = append(b.Versions, version)
 		}
-		if c.Kind == system.Unkai || c.Kind == system.Kvrocks {
+		if c.Kind.IsUnkai() || c.Kind == system.Kvrocks {
 			diskStores = append(diskStores, c)
 			copies += max(c.Nodes, 1)
 		}
@@ -100,7 +108,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 	return b, b.buildChart().Save(b.chart)
 }
 
-// measureSessions fills the systems with n sessions, and measures both ways to extend a TTL.
+// measureSessions fills the systems with n sessions, and measures the loads.
 func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where string, systems []system.Config, n int, cold load.Workload) error {
 	if n == 0 || len(systems) == 0 {
 		return nil
@@ -111,9 +119,9 @@ func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where
 	if _, err := env.Fill(ctx, 0, n, setSession); err != nil {
 		return err
 	}
-	loads := []harness.Load{
-		{Name: where + ", gat", Workload: newWorkload(n, load.GetAndTouch), Cold: cold},
-		{Name: where + ", get and touch", Workload: newWorkload(n, load.GetThenTouch), Cold: cold},
+	var loads []harness.Load
+	for _, l := range b.loads {
+		loads = append(loads, harness.Load{Name: where + ", " + l.title, Workload: l.newWorkload(n), Cold: cold})
 	}
 	results, err := env.Compare(ctx, b.Schedule, loads...)
 	if err != nil {
@@ -135,7 +143,7 @@ func (b *benchmark) buildChart() harness.Chart {
 		panel := harness.Panel{Title: l.Name}
 		for _, name := range l.Systems {
 			d := descriptions[name]
-			panel.Bars = append(panel.Bars, harness.Bar{Label: d.label, Rounds: l.Results.Rates(name), Highlight: d.counterpart == ""})
+			panel.Bars = append(panel.Bars, harness.Bar{Label: d.label, Rounds: l.Results.Rates(name), Highlight: d.rival != ""})
 		}
 		chart.Panels = append(chart.Panels, panel)
 	}
@@ -144,13 +152,14 @@ func (b *benchmark) buildChart() harness.Chart {
 
 func (b *benchmark) Print(out *harness.Markdown) {
 	out.Text("Versions: %s.", strings.Join(b.Versions, "; "))
-	out.Text("Medians of %d rounds of %v. A get and its touch count as one request. Ratios compare equal numbers of nodes.", b.Rounds, b.Duration)
-	out.Table("Load | System | " + harness.MedianColumns + " | Unkai's throughput relative to it")
+	out.Text("Medians of %d rounds of %v. A get and its touch count as one request, as do a lock and its release.", b.Rounds, b.Duration)
+	out.Text("One node is compared with Kvrocks, and three nodes with Valkey.")
+	out.Table("Load | System | " + harness.MedianColumns + " | Relative throughput")
 	for _, l := range b.Loads {
 		for _, name := range l.Systems {
 			d, relative := descriptions[name], ""
-			if unkai := l.Results.Rates(d.counterpart); unkai != nil {
-				relative = harness.FormatRatio(unkai, l.Results.Rates(name))
+			if rival := l.Results.Rates(d.rival); rival != nil {
+				relative = harness.FormatRatio(l.Results.Rates(name), rival)
 			}
 			out.Row("%s | %s | %s | %s", l.Name, d.label, l.Results.FormatMedians(name), relative)
 		}

@@ -12,7 +12,31 @@ const (
 	maxSize = 16_000
 	// ttl outlasts every run, so a miss means that a session was lost.
 	ttl = 24 * 60 * 60
+	// shortTTL is the lifetime of a lock and the window of a rate limiter, in seconds.
+	shortTTL  = 60
+	tokenSize = 16
 )
+
+// webLoad is one kind of traffic of an application with n sessions.
+type webLoad struct {
+	name        string
+	title       string
+	newWorkload func(n int) load.Workload
+}
+
+func (l webLoad) String() string { return l.name }
+
+// Each session has a lock and a counter. Their keys are negative, so that they differ from all sessions.
+var allLoads = []webLoad{
+	{"gat", "gat", func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
+	{"touch", "get and touch", func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},
+	{"lock", "lock", func(n int) load.Workload {
+		return load.Random(load.Request{Op: load.Lock, Key: -n, Size: tokenSize, TTL: shortTTL}, n)
+	}},
+	{"limit", "rate limiter", func(n int) load.Workload {
+		return load.Random(load.Request{Op: load.Count, Key: -2 * n, TTL: shortTTL}, n)
+	}},
+}
 
 // meanSize is the mean size of a session, about 3,600 bytes.
 var meanSize = (maxSize - minSize) / math.Log(maxSize/minSize)

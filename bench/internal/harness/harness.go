@@ -47,9 +47,10 @@ type Env struct {
 	Conditions
 	Dir string // A temporary directory
 
-	unkai   string
-	keep    bool
-	servers []*system.Server
+	unkai     string
+	keep      bool
+	syncDelay time.Duration
+	servers   []*system.Server
 }
 
 // Main runs the benchmark in the directory name, and exits if it fails.
@@ -70,12 +71,16 @@ func Run(ctx context.Context, name string, b Benchmark, args []string, out io.Wr
 	f.StringVar(&e.unkai, "unkai", "", "path of the unkai binary; by default it is built from the checkout")
 	f.StringVar(&e.Dir, "dir", os.TempDir(), "parent of the data directories; must be on a disk")
 	f.BoolVar(&e.keep, "keep", false, "keep data and logs")
+	f.DurationVar(&e.syncDelay, "fsync-delay", 0, "add this delay to each fsync of every system; needs strace")
 	asJSON := f.Bool("json", false, "print the results as JSON")
 	if err := b.ParseFlags(f, args); err != nil {
 		return err
 	}
 	if f.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", f.Arg(0))
+	}
+	if e.syncDelay < 0 {
+		return errors.New("--fsync-delay must not be negative")
 	}
 	if e.Disk, err = describeDisk(e.Dir); err != nil {
 		return err
@@ -137,6 +142,7 @@ func Build(ctx context.Context, dir, pkg, out string) error {
 // Start starts a server for each configuration, and returns all running servers.
 func (e *Env) Start(ctx context.Context, configs ...system.Config) (_ []*system.Server, err error) {
 	for _, c := range configs {
+		c.SyncDelay = e.syncDelay
 		s := &system.Server{Config: c}
 		if err := e.Locate(ctx, &s.Config); err != nil {
 			return nil, err
@@ -168,13 +174,13 @@ func (e *Env) remove(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// Select returns the choices that only, the comma-separated value of --only, lists.
+// Select returns the choices that only, the comma-separated value of a flag, lists.
 func Select[T fmt.Stringer](only string, choices []T) (selected []T, err error) {
 	names := strings.Split(only, ",")
 	for n, name := range names {
 		i := slices.IndexFunc(choices, func(c T) bool { return c.String() == name })
 		if i < 0 || slices.Contains(names[:n], name) {
-			return nil, fmt.Errorf("--only: unknown or repeated name %q: choose from %v", name, choices)
+			return nil, fmt.Errorf("unknown or repeated name %q: choose from %v", name, choices)
 		}
 		selected = append(selected, choices[i])
 	}

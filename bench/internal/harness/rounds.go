@@ -124,7 +124,7 @@ func (p *Schedule) measure(ctx context.Context, s *system.Server, l Load, round 
 		return r, err
 	}
 	var profiles errgroup.Group
-	if p.profileDir != "" && s.Kind == system.Unkai {
+	if p.profileDir != "" && s.Kind.IsUnkai() {
 		for node, addr := range s.Admin {
 			name := fmt.Sprintf("%s %s round%d node%d.pprof", s.Name, l.Name, round+1, node+1)
 			name = strings.NewReplacer(" ", "-", ",", "").Replace(strings.ToLower(name))

@@ -28,6 +28,8 @@ const (
 	CompareAndSwap // Reads a key and replaces that version
 	GetAndTouch    // One round trip
 	GetThenTouch   // Two round trips, which Send passes to the Client separately
+	Lock           // Acquires a lock with the value as its token, and releases it
+	Count          // Increments the counter of a rate limiter, and gives a new counter the TTL
 )
 
 // Request is one operation on a numbered key.
@@ -69,7 +71,7 @@ func (c Client) Send(ctx context.Context, r Request, buf *[]byte) error {
 	}
 	const stampLen = 8 // A random prefix makes each write differ from the stored value
 	want := valueOf(r.Key, r.Size)
-	if r.Op == Set || r.Op == CompareAndSwap {
+	if r.Op == Set || r.Op == CompareAndSwap || r.Op == Lock {
 		*buf = append(binary.BigEndian.AppendUint64((*buf)[:0], rand.Uint64()), want[stampLen:]...)
 	}
 	got, err := c(ctx, r, keyName(r.Key), *buf)

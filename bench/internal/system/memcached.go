@@ -57,8 +57,20 @@ func connectMemcached(_ context.Context, s *Server, node int) (load.Client, erro
 				item.Value = value
 				err = c.CompareAndSwap(item)
 			}
+		case load.Lock:
+			if err = c.Add(item); err == nil {
+				err = c.Delete(key)
+			}
+		case load.Count:
+			if _, err = c.Increment(key, 1); errors.Is(err, memcache.ErrCacheMiss) {
+				item.Value = []byte("1")
+				err = c.Add(item)
+			}
 		default:
 			err = errors.ErrUnsupported
+		}
+		if errors.Is(err, memcache.ErrNotStored) {
+			return nil, load.ErrConflict
 		}
 		if err != nil {
 			return nil, translateError(err, memcache.ErrCacheMiss, memcache.ErrCASConflict)

@@ -141,6 +141,11 @@ func connectRedis(_ context.Context, s *Server, _ int) (load.Client, error) {
 	}, nil
 }
 
+const (
+	releaseScript = `if redis.call("GET", KEYS[1]) == ARGV[1] then return redis.call("DEL", KEYS[1]) end return 0`
+	countScript   = `local n = redis.call("INCR", KEYS[1]) if n == 1 then redis.call("EXPIRE", KEYS[1], ARGV[1]) end return n`
+)
+
 func sendRedis(ctx context.Context, s *Server, c rueidis.Client, r load.Request, key, value string) (response rueidis.RedisMessage, err error) {
 	switch b, ttl := c.B(), int64(r.TTL); r.Op {
 	case load.Get:
@@ -166,6 +171,14 @@ func sendRedis(ctx context.Context, s *Server, c rueidis.Client, r load.Request,
 			err = load.ErrConflict
 		}
 		return response, err
+	case load.Lock:
+		response, err = writeRedis(ctx, s, c, b.Set().Key(key).Value(value).Nx().ExSeconds(ttl).Build())
+		if err != nil {
+			return response, translateError(err, load.ErrMiss, rueidis.Nil)
+		}
+		return writeRedis(ctx, s, c, b.Eval().Script(releaseScript).Numkeys(1).Key(key).Arg(value).Build())
+	case load.Count:
+		return writeRedis(ctx, s, c, b.Eval().Script(countScript).Numkeys(1).Key(key).Arg(strconv.Itoa(r.TTL)).Build())
 	default:
 		return response, errors.ErrUnsupported
 	}

@@ -29,9 +29,11 @@ type Kind struct {
 
 	sharesConns bool // One client serves many goroutines
 	start       func(context.Context, *Server) error
-	connect     func(ctx context.Context, s *Server, node int) (load.Client, error)
+	connect     connectFunc
 	findLeader  func(context.Context, *Server) (int, error) // nil if there is no leader
 }
+
+type connectFunc func(ctx context.Context, s *Server, node int) (load.Client, error)
 
 // Config describes a system under test.
 type Config struct {
@@ -50,6 +52,8 @@ type Config struct {
 	Hosts    []Host   // One for each node; by default all nodes listen on loopback
 	Disks    []string // If set, a directory for the data of each node
 	Args     []string // Additional flags for the data nodes
+	// SyncDelay is added to each fsync of the servers, as on a network disk.
+	SyncDelay time.Duration
 }
 
 func (c Config) String() string { return c.Name }
@@ -178,7 +182,7 @@ func (s *Server) startNodes(describe func(node int) (config string, args []strin
 		if len(s.Procs) < s.Nodes {
 			args = append(args, s.Args...)
 		}
-		cmd := s.host(node).Command(s.Path, args...)
+		cmd := s.newCommand(node, args)
 		cmd.Dir = s.NodeDir(len(s.Procs))
 		if s.Cores > 0 { // Go would choose this value if the quota applied from the start
 			cmd.Env = append(os.Environ(), fmt.Sprint("GOMAXPROCS=", max(2, math.Ceil(s.Cores))))

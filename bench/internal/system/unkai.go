@@ -24,12 +24,37 @@ var Unkai = &Kind{
 	connect: connectMemcached,
 }
 
+// UnkaiRedis is Unkai with the Redis protocol in place of memcached's. Its client is rueidis.
+var UnkaiRedis = &Kind{
+	Program: Unkai.Program,
+	Package: Unkai.Package,
+	Install: Unkai.Install,
+	start:   startUnkaiRedis,
+	connect: func(ctx context.Context, s *Server, node int) (load.Client, error) {
+		return s.connectPort(ctx, s.Addrs[node], connectRedis)
+	},
+}
+
+// IsUnkai reports whether the product is Unkai.
+func (k *Kind) IsUnkai() bool { return k.Program == Unkai.Program }
+
 func startUnkai(ctx context.Context, s *Server) error {
+	return startUnkaiNodes(ctx, s, func(node int) []string { return []string{"--listen", s.Addrs[node]} })
+}
+
+func startUnkaiRedis(ctx context.Context, s *Server) error {
+	return startUnkaiNodes(ctx, s, func(node int) []string {
+		return []string{"--listen", "127.0.0.1:0", "--redis", s.Addrs[node]}
+	})
+}
+
+func startUnkaiNodes(ctx context.Context, s *Server, listenFlags func(node int) []string) error {
 	err := s.startNodes(func(node int) (string, []string) {
 		args := []string{
 			"serve", "--data", s.NodeDir(node), "--cache", fmt.Sprint(cacheMiB, "MiB"), "--sync", "always",
-			"--listen", s.Addrs[node], "--peer", s.peers[node], "--http", s.Admin[node],
+			"--peer", s.peers[node], "--http", s.Admin[node],
 		}
+		args = append(args, listenFlags(node)...)
 		if s.Nodes > 1 {
 			args = append(args, "--join", strings.Join(s.peers, ","), "--expect", strconv.Itoa(s.Nodes))
 		}
@@ -75,13 +100,17 @@ func startUnkaiGateway(ctx context.Context, s *Server) (err error) {
 }
 
 func connectGateway(ctx context.Context, s *Server, _ int) (load.Client, error) {
-	protocol := len(s.clients) % 2
-	port := &Server{Config: Config{Nodes: 1, Timeout: s.timeout()}, Addrs: s.gateway[protocol:]}
-	defer func() { s.closers = append(s.closers, port.closers...) }()
-	if protocol == 0 {
-		return connectMemcached(ctx, port, 0)
+	if len(s.clients)%2 == 0 {
+		return s.connectPort(ctx, s.gateway[0], connectMemcached)
 	}
-	return connectRedis(ctx, port, 0)
+	return s.connectPort(ctx, s.gateway[1], connectRedis)
+}
+
+// connectPort connects to addr as to a single server, so that the client sends no WAIT.
+func (s *Server) connectPort(ctx context.Context, addr string, connect connectFunc) (load.Client, error) {
+	port := &Server{Config: Config{Nodes: 1, Timeout: s.timeout()}, Addrs: []string{addr}}
+	defer func() { s.closers = append(s.closers, port.closers...) }()
+	return connect(ctx, port, 0)
 }
 
 // CountItems returns the items of an Unkai node, including expired ones that it has not removed.
