@@ -234,6 +234,18 @@ type Batch struct {
 	Held []Result
 	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
+	// Client is the sender of the operations, or nil if it is unknown.
+	Client Client
+}
+
+// Client is what admission control needs to know about the sender of a batch.
+type Client interface {
+	// Host identifies the sender to an operator.
+	Host() string
+	// ExpectsReplies reports whether the sender would notice that the operations were rejected.
+	ExpectsReplies() bool
+	// HasClosed reports whether the sender has closed its connection.
+	HasClosed() bool
 }
 
 // Add appends a zero Op to the batch and returns a pointer to it. The caller must fill it in before

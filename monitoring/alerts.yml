@@ -162,6 +162,14 @@ groups:
           summary: "Node {{ $labels.peer }} is slow ({{ $labels.cause }})"
           description: "Requests avoid it. `unkai status` shows whether the cluster still tolerates a failure."
 
+      - alert: UnkaiOverloaded
+        expr: avg_over_time(unkai_overloaded[5m]) > 0.2
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded"
+          description: "`unkai status` names the limiting resource and the busiest clients."
+
       - alert: UnkaiSlowFsync
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(unkai_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 10m

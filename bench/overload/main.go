@@ -56,10 +56,10 @@ type benchmark struct {
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	only := f.String("only", "unkai,etcd,valkey", "systems to measure")
-	f.Float64Var(&b.cores, "cores", 0.05, "CPU quota of each node")
+	f.Float64Var(&b.cores, "cores", 0.1, "CPU quota of each node")
 	f.IntVar(&b.conns, "conns", 3000, "maximum number of requests in flight")
 	f.IntVar(&b.retries, "retries", 2, "retries after an error or a timeout")
-	f.DurationVar(&b.duration, "duration", 5*time.Second, "measured time at each load")
+	f.DurationVar(&b.duration, "duration", 10*time.Second, "measured time at each load")
 	f.StringVar(&b.etcd, "etcd", "", "path of etcd; by default it is built")
 	f.StringVar(&b.chart, "chart", "", "write a chart to this SVG file")
 	if err := f.Parse(args); err != nil {

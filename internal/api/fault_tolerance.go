@@ -221,6 +221,9 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	for _, p := range ft.ListProblems() {
 		addLine(true, p.Label, "node %s: %s", p.Node, p.Text)
 	}
+	for _, text := range ft.GatewayProblems {
+		addLine(true, "GATEWAY", "%s", text)
+	}
 	usable := "reachable"
 	if len(ft.Corrupt)+len(ft.Damaged) > 0 {
 		usable = "reachable and intact"

@@ -23,4 +23,6 @@ type GatewayReport struct {
 	ReadRate    float64 `json:"reads_per_second"`
 	WriteRate   float64 `json:"writes_per_second"`
 	FailureRate float64 `json:"failures_per_second"`
+	// Problem says why the gateway does not serve its clients well, if so.
+	Problem string `json:"problem,omitempty"`
 }

@@ -40,14 +40,15 @@ type ManagerStatus struct {
 // OperationStats counts operations in flight and operations that left the common path.
 type OperationStats struct {
 	Running          int64 `json:"running"`
-	Rejected         int64 `json:"refused"`  // Too many were in flight
-	Forwarded        int64 `json:"sent"`     // Sent to another node
-	Rerouted         int64 `json:"rerouted"` // Retried on another coordinator
-	Prepared         int64 `json:"prepared"` // Rounds that needed a prepare phase
-	Hedged           int64 `json:"hedged"`   // Reads sent to more replicas than required
-	KeysTransferred  int64 `json:"moved"`    // Keys transferred to other replicas
-	BytesTransferred int64 `json:"-"`        // Size of the keys and values transferred
-	SiblingReads     int64 `json:"-"`        // reads that found siblings
+	Waiting          int64 `json:"waiting,omitempty"` // Batches that await admission
+	Rejected         int64 `json:"refused"`           // Too many were in flight
+	Forwarded        int64 `json:"sent"`              // Sent to another node
+	Rerouted         int64 `json:"rerouted"`          // Retried on another coordinator
+	Prepared         int64 `json:"prepared"`          // Rounds that needed a prepare phase
+	Hedged           int64 `json:"hedged"`            // Reads sent to more replicas than required
+	KeysTransferred  int64 `json:"moved"`             // Keys transferred to other replicas
+	BytesTransferred int64 `json:"-"`                 // Size of the keys and values transferred
+	SiblingReads     int64 `json:"-"`                 // reads that found siblings
 }
 
 // seconds converts d to seconds, truncated to microseconds.

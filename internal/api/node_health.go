@@ -26,8 +26,12 @@ func (n SlowNode) Describe() string {
 // NodeHealth lists the nodes that run but do not serve requests well.
 type NodeHealth struct {
 	Slow []SlowNode `json:"slow,omitempty"`
-	// Failing lists the nodes whose clients' requests fail.
+	// Overloaded lists the nodes that get more requests than they can serve.
+	Overloaded []string `json:"overloaded,omitempty"`
+	// Failing lists the nodes whose clients' requests fail for another reason.
 	Failing []string `json:"failing,omitempty"`
+	// GatewayProblems describes the first gateways that are overloaded or fail requests.
+	GatewayProblems []string `json:"gateway_problems,omitempty"`
 }
 
 // IsStalled reports whether a node is too slow to acknowledge writes.
@@ -46,6 +50,9 @@ type NodeProblem struct {
 func (h *NodeHealth) ListProblems() (out []NodeProblem) {
 	for _, n := range h.Slow {
 		out = append(out, NodeProblem{n.Node, "SLOW", n.Describe()})
+	}
+	for _, id := range h.Overloaded {
+		out = append(out, NodeProblem{id, "OVERLOADED", "it gets more requests than it can serve; 'unkai nodes' lists the busiest clients"})
 	}
 	for _, id := range h.Failing {
 		out = append(out, NodeProblem{id, "FAILING", "requests of its clients fail; check its load and its log, and run 'unkai slow'"})

@@ -46,6 +46,7 @@ type Status struct {
 	AutoReplaceSeconds *float64        `json:"auto_replace_seconds,omitempty"`
 	Forecasts          []Forecast      `json:"prospects,omitempty"`
 	Operations         *OperationStats `json:"operations,omitempty"`
+	Overload           *Overload       `json:"overload,omitempty"`
 	Latencies          *Latencies      `json:"latencies,omitempty"`
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // Of the whole cluster
 	// DataLoss describes the whole cluster. It is nil unless a recovery awaits acknowledgment.
@@ -163,6 +164,11 @@ type StoreStatus struct {
 	SweepBacklogBuckets  int64 `json:"-"`
 	// Scanned counts the records that scans have read since startup, by purpose.
 	Scanned map[string]int64 `json:"-"`
+	// The backlog of compactions; see store.Stats.
+	CompactionDebt int64         `json:"-"`
+	Level0Depth    int64         `json:"-"`
+	WriteStalls    int64         `json:"-"`
+	WriteDelay     time.Duration `json:"-"`
 	// SyncDurations is the latency of the fsyncs that Syncs counts.
 	SyncDurations latency.Snapshot `json:"-"`
 	// Evictions counts the keys of cache namespaces that this node has evicted.

@@ -19,6 +19,7 @@ import (
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/watch"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
@@ -112,6 +113,7 @@ type Gateway struct {
 	startedAt       time.Time
 	clock           *clock.Clock
 	transport       *peer.Transport
+	gate            *admission.Gate
 	health          *health.Monitor
 	watcher         *watch.Watcher
 	router          atomic.Pointer[router.Router] // nil until the cluster is found
@@ -191,10 +193,11 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.id = self
 	var watcher atomic.Pointer[watch.Watcher]
 	peerCfg := peer.Config{
-		Gateway: true,
-		Self:    self,
-		Log:     gw.cfg.Log,
-		Dial:    gw.cfg.Dial,
+		Gateway:     true,
+		Self:        self,
+		Log:         gw.cfg.Log,
+		Dial:        gw.cfg.Dial,
+		BufferBytes: gw.cfg.BufferBytes,
 		ClusterID: func() uint64 {
 			if w := watcher.Load(); w != nil {
 				return w.ClusterID()
@@ -261,14 +264,22 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	if !isSocketPath(gw.cfg.Listen) {
 		clientListener = gw.certs.WrapListener(clientListener, certs.PortClients, gw.cfg.MaxConns)
 	}
+	gw.gate = admission.New(admission.Config{
+		Timeout:     gw.cfg.RequestTimeout,
+		BufferBytes: gw.cfg.BufferBytes,
+		MaxValue:    gw.cfg.MaxValue,
+		Distance:    func(key []byte) time.Duration { return gw.router.Load().Distance(key) },
+	})
+	listen.SetPacer(gw.clientListener, gw.gate)
+	listen.SetPacer(gw.redisListener, gw.gate)
 	gw.router.Store(router.New(router.Config{
-		Local:      reader,
-		Self:       self,
-		Topology:   gw.watcher.Topology,
-		Network:    gw.health.Sample(gw.transport),
-		Slow:       gw.health.IsSlow,
-		Timeout:    gw.cfg.RequestTimeout,
-		MaxRunning: gw.cfg.MaxRunning(),
+		Local:    reader,
+		Self:     self,
+		Topology: gw.watcher.Topology,
+		Network:  gw.health.Sample(gw.transport),
+		Slow:     gw.health.IsSlow,
+		Timeout:  gw.cfg.RequestTimeout,
+		Gate:     gw.gate,
 	}))
 	gw.process.Go(func(context.Context) {
 		if err := gw.clients.Serve(clientListener, memcache.New(gw.clients)); err != nil {
@@ -341,6 +352,7 @@ func (gw *Gateway) openFrontend() {
 		IdleTimeout:     gw.cfg.IdleTimeout,
 		MaxKeyLen:       unkai.MaxKeyLen - len(gw.cfg.Prefix),
 		MaxBufferBytes:  gw.cfg.BufferBytes,
+		MaxBufferWait:   gw.cfg.MaxBufferWait(),
 		Guard:           gw.authenticator,
 		Lister:          (*prefixLister)(gw),
 		FlushPrefix:     gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),

@@ -44,6 +44,7 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 		Version:     gw.cfg.Version,
 		Uptime:      time.Since(gw.startedAt).Seconds(),
 		Connections: gw.clients.OpenConnections(),
+		Problem:     gw.describeProblem(),
 	}
 	r.Reads, r.Writes, r.Failures = stats.CountOperations(gw.clients)
 	if seconds := r.Uptime - previous.Uptime; seconds > 0 {
@@ -59,3 +60,15 @@ func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
 		gw.cfg.Log.Debug("failed to send the gateway's counters to a node", "err", err)
 	}
 }
+
+func (gw *Gateway) describeProblem() string {
+	if o := gw.describeOverload(); o != nil {
+		return "overloaded: " + o.Describe()
+	}
+	if gw.router.Load().Load().Failing {
+		return "requests of its clients fail; check its log and its network"
+	}
+	return ""
+}
+
+func (gw *Gateway) describeOverload() *api.Overload { return stats.Overload(gw.gate, "nodes") }

@@ -76,6 +76,7 @@ func (gw *Gateway) status() api.Status {
 	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
 	s.Links = stats.Links(top.NodeIDs(), gw.transport.IsAlive, gw.transport.RoundTrip, gw.transport)
 	s.NodeHealth = stats.NodeHealth(gw.health.Findings())
+	s.Overload = gw.describeOverload()
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "")
 	return s
 }

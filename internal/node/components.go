@@ -6,6 +6,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/limits"
@@ -46,6 +47,7 @@ type components struct {
 	Scrubber    *scrub.Scrubber
 	Throttle    *throttle.Pacer
 	Controller  *controller.Controller
+	Gate        *admission.Gate
 	Router      *router.Router
 	Frontend    *frontend.Server // Nil if the node has no client or HTTP listener
 	HotKeys     activity.KeyTracker
@@ -100,6 +102,7 @@ func (n *instance) fillStatus(out *api.Status) {
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
 	out.Operations = stats.Operations(p.Router)
+	out.Overload = p.describeOverload()
 	out.Operations.Prepared = c.Prepared
 	out.Operations.Hedged = c.Hedged
 	out.Operations.SiblingReads = ev.SiblingReads
@@ -155,6 +158,10 @@ func (n *instance) storeCounters(p *components) *api.StoreStatus {
 		CacheHits:            e.CacheHits,
 		CacheMisses:          e.CacheMisses,
 		CacheBytes:           e.CacheBytes,
+		CompactionDebt:       e.CompactionDebt,
+		Level0Depth:          e.Level0Depth,
+		WriteStalls:          e.WriteStalls,
+		WriteDelay:           e.WriteDelay,
 		UnreadableValues:     p.Indexes.UnreadableValues(),
 		Evictions:            p.Limiter.Evictions(),
 		IndexBacklog:         p.Indexes.Backlog(),
@@ -168,6 +175,14 @@ func (n *instance) storeCounters(p *components) *api.StoreStatus {
 		out.SyncDurations = engine.SyncDurations()
 	}
 	return out
+}
+
+// describeOverload returns nil unless the node is overloaded.
+func (p *components) describeOverload() *api.Overload {
+	if p.Engine.Stats().IsDiskBound {
+		return stats.Overload(p.Gate, "disk")
+	}
+	return stats.Overload(p.Gate, "cpu")
 }
 
 func (p *components) repairStatus(now int64) *api.RepairStatus {

@@ -1,9 +1,10 @@
 package node
 
 import (
-	"runtime"
+	"time"
 
 	"unkai"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
@@ -15,6 +16,14 @@ func (n *instance) openReplica(p *components) {
 	p.Replica = replica.New(p.Engine, n.id, n.members.Topology)
 	// A memory store scans quickly, and would notice the cache misses.
 	p.Replica.Trees.Presize = n.cfg.Store == StoreDisk
+	p.Gate = admission.New(admission.Config{
+		Timeout:     n.cfg.RequestTimeout,
+		BufferBytes: n.cfg.BufferBytes,
+		MaxValue:    n.cfg.MaxValue,
+		Distance:    func(key []byte) time.Duration { return p.Router.Distance(key) },
+	})
+	p.Replica.OnValue = p.Gate.RecordValue
+	p.Replica.LimitBackgroundReads(p.Gate.MaxValuesInFlight())
 	n.restoreTrees(p, &n.store)
 }
 
@@ -69,18 +78,17 @@ func (n *instance) openRouter(p *components) {
 		Latencies:      &p.Latencies,
 		OnClientOps:    p.HotKeys.RecordOps,
 		SlowLog:        &p.SlowLog,
-		Gate:           router.NewBulkGate(max(runtime.GOMAXPROCS(0)/2, 2), n.members.Topology, n.members.Network().RoundTrip),
 		Reclaim:        p.Sweeper.Reclaim,
 	}
 	p.Router = router.New(router.Config{
-		Local:      n.inbound.local,
-		Self:       n.id,
-		Topology:   n.members.Topology,
-		Network:    n.clientNetwork(),
-		Slow:       n.health.IsSlow,
-		Timeout:    n.cfg.RequestTimeout,
-		MaxRunning: n.cfg.MaxRunning(),
-		SlowLog:    &p.SlowLog,
-		Rand:       n.cfg.Rand,
+		Local:    n.inbound.local,
+		Self:     n.id,
+		Topology: n.members.Topology,
+		Network:  n.clientNetwork(),
+		Slow:     n.health.IsSlow,
+		Timeout:  n.cfg.RequestTimeout,
+		Gate:     p.Gate,
+		SlowLog:  &p.SlowLog,
+		Rand:     n.cfg.Rand,
 	})
 }

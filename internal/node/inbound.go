@@ -48,13 +48,13 @@ func (h *gatedHandler) close() { h.target.Store(nil) }
 func (n *instance) admitPeers(p *components) {
 	in := &n.inbound
 	in.replicas.open(&replica.Server{
-		OnRead:          in.local.Gate.RecordSmallRequest,
+		OnRead:          p.Gate.RecordSmallRequest,
 		Replica:         p.Replica,
 		Hints:           p.Eventual.Hints,
 		OnNewerTopology: n.members.NotifyNewerTopology,
 	})
 	in.reads.open(&replica.Server{
-		OnRead:    in.local.Gate.RecordSmallRequest,
+		OnRead:    p.Gate.RecordSmallRequest,
 		Replica:   p.Replica,
 		Latencies: &p.GatewayReads,
 		OnGatewayRead: func(c *replica.Call) {
@@ -72,7 +72,7 @@ func (n *instance) admitPeers(p *components) {
 		return mux.Dispatch(request)
 	})
 	in.bucketRPCs.open(in.bucketServer)
-	in.operationServer = router.NewServer(in.local)
+	in.operationServer = router.NewServer(p.Gate, in.local)
 	in.operations.open(in.operationServer)
 	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0)
 	in.isOpen.Store(true)

@@ -67,7 +67,7 @@ func newInstance(cfg Config, carried *carryover) *instance {
 	}
 	n.process.events = carried.events
 	n.process.setPhase("starting")
-	n.servers.admission.n = n
+	n.servers.listeners.n = n
 	return n
 }
 
@@ -116,7 +116,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	}
 	n.process.setPhase("")
 	if n.servers.listen != nil {
-		if err := n.servers.admission.updateListener(); err != nil {
+		if err := n.servers.listeners.updateListener(); err != nil {
 			return err
 		}
 	}

@@ -95,7 +95,7 @@ func (n *instance) startTasks(p *components) {
 	}
 	for _, run := range []func(context.Context){
 		p.Sweeper.Run,
-		n.servers.admission.run,
+		n.servers.listeners.run,
 		p.Throttle.Run,
 		p.Migrator.Run,
 		p.Repairer.Run,

@@ -15,6 +15,7 @@ import (
 
 func (n *instance) newPacer(p *components) *throttle.Pacer {
 	return &throttle.Pacer{
+		Gate:           p.Gate,
 		Latencies:      &p.Latencies,
 		GatewayReads:   &p.GatewayReads,
 		RequestTimeout: n.cfg.RequestTimeout,
@@ -56,6 +57,7 @@ func (n *instance) newBucketClient(p *components) *bucketrpc.Client {
 // openRepair creates the repairer, the sweeper and the scrubber. It needs the coordinators.
 func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 	p.Repairer = &repair.Repairer{
+		Gate:            p.Gate,
 		Client:          client,
 		Now:             n.cfg.Now,
 		OnBucketEqual:   p.Eventual.OnBucketEqual,
@@ -69,6 +71,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		},
 	}
 	p.Sweeper = &sweep.Sweeper{
+		Gate:            p.Gate,
 		Replica:         p.Replica,
 		Schedule:        p.Replica.Sweeps,
 		Expire:          n.expireKeys,

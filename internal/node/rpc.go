@@ -85,11 +85,13 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	if p.Frontend != nil {
 		r.Clients = p.Frontend.OpenConnections()
 	}
-	switch {
+	switch o := p.describeOverload(); {
 	case !n.members.MayServe():
 		r.State = membership.ErrQuarantined.Error()
 	case s.Full:
 		r.State = "FULL: rejects writes that need more space"
+	case o != nil:
+		r.State = "OVERLOADED: " + o.Describe()
 	default:
 		r.State = cmp.Or(n.members.Problem(), api.DescribeBallotUsage(p.Coordinator.BallotsUsed()))
 	}

@@ -31,7 +31,7 @@ type servers struct {
 	admin              *admin.RunningServer
 	metricsServer      *admin.RunningServer
 	eventReporter      *status.EventReporter // Serves /v1/events
-	admission          admission
+	listeners          listenerSwitch
 }
 
 // bindListeners binds all ports. It runs early, so that an address in use is reported before the
@@ -86,27 +86,27 @@ func (n *instance) newFrontend() *frontend.Server {
 		return nil
 	}
 	n.servers.frontend = frontend.New(frontend.Config{
-		Handler:          n,
-		FlushAll:         n.flushForClient,
-		FlushPrefix:      n.cfg.ClientFlushPrefix(""),
-		DisableFlushAll:  n.cfg.RejectsFlushAll(),
-		Audit:            n.process.events.Record,
-		Stats:            n.status.Stats,
-		Now:              n.cfg.Now,
-		Log:              n.cfg.Log,
-		Version:          n.cfg.Version,
-		MaxConns:         n.cfg.MaxConns,
-		MaxValueLen:      n.cfg.MaxValue,
-		IdleTimeout:      n.cfg.IdleTimeout,
-		Guard:            n.servers.authenticator,
-		OnFailure:        n.recordFailure,
-		MaxBufferBytes:   n.cfg.BufferBytes,
-		Lister:           n,
-		IsDistant:        func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
-		HasSmallRequests: n.inbound.local.Gate.HasSmallRequests,
-		Routes:           n.status.Routes,
-		ClusterID:        func() uint64 { return n.members.Topology().PublicID() },
-		SupportsTerms:    func() bool { return n.members.Topology().SupportsExplicitTerms() },
+		Handler:         n,
+		FlushAll:        n.flushForClient,
+		FlushPrefix:     n.cfg.ClientFlushPrefix(""),
+		DisableFlushAll: n.cfg.RejectsFlushAll(),
+		Audit:           n.process.events.Record,
+		Stats:           n.status.Stats,
+		Now:             n.cfg.Now,
+		Log:             n.cfg.Log,
+		Version:         n.cfg.Version,
+		MaxConns:        n.cfg.MaxConns,
+		MaxValueLen:     n.cfg.MaxValue,
+		IdleTimeout:     n.cfg.IdleTimeout,
+		Guard:           n.servers.authenticator,
+		OnFailure:       n.recordFailure,
+		MaxBufferBytes:  n.cfg.BufferBytes,
+		Lister:          n,
+		IsDistant:       func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
+		MaxBufferWait:   n.cfg.MaxBufferWait(),
+		Routes:          n.status.Routes,
+		ClusterID:       func() uint64 { return n.members.Topology().PublicID() },
+		SupportsTerms:   func() bool { return n.members.Topology().SupportsExplicitTerms() },
 	})
 	return n.servers.frontend
 }
@@ -119,10 +119,11 @@ func (n *instance) recordFailure(op *unkai.Op, res *unkai.Result) {
 }
 
 // serveClients serves the client ports that are enabled. Their listeners refuse connections until
-// admission resumes them.
+// listenerSwitch resumes them.
 func (n *instance) serveClients() {
 	s := &n.servers
 	serve := func(name string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {
+		listen.SetPacer(l, n.components.Load().Gate)
 		n.process.Go(func(context.Context) {
 			if err := s.frontend.Serve(s.certs.WrapListener(l, certs.PortClients, n.cfg.MaxConns), newProtocol); err != nil {
 				n.process.Fail(fmt.Errorf("serve %s clients: %w", name, err))

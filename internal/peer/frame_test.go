@@ -137,6 +137,7 @@ func TestOneRequestIsAlwaysAdmitted(t *testing.T) {
 	} {
 		i := &inbound{open: c.open, openBytes: c.openBytes}
 		i.queuedBytes = c.waiting
+		i.queueLimit = maxQueuedBytes
 		if got := i.hasCapacity(c.more); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}

@@ -22,6 +22,7 @@ const (
 
 const (
 	maxQueuedBytes = 16 << 20  // Per connection; a single frame may be longer
+	minQueuedBytes = 6 << 20   // With little memory
 	maxSpareBytes  = 1 << 20   // Larger send buffers are not reused
 	maxDirectWrite = 16 << 10  // Larger batches go to the writer goroutine
 	writeChunkLen  = 256 << 10 // Per Write, so that progress is visible
@@ -53,7 +54,8 @@ type framedConn struct {
 	readerBlocked bool
 	sendBuf       []byte
 	spare         []byte
-	largeFrames   [][]byte       // Too long to copy under the lock
+	largeFrames   [][]byte // Too long to copy under the lock
+	queueLimit    int
 	queuedBytes   int            // In sendBuf and largeFrames
 	batch         uint64         // Sequence number of the batch being queued
 	writerIdle    bool           // The writer is waiting and no direct write is running
@@ -88,13 +90,17 @@ type framedConn struct {
 
 func (fc *framedConn) init(t *Transport, detector *failureDetector) {
 	fc.clock, fc.localDelay, fc.detector, fc.wg = t.clock, &t.localDelay, detector, &t.wg
+	fc.queueLimit = maxQueuedBytes
+	if t.cfg.BufferBytes > 0 {
+		fc.queueLimit = int(min(max(t.cfg.BufferBytes/4, minQueuedBytes), maxQueuedBytes))
+	}
 	fc.writerCond.L, fc.readerCond.L = &fc.mu, &fc.mu
 	fc.lastWrite.Store(t.clock.currentTick())
 }
 
 // isQueueFull reports whether n more bytes exceed the limit. An empty queue accepts any frame.
 func (fc *framedConn) isQueueFull(n int) bool {
-	return fc.queuedBytes > 0 && fc.queuedBytes+n > maxQueuedBytes
+	return fc.queuedBytes > 0 && fc.queuedBytes+n > fc.queueLimit
 }
 
 // queueFrame queues f. body is the result of prepareBody for f.body. Frames may be sent in any

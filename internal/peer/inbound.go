@@ -162,7 +162,11 @@ func (i *inbound) resumeReader() {
 // hasCapacity reports whether a request of the given size may be admitted. The limits on open
 // requests always allow one.
 func (i *inbound) hasCapacity(bytes int) bool {
-	return !i.isQueueFull(0) && (i.open == 0 || i.open < maxOpenRequests && i.openBytes+bytes <= maxOpenRequestBytes)
+	maxBytes := maxOpenRequestBytes
+	if i.queueLimit < maxQueuedBytes { // The process has little memory
+		maxBytes = i.queueLimit
+	}
+	return !i.isQueueFull(0) && (i.open == 0 || i.open < maxOpenRequests && i.openBytes+bytes <= maxBytes)
 }
 
 func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {

@@ -38,6 +38,17 @@ func (req *Request) Respond(reply []byte) { req.sendReply(reply, false) }
 // reason as a *RemoteError.
 func (req *Request) Reject(reason string) { req.sendReply([]byte(reason), true) }
 
+// IsCongested reports whether earlier responses to the caller fill their send queue.
+func (req *Request) IsCongested() bool {
+	i, ok := req.responder.(*inbound)
+	if !ok {
+		return false
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return !i.closed && i.isQueueFull(0)
+}
+
 func (req *Request) sendReply(reply []byte, rejected bool) {
 	responder := req.responder
 	if responder == nil {

@@ -28,23 +28,34 @@ var ErrNoConnection = errors.New("all connections are busy")
 // Pool holds the idle clients of one application server. It reuses the most recent one, as the pools
 // of libraries do.
 type Pool struct {
-	mu   sync.Mutex
-	idle []Client
+	mu     sync.Mutex
+	idle   []Client
+	failed []Client // They have probably lost their connections, so they are used last
 }
 
 // Put adds an idle client.
-func (p *Pool) Put(c Client) {
+func (p *Pool) Put(c Client) { p.release(c, nil) }
+
+func (p *Pool) release(c Client, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.idle = append(p.idle, c)
+	if err == nil {
+		p.idle = append(p.idle, c)
+	} else {
+		p.failed = append(p.failed, c)
+	}
 }
 
 func (p *Pool) take() (c Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if last := len(p.idle) - 1; last >= 0 {
-		c = p.idle[last]
-		p.idle = p.idle[:last]
+	from := &p.idle
+	if len(p.idle) == 0 {
+		from = &p.failed
+	}
+	if last := len(*from) - 1; last >= 0 {
+		c = (*from)[last]
+		*from = (*from)[:last]
 	}
 	return c
 }
@@ -68,7 +79,7 @@ func (a Arrivals) Start(ctx context.Context, pools []*Pool) (await func() []Outc
 			continue
 		}
 		running.Go(func() {
-			defer pool.Put(c)
+			defer func() { pool.release(c, out.Err) }()
 			var buf []byte
 			request := a.Next()
 			for range a.Retries + 1 {

@@ -39,6 +39,9 @@ func ReadLoop(c net.Conn, nextBuf func() []byte, onRead func(n int) (written boo
 // Receiver reads from a TCP connection and uses TCP_INQ to learn whether more input is queued. This
 // saves the read that would only return EAGAIN, which adds about 18% to the CPU time of a request.
 type Receiver struct {
+	// OnWait, if set, is called before ReadLoop waits for input. ReadLoop then asks for its buffer again.
+	OnWait func()
+
 	raw syscall.RawConn
 	fd  uintptr // Valid while ReadLoop calls onRead
 	recvState
@@ -69,14 +72,24 @@ func (r *Receiver) TryRead(b []byte) int {
 func (r *Receiver) ReadLoop(nextBuf func() []byte, onRead func(n int) (written bool, err error)) error {
 	var loopErr error
 	b := nextBuf()
+	wait := func() bool {
+		if r.OnWait != nil {
+			b = nil
+			r.OnWait()
+		}
+		return false
+	}
 	err := r.raw.Read(func(fd uintptr) bool {
 		r.fd = fd
+		if b == nil {
+			b = nextBuf()
+		}
 		for {
 			n, more, err := r.recvNonblocking(fd, b)
 			written := false
 			switch {
 			case errors.Is(err, syscall.EAGAIN):
-				return false // The runtime calls again when the socket is readable
+				return wait() // The runtime calls again when the socket is readable
 			case errors.Is(err, syscall.EINTR):
 				continue
 			case err != nil:
@@ -90,7 +103,7 @@ func (r *Receiver) ReadLoop(nextBuf func() []byte, onRead func(n int) (written b
 				return true
 			}
 			if b = nextBuf(); !more && written {
-				return false
+				return wait()
 			}
 		}
 	})

@@ -24,7 +24,7 @@ func Headline(s *api.FaultTolerance, names Names) string {
 	for _, group := range []struct {
 		ids []string
 		how string
-	}{{s.DownNodes(), "down"}, {damaged, "damaged"}, {corrupt, "corrupt"}, {s.Full, "full"}, {s.Failing, "failing requests"}} {
+	}{{s.DownNodes(), "down"}, {damaged, "damaged"}, {corrupt, "corrupt"}, {s.Full, "full"}, {s.Overloaded, "overloaded"}, {s.Failing, "failing requests"}} {
 		if len(group.ids) > 0 {
 			verb := "are"
 			if len(group.ids) == 1 {
@@ -36,6 +36,9 @@ func Headline(s *api.FaultTolerance, names Names) string {
 	for _, n := range s.Slow {
 		problems = append(problems, fmt.Sprintf("node %s is slow (%s)", names.LookupAll([]string{n.Node})[0], Printable(n.Cause)))
 	}
+	if len(s.GatewayProblems) > 0 {
+		problems = append(problems, "a gateway is overloaded or fails requests")
+	}
 	if s.UnderReplicated != nil {
 		problems = append(problems, fmt.Sprintf("%d of %d buckets have lost a replica", s.UnderReplicated.Buckets, s.Buckets))
 	}
@@ -45,7 +48,7 @@ func Headline(s *api.FaultTolerance, names Names) string {
 		availability = s.DescribeUnavailable()
 	case minToleratedFailures(s) < 0:
 		availability = "some keys are unavailable"
-	case len(s.Failing) > 0:
+	case len(s.Failing)+len(s.Overloaded)+len(s.GatewayProblems) > 0:
 		availability = "all keys have a quorum; " + formatTolerance(minToleratedFailures(s))
 	case s.HasEventual:
 		availability = "all strong keys are available; " + formatTolerance(minToleratedFailures(s))
@@ -66,7 +69,7 @@ func minToleratedFailures(s *api.FaultTolerance) int {
 // IsHealthy reports whether all nodes serve well, are intact and have space, and all buckets are fully
 // replicated and available.
 func IsHealthy(s *api.FaultTolerance) bool {
-	return len(s.ListProblems()) == 0 && len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
+	return len(s.ListProblems())+len(s.GatewayProblems) == 0 && len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
 }
 
 func formatTolerance(n int) string { return "tolerates " + Plural(max(0, n), "node failure") }

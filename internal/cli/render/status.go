@@ -128,6 +128,9 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 			write("CORRUPT", fmt.Sprintf("corrupt records were detected %d times on this node; check its disk and log%s", st.Corrupt, formatRestored(s.Repair)))
 		}
 	}
+	if s.Overload != nil {
+		problem("OVERLOADED", "%s", s.Overload.Describe())
+	}
 	if c := s.Clients; c != nil {
 		detail("connections", "%d of %d, %d rejected", c.Connections, c.MaxConnections, c.Rejected)
 		detail("reads", "%d, %s", c.Counts["cmd_get"], formatHitRate(c.Counts["get_hits"], c.Counts["get_misses"]))

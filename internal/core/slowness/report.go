@@ -43,7 +43,8 @@ func (v Verdict) IsSlow() bool { return v.Cause != None }
 
 // Load describes how a node's own clients are served.
 type Load struct {
-	Failing bool // Requests keep failing
+	Overloaded bool // The node rejects or delays requests
+	Failing    bool // Requests fail for another reason
 }
 
 // Finding is what a process knows about a node that is not healthy.
@@ -63,8 +64,8 @@ type Report struct {
 	Load
 }
 
-func (r *Report) flags() [4]*bool {
-	return [...]*bool{&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Failing}
+func (r *Report) flags() [5]*bool {
+	return [...]*bool{&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Overloaded, &r.Failing}
 }
 
 // AppendTo appends the encoded report.

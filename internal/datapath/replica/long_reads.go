@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"sync"
 	"time"
 )
@@ -30,6 +31,7 @@ func (r *Local) isDeviceBound() bool { return r.device != nil && r.device.IsDevi
 // backgroundReads tracks the goroutines that serve slow requests. The zero value is ready to use.
 type backgroundReads struct {
 	running sync.WaitGroup
+	limit   int
 
 	mu      sync.Mutex
 	count   int
@@ -40,7 +42,7 @@ type backgroundReads struct {
 func (b *backgroundReads) tryStart() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.stopped || b.count == maxBackgroundReads {
+	if b.stopped || b.count >= cmp.Or(b.limit, maxBackgroundReads) {
 		return false
 	}
 	b.count++
@@ -64,3 +66,7 @@ func (r *Local) StopBackgroundReads() {
 	b.mu.Unlock()
 	b.running.Wait()
 }
+
+// LimitBackgroundReads lowers the number of these goroutines, each of which may hold a value. Call it
+// before the first request.
+func (r *Local) LimitBackgroundReads(n int) { r.backgroundReads.limit = min(n, maxBackgroundReads) }

@@ -11,17 +11,15 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// routeBatch completes at least one pending operation of b in a cluster of several nodes.
+// routeBatch completes or defers at least one pending operation of b in a cluster of several nodes.
 func (r *Router) routeBatch(top *topology.Topology, b *unkai.Batch) {
+	if len(b.Held) > 0 {
+		r.resumeBatch(top, b)
+		return
+	}
 	first := len(b.Results)
-	if len(b.Held) == 0 {
-		r.routeOps(top, b, r.assignQuotas(top, b))
-		holdFromFirstDeferred(b, first)
-	}
-	// Only a batch with a Room limit returns between the attempts, to let its caller free the values.
-	for len(b.Held) > 0 && (len(b.Results) == first || b.Room == 0) {
-		r.resumeBatch(r.cfg.Topology(), b)
-	}
+	r.routeOps(top, b, r.assignQuotas(top, b))
+	holdFromFirstDeferred(b, first)
 }
 
 // routeOps runs at least one pending operation of b, and none from index last on.

@@ -28,9 +28,10 @@ const (
 )
 
 // Run keeps the state for always-writable keys current until ctx is done: the estimates of the
-// connected nodes' clocks and, on a gateway, the nearest zone.
+// connected nodes' clocks and, on a gateway, the nearest zone. It also ticks the gate.
 func (r *Router) Run(ctx context.Context) {
 	for range wait.Ticks(ctx.Done(), refreshInterval) {
+		r.cfg.Gate.Tick()
 		top := r.cfg.Topology()
 		if !top.HasEventualKeys() {
 			continue

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
 )
@@ -32,7 +33,7 @@ func (a responseChan) SendResponse(_ *peer.Request, reply []byte, _ bool) {
 func TestServerRejectsExpiredRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local, responses := &countingCoordinator{}, make(responseChan, 1)
-		s := NewServer(local)
+		s := NewServer(admission.New(admission.Config{}), local)
 		defer s.Close()
 		send := func(last timestamp, delay time.Duration) (unkai.Result, timestamp) {
 			t.Helper()

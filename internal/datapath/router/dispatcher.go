@@ -25,8 +25,6 @@ type Dispatcher struct {
 		Start(mayWrite bool) latency.BatchTimer
 		End(latency.BatchTimer) time.Duration
 	}
-	// Gate, if not nil, keeps large writes from delaying small requests.
-	Gate *BulkGate
 	// OnClientOps receives the operations that Do has completed.
 	OnClientOps func([]unkai.Op)
 	// Reclaim, if not nil, frees space for rejected writes. It calls retry after each step, until
@@ -56,7 +54,7 @@ func (d *Dispatcher) Do(b *unkai.Batch) {
 	}
 	b.Last = 0
 	timer := d.Latencies.Start(mayWrite)
-	d.Gate.runBatch(b, d.Dispatch)
+	d.Dispatch(b)
 	if mayWrite && d.Reclaim != nil {
 		d.retryAfterReclaim(b, first)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
@@ -66,7 +67,7 @@ func newDistantGateway(t *testing.T) (*router.Router, *distantNetwork, unkai.Nod
 	top, members := threeAlwaysWritable(t)
 	network := &distantNetwork{fakeNetwork: fakeNetwork{alive: members}, servers: map[unkai.NodeID]*router.Server{}}
 	for i, value := range []string{"new", "old", "old"} {
-		network.servers[members[i]] = router.NewServer(&singleKeyCoordinator{value: value})
+		network.servers[members[i]] = router.NewServer(admission.New(admission.Config{}), &singleKeyCoordinator{value: value})
 	}
 	t.Cleanup(func() {
 		time.Sleep(network.slowDelay) // Lets an abandoned call end
@@ -76,7 +77,7 @@ func newDistantGateway(t *testing.T) (*router.Router, *distantNetwork, unkai.Nod
 		}
 	})
 	return router.New(router.Config{
-		Self: 99, Network: network, Timeout: 2 * time.Second, MaxRunning: 10, Topology: func() *topology.Topology { return top },
+		Self: 99, Network: network, Timeout: 2 * time.Second, Topology: func() *topology.Topology { return top },
 	}), network, members[0]
 }
 
@@ -151,7 +152,7 @@ func TestDeadlineOfSetAllowsForDistantFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rt, network, id := newDistantGateway(t)
 		node := new(fetchingCoordinator)
-		network.servers[id] = router.NewServer(node)
+		network.servers[id] = router.NewServer(admission.New(admission.Config{}), node)
 		b := newBatch(1)
 		b.Ops[0].Kind = unkai.Set
 		if rt.Do(b); b.Results[0].Status != unkai.OK || node.expired > 0 {

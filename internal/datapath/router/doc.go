@@ -1,4 +1,4 @@
-// Package router sends each operation to the coordinator of its key, and sheds load early. The
+// Package router sends each operation to the coordinator of its key. The
 // coordinator is the key's first live replica, preferring its home zone (topology.Coordinator). For
 // a local namespace it is the replica in the router's own zone (zone.go). Plain reads of strong keys
 // go directly to the replicas. Server receives the operations that other routers forward, and
@@ -6,7 +6,7 @@
 //
 // Router.Do takes a batch through these steps:
 //
-//  1. Reject the batch if the router is stopped or overloaded.
+//  1. Wait for admission (package admission), which may shorten or reject the batch.
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise group the operations by node, and send the groups concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxRounds or the timeout.

@@ -51,7 +51,7 @@ func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
 			m := &fakeNetwork{alive: want}
 			rt := router.New(router.Config{
-				Local: noQuorumCoordinator{}, Self: self, Network: m, Timeout: time.Second, MaxRunning: 10,
+				Local: noQuorumCoordinator{}, Self: self, Network: m, Timeout: time.Second,
 				Topology: func() *topology.Topology { return top },
 			})
 			b := newBatch(1)
@@ -81,7 +81,7 @@ func TestRetryUsesRemainingTimeout(t *testing.T) {
 		top, members := threeNodes(t)
 		m := &fakeNetwork{alive: members[1:]}
 		rt := router.New(router.Config{
-			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
+			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second,
 			Topology: func() *topology.Topology { return top },
 		})
 		if rt.Do(newBatch(1)); len(m.called) == 0 || m.maxTimeout > 300*time.Millisecond {
@@ -110,7 +110,7 @@ func TestReadSurvivesCoordinatorFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, members := threeNodes(t)
 		rt := router.New(router.Config{
-			Local: &redirectingCoordinator{times: 3}, Self: members[1], Network: new(fakeNetwork), Timeout: time.Second, MaxRunning: 10,
+			Local: &redirectingCoordinator{times: 3}, Self: members[1], Network: new(fakeNetwork), Timeout: time.Second,
 			Topology: func() *topology.Topology { return top },
 		})
 		b := newBatch(1)

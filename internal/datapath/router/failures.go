@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/slowness"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/store"
 )
 
@@ -25,10 +26,10 @@ type failureHistory struct {
 
 func currentFailureSlot() int64 { return time.Now().UnixNano() / int64(failureSlot) }
 
-// recordResults ignores a full store and a namespace's limit, which the status reports separately.
+// recordResults ignores overload, a full store and a namespace's limit, which the status reports separately.
 func (h *failureHistory) recordResults(results []unkai.Result) {
 	for i := range results {
-		if err := results[i].Err; err != nil && !errors.Is(err, store.ErrFull) {
+		if err := results[i].Err; err != nil && !errors.Is(err, store.ErrFull) && !errors.Is(err, admission.ErrOverloaded) {
 			slot := currentFailureSlot()
 			h.slots[slot%failureSlots].Store(slot)
 			return
@@ -47,4 +48,6 @@ func (h *failureHistory) isFailing() bool {
 }
 
 // Load describes how well this process serves its clients.
-func (r *Router) Load() slowness.Load { return slowness.Load{Failing: r.failures.isFailing()} }
+func (r *Router) Load() slowness.Load {
+	return slowness.Load{Overloaded: r.cfg.Gate.Stats().IsOverloaded, Failing: r.failures.isFailing()}
+}

@@ -40,7 +40,7 @@ func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
 	key := []byte("k")
 	m := &fakeNetwork{alive: []unkai.NodeID{4}}
 	rt := router.New(router.Config{
-		Local: fullReplica{}, Self: members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
+		Local: fullReplica{}, Self: members[0], Network: m, Timeout: time.Second,
 		Topology: func() *topology.Topology { return &top },
 	})
 	b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key}}}

@@ -51,7 +51,7 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	route := top.Route(space.Bucket(space.Hash([]byte("k"))))
 	m := &fakeNetwork{alive: route.Members}
 	rt := router.New(router.Config{
-		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
+		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second,
 		Topology: func() *topology.Topology { return &top },
 	})
 	b := newBatch(1)

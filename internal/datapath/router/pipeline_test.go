@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
@@ -64,11 +65,11 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 	for full, want := range [][]string{{"old", "a", "b"}, {"old", "a", "b"}, {"old", "a", "b"}, {"old", "old", "old"}} {
 		network := &multiServerNetwork{fakeNetwork{alive: members}, map[unkai.NodeID]*router.Server{}}
 		for i, id := range members {
-			network.byNode[id] = router.NewServer(&singleKeyCoordinator{"old", i < full})
+			network.byNode[id] = router.NewServer(admission.New(admission.Config{}), &singleKeyCoordinator{"old", i < full})
 			t.Cleanup(network.byNode[id].Close)
 		}
 		rt := router.New(router.Config{
-			Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+			Self: 99, Network: network, Timeout: time.Hour,
 			Topology: func() *topology.Topology { return top },
 		})
 		b := newBatch(5) // get, set, get, set, get
@@ -105,10 +106,10 @@ func (c *lateOnce) Do(b *unkai.Batch) {
 func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
 	top, members := threeAlwaysWritable(t)
 	node := new(lateOnce)
-	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(node)}
+	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), node)}
 	defer network.server.Close()
 	rt := router.New(router.Config{
-		Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+		Self: 99, Network: network, Timeout: time.Hour,
 		Topology: func() *topology.Topology { return top },
 	})
 	b := newBatch(2)

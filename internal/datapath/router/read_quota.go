@@ -41,14 +41,15 @@ func isDeferred(res unkai.Result) bool {
 
 // assignQuotas divides the budget among the pending reads that can be repeated later. A get that
 // changes its item cannot, and neither can one that precedes a write of its key. A single read needs
-// no quota. It returns the end of the operations that may run now.
+// a quota only if the gate asks for one. It returns the end of the operations that may run now.
 func (r *Router) assignQuotas(top *topology.Topology, b *unkai.Batch) (last int) {
 	ops := b.Ops[len(b.Results):]
 	var written [32]uint64 // Bloom filter of the keys that later operations write
 	hasWrites, reads := false, 0
+	share := r.cfg.Gate.ReadQuota()
 	for i := len(ops) - 1; i >= 0; i-- {
 		op := &ops[i]
-		if op.Quota = 0; len(ops) == 1 || !top.SupportsReadQuotas() {
+		if op.Quota = 0; len(ops) == 1 && share == 0 || !top.SupportsReadQuotas() {
 			continue
 		}
 		isWrite, mayBeWritten := !command.IsReadOnly(op), false
@@ -65,8 +66,7 @@ func (r *Router) assignQuotas(top *topology.Topology, b *unkai.Batch) (last int)
 			reads++
 		}
 	}
-	share := 0
-	if reads > 1 {
+	if reads > 1 && (share == 0 || share > readBudget(b)/reads) {
 		share = max(readBudget(b)/reads, 1)
 	}
 	withoutQuota := 0

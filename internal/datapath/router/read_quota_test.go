@@ -7,10 +7,12 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
@@ -52,9 +54,9 @@ func newGatewayConfig(t *testing.T, c router.Coordinator, level int) router.Conf
 		}
 		top = &raised
 	}
-	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(c)}
+	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), c)}
 	t.Cleanup(network.server.Close)
-	return router.Config{Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 1000, Topology: func() *topology.Topology { return top }}
+	return router.Config{Self: 99, Network: network, Timeout: time.Hour, Topology: func() *topology.Topology { return top }}
 }
 
 // A pipeline of gets and appends has the results of running them one at a time, whichever reads are
@@ -237,8 +239,55 @@ func TestSingleNodeIgnoresStaleQuotas(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := new(mapCoordinator)
-	rt := router.New(router.Config{Local: c, Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	rt := router.New(router.Config{Local: c, Self: 1, Topology: func() *topology.Topology { return &top }})
 	if rt.Do(&unkai.Batch{Ops: []unkai.Op{{Key: []byte("k"), Quota: 1}}}); c.sawQuota {
 		t.Error("the coordinator received a quota")
 	}
+}
+
+// slowReader returns a large value after a millisecond, and counts the reads that may load it.
+type slowReader struct {
+	value   []byte
+	mu      sync.Mutex
+	loading int
+	peak    int
+}
+
+func (c *slowReader) count(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.loading += n
+	c.peak = max(c.peak, c.loading)
+}
+
+func (c *slowReader) Do(b *unkai.Batch) {
+	if quota := b.Ops[0].Quota; quota == 0 || quota >= len(c.value) {
+		c.count(1)
+		defer c.count(-1)
+	}
+	time.Sleep(time.Millisecond)
+	b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: c.value}})
+}
+
+// The gate knows no sizes when the burst arrives.
+func TestFirstBurstOfLargeReadsStaysWithinBuffers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowReader{value: make([]byte, 1<<20)}
+		cfg := newGatewayConfig(t, c, topology.MaxFeatureLevel)
+		cfg.Local = c
+		cfg.Gate = admission.New(admission.Config{BufferBytes: 16 << 20})
+		rt := router.New(cfg)
+		var clients sync.WaitGroup
+		for range 100 {
+			clients.Go(func() {
+				b := unkai.Batch{Ops: []unkai.Op{{Key: []byte("k")}}, Room: 1000}
+				if rt.Do(&b); len(b.Results[0].Item.Value) != len(c.value) {
+					t.Error(b.Results[0].Err)
+				}
+			})
+		}
+		if clients.Wait(); c.peak > 8 {
+			t.Errorf("%d values were in flight", c.peak)
+		}
+	})
 }

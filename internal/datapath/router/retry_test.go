@@ -68,7 +68,7 @@ func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
 	} {
 		network, local := &droppingNetwork{fakeNetwork{alive: members[:1]}}, &stubCoordinator{status: c.retryStatus}
 		rt := router.New(router.Config{
-			Local: local, Self: members[1], Network: network, Timeout: time.Second, MaxRunning: 10,
+			Local: local, Self: members[1], Network: network, Timeout: time.Second,
 			Topology: func() *topology.Topology { return top },
 		})
 		b := new(unkai.Batch)

@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
 )
@@ -39,10 +40,10 @@ func (c replyTo) SendResponse(_ *peer.Request, reply []byte, _ bool) {
 // Later batches reuse message buffers, which must not change earlier results.
 func TestResultsSurviveBufferReuse(t *testing.T) {
 	top, members := threeNodes(t)
-	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(echo{})}
+	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), echo{})}
 	defer network.server.Close()
 	rt := router.New(router.Config{
-		Self: 99, Network: network, Timeout: time.Hour, MaxRunning: 10,
+		Self: 99, Network: network, Timeout: time.Hour,
 		Topology: func() *topology.Topology { return top },
 	})
 	batches := make([]unkai.Batch, 50)

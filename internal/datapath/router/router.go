@@ -11,7 +11,7 @@ import (
 	"unkai/internal/core/distance"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 )
@@ -25,9 +25,6 @@ type Router struct {
 	cfg         Config
 	classify    func(unkai.NodeID) nodeState
 	failures    failureHistory
-	running     atomic.Int64
-	uncounted   atomic.Int64 // Running operations that do not count against MaxRunning
-	rejected    atomic.Int64
 	forwarded   atomic.Int64
 	retried     atomic.Int64
 	stopped     atomic.Bool
@@ -49,9 +46,8 @@ type Config struct {
 	Slow func(unkai.NodeID) bool
 	// Timeout applies to each batch.
 	Timeout time.Duration
-	// MaxRunning limits the concurrent operations across all connections. A batch counts as at most
-	// replica.ShortBatchOps, because the memcache server limits the number of longer batches.
-	MaxRunning int64
+	// Gate admits the batches. If it is nil, the router creates one.
+	Gate *admission.Gate
 	// SlowLog, if set, receives slow operations that their coordinator did not log.
 	SlowLog *activity.SlowLog
 	// Rand, if not nil, replaces the random number generator.
@@ -60,7 +56,6 @@ type Config struct {
 
 // Errors for operations that were not applied.
 var (
-	errOverload  = errors.New("overloaded: too many operations at once; try again later")
 	errStopped   = errors.New("this node is stopping; use another")
 	errNoReplica = errors.New("none of the key's replicas can be reached, or none completed the operation in time")
 )
@@ -73,6 +68,9 @@ func New(cfg Config) *Router {
 	if cfg.Rand == nil {
 		cfg.Rand = rand.Uint64
 	}
+	if cfg.Gate == nil {
+		cfg.Gate = admission.New(admission.Config{Timeout: cfg.Timeout})
+	}
 	r := &Router{cfg: cfg}
 	r.classify = r.classifyNode
 	r.lastWriteID.Store(cfg.Rand())
@@ -81,15 +79,14 @@ func New(cfg Config) *Router {
 
 // Stats holds a Router's counters. They omit background operations.
 type Stats struct {
-	Running   int64 // Operations in progress
-	Rejected  int64 // Operations rejected because of overload
+	admission.Stats
 	Forwarded int64 // Operations sent to other nodes
 	Retried   int64 // Times that another node failed to run an operation, causing a retry
 }
 
 // Stats returns the current counters.
 func (r *Router) Stats() Stats {
-	return Stats{r.running.Load() + r.uncounted.Load(), r.rejected.Load(), r.forwarded.Load(), r.retried.Load()}
+	return Stats{r.cfg.Gate.Stats(), r.forwarded.Load(), r.retried.Load()}
 }
 
 // Stop makes the router reject new batches. Running batches continue.
@@ -101,32 +98,20 @@ func (r *Router) Do(b *unkai.Batch) {
 		b.Reject(errStopped)
 		return
 	}
-	if isBackground(b) { // The running writes may be waiting for these evictions, so MaxRunning does not apply.
-		r.runBatch(b)
-		return
-	}
-	first := len(b.Results)
-	pending := int64(len(b.Ops) - first)
-	n := min(pending, replica.ShortBatchOps)
-	if running := r.running.Add(n); running > r.cfg.MaxRunning && running > n && len(b.Held) == 0 {
-		r.running.Add(-n)
-		r.rejected.Add(pending)
-		b.Reject(errOverload)
+	// Only a batch with a Room limit returns while it holds results, to let its caller free the values.
+	for first := len(b.Results); first < len(b.Ops) && (len(b.Results) == first || len(b.Held) > 0 && b.Room == 0); {
+		if isBackground(b) { // The running writes may be waiting for these evictions, so they bypass the gate.
+			r.runBatch(b)
+			continue
+		}
+		r.cfg.Gate.Clients.Run(b, 0, r.runBatch)
 		r.failures.recordResults(b.Results[first:])
-		return
 	}
-	if pending > n {
-		r.uncounted.Add(pending - n)
-		defer r.uncounted.Add(n - pending)
-	}
-	r.runBatch(b)
-	r.failures.recordResults(b.Results[first:])
-	r.running.Add(-n)
 }
 
 func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
 
-// runBatch completes at least one pending operation of a batch that Do has admitted.
+// runBatch completes or defers at least one pending operation of a batch that Do has admitted.
 func (r *Router) runBatch(b *unkai.Batch) {
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		b.Ops[i].Placement.Epoch = 0 // The caller may have changed the key
@@ -140,11 +125,16 @@ func (r *Router) runBatch(b *unkai.Batch) {
 	}
 }
 
+// Distance returns the round trip to the farthest replica of a key.
+func (r *Router) Distance(key []byte) time.Duration {
+	return r.farthestReplica(r.cfg.Topology().LocateKey(key, new(unkai.Placement)))
+}
+
 // IsDistant reports whether a key has a replica in another data center, and one round trip can read
 // many such keys.
 func (r *Router) IsDistant(key []byte) bool {
 	top := r.cfg.Topology()
-	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top.LocateKey(key, new(unkai.Placement))))
+	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.Distance(key))
 }
 
 // farthestReplica returns the round trip to the farthest replica of a key.

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
 	"unkai/internal/core/topology"
@@ -42,35 +43,32 @@ func checkRejected(t *testing.T, b *unkai.Batch, reason string) {
 }
 
 func TestOverloadIsRejected(t *testing.T) {
-	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	if err := top.Seal(); err != nil {
-		t.Fatal(err)
-	}
-	s := blockingCoordinator{make(chan struct{}), make(chan struct{})}
-	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
-	first, done := newBatch(8), make(chan struct{})
-	go func() { rt.Do(first); close(done) }()
-	<-s.started
-	b := newBatch(3)
-	rt.Do(b)
-	checkRejected(t, b, "overloaded")
-	if st := rt.Stats(); st.Rejected != 3 || st.Running != 8 {
-		t.Errorf("%+v", st)
-	}
-	close(s.release)
-	<-done
-	// A batch that runs alone may exceed MaxRunning.
-	long := newBatch(11)
-	go func() { <-s.started }()
-	rt.Do(long)
-	if long.Results[10].Status != unkai.OK {
-		t.Errorf("%+v", long.Results[10])
-	}
+	synctest.Test(t, func(t *testing.T) {
+		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
+		if err := top.Seal(); err != nil {
+			t.Fatal(err)
+		}
+		s := blockingCoordinator{make(chan struct{}), make(chan struct{})}
+		rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }})
+		long := newBatch(1000) // A batch that runs alone may exceed the limit
+		go rt.Do(long)
+		<-s.started
+		b := newBatch(30)
+		rt.Do(b)
+		checkRejected(t, b, "overloaded")
+		if st := rt.Stats(); st.Rejected != 30 || st.Running != 1000 || !rt.Load().Overloaded {
+			t.Errorf("%+v", st)
+		}
+		close(s.release)
+		if synctest.Wait(); long.Results[999].Status != unkai.OK {
+			t.Errorf("%+v", long.Results[999])
+		}
+	})
 }
 
 func TestStoppedRouterRejectsBatches(t *testing.T) {
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	rt := router.New(router.Config{Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	rt := router.New(router.Config{Self: 1, Topology: func() *topology.Topology { return &top }})
 	rt.Stop()
 	b := newBatch(2)
 	rt.Do(b)
@@ -84,11 +82,11 @@ func TestOverloadAdmitsBackgroundOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := blockingCoordinator{make(chan struct{}, 2), make(chan struct{})}
-	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }, MaxRunning: 10})
+	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }})
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer close(s.release)
-	wg.Go(func() { rt.Do(newBatch(10)) })
+	wg.Go(func() { rt.Do(newBatch(1000)) })
 	<-s.started
 	eviction, returned := newBatch(1), make(chan struct{})
 	eviction.Ops[0].Background = true
@@ -98,7 +96,7 @@ func TestOverloadAdmitsBackgroundOperations(t *testing.T) {
 	case <-returned:
 		t.Errorf("the operation did not run: %v", eviction.Results[0].Err)
 	}
-	if st := rt.Stats(); st.Rejected != 0 || st.Running != 10 {
+	if st := rt.Stats(); st.Rejected != 0 || st.Running != 1000 {
 		t.Errorf("%+v", st)
 	}
 }

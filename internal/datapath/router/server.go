@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
 )
@@ -14,6 +15,7 @@ import (
 // Server runs operations that other routers forward to this node. It implements peer.Handler.
 // Create one with NewServer.
 type Server struct {
+	gate    *admission.Gate
 	local   Coordinator
 	clock   localClock
 	queue   chan *peer.Request
@@ -31,13 +33,18 @@ const (
 	// maxWorkers limits the forwarded batches that run concurrently.
 	maxWorkers        = 4096
 	workerIdleTimeout = 10 * time.Second
+	// maxIdleBuffer limits the bytes that an idle worker retains.
+	maxIdleBuffer = 32 << 10
 	// maxReply limits the bytes of values in one response. The last value may exceed it.
 	maxReply = 1 << 20
+	// congestionPollInterval is how often a worker checks whether its sender reads again. The transport
+	// closes a connection that stays blocked.
+	congestionPollInterval = 10 * time.Millisecond
 )
 
 // NewServer returns a Server that runs operations on local.
-func NewServer(local Coordinator) *Server {
-	return &Server{local: local, clock: newLocalClock(), queue: make(chan *peer.Request), stop: make(chan struct{})}
+func NewServer(gate *admission.Gate, local Coordinator) *Server {
+	return &Server{gate: gate, local: local, clock: newLocalClock(), queue: make(chan *peer.Request), stop: make(chan struct{})}
 }
 
 // Serve implements peer.Handler.
@@ -49,7 +56,7 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	if s.workers.Add(1) > maxWorkers {
 		s.workers.Add(-1)
-		req.RejectError(errOverload)
+		req.RejectError(admission.ErrOverloaded)
 		return
 	}
 	s.mu.Lock()
@@ -105,8 +112,9 @@ func (s *Server) runWorker(req *peer.Request) {
 	idle := time.NewTimer(workerIdleTimeout)
 	defer idle.Stop()
 	for {
+		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
 		reply = s.handleRequest(req, &b, reply[:0])
-		if cap(reply) > 2*maxReply {
+		if cap(reply) > maxIdleBuffer || hasLargeValue {
 			reply, b = nil, unkai.Batch{}
 		}
 		idle.Reset(workerIdleTimeout)
@@ -130,7 +138,7 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 	if hasExpiredOp(b) {
 		b.Reject(coordinator.ErrRequestExpired)
 	} else {
-		doWithinQuotas(s.local, b)
+		s.runSlices(req, b)
 	}
 	if reply = s.appendResults(reply, b); len(reply) > peer.MaxBodyLen {
 		shrinkResults(b)
@@ -139,6 +147,44 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 	req.Respond(reply)
 	return reply
 }
+
+// runSlices runs b as the gate admits it, until its values fill a response.
+func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
+	if isBackground(b) {
+		doWithinQuotas(s.local, b)
+		return
+	}
+	b.Client = (*sender)(req)
+	isComplete := true
+	run := func(b *unkai.Batch) {
+		if !req.IsCongested() { // Otherwise responses would pile up for a sender that reads them slowly
+			doWithinQuotas(s.local, b)
+			isComplete = len(b.Results) == len(b.Ops)
+		}
+	}
+	start := coordinator.Uptime()
+	for age := time.Duration(0); ; age = coordinator.Uptime() - start {
+		if s.gate.Forwarded.Run(b, age, run); !isComplete || len(b.Results) == len(b.Ops) || len(b.Values) >= maxReply {
+			return
+		}
+		for req.IsCongested() {
+			time.Sleep(congestionPollInterval)
+		}
+	}
+}
+
+// sender is the unkai.Client of a forwarded batch.
+type sender peer.Request
+
+func (s *sender) Host() string {
+	if s.FromGateway {
+		return "gateway " + s.From.String()
+	}
+	return "node " + s.From.String()
+}
+
+func (*sender) ExpectsReplies() bool { return true }
+func (*sender) HasClosed() bool      { return false }
 
 func (s *Server) appendResults(reply []byte, b *unkai.Batch) []byte {
 	reply = append(reply, wireVersion)

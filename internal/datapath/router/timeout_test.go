@@ -16,7 +16,7 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 			top, members := threeNodes(t)
 			m := &fakeNetwork{alive: members[1:]}
 			rt := router.New(router.Config{
-				Local: noQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second, MaxRunning: 10,
+				Local: noQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second,
 				Topology: func() *topology.Topology { return top },
 			})
 			b := newBatch(1)

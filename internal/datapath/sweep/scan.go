@@ -26,7 +26,8 @@ func (s *Sweeper) runScans(ctx context.Context) {
 			}
 			start := time.Now()
 			report(b, s.backfillAndScan(ctx, b))
-			if worked = true; wait.Sleep(ctx, scanPauseFactor*time.Since(start)) != nil {
+			took := time.Since(start)
+			if worked = true; wait.Sleep(ctx, max(scanPauseFactor*took, s.Gate.YieldTime(took))) != nil {
 				return
 			}
 		}

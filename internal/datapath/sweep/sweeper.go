@@ -21,6 +21,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/store"
 )
 
@@ -44,6 +45,8 @@ type Replica interface {
 type Sweeper struct {
 	Replica  Replica
 	Schedule *Schedule
+	// Gate, if not nil, makes scans yield during an overload.
+	Gate *admission.Gate
 	// Expire reads the given non-empty keys through the coordinator, which replaces expired items
 	// with tombstones. It is called concurrently.
 	Expire func(keys [][]byte)

@@ -3,6 +3,7 @@ package stats
 import (
 	"unkai/internal/api"
 	"unkai/internal/core/slowness"
+	"unkai/internal/datapath/admission"
 )
 
 // NodeHealth converts a health monitor's findings.
@@ -12,9 +13,24 @@ func NodeHealth(findings []slowness.Finding) (h api.NodeHealth) {
 		if f.IsSlow() {
 			h.Slow = append(h.Slow, api.SlowNode{Node: id, Cause: f.Cause.String(), Stalled: f.Stalled})
 		}
+		if f.Overloaded {
+			h.Overloaded = append(h.Overloaded, id)
+		}
 		if f.Failing {
 			h.Failing = append(h.Failing, id)
 		}
 	}
 	return h
+}
+
+// Overload returns nil unless a gate is overloaded. resource is the limit if memory is not.
+func Overload(gate *admission.Gate, resource string) *api.Overload {
+	s := gate.Stats()
+	if !s.IsOverloaded {
+		return nil
+	}
+	if s.LacksMemory {
+		resource = "memory"
+	}
+	return &api.Overload{Resource: resource, Clients: gate.BusiestClients()}
 }

@@ -81,7 +81,7 @@ func CountOperations(server *frontend.Server) (reads, writes, failures int64) {
 // Operations returns the counters of a router.
 func Operations(r *router.Router) *api.OperationStats {
 	s := r.Stats()
-	return &api.OperationStats{Running: s.Running, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
+	return &api.OperationStats{Running: s.Running, Waiting: s.Waiting, Rejected: s.Rejected, Forwarded: s.Forwarded, Rerouted: s.Retried}
 }
 
 // Links returns the state of the connections to nodes, in the given order. port may be nil.

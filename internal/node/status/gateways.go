@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -19,8 +20,9 @@ const (
 	reportTTL   = 15 * time.Second
 	baselineTTL = time.Minute
 	// Limits for the reports, which come from other processes.
-	maxGateways   = 8192
-	maxReportText = 255
+	maxGateways        = 8192
+	maxReportText      = 255
+	maxGatewayProblems = 4
 	// unreportedColumn is the column of a gateway sample that counts the gateways without a report.
 	unreportedColumn = 3
 )
@@ -55,7 +57,7 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
 		t.pending[1] += max(0, r.Writes-previous.Writes)
 		t.pending[2] += max(0, r.Failures-previous.Failures)
 	}
-	for _, text := range []*string{&r.Host, &r.Listen, &r.Version} {
+	for _, text := range []*string{&r.Host, &r.Listen, &r.Version, &r.Problem} {
 		*text = strings.Clone((*text)[:min(len(*text), maxReportText)])
 	}
 	if t.reports == nil {
@@ -77,6 +79,16 @@ func (t *gatewayTable) list(connected map[unkai.NodeID]string) []api.Gateway {
 		out = append(out, g)
 	}
 	slices.SortFunc(out, func(a, b api.Gateway) int { return cmp.Or(cmp.Compare(a.Address, b.Address), cmp.Compare(a.ID, b.ID)) })
+	return out
+}
+
+// listProblems describes the first connected gateways that have reported a problem.
+func (t *gatewayTable) listProblems(connected map[unkai.NodeID]string) (out []string) {
+	for _, g := range t.list(connected) {
+		if r := g.Report; r != nil && r.Problem != "" && len(out) < maxGatewayProblems {
+			out = append(out, fmt.Sprintf("gateway %s (%s): %s", cmp.Or(r.Host, g.Address), r.Listen, r.Problem))
+		}
+	}
 	return out
 }
 

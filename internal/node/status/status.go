@@ -167,6 +167,7 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 	}
 	ft := api.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
 	ft.NodeHealth = nodes
+	ft.GatewayProblems = s.gateways.listProblems(s.connectedGateways())
 	return ft
 }
 

@@ -13,9 +13,6 @@ import (
 const (
 	minValue          = 1 << 10
 	minRequestTimeout = 10 * time.Millisecond
-	// opsPerConn is the average number of operations in flight that each allowed connection may
-	// have. It is half of what one connection may pipeline.
-	opsPerConn = 64
 )
 
 // ClientLimits are the limits that a node or gateway puts on its clients.
@@ -34,8 +31,8 @@ func DefaultClientLimits() ClientLimits {
 	return ClientLimits{MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second}
 }
 
-// MaxRunning returns the number of operations in flight above which the router rejects new ones.
-func (l *ClientLimits) MaxRunning() int64 { return int64(l.MaxConns) * opsPerConn }
+// MaxBufferWait returns how long a large request or reply waits for buffer memory.
+func (l *ClientLimits) MaxBufferWait() time.Duration { return 15 * l.RequestTimeout }
 
 // RejectsFlushAll reports whether this process rejects the flush_all of its own clients.
 func (l *ClientLimits) RejectsFlushAll() bool { return l.DisableFlushAll && l.FlushPrefix == "" }

@@ -13,11 +13,12 @@ import (
 
 // Sizes in bytes for fitting a server into its cgroup's memory limit.
 const (
-	// baseHeapLimit plus a quarter of the cache size is the soft limit of a disk node's Go heap. The
-	// record cache is not on that heap.
+	// baseHeapLimit is the soft limit of a disk node's Go heap, apart from the block cache.
 	baseHeapLimit = 576 << 20
 	// baseMemory is what a server needs in addition to its caches, memtables and large buffers.
 	baseMemory = 32 << 20
+	// mallocOverhead is the free memory that the C allocator may retain.
+	mallocOverhead = 40 << 20
 
 	minStoreBytes    = 8 << 20 // The minimum of --cache and --memory
 	minMemTableBytes = 1 << 20
@@ -62,7 +63,7 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 		return fitBuffers(&cfg.ClientLimits, limit, cfg.MemoryBytes+cfg.MemoryBytes/8, 0) // An eighth for hints
 	}
 	if limit == 0 {
-		return memoryPlan{heapLimit: cfg.CacheBytes/4 + baseHeapLimit}
+		return memoryPlan{heapLimit: maxHeapLimit(cfg.CacheBytes, cgo)}
 	}
 	if !memory.KeepCacheSize {
 		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
@@ -74,8 +75,21 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 		offHeap, onHeap = offHeap+onHeap, 0
 	}
 	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+heapFactor*cfg.MemTableBytes)
-	plan.heapLimit = min(plan.heapLimit, cfg.CacheBytes/4+baseHeapLimit)
+	if cgo { // Large blocks fragment the C heap
+		plan.heapLimit = max(plan.heapLimit-mallocOverhead, plan.liveHeap)
+	}
+	plan.heapLimit = min(plan.heapLimit, max(maxHeapLimit(cfg.CacheBytes, cgo), plan.liveHeap))
 	return plan
+}
+
+// maxHeapLimit returns Go's soft limit for a node with ample memory. Without cgo, a quarter of the cache
+// is on the heap. Its entries and their rounding add to that, and the collector needs space in
+// proportion to the live heap, or it runs continuously.
+func maxHeapLimit(cacheBytes int64, cgo bool) int64 {
+	if cgo {
+		return baseHeapLimit + cacheBytes/4
+	}
+	return baseHeapLimit + cacheBytes/2
 }
 
 // fitBuffers gives the client buffers a share of the memory that the store leaves. The store uses

@@ -7,7 +7,7 @@ import (
 )
 
 func TestDefaultsFitMemoryLimit(t *testing.T) {
-	for limit := int64(128 << 20); limit < 64<<30; limit += limit / 7 {
+	for limit := int64(128 << 20); limit < 300<<30; limit += limit / 7 {
 		for _, store := range []string{node.StoreDisk, node.StoreMemory} {
 			for _, cgo := range []bool{false, true} {
 				cfg, defaults := node.DefaultConfig(), node.DefaultConfig()
@@ -34,6 +34,22 @@ func TestMemoryPlanIncludesBlobReferences(t *testing.T) {
 		plan := fitNodeMemory(&cfg, Memory{Limit: limit}, true)
 		if want := (writeBufferFactor+4)*cfg.MemTableBytes + cfg.BufferBytes + baseMemory; plan.liveHeap < want {
 			t.Errorf("limit %d: the planned heap is %d, want at least %d", limit, plan.liveHeap, want)
+		}
+	}
+}
+
+// The collector runs continuously if a full block cache leaves the heap little space to grow.
+func TestLargeCacheLeavesSpaceForGarbage(t *testing.T) {
+	for machine := int64(4 << 30); machine <= 256<<30; machine *= 2 {
+		for _, limit := range []int64{0, machine} {
+			for _, cgo := range []bool{false, true} {
+				cfg := node.DefaultConfig()
+				cfg.CacheBytes = machine / 2
+				plan := fitNodeMemory(&cfg, Memory{Limit: limit, KeepCacheSize: true}, cgo)
+				if blockCache := cfg.CacheBytes / 4; !cgo && plan.heapLimit < 2*blockCache || plan.offHeap+plan.heapLimit > usableMemory(machine) {
+					t.Errorf("cache %d, cgo %t: %+v", cfg.CacheBytes, cgo, plan)
+				}
+			}
 		}
 	}
 }

@@ -19,6 +19,10 @@ const (
 	rebuildBatchTime = 50 * time.Millisecond
 )
 
+func (r *Repairer) pauseAfter(worked time.Duration) time.Duration {
+	return max(worked/pauseDivisor, r.Gate.YieldTime(worked))
+}
+
 // runTreeRebuilder rebuilds Merkle trees as needed until the context ends. Missed writes cannot be
 // found without a tree, so it runs concurrently with the passes and does not wait for repairs.
 func (r *Repairer) runTreeRebuilder(ctx context.Context) {
@@ -91,7 +95,7 @@ func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 		if worked += time.Since(start); worked < rebuildBatchTime {
 			continue
 		}
-		if wait.Sleep(ctx, worked/pauseDivisor) != nil {
+		if wait.Sleep(ctx, r.pauseAfter(worked)) != nil {
 			return false
 		}
 		worked = 0

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
 )
@@ -22,6 +23,8 @@ import (
 type Repairer struct {
 	*bucketrpc.Client
 	Now func() int64 // Unix time in milliseconds
+	// Gate, if not nil, makes repair yield during an overload.
+	Gate *admission.Gate
 	// OnBucketEqual is called when all reachable replicas of a bucket are equal. The timestamp is
 	// the value of Timestamp when the comparison started, and all is true if every replica took
 	// part. Both functions may be nil.
@@ -103,7 +106,7 @@ func (r *Repairer) Run(ctx context.Context) {
 func (r *Repairer) waitForNextPass(ctx context.Context, worked time.Duration, tick <-chan time.Time) bool {
 	waits := []<-chan time.Time{tick}
 	if worked > passInterval/10 { // a shorter pause would end long before the tick
-		pause := time.NewTimer(worked / pauseDivisor)
+		pause := time.NewTimer(r.pauseAfter(worked))
 		defer pause.Stop()
 		waits = []<-chan time.Time{pause.C, tick}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/monitor/latency"
 )
 
@@ -19,6 +20,8 @@ type Pacer struct {
 	// fraction of RequestTimeout.
 	Rebuild        AdaptiveLimiter
 	RequestTimeout time.Duration
+	// Gate, if not nil, lowers both limits during an overload. The latency of admitted work hides that.
+	Gate *admission.Gate
 	// Migrating reports whether any bucket in the cluster is migrating.
 	Migrating func() bool
 	// PollReceivers returns the highest ratios that the receivers of this node's buckets report.
@@ -130,6 +133,7 @@ func (p *Pacer) Run(ctx context.Context) {
 		}
 		sampleStart, previous = now, totals
 		s.migrating = p.Migrating()
+		s.isOverloaded = p.Gate.IsOverloaded()
 		throughput := p.applySample(&s, receivers)
 		receivers, interval = Ratios{}, minInterval
 		if s.migrating && p.PollReceivers != nil && now.Sub(lastPoll) >= receiverPollInterval {

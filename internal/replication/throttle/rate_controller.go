@@ -38,6 +38,7 @@ type sample struct {
 	duration      time.Duration
 	batches       [latencyKinds]latency.Distribution // latencies of completed client batches
 	hasInFlight   bool                               // some client batches have not completed
+	isOverloaded  bool                               // clients wait for admission
 	copying       bool                               // a copy is running on this node or another
 	migrating     bool                               // the copy is a bucket migration
 	throughput    float64                            // bytes per second that this node copied
@@ -89,6 +90,8 @@ func (c *rateController) adjustRate(s *sample) {
 		}
 	case !s.copying || c.rate == 0:
 		c.rate, c.step = startRate, 0
+	case s.isOverloaded && s.throughput > 0:
+		c.decreaseRate(s.throughput, 0.5)
 	case currentRatio > decreaseAbove && s.throughput > 0:
 		c.decreaseRate(s.throughput, min(max(decreaseAbove/currentRatio, 0.5), 0.85))
 	case currentRatio == 0 || c.latencyRatio() >= increaseBelow || c.hasSlowReceiver(): // keep the rate

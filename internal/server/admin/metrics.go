@@ -22,7 +22,7 @@ func newGauge[T int64 | float64](name, help string, value func(*api.Status) T) m
 	return newMetric(name, help, prometheus.GaugeValue, value)
 }
 
-func newCounter(name, help string, value func(*api.Status) int64) metric {
+func newCounter[T int64 | float64](name, help string, value func(*api.Status) T) metric {
 	return newMetric(name+"_total", help, prometheus.CounterValue, value)
 }
 
@@ -89,6 +89,10 @@ var clientMetrics = []metric{
 
 // nodeMetrics are the unlabeled metrics that only nodes export.
 var nodeMetrics = []metric{
+	newGauge("compaction_debt_bytes", "Estimated bytes that compactions must rewrite to catch up.", func(s *api.Status) int64 { return s.Store.CompactionDebt }),
+	newGauge("level0_depth", "Sublevels in level 0 of the disk store. Writes slow down from 20.", func(s *api.Status) int64 { return s.Store.Level0Depth }),
+	newCounter("write_stalls", "Times that all writes stopped for a flush or a compaction.", func(s *api.Status) int64 { return s.Store.WriteStalls }),
+	newCounter("write_delay_seconds", "Time for which commits were delayed so that compactions keep up.", func(s *api.Status) float64 { return s.Store.WriteDelay.Seconds() }),
 	newGauge("incarnation", "Incarnation number of this node. It increases each time the node loses its data.", func(s *api.Status) int64 { return int64(s.Incarnation) }),
 
 	newGauge("store_items", "Items in this node's store, including expired items that are not yet removed.", func(s *api.Status) int64 { return s.Store.Items }),

@@ -1,23 +1,6 @@
 package frontend
 
-import (
-	"sync/atomic"
-
-	"unkai"
-)
-
-// budget limits the total bytes in large buffers across all connections and sessions.
-type budget struct{ available atomic.Int64 }
-
-func (b *budget) tryAcquire(n int) bool {
-	if b.available.Add(int64(-n)) >= 0 {
-		return true
-	}
-	b.available.Add(int64(n))
-	return false
-}
-
-func (b *budget) release(n int) { b.available.Add(int64(n)) }
+import "unkai"
 
 // updateBudget adjusts the connection's charge to the memory that it uses beyond its small buffers.
 // If the budget cannot cover an increase, it returns false and leaves the charge unchanged.
@@ -54,13 +37,13 @@ func (c *Conn) ensureReadSpace() {
 	// Double the buffer as data arrives. Allocating the declared length up front would let a client
 	// reserve memory without sending anything.
 	size := 2 * len(c.buf)
-	if c.Need > 0 && c.Need < size {
+	// With scarce memory, wait once for the whole request, so that partial requests cannot fill the budget.
+	if c.Need > 0 && (c.Need < size || c.s.cfg.MaxBufferWait > 0 && c.s.budget.isScarce()) {
 		size = max(c.Need, len(c.buf)+SmallBuffer)
-		if c.bulk.bytes > 0 { // See readSpace
-			size += SmallBuffer
-		}
 	}
-	if !c.growBuffer(size) {
+	if c.s.budget.acquire(c.s.ctx, size) {
+		c.growBuffer(size)
+	} else {
 		c.rejectForMemory()
 		c.compactInput()
 	}
@@ -74,11 +57,8 @@ func (c *Conn) compactInput() {
 	}
 }
 
-// growBuffer replaces the read buffer with one of the given size, if the budget allows.
-func (c *Conn) growBuffer(size int) bool {
-	if !c.s.budget.tryAcquire(size) {
-		return false
-	}
+// growBuffer replaces the read buffer with one of the given size, which the caller has acquired.
+func (c *Conn) growBuffer(size int) {
 	c.charged += size
 	larger := make([]byte, size)
 	copy(larger, c.buf[:c.w])
@@ -88,7 +68,6 @@ func (c *Conn) growBuffer(size int) bool {
 	}
 	c.buf = larger
 	c.updateBudget() // Release the charge for the old buffer
-	return true
 }
 
 // rejectForMemory discards a request that does not fit in the budget. It closes the connection if
@@ -112,6 +91,23 @@ func (s *Server) Reserve(n int) bool {
 	return ok
 }
 
+// BeginMergedReply waits until a reply that collects many values may start. Such replies reserve memory
+// as they grow, so too many at once would all run out. Pass the result to EndMergedReply.
+func (c *Conn) BeginMergedReply(expectedBytes int) (share int) {
+	c.isMerging = true
+	share = min(expectedBytes, int(c.s.mergedReplies.size/2))
+	if !c.s.mergedReplies.acquire(c.s.ctx, share) {
+		return 0 // The reply may still fit
+	}
+	return share
+}
+
+// EndMergedReply lets the next such reply start.
+func (c *Conn) EndMergedReply(share int) {
+	c.isMerging = false
+	c.s.mergedReplies.release(share)
+}
+
 // Release returns reserved bytes to the buffer budget.
 func (s *Server) Release(n int) { s.budget.release(n) }
 
@@ -128,6 +124,24 @@ type Workspace struct {
 // NewWorkspace returns an empty workspace.
 func (s *Server) NewWorkspace() Workspace {
 	return Workspace{stripe: s.workspaces.Add(1) % durationStripes}
+}
+
+// readSpace returns the part of the buffer that the next read may fill.
+func (c *Conn) readSpace() []byte {
+	if c.buf == nil {
+		c.small = c.s.buffers.Get().(*[]byte)
+		c.buf = *c.small
+	}
+	return c.buf[c.w:]
+}
+
+// releaseReadBuffer frees an empty small buffer while the connection waits for input.
+func (c *Conn) releaseReadBuffer() {
+	if c.w == 0 && c.small != nil {
+		c.s.buffers.Put(c.small)
+		c.small = nil
+		c.buf = nil
+	}
 }
 
 // releaseBuffers frees what the connection does not need while it waits for input: its workspace
@@ -154,6 +168,7 @@ func (c *Conn) releaseBuffers() {
 		clear(ws.Batch.Ops[:cap(ws.Batch.Ops)])
 		clear(ws.Batch.Results[:cap(ws.Batch.Results)])
 	}
+	ws.Batch.Client = nil
 	c.protocol.ReleaseWorkspace(large)
 	c.Workspace = nil
 	c.updateBudget()

@@ -37,8 +37,6 @@ type Config struct {
 	// IsDistant, if set, reports whether a batch of reads that starts with key waits for another data
 	// center. Such a batch may have up to 1,024 operations instead of 128.
 	IsDistant func(key []byte) bool
-	// HasSmallRequests, if set, reports whether the node serves requests that large writes would delay.
-	HasSmallRequests func() bool
 	// FlushAll invalidates all items at the given time in Unix milliseconds; a past time means now.
 	// It returns when the flush is done or durably scheduled. After any error other than
 	// NotAppliedError, the outcome is in doubt.
@@ -77,6 +75,8 @@ type Config struct {
 	// MaxBufferBytes limits the total memory for requests and replies that exceed the connections'
 	// small buffers.
 	MaxBufferBytes int64
+	// MaxBufferWait is how long a request waits for that memory. With 0 it is rejected at once.
+	MaxBufferWait time.Duration
 }
 
 // DefaultMaxBufferBytes is the default for Config.MaxBufferBytes.

@@ -70,13 +70,14 @@ type Conn struct {
 	protocol  Protocol
 	identity
 
-	*Workspace  // nil while waiting for input
-	Counts      CommandCounts
-	Need        int           // Length that Input must reach before parsing can continue, if known
-	Skip        int           // Bytes of a rejected request that the protocol has yet to discard
-	Quit        bool          // Close after the current batch
-	CloseDelay  time.Duration // How long to wait before closing after a failure
-	DrainNotice string        // Sent before the connection closes during shutdown
+	*Workspace     // nil while waiting for input
+	Counts         CommandCounts
+	Need           int           // Length that Input must reach before parsing can continue, if known
+	Skip           int           // Bytes of a rejected request that the protocol has yet to discard
+	HasQuietWrites bool          // The client expects no reply to some write of the batch
+	Quit           bool          // Close after the current batch
+	CloseDelay     time.Duration // How long to wait before closing after a failure
+	DrainNotice    string        // Sent before the connection closes during shutdown
 
 	small   *[]byte // Pooled read buffer; nil while buf is a large buffer
 	buf     []byte  // Unparsed input is buf[r:w]
@@ -85,7 +86,6 @@ type Conn struct {
 
 	gatherLimit     int  // Bytes of waiting input to collect before the next batch; see pipeline.go
 	inputWasWaiting bool // The last read did not block; only for connections without a receiver
-	bulk            bulkLimit
 
 	receiver    *socket.Receiver // nil if the kernel or connection type does not support it
 	sender      *socket.Sender   // nil if unsupported
@@ -101,6 +101,7 @@ type Conn struct {
 	readDeadline, writeDeadline time.Time
 	drainDeadline               time.Time // When a draining connection closes even if it is still active
 	writeFailed                 bool
+	isMerging                   bool // It holds part of a reply, so waiting for memory could deadlock
 	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
 	failed                      bool // Closing because an operation failed; later requests get no reply
 	lostFraming                 bool // Closing because the start of the next request is unknown
@@ -127,6 +128,9 @@ func (c *Conn) Serve(protocol Protocol) {
 	defer protocol.Close()
 	defer c.recoverPanic()
 	c.receiver, c.sender = socket.NewReceiver(c.nc), socket.NewSender(c.nc)
+	if c.receiver != nil {
+		c.receiver.OnWait = c.releaseReadBuffer
+	}
 	for c.prepareRead() && c.processInput(c.read()) {
 		c.maybeYield()
 	}
@@ -214,10 +218,6 @@ func (c *Conn) prepareRead() bool {
 		return false
 	}
 	c.releaseBuffers()
-	if c.buf == nil {
-		c.small = c.s.buffers.Get().(*[]byte)
-		c.buf = *c.small
-	}
 	c.partial, c.finalRead = c.w > c.r || c.Skip > 0, false
 	if !c.updateReadDeadline(c.partial) {
 		return false

@@ -83,9 +83,10 @@ func (c *Conn) closeWrite() bool {
 
 // discardInput reads and drops input until the client disconnects or d has passed.
 func (c *Conn) discardInput(d time.Duration) {
+	c.r, c.w = 0, 0
 	err := c.nc.SetReadDeadline(time.Now().Add(d))
 	for err == nil {
-		_, err = c.nc.Read(c.buf)
+		_, err = c.nc.Read(c.readSpace())
 	}
 }
 

@@ -3,20 +3,24 @@ package frontend
 import (
 	"errors"
 	"net"
+	"slices"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/command"
 )
 
 // Execute runs the pending operations and calls reply for each in order. A result's value is valid
 // only during that call, unless it is passed to AppendValue. Execute returns false, and sets Quit,
 // if the connection must close.
 func (c *Conn) Execute(reply func(i int)) bool {
+	c.Batch.Client = c
 	c.Batch.Room = maxBatchValueBytes
 	if len(c.Batch.Ops) > manyOps {
 		c.Batch.Room = c.s.beginLargeBatch()
 		defer c.s.largeBatches.Add(-1)
 	}
+	repeats := 0
 	// The handler may complete only some operations per call, to bound the memory for values.
 	for first := len(c.Batch.Results); first < len(c.Batch.Ops); {
 		start := c.s.Uptime()
@@ -31,8 +35,14 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		c.handlerTime += took
 		c.s.durations[c.stripe].observe(c.Batch.Ops[first:len(c.Batch.Results)], took)
 		if !c.updateBudget() {
+			if c.canRepeatReads(first) && repeats < maxReadRepeats {
+				repeats++
+				c.awaitReplyMemory(first)
+				continue
+			}
 			c.dropLargeValues(first)
 		}
+		repeats = 0
 		for ; first < len(c.Batch.Results); first++ {
 			if c.s.Detail.Enabled.Load() {
 				c.s.Detail.record(&c.Batch.Ops[first], &c.Batch.Results[first])
@@ -45,6 +55,9 @@ func (c *Conn) Execute(reply func(i int)) bool {
 			return false
 		}
 		c.Batch.Values = c.Batch.Values[:0]
+		if cap(c.Batch.Values) > SmallBuffer && c.s.budget.isScarce() { // The rest of the batch may wait for long
+			c.forgetValues()
+		}
 	}
 	return !c.writeFailed
 }
@@ -54,6 +67,45 @@ func (c *Conn) RunCommand(command func()) {
 	c.inHandler = true
 	command()
 	c.inHandler = false
+}
+
+// maxReadRepeats allows for values that grow between the attempts.
+const maxReadRepeats = 2
+
+// noMemoryResult replaces the result of an operation whose value does not fit into the budget.
+func noMemoryResult(op *unkai.Op) unkai.Result {
+	if command.IsReadOnly(op) {
+		return unkai.Result{Status: unkai.Failed, Err: ErrNoBufferMemory}
+	}
+	return unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
+}
+
+// canRepeatReads reports whether the operations that have run from index first on may run again.
+func (c *Conn) canRepeatReads(first int) bool {
+	b := &c.Batch
+	return c.s.cfg.MaxBufferWait > 0 && !c.isMerging && !slices.ContainsFunc(b.Ops[first:len(b.Results)+len(b.Held)], func(op unkai.Op) bool { return !command.IsReadOnly(&op) })
+}
+
+// awaitReplyMemory discards the results from index first on, and waits for the memory that they need.
+func (c *Conn) awaitReplyMemory(first int) {
+	b := &c.Batch
+	needed := cap(b.Values) + b.HeldBytes()
+	clear(b.Results[first:])
+	b.Results = b.Results[:first]
+	b.Held = nil
+	c.forgetValues()
+	if c.s.budget.acquire(c.s.ctx, needed) {
+		c.charged += needed
+	}
+}
+
+// forgetValues frees the values of the results, whose replies must have been appended.
+func (c *Conn) forgetValues() {
+	for i := range c.Batch.Results {
+		c.Batch.Results[i].Item.Value = nil
+	}
+	c.Batch.Values = nil
+	c.updateBudget()
 }
 
 // dropLargeValues frees memory when the budget cannot cover the results from index first on. It
@@ -70,7 +122,7 @@ func (c *Conn) dropLargeValues(first int) {
 			smallValues = append(smallValues, v...)
 			res.Item.Value = smallValues[len(smallValues)-len(v):]
 		default:
-			*res = unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
+			*res = noMemoryResult(&c.Batch.Ops[i])
 		}
 	}
 	c.Batch.Values = smallValues

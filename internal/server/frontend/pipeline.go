@@ -28,15 +28,17 @@ func (c *Conn) updateGatherLimit(parsed int) {
 	if c.handlerTime >= slowBatch {
 		c.gatherLimit = min(requestSize*c.last.Limit, maxGatherBytes)
 	}
-	c.updateBulkLimit(requestSize)
 }
 
 // gatherInput appends waiting input to the read buffer, up to c.gatherLimit.
 func (c *Conn) gatherInput() {
 	for c.w-c.r < c.gatherLimit && !c.draining.Load() {
 		// Leave half of the budget to requests that cannot do without a large buffer.
-		if c.w == len(c.buf) && (c.s.budget.available.Load() < c.s.cfg.MaxBufferBytes/2 || !c.growBuffer(2*len(c.buf))) {
-			return
+		if c.w == len(c.buf) {
+			if c.s.budget.isScarce() || !c.s.budget.tryAcquire(2*len(c.buf)) {
+				return
+			}
+			c.growBuffer(2 * len(c.buf))
 		}
 		n := c.readWaitingInput()
 		if n == 0 {

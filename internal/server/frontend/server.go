@@ -21,6 +21,7 @@ type Server struct {
 	cancel        context.CancelFunc
 	started       time.Time
 	budget        budget
+	mergedReplies budget        // See BeginMergedReply
 	buffers       sync.Pool     // Of *[]byte
 	workspaces    atomic.Uint32 // The number created so far
 	replyQueues   []replyQueue
@@ -50,7 +51,8 @@ func New(cfg Config) *Server {
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.budget.available.Store(cfg.MaxBufferBytes)
+	s.budget.init(cfg.MaxBufferBytes, cfg.MaxBufferWait)
+	s.mergedReplies.init(cfg.MaxBufferBytes/2, cfg.MaxBufferWait)
 	s.buffers.New = func() any { b := make([]byte, SmallBuffer); return &b }
 	return s
 }

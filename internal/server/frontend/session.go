@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/command"
 )
 
 // Session runs one operation for a client without a Conn, as in HTTP. It shares the server's
@@ -50,7 +51,7 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 		if len(value) == cap(value) {
 			size := min(next, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
 			next *= 2
-			if !sess.tryAcquire(size) {
+			if !sess.acquire(size) {
 				return nil, sess.countRejection(StoreNoMemory, ErrNoBufferMemory)
 			}
 			larger := make([]byte, len(value), size)
@@ -76,9 +77,10 @@ func (sess *Session) release(n int) {
 	sess.charged -= n
 }
 
-// tryAcquire reserves n bytes from the server's budget.
-func (sess *Session) tryAcquire(n int) bool {
-	if !sess.s.Reserve(n) {
+// acquire waits for n bytes of the server's budget.
+func (sess *Session) acquire(n int) bool {
+	if !sess.s.budget.acquire(sess.s.ctx, n) {
+		sess.s.total.noMemory.Add(1)
 		return false
 	}
 	sess.charged += n
@@ -106,7 +108,7 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	*sess.batch.Add() = *op
 	done, start := make(chan struct{}), s.Uptime()
 	go func() { // A handler panic must end the process even if the caller recovers; see recoverPanic
-		s.cfg.Handler.Do(&sess.batch)
+		sess.execute()
 		close(done)
 	}()
 	<-done
@@ -123,10 +125,32 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 			s.RecordFailure(t, op, res)
 		}
 	})
-	if !sess.tryAcquire(len(res.Item.Value)) {
-		*res = unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
-	}
 	return *res
+}
+
+// execute runs the session's operation and charges its value to the budget. If that is exhausted, a
+// read drops its value, waits for the memory and runs again.
+func (sess *Session) execute() {
+	b := &sess.batch
+	for reserved, repeats := 0, 0; ; repeats++ {
+		sess.s.cfg.Handler.Do(b)
+		missing := max(len(b.Results[0].Item.Value)-reserved, 0)
+		if sess.s.budget.tryAcquire(missing) {
+			sess.charged += missing
+			return
+		}
+		b.Results[0] = noMemoryResult(&b.Ops[0])
+		b.Values = nil
+		if !command.IsReadOnly(&b.Ops[0]) || repeats == maxReadRepeats {
+			sess.s.total.noMemory.Add(1)
+			return
+		}
+		if !sess.acquire(missing) {
+			return
+		}
+		reserved += missing
+		b.Results = b.Results[:0]
+	}
 }
 
 // RemoveOldValue deletes key after a set was rejected with ErrTooLarge, if the key belongs to a cache

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
+	"time"
 
 	"unkai"
 )
@@ -89,4 +90,22 @@ func TestSessionsShareTheBuffers(t *testing.T) {
 		t.Errorf("%d bytes of 6 MiB are left after reading 9 bytes", left())
 	}
 	one.Close()
+}
+
+func TestReadWaitsForBufferMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		value := make([]byte, 1<<20)
+		s := newSessionServer(func(b *unkai.Batch) {
+			b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: value}})
+		}, 4<<20)
+		s.budget.maxWait = time.Minute
+		s.Reserve(4 << 20)
+		if res := s.NewSession().Do(new(unkai.Op)); res.Status != unkai.Failed {
+			t.Errorf("without memory, a read ends as %v", res.Status)
+		}
+		time.AfterFunc(time.Second, func() { s.Release(4 << 20) })
+		if res := s.NewSession().Do(new(unkai.Op)); len(res.Item.Value) != len(value) || s.budget.available.Load() != 3<<20 {
+			t.Errorf("got %v, and %d bytes are available", res.Err, s.budget.available.Load())
+		}
+	})
 }

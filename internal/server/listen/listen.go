@@ -7,6 +7,9 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,6 +19,7 @@ type Listener struct {
 	sockets     []*net.TCPListener
 	conns       chan acceptResult
 	acceptLoops sync.WaitGroup
+	pacer       atomic.Pointer[Pacer]
 
 	mu      sync.Mutex
 	paused  bool
@@ -133,8 +137,11 @@ func bindSamePort(hosts []string, port int) ([]*net.TCPListener, error) {
 func bindEachHost(hosts []string, port int) ([]*net.TCPListener, error) {
 	var sockets []*net.TCPListener
 	var firstErr error
+	var config net.ListenConfig
+	inheritKeepAlive(&config)
+	config.SetMultipathTCP(false) // It makes each accept more expensive
 	for _, host := range hosts {
-		l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
+		l, err := config.Listen(context.Background(), "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 		if err == nil {
 			sockets = append(sockets, l.(*net.TCPListener))
 			continue
@@ -157,9 +164,10 @@ func bindEachHost(hosts []string, port int) ([]*net.TCPListener, error) {
 
 // acceptLoop passes one socket's connections to Accept, and rejects them while paused.
 func (l *Listener) acceptLoop(socket *net.TCPListener) {
+	queue := acceptQueue{listener: l, socket: socket}
 	for {
 		_, changedBefore := l.pauseState()
-		conn, err := socket.Accept()
+		conn, delay, err := queue.accept()
 		paused, changed := l.pauseState()
 		switch {
 		case paused && err == nil:
@@ -175,6 +183,7 @@ func (l *Listener) acceptLoop(socket *net.TCPListener) {
 		default:
 			select {
 			case l.conns <- acceptResult{conn, err}:
+				time.Sleep(delay)
 			case <-changed: // Pause came before Accept, as it does when a server starts.
 				if err == nil {
 					resetConn(conn)
@@ -236,27 +245,34 @@ func (l *Listener) setPaused(paused bool) error {
 	return errors.Join(errs...)
 }
 
-// backlog is the length of the accept queue. The kernel applies its own limit too.
-const backlog = 1<<16 - 1
+// maxBacklog is the length of the accept queue. The kernel applies its own limit too.
+const maxBacklog = 1<<16 - 1
 
 // setSocketPaused makes the kernel refuse or accept connections on a socket. On Linux, a socket
 // that is shut down stops listening but stays bound. Other systems return an error, and acceptLoop
 // resets the connections instead.
 func setSocketPaused(l *net.TCPListener, paused bool) error {
-	raw, err := l.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var sockErr error
-	err = raw.Control(func(fd uintptr) {
+	return controlSocket(l, func(fd int) error {
 		if paused {
 			// With SO_REUSEADDR, another program could bind the address while the socket is not
 			// listening.
-			sockErr = errors.Join(setReuseAddr(int(fd), 0), unix.Shutdown(int(fd), unix.SHUT_RD))
-		} else {
-			sockErr = errors.Join(setReuseAddr(int(fd), 1), unix.Listen(int(fd), backlog))
+			return errors.Join(setReuseAddr(fd, 0), unix.Shutdown(fd, unix.SHUT_RD))
 		}
+		return errors.Join(setReuseAddr(fd, 1), unix.Listen(fd, maxBacklog))
 	})
+}
+
+func controlSocket(c syscall.Conn, f func(fd int) error) error {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return controlRaw(raw, f)
+}
+
+func controlRaw(raw syscall.RawConn, f func(fd int) error) error {
+	var sockErr error
+	err := raw.Control(func(fd uintptr) { sockErr = f(int(fd)) })
 	return errors.Join(err, sockErr)
 }
 

@@ -1,6 +1,9 @@
 package memcache
 
-import "unkai/internal/server/frontend"
+import (
+	"unkai"
+	"unkai/internal/server/frontend"
+)
 
 const (
 	// maxLine is the maximum length of a request line. maxKeysLine applies to multi-key gets:
@@ -91,6 +94,13 @@ func (c *conn) executeBatch() bool {
 		}
 	}
 	finishReplies(0)
+	c.HasQuietWrites = false
+	for i := range pending {
+		if req := &pending[i]; req.quiet && req.numOps > 0 && c.Batch.Ops[req.firstOp].Kind != unkai.Get {
+			c.HasQuietWrites = true
+			break
+		}
+	}
 	return c.executeStages(func(i int) {
 		if c.appendReply(&pending[0], i); !c.IsAborted() {
 			finishReplies(i + 1)

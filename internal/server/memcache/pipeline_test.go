@@ -29,41 +29,31 @@ func (h *slowHandler) Do(b *unkai.Batch) {
 }
 
 // A connection grows its read buffer for a pipeline, but only while half of the budget is free.
-// Beside small requests, it limits large values according to the latency.
 func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 	const (
-		sets  = 100
-		fast  = 3 * time.Millisecond
-		slow  = 70 * time.Millisecond
-		never = sets + 1
+		sets = 100
+		fast = 3 * time.Millisecond
 	)
 	for _, tc := range []struct {
 		name                   string
 		valueLen               int
 		latency                time.Duration
-		smallRequestsFrom      int // In batches
 		usedBudget             int
 		minBatches, maxBatches int
 	}{
-		{"free budget", 4096, fast, 0, 0, 1, 2},
-		{"scarce budget", 4096, fast, never, frontend.DefaultMaxBufferBytes/2 + 1, 25, 34},
-		{"large values alone", 100_000, fast, never, 0, 7, 12},
-		{"beside small requests", 100_000, fast, 0, 0, 100, 100},
-		{"after the buffer has grown", 100_000, fast, 2, 0, 80, 95},
-		{"slow disk", 100_000, slow, 0, 0, 7, 12},
-		{"distant replicas", 100_000, fast, 0, 0, 7, 12},
+		{"free budget", 4096, fast, 0, 1, 2},
+		{"scarce budget", 4096, fast, frontend.DefaultMaxBufferBytes/2 + 1, 25, 34},
+		{"large values alone", 100_000, fast, 0, 7, 12},
 	} {
 		request := fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", tc.valueLen, strings.Repeat("v", tc.valueLen))
 		synctest.Test(t, func(t *testing.T) {
 			h := &slowHandler{latency: tc.latency}
 			s := frontend.New(frontend.Config{
-				Handler:          h,
-				IsDistant:        func([]byte) bool { return tc.name == "distant replicas" },
-				HasSmallRequests: func() bool { return h.batches >= tc.smallRequestsFrom },
-				Now:              func() int64 { return testNow },
-				Log:              slog.New(slog.DiscardHandler),
-				MaxConns:         1,
-				MaxValueLen:      1 << 20,
+				Handler:     h,
+				Now:         func() int64 { return testNow },
+				Log:         slog.New(slog.DiscardHandler),
+				MaxConns:    1,
+				MaxValueLen: 1 << 20,
 			})
 			s.Reserve(tc.usedBudget)
 			client, server := net.Pipe()

@@ -1,6 +1,9 @@
 package redis
 
 import (
+	"bytes"
+	"math"
+
 	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
@@ -26,15 +29,13 @@ func (m *merger) add(reply resp.Value, mayHaveWritten bool) {
 // It stops at the first failure.
 func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) resp.Value) {
 	c.runSteps()
-	m := &merger{replies: make([]resp.Value, 0, n)}
-	c.merger = m
-	for i := 0; i < n && !m.failure.IsError() && !c.Quit; i++ {
-		if addStep(i); len(c.steps) == frontend.MaxOps {
-			c.runSteps()
-		}
+	before := c.memory
+	m := c.collectReplies(n, n*frontend.SmallBuffer, addStep)
+	if !m.mayHaveWritten && bytes.Equal(m.failure.Bytes, noMemory.Bytes) { // The values are large, so take turns
+		c.s.front.Release(c.memory.charged() - before.charged())
+		c.memory = before
+		m = c.collectReplies(n, math.MaxInt, addStep)
 	}
-	c.runSteps()
-	c.merger = nil
 	switch {
 	case c.Quit: // The client is gone
 	case !m.failure.IsError():
@@ -44,6 +45,22 @@ func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) re
 	default:
 		c.addReply(m.failure)
 	}
+}
+
+func (c *conn) collectReplies(n, expectedBytes int, addStep func(i int)) *merger {
+	if n > 1 {
+		defer c.EndMergedReply(c.BeginMergedReply(expectedBytes))
+	}
+	m := &merger{replies: make([]resp.Value, 0, n)}
+	c.merger = m
+	for i := 0; i < n && !m.failure.IsError() && !c.Quit; i++ {
+		if addStep(i); len(c.steps) == frontend.MaxOps {
+			c.runSteps()
+		}
+	}
+	c.runSteps()
+	c.merger = nil
+	return m
 }
 
 // runMultiKey runs a command with several keys, key by key.

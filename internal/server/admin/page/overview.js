@@ -30,7 +30,8 @@ function describeJob(job, verbose) {
 // summarizeHealth returns the severity, the headline and lines of detail.
 function summarizeHealth(d, status) {
   let [level, title, ...lines] = summarizeAvailability(d)
-  const loss = status.data_loss, warnings = (status.warnings || []).map(text => `Warning: ${text}.`)
+  const loss = status.data_loss, warnings = [...status.warnings || [], ...d.survival.gateway_problems || []].map(text => `Warning: ${text}.`)
+  if (level === 'healthy' && d.survival.gateway_problems) title = 'A gateway is overloaded or fails requests'
   if (level === 'healthy' && loss) title = 'The cluster is serving after a data loss'
   if (level === 'healthy' && (loss || warnings.length)) level = 'warn'
   return [level, title, ...lines, ...describeStoreFaults(d), loss && describeDataLoss(loss), ...warnings]

@@ -361,3 +361,16 @@ tests:
             exp_annotations:
               summary: "Node c3 is slow (disk)"
               description: "Requests avoid it. `unkai status` shows whether the cluster still tolerates a failure."
+
+  - interval: 1m
+    input_series:
+      - {series: 'unkai_overloaded{job="unkai",instance="n1"}', values: '0+0x5 1+0x10'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: UnkaiOverloaded, exp_alerts: []}
+      - eval_time: 12m
+        alertname: UnkaiOverloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai, instance: n1}
+            exp_annotations:
+              summary: "n1 is overloaded"
+              description: "`unkai status` names the limiting resource and the busiest clients."

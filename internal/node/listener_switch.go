@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// The admission check runs every admitMaxInterval while all buckets are readable, and more
+	// The availability check runs every admitMaxInterval while all buckets are readable, and more
 	// often otherwise. A check costs more in a large cluster, so the interval grows by
 	// admitMinInterval for every admitNodesPerStep live nodes.
 	admitMinInterval  = 50 * time.Millisecond
@@ -38,10 +38,10 @@ const (
 	availableAll
 )
 
-// admission pauses the client listeners while the node cannot serve any key. A client whose
+// listenerSwitch pauses the client listeners while the node cannot serve any key. A client whose
 // connection is refused fails over to another server, whereas many libraries report an error reply
 // as a cache miss.
-type admission struct {
+type listenerSwitch struct {
 	n *instance
 
 	mu      sync.Mutex
@@ -55,7 +55,7 @@ type admission struct {
 }
 
 // run updates the listener periodically until ctx ends.
-func (a *admission) run(ctx context.Context) {
+func (a *listenerSwitch) run(ctx context.Context) {
 	if a.n.servers.listen == nil {
 		return
 	}
@@ -75,7 +75,7 @@ func (a *admission) run(ctx context.Context) {
 	}
 }
 
-func (a *admission) checkInterval() time.Duration {
+func (a *listenerSwitch) checkInterval() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.current == availableAll {
@@ -85,7 +85,7 @@ func (a *admission) checkInterval() time.Duration {
 }
 
 // updateListener resumes or pauses the client listeners according to the availability.
-func (a *admission) updateListener() error {
+func (a *listenerSwitch) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
@@ -119,7 +119,7 @@ func (a *admission) updateListener() error {
 
 // computeAvailability reuses the last result if the epoch and the live nodes are unchanged. The
 // caller holds a.mu.
-func (a *admission) computeAvailability() availability {
+func (a *listenerSwitch) computeAvailability() availability {
 	if !a.n.isReady() {
 		a.epoch = 0
 		return availableNone

@@ -1,0 +1,191 @@
+package e2e
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"testing"
+	"time"
+)
+
+// burst is one request that many clients send at once.
+type burst struct {
+	name     string
+	clients  int
+	isRedis  bool
+	request  func(client int) net.Buffers
+	lastLine string // Of each reply
+	replies  int
+}
+
+// send returns the number of clients that got an error, and one of the errors.
+func (b burst) send(addrs ...string) (failed int, sample error) {
+	errs, start := make(chan error), make(chan struct{})
+	for i := range b.clients {
+		conn, err := net.Dial("tcp", addrs[i%len(addrs)])
+		go func() {
+			if <-start; err == nil {
+				err = errors.Join(b.exchange(conn, i), conn.Close())
+			}
+			errs <- err
+		}()
+	}
+	close(start)
+	for range b.clients {
+		if err := <-errs; err != nil {
+			failed++
+			sample = err
+		}
+	}
+	return failed, sample
+}
+
+func (b burst) exchange(conn net.Conn, client int) error {
+	request := b.request(client)
+	if _, err := request.WriteTo(conn); err != nil {
+		return err
+	}
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		return err
+	}
+	for in, left := bufio.NewReaderSize(conn, 64<<10), b.replies; left > 0; {
+		switch line, err := in.ReadSlice('\n'); {
+		case errors.Is(err, bufio.ErrBufferFull): // Within a value
+		case err != nil:
+			return err
+		case bytes.Contains(line, []byte("ERR")) || line[0] == '-':
+			return errors.New(string(line))
+		case string(line) == b.lastLine+"\r\n":
+			left--
+		}
+	}
+	return nil
+}
+
+const burstKeys = 100
+
+func setBurst(clients, depth, size int) burst {
+	value := append(bytes.Repeat([]byte("v"), size), "\r\n"...)
+	return burst{fmt.Sprint(depth, " sets of ", size), clients, false, func(client int) (out net.Buffers) {
+		for i := range depth {
+			out = append(out, fmt.Appendf(nil, "set k%d.%d 0 0 %d\r\n", size, (client*depth+i)%(burstKeys*depth), size), value)
+		}
+		return out
+	}, "STORED", depth}
+}
+
+// readBurst has each client read depth of the given number of keys in one command.
+func readBurst(command string, clients, depth, keys, size int) burst {
+	b := burst{fmt.Sprintf("%s of %d in %d keys of %d", command, depth, keys, size), clients, command == "MGET", nil, "END", 1}
+	suffix := "\r\n"
+	if b.isRedis {
+		suffix += "PING\r\n"
+		b.lastLine = "+PONG"
+	}
+	b.request = func(client int) net.Buffers {
+		line := []byte(command)
+		for i := range depth {
+			line = fmt.Appendf(line, " k%d.%d", size, (client+i)%keys)
+		}
+		return net.Buffers{append(line, suffix...)}
+	}
+	return b
+}
+
+// No burst kills a node or gateway that has 256 MiB. The first bursts also get no errors.
+func TestBurstsWithinMemoryLimit(t *testing.T) {
+	requireFullTier(t)
+	c := &cluster{t: t, useDefaultTimeout: true}
+	var redisAddrs []string
+	for i := range 4 {
+		group := newCgroup(t, "memory")
+		group.limitMemory(256 << 20)
+		m := &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
+		redisAddrs = append(redisAddrs, freeAddr(t))
+		if i < 3 {
+			c.members = append(c.members, m)
+			c.launchNode(i, c.members[0].peer, "--redis", redisAddrs[i], "--cache", "68MiB")
+			m.awaitLog(t, `"msg":"serving"`)
+			continue
+		}
+		c.awaitStable(3)
+		addr, httpAddr := freeAddr(t), freeAddr(t)
+		m.process = startProcess(t, "gateway", "sh", append(m.commandPrefix[1:], binaryPath(t), "gateway",
+			"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddrs[i])...)
+		m.addr, m.httpAddr = addr, httpAddr
+		m.awaitServing(t)
+		c.members = append(c.members, m)
+	}
+	send := func(b burst, at int) error {
+		addr, start := c.members[at].addr, time.Now()
+		if b.isRedis {
+			addr = redisAddrs[at]
+		}
+		failed, err := b.send(addr)
+		t.Logf("%s, %s: %d of %d clients failed in %v: %v", c.members[at].name, b.name, failed, b.clients, time.Since(start).Round(time.Millisecond), err)
+		return err
+	}
+	checkAlive := func() {
+		var peaks []int64
+		for _, m := range c.members {
+			peak, err := m.ReadProcField("status", "VmHWM")
+			if err != nil {
+				t.Fatalf("%s was killed: %v", m.name, err)
+			}
+			peaks = append(peaks, peak>>10)
+		}
+		t.Logf("peak memory in MiB: %v", peaks)
+	}
+	const large, medium = 1_000_000, 16_000
+	for _, b := range []burst{
+		setBurst(300, 1, large),
+		setBurst(300, 1, medium),
+		readBurst("get", 600, 1, 1, large),
+		readBurst("MGET", 300, 100, burstKeys, medium),
+		readBurst("get", 600, 1, burstKeys, large),
+	} {
+		for _, at := range []int{0, 3} {
+			if send(b, at) != nil {
+				t.Fail()
+			}
+			checkAlive()
+		}
+	}
+	r := newRand(testSeed(t), 0)
+	for end := time.Now().Add(time.Duration(envInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
+		var running sync.WaitGroup
+		for range 2 {
+			size, clients := []int{medium, 100_000, large}[r.IntN(3)], 1+r.IntN(500)
+			depth := 1 + r.IntN(min(1+400*large/size/clients, burstKeys))
+			b, at := setBurst(clients, depth, size), r.IntN(4)
+			if command := []string{"", "get", "gat 0", "MGET"}[r.IntN(4)]; command != "" {
+				b = readBurst(command, clients, depth, 1+r.IntN(burstKeys), size)
+			}
+			running.Go(func() { _ = send(b, at) }) // A mix may exceed the capacity
+		}
+		running.Wait()
+	}
+}
+
+func TestDeepPipelinesWaitTheirTurn(t *testing.T) {
+	requireFullTier(t)
+	group := newCgroup(t, "cpu")
+	c := &cluster{t: t, useDefaultTimeout: true}
+	for i := range 3 {
+		c.members = append(c.members, &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()})
+		c.startNode(i, c.members[0].peer)
+	}
+	c.awaitStable(3)
+	group.limitCPU(0.2)
+	defer group.limitCPU(2)
+	for _, b := range []burst{setBurst(3, 128, 1000), setBurst(150, 128, 1000), setBurst(3, 128, 1000)} {
+		start := time.Now()
+		if failed, err := b.send(c.endpoints()...); failed > 0 {
+			t.Errorf("%d of %d clients failed: %v", failed, b.clients, err)
+		}
+		t.Logf("%d clients: %.0f sets/s", b.clients, float64(b.clients*b.replies)/time.Since(start).Seconds())
+	}
+}

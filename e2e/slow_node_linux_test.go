@@ -1,0 +1,190 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/base/wait"
+	"unkai/internal/test/testenv"
+
+	"github.com/bradfitz/gomemcache/memcache"
+)
+
+func mustRunProgram(t *testing.T, args ...string) {
+	t.Helper()
+	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
+		t.Fatalf("%q: %v: %s", args, err, out)
+	}
+}
+
+// mountLoopDisk returns a new file system that can be frozen.
+func mountLoopDisk(t *testing.T) string {
+	if os.Getuid() != 0 {
+		testenv.SkipOrFailInCI(t, "mounting a disk needs root")
+	}
+	dir, image := t.TempDir(), filepath.Join(t.TempDir(), "image")
+	mustRunProgram(t, "mkfs.ext4", "-q", image, "8G")
+	mustRunProgram(t, "mount", "-o", "loop", image, dir)
+	t.Cleanup(func() { mustRunProgram(t, "umount", "--lazy", dir) })
+	return dir
+}
+
+// requestLog records the requests that have failed.
+type requestLog struct {
+	mu     sync.Mutex
+	failed map[time.Time]error // By their start
+	stop   func()
+}
+
+// startMixedLoad has 16 clients send gets and 20 % sets to the members in turn.
+func startMixedLoad(t testing.TB, members ...*member) *requestLog {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	l := &requestLog{failed: map[time.Time]error{}, stop: func() { cancel(); running.Wait() }}
+	for i := range 16 {
+		client := memcache.New(members[i%len(members)].addr)
+		client.Timeout = waitTimeout
+		running.Go(func() {
+			for wait.Sleep(ctx, 2*time.Millisecond) == nil {
+				var err error
+				start, key := time.Now(), fmt.Sprint("mixed", rand.IntN(5000))
+				if rand.IntN(5) == 0 {
+					err = client.Set(&memcache.Item{Key: key, Value: []byte(key)})
+				} else {
+					_, err = client.Get(key)
+				}
+				if err != nil && !errors.Is(err, memcache.ErrCacheMiss) {
+					l.mu.Lock()
+					l.failed[start] = err
+					l.mu.Unlock()
+				}
+			}
+		})
+	}
+	return l
+}
+
+func (l *requestLog) expectNoFailureSince(t testing.TB, since time.Time) {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for start, err := range l.failed {
+		if start.After(since) {
+			t.Errorf("after %v: %v", start.Sub(since), err)
+			return
+		}
+	}
+}
+
+func (c *cluster) awaitSlowNode(observer *member, cause string, mustStall bool) (ft *api.FaultTolerance) {
+	c.t.Helper()
+	eventually(c.t, "a slow "+cause+" is reported", func() error {
+		var s api.Status
+		if err := observer.getJSON("/v1/status", &s); err != nil {
+			return err
+		}
+		if ft = s.FaultTolerance; len(ft.Slow) != 1 || ft.Slow[0].Cause != cause || mustStall && !ft.Slow[0].Stalled {
+			return fmt.Errorf("the slow nodes are %+v", ft.Slow)
+		}
+		return nil
+	})
+	return ft
+}
+
+// All nodes serve their clients while one disk hangs, and the operator can see and replace that node.
+func TestHungDisk(t *testing.T) {
+	requireFullTier(t)
+	disk := mountLoopDisk(t)
+	c := &cluster{t: t, useDefaultTimeout: true, members: []*member{{dir: filepath.Join(disk, "data")}}}
+	c.startNode(0, "")
+	c.growTo(3)
+	hung, healthy := c.members[0], c.members[1]
+	clients := append(slices.Clone(c.members), c.startGateway(healthy.peer))
+	load := startMixedLoad(t, clients...)
+	defer load.stop()
+	c.writeKeys(200)
+	mustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	noticedAt := time.Now().Add(time.Second)
+	c.checkLinearizable(0, c.endpoints(), func() {
+		for _, m := range c.members {
+			if ft := c.awaitSlowNode(m, "disk", true); ft.RestartSafe {
+				t.Errorf("%s calls a restart safe", m.name)
+			}
+		}
+	})
+	for _, m := range clients {
+		connect(t, m.process).expectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
+	}
+	c.writeKeys(200)
+	pause(10 * time.Second) // The node tries to save its address book
+	if code, text := hung.httpGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
+		t.Errorf("/readyz: %d %s", code, text)
+	}
+	if _, text := hung.httpGet(t, "/metrics"); !strings.Contains(text, `unkai_node_slow{cause="disk"`) {
+		t.Error("the metrics do not name the slow disk")
+	}
+	for _, command := range []string{"status", "nodes"} {
+		out, _ := c.runCLI(healthy, command) // The exit code reports the problem
+		if t.Log(out); !strings.Contains(out, "is slow (disk)") {
+			t.Errorf("%s does not name the slow disk", command)
+		}
+	}
+	c.mustRunCLI(healthy, "backup", filepath.Join(t.TempDir(), "backup"))
+	load.stop()
+	load.expectNoFailureSince(t, noticedAt)
+
+	c.members = append(c.members, &member{dir: t.TempDir(), manualAttach: true})
+	c.startNode(3, healthy.peer)
+	c.mustRunCLI(healthy, "replace", hung.peer, c.members[3].peer, "--yes")
+	c.members = c.members[1:]
+	c.awaitStable(3)
+	c.checkKeys(200)
+}
+
+func TestStarvedNode(t *testing.T) {
+	requireFullTier(t)
+	group := newCgroup(t, "cpu")
+	c := &cluster{t: t, useDefaultTimeout: true, members: []*member{{dir: t.TempDir(), commandPrefix: group.commandPrefix()}}}
+	c.startNode(0, "")
+	c.growTo(3)
+	load := startMixedLoad(t, c.members[1], c.members[2], c.startGateway(c.members[1].peer))
+	defer load.stop()
+	c.writeKeys(200)
+	group.limitCPU(0.01)
+	noticedAt := time.Now().Add(time.Second)
+	c.checkLinearizable(5*time.Second, c.endpoints()[1:], func() { c.awaitSlowNode(c.members[1], "cpu", false) })
+	group.limitCPU(2)
+	c.awaitCLIOutput(c.members[1], "healthy", "status")
+	pause(2 * time.Second)
+	load.stop()
+	load.expectNoFailureSince(t, noticedAt)
+}
+
+func TestRestartedNodeTakesKeysBack(t *testing.T) {
+	requireFullTier(t)
+	c := &cluster{t: t, useDefaultTimeout: true}
+	c.growTo(3)
+	load := startMixedLoad(t, c.startGateway(c.members[0].peer))
+	defer load.stop()
+	for round := range 12 {
+		c.members[round%3].kill(t)
+		pause(time.Second)
+		restartedAt := time.Now()
+		c.startNode(round%3, "")
+		pause(2 * time.Second)
+		load.expectNoFailureSince(t, restartedAt)
+	}
+}

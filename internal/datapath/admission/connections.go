@@ -1,0 +1,35 @@
+package admission
+
+import (
+	"time"
+
+	"unkai/internal/core/overload"
+)
+
+// Clients that time out reconnect, and a connection costs about as much as a request. An overloaded
+// process that accepted them all would have no time left for requests.
+
+const (
+	// A paced listener accepts one connection per grantsPerAccept requests, and one per maxAcceptDelay.
+	grantsPerAccept = 32
+	maxAcceptDelay  = 100 * time.Millisecond
+)
+
+// AcceptDelay implements listen.Pacer. Once it has started, pacing lasts while the open connections keep
+// the lane busy.
+func (g *Gate) AcceptDelay(isBacklogged bool) time.Duration {
+	l := &g.Clients
+	if l.waiting.Load() == 0 && cost(l.inFlight.Load()).units() <= l.maxUnits.Load()/2 {
+		return 0
+	}
+	now := g.now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	q := &l.queues[light]
+	isStanding := q.tickets.Len() > overload.MinUnits && now-q.oldest().queuedAt >= standingWait
+	if !isBacklogged && !isStanding && now >= max(q.abandonedUntil, l.queues[heavy].abandonedUntil) {
+		return 0
+	}
+	l.pressure.markOverloaded(now)
+	return min(grantsPerAccept*standingWait/time.Duration(q.recentGrants()+1), maxAcceptDelay)
+}

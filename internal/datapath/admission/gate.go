@@ -1,0 +1,148 @@
+// Package admission decides when a process starts the operations of its clients. It limits the work and
+// the memory in flight, so that admitted operations finish in time at any load. The rest wait before
+// they cost anything. See docs/decisions/admission.md.
+//
+// A Gate has two lanes: one for the process's own clients, and one for operations that others forward.
+// Forwarded work never waits for work that is itself waiting for another node, so gates cannot
+// deadlock. Replica requests, heartbeats and background work pass no lane.
+//
+// A lane has a queue for each class of request, and serves the queues equally by cost. A long batch
+// runs in slices, and queues again for each.
+//
+// # Invariants
+//
+//   - A rejected operation has not started.
+//   - An empty lane admits any request.
+//   - The package starts no goroutine. Lane.mu is not held while an operation runs, and a lane below
+//     half of its limit admits small requests without it.
+package admission
+
+import (
+	"cmp"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/overload"
+)
+
+// ErrOverloaded is the error of a rejected operation.
+var ErrOverloaded = errors.New("overloaded: too many operations at once; try again later")
+
+// Config configures a Gate. The zero value is valid.
+type Config struct {
+	// Timeout is the request timeout.
+	Timeout time.Duration
+	// BufferBytes is the memory for the values of clients.
+	BufferBytes int64
+	// MaxValue is the limit on the size of a value.
+	MaxValue int
+	// Distance returns the round trip to the farthest replica of a key. It may be nil.
+	Distance func(key []byte) time.Duration
+}
+
+const (
+	defaultTimeout     = 2 * time.Second
+	defaultBufferBytes = 512 << 20
+	defaultMaxValue    = 1 << 20
+	// maxWriteBytes keeps the writes of both lanes within the send queue of a peer connection.
+	maxWriteBytes = 4 << 20
+	// forwardedScale makes the limits of the senders take effect first, where waiting costs least.
+	forwardedScale = 3
+	// smallRequestMemory is how long after a small request the lanes limit bulk writes.
+	smallRequestMemory = time.Second
+)
+
+// Gate is the admission control of one process. It is safe for concurrent use.
+type Gate struct {
+	Clients   Lane
+	Forwarded Lane
+
+	cfg        Config
+	start      time.Time
+	readBytes  int64 // Limits the values that a lane reads at a time
+	writeBytes int64 // Limits those that it writes
+
+	// valueBytes estimates the next value that is read: it jumps to each large value, and falls with
+	// each small one. All reads in flight count at this size.
+	valueBytes atomic.Int64
+	sawSmall   atomic.Bool  // A flag spares small requests a clock read
+	smallUntil atomic.Int64 // On the scale of now
+}
+
+// New returns a Gate. Call Tick once per second.
+func New(cfg Config) *Gate {
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
+	cfg.BufferBytes = cmp.Or(cfg.BufferBytes, defaultBufferBytes)
+	cfg.MaxValue = cmp.Or(cfg.MaxValue, defaultMaxValue)
+	if cfg.Distance == nil {
+		cfg.Distance = func([]byte) time.Duration { return 0 }
+	}
+	// A value in flight has several copies, and a write has more for each replica.
+	g := &Gate{
+		cfg:        cfg,
+		start:      time.Now(),
+		readBytes:  cfg.BufferBytes / 8,
+		writeBytes: min(cfg.BufferBytes/16, maxWriteBytes),
+	}
+	g.Clients.init(g, overload.NewLimit(1))
+	g.Forwarded.init(g, overload.NewLimit(forwardedScale))
+	return g
+}
+
+func (g *Gate) now() time.Duration { return time.Since(g.start) }
+
+// Tick lets the state of an earlier load expire.
+func (g *Gate) Tick() {
+	g.hasSmallRequests()
+	g.Clients.relax()
+	g.Forwarded.relax()
+}
+
+// MaxValuesInFlight returns how many values of the maximum size may be read at a time.
+func (g *Gate) MaxValuesInFlight() int { return max(int(4*g.readBytes)/g.cfg.MaxValue, 4) }
+
+// ReadQuota returns the bytes that are reserved for an admitted read of a client, or 0 if any value fits.
+// A read that finds a larger value must pass the gate again, which then knows its size.
+func (g *Gate) ReadQuota() int {
+	reads := cost(g.Clients.inFlight.Load()).reads()
+	if reads*int64(g.cfg.MaxValue) <= 2*g.readBytes {
+		return 0
+	}
+	return int(max(2*g.readBytes/reads, largeValue))
+}
+
+// RecordValue reports the size of a value as soon as it is in memory, before its operation ends.
+func (g *Gate) RecordValue(bytes int) {
+	if bytes >= largeValue && int64(bytes) > g.valueBytes.Load() {
+		g.valueBytes.Store(int64(bytes))
+	}
+}
+
+func (g *Gate) estimateBytes(c cost) int64 { return c.writeBytes() + c.reads()*g.valueBytes.Load() }
+
+// recordResults updates valueBytes after some reads.
+func (g *Gate) recordResults(results []unkai.Result) {
+	if old := g.valueBytes.Load(); old > 0 {
+		g.valueBytes.CompareAndSwap(old, old*15/16)
+	}
+	for i := range results {
+		g.RecordValue(len(results[i].Item.Value))
+	}
+}
+
+// RecordSmallRequest reports that this process serves a request that bulk writes would delay.
+func (g *Gate) RecordSmallRequest() {
+	if !g.sawSmall.Load() {
+		g.sawSmall.Store(true)
+	}
+}
+
+func (g *Gate) hasSmallRequests() bool {
+	now := g.now()
+	if g.sawSmall.Swap(false) {
+		g.smallUntil.Store(int64(now + smallRequestMemory))
+	}
+	return int64(now) < g.smallUntil.Load()
+}

@@ -1,0 +1,207 @@
+package admission
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+)
+
+// server completes 1,000 operations per second in order, and then takes a fixed time.
+type server struct {
+	*Gate
+	fixed time.Duration
+	value []byte
+
+	mu      sync.Mutex
+	freeAt  time.Time
+	running int
+	peak    int
+	slowest time.Duration
+}
+
+func (s *server) run(b *unkai.Batch) {
+	n := len(b.Ops) - len(b.Results)
+	s.RecordValue(len(s.value))
+	s.mu.Lock()
+	latency := max(time.Until(s.freeAt), 0) + time.Duration(n)*time.Millisecond
+	s.freeAt = time.Now().Add(latency)
+	s.running += n
+	s.peak = max(s.peak, s.running)
+	s.slowest = max(s.slowest, latency)
+	s.mu.Unlock()
+	time.Sleep(latency + s.fixed)
+	s.mu.Lock()
+	s.running -= n
+	s.mu.Unlock()
+	for range n {
+		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: s.value}})
+	}
+}
+
+// send reports whether all of n copies of op succeeded.
+func (s *server) send(c unkai.Client, op unkai.Op, n int) bool {
+	b := &unkai.Batch{Ops: slices.Repeat([]unkai.Op{op}, n), Client: c}
+	for len(b.Results) < n {
+		s.Clients.Run(b, 0, s.run)
+	}
+	return !slices.ContainsFunc(b.Results, func(r unkai.Result) bool { return r.Err != nil })
+}
+
+type fakeClient struct {
+	closesAt time.Time
+	isQuiet  bool
+}
+
+func (c fakeClient) HasClosed() bool      { return !time.Now().Before(c.closesAt) }
+func (c fakeClient) ExpectsReplies() bool { return !c.isQuiet }
+func (fakeClient) Host() string           { return "web1" }
+
+// offer sends gets at a fixed rate, and counts those that succeed before their clients give up.
+func (s *server) offer(wg *sync.WaitGroup, rate, seconds int, timeout time.Duration) *atomic.Int64 {
+	timely := new(atomic.Int64)
+	for range seconds * 100 {
+		for range rate / 100 {
+			c := fakeClient{closesAt: time.Now().Add(timeout)}
+			wg.Go(func() {
+				if s.send(c, unkai.Op{}, 1) && !c.HasClosed() {
+					timely.Add(1)
+				}
+			})
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return timely
+}
+
+func TestOverloadKeepsCapacityAndEnds(t *testing.T) {
+	for _, timeout := range []time.Duration{time.Second, 300 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			s := &server{Gate: New(Config{})}
+			before := s.offer(&wg, 800, 1, timeout)
+			s.offer(&wg, 3000, 2, timeout)
+			during := s.offer(&wg, 3000, 2, timeout)
+			if stats, busiest := s.Stats(), s.BusiestClients(); !stats.IsOverloaded || stats.Rejected == 0 || !slices.Equal(busiest, []string{"web1"}) {
+				t.Errorf("got %+v and the clients %q", stats, busiest)
+			}
+			if s.AcceptDelay(false) == 0 || s.YieldTime(time.Millisecond) == 0 {
+				t.Error("new connections and background work do not yield")
+			}
+			s.offer(&wg, 500, 1, timeout)
+			after := s.offer(&wg, 500, 4, timeout)
+			wg.Wait()
+			if before.Load() != 800 || during.Load() < 1800 || after.Load() != 2000 || s.YieldTime(time.Second)+s.AcceptDelay(true) > 0 {
+				t.Errorf("timeout %v: %d, %d and %d requests were timely; %+v", timeout, before.Load(), during.Load(), after.Load(), s.Stats())
+			}
+		})
+	}
+}
+
+func TestPipelinesWaitWhileLightClientsPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		s := &server{Gate: New(Config{})}
+		for range 150 {
+			wg.Go(func() { s.send(nil, unkai.Op{Kind: unkai.Set}, 128) })
+		}
+		timely := s.offer(&wg, 100, 5, time.Second)
+		wg.Wait()
+		if stats := s.Stats(); stats.Rejected > 0 || timely.Load() != 500 || s.slowest > 500*time.Millisecond {
+			t.Errorf("%+v, %d timely gets, and an admitted batch took %v", stats, timely.Load(), s.slowest)
+		}
+	})
+}
+
+func TestOnlyWorkWithoutRepliesOutlivesItsClient(t *testing.T) {
+	for _, isQuiet := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &server{Gate: New(Config{})}
+			s.fixed = time.Second
+			for range 128 {
+				go s.send(nil, unkai.Op{}, 1)
+			}
+			defer time.Sleep(time.Minute)
+			synctest.Wait()
+			if ran := s.send(fakeClient{isQuiet: isQuiet}, unkai.Op{Kind: unkai.Set}, 1); ran != isQuiet {
+				t.Errorf("quiet: %t, ran: %t", isQuiet, ran)
+			}
+		})
+	}
+}
+
+// Distance is known in advance. The latency of slow disks is learned.
+func TestFixedLatencyIsNotOverload(t *testing.T) {
+	for _, distance := range []time.Duration{0, 150 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			s := &server{Gate: New(Config{Distance: func([]byte) time.Duration { return distance }}), fixed: 300 * time.Millisecond}
+			if distance == 0 {
+				s.offer(&wg, 700, 8, time.Second)
+			}
+			timely := s.offer(&wg, 700, 3, time.Second)
+			if wg.Wait(); timely.Load() != 2100 {
+				t.Errorf("distance %v: %d of 2100 requests were timely", distance, timely.Load())
+			}
+		})
+	}
+}
+
+func TestBytesInFlightAreLimited(t *testing.T) {
+	megabyte := make([]byte, 1<<20)
+	for name, c := range map[string]struct {
+		op        unkai.Op
+		depth     int
+		withSmall bool
+		maxPeak   int
+	}{
+		"gets":                       {unkai.Op{}, 1, false, 5},
+		"sets":                       {unkai.Op{Kind: unkai.Set, Value: megabyte}, 1, false, 3},
+		"sets beside small requests": {unkai.Op{Kind: unkai.Set, Value: megabyte[:100_000]}, 4, true, 3},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			s := &server{Gate: New(Config{BufferBytes: 32 << 20}), value: megabyte}
+			if c.withSmall {
+				s.RecordSmallRequest()
+			}
+			for range 100 {
+				wg.Go(func() { s.send(nil, c.op, c.depth) })
+				synctest.Wait()
+			}
+			if wg.Wait(); s.peak > c.maxPeak || s.Stats() != (Stats{}) {
+				t.Errorf("%s: %d operations ran at once; %+v", name, s.peak, s.Stats())
+			}
+		})
+	}
+}
+
+func TestLongBatchDoesNotDelayLightRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, release := &server{Gate: New(Config{})}, make(chan struct{})
+		defer close(release)
+		go s.Clients.Run(&unkai.Batch{Ops: make([]unkai.Op, 1000)}, 0, func(*unkai.Batch) { <-release })
+		synctest.Wait()
+		if !s.send(nil, unkai.Op{}, 2) {
+			t.Error("the gets were rejected")
+		}
+	})
+}
+
+func TestBurstOfLargeValuesOutwaitsRequestTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		s := &server{Gate: New(Config{BufferBytes: 16 << 20}), fixed: 200 * time.Millisecond}
+		op := unkai.Op{Kind: unkai.Set, Value: make([]byte, 100_000)}
+		for range 300 {
+			wg.Go(func() { s.send(nil, op, 1) })
+		}
+		if wg.Wait(); s.Stats().Rejected > 0 || s.now() < 2*defaultTimeout {
+			t.Errorf("%+v after %v", s.Stats(), s.now())
+		}
+	})
+}

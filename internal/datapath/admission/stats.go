@@ -1,0 +1,92 @@
+package admission
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"unkai"
+)
+
+const (
+	// A lane is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
+	overloadMemory = 2 * time.Second
+	// maxHosts limits the client hosts that a lane counts, and maxBusiest those that it reports.
+	maxHosts   = 1024
+	maxBusiest = 5
+)
+
+// pressure records the signs of overload in one lane. Lane.mu guards it.
+type pressure struct {
+	until       time.Duration
+	lacksMemory bool
+	rejected    int64
+	hosts       map[string]int64 // Units that have waited during this overload
+}
+
+func (p *pressure) recordWait(now, wait time.Duration) {
+	if wait >= standingWait {
+		p.markOverloaded(now)
+	}
+}
+
+func (p *pressure) recordRejection(now time.Duration, ops int) {
+	p.rejected += int64(ops)
+	p.markOverloaded(now)
+}
+
+func (p *pressure) markOverloaded(now time.Duration) {
+	if now >= p.until {
+		p.hosts = map[string]int64{}
+	}
+	p.until = now + overloadMemory
+}
+
+func (p *pressure) recordClient(now time.Duration, c unkai.Client, units int64) {
+	if c == nil || now >= p.until {
+		return
+	}
+	if host := c.Host(); len(p.hosts) < maxHosts || p.hosts[host] > 0 {
+		p.hosts[host] += units
+	}
+}
+
+// Stats describes a Gate.
+type Stats struct {
+	Running      int64 // Operations of the process's own clients
+	Waiting      int64 // Batches
+	Rejected     int64 // Operations
+	IsOverloaded bool
+	LacksMemory  bool // The overload is at the limit on bytes
+}
+
+// Stats returns the current state.
+func (g *Gate) Stats() Stats {
+	s := Stats{Running: cost(g.Clients.inFlight.Load()).ops()}
+	for _, l := range []*Lane{&g.Clients, &g.Forwarded} {
+		l.mu.Lock()
+		s.Waiting += l.waiting.Load()
+		s.Rejected += l.pressure.rejected
+		if g.now() < l.pressure.until {
+			s.IsOverloaded = true
+			s.LacksMemory = s.LacksMemory || l.pressure.lacksMemory
+		}
+		l.mu.Unlock()
+	}
+	return s
+}
+
+// BusiestClients returns the hosts that have sent the most work during the current overload.
+func (g *Gate) BusiestClients() []string {
+	units := map[string]int64{}
+	for _, l := range []*Lane{&g.Clients, &g.Forwarded} {
+		l.mu.Lock()
+		if g.now() < l.pressure.until {
+			maps.Copy(units, l.pressure.hosts)
+		}
+		l.mu.Unlock()
+	}
+	hosts := slices.SortedFunc(maps.Keys(units), func(a, b string) int { return cmp.Or(cmp.Compare(units[b], units[a]), cmp.Compare(a, b)) })
+	return hosts[:min(len(hosts), maxBusiest)]
+}

@@ -1,0 +1,30 @@
+package frontend
+
+import (
+	"crypto/tls"
+	"net"
+
+	"unkai"
+	"unkai/internal/base/socket"
+)
+
+var _ unkai.Client = (*Conn)(nil)
+
+// ExpectsReplies implements unkai.Client.
+func (c *Conn) ExpectsReplies() bool { return !c.HasQuietWrites }
+
+// HasClosed implements unkai.Client.
+func (c *Conn) HasClosed() bool {
+	if t, ok := c.nc.(*tls.Conn); ok {
+		return socket.HasPeerClosed(t.NetConn())
+	}
+	return socket.HasPeerClosed(c.nc)
+}
+
+// Host implements unkai.Client.
+func (c *Conn) Host() string {
+	if addr, ok := c.nc.RemoteAddr().(*net.TCPAddr); ok {
+		return addr.IP.String()
+	}
+	return "local"
+}

@@ -1,0 +1,99 @@
+package listen
+
+import (
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// An overloaded server must not work through a long accept queue, because those clients have timed out
+// by their turn. The kernel drops the attempts beyond a short queue, which costs the server nothing.
+const (
+	// Connections that have waited for maxAcceptWait at minLateChecks checks in a row indicate overload.
+	// The queue after a pause of the process drains faster.
+	minLateChecks     = 4
+	maxAcceptWait     = 400 * time.Millisecond
+	waitCheckInterval = 100 * time.Millisecond
+	// The queue stays short for shortBacklogTime after the last sign of overload. It then holds what the
+	// server accepts in one waitCheckInterval, and at least minBacklog.
+	shortBacklogTime = 4 * time.Second
+	minBacklog       = 8
+)
+
+// Pacer slows down a listener while its server is overloaded.
+type Pacer interface {
+	// AcceptDelay returns the time until the next accept. isBacklogged is set while the accept queue is
+	// short because of overload.
+	AcceptDelay(isBacklogged bool) time.Duration
+}
+
+// SetPacer paces l if it is a Listener.
+func SetPacer(l net.Listener, p Pacer) {
+	if l, ok := l.(*Listener); ok {
+		l.pacer.Store(&p)
+	}
+}
+
+// acceptQueue sets the length of one socket's accept queue.
+type acceptQueue struct {
+	listener   *Listener
+	socket     *net.TCPListener
+	shortUntil time.Time
+	lateChecks int
+	checkedAt  time.Time
+	accepted   int // Since checkedAt
+}
+
+// accept returns the next connection, and the time to wait before another.
+func (q *acceptQueue) accept() (net.Conn, time.Duration, error) {
+	conn, err := q.socket.AcceptTCP()
+	if errors.Is(err, os.ErrDeadlineExceeded) { // The overload has ended
+		if err = q.setBacklog(maxBacklog, time.Time{}); err == nil {
+			conn, err = q.socket.AcceptTCP()
+		}
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	pacer := q.listener.pacer.Load()
+	if pacer == nil {
+		return conn, 0, nil
+	}
+	delay := (*pacer).AcceptDelay(!q.shortUntil.IsZero())
+	if err := q.recordAccept(conn, delay > 0); err != nil {
+		return nil, 0, errors.Join(err, conn.Close())
+	}
+	return conn, delay, nil
+}
+
+// recordAccept shortens the queue if the server is overloaded.
+func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
+	q.accepted++
+	elapsed := time.Since(q.checkedAt)
+	if elapsed < waitCheckInterval {
+		return nil
+	}
+	backlog := max(int(time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
+	q.checkedAt = time.Now()
+	q.accepted = 0
+	if q.lateChecks++; readQueueTime(conn) < maxAcceptWait {
+		q.lateChecks = 0
+	}
+	if !isPaced && q.lateChecks < minLateChecks {
+		return nil
+	}
+	return q.setBacklog(backlog, q.checkedAt.Add(shortBacklogTime))
+}
+
+func (q *acceptQueue) setBacklog(n int, until time.Time) error {
+	q.listener.mu.Lock()
+	defer q.listener.mu.Unlock()
+	q.shortUntil = until
+	if err := q.socket.SetDeadline(until); err != nil || q.listener.paused { // Listen would resume it
+		return err
+	}
+	return controlSocket(q.socket, func(fd int) error { return unix.Listen(fd, n) })
+}

@@ -1,0 +1,14 @@
+//go:build !linux
+
+package listen
+
+import (
+	"net"
+	"time"
+)
+
+// readQueueTime returns 0, because only Linux reports the age of a connection.
+func readQueueTime(*net.TCPConn) time.Duration { return 0 }
+
+// inheritKeepAlive leaves the keep-alive options to package net.
+func inheritKeepAlive(*net.ListenConfig) {}
