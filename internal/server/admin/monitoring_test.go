@@ -51,7 +51,7 @@ var (
 	window        = regexp.MustCompile(`\[[^\]]+\]`)
 	templateLabel = regexp.MustCompile(`\{\{ ?(?:\$labels\.)?([a-z_]+) ?\}\}`)
 	// promQLWords are the PromQL functions and operators that the files use.
-	promQLWords = []string{"min", "max", "sum", "count", "rate", "increase", "time", "vector", "label_values", "and", "or", "unless", "histogram_quantile", "changes", "max_over_time"}
+	promQLWords = []string{"min", "max", "sum", "count", "rate", "increase", "time", "vector", "label_values", "and", "or", "unless", "avg_over_time", "histogram_quantile", "changes", "max_over_time"}
 )
 
 // findUnknownNames reports the metrics and labels in a PromQL expression and its template text that

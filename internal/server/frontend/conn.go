@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -109,6 +110,7 @@ type Conn struct {
 	last        Progress      // Of the latest batch
 	handlerTime time.Duration // Of the latest batch
 	yieldCount  uint32
+	activity    activity
 
 	mu        sync.Mutex
 	published CommandCounts // Copy of counts for other goroutines; guarded by mu
@@ -120,18 +122,38 @@ func newConn(s *Server, nc net.Conn) *Conn {
 	return &Conn{s: s, ID: opened + 1, nc: nc, replyQueue: &s.replyQueues[queue]}
 }
 
-// Serve processes requests until the connection closes.
+// Serve processes requests until the connection closes. It may return early and continue on another
+// goroutine; see idle_stack.go.
 func (c *Conn) Serve(protocol Protocol) {
 	c.protocol = protocol
-	defer c.s.removeConn(c)
-	defer c.close()
-	defer protocol.Close()
-	defer c.recoverPanic()
 	c.receiver, c.sender = socket.NewReceiver(c.nc), socket.NewSender(c.nc)
 	if c.receiver != nil {
 		c.receiver.OnWait = c.releaseReadBuffer
 	}
-	for c.prepareRead() && c.processInput(c.read()) {
+	c.run()
+}
+
+func (c *Conn) run() {
+	if c.serveRequests() {
+		go c.run()
+		return
+	}
+	c.protocol.Close()
+	c.close()
+	c.s.removeConn(c)
+}
+
+// serveRequests returns false when the connection must close.
+func (c *Conn) serveRequests() (isOpen bool) {
+	defer c.recoverPanic()
+	for c.prepareRead() {
+		n, err := c.read()
+		if errors.Is(err, errNewGoroutine) {
+			return true
+		}
+		if !c.processInput(n, err) {
+			break
+		}
 		c.maybeYield()
 	}
 	switch {
@@ -141,6 +163,7 @@ func (c *Conn) Serve(protocol Protocol) {
 	case c.DrainNotice != "" && c.draining.Load():
 		c.announceClose()
 	}
+	return false
 }
 
 // processInput handles the result of a read of n bytes: it executes all complete requests and sends
@@ -232,7 +255,7 @@ func (c *Conn) prepareRead() bool {
 func (c *Conn) read() (int, error) {
 	for {
 		n, err := c.readOnce()
-		if err == nil || n > 0 || c.Quit || c.finalRead || !c.draining.Load() || !c.setRetryDeadline(c.partial) {
+		if err == nil || n > 0 || c.Quit || c.finalRead || !c.draining.Load() || errors.Is(err, errNewGoroutine) || !c.setRetryDeadline(c.partial) {
 			return n, err
 		}
 		c.finalRead = true
@@ -252,6 +275,9 @@ func (c *Conn) onRead(n int) (written bool, err error) {
 	if !c.processInput(n, nil) || !c.prepareRead() {
 		c.Quit = true
 		return false, io.EOF
+	}
+	if c.shouldFreeStack() {
+		return false, errNewGoroutine
 	}
 	return c.Counts[BytesWritten] > before, nil
 }

@@ -207,3 +207,29 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		}
 	})
 }
+
+func TestConnectionContinuesOnNewGoroutine(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, served := newTestServer(), make(chan error)
+	s.open.Add(manyConns)
+	go func() { served <- s.Serve(ln, newEcho) }()
+	client, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range byte(2 * rareReads) {
+		reply := make([]byte, 1)
+		if _, err = client.Write([]byte{i}); err == nil {
+			_, err = client.Read(reply)
+		}
+		if err != nil || reply[0] != i {
+			t.Fatalf("request %d: got %v and %v", i, reply, err)
+		}
+	}
+	if err := errors.Join(client.Close(), s.Shutdown(t.Context()), <-served); err != nil || s.open.Load() != manyConns {
+		t.Errorf("%d connections are open: %v", s.open.Load()-manyConns, err)
+	}
+}
