@@ -12,9 +12,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"unkai/client"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/test/testenv"
@@ -48,24 +50,34 @@ type requestLog struct {
 	stop   func()
 }
 
-// startMixedLoad has 16 clients send gets and 20 % sets to the members in turn.
+// startMixedLoad has 16 clients send gets and 20 % sets to the members in turn. Four more share a Go client.
 func startMixedLoad(t testing.TB, members ...*member) *requestLog {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	l := &requestLog{failed: map[time.Time]error{}, stop: func() { cancel(); running.Wait() }}
-	for i := range 16 {
-		client := memcache.New(members[i%len(members)].addr)
-		client.Timeout = waitTimeout
+	goClient, err := client.Dial(ctx, []string{members[0].addr}, client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = goClient.Close() })
+	for i := range 20 {
+		plain := memcache.New(members[i%len(members)].addr)
+		plain.Timeout = waitTimeout
 		running.Go(func() {
 			for wait.Sleep(ctx, 2*time.Millisecond) == nil {
 				var err error
 				start, key := time.Now(), fmt.Sprint("mixed", rand.IntN(5000))
-				if rand.IntN(5) == 0 {
-					err = client.Set(&memcache.Item{Key: key, Value: []byte(key)})
-				} else {
-					_, err = client.Get(key)
+				switch isSet := rand.IntN(5) == 0; {
+				case i >= 16 && isSet:
+					err = goClient.Set(t.Context(), client.Item{Key: key, Value: []byte(key)})
+				case i >= 16:
+					_, err = goClient.Get(t.Context(), key)
+				case isSet:
+					err = plain.Set(&memcache.Item{Key: key, Value: []byte(key)})
+				default:
+					_, err = plain.Get(key)
 				}
-				if err != nil && !errors.Is(err, memcache.ErrCacheMiss) {
+				if err != nil && !errors.Is(err, memcache.ErrCacheMiss) && !errors.Is(err, client.ErrNotFound) {
 					l.mu.Lock()
 					l.failed[start] = err
 					l.mu.Unlock()
@@ -125,9 +137,15 @@ func TestHungDisk(t *testing.T) {
 			}
 		}
 	})
+	// A write that races with a flush is in doubt while one replica does not respond.
+	pause(3 * time.Second)
+	load.stop()
+	load.expectNoFailureSince(t, noticedAt)
 	for _, m := range clients {
 		connect(t, m.process).expectReply(t, "flush_all\r\nget stays1\r\n", "OK\nEND")
 	}
+	load = startMixedLoad(t, clients...)
+	defer load.stop()
 	c.writeKeys(200)
 	pause(10 * time.Second) // The node tries to save its address book
 	if code, text := hung.httpGet(t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "disk") {
@@ -187,4 +205,30 @@ func TestRestartedNodeTakesKeysBack(t *testing.T) {
 		pause(2 * time.Second)
 		load.expectNoFailureSince(t, restartedAt)
 	}
+}
+
+func TestNodeWithBlockedLogReconnects(t *testing.T) {
+	requireFullTier(t)
+	pipe := filepath.Join(t.TempDir(), "stderr")
+	mustRunProgram(t, "mkfifo", pipe)
+	fd, err := syscall.Open(pipe, syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &cluster{t: t}
+	c.growTo(2)
+	blocked := &member{dir: t.TempDir(), commandPrefix: []string{"sh", "-c", `exec "$@" 2>"$0"`, pipe}}
+	c.members = append(c.members, blocked)
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	c.launchNode(2, c.members[0].peer)
+	c.awaitStable(3)
+	for err == nil {
+		_, err = syscall.Write(fd, []byte{0})
+	}
+	c.members[0].kill(t)
+	c.startNode(0, "")
+	c.awaitCLIOutput(blocked, "healthy", "status")
+	c.members[1].kill(t)
+	c.awaitCLIOutput(blocked, "all keys are available", "status")
+	connect(t, blocked.process).expectReply(t, "set k 0 0 1\r\nv\r\n", "STORED")
 }
