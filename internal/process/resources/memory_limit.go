@@ -18,7 +18,9 @@ const (
 	// baseMemory is what a server needs in addition to its caches, memtables and large buffers.
 	baseMemory = 32 << 20
 	// mallocOverhead is the free memory that the C allocator may retain.
-	mallocOverhead = 40 << 20
+	mallocOverhead = 16 << 20
+	// smallLimit is the cgroup limit up to which memory matters more than the speed of malloc.
+	smallLimit = 2 << 30
 
 	minStoreBytes    = 8 << 20 // The minimum of --cache and --memory
 	minMemTableBytes = 1 << 20
@@ -136,6 +138,9 @@ func (m Memory) applyPlan(log *slog.Logger, plan memoryPlan, limits *lifecycle.C
 // FitNode fits a node to the memory limit of its cgroup. The node package does not do this,
 // because a program that embeds a node owns the process's memory.
 func (m Memory) FitNode(log *slog.Logger, cfg *node.Config) {
+	if m.Limit > 0 && m.Limit <= smallLimit {
+		limitMallocOverhead()
+	}
 	plan := fitNodeMemory(cfg, m, isCgoBuild())
 	store := slog.String("cache", humanize.ExactBytes(cfg.CacheBytes))
 	if cfg.Store == node.StoreMemory {
