@@ -55,7 +55,8 @@ func (c *Conn) Execute(reply func(i int)) bool {
 			return false
 		}
 		c.Batch.Values = c.Batch.Values[:0]
-		if cap(c.Batch.Values) > SmallBuffer && c.s.budget.isScarce() { // The rest of the batch may wait for long
+		mayWait := first < len(c.Batch.Ops) && c.Batch.Room < maxBatchValueBytes // Behind many other batches
+		if cap(c.Batch.Values) > SmallBuffer && (mayWait || c.s.budget.isScarce()) {
 			c.forgetValues()
 		}
 	}
