@@ -2,7 +2,8 @@
 //
 //	go run ./layers --us 8.4 PROFILE...
 //
-// prints the microseconds spent in each layer, given a total of 8.4 per operation.
+// prints the microseconds spent in each layer, given a total of 8.4 per operation. With --serial, it
+// prints the time in the goroutines that cannot use more than one core.
 package main
 
 import (
@@ -20,12 +21,14 @@ import (
 	"time"
 )
 
-// layers are matched in this order against each frame of a stack, innermost frame first. Time in
-// the Go runtime is therefore attributed to the calling layer.
-var layers = []struct {
+type category struct {
 	name    string
 	pattern *regexp.Regexp
-}{
+}
+
+// layers are matched in this order against each frame of a stack, innermost frame first. Time in
+// the Go runtime is therefore attributed to the calling layer.
+var layers = []category{
 	{"syncs and the log", regexp.MustCompile(`pebble/v2/record\.\(\*LogWriter\)`)},
 	{"flushes, compactions", regexp.MustCompile(`pebble/v2\.\(\*DB\)\.(runCompaction|compact1|flush1)|internal/compact\.`)},
 	{"clients' connections", regexp.MustCompile(`frontend\.\(\*(Conn\)\.(readOnce|writeReplies|writeRemainder)|replyQueue\)\.sendQueued)`)},
@@ -58,14 +61,34 @@ func classifyStack(stack []string) string {
 	return runtimeLayer
 }
 
+// serialParts are the goroutines of which a node has one, or one for each peer connection.
+var serialParts = []category{
+	{"committer", regexp.MustCompile(`committer\)\.commitLoop`)},
+	{"WAL writer", regexp.MustCompile(`LogWriter\)\.flushLoop`)},
+	{"memtable flush", regexp.MustCompile(`DB\)\.flush1`)},
+	{"all request readers", regexp.MustCompile(`inbound\)\.readRequests`)},
+	{"all response readers", regexp.MustCompile(`outbound\)\.readResponses`)},
+	{"all peer writers", regexp.MustCompile(`framedConn\)\.writeLoop`)},
+}
+
+// findSerialPart returns the serial part that a stack belongs to.
+func findSerialPart(stack []string) string {
+	for _, part := range serialParts {
+		if slices.ContainsFunc(stack, part.pattern.MatchString) {
+			return part.name
+		}
+	}
+	return "other goroutines"
+}
+
 // sumTraces parses the output of `go tool pprof -traces` and adds each stack's time to its layer in
 // spent.
-func sumTraces(r io.Reader, spent map[string]time.Duration) error {
+func sumTraces(r io.Reader, classify func(stack []string) string, spent map[string]time.Duration) error {
 	var stack []string
 	var stackTime time.Duration
 	flushStack := func() {
 		if len(stack) > 0 {
-			spent[classifyStack(stack)] += stackTime
+			spent[classify(stack)] += stackTime
 		}
 		stack = stack[:0]
 	}
@@ -100,17 +123,22 @@ func sumTraces(r io.Reader, spent map[string]time.Duration) error {
 func run(args []string, out io.Writer) error {
 	f := flag.NewFlagSet("layers", flag.ContinueOnError)
 	us := f.Float64("us", 100, "total CPU time per operation in µs; 100 prints percentages")
+	serial := f.Bool("serial", false, "break the time down by goroutine instead of by layer")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
 	if f.NArg() == 0 {
 		return errors.New("expected CPU profiles: create them with `unkai bench compare --profile DIR`, or fetch /debug/pprof/profile from a node")
 	}
+	classify := classifyStack
+	if *serial {
+		classify = findSerialPart
+	}
 	spent := map[string]time.Duration{}
 	for _, path := range f.Args() {
 		traces, err := exec.Command("go", "tool", "pprof", "-traces", path).Output()
 		if err == nil {
-			err = sumTraces(strings.NewReader(string(traces)), spent)
+			err = sumTraces(strings.NewReader(string(traces)), classify, spent)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)
