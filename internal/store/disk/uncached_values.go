@@ -23,14 +23,30 @@ const (
 // The record cache keeps the value that a get has read, and the other values of its block are
 // unrelated. In the block cache, they would only displace the blocks of SSTables. Pebble has no
 // option for this, so the function sets a private field. That saves about a tenth of the CPU time of a get
-// from the device.
+// from the device. Without the field, the iterator uses the block cache.
 func bypassBlockCache(it *pebble.Iterator) *block.BufferPool {
 	buffers := new(block.BufferPool)
 	buffers.Init(valueBuffers)
-	field := reflect.ValueOf(it).Elem().FieldByName("blobValueFetcher").FieldByName("readerProvider")
-	provider := reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Interface().(*blob.ReaderProvider)
-	*provider = newUncachedProvider((*provider).GetValueReader, buffers)
+	if provider := findReaderProvider(it); provider != nil {
+		*provider = newUncachedProvider((*provider).GetValueReader, buffers)
+	}
 	return buffers
+}
+
+// findReaderProvider returns the private field through which an iterator opens blob files, or nil.
+// A program that embeds Unkai may select a version of Pebble without that field.
+func findReaderProvider[Iterator any](it *Iterator) *blob.ReaderProvider {
+	field := reflect.ValueOf(it).Elem()
+	for _, name := range []string{"blobValueFetcher", "readerProvider"} {
+		if field.Kind() != reflect.Struct {
+			return nil
+		}
+		field = field.FieldByName(name)
+	}
+	if !field.IsValid() || field.Type() != reflect.TypeFor[blob.ReaderProvider]() || field.IsNil() {
+		return nil
+	}
+	return (*blob.ReaderProvider)(field.Addr().UnsafePointer())
 }
 
 // providerFunc is a blob.ReaderProvider. It is generic because Pebble does not export the type of
