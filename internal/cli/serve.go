@@ -90,7 +90,11 @@ func newServeCommand(app *app) *cobra.Command {
 		}
 		file := cmp.Or(configPath(f, app.env), "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
-		app.describeMemory(shared.sources).FitNode(log, &cfg)
+		memory := app.describeMemory(shared.sources)
+		memory.FitNode(log, &cfg)
+		stopped := make(chan struct{})
+		defer close(stopped)
+		go memory.UseHugePages(stopped)
 		warnAboutSettings(log, &cfg)
 		start := func(ctx context.Context) (server, error) {
 			n, err := app.startNode(ctx, cfg)
