@@ -182,8 +182,9 @@ type Engine interface {
 	// ErrBusy if too many writes are pending.
 	Write(w *Write)
 
-	// Barrier calls w.Callback once all previously applied writes are durable. Only w.Callback and
-	// w.Err are used.
+	// Barrier calls w.Callback once all previously applied writes are durable. If w.Key is set, it
+	// need only wait for the writes of that key, which w.Bucket and w.Hash must locate. It does not
+	// use w.Key after it returns, and ignores all other fields but w.Err.
 	Barrier(w *Write)
 
 	// Scan yields every record of a bucket, including tombstones, in an unspecified order. A key

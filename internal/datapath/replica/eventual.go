@@ -90,10 +90,7 @@ func (r *Local) tryUpdate(c *Call) bool {
 			c.Status = OK
 			return true
 		}
-		c.stage.Store(stageStarted)
-		c.write = store.Write{Callback: (*writeCallback)(c)}
-		r.engine.Barrier(&c.write)
-		return c.isDoneOrDefer()
+		return r.awaitDurable(c, (*writeCallback)(c))
 	}
 	args.Record, args.metaBuf = store.EncodeCausal(&next, args.metaBuf[:0])
 	if r.hints != nil && !r.hints.admitHint(c.Bucket) {

@@ -143,8 +143,14 @@ func (r *Local) Read(c *Call) bool {
 		n := len(copied) - f.CausalMetaLen
 		c.Found.Record.Item.Value, c.Found.Record.CausalMeta = copied[:n:n], copied[n:]
 	}
+	return r.awaitDurable(c, (*readCallback)(c))
+}
+
+// awaitDurable calls done when the record of c's key is durable. It reports whether the call has
+// completed.
+func (r *Local) awaitDurable(c *Call, done store.WriteCallback) bool {
 	c.stage.Store(stageStarted)
-	c.write = store.Write{Callback: (*readCallback)(c)}
+	c.write = store.Write{Bucket: c.Bucket, Hash: c.Hash, Key: c.Key, Callback: done}
 	r.engine.Barrier(&c.write)
 	return c.isDoneOrDefer()
 }
@@ -232,10 +238,7 @@ func (r *Local) tryAccept(c *Call) bool {
 	c.HighestBallot = s.Promised
 	if s == old { // A duplicate request, but the first write may not be durable yet
 		l.Unlock()
-		c.stage.Store(stageStarted)
-		c.write = store.Write{Callback: (*writeCallback)(c)}
-		r.engine.Barrier(&c.write)
-		return c.isDoneOrDefer()
+		return r.awaitDurable(c, (*writeCallback)(c))
 	}
 	keepValue := !c.ValueOf.IsZero()
 	if keepValue && (restore || ItemVersion(&f) != c.ValueOf || !r.canKeepValue(c, &f)) {

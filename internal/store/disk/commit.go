@@ -42,6 +42,7 @@ type committer struct {
 	due              dueWriter
 
 	// Only the committer's goroutine uses these fields.
+	helpers           sync.WaitGroup // See finishInParallel
 	batch             *pebble.Batch
 	sortBuf           []sortedEntry // Reused by sortGroup
 	position          positionTracker
@@ -90,16 +91,15 @@ func (l *writeList) takeWrites() *store.Write {
 	return first
 }
 
-// completeWrites runs each write's callback and returns the number of writes. A callback may reuse
+// completeWrites runs each write's callback. A callback may reuse
 // its Write, so Next is read before the call.
-func completeWrites(w *store.Write, err error) (n int) {
-	for ; w != nil; n++ {
+func completeWrites(w *store.Write, err error) {
+	for w != nil {
 		next := w.Next
 		w.Next, w.Err = nil, err
 		w.Callback.WriteDone(w)
 		w = next
 	}
-	return n
 }
 
 // wakeCommitter notifies the committer of new work. It is cheap if a notification is already
@@ -130,7 +130,7 @@ func (c *committer) commitLoop() {
 // commitGroup makes the accumulated writes durable, then completes the barriers and runs the
 // exclusive ops that were queued before. It returns false if there was no work or the store failed.
 func (c *committer) commitGroup() bool {
-	c.delay.awaitWriters(&c.mem.pendingBytes)
+	c.delay.awaitWriters()
 	c.yieldToWriters()
 	// A compaction can free replaced records only after this commit.
 	defer c.space.garbage.Add(c.mem.replacedBytes.Swap(0))
@@ -147,14 +147,11 @@ func (c *committer) commitGroup() bool {
 		return false
 	}
 	if dirtyShards != 0 || hasRuns {
-		start := time.Now()
 		c.space.throttleCommit(c.health.failedCh)
 		if err := c.writeGroup(dirtyShards); err != nil {
 			c.health.fail(err)
 			return false
 		}
-		c.delay.lastCommit = time.Now()
-		c.delay.lastDuration = c.delay.lastCommit.Sub(start)
 		c.db.backlog.paceCommit(c.batch.Len())
 	}
 	completeWrites(c.takeInFlightBarriers(), nil)
@@ -190,6 +187,7 @@ func (c *committer) takeInFlightBarriers() *store.Write {
 // writeGroup writes the queued runs and the pending writes of the shards in mask as one batch. It
 // completes the writes once the batch is durable.
 func (c *committer) writeGroup(mask uint64) error {
+	start, eagerWrites := time.Now(), int64(0)
 	b := c.batch
 	b.Reset()
 	c.purgedBuckets = c.purgedBuckets[:0]
@@ -197,6 +195,8 @@ func (c *committer) writeGroup(mask uint64) error {
 		s := &c.mem.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
 		c.total.add(s.startCommit())
+		eagerWrites += s.eagerWrites
+		s.eagerWrites = 0
 		s.mu.Unlock()
 	}
 	// Take the runs after the shards, so that a write that replaces a run's record is never in an
@@ -225,8 +225,39 @@ func (c *committer) writeGroup(mask uint64) error {
 		}
 		c.due.publishAdded()
 	}
-	c.delay.lastWeight, c.delay.lastWrites = 0, 0
+	c.delay.onCommit(eagerWrites, start)
 	c.mem.runs.unpublishInFlight() // Retire the runs first: the shards' writes are newer
+	c.finishInParallel(mask)
+	for _, r := range c.mem.runs.takeInFlight() {
+		c.mem.pendingBytes.Add(-r.weight)
+		r.completion.finishRun(nil)
+	}
+	return nil
+}
+
+const (
+	// minShardsToSplit corresponds to a group of about 45 writes.
+	minShardsToSplit = shardCount / 2
+	shardsPerHelper  = 16
+)
+
+// finishInParallel is finishShards. It divides a large group among several goroutines, because the
+// committer's CPU time limits the writes of a node with many cores.
+func (c *committer) finishInParallel(mask uint64) {
+	if bits.OnesCount64(mask) >= minShardsToSplit {
+		const own uint64 = 1<<shardsPerHelper - 1
+		for shift := shardsPerHelper; shift < shardCount; shift += shardsPerHelper {
+			part := mask & (own << shift)
+			c.helpers.Go(func() { c.finishShards(part) })
+		}
+		mask &= own
+	}
+	c.finishShards(mask)
+	c.helpers.Wait()
+}
+
+// finishShards moves the durable records of the shards in mask into the cache, and completes their writes.
+func (c *committer) finishShards(mask uint64) {
 	for m := mask; m != 0; m &= m - 1 {
 		s := &c.mem.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
@@ -235,14 +266,8 @@ func (c *committer) writeGroup(mask uint64) error {
 		if left := c.mem.pendingBytes.Add(-weight); invariants.Enabled && left < 0 {
 			invariants.Fail("the pending writes weigh %d bytes", left)
 		}
-		c.delay.lastWeight += weight
-		c.delay.lastWrites += completeWrites(w, nil)
+		completeWrites(w, nil)
 	}
-	for _, r := range c.mem.runs.takeInFlight() {
-		c.mem.pendingBytes.Add(-r.weight)
-		r.completion.finishRun(nil)
-	}
-	return nil
 }
 
 // sortedEntry refers to a live pending entry of a group. sortKey is a prefix of its Pebble key.
@@ -384,7 +409,25 @@ func (c *committer) commitKey(key, value []byte) error {
 }
 
 // Barrier implements store.Engine.
-func (e *Engine) Barrier(w *store.Write) { e.commits.addBarrier(w) }
+func (e *Engine) Barrier(w *store.Write) {
+	if len(w.Key) == 0 || !e.commits.tryAddKeyBarrier(w) {
+		e.commits.addBarrier(w)
+	}
+}
+
+// tryAddKeyBarrier adds w to the group in flight, if that has the last write of its key. A
+// barrier for all keys would also wait for the next group's fsync.
+func (c *committer) tryAddKeyBarrier(w *store.Write) bool {
+	id := keyID{mixed: mixHash(w.Bucket, w.Hash), bucket: w.Bucket}
+	s := &c.mem.shards[shardOf(id.mixed)]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p, _ := s.findPending(id, w.Key); p != s.inFlightBuffer() || c.health.checkOpen() != nil {
+		return false
+	}
+	s.inFlightBuffer().pushWrite(w)
+	return true
+}
 
 func (c *committer) addBarrier(w *store.Write) {
 	w.Next, w.Err = nil, nil

@@ -8,25 +8,42 @@ import (
 )
 
 const (
-	// minWritesForDelay is the smallest group after which the next group is delayed. With fewer
-	// writes, a delay gains nothing.
+	// minWritesForDelay is the smallest number of writers for which a group is delayed. With fewer, a
+	// delay gains nothing.
 	minWritesForDelay = 4
-	maxCommitDelay    = time.Millisecond
+	maxShortDelay     = time.Millisecond
+	maxLongDelay      = 5 * time.Millisecond
+	// After maxFailures, the next backoffGroups groups get a short delay. Each successful long delay
+	// cancels one failure.
+	maxFailures   = 2
+	backoffGroups = 32
 )
 
-// commitDelay delays a group commit for the writers that the previous group acknowledged. Most of
-// them write again immediately and can then share one fsync. The delay lasts at most as long as the
-// previous commit took.
+// commitDelay delays a group commit for the writers that the previous group acknowledged. If they write
+// again immediately, they can share one fsync. The delay lasts at most as long as that commit took.
 //
-// Only the committer uses the fields other than target and reached.
+// A long delay waits for those writers in addition to the ones that are already queued. Otherwise the
+// two sets would alternate, and every write would wait for two fsyncs. It only adds latency if writes
+// arrive independently of the acknowledgments, so the committer then backs off to a short delay. That
+// one ends when the group is about as large as the previous one.
 type commitDelay struct {
-	target       atomic.Int64 // memoryTier.pendingBytes at which the delay ends
-	reached      wait.Signal  // Signaled when target is reached
-	timer        *time.Timer
-	lastWeight   int64         // Weight of the previous group
-	lastWrites   int           // Number of writes in the previous group
-	lastDuration time.Duration // Time that the previous commit took
-	lastCommit   time.Time     // When the previous commit finished
+	pending atomic.Int64 // Writes without LazySync that are not durable yet
+	target  atomic.Int64 // The value of pending at which the delay ends
+	reached wait.Signal  // Signaled when target is reached
+
+	// Only the committer uses these fields.
+	timer       *time.Timer
+	last        groupSummary
+	failures    int
+	shortGroups int // Groups until the next long delay
+}
+
+// groupSummary describes a commit group at the time when it became durable.
+type groupSummary struct {
+	writes   int64
+	queued   int64 // Writes that arrived during the commit
+	duration time.Duration
+	end      time.Time
 }
 
 // noTarget is a target that is never reached.
@@ -39,30 +56,63 @@ func newCommitDelay() *commitDelay {
 	return c
 }
 
-// onWrite is called after each write with the new value of memoryTier.pendingBytes.
-func (c *commitDelay) onWrite(pendingBytes int64) {
-	if pendingBytes >= c.target.Load() {
+// onWrite is called for each write without LazySync.
+func (c *commitDelay) onWrite() {
+	if c.pending.Add(1) >= c.target.Load() {
 		c.reached.Notify()
 	}
 }
 
-// awaitWriters blocks until the pending writes weigh nearly as much as the previous group, or until
-// the delay expires.
-func (c *commitDelay) awaitWriters(pendingBytes *atomic.Int64) {
-	target := c.lastWeight - c.lastWeight/8
-	if c.lastWrites < minWritesForDelay || pendingBytes.Load() >= target || time.Since(c.lastCommit) > maxCommitDelay {
+// onCommit is called before the writes of a durable group are acknowledged.
+func (c *commitDelay) onCommit(writes int64, start time.Time) {
+	now := time.Now()
+	c.last = groupSummary{
+		writes:   writes,
+		queued:   c.pending.Add(-writes),
+		duration: now.Sub(start),
+		end:      now,
+	}
+}
+
+// awaitWriters blocks until the next group should start.
+func (c *commitDelay) awaitWriters() {
+	last := c.last
+	c.last = groupSummary{}
+	expected := last.writes - last.writes/8
+	if c.shortGroups > 0 {
+		c.shortGroups--
+		if last.writes >= minWritesForDelay && time.Since(last.end) <= maxShortDelay {
+			c.awaitPending(expected, min(last.duration, maxShortDelay))
+		}
 		return
 	}
+	limit := min(last.duration, maxLongDelay)
+	if last.writes+last.queued < minWritesForDelay || time.Since(last.end) > max(limit, maxShortDelay) {
+		return
+	}
+	c.awaitPending(last.queued+expected, limit)
+	// Independent writes arrive as fast during the delay as during the commit.
+	arrived := c.pending.Load() - last.queued
+	if arrived >= expected || arrived > max(2*last.queued, expected/2) {
+		c.failures = max(c.failures-1, 0)
+	} else if c.failures++; c.failures >= maxFailures {
+		c.failures = maxFailures
+		c.shortGroups = backoffGroups
+	}
+}
+
+// awaitPending blocks until target writes are pending, or until the timeout.
+func (c *commitDelay) awaitPending(target int64, timeout time.Duration) {
 	select {
 	case <-c.reached: // Discard a signal from an earlier group
 	default:
 	}
 	c.target.Store(target)
 	defer c.target.Store(noTarget)
-	if pendingBytes.Load() >= target { // A write arrived before the target was published
+	if c.pending.Load() >= target {
 		return
 	}
-	c.timer.Reset(min(c.lastDuration, maxCommitDelay))
+	c.timer.Reset(timeout)
 	select {
 	case <-c.reached:
 		c.timer.Stop()

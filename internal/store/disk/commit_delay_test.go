@@ -1,55 +1,79 @@
 package disk
 
 import (
-	"sync/atomic"
+	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
-func TestCommitDelayWaitsForPreviousWriters(t *testing.T) {
+// measureSyncsPerWrite models a committer in virtual time. Each client pauses before each write. It
+// returns the mean latency of a write as a multiple of the fsync's.
+func measureSyncsPerWrite(clients int, fsync time.Duration, pause func(*rand.Rand) time.Duration) float64 {
+	const writesPerClient = 200
+	type write struct {
+		start time.Time
+		done  chan struct{}
+	}
+	delay, queue := newCommitDelay(), make(chan write, clients)
+	var running sync.WaitGroup
+	defer running.Wait()
+	for client := range clients {
+		running.Go(func() {
+			rng, done := rand.New(rand.NewPCG(1, uint64(client))), make(chan struct{})
+			for range writesPerClient {
+				time.Sleep(pause(rng))
+				queue <- write{time.Now(), done}
+				delay.onWrite()
+				<-done
+			}
+		})
+	}
+	var total time.Duration
+	for left := clients * writesPerClient; left > 0; {
+		group := []write{<-queue}
+		synctest.Wait()
+		delay.awaitWriters()
+		for len(queue) > 0 {
+			group = append(group, <-queue)
+		}
+		start := time.Now()
+		time.Sleep(fsync)
+		delay.onCommit(int64(len(group)), start)
+		for _, w := range group {
+			total += time.Since(w.start)
+			w.done <- struct{}{}
+			left--
+		}
+	}
+	return float64(total) / float64(fsync) / float64(clients*writesPerClient)
+}
+
+func TestCommitDelayKeepsLatencyLow(t *testing.T) {
+	const fsync = 3 * time.Millisecond
 	for _, c := range []struct {
-		name       string
-		lastWrites int           // Writes in the previous group, each of weight 100
-		took       time.Duration // Duration of the previous commit
-		ago        time.Duration // Time since the previous commit
-		initial    int64         // Pending bytes at the start
-		arrivals   []int64       // Pending bytes after each 100 µs
-		want       time.Duration
+		name     string
+		clients  int
+		fsync    time.Duration
+		maxPause time.Duration
+		want     float64
 	}{
-		{"all writers pending", 8, time.Millisecond, 0, 800, nil, 0},
-		{"nearly all writers pending", 8, time.Millisecond, 0, 700, nil, 0},
-		{"writers arrive", 8, time.Millisecond, 0, 100, []int64{300, 600, 700}, 300 * time.Microsecond},
-		{"some writers never arrive", 8, 400 * time.Microsecond, 0, 100, []int64{300, 600}, 400 * time.Microsecond},
-		{"the disk is slow", 8, time.Second, 0, 100, nil, maxCommitDelay},
-		{"previous commit is old", 8, time.Second, time.Minute, 100, nil, 0},
-		{"few", minWritesForDelay - 1, time.Millisecond, 0, 0, nil, 0},
-		{"none", 0, 0, 0, 0, nil, 0},
+		{"one writer", 1, fsync, time.Millisecond, 1},
+		{"8 busy writers", 8, fsync, time.Millisecond, 1.4},
+		{"64 busy writers", 64, fsync, time.Millisecond, 1.4},
+		// Without any delay, these wait for half of the running fsync and for their own.
+		{"frequent independent writes", 200, fsync, 100 * time.Millisecond, 1.65},
+		{"rare independent writes", 40, fsync, 100 * time.Millisecond, 1.65},
+		{"very slow disk", 40, time.Second, 20 * time.Second, 1.65},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				delay := newCommitDelay()
-				delay.lastWrites, delay.lastWeight, delay.lastDuration = c.lastWrites, int64(c.lastWrites)*100, c.took
-				var pendingBytes atomic.Int64
-				for range 2 { // A leftover signal from the first wait must not end the second
-					pendingBytes.Store(c.initial)
-					go func() {
-						for _, n := range c.arrivals {
-							time.Sleep(100 * time.Microsecond)
-							pendingBytes.Store(n)
-							delay.onWrite(n)
-							delay.onWrite(n)
-						}
-					}()
-					delay.lastCommit = time.Now().Add(-c.ago)
-					start := time.Now()
-					delay.awaitWriters(&pendingBytes)
-					if took := time.Since(start); took != c.want {
-						t.Fatalf("waited %v, want %v", took, c.want)
-					}
-					synctest.Wait()
-				}
+		synctest.Test(t, func(t *testing.T) {
+			got := measureSyncsPerWrite(c.clients, c.fsync, func(rng *rand.Rand) time.Duration {
+				return time.Duration(rng.Int64N(int64(c.maxPause)))
 			})
+			if got > c.want {
+				t.Errorf("%s: a write takes as long as %.2f fsyncs, want at most %.2f", c.name, got, c.want)
+			}
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -296,4 +297,36 @@ func TestAllocs(t *testing.T) {
 	if n := testing.AllocsPerRun(5000, write); n > 0.5 {
 		t.Errorf("a write allocates %v times", n)
 	}
+}
+
+// A barrier for one key completes with the fsync of that key's last write, and no earlier.
+func TestKeyBarrierWaitsForOneFsync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := &blockSyncFS{FS: vfs.NewMem()}
+		e := mustOpen(t, testConfig(fs))
+		defer mustClose(t, e)
+		synctest.Wait()
+		gate := make(chan struct{})
+		defer close(gate)
+		fs.gate.Store(&gate)
+		write := func(key string, old unkai.Ballot, isLazy bool) {
+			e.Write(&store.Write{Key: []byte(key), ExpectedBallot: old, ExpectedPromise: old, Record: benchRecord(old+1<<16, nil), LazySync: isLazy, Callback: newWaiter()})
+			synctest.Wait()
+		}
+		write("once", 0, true)
+		write("twice", 0, false)
+		write("twice", 1<<16, false)
+		once, twice := newWaiter(), newWaiter()
+		e.Barrier(&store.Write{Key: []byte("once"), Callback: once})
+		e.Barrier(&store.Write{Key: []byte("twice"), Callback: twice})
+		for fsyncs, want := range [][2]int{{0, 0}, {1, 0}, {1, 1}} {
+			if fsyncs > 0 {
+				gate <- struct{}{}
+			}
+			synctest.Wait()
+			if got := [2]int{len(once), len(twice)}; got != want {
+				t.Errorf("after %d fsyncs, the completed barriers are %v, want %v", fsyncs, got, want)
+			}
+		}
+	})
 }

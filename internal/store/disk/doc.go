@@ -34,7 +34,7 @@
 // # Goroutines
 //
 //   - commitLoop, the committer, writes all batches after Open. Other goroutines use runExclusive
-//     to run between two commit groups.
+//     to run between two commit groups. It starts and awaits helpers for step 3 of a large group.
 //   - spaceMonitor.run samples free space, and starts the flushes and compactions that free more.
 //     See reclaimSpace.
 //   - converter.run splits the large records of earlier releases.

@@ -17,7 +17,7 @@ type writeBuffer struct {
 	index   []uint32 // Hash table of entry index + 1; its size is a power of two
 	terms   []store.TermEntry
 	// The writes to complete, in order. They can outnumber the live entries, because a later write
-	// to a key replaces the earlier entry.
+	// to a key replaces the earlier entry. The list also holds the barriers for single keys.
 	writeList
 	weight int64 // Sum of pendingWeight over those writes
 }

@@ -38,6 +38,7 @@ type shard struct {
 	counts      counts
 	takenCounts counts // The part of counts that commit groups have already taken
 	writes      int64
+	eagerWrites int64 // Queued writes without LazySync
 	misses      int64
 	// versions counts applied writes, in slots chosen by hash. A goroutine that reads Pebble
 	// without the lock uses it to detect that the result is stale.

@@ -174,10 +174,14 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 	}
 	w.Err = nil
 	next.placeDueEntry(w, op, &old)
-	e.commits.delay.onWrite(e.mem.pendingBytes.Add(next.pendingWeight(w.Key)))
+	e.mem.pendingBytes.Add(next.pendingWeight(w.Key))
 	s.applyWrite(id, w, &next, &old)
 	if bit := uint64(1) << shardOf(mixed); e.mem.dirtyShards.Load()&bit == 0 {
 		e.mem.dirtyShards.Or(bit)
+	}
+	if !isLazy {
+		s.eagerWrites++
+		e.commits.delay.onWrite()
 	}
 	if old.kind != store.KindNone {
 		e.mem.replacedBytes.Add(int64(len(w.Key) + old.payloadLen - int(next.extension.ValueLen) + store.MaxRecordOverhead))

@@ -27,8 +27,12 @@ func testUnsynced(t *testing.T, open OpenFunc) {
 		if dd := diffRecords(f.Record, newItem(ballotN(n), fmt.Sprint(n))); dd != "" {
 			t.Fatalf("a write is not seen when Write has returned: %s", dd)
 		}
-		if n%20 == 0 {
-			awaitBarrier(t, e)
+		if n%10 == 0 {
+			if n%20 == 0 {
+				awaitBarrier(t, e)
+			} else {
+				runBarrier(t, e, &store.Write{Hash: hashOf(k), Key: k})
+			}
 			f, _, err = e.Get(0, hashOf(k), k, nil, store.NoAccess)
 			if err != nil {
 				t.Fatal(err)

@@ -97,8 +97,13 @@ func putOver(t tester, e store.Engine, b unkai.Bucket, key []byte, old, r store.
 // awaitBarrier waits until all applied writes are durable.
 func awaitBarrier(t tester, e store.Engine) {
 	t.Helper()
+	runBarrier(t, e, new(store.Write))
+}
+
+func runBarrier(t tester, e store.Engine, w *store.Write) {
+	t.Helper()
 	d := make(completions, 2)
-	w := &store.Write{Callback: d}
+	w.Callback = d
 	e.Barrier(w)
 	<-d
 	if w.Err != nil {

@@ -209,7 +209,7 @@ func (e *Engine) applyChange(c change) {
 func (e *Engine) Barrier(w *store.Write) {
 	e.mu.Lock()
 	err := e.checkAlive()
-	if err == nil && len(e.journal) > 0 {
+	if err == nil && len(e.journal) > 0 && (len(w.Key) == 0 || e.unsynced[bucketKey(w.Bucket, string(w.Key))] > 0) {
 		e.applyChange(change{scope: scopeBarrier, do: func(*Disk) {}, waiter: newWriteWaiter(w, nil, 0, 1)})
 		e.mu.Unlock()
 		return
