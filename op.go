@@ -34,6 +34,11 @@ type Op struct {
 	Value []byte
 	Flags uint32
 
+	// KnownEpoch and KnownBallot, if not 0, identify a record whose value the router of a Get has read
+	// from its own replica. See Result.HasKnownValue.
+	KnownEpoch  Epoch
+	KnownBallot Ballot
+
 	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
 	Expiry int64
 
@@ -177,6 +182,9 @@ type Result struct {
 	Status Status
 	// Noted is true if a node has already recorded this operation in its log of slow operations.
 	Noted bool
+	// HasKnownValue means that the item has the value of Op.KnownBallot. The router then supplies
+	// Item.Value and Size.
+	HasKnownValue bool
 	// Item is the item that a Get found, or the item after a write. Item.Value is set only for a
 	// Get, and is valid only until the batch is reused.
 	Item Item

@@ -92,6 +92,7 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		default:
 			t.result.Fetched, t.result.Accessed = fetched, accessed
 		}
+		t.result.HasKnownValue = keepsValue && t.result.Status == unkai.OK && t.knowsValueOf(found)
 		t.copyResultValue(w)
 		if effect.Changed {
 			if existed && !item.Exists() && t.op.Kind != unkai.Delete {
@@ -136,7 +137,7 @@ func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
 	switch {
-	case t.op.Kind != unkai.Get || t.op.NoValue || len(v) == 0:
+	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
 	case !t.chargeValue(len(v)):
 		*t.result = DeferredResult(len(v))
 	case t.worker == leader:

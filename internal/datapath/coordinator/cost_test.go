@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai"
@@ -96,4 +97,35 @@ func TestCostPerOperation(t *testing.T) {
 			t.Errorf("%s: got %+v and status %d, want %+v", tc.name, got, b.Results[0].Status, tc.want)
 		}
 	}
+}
+
+// A replica's writes for one operation follow each other, so each adds an fsync to the latency.
+func TestSequentialFsyncsPerOperation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.noTimeouts = true
+		key := c.keyOfFirstNode()
+		var cas uint64
+		for _, step := range []struct {
+			name string
+			op   unkai.Op
+			want int
+		}{
+			{"add of a key without a record", unkai.Op{Kind: unkai.Add}, 2},
+			{"get", unkai.Op{}, 0},
+			{"set", unkai.Op{Kind: unkai.Set}, 1},
+			{"cas", unkai.Op{Kind: unkai.Set, Compare: true}, 1},
+			{"incr", unkai.Op{Kind: unkai.Increment, Delta: 1}, 1},
+			{"gat", unkai.Op{Retouch: true, Expiry: 1e9}, 1},
+			{"release of a lock", unkai.Op{Kind: unkai.Delete, Compare: true}, 1},
+			{"add over a tombstone", unkai.Op{Kind: unkai.Add}, 1},
+		} {
+			step.op.Key, step.op.Value, step.op.CAS = []byte(key), []byte("1"), cas
+			before := c.engines[1].writes
+			cas = c.mustRun(t, 0, step.op)[0].Item.CAS
+			if got := c.engines[1].writes - before; got != step.want {
+				t.Errorf("%s: got %d fsyncs, want %d", step.name, got, step.want)
+			}
+		}
+	})
 }

@@ -12,7 +12,7 @@ import (
 // A round neither reads nor sends a value that its tasks do not need. The only value that it ever
 // omits is that of the local record with which it started:
 //
-//   - The local read omits it if no task depends on it.
+//   - The local read omits it if no task depends on it. The router of a gat may have its own copy.
 //   - A promise omits it if the replica holds the same version.
 //   - An accept refers to that version if the tasks have kept the value.
 //
@@ -31,8 +31,15 @@ func (t *task) needsValue() bool {
 	return t.ensure != nil || command.NeedsValue(t.op) || t.op.Kind == unkai.Get && !t.op.Retouch && !t.op.NoBump
 }
 
+// knowsValueOf reports whether the router of t has the value of found.
+func (t *task) knowsValueOf(found *store.ReadResult) bool {
+	known := replica.Version{Ballot: t.op.KnownBallot, Epoch: t.op.KnownEpoch}
+	return !known.IsZero() && known == replica.ItemVersion(found)
+}
+
 // mustReadAgain reports whether the local read has omitted a value that is needed after all: by a
-// task that arrived during the read, or to record the access of a touch that writes nothing.
+// task that arrived during the read or whose router has another version, or to record the access of a
+// touch that writes nothing.
 func (r *round) mustReadAgain() bool {
 	found := &r.call.Found
 	if !r.call.NoValue || r.call.Status != replica.OK || found.Record.Kind() != store.KindItem {
@@ -41,7 +48,7 @@ func (r *round) mustReadAgain() bool {
 	for t := r.serving; t != nil; t = t.next {
 		access := store.AccessTimeOf(t.op, r.now)
 		isRecorded := access == store.NoAccess || found.Fetched && found.LastAccess == uint32(access)
-		if t.needsValue() || !isRecorded && t.op.Expiry == found.Record.Item.Expiry {
+		if t.needsValue() && !t.knowsValueOf(found) || !isRecorded && t.op.Expiry == found.Record.Item.Expiry {
 			return true
 		}
 	}

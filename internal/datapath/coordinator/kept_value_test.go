@@ -154,3 +154,41 @@ func TestDistantReplicaCatchesUpWithHotKey(t *testing.T) {
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
 	})
 }
+
+func TestGatOmitsOnlyTheValueThatItsRouterHas(t *testing.T) {
+	for node := range 2 { // The second node must prepare
+		synctest.Test(t, func(t *testing.T) {
+			c, key := newSessionCluster(t)
+			expiry := int64(1e9)
+			newGat := func() unkai.Op {
+				expiry++
+				known := c.engines[node].records[key]
+				return unkai.Op{Key: []byte(key), Retouch: true, Expiry: expiry, KnownBallot: known.Ballot, KnownEpoch: known.Epoch}
+			}
+			wantValue := func(name, want string, ops ...unkai.Op) {
+				res := c.mustRun(t, node, ops...)[len(ops)-1]
+				if string(res.Item.Value) != want || res.HasKnownValue != (want == "") {
+					t.Errorf("%s on node %d: got %.10q (known: %v), want %.10q", name, node+1, res.Item.Value, res.HasKnownValue, want)
+				}
+			}
+			c.takeValueBytes()
+			first := newGat()
+			wantValue("the same version", "", first)
+			if stored, sent := c.takeValueBytes(); stored+sent != 0 {
+				t.Errorf("node %d read %d bytes and sent %d, want none", node+1, stored, sent)
+			}
+			first.Expiry *= 2
+			wantValue("an older ballot", session, first)
+			gat := newGat()
+			gat.KnownEpoch++
+			wantValue("another epoch", session, gat)
+			// The touch changes nothing. The other two operations share the round that follows it.
+			sameTTL := touch(key, expiry)
+			wantValue("a set in the same round", "new", sameTTL, set(key, "new"), newGat())
+			c.cut[2][node] = true
+			c.mustRun(t, 2, set(key, "newer"))
+			c.cut[2][node] = false
+			wantValue("a stale coordinator", "newer", newGat())
+		})
+	}
+}

@@ -100,7 +100,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 	s.Lock()
 	for t := r.queueHead; t != nil && call.Access == store.NoAccess; t = t.next {
 		call.Access = store.AccessTimeOf(t.op, r.now)
-		call.NoValue = call.NoValue && !t.needsValue()
+		call.NoValue = call.NoValue && (!t.needsValue() || t.op.KnownBallot != 0)
 	}
 	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, register.ClockCounter(r.now))
 	if r.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
