@@ -82,6 +82,7 @@ func (n *instance) openRouter(p *components) {
 	}
 	p.Router = router.New(router.Config{
 		Local:    n.inbound.local,
+		Replica:  p.Replica,
 		Self:     n.id,
 		Topology: n.members.Topology,
 		Network:  n.clientNetwork(),

@@ -72,6 +72,29 @@ func decodeIncoming(c *Call, stored *causal.Record) (causal.Record, error) {
 	return incoming, nil
 }
 
+// PeekValue appends the value of a strong item to dst, and returns its version. The record may be
+// outdated or not yet durable. Without a readable item, it returns the zero Version.
+//
+// A device-bound store also returns the zero Version. If only a key's coordinator reads its value, the
+// nodes' caches hold different values.
+func (r *Local) PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (Version, []byte) {
+	if r.isDeviceBound() {
+		return Version{}, dst
+	}
+	f, buf, err := r.engine.Get(b, hash, key, dst, store.NoAccess)
+	if errors.Is(err, store.ErrCorrupt) && !r.Corrupt.hasKey(b, key) {
+		r.CheckRecord(b, hash, key)
+	}
+	version := ItemVersion(&f)
+	if err != nil || version.IsZero() {
+		return Version{}, dst
+	}
+	if r.OnValue != nil {
+		r.OnValue(f.ValueLen)
+	}
+	return version, buf
+}
+
 // readForPrepare reads the record that a Prepare returns, without a value that the proposer has.
 func (r *Local) readForPrepare(c *Call) (store.ReadResult, []byte, error) {
 	if !c.ValueOf.IsZero() {

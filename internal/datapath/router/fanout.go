@@ -35,6 +35,7 @@ type fanout struct {
 	tried         map[int][]unkai.NodeID // Per operation: nodes that could not run it
 	inDoubt       map[int]unkai.Result   // Per operation: the first in-doubt result
 	liveness      []nodeLiveness
+	known         []knownValue
 	notBefore     time.Time // Retries wait until an unresponsive node can no longer start its writes
 
 	extended   bool          // See extendForFailover
@@ -142,7 +143,8 @@ func (f *fanout) reset() {
 	if size > maxPooledBuffers {
 		f.freeGroups = nil
 	}
-	*f = fanout{groups: f.groups[:0], freeGroups: f.freeGroups, completed: f.completed, liveness: f.liveness[:0], hedgeTimer: f.hedgeTimer}
+	clear(f.known)
+	*f = fanout{known: f.known[:0], groups: f.groups[:0], freeGroups: f.freeGroups, completed: f.completed, liveness: f.liveness[:0], hedgeTimer: f.hedgeTimer}
 }
 
 func (f *fanout) newGroup(to unkai.NodeID) *group {
@@ -375,6 +377,11 @@ func (gr *group) sendRequest() {
 			single := *op
 			single.Beside, op = nil, &single
 		}
+		if version := gr.fanout.readKnownValue(top, i); !version.IsZero() {
+			known := *op
+			known.KnownBallot, known.KnownEpoch = version.Ballot, version.Epoch
+			op = &known
+		}
 		if !needsDeadline(top, op) {
 			gr.Body = appendOp(gr.Body, op, false, 0)
 			continue
@@ -416,6 +423,9 @@ func (gr *group) readResponse() (more bool, retry []int) {
 		i := gr.ops[done]
 		var res unkai.Result
 		ts := readResult(r, &res)
+		if res.HasKnownValue && !f.attachKnownValue(i, &res) {
+			r.Fail()
+		}
 		if r.Failed() {
 			break
 		}

@@ -64,7 +64,9 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 		return false
 	case !shouldReroute(res):
 		f.batch.Results[i] = res
-		keepValues(f.batch, i)
+		if !res.HasKnownValue {
+			keepValues(f.batch, i)
+		}
 		return false
 	}
 	f.batch.Results[i] = res

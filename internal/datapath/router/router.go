@@ -40,6 +40,8 @@ type Config struct {
 	Local    Coordinator
 	Self     unkai.NodeID
 	Topology func() *topology.Topology
+	// Replica supplies the values that a coordinator then need not send. It is nil in a gateway.
+	Replica ValueSource
 	// Network connects to the other nodes' coordinators. It may be nil in a single-node cluster.
 	Network peer.Network
 	// Slow reports whether to prefer other nodes to a node, which may be this one. It may be nil.

@@ -39,6 +39,9 @@ const (
 	flagDetectTouch
 	flagNoSize        // Releases before 0.4.0 ignore it
 	flagCompareExpiry // Encoded like flagDetectTouch
+	// With flagKnownVersion, KnownBallot and KnownEpoch replace Delta and Initial, which a Get does not use.
+	// Releases before 0.5.0 therefore send the value.
+	flagKnownVersion
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -60,11 +63,16 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flags |= flagIf(op.DetectTouch, flagDetectTouch) | flagIf(op.CompareExpiry, flagCompareExpiry)
 		secondExpiry = op.ReadExpiry
 	}
+	delta, initial := op.Delta, op.Initial
+	if op.KnownBallot != 0 {
+		flags |= flagKnownVersion
+		delta, initial = uint64(op.KnownBallot), uint64(op.KnownEpoch)
+	}
 	dst = append(dst, byte(op.Kind))
 	dst = binary.AppendUvarint(dst, flags)
 	dst = wire.AppendBytes(dst, op.Key)
 	dst = wire.AppendBytes(dst, op.Value)
-	for _, n := range [...]uint64{uint64(op.Flags), op.CAS, op.NewCAS, op.Delta, op.Initial} {
+	for _, n := range [...]uint64{uint64(op.Flags), op.CAS, op.NewCAS, delta, initial} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, n := range [...]int64{op.Expiry, secondExpiry, op.Recache} {
@@ -92,6 +100,10 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Key, op.Value = r.Bytes(), r.Bytes()
 	op.Flags, op.CAS, op.NewCAS = uint32(r.Uvarint()), r.Uvarint(), r.Uvarint()
 	op.Delta, op.Initial = r.Uvarint(), r.Uvarint()
+	if flags&flagKnownVersion != 0 && op.Kind == unkai.Get && op.Delta != 0 {
+		op.KnownBallot, op.KnownEpoch = unkai.Ballot(op.Delta), unkai.Epoch(op.Initial)
+		op.Delta, op.Initial = 0, 0
+	}
 	op.Expiry, op.VivifyExpiry, op.Recache = r.Varint(), r.Varint(), r.Varint()
 	op.DetectTouch, op.CompareExpiry = flags&flagDetectTouch != 0, flags&flagCompareExpiry != 0
 	if op.DetectTouch || op.CompareExpiry {
@@ -158,7 +170,8 @@ const (
 	flagExpired
 	flagTimestamp // The responder's timestamp follows
 	flagSlowLogged
-	flagDeferred // Only for an operation with flagQuota
+	flagDeferred   // Only for an operation with flagQuota
+	flagKnownValue // Only for an operation with flagKnownVersion
 )
 
 // maxErrorText limits the error text in a result, in bytes.
@@ -168,7 +181,8 @@ const maxErrorText = 200
 func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 	flags := flagIf(res.Item.Stale, flagStale) | flagIf(res.Item.Won, flagWonItem) | flagIf(res.Created, flagCreated) |
 		flagIf(res.Won, flagWon) | flagIf(res.WonBefore, flagWonBefore) | flagIf(res.Fetched, flagFetched) | flagIf(res.Err != nil, flagError) |
-		flagIf(res.Flushed, flagFlushed) | flagIf(len(res.Siblings) > 0, flagHasSiblings) | flagIf(ts != 0, flagTimestamp) | flagIf(res.Noted, flagSlowLogged)
+		flagIf(res.Flushed, flagFlushed) | flagIf(len(res.Siblings) > 0, flagHasSiblings) | flagIf(ts != 0, flagTimestamp) | flagIf(res.Noted, flagSlowLogged) |
+		flagIf(res.HasKnownValue, flagKnownValue)
 	if res.Err != nil {
 		flags |= flagIf(errors.Is(res.Err, store.ErrFull), flagFull) | flagIf(errors.Is(res.Err, coordinator.ErrNotReplica), flagNotReplica) |
 			flagIf(errors.Is(res.Err, coordinator.ErrNeedsCoordinator), flagNeedsCoordinator) | flagIf(errors.Is(res.Err, coordinator.ErrTooFewReplicas), flagTooFewReplicas) |
@@ -243,6 +257,7 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	res.Item.Stale, res.Item.Won = flags&flagStale != 0, flags&flagWonItem != 0
 	res.Created, res.Won = flags&flagCreated != 0, flags&flagWon != 0
 	res.Noted = flags&flagSlowLogged != 0
+	res.HasKnownValue = flags&flagKnownValue != 0
 	res.WonBefore, res.Fetched, res.Flushed = flags&flagWonBefore != 0, flags&flagFetched != 0, flags&flagFlushed != 0
 	failed := res.Status == unkai.Failed || res.Status == unkai.InDoubt
 	if res.Status == unkai.Unanswered || res.Status > unkai.InDoubt || failed != (res.Err != nil) {

@@ -51,8 +51,9 @@ func TestOpRoundTrip(t *testing.T) {
 			f.SetUint(uint64(i) % uint64(unkai.Kinds))
 		}
 	}
-	op.Until, op.Quota = 0, 0 // Until is local to a process, and only a plain read has a Quota
-	op.VivifyExpiry = 0       // ReadExpiry takes its place; everyOp covers it
+	op.Until, op.Quota = 0, 0   // Until is local to a process, and only a plain read has a Quota
+	op.VivifyExpiry = 0         // ReadExpiry takes its place; everyOp covers it
+	op.Delta, op.Initial = 0, 0 // Likewise for KnownBallot and KnownEpoch
 	b.Reset()
 	if err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, localClock{}); err != nil || !reflect.DeepEqual(b.Ops[0], op) {
 		t.Errorf("%v\nsent %+v\n got %+v", err, op, b.Ops)
@@ -74,7 +75,7 @@ func TestResultRoundTrip(t *testing.T) {
 	for _, sent := range []unkai.Result{
 		{Status: unkai.Miss},
 		{Status: unkai.OK, Item: unkai.Item{Value: []byte("v"), Flags: 1, Expiry: 2, CAS: 3, Stale: true, Won: true}, Size: 4, ExpiryBefore: -5,
-			Number: 6, Created: true, Won: true, WonBefore: true, Fetched: true, Flushed: true, Accessed: 7},
+			Number: 6, Created: true, Won: true, WonBefore: true, Fetched: true, Flushed: true, HasKnownValue: true, Accessed: 7},
 	} {
 		r := wire.NewReader(appendResult(nil, &sent, 0))
 		var got unkai.Result

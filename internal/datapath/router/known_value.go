@@ -1,0 +1,72 @@
+package router
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/terms"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/replica"
+)
+
+// A get that changes its item, such as gat, must run on the key's coordinator. A router that is a
+// replica of a strong key first reads its own record, and sends that version with the operation. The
+// coordinator omits the value if it applies the operation to the same version. A version identifies one
+// value, so the local record need be neither durable nor chosen when the router reads it.
+
+// ValueSource is this node's replica; see replica.Local.PeekValue.
+type ValueSource interface {
+	PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (replica.Version, []byte)
+}
+
+// knownValue is a raw value from the local replica. It aliases the batch's buffer.
+type knownValue struct {
+	op      int
+	version replica.Version
+	raw     []byte
+}
+
+func (f *fanout) findKnownValue(i int) *knownValue {
+	if k := slices.IndexFunc(f.known, func(v knownValue) bool { return v.op == i }); k >= 0 {
+		return &f.known[k]
+	}
+	return nil
+}
+
+// readKnownValue returns the version to send with operation i, or the zero Version. It reads the local
+// replica at most once for each operation.
+func (f *fanout) readKnownValue(top *topology.Topology, i int) replica.Version {
+	b, op, cfg := f.batch, &f.batch.Ops[i], &f.router.cfg
+	if cfg.Replica == nil || !returnsValue(op) || command.IsReadOnly(op) {
+		return replica.Version{}
+	}
+	if v := f.findKnownValue(i); v != nil {
+		return v.version
+	}
+	place := top.Locate(op)
+	hasSpace := len(f.known) < maxValuesWithoutQuota && len(b.Values) < maxReply // The values may be outdated
+	if !hasSpace || place.IsEventual || !slices.Contains(place.Route.Members, cfg.Self) || f.classifyNode(cfg.Self) != nodeHealthy {
+		return replica.Version{}
+	}
+	start := len(b.Values)
+	version, values := cfg.Replica.PeekValue(place.Bucket, op.Placement.Hash, op.Key, b.Values)
+	b.Values = values
+	f.known = append(f.known, knownValue{op: i, version: version, raw: slices.Clip(values[start:])})
+	return version
+}
+
+// attachKnownValue completes a result whose value the coordinator has omitted. It reports whether the
+// router had sent a version.
+func (f *fanout) attachKnownValue(i int, res *unkai.Result) bool {
+	v := f.findKnownValue(i)
+	if v == nil || v.version.IsZero() {
+		return false
+	}
+	_, res.Item.Value = terms.SplitRawValue(v.raw)
+	res.Size = len(res.Item.Value)
+	if f.batch.Ops[i].Kept {
+		res.Item.Value = v.raw
+	}
+	return true
+}
