@@ -111,7 +111,7 @@ func (e corruptScanEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 
 // If the scan stopped at a corrupt record, the bucket could never be dropped and its node could
 // never leave.
-func TestScanEventualSkipsCorruptRecords(t *testing.T) {
+func TestScanSkipsCorruptRecords(t *testing.T) {
 	top := alwaysWritable(t, topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1}))
 	e, err := memory.Open(memory.Config{Buckets: top.Buckets})
 	if err != nil {
@@ -133,7 +133,7 @@ func TestScanEventualSkipsCorruptRecords(t *testing.T) {
 	}
 	var seen []string
 	for b := range top.Buckets {
-		if err := r.ScanEventual(unkai.Bucket(b), func(e *store.Entry) bool { seen = append(seen, string(e.Key)); return true }); err != nil {
+		if err := r.Scan(unkai.Bucket(b), ScanOptions{OnCorrupt: SkipCorrupt}, func(e *store.Entry, _ bool) bool { seen = append(seen, string(e.Key)); return true }); err != nil {
 			t.Fatal(err)
 		}
 	}

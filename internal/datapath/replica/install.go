@@ -181,22 +181,10 @@ func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{
 	}
 	listed := int64(0)
 	defer func() { r.Trees.buckets[b].countListed(listed) }()
-	for e, err := range r.scanned.countRecords(scanForRepair, store.ScanRanges(r.engine, b, ranges)) {
+	return r.Scan(b, ScanOptions{Purpose: ScanForRepair, Ranges: ranges, OnCorrupt: SkipCorrupt}, func(e *store.Entry, _ bool) bool {
 		listed++
-		if errors.Is(err, store.ErrCorrupt) {
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("scan bucket %d: %w", b, err)
-		}
-		if e.Record.Ballot == 0 {
-			continue
-		}
-		if !yield(&e) {
-			return nil
-		}
-	}
-	return nil
+		return yield(e)
+	})
 }
 
 // ScanBucket calls yield for each accepted, unflushed record of a bucket, until yield returns
@@ -206,49 +194,17 @@ func (r *Local) ScanSubtrees(b unkai.Bucket, level int, nodes map[uint32]struct{
 // been purged. The recipient of the records must not conclude that those keys never existed.
 func (r *Local) ScanBucket(b unkai.Bucket, yield func(*store.Entry) bool) error {
 	top, maxFlushed := r.topology(), unkai.Ballot(0)
-	var e store.Entry // Reused for every call of yield
-	for entry, err := range r.scanned.countRecords(scanForMigration, r.engine.Scan(b)) {
-		e = entry
-		if err != nil {
-			if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 && top.Space().Hash(e.Key) == e.Hash {
-				r.CheckRecord(b, e.Hash, e.Key) // Mark the key for restoration
-			}
-			return fmt.Errorf("scan bucket %d: %w", b, err)
+	isComplete := true
+	err := r.Scan(b, ScanOptions{Purpose: ScanForMigration}, func(e *store.Entry, _ bool) bool {
+		if !sweep.IsFlushed(top, e.Key, &e.Record) {
+			isComplete = yield(e)
+		} else if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter { // Same limit as in the sweeper
+			maxFlushed = max(maxFlushed, e.Record.Promise)
 		}
-		if e.Record.Ballot == 0 {
-			continue
-		}
-		if sweep.IsFlushed(top, e.Key, &e.Record) {
-			if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter { // Same limit as in the sweeper
-				maxFlushed = max(maxFlushed, e.Record.Promise)
-			}
-			continue
-		}
-		if !yield(&e) {
-			return nil
-		}
-	}
-	if maxFlushed <= r.MinBallot(b) {
-		return nil
+		return isComplete
+	})
+	if err != nil || !isComplete || maxFlushed <= r.MinBallot(b) {
+		return err
 	}
 	return r.RaiseMinBallot(b, maxFlushed)
-}
-
-// ScanEventual calls yield for each record of an always-writable key in a bucket, until yield
-// returns false. It skips corrupt records, so that one lost record does not hold back the rest.
-func (r *Local) ScanEventual(b unkai.Bucket, yield func(*store.Entry) bool) error {
-	top := r.topology()
-	var e store.Entry
-	for entry, err := range r.scanned.countRecords(scanForMigration, r.engine.Scan(b)) {
-		if errors.Is(err, store.ErrCorrupt) {
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("scan bucket %d: %w", b, err)
-		}
-		if e = entry; len(e.Record.CausalMeta) > 0 && !sweep.IsFlushed(top, e.Key, &e.Record) && !yield(&e) {
-			return nil
-		}
-	}
-	return nil
 }

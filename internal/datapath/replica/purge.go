@@ -77,5 +77,5 @@ func (ignoreDone) OnCallDone(*Call) {}
 // ScanForSweep yields all records of a bucket. It may omit the values of strong keys.
 func (r *Local) ScanForSweep(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	isCausal := func(e *store.HeadEntry) bool { return e.CausalMetaLen > 0 }
-	return r.scanned.countRecords(scanForSweep, scanSelected(r.engine, b, []store.HashRange{{Last: math.MaxUint64}}, isCausal))
+	return r.readRecords(b, ScanOptions{Purpose: ScanForSweep, Ranges: []store.HashRange{{Last: math.MaxUint64}}, NeedsValue: isCausal})
 }

@@ -50,7 +50,8 @@ func (r *Local) ScanDatabases(b unkai.Bucket, hashes store.HashRange, wanted red
 	isComplete := hashes.First <= top.Space().FirstHash(b) && hashes.Last >= top.Space().LastHash(b)
 	var found rediskey.DatabaseSet
 	needsValue := func(*store.HeadEntry) bool { return false }
-	err := r.ScanSelected(b, []store.HashRange{hashes}, needsValue, func(e *store.Entry, corrupt bool) bool {
+	opts := ScanOptions{Purpose: ScanForListing, Ranges: []store.HashRange{hashes}, NeedsValue: needsValue, OnCorrupt: YieldCorrupt}
+	err := r.Scan(b, opts, func(e *store.Entry, corrupt bool) bool {
 		if !corrupt && top.IsFlushed(e.Key, e.Record.Epoch) && !top.IsEventual(e.Key) {
 			return true
 		}

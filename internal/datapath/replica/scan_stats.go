@@ -7,17 +7,18 @@ import (
 	"unkai/internal/store"
 )
 
-// scanPurpose is the reason for a scan of records.
-type scanPurpose int
+// ScanPurpose is the reason for a scan of records.
+type ScanPurpose int
 
+// The purposes by which scanned records are counted.
 const (
-	scanForRebuild scanPurpose = iota
-	scanForScrub
-	scanForRepair
-	scanForMigration
-	scanForListing
-	scanForModeChange
-	scanForSweep
+	ScanForRebuild ScanPurpose = iota
+	ScanForScrub
+	ScanForRepair
+	ScanForMigration
+	ScanForListing
+	ScanForModeChange
+	ScanForSweep
 	numScanPurposes
 )
 
@@ -28,7 +29,7 @@ var scanPurposeNames = [numScanPurposes]string{"rebuild", "scrub", "repair", "mi
 type scanCounters [numScanPurposes]atomic.Int64
 
 // countRecords returns records, and counts those that the caller consumes when it has finished.
-func (c *scanCounters) countRecords(p scanPurpose, records iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
+func (c *scanCounters) countRecords(p ScanPurpose, records iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		n := int64(0)
 		for e, err := range records {
@@ -48,3 +49,6 @@ func (r *Local) ScannedRecords() map[string]int64 {
 	}
 	return out
 }
+
+// StoreStats returns the storage engine's statistics.
+func (r *Local) StoreStats() store.Stats { return r.engine.Stats() }

@@ -34,7 +34,7 @@ func (r *Local) VerifyBucket(ctx context.Context, b unkai.Bucket, counters *Veri
 	var suspects []hashedKey
 	untracked, bytesRead := false, 0
 	check := r.Trees.beginTreeCheck(b)
-	for e, err := range r.scanned.countRecords(scanForScrub, r.engine.Scan(b)) {
+	for e, err := range r.readRecords(b, ScanOptions{Purpose: ScanForScrub}) {
 		counters.Records.Add(1)
 		switch {
 		case err == nil:

@@ -78,7 +78,7 @@ func (ts *Trees) scanForTree(ctx context.Context, b unkai.Bucket, minDepth int) 
 	job.digests = merkle.New(ts.bucketBits(), max(depth, minDepth, ts.minTreeDepth()))
 	snapshot, err := ts.takeSnapshot(ctx, b, job)
 	if err == nil {
-		err = errors.Join(job.scanRecords(ctx, ts.replica.scanned.countRecords(scanForRebuild, snapshot.All())), snapshot.Close())
+		err = errors.Join(job.scanRecords(ctx, ts.replica.scanned.countRecords(ScanForRebuild, snapshot.All())), snapshot.Close())
 	}
 	return job, err
 }

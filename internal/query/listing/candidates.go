@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -237,7 +238,7 @@ func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
 		if !slices.Contains(top.Route(b).Members, l.Self) {
 			continue // Stale entries of a bucket that has moved to other nodes
 		}
-		err := l.Replica.ScanRanges(b, ranges, n.addKey)
+		err := l.Replica.Scan(b, replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: ranges, OnCorrupt: replica.YieldCorrupt}, n.addKey)
 		if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
 			n.excluded = append(n.excluded, b)
 			continue

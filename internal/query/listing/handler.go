@@ -89,12 +89,11 @@ func (l *Lister) handleListKeys(b unkai.Bucket, in *wire.Reader) ([]byte, error)
 		ranges = []store.HashRange{q.hashes}
 	}
 	s := listScan{listRequest: q, flags: flags}
-	err = l.runScan(&s, func() error {
-		if len(q.prefixes) == 0 && flags&omitSizes == 0 {
-			return l.Replica.ScanRanges(b, ranges, s.addRecord)
-		}
-		return l.Replica.ScanSelected(b, ranges, s.needsValue, s.addRecord)
-	})
+	opts := replica.ScanOptions{Purpose: replica.ScanForListing, Ranges: ranges, OnCorrupt: replica.YieldCorrupt}
+	if len(q.prefixes) > 0 || flags&omitSizes != 0 {
+		opts.NeedsValue = s.needsValue
+	}
+	err = l.runScan(&s, func() error { return l.Replica.Scan(b, opts, s.addRecord) })
 	if errors.Is(err, store.ErrCorrupt) { // Other replicas must respond for this bucket
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}

@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"unkai"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/store"
 )
 
@@ -131,8 +134,9 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 	for _, local := range stores {
 		local.WaitForInFlight() // Wait for writes admitted under an earlier topology
 		for b := range top.Buckets {
-			err := local.ScanVisible(unkai.Bucket(b), c.Now(), func(key []byte) bool {
-				if isInNamespace(top, key, q.Prefix) {
+			latest, now := c.Topology(), c.Now()
+			err := local.Scan(unkai.Bucket(b), replica.ScanOptions{Purpose: replica.ScanForModeChange}, func(e *store.Entry, _ bool) bool {
+				if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
 					resp.Keys++
 				}
 				return resp.Keys < MaxCount
@@ -161,4 +165,14 @@ func isInNamespace(top *topology.Topology, key, prefix []byte) bool {
 	}
 	ns := top.Namespace(key)
 	return ns == nil || len(ns.Prefix) <= len(prefix)
+}
+
+// hasVisibleValue reports whether a record has a readable value at now, in Unix milliseconds.
+func hasVisibleValue(top *topology.Topology, e *store.Entry, now int64) bool {
+	isLive := func(it unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
+	if !causal.HasMultipleVersions(e.Record.CausalMeta) {
+		return !e.Record.Tombstone && !sweep.IsFlushed(top, e.Key, &e.Record) && isLive(e.Record.Item)
+	}
+	decoded, err := store.DecodeCausal(&e.Record)
+	return err != nil || slices.ContainsFunc(decoded.Siblings(nil, top.FlushOf(e.Key)), isLive) // An undecodable record may have one
 }

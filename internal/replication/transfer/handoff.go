@@ -9,6 +9,8 @@ import (
 	"unkai/internal/core/merkle"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 )
@@ -39,8 +41,11 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 	}
 	var hintErr error
 	bucketBits := m.bucketBits()
-	err = m.Replica.ScanEventual(b, func(e *store.Entry) bool {
-		if n := merkle.NodeIndex(e.Hash, bucketBits, level); local[n] != remote[n] {
+	latest := m.Topology()
+	opts := replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.SkipCorrupt} // One lost record must not hold back the rest
+	err = m.Replica.Scan(b, opts, func(e *store.Entry, _ bool) bool {
+		n := merkle.NodeIndex(e.Hash, bucketBits, level)
+		if local[n] != remote[n] && len(e.Record.CausalMeta) > 0 && !sweep.IsFlushed(latest, e.Key, &e.Record) {
 			hintErr = m.StoreHint(b, route.Epoch, e)
 		}
 		return hintErr == nil
