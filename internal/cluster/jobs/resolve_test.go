@@ -42,10 +42,11 @@ func resolveOne(o *Operator, top *topology.Topology, name string) (unkai.NodeID,
 
 func TestResolveHostNames(t *testing.T) {
 	const hexPrefix = unkai.NodeID(0xdb20000000000001) // Its ID starts with another node's name
-	top := topology.Topology{Nodes: []topology.Node{
+	var top topology.Topology
+	top.Nodes = []topology.Node{
 		{ID: 1, State: topology.Attached}, {ID: 2, State: topology.Attached}, {ID: 3, State: topology.Attached},
 		{ID: 4, State: topology.Recognised}, {ID: hexPrefix, State: topology.Attached},
-	}}
+	}
 	o := New(Config{Nodes: fakeNodes{names: map[unkai.NodeID]string{1: "db1.example.com:11011", 2: "db2:11011", 3: "db3:11011", 4: "db3:11011"}}})
 	for name, want := range map[string]unkai.NodeID{
 		"db1.example.com:11011": 1, "db1.example.com": 1, "db1": 1, "DB1:11011": 1, "db2": 2, "db20": hexPrefix,
@@ -63,9 +64,10 @@ func TestResolveHostNames(t *testing.T) {
 
 // The states of nodes must not decide between different machines.
 func TestResolveNodesRejectsAmbiguousShortName(t *testing.T) {
-	top := topology.Topology{Nodes: []topology.Node{
+	var top topology.Topology
+	top.Nodes = []topology.Node{
 		{ID: 1, State: topology.Attached}, {ID: 2, State: topology.Recognised}, {ID: 3, State: topology.Recognised},
-	}}
+	}
 	for _, other := range []string{"db.west:11011", "db.east:11012"} {
 		o := New(Config{Nodes: fakeNodes{names: map[unkai.NodeID]string{1: "db.east:11011", 2: other, 3: "spare:11011"}}})
 		if ids, err := o.resolveNodes(&top, api.JobRequest{Kind: "replace", Nodes: []string{"db", "spare"}}); !errors.Is(err, api.ErrBadRequest) {
@@ -75,7 +77,8 @@ func TestResolveNodesRejectsAmbiguousShortName(t *testing.T) {
 }
 
 func TestResolveLocalhost(t *testing.T) {
-	top := topology.Topology{Nodes: []topology.Node{{ID: 1}, {ID: 2}}}
+	var top topology.Topology
+	top.Nodes = []topology.Node{{ID: 1}, {ID: 2}}
 	o := New(Config{Nodes: fakeNodes{peers: map[unkai.NodeID]string{1: "127.0.0.1:11011", 2: "127.0.0.1:11012"}}})
 	if id, err := resolveOne(o, &top, "localhost:11012"); id != 2 || err != nil {
 		t.Errorf("localhost:11012 resolves to %v, %v; want node 2", id, err)

@@ -85,7 +85,8 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	var slow unkai.NodeID
 	m.cfg.CanSkip = func(id unkai.NodeID) bool { return id == slow }
 	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{1: 11, 3: 13}}
-	top := &topology.Topology{Epoch: 5, Managers: []unkai.NodeID{1, 2, 3}}
+	top := new(topology.Topology)
+	top.Epoch, top.Managers = 5, []unkai.NodeID{1, 2, 3}
 	expectLeader := func(want unkai.NodeID) {
 		t.Helper()
 		if got := m.leaderID(top); got != want {

@@ -95,7 +95,7 @@ const maxAutoCancelTimeout = 5 * 60 * 1000
 // AutoCancelTimeout returns how many milliseconds an automatic job waits for an unresponsive node
 // that is to receive buckets. It is the auto-replace delay, if one is set, but at most five
 // minutes: such a node holds no data yet, so giving up on it is cheap.
-func (t *Topology) AutoCancelTimeout() int64 {
+func (t *JobTable) AutoCancelTimeout() int64 {
 	if t.AutoReplaceAfter == 0 {
 		return maxAutoCancelTimeout
 	}
@@ -140,7 +140,7 @@ func (t *Topology) AbandonJob(unresponsive []unkai.NodeID, dead ...unkai.NodeID)
 
 // AutoReplacedNode returns the dead node that the running automatic job detaches or replaces, or 0
 // if there is no such job.
-func (t *Topology) AutoReplacedNode() unkai.NodeID {
+func (t *JobTable) AutoReplacedNode() unkai.NodeID {
 	j := t.Job
 	if j == nil || !j.Auto || j.Outcome != JobRunning || j.Kind != KindDetach && j.Kind != KindReplace {
 		return 0
@@ -165,7 +165,7 @@ func (j *Job) IsAutoCancelled() bool { return len(j.UnresponsiveNodes) > 0 || j.
 
 // AbandonedJob returns the job that was abandoned because node id was unresponsive. It returns nil
 // if there is none, or if a later job involved that node.
-func (t *Topology) AbandonedJob(id unkai.NodeID) *Job {
+func (t *JobTable) AbandonedJob(id unkai.NodeID) *Job {
 	for i := len(t.JobHistory) - 1; i >= 0; i-- {
 		switch j := &t.JobHistory[i]; {
 		case slices.Contains(j.UnresponsiveNodes, id):

@@ -186,7 +186,7 @@ func TestNodeWithPendingDeleteIsAwaited(t *testing.T) {
 // The timeout equals the auto-replace delay, capped at five minutes.
 func TestAutoCancelTimeout(t *testing.T) {
 	for after, want := range map[int64]int64{0: 300_000, 2000: 2000, 300_001: 300_000} {
-		if got := (&topology.Topology{AutoReplaceAfter: after}).AutoCancelTimeout(); got != want {
+		if got := (&topology.JobTable{AutoReplaceAfter: after}).AutoCancelTimeout(); got != want {
 			t.Errorf("replaced after %d: %d, want %d", after, got, want)
 		}
 	}

@@ -100,9 +100,9 @@ func spaceAmplification(loads []NodeLoad, index int) float64 {
 
 // idealReplicas returns how many replicas n should hold according to its weight. A node holds at
 // most one replica of each bucket, and any excess is divided among the other nodes.
-func (t *Topology) idealReplicas(n Node) float64 {
-	nodes := t.AttachedNodes()
-	remaining := float64(t.Buckets * min(t.N, len(nodes)))
+func (p *Placement) idealReplicas(n Node) float64 {
+	nodes := p.AttachedNodes()
+	remaining := float64(p.Buckets * min(p.N, len(nodes)))
 	if n.State != Attached {
 		return 0
 	}
@@ -115,20 +115,20 @@ func (t *Topology) idealReplicas(n Node) float64 {
 			}
 		}
 		for i, m := range nodes {
-			if !capped[i] && remaining*float64(m.Weight) > float64(t.Buckets*weight) {
+			if !capped[i] && remaining*float64(m.Weight) > float64(p.Buckets*weight) {
 				capped[i], newlyCapped = true, true
 				if m.ID == n.ID {
-					return float64(t.Buckets)
+					return float64(p.Buckets)
 				}
 			}
 		}
 		if !newlyCapped {
 			return remaining * float64(n.Weight) / float64(weight)
 		}
-		remaining = float64(t.Buckets * min(t.N, len(nodes)))
+		remaining = float64(p.Buckets * min(p.N, len(nodes)))
 		for _, f := range capped {
 			if f {
-				remaining -= float64(t.Buckets)
+				remaining -= float64(p.Buckets)
 			}
 		}
 	}
@@ -142,12 +142,12 @@ type BucketCount struct {
 	Ideal   float64
 }
 
-// BucketCounts returns the actual and ideal bucket counts of each node, in the order of t.Nodes.
-func (t *Topology) BucketCounts() []BucketCount {
-	out := make([]BucketCount, len(t.Nodes))
-	bySeat := make([]*BucketCount, t.seatTableLen())
-	for i, n := range t.Nodes {
-		out[i].Ideal = t.idealReplicas(n)
+// BucketCounts returns the actual and ideal bucket counts of each node, in the order of p.Nodes.
+func (p *Placement) BucketCounts() []BucketCount {
+	out := make([]BucketCount, len(p.Nodes))
+	bySeat := make([]*BucketCount, p.seatTableLen())
+	for i, n := range p.Nodes {
+		out[i].Ideal = p.idealReplicas(n)
 		bySeat[n.Seat] = &out[i]
 	}
 	forEachSeat := func(seats []unkai.Seat, f func(*BucketCount)) {
@@ -157,8 +157,8 @@ func (t *Topology) BucketCounts() []BucketCount {
 			}
 		}
 	}
-	for b := range t.ReplicaSets {
-		s := &t.ReplicaSets[b]
+	for b := range p.ReplicaSets {
+		s := &p.ReplicaSets[b]
 		forEachSeat(s.Replicas, func(c *BucketCount) { c.Current++ })
 		forEachSeat(subtractSeats(slices.Concat(s.Joining, s.Queued), s.Replicas), func(c *BucketCount) { c.Joining++ })
 		forEachSeat(subtractSeats(s.Leaving, s.Replicas), func(c *BucketCount) { c.Leaving++ })
@@ -168,15 +168,15 @@ func (t *Topology) BucketCounts() []BucketCount {
 
 // EstimateBucketSizes returns a function that estimates a bucket's size in bytes. It assumes that a
 // node's data is spread evenly over its buckets, and averages over the bucket's replicas.
-func (t *Topology) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int64 {
-	perBucket := make([]float64, t.seatTableLen()) // By seat: first the bucket count, then bytes per bucket or -1
-	for b := range t.ReplicaSets {
-		for _, seat := range t.ReplicaSets[b].Replicas {
+func (p *Placement) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int64 {
+	perBucket := make([]float64, p.seatTableLen()) // By seat: first the bucket count, then bytes per bucket or -1
+	for b := range p.ReplicaSets {
+		for _, seat := range p.ReplicaSets[b].Replicas {
 			perBucket[seat]++
 		}
 	}
 	for seat := range perBucket {
-		n, ok := t.NodeBySeat(unkai.Seat(seat))
+		n, ok := p.NodeBySeat(unkai.Seat(seat))
 		i := slices.IndexFunc(loads, func(l NodeLoad) bool { return l.Node == n.ID && l.Alive })
 		if !ok || i < 0 || perBucket[seat] == 0 {
 			perBucket[seat] = -1
@@ -186,7 +186,7 @@ func (t *Topology) EstimateBucketSizes(loads []NodeLoad) func(unkai.Bucket) int6
 	}
 	return func(b unkai.Bucket) int64 {
 		sum, n := 0.0, 0
-		for _, seat := range t.ReplicaSets[b].Replicas {
+		for _, seat := range p.ReplicaSets[b].Replicas {
 			if perBucket[seat] >= 0 {
 				sum += perBucket[seat]
 				n++

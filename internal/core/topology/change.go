@@ -228,12 +228,12 @@ func (t *Topology) Replace(old, replacement unkai.NodeID) (Topology, error) {
 }
 
 // reassignBuckets starts migrating every bucket of seat from to seat to.
-func (t *Topology) reassignBuckets(from, to unkai.Seat) {
-	for b := range t.ReplicaSets {
-		if i := slices.Index(t.ReplicaSets[b].Replicas, from); i >= 0 {
-			target := slices.Clone(t.ReplicaSets[b].Replicas)
+func (p *Placement) reassignBuckets(from, to unkai.Seat) {
+	for b := range p.ReplicaSets {
+		if i := slices.Index(p.ReplicaSets[b].Replicas, from); i >= 0 {
+			target := slices.Clone(p.ReplicaSets[b].Replicas)
 			target[i] = to
-			t.startMigration(b, target)
+			p.startMigration(b, target)
 		}
 	}
 }
@@ -274,49 +274,49 @@ func (t *Topology) Rebalance() (Topology, error) {
 
 // migrateToPlacement computes the intended placement and starts migrating the buckets that differ
 // from it.
-func (t *Topology) migrateToPlacement() {
+func (p *Placement) migrateToPlacement() {
 	var nodes []ring.Node
 	seats := map[unkai.NodeID]unkai.Seat{}
-	for _, n := range t.AttachedNodes() {
-		nodes = append(nodes, ring.Node{ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(t.fullNodes, n.ID)})
+	for _, n := range p.AttachedNodes() {
+		nodes = append(nodes, ring.Node{ID: n.ID, Weight: n.Weight, Zone: n.Zone, Full: slices.Contains(p.fullNodes, n.ID)})
 		seats[n.ID] = n.Seat
 	}
 	if len(nodes) == 0 { // All nodes have lost their data and await reattachment.
 		return
 	}
-	for b, ids := range ring.PlaceBuckets(t.Buckets, t.N, nodes, t.currentPlacement()) {
+	for b, ids := range ring.PlaceBuckets(p.Buckets, p.N, nodes, p.currentPlacement()) {
 		target := make([]unkai.Seat, len(ids))
 		for i, id := range ids {
 			target[i] = seats[id]
 		}
-		t.startMigration(b, target)
+		p.startMigration(b, target)
 	}
 }
 
 // startMigration starts migrating bucket b to target. It skips the copy if there is nothing to
 // copy, and leaves the bucket unchanged if the migration is not possible yet.
-func (t *Topology) startMigration(b int, target []unkai.Seat) {
-	s := &t.ReplicaSets[b]
+func (p *Placement) startMigration(b int, target []unkai.Seat) {
+	s := &p.ReplicaSets[b]
 	switch {
 	case slices.Equal(s.Replicas, target):
 	case hasSameMembers(s.Replicas, target):
 		s.Replicas = target // Only the order, and so the coordinator, changes.
 	case slices.ContainsFunc(s.PendingDelete, func(seat unkai.Seat) bool { return slices.Contains(target, seat) }):
-		t.deferredBuckets++ // Retried after the target has deleted its old copy.
-	case !t.hasActiveSeat(s.Replicas): // All replicas have lost their data.
-		s.Replicas, s.Epoch = target, t.Epoch
-	case t.isQuorumLost(s.Replicas, t.isRetired): // The copy could never finish; see Change.GiveUpLost.
+		p.deferredBuckets++ // Retried after the target has deleted its old copy.
+	case !p.hasActiveSeat(s.Replicas): // All replicas have lost their data.
+		s.Replicas, s.Epoch = target, p.Epoch
+	case p.isQuorumLost(s.Replicas, p.isRetired): // The copy could never finish; see Change.GiveUpLost.
 	default:
-		s.Joining, s.Epoch = target, t.Epoch
+		s.Joining, s.Epoch = target, p.Epoch
 	}
 }
 
 // currentPlacement returns each bucket's current replicas as node IDs, omitting retired seats.
-func (t *Topology) currentPlacement() ring.Placement {
-	m := make(ring.Placement, t.Buckets)
-	for b := range t.ReplicaSets {
-		for _, seat := range t.ReplicaSets[b].Replicas {
-			if n, ok := t.NodeBySeat(seat); ok {
+func (p *Placement) currentPlacement() ring.Placement {
+	m := make(ring.Placement, p.Buckets)
+	for b := range p.ReplicaSets {
+		for _, seat := range p.ReplicaSets[b].Replicas {
+			if n, ok := p.NodeBySeat(seat); ok {
 				m[b] = append(m[b], n.ID)
 			}
 		}
@@ -324,17 +324,7 @@ func (t *Topology) currentPlacement() ring.Placement {
 	return m
 }
 
-func hasSameMembers(a, b []unkai.Seat) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for _, s := range a {
-		if !slices.Contains(b, s) {
-			return false
-		}
-	}
-	return true
-}
+func hasSameMembers(a, b []unkai.Seat) bool { return len(a) == len(b) && len(subtractSeats(a, b)) == 0 }
 
 // subtractSeats returns the seats of a that are not in b.
 func subtractSeats(a, b []unkai.Seat) (out []unkai.Seat) {

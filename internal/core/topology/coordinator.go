@@ -8,17 +8,17 @@ import (
 // Coordinator returns the first node in the key's order of coordinators for which usable is true, or
 // 0 if there is none. The order holds the route's current replicas, starting with those in the key's
 // home zone. It depends only on the topology, so all routers fail over to the same node.
-func (t *Topology) Coordinator(p Place, usable func(unkai.NodeID) bool) unkai.NodeID {
-	return t.CoordinatorInZone(t.HomeZone(p.Namespace), p.Route, usable)
+func (v *View) Coordinator(p Place, usable func(unkai.NodeID) bool) unkai.NodeID {
+	return v.CoordinatorInZone(v.HomeZone(p.Namespace), p.Route, usable)
 }
 
 // PrimaryCoordinator returns the node that coordinates the key while all replicas are up.
-func (t *Topology) PrimaryCoordinator(p Place) unkai.NodeID {
-	return t.Coordinator(p, func(unkai.NodeID) bool { return true })
+func (v *View) PrimaryCoordinator(p Place) unkai.NodeID {
+	return v.Coordinator(p, func(unkai.NodeID) bool { return true })
 }
 
 // CoordinatorInZone is like Coordinator, but prefers the given zone. An empty zone prefers none.
-func (t *Topology) CoordinatorInZone(zone string, r *Route, usable func(unkai.NodeID) bool) unkai.NodeID {
+func (t *NodeTable) CoordinatorInZone(zone string, r *Route, usable func(unkai.NodeID) bool) unkai.NodeID {
 	var inZone func(unkai.NodeID) bool
 	if zone != "" {
 		inZone = func(id unkai.NodeID) bool { return t.ZoneOf(id) == zone }
@@ -28,10 +28,4 @@ func (t *Topology) CoordinatorInZone(zone string, r *Route, usable func(unkai.No
 		return 0
 	}
 	return r.Members[i]
-}
-
-// ZoneOf returns the zone of a member, or "" if it has none or is not a member.
-func (t *Topology) ZoneOf(id unkai.NodeID) string {
-	n, _ := t.Node(id)
-	return n.Zone
 }

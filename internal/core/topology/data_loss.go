@@ -76,23 +76,23 @@ func (s BucketSet) Buckets() (out []unkai.Bucket) {
 
 // CoveringReplicas returns how many intact replicas of bucket b together hold all of its
 // acknowledged writes: N-W+1.
-func (t *Topology) CoveringReplicas(b unkai.Bucket) int {
-	n := len(t.ReplicaSets[b].Replicas)
-	_, write := t.quorumSizes(n)
+func (v *View) CoveringReplicas(b unkai.Bucket) int {
+	n := len(v.Route(b).CurrentReplicas())
+	_, write := v.quorumSizes(n)
 	return n - write + 1
 }
 
 // UncoveredBuckets returns the buckets for which node id may hold the last or the newest copy of a
 // key. isIntact reports whether another node's replica of a bucket is known to be intact.
-func (t *Topology) UncoveredBuckets(id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool) (out []unkai.Bucket) {
-	self, _ := t.Node(id)
-	for i := range t.ReplicaSets {
-		b, s := unkai.Bucket(i), &t.ReplicaSets[i]
+func (p *Placement) UncoveredBuckets(id unkai.NodeID, isIntact func(unkai.NodeID, unkai.Bucket) bool) (out []unkai.Bucket) {
+	self, _ := p.Node(id)
+	for i := range p.ReplicaSets {
+		b, s := unkai.Bucket(i), &p.ReplicaSets[i]
 		if !slices.Contains(s.Replicas, self.Seat) && !slices.Contains(s.Leaving, self.Seat) {
 			continue
 		}
-		missing := t.CoveringReplicas(b)
-		for _, other := range t.Route(b).CurrentReplicas() {
+		missing := p.CoveringReplicas(b)
+		for _, other := range p.Route(b).CurrentReplicas() {
 			if missing > 0 && other != 0 && other != id && isIntact(other, b) {
 				missing--
 			}

@@ -10,7 +10,7 @@ import (
 
 // Digest returns a checksum of the entire sealed topology. Topologies with the same epoch and
 // digest are identical.
-func (t *Topology) Digest() uint64 { return t.seal.digest }
+func (v *View) Digest() uint64 { return v.digest }
 
 func hashHead(head []byte) uint64 {
 	h := fnv.New64a()
@@ -57,9 +57,9 @@ func equalSeats(a, b []unkai.Seat) bool {
 
 // changedBuckets returns the buckets whose replica sets differ from base, which must have the same
 // length.
-func (t *Topology) changedBuckets(base []ReplicaSet) (out []unkai.Bucket) {
-	for b := range t.ReplicaSets {
-		if !t.ReplicaSets[b].equal(&base[b]) {
+func (p *Placement) changedBuckets(base []ReplicaSet) (out []unkai.Bucket) {
+	for b := range p.ReplicaSets {
+		if !p.ReplicaSets[b].equal(&base[b]) {
 			out = append(out, unkai.Bucket(b))
 		}
 	}

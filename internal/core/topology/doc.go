@@ -1,6 +1,11 @@
-// Package topology defines a cluster's configuration and the rules for changing it. A Topology lists
-// the nodes, the replicas of each bucket, the managers, the current job, and the namespaces, users
-// and indexes.
+// Package topology defines a cluster's configuration and the rules for changing it. A Topology embeds
+// these parts, and each part's methods use only its own state:
+//
+//	Topology                changes, validation and encoding
+//	  Placement             replica sets and managers: migrations and fault tolerance
+//	    View                routes; all that the data path sees
+//	      NodeTable, NamespaceTable, FlushTable, Features
+//	  JobTable, UserTable, IndexTable
 //
 // The package does no I/O and has no goroutines or locks. A method that makes a change leaves its
 // receiver untouched and returns a new Topology with the next epoch. The managers then agree on it

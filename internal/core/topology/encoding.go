@@ -294,11 +294,29 @@ func (r *decoder) finishAndSeal(t *Topology, head []byte, digest uint64, prev *s
 }
 
 // encodeHead encodes everything except the replica sets. It uses JSON because the head is small and
-// may gain fields.
+// may gain fields. The order of the keys is part of the format, because the digest depends on it.
 func (t *Topology) encodeHead() ([]byte, error) {
-	type plain Topology
 	return json.Marshal(struct {
-		*plain
-		Sets *struct{} `json:"sets,omitempty"` // Shadows ReplicaSets
-	}{plain: (*plain)(t)})
+		Epoch     unkai.Epoch    `json:"epoch"`
+		ClusterID uint64         `json:"cluster"`
+		Buckets   int            `json:"buckets"`
+		N         int            `json:"n"`
+		R         int            `json:"r"`
+		W         int            `json:"w"`
+		Nodes     []Node         `json:"nodes"`
+		Managers  []unkai.NodeID `json:"managers"`
+		MaxSeat   unkai.Seat     `json:"seats"`
+		FlushTable
+		Removed []unkai.NodeID `json:"removed,omitempty"`
+		JobTable
+		Features
+		NamespaceTable // The fields above shadow its N, R and W
+		UserTable
+		IndexTable
+		Recovery Recovery `json:"recovery,omitzero"`
+		DataLoss DataLoss `json:"data_loss,omitzero"`
+	}{
+		t.Epoch, t.ClusterID, t.Buckets, t.N, t.R, t.W, t.Nodes, t.Managers, t.MaxSeat, t.FlushTable, t.Removed,
+		t.JobTable, t.Features, t.NamespaceTable, t.UserTable, t.IndexTable, t.Recovery, t.DataLoss,
+	})
 }

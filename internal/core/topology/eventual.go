@@ -10,9 +10,9 @@ import (
 
 // HasNamespaces reports whether any namespace exists. If none does, all keys are strong. The
 // topology must be sealed.
-func (t *Topology) HasNamespaces() bool { return t.lookup != nil }
+func (t *NamespaceTable) HasNamespaces() bool { return t.lookup != nil }
 
-func (t *Topology) hasStrongKeys() bool {
+func (t *NamespaceTable) hasStrongKeys() bool {
 	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Strong })
 }
 
@@ -27,13 +27,13 @@ func (t *Topology) mayHaveUnreplicatedWrites(id unkai.NodeID) bool {
 }
 
 // HasEventualKeys reports whether any namespace is always-writable.
-func (t *Topology) HasEventualKeys() bool {
+func (t *NamespaceTable) HasEventualKeys() bool {
 	return slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Eventual })
 }
 
 // MayHaveEventualRecords reports whether a namespace is always-writable or is changing its mode.
 // Otherwise nodes need no hint store, and have nothing to hand off.
-func (t *Topology) MayHaveEventualRecords() bool {
+func (t *NamespaceTable) MayHaveEventualRecords() bool {
 	return t.HasEventualKeys() || t.ChangingNamespace() != nil
 }
 
@@ -56,13 +56,13 @@ func (t *Topology) RetiredNodes() []unkai.NodeID {
 }
 
 // HasMixedModes reports whether the cluster can have both strong and always-writable keys.
-func (t *Topology) HasMixedModes() bool {
+func (t *NamespaceTable) HasMixedModes() bool {
 	return t.hasStrongKeys() && t.HasEventualKeys()
 }
 
 // eventualQuorumGroup returns the availability requirement of always-writable keys: any one node
 // that is not leaving.
-func (t *Topology) eventualQuorumGroup() quorumGroup {
+func (t *NodeTable) eventualQuorumGroup() quorumGroup {
 	g := quorumGroup{required: 1}
 	for _, n := range t.Nodes {
 		if n.State != Leaving {
@@ -73,17 +73,17 @@ func (t *Topology) eventualQuorumGroup() quorumGroup {
 }
 
 // IsEventual reports whether key is always-writable.
-func (t *Topology) IsEventual(key []byte) bool {
+func (t *NamespaceTable) IsEventual(key []byte) bool {
 	return t.HasNamespaces() && t.Mode(t.Namespace(key)) == Eventual
 }
 
 // KeyQuorum returns R and W for key. An always-writable key needs them only as far as that many
 // nodes are reachable.
-func (t *Topology) KeyQuorum(key []byte) (r, w int) { return t.QuorumOf(t.Namespace(key)) }
+func (t *NamespaceTable) KeyQuorum(key []byte) (r, w int) { return t.QuorumOf(t.Namespace(key)) }
 
 // MinWriteReplicas returns how many current replicas must store a write to a strong key before it
 // is acknowledged, if the key's namespace requires more than Route.Write. Otherwise it returns 0.
-func (t *Topology) MinWriteReplicas(p Place) int {
+func (t *NamespaceTable) MinWriteReplicas(p Place) int {
 	ns, r := p.Namespace, p.Route
 	if ns == nil || len(r.CurrentReplicas()) < t.N || ns.W <= r.Write.Current.Required {
 		return 0
@@ -94,14 +94,14 @@ func (t *Topology) MinWriteReplicas(p Place) int {
 // Fallbacks returns up to limit nodes that accept writes to a bucket's always-writable keys while
 // its replicas are unreachable (a sloppy quorum). It skips nodes for which isUsable is false.
 // Rendezvous hashing makes every node compute the same order.
-func (t *Topology) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.NodeID) bool) (out []unkai.NodeID) {
+func (v *View) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.NodeID) bool) (out []unkai.NodeID) {
 	type candidate struct {
 		id   unkai.NodeID
 		rank uint64
 	}
 	var best []candidate
-	members := t.Route(b).Members
-	for _, n := range t.Nodes {
+	members := v.Route(b).Members
+	for _, n := range v.Nodes {
 		if n.State == Recognised || slices.Contains(members, n.ID) {
 			continue
 		}
@@ -121,15 +121,8 @@ func (t *Topology) Fallbacks(b unkai.Bucket, limit int, isUsable func(unkai.Node
 	return out
 }
 
-// stampLevel is the feature level from which versions of always-writable keys record their attempt
-// ID and timestamp.
-const stampLevel = 4
-
-// SupportsVersionStamps reports whether every node can read causal.Version's Attempt and Clock.
-func (t *Topology) SupportsVersionStamps() bool { return t.FeatureLevel() >= stampLevel }
-
 // ModesOfPrefix reports which consistency modes the keys with a prefix can have.
-func (t *Topology) ModesOfPrefix(prefix []byte) (strong, eventual bool) {
+func (t *NamespaceTable) ModesOfPrefix(prefix []byte) (strong, eventual bool) {
 	eventual = t.IsEventual(prefix)
 	strong = !eventual
 	for i := range t.Namespaces {

@@ -10,6 +10,25 @@ import (
 	"unkai/internal/core/causal"
 )
 
+// FlushTable records the past and the scheduled flushes.
+type FlushTable struct {
+	// FlushEpoch is the epoch of the last flush_all. Records accepted in earlier epochs count as
+	// deleted. Use FlushEpochOf for a key, because its prefix may have been flushed since.
+	FlushEpoch unkai.Epoch `json:"flushed"`
+	// FlushAt is when a delayed flush_all is due, in Unix milliseconds, or 0.
+	FlushAt int64 `json:"flush_at,omitempty"`
+	// FlushedPrefixes are sorted by prefix. PrefixFlushEpoch is the epoch of the last such flush.
+	FlushedPrefixes  []FlushedPrefix  `json:"flushed_prefixes,omitempty"`
+	PrefixFlushEpoch unkai.Epoch      `json:"prefix_flush_epoch,omitempty"`
+	ScheduledFlushes []ScheduledFlush `json:"scheduled_flushes,omitempty"`
+	// LateWrites belongs to FlushEpoch. LateWritesEpoch is the last epoch in which any flush got late
+	// writes.
+	LateWrites      causal.LateWrites `json:"late,omitzero"`
+	LateWritesEpoch unkai.Epoch       `json:"late_epoch,omitempty"`
+
+	flushIndex *prefixIndex // Of FlushedPrefixes; set by Seal
+}
+
 // FlushedPrefix hides the records with a key prefix that were accepted before Epoch. It is
 // independent of namespaces, and remains until a flush of the same or a shorter prefix replaces it.
 // Among the entries that match a key, the longest prefix therefore has the highest epoch.
@@ -25,11 +44,8 @@ type ScheduledFlush struct {
 	At     int64  `json:"at"`
 }
 
-const (
-	// MaxPrefixFlushes limits FlushedPrefixes and ScheduledFlushes together.
-	MaxPrefixFlushes = 4096
-	prefixFlushLevel = 6
-)
+// MaxPrefixFlushes limits FlushedPrefixes and ScheduledFlushes together.
+const MaxPrefixFlushes = 4096
 
 // Reasons why a prefix cannot be flushed.
 var (
@@ -40,7 +56,7 @@ var (
 // Flush implements flush_all: it starts an epoch in which all earlier records count as deleted.
 func (t *Topology) Flush() Topology {
 	next := t.cloneNext()
-	next.flushAll()
+	next.flushAll(next.Epoch)
 	return next
 }
 
@@ -58,7 +74,7 @@ func (t *Topology) FlushPrefix(prefix []byte, at int64) (Topology, error) {
 		return Topology{}, err
 	}
 	next := t.cloneNext()
-	next.flushPrefix(slices.Clone(prefix), at)
+	next.flushPrefix(next.Epoch, slices.Clone(prefix), at)
 	return next, nil
 }
 
@@ -71,8 +87,8 @@ func (t *Topology) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
 	if !isValidFlushPrefix(prefix) {
 		return fmt.Errorf("the prefix to flush must have 1 to %d bytes", unkai.MaxKeyLen)
 	}
-	trial := Topology{FlushedPrefixes: t.FlushedPrefixes, ScheduledFlushes: t.ScheduledFlushes}
-	trial.flushPrefix(prefix, at)
+	trial := t.FlushTable
+	trial.flushPrefix(t.Epoch, prefix, at)
 	if trial.countPrefixFlushes() > max(limit, t.countPrefixFlushes()) {
 		return ErrTooManyPrefixFlushes
 	}
@@ -80,7 +96,7 @@ func (t *Topology) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
 }
 
 // NextFlushTime returns when the next delayed flush is due, or 0 if none is scheduled.
-func (t *Topology) NextFlushTime() int64 {
+func (t *FlushTable) NextFlushTime() int64 {
 	at := t.FlushAt
 	for _, s := range t.ScheduledFlushes {
 		if at == 0 || s.At < at {
@@ -98,23 +114,23 @@ func (t *Topology) RunDueFlushes(now int64) (Topology, bool) {
 	next := t.cloneNext()
 	for _, s := range t.ScheduledFlushes {
 		if s.At <= now {
-			next.flushPrefix(s.Prefix, 0)
+			next.flushPrefix(next.Epoch, s.Prefix, 0)
 		}
 	}
 	if t.FlushAt != 0 && t.FlushAt <= now {
-		next.flushAll()
+		next.flushAll(next.Epoch)
 	}
 	return next, true
 }
 
-func (t *Topology) flushAll() {
-	t.FlushEpoch = t.Epoch
+func (t *FlushTable) flushAll(epoch unkai.Epoch) {
+	t.FlushEpoch = epoch
 	t.LateWrites = causal.LateWrites{}
 	t.FlushAt = 0
 	t.FlushedPrefixes = nil
 }
 
-func (t *Topology) flushPrefix(prefix []byte, at int64) {
+func (t *FlushTable) flushPrefix(epoch unkai.Epoch, prefix []byte, at int64) {
 	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) })
 	if at != 0 {
 		t.ScheduledFlushes = append(t.ScheduledFlushes, ScheduledFlush{Prefix: prefix, At: at})
@@ -122,17 +138,17 @@ func (t *Topology) flushPrefix(prefix []byte, at int64) {
 	}
 	kept := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) })
 	pos, _ := slices.BinarySearchFunc(kept, prefix, func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) })
-	t.FlushedPrefixes = slices.Insert(kept, pos, FlushedPrefix{Prefix: prefix, Epoch: t.Epoch})
-	t.PrefixFlushEpoch = t.Epoch
+	t.FlushedPrefixes = slices.Insert(kept, pos, FlushedPrefix{Prefix: prefix, Epoch: epoch})
+	t.PrefixFlushEpoch = epoch
 }
 
 // LastFlushEpoch returns the last epoch that changed which records are flushed.
-func (t *Topology) LastFlushEpoch() unkai.Epoch {
+func (t *FlushTable) LastFlushEpoch() unkai.Epoch {
 	return max(t.FlushEpoch, t.PrefixFlushEpoch, t.LateWritesEpoch)
 }
 
 // FlushOf returns the last flush that covered key. The topology must be sealed.
-func (t *Topology) FlushOf(key []byte) causal.Flush {
+func (t *FlushTable) FlushOf(key []byte) causal.Flush {
 	if len(t.FlushedPrefixes) > 0 {
 		if pos := t.flushIndex.findPrefix(key); pos > 0 {
 			f := &t.FlushedPrefixes[pos-1]
@@ -143,11 +159,11 @@ func (t *Topology) FlushOf(key []byte) causal.Flush {
 }
 
 // FlushEpochOf returns the epoch of FlushOf.
-func (t *Topology) FlushEpochOf(key []byte) unkai.Epoch { return t.FlushOf(key).Epoch }
+func (t *FlushTable) FlushEpochOf(key []byte) unkai.Epoch { return t.FlushOf(key).Epoch }
 
 // IsFlushed reports whether a record of key that was accepted in epoch e has been flushed. For an
 // always-writable key it ignores late writes; see FlushOf.
-func (t *Topology) IsFlushed(key []byte, e unkai.Epoch) bool {
+func (t *FlushTable) IsFlushed(key []byte, e unkai.Epoch) bool {
 	return e < t.FlushEpoch || e < t.PrefixFlushEpoch && e < t.FlushEpochOf(key)
 }
 
@@ -162,13 +178,15 @@ func newFlushIndex(list []FlushedPrefix) *prefixIndex {
 	return new(newPrefixIndex(prefixes))
 }
 
-func (t *Topology) countPrefixFlushes() int { return len(t.FlushedPrefixes) + len(t.ScheduledFlushes) }
+func (t *FlushTable) countPrefixFlushes() int {
+	return len(t.FlushedPrefixes) + len(t.ScheduledFlushes)
+}
 
 func isValidFlushPrefix(prefix []byte) bool { return len(prefix) > 0 && len(prefix) <= unkai.MaxKeyLen }
 
-func (t *Topology) validateFlushes() error {
+func (t *FlushTable) validateFlushes(epoch unkai.Epoch) error {
 	switch {
-	case t.LastFlushEpoch() > t.Epoch:
+	case t.LastFlushEpoch() > epoch:
 		return fmt.Errorf("flushed in future epoch %d", t.LastFlushEpoch())
 	case t.countPrefixFlushes() > MaxPrefixFlushes:
 		return ErrTooManyPrefixFlushes

@@ -83,13 +83,13 @@ type quorumGroup struct {
 	required int
 }
 
-func (t *Topology) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
-	r, w := t.quorumSizes(len(s.Replicas))
+func (p *Placement) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
+	r, w := p.quorumSizes(len(s.Replicas))
 	reads = append(reads, quorumGroup{s.Replicas, max(r, w)})
 	writes = append(writes, quorumGroup{s.Replicas, w})
 	for _, other := range [...][]unkai.Seat{s.Joining, s.Leaving} {
 		if len(other) > 0 {
-			_, w := t.quorumSizes(len(other))
+			_, w := p.quorumSizes(len(other))
 			writes = append(writes, quorumGroup{other, w})
 		}
 	}
@@ -111,8 +111,8 @@ type healthCheck struct {
 }
 
 // Health computes availability and fault tolerance, given which nodes are alive.
-func (t *Topology) Health(alive func(unkai.NodeID) bool) Health {
-	return t.HealthWithCorruption(alive, nil)
+func (p *Placement) Health(alive func(unkai.NodeID) bool) Health {
+	return p.HealthWithCorruption(alive, nil)
 }
 
 // IsCorruptFunc reports whether a node has unreadable records in a bucket. Nil means that none has.
@@ -120,22 +120,22 @@ type IsCorruptFunc func(unkai.NodeID, unkai.Bucket) bool
 
 // HealthWithCorruption is like Health, but counts a corrupt replica as down. It assumes the worst
 // case, in which a bucket's replicas have lost the same keys.
-func (t *Topology) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) Health {
-	hc := t.newHealthCheck(alive)
+func (p *Placement) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) Health {
+	hc := p.newHealthCheck(alive)
 	h := Health{Zones: hc.zones}
 	writes, reads := hc.newToleranceBuilder(), hc.newToleranceBuilder()
-	anyNode, strong := t.eventualQuorumGroup(), t.hasStrongKeys()
+	anyNode, strong := p.eventualQuorumGroup(), p.hasStrongKeys()
 	var readGroups, writeGroups []quorumGroup
-	for b := range t.ReplicaSets {
+	for b := range p.ReplicaSets {
 		if strong {
-			readGroups, writeGroups = t.appendQuorumGroups(&t.ReplicaSets[b], readGroups[:0], writeGroups[:0])
+			readGroups, writeGroups = p.appendQuorumGroups(&p.ReplicaSets[b], readGroups[:0], writeGroups[:0])
 		} else {
 			readGroups, writeGroups = append(readGroups[:0], anyNode), append(writeGroups[:0], anyNode)
 		}
 		bucket := unkai.Bucket(b)
-		if isCorrupt != nil && hc.excludeCorrupt(&t.ReplicaSets[b], bucket, isCorrupt) && !strong {
+		if isCorrupt != nil && hc.excludeCorrupt(&p.ReplicaSets[b], bucket, isCorrupt) && !strong {
 			// No fallback node takes over from a replica that runs but cannot read its data.
-			readGroups = append(readGroups, quorumGroup{t.ReplicaSets[b].Replicas, 1})
+			readGroups = append(readGroups, quorumGroup{p.ReplicaSets[b].Replicas, 1})
 		}
 		writable := hc.checkBucket(&writes, bucket, writeGroups)
 		readable := hc.checkBucket(&reads, bucket, readGroups)
@@ -147,7 +147,7 @@ func (t *Topology) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt
 	h.Writes, h.Reads = writes.buildTolerance(hc), reads.buildTolerance(hc)
 	h.LostBuckets = hc.lostBuckets
 	h.CorruptBuckets = hc.corruptBuckets
-	for _, n := range t.Nodes {
+	for _, n := range p.Nodes {
 		if hc.criticalNodes[n.Seat] {
 			h.CriticalNodes = append(h.CriticalNodes, n.ID)
 		}
@@ -159,11 +159,11 @@ func (t *Topology) HealthWithCorruption(alive func(unkai.NodeID) bool, isCorrupt
 	slices.SortStableFunc(h.Recoveries, func(a, b NodeRecovery) int {
 		return cmp.Or(cmp.Compare(b.Recovered, a.Recovered), cmp.Compare(b.Buckets, a.Buckets))
 	})
-	h.Managers = len(t.Managers)
+	h.Managers = len(p.Managers)
 	managersByZone := map[string]int{}
-	for _, id := range t.Managers {
+	for _, id := range p.Managers {
 		if alive(id) {
-			managersByZone[t.ZoneOf(id)]++
+			managersByZone[p.ZoneOf(id)]++
 			h.ManagersAlive++
 		}
 	}
@@ -201,8 +201,8 @@ func (hc *healthCheck) includeCorrupt() {
 	hc.corrupt = hc.corrupt[:0]
 }
 
-func (t *Topology) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
-	size := t.seatTableLen()
+func (p *Placement) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
+	size := p.seatTableLen()
 	hc := &healthCheck{
 		nodes: make([]Node, size), alive: make([]bool, size), zone: make([]int, size),
 		criticalNodes: make([]bool, size), recoveries: make([]NodeRecovery, size),
@@ -210,14 +210,14 @@ func (t *Topology) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
 	for i := range hc.zone {
 		hc.zone[i] = -1
 	}
-	for _, n := range t.Nodes {
+	for _, n := range p.Nodes {
 		hc.nodes[n.Seat], hc.alive[n.Seat] = n, alive(n.ID)
 		if n.Zone != "" && hc.alive[n.Seat] && !slices.Contains(hc.zones, n.Zone) {
 			hc.zones = append(hc.zones, n.Zone)
 		}
 	}
 	slices.Sort(hc.zones)
-	for _, n := range t.Nodes {
+	for _, n := range p.Nodes {
 		hc.zone[n.Seat] = slices.Index(hc.zones, n.Zone)
 	}
 	hc.zoneCounts = make([]int, len(hc.zones))
@@ -355,8 +355,8 @@ func (hc *healthCheck) canRecoverAlone(s unkai.Seat, lists [][]quorumGroup) bool
 
 // countSpareReplicas returns how many more replicas of set can fail before it loses its read or
 // write quorum. It is negative if the set already has.
-func (t *Topology) countSpareReplicas(set []unkai.Seat, isDead func(unkai.Seat) bool) int {
-	read, write := t.quorumSizes(len(set))
+func (p *Placement) countSpareReplicas(set []unkai.Seat, isDead func(unkai.Seat) bool) int {
+	read, write := p.quorumSizes(len(set))
 	return countAlive(set, isDead) - max(read, write)
 }
 

@@ -175,7 +175,8 @@ func TestHasAllAckedWrites(t *testing.T) {
 		n, w, survivors int
 		want            bool
 	}{{2, 2, 1, true}, {3, 3, 2, true}, {3, 3, 1, true}, {3, 2, 1, false}, {4, 3, 2, false}, {5, 4, 3, true}, {5, 5, 2, true}, {2, 2, 0, false}} {
-		top := Topology{N: test.n, R: test.n, W: test.w}
+		var top Placement
+		top.setClusterQuorum(test.n, test.n, test.w)
 		set := make([]unkai.Seat, test.n)
 		for i := range set {
 			set[i] = unkai.Seat(i + 1)

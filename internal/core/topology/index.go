@@ -10,6 +10,13 @@ import (
 	"unkai/internal/core/terms"
 )
 
+// IndexTable holds the definitions of the secondary indexes.
+type IndexTable struct {
+	// Indexes are sorted by number. LastIndexNumber is the highest number ever assigned.
+	Indexes         []Index `json:"indexes,omitempty"`
+	LastIndexNumber uint32  `json:"index_numbers,omitempty"`
+}
+
 // Index is a secondary index on one JSON field of the values whose keys have a prefix. Number is
 // never reused, so stored entries cannot be mistaken for those of another index.
 type Index struct {
@@ -18,15 +25,8 @@ type Index struct {
 	Field  string `json:"field"`
 }
 
-const (
-	// MaxIndexes is the maximum number of indexes. A write parses its value once per matching
-	// index.
-	MaxIndexes = 64
-	// indexLevel is the feature level that introduced indexes.
-	indexLevel = 2
-	// termsLevel is the feature level that introduced client-supplied index terms.
-	termsLevel = 3
-)
+// MaxIndexes is the maximum number of indexes. A write parses its value once per matching index.
+const MaxIndexes = 64
 
 // Errors of indexes.
 var (
@@ -38,10 +38,7 @@ var (
 	ErrIndexExists = errors.New("the index already exists")
 )
 
-// SupportsExplicitTerms reports whether values may be stored with client-supplied index terms.
-func (t *Topology) SupportsExplicitTerms() bool { return t != nil && t.FeatureLevel() >= termsLevel }
-
-func (t *Topology) findIndex(prefix []byte, field string) int {
+func (t *IndexTable) findIndex(prefix []byte, field string) int {
 	return slices.IndexFunc(t.Indexes, func(index Index) bool { return index.Field == field && bytes.Equal(index.Prefix, prefix) })
 }
 
@@ -84,11 +81,11 @@ func (index *Index) validate() error {
 	return err
 }
 
-func (t *Topology) validateIndexes() error {
+func (t *IndexTable) validateIndexes(level int) error {
 	if len(t.Indexes) > MaxIndexes {
 		return fmt.Errorf("%d indexes exceed the maximum of %d", len(t.Indexes), MaxIndexes)
 	}
-	if t.LastIndexNumber > 0 && t.FeatureLevel() < indexLevel {
+	if t.LastIndexNumber > 0 && level < indexLevel {
 		return ErrIndexesUnsupported
 	}
 	last := uint32(0)

@@ -8,6 +8,19 @@ import (
 	"unkai"
 )
 
+// JobTable holds the jobs and the settings that control them.
+type JobTable struct {
+	// Job is the current job, or nil. JobHistory lists recently finished jobs, oldest first.
+	Job        *Job  `json:"job,omitempty"`
+	JobHistory []Job `json:"history,omitempty"`
+	LastJobID  int   `json:"jobs,omitempty"`
+	// Throttle limits each node's migration traffic in bytes per second. Zero means no limit.
+	Throttle int64 `json:"throttle,omitempty"`
+	// AutoReplaceAfter is how many milliseconds a node can be unresponsive before its buckets are
+	// automatically re-replicated. Zero disables this.
+	AutoReplaceAfter int64 `json:"auto_replace,omitempty"`
+}
+
 // Job is a running or finished Change. Its entire state is in the topology, so any leader can
 // continue it.
 type Job struct {
@@ -97,7 +110,7 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 	return next, nil
 }
 
-func (t *Topology) finishJob(now int64) {
+func (t *JobTable) finishJob(now int64) {
 	j := t.Job
 	if j.Outcome == JobRunning {
 		j.Outcome = JobDone
@@ -226,9 +239,9 @@ func (t *Topology) reattachNodes(dead []unkai.NodeID) (reattached bool) {
 }
 
 // hasUndrainedNodes reports whether a replica set still includes a leaving node.
-func (t *Topology) hasUndrainedNodes() bool {
-	referenced := t.referencedSeats()
-	return slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving && referenced[n.Seat] })
+func (p *Placement) hasUndrainedNodes() bool {
+	referenced := p.referencedSeats()
+	return slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.State == Leaving && referenced[n.Seat] })
 }
 
 // ActiveMillis returns the duration of a finished job in milliseconds, excluding pauses.

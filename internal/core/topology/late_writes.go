@@ -7,13 +7,11 @@ import (
 	"unkai/internal/core/causal"
 )
 
-const lateWritesLevel = 7
-
 // KeepsLateWrites reports whether a flush of prefix must spare the later writes of nodes that miss it.
 // Only always-writable keys have such writes.
-func (t *Topology) KeepsLateWrites(prefix []byte) bool {
-	_, hasEventual := t.ModesOfPrefix(prefix)
-	return hasEventual && t.FeatureLevel() >= lateWritesLevel
+func (v *View) KeepsLateWrites(prefix []byte) bool {
+	_, hasEventual := v.ModesOfPrefix(prefix)
+	return hasEventual && v.FeatureLevel() >= lateWritesLevel
 }
 
 // AmendFlush adds late writes to the flushes of an earlier epoch.

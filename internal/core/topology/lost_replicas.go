@@ -77,9 +77,9 @@ func (t *Topology) handleRetiredSeats() {
 }
 
 // CountUnderReplicated returns the number of buckets that have a retired seat among their replicas.
-func (t *Topology) CountUnderReplicated() (n int) {
-	for b := range t.ReplicaSets {
-		if slices.ContainsFunc(t.ReplicaSets[b].Replicas, t.isRetired) {
+func (p *Placement) CountUnderReplicated() (n int) {
+	for b := range p.ReplicaSets {
+		if slices.ContainsFunc(p.ReplicaSets[b].Replicas, p.isRetired) {
 			n++
 		}
 	}
@@ -88,25 +88,25 @@ func (t *Topology) CountUnderReplicated() (n int) {
 
 // isQuorumLost reports whether set has permanently lost so many replicas that the survivors either
 // cannot form a write quorum or may lack an acknowledged write.
-func (t *Topology) isQuorumLost(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
-	_, write := t.quorumSizes(len(set))
+func (p *Placement) isQuorumLost(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
+	_, write := p.quorumSizes(len(set))
 	return countAlive(set, isLost) < max(write, len(set)-write+1)
 }
 
 // hasAllAckedWrites reports whether every acknowledged write is on a write quorum of the set that
 // the survivors would form.
-func (t *Topology) hasAllAckedWrites(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
+func (p *Placement) hasAllAckedWrites(set []unkai.Seat, isLost func(unkai.Seat) bool) bool {
 	survivors := countAlive(set, isLost)
-	_, write := t.quorumSizes(len(set))
-	_, survivorQuorum := t.quorumSizes(survivors)
+	_, write := p.quorumSizes(len(set))
+	_, survivorQuorum := p.quorumSizes(survivors)
 	return survivors > 0 && write-(len(set)-survivors) >= survivorQuorum
 }
 
 // CountLost returns the number of buckets that have permanently lost their quorum. Only
 // Change.GiveUpLost makes them available again.
-func (t *Topology) CountLost() (n int) {
-	for b := range t.ReplicaSets {
-		if s := &t.ReplicaSets[b]; t.hasActiveSeat(s.Replicas) && t.isQuorumLost(s.Replicas, t.isRetired) {
+func (p *Placement) CountLost() (n int) {
+	for b := range p.ReplicaSets {
+		if s := &p.ReplicaSets[b]; p.hasActiveSeat(s.Replicas) && p.isQuorumLost(s.Replicas, p.isRetired) {
 			n++
 		}
 	}
@@ -163,8 +163,8 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 // resolveStuckMigration ends a switched migration that cannot finish normally by keeping the set
 // with more survivors. Either set holds the writes that both accepted. It returns false, and
 // changes nothing, if both sets still have a quorum.
-func (t *Topology) resolveStuckMigration(s *ReplicaSet, isGivenUp func(unkai.Seat) bool) bool {
-	currentOK, leavingOK := !t.isQuorumLost(s.Replicas, isGivenUp), !t.isQuorumLost(s.Leaving, isGivenUp)
+func (p *Placement) resolveStuckMigration(s *ReplicaSet, isGivenUp func(unkai.Seat) bool) bool {
+	currentOK, leavingOK := !p.isQuorumLost(s.Replicas, isGivenUp), !p.isQuorumLost(s.Leaving, isGivenUp)
 	keep, discard := s.Replicas, s.Leaving
 	switch {
 	case currentOK && leavingOK:
@@ -172,13 +172,13 @@ func (t *Topology) resolveStuckMigration(s *ReplicaSet, isGivenUp func(unkai.Sea
 	case leavingOK, !currentOK && countAlive(s.Leaving, isGivenUp) > countAlive(s.Replicas, isGivenUp):
 		keep, discard = discard, keep
 	}
-	*s = ReplicaSet{Epoch: t.Epoch, Replicas: keep, PendingDelete: s.PendingDelete}
-	s.PendingDelete = t.mergePendingDeletes(s, discard)
+	*s = ReplicaSet{Epoch: p.Epoch, Replicas: keep, PendingDelete: s.PendingDelete}
+	s.PendingDelete = p.mergePendingDeletes(s, discard)
 	return true
 }
 
-func (t *Topology) checkAllBucketsHaveReplicas() error {
-	if slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return len(s.Replicas) == 0 }) {
+func (p *Placement) checkAllBucketsHaveReplicas() error {
+	if slices.ContainsFunc(p.ReplicaSets, func(s ReplicaSet) bool { return len(s.Replicas) == 0 }) {
 		return fmt.Errorf("topology: some buckets have no replica left: %w", ErrDeletePending)
 	}
 	return nil

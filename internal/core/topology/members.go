@@ -27,7 +27,7 @@ func (t *Topology) Join(n Node, others ...Node) (Topology, error) {
 	return next, nil
 }
 
-func (t *Topology) addNode(n Node) error {
+func (t *NodeTable) addNode(n Node) error {
 	if slices.Contains(t.Removed, n.ID) {
 		return fmt.Errorf("topology: node %v: %w", n.ID, ErrRemoved)
 	}
@@ -47,10 +47,10 @@ func (t *Topology) addNode(n Node) error {
 const MaxSeats = int(^unkai.Seat(0))
 
 // seatTableLen returns the length of a slice that is indexed by seat. It does not fit into a Seat.
-func (t *Topology) seatTableLen() int { return int(t.MaxSeat) + 1 }
+func (t *NodeTable) seatTableLen() int { return int(t.MaxSeat) + 1 }
 
 // assignSeat gives n a seat that was never used before.
-func (t *Topology) assignSeat(n *Node) error {
+func (t *NodeTable) assignSeat(n *Node) error {
 	if int(t.MaxSeat) == MaxSeats {
 		return fmt.Errorf("topology: all %d proposer IDs are used up, so no node can join or rejoin empty; restore a backup into a new cluster", t.MaxSeat)
 	}
@@ -59,7 +59,7 @@ func (t *Topology) assignSeat(n *Node) error {
 	return nil
 }
 
-func (t *Topology) unknownNodeError(id unkai.NodeID) error {
+func (t *NodeTable) unknownNodeError(id unkai.NodeID) error {
 	if slices.Contains(t.Removed, id) {
 		return fmt.Errorf("topology: node %v: %w", id, ErrRemoved)
 	}
@@ -67,7 +67,7 @@ func (t *Topology) unknownNodeError(id unkai.NodeID) error {
 }
 
 // mutableNode returns a pointer into t.Nodes. t must be the result of cloneNext.
-func (t *Topology) mutableNode(id unkai.NodeID) (*Node, error) {
+func (t *NodeTable) mutableNode(id unkai.NodeID) (*Node, error) {
 	i := slices.IndexFunc(t.Nodes, func(n Node) bool { return n.ID == id })
 	if i < 0 {
 		return nil, t.unknownNodeError(id)
@@ -96,12 +96,12 @@ func (t *Topology) RemoveDrained(dead ...unkai.NodeID) (Topology, bool) {
 }
 
 // DrainedNodes returns the leaving nodes that no replica set includes.
-func (t *Topology) DrainedNodes() (out []unkai.NodeID) {
-	if !slices.ContainsFunc(t.Nodes, func(n Node) bool { return n.State == Leaving }) {
+func (p *Placement) DrainedNodes() (out []unkai.NodeID) {
+	if !slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.State == Leaving }) {
 		return nil
 	}
-	referenced := t.referencedSeats()
-	for _, n := range t.Nodes {
+	referenced := p.referencedSeats()
+	for _, n := range p.Nodes {
 		if n.State == Leaving && !referenced[n.Seat] {
 			out = append(out, n.ID)
 		}
@@ -111,10 +111,10 @@ func (t *Topology) DrainedNodes() (out []unkai.NodeID) {
 
 // referencedSeats reports, by seat, whether any replica set includes the seat. PendingDelete is
 // ignored.
-func (t *Topology) referencedSeats() []bool {
-	referenced := make([]bool, t.seatTableLen())
-	for b := range t.ReplicaSets {
-		s := &t.ReplicaSets[b]
+func (p *Placement) referencedSeats() []bool {
+	referenced := make([]bool, p.seatTableLen())
+	for b := range p.ReplicaSets {
+		s := &p.ReplicaSets[b]
 		for _, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued} {
 			for _, seat := range list {
 				referenced[seat] = true
@@ -136,8 +136,8 @@ func (t *Topology) ElectManagers(dead ...unkai.NodeID) Topology {
 }
 
 // HasTooFewManagers reports whether the cluster's size calls for more managers.
-func (t *Topology) HasTooFewManagers() bool {
-	return len(t.Managers) < managerCount(len(t.AttachedNodes()))
+func (p *Placement) HasTooFewManagers() bool {
+	return len(p.Managers) < managerCount(len(p.AttachedNodes()))
 }
 
 func managerCount(nodes int) int {
@@ -153,8 +153,8 @@ func managerCount(nodes int) int {
 // chooseManagers keeps the live, attached managers and adds live nodes, preferring zones with the
 // fewest managers and then low IDs. If live nodes run out, it keeps dead managers. It then adds
 // other dead nodes as long as the live ones remain a majority.
-func (t *Topology) chooseManagers(dead []unkai.NodeID) {
-	nodes := t.AttachedNodes()
+func (p *Placement) chooseManagers(dead []unkai.NodeID) {
+	nodes := p.AttachedNodes()
 	want := managerCount(len(nodes))
 	var chosen []unkai.NodeID
 	zones := map[string]int{}
@@ -176,7 +176,7 @@ func (t *Topology) chooseManagers(dead []unkai.NodeID) {
 			choose(nodes[best])
 		}
 	}
-	isManager := func(n Node) bool { return slices.Contains(t.Managers, n.ID) }
+	isManager := func(n Node) bool { return slices.Contains(p.Managers, n.ID) }
 	isAlive := func(n Node) bool { return !slices.Contains(dead, n.ID) }
 	fill(want, func(n Node) bool { return isManager(n) && isAlive(n) })
 	fill(want, isAlive)
@@ -184,22 +184,22 @@ func (t *Topology) chooseManagers(dead []unkai.NodeID) {
 	fill(want, isManager)
 	fill(min(want, 2*liveCount-1), func(Node) bool { return true }) // A dead node may return.
 	slices.Sort(chosen)
-	t.Managers = chosen
+	p.Managers = chosen
 }
 
 // reelectManagers chooses the successors of the managers prev. It fails unless a majority of the
 // result is alive.
-func (t *Topology) reelectManagers(prev, dead []unkai.NodeID) error {
-	t.Managers = slices.Clone(prev)
-	t.chooseManagers(dead)
+func (p *Placement) reelectManagers(prev, dead []unkai.NodeID) error {
+	p.Managers = slices.Clone(prev)
+	p.chooseManagers(dead)
 	alive := 0
-	for _, id := range t.Managers {
+	for _, id := range p.Managers {
 		if !slices.Contains(dead, id) {
 			alive++
 		}
 	}
-	if 2*alive <= len(t.Managers) {
-		return fmt.Errorf("topology: %d of %d managers: %w", alive, len(t.Managers), ErrTooFewManagers)
+	if 2*alive <= len(p.Managers) {
+		return fmt.Errorf("topology: %d of %d managers: %w", alive, len(p.Managers), ErrTooFewManagers)
 	}
 	return nil
 }
@@ -207,10 +207,10 @@ func (t *Topology) reelectManagers(prev, dead []unkai.NodeID) error {
 // Leader returns the manager that advances jobs: the first one that is serving. A manager that is
 // merely reachable may spend a long time opening its store, so it leads only if none is serving.
 // Leader returns 0 if no manager is reachable.
-func (t *Topology) Leader(isServing, isReachable func(unkai.NodeID) bool) unkai.NodeID {
+func (p *Placement) Leader(isServing, isReachable func(unkai.NodeID) bool) unkai.NodeID {
 	for _, isEligible := range []func(unkai.NodeID) bool{isServing, isReachable} {
-		if i := slices.IndexFunc(t.Managers, isEligible); i >= 0 {
-			return t.Managers[i]
+		if i := slices.IndexFunc(p.Managers, isEligible); i >= 0 {
+			return p.Managers[i]
 		}
 	}
 	return 0

@@ -258,7 +258,7 @@ func TestChangesOfAllKinds(t *testing.T) {
 
 // The leader is the first serving manager. A merely reachable one leads only if none is serving.
 func TestLeader(t *testing.T) {
-	top := topology.Topology{Managers: []unkai.NodeID{2, 3, 5}}
+	top := topology.Placement{Managers: []unkai.NodeID{2, 3, 5}}
 	oneOf := func(ids ...unkai.NodeID) func(unkai.NodeID) bool {
 		return func(id unkai.NodeID) bool { return slices.Contains(ids, id) }
 	}

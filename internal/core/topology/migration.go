@@ -7,9 +7,9 @@ import (
 )
 
 // CountMigrating returns the number of buckets that are queued, being copied or not yet released.
-func (t *Topology) CountMigrating() (n int) {
-	for b := range t.ReplicaSets {
-		if s := &t.ReplicaSets[b]; !s.isStable() || len(s.Queued) > 0 {
+func (p *Placement) CountMigrating() (n int) {
+	for b := range p.ReplicaSets {
+		if s := &p.ReplicaSets[b]; !s.isStable() || len(s.Queued) > 0 {
 			n++
 		}
 	}
@@ -42,11 +42,7 @@ func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unka
 	if t.Job == nil || t.Job.Paused {
 		return nil
 	}
-	isUp := make([]bool, t.seatTableLen())
-	for _, n := range t.Nodes {
-		isUp[n.Seat] = !slices.Contains(dead, n.ID)
-	}
-	isDown := func(seat unkai.Seat) bool { return !isUp[seat] }
+	isDown := t.seatIsDownFunc(func(id unkai.NodeID) bool { return !slices.Contains(dead, id) })
 	for b := range t.ReplicaSets {
 		if s := &t.ReplicaSets[b]; len(s.Joining) > 0 && t.canFinishMigration(s.Replicas, s.Joining, isDown) {
 			limit--
@@ -64,14 +60,14 @@ func (t *Topology) StartableBuckets(limit int, dead ...unkai.NodeID) (out []unka
 
 // canFinishMigration reports whether a bucket can migrate between two sets despite the seats that
 // are down. See IsCopied and CanJoiningSetServe.
-func (t *Topology) canFinishMigration(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
-	return t.canCopy(from, to, isDown) && !slices.ContainsFunc(addedReplicas(from, to), isDown)
+func (p *Placement) canFinishMigration(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
+	return p.canCopy(from, to, isDown) && !slices.ContainsFunc(addedReplicas(from, to), isDown)
 }
 
 // canCopy reports whether N-W+1 replicas of from and a quorum of to are up.
-func (t *Topology) canCopy(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
-	_, write := t.quorumSizes(len(from))
-	return countAlive(from, isDown) > len(from)-write && t.countSpareReplicas(to, isDown) >= 0
+func (p *Placement) canCopy(from, to []unkai.Seat, isDown func(unkai.Seat) bool) bool {
+	_, write := p.quorumSizes(len(from))
+	return countAlive(from, isDown) > len(from)-write && p.countSpareReplicas(to, isDown) >= 0
 }
 
 // addedReplicas returns the seats of to that are not in from. A migration waits for all of them,
@@ -81,10 +77,10 @@ func addedReplicas(from, to []unkai.Seat) []unkai.Seat { return subtractSeats(to
 
 // CanMigrateWithout reports whether bucket b can be copied to its joining set if node id is up but
 // does not contribute, provided that all other replicas do.
-func (t *Topology) CanMigrateWithout(b unkai.Bucket, id unkai.NodeID) bool {
-	s := &t.ReplicaSets[b]
-	return len(s.Joining) > 0 && t.canCopy(s.Replicas, s.Joining, func(seat unkai.Seat) bool {
-		n, ok := t.NodeBySeat(seat)
+func (p *Placement) CanMigrateWithout(b unkai.Bucket, id unkai.NodeID) bool {
+	s := &p.ReplicaSets[b]
+	return len(s.Joining) > 0 && p.canCopy(s.Replicas, s.Joining, func(seat unkai.Seat) bool {
+		n, ok := p.NodeBySeat(seat)
 		return !ok || n.ID == id
 	})
 }
@@ -130,12 +126,12 @@ func (t *Topology) AdvanceMigrations(copied, released []unkai.Bucket, limit int,
 //
 // It takes N-W+1 current replicas. They reject requests from older epochs, which leaves fewer than
 // W replicas that could accept one. They also hold every value that W replicas ever accepted.
-func (t *Topology) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
-	s := &t.ReplicaSets[b]
+func (p *Placement) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
+	s := &p.ReplicaSets[b]
 	if len(s.Joining) == 0 {
 		return false
 	}
-	_, write := t.quorumSizes(len(s.Replicas))
+	_, write := p.quorumSizes(len(s.Replicas))
 	count := 0
 	for _, seat := range s.Replicas {
 		if slices.Contains(finished, seat) {
@@ -147,32 +143,32 @@ func (t *Topology) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
 
 // CanJoiningSetServe reports whether the available seats include read and write quorums of bucket
 // b's joining set and all of its new replicas.
-func (t *Topology) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) bool {
-	s := &t.ReplicaSets[b]
+func (p *Placement) CanJoiningSetServe(b unkai.Bucket, available []unkai.Seat) bool {
+	s := &p.ReplicaSets[b]
 	isDown := func(seat unkai.Seat) bool { return !slices.Contains(available, seat) }
-	return t.countSpareReplicas(s.Joining, isDown) >= 0 && !slices.ContainsFunc(addedReplicas(s.Replicas, s.Joining), isDown)
+	return p.countSpareReplicas(s.Joining, isDown) >= 0 && !slices.ContainsFunc(addedReplicas(s.Replicas, s.Joining), isDown)
 }
 
 // CanRelease reports whether bucket b's leaving set can be dropped. informed are the seats that
 // have seen the epoch of the switch. The other old replicas must be too few for a read or write
 // quorum. The leaving set is kept if the new replicas have permanently lost their quorum.
-func (t *Topology) CanRelease(b unkai.Bucket, informed []unkai.Seat) bool {
-	s := &t.ReplicaSets[b]
-	return len(s.Leaving) > 0 && t.canBlockQuorum(s.Leaving, informed) && (t.canFormQuorum(s.Replicas) || !t.hasActiveSeat(s.Leaving))
+func (p *Placement) CanRelease(b unkai.Bucket, informed []unkai.Seat) bool {
+	s := &p.ReplicaSets[b]
+	return len(s.Leaving) > 0 && p.canBlockQuorum(s.Leaving, informed) && (p.canFormQuorum(s.Replicas) || !p.hasActiveSeat(s.Leaving))
 }
 
 // canFormQuorum reports whether set has enough active seats for its read and write quorums.
-func (t *Topology) canFormQuorum(set []unkai.Seat) bool {
-	return t.countSpareReplicas(set, t.isRetired) >= 0
+func (p *Placement) canFormQuorum(set []unkai.Seat) bool {
+	return p.countSpareReplicas(set, p.isRetired) >= 0
 }
 
 // canBlockQuorum reports whether the seats of set that are not informed are too few for any quorum.
 // Retired seats cannot respond and are not counted.
-func (t *Topology) canBlockQuorum(set, informed []unkai.Seat) bool {
-	read, write := t.quorumSizes(len(set))
+func (p *Placement) canBlockQuorum(set, informed []unkai.Seat) bool {
+	read, write := p.quorumSizes(len(set))
 	uninformed := 0
 	for _, seat := range set {
-		if !slices.Contains(informed, seat) && t.hasActiveSeat([]unkai.Seat{seat}) {
+		if !slices.Contains(informed, seat) && !p.isRetired(seat) {
 			uninformed++
 		}
 	}
@@ -181,10 +177,10 @@ func (t *Topology) canBlockQuorum(set, informed []unkai.Seat) bool {
 
 // IsFenced reports whether so many replicas of every bucket have seen this topology that no read or
 // write can succeed under an earlier one.
-func (t *Topology) IsFenced(informed []unkai.Seat) bool {
-	for b := range t.ReplicaSets {
-		s := &t.ReplicaSets[b]
-		if !t.canBlockQuorum(s.Replicas, informed) || len(s.Joining) > 0 && !t.canBlockQuorum(s.Joining, informed) || len(s.Leaving) > 0 && !t.canBlockQuorum(s.Leaving, informed) {
+func (p *Placement) IsFenced(informed []unkai.Seat) bool {
+	for b := range p.ReplicaSets {
+		s := &p.ReplicaSets[b]
+		if !p.canBlockQuorum(s.Replicas, informed) || len(s.Joining) > 0 && !p.canBlockQuorum(s.Joining, informed) || len(s.Leaving) > 0 && !p.canBlockQuorum(s.Leaving, informed) {
 			return false
 		}
 	}
@@ -193,10 +189,10 @@ func (t *Topology) IsFenced(informed []unkai.Seat) bool {
 
 // mergePendingDeletes returns s.PendingDelete plus dropped, without retired seats and current
 // replicas.
-func (t *Topology) mergePendingDeletes(s *ReplicaSet, dropped []unkai.Seat) (out []unkai.Seat) {
+func (p *Placement) mergePendingDeletes(s *ReplicaSet, dropped []unkai.Seat) (out []unkai.Seat) {
 	for _, list := range [][]unkai.Seat{s.PendingDelete, dropped} {
 		for _, seat := range list {
-			if _, ok := t.NodeBySeat(seat); ok && !slices.Contains(s.Replicas, seat) && !slices.Contains(out, seat) {
+			if _, ok := p.NodeBySeat(seat); ok && !slices.Contains(s.Replicas, seat) && !slices.Contains(out, seat) {
 				out = append(out, seat)
 			}
 		}
@@ -205,9 +201,9 @@ func (t *Topology) mergePendingDeletes(s *ReplicaSet, dropped []unkai.Seat) (out
 }
 
 // PendingDeletes returns the buckets whose old copies seat has yet to delete.
-func (t *Topology) PendingDeletes(seat unkai.Seat) (out []unkai.Bucket) {
-	for b := range t.ReplicaSets {
-		if slices.Contains(t.ReplicaSets[b].PendingDelete, seat) {
+func (p *Placement) PendingDeletes(seat unkai.Seat) (out []unkai.Bucket) {
+	for b := range p.ReplicaSets {
+		if slices.Contains(p.ReplicaSets[b].PendingDelete, seat) {
 			out = append(out, unkai.Bucket(b))
 		}
 	}
@@ -215,8 +211,8 @@ func (t *Topology) PendingDeletes(seat unkai.Seat) (out []unkai.Bucket) {
 }
 
 // HasPendingDeletes reports whether any node has yet to delete an old copy of a bucket.
-func (t *Topology) HasPendingDeletes() bool {
-	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return t.hasActiveSeat(s.PendingDelete) })
+func (p *Placement) HasPendingDeletes() bool {
+	return slices.ContainsFunc(p.ReplicaSets, func(s ReplicaSet) bool { return p.hasActiveSeat(s.PendingDelete) })
 }
 
 // ConfirmDeletes records that each seat has deleted its copies of the listed buckets, so that it

@@ -9,6 +9,22 @@ import (
 	"unkai"
 )
 
+// NamespaceTable maps each key to its quorums and settings.
+type NamespaceTable struct {
+	N int `json:"n"` // As configured; smaller replica sets use majorities
+	R int `json:"r"` // For strong keys; namespaces have their own
+	W int `json:"w"`
+	// Namespaces are sorted by prefix. ModeEpoch is the last epoch in which a consistency mode
+	// change started or was committed.
+	Namespaces []Namespace `json:"namespaces,omitempty"`
+	ModeEpoch  unkai.Epoch `json:"regimes,omitempty"`
+	// RouteFenceEpoch is the last epoch in which keys stopped being evictable or a node rejoined empty.
+	// It fences all buckets, so replicas reject a coordinator that has missed the change.
+	RouteFenceEpoch unkai.Epoch `json:"cache_epoch,omitempty"`
+
+	lookup *namespaceLookup // Set by Seal
+}
+
 // Namespace gives the keys with a prefix their own R, W and settings. A key belongs to the
 // namespace with the longest matching prefix, so the empty prefix is the default. Keys without a
 // namespace are strong and use the cluster's R and W.
@@ -59,7 +75,7 @@ func ModeOf(n, r, w int) Mode {
 }
 
 // Mode returns the consistency mode of ns. A nil ns stands for keys without a namespace.
-func (t *Topology) Mode(ns *Namespace) Mode {
+func (t *NamespaceTable) Mode(ns *Namespace) Mode {
 	if ns == nil {
 		return Strong
 	}
@@ -67,7 +83,7 @@ func (t *Topology) Mode(ns *Namespace) Mode {
 }
 
 // DefaultNamespace returns the namespace with the empty prefix, or nil if there is none.
-func (t *Topology) DefaultNamespace() *Namespace {
+func (t *NamespaceTable) DefaultNamespace() *Namespace {
 	if len(t.Namespaces) > 0 && len(t.Namespaces[0].Prefix) == 0 {
 		return &t.Namespaces[0]
 	}
@@ -77,7 +93,7 @@ func (t *Topology) DefaultNamespace() *Namespace {
 // setDefaultQuorum sets N, and R and W for keys that match no prefix. If those keys become
 // always-writable, it stores R and W in the default namespace and keeps majorities for future
 // strong namespaces. The default namespace keeps its settings.
-func (t *Topology) setDefaultQuorum(n, r, w int) {
+func (t *NamespaceTable) setDefaultQuorum(n, r, w int) {
 	def := Namespace{Prefix: []byte{}, R: r, W: w, ClusterQuorum: ModeOf(n, r, w) == Strong}
 	if prev := t.DefaultNamespace(); prev != nil {
 		def.NamespaceSettings = prev.NamespaceSettings
@@ -95,8 +111,6 @@ func (t *Topology) setDefaultQuorum(n, r, w int) {
 const (
 	// MaxNamespaces is the maximum number of namespaces.
 	MaxNamespaces = 1000
-	// namespaceLevel is the feature level that introduced namespaces.
-	namespaceLevel = 2
 	// modeChangeTimeout limits a mode change, which blocks writes. It is in milliseconds.
 	modeChangeTimeout = 60_000
 )
@@ -225,7 +239,7 @@ func (t *Topology) cloneForNamespaceChange(prefix []byte) (next Topology, pos in
 	return next, pos, found, nil
 }
 
-func (t *Topology) findPrefix(prefix []byte) (pos int, found bool) {
+func (t *NamespaceTable) findPrefix(prefix []byte) (pos int, found bool) {
 	return slices.BinarySearchFunc(t.Namespaces, prefix, func(ns Namespace, prefix []byte) int { return bytes.Compare(ns.Prefix, prefix) })
 }
 
@@ -243,7 +257,7 @@ func (t *Topology) startModeChange(pos int, prev *Namespace, c ModeChange) (Topo
 }
 
 // ChangingNamespace returns the namespace with a pending mode change, or nil.
-func (t *Topology) ChangingNamespace() *Namespace {
+func (t *NamespaceTable) ChangingNamespace() *Namespace {
 	if i := slices.IndexFunc(t.Namespaces, func(ns Namespace) bool { return ns.Change != nil }); i >= 0 {
 		return &t.Namespaces[i]
 	}
@@ -314,14 +328,14 @@ func (t *Topology) endModeChange(ns Namespace, keep bool) Topology {
 	return next
 }
 
-func (t *Topology) dropNamespace(pos int) {
+func (t *NamespaceTable) dropNamespace(pos int) {
 	if t.Namespaces = slices.Delete(t.Namespaces, pos, pos+1); len(t.Namespaces) == 0 {
 		t.Namespaces = nil
 	}
 }
 
 // parentNamespace returns the namespace with the longest proper prefix of prefix, or nil.
-func (t *Topology) parentNamespace(prefix []byte) (out *Namespace) {
+func (t *NamespaceTable) parentNamespace(prefix []byte) (out *Namespace) {
 	for i := range t.Namespaces { // The longest match comes last.
 		if ns := &t.Namespaces[i]; len(ns.Prefix) < len(prefix) && bytes.HasPrefix(prefix, ns.Prefix) {
 			out = ns
@@ -331,8 +345,7 @@ func (t *Topology) parentNamespace(prefix []byte) (out *Namespace) {
 }
 
 // QuorumOf returns R and W of ns, or the cluster's if ns is nil.
-// QuorumOf returns R and W for a namespace, which may be nil.
-func (t *Topology) QuorumOf(ns *Namespace) (r, w int) {
+func (t *NamespaceTable) QuorumOf(ns *Namespace) (r, w int) {
 	if ns == nil {
 		return t.R, t.W
 	}

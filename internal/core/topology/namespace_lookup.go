@@ -8,7 +8,7 @@ type namespaceLookup struct {
 
 // Namespace returns the namespace of key, or nil if the key has none and is therefore strong. The
 // topology must be sealed.
-func (t *Topology) Namespace(key []byte) *Namespace {
+func (t *NamespaceTable) Namespace(key []byte) *Namespace {
 	if t.lookup == nil {
 		return nil
 	}
@@ -16,7 +16,7 @@ func (t *Topology) Namespace(key []byte) *Namespace {
 }
 
 // NamespaceNumber is like Namespace, but returns the 1-based index in t.Namespaces, or 0.
-func (t *Topology) NamespaceNumber(key []byte) int {
+func (t *NamespaceTable) NamespaceNumber(key []byte) int {
 	if t.lookup == nil {
 		return 0
 	}

@@ -16,7 +16,7 @@ type NamespaceSettings struct {
 	MaxBytes int64 `json:"max_bytes,omitempty"`
 	// Evict makes the namespace a cache, whose keys are deleted when it or a store is full.
 	Evict bool `json:"evict,omitempty"`
-	// Home is the zone that coordinates the keys. Use Topology.HomeZone to read it. The zone may
+	// Home is the zone that coordinates the keys. Use HomeZone to read it. The zone may
 	// have lost its nodes since it was set.
 	Home string `json:"home,omitempty"`
 	// Local serves requests from the client's zone. Only always-writable namespaces can have it.
@@ -35,8 +35,6 @@ type NamespaceUpdate struct {
 }
 
 const (
-	// settingsLevel is the feature level that introduced NamespaceSettings and ClusterQuorum.
-	settingsLevel = 4
 	// MinMaxTTL is the lowest NamespaceSettings.MaxTTL: one second.
 	MinMaxTTL = 1000
 	// MaxMaxTTL is the highest NamespaceSettings.MaxTTL: ten years.
@@ -49,7 +47,7 @@ var ErrSettingsUnsupported = errors.New("the earlier release does not support --
 
 // HomeZone returns the zone that coordinates the keys of ns, or "" if there is none. A nil ns stands
 // for keys without a namespace.
-func (t *Topology) HomeZone(ns *Namespace) string {
+func (t *NamespaceTable) HomeZone(ns *Namespace) string {
 	if ns != nil && ns.Home != "" {
 		return ns.Home
 	}
@@ -60,14 +58,14 @@ func (t *Topology) HomeZone(ns *Namespace) string {
 }
 
 // IsEvictable reports whether key belongs to a cache namespace. The topology must be sealed.
-func (t *Topology) IsEvictable(key []byte) bool {
+func (t *NamespaceTable) IsEvictable(key []byte) bool {
 	ns := t.Namespace(key)
 	return ns != nil && ns.Evict
 }
 
 // RemovalEnablesEviction reports whether removing the namespace with prefix would move its keys,
 // which are not evictable now, into a cache namespace.
-func (t *Topology) RemovalEnablesEviction(prefix []byte) bool {
+func (t *NamespaceTable) RemovalEnablesEviction(prefix []byte) bool {
 	pos, found := t.findPrefix(prefix)
 	parent := t.parentNamespace(prefix)
 	return found && !t.Namespaces[pos].Evict && parent != nil && parent.Evict
@@ -119,7 +117,7 @@ func (t *Topology) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) 
 }
 
 // checkHome returns an error unless zone has a node that is not leaving.
-func (t *Topology) checkHome(zone string) error {
+func (t *NodeTable) checkHome(zone string) error {
 	var zones []string
 	for _, n := range t.Nodes {
 		if n.Zone != "" && n.State != Leaving {
@@ -137,7 +135,7 @@ func (t *Topology) checkHome(zone string) error {
 }
 
 // setClusterQuorum sets the cluster's N, R and W, and the quorums of the namespaces that follow them.
-func (t *Topology) setClusterQuorum(n, r, w int) {
+func (t *NamespaceTable) setClusterQuorum(n, r, w int) {
 	t.N, t.R, t.W = n, r, w
 	t.Namespaces = slices.Clone(t.Namespaces)
 	for i := range t.Namespaces {

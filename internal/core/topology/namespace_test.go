@@ -56,7 +56,7 @@ func TestLongestPrefixMatch(t *testing.T) {
 			list = append(list, Namespace{Prefix: p})
 		}
 		slices.SortFunc(list, func(a, b Namespace) int { return bytes.Compare(a.Prefix, b.Prefix) })
-		top := Topology{Namespaces: list, lookup: newNamespaceLookup(list)}
+		top := NamespaceTable{Namespaces: list, lookup: newNamespaceLookup(list)}
 		for range 20 {
 			key := rapid.SliceOfN(letters, 0, 8).Draw(t, "key")
 			want := -1
@@ -90,7 +90,7 @@ func BenchmarkNamespace(b *testing.B) {
 		for i := range n {
 			list = append(list, Namespace{Prefix: fmt.Appendf(nil, "app%03d:", i)})
 		}
-		top := Topology{lookup: newNamespaceLookup(list)}
+		top := NamespaceTable{lookup: newNamespaceLookup(list)}
 		for _, key := range []string{"app000:session:12345678", "user:12345678"} {
 			b.Run(fmt.Sprintf("%d/%.3s", n, key), func(b *testing.B) {
 				key := []byte(key)

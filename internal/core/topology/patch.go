@@ -10,9 +10,6 @@ import (
 // appends a length-prefixed literal. Patches let a delta carry only the changed parts of the head,
 // which lists all nodes.
 
-// patchLevel is the feature level that introduced patches.
-const patchLevel = 2
-
 // blockSize is the length of the aligned blocks of the base that makePatch looks for.
 const blockSize = 16
 

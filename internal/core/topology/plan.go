@@ -202,18 +202,18 @@ type Transfer struct {
 }
 
 // planTransfers returns the transfers that the joining sets require, and their total size.
-func (t *Topology) planTransfers(size func(unkai.Bucket) int64, isDead func(unkai.Seat) bool) (transfers []Transfer, total MigrationSize) {
-	for b := range t.ReplicaSets {
-		s := &t.ReplicaSets[b]
+func (p *Placement) planTransfers(size func(unkai.Bucket) int64, isDead func(unkai.Seat) bool) (transfers []Transfer, total MigrationSize) {
+	for b := range p.ReplicaSets {
+		s := &p.ReplicaSets[b]
 		if len(s.Joining) == 0 {
 			continue
 		}
 		bucket := unkai.Bucket(b)
 		total.addBucket(s, bucket, size)
 		seat, _ := PickSender(s.Replicas, func(s unkai.Seat) bool { return !isDead(s) })
-		from, _ := t.NodeBySeat(seat)
+		from, _ := p.NodeBySeat(seat)
 		for _, seat := range subtractSeats(s.Joining, s.Replicas) {
-			to, _ := t.NodeBySeat(seat)
+			to, _ := p.NodeBySeat(seat)
 			i := slices.IndexFunc(transfers, func(f Transfer) bool { return f.From == from.ID && f.To == to.ID })
 			if i < 0 {
 				i = len(transfers)
@@ -245,7 +245,7 @@ const minSampleBytes = 1 << 20
 
 // LastTransferRate returns the bytes per second of the last unthrottled job that moved enough data
 // to measure, or 0 if there is none.
-func (t *Topology) LastTransferRate() float64 {
+func (t *JobTable) LastTransferRate() float64 {
 	for i := len(t.JobHistory) - 1; i >= 0; i-- {
 		if j := &t.JobHistory[i]; !j.Throttled && j.Migrated.Bytes >= minSampleBytes && j.ActiveMillis() > 0 {
 			return float64(j.Migrated.Bytes) / float64(j.ActiveMillis()) * 1000
@@ -255,7 +255,7 @@ func (t *Topology) LastTransferRate() float64 {
 }
 
 // estimateDuration returns the expected duration of the transfers in milliseconds, and its basis.
-func (t *Topology) estimateDuration(transfers []Transfer) (int64, EstimateBasis) {
+func (t *JobTable) estimateDuration(transfers []Transfer) (int64, EstimateBasis) {
 	bytesBySender := map[unkai.NodeID]int64{} // Only the largest matters.
 	total, maxBytes := int64(0), int64(0)
 	for _, f := range transfers {

@@ -53,9 +53,9 @@ func (t *Topology) IsAwaited(id unkai.NodeID) bool {
 }
 
 // VisibleCAS returns the CAS unique that clients see for a strong item that was accepted in epoch e.
-func (t *Topology) VisibleCAS(e unkai.Epoch, stored uint64) uint64 {
-	if e < t.Recovery.CASEpoch && stored != 0 {
-		return t.Recovery.CAS
+func (v *View) VisibleCAS(e unkai.Epoch, stored uint64) uint64 {
+	if e < v.Recovery.CASEpoch && stored != 0 {
+		return v.Recovery.CAS
 	}
 	return stored
 }
@@ -100,7 +100,7 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 		next.Job.Outcome = JobCancelled
 		next.finishJob(s.Now)
 	}
-	awaited := next.keepSurvivors(s.Survivors)
+	awaited := next.keepSurvivors(s.Survivors, s.Recovery.Awaited)
 	for b := range next.ReplicaSets {
 		old := &t.ReplicaSets[b]
 		set := ReplicaSet{Epoch: next.Epoch, Replicas: next.seatsOf(s.Replicas[b])}
@@ -119,14 +119,14 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 }
 
 // keepSurvivors gives the survivors new seats and removes the lost nodes. It returns the awaited ones.
-func (t *Topology) keepSurvivors(survivors []unkai.NodeID) (awaited []unkai.NodeID) {
+func (t *NodeTable) keepSurvivors(survivors []unkai.NodeID, awaitedSeats []unkai.Seat) (awaited []unkai.NodeID) {
 	t.MaxSeat += min(maxSeatGap, (math.MaxUint16-t.MaxSeat)/16)
 	var kept []Node
 	for _, n := range t.Nodes {
 		switch {
 		case slices.Contains(survivors, n.ID):
 			_ = t.assignSeat(&n) // If no seat is left, Survival.Counter alone keeps ballots from repeating.
-		case slices.Contains(t.Recovery.Awaited, n.Seat):
+		case slices.Contains(awaitedSeats, n.Seat):
 			awaited = append(awaited, n.ID)
 		default:
 			t.Removed = append(t.Removed, n.ID)
@@ -144,7 +144,7 @@ func (t *Topology) keepSurvivors(survivors []unkai.NodeID) (awaited []unkai.Node
 	return awaited
 }
 
-func (t *Topology) seatsOf(ids []unkai.NodeID) (out []unkai.Seat) {
+func (t *NodeTable) seatsOf(ids []unkai.NodeID) (out []unkai.Seat) {
 	for _, id := range ids {
 		if n, ok := t.Node(id); ok {
 			out = append(out, n.Seat)
@@ -154,7 +154,7 @@ func (t *Topology) seatsOf(ids []unkai.NodeID) (out []unkai.Seat) {
 }
 
 // hasSmallReplicaSets reports whether a bucket has fewer replicas than the attached nodes allow.
-func (t *Topology) hasSmallReplicaSets() bool {
-	want := min(t.N, len(t.AttachedNodes()))
-	return slices.ContainsFunc(t.ReplicaSets, func(s ReplicaSet) bool { return len(s.Replicas) < want })
+func (p *Placement) hasSmallReplicaSets() bool {
+	want := min(p.N, len(p.AttachedNodes()))
+	return slices.ContainsFunc(p.ReplicaSets, func(s ReplicaSet) bool { return len(s.Replicas) < want })
 }

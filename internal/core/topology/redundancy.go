@@ -20,7 +20,7 @@ func (t *Topology) IsRebuildingBucket(b unkai.Bucket, isUp func(unkai.NodeID) bo
 	return t.restoresReplica(&t.ReplicaSets[b], t.seatIsDownFunc(isUp))
 }
 
-func (t *Topology) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) bool {
+func (t *JobTable) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) bool {
 	after := max(countAlive(s.Joining, isDown), countAlive(s.Queued, isDown))
 	if j := t.Job; j != nil && j.PrevReplicas > 0 {
 		after = min(after, j.PrevReplicas)
@@ -29,7 +29,7 @@ func (t *Topology) restoresReplica(s *ReplicaSet, isDown func(unkai.Seat) bool) 
 }
 
 // seatIsDownFunc returns a function that reports whether a seat is retired or its node is down.
-func (t *Topology) seatIsDownFunc(isUp func(unkai.NodeID) bool) func(unkai.Seat) bool {
+func (t *NodeTable) seatIsDownFunc(isUp func(unkai.NodeID) bool) func(unkai.Seat) bool {
 	up := make([]bool, t.seatTableLen())
 	for i := range t.Nodes {
 		up[t.Nodes[i].Seat] = isUp(t.Nodes[i].ID)

@@ -39,9 +39,6 @@ func (t *Topology) setReplicationFactor(n int) (Topology, error) {
 	return next, nil
 }
 
-// replicasLevel is the feature level that introduced replica sets larger than N.
-const replicasLevel = 2
-
 func (ns *Namespace) displayName() string {
 	if len(ns.Prefix) == 0 {
 		return "keys without a namespace"
@@ -59,7 +56,7 @@ func (t *Topology) restoreReplicationFactor() {
 
 // HasReplicasJob reports whether the current job or one in the history changed N and was not
 // cancelled.
-func (t *Topology) HasReplicasJob() bool {
+func (t *JobTable) HasReplicasJob() bool {
 	changesN := func(j Job) bool { return j.Kind == KindReplicas && j.Outcome != JobCancelled }
 	return t.Job != nil && changesN(*t.Job) || slices.ContainsFunc(t.JobHistory, changesN)
 }

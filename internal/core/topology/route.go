@@ -31,7 +31,7 @@ type Route struct {
 }
 
 // Route returns the route of bucket b. The topology must be sealed.
-func (t *Topology) Route(b unkai.Bucket) *Route { return t.routes[b] }
+func (v *View) Route(b unkai.Bucket) *Route { return v.routes[b] }
 
 // CurrentReplicas returns the members that serve reads.
 func (r *Route) CurrentReplicas() []unkai.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
@@ -54,18 +54,18 @@ func (r *Route) IsChosen(e unkai.Epoch, matching quorum.Mask) bool {
 
 // Quorum returns the effective N, R and W of keys that match no namespace prefix. With fewer than N
 // attached nodes, N is the number of nodes and strong keys use majorities.
-func (t *Topology) Quorum() (n, r, w int) {
-	n = min(t.N, len(t.AttachedNodes()))
-	if ns := t.DefaultNamespace(); ns != nil && t.Mode(ns) == Eventual {
+func (v *View) Quorum() (n, r, w int) {
+	n = min(v.N, len(v.AttachedNodes()))
+	if ns := v.DefaultNamespace(); ns != nil && v.Mode(ns) == Eventual {
 		return n, min(n, ns.R), min(n, ns.W)
 	}
-	r, w = t.quorumSizes(n)
+	r, w = v.quorumSizes(n)
 	return n, r, w
 }
 
 // quorumSizes returns R and W for a replica set of size n. A set that is smaller than N, or larger
 // while N changes, uses majorities.
-func (t *Topology) quorumSizes(n int) (r, w int) {
+func (t *NamespaceTable) quorumSizes(n int) (r, w int) {
 	if n == t.N {
 		return t.R, t.W
 	}
@@ -96,7 +96,7 @@ type sealState struct {
 	sets                 []ReplicaSet
 	routes               []*Route
 	head                 []byte // Encoding of everything except the replica sets
-	setsDigest, digest   uint64 // Of the replica sets, and of the whole topology
+	setsDigest           uint64
 }
 
 // sealFrom seals a topology that differs from prev only in the changed buckets. If prev is nil, it
@@ -112,56 +112,56 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 	setsDigest := t.buildRoutes(prev, changed)
 	t.lookup = newNamespaceLookup(t.Namespaces)
 	t.flushIndex = newFlushIndex(t.FlushedPrefixes)
+	t.digest = wire.Mix64(hashHead(head) ^ setsDigest)
 	t.prevSeal, t.seal = nil, &sealState{
-		t.Epoch, t.minRouteEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes,
-		head, setsDigest, wire.Mix64(hashHead(head) ^ setsDigest),
+		t.Epoch, t.minRouteEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes, head, setsDigest,
 	}
 	return nil
 }
 
-// buildRoutes sets t.routes and returns the digest of all replica sets. Buckets with equal sets
+// buildRoutes sets p.routes and returns the digest of all replica sets. Buckets with equal sets
 // share one Route, and unchanged buckets share theirs with prev.
-func (t *Topology) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest uint64) {
-	r := routeBuilder{Topology: t, nodes: make([]unkai.NodeID, t.seatTableLen()), bucketByHash: map[uint64]int{}}
-	for _, n := range t.Nodes {
+func (p *Placement) buildRoutes(prev *sealState, changed []unkai.Bucket) (digest uint64) {
+	r := routeBuilder{Placement: p, nodes: make([]unkai.NodeID, p.seatTableLen()), bucketByHash: map[uint64]int{}}
+	for _, n := range p.Nodes {
 		r.nodes[n.Seat] = n.ID
 	}
-	if prev == nil || !t.canReuseRoutes(prev) {
-		t.routes = make([]*Route, t.Buckets)
-		for b := range t.ReplicaSets {
-			h := t.ReplicaSets[b].hash()
-			t.routes[b] = r.routeFor(b, h)
+	if prev == nil || !p.canReuseRoutes(prev) {
+		p.routes = make([]*Route, p.Buckets)
+		for b := range p.ReplicaSets {
+			h := p.ReplicaSets[b].hash()
+			p.routes[b] = r.routeFor(b, h)
 			digest += bucketDigest(b, h)
 		}
 		return digest
 	}
-	t.routes, digest = slices.Clone(prev.routes), prev.setsDigest
+	p.routes, digest = slices.Clone(prev.routes), prev.setsDigest
 	for _, b := range changed {
-		h := t.ReplicaSets[b].hash()
-		t.routes[b] = r.routeFor(int(b), h)
+		h := p.ReplicaSets[b].hash()
+		p.routes[b] = r.routeFor(int(b), h)
 		digest += bucketDigest(int(b), h) - bucketDigest(int(b), prev.sets[b].hash())
 	}
 	return digest
 }
 
 // minRouteEpoch returns the epoch of the last change that raised the epoch of all buckets.
-func (t *Topology) minRouteEpoch() unkai.Epoch {
-	return max(t.LastFlushEpoch(), t.ModeEpoch, t.RouteFenceEpoch)
+func (v *View) minRouteEpoch() unkai.Epoch {
+	return max(v.LastFlushEpoch(), v.ModeEpoch, v.RouteFenceEpoch)
 }
 
 // PlacementEpoch returns the epoch of a bucket's route as if there had been no flushes.
-func (t *Topology) PlacementEpoch(b unkai.Bucket) unkai.Epoch {
-	return max(t.ReplicaSets[b].Epoch, t.ModeEpoch, t.RouteFenceEpoch)
+func (v *View) PlacementEpoch(b unkai.Bucket) unkai.Epoch {
+	return max(v.routes[b].ChangedEpoch, v.ModeEpoch, v.RouteFenceEpoch)
 }
 
 // canReuseRoutes reports whether an unchanged replica set has the same route as under prev.
-func (t *Topology) canReuseRoutes(prev *sealState) bool {
-	return t.minRouteEpoch() == prev.minRouteEpoch && t.N == prev.n && t.R == prev.r && t.W == prev.w &&
-		slices.EqualFunc(t.Nodes, prev.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Seat == b.Seat })
+func (p *Placement) canReuseRoutes(prev *sealState) bool {
+	return p.minRouteEpoch() == prev.minRouteEpoch && p.N == prev.n && p.R == prev.r && p.W == prev.w &&
+		slices.EqualFunc(p.Nodes, prev.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Seat == b.Seat })
 }
 
 type routeBuilder struct {
-	*Topology
+	*Placement
 	nodes        []unkai.NodeID // By seat
 	bucketByHash map[uint64]int // The first bucket seen for each replica set hash
 }

@@ -21,10 +21,10 @@ type NamespaceTolerance struct {
 
 // NamespaceTolerances groups the namespaces whose R and W differ from the cluster's, and returns
 // each group's fault tolerance, sorted by first prefix.
-func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) (out []NamespaceTolerance) {
-	for i := range t.Namespaces {
-		ns := &t.Namespaces[i]
-		if ns.R == t.R && ns.W == t.W { // Same as keys without a namespace
+func (p *Placement) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) (out []NamespaceTolerance) {
+	for i := range p.Namespaces {
+		ns := &p.Namespaces[i]
+		if ns.R == p.R && ns.W == p.W { // Same as keys without a namespace
 			continue
 		}
 		hasSameQuorum := func(o NamespaceTolerance) bool { return o.Namespaces[0].R == ns.R && o.Namespaces[0].W == ns.W }
@@ -32,16 +32,16 @@ func (t *Topology) NamespaceTolerances(alive func(unkai.NodeID) bool, isCorrupt 
 			out[pos].Namespaces = append(out[pos].Namespaces, ns)
 			continue
 		}
-		out = append(out, t.namespaceTolerance(ns, alive, isCorrupt))
+		out = append(out, p.namespaceTolerance(ns, alive, isCorrupt))
 	}
 	return out
 }
 
-func (t *Topology) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) NamespaceTolerance {
-	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: t.Mode(ns)}
-	uniform := *t // A copy in which all keys use the R and W of ns
+func (p *Placement) namespaceTolerance(ns *Namespace, alive func(unkai.NodeID) bool, isCorrupt IsCorruptFunc) NamespaceTolerance {
+	out := NamespaceTolerance{Namespaces: []*Namespace{ns}, Mode: p.Mode(ns)}
+	uniform := *p // A copy in which all keys use the R and W of ns
 	uniform.Namespaces = nil
-	uniform.setDefaultQuorum(t.N, ns.R, ns.W)
+	uniform.setDefaultQuorum(p.N, ns.R, ns.W)
 	_, _, w := uniform.Quorum()
 	h := uniform.HealthWithCorruption(alive, isCorrupt)
 	out.Nodes, out.Zones = h.FaultTolerance()
@@ -117,7 +117,7 @@ func (t *Topology) computeShortfall(c Change, after *Topology) (out Shortfall) {
 // is each node without a zone. Zero means that the seat holds no data.
 type failureDomains []int
 
-func (t *Topology) failureDomainsBySeat(hasData func(Node) bool) failureDomains {
+func (t *NodeTable) failureDomainsBySeat(hasData func(Node) bool) failureDomains {
 	out, zones := make(failureDomains, t.seatTableLen()), map[string]int{}
 	for i, n := range t.Nodes {
 		if !hasData(n) {

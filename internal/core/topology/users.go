@@ -12,6 +12,13 @@ import (
 	"unkai/internal/core/access"
 )
 
+// UserTable holds the accounts.
+type UserTable struct {
+	// Users are sorted by name. AuthRequired makes clients authenticate as one of them.
+	Users        []User `json:"users,omitempty"`
+	AuthRequired bool   `json:"users_only,omitempty"`
+}
+
 // User is an account that clients can authenticate as.
 type User struct {
 	Name string `json:"name"`
@@ -24,8 +31,6 @@ type User struct {
 const (
 	// MaxUsers is the maximum number of users.
 	MaxUsers = 1000
-	// userLevel is the feature level that introduced users.
-	userLevel = 2
 
 	maxUsernameLen     = 64
 	maxPasswordHashLen = 128
@@ -47,14 +52,14 @@ var (
 )
 
 // User returns the user with the given name, or nil.
-func (t *Topology) User(name string) *User {
+func (t *UserTable) User(name string) *User {
 	if i, found := t.findUser(name); found {
 		return &t.Users[i]
 	}
 	return nil
 }
 
-func (t *Topology) findUser(name string) (int, bool) {
+func (t *UserTable) findUser(name string) (int, bool) {
 	return slices.BinarySearchFunc(t.Users, name, func(u User, name string) int { return strings.Compare(u.Name, name) })
 }
 
@@ -104,7 +109,7 @@ func (t *Topology) SetAuthRequired(required bool) (Topology, error) {
 }
 
 // checkOperator returns an error if all administrators would be locked out.
-func (t *Topology) checkOperator() error {
+func (t *UserTable) checkOperator() error {
 	if t.AuthRequired && !slices.ContainsFunc(t.Users, func(u User) bool { return u.Has(access.Operate) && u.PasswordHash != "" }) {
 		return fmt.Errorf("topology: %w", ErrLastOperator)
 	}
@@ -135,11 +140,11 @@ func (u *User) validate() error {
 	return nil
 }
 
-func (t *Topology) validateUsers() error {
+func (t *UserTable) validateUsers(level int) error {
 	if len(t.Users) > MaxUsers {
 		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
-	if (len(t.Users) > 0 || t.AuthRequired) && t.FeatureLevel() < userLevel {
+	if (len(t.Users) > 0 || t.AuthRequired) && level < userLevel {
 		return ErrUsersUnsupported
 	}
 	for i := range t.Users {

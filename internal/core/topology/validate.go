@@ -55,39 +55,39 @@ func (t *Topology) validate() error {
 	if ModeOf(t.N, t.R, t.W) != Strong {
 		return fmt.Errorf("quorums %d:%d:%d do not overlap, which strong keys require", t.N, t.R, t.W)
 	}
-	if err := t.validateFlushes(); err != nil {
+	if err := t.validateFlushes(t.Epoch); err != nil {
 		return err
 	}
 	if err := t.validateNamespaces(); err != nil {
 		return err
 	}
-	if err := t.validateIndexes(); err != nil {
+	if err := t.validateIndexes(t.FeatureLevel()); err != nil {
 		return err
 	}
-	return t.validateUsers()
+	return t.validateUsers(t.FeatureLevel())
 }
 
 // validateSets validates the changed replica sets, or all of them if prev is nil. An unchanged set
 // stays valid, because Epoch and MaxSeat only increase.
-func (t *Topology) validateSets(prev *sealState, changed []unkai.Bucket) error {
+func (p *Placement) validateSets(prev *sealState, changed []unkai.Bucket) error {
 	if prev == nil {
-		for b := range t.ReplicaSets {
-			if err := t.validateSet(&t.ReplicaSets[b]); err != nil {
+		for b := range p.ReplicaSets {
+			if err := p.validateSet(&p.ReplicaSets[b]); err != nil {
 				return fmt.Errorf("bucket %d: %w", b, err)
 			}
 		}
 		return nil
 	}
 	for _, b := range changed {
-		if err := t.validateSet(&t.ReplicaSets[b]); err != nil {
+		if err := p.validateSet(&p.ReplicaSets[b]); err != nil {
 			return fmt.Errorf("bucket %d: %w", b, err)
 		}
 	}
 	return nil
 }
 
-func (t *Topology) validateSet(s *ReplicaSet) error {
-	if s.Epoch == 0 || s.Epoch > t.Epoch {
+func (p *Placement) validateSet(s *ReplicaSet) error {
+	if s.Epoch == 0 || s.Epoch > p.Epoch {
 		return fmt.Errorf("the replica set has invalid epoch %d", s.Epoch)
 	}
 	if len(s.Replicas) == 0 {
@@ -101,7 +101,7 @@ func (t *Topology) validateSet(s *ReplicaSet) error {
 			return fmt.Errorf("%d replicas exceed the maximum of %d", len(list), maxReplicas)
 		}
 		for i, seat := range list {
-			if seat == 0 || seat > t.MaxSeat || slices.Contains(list[:i], seat) {
+			if seat == 0 || seat > p.MaxSeat || slices.Contains(list[:i], seat) {
 				return fmt.Errorf("proposer ID %d is invalid or duplicated", seat)
 			}
 		}

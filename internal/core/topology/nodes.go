@@ -1,0 +1,118 @@
+package topology
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"unkai"
+)
+
+// NodeTable lists the members and their seats.
+type NodeTable struct {
+	Nodes   []Node     `json:"nodes"` // Sorted by ID
+	MaxSeat unkai.Seat `json:"seats"` // The highest seat ever assigned
+	// Removed lists the most recently removed nodes, which cannot rejoin with their old IDs.
+	Removed []unkai.NodeID `json:"removed,omitempty"`
+}
+
+const maxRemoved = 64
+
+// Node is a cluster member in its current incarnation.
+type Node struct {
+	ID          unkai.NodeID      `json:"id"`
+	Incarnation unkai.Incarnation `json:"incarnation"`
+	Seat        unkai.Seat        `json:"seat"`
+	State       NodeState         `json:"state"`
+	Weight      int               `json:"weight"`
+	Zone        string            `json:"zone,omitempty"`
+	// ManualAttach prevents the node from being attached automatically.
+	ManualAttach bool `json:"manual,omitempty"`
+}
+
+// MaxWeight is the maximum weight of a node.
+const MaxWeight = 1000
+
+// NodeState is a node's membership state.
+type NodeState uint8
+
+// The membership states.
+const (
+	Recognised NodeState = iota // Joined, but holds no buckets
+	Attached                    // Holds its share of the buckets
+	Leaving                     // Being drained before removal
+)
+
+var stateNames = [...]string{"recognised", "attached", "leaving"}
+
+// String returns the state's name.
+func (s NodeState) String() string { return stateNames[s] }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s NodeState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *NodeState) UnmarshalText(b []byte) error {
+	i := slices.Index(stateNames[:], string(b))
+	if i < 0 {
+		return fmt.Errorf("topology: unknown node state %q", b)
+	}
+	*s = NodeState(i)
+	return nil
+}
+
+// Node returns the member with the given ID.
+func (t *NodeTable) Node(id unkai.NodeID) (Node, bool) {
+	i, ok := slices.BinarySearchFunc(t.Nodes, id, func(n Node, id unkai.NodeID) int { return cmp.Compare(n.ID, id) })
+	if !ok {
+		return Node{}, false
+	}
+	return t.Nodes[i], true
+}
+
+// NodeIDs returns the IDs of all members in ascending order.
+func (t *NodeTable) NodeIDs() []unkai.NodeID {
+	out := make([]unkai.NodeID, len(t.Nodes))
+	for i, n := range t.Nodes {
+		out[i] = n.ID
+	}
+	return out
+}
+
+// NodeBySeat returns the node that currently has seat s. It returns false if the seat is retired.
+func (t *NodeTable) NodeBySeat(s unkai.Seat) (Node, bool) {
+	for _, n := range t.Nodes {
+		if n.Seat == s {
+			return n, true
+		}
+	}
+	return Node{}, false
+}
+
+// isRetired reports whether the node that had seat s was removed or has started a new incarnation.
+func (t *NodeTable) isRetired(s unkai.Seat) bool {
+	_, ok := t.NodeBySeat(s)
+	return !ok
+}
+
+// hasActiveSeat reports whether any of seats is not retired.
+func (t *NodeTable) hasActiveSeat(seats []unkai.Seat) bool {
+	return slices.ContainsFunc(seats, func(s unkai.Seat) bool { return !t.isRetired(s) })
+}
+
+// AttachedNodes returns the nodes in state Attached.
+func (t *NodeTable) AttachedNodes() []Node {
+	var out []Node
+	for _, n := range t.Nodes {
+		if n.State == Attached {
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
+// ZoneOf returns the zone of a member, or "" if it has none or is not a member.
+func (t *NodeTable) ZoneOf(id unkai.NodeID) string {
+	n, _ := t.Node(id)
+	return n.Zone
+}
