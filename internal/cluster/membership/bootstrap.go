@@ -162,25 +162,33 @@ func readTopology(text []byte) (*topology.Topology, error) {
 	return top, top.Seal()
 }
 
-func (m *Membership) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*bootstrapResponse, error) {
+// bootstrapper creates a cluster together with the other seed nodes.
+type bootstrapper struct {
+	*env
+	addrs *locator
+
+	voter bootstrapVoter
+}
+
+func (b *bootstrapper) onBootstrap(_ unkai.NodeID, req *bootstrapRequest) (*bootstrapResponse, error) {
 	switch {
-	case m.cfg.Expect == 0:
+	case b.cfg.Expect == 0:
 		return nil, errors.New("this node was started without --expect")
-	case m.cfg.Expect != req.Expect:
-		return nil, fmt.Errorf("this node has --expect %d, but another has %d; use the same value on all nodes", m.cfg.Expect, req.Expect)
+	case b.cfg.Expect != req.Expect:
+		return nil, fmt.Errorf("this node has --expect %d, but another has %d; use the same value on all nodes", b.cfg.Expect, req.Expect)
 	}
-	resp, err := m.voter.handleVote(req)
+	resp, err := b.voter.handleVote(req)
 	if err != nil {
 		return nil, err
 	}
-	resp.Node, resp.FeatureLevel = m.cfg.Self, topology.MaxFeatureLevel
+	resp.Node, resp.FeatureLevel = b.cfg.Self, topology.MaxFeatureLevel
 	return resp, nil
 }
 
 // tryBootstrap creates a cluster if enough seed nodes are up, and returns its first topology.
 // Otherwise the error describes what is missing.
-func (m *Membership) tryBootstrap(ctx context.Context, seeds []seed, waited time.Duration) (*topology.Topology, error) {
-	self, expect := m.cfg.Self.ID, m.cfg.Expect
+func (b *bootstrapper) tryBootstrap(ctx context.Context, seeds []seed, waited time.Duration) (*topology.Topology, error) {
+	self, expect := b.cfg.Self.ID, b.cfg.Expect
 	var ids []unkai.NodeID
 	var missing []string
 	for _, p := range seeds {
@@ -200,18 +208,18 @@ func (m *Membership) tryBootstrap(ctx context.Context, seeds []seed, waited time
 		return nil, fmt.Errorf("--join leads to %d nodes, so two groups of %d could each create a cluster; use an --expect of %d or more on all nodes", len(ids), expect, len(ids)/2+1)
 	}
 	slices.Sort(ids)
-	responses, maxBallot, errs := m.requestVotes(ctx, ids, &bootstrapRequest{Expect: expect})
+	responses, maxBallot, errs := b.requestVotes(ctx, ids, &bootstrapRequest{Expect: expect})
 	missing = append(missing, errs...)
 	switch {
 	case len(responses) < expect:
 		return nil, fmt.Errorf("%d of the %d nodes that --expect requires are up; missing: %s", len(responses), expect, formatList(missing))
 	case waited < bootstrapDelay:
 		return nil, errors.New("checking for an existing cluster")
-	case responses[0].Node.ID != self && m.cfg.Rand()%8 != 0: // mostly defer to the lowest ID, to avoid dueling proposers
-		return nil, explainMixedReleases(fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID), responses, m.book.PeerAddr)
+	case responses[0].Node.ID != self && b.cfg.Rand()%8 != 0: // mostly defer to the lowest ID, to avoid dueling proposers
+		return nil, explainMixedReleases(fmt.Errorf("waiting for node %v to create the cluster", responses[0].Node.ID), responses, b.addrs.book.PeerAddr)
 	}
-	top, err := m.proposeFirstTopology(ctx, ids, responses, maxBallot)
-	return top, explainMixedReleases(err, responses, m.book.PeerAddr)
+	top, err := b.proposeFirstTopology(ctx, ids, responses, maxBallot)
+	return top, explainMixedReleases(err, responses, b.addrs.book.PeerAddr)
 }
 
 // explainMixedReleases adds the voters of earlier releases to err. Releases before 0.3.0 propose
@@ -232,8 +240,8 @@ func explainMixedReleases(err error, responses []*bootstrapResponse, peerAddr fu
 
 // proposeFirstTopology runs both Paxos phases, and returns the chosen topology if it includes this
 // node.
-func (m *Membership) proposeFirstTopology(ctx context.Context, ids []unkai.NodeID, responses []*bootstrapResponse, maxBallot paxos.Ballot) (*topology.Topology, error) {
-	first, err := m.cfg.InitialTopology()
+func (b *bootstrapper) proposeFirstTopology(ctx context.Context, ids []unkai.NodeID, responses []*bootstrapResponse, maxBallot paxos.Ballot) (*topology.Topology, error) {
+	first, err := b.cfg.InitialTopology()
 	if err != nil {
 		return nil, err
 	}
@@ -241,7 +249,7 @@ func (m *Membership) proposeFirstTopology(ctx context.Context, ids []unkai.NodeI
 	for _, resp := range responses {
 		// A voter rejects a topology of a level that it does not support.
 		first.RaisedLevel = min(first.RaisedLevel, max(resp.FeatureLevel, bootstrapLevel))
-		if resp.Node.ID != m.cfg.Self.ID {
+		if resp.Node.ID != b.cfg.Self.ID {
 			others = append(others, resp.Node)
 		}
 	}
@@ -252,14 +260,14 @@ func (m *Membership) proposeFirstTopology(ctx context.Context, ids []unkai.NodeI
 	if err != nil {
 		return nil, err
 	}
-	p := paxos.NewProposer(m.cfg.Self.ID, 2*m.cfg.Expect-1, value, maxBallot)
+	p := paxos.NewProposer(b.cfg.Self.ID, 2*b.cfg.Expect-1, value, maxBallot)
 	for _, accept := range []bool{false, true} {
-		req := &bootstrapRequest{Expect: m.cfg.Expect, Ballot: p.Ballot}
+		req := &bootstrapRequest{Expect: b.cfg.Expect, Ballot: p.Ballot}
 		if accept {
 			req.Topology = p.Value()
 			p.StartAccept()
 		}
-		votes, _, errs := m.requestVotes(ctx, ids, req)
+		votes, _, errs := b.requestVotes(ctx, ids, req)
 		for _, resp := range votes {
 			switch {
 			case !resp.OK:
@@ -271,33 +279,33 @@ func (m *Membership) proposeFirstTopology(ctx context.Context, ids []unkai.NodeI
 			}
 		}
 		if !p.HasQuorum() {
-			return nil, fmt.Errorf("%d nodes must agree to create the cluster, and have not yet: %s", m.cfg.Expect, formatList(errs))
+			return nil, fmt.Errorf("%d nodes must agree to create the cluster, and have not yet: %s", b.cfg.Expect, formatList(errs))
 		}
 	}
 	top, err := readTopology(p.Value())
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := top.Node(m.cfg.Self.ID); !ok {
+	if _, ok := top.Node(b.cfg.Self.ID); !ok {
 		return nil, errors.New("other nodes are creating the cluster")
 	}
-	m.cfg.Log.Info("created a new cluster", "nodes", len(top.Nodes), "cluster", fmt.Sprintf("%016x", top.ClusterID))
+	b.cfg.Log.Info("created a new cluster", "nodes", len(top.Nodes), "cluster", fmt.Sprintf("%016x", top.ClusterID))
 	return top, nil
 }
 
 // requestVotes sends req to the given nodes, which include this one. It returns the responses, the
 // highest promised ballot, and a description of each failure.
-func (m *Membership) requestVotes(ctx context.Context, ids []unkai.NodeID, req *bootstrapRequest) (responses []*bootstrapResponse, maxBallot paxos.Ballot, missing []string) {
+func (b *bootstrapper) requestVotes(ctx context.Context, ids []unkai.NodeID, req *bootstrapRequest) (responses []*bootstrapResponse, maxBallot paxos.Ballot, missing []string) {
 	type result struct {
 		*bootstrapResponse
 		err error
 	}
 	for i, resp := range peer.FanOut(ctx, ids, voteTimeout, func(ctx context.Context, id unkai.NodeID) result {
-		resp, err := bootstrapMethod.Call(ctx, m.cfg.RPC, id, req)
+		resp, err := bootstrapMethod.Call(ctx, b.cfg.RPC, id, req)
 		return result{resp, err}
 	}) {
 		if resp.err != nil {
-			missing = append(missing, fmt.Sprintf("node %v at %s (%v)", ids[i], m.book.PeerAddr(ids[i]), resp.err))
+			missing = append(missing, fmt.Sprintf("node %v at %s (%v)", ids[i], b.addrs.book.PeerAddr(ids[i]), resp.err))
 			continue
 		}
 		responses = append(responses, resp.bootstrapResponse)

@@ -16,38 +16,38 @@ const (
 )
 
 // recordClock measures a node's clock from its reply to a heartbeat that was sent at a monotonic time.
-func (m *Membership) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {
+func (hb *heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {
 	if reply.Clock != nil {
-		m.cfg.Clock.RecordReply(id, sent, reply.Clock)
+		hb.cfg.Clock.RecordReply(id, sent, reply.Clock)
 		return
 	}
 	// Earlier releases send no reading, but timestamp their address. The timestamp is stale while
 	// the node does not serve, and is only a counter after its clock was set back.
 	ownAddr, ok := reply.AddressBook[id.String()]
 	if !ok { // the reply omits addresses that this node already has
-		ownAddr = m.book.Lookup(id)[id.String()]
+		ownAddr = hb.addrs.book.Lookup(id)[id.String()]
 	}
 	if reply.toReadiness(0).serving && ownAddr.AnnouncedAt != 0 && ownAddr.AnnouncedAt != ownAddr.PrevAnnouncedAt+1 {
-		m.cfg.Clock.RecordTimestamp(id, sent, ownAddr.AnnouncedAt, announcementAge)
+		hb.cfg.Clock.RecordTimestamp(id, sent, ownAddr.AnnouncedAt, announcementAge)
 	}
 }
 
-func (m *Membership) updateClock() {
-	mgr := m.manager.Load()
-	m.cfg.Clock.SetMembers(m.cfg.Self.ID, mgr.Topology().NodeIDs())
-	if steps := m.cfg.Clock.Steps(); m.clockSteps.Swap(steps) != steps {
+func (hb *heartbeater) updateClock() {
+	mgr := hb.source.manager.Load()
+	hb.cfg.Clock.SetMembers(hb.cfg.Self.ID, mgr.Topology().NodeIDs())
+	if steps := hb.cfg.Clock.Steps(); hb.clockSteps.Swap(steps) != steps {
 		mgr.RescheduleFlush()
 	}
 }
 
 // surveyClocks sends heartbeats to this round's part of a large cluster if the clock needs a majority.
-func (m *Membership) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
-	if !m.cfg.Clock.NeedsMajority() {
+func (hb *heartbeater) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
+	if !hb.cfg.Clock.NeedsMajority() {
 		return
 	}
 	for i := round % surveyRounds; i < len(others); i += surveyRounds {
-		if id := others[i]; m.IsReachable(id) {
-			tryGo(slots, func() { m.sendHeartbeat(ctx, id, h) })
+		if id := others[i]; hb.live.IsReachable(id) {
+			tryGo(slots, func() { hb.sendHeartbeat(ctx, id, h) })
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			own := clock.New(func() int64 { return time.Now().Add(c.skew).UnixMilli() }, slog.New(slog.DiscardHandler))
 			own.SetMembers(1, []unkai.NodeID{1, 2, 3})
-			m, now := &Membership{cfg: Config{Clock: own}}, time.Now().UnixMilli()
+			m, now := connectParts(Config{Clock: own}), time.Now().UnixMilli()
 			for _, id := range []unkai.NodeID{2, 3} {
 				var reply heartbeat
 				announcedAt := now - 4_000

@@ -50,7 +50,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 			return m
 		}
 		top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-		m := &Membership{newerPeer: make(chan unkai.NodeID, 1), cfg: Config{Log: slog.New(slog.DiscardHandler)}}
+		m := connectParts(Config{Log: slog.New(slog.DiscardHandler)})
 		m.manager.Store(open(1, top))
 		m.opened.Store(m.manager.Load())
 		net.third = open(3, top.Flush())

@@ -13,23 +13,31 @@ import (
 	"unkai/internal/peer"
 )
 
+// flusher commits flushes, and waits until they are in effect.
+type flusher struct {
+	*env
+	live       *liveness
+	source     *topologySource
+	heartbeats *heartbeater
+}
+
 // Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an
 // immediate flush, at is 0, and Flush returns once no quorum can use an earlier topology.
-func (m *Membership) Flush(at int64) error {
-	return m.commitFlush(nil, at, func(mgr *manager.Manager) error { return mgr.Flush(at) })
+func (f *flusher) Flush(at int64) error {
+	return f.commitFlush(nil, at, func(mgr *manager.Manager) error { return mgr.Flush(at) })
 }
 
 // FlushPrefix is Flush for the keys with a prefix.
-func (m *Membership) FlushPrefix(prefix []byte, at int64) error {
-	return m.commitFlush(prefix, at, func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
+func (f *flusher) FlushPrefix(prefix []byte, at int64) error {
+	return f.commitFlush(prefix, at, func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
 }
 
 // stragglerTimeout is how long a flush waits for reachable nodes that no quorum needs. They serve
 // always-writable keys alone. It is well below the one second for which many clients wait.
 const stragglerTimeout = 400 * time.Millisecond
 
-func (m *Membership) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
-	mgr := m.manager.Load()
+func (f *flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
+	mgr := f.source.manager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
 		return errNotMember
 	}
@@ -40,17 +48,17 @@ func (m *Membership) commitFlush(prefix []byte, at int64, commit func(*manager.M
 	top := mgr.Topology()
 	ctx, cancel := context.WithTimeout(context.Background(), ChangeTimeout)
 	defer cancel()
-	informed := m.awaitEpoch(ctx, top, stragglerTimeout, 0)
+	informed := f.awaitEpoch(ctx, top, stragglerTimeout, 0)
 	for !top.IsFenced(informed) {
 		if wait.Sleep(ctx, joinRetryDelay/10) != nil {
 			return fmt.Errorf("%w: the flush is committed, but too few replicas have acknowledged it so far", manager.ErrInDoubt)
 		}
-		informed = m.awaitEpoch(ctx, top, time.Second, 0)
+		informed = f.awaitEpoch(ctx, top, time.Second, 0)
 	}
-	if at > m.cfg.Clock.Earliest() || !top.KeepsLateWrites(prefix) {
+	if at > f.cfg.Clock.Earliest() || !top.KeepsLateWrites(prefix) {
 		return nil
 	}
-	if err := m.protectLateWrites(ctx, top, prefix, informed, start); err != nil {
+	if err := f.protectLateWrites(ctx, top, prefix, informed, start); err != nil {
 		return fmt.Errorf("%w: the flush is committed, but may also remove the later writes of unreachable nodes: %w", manager.ErrInDoubt, err)
 	}
 	return nil
@@ -59,18 +67,18 @@ func (m *Membership) commitFlush(prefix []byte, at int64, commit func(*manager.M
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
 // those that do within the timeout. It does not contact the nodes in skip. A slow node counts as
 // unreachable, except in a retry.
-func (m *Membership) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
-	h := m.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
+func (f *flusher) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
+	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
 	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id unkai.NodeID) bool {
-		if id == m.cfg.Self.ID {
+		if id == f.cfg.Self.ID {
 			return true
 		}
-		if n, _ := top.Node(id); skip.Has(n.Seat) || timeout == stragglerTimeout && m.cfg.CanSkip(id) {
+		if n, _ := top.Node(id); skip.Has(n.Seat) || timeout == stragglerTimeout && f.cfg.CanSkip(id) {
 			return false
 		}
 		for delay := 2 * time.Millisecond; ; delay *= 2 {
-			resp, err := m.exchangeHeartbeats(ctx, id, h)
+			resp, err := f.heartbeats.exchangeHeartbeats(ctx, id, h)
 			if err == nil && resp.Epoch >= top.Epoch {
 				return true
 			}

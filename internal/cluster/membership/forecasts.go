@@ -42,3 +42,15 @@ func (f *forecastCache) forLeader(leader unkai.NodeID) []api.Forecast {
 	}
 	return out
 }
+
+// Forecasts returns the automatic actions that the leader has announced.
+func (hb *heartbeater) Forecasts() []api.Forecast {
+	top := hb.source.Topology()
+	if top == nil {
+		return nil
+	}
+	return hb.forecasts.forLeader(hb.live.leaderID(top))
+}
+
+// SetForecasts records the automatic actions that this node plans as the leader.
+func (hb *heartbeater) SetForecasts(list []api.Forecast) { hb.forecasts.set(hb.cfg.Self.ID, list) }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -28,15 +27,16 @@ const (
 )
 
 // gossiper drives core/gossip in a large cluster. Gossip complements this node's connections, which
-// quickly detect a process that has exited, but detect a stalled one only during a request. The
-// zero value is inactive.
+// quickly detect a process that has exited, but detect a stalled one only during a request.
 type gossiper struct {
-	m         *Membership
+	*env
+	live   *liveness
+	source *topologySource
+	addrs  *locator
+
 	startedAt time.Time
 	stepNow   wait.Signal // wakes run
 	changes   wait.Signal // wakes applyChanges
-	active    atomic.Bool
-	dead      atomic.Pointer[map[unkai.NodeID]uint64] // boot IDs of dead processes; copied on write
 
 	mu         sync.Mutex
 	state      *gossip.Gossip
@@ -54,12 +54,12 @@ type connectionKeeper interface {
 	SetPresumedBootID(id unkai.NodeID, bootID uint64)
 }
 
-func (g *gossiper) init(m *Membership) {
-	self := m.cfg.Self.ID
-	g.m, g.startedAt, g.stepNow, g.changes = m, time.Now(), wait.NewSignal(), wait.NewSignal()
-	g.dead.Store(&map[unkai.NodeID]uint64{})
-	g.state = gossip.New(gossip.Config{Self: self, BootID: m.cfg.Network.BootID(self), InitialVersion: uint64(max(1, m.cfg.Clock.System())), Rand: m.cfg.Rand})
-	if keeper, ok := m.network.Network.(connectionKeeper); ok {
+func (g *gossiper) init() {
+	self := g.cfg.Self.ID
+	g.startedAt, g.stepNow, g.changes = time.Now(), wait.NewSignal(), wait.NewSignal()
+	g.live.dead.Store(&map[unkai.NodeID]uint64{})
+	g.state = gossip.New(gossip.Config{Self: self, BootID: g.cfg.Network.BootID(self), InitialVersion: uint64(max(1, g.cfg.Clock.System())), Rand: g.cfg.Rand})
+	if keeper, ok := g.network.Network.(connectionKeeper); ok {
 		keeper.KeepConnected([]unkai.NodeID{}) // pin no connections until the members are known
 	}
 }
@@ -67,7 +67,7 @@ func (g *gossiper) init(m *Membership) {
 // updateConnections keeps connections open to all members of a small cluster, and only to the
 // gossip targets in a large one.
 func (g *gossiper) updateConnections(top *topology.Topology) {
-	keeper, ok := g.m.network.Network.(connectionKeeper)
+	keeper, ok := g.network.Network.(connectionKeeper)
 	if !ok || top == nil {
 		return
 	}
@@ -97,7 +97,7 @@ func (g *gossiper) nowMillis() int64 { return time.Since(g.startedAt).Millisecon
 
 // run sends gossip until ctx ends. It is idle in a small cluster and during quarantine.
 func (g *gossiper) run(ctx context.Context) {
-	defer g.active.Store(false)
+	defer g.live.isGossiping.Store(false)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -107,9 +107,9 @@ func (g *gossiper) run(ctx context.Context) {
 		case <-g.stepNow:
 		case <-timer.C:
 		}
-		top := g.m.Topology()
-		g.active.Store(usesGossip(top) && !g.m.IsQuarantined())
-		if !g.active.Load() {
+		top := g.source.Topology()
+		g.live.isGossiping.Store(usesGossip(top) && !g.IsQuarantined())
+		if !g.live.isGossiping.Load() {
 			g.updateConnections(top)
 			continue // a topology change or the next heartbeat round wakes this loop
 		}
@@ -118,7 +118,7 @@ func (g *gossiper) run(ctx context.Context) {
 		for _, req := range messages {
 			c := &gossipCall{g: g, to: req.To}
 			c.Kind, c.Body, c.Timeout, c.Done = peer.MsgGossip, req.Body, gossipTimeout, c
-			g.m.network.Call(req.To, &c.Call)
+			g.network.Call(req.To, &c.Call)
 		}
 		g.mu.Lock()
 		timer.Reset(time.Duration(g.nextStepAt-g.nowMillis()) * time.Millisecond)
@@ -144,20 +144,15 @@ func (g *gossiper) stepProtocol(top *topology.Topology) []gossip.Message {
 	return out
 }
 
-// isDead reports whether gossip has declared the given process of a node dead.
-func (g *gossiper) isDead(id unkai.NodeID, bootID uint64) bool {
-	return bootID != 0 && g.active.Load() && (*g.dead.Load())[id] == bootID
-}
-
 func (g *gossiper) publishStatus(h *heartbeat) {
 	g.mu.Lock()
-	ownAddr := h.AddressBook[g.m.cfg.Self.ID.String()]
+	ownAddr := h.AddressBook[g.cfg.Self.ID.String()]
 	g.state.SetStatus(gossip.Status{
 		Epoch: h.Epoch, Serving: *h.Serving, Full: h.StoreFull, Clients: uint64(h.Clients),
 		Addr: gossip.Address{Peer: ownAddr.Peer, Name: ownAddr.HostPort, AnnouncedAt: uint64(ownAddr.AnnouncedAt), PrevAnnouncedAt: uint64(ownAddr.PrevAnnouncedAt)},
 	})
 	g.mu.Unlock()
-	if !g.active.Load() && usesGossip(g.m.Topology()) {
+	if !g.live.isGossiping.Load() && usesGossip(g.source.Topology()) {
 		g.stepNow.Notify()
 	}
 }
@@ -188,8 +183,8 @@ func (g *gossiper) applyChanges(ctx context.Context) {
 		g.applyEntries(pending, moved)
 		if len(moved) > 0 && time.Since(savedAt) >= addressSaveInterval {
 			savedAt = time.Now()
-			if err := g.m.book.Merge(moved); err != nil {
-				g.m.cfg.Log.Warn("failed to persist the addresses of other nodes", "err", err, "hint", diskHint)
+			if err := g.addrs.book.Merge(moved); err != nil {
+				g.cfg.Log.Warn("failed to persist the addresses of other nodes", "err", err, "hint", diskHint)
 			}
 			clear(moved)
 		}
@@ -202,7 +197,7 @@ func (g *gossiper) applyChanges(ctx context.Context) {
 // applyEntries applies entries and deletes them from the map, except those that must be retried.
 // New addresses take effect immediately and are added to moved, which the caller persists.
 func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map[string]datadir.Address) {
-	dead, top := maps.Clone(*g.dead.Load()), g.m.Topology()
+	dead, top := maps.Clone(*g.live.dead.Load()), g.source.Topology()
 	for id, e := range entries {
 		delete(dead, id)
 		if e.State == gossip.Dead {
@@ -210,18 +205,18 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 		}
 	}
 	maps.DeleteFunc(dead, func(id unkai.NodeID, _ uint64) bool { _, member := top.Node(id); return !member })
-	g.dead.Store(&dead)
-	keeper, hasKeeper := g.m.network.Network.(connectionKeeper)
+	g.live.dead.Store(&dead)
+	keeper, hasKeeper := g.network.Network.(connectionKeeper)
 	for id, e := range entries {
 		if _, member := top.Node(id); !member {
 			delete(entries, id)
 			continue
 		}
 		// Gossip about an earlier process may arrive after its successor has announced an address.
-		known := g.m.book.Lookup(id)[id.String()]
+		known := g.addrs.book.Lookup(id)[id.String()]
 		if p := e.Status.Addr; p.Peer != "" && p.Peer != known.Peer && int64(p.AnnouncedAt) > known.AnnouncedAt {
 			moved[id.String()] = datadir.Address{Peer: p.Peer, HostPort: p.Name, AnnouncedAt: int64(p.AnnouncedAt), PrevAnnouncedAt: int64(p.PrevAnnouncedAt)}
-			g.m.network.SetAddr(id, p.Peer)
+			g.network.SetAddr(id, p.Peer)
 		}
 		alive := e.State != gossip.Dead
 		if hasKeeper && alive {
@@ -231,11 +226,11 @@ func (g *gossiper) applyEntries(entries map[unkai.NodeID]gossip.Entry, moved map
 		}
 		// Gossip only marks a process as serving. Shutdowns arrive by heartbeat, and the entry may
 		// describe a process that has been replaced.
-		if bootID := g.m.network.BootID(id); alive && bootID != 0 && bootID != e.BootID {
+		if bootID := g.network.BootID(id); alive && bootID != 0 && bootID != e.BootID {
 			continue // retry once the connection to the previous process has closed
 		}
 		if alive && e.Status.Serving {
-			g.m.recordPeerStatus(id, readiness{bootID: e.BootID, serving: true, epoch: e.Status.Epoch}, e.Status.Full, int64(e.Status.Clients))
+			g.live.recordPeerStatus(id, readiness{bootID: e.BootID, serving: true, epoch: e.Status.Epoch}, e.Status.Full, int64(e.Status.Clients))
 		}
 		delete(entries, id)
 	}
@@ -253,7 +248,7 @@ func (c *gossipCall) CallDone(*peer.Call) {
 	switch now := g.nowMillis(); {
 	case c.Err == nil:
 		if err := g.state.HandleResponse(now, c.to, c.Reply); err != nil {
-			g.m.cfg.Log.Debug("received invalid gossip", "node", c.to.String(), "err", err)
+			g.cfg.Log.Debug("received invalid gossip", "node", c.to.String(), "err", err)
 		}
 	case errors.As(c.Err, &remoteErr):
 		g.state.HandleRejection(now, c.to)
@@ -280,10 +275,10 @@ func (g *gossiper) Serve(req *peer.Request) {
 func (g *gossiper) notifyChanges() {
 	g.mu.Lock()
 	changed, newerPeer := g.state.HasChanges(), g.state.PopNewerPeer()
-	dueSooner := g.active.Load() && g.state.NextStepAt(g.nowMillis()) < g.nextStepAt
+	dueSooner := g.live.isGossiping.Load() && g.state.NextStepAt(g.nowMillis()) < g.nextStepAt
 	g.mu.Unlock()
 	if newerPeer != 0 {
-		g.m.NotifyNewerTopology(newerPeer)
+		g.source.NotifyNewerTopology(newerPeer)
 	}
 	if dueSooner {
 		g.stepNow.Notify()

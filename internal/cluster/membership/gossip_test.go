@@ -124,16 +124,16 @@ func TestGossipedOldAddressIsIgnored(t *testing.T) {
 func TestRemovedNodesLeaveDeadSet(t *testing.T) {
 	m, _ := newTestMember(t, 20)
 	moved := map[string]datadir.Address{}
-	m.gossiper.dead.Store(&map[unkai.NodeID]uint64{2: 7, 99: 7})
+	m.dead.Store(&map[unkai.NodeID]uint64{2: 7, 99: 7})
 	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{98: {ID: 98, BootID: 7, Version: 1, State: gossip.Dead}}, moved)
-	if dead := *m.gossiper.dead.Load(); len(dead) != 1 || dead[2] != 7 {
+	if dead := *m.dead.Load(); len(dead) != 1 || dead[2] != 7 {
 		t.Errorf("got dead set %v, want only node 2", dead)
 	}
 }
 
 func TestGossipUpdatesPeerState(t *testing.T) {
 	m, p := newTestMember(t, 20)
-	m.gossiper.active.Store(true)
+	m.isGossiping.Store(true)
 	top, moved := m.Topology(), map[string]datadir.Address{}
 	serves := func(id unkai.NodeID) bool { return m.ServingFunc(top)(id) }
 	e := gossip.Entry{ID: 2, BootID: 7, Version: 1, Status: gossip.Status{Serving: true, Full: true, Clients: 3, Addr: gossip.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}}}

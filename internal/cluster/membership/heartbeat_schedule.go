@@ -34,12 +34,12 @@ type plannedHeartbeat struct {
 	full bool
 }
 
-func (m *Membership) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
-	if targets := m.gossiper.gossipTargets(); len(targets) > 0 {
+func (hb *heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
+	if targets := hb.gossiper.gossipTargets(); len(targets) > 0 {
 		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})
 	}
 	if !toAll {
-		others = m.faultyPeers()
+		others = hb.live.faultyPeers()
 	}
 	n := min((len(others)+forecastRounds-1)/forecastRounds, peer.MaxConcurrent-1) // each needs a free slot
 	for i := range n {
@@ -77,9 +77,9 @@ func (t *peerTable) recordSent(id unkai.NodeID, n sentStatus) {
 // needsStatus reports whether a reachable peer may have an outdated status of this node. Each
 // status is sent twice, because a delayed earlier message may overwrite the first. Forecasts and
 // store faults keep changing, so they are exchanged in every round.
-func (m *Membership) needsStatus(id unkai.NodeID, h *heartbeat) bool {
-	bootID := m.network.BootID(id)
+func (l *liveness) needsStatus(id unkai.NodeID, h *heartbeat) bool {
+	bootID := l.network.BootID(id)
 	n := h.toSentStatus(bootID)
-	p := m.peers.get(id)
+	p := l.peers.get(id)
 	return bootID != 0 && (h.concernsAllPeers() || !p.faults.IsZero() || p.lastSent != [2]sentStatus{n, n})
 }

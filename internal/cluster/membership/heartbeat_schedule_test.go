@@ -72,7 +72,7 @@ func TestForecastsReachAllPeers(t *testing.T) {
 }
 
 func TestUrgentStatusIsSentImmediately(t *testing.T) {
-	m := &Membership{}
+	m := connectParts(Config{})
 	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{2: 12}}
 	serves := true
 	h := &heartbeat{Serving: new(bool)}

@@ -68,10 +68,10 @@ func hasHostName(addr string) bool {
 
 // HostName returns a node's configured host name and peer port, or "" if it has none. The name in
 // the node's own --peer takes precedence over a name in this node's --join.
-func (m *Membership) HostName(id unkai.NodeID) string {
-	a := m.book.Lookup(id)[id.String()]
+func (l *locator) HostName(id unkai.NodeID) string {
+	a := l.book.Lookup(id)[id.String()]
 	if a.HostPort != "" {
 		return a.HostPort
 	}
-	return m.seedAddrs.findName(m.cfg.Join, a.Peer)
+	return l.seedAddrs.findName(l.cfg.Join, a.Peer)
 }

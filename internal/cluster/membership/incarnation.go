@@ -42,29 +42,29 @@ var errIncarnationEnded = errors.New("the incarnation that was lost has ended al
 
 // startIncarnation commits a new incarnation of a member, and of all others that are waiting for
 // one.
-func (m *Membership) startIncarnation(ctx context.Context, id unkai.NodeID, lost unkai.Incarnation, bootID uint64) (*topology.Topology, error) {
+func (a *admitter) startIncarnation(ctx context.Context, id unkai.NodeID, lost unkai.Incarnation, bootID uint64) (*topology.Topology, error) {
 	req := &rejoinRequest{id: id, bootID: bootID, lost: lost}
 	req.ctx, req.cancel = context.WithCancel(ctx)
 	defer req.cancel()
-	defer m.rejoins.add(req)()
-	if err := m.waitForBatch(req.ctx); err != nil {
+	defer a.rejoins.add(req)()
+	if err := a.waitForBatch(req.ctx); err != nil {
 		return nil, err
 	}
 	select {
-	case m.rejoins.proposing <- struct{}{}:
-		defer func() { <-m.rejoins.proposing }()
+	case a.rejoins.proposing <- struct{}{}:
+		defer func() { <-a.rejoins.proposing }()
 	case <-req.ctx.Done():
 		return nil, req.ctx.Err()
 	}
 	if req.fulfilled {
-		return m.Topology(), nil
+		return a.source.Topology(), nil
 	}
 	var batch []*rejoinRequest
-	top, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	top, err := a.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		if _, member := t.Node(id); !member {
 			return t.StartNewIncarnation(id) // returns ErrRemoved, which stops the node's retries
 		}
-		if batch = m.rejoins.validRequests(t); !slices.Contains(batch, req) {
+		if batch = a.rejoins.validRequests(t); !slices.Contains(batch, req) {
 			return topology.Topology{}, errIncarnationEnded
 		}
 		var ids []unkai.NodeID

@@ -32,7 +32,7 @@ func newSoleManager(t *testing.T, nodes unkai.NodeID) *Membership {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = mgr.Close() })
-	m := &Membership{rejoins: rejoinQueue{proposing: make(chan struct{}, 1)}}
+	m := connectParts(Config{})
 	m.manager.Store(mgr)
 	m.opened.Store(mgr)
 	return m

@@ -21,7 +21,7 @@ import (
 // The admitting node validates the zone too, because a newline in it would corrupt line-based
 // output.
 func TestJoinValidatesZone(t *testing.T) {
-	var m Membership
+	m := connectParts(Config{})
 	if _, err := m.admitNode(&joinMessage{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}}); err == nil || !strings.Contains(err.Error(), `invalid zone name "a\nb"`) {
 		t.Error(err)
 	}
@@ -53,7 +53,7 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = mgr.Close() }()
-		var m Membership
+		m := connectParts(Config{})
 		m.manager.Store(mgr)
 		m.opened.Store(mgr)
 		var wg sync.WaitGroup

@@ -8,9 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
-	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
-	"unkai/internal/peer"
 )
 
 // A node that has missed a flush still writes always-writable keys, in the old epoch. The flush
@@ -26,8 +24,8 @@ const (
 )
 
 // readFlushClock returns the bounds of the time. If they are far apart, it prefers to keep writes.
-func (m *Membership) readFlushClock() (earliest, latest int64) {
-	r := m.cfg.Clock.Read()
+func (f *flusher) readFlushClock() (earliest, latest int64) {
+	r := f.cfg.Clock.Read()
 	if r.Earliest == 0 {
 		return r.Latest, r.Latest
 	}
@@ -35,10 +33,10 @@ func (m *Membership) readFlushClock() (earliest, latest int64) {
 }
 
 // predictLateWrites expects the unreachable nodes to miss a flush.
-func (m *Membership) predictLateWrites(top *topology.Topology) causal.LateWrites {
-	_, now := m.readFlushClock()
+func (f *flusher) predictLateWrites(top *topology.Topology) causal.LateWrites {
+	_, now := f.readFlushClock()
 	return causal.LateWrites{
-		Seats: selectSeats(top, func(n topology.Node) bool { return !m.IsReachable(n.ID) }),
+		Seats: selectSeats(top, func(n topology.Node) bool { return !f.live.IsReachable(n.ID) }),
 		After: now + flushMargin,
 	}
 }
@@ -54,42 +52,25 @@ func selectSeats(top *topology.Topology, include func(topology.Node) bool) (seat
 
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. It amends the flush if a node has missed it unexpectedly.
-func (m *Membership) protectLateWrites(ctx context.Context, top *topology.Topology, prefix []byte, informed []unkai.Seat, start time.Time) error {
+func (f *flusher) protectLateWrites(ctx context.Context, top *topology.Topology, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	if missed == 0 {
 		return nil
 	}
 	flush := top.FlushOf(prefix)
 	if missed&^flush.Late.Seats != 0 {
-		amended, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			_, now := m.readFlushClock()
+		amended, err := f.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+			_, now := f.readFlushClock()
 			after := now + max(flushMargin-time.Since(start).Milliseconds(), 0)
 			return t.AmendFlush(flush.Epoch, causal.LateWrites{Seats: missed, After: after}), nil
 		})
 		if err != nil {
 			return err
 		}
-		m.awaitEpoch(ctx, amended, stragglerTimeout, missed) // RefreshTopology relies on the managers
+		f.awaitEpoch(ctx, amended, stragglerTimeout, missed) // RefreshTopology relies on the managers
 		flush = amended.FlushOf(prefix)
 	}
-	now, _ := m.readFlushClock()
+	now, _ := f.readFlushClock()
 	left := min(flush.Late.After+flushMargin-now, 2*flushMargin+maxClockSpread)
 	return wait.Sleep(ctx, time.Duration(max(left, 0))*time.Millisecond)
-}
-
-// RefreshTopology fetches the topology from the reachable managers, and reports whether a majority
-// has responded.
-func (m *Membership) RefreshTopology(ctx context.Context) bool {
-	managers := m.Topology().Managers
-	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
-		if id == m.cfg.Self.ID || !m.IsReachable(id) || m.cfg.CanSkip(id) {
-			return id == m.cfg.Self.ID
-		}
-		err := m.manager.Load().FetchTopology(ctx, id)
-		if err != nil {
-			m.cfg.Log.Debug("failed to fetch the topology from a manager", "node", id.String(), "err", err)
-		}
-		return err == nil
-	})
-	return len(slices.DeleteFunc(fetched, func(ok bool) bool { return !ok })) >= paxos.Majority(len(managers))
 }

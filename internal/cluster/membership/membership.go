@@ -5,12 +5,10 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/clock"
-	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
@@ -80,30 +78,47 @@ type Report struct {
 	OldGateways int
 }
 
-// Membership is this node's view of the cluster. It is safe for concurrent use.
+// env is what all parts of a Membership share.
+type env struct {
+	cfg     Config
+	network quarantine
+}
+
+// Membership is this node's view of the cluster. It is safe for concurrent use. Each part has its own
+// state, and calls only the parts that are listed before it.
 type Membership struct {
-	cfg            Config
-	network        quarantine
-	book           *datadir.AddressBook
-	manager        atomic.Pointer[manager.Manager] // nil while the node must not vote
-	opened         atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
-	peers          peerTable
-	seedAddrs      seedAddresses
-	forecasts      forecastCache
-	gossiper       gossiper
+	*env
+	*liveness
+	*topologySource
+	*locator
+	gossiper *gossiper
+	*admitter
+	*heartbeater
+	*bootstrapper
+	*flusher
+	*splitDetector
+	*starter
+
 	managerHandler *peer.LimitedHandler
-	voter          bootstrapVoter
-	joins          joinQueue
-	rejoins        rejoinQueue
-	contactedBy    atomic.Uint64     // a member that contacted this node before it joined
-	newerPeer      chan unkai.NodeID // a node that knows a newer topology
-	newest         newestPeer
-	stale          bool // the data directory is an older copy
-	drained        drainTracker
-	stopping       atomic.Bool              // set by AnnounceShutdown
-	foreignAddrs   atomic.Pointer[[]string] // see ForeignAddresses
-	stored         *topology.Topology       // see loadStoredTopology
-	clockSteps     atomic.Uint64            // Clock.Steps when a delayed flush was last scheduled
+}
+
+func connectParts(cfg Config) *Membership {
+	m := &Membership{env: &env{cfg: cfg}}
+	m.liveness = &liveness{env: m.env}
+	m.topologySource = &topologySource{env: m.env, live: m.liveness}
+	m.locator = &locator{env: m.env, source: m.topologySource}
+	m.gossiper = &gossiper{env: m.env, live: m.liveness, source: m.topologySource, addrs: m.locator}
+	m.admitter = &admitter{env: m.env, live: m.liveness, source: m.topologySource}
+	m.heartbeater = &heartbeater{env: m.env, live: m.liveness, source: m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter}
+	m.bootstrapper = &bootstrapper{env: m.env, addrs: m.locator}
+	m.flusher = &flusher{env: m.env, live: m.liveness, source: m.topologySource, heartbeats: m.heartbeater}
+	m.splitDetector = &splitDetector{env: m.env, live: m.liveness, source: m.topologySource, addrs: m.locator, heartbeats: m.heartbeater}
+	m.starter = &starter{env: m.env, source: m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter, heartbeats: m.heartbeater, bootstrap: m.bootstrapper, flusher: m.flusher}
+	m.newerPeer = make(chan unkai.NodeID, 1)
+	m.rejoins.proposing = make(chan struct{}, 1)
+	m.network.Network = cfg.Network
+	m.network.mayServe = m.MayServe
+	return m
 }
 
 // New loads the address book and registers the RPC handlers. Call it before the network starts.
@@ -114,18 +129,15 @@ func New(cfg Config) (*Membership, error) {
 	if cfg.CanSkip == nil {
 		cfg.CanSkip = func(unkai.NodeID) bool { return false }
 	}
-	m := &Membership{cfg: cfg, newerPeer: make(chan unkai.NodeID, 1)}
-	m.network.Network = cfg.Network
-	m.network.mayServe = m.MayServe
-	m.rejoins.proposing = make(chan struct{}, 1)
+	m := connectParts(cfg)
 	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
 	heartbeatMethod.Handle(cfg.RPC, m.onHeartbeat)
 	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.onJoin)
 	bootstrapMethod.Handle(cfg.RPC, m.onBootstrap)
 	m.voter.file = cfg.Dir.BootstrapFile()
 	m.network.Handle(peer.MsgTopology, m.managerHandler)
-	m.gossiper.init(m)
-	m.network.Handle(peer.MsgGossip, &m.gossiper)
+	m.gossiper.init()
+	m.network.Handle(peer.MsgGossip, m.gossiper)
 	// Peers may send requests as soon as the network starts, so load the cluster ID and addresses
 	// now.
 	m.loadStoredTopology()
@@ -140,27 +152,8 @@ func New(cfg Config) (*Membership, error) {
 	return m, err
 }
 
-// ConnectPeers dials the nodes in the address book. Call it once the network presents the right
-// cluster ID.
-func (m *Membership) ConnectPeers() {
-	for _, id := range m.knownPeers() {
-		m.network.SetAddr(id, m.PeerAddr(id))
-	}
-}
-
 // Network returns the peer network. During quarantine it carries only control messages.
 func (m *Membership) Network() peer.Network { return &m.network }
-
-// KnownTopology is like Topology, but also works while the node does not take part in its cluster.
-func (m *Membership) KnownTopology() *topology.Topology {
-	if mgr := m.opened.Load(); mgr != nil {
-		return mgr.Topology()
-	}
-	return m.stored
-}
-
-// Addresses returns the last announcement of each known node.
-func (m *Membership) Addresses() map[unkai.NodeID]datadir.Address { return m.book.AllByID() }
 
 // Run exchanges heartbeats and gossip, and fetches newer topologies, until ctx ends.
 func (m *Membership) Run(ctx context.Context) {
@@ -178,41 +171,3 @@ func (m *Membership) Run(ctx context.Context) {
 
 // CloseHandlers rejects new requests from other nodes' managers and waits for the running ones.
 func (m *Membership) CloseHandlers() { m.managerHandler.Close() }
-
-// Close closes the manager.
-func (m *Membership) Close() error {
-	if mgr := m.opened.Load(); mgr != nil {
-		return mgr.Close()
-	}
-	return nil
-}
-
-// PeerAddr returns a node's last known address, or "".
-func (m *Membership) PeerAddr(id unkai.NodeID) string { return m.book.PeerAddr(id) }
-
-// IsReachable reports whether a node is reachable. This node always is.
-func (m *Membership) IsReachable(id unkai.NodeID) bool {
-	return id == m.cfg.Self.ID || id != 0 && m.liveBootID(id) != 0
-}
-
-// liveBootID returns the boot ID of a peer's process, or 0 if the peer is unreachable or gossip has
-// declared it dead. Request routing uses only the connection state.
-func (m *Membership) liveBootID(id unkai.NodeID) uint64 {
-	bootID := m.network.BootID(id)
-	if m.gossiper.isDead(id, bootID) {
-		return 0
-	}
-	return bootID
-}
-
-// Forecasts returns the automatic actions that the leader has announced.
-func (m *Membership) Forecasts() []api.Forecast {
-	top := m.Topology()
-	if top == nil {
-		return nil
-	}
-	return m.forecasts.forLeader(m.leaderID(top))
-}
-
-// SetForecasts records the automatic actions that this node plans as the leader.
-func (m *Membership) SetForecasts(list []api.Forecast) { m.forecasts.set(m.cfg.Self.ID, list) }

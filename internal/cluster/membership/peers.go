@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"unkai"
@@ -85,49 +86,40 @@ func (t *peerTable) pruneNonMembers(top *topology.Topology) {
 	})
 }
 
-// pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
-// would otherwise be dialed forever. It records in since when it first saw each one. A node that is
-// about to join announces its address again.
-func (m *Membership) pruneAddresses(top *topology.Topology, since map[unkai.NodeID]time.Time) {
-	for _, id := range m.knownPeers() {
-		at, tracked := since[id]
-		switch _, member := top.Node(id); {
-		case member:
-			delete(since, id)
-		case !tracked:
-			since[id] = time.Now()
-		case time.Since(at) > nonMemberTTL:
-			delete(since, id)
-			m.book.Remove(id)
-		}
-	}
+// liveness tracks which nodes are reachable and what they last reported.
+type liveness struct {
+	*env
+
+	peers       peerTable
+	isGossiping atomic.Bool
+	dead        atomic.Pointer[map[unkai.NodeID]uint64] // boot IDs that gossip has declared dead; copied on write
 }
 
 // IsFull reports whether a node last reported that its store rejects writes that need more space.
-func (m *Membership) IsFull(id unkai.NodeID) bool { return m.peers.get(id).storeFull }
+func (l *liveness) IsFull(id unkai.NodeID) bool { return l.peers.get(id).storeFull }
 
 // ClientCount returns the number of clients that a node last reported.
-func (m *Membership) ClientCount(id unkai.NodeID) int64 { return m.peers.get(id).clients }
+func (l *liveness) ClientCount(id unkai.NodeID) int64 { return l.peers.get(id).clients }
 
 // ServingFunc returns a predicate for the nodes that are reachable and hold the data that top
 // assigns to them. A connection alone does not prove that, because a newly started process may have
 // lost its data. The predicate is always true for this node.
-func (m *Membership) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
+func (l *liveness) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	return func(id unkai.NodeID) bool {
-		return id == m.cfg.Self.ID || id != 0 && m.peers.isServing(id, m.liveBootID(id), top.Epoch)
+		return id == l.cfg.Self.ID || id != 0 && l.peers.isServing(id, l.liveBootID(id), top.Epoch)
 	}
 }
 
 // InServiceFunc is like ServingFunc, but is false for a slow node, and for this node while it starts
 // or stops.
-func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
-	others := m.ServingFunc(top)
+func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
+	others := l.ServingFunc(top)
 	return func(id unkai.NodeID) bool {
-		if m.cfg.CanSkip(id) {
+		if l.cfg.CanSkip(id) {
 			return false
 		}
-		if id == m.cfg.Self.ID {
-			return m.cfg.IsReady()
+		if id == l.cfg.Self.ID {
+			return l.cfg.IsReady()
 		}
 		return others(id)
 	}
@@ -135,10 +127,52 @@ func (m *Membership) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bo
 
 // leaderID returns the manager that this node considers the leader, or 0 if no manager is
 // reachable.
-func (m *Membership) leaderID(top *topology.Topology) unkai.NodeID {
-	return top.Leader(m.InServiceFunc(top), m.IsReachable)
+func (l *liveness) leaderID(top *topology.Topology) unkai.NodeID {
+	return top.Leader(l.InServiceFunc(top), l.IsReachable)
 }
 
-func (m *Membership) selectLivePeers(ids []unkai.NodeID) []unkai.NodeID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool { return id == m.cfg.Self.ID || !m.network.IsAlive(id) })
+func (l *liveness) selectLivePeers(ids []unkai.NodeID) []unkai.NodeID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool { return id == l.cfg.Self.ID || !l.network.IsAlive(id) })
+}
+
+// IsReachable reports whether a node is reachable. This node always is.
+func (l *liveness) IsReachable(id unkai.NodeID) bool {
+	return id == l.cfg.Self.ID || id != 0 && l.liveBootID(id) != 0
+}
+
+// liveBootID returns the boot ID of a peer's process, or 0 if the peer is unreachable or gossip has
+// declared it dead. Request routing uses only the connection state.
+func (l *liveness) liveBootID(id unkai.NodeID) uint64 {
+	bootID := l.network.BootID(id)
+	if l.isGossiping.Load() && (*l.dead.Load())[id] == bootID {
+		return 0
+	}
+	return bootID
+}
+
+// stopMarker is a network that can stop sending requests to a process. Boot ID 0 clears the mark.
+type stopMarker interface {
+	MarkStopping(id unkai.NodeID, bootID uint64)
+}
+
+// recordHeartbeatStatus records a peer's status. A process that stops serving is about to exit, so
+// it receives no more requests. If a delayed heartbeat causes that by mistake, the next one clears
+// the mark, unless the process has reported Stopping.
+func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
+	if h.Faults != nil {
+		l.peers.recordFaults(from, h.BootID, *h.Faults)
+	}
+	l.recordPeerStatus(from, h.toReadiness(l.network.BootID(from)), h.StoreFull, h.Clients)
+}
+
+func (l *liveness) recordPeerStatus(from unkai.NodeID, status readiness, full bool, clients int64) {
+	stopping := l.peers.recordStatus(from, status, full, clients)
+	marker, ok := l.network.Network.(stopMarker)
+	switch {
+	case !ok:
+	case stopping:
+		marker.MarkStopping(from, status.bootID)
+	case l.peers.get(from).readiness.serving:
+		marker.MarkStopping(from, 0)
+	}
 }

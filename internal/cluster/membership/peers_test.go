@@ -81,7 +81,7 @@ func (c connectedNetwork) BootID(id unkai.NodeID) uint64 { return c.bootIDs[id] 
 // reachable one.
 func TestLeaderIsFirstServingManager(t *testing.T) {
 	ready := false
-	m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }}}
+	m := connectParts(Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }})
 	var slow unkai.NodeID
 	m.cfg.CanSkip = func(id unkai.NodeID) bool { return id == slow }
 	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{1: 11, 3: 13}}

@@ -68,35 +68,35 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 
 // IsQuarantined reports whether this node is waiting for a peer to confirm that its data directory
 // is current.
-func (m *Membership) IsQuarantined() bool { return m.network.active.Load() }
+func (e *env) IsQuarantined() bool { return e.network.active.Load() }
 
 // MayServe reports whether this node has left the quarantine and has the topology that it missed.
-func (m *Membership) MayServe() bool {
-	if m.IsQuarantined() {
+func (s *topologySource) MayServe() bool {
+	if s.IsQuarantined() {
 		return false
 	}
-	top := m.Topology()
-	return top == nil || uint32(top.Epoch) >= m.network.missedEpoch.Load()
+	top := s.Topology()
+	return top == nil || uint32(top.Epoch) >= s.network.missedEpoch.Load()
 }
 
 // startupPeriod is how long nodes that start together need to connect and to leave the quarantine.
 const startupPeriod = 2 * heartbeatInterval
 
 // HasJustStarted reports whether this node began to serve less than startupPeriod ago.
-func (m *Membership) HasJustStarted() bool {
-	at := m.network.servingSince.Load()
+func (e *env) HasJustStarted() bool {
+	at := e.network.servingSince.Load()
 	return at == nil || time.Since(*at) < startupPeriod
 }
 
-func (m *Membership) markStarted() { m.network.servingSince.Store(new(time.Now())) }
+func (e *env) markStarted() { e.network.servingSince.Store(new(time.Now())) }
 
 // catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.
 // If the fetch of that topology fails, a later heartbeat triggers another.
-func (m *Membership) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
-	m.network.requireEpoch(epoch)
-	m.leaveQuarantine(id)
-	if top := m.Topology(); top != nil && top.Epoch < epoch {
-		m.fetchTopology(ctx, id)
+func (hb *heartbeater) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
+	hb.network.requireEpoch(epoch)
+	hb.leaveQuarantine(id)
+	if top := hb.source.Topology(); top != nil && top.Epoch < epoch {
+		hb.source.fetchTopology(ctx, id)
 	}
 }
 
@@ -112,24 +112,15 @@ func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
 
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
 // no peer.
-func (m *Membership) leaveQuarantine(confirmedBy unkai.NodeID) {
-	if !m.network.active.Load() {
+func (hb *heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
+	if !hb.network.active.Load() {
 		return
 	}
-	if !m.announceSelf() {
+	if !hb.addrs.announceSelf() {
 		return
 	}
-	m.markStarted()
-	if m.network.active.Swap(false) {
-		m.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", confirmedBy.String())
+	hb.markStarted()
+	if hb.network.active.Swap(false) {
+		hb.cfg.Log.Info("the data directory is current; participating in the cluster", "asked", confirmedBy.String())
 	}
-}
-
-// announceSelf announces this node's address and reports success. It logs a failure.
-func (m *Membership) announceSelf() bool {
-	err := m.book.AnnounceSelf(m.cfg.Address(), m.cfg.Clock.System())
-	if err != nil {
-		m.cfg.Log.Warn("failed to persist this node's address; retrying", "err", err, "hint", diskHint)
-	}
-	return err == nil
 }

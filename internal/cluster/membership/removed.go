@@ -32,27 +32,27 @@ func (d *drainTracker) recordTopology(top *topology.Topology, id unkai.NodeID) {
 func (d *drainTracker) isDrained() bool { return d.state.Load()&1 == 1 }
 
 // checkMembership stops this node if it is no longer a member.
-func (m *Membership) checkMembership(top *topology.Topology) {
-	self := m.cfg.Self.ID
+func (s *topologySource) checkMembership(top *topology.Topology) {
+	self := s.cfg.Self.ID
 	if _, ok := top.Node(self); ok {
-		m.drained.recordTopology(top, self)
+		s.drained.recordTopology(top, self)
 		return
 	}
-	if m.drained.isDrained() {
-		m.cfg.OnFailure(fmt.Errorf("node %v: %w: %w", self, ErrDrained, topology.ErrRemoved))
+	if s.drained.isDrained() {
+		s.cfg.OnFailure(fmt.Errorf("node %v: %w: %w", self, ErrDrained, topology.ErrRemoved))
 		return
 	}
-	m.cfg.OnFailure(fmt.Errorf("node %v: %w", self, topology.ErrRemoved))
+	s.cfg.OnFailure(fmt.Errorf("node %v: %w", self, topology.ErrRemoved))
 }
 
 // Epoch returns the epoch to report to other nodes, or 0 if there is no topology yet.
-func (m *Membership) Epoch() unkai.Epoch {
-	top := m.Topology()
+func (s *topologySource) Epoch() unkai.Epoch {
+	top := s.Topology()
 	if top == nil {
 		return 0
 	}
-	if _, ok := top.Node(m.cfg.Self.ID); ok {
-		m.drained.recordTopology(top, m.cfg.Self.ID)
+	if _, ok := top.Node(s.cfg.Self.ID); ok {
+		s.drained.recordTopology(top, s.cfg.Self.ID)
 	}
 	return top.Epoch
 }

@@ -32,7 +32,7 @@ func TestRemovedNodeReportsDrained(t *testing.T) {
 		{"removed while down", []*topology.Topology{&member, &removed}, false},
 	} {
 		var got error
-		m := &Membership{cfg: Config{Self: topology.Node{ID: 2}, OnFailure: func(err error) { got = err }}}
+		m := connectParts(Config{Self: topology.Node{ID: 2}, OnFailure: func(err error) { got = err }})
 		for _, top := range c.seen {
 			m.checkMembership(top)
 		}

@@ -8,10 +8,10 @@ import (
 )
 
 // RenewEpochs starts a new epoch for buckets in which this node has lost records to corruption.
-func (m *Membership) RenewEpochs(ctx context.Context, renewals []topology.EpochRenewal) error {
+func (s *topologySource) RenewEpochs(ctx context.Context, renewals []topology.EpochRenewal) error {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
-	next, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+	next, err := s.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		next, ok := t.RenewEpochs(renewals)
 		if !ok {
 			return topology.Topology{}, errNoChange
@@ -22,7 +22,7 @@ func (m *Membership) RenewEpochs(ctx context.Context, renewals []topology.EpochR
 		return nil
 	}
 	if err == nil {
-		m.cfg.Log.Warn("renewed the epoch of buckets with corrupt records; restoring them from other replicas", "buckets", len(renewals), "epoch", next.Epoch)
+		s.cfg.Log.Warn("renewed the epoch of buckets with corrupt records; restoring them from other replicas", "buckets", len(renewals), "epoch", next.Epoch)
 	}
 	return err
 }

@@ -22,16 +22,16 @@ type seed struct {
 const discoverTimeout = 2 * time.Second
 
 // discoverSeeds identifies the nodes at the --join addresses. It resolves the names on every call.
-func (m *Membership) discoverSeeds(ctx context.Context) []seed {
-	return peer.FanOut(ctx, m.cfg.Join, discoverTimeout, func(ctx context.Context, name string) seed {
+func (l *locator) discoverSeeds(ctx context.Context) []seed {
+	return peer.FanOut(ctx, l.cfg.Join, discoverTimeout, func(ctx context.Context, name string) seed {
 		type found struct {
 			id  unkai.NodeID
 			err error
 		}
 		s := seed{name: name}
 		var errs []error
-		for _, f := range peer.FanOut(ctx, m.resolveSeed(ctx, name), discoverTimeout, func(ctx context.Context, addr string) found {
-			id, err := m.network.Discover(ctx, addr)
+		for _, f := range peer.FanOut(ctx, l.resolveSeed(ctx, name), discoverTimeout, func(ctx context.Context, addr string) found {
+			id, err := l.network.Discover(ctx, addr)
 			return found{id, err}
 		}) {
 			if f.err != nil {
@@ -49,10 +49,10 @@ func (m *Membership) discoverSeeds(ctx context.Context) []seed {
 
 // resolveSeed returns the addresses of name, or name itself unless it has several. It records them
 // for HostName.
-func (m *Membership) resolveSeed(ctx context.Context, name string) []string {
-	if m.cfg.Resolve != nil {
-		all := m.cfg.Resolve(ctx, name)
-		m.seedAddrs.record(name, all)
+func (l *locator) resolveSeed(ctx context.Context, name string) []string {
+	if l.cfg.Resolve != nil {
+		all := l.cfg.Resolve(ctx, name)
+		l.seedAddrs.record(name, all)
 		if len(all) > 1 {
 			return all
 		}
@@ -61,13 +61,13 @@ func (m *Membership) resolveSeed(ctx context.Context, name string) []string {
 }
 
 // joinCandidates returns the other seed nodes, preceded by a member that has contacted this node.
-func (m *Membership) joinCandidates(seeds []seed) (out []unkai.NodeID) {
-	if id := unkai.NodeID(m.contactedBy.Swap(0)); id != 0 {
+func (st *starter) joinCandidates(seeds []seed) (out []unkai.NodeID) {
+	if id := unkai.NodeID(st.heartbeats.contactedBy.Swap(0)); id != 0 {
 		out = append(out, id)
 	}
 	for _, s := range seeds {
 		for _, id := range s.nodes {
-			if id != m.cfg.Self.ID && !slices.Contains(out, id) {
+			if id != st.cfg.Self.ID && !slices.Contains(out, id) {
 				out = append(out, id)
 			}
 		}
@@ -76,13 +76,13 @@ func (m *Membership) joinCandidates(seeds []seed) (out []unkai.NodeID) {
 }
 
 // seedName returns the --join address at which a node was found, or else its last known address.
-func (m *Membership) seedName(seeds []seed, id unkai.NodeID) string {
+func (l *locator) seedName(seeds []seed, id unkai.NodeID) string {
 	for _, s := range seeds {
 		if slices.Contains(s.nodes, id) {
 			return s.name
 		}
 	}
-	return m.book.PeerAddr(id)
+	return l.book.PeerAddr(id)
 }
 
 // seedErrors returns an error for each seed that leads to no other node.

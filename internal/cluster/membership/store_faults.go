@@ -42,33 +42,33 @@ func (t *peerTable) listFaults() map[unkai.NodeID]faultReport {
 
 // StoreFaults returns the reports of the running nodes, including this one, whose stores are not
 // intact.
-func (m *Membership) StoreFaults() api.ClusterFaults {
+func (l *liveness) StoreFaults() api.ClusterFaults {
 	out := api.ClusterFaults{}
-	for id, r := range m.peers.listFaults() {
-		if r.bootID == m.network.BootID(id) {
+	for id, r := range l.peers.listFaults() {
+		if r.bootID == l.network.BootID(id) {
 			out[id] = r.StoreFaults
 		}
 	}
-	if own := m.ownFaults(); !own.IsZero() {
-		out[m.cfg.Self.ID] = own
+	if own := l.ownFaults(); !own.IsZero() {
+		out[l.cfg.Self.ID] = own
 	}
 	return out
 }
 
 // HasHeardFrom reports whether this process has received the status of a member.
-func (m *Membership) HasHeardFrom(id unkai.NodeID) bool { return m.peers.get(id).readiness.bootID != 0 }
+func (l *liveness) HasHeardFrom(id unkai.NodeID) bool { return l.peers.get(id).readiness.bootID != 0 }
 
-func (m *Membership) ownFaults() api.StoreFaults {
-	if m.cfg.StoreFaults == nil {
+func (l *liveness) ownFaults() api.StoreFaults {
+	if l.cfg.StoreFaults == nil {
 		return api.StoreFaults{}
 	}
-	return m.cfg.StoreFaults()
+	return l.cfg.StoreFaults()
 }
 
 // faultyPeers returns the nodes to poll for their faults, sorted by ID.
-func (m *Membership) faultyPeers() (out []unkai.NodeID) {
-	for id, r := range m.peers.listFaults() {
-		if time.Since(r.receivedAt) < faultPollTime || m.IsReachable(id) {
+func (l *liveness) faultyPeers() (out []unkai.NodeID) {
+	for id, r := range l.peers.listFaults() {
+		if time.Since(r.receivedAt) < faultPollTime || l.IsReachable(id) {
 			out = append(out, id)
 		}
 	}
@@ -84,10 +84,10 @@ type legacyStats struct {
 const legacyStatsMethod rpc.Method[rpc.Empty, *legacyStats] = "stats"
 
 // fetchLegacyFaults queries a node of an earlier release, whose heartbeats omit its faults.
-func (m *Membership) fetchLegacyFaults(ctx context.Context, id unkai.NodeID, bootID uint64) {
-	stats, err := legacyStatsMethod.CallRemote(ctx, m.cfg.RPC, id, rpc.Empty{})
+func (l *liveness) fetchLegacyFaults(ctx context.Context, id unkai.NodeID, bootID uint64) {
+	stats, err := legacyStatsMethod.CallRemote(ctx, l.cfg.RPC, id, rpc.Empty{})
 	if err != nil {
 		return // it is not serving or lacks the method; the next heartbeat retries
 	}
-	m.peers.recordFaults(id, bootID, api.StoreFaults{CorruptKeys: stats.CorruptKeys})
+	l.peers.recordFaults(id, bootID, api.StoreFaults{CorruptKeys: stats.CorruptKeys})
 }

@@ -4,88 +4,33 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"unkai"
 	"unkai/internal/cluster/manager"
+	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
 )
 
-// openManager opens the manager with the stored topology, or one from joining or creating a
-// cluster.
-func (m *Membership) openManager(ctx context.Context) error {
-	file := m.cfg.Dir.TopologyFile()
-	initial := m.cfg.InitialTopology
-	if _, err := os.Stat(string(file)); errors.Is(err, fs.ErrNotExist) {
-		if _, err := os.Stat(m.cfg.Dir.StorePath()); err == nil {
-			return fmt.Errorf("%s has a store but no file %s, which is needed to locate its keys; restore the whole directory from a copy", m.cfg.DataDir, filepath.Base(string(file)))
-		}
-		if len(m.cfg.Join) > 0 {
-			// An existing directory without a topology means lost data, unless the node was still
-			// bootstrapping.
-			top, err := m.joinCluster(ctx, !m.cfg.Dir.IsNew() && !m.voter.hasVoted())
-			if err != nil {
-				return err
-			}
-			initial = func() (topology.Topology, error) { return *top, nil }
-		}
-	}
-	mgr, err := manager.Open(manager.Config{
-		Self: m.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{m.cfg.Dir.PaxosFile(), m.cfg.Log}, Network: managerNetwork{m},
-		Now: m.cfg.Clock.Now, Earliest: m.cfg.Clock.Earliest, Log: m.cfg.Log, OnTopologyChange: m.onTopologyChange, Rand: m.cfg.Rand, Timeout: time.Second,
-		PredictLateWrites: m.predictLateWrites,
-	}, initial)
-	if err != nil {
-		return err
-	}
-	m.opened.Store(mgr)
-	if err := m.voter.stopVoting(); err != nil || m.stale {
-		return err
-	}
-	m.fetchNewestTopology(ctx)
-	return m.activateManager(mgr)
-}
+// topologySource owns the node's manager, and keeps its topology current.
+type topologySource struct {
+	*env
+	live *liveness
 
-// activateManager lets the manager vote and serve requests.
-func (m *Membership) activateManager(mgr *manager.Manager) error {
-	m.manager.Store(mgr)
-	top := mgr.Topology()
-	if _, ok := top.Node(m.cfg.Self.ID); !ok {
-		return fmt.Errorf("%s: node %v: %w", m.cfg.DataDir, m.cfg.Self.ID, topology.ErrRemoved)
-	}
-	m.drained.recordTopology(top, m.cfg.Self.ID)
-	m.gossiper.updateConnections(top)
-	m.updateClock()
-	if len(top.Nodes) == 1 { // all other nodes in the address book have been removed
-		m.leaveQuarantine(m.cfg.Self.ID)
-	}
-	return m.raiseDirectoryFormat(top)
-}
-
-// onTopologyChange is the manager's callback for every topology after the first.
-func (m *Membership) onTopologyChange() {
-	top := m.Topology()
-	if top == nil {
-		return // a scheduled flush may commit before this node has rejoined
-	}
-	if err := m.raiseDirectoryFormat(top); err != nil {
-		m.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err,
-			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
-	}
-	m.gossiper.stepNow.Notify()
-	m.cfg.OnTopologyChange(top)
-	m.checkMembership(top)
+	manager   atomic.Pointer[manager.Manager] // nil while the node must not vote
+	opened    atomic.Pointer[manager.Manager] // the same, but set for a stale directory too
+	stored    *topology.Topology              // see loadStoredTopology
+	newerPeer chan unkai.NodeID               // a node that knows a newer topology
+	drained   drainTracker
 }
 
 // Topology returns the newest topology that this node knows, or nil if there is none yet.
-func (m *Membership) Topology() *topology.Topology {
-	if mgr := m.manager.Load(); mgr != nil {
+func (s *topologySource) Topology() *topology.Topology {
+	if mgr := s.manager.Load(); mgr != nil {
 		return mgr.Topology()
 	}
 	return nil
@@ -93,20 +38,20 @@ func (m *Membership) Topology() *topology.Topology {
 
 // LatestTopology is like Topology, but first fetches from the reachable managers, so that an
 // operator sees the changes that were committed through other nodes.
-func (m *Membership) LatestTopology(ctx context.Context) *topology.Topology {
-	if m.Topology() != nil && !m.cfg.CanSkip(m.cfg.Self.ID) { // a newer topology would wait for the disk
-		m.RefreshTopology(ctx)
+func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology {
+	if s.Topology() != nil && !s.cfg.CanSkip(s.cfg.Self.ID) { // a newer topology would wait for the disk
+		s.RefreshTopology(ctx)
 	}
-	return m.Topology()
+	return s.Topology()
 }
 
 // ChangeTopology commits the topology that f derives from the newest one; see
 // manager.Manager.ChangeTopology.
-func (m *Membership) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
-	if m.IsQuarantined() {
+func (s *topologySource) ChangeTopology(ctx context.Context, f func(*topology.Topology) (topology.Topology, error)) (*topology.Topology, error) {
+	if s.IsQuarantined() {
 		return nil, ErrQuarantined
 	}
-	mgr := m.manager.Load()
+	mgr := s.manager.Load()
 	if mgr == nil {
 		return nil, errNotMember
 	}
@@ -115,46 +60,31 @@ func (m *Membership) ChangeTopology(ctx context.Context, f func(*topology.Topolo
 
 // HasPendingProposal reports whether this node has accepted a topology whose outcome it does not
 // know.
-func (m *Membership) HasPendingProposal() bool { return m.manager.Load().HasPendingProposal() }
+func (s *topologySource) HasPendingProposal() bool { return s.manager.Load().HasPendingProposal() }
 
 // FinishProposal commits an abandoned proposal, if there is one.
-func (m *Membership) FinishProposal(ctx context.Context) error {
-	return m.manager.Load().FinishProposal(ctx)
+func (s *topologySource) FinishProposal(ctx context.Context) error {
+	return s.manager.Load().FinishProposal(ctx)
 }
 
 // UpdateSince returns the changes since a gateway's topology; see manager.Manager.UpdateSince.
-func (m *Membership) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
-	mgr := m.manager.Load()
+func (s *topologySource) UpdateSince(known json.RawMessage) (json.RawMessage, error) {
+	mgr := s.manager.Load()
 	if mgr == nil {
 		return nil, errNotMember
 	}
 	return mgr.UpdateSince(known)
 }
 
-// MemberAddrs returns the addresses of the members, keyed by node ID.
-func (m *Membership) MemberAddrs() map[string]string {
-	top := m.Topology()
-	if top == nil {
-		return nil
-	}
-	out := make(map[string]string, len(top.Nodes))
-	for _, n := range top.Nodes {
-		if addr := m.book.PeerAddr(n.ID); addr != "" {
-			out[n.ID.String()] = addr
-		}
-	}
-	return out
-}
-
 var errNotMember = errors.New("this node is not a member yet")
 
 // ManagerStats returns the counters of this node's manager.
-func (m *Membership) ManagerStats() manager.Stats { return m.manager.Load().Stats() }
+func (s *topologySource) ManagerStats() manager.Stats { return s.manager.Load().Stats() }
 
 // NotifyNewerTopology triggers a fetch from a node that has a newer topology. It does not block.
-func (m *Membership) NotifyNewerTopology(from unkai.NodeID) {
+func (s *topologySource) NotifyNewerTopology(from unkai.NodeID) {
 	select {
-	case m.newerPeer <- from:
+	case s.newerPeer <- from:
 	default: // a fetch is pending; a later message triggers another if needed
 	}
 }
@@ -167,7 +97,7 @@ const (
 )
 
 // followTopology fetches newer topologies from nodes that have them.
-func (m *Membership) followTopology(ctx context.Context) {
+func (s *topologySource) followTopology(ctx context.Context) {
 	inFlight, done := map[unkai.NodeID]bool{}, make(chan unkai.NodeID)
 	var lastStart time.Time
 	for {
@@ -179,39 +109,39 @@ func (m *Membership) followTopology(ctx context.Context) {
 			return
 		case id := <-done:
 			delete(inFlight, id)
-		case from := <-m.newerPeer:
+		case from := <-s.newerPeer:
 			if inFlight[from] || len(inFlight) == maxConcurrentFetches || len(inFlight) > 0 && time.Since(lastStart) < fetchHedgeDelay {
 				continue
 			}
 			inFlight[from], lastStart = true, time.Now()
 			go func() {
-				m.fetchTopology(ctx, from)
+				s.fetchTopology(ctx, from)
 				done <- from
 			}()
 		}
 	}
 }
 
-func (m *Membership) fetchTopology(ctx context.Context, from unkai.NodeID) {
+func (s *topologySource) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	if err := m.opened.Load().FetchTopology(ctx, from); err != nil {
-		m.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
+	if err := s.opened.Load().FetchTopology(ctx, from); err != nil {
+		s.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
 	}
 }
 
-func (m *Membership) serveManagers(from unkai.NodeID, request []byte) ([]byte, error) {
-	mgr := m.manager.Load()
+func (s *topologySource) serveManagers(from unkai.NodeID, request []byte) ([]byte, error) {
+	mgr := s.manager.Load()
 	if mgr == nil {
 		return nil, errNotMember
 	}
 	return mgr.Serve(from, request), nil
 }
 
-type managerNetwork struct{ m *Membership }
+type managerNetwork struct{ network peer.Network }
 
 func (a managerNetwork) Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
-	return peer.CallSync(ctx, &a.m.network, to, peer.MsgTopology, request)
+	return peer.CallSync(ctx, a.network, to, peer.MsgTopology, request)
 }
 
 // managerFile adapts datadir.File to manager.File by translating ErrSaveInDoubt.
@@ -232,3 +162,48 @@ type uncertainError struct{ error }
 func (u uncertainError) Is(target error) bool { return target == manager.ErrUncertain }
 
 func (u uncertainError) Unwrap() error { return u.error }
+
+// KnownTopology is like Topology, but also works while the node does not take part in its cluster.
+func (s *topologySource) KnownTopology() *topology.Topology {
+	if mgr := s.opened.Load(); mgr != nil {
+		return mgr.Topology()
+	}
+	return s.stored
+}
+
+// Close closes the manager.
+func (s *topologySource) Close() error {
+	if mgr := s.opened.Load(); mgr != nil {
+		return mgr.Close()
+	}
+	return nil
+}
+
+// loadStoredTopology reads the topology from the data directory before the manager is open. Without
+// it the node would accept the answer of another cluster's node about whether its data is current.
+func (s *topologySource) loadStoredTopology() {
+	text, err := s.cfg.Dir.TopologyFile().Load()
+	if err != nil {
+		return // the node is new, or opening the manager reports the error
+	}
+	if top, err := topology.Decode(text); err == nil {
+		s.stored = top
+	}
+}
+
+// RefreshTopology fetches the topology from the reachable managers, and reports whether a majority
+// has responded.
+func (s *topologySource) RefreshTopology(ctx context.Context) bool {
+	managers := s.Topology().Managers
+	fetched := peer.FanOut(ctx, managers, time.Second, func(ctx context.Context, id unkai.NodeID) bool {
+		if id == s.cfg.Self.ID || !s.live.IsReachable(id) || s.cfg.CanSkip(id) {
+			return id == s.cfg.Self.ID
+		}
+		err := s.manager.Load().FetchTopology(ctx, id)
+		if err != nil {
+			s.cfg.Log.Debug("failed to fetch the topology from a manager", "node", id.String(), "err", err)
+		}
+		return err == nil
+	})
+	return len(slices.DeleteFunc(fetched, func(ok bool) bool { return !ok })) >= paxos.Majority(len(managers))
+}

@@ -20,8 +20,8 @@ var protocolVersions = [topology.MaxFeatureLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 
 
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.
-func (m *Membership) MinProtocolVersion() uint8 {
-	if top := m.Topology(); top != nil {
+func (s *topologySource) MinProtocolVersion() uint8 {
+	if top := s.Topology(); top != nil {
 		return protocolVersions[top.FeatureLevel()]
 	}
 	return 0
@@ -29,8 +29,8 @@ func (m *Membership) MinProtocolVersion() uint8 {
 
 // raiseDirectoryFormat stops releases below the cluster's feature level from opening the data
 // directory.
-func (m *Membership) raiseDirectoryFormat(top *topology.Topology) error {
-	return m.cfg.Dir.RaiseFormat(top.FeatureLevel())
+func (s *topologySource) raiseDirectoryFormat(top *topology.Topology) error {
+	return s.cfg.Dir.RaiseFormat(top.FeatureLevel())
 }
 
 // UpgradeStatus returns the release of each node. It queries the nodes, because one may have been

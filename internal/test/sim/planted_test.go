@@ -85,13 +85,13 @@ var plantedBugs = []plantedBug{
 	}}, recoveries},
 	{"a stale data directory is not detected", 80, []edit{{
 		"internal/cluster/membership/startup.go",
-		"if m.stale = m.book.IsStaleCopy(); m.stale {",
-		"if m.stale = !PLANTED && m.book.IsStaleCopy(); m.stale {",
+		"if st.stale = st.addrs.book.IsStaleCopy(); st.stale {",
+		"if st.stale = !PLANTED && st.addrs.book.IsStaleCopy(); st.stale {",
 	}}, withFrequentFaults("backup,restore")},
 	{"a node that lost its data keeps its incarnation", 60, []edit{{
-		"internal/cluster/membership/topology.go",
-		"m.joinCluster(ctx, !m.cfg.Dir.IsNew()",
-		"m.joinCluster(ctx, !PLANTED && !m.cfg.Dir.IsNew()",
+		"internal/cluster/membership/startup.go",
+		"st.joinCluster(ctx, !st.cfg.Dir.IsNew()",
+		"st.joinCluster(ctx, !PLANTED && !st.cfg.Dir.IsNew()",
 	}}, randomFaults},
 	{"a tombstone is purged without confirmation from the replicas", 40, []edit{{
 		"internal/datapath/sweep/purge.go",

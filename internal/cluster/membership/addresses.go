@@ -1,0 +1,156 @@
+package membership
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/store/datadir"
+)
+
+// locator maps nodes to their addresses and host names.
+type locator struct {
+	*env
+	source *topologySource
+
+	book      *datadir.AddressBook
+	seedAddrs seedAddresses
+}
+
+// ConnectPeers dials the nodes in the address book. Call it once the network presents the right
+// cluster ID.
+func (l *locator) ConnectPeers() {
+	for _, id := range l.knownPeers() {
+		l.network.SetAddr(id, l.PeerAddr(id))
+	}
+}
+
+// Addresses returns the last announcement of each known node.
+func (l *locator) Addresses() map[unkai.NodeID]datadir.Address { return l.book.AllByID() }
+
+// PeerAddr returns a node's last known address, or "".
+func (l *locator) PeerAddr(id unkai.NodeID) string { return l.book.PeerAddr(id) }
+
+// MemberAddrs returns the addresses of the members, keyed by node ID.
+func (l *locator) MemberAddrs() map[string]string {
+	top := l.source.Topology()
+	if top == nil {
+		return nil
+	}
+	out := make(map[string]string, len(top.Nodes))
+	for _, n := range top.Nodes {
+		if addr := l.book.PeerAddr(n.ID); addr != "" {
+			out[n.ID.String()] = addr
+		}
+	}
+	return out
+}
+
+// AnnounceAddress persists a new announcement of this node's address for heartbeats to spread. The
+// node must not hold stale data.
+func (l *locator) AnnounceAddress() error {
+	return l.book.AnnounceSelf(l.cfg.Address(), l.cfg.Clock.System())
+}
+
+// announceSelf announces this node's address and reports success. It logs a failure.
+func (l *locator) announceSelf() bool {
+	err := l.AnnounceAddress()
+	if err != nil {
+		l.cfg.Log.Warn("failed to persist this node's address; retrying", "err", err, "hint", diskHint)
+	}
+	return err == nil
+}
+
+func (l *locator) unreachableHostnames() (out []string) {
+	top, known := l.source.Topology(), l.book.AllByID()
+	for _, id := range l.knownPeers() {
+		name := known[id].HostPort
+		if name != "" && !l.network.IsAlive(id) && !slices.Contains(out, name) && (top == nil || slices.Contains(top.NodeIDs(), id)) {
+			out = append(out, name)
+		}
+	}
+	return out
+}
+
+// addressesToProbe returns the addresses at which an unreachable member may be: the host names of
+// such members and the --join addresses, except those of this node and of connected members.
+func (l *locator) addressesToProbe() []string {
+	return l.withoutLiveMembers(append(l.unreachableHostnames(), l.cfg.Join...))
+}
+
+// withoutLiveMembers removes the addresses of this node and of connected members, in place. It
+// keeps those of connected nodes that this node's topology lacks: they get no regular heartbeats,
+// and may be the only ones left that can report a newer topology.
+func (l *locator) withoutLiveMembers(addresses []string) []string {
+	top, taken := l.source.Topology(), map[string]bool{}
+	for id, a := range l.book.AllByID() {
+		isMember := true
+		if top != nil {
+			_, isMember = top.Node(id)
+		}
+		if id == l.cfg.Self.ID || isMember && l.network.IsAlive(id) {
+			taken[a.Peer], taken[a.HostPort] = true, true
+		}
+	}
+	return slices.DeleteFunc(addresses, func(addr string) bool { return taken[addr] })
+}
+
+func (l *locator) knownPeers() []unkai.NodeID {
+	ids := slices.Sorted(maps.Keys(l.book.AllByID()))
+	return slices.DeleteFunc(ids, func(id unkai.NodeID) bool { return id == l.cfg.Self.ID })
+}
+
+// WarnAddressReused logs advice if this newly joined node has the address of an unreachable member.
+// That member has probably lost its disk and will not return.
+func (l *locator) WarnAddressReused() {
+	top, self := l.source.Topology(), l.cfg.Self.ID
+	if n, ok := top.Node(self); !ok || n.State != topology.Recognised {
+		return
+	}
+	addrs := l.book.AllByID()
+	for _, n := range top.Nodes {
+		if n.ID != self && n.State == topology.Attached && addrs[n.ID].Peer == l.cfg.Address() && !l.network.IsAlive(n.ID) {
+			l.cfg.Log.Warn("new empty node has the address of an existing member",
+				"data", l.cfg.DataDir, "before", n.ID.String(), "command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
+				"hint", "if the old disk is lost, run 'unkai replace OLD NEW'; otherwise stop this node and start the old one with its data directory")
+		}
+	}
+}
+
+// pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
+// would otherwise be dialed forever. It records in since when it first saw each one. A node that is
+// about to join announces its address again.
+func (l *locator) pruneAddresses(top *topology.Topology, since map[unkai.NodeID]time.Time) {
+	for _, id := range l.knownPeers() {
+		at, tracked := since[id]
+		switch _, member := top.Node(id); {
+		case member:
+			delete(since, id)
+		case !tracked:
+			since[id] = time.Now()
+		case time.Since(at) > nonMemberTTL:
+			delete(since, id)
+			l.book.Remove(id)
+		}
+	}
+}
+
+func (l *locator) removeNonMembers(book map[string]datadir.Address) {
+	if top := l.source.Topology(); top != nil {
+		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool { return isNonMember(top, l.cfg.Self.ID, id) })
+	}
+}
+
+// isNonMember reports whether an address book key is invalid, or names another node that is not in
+// top.
+func isNonMember(top *topology.Topology, self unkai.NodeID, idText string) bool {
+	id, err := unkai.ParseNodeID(idText)
+	if err != nil || id == self {
+		return err != nil
+	}
+	_, member := top.Node(id)
+	return !member
+}
