@@ -22,6 +22,7 @@ import (
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	testenv.RequireProgram(t, "curl", "curl")
+	testenv.RequireProgram(t, "redis-cli", "redis-tools")
 	text, err := os.ReadFile("../docs/QUICKSTART.md")
 	if err != nil {
 		t.Fatal(err)

@@ -106,7 +106,10 @@ func describeConnectionFlags(cmd *cobra.Command) (entries []string) {
 	return entries
 }
 
-// formatCommand returns the help of cmd, with a link in place of the shared flag entries.
+// subcommandList matches the parts of a help text that repeat the index of commands.
+var subcommandList = regexp.MustCompile(`\nCommands:\n(  .*\n)+|\nRun '.* COMMAND --help'.*\n`)
+
+// formatCommand returns the help of cmd, with a link in place of the flags that are listed elsewhere.
 func formatCommand(t *testing.T, cmd *cobra.Command, shared []string) string {
 	var out bytes.Buffer
 	cmd.SetOut(&out)
@@ -120,7 +123,11 @@ func formatCommand(t *testing.T, cmd *cobra.Command, shared []string) string {
 			link = "\nAlso accepts the [connection flags](#connection-flags).\n"
 		}
 	}
-	help = strings.TrimSuffix(help, "\nFlags:\n")
+	if name := map[string]string{"unkai serve": "node", "unkai gateway": "gateway"}[cmd.CommandPath()]; name != "" {
+		help, _, _ = strings.Cut(help, "\nFlags:\n")
+		link = "\n[Configuration](CONFIGURATION.md#" + name + "-settings) lists the flags.\n"
+	}
+	help = strings.TrimSuffix(subcommandList.ReplaceAllString(help, ""), "\nFlags:\n")
 	return fmt.Sprintf("\n## %s\n\n```text\n%s```\n%s", cmd.CommandPath(), help, link)
 }
 
@@ -140,10 +147,16 @@ func generateCommands(t *testing.T) string {
 		name := cmd.CommandPath()
 		index += formatRow(fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-")), formatText(cmd.Short))
 		sections += formatCommand(t, cmd, shared)
+		var previews []string // Their help repeats that of the previewed commands
 		for _, sub := range cmd.Commands() {
-			if sub.IsAvailableCommand() {
+			if name == "unkai plan" {
+				previews = append(previews, fmt.Sprintf("[`%s`](#unkai-%[1]s)", sub.Name()))
+			} else if sub.IsAvailableCommand() {
 				describe(sub)
 			}
+		}
+		if len(previews) > 0 {
+			sections += "\nCOMMAND is one of " + strings.Join(previews, ", ") + ", with the same arguments.\n"
 		}
 	}
 	commands := root.Commands()

@@ -1,5 +1,5 @@
 // Package limits enforces the limits of namespaces on one node, and evicts the keys of cache
-// namespaces. See docs/decisions/namespace-limits.md and docs/decisions/eviction.md.
+// namespaces. See docs/decisions/namespace-limits.md and docs/decisions/namespace-limits.md#choosing-the-keys-to-evict.
 //
 // Limiter.Wrap attaches the limits to the operations that this node coordinates, and core/command
 // applies them. Limiter.Run deletes keys through the router, so an eviction is an ordinary

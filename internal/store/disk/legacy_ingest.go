@@ -8,7 +8,7 @@ import (
 
 // Earlier releases ingested received buckets as SSTables. This file recovers a store that crashed
 // during or after such an ingestion. The store may hold unused files and provisional counts: a
-// delta that applies only if a given key exists. See docs/decisions/group-commit.md.
+// delta that applies only if a given key exists. See docs/decisions/disk-engine.md#group-commit.
 
 // incomingPrefix starts the names of SSTables that were written but not ingested.
 const incomingPrefix = "incoming-"
