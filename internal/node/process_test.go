@@ -7,23 +7,13 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"unkai"
 	"unkai/internal/peer"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/peertest"
 )
-
-// emptyNetwork is a network without peers.
-type emptyNetwork struct{ peer.Network }
-
-func (emptyNetwork) Handle(peer.Kind, peer.Handler)             {}
-func (emptyNetwork) IsAlive(unkai.NodeID) bool                  { return false }
-func (emptyNetwork) BootID(unkai.NodeID) uint64                 { return 1 }
-func (emptyNetwork) RoundTrip(unkai.NodeID) time.Duration       { return 0 }
-func (emptyNetwork) Silence(unkai.NodeID) (time.Duration, bool) { return 0, false }
-func (emptyNetwork) SetAddr(unkai.NodeID, string)               {}
 
 // closeTracker is a store that records whether it was closed.
 type closeTracker struct {
@@ -58,7 +48,7 @@ func TestFailureDuringStartIsDeferred(t *testing.T) {
 		engine := &closeTracker{}
 		cfg := DefaultConfig()
 		cfg.DataDir, cfg.Store, cfg.Buckets, cfg.Listen, cfg.HTTP = t.TempDir(), StoreMemory, 64, "", ""
-		cfg.Network = func(unkai.NodeID) peer.Network { return emptyNetwork{} }
+		cfg.Network = func(id unkai.NodeID) peer.Network { return peertest.New(peertest.Node{BootID: 1}, id) }
 		cfg.Engine = engine
 		cfg.Log = slog.New(servingHook{slog.DiscardHandler, func() {
 			synctest.Wait() // Let any premature shutdown run

@@ -6,7 +6,6 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/peer"
 )
 
 // fakeNodes implements Nodes. Its nodes have no clients.
@@ -26,16 +25,6 @@ func (c fakeNodes) IsFull(id unkai.NodeID) bool { return c.full[id] }
 func (fakeNodes) StoreFaults() api.ClusterFaults { return nil }
 
 func (fakeNodes) ClientCount(unkai.NodeID) int64 { return 0 }
-
-// offlineNetwork fails every call.
-type offlineNetwork struct{ peer.Network }
-
-func (offlineNetwork) Handle(peer.Kind, peer.Handler) {}
-
-func (offlineNetwork) Call(_ unkai.NodeID, c *peer.Call) {
-	c.Err = peer.ErrUnreachable
-	c.Done.CallDone(c)
-}
 
 // newApplier returns a function that seals a topology and stores it in top, or fails the test.
 func newApplier(t *testing.T, top *topology.Topology) func(topology.Topology, error) {

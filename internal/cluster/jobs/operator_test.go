@@ -12,6 +12,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/test/peertest"
 )
 
 // fakeManagers commits every change immediately.
@@ -50,7 +51,7 @@ func newTestOperator(t *testing.T, attached, unattached int) (*Operator, *topolo
 	t.Helper()
 	c := reportingNodes{fakeNodes{reachable: map[unkai.NodeID]bool{1: true}, full: map[unkai.NodeID]bool{}, peers: map[unkai.NodeID]string{}}}
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	o := New(Config{Managers: fakeManagers{&top}, Nodes: c, FetchLoads: c.FetchLoads, RPC: rpc.NewEndpoint(0, offlineNetwork{}), Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler)})
+	o := New(Config{Managers: fakeManagers{&top}, Nodes: c, FetchLoads: c.FetchLoads, RPC: rpc.NewEndpoint(0, new(peertest.Network)), Now: func() int64 { return 1 }, Log: slog.New(slog.DiscardHandler)})
 	apply := newApplier(t, &top)
 	var ids []unkai.NodeID
 	for i := 2; i <= attached+unattached; i++ {

@@ -13,12 +13,12 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
+	"unkai/internal/test/peertest"
 )
 
-// fakeNetwork records the calls that configure it.
-type fakeNetwork struct {
-	peer.Network
-	bootIDs  map[unkai.NodeID]uint64 // of the connected nodes
+// configRecorder records the calls that configure it.
+type configRecorder struct {
+	*peertest.Network
 	addrs    map[unkai.NodeID]string
 	presumed map[unkai.NodeID]uint64
 	pinned   []unkai.NodeID
@@ -26,26 +26,24 @@ type fakeNetwork struct {
 	control  peer.Handler
 }
 
-func (p *fakeNetwork) Handle(kind peer.Kind, h peer.Handler) {
+func (p *configRecorder) Handle(kind peer.Kind, h peer.Handler) {
 	if kind == peer.MsgControl {
 		p.control = h
 	}
 }
-func (p *fakeNetwork) IsAlive(id unkai.NodeID) bool                     { return p.bootIDs[id] != 0 }
-func (p *fakeNetwork) BootID(id unkai.NodeID) uint64                    { return p.bootIDs[id] }
-func (p *fakeNetwork) SetAddr(id unkai.NodeID, addr string)             { p.addrs[id] = addr }
-func (p *fakeNetwork) SetPresumedBootID(id unkai.NodeID, bootID uint64) { p.presumed[id] = bootID }
-func (p *fakeNetwork) KeepConnected(ids []unkai.NodeID)                 { p.pinned, p.pinCalls = ids, p.pinCalls+1 }
+func (p *configRecorder) SetAddr(id unkai.NodeID, addr string)             { p.addrs[id] = addr }
+func (p *configRecorder) SetPresumedBootID(id unkai.NodeID, bootID uint64) { p.presumed[id] = bootID }
+func (p *configRecorder) KeepConnected(ids []unkai.NodeID)                 { p.pinned, p.pinCalls = ids, p.pinCalls+1 }
 
 // newTestMember returns node 1 of a cluster with the given number of members.
-func newTestMember(t *testing.T, members int) (*Membership, *fakeNetwork) {
+func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 	t.Helper()
 	dir, err := datadir.Open(t.TempDir(), "memory", func() (uint64, error) { return 1, nil })
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = dir.Close() })
-	p := &fakeNetwork{bootIDs: map[unkai.NodeID]uint64{}, addrs: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
+	p := &configRecorder{Network: peertest.New(peertest.Node{}), addrs: map[unkai.NodeID]string{}, presumed: map[unkai.NodeID]uint64{}}
 	m, err := New(Config{
 		Self: topology.Node{ID: 1, Weight: 1}, Address: func() string { return "one" }, Dir: dir, Network: p, RPC: rpc.NewEndpoint(1, p),
 		Clock: clock.New(func() int64 { return 5 }, slog.New(slog.DiscardHandler)), Log: slog.New(slog.DiscardHandler),
@@ -140,12 +138,12 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 	nonMember := e
 	nonMember.ID = 99
 	pending := map[unkai.NodeID]gossip.Entry{2: e, 99: nonMember}
-	p.bootIDs[2] = 6 // the previous process
+	p.Nodes[2] = &peertest.Node{BootID: 6} // the previous process
 	m.gossiper.applyEntries(pending, moved)
 	if len(pending) != 1 || serves(2) || p.addrs[2] != "two" || p.presumed[2] != 7 || moved["0000000000000002"] != (datadir.Address{Peer: "two", AnnouncedAt: 9, PrevAnnouncedAt: 8}) {
 		t.Errorf("%+v, %+v, %+v", pending, p, moved)
 	}
-	p.bootIDs[2] = 7
+	p.Nodes[2] = &peertest.Node{BootID: 7}
 	m.gossiper.applyEntries(pending, moved)
 	if len(pending) > 0 || !serves(2) || !m.IsFull(2) || m.ClientCount(2) != 3 {
 		t.Errorf("%+v, serves %v", pending, serves(2))
@@ -155,7 +153,7 @@ func TestGossipUpdatesPeerState(t *testing.T) {
 	if serves(2) || m.IsReachable(2) || p.presumed[2] != 0 {
 		t.Error("a dead node counts as reachable")
 	}
-	p.bootIDs[2] = 8
+	p.Nodes[2] = &peertest.Node{BootID: 8}
 	e.State, e.BootID = gossip.Alive, 8
 	m.gossiper.applyEntries(map[unkai.NodeID]gossip.Entry{2: e}, moved)
 	if !serves(2) {

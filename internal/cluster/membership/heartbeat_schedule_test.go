@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 // Each round has few heartbeats at any cluster size, and every peer is eventually included.
@@ -73,7 +74,7 @@ func TestForecastsReachAllPeers(t *testing.T) {
 
 func TestUrgentStatusIsSentImmediately(t *testing.T) {
 	m := connectParts(Config{})
-	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{2: 12}}
+	m.network.Network = peertest.New(peertest.Node{BootID: 12}, 2)
 	serves := true
 	h := &heartbeat{Serving: new(bool)}
 	expect := func(id unkai.NodeID, want bool) {
@@ -99,9 +100,9 @@ func TestUrgentStatusIsSentImmediately(t *testing.T) {
 	h.StoreFull = true
 	sendTwice()
 	expect(2, false)
-	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{2: 13}}
+	m.network.Network = peertest.New(peertest.Node{BootID: 13}, 2)
 	expect(2, true) // the peer has restarted
-	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{2: 12}}
+	m.network.Network = peertest.New(peertest.Node{BootID: 12}, 2)
 	h.Forecasts = []api.Forecast{{Node: "n"}}
 	sendTwice()
 	expect(2, true) // forecasts are sent in every round

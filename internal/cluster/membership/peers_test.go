@@ -9,8 +9,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/peer"
 	"unkai/internal/store/datadir"
+	"unkai/internal/test/peertest"
 )
 
 func TestReadinessIsPerProcess(t *testing.T) {
@@ -65,18 +65,6 @@ func TestEarlierReleaseServesWhileConnected(t *testing.T) {
 	}
 }
 
-// connectedNetwork is a network with a fixed set of connected processes.
-type connectedNetwork struct {
-	peer.Network
-	bootIDs map[unkai.NodeID]uint64
-}
-
-// IsAlive implements peer.Network.
-func (c connectedNetwork) IsAlive(id unkai.NodeID) bool { return c.bootIDs[id] != 0 }
-
-// BootID implements peer.Network.
-func (c connectedNetwork) BootID(id unkai.NodeID) uint64 { return c.bootIDs[id] }
-
 // The leader is the first serving manager, which may be this node. If none serves, it is the first
 // reachable one.
 func TestLeaderIsFirstServingManager(t *testing.T) {
@@ -84,7 +72,7 @@ func TestLeaderIsFirstServingManager(t *testing.T) {
 	m := connectParts(Config{Self: topology.Node{ID: 2}, IsReady: func() bool { return ready }})
 	var slow unkai.NodeID
 	m.cfg.CanSkip = func(id unkai.NodeID) bool { return id == slow }
-	m.network.Network = connectedNetwork{bootIDs: map[unkai.NodeID]uint64{1: 11, 3: 13}}
+	m.network.Network = &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{1: {BootID: 11}, 3: {BootID: 13}}}
 	top := new(topology.Topology)
 	top.Epoch, top.Managers = 5, []unkai.NodeID{1, 2, 3}
 	expectLeader := func(want unkai.NodeID) {

@@ -6,6 +6,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store/datadir"
+	"unkai/internal/test/peertest"
 )
 
 // Only members get regular heartbeats. A node that joined after this node's topology was decided
@@ -14,7 +15,7 @@ func TestConnectedNonMemberIsStillCalled(t *testing.T) {
 	const member, nonMember unkai.NodeID = 2, 9
 	m, p := newTestMember(t, 3)
 	m.cfg.Join = []string{"member:1", "nonmember:1"}
-	p.bootIDs[member], p.bootIDs[nonMember] = 1, 1
+	p.Nodes[member], p.Nodes[nonMember] = &peertest.Node{BootID: 1}, &peertest.Node{BootID: 1}
 	if err := m.book.Merge(map[string]datadir.Address{
 		member.String(): {Peer: "member:1"}, nonMember.String(): {Peer: "nonmember:1"},
 	}); err != nil {

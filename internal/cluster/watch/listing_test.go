@@ -3,12 +3,12 @@ package watch
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 
 	"unkai"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 type fakeLister struct{ err error }
@@ -21,27 +21,6 @@ func (c fakeLister) EstimateCount(context.Context, [][]byte) (unkai.Count, error
 	return unkai.Count{Keys: 3, Within: 1}, c.err
 }
 
-// fakeNetwork connects a gateway to in-process servers.
-type fakeNetwork struct {
-	Network
-	to map[unkai.NodeID]func(*peer.Request)
-}
-
-func (w *fakeNetwork) IsAlive(id unkai.NodeID) bool { return w.to[id] != nil }
-
-func (w *fakeNetwork) Call(to unkai.NodeID, c *peer.Call) {
-	w.to[to](peer.NewRequest(9, c.Kind, slices.Clone(c.Body), callResponder{c}))
-}
-
-type callResponder struct{ c *peer.Call }
-
-func (a callResponder) SendResponse(_ *peer.Request, text []byte, rejected bool) {
-	if a.c.Reply = slices.Clone(text); rejected {
-		a.c.Err = &peer.RemoteError{Text: string(text)}
-	}
-	a.c.Done.CallDone(a.c)
-}
-
 func TestWatcherListsKeys(t *testing.T) {
 	server := func(l Lister) func(*peer.Request) {
 		return NewServer(ServerConfig{Lister: func() Lister { return l }}).Serve
@@ -49,10 +28,10 @@ func TestWatcherListsKeys(t *testing.T) {
 	old := func(r *peer.Request) { r.Respond([]byte(`{"since":1}`)) }
 	busy, invalid := server(fakeLister{errors.New("busy")}), server(fakeLister{unkai.ErrQuestion})
 	list := func(prefix string, nodes ...func(*peer.Request)) (string, error) {
-		w := &fakeNetwork{to: map[unkai.NodeID]func(*peer.Request){}}
+		w := peertest.New(peertest.Node{})
 		watcher := NewWatcher(WatcherConfig{Network: w})
 		for i, n := range nodes {
-			w.to[unkai.NodeID(i+1)], watcher.addrs[unkai.NodeID(i+1)] = n, "somewhere"
+			w.Nodes[unkai.NodeID(i+1)], watcher.addrs[unkai.NodeID(i+1)] = &peertest.Node{Serve: n}, "somewhere"
 		}
 		watcher.addrs[99] = "away"
 		p, err := watcher.ListPage(t.Context(), &unkai.List{Prefixes: [][]byte{[]byte(prefix)}})
@@ -110,7 +89,7 @@ func TestWatcherRequiresConfirmationOfAllReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	old := func(r *peer.Request) { r.Respond(page) }
-	watcher := NewWatcher(WatcherConfig{Network: &fakeNetwork{to: map[unkai.NodeID]func(*peer.Request){1: old}}})
+	watcher := NewWatcher(WatcherConfig{Network: peertest.New(peertest.Node{Serve: old}, 1)})
 	watcher.addrs[1] = "somewhere"
 	if _, err := watcher.SurveyNodes(t.Context()); err == nil || !strings.Contains(err.Error(), "upgrade") {
 		t.Errorf("got %v", err)

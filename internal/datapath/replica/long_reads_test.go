@@ -10,6 +10,7 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/latency"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 )
 
 // slowDevice is a device-bound engine whose reads of the key "a" wait until unblock is closed.
@@ -46,7 +47,7 @@ func TestSlowReadDoesNotBlockConnection(t *testing.T) {
 			device.Engine = e
 			return device
 		})
-		remote := (&replica.Remotes{Network: directNetwork{to: server}}).Get(1)
+		remote := (&replica.Remotes{Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}).Get(1)
 		completed := make(completedKeys, 8)
 		single, many := newCalls(completed), newCalls(completed)
 		remote.Read(single[0])
@@ -80,7 +81,7 @@ func TestLatencyIncludesWaitForDevice(t *testing.T) {
 			return device
 		})
 		server.Latencies = new(latency.Recorder)
-		remote := (&replica.Remotes{Network: directNetwork{to: server}}).Get(1)
+		remote := (&replica.Remotes{Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}).Get(1)
 		completed := make(completedKeys, 8)
 		remote.Read(newCalls(completed)[0])
 		remote.ReadMany(newCalls(completed), 400)

@@ -11,6 +11,7 @@ import (
 	"unkai/internal/peer"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/peertest"
 )
 
 type callCounter struct{ done int }
@@ -53,7 +54,7 @@ func newWrappedReadServer(t testing.TB, wrap func(store.Engine) store.Engine) (*
 
 func TestReadManyOmitsValuesBeyondBudget(t *testing.T) {
 	server, newCalls := newReadServer(t)
-	remote := (&replica.Remotes{Network: directNetwork{to: server}}).Get(1)
+	remote := (&replica.Remotes{Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}).Get(1)
 	for budget, values := range map[int]int{0: 0, 99: 0, 100: 1, 250: 2, 400: 4} {
 		var counter callCounter
 		calls := newCalls(&counter)
@@ -81,7 +82,7 @@ func FuzzReadMany(f *testing.F) {
 	readThrough := func(t testing.TB, handle rewriter) {
 		var counter callCounter
 		calls := newCalls(&counter)
-		(&replica.Remotes{Network: directNetwork{to: handle}}).Get(1).ReadMany(calls, 250)
+		(&replica.Remotes{Network: peertest.New(peertest.Node{Serve: handle.Serve}, 1)}).Get(1).ReadMany(calls, 250)
 		if counter.done != len(calls) || slices.ContainsFunc(calls, func(c *replica.Call) bool { return c.Status == replica.Pending }) {
 			t.Errorf("%d completions of %d calls", counter.done, len(calls))
 		}
@@ -89,8 +90,8 @@ func FuzzReadMany(f *testing.F) {
 	var msgType byte
 	readThrough(f, func(req *peer.Request) {
 		msgType = req.Body[0]
-		valid := &peer.Call{Done: ignoreResponse{}}
-		server.Serve(peer.NewRequest(9, req.Kind, req.Body, responder{valid}))
+		valid := &peer.Call{Kind: req.Kind, Body: req.Body, Done: ignoreResponse{}}
+		peertest.New(peertest.Node{Serve: server.Serve}, 1).Call(1, valid)
 		for _, seed := range [][]byte{req.Body[1:], valid.Reply} {
 			f.Add(bytes.Clone(seed))
 			f.Add(bytes.Clone(seed[:len(seed)/2]))

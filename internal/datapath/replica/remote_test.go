@@ -2,35 +2,13 @@ package replica_test
 
 import (
 	"testing"
-	"time"
 
-	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
 	"unkai/internal/store/memory"
+	"unkai/internal/test/peertest"
 )
-
-// directNetwork delivers every call directly to one handler.
-type directNetwork struct {
-	peer.Network
-	to peer.Handler
-}
-
-func (d directNetwork) Call(_ unkai.NodeID, c *peer.Call) {
-	d.to.Serve(peer.NewRequest(9, c.Kind, c.Body, responder{c}))
-}
-
-func (directNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
-
-type responder struct{ c *peer.Call }
-
-func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
-	if a.c.Reply = append(a.c.Reply[:0], reply...); rejected {
-		a.c.Err = &peer.RemoteError{Text: string(reply)}
-	}
-	a.c.Done.CallDone(a.c)
-}
 
 func TestGatewaysOnlyRead(t *testing.T) {
 	top := topology.New(1, buckets, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
@@ -44,7 +22,8 @@ func TestGatewaysOnlyRead(t *testing.T) {
 	defer func() { _ = engine.Close() }()
 	reads := 0
 	local := replica.New(engine, 1, func() *topology.Topology { return &top })
-	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: directNetwork{to: &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { reads++ }}}}
+	server := &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { reads++ }}
+	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}
 	for name, c := range map[string]struct {
 		send        func(*replica.Remote, *replica.Call) bool
 		wantLineage bool

@@ -8,20 +8,8 @@ import (
 
 	"unkai"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
-
-// cannedNetwork records the last request and gives every call the same response.
-type cannedNetwork struct {
-	peer.Network
-	request, response string
-}
-
-func (*cannedNetwork) Handle(peer.Kind, peer.Handler) {}
-
-func (n *cannedNetwork) Call(_ unkai.NodeID, c *peer.Call) {
-	n.request, c.Reply = string(c.Body), []byte(n.response)
-	c.Done.CallDone(c)
-}
 
 const double Method[*int, int] = "double"
 
@@ -32,20 +20,24 @@ func newDoubler(network peer.Network) *Endpoint {
 }
 
 func TestCallWireFormat(t *testing.T) {
-	network := &cannedNetwork{response: `{"double":6}`}
+	request, response := "", `{"double":6}`
+	network := peertest.New(peertest.Node{Serve: func(r *peer.Request) {
+		request = string(r.Body)
+		r.Respond([]byte(response))
+	}}, 2)
 	e := newDoubler(network)
-	if got, err := double.Call(t.Context(), e, 2, new(3)); got != 6 || err != nil || network.request != `{"double":3}` {
-		t.Errorf("sent %s, got %d, %v", network.request, got, err)
+	if got, err := double.Call(t.Context(), e, 2, new(3)); got != 6 || err != nil || request != `{"double":3}` {
+		t.Errorf("sent %s, got %d, %v", request, got, err)
 	}
-	for _, network.response = range []string{`{}`, `{"double":null}`, `{"other":6}`} {
+	for _, response = range []string{`{}`, `{"double":null}`, `{"other":6}`} {
 		if _, err := double.Call(t.Context(), e, 2, new(3)); !errors.Is(err, ErrEmptyResponse) {
-			t.Errorf("response %s: got error %v", network.response, err)
+			t.Errorf("response %s: got error %v", response, err)
 		}
 	}
 }
 
 func TestDispatch(t *testing.T) {
-	e := newDoubler(&cannedNetwork{})
+	e := newDoubler(new(peertest.Network))
 	if got, err := e.dispatch(2, []byte(`{"double":3}`)); string(got) != `{"double":6}` || err != nil {
 		t.Errorf("got %s, %v", got, err)
 	}
@@ -57,7 +49,7 @@ func TestDispatch(t *testing.T) {
 }
 
 func TestCallAllServesSelfAndSkipsUnreachableNodes(t *testing.T) {
-	e := newDoubler(&cannedNetwork{response: `{"double":7}`})
+	e := newDoubler(peertest.New(peertest.Node{Serve: func(r *peer.Request) { r.Respond([]byte(`{"double":7}`)) }}, 2, 3))
 	got := double.CallAll(t.Context(), e, []unkai.NodeID{1, 2, 3}, func(id unkai.NodeID) bool { return id != 2 }, time.Hour, new(3))
 	if want := []int{6, 0, 7}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

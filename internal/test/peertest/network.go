@@ -1,0 +1,150 @@
+// Package peertest provides an in-memory peer.Network for the tests of one component.
+package peertest
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// Caller is the sender of every request that a Network delivers.
+const Caller unkai.NodeID = 9
+
+// Node describes how a peer responds.
+type Node struct {
+	// Serve receives the node's requests. If it is nil, calls fail with peer.ErrUnreachable.
+	Serve func(*peer.Request)
+	// Err makes calls fail without reaching Serve.
+	Err error
+	// Delay postpones each request. Without one, Serve runs in the caller's goroutine.
+	Delay time.Duration
+	// RoundTrip is the distance that the network reports. It delays nothing.
+	RoundTrip time.Duration
+	// SilentUntil is the time before which the network reports a long silence.
+	SilentUntil time.Time
+	BootID      uint64
+}
+
+// Traffic summarizes the calls of a Network.
+type Traffic struct {
+	Called       []unkai.NodeID
+	RequestBytes int
+	MaxReplySize int
+	MaxTimeout   time.Duration
+}
+
+// Network delivers, delays, fails and records calls. The zero value reaches no node.
+type Network struct {
+	// Nodes holds the live nodes. A test may change it while no call is running.
+	Nodes map[unkai.NodeID]*Node
+
+	mu      sync.Mutex
+	traffic Traffic
+}
+
+// New returns a network in which each of ids is a copy of node.
+func New(node Node, ids ...unkai.NodeID) *Network {
+	n := &Network{Nodes: map[unkai.NodeID]*Node{}}
+	for _, id := range ids {
+		n.Nodes[id] = new(node)
+	}
+	return n
+}
+
+// TakeTraffic returns the traffic since the previous call.
+func (n *Network) TakeTraffic() Traffic {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	traffic := n.traffic
+	n.traffic = Traffic{}
+	return traffic
+}
+
+// Call implements peer.Network.
+func (n *Network) Call(to unkai.NodeID, c *peer.Call) {
+	n.mu.Lock()
+	n.traffic.Called = append(n.traffic.Called, to)
+	n.traffic.RequestBytes += len(c.Body)
+	n.traffic.MaxTimeout = max(n.traffic.MaxTimeout, c.Timeout)
+	n.mu.Unlock()
+	node := n.findNode(to)
+	req := peer.NewRequest(Caller, c.Kind, bytes.Clone(c.Body), responder{n, c})
+	deliver := func() {
+		switch {
+		case node.Err != nil:
+			completeCall(c, nil, node.Err)
+		case node.Serve == nil:
+			completeCall(c, nil, peer.ErrUnreachable)
+		default:
+			node.Serve(req)
+		}
+	}
+	if node.Delay > 0 {
+		time.AfterFunc(node.Delay, deliver)
+	} else {
+		deliver()
+	}
+}
+
+func (n *Network) findNode(id unkai.NodeID) Node {
+	if node := n.Nodes[id]; node != nil {
+		return *node
+	}
+	return Node{}
+}
+
+type responder struct {
+	network *Network
+	call    *peer.Call
+}
+
+func (r responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
+	r.network.mu.Lock()
+	r.network.traffic.MaxReplySize = max(r.network.traffic.MaxReplySize, len(reply))
+	r.network.mu.Unlock()
+	if rejected {
+		completeCall(r.call, nil, &peer.RemoteError{Text: string(reply)})
+	} else {
+		completeCall(r.call, reply, nil)
+	}
+}
+
+func completeCall(c *peer.Call, reply []byte, err error) {
+	c.Reply, c.Err = append(c.Reply[:0], reply...), err
+	c.Done.CallDone(c)
+}
+
+// IsAlive implements peer.Network.
+func (n *Network) IsAlive(id unkai.NodeID) bool { return n.Nodes[id] != nil }
+
+// BootID implements peer.Network.
+func (n *Network) BootID(id unkai.NodeID) uint64 { return n.findNode(id).BootID }
+
+// RoundTrip implements peer.Network.
+func (n *Network) RoundTrip(id unkai.NodeID) time.Duration { return n.findNode(id).RoundTrip }
+
+// Silence implements peer.Network.
+func (n *Network) Silence(id unkai.NodeID) (d time.Duration, connected bool) {
+	if time.Now().Before(n.findNode(id).SilentUntil) {
+		d = time.Hour
+	}
+	return d, n.IsAlive(id)
+}
+
+// Discover finds no node.
+func (*Network) Discover(context.Context, string) (unkai.NodeID, error) {
+	return 0, peer.ErrUnreachable
+}
+
+// Handle does nothing, because the peers send no requests.
+func (*Network) Handle(peer.Kind, peer.Handler) {}
+
+// SetAddr does nothing.
+func (*Network) SetAddr(unkai.NodeID, string) {}
+
+// MarkStopping does nothing.
+func (*Network) MarkStopping(unkai.NodeID, uint64) {}
