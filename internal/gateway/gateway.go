@@ -265,6 +265,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		clientListener = gw.certs.WrapListener(clientListener, certs.PortClients, gw.cfg.MaxConns)
 	}
 	gw.gate = admission.New(admission.Config{
+		IsGateway:   true,
 		Timeout:     gw.cfg.RequestTimeout,
 		BufferBytes: gw.cfg.BufferBytes,
 		MaxValue:    gw.cfg.MaxValue,

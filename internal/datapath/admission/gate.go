@@ -38,6 +38,8 @@ type Config struct {
 	BufferBytes int64
 	// MaxValue is the limit on the size of a value.
 	MaxValue int
+	// IsGateway is set if the process coordinates no writes.
+	IsGateway bool
 	// Distance returns the round trip to the farthest replica of a key. It may be nil.
 	Distance func(key []byte) time.Duration
 }

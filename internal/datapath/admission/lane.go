@@ -22,11 +22,14 @@ const (
 	// checkClientAfter is the wait after which a lane checks that the client is still connected.
 	checkClientAfter = 100 * time.Millisecond
 
-	// A bulk slice has bulkBytesPerMilli for each millisecond that the fastest recent ones took, so that
-	// slow disks do not starve the writer. maxBulkSlices of that size run at a time.
-	bulkBytesPerMilli = 16 << 10
+	// A bulk slice has minBulkBytes, and bulkBytesPerMilli for each millisecond that the fastest recent
+	// ones took, so that slow disks do not starve the writer. A rate near that of the cluster would let
+	// the slices and their latency raise each other. maxBulkSlices run at a time.
+	bulkBytesPerMilli = 2 << 10
 	minBulkBytes      = 64 << 10
-	maxBulkSlices     = 4
+	maxBulkSlices     = 3
+	// gatewaySlices is the number of slices that a gateway sends together, for different nodes.
+	gatewaySlices = 4
 	// maxBulkDistance exempts distant keys, because each slice takes a round trip.
 	maxBulkDistance = 3 * time.Millisecond
 	// maxBulkDelay is the age from which a forwarded batch is no longer limited as bulk.
@@ -182,7 +185,11 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.Client) bool {
 }
 
 func (l *Lane) bulkSliceBytes() int64 {
-	return max(minBulkBytes, l.bulkLatency.Milliseconds()*bulkBytesPerMilli)
+	bytes := minBulkBytes + l.bulkLatency.Milliseconds()*bulkBytesPerMilli
+	if l.gate.cfg.IsGateway {
+		bytes += (gatewaySlices - 1) * minBulkBytes
+	}
+	return bytes
 }
 
 func (l *Lane) admitsBulk(waited time.Duration) bool {
