@@ -34,6 +34,9 @@ const (
 // It acts only if the kernel leaves the choice to the process. MADV_HUGEPAGE would commit the whole
 // cache of a nearly idle node, and would not cover later growth of the heap.
 func (m Memory) UseHugePages(done <-chan struct{}) {
+	if m.isScarce() { // A partly freed huge page stays charged to the cgroup
+		return
+	}
 	mode, _ := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled") // Missing without huge pages
 	if !bytes.Contains(mode, []byte("[madvise]")) || os.Getpagesize() != pageSize {
 		return

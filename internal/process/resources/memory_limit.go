@@ -19,7 +19,7 @@ const (
 	baseMemory = 32 << 20
 	// mallocOverhead is the free memory that the C allocator may retain.
 	mallocOverhead = 16 << 20
-	// smallLimit is the cgroup limit up to which memory matters more than the speed of malloc.
+	// smallLimit is the cgroup limit up to which memory matters more than speed.
 	smallLimit = 2 << 30
 
 	minStoreBytes    = 8 << 20 // The minimum of --cache and --memory
@@ -41,6 +41,8 @@ type Memory struct {
 	KeepCacheSize bool  // --cache is set
 	KeepHeapLimit bool  // GOMEMLIMIT is set
 }
+
+func (m Memory) isScarce() bool { return m.Limit > 0 && m.Limit <= smallLimit }
 
 // memoryPlan describes the memory that a server uses with its settings, in bytes.
 type memoryPlan struct {
@@ -138,7 +140,7 @@ func (m Memory) applyPlan(log *slog.Logger, plan memoryPlan, limits *lifecycle.C
 // FitNode fits a node to the memory limit of its cgroup. The node package does not do this,
 // because a program that embeds a node owns the process's memory.
 func (m Memory) FitNode(log *slog.Logger, cfg *node.Config) {
-	if m.Limit > 0 && m.Limit <= smallLimit {
+	if m.isScarce() {
 		limitMallocOverhead()
 	}
 	plan := fitNodeMemory(cfg, m, isCgoBuild())
