@@ -165,7 +165,7 @@ type writeCallback Call
 func (a *writeCallback) WriteDone(w *store.Write) {
 	c := (*Call)(a)
 	c.setStatus("write")
-	if c.Status == OK && w.Key != nil { // A barrier has no key
+	if c.Status == OK && w.Record.Kind() != store.KindNone { // A barrier has no record
 		c.replica.Sweeps.AddRecord(w.Bucket, w.Key, &w.Record)
 	}
 	if c.Status != OK && c.Causal != nil {
