@@ -152,7 +152,6 @@ func (c *committer) commitGroup() bool {
 			c.health.fail(err)
 			return false
 		}
-		c.db.backlog.paceCommit(c.batch.Len())
 	}
 	completeWrites(c.takeInFlightBarriers(), nil)
 	for _, op := range ops {
@@ -359,6 +358,7 @@ func (c *committer) commitBatch(b *pebble.Batch) error {
 	}
 	c.timer.start(b.Len())
 	defer c.timer.finish()
+	c.db.backlog.paceCommit(b.Len())
 	if err := c.position.stampBatch(b); err != nil {
 		return err
 	}

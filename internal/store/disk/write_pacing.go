@@ -23,7 +23,7 @@ type compactionBacklog struct {
 	delayed   atomic.Int64 // Nanoseconds
 }
 
-// pacingDelay returns the pause after a commit of the given size.
+// pacingDelay returns the pause before a commit of the given size.
 func pacingDelay(sublevels int64, bytes int) time.Duration {
 	if sublevels < pacedSublevels {
 		return 0
@@ -32,7 +32,7 @@ func pacingDelay(sublevels int64, bytes int) time.Duration {
 	return min(time.Duration(bytes)*time.Second/time.Duration(rate), maxPacingDelay)
 }
 
-// paceCommit delays the next commit. Admission control sees the latency, and admits fewer writes.
+// paceCommit delays a commit. Admission control sees the latency, and admits fewer writes.
 func (b *compactionBacklog) paceCommit(bytes int) {
 	if delay := pacingDelay(b.sublevels.Load(), bytes); delay > 0 {
 		b.delayed.Add(int64(delay))
