@@ -143,11 +143,12 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	for _, b := range []burst{
 		setBurst(300, 1, large),
 		setBurst(300, 1, medium),
+		readBurst("gat 0", 600, 1, 1, large), // No process has read a large value yet
 		readBurst("get", 600, 1, 1, large),
 		readBurst("MGET", 300, 100, burstKeys, medium),
 		readBurst("get", 600, 1, burstKeys, large),
 	} {
-		for _, at := range []int{0, 3} {
+		for _, at := range []int{3, 0} {
 			if send(b, at) != nil {
 				t.Fail()
 			}

@@ -15,8 +15,8 @@ const (
 	maxAcceptDelay  = 100 * time.Millisecond
 )
 
-// AcceptDelay implements listen.Pacer. Once it has started, pacing lasts while the open connections keep
-// the lane busy.
+// AcceptDelay implements listen.Pacer. Once it has started, pacing lasts while the light requests of the
+// open connections keep the lane busy.
 func (g *Gate) AcceptDelay(isBacklogged bool) time.Duration {
 	l := &g.Clients
 	if l.waiting.Load() == 0 && cost(l.inFlight.Load()).units() <= l.maxUnits.Load()/2 {
@@ -27,7 +27,9 @@ func (g *Gate) AcceptDelay(isBacklogged bool) time.Duration {
 	defer l.mu.Unlock()
 	q := &l.queues[light]
 	isStanding := q.tickets.Len() > overload.MinUnits && now-q.oldest().queuedAt >= standingWait
-	if !isBacklogged && !isStanding && now >= max(q.abandonedUntil, l.queues[heavy].abandonedUntil) {
+	isBusy := q.tickets.Len() > 0 || cost(l.inFlight.Load()).units()-l.heavyUnits > l.limit.Units()/2
+	continues := isBusy && (isBacklogged || now < q.abandonedUntil)
+	if !isStanding && !continues && now >= l.queues[heavy].abandonedUntil {
 		return 0
 	}
 	l.pressure.markOverloaded(now)

@@ -95,6 +95,9 @@ func New(cfg Config) *Gate {
 
 func (g *Gate) now() time.Duration { return time.Since(g.start) }
 
+// Timeout returns the request timeout.
+func (g *Gate) Timeout() time.Duration { return g.cfg.Timeout }
+
 // Tick lets the state of an earlier load expire.
 func (g *Gate) Tick() {
 	g.hasSmallRequests()
@@ -127,7 +130,7 @@ func (g *Gate) estimateBytes(c cost) int64 { return c.writeBytes() + c.reads()*g
 // recordResults updates valueBytes after some reads.
 func (g *Gate) recordResults(results []unkai.Result) {
 	if old := g.valueBytes.Load(); old > 0 {
-		g.valueBytes.CompareAndSwap(old, old*15/16)
+		g.valueBytes.CompareAndSwap(old, old*15/16>>(len(results)/8))
 	}
 	for i := range results {
 		g.RecordValue(len(results[i].Item.Value))

@@ -205,3 +205,44 @@ func TestBurstOfLargeValuesOutwaitsRequestTimeout(t *testing.T) {
 		}
 	})
 }
+
+// holdSlices starts n copies of a batch that run until the test ends.
+func (s *server) holdSlices(t *testing.T, n int, ops []unkai.Op) {
+	for range n {
+		go s.Clients.Run(&unkai.Batch{Ops: ops}, 0, func(*unkai.Batch) { <-t.Context().Done() })
+	}
+	synctest.Wait()
+}
+
+func TestBulkWritersDoNotProlongPacing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{Gate: New(Config{})}
+		s.RecordSmallRequest()
+		s.holdSlices(t, 6, slices.Repeat([]unkai.Op{{Kind: unkai.Set, Value: make([]byte, 100_000)}}, 8))
+		if delay := s.AcceptDelay(true); delay > 0 || s.Stats().Waiting == 0 {
+			t.Errorf("a delay of %v with %+v", delay, s.Stats())
+		}
+	})
+}
+
+func TestHalfClosedClientIsServedWithoutOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{Gate: New(Config{})}
+		go s.send(nil, unkai.Op{}, 200)
+		synctest.Wait()
+		if !s.send(fakeClient{}, unkai.Op{Kind: unkai.Set}, 10) || s.IsOverloaded() {
+			t.Errorf("%+v", s.Stats())
+		}
+	})
+}
+
+func TestOneLargeValueSplitsMultiGetOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{Gate: New(Config{}), fixed: time.Minute}
+		s.RecordValue(1 << 20)
+		s.send(nil, unkai.Op{}, 1000)
+		if trips := int(s.now() / s.fixed); trips > 2 {
+			t.Errorf("%d round trips", trips)
+		}
+	})
+}

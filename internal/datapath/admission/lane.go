@@ -146,6 +146,7 @@ func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	hasLeft = hasLeft && now < l.pressure.until // A client may close only its sending side, and still read
 	switch {
 	case t.element != nil:
 		l.queues[t.class].remove(t)

@@ -138,7 +138,7 @@ func (t *task) copyResultValue(leader *worker) {
 	t.result.Item.Value = nil
 	switch {
 	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
-	case !t.chargeValue(len(v)):
+	case !t.chargeValue(len(v)) && !t.result.Won: // Another read would not win
 		*t.result = DeferredResult(len(v))
 	case t.worker == leader:
 		b := leader.batch

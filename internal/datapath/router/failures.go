@@ -2,6 +2,7 @@ package router
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -29,12 +30,17 @@ func currentFailureSlot() int64 { return time.Now().UnixNano() / int64(failureSl
 // recordResults ignores overload, a full store and a namespace's limit, which the status reports separately.
 func (h *failureHistory) recordResults(results []unkai.Result) {
 	for i := range results {
-		if err := results[i].Err; err != nil && !errors.Is(err, store.ErrFull) && !errors.Is(err, admission.ErrOverloaded) {
+		if err := results[i].Err; err != nil && !errors.Is(err, store.ErrFull) && !isOverload(err) {
 			slot := currentFailureSlot()
 			h.slots[slot%failureSlots].Store(slot)
 			return
 		}
 	}
+}
+
+// isOverload compares texts, because the error may come from another node.
+func isOverload(err error) bool {
+	return strings.HasSuffix(err.Error(), admission.ErrOverloaded.Error())
 }
 
 func (h *failureHistory) isFailing() bool {

@@ -216,7 +216,7 @@ func doWithinQuotas(c Coordinator, b *unkai.Batch) {
 		overflowed := false
 		for i := first; i < len(b.Results); i++ {
 			switch size := b.Results[i].ValueBytes(); {
-			case all[i].Quota == 0:
+			case all[i].Quota == 0, b.Results[i].Won: // Another read would not win
 				withoutQuota += size
 			case size > budget:
 				b.Results[i], overflowed = coordinator.DeferredResult(size), true

@@ -168,6 +168,10 @@ func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
 			return
 		}
 		for req.IsCongested() {
+			if coordinator.Uptime()-start > s.gate.Timeout() {
+				b.Reject(admission.ErrOverloaded)
+				return
+			}
 			time.Sleep(congestionPollInterval)
 		}
 	}

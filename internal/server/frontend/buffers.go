@@ -41,12 +41,20 @@ func (c *Conn) ensureReadSpace() {
 	if c.Need > 0 && (c.Need < size || c.s.cfg.MaxBufferWait > 0 && c.s.budget.isScarce()) {
 		size = max(c.Need, len(c.buf)+SmallBuffer)
 	}
-	if c.s.budget.acquire(c.s.ctx, size) {
+	if c.awaitMemory(size) {
 		c.growBuffer(size)
 	} else {
 		c.rejectForMemory()
 		c.compactInput()
 	}
+}
+
+// awaitMemory acquires n bytes of the budget. It sends the finished replies first if it may have to wait.
+func (c *Conn) awaitMemory(n int) bool {
+	if c.s.budget.isScarce() && !c.Flush() {
+		return false
+	}
+	return c.s.budget.acquire(c.s.ctx, n)
 }
 
 func (c *Conn) compactInput() {

@@ -84,6 +84,10 @@ func noMemoryResult(op *unkai.Op) unkai.Result {
 // canRepeatReads reports whether the operations that have run from index first on may run again.
 func (c *Conn) canRepeatReads(first int) bool {
 	b := &c.Batch
+	hasWon := func(res unkai.Result) bool { return res.Won }
+	if slices.ContainsFunc(b.Results[first:], hasWon) || slices.ContainsFunc(b.Held, hasWon) {
+		return false
+	}
 	return c.s.cfg.MaxBufferWait > 0 && !c.isMerging && !slices.ContainsFunc(b.Ops[first:len(b.Results)+len(b.Held)], func(op unkai.Op) bool { return !command.IsReadOnly(&op) })
 }
 
@@ -95,7 +99,7 @@ func (c *Conn) awaitReplyMemory(first int) {
 	b.Results = b.Results[:first]
 	b.Held = nil
 	c.forgetValues()
-	if c.s.budget.acquire(c.s.ctx, needed) {
+	if c.awaitMemory(needed) {
 		c.charged += needed
 	}
 }
