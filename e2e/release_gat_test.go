@@ -20,7 +20,7 @@ func TestGatAcrossReleases(t *testing.T) {
 			for i := range 30 {
 				key := fmt.Sprintf("k%02d", i)
 				conn.expectReply(t, "set "+key+" 0 0 3\r\n"+key+"\r\n", "STORED")
-				conn.expectReply(t, "gat 900 "+key+"\r\n", "VALUE "+key+" 0 "+key+"\nEND")
+				conn.expectReply(t, "gat 900 "+key+"\r\n", "VALUE "+key+" 0 3\n"+key+"\nEND")
 			}
 		}
 	})
