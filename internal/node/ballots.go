@@ -43,7 +43,7 @@ func findHighestCounter(ctx context.Context, engine store.Engine, buckets int) (
 	for i := range buckets {
 		b := unkai.Bucket(i)
 		highest = max(highest, engine.MinBallot(b).Counter(), engine.Watermark(b).Counter)
-		for e, err := range store.ScanHeads(engine, b, []store.HashRange{{Last: math.MaxUint64}}) {
+		for e, err := range engine.ScanHeads(b, []store.HashRange{{Last: math.MaxUint64}}) {
 			switch {
 			case errors.Is(err, store.ErrCorrupt):
 			case err != nil || ctx.Err() != nil:

@@ -9,7 +9,6 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/query/nsstats"
-	"unkai/internal/store"
 )
 
 func (n *instance) openReplica(p *components) {
@@ -31,14 +30,10 @@ func (n *instance) openReplica(p *components) {
 // of namespaces. It needs the replica.
 func (n *instance) openCoordinators(p *components, minCounter uint64, reserve func(uint64) error) {
 	network := n.members.Network()
-	var prefetch func([]store.Location)
-	if e, ok := p.Engine.(store.Prefetcher); ok {
-		prefetch = e.Prefetch
-	}
 	p.Coordinator = coordinator.New(coordinator.Config{
 		Self:            n.id,
 		Local:           p.Replica,
-		Prefetch:        prefetch,
+		Prefetch:        p.Engine.Prefetch,
 		Topology:        n.members.Topology,
 		Alive:           network.IsAlive,
 		Slow:            n.health.IsSlow,

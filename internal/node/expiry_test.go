@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/node"
 	"unkai/internal/store"
@@ -129,6 +130,10 @@ func (e *fullDisk) Write(w *store.Write) {
 		return
 	}
 	e.Engine.Write(w)
+}
+
+func (e *fullDisk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
 }
 
 // A full node cannot expire the keys that it has rejected, so the other replicas must.

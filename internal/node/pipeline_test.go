@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"unkai"
 	"unkai/internal/node"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
@@ -23,6 +24,10 @@ func (s *fillableStore) Write(w *store.Write) {
 	}
 	w.Err = store.ErrFull
 	w.Callback.WriteDone(w)
+}
+
+func (s *fillableStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(s, b, entries, skipped, w)
 }
 
 // A full replica rejects the set but can answer the get that follows it in the same packet.

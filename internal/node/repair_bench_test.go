@@ -63,6 +63,10 @@ func (e *rejectingStore) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
+func (e *rejectingStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}
+
 func (p *preloadedCluster) measureRepair(b *testing.B, rejecting *atomic.Bool, keys int, manualRepair bool) (took time.Duration, messages, links int64) {
 	rejecting.Store(true)
 	updateKeys(b, p.nodes[0], keys, 1_000_000)

@@ -48,6 +48,10 @@ func (s *unreadableStore) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
+func (s *unreadableStore) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(s, b, entries, skipped, w)
+}
+
 // Every node counts another node's corruption until it is gone, with or without gossip. The Merkle
 // trees stay equal, but a repair must not succeed.
 func TestAllNodesReportCorruption(t *testing.T) {

@@ -7,23 +7,8 @@ import (
 	"unkai"
 )
 
-// BulkWriter is an Engine that writes many new records more cheaply together than one at a time.
-type BulkWriter interface {
-	// WriteNew writes those entries whose keys have no record yet. The entries belong to one bucket
-	// and are sorted by hash and key. WriteNew appends to skipped, in order, the indexes of the
-	// entries that it did not write for any reason; Engine.Write reports the reason.
-	//
-	// It copies keys and records, and returns without waiting for the disk. It calls w.Callback
-	// once the written records are durable. Only w.Callback and w.Err are used. The only error is
-	// ErrFailed, which leaves the writes in doubt.
-	WriteNew(b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int
-}
-
-// WriteNew implements BulkWriter.WriteNew for any engine. It falls back to single writes.
-func WriteNew(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int {
-	if bulk, ok := e.(BulkWriter); ok {
-		return bulk.WriteNew(b, entries, skipped, w)
-	}
+// WriteEach implements Engine.WriteNew with single writes.
+func WriteEach(e Engine, b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int {
 	group := &writeGroup{w: w}
 	group.pending.Store(1)
 	for i := range entries {

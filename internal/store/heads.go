@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"iter"
 
-	"unkai"
 	"unkai/internal/core/causal"
 )
 
@@ -16,40 +15,15 @@ type HeadEntry struct {
 	CausalMetaLen int
 }
 
-// HeadScanner is an Engine that can scan records without reading large values.
-type HeadScanner interface {
-	// ScanHeads is like RangeScanner.ScanRanges, but omits values and causal metadata. Like
-	// Engine.Head, it need not detect a corrupt value.
-	ScanHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
-}
-
-// ScanHeads implements HeadScanner.ScanHeads for any engine. It falls back to ScanRanges.
-func ScanHeads(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error] {
-	if s, ok := e.(HeadScanner); ok {
-		return s.ScanHeads(b, ranges)
-	}
+// OmitValues turns the result of Engine.ScanRanges into that of Engine.ScanHeads.
+func OmitValues(entries iter.Seq2[Entry, error]) iter.Seq2[HeadEntry, error] {
 	return func(yield func(HeadEntry, error) bool) {
-		for entry, err := range ScanRanges(e, b, ranges) {
+		for entry, err := range entries {
 			if !yield(entry.Head(), err) {
 				return
 			}
 		}
 	}
-}
-
-// HeadPeeker is an Engine whose scans normally wait for the pending writes.
-type HeadPeeker interface {
-	// PeekHeads is like HeadScanner.ScanHeads, but does not wait. It may miss the writes that have
-	// not completed.
-	PeekHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
-}
-
-// PeekHeads implements HeadPeeker.PeekHeads for any engine. It falls back to ScanHeads.
-func PeekHeads(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error] {
-	if p, ok := e.(HeadPeeker); ok {
-		return p.PeekHeads(b, ranges)
-	}
-	return ScanHeads(e, b, ranges)
 }
 
 // Head returns the entry without its value and causal metadata.

@@ -12,19 +12,8 @@ type PurgeRequest struct {
 	Err    error
 }
 
-// BulkPurger is an Engine that purges many records more cheaply together than one at a time.
-type BulkPurger interface {
-	// PurgeAll purges records of one bucket and sets each request's Err. It returns when the purges
-	// are durable.
-	PurgeAll(b unkai.Bucket, requests []PurgeRequest)
-}
-
-// PurgeAll implements BulkPurger.PurgeAll for any engine. It falls back to single purges.
-func PurgeAll(e Engine, b unkai.Bucket, requests []PurgeRequest) {
-	if bulk, ok := e.(BulkPurger); ok {
-		bulk.PurgeAll(b, requests)
-		return
-	}
+// PurgeEach implements Engine.PurgeAll with single purges.
+func PurgeEach(e Engine, b unkai.Bucket, requests []PurgeRequest) {
 	for i := range requests {
 		if r := &requests[i]; r.Digest != 0 {
 			r.Err = e.PurgeEventual(b, r.Hash, r.Key, r.Ballot, r.Digest)

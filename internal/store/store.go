@@ -4,10 +4,8 @@ package store
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"iter"
-	"slices"
 	"time"
 
 	"unkai"
@@ -22,22 +20,8 @@ type Location struct {
 	HeadOnly bool
 }
 
-// Prefetcher is an Engine that loads several records faster together than one at a time.
-type Prefetcher interface {
-	// Prefetch announces the records that will be read next. It affects only performance.
-	Prefetch(next []Location)
-}
-
 // PrefetchSize is the number of records that callers prefetch together.
 const PrefetchSize = 16
-
-// DeviceReader is an Engine whose lookups can wait for a storage device.
-type DeviceReader interface {
-	Prefetcher
-	// IsDeviceBound reports whether many recent lookups waited for the device. Callers should then
-	// run their lookups concurrently.
-	IsDeviceBound() bool
-}
 
 // DiskMeter is an Engine that measures its disk.
 type DiskMeter interface {
@@ -174,6 +158,13 @@ type Engine interface {
 	// verify them, so Head may succeed where Get would return ErrCorrupt.
 	Head(b unkai.Bucket, hash uint64, key []byte) (ReadResult, error)
 
+	// Prefetch announces the records that will be read next. It affects only performance.
+	Prefetch(next []Location)
+
+	// IsDeviceBound reports whether many recent lookups waited for the device. Callers should then
+	// run their lookups concurrently.
+	IsDeviceBound() bool
+
 	// Write applies w if the key's record has w.ExpectedBallot and w.ExpectedPromise, and calls
 	// w.Callback when the write is durable. A read-modify-write therefore needs no lock. Writes to
 	// one key become durable in the order in which they were applied.
@@ -181,6 +172,15 @@ type Engine interface {
 	// Write copies the key and the record, and returns without waiting for the disk. It fails with
 	// ErrBusy if too many writes are pending.
 	Write(w *Write)
+
+	// WriteNew writes those entries whose keys have no record yet. The entries belong to one bucket
+	// and are sorted by hash and key. WriteNew appends to skipped, in order, the indexes of the
+	// entries that it did not write for any reason; Write reports the reason.
+	//
+	// It copies keys and records, and returns without waiting for the disk. It calls w.Callback
+	// once the written records are durable. Only w.Callback and w.Err are used. The only error is
+	// ErrFailed, which leaves the writes in doubt.
+	WriteNew(b unkai.Bucket, entries []Entry, skipped []int, w *Write) []int
 
 	// Barrier calls w.Callback once all previously applied writes are durable. If w.Key is set, it
 	// need only wait for the writes of that key, which w.Bucket and w.Hash must locate. It does not
@@ -192,6 +192,17 @@ type Engine interface {
 	// the call to yield, and no lock is held during that call. A corrupt record is yielded with
 	// ErrCorrupt and its stored key and hash, which may also be corrupt.
 	Scan(b unkai.Bucket) iter.Seq2[Entry, error]
+
+	// ScanRanges is like Scan, but yields only the records in the ranges, ordered by hash and key.
+	// The ranges must be sorted and must not overlap.
+	ScanRanges(b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, error]
+
+	// ScanHeads is like ScanRanges, but omits values and causal metadata. Like
+	// Head, it need not detect a corrupt value.
+	ScanHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
+
+	// PeekHeads is like ScanHeads, but never waits for pending writes, and may miss them.
+	PeekHeads(b unkai.Bucket, ranges []HashRange) iter.Seq2[HeadEntry, error]
 
 	// ScanDue yields the keys of a bucket whose DueTime is from from to to, in order of due time.
 	// It reads no values, and its cost grows with the number of entries consumed. It sees every
@@ -235,6 +246,10 @@ type Engine interface {
 	// given ballot and promise. The minimum ballot is unchanged. It returns ErrConflict if the
 	// record has changed or does not exist.
 	PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, promised unkai.Ballot) error
+
+	// PurgeAll purges records of one bucket and sets each request's Err. It returns when the purges
+	// are durable.
+	PurgeAll(b unkai.Bucket, requests []PurgeRequest)
 
 	// Watermark returns the bucket's most recently set watermark, or zero if it has none.
 	Watermark(b unkai.Bucket) unkai.Watermark
@@ -281,45 +296,19 @@ type Engine interface {
 	Close() error
 }
 
+// DiskEngine is an Engine with all the optional methods. They have no meaning for an engine whose data
+// ends with the process.
+type DiskEngine interface {
+	Engine
+	Checkpointer
+	DiskMeter
+	PersistentDueIndex
+}
+
 // HashRange is the inclusive range of hashes from First to Last.
 type HashRange struct{ First, Last uint64 }
 
-// RangeScanner is an Engine that can scan hash ranges without reading the rest of the bucket.
-type RangeScanner interface {
-	// ScanRanges is like Scan, but yields only the records in the ranges, ordered by hash and key.
-	// The ranges must be sorted and must not overlap.
-	ScanRanges(b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, error]
-}
-
-// ScanRanges implements RangeScanner.ScanRanges for any engine. It falls back to a full scan, so
-// corrupt records may be outside the ranges and out of order.
-func ScanRanges(e Engine, b unkai.Bucket, ranges []HashRange) iter.Seq2[Entry, error] {
-	if r, ok := e.(RangeScanner); ok {
-		return r.ScanRanges(b, ranges)
-	}
-	return func(yield func(Entry, error) bool) {
-		var matches []Entry
-		for entry, err := range e.Scan(b) {
-			at, isFirst := slices.BinarySearchFunc(ranges, entry.Hash, func(r HashRange, hash uint64) int { return cmp.Compare(r.First, hash) })
-			switch {
-			case err != nil:
-				if !yield(entry, err) {
-					return
-				}
-			case isFirst || at > 0 && entry.Hash <= ranges[at-1].Last:
-				matches = append(matches, entry.Clone())
-			}
-		}
-		slices.SortFunc(matches, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.Hash, b.Hash), bytes.Compare(a.Key, b.Key)) })
-		for _, entry := range matches {
-			if !yield(entry, nil) {
-				return
-			}
-		}
-	}
-}
-
-// Entry is a key with its record, as used by scans and BulkWriter.WriteNew.
+// Entry is a key with its record, as used by scans and Engine.WriteNew.
 type Entry struct {
 	Hash   uint64
 	Key    []byte

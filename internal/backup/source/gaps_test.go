@@ -48,7 +48,7 @@ func (e damagedEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter
 			yield(store.Entry{}, errors.New("input/output error"))
 			return
 		}
-		for entry, err := range store.ScanRanges(e.Engine, b, ranges) {
+		for entry, err := range e.Engine.ScanRanges(b, ranges) {
 			if string(entry.Key) == e.key {
 				entry, err = store.Entry{Hash: entry.Hash, Key: entry.Key}, store.ErrCorrupt
 			}
@@ -57,6 +57,10 @@ func (e damagedEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter
 			}
 		}
 	}
+}
+
+func (e damagedEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // gapCluster is a cluster whose keys all have the same value.

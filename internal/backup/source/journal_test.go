@@ -70,12 +70,16 @@ func (r *countingEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) it
 		r.onScan(b)
 	}
 	return func(yield func(store.Entry, error) bool) {
-		for e, err := range store.ScanRanges(r.Engine, b, ranges) {
+		for e, err := range r.Engine.ScanRanges(b, ranges) {
 			if r.recordsRead.Add(1); !yield(e, err) {
 				return
 			}
 		}
 	}
+}
+
+func (r *countingEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(r.ScanRanges(b, ranges))
 }
 
 // backUp updates a directory, and returns the number of keys read.

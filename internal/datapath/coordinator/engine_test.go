@@ -165,3 +165,5 @@ func (e *fakeEngine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
 func (e *fakeEngine) Stats() store.Stats { return store.Stats{} }
 
 func (e *fakeEngine) Close() error { return nil }
+
+func (e *fakeEngine) IsDeviceBound() bool { return false }

@@ -170,7 +170,7 @@ func (p *sampler) scanBucket(s *search, costLimit int) (isComplete bool, err err
 	if space.Bucket(p.nextHash) != b { // The scan starts this bucket, or the node's buckets have changed.
 		p.nextHash = space.FirstHash(b)
 	}
-	for e, err := range store.PeekHeads(s.engine, b, []store.HashRange{{First: p.nextHash, Last: space.LastHash(b)}}) {
+	for e, err := range s.engine.PeekHeads(b, []store.HashRange{{First: p.nextHash, Last: space.LastHash(b)}}) {
 		switch {
 		case errors.Is(err, store.ErrCorrupt):
 			continue

@@ -37,8 +37,8 @@ func countYields[T any](s *countingStore, entries iter.Seq2[T, error]) iter.Seq2
 	}
 }
 
-func (s *countingStore) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
-	return countYields(s, store.ScanHeads(s.Engine, b, ranges))
+func (s *countingStore) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return countYields(s, s.Engine.PeekHeads(b, ranges))
 }
 
 func (s *countingStore) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEntry, error] {

@@ -123,7 +123,7 @@ func (a *BulkInstall) writeNewRecords(entries []store.Entry) {
 		}
 	}
 	a.pending.Add(1)
-	a.skipped = store.WriteNew(r.engine, b, batch, a.skipped[:0], &store.Write{Callback: a})
+	a.skipped = r.engine.WriteNew(b, batch, a.skipped[:0], &store.Write{Callback: a})
 	r.Trees.syncUsage()
 	t.endBulk(batch, a.skipped)
 	a.finishEntries(batch)

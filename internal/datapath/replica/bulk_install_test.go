@@ -182,6 +182,10 @@ func (e *hookEngine) Write(w *store.Write) {
 	e.Engine.Write(w)
 }
 
+func (e *hookEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}
+
 // A purge between reading the minimum ballot and writing would resurrect an older value.
 func TestInstallAllBlocksPurges(t *testing.T) {
 	e := &hookEngine{Engine: memoryEngine(t)}
@@ -232,7 +236,7 @@ func (e *orderCheckingEngine) WriteNew(b unkai.Bucket, entries []store.Entry, le
 	}) {
 		e.t.Error("records are not in the order of hashes and keys")
 	}
-	return store.WriteNew(e.Engine, b, entries, left, w)
+	return e.Engine.WriteNew(b, entries, left, w)
 }
 
 // The source store may use another order than the engine requires.

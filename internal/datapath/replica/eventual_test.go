@@ -2,6 +2,7 @@ package replica
 
 import (
 	"iter"
+	"math"
 	"slices"
 	"testing"
 
@@ -97,8 +98,12 @@ type corruptScanEngine struct {
 }
 
 func (e corruptScanEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return e.ScanRanges(b, []store.HashRange{{Last: math.MaxUint64}})
+}
+
+func (e corruptScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
-		for entry, err := range e.Engine.Scan(b) {
+		for entry, err := range e.Engine.ScanRanges(b, ranges) {
 			if string(entry.Key) == e.key {
 				entry.Record, err = store.Record{}, store.ErrCorrupt
 			}
@@ -107,6 +112,10 @@ func (e corruptScanEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 			}
 		}
 	}
+}
+
+func (e corruptScanEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // If the scan stopped at a corrupt record, the bucket could never be dropped and its node could

@@ -20,6 +20,15 @@ func (e *scanObserver) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return e.Engine.Scan(b)
 }
 
+func (e *scanObserver) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	e.onScan()
+	return e.Engine.ScanRanges(b, ranges)
+}
+
+func (e *scanObserver) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
 func TestHasHintsUntilScanEnds(t *testing.T) {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	if err := top.Seal(); err != nil {

@@ -78,7 +78,7 @@ func decodeIncoming(c *Call, stored *causal.Record) (causal.Record, error) {
 // A device-bound store also returns the zero Version. If only a key's coordinator reads its value, the
 // nodes' caches hold different values.
 func (r *Local) PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (Version, []byte) {
-	if r.isDeviceBound() {
+	if r.engine.IsDeviceBound() {
 		return Version{}, dst
 	}
 	f, buf, err := r.engine.Get(b, hash, key, dst, store.NoAccess)

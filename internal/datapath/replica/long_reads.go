@@ -26,8 +26,6 @@ func LongReadTimeout(keys int) time.Duration {
 	return time.Duration(max(keys-ShortBatchOps, 0)) * timeoutPerRead
 }
 
-func (r *Local) isDeviceBound() bool { return r.device != nil && r.device.IsDeviceBound() }
-
 // backgroundReads tracks the goroutines that serve slow requests. The zero value is ready to use.
 type backgroundReads struct {
 	running sync.WaitGroup

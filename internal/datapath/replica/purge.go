@@ -25,7 +25,7 @@ func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purg
 	for i, g := range tombstones {
 		requests[i] = store.PurgeRequest{Hash: g.Hash, Key: g.Key, Ballot: g.Ballot, Digest: g.Digest}
 	}
-	store.PurgeAll(r.engine, b, requests)
+	r.engine.PurgeAll(b, requests)
 	for i := range requests {
 		switch g, purgeErr := &tombstones[i], requests[i].Err; {
 		case purgeErr == nil:

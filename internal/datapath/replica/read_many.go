@@ -120,7 +120,7 @@ func (s *Server) serveReads(req *peer.Request) {
 	}
 	in.request, in.pending, in.budget = req, count+1, budget
 	timer := s.startTimer()
-	if count <= ShortBatchOps && !s.Replica.isDeviceBound() || !s.Replica.backgroundReads.tryStart() {
+	if count <= ShortBatchOps && !s.Replica.engine.IsDeviceBound() || !s.Replica.backgroundReads.tryStart() {
 		s.runReads(in, count)
 		s.endTimer(timer)
 		return
@@ -139,7 +139,7 @@ func (s *Server) runReads(in *inboundReads, count int) {
 	sawNewerEpoch := false
 	for i := range count {
 		c := in.call
-		if i%store.PrefetchSize == 0 && s.Replica.isDeviceBound() {
+		if i%store.PrefetchSize == 0 && s.Replica.engine.IsDeviceBound() {
 			s.prefetchReads(*r, c)
 		}
 		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
@@ -174,7 +174,7 @@ func (s *Server) prefetchReads(r wire.Reader, scratch *Call) {
 		_, _ = readRequest(r.Next(int(r.U16())), scratch) // countValidReads has checked it
 		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key, HeadOnly: scratch.NoValue})
 	}
-	s.Replica.device.Prefetch(next)
+	s.Replica.engine.Prefetch(next)
 }
 
 // countValidReads returns the number of reads in r, or 0 if any is invalid. It overwrites scratch.

@@ -190,7 +190,7 @@ func (s *Server) Serve(req *peer.Request) {
 	}
 	in.msg = msg
 	timer := s.startTimer()
-	if !s.Replica.isDeviceBound() || !s.Replica.backgroundReads.tryStart() {
+	if !s.Replica.engine.IsDeviceBound() || !s.Replica.backgroundReads.tryStart() {
 		s.runCall(in)
 		s.endTimer(timer)
 		return

@@ -33,7 +33,6 @@ type Local struct {
 	Corrupt CorruptSet
 
 	engine             store.Engine
-	device             store.DeviceReader // The engine, or nil if it has no device
 	self               unkai.NodeID
 	topology           func() *topology.Topology
 	locks              [numKeyLocks]keyLock
@@ -82,7 +81,6 @@ func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) 
 		promisedWatermarks: make([]atomic.Uint64, buckets),
 	}
 	r.Trees = &Trees{replica: r, buckets: make([]tree, buckets)}
-	r.device, _ = engine.(store.DeviceReader)
 	return r
 }
 

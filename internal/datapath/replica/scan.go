@@ -63,7 +63,7 @@ func (r *Local) readRecords(b unkai.Bucket, opts ScanOptions) (records iter.Seq2
 	case opts.Ranges == nil:
 		records = r.engine.Scan(b)
 	case opts.NeedsValue == nil:
-		records = store.ScanRanges(r.engine, b, opts.Ranges)
+		records = r.engine.ScanRanges(b, opts.Ranges)
 	default:
 		records = scanSelected(r.engine, b, opts.Ranges, opts.NeedsValue)
 	}

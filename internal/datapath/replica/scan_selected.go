@@ -12,7 +12,7 @@ import (
 // before it compares the two.
 const recordsPerLookup, freeLookups = 8, 8
 
-// scanSelected is store.ScanHeads, but includes the value and the causal metadata of the records for
+// scanSelected is Engine.ScanHeads, but includes the value and the causal metadata of the records for
 // which needsValue returns true. It looks those up one by one. If there are many, it switches to a
 // scan with values, and then yields all records whole.
 func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange, needsValue func(*store.HeadEntry) bool) iter.Seq2[store.Entry, error] {
@@ -21,7 +21,7 @@ func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange,
 		var e store.HeadEntry
 		var buf []byte
 		credit := freeLookups * recordsPerLookup
-		for head, err := range store.ScanHeads(engine, b, ranges) {
+		for head, err := range engine.ScanHeads(b, ranges) {
 			if err == nil && credit < 0 && head.Hash > e.Hash {
 				rest = rangesFrom(ranges, head.Hash)
 				break
@@ -42,7 +42,7 @@ func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange,
 			}
 		}
 		if len(rest) > 0 {
-			store.ScanRanges(engine, b, rest)(yield)
+			engine.ScanRanges(b, rest)(yield)
 		}
 	}
 }

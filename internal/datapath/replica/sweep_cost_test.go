@@ -42,6 +42,15 @@ func (e *countingStore) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return e.Engine.Scan(b)
 }
 
+func (e *countingStore) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	e.scans.Add(1)
+	return e.Engine.ScanRanges(b, ranges)
+}
+
+func (e *countingStore) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
 func (e *countingStore) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
 	e.reads.Add(1)
 	return e.Engine.Head(b, hash, key)

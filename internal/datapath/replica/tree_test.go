@@ -190,6 +190,10 @@ func (e *fullEngine) Write(w *store.Write) {
 	w.Callback.WriteDone(w)
 }
 
+func (e *fullEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}
+
 // A growing bucket is not scanned again until repair has listed as many records, or a backup or
 // migration needs the depth. A tree takes at most two bytes for each record.
 func TestTreeGrowsOnDemand(t *testing.T) {

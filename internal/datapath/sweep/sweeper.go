@@ -87,7 +87,7 @@ const (
 	maxSweepBackoff = 80 * time.Second
 
 	sweepPollInterval = time.Second
-	sweepBatch        = 256 // Records per call of Expire, CheckPurge or store.PurgeAll
+	sweepBatch        = 256 // Records per call of Expire, CheckPurge or Engine.PurgeAll
 	maxSweepWorkers   = 16  // Batches in flight per loop; they share fsyncs and hide round trips
 
 	// After a round, a loop pauses sweepPauseFactor times as long as it worked, but starts the next

@@ -292,7 +292,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	var records []sweep.Tombstone
 	var terms []store.Term
 	read := len(ranges) * m.SeekCost
-	for e, err := range store.ScanRanges(m.Engine, b, ranges) {
+	for e, err := range m.Engine.ScanRanges(b, ranges) {
 		if errors.Is(err, store.ErrCorrupt) {
 			for _, c := range batch {
 				m.dirty.setBit(c.Hash)

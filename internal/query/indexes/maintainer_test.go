@@ -51,7 +51,7 @@ func (e *faultyEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter
 			e.lookups++
 		}
 	}
-	return store.ScanRanges(e.Engine, b, ranges)
+	return e.Engine.ScanRanges(b, ranges)
 }
 
 func (e *faultyEngine) Barrier(w *store.Write) {

@@ -86,7 +86,7 @@ type maxScanEngine struct {
 func (l *maxScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		n := 0
-		for x, err := range store.ScanRanges(l.Engine, b, ranges) {
+		for x, err := range l.Engine.ScanRanges(b, ranges) {
 			if n++; !yield(x, err) {
 				break
 			}
@@ -95,6 +95,10 @@ func (l *maxScanEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) ite
 		defer l.mu.Unlock()
 		l.records = max(l.records, n)
 	}
+}
+
+func (l *maxScanEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(l.ScanRanges(b, ranges))
 }
 
 // valueCountingEngine counts the values that it returns.
@@ -109,12 +113,12 @@ func (e *valueCountingEngine) Get(b unkai.Bucket, hash uint64, key, dst []byte, 
 }
 
 func (e *valueCountingEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
-	return store.ScanHeads(e.Engine, b, ranges)
+	return e.Engine.ScanHeads(b, ranges)
 }
 
 func (e *valueCountingEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
-		for x, err := range store.ScanRanges(e.Engine, b, ranges) {
+		for x, err := range e.Engine.ScanRanges(b, ranges) {
 			if e.values.Add(1); !yield(x, err) {
 				return
 			}

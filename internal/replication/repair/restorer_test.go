@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -88,6 +89,10 @@ func (f *corruptEngine) Write(w *store.Write) {
 	f.Engine.Write(w)
 }
 
+func (f *corruptEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(f, b, entries, skipped, w)
+}
+
 // Snapshot implements store.Engine. The snapshot reports the same records as corrupt.
 func (f *corruptEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {
 	return liveSnapshot{f, b}, nil
@@ -103,8 +108,12 @@ func (m liveSnapshot) All() iter.Seq2[store.Entry, error] { return m.f.Scan(m.b)
 func (m liveSnapshot) Close() error                       { return nil }
 
 func (f *corruptEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return f.ScanRanges(b, []store.HashRange{{Last: math.MaxUint64}})
+}
+
+func (f *corruptEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
-		for e, err := range f.Engine.Scan(b) {
+		for e, err := range f.Engine.ScanRanges(b, ranges) {
 			if f.isCorrupt(e.Key) {
 				e, err = store.Entry{Hash: e.Hash, Key: e.Key}, store.ErrCorrupt
 				if f.hideKeys {
@@ -116,6 +125,10 @@ func (f *corruptEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 			}
 		}
 	}
+}
+
+func (f *corruptEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(f.ScanRanges(b, ranges))
 }
 
 // corruptCluster is a cluster in which one node has a corruptEngine and a Restorer.

@@ -229,9 +229,22 @@ func (e *hookedEngine) Write(w *store.Write) {
 	e.Engine.Write(w)
 }
 
+func (e *hookedEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}
+
 func (e *hookedEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	e.onScan(b)
 	return e.Engine.Scan(b)
+}
+
+func (e *hookedEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	e.onScan(b)
+	return e.Engine.ScanRanges(b, ranges)
+}
+
+func (e *hookedEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // A record that only the sender accepts during a transfer is not sent. A round resolves it before
@@ -333,6 +346,10 @@ func (e *stalledEngine) Write(w *store.Write) {
 	w.Callback = stalledCallback{e, w.Callback}
 	e.Engine.Write(w)
 }
+
+func (e *stalledEngine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}
 func (e *stalledEngine) Barrier(w *store.Write) {
 	w.Callback = stalledCallback{e, w.Callback}
 	e.Engine.Barrier(w)
@@ -405,6 +422,14 @@ type corruptEngine struct {
 
 func (e *corruptEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return e.injectCorruption(e.Engine.Scan(b))
+}
+
+func (e *corruptEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
+	return e.injectCorruption(e.Engine.ScanRanges(b, ranges))
+}
+
+func (e *corruptEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 func (e *corruptEngine) Snapshot(b unkai.Bucket) (store.Snapshot, error) {

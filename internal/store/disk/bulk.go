@@ -20,9 +20,7 @@ const (
 	maxRunAttempts = 3
 )
 
-var _ store.BulkWriter = (*Engine)(nil)
-
-// WriteNew implements store.BulkWriter. Sorted new keys share one iterator instead of needing a
+// WriteNew implements store.Engine. Sorted new keys share one iterator instead of needing a
 // lookup each, and go into the batch without further sorting. They bypass the cache so that they do
 // not evict records that clients read.
 func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {

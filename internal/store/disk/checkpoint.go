@@ -27,8 +27,6 @@ const checkpointFile = "CHECKPOINT"
 
 var checkpointKey = metaKey("checkpoint")
 
-var _ store.Checkpointer = (*Engine)(nil)
-
 func (e *Engine) sealCheckpoint(data []byte) []byte {
 	hash := sha256.Sum256(data)
 	return binary.LittleEndian.AppendUint64(hash[:], e.Generation())

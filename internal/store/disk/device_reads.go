@@ -42,9 +42,7 @@ func (d *deviceReads) finishLookup(countAtStart int64) {
 // decayScore halves the score, which lookups do not lower while the record cache serves all reads.
 func (d *deviceReads) decayScore() { d.score.Store(d.score.Load() / 2) }
 
-var _ store.DeviceReader = (*Engine)(nil)
-
-// IsDeviceBound implements store.DeviceReader.
+// IsDeviceBound implements store.Engine.
 func (e *Engine) IsDeviceBound() bool { return e.db.device.score.Load() >= deviceBoundScore }
 
 // loadConcurrently reads the uncached records into the record cache, so that their disk reads

@@ -192,7 +192,7 @@ func newEngine(cfg Config) *Engine {
 	}
 	e.commits = newCommitter(e.storage, e.mem, e.buckets)
 	e.dueIndex = dueIndex{storage: e.storage, commits: e.commits, scanStored: e.scanStored, now: cfg.Now}
-	e.termIndex = termIndex{storage: e.storage, commits: e.commits, records: e}
+	e.termIndex = termIndex{storage: e.storage, commits: e.commits, scanRanges: e.ScanRanges}
 	e.reclaim = &reclaimer{storage: e.storage, commits: e.commits, readStats: e.Stats}
 	e.convert = &converter{
 		storage:      e.storage,
@@ -205,7 +205,7 @@ func newEngine(cfg Config) *Engine {
 	return e
 }
 
-var _ store.Engine = (*Engine)(nil)
+var _ store.DiskEngine = (*Engine)(nil)
 
 func (e *Engine) mayExtendRecords() bool {
 	if !e.extends.Load() && e.cfg.ExtendRecords != nil && e.cfg.ExtendRecords() {

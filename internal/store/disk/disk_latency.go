@@ -3,8 +3,6 @@ package disk
 import (
 	"sync"
 	"time"
-
-	"unkai/internal/store"
 )
 
 const (
@@ -17,8 +15,6 @@ const (
 	slowCommit     = 10 * time.Millisecond
 	minSlowCommits = 16
 )
-
-var _ store.DiskMeter = (*Engine)(nil)
 
 // commitTimer measures the committer's writes. Its lock is never held during I/O.
 type commitTimer struct {

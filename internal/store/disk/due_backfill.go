@@ -14,8 +14,6 @@ import (
 	"unkai/internal/store"
 )
 
-var _ store.PersistentDueIndex = (*Engine)(nil)
-
 // dueState is the stored state of the due index: an 8-byte generation, a 4-byte bucket count, a
 // 4-byte epoch and a checksum.
 //

@@ -6,7 +6,7 @@ import (
 	"unkai/internal/store"
 )
 
-// Prefetch implements store.Prefetcher. A device-bound store loads the records into the record
+// Prefetch implements store.Engine. A device-bound store loads the records into the record
 // cache. Otherwise it loads cached records into the CPU cache: their index slots in a first pass, and
 // the records in a second. Get still does its own lookup. The CPU prefetch saves about 15% of a
 // node's CPU time per get, with pipelines of 16 over 300,000 keys.

@@ -22,17 +22,17 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 
 var allHashes = []store.HashRange{{First: 0, Last: math.MaxUint64}}
 
-// ScanRanges implements store.RangeScanner.
+// ScanRanges implements store.Engine.
 func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return plainEntries(e.scanStored(b, ranges, true))
 }
 
-// ScanHeads implements store.HeadScanner.
+// ScanHeads implements store.Engine.
 func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return e.headEntries(b, e.scanStored(b, ranges, false))
 }
 
-// PeekHeads implements store.HeadPeeker.
+// PeekHeads implements store.Engine.
 func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
 	return e.headEntries(b, e.db.iterateRecords(e.db.DB, b, ranges, false))
 }

@@ -18,7 +18,7 @@ import (
 type termIndex struct {
 	storage
 	commits      *committer
-	records      store.RangeScanner
+	scanRanges   func(unkai.Bucket, []store.HashRange) iter.Seq2[store.Entry, error]
 	indexer      atomic.Pointer[store.Indexer]      // Nil if there are no indexes
 	termVersions atomic.Pointer[store.TermVersions] // Nil until the first indexer is set
 	indexCorrupt atomic.Bool                        // Some index entries were unreadable
@@ -113,7 +113,7 @@ func (x *termIndex) BackfillTerms(b unkai.Bucket, r store.HashRange) error {
 		})
 	}
 	var scanErr, err error
-	for t, entryErr := range x.records.ScanRanges(b, []store.HashRange{r}) {
+	for t, entryErr := range x.scanRanges(b, []store.HashRange{r}) {
 		if entryErr != nil {
 			scanErr = entryErr
 			continue

@@ -39,9 +39,7 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, at, prom
 	return e.purgeRecord(&store.Write{Bucket: b, Hash: hash, Key: key, ExpectedBallot: at, ExpectedPromise: promised}, opPurgeEventual)
 }
 
-var _ store.BulkPurger = (*Engine)(nil)
-
-// PurgeAll implements store.BulkPurger. The purges share an fsync.
+// PurgeAll implements store.Engine. The purges share an fsync.
 func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	writes, done := make([]store.Write, len(requests)), new(writeCounter)
 	for i := range requests {

@@ -64,10 +64,7 @@ type Engine struct {
 	closed   atomic.Bool
 }
 
-var (
-	_ store.Engine       = (*Engine)(nil)
-	_ store.RangeScanner = (*Engine)(nil)
-)
+var _ store.Engine = (*Engine)(nil)
 
 // Open returns an empty engine.
 func Open(cfg Config) (*Engine, error) {

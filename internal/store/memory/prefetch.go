@@ -10,7 +10,7 @@ import (
 // prefetchBatch is roughly the number of cache misses that a CPU can have outstanding.
 const prefetchBatch = 16
 
-// Prefetch implements store.Prefetcher. It loads the locks, then the hash table entries, and then
+// Prefetch implements store.Engine. It loads the locks, then the hash table entries, and then
 // the records into the CPU cache. Get repeats the lookup. This saves about 9% of a node's CPU time
 // per get, with pipelines of 16 over 300,000 keys.
 func (e *Engine) Prefetch(keys []store.Location) {
@@ -61,3 +61,6 @@ func (s *shard) likelyRecord(p *partition, tag uint32) []byte {
 	}
 	return nil
 }
+
+// IsDeviceBound implements store.Engine.
+func (e *Engine) IsDeviceBound() bool { return false }

@@ -174,3 +174,8 @@ func (p *partition) hasRecords() bool {
 	}
 	return used
 }
+
+// PurgeAll implements store.Engine.
+func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+	store.PurgeEach(e, b, requests)
+}

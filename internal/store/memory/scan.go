@@ -69,7 +69,7 @@ func (e *Engine) scanPositions(sc *scanner, b unkai.Bucket, from, to position, o
 	return true
 }
 
-// ScanRanges implements store.RangeScanner.
+// ScanRanges implements store.Engine.
 func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		var sc scanner
@@ -92,6 +92,16 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 			}
 		}
 	}
+}
+
+// ScanHeads implements store.Engine.
+func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
+// PeekHeads implements store.Engine.
+func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
 }
 
 // copyBatch copies the records with tags in [first, next), where next is at most last+1.

@@ -286,3 +286,8 @@ func (s *shard) uncountRecord(p *partition, h *header) {
 	p.counts.sub(d)
 	s.counts.sub(d)
 }
+
+// WriteNew implements store.Engine.
+func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
+	return store.WriteEach(e, b, entries, skipped, w)
+}

@@ -26,12 +26,12 @@ func sortEntries(es []store.Entry) {
 	})
 }
 
-// writeNew calls store.WriteNew, waits until it is durable, and returns the indexes of the skipped
+// writeNew calls Engine.WriteNew, waits until it is durable, and returns the indexes of the skipped
 // entries.
 func writeNew(t tester, e store.Engine, b unkai.Bucket, es []store.Entry) (skipped []int) {
 	t.Helper()
 	d := make(completions, 1)
-	skipped = store.WriteNew(e, b, es, nil, &store.Write{Callback: d})
+	skipped = e.WriteNew(b, es, nil, &store.Write{Callback: d})
 	if w := <-d; w.Err != nil {
 		t.Fatalf("WriteNew: %v", w.Err)
 	}
@@ -119,7 +119,7 @@ func testWriteNewThenWrite(t *testing.T, open OpenFunc) {
 		}
 		sortEntries(es)
 		d := make(completions, 1+keys)
-		if skipped := store.WriteNew(e, b, es, nil, &store.Write{Callback: d}); len(skipped) > 0 {
+		if skipped := e.WriteNew(b, es, nil, &store.Write{Callback: d}); len(skipped) > 0 {
 			t.Fatal(skipped)
 		}
 		var ws []*store.Write
@@ -141,7 +141,7 @@ func testWriteNewThenWrite(t *testing.T, open OpenFunc) {
 			ws = append(ws, w)
 			e.Write(w)
 		}
-		if skipped := store.WriteNew(e, b, es, nil, &store.Write{Callback: make(completions, 1)}); len(skipped) != keys {
+		if skipped := e.WriteNew(b, es, nil, &store.Write{Callback: make(completions, 1)}); len(skipped) != keys {
 			t.Fatalf("only %d existing keys were skipped", len(skipped))
 		}
 		for range 1 + keys {
@@ -186,7 +186,7 @@ func testWriteNewRaces(t *testing.T, open OpenFunc) {
 			if i%2 == 0 {
 				for at := 0; at < keys; at += 50 {
 					d := make(completions, 1)
-					skipped := store.WriteNew(e, 3, es[at:at+50], nil, &store.Write{Callback: d})
+					skipped := e.WriteNew(3, es[at:at+50], nil, &store.Write{Callback: d})
 					if w := <-d; w.Err != nil {
 						t.Error(w.Err)
 					}

@@ -100,7 +100,7 @@ func testDue(t *testing.T, open OpenFunc) {
 				w := newOverwrite(bucket, key, old, r)
 				w.Callback = done
 				e.Write(w)
-			} else if skipped := store.WriteNew(e, bucket, []store.Entry{{Hash: hashOf(key), Key: key, Record: r}}, nil, &store.Write{Callback: done}); len(skipped) > 0 {
+			} else if skipped := e.WriteNew(bucket, []store.Entry{{Hash: hashOf(key), Key: key, Record: r}}, nil, &store.Write{Callback: done}); len(skipped) > 0 {
 				continue
 			}
 			records[string(key)] = r
@@ -117,7 +117,7 @@ func testDue(t *testing.T, open OpenFunc) {
 				delete(records, key)
 			}
 		}
-		store.PurgeAll(e, bucket, purges)
+		e.PurgeAll(bucket, purges)
 		if round == 35 {
 			if err := e.DropBucket(bucket); err != nil {
 				t.Fatal(err)
@@ -212,7 +212,7 @@ func testPurgeAll(t *testing.T, open OpenFunc) {
 		requests = append(requests, store.PurgeRequest{Hash: hashOf(keyN(i)), Key: keyN(i), Ballot: ballotN(uint64(i + 1))})
 	}
 	requests[9].Ballot = ballotN(1)
-	store.PurgeAll(e, 3, requests)
+	e.PurgeAll(3, requests)
 	for i, r := range requests[:9] {
 		if got := mustHead(t, e, 3, r.Key); r.Err != nil || got.Unsynced || got.Record.Kind() != store.KindNone {
 			t.Errorf("purge %d: got %+v, %v", i, got, r.Err)

@@ -106,14 +106,14 @@ func testScanHeads(t *testing.T, open OpenFunc) {
 	}
 	ranges := []store.HashRange{{First: 0, Last: 1 << 62}, {First: 1 << 63, Last: math.MaxUint64}}
 	var want []store.HeadEntry
-	for x, err := range store.ScanRanges(e, 3, ranges) {
+	for x, err := range e.ScanRanges(3, ranges) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		want = append(want, x.Clone().Head())
 	}
-	checkHeads(t, store.PeekHeads(e, 3, ranges), want)
-	checkHeads(t, store.ScanHeads(e, 3, ranges), want)
+	checkHeads(t, e.PeekHeads(3, ranges), want)
+	checkHeads(t, e.ScanHeads(3, ranges), want)
 }
 
 func checkHeads(t *testing.T, heads iter.Seq2[store.HeadEntry, error], want []store.HeadEntry) {
@@ -132,4 +132,22 @@ func checkHeads(t *testing.T, heads iter.Seq2[store.HeadEntry, error], want []st
 	if len(want) > 0 {
 		t.Errorf("%d keys are missing", len(want))
 	}
+}
+
+// Prefetch accepts present and absent keys, and records no access.
+func testPrefetch(t *testing.T, open OpenFunc) {
+	e := openEngine(t, open, Options{})
+	var next []store.Location
+	for i := range store.PrefetchSize {
+		next = append(next, store.Location{Hash: hashOf(keyN(i)), Key: keyN(i), HeadOnly: i%2 == 1})
+	}
+	item := newItem(ballotN(1), "value")
+	mustPut(t, e, 0, keyN(0), 0, item)
+	e.Prefetch(nil)
+	e.Prefetch(next)
+	if f, err := e.Head(0, next[0].Hash, next[0].Key); err != nil || f.Fetched {
+		t.Errorf("got %+v and error %v, want an item that was not fetched", f, err)
+	}
+	checkRecord(t, e, 0, keyN(0), item)
+	checkRecord(t, e, 0, keyN(1), store.Record{})
 }

@@ -38,9 +38,9 @@ func testScanRanges(t *testing.T, open OpenFunc) {
 				}
 			}
 		}
-		checkContents(t, "some ranges", collectScan(t, store.ScanRanges(e, 3, ranges)), want)
+		checkContents(t, "some ranges", collectScan(t, e.ScanRanges(3, ranges)), want)
 	}
-	for _, err := range store.ScanRanges(e, 3, []store.HashRange{{First: 0, Last: math.MaxUint64}}) {
+	for _, err := range e.ScanRanges(3, []store.HashRange{{First: 0, Last: math.MaxUint64}}) {
 		if err != nil {
 			t.Fatal(err)
 		}

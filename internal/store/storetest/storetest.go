@@ -59,6 +59,7 @@ func Run(t *testing.T, open OpenFunc) {
 		{"DueRaces", testDueRaces},
 		{"Model", testModel},
 		{"Head", testHead},
+		{"Prefetch", testPrefetch},
 		{"ScanHeads", testScanHeads},
 		{"KeepValue", testKeepValue},
 		{"KeepValueConflicts", testKeepValueConflicts},

@@ -116,7 +116,7 @@ func removeObsoleteTerms(e store.Engine) error {
 			return err
 		}
 		has := false
-		for x, err := range store.ScanRanges(e, bucketOf(c.Hash), []store.HashRange{{First: c.Hash, Last: c.Hash}}) {
+		for x, err := range e.ScanRanges(bucketOf(c.Hash), []store.HashRange{{First: c.Hash, Last: c.Hash}}) {
 			if err != nil {
 				return err
 			}

@@ -99,13 +99,13 @@ func (e causalEngine) Write(w *store.Write) {
 	e.Engine.Write(&d.Write)
 }
 
-// WriteNew implements store.BulkWriter.
+// WriteNew implements store.Engine.
 func (e causalEngine) WriteNew(b unkai.Bucket, es []store.Entry, skipped []int, w *store.Write) []int {
 	all := make([]store.Entry, len(es))
 	for i, x := range es {
 		all[i] = store.Entry{Hash: x.Hash, Key: x.Key, Record: addSuffix(x.Key, x.Record)}
 	}
-	return store.WriteNew(e.Engine, b, all, skipped, w)
+	return e.Engine.WriteNew(b, all, skipped, w)
 }
 
 func stripSuffixes(all iter.Seq2[store.Entry, error]) iter.Seq2[store.Entry, error] {
@@ -128,7 +128,7 @@ func (e causalEngine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 
 // ScanRanges scans the given hash ranges of the wrapped engine.
 func (e causalEngine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
-	return stripSuffixes(store.ScanRanges(e.Engine, b, ranges))
+	return stripSuffixes(e.Engine.ScanRanges(b, ranges))
 }
 
 type causalSnapshot struct{ store.Snapshot }
@@ -172,4 +172,19 @@ func (e causalEngine) Stats() store.Stats {
 	s := e.Engine.Stats()
 	s.Bytes -= s.Items * suffixLen
 	return s
+}
+
+// ScanHeads implements store.Engine.
+func (e causalEngine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
+// PeekHeads implements store.Engine.
+func (e causalEngine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
+// PurgeAll implements store.Engine.
+func (e causalEngine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
+	store.PurgeEach(e, b, requests)
 }

@@ -5,9 +5,7 @@ import (
 	"unkai/internal/store"
 )
 
-var _ store.BulkWriter = (*Engine)(nil)
-
-// WriteNew implements store.BulkWriter with the weakest behavior allowed: each record becomes
+// WriteNew implements store.Engine with the weakest behavior allowed: each record becomes
 // durable separately, and a crash may keep any subset.
 func (e *Engine) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int, w *store.Write) []int {
 	e.mu.Lock()

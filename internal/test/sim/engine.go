@@ -83,13 +83,7 @@ type accessInfo struct {
 	accessed uint32
 }
 
-var _ interface {
-	store.Engine
-	store.BulkPurger
-	store.DiskMeter
-	store.PersistentDueIndex
-	store.RangeScanner
-} = (*Engine)(nil)
+var _ store.DiskEngine = (*Engine)(nil)
 
 // Open returns an engine on d. The seed determines fsync latency and what survives a crash.
 //

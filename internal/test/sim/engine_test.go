@@ -16,11 +16,16 @@ import (
 // The simulated engine passes the conformance tests of the real engines.
 func TestEngine(t *testing.T) {
 	testenv.SkipIfQuick(t)
-	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
+	open := func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("the simulated disk is never full")
 		}
 		return sim.Open(&sim.Disk{}, 1, nil)
+	}
+	storetest.Run(t, open)
+	storetest.RunDurable(t, func(*testing.T) func(*testing.T) store.Engine {
+		disk := new(sim.Disk)
+		return func(*testing.T) store.Engine { return sim.Open(disk, 1, nil) }
 	})
 }
 

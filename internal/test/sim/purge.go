@@ -18,7 +18,7 @@ func (e *Engine) PurgeEventual(b unkai.Bucket, hash uint64, key []byte, ballot, 
 	return e.purgeRecords(b, []store.PurgeRequest{{Hash: hash, Key: key, Ballot: ballot, Digest: promised}}, true)[0].Err
 }
 
-// PurgeAll implements store.BulkPurger.
+// PurgeAll implements store.Engine.
 func (e *Engine) PurgeAll(b unkai.Bucket, requests []store.PurgeRequest) {
 	e.purgeRecords(b, requests, false)
 }

@@ -169,7 +169,7 @@ func (e *Engine) Scan(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	}
 }
 
-// ScanRanges implements store.RangeScanner. Unlike a full scan, it misses the corrupt records outside
+// ScanRanges implements store.Engine. Unlike a full scan, it misses the corrupt records outside
 // the ranges.
 func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.Entry, error] {
 	var matches snapshot
@@ -182,6 +182,22 @@ func (e *Engine) ScanRanges(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[
 	slices.SortStableFunc(matches, func(a, b scanResult) int { return cmp.Compare(a.Hash, b.Hash) })
 	return matches.All()
 }
+
+// ScanHeads implements store.Engine.
+func (e *Engine) ScanHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
+// PeekHeads implements store.Engine.
+func (e *Engine) PeekHeads(b unkai.Bucket, ranges []store.HashRange) iter.Seq2[store.HeadEntry, error] {
+	return store.OmitValues(e.ScanRanges(b, ranges))
+}
+
+// Prefetch implements store.Engine.
+func (e *Engine) Prefetch([]store.Location) {}
+
+// IsDeviceBound implements store.Engine.
+func (e *Engine) IsDeviceBound() bool { return false }
 
 type snapshot []scanResult
 

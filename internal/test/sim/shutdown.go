@@ -40,8 +40,6 @@ func (sim *Simulation) stopAndRestart(h *host, n *node.Node, stopped chan struct
 	})
 }
 
-var _ store.Checkpointer = (*Engine)(nil)
-
 // SaveCheckpoint implements store.Checkpointer.
 func (e *Engine) SaveCheckpoint(data []byte) error {
 	return e.commitChange(func(*bucket) error {
