@@ -39,6 +39,7 @@ type cluster struct {
 	loss          float64
 	cut           [clusterSize][clusterSize]bool
 	extraDelay    [clusterSize]time.Duration // Of the requests to each node
+	syncDelay     time.Duration              // Of the responses that are not rejections
 	dropResponses bool
 	// noTimeouts keeps all delays below callTimeout.
 	noTimeouts bool
@@ -152,6 +153,9 @@ func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.C
 			<-done
 		}
 		r.c.valueBytes.Add(int64(len(q.Item.Value) + len(q.Found.Record.Item.Value)))
+		if q.Status == replica.OK {
+			time.Sleep(r.c.syncDelay)
+		}
 		responses <- q
 	}
 	if !cut && !requestLost {

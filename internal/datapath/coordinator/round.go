@@ -36,6 +36,7 @@ type round struct {
 	minReplicas int   // Replicas that must accept a write, if more than a write quorum; else 0
 	now         int64 // Unix milliseconds
 	deadline    time.Time
+	preparedAt  time.Time // Start of the last prepare
 	// call reads from the local replica, and writes to it if it is the only one.
 	call       replica.Call
 	sendsValue bool // See stripe.laggingKey

@@ -25,6 +25,7 @@ func (r *round) resetForNewTasks() {
 	r.step, r.tries, r.traces, r.deadline, r.maxRejected, r.attempts = stepStart, 0, 0, time.Time{}, 0, r.attempts[:0]
 	r.storesValue, r.useReserve, r.readsFullOnly = false, false, false
 	r.rereads, r.sendsValue = false, false
+	r.preparedAt = time.Time{}
 }
 
 // runRound advances a round until it ends or must wait. Each step function returns true to continue
@@ -299,6 +300,7 @@ func (c *Coordinator) sendConfirm(w *worker, r *round) bool {
 // sendPrepare runs phase 1 with a new ballot.
 func (c *Coordinator) sendPrepare(w *worker, r *round) bool {
 	r.proposer.Prepare()
+	r.preparedAt = time.Now()
 	c.counters.prepared.Add(1)
 	if !r.proposer.IsInDoubt() { // No proposal can take effect, so the tasks have modified nothing
 		for t := r.serving; t != nil; t = t.next {
@@ -518,15 +520,20 @@ func (c *Coordinator) retryOrAbort(w *worker, r *round, q *quorumCall) bool {
 		p.ObserveBallot(r.maxRejected)
 	}
 	r.markInFlight()
-	time.AfterFunc(c.retryBackoff(r), r.wakeLeader)
+	time.AfterFunc(c.retryBackoff(r, contended), r.wakeLeader)
 	return false
 }
 
 // retryBackoff returns an exponential backoff with jitter. The jitter is derived from the round's
 // state so that simulations are reproducible.
-func (c *Coordinator) retryBackoff(r *round) time.Duration {
-	// The other coordinator needs a round trip per phase to finish.
-	limit := uint64(time.Millisecond<<min(r.tries, 6) + time.Duration(min(r.tries, 2))*c.farthestRoundTrip(r.route, c.allMembers(r)))
+func (c *Coordinator) retryBackoff(r *round, contended bool) time.Duration {
+	// The other coordinator needs a round trip per phase to finish. Slow disks add as much to its phases
+	// as they did to this attempt.
+	phase := c.farthestRoundTrip(r.route, c.allMembers(r))
+	if contended && !r.preparedAt.IsZero() {
+		phase = max(phase, min(time.Since(r.preparedAt), c.cfg.Timeout/4))
+	}
+	limit := uint64(time.Millisecond<<min(r.tries, 6) + time.Duration(min(r.tries, 2))*phase)
 	h := (c.salt ^ r.hash ^ uint64(r.proposer.Ballot)) * 0x9e3779b97f4a7c15
 	return time.Duration((h >> 20) % limit)
 }
