@@ -25,12 +25,13 @@ const maxRunningScripts = 64
 // scriptCall is one invocation of a script. It holds the source, because compiled code is up to 200
 // times larger.
 type scriptCall struct {
-	sha        string
-	source     []byte
-	keys, args [][]byte
-	readOnly   bool
-	keyName    []byte // The only key that the script may use
-	keyTime    int64  // The result of TIME when the script chose keyName, in Unix microseconds
+	sha            string
+	source         []byte
+	keys, args     [][]byte
+	readOnly       bool
+	ignoresReplies bool
+	keyName        []byte // The only key that the script may use
+	keyTime        int64  // The result of TIME when the script chose keyName, in Unix microseconds
 }
 
 // scriptRunner runs the scripts of a process.
@@ -59,6 +60,9 @@ func (c *conn) HandleEval(args [][]byte) {
 	script, reply := c.prepareScript(args)
 	if script == nil {
 		c.addLargeReply(reply)
+		return
+	}
+	if script.ignoresReplies && !script.readOnly && c.runScriptAsTransaction(script) {
 		return
 	}
 	if key, failure := c.admitScript(script); failure.IsError() {
@@ -101,9 +105,10 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 		if s.sha, _, err = c.s.Scripts.Load(s.source); err != nil {
 			return nil, resp.Error(err.Error())
 		}
+		_, s.ignoresReplies = c.s.Scripts.Source(s.sha)
 	} else {
 		s.sha = strings.ToLower(string(args[1]))
-		if s.source = c.s.Scripts.Source(s.sha); s.source == nil {
+		if s.source, s.ignoresReplies = c.s.Scripts.Source(s.sha); s.source == nil {
 			return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
 		}
 	}

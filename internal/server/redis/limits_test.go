@@ -171,7 +171,7 @@ func TestSlowLogHasScriptsAndQueueWaits(t *testing.T) {
 		s := newTestServer(t, delayPing, func(_ *frontend.Config, cfg *Config) { cfg.SlowLog = &log })
 		s.pipe().Want("INCR k; EVAL return(redis.call('ping')) 0", "+PONG")
 		var slow sync.WaitGroup
-		slow.Go(func() { s.pipe().Want("EVAL redis.call('get','k');redis.call('ping') 1 k", "$nil") })
+		slow.Go(func() { s.pipe().Want("EVAL redis.call('get','k');return(redis.call('ping')) 1 k", "+PONG") })
 		synctest.Wait()
 		s.pipe().Want("INCR k", ":2")
 		slow.Wait()

@@ -58,6 +58,9 @@ func (c *conn) collectReplies(n, expectedBytes int, addStep func(i int)) *merger
 			c.runSteps()
 		}
 	}
+	if m.failure.IsError() {
+		c.resetSteps() // The pending step has started a stage, so it must not follow the failed one
+	}
 	c.runSteps()
 	c.merger = nil
 	return m

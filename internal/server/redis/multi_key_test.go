@@ -2,6 +2,8 @@ package redis
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 
 	"unkai"
@@ -59,4 +61,67 @@ func TestRenameKeepsConcurrentWrite(t *testing.T) {
 		return nil
 	})
 	s.pipe().Want("SET old v; RENAME old new; MGET old new", `*[ $"later" $"v" ]`)
+}
+
+// flushTags has the form of the script with which Laravel removes tagged entries.
+const flushTags = `
+	local pattern = table.remove(ARGV, 1)
+	for i = 1, #KEYS do
+		redis.call('DEL', KEYS[i])
+		for _, tag in ipairs(ARGV) do
+			redis.call('ZREM', tag, (KEYS[i]:gsub(pattern, '')))
+		end
+	end`
+
+func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
+	const prefix, entries = "shop-database-shop-cache-", 1000
+	s := newTestServer(t, allowNonAtomic)
+	c := s.pipe()
+	eval := []string{"EVAL", flushTags, fmt.Sprint(entries)}
+	sets, members := "MSET kept 1", " 0 kept"
+	for i := range entries {
+		name := fmt.Sprintf("%060d", i)
+		eval = append(eval, prefix+name)
+		sets += " " + prefix + name + " v"
+		members += " 0 " + name
+	}
+	eval = append(eval, strings.ReplaceAll(prefix, "-", "%-"), "a", "b", "c", "d", "e")
+	c.Want(sets, "+OK")
+	c.Want("ZADD a"+members, ":1001")
+
+	// A failure leaves the tags, so the application can repeat the script.
+	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		if string(op.Key) != eval[entries] {
+			return nil
+		}
+		return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+	})
+	if got := c.Do(eval...); !strings.HasPrefix(got, "-INDOUBT") {
+		t.Fatal(got)
+	}
+	c.Want("ZCARD a", ":1001")
+	s.intercept.Store(nil)
+	if got := c.Do(eval...); got != "$nil" {
+		t.Fatal(got)
+	}
+	c.Want("EXISTS kept "+strings.Join(eval[3:3+entries], " "), ":1")
+	c.Want("ZRANGE a 0 -1", `*[ $"kept" ]`)
+}
+
+func TestScriptWithSeveralKeysIsChecked(t *testing.T) {
+	const setBoth = "redis.call('set','a',1);redis.call('set','b',1)"
+	newTestServer(t).pipe().Want("EVAL "+setBoth+" 0", "-"+string(notAtomic.Bytes))
+	c := newTestServer(t, allowNonAtomic).pipe()
+	for script, want := range map[string]string{
+		"EVAL " + setBoth + ";return(redis.call('get','a'))":                "-CROSSSLOT...",
+		"EVAL " + setBoth + ";redis.call('set','c',server.call('get','a'))": "-CROSSSLOT...",
+		"EVAL pcall(function()" + setBoth + "end)":                          "-CROSSSLOT...",
+		"EVAL " + setBoth + ";error('stop')":                                "-ERR...",
+		"EVAL_RO " + setBoth:                                                "-ERR Write commands...",
+	} {
+		c.Want(script+" 0", want)
+		c.Want("EXISTS a b", ":0")
+	}
+	c.Want("EVAL "+setBoth+";return(7) 0", ":7")
+	c.Want("EVAL "+setBoth+";redis.call('zrem','a',1) 0", "-INDOUBT...")
 }

@@ -14,7 +14,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 	s := newTestServer(t)
 	c := s.dial()
 	c.Want("PUBLISH a b; publish a b; s3cret; CLIENT TRACKING on; MSET a 1 b 2; MULTI; SETRANGE k 9000000 v; EXEC; "+
-		"EVAL redis.call('scan',0) 0; EVAL redis.call('get','a');redis.call('get','b') 0; SETEX k 9 "+strings.Repeat("v", 2<<20)+"; "+
+		"EVAL redis.call('scan',0) 0; EVAL redis.call('get','a');return(redis.call('get','b')) 0; SETEX k 9 "+strings.Repeat("v", 2<<20)+"; "+
 		"COMMAND DOCS; GET; INCRBY k x; PING", "+PONG")
 	got := map[string]int64{}
 	for _, r := range s.front.Refusals() {

@@ -56,7 +56,7 @@ type Scripts interface {
 	// Lookup returns nil if the script is not cached.
 	Lookup(sha []byte) Script
 	// Source returns nil if the script is not cached.
-	Source(sha string) []byte
+	Source(sha string) (source []byte, ignoresReplies bool)
 	Flush()
 }
 

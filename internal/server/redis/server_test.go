@@ -32,7 +32,7 @@ func TestSeveralKeysAreRefused(t *testing.T) {
 	c.Want("WATCH a b", "-"+string(secondKey.Bytes))
 	c.Want("MULTI; SET a 1; EXEC", "-EXECABORT...")
 	c.Want("EVAL redis.call('set','a',1);pcall(redis.pcall,'set','b',1) 2 a b", "-"+string(secondKey.Bytes))
-	c.Want("EVAL redis.call('mset','a',1,'b',1) 1 a", "-"+string(secondKey.Bytes))
+	c.Want("EVAL return(redis.call('mset','a',1,'b',1)) 1 a", "-"+string(secondKey.Bytes))
 	c.Want("EXISTS a b", ":0")
 }
 

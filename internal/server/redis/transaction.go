@@ -39,12 +39,16 @@ func (c *conn) HandleMulti([][]byte) {
 	c.addReply(resp.OK)
 }
 
-// queueRequest copies a request into the open transaction.
-func (c *conn) queueRequest(args [][]byte) {
-	size := 0
+func measureRequest(args [][]byte) (size int) {
 	for _, arg := range args {
 		size += len(arg) + argOverhead
 	}
+	return size
+}
+
+// queueRequest copies a request into the open transaction.
+func (c *conn) queueRequest(args [][]byte) {
+	size := measureRequest(args)
 	switch tx := c.multi; {
 	case tx.memory.bytes+size > c.parser.Limits.RequestLen:
 		c.rejectValid(rediscmd.Unsupported("the transaction is too large; split it"))

@@ -16,10 +16,11 @@ type cache struct {
 }
 
 type cacheEntry struct {
-	sha    string
-	source []byte
-	run    Script
-	size   int
+	sha            string
+	source         []byte
+	run            Script
+	ignoresReplies bool
+	size           int
 }
 
 func newCache(capacity int) *cache {
@@ -40,23 +41,24 @@ func (c *cache) get(sha []byte) Script {
 	return element.Value.(*cacheEntry).run
 }
 
-func (c *cache) getSource(sha string) []byte {
+func (c *cache) getSource(sha string) (source []byte, ignoresReplies bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if element := c.bySHA[sha]; element != nil {
-		return element.Value.(*cacheEntry).source
+		entry := element.Value.(*cacheEntry)
+		return entry.source, entry.ignoresReplies
 	}
-	return nil
+	return nil, false
 }
 
-func (c *cache) add(sha string, source []byte, run Script, size int) {
+func (c *cache) add(entry *cacheEntry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.bySHA[sha] != nil {
+	if c.bySHA[entry.sha] != nil {
 		return
 	}
-	c.bySHA[sha] = c.recent.PushFront(&cacheEntry{sha, source, run, size})
-	c.size += size
+	c.bySHA[entry.sha] = c.recent.PushFront(entry)
+	c.size += entry.size
 	for c.size > c.capacity {
 		oldest := c.recent.Remove(c.recent.Back()).(*cacheEntry)
 		delete(c.bySHA, oldest.sha)

@@ -20,8 +20,8 @@ func (e syntaxError) Error() string {
 	return fmt.Sprintf("ERR Error compiling script (new function): %s:%d: %.200s", chunkName, e.line, e.message)
 }
 
-// compile returns a script's main function, and its estimated size in bytes.
-func compile(source []byte, b *budget) (main *function, size int, err error) {
+// compile returns a script's program, and its estimated size in bytes.
+func compile(source []byte, b *budget) (p *program, size int, err error) {
 	usage := b.reserve()
 	defer usage.release()
 	defer func() {
@@ -45,11 +45,13 @@ func compile(source []byte, b *budget) (main *function, size int, err error) {
 		panic(err)
 	}
 	parsed := usage.allocated
-	c := &compiler{meter: &usage}
-	main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
+	c := &compiler{meter: &usage, replies: new(replyUsage)}
+	p = &program{budget: b}
+	p.main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
+	p.ignoresReplies = c.replies.ignoresReplies()
 	upvalueBytes := usage.allocated - parsed
 	const emptyScriptBytes = 1024
-	return main, emptyScriptBytes + 2*len(source) + tokens*compiledTokenBytes + upvalueBytes, nil
+	return p, emptyScriptBytes + 2*len(source) + tokens*compiledTokenBytes + upvalueBytes, nil
 }
 
 // countTokens bounds the parser, which is not recursive but keeps a large stack entry per token.
@@ -92,6 +94,7 @@ const (
 // compiler compiles one function.
 type compiler struct {
 	*meter
+	replies  *replyUsage // Of the whole script
 	parent   *compiler   // Of the enclosing function
 	scope    []*variable // The visible local variables, indexed by slot
 	upvalues []*variable // The variables of enclosing functions that this function captures
@@ -226,10 +229,11 @@ func (p *prototype) instantiate(upvalues []*cell) *function {
 
 func (c *compiler) compileClosure(node *ast.FunctionExpr) expression {
 	inner := &compiler{
-		meter:  c.meter,
-		parent: c,
-		depth:  c.depth,
-		line:   c.line,
+		meter:   c.meter,
+		replies: c.replies,
+		parent:  c,
+		depth:   c.depth,
+		line:    c.line,
 	}
 	p := inner.compileBody(node.ParList, node.Stmts)
 	captured := inner.upvalues

@@ -51,16 +51,18 @@ func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
 	if run = e.cache.get([]byte(sha)); run != nil {
 		return sha, run, nil
 	}
-	main, size, err := compile(source, e.budget)
+	p, size, err := compile(source, e.budget)
 	if err != nil {
 		return "", nil, err
 	}
-	p := &program{
-		sha:    sha,
-		main:   main,
-		budget: e.budget,
-	}
-	e.cache.add(sha, bytes.Clone(source), p.run, size+len(source))
+	p.sha = sha
+	e.cache.add(&cacheEntry{
+		sha:            sha,
+		source:         bytes.Clone(source),
+		run:            p.run,
+		ignoresReplies: p.ignoresReplies,
+		size:           size + len(source),
+	})
 	return sha, p.run, nil
 }
 
@@ -72,8 +74,11 @@ func (e *Engine) Lookup(sha []byte) Script {
 	return e.cache.get(bytes.ToLower(sha))
 }
 
-// Source returns the source of the cached script with the given SHA-1 in lower case, or nil.
-func (e *Engine) Source(sha string) []byte { return e.cache.getSource(sha) }
+// Source returns the source of the cached script with the given SHA-1 in lower case, or nil. It also
+// reports whether the script's commands and result are independent of the replies to its commands.
+func (e *Engine) Source(sha string) (source []byte, ignoresReplies bool) {
+	return e.cache.getSource(sha)
+}
 
 // Flush empties the cache. Scripts that were returned earlier remain valid.
 func (e *Engine) Flush() { e.cache.flush() }
@@ -88,9 +93,10 @@ const internalError = "ERR internal error in the script interpreter"
 
 // program is a compiled script.
 type program struct {
-	sha    string
-	main   *function
-	budget *budget
+	sha            string
+	main           *function
+	ignoresReplies bool
+	budget         *budget
 }
 
 func (p *program) run(keys, args [][]byte, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {

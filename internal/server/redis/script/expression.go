@@ -80,6 +80,7 @@ func (c *compiler) compileName(name string) expression {
 	case name == "ARGV":
 		return func(m *machine) value { return m.args }
 	case globals[name] != nil:
+		c.replies.recordGlobal(name)
 		return constant(globals[name])
 	}
 	return func(m *machine) value {

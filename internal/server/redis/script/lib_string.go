@@ -214,6 +214,7 @@ func stringGmatch(m *machine, args arguments) {
 
 func stringGsub(m *machine, args arguments) {
 	p := newMatcher(args)
+	p.simplifyLiteral()
 	limit := args.integerOr(3, math.MaxInt)
 	if p.anchored {
 		limit = min(limit, 1)

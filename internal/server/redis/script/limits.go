@@ -9,7 +9,7 @@ const (
 	maxNesting      = 200 // Of syntax, patterns, replies and JSON
 	maxCallDepth    = 1000
 	maxInstructions = 1_000_000
-	maxCommands     = 1000
+	maxCommands     = 10_000
 	maxMemory       = 16 << 20 // All allocations of a run, including garbage
 	maxReply        = 1 << 20  // In addition to the largest result of a command
 	maxErrorText    = 4 << 10

@@ -115,7 +115,7 @@ func TestChargesCoverLiveMemory(t *testing.T) {
 		"local function f(n) return n == 0 and redis.call('measure') or pcall(f, n - 1) end f(400)",
 	} {
 		b := newBudget()
-		main, _, err := compile([]byte(source), b)
+		p, _, err := compile([]byte(source), b)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +126,7 @@ func TestChargesCoverLiveMemory(t *testing.T) {
 			return resp.OK
 		}
 		var run sync.WaitGroup
-		run.Go(func() { m.callForValue(main) }) // A new goroutine has a small stack.
+		run.Go(func() { m.callForValue(p.main) }) // A new goroutine has a small stack.
 		run.Wait()
 		if m.commands != 1 || live > m.allocated {
 			t.Errorf("%.90s: %d bytes are live, but %d were charged", source, live, m.allocated)

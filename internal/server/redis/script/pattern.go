@@ -2,7 +2,10 @@ package script
 
 import "strings"
 
-const maxCaptures = 32
+const (
+	maxCaptures   = 32
+	maxLiteralLen = 256
+)
 
 // matcher matches a Lua pattern by backtracking. Every step counts as an instruction.
 // It supports everything except %b, %f and back references.
@@ -39,6 +42,30 @@ func newMatcher(args arguments) *matcher {
 	}
 	p.anchored = strings.HasPrefix(string(p.pattern), "^")
 	return p
+}
+
+// simplifyLiteral makes a pattern plain if it matches only one string. A plain search needs fewer steps.
+func (p *matcher) simplifyLiteral() {
+	const special = "^$()%.[]*+-?"
+	var literal [maxLiteralLen]byte
+	if len(p.pattern) > len(literal) {
+		return
+	}
+	p.m.chargeInstructions(len(p.pattern) / 8)
+	n := 0
+	for i := 0; i < len(p.pattern); i++ {
+		isEscaped := p.pattern[i] == '%' && i+1 < len(p.pattern)
+		if isEscaped {
+			i++
+		}
+		if isSpecial := strings.IndexByte(special, p.pattern[i]) >= 0; isSpecial != isEscaped {
+			return
+		}
+		literal[n] = p.pattern[i]
+		n++
+	}
+	p.m.chargeMemory(n)
+	p.pattern, p.plain = text(literal[:n]), true
 }
 
 // search finds the first match at or after offset.

@@ -79,6 +79,7 @@ func (c *compiler) compileStatement(node ast.Stmt) statement {
 		return c.compileGenericFor(node)
 	case *ast.FuncCallStmt:
 		call := c.compileExpression(node.Expr)
+		c.recordCallStatement(node.Expr.(*ast.FuncCallExpr))
 		return func(m *machine) flow {
 			call(m)
 			return flowNext

@@ -1,0 +1,78 @@
+package redis
+
+import (
+	"bytes"
+	"slices"
+
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+)
+
+// A script that ignores the replies to its commands only computes a list of commands. It may therefore
+// use several keys wherever a transaction may.
+
+// runScriptAsTransaction runs such a script. It returns false, without any effect, if the script uses
+// only one key.
+func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
+	var tx transaction
+	defer tx.memory.release(c.s.front)
+	reply, ok := c.collectCommands(s, &tx)
+	usesOtherKey := func(args [][]byte) bool {
+		return !bytes.Equal(args[1], s.keyName) || rediscmd.Lookup(args[0]).HasSeveralKeys(args)
+	}
+	switch {
+	case !tx.spoiled && !slices.ContainsFunc(tx.requests, usesOtherKey):
+		return false
+	case tx.spoiled || !c.memory.grow(c.s.front, sizeOf(reply)):
+		c.addReply(noMemory)
+		return true
+	case !ok:
+		c.addReply(reply)
+		return true
+	}
+	p, failure := c.planExec(&tx, nil)
+	if failure.IsError() {
+		c.addReply(failure)
+		return true
+	}
+	for _, part := range p.parts {
+		part.calls = combineRemovals(part.calls)
+	}
+	c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
+		for _, part := range byPart {
+			if i := slices.IndexFunc(part.Elems, func(v resp.Value) bool { return v.IsError() }); i >= 0 {
+				return partlyApplied(part.Elems[i])
+			}
+		}
+		return reply
+	})
+	return true
+}
+
+// collectCommands runs a script, and queues its commands in tx. It spoils tx if memory runs out.
+func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value, ok bool) {
+	return c.s.queues.scripts.run(s, func(args [][]byte) resp.Value {
+		if cmd, reply := lookupInScript(args, s.keyTime); cmd == nil {
+			return reply
+		}
+		if tx.spoiled = !tx.memory.grow(c.s.front, measureRequest(args)); tx.spoiled {
+			return stopScript
+		}
+		tx.requests = append(tx.requests, args)
+		return resp.Null
+	})
+}
+
+// combineRemovals joins consecutive removals from one collection, because each would rewrite all of it.
+func combineRemovals(calls []call) []call {
+	out := calls[:1]
+	for _, next := range calls[1:] {
+		last := &out[len(out)-1]
+		if name := next.cmd.Name; next.cmd == last.cmd && (name == "zrem" || name == "srem" || name == "hdel") {
+			last.args = append(last.args, next.args[2:]...)
+		} else {
+			out = append(out, next)
+		}
+	}
+	return out
+}

@@ -1,0 +1,35 @@
+package script
+
+import "github.com/yuin/gopher-lua/ast"
+
+// replyUsage finds out during compilation whether a script can observe the result of a command.
+type replyUsage struct {
+	references int // To the global variables that run commands or catch their errors
+	discarded  int // The references that start a statement of the form redis.call(...)
+}
+
+func (u *replyUsage) ignoresReplies() bool { return u.discarded > 0 && u.discarded == u.references }
+
+func isRedisLibrary(global string) bool { return global == "redis" || global == "server" }
+
+func (u *replyUsage) recordGlobal(name string) {
+	if isRedisLibrary(name) || name == "pcall" {
+		u.references++
+	}
+}
+
+// recordCallStatement records a call whose results the script discards.
+func (c *compiler) recordCallStatement(call *ast.FuncCallExpr) {
+	field, ok := call.Func.(*ast.AttrGetExpr)
+	if !ok {
+		return
+	}
+	library, isName := field.Object.(*ast.IdentExpr)
+	function, isConstant := field.Key.(*ast.StringExpr)
+	if !isName || !isConstant || !isRedisLibrary(library.Value) || function.Value != "call" {
+		return
+	}
+	if local, upvalue := c.resolve(library.Value); local == nil && upvalue < 0 {
+		c.replies.discarded++
+	}
+}
