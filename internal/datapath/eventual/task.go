@@ -208,7 +208,11 @@ func (t *task) setReadResult(req *request) bool {
 	switch {
 	case req.Found.CausalMetaLen == 0 || rec.Tombstone || flushed:
 	case causal.HasMultipleVersions(rec.CausalMeta):
-		item = t.readWinner(rec)
+		var err error
+		if item, err = t.readWinner(rec); err != nil {
+			t.err = err
+			return true
+		}
 	default:
 		item = rec.Item
 	}
@@ -222,15 +226,15 @@ func (t *task) setReadResult(req *request) bool {
 }
 
 // readWinner decodes a record with several versions, and returns the first sibling that is not flushed.
-func (t *task) readWinner(rec *store.Record) unkai.Item {
+func (t *task) readWinner(rec *store.Record) (unkai.Item, error) {
 	record, err := store.DecodeCausal(rec)
 	if err != nil {
-		return rec.Item
+		return unkai.Item{}, err
 	}
 	t.outcome.Record = record
 	siblings := record.Siblings(nil, t.batch.top.FlushOf(t.op.Key))
 	if len(siblings) == 0 {
-		return unkai.Item{}
+		return unkai.Item{}, nil
 	}
 	if c := t.batch.coord; len(siblings) > 1 {
 		c.counters.siblingReads.Add(1)
@@ -238,7 +242,7 @@ func (t *task) readWinner(rec *store.Record) unkai.Item {
 			c.cfg.OnConflict(t.op.Key)
 		}
 	}
-	return siblings[0]
+	return siblings[0], nil
 }
 
 // applyLocally applies the operation to the local record, and then starts replication or read
