@@ -339,3 +339,20 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		c.expectAll(c.members[2], "old")
 	})
 }
+
+func TestEarlierReleaseRecognizesNewerBackup(t *testing.T) {
+	requireFullTier(t)
+	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		c, backup := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, t.TempDir()
+		c.growTo(1)
+		c.setAll(c.members[0], "old")
+		c.awaitExitCode(0, c.members[0], "backup", backup)
+		for _, args := range [][]string{{"restore", backup, "--dry-run"}, {"backup", backup, "--http", c.members[0].httpAddr}} {
+			out, err := exec.Command(old, args...).CombinedOutput()
+			if err == nil || !strings.Contains(string(out), "needs a newer release") {
+				t.Errorf("unkai %s: %v:\n%s", args[0], err, out)
+			}
+		}
+		c.awaitExitCode(0, c.members[0], "restore", backup, "--dry-run")
+	})
+}

@@ -28,6 +28,8 @@ type NodeList struct {
 	Migrating int      `json:"moving"` // Buckets that are migrating to other replicas
 	Job       *Job     `json:"job,omitempty"`
 	Managers  []string `json:"managers"`
+	// FeatureLevel is 0 in the responses of releases before 0.5.0.
+	FeatureLevel int `json:"level"`
 	// AutoReplaceSeconds is how long a node may be down before it is replaced; 0 means never.
 	AutoReplaceSeconds float64         `json:"auto_replace_seconds"`
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"`

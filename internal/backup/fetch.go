@@ -45,9 +45,12 @@ type ID struct {
 
 // Encode encodes the request as an HTTP path, with the digests in the body.
 func (q *Request) Encode() (path string, body []byte, err error) {
-	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}, "cas": {"1"}}
+	v := url.Values{"part": {strconv.Itoa(q.Part)}, "prefix": {string(q.Prefix)}, "from": {fmt.Sprintf("%x", q.FirstHash)}, "terms": {"1"}}
 	if c := q.BackupID; c.ID != 0 {
 		v.Set("copy", fmt.Sprintf("%x.%x.%x", c.ID, c.PrevRun, c.Run))
+	}
+	if q.WantsCAS {
+		v.Set("cas", "1")
 	}
 	if q.AllowGaps {
 		v.Set("gaps", "1")
@@ -118,6 +121,8 @@ type Source struct {
 	// waits that long. If it is 0, nothing is skipped.
 	GapTimeout time.Duration
 	Limiter    *RateLimiter
+	// WithCAS stores the CAS unique of each key, which release 0.4.0 cannot read.
+	WithCAS bool
 	// DataLoss has a gap for each bucket that a recovery left suspect or lost.
 	DataLoss []Gap
 	// Gaps summarizes the gaps that were written.
@@ -161,6 +166,7 @@ func (e PermanentError) Unwrap() error { return e.Err }
 // A GapSink receives a gap for the keys that stay unavailable. With other sinks, FetchPart fails.
 func (s *Source) FetchPart(ctx context.Context, q Request, sink Sink) error {
 	var last *unkai.Listed // the last key written to the sink
+	q.WantsCAS = s.WithCAS
 	gaps := newGapFilter(s, &q, sink)
 	if err := gaps.writeDataLoss(); err != nil {
 		return err
@@ -263,4 +269,11 @@ func (s *Source) fetchFromNode(ctx context.Context, node string, q *Request, sin
 		}
 		*last, q.FirstHash = k, k.Hash
 	}
+}
+
+func (s *Source) chooseFormat() int {
+	if s.WithCAS {
+		return casFormat
+	}
+	return storedFormat
 }

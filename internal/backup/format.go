@@ -24,7 +24,7 @@ const (
 	kindKeys       = 'K' // keys in hash order
 	kindTerms      = 'T' // like K, with index terms before values; releases without terms reject it
 	kindChanges    = 'C' // individually changed keys; a key without values was deleted
-	kindKeysCAS    = 'V' // like T, with a CAS unique after each key; release 0.4.0 reports it as corruption
+	kindKeysCAS    = 'V' // like T, with a CAS unique after each key
 	kindChangesCAS = 'W' // like C, with a CAS unique after each key
 	kindGap        = 'G' // Gap as JSON; release 0.3.0 reports it as corruption and reads on
 	kindProgress   = 'N' // all hashes below this one were sent; only nodes send it
@@ -34,8 +34,12 @@ const (
 	// Format is the format in which nodes send parts. Backups in formats 1 and 2 store them
 	// unchanged.
 	Format = 1
-	// storedFormat is the format of the directories and streams that this release writes.
+	// storedFormat is the format of the directories and streams without CAS uniques.
 	storedFormat = 3
+	// casFormat adds CAS uniques.
+	casFormat = 4
+	// CASLevel is the feature level from which no rollback can need a backup without CAS uniques.
+	CASLevel = 7
 
 	maxParts        = 256
 	targetFrameSize = 256 << 10
@@ -321,7 +325,7 @@ func (f *frameReader) readHeader() (h Header, err error) {
 	if json.Unmarshal(body, &h) != nil || h.Format < 1 {
 		return h, errNotBackup
 	}
-	if h.Format > storedFormat {
+	if h.Format > casFormat {
 		return h, newerFormatError(h.Format)
 	}
 	if h.Parts > maxParts {

@@ -160,7 +160,7 @@ func (d *Directory) NewIterator() *Iterator {
 		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
 	}
 	it.corruption.Problems = slices.Clone(d.problems)
-	if m.Format == storedFormat && d.countMatches(m, 1) == 0 {
+	if m.Format >= storedFormat && d.countMatches(m, 1) == 0 {
 		it.Settings = nil
 		it.addProblem(manifestName, "no file matches it. If it is from another backup, remove it and "+mirrorName)
 	}

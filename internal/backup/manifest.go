@@ -48,7 +48,7 @@ type Manifest struct {
 
 // isInterrupted reports whether the last run is known to have stopped early.
 func (m *Manifest) isInterrupted() bool {
-	endedWithGaps := m.Format == storedFormat && m.EndedAt != 0
+	endedWithGaps := m.Format >= storedFormat && m.EndedAt != 0
 	return !m.Complete && !m.Reconstructed && !endedWithGaps
 }
 
@@ -88,9 +88,9 @@ func readManifest(path string) (*Manifest, error) {
 	}
 	listed := len(m.NewestRuns)
 	switch {
-	case m.Format > storedFormat:
+	case m.Format > casFormat:
 		return nil, newerFormatError(m.Format)
-	case m.Format == storedFormat || m.Checksum != "":
+	case m.Format >= storedFormat || m.Checksum != "":
 		if sha256Hex(replaceChecksum(text, m.Checksum, zeroChecksum)) != m.Checksum {
 			return nil, errCorrupt
 		}
@@ -178,11 +178,11 @@ func (d *Directory) loadManifest(names []string, write bool) error {
 		d.addProblem(manifestName, mainErr)
 	}
 	// The mirror does not exist in older formats, or if the first save was interrupted.
-	if mirrorErr != nil && (!errors.Is(mirrorErr, errMissing) || main != nil && main.Format == storedFormat && main.Complete) {
+	if mirrorErr != nil && (!errors.Is(mirrorErr, errMissing) || main != nil && main.Format >= storedFormat && main.Complete) {
 		d.addProblem(mirrorName, mirrorErr)
 	}
 	switch {
-	case main != nil && main.Format == storedFormat:
+	case main != nil && main.Format >= storedFormat:
 		d.Manifest = *main
 	case mirror != nil && mainErr != nil:
 		d.Manifest = *mirror

@@ -16,7 +16,7 @@ const manifestPart = -1
 func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, settings *Settings) error {
 	id := newID()
 	h := Header{
-		Format: storedFormat, Cluster: s.Cluster, Part: manifestPart, Parts: s.Parts, Prefix: prefix, StartedAt: time.Now().UnixMilli(),
+		Format: s.chooseFormat(), Cluster: s.Cluster, Part: manifestPart, Parts: s.Parts, Prefix: prefix, StartedAt: time.Now().UnixMilli(),
 		BackupID: id, ID: id, AuthRequired: settings.authRequired(), Settings: settings,
 	}
 	if _, err := NewWriter(w, &h); err != nil {

@@ -126,7 +126,7 @@ func (u *Updater) startRun() error {
 	if m.ID == 0 {
 		m.ID = newID()
 	}
-	m.Format, m.Settings, m.Run = storedFormat, u.Settings, max(m.Run, lastRun(names))+1
+	m.Format, m.Settings, m.Run = max(m.Format, u.chooseFormat()), u.Settings, max(m.Run, lastRun(names))+1
 	m.Complete, m.StartedAt, m.EndedAt = false, time.Now().UnixMilli(), 0
 	u.repaired, d.problems = append(u.repaired, d.problems...), nil
 	u.parts.Store(int64(m.Parts))
@@ -287,7 +287,7 @@ func (u *Updater) writeFile(name fileName, fill func(*Writer) error) (manifestEn
 	f := manifestEntry{Name: name.String(), ID: newID()}
 	return f, u.Dir.createFile(f.Name, u.slots, func(w io.Writer) error {
 		out, err := NewWriter(w, &Header{
-			Format: storedFormat, Cluster: u.Cluster, Part: name.part, Parts: u.Parts, Prefix: u.Prefix, StartedAt: time.Now().UnixMilli(),
+			Format: u.chooseFormat(), Cluster: u.Cluster, Part: name.part, Parts: u.Parts, Prefix: u.Prefix, StartedAt: time.Now().UnixMilli(),
 			BackupID: u.Dir.Manifest.ID, ID: f.ID, Name: f.Name, AuthRequired: u.Settings.authRequired(),
 		})
 		if err == nil {

@@ -233,6 +233,7 @@ func newBackupSource(ctx context.Context, client adminclient.Client, throttle in
 		RetryTimeout: backupRetryTimeout,
 		GapTimeout:   backupGapTimeout,
 		Limiter:      &backup.RateLimiter{Rate: throttle},
+		WithCAS:      all.FeatureLevel >= backup.CASLevel,
 		DataLoss:     listDataLoss(status.DataLoss, all.Buckets),
 	}
 	if client.Login != nil && client.Login.IsSingleNode() { // no other node accepts it

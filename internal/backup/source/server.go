@@ -41,9 +41,6 @@ const (
 	keepAliveInterval = 5 * time.Second
 )
 
-// casLevel is the feature level from which no rollback can need a backup without CAS uniques.
-const casLevel = 7
-
 // Server serves backup parts. Set Lister before use.
 type Server struct {
 	*listing.Lister
@@ -65,7 +62,7 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	})
 	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: q.FirstHash}
 	if err == nil {
-		out.OmitCAS = !q.WantsCAS || top.FeatureLevel() < casLevel
+		out.OmitCAS = !q.WantsCAS
 		// The count must drop before the footer, after which the client requests its next part.
 		s.ActiveBackupParts.Add(1)
 		err = p.writePart(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)

@@ -26,6 +26,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		Cluster:        fmt.Sprintf("%016x", top.PublicID()),
 		Epoch:          uint32(top.Epoch),
 		Buckets:        top.Buckets,
+		FeatureLevel:   top.FeatureLevel(),
 		Migrating:      top.CountMigrating(),
 		FaultTolerance: s.faultTolerance(top),
 		LiveReplicas:   countLiveReplicas(top, s.servingFunc(top, m.StoreFaults())),
