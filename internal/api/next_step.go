@@ -69,6 +69,9 @@ type Situation struct {
 	DataLoss  *DataLoss
 	HasJob    bool
 	Forecasts []Forecast
+	// Self is the reporting node, and KeptStores lists its replaced stores.
+	Self       string
+	KeptStores []string
 	// Spare lists the running nodes that have no buckets.
 	Spare []string
 	// Unattached lists the nodes without buckets that are down.
@@ -99,15 +102,21 @@ func (s *Situation) ChooseNextStep() *NextStep {
 	}
 	if i := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.BlockedReason != "" }); i >= 0 && !s.HasJob {
 		f := &s.Forecasts[i]
+		if f.Node == s.Self && len(s.KeptStores) > 0 {
+			return &NextStep{Text: "move " + strings.Join(s.KeptStores, " and ") + " to another disk, so that this node has space for its replicas"}
+		}
 		return &NextStep{Text: fmt.Sprintf("fix what keeps node %s from receiving its replicas: %s; its own status lists any kept files", f.Node, f.BlockedReason)}
 	}
 	return &NextStep{Text: s.UnderReplicated.Remedy}
 }
 
 func (s *Situation) chooseReplacement(down []string) *NextStep {
+	scheduled := slices.IndexFunc(s.Forecasts, func(f Forecast) bool { return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == "" })
 	switch {
 	case s.HasJob:
 		return &NextStep{Text: "wait for the running job; if it waits for a node that is permanently lost, run 'unkai job cancel'"}
+	case scheduled >= 0:
+		return &NextStep{Text: fmt.Sprintf("start %s; otherwise it %s", down[0], s.Forecasts[scheduled].Describe())}
 	case len(s.Unattached) > 0:
 		return newGiveUpStep(s.Unattached[:1], "remove it", "unkai detach "+s.Unattached[0])
 	case len(s.Spare) > 0:
@@ -134,7 +143,7 @@ func (l *DataLoss) NextStep() *NextStep {
 		return &NextStep{Text: "check the keys that 'unkai keys --suspect' lists, and then accept the loss", Command: AcknowledgeCommand}
 	}
 	return &NextStep{
-		Text:    "if you have no backup, run '" + AcknowledgeCommand + "'; otherwise merge the newest one, which also returns the keys that were deleted since",
+		Text:    "if you have no backup, run '" + AcknowledgeCommand + "'; otherwise merge the newest one, which also returns the keys that were deleted between the backup and the recovery",
 		Command: MergeBackupCommand,
 	}
 }

@@ -30,6 +30,14 @@ func TestChooseNextStep(t *testing.T) {
 	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "no space") {
 		t.Errorf("a node that cannot be refilled has the step %+v", step)
 	}
+	blocked.KeptStores = []string{"store/damaged-1"}
+	if step := blocked.ChooseNextStep(); !strings.Contains(step.Text, "move store/damaged-1") {
+		t.Errorf("a node whose kept store blocks its refill has the step %+v", step)
+	}
+	scheduled := Situation{FaultTolerance: oneDown, Spare: []string{"new"}, Forecasts: []Forecast{{Node: "a", Action: "replace", Seconds: 60}}}
+	if step := scheduled.ChooseNextStep(); step.Command != "" || !strings.Contains(step.Text, "automatically in 1m") {
+		t.Errorf("a node that will be replaced automatically has the step %+v", step)
+	}
 	if step := (&Situation{FaultTolerance: healthy, LacksNodes: true}).ChooseNextStep(); step != nil {
 		t.Errorf("a small, healthy cluster has the step %+v", step)
 	}

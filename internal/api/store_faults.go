@@ -16,16 +16,18 @@ type StoreFaults struct {
 	// Buckets is a bitmap of the buckets with unreadable records. Earlier releases report only
 	// CorruptKeys, which may then be in any bucket.
 	Buckets topology.BucketSet `json:"buckets,omitempty"`
+	// BallotWarning is the result of DescribeBallotUsage. It affects no bucket.
+	BallotWarning string `json:"ballot_warning,omitempty"`
 }
 
-// IsZero reports whether the store is intact.
-func (f StoreFaults) IsZero() bool { return f.Damage == "" && !f.isCorrupt() }
+// IsZero reports whether the node has nothing to report.
+func (f StoreFaults) IsZero() bool { return f.Damage == "" && !f.isCorrupt() && f.BallotWarning == "" }
 
 func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
 
 func (f StoreFaults) affectsBucket(b unkai.Bucket) bool {
 	if len(f.Buckets) == 0 {
-		return !f.IsZero()
+		return f.Damage != "" || f.isCorrupt()
 	}
 	return f.Buckets.Has(b)
 }

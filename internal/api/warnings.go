@@ -2,9 +2,12 @@ package api
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 
+	"unkai"
 	"unkai/internal/core/topology"
 )
 
@@ -33,6 +36,16 @@ func DescribeBallotUsage(used float64) string {
 		return fmt.Sprintf("%d%% of the ballot counter is used: restore a backup into a new cluster; above 85%%, tombstones are not purged", int(100*used))
 	}
 	return ""
+}
+
+// ListBallotWarnings returns the warnings of all nodes but self, which reports its own as a problem.
+func (c ClusterFaults) ListBallotWarnings(self unkai.NodeID) (out []string) {
+	for _, id := range slices.Sorted(maps.Keys(c)) {
+		if text := c[id].BallotWarning; text != "" && id != self {
+			out = append(out, fmt.Sprintf("node %v: %s", id, text))
+		}
+	}
+	return out
 }
 
 func (ft *FaultTolerance) describeCriticalZones() string {

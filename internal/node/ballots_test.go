@@ -122,3 +122,17 @@ func TestDataStaysReadableAtEndOfBallots(t *testing.T) {
 		}
 	})
 }
+
+func TestAllNodesWarnOfBallotUsage(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		c := newVirtualCluster(t, node.StoreDisk, 3)
+		c.stop(2)
+		setBallotFile(t, c.dirs[2], 5<<45)
+		c.start(2, false)
+		c.settle()
+		s := fetchStatusAt(t, c.nodes[0].HTTPAddr())
+		if !strings.Contains(fmt.Sprint(s.Warnings), "71% of the ballot counter") || s.FaultTolerance.Writes.Nodes != 1 {
+			t.Errorf("another node reports %q and %+v", s.Warnings, s.FaultTolerance.Writes)
+		}
+	})
+}

@@ -82,6 +82,7 @@ func (n *instance) storeFaults() api.StoreFaults {
 	if p == nil || !n.inbound.isOpen.Load() {
 		return out
 	}
+	out.BallotWarning = api.DescribeBallotUsage(p.Coordinator.BallotsUsed())
 	if buckets := p.Replica.CorruptBuckets(); len(buckets) > 0 {
 		out.Buckets = topology.NewBucketSet(buckets)
 		out.CorruptKeys = p.Replica.Corrupt.Count()

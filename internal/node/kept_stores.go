@@ -5,13 +5,21 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"unkai/internal/store/disk"
 )
 
 // keptStores tracks the files of replaced stores, which only an operator deletes. The zero value is empty.
-type keptStores struct{ paths atomic.Pointer[[]string] }
+type keptStores struct {
+	paths      atomic.Pointer[[]string]
+	isChecking atomic.Bool
+}
+
+// keptCheckTimeout limits how long a status request waits for the disk.
+const keptCheckTimeout = 200 * time.Millisecond
 
 func (k *keptStores) load(storeDir string) error {
 	storeDir, err := filepath.Abs(storeDir)
@@ -34,14 +42,30 @@ func (k *keptStores) add(cfg disk.Config) error {
 	return k.load(cfg.Dir)
 }
 
-// list accesses the disk only if files were kept.
-func (k *keptStores) list() (out []string) {
-	if paths := k.paths.Load(); paths != nil {
-		for _, path := range *paths {
-			if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-				out = append(out, path)
-			}
-		}
+// list omits the stores that the operator has deleted, unless the disk hangs.
+func (k *keptStores) list() []string { return k.listExisting(os.Stat) }
+
+func (k *keptStores) listExisting(stat func(string) (fs.FileInfo, error)) []string {
+	paths := k.paths.Load()
+	if paths == nil || len(*paths) == 0 {
+		return nil
 	}
-	return out
+	if k.isChecking.Swap(true) {
+		return *paths
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer k.isChecking.Store(false)
+		existing := slices.DeleteFunc(slices.Clone(*paths), func(path string) bool {
+			_, err := stat(path)
+			return errors.Is(err, fs.ErrNotExist)
+		})
+		k.paths.CompareAndSwap(paths, &existing)
+	}()
+	select {
+	case <-done:
+	case <-time.After(keptCheckTimeout):
+	}
+	return *k.paths.Load()
 }

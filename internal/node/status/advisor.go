@@ -21,17 +21,18 @@ type Advisor struct {
 }
 
 func (a *Advisor) advise(s *api.Status) api.RecoveryAdvice {
+	kept := a.KeptStores()
 	step := a.Recovery.NextStep()
 	if step == nil {
-		step = a.chooseNextStep(s)
+		step = a.chooseNextStep(s, kept)
 	}
 	if step != nil {
 		step.GivesUp = a.addAddresses(step.GivesUp)
 	}
-	return api.RecoveryAdvice{NextStep: step, KeptStores: a.KeptStores(), CancelledRecovery: a.Recovery.LastCancelled()}
+	return api.RecoveryAdvice{NextStep: step, KeptStores: kept, CancelledRecovery: a.Recovery.LastCancelled()}
 }
 
-func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
+func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
 	top := a.Members.KnownTopology()
 	if top == nil {
 		return &api.NextStep{Text: "wait for this node to join; if it does not, run 'unkai status' at a node that has data"}
@@ -43,7 +44,14 @@ func (a *Advisor) chooseNextStep(s *api.Status) *api.NextStep {
 	if s.Ready {
 		isRunning = a.Members.IsReachable
 	}
-	situation := api.Situation{FaultTolerance: s.FaultTolerance, DataLoss: s.DataLoss, HasJob: top.Job != nil, Forecasts: s.Forecasts}
+	situation := api.Situation{
+		FaultTolerance: s.FaultTolerance,
+		DataLoss:       s.DataLoss,
+		HasJob:         top.Job != nil,
+		Forecasts:      s.Forecasts,
+		Self:           s.Node,
+		KeptStores:     kept,
+	}
 	if !s.Ready || len(s.FaultTolerance.Unreachable) > 0 { // A node that is starting needs no operator.
 		faults := a.Members.StoreFaults()
 		isUp := func(id unkai.NodeID) bool { return isRunning(id) && faults[id].Damage == "" }

@@ -144,7 +144,7 @@ func (s *Reporter) Status() api.Status {
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
 	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(top)
-	out.Warnings = api.FindWarnings(top, out.FaultTolerance)
+	out.Warnings = append(api.FindWarnings(top, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self)...)
 	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
