@@ -88,6 +88,8 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 		}
 	case n.hasLostMemory() || n.members.KnownTopology() == nil:
 		s.Condition, s.Reason = disaster.Empty, "the node has restarted without its data"
+	default:
+		s.IsUnchecked = !s.IsMemory
 	}
 	return s
 }

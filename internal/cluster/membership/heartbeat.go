@@ -211,7 +211,7 @@ func (hb *heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 		hb.onStaleDirectory(err)
 	} else if err != nil {
 		hb.cfg.Log.Warn("failed to persist addresses received from another node", "node", id.String(), "err", err, "hint", diskHint)
-	} else if !h.Brief && hb.IsQuarantined() {
+	} else if !h.Brief && hb.IsQuarantined() && canConfirmDirectory(hb.source.KnownTopology(), id, resp) {
 		hb.catchUpWith(ctx, id, resp.Epoch)
 	}
 	if resp.Faults == nil && !h.Stopping {

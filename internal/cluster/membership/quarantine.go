@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
 
@@ -64,6 +65,16 @@ func (h *quarantineHandler) Serve(r *peer.Request) {
 		return
 	}
 	h.next.Serve(r)
+}
+
+// canConfirmDirectory reports whether the sender of a heartbeat belongs to the cluster. An empty node
+// that waits to join knows only what this node has sent to it. known may be nil.
+func canConfirmDirectory(known *topology.Topology, sender unkai.NodeID, h *heartbeat) bool {
+	if h.Epoch > 0 || known == nil {
+		return true
+	}
+	_, isMember := known.Node(sender) // A member reports no epoch while it is starting
+	return isMember
 }
 
 // IsQuarantined reports whether this node is waiting for a peer to confirm that its data directory

@@ -180,8 +180,8 @@ func (st *starter) checkWithPeer(ctx context.Context, locate peerLocator, full b
 		req = st.heartbeats.fullHeartbeat()
 	}
 	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, req)
-	if err != nil {
-		return false // the peer is down or still starting
+	if err != nil || !canConfirmDirectory(st.source.KnownTopology(), id, h) {
+		return false // the peer is down, still starting or empty
 	}
 	st.newest.record(id, h.Epoch)
 	if !full {
@@ -339,6 +339,9 @@ func (st *starter) openManager(ctx context.Context) error {
 			}
 			initial = func() (topology.Topology, error) { return *top, nil }
 		}
+	}
+	if err := restoreTopologyFile(file, st.source.stored, st.cfg.Log); err != nil {
+		return err
 	}
 	mgr, err := manager.Open(manager.Config{
 		Self: st.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log}, Network: managerNetwork{&st.network},

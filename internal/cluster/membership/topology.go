@@ -147,7 +147,7 @@ func (a managerNetwork) Call(ctx context.Context, to unkai.NodeID, request []byt
 // managerFile adapts datadir.File to manager.File by translating ErrSaveInDoubt.
 type managerFile struct{ datadir.File }
 
-func (f managerFile) Save(b []byte) error { return translateSaveError(f.File.Save(b)) }
+func (f managerFile) Save(b []byte) error { return translateSaveError(f.SaveWithMirror(b)) }
 
 func translateSaveError(err error) error {
 	if errors.Is(err, datadir.ErrSaveInDoubt) {

@@ -63,7 +63,7 @@ func (o *Operator) RecordBackupMerged(ctx context.Context) error {
 
 // prepareRequest returns a new request, or the unfinished one if that does the same.
 func (o *Operator) prepareRequest(ctx context.Context, in api.RecoveryRequest) (out api.RecoveryPlan, req *disaster.Request, err error) {
-	s, err := o.Participant.runSurvey(ctx)
+	s, err := o.Participant.surveyStartedNodes(ctx)
 	if err != nil {
 		return out, nil, err
 	}

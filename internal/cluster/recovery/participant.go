@@ -58,11 +58,12 @@ type Members interface {
 
 // StoreStatus describes a node's store.
 type StoreStatus struct {
-	Condition disaster.Condition
-	Reason    string // Why the store is not intact
-	Corrupt   topology.BucketSet
-	IsMemory  bool
-	NeedsCopy bool // A salvage must copy the records
+	Condition   disaster.Condition
+	Reason      string // Why the store is not intact
+	Corrupt     topology.BucketSet
+	IsMemory    bool
+	IsUnchecked bool // The node is starting, and has not opened its store yet
+	NeedsCopy   bool // A salvage must copy the records
 }
 
 // The reasons for Config.Interrupt.

@@ -26,7 +26,9 @@ const (
 )
 
 const (
-	surveyTimeout   = 3 * time.Second
+	surveyTimeout = 3 * time.Second
+	// startTimeout limits how long a plan waits for the nodes that are starting.
+	startTimeout    = 8 * time.Second
 	connectInterval = 20 * time.Millisecond
 	// maxSurveyRounds limits how often a survey follows addresses that the responses have revealed.
 	maxSurveyRounds = 3
@@ -45,6 +47,7 @@ type report struct {
 	IsMemory    bool               `json:"memory,omitempty"`
 
 	// Release 0.4.0 sends none of these fields.
+	Starting  bool `json:"starting,omitempty"` // The preview may omit damage
 	CanCancel bool `json:"can_cancel,omitempty"`
 	Unchanged bool `json:"unchanged,omitempty"` // See disaster.Request
 	// NeedsNewRequest means that the node's inventory no longer describes its store.
@@ -121,6 +124,7 @@ func (p *Participant) handleSurvey(from unkai.NodeID, addr string) (*report, err
 		NeedsNewRequest: status.Reason != "" && p.cfg.Journal.HasInventory(),
 		Space:           p.measureSpace(status),
 	}
+	r.Starting = status.IsUnchecked && r.Request == nil && !p.isRestoring
 	if r.Request != nil {
 		r.Number = r.Request.Number
 	} else if top := p.cfg.Members.KnownTopology(); top != nil {
@@ -182,6 +186,23 @@ func (p *Participant) runSurvey(ctx context.Context) (*survey, error) {
 			api.ErrConflict, s.addressOf(s.find(func(*report) bool { return true })))
 	}
 	return s, ctx.Err()
+}
+
+// surveyStartedNodes repeats a survey until every responding node has checked its store.
+func (p *Participant) surveyStartedNodes(ctx context.Context) (*survey, error) {
+	for deadline := time.Now().Add(startTimeout); ; {
+		s, err := p.runSurvey(ctx)
+		if err != nil {
+			return nil, err
+		}
+		id := s.find(func(r *report) bool { return r.Starting })
+		if id == 0 {
+			return s, nil
+		}
+		if time.Now().After(deadline) || wait.Sleep(ctx, pollInterval) != nil {
+			return nil, fmt.Errorf("%w: node %v at %s is still opening its store; repeat the command when it has started", api.ErrConflict, id, s.addressOf(id))
+		}
+	}
 }
 
 type fetchedReport struct {
