@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/node"
 	"unkai/internal/query/bulkdelete"
+	"unkai/internal/test/testenv"
 )
 
 const numCarts = 20
@@ -79,12 +80,7 @@ func TestWriteAfterMissedFlushSurvives(t *testing.T) {
 					}
 					runOnCarts(t, isolated, unkai.Set, "new", numCarts)
 					runOnCarts(t, isolated, unkai.Touch, "old", numCarts)
-					wan.setCut(zoneC, false)
-					time.Sleep(time.Minute)
-					for _, n := range all {
-						runOnCarts(t, n, unkai.Get, "new", numCarts)
-						runOnCarts(t, n, unkai.Get, "old", 0)
-					}
+					expectOnlyNewCarts(t, all)
 					if err := clearCarts(t, all[0]); err != nil {
 						t.Fatal(err)
 					}
@@ -93,6 +89,76 @@ func TestWriteAfterMissedFlushSurvives(t *testing.T) {
 			})
 		}
 	}
+}
+
+// expectOnlyNewCarts heals the partition, and checks the result of a flush on every node.
+func expectOnlyNewCarts(t *testing.T, all []*node.Node) {
+	t.Helper()
+	envOf(t).network.wan.setCut(zoneC, false)
+	time.Sleep(time.Minute)
+	for _, n := range all {
+		runOnCarts(t, n, unkai.Get, "new", numCarts)
+		runOnCarts(t, n, unkai.Get, "old", 0)
+	}
+}
+
+func TestWriteAfterMissedFlushSurvivesWrongClock(t *testing.T) {
+	testenv.SkipIfQuick(t)
+	for _, wrong := range []int{0, zoneC} { // The node that flushes, and the one that misses the flush
+		for _, skew := range []time.Duration{-time.Hour, -450 * time.Millisecond, 450 * time.Millisecond, time.Hour} {
+			t.Run(fmt.Sprint(wrong, ",", skew), func(t *testing.T) {
+				runVirtual(t, func(t *testing.T) {
+					var clocks [numZones]skewedClock
+					clocks[wrong].set(skew)
+					started := 0
+					all, _ := startCartCluster(t, func(c *node.Config) {
+						c.Now = clocks[started].now
+						started++
+					})
+					envOf(t).network.wan.setCut(zoneC, true)
+					time.Sleep(time.Minute) // The measurements of the other side's clocks expire
+					runOnCarts(t, all[zoneC], unkai.Set, "old", numCarts)
+					time.Sleep(time.Second) // The flush may keep a write whose order is unknown
+					if err := all[0].Flush(0); err != nil {
+						t.Fatal(err)
+					}
+					runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts)
+					expectOnlyNewCarts(t, all)
+				})
+			})
+		}
+	}
+}
+
+func TestWriteAfterMissedDelayedFlushSurvives(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		all, _ := startCartCluster(t, withDefaults)
+		due := time.Now().Add(5 * time.Second)
+		if err := all[0].Flush(due.UnixMilli()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Until(due) - 50*time.Millisecond)
+		runOnCarts(t, all[zoneC], unkai.Set, "old", numCarts)
+		envOf(t).network.wan.setCut(zoneC, true) // The node still appears to be up at the flush
+		time.Sleep(100 * time.Millisecond)
+		runOnCarts(t, all[zoneC], unkai.Set, "new", numCarts)
+		expectOnlyNewCarts(t, all)
+	})
+}
+
+func TestFlushSurvivesOlderTopologyFile(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		cfg, older := testConfig(t, node.StoreDisk), t.TempDir()
+		n := start(t, cfg)
+		runOnCarts(t, n, unkai.Set, "old", numCarts)
+		copyFiles(t, cfg.DataDir, older, "topology", false)
+		if err := n.Flush(0); err != nil {
+			t.Fatal(err)
+		}
+		stop(t, n)
+		copyFiles(t, older, cfg.DataDir, "topology", false)
+		runOnCarts(t, start(t, cfg), unkai.Get, "old", 0)
+	})
 }
 
 func TestFlushOfHealthyClusterIgnoresClocks(t *testing.T) {

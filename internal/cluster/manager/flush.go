@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 )
 
@@ -93,8 +94,11 @@ func (m *Manager) onFlushDue() {
 	defer m.running.Done()
 	ctx, cancel := context.WithTimeout(m.ctx, flushTimeout)
 	defer cancel()
-	err := m.commitFlush(ctx, func(t *topology.Topology) (topology.Topology, error) {
-		if next, isDue := t.RunDueFlushes(m.earliestTime()); isDue {
+	_, err := m.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
+		now := m.earliestTime()
+		if next, isDue := t.RunDueFlushes(now); isDue {
+			// No client waits until the nodes have confirmed this flush, so any node may write late.
+			t.AddLateWrites(&next, next.Epoch, causal.LateWrites{Seats: causal.AllSeats, After: now})
 			return next, nil
 		}
 		return topology.Topology{}, errNotDue

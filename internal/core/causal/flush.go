@@ -26,6 +26,9 @@ func (l LateWrites) IsZero() bool { return l.Seats == 0 }
 // SeatFilter is a set of seats with a fixed size. It cannot distinguish seats that are equal modulo 64.
 type SeatFilter uint64
 
+// AllSeats contains every seat.
+const AllSeats = ^SeatFilter(0)
+
 // With returns f with s added.
 func (f SeatFilter) With(s unkai.Seat) SeatFilter { return f | 1<<(s%64) }
 
