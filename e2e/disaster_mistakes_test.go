@@ -207,7 +207,7 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 			}
 		}
 	}
-	all := []string{"stale", "cart:stale", "rewritten", "cart:rewritten", "added", "cart:added"}
+	all := []string{"stale", "cart:stale", "rewritten", "cart:rewritten", "added", "cart:added", "deleted", "cart:deleted"}
 	c.awaitExitCode(0, survivor, "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
 	set(survivor, "first", all[:4]...)
 	c.awaitExitCode(0, survivor, "backup", early)
@@ -221,7 +221,10 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 	lost := c.loseNodes(0, 1)
 	c.launchNodes(2)
 	c.runRecover(survivor, lost)
+	c.expectAll(survivor, "old")
 	set(survivor, "fourth", all[2:4]...)
+	conn := connect(t, survivor.process)
+	conn.expectReply(t, "touch stale 9000\r\ndelete deleted\r\ndelete cart:deleted\r\n", "TOUCHED\nNOT_FOUND\nNOT_FOUND")
 
 	c.expectCLI(1, "use --merge", survivor, "restore", late, "--lost-buckets")
 	c.expectCLI(0, "stored 0 keys", survivor, "restore", early, "--merge", "--overwrite")
@@ -232,6 +235,7 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 	c.expectCLI(0, "stored 1 key", survivor, "restore", late, "--merge", "--overwrite")
 	expect("third", "cart:stale")
 	expect("fourth", all[2:4]...)
+	conn.expectReply(t, "get deleted cart:deleted\r\n", "END")
 }
 
 func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {

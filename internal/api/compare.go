@@ -37,6 +37,7 @@ type KeyState string
 // The states of a key.
 const (
 	KeyMissing   KeyState = "missing"
+	KeyDeleted   KeyState = "deleted"   // It was deleted, flushed or found expired after the loss
 	KeyCurrent   KeyState = "current"   // The cluster has the same value or a newer one
 	KeyOutdated  KeyState = "outdated"  // The backup has a newer value
 	KeyDifferent KeyState = "different" // Either value may be newer

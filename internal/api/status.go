@@ -241,6 +241,7 @@ type PurgeBacklog struct {
 	//   - "different": a replica may hold an older record
 	//   - "moving": the bucket is migrating
 	//   - "lost": a replica was lost and is not yet replaced
+	//   - "data_loss": the operator has not acknowledged a loss in the bucket
 	//   - "due": the obstacle is gone, and the next sweep will retry
 	Reason string `json:"why"`
 	Node   string `json:"node,omitempty"` // The node that blocks the purge, if any

@@ -110,8 +110,8 @@ type Digests struct {
 
 // Writer writes a part.
 type Writer struct {
-	// OmitCAS keeps the part readable by release 0.4.0.
-	OmitCAS bool
+	// ConvertCAS, if set, returns the unique to write for a key, or 0 to omit it.
+	ConvertCAS func(uint64) uint64
 
 	w      io.Writer
 	frame  []byte // the unfinished frame
@@ -217,9 +217,16 @@ func (w *Writer) WriteChange(k *unkai.Listed, deleted bool) error {
 
 func hasCAS(kind byte) bool { return kind == kindKeysCAS || kind == kindChangesCAS }
 
+func (w *Writer) chooseCAS(k *unkai.Listed) uint64 {
+	if w.ConvertCAS == nil {
+		return k.Item.CAS
+	}
+	return w.ConvertCAS(k.Item.CAS)
+}
+
 // prepareFrame starts a frame, unless the unfinished one can hold k.
 func (w *Writer) prepareFrame(k *unkai.Listed, kind, kindWithCAS byte) error {
-	needsCAS := k.Item.CAS != 0 && !w.OmitCAS
+	needsCAS := w.chooseCAS(k) != 0
 	if len(w.frame) > 0 && (!needsCAS || hasCAS(w.frame[0])) {
 		return nil
 	}
@@ -234,7 +241,7 @@ func (w *Writer) prepareFrame(k *unkai.Listed, kind, kindWithCAS byte) error {
 func (w *Writer) appendKey(k *unkai.Listed, values int) error {
 	w.frame = wire.AppendKey(wire.AppendU64(w.frame, k.Hash), k.Key)
 	if hasCAS(w.frame[0]) {
-		w.frame = wire.AppendU64(w.frame, k.Item.CAS)
+		w.frame = wire.AppendU64(w.frame, w.chooseCAS(k))
 	}
 	w.frame = binary.AppendUvarint(w.frame, uint64(values))
 	if values > 0 {

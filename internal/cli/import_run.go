@@ -36,6 +36,8 @@ type importSummary struct {
 	InvalidLines int64   `json:"wrong"`     // JSON lines that could not be parsed
 	Seconds      float64 `json:"seconds"`
 
+	DeletedSinceLoss int64 `json:"deleted_since_loss,omitempty"` // See api.KeyDeleted
+
 	Problems []backup.Problem  `json:"problems,omitempty"` // the bad files of a backup
 	Gaps     []backup.GapGroup `json:"gaps,omitempty"`     // what an incomplete backup lacks
 
@@ -181,6 +183,7 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		what string
 	}{
 		{summary.Existing, "already existed and were not changed"},
+		{summary.DeletedSinceLoss, "were deleted or expired after the recovery, and stay deleted"},
 		{summary.Missing, "expired or were deleted in the source during the import"},
 		{summary.Expired, "had already expired"},
 		{summary.Unselected, "are in other databases; to import them, omit the database from the URL"},

@@ -56,10 +56,11 @@ the command restores what is readable, names the bad files, and exits with
 code 1. --dry-run runs the same checks without connecting to a cluster.
 
 After 'unkai recover', --merge adds the keys that the suspect and lost buckets
-lack, and replaces the values that are older than the backup's. In those
-buckets, keys that were deleted after the backup return. If it is unknown which
-value is newer, the command keeps the cluster's and exits with code 1, unless
-you add --overwrite. It keeps settings, and values stored since the recovery.`,
+lack, and replaces the values that are older than the backup's. It keeps
+settings, and the writes and deletes since the recovery. Keys that were deleted
+between the backup and the recovery return. If it is unknown which value is
+newer, the command keeps the cluster's and exits with code 1, unless you add
+--overwrite.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
@@ -277,6 +278,7 @@ func (b *backupSource) CountSkipped(summary *importSummary) {
 	summary.Gaps = b.gaps.Groups()
 	if b.merger != nil {
 		summary.Existing += b.merger.Skipped
+		summary.DeletedSinceLoss = b.merger.Deleted
 	}
 	if b.corruption != nil {
 		summary.Problems = b.corruption.Problems

@@ -229,4 +229,5 @@ var blockReasons = map[sweep.BlockReason]string{
 	sweep.BlockedByMigration:    "moving",
 	sweep.BlockedByLostReplica:  "lost",
 	sweep.BlockedUntilSweep:     "due",
+	sweep.BlockedByDataLoss:     "data_loss",
 }

@@ -23,8 +23,9 @@ type Merger struct {
 	// PreferBackup also selects a record if it is unknown which version is newer.
 	PreferBackup bool
 
-	// Skipped counts the records that were not selected.
+	// Skipped counts the records whose keys keep their values, and Deleted those whose keys stay deleted.
 	Skipped int64
+	Deleted int64
 
 	undecided int
 	examples  []string
@@ -76,6 +77,8 @@ func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) err
 		switch result := resp.Results[i]; {
 		case result.State == api.KeyCurrent:
 			m.Skipped++
+		case result.State == api.KeyDeleted:
+			m.Deleted++
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
 			r.ReplacesCAS = result.CAS
 			m.selected = append(m.selected, r)

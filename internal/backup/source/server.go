@@ -62,7 +62,9 @@ func (s *Server) WritePart(ctx context.Context, q *backup.Request, w io.Writer) 
 	})
 	p := partWriter{Server: s, Request: q, out: out, flush: buffered.Flush, position: q.FirstHash}
 	if err == nil {
-		out.OmitCAS = !q.WantsCAS
+		if out.ConvertCAS = top.Recovery.RevertCAS; !q.WantsCAS {
+			out.ConvertCAS = func(uint64) uint64 { return 0 }
+		}
 		// The count must drop before the footer, after which the client requests its next part.
 		s.ActiveBackupParts.Add(1)
 		err = p.writePart(ctx, top.Space(), q.Part*top.Buckets/parts, top.Buckets/parts)

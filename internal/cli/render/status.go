@@ -224,6 +224,8 @@ func formatPurgeBlocker(w *api.PurgeBacklog) string {
 		return "their buckets are migrating"
 	case "lost":
 		return "their buckets lost a replica; run 'unkai rebalance' to re-create it"
+	case "data_loss":
+		return "they keep 'unkai restore --merge' from returning deleted keys, until you acknowledge the loss"
 	case "due":
 		return "the next sweep, within seconds, will check them again"
 	}

@@ -12,6 +12,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -25,8 +27,8 @@ type KeyReader interface {
 	Fetch(*replica.Call) bool
 }
 
-// CompareKeys implements api.Recoverer. It reads one replica of each key. A recovery leaves the replicas
-// identical, and a later write makes the caller's add or compare-and-swap fail.
+// CompareKeys implements api.Recoverer. A write that follows the comparison
+// makes the caller's add or compare-and-swap fail.
 func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -56,28 +58,47 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 	if top == nil {
 		return api.KeyComparison{}, errors.New("this node is not a member of a cluster yet")
 	}
-	record, err := o.readRecord(top, key.Key)
-	switch {
-	case err != nil:
+	records, err := o.readRecords(top, key.Key)
+	if err != nil {
 		return api.KeyComparison{}, err
-	case top.IsEventual(key.Key):
-		decoded, err := store.DecodeCausal(record)
-		return compareEventual(top, key, &decoded, cfg.Now()), err
 	}
-	return compareStrong(top, key, record, cfg.Now()), nil
+	if !top.IsEventual(key.Key) {
+		newest := records[0]
+		for _, r := range records[1:] {
+			if (register.State{Accepted: r.Ballot, Epoch: r.Epoch}).IsNewerThan(newest.Epoch, newest.Ballot) {
+				newest = r
+			}
+		}
+		return compareStrong(top, key, newest, cfg.Now()), nil
+	}
+	var merged causal.Record
+	for _, record := range records {
+		decoded, err := store.DecodeCausal(record)
+		if err != nil {
+			return api.KeyComparison{}, err
+		}
+		merged = causal.Merge(merged, decoded)
+	}
+	return compareEventual(top, key, &merged, cfg.Now()), nil
 }
 
-func (o *Operator) readRecord(top *topology.Topology, key []byte) (*store.Record, error) {
+// readRecords reads a strong key from a read quorum, and an always-writable key from all reachable replicas.
+func (o *Operator) readRecords(top *topology.Topology, key []byte) (records []*store.Record, _ error) {
 	hash := top.Space().Hash(key)
 	b := top.Space().Bucket(hash)
-	errs := []error{fmt.Errorf("no replica of bucket %d has responded", b)}
-	for _, id := range top.Route(b).CurrentReplicas() {
+	route := top.Route(b)
+	errs := []error{fmt.Errorf("too few replicas of bucket %d have responded", b)}
+	var responded quorum.Mask
+	for i, id := range route.Members {
+		if route.Read.IsMet(responded) && !top.IsEventual(key) {
+			break
+		}
 		reader := o.Replica(id)
 		if reader == nil {
 			continue
 		}
 		done, read := make(callDone), reader.Read
-		call := replica.Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: key, Done: done}
+		call := replica.Call{Epoch: route.Epoch, Bucket: b, Hash: hash, Key: key, Done: done}
 		if top.IsEventual(key) {
 			read, call.Causal = reader.Fetch, new(replica.CausalArgs)
 		}
@@ -85,11 +106,15 @@ func (o *Operator) readRecord(top *topology.Topology, key []byte) (*store.Record
 			<-done
 		}
 		if call.Err == nil && call.Status == replica.OK {
-			return &call.Found.Record, nil
+			records = append(records, &call.Found.Record)
+			responded = responded.With(i)
 		}
 		errs = append(errs, call.Err)
 	}
-	return nil, errors.Join(errs...)
+	if !route.Read.IsMet(responded) {
+		return nil, errors.Join(errs...)
+	}
+	return records, nil
 }
 
 func hasExpired(it unkai.Item, now int64) bool { return it.Expiry != 0 && it.Expiry <= now }
@@ -98,22 +123,46 @@ func isInLostBucket(top *topology.Topology, key []byte) bool {
 	return top.DataLoss.Lost.Has(top.Space().Bucket(top.Space().Hash(key)))
 }
 
+// hasReplacedUniques reports whether the latest loss was a recovery that replaced the CAS uniques.
+func hasReplacedUniques(top *topology.Topology) bool {
+	return top.Recovery.CAS != 0 && top.Recovery.CASEpoch >= top.DataLoss.Epoch
+}
+
+// followsLoss reports whether a change of key in epoch e is known to have followed the loss.
+func followsLoss(top *topology.Topology, key []byte, e unkai.Epoch) bool {
+	return top.DataLoss.Precedes(top.Space().Bucket(top.Space().Hash(key)), e)
+}
+
+// compareAbsent returns the state of a key without a value, whose last change had epoch e.
+func compareAbsent(top *topology.Topology, key []byte, e unkai.Epoch) api.KeyComparison {
+	if followsLoss(top, key, max(e, top.FlushOf(key).Epoch)) {
+		return api.KeyComparison{State: api.KeyDeleted}
+	}
+	return api.KeyComparison{State: api.KeyMissing}
+}
+
 // compareStrong relies on the CAS uniques of a key rising with its writes. That does not hold for
 // uniques that clients have chosen, or across --give-up-lost.
 func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, now int64) api.KeyComparison {
-	if r.Ballot == 0 || r.Tombstone || top.IsFlushed(key.Key, r.Epoch) || hasExpired(r.Item, now) {
-		return api.KeyComparison{State: api.KeyMissing}
+	switch {
+	case r.Ballot == 0:
+		return compareAbsent(top, key.Key, 0)
+	case r.Tombstone || top.IsFlushed(key.Key, r.Epoch) || hasExpired(r.Item, now):
+		return compareAbsent(top, key.Key, r.Epoch)
 	}
-	isOrdered := func(unique uint64) bool {
-		b := unkai.Ballot(unique) // Any round after the recovery replaces the original unique.
-		return b.Counter() >= unkai.Stride && b.Seat() <= top.MaxSeat && unique != top.Recovery.CAS
+	isGenerated := func(b unkai.Ballot) bool {
+		return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
+	}
+	saved, stored := unkai.Ballot(key.CAS), unkai.Ballot(r.Item.CAS)
+	if r.Epoch >= top.Recovery.CASEpoch { // Any round after the recovery stores the replacement of the unique.
+		stored = unkai.Ballot(top.Recovery.RevertCAS(r.Item.CAS))
 	}
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
-	isRecovered, canOrder := top.Recovery.CAS != 0, isOrdered(key.CAS) && isOrdered(r.Item.CAS)
+	isRecovered, canOrder := hasReplacedUniques(top), isGenerated(saved) && isGenerated(stored)
 	switch {
-	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && out.CAS != top.Recovery.CAS: // Written since the loss
-	case canOrder && key.CAS <= r.Item.CAS:
-	case canOrder && isRecovered:
+	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && !top.Recovery.IsReplacement(out.CAS): // Written since the loss
+	case canOrder && (saved == stored || saved.Counter() < stored.Counter()):
+	case canOrder && isRecovered && saved.Counter() > stored.Counter():
 		out.State = api.KeyOutdated
 	case api.DigestItems(r.Item) != key.Digest:
 		out.State = api.KeyDifferent
@@ -125,11 +174,15 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 // concurrent with its versions. The CAS unique of a single value identifies its write.
 func compareEventual(top *topology.Topology, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool { return hasExpired(it, now) })
-	isWrittenSince := top.Recovery.CAS != 0 && slices.ContainsFunc(r.Versions, func(v causal.Version) bool { return v.Epoch >= top.Recovery.CASEpoch })
+	var lastWrite unkai.Epoch // A touch or an expiration keeps the epoch of the value.
+	for i := range r.Versions {
+		lastWrite = max(lastWrite, r.Versions[i].Epoch)
+	}
+	isWrittenSince := followsLoss(top, key.Key, lastWrite) || hasReplacedUniques(top) && lastWrite >= top.Recovery.CASEpoch
 	switch {
 	case len(items) == 0:
-		return api.KeyComparison{State: api.KeyMissing}
-	case isWrittenSince, top.Recovery.CAS == 0 && isInLostBucket(top, key.Key), key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS)), api.DigestItems(items...) == key.Digest:
+		return compareAbsent(top, key.Key, lastWrite)
+	case isWrittenSince, !hasReplacedUniques(top) && isInLostBucket(top, key.Key), key.CAS != 0 && r.Seen.Has(causal.Dot(key.CAS)), api.DigestItems(items...) == key.Digest:
 		return api.KeyComparison{State: api.KeyCurrent}
 	}
 	return api.KeyComparison{State: api.KeyDifferent, CAS: r.CAS()}

@@ -32,6 +32,8 @@ type Env struct {
 	// Stable means that the node has every change of the key and that no node has been unreachable
 	// recently, so no increment is likely to be waiting on another node.
 	Stable bool
+	// RecordsDeletes is command.Env.RecordsDeletes.
+	RecordsDeletes bool
 }
 
 // Outcome is the result of Apply.
@@ -65,7 +67,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			live = nil // command.Env.Apply gets the old winner and finds it expired
 		}
 	}
-	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen}
+	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen, RecordsDeletes: env.RecordsDeletes}
 	for i := 1; i < len(live); i++ {
 		itemEnv.UnseenBytes += len(live[i].item.Value)
 	}
@@ -74,7 +76,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	switch {
 	case !outcome.Changed:
 		return outcome, scratch
-	case !out.Changed || len(live) == 0 && !out.Item.Exists():
+	case !out.Changed || len(live) == 0 && !out.Item.Exists() && (!env.RecordsDeletes || op.Kind != unkai.Delete):
 		// The only change is the removal of expired values.
 	case len(live) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
 		versions = env.touchValues(&r.Seen, versions, live, op, out.Item)

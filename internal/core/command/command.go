@@ -44,6 +44,8 @@ type Env struct {
 	// UnseenBytes is the size of what a write replaces apart from the item's Value: its siblings, or
 	// a value that was not read.
 	UnseenBytes int
+	// RecordsDeletes makes the unconditional delete of an absent key a change, which leaves a tombstone.
+	RecordsDeletes bool
 }
 
 // Apply applies op to old, which is the zero Item if the key is absent. It may append a new value
@@ -353,7 +355,7 @@ func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
 func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !it.Exists() {
-		return reject(unkai.Miss)
+		return unkai.Miss, Effect{Changed: env.RecordsDeletes && !op.Compare}
 	}
 	if op.Compare && (op.CAS != it.CAS || op.CompareExpiry && it.Expiry != op.ReadExpiry) {
 		return reject(unkai.Exists)

@@ -12,6 +12,8 @@ import (
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
+	// Epoch is the first epoch after the latest loss. It is 0 for a loss below backupMergeLevel.
+	Epoch unkai.Epoch `json:"epoch,omitempty"`
 	// BackupMerged only selects the operator's next step, so earlier releases may drop it.
 	BackupMerged bool `json:"backup_merged,omitempty"`
 }
@@ -19,11 +21,26 @@ type DataLoss struct {
 // IsZero reports whether no bucket is listed.
 func (l DataLoss) IsZero() bool { return len(l.Suspect)+len(l.Lost) == 0 }
 
-// with returns l plus the given buckets. A bucket in both lists counts as lost.
-func (l DataLoss) with(suspect, lost []unkai.Bucket) DataLoss {
+// RecordsDeletes reports whether every delete in bucket b must leave a tombstone, even if the key is
+// absent. Those tombstones keep the merge of a backup from restoring deleted keys.
+func (l *DataLoss) RecordsDeletes(b unkai.Bucket) bool {
+	return l.Epoch != 0 && (l.Suspect.Has(b) || l.Lost.Has(b))
+}
+
+// Precedes reports whether a change in bucket b and epoch e is known to have followed the loss.
+func (l *DataLoss) Precedes(b unkai.Bucket, e unkai.Epoch) bool {
+	return l.RecordsDeletes(b) && e >= l.Epoch
+}
+
+// addDataLoss records a loss that takes effect in epoch e. A bucket in both lists counts as lost.
+func (v *View) addDataLoss(suspect, lost []unkai.Bucket, e unkai.Epoch) {
+	l := v.DataLoss
+	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= backupMergeLevel {
+		l.Epoch = e
+	}
 	allLost := NewBucketSet(slices.Concat(l.Lost.Buckets(), lost))
 	suspect = slices.DeleteFunc(slices.Concat(l.Suspect.Buckets(), suspect), allLost.Has)
-	return DataLoss{Suspect: NewBucketSet(suspect), Lost: allLost}
+	v.DataLoss = DataLoss{Suspect: NewBucketSet(suspect), Lost: allLost, Epoch: l.Epoch}
 }
 
 // SetDataLoss replaces the list of suspect and lost buckets.

@@ -31,6 +31,7 @@ const (
 	expiryComparisonLevel = 6
 	keptValueLevel        = 6
 	prefixFlushLevel      = 6
+	backupMergeLevel      = 7 // DataLoss.Epoch and Recovery.CASIsReversible
 	ballotRangeLevel      = 7
 	lateWritesLevel       = 7
 )

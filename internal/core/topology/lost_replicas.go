@@ -156,7 +156,7 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 		s.PendingDelete = next.mergePendingDeletes(s, prev)
 	}
 	next.Epoch = t.Epoch // applyChange increments the epoch again, to that of the changed sets.
-	next.DataLoss = t.DataLoss.with(suspect, lost)
+	next.addDataLoss(suspect, lost, t.Epoch+1)
 	return next, len(suspect) + len(lost), nil
 }
 

@@ -31,6 +31,30 @@ type Recovery struct {
 	// replaced such an item, so a unique that a client still holds must not match.
 	CAS      uint64      `json:"cas,omitempty"`
 	CASEpoch unkai.Epoch `json:"cas_epoch,omitempty"`
+	// CASIsReversible means that the replacement is CAS minus the original counter. A touch stores the
+	// replacement, and the merge of a backup still needs that counter.
+	CASIsReversible bool `json:"cas_reversible,omitempty"`
+}
+
+func (r *Recovery) replaceCAS(original uint64) uint64 {
+	if b := unkai.Ballot(original); r.CASIsReversible && b.Seat() != 0 && original < r.CAS {
+		return r.CAS - uint64(unkai.MakeBallot(b.Counter(), 0))
+	}
+	return r.CAS
+}
+
+// IsReplacement reports whether a CAS unique that clients see belongs to a value from before the recovery.
+func (r *Recovery) IsReplacement(visible uint64) bool {
+	return visible != 0 && (visible == r.CAS || r.CASIsReversible && visible < r.CAS && unkai.Ballot(visible).Seat() == 0)
+}
+
+// RevertCAS returns a unique with the counter of the write that created a value, if that is known.
+// Otherwise it returns visible.
+func (r *Recovery) RevertCAS(visible uint64) uint64 {
+	if !r.IsReplacement(visible) || visible == r.CAS {
+		return visible
+	}
+	return uint64(unkai.MakeBallot(unkai.Ballot(r.CAS-visible).Counter(), 1))
 }
 
 // RecoveryLevel is the feature level to which a recovery raises the cluster.
@@ -55,7 +79,7 @@ func (t *Topology) IsAwaited(id unkai.NodeID) bool {
 // VisibleCAS returns the CAS unique that clients see for a strong item that was accepted in epoch e.
 func (v *View) VisibleCAS(e unkai.Epoch, stored uint64) uint64 {
 	if e < v.Recovery.CASEpoch && stored != 0 {
-		return v.Recovery.CAS
+		return v.Recovery.replaceCAS(stored)
 	}
 	return stored
 }
@@ -91,9 +115,10 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 	next.Epoch += epochGap
 	next.RaisedLevel = max(t.RaisedLevel, RecoveryLevel)
 	next.Recovery = s.Recovery
-	next.DataLoss = t.DataLoss.with(s.Suspect, s.Lost)
+	next.addDataLoss(s.Suspect, s.Lost, next.Epoch)
 	if len(s.Suspect) > 0 {
 		next.Recovery.CASEpoch = next.Epoch
+		next.Recovery.CASIsReversible = t.FeatureLevel() >= backupMergeLevel
 		next.Recovery.CAS = uint64(unkai.MakeBallot(s.Counter, 0)) // No proposer has seat 0.
 	}
 	if next.Job != nil {

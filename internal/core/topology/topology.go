@@ -15,7 +15,6 @@ type Topology struct {
 	JobTable
 	UserTable
 	IndexTable
-	DataLoss DataLoss `json:"data_loss,omitzero"`
 
 	seal     *sealState // Set by Seal
 	prevSeal *sealState // The predecessor's seal, kept until Seal

@@ -13,6 +13,7 @@ type View struct {
 	ClusterID uint64      `json:"cluster"` // Also the seed of the key hash
 	Buckets   int         `json:"buckets"`
 	Recovery  Recovery    `json:"recovery,omitzero"`
+	DataLoss  DataLoss    `json:"data_loss,omitzero"`
 	NodeTable
 	NamespaceTable
 	FlushTable

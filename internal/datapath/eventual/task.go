@@ -387,7 +387,8 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	env := causal.Env{
 		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, Flush: bt.top.FlushOf(t.op.Key),
-		Stable: t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
+		Stable:         t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
+		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(t.bucket),
 	}
 	if bt.top.SupportsVersionStamps() {
 		env.Clock = clockCounter(c.cfg.WriteTime())

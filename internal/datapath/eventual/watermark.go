@@ -161,7 +161,11 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	now := clockCounter(c.cfg.Now())
 	req := WatermarkRequest{Counter: clockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
 	for b := range c.buckets {
-		if b := unkai.Bucket(b); c.cfg.Local.Sweeps.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.PlacementEpoch(b)) {
+		b := unkai.Bucket(b)
+		if top.DataLoss.RecordsDeletes(b) {
+			continue
+		}
+		if c.cfg.Local.Sweeps.PendingTombstones(b) > 0 && c.isWatermarkLeader(top.Route(b)) && !c.watermarks[b].hasRound(top.PlacementEpoch(b)) {
 			req.Buckets, req.Epochs = append(req.Buckets, b), append(req.Epochs, top.Route(b).Epoch)
 			if n := c.cfg.Local.Sweeps.MaxTombstoneCounter(b); n > now && n <= sweep.MaxPurgedCounter {
 				req.Counter = max(req.Counter, n) // The clock may take hours to reach n

@@ -21,6 +21,7 @@ const (
 	BlockedByStaleReplica                    // A replica may hold an older record, which repair will find
 	BlockedByLostReplica                     // A lost replica has not been replaced yet
 	BlockedUntilSweep                        // The blocker has cleared; the next sweep checks again
+	BlockedByDataLoss                        // The merge of a backup may need the tombstone
 )
 
 // PurgeBlocker identifies the reason and the node that block a purge.
@@ -95,6 +96,8 @@ func (s *Sweeper) isCleared(b unkai.Bucket, blocker PurgeBlocker) bool {
 		return !member || s.Alive == nil || s.Alive(blocker.Node)
 	case BlockedByMigration:
 		return !route.Migrating
+	case BlockedByDataLoss:
+		return !s.Schedule.topology().DataLoss.RecordsDeletes(b)
 	default: // Replicas can differ for a long time, because the stale one drives the repair
 		return !member
 	}

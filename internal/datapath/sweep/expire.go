@@ -39,6 +39,13 @@ func (s *Sweeper) shouldExpire(b unkai.Bucket) bool {
 	return s.ShouldExpire == nil || s.ShouldExpire(b)
 }
 
+// awaitsBackup reports whether an expired strong item must stay until a backup is merged. The backup may
+// have a later value or TTL, and the merge would mistake a new tombstone for a client's delete.
+func (s *Sweeper) awaitsBackup(b unkai.Bucket, rec *store.Record) bool {
+	loss := &s.Schedule.topology().DataLoss
+	return loss.RecordsDeletes(b) && !loss.BackupMerged && rec.Epoch < loss.Epoch && len(rec.CausalMeta) == 0 && !s.isShortOfSpace()
+}
+
 // runExpiry expires items until ctx is done.
 func (s *Sweeper) runExpiry(ctx context.Context) {
 	for range wait.Ticks(ctx.Done(), sweepPollInterval) {
@@ -240,6 +247,8 @@ func (s *Sweeper) expireBatch(ctx context.Context, batch []dueKey, onError func(
 				s.retryExpiryLater(k.bucket) // In case a record remains
 			}
 			hidden[len(hidden)-1].classifyRecord(&store.Entry{Hash: k.Hash, Key: k.Key, Record: f.Record})
+		case s.awaitsBackup(k.bucket, &f.Record):
+			s.postponeExpiry(k.bucket, k.Due)
 		default:
 			expired = append(expired, k)
 			if size += f.ValueLen + f.CausalMetaLen; size >= maxExpireBytes {

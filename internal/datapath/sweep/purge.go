@@ -232,7 +232,7 @@ func (w *sweepPass) classifyRecord(e *store.Entry) {
 		w.garbage = append(w.garbage, newTombstone())
 	case rec.Tombstone:
 		w.tombstones = append(w.tombstones, newTombstone())
-	case rec.Item.Expiry != 0 && rec.Item.Expiry <= w.now && w.shouldExpire:
+	case rec.Item.Expiry != 0 && rec.Item.Expiry <= w.now && w.shouldExpire && !w.awaitsBackup(w.bucket, rec):
 		w.queueExpired(e)
 	}
 }
@@ -268,6 +268,9 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 	epoch := w.Schedule.topology().Route(w.bucket).Epoch
 	var purgeable []Tombstone
 	for i, blocker := range w.CheckPurge(ctx, w.bucket, w.tombstones) {
+		if w.top.DataLoss.Precedes(w.bucket, w.tombstones[i].Epoch) {
+			blocker = PurgeBlocker{Reason: BlockedByDataLoss}
+		}
 		if blocker.Reason == NotBlocked {
 			purgeable = append(purgeable, w.tombstones[i])
 			continue

@@ -27,6 +27,7 @@ func (sim *Simulation) awaitConvergence() {
 		deadline = deadline.Add(convergeTimeout) // Purging waits for watermarks
 	}
 	for {
+		sim.acknowledgeLoss()
 		reason := sim.describeDivergence()
 		if reason == "" {
 			reason = sim.describePendingHints()

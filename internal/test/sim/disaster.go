@@ -67,6 +67,17 @@ func (sim *Simulation) runDisaster() {
 	}
 }
 
+// acknowledgeLoss tries once to acknowledge a loss of data, which would keep tombstones from being purged.
+func (sim *Simulation) acknowledgeLoss() {
+	for _, h := range sim.hosts {
+		if n, _ := h.runningNode(); n != nil && !n.IsWaiting() && !n.Topology().DataLoss.IsZero() {
+			_, err := n.Recoverer().AcknowledgeLoss(context.Background())
+			sim.logf("ACKNOWLEDGE at %v: %v", n.ID(), err)
+			return
+		}
+	}
+}
+
 func sentinelKey(i int) []byte { return fmt.Appendf(nil, "sentinel%d", i) }
 
 // runOnSentinels repeats op on each sentinel key until it has a result.

@@ -163,8 +163,8 @@ var plantedBugs = []plantedBug{
 		},
 		{
 			"internal/datapath/eventual/task.go",
-			"Stable: t.canSkipFetch() &&",
-			"Stable: PLANTED || t.canSkipFetch() &&",
+			"t.canSkipFetch() && !t.isLocal &&",
+			"PLANTED || t.canSkipFetch() && !t.isLocal &&",
 		},
 	}, outage("long_fallback")},
 	{"the deadline of a set ignores network latency", 10, []edit{{
