@@ -77,10 +77,11 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	for _, prefix := range []string{"cart:", "hits:", markerKey} {
 		p.changeCluster(p.members[0], "namespace", "set", prefix, "--r", "1", "--w", "1", "--yes")
 	}
+	p.awaitReady(p.members[1])
 	conn := connect(t, p.members[1].process)
 	for i := range keys {
-		conn.expectWithRetry(t, fmt.Sprintf("set hits:%d 0 0 1\r\n0\r\n", i), "STORED")
-		conn.expectWithRetry(t, fmt.Sprintf("set hits:gone%d 0 0 3\r\nold\r\n", i), "STORED")
+		conn.expectServed(t, fmt.Sprintf("set hits:%d 0 0 1\r\n0\r\n", i), "STORED")
+		conn.expectServed(t, fmt.Sprintf("set hits:gone%d 0 0 3\r\nold\r\n", i), "STORED")
 	}
 	addToCarts(p.members[2], "bread")
 

@@ -17,13 +17,13 @@ func TestBlobFilesWaitForUpgrade(t *testing.T) {
 		values := map[string]string{}
 		setValue := func(conn *rawConn) {
 			key, value := fmt.Sprint("large", len(values)), strings.Repeat(rand.Text(), 8000)
-			conn.expectWithRetry(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
+			conn.expectReply(t, fmt.Sprintf("set %s 0 0 %d\r\n%s\r\n", key, len(value), value), "STORED")
 			values[key] = value
 		}
 		checkValues := func() {
 			conn := connect(t, m.process)
 			for key, value := range values {
-				conn.expectWithRetry(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
+				conn.expectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}
 		}
 		restart := func(program string) {

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -25,9 +24,10 @@ func newCacheCluster(t *testing.T, nodes int) *cluster {
 
 func (c *cluster) storeKeys(m *member, keys string) {
 	c.t.Helper()
+	c.awaitReady(m)
 	conn := connect(c.t, m.process)
 	for key := range strings.FieldsSeq(keys) {
-		conn.expectWithRetry(c.t, "set "+key+" 0 0 1\r\n1\r\n", "STORED")
+		conn.expectServed(c.t, "set "+key+" 0 0 1\r\n1\r\n", "STORED")
 	}
 }
 
@@ -43,6 +43,7 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 	testenv.SkipIfQuick(t)
 	t.Parallel()
 	c := newCacheCluster(t, 3)
+	c.awaitReady(c.members[1])
 	for _, f := range []struct{ script, program, flag, probe, packages string }{
 		{"django_cache.py", "/usr/bin/python3", "-c", "import django, pymemcache", "python3-django python3-pymemcache"},
 		{"rails_cache.rb", "ruby", "-e", "gem 'railties'; gem 'dalli'", "ruby-railties ruby-dalli"},
@@ -51,7 +52,11 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 			if err := exec.Command(f.program, f.flag, f.probe).Run(); err != nil {
 				testenv.SkipOrFailInCI(t, "a framework is missing (Debian: %s)", f.packages)
 			}
-			t.Log(runProgram(t, 0, f.program, "testdata/clients/"+f.script, "../docs/CACHES.md", c.members[1].addr))
+			mustSucceed(t, f.script, func() error {
+				out, err := exec.Command(f.program, "testdata/clients/"+f.script, "../docs/CACHES.md", c.members[1].addr).CombinedOutput()
+				t.Logf("%s", out)
+				return err
+			})
 		})
 	}
 }
@@ -64,12 +69,12 @@ func TestFlushPrefix(t *testing.T) {
 	c.storeKeys(node, "cache:1 old:1 session:1 shop:cache:1 shop:cart:1")
 	c.mustRunCLI(node, "backup", backup)
 
-	connect(t, c.startGateway(node.peer).process).expectWithRetry(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
+	connect(t, c.startGateway(node.peer).process).expectServed(t, "flush_all\r\n", "CLIENT_ERROR flush_all not allowed")
 	shop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "cache:")
-	connect(t, shop.process).expectWithRetry(t, "flush_all\r\n", "OK")
+	connect(t, shop.process).expectServed(t, "flush_all\r\n", "OK")
 	c.expectListing(node, "cache:1 old:1 session:1 shop:cart:1")
 	wholeShop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "shop:")
-	connect(t, wholeShop.process).expectWithRetry(t, "flush_all 1\r\n", "OK")
+	connect(t, wholeShop.process).expectServed(t, "flush_all 1\r\n", "OK")
 	c.awaitCLIOutput(node, "0", "keys", "shop:", "--count")
 
 	c.mustRunCLI(node, "delete", "--prefix", "old:", "--yes")
@@ -100,24 +105,21 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
 	c.storeKeys(last, "cache:1 cart:1 cart:2 session:1 user:1")
 	last.kill(t)
-	retryBriefly(t, "the delete warns and asks for confirmation", func() error {
-		if out, err := c.runCLI(first, "delete", "--prefix", "cart:"); err == nil || !strings.Contains(out, "warning: unreachable or lagging nodes") {
-			return errors.New(out)
-		}
-		return nil
-	})
+	c.awaitStatusText(first, "1 of 3 nodes")
+	c.expectCLI(2, "warning: unreachable or lagging nodes", first, "delete", "--prefix", "cart:")
 	if out := c.mustRunCLI(first, "delete", "--prefix", "cart:", "--yes", "--json"); !strings.Contains(out, `"unreachable"`) {
 		t.Errorf("no warning in the result: %s", out)
 	}
 	first.awaitLog(t, " unreachable=")
 	c.mustRunCLI(first, "delete", "--prefix", "user:", "--yes")
-	connect(t, first.process).expectWithRetry(t, "flush_all\r\n", "OK")
+	connect(t, first.process).expectServed(t, "flush_all\r\n", "OK")
 	c.startNode(2, "")
-	connect(t, last.process).expectWithRetry(t, "get cache:1 user:1\r\n", "END")
-	c.awaitStable(3) // A node serves always-writable keys alone, so it must first learn of their flush.
-	connect(t, last.process).expectWithRetry(t, "get cart:1 cart:2\r\n", "END")
+	c.awaitReady(last)
+	connect(t, last.process).expectServed(t, "get cache:1 user:1\r\n", "END")
+	connect(t, last.process).expectServed(t, "get cart:1 cart:2\r\n", "END")
 	c.awaitExitCode(0, first, "repair")
 	c.runRecover(last, c.loseNodes(0, 1))
+	c.awaitReady(last)
 	c.expectListing(last, "session:1")
 }
 
@@ -171,7 +173,7 @@ func TestFlushPrefixWithEarlierRelease(t *testing.T) {
 		c, node := startSingleNode(t, old)
 		c.storeKeys(node, "cache:1 session:1")
 		conn := connect(t, c.startGateway(node.peer, "--flush-prefix", "cache:").process)
-		conn.expectWithRetry(t, "flush_all\r\n", "OK")
+		conn.expectServed(t, "flush_all\r\n", "OK")
 		if got := conn.mustRequest(t, "flush_all 5\r\n"); !strings.Contains(got, "not applied") {
 			t.Errorf("a delayed flush got %s", got)
 		}
@@ -193,7 +195,7 @@ func TestDeletePrefixBesideEarlierRelease(t *testing.T) {
 			fmt.Fprint(&keys, " cart:", i)
 		}
 		c.storeKeys(node, "session:1"+keys.String())
-		c.awaitCLIOutput(node, "", "delete", "--prefix", "cart:", "--yes")
+		c.mustRunCLI(node, "delete", "--prefix", "cart:", "--yes")
 		c.expectListing(node, "session:1")
 	})
 }

@@ -192,10 +192,11 @@ func (c *cluster) checkLinearizable(duration time.Duration, endpoints []string, 
 func (c *cluster) checkKeys(keys int) {
 	c.t.Helper()
 	for i, m := range c.members {
+		c.awaitReady(m)
 		conn := connect(c.t, m.process)
 		for k := range keys {
 			value := fmt.Sprint("value", k)
-			conn.expectWithRetry(c.t, fmt.Sprintf("get stays%d\r\n", k), fmt.Sprintf("VALUE stays%d 0 %d\n%s\nEND", k, len(value), value))
+			conn.expectServed(c.t, fmt.Sprintf("get stays%d\r\n", k), fmt.Sprintf("VALUE stays%d 0 %d\n%s\nEND", k, len(value), value))
 		}
 		if c.t.Failed() {
 			c.t.Fatalf("read through node %d", i+1)
@@ -208,7 +209,7 @@ func (c *cluster) writeKeys(keys int) {
 	conn := connect(c.t, c.members[0].process)
 	for k := range keys {
 		value := fmt.Sprint("value", k)
-		conn.expectWithRetry(c.t, fmt.Sprintf("set stays%d 0 0 %d\r\n%s\r\n", k, len(value), value), "STORED")
+		conn.expectServed(c.t, fmt.Sprintf("set stays%d 0 0 %d\r\n%s\r\n", k, len(value), value), "STORED")
 	}
 }
 

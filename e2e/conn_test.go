@@ -195,11 +195,10 @@ func (conn *rawConn) expectReply(t testing.TB, request, want string) {
 	}
 }
 
-// expectWithRetry is like expectReply, but retries errors within the test's retry budget. The
-// request must be safe to repeat.
-func (conn *rawConn) expectWithRetry(t testing.TB, request, want string) {
+// expectServed is like expectReply, for a request that needs other processes. See mustSucceed.
+func (conn *rawConn) expectServed(t testing.TB, request, want string) {
 	t.Helper()
-	retryBriefly(t, fmt.Sprintf("%.80q is served", request), func() error {
+	mustSucceed(t, fmt.Sprintf("%.80q", request), func() error {
 		got, err := conn.tryRequest(request)
 		if err != nil {
 			return err

@@ -45,20 +45,22 @@ func disasterKey(i int) string { return fmt.Sprint("key", i) }
 func disasterValue(version string) []byte { return []byte(version + strings.Repeat(" ", 1000)) }
 
 func (c disasterCluster) setAll(m *member, version string) {
+	c.awaitReady(m)
 	client := c.clientOf(m)
 	for i := range disasterKeys {
-		eventually(c.t, "a set succeeds", func() error {
+		mustSucceed(c.t, "a set", func() error {
 			return client.Set(&memcache.Item{Key: disasterKey(i), Value: disasterValue(version)})
 		})
 	}
 }
 
-// countVersions reads each key until it gets a result. A miss has the version "".
+// countVersions reads each key once. A miss has the version "".
 func (c disasterCluster) countVersions(m *member) map[string]int {
 	c.t.Helper()
+	c.awaitReady(m)
 	client, counts := c.clientOf(m), map[string]int{}
 	for i := range disasterKeys {
-		eventually(c.t, "a get succeeds", func() error {
+		mustSucceed(c.t, "a get", func() error {
 			item, err := client.Get(disasterKey(i))
 			if errors.Is(err, memcache.ErrCacheMiss) {
 				item, err = new(memcache.Item), nil
@@ -75,7 +77,7 @@ func (c disasterCluster) countVersions(m *member) map[string]int {
 // getItem reads a key that must exist.
 func (c disasterCluster) getItem(client *memcache.Client, key string) (item *memcache.Item) {
 	c.t.Helper()
-	retryBriefly(c.t, "a get succeeds", func() (err error) {
+	mustSucceed(c.t, "a get", func() (err error) {
 		if item, err = client.Get(key); errors.Is(err, memcache.ErrCacheMiss) {
 			c.t.Fatalf("%s is missing", key)
 		}
@@ -84,12 +86,11 @@ func (c disasterCluster) getItem(client *memcache.Client, key string) (item *mem
 	return item
 }
 
-// compareAndSwap repeats a cas until the server stores or rejects it. Each attempt calls nextItem,
-// because an attempt in doubt may have changed the CAS unique.
-func (c disasterCluster) compareAndSwap(client *memcache.Client, nextItem func() *memcache.Item) (err error) {
+// compareAndSwap sends a cas that the server must store or reject.
+func (c disasterCluster) compareAndSwap(client *memcache.Client, item *memcache.Item) (err error) {
 	c.t.Helper()
-	retryBriefly(c.t, "a cas is served", func() error {
-		if err = client.CompareAndSwap(nextItem()); err != nil && strings.Contains(err.Error(), "SERVER_ERROR") {
+	mustSucceed(c.t, "a cas", func() error {
+		if err = client.CompareAndSwap(item); err != nil && strings.Contains(err.Error(), "SERVER_ERROR") {
 			return err
 		}
 		return nil
@@ -152,7 +153,7 @@ func (c disasterCluster) runRecover(m *member, args ...string) (result api.Recov
 	c.awaitExitCode(0, m, append(args, "--dry-run")...)
 	var out string
 	var err error
-	retryBriefly(c.t, "the recovery starts", func() error {
+	mustSucceed(c.t, "unkai recover", func() error {
 		out, err = c.runCLI(m, append(args, "--yes")...)
 		// With this code, a stalled survivor did not respond and nothing has changed.
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {

@@ -194,6 +194,7 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 	c := newDisasterCluster(t, 3)
 	survivor, early, late := c.members[2], t.TempDir(), t.TempDir()
 	set := func(m *member, value string, keys ...string) {
+		c.awaitReady(m)
 		client := c.clientOf(m)
 		for _, key := range keys {
 			c.check(client.Set(&memcache.Item{Key: key, Value: []byte(value)}))

@@ -171,10 +171,10 @@ func TestDisasterMajorityLost(t *testing.T) {
 	}
 	c.expectAll(gateway, "old")
 	client := c.clientOf(gateway)
-	if err := c.compareAndSwap(client, func() *memcache.Item { return before }); !errors.Is(err, memcache.ErrCASConflict) {
+	if err := c.compareAndSwap(client, before); !errors.Is(err, memcache.ErrCASConflict) {
 		t.Errorf("a CAS unique from before the recovery got %v", err)
 	}
-	c.check(c.compareAndSwap(client, func() *memcache.Item { return c.getItem(client, disasterKey(0)) }))
+	c.check(c.compareAndSwap(client, c.getItem(client, disasterKey(0))))
 
 	c.launchNodes(0, 1)
 	for _, m := range c.members[:2] {

@@ -21,7 +21,7 @@ func TestDiskFullAtQuorum(t *testing.T) {
 	const keys = 12
 	conn := connect(t, c.members[0].process)
 	for i := range keys {
-		conn.expectWithRetry(t, fmt.Sprintf("set k%d 0 0 3\r\nold\r\n", i), "STORED")
+		conn.expectServed(t, fmt.Sprintf("set k%d 0 0 3\r\nold\r\n", i), "STORED")
 	}
 	for _, disk := range disks[1:] {
 		fillDisk(t, disk, filepath.Join(disk, "others"), 0)
@@ -38,8 +38,8 @@ func TestDiskFullAtQuorum(t *testing.T) {
 			c.deleteKey(conn, key)
 			continue
 		}
-		conn.expectWithRetry(t, "get "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
-		conn.expectWithRetry(t, "gat 9000 "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
+		conn.expectServed(t, "get "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
+		conn.expectServed(t, "gat 9000 "+key+"\r\n", "VALUE "+key+" 0 "+value+"\nEND")
 		c.deleteKey(conn, key)
 	}
 }

@@ -31,23 +31,11 @@ func (c *cluster) awaitDiskFull(m *member, full bool) {
 	})
 }
 
-// deleteKey deletes an existing key, with retries, and checks that it is absent.
+// deleteKey deletes an existing key, and checks that it is absent.
 func (c *cluster) deleteKey(conn *rawConn, key string) {
 	c.t.Helper()
-	inDoubt := false
-	retryBriefly(c.t, key+" is deleted", func() error {
-		switch got := conn.mustRequest(c.t, "delete "+key+"\r\n"); {
-		case got == "DELETED", got == "NOT_FOUND" && inDoubt:
-			return nil
-		case strings.HasPrefix(got, "SERVER_ERROR "):
-			inDoubt = inDoubt || !strings.HasPrefix(got, "SERVER_ERROR not applied")
-			return errors.New(got)
-		default:
-			c.t.Fatalf("delete %s: unexpected reply %q", key, got)
-			return nil
-		}
-	})
-	conn.expectWithRetry(c.t, "get "+key+"\r\n", "END")
+	conn.expectServed(c.t, "delete "+key+"\r\n", "DELETED")
+	conn.expectServed(c.t, "get "+key+"\r\n", "END")
 }
 
 // Another program fills a small disk completely, and takes any space that becomes free. The node
@@ -116,7 +104,7 @@ func TestDiskFullToLastByte(t *testing.T) {
 			if err := os.Remove(fillerPath); err != nil {
 				t.Fatal(err)
 			}
-			retryBriefly(t, "the node accepts new values", func() error {
+			eventually(t, "the node notices the free space", func() error {
 				if reply := set("after"); reply != "STORED" {
 					return errors.New(reply)
 				}
@@ -191,19 +179,19 @@ func TestDiskFullAtOneNode(t *testing.T) {
 		checker.awaitAcks(2000)
 		for i := range 60 {
 			conn := connect(t, c.members[i%3].process)
-			conn.expectWithRetry(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
+			conn.expectServed(t, fmt.Sprintf("set late%d 0 0 %d\r\n%s\r\n", i, len(value), value), "STORED")
 		}
 		// The full node rejected the values, but it still serves reads and deletes.
 		conn := connect(t, c.members[1].process)
 		for i := range 60 {
 			key := fmt.Sprint("late", i)
-			conn.expectWithRetry(t, "get "+key+"\r\n", "VALUE "+key+wantSuffix)
-			retryBriefly(t, "the two other replicas have stored "+key, func() error {
+			conn.expectServed(t, "get "+key+"\r\n", "VALUE "+key+wantSuffix)
+			mustSucceed(t, "unkai explain "+key, func() error {
 				out := c.mustRunCLI(c.members[1], "explain", key)
 				switch n := strings.Count(out, "an item"); {
 				case n > 2:
 					t.Fatalf("the full node stored a value of %d bytes:\n%s", len(value), out)
-				case n < 2: // A replica did not respond this time
+				case n < 2: // A replica did not respond
 					return errors.New(out)
 				}
 				return nil
@@ -273,7 +261,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 			break
 		}
 		for i := range stored {
-			conn.expectWithRetry(t, fmt.Sprintf("get big%d\r\n", i), fmt.Sprintf("VALUE big%d 0 %d\n%s\nEND", i, len(value), value))
+			conn.expectServed(t, fmt.Sprintf("get big%d\r\n", i), fmt.Sprintf("VALUE big%d 0 %d\n%s\nEND", i, len(value), value))
 		}
 		for i := 0; i < stored; i++ {
 			c.deleteKey(conn, fmt.Sprint("big", i))

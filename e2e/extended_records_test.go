@@ -18,16 +18,16 @@ func TestExtendedRecordsWaitForUpgrade(t *testing.T) {
 			for _, repeats := range []int{1, 1000} {
 				key := fmt.Sprint("key", len(values))
 				values[key] = strings.Repeat(key, repeats)
-				conn.expectWithRetry(t, fmt.Sprintf("set %s 0 %d %d\r\n%s\r\n", key, ttl, len(values[key]), values[key]), "STORED")
+				conn.expectReply(t, fmt.Sprintf("set %s 0 %d %d\r\n%s\r\n", key, ttl, len(values[key]), values[key]), "STORED")
 			}
 			ttl += 1000
 			for key := range values {
-				conn.expectWithRetry(t, fmt.Sprintf("touch %s %d\r\n", key, ttl), "TOUCHED")
+				conn.expectReply(t, fmt.Sprintf("touch %s %d\r\n", key, ttl), "TOUCHED")
 			}
 			c.switchBinary(0, program)
 			conn = connect(t, m.process)
 			for key, value := range values {
-				conn.expectWithRetry(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
+				conn.expectReply(t, "get "+key+"\r\n", fmt.Sprintf("VALUE %s 0 %d\n%s\nEND", key, len(value), value))
 			}
 		}
 		for _, program := range []string{"", old, ""} {

@@ -80,12 +80,12 @@ func TestGatewayKeyAndPrefix(t *testing.T) {
 	peer := freeAddr(t)
 	node := newServerConfig(t, "memory", "--peer-key", secret, "--peer", peer).start(t)
 	shop, other := c.startGateway(peer, "--key", key, "--prefix", "shop:"), c.startGateway(peer, "--key", key)
-	connect(t, shop.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
-	connect(t, other.process).expectWithRetry(t, "get k shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
-	connect(t, node).expectWithRetry(t, "get shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
+	connect(t, shop.process).expectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	connect(t, other.process).expectServed(t, "get k shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
+	connect(t, node).expectServed(t, "get shop:k\r\n", "VALUE shop:k 0 1\n1\nEND")
 	conn := connect(t, shop.process)
-	conn.expectWithRetry(t, "mg k v k\r\n", "VA 1 kk\n1")
-	conn.expectWithRetry(t, "get "+strings.Repeat("x", 246)+"\r\n", "CLIENT_ERROR bad command line format")
+	conn.expectServed(t, "mg k v k\r\n", "VA 1 kk\n1")
+	conn.expectServed(t, "get "+strings.Repeat("x", 246)+"\r\n", "CLIENT_ERROR bad command line format")
 	binary := connect(t, shop.process)
 	request := packet{op: 0x0c, key: "k"}.appendTo(nil) // GetK, whose reply includes the key
 	if _, err := binary.Write(packet{op: 0x1d, extras: encodeExtras(0), key: strings.Repeat("x", 246)}.appendTo(request)); err != nil {

@@ -25,6 +25,7 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 	c.awaitStable(nodes)
 	first, isolated := c.members[0], c.members[2]
 	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
+	c.awaitReady(isolated)
 	storeKeys := func(keys string) { // A rawConn also reads a strong key, which the isolated node cannot
 		for key := range strings.FieldsSeq(keys) {
 			c.mustRunCLI(isolated, "set", key, "1")

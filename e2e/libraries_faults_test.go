@@ -79,7 +79,7 @@ func (s *faultScenario) run(t *testing.T, preloaded ...*process) {
 				key := fmt.Sprint(c.prefix, i)
 				fmt.Fprintf(&sets, "set %s 0 0 %d\r\n%s\r\n", key, len(valueOf(key)), valueOf(key))
 			}
-			conn.expectWithRetry(t, sets.String(), strings.TrimSuffix(strings.Repeat("STORED\n", numExistingKeys), "\n"))
+			conn.expectServed(t, sets.String(), strings.TrimSuffix(strings.Repeat("STORED\n", numExistingKeys), "\n"))
 		}
 	}
 	read := func() {

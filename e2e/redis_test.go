@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	"unkai/internal/core/rediskey"
@@ -38,37 +37,22 @@ func startNodeWithRedisClient(t *testing.T, flags ...string) (*process, *rediste
 	return node, redistest.Dial(t, addr)
 }
 
-// expectRedisWithRetry repeats a request while it is not applied or in doubt, which happens when a
-// stalled process loses its peer connections. The final reply must start with want. It returns the
-// number of attempts that are in doubt.
-func expectRedisWithRetry(t *testing.T, c *redistest.Client, request, want string) (doubts int64) {
+// sendRedisRequest returns an error if the request fails. Any other reply must start with want.
+func sendRedisRequest(t *testing.T, c *redistest.Client, request, want string) error {
 	t.Helper()
-	retryBriefly(t, fmt.Sprintf("%.80q is served", request), func() error {
-		switch got := c.Do(strings.Fields(request)...); {
-		case strings.Contains(got, "ERR in doubt"):
-			doubts++
-			return errors.New(got)
-		case strings.Contains(got, "ERR not applied"):
-			return errors.New(got)
-		case !strings.HasPrefix(got, want):
-			t.Errorf("%.80q: got %.200q, want %q", request, got, want)
-		}
-		return nil
-	})
-	return doubts
+	got := c.Do(strings.Fields(request)...)
+	if strings.Contains(got, "ERR in doubt") || strings.Contains(got, "ERR not applied") {
+		return errors.New(got)
+	}
+	if !strings.HasPrefix(got, want) {
+		t.Errorf("%.80q: got %.200q, want %q", request, got, want)
+	}
+	return nil
 }
 
-// expectCounter checks that a key's value is want, plus at most one for each increment in doubt.
-func expectCounter(t *testing.T, conn *rawConn, key string, want, doubts int64) {
+func expectRedisReply(t *testing.T, c *redistest.Client, request, want string) {
 	t.Helper()
-	var reply string
-	retryBriefly(t, key+" is read", func() (err error) {
-		reply, err = conn.tryRequest("incr " + key + " 0\r\n")
-		return err
-	})
-	if got, err := strconv.ParseInt(reply, 10, 64); err != nil || got < want || got > want+doubts {
-		t.Errorf("%s is %q, want %d with %d increments in doubt", key, reply, want, doubts)
-	}
+	mustSucceed(t, fmt.Sprintf("%.80q", request), func() error { return sendRedisRequest(t, c, request, want) })
 }
 
 func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
@@ -126,15 +110,15 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	connect(t, gateway.process).expectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
 	c, long := redistest.New(t, conn), strings.Repeat("x", 248)
-	expectRedisWithRetry(t, c, "SET "+long+" v", "+OK")
-	doubts := expectRedisWithRetry(t, c, "INCR k", ":")
-	expectRedisWithRetry(t, c, "KEYS k*", `*[ $"k" ]`)
-	expectCounter(t, connect(t, node), "shop:k", 2, doubts)
+	expectRedisReply(t, c, "SET "+long+" v", "+OK")
+	expectRedisReply(t, c, "INCR k", ":2")
+	expectRedisReply(t, c, "KEYS k*", `*[ $"k" ]`)
+	direct.Want("GET shop:k", `$"2"`)
 	direct.Want("SET other v; GET shop:"+long, `$"v"`)
 	c.Want("FLUSHALL", "-MASTERDOWN ERR not applied...")
-	expectRedisWithRetry(t, c, "FLUSHDB", "+OK")
+	expectRedisReply(t, c, "FLUSHDB", "+OK")
 	direct.Want("KEYS *", `*[ $"other" ]`)
 	gateway.awaitLog(t, "flushdb")
 	gateway.stopGracefully(t)
@@ -147,13 +131,13 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 	_, direct := startNodeWithRedisClient(t, "--peer", peer, "--disable-flush-all")
 	gateway := (&cluster{t: t}).startGateway(peer, "--redis", addr)
 	gateway.awaitLog(t, `"msg":"serving"`)
-	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	connect(t, gateway.process).expectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
 	const disabled = "-ERR FLUSHDB and FLUSHALL are disabled"
 	c := redistest.Dial(t, addr)
-	expectRedisWithRetry(t, c, "FLUSHALL", disabled)
-	expectRedisWithRetry(t, c, "FLUSHDB", disabled)
+	expectRedisReply(t, c, "FLUSHALL", disabled)
+	expectRedisReply(t, c, "FLUSHDB", disabled)
 	c.Want("SELECT 1", "+OK")
-	expectRedisWithRetry(t, c, "FLUSHDB", disabled)
+	expectRedisReply(t, c, "FLUSHDB", disabled)
 	direct.Want("DBSIZE", ":1")
 }
 
@@ -169,23 +153,25 @@ func TestRedisBesidePreviousRelease(t *testing.T) {
 			c.growTo(2 + i)
 		}
 		const keys, increments = 12, 10
-		var doubts [keys]atomic.Int64
+		c.awaitReady(first)
 		var clients sync.WaitGroup
-		for i, addr := range addrs {
-			c.members[1+i].awaitServing(t)
+		errs := make([]error, len(addrs))
+		for n, addr := range addrs {
 			client := redistest.Dial(t, addr)
 			clients.Go(func() {
-				for i := range keys * increments {
-					key := i / increments
-					doubts[key].Add(expectRedisWithRetry(t, client, fmt.Sprint("INCR k", key), ":"))
-					expectRedisWithRetry(t, client, fmt.Sprint("EXPIRE k", key, " 9000"), ":1")
+				for i := 0; i < keys*increments && errs[n] == nil; i++ {
+					key := fmt.Sprint("k", i/increments)
+					errs[n] = errors.Join(sendRedisRequest(t, client, "INCR "+key, ":"), sendRedisRequest(t, client, "EXPIRE "+key+" 9000", ":1"))
 				}
 			})
 		}
-		clients.Wait()
+		mustSucceed(t, "an increment", func() error {
+			clients.Wait()
+			return errors.Join(errs...)
+		})
 		conn := connect(t, first.process)
 		for i := range keys {
-			expectCounter(t, conn, fmt.Sprint("k", i), 2*increments, doubts[i].Load())
+			conn.expectServed(t, fmt.Sprintf("incr k%d 0\r\n", i), strconv.Itoa(2*increments))
 		}
 	})
 }

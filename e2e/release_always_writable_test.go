@@ -23,9 +23,10 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 		c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
 		const keys = 60
 		write := func(round string) {
+			c.awaitReady(c.members[0])
 			for k := range keys {
 				conn := connect(t, c.members[k%3].process)
-				conn.expectWithRetry(t, fmt.Sprintf("set cart:%s%d 0 0 1\r\nv\r\n", round, k), "STORED")
+				conn.expectServed(t, fmt.Sprintf("set cart:%s%d 0 0 1\r\nv\r\n", round, k), "STORED")
 			}
 		}
 		read := func(rounds ...string) {
@@ -34,7 +35,7 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 				conn := connect(t, m.process)
 				for _, round := range rounds {
 					for k := range keys {
-						conn.expectWithRetry(t, fmt.Sprintf("mg cart:%s%d s\r\n", round, k), "HD s1")
+						conn.expectServed(t, fmt.Sprintf("mg cart:%s%d s\r\n", round, k), "HD s1")
 					}
 				}
 			}

@@ -19,7 +19,7 @@ func TestUniquesRiseAcrossReleases(t *testing.T) {
 			conn := connect(t, c.members[0].process)
 			for i := range 20 * len(last) {
 				key := i % len(last)
-				retryBriefly(t, "the increment succeeds", func() error {
+				mustSucceed(t, "an increment", func() error {
 					reply, err := conn.tryRequest(fmt.Sprintf("ma k%d N0 c\r\n", key))
 					if err != nil {
 						return err

@@ -20,10 +20,10 @@ func (c *cluster) runCLI(node *member, args ...string) (string, error) {
 	return string(out), err
 }
 
-// mustRunCLI is like runCLI, but retries failures within the test's retry budget.
+// mustRunCLI is like runCLI, for a command that must succeed.
 func (c *cluster) mustRunCLI(node *member, args ...string) (out string) {
 	c.t.Helper()
-	retryBriefly(c.t, "unkai "+strings.Join(args, " "), func() (err error) {
+	mustSucceed(c.t, "unkai "+strings.Join(args, " "), func() (err error) {
 		if out, err = c.runCLI(node, args...); err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}

@@ -61,7 +61,7 @@ func TestTLS(t *testing.T) {
 		t.Error("a client without TLS was served")
 	}
 	gateway := (&cluster{t: t}).startGateway(peer, "--tls-cert", path("gateway.crt"), "--tls-key", path("gateway.key"), "--tls-ca", ca)
-	connect(t, gateway.process).expectWithRetry(t, "set k 0 0 1\r\n1\r\n", "STORED")
+	connect(t, gateway.process).expectServed(t, "set k 0 0 1\r\n1\r\n", "STORED")
 	if out, err := run(testenv.RequireProgram(t, "curl", "curl"), "-sS", "--cacert", ca, "https://"+node.httpAddr+"/v1/keys/k"); err != nil || out != "1" {
 		t.Errorf("curl: %v, %s", err, out)
 	}

@@ -6,29 +6,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 
 import django
-import pymemcache
 from django.conf import settings
-
-
-def retry_failures(method):
-    """A set that overlaps a clear can be in doubt, and a busy test machine can disconnect the nodes."""
-
-    def call(*args, **kwargs):
-        deadline = time.monotonic() + 60
-        while True:
-            try:
-                return method(*args, **kwargs)
-            except (pymemcache.MemcacheServerError, ConnectionError) as error:
-                if time.monotonic() > deadline:
-                    raise
-                print("retrying", method.__name__, "after", error, flush=True)
-                time.sleep(0.1)
-
-    return call
-
-
-for command in "get", "set", "add", "flush_all":
-    setattr(pymemcache.Client, command, retry_failures(getattr(pymemcache.Client, command)))
 
 recipe = {}
 with open(sys.argv[1], encoding="utf-8") as manual:

@@ -10,25 +10,6 @@ require "rack/test"
 ENV["RAILS_ENV"] = "production"
 ENV["SECRET_KEY_BASE"] = "test"
 
-# A busy test machine can exceed the default timeout of one second, and can disconnect the nodes.
-# Rails would treat a failed request as a miss, so the client retries it.
-Dalli::Client.prepend(Module.new do
-  def initialize(servers = nil, options = {}) = super(servers, options.merge(socket_timeout: 30, down_retry_delay: 0))
-
-  %i[get set add flush_all].each do |command|
-    define_method(command) do |*args|
-      attempts ||= 0
-      super(*args)
-    rescue Dalli::DalliError => e
-      raise if (attempts += 1) > 600
-
-      warn "retrying #{command} after #{e}"
-      sleep 0.1
-      retry
-    end
-  end
-end)
-
 class App < Rails::Application
   config.eager_load = false
   config.logger = Logger.new($stderr, level: :error)

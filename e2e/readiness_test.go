@@ -1,0 +1,87 @@
+package e2e
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/test/testenv"
+)
+
+// A busy machine stalls every process on it. These helpers subtract such stalls from the
+// latencies that tests observe.
+
+const (
+	stallAftermath = 3 * time.Second // How long nodes may need to recover from a stall
+
+	// maxHarmlessStall is the longest stall that cannot make nodes declare each other dead.
+	maxHarmlessStall = 300 * time.Millisecond
+
+	slowThreshold = 4 * time.Second // A slower operation counts as delayed
+)
+
+var stalls *testenv.Stalls
+
+// stallTime returns how much of an interval is explained by stalls of the machine.
+func stallTime(from, until time.Time) time.Duration {
+	return stalls.Between(from.Add(-stallAftermath), until)
+}
+
+// mustSucceed runs a request once, in a cluster that is ready. An error fails the test, unless the
+// machine has just stalled, which can make nodes avoid or disconnect each other. The test is then
+// skipped.
+func mustSucceed(t testing.TB, what string, request func() error) {
+	t.Helper()
+	start := time.Now()
+	if err := request(); err != nil {
+		if stalled := stallTime(start, time.Now()); stalled > testenv.ByTier(0, maxHarmlessStall) {
+			t.Skipf("%s failed after the machine stalled for %v: %v", what, stalled.Round(time.Millisecond), err)
+		}
+		t.Fatalf("%s: %v", what, err)
+	}
+}
+
+// awaitReady waits until a node or gateway can serve every key. The nodes that serve must all reach
+// each other, and have the same topology.
+func (c *cluster) awaitReady(entry *member) {
+	c.t.Helper()
+	eventually(c.t, entry.name+" is ready", func() error {
+		var own api.Status
+		if err := entry.getJSON("/v1/status", &own); err != nil || !own.Ready {
+			return errors.Join(err, errors.New(own.State))
+		}
+		var nodes []api.Status
+		for _, m := range c.members {
+			var s api.Status
+			if m.process != nil && !m.HasExited() && m.getJSON("/v1/status", &s) == nil && s.Ready {
+				nodes = append(nodes, s)
+			}
+		}
+		for _, s := range append(nodes, own) {
+			if err := checkConnected(&s, nodes); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// checkConnected returns an error unless a process is connected to the nodes and has their topology.
+func checkConnected(s *api.Status, nodes []api.Status) error {
+	ft := cmp.Or(s.FaultTolerance, new(api.FaultTolerance))
+	if ft.Unavailable > 0 {
+		return fmt.Errorf("node %s has %d unavailable buckets", s.Node, ft.Unavailable)
+	}
+	for i := range nodes {
+		other := &nodes[i]
+		isDown := slices.ContainsFunc(s.Links, func(l api.Link) bool { return l.Node == other.Node && !l.Up })
+		if isDown || slices.Contains(ft.Unreachable, other.Node) || s.Epoch != other.Epoch {
+			return fmt.Errorf("%s in epoch %d has not reached %s in epoch %d", s.Node, s.Epoch, other.Node, other.Epoch)
+		}
+	}
+	return nil
+}
