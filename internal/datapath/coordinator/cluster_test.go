@@ -288,6 +288,43 @@ func TestFlushRemovesInDoubtWrite(t *testing.T) {
 	})
 }
 
+// Whether or not the set was chosen, its key is absent after the flush, as after an eviction.
+func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
+	for isCache, want := range map[bool]unkai.Status{false: unkai.InDoubt, true: unkai.OK} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 0)
+			key := c.keyOfFirstNode()
+			next := c.tops[0].Load().Flush()
+			settings := topology.NamespaceSettings{Evict: isCache, MaxBytes: 1 << 30}
+			next.Namespaces = []topology.Namespace{{Prefix: []byte(key), R: 2, W: 2, NamespaceSettings: settings}}
+			if err := next.Seal(); err != nil {
+				t.Fatal(err)
+			}
+			runOps(c.nodes[0], set(key, "old"))
+			time.Sleep(time.Second)
+			c.mu.Lock()
+			c.dropResponses = true
+			c.mu.Unlock()
+			stored := make(chan unkai.Result)
+			go func() { stored <- runOps(c.nodes[0], set(key, "new"))[0] }()
+			time.Sleep(callTimeout / 2)
+			for i := range c.tops {
+				c.tops[i].Store(&next)
+			}
+			c.mu.Lock()
+			c.dropResponses = false
+			c.mu.Unlock()
+			if res := <-stored; res.Status != want {
+				t.Errorf("cache %v: got %s", isCache, formatResult(res))
+			}
+			if res := runOps(c.nodes[0], get(key)); formatResult(res[0]) != "miss" {
+				t.Errorf("after the flush: %s", formatResult(res[0]))
+			}
+			time.Sleep(10 * time.Second) // Let delayed messages arrive
+		})
+	}
+}
+
 // A write that another client has read took effect, even if its responses were lost and a flush has
 // since removed it.
 func TestFlushDoesNotFailObservedWrite(t *testing.T) {

@@ -52,6 +52,8 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 		return register.OutcomeNotChosen, attempt // Reads can be repeated, whatever became of their write-back
 	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(r.key, highest.Found.Record.Epoch):
 		return outcome, attempt
+	case r.proposer.MaybeChosen() && r.isBlindWrite() && r.top.IsEvictable(r.key):
+		return outcome, attempt // If it was not chosen, clients cannot tell that from an eviction
 	case r.proposer.MaybeChosen():
 		return register.OutcomeUnknown, attempt // If it was chosen, the flush has removed it
 	}
