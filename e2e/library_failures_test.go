@@ -20,6 +20,7 @@ import (
 	"unkai"
 	itemcommand "unkai/internal/core/command"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/memcache"
 	"unkai/internal/server/redis"
@@ -165,7 +166,7 @@ func checkLibraryOutcomes(t *testing.T, name string, program []string) {
 	var columns [][]string
 	for _, fault := range []storeFault{
 		{errors.New("no quorum"), unkai.InDoubt},
-		{errors.New("overloaded"), unkai.Failed},
+		{admission.ErrOverloaded, unkai.Failed},
 		{diskFullError{}, unkai.Failed},
 	} {
 		store.setFault(fault)
