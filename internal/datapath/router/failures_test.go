@@ -2,12 +2,14 @@ package router_test
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/router"
 )
 
@@ -36,4 +38,26 @@ func TestLastingFailuresAreReported(t *testing.T) {
 			t.Error("the report outlasts the rejections")
 		}
 	})
+}
+
+// overloadedCoordinator rejects some batches before it serves one.
+type overloadedCoordinator struct{ rejections atomic.Int64 }
+
+func (c *overloadedCoordinator) Do(b *unkai.Batch) {
+	if c.rejections.Add(-1) >= 0 {
+		b.Reject(admission.ErrOverloaded)
+		return
+	}
+	b.Results = append(b.Results, unkai.Result{Status: unkai.OK})
+}
+
+func TestRemoteRejectionWaitsAtSender(t *testing.T) {
+	for rejections, want := range map[int64]unkai.Status{2: unkai.OK, 3: unkai.Failed} {
+		c := new(overloadedCoordinator)
+		c.rejections.Store(rejections)
+		b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("k")}}}
+		if newMapRouter(t, c, topology.MaxFeatureLevel).Do(b); b.Results[0].Status != want {
+			t.Errorf("after %d rejections: %+v", rejections, b.Results[0])
+		}
+	}
 }

@@ -106,9 +106,34 @@ func (r *Router) Do(b *unkai.Batch) {
 			r.runBatch(b)
 			continue
 		}
-		r.cfg.Gate.Clients.Run(b, 0, r.runBatch)
+		r.admitBatch(b)
 		r.failures.recordResults(b.Results[first:])
 	}
+}
+
+// maxRequeues limits how often operations that another node has rejected wait in this process again.
+const maxRequeues = 2
+
+// admitBatch runs a slice of b when the gate admits it. Another node lets a burst wait only briefly, so
+// a slice that it rejects completely waits here instead.
+func (r *Router) admitBatch(b *unkai.Batch) {
+	first := len(b.Results)
+	for requeues := 0; ; requeues++ {
+		r.cfg.Gate.Clients.Run(b, 0, r.runBatch)
+		if requeues == maxRequeues || len(b.Held) > 0 || !areRejectedRemotely(b.Results[first:]) {
+			return
+		}
+		b.Results = b.Results[:first]
+	}
+}
+
+func areRejectedRemotely(results []unkai.Result) bool {
+	for i := range results {
+		if res := &results[i]; res.Status != unkai.Failed || res.Err == nil || !isOverload(res.Err) || errors.Is(res.Err, admission.ErrOverloaded) {
+			return false
+		}
+	}
+	return true
 }
 
 func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
