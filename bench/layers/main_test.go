@@ -29,7 +29,7 @@ func TestLayers(t *testing.T) {
 -----------+-------------------------------------------------------
 `
 	got := map[string]time.Duration{}
-	if err := sumTraces(strings.NewReader(traces), got); err != nil {
+	if err := sumTraces(strings.NewReader(traces), classifyStack, got); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]time.Duration{
