@@ -122,28 +122,14 @@ func (t *Transport) startInbound(c net.Conn) {
 	})
 }
 
-const (
-	// rejectLogInterval limits warnings per host and reason. A rejected node retries twice per
-	// second.
-	rejectLogInterval   = 10 * time.Minute
-	maxRejectLogEntries = 64
-)
+// rejectLogInterval limits warnings per host and reason. A rejected node retries twice per second.
+const rejectLogInterval = 10 * time.Minute
 
 // logRejection logs a rejected connection. Repeats are logged at debug level.
 func (t *Transport) logRejection(c net.Conn, err error) {
-	key, now := remoteHost(c)+": "+errorWithoutAddrs(err), time.Now()
-	t.mu.Lock()
-	loggedAt, logged := t.rejectionsLogged[key]
-	logged = logged && now.Sub(loggedAt) < rejectLogInterval
-	if !logged {
-		if len(t.rejectionsLogged) >= maxRejectLogEntries {
-			clear(t.rejectionsLogged)
-		}
-		t.rejectionsLogged[key] = now
-	}
-	t.mu.Unlock()
+	_, isDue := t.rejectionLog.Allow(remoteHost(c)+": "+errorWithoutAddrs(err), rejectLogInterval)
 	logLevel := slog.LevelWarn
-	if logged || errors.Is(err, errSelfDial) { // A bootstrapping node also dials its own address
+	if !isDue || errors.Is(err, errSelfDial) { // A bootstrapping node also dials its own address
 		logLevel = slog.LevelDebug
 	}
 	t.cfg.Log.Log(t.ctx, logLevel, "rejected a peer connection", "from", c.RemoteAddr(), "err", err,

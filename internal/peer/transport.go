@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
 )
 
@@ -88,16 +89,16 @@ type Transport struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu               sync.Mutex
-	closed           bool
-	out              map[*outbound]struct{}
-	in               map[*inbound]struct{}
-	claims           map[claimKey]*idClaim
-	nodeConns        int // Inbound, including all that are still in the handshake
-	gatewayConns     int
-	rejectionsLogged map[string]time.Time // Keyed by host and reason
-	total            Stats
-	zoneTraffic      map[string]Traffic
+	mu           sync.Mutex
+	closed       bool
+	out          map[*outbound]struct{}
+	in           map[*inbound]struct{}
+	claims       map[claimKey]*idClaim
+	nodeConns    int // Inbound, including all that are still in the handshake
+	gatewayConns int
+	rejectionLog loglimit.Limiter
+	total        Stats
+	zoneTraffic  map[string]Traffic
 }
 
 var _ Network = (*Transport)(nil)
@@ -122,7 +123,7 @@ func Open(cfg Config) (*Transport, error) {
 	_, _ = rand.Read(bootID[:]) // It never fails
 	t := &Transport{
 		cfg: cfg, bootID: binary.LittleEndian.Uint64(bootID[:]), clock: newClock(),
-		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{}, rejectionsLogged: map[string]time.Time{},
+		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{},
 		zoneTraffic: map[string]Traffic{},
 	}
 	if t.serverTLS = cfg.TLS; cfg.TLS != nil && cfg.IsGateway != nil {

@@ -10,12 +10,13 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"unkai/internal/base/loglimit"
 )
 
 // handshakeTimeout is generous because a machine may be busy, and because MaxHandshakes already
@@ -43,10 +44,10 @@ type Listener struct {
 	closed     chan struct{} // Closed when the listener stops accepting
 	markClosed func()
 	wg         sync.WaitGroup
+	failureLog loglimit.Limiter
 
 	mu         sync.Mutex
-	handshakes list.List            // The net.Conns not yet returned by Accept, oldest first
-	lastLogged map[string]time.Time // When each error text was last logged
+	handshakes list.List // The net.Conns not yet returned by Accept, oldest first
 }
 
 type acceptResult struct {
@@ -57,7 +58,7 @@ type acceptResult struct {
 
 // NewListener wraps l with TLS and starts accepting.
 func NewListener(l net.Listener, cfg ListenerConfig) *Listener {
-	t := &Listener{Listener: l, cfg: cfg, accepted: make(chan acceptResult), closed: make(chan struct{}), lastLogged: map[string]time.Time{}}
+	t := &Listener{Listener: l, cfg: cfg, accepted: make(chan acceptResult), closed: make(chan struct{})}
 	t.markClosed = sync.OnceFunc(func() { close(t.closed) })
 	t.wg.Go(t.acceptLoop)
 	return t
@@ -213,11 +214,6 @@ func peekFirstByte(c net.Conn) (first byte, err error) {
 	return b[0], err
 }
 
-const (
-	logRepeatInterval = time.Minute
-	maxLoggedErrors   = 64
-)
-
 // logHandshakeFailure logs a warning, except for port probes and recently logged errors.
 func (l *Listener) logHandshakeFailure(c net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, syscall.ECONNRESET) {
@@ -225,18 +221,7 @@ func (l *Listener) logHandshakeFailure(c net.Conn, err error) {
 		return
 	}
 	err = ExplainError(err)
-	text, now := strings.ToValidUTF8(err.Error(), "?"), time.Now()
-	l.mu.Lock()
-	loggedAt, logged := l.lastLogged[text]
-	logged = logged && now.Sub(loggedAt) < logRepeatInterval
-	if !logged {
-		if len(l.lastLogged) >= maxLoggedErrors {
-			clear(l.lastLogged)
-		}
-		l.lastLogged[text] = now
-	}
-	l.mu.Unlock()
-	if !logged {
+	if _, ok := l.failureLog.Allow(err.Error(), time.Minute); ok {
 		l.cfg.Log.Warn("TLS handshake with a client failed", "port", l.cfg.PortName, "client", c.RemoteAddr(), "err", err,
 			"hint", "check that the client uses TLS, trusts this server's CA, and presents a certificate if one is required")
 	}

@@ -59,7 +59,7 @@ func (c *Conn) Login(user, password string) error {
 	if !c.s.cfg.Guard.IsUser(user) {
 		user = "unknown" // Do not log it: it may be the start of a value, or a password
 	}
-	c.s.authFailureLog.LogWarning(c.s, c.nc, "client authentication failed", "user", user, "err", err,
+	c.s.LogWarning(c.nc, "client authentication failed", "user", user, "err", err,
 		"hint", "check the client's username and password; 'unkai user list' shows the users")
 	return err
 }

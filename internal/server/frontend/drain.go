@@ -123,7 +123,7 @@ func (c *Conn) Abort() { c.failed, c.Quit = true, true }
 func (c *Conn) CloseOnFailure(err error) {
 	c.Abort()
 	c.s.total.failureCloses.Add(1)
-	c.s.failureCloseLog.LogWarning(c.s, c.nc, "closed a connection to signal a failed operation", "err", err,
+	c.s.LogWarning(c.nc, "closed a connection to signal a failed operation", "err", err,
 		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
 }
 

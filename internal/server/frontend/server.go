@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
 )
 
@@ -35,7 +36,7 @@ type Server struct {
 	durations [durationStripes]durations
 	refusals  refusalCounts
 
-	failureCloseLog, connLimitLog, authFailureLog LogLimiter
+	warnings loglimit.Limiter
 
 	mu              sync.Mutex
 	conns           map[*Conn]struct{}
@@ -114,7 +115,7 @@ func (s *Server) Admit(nc net.Conn) *Conn {
 		s.total.rejected.Add(1)
 		// Omit memcached's error line, which libmemcached treats as a miss.
 		_ = nc.Close()
-		s.connLimitLog.LogWarning(s, nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
+		s.LogWarning(nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
 		return nil
 	}
 	c := newConn(s, nc)
@@ -236,4 +237,11 @@ func (s *Server) TryGo(request func()) bool {
 		request()
 	}()
 	return true
+}
+
+// LogWarning logs a message at most once per minute, for events that many clients can cause at once.
+func (s *Server) LogWarning(client net.Conn, msg string, args ...any) {
+	if suppressed, ok := s.warnings.Allow(msg, time.Minute); ok {
+		s.cfg.Log.Warn(msg, append(args, "client", client.RemoteAddr(), "times", suppressed+1)...)
+	}
 }

@@ -23,7 +23,6 @@ type server struct {
 	longBatches      atomic.Int64 // See long_batch.go
 	deniedBacklogEnd atomic.Int64 // Unix nanoseconds; see throttleDeniedReads
 
-	wrongProtocolLog, dumpFailureLog frontend.LogLimiter
 }
 
 // New returns the protocol's constructor for frontend.Server.Serve.

@@ -138,7 +138,7 @@ func (c *conn) handleCachedump(args []string) {
 	default:
 		if err := c.dumpKeys(appendCachedumpLine, "END", int(min(limit, math.MaxInt32))); err != nil {
 			// Send no error line: libmemcached would treat it as the end of a complete list.
-			c.s.dumpFailureLog.LogWarning(c.s.Server, c.NetConn(), "stats cachedump failed; closing the connection", "err", err)
+			c.s.LogWarning(c.NetConn(), "stats cachedump failed; closing the connection", "err", err)
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (c *conn) handleParseError(err error) (complete bool) {
 	switch _, lostFraming := errors.AsType[resp.ProtocolError](err); {
 	case lostFraming:
 		reply = resp.Error("ERR " + err.Error())
-		c.s.wrongProtocolLog.LogWarning(c.s.front, c.NetConn(), "rejected a client that does not use the Redis protocol", "err", err,
+		c.s.front.LogWarning(c.NetConn(), "rejected a client that does not use the Redis protocol", "err", err,
 			"hint", "check the client's port and TLS settings")
 		c.CloseAfterBatch()
 	case c.Client.NeedsLogin():

@@ -98,11 +98,10 @@ type Config struct {
 // Server is the state that Redis connections share.
 type Server struct {
 	Config
-	front            *frontend.Server
-	shared           frontend.Config
-	queues           *queues
-	workspaces       sync.Pool // Of *workspace
-	wrongProtocolLog frontend.LogLimiter
+	front      *frontend.Server
+	shared     frontend.Config
+	queues     *queues
+	workspaces sync.Pool // Of *workspace
 }
 
 // New returns a Server. Pass its NewConn to front.Serve.

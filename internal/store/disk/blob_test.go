@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -450,9 +451,21 @@ func TestEndOfBlobFileWaitsForSpace(t *testing.T) {
 	t.Run("with ballast", func(t *testing.T) { testEndOfBlobFileWaitsForSpace(t, 0) })
 }
 
+// lineCounter counts the lines of a log.
+type lineCounter struct{ atomic.Int64 }
+
+func (c *lineCounter) Write(line []byte) (int, error) {
+	c.Add(1)
+	return len(line), nil
+}
+
 func testEndOfBlobFileWaitsForSpace(t *testing.T, reserveBytes int64) {
 	s := openBlobStore(t, always)
-	s.restart(func() { s.cfg.ReserveBytes = reserveBytes })
+	var warnings lineCounter
+	s.restart(func() {
+		s.cfg.ReserveBytes = reserveBytes
+		s.cfg.Log = slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	})
 	s.setKeys(numberedKeys(0, 10, 1))
 	s.failBlobWrites(true)
 	flushed, err := s.e.db.AsyncFlush()
@@ -460,7 +473,7 @@ func testEndOfBlobFileWaitsForSpace(t *testing.T, reserveBytes int64) {
 		t.Fatal(err)
 	}
 	eventually(t, func() error {
-		if s.e.health.warnings.last.Load() == 0 {
+		if warnings.Load() == 0 {
 			return errors.New("the flush is not waiting")
 		}
 		return nil

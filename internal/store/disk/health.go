@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"unkai/internal/base/loglimit"
 	"unkai/internal/store"
 )
 
@@ -18,7 +19,7 @@ import (
 type health struct {
 	log            *slog.Logger
 	onFailure      func(cause error)
-	warnings       logLimiter
+	warnings       loglimit.Limiter
 	corruptRecords atomic.Int64
 
 	hasFailed     atomic.Bool
@@ -101,29 +102,14 @@ func (h *health) reportReadError(key []byte, err error) error {
 
 // logWarning logs at most one warning per second and counts the suppressed ones.
 func (h *health) logWarning(msg string, args ...any) {
-	if !h.warnings.allow() {
+	n, ok := h.warnings.Allow("", time.Second)
+	if !ok {
 		return
 	}
-	if n := h.warnings.suppressed.Swap(0); n > 0 {
+	if n > 0 {
 		args = append(args, "suppressed", n)
 	}
 	h.log.Warn(msg, args...)
-}
-
-// logLimiter allows one log line per second.
-type logLimiter struct {
-	last       atomic.Int64
-	suppressed atomic.Int64
-}
-
-func (l *logLimiter) allow() bool {
-	now := time.Now().UnixNano()
-	last := l.last.Load()
-	if now-last < int64(time.Second) || !l.last.CompareAndSwap(last, now) {
-		l.suppressed.Add(1)
-		return false
-	}
-	return true
 }
 
 const diskHint = "check the disk's health, free space and permissions"
