@@ -10,17 +10,17 @@ import (
 )
 
 // flushForGateway runs a flush_all that a gateway has forwarded.
-func (n *instance) flushForGateway(at int64) error {
-	if n.cfg.DisableFlushAll {
+func (s *clusterServices) flushForGateway(at int64) error {
+	if s.cfg.DisableFlushAll {
 		return watch.ErrFlushDisabled
 	}
-	return n.members.Flush(at)
+	return s.members.Flush(at)
 }
 
 // auditGatewayFlush logs a flush_all from a gateway of an earlier release. Such a gateway has no
 // audit log, and does not identify its client.
-func (n *instance) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {
-	e := api.Event{
+func (e *env) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, inDoubt bool) {
+	event := api.Event{
 		Action:  "flush_all",
 		Target:  "cluster",
 		Detail:  frontend.FormatFlushTime(at),
@@ -30,11 +30,11 @@ func (n *instance) auditGatewayFlush(gateway unkai.NodeID, at int64, err error, 
 	switch {
 	case err == nil:
 	case inDoubt:
-		e.Outcome, e.Error = api.OutcomeInDoubt, err.Error()
+		event.Outcome, event.Error = api.OutcomeInDoubt, err.Error()
 	case errors.Is(err, watch.ErrFlushDisabled):
-		e.Outcome, e.Error = api.OutcomeDenied, err.Error()
+		event.Outcome, event.Error = api.OutcomeDenied, err.Error()
 	default:
-		e.Outcome, e.Error = api.OutcomeFailed, err.Error()
+		event.Outcome, event.Error = api.OutcomeFailed, err.Error()
 	}
-	n.process.events.Record(e)
+	e.process.events.Record(event)
 }

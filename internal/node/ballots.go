@@ -17,24 +17,24 @@ const lostBallotsGap = 1 << 36
 
 // loadBallots returns a counter above which this node has used no ballot. It rebuilds a reservation
 // that is missing or outdated.
-func (n *instance) loadBallots(ctx context.Context) (uint64, error) {
-	file := n.dir.BallotFile()
+func (d *localData) loadBallots(ctx context.Context) (uint64, error) {
+	file := d.dir.BallotFile()
 	counter, isCurrent, err := file.Load()
 	if err != nil || isCurrent {
 		return counter, err
 	}
-	top := n.members.Topology()
-	stored, err := findHighestCounter(ctx, n.store.engine, top.Buckets)
+	top := d.cluster.members.Topology()
+	stored, err := findHighestCounter(ctx, d.store.engine, top.Buckets)
 	if err != nil {
 		return 0, fmt.Errorf("rebuild the ballot reservation: %w", err)
 	}
-	keepsSeatWithoutData := n.cfg.Store == StoreMemory && len(top.Nodes) == 1 && !n.dir.IsNew()
+	keepsSeatWithoutData := d.cfg.Store == StoreMemory && len(top.Nodes) == 1 && !d.dir.IsNew()
 	if counter = max(counter, stored); counter == 0 && !keepsSeatWithoutData {
 		return 0, file.Reserve(1) // A new node. The next start needs no scan.
 	}
-	n.cfg.Log.Warn("rebuilt the ballot reservation, which was missing or outdated", "data", n.cfg.DataDir,
+	d.cfg.Log.Warn("rebuilt the ballot reservation, which was missing or outdated", "data", d.cfg.DataDir,
 		"hint", "no data is affected; do not delete or restore single files of a data directory")
-	counter = max(counter, register.ClockCounter(n.cfg.Now())) + lostBallotsGap
+	counter = max(counter, register.ClockCounter(d.cfg.Now())) + lostBallotsGap
 	return counter, file.Reserve(counter)
 }
 

@@ -17,17 +17,17 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-func (n *instance) newDeleter() *bulkdelete.Deleter {
+func (k *keyService) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
-		Cluster:  n,
-		Topology: n.members.Topology,
-		Flush:    n.commitPrefixFlush,
+		Cluster:  k,
+		Topology: k.cluster.members.Topology,
+		Flush:    k.commitPrefixFlush,
 	})
 }
 
 // SurveyNodes implements bulkdelete.Replicas.
-func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
-	top := n.members.Topology()
+func (k *keyService) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
+	top := k.cluster.members.Topology()
 	s := bulkdelete.Survey{Nodes: len(top.Nodes)}
 	for b := range top.Buckets {
 		s.PlacementEpoch = max(s.PlacementEpoch, top.Route(unkai.Bucket(b)).ChangedEpoch)
@@ -37,8 +37,8 @@ func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 		flushEpoch = max(flushEpoch, f.Epoch)
 	}
 	ids := top.NodeIDs()
-	isFast := func(id unkai.NodeID) bool { return !n.health.CanSkip(id) }
-	for i, r := range controller.ReportMethod.CallAll(ctx, n.inbound.rpc, ids, isFast, n.cfg.RequestTimeout, controller.NodeReport{}) {
+	isFast := func(id unkai.NodeID) bool { return !k.cluster.health.CanSkip(id) }
+	for i, r := range controller.ReportMethod.CallAll(ctx, k.cluster.rpc, ids, isFast, k.cfg.RequestTimeout, controller.NodeReport{}) {
 		if r == nil {
 			s.Unreachable = append(s.Unreachable, ids[i])
 			continue
@@ -57,16 +57,16 @@ func (n *instance) SurveyNodes(ctx context.Context) (bulkdelete.Survey, error) {
 }
 
 // DeleteEverywhere implements bulkdelete.Replicas.
-func (n *instance) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
-	return n.deleteThroughReplica(ctx, n.members.Topology(), keys, 0)
+func (k *keyService) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64, error) {
+	return k.deleteThroughReplica(ctx, k.cluster.members.Topology(), keys, 0)
 }
 
 // deleteThroughReplica passes each key to this node if it is a replica, and otherwise to the replica
 // at a position. After a rejection it tries the next position, because a node may run an earlier release.
-func (n *instance) deleteThroughReplica(ctx context.Context, top *topology.Topology, keys [][]byte, position int) (deleted int64, err error) {
+func (k *keyService) deleteThroughReplica(ctx context.Context, top *topology.Topology, keys [][]byte, position int) (deleted int64, err error) {
 	byNode := map[unkai.NodeID][][]byte{}
 	for _, key := range keys {
-		id := n.id
+		id := k.id
 		if replicas := top.Locate(&unkai.Op{Key: key}).Route.CurrentReplicas(); !slices.Contains(replicas, id) {
 			id = replicas[position%len(replicas)]
 		}
@@ -74,10 +74,10 @@ func (n *instance) deleteThroughReplica(ctx context.Context, top *topology.Topol
 	}
 	copies, _, _ := top.Quorum()
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {
-		resp, err := eventual.DeleteMethod.Call(ctx, n.inbound.rpc, id, byNode[id])
+		resp, err := eventual.DeleteMethod.Call(ctx, k.cluster.rpc, id, byNode[id])
 		switch {
 		case errors.As(err, new(*peer.RemoteError)) && position+1 < copies:
-			resp.Deleted, err = n.deleteThroughReplica(ctx, top, byNode[id], position+1)
+			resp.Deleted, err = k.deleteThroughReplica(ctx, top, byNode[id], position+1)
 		case err != nil:
 			err = fmt.Errorf("delete keys on node %v: %w; check that it is up and runs release 0.4.0 or later", id, err)
 		case resp.Error != "":
@@ -94,9 +94,9 @@ func (n *instance) deleteThroughReplica(ctx context.Context, top *topology.Topol
 // maxDeleteRequests limits the concurrent calls of handleDeleteEverywhere by other nodes.
 const maxDeleteRequests = 64
 
-func (n *instance) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {
-	p := n.servingComponents()
-	if p == nil || !n.members.MayServe() {
+func (k *keyService) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp eventual.DeleteResponse, err error) {
+	p := k.servingComponents()
+	if p == nil || !k.cluster.members.MayServe() {
 		return resp, errNotOpen
 	}
 	if resp.Deleted, err = p.Eventual.DeleteEverywhere(keys); err != nil {
@@ -106,31 +106,31 @@ func (n *instance) handleDeleteEverywhere(_ unkai.NodeID, keys [][]byte) (resp e
 }
 
 // servingDeleter returns nil unless the node is ready.
-func (n *instance) servingDeleter() *bulkdelete.Deleter {
-	if !n.isReady() {
+func (k *keyService) servingDeleter() *bulkdelete.Deleter {
+	if !k.isReady() {
 		return nil
 	}
-	return n.components.Load().Deleter
+	return k.components.Load().Deleter
 }
 
-func (n *instance) commitPrefixFlush(prefix []byte, at int64) error {
-	if !n.members.MayServe() {
+func (k *keyService) commitPrefixFlush(prefix []byte, at int64) error {
+	if !k.cluster.members.MayServe() {
 		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
 	}
-	return n.commitFlush(n.id, func(f flusher) error { return f.FlushPrefix(prefix, at) })
+	return k.cluster.commitFlush(func(f flusher) error { return f.FlushPrefix(prefix, at) })
 }
 
 // flushForClient runs a client's flush_all.
-func (n *instance) flushForClient(at int64) error {
-	if n.cfg.FlushPrefix == "" {
-		return n.Flush(at)
+func (k *keyService) flushForClient(at int64) error {
+	if k.cfg.FlushPrefix == "" {
+		return k.Flush(at)
 	}
-	return markNotApplied(n.components.Load().Deleter.Flush([]byte(n.cfg.FlushPrefix), at))
+	return markNotApplied(k.components.Load().Deleter.Flush([]byte(k.cfg.FlushPrefix), at))
 }
 
 // ClearPrefix removes keys as bulkdelete.Deleter.Clear does.
-func (n *instance) ClearPrefix(ctx context.Context, prefix, except []byte) error {
-	return markNotApplied(n.components.Load().Deleter.Clear(ctx, prefix, except))
+func (k *keyService) ClearPrefix(ctx context.Context, prefix, except []byte) error {
+	return markNotApplied(k.components.Load().Deleter.Clear(ctx, prefix, except))
 }
 
 func markNotApplied(err error) error {

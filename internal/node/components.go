@@ -59,13 +59,13 @@ type components struct {
 }
 
 // statusSources returns what the status reporter reads, or nil until the components are open.
-func (n *instance) statusSources() *status.Sources {
-	p := n.components.Load()
+func (k *keyService) statusSources() *status.Sources {
+	p := k.components.Load()
 	if p == nil {
 		return nil
 	}
 	return &status.Sources{
-		FillStatus: n.fillStatus,
+		FillStatus: k.fillStatus,
 		Replica:    p.Replica,
 		KeyCounter: p.KeyCounter,
 		HotKeys:    &p.HotKeys,
@@ -92,14 +92,14 @@ func (n *instance) storeFaults() api.StoreFaults {
 }
 
 // fillStatus copies the counters of the components into a status.
-func (n *instance) fillStatus(out *api.Status) {
-	p, m := n.components.Load(), n.members.ManagerStats()
+func (k *keyService) fillStatus(out *api.Status) {
+	p, m := k.components.Load(), k.cluster.members.ManagerStats()
 	leaderSince := p.Controller.LeaderSince()
 	c, ev := p.Coordinator.Stats(), p.Eventual.Stats()
 	throttleState := p.Throttle.State()
 	reads, writes := p.Latencies.Recent()
-	out.Store = n.storeCounters(p)
-	out.Clients = stats.Clients(p.Frontend, n.cfg.MaxConns)
+	out.Store = k.storeCounters(p)
+	out.Clients = stats.Clients(p.Frontend, k.cfg.MaxConns)
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
 	out.Operations = stats.Operations(p.Router)
@@ -120,14 +120,14 @@ func (n *instance) fillStatus(out *api.Status) {
 		PeerReads:       ev.PeerReads,
 	}
 	out.Manager = &api.ManagerStatus{
-		IsManager:         slices.Contains(n.members.Topology().Managers, n.id),
+		IsManager:         slices.Contains(k.cluster.members.Topology().Managers, k.id),
 		IsLeader:          leaderSince != 0,
 		LeaderSince:       leaderSince,
 		Rounds:            m.Rounds,
 		TopologyChanges:   m.TopologyChanges,
 		TopologyChangedAt: m.ChangedAt,
 	}
-	out.Repair = p.repairStatus(n.cfg.Now())
+	out.Repair = p.repairStatus(k.cfg.Now())
 	out.Throttle = api.ThrottleStatus{
 		Throughput:   throttleState.Throughput,
 		Limit:        throttleState.RateLimit,
@@ -142,27 +142,27 @@ func (n *instance) fillStatus(out *api.Status) {
 	}
 }
 
-func (n *instance) storeCounters(p *components) *api.StoreStatus {
-	e, backlog := p.Engine.Stats(), p.Sweeper.Backlog()
+func (e *env) storeCounters(p *components) *api.StoreStatus {
+	st, backlog := p.Engine.Stats(), p.Sweeper.Backlog()
 	out := &api.StoreStatus{
-		Kind:                 n.cfg.Store,
-		Sync:                 n.cfg.syncPolicy(),
-		Items:                e.Items,
-		Tombstones:           e.Tombstones,
-		Bytes:                e.Bytes,
-		Used:                 e.UsedBytes,
-		Limit:                e.LimitBytes,
-		Full:                 e.Full,
-		Corrupt:              e.Corrupt,
-		Writes:               e.Writes,
-		Syncs:                e.Syncs,
-		CacheHits:            e.CacheHits,
-		CacheMisses:          e.CacheMisses,
-		CacheBytes:           e.CacheBytes,
-		CompactionDebt:       e.CompactionDebt,
-		Level0Depth:          e.Level0Depth,
-		WriteStalls:          e.WriteStalls,
-		WriteDelay:           e.WriteDelay,
+		Kind:                 e.cfg.Store,
+		Sync:                 e.cfg.syncPolicy(),
+		Items:                st.Items,
+		Tombstones:           st.Tombstones,
+		Bytes:                st.Bytes,
+		Used:                 st.UsedBytes,
+		Limit:                st.LimitBytes,
+		Full:                 st.Full,
+		Corrupt:              st.Corrupt,
+		Writes:               st.Writes,
+		Syncs:                st.Syncs,
+		CacheHits:            st.CacheHits,
+		CacheMisses:          st.CacheMisses,
+		CacheBytes:           st.CacheBytes,
+		CompactionDebt:       st.CompactionDebt,
+		Level0Depth:          st.Level0Depth,
+		WriteStalls:          st.WriteStalls,
+		WriteDelay:           st.WriteDelay,
 		UnreadableValues:     p.Indexes.UnreadableValues(),
 		Evictions:            p.Limiter.Evictions(),
 		IndexBacklog:         p.Indexes.Backlog(),

@@ -25,40 +25,40 @@ const coverageInterval = 500 * time.Millisecond
 
 // awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An
 // operator's recovery ends the wait through ctx.
-func (n *instance) awaitCoverage(ctx context.Context, damage *storeDamage) error {
-	isAlone := len(n.members.KnownTopology().Nodes) == 1 && !n.members.IsStale()
-	if isAlone && damage.condition != disaster.Empty && n.servers.http == nil {
-		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
+func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) error {
+	isAlone := len(d.cluster.members.KnownTopology().Nodes) == 1 && !d.cluster.members.IsStale()
+	if isAlone && damage.condition != disaster.Empty && d.cfg.HTTP == "" {
+		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md", d.dir.StorePath(), damage.reason)
 	}
 	if isAlone && damage.condition == disaster.Empty {
-		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty in another directory with --data; see docs/RECOVERY.md", n.dir.StorePath(), damage.reason)
+		return fmt.Errorf("%s: %s: mount or restore the right store, or start empty in another directory with --data; see docs/RECOVERY.md", d.dir.StorePath(), damage.reason)
 	}
-	n.process.damage.Store(damage)
-	n.process.setPhase("checking whether other replicas hold the data of this node's store")
+	d.process.damage.Store(damage)
+	d.process.setPhase("checking whether other replicas hold the data of this node's store")
 	coverage := &recovery.Coverage{
-		Participant: n.recovery,
-		Remotes:     n.remotes,
-		ServingFunc: n.members.ServingFunc,
-		CanVerify:   func(id unkai.NodeID) bool { return n.port == nil || n.port.SupportsRecovery(id) },
+		Participant: d.cluster.recovery,
+		Remotes:     d.cluster.remotes,
+		ServingFunc: d.cluster.members.ServingFunc,
+		CanVerify:   func(id unkai.NodeID) bool { return d.cluster.port == nil || d.cluster.port.SupportsRecovery(id) },
 	}
 	for attempt := 0; ; attempt++ {
-		if err := n.members.Refresh(ctx); err != nil {
+		if err := d.cluster.members.Refresh(ctx); err != nil {
 			return err
 		}
-		err := n.checkCoverage(ctx, coverage, damage)
+		err := d.checkCoverage(ctx, coverage, damage)
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		n.process.setPhase(fmt.Sprintf("waiting: %s, and %v", damage.reason, err))
+		d.process.setPhase(fmt.Sprintf("waiting: %s, and %v", damage.reason, err))
 		if attempt == 0 {
-			n.cfg.Log.Error("this node keeps its damaged store and does not serve, because it may hold the last copy of some keys",
-				"data", n.cfg.DataDir, "reason", damage.reason, "err", err,
+			d.cfg.Log.Error("this node keeps its damaged store and does not serve, because it may hold the last copy of some keys",
+				"data", d.cfg.DataDir, "reason", damage.reason, "err", err,
 				"hint", "start the other nodes, or put the right files back and restart this node, or run 'unkai recover'; see docs/RECOVERY.md")
-			n.process.onWaiting()
+			d.process.onWaiting()
 		}
-		n.recovery.AnnounceAddress(ctx)
+		d.cluster.recovery.AnnounceAddress(ctx)
 		select {
-		case err := <-n.process.Failed():
+		case err := <-d.process.Failed():
 			return err
 		case <-ctx.Done():
 			return ctx.Err()
@@ -68,13 +68,13 @@ func (n *instance) awaitCoverage(ctx context.Context, damage *storeDamage) error
 }
 
 // checkCoverage returns why the damaged store is still needed, or nil.
-func (n *instance) checkCoverage(ctx context.Context, coverage *recovery.Coverage, damage *storeDamage) error {
-	top := n.members.KnownTopology()
-	needsHandoff := damage.condition != disaster.Empty && top.HasEventualKeys() && n.cfg.Engine == nil
+func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Coverage, damage *storeDamage) error {
+	top := d.cluster.members.KnownTopology()
+	needsHandoff := damage.condition != disaster.Empty && top.HasEventualKeys() && d.cfg.Engine == nil
 	if err := coverage.Check(ctx, top); err != nil || !needsHandoff {
 		return err
 	}
-	cfg, err := n.diskConfig(top.Buckets)
+	cfg, err := d.diskConfig(top.Buckets)
 	if err != nil {
 		return err
 	}
@@ -98,18 +98,18 @@ func (n *instance) checkCoverage(ctx context.Context, coverage *recovery.Coverag
 
 // mayDropBucket reports whether this node may delete its former copy of a bucket. That copy may be
 // the last one while the bucket's replicas are down.
-func (n *instance) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
-	isServing, serving := n.members.ServingFunc(top), 0
+func (d *localData) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
+	isServing, serving := d.cluster.members.ServingFunc(top), 0
 	for _, id := range top.Route(b).CurrentReplicas() {
 		if isServing(id) {
 			serving++
 		}
 	}
-	if n.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {
+	if d.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {
 		return true
 	}
 	isEmpty := true
-	n.store.engine.Scan(b)(func(store.Entry, error) bool {
+	d.store.engine.Scan(b)(func(store.Entry, error) bool {
 		isEmpty = false // An unreadable record counts too
 		return false
 	})

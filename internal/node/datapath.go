@@ -23,7 +23,7 @@ func (n *instance) openReplica(p *components) {
 	})
 	p.Replica.OnValue = p.Gate.RecordValue
 	p.Replica.LimitBackgroundReads(p.Gate.MaxValuesInFlight())
-	n.restoreTrees(p, &n.store)
+	n.restoreTrees(p)
 }
 
 // openCoordinators creates the coordinators of both consistency modes, and the counters and limits

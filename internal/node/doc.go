@@ -18,7 +18,7 @@
 // which the supervisor closes one instance and opens the next.
 //
 // Peer and HTTP requests can arrive from step 3 on. Their handlers must therefore expect
-// instance.components to be nil until step 6.
+// keyService.components to be nil until step 6.
 //
 // # Shutdown
 //
@@ -30,7 +30,7 @@
 // # Concurrency
 //
 // startTasks runs each background loop in its own goroutine under lifecycle.Process.
-// instance.components, the phase and the targets of the inbound handlers are atomic pointers.
-// supervisor.calls is held during in-process calls. admission.mu is held
+// keyService.components, the phase and the targets of the inbound handlers are atomic pointers.
+// supervisor.calls is held during in-process calls. listenerSwitch.mu is held
 // during calls to the membership and the listener.
 package node

@@ -45,40 +45,40 @@ const (
 )
 
 // hintLimit returns the maximum size in bytes of the hints that this node stores.
-func (n *instance) hintLimit() int64 {
-	if n.cfg.Store == StoreMemory && n.cfg.MemoryBytes > 0 {
-		return min(maxHintBytes, n.cfg.MemoryBytes/hintMemoryDivisor)
+func (d *localData) hintLimit() int64 {
+	if d.cfg.Store == StoreMemory && d.cfg.MemoryBytes > 0 {
+		return min(maxHintBytes, d.cfg.MemoryBytes/hintMemoryDivisor)
 	}
 	return maxHintBytes
 }
 
 // openHints opens the store for hinted handoff, which is of the same kind as the main store.
-func (n *instance) openHints() (store.Engine, error) {
-	if n.cfg.OpenHints != nil {
-		return n.cfg.OpenHints()
+func (d *localData) openHints() (store.Engine, error) {
+	if d.cfg.OpenHints != nil {
+		return d.cfg.OpenHints()
 	}
-	buckets := n.members.Topology().Buckets
-	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
-		return n.carried.openHints(memory.Config{
+	buckets := d.cluster.members.Topology().Buckets
+	if d.cfg.Store == StoreMemory || d.cfg.Engine != nil {
+		return d.carried.openHints(memory.Config{
 			Buckets:    buckets,
-			LimitBytes: max(memory.MinLimit, 2*n.hintLimit()),
-			Now:        n.cfg.Now,
+			LimitBytes: max(memory.MinLimit, 2*d.hintLimit()),
+			Now:        d.cfg.Now,
 		})
 	}
-	policy, err := disk.ParseSyncPolicy(n.cfg.Sync)
+	policy, err := disk.ParseSyncPolicy(d.cfg.Sync)
 	if err != nil {
 		return nil, err
 	}
 	cfg := disk.Config{
-		Dir:           n.dir.HintsPath(),
-		SyncedFile:    n.dir.HintsSyncedPath(),
+		Dir:           d.dir.HintsPath(),
+		SyncedFile:    d.dir.HintsSyncedPath(),
 		Buckets:       buckets,
 		Sync:          policy,
 		CacheBytes:    hintCacheBytes,
-		MemTableBytes: n.cfg.MemTableBytes,
-		Log:           n.cfg.Log,
-		OnFailure:     n.process.Fail,
-		Now:           n.cfg.Now,
+		MemTableBytes: d.cfg.MemTableBytes,
+		Log:           d.cfg.Log,
+		OnFailure:     d.process.Fail,
+		Now:           d.cfg.Now,
 	}
 	// Hints are only ever merged, so the readable ones are safe to deliver. Salvage keeps the rest.
 	report, err := disk.Salvage(cfg)
@@ -86,7 +86,7 @@ func (n *instance) openHints() (store.Engine, error) {
 		return nil, err
 	}
 	if report.Reason != "" {
-		n.logSalvage(cfg.Dir, report)
+		d.logSalvage(cfg.Dir, report)
 	}
 	return disk.Open(cfg)
 }

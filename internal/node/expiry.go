@@ -3,12 +3,12 @@ package node
 import "unkai"
 
 // isCoordinator reports whether this node is the first reachable replica of a bucket.
-func (n *instance) isCoordinator(b unkai.Bucket) bool {
-	for _, id := range n.members.Topology().Route(b).Members {
-		if id == n.id {
+func (s *clusterServices) isCoordinator(b unkai.Bucket) bool {
+	for _, id := range s.members.Topology().Route(b).Members {
+		if id == s.id {
 			return true
 		}
-		if n.members.IsReachable(id) {
+		if s.members.IsReachable(id) {
 			return false
 		}
 	}
@@ -17,17 +17,17 @@ func (n *instance) isCoordinator(b unkai.Bucket) bool {
 
 // shouldExpire reports whether this node expires the items of a bucket. It follows the cluster's home
 // zone, because a tombstone from another node would cost the coordinator's next write a prepare.
-func (n *instance) shouldExpire(b unkai.Bucket) bool {
-	top := n.members.Topology()
-	isUsable := func(id unkai.NodeID) bool { return n.members.IsReachable(id) && !n.health.CanSkip(id) }
-	return top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), isUsable) == n.id
+func (s *clusterServices) shouldExpire(b unkai.Bucket) bool {
+	top := s.members.Topology()
+	isUsable := func(id unkai.NodeID) bool { return s.members.IsReachable(id) && !s.health.CanSkip(id) }
+	return top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), isUsable) == s.id
 }
 
 // isCoordinatorFull reports whether the node that expires the items of a bucket is full. That node
 // lacks the items that it has rejected.
-func (n *instance) isCoordinatorFull(b unkai.Bucket) bool {
-	top := n.members.Topology()
-	return n.members.IsFull(top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), n.members.IsReachable))
+func (s *clusterServices) isCoordinatorFull(b unkai.Bucket) bool {
+	top := s.members.Topology()
+	return s.members.IsFull(top.CoordinatorInZone(top.HomeZone(nil), top.Route(b), s.members.IsReachable))
 }
 
 // expireKeys reads expired keys, which makes their coordinator replace them with tombstones.

@@ -10,13 +10,11 @@ import (
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
-	"unkai/internal/peer/rpc"
 	"unkai/internal/replication/bucketrpc"
 )
 
 // inbound holds the handlers for requests from other nodes and gateways.
 type inbound struct {
-	rpc             *rpc.Endpoint // Also sends this node's RPCs
 	replicas        gatedHandler
 	reads           gatedHandler // Reads that gateways send directly to this replica
 	operations      gatedHandler

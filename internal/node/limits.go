@@ -10,36 +10,38 @@ import (
 	"unkai/internal/server/frontend"
 )
 
-func (n *instance) newLimiter(p *components) *limits.Limiter {
+func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 	return limits.New(limits.Config{
-		Self:           n.id,
-		Topology:       n.members.Topology,
+		Self:           s.id,
+		Topology:       s.members.Topology,
 		Engine:         p.Engine,
 		NamespaceBytes: p.Replica.Trees.NamespaceBytes,
 		Route:          func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.
-		Now:            n.process.clock.Now,
-		Earliest:       n.process.clock.Earliest,
-		FetchAccesses:  n.fetchAccesses,
+		Now:            s.process.clock.Now,
+		Earliest:       s.process.clock.Earliest,
+		FetchAccesses:  s.fetchAccesses,
 		OnEvict:        p.KeyCounter.RecordEviction,
-		Log:            n.cfg.Log,
+		Log:            s.cfg.Log,
 	})
 }
 
 // accessTimeout is short, because writers may be waiting for the eviction.
 const accessTimeout = 200 * time.Millisecond
 
-func (n *instance) fetchAccesses(id unkai.NodeID, request []byte) ([]byte, error) {
-	if !n.members.IsReachable(id) {
+func (s *clusterServices) fetchAccesses(id unkai.NodeID, request []byte) ([]byte, error) {
+	if !s.members.IsReachable(id) {
 		return nil, errors.New("the node is unreachable")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), accessTimeout+n.members.Network().RoundTrip(id))
+	ctx, cancel := context.WithTimeout(context.Background(), accessTimeout+s.members.Network().RoundTrip(id))
 	defer cancel()
-	return limits.AccessMethod.CallRemote(ctx, n.inbound.rpc, id, request)
+	return limits.AccessMethod.CallRemote(ctx, s.rpc, id, request)
 }
 
-var _ frontend.CacheChecker = (*instance)(nil)
+var _ frontend.CacheChecker = (*keyService)(nil)
 
-func (n *instance) IsEvictable(key []byte) bool { return n.members.Topology().IsEvictable(key) }
+func (k *keyService) IsEvictable(key []byte) bool {
+	return k.cluster.members.Topology().IsEvictable(key)
+}
 
 // IsEvictable reports whether key belongs to a cache namespace.
 func (n *Node) IsEvictable(key []byte) bool { return n.Topology().IsEvictable(key) }

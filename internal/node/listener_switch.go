@@ -147,8 +147,8 @@ func (a *listenerSwitch) computeAvailability() availability {
 }
 
 // rejectReason returns why this cluster member refuses new clients, or "" if it accepts them.
-func (n *instance) rejectReason() string {
-	if n.servers.listen != nil && n.servers.listen.IsPaused() {
+func (s *servers) rejectReason() string {
+	if s.listen != nil && s.listen.IsPaused() {
 		return isolatedReason
 	}
 	return ""

@@ -35,7 +35,7 @@ func (n *instance) openNetwork() error {
 		}
 		network = n.port
 	}
-	n.inbound.rpc = rpc.NewEndpoint(n.id, network)
+	n.rpc = rpc.NewEndpoint(n.id, network)
 	n.health = health.New(n.id, network, n.cfg.Log)
 	m, err := n.newMembership(network)
 	if err != nil {
@@ -74,8 +74,8 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Resolve:          lookup,
 		Self:             n.topologyNode(),
 		Version:          n.cfg.Version,
-		Address:          n.peerAddress,
-		Hostname:         n.peerHostname(),
+		Address:          n.servers.peerAddress,
+		Hostname:         n.servers.peerHostname(),
 		Join:             n.cfg.Join,
 		Expect:           n.cfg.Expect,
 		IsDurable:        n.cfg.Store == StoreDisk,
@@ -84,7 +84,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		DataDir:          n.cfg.DataDir,
 		Dir:              n.dir,
 		Network:          network,
-		RPC:              n.inbound.rpc,
+		RPC:              n.rpc,
 		CanSkip:          n.health.CanSkip,
 		IsReady:          n.isReady,
 		IsServing:        n.inbound.isOpen.Load,
@@ -106,8 +106,8 @@ func (n *instance) openJobs() {
 		Managers:       n.members,
 		Nodes:          n.members,
 		Upgrades:       n.members,
-		RPC:            n.inbound.rpc,
-		FetchLoads:     controller.Client{Members: n.members, RPC: n.inbound.rpc}.FetchLoads,
+		RPC:            n.rpc,
+		FetchLoads:     controller.Client{Members: n.members, RPC: n.rpc}.FetchLoads,
 		Repairer:       n.repairer,
 		KeyCounter:     n.keyCounter,
 		Indexes:        n.indexMaintainer,
@@ -131,7 +131,7 @@ func (n *instance) openStatus() {
 		Sync:         n.cfg.syncPolicy(),
 		Settings:     n.cfg.settingsLines(),
 		Members:      n.members,
-		RPC:          n.inbound.rpc,
+		RPC:          n.rpc,
 		Jobs:         n.jobs,
 		Advisor:      &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.kept.list},
 		Port:         n.port,
@@ -139,9 +139,9 @@ func (n *instance) openStatus() {
 		Health:       n.health,
 		Clock:        n.process.clock,
 		Certs:        n.servers.certs,
-		Address:      n.peerAddress,
+		Address:      n.servers.peerAddress,
 		Phase:        n.process.Phase,
-		RejectReason: n.rejectReason,
+		RejectReason: n.servers.rejectReason,
 		Sources:      n.statusSources,
 	}
 	n.status.RegisterHandlers()
@@ -159,14 +159,14 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 		Flush:            n.flushForGateway,
 		FlushDisabled:    n.cfg.DisableFlushAll,
 		FlushPrefix:      n.members.FlushPrefix,
-		Replicas:         n,
+		Replicas:         &n.keyService,
 		OnUnauditedFlush: n.auditGatewayFlush,
 		OnEvent:          n.process.events.Add,
 		Lister: func() watch.Lister {
 			if !n.inbound.isOpen.Load() {
 				return nil
 			}
-			return n
+			return &n.keyService
 		},
 	})
 }
@@ -177,40 +177,40 @@ type FencedNetwork interface {
 }
 
 // topologyNode returns the entry that this node requests for itself in the topology.
-func (n *instance) topologyNode() topology.Node {
-	return topology.Node{ID: n.id, Weight: n.cfg.Weight, Zone: n.cfg.Zone, ManualAttach: n.cfg.Attach == AttachManual}
+func (e *env) topologyNode() topology.Node {
+	return topology.Node{ID: e.id, Weight: e.cfg.Weight, Zone: e.cfg.Zone, ManualAttach: e.cfg.Attach == AttachManual}
 }
 
-func (n *instance) membershipReport() membership.Report {
-	r := membership.Report{StoreFull: n.components.Load().Engine.Stats().Full}
-	if n.port != nil {
-		r.OldGateways = n.port.OldGatewayCount()
+func (k *keyService) membershipReport() membership.Report {
+	r := membership.Report{StoreFull: k.components.Load().Engine.Stats().Full}
+	if k.cluster.port != nil {
+		r.OldGateways = k.cluster.port.OldGatewayCount()
 	}
-	if p := n.servingComponents(); p != nil && p.Frontend != nil {
+	if p := k.servingComponents(); p != nil && p.Frontend != nil {
 		r.Clients = p.Frontend.OpenConnections()
 	}
 	return r
 }
 
 // keyCounter returns nil until the components are open.
-func (n *instance) keyCounter() *nsstats.Counter {
-	if p := n.components.Load(); p != nil {
+func (k *keyService) keyCounter() *nsstats.Counter {
+	if p := k.components.Load(); p != nil {
 		return p.KeyCounter
 	}
 	return nil
 }
 
 // indexMaintainer returns nil until the components are open.
-func (n *instance) indexMaintainer() *indexes.Maintainer {
-	if p := n.components.Load(); p != nil {
+func (k *keyService) indexMaintainer() *indexes.Maintainer {
+	if p := k.components.Load(); p != nil {
 		return p.Indexes
 	}
 	return nil
 }
 
 // repairer returns nil while the node is starting or stopping.
-func (n *instance) repairer() *repair.Repairer {
-	if p := n.servingComponents(); p != nil {
+func (k *keyService) repairer() *repair.Repairer {
+	if p := k.servingComponents(); p != nil {
 		return p.Repairer
 	}
 	return nil

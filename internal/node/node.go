@@ -83,7 +83,7 @@ func (n *Node) RedisAddr() net.Addr { return listenerAddr(n.current.Load().serve
 func (n *Node) HTTPAddr() net.Addr { return listenerAddr(n.current.Load().servers.http) }
 
 // PeerAddr is the address for other nodes.
-func (n *Node) PeerAddr() string { return n.current.Load().peerAddress() }
+func (n *Node) PeerAddr() string { return n.current.Load().servers.peerAddress() }
 
 func listenerAddr(l net.Listener) net.Addr {
 	if l == nil {

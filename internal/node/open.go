@@ -38,7 +38,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		Self:           n.id,
 		Managers:       n.members,
 		CanSkip:        n.health.CanSkip,
-		Nodes:          controller.Client{Members: n.members, RPC: n.inbound.rpc},
+		Nodes:          controller.Client{Members: n.members, RPC: n.rpc},
 		DrainTimeout:   n.cfg.DrainTimeout,
 		MinAutoReplace: n.cfg.MinAutoReplace,
 		Now:            n.cfg.Now,
@@ -95,7 +95,7 @@ func (n *instance) startTasks(p *components) {
 	}
 	for _, run := range []func(context.Context){
 		p.Sweeper.Run,
-		n.servers.listeners.run,
+		n.listeners.run,
 		p.Throttle.Run,
 		p.Migrator.Run,
 		p.Repairer.Run,
@@ -104,7 +104,7 @@ func (n *instance) startTasks(p *components) {
 		func(ctx context.Context) { p.KeyCounter.Run(ctx, p.Eventual.Hints) },
 		n.inbound.watchServer.Run,
 		p.Controller.Run,
-		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.inbound.rpc}) },
+		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.rpc}) },
 		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) },
 		p.Indexes.Run,
 		n.servers.eventReporter.WatchNodes,

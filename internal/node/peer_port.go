@@ -50,7 +50,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 			p.Controller.NotifyChange()
 		}
 	}
-	err := n.configurePeerTLS(&cfg)
+	err := n.servers.configurePeerTLS(&cfg)
 	if err != nil {
 		return err
 	}
@@ -62,23 +62,23 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 
 // configurePeerTLS enables TLS between nodes, with the shared peer key if there is one and
 // otherwise with certificates.
-func (n *instance) configurePeerTLS(c *peer.Config) error {
-	c.AllowPlaintext = n.cfg.TLS.AllowsPlaintext(certs.PortPeers)
-	if n.cfg.PeerKeyFile == "" {
-		if !n.servers.certs.HasCA() {
+func (s *servers) configurePeerTLS(c *peer.Config) error {
+	c.AllowPlaintext = s.cfg.TLS.AllowsPlaintext(certs.PortPeers)
+	if s.cfg.PeerKeyFile == "" {
+		if !s.certs.HasCA() {
 			return nil
 		}
 		var err error
-		c.TLS, err = n.servers.certs.PeerConfig()
-		c.IsGateway = n.servers.certs.IsGateway
+		c.TLS, err = s.certs.PeerConfig()
+		c.IsGateway = s.certs.IsGateway
 		return err
 	}
-	text, err := os.ReadFile(n.cfg.PeerKeyFile)
+	text, err := os.ReadFile(s.cfg.PeerKeyFile)
 	if err != nil {
 		return fmt.Errorf("read the peer key: %w", err)
 	}
 	if c.TLS, err = peer.SharedKeyTLS(text); err != nil {
-		return setting.Errorf("peer-key", "%s: %w", n.cfg.PeerKeyFile, err)
+		return setting.Errorf("peer-key", "%s: %w", s.cfg.PeerKeyFile, err)
 	}
 	c.IsGateway, err = peer.NewGatewayKeyVerifier(text)
 	return err
@@ -86,30 +86,30 @@ func (n *instance) configurePeerTLS(c *peer.Config) error {
 
 // peerHostname returns the HOST:PORT that peers can resolve after this node's IP address changes.
 // It returns "" unless --peer has a DNS name.
-func (n *instance) peerHostname() string {
-	host, _, err := net.SplitHostPort(n.cfg.Peer)
-	if _, parseErr := netip.ParseAddr(host); n.servers.peer == nil || err != nil || parseErr == nil || host == "" || host == "localhost" {
+func (s *servers) peerHostname() string {
+	host, _, err := net.SplitHostPort(s.cfg.Peer)
+	if _, parseErr := netip.ParseAddr(host); s.peer == nil || err != nil || parseErr == nil || host == "" || host == "localhost" {
 		return ""
 	}
-	_, port, err := net.SplitHostPort(n.servers.peer.Addr().String())
+	_, port, err := net.SplitHostPort(s.peer.Addr().String())
 	if err != nil {
 		return ""
 	}
 	return net.JoinHostPort(host, port)
 }
 
-func (n *instance) peerAddress() string {
-	if n.servers.peer == nil {
-		return n.cfg.Peer
+func (s *servers) peerAddress() string {
+	if s.peer == nil {
+		return s.cfg.Peer
 	}
-	addr := n.servers.peer.Addr().String()
+	addr := s.peer.Addr().String()
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return addr
 	}
 	// Peers cannot dial a wildcard address. Prefer the configured host name, if any.
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		if configured, _, err := net.SplitHostPort(n.cfg.Peer); err == nil && configured != "" && net.ParseIP(configured) == nil {
+		if configured, _, err := net.SplitHostPort(s.cfg.Peer); err == nil && configured != "" && net.ParseIP(configured) == nil {
 			return net.JoinHostPort(configured, port)
 		}
 		if external := externalIP(); external != "" {

@@ -35,10 +35,10 @@ func (l *processState) Phase() string { return *l.phase.Load() }
 func (l *processState) setPhase(phase string) { l.phase.Store(&phase) }
 
 // logFailure logs the error that is about to stop the node.
-func (n *instance) logFailure(err error) {
+func (e *env) logFailure(err error) {
 	if errors.Is(err, ErrDrained) {
-		n.cfg.Log.Info("this node was drained and removed from the cluster; stopping")
+		e.cfg.Log.Info("this node was drained and removed from the cluster; stopping")
 	} else {
-		n.cfg.Log.Error("fatal error; stopping the node", "err", err, "hint", "fix the cause before you restart the node")
+		e.cfg.Log.Error("fatal error; stopping the node", "err", err, "hint", "fix the cause before you restart the node")
 	}
 }

@@ -16,14 +16,13 @@ const spaceRetryDelay = 10 * time.Second
 
 // recoveringStore implements recovery.Store.
 type recoveringStore struct {
-	instance *instance
-	buckets  int
+	*localData
+	buckets int
 }
 
 func (s recoveringStore) Open(ctx context.Context) (store.Engine, error) {
-	n := s.instance
-	if n.hasLostMemory() {
-		if err := n.journal.SetCondition(disaster.Empty); err != nil {
+	if s.hasLostMemory() {
+		if err := s.journal.SetCondition(disaster.Empty); err != nil {
 			return nil, err
 		}
 	}
@@ -31,27 +30,26 @@ func (s recoveringStore) Open(ctx context.Context) (store.Engine, error) {
 }
 
 func (s recoveringStore) openOrSalvage(ctx context.Context) error {
-	n := s.instance
-	damage, err := n.tryOpenEngine(s.buckets)
+	damage, err := s.tryOpenEngine(s.buckets)
 	if damage == nil {
 		return err
 	}
-	n.process.damage.Store(damage)
+	s.process.damage.Store(damage)
 	switch {
-	case n.journal.HasInventory():
-		return n.recovery.AwaitNewRequest(ctx)
+	case s.journal.HasInventory():
+		return s.cluster.recovery.AwaitNewRequest(ctx)
 	case damage.needsCopy:
-		if err := n.recovery.AwaitSpace(ctx); err != nil {
+		if err := s.cluster.recovery.AwaitSpace(ctx); err != nil {
 			return err
 		}
 	}
-	if err := n.journal.SetCondition(damage.condition); err != nil {
+	if err := s.journal.SetCondition(damage.condition); err != nil {
 		return err
 	}
-	n.process.damage.Store(nil)
+	s.process.damage.Store(nil)
 	return s.salvageWith(func(cfg disk.Config) (disk.SalvageReport, error) {
 		if damage.isForeign {
-			if err := n.kept.add(cfg); err != nil {
+			if err := s.kept.add(cfg); err != nil {
 				return disk.SalvageReport{}, err
 			}
 		}
@@ -60,15 +58,14 @@ func (s recoveringStore) openOrSalvage(ctx context.Context) error {
 }
 
 func (s recoveringStore) Rebuild(ctx context.Context) (store.Engine, error) {
-	n := s.instance
-	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
+	if s.cfg.Store == StoreMemory || s.cfg.Engine != nil {
 		return nil, errors.New("the store is corrupt, and only a disk store can be rebuilt")
 	}
-	if err := n.closeEngine(); err != nil {
+	if err := s.closeEngine(); err != nil {
 		return nil, err
 	}
 	return s.retryWhileFull(ctx, func(ctx context.Context) error {
-		if err := n.recovery.AwaitSpace(ctx); err != nil {
+		if err := s.cluster.recovery.AwaitSpace(ctx); err != nil {
 			return err
 		}
 		return s.salvageWith(disk.Rebuild)
@@ -78,37 +75,35 @@ func (s recoveringStore) Rebuild(ctx context.Context) (store.Engine, error) {
 func (s recoveringStore) retryWhileFull(ctx context.Context, open func(context.Context) error) (store.Engine, error) {
 	for {
 		if err := open(ctx); !disk.IsOutOfSpace(err) {
-			return s.instance.store.engine, err
+			return s.store.engine, err
 		}
-		if err := s.instance.recovery.PauseForSpace(ctx, "more", spaceRetryDelay); err != nil {
+		if err := s.cluster.recovery.PauseForSpace(ctx, "more", spaceRetryDelay); err != nil {
 			return nil, err
 		}
 	}
 }
 
 func (s recoveringStore) salvageWith(salvage func(disk.Config) (disk.SalvageReport, error)) error {
-	n := s.instance
-	cfg, err := n.diskConfig(s.buckets)
+	cfg, err := s.diskConfig(s.buckets)
 	if err != nil {
 		return err
 	}
-	n.process.setPhase("recovering: salvaging the readable records of the store")
+	s.process.setPhase("recovering: salvaging the readable records of the store")
 	report, err := salvage(cfg)
 	if err != nil {
 		return err
 	}
-	n.logSalvage(cfg.Dir, report)
-	return n.openEngine(s.buckets)
+	s.logSalvage(cfg.Dir, report)
+	return s.openEngine(s.buckets)
 }
 
-func (s recoveringStore) measureSpace() *recovery.Space {
-	n := s.instance
-	if n.cfg.Store == StoreMemory || n.cfg.Engine != nil {
+func (d *localData) measureSpace() *recovery.Space {
+	if d.cfg.Store == StoreMemory || d.cfg.Engine != nil {
 		return nil
 	}
-	usage, err := disk.MeasureSpace(disk.Config{Dir: n.dir.StorePath()})
+	usage, err := disk.MeasureSpace(disk.Config{Dir: d.dir.StorePath()})
 	if err != nil {
-		n.cfg.Log.Info("cannot check the free space for a recovery", "err", err)
+		d.cfg.Log.Info("cannot check the free space for a recovery", "err", err)
 		return nil
 	}
 	return new(recovery.Space(usage))

@@ -24,7 +24,7 @@ func (n *instance) openJournal() error {
 	n.restoredFlag = recovery.RestoredFlag{
 		Journal: journal,
 		Dir:     n.dir,
-		Address: cmp.Or(n.peerHostname(), n.peerAddress()),
+		Address: cmp.Or(n.servers.peerHostname(), n.servers.peerAddress()),
 		IsSet:   n.carried.hasRestoredFlag,
 	}
 	if !n.carried.hasRestarted && n.restoredFlag.IsLeftOver() {
@@ -48,13 +48,13 @@ func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 		Journal:      n.journal,
 		Members:      n.members,
 		Network:      network,
-		RPC:          n.inbound.rpc,
-		Address:      n.peerAddress,
+		RPC:          n.rpc,
+		Address:      n.servers.peerAddress,
 		Join:         n.cfg.Join,
 		Restored:     n.cfg.Restored,
 		Unchanged:    n.restoredFlag.IsUnchanged(),
 		StoreStatus:  n.storeStatus,
-		MeasureSpace: recoveringStore{instance: n}.measureSpace,
+		MeasureSpace: n.measureSpace,
 		Interrupt:    n.process.interrupt,
 		OnPhase:      n.process.setPhase,
 		NewID:        n.randomID,
@@ -63,17 +63,17 @@ func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 	})
 }
 
-func (n *instance) recoveryOperator() *recovery.Operator {
+func (k *keyService) recoveryOperator() *recovery.Operator {
 	replicaOf := func(id unkai.NodeID) recovery.KeyReader {
-		switch p := n.servingComponents(); {
-		case p == nil || !n.members.IsReachable(id):
+		switch p := k.servingComponents(); {
+		case p == nil || !k.cluster.members.IsReachable(id):
 			return nil
-		case id == n.id:
+		case id == k.id:
 			return p.Replica
 		}
-		return n.remotes.Get(id)
+		return k.cluster.remotes.Get(id)
 	}
-	return &recovery.Operator{Participant: n.recovery, Replica: replicaOf, ResolveNode: n.jobs.ResolveNode, ChangeTopology: n.members.ChangeTopology}
+	return &recovery.Operator{Participant: k.cluster.recovery, Replica: replicaOf, ResolveNode: k.cluster.jobs.ResolveNode, ChangeTopology: k.cluster.members.ChangeTopology}
 }
 
 func (n *instance) storeStatus() recovery.StoreStatus {
@@ -95,12 +95,12 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 }
 
 // inspectSnapshot finds out whether a restored store is damaged, before other nodes ask.
-func (n *instance) inspectSnapshot() error {
-	if !n.recovery.IsRestoring() || n.recovery.Pending() != nil || n.cfg.Store == StoreMemory {
+func (d *localData) inspectSnapshot() error {
+	if !d.cluster.recovery.IsRestoring() || d.cluster.recovery.Pending() != nil || d.cfg.Store == StoreMemory {
 		return nil
 	}
-	damage, err := n.tryOpenEngine(n.members.KnownTopology().Buckets)
-	n.process.damage.Store(damage)
+	damage, err := d.tryOpenEngine(d.cluster.members.KnownTopology().Buckets)
+	d.process.damage.Store(damage)
 	return err
 }
 
@@ -125,10 +125,10 @@ func (n *instance) runRecovery(ctx context.Context) error {
 	case n.hasLostMemory() && n.journal.HasInventory():
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
-	return n.recovery.Run(ctx, recoveringStore{n, n.recovery.Pending().Buckets})
+	return n.recovery.Run(ctx, recoveringStore{&n.localData, n.recovery.Pending().Buckets})
 }
 
-func (n *instance) logSalvage(dir string, report disk.SalvageReport) {
-	n.cfg.Log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.KeptIn,
+func (d *localData) logSalvage(dir string, report disk.SalvageReport) {
+	d.cfg.Log.Warn("salvaged the readable records of a damaged store", "store", dir, "reason", report.Reason, "records", report.Records, "kept", report.KeptIn,
 		"hint", "check the disk; delete the kept files when you no longer need them")
 }

@@ -13,40 +13,40 @@ import (
 	"unkai/internal/replication/throttle"
 )
 
-func (n *instance) newPacer(p *components) *throttle.Pacer {
+func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 	return &throttle.Pacer{
 		Gate:           p.Gate,
 		Latencies:      &p.Latencies,
 		GatewayReads:   &p.GatewayReads,
-		RequestTimeout: n.cfg.RequestTimeout,
+		RequestTimeout: s.cfg.RequestTimeout,
 		Migrating: func() bool {
-			top := n.members.Topology()
+			top := s.members.Topology()
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
 		PollReceivers: func(ctx context.Context) throttle.Ratios {
-			return throttle.FetchReceiverRatios(ctx, n.inbound.rpc, n.members.Topology(), n.id, func(id unkai.NodeID) bool {
-				return n.members.IsReachable(id) && !n.health.CanSkip(id)
+			return throttle.FetchReceiverRatios(ctx, s.rpc, s.members.Topology(), s.id, func(id unkai.NodeID) bool {
+				return s.members.IsReachable(id) && !s.health.CanSkip(id)
 			})
 		},
 	}
 }
 
-func (n *instance) newBucketClient(p *components) *bucketrpc.Client {
-	network := n.members.Network()
+func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
+	network := s.members.Network()
 	return &bucketrpc.Client{
-		Self:     n.id,
-		Topology: n.members.Topology,
+		Self:     s.id,
+		Topology: s.members.Topology,
 		Replica:  p.Replica,
 		Reachable: func(id unkai.NodeID) bool {
-			return network.IsAlive(id) && (!n.health.CanSkip(id) || !n.health.IsStalled(id))
+			return network.IsAlive(id) && (!s.health.CanSkip(id) || !s.health.IsStalled(id))
 		},
-		CanSkip:         n.health.CanSkip,
+		CanSkip:         s.health.CanSkip,
 		RoundTrip:       network.RoundTrip,
 		Throttle:        p.Throttle,
 		RebuildThrottle: &p.Throttle.Rebuild,
-		Log:             n.cfg.Log,
+		Log:             s.cfg.Log,
 		EnsureReplicated: func(keys [][]byte) error {
-			return router.EnsureReplicated(n.members.Topology(), p.Coordinator, p.Eventual, keys)
+			return router.EnsureReplicated(s.members.Topology(), p.Coordinator, p.Eventual, keys)
 		},
 		Send: func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
 			return peer.CallSync(ctx, network, to, peer.MsgBucketRPC, request)
@@ -65,7 +65,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		NeedsComparison: p.Eventual.NeedsComparison,
 		ComparePairDigest: func(ctx context.Context, to unkai.NodeID, digest uint64) (same bool, err error) {
 			if n.port == nil || n.port.SupportsPairDigest(to) {
-				same, err = repair.PairDigestMethod.Call(ctx, n.inbound.rpc, to, digest)
+				same, err = repair.PairDigestMethod.Call(ctx, n.rpc, to, digest)
 			}
 			return same, err
 		},

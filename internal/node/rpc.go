@@ -22,34 +22,34 @@ var errNotOpen = errors.New("this node is starting")
 
 // registerHandlers serves the methods of components that open after the network has started.
 func (n *instance) registerHandlers() {
-	controller.ReportMethod.Handle(n.inbound.rpc, n.handleReport)
-	controller.ProgressMethod.Handle(n.inbound.rpc, n.handleProgress)
-	throttle.ReportMethod.Handle(n.inbound.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
+	controller.ReportMethod.Handle(n.rpc, n.handleReport)
+	controller.ProgressMethod.Handle(n.rpc, n.handleProgress)
+	throttle.ReportMethod.Handle(n.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
 		if p := n.components.Load(); p != nil {
 			return p.Throttle.Report(), nil
 		}
 		return &throttle.Report{}, nil
 	})
-	limits.AccessMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, tags []byte) ([]byte, error) {
+	limits.AccessMethod.Handle(n.rpc, func(_ unkai.NodeID, tags []byte) ([]byte, error) {
 		if p := n.components.Load(); p != nil {
 			return p.Limiter.ReportAccesses(tags), nil
 		}
 		return nil, errNotOpen
 	})
-	repair.PairDigestMethod.Handle(n.inbound.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
+	repair.PairDigestMethod.Handle(n.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
 		if r := n.repairer(); r != nil {
 			return r.HandlePairDigest(from, digest), nil
 		}
 		return false, errNotOpen
 	})
-	eventual.DeleteMethod.HandleBlocking(n.inbound.rpc, maxDeleteRequests, n.handleDeleteEverywhere)
-	eventual.PromiseMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
+	eventual.DeleteMethod.HandleBlocking(n.rpc, maxDeleteRequests, n.handleDeleteEverywhere)
+	eventual.PromiseMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
 		if p := n.components.Load(); p != nil {
 			return p.Eventual.HandlePromise(context.Background(), req) // Has its own timeout
 		}
 		return eventual.PromiseResponse{}, errNotOpen
 	})
-	eventual.WatermarkMethod.Handle(n.inbound.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
+	eventual.WatermarkMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
 		if p := n.components.Load(); p != nil {
 			return true, p.Eventual.HandleWatermark(req)
 		}
@@ -98,8 +98,8 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	return r, nil
 }
 
-func (n *instance) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
-	top, p := n.members.Topology(), n.components.Load()
+func (k *keyService) handleProgress(_ unkai.NodeID, req controller.TransferProgress) (*controller.TransferProgress, error) {
+	top, p := k.cluster.members.Topology(), k.components.Load()
 	if top == nil || p == nil || top.Epoch < req.Epoch {
 		return nil, fmt.Errorf("this node has not reached epoch %d yet", req.Epoch)
 	}

@@ -23,6 +23,7 @@ import (
 
 // servers holds the node's listeners and its client and HTTP servers.
 type servers struct {
+	*env
 	listen, http, peer listen.PausableListener // Nil if disabled
 	metrics, redis     listen.PausableListener // Nil if disabled
 	authenticator      *auth.Authenticator
@@ -31,46 +32,44 @@ type servers struct {
 	admin              *admin.RunningServer
 	metricsServer      *admin.RunningServer
 	eventReporter      *status.EventReporter // Serves /v1/events
-	listeners          listenerSwitch
 }
 
 // bindListeners binds all ports. It runs early, so that an address in use is reported before the
 // data directory is touched, and readiness probes work while the store opens.
-func (n *instance) bindListeners() (err error) {
-	s := &n.servers
-	if n.cfg.Listen != "" {
-		if s.listen, err = n.bindAddress(n.cfg.Listen); err != nil {
+func (s *servers) bindListeners() (err error) {
+	if s.cfg.Listen != "" {
+		if s.listen, err = s.bindAddress(s.cfg.Listen); err != nil {
 			return fmt.Errorf("listen for memcached clients: %w; choose another address with --listen", err)
 		}
 		s.listen.Pause()
 	}
-	if n.cfg.Redis.Listen != "" {
-		if s.redis, err = n.bindAddress(n.cfg.Redis.Listen); err != nil {
+	if s.cfg.Redis.Listen != "" {
+		if s.redis, err = s.bindAddress(s.cfg.Redis.Listen); err != nil {
 			return fmt.Errorf("listen for Redis clients: %w; choose another address with --redis", err)
 		}
 		s.redis.Pause()
 	}
-	if n.cfg.HTTP != "" {
-		if s.http, err = n.bindAddress(n.cfg.HTTP); err != nil {
+	if s.cfg.HTTP != "" {
+		if s.http, err = s.bindAddress(s.cfg.HTTP); err != nil {
 			return fmt.Errorf("listen for HTTP: %w; choose another address with --http, or use --http off", err)
 		}
 	}
-	if n.cfg.Metrics != "" {
-		if s.metrics, err = n.bindAddress(n.cfg.Metrics); err != nil {
+	if s.cfg.Metrics != "" {
+		if s.metrics, err = s.bindAddress(s.cfg.Metrics); err != nil {
 			return fmt.Errorf("listen for metrics: %w; choose another address with --metrics", err)
 		}
 	}
-	if n.cfg.Network == nil {
-		if s.peer, err = n.bindAddress(n.cfg.Peer); err != nil {
+	if s.cfg.Network == nil {
+		if s.peer, err = s.bindAddress(s.cfg.Peer); err != nil {
 			return fmt.Errorf("listen for other nodes: %w; choose another address with --peer", err)
 		}
 	}
 	return nil
 }
 
-func (n *instance) bindAddress(address string) (listen.PausableListener, error) {
-	if n.cfg.Bind != nil {
-		return n.cfg.Bind(address)
+func (s *servers) bindAddress(address string) (listen.PausableListener, error) {
+	if s.cfg.Bind != nil {
+		return s.cfg.Bind(address)
 	}
 	l, err := listen.Open(address)
 	if err != nil {
@@ -86,7 +85,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		return nil
 	}
 	n.servers.frontend = frontend.New(frontend.Config{
-		Handler:         n,
+		Handler:         &n.keyService,
 		FlushAll:        n.flushForClient,
 		FlushPrefix:     n.cfg.ClientFlushPrefix(""),
 		DisableFlushAll: n.cfg.RejectsFlushAll(),
@@ -101,7 +100,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		Guard:           n.servers.authenticator,
 		OnFailure:       n.recordFailure,
 		MaxBufferBytes:  n.cfg.BufferBytes,
-		Lister:          n,
+		Lister:          &n.keyService,
 		IsDistant:       func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
 		MaxBufferWait:   n.cfg.MaxBufferWait(),
 		Routes:          n.status.Routes,
@@ -112,8 +111,8 @@ func (n *instance) newFrontend() *frontend.Server {
 }
 
 // recordFailure adds a failed operation to the slow log, unless a coordinator already has.
-func (n *instance) recordFailure(op *unkai.Op, res *unkai.Result) {
-	if p := n.components.Load(); p != nil && !res.Noted {
+func (k *keyService) recordFailure(op *unkai.Op, res *unkai.Result) {
+	if p := k.components.Load(); p != nil && !res.Noted {
 		p.SlowLog.Record(op, res, 0, activity.Timings{})
 	}
 }
@@ -178,8 +177,8 @@ func (n *instance) openAuthenticator() {
 
 // isPeerPortUnprotected reports whether any process that reaches the peer port can join as a node
 // or gateway.
-func (n *instance) isPeerPortUnprotected() bool {
-	return n.servers.peer != nil && (n.cfg.PeerKeyFile == "" && n.cfg.TLS.CA == "" || n.cfg.TLS.AllowsPlaintext(certs.PortPeers))
+func (s *servers) isPeerPortUnprotected() bool {
+	return s.peer != nil && (s.cfg.PeerKeyFile == "" && s.cfg.TLS.CA == "" || s.cfg.TLS.AllowsPlaintext(certs.PortPeers))
 }
 
 // openAdmin starts the HTTP servers that are enabled.
@@ -206,7 +205,7 @@ func (n *instance) openAdmin() {
 			Deleter:       n.servingDeleter,
 			Backup:        n.backupSource,
 			Authenticator: n.servers.authenticator,
-			OpenPeerPort:  n.isPeerPortUnprotected(),
+			OpenPeerPort:  n.servers.isPeerPortUnprotected(),
 			RecordBackup:  n.status.RecordBackup,
 			Hosts:         n.cfg.HTTPHosts,
 			ListenAddrs:   addrs,
@@ -216,19 +215,19 @@ func (n *instance) openAdmin() {
 }
 
 // backupSource returns nil unless the node is ready.
-func (n *instance) backupSource() admin.BackupSource {
-	if p := n.components.Load(); p != nil && n.isReady() {
-		return &source.Server{Lister: p.Lister, DataLoss: func() *api.DataLoss { return n.status.Status().DataLoss }}
+func (k *keyService) backupSource() admin.BackupSource {
+	if p := k.components.Load(); p != nil && k.isReady() {
+		return &source.Server{Lister: p.Lister, DataLoss: func() *api.DataLoss { return k.cluster.status.Status().DataLoss }}
 	}
 	return nil
 }
 
 // clientServer returns the server for clients, or nil unless the node is ready.
-func (n *instance) clientServer() *frontend.Server {
-	if !n.isReady() {
+func (k *keyService) clientServer() *frontend.Server {
+	if !k.isReady() {
 		return nil
 	}
-	return n.components.Load().Frontend
+	return k.components.Load().Frontend
 }
 
 func (s *servers) closeAdmin() error {

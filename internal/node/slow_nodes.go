@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"unkai"
 	"unkai/internal/cluster/watch"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
@@ -32,8 +31,8 @@ type flusher interface {
 
 // commitFlush runs a flush on this node. A slow node first tries the others, because a flush writes to
 // the disk of the node that commits it.
-func (s *clusterServices) commitFlush(self unkai.NodeID, flush func(flusher) error) error {
-	if s.health.CanSkip(self) {
+func (s *clusterServices) commitFlush(flush func(flusher) error) error {
+	if s.health.CanSkip(s.id) {
 		others := slices.DeleteFunc(s.members.Topology().NodeIDs(), s.health.IsSlow)
 		if err := flush(watch.Flusher{Network: s.members.Network(), Nodes: others}); !errors.Is(err, watch.ErrNotSent) {
 			return err

@@ -11,21 +11,21 @@ import (
 
 // clampAutoReplace raises --auto-replace to the minimum, so that a pause or restart does not
 // trigger it.
-func (n *instance) clampAutoReplace() {
-	if requested := n.cfg.AutoReplace; requested != 0 && requested < n.cfg.MinAutoReplace {
-		n.cfg.AutoReplace = n.cfg.MinAutoReplace
-		n.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", requested, "after", n.cfg.AutoReplace)
+func (e *env) clampAutoReplace() {
+	if requested := e.cfg.AutoReplace; requested != 0 && requested < e.cfg.MinAutoReplace {
+		e.cfg.AutoReplace = e.cfg.MinAutoReplace
+		e.cfg.Log.Warn("raised --auto-replace to the minimum", "asked", requested, "after", e.cfg.AutoReplace)
 	}
 }
 
 // initialTopology returns the topology of a new cluster that contains only this node.
-func (n *instance) initialTopology() (topology.Topology, error) {
-	seed, err := n.randomID()
+func (e *env) initialTopology() (topology.Topology, error) {
+	seed, err := e.randomID()
 	if err != nil {
 		return topology.Topology{}, fmt.Errorf("generate a cluster ID: %w", err)
 	}
-	c := n.cfg
-	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, n.topologyNode())
+	c := e.cfg
+	top := topology.New(seed|1, c.Buckets, c.N, c.R, c.W, e.topologyNode())
 	if top.DefaultNamespace() != nil {
 		c.Log.Info("keys are always writable (eventually consistent) because R+W <= N or W <= N/2", "n", c.N, "r", c.R, "w", c.W,
 			"hint", "conflicting writes are kept as siblings; 'unkai namespace set' can make a key prefix strong")
@@ -39,27 +39,27 @@ func (n *instance) initialTopology() (topology.Topology, error) {
 
 // applyConfiguredQuorum writes the configured N, R and W to the topology of a single-node cluster.
 // It warns about settings that it must ignore.
-func (n *instance) applyConfiguredQuorum(ctx context.Context) error {
-	top := n.members.Topology()
-	if top.Buckets != n.cfg.Buckets {
-		n.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
+func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
+	top := s.members.Topology()
+	if top.Buckets != s.cfg.Buckets {
+		s.cfg.Log.Warn("ignoring --buckets: the number of buckets is fixed when a cluster is created", "buckets", top.Buckets,
 			"hint", "remove the setting; to change the number, restore a backup into a new cluster")
 	}
-	if after := n.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplaceAfter {
-		n.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", controller.AutoReplaceDelay(top),
+	if after := s.cfg.AutoReplace; after != 0 && after.Milliseconds() != top.AutoReplaceAfter {
+		s.cfg.Log.Warn("ignoring --auto-replace: it applies only when a cluster is created", "after", controller.AutoReplaceDelay(top),
 			"hint", "run 'unkai auto-replace' to change the setting")
 	}
 	r, w := top.KeyQuorum(nil)
-	if top.N == n.cfg.N && r == n.cfg.R && w == n.cfg.W {
+	if top.N == s.cfg.N && r == s.cfg.R && w == s.cfg.W {
 		return nil
 	}
 	if len(top.Nodes) > 1 || top.HasReplicasJob() {
-		n.cfg.Log.Warn("ignoring --n, --r and --w: they apply only to a new or single-node cluster", "n", top.N, "r", r, "w", w,
+		s.cfg.Log.Warn("ignoring --n, --r and --w: they apply only to a new or single-node cluster", "n", top.N, "r", r, "w", w,
 			"hint", "run 'unkai replicas' to change the replication factor")
 		return nil
 	}
-	if mode := top.Mode(top.DefaultNamespace()); mode != topology.ModeOf(n.cfg.N, n.cfg.R, n.cfg.W) {
-		n.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
+	if mode := top.Mode(top.DefaultNamespace()); mode != topology.ModeOf(s.cfg.N, s.cfg.R, s.cfg.W) {
+		s.cfg.Log.Warn("ignoring --n, --r and --w: a restart cannot change the consistency mode",
 			"keys_are", mode, "n", top.N, "r", r, "w", w,
 			"hint", "to change the mode while there are no keys, run 'unkai namespace set' with an empty prefix")
 		return nil
@@ -67,13 +67,13 @@ func (n *instance) applyConfiguredQuorum(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, membership.ChangeTimeout)
 	defer cancel()
 	var quorumErr error
-	_, err := n.members.ChangeTopology(ctx, func(t *topology.Topology) (next topology.Topology, err error) {
-		next, err = t.SetQuorum(n.cfg.N, n.cfg.R, n.cfg.W)
+	_, err := s.members.ChangeTopology(ctx, func(t *topology.Topology) (next topology.Topology, err error) {
+		next, err = t.SetQuorum(s.cfg.N, s.cfg.R, s.cfg.W)
 		quorumErr = err
 		return next, err
 	})
 	if quorumErr != nil {
-		n.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", quorumErr,
+		s.cfg.Log.Warn("ignoring --n, --r and --w: they conflict with the cluster's settings", "n", top.N, "r", r, "w", w, "err", quorumErr,
 			"hint", "remove the settings, or set them to the values in this entry")
 		return nil
 	}

@@ -1,0 +1,63 @@
+package node
+
+import (
+	"context"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/cluster/membership"
+	"unkai/internal/server/frontend"
+)
+
+// keyService passes requests to the components once they are open.
+type keyService struct {
+	*env
+	cluster *clusterServices
+
+	components atomic.Pointer[components] // Nil until all components are open
+}
+
+// servingComponents returns nil while the node is starting or stopping.
+func (k *keyService) servingComponents() *components {
+	if k.process.Phase() != "" {
+		return nil
+	}
+	return k.components.Load()
+}
+
+// isReady reports whether the node is running and not quarantined.
+func (k *keyService) isReady() bool { return k.process.Phase() == "" && k.cluster.members.MayServe() }
+
+// Do executes operations for an in-process client. Each call appends at least one result to b.
+func (k *keyService) Do(b *unkai.Batch) {
+	if !k.cluster.members.MayServe() {
+		b.Reject(membership.ErrQuarantined)
+		return
+	}
+	k.components.Load().Router.Do(b)
+}
+
+// ListPage lists keys as listing.Lister does.
+func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
+	if !k.cluster.members.MayServe() {
+		return unkai.Page{}, membership.ErrQuarantined
+	}
+	return k.components.Load().Lister.ListPage(ctx, q)
+}
+
+// EstimateCount estimates the number of keys as listing.Lister does.
+func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
+	if !k.cluster.members.MayServe() {
+		return unkai.Count{}, membership.ErrQuarantined
+	}
+	return k.components.Load().Lister.EstimateCount(ctx, prefixes)
+}
+
+// Flush implements flush_all at a time in Unix milliseconds. If at is 0, the flush is immediate,
+// and Flush returns once no node can read an earlier write.
+func (k *keyService) Flush(at int64) error {
+	if !k.cluster.members.MayServe() {
+		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
+	}
+	return k.cluster.commitFlush(func(f flusher) error { return f.Flush(at) })
+}
