@@ -144,7 +144,45 @@ func TestEveryPackageIsInTheTable(t *testing.T) {
 	}
 }
 
-func TestImportsGoDownwards(t *testing.T) {
+// readLayers returns the row of each folder in the diagram, counted from 1 at the top.
+func readLayers(t *testing.T) map[string]int {
+	t.Helper()
+	const folderColumns = 22
+	_, diagram, _ := strings.Cut(readText(t, "docs/internals/ARCHITECTURE.md"), "```layers\n")
+	diagram, _, _ = strings.Cut(diagram, "\n```")
+	rows := map[string]int{}
+	for i, line := range strings.Split(diagram, "\n") {
+		for folder := range strings.FieldsSeq(line[:min(len(line), folderColumns)]) {
+			rows[folder] = i + 1
+		}
+	}
+	return rows
+}
+
+func folderOf(pkg string) string {
+	folder, _, _ := strings.Cut(strings.TrimPrefix(pkg, "internal/"), "/")
+	return folder
+}
+
+func TestFoldersImportOnlyDownwards(t *testing.T) {
+	rows := readLayers(t)
+	for pkg, rules := range readTable(t) {
+		from := folderOf(pkg)
+		if slices.Contains([]string{"~", "bench", "cmd", "e2e", "test"}, from) {
+			continue
+		}
+		if rows[from] == 0 {
+			t.Errorf("the diagram in docs/internals/ARCHITECTURE.md lacks the folder %s", from)
+		}
+		for _, path := range rules.mayImport {
+			if to := folderOf(path); to != from && rows[to] <= rows[from] {
+				t.Errorf("%s imports %s, but %s is not below %s in the diagram", pkg, path, to, from)
+			}
+		}
+	}
+}
+
+func TestImportsMatchTheTable(t *testing.T) {
 	table := readTable(t)
 	for _, s := range readSources(t) {
 		if s.test {

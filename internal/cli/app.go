@@ -11,12 +11,12 @@ import (
 	"syscall"
 
 	"unkai/internal/cli/render"
+	"unkai/internal/cli/resources"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/clients/netclient"
 	"unkai/internal/core/topology"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
-	"unkai/internal/process/resources"
 )
 
 // app holds the process's streams, environment and signals. Tests substitute their own.

@@ -15,9 +15,9 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/tools/restore"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/cli/resources"
 	"unkai/internal/gateway"
 	"unkai/internal/peer"
-	"unkai/internal/process/resources"
 	"unkai/internal/security/certs"
 )
 

@@ -1,6 +1,6 @@
 package cli
 
-import "unkai/internal/process/resources"
+import "unkai/internal/cli/resources"
 
 // describeMemory returns the memory limit of this process, and the sizes that the operator set.
 func (a *app) describeMemory(given settingSources) resources.Memory {

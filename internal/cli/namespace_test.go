@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"unkai/internal/api"
-	"unkai/internal/backup/restore"
 	"unkai/internal/node"
+	"unkai/internal/tools/restore"
 )
 
 func TestSetNamespaceSettings(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/backup/restore"
 	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/records"
+	"unkai/internal/tools/restore"
 )
 
 type restoreOptions struct {

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/backup/restore"
 	"unkai/internal/base/wait"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
 	"unkai/internal/tools/migrate/loader"
+	"unkai/internal/tools/restore"
 )
 
 func TestRestoreAppliesLimitsAfterKeys(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/backup/restore"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
+	"unkai/internal/tools/restore"
 )
 
 // addLogin adds a user and returns the --login flag for it.

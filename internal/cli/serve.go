@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/cli/resources"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
-	"unkai/internal/process/resources"
 	"unkai/internal/security/certs"
 )
 

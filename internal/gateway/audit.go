@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/audit"
+	"unkai/internal/security/audit"
 )
 
 // maxUnreportedEvents limits the audit events that wait to be sent to a node.

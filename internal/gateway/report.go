@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 )
 
 // A gateway reports to every node, so it reports less often in a large cluster. Both intervals

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/base/wait"
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/listen"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 )
 
 func TestStatsCacheFallsBackToPreviousValues(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
 	"unkai/internal/server/frontend"

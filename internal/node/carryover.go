@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"unkai/internal/monitor/audit"
+	"unkai/internal/security/audit"
 	"unkai/internal/store"
 	"unkai/internal/store/memory"
 )

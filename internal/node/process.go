@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 
 	"unkai/internal/cluster/clock"
-	"unkai/internal/monitor/audit"
 	"unkai/internal/process/lifecycle"
+	"unkai/internal/security/audit"
 )
 
 type processState struct {

@@ -7,7 +7,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 )
 
 // runSampler periodically adds the clients' operations and latencies to the history, until ctx ends.

@@ -8,8 +8,8 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/monitor/stats"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/process/stats"
 )
 
 func storeStats(s *api.Status) stats.Store {

@@ -12,8 +12,8 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
-	"unkai/internal/monitor/audit"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/security/audit"
 )
 
 const eventsMethod rpc.Method[rpc.Empty, *api.EventList] = "events"

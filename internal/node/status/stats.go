@@ -3,7 +3,7 @@ package status
 import (
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 	"unkai/internal/server/frontend"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 	"unkai/internal/server/frontend"
 )
 

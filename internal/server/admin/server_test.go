@@ -19,7 +19,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
-	"unkai/internal/monitor/stats"
+	"unkai/internal/process/stats"
 	"unkai/internal/security/auth"
 )
 
