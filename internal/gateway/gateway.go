@@ -251,7 +251,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	replicas := &replica.Remotes{Network: gw.health.Sample(gw.transport), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
 	reader := coordinator.New(coordinator.Config{
 		Self:      self,
-		Topology:  gw.watcher.Topology,
+		Topology:  gw.watcher.View,
 		Alive:     gw.transport.SupportsReads,
 		Slow:      gw.health.IsSlow,
 		RoundTrip: gw.transport.RoundTrip,
@@ -276,7 +276,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.router.Store(router.New(router.Config{
 		Local:    reader,
 		Self:     self,
-		Topology: gw.watcher.Topology,
+		Topology: gw.watcher.View,
 		Network:  gw.health.Sample(gw.transport),
 		Slow:     gw.health.IsSlow,
 		Timeout:  gw.cfg.RequestTimeout,

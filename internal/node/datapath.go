@@ -12,7 +12,7 @@ import (
 )
 
 func (n *instance) openReplica(p *components) {
-	p.Replica = replica.New(p.Engine, n.id, n.members.Topology)
+	p.Replica = replica.New(p.Engine, n.id, n.members.View)
 	// A memory store scans quickly, and would notice the cache misses.
 	p.Replica.Trees.Presize = n.cfg.Store == StoreDisk
 	p.Gate = admission.New(admission.Config{
@@ -34,7 +34,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Self:            n.id,
 		Local:           p.Replica,
 		Prefetch:        p.Engine.Prefetch,
-		Topology:        n.members.Topology,
+		Topology:        n.members.View,
 		Alive:           network.IsAlive,
 		Slow:            n.health.IsSlow,
 		InHandover:      n.health.InHandover,
@@ -66,7 +66,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 // openRouter creates the dispatcher and the router. It needs the coordinators and the sweeper.
 func (n *instance) openRouter(p *components) {
 	n.inbound.local = &router.Dispatcher{
-		Topology:       n.members.Topology,
+		Topology:       n.members.View,
 		Strong:         p.Limiter.Wrap(p.Coordinator),
 		Eventual:       p.Limiter.Wrap(p.Eventual),
 		OnNamespaceOps: p.KeyCounter.RecordOps,
@@ -79,7 +79,7 @@ func (n *instance) openRouter(p *components) {
 		Local:    n.inbound.local,
 		Replica:  p.Replica,
 		Self:     n.id,
-		Topology: n.members.Topology,
+		Topology: n.members.View,
 		Network:  n.clientNetwork(),
 		Slow:     n.health.IsSlow,
 		Timeout:  n.cfg.RequestTimeout,

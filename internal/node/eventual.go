@@ -17,7 +17,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		Local:           p.Replica,
 		OpenHintStore:   n.openHints,
 		MaxHintBytes:    n.hintLimit(),
-		Topology:        n.members.Topology,
+		Topology:        n.members.View,
 		Remote:          func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
 		Alive:           n.members.Network().IsAlive,
 		Slow:            n.health.IsSlow,

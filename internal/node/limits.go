@@ -13,7 +13,7 @@ import (
 func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 	return limits.New(limits.Config{
 		Self:           s.id,
-		Topology:       s.members.Topology,
+		Topology:       s.members.View,
 		Engine:         p.Engine,
 		NamespaceBytes: p.Replica.Trees.NamespaceBytes,
 		Route:          func(b *unkai.Batch) { p.Router.Do(b) }, // The router does not exist yet.

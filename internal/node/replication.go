@@ -46,7 +46,7 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 		RebuildThrottle: &p.Throttle.Rebuild,
 		Log:             s.cfg.Log,
 		EnsureReplicated: func(keys [][]byte) error {
-			return router.EnsureReplicated(s.members.Topology(), p.Coordinator, p.Eventual, keys)
+			return router.EnsureReplicated(s.members.View(), p.Coordinator, p.Eventual, keys)
 		},
 		Send: func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
 			return peer.CallSync(ctx, network, to, peer.MsgBucketRPC, request)

@@ -36,6 +36,14 @@ func (s *topologySource) Topology() *topology.Topology {
 	return nil
 }
 
+// View returns the data path's view of Topology, or nil if there is no topology yet.
+func (s *topologySource) View() *topology.View {
+	if top := s.Topology(); top != nil {
+		return &top.View
+	}
+	return nil
+}
+
 // LatestTopology is like Topology, but first fetches from the reachable managers, so that an
 // operator sees the changes that were committed through other nodes.
 func (s *topologySource) LatestTopology(ctx context.Context) *topology.Topology {

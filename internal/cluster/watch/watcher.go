@@ -80,6 +80,14 @@ func NewWatcher(cfg WatcherConfig) *Watcher {
 // Topology returns the newest known topology, or nil if there is none yet.
 func (w *Watcher) Topology() *topology.Topology { return w.current.Load() }
 
+// View returns the data path's view of Topology, or nil if there is no topology yet.
+func (w *Watcher) View() *topology.View {
+	if top := w.Topology(); top != nil {
+		return &top.View
+	}
+	return nil
+}
+
 // Ready returns a channel that is closed once there is a topology.
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 

@@ -96,14 +96,14 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 		c.tops[i].Store(&top)
 		e := newFakeEngine()
 		c.engines = append(c.engines, e)
-		c.locals = append(c.locals, replica.New(e, unkai.NodeID(i+1), c.tops[i].Load))
+		c.locals = append(c.locals, replica.New(e, unkai.NodeID(i+1), viewOf(c.tops[i].Load)))
 	}
 	for i := range clusterSize {
 		id := unkai.NodeID(i + 1)
 		rng := rand.New(rand.NewPCG(seed, uint64(i)))
 		var mu sync.Mutex
 		c.nodes = append(c.nodes, coordinator.New(coordinator.Config{
-			Self: id, Local: c.locals[i], Topology: c.tops[i].Load, Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+			Self: id, Local: c.locals[i], Topology: viewOf(c.tops[i].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
 			Full:   func(id unkai.NodeID) bool { return c.reportedFull[id-1].Load() },
 			Rand: func() uint64 {

@@ -56,7 +56,7 @@ type Config struct {
 	Full func(unkai.NodeID) bool
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
-	Topology        func() *topology.Topology
+	Topology        func() *topology.View
 	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // bytes
 	Timeout         time.Duration // for one batch, plus TimeoutRoundTrips
@@ -349,7 +349,7 @@ func (c *Coordinator) liveMembers(route *topology.Route) (m quorum.Mask) {
 
 // loadVisibleItem sets item to that of a record, or to the zero Item if it is deleted or flushed. It
 // reports whether a flush has hidden an item.
-func loadVisibleItem(item *unkai.Item, top *topology.Topology, key []byte, r *store.Record) (isFlushed bool) {
+func loadVisibleItem(item *unkai.Item, top *topology.View, key []byte, r *store.Record) (isFlushed bool) {
 	isFlushed = top.IsFlushed(key, r.Epoch)
 	if isFlushed || r.Tombstone || r.Ballot == 0 {
 		*item = unkai.Item{}

@@ -37,7 +37,7 @@ func newSingleNode(timeout time.Duration) *singleNode {
 	h.top.Store(&top)
 	h.now.Store(1_000_000)
 	h.Coordinator = coordinator.New(coordinator.Config{
-		Local: replica.New(h.engine, self, h.top.Load), Self: self, Topology: h.top.Load,
+		Local: replica.New(h.engine, self, viewOf(h.top.Load)), Self: self, Topology: viewOf(h.top.Load),
 		Now: h.now.Load, MaxValue: 1 << 20, Timeout: timeout,
 	})
 	return h
@@ -325,12 +325,12 @@ func TestStaleEpochIsRetried(t *testing.T) {
 	}
 	lookups := 0
 	c := coordinator.New(coordinator.Config{
-		Local: replica.New(h.engine, self, func() *topology.Topology { return &next }), Self: self,
-		Topology: func() *topology.Topology {
+		Local: replica.New(h.engine, self, func() *topology.View { return &next.View }), Self: self,
+		Topology: func() *topology.View {
 			if lookups++; lookups%3 != 0 {
-				return stale
+				return &stale.View
 			}
-			return &next
+			return &next.View
 		},
 		Now: h.now.Load, MaxValue: 1 << 20, Timeout: time.Minute,
 	})
@@ -416,7 +416,7 @@ func TestReadThatFallsBackToRoundKeepsOrder(t *testing.T) {
 		h := newSingleNode(time.Minute)
 		h.engine.setManualSync(true)
 		other := coordinator.New(coordinator.Config{
-			Local: replica.New(h.engine, self, h.top.Load), Self: self, Topology: h.top.Load,
+			Local: replica.New(h.engine, self, viewOf(h.top.Load)), Self: self, Topology: viewOf(h.top.Load),
 			Now: h.now.Load, MaxValue: 1 << 20, Timeout: time.Minute,
 		})
 		var wg sync.WaitGroup
@@ -612,4 +612,8 @@ func TestBatchStopsAtRoomLimit(t *testing.T) {
 			t.Errorf("operation %d: %s", i, formatResult(r))
 		}
 	}
+}
+
+func viewOf(load func() *topology.Topology) func() *topology.View {
+	return func() *topology.View { return &load().View }
 }

@@ -50,7 +50,7 @@ func TestCostPerOperation(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = e.Close() })
-		network.servers[id] = &replica.Server{Replica: replica.New(e, id, top)}
+		network.servers[id] = &replica.Server{Replica: replica.New(e, id, viewOf(top))}
 	}
 	countWrites := func() (n int) {
 		for _, s := range network.servers {
@@ -63,7 +63,7 @@ func TestCostPerOperation(t *testing.T) {
 		Self:     1,
 		Local:    network.servers[1].Replica,
 		Remote:   func(id unkai.NodeID) coordinator.Replica { return remotes.Get(id) },
-		Topology: top,
+		Topology: viewOf(top),
 		Now:      layout.now.Load,
 		MaxValue: 1 << 20,
 		Timeout:  time.Minute,

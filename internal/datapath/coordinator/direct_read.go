@@ -38,7 +38,7 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 
 // finishDirectRead completes a direct read with the record in call. It returns false if the read
 // needs a round.
-func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.Topology, call *replica.Call) bool {
+func (c *Coordinator) finishDirectRead(w *worker, t *task, top *topology.View, call *replica.Call) bool {
 	if call.Status == replica.Fenced {
 		return false
 	}

@@ -23,7 +23,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 		var requests int
 		var unresponsive, dead unkai.NodeID
 		reader := coordinator.New(coordinator.Config{
-			Self: 99, Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second,
+			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
 			Alive: func(id unkai.NodeID) bool { return id != dead },
 			Remote: func(id unkai.NodeID) coordinator.Replica {
 				if requests++; id == unresponsive {
@@ -81,7 +81,7 @@ func TestReadingWithoutAReplica(t *testing.T) {
 			t.Errorf("a change: %+v", res)
 		}
 		reader = coordinator.New(coordinator.Config{
-			Self: 99, Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second,
+			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
 			Alive: func(unkai.NodeID) bool { return false }, Remote: c.localReplica,
 		})
 		read("elsewhere", 0)
@@ -115,11 +115,11 @@ func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
 		const trip = 10 * time.Millisecond
 		distant := func(id unkai.NodeID) coordinator.Replica { return distantReplica{c.localReplica(id), trip} }
 		reader := coordinator.New(coordinator.Config{
-			Self: 99, Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second,
+			Self: 99, Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second,
 			Alive: func(unkai.NodeID) bool { return true }, Remote: distant,
 		})
 		owner := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: c.now.Load, Timeout: time.Second, Remote: distant,
+			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, Timeout: time.Second, Remote: distant,
 		})
 		for name, node := range map[string]*coordinator.Coordinator{"a node without a replica": reader, "the coordinator": owner} {
 			start := time.Now()

@@ -24,7 +24,7 @@ type site struct {
 
 func (s *site) newCoordinator(self unkai.NodeID) *coordinator.Coordinator {
 	cfg := coordinator.Config{
-		Self: self, Topology: s.cluster.tops[0].Load, Now: s.cluster.now.Load, MaxValue: 1 << 20, Timeout: 1500 * time.Millisecond,
+		Self: self, Topology: viewOf(s.cluster.tops[0].Load), Now: s.cluster.now.Load, MaxValue: 1 << 20, Timeout: 1500 * time.Millisecond,
 		Alive:     func(id unkai.NodeID) bool { return id != s.down },
 		RoundTrip: func(id unkai.NodeID) time.Duration { return s.roundTrips[id] },
 		Remote:    func(id unkai.NodeID) coordinator.Replica { return siteLink{s, id} },

@@ -85,7 +85,7 @@ func (r *round) isOutcomeUnknown(q *quorumCall) bool {
 
 // IsGeneratedCAS reports whether a coordinator may have generated the CAS unique. A unique that a
 // client chose does not identify a version, because the client may reuse it after later changes.
-func IsGeneratedCAS(top *topology.Topology, unique uint64) bool {
+func IsGeneratedCAS(top *topology.View, unique uint64) bool {
 	b := unkai.Ballot(unique)
 	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
 }

@@ -37,7 +37,7 @@ func TestIsGeneratedCAS(t *testing.T) {
 		0: false, 5: false, 1 << 20: false, 1_700_000_000: false, unkai.MakeBallot(unkai.Stride-1, 1): false,
 		unkai.MakeBallot(unkai.Stride, 1): true, unkai.MakeBallot(1<<40, 1): true, unkai.MakeBallot(1<<40, 2): false,
 	} {
-		if IsGeneratedCAS(&top, uint64(unique)) != want {
+		if IsGeneratedCAS(&top.View, uint64(unique)) != want {
 			t.Errorf("%d: %v", unique, !want)
 		}
 	}

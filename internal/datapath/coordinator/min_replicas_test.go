@@ -64,7 +64,7 @@ func TestTooFewReplicasForANamespace(t *testing.T) {
 	c.setNamespaceW(t, "k", 3)
 	down := false
 	node := coordinator.New(coordinator.Config{
-		Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+		Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 		Alive: func(id unkai.NodeID) bool { return id != 3 || !down },
 		Remote: func(id unkai.NodeID) coordinator.Replica {
 			if id == 3 && down {

@@ -35,7 +35,7 @@ func TestUncachedKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 				Self:       1,
 				Local:      c.locals[0],
 				Remote:     func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
-				Topology:   c.tops[0].Load,
+				Topology:   viewOf(c.tops[0].Load),
 				Now:        c.now.Load,
 				Timeout:    time.Second,
 				MinCounter: c.engines[0].records[key].Ballot.Counter(),

@@ -18,7 +18,7 @@ func TestPartitionedCoordinatorLeavesNoDoubt(t *testing.T) {
 		top := c.tops[0].Load()
 		partitioned := false
 		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 			Alive: func(id unkai.NodeID) bool { return id == 1 || !partitioned },
 			Remote: func(id unkai.NodeID) coordinator.Replica {
 				if partitioned {

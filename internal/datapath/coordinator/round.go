@@ -28,7 +28,7 @@ type round struct {
 	tries       int
 	maxRejected unkai.Ballot // Highest ballot that caused a rejection
 	taskLimit   int          // Maximum tasks per round; 0 means maxTasksPerRound
-	top         *topology.Topology
+	top         *topology.View
 	placement   unkai.Placement
 	route       *topology.Route
 	self        int   // This node's index in route.Members, or -1

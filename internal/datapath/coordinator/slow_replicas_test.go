@@ -19,7 +19,7 @@ func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coor
 			return slowReplica{Local: c.locals[to-1], after: delays[to-1]}
 		},
 		Slow:     func(id unkai.NodeID) bool { return id == slow },
-		Topology: c.tops[0].Load,
+		Topology: viewOf(c.tops[0].Load),
 		Now:      c.now.Load,
 		MaxValue: 1 << 20,
 		Timeout:  time.Second,

@@ -40,7 +40,7 @@ func TestSlowLogRecordsTimings(t *testing.T) {
 		var slow activity.SlowLog
 		var stall time.Duration // Simulates a pause before the operation starts to wait
 		node := coordinator.New(coordinator.Config{
-			Self: 1, Local: c.locals[0], Topology: c.tops[0].Load, Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
+			Self: 1, Local: c.locals[0], Topology: viewOf(c.tops[0].Load), Now: func() int64 { return time.Now().UnixMilli() }, MaxValue: 1 << 20, Timeout: time.Second,
 			Remote: func(to unkai.NodeID) coordinator.Replica { return slowReplica{c.locals[to-1], wait[to], stall} }, SlowLog: &slow,
 		})
 		key := c.keyOfFirstNode()

@@ -24,7 +24,7 @@ const (
 type batch struct {
 	coord        *Coordinator
 	client       *unkai.Batch
-	top          *topology.Topology
+	top          *topology.View
 	self         topology.Node
 	now          int64
 	tasks        []*task

@@ -107,7 +107,7 @@ func newCluster(t *testing.T, size, r, w int) *cluster {
 func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	t.Helper()
 	n := &node{id: id}
-	topology := func() *topology.Topology { return c.top }
+	view := func() *topology.View { return &c.top.View }
 	engine := func() *memory.Engine {
 		e, err := memory.Open(memory.Config{Buckets: c.top.Buckets})
 		if err != nil {
@@ -118,11 +118,11 @@ func (c *cluster) open(t *testing.T, id unkai.NodeID) *node {
 	}
 	n.store = engine()
 	n.Coordinator = New(Config{
-		Self: id, Local: replica.New(countingStore{n.store, &n.writtenBytes}, id, topology), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
+		Self: id, Local: replica.New(countingStore{n.store, &n.writtenBytes}, id, view), OpenHintStore: func() (store.Engine, error) { return engine(), nil }, MaxHintBytes: 1 << 20,
 		Remote:          func(to unkai.NodeID) Peer { return link{c, n, c.nodes[to-1]} },
 		Alive:           func(to unkai.NodeID) bool { return c.side[id-1].Load() == c.side[to-1].Load() },
 		OnNewerTopology: func(unkai.NodeID) {},
-		Topology:        topology, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
+		Topology:        view, Now: now, MaxValue: 1 << 20, Timeout: time.Second,
 		ReserveBallot: func(unkai.Ballot) error { return nil },
 	})
 	if !n.OpenHints() {

@@ -42,7 +42,7 @@ type Config struct {
 	Silence   func(unkai.NodeID) (d time.Duration, connected bool)
 	// OnNewerTopology is called with a node that has a newer topology. It must not block.
 	OnNewerTopology func(unkai.NodeID)
-	Topology        func() *topology.Topology
+	Topology        func() *topology.View
 	Now             func() int64  // Unix milliseconds
 	MaxValue        int           // Bytes
 	Timeout         time.Duration // Per batch

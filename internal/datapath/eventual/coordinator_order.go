@@ -39,7 +39,7 @@ type coordinatorOrder struct {
 	homes    []string // Home zones of the namespaces whose coordinators can skip the fetch
 }
 
-func newCoordinatorOrder(top *topology.Topology) *coordinatorOrder {
+func newCoordinatorOrder(top *topology.View) *coordinatorOrder {
 	order := &coordinatorOrder{epoch: top.Epoch}
 	var settings strings.Builder
 	usesZones := false
@@ -66,7 +66,7 @@ func newCoordinatorOrder(top *topology.Topology) *coordinatorOrder {
 
 // observeOrder returns the order of the newest topology seen so far, and starts a transition if top
 // has changed it. It must be called before an operation runs under top.
-func (c *Coordinator) observeOrder(top *topology.Topology) *coordinatorOrder {
+func (c *Coordinator) observeOrder(top *topology.View) *coordinatorOrder {
 	w := &c.order
 	if old := w.current.Load(); old.epoch >= top.Epoch {
 		return old

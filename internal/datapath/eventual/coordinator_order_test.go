@@ -42,8 +42,8 @@ func TestReadsAreFreshWhileTheHomeChanges(t *testing.T) {
 			return writeTime
 		}
 		useNext := func(n *node) {
-			n.cfg.Topology = func() *topology.Topology { return &next }
-			n.observeOrder(&next)
+			n.cfg.Topology = func() *topology.View { return &next.View }
+			n.observeOrder(&next.View)
 		}
 		useNext(home)
 		checkFresh("at the new coordinator", home, previous)

@@ -17,9 +17,9 @@ func TestWatchIsIdleWithoutEventualKeys(t *testing.T) {
 		var top atomic.Pointer[topology.Topology]
 		var wakeups atomic.Int32
 		top.Store(c.top)
-		n.cfg.Topology = func() *topology.Topology {
+		n.cfg.Topology = func() *topology.View {
 			wakeups.Add(1)
-			return top.Load()
+			return &top.Load().View
 		}
 		go n.WatchPeers(t.Context())
 		observe := func(current *topology.Topology) (int32, uint32) {

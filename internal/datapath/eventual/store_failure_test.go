@@ -37,7 +37,7 @@ func (e stalledEngine) Barrier(w *store.Write) {
 // useStalledEngine installs a stalledEngine on the key's coordinator.
 func (c *cluster) useStalledEngine(key string) (n *node, stalled *bool, barriers *[]*store.Write) {
 	n, stalled, barriers = c.coordinatorOf(key, 0), new(bool), new([]*store.Write)
-	n.cfg.Local = replica.New(stalledEngine{n.store, stalled, barriers}, n.id, func() *topology.Topology { return c.top })
+	n.cfg.Local = replica.New(stalledEngine{n.store, stalled, barriers}, n.id, func() *topology.View { return &c.top.View })
 	return n, stalled, barriers
 }
 
@@ -97,7 +97,7 @@ func TestReadOnFullStoreReturnsFetchedValue(t *testing.T) {
 		c.partition(n.id)
 		c.set(t, 0, "key", "value")
 		c.partition()
-		n.cfg.Local = replica.New(fullEngine{n.store}, n.id, func() *topology.Topology { return c.top })
+		n.cfg.Local = replica.New(fullEngine{n.store}, n.id, func() *topology.View { return &c.top.View })
 		if got := c.get(t, 0, "key"); got != "value" {
 			t.Errorf("%q", got)
 		}
@@ -127,7 +127,7 @@ func TestCorruptKeyIsNotAMiss(t *testing.T) {
 			c.partition()
 			for _, id := range holders {
 				n := c.nodes[id-1]
-				n.cfg.Local = replica.New(corruptEngine{n.store}, id, func() *topology.Topology { return c.top })
+				n.cfg.Local = replica.New(corruptEngine{n.store}, id, func() *topology.View { return &c.top.View })
 			}
 			for _, id := range replicas {
 				for _, kind := range []unkai.Kind{unkai.Get, unkai.Increment, unkai.Delete} {

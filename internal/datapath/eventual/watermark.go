@@ -244,7 +244,7 @@ func (s *watermarkState) finishRound() (epoch unkai.Epoch, w unkai.Watermark) {
 	return epoch, w
 }
 
-func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.Topology, client WatermarkClient) {
+func (c *Coordinator) setWatermarks(ctx context.Context, top *topology.View, client WatermarkClient) {
 	type target struct {
 		node      unkai.NodeID
 		watermark unkai.Watermark

@@ -18,7 +18,7 @@ import (
 
 // newCacheTopology returns a Config.Topology with one node and the cache namespace "cache:".
 // The namespace has no size limit if maxBytes is nil.
-func newCacheTopology(t *testing.T, maxBytes *int64) func() *topology.Topology {
+func newCacheTopology(t *testing.T, maxBytes *int64) func() *topology.View {
 	t.Helper()
 	top := topology.New(1, testBuckets, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	top.RaisedLevel = topology.MaxFeatureLevel
@@ -29,7 +29,7 @@ func newCacheTopology(t *testing.T, maxBytes *int64) func() *topology.Topology {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return func() *topology.Topology { return &top }
+	return func() *topology.View { return &top.View }
 }
 
 // A limiter reads the keys once while the cache is within its limit. If the counters report an excess that

@@ -18,7 +18,7 @@ import (
 // Config configures a Limiter.
 type Config struct {
 	Self     unkai.NodeID
-	Topology func() *topology.Topology
+	Topology func() *topology.View
 	// Engine is the local store. The limiter only reads it.
 	Engine store.Engine
 	// NamespaceBytes returns the local size of a key's namespace.
@@ -62,7 +62,7 @@ type Limiter struct {
 
 // plan is what the limiter derives from one topology.
 type plan struct {
-	top       *topology.Topology
+	top       *topology.View
 	hasLimits bool
 	limits    []namespaceLimits // One for each of top.Namespaces
 	caches    []*topology.Namespace
@@ -87,7 +87,7 @@ func (l *Limiter) Evictions() int64 { return l.evictions.Load() }
 // namespaceLimits implements unkai.Limits for the keys of one namespace.
 type namespaceLimits struct {
 	*Limiter
-	top *topology.Topology
+	top *topology.View
 	ns  *topology.Namespace
 }
 
@@ -124,7 +124,7 @@ func (l *namespaceLimits) IsEvictable(key []byte) bool { return l.cfg.Topology()
 
 // measure returns the size of a namespace on this node, and this node's share of its MaxBytes. The
 // share is unlimited until all buckets are counted, because a part of them is a poor sample.
-func (l *Limiter) measure(top *topology.Topology, ns *topology.Namespace) (used, share int64) {
+func (l *Limiter) measure(top *topology.View, ns *topology.Namespace) (used, share int64) {
 	local := l.cfg.NamespaceBytes(ns.Prefix)
 	if local.Buckets == 0 || !local.Complete {
 		return local.Bytes, unlimited
@@ -178,7 +178,7 @@ func (l *Limiter) currentPlan() *plan {
 }
 
 // newPlan returns the plan for top. It keeps the targets of prev, which may be nil.
-func newPlan(top *topology.Topology, self unkai.NodeID, prev *plan) *plan {
+func newPlan(top *topology.View, self unkai.NodeID, prev *plan) *plan {
 	p := &plan{top: top, targets: map[string]*target{}}
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]

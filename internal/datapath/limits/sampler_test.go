@@ -70,7 +70,7 @@ func newCountingStore(t *testing.T) (*countingStore, *search) {
 	}
 	t.Cleanup(func() { _ = engine.Close() })
 	s := &countingStore{Engine: engine, t: t}
-	q := &search{engine: s, top: &topology.Topology{Placement: topology.Placement{View: topology.View{Buckets: testBuckets}}}, now: 100, matches: func(key []byte) bool { return bytes.HasPrefix(key, []byte("cache:")) }}
+	q := &search{engine: s, top: &topology.View{Buckets: testBuckets}, now: 100, matches: func(key []byte) bool { return bytes.HasPrefix(key, []byte("cache:")) }}
 	q.fetchAccesses = func([]candidate) {}
 	for b := range testBuckets {
 		q.buckets = append(q.buckets, unkai.Bucket(b))

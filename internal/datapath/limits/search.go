@@ -18,7 +18,7 @@ type search struct {
 	hasWaitingWrites bool
 
 	engine  store.Engine
-	top     *topology.Topology
+	top     *topology.View
 	buckets []unkai.Bucket
 	now     int64 // Unix milliseconds
 	// fetchAccesses sets the access field of candidates.

@@ -25,7 +25,7 @@ func openFilled(t *testing.T) *harness {
 
 func (h *harness) restart(t *testing.T, checkpoint []byte) {
 	t.Helper()
-	h.Local = replica.New(h.engine, 1, h.top.Load)
+	h.Local = replica.New(h.engine, 1, viewOf(h.top.Load))
 	if err := h.Trees.RestoreCheckpoint(checkpoint); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func FuzzRestoreCheckpoint(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Cleanup(func() { _ = e.Close() })
-	newReplica := func() *replica.Local { return replica.New(e, 1, func() *topology.Topology { return &top }) }
+	newReplica := func() *replica.Local { return replica.New(e, 1, func() *topology.View { return &top.View }) }
 	r := newReplica()
 	hash := top.Space().Hash([]byte("a"))
 	b := top.Space().Bucket(hash)

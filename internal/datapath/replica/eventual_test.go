@@ -31,7 +31,7 @@ func TestFetchUnsyncedRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = e.Close() })
-	r := New(unsynced{e}, 1, func() *topology.Topology { return &top })
+	r := New(unsynced{e}, 1, func() *topology.View { return &top.View })
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
 	d := unkai.MakeBallot(5, 1)
@@ -70,7 +70,7 @@ func TestLateMergeDoesNotResurrectDeletes(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = e.Close() })
-	r := New(e, 1, func() *topology.Topology { return &top })
+	r := New(e, 1, func() *topology.View { return &top.View })
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
 	if err := r.SetWatermark(b, unkai.Watermark{Counter: 10, Seat: 9}); err != nil {
@@ -127,7 +127,7 @@ func TestScanSkipsCorruptRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = e.Close() })
-	r := New(corruptScanEngine{e, "k1"}, 1, func() *topology.Topology { return &top })
+	r := New(corruptScanEngine{e, "k1"}, 1, func() *topology.View { return &top.View })
 	for i := range uint64(3) {
 		key := []byte{'k', byte('0' + i)}
 		d := unkai.MakeBallot(5+i, 1)

@@ -26,7 +26,7 @@ const (
 )
 
 // NewHints returns a hint store that holds up to maxBytes.
-func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.Topology, maxBytes int64) *Hints {
+func NewHints(engine store.Engine, self unkai.NodeID, top func() *topology.View, maxBytes int64) *Hints {
 	h := &Hints{
 		Local:    New(engine, self, top),
 		maxBytes: maxBytes,

@@ -40,7 +40,7 @@ func TestHasHintsUntilScanEnds(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = engine.Close() })
 	observer := &scanObserver{Engine: engine}
-	hints := NewHints(observer, 1, func() *topology.Topology { return &top }, 1<<20)
+	hints := NewHints(observer, 1, func() *topology.View { return &top.View }, 1<<20)
 	during := false
 	observer.onScan = func() { during = hints.HasHints(0) }
 	hints.RefreshHasHints(0)

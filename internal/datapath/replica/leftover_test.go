@@ -36,7 +36,7 @@ func newReplicaWithLeftover(t *testing.T) (*Local, store.Engine, func(ballot uin
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	return New(e, 1, func() *topology.Topology { return &top }), e, func(ballot uint64) *Call {
+	return New(e, 1, func() *topology.View { return &top.View }), e, func(ballot uint64) *Call {
 		return &Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Done: ignoreDone{}, Ballot: unkai.MakeBallot(ballot, 1)}
 	}
 }

@@ -34,7 +34,7 @@ func newWrappedReadServer(t testing.TB, wrap func(store.Engine) store.Engine) (*
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = engine.Close() })
-	local := replica.New(wrap(engine), 1, func() *topology.Topology { return &top })
+	local := replica.New(wrap(engine), 1, func() *topology.View { return &top.View })
 	newCalls := func(done replica.DoneHandler) (calls []*replica.Call) {
 		for key := range slices.Chunk([]byte("abcd"), 1) {
 			hash := top.Space().Hash(key)

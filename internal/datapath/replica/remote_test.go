@@ -21,7 +21,7 @@ func TestGatewaysOnlyRead(t *testing.T) {
 	}
 	defer func() { _ = engine.Close() }()
 	reads := 0
-	local := replica.New(engine, 1, func() *topology.Topology { return &top })
+	local := replica.New(engine, 1, func() *topology.View { return &top.View })
 	server := &replica.Server{Replica: local, OnGatewayRead: func(*replica.Call) { reads++ }}
 	remotes := &replica.Remotes{Kind: peer.MsgReads, Network: peertest.New(peertest.Node{Serve: server.Serve}, 1)}
 	for name, c := range map[string]struct {

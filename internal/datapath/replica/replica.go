@@ -34,7 +34,7 @@ type Local struct {
 
 	engine             store.Engine
 	self               unkai.NodeID
-	topology           func() *topology.Topology
+	topology           func() *topology.View
 	locks              [numKeyLocks]keyLock
 	dropping           []atomic.Bool   // Per bucket: Drop is running
 	drainedEpoch       atomic.Uint64   // Epoch in which Drop last called WaitForInFlight
@@ -70,7 +70,7 @@ type counters struct{ fenced, purged atomic.Int64 }
 type Stats struct{ Fenced, Purged int64 }
 
 // New returns the replica of node self, which stores its records in engine.
-func New(engine store.Engine, self unkai.NodeID, top func() *topology.Topology) *Local {
+func New(engine store.Engine, self unkai.NodeID, top func() *topology.View) *Local {
 	buckets := top().Buckets
 	r := &Local{
 		Sweeps:             sweep.NewSchedule(engine, top),
@@ -359,7 +359,7 @@ func (r *Local) isMember(route *topology.Route) bool { return slices.Contains(ro
 
 // admitCall is the epoch fence. It reports whether this node serves the call's bucket in the call's
 // epoch. If not, it sets c.Status.
-func (r *Local) admitCall(top *topology.Topology, c *Call) bool {
+func (r *Local) admitCall(top *topology.View, c *Call) bool {
 	route := top.Route(c.Bucket)
 	if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {
 		if r.dropping[c.Bucket].Load() {

@@ -52,7 +52,7 @@ func openOver(t *testing.T, e store.Engine) *harness {
 		t.Fatal(err)
 	}
 	h.top.Store(&top)
-	h.Local = replica.New(e, 1, h.top.Load)
+	h.Local = replica.New(e, 1, viewOf(h.top.Load))
 	return h
 }
 
@@ -338,4 +338,8 @@ func TestSweeperRunPurgesDueBuckets(t *testing.T) {
 		cancel()
 		<-done
 	})
+}
+
+func viewOf(load func() *topology.Topology) func() *topology.View {
+	return func() *topology.View { return &load().View }
 }

@@ -107,7 +107,7 @@ func (e *countingStore) SetSweptEpoch(epoch unkai.Epoch) error {
 // newLiveSweeper restarts the replica, and returns a sweeper on the test's clock whose Expire takes
 // roundTrip and writes tombstones.
 func (h *harness) newLiveSweeper(t *testing.T, roundTrip time.Duration) *sweep.Sweeper {
-	h.Local = replica.New(h.engine, 1, h.top.Load)
+	h.Local = replica.New(h.engine, 1, viewOf(h.top.Load))
 	s := h.sweeper(0, true, nil)
 	s.Now = func() int64 { return time.Now().UnixMilli() }
 	s.OnError = func(_ unkai.Bucket, err error) { t.Error(err) }

@@ -30,7 +30,7 @@ func TestSweepKeepsWriteAfterModeChange(t *testing.T) {
 	}
 	apply(*top, nil)
 	apply(top.RaiseFeatureLevel(topology.MaxFeatureLevel))
-	r, key := New(e, 1, func() *topology.Topology { return top }), []byte("cart:1")
+	r, key := New(e, 1, func() *topology.View { return &top.View }), []byte("cart:1")
 	hash := top.Space().Hash(key)
 	b := top.Space().Bucket(hash)
 	apply(top.Flush(), nil) // The next sweep scans the bucket
@@ -79,7 +79,7 @@ func testSweepAfterCommit(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	r, key := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top }), []byte("key")
+	r, key := New(newEmptyEngine(t), 1, func() *topology.View { return &top.View }), []byte("key")
 	cleared := sweep.NewSchedule(r.engine, r.topology)
 	hash := top.Space().Hash(key)
 	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)
@@ -122,7 +122,7 @@ func TestPurgeDuringWriteKeepsTreeCorrect(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := &afterWriteEngine{Engine: newEmptyEngine(t)}
-	r, key := New(e, 1, func() *topology.Topology { return &top }), []byte("key")
+	r, key := New(e, 1, func() *topology.View { return &top.View }), []byte("key")
 	r.Trees.InitTreesIfEmpty()
 	hash := top.Space().Hash(key)
 	b, ballot := top.Space().Bucket(hash), unkai.MakeBallot(100, 1)

@@ -33,7 +33,7 @@ func testPurgeAfterBulkInstall(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	r := New(e, 1, func() *topology.Topology { return &top })
+	r := New(e, 1, func() *topology.View { return &top.View })
 	hash := top.Space().Hash([]byte("key"))
 	b := top.Space().Bucket(hash)
 	if c := (&Call{Epoch: top.Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Ballot: 1 << 32}); !r.Accept(c) || c.Status != OK {
@@ -67,7 +67,7 @@ func TestDropClearsCorruptKeys(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	r := New(e, 2, func() *topology.Topology { return &top }) // Node 2 stores no bucket
+	r := New(e, 2, func() *topology.View { return &top.View }) // Node 2 stores no bucket
 	r.Corrupt.markKey(3, []byte("key"), 1)
 	if err := r.Drop(3); err != nil || r.Corrupt.Count() != 0 {
 		t.Errorf("%v, %d corrupt keys", err, r.Corrupt.Count())
@@ -81,7 +81,7 @@ func TestSweepRespectsMaxPurgedCounter(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	r := New(e, 1, func() *topology.Topology { return &top })
+	r := New(e, 1, func() *topology.View { return &top.View })
 	s := &sweep.Sweeper{
 		Replica: r, Schedule: r.Sweeps, Now: func() int64 { return 0 },
 		CheckPurge: func(_ context.Context, _ unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
@@ -115,7 +115,7 @@ func TestSweepBackoffEndsWhenReplicaReturns(t *testing.T) {
 		}
 		defer func() { _ = e.Close() }()
 		top := threeNodes(t)
-		r := New(e, 1, func() *topology.Topology { return top })
+		r := New(e, 1, func() *topology.View { return &top.View })
 		hash := top.Space().Hash([]byte("key"))
 		b := top.Space().Bucket(hash)
 		if c := (&Call{Epoch: top.Route(b).Epoch, Bucket: b, Hash: hash, Key: []byte("key"), Ballot: 1 << 32}); !r.Accept(c) || c.Status != OK {
@@ -182,7 +182,7 @@ func TestFlushedRecordSchedulesScan(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	before := top.Epoch
 	top = top.Flush()
-	r := New(newEmptyEngine(t), 1, func() *topology.Topology { return &top })
+	r := New(newEmptyEngine(t), 1, func() *topology.View { return &top.View })
 	s := sweep.Sweeper{Schedule: r.Sweeps, Now: func() int64 { return 0 }}
 	for _, c := range []struct {
 		record store.Record

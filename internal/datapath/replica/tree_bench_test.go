@@ -92,7 +92,7 @@ func benchReplica(b *testing.B, open func() (store.Engine, error)) *Local {
 	if err := top.Seal(); err != nil {
 		b.Fatal(err)
 	}
-	return New(e, 1, func() *topology.Topology { return &top })
+	return New(e, 1, func() *topology.View { return &top.View })
 }
 
 // window is the number of in-flight writes in each of two goroutines.

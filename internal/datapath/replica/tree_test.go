@@ -315,7 +315,7 @@ func BenchmarkAccept(b *testing.B) {
 	if err := top.Seal(); err != nil {
 		b.Fatal(err)
 	}
-	r := replica.New(e, 1, func() *topology.Topology { return &top })
+	r := replica.New(e, 1, func() *topology.View { return &top.View })
 	space := ring.NewSpace(7, 1024)
 	const keys = 1 << 16
 	calls := make([]replica.Call, keys)

@@ -42,7 +42,7 @@ const maxUsageCounters = 2 << 20
 //
 // A purge never changes a counter, because it removes only records that do not count.
 type usageLayout struct {
-	top *topology.Topology // The first topology that had this layout
+	top *topology.View // The first topology that had this layout
 	// slots is the number of counters per bucket. It is 0 without namespaces.
 	slots int
 	// stride selects the sample: a bucket is counted if its number is a multiple of stride.
@@ -65,7 +65,7 @@ type usageLayout struct {
 	onlyFlushed bool
 }
 
-func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
+func newUsageLayout(top *topology.View, enabled bool) *usageLayout {
 	l := &usageLayout{top: top, stride: 1}
 	if enabled && top.HasNamespaces() {
 		l.slots = len(top.Namespaces) + 1
@@ -79,11 +79,11 @@ func newUsageLayout(top *topology.Topology, enabled bool) *usageLayout {
 }
 
 // isValidFor reports whether top counts every record as the layout does.
-func (l *usageLayout) isValidFor(top *topology.Topology) bool {
+func (l *usageLayout) isValidFor(top *topology.View) bool {
 	return l.top.LastFlushEpoch() == top.LastFlushEpoch() && l.hasSameNamespaces(top)
 }
 
-func (l *usageLayout) hasSameNamespaces(top *topology.Topology) bool {
+func (l *usageLayout) hasSameNamespaces(top *topology.View) bool {
 	return l.top.ModeEpoch == top.ModeEpoch &&
 		slices.EqualFunc(l.top.Namespaces, top.Namespaces, func(a, b topology.Namespace) bool {
 			return bytes.Equal(a.Prefix, b.Prefix) && l.top.Mode(&a) == top.Mode(&b)
@@ -293,7 +293,7 @@ func (t *tree) countChange(key []byte, old *store.ReadResult, next *store.Record
 
 // usageState is the layout and the topology that the counters of all buckets follow.
 type usageState struct {
-	top     *topology.Topology
+	top     *topology.View
 	layout  *usageLayout
 	sampled int // Sampled buckets of which this node is a current replica
 }

@@ -270,7 +270,7 @@ func TestUsageIsSampledBeyondTheMemoryLimit(t *testing.T) {
 	t.Cleanup(func() { _ = e.Close() })
 	h := &harness{engine: e, space: top.Space()}
 	h.top.Store(&top)
-	h.Local = replica.New(e, 1, h.top.Load)
+	h.Local = replica.New(e, 1, viewOf(h.top.Load))
 	h.Trees.NamespaceBytes(nil)
 	h.applyTopology(t, top.Flush(), nil) // Completes the count
 	const keys = 2000

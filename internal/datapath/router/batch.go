@@ -12,7 +12,7 @@ import (
 )
 
 // routeBatch completes or defers at least one pending operation of b in a cluster of several nodes.
-func (r *Router) routeBatch(top *topology.Topology, b *unkai.Batch) {
+func (r *Router) routeBatch(top *topology.View, b *unkai.Batch) {
 	if len(b.Held) > 0 {
 		r.resumeBatch(top, b)
 		return
@@ -23,7 +23,7 @@ func (r *Router) routeBatch(top *topology.Topology, b *unkai.Batch) {
 }
 
 // routeOps runs at least one pending operation of b, and none from index last on.
-func (r *Router) routeOps(top *topology.Topology, b *unkai.Batch, last int) {
+func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
 	first := len(b.Results)
 	ops := b.Ops[first:last]
 	// Operations on a key must take effect in order, so a batch with a write sends its reads to the
@@ -73,7 +73,7 @@ func (r *Router) canReadDirectly(reads []unkai.Op) bool {
 
 // isAllLocal reports whether the local coordinator can run ops without a fanout. Their keys must
 // have one consistency mode, because the dispatcher waits at each change of mode.
-func (r *Router) isAllLocal(top *topology.Topology, ops []unkai.Op, readOnly, direct bool) bool {
+func (r *Router) isAllLocal(top *topology.View, ops []unkai.Op, readOnly, direct bool) bool {
 	eventual := top.Locate(&ops[0]).IsEventual
 	for i := range ops {
 		if i > 0 && top.Locate(&ops[i]).IsEventual != eventual {
@@ -94,7 +94,7 @@ func (r *Router) distanceAllowance(op *unkai.Op) time.Duration {
 
 // sortOps orders a group's operations as in the batch, but with the always-writable keys first.
 // The dispatcher then runs all operations on strong keys concurrently.
-func (gr *group) sortOps(top *topology.Topology) {
+func (gr *group) sortOps(top *topology.View) {
 	slices.Sort(gr.ops)
 	if !top.HasEventualKeys() {
 		return

@@ -16,10 +16,10 @@ import (
 // routers. It passes each operation to the strong or the eventual coordinator, according to the
 // key's consistency mode. Set the fields before use; Dispatch needs only the first group.
 type Dispatcher struct {
-	Topology         func() *topology.Topology
+	Topology         func() *topology.View
 	Strong, Eventual Coordinator
 	// OnNamespaceOps, if not nil, receives completed client operations while the cluster has namespaces.
-	OnNamespaceOps func(top *topology.Topology, ops []unkai.Op)
+	OnNamespaceOps func(top *topology.View, ops []unkai.Op)
 
 	Latencies interface {
 		Start(mayWrite bool) latency.BatchTimer
@@ -112,7 +112,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 }
 
 // waitForNewTopology returns the topology that replaces top, or nil if none arrives by the deadline.
-func (d *Dispatcher) waitForNewTopology(top *topology.Topology, deadline time.Time) *topology.Topology {
+func (d *Dispatcher) waitForNewTopology(top *topology.View, deadline time.Time) *topology.View {
 	for time.Now().Before(deadline) {
 		if current := d.Topology(); current != top {
 			return current
@@ -128,7 +128,7 @@ type Replicator interface {
 }
 
 // EnsureReplicated passes each key to the Replicator for its consistency mode.
-func EnsureReplicated(top *topology.Topology, strong, eventual Replicator, keys [][]byte) error {
+func EnsureReplicated(top *topology.View, strong, eventual Replicator, keys [][]byte) error {
 	if !top.HasNamespaces() {
 		return strong.EnsureReplicated(keys)
 	}

@@ -54,7 +54,7 @@ func TestWriteWaitsForModeChange(t *testing.T) {
 			}
 		}
 		var top atomic.Pointer[topology.Topology]
-		d := &Dispatcher{Topology: top.Load, Strong: okCoordinator{}, Eventual: okCoordinator{}}
+		d := &Dispatcher{Topology: func() *topology.View { return &top.Load().View }, Strong: okCoordinator{}, Eventual: okCoordinator{}}
 		set := func() unkai.Result {
 			b := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: []byte("d")}, {Kind: unkai.Set, Key: []byte("cart")}}}
 			for len(b.Results) < len(b.Ops) {
@@ -78,7 +78,7 @@ func TestSlowBatchIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow activity.SlowLog
 		d := &Dispatcher{
-			Topology: func() *topology.Topology { return new(topology.Topology) }, Strong: slowCoordinator{},
+			Topology: func() *topology.View { return &new(topology.Topology).View }, Strong: slowCoordinator{},
 			Latencies: new(latency.Recorder), OnClientOps: func([]unkai.Op) {}, SlowLog: &slow,
 		}
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {

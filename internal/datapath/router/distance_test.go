@@ -77,7 +77,7 @@ func newDistantGateway(t *testing.T) (*router.Router, *distantNetwork, unkai.Nod
 		}
 	})
 	return router.New(router.Config{
-		Self: 99, Network: network, Timeout: 2 * time.Second, Topology: func() *topology.Topology { return top },
+		Self: 99, Network: network, Timeout: 2 * time.Second, Topology: func() *topology.View { return &top.View },
 	}), network, members[0]
 }
 

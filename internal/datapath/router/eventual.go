@@ -12,7 +12,7 @@ import (
 
 // isFullEverywhere reports whether a full replica rejected operation i and next is not a replica.
 // Fallback nodes accept writes only while no replica is reachable.
-func (f *fanout) isFullEverywhere(top *topology.Topology, i int, next unkai.NodeID) bool {
+func (f *fanout) isFullEverywhere(top *topology.View, i int, next unkai.NodeID) bool {
 	if !errors.Is(f.batch.Results[i].Err, store.ErrFull) {
 		return false
 	}
@@ -29,7 +29,7 @@ func (f *fanout) extendForFailover(gr *group) {
 }
 
 // attemptID returns the unkai.Op.Attempt for the next attempt at operation i.
-func (f *fanout) attemptID(top *topology.Topology, i int) uint64 {
+func (f *fanout) attemptID(top *topology.View, i int) uint64 {
 	if op := &f.batch.Ops[i]; op.Kind != unkai.Set || !needsDeadline(top, op) || !top.SupportsVersionStamps() {
 		return 0
 	}

@@ -52,7 +52,7 @@ func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 			m := &fakeNetwork{alive: want}
 			rt := router.New(router.Config{
 				Local: noQuorumCoordinator{}, Self: self, Network: m, Timeout: time.Second,
-				Topology: func() *topology.Topology { return top },
+				Topology: func() *topology.View { return &top.View },
 			})
 			b := newBatch(1)
 			b.Ops[0].Kind = kind
@@ -82,7 +82,7 @@ func TestRetryUsesRemainingTimeout(t *testing.T) {
 		m := &fakeNetwork{alive: members[1:]}
 		rt := router.New(router.Config{
 			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second,
-			Topology: func() *topology.Topology { return top },
+			Topology: func() *topology.View { return &top.View },
 		})
 		if rt.Do(newBatch(1)); len(m.called) == 0 || m.maxTimeout > 300*time.Millisecond {
 			t.Errorf("called %v with timeouts up to %v", m.called, m.maxTimeout)
@@ -111,7 +111,7 @@ func TestReadSurvivesCoordinatorFailure(t *testing.T) {
 		top, members := threeNodes(t)
 		rt := router.New(router.Config{
 			Local: &redirectingCoordinator{times: 3}, Self: members[1], Network: new(fakeNetwork), Timeout: time.Second,
-			Topology: func() *topology.Topology { return top },
+			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(1)
 		if rt.Do(b); b.Results[0].Status != unkai.OK {

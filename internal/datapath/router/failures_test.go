@@ -23,7 +23,7 @@ func TestLastingFailuresAreReported(t *testing.T) {
 		if err := top.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		rt := router.New(router.Config{Local: failingCoordinator{}, Self: 1, Topology: func() *topology.Topology { return &top }})
+		rt := router.New(router.Config{Local: failingCoordinator{}, Self: 1, Topology: func() *topology.View { return &top.View }})
 		for i, want := range []bool{false, false, true} {
 			b := newBatch(1)
 			rt.Do(b)

@@ -241,7 +241,7 @@ func (f *fanout) sleepBackoff() {
 }
 
 // pickNode returns the node for the next attempt at operation i, or 0 if none is left.
-func (f *fanout) pickNode(top *topology.Topology, i int) unkai.NodeID {
+func (f *fanout) pickNode(top *topology.View, i int) unkai.NodeID {
 	switch op := &f.batch.Ops[i]; {
 	case f.isHedge:
 		return f.router.pickNearbyReplica(top, top.Locate(op).Route, func(id unkai.NodeID) bool {

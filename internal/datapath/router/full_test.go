@@ -41,7 +41,7 @@ func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
 	m := &fakeNetwork{alive: []unkai.NodeID{4}}
 	rt := router.New(router.Config{
 		Local: fullReplica{}, Self: members[0], Network: m, Timeout: time.Second,
-		Topology: func() *topology.Topology { return &top },
+		Topology: func() *topology.View { return &top.View },
 	})
 	b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key}}}
 	rt.Do(b)

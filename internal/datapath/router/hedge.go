@@ -19,7 +19,7 @@ import (
 // node that stalls for the whole hedge can.
 
 // hedgeDelay returns the silence after which the group's reads are hedged, or 0 if they never are.
-func (gr *group) hedgeDelay(top *topology.Topology) time.Duration {
+func (gr *group) hedgeDelay(top *topology.View) time.Duration {
 	f := gr.fanout
 	if !f.readOnly || f.isHedge {
 		return 0

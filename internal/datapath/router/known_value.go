@@ -36,7 +36,7 @@ func (f *fanout) findKnownValue(i int) *knownValue {
 
 // readKnownValue returns the version to send with operation i, or the zero Version. It reads the local
 // replica at most once for each operation.
-func (f *fanout) readKnownValue(top *topology.Topology, i int) replica.Version {
+func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
 	b, op, cfg := f.batch, &f.batch.Ops[i], &f.router.cfg
 	if cfg.Replica == nil || !returnsValue(op) || command.IsReadOnly(op) {
 		return replica.Version{}

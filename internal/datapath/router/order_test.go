@@ -52,7 +52,7 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	m := &fakeNetwork{alive: route.Members}
 	rt := router.New(router.Config{
 		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second,
-		Topology: func() *topology.Topology { return &top },
+		Topology: func() *topology.View { return &top.View },
 	})
 	b := newBatch(1)
 	second := b.Add()

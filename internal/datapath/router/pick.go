@@ -29,7 +29,7 @@ func (r *Router) classifyNode(id unkai.NodeID) nodeState {
 // pickNode returns the node to send op to, or 0 if all are in tried. It prefers a healthy replica to a
 // slow one. Without a live replica, a strong key goes to one that appears down, and an always-writable
 // key to a fallback node.
-func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.NodeID, readOnly bool, classify func(unkai.NodeID) nodeState) unkai.NodeID {
+func (r *Router) pickNode(top *topology.View, op *unkai.Op, tried []unkai.NodeID, readOnly bool, classify func(unkai.NodeID) nodeState) unkai.NodeID {
 	place, worst := top.Locate(op), nodeHealthy
 	usable := func(id unkai.NodeID) bool { return !slices.Contains(tried, id) && classify(id) <= worst }
 	if readOnly && !place.IsEventual && len(tried) == 0 && slices.Contains(place.Route.CurrentReplicas(), r.cfg.Self) {
@@ -52,7 +52,7 @@ func (r *Router) pickNode(top *topology.Topology, op *unkai.Op, tried []unkai.No
 }
 
 // pickReplica returns the first usable coordinator, or for a local key the replica that serves this zone.
-func (r *Router) pickReplica(top *topology.Topology, place topology.Place, usable func(unkai.NodeID) bool) unkai.NodeID {
+func (r *Router) pickReplica(top *topology.View, place topology.Place, usable func(unkai.NodeID) bool) unkai.NodeID {
 	if place.IsEventual && place.IsLocal() {
 		return r.pickNearbyReplica(top, place.Route, usable)
 	}

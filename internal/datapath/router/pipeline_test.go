@@ -70,7 +70,7 @@ func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 		}
 		rt := router.New(router.Config{
 			Self: 99, Network: network, Timeout: time.Hour,
-			Topology: func() *topology.Topology { return top },
+			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(5) // get, set, get, set, get
 		b.Ops[1].Kind, b.Ops[1].Value = unkai.Set, []byte("a")
@@ -110,7 +110,7 @@ func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
 	defer network.server.Close()
 	rt := router.New(router.Config{
 		Self: 99, Network: network, Timeout: time.Hour,
-		Topology: func() *topology.Topology { return top },
+		Topology: func() *topology.View { return &top.View },
 	})
 	b := newBatch(2)
 	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Increment

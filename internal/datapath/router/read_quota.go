@@ -42,7 +42,7 @@ func isDeferred(res unkai.Result) bool {
 // assignQuotas divides the budget among the pending reads that can be repeated later. A get that
 // changes its item cannot, and neither can one that precedes a write of its key. A single read needs
 // a quota only if the gate asks for one. It returns the end of the operations that may run now.
-func (r *Router) assignQuotas(top *topology.Topology, b *unkai.Batch) (last int) {
+func (r *Router) assignQuotas(top *topology.View, b *unkai.Batch) (last int) {
 	ops := b.Ops[len(b.Results):]
 	var written [32]uint64 // Bloom filter of the keys that later operations write
 	hasWrites, reads := false, 0
@@ -136,7 +136,7 @@ func cloneValues(res unkai.Result) unkai.Result {
 
 // resumeBatch repeats the first deferred reads of b, as many as fit into the budget, and returns the
 // held results up to the next deferred read. The first read has no quota, so it always completes.
-func (r *Router) resumeBatch(top *topology.Topology, b *unkai.Batch) {
+func (r *Router) resumeBatch(top *topology.View, b *unkai.Batch) {
 	ops, budget := b.Ops[len(b.Results):], readBudget(b)
 	// Reads of unknown size share what the held values leave, because their results may be held too.
 	share := max((budget-b.HeldBytes())/len(b.Held), 1)

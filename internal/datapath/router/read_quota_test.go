@@ -56,7 +56,7 @@ func newGatewayConfig(t *testing.T, c router.Coordinator, level int) router.Conf
 	}
 	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), c)}
 	t.Cleanup(network.server.Close)
-	return router.Config{Self: 99, Network: network, Timeout: time.Hour, Topology: func() *topology.Topology { return top }}
+	return router.Config{Self: 99, Network: network, Timeout: time.Hour, Topology: func() *topology.View { return &top.View }}
 }
 
 // A pipeline of gets and appends has the results of running them one at a time, whichever reads are
@@ -239,7 +239,7 @@ func TestSingleNodeIgnoresStaleQuotas(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := new(mapCoordinator)
-	rt := router.New(router.Config{Local: c, Self: 1, Topology: func() *topology.Topology { return &top }})
+	rt := router.New(router.Config{Local: c, Self: 1, Topology: func() *topology.View { return &top.View }})
 	if rt.Do(&unkai.Batch{Ops: []unkai.Op{{Key: []byte("k"), Quota: 1}}}); c.sawQuota {
 		t.Error("the coordinator received a quota")
 	}

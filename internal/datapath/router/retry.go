@@ -10,7 +10,7 @@ import (
 )
 
 // isRetryable reports whether an operation that one node may have applied can be sent to another.
-func isRetryable(top *topology.Topology, op *unkai.Op) bool {
+func isRetryable(top *topology.View, op *unkai.Op) bool {
 	switch {
 	case command.IsReadOnly(op):
 		return true
@@ -23,13 +23,13 @@ func isRetryable(top *topology.Topology, op *unkai.Op) bool {
 // needsDeadline reports whether op is a plain set or delete of an always-writable key. Such a write
 // can be retried once the first node can no longer start it. The client is still waiting, so the
 // retry may be ordered after other clients' writes.
-func needsDeadline(top *topology.Topology, op *unkai.Op) bool {
+func needsDeadline(top *topology.View, op *unkai.Op) bool {
 	return (op.Kind == unkai.Set || op.Kind == unkai.Delete) && !op.Compare && !op.Invalidate && top.Locate(op).IsEventual
 }
 
 // isAtMostOnce reports whether op takes effect at most once, however often it is sent. That holds
 // if it compares a CAS unique that a coordinator generated, because no later item has that unique.
-func isAtMostOnce(top *topology.Topology, op *unkai.Op) bool {
+func isAtMostOnce(top *topology.View, op *unkai.Op) bool {
 	switch op.Kind {
 	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
 		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && coordinator.IsGeneratedCAS(top, op.CAS)

@@ -69,7 +69,7 @@ func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		network, local := &droppingNetwork{fakeNetwork{alive: members[:1]}}, &stubCoordinator{status: c.retryStatus}
 		rt := router.New(router.Config{
 			Local: local, Self: members[1], Network: network, Timeout: time.Second,
-			Topology: func() *topology.Topology { return top },
+			Topology: func() *topology.View { return &top.View },
 		})
 		b := new(unkai.Batch)
 		c.op.Key = []byte("k")

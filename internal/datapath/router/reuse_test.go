@@ -44,7 +44,7 @@ func TestResultsSurviveBufferReuse(t *testing.T) {
 	defer network.server.Close()
 	rt := router.New(router.Config{
 		Self: 99, Network: network, Timeout: time.Hour,
-		Topology: func() *topology.Topology { return top },
+		Topology: func() *topology.View { return &top.View },
 	})
 	batches := make([]unkai.Batch, 50)
 	for n := range batches {

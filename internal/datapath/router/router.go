@@ -39,7 +39,7 @@ type Config struct {
 	// Local is this node's coordinator. In a gateway process, it can only read.
 	Local    Coordinator
 	Self     unkai.NodeID
-	Topology func() *topology.Topology
+	Topology func() *topology.View
 	// Replica supplies the values that a coordinator then need not send. It is nil in a gateway.
 	Replica ValueSource
 	// Network connects to the other nodes' coordinators. It may be nil in a single-node cluster.

@@ -49,7 +49,7 @@ func TestOverloadIsRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := blockingCoordinator{make(chan struct{}), make(chan struct{})}
-		rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }})
+		rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.View { return &top.View }})
 		long := newBatch(1000) // A batch that runs alone may exceed the limit
 		go rt.Do(long)
 		<-s.started
@@ -68,7 +68,7 @@ func TestOverloadIsRejected(t *testing.T) {
 
 func TestStoppedRouterRejectsBatches(t *testing.T) {
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
-	rt := router.New(router.Config{Self: 1, Topology: func() *topology.Topology { return &top }})
+	rt := router.New(router.Config{Self: 1, Topology: func() *topology.View { return &top.View }})
 	rt.Stop()
 	b := newBatch(2)
 	rt.Do(b)
@@ -82,7 +82,7 @@ func TestOverloadAdmitsBackgroundOperations(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := blockingCoordinator{make(chan struct{}, 2), make(chan struct{})}
-	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.Topology { return &top }})
+	rt := router.New(router.Config{Local: s, Self: 1, Topology: func() *topology.View { return &top.View }})
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer close(s.release)

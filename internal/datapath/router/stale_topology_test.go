@@ -54,7 +54,7 @@ func TestOperationsWaitForTheTopology(t *testing.T) {
 			want  unkai.Status
 		}{{0, unkai.OK}, {3, unkai.OK}, {10, unkai.OK}, {1 << 30, unkai.Failed}} {
 			m := &laggingCoordinator{after: test.after}
-			rt := router.New(router.Config{Local: m, Self: 1, Network: unreachableNetwork{}, Timeout: time.Second, Topology: func() *topology.Topology { return &top }})
+			rt := router.New(router.Config{Local: m, Self: 1, Network: unreachableNetwork{}, Timeout: time.Second, Topology: func() *topology.View { return &top.View }})
 			b := newBatch(1)
 			start := time.Now()
 			rt.Do(b)

@@ -17,7 +17,7 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 			m := &fakeNetwork{alive: members[1:]}
 			rt := router.New(router.Config{
 				Local: noQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second,
-				Topology: func() *topology.Topology { return top },
+				Topology: func() *topology.View { return &top.View },
 			})
 			b := newBatch(1)
 			b.Ops[0].Kind, b.Ops[0].Value = unkai.Set, make([]byte, size)

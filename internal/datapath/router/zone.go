@@ -13,7 +13,7 @@ import (
 // pickNearbyReplica returns the usable replica that serves this router's zone, or 0 if there is
 // none. That is the zone's first replica, or else the first of the nearest ones, so all routers in
 // the zone make the same choice.
-func (r *Router) pickNearbyReplica(top *topology.Topology, route *topology.Route, usable func(unkai.NodeID) bool) unkai.NodeID {
+func (r *Router) pickNearbyReplica(top *topology.View, route *topology.Route, usable func(unkai.NodeID) bool) unkai.NodeID {
 	zone := r.ownZone(top)
 	id := top.CoordinatorInZone(zone, route, usable)
 	if id == 0 || zone == "" || top.ZoneOf(id) == zone {
@@ -30,7 +30,7 @@ func (r *Router) pickNearbyReplica(top *topology.Topology, route *topology.Route
 }
 
 // ownZone returns the zone of this node. For a gateway it returns the nearest zone.
-func (r *Router) ownZone(top *topology.Topology) string {
+func (r *Router) ownZone(top *topology.View) string {
 	if self, ok := top.Node(r.cfg.Self); ok {
 		return self.Zone
 	}
@@ -43,7 +43,7 @@ func (r *Router) ownZone(top *topology.Topology) string {
 // updateNearestZone finds and returns the zone of the nearest node. It keeps the previous zone while
 // that is about as near, because a change makes clients miss their own writes. Nodes that are down
 // count too, so that a gateway fails over like the nodes in its zone.
-func (r *Router) updateNearestZone(top *topology.Topology) string {
+func (r *Router) updateNearestZone(top *topology.View) string {
 	previous := r.nearestZone.Load()
 	var zone string
 	var shortest, toPrevious time.Duration

@@ -11,7 +11,7 @@ import (
 
 // IsFlushed reports whether a flush has made a whole record obsolete. The record of an
 // always-writable key must include its causal metadata.
-func IsFlushed(top *topology.Topology, key []byte, rec *store.Record) bool {
+func IsFlushed(top *topology.View, key []byte, rec *store.Record) bool {
 	return top.IsFlushed(key, rec.Epoch) && (len(rec.CausalMeta) == 0 || !mayHaveLateWrite(top.FlushOf(key), rec))
 }
 

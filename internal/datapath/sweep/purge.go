@@ -102,7 +102,7 @@ type sweepPass struct {
 	*Sweeper
 	bucket        unkai.Bucket
 	sched         *bucketSchedule
-	top           *topology.Topology
+	top           *topology.View
 	now           int64
 	shouldExpire  bool
 	batchSize     int
@@ -206,7 +206,7 @@ func (w *sweepPass) sweepIndex(ctx context.Context) error {
 }
 
 // isHidden reports whether a flush or a consistency mode change has made a record invisible.
-func isHidden(top *topology.Topology, key []byte, rec *store.Record) bool {
+func isHidden(top *topology.View, key []byte, rec *store.Record) bool {
 	return IsFlushed(top, key, rec) || top.IsEventual(key) != (len(rec.CausalMeta) > 0)
 }
 

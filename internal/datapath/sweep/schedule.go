@@ -13,7 +13,7 @@ import (
 // Schedule tracks when each bucket needs the sweeper, so that idle buckets cost no reads.
 type Schedule struct {
 	engine   store.Engine
-	topology func() *topology.Topology
+	topology func() *topology.View
 	buckets  []bucketSchedule
 	started  time.Time
 	scans    atomic.Int32 // Running scans, whose buckets already count as scanned
@@ -45,7 +45,7 @@ func (s *Schedule) now() int64 { return 1 + int64(time.Since(s.started)) }
 
 // NewSchedule returns the schedule for a store. The buckets of an existing store are due, so that the
 // sweeper looks up their first index entries.
-func NewSchedule(engine store.Engine, top func() *topology.Topology) *Schedule {
+func NewSchedule(engine store.Engine, top func() *topology.View) *Schedule {
 	s := &Schedule{
 		engine:   engine,
 		topology: top,
@@ -131,7 +131,7 @@ func (s *Schedule) MaxTombstoneCounter(b unkai.Bucket) uint64 {
 
 // hidingEpoch returns the epoch of the last flush or consistency mode change. Both leave hidden
 // records behind, which only a scan finds.
-func hidingEpoch(top *topology.Topology) uint32 {
+func hidingEpoch(top *topology.View) uint32 {
 	return uint32(max(top.LastFlushEpoch(), top.ModeEpoch))
 }
 

@@ -110,7 +110,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 		return out
 	}
 	rec := &c.Found.Record
-	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && sweep.IsFlushed(top, key, rec)
+	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && sweep.IsFlushed(&top.View, key, rec)
 	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry

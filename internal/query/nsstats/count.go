@@ -136,7 +136,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 		for b := range top.Buckets {
 			latest, now := c.Topology(), c.Now()
 			err := local.Scan(unkai.Bucket(b), replica.ScanOptions{Purpose: replica.ScanForModeChange}, func(e *store.Entry, _ bool) bool {
-				if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
+				if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(&latest.View, e, now) {
 					resp.Keys++
 				}
 				return resp.Keys < MaxCount
@@ -168,7 +168,7 @@ func isInNamespace(top *topology.Topology, key, prefix []byte) bool {
 }
 
 // hasVisibleValue reports whether a record has a readable value at now, in Unix milliseconds.
-func hasVisibleValue(top *topology.Topology, e *store.Entry, now int64) bool {
+func hasVisibleValue(top *topology.View, e *store.Entry, now int64) bool {
 	isLive := func(it unkai.Item) bool { return it.Expiry == 0 || it.Expiry > now }
 	if !causal.HasMultipleVersions(e.Record.CausalMeta) {
 		return !e.Record.Tombstone && !sweep.IsFlushed(top, e.Key, &e.Record) && isLive(e.Record.Item)

@@ -54,7 +54,7 @@ type opCounters struct{ operations, conflicts, evictions atomic.Int64 }
 
 // countersFor returns the counters of a prefix. The map is copy-on-write. Adding a prefix also
 // drops those that are no longer namespaces.
-func (t *traffic) countersFor(top *topology.Topology, prefix []byte) *opCounters {
+func (t *traffic) countersFor(top *topology.View, prefix []byte) *opCounters {
 	if m := t.byPrefix.Load(); m != nil {
 		if c := (*m)[string(prefix)]; c != nil {
 			return c
@@ -79,7 +79,7 @@ func (t *traffic) countersFor(top *topology.Topology, prefix []byte) *opCounters
 }
 
 // RecordOps counts operations that this node has run.
-func (c *Counter) RecordOps(top *topology.Topology, ops []unkai.Op) {
+func (c *Counter) RecordOps(top *topology.View, ops []unkai.Op) {
 	for len(ops) > 0 {
 		ns, n := top.Locate(&ops[0]).Namespace, 1
 		for n < len(ops) && top.Locate(&ops[n]).Namespace == ns {
@@ -93,13 +93,13 @@ func (c *Counter) RecordOps(top *topology.Topology, ops []unkai.Op) {
 // RecordConflict counts a read that found siblings.
 func (c *Counter) RecordConflict(key []byte) {
 	top := c.Topology()
-	c.traffic.countersFor(top, prefixOf(top.Namespace(key))).conflicts.Add(1)
+	c.traffic.countersFor(&top.View, prefixOf(top.Namespace(key))).conflicts.Add(1)
 }
 
 // RecordEviction counts a key that this node has evicted.
 func (c *Counter) RecordEviction(key []byte) {
 	top := c.Topology()
-	c.traffic.countersFor(top, prefixOf(top.Namespace(key))).evictions.Add(1)
+	c.traffic.countersFor(&top.View, prefixOf(top.Namespace(key))).evictions.Add(1)
 }
 
 // Report returns this node's statistics.

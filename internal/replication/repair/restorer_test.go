@@ -540,7 +540,7 @@ func TestCorruptionDoesNotBlockTransfer(t *testing.T) {
 			h.RebuildTrees(t)
 			h.corruptKeys(fmt.Sprint("key", 7), fmt.Sprint("key", 8), fmt.Sprint("key", 9))
 			if restarted {
-				h.Nodes[1].Local = replica.New(h.corruptEngine, 2, h.Topology.Load)
+				h.Nodes[1].Local = replica.New(h.corruptEngine, 2, h.View)
 				h.Nodes[1].Replica = h.Nodes[1].Local
 				h.RebuildTrees(t)
 			}

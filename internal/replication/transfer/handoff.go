@@ -45,7 +45,7 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 	opts := replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.SkipCorrupt} // One lost record must not hold back the rest
 	err = m.Replica.Scan(b, opts, func(e *store.Entry, _ bool) bool {
 		n := merkle.NodeIndex(e.Hash, bucketBits, level)
-		if local[n] != remote[n] && len(e.Record.CausalMeta) > 0 && !sweep.IsFlushed(latest, e.Key, &e.Record) {
+		if local[n] != remote[n] && len(e.Record.CausalMeta) > 0 && !sweep.IsFlushed(&latest.View, e.Key, &e.Record) {
 			hintErr = m.StoreHint(b, route.Epoch, e)
 		}
 		return hintErr == nil

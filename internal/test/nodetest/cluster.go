@@ -120,9 +120,9 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	if c.WrapEngine != nil {
 		n.Engine = c.WrapEngine(n.Engine)
 	}
-	n.Local = replica.New(n.Engine, id, c.Topology.Load)
+	n.Local = replica.New(n.Engine, id, c.View)
 	n.Coordinator = coordinator.New(coordinator.Config{
-		Self: id, Local: n.Local, Topology: c.Topology.Load, Now: c.Now.Load, MaxValue: 1 << 20, Timeout: time.Second,
+		Self: id, Local: n.Local, Topology: c.View, Now: c.Now.Load, MaxValue: 1 << 20, Timeout: time.Second,
 		Remote: func(to unkai.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
 		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
 	})
@@ -133,7 +133,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	}
 	t.Cleanup(func() { _ = hintStore.Close() })
 	n.Eventual = eventual.New(eventual.Config{
-		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return hintStore, nil }, MaxHintBytes: 1 << 20, Topology: c.Topology.Load, Now: c.Now.Load,
+		Self: id, Local: n.Local, OpenHintStore: func() (store.Engine, error) { return hintStore, nil }, MaxHintBytes: 1 << 20, Topology: c.View, Now: c.Now.Load,
 		MaxValue: 1 << 20, Timeout: time.Second, OnNewerTopology: func(unkai.NodeID) {}, ReserveBallot: n.Coordinator.ReserveBallot,
 		Remote: func(to unkai.NodeID) eventual.Peer { return link{n, c.Nodes[to-1]} },
 		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
@@ -152,7 +152,7 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 	n.Repairer = &repair.Repairer{Now: func() int64 { return time.Now().UnixMilli() }, OnBucketEqual: n.Eventual.OnBucketEqual, Timestamp: n.Eventual.Timestamp, ComparePairDigest: comparePairDigest, Client: &bucketrpc.Client{
 		Self: id, Topology: c.Topology.Load, Replica: n.Local,
 		EnsureReplicated: func(keys [][]byte) error {
-			return router.EnsureReplicated(c.Topology.Load(), n.Coordinator, n.Eventual, keys)
+			return router.EnsureReplicated(c.View(), n.Coordinator, n.Eventual, keys)
 		},
 		Log:       slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug})),
 		Reachable: func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
@@ -244,7 +244,7 @@ func (c *Cluster) runBatch(b *unkai.Batch) {
 		single := unkai.Batch{Ops: []unkai.Op{op}}
 		for _, id := range top.Route(top.Space().Bucket(top.Space().Hash(op.Key))).Members {
 			if n := c.Nodes[id-1]; !n.Unreachable.Load() {
-				(&router.Dispatcher{Topology: c.Topology.Load, Strong: n.Coordinator, Eventual: n.Eventual}).Dispatch(&single)
+				(&router.Dispatcher{Topology: c.View, Strong: n.Coordinator, Eventual: n.Eventual}).Dispatch(&single)
 				break
 			}
 		}
@@ -429,3 +429,6 @@ func (c *Cluster) CheckTransferred(t *testing.T) (finished int) {
 	}
 	return finished
 }
+
+// View returns the data path's view of the current topology.
+func (c *Cluster) View() *topology.View { return &c.Topology.Load().View }
