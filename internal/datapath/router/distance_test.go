@@ -1,7 +1,6 @@
 package router_test
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -11,70 +10,25 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
-	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 const longRoundTrip = 200 * time.Millisecond
 
-// distantNetwork has one server per node, each longRoundTrip away.
-type distantNetwork struct {
-	fakeNetwork
-	servers map[unkai.NodeID]*router.Server
-	// The slow node responds after slowDelay. It sends nothing at all before silentUntil.
-	slow        unkai.NodeID
-	slowDelay   time.Duration
-	silentUntil time.Time
-
-	mu        sync.Mutex
-	sentBytes int
-}
-
-func (n *distantNetwork) RoundTrip(unkai.NodeID) time.Duration { return longRoundTrip }
-
-func (n *distantNetwork) Silence(id unkai.NodeID) (time.Duration, bool) {
-	if id == n.slow && time.Now().Before(n.silentUntil) {
-		return time.Hour, true
-	}
-	return 0, true
-}
-
-func (n *distantNetwork) Call(to unkai.NodeID, c *peer.Call) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.sentBytes += len(c.Body)
-	delay, body := longRoundTrip, bytes.Clone(c.Body)
-	if to == n.slow {
-		delay = n.slowDelay
-	}
-	time.AfterFunc(delay, func() { n.servers[to].Serve(peer.NewRequest(1, c.Kind, body, replyTo{c})) })
-}
-
-func (n *distantNetwork) takeSentBytes() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	sent := n.sentBytes
-	n.sentBytes = 0
-	return sent
-}
-
 // newDistantGateway returns the router of a gateway, and the coordinator of the always-writable key
 // "k". That node has the value "new", and the other replicas have "old".
-func newDistantGateway(t *testing.T) (*router.Router, *distantNetwork, unkai.NodeID) {
+func newDistantGateway(t *testing.T) (*router.Router, *peertest.Network, unkai.NodeID) {
 	t.Helper()
 	top, members := threeAlwaysWritable(t)
-	network := &distantNetwork{fakeNetwork: fakeNetwork{alive: members}, servers: map[unkai.NodeID]*router.Server{}}
+	network := peertest.New(peertest.Node{Delay: longRoundTrip, RoundTrip: longRoundTrip}, members...)
 	for i, value := range []string{"new", "old", "old"} {
-		network.servers[members[i]] = router.NewServer(admission.New(admission.Config{}), &singleKeyCoordinator{value: value})
+		network.Nodes[members[i]].Serve = startServer(t, &singleKeyCoordinator{value: value})
 	}
 	t.Cleanup(func() {
-		time.Sleep(network.slowDelay) // Lets an abandoned call end
+		time.Sleep(network.Nodes[members[0]].Delay) // Lets an abandoned call end
 		synctest.Wait()
-		for _, s := range network.servers {
-			s.Close()
-		}
 	})
 	return router.New(router.Config{
 		Self: 99, Network: network, Timeout: 2 * time.Second, Topology: func() *topology.View { return &top.View },
@@ -97,7 +51,7 @@ func TestEventualReadIsHedgedOnlyWhileItsCoordinatorIsSilent(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			rt, network, id := newDistantGateway(t)
 			start, b := time.Now(), newBatch(2)
-			network.slow, network.slowDelay, network.silentUntil = id, slowDelay, start.Add(test.silentFor)
+			network.Nodes[id].Delay, network.Nodes[id].SilentUntil = slowDelay, start.Add(test.silentFor)
 			rt.Do(b)
 			wrong := slices.ContainsFunc(b.Results, func(res unkai.Result) bool { return string(res.Item.Value) != test.want })
 			if wrong || len(b.Results) != 2 || time.Since(start) != test.took {
@@ -114,9 +68,9 @@ func TestRareSetSendsItsValueOnce(t *testing.T) {
 			t.Helper()
 			start, b := time.Now(), newBatch(1)
 			b.Ops[0].Kind, b.Ops[0].Value = unkai.Set, make([]byte, 10_000)
-			network.takeSentBytes()
+			before := network.Traffic().RequestBytes
 			rt.Do(b)
-			if sent := network.takeSentBytes(); b.Results[0].Status != unkai.OK || sent > 11_000 || time.Since(start) != roundTrips*longRoundTrip {
+			if sent := network.Traffic().RequestBytes - before; b.Results[0].Status != unkai.OK || sent > 11_000 || time.Since(start) != roundTrips*longRoundTrip {
 				t.Errorf("%s: status %d after %v and %d bytes", when, b.Results[0].Status, time.Since(start), sent)
 			}
 		}
@@ -152,7 +106,7 @@ func TestDeadlineOfSetAllowsForDistantFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rt, network, id := newDistantGateway(t)
 		node := new(fetchingCoordinator)
-		network.servers[id] = router.NewServer(admission.New(admission.Config{}), node)
+		network.Nodes[id].Serve = startServer(t, node)
 		b := newBatch(1)
 		b.Ops[0].Kind = unkai.Set
 		if rt.Do(b); b.Results[0].Status != unkai.OK || node.expired > 0 {

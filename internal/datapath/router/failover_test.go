@@ -1,7 +1,6 @@
 package router_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +12,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
-	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 type noQuorumCoordinator struct{}
@@ -24,32 +23,12 @@ func (noQuorumCoordinator) Do(b *unkai.Batch) {
 	}
 }
 
-// fakeNetwork reports some nodes as alive, and fails every call.
-type fakeNetwork struct {
-	alive, called []unkai.NodeID
-	maxTimeout    time.Duration
-}
-
-func (m *fakeNetwork) Handle(peer.Kind, peer.Handler) {}
-func (m *fakeNetwork) Call(to unkai.NodeID, c *peer.Call) {
-	m.called = append(m.called, to)
-	m.maxTimeout = max(m.maxTimeout, c.Timeout)
-	c.Err = peer.ErrUnreachable
-	c.Done.CallDone(c)
-}
-func (m *fakeNetwork) IsAlive(id unkai.NodeID) bool                                  { return slices.Contains(m.alive, id) }
-func (m *fakeNetwork) BootID(unkai.NodeID) uint64                                    { return 0 }
-func (m *fakeNetwork) RoundTrip(unkai.NodeID) time.Duration                          { return 0 }
-func (m *fakeNetwork) Silence(unkai.NodeID) (time.Duration, bool)                    { return 0, false }
-func (m *fakeNetwork) SetAddr(unkai.NodeID, string)                                  {}
-func (m *fakeNetwork) Discover(context.Context, string) (id unkai.NodeID, err error) { return 0, nil }
-
 func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 	top, members := threeNodes(t)
 	self, others := members[0], members[1:]
 	for name, want := range map[string][]unkai.NodeID{"none": nil, "last": others[1:], "all": others} {
 		for _, kind := range []unkai.Kind{unkai.Set, unkai.Get} {
-			m := &fakeNetwork{alive: want}
+			m := peertest.New(peertest.Node{}, want...)
 			rt := router.New(router.Config{
 				Local: noQuorumCoordinator{}, Self: self, Network: m, Timeout: time.Second,
 				Topology: func() *topology.View { return &top.View },
@@ -57,8 +36,8 @@ func TestQuorumFailureIsRetriedOnLiveReplicas(t *testing.T) {
 			b := newBatch(1)
 			b.Ops[0].Kind = kind
 			rt.Do(b)
-			if !slices.Equal(m.called[:min(len(m.called), len(want))], want) || len(want) == 0 && len(m.called) > 0 {
-				t.Errorf("%s alive: called %v", name, m.called)
+			if !slices.Equal(m.Traffic().Called[:min(len(m.Traffic().Called), len(want))], want) || len(want) == 0 && len(m.Traffic().Called) > 0 {
+				t.Errorf("%s alive: called %v", name, m.Traffic().Called)
 			}
 			if res := b.Results[0]; res.Status != unkai.Failed || len(want) == 0 && !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
 				t.Errorf("%s alive: status %d, %v", name, res.Status, res.Err)
@@ -79,13 +58,13 @@ func (l slowNoQuorumCoordinator) Do(b *unkai.Batch) {
 func TestRetryUsesRemainingTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, members := threeNodes(t)
-		m := &fakeNetwork{alive: members[1:]}
+		m := peertest.New(peertest.Node{}, members[1:]...)
 		rt := router.New(router.Config{
 			Local: slowNoQuorumCoordinator{}, Self: members[0], Network: m, Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
-		if rt.Do(newBatch(1)); len(m.called) == 0 || m.maxTimeout > 300*time.Millisecond {
-			t.Errorf("called %v with timeouts up to %v", m.called, m.maxTimeout)
+		if rt.Do(newBatch(1)); len(m.Traffic().Called) == 0 || m.Traffic().MaxTimeout > 300*time.Millisecond {
+			t.Errorf("called %v with timeouts up to %v", m.Traffic().Called, m.Traffic().MaxTimeout)
 		}
 	})
 }
@@ -110,7 +89,7 @@ func TestReadSurvivesCoordinatorFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, members := threeNodes(t)
 		rt := router.New(router.Config{
-			Local: &redirectingCoordinator{times: 3}, Self: members[1], Network: new(fakeNetwork), Timeout: time.Second,
+			Local: &redirectingCoordinator{times: 3}, Self: members[1], Network: new(peertest.Network), Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(1)

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 )
 
 // fullReplica rejects every operation for lack of space.
@@ -38,14 +39,14 @@ func TestFullReplicaIsNotReplacedByFallback(t *testing.T) {
 		t.Fatal(err)
 	}
 	key := []byte("k")
-	m := &fakeNetwork{alive: []unkai.NodeID{4}}
+	m := peertest.New(peertest.Node{}, 4)
 	rt := router.New(router.Config{
 		Local: fullReplica{}, Self: members[0], Network: m, Timeout: time.Second,
 		Topology: func() *topology.View { return &top.View },
 	})
 	b := &unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Set, Key: key}}}
 	rt.Do(b)
-	if !errors.Is(b.Results[0].Err, store.ErrFull) || len(m.called) > 0 {
-		t.Errorf("the error is %v after requests to %v", b.Results[0].Err, m.called)
+	if !errors.Is(b.Results[0].Err, store.ErrFull) || len(m.Traffic().Called) > 0 {
+		t.Errorf("the error is %v after requests to %v", b.Results[0].Err, m.Traffic().Called)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
+	"unkai/internal/test/peertest"
 )
 
 // recoveringCoordinator lacks a quorum for the first operation only.
@@ -49,7 +50,7 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	}
 	space := top.Space()
 	route := top.Route(space.Bucket(space.Hash([]byte("k"))))
-	m := &fakeNetwork{alive: route.Members}
+	m := peertest.New(peertest.Node{}, route.Members...)
 	rt := router.New(router.Config{
 		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second,
 		Topology: func() *topology.View { return &top.View },
@@ -59,7 +60,7 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	*second = b.Ops[0]
 	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Set
 	rt.Do(b)
-	if len(m.called) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
-		t.Errorf("the first set was sent to %v after the second was stored: %+v", m.called, b.Results)
+	if len(m.Traffic().Called) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
+		t.Errorf("the first set was sent to %v after the second was stored: %+v", m.Traffic().Called, b.Results)
 	}
 }

@@ -6,11 +6,10 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
-	"unkai/internal/peer"
 	"unkai/internal/store"
+	"unkai/internal/test/peertest"
 )
 
 // singleKeyCoordinator stores one value. If it is full, it rejects sets but still serves gets.
@@ -34,16 +33,6 @@ func (c *singleKeyCoordinator) Do(b *unkai.Batch) {
 	}
 }
 
-// multiServerNetwork has one server per node.
-type multiServerNetwork struct {
-	fakeNetwork
-	byNode map[unkai.NodeID]*router.Server
-}
-
-func (s *multiServerNetwork) Call(to unkai.NodeID, c *peer.Call) {
-	s.byNode[to].Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
-}
-
 // threeAlwaysWritable is threeNodes with an always-writable key.
 func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 	t.Helper()
@@ -63,10 +52,9 @@ func threeAlwaysWritable(t *testing.T) (*topology.Topology, []unkai.NodeID) {
 func TestReadsFollowTheirWritesToTheNextReplica(t *testing.T) {
 	top, members := threeAlwaysWritable(t)
 	for full, want := range [][]string{{"old", "a", "b"}, {"old", "a", "b"}, {"old", "a", "b"}, {"old", "old", "old"}} {
-		network := &multiServerNetwork{fakeNetwork{alive: members}, map[unkai.NodeID]*router.Server{}}
+		network := peertest.New(peertest.Node{}, members...)
 		for i, id := range members {
-			network.byNode[id] = router.NewServer(admission.New(admission.Config{}), &singleKeyCoordinator{"old", i < full})
-			t.Cleanup(network.byNode[id].Close)
+			network.Nodes[id].Serve = startServer(t, &singleKeyCoordinator{"old", i < full})
 		}
 		rt := router.New(router.Config{
 			Self: 99, Network: network, Timeout: time.Hour,
@@ -106,8 +94,7 @@ func (c *lateOnce) Do(b *unkai.Batch) {
 func TestLateSetIsNotRepeatedAfterLaterWrite(t *testing.T) {
 	top, members := threeAlwaysWritable(t)
 	node := new(lateOnce)
-	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), node)}
-	defer network.server.Close()
+	network := peertest.New(peertest.Node{Serve: startServer(t, node)}, members...)
 	rt := router.New(router.Config{
 		Self: 99, Network: network, Timeout: time.Hour,
 		Topology: func() *topology.View { return &top.View },

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 // mapCoordinator stores values in a map, and stops when they fill a batch's Room.
@@ -54,8 +55,7 @@ func newGatewayConfig(t *testing.T, c router.Coordinator, level int) router.Conf
 		}
 		top = &raised
 	}
-	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), c)}
-	t.Cleanup(network.server.Close)
+	network := peertest.New(peertest.Node{Serve: startServer(t, c)}, members...)
 	return router.Config{Self: 99, Network: network, Timeout: time.Hour, Topology: func() *topology.View { return &top.View }}
 }
 
@@ -180,29 +180,6 @@ func TestStoppingKeepsResultsOfHeldWrites(t *testing.T) {
 	}
 }
 
-// sizeLimitedNetwork fails the test if a response exceeds the message limit.
-type sizeLimitedNetwork struct {
-	peer.Network
-	t *testing.T
-}
-
-func (n sizeLimitedNetwork) Call(to unkai.NodeID, c *peer.Call) {
-	c.Done = replySizeCheck{n.t, c.Done}
-	n.Network.Call(to, c)
-}
-
-type replySizeCheck struct {
-	t    *testing.T
-	next peer.Callback
-}
-
-func (r replySizeCheck) CallDone(c *peer.Call) {
-	if len(c.Reply) > peer.MaxBodyLen {
-		r.t.Errorf("a response has %d bytes", len(c.Reply))
-	}
-	r.next.CallDone(c)
-}
-
 // fixedSizeCoordinator returns the largest value for a gat, and 1.5 MiB for other reads.
 type fixedSizeCoordinator struct{ value []byte }
 
@@ -218,7 +195,6 @@ func (c fixedSizeCoordinator) Do(b *unkai.Batch) {
 
 func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
 	cfg := newGatewayConfig(t, fixedSizeCoordinator{make([]byte, unkai.MaxValueLen)}, topology.MaxFeatureLevel)
-	cfg.Network = sizeLimitedNetwork{cfg.Network, t}
 	rt, key := router.New(cfg), []byte("k")
 	b := unkai.Batch{Ops: []unkai.Op{{Key: key, Retouch: true}, {Key: key}, {Key: key}}}
 	for len(b.Results) < len(b.Ops) {
@@ -228,6 +204,9 @@ func TestLargestValueWithOtherReadsFitsIntoMessages(t *testing.T) {
 		if res := b.Results[i]; len(res.Item.Value) != want {
 			t.Errorf("read %d returned %d bytes and %v, want %d bytes", i, len(res.Item.Value), res.Err, want)
 		}
+	}
+	if size := cfg.Network.(*peertest.Network).Traffic().MaxReplySize; size > peer.MaxBodyLen {
+		t.Errorf("a response has %d bytes", size)
 	}
 }
 

@@ -10,16 +10,8 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
-
-// droppingNetwork loses the connection after sending each request.
-type droppingNetwork struct{ fakeNetwork }
-
-func (k *droppingNetwork) Call(to unkai.NodeID, c *peer.Call) {
-	k.called = append(k.called, to)
-	c.Err = errors.New("the connection has ended")
-	c.Done.CallDone(c)
-}
 
 // stubCoordinator returns a fixed status.
 type stubCoordinator struct {
@@ -66,7 +58,7 @@ func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		{"compared incr that makes the item", vivified, unkai.OK, false, unkai.InDoubt},
 		{"set of a late value", stale, unkai.OK, false, unkai.InDoubt},
 	} {
-		network, local := &droppingNetwork{fakeNetwork{alive: members[:1]}}, &stubCoordinator{status: c.retryStatus}
+		network, local := peertest.New(peertest.Node{Err: peer.ErrConnLost}, members[0]), &stubCoordinator{status: c.retryStatus}
 		rt := router.New(router.Config{
 			Local: local, Self: members[1], Network: network, Timeout: time.Second,
 			Topology: func() *topology.View { return &top.View },
@@ -75,8 +67,8 @@ func TestInDoubtWriteIsRetriedOnlyIfSafe(t *testing.T) {
 		c.op.Key = []byte("k")
 		*b.Add() = c.op
 		rt.Do(b)
-		if res := b.Results[0]; res.Status != c.want || (local.calls > 0) != c.retried || !slices.Equal(network.called, members[:1]) {
-			t.Errorf("%s: status %v, %v; called %v, and retried locally %d times", c.name, res.Status, res.Err, network.called, local.calls)
+		if res := b.Results[0]; res.Status != c.want || (local.calls > 0) != c.retried || !slices.Equal(network.Traffic().Called, members[:1]) {
+			t.Errorf("%s: status %v, %v; called %v, and retried locally %d times", c.name, res.Status, res.Err, network.Traffic().Called, local.calls)
 		}
 	}
 }

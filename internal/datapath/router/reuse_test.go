@@ -10,6 +10,7 @@ import (
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/router"
 	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 // echo completes one operation per call, and returns its key as the value.
@@ -20,28 +21,10 @@ func (echo) Do(b *unkai.Batch) {
 	b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Keep(key), CAS: 1}})
 }
 
-// singleServerNetwork sends the calls for all nodes to one server.
-type singleServerNetwork struct {
-	fakeNetwork
-	server *router.Server
-}
-
-func (s *singleServerNetwork) Call(_ unkai.NodeID, c *peer.Call) {
-	s.server.Serve(peer.NewRequest(1, c.Kind, c.Body, replyTo{c}))
-}
-
-type replyTo struct{ *peer.Call }
-
-func (c replyTo) SendResponse(_ *peer.Request, reply []byte, _ bool) {
-	c.Reply = append(c.Reply[:0], reply...)
-	c.Done.CallDone(c.Call)
-}
-
 // Later batches reuse message buffers, which must not change earlier results.
 func TestResultsSurviveBufferReuse(t *testing.T) {
 	top, members := threeNodes(t)
-	network := &singleServerNetwork{fakeNetwork{alive: members}, router.NewServer(admission.New(admission.Config{}), echo{})}
-	defer network.server.Close()
+	network := peertest.New(peertest.Node{Serve: startServer(t, echo{})}, members...)
 	rt := router.New(router.Config{
 		Self: 99, Network: network, Timeout: time.Hour,
 		Topology: func() *topology.View { return &top.View },
@@ -60,4 +43,11 @@ func TestResultsSurviveBufferReuse(t *testing.T) {
 			}
 		}
 	}
+}
+
+// startServer returns the handler of a node whose operations run on c.
+func startServer(t testing.TB, c router.Coordinator) func(*peer.Request) {
+	s := router.NewServer(admission.New(admission.Config{}), c)
+	t.Cleanup(s.Close)
+	return s.Serve
 }

@@ -1,7 +1,6 @@
 package router_test
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,7 +9,7 @@ import (
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/router"
-	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 // laggingCoordinator returns ErrNotReplica for its first few operations.
@@ -24,17 +23,6 @@ func (m *laggingCoordinator) Do(b *unkai.Batch) {
 		}
 		b.Results = append(b.Results, r)
 	}
-}
-
-type unreachableNetwork struct{ peer.Network }
-
-func (unreachableNetwork) IsAlive(unkai.NodeID) bool { return false }
-
-func (unreachableNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
-
-func (unreachableNetwork) Call(_ unkai.NodeID, c *peer.Call) {
-	c.Err = errors.New("there is no way to it")
-	go c.Done.CallDone(c)
 }
 
 // Nodes learn of a new topology at different times. An operation that no node accepts is retried
@@ -54,7 +42,7 @@ func TestOperationsWaitForTheTopology(t *testing.T) {
 			want  unkai.Status
 		}{{0, unkai.OK}, {3, unkai.OK}, {10, unkai.OK}, {1 << 30, unkai.Failed}} {
 			m := &laggingCoordinator{after: test.after}
-			rt := router.New(router.Config{Local: m, Self: 1, Network: unreachableNetwork{}, Timeout: time.Second, Topology: func() *topology.View { return &top.View }})
+			rt := router.New(router.Config{Local: m, Self: 1, Network: new(peertest.Network), Timeout: time.Second, Topology: func() *topology.View { return &top.View }})
 			b := newBatch(1)
 			start := time.Now()
 			rt.Do(b)

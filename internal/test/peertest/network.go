@@ -55,13 +55,11 @@ func New(node Node, ids ...unkai.NodeID) *Network {
 	return n
 }
 
-// TakeTraffic returns the traffic since the previous call.
-func (n *Network) TakeTraffic() Traffic {
+// Traffic returns the traffic so far.
+func (n *Network) Traffic() Traffic {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	traffic := n.traffic
-	n.traffic = Traffic{}
-	return traffic
+	return n.traffic
 }
 
 // Call implements peer.Network.
