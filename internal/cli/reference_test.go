@@ -106,6 +106,9 @@ func describeConnectionFlags(cmd *cobra.Command) (entries []string) {
 	return entries
 }
 
+// jobNotes matches the paragraphs that all commands which start a job share.
+var jobNotes = regexp.MustCompile(`(The command prints a plan and|The exit code is 3 if the job cannot)(.+\n)+\n`)
+
 // subcommandList matches the parts of a help text that repeat the index of commands.
 var subcommandList = regexp.MustCompile(`\nCommands:\n(  .*\n)+|\nRun '.* COMMAND --help'.*\n`)
 
@@ -122,6 +125,10 @@ func formatCommand(t *testing.T, cmd *cobra.Command, shared []string) string {
 			help = strings.Replace(help, entry, "", 1)
 			link = "\nAlso accepts the [connection flags](#connection-flags).\n"
 		}
+	}
+	if jobNotes.MatchString(help) {
+		help = jobNotes.ReplaceAllString(help, "")
+		link += "Prints a [plan](../CLUSTER.md#preview-a-change-dry-run), and starts a job after confirmation.\n"
 	}
 	if name := map[string]string{"unkai serve": "node", "unkai gateway": "gateway"}[cmd.CommandPath()]; name != "" {
 		help, _, _ = strings.Cut(help, "\nFlags:\n")
@@ -179,7 +186,17 @@ func generateCommands(t *testing.T) string {
 
 func generateSettings(*testing.T) string {
 	o := &app{}
-	return formatSettings("Node settings", newServeCommand(o)) + formatSettings("Gateway settings", newGatewayCommand(o))
+	node := formatSettings("Node settings", newServeCommand(o))
+	var gateway string
+	var shared []string
+	for row := range strings.Lines(formatSettings("Gateway settings", newGatewayCommand(o))) {
+		if strings.HasPrefix(row, "| `") && strings.Contains(node, row) {
+			shared = append(shared, strings.Fields(row)[1])
+		} else {
+			gateway += row
+		}
+	}
+	return node + gateway + "\nThese settings are the same as for a node: " + strings.Join(shared, ", ") + ".\n"
 }
 
 func formatSettings(title string, cmd *cobra.Command) string {
