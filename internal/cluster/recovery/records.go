@@ -103,7 +103,7 @@ func (s *servedStore) readPage(req *message) (page message, err error) {
 	if req.action == actionRead {
 		remaining = pageBytes
 	}
-	for e, err := range s.Engine.ScanRanges(req.bucket, []store.HashRange{{First: req.hash, Last: math.MaxUint64}}) {
+	for e, err := range s.ScanRanges(req.bucket, []store.HashRange{{First: req.hash, Last: math.MaxUint64}}) {
 		if err != nil || remaining <= 0 && e.Hash != page.hash {
 			return page, err
 		}
