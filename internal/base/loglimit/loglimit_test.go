@@ -18,10 +18,10 @@ func TestLimiterAllowsOneLinePerKeyAndInterval(t *testing.T) {
 		}
 		expect("a", 0, true)
 		expect("a", 0, false)
-		time.Sleep(time.Minute - 1)
+		time.Sleep(time.Minute - time.Nanosecond)
 		expect("a", 0, false)
 		expect("b", 0, true)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		expect("a", 2, true)
 		expect("b", 0, false)
 		for i := range 3 * maxKeys {
