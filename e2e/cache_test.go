@@ -54,7 +54,9 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 			}
 			mustSucceed(t, f.script, func() error {
 				out, err := exec.Command(f.program, "testdata/clients/"+f.script, "../docs/CACHES.md", c.members[1].addr).CombinedOutput()
-				t.Logf("%s", out)
+				if err != nil {
+					err = fmt.Errorf("%w: %s", err, out)
+				}
 				return err
 			})
 		})

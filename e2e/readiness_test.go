@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -31,6 +32,10 @@ func stallTime(from, until time.Time) time.Duration {
 	return stalls.Between(from.Add(-stallAftermath), until)
 }
 
+// unavailable matches the errors that a stall can cause. A wrong result is not among them.
+var unavailable = regexp.MustCompile(`(?i)not applied|in doubt|time(d )?out|in time|deadline|EOF|close|reset|refused|quorum|majority|` +
+	`reach|respon[ds]|available|not ready|\bdown\b|slow|try again|SERVER_ERROR`)
+
 // mustSucceed runs a request once, in a cluster that is ready. An error fails the test, unless the
 // machine has just stalled, which can make nodes avoid or disconnect each other. The test is then
 // skipped.
@@ -38,7 +43,7 @@ func mustSucceed(t testing.TB, what string, request func() error) {
 	t.Helper()
 	start := time.Now()
 	if err := request(); err != nil {
-		if stalled := stallTime(start, time.Now()); stalled > testenv.ByTier(0, maxHarmlessStall) {
+		if stalled := stallTime(start, time.Now()); stalled > testenv.ByTier(0, maxHarmlessStall) && unavailable.MatchString(err.Error()) {
 			t.Skipf("%s failed after the machine stalled for %v: %v", what, stalled.Round(time.Millisecond), err)
 		}
 		t.Fatalf("%s: %v", what, err)
