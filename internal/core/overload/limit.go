@@ -37,11 +37,12 @@ func (l *Limit) Units() int64 { return l.units }
 
 // Sample describes work that has completed.
 type Sample struct {
-	Start    Micros
-	End      Micros
-	Units    int64
-	InFlight int64  // The other units in flight at the start
-	Distance Micros // The latency that round trips to other data centers explain
+	Start      Micros
+	End        Micros
+	Units      int64
+	InFlight   int64  // The other units in flight at the start
+	Distance   Micros // The latency that round trips to other data centers explain
+	HasWaiters bool
 }
 
 // Record adapts the limit to a sample.
@@ -49,7 +50,11 @@ func (l *Limit) Record(s Sample) {
 	latency := s.End - s.Start
 	minUnits := l.scale * MinUnits
 	target := l.scale*maxQueueing + max(l.base, s.Distance*3/2)
-	if s.InFlight+s.Units > l.units/2 && max(latency, l.lastMean) < target-l.scale*maxQueueing/2 {
+	growBelow := target - l.scale*maxQueueing/2
+	if !s.HasWaiters { // Only a clearly fast lane gets headroom
+		growBelow = l.scale*maxQueueing/4 + s.Distance*3/2
+	}
+	if s.InFlight+s.Units > l.units/2 && max(latency, l.lastMean) < growBelow {
 		l.units = min(l.units+s.Units, MaxUnits) // Doubles in each round trip
 	}
 	if s.Start < l.start { // It was admitted under an earlier limit

@@ -278,11 +278,12 @@ func (l *Lane) recordLatency(now time.Duration, t *ticket) {
 	}
 	l.isLimitUsed = true
 	l.limit.Record(overload.Sample{
-		Start:    t.startedAt.Microseconds(),
-		End:      now.Microseconds(),
-		Units:    t.cost.units(),
-		InFlight: t.inFlight,
-		Distance: 3 * t.distance.Microseconds(), // Forward, prepare and accept
+		Start:      t.startedAt.Microseconds(),
+		End:        now.Microseconds(),
+		Units:      t.cost.units(),
+		InFlight:   t.inFlight,
+		Distance:   3 * t.distance.Microseconds(), // Forward, prepare and accept
+		HasWaiters: l.waiting.Load() > 0,
 	})
 	l.maxUnits.Store(l.limit.Units())
 }
