@@ -13,13 +13,15 @@ const (
 	// A paced listener accepts one connection per grantsPerAccept requests, and one per maxAcceptDelay.
 	grantsPerAccept = 32
 	maxAcceptDelay  = 100 * time.Millisecond
+	// busyMemory covers the period of a CPU quota, within which the work in flight varies widely.
+	busyMemory = 120 * time.Millisecond
 )
 
 // AcceptDelay implements listen.Pacer. Once it has started, pacing lasts while the light requests of the
 // open connections keep the lane busy.
 func (g *Gate) AcceptDelay(isBacklogged bool) time.Duration {
 	l := &g.Clients
-	if l.waiting.Load() == 0 && cost(l.inFlight.Load()).units() <= l.maxUnits.Load()/2 {
+	if !isBacklogged && l.waiting.Load() == 0 && cost(l.inFlight.Load()).units() <= l.maxUnits.Load()/2 {
 		return 0
 	}
 	now := g.now()
@@ -27,7 +29,7 @@ func (g *Gate) AcceptDelay(isBacklogged bool) time.Duration {
 	defer l.mu.Unlock()
 	q := &l.queues[light]
 	isStanding := q.tickets.Len() > overload.MinUnits && now-q.oldest().queuedAt >= standingWait
-	isBusy := q.tickets.Len() > 0 || cost(l.inFlight.Load()).units()-l.heavyUnits > l.limit.Units()/2
+	isBusy := q.tickets.Len() > 0 || now < l.busyUntil
 	continues := isBusy && (isBacklogged || now < q.abandonedUntil)
 	if !isStanding && !continues && now >= l.queues[heavy].abandonedUntil {
 		return 0

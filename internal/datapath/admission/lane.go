@@ -51,6 +51,7 @@ type Lane struct {
 	heavyUnits  int64 // In flight, of the tickets that are not light
 	bulkBytes   int64 // In flight
 	bulkLatency time.Duration
+	busyUntil   time.Duration // Light requests have used half of the limit within busyMemory
 	pressure    pressure
 }
 
@@ -172,6 +173,9 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.Client) bool {
 	q := &l.queues[t.class]
 	if t.class == bulk {
 		t.cost = cutSlice(ops, overload.MaxUnits, maxSliceOps, l.bulkSliceBytes())
+	}
+	if t.class == light && cost(l.inFlight.Load()).units()-l.heavyUnits >= l.limit.Units()/2 {
+		l.busyUntil = t.queuedAt + busyMemory
 	}
 	t.ops = ops[:t.cost.ops()]
 	q.served = max(q.served, l.served) // An empty queue saves no credit
