@@ -37,16 +37,18 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 	}
 	for _, part := range p.parts {
 		part.calls = combineRemovals(part.calls)
+		part.isScriptPart = true
 	}
-	c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
-		for _, part := range byPart {
-			if i := slices.IndexFunc(part.Elems, func(v resp.Value) bool { return v.IsError() }); i >= 0 {
-				return partlyApplied(part.Elems[i])
-			}
-		}
-		return reply
-	})
+	c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func([]resp.Value) resp.Value { return reply })
 	return true
+}
+
+// extractError returns the first error among the elements of reply, or else reply.
+func extractError(reply resp.Value) resp.Value {
+	if i := slices.IndexFunc(reply.Elems, func(v resp.Value) bool { return v.IsError() }); i >= 0 {
+		return reply.Elems[i]
+	}
+	return reply
 }
 
 // collectCommands runs a script, and queues its commands in tx. It spoils tx if memory runs out.

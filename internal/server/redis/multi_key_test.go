@@ -108,6 +108,13 @@ func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
 	c.Want("ZRANGE a 0 -1", `*[ $"kept" ]`)
 }
 
+func TestScriptWithSeveralKeysStopsAfterFailedCall(t *testing.T) {
+	c := newTestServer(t, allowNonAtomic).pipe()
+	c.Want("MSET src 1 dst 1", "+OK")
+	c.Want("EVAL redis.call('rpush','dst',1);redis.call('del','src') 0", "-WRONGTYPE...")
+	c.Want("EXISTS src", ":1")
+}
+
 func TestScriptWithSeveralKeysIsChecked(t *testing.T) {
 	const setBoth = "redis.call('set','a',1);redis.call('set','b',1)"
 	newTestServer(t).pipe().Want("EVAL "+setBoth+" 0", "-"+string(notAtomic.Bytes))

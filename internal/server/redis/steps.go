@@ -214,6 +214,9 @@ func (c *conn) countTasks(elapsed time.Duration) {
 func (c *conn) deliverFinished(steps []step) []step {
 	for ; len(steps) > 0 && steps[0].cmd == nil; steps = steps[1:] {
 		if t := steps[0].task; t != nil {
+			if t.isScriptPart {
+				t.reply = extractError(t.reply)
+			}
 			c.deliver(steps[0].args, &t.reply, t.wrote && t.status != unkai.Failed)
 		} else {
 			c.deliver(steps[0].args, steps[0].reply, false)

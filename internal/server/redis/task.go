@@ -53,13 +53,14 @@ func versionOf(res *unkai.Result) version {
 
 // task is a sequence of calls that takes effect on one key atomically. It may run several times.
 type task struct {
-	key         []byte // As stored
-	calls       []call
-	isExec      bool     // The reply is the array of the calls' replies
-	watched     *version // If set, the calls run only if the key has this version
-	isEventual  bool     // The key is always-writable, so a script may only read it
-	isForwarded bool     // The task came from another process
-	maxValueLen int      // Of the process that received the task
+	key          []byte // As stored
+	calls        []call
+	isExec       bool     // The reply is the array of the calls' replies
+	watched      *version // If set, the calls run only if the key has this version
+	isEventual   bool     // The key is always-writable, so a script may only read it
+	isForwarded  bool     // The task came from another process
+	isScriptPart bool     // The connection reports the first error of a call as the reply
+	maxValueLen  int      // Of the process that received the task
 
 	// The queue owns the remaining fields until it signals done.
 	arrival   time.Time
