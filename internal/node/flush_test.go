@@ -176,6 +176,35 @@ func TestFlushOfHealthyClusterIgnoresClocks(t *testing.T) {
 	})
 }
 
+// The write times of the flushed values lie after the time of the delayed flush.
+func TestDelayedFlushRevivesNoValue(t *testing.T) {
+	for name, flush := range map[string]func(*node.Node) error{
+		"all":    func(n *node.Node) error { return n.Flush(0) },
+		"prefix": func(n *node.Node) error { return n.Deleter().Flush([]byte("cart:old"), 0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runVirtual(t, func(t *testing.T) {
+				var system skewedClock
+				system.set(time.Hour)
+				all, _ := startCartCluster(t, func(c *node.Config) { c.Now = system.now })
+				runOnCarts(t, all[0], unkai.Set, "old", numCarts)
+				system.set(0)
+				time.Sleep(10 * time.Second)
+				if err := flush(all[0]); err != nil {
+					t.Fatal(err)
+				}
+				for range 2 {
+					if err := all[0].Flush(time.Now().UnixMilli() + 20); err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(time.Second)
+					runOnCarts(t, all[0], unkai.Get, "old", 0)
+				}
+			})
+		})
+	}
+}
+
 func expectFullWriteQuorums(t *testing.T, all []*node.Node) {
 	t.Helper()
 	for i, n := range all {

@@ -98,7 +98,11 @@ func (m *Manager) onFlushDue() {
 		now := m.earliestTime()
 		if next, isDue := t.RunDueFlushes(now); isDue {
 			// No client waits until the nodes have confirmed this flush, so any node may write late.
-			t.AddLateWrites(&next, next.Epoch, causal.LateWrites{Seats: causal.AllSeats, After: now})
+			late := causal.LateWrites{After: now, AnySeatFrom: 1}
+			if m.cfg.PredictLateWrites != nil {
+				late.Seats = m.cfg.PredictLateWrites(t).Seats
+			}
+			t.AddLateWrites(&next, next.Epoch, late)
 			return next, nil
 		}
 		return topology.Topology{}, errNotDue

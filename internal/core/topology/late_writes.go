@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"bytes"
 	"slices"
 
 	"unkai"
@@ -21,7 +22,8 @@ func (t *Topology) AmendFlush(flushEpoch unkai.Epoch, late causal.LateWrites) To
 	return next
 }
 
-// AddLateWrites is AmendFlush for next, an unsealed successor of t.
+// AddLateWrites is AmendFlush for next, an unsealed successor of t. It raises late.AnySeatFrom to
+// exclude the values that the flushes of t have removed.
 func (t *Topology) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal.LateWrites) {
 	if late.IsZero() {
 		return
@@ -30,6 +32,11 @@ func (t *Topology) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late ca
 		if epoch == flushEpoch && t.KeepsLateWrites(prefix) {
 			to.Seats |= late.Seats
 			to.After = max(to.After, late.After)
+			if late.AnySeatFrom != 0 {
+				// A node that missed the previous flush may still appear to be up.
+				to.Seats |= t.FlushOf(prefix).Late.Seats
+				to.AnySeatFrom = max(late.AnySeatFrom, t.findUnflushedEpoch(prefix, to.After))
+			}
 			next.LateWritesEpoch = next.Epoch
 		}
 	}
@@ -39,4 +46,22 @@ func (t *Topology) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late ca
 		f := &next.FlushedPrefixes[i]
 		amend(f.Prefix, f.Epoch, &f.Late)
 	}
+}
+
+// findUnflushedEpoch returns the first epoch from which no flush hides a value that has the prefix
+// and was written after the given time.
+func (t *FlushTable) findUnflushedEpoch(prefix []byte, after int64) unkai.Epoch {
+	firstSpared := func(f causal.Flush) unkai.Epoch {
+		if f.Late.AnySeatFrom != 0 && f.Late.After <= after {
+			return f.Late.AnySeatFrom
+		}
+		return f.Epoch
+	}
+	first := firstSpared(t.FlushOf(prefix))
+	for _, f := range t.FlushedPrefixes {
+		if bytes.HasPrefix(f.Prefix, prefix) {
+			first = max(first, firstSpared(causal.Flush{Epoch: f.Epoch, Late: f.Late}))
+		}
+	}
+	return first
 }
