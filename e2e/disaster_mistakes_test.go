@@ -233,10 +233,12 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 	c.expectCLI(1, `["cart:stale"]`, survivor, "restore", late, "--merge")
 	c.expectAll(survivor, "new")
 	expect("third", "stale", "added", "cart:added")
-	c.expectCLI(0, "stored 1 key", survivor, "restore", late, "--merge", "--overwrite")
+	c.expectCLI(1, `["deleted"]`, survivor, "restore", late, "--merge", "--overwrite")
 	expect("third", "cart:stale")
 	expect("fourth", all[2:4]...)
 	conn.expectReply(t, "get deleted cart:deleted\r\n", "END")
+	c.expectCLI(0, "stored 1 key", survivor, "restore", late, "--lost-buckets", "--suspect-buckets", "--prefix", "deleted")
+	expect("third", "deleted")
 }
 
 func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {

@@ -29,6 +29,8 @@ type KeyComparison struct {
 	State KeyState `json:"state"`
 	// CAS is the unique with which a client can replace the value.
 	CAS uint64 `json:"cas,omitempty"`
+	// MayPrecedeLoss qualifies KeyDeleted: the delete or the expired value may be older than the backup.
+	MayPrecedeLoss bool `json:"may_precede_loss,omitempty"`
 }
 
 // KeyState is the KeyComparison.State.

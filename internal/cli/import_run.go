@@ -183,7 +183,7 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		what string
 	}{
 		{summary.Existing, "already existed and were not changed"},
-		{summary.DeletedSinceLoss, "were deleted or expired after the recovery, and stay deleted"},
+		{summary.DeletedSinceLoss, "are deleted or expired in the cluster, and stay deleted"},
 		{summary.Missing, "expired or were deleted in the source during the import"},
 		{summary.Expired, "had already expired"},
 		{summary.Unselected, "are in other databases; to import them, omit the database from the URL"},

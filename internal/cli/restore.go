@@ -60,7 +60,9 @@ lack, and replaces the values that are older than the backup's. It keeps
 settings, and the writes and deletes since the recovery. Keys that were deleted
 between the backup and the recovery return. If it is unknown which value is
 newer, the command keeps the cluster's and exits with code 1, unless you add
---overwrite.`,
+--overwrite. It also exits with code 1 if it skips a deleted or expired key
+whose value in the backup may be newer. A delete during the merge can be
+undone.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite

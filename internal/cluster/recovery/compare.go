@@ -27,8 +27,8 @@ type KeyReader interface {
 	Fetch(*replica.Call) bool
 }
 
-// CompareKeys implements api.Recoverer. A write that follows the comparison
-// makes the caller's add or compare-and-swap fail.
+// CompareKeys implements api.Recoverer. A value that is stored after the comparison makes the
+// caller's add or compare-and-swap fail. A delete does not make an add fail, so the caller can undo it.
 func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -148,7 +148,10 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 	case r.Ballot == 0:
 		return compareAbsent(top, key.Key, 0)
 	case r.Tombstone || top.IsFlushed(key.Key, r.Epoch) || hasExpired(r.Item, now):
-		return compareAbsent(top, key.Key, r.Epoch)
+		// A read, a repair or a migration also rewrites an old record in the current epoch.
+		out := compareAbsent(top, key.Key, r.Epoch)
+		out.MayPrecedeLoss = out.State == api.KeyDeleted && !followsLoss(top, key.Key, top.FlushEpochOf(key.Key))
+		return out
 	}
 	isGenerated := func(b unkai.Ballot) bool {
 		return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat

@@ -14,7 +14,8 @@ type DataLoss struct {
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
 	// Epoch is the first epoch after the latest loss. It is 0 for a loss below backupMergeLevel.
 	Epoch unkai.Epoch `json:"epoch,omitempty"`
-	// BackupMerged only selects the operator's next step, so earlier releases may drop it.
+	// BackupMerged selects the operator's next step, and lets the sweeper expire the items that survived
+	// the loss. Earlier releases may drop it, because the sweeper retains no items while Epoch is 0.
 	BackupMerged bool `json:"backup_merged,omitempty"`
 }
 

@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"unkai/internal/api"
@@ -27,10 +28,22 @@ type Merger struct {
 	Skipped int64
 	Deleted int64
 
-	undecided int
-	examples  []string
+	undecided keySample // Either value may be newer
+	absent    keySample // The backup's value may be newer than the delete
 	selected  []*records.Record
 	err       error // Of Next
+}
+
+// keySample counts keys and keeps the first few.
+type keySample struct {
+	count    int
+	examples []string
+}
+
+func (s *keySample) addKey(key []byte) {
+	if s.count++; s.count <= maxExampleKeys {
+		s.examples = append(s.examples, string(key))
+	}
 }
 
 // Read returns the next selected record. After the last one, it returns the error of Next.
@@ -79,28 +92,34 @@ func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) err
 			m.Skipped++
 		case result.State == api.KeyDeleted:
 			m.Deleted++
+			if result.MayPrecedeLoss {
+				m.absent.addKey(r.Key)
+			}
 		case result.State == api.KeyMissing, result.State == api.KeyOutdated, m.PreferBackup:
 			r.ReplacesCAS = result.CAS
 			m.selected = append(m.selected, r)
 		default:
 			m.Skipped++
-			if m.undecided++; m.undecided <= maxExampleKeys {
-				m.examples = append(m.examples, string(r.Key))
-			}
+			m.undecided.addKey(r.Key)
 		}
 	}
 	return nil
 }
 
 // Finish must be called after all selected records are stored. It fails if keys need a decision.
-// Otherwise it records the merge in the cluster, provided that it has covered all keys.
-func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) error {
-	if m.undecided > 0 {
-		return fmt.Errorf("kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
-			"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'", m.undecided, m.examples, api.AcknowledgeCommand)
+// It records the merge in the cluster if it has covered all keys and --overwrite would store no more.
+func (m *Merger) Finish(ctx context.Context, coversAllKeys bool) (err error) {
+	switch {
+	case m.undecided.count > 0:
+		err = fmt.Errorf("kept the cluster's value for %d of the keys, although the backup's may be newer; for example: %q\n"+
+			"if the backup was taken after the survivors' last write, repeat the command with --overwrite; otherwise run '%s'", m.undecided.count, m.undecided.examples, api.AcknowledgeCommand)
+	case coversAllKeys:
+		err = m.Target.admin.RecordBackupMerged(ctx)
 	}
-	if !coversAllKeys {
-		return nil
+	if m.absent.count == 0 {
+		return err
 	}
-	return m.Target.admin.RecordBackupMerged(ctx)
+	return errors.Join(err, fmt.Errorf("left %d of the keys deleted or expired, although the backup's value may be newer; for example: %q\n"+
+		"to restore them, run 'unkai restore BACKUP --lost-buckets --suspect-buckets', which also undoes clients' deletes and accepts --prefix; "+
+		"to leave them deleted, run '%s'", m.absent.count, m.absent.examples, api.AcknowledgeCommand))
 }
