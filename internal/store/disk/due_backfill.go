@@ -184,7 +184,7 @@ func (e *Engine) RemoveStaleDue(b unkai.Bucket, entries []store.DueEntry) error 
 	for _, entry := range entries {
 		r := recordRead{at: store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}}
 		if e.readRecord(&r) == nil && r.extension.IndexedDue == entry.Due {
-			moves = append(moves, store.Write{Bucket: b, Hash: entry.Hash, Key: entry.Key, Fetched: r.result.Fetched, LastAccess: r.result.LastAccess})
+			moves = append(moves, store.Write{Bucket: b, Hash: entry.Hash, Key: entry.Key})
 		} else {
 			others = append(others, entry)
 		}

@@ -146,7 +146,7 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 		return err
 	}
 	if n.record.Item.Value = r.Item.Value; op == opRewrite {
-		n.record, n.skipsCache = r, !old.isCached
+		n.record = r
 	}
 	n.extension = store.Extension{ValueLen: x.ValueLen, BodyChecksum: x.BodyChecksum}
 	if !old.isCached {
@@ -161,5 +161,20 @@ func (n *replacement) placeDueEntry(w *store.Write, op writeOp, old *recordState
 	n.due = store.DueTime(&n.record)
 	if n.mayExtend && op == opReplace && !w.ReplaceCorrupt && old.due >= store.MinExpiry && n.due > old.due {
 		n.due, n.extension.IndexedDue = old.due, old.due
+	}
+}
+
+// keepAccess gives a rewrite the access metadata of its record, and leaves a cold record out of the cache.
+func (s *shard) keepAccess(id keyID, w *store.Write, next *replacement) {
+	if _, entry := s.findPending(id, w.Key); entry != nil {
+		w.Fetched = entry.fetched
+		next.lastAccess = entry.lastAccess
+		next.skipsCache = entry.skipsCache && !entry.fetched
+	} else if slot := s.cache.findSlot(id, w.Key); slot >= 0 {
+		cached := s.cache.entryAt(slot)
+		w.Fetched = cached.hasFlag(flagFetched)
+		next.lastAccess = cached.lastAccess()
+	} else {
+		next.skipsCache = true
 	}
 }

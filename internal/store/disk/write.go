@@ -165,6 +165,9 @@ func (e *Engine) applyWrite(w *store.Write, op writeOp) error {
 		e.bumpTermVersions(terms.entries)
 		next.terms = terms.entries
 	}
+	if op == opRewrite {
+		s.keepAccess(id, w, &next)
+	}
 	if op == opPurge {
 		// Raise the minimum ballot before readers see that the record is gone. It is safe if an
 		// earlier group persists it before the purge.
