@@ -29,6 +29,8 @@ func (sim *Simulation) unblockJob() {
 // restoreReplication runs jobs until no bucket is under-replicated, as unkai status advises an
 // operator to. It retries requests that fail with a conflict.
 func (sim *Simulation) restoreReplication() {
+	const maxJobs = 10
+	jobs := 0
 	for deadline := time.Now().Add(settleTimeout); ; {
 		var request api.JobRequest
 		sim.runOnBus(5*time.Second, "check replication", func() {
@@ -49,6 +51,10 @@ func (sim *Simulation) restoreReplication() {
 		sim.operatorCalls.Wait()
 		if rejection == nil {
 			sim.countAction("replication restored by " + request.Kind)
+			if jobs++; jobs > maxJobs {
+				sim.fail(fmt.Errorf("%d jobs did not restore replication; the last was %+v, on the nodes %+v", jobs, request, sim.newestTopology().Nodes))
+				return
+			}
 		} else if !errors.Is(rejection, api.ErrConflict) || time.Now().After(deadline) {
 			sim.fail(fmt.Errorf("restore replication: %w", rejection))
 			return

@@ -13,7 +13,8 @@ import (
 // onBulkWrite sometimes crashes h, or all hosts, during a bulk write to h's disk.
 func (sim *Simulation) onBulkWrite(h *host) {
 	sim.countAction("bulk write")
-	if time.Now().After(sim.faultsEnd) || !sim.chancePerMille(40) {
+	// An in-memory node would lose its data, possibly while another replica is being restored.
+	if sim.cfg.Memory || time.Now().After(sim.faultsEnd) || !sim.chancePerMille(40) {
 		return
 	}
 	boot := h.boot
