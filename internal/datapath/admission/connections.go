@@ -10,7 +10,7 @@ import (
 // process that accepted them all would have no time left for requests.
 
 const (
-	// A paced listener accepts one connection per grantsPerAccept requests, and one per maxAcceptDelay.
+	// A paced listener accepts one connection per grantsPerAccept requests, but at least one per maxAcceptDelay.
 	grantsPerAccept = 32
 	maxAcceptDelay  = 100 * time.Millisecond
 	// busyMemory covers the period of a CPU quota, within which the work in flight varies widely.

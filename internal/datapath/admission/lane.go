@@ -32,7 +32,7 @@ const (
 	gatewaySlices = 4
 	// maxBulkDistance exempts distant keys, because each slice takes a round trip.
 	maxBulkDistance = 3 * time.Millisecond
-	// maxBulkDelay is the age from which a forwarded batch is no longer limited as bulk.
+	// maxBulkDelay is the longest time for which the bulk limit delays a forwarded batch.
 	maxBulkDelay = 200 * time.Millisecond
 )
 
@@ -61,7 +61,7 @@ func (l *Lane) init(g *Gate, limit overload.Limit) {
 	l.maxUnits.Store(l.limit.Units())
 }
 
-// Runner runs at least one pending operation of a batch.
+// Runner runs the pending operations of a batch. It may leave any of them pending.
 type Runner func(*unkai.Batch)
 
 // Run passes a slice of the pending operations to run, or rejects all of them. For a forwarded batch,
