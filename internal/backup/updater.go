@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 )
 
 // Updater creates or updates a backup directory.
@@ -167,16 +168,12 @@ func (u *Updater) updateParts(ctx context.Context) error {
 		workers.Wait()
 		close(finished)
 	}()
-	for {
-		select {
-		case <-finished:
-			return context.Cause(ctx)
-		case <-time.After(checkpointInterval):
-			if err := u.saveCheckpoint(); err != nil {
-				stop(err)
-			}
+	for !wait.Receive(finished, checkpointInterval) {
+		if err := u.saveCheckpoint(); err != nil {
+			stop(err)
 		}
 	}
+	return context.Cause(ctx)
 }
 
 // saveCheckpoint saves the manifest, and then deletes the files that it no longer lists.

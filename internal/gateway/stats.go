@@ -36,12 +36,7 @@ func newStatsCache() *statsCache {
 
 // run serves get until ctx ends. fetch returns nil when it fails.
 func (c *statsCache) run(ctx context.Context, fetch func(context.Context) *stats.Cluster) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-c.wake:
-		}
+	for c.wake.Wait(ctx.Done(), nil) {
 		c.mu.Lock()
 		done := c.next
 		c.next = make(chan struct{})
@@ -64,10 +59,7 @@ func (c *statsCache) get() *stats.Cluster {
 	}
 	c.mu.Unlock()
 	c.wake.Notify()
-	select {
-	case <-done:
-	case <-time.After(timeout):
-	}
+	wait.Receive(done, timeout)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.latest

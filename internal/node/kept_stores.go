@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/store/disk"
 )
 
@@ -63,9 +64,6 @@ func (k *keptStores) listExisting(stat func(string) (fs.FileInfo, error)) []stri
 		})
 		k.paths.CompareAndSwap(paths, &existing)
 	}()
-	select {
-	case <-done:
-	case <-time.After(keptCheckTimeout):
-	}
+	wait.Receive(done, keptCheckTimeout)
 	return *k.paths.Load()
 }

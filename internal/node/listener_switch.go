@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/server/listen"
 )
 
@@ -59,19 +60,11 @@ func (a *listenerSwitch) run(ctx context.Context) {
 	if a.n.servers.listen == nil {
 		return
 	}
-	tick := time.NewTimer(admitMinInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for delay := admitMinInterval; wait.Sleep(ctx, delay) == nil; delay = a.checkInterval() {
 		if err := a.updateListener(); err != nil {
 			a.n.process.Fail(err)
 			return
 		}
-		tick.Reset(a.checkInterval())
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 // Process is a running or exited child process.
@@ -87,12 +89,10 @@ func (p *Process) Kill() error {
 // process and returns an error.
 func (p *Process) Stop(timeout time.Duration) error {
 	err := errors.Join(p.Signal(syscall.SIGCONT), p.Signal(syscall.SIGTERM))
-	select {
-	case <-p.Exited:
+	if wait.Receive(p.Exited, timeout) {
 		return err
-	case <-time.After(timeout):
-		return errors.Join(err, errors.New("the process did not stop and was killed"), p.Kill())
 	}
+	return errors.Join(err, errors.New("the process did not stop and was killed"), p.Kill())
 }
 
 // SelfCPUTime returns the CPU time of the calling process, without that of its children.

@@ -19,6 +19,18 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// Receive waits until c delivers a value or is closed. It returns false if timeout passes first.
+func Receive(c <-chan struct{}, timeout time.Duration) bool {
+	t := time.NewTimer(timeout)
+	defer t.Stop()
+	select {
+	case <-c:
+		return true
+	case <-t.C:
+		return false
+	}
+}
+
 // Ticks yields once per interval until done is closed. Like time.Ticker, it drops the ticks that a
 // slow loop misses.
 func Ticks(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
@@ -66,4 +78,16 @@ func (s Signal) Notify() {
 	case s <- struct{}{}:
 	default:
 	}
+}
+
+// Wait blocks until a notification arrives or timer fires. It returns false if done is closed
+// first. timer may be nil.
+func (s Signal) Wait(done <-chan struct{}, timer <-chan time.Time) bool {
+	select {
+	case <-done:
+		return false
+	case <-s:
+	case <-timer:
+	}
+	return true
 }

@@ -60,3 +60,18 @@ func TestSignalMergesNotifications(t *testing.T) {
 		t.Errorf("%d pending notifications, want 1", len(s))
 	}
 }
+
+func TestReceiveAndWaitReportWhyTheyReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, done := NewSignal(), make(chan struct{})
+		if Receive(done, time.Second) || !s.Wait(done, time.After(time.Second)) {
+			t.Error("wrong result after a timeout")
+		}
+		if s.Notify(); !s.Wait(done, nil) {
+			t.Error("wrong result after a notification")
+		}
+		if close(done); !Receive(done, time.Second) || s.Wait(done, nil) {
+			t.Error("wrong result after done was closed")
+		}
+	})
+}

@@ -183,12 +183,7 @@ func closeWithoutAlert(nc net.Conn) {
 
 func (c *conn) writeRequests(nc net.Conn, server *serverInfo) {
 	var out []byte
-	for {
-		select {
-		case <-c.wake:
-		case <-c.ctx.Done():
-			return
-		}
+	for c.wake.Wait(c.ctx.Done(), nil) {
 		if c.node.client.activeCalls.Load() > 1 {
 			runtime.Gosched() // Let other callers add their requests to this write
 		}

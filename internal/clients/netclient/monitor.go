@@ -23,13 +23,7 @@ const (
 // pollRoutes refreshes the routing table until the client is closed. It asks a different node each
 // time, so that a partitioned node cannot keep the table outdated.
 func (c *Client) pollRoutes(delay time.Duration) {
-	for ; ; delay = routesInterval {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-time.After(delay):
-		case <-c.wakePoller:
-		}
+	for ; c.wakePoller.Wait(c.ctx.Done(), time.After(delay)); delay = routesInterval {
 		ctx, cancel := context.WithTimeout(c.ctx, routesInterval)
 		v := c.view.Load()
 		source := v.pickAnyNode(slices.DeleteFunc(slices.Clone(v.nodes), func(n *node) bool { return !n.isLate.Load() }))
@@ -45,13 +39,7 @@ func (c *Client) pollRoutes(delay time.Duration) {
 func (c *Client) monitorNodes() {
 	tick := time.NewTicker(monitorInterval)
 	defer tick.Stop()
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-tick.C:
-		case <-c.wakeMonitor:
-		}
+	for c.wakeMonitor.Wait(c.ctx.Done(), tick.C) {
 		now := time.Now()
 		for _, n := range c.view.Load().nodes {
 			isLate := n.checkStalls(now)

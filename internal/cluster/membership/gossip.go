@@ -100,13 +100,7 @@ func (g *gossiper) run(ctx context.Context) {
 	defer g.live.isGossiping.Store(false)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-g.stepNow:
-		case <-timer.C:
-		}
+	for g.stepNow.Wait(ctx.Done(), timer.C) {
 		top := g.source.Topology()
 		g.live.isGossiping.Store(usesGossip(top) && !g.IsQuarantined())
 		if !g.live.isGossiping.Load() {
@@ -168,13 +162,7 @@ func (g *gossiper) applyChanges(ctx context.Context) {
 	var savedAt time.Time
 	retry := time.NewTimer(0)
 	defer retry.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-retry.C:
-		case <-g.changes:
-		}
+	for g.changes.Wait(ctx.Done(), retry.C) {
 		g.mu.Lock()
 		for _, e := range g.state.DrainChanges() {
 			pending[e.ID] = e

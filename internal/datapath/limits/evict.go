@@ -73,11 +73,7 @@ func (l *Limiter) Run(ctx context.Context) {
 		if timer.Reset(pollInterval); len(p.sized)+len(p.caches) == 0 {
 			timer.Reset(idlePollInterval)
 		}
-		select {
-		case <-ctx.Done():
-		case <-l.wake:
-		case <-timer.C:
-		}
+		l.wake.Wait(ctx.Done(), timer.C)
 	}
 }
 

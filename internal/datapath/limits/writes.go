@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/command"
 	"unkai/internal/store"
 )
@@ -137,14 +138,7 @@ func (l *Limiter) waitForPass(deadline *time.Time) bool {
 	}
 	done := *l.nextPass.Load()
 	l.wake.Notify()
-	timer := time.NewTimer(time.Until(*deadline))
-	defer timer.Stop()
-	select {
-	case <-done:
-		return true
-	case <-timer.C:
-		return false
-	}
+	return wait.Receive(done, time.Until(*deadline))
 }
 
 // handleRejections retries the writes that lacked space for as long as passes free some. It then

@@ -35,13 +35,7 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 	tick := time.NewTicker(sweepPollInterval)
 	defer tick.Stop()
 	var buckets []unkai.Bucket
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		case <-sweeps.wake:
-		}
+	for sweeps.wake.Wait(ctx.Done(), tick.C) {
 		start, now := time.Now(), s.Now()
 		buckets = buckets[:0]
 		for i := range sweeps.buckets {

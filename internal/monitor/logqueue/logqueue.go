@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 const (
@@ -88,10 +90,7 @@ func (q *Queue) Flush() {
 	if drained == nil {
 		return
 	}
-	select {
-	case <-drained:
-	case <-time.After(flushTimeout):
-	}
+	wait.Receive(drained, flushTimeout)
 }
 
 // Logger returns a logger that passes records to h while the queue has space.

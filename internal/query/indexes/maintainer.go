@@ -193,15 +193,9 @@ func (m *Maintainer) Run(ctx context.Context) {
 func (m *Maintainer) waitForChange(ctx context.Context, d time.Duration) {
 	var due <-chan time.Time
 	if len(m.states) > 0 { // Only this goroutine modifies states
-		t := time.NewTimer(d)
-		defer t.Stop()
-		due = t.C
+		due = time.After(d)
 	}
-	select {
-	case <-ctx.Done():
-	case <-m.changed:
-	case <-due:
-	}
+	m.changed.Wait(ctx.Done(), due)
 }
 
 func (m *Maintainer) setLastError(err error) {

@@ -79,12 +79,7 @@ func (c *Counter) HandleCount(q CountRequest) (CountRequest, error) {
 
 // Run serves count requests until the context ends. hintStore returns nil until that store is open.
 func (c *Counter) Run(ctx context.Context, hintStore func() *replica.Hints) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-c.wake:
-		}
+	for c.wake.Wait(ctx.Done(), nil) {
 		c.mu.Lock()
 		q := c.request
 		c.mu.Unlock()

@@ -32,10 +32,7 @@ func (r *Repairer) runTreeRebuilder(ctx context.Context) {
 	}
 	tick := time.NewTicker(passInterval)
 	defer tick.Stop()
-	for {
-		if !r.rebuildTrees(ctx) {
-			return
-		}
+	for r.rebuildTrees(ctx) {
 		select {
 		case <-ctx.Done():
 			return

@@ -27,15 +27,12 @@ func (m *Migrator) Run(ctx context.Context) {
 		default:
 			interval = maxRetryInterval
 		}
-		tick := time.NewTimer(interval)
 		select {
 		case <-ctx.Done():
-			tick.Stop()
 			return
 		case <-m.changed:
-			tick.Stop()
 			interval = minPollInterval
-		case <-tick.C:
+		case <-time.After(interval):
 		}
 	}
 }

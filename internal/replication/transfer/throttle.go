@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 // stopCheckInterval is how often a throttled sender checks whether its job has stopped.
@@ -25,10 +27,8 @@ func (s *sender) waitToSend(ctx context.Context, bytes int) error {
 				cancel(err)
 				return
 			}
-			select {
-			case <-done:
+			if wait.Receive(done, stopCheckInterval) {
 				return
-			case <-time.After(stopCheckInterval):
 			}
 		}
 	})

@@ -5,9 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"unkai/internal/base/wait"
 	"unkai/internal/store/disk/pebblefs"
+
+	"github.com/cockroachdb/pebble/v2"
 )
 
 // compactionBackoff adds exponential backoff to compactions that hit a corrupt block. Pebble
@@ -82,14 +83,8 @@ func (b *compactionBackoff) unlockAndWait(id int, shouldWait bool) {
 	}
 	remaining := time.Until(b.notBefore)
 	b.mu.Unlock()
-	if !shouldWait || remaining <= 0 {
-		return
-	}
-	t := time.NewTimer(remaining)
-	defer t.Stop()
-	select {
-	case <-b.done:
-	case <-t.C:
+	if shouldWait && remaining > 0 {
+		wait.Receive(b.done, remaining)
 	}
 }
 

@@ -37,12 +37,7 @@ func (c *converter) requestBucket(b unkai.Bucket) {
 
 // run converts the requested buckets until ctx is done.
 func (c *converter) run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-c.wakeup:
-		}
+	for c.wakeup.Wait(ctx.Done(), nil) {
 		for b := range c.wanted {
 			if c.wanted[b].Swap(false) {
 				if err := c.convertBucket(ctx, unkai.Bucket(b)); err != nil {

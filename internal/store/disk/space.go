@@ -92,12 +92,7 @@ func (m *spaceMonitor) throttleCommit(done <-chan struct{}) {
 		if pressure == 0 {
 			return
 		}
-		t := time.NewTimer(time.Duration(pressure) * throttleStep / 100)
-		select {
-		case <-t.C:
-		case <-done:
-		}
-		t.Stop()
+		wait.Receive(done, time.Duration(pressure)*throttleStep/100)
 		if pressure < 100 {
 			return
 		}
@@ -154,13 +149,7 @@ func (m *spaceMonitor) requestSample() { m.wakeup.Notify() }
 func (m *spaceMonitor) run(done <-chan struct{}, reclaimSpace func()) {
 	t := time.NewTicker(spaceSampleInterval)
 	defer t.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case <-t.C:
-		case <-m.wakeup:
-		}
+	for m.wakeup.Wait(done, t.C) {
 		m.sampleDisk()
 		reclaimSpace()
 	}
