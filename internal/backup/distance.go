@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"unkai/internal/base/wait"
 )
 
 const (
@@ -36,15 +36,9 @@ const (
 // return before the first part is fetched.
 func (s *Source) MeasureDistances(ctx context.Context, probe func(ctx context.Context, node string) error) {
 	roundTrips := make([]time.Duration, len(s.Nodes))
-	var probes errgroup.Group
-	probes.SetLimit(maxProbes)
-	for i, node := range s.Nodes {
-		probes.Go(func() error {
-			roundTrips[i] = measureRoundTrip(ctx, node, probe)
-			return nil
-		})
-	}
-	_ = probes.Wait() // a node that fails is only not preferred
+	wait.ForEachIndex(len(s.Nodes), maxProbes, func(i int) {
+		roundTrips[i] = measureRoundTrip(ctx, s.Nodes[i], probe) // a node that fails is only not preferred
+	})
 
 	nearest, farthest := unknownRoundTrip, time.Duration(0)
 	for _, d := range roundTrips {

@@ -143,30 +143,19 @@ func (u *Updater) updateParts(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	u.slots = make(chan struct{}, u.Workers)
-	todo := make(chan int, u.Parts)
-	for part := range u.Parts {
-		todo <- part
-	}
-	close(todo)
-	var workers sync.WaitGroup
-	for range u.Workers + maxSyncing {
-		workers.Go(func() {
-			for part := range todo {
-				if ctx.Err() != nil {
-					return
-				}
-				if err := u.updatePart(ctx, part); err != nil {
-					stop(err)
-					return
-				}
-				u.done.Add(1)
-			}
-		})
-	}
 	finished := make(chan struct{})
 	go func() {
-		workers.Wait()
-		close(finished)
+		defer close(finished)
+		wait.ForEachIndex(u.Parts, u.Workers+maxSyncing, func(part int) {
+			if ctx.Err() != nil {
+				return
+			}
+			if err := u.updatePart(ctx, part); err != nil {
+				stop(err)
+				return
+			}
+			u.done.Add(1)
+		})
 	}()
 	for !wait.Receive(finished, checkpointInterval) {
 		if err := u.saveCheckpoint(); err != nil {

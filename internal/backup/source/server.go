@@ -161,23 +161,17 @@ func (p *partWriter) diffBuckets(ctx context.Context, space ring.Space, first, b
 		byteLimit = 0
 	}
 	diffs := make([]listing.BucketDiff, buckets)
-	slots := make(chan struct{}, diffConcurrency)
-	var wg sync.WaitGroup
-	for i := range diffs {
-		if slots <- struct{}{}; ctx.Err() != nil {
-			break
+	wait.ForEachIndex(buckets, diffConcurrency, func(i int) {
+		if ctx.Err() != nil {
+			return
 		}
-		wg.Go(func() {
-			b := unkai.Bucket(first + i)
-			prev := findDigests(p.PrevDigests, store.HashRange{First: space.FirstHash(b), Last: space.LastHash(b)})
-			var err error
-			if diffs[i], err = p.DiffBucket(ctx, b, prev, listing.BackupID(p.BackupID), byteLimit/buckets, keepAlive); err != nil {
-				stop(err)
-			}
-			<-slots
-		})
-	}
-	wg.Wait()
+		b := unkai.Bucket(first + i)
+		prev := findDigests(p.PrevDigests, store.HashRange{First: space.FirstHash(b), Last: space.LastHash(b)})
+		var err error
+		if diffs[i], err = p.DiffBucket(ctx, b, prev, listing.BackupID(p.BackupID), byteLimit/buckets, keepAlive); err != nil {
+			stop(err)
+		}
+	})
 	return diffs, context.Cause(ctx)
 }
 

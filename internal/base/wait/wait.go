@@ -1,9 +1,10 @@
-// Package wait provides a cancellable sleep and ticker, exponential backoff and a wake-up signal.
+// Package wait waits for timers, wake-up signals and concurrent calls.
 package wait
 
 import (
 	"context"
 	"iter"
+	"sync"
 	"time"
 )
 
@@ -90,4 +91,23 @@ func (s Signal) Wait(done <-chan struct{}, timer <-chan time.Time) bool {
 	case <-timer:
 	}
 	return true
+}
+
+// ForEach calls f concurrently for all items, and waits for the calls.
+func ForEach[T any](items []T, f func(i int, item T)) {
+	ForEachIndex(len(items), len(items), func(i int) { f(i, items[i]) })
+}
+
+// ForEachIndex calls f for 0 to n-1, and waits for the calls. Up to limit calls run concurrently.
+func ForEachIndex(n, limit int, f func(i int)) {
+	var calls sync.WaitGroup
+	slots := make(chan struct{}, limit)
+	for i := range n {
+		slots <- struct{}{}
+		calls.Go(func() {
+			defer func() { <-slots }()
+			f(i)
+		})
+	}
+	calls.Wait()
 }

@@ -75,3 +75,21 @@ func TestReceiveAndWaitReportWhyTheyReturn(t *testing.T) {
 		}
 	})
 }
+
+func TestForEachRunsConcurrentlyUpToTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start, got := time.Now(), make([]time.Duration, 3)
+		ForEachIndex(len(got), 2, func(i int) {
+			time.Sleep(time.Second)
+			got[i] = time.Since(start)
+		})
+		if want := []time.Duration{time.Second, time.Second, 2 * time.Second}; !slices.Equal(got, want) {
+			t.Errorf("the calls ended after %v, want %v", got, want)
+		}
+		start = time.Now()
+		ForEach(got, func(_ int, d time.Duration) { time.Sleep(d) })
+		if took := time.Since(start); took != 2*time.Second {
+			t.Errorf("ForEach took %v, want 2s", took)
+		}
+	})
+}

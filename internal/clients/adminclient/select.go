@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"unkai/internal/base/wait"
 	"unkai/internal/clients/netclient"
 )
 
@@ -26,15 +27,11 @@ func (c Client) SelectAddresses(ctx context.Context, addresses []string) (usable
 	startGracePeriod := sync.OnceFunc(func() { gracePeriod.Reset(selectGracePeriod) })
 	isReady := make([]bool, len(addresses))
 	errs := make([]error, len(addresses))
-	var wg sync.WaitGroup
-	for i, address := range addresses {
-		wg.Go(func() {
-			if isReady[i], errs[i] = c.probe(ctx, address, "/readyz"); isReady[i] {
-				startGracePeriod()
-			}
-		})
-	}
-	wg.Wait()
+	wait.ForEach(addresses, func(i int, address string) {
+		if isReady[i], errs[i] = c.probe(ctx, address, "/readyz"); isReady[i] {
+			startGracePeriod()
+		}
+	})
 	isAnyReady := slices.Contains(isReady, true)
 	for i, err := range errs {
 		switch {

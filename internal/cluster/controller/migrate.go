@@ -125,16 +125,12 @@ type TransferProgress struct {
 
 // fetchProgress returns the transfer progress of those nodes that are at top's epoch.
 func (ctl *Controller) fetchProgress(ctx context.Context, top *topology.Topology, nodes []topology.Node) map[unkai.Seat]*TransferProgress {
-	ids := make([]unkai.NodeID, len(nodes))
-	for i, m := range nodes {
-		ids[i] = m.ID
-	}
 	out := map[unkai.Seat]*TransferProgress{}
-	for i, report := range peer.FanOut(ctx, ids, progressTimeout, func(ctx context.Context, id unkai.NodeID) *TransferProgress {
-		if ctl.isSkipped(id) {
+	for i, report := range peer.FanOut(ctx, nodes, progressTimeout, func(ctx context.Context, n topology.Node) *TransferProgress {
+		if ctl.isSkipped(n.ID) {
 			return nil
 		}
-		return ctl.cfg.Nodes.FetchTransferProgress(ctx, id, top.Epoch)
+		return ctl.cfg.Nodes.FetchTransferProgress(ctx, n.ID, top.Epoch)
 	}) {
 		if report != nil { // otherwise the next poll retries
 			out[nodes[i].Seat] = report

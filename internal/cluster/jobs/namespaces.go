@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -149,18 +148,14 @@ const propagationTimeout = 5 * time.Second
 func (o *Operator) awaitPropagation(ctx context.Context, top *topology.Topology) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	for _, m := range top.Nodes {
+	wait.ForEach(top.Nodes, func(_ int, m topology.Node) {
 		if !o.cfg.Nodes.IsReachable(m.ID) {
-			continue
+			return
 		}
-		wg.Go(func() {
-			if _, err := o.pollKeyCount(ctx, m.ID, nsstats.CountRequest{Epoch: top.Epoch, Done: true}); err != nil {
-				o.cfg.Log.Warn("a node has not yet acknowledged a topology change", "node", m.ID, "err", err)
-			}
-		})
-	}
-	wg.Wait()
+		if _, err := o.pollKeyCount(ctx, m.ID, nsstats.CountRequest{Epoch: top.Epoch, Done: true}); err != nil {
+			o.cfg.Log.Warn("a node has not yet acknowledged a topology change", "node", m.ID, "err", err)
+		}
+	})
 }
 
 func (o *Operator) parseNamespaceRequest(req api.NamespaceRequest) (func(*topology.Topology) (topology.Topology, error), error) {
@@ -280,11 +275,7 @@ func (o *Operator) countExpectingEmpty(ctx context.Context, top *topology.Topolo
 		}
 	}
 	counts, errs := make([]topology.KeyCount, len(top.Nodes)), make([]error, len(top.Nodes))
-	var wg sync.WaitGroup
-	for i, m := range top.Nodes {
-		wg.Go(func() { counts[i], errs[i] = o.countKeysOnNode(ctx, m.ID, countReq) })
-	}
-	wg.Wait()
+	wait.ForEach(top.Nodes, func(i int, m topology.Node) { counts[i], errs[i] = o.countKeysOnNode(ctx, m.ID, countReq) })
 	maxKeys := int64(0)
 	for _, c := range counts {
 		maxKeys = max(maxKeys, c.Keys)

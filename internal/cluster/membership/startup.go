@@ -149,22 +149,15 @@ func (st *starter) checkWithPeers(ctx context.Context) bool {
 func (st *starter) pollPeers(ctx context.Context, nodes []peerLocator) bool {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
 	var responded atomic.Bool
-	slots := make(chan struct{}, peer.MaxConcurrent)
-	for i, locate := range nodes {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			for !st.checkWithPeer(ctx, locate, i < maxSmallCluster) {
-				if wait.Sleep(ctx, checkRetryDelay) != nil {
-					return
-				}
+	wait.ForEachIndex(len(nodes), peer.MaxConcurrent, func(i int) {
+		for !st.checkWithPeer(ctx, nodes[i], i < maxSmallCluster) {
+			if wait.Sleep(ctx, checkRetryDelay) != nil {
+				return
 			}
-			responded.Store(true)
-		})
-	}
-	wg.Wait()
+		}
+		responded.Store(true)
+	})
 	return responded.Load()
 }
 

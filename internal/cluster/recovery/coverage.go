@@ -8,13 +8,14 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/peer"
 	"unkai/internal/store"
+
+	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -79,20 +80,15 @@ func (c *Coverage) verifyCopies(ctx context.Context, copies []bucketCopy) {
 	for batch := range slices.Chunk(copies, maxConcurrentVerifications) {
 		c.Participant.cfg.OnPhase(formatProgress("verifying the other replicas", done, len(copies), start))
 		errs := make([]error, len(batch))
-		var group errgroup.Group
-		for i, key := range batch {
-			group.Go(func() error {
-				errs[i] = c.Participant.Records.verifyBucket(ctx, key.node, key.bucket)
-				return errs[i]
-			})
-		}
-		err := group.Wait()
+		wait.ForEachIndex(len(batch), maxConcurrentVerifications, func(i int) {
+			errs[i] = c.Participant.Records.verifyBucket(ctx, batch[i].node, batch[i].bucket)
+		})
 		for i, key := range batch {
 			if c.verified[key] = errs[i] == nil; errs[i] != nil {
 				c.failedAt[key] = time.Now()
 			}
 		}
-		if err != nil {
+		if errors.Join(errs...) != nil {
 			return
 		}
 		done += len(batch)

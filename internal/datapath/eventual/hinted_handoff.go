@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"unkai"
@@ -50,11 +49,7 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 	}
 	var entries []store.Entry
 	flush := func() {
-		var wg sync.WaitGroup
-		for i := range entries {
-			wg.Go(func() { c.handOffHint(hints, b, &entries[i]) })
-		}
-		wg.Wait()
+		wait.ForEachIndex(len(entries), handoffBatchSize, func(i int) { c.handOffHint(hints, b, &entries[i]) })
 		entries = entries[:0]
 	}
 	for e, err := range hints.EventualEntries(b) {

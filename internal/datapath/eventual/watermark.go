@@ -177,17 +177,13 @@ func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkCli
 	}
 	granted := slices.Repeat([]bool{true}, len(req.Buckets))
 	responses := make([]PromiseResponse, len(top.Nodes))
-	var wg sync.WaitGroup
-	for i, n := range top.Nodes {
-		wg.Go(func() {
-			if n.ID == c.cfg.Self {
-				responses[i], _ = c.HandlePromise(ctx, &req) // An error leaves Granted empty, which denies all buckets
-				return
-			}
-			responses[i], _ = client.RequestPromise(ctx, n.ID, &req)
-		})
-	}
-	wg.Wait()
+	wait.ForEach(top.Nodes, func(i int, n topology.Node) {
+		if n.ID == c.cfg.Self {
+			responses[i], _ = c.HandlePromise(ctx, &req) // An error leaves Granted empty, which denies all buckets
+			return
+		}
+		responses[i], _ = client.RequestPromise(ctx, n.ID, &req)
+	})
 	seq := c.promiseSeq.Add(1)
 	for k, b := range req.Buckets {
 		for _, resp := range responses {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -291,22 +290,18 @@ func appendStale(all []*staleEntries, k dueKey, due int64) []*staleEntries {
 // correctEntries removes stale entries, or moves them if the TTL was extended. The buckets run
 // concurrently, so that their moves share an fsync. It reports whether any bucket succeeded.
 func (s *Sweeper) correctEntries(all []*staleEntries, onError func(unkai.Bucket, error)) bool {
-	var buckets sync.WaitGroup
 	var progressed atomic.Bool
-	for _, stale := range all {
-		buckets.Go(func() {
-			if err := s.removeStaleDue(stale.bucket, stale.entries); err != nil {
-				s.postponeExpiry(stale.bucket, stale.entries[0].Due)
-				onError(stale.bucket, err)
-				return
-			}
-			progressed.Store(true)
-			if due := stale.nextDue.Load(); due != store.NeverDue {
-				lowerDueTime(&s.Schedule.buckets[stale.bucket].expireDue, due)
-			}
-		})
-	}
-	buckets.Wait()
+	wait.ForEach(all, func(_ int, stale *staleEntries) {
+		if err := s.removeStaleDue(stale.bucket, stale.entries); err != nil {
+			s.postponeExpiry(stale.bucket, stale.entries[0].Due)
+			onError(stale.bucket, err)
+			return
+		}
+		progressed.Store(true)
+		if due := stale.nextDue.Load(); due != store.NeverDue {
+			lowerDueTime(&s.Schedule.buckets[stale.bucket].expireDue, due)
+		}
+	})
 	return progressed.Load()
 }
 

@@ -8,9 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -67,12 +66,7 @@ func (s *Sweeper) runPurges(ctx context.Context) {
 
 // forEachBucket calls f for up to maxSweepWorkers buckets at a time.
 func forEachBucket(buckets []unkai.Bucket, f func(unkai.Bucket)) {
-	var group errgroup.Group
-	group.SetLimit(maxSweepWorkers)
-	for _, b := range buckets {
-		group.Go(func() error { f(b); return nil })
-	}
-	_ = group.Wait() // No call returns an error
+	wait.ForEachIndex(len(buckets), maxSweepWorkers, func(i int) { f(buckets[i]) })
 }
 
 func (s *Sweeper) isReadyToPurge(b unkai.Bucket, now int64) bool {

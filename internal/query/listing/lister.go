@@ -209,23 +209,19 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results, maxKeys := make([]bucketResult, len(ranges)), p.maxStepKeys()
-	var wg sync.WaitGroup
-	for i, r := range ranges {
-		wg.Go(func() {
-			req := listRequest{hashes: r, only: p.requestedRanges(r), prefixes: p.query.Prefixes, limit: maxKeys, bytes: p.bytes}
-			if len(req.only) == 0 && len(p.query.Only) > 0 {
-				results[i].covered = r.Last // No requested range lies in this bucket
-				return
-			}
-			if len(ranges) > 1 { // Allow twice the even share, because buckets differ in size
-				req.limit, req.bytes = 2*maxKeys/len(ranges)+1, 2*p.bytes/len(ranges)+1
-			}
-			if results[i] = p.listBucket(ctx, &p.query, &req); results[i].err != nil {
-				cancel()
-			}
-		})
-	}
-	wg.Wait()
+	wait.ForEach(ranges, func(i int, r store.HashRange) {
+		req := listRequest{hashes: r, only: p.requestedRanges(r), prefixes: p.query.Prefixes, limit: maxKeys, bytes: p.bytes}
+		if len(req.only) == 0 && len(p.query.Only) > 0 {
+			results[i].covered = r.Last // No requested range lies in this bucket
+			return
+		}
+		if len(ranges) > 1 { // Allow twice the even share, because buckets differ in size
+			req.limit, req.bytes = 2*maxKeys/len(ranges)+1, 2*p.bytes/len(ranges)+1
+		}
+		if results[i] = p.listBucket(ctx, &p.query, &req); results[i].err != nil {
+			cancel()
+		}
+	})
 	for i := range results { // Prefer the original error to the cancellations that it caused
 		if e := results[i].err; e != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			err = e

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 )
 
@@ -129,16 +130,12 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
 	}
 	r.pairs.mu.Unlock()
 	same := make([]bool, len(due))
-	var wg sync.WaitGroup
-	for i, p := range due {
-		wg.Go(func() {
-			var err error
-			if same[i], err = r.ComparePairDigest(ctx, p.peer, digests[i]); err != nil {
-				r.Log.Debug("failed to compare digests with a node", "node", p.peer.String(), "err", err)
-			}
-		})
-	}
-	wg.Wait()
+	wait.ForEach(due, func(i int, p *nodePair) {
+		var err error
+		if same[i], err = r.ComparePairDigest(ctx, p.peer, digests[i]); err != nil {
+			r.Log.Debug("failed to compare digests with a node", "node", p.peer.String(), "err", err)
+		}
+	})
 	r.pairs.mu.Lock()
 	defer r.pairs.mu.Unlock()
 	for i, p := range due {

@@ -2,9 +2,9 @@ package repair
 
 import (
 	"context"
-	"sync"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/merkle"
 	"unkai/internal/replication/bucketrpc"
 )
@@ -37,11 +37,7 @@ func (r *Repairer) compareRoots(ctx context.Context, comparisons []comparison) {
 		}
 	}
 	responses := make([][]rootInfo, len(order))
-	var wg sync.WaitGroup
-	for n, id := range order {
-		wg.Go(func() { responses[n] = r.fetchRoots(ctx, id, comparisons, shared[id]) })
-	}
-	wg.Wait()
+	wait.ForEach(order, func(n int, id unkai.NodeID) { responses[n] = r.fetchRoots(ctx, id, comparisons, shared[id]) })
 	for n, id := range order {
 		for k, i := range shared[id] {
 			c := &comparisons[i]

@@ -4,9 +4,9 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -59,11 +59,7 @@ func (m *Migrator) rankAsSender(top *topology.Topology, r *topology.Route) int {
 func fetchFromEach[Request, Result any](requests map[unkai.NodeID]Request, fetch func(unkai.NodeID, Request) Result) ([]unkai.NodeID, []Result) {
 	ids := slices.Sorted(maps.Keys(requests))
 	results := make([]Result, len(ids))
-	var wg sync.WaitGroup
-	for i, id := range ids {
-		wg.Go(func() { results[i] = fetch(id, requests[id]) })
-	}
-	wg.Wait()
+	wait.ForEach(ids, func(i int, id unkai.NodeID) { results[i] = fetch(id, requests[id]) })
 	return ids, results
 }
 

@@ -8,9 +8,10 @@ import (
 	"math/rand/v2"
 	"net"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 const (
@@ -63,15 +64,12 @@ func (l *Workload) deleteKeys() (firstErr error) {
 func (l *Workload) deleteAt(endpoint string) error {
 	conns := uint64(min(cleanupConns, l.Connections))
 	errs := make([]error, conns)
-	var wg sync.WaitGroup
-	for i := range conns {
-		wg.Go(func() {
-			d := deleter{workload: l, endpoint: endpoint}
-			defer d.close()
-			errs[i] = d.deleteRange(i*uint64(l.Keys)/conns, (i+1)*uint64(l.Keys)/conns)
-		})
-	}
-	wg.Wait()
+	wait.ForEachIndex(len(errs), cleanupConns, func(i int) {
+		d := deleter{workload: l, endpoint: endpoint}
+		defer d.close()
+		part, keys := uint64(i), uint64(l.Keys)
+		errs[i] = d.deleteRange(part*keys/conns, (part+1)*keys/conns)
+	})
 	return cmp.Or(errs...)
 }
 

@@ -101,20 +101,13 @@ func (r *runner) close() {
 // dialAll opens all connections. If one fails, it closes the others.
 func dialAll(ctx context.Context, l *Workload) ([]net.Conn, error) {
 	conns, errs := make([]net.Conn, l.Connections), make([]error, l.Connections)
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentDials)
-	for i := range conns {
-		wg.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
-			if ctx.Err() != nil {
-				errs[i] = ctx.Err()
-				return
-			}
-			conns[i], errs[i] = l.dial(ctx, l.Endpoints[i%len(l.Endpoints)], l.Timeout)
-		})
-	}
-	wg.Wait()
+	wait.ForEachIndex(len(conns), maxConcurrentDials, func(i int) {
+		if ctx.Err() != nil {
+			errs[i] = ctx.Err()
+			return
+		}
+		conns[i], errs[i] = l.dial(ctx, l.Endpoints[i%len(l.Endpoints)], l.Timeout)
+	})
 	for i, err := range errs {
 		if err == nil {
 			continue

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/tools/check"
 )
 
@@ -175,22 +175,18 @@ func (v *eventualVerifier) awaitConvergence() (diverged, violations []string) {
 func (v *eventualVerifier) compareNodes() (majority map[string][]string, diverged []string) {
 	nodes := make([]map[string][]string, len(v.cfg.HTTPAddrs))
 	errs := make([]error, len(nodes))
-	var wg sync.WaitGroup
-	for i, address := range v.cfg.HTTPAddrs {
-		wg.Go(func() {
-			hc := newHTTPClient(address, &v.cfg)
-			defer hc.close()
-			nodes[i] = map[string][]string{}
-			for _, key := range v.allKeys() {
-				values, _, res := hc.readKey(key)
-				if errs[i] = res.Err; res.Err != nil {
-					return
-				}
-				nodes[i][key] = values
+	wait.ForEach(v.cfg.HTTPAddrs, func(i int, address string) {
+		hc := newHTTPClient(address, &v.cfg)
+		defer hc.close()
+		nodes[i] = map[string][]string{}
+		for _, key := range v.allKeys() {
+			values, _, res := hc.readKey(key)
+			if errs[i] = res.Err; res.Err != nil {
+				return
 			}
-		})
-	}
-	wg.Wait()
+			nodes[i][key] = values
+		}
+	})
 	isEqual := func(a, b map[string][]string) bool { return maps.EqualFunc(a, b, slices.Equal[[]string]) }
 	votes := 0
 	for i, node := range nodes {
