@@ -191,7 +191,7 @@ func TestImportsMatchTheTable(t *testing.T) {
 		for _, path := range importPaths(s) {
 			to, inModule := strings.CutPrefix(path, module+"/")
 			switch {
-			case path == module, to == "internal/base/wait", to == "internal/core/invariants":
+			case path == module, to == "internal/base/sliceutil", to == "internal/base/wait", to == "internal/core/invariants":
 			case inModule:
 				if !slices.Contains(table[s.pkg].mayImport, to) {
 					t.Errorf("%s: %s may not import %s", s.path, s.pkg, to)

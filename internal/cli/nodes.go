@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+
+	"github.com/spf13/cobra"
 )
 
 func newNodesCommand(app *app) *cobra.Command {
@@ -84,16 +85,11 @@ func waitForNodes(ctx context.Context, app *app, client adminclient.Client, want
 
 // countReadyNodes counts the nodes that are alive, attached and report no problem. It returns 0
 // while a job runs, buckets migrate or keys are unavailable.
-func countReadyNodes(n *api.NodeList) (ready int) {
+func countReadyNodes(n *api.NodeList) int {
 	if n.Migrating > 0 || n.Unavailable > 0 || n.Job != nil {
 		return 0
 	}
-	for _, m := range n.Nodes {
-		if m.Alive && m.State == "attached" && m.Problem == "" {
-			ready++
-		}
-	}
-	return ready
+	return sliceutil.Count(n.Nodes, func(m api.Node) bool { return m.Alive && m.State == "attached" && m.Problem == "" })
 }
 
 // fetchNames returns the names of all nodes, or nil if the request fails.

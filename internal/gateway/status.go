@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/admin"
@@ -52,13 +53,8 @@ func (gw *Gateway) notReadyReason() string {
 	return ""
 }
 
-func (gw *Gateway) countReachableNodes() (n int) {
-	for _, id := range gw.watcher.Topology().NodeIDs() {
-		if gw.transport.IsAlive(id) {
-			n++
-		}
-	}
-	return n
+func (gw *Gateway) countReachableNodes() int {
+	return sliceutil.Count(gw.watcher.Topology().NodeIDs(), gw.transport.IsAlive)
 }
 
 func (gw *Gateway) status() api.Status {

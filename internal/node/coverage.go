@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/topology"
@@ -99,12 +100,7 @@ func (d *localData) checkCoverage(ctx context.Context, coverage *recovery.Covera
 // mayDropBucket reports whether this node may delete its former copy of a bucket. That copy may be
 // the last one while the bucket's replicas are down.
 func (d *localData) mayDropBucket(top *topology.Topology, b unkai.Bucket) bool {
-	isServing, serving := d.cluster.members.ServingFunc(top), 0
-	for _, id := range top.Route(b).CurrentReplicas() {
-		if isServing(id) {
-			serving++
-		}
-	}
+	serving := sliceutil.Count(top.Route(b).CurrentReplicas(), d.cluster.members.ServingFunc(top))
 	if d.cfg.Store == StoreMemory || serving >= top.CoveringReplicas(b) {
 		return true
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/node"
 )
 
@@ -26,12 +27,7 @@ func summarizeStatus(s *api.Status, names Names) string {
 	case !s.Ready:
 		return s.State
 	case s.Gateway:
-		up := 0
-		for _, l := range s.Links {
-			if l.Up {
-				up++
-			}
-		}
+		up := sliceutil.Count(s.Links, func(l api.Link) bool { return l.Up })
 		return fmt.Sprintf("gateway, connected to %d of %s", up, Plural(len(s.Links), "node"))
 	case s.FaultTolerance == nil:
 		return s.State

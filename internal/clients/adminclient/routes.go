@@ -9,6 +9,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/base/sliceutil"
 )
 
 const usersPath = "/v1/users"
@@ -29,12 +30,7 @@ func (c Client) CheckSettled(ctx context.Context, size int) error {
 	if err != nil {
 		return err
 	}
-	attached := 0
-	for _, n := range list.Nodes {
-		if n.Alive && n.State == "attached" {
-			attached++
-		}
-	}
+	attached := sliceutil.Count(list.Nodes, func(n api.Node) bool { return n.Alive && n.State == "attached" })
 	if attached < size || list.Migrating > 0 {
 		return fmt.Errorf("%d of %d nodes are attached and %d buckets are migrating", attached, size, list.Migrating)
 	}

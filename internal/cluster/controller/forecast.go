@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/topology"
 )
 
@@ -69,13 +70,8 @@ func (ctl *Controller) blockedReason(top *topology.Topology) string {
 	return ""
 }
 
-func (ctl *Controller) countReachableManagers(top *topology.Topology) (n int) {
-	for _, id := range top.Managers {
-		if ctl.cfg.Nodes.IsReachable(id) {
-			n++
-		}
-	}
-	return n
+func (ctl *Controller) countReachableManagers(top *topology.Topology) int {
+	return sliceutil.Count(top.Managers, ctl.cfg.Nodes.IsReachable)
 }
 
 // soleUnreachableNode returns the only unreachable attached node. It returns 0 if there are none or

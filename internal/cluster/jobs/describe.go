@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/humanize"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/topology"
 )
 
@@ -203,12 +204,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 			out = append(out, fmt.Sprintf(format, args...))
 		}
 	}
-	alive := 0
-	for _, id := range top.Managers {
-		if o.cfg.Nodes.IsReachable(id) {
-			alive++
-		}
-	}
+	alive := sliceutil.Count(top.Managers, o.cfg.Nodes.IsReachable)
 	addBlocker := func(cond bool, format string, args ...any) {
 		addReason(cond, format, args...)
 		stuck = stuck || cond

@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
@@ -240,12 +241,7 @@ const missedDeleteTimeout = 5 * time.Second
 func (o *Operator) checkEmpty(ctx context.Context, top *topology.Topology, countReq nsstats.CountRequest) error {
 	for start := time.Now(); ; countReq.ID++ {
 		counts, err := o.countExpectingEmpty(ctx, top, countReq)
-		nodesWithKeys := 0
-		for _, c := range counts {
-			if c.Keys > 0 {
-				nodesWithKeys++
-			}
-		}
+		nodesWithKeys := sliceutil.Count(counts, func(c topology.KeyCount) bool { return c.Keys > 0 })
 		if nodesWithKeys == 0 || nodesWithKeys >= min(top.N, len(top.Nodes)) || time.Since(start) > missedDeleteTimeout {
 			return err
 		}

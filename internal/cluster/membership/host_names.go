@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 )
 
 // seedAddresses holds the addresses of each --join host name that identifies a single machine. The
@@ -50,12 +51,7 @@ func (s *seedAddresses) findName(names []string, addr string) string {
 // isSingleMachine reports whether addrs holds at most one IPv4 and one IPv6 address. The name of a
 // service that covers several nodes has more.
 func isSingleMachine(addrs []string) bool {
-	ipv6 := 0
-	for _, addr := range addrs {
-		if strings.HasPrefix(addr, "[") {
-			ipv6++
-		}
-	}
+	ipv6 := sliceutil.Count(addrs, func(addr string) bool { return strings.HasPrefix(addr, "[") })
 	return ipv6 <= 1 && len(addrs)-ipv6 <= 1
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/disaster"
 	"unkai/internal/core/paxos"
@@ -54,12 +55,7 @@ type blockedError struct {
 
 // tryRestore starts the recovery, or returns why this node does not.
 func (p *Participant) tryRestore(s *survey, waited time.Duration) error {
-	managers := 0
-	for _, id := range s.top.Managers {
-		if s.reports[id] != nil {
-			managers++
-		}
-	}
+	managers := sliceutil.Count(s.top.Managers, func(id unkai.NodeID) bool { return s.reports[id] != nil })
 	absent := api.FormatNodeIDs(slices.DeleteFunc(s.top.NodeIDs(), func(id unkai.NodeID) bool { return s.reports[id] != nil }))
 	switch {
 	case s.latestRequest() != nil:

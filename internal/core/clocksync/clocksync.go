@@ -8,6 +8,8 @@ package clocksync
 import (
 	"cmp"
 	"slices"
+
+	"unkai/internal/base/sliceutil"
 )
 
 const (
@@ -169,13 +171,8 @@ func estimateTime(current Estimate, own int64, members int, samples []Sample) Es
 
 func compareLo(a, b Interval) int { return cmp.Compare(a.Lo, b.Lo) }
 
-func countAgreeing(clocks []Interval, offset int64) (n int) {
-	for _, c := range clocks {
-		if c.Agrees(Point(offset)) {
-			n++
-		}
-	}
-	return n
+func countAgreeing(clocks []Interval, offset int64) int {
+	return sliceutil.Count(clocks, func(c Interval) bool { return c.Agrees(Point(offset)) })
 }
 
 // findBounds returns the latest time that a majority of the clocks has reached and the earliest

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
 )
@@ -84,10 +85,10 @@ func NewPlan(req *Request, inventories []Inventory) (*Plan, error) {
 		b := unkai.Bucket(i)
 		bucket := p.listCopies(b)
 		replicas := p.chooseReplicas(b, &bucket)
-		isCovered := bucket.count(func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
-		switch awaited := len(replicas) - bucket.count(func(c Copy) bool { return c.IsReplica }); {
+		isCovered := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition == Intact }) >= p.base.CoveringReplicas(b)
+		switch awaited := len(replicas) - sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.IsReplica }); {
 		case isCovered || awaited == len(replicas) || p.isExactSnapshot(b, &bucket, awaited):
-		case awaited == 0 && bucket.count(func(c Copy) bool { return c.Condition != Empty }) == 0:
+		case awaited == 0 && sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition != Empty }) == 0:
 			s.Lost = append(s.Lost, b)
 		default:
 			s.Suspect = append(s.Suspect, b)
@@ -263,17 +264,8 @@ func (p *planner) pickEmptyReplica(b unkai.Bucket) (id unkai.NodeID) {
 // isExactSnapshot reports whether enough snapshots of b are complete, and all of them agree.
 func (p *planner) isExactSnapshot(b unkai.Bucket, bucket *Bucket, awaited int) bool {
 	isPreview := p.survivors[0].Buckets == nil
-	complete := bucket.count(func(c Copy) bool { return c.Condition <= Outdated })
+	complete := sliceutil.Count(bucket.Copies, func(c Copy) bool { return c.Condition <= Outdated })
 	return p.req.Restored && !isPreview && !bucket.Differs() && complete > 0 && complete+awaited >= p.base.CoveringReplicas(b)
-}
-
-func (b *Bucket) count(matches func(Copy) bool) (n int) {
-	for _, c := range b.Copies {
-		if matches(c) {
-			n++
-		}
-	}
-	return n
 }
 
 func (b *Bucket) nodes() (out []unkai.NodeID) {

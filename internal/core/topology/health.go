@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 )
 
 // Health describes the cluster's availability and fault tolerance for a given set of live nodes.
@@ -244,13 +245,7 @@ func (tb *toleranceBuilder) buildTolerance(hc *healthCheck) Tolerance {
 
 // countSpare returns how many more members of g can fail. It is negative if g lacks its quorum.
 func (hc *healthCheck) countSpare(g quorumGroup) int {
-	spare := -g.required
-	for _, s := range g.seats {
-		if hc.alive[s] {
-			spare++
-		}
-	}
-	return spare
+	return sliceutil.Count(g.seats, func(s unkai.Seat) bool { return hc.alive[s] }) - g.required
 }
 
 // checkBucket lowers tb to the fault tolerance of bucket b, and reports whether b has all its
@@ -360,11 +355,6 @@ func (p *Placement) countSpareReplicas(set []unkai.Seat, isDead func(unkai.Seat)
 	return countAlive(set, isDead) - max(read, write)
 }
 
-func countAlive(seats []unkai.Seat, isDead func(unkai.Seat) bool) (n int) {
-	for _, s := range seats {
-		if !isDead(s) {
-			n++
-		}
-	}
-	return n
+func countAlive(seats []unkai.Seat, isDead func(unkai.Seat) bool) int {
+	return sliceutil.Count(seats, func(s unkai.Seat) bool { return !isDead(s) })
 }

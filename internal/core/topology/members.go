@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 )
 
 // ErrRemoved reports that a node was removed from the cluster. Its data is stale and its ID is
@@ -192,12 +193,7 @@ func (p *Placement) chooseManagers(dead []unkai.NodeID) {
 func (p *Placement) reelectManagers(prev, dead []unkai.NodeID) error {
 	p.Managers = slices.Clone(prev)
 	p.chooseManagers(dead)
-	alive := 0
-	for _, id := range p.Managers {
-		if !slices.Contains(dead, id) {
-			alive++
-		}
-	}
+	alive := sliceutil.Count(p.Managers, func(id unkai.NodeID) bool { return !slices.Contains(dead, id) })
 	if 2*alive <= len(p.Managers) {
 		return fmt.Errorf("topology: %d of %d managers: %w", alive, len(p.Managers), ErrTooFewManagers)
 	}

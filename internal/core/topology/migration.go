@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 )
 
 // CountMigrating returns the number of buckets that are queued, being copied or not yet released.
@@ -132,12 +133,7 @@ func (p *Placement) IsCopied(b unkai.Bucket, finished []unkai.Seat) bool {
 		return false
 	}
 	_, write := p.quorumSizes(len(s.Replicas))
-	count := 0
-	for _, seat := range s.Replicas {
-		if slices.Contains(finished, seat) {
-			count++
-		}
-	}
+	count := sliceutil.Count(s.Replicas, func(seat unkai.Seat) bool { return slices.Contains(finished, seat) })
 	return count >= len(s.Replicas)-write+1
 }
 
@@ -166,12 +162,7 @@ func (p *Placement) canFormQuorum(set []unkai.Seat) bool {
 // Retired seats cannot respond and are not counted.
 func (p *Placement) canBlockQuorum(set, informed []unkai.Seat) bool {
 	read, write := p.quorumSizes(len(set))
-	uninformed := 0
-	for _, seat := range set {
-		if !slices.Contains(informed, seat) && !p.isRetired(seat) {
-			uninformed++
-		}
-	}
+	uninformed := sliceutil.Count(set, func(seat unkai.Seat) bool { return !slices.Contains(informed, seat) && !p.isRetired(seat) })
 	return uninformed < min(read, write)
 }
 

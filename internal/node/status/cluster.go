@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/cluster/controller"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/topology"
@@ -95,12 +96,7 @@ func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 func countLiveReplicas(top *topology.Topology, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
 	buckets := make([]int, len(top.Nodes)+1) // Indexed by the number of live replicas
 	for b := range top.Buckets {
-		n := 0
-		for _, id := range top.Route(unkai.Bucket(b)).CurrentReplicas() {
-			if isServing(id) {
-				n++
-			}
-		}
+		n := sliceutil.Count(top.Route(unkai.Bucket(b)).CurrentReplicas(), isServing)
 		buckets[n]++
 	}
 	for n, count := range buckets {

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"unkai"
+	"unkai/internal/base/sliceutil"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/replication/bucketrpc"
@@ -107,13 +108,8 @@ func (v *queryQuorum) recordFailure(id unkai.NodeID, err error) {
 }
 
 // countBuilders returns how many current replicas will respond once they have built the index.
-func (v *queryQuorum) countBuilders(route *topology.Route) (n int) {
-	for _, id := range route.CurrentReplicas() {
-		if slices.Contains(v.builders, id) {
-			n++
-		}
-	}
-	return n
+func (v *queryQuorum) countBuilders(route *topology.Route) int {
+	return sliceutil.Count(route.CurrentReplicas(), func(id unkai.NodeID) bool { return slices.Contains(v.builders, id) })
 }
 
 // recordResponse counts a response for the buckets on whose replica set both nodes agree.
