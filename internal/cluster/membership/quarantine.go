@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -113,12 +114,7 @@ func (hb *heartbeater) catchUpWith(ctx context.Context, id unkai.NodeID, epoch u
 
 // requireEpoch raises missedEpoch.
 func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
-	for {
-		old := q.missedEpoch.Load()
-		if old >= uint32(epoch) || q.missedEpoch.CompareAndSwap(old, uint32(epoch)) {
-			return
-		}
-	}
+	atomicutil.StoreMax(&q.missedEpoch, uint32(epoch))
 }
 
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/topology"
 )
 
@@ -24,9 +25,7 @@ func (d *drainTracker) recordTopology(top *topology.Topology, id unkai.NodeID) {
 	if slices.Contains(top.DrainedNodes(), id) {
 		next++
 	}
-	for old := d.state.Load(); next > old && !d.state.CompareAndSwap(old, next); {
-		old = d.state.Load()
-	}
+	atomicutil.StoreMax(&d.state, next)
 }
 
 func (d *drainTracker) isDrained() bool { return d.state.Load()&1 == 1 }

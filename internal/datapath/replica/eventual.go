@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
@@ -167,13 +168,7 @@ func (r *Local) Fetch(c *Call) bool {
 // tombstones that supersede such writes may be purged. Use WaitForInFlight to wait for merges in
 // progress.
 func (r *Local) PromiseWatermark(b unkai.Bucket, w unkai.Watermark) {
-	next := uint64(unkai.MakeBallot(w.Counter, w.Seat))
-	for {
-		old := r.promisedWatermarks[b].Load()
-		if old >= next || r.promisedWatermarks[b].CompareAndSwap(old, next) {
-			return
-		}
-	}
+	atomicutil.StoreMax(&r.promisedWatermarks[b], uint64(unkai.MakeBallot(w.Counter, w.Seat)))
 }
 
 // PromisedWatermark returns the highest watermark promised for a bucket.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/cluster/jobs"
 )
@@ -21,7 +22,7 @@ func (s *Reporter) RecordBackup(ctx context.Context) error {
 	if top == nil {
 		return jobs.ErrNoTopology
 	}
-	s.mergeLastBackup(s.Clock.Now())
+	atomicutil.StoreMax(&s.lastBackupAt, s.Clock.Now())
 	s.exchangeLastBackup(ctx, top.NodeIDs())
 	return nil
 }
@@ -37,19 +38,10 @@ func (s *Reporter) SyncLastBackup(ctx context.Context) {
 // exchangeLastBackup ignores nodes that are down or run an earlier release.
 func (s *Reporter) exchangeLastBackup(ctx context.Context, nodes []unkai.NodeID) {
 	for _, at := range lastBackupMethod.CallAll(ctx, s.RPC, nodes, s.Members.IsReachable, callTimeout, s.lastBackupAt.Load()) {
-		s.mergeLastBackup(at)
+		atomicutil.StoreMax(&s.lastBackupAt, at)
 	}
 }
 
 func (s *Reporter) handleLastBackup(_ unkai.NodeID, at int64) (int64, error) {
-	return s.mergeLastBackup(at), nil
-}
-
-// mergeLastBackup stores and returns the later of at and the stored time.
-func (s *Reporter) mergeLastBackup(at int64) int64 {
-	for {
-		if stored := s.lastBackupAt.Load(); stored >= at || s.lastBackupAt.CompareAndSwap(stored, at) {
-			return max(stored, at)
-		}
-	}
+	return atomicutil.StoreMax(&s.lastBackupAt, at), nil
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 )
 
 // bucketTable holds the state of each bucket apart from its records.
@@ -72,10 +73,7 @@ func (e *Engine) MinBallot(b unkai.Bucket) unkai.Ballot {
 }
 
 func (t *bucketTable) publishMinBallot(b unkai.Bucket, at unkai.Ballot) {
-	f := &t.minBallots[b]
-	for old := f.Load(); old < uint64(at) && !f.CompareAndSwap(old, uint64(at)); {
-		old = f.Load()
-	}
+	atomicutil.StoreMax(&t.minBallots[b], uint64(at))
 }
 
 // RaiseMinBallot implements store.Engine.

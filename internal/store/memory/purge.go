@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/store"
 )
 
@@ -49,7 +50,7 @@ func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target pur
 		return errFull
 	}
 	if ref.header.causalMetaLen() == 0 {
-		e.raiseMinBallot(b, uint64(ref.header.promise()))
+		atomicutil.StoreMax(&e.minBallots[b], uint64(ref.header.promise()))
 	}
 	if ref.header.kind() == store.KindItem || ref.header.causalMetaLen() > 0 {
 		e.notifyOutdated(hash, key)
@@ -65,17 +66,8 @@ func (e *Engine) purgeRecord(b unkai.Bucket, hash uint64, key []byte, target pur
 
 // RaiseMinBallot implements store.Engine.
 func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
-	e.raiseMinBallot(b, uint64(at))
+	atomicutil.StoreMax(&e.minBallots[b], uint64(at))
 	return nil
-}
-
-func (e *Engine) raiseMinBallot(b unkai.Bucket, ballot uint64) {
-	for minBallot := &e.minBallots[b]; ; {
-		current := minBallot.Load()
-		if current >= ballot || minBallot.CompareAndSwap(current, ballot) {
-			return
-		}
-	}
 }
 
 // purgeCorrupt removes the corrupt records that can be attributed to key.
