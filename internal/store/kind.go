@@ -59,3 +59,39 @@ func (r *Record) Validate() error {
 	}
 	return nil
 }
+
+// Counts holds record totals by kind.
+type Counts struct {
+	Items, Tombstones, Promises int64
+	Bytes                       int64 // Size of the keys, values and causal metadata of items
+}
+
+// CountRecord returns the counts for one record whose key, value and causal metadata total n bytes.
+func CountRecord(k Kind, n int) Counts {
+	switch k {
+	case KindItem:
+		return Counts{Items: 1, Bytes: int64(n)}
+	case KindTombstone:
+		return Counts{Tombstones: 1}
+	case KindPromise:
+		return Counts{Promises: 1}
+	default:
+		return Counts{}
+	}
+}
+
+// Add adds o to c.
+func (c *Counts) Add(o Counts) {
+	c.Items += o.Items
+	c.Tombstones += o.Tombstones
+	c.Promises += o.Promises
+	c.Bytes += o.Bytes
+}
+
+// Sub subtracts o from c.
+func (c *Counts) Sub(o Counts) {
+	c.Items -= o.Items
+	c.Tombstones -= o.Tombstones
+	c.Promises -= o.Promises
+	c.Bytes -= o.Bytes
+}

@@ -280,9 +280,9 @@ func (rb *runBuilder) markApplied(r *sortedRun) {
 		s.invalidateLookups(probe.mixed)
 		s.writes++
 		c := countOfEntry(entry)
-		s.counts.add(c)
-		s.takenCounts.add(c) // The run carries these counts into its commit group
-		r.counts.add(c)
+		s.counts.Add(c)
+		s.takenCounts.Add(c) // The run carries these counts into its commit group
+		r.counts.Add(c)
 	}
 	rb.e.bumpTermVersions(r.found.entries)
 	r.weight = int64(len(r.data) + len(r.entries)*runEntrySize + len(r.found.entries)*termKeySize)

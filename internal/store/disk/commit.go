@@ -46,7 +46,7 @@ type committer struct {
 	batch             *pebble.Batch
 	sortBuf           []sortedEntry // Reused by sortGroup
 	position          positionTracker
-	total             counts
+	total             store.Counts
 	countsBuf         []byte
 	countsProvisional bool // The stored counts include a delta; see legacy_ingest.go
 	purgedBuckets     []unkai.Bucket
@@ -193,7 +193,7 @@ func (c *committer) writeGroup(mask uint64) error {
 	for m := mask; m != 0; m &= m - 1 {
 		s := &c.mem.shards[bits.TrailingZeros64(m)]
 		s.mu.Lock()
-		c.total.add(s.startCommit())
+		c.total.Add(s.startCommit())
 		eagerWrites += s.eagerWrites
 		s.eagerWrites = 0
 		s.mu.Unlock()
@@ -204,7 +204,7 @@ func (c *committer) writeGroup(mask uint64) error {
 		if err := r.appendTo(b, &c.due); err != nil {
 			return fmt.Errorf("writing a record: %w", err)
 		}
-		c.total.add(r.counts)
+		c.total.Add(r.counts)
 	}
 	if err := c.encodeGroup(b, mask); err != nil {
 		return err
@@ -343,7 +343,7 @@ func (c *committer) recordPurge(b unkai.Bucket) {
 
 func (c *committer) putCounts(b *pebble.Batch) error {
 	c.countsProvisional = false
-	c.countsBuf = c.total.appendTo(c.countsBuf[:0])
+	c.countsBuf = appendCounts(c.countsBuf[:0], c.total)
 	if err := b.Set(countsKey, c.countsBuf, nil); err != nil {
 		return fmt.Errorf("writing record counts: %w", err)
 	}

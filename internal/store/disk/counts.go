@@ -9,53 +9,20 @@ import (
 	"unkai/internal/store"
 )
 
-// counts holds record totals. They are written in the same batches as the records.
-type counts struct {
-	items, tombstones, promises int64
-	bytes                       int64 // Size of the keys, values and causal metadata of items
+func countOfEntry(entry *store.Entry) store.Counts {
+	return store.CountRecord(entry.Record.Kind(), len(entry.Key)+entry.Record.Len())
 }
 
-// countOf returns the counts for one record whose key, value and causal metadata total n bytes.
-func countOf(k store.Kind, n int) counts {
-	switch k {
-	case store.KindItem:
-		return counts{items: 1, bytes: int64(n)}
-	case store.KindTombstone:
-		return counts{tombstones: 1}
-	case store.KindPromise:
-		return counts{promises: 1}
-	default:
-		return counts{}
-	}
-}
-
-func countOfEntry(entry *store.Entry) counts {
-	return countOf(entry.Record.Kind(), len(entry.Key)+entry.Record.Len())
-}
-
-func (c *counts) add(o counts) {
-	c.items += o.items
-	c.tombstones += o.tombstones
-	c.promises += o.promises
-	c.bytes += o.bytes
-}
-
-func (c *counts) sub(o counts) {
-	c.items -= o.items
-	c.tombstones -= o.tombstones
-	c.promises -= o.promises
-	c.bytes -= o.bytes
-}
-
-// appendTo appends the checksummed value of countsKey.
-func (c *counts) appendTo(dst []byte) []byte {
+// appendCounts appends the checksummed value of countsKey, which is written in the same batches as
+// the records.
+func appendCounts(dst []byte, c store.Counts) []byte {
 	start := len(dst)
-	dst = c.appendPlain(dst)
+	dst = appendPlainCounts(dst, c)
 	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
 }
 
-func (c *counts) appendPlain(dst []byte) []byte {
-	for _, n := range [...]int64{c.items, c.tombstones, c.promises, c.bytes} {
+func appendPlainCounts(dst []byte, c store.Counts) []byte {
+	for _, n := range [...]int64{c.Items, c.Tombstones, c.Promises, c.Bytes} {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(n))
 	}
 	return dst
@@ -63,9 +30,9 @@ func (c *counts) appendPlain(dst []byte) []byte {
 
 const countsSize = 32
 
-// decode decodes the output of appendTo, or the provisional counts of an earlier release: the
-// counts, a delta and a key. key is nil if there is no delta.
-func (c *counts) decode(stored []byte) (delta counts, key []byte, err error) {
+// decodeCounts decodes the output of appendCounts into c, or the provisional counts of an earlier
+// release: the counts, a delta and a key. key is nil if there is no delta.
+func decodeCounts(stored []byte, c *store.Counts) (delta store.Counts, key []byte, err error) {
 	v, err := stripChecksum(countsKey, stored)
 	if err != nil {
 		return delta, nil, err
@@ -73,16 +40,16 @@ func (c *counts) decode(stored []byte) (delta counts, key []byte, err error) {
 	if len(v) != countsSize && len(v) <= 2*countsSize {
 		return delta, nil, errCorruptMeta
 	}
-	c.decodePlain(v)
+	decodePlainCounts(v, c)
 	if len(v) > countsSize {
-		delta.decodePlain(v[countsSize:])
+		decodePlainCounts(v[countsSize:], &delta)
 		key = v[2*countsSize:]
 	}
 	return delta, key, nil
 }
 
-func (c *counts) decodePlain(v []byte) {
-	for i, n := range [...]*int64{&c.items, &c.tombstones, &c.promises, &c.bytes} {
+func decodePlainCounts(v []byte, c *store.Counts) {
+	for i, n := range [...]*int64{&c.Items, &c.Tombstones, &c.Promises, &c.Bytes} {
 		*n = int64(binary.LittleEndian.Uint64(v[8*i:]))
 	}
 }
@@ -90,11 +57,11 @@ func (c *counts) decodePlain(v []byte) {
 // readCounts loads the stored counts and resolves a provisional delta.
 func (c *committer) readCounts() error {
 	stored, _, readErr := readKey(c.db, bytes.Clone(countsKey), 0)
-	delta, key, err := c.total.decode(stored)
+	delta, key, err := decodeCounts(stored, &c.total)
 	if c.countsProvisional = key != nil; c.countsProvisional {
 		var ingested bool
 		if ingested, err = c.db.wasIngested(key); ingested {
-			c.total.add(delta)
+			c.total.Add(delta)
 		}
 	}
 	if err := cmp.Or(readErr, err); err != nil {

@@ -179,17 +179,17 @@ func checkSurvivors(t *testing.T, e *Engine, acked, written map[string]unkai.Bal
 // checkCounts compares the record counts and the due index with a full scan.
 func checkCounts(t *testing.T, e *Engine) {
 	t.Helper()
-	var c counts
+	var c store.Counts
 	for b := range e.cfg.Buckets {
 		for r, err := range e.Scan(unkai.Bucket(b)) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.add(countOfEntry(&r))
+			c.Add(countOfEntry(&r))
 		}
 	}
 	st := e.Stats()
-	if got := (counts{st.Items, st.Tombstones, st.Promises, st.Bytes}); got != c {
+	if got := (store.Counts{Items: st.Items, Tombstones: st.Tombstones, Promises: st.Promises, Bytes: st.Bytes}); got != c {
 		t.Errorf("counts are %+v, a scan finds %+v", got, c)
 	}
 	checkDueIndex(t, e)

@@ -170,7 +170,7 @@ func newEngine(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, mem: new(memoryTier), buckets: newBucketTable(cfg.Buckets)}
 	e.scratch.New = func() any { return new([]byte) }
 	e.mem.runs.byBucket = make([]atomic.Pointer[[]*sortedRun], cfg.Buckets)
-	e.mem.baseCounts.Store(new(counts))
+	e.mem.baseCounts.Store(new(store.Counts))
 	e.health = &health{
 		log:           cfg.Log.With("store", cfg.Dir),
 		failedCh:      make(chan struct{}),
@@ -236,14 +236,14 @@ func (e *Engine) Stats() store.Stats {
 	for i := range e.mem.shards {
 		s := &e.mem.shards[i]
 		s.mu.Lock()
-		c.add(s.counts)
+		c.Add(s.counts)
 		st.Writes += s.writes
 		st.CacheHits += s.hits
 		st.CacheMisses += s.misses
 		st.CacheBytes += int64(s.cache.used)
 		s.mu.Unlock()
 	}
-	st.Items, st.Tombstones, st.Promises, st.Bytes = c.items, c.tombstones, c.promises, c.bytes
+	st.Items, st.Tombstones, st.Promises, st.Bytes = c.Items, c.Tombstones, c.Promises, c.Bytes
 	return st
 }
 

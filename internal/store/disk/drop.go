@@ -77,14 +77,14 @@ func (e *Engine) countAndDeleteBucket(b unkai.Bucket) error {
 	switch {
 	case err != nil && !corrupt:
 		return err
-	case !corrupt && bucketCounts == counts{} && e.MinBallot(b) == 0 && e.buckets.watermarks[b].Load() == nil:
+	case !corrupt && bucketCounts == store.Counts{} && e.MinBallot(b) == 0 && e.buckets.watermarks[b].Load() == nil:
 		return nil
 	}
 	return e.commits.runExclusive(func() error { return e.deleteBucket(b, bucketCounts, corrupt) })
 }
 
 // deleteBucket deletes a bucket's records and metadata. It must run in runExclusive.
-func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) error {
+func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool) error {
 	if corrupt {
 		// The corrupt bucket cannot be counted, so count all the others.
 		remaining, err := e.db.countOtherBuckets(b)
@@ -92,12 +92,12 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) erro
 			return err
 		}
 		dropped = e.commits.total
-		dropped.sub(remaining)
+		dropped.Sub(remaining)
 	}
 	from, to := bucketRange(b)
 	dueFrom, dueTo := dueRange(b, store.DueNow, store.MaxDue)
 	batch := e.db.NewBatch()
-	e.commits.total.sub(dropped)
+	e.commits.total.Sub(dropped)
 	if err := errors.Join(
 		batch.DeleteRange(from, to, nil),
 		batch.DeleteRange(dueFrom, dueTo, nil),
@@ -105,16 +105,16 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) erro
 		batch.Delete(watermarkKey(b), nil),
 		e.commits.putCounts(batch),
 	); err != nil {
-		e.commits.total.add(dropped)
+		e.commits.total.Add(dropped)
 		return err
 	}
 	if err := e.commits.commitBatch(batch); err != nil {
 		return err
 	}
-	e.space.garbage.Add(dropped.bytes)
+	e.space.garbage.Add(dropped.Bytes)
 	e.space.hasDeletes.Store(true)
 	base := *e.mem.baseCounts.Load()
-	base.sub(dropped)
+	base.Sub(dropped)
 	e.mem.baseCounts.Store(&base)
 	e.buckets.minBallots[b].Store(0)
 	e.buckets.watermarks[b].Store(nil)
@@ -126,34 +126,34 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped counts, corrupt bool) erro
 }
 
 // countBucket counts a bucket's records. After ErrCorrupt, the bucket may hold more.
-func (d *database) countBucket(b unkai.Bucket) (counts, error) {
-	var c counts
+func (d *database) countBucket(b unkai.Bucket) (store.Counts, error) {
+	var c store.Counts
 	var corruptErr error
 	for rec, err := range d.iterateRecords(d.DB, b, allHashes, false) {
 		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
 		case isLost:
-			c.add(countOf(store.KindItem, len(rec.Key)+guessPayloadLen(lost.encodedLen)))
+			c.Add(store.CountRecord(store.KindItem, len(rec.Key)+guessPayloadLen(lost.encodedLen)))
 		case errors.Is(err, store.ErrCorrupt):
 			corruptErr = err
 		case err != nil:
 			return c, err
 		default:
-			c.add(countOf(rec.Record.Kind(), len(rec.Key)+rec.Record.Len()+int(rec.extension.ValueLen)))
+			c.Add(store.CountRecord(rec.Record.Kind(), len(rec.Key)+rec.Record.Len()+int(rec.extension.ValueLen)))
 		}
 	}
 	return c, corruptErr
 }
 
-func (d *database) countOtherBuckets(except unkai.Bucket) (counts, error) {
-	var total counts
+func (d *database) countOtherBuckets(except unkai.Bucket) (store.Counts, error) {
+	var total store.Counts
 	for i := range d.cfg.Buckets {
 		if b := unkai.Bucket(i); b != except {
 			c, err := d.countBucket(b)
 			if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				return total, err
 			}
-			total.add(c)
+			total.Add(c)
 		}
 	}
 	return total, nil

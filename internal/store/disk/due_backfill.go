@@ -81,7 +81,7 @@ func (x *dueIndex) openDueIndex() error {
 	}
 	batch := x.db.NewBatch()
 	s = dueState{generation: x.commits.generation.Load()}
-	if x.commits.total == (counts{}) {
+	if x.commits.total == (store.Counts{}) {
 		s.backfilled = int64(len(x.commits.due.heads))
 	}
 	var err error

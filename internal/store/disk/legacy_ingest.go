@@ -35,5 +35,5 @@ func (c *committer) finalizeCounts() error {
 	if !c.countsProvisional || c.health.hasFailed.Load() {
 		return nil
 	}
-	return c.commitKey(countsKey, c.total.appendTo(nil))
+	return c.commitKey(countsKey, appendCounts(nil, c.total))
 }

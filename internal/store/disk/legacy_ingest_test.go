@@ -15,9 +15,9 @@ import (
 )
 
 // appendProvisionalCounts encodes counts as earlier releases did before an ingestion.
-func appendProvisionalCounts(dst []byte, current, delta counts, key []byte) []byte {
+func appendProvisionalCounts(dst []byte, current, delta store.Counts, key []byte) []byte {
 	start := len(dst)
-	dst = append(delta.appendPlain(current.appendPlain(dst)), key...)
+	dst = append(appendPlainCounts(appendPlainCounts(dst, current), delta), key...)
 	return append(dst[:start], appendChecksum(countsKey, dst[start:])...)
 }
 
@@ -62,7 +62,7 @@ func crashAfterIngestion(t *testing.T, ingested bool) *vfs.MemFS {
 		}
 		return key
 	}
-	one := counts{items: 1, bytes: 2}
+	one := store.Counts{Items: 1, Bytes: 2}
 	ingest(1, true)
 	key := ingest(2, ingested)
 	check(e.db.Set(countsKey, appendProvisionalCounts(nil, one, one, key), pebble.Sync))

@@ -9,11 +9,12 @@ import (
 	"slices"
 	"strings"
 
+	"unkai"
+	"unkai/internal/store"
+
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"unkai"
 )
 
 // rawMetadata holds the stored values of the metadata keys.
@@ -84,7 +85,7 @@ func (m *metadata) decodeValue(key, stored []byte) (err error) {
 	case bytes.Equal(key, positionKey):
 		err = decodeNumbers(key, stored, &m.storeID, &m.position.commit)
 	case bytes.Equal(key, countsKey):
-		_, _, err = new(counts).decode(stored)
+		_, _, err = decodeCounts(stored, new(store.Counts))
 		m.hasCounts = err == nil
 	}
 	if b, ok := cutBucket(key, minBallotPrefix()); ok {

@@ -136,8 +136,8 @@ func (e *Engine) openStore(acceptLoss bool) error {
 	}
 	go e.commits.commitLoop()
 	go e.db.watchReads(e.db.stopReadWatch)
-	e.health.log.Info("opened the store", "items", e.commits.total.items, "tombstones", e.commits.total.tombstones, "promises", e.commits.total.promises,
-		"bytes", e.commits.total.bytes, "sync", e.cfg.Sync.String(), "took", time.Since(start))
+	e.health.log.Info("opened the store", "items", e.commits.total.Items, "tombstones", e.commits.total.Tombstones, "promises", e.commits.total.Promises,
+		"bytes", e.commits.total.Bytes, "sync", e.cfg.Sync.String(), "took", time.Since(start))
 	return nil
 }
 

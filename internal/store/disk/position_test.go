@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"unkai/internal/store"
+
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -77,7 +79,7 @@ func TestRollbackIsNotDamage(t *testing.T) {
 		check(t, err)
 		check(t, errors.Join(
 			db.Set(formatKey, encodeFormat(cfg.Buckets), nil),
-			db.Set(countsKey, new(counts).appendTo(nil), nil),
+			db.Set(countsKey, appendCounts(nil, store.Counts{}), nil),
 			db.Set(generationKey, encodeNumbers(nil, generationKey, 2), nil),
 			db.Close(),
 		))

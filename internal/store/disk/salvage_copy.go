@@ -32,11 +32,11 @@ func (c *storeCopier) copyStore() error {
 		count := countOfEntry(&rec.Entry)
 		if rec.IsUnreadable {
 			size := max(rec.encodedLen, store.MaxRecordOverhead)
-			rec.encoded, count = encodePlaceholder(rec.pebbleKey, size), countOf(store.KindItem, len(rec.Key)+guessPayloadLen(size))
+			rec.encoded, count = encodePlaceholder(rec.pebbleKey, size), store.CountRecord(store.KindItem, len(rec.Key)+guessPayloadLen(size))
 			c.unreadable++
 		}
 		c.bucket = rec.Bucket
-		c.to.commits.total.add(count)
+		c.to.commits.total.Add(count)
 		err := c.setKey(rec.pebbleKey, rec.encoded)
 		if err == nil && rec.body != nil {
 			err = c.setKey(appendBodyKey(nil, store.Location{Bucket: rec.Bucket, Hash: rec.Hash, Key: rec.Key}), rec.body)

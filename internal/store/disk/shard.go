@@ -18,10 +18,10 @@ type memoryTier struct {
 	shards        [shardCount]shard
 	cacheIndexes  [shardCount][]uint64 // Each shard's cache.index; Prefetch uses only the addresses
 	runs          runSet
-	baseCounts    atomic.Pointer[counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
-	dirtyShards   atomic.Uint64          // Bit set of the shards with queued writes
-	pendingBytes  atomic.Int64           // Weight of all writes that are not durable yet
-	replacedBytes atomic.Int64           // Size of the records that those writes replace
+	baseCounts    atomic.Pointer[store.Counts] // Counts at Open minus dropped buckets; Stats adds the shards' deltas
+	dirtyShards   atomic.Uint64                // Bit set of the shards with queued writes
+	pendingBytes  atomic.Int64                 // Weight of all writes that are not durable yet
+	replacedBytes atomic.Int64                 // Size of the records that those writes replace
 }
 
 // shard holds the pending writes and cached records for one part of the key space.
@@ -35,8 +35,8 @@ type shard struct {
 
 	buffers     [2]writeBuffer
 	active      int // buffers[active] takes new writes; the other is in flight or empty
-	counts      counts
-	takenCounts counts // The part of counts that commit groups have already taken
+	counts      store.Counts
+	takenCounts store.Counts // The part of counts that commit groups have already taken
 	writes      int64
 	eagerWrites int64 // Queued writes without LazySync
 	misses      int64
@@ -117,8 +117,8 @@ func (s *shard) invalidateLookups(mixed uint64) {
 
 // applyWrite queues an admitted write and updates the counts.
 func (s *shard) applyWrite(id keyID, w *store.Write, next *replacement, old *recordState) {
-	s.counts.sub(countOf(old.kind, len(w.Key)+old.payloadLen))
-	s.counts.add(countOf(next.record.Kind(), len(w.Key)+next.payloadLen()))
+	s.counts.Sub(store.CountRecord(old.kind, len(w.Key)+old.payloadLen))
+	s.counts.Add(store.CountRecord(next.record.Kind(), len(w.Key)+next.payloadLen()))
 	s.writes++
 	s.invalidateLookups(id.mixed)
 	s.filters[s.active] |= filterBit(id.mixed)
@@ -127,13 +127,13 @@ func (s *shard) applyWrite(id keyID, w *store.Write, next *replacement, old *rec
 
 // startCommit swaps the buffers, which puts the queued writes in flight, and returns their count
 // delta.
-func (s *shard) startCommit() counts {
+func (s *shard) startCommit() store.Counts {
 	if invariants.Enabled && len(s.inFlightBuffer().entries) > 0 {
 		invariants.Fail("a commit group starts while another is in flight")
 	}
 	s.active = 1 - s.active
 	delta := s.counts
-	delta.sub(s.takenCounts)
+	delta.Sub(s.takenCounts)
 	s.takenCounts = s.counts
 	return delta
 }

@@ -24,7 +24,7 @@ type sortedRun struct {
 	entries    []runEntry
 	data       []byte // Key and stored record of each entry
 	found      termSet
-	counts     counts
+	counts     store.Counts
 	weight     int64 // Contribution to memoryTier.pendingBytes
 	grows      bool  // Contains records other than tombstones
 	completion *runCompletion

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"unkai"
+	"unkai/internal/store"
 )
 
 // DropBucket implements store.Engine. It detaches all records atomically, and then frees their
@@ -19,8 +20,8 @@ func (e *Engine) DropBucket(b unkai.Bucket) error {
 	for i := range parts {
 		p, s := &parts[i], e.shardOf(first+i)
 		dropped[i] = index{slices.Clone(p.dir), p.depth}
-		s.counts.sub(p.counts)
-		p.dir, p.depth, p.counts, p.due = nil, 0, counts{}, nil
+		s.counts.Sub(p.counts)
+		p.dir, p.depth, p.counts, p.due = nil, 0, store.Counts{}, nil
 	}
 	e.minBallots[b].Store(0)
 	e.watermarks[b].Store(nil)

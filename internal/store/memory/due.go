@@ -64,7 +64,7 @@ func (p *partition) addDue(tag uint32, due int64) {
 
 // resizeDue splits or merges the cells to match the number of records.
 func (p *partition) resizeDue() {
-	records := int(p.counts.items + p.counts.tombstones + p.counts.promises)
+	records := int(p.counts.Items + p.counts.Tombstones + p.counts.Promises)
 	for records > 2*recordsPerCell*len(p.due) {
 		split := make(dueSummary, 2*len(p.due))
 		for i, c := range p.due {

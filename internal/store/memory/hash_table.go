@@ -5,6 +5,7 @@ import (
 	"unsafe"
 
 	"unkai"
+	"unkai/internal/store"
 )
 
 // A partition's primary index uses extendible hashing: a directory of tables, each for the tags
@@ -61,7 +62,7 @@ type partition struct {
 	depth  uint8    // log2(len(dir))
 	first  [1]table // backs dir until the first split, which saves a cache miss
 	pins   *pinSet
-	counts counts
+	counts store.Counts
 	due    dueSummary
 }
 

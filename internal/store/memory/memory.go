@@ -159,16 +159,16 @@ func (e *Engine) Barrier(w *store.Write) {
 // Stats implements store.Engine.
 func (e *Engine) Stats() store.Stats {
 	var st store.Stats
-	var c counts
+	var c store.Counts
 	for i := range e.shards {
 		s := &e.shards[i]
 		s.mu.Lock()
-		c.add(s.counts)
+		c.Add(s.counts)
 		st.Writes += s.writes
 		st.Corrupt += s.corruptions
 		s.mu.Unlock()
 	}
-	st.Items, st.Tombstones, st.Promises, st.Bytes = c.items, c.tombstones, c.promises, c.bytes
+	st.Items, st.Tombstones, st.Promises, st.Bytes = c.Items, c.Tombstones, c.Promises, c.Bytes
 	st.UsedBytes, st.Full = e.pool.usage()
 	st.LimitBytes, st.ReusesSpace, st.Rejected = e.pool.limit, true, e.rejected.Load()
 	return st

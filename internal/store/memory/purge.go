@@ -123,19 +123,19 @@ func (s *shard) findCorruptEntry(p *partition, tag uint32, b unkai.Bucket, hash 
 }
 
 func (s *shard) recountPartition(p *partition, b unkai.Bucket) {
-	var c counts
+	var c store.Counts
 	forEachTable(p.dir, p.depth, func(t *table, _ uint32) {
 		for _, e := range s.tableEntries(t) {
 			if e == 0 || !e.isIntact() {
 				continue
 			}
 			if h, ok := parseHeader(s.memoryAt(e.loc())); ok && h.isIntact(b) {
-				c.add(countOf(h.kind(), h.keyLen+h.payloadLen))
+				c.Add(store.CountRecord(h.kind(), h.keyLen+h.payloadLen))
 			}
 		}
 	})
-	s.counts.sub(p.counts)
-	s.counts.add(c)
+	s.counts.Sub(p.counts)
+	s.counts.Add(c)
 	p.counts = c
 }
 
@@ -160,7 +160,7 @@ func (s *shard) isPayloadIntact(h *header) bool {
 
 // hasRecords reports whether the partition has any record, even a corrupt one.
 func (p *partition) hasRecords() bool {
-	used := p.counts != counts{}
+	used := p.counts != store.Counts{}
 	if !used {
 		forEachTable(p.dir, p.depth, func(t *table, _ uint32) { used = used || t.corrupt || t.used > 0 })
 	}

@@ -38,7 +38,7 @@ func newCorruptionFixture(t *testing.T, r store.Record) *corruptionFixture {
 // checkCounts compares the counts with a scan, and reports whether the scan found corruption.
 func (h *corruptionFixture) checkCounts(t *testing.T) (corrupt bool) {
 	t.Helper()
-	var c counts
+	var c store.Counts
 	for en, err := range h.Scan(0) {
 		switch {
 		case errors.Is(err, store.ErrCorrupt):
@@ -46,11 +46,11 @@ func (h *corruptionFixture) checkCounts(t *testing.T) (corrupt bool) {
 		case err != nil:
 			t.Fatal(err)
 		default:
-			c.add(countOf(en.Record.Kind(), len(en.Key)+en.Record.Len()))
+			c.Add(store.CountRecord(en.Record.Kind(), len(en.Key)+en.Record.Len()))
 		}
 	}
 	st := h.Stats()
-	if got := (counts{st.Items, st.Tombstones, st.Promises, st.Bytes}); got != c {
+	if got := (store.Counts{Items: st.Items, Tombstones: st.Tombstones, Promises: st.Promises, Bytes: st.Bytes}); got != c {
 		t.Fatalf("counts are %+v, a scan finds %+v", got, c)
 	}
 	if f, err := h.Head(0, hashOf(h.other), h.other); err != nil || f.ValueLen != len("its value") {

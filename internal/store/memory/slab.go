@@ -3,6 +3,8 @@ package memory
 import (
 	"math/bits"
 	"sync"
+
+	"unkai/internal/store"
 )
 
 // A loc is the 32-bit address of a slot in a shard. The upper bits are the shard's page number, and
@@ -70,7 +72,7 @@ type shard struct {
 	termVersion  uint32     // incremented for each term entry written
 	termsCorrupt bool       // a leaf failed its checksum
 
-	counts              counts
+	counts              store.Counts
 	writes, corruptions int64
 
 	_ [64]byte // prevents false sharing

@@ -275,16 +275,16 @@ func (s *shard) countWrite(p *partition, tag uint32, old *header, w *store.Write
 		s.uncountRecord(p, old)
 	}
 	s.writes++
-	d := countOf(w.Record.Kind(), len(w.Key)+w.Record.Len())
-	p.counts.add(d)
-	s.counts.add(d)
+	d := store.CountRecord(w.Record.Kind(), len(w.Key)+w.Record.Len())
+	p.counts.Add(d)
+	s.counts.Add(d)
 	p.addDue(tag, due)
 }
 
 func (s *shard) uncountRecord(p *partition, h *header) {
-	d := countOf(h.kind(), h.keyLen+h.payloadLen)
-	p.counts.sub(d)
-	s.counts.sub(d)
+	d := store.CountRecord(h.kind(), h.keyLen+h.payloadLen)
+	p.counts.Sub(d)
+	s.counts.Sub(d)
 }
 
 // WriteNew implements store.Engine.
