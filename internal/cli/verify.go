@@ -115,41 +115,38 @@ type verifySummary struct {
 // prepareVerify gives cfg a unique key prefix and a progress callback. It returns a context that a
 // signal cancels, so that the history so far is still checked.
 func prepareVerify(ctx context.Context, app *app, cfg *verify.Config, asJSON bool) (context.Context, func()) {
-	signals, stopSignals := app.notifySignals()
-	ctx, cancel := context.WithCancel(ctx)
-	go func() {
-		select {
-		case <-signals:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
+	ctx, _, release := app.withSignals(ctx)
 	cfg.Prefix += fmt.Sprintf("unkai-verify-%x-", rand.Uint32())
 	if app.terminal && !asJSON {
 		cfg.OnProgress = func(c verify.Counts) {
 			_, _ = fmt.Fprintf(app.err, "\r%d completed, %d not applied, %d in doubt ", c.Completed, c.NotApplied, c.InDoubt)
 		}
 	}
-	return ctx, func() { cancel(); stopSignals() }
+	return ctx, release
+}
+
+// finishVerify ends the progress line, and reports a failure to delete the test keys.
+func finishVerify(app *app, cfg *verify.Config, cleanupErr error) {
+	if cfg.OnProgress != nil {
+		app.printErr("\n")
+	}
+	if cleanupErr != nil {
+		app.printNote("%v", cleanupErr)
+	}
 }
 
 func verifyLinearizable(ctx context.Context, app *app, cfg verify.Config, report string, asJSON bool) error {
 	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()
 	r, err := verify.Run(ctx, cfg)
-	if cfg.OnProgress != nil {
-		app.printErr("\n")
-	}
-	if r.CleanupErr != nil {
-		app.printNote("%v", r.CleanupErr)
-	}
+	finishVerify(app, &cfg, r.CleanupErr)
 	if err != nil {
 		return err
 	}
 	out := verifySummary{Counts: r.Counts, Linearizable: r.Result.Linearizable, Undecided: r.Result.TimedOut, Seed: cfg.Seed}
 	if !r.Result.Linearizable && !r.Result.TimedOut {
 		if err := writeViolationReport(r, report); err != nil {
-			return err
+			return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
 		}
 		out.Report = report
 	}
@@ -171,10 +168,7 @@ func verifyLinearizable(ctx context.Context, app *app, cfg verify.Config, report
 func writeViolationReport(r verify.Report, path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
+		return err
 	}
-	if err := errors.Join(r.Result.WriteHTML(f), f.Close()); err != nil {
-		return fmt.Errorf("the history is not linearizable, and writing the report failed: %w", err)
-	}
-	return nil
+	return errors.Join(r.Result.WriteHTML(f), f.Close())
 }

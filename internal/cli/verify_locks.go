@@ -17,12 +17,7 @@ func verifyLocks(ctx context.Context, app *app, cfg verify.Config, asJSON bool) 
 	ctx, release := prepareVerify(ctx, app, &cfg, asJSON)
 	defer release()
 	r, err := verify.RunLocks(ctx, cfg)
-	if cfg.OnProgress != nil {
-		app.printErr("\n")
-	}
-	if r.CleanupErr != nil {
-		app.printNote("%v", r.CleanupErr)
-	}
+	finishVerify(app, &cfg, r.CleanupErr)
 	if err != nil {
 		return err
 	}

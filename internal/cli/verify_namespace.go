@@ -38,12 +38,7 @@ func verifyNamespace(ctx context.Context, app *app, opts *clientOptions, cfg ver
 	ctx, release := prepareVerify(ctx, app, &cfg, opts.json)
 	defer release()
 	result, err := verify.RunEventual(ctx, cfg)
-	if cfg.OnProgress != nil {
-		app.printErr("\n")
-	}
-	if result.CleanupErr != nil {
-		app.printNote("%v", result.CleanupErr)
-	}
+	finishVerify(app, &cfg, result.CleanupErr)
 	if err != nil {
 		return err
 	}
