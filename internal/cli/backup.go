@@ -11,13 +11,14 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/tools/restore"
+
+	"github.com/spf13/cobra"
 )
 
 const (
@@ -197,13 +198,13 @@ func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *back
 	if b.json {
 		return app.printJSON(summary)
 	}
-	return app.printf("%s read, %s, in %s\n%s%s", render.Plural(int(summary.Keys), "key"), render.Bytes(summary.Bytes), render.Duration(summary.Seconds), b.scope, formatClusterSettings(settings))
+	return app.printf("%s read, %s, in %s\n%s%s", humanize.Plural(int(summary.Keys), "key"), humanize.Bytes(summary.Bytes), render.Duration(summary.Seconds), b.scope, formatClusterSettings(settings))
 }
 
 func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 	done, parts, keys, bytes := r.Progress()
 	part := float64(done) / float64(max(1, parts))
-	line := fmt.Sprintf("%s  %d keys, %s per second", render.ProgressBar(part), keys, render.Bytes(int64(float64(bytes)/took.Seconds())))
+	line := fmt.Sprintf("%s  %d keys, %s per second", render.ProgressBar(part), keys, humanize.Bytes(int64(float64(bytes)/took.Seconds())))
 	if done > 0 {
 		line += ", " + render.Duration(took.Seconds()*(1-part)/part) + " left"
 	}

@@ -7,7 +7,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/backup"
-	"unkai/internal/cli/render"
+	"unkai/internal/base/humanize"
 )
 
 // listDataLoss returns a gap for each suspect or lost bucket.
@@ -46,16 +46,16 @@ func formatGaps(groups []backup.GapGroup) string {
 		if g.HasEarlierData {
 			effect = "the backup keeps the data of an earlier run"
 		}
-		line := fmt.Sprintf("%s (%s): %s", render.Plural(len(g.Buckets), render.Printable(string(g.Cause))+" bucket"), effect, formatNumberRanges(g.Buckets))
+		line := fmt.Sprintf("%s (%s): %s", humanize.Plural(len(g.Buckets), humanize.Printable(string(g.Cause))+" bucket"), effect, formatNumberRanges(g.Buckets))
 		if g.Cause == backup.GapUnreadableKey {
-			line = fmt.Sprintf("%s in %s (%s): %s", render.Plural(g.Keys, "unreadable key"), render.Plural(len(g.Buckets), "bucket"), effect, formatNumberRanges(g.Buckets))
+			line = fmt.Sprintf("%s in %s (%s): %s", humanize.Plural(g.Keys, "unreadable key"), humanize.Plural(len(g.Buckets), "bucket"), effect, formatNumberRanges(g.Buckets))
 		}
 		lines = append(lines, line)
 		for _, key := range g.ExampleKeys {
-			lines = append(lines, "unreadable key: "+render.Printable(key))
+			lines = append(lines, "unreadable key: "+humanize.Printable(key))
 		}
 		if g.FirstError != "" {
-			lines = append(lines, "first error: "+render.Printable(strings.ReplaceAll(g.FirstError, "\n", "; ")))
+			lines = append(lines, "first error: "+humanize.Printable(strings.ReplaceAll(g.FirstError, "\n", "; ")))
 		}
 	}
 	return strings.Join(lines, "\n")

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"unkai/internal/backup"
-	"unkai/internal/cli/render"
+	"unkai/internal/base/humanize"
 )
 
 // checkHashes returns an error if a restore could not recreate some users.
@@ -15,7 +15,7 @@ func checkHashes(s *backup.Settings) error {
 		return nil
 	}
 	return fmt.Errorf("the backup is incomplete: it lacks the password hashes of these users: %s\n"+
-		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", render.Printable(strings.Join(names, ", ")))
+		"nodes of older releases do not export hashes: upgrade one node and repeat the backup", humanize.Printable(strings.Join(names, ", ")))
 }
 
 func formatClusterSettings(s *backup.Settings) string {
@@ -26,5 +26,5 @@ func formatClusterSettings(s *backup.Settings) string {
 	if s.AuthRequired {
 		auth = "authentication required"
 	}
-	return fmt.Sprintf("settings: %s, %s, %s, %s\n", render.Plural(len(s.Namespaces), "namespace"), indexes, render.Plural(len(s.Users), "user"), auth)
+	return fmt.Sprintf("settings: %s, %s, %s, %s\n", humanize.Plural(len(s.Namespaces), "namespace"), indexes, humanize.Plural(len(s.Users), "user"), auth)
 }

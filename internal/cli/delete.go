@@ -84,7 +84,7 @@ func confirmDeletePrefix(ctx context.Context, app *app, opts *clientOptions, pre
 	if n.Margin > 0 {
 		count = "about " + count
 	}
-	app.printErr("The prefix %s has %s.\n", render.Printable(prefix), count)
+	app.printErr("The prefix %s has %s.\n", humanize.Printable(prefix), count)
 	if opts.yes { // The result has the warning.
 		return nil
 	}

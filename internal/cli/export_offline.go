@@ -10,10 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/backup/offline"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+
+	"github.com/spf13/cobra"
 )
 
 // addDataFlag adds --data, with which export reads directories instead of a running cluster.
@@ -75,7 +76,7 @@ func exportDirectories(ctx context.Context, app *app, opts offline.Options, repl
 // checkOfflineExport returns an error if the export skipped data, or could replace a newer one.
 func checkOfflineExport(report *offline.Report, replacesFile bool) error {
 	if !report.IsComplete() || replacesFile && len(report.MaybeStale) > 0 {
-		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any", render.Plural(int(report.Keys), "key"))
+		return fmt.Errorf("exported %s, but the export may be incomplete\nadd the directories of more nodes with --data, if there are any", humanize.Plural(int(report.Keys), "key"))
 	}
 	return nil
 }
@@ -84,7 +85,7 @@ func describeOfflineExport(r *offline.Report) []string {
 	lines := slices.Concat(r.Notes, r.Problems)
 	addBuckets := func(buckets []int, text string) {
 		if len(buckets) > 0 {
-			lines = append(lines, fmt.Sprintf("%s %s: %s", render.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
+			lines = append(lines, fmt.Sprintf("%s %s: %s", humanize.Plural(len(buckets), "bucket"), text, formatNumberRanges(buckets)))
 		}
 	}
 	addKeys := func(keys offline.KeySample, text string) {
@@ -94,7 +95,7 @@ func describeOfflineExport(r *offline.Report) []string {
 		if keys.Count > len(keys.Examples) {
 			text += ", for example"
 		}
-		lines = append(lines, fmt.Sprintf("%s %s: %q", render.Plural(keys.Count, "key"), text, keys.Examples))
+		lines = append(lines, fmt.Sprintf("%s %s: %q", humanize.Plural(keys.Count, "key"), text, keys.Examples))
 	}
 	addBuckets(r.Uncovered, "not covered (no directory is a current replica)")
 	addBuckets(r.MaybeStale, "may be stale (too few intact replicas were read)")

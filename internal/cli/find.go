@@ -6,9 +6,9 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/spf13/cobra"
+	"unkai/internal/base/humanize"
 
-	"unkai/internal/cli/render"
+	"github.com/spf13/cobra"
 )
 
 func newFindCommand(app *app) *cobra.Command {
@@ -39,7 +39,7 @@ func newFindCommand(app *app) *cobra.Command {
 				return usageError{fmt.Errorf("invalid condition %q: must be FIELD=VALUE, or use >=, >, <= or < instead of =", condition)}
 			}
 			if strings.HasPrefix(condition[sign:], "==") {
-				app.printNote("use a single =; %s matches a string that starts with =", render.Printable(condition))
+				app.printNote("use a single =; %s matches a string that starts with =", humanize.Printable(condition))
 			}
 			if !strings.HasPrefix(condition, ".") { // The dot keeps a field from being taken for a query parameter
 				condition = "." + condition

@@ -10,13 +10,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/spf13/cobra"
-
 	"unkai"
 	"unkai/internal/api"
-	"unkai/internal/cli/render"
+	"unkai/internal/base/humanize"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/rediskey"
+
+	"github.com/spf13/cobra"
 )
 
 // keyCommands are the commands whose arguments are arbitrary text.
@@ -42,7 +42,7 @@ func newKeyCommand(app *app, cmd *cobra.Command, run func(ctx context.Context, o
 		err := run(ctx, opts, *timeout, args)
 		switch {
 		case errors.Is(err, adminclient.ErrKeyNotFound):
-			return fmt.Errorf("%w: %s", err, render.Printable(args[0]))
+			return fmt.Errorf("%w: %s", err, humanize.Printable(args[0]))
 		case errors.Is(err, adminclient.ErrInDoubt):
 			return fmt.Errorf("%w\nthe change may still take effect; read the key before you retry", err)
 		}
@@ -112,7 +112,7 @@ func printValue(app *app, flags uint32, value []byte) error {
 func formatSiblings(values []api.Sibling) string {
 	var b strings.Builder
 	for _, v := range values {
-		b.WriteString(render.Printable(string(v.Value)) + "\n")
+		b.WriteString(humanize.Printable(string(v.Value)) + "\n")
 	}
 	return b.String()
 }

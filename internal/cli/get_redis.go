@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"unkai/internal/cli/render"
+	"unkai/internal/base/humanize"
 	"unkai/internal/core/rediskey"
 )
 
@@ -21,7 +21,7 @@ type memberOutput struct {
 }
 
 func newMemberOutput(value []byte) memberOutput {
-	m := memberOutput{line: render.Printable(string(value))}
+	m := memberOutput{line: humanize.Printable(string(value))}
 	m.Value, m.ValueBase64 = splitTextOrBinary(value)
 	return m
 }
@@ -34,7 +34,7 @@ func decodeMembers(flags uint32, value []byte) (members []memberOutput) {
 		for _, field := range fields {
 			m := newMemberOutput(field.Value)
 			m.Field, m.FieldBase64 = splitTextOrBinary(field.Name)
-			m.line = render.Printable(string(field.Name)) + "\t" + m.line
+			m.line = humanize.Printable(string(field.Name)) + "\t" + m.line
 			members = append(members, m)
 		}
 	case rediskey.IsCollection(flags):

@@ -11,10 +11,11 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/spf13/cobra"
-
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/node"
+
+	"github.com/spf13/cobra"
 )
 
 // maxHealthResponse is in bytes.
@@ -99,7 +100,7 @@ func checkReady(ctx context.Context, address string, tlsConfig *tls.Config) (str
 	if err != nil {
 		return "", fmt.Errorf("read the response from %s: %w", address, err)
 	}
-	text := render.Printable(strings.TrimSpace(string(body)))
+	text := humanize.Printable(strings.TrimSpace(string(body)))
 	switch {
 	case resp.StatusCode == http.StatusOK && strings.HasPrefix(text, "ready"):
 		return text, nil

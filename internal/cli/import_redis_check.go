@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/node"
 	"unkai/internal/tools/migrate/redis"
@@ -31,7 +32,7 @@ func formatAssessment(a *redis.Assessment) string {
 			b.WriteString("\n" + title + ":\n")
 		}
 		for _, line := range lines {
-			b.WriteString(render.Wrap("  "+render.Printable(line), "    ") + "\n")
+			b.WriteString(render.Wrap("  "+humanize.Printable(line), "    ") + "\n")
 		}
 	}
 	switch {
@@ -47,10 +48,10 @@ func formatAssessment(a *redis.Assessment) string {
 	var types, refused, flags []string
 	for _, name := range slices.Sorted(maps.Keys(a.Types)) {
 		use := a.Types[name]
-		types = append(types, fmt.Sprintf("%s: %s, up to %s", name, render.Plural(int(use.Keys), "key"), render.Bytes(use.MaxBytes)))
+		types = append(types, fmt.Sprintf("%s: %s, up to %s", name, humanize.Plural(int(use.Keys), "key"), humanize.Bytes(use.MaxBytes)))
 	}
 	for _, name := range slices.Sorted(maps.Keys(a.SkippedKeys)) {
-		refused = append(refused, name+": "+render.Plural(int(a.SkippedKeys[name]), "key"))
+		refused = append(refused, name+": "+humanize.Plural(int(a.SkippedKeys[name]), "key"))
 	}
 	for _, example := range a.Examples {
 		refused = append(refused, "for example "+example)
@@ -58,7 +59,7 @@ func formatAssessment(a *redis.Assessment) string {
 	for _, f := range a.Flags {
 		flags = append(flags, f.Flag+": "+f.Reason)
 	}
-	fmt.Fprintf(&b, "Sampled %d of %s.\n", a.Sampled, render.Plural(int(a.Keys), "key"))
+	fmt.Fprintf(&b, "Sampled %d of %s.\n", a.Sampled, humanize.Plural(int(a.Keys), "key"))
 	addSection("Refused commands", formatCommandUses(a.Commands))
 	addSection("Refused keys", refused)
 	addSection("Flags for nodes and gateways", flags)
@@ -71,7 +72,7 @@ func formatAssessment(a *redis.Assessment) string {
 
 func formatCommandUses(uses []redis.CommandUse) (lines []string) {
 	for _, use := range uses {
-		line := use.Name + ": " + render.Plural(int(use.Calls), "call")
+		line := use.Name + ": " + humanize.Plural(int(use.Calls), "call")
 		if use.Feature != "" {
 			line += " (" + use.Feature + ")"
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"unkai/internal/backup"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/records"
@@ -67,7 +68,7 @@ func (summary *importSummary) checkComplete() error {
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(summary.Skipped)) {
-		errs = append(errs, fmt.Errorf("skipped %s of type %s", render.Plural(int(summary.Skipped[kind]), "key"), render.Printable(kind)))
+		errs = append(errs, fmt.Errorf("skipped %s of type %s", humanize.Plural(int(summary.Skipped[kind]), "key"), humanize.Printable(kind)))
 	}
 	for _, caveat := range summary.Caveats {
 		errs = append(errs, errors.New(caveat))
@@ -160,7 +161,7 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 func explainFullNamespaces(rejected map[string]int) (err error) {
 	for _, message := range slices.Sorted(maps.Keys(rejected)) {
 		err = errors.Join(err, fmt.Errorf("%s, so it rejected %s; raise the limit with 'unkai namespace set' and repeat the command",
-			render.Printable(message), render.Plural(rejected[message], "key")))
+			humanize.Printable(message), humanize.Plural(rejected[message], "key")))
 	}
 	return err
 }
@@ -177,7 +178,7 @@ func formatImportProgress(from recordSource, c loader.Counts, elapsed time.Durat
 
 func formatImportSummary(summary *importSummary, rejections []loader.Rejection) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "stored %s, %s, in %s\n", render.Plural(int(summary.Stored), "key"), render.Bytes(summary.Bytes), render.Duration(summary.Seconds))
+	fmt.Fprintf(&b, "stored %s, %s, in %s\n", humanize.Plural(int(summary.Stored), "key"), humanize.Bytes(summary.Bytes), render.Duration(summary.Seconds))
 	for _, l := range []struct {
 		n    int64
 		what string
@@ -202,7 +203,7 @@ func formatImportSummary(summary *importSummary, rejections []loader.Rejection) 
 		}
 	}
 	for _, r := range rejections {
-		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", render.Printable(string(r.Key)), render.Printable(r.Reason)), "      "))
+		b.WriteString(render.Wrap(fmt.Sprintf("    %s: %s\n", humanize.Printable(string(r.Key)), humanize.Printable(r.Reason)), "      "))
 	}
 	for _, example := range summary.SkippedExamples {
 		b.WriteString(render.Wrap("  skipped "+example+"\n", "    "))

@@ -7,11 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+
+	"github.com/spf13/cobra"
 )
 
 func newIndexCommand(app *app) *cobra.Command {
@@ -93,7 +94,7 @@ func newRemoveIndexCommand(app *app) *cobra.Command {
 		Args:    cobra.ExactArgs(2),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		if !opts.yes {
-			if err := app.confirm(fmt.Sprintf("Drop the index on %s for %s?", render.Printable(args[1]), describeKeys(args[0]))); err != nil {
+			if err := app.confirm(fmt.Sprintf("Drop the index on %s for %s?", humanize.Printable(args[1]), describeKeys(args[0]))); err != nil {
 				return err
 			}
 		}
@@ -109,7 +110,7 @@ func describeKeys(prefix string) string {
 	if prefix == "" {
 		return "all keys"
 	}
-	return "keys that start with " + render.Printable(prefix)
+	return "keys that start with " + humanize.Printable(prefix)
 }
 
 func changeIndexes(ctx context.Context, client adminclient.Client, req *api.IndexRequest) (*api.IndexList, []byte, error) {
@@ -167,7 +168,7 @@ func formatIndexes(all *api.IndexList) string {
 	var waits []string
 	for i := range all.Indexes {
 		x := &all.Indexes[i]
-		prefix, built := render.Printable(x.Prefix), "yes"
+		prefix, built := humanize.Printable(x.Prefix), "yes"
 		if x.Prefix == "" {
 			prefix = "(all keys)"
 		}
@@ -177,11 +178,11 @@ func formatIndexes(all *api.IndexList) string {
 				built += ", " + render.Duration(x.SecondsLeft) + " left"
 			}
 		}
-		t.AddRow(prefix, render.Printable(x.Field), built)
+		t.AddRow(prefix, humanize.Printable(x.Field), built)
 		waits = append(waits, x.WaitReasons...)
 		if x.Unreadable > 0 {
 			waits = append(waits, fmt.Sprintf("%s %s: unreadable values, counted per replica: %d\n"+
-				"  queries miss values that are not JSON or are nested too deeply", prefix, render.Printable(x.Field), x.Unreadable))
+				"  queries miss values that are not JSON or are nested too deeply", prefix, humanize.Printable(x.Field), x.Unreadable))
 		}
 	}
 	text := t.String()

@@ -12,12 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+
+	"github.com/spf13/cobra"
 )
 
 func newKeysCommand(app *app) *cobra.Command {
@@ -66,7 +67,7 @@ have outdated values, or may have been deleted. Missing keys cannot be listed.`,
 // star, so the prefix is still valid.
 func warnAboutWildcard(app *app, prefix string) {
 	if strings.HasSuffix(prefix, "*") {
-		app.printNote("a prefix is not a pattern: %s matches only keys that contain the *", render.Printable(prefix))
+		app.printNote("a prefix is not a pattern: %s matches only keys that contain the *", humanize.Printable(prefix))
 	}
 }
 
@@ -158,9 +159,9 @@ func printKeys(app *app, p *api.KeyPage, asJSON bool) error {
 	for i := range p.Keys {
 		k := &p.Keys[i]
 		if !asJSON {
-			b.WriteString(render.Printable(k.Key + string(k.KeyBase64)))
+			b.WriteString(humanize.Printable(k.Key + string(k.KeyBase64)))
 			if k.Value != nil {
-				b.WriteString(" " + render.Printable(string(*k.Value)))
+				b.WriteString(" " + humanize.Printable(string(*k.Value)))
 			}
 			b.WriteString("\n")
 			continue

@@ -6,11 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+
+	"github.com/spf13/cobra"
 )
 
 func newLocateCommand(app *app) *cobra.Command {
@@ -57,7 +58,7 @@ func checkKeys(args []string) error {
 
 func formatLocation(l *api.Location, names render.Names) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: bucket %d\n", render.Printable(l.Key), l.Bucket)
+	fmt.Fprintf(&b, "%s: bucket %d\n", humanize.Printable(l.Key), l.Bucket)
 	t := render.NewTable()
 	replicas := slices.Concat(l.Replicas, l.Joining)
 	for i, id := range replicas {

@@ -8,12 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/topology"
+
+	"github.com/spf13/cobra"
 )
 
 func newNamespaceCommand(app *app) *cobra.Command {
@@ -147,7 +148,7 @@ func findNamespace(all *api.NamespaceList, prefix string) (exact, parent *api.Na
 // do not make obvious.
 func confirmSetNamespace(app *app, opts *clientOptions, all *api.NamespaceList, req *api.NamespaceRequest) error {
 	if !opts.yes && weakensConsistency(all, req) {
-		which := "keys that start with " + render.Printable(req.Prefix)
+		which := "keys that start with " + humanize.Printable(req.Prefix)
 		if req.Prefix == "" {
 			which = "all keys that have no other namespace"
 		}
@@ -234,14 +235,14 @@ func formatNamespaces(all *api.NamespaceList) string {
 		}
 		keys, bytes := "-", "-"
 		if all.CountAgeSeconds != nil {
-			keys, bytes = strconv.FormatInt(ns.Keys, 10), render.Bytes(ns.Bytes)
+			keys, bytes = strconv.FormatInt(ns.Keys, 10), humanize.Bytes(ns.Bytes)
 		}
 		t.AddRow(prefix, ns.R, ns.W, keys, bytes, ns.ToleratedFailures, mode)
 	}
 	text := t.String()
 	for _, ns := range all.Namespaces {
 		if flags := api.FormatNamespaceFlags(ns.NamespaceSettings); flags != "" {
-			text += render.Wrap(render.Printable(cmp.Or(ns.Prefix, "(others)"))+" has "+flags, "  ") + "\n"
+			text += render.Wrap(humanize.Printable(cmp.Or(ns.Prefix, "(others)"))+" has "+flags, "  ") + "\n"
 		}
 	}
 	if len(all.Unresponsive) > 0 {

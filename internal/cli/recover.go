@@ -8,11 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
+
+	"github.com/spf13/cobra"
 )
 
 const (
@@ -110,7 +111,7 @@ func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.Reco
 		return err
 	}
 	if addr := findRunningNode(ctx, plan.Nodes, lostNodeTimeout); addr != "" {
-		return conflictError{fmt.Errorf("the node at %s appears to be running, although the survivors cannot reach it\n%s", render.Printable(addr), api.RunningNodeAdvice)}
+		return conflictError{fmt.Errorf("the node at %s appears to be running, although the survivors cannot reach it\n%s", humanize.Printable(addr), api.RunningNodeAdvice)}
 	}
 	isFinal := dryRun || !plan.Needed
 	if isFinal || !opts.json {

@@ -8,12 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+
+	"github.com/spf13/cobra"
 )
 
 func newRepairCommand(app *app) *cobra.Command {
@@ -145,7 +146,7 @@ func formatRepair(r *api.RepairRun) string {
 		b.WriteString("; none differed\n")
 	} else {
 		fmt.Fprintf(&b, "; %d differed\n", r.Differed)
-		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, render.Bytes(r.Bytes))
+		fmt.Fprintf(&b, "repaired: %d records copied, %d keys resolved by consensus, %s transferred\n", r.RecordsSent, r.Rounds, humanize.Bytes(r.Bytes))
 	}
 	if r.Busy > 0 {
 		fmt.Fprintf(&b, "%d of them received writes throughout; their differences were repaired\n", r.Busy)

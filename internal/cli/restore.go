@@ -10,14 +10,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/tools/migrate/loader"
 	"unkai/internal/tools/migrate/records"
 	"unkai/internal/tools/restore"
+
+	"github.com/spf13/cobra"
 )
 
 type restoreOptions struct {
@@ -165,9 +166,9 @@ func (b *backupSource) selectDamagedBuckets(ctx context.Context, app *app, r *re
 	var selected []int
 	if r.merge || r.lostBuckets {
 		selected = append(selected, loss.Lost...)
-		app.printErr("selected %s\n", render.Plural(len(loss.Lost), "lost bucket"))
+		app.printErr("selected %s\n", humanize.Plural(len(loss.Lost), "lost bucket"))
 	}
-	switch suspect := render.Plural(len(loss.Suspect), "suspect bucket"); {
+	switch suspect := humanize.Plural(len(loss.Suspect), "suspect bucket"); {
 	case r.merge || r.suspectBuckets:
 		selected = append(selected, loss.Suspect...)
 		app.printErr("selected %s\n", suspect)
@@ -297,18 +298,18 @@ func (b *backupSource) Close() error {
 		errs = append(errs, b.target.Finish())
 	}
 	if gaps := b.gaps.Groups(); len(gaps) > 0 {
-		errs = append(errs, fmt.Errorf("%s\n%s: the backup is incomplete, because the cluster could not supply these keys when it was taken", formatGaps(gaps), render.Printable(b.path)))
+		errs = append(errs, fmt.Errorf("%s\n%s: the backup is incomplete, because the cluster could not supply these keys when it was taken", formatGaps(gaps), humanize.Printable(b.path)))
 	}
 	if b.corruption == nil {
 		return errors.Join(errs...)
 	}
 	for _, p := range b.corruption.Problems {
-		errs = append(errs, errors.New(render.Printable(p.File)+": "+render.Printable(p.Reason)))
+		errs = append(errs, errors.New(humanize.Printable(p.File)+": "+humanize.Printable(p.Reason)))
 	}
 	if n := b.corruption.SkippedFiles; n > 0 {
-		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", render.Plural(n, "intact file")))
+		errs = append(errs, fmt.Errorf("skipped %s whose later changes are lost: --allow-stale uses such files, but may restore old values and deleted keys", humanize.Plural(n, "intact file")))
 	}
-	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", render.Printable(b.path)))...)
+	return errors.Join(append(errs, fmt.Errorf("%s: the backup is corrupt, so keys or settings may be missing", humanize.Printable(b.path)))...)
 }
 
 type dryRunSummary struct {
@@ -335,13 +336,13 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 	if app.showProgress(""); !isEndOfInput(err) {
 		return err
 	}
-	summary := render.Plural(result.Keys, "key") + ", no damage found\n"
+	summary := humanize.Plural(result.Keys, "key") + ", no damage found\n"
 	if result.Gaps = from.gaps.Groups(); len(result.Gaps) > 0 {
-		summary = render.Plural(result.Keys, "key") + " in an incomplete backup\n"
+		summary = humanize.Plural(result.Keys, "key") + " in an incomplete backup\n"
 	}
 	if from.corruption != nil {
 		result.Problems = from.corruption.Problems
-		summary = fmt.Sprintf("%s readable, %s found\n", render.Plural(result.Keys, "key"), render.Plural(len(result.Problems), "problem"))
+		summary = fmt.Sprintf("%s readable, %s found\n", humanize.Plural(result.Keys, "key"), humanize.Plural(len(result.Problems), "problem"))
 	}
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {

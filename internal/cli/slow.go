@@ -73,7 +73,7 @@ func formatSlowLog(s *api.SlowLog, names render.Names, now time.Time) string {
 		if now.Sub(ended) > 12*time.Hour {
 			layout = "Jan _2 " + layout
 		}
-		took, key := "", render.Truncate(render.Printable(op.Key), 40)
+		took, key := "", render.Truncate(humanize.Printable(op.Key), 40)
 		if op.Seconds > 0 {
 			took = formatMillis(op.Seconds)
 		}
@@ -100,7 +100,7 @@ func formatSlowCause(op *api.SlowOperation, names render.Names) string {
 		}
 	}
 	if op.Error != "" {
-		parts = append(parts, render.Printable(names.ReplaceIDs(op.Error)))
+		parts = append(parts, humanize.Printable(names.ReplaceIDs(op.Error)))
 	}
 	addPart(op.QueueSeconds, "queue")
 	addPart(op.StoreSeconds, "store")

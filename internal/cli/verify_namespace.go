@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/topology"
@@ -74,7 +75,7 @@ func checkAlwaysWritable(ctx context.Context, client adminclient.Client, prefix 
 	if mode == string(topology.Eventual) {
 		return nil
 	}
-	name, which := render.Printable(prefix), "keys that start with "+render.Printable(prefix)
+	name, which := humanize.Printable(prefix), "keys that start with "+humanize.Printable(prefix)
 	if prefix == "" {
 		name, which = "\"\"", "keys without a namespace"
 	}

@@ -12,7 +12,7 @@ import (
 // gets a line, followed by the availability and the remaining fault tolerance.
 func Headline(s *api.FaultTolerance, names Names) string {
 	if IsHealthy(s) {
-		return fmt.Sprintf("healthy: %s, %s", Plural(s.Nodes, "node"), formatTolerance(minToleratedFailures(s)))
+		return fmt.Sprintf("healthy: %s, %s", humanize.Plural(s.Nodes, "node"), formatTolerance(minToleratedFailures(s)))
 	}
 	var problems, damaged, corrupt []string
 	for _, n := range s.Damaged {
@@ -30,11 +30,11 @@ func Headline(s *api.FaultTolerance, names Names) string {
 			if len(group.ids) == 1 {
 				verb = "is"
 			}
-			problems = append(problems, fmt.Sprintf("%d of %s %s %s: %s", len(group.ids), Plural(s.Nodes, "node"), verb, group.how, humanize.ShortList(names.LookupAll(group.ids))))
+			problems = append(problems, fmt.Sprintf("%d of %s %s %s: %s", len(group.ids), humanize.Plural(s.Nodes, "node"), verb, group.how, humanize.ShortList(names.LookupAll(group.ids))))
 		}
 	}
 	for _, n := range s.Slow {
-		problems = append(problems, fmt.Sprintf("node %s is slow (%s)", names.LookupAll([]string{n.Node})[0], Printable(n.Cause)))
+		problems = append(problems, fmt.Sprintf("node %s is slow (%s)", names.LookupAll([]string{n.Node})[0], humanize.Printable(n.Cause)))
 	}
 	if len(s.GatewayProblems) > 0 {
 		problems = append(problems, "a gateway is overloaded or fails requests")
@@ -72,7 +72,7 @@ func IsHealthy(s *api.FaultTolerance) bool {
 	return len(s.ListProblems())+len(s.GatewayProblems) == 0 && len(s.Unreachable) == 0 && len(s.Full) == 0 && len(s.Corrupt) == 0 && s.UnderReplicated == nil && s.Unavailable == 0 && minToleratedFailures(s) >= 0
 }
 
-func formatTolerance(n int) string { return "tolerates " + Plural(max(0, n), "node failure") }
+func formatTolerance(n int) string { return "tolerates " + humanize.Plural(max(0, n), "node failure") }
 
 // FaultToleranceOf returns the cluster's fault tolerance. It derives one for nodes of the first
 // release, which report less.

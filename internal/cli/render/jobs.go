@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // JobList formats the throttle, the running job and the job history.
 func JobList(j *api.JobList, names Names, verbose bool) string {
 	var b strings.Builder
 	if j.Throttle > 0 {
-		fmt.Fprintf(&b, "throttle: %s/s per node\n", Bytes(j.Throttle))
+		fmt.Fprintf(&b, "throttle: %s/s per node\n", humanize.Bytes(j.Throttle))
 	}
 	if j.Running == nil {
 		b.WriteString("no job is running\n")
@@ -40,7 +41,7 @@ func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 	}
 	widths := [3]int{len("JOB"), len("TOOK"), len("MOVED")}
 	for i := range all {
-		for c, cell := range []string{strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), Bytes(all[i].Migrated.Bytes)} {
+		for c, cell := range []string{strconv.Itoa(all[i].ID), Duration(activeSeconds(&all[i])), humanize.Bytes(all[i].Migrated.Bytes)} {
 			widths[c] = max(widths[c], len(cell))
 		}
 	}
@@ -51,7 +52,7 @@ func formatEndedJobs(all []api.Job, names Names, verbose bool) string {
 			t.AddRow(number, JobTitle(&j), start.Format(time.RFC3339), formatElapsed(&j), formatPlanned(&j), formatMigrationSize(j.Migrated), formatOutcome(&j))
 			continue
 		}
-		first := []any{number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), Bytes(j.Migrated.Bytes)}
+		first := []any{number, start.Format("01-02 15:04"), Duration(activeSeconds(&j)), humanize.Bytes(j.Migrated.Bytes)}
 		for line := range strings.SplitSeq(WrapTo(names.ReplaceIDs(JobTitle(&j))+": "+formatOutcome(&j), "  ", changeWidth), "\n") {
 			t.AddRow(append(first, line)...)
 			first = []any{"", "", "", ""}
@@ -82,9 +83,9 @@ func isReplicaReduction(j *api.Job) bool { return j.Planned.Replicas == 0 && j.P
 
 func formatMigrationSize(a api.MigrationSize) string {
 	if a.Replicas == 0 && a.Buckets > 0 {
-		return Plural(a.Buckets, "bucket") + ", no new replica"
+		return humanize.Plural(a.Buckets, "bucket") + ", no new replica"
 	}
-	return fmt.Sprintf("%s, %s", Plural(a.Replicas, "replica"), Bytes(a.Bytes))
+	return fmt.Sprintf("%s, %s", humanize.Plural(a.Replicas, "replica"), humanize.Bytes(a.Bytes))
 }
 
 func formatPlanned(j *api.Job) string {
@@ -156,7 +157,7 @@ func formatThrottledNode(s *api.ThrottledNode) string {
 	case s.LatencyRatio > 1:
 		reason = fmt.Sprintf("client latency is %.1f times its level before the job", s.LatencyRatio)
 	}
-	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, Bytes(s.Rate), reason)
+	return fmt.Sprintf("node %s is limited to %s/s: %s", s.Node, humanize.Bytes(s.Rate), reason)
 }
 
 // EndedJob summarizes an ended job, with advice if it was cancelled.
@@ -171,19 +172,19 @@ func EndedJob(j *api.Job) string {
 		text += AfterCancel
 	}
 	for _, id := range j.RetiredNodes {
-		text += fmt.Sprintf(afterNodeRetired, Printable(id))
+		text += fmt.Sprintf(afterNodeRetired, humanize.Printable(id))
 	}
 	return text
 }
 
 // JobProgress formats a job's progress in one line.
 func JobProgress(j *api.Job) string {
-	line := fmt.Sprintf("%s  %d of %s, %s", ProgressBar(j.Progress), j.Migrated.Replicas, Plural(j.Planned.Replicas, "replica"), Bytes(j.Migrated.Bytes))
+	line := fmt.Sprintf("%s  %d of %s, %s", ProgressBar(j.Progress), j.Migrated.Replicas, humanize.Plural(j.Planned.Replicas, "replica"), humanize.Bytes(j.Migrated.Bytes))
 	if isReplicaReduction(j) {
-		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", ProgressBar(j.Progress), j.Migrated.Buckets, Plural(j.Planned.Buckets, "bucket"))
+		line = fmt.Sprintf("%s  %d of %s reduced to fewer replicas", ProgressBar(j.Progress), j.Migrated.Buckets, humanize.Plural(j.Planned.Buckets, "bucket"))
 	}
 	if j.Rate >= 1 {
-		line += ", " + Bytes(int64(j.Rate)) + "/s"
+		line += ", " + humanize.Bytes(int64(j.Rate)) + "/s"
 	}
 	if j.SecondsLeft > 0 {
 		line += ", " + Duration(j.SecondsLeft) + " left"

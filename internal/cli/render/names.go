@@ -6,6 +6,7 @@ import (
 	"regexp"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // Names maps node IDs to the host names or peer addresses that output shows instead. A nil map shows
@@ -23,7 +24,7 @@ func NewNames(ids, peers []string) Names {
 			delete(n, other)
 			continue
 		}
-		holder[peers[i]], n[id] = id, Printable(peers[i])
+		holder[peers[i]], n[id] = id, humanize.Printable(peers[i])
 	}
 	return n
 }

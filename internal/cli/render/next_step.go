@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // NextStep formats a step, which may be nil. The command has its own line, so that it can be copied.
@@ -15,10 +16,10 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 	}
 	all := Names{}
 	for _, n := range step.GivesUp {
-		all[n.Node] = Printable(n.Peer)
+		all[n.Node] = humanize.Printable(n.Peer)
 	}
 	maps.Copy(all, names)
-	text := "next step: " + all.ReplaceIDs(Printable(step.Text))
+	text := "next step: " + all.ReplaceIDs(humanize.Printable(step.Text))
 	if step.Command != "" {
 		text += ":"
 	}
@@ -26,7 +27,7 @@ func formatStep(step *api.NextStep, names Names, wrap bool) string {
 		text = Wrap(text, "  ")
 	}
 	if step.Command != "" {
-		text += "\n    " + Printable(step.Command)
+		text += "\n    " + humanize.Printable(step.Command)
 	}
 	return text + "\n"
 }

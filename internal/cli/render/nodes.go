@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // NodeList formats a table of nodes, those that need attention first, with notes below it. It wraps
@@ -40,7 +41,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 			nodeNotes = slices.Insert(nodeNotes, 0, "at "+m.Address())
 		}
 		if len(nodeNotes) > 0 {
-			notes += Printable(names.Lookup(m.ID)+": "+names.ReplaceIDs(strings.Join(nodeNotes, "; "))) + "\n"
+			notes += humanize.Printable(names.Lookup(m.ID)+": "+names.ReplaceIDs(strings.Join(nodeNotes, "; "))) + "\n"
 		}
 	}
 	if notes != "" {
@@ -60,7 +61,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 // the same address.
 func formatRetired(n *api.NodeList) (notes string) {
 	for i := range n.Retired {
-		notes += "\nRetired: " + Printable(FaultToleranceOf(n).DescribeRetired(n.Retired[i].ID)) + ".\n"
+		notes += "\nRetired: " + humanize.Printable(FaultToleranceOf(n).DescribeRetired(n.Retired[i].ID)) + ".\n"
 	}
 	return notes
 }
@@ -176,9 +177,9 @@ func VerboseNodeList(n *api.NodeList) string {
 		rtt, queue := LinkStats(m.Link)
 		stats := []any{"-", "-", "-", "-"} // Only a live node reports these
 		if m.Alive {
-			stats = []any{m.Epoch, m.Items, Bytes(m.Bytes), m.Connections}
+			stats = []any{m.Epoch, m.Items, humanize.Bytes(m.Bytes), m.Connections}
 		}
-		t.AddRow(m.ID, Printable(m.Address()), OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
+		t.AddRow(m.ID, humanize.Printable(m.Address()), OrDash(m.Zone), m.Weight, state, stats[0], NodeBuckets(&m), formatShare(&m), m.CoordinatedBuckets, stats[1], stats[2], stats[3], rtt, queue, strings.Join(notes, "; "))
 	}
 	b.WriteString(t.String() + formatRetired(n))
 	return b.String()
@@ -199,7 +200,7 @@ func UnreachableByPeer(all []api.Node) map[string]string {
 // UnreachableByPeer.
 func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
 	if m.State == "leaving" && m.Replicas == 0 && m.Alive && m.Problem == "" {
-		notes = append(notes, "drained, but still has "+Plural(int(m.Connections), "client"))
+		notes = append(notes, "drained, but still has "+humanize.Plural(int(m.Connections), "client"))
 	}
 	if m.Problem != "" {
 		notes = append(notes, m.Problem)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // Plan formats the plan of a cluster change.
@@ -25,7 +26,7 @@ func Plan(p *api.Plan, verbose bool) string {
 		move = "moves"
 	}
 	b.WriteString(Wrap(fmt.Sprintf("%s: %s %s (%s, an estimated %s)\n",
-		formatChangeTitle(p.Kind, names.LookupAll(p.Nodes), p.Weight, p.Zone, p.Replicas), Plural(p.Moves.Buckets, "bucket"), move, Plural(p.Moves.Replicas, "new replica"), Bytes(p.Moves.Bytes)), "  "))
+		formatChangeTitle(p.Kind, names.LookupAll(p.Nodes), p.Weight, p.Zone, p.Replicas), humanize.Plural(p.Moves.Buckets, "bucket"), move, humanize.Plural(p.Moves.Replicas, "new replica"), humanize.Bytes(p.Moves.Bytes)), "  "))
 	if verbose {
 		b.WriteString(formatMoves(p, names))
 	}
@@ -56,7 +57,7 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 			if f.From != "" {
 				from = names.Lookup(f.From)
 			}
-			t.AddRow(from, names.Lookup(f.To), f.Buckets, Bytes(f.Bytes))
+			t.AddRow(from, names.Lookup(f.To), f.Buckets, humanize.Bytes(f.Bytes))
 		}
 		flows = "\n" + t.String()
 	}
@@ -67,8 +68,8 @@ func formatMoves(p *api.Plan, names Names) (flows string) {
 		if s.State != "attached" {
 			note = s.State
 		}
-		t.AddRow(s.Node, Printable(cmp.Or(p.Names[s.Node], s.Peer)), s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
-			Bytes(s.Bytes.Before)+" → "+Bytes(s.Bytes.After), formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After), formatStoreBytes(s.StoreBytes.Peak), note)
+		t.AddRow(s.Node, humanize.Printable(cmp.Or(p.Names[s.Node], s.Peer)), s.Weight, fmt.Sprintf("%d → %d", s.ReplicasBefore, s.ReplicasAfter), formatPercentOfTarget(s.ReplicasBefore, s.IdealBefore)+" → "+formatPercentOfTarget(s.ReplicasAfter, s.IdealAfter),
+			humanize.Bytes(s.Bytes.Before)+" → "+humanize.Bytes(s.Bytes.After), formatStoreBytes(s.StoreBytes.Before)+" → "+formatStoreBytes(s.StoreBytes.After), formatStoreBytes(s.StoreBytes.Peak), note)
 	}
 	return fmt.Sprintf("%s\n%s\n", flows, t)
 }
@@ -80,7 +81,7 @@ func formatEstimate(p *api.Plan) string {
 	case p.EstimatedSeconds == 0:
 		return "unknown: no throttle is set ('unkai job throttle'), and no recent unthrottled job moved enough data for an estimate"
 	case p.EstimateBasis != "last":
-		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", Duration(p.EstimatedSeconds), Bytes(p.Throttle))
+		return fmt.Sprintf("about %s at the throttle of %s/s per node; longer if client load or slow disks limit the rate", Duration(p.EstimatedSeconds), humanize.Bytes(p.Throttle))
 	}
 	return fmt.Sprintf("about %s at the rate of the last unthrottled job", Duration(p.EstimatedSeconds))
 }
@@ -97,7 +98,7 @@ func formatStoreBytes(bytes int64) string {
 	if bytes == 0 {
 		return "-"
 	}
-	return Bytes(bytes)
+	return humanize.Bytes(bytes)
 }
 
 // NodeFailures formats a number of tolerated node failures; a negative one means that keys are
@@ -106,13 +107,13 @@ func NodeFailures(n int) string {
 	if n < 0 {
 		return "0 node failures (some keys are unavailable)"
 	}
-	return Plural(n, "node failure")
+	return humanize.Plural(n, "node failure")
 }
 
 func formatChangeTitle(kind string, nodes []string, weight int, zone *string, replicas int) string {
 	switch {
 	case replicas > 0:
-		return "change to " + Plural(replicas, "replica")
+		return "change to " + humanize.Plural(replicas, "replica")
 	case kind == "replace" && len(nodes) == 2:
 		return fmt.Sprintf("replace %s with %s", nodes[0], nodes[1])
 	case zone != nil:
@@ -123,4 +124,4 @@ func formatChangeTitle(kind string, nodes []string, weight int, zone *string, re
 	return strings.TrimSpace(kind + " " + strings.Join(nodes, " "))
 }
 
-func formatZoneFailures(n int) string { return Plural(max(0, n), "zone failure") }
+func formatZoneFailures(n int) string { return humanize.Plural(max(0, n), "zone failure") }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 // RecoveryPlan formats the plan that an operator confirms.
@@ -19,7 +20,7 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 	var notes strings.Builder
 	addNote := func(applies bool, text string) {
 		if applies {
-			notes.WriteString(Wrap("- "+Printable(text), "  ") + "\n")
+			notes.WriteString(Wrap("- "+humanize.Printable(text), "  ") + "\n")
 		}
 	}
 	hasLostNodes := slices.ContainsFunc(p.Nodes, func(n api.RecoveryNode) bool { return n.Condition == api.ConditionLost })
@@ -32,7 +33,7 @@ func RecoveryPlan(p *api.RecoveryPlan, now time.Time) string {
 		if n.LastContact != 0 {
 			contact = Duration(max(1, now.Sub(time.UnixMilli(n.LastContact)).Seconds())) + " ago"
 		}
-		t.AddRow(n.Node, OrDash(Printable(n.Peer)), condition, OrDash(contact))
+		t.AddRow(n.Node, OrDash(humanize.Printable(n.Peer)), condition, OrDash(contact))
 		addNote(n.Reason != "", fmt.Sprintf("Node %s: %s.", n.Node, n.Reason))
 	}
 	addNote(p.Resumes, "This recovery has already started.")

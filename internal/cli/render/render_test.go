@@ -6,11 +6,12 @@ import (
 	"unicode/utf8"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 )
 
 func TestBytes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1 << 20: "1.0 MiB", 5 << 29: "2.5 GiB", 1<<63 - 1: "8.0 EiB"} {
-		if got := Bytes(n); got != want {
+		if got := humanize.Bytes(n); got != want {
 			t.Errorf("%d: %s, want %s", n, got, want)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/base/sliceutil"
 	"unkai/internal/node"
 )
@@ -28,7 +29,7 @@ func summarizeStatus(s *api.Status, names Names) string {
 		return s.State
 	case s.Gateway:
 		up := sliceutil.Count(s.Links, func(l api.Link) bool { return l.Up })
-		return fmt.Sprintf("gateway, connected to %d of %s", up, Plural(len(s.Links), "node"))
+		return fmt.Sprintf("gateway, connected to %d of %s", up, humanize.Plural(len(s.Links), "node"))
 	case s.FaultTolerance == nil:
 		return s.State
 	}
@@ -44,7 +45,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	write := func(name, text string) {
-		text = statusIndent + Printable(text)
+		text = statusIndent + humanize.Printable(text)
 		if terminal {
 			text = Wrap(text, statusIndent)
 		}
@@ -77,7 +78,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 		problem("DAMAGED", "node %s: %s", s.Node, s.Damage)
 	}
 	if l := s.DataLoss; l != nil {
-		problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", Plural(len(l.Suspect), "suspect bucket"), Plural(len(l.Lost), "lost bucket"))
+		problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", humanize.Plural(len(l.Suspect), "suspect bucket"), humanize.Plural(len(l.Lost), "lost bucket"))
 	}
 	if c := s.Clock; c != nil && c.Verified {
 		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
@@ -106,11 +107,11 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	}
 	if st := s.Store; st != nil {
 		detail("store", "%s, sync %s", st.Kind, st.Sync)
-		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, Bytes(st.Bytes), st.Tombstones)
+		detail("items", "%d, %s of keys and values; %d tombstones", st.Items, humanize.Bytes(st.Bytes), st.Tombstones)
 		if st.Limit > 0 {
-			detail("space", "%s of %s used", Bytes(st.Used), Bytes(st.Limit))
+			detail("space", "%s of %s used", humanize.Bytes(st.Used), humanize.Bytes(st.Limit))
 		} else {
-			detail("space", "%s used", Bytes(st.Used))
+			detail("space", "%s used", humanize.Bytes(st.Used))
 		}
 		if st.Full {
 			advice := "free up disk space or delete keys"
@@ -156,11 +157,11 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 			break
 		}
 		if ns.Prefix != "" {
-			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, Printable(ns.Prefix), ns.Conflicts)
+			detail("namespace", "%d operations on %s at this node, %d reads found siblings", ns.Operations, humanize.Printable(ns.Prefix), ns.Conflicts)
 		}
 	}
 	if a := s.Eventual; a != nil && a.Hints > 0 {
-		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, Bytes(a.HintBytes))
+		detail("hints", "%d writes (%s) await handoff to nodes that were unreachable", a.Hints, humanize.Bytes(a.HintBytes))
 	}
 	if s.AutoReplaceSeconds != nil {
 		detail("auto-replace", "%s", AutoReplace(*s.AutoReplaceSeconds))
@@ -175,7 +176,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 			detail("replicas", "%s", formatLastVerified(r))
 		}
 		for _, w := range r.PurgeBacklog {
-			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, Bytes(w.Bytes), names.ReplaceIDs(formatPurgeBlocker(&w)))
+			detail("tombstones", "%d (%s) cannot be purged yet: %s", w.Items, humanize.Bytes(w.Bytes), names.ReplaceIDs(formatPurgeBlocker(&w)))
 		}
 		detail("repaired", "since startup: %d records received, %d sent, %d keys resolved by consensus", r.RecordsInstalled, r.RecordsSent, r.Rounds)
 	}
@@ -199,7 +200,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 
 func formatRefusal(r api.Refusal) string {
 	command := strings.ToUpper(strings.ReplaceAll(r.Command, "|", " "))
-	return fmt.Sprintf("Redis %s (%s), %s, last %s ago: %s", command, r.Reason, Plural(int(r.Count), "time"), Duration(max(1, r.SecondsAgo)), r.Remedy)
+	return fmt.Sprintf("Redis %s (%s), %s, last %s ago: %s", command, r.Reason, humanize.Plural(int(r.Count), "time"), Duration(max(1, r.SecondsAgo)), r.Remedy)
 }
 
 func formatRestored(r *api.RepairStatus) string {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"text/tabwriter"
+
+	"unkai/internal/base/humanize"
 )
 
 // Table formats rows in aligned columns.
@@ -16,7 +18,7 @@ type Table struct {
 func (t *Table) AddRow(cells ...any) {
 	for i := range cells {
 		if s, ok := cells[i].(string); ok {
-			cells[i] = Printable(s)
+			cells[i] = humanize.Printable(s)
 		}
 	}
 	line := strings.TrimSuffix(strings.Repeat("%v\t", len(cells)), "\t") + "\n"
@@ -43,7 +45,7 @@ func Grid(rows [][]string, leftAligned, width int) string {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
-			if row[i] = Printable(cell); i > 0 {
+			if row[i] = humanize.Printable(cell); i > 0 {
 				row[i] = Truncate(row[i], maxCell)
 			}
 			widths[i] = max(widths[i], Width(row[i]))

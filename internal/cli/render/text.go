@@ -6,8 +6,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/clipperhouse/displaywidth"
-
-	"unkai/internal/base/humanize"
 )
 
 // Columns is the minimum width of a terminal.
@@ -86,9 +84,6 @@ func Truncate(text string, width int) string {
 	}
 	return b.String() + "…"
 }
-
-// Printable is [humanize.Printable].
-func Printable(s string) string { return humanize.Printable(s) }
 
 // OrDash returns s, or "-" if s is empty.
 func OrDash(s string) string {

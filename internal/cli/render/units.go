@@ -4,15 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
-
-	"unkai/internal/base/humanize"
 )
-
-// Plural is [humanize.Plural].
-func Plural(n int, label string) string { return humanize.Plural(n, label) }
-
-// Bytes is [humanize.Bytes].
-func Bytes(n int64) string { return humanize.Bytes(n) }
 
 // Duration formats seconds with a precision that suits their magnitude.
 func Duration(seconds float64) string {

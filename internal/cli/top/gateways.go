@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"unkai/internal/api"
-	"unkai/internal/cli/render"
+	"unkai/internal/base/humanize"
 )
 
 // sumGateways returns the total rates of the gateways that have reported, and their number.
@@ -22,10 +22,10 @@ func sumGateways(nodes *api.NodeList) (sum rates, reporting int) {
 // Each line starts with a newline.
 func formatGateways(sum rates, reporting, connected int) (text string) {
 	if reporting > 0 {
-		text += fmt.Sprintf("\nincludes %s: %v", render.Plural(reporting, "gateway"), sum)
+		text += fmt.Sprintf("\nincludes %s: %v", humanize.Plural(reporting, "gateway"), sum)
 	}
 	if connected > reporting {
-		text += fmt.Sprintf("\nexcludes %s with unknown rates", render.Plural(connected-reporting, "gateway"))
+		text += fmt.Sprintf("\nexcludes %s with unknown rates", humanize.Plural(connected-reporting, "gateway"))
 	}
 	return text
 }

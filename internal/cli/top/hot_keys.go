@@ -16,7 +16,7 @@ func formatHotKeys(hot *api.HotKeys, names render.Names, showReplicas bool, widt
 	}
 	rows, keys, nodes := [][3]string{{"HOT KEY", "OPS/S", "REPLICAS"}}, 0, 0
 	for _, k := range hot.Keys {
-		row := [3]string{render.Printable(k.Key), formatRate(k.Rate), strings.Join(names.LookupAll(k.Replicas), " ")}
+		row := [3]string{humanize.Printable(k.Key), formatRate(k.Rate), strings.Join(names.LookupAll(k.Replicas), " ")}
 		if k.Hidden {
 			row[0] = render.HiddenKey
 		}

@@ -10,11 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"unkai/internal/api"
+	"unkai/internal/base/humanize"
+	"unkai/internal/cli/render"
+
 	"github.com/gdamore/tcell/v3"
 	"github.com/gdamore/tcell/v3/vt"
-
-	"unkai/internal/api"
-	"unkai/internal/cli/render"
 )
 
 var update = flag.Bool("update", false, "rewrite the files in testdata")
@@ -83,7 +84,7 @@ func TestFramesMatchGoldenFiles(t *testing.T) {
 		for _, nodes := range []int{1, 3, 256} {
 			prev, cur := makeSamples(nodes)
 			p := buildFrame(prev, cur, view{sort: sortByState}, width, 24)
-			fmt.Fprintf(&all, "== %s\n%s\n", render.Plural(nodes, "node"), strings.Join(p.lines, "\n"))
+			fmt.Fprintf(&all, "== %s\n%s\n", humanize.Plural(nodes, "node"), strings.Join(p.lines, "\n"))
 			if len(p.lines) != 24 || len(p.order) != nodes {
 				t.Errorf("%d lines, %d nodes", len(p.lines), len(p.order))
 			}
