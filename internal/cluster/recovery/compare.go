@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
-
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
@@ -15,8 +13,11 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
+
+	"golang.org/x/sync/errgroup"
 )
 
 const maxConcurrentComparisons = 16
@@ -153,15 +154,13 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 		out.MayPrecedeLoss = out.State == api.KeyDeleted && !followsLoss(top, key.Key, top.FlushEpochOf(key.Key))
 		return out
 	}
-	isGenerated := func(b unkai.Ballot) bool {
-		return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
-	}
 	saved, stored := unkai.Ballot(key.CAS), unkai.Ballot(r.Item.CAS)
 	if r.Epoch >= top.Recovery.CASEpoch { // Any round after the recovery stores the replacement of the unique.
 		stored = unkai.Ballot(top.Recovery.RevertCAS(r.Item.CAS))
 	}
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
-	isRecovered, canOrder := hasReplacedUniques(top), isGenerated(saved) && isGenerated(stored)
+	isRecovered := hasReplacedUniques(top)
+	canOrder := coordinator.IsGeneratedCAS(&top.View, key.CAS) && coordinator.IsGeneratedCAS(&top.View, uint64(stored))
 	switch {
 	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && !top.Recovery.IsReplacement(out.CAS): // Written since the loss
 	case canOrder && (saved == stored || saved.Counter() < stored.Counter()):

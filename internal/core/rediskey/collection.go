@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+
+	"unkai/internal/core/wire"
 )
 
 const scoreLen = 8
@@ -39,14 +41,14 @@ func (s Scored) Compare(other Scored) int {
 // AppendMembers appends members to an encoded list or set.
 func AppendMembers(value []byte, members ...[]byte) []byte {
 	for _, member := range members {
-		value = appendString(value, member)
+		value = wire.AppendBytes(value, member)
 	}
 	return value
 }
 
 // AppendScored appends a member to an encoded sorted set. The caller keeps the order.
 func AppendScored(value []byte, s Scored) []byte {
-	return binary.BigEndian.AppendUint64(appendString(value, s.Member), math.Float64bits(s.Score))
+	return binary.BigEndian.AppendUint64(wire.AppendBytes(value, s.Member), math.Float64bits(s.Score))
 }
 
 // DecodeCollection returns a Collection that aliases value.

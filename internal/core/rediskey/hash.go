@@ -3,6 +3,8 @@ package rediskey
 import (
 	"encoding/binary"
 	"errors"
+
+	"unkai/internal/core/wire"
 )
 
 // ErrMalformedHash means that a memcached client stored something else under HashFlags.
@@ -18,7 +20,7 @@ type Field struct {
 // A hash is a sequence of names and values, each preceded by its length as an unsigned varint.
 func AppendHash(hash []byte, fields ...Field) []byte {
 	for _, field := range fields {
-		hash = appendString(appendString(hash, field.Name), field.Value)
+		hash = wire.AppendBytes(wire.AppendBytes(hash, field.Name), field.Value)
 	}
 	return hash
 }
@@ -52,8 +54,4 @@ func cutString(b []byte) (s, rest []byte, err error) {
 	}
 	b = b[n:]
 	return b[:size:size], b[size:], nil
-}
-
-func appendString(dst, s []byte) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }

@@ -121,7 +121,7 @@ func New(cfg Config) *Coordinator {
 	c.running.waiterSlot = make(chan struct{}, 1)
 	c.batches.New = func() any { return newBatch(c) }
 	// The store may lack writes that this node made before it restarted.
-	since := max(clockCounter(cfg.Now()), cfg.MinCounter)
+	since := max(register.ClockCounter(cfg.Now()), cfg.MinCounter)
 	for b := range c.buckets {
 		c.buckets[b].completeSince = since
 	}
@@ -196,7 +196,7 @@ func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 // for it. The dot exceeds every counter in record, the promised watermark, and the dots of writes
 // that target may lack. So do the numSiblings counters before it, which are reserved for siblings.
 func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, record *causal.Record, numSiblings int) (dot causal.Dot, since uint64) {
-	n := max(clockCounter(now), record.MaxDot().Counter()+1, record.Seen.MaxCounter()+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
+	n := max(register.ClockCounter(now), record.MaxDot().Counter()+1, record.Seen.MaxCounter()+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	state := &c.buckets[b]
 	state.mu.Lock()
 	defer state.mu.Unlock()
@@ -207,5 +207,3 @@ func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.
 	state.maxCounter = max(state.maxCounter, n)
 	return unkai.MakeBallot(n, seat), state.completeSince
 }
-
-func clockCounter(now int64) uint64 { return register.ClockCounter(now) }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/register"
 )
 
 // One replica misses a watermark, so it keeps a tombstone that the others purge before a new write.
@@ -20,7 +21,7 @@ func TestRepairRemovesTombstoneThatOthersPurged(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.partition(members[2])
 		for _, id := range members[:2] {
-			if err := c.nodes[id-1].cfg.Local.SetWatermark(b, unkai.Watermark{Counter: clockCounter(now() - 1000), Seat: c.top.MaxSeat}); err != nil {
+			if err := c.nodes[id-1].cfg.Local.SetWatermark(b, unkai.Watermark{Counter: register.ClockCounter(now() - 1000), Seat: c.top.MaxSeat}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/causal"
 	"unkai/internal/core/command"
+	"unkai/internal/core/register"
 	"unkai/internal/core/terms"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
@@ -391,7 +392,7 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(t.bucket),
 	}
 	if bt.top.SupportsVersionStamps() {
-		env.Clock = clockCounter(c.cfg.WriteTime())
+		env.Clock = register.ClockCounter(c.cfg.WriteTime())
 	}
 	if !t.batch.repairOnly {
 		if deadline := t.op.Until; deadline != 0 && int64(coordinator.Uptime()) > deadline || record.Seen.Cancels(causal.Attempt(t.op.Attempt)) {

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
+	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
 )
@@ -158,8 +159,8 @@ func (c *Coordinator) RunWatermarks(ctx context.Context, client WatermarkClient)
 func (c *Coordinator) AdvanceWatermarks(ctx context.Context, client WatermarkClient) {
 	top := c.cfg.Topology()
 	c.setWatermarks(ctx, top, client)
-	now := clockCounter(c.cfg.Now())
-	req := WatermarkRequest{Counter: clockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
+	now := register.ClockCounter(c.cfg.Now())
+	req := WatermarkRequest{Counter: register.ClockCounter(c.cfg.Now() - watermarkLagMillis), Seat: top.MaxSeat}
 	for b := range c.buckets {
 		b := unkai.Bucket(b)
 		if top.DataLoss.RecordsDeletes(b) {
