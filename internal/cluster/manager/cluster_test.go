@@ -57,7 +57,7 @@ func newLossyCluster(t *testing.T, seed uint64, nodes int) *lossyCluster {
 
 func (c *lossyCluster) startNode(id unkai.NodeID, first topology.Topology) {
 	m, err := manager.Open(manager.Config{
-		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Network: lossyNetwork{c, id}, Now: now,
+		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Network: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.checkAgreement(id) }, Timeout: time.Second,
 		Rand: func() uint64 {
 			c.mu.Lock()
@@ -95,33 +95,36 @@ func (c *lossyCluster) setIsolated(id unkai.NodeID, isolated bool) {
 	c.mu.Unlock()
 }
 
-type lossyNetwork struct {
-	c    *lossyCluster
-	from unkai.NodeID
+// networkFunc implements manager.Network with a function.
+type networkFunc func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error)
+
+func (f networkFunc) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+	return f(ctx, to, req)
 }
 
 var errLost = errors.New("lost")
 
-func (w lossyNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	c := w.c
-	c.mu.Lock()
-	requestDelay, responseDelay := c.rng.IntN(20), c.rng.IntN(20)
-	requestLost, responseLost := c.rng.Float64() < c.loss, c.rng.Float64() < c.loss
-	cut := c.isolated[to] || c.isolated[w.from]
-	m := c.all[to]
-	c.mu.Unlock()
-	time.Sleep(time.Duration(requestDelay) * time.Millisecond)
-	if cut || requestLost || m == nil {
-		<-ctx.Done()
-		return nil, errLost
+func (c *lossyCluster) connect(from unkai.NodeID) networkFunc {
+	return func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+		c.mu.Lock()
+		requestDelay, responseDelay := c.rng.IntN(20), c.rng.IntN(20)
+		requestLost, responseLost := c.rng.Float64() < c.loss, c.rng.Float64() < c.loss
+		cut := c.isolated[to] || c.isolated[from]
+		m := c.all[to]
+		c.mu.Unlock()
+		time.Sleep(time.Duration(requestDelay) * time.Millisecond)
+		if cut || requestLost || m == nil {
+			<-ctx.Done()
+			return nil, errLost
+		}
+		resp := m.Serve(from, req)
+		time.Sleep(time.Duration(responseDelay) * time.Millisecond)
+		if responseLost {
+			<-ctx.Done()
+			return nil, errLost
+		}
+		return resp, nil
 	}
-	resp := m.Serve(w.from, req)
-	time.Sleep(time.Duration(responseDelay) * time.Millisecond)
-	if responseLost {
-		<-ctx.Done()
-		return nil, errLost
-	}
-	return resp, nil
 }
 
 func (c *lossyCluster) close() {
@@ -330,7 +333,7 @@ func FuzzServe(f *testing.F) {
 	f.Add([]byte(`{"do":"tell","news":{"steps":[]},"pass":[1,2]}`))
 	f.Add([]byte(`{"do":"fetch"}`))
 	cfg := testConfig(&memFile{})
-	cfg.Network = unreachableNetwork{}
+	cfg.Network = networkFunc(failCall)
 	m, err := manager.Open(cfg, initialTopology)
 	if err != nil {
 		f.Fatal(err)

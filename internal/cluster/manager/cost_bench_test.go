@@ -54,22 +54,19 @@ func (d diskFile) Save(b []byte) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// directNetwork calls other managers in the same process.
-type directNetwork struct {
-	from unkai.NodeID
-	all  map[unkai.NodeID]*manager.Manager
-	sent *[2]atomic.Int64 // requests, and bytes in both directions
-}
-
-func (w directNetwork) Call(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	m := w.all[to]
-	if m == nil {
-		return nil, errLost
+// connectDirectly calls other managers in the same process. sent counts the requests, and the bytes
+// in both directions.
+func connectDirectly(from unkai.NodeID, all map[unkai.NodeID]*manager.Manager, sent *[2]atomic.Int64) networkFunc {
+	return func(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+		m := all[to]
+		if m == nil {
+			return nil, errLost
+		}
+		resp := m.Serve(from, req)
+		sent[0].Add(1)
+		sent[1].Add(int64(len(req) + len(resp)))
+		return resp, nil
 	}
-	resp := m.Serve(w.from, req)
-	w.sent[0].Add(1)
-	w.sent[1].Add(int64(len(req) + len(resp)))
-	return resp, nil
 }
 
 // BenchmarkChange commits one step of a job on six nodes, three of them managers. It reports the
@@ -112,7 +109,7 @@ func BenchmarkChange(b *testing.B) {
 				first := top
 				m, err := manager.Open(manager.Config{
 					Self: id, TopologyFile: diskFile{filepath.Join(dir, "t"), &saves}, PaxosFile: diskFile{filepath.Join(dir, "d"), &saves},
-					Network: directNetwork{id, ms, &sent}, Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
+					Network: connectDirectly(id, ms, &sent), Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
 					OnTopologyChange: func() { mu.Lock(); changed.Broadcast(); mu.Unlock() },
 				}, func() (topology.Topology, error) { return first, nil })
 				if err != nil {

@@ -25,33 +25,30 @@ type filteredCluster struct {
 }
 
 // setRule may be called while requests are in flight.
-func (p *filteredCluster) setRule(rule func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)) {
-	p.rule.Store(&rule)
+func (c *filteredCluster) setRule(rule func(from, to unkai.NodeID, do string) (deliverRequest, deliverResponse bool)) {
+	c.rule.Store(&rule)
 }
 
-type filteredNetwork struct {
-	n    *filteredCluster
-	from unkai.NodeID
-}
-
-func (w filteredNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	var head struct {
-		Do string `json:"do"`
+func (c *filteredCluster) connect(from unkai.NodeID) networkFunc {
+	return func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+		var head struct {
+			Do string `json:"do"`
+		}
+		if err := json.Unmarshal(req, &head); err != nil {
+			return nil, err
+		}
+		deliverRequest, deliverResponse := (*c.rule.Load())(from, to, head.Do)
+		time.Sleep(time.Millisecond)
+		var a []byte
+		if deliverRequest {
+			a = c.all[to].Serve(from, req)
+		}
+		if !deliverRequest || !deliverResponse {
+			<-ctx.Done()
+			return nil, errLost
+		}
+		return a, nil
 	}
-	if err := json.Unmarshal(req, &head); err != nil {
-		return nil, err
-	}
-	deliverRequest, deliverResponse := (*w.n.rule.Load())(w.from, to, head.Do)
-	time.Sleep(time.Millisecond)
-	var a []byte
-	if deliverRequest {
-		a = w.n.all[to].Serve(w.from, req)
-	}
-	if !deliverRequest || !deliverResponse {
-		<-ctx.Done()
-		return nil, errLost
-	}
-	return a, nil
 }
 
 // newFilteredCluster starts the given number of attached nodes. The topology has many buckets,
@@ -74,7 +71,7 @@ func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, top
 	for id := unkai.NodeID(1); id <= nodes; id++ {
 		net.paxosFiles[id] = &slowFile{}
 		m, err := manager.Open(manager.Config{
-			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Network: filteredNetwork{net, id}, Now: now,
+			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Network: net.connect(id), Now: now,
 			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
@@ -173,7 +170,7 @@ func TestUncertainTopologyIsNotServed(t *testing.T) {
 	file := &memFile{}
 	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	m, err := manager.Open(manager.Config{
-		Self: 1, TopologyFile: file, PaxosFile: &memFile{}, Network: unreachableNetwork{}, Now: now,
+		Self: 1, TopologyFile: file, PaxosFile: &memFile{}, Network: networkFunc(failCall), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return first, nil })
 	if err != nil {
@@ -198,8 +195,6 @@ func TestUncertainTopologyIsNotServed(t *testing.T) {
 	}
 }
 
-type unreachableNetwork struct{}
-
-func (unreachableNetwork) Call(context.Context, unkai.NodeID, []byte) ([]byte, error) {
+func failCall(context.Context, unkai.NodeID, []byte) ([]byte, error) {
 	return nil, errLost
 }

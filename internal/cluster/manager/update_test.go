@@ -52,30 +52,27 @@ type recordingCluster struct {
 	messages []message
 }
 
-type recordingNetwork struct {
-	n    *recordingCluster
-	from unkai.NodeID
-}
-
-func (w recordingNetwork) Call(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	if w.n.cut[to] || w.n.cut[w.from] {
-		return nil, errLost
-	}
-	delivered := req
-	if w.n.old[to] {
-		delivered = regexp.MustCompile(`,"pass":\[[^]]*\]`).ReplaceAll(req, nil)
-	}
-	resp := w.n.all[to].Serve(w.from, delivered)
-	for _, text := range [][]byte{req, resp} {
-		m := message{from: w.from}
-		if err := json.Unmarshal(text, &m); err != nil {
-			w.n.t.Error(err)
+func (c *recordingCluster) connect(from unkai.NodeID) networkFunc {
+	return func(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+		if c.cut[to] || c.cut[from] {
+			return nil, errLost
 		}
-		w.n.mu.Lock()
-		w.n.messages = append(w.n.messages, m)
-		w.n.mu.Unlock()
+		delivered := req
+		if c.old[to] {
+			delivered = regexp.MustCompile(`,"pass":\[[^]]*\]`).ReplaceAll(req, nil)
+		}
+		resp := c.all[to].Serve(from, delivered)
+		for _, text := range [][]byte{req, resp} {
+			m := message{from: from}
+			if err := json.Unmarshal(text, &m); err != nil {
+				c.t.Error(err)
+			}
+			c.mu.Lock()
+			c.messages = append(c.messages, m)
+			c.mu.Unlock()
+		}
+		return resp, nil
 	}
-	return resp, nil
 }
 
 // newTrio starts three nodes. Only node 1 is a manager, so the message order is deterministic.
@@ -99,7 +96,7 @@ func newRecordingCluster(t *testing.T, n unkai.NodeID) *recordingCluster {
 func (c *recordingCluster) startNode(id unkai.NodeID, top topology.Topology) {
 	c.files[id] = &memFile{}
 	m, err := manager.Open(manager.Config{
-		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Network: recordingNetwork{c, id}, Now: now,
+		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Network: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {

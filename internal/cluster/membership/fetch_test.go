@@ -18,26 +18,28 @@ type discardFile struct{}
 func (discardFile) Load() ([]byte, error) { return nil, fs.ErrNotExist }
 func (discardFile) Save([]byte) error     { return nil }
 
-// stallingNetwork is a network on which node 2 never responds and node 3 responds immediately.
-type stallingNetwork struct {
-	third *manager.Manager
-	calls int
-}
+// networkFunc implements manager.Network with a function.
+type networkFunc func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error)
 
-func (w *stallingNetwork) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	w.calls++
-	if to == 3 {
-		return w.third.Serve(1, req), nil
-	}
-	<-ctx.Done()
-	return nil, ctx.Err()
+func (f networkFunc) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+	return f(ctx, to, req)
 }
 
 // A lagging node does not keep waiting for a peer that has failed since it reported a newer
 // topology.
 func TestFetchFallsBackToAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := &stallingNetwork{}
+		var third *manager.Manager
+		calls := 0
+		// Node 2 never responds, and node 3 responds immediately.
+		net := networkFunc(func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+			calls++
+			if to == 3 {
+				return third.Serve(1, req), nil
+			}
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
 		open := func(id unkai.NodeID, top topology.Topology) *manager.Manager {
 			m, err := manager.Open(manager.Config{
 				Self: id, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Network: net, Now: func() int64 { return time.Now().UnixMilli() },
@@ -53,11 +55,11 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		m := connectParts(Config{Log: slog.New(slog.DiscardHandler)})
 		m.manager.Store(open(1, top))
 		m.opened.Store(m.manager.Load())
-		net.third = open(3, top.Flush())
+		third = open(3, top.Flush())
 		if m.catchUpWith(t.Context(), 2, 2); m.MayServe() {
 			t.Error("the node may serve although it failed to fetch the flush")
 		}
-		net.calls = 0
+		calls = 0
 		ctx, cancel := context.WithCancel(t.Context())
 		stopped := make(chan struct{})
 		go func() {
@@ -68,12 +70,12 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 			m.NotifyNewerTopology(2)
 			synctest.Wait()
 		}
-		if net.calls != 1 {
-			t.Errorf("got %d calls to the stalled node, want 1", net.calls)
+		if calls != 1 {
+			t.Errorf("got %d calls to the stalled node, want 1", calls)
 		}
 		m.NotifyNewerTopology(3) // too soon after the first fetch
 		synctest.Wait()
-		if net.calls != 1 {
+		if calls != 1 {
 			t.Error("a second fetch started before the hedge delay")
 		}
 		time.Sleep(fetchHedgeDelay)

@@ -34,9 +34,7 @@ func (slowFile) Save([]byte) error {
 	return nil
 }
 
-type emptyNetwork struct{}
-
-func (emptyNetwork) Call(context.Context, unkai.NodeID, []byte) ([]byte, error) {
+func failCall(context.Context, unkai.NodeID, []byte) ([]byte, error) {
 	return nil, errors.New("no other nodes")
 }
 
@@ -47,7 +45,7 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 		top.Removed = []unkai.NodeID{99}
 		mgr, err := manager.Open(manager.Config{
 			Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
-			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: emptyNetwork{},
+			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: networkFunc(failCall),
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
 			t.Fatal(err)
