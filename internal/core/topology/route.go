@@ -26,8 +26,6 @@ type Route struct {
 	// Migrating is true if a second set must also accept writes. Joining is true if that set is the
 	// migration's target rather than its source.
 	Migrating, Joining bool
-
-	seats []unkai.Seat
 }
 
 // Route returns the route of bucket b. The topology must be sealed.
@@ -35,9 +33,6 @@ func (v *View) Route(b unkai.Bucket) *Route { return v.routes[b] }
 
 // CurrentReplicas returns the members that serve reads.
 func (r *Route) CurrentReplicas() []unkai.NodeID { return r.Members[:r.Write.Current.Members.Count()] }
-
-// HasSeat reports whether seat s accepts writes for the bucket.
-func (r *Route) HasSeat(s unkai.Seat) bool { return slices.Contains(r.seats, s) }
 
 // IsChosen reports whether a value accepted in epoch e is certainly chosen, given the members that
 // hold exactly its ballot.
@@ -184,19 +179,20 @@ func (r *routeBuilder) newRoute(s *ReplicaSet) *Route {
 	if len(other) == 0 {
 		other = s.Leaving // A bucket never has both.
 	}
-	out := &Route{Epoch: max(s.Epoch, r.minRouteEpoch()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0, seats: s.Replicas}
+	out := &Route{Epoch: max(s.Epoch, r.minRouteEpoch()), ChangedEpoch: s.Epoch, Migrating: len(other) > 0, Joining: len(s.Joining) > 0}
+	seats := s.Replicas
 	current := quorum.FirstN(len(s.Replicas))
 	var joining quorum.Mask
 	for _, seat := range other {
-		pos := slices.Index(out.seats, seat)
+		pos := slices.Index(seats, seat)
 		if pos < 0 {
-			pos = len(out.seats)
-			out.seats = append(slices.Clip(out.seats), seat)
+			pos = len(seats)
+			seats = append(slices.Clip(seats), seat)
 		}
 		joining = joining.With(pos)
 	}
-	out.Members = make([]unkai.NodeID, len(out.seats))
-	for i, seat := range out.seats {
+	out.Members = make([]unkai.NodeID, len(seats))
+	for i, seat := range seats {
 		out.Members[i] = r.nodes[seat]
 	}
 	n := len(s.Replicas)
