@@ -308,6 +308,16 @@ type DiskEngine interface {
 // HashRange is the inclusive range of hashes from First to Last.
 type HashRange struct{ First, Last uint64 }
 
+// ClipRanges returns the parts of ranges that lie between first and last.
+func ClipRanges(ranges []HashRange, first, last uint64) (out []HashRange) {
+	for _, r := range ranges {
+		if r = (HashRange{First: max(r.First, first), Last: min(r.Last, last)}); r.First <= r.Last {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
 // Entry is a key with its record, as used by scans and Engine.WriteNew.
 type Entry struct {
 	Hash   uint64

@@ -2,7 +2,7 @@ package replica
 
 import (
 	"iter"
-	"slices"
+	"math"
 
 	"unkai"
 	"unkai/internal/store"
@@ -23,7 +23,7 @@ func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange,
 		credit := freeLookups * recordsPerLookup
 		for head, err := range engine.ScanHeads(b, ranges) {
 			if err == nil && credit < 0 && head.Hash > e.Hash {
-				rest = rangesFrom(ranges, head.Hash)
+				rest = store.ClipRanges(ranges, head.Hash, math.MaxUint64)
 				break
 			}
 			e = head
@@ -45,13 +45,4 @@ func scanSelected(engine store.Engine, b unkai.Bucket, ranges []store.HashRange,
 			engine.ScanRanges(b, rest)(yield)
 		}
 	}
-}
-
-// rangesFrom returns the parts of the ranges from a hash on.
-func rangesFrom(ranges []store.HashRange, first uint64) []store.HashRange {
-	rest := slices.DeleteFunc(slices.Clone(ranges), func(r store.HashRange) bool { return r.Last < first })
-	if len(rest) > 0 {
-		rest[0].First = max(rest[0].First, first)
-	}
-	return rest
 }

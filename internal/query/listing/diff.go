@@ -109,7 +109,7 @@ func (r *digestScan) scanRanges(ctx context.Context, ranges []store.HashRange, k
 	}
 	last := ranges[len(ranges)-1].Last
 	for first := ranges[0].First; ; {
-		q, flags := listRequest{hashes: store.HashRange{First: first, Last: last}, only: clipRanges(ranges, first, last), limit: maxLimit, bytes: maxBytes}, byte(0)
+		q, flags := listRequest{hashes: store.HashRange{First: first, Last: last}, only: store.ClipRanges(ranges, first, last), limit: maxLimit, bytes: maxBytes}, byte(0)
 		if r.bytesLeft > 0 {
 			q.bytes, flags = min(r.bytesLeft, maxBytes), wantValues|countValues
 		}
@@ -155,14 +155,4 @@ func (r *digestScan) collectRecord(rec *record, all []*recordCursor) {
 	if exists || !certain {
 		r.found.keys = append(r.found.keys, listed)
 	}
-}
-
-// clipRanges returns the parts of ranges that lie between first and last.
-func clipRanges(ranges []store.HashRange, first, last uint64) (out []store.HashRange) {
-	for _, r := range ranges {
-		if r = (store.HashRange{First: max(r.First, first), Last: min(r.Last, last)}); r.First <= r.Last {
-			out = append(out, r)
-		}
-	}
-	return out
 }
