@@ -3,6 +3,7 @@ package terms
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/hex"
 	"math/bits"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -245,18 +246,11 @@ func parseHex4(b []byte) (r rune, ok bool) {
 	if len(b) < 4 {
 		return 0, false
 	}
-	for _, c := range b[:4] {
-		switch {
-		case c-'0' <= 9:
-			c -= '0'
-		case c|0x20 >= 'a' && c|0x20 <= 'f':
-			c = c | 0x20 - 'a' + 10
-		default:
-			return 0, false
-		}
-		r = r<<4 | rune(c)
+	var code [2]byte
+	if _, err := hex.Decode(code[:], b[:4]); err != nil {
+		return 0, false
 	}
-	return r, true
+	return rune(code[0])<<8 | rune(code[1]), true
 }
 
 func equalsKey(quoted []byte, key string) bool {
