@@ -132,7 +132,8 @@ func formatJoining(n int) string {
 
 // DescribeJobs describes the running job and the job history in top.
 func (o *Operator) DescribeJobs(top *topology.Topology) api.JobList {
-	out := api.JobList{Epoch: uint32(top.Epoch), Throttle: top.Throttle, AutoReplaceSeconds: autoReplaceDelay(top).Seconds(), Ended: make([]api.Job, len(top.JobHistory))}
+	autoReplaceDelay := time.Duration(top.AutoReplaceAfter) * time.Millisecond
+	out := api.JobList{Epoch: uint32(top.Epoch), Throttle: top.Throttle, AutoReplaceSeconds: autoReplaceDelay.Seconds(), Ended: make([]api.Job, len(top.JobHistory))}
 	if top.Job != nil {
 		j := o.describeJob(top, top.Job)
 		out.Running = &j
@@ -285,9 +286,4 @@ func autoCancelNote(top *topology.Topology, unreachable []unkai.NodeID) string {
 		return ""
 	}
 	return fmt.Sprintf("; the job is cancelled automatically if a receiving node is unreachable for %v", time.Duration(top.AutoCancelTimeout())*time.Millisecond)
-}
-
-// autoReplaceDelay returns how long a node may be unreachable before it is treated as dead.
-func autoReplaceDelay(top *topology.Topology) time.Duration {
-	return time.Duration(top.AutoReplaceAfter) * time.Millisecond
 }

@@ -55,14 +55,10 @@ func newReplicaDigests(self unkai.NodeID, route *topology.Route, level int) *rep
 // collectDigests returns the digests of this node and of the selected members that are reachable. A
 // failed call is an error only for a member of the joining set, because a subset of the current
 // replicas may be enough.
-func (m *Migrator) collectDigests(ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int) (*replicaDigests, error) {
-	return m.collectMissingDigests(ctx, b, route, selected, level, nil)
-}
-
-// collectMissingDigests is like collectDigests, but reuses the cached digests that are at the
-// requested level. Coarser ones are fetched again: a tree that was folded while nearly empty can
-// now provide a deeper level.
-func (m *Migrator) collectMissingDigests(ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests) (*replicaDigests, error) {
+//
+// It reuses the digests in cached, which may be nil, if they are at the requested level. It fetches
+// coarser ones again: a tree that was folded while nearly empty can now provide a deeper level.
+func (m *Migrator) collectDigests(ctx context.Context, b unkai.Bucket, route *topology.Route, selected quorum.Mask, level int, cached *replicaDigests) (*replicaDigests, error) {
 	s := newReplicaDigests(m.Self, route, level)
 	levels := s.levels
 	errs := bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) (err error) {

@@ -58,7 +58,7 @@ func (s *sender) transferRecords(ctx context.Context) error {
 		return err
 	}
 	write := s.route.Write
-	digests, err := s.collectDigests(ctx, s.bucket, s.route, write.Current.Members|write.Joining.Members, min(tree.Depth, maxLevel))
+	digests, err := s.collectDigests(ctx, s.bucket, s.route, write.Current.Members|write.Joining.Members, min(tree.Depth, maxLevel), nil)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (s *sender) transferRecords(ctx context.Context) error {
 // compareAgain fetches the digests of the joining set. It returns them, and those of the given
 // Merkle tree nodes that still differ.
 func (s *sender) compareAgain(ctx context.Context, level int, nodes []uint32) (*replicaDigests, []uint32, error) {
-	digests, err := s.collectMissingDigests(ctx, s.bucket, s.route, s.route.Write.Joining.Members, level, s.receiverDigests)
+	digests, err := s.collectDigests(ctx, s.bucket, s.route, s.route.Write.Joining.Members, level, s.receiverDigests)
 	if err != nil {
 		return nil, nil, err
 	}
