@@ -13,6 +13,7 @@ import (
 
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
 	"unkai/internal/node"
 
 	"github.com/spf13/cobra"
@@ -82,11 +83,7 @@ var errUnexpectedResponse = errors.New("unexpected response")
 func checkReady(ctx context.Context, address string, tlsConfig *tls.Config) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	scheme := "http://"
-	if tlsConfig != nil {
-		scheme = "https://"
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+address+"/readyz", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, adminclient.BaseURL(address, tlsConfig)+"/readyz", nil)
 	if err != nil {
 		return "", usageError{fmt.Errorf("invalid address %q: must be HOST:PORT", address)}
 	}

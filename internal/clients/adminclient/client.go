@@ -161,16 +161,12 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 	if err != nil {
 		return nil, err
 	}
-	scheme := "http://"
-	if tlsConfig != nil {
-		scheme = "https://"
-	}
 	if c.Cluster != nil && c.isDiscovered && (c.Login != nil || method != http.MethodGet) {
-		if _, err := c.probe(ctx, scheme+address, "/healthz"); err != nil {
+		if _, err := c.probe(ctx, BaseURL(address, tlsConfig), "/healthz"); err != nil {
 			return nil, err
 		}
 	}
-	r, err := http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, method, BaseURL(address, tlsConfig)+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("request to the node at %s failed: %w", address, err)
 	}
@@ -246,4 +242,12 @@ func decodeResponse[T any](address string, r Response) (T, []byte, error) {
 		return zero, nil, fmt.Errorf("the response from %s is not from an Unkai node: %w", address, err)
 	}
 	return v, r.Body, nil
+}
+
+// BaseURL returns the URL of the node at HOST:PORT. It uses HTTPS unless tlsConfig is nil.
+func BaseURL(address string, tlsConfig *tls.Config) string {
+	if tlsConfig != nil {
+		return "https://" + address
+	}
+	return "http://" + address
 }

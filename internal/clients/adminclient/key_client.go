@@ -21,11 +21,7 @@ type KeyClient struct {
 // NewKeyClient returns a client for the node at HOST:PORT. tlsConfig and login may be nil. The
 // timeout limits each request.
 func NewKeyClient(address string, tlsConfig *tls.Config, login *Login, timeout time.Duration) *KeyClient {
-	scheme := "http://"
-	if tlsConfig != nil {
-		scheme = "https://"
-	}
-	return &KeyClient{scheme + address + "/v1/keys/", login, &http.Client{
+	return &KeyClient{BaseURL(address, tlsConfig) + "/v1/keys/", login, &http.Client{
 		Transport:     &http.Transport{TLSClientConfig: tlsConfig}, // Ignores proxy environment variables
 		CheckRedirect: refuseRedirect,
 		Timeout:       timeout,
