@@ -242,12 +242,12 @@ type Batch struct {
 	Held []Result
 	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
-	// Client is the sender of the operations, or nil if it is unknown.
-	Client Client
+	// Sender is the source of the operations, or nil if it is unknown.
+	Sender BatchSender
 }
 
-// Client is what admission control needs to know about the sender of a batch.
-type Client interface {
+// BatchSender is what admission control needs to know about the sender of a batch.
+type BatchSender interface {
 	// Host identifies the sender to an operator.
 	Host() string
 	// ExpectsReplies reports whether the sender would notice that the operations were rejected.

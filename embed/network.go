@@ -32,6 +32,8 @@ func (n noNetwork) BootID(id unkai.NodeID) uint64 {
 
 func (noNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
 
+func (noNetwork) MinRoundTrip(unkai.NodeID) time.Duration { return 0 }
+
 func (noNetwork) Silence(unkai.NodeID) (time.Duration, bool) { return 0, false }
 
 func (noNetwork) Discover(context.Context, string) (unkai.NodeID, error) {

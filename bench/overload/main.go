@@ -19,6 +19,8 @@ import (
 const (
 	nodes = 3
 	keys  = 5000
+	// counterTTL is in seconds.
+	counterTTL = 3600
 	// capacityConns is the number of closed-loop clients that measure the capacity.
 	capacityConns = 192
 	clientTimeout = time.Second
@@ -31,31 +33,29 @@ var factors = []float64{0.5, 0.8, 1, 2, 5, 10, 0.5}
 
 var systems = []system.Config{
 	{Name: "unkai", Kind: system.Unkai},
+	{Name: "unkai-redis", Kind: system.UnkaiRedis},
 	{Name: "etcd", Kind: system.Etcd},
 	{Name: "valkey", Kind: system.Valkey},
-}
-
-var set = load.Request{Op: load.Set, Size: 1000}
-
-// nextRequest returns as many gets as sets.
-func nextRequest() load.Request {
-	return set.WithKey(rand.IntN(keys)).WithOp([...]load.Op{load.Get, load.Set}[rand.IntN(2)])
 }
 
 func main() { harness.Main("overload", new(benchmark)) }
 
 type benchmark struct {
-	systems  []system.Config
-	cores    float64
-	conns    int
-	retries  int
-	duration time.Duration
-	etcd     string
-	chart    string
+	systems   []system.Config
+	cores     float64
+	conns     int
+	retries   int
+	size      int
+	isLimiter bool
+	duration  time.Duration
+	etcd      string
+	chart     string
 }
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
-	only := f.String("only", "unkai,etcd,valkey", "systems to measure")
+	only := f.String("only", "unkai,etcd,valkey", "systems to measure; unkai-redis uses the Redis port")
+	f.IntVar(&b.size, "size", 1000, "size of a value in bytes")
+	f.BoolVar(&b.isLimiter, "limiter", false, "increment the counters of a rate limiter, with a script in the Redis protocol")
 	f.Float64Var(&b.cores, "cores", 0.1, "CPU quota of each node")
 	f.IntVar(&b.conns, "conns", 3000, "maximum number of requests in flight")
 	f.IntVar(&b.retries, "retries", 2, "retries after an error or a timeout")
@@ -65,8 +65,8 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if b.cores < 0.01 || b.conns < capacityConns || b.retries < 0 || b.duration < time.Second {
-		return fmt.Errorf("expected at least 0.01 cores, %d connections and one second", capacityConns)
+	if b.cores < 0.01 || b.conns < capacityConns || b.retries < 0 || b.size < 1 || b.duration < time.Second {
+		return fmt.Errorf("expected at least 0.01 cores, %d connections, one byte and one second", capacityConns)
 	}
 	b.systems, err = harness.Select(*only, systems)
 	return err
@@ -94,20 +94,28 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 	return r, r.drawChart().Save(b.chart)
 }
 
+// nextRequest returns an increment, or as many gets as sets.
+func (b *benchmark) nextRequest() load.Request {
+	if b.isLimiter {
+		return load.Request{Op: load.Count, Key: keys + rand.IntN(keys), TTL: counterTTL}
+	}
+	return load.Request{Op: [...]load.Op{load.Get, load.Set}[rand.IntN(2)], Key: rand.IntN(keys), Size: b.size}
+}
+
 func (b *benchmark) runSteps(ctx context.Context, s *system.Server) (row, error) {
 	r := row{System: s.Name}
 	clients, err := s.Connect(ctx, b.conns)
 	if err != nil {
 		return r, err
 	}
-	if _, err := s.Measure(ctx, capacityConns, load.Fill(0, keys, set.WithKey), 0); err != nil {
+	if _, err := s.Measure(ctx, capacityConns, load.Fill(0, keys, load.Request{Op: load.Set, Size: b.size}.WithKey), 0); err != nil {
 		return r, err
 	}
 	if err := s.LimitCPU(); err != nil {
 		return r, err
 	}
 	closedLoop, err := s.Run(ctx, capacityConns, func(_ int, send func(load.Request) bool) {
-		for send(nextRequest()) {
+		for send(b.nextRequest()) {
 		}
 	}, b.duration)
 	if err != nil {
@@ -121,7 +129,7 @@ func (b *benchmark) runSteps(ctx context.Context, s *system.Server) (row, error)
 	var steps []func() []load.Outcome
 	for _, factor := range factors {
 		log.Printf("%s: offering %v times %.0f requests per second", s.Name, factor, r.Capacity)
-		arrivals := load.Arrivals{Rate: factor * r.Capacity, Duration: warmUp + b.duration, Retries: b.retries, Next: nextRequest}
+		arrivals := load.Arrivals{Rate: factor * r.Capacity, Duration: warmUp + b.duration, Retries: b.retries, Next: b.nextRequest}
 		steps = append(steps, arrivals.Start(ctx, pools))
 	}
 	for _, await := range steps {

@@ -106,6 +106,9 @@ type Network interface {
 	// time. It returns 0 for the local node and for a node that was never connected. It takes no
 	// lock, so it may be called for every request. A Transport reports at most one second.
 	RoundTrip(unkai.NodeID) time.Duration
+	// MinRoundTrip is like RoundTrip, but takes minutes to rise. It therefore excludes the queueing of an
+	// overload, which delays every recent sample.
+	MinRoundTrip(unkai.NodeID) time.Duration
 	// Silence returns how long ago the last byte from a connected node arrived. It distinguishes an
 	// unreachable node from a slow response before IsAlive does. It returns 0 and false if there is
 	// no connection.

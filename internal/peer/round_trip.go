@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"sync"
@@ -28,12 +29,15 @@ const (
 	// maxRoundTrip limits the result of RoundTrip. Timeouts are multiples of it, and a stall can
 	// inflate the first sample.
 	maxRoundTrip = time.Second
+	// Each sample raises the long-term minimum by at most 1/minimumRiseDivisor.
+	minimumRiseDivisor = 256
 )
 
 // roundTripEstimator estimates the network round trip to a node as the minimum of the latest
 // samples. Queueing and CPU stalls only lengthen a sample, so the minimum ignores them.
 type roundTripEstimator struct {
 	estimate atomic.Int64 // A time.Duration; 0 before the first sample
+	minimum  atomic.Int64 // The long-term minimum; at most estimate
 	count    atomic.Int64 // Samples so far
 	rising   atomic.Bool  // The last sample was far above the estimate
 
@@ -48,6 +52,8 @@ func (e *roundTripEstimator) addSample(sample time.Duration) {
 	e.samples[(count-1)%roundTripSamples] = max(sample, time.Microsecond)
 	estimate := slices.Min(e.samples[:min(count, roundTripSamples)])
 	e.estimate.Store(int64(estimate))
+	minimum := cmp.Or(e.minimum.Load(), int64(estimate))
+	e.minimum.Store(min(minimum+minimum/minimumRiseDivisor, int64(estimate)))
 	e.rising.Store(sample > 2*estimate+routeChangeMargin)
 }
 
@@ -57,6 +63,14 @@ func (e *roundTripEstimator) load() time.Duration { return time.Duration(e.estim
 func (t *Transport) RoundTrip(id unkai.NodeID) time.Duration {
 	if r := (*t.peers.Load())[id]; r != nil {
 		return min(r.detector.roundTrip.load(), maxRoundTrip)
+	}
+	return 0
+}
+
+// MinRoundTrip implements Network.
+func (t *Transport) MinRoundTrip(id unkai.NodeID) time.Duration {
+	if r := (*t.peers.Load())[id]; r != nil {
+		return min(time.Duration(r.detector.roundTrip.minimum.Load()), maxRoundTrip)
 	}
 	return 0
 }

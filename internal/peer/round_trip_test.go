@@ -37,3 +37,24 @@ func TestRoundTripIsCapped(t *testing.T) {
 		t.Errorf("got %v, want 1s", got)
 	}
 }
+
+func TestMinRoundTripIgnoresOverloadAndFollowsLastingChange(t *testing.T) {
+	const near, queued = time.Millisecond, 100 * time.Millisecond
+	var transport Transport
+	r := &remote{detector: new(failureDetector)}
+	transport.peers.Store(&map[unkai.NodeID]*remote{2: r})
+	add := func(sample time.Duration, times int) time.Duration {
+		for range times {
+			r.detector.roundTrip.addSample(sample)
+		}
+		return transport.MinRoundTrip(2)
+	}
+	add(time.Second, 1) // A slow handshake
+	add(near, 1)
+	if got := add(queued, 100); got > 2*near {
+		t.Errorf("after an overload: got %v, want about %v", got, near)
+	}
+	if got := add(queued, 2000); got != queued {
+		t.Errorf("after a lasting change: got %v, want %v", got, queued)
+	}
+}

@@ -21,10 +21,11 @@ const (
 	pagesPerRange = hugePageSize / pageSize
 
 	collapseInterval = 2 * time.Second
-	// minBusyTime is the CPU time per interval below which huge pages would gain nothing.
-	minBusyTime = collapseInterval / 20
-	// maxRangesPerPass limits the work of one interval.
-	maxRangesPerPass = 512
+	// A process that uses less than minBusyTime per interval either has CPU time to spare, or has a small
+	// quota that a pass would exhaust.
+	minBusyTime = collapseInterval / 8
+	// A pass takes at most 1/passTimeDivisor of the CPU time that the process used in the interval.
+	passTimeDivisor = 10
 )
 
 // UseHugePages moves the memory of a busy process to huge pages, until done is closed.
@@ -44,8 +45,8 @@ func (m Memory) UseHugePages(done <-chan struct{}) {
 	var next uintptr
 	lastCPUTime := readCPUTime()
 	for range wait.Ticks(done, collapseInterval) {
-		if readCPUTime()-lastCPUTime >= minBusyTime {
-			next = collapseRanges(next, m.minResidentPages())
+		if used := readCPUTime() - lastCPUTime; used >= minBusyTime {
+			next = collapseRanges(next, m.minResidentPages(), time.Now().Add(used/passTimeDivisor))
 		}
 		lastCPUTime = readCPUTime()
 	}
@@ -68,11 +69,10 @@ func readCPUTime() time.Duration {
 
 // collapseRanges continues at an address, and returns the address for the next pass. A collapse
 // changes no data, so it is harmless if the mappings have changed or the kernel lacks MADV_COLLAPSE.
-func collapseRanges(from uintptr, minResidentPages int) (next uintptr) {
+func collapseRanges(from uintptr, minResidentPages int, deadline time.Time) (next uintptr) {
 	maps, _ := os.ReadFile("/proc/self/maps") // Without it, there are no ranges
-	visited := 0
 	for start := range findAnonymousRanges(string(maps), from) {
-		if visited++; visited > maxRangesPerPass {
+		if time.Now().After(deadline) {
 			return start
 		}
 		if countResidentPages(start) < minResidentPages {

@@ -4,6 +4,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -42,7 +43,10 @@ func TestSparseRangeIsNotCommittedUnderLimit(t *testing.T) {
 	if before < pagesPerRange/2 {
 		t.Fatalf("%d pages are resident, want at least %d", before, pagesPerRange/2)
 	}
-	collapseRanges(start, Memory{Limit: 1 << 30}.minResidentPages())
+	if next := collapseRanges(start, 1, time.Time{}); next != start {
+		t.Errorf("a pass without time continued from %#x to %#x", start, next)
+	}
+	collapseRanges(start, Memory{Limit: 1 << 30}.minResidentPages(), time.Now().Add(time.Hour))
 	if after := countResidentPages(start); after > before {
 		t.Errorf("the resident pages grew from %d to %d", before, after)
 	}

@@ -12,8 +12,8 @@ const (
 )
 
 // maxQueueing is how long admitted work may wait in the queues of connections, CPUs and disks. It is
-// well below the timeouts between replicas.
-const maxQueueing Micros = 150_000
+// well below the timeouts between replicas, and covers two periods of a CPU quota.
+const maxQueueing Micros = 200_000
 
 // Limit grows while admitted work is fast, and shrinks while that work queues. Use NewLimit.
 type Limit struct {

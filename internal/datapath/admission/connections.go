@@ -11,7 +11,7 @@ import (
 
 const (
 	// A paced listener accepts one connection per grantsPerAccept requests, but at least one per maxAcceptDelay.
-	grantsPerAccept = 32
+	grantsPerAccept = 64
 	maxAcceptDelay  = 100 * time.Millisecond
 	// busyMemory covers the period of a CPU quota, within which the work in flight varies widely.
 	busyMemory = 120 * time.Millisecond

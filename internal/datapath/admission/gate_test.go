@@ -44,8 +44,8 @@ func (s *server) run(b *unkai.Batch) {
 }
 
 // send reports whether all of n copies of op succeeded.
-func (s *server) send(c unkai.Client, op unkai.Op, n int) bool {
-	b := &unkai.Batch{Ops: slices.Repeat([]unkai.Op{op}, n), Client: c}
+func (s *server) send(c unkai.BatchSender, op unkai.Op, n int) bool {
+	b := &unkai.Batch{Ops: slices.Repeat([]unkai.Op{op}, n), Sender: c}
 	for len(b.Results) < n {
 		s.Clients.Run(b, 0, s.run)
 	}

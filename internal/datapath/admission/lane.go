@@ -123,7 +123,7 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 		return bulk
 	case len(b.Ops) > maxLightOps, g.estimateBytes(t.cost) >= heavyValue:
 		return heavy
-	case b.Client != nil && !b.Client.ExpectsReplies(): // It would not see a rejection
+	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
 	}
 	return light
@@ -134,7 +134,7 @@ func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{cost: slice, valueBytes: deferredBytes(b), distance: g.cfg.Distance(pending[0].Key), queuedAt: g.now()}
 	t.class = l.classify(b, t, age)
-	if l.enqueue(t, pending[:slice.ops()], b.Client) {
+	if l.enqueue(t, pending[:slice.ops()], b.Sender) {
 		return t
 	}
 	if l == &g.Forwarded { // The sender must get the response before its own timeout
@@ -143,7 +143,7 @@ func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 		t.awaitGrant((heavyTimeouts - 1) * g.cfg.Timeout)
 	}
 	now := g.now()
-	hasLeft := now-t.queuedAt >= checkClientAfter && b.Client != nil && b.Client.ExpectsReplies() && b.Client.HasClosed()
+	hasLeft := now-t.queuedAt >= checkClientAfter && b.Sender != nil && b.Sender.ExpectsReplies() && b.Sender.HasClosed()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -167,7 +167,7 @@ func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 }
 
 // enqueue queues t for some operations. It reports whether they may start at once.
-func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.Client) bool {
+func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]

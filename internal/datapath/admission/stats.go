@@ -43,7 +43,7 @@ func (p *pressure) markOverloaded(now time.Duration) {
 	p.until = now + overloadMemory
 }
 
-func (p *pressure) recordClient(now time.Duration, c unkai.Client, units int64) {
+func (p *pressure) recordClient(now time.Duration, c unkai.BatchSender, units int64) {
 	if c == nil || now >= p.until {
 		return
 	}

@@ -24,6 +24,8 @@ type countingNetwork struct {
 
 func (*countingNetwork) RoundTrip(unkai.NodeID) time.Duration { return 0 }
 
+func (*countingNetwork) MinRoundTrip(unkai.NodeID) time.Duration { return 0 }
+
 func (n *countingNetwork) Call(to unkai.NodeID, c *peer.Call) {
 	n.call, n.request = c, *peer.NewRequest(1, c.Kind, c.Body, n)
 	n.servers[to].Serve(&n.request)

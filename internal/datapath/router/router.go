@@ -152,16 +152,17 @@ func (r *Router) runBatch(b *unkai.Batch) {
 	}
 }
 
-// Distance returns the round trip to the farthest replica of a key.
+// Distance returns the round trip to the farthest replica of a key, without queueing.
 func (r *Router) Distance(key []byte) time.Duration {
-	return r.farthestReplica(r.cfg.Topology().LocateKey(key, new(unkai.Placement)))
+	members := r.cfg.Topology().LocateKey(key, new(unkai.Placement)).Route.Members
+	return distance.Farthest(members, quorum.FirstN(len(members)), r.cfg.Network.MinRoundTrip)
 }
 
 // IsDistant reports whether a key has a replica in another data center, and one round trip can read
 // many such keys.
 func (r *Router) IsDistant(key []byte) bool {
 	top := r.cfg.Topology()
-	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.Distance(key))
+	return r.cfg.Network != nil && top.SupportsReadQuotas() && !distance.IsSimilar(0, r.farthestReplica(top.LocateKey(key, new(unkai.Placement))))
 }
 
 // farthestReplica returns the round trip to the farthest replica of a key.

@@ -154,7 +154,7 @@ func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
 		doWithinQuotas(s.local, b)
 		return
 	}
-	b.Client = (*sender)(req)
+	b.Sender = (*sender)(req)
 	isComplete := true
 	run := func(b *unkai.Batch) {
 		if !req.IsCongested() { // Otherwise responses would pile up for a sender that reads them slowly
@@ -177,7 +177,7 @@ func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
 	}
 }
 
-// sender is the unkai.Client of a forwarded batch.
+// sender is the unkai.BatchSender of a forwarded batch.
 type sender peer.Request
 
 func (s *sender) Host() string {

@@ -176,7 +176,7 @@ func (c *Conn) releaseBuffers() {
 		clear(ws.Batch.Ops[:cap(ws.Batch.Ops)])
 		clear(ws.Batch.Results[:cap(ws.Batch.Results)])
 	}
-	ws.Batch.Client = nil
+	ws.Batch.Sender = nil
 	c.protocol.ReleaseWorkspace(large)
 	c.Workspace = nil
 	c.updateBudget()

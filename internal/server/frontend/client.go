@@ -8,12 +8,12 @@ import (
 	"unkai/internal/base/socket"
 )
 
-var _ unkai.Client = (*Conn)(nil)
+var _ unkai.BatchSender = (*Conn)(nil)
 
-// ExpectsReplies implements unkai.Client.
+// ExpectsReplies implements unkai.BatchSender.
 func (c *Conn) ExpectsReplies() bool { return !c.HasQuietWrites }
 
-// HasClosed implements unkai.Client.
+// HasClosed implements unkai.BatchSender.
 func (c *Conn) HasClosed() bool {
 	if t, ok := c.nc.(*tls.Conn); ok {
 		return socket.HasPeerClosed(t.NetConn())
@@ -21,7 +21,7 @@ func (c *Conn) HasClosed() bool {
 	return socket.HasPeerClosed(c.nc)
 }
 
-// Host implements unkai.Client.
+// Host implements unkai.BatchSender.
 func (c *Conn) Host() string {
 	if addr, ok := c.nc.RemoteAddr().(*net.TCPAddr); ok {
 		return addr.IP.String()

@@ -14,7 +14,7 @@ import (
 // only during that call, unless it is passed to AppendValue. Execute returns false, and sets Quit,
 // if the connection must close.
 func (c *Conn) Execute(reply func(i int)) bool {
-	c.Batch.Client = c
+	c.Batch.Sender = c
 	c.Batch.Room = maxBatchValueBytes
 	if len(c.Batch.Ops) > manyOps {
 		c.Batch.Room = c.s.beginLargeBatch()

@@ -126,7 +126,7 @@ func (s *Server) runForwarded(request []byte) ([]byte, error) {
 	if s.isEventual(tasks[0].key) {
 		return nil, errors.New("the key is always-writable")
 	}
-	s.queues.run(tasks)
+	s.queues.run(nil, tasks)
 	response := encodeOutcomes(tasks)
 	for _, t := range tasks {
 		t.memory.release(s.front)

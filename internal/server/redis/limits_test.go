@@ -89,7 +89,7 @@ func TestDeadlineStopsScriptsAndTransactions(t *testing.T) {
 		c, want := s.pipe(), "-MASTERDOWN ERR not applied: the script or transaction timed out..."
 		c.Want("EVAL redis.call('incr','k')"+strings.Repeat(";pcall(redis.pcall,'ping')", 5)+" 1 k", want)
 		c.Want("MULTI; INCR k; "+strings.Repeat("EVAL redis.call('ping') 0; ", 5)+"EXEC", want)
-		s.server.queues.run([]*task{newIncrTask(5, func() { time.Sleep(time.Second) })})
+		s.server.queues.run(nil, []*task{newIncrTask(5, func() { time.Sleep(time.Second) })})
 		c.Want("EXISTS k", ":0")
 	})
 }
@@ -189,7 +189,7 @@ func TestPanicFailsOnlyItsTask(t *testing.T) {
 	s := newTestServer(t)
 	s.wantPanics = 1
 	broken := newIncrTask(1, func() { panic("bug") })
-	s.server.queues.run([]*task{newIncrTask(1, func() {}), broken, newIncrTask(1, func() {})})
+	s.server.queues.run(nil, []*task{newIncrTask(1, func() {}), broken, newIncrTask(1, func() {})})
 	if broken.status != unkai.Failed || broken.err == nil {
 		t.Errorf("got the outcome %+v", broken.outcome)
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"unkai"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
 )
@@ -48,8 +49,8 @@ func newQueues(front *frontend.Server, cfg Config) *queues {
 	return qs
 }
 
-// run returns when all tasks have an outcome.
-func (qs *queues) run(tasks []*task) {
+// run returns when all tasks have an outcome. sender may be nil.
+func (qs *queues) run(sender unkai.BatchSender, tasks []*task) {
 	var done sync.WaitGroup
 	done.Add(len(tasks))
 	start := time.Now()
@@ -67,7 +68,7 @@ func (qs *queues) run(tasks []*task) {
 			go qs.runUntilIdle(q)
 		}
 	}
-	qs.runRound(local...)
+	qs.runRound(sender, local...)
 	for _, q := range local {
 		if !qs.removeIfIdle(q) {
 			go qs.runUntilIdle(q)
@@ -120,7 +121,7 @@ func (qs *queues) runUntilIdle(q *queue) {
 			q.finish(n)
 		} else {
 			start := time.Now()
-			qs.runRound(q)
+			qs.runRound(nil, q)
 			q.backOff(time.Since(start))
 		}
 		if qs.removeIfIdle(q) {

@@ -28,10 +28,11 @@ type roundBatches struct {
 }
 
 // runRound reads the keys of some queues, applies their tasks, and commits the changes. After a
-// conflict the tasks stay queued.
-func (qs *queues) runRound(round ...*queue) {
+// conflict the tasks stay queued. sender is the connection that created the queues, or nil.
+func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 	b := qs.batches.Get().(*roundBatches)
 	b.reads.Room = roundBytes
+	b.reads.Sender = sender
 	start := time.Now()
 	for _, q := range round {
 		q.roundStart = start
@@ -59,6 +60,7 @@ func (qs *queues) runRound(round ...*queue) {
 		values.release(qs.front)
 		b.reads.Values = b.reads.Values[:0]
 	}
+	b.reads.Sender = nil
 	if b.reads.Reset(); cap(b.reads.Values) <= 2*roundBytes {
 		qs.batches.Put(b)
 	}

@@ -146,7 +146,7 @@ func (c *conn) runSteps() {
 	if len(c.tasks) > 0 {
 		c.convertOpsToTasks()
 		start := c.s.front.Uptime()
-		c.RunCommand(func() { c.s.queues.run(c.tasks) })
+		c.RunCommand(func() { c.s.queues.run(c.Conn, c.tasks) })
 		c.countTasks(c.s.front.Uptime() - start)
 	}
 	pending := c.deliverFinished(c.steps)

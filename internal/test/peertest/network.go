@@ -122,6 +122,9 @@ func (n *Network) IsAlive(id unkai.NodeID) bool { return n.Nodes[id] != nil }
 // BootID implements peer.Network.
 func (n *Network) BootID(id unkai.NodeID) uint64 { return n.findNode(id).BootID }
 
+// MinRoundTrip implements peer.Network.
+func (n *Network) MinRoundTrip(id unkai.NodeID) time.Duration { return n.RoundTrip(id) }
+
 // RoundTrip implements peer.Network.
 func (n *Network) RoundTrip(id unkai.NodeID) time.Duration { return n.findNode(id).RoundTrip }
 

@@ -31,6 +31,9 @@ func (sim *Simulation) hostOf(id unkai.NodeID) *host {
 	return sim.hostByID[id]
 }
 
+// MinRoundTrip implements peer.Network.
+func (e *endpoint) MinRoundTrip(id unkai.NodeID) time.Duration { return e.RoundTrip(id) }
+
 // RoundTrip implements peer.Network. It returns the round trip without jitter and faults.
 func (e *endpoint) RoundTrip(id unkai.NodeID) time.Duration {
 	e.mu.Lock()
