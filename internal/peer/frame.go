@@ -42,6 +42,16 @@ type frame struct {
 	kind Kind
 	id   uint64
 	body []byte
+	// ownsBody is set if the reader will not reuse the memory of body.
+	ownsBody bool
+}
+
+// keepBody returns a body that outlives the next read. It may reuse buf.
+func (f *frame) keepBody(buf []byte) []byte {
+	if f.ownsBody {
+		return f.body
+	}
+	return append(buf[:0], f.body...)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -126,18 +136,18 @@ func parseFrame(b []byte) (f frame, size int, ok bool, err error) {
 
 const (
 	// The read buffer starts at minReadBuffer, because a node may have thousands of connections. It
-	// doubles up to maxReadBuffer while reads fill it. For a longer frame it grows further as the
-	// bytes arrive, and shrinks afterward if it exceeds maxRetainedBuffer.
+	// doubles up to maxReadBuffer while reads fill it. For a longer frame it grows to at most
+	// largeReadBuffer in one step, and then doubles. A buffer above maxRetainedBuffer goes to its frame.
 	minReadBuffer     = 4 << 10
 	maxReadBuffer     = 64 << 10
 	maxRetainedBuffer = 512 << 10
+	largeReadBuffer   = 1 << 20
 	// shrinkAfterReads is the number of consecutive small reads after which the buffer returns to
 	// its minimum.
 	shrinkAfterReads = 64
 )
 
-// frameReader splits a byte stream into frames. It allocates only for bytes that have arrived,
-// never for a declared length.
+// frameReader splits a byte stream into frames. A declared length alone makes it allocate nothing.
 type frameReader struct {
 	buf        []byte
 	start, end int
@@ -157,6 +167,9 @@ func (r *frameReader) next() (f frame, ok bool, err error) {
 	}
 	if ok {
 		r.start += size
+		if f.ownsBody = len(r.buf) > maxRetainedBuffer; f.ownsBody { // Such a buffer holds exactly one frame
+			r.resizeBuffer(maxReadBuffer)
+		}
 		return f, true, nil
 	}
 	r.ensureSpace(size)
@@ -188,12 +201,10 @@ func (r *frameReader) ensureSpace(size int) {
 	switch {
 	case len(r.buf) == 0 || len(r.buf) > minReadBuffer && buffered == 0 && r.smallReads >= shrinkAfterReads:
 		r.resizeBuffer(minReadBuffer)
-	case len(r.buf) > maxRetainedBuffer && buffered < maxReadBuffer && size <= maxReadBuffer:
-		r.resizeBuffer(maxReadBuffer)
 	case r.filled && len(r.buf) < maxReadBuffer:
 		r.resizeBuffer(min(2*len(r.buf), maxReadBuffer))
 	case buffered == len(r.buf):
-		r.resizeBuffer(min(2*buffered, max(size, maxReadBuffer)))
+		r.resizeBuffer(min(max(2*buffered, largeReadBuffer), max(size, maxReadBuffer)))
 	case r.start > 0 && (buffered == 0 || r.start+size > len(r.buf)):
 		copy(r.buf, r.buf[r.start:r.end])
 		r.start, r.end = 0, buffered

@@ -75,6 +75,31 @@ func TestCorruptFramesAreDetected(t *testing.T) {
 	}
 }
 
+func TestOnlyLargeBodiesAreKeptWithoutCopy(t *testing.T) {
+	sizes := []int{1_000_000, 100, 600_000, 100_000, 3_000_000, 600_000, 100}
+	var stream []byte
+	for i, size := range sizes {
+		stream = appendFrame(stream, frame{typ: frameRequest, body: bytes.Repeat([]byte{byte(i)}, size)})
+	}
+	r := frameSource{src: bytes.NewReader(stream)}
+	var kept [][]byte
+	for i, size := range sizes {
+		f, err := r.next()
+		if err != nil {
+			t.Fatal(err)
+		}
+		kept = append(kept, f.keepBody(nil))
+		if isCopy := &kept[i][0] != &f.body[0]; isCopy != (size < maxRetainedBuffer) {
+			t.Errorf("a body of %d bytes is a copy: %t", size, isCopy)
+		}
+	}
+	for i, size := range sizes {
+		if bytes.Count(kept[i], []byte{byte(i)}) != size {
+			t.Errorf("a later read changed body %d", i)
+		}
+	}
+}
+
 func TestDeclaredLengthAllocatesNothing(t *testing.T) {
 	b := binary.LittleEndian.AppendUint32(nil, MaxBodyLen+frameTrailerLen)
 	b = append(b, make([]byte, 300<<10)...)
@@ -164,7 +189,7 @@ func FuzzFrames(f *testing.F) {
 		if !bytes.HasPrefix(b, reencoded) {
 			t.Error("the decoded frames differ from the input")
 		}
-		if len(r.buf) > 2*max(len(b), maxReadBuffer) {
+		if len(r.buf) > max(largeReadBuffer/maxReadBuffer*len(b), maxReadBuffer) {
 			t.Errorf("%d bytes of memory for %d bytes", len(r.buf), len(b))
 		}
 	})

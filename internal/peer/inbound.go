@@ -92,7 +92,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 		return err
 	}
 	req.FromGateway = i.gateway
-	req.buf = append(req.buf[:0], f.body...)
+	req.buf = f.keepBody(req.buf)
 	req.From, req.Kind, req.Body = i.from, f.kind, req.buf
 	req.id, req.chargedBytes, req.responder = f.id, len(f.body), i
 	switch h := i.transport.handlers[f.kind]; {

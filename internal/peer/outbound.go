@@ -171,7 +171,7 @@ func (o *outbound) handleResponse(f frame) {
 	if f.typ == frameRejection {
 		c.Reply, err = c.Reply[:0], &RemoteError{Text: string(f.body)}
 	} else {
-		c.Reply = append(c.Reply[:0], f.body...)
+		c.Reply = f.keepBody(c.Reply)
 	}
 	c.completeCall(err)
 }
