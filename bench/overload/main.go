@@ -21,8 +21,8 @@ const (
 	keys  = 5000
 	// counterTTL is in seconds.
 	counterTTL = 3600
-	// capacityConns is the number of closed-loop clients that measure the capacity.
-	capacityConns = 192
+	// minConns is the number of clients with which the search for the capacity starts.
+	minConns      = 192
 	clientTimeout = time.Second
 	// warmUp is the start of each step, in which queues fill or drain. It is not counted.
 	warmUp = 2 * time.Second
@@ -65,8 +65,8 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if b.cores < 0.01 || b.conns < capacityConns || b.retries < 0 || b.size < 1 || b.duration < time.Second {
-		return fmt.Errorf("expected at least 0.01 cores, %d connections, one byte and one second", capacityConns)
+	if b.cores < 0.01 || b.conns < minConns || b.retries < 0 || b.size < 1 || b.duration < time.Second {
+		return fmt.Errorf("expected at least 0.01 cores, %d connections, one byte and one second", minConns)
 	}
 	b.systems, err = harness.Select(*only, systems)
 	return err
@@ -102,26 +102,40 @@ func (b *benchmark) nextRequest() load.Request {
 	return load.Request{Op: [...]load.Op{load.Get, load.Set}[rand.IntN(2)], Key: rand.IntN(keys), Size: b.size}
 }
 
+// measureCapacity returns the peak rate of clients in a closed loop. It doubles their number until
+// their latency approaches the timeout.
+func (b *benchmark) measureCapacity(ctx context.Context, s *system.Server) (peak float64, err error) {
+	for conns := minConns; conns <= b.conns; conns *= 2 {
+		result, err := s.Run(ctx, conns, func(_ int, send func(load.Request) bool) {
+			for send(b.nextRequest()) {
+			}
+		}, b.duration)
+		if err != nil {
+			return 0, err
+		}
+		peak = max(peak, result.PerSecond())
+		if meanLatency := float64(conns) / result.PerSecond(); meanLatency > clientTimeout.Seconds()/5 {
+			break
+		}
+	}
+	return peak, nil
+}
+
 func (b *benchmark) runSteps(ctx context.Context, s *system.Server) (row, error) {
 	r := row{System: s.Name}
 	clients, err := s.Connect(ctx, b.conns)
 	if err != nil {
 		return r, err
 	}
-	if _, err := s.Measure(ctx, capacityConns, load.Fill(0, keys, load.Request{Op: load.Set, Size: b.size}.WithKey), 0); err != nil {
+	if _, err := s.Measure(ctx, minConns, load.Fill(0, keys, load.Request{Op: load.Set, Size: b.size}.WithKey), 0); err != nil {
 		return r, err
 	}
 	if err := s.LimitCPU(); err != nil {
 		return r, err
 	}
-	closedLoop, err := s.Run(ctx, capacityConns, func(_ int, send func(load.Request) bool) {
-		for send(b.nextRequest()) {
-		}
-	}, b.duration)
-	if err != nil {
+	if r.Capacity, err = b.measureCapacity(ctx, s); err != nil {
 		return r, err
 	}
-	r.Capacity = closedLoop.PerSecond()
 	pools := []*load.Pool{{}, {}, {}}
 	for i, c := range clients {
 		pools[i%nodes].Put(c)
