@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/test/testenv"
 )
 
 // awaitAutoReplace waits until an automatic job of the given kind has removed the dead node.
@@ -49,7 +50,7 @@ func TestDeadNodesAreReplacedAutomatically(t *testing.T) {
 	})
 	c.awaitAutoReplace("replace", dead)
 	c.checkKeys(300)
-	if !isThorough() {
+	if !testenv.IsThorough() {
 		return
 	}
 	c.growTo(4)

@@ -119,7 +119,7 @@ func TestClearedKeysDoNotReturn(t *testing.T) {
 	c.awaitReady(last)
 	connect(t, last.process).expectServed(t, "get cache:1 user:1\r\n", "END")
 	connect(t, last.process).expectServed(t, "get cart:1 cart:2\r\n", "END")
-	c.awaitExitCode(0, first, "repair")
+	c.runWhenReady(first, "repair")
 	c.runRecover(last, c.loseNodes(0, 1))
 	c.awaitReady(last)
 	c.expectListing(last, "session:1")

@@ -77,13 +77,14 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 	for i := range corruptionKeys {
 		conn.expectReply(t, fmt.Sprintf("set whole%d 0 0 %d\r\n%s\r\n", i, valueLen, value(i)), "STORED")
 	}
-	// readAll reads every key through one node. It retries errors, but not wrong values.
+	// readAll reads every key through one node.
 	readAll := func(m *member) {
 		t.Helper()
+		c.awaitReady(m)
 		conn := connect(t, m.process)
 		for i := range corruptionKeys {
 			want := fmt.Sprintf("VALUE whole%d 0 %d\n%s\nEND", i, valueLen, value(i))
-			eventually(t, fmt.Sprintf("whole%d can be read", i), func() error {
+			mustSucceed(t, fmt.Sprintf("get whole%d", i), func() error {
 				got, err := conn.tryRequest(fmt.Sprintf("get whole%d\r\n", i))
 				if err == nil && got != want {
 					t.Fatalf("whole%d: unexpected reply %.100q", i, got)

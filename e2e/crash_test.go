@@ -6,11 +6,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
 // crashRounds returns how many times a test kills the server.
 func crashRounds() int {
-	if isThorough() {
+	if testenv.IsThorough() {
 		return 20
 	}
 	return 3

@@ -58,7 +58,7 @@ func TestDevCluster(t *testing.T) {
 		awaitOutput(c.want)
 	}
 	conn := connectTo(2)
-	eventually(t, "the other nodes serve the key", func() error {
+	mustSucceed(t, "read the key after a kill", func() error {
 		got, err := conn.tryRequest("get k\r\n")
 		if err == nil && got != "VALUE k 0 1\nv\nEND" {
 			err = fmt.Errorf("%q", got)

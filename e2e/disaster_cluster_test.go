@@ -28,7 +28,7 @@ func newDisasterCluster(t *testing.T, nodes int, flags ...string) disasterCluste
 	c := disasterCluster{&cluster{t: t, flags: append([]string{"--buckets", "64"}, flags...)}, t}
 	c.growTo(nodes)
 	c.setAll(c.members[0], "old")
-	c.awaitExitCode(0, c.members[0], "repair")
+	c.runWhenReady(c.members[0], "repair")
 	return c
 }
 
@@ -134,6 +134,7 @@ func (c disasterCluster) awaitWaiting(indexes ...int) {
 	}
 }
 
+// awaitExitCode polls a command that reports a state, such as a status, a dry run or a refusal.
 func (c disasterCluster) awaitExitCode(want int, m *member, args ...string) (out string) {
 	c.t.Helper()
 	eventually(c.t, fmt.Sprintf("unkai %s exits with %d", strings.Join(args, " "), want), func() (err error) {

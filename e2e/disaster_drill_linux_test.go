@@ -45,9 +45,9 @@ func newDrill(t *testing.T) *drill {
 	}
 	d.awaitStable(3)
 	d.setAll(d.members[0], "old")
-	d.awaitExitCode(0, d.members[0], "backup", d.backup)
+	d.runWhenReady(d.members[0], "backup", d.backup)
 	d.check(d.clientOf(d.members[0]).Set(&memcache.Item{Key: unsavedKey, Value: []byte("value")}))
-	d.awaitExitCode(0, d.members[0], "repair")
+	d.runWhenReady(d.members[0], "repair")
 	return d
 }
 
@@ -56,10 +56,10 @@ func (d *drill) writeAndBackUp() {
 	client := d.clientOf(d.members[0])
 	d.setAll(d.members[0], "new")
 	d.check(client.Delete(unsavedKey))
-	d.awaitExitCode(0, d.members[0], "backup", d.backup)
+	d.runWhenReady(d.members[0], "backup", d.backup)
 	d.check(client.Set(&memcache.Item{Key: unsavedKey, Value: []byte("value")}))
 	if !d.members[2].HasExited() {
-		d.awaitExitCode(0, d.members[0], "repair")
+		d.runWhenReady(d.members[0], "repair")
 	}
 }
 
@@ -67,7 +67,7 @@ func (d *drill) writeAndBackUp() {
 func (d *drill) writeWithoutBackup() {
 	d.hasOldBackup = true
 	d.setAll(d.members[0], "new")
-	d.awaitExitCode(0, d.members[0], "repair")
+	d.runWhenReady(d.members[0], "repair")
 }
 
 func (d *drill) destroyNodes(indexes ...int) {

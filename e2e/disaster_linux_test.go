@@ -41,7 +41,7 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 	})
 	t.Run("cancel", func(t *testing.T) {
 		d, command := start(t)
-		d.awaitExitCode(0, d.members[1], "recover", "--cancel")
+		d.mustRunCLI(d.members[1], "recover", "--cancel")
 		if code := command.awaitExit(t); code != 1 {
 			t.Errorf("the cancelled command exited with %d", code)
 		}

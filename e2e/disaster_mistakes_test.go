@@ -209,16 +209,16 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 		}
 	}
 	all := []string{"stale", "cart:stale", "rewritten", "cart:rewritten", "added", "cart:added", "deleted", "cart:deleted"}
-	c.awaitExitCode(0, survivor, "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
+	c.runWhenReady(survivor, "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
 	set(survivor, "first", all[:4]...)
-	c.awaitExitCode(0, survivor, "backup", early)
-	c.awaitExitCode(0, survivor, "backup", late)
+	c.runWhenReady(survivor, "backup", early)
+	c.runWhenReady(survivor, "backup", late)
 	set(survivor, "second", all[:4]...)
-	c.awaitExitCode(0, survivor, "repair")
+	c.runWhenReady(survivor, "repair")
 	c.stopNodes(2)
 	c.setAll(c.members[0], "new")
 	set(c.members[0], "third", all...)
-	c.awaitExitCode(0, c.members[0], "backup", late)
+	c.runWhenReady(c.members[0], "backup", late)
 	lost := c.loseNodes(0, 1)
 	c.launchNodes(2)
 	c.runRecover(survivor, lost)
@@ -316,7 +316,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		}
 		c.awaitStable(3)
 		c.setAll(c.members[0], "old")
-		c.awaitExitCode(0, c.members[0], "repair")
+		c.runWhenReady(c.members[0], "repair")
 		c.switchBinary(2, "")
 		return c
 	}
@@ -330,7 +330,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 	// Survivors of both releases recover together, and the older one can read the backups.
 	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
 		c, backup := start(t, old), t.TempDir()
-		c.awaitExitCode(0, c.members[2], "backup", backup)
+		c.runWhenReady(c.members[2], "backup", backup)
 		c.check(exec.Command(old, "restore", backup, "--dry-run").Run())
 		lost := c.loseNodes(0)
 		c.stopNodes(2)
@@ -339,7 +339,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		c.awaitWaiting(2)
 		c.runRecover(c.members[2], lost)
 		c.expectCLI(0, "stored 0 keys", c.members[2], "restore", backup, "--merge")
-		c.awaitExitCode(0, c.members[1], "recover", "--acknowledge")
+		c.runWhenReady(c.members[1], "recover", "--acknowledge")
 		c.stopNodes(2)
 		c.members[2].program = old
 		c.launchNodes(2)
@@ -353,7 +353,7 @@ func TestEarlierReleaseRecognizesNewerBackup(t *testing.T) {
 		c, backup := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, t.TempDir()
 		c.growTo(1)
 		c.setAll(c.members[0], "old")
-		c.awaitExitCode(0, c.members[0], "backup", backup)
+		c.runWhenReady(c.members[0], "backup", backup)
 		for _, args := range [][]string{{"restore", backup, "--dry-run"}, {"backup", backup, "--http", c.members[0].httpAddr}} {
 			out, err := exec.Command(old, args...).CombinedOutput()
 			if err == nil || !strings.Contains(string(out), "needs a newer release") {

@@ -3,15 +3,16 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/bradfitz/gomemcache/memcache"
-
 	"unkai/internal/api"
 	"unkai/internal/test/testenv"
+
+	"github.com/bradfitz/gomemcache/memcache"
 )
 
 // No node gives up its store after a failed mount on all of them, not even with --restored.
@@ -182,10 +183,10 @@ func TestDisasterMajorityLost(t *testing.T) {
 			t.Errorf("a lost node exited with %d", code)
 		}
 	}
-	if out := c.awaitExitCode(0, survivor, "keys", "--suspect"); strings.Count(out, "key") < disasterKeys {
+	if out := c.runWhenReady(survivor, "keys", "--suspect"); strings.Count(out, "key") < disasterKeys {
 		t.Errorf("the suspect keys are %q", out)
 	}
-	c.awaitExitCode(0, survivor, "recover", "--acknowledge")
+	c.runWhenReady(survivor, "recover", "--acknowledge")
 	if loss := c.awaitStatus(survivor).DataLoss; loss != nil {
 		t.Errorf("after the acknowledgment, the status has %+v", loss)
 	}
@@ -199,15 +200,15 @@ func TestDisasterBucketsLost(t *testing.T) {
 	testenv.SkipIfQuick(t)
 	c := newDisasterCluster(t, 5)
 	survivor, backup := c.members[4], t.TempDir()
-	c.awaitExitCode(0, survivor, "backup", backup)
+	c.runWhenReady(survivor, "backup", backup)
 	c.setAll(survivor, "new")
-	c.awaitExitCode(0, survivor, "repair")
+	c.runWhenReady(survivor, "repair")
 	result := c.runRecover(survivor, c.loseNodes(0, 1, 2, 3))
 	got := c.countVersions(survivor)
 	if len(result.Lost) == 0 || got[""] == 0 || got[""]+got["new"] != disasterKeys {
 		t.Fatalf("%d buckets are lost, and the keys have the versions %v", len(result.Lost), got)
 	}
-	c.awaitExitCode(0, survivor, "restore", backup, "--lost-buckets")
+	c.runWhenReady(survivor, "restore", backup, "--lost-buckets")
 	if filled := c.countVersions(survivor); filled["old"] != got[""] || filled["new"] != got["new"] {
 		t.Errorf("the restore changed the versions from %v to %v", got, filled)
 	}
@@ -223,9 +224,9 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 	c.check(os.WriteFile(path("password"), []byte("word\n"), 0o600))
 	for user, can := range map[string]string{"ops": "operate", "app": "read"} {
 		c.check(os.WriteFile(path(user), []byte(user+":word\n"), 0o600))
-		c.awaitExitCode(0, m, "user", "add", user, "--can", can, "--password-file", path("password"))
+		c.runWhenReady(m, "user", "add", user, "--can", can, "--password-file", path("password"))
 	}
-	c.awaitExitCode(0, m, "user", "require", "--yes")
+	c.runWhenReady(m, "user", "require", "--yes")
 	lost := c.loseNodes(2)
 	c.stopNodes(0)
 	c.check(os.Remove(c.newestWAL(0)))
@@ -238,7 +239,13 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 	}
 	c.runRecover(m, lost, "--tls-ca", path("ca.crt"), "--login", path("ops"))
 	m.awaitLog(t, `"action":"recover"`)
-	if out := c.awaitExitCode(0, m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
+	eventually(t, "the node is ready", func() error {
+		if code, text := m.httpGet(t, "/readyz"); code != http.StatusOK {
+			return errors.New(text)
+		}
+		return nil
+	})
+	if out := c.mustRunCLI(m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
 		t.Errorf("the key is %.20q", out)
 	}
 }

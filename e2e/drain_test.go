@@ -187,7 +187,7 @@ func TestDrainFailsNoRequest(t *testing.T) {
 	c.awaitStable(4)
 
 	id = c.startDrainJob(m[0], "detach", m[2].peer)
-	if !isThorough() {
+	if !testenv.IsThorough() {
 		pool.stop() // Let the node exit immediately
 	}
 	select {

@@ -221,10 +221,11 @@ func (k *durabilityChecker) checkAllKeys(nodes []*member) {
 	t := k.cluster.t
 	t.Helper()
 	for i, m := range nodes {
+		k.cluster.awaitReady(m)
 		conn := connect(t, m.process)
 		for _, keys := range k.workers {
 			for _, c := range keys {
-				eventually(t, fmt.Sprintf("node %d serves %s", i+1, c.key), func() error {
+				mustSucceed(t, fmt.Sprintf("read %s at node %d", c.key, i+1), func() error {
 					got, err := conn.tryRequest("mg " + c.key + " v\r\n")
 					if err == nil {
 						err = c.checkRead(got)

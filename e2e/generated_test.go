@@ -476,7 +476,7 @@ func countMismatches(t *testing.T, reference, subject *process, seed uint64, n i
 
 // generatedCommands returns how many commands a run compares for each storage engine.
 func generatedCommands() int {
-	if isThorough() {
+	if testenv.IsThorough() {
 		return 200_000
 	}
 	return 20_000

@@ -102,9 +102,6 @@ func statSources() error {
 	return nil
 }
 
-// isThorough reports whether tests run all their rounds and steps.
-func isThorough() bool { return testenv.IsFull() && !testing.Short() }
-
 // requireFullTier skips a test outside the full tier, because it is slow or only checks timing.
 func requireFullTier(t testing.TB) {
 	t.Helper()
@@ -116,7 +113,7 @@ func requireFullTier(t testing.TB) {
 // markTimingSensitive marks a test that calls reportTimingFailure. The test runs alone in the full
 // tier, where timing is checked, and in parallel otherwise.
 func markTimingSensitive(t *testing.T) {
-	if !isThorough() {
+	if !testenv.IsThorough() {
 		t.Parallel()
 	}
 }
@@ -125,7 +122,7 @@ func markTimingSensitive(t *testing.T) {
 // machine causes both, so they fail the test in the full tier only.
 func reportTimingFailure(t testing.TB, format string, args ...any) {
 	t.Helper()
-	if isThorough() {
+	if testenv.IsThorough() {
 		t.Errorf(format, args...)
 	} else {
 		t.Logf("not checked in this tier: "+format, args...)

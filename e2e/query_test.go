@@ -145,8 +145,9 @@ func TestQueriesUnderFaults(t *testing.T) {
 	awaitMore("another query succeeds after the kill", &queries, 2*sessionUsers)
 	stop()
 	clients.Wait()
+	c.awaitReady(c.members[0])
 	for user := range sessionUsers {
-		eventually(t, "a query succeeds", func() error { return s.checkQuery(t, c.members[user%2], user) })
+		mustSucceed(t, "query", func() error { return s.checkQuery(t, c.members[user%2], user) })
 	}
 	t.Logf("%d queries during %d writes", queries.Load(), s.acknowledged.Load())
 }
@@ -164,13 +165,14 @@ func TestListContinuesOnAnotherNode(t *testing.T) {
 	for n, after := 0, ""; ; n++ {
 		if len(listed) >= keys/2 && !victim.HasExited() {
 			victim.kill(t)
+			c.awaitReady(c.members[0])
 		}
 		node := victim
 		if victim.HasExited() {
 			node = c.members[n%2]
 		}
 		var page api.KeyPage
-		eventually(t, "a node returns the next page", func() error { return node.getJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
+		mustSucceed(t, "read the next page", func() error { return node.getJSON("/v1/keys?prefix=stays&limit=17"+after, &page) })
 		for _, k := range page.Keys {
 			if listed[k.Key] {
 				t.Fatalf("%s is listed twice", k.Key)

@@ -90,3 +90,10 @@ func checkConnected(s *api.Status, nodes []api.Status) error {
 	}
 	return nil
 }
+
+// runWhenReady waits until a node is ready, and then runs a command once.
+func (c *cluster) runWhenReady(node *member, args ...string) string {
+	c.t.Helper()
+	c.awaitReady(node)
+	return c.mustRunCLI(node, args...)
+}

@@ -230,7 +230,7 @@ func TestRollingUpgrade(t *testing.T) {
 			if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
 				t.Errorf("finished too early: %v: %s", err, out)
 			}
-			if isThorough() {
+			if testenv.IsThorough() {
 				fourth := add()
 				c.awaitStable(4)
 				c.changeCluster(c.members[0], "detach", fourth.peer, "--yes", "--wait")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/test/testenv"
 )
 
 // runCLI runs an unkai command against a node and returns its output.
@@ -126,7 +127,7 @@ func TestGrowAndShrinkUnderKills(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
 	maxNodes, duration := 6, 8*time.Second
-	if !isThorough() {
+	if !testenv.IsThorough() {
 		maxNodes, duration = 4, 6*time.Second
 	}
 	c := &cluster{t: t}

@@ -61,7 +61,9 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), fmt.Appendf(nil, compressingNginx, node.httpAddr, addr), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	nginx := startProcess(t, "nginx", program, "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	nginx.addr = addr
+	connect(t, nginx) // Waits until it listens
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitTimeout}
 	send := func(method, ifMatch string, want int) (http.Header, error) {
 		var body io.Reader
@@ -85,7 +87,7 @@ func TestConditionalWriteBehindNginx(t *testing.T) {
 		}
 		return w.Header, nil
 	}
-	eventually(t, "a write through nginx", func() error {
+	mustSucceed(t, "write through nginx", func() error {
 		_, err := send(http.MethodPut, "", http.StatusNoContent)
 		return err
 	})

@@ -58,7 +58,7 @@ func TestDamagedFiles(t *testing.T) {
 		for _, damage := range damageKinds {
 			for _, victims := range [][]int{{1}, {0, 1}, {0, 1, 2}} {
 				name := fmt.Sprintf("%s,%s,%d", file[0], damage, len(victims))
-				if !testenv.IsFull() && !slices.Contains(damageSample, name) {
+				if !testenv.IsThorough() && !slices.Contains(damageSample, name) {
 					continue
 				}
 				t.Run(name, func(t *testing.T) {

@@ -13,9 +13,13 @@ import (
 // rounds and bounds on latency.
 func IsFull() bool { return os.Getenv("UNKAI_FULL") == "1" }
 
-// ByTier returns full in the full tier, and usual otherwise.
+// IsThorough reports whether tests run all their rounds. The full tier runs them once, and does not
+// repeat them with -short under the race detector.
+func IsThorough() bool { return IsFull() && !testing.Short() }
+
+// ByTier returns full in a thorough run, and usual otherwise.
 func ByTier[T any](usual, full T) T {
-	if IsFull() {
+	if IsThorough() {
 		return full
 	}
 	return usual
@@ -57,9 +61,9 @@ func SkipAllocsUnderRace(t *testing.T) {
 	}
 }
 
-// Reduce returns reduced in a reduced run, and usual otherwise.
+// Reduce returns reduced in the quick tier and with -short, and usual otherwise.
 func Reduce[T any](usual, reduced T) T {
-	if IsReduced() {
+	if IsQuick() || testing.Short() {
 		return reduced
 	}
 	return usual
