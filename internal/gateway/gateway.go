@@ -353,7 +353,7 @@ func (gw *Gateway) openFrontend() {
 		IdleTimeout:     gw.cfg.IdleTimeout,
 		MaxKeyLen:       unkai.MaxKeyLen - len(gw.cfg.Prefix),
 		MaxBufferBytes:  gw.cfg.BufferBytes,
-		MaxBufferWait:   gw.cfg.MaxBufferWait(),
+		MaxBufferWait:   admission.MaxWait(gw.cfg.RequestTimeout),
 		Guard:           gw.authenticator,
 		Lister:          (*prefixLister)(gw),
 		FlushPrefix:     gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),

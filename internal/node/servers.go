@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/node/status"
 	"unkai/internal/security/auth"
@@ -102,7 +103,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		MaxBufferBytes:  n.cfg.BufferBytes,
 		Lister:          &n.keyService,
 		IsDistant:       func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
-		MaxBufferWait:   n.cfg.MaxBufferWait(),
+		MaxBufferWait:   admission.MaxWait(n.cfg.RequestTimeout),
 		Routes:          n.status.Routes,
 		ClusterID:       func() uint64 { return n.members.Topology().PublicID() },
 		SupportsTerms:   func() bool { return n.members.Topology().SupportsExplicitTerms() },

@@ -170,7 +170,7 @@ type Engine interface {
 	// one key become durable in the order in which they were applied.
 	//
 	// Write copies the key and the record, and returns without waiting for the disk. It fails with
-	// ErrBusy if too many writes are pending.
+	// ErrBusy if too many writes are pending. If it does not apply w, it calls w.Callback before it returns.
 	Write(w *Write)
 
 	// WriteNew writes those entries whose keys have no record yet. The entries belong to one bucket

@@ -14,9 +14,6 @@ const (
 	// A batch that has waited for sliceAfter gets only its share of the limit, but at least minSliceUnits.
 	sliceAfter    = 50 * time.Millisecond
 	minSliceUnits = 8
-	// heavyTimeouts is the number of request timeouts for which a pipeline or a large value may wait. Its
-	// connection reads nothing in that time, which slows the client down.
-	heavyTimeouts = 15
 	// maxLightOps is the length up to which a batch is light.
 	maxLightOps = 4
 	// checkClientAfter is the wait after which a lane checks that the client is still connected.
@@ -35,6 +32,10 @@ const (
 	// maxBulkDelay is the longest time for which the bulk limit delays a forwarded batch.
 	maxBulkDelay = 200 * time.Millisecond
 )
+
+// MaxWait returns how long a pipeline or a large value may wait. Its connection reads nothing in that
+// time, which slows the client down.
+func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTimeout }
 
 // Lane admits the requests from one source.
 type Lane struct {
@@ -140,7 +141,7 @@ func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 	if l == &g.Forwarded { // The sender must get the response before its own timeout
 		t.awaitGrant(g.cfg.Timeout*3/4 - age)
 	} else if !t.awaitGrant(g.cfg.Timeout) && (t.class != light || g.estimateBytes(slice) >= largeValue) {
-		t.awaitGrant((heavyTimeouts - 1) * g.cfg.Timeout)
+		t.awaitGrant(MaxWait(g.cfg.Timeout) - g.cfg.Timeout)
 	}
 	now := g.now()
 	hasLeft := now-t.queuedAt >= checkClientAfter && b.Sender != nil && b.Sender.ExpectsReplies() && b.Sender.HasClosed()
@@ -217,7 +218,7 @@ func (l *Lane) grantTickets(now time.Duration) {
 		used := cost(l.inFlight.Load())
 		t := l.pickTicket(now, used)
 		if t == nil {
-			l.pressure.lacksMemory = used.units() < l.limit.Units()
+			l.pressure.lacksMemory = used.units() < l.limit.Units() && l.waiting.Load() > int64(l.queues[bulk].tickets.Len())
 			return
 		}
 		q := &l.queues[t.class]

@@ -55,5 +55,5 @@ func (h *failureHistory) isFailing() bool {
 
 // Load describes how well this process serves its clients.
 func (r *Router) Load() slowness.Load {
-	return slowness.Load{Overloaded: r.cfg.Gate.Stats().IsOverloaded, Failing: r.failures.isFailing()}
+	return slowness.Load{Overloaded: r.cfg.Gate.IsOverloaded(), Failing: r.failures.isFailing()}
 }

@@ -31,9 +31,6 @@ func DefaultClientLimits() ClientLimits {
 	return ClientLimits{MaxValue: 1 << 20, MaxConns: 1024, RequestTimeout: 2 * time.Second}
 }
 
-// MaxBufferWait returns how long a large request or reply waits for buffer memory.
-func (l *ClientLimits) MaxBufferWait() time.Duration { return 15 * l.RequestTimeout }
-
 // RejectsFlushAll reports whether this process rejects the flush_all of its own clients.
 func (l *ClientLimits) RejectsFlushAll() bool { return l.DisableFlushAll && l.FlushPrefix == "" }
 

@@ -6,6 +6,7 @@ import (
 
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
 )
 
 // A script that ignores the replies to its commands only computes a list of commands. It may therefore
@@ -39,7 +40,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		part.calls = combineRemovals(part.calls)
 		part.isScriptPart = true
 	}
-	c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func([]resp.Value) resp.Value { return reply })
+	c.runMerged(len(p.parts), frontend.SmallBuffer, func(i int) { c.addPart(p.parts[i]) }, func([]resp.Value) resp.Value { return reply })
 	return true
 }
 

@@ -41,8 +41,9 @@ type testServer struct {
 	wantPanics int64
 
 	// intercept, if set, runs before each operation. It may return the result.
-	intercept atomic.Pointer[func(*unkai.Op) *unkai.Result]
-	batches   atomic.Int64
+	intercept         atomic.Pointer[func(*unkai.Op) *unkai.Result]
+	batches           atomic.Int64
+	batchesWithSender atomic.Int64
 
 	mu     sync.Mutex
 	items  map[string]unkai.Item
@@ -119,6 +120,9 @@ func (s *testServer) pipe() *redistest.Client {
 
 func (s *testServer) Do(b *unkai.Batch) {
 	s.batches.Add(1)
+	if b.Sender != nil {
+		s.batchesWithSender.Add(1)
+	}
 	for len(b.Results) < len(b.Ops) {
 		op := &b.Ops[len(b.Results)]
 		var res *unkai.Result

@@ -26,11 +26,11 @@ func (m *merger) add(reply resp.Value, mayHaveWritten bool) {
 }
 
 // runMerged runs n steps, which addStep adds one at a time, and replies with their merged replies.
-// It stops at the first failure.
-func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) resp.Value) {
+// It stops at the first failure. replyBytes estimates the size of each reply.
+func (c *conn) runMerged(n, replyBytes int, addStep func(i int), merge func([]resp.Value) resp.Value) {
 	c.runSteps()
 	before := c.memory
-	m := c.collectReplies(n, n*frontend.SmallBuffer, addStep)
+	m := c.collectReplies(n, n*replyBytes, addStep)
 	if !m.mayHaveWritten && bytes.Equal(m.failure.Bytes, noMemory.Bytes) { // The values are large, so take turns
 		c.s.front.Release(c.memory.charged() - before.charged())
 		c.memory = before
@@ -89,5 +89,9 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 			return
 		}
 	}
-	c.runMerged(len(requests), func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
+	replyBytes := frontend.SmallBuffer
+	if cmd.Writes() { // DEL and MSET return no values
+		replyBytes = valueOverhead
+	}
+	c.runMerged(len(requests), replyBytes, func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
 }

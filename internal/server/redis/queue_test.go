@@ -129,3 +129,12 @@ func TestModifiedItemKeepsFlagsAndIndexTerms(t *testing.T) {
 	c.Want("GETSET k v", `$"2"`)
 	check("v", 0)
 }
+
+// Admission control may skip the read of a client that has gone. A commit can include other clients' tasks.
+func TestOnlyReadOfTaskNamesItsSender(t *testing.T) {
+	s := newTestServer(t)
+	s.pipe().Do("INCR", "k")
+	if all, named := s.batches.Load(), s.batchesWithSender.Load(); all != 2 || named != 1 {
+		t.Errorf("%d of %d batches have a sender, want 1 of 2", named, all)
+	}
+}

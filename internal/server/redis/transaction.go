@@ -138,7 +138,7 @@ func (c *conn) HandleExec([][]byte) {
 	case p.isOneTask():
 		c.addTask(p.parts[0].task) // The usual case, which can share a stage with other requests
 	default:
-		c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
+		c.runMerged(len(p.parts), frontend.SmallBuffer, func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
 			if w != nil && byPart[0].Kind == resp.KindNullArray { // The watched key has changed
 				return byPart[0]
 			}
