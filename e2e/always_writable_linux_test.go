@@ -93,7 +93,7 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 		for i := range keys {
 			send := func(request string) (got string) {
 				t.Helper()
-				eventually(t, "side "+fmt.Sprint(side)+" responds to "+request, func() (err error) {
+				mustSucceed(t, fmt.Sprint(request, " on side ", side), func() (err error) {
 					got, err = conn.tryRequest(fmt.Sprintf("%s%d\r\n", request, i))
 					return err
 				})

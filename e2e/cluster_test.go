@@ -111,6 +111,9 @@ func (m *member) getJSON(path string, into any) error {
 	if resp.StatusCode != http.StatusOK {
 		return errors.New(string(b))
 	}
+	if into == nil { // The caller needs only the status code
+		return nil
+	}
 	return json.Unmarshal(b, into)
 }
 

@@ -3,7 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -239,12 +238,7 @@ func TestDisasterWithUsersAndTLS(t *testing.T) {
 	}
 	c.runRecover(m, lost, "--tls-ca", path("ca.crt"), "--login", path("ops"))
 	m.awaitLog(t, `"action":"recover"`)
-	eventually(t, "the node is ready", func() error {
-		if code, text := m.httpGet(t, "/readyz"); code != http.StatusOK {
-			return errors.New(text)
-		}
-		return nil
-	})
+	eventually(t, "the node is ready", func() error { return m.getJSON("/readyz", nil) })
 	if out := c.mustRunCLI(m, "get", disasterKey(0), "--login", path("app")); !strings.HasPrefix(out, "old") {
 		t.Errorf("the key is %.20q", out)
 	}

@@ -420,11 +420,10 @@ func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 func (p *netnsCluster) checkAllKeys() {
 	p.t.Helper()
 	for i, m := range p.members {
+		p.awaitReady(m)
 		conn := connect(p.t, m.process)
 		for _, prober := range p.probers {
-			// Retry, because awaitRecovery did not wait for this node's connections to these
-			// replicas unless a prober uses them.
-			eventually(p.t, fmt.Sprintf("node %d serves %s (replicas %v)", i+1, prober.key, nodeNumbers(prober.replicas)), func() error {
+			mustSucceed(p.t, fmt.Sprintf("node %d reads %s (replicas %v)", i+1, prober.key, nodeNumbers(prober.replicas)), func() error {
 				got, err := conn.tryRequest(prober.readRequest())
 				if err == nil {
 					_ = prober.checkRead(got) // Violations are reported below

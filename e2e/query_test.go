@@ -164,8 +164,7 @@ func TestListContinuesOnAnotherNode(t *testing.T) {
 	listed, victim := map[string]bool{}, c.members[2]
 	for n, after := 0, ""; ; n++ {
 		if len(listed) >= keys/2 && !victim.HasExited() {
-			victim.kill(t)
-			c.awaitReady(c.members[0])
+			c.killLastNode()
 		}
 		node := victim
 		if victim.HasExited() {

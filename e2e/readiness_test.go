@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"testing"
@@ -41,12 +43,26 @@ var unavailable = regexp.MustCompile(`(?i)not applied|in doubt|time(d )?out|in t
 // skipped.
 func mustSucceed(t testing.TB, what string, request func() error) {
 	t.Helper()
+	var harmless time.Duration
+	if testenv.IsFull() {
+		harmless = maxHarmlessStall
+	}
 	start := time.Now()
 	if err := request(); err != nil {
-		if stalled := stallTime(start, time.Now()); stalled > testenv.ByTier(0, maxHarmlessStall) && unavailable.MatchString(err.Error()) {
+		if stalled := stallTime(start, time.Now()); stalled > harmless && unavailable.MatchString(err.Error()) {
+			recordSkip(t)
 			t.Skipf("%s failed after the machine stalled for %v: %v", what, stalled.Round(time.Millisecond), err)
 		}
 		t.Fatalf("%s: %v", what, err)
+	}
+}
+
+// recordSkip adds a test to the list that .ci/run prints, because go test does not report skips.
+func recordSkip(t testing.TB) {
+	if dir := os.Getenv("UNKAI_E2E_SKIP_DIR"); dir != "" {
+		if err := os.MkdirAll(filepath.Join(dir, t.Name()), 0o700); err != nil {
+			t.Error(err)
+		}
 	}
 }
 

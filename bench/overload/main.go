@@ -103,7 +103,7 @@ func (b *benchmark) nextRequest() load.Request {
 }
 
 // measureCapacity returns the peak rate of clients in a closed loop. It doubles their number until
-// their latency approaches the timeout.
+// the rate levels off, or their latency approaches the timeout.
 func (b *benchmark) measureCapacity(ctx context.Context, s *system.Server) (peak float64, err error) {
 	for conns := minConns; conns <= b.conns; conns *= 2 {
 		result, err := s.Run(ctx, conns, func(_ int, send func(load.Request) bool) {
@@ -113,8 +113,9 @@ func (b *benchmark) measureCapacity(ctx context.Context, s *system.Server) (peak
 		if err != nil {
 			return 0, err
 		}
+		isLevel := result.PerSecond() < 1.1*peak
 		peak = max(peak, result.PerSecond())
-		if meanLatency := float64(conns) / result.PerSecond(); meanLatency > clientTimeout.Seconds()/5 {
+		if meanLatency := float64(conns) / result.PerSecond(); isLevel || meanLatency > 0.4*clientTimeout.Seconds() {
 			break
 		}
 	}

@@ -141,7 +141,7 @@ const (
 	minReadBuffer     = 4 << 10
 	maxReadBuffer     = 64 << 10
 	maxRetainedBuffer = 512 << 10
-	largeReadBuffer   = 1 << 20
+	largeReadBuffer   = 1<<20 + maxReadBuffer // Fits a value of the default maximum size
 	// shrinkAfterReads is the number of consecutive small reads after which the buffer returns to
 	// its minimum.
 	shrinkAfterReads = 64

@@ -104,7 +104,7 @@ func TestDeclaredLengthAllocatesNothing(t *testing.T) {
 	b := binary.LittleEndian.AppendUint32(nil, MaxBodyLen+frameTrailerLen)
 	b = append(b, make([]byte, 300<<10)...)
 	r := frameSource{src: bytes.NewReader(b)}
-	if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) || len(r.buf) > 1<<20 {
+	if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) || len(r.buf) > largeReadBuffer {
 		t.Errorf("%v with %d bytes of memory", err, len(r.buf))
 	}
 	binary.LittleEndian.PutUint32(b, MaxBodyLen+frameTrailerLen+1)

@@ -29,20 +29,22 @@ const (
 	// maxRoundTrip limits the result of RoundTrip. Timeouts are multiples of it, and a stall can
 	// inflate the first sample.
 	maxRoundTrip = time.Second
-	// Each sample raises the long-term minimum by at most 1/minimumRiseDivisor.
-	minimumRiseDivisor = 256
+	// The long-term minimum covers the samples of the current and the previous window.
+	minimumWindow = 2 * time.Minute
 )
 
 // roundTripEstimator estimates the network round trip to a node as the minimum of the latest
-// samples. Queueing and CPU stalls only lengthen a sample, so the minimum ignores them.
+// samples. Queueing and CPU stalls only lengthen a sample, so the minimum ignores brief ones.
 type roundTripEstimator struct {
 	estimate atomic.Int64 // A time.Duration; 0 before the first sample
 	minimum  atomic.Int64 // The long-term minimum; at most estimate
 	count    atomic.Int64 // Samples so far
 	rising   atomic.Bool  // The last sample was far above the estimate
 
-	mu      sync.Mutex
-	samples [roundTripSamples]time.Duration
+	mu             sync.Mutex
+	samples        [roundTripSamples]time.Duration
+	windowStart    time.Time
+	windowMinimums [2]time.Duration // The current window is first
 }
 
 func (e *roundTripEstimator) addSample(sample time.Duration) {
@@ -52,8 +54,12 @@ func (e *roundTripEstimator) addSample(sample time.Duration) {
 	e.samples[(count-1)%roundTripSamples] = max(sample, time.Microsecond)
 	estimate := slices.Min(e.samples[:min(count, roundTripSamples)])
 	e.estimate.Store(int64(estimate))
-	minimum := cmp.Or(e.minimum.Load(), int64(estimate))
-	e.minimum.Store(min(minimum+minimum/minimumRiseDivisor, int64(estimate)))
+	if time.Since(e.windowStart) >= minimumWindow {
+		e.windowStart = time.Now()
+		e.windowMinimums = [2]time.Duration{estimate, cmp.Or(e.windowMinimums[0], estimate)}
+	}
+	e.windowMinimums[0] = min(e.windowMinimums[0], estimate)
+	e.minimum.Store(int64(slices.Min(e.windowMinimums[:])))
 	e.rising.Store(sample > 2*estimate+routeChangeMargin)
 }
 

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"unkai"
@@ -39,22 +40,25 @@ func TestRoundTripIsCapped(t *testing.T) {
 }
 
 func TestMinRoundTripIgnoresOverloadAndFollowsLastingChange(t *testing.T) {
-	const near, queued = time.Millisecond, 100 * time.Millisecond
-	var transport Transport
-	r := &remote{detector: new(failureDetector)}
-	transport.peers.Store(&map[unkai.NodeID]*remote{2: r})
-	add := func(sample time.Duration, times int) time.Duration {
-		for range times {
-			r.detector.roundTrip.addSample(sample)
+	synctest.Test(t, func(t *testing.T) {
+		const near, queued = time.Millisecond, 100 * time.Millisecond
+		var transport Transport
+		r := &remote{detector: new(failureDetector)}
+		transport.peers.Store(&map[unkai.NodeID]*remote{2: r})
+		add := func(sample time.Duration, times int) time.Duration {
+			for range times {
+				r.detector.roundTrip.addSample(sample)
+				time.Sleep(time.Second)
+			}
+			return transport.MinRoundTrip(2)
 		}
-		return transport.MinRoundTrip(2)
-	}
-	add(time.Second, 1) // A slow handshake
-	add(near, 1)
-	if got := add(queued, 100); got > 2*near {
-		t.Errorf("after an overload: got %v, want about %v", got, near)
-	}
-	if got := add(queued, 2000); got != queued {
-		t.Errorf("after a lasting change: got %v, want %v", got, queued)
-	}
+		add(time.Second, 1) // A slow handshake
+		add(near, 1)
+		if got := add(queued, 200); got != near {
+			t.Errorf("after an overload: got %v, want %v", got, near)
+		}
+		if got := add(queued, 50); got != queued {
+			t.Errorf("after a lasting change: got %v, want %v", got, queued)
+		}
+	})
 }

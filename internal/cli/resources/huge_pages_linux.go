@@ -24,7 +24,7 @@ const (
 	// A process that uses less than minBusyTime per interval either has CPU time to spare, or has a small
 	// quota that a pass would exhaust.
 	minBusyTime = collapseInterval / 8
-	// A pass takes at most 1/passTimeDivisor of the CPU time that the process used in the interval.
+	// A pass takes at most 1/passTimeDivisor of the interval, and of the CPU time that the process used in it.
 	passTimeDivisor = 10
 )
 
@@ -46,7 +46,7 @@ func (m Memory) UseHugePages(done <-chan struct{}) {
 	lastCPUTime := readCPUTime()
 	for range wait.Ticks(done, collapseInterval) {
 		if used := readCPUTime() - lastCPUTime; used >= minBusyTime {
-			next = collapseRanges(next, m.minResidentPages(), time.Now().Add(used/passTimeDivisor))
+			next = collapseRanges(next, m.minResidentPages(), time.Now().Add(min(used, collapseInterval)/passTimeDivisor))
 		}
 		lastCPUTime = readCPUTime()
 	}

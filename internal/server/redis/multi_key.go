@@ -89,9 +89,9 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 			return
 		}
 	}
-	replyBytes := frontend.SmallBuffer
-	if cmd.Writes() { // DEL and MSET return no values
-		replyBytes = valueOverhead
+	replyBytes := valueOverhead
+	if cmd.Name == "mget" { // The others return no values
+		replyBytes = frontend.SmallBuffer
 	}
 	c.runMerged(len(requests), replyBytes, func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
 }

@@ -162,6 +162,10 @@ func (qs *queues) removeIfIdle(q *queue) bool {
 	return idle
 }
 
+func (q *queue) hasSeveralSenders() bool {
+	return slices.ContainsFunc(q.tasks, func(t *task) bool { return t.done != q.tasks[0].done })
+}
+
 // finish returns the first n tasks to their connections.
 func (q *queue) finish(n int) {
 	for _, t := range q.tasks[:n] {

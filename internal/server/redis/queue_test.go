@@ -138,3 +138,16 @@ func TestOnlyReadOfTaskNamesItsSender(t *testing.T) {
 		t.Errorf("%d of %d batches have a sender, want 1 of 2", named, all)
 	}
 }
+
+func TestSharedReadNamesNoSender(t *testing.T) {
+	s := newTestServer(t)
+	tasks := []*task{newIncrTask(1, func() {}), newIncrTask(1, func() {})}
+	for _, task := range tasks {
+		task.done = new(sync.WaitGroup)
+		task.done.Add(1)
+	}
+	s.server.queues.runRound(new(frontend.Conn), s.server.queues.enqueue(tasks)...)
+	if all, named := s.batches.Load(), s.batchesWithSender.Load(); all == 0 || named > 0 {
+		t.Errorf("%d of %d batches have a sender, want none", named, all)
+	}
+}

@@ -37,6 +37,9 @@ func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 	for _, q := range round {
 		q.roundStart = start
 		qs.takeArrived(q)
+		if q.hasSeveralSenders() { // One client that has gone must not fail the tasks of others
+			b.reads.Sender = nil
+		}
 		*b.reads.Add() = unkai.Op{Key: q.key, Kept: true}
 	}
 	for i := 0; i < len(round); {

@@ -39,7 +39,7 @@ func SkipIfQuick(t testing.TB) {
 	}
 }
 
-// IsReduced reports whether tests use their smallest sizes: in the quick tier, and with -short
+// IsReduced reports whether tests skip their slowest cases: in the quick tier, and with -short
 // outside the full tier. The gate runs each test at its usual size, and then with -short under the
 // race detector, which is ten times slower.
 func IsReduced() bool { return IsQuick() || testing.Short() && !IsFull() }

@@ -75,7 +75,7 @@ function summarizeAvailability(d) {
   if (slow.length) return ['warn', `${abbreviateList(slow.map(n => `${nodeName(n.node)} is slow (${n.cause})`))}`, served, 'Requests avoid a slow node until it recovers.']
   if (s.full) return ['warn', `${s.full.length} of ${pluralize(s.nodes, 'node')} ${s.full.length === 1 ? 'is' : 'are'} full: ${abbreviateList(s.full.map(id => nodeName(id)))}`, 'Reads and deletes work; writes that need more space are rejected. Add nodes or free space.']
   if (s.holes) return ['warn', `${pluralize(s.holes.buckets, 'bucket')} ${s.holes.buckets === 1 ? 'has' : 'have'} lost a replica`, served, `To fix it: ${replaceNodeIDs(s.holes.remedy)}.`]
-  if (lost.length) return ['warn', `${nodeName(lost[0].id)}: ${replaceNodeIDs(lost[0].problem)}`, served, lost.length > 1 && `${lost.length - 1} more nodes report problems; see below.`]
+  if (lost.length) return ['warn', `${nodeName(lost[0].id)}: ${replaceNodeIDs(lost[0].problem)}`, !s.overloaded && !s.failing && served, lost.length > 1 && `${lost.length - 1} more nodes report problems; see below.`]
   return ['healthy', 'The cluster is healthy', `${s.nodes === 1 ? 'The node is up' : `All ${s.nodes} nodes are up`}. ${served} Each key has ${pluralize(d.quorum.n, 'replica')}.`]
 }
 
