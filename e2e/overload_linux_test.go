@@ -147,6 +147,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 		readBurst("get", 600, 1, 1, large),
 		readBurst("MGET", 300, 100, burstKeys, medium),
 		readBurst("get", 600, 1, burstKeys, large),
+		readBurst("get", 500, 50, burstKeys, medium), // The reply buffers alone exceed the budget
 	} {
 		for _, at := range []int{3, 0} {
 			if send(b, at) != nil {

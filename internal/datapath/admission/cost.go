@@ -1,6 +1,9 @@
 package admission
 
-import "unkai"
+import (
+	"unkai"
+	"unkai/internal/core/command"
+)
 
 const (
 	// largeValue is the size from which a value's bytes matter. It is also the size of one unit of work.
@@ -37,6 +40,16 @@ func costOf(op *unkai.Op) cost {
 		largeBytes = int64(len(op.Value))
 	}
 	return newCost(1, reads, largeBytes)
+}
+
+// hasModifyingRead reports whether an operation both reads a value and changes its item, as gat does.
+func hasModifyingRead(ops []unkai.Op) bool {
+	for i := range min(len(ops), maxSliceOps) {
+		if op := &ops[i]; costOf(op).reads() > 0 && !command.IsReadOnly(op) {
+			return true
+		}
+	}
+	return false
 }
 
 // maxSliceOps keeps the counters of a cost from overflowing.

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/core/overload"
 )
 
@@ -69,8 +70,11 @@ type Gate struct {
 	// valueBytes estimates the next value that is read: it jumps to each large value, and falls with
 	// each small one. All reads in flight count at this size.
 	valueBytes atomic.Int64
-	sawSmall   atomic.Bool  // A flag spares small requests a clock read
-	smallUntil atomic.Int64 // On the scale of now
+	// peakValueBytes is the largest recent value. It falls only with time. Reads that change their item
+	// count at this size, because no quota limits them.
+	peakValueBytes atomic.Int64
+	sawSmall       atomic.Bool  // A flag spares small requests a clock read
+	smallUntil     atomic.Int64 // On the scale of now
 }
 
 // New returns a Gate. Call Tick once per second.
@@ -101,6 +105,8 @@ func (g *Gate) Timeout() time.Duration { return g.cfg.Timeout }
 // Tick lets the state of an earlier load expire.
 func (g *Gate) Tick() {
 	g.hasSmallRequests()
+	peak := g.peakValueBytes.Load()
+	g.peakValueBytes.CompareAndSwap(peak, peak*3/4)
 	g.Clients.relax()
 	g.Forwarded.relax()
 }
@@ -120,8 +126,17 @@ func (g *Gate) ReadQuota() int {
 
 // RecordValue reports the size of a value as soon as it is in memory, before its operation ends.
 func (g *Gate) RecordValue(bytes int) {
-	if bytes >= largeValue && int64(bytes) > g.valueBytes.Load() {
-		g.valueBytes.Store(int64(bytes))
+	if bytes >= largeValue {
+		atomicutil.StoreMax(&g.valueBytes, int64(bytes))
+		atomicutil.StoreMax(&g.peakValueBytes, int64(bytes))
+	}
+}
+
+// expectValues raises the estimate for operations that are about to start.
+func (g *Gate) expectValues(ops []unkai.Op, deferredBytes int) {
+	g.RecordValue(deferredBytes)
+	if peak := g.peakValueBytes.Load(); peak >= largeValue && hasModifyingRead(ops) {
+		atomicutil.StoreMax(&g.valueBytes, peak)
 	}
 }
 

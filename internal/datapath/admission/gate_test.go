@@ -246,3 +246,32 @@ func TestOneLargeValueSplitsMultiGetOnce(t *testing.T) {
 		}
 	})
 }
+
+// No quota limits a gat, so small values must not hide the large ones among them.
+func TestGatsCountAsLargestRecentValue(t *testing.T) {
+	for _, isQueued := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			s := &server{Gate: New(Config{BufferBytes: 32 << 20})}
+			release := make(chan struct{})
+			go s.Clients.Run(&unkai.Batch{Ops: make([]unkai.Op, 200)}, 0, func(b *unkai.Batch) {
+				<-release
+				s.RecordValue(1 << 20)
+				b.Results = make([]unkai.Result, len(b.Ops))
+			})
+			if !isQueued {
+				close(release)
+			}
+			synctest.Wait()
+			for range 20 {
+				wg.Go(func() { s.send(nil, unkai.Op{Retouch: true}, 16) })
+			}
+			if synctest.Wait(); isQueued {
+				close(release)
+			}
+			if wg.Wait(); s.peak > 12 || s.Stats().Rejected > 0 {
+				t.Errorf("queued: %t: %d gats ran at once; %+v", isQueued, s.peak, s.Stats())
+			}
+		})
+	}
+}

@@ -66,12 +66,14 @@ func (l *Lane) init(g *Gate, limit overload.Limit) {
 type Runner func(*unkai.Batch)
 
 // Run passes a slice of the pending operations to run, or rejects all of them. For a forwarded batch,
-// age is the time since it arrived.
+// age is the time since it arrived. If values have become much larger during the wait, Run does nothing,
+// and the caller must repeat it.
 func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 	g, all, first := l.gate, b.Ops, len(b.Results)
-	g.RecordValue(deferredBytes(b))
+	g.expectValues(all[first:], deferredBytes(b))
 	maxReads := int64(maxSliceOps)
-	if size := g.valueBytes.Load(); size > 0 {
+	size := g.valueBytes.Load()
+	if size > 0 {
 		maxReads = g.readBytes / size
 	}
 	slice := cutSlice(all[first:], overload.MaxUnits, maxReads, g.writeBytes)
@@ -85,6 +87,10 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 			return
 		}
 		slice = t.cost
+		if l.hasUnderestimated(size) && hasModifyingRead(all[first:][:slice.ops()]) {
+			l.returnTicket(t)
+			return
+		}
 	}
 	b.Ops = all[:first+max(int(slice.ops()), len(b.Held))]
 	run(b)
@@ -95,6 +101,22 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 	if l.inFlight.Add(-uint64(slice)); t != nil || l.waiting.Load() > 0 {
 		l.finish(t)
 	}
+}
+
+// hasUnderestimated reports whether the reads in flight far exceed the limit, because values are much
+// larger than an earlier estimate.
+func (l *Lane) hasUnderestimated(estimate int64) bool {
+	peak := l.gate.peakValueBytes.Load()
+	return peak > 2*max(estimate, largeValue) && cost(l.inFlight.Load()).reads()*peak > 2*l.gate.readBytes
+}
+
+// returnTicket frees the capacity of an admitted ticket that does not run.
+func (l *Lane) returnTicket(t *ticket) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.inFlight.Add(-uint64(t.cost))
+	l.countInFlight(t, -1)
+	l.grantTickets(l.gate.now())
 }
 
 // tryAdmit admits c without a lock or a clock read, if the lane is far from its limits.
@@ -225,7 +247,7 @@ func (l *Lane) grantTickets(now time.Duration) {
 		if t.class == heavy && now-t.queuedAt >= sliceAfter+3*t.distance {
 			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), maxSliceOps, l.gate.writeBytes)
 		}
-		l.gate.RecordValue(t.valueBytes)
+		l.gate.expectValues(t.ops, t.valueBytes)
 		l.served = q.served
 		q.remove(t)
 		q.recordGrant(now, t)

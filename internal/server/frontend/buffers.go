@@ -51,10 +51,21 @@ func (c *Conn) ensureReadSpace() {
 
 // awaitMemory acquires n bytes of the budget. It sends the finished replies first if it may have to wait.
 func (c *Conn) awaitMemory(n int) bool {
-	if c.s.budget.isScarce() && !c.Flush() {
+	if c.s.budget.isScarce() && !c.freeReplyBuffer() {
 		return false
 	}
 	return c.s.budget.acquire(c.s.ctx, n)
+}
+
+// freeReplyBuffer is like Flush, but also frees a large buffer. Connections that kept theirs while they
+// wait could hold the whole budget.
+func (c *Conn) freeReplyBuffer() bool {
+	ok := c.Flush()
+	if cap(c.Out) > SmallBuffer {
+		c.Out = nil
+		c.updateBudget()
+	}
+	return ok
 }
 
 func (c *Conn) compactInput() {

@@ -59,6 +59,9 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		if cap(c.Batch.Values) > SmallBuffer && (mayWait || c.s.budget.isScarce()) {
 			c.forgetValues()
 		}
+		if cap(c.Out) > SmallBuffer && first < len(c.Batch.Ops) && c.s.budget.isScarce() && !c.freeReplyBuffer() {
+			return false
+		}
 	}
 	return !c.writeFailed
 }
