@@ -290,23 +290,38 @@ func TestFlushRemovesInDoubtWrite(t *testing.T) {
 
 // Whether or not the set was chosen, its key is absent after the flush, as after an eviction.
 func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
-	for isCache, want := range map[bool]unkai.Status{false: unkai.InDoubt, true: unkai.OK} {
+	for _, test := range []struct {
+		isCache    bool
+		followsGet bool // In the same round
+		want       unkai.Status
+	}{{false, false, unkai.InDoubt}, {true, false, unkai.OK}, {true, true, unkai.OK}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, 0)
 			key := c.keyOfFirstNode()
 			next := c.tops[0].Load().Flush()
-			settings := topology.NamespaceSettings{Evict: isCache, MaxBytes: 1 << 30}
+			settings := topology.NamespaceSettings{Evict: test.isCache, MaxBytes: 1 << 30}
 			next.Namespaces = []topology.Namespace{{Prefix: []byte(key), R: 2, W: 2, NamespaceSettings: settings}}
 			if err := next.Seal(); err != nil {
 				t.Fatal(err)
 			}
 			runOps(c.nodes[0], set(key, "old"))
 			time.Sleep(time.Second)
+			start := func(op unkai.Op) chan unkai.Result {
+				done := make(chan unkai.Result, 1)
+				go func() { done <- runOps(c.nodes[0], op)[0] }()
+				synctest.Wait()
+				return done
+			}
+			earlier := start(set(key, "old")) // The next operations queue behind it
+			var read chan unkai.Result
+			if test.followsGet {
+				read = start(get(key))
+			}
+			stored := start(set(key, "new"))
+			<-earlier
 			c.mu.Lock()
 			c.dropResponses = true
 			c.mu.Unlock()
-			stored := make(chan unkai.Result)
-			go func() { stored <- runOps(c.nodes[0], set(key, "new"))[0] }()
 			time.Sleep(callTimeout / 2)
 			for i := range c.tops {
 				c.tops[i].Store(&next)
@@ -314,8 +329,11 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 			c.mu.Lock()
 			c.dropResponses = false
 			c.mu.Unlock()
-			if res := <-stored; res.Status != want {
-				t.Errorf("cache %v: got %s", isCache, formatResult(res))
+			if res := <-stored; res.Status != test.want {
+				t.Errorf("%+v: got %s", test, formatResult(res))
+			}
+			if test.followsGet && formatResult(<-read) != "miss" {
+				t.Error("the get before the set did not miss")
 			}
 			if res := runOps(c.nodes[0], get(key)); formatResult(res[0]) != "miss" {
 				t.Errorf("after the flush: %s", formatResult(res[0]))

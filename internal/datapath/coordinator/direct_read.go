@@ -167,6 +167,9 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 // coordinator, and reports whether it did. A round here would contend with the coordinator's
 // rounds.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
+	if t.op.NoRedirect && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
+		return false
+	}
 	return !c.isCoordinator(t.op.Key, &t.op.Placement) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})
 }
 

@@ -132,3 +132,32 @@ func TestReadingWithoutAReplicaTakesOneRoundTrip(t *testing.T) {
 		}
 	})
 }
+
+func TestReadWithNoRedirectRunsItsOwnRound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		cutOff := func(node int) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			for from := range c.cut {
+				for to := range c.cut {
+					c.cut[from][to] = from == node || to == node
+				}
+			}
+		}
+		cutOff(1)
+		runOps(c.nodes[0], set(key, "v"))
+		time.Sleep(time.Second)
+		cutOff(0) // It still appears to be alive
+		op := get(key)
+		if res := runOps(c.nodes[1], op)[0]; !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
+			t.Errorf("got %s, want a redirect", formatResult(res))
+		}
+		op.NoRedirect = true
+		if got := formatResult(runOps(c.nodes[1], op)[0]); got != "ok v" {
+			t.Errorf("got %s, want the value", got)
+		}
+		time.Sleep(10 * time.Second) // Let delayed messages arrive
+	})
+}

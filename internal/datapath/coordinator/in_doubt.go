@@ -7,6 +7,7 @@ import (
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
 )
 
 // attemptResults holds the results that a round's tasks return if one attempt takes effect.
@@ -48,13 +49,13 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 	loadVisibleItem(&item, r.top, r.key, &highest.Found.Record)
 	outcome, attempt := r.proposer.Outcome(item.CAS)
 	switch {
-	case outcome == register.OutcomeUnknown && r.servesOnlyReads():
+	case outcome == register.OutcomeUnknown && r.firstWrite() == nil:
 		return register.OutcomeNotChosen, attempt // Reads can be repeated, whatever became of their write-back
 	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(r.key, highest.Found.Record.Epoch):
 		return outcome, attempt
-	case r.proposer.MaybeChosen() && r.isBlindWrite() && r.top.IsEvictable(r.key):
+	case r.proposer.MaybeChosen() && r.overwritesCacheItem():
 		return outcome, attempt // If it was not chosen, clients cannot tell that from an eviction
-	case r.proposer.MaybeChosen():
+	case r.proposer.MaybeChosen() && r.firstWrite() != nil:
 		return register.OutcomeUnknown, attempt // If it was chosen, the flush has removed it
 	}
 	// No reader has seen the value, so apply the operations again after the flush. Other clients
@@ -62,14 +63,33 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 	return register.OutcomeNotChosen, attempt
 }
 
-// servesOnlyReads reports whether all of the round's tasks are reads that have changed nothing.
-func (r *round) servesOnlyReads() bool {
-	for t := r.serving; t != nil; t = t.next {
-		if t.modified || !command.IsReadOnly(t.op) {
-			return false
-		}
+// firstWrite returns the first task that is not a plain read, or nil.
+func (r *round) firstWrite() *task {
+	t := r.serving
+	for t != nil && !t.modified && command.IsReadOnly(t.op) {
+		t = t.next
 	}
-	return true
+	return t
+}
+
+// overwritesCacheItem reports whether the round's first write is a blind write of an evictable key.
+func (r *round) overwritesCacheItem() bool {
+	t := r.firstWrite()
+	return t != nil && command.IsBlindWrite(t.op) && t.result.Status == unkai.OK && r.top.IsEvictable(r.key)
+}
+
+// adoptAttempt continues with an attempt that has survived in found. If a flush has hidden it, it may
+// not have been chosen. The reads before its first write may then be stale, so they report a miss.
+func (r *round) adoptAttempt(attempt int, found *store.ReadResult) {
+	r.fetched, r.accessed = found.Fetched, found.LastAccess
+	r.attempts[attempt].restoreTo(r)
+	if !r.top.IsFlushed(r.key, found.Record.Epoch) {
+		return
+	}
+	r.item = unkai.Item{}
+	for t, end := r.serving, r.firstWrite(); t != end; t = t.next {
+		*t.result = unkai.Result{Status: unkai.Miss}
+	}
 }
 
 // isOutcomeUnknown reports whether q reached a prepare quorum that cannot determine the outcome of

@@ -89,12 +89,12 @@ func (c *Coordinator) onLineage(w *worker, r *round) bool {
 	case outcome == register.OutcomeNotChosen:
 		p.Propose()
 		c.applyTasks(w, r, &t.highest)
-	case outcome == register.OutcomeSurvived && !r.top.IsFlushed(r.key, rec.Epoch):
-		r.item, r.fetched, r.accessed = rec.Item, t.highest.Fetched, t.highest.LastAccess
+	case outcome == register.OutcomeSurvived && (!r.top.IsFlushed(r.key, rec.Epoch) || r.overwritesCacheItem()):
+		r.item = rec.Item
 		if rec.Tombstone {
 			r.item = unkai.Item{}
 		}
-		r.attempts[attempt].restoreTo(r)
+		r.adoptAttempt(attempt, &t.highest)
 		if t.chosen {
 			r.trace = nil
 			c.releaseOwnership(r)

@@ -430,8 +430,7 @@ func (c *Coordinator) onPrepareQuorum(w *worker, r *round, q *quorumCall) bool {
 		return c.startTrace(w, r, q)
 	case outcome == register.OutcomeSurvived:
 		loadVisibleItem(&r.item, r.top, r.key, &highest.Found.Record)
-		r.fetched, r.accessed = highest.Found.Fetched, highest.Found.LastAccess
-		r.attempts[attempt].restoreTo(r)
+		r.adoptAttempt(attempt, &highest.Found)
 		if r.isFullyReplicated(q) {
 			c.releaseOwnership(r)
 			return c.finishRound(w, r)

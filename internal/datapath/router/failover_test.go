@@ -3,6 +3,7 @@ package router_test
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -71,12 +72,15 @@ func TestRetryUsesRemainingTimeout(t *testing.T) {
 
 // redirectingCoordinator returns ErrNeedsCoordinator a number of times, like a node that has not
 // yet noticed that the coordinator is down.
-type redirectingCoordinator struct{ times int }
+type redirectingCoordinator struct {
+	times           int
+	obeysNoRedirect bool
+}
 
 func (d *redirectingCoordinator) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		r := unkai.Result{Status: unkai.OK}
-		if d.times--; d.times >= 0 {
+		if d.times--; d.times >= 0 && (!d.obeysNoRedirect || !b.Ops[len(b.Results)].NoRedirect) {
 			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
 		}
 		b.Results = append(b.Results, r)
@@ -90,6 +94,24 @@ func TestReadSurvivesCoordinatorFailure(t *testing.T) {
 		top, members := threeNodes(t)
 		rt := router.New(router.Config{
 			Local: &redirectingCoordinator{times: 3}, Self: members[1], Network: new(peertest.Network), Timeout: time.Second,
+			Topology: func() *topology.View { return &top.View },
+		})
+		b := newBatch(1)
+		if rt.Do(b); b.Results[0].Status != unkai.OK {
+			t.Errorf("%+v", b.Results[0])
+		}
+	})
+}
+
+// The other replicas keep redirecting to a coordinator that is connected but still opens its store.
+func TestReadSurvivesCoordinatorThatDoesNotServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		top, members := threeNodes(t)
+		rt := router.New(router.Config{
+			Local:    &redirectingCoordinator{times: math.MaxInt, obeysNoRedirect: true},
+			Self:     members[1],
+			Network:  new(peertest.Network),
+			Timeout:  time.Second,
 			Topology: func() *topology.View { return &top.View },
 		})
 		b := newBatch(1)

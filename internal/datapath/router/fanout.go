@@ -187,7 +187,8 @@ const (
 )
 
 // shouldAwaitTopology reports whether to retry operation i after every candidate node has
-// redirected it. In that case this node or the others have an outdated topology.
+// redirected it. In that case this node or the others have an outdated topology, or the coordinator is
+// connected but does not serve yet.
 func (f *fanout) shouldAwaitTopology(i, round int) bool {
 	return !f.isHedge && len(f.tried[i]) > 0 && shouldReroute(f.batch.Results[i]) && !lacksQuorum(f.batch.Results[i]) && round < maxRounds && time.Now().Before(f.deadline)
 }
@@ -275,6 +276,7 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 		node := f.pickNode(top, i)
 		if node == 0 && f.shouldAwaitTopology(i, round) {
 			delete(f.tried, i)
+			f.batch.Ops[i].NoRedirect = true
 			remaining = append(remaining, i)
 			continue
 		}

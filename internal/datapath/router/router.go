@@ -142,6 +142,7 @@ func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Backg
 func (r *Router) runBatch(b *unkai.Batch) {
 	for i := len(b.Results); i < len(b.Ops); i++ {
 		b.Ops[i].Placement.Epoch = 0 // The caller may have changed the key
+		b.Ops[i].NoRedirect = false
 	}
 	top := r.cfg.Topology()
 	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self && len(b.Held) == 0 {

@@ -42,6 +42,7 @@ const (
 	// With flagKnownVersion, KnownBallot and KnownEpoch replace Delta and Initial, which a Get does not use.
 	// Releases before 0.5.0 therefore send the value.
 	flagKnownVersion
+	flagNoRedirect // Releases before 0.5.0 ignore it
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -57,7 +58,7 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flagIf(op.RecacheLast, flagRecacheLast) | flagIf(op.Invalidate, flagInvalidate) | flagIf(op.DropValue, flagDropValue) |
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
 		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
-		flagIf(op.Background, flagBackground) | flagIf(op.NoSize, flagNoSize)
+		flagIf(op.Background, flagBackground) | flagIf(op.NoSize, flagNoSize) | flagIf(op.NoRedirect, flagNoRedirect)
 	secondExpiry := op.VivifyExpiry
 	if op.DetectTouch || op.CompareExpiry {
 		flags |= flagIf(op.DetectTouch, flagDetectTouch) | flagIf(op.CompareExpiry, flagCompareExpiry)
@@ -126,6 +127,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
 	op.Siblings, op.Kept, op.Evict = flags&flagSiblings != 0, flags&flagKept != 0, flags&flagEvict != 0
 	op.NoSize = flags&flagNoSize != 0
+	op.NoRedirect = flags&flagNoRedirect != 0
 	op.Background = flags&flagBackground != 0
 	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
 		op.Quota > 0 && !command.IsReadOnly(op) {
