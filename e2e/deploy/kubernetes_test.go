@@ -73,6 +73,18 @@ func gatewayAddress(t *testing.T) string {
 	return run(t, "kubectl get service unkai-gateway -o jsonpath={.spec.clusterIP}:11211")
 }
 
+// deleteObjects waits until the UIDs of some pods or claims are gone. The wait of "kubectl delete" can
+// hang if the StatefulSet recreates an object with the same name.
+func deleteObjects(t *testing.T, objects string) {
+	t.Helper()
+	const printUIDs = " --no-headers -o custom-columns=:metadata.uid"
+	uids := strings.Fields(run(t, "kubectl get "+objects+printUIDs))
+	run(t, "kubectl delete --wait=false "+objects)
+	for _, uid := range uids {
+		awaitOutput(t, "uids=$(kubectl get pods,pvc"+printUIDs+"); [[ $uids != *"+uid+"* ]]", "")
+	}
+}
+
 func evictPod(pod string) string {
 	return fmt.Sprintf(`kubectl create --raw /api/v1/namespaces/default/pods/%s/eviction -f - \
 		<<<'{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%[1]s"}}'`, pod)
@@ -139,7 +151,8 @@ func testEviction(t *testing.T) {
 func testUpdateWhilePodIsDown(t *testing.T) {
 	others := identifyPods("unkai-1 unkai-2")
 	before := run(t, others)
-	run(t, "kubectl cordon machine; kubectl delete pod unkai-0")
+	run(t, "kubectl cordon machine")
+	deleteObjects(t, "pod/unkai-0")
 	awaitOutput(t, "kubectl get pod unkai-0", "Pending")
 	run(t, "kubectl rollout restart statefulset/unkai")
 	startDaemon(t, "rollout", "kubernetes/rollout")
@@ -164,7 +177,7 @@ func testBrokenUpdate(t *testing.T) {
 }
 
 func testLostVolume(t *testing.T) {
-	run(t, "kubectl delete pvc/data-unkai-1 pod/unkai-1")
+	deleteObjects(t, "pvc/data-unkai-1 pod/unkai-1")
 	awaitOutput(t, "kubectl exec unkai-1 -- unkai health", "ready")
 	// The node serves clients, but the kubelet's probes must keep failing.
 	expectFailure(t, "kubectl wait pod/unkai-1 --for condition=Ready --timeout 25s", "timed out")
@@ -188,7 +201,7 @@ func testScaling(t *testing.T) {
 // All pods return at new addresses, and none waits for another's readiness.
 func (d *deployment) testRestartOfAllPods(t *testing.T) {
 	d.runUnderLoad(t, load{address: d.gateway, mayFail: true}, func() {
-		run(t, "kubectl delete"+nodePods)
+		deleteObjects(t, nodePods)
 		awaitCluster(t, 3)
 		awaitGateways(t)
 	})
@@ -197,7 +210,7 @@ func (d *deployment) testRestartOfAllPods(t *testing.T) {
 // Nodes that wait for an operator are not ready, and the liveness probe does not restart them.
 func (d *deployment) testDamagedStores(t *testing.T) {
 	// A restart moves all writes out of the WALs, so the recovery can return every key.
-	run(t, "kubectl delete"+nodePods)
+	deleteObjects(t, nodePods)
 	awaitCluster(t, 3)
 	run(t, "kubectl scale statefulset/unkai --replicas 0")
 	awaitOutput(t, "kubectl get"+nodePods+"-o name | wc -l", "0")
