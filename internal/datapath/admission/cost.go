@@ -44,7 +44,7 @@ func costOf(op *unkai.Op) cost {
 
 // hasModifyingRead reports whether an operation both reads a value and changes its item, as gat does.
 func hasModifyingRead(ops []unkai.Op) bool {
-	for i := range min(len(ops), maxSliceOps) {
+	for i := range ops {
 		if op := &ops[i]; costOf(op).reads() > 0 && !command.IsReadOnly(op) {
 			return true
 		}

@@ -132,13 +132,8 @@ func (g *Gate) RecordValue(bytes int) {
 	}
 }
 
-// expectValues raises the estimate for operations that are about to start.
-func (g *Gate) expectValues(ops []unkai.Op, deferredBytes int) {
-	g.RecordValue(deferredBytes)
-	if peak := g.peakValueBytes.Load(); peak >= largeValue && hasModifyingRead(ops) {
-		atomicutil.StoreMax(&g.valueBytes, peak)
-	}
-}
+// maxModifyingReads returns how many reads that change their items a lane may run at a time.
+func (g *Gate) maxModifyingReads() int64 { return g.readBytes/max(g.peakValueBytes.Load(), 1) + 1 }
 
 func (g *Gate) estimateBytes(c cost) int64 { return c.writeBytes() + c.reads()*g.valueBytes.Load() }
 

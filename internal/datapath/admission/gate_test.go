@@ -275,3 +275,15 @@ func TestGatsCountAsLargestRecentValue(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitingGatsDoNotDelayGets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{Gate: New(Config{BufferBytes: 32 << 20})}
+		s.RecordValue(1 << 20)
+		s.send(nil, unkai.Op{}, 1000) // Small values
+		s.holdSlices(t, 20, []unkai.Op{{Retouch: true}})
+		if !s.send(nil, unkai.Op{}, 1) || s.Stats().Waiting == 0 {
+			t.Errorf("%+v", s.Stats())
+		}
+	})
+}

@@ -44,16 +44,17 @@ type Lane struct {
 	maxUnits atomic.Int64  // A copy of limit.Units
 	waiting  atomic.Int64
 
-	mu          sync.Mutex
-	limit       overload.Limit
-	isLimitUsed bool // Since the last Tick
-	queues      [numClasses]queue
-	served      int64 // Of the queue that was served last
-	heavyUnits  int64 // In flight, of the tickets that are not light
-	bulkBytes   int64 // In flight
-	bulkLatency time.Duration
-	busyUntil   time.Duration // Light requests have used half of the limit within busyMemory
-	pressure    pressure
+	mu             sync.Mutex
+	limit          overload.Limit
+	isLimitUsed    bool // Since the last Tick
+	queues         [numClasses]queue
+	served         int64 // Of the queue that was served last
+	heavyUnits     int64 // In flight, of the tickets that are not light
+	bulkBytes      int64 // In flight
+	modifyingReads int64 // In flight, of the tickets
+	bulkLatency    time.Duration
+	busyUntil      time.Duration // Light requests have used half of the limit within busyMemory
+	pressure       pressure
 }
 
 func (l *Lane) init(g *Gate, limit overload.Limit) {
@@ -66,14 +67,13 @@ func (l *Lane) init(g *Gate, limit overload.Limit) {
 type Runner func(*unkai.Batch)
 
 // Run passes a slice of the pending operations to run, or rejects all of them. For a forwarded batch,
-// age is the time since it arrived. If values have become much larger during the wait, Run does nothing,
+// age is the time since it arrived. If values have become much larger since the admission, Run does nothing,
 // and the caller must repeat it.
 func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 	g, all, first := l.gate, b.Ops, len(b.Results)
-	g.expectValues(all[first:], deferredBytes(b))
+	g.RecordValue(deferredBytes(b))
 	maxReads := int64(maxSliceOps)
-	size := g.valueBytes.Load()
-	if size > 0 {
+	if size := g.valueBytes.Load(); size > 0 {
 		maxReads = g.readBytes / size
 	}
 	slice := cutSlice(all[first:], overload.MaxUnits, maxReads, g.writeBytes)
@@ -81,13 +81,13 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 		g.RecordSmallRequest()
 	}
 	var t *ticket
-	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || !l.tryAdmit(slice) {
+	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || l.mayExceedModifyingReads(all[first:], slice) || !l.tryAdmit(slice) {
 		if t = l.await(b, slice, age); t == nil {
 			b.Reject(ErrOverloaded)
 			return
 		}
 		slice = t.cost
-		if l.hasUnderestimated(size) && hasModifyingRead(all[first:][:slice.ops()]) {
+		if t.maxReads > 2*g.maxModifyingReads() && l.mayExceedModifyingReads(all[first:], slice) {
 			l.returnTicket(t)
 			return
 		}
@@ -103,11 +103,10 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 	}
 }
 
-// hasUnderestimated reports whether the reads in flight far exceed the limit, because values are much
-// larger than an earlier estimate.
-func (l *Lane) hasUnderestimated(estimate int64) bool {
-	peak := l.gate.peakValueBytes.Load()
-	return peak > 2*max(estimate, largeValue) && cost(l.inFlight.Load()).reads()*peak > 2*l.gate.readBytes
+// mayExceedModifyingReads reports whether Gate.maxModifyingReads can apply to a slice of ops.
+func (l *Lane) mayExceedModifyingReads(ops []unkai.Op, slice cost) bool {
+	reads := cost(l.inFlight.Load()).reads() + slice.reads()
+	return reads*l.gate.peakValueBytes.Load() > l.gate.readBytes && hasModifyingRead(ops[:slice.ops()])
 }
 
 // returnTicket frees the capacity of an admitted ticket that does not run.
@@ -146,6 +145,8 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 		return bulk
 	case len(b.Ops) > maxLightOps, g.estimateBytes(t.cost) >= heavyValue:
 		return heavy
+	case t.isModifying && g.peakValueBytes.Load() >= heavyValue: // Plain reads must not queue behind it
+		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
 	}
@@ -156,6 +157,7 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{cost: slice, valueBytes: deferredBytes(b), distance: g.cfg.Distance(pending[0].Key), queuedAt: g.now()}
+	t.isModifying = hasModifyingRead(pending[:slice.ops()])
 	t.class = l.classify(b, t, age)
 	if l.enqueue(t, pending[:slice.ops()], b.Sender) {
 		return t
@@ -229,6 +231,9 @@ func (l *Lane) countInFlight(t *ticket, sign int64) {
 	if t.class != light {
 		l.heavyUnits += sign * t.cost.units()
 	}
+	if t.isModifying {
+		l.modifyingReads += sign * t.cost.reads()
+	}
 	if t.class == bulk {
 		l.bulkBytes += sign * t.cost.writeBytes()
 	}
@@ -247,7 +252,11 @@ func (l *Lane) grantTickets(now time.Duration) {
 		if t.class == heavy && now-t.queuedAt >= sliceAfter+3*t.distance {
 			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), maxSliceOps, l.gate.writeBytes)
 		}
-		l.gate.expectValues(t.ops, t.valueBytes)
+		if t.isModifying {
+			t.maxReads = l.gate.maxModifyingReads()
+			t.cost = cutSlice(t.ops[:t.cost.ops()], overload.MaxUnits, t.maxReads, l.gate.writeBytes)
+		}
+		l.gate.RecordValue(t.valueBytes)
 		l.served = q.served
 		q.remove(t)
 		q.recordGrant(now, t)
@@ -276,7 +285,11 @@ func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 		if limit := l.limit.Units(); used.units() >= limit && (c != light || used.units()-l.heavyUnits >= limit/2) {
 			continue
 		}
-		if t := q.next(now); l.hasMemory(used, t.cost) && (c != bulk || l.admitsBulk(now-t.queuedAt)) {
+		t := q.next(now)
+		if t.isModifying && l.modifyingReads >= l.gate.maxModifyingReads() {
+			continue
+		}
+		if l.hasMemory(used, t.cost) && (c != bulk || l.admitsBulk(now-t.queuedAt)) {
 			best = t
 		}
 	}

@@ -19,17 +19,19 @@ const (
 
 // ticket is a request for admission.
 type ticket struct {
-	class      class
-	ops        []unkai.Op // Valid while it is queued
-	cost       cost
-	valueBytes int // Of the first operation, if it is a deferred read
-	distance   time.Duration
-	queuedAt   time.Duration
-	element    *list.Element // nil once it has left its queue
-	granted    chan struct{} // nil unless it waits
+	class       class
+	ops         []unkai.Op // Valid while it is queued
+	cost        cost
+	valueBytes  int  // Of the first operation, if it is a deferred read
+	isModifying bool // See hasModifyingRead
+	distance    time.Duration
+	queuedAt    time.Duration
+	element     *list.Element // nil once it has left its queue
+	granted     chan struct{} // nil unless it waits
 
 	startedAt time.Duration
 	inFlight  int64 // The other units at startedAt
+	maxReads  int64 // Gate.maxModifyingReads at startedAt
 }
 
 // awaitGrant reports whether t is admitted in time.
