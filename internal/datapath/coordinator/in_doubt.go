@@ -14,9 +14,11 @@ import (
 type attemptResults []taskResult
 
 type taskResult struct {
-	task     *task
-	result   unkai.Result
-	modified bool
+	task         *task
+	result       unkai.Result
+	modified     bool
+	isRead       bool // It has at most removed an expired item
+	isBlindWrite bool // See round.isBlindWrite
 }
 
 // saveAttemptResults saves the tasks' results if the proposer has recorded a new attempt.
@@ -26,7 +28,13 @@ func (r *round) saveAttemptResults() {
 	}
 	var results attemptResults
 	for t := r.serving; t != nil; t = t.next {
-		results = append(results, taskResult{task: t, result: *t.result, modified: t.modified})
+		results = append(results, taskResult{
+			task:         t,
+			result:       *t.result,
+			modified:     t.modified,
+			isRead:       command.IsReadOnly(t.op) && !t.result.Won,
+			isBlindWrite: command.IsBlindWrite(t.op) && t.result.Status == unkai.OK,
+		})
 	}
 	r.attempts = append(r.attempts, results)
 }
@@ -49,13 +57,13 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 	loadVisibleItem(&item, r.top, r.key, &highest.Found.Record)
 	outcome, attempt := r.proposer.Outcome(item.CAS)
 	switch {
-	case outcome == register.OutcomeUnknown && r.firstWrite() == nil:
+	case outcome == register.OutcomeUnknown && r.servesOnlyReads():
 		return register.OutcomeNotChosen, attempt // Reads can be repeated, whatever became of their write-back
 	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(r.key, highest.Found.Record.Epoch):
 		return outcome, attempt
-	case r.proposer.MaybeChosen() && r.overwritesCacheItem():
+	case r.proposer.MaybeChosen() && r.overwritesCacheItem(attempt):
 		return outcome, attempt // If it was not chosen, clients cannot tell that from an eviction
-	case r.proposer.MaybeChosen() && r.firstWrite() != nil:
+	case r.proposer.MaybeChosen() && !r.servesOnlyReads():
 		return register.OutcomeUnknown, attempt // If it was chosen, the flush has removed it
 	}
 	// No reader has seen the value, so apply the operations again after the flush. Other clients
@@ -63,33 +71,40 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 	return register.OutcomeNotChosen, attempt
 }
 
-// firstWrite returns the first task that is not a plain read, or nil.
-func (r *round) firstWrite() *task {
-	t := r.serving
-	for t != nil && !t.modified && command.IsReadOnly(t.op) {
-		t = t.next
+// servesOnlyReads reports whether all of the round's tasks are reads that have changed nothing.
+func (r *round) servesOnlyReads() bool {
+	for t := r.serving; t != nil; t = t.next {
+		if t.modified || !command.IsReadOnly(t.op) {
+			return false
+		}
 	}
-	return t
+	return true
 }
 
-// overwritesCacheItem reports whether the round's first write is a blind write of an evictable key.
-func (r *round) overwritesCacheItem() bool {
-	t := r.firstWrite()
-	return t != nil && command.IsBlindWrite(t.op) && t.result.Status == unkai.OK && r.top.IsEvictable(r.key)
+// overwritesCacheItem reports whether an attempt's first write is a blind write of an evictable key.
+func (r *round) overwritesCacheItem(attempt int) bool {
+	for _, saved := range r.attempts[attempt] {
+		if !saved.isRead {
+			return saved.isBlindWrite && r.top.IsEvictable(r.key)
+		}
+	}
+	return false
 }
 
 // adoptAttempt continues with an attempt that has survived in found. If a flush has hidden it, it may
-// not have been chosen. The reads before its first write may then be stale, so they report a miss.
+// not have been chosen. The hits before its first write may then be stale, so they become misses.
 func (r *round) adoptAttempt(attempt int, found *store.ReadResult) {
 	r.fetched, r.accessed = found.Fetched, found.LastAccess
-	r.attempts[attempt].restoreTo(r)
-	if !r.top.IsFlushed(r.key, found.Record.Epoch) {
-		return
+	saved := r.attempts[attempt]
+	if r.top.IsFlushed(r.key, found.Record.Epoch) {
+		r.item = unkai.Item{}
+		for i := 0; i < len(saved) && saved[i].isRead; i++ {
+			if saved[i].result.Status == unkai.OK {
+				saved[i].result = unkai.Result{Status: unkai.Miss, Flushed: true}
+			}
+		}
 	}
-	r.item = unkai.Item{}
-	for t, end := r.serving, r.firstWrite(); t != end; t = t.next {
-		*t.result = unkai.Result{Status: unkai.Miss}
-	}
+	saved.restoreTo(r)
 }
 
 // isOutcomeUnknown reports whether q reached a prepare quorum that cannot determine the outcome of

@@ -89,7 +89,7 @@ func (c *Coordinator) onLineage(w *worker, r *round) bool {
 	case outcome == register.OutcomeNotChosen:
 		p.Propose()
 		c.applyTasks(w, r, &t.highest)
-	case outcome == register.OutcomeSurvived && (!r.top.IsFlushed(r.key, rec.Epoch) || r.overwritesCacheItem()):
+	case outcome == register.OutcomeSurvived && (!r.top.IsFlushed(r.key, rec.Epoch) || r.overwritesCacheItem(attempt)):
 		r.item = rec.Item
 		if rec.Tombstone {
 			r.item = unkai.Item{}
