@@ -164,7 +164,7 @@ func bindEachHost(hosts []string, port int) ([]*net.TCPListener, error) {
 
 // acceptLoop passes one socket's connections to Accept, and rejects them while paused.
 func (l *Listener) acceptLoop(socket *net.TCPListener) {
-	queue := acceptQueue{listener: l, socket: socket}
+	queue := acceptQueue{listener: l, socket: socket, queueTime: readQueueTime}
 	for {
 		_, changedBefore := l.pauseState()
 		conn, delay, err := queue.accept()

@@ -41,6 +41,7 @@ func SetPacer(l net.Listener, p Pacer) {
 type acceptQueue struct {
 	listener   *Listener
 	socket     *net.TCPListener
+	queueTime  func(*net.TCPConn) time.Duration // See readQueueTime
 	shortUntil time.Time
 	lateChecks int
 	checkedAt  time.Time
@@ -66,6 +67,9 @@ func (q *acceptQueue) accept() (net.Conn, time.Duration, error) {
 	if err := q.recordAccept(conn, delay > 0); err != nil {
 		return nil, 0, errors.Join(err, conn.Close())
 	}
+	if delay > 0 && q.queueTime(conn) >= maxAcceptWait { // Otherwise every new client times out in the queue
+		delay = 0
+	}
 	return conn, delay, nil
 }
 
@@ -79,7 +83,7 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	backlog := max(int(time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
 	q.checkedAt = time.Now()
 	q.accepted = 0
-	if q.lateChecks++; readQueueTime(conn) < maxAcceptWait {
+	if q.lateChecks++; q.queueTime(conn) < maxAcceptWait {
 		q.lateChecks = 0
 	}
 	if !isPaced && q.lateChecks < minLateChecks {

@@ -20,14 +20,21 @@ func TestAcceptQueueIsShortOnlyDuringOverload(t *testing.T) {
 	}
 	q := acceptQueue{listener: new(Listener), socket: sockets[0]}
 	defer func() { _ = q.socket.Close() }()
-	for _, delay := range []time.Duration{time.Second, 0} {
+	for _, c := range []struct{ delay, waited, want time.Duration }{
+		{time.Second, 0, time.Second},
+		{time.Second, maxAcceptWait, 0},
+		{0, 0, 0},
+	} {
+		delay := c.delay
+		q.checkedAt = time.Time{}
+		q.queueTime = func(*net.TCPConn) time.Duration { return c.waited }
 		SetPacer(q.listener, fixedPacer(delay))
 		client, err := net.Dial("tcp", q.socket.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		conn, got, err := q.accept()
-		if err != nil || got != delay {
+		if err != nil || got != c.want {
 			t.Fatalf("got a delay of %v and %v", got, err)
 		}
 		var info *unix.TCPInfo
