@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,6 +75,9 @@ func (c *cluster) awaitReady(entry *member) {
 		var own api.Status
 		if err := entry.getJSON("/v1/status", &own); err != nil || !own.Ready {
 			return errors.Join(err, errors.New(own.State))
+		}
+		if err := entry.getJSON("/readyz", nil); err != nil && strings.Contains(err.Error(), "refusing new clients") {
+			return err
 		}
 		var nodes []api.Status
 		for _, m := range c.members {
