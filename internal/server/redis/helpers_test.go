@@ -8,14 +8,13 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"go.uber.org/goleak"
 
 	"unkai"
 	"unkai/internal/api"
@@ -25,6 +24,8 @@ import (
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
 	"unkai/internal/test/redistest"
+
+	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -74,11 +75,20 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 	s.server = New(s.front, cfg)
 	t.Cleanup(func() {
 		err := s.front.Shutdown(context.Background())
+		for s.hasQueues() { // A round releases its memory after it has finished its tasks
+			runtime.Gosched()
+		}
 		if stats := s.front.Stats(); err != nil || stats.BufferBytes != 0 || stats.Panics != s.wantPanics {
 			t.Errorf("after shutdown: %v, %d bytes reserved, %d panics", err, stats.BufferBytes, stats.Panics)
 		}
 	})
 	return s
+}
+
+func (s *testServer) hasQueues() bool {
+	s.server.queues.mu.Lock()
+	defer s.server.queues.mu.Unlock()
+	return len(s.server.queues.byKey) > 0
 }
 
 func allowNonAtomic(_ *frontend.Config, cfg *Config) { cfg.NonAtomic = true }
