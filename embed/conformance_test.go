@@ -228,13 +228,20 @@ func testBinaryKeys(t *testing.T, tg target) {
 }
 
 func testListing(t *testing.T, tg target) {
-	var batch unkai.Batch
 	keys := make([]string, 1500) // More than one page, and more than one batch of GetMulti
 	for i := range keys {
 		keys[i] = fmt.Sprintf("%s%04d", tg.prefix, i)
-		*batch.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(keys[i]), Value: []byte(keys[i])}
 	}
-	tg.node.backend.Do(context.Background(), &batch)
+	for chunk := range slices.Chunk(keys, 100) { // One long batch can time out under the race detector
+		var batch unkai.Batch
+		for _, key := range chunk {
+			*batch.Add() = unkai.Op{Kind: unkai.Set, Key: []byte(key), Value: []byte(key)}
+		}
+		tg.node.backend.Do(context.Background(), &batch)
+		for i := range chunk {
+			must(t, batch.Results[i].Err)
+		}
+	}
 	listed, err := collect(tg.Keys(t.Context(), tg.prefix))
 	if slices.Sort(listed); err != nil || !slices.Equal(listed, keys) {
 		t.Fatalf("Keys returned %d of %d keys and error %v", len(listed), len(keys), err)

@@ -318,10 +318,10 @@ func TestFlushOfCacheLeavesNoSetInDoubt(t *testing.T) {
 				read = start(get(key))
 			}
 			stored := start(set(key, "new"))
-			<-earlier
 			c.mu.Lock()
-			c.dropResponses = true
+			c.dropResponses = true // The earlier set has already sent its requests
 			c.mu.Unlock()
+			<-earlier
 			time.Sleep(callTimeout / 2)
 			for i := range c.tops {
 				c.tops[i].Store(&next)
