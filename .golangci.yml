@@ -111,9 +111,8 @@ linters:
         linters: [revive]
         text: "package-comments|exported"
 
-formatters:
-  enable:
-    - gofmt
+# .ci/run runs gofmt itself. The linter's gofmt fails on cgo files that the build cache has from
+# another checkout.
 
 issues:
   max-issues-per-linter: 0
