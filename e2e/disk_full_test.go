@@ -242,7 +242,7 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 		conn := connect(t, c.members[0].process)
 		const outOfMemory, storeFull = "SERVER_ERROR out of memory storing object", "store is full: less than"
 		set := func(i int) (reply string) {
-			eventually(t, "the value is stored or the disks are full", func() error {
+			mustSucceed(t, "the value is stored or the disks are full", func() error {
 				reply = conn.mustRequest(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value))
 				if reply == "STORED" || reply == outOfMemory || strings.Contains(reply, storeFull) {
 					return nil

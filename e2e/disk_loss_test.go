@@ -3,10 +3,8 @@ package e2e
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -73,19 +71,6 @@ func (c *cluster) awaitStatus(m *member) (s api.Status) {
 	return s
 }
 
-// changeCluster runs a command that changes the cluster. It retries while the command is rejected
-// because another change is in progress.
-func (c *cluster) changeCluster(node *member, args ...string) {
-	c.t.Helper()
-	eventually(c.t, "unkai "+strings.Join(args, " "), func() error {
-		out, err := c.runCLI(node, args...)
-		if exit := (*exec.ExitError)(nil); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 3) {
-			c.t.Fatalf("unkai %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
-		return err
-	})
-}
-
 func (c *cluster) nodeID(m *member) string {
 	c.t.Helper()
 	return c.awaitStatus(m).Node
@@ -141,7 +126,7 @@ func TestDiskWiped(t *testing.T) {
 				if method == "detach" {
 					command = []string{"detach", oldID, "--yes", "--wait"}
 				}
-				c.changeCluster(c.members[2], command...)
+				c.runWhenReady(c.members[2], command...)
 				c.awaitStable(3)
 			})
 		})

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bufio"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -124,23 +123,8 @@ func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 // for that node's clients to disconnect.
 func (c *cluster) startDrainJob(at *member, args ...string) (id int) {
 	c.t.Helper()
-	eventually(c.t, "the job starts", func() error { // The previous job may still be dropping buckets
-		plan, err := c.runCLI(at, append([]string{"plan"}, args...)...)
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, plan)
-		}
-		if !strings.Contains(plan, "clients are connected to node") {
-			return fmt.Errorf("the plan does not mention clients: %s", plan)
-		}
-		out, err := c.runCLI(at, append(args, "--yes", "--json")...)
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		var j api.Job
-		err = json.Unmarshal([]byte(out), &j)
-		id = j.ID
-		return err
-	})
+	c.awaitCLIOutput(at, "clients are connected to node", append([]string{"plan"}, args...)...)
+	id = c.startJob(at, args...).ID
 	c.awaitCLIOutput(at, "clients to disconnect from drained node", "jobs")
 	return id
 }

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -116,4 +117,28 @@ func (c *cluster) runWhenReady(node *member, args ...string) string {
 	c.t.Helper()
 	c.awaitReady(node)
 	return c.mustRunCLI(node, args...)
+}
+
+// changeCluster waits until no job is running, and then runs a command once. A job still drops
+// buckets after its last migration.
+func (c *cluster) changeCluster(node *member, args ...string) string {
+	c.t.Helper()
+	eventually(c.t, "no job is running", func() error {
+		jobs, err := c.listJobs(node)
+		if err == nil && jobs.Running != nil {
+			return fmt.Errorf("running job: %+v", jobs.Running)
+		}
+		return err
+	})
+	return c.runWhenReady(node, args...)
+}
+
+// startJob is like changeCluster, for a command that starts a job.
+func (c *cluster) startJob(node *member, args ...string) (job api.Job) {
+	c.t.Helper()
+	out := c.changeCluster(node, append(args, "--yes", "--json")...)
+	if err := json.Unmarshal([]byte(out), &job); err != nil {
+		c.t.Fatalf("%v: %s", err, out)
+	}
+	return job
 }

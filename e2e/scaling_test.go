@@ -57,14 +57,7 @@ func (c *cluster) listJobs(node *member) (j api.JobList, err error) {
 // restarts victim and waits for the job to finish.
 func (c *cluster) runJobWithKill(node, victim *member, args ...string) {
 	c.t.Helper()
-	var job api.Job
-	eventually(c.t, "the job starts", func() error { // The previous job may still be dropping buckets
-		out, err := c.runCLI(node, append(args, "--yes", "--json")...)
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return json.Unmarshal([]byte(out), &job)
-	})
+	job := c.startJob(node, args...)
 	eventually(c.t, "the job has migrated a bucket", func() error {
 		j, err := c.listJobs(node)
 		if err == nil && (j.Running == nil || j.Running.Migrated.Buckets == 0) {
