@@ -57,7 +57,7 @@ func newLossyCluster(t *testing.T, seed uint64, nodes int) *lossyCluster {
 
 func (c *lossyCluster) startNode(id unkai.NodeID, first topology.Topology) {
 	m, err := manager.Open(manager.Config{
-		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Network: c.connect(id), Now: now,
+		Self: id, TopologyFile: c.files[id][0], PaxosFile: c.files[id][1], Call: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() { c.checkAgreement(id) }, Timeout: time.Second,
 		Rand: func() uint64 {
 			c.mu.Lock()
@@ -95,16 +95,9 @@ func (c *lossyCluster) setIsolated(id unkai.NodeID, isolated bool) {
 	c.mu.Unlock()
 }
 
-// networkFunc implements manager.Network with a function.
-type networkFunc func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error)
-
-func (f networkFunc) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	return f(ctx, to, req)
-}
-
 var errLost = errors.New("lost")
 
-func (c *lossyCluster) connect(from unkai.NodeID) networkFunc {
+func (c *lossyCluster) connect(from unkai.NodeID) manager.CallFunc {
 	return func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 		c.mu.Lock()
 		requestDelay, responseDelay := c.rng.IntN(20), c.rng.IntN(20)
@@ -333,7 +326,7 @@ func FuzzServe(f *testing.F) {
 	f.Add([]byte(`{"do":"tell","news":{"steps":[]},"pass":[1,2]}`))
 	f.Add([]byte(`{"do":"fetch"}`))
 	cfg := testConfig(&memFile{})
-	cfg.Network = networkFunc(failCall)
+	cfg.Call = failCall
 	m, err := manager.Open(cfg, initialTopology)
 	if err != nil {
 		f.Fatal(err)

@@ -56,7 +56,7 @@ func (d diskFile) Save(b []byte) error {
 
 // connectDirectly calls other managers in the same process. sent counts the requests, and the bytes
 // in both directions.
-func connectDirectly(from unkai.NodeID, all map[unkai.NodeID]*manager.Manager, sent *[2]atomic.Int64) networkFunc {
+func connectDirectly(from unkai.NodeID, all map[unkai.NodeID]*manager.Manager, sent *[2]atomic.Int64) manager.CallFunc {
 	return func(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 		m := all[to]
 		if m == nil {
@@ -109,7 +109,7 @@ func BenchmarkChange(b *testing.B) {
 				first := top
 				m, err := manager.Open(manager.Config{
 					Self: id, TopologyFile: diskFile{filepath.Join(dir, "t"), &saves}, PaxosFile: diskFile{filepath.Join(dir, "d"), &saves},
-					Network: connectDirectly(id, ms, &sent), Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
+					Call: connectDirectly(id, ms, &sent), Now: now, Log: slog.New(slog.DiscardHandler), Timeout: 5 * time.Second,
 					OnTopologyChange: func() { mu.Lock(); changed.Broadcast(); mu.Unlock() },
 				}, func() (topology.Topology, error) { return first, nil })
 				if err != nil {

@@ -25,10 +25,8 @@ type File interface {
 	Save([]byte) error
 }
 
-// Network sends requests to the managers of other nodes. A call returns when ctx ends.
-type Network interface {
-	Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
-}
+// CallFunc sends a request to the manager of another node. It returns when ctx ends.
+type CallFunc func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error)
 
 // Config configures a Manager.
 type Config struct {
@@ -36,7 +34,7 @@ type Config struct {
 	// TopologyFile holds the newest known topology. PaxosFile holds the acceptor state for the next
 	// one.
 	TopologyFile, PaxosFile File
-	Network                 Network
+	Call                    CallFunc
 	Now                     func() int64 // milliseconds since 1970
 	Log                     *slog.Logger
 	// Earliest returns a time that has certainly passed, which decides whether a delayed flush

@@ -288,7 +288,7 @@ func (m *Manager) callManager(ctx context.Context, to unkai.NodeID, req request)
 }
 
 func (m *Manager) callEncoded(ctx context.Context, to unkai.NodeID, text []byte) (response, error) {
-	reply, err := m.cfg.Network.Call(ctx, to, text)
+	reply, err := m.cfg.Call(ctx, to, text)
 	if err != nil {
 		return response{}, err
 	}

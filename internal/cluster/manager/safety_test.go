@@ -29,7 +29,7 @@ func (c *filteredCluster) setRule(rule func(from, to unkai.NodeID, do string) (d
 	c.rule.Store(&rule)
 }
 
-func (c *filteredCluster) connect(from unkai.NodeID) networkFunc {
+func (c *filteredCluster) connect(from unkai.NodeID) manager.CallFunc {
 	return func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 		var head struct {
 			Do string `json:"do"`
@@ -71,7 +71,7 @@ func newFilteredCluster(t *testing.T, nodes unkai.NodeID) (*filteredCluster, top
 	for id := unkai.NodeID(1); id <= nodes; id++ {
 		net.paxosFiles[id] = &slowFile{}
 		m, err := manager.Open(manager.Config{
-			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Network: net.connect(id), Now: now,
+			Self: id, TopologyFile: &memFile{}, PaxosFile: net.paxosFiles[id], Call: net.connect(id), Now: now,
 			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
@@ -170,7 +170,7 @@ func TestUncertainTopologyIsNotServed(t *testing.T) {
 	file := &memFile{}
 	first := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	m, err := manager.Open(manager.Config{
-		Self: 1, TopologyFile: file, PaxosFile: &memFile{}, Network: networkFunc(failCall), Now: now,
+		Self: 1, TopologyFile: file, PaxosFile: &memFile{}, Call: failCall, Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return first, nil })
 	if err != nil {

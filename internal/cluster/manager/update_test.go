@@ -52,7 +52,7 @@ type recordingCluster struct {
 	messages []message
 }
 
-func (c *recordingCluster) connect(from unkai.NodeID) networkFunc {
+func (c *recordingCluster) connect(from unkai.NodeID) manager.CallFunc {
 	return func(_ context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 		if c.cut[to] || c.cut[from] {
 			return nil, errLost
@@ -96,7 +96,7 @@ func newRecordingCluster(t *testing.T, n unkai.NodeID) *recordingCluster {
 func (c *recordingCluster) startNode(id unkai.NodeID, top topology.Topology) {
 	c.files[id] = &memFile{}
 	m, err := manager.Open(manager.Config{
-		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Network: c.connect(id), Now: now,
+		Self: id, TopologyFile: c.files[id], PaxosFile: &memFile{}, Call: c.connect(id), Now: now,
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {

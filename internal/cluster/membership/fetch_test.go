@@ -18,13 +18,6 @@ type discardFile struct{}
 func (discardFile) Load() ([]byte, error) { return nil, fs.ErrNotExist }
 func (discardFile) Save([]byte) error     { return nil }
 
-// networkFunc implements manager.Network with a function.
-type networkFunc func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error)
-
-func (f networkFunc) Call(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
-	return f(ctx, to, req)
-}
-
 // A lagging node does not keep waiting for a peer that has failed since it reported a newer
 // topology.
 func TestFetchFallsBackToAnotherNode(t *testing.T) {
@@ -32,7 +25,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		var third *manager.Manager
 		calls := 0
 		// Node 2 never responds, and node 3 responds immediately.
-		net := networkFunc(func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
+		net := manager.CallFunc(func(ctx context.Context, to unkai.NodeID, req []byte) ([]byte, error) {
 			calls++
 			if to == 3 {
 				return third.Serve(1, req), nil
@@ -42,7 +35,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		})
 		open := func(id unkai.NodeID, top topology.Topology) *manager.Manager {
 			m, err := manager.Open(manager.Config{
-				Self: id, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Network: net, Now: func() int64 { return time.Now().UnixMilli() },
+				Self: id, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Call: net, Now: func() int64 { return time.Now().UnixMilli() },
 				Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second,
 			}, func() (topology.Topology, error) { return top, nil })
 			if err != nil {

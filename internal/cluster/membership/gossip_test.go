@@ -59,7 +59,7 @@ func newTestMember(t *testing.T, members int) (*Membership, *configRecorder) {
 		}
 	}
 	mgr, err := manager.Open(manager.Config{
-		Self: 1, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Network: networkFunc(failCall), Now: func() int64 { return 5 },
+		Self: 1, TopologyFile: discardFile{}, PaxosFile: discardFile{}, Call: failCall, Now: func() int64 { return 5 },
 		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {},
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {

@@ -26,7 +26,7 @@ func newSoleManager(t *testing.T, nodes unkai.NodeID) *Membership {
 	}
 	mgr, err := manager.Open(manager.Config{
 		Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
-		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: networkFunc(failCall),
+		Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Call: failCall,
 	}, func() (topology.Topology, error) { return top, nil })
 	if err != nil {
 		t.Fatal(err)

@@ -45,7 +45,7 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 		top.Removed = []unkai.NodeID{99}
 		mgr, err := manager.Open(manager.Config{
 			Self: 1, TopologyFile: slowFile{}, PaxosFile: slowFile{}, Now: func() int64 { return time.Now().UnixMilli() },
-			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Network: networkFunc(failCall),
+			Log: slog.New(slog.DiscardHandler), OnTopologyChange: func() {}, Timeout: time.Second, Call: failCall,
 		}, func() (topology.Topology, error) { return top, nil })
 		if err != nil {
 			t.Fatal(err)

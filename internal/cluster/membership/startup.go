@@ -337,7 +337,7 @@ func (st *starter) openManager(ctx context.Context) error {
 		return err
 	}
 	mgr, err := manager.Open(manager.Config{
-		Self: st.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log}, Network: managerNetwork{&st.network},
+		Self: st.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log}, Call: newManagerCall(&st.network),
 		Now: st.cfg.Clock.Now, Earliest: st.cfg.Clock.Earliest, Log: st.cfg.Log, OnTopologyChange: st.onTopologyChange, Rand: st.cfg.Rand, Timeout: time.Second,
 		PredictLateWrites: st.flusher.predictLateWrites,
 	}, initial)

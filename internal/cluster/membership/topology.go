@@ -146,10 +146,10 @@ func (s *topologySource) serveManagers(from unkai.NodeID, request []byte) ([]byt
 	return mgr.Serve(from, request), nil
 }
 
-type managerNetwork struct{ network peer.Network }
-
-func (a managerNetwork) Call(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
-	return peer.CallSync(ctx, a.network, to, peer.MsgTopology, request)
+func newManagerCall(network peer.Network) manager.CallFunc {
+	return func(ctx context.Context, to unkai.NodeID, request []byte) ([]byte, error) {
+		return peer.CallSync(ctx, network, to, peer.MsgTopology, request)
+	}
 }
 
 // managerFile adapts datadir.File to manager.File by translating ErrSaveInDoubt.

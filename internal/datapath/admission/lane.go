@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
 	"unkai/internal/core/overload"
 )
 
@@ -163,9 +164,9 @@ func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 		return t
 	}
 	if l == &g.Forwarded { // The sender must get the response before its own timeout
-		t.awaitGrant(g.cfg.Timeout*3/4 - age)
-	} else if !t.awaitGrant(g.cfg.Timeout) && (t.class != light || g.estimateBytes(slice) >= largeValue) {
-		t.awaitGrant(MaxWait(g.cfg.Timeout) - g.cfg.Timeout)
+		wait.Receive(t.granted, g.cfg.Timeout*3/4-age)
+	} else if !wait.Receive(t.granted, g.cfg.Timeout) && (t.class != light || g.estimateBytes(slice) >= largeValue) {
+		wait.Receive(t.granted, MaxWait(g.cfg.Timeout)-g.cfg.Timeout)
 	}
 	now := g.now()
 	hasLeft := now-t.queuedAt >= checkClientAfter && b.Sender != nil && b.Sender.ExpectsReplies() && b.Sender.HasClosed()

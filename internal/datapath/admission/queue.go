@@ -34,18 +34,6 @@ type ticket struct {
 	maxReads  int64 // Gate.maxModifyingReads at startedAt
 }
 
-// awaitGrant reports whether t is admitted in time.
-func (t *ticket) awaitGrant(timeout time.Duration) bool {
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
-	select {
-	case <-t.granted:
-		return true
-	case <-timer.C:
-		return false
-	}
-}
-
 const (
 	// A light request is late after standingWait. Many clients give up after a second.
 	standingWait = 500 * time.Millisecond

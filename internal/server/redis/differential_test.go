@@ -198,7 +198,7 @@ func TestRepliesMatchRedis(t *testing.T) {
 				groups = groups[:1]
 				s.setFeatureLevel(5)
 			case 1:
-				s = newForwardingServer(node, node.server.runForwarded, "a", "b")
+				s = newForwardingServer(node, node.newNetwork(), "a", "b")
 			}
 			ours, theirs := s.dial(), redistest.Dial(t, addr)
 			g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}

@@ -5,30 +5,22 @@ import (
 	"testing"
 	"time"
 
-	"unkai"
 	"unkai/internal/peer"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/test/peertest"
 )
 
-// fakeNetwork passes each call to a function.
-type fakeNetwork struct {
-	peer.Network
-	handle func(request []byte) ([]byte, error)
-}
-
-func (fakeNetwork) IsAlive(unkai.NodeID) bool { return true }
-
-func (n fakeNetwork) Call(_ unkai.NodeID, c *peer.Call) {
-	c.Reply, c.Err = n.handle(c.Body)
-	c.Done.CallDone(c)
+// newNetwork returns a network in which s is node 1.
+func (s *testServer) newNetwork() *peertest.Network {
+	return peertest.New(peertest.Node{Serve: s.server.Serve}, 1)
 }
 
 // newForwardingServer returns a server that shares the data of node, and considers keys contended.
-func newForwardingServer(node *testServer, handle func([]byte) ([]byte, error), keys ...string) *testServer {
+func newForwardingServer(node *testServer, network *peertest.Network, keys ...string) *testServer {
 	s := newTestServer(node.t, allowNonAtomic, func(shared *frontend.Config, cfg *Config) {
 		*shared = node.front.Config()
-		cfg.Self, cfg.Network, cfg.ClearPrefix = 2, fakeNetwork{handle: handle}, node.clearPrefix
+		cfg.Self, cfg.Network, cfg.ClearPrefix = 2, network, node.clearPrefix
 	})
 	for _, key := range keys {
 		s.server.queues.forwarder.contended[key] = contention{until: time.Now().Add(time.Hour)}
@@ -37,17 +29,22 @@ func newForwardingServer(node *testServer, handle func([]byte) ([]byte, error), 
 }
 
 func TestForwardedTaskRunsAtMostOnce(t *testing.T) {
-	for err, want := range map[error]string{nil: ":1", &peer.RemoteError{}: ":1", peer.ErrConnLost: "-INDOUBT ERR in doubt..."} {
-		node, calls := newTestServer(t), 0
-		c := newForwardingServer(node, func(request []byte) (response []byte, _ error) {
-			if calls++; peer.MayHaveExecuted(err) {
-				response, _ = node.server.runForwarded(request)
-			}
-			return response, err
-		}, "k").pipe()
-		c.Want("EVAL return(redis.call('incr',KEYS[1])) 1 k", want)
-		if c.Want("GET k", `$"1"`); calls != 1 {
-			t.Errorf("%v: got %d calls", err, calls)
+	for _, test := range []struct {
+		peer peertest.Node
+		want string
+	}{
+		{peertest.Node{}, ":1"},
+		{peertest.Node{Err: &peer.RemoteError{}}, ":1"},
+		{peertest.Node{LoseReply: true}, "-INDOUBT ERR in doubt..."},
+	} {
+		node := newTestServer(t)
+		test.peer.Serve = node.server.Serve
+		network := peertest.New(test.peer, 1)
+		c := newForwardingServer(node, network, "k").pipe()
+		c.Want("EVAL return(redis.call('incr',KEYS[1])) 1 k", test.want)
+		c.Want("GET k", `$"1"`)
+		if calls := len(network.Traffic().Called); calls != 1 {
+			t.Errorf("%+v: got %d calls, want 1", test.peer, calls)
 		}
 	}
 }

@@ -159,7 +159,7 @@ func TestScriptDerivesKeyFromTime(t *testing.T) {
 		now.Store(8000)
 		return nil
 	})
-	for i, s := range []*testServer{node, newForwardingServer(node, node.server.runForwarded, "k7")} {
+	for i, s := range []*testServer{node, newForwardingServer(node, node.newNetwork(), "k7")} {
 		now.Store(7999)
 		s.pipe().Want("EVAL return(redis.call('incr',KEYS[1]..redis.call('time')[1])) 1 k", fmt.Sprint(":", i+1))
 	}

@@ -20,6 +20,8 @@ type Node struct {
 	Serve func(*peer.Request)
 	// Err makes calls fail without reaching Serve.
 	Err error
+	// LoseReply makes calls fail with peer.ErrConnLost after Serve has responded.
+	LoseReply bool
 	// Delay postpones each request. Without one, Serve runs in the caller's goroutine.
 	Delay time.Duration
 	// RoundTrip is the distance that the network reports. It delays nothing.
@@ -70,7 +72,7 @@ func (n *Network) Call(to unkai.NodeID, c *peer.Call) {
 	n.traffic.MaxTimeout = max(n.traffic.MaxTimeout, c.Timeout)
 	n.mu.Unlock()
 	node := n.findNode(to)
-	req := peer.NewRequest(Caller, c.Kind, bytes.Clone(c.Body), responder{n, c})
+	req := peer.NewRequest(Caller, c.Kind, bytes.Clone(c.Body), responder{n, c, node.LoseReply})
 	deliver := func() {
 		switch {
 		case node.Err != nil:
@@ -96,17 +98,21 @@ func (n *Network) findNode(id unkai.NodeID) Node {
 }
 
 type responder struct {
-	network *Network
-	call    *peer.Call
+	network   *Network
+	call      *peer.Call
+	loseReply bool
 }
 
 func (r responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
 	r.network.mu.Lock()
 	r.network.traffic.MaxReplySize = max(r.network.traffic.MaxReplySize, len(reply))
 	r.network.mu.Unlock()
-	if rejected {
+	switch {
+	case r.loseReply:
+		completeCall(r.call, nil, peer.ErrConnLost)
+	case rejected:
 		completeCall(r.call, nil, &peer.RemoteError{Text: string(reply)})
-	} else {
+	default:
 		completeCall(r.call, reply, nil)
 	}
 }
