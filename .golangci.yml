@@ -111,8 +111,9 @@ linters:
         linters: [revive]
         text: "package-comments|exported"
 
-# .ci/run runs gofmt itself. The linter's gofmt fails on cgo files that the build cache has from
-# another checkout.
+formatters:
+  enable:
+    - gofmt
 
 issues:
   max-issues-per-linter: 0
