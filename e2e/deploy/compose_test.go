@@ -24,6 +24,12 @@ func TestCompose(t *testing.T) {
 		run(t, "curl -fsS http://localhost:11080/v1/status http://localhost:11081/v1/status http://localhost:11082/v1/status")
 		expectFailure(t, "curl -fsS -H 'Host: pages.example' http://127.0.0.1:11080/v1/status", "421")
 	})
+	runStep(t, "Redis port", func(t *testing.T) {
+		run(t, "docker run -d --name single -v single:/data -e UNKAI_REDIS=:6379 -p 127.0.0.1:6379:6379 unkai")
+		awaitOutput(t, "docker exec single unkai health", "ready")
+		expectOutput(t, "redis-cli set greeting hello", "OK")
+		run(t, "docker rm -f single")
+	})
 	runStep(t, "restart", func(t *testing.T) {
 		writes.runUnderLoad(t, load{address: "127.0.0.1:11211"}, func() {
 			run(t, compose+"restart unkai2")

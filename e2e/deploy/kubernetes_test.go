@@ -132,6 +132,7 @@ func (d *deployment) testGatewayRollout(t *testing.T) {
 	ip := run(t, "kubectl get"+gatewayPods+"-o jsonpath={.items[0].status.podIP}")
 	expectClosedPort(t, ip+":11080")
 	run(t, "curl -fsS -H 'Host: unkai-gateway' http://"+ip+":11090/metrics")
+	expectOutput(t, "redis-cli -h "+strings.TrimSuffix(d.gateway, ":11211")+" set greeting hello", "OK")
 }
 
 func expectClosedPort(t *testing.T, address string) {

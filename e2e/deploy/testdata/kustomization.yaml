@@ -5,3 +5,10 @@ patches:
   - target: {kind: StatefulSet}
     patch: |
       - {op: replace, path: /spec/template/spec/containers/0/resources/requests/cpu, value: 100m}
+  # docs/KUBERNETES.md opens the Redis port in this way.
+  - target: {kind: StatefulSet|Deployment}
+    patch: |
+      - {op: add, path: /spec/template/spec/containers/0/env/-, value: {name: UNKAI_REDIS, value: ":6379"}}
+  - target: {kind: Service, name: unkai-gateway}
+    patch: |
+      - {op: add, path: /spec/ports/-, value: {name: redis, port: 6379}}
