@@ -60,7 +60,7 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	cart := newCartClient(t)
 	addToCarts := func(m *member, article string) {
 		t.Helper()
-		eventually(t, article+" is in all carts", func() error {
+		mustSucceed(t, article+" is in all carts", func() error {
 			_, err := cart(m, fmt.Sprint(keys), article)
 			return err
 		})
@@ -89,6 +89,7 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	var hits [keys]incrCounts
 	for side, m := range []*member{p.members[0], p.members[3]} {
 		conn := connect(t, m.process)
+		p.awaitUnreachable(m, []int{4, 1}[side])
 		addToCarts(m, []string{"apples", "pears"}[side])
 		for i := range keys {
 			send := func(request string) (got string) {

@@ -7,12 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/bradfitz/gomemcache/memcache"
-
 	"unkai/internal/api"
+
+	"github.com/bradfitz/gomemcache/memcache"
 )
 
 const disasterKeys = 200
@@ -141,6 +142,9 @@ func (c disasterCluster) awaitExitCode(want int, m *member, args ...string) (out
 		out, err = c.runCLI(m, args...)
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == want || err == nil && want == 0 {
 			return nil
+		}
+		if err == nil && slices.Contains(args, "--yes") {
+			c.t.Fatalf("unkai %s was accepted:\n%s", strings.Join(args, " "), out)
 		}
 		return errors.Join(err, errors.New(out))
 	})

@@ -130,6 +130,9 @@ func TestFlushFreesDiskSpace(t *testing.T) {
 	value := incompressibleValue(1_000_000)
 	set := func(i int) error {
 		if reply := conn.mustRequest(t, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, len(value), value)); reply != "STORED" {
+			if !reportsFullStore(reply) {
+				t.Fatalf("set k%d: %s", i, reply)
+			}
 			return errors.New(reply)
 		}
 		return nil
@@ -145,6 +148,10 @@ func TestFlushFreesDiskSpace(t *testing.T) {
 	for i := range 120 {
 		eventually(t, "the disk has free space", func() error { return set(i) })
 	}
+}
+
+func reportsFullStore(reply string) bool {
+	return reply == "SERVER_ERROR out of memory storing object" || strings.Contains(reply, "store is full")
 }
 
 // incompressibleValue returns n random bytes that contain no CR or LF.
@@ -240,11 +247,11 @@ func TestDiskFullAtAllNodes(t *testing.T) {
 	value := incompressibleValue(240_000)
 	c.runWithFaults(checker, func() {
 		conn := connect(t, c.members[0].process)
-		const outOfMemory, storeFull = "SERVER_ERROR out of memory storing object", "store is full: less than"
+		c.awaitReady(c.members[0])
 		set := func(i int) (reply string) {
 			mustSucceed(t, "the value is stored or the disks are full", func() error {
 				reply = conn.mustRequest(t, fmt.Sprintf("set big%d 0 0 %d\r\n%s\r\n", i, len(value), value))
-				if reply == "STORED" || reply == outOfMemory || strings.Contains(reply, storeFull) {
+				if reply == "STORED" || reportsFullStore(reply) {
 					return nil
 				}
 				return errors.New(reply)

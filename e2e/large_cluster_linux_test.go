@@ -107,8 +107,9 @@ func TestLargeCluster(t *testing.T) {
 	c.startAsync(*largeClusterSize)
 	c.pollUntil("one more is attached", func() error { return c.checkAttached(*largeClusterSize + 1) })
 	t.Logf("one more: attached after %.1f s", time.Since(startTime).Seconds())
+	c.awaitNoJob(c.members[0])
 	startTime = time.Now()
-	c.changeCluster(c.members[0], "detach", c.members[*largeClusterSize].peer, "--yes", "--wait")
+	c.mustRunCLI(c.members[0], "detach", c.members[*largeClusterSize].peer, "--yes", "--wait")
 	t.Logf("detached again after %.1f s", time.Since(startTime).Seconds())
 }
 

@@ -117,13 +117,17 @@ func TestQueriesUnderFaults(t *testing.T) {
 	if out, err := c.runCLI(c.members[1], "index", "add", "s:", "user", "--wait"); err != nil {
 		t.Fatalf("index add: %v\n%s", err, out)
 	}
+	c.awaitReady(c.members[0])
 	var queries atomic.Int64
+	var isKilled atomic.Bool
 	clients.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			if err := s.checkQuery(t, c.members[i%2], i%sessionUsers); err != nil {
-				t.Logf("query failed: %v", err)
-			} else {
+			if err := s.checkQuery(t, c.members[i%2], i%sessionUsers); err == nil {
 				queries.Add(1)
+			} else if isKilled.Load() {
+				t.Logf("a query failed after the kill: %v", err)
+			} else {
+				t.Errorf("a query failed in a healthy cluster: %v", err)
 			}
 		}
 	})
@@ -140,6 +144,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 	}
 	awaitMore("another write is acknowledged", &s.acknowledged, 50)
 	awaitMore("another query succeeds", &queries, 2*sessionUsers)
+	isKilled.Store(true)
 	c.members[2].kill(t)
 	awaitMore("another write is acknowledged after the kill", &s.acknowledged, 50)
 	awaitMore("another query succeeds after the kill", &queries, 2*sessionUsers)

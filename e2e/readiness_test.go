@@ -112,6 +112,18 @@ func checkConnected(s *api.Status, nodes []api.Status) error {
 	return nil
 }
 
+// awaitUnreachable waits until a node has detected that it cannot reach n others.
+func (c *cluster) awaitUnreachable(node *member, n int) {
+	c.t.Helper()
+	eventually(c.t, fmt.Sprintf("%s cannot reach %d nodes", node.name, n), func() error {
+		var s api.Status
+		if err := node.getJSON("/v1/status", &s); err != nil || s.FaultTolerance == nil || len(s.FaultTolerance.Unreachable) != n {
+			return fmt.Errorf("%w: %+v", cmp.Or(err, errNotYet), s.FaultTolerance)
+		}
+		return nil
+	})
+}
+
 // runWhenReady waits until a node is ready, and then runs a command once.
 func (c *cluster) runWhenReady(node *member, args ...string) string {
 	c.t.Helper()
@@ -119,10 +131,10 @@ func (c *cluster) runWhenReady(node *member, args ...string) string {
 	return c.mustRunCLI(node, args...)
 }
 
-// changeCluster waits until no job is running, and then runs a command once. A job still drops
-// buckets after its last migration.
-func (c *cluster) changeCluster(node *member, args ...string) string {
+// awaitNoJob waits until no job is running. A job still drops buckets after its last migration.
+func (c *cluster) awaitNoJob(node *member) {
 	c.t.Helper()
+	c.awaitReady(node) // A node lists the jobs of its own topology
 	eventually(c.t, "no job is running", func() error {
 		jobs, err := c.listJobs(node)
 		if err == nil && jobs.Running != nil {
@@ -130,6 +142,12 @@ func (c *cluster) changeCluster(node *member, args ...string) string {
 		}
 		return err
 	})
+}
+
+// changeCluster waits until the cluster accepts changes, and then runs a command once.
+func (c *cluster) changeCluster(node *member, args ...string) string {
+	c.t.Helper()
+	c.awaitNoJob(node)
 	return c.runWhenReady(node, args...)
 }
 

@@ -143,8 +143,9 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 
 // The Redis port of an upgraded node works while older nodes coordinate its keys. Release 0.3.0
 // rejects forwarded Redis commands, and later releases run them.
-func TestRedisBesidePreviousRelease(t *testing.T) {
+func TestRedisBesideEarlierRelease(t *testing.T) {
 	testenv.SkipIfQuick(t)
+	t.Parallel()
 	forEachRelease(t, []string{lastLevel4Release[0], releases[len(releases)-1]}, func(t *testing.T, old string) {
 		c, first := startSingleNode(t, old)
 		addrs := []string{freeAddr(t), freeAddr(t)}
@@ -215,6 +216,7 @@ func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
 // Release 0.4.0 would treat a collection as a string, so neither a client nor an import may create one.
 func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 	testenv.SkipIfQuick(t)
+	t.Parallel()
 	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		addr := freeAddr(t)
