@@ -89,7 +89,7 @@ type env struct {
 type Membership struct {
 	*env
 	*liveness
-	*topologySource
+	topologySource // Not a pointer, which would slow the race detector; see docs/internals/TESTING.md
 	*locator
 	gossiper *gossiper
 	*admitter
@@ -105,15 +105,15 @@ type Membership struct {
 func connectParts(cfg Config) *Membership {
 	m := &Membership{env: &env{cfg: cfg}}
 	m.liveness = &liveness{env: m.env}
-	m.topologySource = &topologySource{env: m.env, live: m.liveness}
-	m.locator = &locator{env: m.env, source: m.topologySource}
-	m.gossiper = &gossiper{env: m.env, live: m.liveness, source: m.topologySource, addrs: m.locator}
-	m.admitter = &admitter{env: m.env, live: m.liveness, source: m.topologySource}
-	m.heartbeater = &heartbeater{env: m.env, live: m.liveness, source: m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter}
+	m.topologySource = topologySource{env: m.env, live: m.liveness}
+	m.locator = &locator{env: m.env, source: &m.topologySource}
+	m.gossiper = &gossiper{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator}
+	m.admitter = &admitter{env: m.env, live: m.liveness, source: &m.topologySource}
+	m.heartbeater = &heartbeater{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter}
 	m.bootstrapper = &bootstrapper{env: m.env, addrs: m.locator}
-	m.flusher = &flusher{env: m.env, live: m.liveness, source: m.topologySource, heartbeats: m.heartbeater}
-	m.splitDetector = &splitDetector{env: m.env, live: m.liveness, source: m.topologySource, addrs: m.locator, heartbeats: m.heartbeater}
-	m.starter = &starter{env: m.env, source: m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter, heartbeats: m.heartbeater, bootstrap: m.bootstrapper, flusher: m.flusher}
+	m.flusher = &flusher{env: m.env, live: m.liveness, source: &m.topologySource, heartbeats: m.heartbeater}
+	m.splitDetector = &splitDetector{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, heartbeats: m.heartbeater}
+	m.starter = &starter{env: m.env, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter, heartbeats: m.heartbeater, bootstrap: m.bootstrapper, flusher: m.flusher}
 	m.newerPeer = make(chan unkai.NodeID, 1)
 	m.rejoins.proposing = make(chan struct{}, 1)
 	m.network.Network = cfg.Network
