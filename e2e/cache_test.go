@@ -235,7 +235,7 @@ func measureHitRate(t *testing.T, p *process, keys int) float64 {
 			}
 		}
 		if replies := conn.mustRequest(t, sets.String()); strings.Contains(replies, "ERROR") {
-			t.Logf("a set failed: %s", replies)
+			t.Errorf("a set failed: %s", replies)
 		}
 	}
 	return 100 * float64(hits) / (batches / 2 * batchSize)

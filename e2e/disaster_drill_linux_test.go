@@ -312,7 +312,7 @@ func TestDisasterOperatorMistakes(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
 	seed := testSeed(t)
-	for run := range 3 * len(disasters) {
+	for run := range testenv.ByTier(1, 3) * len(disasters) {
 		disaster := disasters[run%len(disasters)]
 		t.Run(disaster.name, func(t *testing.T) {
 			d, rng := newDrill(t), newRand(seed, run)
