@@ -79,7 +79,7 @@ func startMixedLoad(t testing.TB, members ...*member) *requestLog {
 				}
 				if err != nil && !errors.Is(err, memcache.ErrCacheMiss) && !errors.Is(err, client.ErrNotFound) {
 					l.mu.Lock()
-					l.failed[start] = err
+					l.failed[start] = fmt.Errorf("client %d failed in %v: %w", i, time.Since(start), err)
 					l.mu.Unlock()
 				}
 			}
