@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"unkai/internal/base/wait"
 )
 
 // burst is one request that many clients send at once.
@@ -156,13 +158,15 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 			checkAlive()
 		}
 	}
-	for _, at := range []int{3, 1} { // The smaller values must not hide the large ones from the gate
-		var running sync.WaitGroup
-		for _, b := range []burst{readBurst("gat 0", 90, 47, burstKeys, medium), readBurst("gat 0", 250, 2, burstKeys, large)} {
-			running.Go(func() { _ = send(b, at) }) // A gat cannot wait for buffer memory
+	// The smaller values must not hide the large ones from the gate.
+	for _, mix := range [][]burst{
+		{readBurst("gat 0", 90, 47, burstKeys, medium), readBurst("gat 0", 250, 2, burstKeys, large)},
+		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, large)},
+	} {
+		for _, at := range []int{3, 1} {
+			wait.ForEach(mix, func(_ int, b burst) { _ = send(b, at) }) // A gat cannot wait for buffer memory
+			checkAlive()
 		}
-		running.Wait()
-		checkAlive()
 	}
 	r := newRand(testSeed(t), 0)
 	for end := time.Now().Add(time.Duration(envInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {

@@ -161,3 +161,23 @@ func TestReadWithNoRedirectRunsItsOwnRound(t *testing.T) {
 		time.Sleep(10 * time.Second) // Let delayed messages arrive
 	})
 }
+
+func TestReadKeepsNoValueAboveItsQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		runOps(c.nodes[0], set(key, "12345"))
+		time.Sleep(time.Second)
+		op := get(key)
+		op.Quota = 4
+		if res := runOps(c.nodes[0], op)[0]; !errors.Is(res.Err, coordinator.ErrDeferred) || res.Size != 5 {
+			t.Errorf("got %s with size %d, want a deferred read of 5 bytes", formatResult(res), res.Size)
+		}
+		for _, op.Quota = range []int{0, 5} {
+			if got := formatResult(runOps(c.nodes[0], op)[0]); got != "ok 12345" {
+				t.Errorf("quota %d: got %s, want the value", op.Quota, got)
+			}
+		}
+		time.Sleep(10 * time.Second) // Let delayed messages arrive
+	})
+}

@@ -88,21 +88,23 @@ func (m *readMessage) send() {
 }
 
 // readLocalWithinBudget reads a key from the local replica for an operation with the given quota.
-// Once the budget is spent, it reads only the size of the value.
+// It returns only the size of a value that exceeds the budget, because the read may wait for other replicas.
 func (w *worker) readLocalWithinBudget(call *replica.Call, quota int) bool {
 	if quota == 0 || call.NoValue {
 		return w.c.cfg.Local.Read(call)
 	}
-	call.NoValue = w.budget.Load() <= 0
+	call.MaxValueLen = int(w.budget.Load())
+	call.NoValue = call.MaxValueLen <= 0
 	done := w.c.cfg.Local.Read(call)
+	call.MaxValueLen = 0 // Calls are reused
 	if !call.NoValue && (!done || call.Status == replica.OK) {
 		w.budget.Add(-int64(call.Found.ValueLen))
 	}
 	return done
 }
 
-// chargeValue counts a value that a round found for t. It returns false if the budget of t's batch
-// is spent. The round's leader calls it, on any goroutine.
+// chargeValue counts a value that a round found for t. It returns false if it exceeds the budget
+// of t's batch. The round's leader calls it, on any goroutine.
 func (t *task) chargeValue(size int) bool {
-	return t.op.Quota == 0 || t.worker.budget.Add(-int64(size))+int64(size) > 0
+	return t.op.Quota == 0 || t.worker.budget.Add(-int64(size)) >= 0
 }

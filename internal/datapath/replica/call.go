@@ -43,6 +43,8 @@ type Call struct {
 	Access  store.AccessTime
 	NoValue bool
 
+	// MaxValueLen, unless it is 0, makes a local Read omit a longer value of a strong key.
+	MaxValueLen int
 	// WantLineage makes Read return the lineage of the proposals of the replica's node.
 	WantLineage bool
 	// AllowUnsynced makes a local Read return at once, even if the record is not durable yet.

@@ -124,6 +124,9 @@ func (r *Local) Read(c *Call) bool {
 	if r.OnValue != nil {
 		r.OnValue(len(buf) - start)
 	}
+	if c.MaxValueLen > 0 && f.ValueLen > c.MaxValueLen {
+		f.Record.Item.Value, buf = nil, c.Buf
+	}
 	c.Buf = buf
 	c.HighestBallot = registerState(f, r.engine.MinBallot(c.Bucket)).Promised
 	if top.HasNamespaces() && c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {

@@ -17,9 +17,12 @@ func (r *Router) routeBatch(top *topology.View, b *unkai.Batch) {
 		r.resumeBatch(top, b)
 		return
 	}
-	first := len(b.Results)
+	first, values := len(b.Results), b.Values
 	r.routeOps(top, b, r.assignQuotas(top, b))
 	holdFromFirstDeferred(b, first)
+	if len(b.Results) == first { // The batch waits at the gate again, where no budget covers a grown buffer
+		b.Values = values
+	}
 }
 
 // routeOps runs at least one pending operation of b, and none from index last on.

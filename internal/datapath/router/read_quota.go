@@ -109,7 +109,7 @@ func holdFromFirstDeferred(b *unkai.Batch, first int) {
 	for _, res := range b.Results[i:] {
 		b.Held = append(b.Held, cloneValues(res))
 	}
-	b.Results = b.Results[:i]
+	b.Results = slices.Delete(b.Results, i, len(b.Results))
 }
 
 // deferLaterReads defers every read that follows a deferred read of its key. Otherwise the earlier

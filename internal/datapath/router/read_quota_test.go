@@ -270,3 +270,15 @@ func TestFirstBurstOfLargeReadsStaysWithinBuffers(t *testing.T) {
 		}
 	})
 }
+
+func TestDeferredBatchFreesItsValues(t *testing.T) {
+	const size = 100_000
+	c := &mapCoordinator{values: map[string][]byte{"large": make([]byte, size)}}
+	cfg := newGatewayConfig(t, c, topology.MaxFeatureLevel)
+	cfg.Local = c
+	b := unkai.Batch{Room: 1000, Ops: []unkai.Op{{Key: []byte("large")}, {Key: []byte("empty")}}}
+	router.New(cfg).Do(&b)
+	if len(b.Results[0].Item.Value) != size || len(b.Values) != size {
+		t.Errorf("the batch holds %d bytes for a value of %d, want %d", len(b.Values), len(b.Results[0].Item.Value), size)
+	}
+}
