@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -59,7 +60,9 @@ func (s *sessionLog) startedWrites() []sessionWrite {
 func (s *sessionLog) checkQuery(t *testing.T, at *member, user int) error {
 	before := s.startedWrites()
 	out, err := exec.Command(binaryPath(t), "find", "s:", fmt.Sprint("user=u", user), "--json", "--http", at.httpAddr).Output()
-	if err != nil {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return fmt.Errorf("%w: %s", err, exit.Stderr)
+	} else if err != nil {
 		return err
 	}
 	// A key holds the last write acknowledged before the query, or any write unacknowledged by
