@@ -103,7 +103,7 @@ func (w *worker) readLocalWithinBudget(call *replica.Call, quota int) bool {
 	return done
 }
 
-// chargeValue counts a value that a round found for t. It returns false if it exceeds the budget
+// chargeValue counts a value that a round found for t. It returns false if the value exceeds the budget
 // of t's batch. The round's leader calls it, on any goroutine.
 func (t *task) chargeValue(size int) bool {
 	return t.op.Quota == 0 || t.worker.budget.Add(-int64(size)) >= 0
