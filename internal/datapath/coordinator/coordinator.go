@@ -385,7 +385,10 @@ func (e tooFewReplicasError) Is(target error) bool { return target == ErrTooFewR
 
 func (q *quorumCall) quorumError() error {
 	required := max(q.route.Write.Current.Required, q.minReplicas)
-	if q.err == nil {
+	switch {
+	case q.err == nil && q.fenced != 0:
+		return tooFewReplicasError{errFenced}
+	case q.err == nil:
 		return errContended
 	}
 	err := fmt.Errorf("%d of %d replicas are needed: %w", required, q.route.Write.Current.Members.Count(), q.err)

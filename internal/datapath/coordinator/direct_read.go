@@ -143,7 +143,7 @@ func (c *Coordinator) sendReads(q *quorumCall, members quorum.Mask) bool {
 // caller must start a round for it.
 func (w *worker) finishQuorumRead(q *quorumCall) bool {
 	c, t := w.c, q.task
-	if !q.isChosen() && !q.fenced && c.retryQuorumRead(q) {
+	if !q.isChosen() && q.fenced == 0 && c.retryQuorumRead(q) {
 		return true
 	}
 	w.directReads--
@@ -151,7 +151,7 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 	t.timings.recordRoundTrip(q)
 	defer q.release()
 	withItem := q.votes.Yes & q.wantItem
-	if !q.isChosen() || withItem == 0 || q.fenced {
+	if !q.isChosen() || withItem == 0 || q.fenced != 0 {
 		return c.redirectToCoordinator(w, t)
 	}
 	call := &q.requests[bits.TrailingZeros64(uint64(withItem))].Call
@@ -165,9 +165,9 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
 // coordinator, and reports whether it did. A round here would contend with the coordinator's
-// rounds.
+// rounds. A slow node ignores NoRedirect, because it may be unable to adopt the current topology.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
-	if t.op.NoRedirect && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
+	if t.op.NoRedirect && !c.isSlow(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
 		return false
 	}
 	return !c.isCoordinator(t.op.Key, &t.op.Placement) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})

@@ -123,7 +123,7 @@ func (r *round) isReadOnly() bool {
 // later version was chosen before it.
 func (c *Coordinator) finishFullRead(w *worker, r *round, q *quorumCall) bool {
 	c.releaseOwnership(r)
-	if q.isChosen() && !q.fenced && !c.applyTasks(w, r, &q.requests[bits.TrailingZeros64(uint64(q.votes.Yes))].Found) {
+	if q.isChosen() && q.fenced == 0 && !c.applyTasks(w, r, &q.requests[bits.TrailingZeros64(uint64(q.votes.Yes))].Found) {
 		return c.finishRound(w, r)
 	}
 	return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})

@@ -49,7 +49,7 @@ type quorumCall struct {
 	released      bool // The leader no longer needs the call
 	err           error
 	full          quorum.Mask // Members that rejected the request for lack of space
-	fenced        bool        // A member is in a different epoch
+	fenced        quorum.Mask // Members that are in a different epoch
 }
 
 // request is the call to one member.
@@ -187,7 +187,7 @@ func (q *quorumCall) recordVote(req *request) {
 		q.recordError(req.Err)
 	case replica.Fenced:
 		votes.RecordFailure(i)
-		q.fenced = true
+		q.fenced = q.fenced.With(i)
 		if req.Epoch > q.route.Epoch {
 			q.c.cfg.OnNewerTopology(q.route.Members[i])
 		}
@@ -302,7 +302,7 @@ func (q *quorumCall) returnToPool() {
 	}
 	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
 	q.wantItem, q.full, q.isAppliedLocally = 0, 0, false
-	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, false
+	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, 0
 	q.avoided = 0
 	q.c.quorumCallPool.Put(q)
 }

@@ -364,7 +364,7 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 		if q.isChosen() && r.hasConfirmedLocalRecord() && !r.needsReplication(q) {
 			return c.finishRound(w, r)
 		}
-		if q.fenced {
+		if q.route.Write.IsImpossible(q.fenced) { // A minority may stay in an older epoch for long
 			return c.retryOrAbort(w, r, q)
 		}
 		p.ObserveBallot(p.Votes.MaxPromised)
@@ -392,7 +392,7 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 	// The prepare or accept did not reach a quorum.
 	p.AbortPhase(q.sent, !q.route.Write.IsImpossible(p.Votes.No))
 	r.saveAttemptResults()
-	if q.full != 0 && !q.fenced && p.Votes.MaxPromised <= p.Ballot {
+	if q.full != 0 && q.fenced == 0 && p.Votes.MaxPromised <= p.Ballot {
 		return c.retryOnFullReplicas(w, r, q)
 	}
 	return c.retryOrAbort(w, r, q)
@@ -496,10 +496,10 @@ func (q *quorumCall) highestHolders() (m quorum.Mask) {
 func (c *Coordinator) retryOrAbort(w *worker, r *round, q *quorumCall) bool {
 	p := &r.proposer
 	r.maxRejected = max(r.maxRejected, p.Votes.MaxPromised)                        // The local replica may be many ballots behind
-	retryIsFutile := !q.fenced && p.Votes.MaxPromised < p.Ballot && !p.IsInDoubt() // No contention, so the replicas are unreachable or full
+	retryIsFutile := q.fenced == 0 && p.Votes.MaxPromised < p.Ballot && !p.IsInDoubt() // No contention, so the replicas are unreachable or full
 	r.tries++
 	if retryIsFutile || r.tries > maxTries || r.isPastDeadline() {
-		if p.Phase == register.Accepting && !p.IsInDoubt() && q.err != nil && !q.fenced {
+		if p.Phase == register.Accepting && !p.IsInDoubt() && q.err != nil && q.fenced == 0 {
 			return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: q.quorumError()})
 		}
 		return c.abortRound(w, r, q.quorumError())

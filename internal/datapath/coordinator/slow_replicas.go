@@ -38,7 +38,7 @@ func (c *Coordinator) avoidedMembers(route *topology.Route) (slow quorum.Mask) {
 // another attempt is faster than the vote of an avoided member.
 func (q *quorumCall) missingVotes() quorum.Mask {
 	missing := q.votes.No | q.votes.Unknown
-	if q.fenced || q.votes.MaxPromised != 0 {
+	if q.fenced != 0 || q.votes.MaxPromised != 0 {
 		missing |= q.avoided &^ q.votes.Yes
 	}
 	return missing

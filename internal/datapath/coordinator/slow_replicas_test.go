@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,6 +80,57 @@ func TestRoundsDoNotWaitForOwnDisk(t *testing.T) {
 			}
 		}
 		c.engines[0].syncWrites(nil)
+		time.Sleep(time.Second) // Let delayed messages arrive
+	})
+}
+
+// flushWithout starts an epoch that one node does not adopt, as if its disk hung.
+func (c *cluster) flushWithout(t *testing.T, node unkai.NodeID) {
+	t.Helper()
+	stale := c.tops[node-1].Load()
+	c.flushAll(t)
+	c.tops[node-1].Store(stale)
+}
+
+func TestReadResolvesDisagreementBesideStaleReplica(t *testing.T) {
+	for _, slow := range []unkai.NodeID{0, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 1, 0)
+			key := c.keyOfFirstNode()
+			c.flushWithout(t, 3)
+			c.writeWithoutFirstNode(key)
+			node := c.newFirstNode(slow, 2*time.Millisecond, 2*time.Millisecond, time.Millisecond)
+			if res := runOps(node, get(key))[0]; formatResult(res) != "ok 1" {
+				t.Errorf("slow node %d: got %s, want the value", slow, formatResult(res))
+			}
+			time.Sleep(time.Second) // Let delayed messages arrive
+		})
+	}
+}
+
+func TestSlowNodeIgnoresNoRedirect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		op := get(c.keyOfFirstNode())
+		op.NoRedirect = true
+		c.flushWithout(t, 1)
+		node := c.newFirstNode(1, time.Millisecond, time.Millisecond, time.Millisecond)
+		if res := runOps(node, op)[0]; !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
+			t.Errorf("got %v, want a redirect", res.Err)
+		}
+		time.Sleep(time.Second) // Let delayed messages arrive
+	})
+}
+
+// The router retries ErrTooFewReplicas on another node, whose topology may be current.
+func TestStaleCoordinatorReportsTooFewReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.flushWithout(t, 1)
+		node := c.newFirstNode(0, time.Millisecond, time.Millisecond, time.Millisecond)
+		if res := runOps(node, incr(c.keyOfFirstNode()))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
+			t.Errorf("got %v, want too few replicas", res.Err)
+		}
 		time.Sleep(time.Second) // Let delayed messages arrive
 	})
 }
