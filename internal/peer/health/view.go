@@ -14,19 +14,55 @@ import (
 // view is an immutable result of one step.
 type view struct {
 	findings []slowness.Finding
-	slow     []unkai.NodeID
-	// The next two fields follow from slow, epoch and fast.
-	hasQuorums bool           // Every bucket has its quorums without the slow nodes
-	receivers  []unkai.NodeID // The slow nodes to which a job copies buckets
-	epoch      unkai.Epoch
-	fast       []unkai.NodeID
+	members  memberStates
+	avoidance
+}
+
+// memberStates holds the inputs of an avoidance, which is too costly to compute in every step.
+type memberStates struct {
+	epoch   unkai.Epoch
+	up      []unkai.NodeID
+	slow    []unkai.NodeID
+	stalled []unkai.NodeID // A subset of slow
+}
+
+func (s *memberStates) equal(o *memberStates) bool {
+	return s.epoch == o.epoch && slices.Equal(s.up, o.up) && slices.Equal(s.slow, o.slow) && slices.Equal(s.stalled, o.stalled)
+}
+
+// avoidance describes the slow nodes that requests avoid.
+type avoidance struct {
+	avoided    []unkai.NodeID
+	hasQuorums bool           // Every bucket has its quorums without them
+	receivers  []unkai.NodeID // Those to which a job copies buckets
+}
+
+// planAvoidance avoids all slow nodes. If the quorums need some of them, it avoids only the stalled ones,
+// because the others still respond in time.
+func (s *memberStates) planAvoidance(top *topology.Topology) avoidance {
+	all := s.avoidNodes(top, s.slow)
+	if !all.hasQuorums && len(s.stalled) > 0 {
+		if stalled := s.avoidNodes(top, s.stalled); stalled.hasQuorums {
+			return stalled
+		}
+	}
+	return all
+}
+
+func (s *memberStates) avoidNodes(top *topology.Topology, ids []unkai.NodeID) avoidance {
+	health := top.Health(func(id unkai.NodeID) bool { return slices.Contains(s.up, id) && !slices.Contains(ids, id) })
+	return avoidance{
+		avoided:    ids,
+		hasQuorums: health.CountUnavailable() == 0,
+		receivers:  slices.DeleteFunc(slices.Clone(ids), func(id unkai.NodeID) bool { return !isReceiver(top, id) }),
+	}
 }
 
 // Findings returns the nodes that are not healthy. The caller must not modify the result.
 func (m *Monitor) Findings() []slowness.Finding { return m.view.Load().findings }
 
 // IsSlow reports whether requests should prefer other replicas to a node, which may be this one.
-func (m *Monitor) IsSlow(id unkai.NodeID) bool { return slices.Contains(m.view.Load().slow, id) }
+func (m *Monitor) IsSlow(id unkai.NodeID) bool { return slices.Contains(m.view.Load().avoided, id) }
 
 // IsStalled reports whether a node is too slow to acknowledge writes.
 func (m *Monitor) IsStalled(id unkai.NodeID) bool {
@@ -37,44 +73,43 @@ func (m *Monitor) IsStalled(id unkai.NodeID) bool {
 // treats the node as down.
 func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 	v := m.view.Load()
-	return v.hasQuorums && slices.Contains(v.slow, id) && (!slices.Contains(v.receivers, id) || m.IsStalled(id))
+	return v.hasQuorums && slices.Contains(v.avoided, id) && (!slices.Contains(v.receivers, id) || m.IsStalled(id))
 }
 
-// publish replaces the view, and reports whether the slow nodes have changed.
+// publish replaces the view, and reports whether the avoided nodes have changed.
 func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding) bool {
 	old := m.view.Load()
 	if len(old.findings)+len(findings) == 0 {
 		return false
 	}
-	v := &view{findings: findings, epoch: top.Epoch}
+	v := &view{findings: findings, members: memberStates{epoch: top.Epoch}}
 	for _, f := range findings {
 		if _, isMember := top.Node(f.Node); !isMember || !f.IsSlow() {
 			continue
 		}
-		v.slow = append(v.slow, f.Node)
+		v.members.slow = append(v.members.slow, f.Node)
+		if f.Stalled {
+			v.members.stalled = append(v.members.stalled, f.Node)
+		}
 		if !slices.ContainsFunc(old.findings, func(o slowness.Finding) bool { return o.Node == f.Node && o.Cause == f.Cause }) {
 			m.log.Warn("a node is slow; requests avoid it", "node", f.Node.String(), "cause", f.Cause.String(),
 				"hint", "check that node's disk, CPU limit or network; it gets its work back automatically")
 		}
 	}
-	for _, id := range old.slow {
-		if !slices.Contains(v.slow, id) && m.isUp(id) {
+	for _, id := range old.members.slow {
+		if !slices.Contains(v.members.slow, id) && m.isUp(id) {
 			m.log.Info("a node is no longer slow", "node", id.String())
 		}
 	}
-	if len(v.slow) > 0 {
-		isFast := func(id unkai.NodeID) bool { return m.isUp(id) && !slices.Contains(v.slow, id) }
-		v.fast = slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !isFast(id) })
-		v.hasQuorums = old.hasQuorums
-		v.receivers = old.receivers
-		if v.epoch != old.epoch || !slices.Equal(v.fast, old.fast) || !slices.Equal(v.slow, old.slow) {
-			v.receivers = slices.DeleteFunc(slices.Clone(v.slow), func(id unkai.NodeID) bool { return !isReceiver(top, id) })
-			health := top.Health(isFast)
-			v.hasQuorums = health.CountUnavailable() == 0
+	if len(v.members.slow) > 0 {
+		v.members.up = slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !m.isUp(id) })
+		v.avoidance = old.avoidance
+		if !v.members.equal(&old.members) {
+			v.avoidance = v.members.planAvoidance(top)
 		}
 	}
 	m.view.Store(v)
-	return !slices.Equal(v.slow, old.slow)
+	return !slices.Equal(v.avoided, old.avoided)
 }
 
 func isReceiver(top *topology.Topology, id unkai.NodeID) bool {

@@ -23,10 +23,14 @@ type SlowNode struct {
 	Everywhere bool
 	// Replace replaces the slow node during the fault.
 	Replace bool
+	// Second is a milder fault that hits another node a little later. Quorums need that node, so requests
+	// must succeed but have no bound on their latency.
+	Second SlowFault
 }
 
 const (
-	slowLength = 10 * time.Second
+	slowLength       = 10 * time.Second
+	secondFaultDelay = 2 * time.Second
 	// Requests that start detectionBound after the fault must succeed within latencyBound, which
 	// allows for the slowest fsyncs of a healthy disk. The node is back in use after recoveryBound.
 	detectionBound = time.Second
@@ -73,6 +77,7 @@ func (sim *Simulation) runSlowNode(cfg SlowNode) {
 		slow.slow.Store(nil)
 	default:
 		slow.slowDown(cfg.SlowFault, slowLength)
+		time.AfterFunc(secondFaultDelay, func() { healthy[1].slowDown(cfg.Second, slowLength-secondFaultDelay) })
 		time.Sleep(slowLength / 2)
 		sim.expectSlowNodes(healthy, slowID)
 		sim.expectPromptListing(healthy[0])
@@ -133,7 +138,7 @@ func (sim *Simulation) runLivenessClient(ctx context.Context, h *host, number in
 		start := time.Now()
 		res := executeOps(n, stopped, []unkai.Op{op})[0]
 		finish(res)
-		isLate := time.Since(start) > latencyBound && !sim.cfg.SlowNode.Everywhere
+		isLate := time.Since(start) > latencyBound && !sim.cfg.SlowNode.Everywhere && sim.cfg.SlowNode.Second.Kind == ""
 		if at := start.Sub(faultAt); at >= detectionBound && (res.Err != nil || isLate) {
 			sim.fail(errors.Join(fmt.Errorf("host %d, %v after the fault: %v %s took %v", h.number, at, op.Kind, op.Key, time.Since(start)), res.Err))
 		}

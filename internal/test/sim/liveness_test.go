@@ -22,6 +22,7 @@ func TestSlowNode(t *testing.T) {
 		sim.SlowNode
 	}{
 		{"hung disk", sim.SlowNode{SlowFault: hungDisk}},
+		{"hung disk and slow link", sim.SlowNode{SlowFault: hungDisk, Second: sim.SlowFault{Kind: sim.SlowInbound, Delay: delay / 6}}},
 		{"slow disk", sim.SlowNode{SlowFault: slowDisk}},
 		{"intermittent disk", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.SlowDisk, Delay: time.Hour, Intermittent: true}}},
 		{"cpu", sim.SlowNode{SlowFault: slowCPU}},
