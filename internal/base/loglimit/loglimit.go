@@ -1,4 +1,5 @@
-// Package loglimit limits how often a repeated event is logged.
+// Package loglimit limits how often a repeated event is logged. It is not a slog.Handler, because each
+// caller has its own key for repeats and its own released attribute for their count.
 package loglimit
 
 import (
