@@ -495,7 +495,7 @@ func (q *quorumCall) highestHolders() (m quorum.Mask) {
 // help.
 func (c *Coordinator) retryOrAbort(w *worker, r *round, q *quorumCall) bool {
 	p := &r.proposer
-	r.maxRejected = max(r.maxRejected, p.Votes.MaxPromised)                        // The local replica may be many ballots behind
+	r.maxRejected = max(r.maxRejected, p.Votes.MaxPromised)                            // The local replica may be many ballots behind
 	retryIsFutile := q.fenced == 0 && p.Votes.MaxPromised < p.Ballot && !p.IsInDoubt() // No contention, so the replicas are unreachable or full
 	r.tries++
 	if retryIsFutile || r.tries > maxTries || r.isPastDeadline() {
