@@ -134,7 +134,7 @@ type Op struct {
 	// Background marks an operation that a node started itself, such as an eviction. It is not
 	// counted as client traffic. Either all operations of a batch have it, or none.
 	Background bool
-	// NoRedirect lets any replica run the round that a read needs, because the key's coordinator has not.
+	// NoRedirect lets another replica run the round that a read needs, because the key's coordinator has not.
 	NoRedirect bool
 
 	// Limits, if not nil, restricts what the operation may store. The coordinating node sets it, and

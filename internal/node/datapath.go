@@ -37,6 +37,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Topology:        n.members.View,
 		Alive:           network.IsAlive,
 		Slow:            n.health.IsSlow,
+		Stalled:         n.health.IsStalled,
 		InHandover:      n.health.InHandover,
 		RoundTrip:       network.RoundTrip,
 		OnNewerTopology: n.members.NotifyNewerTopology,

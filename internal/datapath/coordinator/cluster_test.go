@@ -32,7 +32,8 @@ type cluster struct {
 	prepares   atomic.Int64
 	valueBytes atomic.Int64 // Sent between nodes
 
-	reportedFull [clusterSize]atomic.Bool
+	reportedFull    [clusterSize]atomic.Bool
+	reportedStalled [clusterSize]atomic.Bool
 
 	mu            sync.Mutex
 	rng           *rand.Rand
@@ -104,8 +105,9 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 		var mu sync.Mutex
 		c.nodes = append(c.nodes, coordinator.New(coordinator.Config{
 			Self: id, Local: c.locals[i], Topology: viewOf(c.tops[i].Load), Now: c.now.Load, MaxValue: 1 << 20, Timeout: time.Second,
-			Remote: func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
-			Full:   func(id unkai.NodeID) bool { return c.reportedFull[id-1].Load() },
+			Remote:  func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Full:    func(id unkai.NodeID) bool { return c.reportedFull[id-1].Load() },
+			Stalled: func(id unkai.NodeID) bool { return c.reportedStalled[id-1].Load() },
 			Rand: func() uint64 {
 				mu.Lock()
 				defer mu.Unlock()

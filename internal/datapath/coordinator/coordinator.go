@@ -47,8 +47,9 @@ type Config struct {
 	Remote func(unkai.NodeID) Replica
 	// Alive reports whether a node appears reachable. If nil, all nodes do.
 	Alive func(unkai.NodeID) bool
-	// Slow and InHandover are the methods IsSlow and InHandover of health.Monitor. They may be nil.
+	// Slow, Stalled and InHandover are the methods of health.Monitor. They may be nil.
 	Slow       func(unkai.NodeID) bool
+	Stalled    func(unkai.NodeID) bool
 	InHandover func() bool
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
 	RoundTrip func(unkai.NodeID) time.Duration
@@ -80,7 +81,7 @@ var ErrNotReplica = errors.New("this node is not a replica of the key")
 var ErrNeedsCoordinator = errors.New("the key is being changed; the read must go to its coordinator")
 
 // ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may
-// reach more. Nothing was applied.
+// reach more. Nothing was applied, unless the status is InDoubt.
 var ErrTooFewReplicas = errors.New("too few replicas of the key are reachable")
 
 var processStart = time.Now()
@@ -95,7 +96,7 @@ var ErrRequestExpired = errors.New("the request expired before it was applied")
 // Reasons for which an operation fails.
 var (
 	errTimeout        = errors.New("the replicas did not respond in time")
-	errFenced         = errors.New("the topology keeps changing; try again")
+	errFenced         = errors.New("the replicas have different topologies; try again")
 	errContended      = errors.New("another coordinator changed the key concurrently; try again")
 	errOutcomeUnknown = errors.New("another coordinator took over before the write was confirmed")
 )
@@ -377,8 +378,7 @@ type tooFewReplicasError struct{ error }
 
 func (e tooFewReplicasError) Unwrap() error { return e.error }
 
-// WrapTooFewReplicas makes err match ErrTooFewReplicas: nothing was applied, and the caller should
-// try another node.
+// WrapTooFewReplicas makes err match ErrTooFewReplicas.
 func WrapTooFewReplicas(err error) error { return tooFewReplicasError{err} }
 
 func (e tooFewReplicasError) Is(target error) bool { return target == ErrTooFewReplicas }
@@ -386,7 +386,7 @@ func (e tooFewReplicasError) Is(target error) bool { return target == ErrTooFewR
 func (q *quorumCall) quorumError() error {
 	required := max(q.route.Write.Current.Required, q.minReplicas)
 	switch {
-	case q.err == nil && q.fenced != 0:
+	case q.err == nil && q.isAcceptImpossible(q.fenced):
 		return tooFewReplicasError{errFenced}
 	case q.err == nil:
 		return errContended

@@ -165,9 +165,9 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
 // coordinator, and reports whether it did. A round here would contend with the coordinator's
-// rounds. A slow node ignores NoRedirect, because it may be unable to adopt the current topology.
+// rounds. A stalled node ignores NoRedirect, because it may be unable to adopt the current topology.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
-	if t.op.NoRedirect && !c.isSlow(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
+	if t.op.NoRedirect && !c.isStalled(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
 		return false
 	}
 	return !c.isCoordinator(t.op.Key, &t.op.Placement) && w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNeedsCoordinator})

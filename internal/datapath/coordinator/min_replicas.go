@@ -38,8 +38,17 @@ func (q *quorumCall) isAcceptImpossible(failed quorum.Mask) bool {
 	return q.route.Write.IsImpossible(failed) || !q.hasMinReplicas(^failed)
 }
 
-// lacksMinReplicas reports whether fewer than the required replicas appear to be alive.
+// lacksMinReplicas reports whether fewer than the required replicas appear able to accept a value.
 func (c *Coordinator) lacksMinReplicas(r *round) bool {
 	q := quorumCall{route: r.route, minReplicas: r.requiredReplicas()}
-	return !q.hasMinReplicas(c.liveMembers(r.route))
+	if q.minReplicas == 0 {
+		return false
+	}
+	able := c.liveMembers(r.route)
+	for i, id := range r.route.Members {
+		if c.isStalled(id) {
+			able &^= quorum.Mask(0).With(i)
+		}
+	}
+	return !q.hasMinReplicas(able)
 }

@@ -187,6 +187,10 @@ func (q *quorumCall) recordVote(req *request) {
 		q.recordError(req.Err)
 	case replica.Fenced:
 		votes.RecordFailure(i)
+		if req.Epoch < q.route.Epoch && q.c.isStalled(q.route.Members[i]) { // It will not catch up before a retry
+			q.recordError(ErrTooFewReplicas)
+			break
+		}
 		q.fenced = q.fenced.With(i)
 		if req.Epoch > q.route.Epoch {
 			q.c.cfg.OnNewerTopology(q.route.Members[i])

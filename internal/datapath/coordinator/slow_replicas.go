@@ -12,6 +12,10 @@ import (
 
 func (c *Coordinator) isSlow(id unkai.NodeID) bool { return c.cfg.Slow != nil && c.cfg.Slow(id) }
 
+func (c *Coordinator) isStalled(id unkai.NodeID) bool {
+	return c.cfg.Stalled != nil && c.cfg.Stalled(id)
+}
+
 // avoidedMembers returns the slow members of a route, or none if a quorum needs one of them.
 func (c *Coordinator) avoidedMembers(route *topology.Route) (slow quorum.Mask) {
 	for i, id := range route.Members {

@@ -20,6 +20,7 @@ func (c *cluster) newFirstNode(slow unkai.NodeID, delays ...time.Duration) *coor
 			return slowReplica{Local: c.locals[to-1], after: delays[to-1]}
 		},
 		Slow:     func(id unkai.NodeID) bool { return id == slow },
+		Stalled:  func(id unkai.NodeID) bool { return c.reportedStalled[id-1].Load() },
 		Topology: viewOf(c.tops[0].Load),
 		Now:      c.now.Load,
 		MaxValue: 1 << 20,
@@ -108,11 +109,12 @@ func TestReadResolvesDisagreementBesideStaleReplica(t *testing.T) {
 	}
 }
 
-func TestSlowNodeIgnoresNoRedirect(t *testing.T) {
+func TestStalledNodeIgnoresNoRedirect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)
 		op := get(c.keyOfFirstNode())
 		op.NoRedirect = true
+		c.reportedStalled[0].Store(true)
 		c.flushWithout(t, 1)
 		node := c.newFirstNode(1, time.Millisecond, time.Millisecond, time.Millisecond)
 		if res := runOps(node, op)[0]; !errors.Is(res.Err, coordinator.ErrNeedsCoordinator) {
@@ -132,5 +134,29 @@ func TestStaleCoordinatorReportsTooFewReplicas(t *testing.T) {
 			t.Errorf("got %v, want too few replicas", res.Err)
 		}
 		time.Sleep(time.Second) // Let delayed messages arrive
+	})
+}
+
+func TestDeleteUsesReservedSpaceBesideStalledReplica(t *testing.T) {
+	withFullCluster(t, func(t *testing.T, c *cluster, key string) {
+		c.reportedStalled[2].Store(true)
+		c.flushWithout(t, 3)
+		c.expectResult(t, 0, set(key, "new"), "ok")
+		c.engines[1].setFull(true, true)
+		c.expectReadAndDelete(t, key, "ok new")
+	})
+}
+
+func TestWriteThatNeedsStalledReplicaIsNotApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		key := c.keyOfFirstNode()
+		c.setNamespaceW(t, key, 3)
+		c.reportedStalled[2].Store(true)
+		node := c.newFirstNode(3, time.Millisecond, time.Millisecond, time.Minute)
+		if res := runOps(node, set(key, "v"))[0]; res.Status != unkai.Failed || !errors.Is(res.Err, coordinator.ErrTooFewReplicas) {
+			t.Errorf("got %s, want too few replicas", formatResult(res))
+		}
+		time.Sleep(2 * time.Minute) // Let delayed messages arrive
 	})
 }
