@@ -164,6 +164,12 @@ func TestHungDisk(t *testing.T) {
 	load.stop()
 	load.expectNoFailureSince(t, noticedAt)
 
+	// The hung node cannot learn of this user, so a backup must read the settings elsewhere.
+	c.mustRunCLI(healthy, "user", "add", "app", "--can", "read", "--save", filepath.Join(t.TempDir(), "login"))
+	if out := c.mustRunCLI(hung, "backup", filepath.Join(t.TempDir(), "backup")); !strings.Contains(out, "1 user") {
+		t.Errorf("a backup through the hung node lacks the user: %s", out)
+	}
+
 	c.members = append(c.members, &member{dir: t.TempDir(), manualAttach: true})
 	c.startNode(3, healthy.peer)
 	c.mustRunCLI(healthy, "replace", hung.peer, c.members[3].peer, "--yes")

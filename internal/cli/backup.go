@@ -113,9 +113,12 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if err != nil {
 		return err
 	}
-	settings, err := restore.ReadClusterSettings(ctx, b.client, from.Nodes)
+	settings, isCurrent, err := restore.ReadClusterSettings(ctx, b.client, from.Nodes)
 	if err != nil {
 		return fmt.Errorf("read the cluster's settings: %w", err)
+	}
+	if !isCurrent {
+		app.printNote("only a stalled node returned the settings, so they may be outdated: repeat the backup at another node")
 	}
 	if b.path == "-" {
 		err = writeStream(ctx, app, b, from, settings)

@@ -11,22 +11,38 @@ import (
 )
 
 // ReadClusterSettings reads the cluster's settings from the first node that exports all of them. Nodes
-// of older releases omit password hashes.
-func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, firstErr error) {
+// of older releases omit password hashes. A stalled node cannot store changes of the settings, so it
+// is the last choice, and isCurrent is then false.
+func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, isCurrent bool, firstErr error) {
 	for _, address := range nodes {
-		s, err := ReadNodeSettings(ctx, client.At(address))
-		if err != nil {
+		s, isStalled, err := readSettingsAndHealth(ctx, client.At(address))
+		switch {
+		case err != nil:
 			firstErr = cmp.Or(firstErr, err)
-			continue
-		}
-		if best = s; len(s.UsersWithoutHash()) == 0 {
-			break
+		case isStalled:
+			best = cmp.Or(best, s)
+		case len(s.UsersWithoutHash()) == 0:
+			return s, true, nil
+		default:
+			best = s
+			isCurrent = true
 		}
 	}
 	if best == nil {
-		return nil, firstErr
+		return nil, false, firstErr
 	}
-	return best, nil
+	return best, isCurrent, nil
+}
+
+func readSettingsAndHealth(ctx context.Context, client adminclient.Client) (s *backup.Settings, isStalled bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
+	defer cancel()
+	status, _, err := client.Status(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	s, err = ReadNodeSettings(ctx, client)
+	return s, status.FaultTolerance != nil && status.FaultTolerance.IsStalled(status.Node), err
 }
 
 // ReadNodeSettings reads the cluster's settings from one node.
