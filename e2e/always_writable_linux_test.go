@@ -13,8 +13,7 @@ import (
 )
 
 // newCartClient returns a function that runs the manual's shopping cart example. Given a number of
-// carts and some articles, it adds the articles; without articles it prints the carts. A call can
-// fail because of a concurrent write or a busy machine, and is safe to retry.
+// carts and some articles, it adds the articles; without articles it prints the carts.
 func newCartClient(t *testing.T) (do func(m *member, args ...string) (string, error)) {
 	t.Helper()
 	testenv.RequireProgram(t, "python3", "python3")
@@ -115,19 +114,20 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	}
 
 	p.network.setPartition(t)
+	var conns []*rawConn
+	for _, m := range p.members {
+		p.awaitReady(m)
+		conns = append(conns, connect(t, m.process))
+	}
 	eventually(t, "all nodes have the writes of both sides", func() error {
 		var replies [keys]string
-		for n, m := range p.members {
-			conn, err := dial(m.process)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
+		for n, conn := range conns {
 			for i := range keys {
-				got, err := conn.tryRequest(fmt.Sprintf("get hits:%d\r\nget hits:gone%d\r\n", i, i))
-				if err != nil {
+				var got string
+				mustSucceed(t, fmt.Sprintf("node %d reads the counters", n+1), func() (err error) {
+					got, err = conn.tryRequest(fmt.Sprintf("get hits:%d\r\nget hits:gone%d\r\n", i, i))
 					return err
-				}
+				})
 				if n > 0 && got != replies[i] {
 					return fmt.Errorf("node %d returned %q, and another node %q", n+1, got, replies[i])
 				}
@@ -140,11 +140,15 @@ func TestAlwaysWritableKeysDuringPartition(t *testing.T) {
 	})
 	for n, m := range p.members {
 		eventually(t, fmt.Sprintf("node %d has all carts", n+1), func() error {
-			got, err := cart(m, fmt.Sprint(keys))
-			if err == nil && got != strings.Repeat("apples bread pears\n", keys) {
-				err = fmt.Errorf("carts are %q", got)
+			var got string
+			mustSucceed(t, fmt.Sprintf("node %d reads the carts", n+1), func() (err error) {
+				got, err = cart(m, fmt.Sprint(keys))
+				return err
+			})
+			if got != strings.Repeat("apples bread pears\n", keys) {
+				return fmt.Errorf("carts are %q", got)
 			}
-			return err
+			return nil
 		})
 	}
 }

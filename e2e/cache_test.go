@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -77,7 +78,12 @@ func TestFlushPrefix(t *testing.T) {
 	c.expectListing(node, "cache:1 old:1 session:1 shop:cart:1")
 	wholeShop := c.startGateway(node.peer, "--prefix", "shop:", "--flush-prefix", "shop:")
 	connect(t, wholeShop.process).expectServed(t, "flush_all 1\r\n", "OK")
-	c.awaitCLIOutput(node, "0", "keys", "shop:", "--count")
+	eventually(t, "the delayed flush takes effect", func() error {
+		if count := strings.TrimSpace(c.mustRunCLI(node, "keys", "shop:", "--count")); count != "0" {
+			return errors.New(count + " keys remain")
+		}
+		return nil
+	})
 
 	c.mustRunCLI(node, "delete", "--prefix", "old:", "--yes")
 	connect(t, node.process).expectReply(t, "flush_all\r\n", "OK")

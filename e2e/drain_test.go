@@ -97,7 +97,7 @@ func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 			line, err = r.ReadString('\n')
 		}
 		pool.sent.Add(1)
-		if err == nil && (line == want || strings.Contains(line, "in time")) { // A stalled machine can cause timeouts
+		if err == nil && line == want {
 			continue
 		}
 		if err != nil && late {

@@ -85,7 +85,11 @@ func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
 	c := &cluster{t: t}
 	c.growTo(4)
 	// Retry a round if the machine stalled, because nodes may then declare each other dead.
-	for checked, tries := 0, 0; checked < 2 && tries < 8; tries++ {
+	for checked, tries := 0, 0; checked < 2; tries++ {
+		if tries == 8 {
+			recordSkip(t)
+			t.Skip("the machine stalled in most rounds")
+		}
 		i := []int{3, 0}[checked]
 		startTime := time.Now()
 		awaitReplies, stop := c.startWriters(slices.Delete(c.endpoints(), i, i+1))
