@@ -142,11 +142,18 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 		t.Logf("peak memory in MiB: %v", peaks)
 	}
 	const large, medium = 1_000_000, 16_000
+	const alwaysWritable = large - 1000 // Keys are named after their size
+	c.mustRunCLI(c.members[0], "namespace", "set", fmt.Sprintf("k%d.", alwaysWritable), "--r", "1", "--w", "2", "--yes")
+	for _, m := range c.members {
+		c.awaitReady(m)
+	}
 	for _, b := range []burst{
 		setBurst(300, 1, large),
+		setBurst(300, 1, alwaysWritable),
 		setBurst(300, 1, medium),
 		readBurst("gat 0", 600, 1, 1, large), // No process has read a large value yet
 		readBurst("get", 600, 1, 1, large),
+		readBurst("get", 600, 1, burstKeys, alwaysWritable),
 		readBurst("MGET", 300, 100, burstKeys, medium),
 		readBurst("get", 600, 1, burstKeys, large),
 		readBurst("get", 500, 50, burstKeys, medium), // The reply buffers alone exceed the budget
@@ -162,6 +169,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	for _, mix := range [][]burst{
 		{readBurst("gat 0", 90, 47, burstKeys, medium), readBurst("gat 0", 250, 2, burstKeys, large)},
 		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, large)},
+		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, alwaysWritable)},
 	} {
 		for _, at := range []int{3, 1} {
 			wait.ForEach(mix, func(_ int, b burst) { _ = send(b, at) }) // A gat cannot wait for buffer memory
@@ -172,7 +180,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 	for end := time.Now().Add(time.Duration(envInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
 		var running sync.WaitGroup
 		for range 2 {
-			size, clients := []int{medium, 100_000, large}[r.IntN(3)], 1+r.IntN(500)
+			size, clients := []int{medium, 100_000, large, alwaysWritable}[r.IntN(4)], 1+r.IntN(500)
 			depth := 1 + r.IntN(min(1+400*large/size/clients, burstKeys))
 			b, at := setBurst(clients, depth, size), r.IntN(4)
 			if command := []string{"", "get", "gat 0", "MGET"}[r.IntN(4)]; command != "" {

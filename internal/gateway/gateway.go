@@ -270,6 +270,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		BufferBytes: gw.cfg.BufferBytes,
 		MaxValue:    gw.cfg.MaxValue,
 		Distance:    func(key []byte) time.Duration { return gw.router.Load().Distance(key) },
+		IsEventual:  func(key []byte) bool { return gw.watcher.View().IsEventual(key) },
 	})
 	listen.SetPacer(gw.clientListener, gw.gate)
 	listen.SetPacer(gw.redisListener, gw.gate)

@@ -20,6 +20,7 @@ func (n *instance) openReplica(p *components) {
 		BufferBytes: n.cfg.BufferBytes,
 		MaxValue:    n.cfg.MaxValue,
 		Distance:    func(key []byte) time.Duration { return p.Router.Distance(key) },
+		IsEventual:  func(key []byte) bool { return n.members.View().IsEventual(key) },
 	})
 	p.Replica.OnValue = p.Gate.RecordValue
 	p.Replica.LimitBackgroundReads(p.Gate.MaxValuesInFlight())

@@ -42,10 +42,11 @@ func costOf(op *unkai.Op) cost {
 	return newCost(1, reads, largeBytes)
 }
 
-// hasModifyingRead reports whether an operation both reads a value and changes its item, as gat does.
-func hasModifyingRead(ops []unkai.Op) bool {
+// hasUnboundedRead reports whether an operation loads a value that no quota can limit. A read that
+// changes its item cannot be repeated, and an always-writable read merges whole records.
+func (g *Gate) hasUnboundedRead(ops []unkai.Op) bool {
 	for i := range ops {
-		if op := &ops[i]; costOf(op).reads() > 0 && !command.IsReadOnly(op) {
+		if op := &ops[i]; costOf(op).reads() > 0 && (!command.IsReadOnly(op) || g.cfg.IsEventual(op.Key)) {
 			return true
 		}
 	}

@@ -43,6 +43,8 @@ type Config struct {
 	IsGateway bool
 	// Distance returns the round trip to the farthest replica of a key. It may be nil.
 	Distance func(key []byte) time.Duration
+	// IsEventual reports whether a key is always writable. It may be nil.
+	IsEventual func(key []byte) bool
 }
 
 const (
@@ -70,8 +72,8 @@ type Gate struct {
 	// valueBytes estimates the next value that is read: it jumps to each large value, and falls with
 	// each small one. All reads in flight count at this size.
 	valueBytes atomic.Int64
-	// peakValueBytes is the largest recent value. It falls only with time. Reads that change their item
-	// count at this size, because no quota limits them.
+	// peakValueBytes is the largest recent value. It falls only with time. Unbounded reads count at
+	// this size. See hasUnboundedRead.
 	peakValueBytes atomic.Int64
 	sawSmall       atomic.Bool  // A flag spares small requests a clock read
 	smallUntil     atomic.Int64 // On the scale of now
@@ -84,6 +86,9 @@ func New(cfg Config) *Gate {
 	cfg.MaxValue = cmp.Or(cfg.MaxValue, defaultMaxValue)
 	if cfg.Distance == nil {
 		cfg.Distance = func([]byte) time.Duration { return 0 }
+	}
+	if cfg.IsEventual == nil {
+		cfg.IsEventual = func([]byte) bool { return false }
 	}
 	// A value in flight has several copies, and a write has more for each replica.
 	g := &Gate{
@@ -132,8 +137,8 @@ func (g *Gate) RecordValue(bytes int) {
 	}
 }
 
-// maxModifyingReads returns how many reads that change their items a lane may run at a time.
-func (g *Gate) maxModifyingReads() int64 { return g.readBytes/max(g.peakValueBytes.Load(), 1) + 1 }
+// maxUnboundedReads returns how many unbounded reads a lane may run at a time.
+func (g *Gate) maxUnboundedReads() int64 { return g.readBytes/max(g.peakValueBytes.Load(), 1) + 1 }
 
 func (g *Gate) estimateBytes(c cost) int64 { return c.writeBytes() + c.reads()*g.valueBytes.Load() }
 

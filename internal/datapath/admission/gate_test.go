@@ -247,12 +247,18 @@ func TestOneLargeValueSplitsMultiGetOnce(t *testing.T) {
 	})
 }
 
-// No quota limits a gat, so small values must not hide the large ones among them.
-func TestGatsCountAsLargestRecentValue(t *testing.T) {
+// No quota limits these reads, so small values must not hide the large ones among them.
+func TestUnboundedReadsCountAsLargestRecentValue(t *testing.T) {
+	t.Run("gat", func(t *testing.T) { testUnboundedRead(t, unkai.Op{Retouch: true}) })
+	t.Run("always-writable", func(t *testing.T) { testUnboundedRead(t, unkai.Op{Key: []byte("cart")}) })
+}
+
+func testUnboundedRead(t *testing.T, op unkai.Op) {
+	isEventual := func(key []byte) bool { return string(key) == "cart" }
 	for _, isQueued := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			var wg sync.WaitGroup
-			s := &server{Gate: New(Config{BufferBytes: 32 << 20})}
+			s := &server{Gate: New(Config{BufferBytes: 32 << 20, IsEventual: isEventual})}
 			release := make(chan struct{})
 			go s.Clients.Run(&unkai.Batch{Ops: make([]unkai.Op, 200)}, 0, func(b *unkai.Batch) {
 				<-release
@@ -264,13 +270,13 @@ func TestGatsCountAsLargestRecentValue(t *testing.T) {
 			}
 			synctest.Wait()
 			for range 20 {
-				wg.Go(func() { s.send(nil, unkai.Op{Retouch: true}, 16) })
+				wg.Go(func() { s.send(nil, op, 16) })
 			}
 			if synctest.Wait(); isQueued {
 				close(release)
 			}
 			if wg.Wait(); s.peak > 12 || s.Stats().Rejected > 0 {
-				t.Errorf("queued: %t: %d gats ran at once; %+v", isQueued, s.peak, s.Stats())
+				t.Errorf("queued: %t: %d reads ran at once; %+v", isQueued, s.peak, s.Stats())
 			}
 		})
 	}

@@ -52,7 +52,7 @@ type Lane struct {
 	served         int64 // Of the queue that was served last
 	heavyUnits     int64 // In flight, of the tickets that are not light
 	bulkBytes      int64 // In flight
-	modifyingReads int64 // In flight, of the tickets
+	unboundedReads int64 // In flight, of the tickets
 	bulkLatency    time.Duration
 	busyUntil      time.Duration // Light requests have used half of the limit within busyMemory
 	pressure       pressure
@@ -82,13 +82,13 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 		g.RecordSmallRequest()
 	}
 	var t *ticket
-	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || l.mayExceedModifyingReads(all[first:], slice) || !l.tryAdmit(slice) {
+	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || l.mayExceedUnboundedReads(all[first:], slice) || !l.tryAdmit(slice) {
 		if t = l.await(b, slice, age); t == nil {
 			b.Reject(ErrOverloaded)
 			return
 		}
 		slice = t.cost
-		if t.maxReads > 2*g.maxModifyingReads() && l.mayExceedModifyingReads(all[first:], slice) {
+		if t.maxReads > 2*g.maxUnboundedReads() && l.mayExceedUnboundedReads(all[first:], slice) {
 			l.returnTicket(t)
 			return
 		}
@@ -104,10 +104,10 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 	}
 }
 
-// mayExceedModifyingReads reports whether Gate.maxModifyingReads can apply to a slice of ops.
-func (l *Lane) mayExceedModifyingReads(ops []unkai.Op, slice cost) bool {
+// mayExceedUnboundedReads reports whether Gate.maxUnboundedReads can apply to a slice of ops.
+func (l *Lane) mayExceedUnboundedReads(ops []unkai.Op, slice cost) bool {
 	reads := cost(l.inFlight.Load()).reads() + slice.reads()
-	return reads*l.gate.peakValueBytes.Load() > l.gate.readBytes && hasModifyingRead(ops[:slice.ops()])
+	return reads*l.gate.peakValueBytes.Load() > l.gate.readBytes && l.gate.hasUnboundedRead(ops[:slice.ops()])
 }
 
 // returnTicket frees the capacity of an admitted ticket that does not run.
@@ -146,7 +146,7 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 		return bulk
 	case len(b.Ops) > maxLightOps, g.estimateBytes(t.cost) >= heavyValue:
 		return heavy
-	case t.isModifying && g.peakValueBytes.Load() >= heavyValue: // Plain reads must not queue behind it
+	case t.isUnbounded && g.peakValueBytes.Load() >= heavyValue: // Plain reads must not queue behind it
 		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
@@ -158,7 +158,7 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
 	t := &ticket{cost: slice, valueBytes: deferredBytes(b), distance: g.cfg.Distance(pending[0].Key), queuedAt: g.now()}
-	t.isModifying = hasModifyingRead(pending[:slice.ops()])
+	t.isUnbounded = g.hasUnboundedRead(pending[:slice.ops()])
 	t.class = l.classify(b, t, age)
 	if l.enqueue(t, pending[:slice.ops()], b.Sender) {
 		return t
@@ -232,8 +232,8 @@ func (l *Lane) countInFlight(t *ticket, sign int64) {
 	if t.class != light {
 		l.heavyUnits += sign * t.cost.units()
 	}
-	if t.isModifying {
-		l.modifyingReads += sign * t.cost.reads()
+	if t.isUnbounded {
+		l.unboundedReads += sign * t.cost.reads()
 	}
 	if t.class == bulk {
 		l.bulkBytes += sign * t.cost.writeBytes()
@@ -253,8 +253,8 @@ func (l *Lane) grantTickets(now time.Duration) {
 		if t.class == heavy && now-t.queuedAt >= sliceAfter+3*t.distance {
 			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), maxSliceOps, l.gate.writeBytes)
 		}
-		if t.isModifying {
-			t.maxReads = l.gate.maxModifyingReads()
+		if t.isUnbounded {
+			t.maxReads = l.gate.maxUnboundedReads()
 			t.cost = cutSlice(t.ops[:t.cost.ops()], overload.MaxUnits, t.maxReads, l.gate.writeBytes)
 		}
 		l.gate.RecordValue(t.valueBytes)
@@ -287,7 +287,7 @@ func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 			continue
 		}
 		t := q.next(now)
-		if t.isModifying && l.modifyingReads >= l.gate.maxModifyingReads() {
+		if t.isUnbounded && l.unboundedReads >= l.gate.maxUnboundedReads() {
 			continue
 		}
 		if l.hasMemory(used, t.cost) && (c != bulk || l.admitsBulk(now-t.queuedAt)) {

@@ -23,7 +23,7 @@ type ticket struct {
 	ops         []unkai.Op // Valid while it is queued
 	cost        cost
 	valueBytes  int  // Of the first operation, if it is a deferred read
-	isModifying bool // See hasModifyingRead
+	isUnbounded bool // See hasUnboundedRead
 	distance    time.Duration
 	queuedAt    time.Duration
 	element     *list.Element // nil once it has left its queue
@@ -31,7 +31,7 @@ type ticket struct {
 
 	startedAt time.Duration
 	inFlight  int64 // The other units at startedAt
-	maxReads  int64 // Gate.maxModifyingReads at startedAt
+	maxReads  int64 // Gate.maxUnboundedReads at startedAt
 }
 
 const (
