@@ -140,7 +140,7 @@ func (env *Env) expireValues(versions []Version, live []sibling) []Version {
 		var first []Version
 		first, versions = splitFirstValue(versions)
 		isExpiredVersion := func(v Version) bool {
-			return !v.Tombstone && slices.ContainsFunc(live, func(s sibling) bool { return env.isExpired(s) && s.hasVersion(&v) })
+			return !v.Tombstone && slices.ContainsFunc(live, func(s sibling) bool { return env.isExpired(s) && s.hasVersion(&v, env.Flush) })
 		}
 		if slices.ContainsFunc(first, isExpiredVersion) {
 			out = append(out, Version{Dot: env.Dot, ValueDot: first[0].ValueDot, Epoch: first[0].Epoch, Tombstone: true})
@@ -169,13 +169,13 @@ func (env *Env) touchValues(seen *Context, versions []Version, live []sibling, o
 		var value Record
 		value.Versions, versions = splitFirstValue(versions)
 		visible := value.appendSiblings(nil, env.Flush)
-		if len(visible) == 0 || !op.Retouch && op.Kind == unkai.Get && !live[0].hasVersion(visible[0].newest) {
+		if len(visible) == 0 || !op.Retouch && op.Kind == unkai.Get && !live[0].hasVersion(visible[0].newest, env.Flush) {
 			out = append(out, value.Versions...)
 			continue
 		}
 		v := *visible[0].newest
 		v.Dot, v.Item, v.Counter = env.Dot, visible[0].item, visible[0].counter
-		if v.Item.Expiry = it.Expiry; live[0].hasVersion(&v) {
+		if v.Item.Expiry = it.Expiry; live[0].hasVersion(&v, env.Flush) {
 			v.Item.Won = it.Won
 			if v.Counter != nil && live[0].oldest == live[0].newest.ValueDot {
 				v.Counter = env.extendEntry(v.Counter, seen)

@@ -89,13 +89,32 @@ func (env *Env) newZeroCounter(r *Record, value []byte) *Counter {
 	if _, value = terms.SplitRawValue(value); string(value) != "0" {
 		return nil
 	}
-	origin := mixHash(mixHash(1, uint64(env.Flush.Epoch)), 0)
+	origin := env.Flush.zeroOrigin()
 	for i := range r.Versions {
 		if v := &r.Versions[i]; v.Epoch >= env.Flush.Epoch {
-			origin = mixHash(0, uint64(v.ValueDot))
+			origin = Dot(mixHash(0, uint64(v.ValueDot)) | hashBit)
 		}
 	}
-	return &Counter{Origin: Dot(origin | hashBit)}
+	return &Counter{Origin: origin}
+}
+
+// zeroOrigin returns the origin of a counter that starts on a key without versions since the flush.
+func (f Flush) zeroOrigin() Dot { return Dot(mixHash(mixHash(1, uint64(f.Epoch)), 0) | hashBit) }
+
+// counterOf returns the counter of a visible version, or nil. A node that missed the flush derives
+// another origin for a new counter. Such a counter gets the flush's origin, so that it adds up with
+// those of the other nodes. A counter with increments from before the flush keeps its own.
+func (f Flush) counterOf(v *Version) *Counter {
+	c := v.Counter
+	if c == nil || v.Epoch >= f.Epoch || c.Base != 0 || c.Origin&hashBit == 0 {
+		return c
+	}
+	for _, e := range c.Entries {
+		if !f.Late.includes(e.Seat, v.Epoch, e.First) {
+			return c
+		}
+	}
+	return &Counter{Origin: f.zeroOrigin(), Entries: c.Entries}
 }
 
 // applyArithmetic attaches a counter to v, the result of an incr or decr on winner. A number that

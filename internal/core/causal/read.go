@@ -17,9 +17,9 @@ type sibling struct {
 	counter   *Counter // Merged entries; nil if the value is not a counter
 }
 
-func (s *sibling) hasVersion(v *Version) bool {
+func (s *sibling) hasVersion(v *Version, flush Flush) bool {
 	return s.newest.ValueDot == v.ValueDot ||
-		s.counter != nil && v.Counter != nil && s.counter.Origin == v.Counter.Origin
+		s.counter != nil && v.Counter != nil && s.counter.Origin == flush.counterOf(v).Origin
 }
 
 // compare orders siblings newest first. The epoch takes precedence, so that the winner stays the
@@ -38,12 +38,12 @@ next:
 			continue
 		}
 		for j := range dst[start:] {
-			if s := &dst[start+j]; s.hasVersion(v) {
+			if s := &dst[start+j]; s.hasVersion(v, flush) {
 				s.addVersion(v)
 				continue next
 			}
 		}
-		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: v.Counter})
+		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: flush.counterOf(v)})
 	}
 	all := dst[start:]
 	if len(all) > 1 {

@@ -1,0 +1,56 @@
+package causal_test
+
+import (
+	"slices"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/causal"
+	"unkai/internal/core/register"
+)
+
+const (
+	flushTime = 1_900_000_000_000 // Unix milliseconds
+	lateSeat  = 2
+)
+
+var missedFlush = causal.Flush{Epoch: 5, Late: causal.LateWrites{Seats: causal.SeatFilter(0).With(lateSeat), After: flushTime}}
+
+// applyNearFlush applies op some milliseconds after missedFlush. The node of lateSeat has missed that flush.
+func applyNearFlush(r causal.Record, seat unkai.Seat, millis int64, op unkai.Op) causal.Record {
+	now := flushTime + millis
+	env := causal.Env{Now: now, MaxValueLen: 30, Dot: unkai.MakeBallot(register.ClockCounter(now), seat), Epoch: 1}
+	if seat != lateSeat {
+		env.Epoch = missedFlush.Epoch
+		env.Flush = missedFlush
+	}
+	out, _ := env.Apply(r, &op, nil)
+	return out.Record
+}
+
+func TestCountersAcrossMissedFlush(t *testing.T) {
+	zero := unkai.Op{Kind: unkai.Add, Value: []byte("0")}
+	incr := func(n uint64) unkai.Op { return unkai.Op{Kind: unkai.Increment, Delta: n} }
+	expect := func(name string, r causal.Record, want ...string) {
+		t.Helper()
+		var got []string
+		for _, it := range r.Siblings(nil, missedFlush) {
+			got = append(got, string(it.Value))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+	current := applyNearFlush(applyNearFlush(causal.Record{}, 1, 1000, zero), 1, 2000, incr(5))
+	late := applyNearFlush(applyNearFlush(causal.Record{}, lateSeat, 1000, zero), lateSeat, 2000, incr(20))
+	merged := causal.Merge(current, late)
+	expect("merged", merged, "25")
+	merged = applyNearFlush(merged, 1, 3000, incr(1))
+	expect("incremented", merged, "26")
+	late = applyNearFlush(late, lateSeat, 4000, incr(300))
+	expect("merged again", causal.Merge(merged, late), "326")
+
+	old := applyNearFlush(applyNearFlush(causal.Record{}, lateSeat, -2000, zero), lateSeat, -1000, incr(100))
+	expect("flushed", causal.Merge(current, old), "5")
+	expect("older than the flush", causal.Merge(current, applyNearFlush(old, lateSeat, 1000, incr(1))), "5", "101")
+}
