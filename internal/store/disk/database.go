@@ -54,6 +54,7 @@ type database struct {
 	iterators      tableIterators
 	filtersFit     atomic.Bool // See canCacheFilters
 	device         deviceReads
+	bodies         bodyBudget
 	testHookLoaded func() // Called after a Pebble lookup, before its result is validated
 }
 
@@ -64,6 +65,7 @@ func (d *database) chooseSizes() (isSmallDisk bool) {
 	if d.cfg.MemTableBytes > 0 {
 		d.sizes.memTable = min(d.sizes.memTable, uint64(d.cfg.MemTableBytes))
 	}
+	d.bodies = newBodyBudget(int64(d.sizes.memTable))
 	return isSmallDisk
 }
 

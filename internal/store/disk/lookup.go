@@ -31,6 +31,7 @@ func (d *database) loadStored(l lookup, dst []byte, start int) (_ []byte, err er
 		dst, err = d.appendHeader(l, dst)
 	}
 	if err == nil && !l.HeadOnly && lacksBody(dst[start:]) {
+		defer d.bodies.release(d.bodies.reserve(l.Key, dst[start:]))
 		dst, _, err = readKey(d.DB, appendBodyKey(dst, l.Location), len(dst))
 	}
 	return dst, err
@@ -50,6 +51,7 @@ func (d *database) trySeekWhole(l lookup, dst []byte) (_ []byte, ok bool) {
 	start := len(dst)
 	dst, found := seekKey(it.Iterator, appendRecordKey(dst, l.Bucket, l.Hash, l.Key), start)
 	if it.Error() == nil && lacksBody(dst[start:]) {
+		defer d.bodies.release(d.bodies.reserve(l.Key, dst[start:]))
 		dst, _ = seekKey(it.Iterator, appendBodyKey(dst, l.Location), len(dst))
 	}
 	return dst, d.iterators.release(it) == nil && found == (len(dst) > start)

@@ -1,0 +1,37 @@
+package disk
+
+import (
+	"context"
+
+	"golang.org/x/sync/semaphore"
+
+	"unkai/internal/store"
+)
+
+// bodyBudget limits the bytes of the large bodies that lookups load at a time. Pebble allocates a
+// body's block before it waits for the device, so a slow device would otherwise hold one per caller.
+type bodyBudget struct {
+	limit int64
+	bytes *semaphore.Weighted
+}
+
+func newBodyBudget(limit int64) bodyBudget {
+	return bodyBudget{limit: limit, bytes: semaphore.NewWeighted(limit)}
+}
+
+// reserve waits until the body that belongs to a header may be loaded. It returns the argument for release.
+func (b bodyBudget) reserve(key, header []byte) int64 {
+	x, err := decodeStored(new(store.Record), key, header, false)
+	if err != nil || x.ValueLen <= maxUncachedBlock { // The caller reports a corrupt header
+		return 0
+	}
+	size := min(int64(x.ValueLen), b.limit)
+	_ = b.bytes.Acquire(context.Background(), size) // It fails only with its context
+	return size
+}
+
+func (b bodyBudget) release(size int64) {
+	if size > 0 {
+		b.bytes.Release(size)
+	}
+}
