@@ -21,7 +21,8 @@ func DeferredResult(size int) unkai.Result {
 	return unkai.Result{Status: unkai.Failed, Err: ErrDeferred, Size: size}
 }
 
-func sumQuotas(ops []unkai.Op) (sum int64) {
+// SumQuotas returns the bytes that the reads among ops may hold together.
+func SumQuotas(ops []unkai.Op) (sum int64) {
 	for i := range ops {
 		sum += int64(ops[i].Quota)
 	}

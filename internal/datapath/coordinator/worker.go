@@ -99,7 +99,7 @@ func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
 		w.tasks = make([]task, n)
 	}
 	w.tasks, w.waitStart, w.nextHedge = w.tasks[:n], time.Time{}, never
-	if budget := sumQuotas(b.Ops[len(b.Results):]); budget > 0 {
+	if budget := SumQuotas(b.Ops[len(b.Results):]); budget > 0 {
 		w.budget.Store(budget)
 	}
 }

@@ -28,6 +28,7 @@ type batch struct {
 	self         topology.Node
 	now          int64
 	tasks        []*task
+	budget       int       // Bytes left for the reads with a quota
 	draining     bool      // Responses must not trigger new requests
 	refetchStart time.Time // Shared by all awaitFetches calls; zero until the first
 	pendingNodes []pendingNode
@@ -119,6 +120,7 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 		return
 	}
 	bt.self = self
+	bt.budget = int(coordinator.SumQuotas(b.Ops[len(b.Results):]))
 	bt.isStarting = c.cfg.IsStarting != nil && c.cfg.IsStarting()
 	c.observeOrder(bt.top)
 	limit := maxTasks
@@ -221,7 +223,7 @@ func (bt *batch) startTasks(tasks []*task, ops []unkai.Op, results []unkai.Resul
 	for i, t := range tasks {
 		results[i] = unkai.Result{}
 		t.startOp(&ops[i], &results[i])
-		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() {
+		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() && !t.deferIfOverQuota() {
 			fetching = bt.fetchFromPeers(t) || fetching
 		}
 	}

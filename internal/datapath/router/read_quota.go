@@ -191,10 +191,7 @@ func keepValues(b *unkai.Batch, i int) {
 // exceed the sum of the quotas. A batch with quotas runs to its end, unless the values without a
 // quota exceed maxReply.
 func doWithinQuotas(c Coordinator, b *unkai.Batch) {
-	budget := 0
-	for i := len(b.Results); i < len(b.Ops); i++ {
-		budget = min(budget+b.Ops[i].Quota, maxReadBudget)
-	}
+	budget := int(min(coordinator.SumQuotas(b.Ops[len(b.Results):]), maxReadBudget))
 	if budget == 0 {
 		c.Do(b)
 		return
