@@ -30,6 +30,12 @@ func (b bodyBudget) reserve(key, header []byte) int64 {
 	return size
 }
 
+// drain waits for the lookups that hold or await a reservation.
+func (b bodyBudget) drain() {
+	_ = b.bytes.Acquire(context.Background(), b.limit) // Waiters are served in order
+	b.bytes.Release(b.limit)
+}
+
 func (b bodyBudget) release(size int64) {
 	if size > 0 {
 		b.bytes.Release(size)

@@ -294,6 +294,7 @@ func (e *Engine) closePebble() error {
 		<-e.health.committerDone
 		e.background.Wait()
 		e.reclaim.jobs.Wait()
+		e.db.bodies.drain()
 		e.db.guard.Unthrottled.Store(true)
 		e.db.guard.CancelCompactions.Store(true)
 		closed <- e.db.Close()
