@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/register"
 	"unkai/internal/core/terms"
 )
 
@@ -89,30 +90,36 @@ func (env *Env) newZeroCounter(r *Record, value []byte) *Counter {
 	if _, value = terms.SplitRawValue(value); string(value) != "0" {
 		return nil
 	}
-	origin := env.Flush.zeroOrigin()
-	for i := range r.Versions {
-		if v := &r.Versions[i]; v.Epoch >= env.Flush.Epoch {
-			origin = Dot(mixHash(0, uint64(v.ValueDot)) | hashBit)
+	for _, v := range slices.Backward(r.Versions) {
+		if v.Epoch >= env.Flush.Epoch {
+			return &Counter{Origin: Dot(mixHash(0, uint64(v.ValueDot)) | hashBit)}
 		}
 	}
-	return &Counter{Origin: origin}
+	c := &Counter{Origin: env.Flush.zeroOrigin()}
+	if env.Clock != 0 {
+		c.Entries = []CounterEntry{{Interval: Interval{startSeat, env.Clock, env.Clock}}}
+	}
+	return c
 }
+
+// startSeat marks an entry that adds nothing, and whose interval is the time at which a counter got a
+// zeroOrigin. Dots cannot give that time, because a restart moves them ahead of the clock. No node has
+// this seat, so the earliest start is the first entry.
+const startSeat unkai.Seat = 0
 
 // zeroOrigin returns the origin of a counter that starts on a key without versions since the flush.
 func (f Flush) zeroOrigin() Dot { return Dot(mixHash(mixHash(1, uint64(f.Epoch)), 0) | hashBit) }
 
 // counterOf returns the counter of a visible version, or nil. A node that missed the flush derives
-// another origin for a new counter. Such a counter gets the flush's origin, so that it adds up with
-// those of the other nodes. A counter with increments from before the flush keeps its own.
+// another origin for a new counter. If the counter started after the flush, it gets the flush's
+// origin, so that it adds up with those of the other nodes.
 func (f Flush) counterOf(v *Version) *Counter {
 	c := v.Counter
-	if c == nil || v.Epoch >= f.Epoch || c.Base != 0 || c.Origin&hashBit == 0 {
+	if c == nil || v.Epoch >= f.Epoch || len(c.Entries) == 0 {
 		return c
 	}
-	for _, e := range c.Entries {
-		if !f.Late.includes(e.Seat, v.Epoch, e.First) {
-			return c
-		}
+	if start := &c.Entries[0]; start.Seat != startSeat || start.First <= register.ClockCounter(f.Late.After) {
+		return c
 	}
 	return &Counter{Origin: f.zeroOrigin(), Entries: c.Entries}
 }

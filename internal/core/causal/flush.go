@@ -25,10 +25,9 @@ type LateWrites struct {
 // IsZero reports whether no write is late.
 func (l LateWrites) IsZero() bool { return l.Seats == 0 && l.AnySeatFrom == 0 }
 
-// includes reports whether a write is late. Its time is a ballot counter.
-func (l LateWrites) includes(seat unkai.Seat, epoch unkai.Epoch, writtenAt uint64) bool {
-	mayBeLate := l.Seats.Has(seat) || l.AnySeatFrom != 0 && epoch >= l.AnySeatFrom
-	return mayBeLate && writtenAt > register.ClockCounter(l.After)
+func (l LateWrites) includesVersion(v *Version) bool {
+	mayBeLate := l.Seats.Has(v.ValueDot.Seat()) || l.AnySeatFrom != 0 && v.Epoch >= l.AnySeatFrom
+	return mayBeLate && v.writtenAt() > register.ClockCounter(l.After)
 }
 
 // SeatFilter is a set of seats with a fixed size. It cannot distinguish seats that are equal modulo 64.
@@ -42,5 +41,5 @@ func (f SeatFilter) Has(s unkai.Seat) bool { return f.With(s) == f }
 
 // Hides reports whether the flush has removed the value of v.
 func (f Flush) Hides(v *Version) bool {
-	return v.Epoch < f.Epoch && !f.Late.includes(v.ValueDot.Seat(), v.Epoch, v.writtenAt())
+	return v.Epoch < f.Epoch && !f.Late.includesVersion(v)
 }

@@ -3,6 +3,7 @@ package causal_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"unkai"
 	"unkai/internal/core/causal"
@@ -19,7 +20,8 @@ var missedFlush = causal.Flush{Epoch: 5, Late: causal.LateWrites{Seats: causal.S
 // applyNearFlush applies op some milliseconds after missedFlush. The node of lateSeat has missed that flush.
 func applyNearFlush(r causal.Record, seat unkai.Seat, millis int64, op unkai.Op) causal.Record {
 	now := flushTime + millis
-	env := causal.Env{Now: now, MaxValueLen: 30, Dot: unkai.MakeBallot(register.ClockCounter(now), seat), Epoch: 1}
+	dot := unkai.MakeBallot(register.ClockCounter(now+time.Hour.Milliseconds()), seat) // As after a restart
+	env := causal.Env{Now: now, Clock: register.ClockCounter(now), MaxValueLen: 30, Dot: dot, Epoch: 1}
 	if seat != lateSeat {
 		env.Epoch = missedFlush.Epoch
 		env.Flush = missedFlush
@@ -53,4 +55,7 @@ func TestCountersAcrossMissedFlush(t *testing.T) {
 	old := applyNearFlush(applyNearFlush(causal.Record{}, lateSeat, -2000, zero), lateSeat, -1000, incr(100))
 	expect("flushed", causal.Merge(current, old), "5")
 	expect("older than the flush", causal.Merge(current, applyNearFlush(old, lateSeat, 1000, incr(1))), "5", "101")
+
+	reset := applyNearFlush(applyNearFlush(late, lateSeat, 5000, unkai.Op{Kind: unkai.Delete}), lateSeat, 6000, zero)
+	expect("reset", causal.Merge(merged, reset), "26", "0")
 }
