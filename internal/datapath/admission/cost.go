@@ -42,8 +42,8 @@ func costOf(op *unkai.Op) cost {
 	return newCost(1, reads, largeBytes)
 }
 
-// hasUnboundedRead reports whether an operation loads a value that no quota can limit. A read that
-// changes its item cannot be repeated, and an always-writable read merges whole records.
+// hasUnboundedRead reports whether an operation may load a value beyond its quota. A read that changes
+// its item cannot be repeated. An always-writable read knows only the size of the local record.
 func (g *Gate) hasUnboundedRead(ops []unkai.Op) bool {
 	for i := range ops {
 		if op := &ops[i]; costOf(op).reads() > 0 && (!command.IsReadOnly(op) || g.cfg.IsEventual(op.Key)) {
