@@ -164,7 +164,7 @@ func (d *Detector) Findings() (out []Finding) {
 	}
 	add(Finding{d.self, d.verdict, d.load})
 	for i := range d.peers {
-		if p := &d.peers[i]; !d.isCutOff && (p.isUp || p.hasReconnected) {
+		if p := &d.peers[i]; !d.isCutOff && (p.isUp || p.hasReconnected || p.reportsSlow) {
 			add(Finding{p.id, mergeVerdicts(p.report.Self, p.measuredVerdict()), p.report.Load})
 		}
 	}
@@ -207,6 +207,7 @@ func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
 	if p := d.findPeer(from); p != nil {
 		p.report = r
 		p.reportedAt = now
+		p.reportsSlow = r.Self.IsSlow()
 	}
 }
 

@@ -13,6 +13,7 @@ type machine struct {
 	*Detector
 	disk, link, lag Millis
 	distance        Millis
+	isDisconnected  bool
 }
 
 type model struct {
@@ -49,6 +50,10 @@ func (m *model) step(from *machine) {
 	latencyTo := func(to *machine) Millis { return from.link + to.link + from.lag + to.lag + from.distance + to.distance }
 	for _, to := range m.machines {
 		if to == from {
+			continue
+		}
+		if from.isDisconnected || to.isDisconnected {
+			in.Peers = append(in.Peers, Peer{ID: to.self, RoundTrip: -1})
 			continue
 		}
 		distance := from.distance + to.distance
@@ -150,6 +155,36 @@ func TestNodeThatReachesNoPeerBlamesItself(t *testing.T) {
 	m.machines[0].link = 1 << 30
 	m.run(3000)
 	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Link, true}})
+}
+
+// A node with very little CPU time also loses its connections, for seconds at a time.
+func TestVerdictOutlivesDisconnectOnlyIfNodeAgreed(t *testing.T) {
+	m := newModel(3)
+	first, others := m.machines[0], m.machines[1:]
+	first.lag = 100
+	m.run(3000)
+	first.isDisconnected = true
+	m.run(4000)
+	expectFindings(t, others, Finding{Node: 1, Verdict: Verdict{Cause: CPU}})
+	first.isDisconnected = false
+	for range 20 {
+		m.run(modelStep)
+		expectFindings(t, others, Finding{Node: 1, Verdict: Verdict{Cause: CPU}})
+	}
+	first.isDisconnected = true
+	m.run(11_000)
+	expectFindings(t, others)
+
+	m = newModel(3) // A partition delays the responses before it breaks the connections.
+	first, others = m.machines[0], m.machines[1:]
+	first.link = 1 << 30
+	m.run(1000)
+	expectFindings(t, others, Finding{Node: 1, Verdict: Verdict{Cause: Link}})
+	first.isDisconnected = true
+	m.run(2000)
+	*first = machine{Detector: first.Detector}
+	m.run(modelStep)
+	expectFindings(t, others)
 }
 
 func FuzzReport(f *testing.F) {

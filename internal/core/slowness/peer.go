@@ -8,6 +8,9 @@ const (
 	// maxDisconnect is how long a verdict outlives a connection. A link that drops large packets
 	// breaks each new connection. After a longer time the node is down, not slow.
 	maxDisconnect Millis = 1500
+	// maxSlowDisconnect applies instead to a node that reports itself as slow. A node with very little
+	// CPU time needs seconds to reconnect.
+	maxSlowDisconnect Millis = 10_000
 	// longAgo precedes every time that a Detector sees.
 	longAgo Millis = -1 << 50
 )
@@ -37,8 +40,9 @@ type peerState struct {
 	waited       Millis // For that response
 	latency      Millis // Of the last response
 
-	report     Report
-	reportedAt Millis
+	report      Report
+	reportedAt  Millis
+	reportsSlow bool // In its last report, even if that has expired
 }
 
 func newPeerState(id unkai.NodeID, bootID uint64) peerState {
@@ -55,7 +59,7 @@ func newPeerState(id unkai.NodeID, bootID uint64) peerState {
 
 // observe applies the state of the connection, and the passing of time.
 func (p *peerState) observe(now, elapsed Millis, conn Peer) {
-	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > maxDisconnect) {
+	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > p.disconnectLimit()) {
 		*p = newPeerState(p.id, conn.BootID)
 	}
 	wasUp := p.isUp
@@ -78,6 +82,13 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
 	}
 	p.gauge.peak = decayPeak(p.gauge.peak, p.delay(), elapsed)
+}
+
+func (p *peerState) disconnectLimit() Millis {
+	if p.reportsSlow {
+		return maxSlowDisconnect
+	}
+	return maxDisconnect
 }
 
 // delay returns the response time that distance and its jitter do not explain.
