@@ -101,26 +101,28 @@ func readBurst(command string, clients, depth, keys, size int) burst {
 func TestBurstsWithinMemoryLimit(t *testing.T) {
 	requireFullTier(t)
 	c := &cluster{t: t, useDefaultTimeout: true}
-	var redisAddrs []string
-	for i := range 4 {
+	redisAddrs := []string{freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t)}
+	newMember := func() *member {
 		group := newCgroup(t, "memory")
 		group.limitMemory(256 << 20)
-		m := &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
-		redisAddrs = append(redisAddrs, freeAddr(t))
-		if i < 3 {
-			c.members = append(c.members, m)
-			c.launchNode(i, c.members[0].peer, "--redis", redisAddrs[i], "--cache", "68MiB")
-			m.awaitLog(t, `"msg":"serving"`)
-			continue
-		}
-		c.awaitStable(3)
-		addr, httpAddr := freeAddr(t), freeAddr(t)
-		m.process = startProcess(t, "gateway", "sh", append(m.commandPrefix[1:], binaryPath(t), "gateway",
-			"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddrs[i])...)
-		m.addr, m.httpAddr = addr, httpAddr
-		m.awaitServing(t)
-		c.members = append(c.members, m)
+		return &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
 	}
+	for i := range 3 {
+		c.members = append(c.members, newMember())
+		c.launchNode(i, c.members[0].peer, "--redis", redisAddrs[i], "--cache", "68MiB")
+		c.members[i].awaitLog(t, `"msg":"serving"`)
+	}
+	c.awaitStable(3)
+	gateway := newMember()
+	c.members = append(c.members, gateway)
+	startGateway := func() {
+		addr, httpAddr := freeAddr(t), freeAddr(t)
+		gateway.process = startProcess(t, "gateway", "sh", append(gateway.commandPrefix[1:], binaryPath(t), "gateway",
+			"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddrs[3])...)
+		gateway.addr, gateway.httpAddr = addr, httpAddr
+		gateway.awaitServing(t)
+	}
+	startGateway()
 	send := func(b burst, at int) error {
 		addr, start := c.members[at].addr, time.Now()
 		if b.isRedis {
@@ -164,6 +166,15 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 			}
 			checkAlive()
 		}
+	}
+	// A new gateway knows no sizes, and each request holds some values while it waits for the others.
+	for _, clients := range []int{118, 400} {
+		gateway.kill(t)
+		startGateway()
+		c.awaitReady(gateway)
+		_ = send(readBurst("gat 0", 100, 4, burstKeys, medium), 3) // The limit on the work grows
+		_ = send(readBurst("gat 0", clients, 4, burstKeys, large), 3)
+		checkAlive()
 	}
 	// The smaller values must not hide the large ones from the gate.
 	for _, mix := range [][]burst{

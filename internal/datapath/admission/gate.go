@@ -75,6 +75,7 @@ type Gate struct {
 	// peakValueBytes is the largest recent value. It falls only with time. Unbounded reads count at
 	// this size. See hasUnboundedRead.
 	peakValueBytes atomic.Int64
+	heldBytes      atomic.Int64 // See HoldValue
 	sawSmall       atomic.Bool  // A flag spares small requests a clock read
 	smallUntil     atomic.Int64 // On the scale of now
 }
@@ -134,6 +135,30 @@ func (g *Gate) RecordValue(bytes int) {
 	if bytes >= largeValue {
 		atomicutil.StoreMax(&g.valueBytes, int64(bytes))
 		atomicutil.StoreMax(&g.peakValueBytes, int64(bytes))
+	}
+}
+
+// HoldValue reserves memory for a value that a batch keeps while it waits for other nodes, and adds its
+// size to *held. It fails if the gate has admitted too many reads before it knew their sizes. One batch
+// alone always succeeds. The batch must pass the total to ReleaseValues.
+func (g *Gate) HoldValue(bytes int, held *int64) bool {
+	if bytes < largeValue {
+		return true
+	}
+	g.RecordValue(bytes)
+	size := int64(bytes)
+	if total := g.heldBytes.Add(size); total > 4*g.readBytes && total > *held+size {
+		g.heldBytes.Add(-size)
+		return false
+	}
+	*held += size
+	return true
+}
+
+// ReleaseValues frees the memory that HoldValue has reserved.
+func (g *Gate) ReleaseValues(held int64) {
+	if held > 0 {
+		g.heldBytes.Add(-held)
 	}
 }
 

@@ -38,6 +38,9 @@ type fanout struct {
 	known         []knownValue
 	notBefore     time.Time // Retries wait until an unresponsive node can no longer start its writes
 
+	heldBytes   int64 // Reserved at the gate; see storeResult
+	lacksMemory bool  // A reservation has failed
+
 	extended   bool          // See extendForFailover
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
 	retries    map[int]uint8 // Per operation: attempts that ended in doubt
@@ -108,6 +111,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	for round := 0; len(pendingOps) > 0; round++ {
 		pendingOps = f.runRound(pendingOps, round)
 	}
+	router.cfg.Gate.ReleaseValues(f.heldBytes)
 	if elapsed := time.Since(f.start); elapsed >= router.cfg.SlowLog.Threshold() {
 		f.logSlowBatch(first, last, elapsed)
 	}
@@ -132,7 +136,7 @@ const maxPooledBuffers = 2 << 20
 // reset clears the fanout for reuse. All calls have completed, so the groups are reusable too.
 func (f *fanout) reset() {
 	for _, gr := range f.groups {
-		gr.ops, gr.Err, gr.local, gr.isProbe = gr.ops[:0], nil, unkai.Batch{}, false
+		gr.ops, gr.Err, gr.isProbe = gr.ops[:0], nil, false
 		f.freeGroups = append(f.freeGroups, gr)
 	}
 	clear(f.groups)
@@ -330,6 +334,9 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 		}
 		f.lastCompleted = gr
 		more, retry := gr.readResponse()
+		if f.lacksMemory {
+			gr.Reply = nil // It contains the dropped values
+		}
 		remaining = append(remaining, retry...)
 		if more {
 			gr.sendRequest()
@@ -361,6 +368,7 @@ func (gr *group) runLocally() (remaining []int) {
 			remaining = append(remaining, i)
 		}
 	}
+	*b = unkai.Batch{} // The batch has copied its values, and may wait for other nodes
 	return remaining
 }
 

@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 )
 
@@ -175,6 +176,26 @@ func (r *Router) resumeBatch(top *topology.View, b *unkai.Batch) {
 		if i >= done {
 			b.Held[i-done] = cloneValues(b.Held[i-done])
 		}
+	}
+}
+
+// storeResult stores the final result of operation i. In a batch with writes, some reads have no quota.
+// Such a read fails if the gate has no memory for its value, because it cannot be repeated.
+func (f *fanout) storeResult(i int, res unkai.Result) {
+	b, op := f.batch, &f.batch.Ops[i]
+	b.Results[i] = res
+	if res.HasKnownValue {
+		return
+	}
+	isBounded := f.readOnly || op.Quota > 0 || len(b.Ops) == 1
+	if isBounded || f.router.cfg.Gate.HoldValue(res.ValueBytes(), &f.heldBytes) {
+		keepValues(b, i)
+		return
+	}
+	f.lacksMemory = true
+	b.Results[i] = unkai.Result{Status: unkai.InDoubt, Err: admission.ErrOverloaded}
+	if command.IsReadOnly(op) {
+		b.Results[i].Status = unkai.Failed
 	}
 }
 

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/core/overload"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
@@ -281,4 +284,64 @@ func TestDeferredBatchFreesItsValues(t *testing.T) {
 	if len(b.Results[0].Item.Value) != size || len(b.Values) != size {
 		t.Errorf("the batch holds %d bytes for a value of %d, want %d", len(b.Values), len(b.Results[0].Item.Value), size)
 	}
+}
+
+// No quota limits these reads, and a gateway admits them all before it knows a size.
+func TestWaitingBatchesHoldLimitedValues(t *testing.T) {
+	t.Run("gat", func(t *testing.T) { testWaitingBatches(t, unkai.Op{Retouch: true}) })
+	t.Run("get before write", func(t *testing.T) { testWaitingBatches(t, unkai.Op{}, unkai.Op{Kind: unkai.Append}) })
+}
+
+func testWaitingBatches(t *testing.T, opsPerKey ...unkai.Op) {
+	const bufferBytes, valueBytes, keys = 4 << 20, 200_000, 8
+	synctest.Test(t, func(t *testing.T) {
+		c := &mapCoordinator{values: map[string][]byte{}}
+		var ops []unkai.Op
+		for k := range keys {
+			c.values[fmt.Sprint(k)] = make([]byte, valueBytes)
+			for _, op := range opsPerKey {
+				op.Key = fmt.Append(nil, k)
+				ops = append(ops, op)
+			}
+		}
+		cfg := newGatewayConfig(t, c, topology.MaxFeatureLevel)
+		cfg.Gate = admission.New(admission.Config{BufferBytes: bufferBytes})
+		nodes := cfg.Network.(*peertest.Network).Nodes
+		for _, node := range nodes {
+			node.Delay = time.Millisecond
+		}
+		late := cfg.Topology().Locate(new(ops[0])).Route.Members[0]
+		nodes[late] = &peertest.Node{Serve: startServer(t, &mapCoordinator{values: map[string][]byte{}}), Delay: time.Second}
+		rt := router.New(cfg)
+
+		sendBurst := func() (keptBytes, failed int) {
+			batches := make([]unkai.Batch, overload.InitialUnits/len(ops))
+			wait.ForEach(batches, func(i int, _ unkai.Batch) {
+				b := &batches[i]
+				b.Ops = slices.Clone(ops)
+				for len(b.Results) < len(b.Ops) {
+					rt.Do(b)
+				}
+			})
+			for _, b := range batches {
+				for i, res := range b.Results {
+					keptBytes += len(res.Item.Value)
+					if res.Err == nil {
+						continue
+					}
+					failed++
+					if ops[i].Kind != unkai.Get || (res.Status == unkai.InDoubt) != ops[i].Retouch || !errors.Is(res.Err, admission.ErrOverloaded) {
+						t.Errorf("operation %d has the result %v, %v", i, res.Status, res.Err)
+					}
+				}
+			}
+			return keptBytes, failed
+		}
+		if keptBytes, _ := sendBurst(); keptBytes == 0 || keptBytes > bufferBytes/2 {
+			t.Errorf("the batches kept %d bytes", keptBytes)
+		}
+		if _, failed := sendBurst(); failed > 0 {
+			t.Errorf("%d reads failed after the gate had learned the size", failed)
+		}
+	})
 }

@@ -63,10 +63,7 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 		f.batch.Results[i] = original
 		return false
 	case !shouldReroute(res):
-		f.batch.Results[i] = res
-		if !res.HasKnownValue {
-			keepValues(f.batch, i)
-		}
+		f.storeResult(i, res)
 		return false
 	}
 	f.batch.Results[i] = res
