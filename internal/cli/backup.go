@@ -117,8 +117,10 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if err != nil {
 		return fmt.Errorf("read the cluster's settings: %w", err)
 	}
+	var settingsErr error
 	if !isCurrent {
-		app.printNote("only a stalled node returned the settings, so they may be outdated: repeat the backup at another node")
+		settingsErr = errors.New("the backup is incomplete: only a stalled node returned the settings, which may be outdated\n" +
+			"repeat the backup at another node")
 	}
 	if b.path == "-" {
 		err = writeStream(ctx, app, b, from, settings)
@@ -127,7 +129,7 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	}
 	switch {
 	case err == nil:
-		if err = errors.Join(checkGaps("backup", from), checkHashes(settings)); err == nil && b.prefix == "" {
+		if err = errors.Join(checkGaps("backup", from), checkHashes(settings), settingsErr); err == nil && b.prefix == "" {
 			recordBackup(ctx, app, b.client, from.Nodes)
 		}
 	case ctx.Err() != nil && b.path == "-":

@@ -15,11 +15,11 @@ import (
 // is the last choice, and isCurrent is then false.
 func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes []string) (best *backup.Settings, isCurrent bool, firstErr error) {
 	for _, address := range nodes {
-		s, isStalled, err := readSettingsAndHealth(ctx, client.At(address))
+		s, mayBeOutdated, err := readSettingsAndHealth(ctx, client.At(address))
 		switch {
 		case err != nil:
 			firstErr = cmp.Or(firstErr, err)
-		case isStalled:
+		case mayBeOutdated:
 			best = cmp.Or(best, s)
 		case len(s.UsersWithoutHash()) == 0:
 			return s, true, nil
@@ -34,7 +34,7 @@ func ReadClusterSettings(ctx context.Context, client adminclient.Client, nodes [
 	return best, isCurrent, nil
 }
 
-func readSettingsAndHealth(ctx context.Context, client adminclient.Client) (s *backup.Settings, isStalled bool, err error) {
+func readSettingsAndHealth(ctx context.Context, client adminclient.Client) (s *backup.Settings, mayBeOutdated bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, adminclient.ChangeTimeout)
 	defer cancel()
 	status, _, err := client.Status(ctx)
@@ -42,7 +42,11 @@ func readSettingsAndHealth(ctx context.Context, client adminclient.Client) (s *b
 		return nil, false, err
 	}
 	s, err = ReadNodeSettings(ctx, client)
-	return s, status.FaultTolerance != nil && status.FaultTolerance.IsStalled(status.Node), err
+	if err != nil || status.FaultTolerance == nil || !status.FaultTolerance.IsStalled(status.Node) {
+		return s, false, err
+	}
+	list, _, err := client.Nodes(ctx)
+	return s, len(list.Nodes) > 1, err // The only node cannot miss a change
 }
 
 // ReadNodeSettings reads the cluster's settings from one node.

@@ -20,6 +20,8 @@ func startSettingsServer(t *testing.T, n int, isStalled bool) string {
 		switch r.URL.Path {
 		case "/v1/status":
 			err = json.NewEncoder(w).Encode(status)
+		case "/v1/nodes":
+			err = json.NewEncoder(w).Encode(api.NodeList{Nodes: make([]api.Node, 3)})
 		case "/v1/namespaces":
 			err = json.NewEncoder(w).Encode(api.NamespaceList{N: n})
 		default:
