@@ -138,16 +138,3 @@ func (c *Call) takeValue(f *store.ReadResult, base Version) (ok bool) {
 	stored := ItemVersion(f)
 	return stored == base || stored == Version{c.Ballot, c.Epoch}
 }
-
-// PeekSize returns the bytes that a read of a key would load, or 0 if the record is unreadable.
-func (r *Local) PeekSize(b unkai.Bucket, hash uint64, key []byte) int {
-	f, err := r.engine.Head(b, hash, key)
-	if err != nil { // The read reports it
-		return 0
-	}
-	size := f.ValueLen + f.CausalMetaLen
-	if r.OnValue != nil {
-		r.OnValue(size)
-	}
-	return size
-}

@@ -147,6 +147,19 @@ func (r *Local) Read(c *Call) bool {
 	return r.awaitDurable(c, (*readCallback)(c))
 }
 
+// PeekSize returns the bytes that a read of a key would load, or 0 if the record is unreadable.
+func (r *Local) PeekSize(b unkai.Bucket, hash uint64, key []byte) int {
+	f, err := r.engine.Head(b, hash, key)
+	if err != nil { // The read reports it
+		return 0
+	}
+	size := f.ValueLen + f.CausalMetaLen
+	if r.OnValue != nil {
+		r.OnValue(size)
+	}
+	return size
+}
+
 // awaitDurable calls done when the record of c's key is durable. It reports whether the call has
 // completed.
 func (r *Local) awaitDurable(c *Call, done store.WriteCallback) bool {
