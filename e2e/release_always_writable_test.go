@@ -57,3 +57,33 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 		read("old", "mixed", "new")
 	})
 }
+
+// A counter that this version starts has an entry for its start time. The last release adds to it.
+func TestCountersAcrossReleases(t *testing.T) {
+	t.Parallel()
+	requireFullTier(t)
+	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		c := &cluster{t: t}
+		for i := range 3 {
+			c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), program: old})
+			c.startNode(i, c.members[0].peer)
+		}
+		c.awaitStable(3)
+		c.changeCluster(c.members[0], "namespace", "set", "hits:", "--r", "2", "--w", "2", "--yes")
+		const keys = 20
+		sendToAllKeys := func(program, format, want string) {
+			for i := range c.members {
+				c.restartNode(i, program, syscall.SIGTERM)
+			}
+			c.awaitReady(c.members[0])
+			conn := connect(t, c.members[0].process)
+			for k := range keys {
+				conn.expectReply(t, fmt.Sprintf(format, k), want)
+			}
+			c.awaitReplicasEqual()
+		}
+		sendToAllKeys("", "add hits:%d 0 0 1\r\n0\r\n", "STORED")
+		sendToAllKeys(old, "incr hits:%d 5\r\n", "5")
+		sendToAllKeys("", "incr hits:%d 2\r\n", "7")
+	})
+}
