@@ -129,6 +129,9 @@ func (d *Detector) judgeSelf() Verdict {
 	var accusers, stallReports, measured, stalled int
 	for i := range d.peers {
 		p := &d.peers[i]
+		if p.isAbsent(d.now) {
+			continue
+		}
 		accusers += countIf(p.report.Receiver.IsSlow())
 		stallReports += countIf(p.report.Receiver.Stalled)
 		measured += countIf(p.isMeasured(d.now) || p.gauge.hasEvidence())
@@ -174,7 +177,7 @@ func (d *Detector) Findings() (out []Finding) {
 // IsAvoided reports whether some node routes this node's keys to another coordinator.
 func (d *Detector) IsAvoided() bool {
 	for i := range d.peers {
-		if d.peers[i].report.Receiver.IsSlow() {
+		if p := &d.peers[i]; p.report.Receiver.IsSlow() && !p.isAbsent(d.now) {
 			return true
 		}
 	}
@@ -207,7 +210,7 @@ func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
 	if p := d.findPeer(from); p != nil {
 		p.report = r
 		p.reportedAt = now
-		p.reportsSlow = r.Self.IsSlow()
+		p.reportsSlow = p.bootID != 0 && r.Self.IsSlow() // Only a lost connection ends it
 	}
 }
 

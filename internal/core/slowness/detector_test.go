@@ -174,6 +174,9 @@ func TestVerdictOutlivesDisconnectOnlyIfNodeAgreed(t *testing.T) {
 	first.isDisconnected = true
 	m.run(11_000)
 	expectFindings(t, others)
+	others[0].RecordReport(m.now, first.self, Report{Self: Verdict{Cause: CPU}}) // On the node's own connection
+	m.run(11_000)
+	expectFindings(t, others)
 
 	m = newModel(3) // A partition delays the responses before it breaks the connections.
 	first, others = m.machines[0], m.machines[1:]
@@ -185,6 +188,18 @@ func TestVerdictOutlivesDisconnectOnlyIfNodeAgreed(t *testing.T) {
 	*first = machine{Detector: first.Detector}
 	m.run(modelStep)
 	expectFindings(t, others)
+}
+
+func TestAbsentNodeAccusesNoOne(t *testing.T) {
+	m := newModel(3)
+	accused := m.machines[2]
+	for _, accuser := range m.machines[:2] {
+		accused.RecordReport(m.now, accuser.self, Report{Self: Verdict{Cause: CPU}, Receiver: Verdict{Cause: Link}})
+		accuser.isDisconnected = true
+	}
+	if m.run(2000); accused.IsAvoided() {
+		t.Errorf("the node finds %+v", accused.Findings())
+	}
 }
 
 func FuzzReport(f *testing.F) {

@@ -91,6 +91,9 @@ func (p *peerState) disconnectLimit() Millis {
 	return maxDisconnect
 }
 
+// isAbsent reports whether the peer's state is too old to say anything about this node.
+func (p *peerState) isAbsent(now Millis) bool { return p.reportsSlow && now-p.upAt > maxDisconnect }
+
 // delay returns the response time that distance and its jitter do not explain.
 func (p *peerState) delay() Millis { return max(max(p.waited, p.latency)-2*max(p.distance, 0), 0) }
 
