@@ -42,11 +42,17 @@ func costOf(op *unkai.Op) cost {
 	return newCost(1, reads, largeBytes)
 }
 
-// hasUnboundedRead reports whether an operation may load a value beyond its quota. A read that changes
-// its item cannot be repeated. An always-writable read knows only the size of the local record.
+// hasUnboundedRead reports whether an operation may load a value beyond its quota. A read cannot be
+// repeated if it or a later operation changes its item. An always-writable read knows only the size of
+// the local record.
 func (g *Gate) hasUnboundedRead(ops []unkai.Op) bool {
-	for i := range ops {
-		if op := &ops[i]; costOf(op).reads() > 0 && (!command.IsReadOnly(op) || g.cfg.IsEventual(op.Key)) {
+	writesEnd := 0
+	for i := len(ops) - 1; i >= 0; i-- {
+		op := &ops[i]
+		if writesEnd == 0 && !command.IsReadOnly(op) {
+			writesEnd = i + 1
+		}
+		if costOf(op).reads() > 0 && (i < writesEnd && command.WritesKey(ops[i:writesEnd], op.Key) || g.cfg.IsEventual(op.Key)) {
 			return true
 		}
 	}

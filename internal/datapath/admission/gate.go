@@ -11,7 +11,7 @@
 //
 // # Invariants
 //
-//   - A rejected operation has not started.
+//   - An operation that a lane rejects has not started.
 //   - An empty lane admits any request.
 //   - The package starts no goroutine. Lane.mu is not held while an operation runs, and a lane below
 //     half of its limit admits small requests without it.
@@ -28,7 +28,7 @@ import (
 	"unkai/internal/core/overload"
 )
 
-// ErrOverloaded is the error of a rejected operation.
+// ErrOverloaded is the error of a rejected operation, and of a read for which HoldValue fails.
 var ErrOverloaded = errors.New("overloaded: too many operations at once; try again later")
 
 // Config configures a Gate. The zero value is valid.
@@ -149,6 +149,7 @@ func (g *Gate) HoldValue(bytes int, held *int64) bool {
 	size := int64(bytes)
 	if total := g.heldBytes.Add(size); total > 4*g.readBytes && total > *held+size {
 		g.heldBytes.Add(-size)
+		g.Clients.recordDroppedValue()
 		return false
 	}
 	*held += size

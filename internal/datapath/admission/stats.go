@@ -52,6 +52,13 @@ func (p *pressure) recordClient(now time.Duration, c unkai.BatchSender, units in
 	}
 }
 
+func (l *Lane) recordDroppedValue() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pressure.recordRejection(l.gate.now(), 1)
+	l.pressure.lacksMemory = true
+}
+
 // Stats describes a Gate.
 type Stats struct {
 	Running      int64 // Operations of the process's own clients

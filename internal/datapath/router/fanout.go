@@ -38,6 +38,7 @@ type fanout struct {
 	known         []knownValue
 	notBefore     time.Time // Retries wait until an unresponsive node can no longer start its writes
 
+	isSingle    bool  // It has one operation, so no value waits for another
 	heldBytes   int64 // Reserved at the gate; see storeResult
 	lacksMemory bool  // A reservation has failed
 
@@ -94,6 +95,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	}
 	// Allow twice the coordinator's extra time, because the values must reach it first.
 	f.router, f.batch, f.readOnly, f.start = router, b, readOnly, start
+	f.isSingle = last-first == 1
 	extra := replica.ExtraTimeout(valueBytes) + coordinator.LongBatchTimeout(last-first)
 	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(&b.Ops[first]))
 	if cap(f.completed) < last-first {

@@ -62,7 +62,7 @@ func (r *Router) assignQuotas(top *topology.View, b *unkai.Batch) (last int) {
 				*word |= bit
 			}
 		}
-		if !isWrite && !op.NoValue && (!mayBeWritten || !writesKey(ops[i+1:], op.Key)) {
+		if !isWrite && !op.NoValue && (!mayBeWritten || !command.WritesKey(ops[i+1:], op.Key)) {
 			op.Quota = 1
 			reads++
 		}
@@ -87,15 +87,6 @@ func clearQuotas(ops []unkai.Op) {
 	for i := range ops {
 		ops[i].Quota = 0
 	}
-}
-
-func writesKey(ops []unkai.Op, key []byte) bool {
-	for i := range ops {
-		if !command.IsReadOnly(&ops[i]) && bytes.Equal(ops[i].Key, key) {
-			return true
-		}
-	}
-	return false
 }
 
 // holdFromFirstDeferred moves the results from the first deferred read at or after index first to
@@ -187,14 +178,14 @@ func (f *fanout) storeResult(i int, res unkai.Result) {
 	if res.HasKnownValue {
 		return
 	}
-	isBounded := f.readOnly || op.Quota > 0 || len(b.Ops) == 1
+	isBounded := f.readOnly || op.Quota > 0 || f.isSingle
 	if isBounded || f.router.cfg.Gate.HoldValue(res.ValueBytes(), &f.heldBytes) {
 		keepValues(b, i)
 		return
 	}
 	f.lacksMemory = true
 	b.Results[i] = unkai.Result{Status: unkai.InDoubt, Err: admission.ErrOverloaded}
-	if command.IsReadOnly(op) {
+	if command.IsReadOnly(op) && !res.Won {
 		b.Results[i].Status = unkai.Failed
 	}
 }

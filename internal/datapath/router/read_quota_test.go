@@ -37,7 +37,7 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 		c.sawQuota = c.sawQuota || op.Quota > 0
 		if op.Kind == unkai.Append {
 			c.values[string(op.Key)] = append(c.values[string(op.Key)], op.Value...)
-		} else {
+		} else if op.Kind == unkai.Get {
 			res.Item.Value = b.Keep(c.values[string(op.Key)])
 		}
 		b.Results = append(b.Results, res)
@@ -289,7 +289,7 @@ func TestDeferredBatchFreesItsValues(t *testing.T) {
 // No quota limits these reads, and a gateway admits them all before it knows a size.
 func TestWaitingBatchesHoldLimitedValues(t *testing.T) {
 	t.Run("gat", func(t *testing.T) { testWaitingBatches(t, unkai.Op{Retouch: true}) })
-	t.Run("get before write", func(t *testing.T) { testWaitingBatches(t, unkai.Op{}, unkai.Op{Kind: unkai.Append}) })
+	t.Run("get before write", func(t *testing.T) { testWaitingBatches(t, unkai.Op{}, unkai.Op{Kind: unkai.Touch}) })
 }
 
 func testWaitingBatches(t *testing.T, opsPerKey ...unkai.Op) {
@@ -337,8 +337,12 @@ func testWaitingBatches(t *testing.T, opsPerKey ...unkai.Op) {
 			}
 			return keptBytes, failed
 		}
-		if keptBytes, _ := sendBurst(); keptBytes == 0 || keptBytes > bufferBytes/2 {
-			t.Errorf("the batches kept %d bytes", keptBytes)
+		keptBytes, failed := sendBurst()
+		if stats := cfg.Gate.Stats(); keptBytes == 0 || keptBytes > bufferBytes/2 || stats.Rejected != int64(failed) || !stats.LacksMemory {
+			t.Errorf("the batches kept %d bytes, and %d reads failed; %+v", keptBytes, failed, stats)
+		}
+		for range 200 { // Small values must not hide the large ones
+			rt.Do(&unkai.Batch{Ops: []unkai.Op{{Key: []byte("absent")}}})
 		}
 		if _, failed := sendBurst(); failed > 0 {
 			t.Errorf("%d reads failed after the gate had learned the size", failed)
