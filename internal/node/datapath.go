@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"unkai"
@@ -21,10 +22,21 @@ func (n *instance) openReplica(p *components) {
 		MaxValue:    n.cfg.MaxValue,
 		Distance:    func(key []byte) time.Duration { return p.Router.Distance(key) },
 		IsEventual:  func(key []byte) bool { return n.members.View().IsEventual(key) },
+		StoredSize:  func(key []byte) int { return n.peekStoredSize(p.Replica, key) },
 	})
 	p.Replica.OnValue = p.Gate.RecordValue
 	p.Replica.LimitBackgroundReads(p.Gate.MaxValuesInFlight())
 	n.restoreTrees(p)
+}
+
+// peekStoredSize returns the size of a key's local record, or 0. It does not wait for a stalled disk.
+func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
+	var placement unkai.Placement
+	place := n.members.View().LocateKey(key, &placement)
+	if !slices.Contains(place.Route.Members, n.id) || n.health.IsStalled(n.id) {
+		return 0
+	}
+	return local.PeekSize(place.Bucket, placement.Hash, key)
 }
 
 // openCoordinators creates the coordinators of both consistency modes, and the counters and limits

@@ -43,8 +43,8 @@ func costOf(op *unkai.Op) cost {
 }
 
 // hasUnboundedRead reports whether an operation may load a value beyond its quota. A read cannot be
-// repeated if it or a later operation changes its item. An always-writable read knows only the size of
-// the local record.
+// repeated if it or a later operation changes its item. An always-writable read loads whole
+// records.
 func (g *Gate) hasUnboundedRead(ops []unkai.Op) bool {
 	writesEnd := 0
 	for i := len(ops) - 1; i >= 0; i-- {

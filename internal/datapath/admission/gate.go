@@ -45,6 +45,8 @@ type Config struct {
 	Distance func(key []byte) time.Duration
 	// IsEventual reports whether a key is always writable. It may be nil.
 	IsEventual func(key []byte) bool
+	// StoredSize returns the size of a key's record on this node, or 0. It may be nil.
+	StoredSize func(key []byte) int
 }
 
 const (
@@ -124,11 +126,13 @@ func (g *Gate) MaxValuesInFlight() int { return max(int(4*g.readBytes)/g.cfg.Max
 // A read that finds a larger value must pass the gate again, which then knows its size.
 func (g *Gate) ReadQuota() int {
 	reads := cost(g.Clients.inFlight.Load()).reads()
-	if reads*int64(g.cfg.MaxValue) <= 2*g.readBytes {
+	if g.fitsAnyValues(reads) {
 		return 0
 	}
 	return int(max(2*g.readBytes/reads, largeValue))
 }
+
+func (g *Gate) fitsAnyValues(reads int64) bool { return reads*int64(g.cfg.MaxValue) <= 2*g.readBytes }
 
 // RecordValue reports the size of a value as soon as it is in memory, before its operation ends.
 func (g *Gate) RecordValue(bytes int) {

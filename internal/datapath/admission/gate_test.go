@@ -293,3 +293,39 @@ func TestWaitingGatsDoNotDelayGets(t *testing.T) {
 		}
 	})
 }
+
+// A slow disk returns no value before the gate has admitted all reads.
+func TestGateLooksUpSizesOfUnboundedReads(t *testing.T) {
+	for size, want := range map[int]int64{1 << 20: 8, 100: 100} {
+		synctest.Test(t, func(t *testing.T) {
+			g := New(Config{BufferBytes: 32 << 20, StoredSize: func([]byte) int {
+				time.Sleep(time.Millisecond)
+				return size
+			}})
+			var wg sync.WaitGroup
+			var started atomic.Int64
+			release := make(chan struct{})
+			run := func(b *unkai.Batch) {
+				started.Add(int64(len(b.Ops)))
+				<-release
+				b.Results = make([]unkai.Result, len(b.Ops))
+			}
+			for range 50 {
+				wg.Go(func() {
+					b := &unkai.Batch{Ops: []unkai.Op{{Retouch: true}, {Retouch: true}}}
+					for len(b.Results) == 0 {
+						g.Forwarded.Run(b, 0, run)
+					}
+				})
+				synctest.Wait()
+			}
+			if time.Sleep(100 * time.Millisecond); started.Load() != want {
+				t.Errorf("%d reads of %d bytes have started, want %d", started.Load(), size, want)
+			}
+			close(release)
+			if wg.Wait(); g.Stats() != (Stats{}) {
+				t.Errorf("got %+v", g.Stats())
+			}
+		})
+	}
+}

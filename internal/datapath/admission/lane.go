@@ -82,16 +82,18 @@ func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
 		g.RecordSmallRequest()
 	}
 	var t *ticket
+	peakBytes := g.peakValueBytes.Load()
 	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || l.mayExceedUnboundedReads(all[first:], slice) || !l.tryAdmit(slice) {
 		if t = l.await(b, slice, age); t == nil {
 			b.Reject(ErrOverloaded)
 			return
 		}
 		slice = t.cost
-		if t.maxReads > 2*g.maxUnboundedReads() && l.mayExceedUnboundedReads(all[first:], slice) {
-			l.returnTicket(t)
-			return
-		}
+		peakBytes = t.peakBytes
+	}
+	if slice.reads() > 0 && l.isUnderestimated(all[first:first+int(slice.ops())], peakBytes) {
+		l.cancelAdmission(slice, t)
+		return
 	}
 	b.Ops = all[:first+max(int(slice.ops()), len(b.Held))]
 	run(b)
@@ -110,12 +112,29 @@ func (l *Lane) mayExceedUnboundedReads(ops []unkai.Op, slice cost) bool {
 	return reads*l.gate.peakValueBytes.Load() > l.gate.readBytes && l.gate.hasUnboundedRead(ops[:slice.ops()])
 }
 
-// returnTicket frees the capacity of an admitted ticket that does not run.
-func (l *Lane) returnTicket(t *ticket) {
+// isUnderestimated reports whether admitted unbounded reads must queue again, because values are much
+// larger than peakBytes. It looks up their sizes, which a slow disk would otherwise reveal too late.
+func (l *Lane) isUnderestimated(ops []unkai.Op, peakBytes int64) bool {
+	g := l.gate
+	if g.fitsAnyValues(cost(l.inFlight.Load()).reads()) || !g.hasUnboundedRead(ops) {
+		return false
+	}
+	for i := range ops {
+		if g.cfg.StoredSize != nil && costOf(&ops[i]).reads() > 0 {
+			g.RecordValue(g.cfg.StoredSize(ops[i].Key))
+		}
+	}
+	return g.peakValueBytes.Load() > 2*peakBytes
+}
+
+// cancelAdmission frees the capacity of a slice that does not run. t may be nil.
+func (l *Lane) cancelAdmission(slice cost, t *ticket) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.inFlight.Add(-uint64(t.cost))
-	l.countInFlight(t, -1)
+	l.inFlight.Add(-uint64(slice))
+	if t != nil {
+		l.countInFlight(t, -1)
+	}
 	l.grantTickets(l.gate.now())
 }
 
@@ -253,11 +272,11 @@ func (l *Lane) grantTickets(now time.Duration) {
 		if t.class == heavy && now-t.queuedAt >= sliceAfter+3*t.distance {
 			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), maxSliceOps, l.gate.writeBytes)
 		}
-		if t.isUnbounded {
-			t.maxReads = l.gate.maxUnboundedReads()
-			t.cost = cutSlice(t.ops[:t.cost.ops()], overload.MaxUnits, t.maxReads, l.gate.writeBytes)
-		}
 		l.gate.RecordValue(t.valueBytes)
+		t.peakBytes = l.gate.peakValueBytes.Load()
+		if t.isUnbounded {
+			t.cost = cutSlice(t.ops[:t.cost.ops()], overload.MaxUnits, l.gate.maxUnboundedReads(), l.gate.writeBytes)
+		}
 		l.served = q.served
 		q.remove(t)
 		q.recordGrant(now, t)

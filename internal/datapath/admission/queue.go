@@ -31,7 +31,7 @@ type ticket struct {
 
 	startedAt time.Duration
 	inFlight  int64 // The other units at startedAt
-	maxReads  int64 // Gate.maxUnboundedReads at startedAt
+	peakBytes int64 // Gate.peakValueBytes at startedAt
 }
 
 const (

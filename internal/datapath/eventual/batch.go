@@ -28,7 +28,6 @@ type batch struct {
 	self         topology.Node
 	now          int64
 	tasks        []*task
-	budget       int       // Bytes left for the reads with a quota
 	draining     bool      // Responses must not trigger new requests
 	refetchStart time.Time // Shared by all awaitFetches calls; zero until the first
 	pendingNodes []pendingNode
@@ -120,7 +119,6 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 		return
 	}
 	bt.self = self
-	bt.budget = int(coordinator.SumQuotas(b.Ops[len(b.Results):]))
 	bt.isStarting = c.cfg.IsStarting != nil && c.cfg.IsStarting()
 	c.observeOrder(bt.top)
 	limit := maxTasks
@@ -223,7 +221,7 @@ func (bt *batch) startTasks(tasks []*task, ops []unkai.Op, results []unkai.Resul
 	for i, t := range tasks {
 		results[i] = unkai.Result{}
 		t.startOp(&ops[i], &results[i])
-		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() && !t.deferIfOverQuota() {
+		if t.result.Status == unkai.Unanswered && !t.canSkipFetch() {
 			fetching = bt.fetchFromPeers(t) || fetching
 		}
 	}

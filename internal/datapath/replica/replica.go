@@ -153,11 +153,7 @@ func (r *Local) PeekSize(b unkai.Bucket, hash uint64, key []byte) int {
 	if err != nil { // The read reports it
 		return 0
 	}
-	size := f.ValueLen + f.CausalMetaLen
-	if r.OnValue != nil {
-		r.OnValue(size)
-	}
-	return size
+	return f.ValueLen + f.CausalMetaLen
 }
 
 // awaitDurable calls done when the record of c's key is durable. It reports whether the call has
