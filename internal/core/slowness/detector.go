@@ -210,7 +210,7 @@ func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
 	if p := d.findPeer(from); p != nil {
 		p.report = r
 		p.reportedAt = now
-		p.reportsSlow = p.bootID != 0 && r.Self.IsSlow() // Only a lost connection ends it
+		p.reportsSlow = p.bootID != 0 && r.Self.IsSlow() // Nothing would reset it for an unreachable peer
 	}
 }
 

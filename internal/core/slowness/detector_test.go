@@ -200,6 +200,11 @@ func TestAbsentNodeAccusesNoOne(t *testing.T) {
 	if m.run(2000); accused.IsAvoided() {
 		t.Errorf("the node finds %+v", accused.Findings())
 	}
+	m.run(10_000)
+	accused.RecordReport(m.now, m.machines[0].self, Report{Receiver: Verdict{Cause: Link}}) // On the sender's connection
+	if m.run(3000); accused.IsAvoided() {
+		t.Error("the last report of a dead node does not expire")
+	}
 }
 
 func FuzzReport(f *testing.F) {

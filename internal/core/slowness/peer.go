@@ -62,6 +62,11 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > p.disconnectLimit()) {
 		*p = newPeerState(p.id, conn.BootID)
 	}
+	// A verdict keeps its report during a brief disconnect. A report can also arrive from a peer that
+	// this process cannot reach.
+	if now-p.reportedAt > reportLifetime && conn.BootID == p.bootID {
+		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
+	}
 	wasUp := p.isUp
 	if p.isUp = conn.BootID != 0; !p.isUp {
 		return
@@ -77,9 +82,6 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 	}
 	if now-p.respondedAt > reportLifetime {
 		p.latency = 0
-	}
-	if now-p.reportedAt > reportLifetime {
-		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
 	}
 	p.gauge.peak = decayPeak(p.gauge.peak, p.delay(), elapsed)
 }
