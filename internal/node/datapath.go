@@ -29,11 +29,11 @@ func (n *instance) openReplica(p *components) {
 	n.restoreTrees(p)
 }
 
-// peekStoredSize returns the size of a key's local record, or 0. It does not wait for a stalled disk.
+// peekStoredSize returns the size of a key's local record, or 0. It does not wait for a slow disk.
 func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 	var placement unkai.Placement
 	place := n.members.View().LocateKey(key, &placement)
-	if !slices.Contains(place.Route.Members, n.id) || n.health.IsStalled(n.id) {
+	if !slices.Contains(place.Route.Members, n.id) || n.health.IsSlow(n.id) {
 		return 0
 	}
 	return local.PeekSize(place.Bucket, placement.Hash, key)

@@ -1,6 +1,8 @@
 package admission
 
 import (
+	"iter"
+
 	"unkai"
 	"unkai/internal/core/command"
 )
@@ -42,19 +44,30 @@ func costOf(op *unkai.Op) cost {
 	return newCost(1, reads, largeBytes)
 }
 
-// hasUnboundedRead reports whether an operation may load a value beyond its quota. A read cannot be
-// repeated if it or a later operation changes its item. An always-writable read loads whole
-// records.
+// unboundedReads returns the operations that may load a value beyond their quota. A read cannot be
+// repeated if it or a later operation changes its item. An always-writable read loads whole records.
+func (g *Gate) unboundedReads(ops []unkai.Op) iter.Seq[*unkai.Op] {
+	return func(yield func(*unkai.Op) bool) {
+		writesEnd := 0
+		for i := len(ops) - 1; i >= 0; i-- {
+			op := &ops[i]
+			if writesEnd == 0 && !command.IsReadOnly(op) {
+				writesEnd = i + 1
+			}
+			if costOf(op).reads() == 0 {
+				continue
+			}
+			isWritten := i < writesEnd && command.WritesKey(ops[i:writesEnd], op.Key)
+			if (isWritten || g.cfg.IsEventual(op.Key)) && !yield(op) {
+				return
+			}
+		}
+	}
+}
+
 func (g *Gate) hasUnboundedRead(ops []unkai.Op) bool {
-	writesEnd := 0
-	for i := len(ops) - 1; i >= 0; i-- {
-		op := &ops[i]
-		if writesEnd == 0 && !command.IsReadOnly(op) {
-			writesEnd = i + 1
-		}
-		if costOf(op).reads() > 0 && (i < writesEnd && command.WritesKey(ops[i:writesEnd], op.Key) || g.cfg.IsEventual(op.Key)) {
-			return true
-		}
+	for range g.unboundedReads(ops) {
+		return true
 	}
 	return false
 }

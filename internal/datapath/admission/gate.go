@@ -75,7 +75,7 @@ type Gate struct {
 	// each small one. All reads in flight count at this size.
 	valueBytes atomic.Int64
 	// peakValueBytes is the largest recent value. It falls only with time. Unbounded reads count at
-	// this size. See hasUnboundedRead.
+	// this size. See unboundedReads.
 	peakValueBytes atomic.Int64
 	heldBytes      atomic.Int64 // See HoldValue
 	sawSmall       atomic.Bool  // A flag spares small requests a clock read
@@ -92,6 +92,9 @@ func New(cfg Config) *Gate {
 	}
 	if cfg.IsEventual == nil {
 		cfg.IsEventual = func([]byte) bool { return false }
+	}
+	if cfg.StoredSize == nil {
+		cfg.StoredSize = func([]byte) int { return 0 }
 	}
 	// A value in flight has several copies, and a write has more for each replica.
 	g := &Gate{
@@ -134,7 +137,7 @@ func (g *Gate) ReadQuota() int {
 
 func (g *Gate) fitsAnyValues(reads int64) bool { return reads*int64(g.cfg.MaxValue) <= 2*g.readBytes }
 
-// RecordValue reports the size of a value as soon as it is in memory, before its operation ends.
+// RecordValue reports the size of a value as soon as it is known, before its operation ends.
 func (g *Gate) RecordValue(bytes int) {
 	if bytes >= largeValue {
 		atomicutil.StoreMax(&g.valueBytes, int64(bytes))

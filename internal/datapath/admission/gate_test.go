@@ -296,7 +296,7 @@ func TestWaitingGatsDoNotDelayGets(t *testing.T) {
 
 // A slow disk returns no value before the gate has admitted all reads.
 func TestGateLooksUpSizesOfUnboundedReads(t *testing.T) {
-	for size, want := range map[int]int64{1 << 20: 8, 100: 100} {
+	for size, want := range map[int]int64{1 << 20: 6, 100: 100} {
 		synctest.Test(t, func(t *testing.T) {
 			g := New(Config{BufferBytes: 32 << 20, StoredSize: func([]byte) int {
 				time.Sleep(time.Millisecond)
@@ -327,5 +327,25 @@ func TestGateLooksUpSizesOfUnboundedReads(t *testing.T) {
 				t.Errorf("got %+v", g.Stats())
 			}
 		})
+	}
+}
+
+// The siblings of an always-writable key can exceed the limit on a value many times.
+func TestIdleGateLooksUpSizesOfMultiGet(t *testing.T) {
+	var lookups []string
+	s := &server{Gate: New(Config{
+		BufferBytes: 64 << 20,
+		IsEventual:  func(key []byte) bool { return string(key) == "cart" },
+		StoredSize: func(key []byte) int {
+			lookups = append(lookups, string(key))
+			return 16 << 20
+		},
+	})}
+	b := &unkai.Batch{Ops: slices.Repeat([]unkai.Op{{Key: []byte("cart")}, {Key: []byte("strong")}}, 4)}
+	for len(b.Results) == 0 {
+		s.Clients.Run(b, 0, s.run)
+	}
+	if len(b.Results) != 1 || slices.Contains(lookups, "strong") {
+		t.Errorf("%d reads ran at once, after lookups of %q", len(b.Results), lookups)
 	}
 }

@@ -116,15 +116,15 @@ func (l *Lane) mayExceedUnboundedReads(ops []unkai.Op, slice cost) bool {
 // larger than peakBytes. It looks up their sizes, which a slow disk would otherwise reveal too late.
 func (l *Lane) isUnderestimated(ops []unkai.Op, peakBytes int64) bool {
 	g := l.gate
-	if g.fitsAnyValues(cost(l.inFlight.Load()).reads()) || !g.hasUnboundedRead(ops) {
+	if len(ops) == 1 && g.fitsAnyValues(cost(l.inFlight.Load()).reads()) { // The siblings in a multi-get may not fit
 		return false
 	}
-	for i := range ops {
-		if g.cfg.StoredSize != nil && costOf(&ops[i]).reads() > 0 {
-			g.RecordValue(g.cfg.StoredSize(ops[i].Key))
+	for op := range g.unboundedReads(ops) {
+		if g.RecordValue(g.cfg.StoredSize(op.Key)); g.peakValueBytes.Load() > 2*peakBytes {
+			return true
 		}
 	}
-	return g.peakValueBytes.Load() > 2*peakBytes
+	return false
 }
 
 // cancelAdmission frees the capacity of a slice that does not run. t may be nil.

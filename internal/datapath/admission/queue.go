@@ -23,7 +23,7 @@ type ticket struct {
 	ops         []unkai.Op // Valid while it is queued
 	cost        cost
 	valueBytes  int  // Of the first operation, if it is a deferred read
-	isUnbounded bool // See hasUnboundedRead
+	isUnbounded bool // See Gate.unboundedReads
 	distance    time.Duration
 	queuedAt    time.Duration
 	element     *list.Element // nil once it has left its queue

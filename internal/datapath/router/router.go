@@ -133,7 +133,7 @@ func areRejectedRemotely(results []unkai.Result) bool {
 			return false
 		}
 	}
-	return true
+	return len(results) > 0
 }
 
 func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
