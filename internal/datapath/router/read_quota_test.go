@@ -7,11 +7,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/atomicutil"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/overload"
 	"unkai/internal/core/topology"
@@ -346,6 +348,50 @@ func testWaitingBatches(t *testing.T, opsPerKey ...unkai.Op) {
 		}
 		if _, failed := sendBurst(); failed > 0 {
 			t.Errorf("%d reads failed after the gate had learned the size", failed)
+		}
+	})
+}
+
+// retentionMeter records the largest buffer for values that a batch has brought into a call.
+type retentionMeter struct {
+	mapCoordinator
+	retained atomic.Int64
+}
+
+func (c *retentionMeter) Do(b *unkai.Batch) {
+	atomicutil.StoreMax(&c.retained, int64(cap(b.Values)))
+	c.mapCoordinator.Do(b)
+}
+
+// No budget covers the buffer of a worker that is idle or waits at the gate.
+func TestWaitingWorkerRetainsNoLargeValue(t *testing.T) {
+	t.Run("between slices", func(t *testing.T) { testRetention(t, 0) })
+	t.Run("after a deferred read", func(t *testing.T) { testRetention(t, 1000) })
+}
+
+func testRetention(t *testing.T, room int) {
+	synctest.Test(t, func(t *testing.T) {
+		value := make([]byte, 900_000)
+		c := new(retentionMeter)
+		c.values = map[string][]byte{"k": value}
+		gate := admission.New(admission.Config{BufferBytes: 8 << 20})
+		gate.RecordValue(len(value)) // Each slice has one read
+		server := router.NewServer(gate, c)
+		defer server.Close()
+		cfg := newGatewayConfig(t, c, topology.MaxFeatureLevel)
+		for _, node := range cfg.Network.(*peertest.Network).Nodes {
+			node.Serve = server.Serve
+			node.Delay = time.Millisecond // The worker is idle before the next request
+		}
+		b := unkai.Batch{Ops: slices.Repeat([]unkai.Op{{Key: []byte("k")}}, 4), Room: room}
+		for rt := router.New(cfg); len(b.Results) < len(b.Ops); {
+			rt.Do(&b)
+		}
+		if slices.ContainsFunc(b.Results, func(res unkai.Result) bool { return len(res.Item.Value) != len(value) }) {
+			t.Error("a value is incomplete")
+		}
+		if retained := c.retained.Load(); retained > 0 {
+			t.Errorf("a worker retained %d bytes", retained)
 		}
 	})
 }

@@ -33,7 +33,7 @@ const (
 	// maxWorkers limits the forwarded batches that run concurrently.
 	maxWorkers        = 4096
 	workerIdleTimeout = 10 * time.Second
-	// maxIdleBuffer limits the bytes that an idle worker retains.
+	// maxIdleBuffer limits the bytes that an idle or waiting worker retains.
 	maxIdleBuffer = 32 << 10
 	// maxReply limits the bytes of values in one response. The last value may exceed it.
 	maxReply = 1 << 20
@@ -114,7 +114,7 @@ func (s *Server) runWorker(req *peer.Request) {
 	for {
 		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
 		reply = s.handleRequest(req, &b, reply[:0])
-		if cap(reply) > maxIdleBuffer || hasLargeValue {
+		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue { // A reply omits deferred values
 			reply, b = nil, unkai.Batch{}
 		}
 		idle.Reset(workerIdleTimeout)
@@ -148,7 +148,8 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 	return reply
 }
 
-// runSlices runs b as the gate admits it, until its values fill a response.
+// runSlices runs b as the gate admits it. It stops after a slice with large values, because no budget
+// covers them while b waits. The sender repeats the remaining operations.
 func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
 	if isBackground(b) {
 		doWithinQuotas(s.local, b)
@@ -164,7 +165,7 @@ func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
 	}
 	start := coordinator.Uptime()
 	for age := time.Duration(0); ; age = coordinator.Uptime() - start {
-		if s.gate.Forwarded.Run(b, age, run); !isComplete || len(b.Results) == len(b.Ops) || len(b.Values) >= maxReply {
+		if s.gate.Forwarded.Run(b, age, run); !isComplete || len(b.Results) == len(b.Ops) || len(b.Values) > maxIdleBuffer {
 			return
 		}
 		for req.IsCongested() {
