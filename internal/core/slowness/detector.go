@@ -129,9 +129,6 @@ func (d *Detector) judgeSelf() Verdict {
 	var accusers, stallReports, measured, stalled int
 	for i := range d.peers {
 		p := &d.peers[i]
-		if p.isAbsent(d.now) {
-			continue
-		}
 		accusers += countIf(p.report.Receiver.IsSlow())
 		stallReports += countIf(p.report.Receiver.Stalled)
 		measured += countIf(p.isMeasured(d.now) || p.gauge.hasEvidence())
@@ -167,8 +164,19 @@ func (d *Detector) Findings() (out []Finding) {
 	}
 	add(Finding{d.self, d.verdict, d.load})
 	for i := range d.peers {
-		if p := &d.peers[i]; !d.isCutOff && (p.isUp || p.hasReconnected || p.reportsSlow) {
+		if p := &d.peers[i]; !d.isCutOff && (p.isUp || p.hasReconnected) {
 			add(Finding{p.id, mergeVerdicts(p.report.Self, p.measuredVerdict()), p.report.Load})
+		}
+	}
+	return out
+}
+
+// Absentees returns the disconnected nodes that will be slow if they return now. Requests must avoid them
+// from the first moment, which precedes the next step.
+func (d *Detector) Absentees() (out []unkai.NodeID) {
+	for i := range d.peers {
+		if p := &d.peers[i]; p.lateBootID != 0 && !d.isCutOff {
+			out = append(out, p.id)
 		}
 	}
 	return out
@@ -177,7 +185,7 @@ func (d *Detector) Findings() (out []Finding) {
 // IsAvoided reports whether some node routes this node's keys to another coordinator.
 func (d *Detector) IsAvoided() bool {
 	for i := range d.peers {
-		if p := &d.peers[i]; p.report.Receiver.IsSlow() && !p.isAbsent(d.now) {
+		if d.peers[i].report.Receiver.IsSlow() {
 			return true
 		}
 	}
@@ -210,7 +218,6 @@ func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
 	if p := d.findPeer(from); p != nil {
 		p.report = r
 		p.reportedAt = now
-		p.reportsSlow = p.bootID != 0 && r.Self.IsSlow() // Nothing would reset it for an unreachable peer
 	}
 }
 

@@ -157,53 +157,52 @@ func TestNodeThatReachesNoPeerBlamesItself(t *testing.T) {
 	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Link, true}})
 }
 
-// A node with very little CPU time also loses its connections, for seconds at a time.
-func TestVerdictOutlivesDisconnectOnlyIfNodeAgreed(t *testing.T) {
-	m := newModel(3)
-	first, others := m.machines[0], m.machines[1:]
-	first.lag = 100
-	m.run(3000)
-	first.isDisconnected = true
-	m.run(4000)
-	expectFindings(t, others, Finding{Node: 1, Verdict: Verdict{Cause: CPU}})
-	first.isDisconnected = false
-	for range 20 {
-		m.run(modelStep)
-		expectFindings(t, others, Finding{Node: 1, Verdict: Verdict{Cause: CPU}})
+// A node with very little CPU time loses its connections, even before its first verdict.
+func TestLateNodeReturnsSlow(t *testing.T) {
+	for name, c := range map[string]struct {
+		lateFor Millis
+		awayFor Millis
+		isSlow  bool
+	}{
+		"before a verdict": {300, 1300, true},
+		"after a verdict":  {3000, 4000, true},
+		"never late":       {0, 1300, false},
+		"long outage":      {3000, 11_000, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newModel(3)
+			first, others := m.machines[0], m.machines[1:]
+			first.lag = 100
+			m.run(c.lateFor)
+			first.isDisconnected = true
+			m.run(c.awayFor)
+			expectFindings(t, others) // It is reported as down
+			if absentees := others[0].Absentees(); slices.Equal(absentees, []unkai.NodeID{1}) != c.isSlow {
+				t.Errorf("the absentees are %v", absentees)
+			}
+			first.isDisconnected = false
+			m.run(modelStep)
+			for i := 0; i == 0 || c.isSlow && i < 40; i++ {
+				if findings := others[0].Findings(); (len(findings) == 1) != c.isSlow {
+					t.Fatalf("step %d after the return finds %+v", i, findings)
+				}
+				m.run(modelStep)
+			}
+			first.lag = 0
+			m.run(20_000)
+			expectFindings(t, m.machines)
+		})
 	}
-	first.isDisconnected = true
-	m.run(11_000)
-	expectFindings(t, others)
-	others[0].RecordReport(m.now, first.self, Report{Self: Verdict{Cause: CPU}}) // On the node's own connection
-	m.run(11_000)
-	expectFindings(t, others)
-
-	m = newModel(3) // A partition delays the responses before it breaks the connections.
-	first, others = m.machines[0], m.machines[1:]
-	first.link = 1 << 30
-	m.run(1000)
-	expectFindings(t, others, Finding{Node: 1, Verdict: Verdict{Cause: Link}})
-	first.isDisconnected = true
-	m.run(2000)
-	*first = machine{Detector: first.Detector}
-	m.run(modelStep)
-	expectFindings(t, others)
 }
 
-func TestAbsentNodeAccusesNoOne(t *testing.T) {
+func TestReportOfUnreachableNodeExpires(t *testing.T) {
 	m := newModel(3)
-	accused := m.machines[2]
-	for _, accuser := range m.machines[:2] {
-		accused.RecordReport(m.now, accuser.self, Report{Self: Verdict{Cause: CPU}, Receiver: Verdict{Cause: Link}})
-		accuser.isDisconnected = true
-	}
-	if m.run(2000); accused.IsAvoided() {
-		t.Errorf("the node finds %+v", accused.Findings())
-	}
-	m.run(10_000)
-	accused.RecordReport(m.now, m.machines[0].self, Report{Receiver: Verdict{Cause: Link}}) // On the sender's connection
+	accuser, accused := m.machines[0], m.machines[1]
+	accuser.isDisconnected = true
+	m.run(3000)
+	accused.RecordReport(m.now, accuser.self, Report{Receiver: Verdict{Cause: Link}}) // On the sender's connection
 	if m.run(3000); accused.IsAvoided() {
-		t.Error("the last report of a dead node does not expire")
+		t.Error("the node is still avoided")
 	}
 }
 

@@ -8,9 +8,10 @@ const (
 	// maxDisconnect is how long a verdict outlives a connection. A link that drops large packets
 	// breaks each new connection. After a longer time the node is down, not slow.
 	maxDisconnect Millis = 1500
-	// maxSlowDisconnect applies instead to a node that reports itself as slow. A node with very little
-	// CPU time needs seconds to reconnect.
-	maxSlowDisconnect Millis = 10_000
+	// A node with very little CPU time loses its connections, and needs seconds to restore them. If it
+	// was late before and returns within maxAbsence, it is slow with at least returnScore.
+	maxAbsence  Millis = 10_000
+	returnScore Millis = 100
 	// longAgo precedes every time that a Detector sees.
 	longAgo Millis = -1 << 50
 )
@@ -27,6 +28,7 @@ type Peer struct {
 type peerState struct {
 	id             unkai.NodeID
 	bootID         uint64
+	lateBootID     uint64 // Of a process that was late when it lost its connection; 0 once it is back
 	isUp           bool
 	hasReconnected bool // Since the first evidence
 	upAt           Millis
@@ -40,9 +42,8 @@ type peerState struct {
 	waited       Millis // For that response
 	latency      Millis // Of the last response
 
-	report      Report
-	reportedAt  Millis
-	reportsSlow bool // In its last report, even if that has expired
+	report     Report
+	reportedAt Millis
 }
 
 func newPeerState(id unkai.NodeID, bootID uint64) peerState {
@@ -59,8 +60,14 @@ func newPeerState(id unkai.NodeID, bootID uint64) peerState {
 
 // observe applies the state of the connection, and the passing of time.
 func (p *peerState) observe(now, elapsed Millis, conn Peer) {
-	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > p.disconnectLimit()) {
-		*p = newPeerState(p.id, conn.BootID)
+	if p.isUp && conn.BootID == 0 && p.gauge.score > 0 {
+		p.lateBootID = p.bootID
+	}
+	if now-p.upAt > maxAbsence {
+		p.lateBootID = 0
+	}
+	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > maxDisconnect) {
+		p.reset(conn.BootID)
 	}
 	// A verdict keeps its report during a brief disconnect. A report can also arrive from a peer that
 	// this process cannot reach.
@@ -71,6 +78,11 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 	if p.isUp = conn.BootID != 0; !p.isUp {
 		return
 	}
+	if p.lateBootID == p.bootID {
+		p.gauge.isSlow = true
+		p.gauge.score = max(p.gauge.score, returnScore)
+	}
+	p.lateBootID = 0
 	p.upAt = now
 	p.hasReconnected = p.gauge.hasEvidence() && (p.hasReconnected || !wasUp)
 	// The route between zones can change. Within a zone, a longer round trip is a fault.
@@ -86,15 +98,17 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 	p.gauge.peak = decayPeak(p.gauge.peak, p.delay(), elapsed)
 }
 
-func (p *peerState) disconnectLimit() Millis {
-	if p.reportsSlow {
-		return maxSlowDisconnect
+// reset forgets the measurements. A late process keeps its distance, which its slow responses would
+// otherwise replace.
+func (p *peerState) reset(bootID uint64) {
+	next := newPeerState(p.id, bootID)
+	if p.lateBootID != 0 && (bootID == 0 || bootID == p.lateBootID) {
+		next.lateBootID = p.lateBootID
+		next.upAt = p.upAt
+		next.distance = p.distance
 	}
-	return maxDisconnect
+	*p = next
 }
-
-// isAbsent reports whether the peer's state is too old to say anything about this node.
-func (p *peerState) isAbsent(now Millis) bool { return p.reportsSlow && now-p.upAt > maxDisconnect }
 
 // delay returns the response time that distance and its jitter do not explain.
 func (p *peerState) delay() Millis { return max(max(p.waited, p.latency)-2*max(p.distance, 0), 0) }

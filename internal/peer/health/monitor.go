@@ -135,11 +135,12 @@ func (m *Monitor) step(src Sources, in *slowness.Input) (plan slowness.Plan, isA
 	}
 	plan = m.detector.Step(*in)
 	findings, isAvoided := m.detector.Findings(), m.detector.IsAvoided()
+	absentees := m.detector.Absentees()
 	m.mu.Unlock()
 
 	// A forwarded operation takes up to three round trips.
 	m.lateAfter.Store(int64(time.Millisecond) * (slowness.MinDelay + 3*plan.Distance))
-	hasChanged := m.publish(top, findings)
+	hasChanged := m.publish(top, findings, absentees)
 	m.handover.update(m.now(), hasChanged || isAvoided)
 	for _, id := range plan.Probes {
 		m.sendProbe(id)

@@ -77,9 +77,9 @@ func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 }
 
 // publish replaces the view, and reports whether the avoided nodes have changed.
-func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding) bool {
+func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, absentees []unkai.NodeID) bool {
 	old := m.view.Load()
-	if len(old.findings)+len(findings) == 0 {
+	if len(old.findings)+len(old.members.slow)+len(findings)+len(absentees) == 0 {
 		return false
 	}
 	v := &view{findings: findings, members: memberStates{epoch: top.Epoch}}
@@ -96,11 +96,14 @@ func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding) b
 				"hint", "check that node's disk, CPU limit or network; it gets its work back automatically")
 		}
 	}
-	for _, id := range old.members.slow {
-		if !slices.Contains(v.members.slow, id) && m.isUp(id) {
-			m.log.Info("a node is no longer slow", "node", id.String())
+	for _, f := range old.findings {
+		if f.IsSlow() && !slices.Contains(v.members.slow, f.Node) && m.isUp(f.Node) {
+			m.log.Info("a node is no longer slow", "node", f.Node.String())
 		}
 	}
+	v.members.slow = append(v.members.slow, absentees...)
+	slices.Sort(v.members.slow)
+	v.members.slow = slices.Compact(v.members.slow)
 	if len(v.members.slow) > 0 {
 		v.members.up = slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return !m.isUp(id) })
 		v.avoidance = old.avoidance
