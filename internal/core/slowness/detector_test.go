@@ -180,6 +180,10 @@ func TestLateNodeReturnsSlow(t *testing.T) {
 			if absentees := others[0].Absentees(); slices.Equal(absentees, []unkai.NodeID{1}) != c.isSlow {
 				t.Errorf("the absentees are %v", absentees)
 			}
+			away := Input{Now: m.now, Peers: []Peer{{ID: 1}, {ID: 3, BootID: 1}}}
+			if c.isSlow && !others[0].Step(away).IsUrgent {
+				t.Error("the next step may follow too late")
+			}
 			first.isDisconnected = false
 			m.run(modelStep)
 			for i := 0; i == 0 || c.isSlow && i < 40; i++ {

@@ -5,7 +5,7 @@ import "unkai"
 const (
 	// reportLifetime is how long a peer's report, and a measurement of the peer, remain valid.
 	reportLifetime Millis = 2000
-	// maxDisconnect is how long a verdict outlives a connection. A link that drops large packets
+	// maxDisconnect is how long the measurements outlive a connection. A link that drops large packets
 	// breaks each new connection. After a longer time the node is down, not slow.
 	maxDisconnect Millis = 1500
 	// A node with very little CPU time loses its connections, and needs seconds to restore them. If it

@@ -33,8 +33,10 @@ const (
 	// maxWorkers limits the forwarded batches that run concurrently.
 	maxWorkers        = 4096
 	workerIdleTimeout = 10 * time.Second
-	// maxIdleBuffer limits the bytes that an idle or waiting worker retains.
+	// maxIdleBuffer limits the bytes that an idle worker retains.
 	maxIdleBuffer = 32 << 10
+	// maxWaitingValues limits the bytes that a batch retains between slices. A lower limit costs round trips.
+	maxWaitingValues = 256 << 10
 	// maxReply limits the bytes of values in one response. The last value may exceed it.
 	maxReply = 1 << 20
 	// congestionPollInterval is how often a worker checks whether its sender reads again. The transport
@@ -165,7 +167,7 @@ func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
 	}
 	start := coordinator.Uptime()
 	for age := time.Duration(0); ; age = coordinator.Uptime() - start {
-		if s.gate.Forwarded.Run(b, age, run); !isComplete || len(b.Results) == len(b.Ops) || len(b.Values) > maxIdleBuffer {
+		if s.gate.Forwarded.Run(b, age, run); !isComplete || len(b.Results) == len(b.Ops) || len(b.Values) > maxWaitingValues {
 			return
 		}
 		for req.IsCongested() {

@@ -76,7 +76,8 @@ func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 	return v.hasQuorums && slices.Contains(v.avoided, id) && (!slices.Contains(v.receivers, id) || m.IsStalled(id))
 }
 
-// publish replaces the view, and reports whether the avoided nodes have changed.
+// publish replaces the view, and reports whether a handover starts. One also starts when an avoided
+// node returns, because that node still coordinates its keys.
 func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, absentees []unkai.NodeID) bool {
 	old := m.view.Load()
 	if len(old.findings)+len(old.members.slow)+len(findings)+len(absentees) == 0 {
@@ -112,7 +113,7 @@ func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, a
 		}
 	}
 	m.view.Store(v)
-	return !slices.Equal(v.avoided, old.avoided)
+	return !slices.Equal(v.avoided, old.avoided) || !slices.Equal(v.members.up, old.members.up)
 }
 
 func isReceiver(top *topology.Topology, id unkai.NodeID) bool {
