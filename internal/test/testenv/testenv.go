@@ -56,8 +56,14 @@ func SkipIfReduced(t *testing.T) {
 // detector makes sync.Pool drop items at random, so the counts vary from run to run.
 func SkipAllocsUnderRace(t *testing.T) {
 	t.Helper()
+	SkipUnderRace(t, "allocation counts vary")
+}
+
+// SkipUnderRace skips a test that cannot hold if the race detector is on.
+func SkipUnderRace(t *testing.T, reason string) {
+	t.Helper()
 	if raceEnabled {
-		t.Skip("allocation counts vary under the race detector; run it without -race")
+		t.Skip(reason + " under the race detector; run it without -race")
 	}
 }
 
