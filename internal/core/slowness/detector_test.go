@@ -53,7 +53,7 @@ func (m *model) step(from *machine) {
 			continue
 		}
 		if from.isDisconnected || to.isDisconnected {
-			in.Peers = append(in.Peers, Peer{ID: to.self, RoundTrip: -1})
+			in.Peers = append(in.Peers, Peer{ID: to.self, RoundTrip: -1, SameZone: from.distance+to.distance == 0})
 			continue
 		}
 		distance := from.distance + to.distance
@@ -160,19 +160,22 @@ func TestNodeThatReachesNoPeerBlamesItself(t *testing.T) {
 // A node with very little CPU time loses its connections, even before its first verdict.
 func TestLateNodeReturnsSlow(t *testing.T) {
 	for name, c := range map[string]struct {
-		lateFor Millis
-		awayFor Millis
-		isSlow  bool
+		lateFor  Millis
+		awayFor  Millis
+		distance Millis
+		isSlow   bool
 	}{
-		"before a verdict": {300, 1300, true},
-		"after a verdict":  {3000, 4000, true},
-		"never late":       {0, 1300, false},
-		"long outage":      {3000, 11_000, false},
+		"before a verdict": {300, 1300, 0, true},
+		"after a verdict":  {3000, 4000, 0, true},
+		"never late":       {0, 1300, 0, false},
+		"long outage":      {3000, 11_000, 0, false},
+		"other zone":       {3000, 4000, 10, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newModel(3)
 			first, others := m.machines[0], m.machines[1:]
 			first.lag = 100
+			first.distance = c.distance
 			m.run(c.lateFor)
 			first.isDisconnected = true
 			m.run(c.awayFor)

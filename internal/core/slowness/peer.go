@@ -60,7 +60,8 @@ func newPeerState(id unkai.NodeID, bootID uint64) peerState {
 
 // observe applies the state of the connection, and the passing of time.
 func (p *peerState) observe(now, elapsed Millis, conn Peer) {
-	if p.isUp && conn.BootID == 0 && p.gauge.score > 0 {
+	// After a partition between zones, each side would otherwise accuse the other's healthy nodes.
+	if p.isUp && conn.BootID == 0 && conn.SameZone && p.gauge.score > 0 {
 		p.lateBootID = p.bootID
 	}
 	if now-p.upAt > maxAbsence {

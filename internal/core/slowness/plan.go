@@ -82,7 +82,8 @@ func (d *Detector) planProbes() Plan {
 	var due []*peerState
 	for i := range d.peers {
 		p := &d.peers[(uint64(i)+uint64(d.self)>>1)%uint64(len(d.peers))] // Processes choose different references
-		plan.IsUrgent = plan.IsUrgent || p.gauge.hasEvidence() || p.lateBootID != 0 // One long step would drain returnScore
+		// One long step would drain the score of a late node that returns.
+		plan.IsUrgent = plan.IsUrgent || p.gauge.hasEvidence() || p.lateBootID != 0
 		if !p.isUp {
 			continue
 		}
