@@ -37,10 +37,12 @@ func (c *mapCoordinator) Do(b *unkai.Batch) {
 	for first := true; len(b.Results) < len(b.Ops) && (first || b.Room == 0 || len(b.Values) < b.Room); first = false {
 		op, res := &b.Ops[len(b.Results)], unkai.Result{Status: unkai.OK, Item: unkai.Item{CAS: 1}}
 		c.sawQuota = c.sawQuota || op.Quota > 0
-		if op.Kind == unkai.Append {
+		switch op.Kind {
+		case unkai.Append:
 			c.values[string(op.Key)] = append(c.values[string(op.Key)], op.Value...)
-		} else if op.Kind == unkai.Get {
+		case unkai.Get:
 			res.Item.Value = b.Keep(c.values[string(op.Key)])
+		default:
 		}
 		b.Results = append(b.Results, res)
 	}
