@@ -18,19 +18,29 @@ const maxQueueing Micros = 200_000
 // Limit grows while admitted work is fast, and shrinks while that work queues. Use NewLimit.
 type Limit struct {
 	scale int64
-	units int64
+	// maxBase limits the part of base that distance does not explain. A limit at its minimum cannot tell
+	// slow disks from the queueing that other processes cause, so they would raise each other's latency.
+	maxBase Micros
+	units   int64
 	// base is the latency without queueing, which distance and the disks cause.
 	base     Micros
 	lastMean Micros // The latency in the previous window
 
-	// The current window.
+	window window
+}
+
+// window sums the samples since the last adjustment.
+type window struct {
 	start     Micros
 	work      int64
 	totalTime Micros // Weighted by work
 }
 
 // NewLimit returns a limit whose minimum, initial value and queueing are multiplied by scale.
-func NewLimit(scale int64) Limit { return Limit{scale: scale, units: scale * InitialUnits} }
+// It accepts a fifth of the request timeout as the latency of slow disks.
+func NewLimit(scale int64, timeout Micros) Limit {
+	return Limit{scale: scale, maxBase: timeout / 5, units: scale * InitialUnits}
+}
 
 // Units returns the current limit.
 func (l *Limit) Units() int64 { return l.units }
@@ -57,28 +67,33 @@ func (l *Limit) Record(s Sample) {
 	if s.InFlight+s.Units > l.units/2 && max(latency, l.lastMean) < growBelow {
 		l.units = min(l.units+s.Units, MaxUnits) // Doubles in each round trip
 	}
-	if s.Start < l.start { // It was admitted under an earlier limit
+	w := &l.window
+	if s.Start < w.start { // It was admitted under an earlier limit
 		return
 	}
-	l.work += s.Units
-	l.totalTime += latency * s.Units
+	w.work += s.Units
+	w.totalTime += latency * s.Units
 	// The fast requests of a window end first, so it must last long enough to include the slow ones.
-	mean := l.totalTime / l.work
-	if s.End-l.start < max(2*target, mean*3/2) {
+	mean := w.totalTime / w.work
+	if s.End-w.start < max(2*target, mean*3/2) {
 		return
 	}
 	switch {
 	case l.units == minUnits && min(mean, l.lastMean) > l.base: // Less work would not be faster
-		l.base += (min(mean, l.lastMean) - l.base) / 4 // Slowly, because a pause looks the same
+		l.base += (min(mean, l.lastMean, l.maxBase+s.Distance) - l.base) / 4 // Slowly, because a pause looks the same
 	case mean > target:
 		l.units = max(l.units*target/min(mean, 4*target), minUnits)
 	case mean < l.base:
 		l.base -= (l.base - mean) / 4
 	}
-	*l = Limit{scale: l.scale, units: l.units, base: l.base, lastMean: mean, start: s.End}
+	l.lastMean = mean
+	l.window = window{start: s.End}
 }
 
 // Relax moves an unused limit toward InitialUnits, because the next load may be of another kind.
 func (l *Limit) Relax(now Micros) {
-	*l = Limit{scale: l.scale, units: max(l.units/2, l.scale*InitialUnits), base: l.base * 7 / 8, start: now}
+	l.units = max(l.units/2, l.scale*InitialUnits)
+	l.base = l.base * 7 / 8
+	l.lastMean = 0
+	l.window = window{start: now}
 }

@@ -103,8 +103,8 @@ func New(cfg Config) *Gate {
 		readBytes:  cfg.BufferBytes / 8,
 		writeBytes: min(cfg.BufferBytes/16, maxWriteBytes),
 	}
-	g.Clients.init(g, overload.NewLimit(1))
-	g.Forwarded.init(g, overload.NewLimit(forwardedScale))
+	g.Clients.init(g, overload.NewLimit(1, cfg.Timeout.Microseconds()))
+	g.Forwarded.init(g, overload.NewLimit(forwardedScale, cfg.Timeout.Microseconds()))
 	return g
 }
 

@@ -102,6 +102,23 @@ func TestOverloadKeepsCapacityAndEnds(t *testing.T) {
 	}
 }
 
+func TestStalledLaneIsOverloaded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		s := &server{Gate: New(Config{}), fixed: 10 * time.Second}
+		for range 20 {
+			wg.Go(func() { s.send(nil, unkai.Op{Kind: unkai.Set}, 8) })
+		}
+		for second := 1; second < 10; second++ {
+			time.Sleep(time.Second)
+			if stats := s.Stats(); !stats.IsOverloaded {
+				t.Errorf("second %d: %+v", second, stats)
+			}
+		}
+		wg.Wait()
+	})
+}
+
 func TestPipelinesWaitWhileLightClientsPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wg sync.WaitGroup
@@ -149,6 +166,19 @@ func TestFixedLatencyIsNotOverload(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLongerTimeoutAllowsSlowerDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		s := &server{Gate: New(Config{Timeout: 5 * time.Second}), fixed: 800 * time.Millisecond}
+		s.offer(&wg, 300, 40, 2*time.Second)
+		timely := s.offer(&wg, 300, 3, 2*time.Second)
+		wg.Wait()
+		if timely.Load() != 900 {
+			t.Errorf("%d of 900 requests were timely", timely.Load())
+		}
+	})
 }
 
 func TestBytesInFlightAreLimited(t *testing.T) {

@@ -59,6 +59,17 @@ func (l *Lane) recordDroppedValue() {
 	l.pressure.lacksMemory = true
 }
 
+// hasStandingQueue reports whether a request has waited for standingWait. A stalled lane grants nothing,
+// so it records no waits. l.mu must be held.
+func (l *Lane) hasStandingQueue(now time.Duration) bool {
+	for _, c := range []class{light, heavy} {
+		if q := &l.queues[c]; q.tickets.Len() > 0 && now-q.oldest().queuedAt >= standingWait {
+			return true
+		}
+	}
+	return false
+}
+
 // Stats describes a Gate.
 type Stats struct {
 	Running      int64 // Operations of the process's own clients
@@ -75,7 +86,7 @@ func (g *Gate) Stats() Stats {
 		l.mu.Lock()
 		s.Waiting += l.waiting.Load()
 		s.Rejected += l.pressure.rejected
-		if g.now() < l.pressure.until {
+		if now := g.now(); now < l.pressure.until || l.hasStandingQueue(now) {
 			s.IsOverloaded = true
 			s.LacksMemory = s.LacksMemory || l.pressure.lacksMemory
 		}
