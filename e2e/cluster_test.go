@@ -247,18 +247,15 @@ func TestNoRequestFailsAfterFailover(t *testing.T) {
 	requireFullTier(t)
 	c := &cluster{t: t, useDefaultTimeout: true}
 	c.growTo(3)
-	c.members[0].kill(t)
-	// A busy machine also pauses processes, which delays failure detection. Allow three attempts.
-	for try := 1; ; try++ {
+	mustSucceed(t, "requests after the failover", func() error {
+		c.members[0].kill(t)
 		pause(time.Second)
 		r := c.checkLinearizable(4*time.Second, c.endpoints()[1:], func() {})
-		if r.NotApplied+r.InDoubt == 0 {
-			return
+		if r.NotApplied+r.InDoubt > 0 {
+			return fmt.Errorf("%d not applied and %d in doubt; last error: %v", r.NotApplied, r.InDoubt, r.LastErr)
 		}
-		if try == 3 {
-			t.Fatalf("%+v, last error: %v", r.Counts, r.LastErr)
-		}
-	}
+		return nil
+	})
 }
 
 // Acknowledged writes survive when all nodes are killed and restart at new addresses.

@@ -60,8 +60,8 @@ func (c *cluster) readStatus(m *member) (s api.Status, err error) {
 	return s, json.Unmarshal([]byte(out), &s)
 }
 
-// awaitStatus retries "unkai status" until it succeeds. On a busy machine a node may briefly lose
-// contact with its peers, and the command then exits with code 4.
+// awaitStatus waits until a node serves and all keys are available, which "unkai status" reports with
+// exit code 0. It returns that status.
 func (c *cluster) awaitStatus(m *member) (s api.Status) {
 	c.t.Helper()
 	eventually(c.t, m.name+" reports its status", func() (err error) {

@@ -49,7 +49,7 @@ func TestEventsAreMergedAcrossNodes(t *testing.T) {
 		const password = "correct horse battery"
 		for _, name := range []string{"app", "in valid"} {
 			time.Sleep(time.Second)
-			postOnce(t, all[0], "/v1/users", api.UserRequest{Action: "add", Name: name, Permissions: []string{"read"}, Password: password}, new(api.Users))
+			post(t, all[0], "/v1/users", api.UserRequest{Action: "add", Name: name, Permissions: []string{"read"}, Password: password}, new(api.Users))
 		}
 		time.Sleep(time.Second)
 		stop(t, all[2])

@@ -1,10 +1,8 @@
 package node_test
 
 import (
-	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	"unkai/internal/api"
 	"unkai/internal/node"
@@ -16,19 +14,13 @@ func setCartQuorum(t *testing.T, n *node.Node, r, w int) {
 	setNamespace(t, n, api.NamespaceRequest{Action: "set", Prefix: "cart:", R: r, W: w})
 }
 
-// setNamespace changes a namespace and retries on conflicts. On a busy machine, a node may be
-// briefly unreachable or a delete may reach a replica late.
 func setNamespace(t *testing.T, n *node.Node, req api.NamespaceRequest) api.NamespaceList {
 	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
-		all, err := n.Operator().SetNamespace(t.Context(), req)
-		if err == nil {
-			return all
-		}
-		if !errors.Is(err, api.ErrConflict) || time.Now().After(until) {
-			t.Fatalf("%+v: %v", req, err)
-		}
+	all, err := n.Operator().SetNamespace(t.Context(), req)
+	if err != nil {
+		t.Fatalf("%+v: %v", req, err)
 	}
+	return all
 }
 
 // An isolated node accepts writes to always-writable keys. They reach the other nodes when those

@@ -57,18 +57,8 @@ func startCluster(t *testing.T, size int, set func(*node.Config)) []*node.Node {
 	return all
 }
 
-// post sends an admin request. It retries on status 503, which a stall of the machine can cause.
-func post(t *testing.T, n *node.Node, path string, v, out any) (code int, text string) {
-	t.Helper()
-	for until := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
-		if code, text = postOnce(t, n, path, v, out); code != http.StatusServiceUnavailable || time.Now().After(until) {
-			return code, text
-		}
-		t.Logf("retrying POST %s, which may have taken effect: %s", path, text)
-	}
-}
-
-func postOnce(t *testing.T, n *node.Node, path string, v, out any) (int, string) {
+// post sends an admin request. It decodes a successful response into out.
+func post(t *testing.T, n *node.Node, path string, v, out any) (int, string) {
 	t.Helper()
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -134,38 +124,27 @@ func startReaders(t *testing.T, all ...*node.Node) {
 	})
 }
 
-// startJob fetches the plan of a job and then starts the job.
+// startJob fetches the plan of a job and then starts the job. As the CLI does with --yes, it plans again
+// if the topology has changed, and waits for nodes to drop old buckets.
 func startJob(t *testing.T, n *node.Node, kind string, names ...string) (api.Plan, api.Job) {
 	t.Helper()
-	var p api.Plan
-	var j api.Job
-	req := api.JobRequest{Kind: kind, Nodes: names}
 	for until := time.Now().Add(testTimeout); ; time.Sleep(50 * time.Millisecond) {
+		var p api.Plan
+		var j api.Job
+		req := api.JobRequest{Kind: kind, Nodes: names}
 		code, text := post(t, n, "/v1/plan", req, &p)
-		if code == 200 && planMissedLiveNode(t, n, &p) && time.Now().Before(until) {
-			continue
-		}
-		if code == 200 {
+		if code == http.StatusOK {
 			req.Epoch = p.Epoch
 			code, text = post(t, n, "/v1/jobs", req, &j)
 		}
-		if code == 200 {
+		if code == http.StatusOK {
 			return p, j
 		}
-		if code != http.StatusConflict || time.Now().After(until) { // A conflict means a topology change or pending bucket drops
+		isTemporary := strings.Contains(text, string(api.CodeTopologyChanged)) || strings.Contains(text, string(api.CodeCleanupPending))
+		if !isTemporary || time.Now().After(until) {
 			t.Fatalf("%s %v: %d %s", kind, names, code, text)
 		}
-		req.Epoch = 0
 	}
-}
-
-// planMissedLiveNode reports whether a plan treats a live node as unreachable. On a busy machine,
-// the node may have responded too late.
-func planMissedLiveNode(t *testing.T, n *node.Node, p *api.Plan) bool {
-	t.Helper()
-	return slices.ContainsFunc(fetchNodes(t, n).Nodes, func(m api.Node) bool {
-		return m.Alive && slices.ContainsFunc(p.Warnings, func(w string) bool { return strings.HasPrefix(w, "node "+m.ID+" is unreachable") })
-	})
 }
 
 func fetchJobs(t *testing.T, n *node.Node) (j api.JobList) {

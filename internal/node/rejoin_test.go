@@ -245,7 +245,7 @@ func TestNodeIsQuarantinedUntilPeerResponds(t *testing.T) {
 		if err := first.Flush(0); err == nil || !strings.HasPrefix(err.Error(), "this node is checking") {
 			t.Errorf("a flush is answered with %v", err)
 		}
-		if code, text := postOnce(t, first, "/v1/jobs", api.JobRequest{Kind: "weigh", Nodes: []string{first.ID().String()}, Weight: 2}, nil); code == 200 {
+		if code, text := post(t, first, "/v1/jobs", api.JobRequest{Kind: "weigh", Nodes: []string{first.ID().String()}, Weight: 2}, nil); code == 200 {
 			t.Errorf("a job was started: %s", text)
 		}
 		other = startMember(t, node.StoreDisk, dirs[1], first.PeerAddr())

@@ -39,7 +39,7 @@ func TestReplaceDeadNodeWithAlwaysWritableKeys(t *testing.T) {
 					}
 					return awaitJobEnd(t, a, j.ID)
 				}
-				if code, text := postOnce(t, a, "/v1/jobs", api.JobRequest{Kind: "replace", Nodes: []string{b.ID().String(), spare.ID().String()}, DiskLost: true}, new(api.Job)); code != http.StatusBadRequest {
+				if code, text := post(t, a, "/v1/jobs", api.JobRequest{Kind: "replace", Nodes: []string{b.ID().String(), spare.ID().String()}, DiskLost: true}, new(api.Job)); code != http.StatusBadRequest {
 					t.Fatalf("declaring the disk of a live node lost: %d %s", code, text)
 				}
 				job := runJob(api.JobRequest{Kind: "replace", Nodes: []string{old.ID().String(), spare.ID().String()}, DiskLost: ending == "disk lost"})
