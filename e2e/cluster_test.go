@@ -252,7 +252,7 @@ func TestNoRequestFailsAfterFailover(t *testing.T) {
 		pause(time.Second)
 		r := c.checkLinearizable(4*time.Second, c.endpoints()[1:], func() {})
 		if r.NotApplied+r.InDoubt > 0 {
-			return fmt.Errorf("%d not applied and %d in doubt; last error: %v", r.NotApplied, r.InDoubt, r.LastErr)
+			return fmt.Errorf("%d not applied and %d in doubt; last error: %w", r.NotApplied, r.InDoubt, r.LastErr)
 		}
 		return nil
 	})
