@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -114,9 +115,13 @@ func testCorruptFile(t *testing.T, ext string, valueLen int) {
 			}
 			return nil
 		})
-		if out := c.mustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, "0 keys remaining") {
-			t.Errorf("the status does not report the corruption:\n%s", out)
-		}
+		// The running clients keep finding keys in the corrupt block, so the count can rise again.
+		eventually(t, "the text of the status reports the restored keys", func() error {
+			if out := c.mustRunCLI(victim, "status"); !strings.Contains(out, "CORRUPT") || !strings.Contains(out, ", 0 keys remaining") {
+				return errors.New(out)
+			}
+			return nil
+		})
 		if ext == ".sst" { // A corrupt table remains, so the node asks the operator to remove it
 			victim.awaitLog(t, "found a corrupt block")
 			victim.awaitLog(t, "if the block remains")
