@@ -328,7 +328,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 		c.expectCLI(0, "releases before 0.4.0 cannot run", c.members[2], "upgrade")
 	})
 	// Survivors of both releases recover together, and the older one can read the backups.
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
 		c, backup := start(t, old), t.TempDir()
 		c.runWhenReady(c.members[2], "backup", backup)
 		c.check(exec.Command(old, "restore", backup, "--dry-run").Run())
@@ -349,7 +349,7 @@ func TestDisasterDuringUpgradeFromEarlierRelease(t *testing.T) {
 
 func TestEarlierReleaseRecognizesNewerBackup(t *testing.T) {
 	requireFullTier(t)
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, lastLevel6Release, func(t *testing.T, old string) {
 		c, backup := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, t.TempDir()
 		c.growTo(1)
 		c.setAll(c.members[0], "old")

@@ -217,7 +217,7 @@ func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
 func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
 	testenv.SkipIfQuick(t)
 	t.Parallel()
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, lastLevel6Release, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		addr := freeAddr(t)
 		c.flags = []string{"--redis", addr}

@@ -62,7 +62,7 @@ func TestAlwaysWritableKeysWithEarlierRelease(t *testing.T) {
 func TestCountersAcrossReleases(t *testing.T) {
 	t.Parallel()
 	requireFullTier(t)
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
 		c := &cluster{t: t}
 		for i := range 3 {
 			c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), program: old})

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/core/topology"
 	"unkai/internal/test/testenv"
 )
 
@@ -28,6 +29,7 @@ var releases = []string{
 	"24ab650f3622e7960a8b6eb849318c91a8cfbebf", // 0.2.0
 	"5f1c5efc378aa82d727b368d9eb69ec2b9443a31", // 0.3.0
 	"396947e996bd9df6a7879650fda37fd657c3cea3", // 0.4.0
+	"f6c33492dbd54651677fd57479636e2bf20fbaf8", // 0.5.0
 }
 
 var (
@@ -39,9 +41,19 @@ var (
 	lastLevel3Release = releases[3:4]
 	// lastLevel4Release cannot read extended records.
 	lastLevel4Release = releases[4:5]
+	// lastLevel6Release lacks Redis collections and backup format 4.
+	lastLevel6Release = releases[5:6]
 	// mixedClusterReleases are tested in one cluster with nodes of this version.
 	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
 )
+
+// lastReleaseLevel is the feature level of the last release.
+const lastReleaseLevel = 7
+
+// hasLowerFeatureLevel reports whether an upgrade from a release's binary must be finished.
+func hasLowerFeatureLevel(program string) bool {
+	return lastReleaseLevel < topology.MaxFeatureLevel || !strings.Contains(program, releases[len(releases)-1])
+}
 
 // forEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
 // the last one. The quick tier builds none.
@@ -226,9 +238,11 @@ func TestRollingUpgrade(t *testing.T) {
 		pool := c.startPooledClients(true)
 		c.checkLinearizable(0, c.endpoints(), func() {
 			c.restartNode(0, "", syscall.SIGTERM)
-			out, err := c.runCLI(c.members[0], "upgrade", "finish", "--yes")
-			if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
-				t.Errorf("finished too early: %v: %s", err, out)
+			if hasLowerFeatureLevel(old) {
+				out, err := c.runCLI(c.members[0], "upgrade", "finish", "--yes")
+				if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != 3 {
+					t.Errorf("finished too early: %v: %s", err, out)
+				}
 			}
 			if testenv.IsThorough() {
 				fourth := add()
@@ -289,6 +303,9 @@ func TestEarlierReleaseIsRejectedAfterUpgrade(t *testing.T) {
 	requireFullTier(t)
 	testenv.RequireProgram(t, "curl", "curl")
 	forEachRelease(t, releases, func(t *testing.T, old string) {
+		if !hasLowerFeatureLevel(old) {
+			t.Skip("this version has added no feature level")
+		}
 		c, m := startSingleNode(t, old)
 		c.writeKeys(10)
 		c.switchBinary(0, "")

@@ -11,7 +11,7 @@ import (
 func TestUniquesRiseAcrossReleases(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, releases[5:], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		c.growTo(3)
 		var last [8]uint64
