@@ -117,7 +117,7 @@ func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
 	expectRedisReply(t, c, "KEYS k*", `*[ $"k" ]`)
 	direct.Want("GET shop:k", `$"2"`)
 	direct.Want("SET other v; GET shop:"+long, `$"v"`)
-	c.Want("FLUSHALL", "-MASTERDOWN ERR not applied...")
+	c.Want("FLUSHALL", "-NOTAPPLIED ERR not applied...")
 	expectRedisReply(t, c, "FLUSHDB", "+OK")
 	direct.Want("KEYS *", `*[ $"other" ]`)
 	gateway.awaitLog(t, "flushdb")

@@ -24,17 +24,18 @@ var (
 )
 
 // The codes of failures. None is ERR, because phpredis returns the same for ERR as for a miss.
+// None is a code of Redis either, such as MASTERDOWN or TRYAGAIN. Libraries resend a whole pipeline after
+// those, including the writes that succeeded.
 const (
-	codeRetry   = "MASTERDOWN " // Not applied; some libraries retry automatically
-	codeNoRetry = "NOTAPPLIED " // Not applied, but an automatic retry would be unsafe
-	codeInDoubt = "INDOUBT "
+	codeNotApplied = "NOTAPPLIED "
+	codeInDoubt    = "INDOUBT "
 )
 
 func notApplied(err error) resp.Value {
 	if errors.Is(err, errTooMuchWork) || errors.Is(err, rediscmd.ErrTooManySteps) { // A retry cannot succeed
 		return rediscmd.Unsupported("not applied: " + err.Error())
 	}
-	return resp.Error(codeRetry + "ERR not applied: " + err.Error())
+	return resp.Error(codeNotApplied + "ERR not applied: " + err.Error())
 }
 
 func inDoubt(err error) resp.Value { return resp.Error(codeInDoubt + "ERR in doubt: " + err.Error()) }
@@ -42,7 +43,7 @@ func inDoubt(err error) resp.Value { return resp.Error(codeInDoubt + "ERR in dou
 // partlyApplied returns the reply to a request with several keys that failed after a write.
 func partlyApplied(failure resp.Value) resp.Value {
 	reason := failure.Bytes
-	for _, prefix := range []string{codeRetry, codeInDoubt, "ERR ", "not applied: ", "in doubt: "} {
+	for _, prefix := range []string{codeNotApplied, codeInDoubt, "ERR ", "not applied: ", "in doubt: "} {
 		reason = bytes.TrimPrefix(reason, []byte(prefix))
 	}
 	return inDoubt(fmt.Errorf("some of the keys may have changed: %s", reason))

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"bytes"
 	"strings"
 	"time"
 
@@ -15,10 +14,8 @@ const execCloseDelay = 100 * time.Millisecond
 
 // exchange holds the facts about a batch that determine when and in which form replies are sent.
 type exchange struct {
-	isPipelined bool // The client sent a request before it had the previous reply
-	hasReply    bool
+	isPipelined bool          // The client sent a request before it had the previous reply
 	replyDelay  time.Duration // The time that stages have taken since replies were last sent
-	endsWatch   bool          // An EXEC followed WATCH
 	// expectsResults means that Redis would reply to the batch's EXEC with one or more results.
 	expectsResults bool
 }
@@ -36,14 +33,10 @@ func (c *conn) respond(request [][]byte, reply *resp.Value) {
 			c.recordRefusal(request, elem)
 		}
 	}
-	c.exchange.hasReply = true
 }
 
 // writeError appends an error reply in a form that no known library misreads.
 func (c *conn) writeError(request [][]byte, reply resp.Value) {
-	if text, ok := bytes.CutPrefix(reply.Bytes, []byte(codeRetry)); ok && !c.exchange.isRetrySafe() {
-		reply = resp.Error(codeNoRetry + string(text))
-	}
 	c.writeReply(&reply)
 	if !c.isIntroduced && c.exchange.derailsPHPRedis(request, reply) {
 		if c.exchange.expectsResults {
@@ -52,11 +45,6 @@ func (c *conn) writeError(request [][]byte, reply resp.Value) {
 		c.CloseAfterBatch()
 	}
 }
-
-// isRetrySafe reports whether the next reply may invite a retry. After such a first reply, go-redis
-// repeats a whole pipeline, including the writes that succeeded. It repeats a transaction without its
-// WATCH.
-func (e *exchange) isRetrySafe() bool { return !e.endsWatch && (e.hasReply || !e.isPipelined) }
 
 // derailsPHPRedis reports whether phpredis 5 would lose its place in the replies. After an error for
 // EXEC, it waits for the results. After an error for a scan, it returns each reply for the next request.

@@ -20,13 +20,10 @@ func newFailingServer(t *testing.T) *testServer {
 	return s
 }
 
-func TestFailureInvitesOnlySafeRetries(t *testing.T) {
-	const noRetry = "-NOTAPPLIED ERR not applied: no quorum"
+func TestFailureNeverInvitesRetry(t *testing.T) {
 	c := newFailingServer(t).pipe()
-	c.Want("MULTI; INCR a; EXEC", "-MASTERDOWN ERR not applied: no quorum")
-	c.Want("WATCH a; MULTI; INCR a; EXEC", noRetry)
-	if got := c.Pipeline([]string{"GET", "bad"}, []string{"INCR", "a"})[0]; got != noRetry {
-		t.Errorf("the first reply of a pipeline is %q", got)
+	for _, pipeline := range []string{"SET a 1", "GET a; SET a 1", "MULTI; INCR a; EXEC", "WATCH a; MULTI; INCR a; EXEC"} {
+		c.Want(pipeline, "-NOTAPPLIED ERR not applied: no quorum")
 	}
 }
 

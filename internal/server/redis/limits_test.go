@@ -86,7 +86,7 @@ func TestPatternStepsAreLimited(t *testing.T) {
 func TestDeadlineStopsScriptsAndTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, delayPing, func(_ *frontend.Config, cfg *Config) { cfg.Timeout = 2 * time.Second })
-		c, want := s.pipe(), "-MASTERDOWN ERR not applied: the script or transaction timed out..."
+		c, want := s.pipe(), "-NOTAPPLIED ERR not applied: the script or transaction timed out..."
 		c.Want("EVAL redis.call('incr','k')"+strings.Repeat(";pcall(redis.pcall,'ping')", 5)+" 1 k", want)
 		c.Want("MULTI; INCR k; "+strings.Repeat("EVAL redis.call('ping') 0; ", 5)+"EXEC", want)
 		s.server.queues.run(nil, []*task{newIncrTask(5, func() { time.Sleep(time.Second) })})

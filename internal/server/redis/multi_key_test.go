@@ -32,8 +32,8 @@ func TestFailedRenameLeavesAtLeastOneKey(t *testing.T) {
 		reply   string
 		keys    string
 	}{
-		{unkai.Get, unkai.Failed, "-MASTERDOWN...", `*[ $"v" $nil ]`},
-		{unkai.Set, unkai.Failed, "-MASTERDOWN...", `*[ $"v" $nil ]`},
+		{unkai.Get, unkai.Failed, "-NOTAPPLIED...", `*[ $"v" $nil ]`},
+		{unkai.Set, unkai.Failed, "-NOTAPPLIED...", `*[ $"v" $nil ]`},
 		{unkai.Set, unkai.InDoubt, "-INDOUBT...", `*[ $"v" $nil ]`},
 		{unkai.Delete, unkai.Failed, "-INDOUBT...", `*[ $"v" $"v" ]`},
 	} {

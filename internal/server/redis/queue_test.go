@@ -93,7 +93,7 @@ func TestWriteInDoubtIsNotRetried(t *testing.T) {
 		})
 		c := s.pipe()
 		got := c.Pipeline([]string{"GET", "k"}, []string{"INCR", "k"}, []string{"GET", "k"})
-		if want := []string{"$nil", "-INDOUBT ERR in doubt: no quorum", "-MASTERDOWN ERR not applied: no quorum"}; !slices.Equal(got, want) {
+		if want := []string{"$nil", "-INDOUBT ERR in doubt: no quorum", "-NOTAPPLIED ERR not applied: no quorum"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		c.Want("GET k", `$"1"`)
@@ -111,7 +111,7 @@ func TestEndlessConflictsTimeOut(t *testing.T) {
 			s.apply(&unkai.Op{Kind: unkai.Set, Key: op.Key, Value: []byte("0")})
 			return nil
 		})
-		s.pipe().Want("INCR k", "-MASTERDOWN ERR not applied: timed out...")
+		s.pipe().Want("INCR k", "-NOTAPPLIED ERR not applied: timed out...")
 	})
 }
 

@@ -59,7 +59,7 @@ func TestFailureOfOneKeyFailsTheRequest(t *testing.T) {
 	})
 	c := s.dial()
 	for _, request := range []string{"GET bad", "TTL bad", "INCR bad", "EXISTS a bad", "DEL a bad", "MGET " + strings.Repeat("a ", 300) + "bad", "WATCH bad"} {
-		c.Want(request, "-MASTERDOWN ERR not applied: no quorum")
+		c.Want(request, "-NOTAPPLIED ERR not applied: no quorum")
 	}
 	c.Want("MULTI; EXEC", "-EXECABORT...")
 	for _, request := range []string{"MSET a 1 bad 1", "DEL a bad", "MULTI; INCR a; INCR bad; EXEC"} {

@@ -130,7 +130,6 @@ func (c *conn) HandleExec([][]byte) {
 	}
 	c.multi, c.watch = nil, nil
 	defer tx.memory.release(c.s.front)
-	c.exchange.endsWatch = c.exchange.endsWatch || w != nil
 	c.exchange.expectsResults = len(tx.requests) > 0 && (!tx.spoiled || tx.lacksValidRequest)
 	switch p, failure := c.planExec(tx, w); {
 	case failure.IsError():
