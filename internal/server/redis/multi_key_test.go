@@ -52,15 +52,38 @@ func TestFailedRenameLeavesAtLeastOneKey(t *testing.T) {
 	}
 }
 
-func TestRenameKeepsConcurrentWrite(t *testing.T) {
-	s := newTestServer(t, allowNonAtomic)
-	s.setIntercept(func(op *unkai.Op) *unkai.Result {
-		if op.Kind == unkai.Delete {
-			s.apply(&unkai.Op{Kind: unkai.Set, Key: op.Key, Value: []byte("later")})
-		}
-		return nil
-	})
-	s.pipe().Want("SET old v; RENAME old new; MGET old new", `*[ $"later" $"v" ]`)
+func TestRenameWithConcurrentChange(t *testing.T) {
+	appendTo := func(key string) unkai.Op { return unkai.Op{Kind: unkai.Append, Key: []byte(key), Value: []byte("+")} }
+	touch := unkai.Op{Kind: unkai.Touch, Key: []byte("old"), Expiry: 4e12}
+	for _, test := range []struct {
+		changes []unkai.Op
+		times   int
+		request string
+		reply   string
+		check   string
+		want    string
+	}{
+		{[]unkai.Op{appendTo("old")}, 2, "RENAME", "+OK", "MGET old new", `*[ $nil $"v++" ]`},
+		{[]unkai.Op{appendTo("old")}, 2, "RENAMENX", ":1", "MGET old new", `*[ $nil $"v++" ]`},
+		{[]unkai.Op{touch}, 1000, "RENAME", "+OK", "MULTI; EXISTS old; PEXPIRETIME new; EXEC", "*[ :0 :4000000000000 ]"},
+		{[]unkai.Op{appendTo("old")}, 1000, "RENAME", "-INDOUBT...", "EXISTS old", ":1"},
+		{[]unkai.Op{appendTo("old"), appendTo("new"), appendTo("new")}, 1, "RENAME", "-INDOUBT...", "MGET old new", `*[ $"v+" $"v++" ]`},
+		{[]unkai.Op{{Kind: unkai.Delete, Key: []byte("old")}}, 1, "RENAME", "-INDOUBT...", "EXISTS old", ":0"},
+	} {
+		s := newTestServer(t, allowNonAtomic)
+		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			if op.Kind == unkai.Delete && test.times > 0 {
+				test.times--
+				for _, change := range test.changes {
+					s.apply(&change)
+				}
+			}
+			return nil
+		})
+		c := s.pipe()
+		c.Want("SET old v; "+test.request+" old new", test.reply)
+		c.Want(test.check, test.want)
+	}
 }
 
 // flushTags has the form of the script with which Laravel removes tagged entries.

@@ -6,6 +6,13 @@ import (
 	"unkai/internal/core/resp"
 )
 
+const maxRenameAttempts = 64
+
+var (
+	oldKeyChanged = resp.Error("the old key changed during the rename")
+	newKeyChanged = resp.Error("the new key changed during the rename")
+)
+
 // HandleRename handles RENAME and RENAMENX with two different keys.
 func (c *conn) HandleRename(args [][]byte) {
 	cmd := rediscmd.Lookup(args[0])
@@ -32,32 +39,84 @@ func (c *conn) HandleRename(args [][]byte) {
 	}
 }
 
-// moveKey writes the new key, and then deletes the old one unless it has changed. A failure can leave
-// both keys, but never neither.
-func (c *conn) moveKey(from, to []byte, write unkai.Kind, success resp.Value) resp.Value {
+// moveKey writes the new key, and then deletes the old one if it still has the copied value. Otherwise it
+// copies the value again. A failure can leave both keys, but never neither.
+func (c *conn) moveKey(from, to []byte, kind unkai.Kind, success resp.Value) resp.Value {
+	m := keyMove{conn: c, from: from, write: unkai.Op{Kind: kind, Key: to, Kept: true}}
+	deadline := c.s.front.Uptime() + c.s.Timeout
+	for range maxRenameAttempts {
+		isMoved, failure := m.tryMove()
+		switch hasCopy := m.write.Compare; {
+		case isMoved:
+			return success
+		case failure.IsError() && hasCopy:
+			return partlyApplied(failure)
+		case failure.IsError():
+			return failure
+		case !hasCopy: // RENAMENX has found the new key
+			return resp.Int(0)
+		}
+		if c.s.front.Uptime() > deadline {
+			break
+		}
+	}
+	return partlyApplied(oldKeyChanged)
+}
+
+// keyMove is the state of a rename.
+type keyMove struct {
+	conn  *conn
+	from  []byte
+	write unkai.Op // After the first copy, it replaces only the previous copy
+}
+
+func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
+	c := m.conn
 	var memory reservation
 	defer memory.release(c.s.front)
-	read := c.runOp(unkai.Op{Key: from, Kept: true})
+	read := c.runOp(unkai.Op{Key: m.from, Kept: true})
 	switch {
 	case read.Err != nil:
-		return notApplied(read.Err)
+		return false, notApplied(read.Err)
 	case read.Status != unkai.OK:
-		return rediscmd.NoSuchKey
+		return false, rediscmd.NoSuchKey
 	case !memory.grow(c.s.front, len(read.Item.Value)):
-		return noMemory
+		return false, noMemory
 	}
 	item := read.Item
-	switch stored := c.runOp(unkai.Op{Kind: write, Key: to, Value: item.Value, Flags: item.Flags, Expiry: item.Expiry, Kept: true}); {
+	if isStored, failure := m.storeCopy(item); !isStored {
+		return false, failure
+	}
+	switch deleted := c.runOp(unkai.Op{Kind: unkai.Delete, Key: m.from, Compare: true, CAS: item.CAS}); {
+	case deleted.Err != nil:
+		return false, describeFailure(&deleted)
+	case deleted.Status == unkai.Exists:
+		return false, resp.Null
+	case deleted.Status != unkai.OK: // A delete or another rename has come first
+		return false, oldKeyChanged
+	case deleted.ExpiryBefore != item.Expiry: // A comparison of the TTL could fail for as long as a session is in use
+		item.Expiry = deleted.ExpiryBefore
+		return m.storeCopy(item)
+	}
+	return true, resp.Null
+}
+
+func (m *keyMove) storeCopy(item unkai.Item) (isStored bool, failure resp.Value) {
+	op := m.write
+	op.Value = item.Value
+	op.Flags = item.Flags
+	op.Expiry = item.Expiry
+	stored := m.conn.runOp(op)
+	switch {
 	case stored.Err != nil:
-		return describeFailure(&stored)
+		return false, describeFailure(&stored)
 	case stored.Status == unkai.TooLarge:
-		return rediscmd.TooLarge
+		return false, rediscmd.TooLarge
+	case stored.Status == unkai.NotStored:
+		return false, resp.Null
 	case stored.Status != unkai.OK:
-		return resp.Int(0)
+		return false, newKeyChanged
 	}
-	deleted := c.runOp(unkai.Op{Kind: unkai.Delete, Key: from, Compare: true, CAS: item.CAS, CompareExpiry: true, ReadExpiry: item.Expiry})
-	if deleted.Err != nil {
-		return partlyApplied(describeFailure(&deleted))
-	}
-	return success
+	m.write = unkai.Op{Kind: unkai.Set, Key: op.Key, Kept: true, Compare: true, CAS: stored.Item.CAS}
+	return true, resp.Null
 }
