@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
@@ -31,6 +32,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		c.addReply(reply)
 		return true
 	}
+	tx.isOrdered = slices.ContainsFunc(tx.requests, func(args [][]byte) bool { return !c.isCacheRemoval(args) })
 	p, failure := c.planExec(&tx, nil)
 	if failure.IsError() {
 		c.addReply(failure)
@@ -40,8 +42,27 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		part.calls = combineRemovals(part.calls)
 		part.isScriptPart = true
 	}
-	c.runMerged(len(p.parts), frontend.SmallBuffer, func(i int) { c.addPart(p.parts[i]) }, func([]resp.Value) resp.Value { return reply })
+	addStep := func(i int) {
+		if p.isOrdered && i > 0 && p.parts[i].lastRequest != p.parts[i-1].firstRequest {
+			c.runSteps() // After a failure, runMerged discards the next step
+		}
+		c.addPart(p.parts[i])
+	}
+	c.runMerged(len(p.parts), frontend.SmallBuffer, addStep, func([]resp.Value) resp.Value { return reply })
 	return true
+}
+
+// isCacheRemoval reports whether a request only removes data from one key of a cache, which may lose that
+// data at any time. The flush of a tag has thousands of such requests, too many for one fsync each.
+func (c *conn) isCacheRemoval(args [][]byte) bool {
+	cmd := rediscmd.Lookup(args[0])
+	key, err := rediskey.EncodeUnder(c.s.KeyPrefix, c.db, args[1])
+	isRemoval := cmd.Name == "del" || cmd.Name == "unlink" || removesMembers(cmd)
+	return isRemoval && err == nil && !cmd.HasSeveralKeys(args) && c.s.Topology().IsEvictable(c.s.addKeyPrefix(key))
+}
+
+func removesMembers(cmd *rediscmd.Command) bool {
+	return cmd.Name == "zrem" || cmd.Name == "srem" || cmd.Name == "hdel"
 }
 
 // extractError returns the first error among the elements of reply, or else reply.
@@ -71,7 +92,7 @@ func combineRemovals(calls []call) []call {
 	out := calls[:1]
 	for _, next := range calls[1:] {
 		last := &out[len(out)-1]
-		if name := next.cmd.Name; next.cmd == last.cmd && (name == "zrem" || name == "srem" || name == "hdel") {
+		if next.cmd == last.cmd && removesMembers(next.cmd) {
 			last.args = append(last.args, next.args[2:]...)
 		} else {
 			out = append(out, next)

@@ -10,22 +10,25 @@ import (
 
 // execPlan divides a transaction into parts that are each atomic.
 type execPlan struct {
-	parts    []*execPart          // In the order of their last calls, so that the release of a lock stays last
-	byKey    map[string]*execPart // The parts that can take further calls
-	replies  []plannedReply       // One per request
-	calls    int
-	hasSplit bool // A request has several calls
-	db       int  // The selected database at the end
+	parts     []*execPart          // In the order of their last calls, so that the release of a lock stays last
+	byKey     map[string]*execPart // The parts that can take further calls
+	replies   []plannedReply       // One per request
+	calls     int
+	isOrdered bool // Only consecutive calls share a part
+	hasSplit  bool // A request has several calls
+	db        int  // The selected database at the end
 }
 
 // execPart is the calls on one key. A task cannot change an always-writable key, so each such write is
 // a part of its own and runs as an operation.
 type execPart struct {
 	*task
-	isOp     bool
-	db       int // Of an operation
-	lastCall int
-	results  []resp.Value // One per call
+	isOp         bool
+	db           int // Of an operation
+	lastCall     int
+	firstRequest int
+	lastRequest  int
+	results      []resp.Value // One per call
 }
 
 func (p *execPlan) isOneTask() bool {
@@ -62,7 +65,7 @@ func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Va
 		return nil, execAborted
 	}
 	defer c.restoreDatabase(c.db) // SELECT takes effect only if the transaction runs
-	p := &execPlan{byKey: map[string]*execPart{}}
+	p := &execPlan{byKey: map[string]*execPart{}, isOrdered: tx.isOrdered}
 	if w != nil {
 		p.findPart(w.key).watched = &w.version
 	}
@@ -148,8 +151,8 @@ func (c *conn) planServerCommand(p *execPlan, cmd *rediscmd.Command, args [][]by
 // findPart returns the part for a key's next call, which it creates if needed.
 func (p *execPlan) findPart(key []byte) *execPart {
 	part := p.byKey[string(key)]
-	if part == nil {
-		part = &execPart{task: &task{key: key, isExec: true}}
+	if part == nil || p.isOrdered && part != p.parts[len(p.parts)-1] {
+		part = &execPart{task: &task{key: key, isExec: true}, firstRequest: len(p.replies)}
 		p.byKey[string(key)] = part
 		p.parts = append(p.parts, part)
 	}
@@ -161,12 +164,13 @@ func (p *execPlan) addCall(key []byte, c call) callIndex {
 	part := p.findPart(key)
 	part.calls = append(part.calls, c)
 	part.lastCall = p.calls
+	part.lastRequest = len(p.replies)
 	return callIndex{part: part, call: len(part.calls) - 1}
 }
 
 func (p *execPlan) addOp(key []byte, c call, db int) callIndex {
 	p.calls++
-	part := &execPart{task: newTask(key, c), isOp: true, db: db, lastCall: p.calls}
+	part := &execPart{task: newTask(key, c), isOp: true, db: db, lastCall: p.calls, firstRequest: len(p.replies), lastRequest: len(p.replies)}
 	p.parts = append(p.parts, part)
 	delete(p.byKey, string(key)) // Later reads must follow it
 	return callIndex{part: part}

@@ -98,8 +98,12 @@ const flushTags = `
 
 func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
 	const prefix, entries = "shop-database-shop-cache-", 1000
-	s := newTestServer(t, allowNonAtomic)
+	s := newTestServer(t)
+	top := *s.top.Load()
+	top.Namespaces = []topology.Namespace{{Prefix: []byte("@redis:1:"), R: 2, W: 2, NamespaceSettings: topology.NamespaceSettings{Evict: true, MaxBytes: 1 << 30}}}
+	s.setTopology(top, nil)
 	c := s.pipe()
+	c.Want("SELECT 1", "+OK")
 	eval := []string{"EVAL", flushTags, fmt.Sprint(entries)}
 	sets, members := "MSET kept 1", " 0 kept"
 	for i := range entries {
@@ -114,7 +118,7 @@ func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
 
 	// A failure leaves the tags, so the application can repeat the script.
 	s.setIntercept(func(op *unkai.Op) *unkai.Result {
-		if string(op.Key) != eval[entries] {
+		if string(op.Key) != "@redis:1:"+eval[entries] {
 			return nil
 		}
 		return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
@@ -132,10 +136,25 @@ func TestScriptThatIgnoresRepliesWritesSeveralKeys(t *testing.T) {
 }
 
 func TestScriptWithSeveralKeysStopsAfterFailedCall(t *testing.T) {
-	c := newTestServer(t, allowNonAtomic).pipe()
-	c.Want("MSET src 1 dst 1", "+OK")
-	c.Want("EVAL redis.call('rpush','dst',1);redis.call('del','src') 0", "-WRONGTYPE...")
-	c.Want("EXISTS src", ":1")
+	for calls, want := range map[string]string{
+		"'rpush','text',1 'del','n'":            `*[ $"x" $"1" ]`,
+		"'incrby','text',-5 'incrby','n',5":     `*[ $"x" $"1" ]`,
+		"'incr','text' 'incr','n' 'del','text'": `*[ $"x" $"1" ]`,
+		"'incr','text' 'del','text','n'":        `*[ $"x" $"1" ]`,
+		"'incr','n' 'incr','text' 'incr','n'":   `*[ $"x" $"2" ]`,
+		"'del','unreachable' 'del','n'":         `*[ $"x" $"1" ]`,
+	} {
+		s := newTestServer(t, allowNonAtomic)
+		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			if string(op.Key) != "unreachable" {
+				return nil
+			}
+			return &unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}
+		})
+		c := s.pipe()
+		c.Want("MSET text x n 1; EVAL redis.call("+strings.ReplaceAll(calls, " ", ");redis.call(")+") 0", "-...")
+		c.Want("MGET text n", want)
+	}
 }
 
 func TestScriptWithSeveralKeysIsChecked(t *testing.T) {

@@ -59,7 +59,7 @@ type task struct {
 	watched      *version // If set, the calls run only if the key has this version
 	isEventual   bool     // The key is always-writable, so a script may only read it
 	isForwarded  bool     // The task came from another process
-	isScriptPart bool     // The connection reports the first error of a call as the reply
+	isScriptPart bool     // The first error of a call ends the task, and is its reply
 	maxValueLen  int      // Of the process that received the task
 
 	// The queue owns the remaining fields until it signals done.
@@ -86,6 +86,9 @@ type outcome struct {
 func newTask(key []byte, c call) *task { return &task{key: key, calls: []call{c}} }
 
 func (t *task) mayWrite() bool { return slices.ContainsFunc(t.calls, call.mayWrite) }
+
+// canForward reports whether another node may run the task. A request does not carry isScriptPart.
+func (t *task) canForward() bool { return !t.isForwarded && (!t.isScriptPart || len(t.calls) == 1) }
 
 func (t *task) isLate() bool { return time.Until(t.deadline) < 0 }
 
@@ -154,7 +157,7 @@ func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server, runner scriptRu
 		if t.reply, ok = t.memory.keep(front, t.reply); !ok {
 			return frontend.ErrNoBufferMemory
 		}
-		if !t.isExec {
+		if !t.isExec || t.isScriptPart && t.reply.IsError() {
 			return nil
 		}
 		replies = append(replies, t.reply)

@@ -20,6 +20,7 @@ type transaction struct {
 	spoiled  bool // A request was rejected, so EXEC runs none
 	memory   reservation
 
+	isOrdered         bool // A request runs only after the earlier ones have succeeded
 	lacksValidRequest bool // Redis would have accepted a rejected request
 }
 

@@ -61,12 +61,12 @@ func readArgs(r *wire.Reader) [][]byte {
 	return args
 }
 
-// encodeTasks returns a request with the first n tasks. It stops at a task that does not fit or was
-// already forwarded.
+// encodeTasks returns a request with the first n tasks. It stops at a task that does not fit or
+// cannot be forwarded.
 func encodeTasks(key []byte, tasks []*task) (request []byte, n int) {
 	request = appendLen(wire.AppendKey([]byte{wireVersion}, key), tasks[0].maxValueLen)
 	var sent []string // The SHA-1 of each script in the request
-	for ; n < len(tasks) && !tasks[n].isForwarded; n++ {
+	for ; n < len(tasks) && tasks[n].canForward(); n++ {
 		t := tasks[n]
 		next := appendBool(appendBool(request, t.isExec), t.watched != nil)
 		if t.watched != nil {
