@@ -45,7 +45,8 @@ type Env struct {
 	// UnseenBytes is the size of what a write replaces apart from the item's Value: its siblings, or
 	// a value that was not read.
 	UnseenBytes int
-	// RecordsDeletes makes the unconditional delete of an absent key a change, which leaves a tombstone.
+	// RecordsDeletes makes the delete of an absent key a change, which leaves a tombstone. A conditional
+	// delete must expect the CAS unique 0, which no item has.
 	RecordsDeletes bool
 }
 
@@ -366,7 +367,7 @@ func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
 func (env Env) applyDelete(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	if !it.Exists() {
-		return unkai.Miss, Effect{Changed: env.RecordsDeletes && !op.Compare}
+		return unkai.Miss, Effect{Changed: env.RecordsDeletes && (!op.Compare || op.CAS == 0)}
 	}
 	if op.Compare && (op.CAS != it.CAS || op.CompareExpiry && it.Expiry != op.ReadExpiry) {
 		return reject(unkai.Exists)

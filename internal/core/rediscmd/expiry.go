@@ -83,6 +83,8 @@ func runExpire(unit timeUnit) RunFunc {
 		applies := k.Exists && conditions.allow(k.Expiry, expiry)
 		if applies {
 			k.setExpiry(expiry)
+		} else if expiry <= k.Now && conditions == (expireConditions{}) {
+			k.delete()
 		}
 		return resp.Bool(applies)
 	}

@@ -14,6 +14,8 @@ type Env struct {
 	Seed        uint64 // For the commands that choose random members
 	// AllowsCollections is false while the cluster may have nodes that would treat a collection as a string.
 	AllowsCollections bool
+	// AwaitsBackup means that the cluster has lost data, which the merge of a backup may restore.
+	AwaitsBackup bool
 }
 
 // Key is the state on which commands run. Commands never modify the bytes of Value, so a copy of a
@@ -28,6 +30,8 @@ type Key struct {
 
 	// Changes counts the writes, including those that stored the same value again.
 	Changes int
+	// Updated means that a write has stored a value, and not just an expiration time.
+	Updated bool
 	// Replaced means that the loaded item was deleted or overwritten, and not just modified.
 	Replaced bool
 }
@@ -45,12 +49,22 @@ func (k *Key) remove() {
 	}
 }
 
+// delete is remove for a command that would remove any value. After a loss of data it also changes an
+// absent key, which then gets a tombstone.
+func (k *Key) delete() {
+	if !k.Exists && k.AwaitsBackup {
+		k.Changes++
+	}
+	k.remove()
+}
+
 // update changes the value, keeps the flags and the expiration time, and returns reply or an error.
 func (k *Key) update(value []byte, reply resp.Value) resp.Value {
 	if len(value) > k.MaxValueLen {
 		return TooLarge
 	}
 	k.Exists, k.Value = true, value
+	k.Updated = true
 	k.Changes++
 	return reply
 }
@@ -77,7 +91,7 @@ func (k *Key) setExpiry(expiry int64) {
 
 func runDel(k *Key, _ [][]byte) resp.Value {
 	existed := k.Exists
-	k.remove()
+	k.delete()
 	return resp.Bool(existed)
 }
 

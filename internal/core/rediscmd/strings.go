@@ -47,7 +47,7 @@ func runGetSet(k *Key, args [][]byte) resp.Value {
 func runGetDel(k *Key, args [][]byte) resp.Value {
 	value := runGet(k, args)
 	if !value.IsError() {
-		k.remove()
+		k.delete()
 	}
 	return value
 }
@@ -56,7 +56,7 @@ func runDelIfEq(k *Key, args [][]byte) resp.Value {
 	switch {
 	case !k.isString():
 		return wrongType
-	case !bytes.Equal(k.Value, args[2]):
+	case !k.Exists || !bytes.Equal(k.Value, args[2]):
 		return resp.Int(0)
 	}
 	return runDel(k, args)

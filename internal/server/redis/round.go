@@ -72,10 +72,12 @@ func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBufferMemory}
 
 func (qs *queues) newEnv() rediscmd.Env {
+	top := qs.forwarder.Topology()
 	return rediscmd.Env{
 		Now:               qs.shared.Now(),
 		Seed:              rand.Uint64(),
-		AllowsCollections: qs.forwarder.Topology().FeatureLevel() >= topology.CollectionsLevel,
+		AllowsCollections: top.FeatureLevel() >= topology.CollectionsLevel,
+		AwaitsBackup:      top.DataLoss.Epoch != 0,
 	}
 }
 
@@ -101,6 +103,8 @@ func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
 	switch {
 	case read.Status != unkai.OK && k.Exists:
 		op.Kind = unkai.Add
+	case read.Status != unkai.OK && k.AwaitsBackup:
+		*op = unkai.Op{Kind: unkai.Delete, Key: q.key, Compare: true} // Leaves a tombstone if the key is still absent
 	case read.Status != unkai.OK: // The tasks created the key and deleted it, so it must still be absent
 		*op = rediscmd.NewMetadataRead(q.key)
 	case !k.Exists:
@@ -111,6 +115,9 @@ func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
 	if read.Status == unkai.OK {
 		op.Compare, op.CAS = true, loaded.cas
 		op.CompareExpiry, op.ReadExpiry = true, loaded.expiry
+		if k.AwaitsBackup && k.Exists && !k.Updated {
+			op.NewCAS = loaded.cas // As with a touch, a merge must not treat the value as new
+		}
 	}
 	b.writers = append(b.writers, q)
 }
@@ -141,7 +148,7 @@ func (qs *queues) commit(b *roundBatches) {
 	}
 	for i, q := range b.writers {
 		success := unkai.OK
-		if b.writes.Ops[i].Kind == unkai.Get {
+		if op := &b.writes.Ops[i]; op.Kind == unkai.Get || op.Kind == unkai.Delete && op.CAS == 0 {
 			success = unkai.Miss
 		}
 		switch res := &b.writes.Results[i]; {
