@@ -1,0 +1,49 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"unkai/internal/test/redistest"
+)
+
+// recoverFromStaleNode runs write while the last of three nodes is down, takes a backup, and loses the
+// other nodes. The survivor restarts with flags.
+func (c disasterCluster) recoverFromStaleNode(write func(), flags ...string) (survivor *member, backup string) {
+	survivor, backup = c.members[2], c.t.TempDir()
+	c.stopNodes(2)
+	write()
+	c.runWhenReady(c.members[0], "backup", backup)
+	lost := c.loseNodes(0, 1)
+	c.launchNode(2, "", flags...)
+	c.runRecover(survivor, lost)
+	c.awaitReady(survivor)
+	return survivor, backup
+}
+
+func TestDisasterMergeRespectsRedisTasks(t *testing.T) {
+	requireFullTier(t)
+	c, addr := newDisasterCluster(t, 3), freeAddr(t)
+	survivor, backup := c.recoverFromStaleNode(func() {
+		c.setAll(c.members[0], "new")
+		for key := range strings.FieldsSeq("a b c d e kept") {
+			c.mustRunCLI(c.members[0], "set", key, "v")
+		}
+	}, "--redis", addr)
+	client := redistest.Dial(t, addr)
+	for request, want := range map[string]string{
+		"GETDEL a":                                "$nil",
+		"MULTI; DEL b; EXEC":                      "*[ :0 ]",
+		"EVAL redis.call('unlink','c') 0":         "$nil",
+		"MULTI; EXPIRE d 0; EXEC":                 "*[ :0 ]",
+		"MULTI; SET e 1; DEL e; EXEC":             "*[ +OK :1 ]",
+		"DELIFEQ kept other":                      ":0",
+		"EVAL redis.call('expire','key0',9000) 0": "$nil",
+		"EXPIRE key1 9000 NX":                     ":1",
+	} {
+		client.Want(request, want)
+	}
+	c.expectCLI(1, "left 5 of the keys deleted", survivor, "restore", backup, "--merge")
+	client.Want("MGET a b c d e kept", `*[ $nil $nil $nil $nil $nil $"v" ]`)
+	c.expectAll(survivor, "new")
+}
