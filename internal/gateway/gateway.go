@@ -292,7 +292,9 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	gw.process.Go(gw.runReporter)
-	gw.process.Go(func(ctx context.Context) { gw.health.Run(ctx, health.Sources{Topology: gw.watcher.Topology}) })
+	gw.process.Go(func(ctx context.Context) {
+		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout, Topology: gw.watcher.Topology})
+	})
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()
 	gw.cfg.Log.Info("serving", "listen", gw.clientListener.Addr().String(), "http", listen.FormatAddr(gw.httpListener), "metrics", listen.FormatAddr(gw.metricsListener), "redis", listen.FormatAddr(gw.redisListener), "cluster", fmt.Sprintf("%016x", top.PublicID()), "nodes", len(top.Nodes), "prefix", gw.cfg.Prefix)

@@ -12,12 +12,17 @@ import (
 )
 
 // runHealthMonitor looks for slow nodes until ctx ends.
-func (s *clusterServices) runHealthMonitor(ctx context.Context, p *components) {
-	src := health.Sources{Topology: s.members.Topology, Load: p.Router.Load}
+func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
+	src := health.Sources{
+		RequestTimeout: n.cfg.RequestTimeout,
+		Topology:       n.members.Topology,
+		Load:           p.Router.Load,
+		IsServing:      n.members.HasReportedServing,
+	}
 	if disk, ok := p.Engine.(store.DiskMeter); ok {
 		src.Disk = disk
 	}
-	s.health.Run(ctx, src)
+	n.health.Run(ctx, src)
 }
 
 // clientNetwork returns the network for the requests of clients.

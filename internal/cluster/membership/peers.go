@@ -101,6 +101,14 @@ func (l *liveness) IsFull(id unkai.NodeID) bool { return l.peers.get(id).storeFu
 // ClientCount returns the number of clients that a node last reported.
 func (l *liveness) ClientCount(id unkai.NodeID) int64 { return l.peers.get(id).clients }
 
+// HasReportedServing reports whether a peer's latest process serves, according to its last report.
+// The peer may be unreachable.
+func (l *liveness) HasReportedServing(id unkai.NodeID) bool {
+	last := l.peers.get(id).readiness
+	bootID := l.network.BootID(id)
+	return last.serving && !last.stopping && (bootID == 0 || bootID == last.bootID)
+}
+
 // ServingFunc returns a predicate for the nodes that are reachable and hold the data that top
 // assigns to them. A connection alone does not prove that, because a newly started process may have
 // lost its data. The predicate is always true for this node.

@@ -1,101 +1,128 @@
 package slowness
 
 import (
-	"cmp"
 	"slices"
 
 	"unkai"
 )
 
 const (
-	// starvedLag is the average scheduling delay from which a process reports a lack of CPU time.
-	starvedLag Millis = 15
 	// minAccusers is the number of peers that must find a node slow before it agrees. One alone may
 	// have the fault itself.
 	minAccusers = 2
+	// maxAccusers is the number of peers that keep measuring a node after it has agreed.
+	maxAccusers = 4
 )
 
 // Detector holds one process's evidence. It is not safe for concurrent use.
+//
+// Its memory and the work of a step do not depend on the size of the cluster. It measures a few
+// neighbors and suspects, and knows the other nodes only from their notices.
 type Detector struct {
-	self       unkai.NodeID
-	now        Millis
-	peers      []peerState // Sorted by ID
-	disk       gauge
-	diskDelay  Millis
-	peakLag    Millis
-	averageLag Millis
-	load       Load
-	verdict    Verdict // On this node
-	isCutOff   bool    // All peers appear stalled, so the fault is local
-	changedAt  Millis  // Of verdict or load
+	self     unkai.NodeID
+	describe func(unkai.NodeID) Peer
+	members  []unkai.NodeID
+	now      Millis
+	steps    uint64
+
+	peers       []*peerState // The neighbors and the suspects
+	notices     noticeTable
+	accusations []accusation
+	hint        unkai.NodeID // A peer that another process suspects, or 0
+	budget      probeBudget
+
+	cpu             cpuGauge
+	disk            gauge
+	diskDelay       Millis
+	diskRequestedAt Millis // By a peer that needs a reference for its own disk
+
+	load      Load
+	verdict   Verdict // On this node
+	isCutOff  bool    // All peers appear stalled, so the fault is local
+	hasNews   bool    // The verdict, the load or a notice has changed since the last step
+	hasReport bool    // A report has arrived since the last step
 }
 
-// NewDetector returns the detector of a node or gateway.
-func NewDetector(self unkai.NodeID) *Detector {
-	return &Detector{self: self, diskDelay: NoDisk, changedAt: longAgo}
+// accusation records that a peer finds this node slow.
+type accusation struct {
+	from      unkai.NodeID
+	isStalled bool
+	at        Millis
+}
+
+// NewDetector returns the detector of a node or gateway. describe returns the current state of a
+// member, which may be this one. The detector does not call it before the first step.
+func NewDetector(self unkai.NodeID, describe func(unkai.NodeID) Peer) *Detector {
+	return &Detector{self: self, describe: describe, diskDelay: NoDisk, diskRequestedAt: longAgo}
 }
 
 // Input holds the measurements for one step.
 type Input struct {
-	Now   Millis
-	Lag   Millis // How late this step started
-	Disk  Millis // The latency of the current or latest disk operation, or NoDisk
-	Load  Load
-	Peers []Peer // The other members, sorted by ID
+	Now            Millis
+	RequestTimeout Millis
+	Scheduling
+	Disk     Millis // The latency of the current or latest disk operation, or NoDisk
+	Load     Load
+	Members  []unkai.NodeID // Sorted; the detector keeps the slice
+	IsActive bool           // Clients have sent requests since the last step
+	Late     []LateRequest
+}
+
+// LateRequest is a client's request for which a peer has needed unusually long.
+type LateRequest struct {
+	To      unkai.NodeID
+	Latency Millis
 }
 
 // Step updates the verdicts, and returns the measurements to take next.
 func (d *Detector) Step(in Input) Plan {
 	elapsed := in.Now - d.now
 	d.now = in.Now
+	d.steps++
+	d.members = in.Members
+	d.cpu.update(elapsed, in.Scheduling)
+	d.budget.refill(elapsed, d.cpu.isStarved())
 	d.diskDelay = in.Disk
 	d.disk.peak = decayPeak(d.disk.peak, in.Disk, elapsed)
-	d.peakLag = decayPeak(d.peakLag, in.Lag, elapsed)
-	d.averageLag = (7*d.averageLag + min(in.Lag, stallDelay)) / 8
-	d.syncPeers(in.Peers)
-	for i := range d.peers {
-		d.peers[i].observe(d.now, elapsed, in.Peers[i])
+	d.accusations = slices.DeleteFunc(d.accusations, func(a accusation) bool { return d.now-a.at > reportLifetime })
+	d.notices = slices.DeleteFunc(d.notices, func(n storedNotice) bool { return !d.isValid(n.toNotice(d.now)) })
+	d.selectPeers(in.Late)
+	for _, p := range d.peers {
+		p.observe(d.now, elapsed, d.describe(p.id))
 	}
 
-	d.disk.update(elapsed, in.Disk, d.findDiskReference())
-	for i := range d.peers {
-		if p := &d.peers[i]; p.isUp {
-			p.gauge.update(elapsed, p.delay(), d.findPeerReference(p))
+	d.disk.update(elapsed, in.RequestTimeout, sample{delay: in.Disk, reference: d.findDiskReference(), noise: d.cpu.noise()})
+	for _, p := range d.peers {
+		if p.isUp {
+			p.gauge.update(elapsed, in.RequestTimeout, d.samplePeer(p))
 		}
 	}
 	if verdict := d.judgeSelf(); verdict != d.verdict || in.Load != d.load {
 		d.verdict = verdict
 		d.load = in.Load
-		d.changedAt = d.now
+		d.hasNews = true
 	}
-	return d.planProbes()
+	return d.planProbes(in.IsActive)
 }
 
-func (d *Detector) syncPeers(members []Peer) {
-	isSame := len(members) == len(d.peers)
-	for i := 0; isSame && i < len(members); i++ {
-		isSame = members[i].ID == d.peers[i].id
-	}
-	if isSame {
-		return
-	}
-	peers := make([]peerState, len(members))
-	for i, m := range members {
-		peers[i] = newPeerState(m.ID, m.BootID)
-		if old := d.findPeer(m.ID); old != nil {
-			peers[i] = *old
-		}
-	}
-	d.peers = peers
+// Stop makes the detector report that its process is stopping. No step may follow.
+func (d *Detector) Stop() { d.members = nil }
+
+func (d *Detector) isMember(id unkai.NodeID) bool {
+	_, ok := slices.BinarySearch(d.members, id)
+	return ok
 }
 
-// findPeer returns nil unless id is another member.
-func (d *Detector) findPeer(id unkai.NodeID) *peerState {
-	i, ok := slices.BinarySearchFunc(d.peers, id, func(p peerState, id unkai.NodeID) int { return cmp.Compare(p.id, id) })
-	if !ok {
-		return nil
-	}
-	return &d.peers[i]
+// isCurrent reports whether a version may come from the current process of another member.
+func (d *Detector) isCurrent(id unkai.NodeID, v Version) bool {
+	return id != d.self && d.isMember(id) && v.matches(d.describe(id).BootID)
+}
+
+// isValid reports whether a notice still applies. That of an unreachable node ends early, so that the
+// node does not return from a partition as slow.
+func (d *Detector) isValid(n Notice) bool {
+	isRecent := noticeLifetime-n.TTL <= reportLifetime
+	return n.TTL > 0 && d.isCurrent(n.Node, n.Version) && (isRecent || d.describe(n.Node).BootID != 0)
 }
 
 func (d *Detector) findDiskReference() Millis {
@@ -103,44 +130,57 @@ func (d *Detector) findDiskReference() Millis {
 		return noReference
 	}
 	var others []Millis
-	for i := range d.peers {
-		if p := &d.peers[i]; p.isUp && p.report.Disk != NoDisk && d.now-p.reportedAt <= reportLifetime {
+	for _, p := range d.peers {
+		if p.isUp && p.isNeighbor && p.report.Disk != NoDisk && d.now-p.reportedAt <= reportLifetime {
 			others = append(others, p.report.Disk)
 		}
 	}
-	return pickReference(others, d.peakLag)
+	return pickReference(others)
 }
 
-func (d *Detector) findPeerReference(subject *peerState) Millis {
-	if subject.delay() <= MinDelay {
-		return noReference
+// samplePeer returns the evidence against a peer. Only a suspect has any, so that late probes cannot
+// cause more probes. A starved process cannot measure its peers.
+func (d *Detector) samplePeer(subject *peerState) sample {
+	if !subject.isSuspect || d.cpu.isStarved() || subject.delay() <= MinDelay {
+		return sample{}
 	}
 	var others []Millis
-	for i := range d.peers {
-		if p := &d.peers[i]; p != subject && p.isMeasured(d.now) {
+	for _, p := range d.peers {
+		// Suspects are no random sample, so only neighbors serve for comparison.
+		if subject.isServing && p != subject && p.isNeighbor && p.isMeasured(d.now) {
 			others = append(others, p.gauge.peak)
 		}
 	}
-	return pickReference(others, d.peakLag)
+	return sample{
+		delay:     subject.delay(),
+		reference: pickReference(others),
+		noise:     max(d.cpu.noise(), subject.report.Queue),
+		isStale:   !subject.isWaiting && d.now-subject.respondedAt > maxStep,
+	}
 }
 
 // judgeSelf combines the state of this node's disk with what its peers report about it.
 func (d *Detector) judgeSelf() Verdict {
-	var accusers, stallReports, measured, stalled int
-	for i := range d.peers {
-		p := &d.peers[i]
-		accusers += countIf(p.report.Receiver.IsSlow())
-		stallReports += countIf(p.report.Receiver.Stalled)
-		measured += countIf(p.isMeasured(d.now) || p.gauge.hasEvidence())
-		stalled += countIf(p.measuredVerdict().Stalled && !p.report.Self.IsSlow())
+	var stallReports, responsive, unresponsive, stalled int
+	for _, a := range d.accusations {
+		stallReports += countIf(a.isStalled)
 	}
-	d.isCutOff = stalled >= minAccusers && stalled == measured
+	for _, p := range d.peers {
+		isStalled := p.measuredVerdict().Stalled
+		if (isStalled || !p.isSuspect && p.delay() >= stallDelay) && !d.notices.lookUp(p.id).IsSlow() {
+			unresponsive++
+			stalled += countIf(isStalled)
+		} else if p.isMeasured(d.now) || p.gauge.hasEvidence() {
+			responsive++
+		}
+	}
+	d.isCutOff = stalled > 0 && unresponsive >= minAccusers && responsive == 0
 	own := d.disk.verdict(Disk)
-	if accusers < minAccusers && !d.isCutOff {
+	if len(d.accusations) < minAccusers && !d.isCutOff {
 		return own
 	}
-	reported := Verdict{Cause: pickCause(d.isStarved()), Stalled: d.isCutOff || stallReports >= minAccusers}
-	if d.isStarved() && d.diskDelay < 100*d.averageLag { // A lack of CPU time also delays commits
+	reported := Verdict{Cause: pickCause(d.cpu.isStarved()), Stalled: d.isCutOff || stallReports >= minAccusers}
+	if d.cpu.isStarved() && d.diskDelay < 100*d.cpu.starvation { // A lack of CPU time also delays commits
 		return mergeVerdicts(reported, own)
 	}
 	return mergeVerdicts(own, reported)
@@ -153,19 +193,33 @@ func countIf(condition bool) int {
 	return 0
 }
 
-func (d *Detector) isStarved() bool { return d.averageLag >= starvedLag }
-
-// Findings returns the nodes that are not healthy, which may include this one.
+// Findings returns the nodes that are not healthy. This node is first, and the others are sorted by ID.
 func (d *Detector) Findings() (out []Finding) {
-	add := func(f Finding) {
-		if f != (Finding{Node: f.Node}) {
-			out = append(out, f)
+	if own := (Finding{d.self, d.verdict, d.load}); !own.isHealthy() {
+		out = append(out, own)
+	}
+	if d.isCutOff {
+		return out
+	}
+	var ids []unkai.NodeID
+	for _, n := range d.notices {
+		ids = append(ids, n.Node)
+	}
+	for _, p := range d.peers {
+		if p.measuredVerdict().IsSlow() {
+			ids = append(ids, p.id)
 		}
 	}
-	add(Finding{d.self, d.verdict, d.load})
-	for i := range d.peers {
-		if p := &d.peers[i]; !d.isCutOff && (p.isUp || p.hasReconnected) {
-			add(Finding{p.id, mergeVerdicts(p.report.Self, p.measuredVerdict()), p.report.Load})
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		f := d.notices.lookUp(id)
+		isListed := d.describe(id).BootID != 0
+		if p := d.findPeer(id); p != nil {
+			f.Verdict = mergeVerdicts(f.Verdict, p.measuredVerdict())
+			isListed = p.isUp || p.hasReconnected
+		}
+		if isListed && !f.isHealthy() {
+			out = append(out, f)
 		}
 	}
 	return out
@@ -174,8 +228,8 @@ func (d *Detector) Findings() (out []Finding) {
 // Absentees returns the disconnected nodes that will be slow if they return now. Requests must avoid them
 // from the first moment, which precedes the next step.
 func (d *Detector) Absentees() (out []unkai.NodeID) {
-	for i := range d.peers {
-		if p := &d.peers[i]; p.lateBootID != 0 && !d.isCutOff {
+	for _, p := range d.peers {
+		if p.lateBootID != 0 && !d.isCutOff {
 			out = append(out, p.id)
 		}
 	}
@@ -183,26 +237,37 @@ func (d *Detector) Absentees() (out []unkai.NodeID) {
 }
 
 // IsAvoided reports whether some node routes this node's keys to another coordinator.
-func (d *Detector) IsAvoided() bool {
-	for i := range d.peers {
-		if d.peers[i].report.Receiver.IsSlow() {
-			return true
-		}
-	}
-	return d.verdict.IsSlow()
+func (d *Detector) IsAvoided() bool { return len(d.accusations) > 0 || d.verdict.IsSlow() }
+
+func (d *Detector) findAccusation(from unkai.NodeID) int {
+	return slices.IndexFunc(d.accusations, func(a accusation) bool { return a.from == from })
 }
 
 // ReportFor returns the report to send to a node or gateway.
-func (d *Detector) ReportFor(to unkai.NodeID) Report {
-	r := Report{Disk: d.disk.peak, Starved: d.isStarved(), Self: d.verdict, Load: d.load}
+func (d *Detector) ReportFor(now Millis, to unkai.NodeID) Report {
+	if d.members == nil {
+		return Report{Disk: NoDisk, Inactive: true}
+	}
+	r := Report{
+		Disk:      d.disk.peak,
+		Queue:     d.cpu.peakQueue,
+		Starved:   d.cpu.isStarved(),
+		Confirmed: len(d.accusations) == maxAccusers && d.findAccusation(to) < 0,
+		Self:      d.verdict,
+		Load:      d.load,
+		Version:   Version{d.describe(d.self).BootID, d.steps},
+		Notices:   d.notices.listForRelay(now),
+	}
 	if d.diskDelay == NoDisk {
 		r.Disk = NoDisk
 	}
-	for i := range d.peers {
-		switch p := &d.peers[i]; {
+	for _, p := range d.peers {
+		switch {
 		case p.id == to && !d.isCutOff:
-			r.Receiver = p.measuredVerdict()
-		case p.gauge.score > 0:
+			if (Version{BootID: p.bootID}).matches(d.describe(to).BootID) {
+				r.Receiver = p.measuredVerdict()
+			}
+		case p.gauge.score > 0 && p.hasDelayedClient && !d.notices.lookUp(p.id).IsSlow():
 			r.Suspect = p.id
 		}
 	}
@@ -212,18 +277,46 @@ func (d *Detector) ReportFor(to unkai.NodeID) Report {
 	return r
 }
 
-// RecordReport records the report in a probe or a response.
+// RecordReport records the report in a probe or a response. from is 0 for a gateway.
 func (d *Detector) RecordReport(now Millis, from unkai.NodeID, r Report) {
-	d.Suspect(now, r.Suspect)
+	d.hasReport = true
+	if r.Suspect != 0 && r.Suspect != from {
+		d.hint = r.Suspect
+	}
+	if !d.isCurrent(from, r.Version) {
+		return
+	}
+	if r.Suspect == from {
+		d.diskRequestedAt = now
+	}
+	if !r.Inactive {
+		d.recordNotice(now, Notice{Finding{from, r.Self, r.Load}, r.Version, noticeLifetime})
+	}
+	for _, n := range r.Notices {
+		d.recordNotice(now, n)
+	}
+	if i := d.findAccusation(from); i >= 0 {
+		d.accusations = slices.Delete(d.accusations, i, i+1)
+	}
+	if r.Receiver.IsSlow() && len(d.accusations) < maxAccusers {
+		d.accusations = append(d.accusations, accusation{from, r.Receiver.Stalled, now})
+	}
 	if p := d.findPeer(from); p != nil {
 		p.report = r
+		p.report.Notices = nil
 		p.reportedAt = now
+	}
+}
+
+func (d *Detector) recordNotice(now Millis, n Notice) {
+	if d.isValid(n) && d.notices.add(now, n) {
+		d.hasNews = true
 	}
 }
 
 // RecordResponse records that a peer has responded to a probe.
 func (d *Detector) RecordResponse(now Millis, from unkai.NodeID, latency Millis) {
-	if p := d.findPeer(from); p != nil {
+	if p := d.findPeer(from); p != nil && now-latency >= p.measuredSince {
 		p.isWaiting = false
 		p.waited = 0
 		p.latency = latency

@@ -1,116 +1,50 @@
 package slowness
 
 import (
+	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"testing"
 
 	"unkai"
 )
 
-// machine is a node of a model cluster, in which probes take the sum of both nodes' delays.
-type machine struct {
-	*Detector
-	disk, link, lag Millis
-	distance        Millis
-	isDisconnected  bool
-}
-
-type model struct {
-	now       Millis
-	machines  []*machine
-	responses map[Millis][]func()
-	probes    int
-}
-
-const modelStep = 50
-
-func newModel(nodes int) *model {
-	m := &model{responses: map[Millis][]func(){}}
-	for i := range nodes {
-		m.machines = append(m.machines, &machine{Detector: NewDetector(unkai.NodeID(i + 1))})
-	}
-	m.run(1000)
-	return m
-}
-
-func (m *model) run(d Millis) {
-	for end := m.now + d; m.now < end; m.now += modelStep {
-		for _, from := range m.machines {
-			m.step(from)
-		}
-		for _, respond := range m.responses[m.now] {
-			respond()
-		}
-	}
-}
-
-func (m *model) step(from *machine) {
-	in := Input{Now: m.now, Disk: from.disk, Lag: from.lag}
-	latencyTo := func(to *machine) Millis { return from.link + to.link + from.lag + to.lag + from.distance + to.distance }
-	for _, to := range m.machines {
-		if to == from {
-			continue
-		}
-		if from.isDisconnected || to.isDisconnected {
-			in.Peers = append(in.Peers, Peer{ID: to.self, RoundTrip: -1, SameZone: from.distance+to.distance == 0})
-			continue
-		}
-		distance := from.distance + to.distance
-		in.Peers = append(in.Peers, Peer{ID: to.self, BootID: 1, RoundTrip: latencyTo(to), SameZone: distance == 0})
-		if latencyTo(to)+to.disk > MinDelay {
-			from.Suspect(m.now, to.self)
-		}
-	}
-	for _, id := range from.Step(in).Probes {
-		m.probes++
-		to := m.machines[id-1]
-		latency := latencyTo(to)
-		at := m.now + latency/modelStep*modelStep
-		m.responses[at] = append(m.responses[at], func() {
-			to.RecordReport(at, from.self, from.ReportFor(id))
-			from.RecordResponse(at, id, latency)
-			from.RecordReport(at, id, to.ReportFor(from.self))
-		})
-	}
-}
-
 func expectFindings(t *testing.T, observers []*machine, want ...Finding) {
 	t.Helper()
 	for _, o := range observers {
-		if got := o.Findings(); !slices.Equal(got, want) {
-			t.Errorf("node %v finds %+v, want %+v", o.self, got, want)
+		got := o.Findings()
+		slices.SortFunc(got, func(a, b Finding) int { return cmp.Compare(a.Node, b.Node) })
+		if !slices.Equal(got, want) {
+			t.Fatalf("node %v finds %+v, want %+v", o.self, got, want)
 		}
 	}
 }
 
 func TestAllNodesAgreeOnSlowNode(t *testing.T) {
 	for name, c := range map[string]struct {
-		fault machine
+		fault conditions
 		want  Verdict
 	}{
-		"slow disk":   {machine{disk: 200}, Verdict{Cause: Disk}},
-		"milder disk": {machine{disk: 30}, Verdict{Cause: Disk}},
-		"hung disk":   {machine{disk: 5000}, Verdict{Disk, true}},
-		"cpu":         {machine{lag: 100}, Verdict{Cause: CPU}},
-		"link":        {machine{link: 100}, Verdict{Cause: Link}},
+		"slow disk":   {conditions{disk: 200}, Verdict{Cause: Disk}},
+		"milder disk": {conditions{disk: 30}, Verdict{Cause: Disk}},
+		"hung disk":   {conditions{disk: 5000}, Verdict{Disk, true}},
+		"cpu":         {conditions{lag: 100}, Verdict{Cause: CPU}},
+		"link":        {conditions{link: 100}, Verdict{Cause: Link}},
 	} {
-		for _, nodes := range []int{3, 12} {
+		for _, nodes := range []int{3, 12, 64} {
 			t.Run(fmt.Sprint(name, nodes), func(t *testing.T) {
 				m := newModel(nodes)
 				slow := m.machines[0]
-				slow.disk, slow.link, slow.lag = c.fault.disk, c.fault.link, c.fault.lag
+				slow.conditions = c.fault
 				for range 10 {
 					m.run(1000)
 					expectFindings(t, m.machines, Finding{Node: 1, Verdict: c.want})
 				}
-				*slow = machine{Detector: slow.Detector}
+				slow.conditions = conditions{}
 				m.run(20_000)
 				expectFindings(t, m.machines)
-				m.probes = 0
-				if m.run(10_000); m.probes > 0 {
-					t.Errorf("a healthy cluster sent %d probes", m.probes)
-				}
+				m.expectIdle(t)
 			})
 		}
 	}
@@ -132,6 +66,24 @@ func TestNoNodeIsSlowWithoutFasterMajority(t *testing.T) {
 				expectFindings(t, m.machines)
 			}
 		})
+	}
+}
+
+func TestSharedDiskStallCountsAfterRequestTimeout(t *testing.T) {
+	for _, timeout := range []Millis{2000, 10_000} {
+		m := newModel(3)
+		m.timeout = timeout
+		for delay := Millis(0); delay < timeout+200; delay += modelStep {
+			for _, each := range m.machines {
+				each.disk = delay
+			}
+			if m.run(modelStep); delay < timeout-200 {
+				expectFindings(t, m.machines)
+			}
+		}
+		if got := m.machines[0].Findings(); len(got) != 3 || !got[0].Stalled {
+			t.Errorf("after a stall of %d ms, the findings are %+v", timeout, got)
+		}
 	}
 }
 
@@ -183,8 +135,7 @@ func TestLateNodeReturnsSlow(t *testing.T) {
 			if absentees := others[0].Absentees(); slices.Equal(absentees, []unkai.NodeID{1}) != c.isSlow {
 				t.Errorf("the absentees are %v", absentees)
 			}
-			away := Input{Now: m.now, Peers: []Peer{{ID: 1}, {ID: 3, BootID: 1}}}
-			if c.isSlow && !others[0].Step(away).IsUrgent {
+			if c.isSlow && !others[0].isUrgent {
 				t.Error("the next step may follow too late")
 			}
 			first.isDisconnected = false
@@ -213,14 +164,32 @@ func TestReportOfUnreachableNodeExpires(t *testing.T) {
 	}
 }
 
+func TestReportOfRelease050(t *testing.T) {
+	padded := append([]byte{0b10, byte(Disk), 0, 7, 0, 0, 0, 0, 0, 0, 0, 100}, make([]byte, 1588)...)
+	want := Report{Self: Verdict{Disk, true}, Suspect: 7, Disk: 50}
+	if encoded := want.AppendTo(nil); !slices.Equal(encoded, padded[:len(encoded)]) {
+		t.Errorf("the encoding is %v", encoded)
+	}
+	r, err := DecodeReport(padded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := newModel(3)
+	m.machines[0].RecordReport(m.now, 2, r)
+	expectFindings(t, m.machines[:1], Finding{Node: 2, Verdict: want.Self})
+	m.machines[0].RecordReport(m.now, 2, Report{})
+	expectFindings(t, m.machines[:1])
+}
+
 func FuzzReport(f *testing.F) {
 	f.Add(Report{Disk: 7, Starved: true, Self: Verdict{Disk, true}, Suspect: 3, Load: Load{Failing: true}}.AppendTo(nil))
+	f.Add(Report{Queue: 9, Notices: []Notice{{Finding{Node: 2, Verdict: Verdict{CPU, true}}, Version{5, 6}, 700}}}.AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := DecodeReport(b)
 		if err != nil {
 			return
 		}
-		if again, err := DecodeReport(r.AppendTo(nil)); err != nil || again != r {
+		if again, err := DecodeReport(r.AppendTo(nil)); err != nil || !reflect.DeepEqual(again, r) {
 			t.Errorf("%+v became %+v, %v", r, again, err)
 		}
 	})

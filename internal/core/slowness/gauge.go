@@ -21,7 +21,7 @@ const (
 	// full load.
 	relapseTime Millis = 30_000
 
-	// stallDelay is the delay at which the requests of coordinators time out.
+	// stallDelay is the delay at which the requests of coordinators time out by default.
 	stallDelay Millis = 1000
 
 	// maxStep limits the time that one step counts, so that a pause of the observer is no evidence.
@@ -48,16 +48,27 @@ func decayPeak(peak, delay, elapsed Millis) Millis {
 	return max(delay, peak*peakDecayTime/(peakDecayTime+elapsed))
 }
 
-// update records the current delay. reference is the delay of the other nodes, or noReference.
-func (g *gauge) update(elapsed, delay, reference Millis) {
+// sample is one measurement of a disk or peer. The zero value is no evidence.
+type sample struct {
+	delay     Millis
+	reference Millis // The delay of the other nodes, or noReference
+	noise     Millis // The delay that waiting for a CPU explains
+	isStale   bool   // Earlier steps have counted this measurement
+}
+
+func (g *gauge) update(elapsed, requestTimeout Millis, s sample) {
 	step := min(elapsed, maxStep)
-	isOutlier := reference != noReference && delay > max(MinDelay, outlierFactor*reference)
+	if s.isStale {
+		step = 0
+	}
+	isSignificant := s.delay > max(MinDelay, outlierFactor*s.noise)
+	isOutlier := isSignificant && s.reference != noReference && s.delay > outlierFactor*s.reference
 	g.outlierTime = extendIf(isOutlier, g.outlierTime, step)
-	g.stallTime = extendIf(delay >= stallDelay, g.stallTime, step)
+	g.stallTime = extendIf(isSignificant && s.delay >= stallDelay, g.stallTime, step)
 	g.stallLeft = max(g.stallLeft-elapsed, 0)
 	g.relapseLeft = max(g.relapseLeft-elapsed, 0)
 
-	if isOutlier && (delay >= spikeDelay || g.outlierTime >= steadyTime) {
+	if isOutlier && (s.delay >= spikeDelay || g.outlierTime >= steadyTime) {
 		g.score = min(g.score+step, maxScore)
 	} else {
 		g.score = max(g.score-elapsed/drainDivisor, 0)
@@ -72,8 +83,8 @@ func (g *gauge) update(elapsed, delay, reference Millis) {
 			g.score = maxScore
 		}
 	}
-	// A stall needs no comparison, because it fails requests even if all nodes share it.
-	if g.stallTime >= stallDelay || g.isSlow && g.stallTime > 0 {
+	// A delay beyond the request timeout needs no comparison. It fails requests even if all nodes share it.
+	if g.stallTime >= max(requestTimeout-stallDelay, stallDelay) && s.delay >= requestTimeout/2 || g.isSlow && g.stallTime > 0 {
 		g.stallLeft = stallDelay
 	}
 }
@@ -96,11 +107,11 @@ func (g *gauge) verdict(cause Cause) Verdict {
 }
 
 // pickReference returns the upper median of other nodes' delays, so that no node is an outlier if
-// most are slow. lag is the observer's own scheduling delay, which inflates its measurements.
-func pickReference(others []Millis, lag Millis) Millis {
+// most are slow.
+func pickReference(others []Millis) Millis {
 	if len(others) == 0 {
 		return noReference
 	}
 	slices.Sort(others)
-	return max(others[len(others)/2], lag)
+	return others[len(others)/2]
 }

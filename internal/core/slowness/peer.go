@@ -18,43 +18,55 @@ const (
 
 // Peer describes the connection to another node.
 type Peer struct {
-	ID        unkai.NodeID
 	BootID    uint64 // 0 if the node is unreachable
 	RoundTrip Millis // Negative if unknown
 	SameZone  bool
+	Inactive  bool // The process is starting or stopping
+}
+
+// role holds the reasons for measuring a peer.
+type role struct {
+	isNeighbor       bool
+	isSuspect        bool
+	watchedUntil     Millis // A suspect without evidence is dropped then
+	hasDelayedClient bool   // Only then does this process ask others to measure the suspect
 }
 
 // peerState is what a Detector knows about one process of a peer.
 type peerState struct {
-	id             unkai.NodeID
+	id unkai.NodeID
+	role
 	bootID         uint64
 	lateBootID     uint64 // Of a process that was late when it lost its connection; 0 once it is back
 	isUp           bool
+	isServing      bool
 	hasReconnected bool // Since the first evidence
 	upAt           Millis
 	distance       Millis // The part of a response time that is normal; negative if unknown
 	gauge          gauge
 
-	probedAt     Millis
-	respondedAt  Millis
-	watchedUntil Millis
-	isWaiting    bool   // A probe has been sent since the last response
-	waited       Millis // For that response
-	latency      Millis // Of the last response
+	probedAt      Millis
+	respondedAt   Millis
+	measuredSince Millis // The responses to earlier probes do not count
+	lacksNews     bool   // A finding has changed since the last probe
+	isWaiting     bool   // A probe has been sent since the last response
+	waited        Millis // For that response
+	latency       Millis // Of the last response
 
 	report     Report
 	reportedAt Millis
 }
 
-func newPeerState(id unkai.NodeID, bootID uint64) peerState {
+func newPeerState(now Millis, id unkai.NodeID, bootID uint64) peerState {
 	return peerState{
-		id:          id,
-		bootID:      bootID,
-		distance:    -1,
-		probedAt:    longAgo,
-		respondedAt: longAgo,
-		report:      Report{Disk: NoDisk},
-		reportedAt:  longAgo,
+		id:            id,
+		bootID:        bootID,
+		distance:      -1,
+		measuredSince: now,
+		probedAt:      longAgo,
+		respondedAt:   longAgo,
+		report:        Report{Disk: NoDisk},
+		reportedAt:    longAgo,
 	}
 }
 
@@ -68,12 +80,17 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 		p.lateBootID = 0
 	}
 	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > maxDisconnect) {
-		p.reset(conn.BootID)
+		p.reset(now, conn.BootID)
 	}
 	// A verdict keeps its report during a brief disconnect. A report can also arrive from a peer that
 	// this process cannot reach.
 	if now-p.reportedAt > reportLifetime && conn.BootID == p.bootID {
 		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
+	}
+	// The delays of a start or a graceful shutdown are no evidence.
+	if isServing := !conn.Inactive && !p.report.Inactive; isServing != p.isServing {
+		p.isServing = isServing
+		p.forgetEvidence(now)
 	}
 	wasUp := p.isUp
 	if p.isUp = conn.BootID != 0; !p.isUp {
@@ -101,14 +118,27 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 
 // reset forgets the measurements. A late process keeps its distance, which its slow responses would
 // otherwise replace.
-func (p *peerState) reset(bootID uint64) {
-	next := newPeerState(p.id, bootID)
+func (p *peerState) reset(now Millis, bootID uint64) {
+	next := newPeerState(now, p.id, bootID)
+	next.role = p.role
 	if p.lateBootID != 0 && (bootID == 0 || bootID == p.lateBootID) {
 		next.lateBootID = p.lateBootID
 		next.upAt = p.upAt
+		next.isServing = p.isServing
 		next.distance = p.distance
 	}
 	*p = next
+}
+
+func (p *peerState) forgetEvidence(now Millis) {
+	p.gauge = gauge{}
+	p.lateBootID = 0
+	p.hasReconnected = false
+	p.measuredSince = now
+	p.respondedAt = longAgo
+	p.isWaiting = false
+	p.waited = 0
+	p.latency = 0
 }
 
 // delay returns the response time that distance and its jitter do not explain.

@@ -7,110 +7,136 @@ import (
 	"unkai"
 )
 
-// The times between two probes of a peer. A peer that nothing is suspected of gets no probe.
+// The times between two probes of a peer. The nodes of a healthy cluster send no probe.
 const (
 	everyStep       Millis = 0
 	watchInterval   Millis = 250
 	relaxedInterval Millis = 750
+	pollInterval    Millis = 1000
 	never           Millis = 1 << 60
 )
 
+// A process sends at most probeRate probes per second, after a burst of as many. A starved process
+// sends fewer, so that probes do not prolong a CPU shortage.
 const (
-	// numReferences is the number of unsuspected peers that a process measures for comparison.
-	numReferences = 3
-	// maxProbesPerStep limits the cost in a large cluster.
-	maxProbesPerStep = 32
+	probeRate        = 60
+	starvedProbeRate = 4
 )
+
+// probeBudget is a token bucket. The zero value is full.
+type probeBudget struct {
+	spent int64 // In thousandths of a probe
+}
+
+func (b *probeBudget) refill(elapsed Millis, isStarved bool) {
+	rate := int64(probeRate)
+	if isStarved {
+		rate = starvedProbeRate
+	}
+	b.spent = max(b.spent-rate*elapsed, (probeRate-rate)*1000)
+}
+
+// take returns how many of the wanted probes may be sent.
+func (b *probeBudget) take(wanted int) int {
+	n := min(int64(wanted), (probeRate*1000-b.spent)/1000)
+	b.spent += n * 1000
+	return int(n)
+}
 
 // Plan lists the measurements that a step asks for.
 type Plan struct {
 	Probes    []unkai.NodeID
 	ProbeDisk bool // Write to the local disk, unless requests do
-	IsUrgent  bool // There is evidence, so the next step should follow soon
-	// Distance is the longest normal round trip to a peer.
+	IsUrgent  bool // The next step should follow soon
+	// Distance is the longest normal round trip to a neighbor or suspect.
 	Distance Millis
 }
 
-// Suspect requests a probe of a peer, for example because a request to it is late.
-func (d *Detector) Suspect(now Millis, id unkai.NodeID) {
-	if p := d.findPeer(id); p != nil {
-		p.watchedUntil = now + watchInterval
-	}
-}
-
-// probeInterval returns how often a peer must be probed for its own sake.
-func (p *peerState) probeInterval(now Millis) Millis {
+// findProbeInterval returns how often to probe a peer.
+func (d *Detector) findProbeInterval(p *peerState, neighborInterval Millis) Millis {
+	interval := never
 	switch {
-	case p.report.Self.IsSlow():
+	case p.isWaiting:
+		return watchInterval
+	case p.isNeighbor && p.lacksNews:
+		return everyStep
+	case !p.isSuspect:
+	case d.notices.lookUp(p.id).IsSlow():
 		return watchInterval
 	case p.gauge.hasEvidence(), p.report.Suspect == p.id:
 		return everyStep
-	case p.isWaiting, now < p.watchedUntil:
-		return watchInterval
+	default:
+		interval = watchInterval
 	}
-	return never
-}
-
-// findReferenceInterval returns how often to probe the peers that serve for comparison.
-func (d *Detector) findReferenceInterval() Millis {
-	interval := never
-	require := func(g *gauge) {
-		if g.isSlow {
-			interval = min(interval, watchInterval)
-		} else if g.hasEvidence() {
-			interval = everyStep
-		}
-	}
-	if d.diskDelay > MinDelay || d.isStarved() { // The responses of a starved node may be too late to report that
-		interval = relaxedInterval
-	}
-	require(&d.disk)
-	for i := range d.peers {
-		if p := &d.peers[i]; p.isUp {
-			if require(&p.gauge); p.delay() > MinDelay && p.probeInterval(d.now) != never {
-				interval = min(interval, watchInterval)
-			}
-		}
+	if p.isNeighbor {
+		return min(interval, neighborInterval)
 	}
 	return interval
 }
 
-func (d *Detector) planProbes() Plan {
-	plan := Plan{ProbeDisk: d.disk.hasEvidence(), IsUrgent: d.disk.hasEvidence()}
-	referenceInterval, references := d.findReferenceInterval(), 0
-	hasProblem := d.verdict.IsSlow() || d.load != Load{}
-	var due []*peerState
-	for i := range d.peers {
-		p := &d.peers[(uint64(i)+uint64(d.self)>>1)%uint64(len(d.peers))] // Processes choose different references
+// findNeighborInterval returns how often the comparisons and the notices require a probe of each neighbor.
+func (d *Detector) findNeighborInterval(isActive bool) Millis {
+	interval := never
+	require := func(condition bool, limit Millis) {
+		if condition {
+			interval = min(interval, limit)
+		}
+	}
+	requireReference := func(g *gauge) {
+		require(g.isSlow, watchInterval)
+		require(!g.isSlow && g.hasEvidence(), everyStep)
+	}
+	requireReference(&d.disk)
+	require(d.diskDelay > max(MinDelay, outlierFactor*d.cpu.noise()), relaxedInterval)
+	for _, p := range d.peers {
+		if p.isUp && p.isSuspect {
+			requireReference(&p.gauge)
+			require(p.delay() > MinDelay, watchInterval)
+		}
+	}
+	// The responses of an accused node may be too late to report the cause.
+	require(len(d.accusations) > 0 || d.verdict.IsSlow() || d.load != Load{}, relaxedInterval)
+	isGateway := !d.isMember(d.self)
+	require(isGateway && isActive, pollInterval) // Nodes cannot call a gateway
+	for _, n := range d.notices {
+		require(!n.isHealthy(), relaxedInterval)
+		require(isGateway && n.IsSlow(), watchInterval)
+	}
+	return interval
+}
+
+func (d *Detector) planProbes(isActive bool) Plan {
+	neighborInterval := d.findNeighborInterval(isActive)
+	plan := Plan{
+		ProbeDisk: d.disk.hasEvidence() || d.now-d.diskRequestedAt <= relaxedInterval,
+		IsUrgent:  d.disk.hasEvidence() || d.hasReport || len(d.notices) > 0 || d.verdict.IsSlow(),
+	}
+	type dueProbe struct {
+		to *peerState
+		at Millis
+	}
+	var due []dueProbe
+	for _, p := range d.peers {
+		p.lacksNews = p.lacksNews || d.hasNews && d.isMember(d.self)
 		// One long step would drain the score of a late node that returns.
-		plan.IsUrgent = plan.IsUrgent || p.gauge.hasEvidence() || p.lateBootID != 0
+		plan.IsUrgent = plan.IsUrgent || p.isSuspect
 		if !p.isUp {
 			continue
 		}
 		plan.Distance = max(plan.Distance, p.distance)
-		plan.ProbeDisk = plan.ProbeDisk || p.report.Suspect == p.id // The peer needs a current reference
-		interval := p.probeInterval(d.now)
-		plan.IsUrgent = plan.IsUrgent || interval != never || hasProblem
-		if !p.gauge.hasEvidence() && references < numReferences {
-			references++
-			interval = min(interval, referenceInterval)
-		}
-		if hasProblem {
-			interval = min(interval, relaxedInterval)
-		}
-		if p.isWaiting {
-			interval = watchInterval
-		}
-		if d.now-p.probedAt >= interval || p.probedAt < d.changedAt && d.now-d.changedAt < reportLifetime {
-			due = append(due, p)
+		if at := p.probedAt + d.findProbeInterval(p, neighborInterval); at <= d.now {
+			due = append(due, dueProbe{p, at})
+			plan.IsUrgent = true
 		}
 	}
-	slices.SortStableFunc(due, func(a, b *peerState) int { return cmp.Compare(a.probedAt, b.probedAt) })
-	for _, p := range due[:min(len(due), maxProbesPerStep)] {
-		p.probedAt = d.now
-		p.isWaiting = true
-		plan.Probes = append(plan.Probes, p.id)
-		plan.IsUrgent = true
+	d.hasNews = false
+	d.hasReport = false
+	slices.SortStableFunc(due, func(a, b dueProbe) int { return cmp.Compare(a.at, b.at) })
+	for _, probe := range due[:d.budget.take(len(due))] {
+		probe.to.probedAt = d.now
+		probe.to.isWaiting = true
+		probe.to.lacksNews = false
+		plan.Probes = append(plan.Probes, probe.to.id)
 	}
 	return plan
 }

@@ -54,49 +54,111 @@ type Finding struct {
 	Load
 }
 
+func (f Finding) isHealthy() bool { return f == Finding{Node: f.Node} }
+
 // Report is the content of a probe and of its response.
 type Report struct {
 	Disk     Millis       // The sender's disk latency
-	Starved  bool         // The sender's timers fire late
+	Starved  bool         // The sender lacks CPU time
 	Self     Verdict      // On the sender
 	Receiver Verdict      // On the receiver, from the sender's own measurements
 	Suspect  unkai.NodeID // A node that the receiver should measure too, or 0
 	Load
+
+	// Release 0.5.0 sends zeros for the remaining fields.
+	Inactive  bool   // The sender is starting or stopping
+	Confirmed bool   // Enough other nodes find the sender slow, so the receiver can stop measuring it
+	Queue     Millis // How long the sender's goroutines wait for its own work
+	Version   Version
+	Notices   []Notice // Of other nodes
 }
 
-func (r *Report) flags() [5]*bool {
-	return [...]*bool{&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Overloaded, &r.Failing}
+func (r *Report) flags() []*bool {
+	return []*bool{&r.Starved, &r.Self.Stalled, &r.Receiver.Stalled, &r.Overloaded, &r.Failing, &r.Inactive, &r.Confirmed}
+}
+
+func (n *Notice) flags() []*bool { return []*bool{&n.Stalled, &n.Overloaded, &n.Failing} }
+
+func packFlags(flags []*bool) (bits byte) {
+	for i, flag := range flags {
+		bits |= wire.FlagIf(*flag, 1<<i)
+	}
+	return bits
+}
+
+func unpackFlags(bits byte, flags []*bool) {
+	for i, flag := range flags {
+		*flag = bits&(1<<i) != 0
+	}
 }
 
 // AppendTo appends the encoded report.
 func (r Report) AppendTo(b []byte) []byte {
-	var bits byte
-	for i, flag := range r.flags() {
-		if *flag {
-			bits |= 1 << i
-		}
-	}
-	b = append(b, bits, byte(r.Self.Cause), byte(r.Receiver.Cause))
+	b = append(b, packFlags(r.flags()), byte(r.Self.Cause), byte(r.Receiver.Cause))
 	b = wire.AppendU64(b, uint64(r.Suspect))
-	return binary.AppendVarint(b, r.Disk)
+	b = binary.AppendVarint(b, r.Disk)
+	b = binary.AppendVarint(b, r.Queue)
+	b = appendVersion(b, r.Version)
+	return wire.AppendList(b, r.Notices, appendNotice)
 }
 
-// maxLatency keeps the arithmetic on a reported latency from overflowing.
-const maxLatency = 1 << 40
+func appendVersion(b []byte, v Version) []byte {
+	return binary.AppendUvarint(wire.AppendU64(b, v.BootID), v.Step)
+}
+
+func appendNotice(b []byte, n Notice) []byte {
+	b = wire.AppendU64(b, uint64(n.Node))
+	b = append(b, packFlags(n.flags()), byte(n.Cause))
+	b = appendVersion(b, n.Version)
+	return binary.AppendVarint(b, n.TTL)
+}
+
+const (
+	// maxLatency keeps the arithmetic on a reported latency from overflowing.
+	maxLatency     = 1 << 40
+	minNoticeBytes = 20
+)
 
 // DecodeReport decodes a report. It ignores the bytes that follow it.
 func DecodeReport(b []byte) (r Report, err error) {
 	in := wire.NewReader(b)
-	bits := in.U8()
-	for i, flag := range r.flags() {
-		*flag = bits&(1<<i) != 0
-	}
-	r.Self.Cause = Cause(in.U8())
-	r.Receiver.Cause = Cause(in.U8())
+	unpackFlags(in.U8(), r.flags())
+	r.Self.Cause = readCause(in)
+	r.Receiver.Cause = readCause(in)
 	r.Suspect = unkai.NodeID(in.U64())
-	r.Disk = in.Varint()
-	if in.Failed() || r.Self.Cause > Link || r.Receiver.Cause > Link || r.Disk < NoDisk || r.Disk > maxLatency {
+	r.Disk = readMillis(in, NoDisk)
+	r.Queue = readMillis(in, 0)
+	r.Version = readVersion(in)
+	r.Notices = wire.ReadList(in, minNoticeBytes, maxNotices, func() Notice { return readNotice(in) })
+	if in.Failed() {
 		return Report{}, wire.ErrMalformed
 	}
 	return r, nil
+}
+
+func readNotice(in *wire.Reader) (n Notice) {
+	n.Node = unkai.NodeID(in.U64())
+	unpackFlags(in.U8(), n.flags())
+	n.Cause = readCause(in)
+	n.Version = readVersion(in)
+	n.TTL = min(readMillis(in, 0), noticeLifetime)
+	return n
+}
+
+func readVersion(in *wire.Reader) Version { return Version{BootID: in.U64(), Step: in.Uvarint()} }
+
+func readCause(in *wire.Reader) Cause {
+	c := Cause(in.U8())
+	if c > Link {
+		in.Fail()
+	}
+	return c
+}
+
+func readMillis(in *wire.Reader, minimum Millis) Millis {
+	d := in.Varint()
+	if d < minimum || d > maxLatency {
+		in.Fail()
+	}
+	return d
 }

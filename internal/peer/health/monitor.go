@@ -9,8 +9,10 @@ package health
 import (
 	"context"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"unkai"
@@ -38,9 +40,12 @@ type Disk interface {
 
 // Sources are the inputs of a running Monitor.
 type Sources struct {
-	Topology func() *topology.Topology
-	Disk     Disk                 // nil without a disk store
-	Load     func() slowness.Load // nil at a gateway
+	RequestTimeout time.Duration
+	Topology       func() *topology.Topology
+	Disk           Disk                 // nil without a disk store
+	Load           func() slowness.Load // nil at a gateway
+	// IsServing reports whether a peer has finished starting and is not stopping. It is nil at a gateway.
+	IsServing func(unkai.NodeID) bool
 }
 
 // Monitor tracks the health of a cluster's nodes for one process.
@@ -52,25 +57,28 @@ type Monitor struct {
 	wakeup  wait.Signal
 	isIdle  atomic.Bool
 
-	samplers  atomic.Pointer[map[unkai.NodeID]*sampler]
-	lateAfter atomic.Int64 // The latency from which a sampled request is late
-	view      atomic.Pointer[view]
-	handover  handover
+	samplers   atomic.Pointer[map[unkai.NodeID]*sampler]
+	hasSamples atomic.Bool  // A sampler has been in use since the last step
+	lateAfter  atomic.Int64 // The latency from which a sampled request is late
+	view       atomic.Pointer[view]
+	handover   handover
 
-	mu       sync.Mutex
-	detector *slowness.Detector
+	mu        sync.Mutex
+	detector  *slowness.Detector
+	top       *topology.Topology // Of the last step; only Run writes it
+	isServing func(unkai.NodeID) bool
 }
 
 // New returns a Monitor that responds to probes. Call it before the network starts.
 func New(self unkai.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 	m := &Monitor{
-		self:     self,
-		network:  network,
-		log:      log,
-		start:    time.Now(),
-		wakeup:   wait.NewSignal(),
-		detector: slowness.NewDetector(self),
+		self:    self,
+		network: network,
+		log:     log,
+		start:   time.Now(),
+		wakeup:  wait.NewSignal(),
 	}
+	m.detector = slowness.NewDetector(self, m.describePeer)
 	m.samplers.Store(&map[unkai.NodeID]*sampler{})
 	m.view.Store(&view{})
 	network.Handle(peer.MsgHealth, m)
@@ -87,6 +95,8 @@ func (m *Monitor) wakeIfIdle() {
 
 // Run updates the findings until ctx ends.
 func (m *Monitor) Run(ctx context.Context, src Sources) {
+	m.isServing = src.IsServing
+	defer m.stopDetector()
 	diskProbes := wait.NewSignal()
 	defer close(diskProbes)
 	if src.Disk != nil {
@@ -98,7 +108,8 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	var in slowness.Input
+	in := slowness.Input{RequestTimeout: src.RequestTimeout.Milliseconds()}
+	cpuTime := readCPUTime()
 	for due, diskDue := m.now(), m.now()+idleDiskInterval; ; {
 		select {
 		case <-ctx.Done():
@@ -106,8 +117,13 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 		case <-timer.C:
 		case <-m.wakeup:
 		}
-		in.Lag = max(m.now()-due, 0).Milliseconds()
-		plan, isActive := m.step(src, &in)
+		wokenAt := m.now()
+		runtime.Gosched() // A timer's goroutine skips the run queue, in which requests wait
+		in.Lag = max(wokenAt-due, 0).Milliseconds()
+		in.QueueTime = (m.now() - wokenAt).Milliseconds()
+		in.CPUTime = readCPUTime() - cpuTime
+		cpuTime += in.CPUTime
+		plan := m.step(src, &in)
 		if plan.ProbeDisk || m.now() >= diskDue {
 			diskDue = m.now() + idleDiskInterval
 			diskProbes.Notify()
@@ -115,7 +131,7 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 		interval := idleInterval
 		if plan.IsUrgent {
 			interval = urgentInterval
-		} else if isActive {
+		} else if in.IsActive {
 			interval = activeInterval
 		}
 		m.isIdle.Store(interval == idleInterval)
@@ -124,16 +140,25 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 	}
 }
 
-// step runs the detector once. It also reports whether clients have sent requests since the last step.
-func (m *Monitor) step(src Sources, in *slowness.Input) (plan slowness.Plan, isActive bool) {
+func readCPUTime() slowness.Millis {
+	var u syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // Cannot fail with these arguments
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano()).Milliseconds()
+}
+
+func (m *Monitor) stopDetector() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.detector.Stop()
+}
+
+// step runs the detector once.
+func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	top := src.Topology()
 	m.measure(src, top, in)
-	suspects, isActive := m.collectSamples(top)
 	m.mu.Lock()
-	for _, id := range suspects {
-		m.detector.Suspect(in.Now, id)
-	}
-	plan = m.detector.Step(*in)
+	m.top = top
+	plan := m.detector.Step(*in)
 	findings, isAvoided := m.detector.Findings(), m.detector.IsAvoided()
 	absentees := m.detector.Absentees()
 	m.mu.Unlock()
@@ -145,7 +170,7 @@ func (m *Monitor) step(src Sources, in *slowness.Input) (plan slowness.Plan, isA
 	for _, id := range plan.Probes {
 		m.sendProbe(id)
 	}
-	return plan, isActive
+	return plan
 }
 
 func (m *Monitor) measure(src Sources, top *topology.Topology, in *slowness.Input) {
@@ -157,16 +182,30 @@ func (m *Monitor) measure(src Sources, top *topology.Topology, in *slowness.Inpu
 	if src.Load != nil {
 		in.Load = src.Load()
 	}
-	in.Peers = in.Peers[:0]
-	zone := top.ZoneOf(m.self)
-	for _, n := range top.Nodes {
-		if n.ID == m.self {
-			continue
-		}
-		p := slowness.Peer{ID: n.ID, BootID: m.network.BootID(n.ID), RoundTrip: -1, SameZone: n.Zone == zone}
-		if roundTrip := m.network.RoundTrip(n.ID); roundTrip > 0 {
-			p.RoundTrip = roundTrip.Milliseconds()
-		}
-		in.Peers = append(in.Peers, p)
+	if top != m.top {
+		in.Members = top.NodeIDs()
+		m.syncSamplers(in.Members)
 	}
+	in.Late = in.Late[:0]
+	if in.IsActive = m.hasSamples.Swap(false); in.IsActive {
+		in.Late = m.appendLateRequests(in.Late, in.Members)
+	}
+}
+
+// describePeer returns the state of a member. m.mu must be held.
+func (m *Monitor) describePeer(id unkai.NodeID) slowness.Peer {
+	p := slowness.Peer{
+		BootID:    m.network.BootID(id),
+		RoundTrip: -1,
+		SameZone:  m.top.ZoneOf(id) == m.top.ZoneOf(m.self),
+		Inactive:  m.isServing != nil && !m.isServing(id),
+	}
+	roundTrip := m.network.RoundTrip
+	if p.SameZone {
+		roundTrip = m.network.MinRoundTrip
+	}
+	if d := roundTrip(id); d > 0 {
+		p.RoundTrip = d.Milliseconds()
+	}
+	return p
 }

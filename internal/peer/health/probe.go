@@ -27,7 +27,8 @@ type probe struct {
 func (m *Monitor) encodeReport(to unkai.NodeID) []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.detector.ReportFor(to).AppendTo(make([]byte, 0, probeBytes))[:probeBytes]
+	b := m.detector.ReportFor(m.now().Milliseconds(), to).AppendTo(make([]byte, 0, probeBytes))
+	return b[:max(len(b), probeBytes)]
 }
 
 func (m *Monitor) sendProbe(to unkai.NodeID) {

@@ -7,22 +7,16 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/topology"
+	"unkai/internal/core/slowness"
 	"unkai/internal/peer"
 )
 
-// gatewayPollInterval is how often a gateway probes a node that it uses. Nodes cannot call a gateway
-// to announce that they are slow.
-const gatewayPollInterval = time.Second
-
 // sampler times one request to a peer at a time. Slow requests last longer, so it rarely misses them.
 type sampler struct {
-	monitor  *Monitor
-	sentAt   atomic.Int64  // Of the sampled request; 0 if there is none
-	done     peer.Callback // Of that request
-	wasUsed  atomic.Bool
-	wasLate  atomic.Bool
-	polledAt time.Duration // Only Run uses it
+	monitor    *Monitor
+	sentAt     atomic.Int64  // Of the sampled request; 0 if there is none
+	done       peer.Callback // Of that request
+	maxLatency atomic.Int64  // Of the late requests since the last step
 }
 
 type sampledNetwork struct {
@@ -41,8 +35,8 @@ func (n *sampledNetwork) Call(to unkai.NodeID, c *peer.Call) {
 	case s.sentAt.Load() == 0 && s.sentAt.CompareAndSwap(0, int64(m.now())+1):
 		s.done = c.Done
 		c.Done = s
-		if !s.wasUsed.Load() {
-			s.wasUsed.Store(true)
+		if !m.hasSamples.Load() {
+			m.hasSamples.Store(true)
 			m.wakeIfIdle()
 		}
 	}
@@ -50,8 +44,8 @@ func (n *sampledNetwork) Call(to unkai.NodeID, c *peer.Call) {
 }
 
 func (s *sampler) CallDone(c *peer.Call) {
-	if s.isLate() {
-		s.wasLate.Store(true)
+	if latency := s.measureLateness(); latency > s.maxLatency.Load() {
+		s.maxLatency.Store(latency)
 	}
 	c.Done = s.done
 	s.done = nil
@@ -59,37 +53,39 @@ func (s *sampler) CallDone(c *peer.Call) {
 	c.Done.CallDone(c)
 }
 
-func (s *sampler) isLate() bool {
-	sentAt := s.sentAt.Load()
-	return sentAt != 0 && int64(s.monitor.now())-sentAt > s.monitor.lateAfter.Load()
-}
-
-// collectSamples returns the peers that need a probe, and whether any peer is in use.
-func (m *Monitor) collectSamples(top *topology.Topology) (suspects []unkai.NodeID, isActive bool) {
-	samplers := m.syncSamplers(top)
-	_, isMember := top.Node(m.self)
-	for _, n := range top.Nodes {
-		s := samplers[n.ID]
-		isUsed := s.wasUsed.Swap(false) || s.sentAt.Load() != 0
-		isActive = isActive || isUsed
-		if s.wasLate.Swap(false) || s.isLate() || isUsed && !isMember && m.now()-s.polledAt >= gatewayPollInterval {
-			s.polledAt = m.now()
-			suspects = append(suspects, n.ID)
+// measureLateness returns the age of the sampled request if it is late, and otherwise 0.
+func (s *sampler) measureLateness() int64 {
+	if sentAt := s.sentAt.Load(); sentAt != 0 {
+		if age := int64(s.monitor.now()) - sentAt; age > s.monitor.lateAfter.Load() {
+			return age
 		}
 	}
-	return suspects, isActive
+	return 0
 }
 
-// syncSamplers returns a sampler for each member.
-func (m *Monitor) syncSamplers(top *topology.Topology) map[unkai.NodeID]*sampler {
-	old := *m.samplers.Load()
-	if !slices.ContainsFunc(top.Nodes, func(n topology.Node) bool { return old[n.ID] == nil }) {
-		return old
+func (m *Monitor) appendLateRequests(late []slowness.LateRequest, members []unkai.NodeID) []slowness.LateRequest {
+	samplers := *m.samplers.Load()
+	for _, id := range members {
+		s := samplers[id]
+		if s.sentAt.Load() != 0 {
+			m.hasSamples.Store(true)
+		}
+		if latency := max(s.measureLateness(), s.maxLatency.Swap(0)); latency > 0 {
+			late = append(late, slowness.LateRequest{To: id, Latency: time.Duration(latency).Milliseconds()})
+		}
 	}
-	samplers := make(map[unkai.NodeID]*sampler, len(top.Nodes))
-	for _, n := range top.Nodes {
-		samplers[n.ID] = cmp.Or(old[n.ID], &sampler{monitor: m})
+	return late
+}
+
+// syncSamplers creates a sampler for each new member.
+func (m *Monitor) syncSamplers(members []unkai.NodeID) {
+	old := *m.samplers.Load()
+	if !slices.ContainsFunc(members, func(id unkai.NodeID) bool { return old[id] == nil }) {
+		return
+	}
+	samplers := make(map[unkai.NodeID]*sampler, len(members))
+	for _, id := range members {
+		samplers[id] = cmp.Or(old[id], &sampler{monitor: m})
 	}
 	m.samplers.Store(&samplers)
-	return samplers
 }

@@ -18,7 +18,8 @@ type view struct {
 	avoidance
 }
 
-// memberStates holds the inputs of an avoidance, which is too costly to compute in every step.
+// memberStates holds the inputs of an avoidance, which is too costly to compute in every step. The
+// lists are sorted.
 type memberStates struct {
 	epoch   unkai.Epoch
 	up      []unkai.NodeID
@@ -50,7 +51,11 @@ func (s *memberStates) planAvoidance(top *topology.Topology) avoidance {
 }
 
 func (s *memberStates) avoidNodes(top *topology.Topology, ids []unkai.NodeID) avoidance {
-	health := top.Health(func(id unkai.NodeID) bool { return slices.Contains(s.up, id) && !slices.Contains(ids, id) })
+	health := top.Health(func(id unkai.NodeID) bool {
+		_, isUp := slices.BinarySearch(s.up, id)
+		_, isAvoided := slices.BinarySearch(ids, id)
+		return isUp && !isAvoided
+	})
 	return avoidance{
 		avoided:    ids,
 		hasQuorums: health.CountUnavailable() == 0,
@@ -103,6 +108,7 @@ func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, a
 		}
 	}
 	v.members.slow = append(v.members.slow, absentees...)
+	slices.Sort(v.members.stalled)
 	slices.Sort(v.members.slow)
 	v.members.slow = slices.Compact(v.members.slow)
 	if len(v.members.slow) > 0 {

@@ -1,0 +1,165 @@
+package slowness
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+const largestCluster = 256
+
+func TestProbeRateIsBounded(t *testing.T) {
+	for _, c := range []struct {
+		nodes int
+		slow  int
+	}{{16, 3}, {largestCluster, 1}, {largestCluster, 80}, {largestCluster, largestCluster}} {
+		t.Run(fmt.Sprintf("%d of %d", c.slow, c.nodes), func(t *testing.T) {
+			m := newModel(c.nodes)
+			for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(c.nodes)[:c.slow] {
+				m.machines[i].link = 100 + Millis(i)
+			}
+			if got := m.measureCost(4, m.run); got.sent > 75 {
+				t.Errorf("a node sent %d probes per second", got.sent)
+			}
+		})
+	}
+}
+
+func TestSlowNodeReceivesFewProbes(t *testing.T) {
+	for cause, fault := range map[Cause]conditions{Disk: {disk: 200}, CPU: {lag: 100}, Link: {link: 100}} {
+		t.Run(cause.String(), func(t *testing.T) {
+			m := newModel(largestCluster)
+			m.machines[0].conditions = fault
+			m.run(2000)
+			if got := m.measureCost(6, m.run); got.received > 40 {
+				t.Errorf("a node received %d probes per second", got.received)
+			}
+			expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: cause}})
+		})
+	}
+}
+
+func TestStepDoesNotVisitAllMembers(t *testing.T) {
+	small, large := newModel(8), newModel(largestCluster)
+	if want, got := small.measureCost(1, small.run), large.measureCost(1, large.run); got != want {
+		t.Errorf("a node of a large cluster costs %+v, and one of a small cluster %+v", got, want)
+	}
+}
+
+// Only a gateway has clients, so the nodes depend on its hints and on notices.
+func TestNoticesReachAllProcesses(t *testing.T) {
+	m := newModel(largestCluster)
+	m.entries = []*machine{m.addMachine()}
+	m.machines[9].disk = 200
+	m.machines[99].link = 100
+	m.machines[199].load.Overloaded = true
+	for range 8 {
+		m.run(1200)
+		expectFindings(t, m.machines,
+			Finding{Node: 10, Verdict: Verdict{Cause: Disk}},
+			Finding{Node: 100, Verdict: Verdict{Cause: Link}},
+			Finding{Node: 200, Load: Load{Overloaded: true}})
+	}
+	m.entries = nil
+	m.machines[9].isDisconnected = true // Its notice must expire
+	m.machines[9].disk = 0
+	m.machines[99].link = 0
+	m.machines[199].load = Load{}
+	m.run(22_000)
+	expectFindings(t, m.machines)
+	m.expectIdle(t)
+}
+
+func TestSlowNodeDisplacesOverloadNotice(t *testing.T) {
+	m := newModel(140)
+	m.entries = nil
+	for _, each := range m.machines[1:] {
+		each.load.Overloaded = true
+	}
+	m.run(500)
+	m.machines[0].disk = 200
+	m.run(1000)
+	for _, each := range m.machines {
+		if f := each.Findings(); len(f) > 129 || !slices.ContainsFunc(f, Finding.IsSlow) {
+			t.Fatalf("node %v has %d findings: %v", each.self, len(f), f)
+		}
+	}
+}
+
+// The delays of a CPU shortage vary widely between nodes and steps.
+func TestCPUShortageMarksNoNode(t *testing.T) {
+	for _, nodes := range []int{3, 112} {
+		for _, meanLag := range []float64{40, 300, 2000} {
+			t.Run(fmt.Sprintf("%d nodes lag %v ms", nodes, meanLag), func(t *testing.T) {
+				m := newModel(nodes)
+				r := rand.New(rand.NewPCG(1, 2))
+				got := m.measureCost(20, func(d Millis) {
+					for range d / modelStep {
+						for _, each := range m.machines {
+							each.lag = Millis(r.ExpFloat64() * meanLag)
+							each.disk = Millis(r.ExpFloat64() * meanLag)
+						}
+						m.runHealthy(t, modelStep)
+					}
+				})
+				if got.sent > 5 {
+					t.Errorf("a node sent %d probes per second", got.sent)
+				}
+				for _, each := range m.machines {
+					each.conditions = conditions{}
+				}
+				m.runHealthy(t, 1000+5*Millis(meanLag)) // The last responses arrive
+				m.expectIdle(t)
+			})
+		}
+	}
+}
+
+func TestOwnQueueIsNoLinkDelay(t *testing.T) {
+	for _, queue := range []Millis{30, 100, 600} {
+		t.Run(fmt.Sprint(queue), func(t *testing.T) {
+			m := newModel(3)
+			busy := m.machines[0]
+			busy.queue = queue / 4
+			m.runHealthy(t, 1000)
+			busy.queue = queue
+			m.runHealthy(t, 10_000)
+		})
+	}
+}
+
+func TestBusyNodeCanHaveSlowLink(t *testing.T) {
+	m := newModel(3)
+	m.machines[0].conditions = conditions{queue: 30, link: 200}
+	m.run(1500)
+	expectFindings(t, m.machines, Finding{Node: 1, Verdict: Verdict{Cause: Link}})
+}
+
+func TestRestartMakesNoNodeSlow(t *testing.T) {
+	m := newModel(3)
+	restarted := m.machines[0]
+	for range 2 {
+		restarted.conditions = conditions{link: 700, isInactive: true}
+		m.runHealthy(t, 1000)
+		restarted.isDisconnected = true
+		m.runHealthy(t, 200)
+		if absentees := m.machines[1].Absentees(); absentees != nil {
+			t.Errorf("the absentees are %v", absentees)
+		}
+		m.startProcess(1)
+		restarted.isDisconnected = false
+		m.runHealthy(t, 3000)
+		restarted.conditions = conditions{}
+		m.runHealthy(t, 1000)
+	}
+}
+
+func TestRestartEndsVerdict(t *testing.T) {
+	m := newModel(64)
+	m.machines[0].lag = 100
+	m.run(2000)
+	m.machines[0].lag = 0
+	m.startProcess(1)
+	m.runHealthy(t, 2000)
+}

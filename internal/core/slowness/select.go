@@ -1,0 +1,110 @@
+package slowness
+
+import (
+	"slices"
+
+	"unkai"
+)
+
+const (
+	// A process compares its suspects with numNeighbors peers, and sends its notices to them.
+	numNeighbors = 4
+	// maxNeighborCandidates limits the search for neighbors that are up and not slow.
+	maxNeighborCandidates = 16
+	maxSuspects           = 16
+)
+
+// selectPeers decides which peers to measure.
+func (d *Detector) selectPeers(late []LateRequest) {
+	neighbors := d.pickNeighbors()
+	for _, p := range d.peers {
+		p.isNeighbor = slices.Contains(neighbors, p.id)
+		if p.report.Confirmed && d.notices.lookUp(p.id).IsSlow() { // Enough other nodes measure it
+			p.forgetEvidence(d.now)
+		}
+		if d.now >= p.watchedUntil && !p.isWaiting && !p.gauge.hasEvidence() && p.lateBootID == 0 {
+			p.isSuspect = false
+			p.hasDelayedClient = false
+		}
+	}
+	d.peers = slices.DeleteFunc(d.peers, func(p *peerState) bool { return !p.isNeighbor && !p.isSuspect || !d.isMember(p.id) })
+	for _, id := range neighbors {
+		d.trackPeer(id).isNeighbor = true
+	}
+	d.suspectLatePeers(late)
+	d.suspectPeer(d.hint)
+	d.hint = 0
+}
+
+// pickNeighbors returns the successors of this process in a de Bruijn graph of the members. Each node
+// is then the neighbor of four others, and a notice reaches 256 nodes in four hops. Slow nodes are the
+// last choice.
+func (d *Detector) pickNeighbors() []unkai.NodeID {
+	index, _ := slices.BinarySearch(d.members, d.self)
+	var healthy, slow []unkai.NodeID
+	for i := 0; i < min(len(d.members), maxNeighborCandidates) && len(healthy) < numNeighbors; i++ {
+		switch id := d.members[(numNeighbors*index+i)%len(d.members)]; {
+		case id == d.self || d.describe(id).BootID == 0:
+		case d.notices.lookUp(id).IsSlow():
+			slow = append(slow, id)
+		default:
+			healthy = append(healthy, id)
+		}
+	}
+	return append(healthy, slow[:min(len(slow), numNeighbors-len(healthy))]...)
+}
+
+// suspectLatePeers suspects the late neighbors, and the latest of the other peers.
+func (d *Detector) suspectLatePeers(late []LateRequest) {
+	var latest LateRequest
+	for _, r := range late {
+		switch p := d.findPeer(r.To); {
+		case r.Latency <= outlierFactor*d.cpu.noise():
+		case p != nil && p.isNeighbor:
+			d.suspectPeer(r.To)
+		case p == nil && r.Latency > latest.Latency && !d.notices.lookUp(r.To).IsSlow():
+			latest = r
+		}
+	}
+	d.suspectPeer(latest.To)
+	for _, r := range late {
+		if p := d.findPeer(r.To); p != nil && p.isSuspect {
+			p.hasDelayedClient = true
+		}
+	}
+}
+
+// suspectPeer starts or continues to measure a peer, unless there are too many suspects.
+func (d *Detector) suspectPeer(id unkai.NodeID) {
+	if id == d.self || !d.isMember(id) || d.cpu.isStarved() {
+		return
+	}
+	others := 0
+	for _, p := range d.peers {
+		others += countIf(p.isSuspect && p.id != id)
+	}
+	if others < maxSuspects {
+		p := d.trackPeer(id)
+		p.isSuspect = true
+		p.watchedUntil = d.now + watchInterval
+	}
+}
+
+// findPeer returns nil unless the peer is a neighbor or a suspect.
+func (d *Detector) findPeer(id unkai.NodeID) *peerState {
+	for _, p := range d.peers {
+		if p.id == id {
+			return p
+		}
+	}
+	return nil
+}
+
+func (d *Detector) trackPeer(id unkai.NodeID) *peerState {
+	p := d.findPeer(id)
+	if p == nil {
+		p = new(newPeerState(d.now, id, d.describe(id).BootID))
+		d.peers = append(d.peers, p)
+	}
+	return p
+}
