@@ -100,6 +100,13 @@ groups:
           summary: "{{ $labels.job }}: {{ $value }} buckets may lack data after a recovery"
           description: "Follow the steps in `unkai status`, then run `unkai recover --acknowledge`."
 
+      - alert: UnkaiHintsLost
+        expr: max by (job) (unkai_nodes_lost_hints) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: writes to always-writable keys may be lost"
+          description: "Check the disk of the node that `unkai status` names, then run `unkai recover --acknowledge`."
+
       - alert: UnkaiIncarnationsLow
         expr: max by (job) (unkai_incarnations_used) > 32767
         labels: {severity: warning}

@@ -1,6 +1,11 @@
 package api
 
-import "unkai/internal/core/topology"
+import (
+	"maps"
+	"slices"
+
+	"unkai/internal/core/topology"
+)
 
 // DataLoss lists the buckets that a recovery could not restore exactly. A cluster reports it until an
 // operator runs unkai recover --acknowledge.
@@ -9,6 +14,24 @@ type DataLoss struct {
 	Lost    []int `json:"lost_buckets"`    // Restarted empty
 	// BackupMerged means that unkai restore --merge has completed since the last loss.
 	BackupMerged bool `json:"backup_merged,omitempty"`
+	// Hints is set only in the response to an acknowledgment. See Status.HintLoss.
+	Hints []HintLoss `json:"hint_loss,omitempty"`
+}
+
+// HintLoss is a node that may have lost writes to always-writable keys before their replicas had them.
+type HintLoss struct {
+	Node   string `json:"node"`
+	Reason string `json:"reason"`
+}
+
+// ListHintLosses returns the unacknowledged losses, sorted by node.
+func (c ClusterFaults) ListHintLosses() (out []HintLoss) {
+	for _, id := range slices.Sorted(maps.Keys(c)) {
+		if reason := c[id].HintLoss; reason != "" {
+			out = append(out, HintLoss{Node: id.String(), Reason: reason})
+		}
+	}
+	return out
 }
 
 // NewDataLoss lists the buckets of l. The lists are never nil.

@@ -51,6 +51,8 @@ type Status struct {
 	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // Of the whole cluster
 	// DataLoss describes the whole cluster. It is nil unless a recovery awaits acknowledgment.
 	DataLoss *DataLoss `json:"data_loss,omitempty"`
+	// HintLoss describes all reachable nodes. An entry stays until an operator acknowledges it.
+	HintLoss []HintLoss `json:"hint_loss,omitempty"`
 	// Warnings describes risks that do not affect the cluster yet.
 	Warnings []string `json:"warnings,omitempty"`
 	// IncarnationsUsed counts the incarnations of all nodes in the life of the cluster.

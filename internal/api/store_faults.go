@@ -18,10 +18,14 @@ type StoreFaults struct {
 	Buckets topology.BucketSet `json:"buckets,omitempty"`
 	// BallotWarning is the result of DescribeBallotUsage. It affects no bucket.
 	BallotWarning string `json:"ballot_warning,omitempty"`
+	// HintLoss is the reason of an unacknowledged HintLoss. It affects no bucket.
+	HintLoss string `json:"hint_loss,omitempty"`
 }
 
 // IsZero reports whether the node has nothing to report.
-func (f StoreFaults) IsZero() bool { return f.Damage == "" && !f.isCorrupt() && f.BallotWarning == "" }
+func (f StoreFaults) IsZero() bool {
+	return f.Damage == "" && !f.isCorrupt() && f.BallotWarning == "" && f.HintLoss == ""
+}
 
 func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }
 

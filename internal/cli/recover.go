@@ -69,7 +69,7 @@ func newRecoverCommand(app *app) *cobra.Command {
 	f.StringSliceVar(&req.Lost, "lost", nil, "nodes that will never return, by ID, host name or peer address")
 	f.BoolVar(&req.NewIdentity, "new-identity", false, "give this copy of a cluster its own ID")
 	f.BoolVar(&dryRun, "dry-run", false, "show the plan and change nothing")
-	f.BoolVar(&acknowledge, "acknowledge", false, "clear the list of suspect and lost buckets")
+	f.BoolVar(&acknowledge, "acknowledge", false, "clear the reports of lost data")
 	f.BoolVar(&cancel, "cancel", false, "cancel a recovery that has not begun to merge")
 	f.BoolVar(&req.Force, "force", false, "ignore a process at a lost node's address")
 	f.Lookup("force").Annotations = map[string][]string{commandLineOnlyAnnotation: nil}
@@ -102,7 +102,11 @@ func acknowledgeLoss(ctx context.Context, app *app, opts *clientOptions) error {
 	if err != nil {
 		return err
 	}
-	return opts.printResponse(app, body, fmt.Sprintf("acknowledged %d suspect and %d lost buckets\n", len(loss.Suspect), len(loss.Lost)))
+	text := fmt.Sprintf("acknowledged %d suspect and %d lost buckets", len(loss.Suspect), len(loss.Lost))
+	if len(loss.Hints) > 0 {
+		text += ", and the lost hints of " + humanize.Plural(len(loss.Hints), "node")
+	}
+	return opts.printResponse(app, body, text+"\n")
 }
 
 func runRecover(ctx context.Context, app *app, opts *clientOptions, req api.RecoveryRequest, dryRun bool) error {

@@ -52,7 +52,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = app.printf("%s", body)
 	} else {
 		var names render.Names
-		if s.Job != nil || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
+		if s.Job != nil || len(s.HintLoss) > 0 || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
 			names = fetchNames(ctx, opts.client)
 		}
 		s.NextStep = checkNextStep(ctx, opts, s.NextStep)

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"unkai/internal/security/audit"
 	"unkai/internal/store"
@@ -19,6 +20,9 @@ type carryover struct {
 	// store and hints are set only if they are in memory.
 	store, hints store.Engine
 	hasStore     atomic.Bool
+	// See watchHints.
+	mustRebuildHints bool
+	hintRestartAt    time.Time
 }
 
 func newCarryover() *carryover { return &carryover{loginKey: rand.Text()} }

@@ -77,7 +77,7 @@ func (k *keyService) statusSources() *status.Sources {
 // storeFaults returns the damage or the unrestored corruption of the store. A missing file does not
 // count once its records are restored, although the store refers to it until a compaction.
 func (n *instance) storeFaults() api.StoreFaults {
-	out := api.StoreFaults{Damage: n.process.Damage()}
+	out := api.StoreFaults{Damage: n.process.Damage(), HintLoss: n.hintLoss.Reason()}
 	p := n.components.Load()
 	if p == nil || !n.inbound.isOpen.Load() {
 		return out

@@ -37,9 +37,10 @@ type instance struct {
 
 // env is what all parts of an instance share.
 type env struct {
-	cfg     Config // cfg.Now returns the cluster time, not the system time
-	id      unkai.NodeID
-	process processState
+	cfg      Config // cfg.Now returns the cluster time, not the system time
+	id       unkai.NodeID
+	process  processState
+	hintLoss *recovery.HintLoss
 }
 
 // localData opens, checks and replaces the stores of the data directory.

@@ -29,10 +29,11 @@ func (n *instance) openComponents(ctx context.Context) error {
 	n.openRouter(p)
 	n.openQuery(p, client)
 	p.Migrator = &transfer.Migrator{
-		Client:    client,
-		Buckets:   localBuckets{p.Replica, p.Eventual, p.Indexes},
-		StoreHint: p.Eventual.StoreHint,
-		MayDrop:   n.mayDropBucket,
+		Client:         client,
+		Buckets:        localBuckets{p.Replica, p.Eventual, p.Indexes},
+		StoreHint:      p.Eventual.StoreHint,
+		RecordHintLoss: n.hintLoss.Record,
+		MayDrop:        n.mayDropBucket,
 	}
 	p.Controller = controller.New(controller.Config{
 		Self:           n.id,
@@ -101,6 +102,7 @@ func (n *instance) startTasks(p *components) {
 		p.Repairer.Run,
 		restorer.Run,
 		p.Scrubber.Run,
+		func(ctx context.Context) { n.watchHints(ctx, p) },
 		func(ctx context.Context) { p.KeyCounter.Run(ctx, p.Eventual.Hints) },
 		n.inbound.watchServer.Run,
 		p.Controller.Run,

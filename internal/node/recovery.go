@@ -21,6 +21,7 @@ func (n *instance) openJournal() error {
 		return err
 	}
 	n.journal = journal
+	n.hintLoss = recovery.OpenHintLoss(n.dir.HintLossFile(), n.cfg.Log)
 	n.restoredFlag = recovery.RestoredFlag{
 		Journal: journal,
 		Dir:     n.dir,

@@ -88,6 +88,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 	}
 	p.Scrubber = &scrub.Scrubber{
 		Replica:  p.Replica,
+		Hints:    p.Eventual.Hints,
 		Position: n.dir.ScrubFile(),
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)

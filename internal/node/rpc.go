@@ -22,6 +22,7 @@ var errNotOpen = errors.New("this node is starting")
 
 // registerHandlers serves the methods of components that open after the network has started.
 func (n *instance) registerHandlers() {
+	n.hintLoss.RegisterHandler(n.rpc)
 	controller.ReportMethod.Handle(n.rpc, n.handleReport)
 	controller.ProgressMethod.Handle(n.rpc, n.handleProgress)
 	throttle.ReportMethod.Handle(n.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {

@@ -18,7 +18,7 @@ var ErrRestart = recovery.ErrRestart
 // interruptTimeout limits how long an interrupted instance waits for its clients.
 const interruptTimeout = 5 * time.Second
 
-// supervisor runs the instances of a node, one at a time. Only a recovery needs more than one.
+// supervisor runs the instances of a node, one at a time. Only a recovery of data needs more than one.
 type supervisor struct {
 	current atomic.Pointer[instance] // The last instance that has served or waited
 	cancel  context.CancelFunc

@@ -80,6 +80,9 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 	if l := s.DataLoss; l != nil {
 		problem("DATA LOSS", "a recovery left %s, which may lack writes, and %s", humanize.Plural(len(l.Suspect), "suspect bucket"), humanize.Plural(len(l.Lost), "lost bucket"))
 	}
+	for _, l := range s.HintLoss {
+		problem("DATA LOSS", "node %s may have lost hints (writes to always-writable keys): %s", l.Node, l.Reason)
+	}
 	if c := s.Clock; c != nil && c.Verified {
 		detail("cluster time", "%s; system clock %+.3f s", time.UnixMilli(c.Time).UTC().Format(time.RFC3339), c.Offset)
 	}

@@ -42,8 +42,13 @@ func (o *Operator) StartRecovery(ctx context.Context, req api.RecoveryRequest) (
 func (o *Operator) AcknowledgeLoss(ctx context.Context) (loss api.DataLoss, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+	hints, err := o.acknowledgeHintLoss(ctx)
+	if err != nil {
+		return loss, err
+	}
 	_, err = o.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 		loss = api.NewDataLoss(t.DataLoss)
+		loss.Hints = hints
 		return t.SetDataLoss(topology.DataLoss{}), nil
 	})
 	return loss, err

@@ -48,6 +48,7 @@ type Config struct {
 
 // Members is the node's view of its cluster.
 type Members interface {
+	StoreFaults() api.ClusterFaults
 	// KnownTopology returns the newest topology, even if the node does not take part in the cluster.
 	// It returns nil if there is none.
 	KnownTopology() *topology.Topology

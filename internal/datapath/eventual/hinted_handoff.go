@@ -1,6 +1,7 @@
 package eventual
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,6 +105,15 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 	}
 }
 
+// DropCorruptHints deletes the corrupt records of the open hint store. The caller must have reported
+// their loss.
+func (c *Coordinator) DropCorruptHints() (err error) {
+	for b := range c.buckets {
+		err = cmp.Or(err, c.hints.Load().DeleteCorrupt(unkai.Bucket(b), c.OnRecordsDropped))
+	}
+	return err
+}
+
 // StoreHint stores a record of an always-writable key as a hint for its replicas.
 func (c *Coordinator) StoreHint(b unkai.Bucket, epoch unkai.Epoch, e *store.Entry) error {
 	hints := c.hints.Load()
@@ -129,7 +139,7 @@ var errNoHints = errors.New("the hint store is unavailable")
 func (c *Coordinator) HasHints() bool {
 	hints := c.hints.Load()
 	if hints == nil {
-		return false
+		return true // The closed store may hold hints from before a restart
 	}
 	for b := range c.buckets {
 		if hints.HasHints(unkai.Bucket(b)) {

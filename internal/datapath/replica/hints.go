@@ -52,16 +52,15 @@ func (h *Hints) HasHints(b unkai.Bucket) bool { return h.states[b].Load() != hin
 func (h *Hints) RefreshHasHints(b unkai.Bucket) {
 	h.states[b].Store(hintsScanning) // Later writes change it again
 	h.WaitForInFlight()              // Earlier writes become visible to the scan
-	for _, err := range h.engine.Scan(b) {
-		if err == nil || !errors.Is(err, store.ErrCorrupt) {
-			h.states[b].Store(hintsPossible)
-			return
-		}
+	for range h.engine.Scan(b) {     // An error may hide hints
+		h.states[b].Store(hintsPossible)
+		return
 	}
 	h.states[b].CompareAndSwap(hintsScanning, hintsAbsent)
 }
 
 // EventualEntries yields copies of a bucket's always-writable records, which the caller may retain.
+// It skips corrupt ones, which StoreStats counts.
 func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
 		for e, err := range h.engine.Scan(b) {
@@ -80,6 +79,35 @@ func (h *Hints) EventualEntries(b unkai.Bucket) iter.Seq2[store.Entry, error] {
 func (h *Hints) DeleteHint(b unkai.Bucket, e *store.Entry) error {
 	if err := h.engine.PurgeEventual(b, e.Hash, e.Key, e.Record.Ballot, e.Record.Promise); err != nil {
 		return fmt.Errorf("delete a hint: %w", err)
+	}
+	return nil
+}
+
+// VerifyHints is VerifyBucket for a hint store. StoreStats also counts the corruption that it finds.
+func (h *Hints) VerifyHints(b unkai.Bucket, counters *VerifyCounters, pause func(bytes int) error) error {
+	bytesRead := 0
+	for e, err := range h.engine.Scan(b) {
+		counters.Records.Add(1)
+		if errors.Is(err, store.ErrCorrupt) {
+			counters.Corrupt.Add(1)
+		} else if err != nil {
+			return fmt.Errorf("scrub the hints of bucket %d: %w", b, err)
+		}
+		bytesRead += len(e.Key) + e.Record.Len()
+	}
+	return pause(bytesRead)
+}
+
+// DeleteCorrupt removes the corrupt records of a bucket. It calls beforeDelete for each.
+func (h *Hints) DeleteCorrupt(b unkai.Bucket, beforeDelete func(unkai.Bucket)) error {
+	for e, err := range h.engine.Scan(b) {
+		if errors.Is(err, store.ErrCorrupt) && len(e.Key) > 0 {
+			beforeDelete(b)
+			err = h.engine.Purge(b, e.Hash, e.Key, 0)
+		}
+		if err != nil {
+			return fmt.Errorf("delete a corrupt hint: %w", err)
+		}
 	}
 	return nil
 }

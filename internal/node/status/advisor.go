@@ -75,6 +75,9 @@ func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
 	situation.LacksNodes = attached < top.N
 	situation.HasShrunk = s.Ready && top.Recovery.Number > 0 && len(top.Removed) > 0
 	step := situation.ChooseNextStep()
+	if step == nil && len(s.HintLoss) > 0 {
+		return &api.NextStep{Text: "check the disk of each node that has lost hints, and then accept the loss", Command: api.AcknowledgeCommand}
+	}
 	if step == nil && len(s.NodeHealth.Slow) > 0 {
 		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
 	}

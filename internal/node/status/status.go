@@ -126,6 +126,7 @@ func (s *Reporter) Status() api.Status {
 	if !top.DataLoss.IsZero() {
 		out.DataLoss = new(api.NewDataLoss(top.DataLoss))
 	}
+	out.HintLoss = m.StoreFaults().ListHintLosses()
 	out.LastBackupAt = s.lastBackupAt.Load()
 	node, _ := top.Node(s.Self)
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets

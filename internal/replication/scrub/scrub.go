@@ -3,6 +3,7 @@ package scrub
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -19,6 +20,8 @@ import (
 // against the records. Set the fields, then call Run.
 type Scrubber struct {
 	Replica *replica.Local
+	// Hints, if set, returns the hint store, or nil while that is closed.
+	Hints func() *replica.Hints
 	// Position stores the next bucket, so that a pass continues after a restart. It may be nil.
 	Position PositionFile
 	// OnError is called when the scrub of a bucket fails, or its position cannot be saved.
@@ -130,7 +133,10 @@ func (s *Scrubber) Scrub(ctx context.Context, b unkai.Bucket, budget time.Durati
 	size := (st.UsedBytes + st.Bytes) / int64(s.Replica.BucketCount()) // Approximate bucket size
 	pause := time.Duration(float64(budget) * chunkBytes / float64(max(size, chunkBytes)))
 	pause = min(max(pause, minPause), maxPause)
-	return s.Replica.VerifyBucket(ctx, b, &s.counters, func(bytes int) error {
-		return wait.Sleep(ctx, pause*time.Duration(bytes)/chunkBytes)
-	})
+	sleep := func(bytes int) error { return wait.Sleep(ctx, pause*time.Duration(bytes)/chunkBytes) }
+	err := s.Replica.VerifyBucket(ctx, b, &s.counters, sleep)
+	if s.Hints != nil && s.Hints() != nil {
+		err = errors.Join(err, s.Hints().VerifyHints(b, &s.counters, sleep))
+	}
+	return err
 }

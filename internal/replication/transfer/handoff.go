@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -20,7 +21,7 @@ import (
 // tree node matches that of a reachable replica are skipped.
 func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *topology.Route) error {
 	tree, err := m.ensureTree(ctx, b, 0)
-	if err != nil || tree.Records == 0 {
+	if err != nil || tree.Records == 0 && m.Replica.StoreStats().Corrupt == 0 {
 		return err
 	}
 	reachable := slices.IndexFunc(route.CurrentReplicas(), func(id unkai.NodeID) bool { return id != 0 && m.isUp(id) })
@@ -42,21 +43,44 @@ func (m *Migrator) handOffBucket(ctx context.Context, b unkai.Bucket, route *top
 	var hintErr error
 	bucketBits := m.bucketBits()
 	latest := m.Topology()
-	opts := replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.SkipCorrupt} // One lost record must not hold back the rest
-	err = m.Replica.Scan(b, opts, func(e *store.Entry, _ bool) bool {
+	hasLoss := false
+	storeHint := func(e *store.Entry, corrupt bool) bool {
+		if corrupt {
+			hasLoss = hasLoss || latest.IsEventual(e.Key)
+			return true
+		}
 		n := merkle.NodeIndex(e.Hash, bucketBits, level)
 		if local[n] != remote[n] && len(e.Record.CausalMeta) > 0 && !sweep.IsFlushed(&latest.View, e.Key, &e.Record) {
 			hintErr = m.StoreHint(b, route.Epoch, e)
 		}
 		return hintErr == nil
-	})
-	if err == nil {
-		err = hintErr
+	}
+	err = m.Replica.Scan(b, replica.ScanOptions{Purpose: replica.ScanForMigration, OnCorrupt: replica.YieldCorrupt}, storeHint)
+	if errors.Is(err, store.ErrCorrupt) {
+		hasLoss = true
+		err = m.scanAroundCorruption(b, storeHint)
+	}
+	if err = errors.Join(err, hintErr); err == nil && hasLoss && m.RecordHintLoss != nil {
+		err = m.RecordHintLoss(fmt.Sprintf("bucket %d had corrupt records when it moved to other nodes", b))
 	}
 	if err != nil {
 		return fmt.Errorf("hand off always-writable keys: %w", err)
 	}
 	return nil
+}
+
+// scanAroundCorruption scans a bucket in small ranges, because an unreadable block ends a scan.
+func (m *Migrator) scanAroundCorruption(b unkai.Bucket, yield func(e *store.Entry, corrupt bool) bool) (err error) {
+	const level = 8
+	for n, more := uint32(0), true; n < 1<<level && more && err == nil; n++ {
+		first, last := merkle.HashRange(uint64(b), m.bucketBits(), level, n)
+		opts := replica.ScanOptions{Purpose: replica.ScanForMigration, Ranges: []store.HashRange{{First: first, Last: last}}, OnCorrupt: replica.SkipCorrupt}
+		err = m.Replica.Scan(b, opts, func(e *store.Entry, corrupt bool) bool {
+			more = yield(e, corrupt)
+			return more
+		})
+	}
+	return err
 }
 
 // sendWatermark sends the watermark of the bucket's always-writable keys to the new replicas. They

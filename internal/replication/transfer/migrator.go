@@ -25,6 +25,8 @@ type Migrator struct {
 	Buckets LocalBuckets
 	// StoreHint stores the record of an always-writable key as a hint for the bucket's replicas.
 	StoreHint func(b unkai.Bucket, at unkai.Epoch, e *store.Entry) error
+	// RecordHintLoss, if set, is called before a bucket with unreadable always-writable records is dropped.
+	RecordHintLoss func(reason string) error
 	// MayDrop, if set, reports whether the former copy of a bucket may be dropped now.
 	MayDrop func(top *topology.Topology, b unkai.Bucket) bool
 

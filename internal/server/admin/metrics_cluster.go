@@ -20,6 +20,7 @@ var clusterMetrics = []metric{
 	newGauge("zones_critical", "Zones whose loss alone would make keys unavailable or leave the managers without a majority. 0 if all nodes are in one zone.", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.CriticalZones)) }),
 	newGauge("buckets_suspect", "Buckets that may lack acknowledged writes after a recovery, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(dataLoss(s).Suspect)) }),
 	newGauge("buckets_lost", "Buckets that a recovery restarted empty, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(dataLoss(s).Lost)) }),
+	newGauge("nodes_lost_hints", "Cluster members that may have lost writes to always-writable keys, until an operator acknowledges the loss.", func(s *api.Status) int64 { return int64(len(s.HintLoss)) }),
 	newGauge("incarnations_used", "Node incarnations that the cluster has used, of 65,535 in its life.", func(s *api.Status) int64 { return int64(s.IncarnationsUsed) }),
 
 	newGauge("managers", "Number of managers (nodes that agree on the cluster topology).", func(s *api.Status) int64 { return int64(len(s.FaultTolerance.Managers.Nodes)) }),

@@ -72,6 +72,7 @@ const (
 	generationFile  = "mark"
 	syncedFile      = "synced"
 	hintsSyncedFile = "synced-hints"
+	hintLossFile    = "hint-loss"
 	recoveryFile    = "recovery"
 	scrubFile       = "scrub"
 	lockFile        = "lock"
@@ -291,6 +292,9 @@ func (d *Directory) SyncedPath() string { return filepath.Join(d.path, syncedFil
 
 // HintsSyncedPath is like SyncedPath for the store of hints.
 func (d *Directory) HintsSyncedPath() string { return filepath.Join(d.path, hintsSyncedFile) }
+
+// HintLossFile returns the file that records an unacknowledged loss of hints.
+func (d *Directory) HintLossFile() File { return d.file(hintLossFile) }
 
 // HintsPath returns the directory of the hints that await hinted handoff.
 func (d *Directory) HintsPath() string { return filepath.Join(d.path, hintsDir) }

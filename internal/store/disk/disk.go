@@ -70,6 +70,8 @@ type Config struct {
 	// SyncedFile is a path outside Dir at which the store records its last acknowledged commit, so
 	// that Open detects lost writes. An empty path disables that.
 	SyncedFile string
+	// DropUnreadable makes Salvage and Rebuild omit the keys whose values are lost.
+	DropUnreadable bool
 	// FS defaults to the operating system's file system.
 	FS FS
 	// Buckets is the cluster's bucket count, fixed when the store is created. The default is

@@ -51,6 +51,27 @@ func Salvage(cfg Config) (SalvageReport, error) { return runSalvager(cfg, false)
 // blocks at which scans stop.
 func Rebuild(cfg Config) (SalvageReport, error) { return runSalvager(cfg, true) }
 
+// FindDamage reads all records of a closed store. It returns why some may be lost, or "".
+func FindDamage(cfg Config) (reason string, _ error) {
+	r, err := OpenReader(cfg)
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+	if damage := r.Damage(); damage != nil {
+		return damage.Reason, nil
+	}
+	for rec, ok := r.Next(); ok; rec, ok = r.Next() {
+		if rec.IsUnreadable {
+			return "a record is corrupt", nil
+		}
+	}
+	if losses := r.Losses(); len(losses) > 0 {
+		return losses[0].Reason, nil
+	}
+	return "", nil
+}
+
 func runSalvager(cfg Config, mustRebuild bool) (SalvageReport, error) {
 	cfg.setDefaults()
 	cfg.OnFailure = nil

@@ -29,6 +29,9 @@ type storeCopier struct {
 
 func (c *storeCopier) copyStore() error {
 	for rec, ok := c.from.Next(); ok; rec, ok = c.from.Next() {
+		if rec.IsUnreadable && c.to.cfg.DropUnreadable {
+			continue
+		}
 		count := countOfEntry(&rec.Entry)
 		if rec.IsUnreadable {
 			size := max(rec.encodedLen, store.MaxRecordOverhead)

@@ -32,7 +32,8 @@ function summarizeHealth(d, status) {
   let [level, title, ...lines] = summarizeAvailability(d)
   const loss = status.data_loss, warnings = [...status.warnings || [], ...d.survival.gateway_problems || []].map(text => `Warning: ${text}.`)
   if (level === 'healthy' && d.survival.gateway_problems) title = 'A gateway is overloaded or fails requests'
-  if (level === 'healthy' && loss) title = 'The cluster is serving after a data loss'
+  for (const l of status.hint_loss || []) warnings.push(`DATA LOSS: node ${l.node} may have lost hints: ${l.reason}. Check its disk, then run unkai recover --acknowledge.`)
+  if (level === 'healthy' && (loss || status.hint_loss)) title = 'The cluster is serving after a data loss'
   if (level === 'healthy' && (loss || warnings.length)) level = 'warn'
   return [level, title, ...lines, ...describeStoreFaults(d), loss && describeDataLoss(loss), ...warnings]
 }

@@ -338,6 +338,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'unkai_nodes_lost_hints{job="unkai",instance="n1"}', values: '0x4 1x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: UnkaiHintsLost, exp_alerts: []}
+      - eval_time: 7m
+        alertname: UnkaiHintsLost
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai}
+            exp_annotations:
+              summary: "unkai: writes to always-writable keys may be lost"
+              description: "Check the disk of the node that `unkai status` names, then run `unkai recover --acknowledge`."
+
+  - interval: 1m
+    input_series:
       - {series: 'unkai_incarnations_used{job="unkai",instance="n1"}', values: '0x4 40000x10'}
     alert_rule_test:
       - {eval_time: 4m, alertname: UnkaiIncarnationsLow, exp_alerts: []}

@@ -1,0 +1,138 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bradfitz/gomemcache/memcache"
+)
+
+// newCartCluster starts each node in its own network namespace, and makes "cart:" always-writable.
+func newCartCluster(t *testing.T, nodes int) (disasterCluster, *network) {
+	c, network := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--buckets", "64"}}, newNetwork(t, nodes)
+	for i := range nodes {
+		ip := network.hostIP(i)
+		c.members = append(c.members, &member{
+			process:       &process{addr: ip + ":21211", httpAddr: ip + ":21080"},
+			dir:           t.TempDir() + "/data",
+			peer:          ip + ":21011",
+			commandPrefix: network.execPrefix(i),
+		})
+		c.startNode(i, c.members[0].peer)
+	}
+	c.awaitStable(nodes)
+	c.changeCluster(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
+	c.awaitReady(c.members[nodes-1])
+	return disasterCluster{c, t}, network
+}
+
+func TestDamagedHintStore(t *testing.T) {
+	requireFullTier(t)
+	const (
+		nodes = 5
+		last  = nodes - 1
+		keys  = 1000
+	)
+	c, network := newCartCluster(t, nodes)
+	first, damaged := c.members[0], c.members[last]
+	dir := filepath.Join(damaged.dir, "hints")
+	listFiles := func(pattern string) []string {
+		files, err := filepath.Glob(filepath.Join(dir, pattern))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("no file matches %s: %v", pattern, err)
+		}
+		return files
+	}
+	flipBits := func() {
+		for _, path := range listFiles("*.sst") {
+			data, err := os.ReadFile(path)
+			c.check(err)
+			data[len(data)/3] ^= 1
+			f, err := os.OpenFile(path, os.O_WRONLY, 0)
+			c.check(err)
+			_, err = f.Write(data)
+			c.check(err)
+			c.check(f.Close())
+		}
+	}
+	// writeHints returns the number of acknowledged writes.
+	writeHints := func(prefix string) (stored int) {
+		network.setPartition(t, linksBetween([]int{last}, []int{0, 1, 2, 3})...)
+		c.awaitExitCode(4, damaged, "status")
+		client := c.clientOf(damaged)
+		for i := range keys {
+			if err := client.Set(&memcache.Item{Key: fmt.Sprint(prefix, i), Value: []byte(strings.Repeat(rand.Text(), 200))}); err == nil {
+				stored++
+			} else if !strings.Contains(err.Error(), "corrupt") {
+				t.Fatal(err)
+			}
+		}
+		return stored
+	}
+	awaitKeys := func(prefix string, want int) {
+		network.setPartition(t)
+		eventually(t, "the hints arrive", func() error {
+			out, err := c.runCLI(first, "keys", prefix)
+			if got := strings.Count(out, prefix); err == nil && got < want {
+				return fmt.Errorf("%d of %d keys", got, want)
+			}
+			return err
+		})
+	}
+	restart := func(damage func()) {
+		damaged.kill(t)
+		damage()
+		network.setPartition(t)
+		c.startNode(last, "")
+		c.awaitStable(nodes)
+	}
+	awaitReports := func(want int) {
+		eventually(t, fmt.Sprint(want, " nodes report lost hints"), func() error {
+			out, err := c.runCLI(first, "status")
+			_, metrics := first.httpGet(t, "/metrics")
+			if strings.Count(out, "DATA LOSS") != want || !strings.Contains(metrics, fmt.Sprint("\nunkai_nodes_lost_hints ", want)) {
+				return fmt.Errorf("the status is %s", out)
+			}
+			return err
+		})
+	}
+	acknowledge := func() {
+		awaitReports(1)
+		restart(func() {})
+		awaitReports(1)
+		c.expectCLI(0, "the lost hints of 1 node", first, "recover", "--acknowledge")
+		awaitReports(0)
+	}
+
+	t.Log("an SSTable is damaged while the node runs")
+	writeHints("cart:a")
+	restart(func() {}) // Writes an SSTable
+	awaitKeys("cart:a", keys)
+	flipBits()
+	stored := writeHints("cart:b")
+	awaitKeys("cart:b", max(stored, keys*9/10))
+	acknowledge()
+
+	t.Log("an SSTable is damaged while the node is down")
+	restart(flipBits)
+	writeHints("cart:c")
+	awaitKeys("cart:c", keys)
+	acknowledge()
+
+	t.Log("the WAL is cut")
+	writeHints("cart:d")
+	restart(func() {
+		for _, path := range listFiles("*.log") {
+			c.check(os.Truncate(path, 100_000))
+		}
+	})
+	acknowledge()
+
+	t.Log("the directory is missing")
+	restart(func() { c.check(os.RemoveAll(dir)) })
+	acknowledge()
+}

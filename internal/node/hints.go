@@ -1,0 +1,134 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"unkai/internal/base/wait"
+	"unkai/internal/store"
+	"unkai/internal/store/disk"
+	"unkai/internal/store/memory"
+)
+
+const (
+	// Hints are limited to maxHintBytes. A memory store also limits them to 1/hintMemoryDivisor of
+	// --memory, because they do not count toward that limit.
+	maxHintBytes      = 1 << 30
+	hintMemoryDivisor = 8
+)
+
+// hintLimit returns the maximum size in bytes of the hints that this node stores.
+func (d *localData) hintLimit() int64 {
+	if d.cfg.Store == StoreMemory && d.cfg.MemoryBytes > 0 {
+		return min(maxHintBytes, d.cfg.MemoryBytes/hintMemoryDivisor)
+	}
+	return maxHintBytes
+}
+
+// openHints opens the store for hinted handoff, which is of the same kind as the main store.
+func (d *localData) openHints() (store.Engine, error) {
+	if d.cfg.OpenHints != nil {
+		return d.cfg.OpenHints()
+	}
+	buckets := d.cluster.members.Topology().Buckets
+	if !d.hasHintsOnDisk() {
+		return d.carried.openHints(memory.Config{
+			Buckets:    buckets,
+			LimitBytes: max(memory.MinLimit, 2*d.hintLimit()),
+			Now:        d.cfg.Now,
+		})
+	}
+	policy, err := disk.ParseSyncPolicy(d.cfg.Sync)
+	if err != nil {
+		return nil, err
+	}
+	cfg := disk.Config{
+		Dir:            d.dir.HintsPath(),
+		SyncedFile:     d.dir.HintsSyncedPath(),
+		Buckets:        buckets,
+		DropUnreadable: true,
+		Sync:           policy,
+		CacheBytes:     hintCacheBytes,
+		MemTableBytes:  d.cfg.MemTableBytes,
+		Log:            d.cfg.Log,
+		OnFailure:      d.process.Fail,
+		Now:            d.cfg.Now,
+	}
+	if err := d.salvageHints(cfg); err != nil {
+		return nil, err
+	}
+	return disk.Open(cfg)
+}
+
+func (d *localData) hasHintsOnDisk() bool {
+	return d.cfg.Store != StoreMemory && d.cfg.Engine == nil && d.cfg.OpenHints == nil
+}
+
+const (
+	hintCacheBytes = 1 << 20
+	// hintRebuildInterval keeps a failing disk from restarting the node continuously.
+	hintRebuildInterval = 10 * time.Minute
+	corruptHintsReason  = "the hint store has corrupt records"
+)
+
+// salvageHints replaces a damaged hint store with its readable records. Hints are only ever merged, so
+// those are safe to deliver.
+func (d *localData) salvageHints(cfg disk.Config) error {
+	reason, err := disk.FindDamage(cfg)
+	if err != nil || reason == "" && !d.carried.mustRebuildHints {
+		return err
+	}
+	if reason != "" {
+		if err := d.hintLoss.Record(reason); err != nil { // The salvage removes the evidence
+			return err
+		}
+	}
+	report, err := disk.Salvage(cfg)
+	if err == nil && !report.Rebuilt { // It has not read the SSTables
+		if reason, err = disk.FindDamage(cfg); reason != "" || d.carried.mustRebuildHints {
+			report, err = disk.Rebuild(cfg)
+		}
+	}
+	if err == nil {
+		d.carried.mustRebuildHints = false
+		d.logSalvage(cfg.Dir, report)
+	}
+	return err
+}
+
+// watchHints reports and removes the corruption that any read finds in the open hint store. A corrupt
+// block also hides the hints after it. Only a closed store can be rebuilt, so the node restarts.
+func (n *instance) watchHints(ctx context.Context, p *components) {
+	var reported int64
+	for range wait.Ticks(ctx.Done(), time.Second) {
+		hints := p.Eventual.Hints()
+		if hints == nil {
+			continue
+		}
+		if found := hints.StoreStats().Corrupt; found > reported {
+			err := n.hintLoss.Record(corruptHintsReason)
+			if err == nil && !n.hasHintsOnDisk() {
+				err = p.Eventual.DropCorruptHints()
+				found = hints.StoreStats().Corrupt
+			}
+			if err != nil {
+				n.cfg.Log.Warn("failed to handle corrupt hints; retrying", "err", err, "hint", "check the disk and the memory")
+				continue
+			}
+			reported = found
+		}
+		if reported > 0 && n.hasHintsOnDisk() && time.Since(n.carried.hintRestartAt) > hintRebuildInterval && n.canRestart() {
+			n.cfg.Log.Info("restarting to rebuild the hint store")
+			n.carried.mustRebuildHints = true
+			n.carried.hintRestartAt = time.Now()
+			n.process.interrupt(ErrRestart)
+			return
+		}
+	}
+}
+
+// canRestart reports whether a restart is safe, or at least cannot become safer.
+func (n *instance) canRestart() bool {
+	ft := n.status.Status().FaultTolerance
+	return ft != nil && (ft.RestartSafe || len(ft.Unreachable)+len(ft.Corrupt) == 0)
+}
