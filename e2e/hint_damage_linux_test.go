@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -51,7 +52,9 @@ func TestDamagedHintStore(t *testing.T) {
 		for _, path := range listFiles("*.sst") {
 			data, err := os.ReadFile(path)
 			c.check(err)
-			data[len(data)/3] ^= 1
+			for i := 1; i < 9; i++ {
+				data[i*len(data)/10] ^= 1
+			}
 			f, err := os.OpenFile(path, os.O_WRONLY, 0)
 			c.check(err)
 			_, err = f.Write(data)
@@ -59,19 +62,13 @@ func TestDamagedHintStore(t *testing.T) {
 			c.check(f.Close())
 		}
 	}
-	// writeHints returns the number of acknowledged writes.
-	writeHints := func(prefix string) (stored int) {
+	writeHints := func(prefix string) {
 		network.setPartition(t, linksBetween([]int{last}, []int{0, 1, 2, 3})...)
 		c.awaitExitCode(4, damaged, "status")
 		client := c.clientOf(damaged)
 		for i := range keys {
-			if err := client.Set(&memcache.Item{Key: fmt.Sprint(prefix, i), Value: []byte(strings.Repeat(rand.Text(), 200))}); err == nil {
-				stored++
-			} else if !strings.Contains(err.Error(), "corrupt") {
-				t.Fatal(err)
-			}
+			c.check(client.Set(&memcache.Item{Key: fmt.Sprint(prefix, i), Value: []byte(strings.Repeat(rand.Text(), 200))}))
 		}
-		return stored
 	}
 	awaitKeys := func(prefix string, want int) {
 		network.setPartition(t)
@@ -110,14 +107,27 @@ func TestDamagedHintStore(t *testing.T) {
 
 	t.Log("an SSTable is damaged while the node runs")
 	writeHints("cart:a")
-	restart(func() {}) // Writes an SSTable
-	awaitKeys("cart:a", keys)
+	damaged.kill(t)
+	c.launchNodes(last) // It writes an SSTable, but cannot hand it off, so few blocks are cached
+	eventually(t, "both stores are open", func() error {
+		if strings.Count(damaged.output.String(), "opened the store") < 2 {
+			return errNotYet
+		}
+		return nil
+	})
+	if _, err := c.clientOf(damaged).Get("cart:a0"); err == nil || errors.Is(err, memcache.ErrCacheMiss) {
+		t.Fatalf("a node with an unconfirmed data directory returned %v", err)
+	}
 	flipBits()
-	stored := writeHints("cart:b")
-	awaitKeys("cart:b", max(stored, keys*9/10))
+	network.setPartition(t)
+	damaged.awaitLog(t, "salvaged the readable records")
+	awaitKeys("cart:a", keys*9/10)
 	acknowledge()
 
 	t.Log("an SSTable is damaged while the node is down")
+	writeHints("cart:b")
+	restart(func() {}) // Writes an SSTable
+	awaitKeys("cart:b", keys)
 	restart(flipBits)
 	writeHints("cart:c")
 	awaitKeys("cart:c", keys)
