@@ -20,13 +20,14 @@ import (
 //   - 8 adds MsgRecovery, and the Lineage in the listener's hello.
 //   - 9 adds MsgRedis, and prepares and accepts without a value, sent from feature level 6 on.
 //   - 10 marks a release that supports feature level 7.
+//   - 11 marks a release that supports feature level 8.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4
 	pingVersion       = 5
 	pairDigestVersion = 6
 	recoveryVersion   = 8
-	newestVersion     = 10
+	newestVersion     = 11
 )
 
 // lane is the purpose of a connection.

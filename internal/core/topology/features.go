@@ -14,7 +14,7 @@ type Features struct {
 // that an operator finishes the upgrade. Until then, any node can be rolled back.
 const (
 	MinFeatureLevel = 1
-	MaxFeatureLevel = 7
+	MaxFeatureLevel = 8
 )
 
 // The level that introduced each feature.

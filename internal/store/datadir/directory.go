@@ -57,7 +57,7 @@ const (
 	oldestFormat   = 1
 	blobFormat     = 4
 	extendedFormat = 6
-	newestFormat   = 7
+	newestFormat   = 8
 )
 
 // The files of a data directory.
