@@ -85,6 +85,10 @@ type Op struct {
 	// equal ReadExpiry.
 	CompareExpiry bool
 
+	// UnlessDeleted makes an Add return Miss if the key was deleted or flushed since the cluster's
+	// unacknowledged loss of data.
+	UnlessDeleted bool
+
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool
 

@@ -1,10 +1,15 @@
 package e2e
 
 import (
+	"errors"
+	"fmt"
 	"strings"
+	"sync"
 	"testing"
 
 	"unkai/internal/test/redistest"
+
+	"github.com/bradfitz/gomemcache/memcache"
 )
 
 // recoverFromStaleNode runs write while the last of three nodes is down, takes a backup, and loses the
@@ -45,5 +50,40 @@ func TestDisasterMergeRespectsRedisTasks(t *testing.T) {
 	}
 	c.expectCLI(1, "left 5 of the keys deleted", survivor, "restore", backup, "--merge")
 	client.Want("MGET a b c d e kept", `*[ $nil $nil $nil $nil $nil $"v" ]`)
+	c.expectAll(survivor, "new")
+}
+
+// Each key is deleted before, during or after its merge, so none may remain.
+func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
+	requireFullTier(t)
+	c := newDisasterCluster(t, 3)
+	c.runWhenReady(c.members[0], "namespace", "set", "cart:", "--r=1", "--w=2", "--yes")
+	var keys []string
+	for i := range 1000 {
+		keys = append(keys, fmt.Sprint("cart:", i), fmt.Sprint("session:", i))
+	}
+	survivor, backup := c.recoverFromStaleNode(func() {
+		c.setAll(c.members[0], "new")
+		client := c.clientOf(c.members[0])
+		for _, key := range keys {
+			c.check(client.Set(&memcache.Item{Key: key}))
+		}
+	})
+	client := c.clientOf(survivor)
+	var deletes sync.WaitGroup
+	deletes.Go(func() {
+		for _, key := range keys {
+			if err := client.Delete(key); err != nil && !errors.Is(err, memcache.ErrCacheMiss) {
+				t.Error(err)
+			}
+		}
+	})
+	out, err := c.runCLI(survivor, "restore", backup, "--merge")
+	if deletes.Wait(); err != nil && !strings.Contains(out, "of the keys deleted") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if items, err := client.GetMulti(keys); err != nil || len(items) > 0 {
+		t.Errorf("%d deleted keys have returned: %v", len(items), err)
+	}
 	c.expectAll(survivor, "new")
 }

@@ -62,8 +62,7 @@ settings, and the writes and deletes since the recovery. Keys that were deleted
 between the backup and the recovery return. If it is unknown which value is
 newer, the command keeps the cluster's and exits with code 1, unless you add
 --overwrite. It also exits with code 1 if it skips a deleted or expired key
-whose value in the backup may be newer. A delete during the merge can be
-undone.`,
+whose value in the backup may be newer.`,
 		Example: `  unkai restore /backup/unkai --dry-run
   unkai restore /backup/unkai --http 10.0.0.1:11080 --login ops.login
   unkai restore /backup/unkai --prefix cart: --overwrite
@@ -181,6 +180,7 @@ func (b *backupSource) selectDamagedBuckets(ctx context.Context, app *app, r *re
 	if r.merge {
 		b.merger = &restore.Merger{Target: target, Next: b.readBackup, PreferBackup: cfg.Overwrite}
 		b.read = func() (*records.Record, error) { return b.merger.Read(ctx) }
+		cfg.OnDeleted = b.merger.RecordDeleted
 		cfg.Overwrite = false // Each record names the value that it may replace.
 	}
 	return nil

@@ -24,8 +24,11 @@ type serverInfo struct {
 	readAt time.Time
 }
 
-// touchRevision is the revision of the extensions that added the flag X.
-const touchRevision = 2
+// The revisions of the extensions that added a flag.
+const (
+	touchRevision = 2 // X
+	mergeRevision = 3 // U
+)
 
 // now estimates the cluster time. Without the extensions it can be up to a second behind.
 func (s *serverInfo) now() int64 {
@@ -99,6 +102,9 @@ func (s *serverInfo) appendOp(out []byte, op *unkai.Op) []byte {
 	}
 	if op.Compare && op.Kind != unkai.Get {
 		out = appendNumber(out, " C", op.CAS)
+	}
+	if op.UnlessDeleted && s.revision >= mergeRevision {
+		out = append(out, " U"...)
 	}
 	if op.DetectTouch && s.revision >= touchRevision {
 		out = s.appendExpiry(append(out, " X"...), op.ReadExpiry)

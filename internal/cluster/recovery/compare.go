@@ -28,8 +28,8 @@ type KeyReader interface {
 	Fetch(*replica.Call) bool
 }
 
-// CompareKeys implements api.Recoverer. A value that is stored after the comparison makes the
-// caller's add or compare-and-swap fail. A delete does not make an add fail, so the caller can undo it.
+// CompareKeys implements api.Recoverer. A write or delete after the comparison makes the
+// caller's compare-and-swap fail, and also its add with unkai.Op.UnlessDeleted.
 func (o *Operator) CompareKeys(ctx context.Context, req api.CompareRequest) (api.CompareResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
@@ -136,7 +136,7 @@ func followsLoss(top *topology.Topology, key []byte, e unkai.Epoch) bool {
 
 // compareAbsent returns the state of a key without a value, whose last change had epoch e.
 func compareAbsent(top *topology.Topology, key []byte, e unkai.Epoch) api.KeyComparison {
-	if followsLoss(top, key, max(e, top.FlushOf(key).Epoch)) {
+	if top.IsChangedSinceLoss(key, e) {
 		return api.KeyComparison{State: api.KeyDeleted}
 	}
 	return api.KeyComparison{State: api.KeyMissing}
@@ -176,10 +176,7 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 // concurrent with its versions. The CAS unique of a single value identifies its write.
 func compareEventual(top *topology.Topology, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool { return hasExpired(it, now) })
-	var lastWrite unkai.Epoch // A touch or an expiration keeps the epoch of the value.
-	for i := range r.Versions {
-		lastWrite = max(lastWrite, r.Versions[i].Epoch)
-	}
+	lastWrite := r.LastWriteEpoch()
 	isWrittenSince := followsLoss(top, key.Key, lastWrite) || hasReplacedUniques(top) && lastWrite >= top.Recovery.CASEpoch
 	switch {
 	case len(items) == 0:

@@ -32,8 +32,9 @@ type Env struct {
 	// Stable means that the node has every change of the key and that no node has been unreachable
 	// recently, so no increment is likely to be waiting on another node.
 	Stable bool
-	// RecordsDeletes is command.Env.RecordsDeletes.
-	RecordsDeletes bool
+	// These fields are those of command.Env.
+	RecordsDeletes   bool
+	ChangedSinceLoss bool
 }
 
 // Outcome is the result of Apply.
@@ -67,7 +68,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			live = nil // command.Env.Apply gets the old winner and finds it expired
 		}
 	}
-	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen, RecordsDeletes: env.RecordsDeletes}
+	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen, RecordsDeletes: env.RecordsDeletes, ChangedSinceLoss: env.ChangedSinceLoss}
 	for i := 1; i < len(live); i++ {
 		itemEnv.UnseenBytes += len(live[i].item.Value)
 	}

@@ -27,9 +27,7 @@ func (r *Record) Head() Head {
 		return h
 	}
 	h.Tombstone = true
-	for i := range r.Versions {
-		h.Epoch = max(h.Epoch, r.Versions[i].Epoch)
-	}
+	h.Epoch = r.LastWriteEpoch()
 	return h
 }
 

@@ -64,6 +64,14 @@ func (r *Record) MaxDot() (d Dot) {
 	return d
 }
 
+// LastWriteEpoch returns the epoch of the last value or delete. A touch or an expiration keeps it.
+func (r *Record) LastWriteEpoch() (e unkai.Epoch) {
+	for i := range r.Versions {
+		e = max(e, r.Versions[i].Epoch)
+	}
+	return e
+}
+
 // FindValue returns the value that a change created, unless the record no longer holds it.
 func (r *Record) FindValue(valueDot Dot) (value []byte, ok bool) {
 	for i := range r.Versions {

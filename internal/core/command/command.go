@@ -48,6 +48,8 @@ type Env struct {
 	// RecordsDeletes makes the delete of an absent key a change, which leaves a tombstone. A conditional
 	// delete must expect the CAS unique 0, which no item has.
 	RecordsDeletes bool
+	// ChangedSinceLoss is the input of unkai.Op.UnlessDeleted, and is needed only for such an operation.
+	ChangedSinceLoss bool
 }
 
 // Apply applies op to old, which is the zero Item if the key is absent. It may append a new value
@@ -235,6 +237,9 @@ func (env Env) applyStore(it *unkai.Item, op *unkai.Op) (unkai.Status, Effect) {
 	case op.Kind == unkai.Add:
 		if it.Exists() {
 			return reject(unkai.NotStored)
+		}
+		if op.UnlessDeleted && env.ChangedSinceLoss {
+			return reject(unkai.Miss)
 		}
 	case op.Compare:
 		if !it.Exists() {

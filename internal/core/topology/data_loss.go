@@ -33,6 +33,12 @@ func (l *DataLoss) Precedes(b unkai.Bucket, e unkai.Epoch) bool {
 	return l.RecordsDeletes(b) && e >= l.Epoch
 }
 
+// IsChangedSinceLoss reports whether a key was flushed or written after the loss. lastWrite is 0 for a
+// key without a record.
+func (v *View) IsChangedSinceLoss(key []byte, lastWrite unkai.Epoch) bool {
+	return v.DataLoss.Precedes(v.Space().Bucket(v.Space().Hash(key)), max(lastWrite, v.FlushEpochOf(key)))
+}
+
 // addDataLoss records a loss that takes effect in epoch e. A bucket in both lists counts as lost.
 func (v *View) addDataLoss(suspect, lost []unkai.Bucket, e unkai.Epoch) {
 	l := v.DataLoss

@@ -77,6 +77,9 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
 		env := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
 		env.RecordsDeletes = r.top.DataLoss.RecordsDeletes(r.call.Bucket)
+		if t.op.UnlessDeleted {
+			env.ChangedSinceLoss = changed || r.top.IsChangedSinceLoss(r.key, found.Record.Epoch)
+		}
 		if keepsValue {
 			env.UnseenBytes = found.ValueLen - len(item.Value)
 		}

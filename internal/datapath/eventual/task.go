@@ -391,6 +391,7 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 		Stable:         t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
 		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(t.bucket),
 	}
+	env.ChangedSinceLoss = t.op.UnlessDeleted && bt.top.IsChangedSinceLoss(t.op.Key, record.LastWriteEpoch())
 	if bt.top.SupportsVersionStamps() {
 		env.Clock = register.ClockCounter(c.cfg.WriteTime())
 	}

@@ -42,7 +42,8 @@ const (
 	// With flagKnownVersion, KnownBallot and KnownEpoch replace Delta and Initial, which a Get does not use.
 	// Releases before 0.5.0 therefore send the value.
 	flagKnownVersion
-	flagNoRedirect // Releases before 0.5.0 ignore it
+	flagNoRedirect    // Releases before 0.5.0 ignore it
+	flagUnlessDeleted // Releases before 0.6.0 ignore it
 )
 
 func flagIf(on bool, bit uint64) uint64 {
@@ -59,6 +60,7 @@ func appendOp(dst []byte, op *unkai.Op, hasDeadline bool, ts timestamp) []byte {
 		flagIf(op.Meta, flagMeta) | flagIf(op.NoValue, flagNoValue) | flagIf(op.NoBump, flagNoBump) | flagIf(op.Siblings, flagSiblings) | flagIf(hasDeadline, flagDeadline) |
 		flagIf(len(op.Beside) > 0, flagBeside) | flagIf(op.Kept, flagKept) | flagIf(op.Attempt != 0, flagAttempt) | flagIf(op.Evict, flagEvict) | flagIf(op.Quota > 0, flagQuota) |
 		flagIf(op.Background, flagBackground) | flagIf(op.NoSize, flagNoSize) | flagIf(op.NoRedirect, flagNoRedirect)
+	flags |= flagIf(op.UnlessDeleted, flagUnlessDeleted)
 	secondExpiry := op.VivifyExpiry
 	if op.DetectTouch || op.CompareExpiry {
 		flags |= flagIf(op.DetectTouch, flagDetectTouch) | flagIf(op.CompareExpiry, flagCompareExpiry)
@@ -126,6 +128,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
 	op.Meta, op.NoValue, op.NoBump = flags&flagMeta != 0, flags&flagNoValue != 0, flags&flagNoBump != 0
 	op.Siblings, op.Kept, op.Evict = flags&flagSiblings != 0, flags&flagKept != 0, flags&flagEvict != 0
+	op.UnlessDeleted = flags&flagUnlessDeleted != 0
 	op.NoSize = flags&flagNoSize != 0
 	op.NoRedirect = flags&flagNoRedirect != 0
 	op.Background = flags&flagBackground != 0

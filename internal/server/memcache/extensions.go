@@ -14,7 +14,7 @@ import (
 // memcached libraries. docs/reference/PROTOCOL.md lists what changes.
 
 // extensionsRevision increases when the extensions gain a feature that clients must detect.
-const extensionsRevision = 2
+const extensionsRevision = 3
 
 // parseExtensions returns a deferred command, so that earlier requests are not affected.
 func (c *conn) parseExtensions(rest []byte) func() {

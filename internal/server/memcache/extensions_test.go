@@ -16,7 +16,7 @@ func dialExtended(t *testing.T, s *testServer) *client {
 	t.Helper()
 	c := s.dial(t)
 	c.send("extensions on\r\n")
-	c.want("OK @1700000000000 0 2 0\r\n")
+	c.want("OK @1700000000000 0 3 0\r\n")
 	return c
 }
 

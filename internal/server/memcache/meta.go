@@ -32,6 +32,7 @@ type metaFlags struct {
 	lastVivify, lastRecache                        bool // Whether N or R came after T
 	cas, newCAS, delta, initial, flags             uint64
 	expiry, vivifyExpiry, recache                  int64
+	unlessDeleted                                  bool
 	hasReadExpiry                                  bool
 	readExpiry                                     int64
 }
@@ -89,6 +90,11 @@ func (c *conn) parseMetaFlags(flags []byte) (f metaFlags, errText string) {
 		case 'R':
 			f.lastRecache = true
 			f.recache, ok = c.parseExpiry(arg, now)
+		case 'U':
+			if !c.extended {
+				return f, badFlag
+			}
+			f.unlessDeleted = true
 		case 'X':
 			if !c.extended {
 				return f, badFlag
@@ -334,6 +340,7 @@ func (c *conn) parseMetaSet(rest []byte, lineLen int) bool {
 	op.Compare, op.CAS, op.NewCAS = f.hasCAS && kind != unkai.Add, f.cas, f.newCAS
 	op.Invalidate = f.invalidate
 	op.DetectTouch = f.hasReadExpiry && f.hasCAS && kind == unkai.Set
+	op.UnlessDeleted = f.unlessDeleted
 	op.ReadExpiry = f.readExpiry
 	op.Vivify, op.VivifyExpiry = f.vivify, f.vivifyExpiry
 	if len(items) > 0 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"unkai/internal/api"
 	"unkai/internal/tools/migrate/records"
@@ -28,8 +29,9 @@ type Merger struct {
 	Skipped int64
 	Deleted int64
 
-	undecided keySample // Either value may be newer
-	absent    keySample // The backup's value may be newer than the delete
+	mu        sync.Mutex // Guards Deleted and absent while records are being stored
+	undecided keySample  // Either value may be newer
+	absent    keySample  // The backup's value may be newer than the delete
 	selected  []*records.Record
 	err       error // Of Next
 }
@@ -86,6 +88,8 @@ func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) err
 	if len(resp.Results) != len(batch) {
 		return fmt.Errorf("got %d results for %d keys", len(resp.Results), len(batch))
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for i, r := range batch {
 		switch result := resp.Results[i]; {
 		case result.State == api.KeyCurrent:
@@ -104,6 +108,15 @@ func (m *Merger) selectRecords(ctx context.Context, batch []*records.Record) err
 		}
 	}
 	return nil
+}
+
+// RecordDeleted is loader.Config.OnDeleted. It reports the key, because a repair or migration since the
+// comparison looks like a client's delete.
+func (m *Merger) RecordDeleted(key []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.Deleted++
+	m.absent.addKey(key)
 }
 
 // Finish must be called after all selected records are stored. It fails if keys need a decision.

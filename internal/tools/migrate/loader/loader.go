@@ -31,6 +31,9 @@ type Config struct {
 	// Overwrite replaces existing keys.
 	Overwrite   bool
 	Connections int
+	// OnDeleted, if set, makes the Loader skip the keys that were deleted since a loss of data. It is called
+	// concurrently for them, and Counts omits them.
+	OnDeleted func(key []byte)
 	// RetryTimeout is how long the Loader retries without any success.
 	RetryTimeout time.Duration
 }

@@ -105,7 +105,9 @@ func (w *worker) sendBatch(b *batch) error {
 	}
 	w.sent.Ops, w.sent.Results = w.sent.Ops[:0], w.sent.Results[:0]
 	for i := range b.items {
-		w.sent.Ops = append(w.sent.Ops, b.items[i].op)
+		op := &b.items[i].op
+		op.UnlessDeleted = op.Kind == unkai.Add && w.l.cfg.OnDeleted != nil
+		w.sent.Ops = append(w.sent.Ops, *op)
 	}
 	defer clear(w.sent.Ops) // Do not keep large values alive
 	ctx, cancel := context.WithTimeout(w.l.ctx, batchTimeout+time.Duration(len(b.bytes)>>20)*time.Second)
@@ -153,6 +155,8 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 		w.l.bytes.Add(int64(req.size))
 	case res.Status == unkai.NotStored, req.op.Compare && (res.Status == unkai.Exists || res.Status == unkai.Miss):
 		w.l.existing.Add(1)
+	case res.Status == unkai.Miss && req.op.UnlessDeleted:
+		w.l.cfg.OnDeleted(req.op.Key)
 	case res.Status == unkai.TooLarge:
 		w.l.recordRejection(req.op.Key, "object too large for cache")
 	case res.Err == nil:
