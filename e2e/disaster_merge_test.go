@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"unkai/internal/test/redistest"
 
@@ -86,4 +87,46 @@ func TestDisasterMergeWithConcurrentDeletes(t *testing.T) {
 		t.Errorf("%d deleted keys have returned: %v", len(items), err)
 	}
 	c.expectAll(survivor, "new")
+}
+
+func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
+	requireFullTier(t)
+	const (
+		retained = 16 * 1300 // More in each bucket than one round of the sweeper handles
+		ttl      = 30
+	)
+	c := newDisasterCluster(t, 3, "--buckets", "16")
+	store := func(m *member, prefix string, count, ttl int) {
+		conn := connect(t, m.process)
+		for batch := range count / 100 {
+			var request strings.Builder
+			for i := range 100 {
+				fmt.Fprintf(&request, "set %s%d.%d 0 %d 0 noreply\r\n\r\n", prefix, batch, i, ttl)
+			}
+			conn.expectReply(t, request.String(), "")
+		}
+	}
+	store(c.members[2], "retained", retained, ttl)
+	c.runWhenReady(c.members[0], "repair")
+	c.stopNodes(2)
+	lost := c.loseNodes(0, 1)
+	pause(ttl * time.Second) // The items expire while no sweeper runs
+	survivor := c.members[2]
+	c.launchNodes(2)
+	c.runRecover(survivor, lost)
+	c.awaitReady(survivor)
+	conn := connect(t, survivor.process)
+	awaitItems := func(want string) {
+		eventually(t, want+" items remain", func() error {
+			if got := conn.readStat(t, "curr_items"); got != want {
+				return fmt.Errorf("%s items", got)
+			}
+			return nil
+		})
+	}
+	before := conn.readStat(t, "curr_items")
+	store(survivor, "new", 200, 1)
+	awaitItems(before)
+	c.mustRunCLI(survivor, "recover", "--acknowledge")
+	awaitItems(fmt.Sprint(disasterKeys))
 }

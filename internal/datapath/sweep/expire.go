@@ -41,8 +41,28 @@ func (s *Sweeper) shouldExpire(b unkai.Bucket) bool {
 // awaitsBackup reports whether an expired strong item must stay until a backup is merged. The backup may
 // have a later value or TTL, and the merge would mistake a new tombstone for a client's delete.
 func (s *Sweeper) awaitsBackup(b unkai.Bucket, rec *store.Record) bool {
+	return s.retainsItems(b) && rec.Epoch < s.Schedule.topology().DataLoss.Epoch && len(rec.CausalMeta) == 0
+}
+
+func (s *Sweeper) retainsItems(b unkai.Bucket) bool {
 	loss := &s.Schedule.topology().DataLoss
-	return loss.RecordsDeletes(b) && !loss.BackupMerged && rec.Epoch < loss.Epoch && len(rec.CausalMeta) == 0 && !s.isShortOfSpace()
+	return loss.RecordsDeletes(b) && !loss.BackupMerged && !s.isShortOfSpace()
+}
+
+// isRetained is awaitsBackup for an index entry. It leaves errors and stale entries to expireBatch.
+func (s *Sweeper) isRetained(b unkai.Bucket, entry store.DueEntry) bool {
+	f, matches, _ := s.readDue(b, entry, new([]byte))
+	return matches && s.awaitsBackup(b, &f.Record) && !isHidden(s.Schedule.topology(), entry.Key, &f.Record)
+}
+
+// skipRetained returns the due time before which the last scan found only retained items. It starts
+// again at intervals, because a new item can have an expiration time in the past.
+func (s *Sweeper) skipRetained(sched *bucketSchedule) int64 {
+	if now := s.Schedule.now(); now >= sched.retainedRescan.Load() {
+		sched.retainedRescan.Store(now + int64(maxSweepBackoff))
+		sched.retainedBefore.Store(store.MinExpiry)
+	}
+	return max(sched.retainedBefore.Load(), store.MinExpiry)
 }
 
 // runExpiry expires items until ctx is done.
@@ -185,15 +205,28 @@ func (s *Sweeper) appendExpired(queue []dueKey, b unkai.Bucket) (_ []dueKey, tru
 			limit = followerEntries
 		}
 	}
-	due := &s.Schedule.buckets[b].expireDue
+	sched := &s.Schedule.buckets[b]
+	due := &sched.expireDue
 	due.Store(store.NeverDue) // Later writes lower it again
-	for entry, err := range s.Schedule.engine.ScanDue(b, store.MinExpiry, store.MaxDue) {
+	from, first := int64(store.MinExpiry), len(queue)
+	retains := expire && s.retainsItems(b)
+	if retains {
+		from = s.skipRetained(sched)
+		lowerDueTime(due, s.Now()+minSweepBackoff.Milliseconds()) // The retention may have ended by then
+	}
+	for entry, err := range s.Schedule.engine.ScanDue(b, from, store.MaxDue) {
 		if err != nil {
 			return queue, false, err
 		}
 		if entry.Due > cutoff || limit == 0 {
 			lowerDueTime(due, entry.Due)
 			return queue, entry.Due <= cutoff, nil
+		}
+		if retains && s.isRetained(b, entry) {
+			if len(queue) == first {
+				sched.retainedBefore.Store(entry.Due)
+			}
+			continue
 		}
 		entry.Key = slices.Clone(entry.Key)
 		queue, limit = append(queue, dueKey{entry, b, expire}), limit-1

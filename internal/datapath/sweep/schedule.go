@@ -33,6 +33,10 @@ type bucketSchedule struct {
 	lastPurge               atomic.Int64
 	purgeDueSince           atomic.Int64 // When runPurges first found the bucket ready, or 0
 
+	// See skipRetained.
+	retainedBefore atomic.Int64
+	retainedRescan atomic.Int64
+
 	purgeBackoff atomic.Int64
 	hasRemainder atomic.Bool // The last purge had to leave records for later
 
