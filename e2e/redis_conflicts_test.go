@@ -83,3 +83,16 @@ func TestRedisSeveralKeysWithConflicts(t *testing.T) {
 		client.Want("GET credit", `$"0"`)
 	})
 }
+
+func TestRedisTagSurvivesEviction(t *testing.T) {
+	requireFullTier(t)
+	c, addrs := startRedisCluster(t)
+	c.mustRunCLI(c.members[0], "namespace", "set", "cache:", "--max-bytes", "2MB", "--evict", "--yes")
+	client := redistest.Dial(t, addrs[0])
+	client.Want("SET cache:unused v; ZADD cache:tag 0 entry", ":1")
+	for i := range 2000 {
+		client.Want(fmt.Sprintf("SET cache:%d %04000d", i, i), "+OK")
+	}
+	client.Want("EXISTS cache:unused", ":0")
+	client.Want("ZCARD cache:tag", ":1")
+}

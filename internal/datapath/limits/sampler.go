@@ -32,8 +32,9 @@ type sampler struct {
 	scanCost   int         // Of those keys, in records
 	hasFound   bool        // The current cycle has found a key
 
-	victims  []candidate // The rest of the last sample's victims, least useful first
-	rankedAt time.Time
+	victims      []candidate // The rest of the last sample's victims, least useful first
+	rankedAt     time.Time
+	hadOtherKeys bool // See spareCollections
 }
 
 // samplerScope changes when a target has probably gained or lost keys without a write.
@@ -115,9 +116,10 @@ func (p *sampler) rankNextSample(s *search) (exhausted bool, err error) {
 	if p.scanCost > sparseCost*len(p.scanned) {
 		perVictim = sparseSamplesPerVictim
 	}
+	exhausted = !p.hasFound && len(p.scanned) == 0
 	p.chooseVictims(s, p.scanned, perVictim)
 	p.scanned, p.scanCost = nil, 0
-	return !p.hasFound && len(p.victims) == 0, nil
+	return exhausted, nil
 }
 
 // loadKeys advances the first cycle by one step, so that the first eviction need not wait for it.
@@ -193,6 +195,8 @@ func (p *sampler) scanBucket(s *search, costLimit int) (isComplete bool, err err
 
 // chooseVictims sets p.victims to the least useful keys of a sample.
 func (p *sampler) chooseVictims(s *search, sample []candidate, perVictim int) {
+	count := (len(sample) + perVictim - 1) / perVictim
+	sample = p.spareCollections(s, sample)
 	s.fetchAccesses(sample)
 	scoreSample(s, sample)
 	slices.SortFunc(sample, func(a, b candidate) int {
@@ -201,8 +205,20 @@ func (p *sampler) chooseVictims(s *search, sample []candidate, perVictim int) {
 		}
 		return cmp.Compare(a.ballot, b.ballot) // Ballots roughly follow the time of the write.
 	})
-	p.victims = slices.Clone(sample[:(len(sample)+perVictim-1)/perVictim])
+	p.victims = slices.Clone(sample[:min(count, len(sample))])
 	p.rankedAt = time.Now()
+}
+
+// spareCollections removes the keys that go last from a sample, unless two samples in a row have no others.
+// One is not enough, because the last sample of a cycle can be small.
+func (p *sampler) spareCollections(s *search, sample []candidate) []candidate {
+	goesLast := func(c candidate) bool { return c.goesLast && !s.top.IsFlushed(c.key, c.epoch) }
+	hadOtherKeys := p.hadOtherKeys
+	p.hadOtherKeys = slices.ContainsFunc(sample, func(c candidate) bool { return !goesLast(c) })
+	if !hadOtherKeys && !p.hadOtherKeys {
+		return sample
+	}
+	return slices.DeleteFunc(sample, goesLast)
 }
 
 // scoreSample scores each key by the time since its last use. Reads discount that time for at most

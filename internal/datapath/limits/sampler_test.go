@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -20,9 +21,10 @@ import (
 // countingStore counts the entries that scans yield.
 type countingStore struct {
 	*memory.Engine
-	t    *testing.T
-	read int
-	next uint64
+	t     *testing.T
+	read  int
+	next  uint64
+	flags uint32 // Of new items
 }
 
 const testBuckets = 16
@@ -58,7 +60,7 @@ func (s *countingStore) add(prefix string, n int, expiry func(i int) int64) {
 		hash := s.next * 0x9e3779b97f4a7c15
 		s.Write(&store.Write{
 			Bucket: unkai.Bucket(hash >> 60), Hash: hash, Key: fmt.Append(nil, prefix, s.next), Callback: s,
-			Record: store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: unkai.Item{CAS: 1, Expiry: expiry(i)}},
+			Record: store.Record{Ballot: 1, Promise: 1, Epoch: 1, Item: unkai.Item{CAS: 1, Flags: s.flags, Expiry: expiry(i)}},
 		})
 	}
 }
@@ -279,4 +281,17 @@ func TestAccessTableIsBoundedAndKeepsReadKeys(t *testing.T) {
 			t.Errorf("%d entries, and the hot key has %+v", n, table.lookUp(hot, table.now()))
 		}
 	})
+}
+
+func TestCollectionsWithoutTTLAreEvictedLast(t *testing.T) {
+	for _, maxKnownBytes := range []int{0, 1 << 20} {
+		s, q := newCountingStore(t)
+		q.maxKnownBytes = maxKnownBytes
+		s.flags = rediskey.SortedSetFlags
+		s.add("cache:", 1000, func(i int) int64 { return int64(i % 10 * 1000) })
+		expiries := s.evict(new(sampler).pickVictims, q, 1000)
+		if first := slices.Index(expiries, 0); len(expiries) != 1000 || first != 900 {
+			t.Errorf("evicted %d keys, and the first without a TTL after %d", len(expiries), first)
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"unkai"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
@@ -36,10 +37,14 @@ type keyVersion struct {
 	expiry int64
 	epoch  unkai.Epoch
 	bucket unkai.Bucket
+	// goesLast marks a list, set or sorted set without a TTL. It may list the entries of a cache tag, so
+	// it is rarely read, and its loss would let those entries survive a flush of the tag.
+	goesLast bool
 }
 
 func newKeyVersion(b unkai.Bucket, key []byte, rec *store.Record) keyVersion {
-	return keyVersion{key: key, ballot: rec.Ballot, expiry: rec.Item.Expiry, epoch: rec.Epoch, bucket: b}
+	goesLast := rec.Item.Expiry == 0 && rediskey.IsCollection(rec.Item.Flags)
+	return keyVersion{key: key, ballot: rec.Ballot, expiry: rec.Item.Expiry, epoch: rec.Epoch, bucket: b, goesLast: goesLast}
 }
 
 // candidate is a key that may be removed.
