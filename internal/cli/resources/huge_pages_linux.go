@@ -2,13 +2,14 @@ package resources
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"iter"
 	"os"
+	"slices"
 	"strings"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -103,14 +104,24 @@ func findAnonymousRanges(maps string, from uintptr) iter.Seq[uintptr] {
 	}
 }
 
-// countResidentPages returns 0 if the range is not mapped.
+// countResidentPages returns 0 if the range is not mapped, or if the page map is unreadable. It avoids
+// mincore, for which systemd's SystemCallFilter=@system-service kills the process.
 func countResidentPages(start uintptr) (n int) {
-	var pages [pagesPerRange]byte
-	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, start, hugePageSize, uintptr(unsafe.Pointer(&pages))); errno != 0 {
+	const (
+		entrySize  = 8
+		presentBit = 63
+	)
+	f, err := os.Open("/proc/self/pagemap")
+	if err != nil {
 		return 0
 	}
-	for _, flags := range pages {
-		n += int(flags & 1)
+	defer func() { _ = f.Close() }() // It is only read
+	var entries [pagesPerRange * entrySize]byte
+	if _, err := f.ReadAt(entries[:], int64(start/pageSize*entrySize)); err != nil {
+		return 0
+	}
+	for entry := range slices.Chunk(entries[:], entrySize) {
+		n += int(binary.NativeEndian.Uint64(entry) >> presentBit)
 	}
 	return n
 }
