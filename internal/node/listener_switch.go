@@ -19,6 +19,8 @@ const (
 	admitMinInterval  = 50 * time.Millisecond
 	admitMaxInterval  = 10 * admitMinInterval
 	admitNodesPerStep = 16
+	// While all buckets are readable, a large cluster waits admitIdleFactor times as long.
+	admitIdleFactor = 3
 	// admitDebounce is how long partial or no availability must last before the node acts on it,
 	// because peer connections can flap.
 	admitDebounce = time.Second
@@ -71,10 +73,11 @@ func (a *listenerSwitch) run(ctx context.Context) {
 func (a *listenerSwitch) checkInterval() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	interval := admitMinInterval * time.Duration(1+len(a.alive)/admitNodesPerStep)
 	if a.current == availableAll {
-		return admitMaxInterval
+		return max(admitIdleFactor*interval, admitMaxInterval)
 	}
-	return min(admitMinInterval*time.Duration(1+len(a.alive)/admitNodesPerStep), admitMaxInterval)
+	return min(interval, admitMaxInterval)
 }
 
 // updateListener resumes or pauses the client listeners according to the availability.

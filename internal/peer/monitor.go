@@ -66,6 +66,9 @@ func (t *Transport) monitorConns() {
 		if next > 1 { // Coalesce wakeups across connections
 			next = max(next, min(interval/5, maxSleepTicks))
 		}
+		if interval == gossipPingInterval {
+			next = max(next, minGossipSleepTicks)
+		}
 		// Publish the sleep before checking deadlines. A concurrent call then either sees the sleep
 		// and wakes this goroutine, or is seen by the check.
 		t.clock.setSleepTicks(next)
@@ -90,6 +93,10 @@ const (
 	pingStagger         = int64(50 * time.Millisecond / tick) // Ensures that only one node of a pair pings
 	gossipPingInterval  = int64(20 * time.Second / tick)      // Gossip detects failures instead
 )
+
+// minGossipSleepTicks limits the wakeups in a large cluster. During a CPU shortage some ping is always
+// outstanding, and a wakeup at every tick would prolong the shortage.
+const minGossipSleepTicks = int64(80 * time.Millisecond / tick)
 
 // pollInterval returns the minimum number of ticks between pings, or between probes, to one node.
 func pollInterval(out []*outbound) int64 {

@@ -113,8 +113,8 @@ func (o *outbound) removeAwaited() {
 }
 
 // expectsPromptResponse reports whether a missing response hints at a failed node. MsgWatch is a
-// long poll.
-func (c *Call) expectsPromptResponse() bool { return c.Kind != MsgWatch }
+// long poll. Gossip has its own timeouts, and pings would multiply its cost during a CPU shortage.
+func (c *Call) expectsPromptResponse() bool { return c.Kind != MsgWatch && c.Kind != MsgGossip }
 
 func (c *Call) completeCall(err error) {
 	c.Err = err

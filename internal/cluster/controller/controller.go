@@ -87,7 +87,7 @@ func (ctl *Controller) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ctl.changed:
-			if idle {
+			if idle && ctl.canLead(ctl.cfg.Managers.Topology()) {
 				idle = false
 				timer.Reset(pollInterval)
 			}
@@ -113,12 +113,18 @@ func (ctl *Controller) Run(ctx context.Context) {
 		if isLeader {
 			delay = ctl.nextPollDelay(ctl.cfg.Managers.Topology())
 		}
-		if idle = ctl.isIdle(ctl.cfg.Managers.Topology()); idle {
+		top = ctl.cfg.Managers.Topology()
+		if idle = !ctl.canLead(top) || ctl.isIdle(top); idle {
 			delay = idlePollInterval
 		}
 		// The delay starts now, so that this node's transfers have time to see the new topology.
 		timer.Reset(delay)
 	}
+}
+
+// canLead reports whether this node is a manager. The other nodes only observe, so they poll rarely.
+func (ctl *Controller) canLead(top *topology.Topology) bool {
+	return slices.Contains(top.Managers, ctl.cfg.Self)
 }
 
 func (ctl *Controller) nextPollDelay(top *topology.Topology) time.Duration {

@@ -92,15 +92,16 @@ func (hb *heartbeater) sendHeartbeats(ctx context.Context) {
 	for round := 0; ; round++ {
 		top := hb.source.Topology()
 		others := make([]unkai.NodeID, 0, len(top.Nodes))
-		anyReachable, missing := false, len(top.Nodes) == 1 // a single node may have been meant to join another cluster
+		reachable := 0
 		for _, n := range top.Nodes {
 			if n.ID != hb.cfg.Self.ID {
 				others = append(others, n.ID)
-				alive := hb.network.IsAlive(n.ID)
-				anyReachable, missing = anyReachable || alive, missing || !alive
+				if hb.network.IsAlive(n.ID) {
+					reachable++
+				}
 			}
 		}
-		if missing && round%4 == 0 { // the addresses on both sides may have changed
+		if isSearchDue(hb.cfg.Self.ID, reachable, len(others), round) { // the addresses on both sides may have changed
 			for _, addr := range hb.addrs.addressesToProbe() {
 				tryGo(slots, func() { _, _ = hb.callAddress(ctx, addr) }) // a later round retries
 			}
@@ -109,8 +110,8 @@ func (hb *heartbeater) sendHeartbeats(ctx context.Context) {
 		hb.updateClock()
 		hb.live.peers.pruneNonMembers(top)
 		if round%announceRounds == announceRounds-1 {
-			tryGo(diskSlot, hb.recordAlive)          // the disk may hang
-			if anyReachable || len(top.Nodes) == 1 { // an isolated node may have missed joins
+			tryGo(diskSlot, hb.recordAlive)           // the disk may hang
+			if reachable > 0 || len(top.Nodes) == 1 { // an isolated node may have missed joins
 				hb.addrs.pruneAddresses(hb.source.Topology(), nonMemberSince) // reload the topology to include recent joins
 			}
 		}
@@ -118,7 +119,7 @@ func (hb *heartbeater) sendHeartbeats(ctx context.Context) {
 		hb.gossiper.publishStatus(brief)
 		// A large cluster sends few heartbeats and skips the loop over all members below.
 		if hb.live.isGossiping.Load() {
-			for _, c := range hb.planHeartbeats(others, round, brief.concernsAllPeers()) {
+			for _, c := range hb.planHeartbeats(others, round, brief.needsBroadcast()) {
 				h := brief
 				if c.full {
 					h = full()

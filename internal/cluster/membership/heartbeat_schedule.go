@@ -1,7 +1,10 @@
 package membership
 
 import (
+	"slices"
+
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/peer"
 )
 
@@ -29,6 +32,30 @@ const (
 	forecastRounds      = 5
 )
 
+// searchRounds is the number of rounds between two searches for unreachable members.
+const searchRounds = 4
+
+// seedProbeFactor returns how many times less often the nodes of a large cluster probe the --join
+// addresses. All nodes have the same ones, and would otherwise keep an overloaded seed from recovering.
+func seedProbeFactor(nodes int) int {
+	if nodes <= maxSmallCluster {
+		return 1
+	}
+	return nodes / 4
+}
+
+// isSearchDue reports whether a node probes the addresses at which its unreachable peers may be.
+func isSearchDue(self unkai.NodeID, reachable, peers, round int) bool {
+	if reachable == peers && peers > 0 { // a single node may have been meant to join another cluster
+		return false
+	}
+	factor := seedProbeFactor(peers + 1)
+	if 2*reachable < peers { // the others may not search on this node's behalf
+		factor = 1
+	}
+	return round%(searchRounds*factor) == searchRounds*int(uint64(self)%uint64(factor))
+}
+
 type plannedHeartbeat struct {
 	to   unkai.NodeID
 	full bool
@@ -51,6 +78,13 @@ func (hb *heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bo
 // concernsAllPeers reports whether h has changing content that every peer needs.
 func (h *heartbeat) concernsAllPeers() bool {
 	return len(h.Forecasts) > 0 || h.Faults != nil && !h.Faults.IsZero()
+}
+
+// needsBroadcast is like concernsAllPeers, for a large cluster. It omits the attaches that will start
+// within seconds. While the cluster forms, the leader would send a list of all nodes to all nodes.
+func (h *heartbeat) needsBroadcast() bool {
+	isLasting := func(f api.Forecast) bool { return f.Action != "attach" || f.BlockedReason != "" }
+	return slices.ContainsFunc(h.Forecasts, isLasting) || h.Faults != nil && !h.Faults.IsZero()
 }
 
 // rotatedIndex returns the k-th of n peers to visit in a round. Each round starts where the

@@ -107,3 +107,34 @@ func TestUrgentStatusIsSentImmediately(t *testing.T) {
 	sendTwice()
 	expect(2, true) // forecasts are sent in every round
 }
+
+func TestSearchesDoNotGrowWithTheCluster(t *testing.T) {
+	for _, nodes := range []int{3, 16, 17, 256} {
+		for round := 0; round < 300; round += searchRounds {
+			searches := 0
+			for id := range unkai.NodeID(nodes) {
+				if isSearchDue(id, nodes-2, nodes-1, round) {
+					searches++
+				}
+				if !isSearchDue(id, 0, nodes-1, round) || isSearchDue(id, nodes-1, nodes-1, round) {
+					t.Fatalf("of %d nodes, an isolated one must search, and one that reaches all must not", nodes)
+				}
+			}
+			if searches == 0 || searches > maxSmallCluster {
+				t.Fatalf("%d of %d nodes search for one member in round %d", searches, nodes, round)
+			}
+		}
+	}
+}
+
+func TestImminentAttachIsNotBroadcast(t *testing.T) {
+	for forecast, want := range map[api.Forecast]bool{
+		{Action: "attach"}: false,
+		{Action: "attach", BlockedReason: "a node is down"}: true,
+		{Action: "replace"}: true,
+	} {
+		if got := (&heartbeat{Forecasts: []api.Forecast{forecast}}).needsBroadcast(); got != want {
+			t.Errorf("%+v is broadcast: %v", forecast, got)
+		}
+	}
+}

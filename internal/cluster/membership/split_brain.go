@@ -69,7 +69,11 @@ func (d *splitDetector) probeJoinAddresses(ctx context.Context) {
 			}
 		}
 		d.setForeign(foreign)
-		if wait.Sleep(ctx, probeInterval) != nil {
+		interval := probeInterval
+		if top := d.source.Topology(); top != nil && d.cfg.Expect == 0 { // with --expect, a seed may be about to bootstrap
+			interval *= time.Duration(seedProbeFactor(len(top.Nodes)))
+		}
+		if wait.Sleep(ctx, interval) != nil {
 			return
 		}
 	}
