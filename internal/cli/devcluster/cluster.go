@@ -178,10 +178,14 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 	}
 	cmd := exec.Command(program, args...)                 //nolint:gosec // The program is this binary
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must reach only this process
-	if l.Size > maxConcurrentStarts {                     // Many processes with many threads only compete for CPUs
+	var process *child.Process
+	start := func() { process, err = child.StartLogged(cmd, n.logPath) }
+	if l.Size > maxConcurrentStarts { // Many processes with many threads only compete for CPUs
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+		child.WithBatchScheduling(start)
+	} else {
+		start()
 	}
-	process, err := child.StartLogged(cmd, n.logPath)
 	if err != nil {
 		return fmt.Errorf("start node %d: %w", n.number, err)
 	}
