@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -14,9 +15,11 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/base/child"
+	"unkai/internal/test/testenv"
 )
 
-var largeClusterSize = flag.Int("crowd", 0, "measure a cluster of this many processes")
+var largeClusterSize = flag.Int("crowd", 0, "number of nodes in TestLargeCluster; the full tier uses 112")
 
 const (
 	largeClusterZones   = 3
@@ -26,45 +29,57 @@ const (
 	// for measureDuration.
 	warmupDuration          = 15 * time.Second
 	measureDuration         = 10 * time.Second
-	largeClusterStepTimeout = 5 * time.Minute
+	largeClusterStepTimeout = 3 * time.Minute
+	// maxIdleCPU is the share of a core that an idle node may use.
+	maxIdleCPU = 0.007
 )
 
-// TestLargeCluster measures the resource usage of a large idle cluster. It then kills and restarts
-// one node in sixteen, across all zones, and logs how long each step takes.
+// A large cluster forms, serves clients and becomes idle. Its nodes compete for the CPU, but none is
+// reported as slow. The test then kills and restarts one node in sixteen, and logs how long
+// each step takes.
 func TestLargeCluster(t *testing.T) {
-	if *largeClusterSize == 0 {
-		t.Skip("measurement only: go test ./e2e -run LargeCluster -crowd 64 -v")
+	size := cmp.Or(*largeClusterSize, testenv.ByTier(0, 112))
+	if size == 0 {
+		t.Skip("full tier only, or: go test ./e2e -run LargeCluster -crowd 64 -v")
 	}
-	if *largeClusterSize > maxConcurrentStarts {
+	if size > maxConcurrentStarts {
 		t.Setenv("GOMAXPROCS", "1") // as unkai dev does
 	}
 	c := &largeCluster{cluster: &cluster{t: t}}
+	binaryPath(t) // Builds it before the measurement
+	defer c.expectNoSlowWarning()
 	startTime := time.Now()
-	for i := range *largeClusterSize {
+	for i := range size {
 		c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
 		c.startAsync(i)
 		if i >= maxConcurrentStarts {
 			c.members[i-maxConcurrentStarts].awaitLog(t, `"msg":"serving"`)
 		}
 	}
-	c.pollUntil("all are attached", func() error { return c.checkAttached(*largeClusterSize) })
-	t.Logf("%d nodes: all attached after %.1f s", *largeClusterSize, time.Since(startTime).Seconds())
+	c.pollUntil("all are attached", func() error { return c.checkAttached(size) })
+	t.Logf("%d nodes: all attached after %.1f s", size, time.Since(startTime).Seconds())
+	if time.Since(startTime) > largeClusterStepTimeout {
+		t.Errorf("the nodes needed more than %v", largeClusterStepTimeout)
+	}
+	conn := connect(t, c.members[1%size].process)
+	for i := range largeClusterKeys {
+		conn.expectReply(t, fmt.Sprintf("set crowd%d 0 0 1\r\nv\r\n", i), "STORED")
+	}
 	pause(warmupDuration)
 	before := c.measureUsage()
 	pause(measureDuration)
 	used := c.measureUsage().rateSince(before)
 	t.Logf("per node and second: %.2f ms of CPU, %.0f context switches, %.0f reads and writes, %.1f kB written; memory: %.1f MB (max %.1f MB); total: %.2f cores",
-		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3, used.memory/1e6, used.maxMemory/1e6, used.cpu*float64(*largeClusterSize))
-	if *largeClusterSize < 16 {
+		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3, used.memory/1e6, used.maxMemory/1e6, used.cpu*float64(size))
+	if size < 16 {
 		return
 	}
-
-	conn := connect(t, c.members[1].process)
-	for i := range largeClusterKeys {
-		conn.expectReply(t, fmt.Sprintf("set crowd%d 0 0 1\r\nv\r\n", i), "STORED")
+	if used.cpu > maxIdleCPU {
+		t.Error("the cluster has not become idle")
 	}
-	var dead []int
-	for i := 2; len(dead) < *largeClusterSize/16; i += 16 {
+
+	var dead []int // Of one zone, so that no bucket loses two replicas with the memory stores
+	for i := 2; len(dead) < size/16; i += 5 * largeClusterZones {
 		dead = append(dead, i)
 	}
 	ids := map[string]bool{}
@@ -83,13 +98,9 @@ func TestLargeCluster(t *testing.T) {
 	}
 	c.pollUntil("all other nodes detect the failures", func() error { return c.checkLiveness(ids, false) })
 	t.Logf("%d killed: detected by all other nodes after %.1f s", len(dead), time.Since(startTime).Seconds())
-	served := 0
 	for i := range largeClusterKeys {
-		if reply, err := conn.tryRequest(fmt.Sprintf("get crowd%d\r\n", i)); err == nil && strings.HasPrefix(reply, "VALUE") {
-			served++
-		}
+		conn.expectReply(t, fmt.Sprintf("mg crowd%d\r\n", i), "HD")
 	}
-	t.Logf("%d of %d keys are served", served, largeClusterKeys)
 
 	startTime = time.Now()
 	for _, i := range dead {
@@ -97,19 +108,19 @@ func TestLargeCluster(t *testing.T) {
 		c.startAsync(i)
 	}
 	c.pollUntil("all other nodes detect the restarts", func() error { return c.checkLiveness(ids, true) })
-	c.pollUntil("all are attached again", func() error { return c.checkAttached(*largeClusterSize) })
+	c.pollUntil("all are attached again", func() error { return c.checkAttached(size) })
 	t.Logf("started again: all attached after %.1f s", time.Since(startTime).Seconds())
 	c.pollUntil("all replicas are equal", c.checkReplicasEqual)
 	t.Logf("all replicas are equal after %.1f s", time.Since(startTime).Seconds())
 
 	startTime = time.Now()
 	c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
-	c.startAsync(*largeClusterSize)
-	c.pollUntil("one more is attached", func() error { return c.checkAttached(*largeClusterSize + 1) })
+	c.startAsync(size)
+	c.pollUntil("one more is attached", func() error { return c.checkAttached(size + 1) })
 	t.Logf("one more: attached after %.1f s", time.Since(startTime).Seconds())
 	c.awaitNoJob(c.members[0])
 	startTime = time.Now()
-	c.mustRunCLI(c.members[0], "detach", c.members[*largeClusterSize].peer, "--yes", "--wait")
+	c.mustRunCLI(c.members[0], "detach", c.members[size].peer, "--yes", "--wait")
 	t.Logf("detached again after %.1f s", time.Since(startTime).Seconds())
 }
 
@@ -130,7 +141,9 @@ func (c *largeCluster) startAsync(i int) {
 			args = append(args, "--join", o.peer)
 		}
 	}
-	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), binaryPath(c.t), append(args, "--listen", addr, "--http", httpAddr)...)
+	child.WithBatchScheduling(func() { // as unkai dev does
+		m.process = startProcess(c.t, fmt.Sprint("node ", i+1), binaryPath(c.t), append(args, "--listen", addr, "--http", httpAddr)...)
+	})
 	m.addr, m.httpAddr = addr, httpAddr
 }
 
@@ -146,12 +159,19 @@ func (c *largeCluster) pollUntil(what string, check func() error) {
 		if time.Now().After(until) {
 			c.t.Fatalf("waiting until %s: %v", what, err)
 		}
-		pause(max(100*time.Millisecond, 2*time.Since(startTime)))
+		pause(max(500*time.Millisecond, 2*time.Since(startTime)))
 	}
 }
 
 // checkAttached returns an error unless n nodes are attached and no bucket is migrating.
 func (c *largeCluster) checkAttached(n int) error {
+	var s api.Status // Unlike the list of nodes, it needs no request to every node
+	if err := c.members[0].getJSON("/v1/status", &s); err != nil {
+		return err
+	}
+	if s.Job != nil || len(s.Forecasts) > 0 {
+		return fmt.Errorf("%d nodes wait for a job, and the running job is %+v", len(s.Forecasts), s.Job)
+	}
 	l, err := c.members[0].listNodes()
 	if err != nil {
 		return err
@@ -205,7 +225,7 @@ func (c *largeCluster) checkReplicasEqual() error {
 		}
 	}
 	if r.Running || r.Equal != r.Buckets || r.Differed > 0 {
-		return fmt.Errorf("%d of %d buckets are equal, %d differed", r.Equal, r.Buckets, r.Differed)
+		return fmt.Errorf("the repair reports %+v", r)
 	}
 	return nil
 }

@@ -115,6 +115,30 @@ func (c *cluster) awaitSlowNode(observer *member, cause string, mustStall bool) 
 	return ft
 }
 
+// expectNoSlowWarning checks the logs of the members' current processes.
+func (c *cluster) expectNoSlowWarning() {
+	c.t.Helper()
+	for _, m := range c.members {
+		for line := range strings.Lines(m.output.String()) {
+			if strings.Contains(line, "a node is slow") {
+				c.t.Errorf("%s logged %s", m.name, line)
+				break
+			}
+		}
+	}
+}
+
+// The node that serves all clients waits for its own work, which is no fault.
+func TestBusyNodeIsNotSlow(t *testing.T) {
+	requireIdleMachine(t)
+	c := &cluster{t: t}
+	c.growTo(3)
+	for _, load := range []string{"--connections 800 --reads 50", "--connections 16 --pipeline 500 --reads 0"} {
+		c.runWhenReady(c.members[0], strings.Fields("bench --yes --keep --preload=false --duration 15s "+load)...)
+	}
+	c.expectNoSlowWarning()
+}
+
 // All nodes serve their clients while one disk hangs, and the operator can see and replace that node.
 func TestHungDisk(t *testing.T) {
 	requireFullTier(t)
