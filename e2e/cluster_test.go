@@ -32,7 +32,7 @@ type member struct {
 type cluster struct {
 	t                 testing.TB
 	members           []*member
-	useDefaultTimeout bool     // Omit longTimeoutFlag
+	useDefaultTimeout bool     // In every tier; see timeoutFlags
 	flags             []string // For every node
 }
 
@@ -75,12 +75,18 @@ func (c *cluster) launchNode(i int, join string, flags ...string) {
 	if m.manualAttach {
 		args = append(args, "--attach", "manual")
 	}
-	if !c.useDefaultTimeout {
-		args = append(args, longTimeoutFlag)
-	}
 	command := append(slices.Clone(m.commandPrefix), program)
-	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), command[0], slices.Concat(command[1:], args, c.flags, flags)...)
+	m.process = startProcess(c.t, fmt.Sprint("node ", i+1), command[0], slices.Concat(command[1:], args, c.timeoutFlags(), c.flags, flags)...)
 	m.addr, m.httpAddr = addr, httpAddr
+}
+
+// timeoutFlags returns no flag in the full tier. The other tiers share the machine, and the race detector
+// slows the servers down, so requests then get more time.
+func (c *cluster) timeoutFlags() []string {
+	if c.useDefaultTimeout || testenv.IsThorough() {
+		return nil
+	}
+	return []string{longTimeoutFlag}
 }
 
 // nodeList holds the fields of /v1/nodes that the tests use.
@@ -244,7 +250,7 @@ func TestClusterUnderFaults(t *testing.T) {
 
 // From one second after a node is killed, no request to the other nodes fails.
 func TestNoRequestFailsAfterFailover(t *testing.T) {
-	requireFullTier(t)
+	requireIdleMachine(t)
 	c := &cluster{t: t, useDefaultTimeout: true}
 	c.growTo(3)
 	mustSucceed(t, "requests after the failover", func() error {

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"unkai/internal/api"
-	"unkai/internal/test/testenv"
 )
 
 // pooledClients behave like a connection pool. Before each request they check whether the server
@@ -103,15 +102,12 @@ func (pool *pooledClients) sendRequests(nc net.Conn, i int) {
 		if err != nil && late {
 			return
 		}
-		if (err != nil || strings.HasPrefix(line, "SERVER_ERROR")) && stallTime(startTime, time.Now()) > maxHarmlessStall {
-			return // The stall may have made nodes declare each other dead
-		}
 		if pool.allowInDoubt && strings.HasPrefix(line, "SERVER_ERROR in doubt") {
 			pool.inDoubt.Add(1)
 			continue
 		}
 		if pool.failed.Add(1) == 1 {
-			reportTimingFailure(pool.t, "%q: got %q, %v", request, line, err)
+			pool.t.Errorf("%q: got %q, %v", request, line, err)
 		}
 		if err != nil {
 			return
@@ -147,10 +143,9 @@ func (c *cluster) awaitJobDone(at *member, id int) {
 
 // One node is replaced and another is detached under load. Both keep serving until their
 // connections are closed, and no operation fails. The test stops the first as soon as it is
-// drained. The second exits automatically; in the full tier its clients stay connected.
+// drained. The second exits automatically, although its clients stay connected.
 func TestDrainFailsNoRequest(t *testing.T) {
-	testenv.SkipIfQuick(t)
-	t.Parallel()
+	requireIdleMachine(t)
 	c := &cluster{t: t}
 	c.growTo(4)
 	c.writeKeys(200)
@@ -171,11 +166,8 @@ func TestDrainFailsNoRequest(t *testing.T) {
 	c.awaitStable(4)
 
 	id = c.startDrainJob(m[0], "detach", m[2].peer)
-	if !testenv.IsThorough() {
-		pool.stop() // Let the node exit immediately
-	}
 	select {
-	case <-m[2].Exited: // Takes a minute in the full tier
+	case <-m[2].Exited: // Takes a minute
 	case <-time.After(time.Minute + waitTimeout):
 		t.Fatal("the drained node did not exit")
 	}
@@ -185,7 +177,7 @@ func TestDrainFailsNoRequest(t *testing.T) {
 	c.awaitJobDone(m[0], id)
 	pool.stop()
 	if n := pool.failed.Load(); n > 0 {
-		reportTimingFailure(t, "%d operations of %d failed", n, pool.sent.Load())
+		t.Errorf("%d operations of %d failed", n, pool.sent.Load())
 	}
 	t.Logf("%d operations", pool.sent.Load())
 	c.members = []*member{m[0], m[1], replacement}

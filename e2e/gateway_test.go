@@ -6,11 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
-
-	"unkai/internal/test/testenv"
 )
 
 // startGateway starts a gateway with the given seed addresses and flags, and waits until it serves.
@@ -18,7 +17,7 @@ func (c *cluster) startGateway(join string, args ...string) *member {
 	c.t.Helper()
 	m := &member{}
 	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
-	m.process = startProcess(c.t, "gateway", binaryPath(c.t), append([]string{"gateway", "--join", join, "--listen", addr, "--http", httpAddr, longTimeoutFlag}, args...)...)
+	m.process = startProcess(c.t, "gateway", binaryPath(c.t), slices.Concat([]string{"gateway", "--join", join, "--listen", addr, "--http", httpAddr}, c.timeoutFlags(), args)...)
 	m.addr, m.httpAddr = addr, httpAddr
 	m.awaitServing(c.t)
 	return m
@@ -27,21 +26,18 @@ func (c *cluster) startGateway(join string, args ...string) *member {
 // A gateway hides node restarts, joins and removals from its clients. Only requests in flight at a
 // killed node may be in doubt.
 func TestGatewayHidesNodeChanges(t *testing.T) {
-	testenv.SkipIfQuick(t)
-	markTimingSensitive(t)
+	requireIdleMachine(t)
 	c := &cluster{t: t}
 	c.growTo(3)
 	g := c.startGateway(c.members[1].peer)
 	endpoints := []string{g.addr}
 	c.awaitCLIOutput(c.members[0], "gateways: 1", "nodes")
-	// Each client may have one operation in flight when the coordinator of its key changes, or when
-	// a stalled machine makes nodes declare each other dead.
 	expectHidden := func(name string, maxInDoubt int64, injectFaults func()) {
 		if r := c.checkLinearizable(0, endpoints, injectFaults); r.NotApplied > 0 || r.InDoubt > maxInDoubt {
-			reportTimingFailure(t, "%s: %+v, last error: %v", name, r.Counts, r.LastErr)
+			t.Errorf("%s: %+v, last error: %v", name, r.Counts, r.LastErr)
 		}
 	}
-	expectHidden("a node is stopped and started", 12, func() {
+	expectHidden("a node is stopped and started", 0, func() {
 		c.members[1].sendSignal(t, syscall.SIGTERM)
 		c.members[1].awaitExit(t)
 		c.startNode(1, "")
@@ -52,8 +48,8 @@ func TestGatewayHidesNodeChanges(t *testing.T) {
 		c.startNode(2, "")
 		c.awaitStable(3)
 	})
-	expectHidden("a node joins", 12, func() { c.growTo(4) })
-	expectHidden("a node leaves", 12, func() { c.changeCluster(c.members[0], "detach", c.members[1].peer, "--yes", "--wait") })
+	expectHidden("a node joins", 0, func() { c.growTo(4) })
+	expectHidden("a node leaves", 0, func() { c.changeCluster(c.members[0], "detach", c.members[1].peer, "--yes", "--wait") })
 	g.sendSignal(t, syscall.SIGTERM)
 	if code := g.awaitExit(t); code != 0 {
 		t.Errorf("the gateway exited with code %d", code)

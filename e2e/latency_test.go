@@ -5,14 +5,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"unkai/internal/test/testenv"
 )
 
-// maxOpLatency limits the latency of one operation, excluding machine stalls.
+// maxOpLatency limits the latency of one operation in the full tier, excluding machine stalls.
 const maxOpLatency = 8 * time.Second
 
 // latencyMonitor tracks the slowest operation, excluding machine stalls. Faults may slow an
-// operation, but not until its request timeout. The long timeouts of these tests would otherwise
-// hide such a hang.
+// operation, but it must not hang.
 type latencyMonitor struct {
 	mu         sync.Mutex
 	maxLatency time.Duration
@@ -38,8 +39,8 @@ func (s *latencyMonitor) checkMaxLatency(t testing.TB) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t.Logf("the longest operation took %v", s.maxLatency.Round(time.Millisecond))
-	if s.maxLatency > maxOpLatency {
-		reportTimingFailure(t, "%s hung for %v, excluding machine stalls", s.slowestOp, s.maxLatency.Round(time.Millisecond))
+	if testenv.IsThorough() && s.maxLatency > maxOpLatency {
+		t.Errorf("%s hung for %v, excluding machine stalls", s.slowestOp, s.maxLatency.Round(time.Millisecond))
 	}
 }
 

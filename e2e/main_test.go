@@ -110,22 +110,13 @@ func requireFullTier(t testing.TB) {
 	}
 }
 
-// markTimingSensitive marks a test that calls reportTimingFailure. The test runs alone in the full
-// tier, where timing is checked, and in parallel otherwise.
-func markTimingSensitive(t *testing.T) {
-	if !testenv.IsThorough() {
-		t.Parallel()
-	}
-}
-
-// reportTimingFailure reports a slow operation, or an error that a timeout can cause. A busy
-// machine causes both, so they fail the test in the full tier only.
-func reportTimingFailure(t testing.TB, format string, args ...any) {
+// requireIdleMachine restricts a test to the full tier without the race detector, because a slow machine
+// could fail its requests. The test must not call t.Parallel.
+func requireIdleMachine(t testing.TB) {
 	t.Helper()
-	if testenv.IsThorough() {
-		t.Errorf(format, args...)
-	} else {
-		t.Logf("not checked in this tier: "+format, args...)
+	requireFullTier(t)
+	if testing.Short() {
+		t.Skip("needs the machine's full speed; omit -short")
 	}
 }
 

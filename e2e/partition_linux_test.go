@@ -9,8 +9,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"unkai/internal/test/testenv"
 )
 
 const (
@@ -20,10 +18,9 @@ const (
 	// A partition lasts at least partitionDuration. It is extended by up to maxPartitionExtension,
 	// plus machine stalls, until every node serves the keys that it can. Requests may fail for the
 	// first detectionTime, while nodes detect unreachable peers.
-	partitionDuration       = 4000 * time.Millisecond
-	maxPartitionExtension   = 10 * time.Second
-	detectionTime           = 2 * time.Second
-	maxStallDuringPartition = detectionTime / 4
+	partitionDuration     = 4000 * time.Millisecond
+	maxPartitionExtension = 10 * time.Second
+	detectionTime         = 2 * time.Second
 	// maxResponseTime is --request-timeout plus slack for a busy machine. It excludes stalls.
 	maxResponseTime = 2*time.Second + time.Second
 )
@@ -134,8 +131,7 @@ type netnsCluster struct {
 // node serves a key exactly when it can reach a quorum, and no request exceeds the request timeout.
 // After the partition heals, every node serves every acknowledged write.
 func TestPartitions(t *testing.T) {
-	testenv.SkipIfQuick(t)
-	markTimingSensitive(t)
+	requireIdleMachine(t)
 	p := &netnsCluster{cluster: &cluster{t: t, useDefaultTimeout: true}, network: newNetwork(t, numHosts)}
 	for i := range numHosts {
 		ip := p.network.hostIP(i)
@@ -148,14 +144,10 @@ func TestPartitions(t *testing.T) {
 	p.createProbers()
 	for _, s := range p.partitionsToTest() {
 		t.Run(s.name, func(t *testing.T) {
-			if s.name != "bridge" { // The bridge finds the most bugs, so every tier runs it
-				requireFullTier(t)
-			}
 			p.forSubtest(t).testPartition(s)
 		})
 	}
 	t.Run("restart", func(t *testing.T) {
-		requireFullTier(t)
 		p.forSubtest(t).testFullRestart()
 	})
 }
@@ -340,20 +332,15 @@ func nodeNumbers(nodes []int) (out []int) {
 
 // probeStats summarizes the results of several probers.
 type probeStats struct {
-	keys, sent, succeeded, ignored int
-	slowest                        time.Duration
-	failure                        error
+	keys, sent, succeeded int
+	slowest               time.Duration
+	failure               error
 }
 
-// addResults counts the results of one key. It ignores failures during a machine stall long enough
-// for nodes to lose contact.
+// addResults counts the results of one key.
 func (stats *probeStats) addResults(results []probeResult) {
 	stats.keys++
 	for _, r := range results {
-		if r.err != nil && stallTime(r.start, r.start.Add(r.latency)) > maxStallDuringPartition {
-			stats.ignored++
-			continue
-		}
 		stats.sent++
 		stats.slowest = max(stats.slowest, r.latency)
 		if r.err == nil {
@@ -365,7 +352,7 @@ func (stats *probeStats) addResults(results []probeResult) {
 }
 
 func (stats *probeStats) String() string {
-	return fmt.Sprintf("%d keys, %.1f%% of %d succeeded, %d ignored, slowest %v", stats.keys, 100*float64(stats.succeeded)/float64(max(stats.sent, 1)), stats.sent, stats.ignored, stats.slowest.Round(time.Millisecond))
+	return fmt.Sprintf("%d keys, %.1f%% of %d succeeded, slowest %v", stats.keys, 100*float64(stats.succeeded)/float64(max(stats.sent, 1)), stats.sent, stats.slowest.Round(time.Millisecond))
 }
 
 // isAvailable reports whether at least 90% of the operations succeeded.
@@ -397,10 +384,10 @@ func (p *netnsCluster) checkAvailability(s partition, node int, from, until time
 	withQuorum, withoutQuorum, unserved := p.collectStats(s, node, from, until)
 	p.t.Logf("node %d: with a quorum %v; without %v", node+1, &withQuorum, &withoutQuorum)
 	if len(unserved) > 0 {
-		reportTimingFailure(p.t, "node %d did not serve keys with replicas %s, although it can reach a quorum (%v)", node+1, strings.Join(unserved, " "), withQuorum.failure)
+		p.t.Errorf("node %d did not serve keys with replicas %s, although it can reach a quorum (%v)", node+1, strings.Join(unserved, " "), withQuorum.failure)
 	}
 	if !withQuorum.isAvailable() {
-		reportTimingFailure(p.t, "node %d completed only %d of %d operations on keys that have a quorum (%v)", node+1, withQuorum.succeeded, withQuorum.sent, withQuorum.failure)
+		p.t.Errorf("node %d completed only %d of %d operations on keys that have a quorum (%v)", node+1, withQuorum.succeeded, withQuorum.sent, withQuorum.failure)
 	}
 }
 
@@ -410,7 +397,7 @@ func (p *netnsCluster) checkResponseTimes(from, until time.Time) {
 	for _, prober := range p.probers {
 		for _, r := range prober.resultsBetween(from, until) {
 			if stalled := stallTime(r.start, r.start.Add(r.latency)); r.latency > maxResponseTime+stalled {
-				reportTimingFailure(p.t, "node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key, nodeNumbers(prober.replicas), r.err, stalled)
+				p.t.Errorf("node %d took %v to respond for %s (replicas %v): %v; the machine stalled for %v", prober.node+1, r.latency, prober.key, nodeNumbers(prober.replicas), r.err, stalled)
 			}
 		}
 	}

@@ -5,9 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -23,9 +20,6 @@ import (
 const (
 	stallAftermath = 3 * time.Second // How long nodes may need to recover from a stall
 
-	// maxHarmlessStall is the longest stall that cannot make nodes declare each other dead.
-	maxHarmlessStall = 300 * time.Millisecond
-
 	slowThreshold = 4 * time.Second // A slower operation counts as delayed
 )
 
@@ -36,35 +30,12 @@ func stallTime(from, until time.Time) time.Duration {
 	return stalls.Between(from.Add(-stallAftermath), until)
 }
 
-// unavailable matches the errors that a stall can cause. A wrong result is not among them.
-var unavailable = regexp.MustCompile(`(?i)not applied|in doubt|time(d )?out|in time|deadline|EOF|close|reset|refused|quorum|majority|` +
-	`reach|respon[ds]|available|not ready|\bdown\b|slow|try again|SERVER_ERROR`)
-
-// mustSucceed runs a request once, in a cluster that is ready. An error fails the test, unless the
-// machine has just stalled, which can make nodes avoid or disconnect each other. The test is then
-// skipped.
+// mustSucceed runs a request once, in a cluster that is ready. Any error fails the test.
 func mustSucceed(t testing.TB, what string, request func() error) {
 	t.Helper()
-	var harmless time.Duration
-	if testenv.IsFull() {
-		harmless = maxHarmlessStall
-	}
 	start := time.Now()
 	if err := request(); err != nil {
-		if stalled := stallTime(start, time.Now()); stalled > harmless && unavailable.MatchString(err.Error()) {
-			recordSkip(t)
-			t.Skipf("%s failed after the machine stalled for %v: %v", what, stalled.Round(time.Millisecond), err)
-		}
-		t.Fatalf("%s: %v", what, err)
-	}
-}
-
-// recordSkip adds a test to the list that .ci/run prints, because go test does not report skips.
-func recordSkip(t testing.TB) {
-	if dir := os.Getenv("UNKAI_E2E_SKIP_DIR"); dir != "" {
-		if err := os.MkdirAll(filepath.Join(dir, t.Name()), 0o700); err != nil {
-			t.Error(err)
-		}
+		t.Fatalf("%s: %v (the machine stalled for %v)", what, err, stallTime(start, time.Now()).Round(time.Millisecond))
 	}
 }
 

@@ -81,17 +81,10 @@ func (c *cluster) startWriters(addrs []string) (awaitReplies func(n int64), stop
 // Nodes are stopped one at a time, as in a rolling upgrade, while clients write through the other
 // nodes. No request fails or is in doubt.
 func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
-	requireFullTier(t)
+	requireIdleMachine(t)
 	c := &cluster{t: t}
 	c.growTo(4)
-	// Retry a round if the machine stalled, because nodes may then declare each other dead.
-	for checked, tries := 0, 0; checked < 2; tries++ {
-		if tries == 8 {
-			recordSkip(t)
-			t.Skip("the machine stalled in most rounds")
-		}
-		i := []int{3, 0}[checked]
-		startTime := time.Now()
+	for _, i := range []int{3, 0} {
 		awaitReplies, stop := c.startWriters(slices.Delete(c.endpoints(), i, i+1))
 		awaitReplies(1000)
 		c.members[i].sendSignal(t, syscall.SIGTERM)
@@ -99,10 +92,7 @@ func TestShutdownFailsNoRequestAtOtherNodes(t *testing.T) {
 			t.Errorf("exit code %d, want 0", code)
 		}
 		awaitReplies(1000)
-		failures := stop()
-		if stalled := stallTime(startTime, time.Now()); len(failures) > 0 && stalled > maxHarmlessStall {
-			t.Logf("retrying because the machine stalled for %v: %q", stalled, failures)
-		} else if checked++; len(failures) > 0 {
+		if failures := stop(); len(failures) > 0 {
 			t.Errorf("node %d was stopped: %q", i+1, failures)
 		}
 		c.startNode(i, "")

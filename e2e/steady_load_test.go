@@ -69,7 +69,7 @@ var everyNode = flag.Bool("every-node", false, "apply each fault to every node, 
 // machine stalls.
 func TestApplicationsSurviveNodeFaults(t *testing.T) {
 	if !*everyNode {
-		requireFullTier(t)
+		requireIdleMachine(t)
 	}
 	c := &cluster{t: t, useDefaultTimeout: *everyNode}
 	c.growTo(5)

@@ -47,7 +47,8 @@ func (n *memNetwork) dialerAt(address string) func(context.Context, string) (net
 type memWAN struct {
 	roundTrips [numZones][numZones]atomic.Int64
 	cut        [numZones]atomic.Bool
-	bytes      atomic.Int64 // Written between zones
+	cutPairs   [numZones][numZones]atomic.Bool // By the lower zone, then the higher one
+	bytes      atomic.Int64                    // Written between zones
 }
 
 // setRoundTrips sets the round trips between zones, in addition to twice memLatency.
@@ -73,6 +74,9 @@ func (p memPath) delay() time.Duration {
 }
 
 func (p memPath) isCut() bool {
+	if p.wan.cutPairs[min(p.from, p.to)][max(p.from, p.to)].Load() {
+		return true
+	}
 	return p.from != p.to && (p.wan.cut[p.from].Load() || p.wan.cut[p.to].Load())
 }
 
