@@ -80,6 +80,10 @@ func NextBallot(seen unkai.Ballot, minCounter uint64, seat unkai.Seat) unkai.Bal
 // coordinators stay below it.
 const MaxCounter = 7 << 45
 
+// MaxSharedCounter is the highest counter that a node adopts from another one for unrelated keys. A node
+// that is running out of ballots then does not use up those of the others.
+const MaxSharedCounter = MaxCounter / 4 * 3
+
 // advanceBallot never wraps around. At the end of the range it returns a ballot above MaxCounter.
 func advanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
 	return unkai.MakeBallot(min(counter, MaxCounter)+step, seat)

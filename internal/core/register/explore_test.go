@@ -13,7 +13,7 @@ import (
 func explore(t *testing.T, bug string, l limits, scripts ...string) *explorer {
 	t.Helper()
 	x := &explorer{t: t, seen: map[uint64]budgets{}, limits: l, bug: bug}
-	w := &model{}
+	w := &model{events: l.events}
 	for i, s := range scripts {
 		w.procs = append(w.procs, process{p: register.Proposer{Seat: unkai.Seat(i + 1)}, script: s, letter: byte('A' + 10*i)})
 	}

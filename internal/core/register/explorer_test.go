@@ -7,6 +7,7 @@ import (
 	"hash/maphash"
 	"iter"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -39,6 +40,8 @@ type acceptor struct {
 	value     string
 	cas       uint64 // CAS unique of value
 	minBallot unkai.Ballot
+	epoch     unkai.Epoch // It rejects the requests of other epochs
+	volatile  volatileState
 }
 
 // message is a request in flight.
@@ -50,6 +53,8 @@ type message struct {
 	next     unkai.Ballot
 	value    string
 	cas      uint64
+	epoch    unkai.Epoch
+	isOffer  bool
 }
 
 type process struct {
@@ -95,6 +100,7 @@ type model struct {
 	net     []message
 	history []op
 	done    letterSet
+	events  events
 }
 
 // clone copies w, reusing a spare model if there is one.
@@ -103,7 +109,7 @@ func (x *explorer) clone(w *model) *model {
 	if last := len(x.spare) - 1; last >= 0 {
 		c, x.spare = x.spare[last], x.spare[:last]
 	}
-	c.accs, c.done = w.accs, w.done
+	c.accs, c.done, c.events = w.accs, w.done, w.events
 	c.procs, c.net, c.history = append(c.procs[:0], w.procs...), append(c.net[:0], w.net...), append(c.history[:0], w.history...)
 	for i := range c.procs {
 		c.procs[i].p.CloneAttempts()
@@ -120,7 +126,9 @@ func (x *explorer) hashState(w *model) uint64 {
 		}
 	}
 	text := func(s string) { num(uint64(len(s))); b = append(b, s...) }
+	num(uint64(w.events.restarts), uint64(w.events.installs))
 	for _, a := range w.accs {
+		num(uint64(a.epoch), uint64(a.Epoch), uint64(a.volatile.promise), a.volatile.reserved, a.volatile.ceiling)
 		num(uint64(a.Promised), uint64(a.Accepted), uint64(a.minBallot), a.cas)
 		text(a.value)
 	}
@@ -130,7 +138,7 @@ func (x *explorer) hashState(w *model) uint64 {
 		num(uint64(p.Phase), uint64(p.Ballot), uint64(p.Votes.Yes), uint64(p.Votes.No), uint64(p.Votes.Unknown), uint64(p.Votes.MaxPromised), uint64(p.Votes.MaxAccepted))
 		num(p.Fingerprint()...)
 		num(uint64(len(pr.script)), uint64(pr.current), uint64(pr.letter), uint64(pr.owned), uint64(pr.tries), pr.minCounter)
-		num(pr.cas, pr.baseCAS)
+		num(pr.cas, pr.baseCAS, uint64(pr.sent), uint64(p.Epoch), uint64(p.Votes.Epoch))
 		text(pr.value)
 		text(pr.result)
 		text(pr.base)
@@ -148,7 +156,8 @@ func (x *explorer) hashState(w *model) uint64 {
 		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to), cmp.Compare(a.ballot, b.ballot), cmp.Compare(a.phase, b.phase))
 	})
 	for _, m := range w.net {
-		num(uint64(m.from+1), uint64(m.to), uint64(m.phase), uint64(m.ballot), uint64(m.next), m.cas)
+		num(uint64(m.from+1), uint64(m.to), uint64(m.phase), uint64(m.ballot), uint64(m.next), m.cas, uint64(m.epoch))
+		b = strconv.AppendBool(b, m.isOffer)
 		text(m.value)
 	}
 	x.buf = b
@@ -176,6 +185,11 @@ type limits struct {
 	duplicates    int // Requests delivered twice
 	purges        int // Tombstones purged
 	tries         int // Rounds before an operation fails
+
+	// See new_keys_test.go.
+	isVolatile bool
+	hasOffers  bool
+	events     events
 }
 
 // budgets is a set of limits, one bit each.
@@ -276,6 +290,11 @@ func (x *explorer) transitions(w *model, l limits) iter.Seq[func() (*model, limi
 				return
 			}
 		}
+		for _, event := range x.listEvents(w) {
+			if !step(free, event) {
+				return
+			}
+		}
 		for i, pr := range w.procs {
 			if l.timeouts > 0 && pr.current != 0 && !step(func(l *limits) { l.timeouts-- }, func(w *model) { x.timeOutPhase(w, i) }) {
 				return
@@ -304,7 +323,7 @@ func (x *explorer) canPurge(w *model, i int) bool {
 		return false
 	}
 	for _, a := range w.accs {
-		caughtUp := a.Accepted >= t.Accepted || a.Accepted == 0 && a.Promised >= t.Accepted
+		caughtUp := a.epoch == t.epoch && (!t.IsNewerThan(a.Epoch, a.Accepted) || a.Accepted == 0 && a.Promised >= t.Accepted)
 		switch x.bug {
 		case "purge alone":
 			caughtUp = true
@@ -374,15 +393,20 @@ func (w *model) isAwaited(m message) bool {
 // deliverMessage delivers a request and, if respond is set, its response.
 func (x *explorer) deliverMessage(w *model, m message, respond bool) {
 	a := &w.accs[m.to]
-	prev, found, cas, ok := a.State, a.value, a.cas, true
+	if m.epoch != a.epoch {
+		if respond && w.isAwaited(m) {
+			w.procs[m.from].p.Votes.RecordFailure(m.to)
+			x.checkQuorum(w, m.from)
+		}
+		return
+	}
+	prev, found, cas, ok := x.effectiveState(a), a.value, a.cas, true
 	switch m.phase {
 	case register.Confirming:
 	case register.Preparing:
-		a.State, ok = a.Prepare(m.ballot)
+		ok = x.prepare(a, m.ballot)
 	case register.Accepting:
-		if a.State, ok = a.Accept(m.ballot, m.next); ok && a.State != prev {
-			a.value, a.cas = m.value, m.cas
-		}
+		ok = x.accept(a, m)
 	}
 	if respond && w.isAwaited(m) {
 		x.recordResponse(w, m, prev, found, cas, ok)
@@ -397,13 +421,16 @@ func (x *explorer) startOp(w *model, i int) {
 	w.history = append(w.history, op{process: i, kind: pr.current, letter: pr.letter, after: w.done, outcome: '?'})
 	local := &w.accs[i]
 	pr.p.MinCounter = pr.minCounter
-	pr.p.StartRound(local.State)
+	pr.p.Epoch = local.epoch
+	pr.p.StartRound(x.effectiveState(local))
 	pr.base, pr.baseCAS, pr.attemptResults = local.value, local.cas, nil
-	ownsKey := pr.owned != 0 && pr.owned == local.Accepted && local.Promised == pr.owned.Heir()
+	ownsKey := pr.owned != 0 && pr.owned == local.Accepted && local.Promised == pr.owned.Heir() && local.Epoch == local.epoch
 	if x.bug == "own everything" {
 		ownsKey = local.Promised.Seat() == pr.p.Seat
 	}
 	switch {
+	case x.tryOffer(w, i):
+		return
 	case pr.current == opRead:
 		pr.p.Confirm()
 	case pr.current == opSet:
@@ -423,12 +450,19 @@ func (x *explorer) startOp(w *model, i int) {
 func (x *explorer) sendRequests(w *model, i int) {
 	pr := &w.procs[i]
 	pr.phaseSeq++
-	pr.sent = allAcceptors
+	x.sendTo(w, i, allAcceptors, false)
+}
+
+func (x *explorer) sendTo(w *model, i int, acceptors quorum.Mask, isOffer bool) {
+	pr := &w.procs[i]
+	pr.sent |= acceptors
 	for to := range w.accs {
-		w.net = append(w.net, message{
-			from: i, to: to, phaseSeq: pr.phaseSeq, phase: pr.p.Phase, ballot: pr.p.Ballot,
-			next: x.nextBallot(&pr.p), value: pr.value, cas: pr.cas,
-		})
+		if acceptors.Has(to) {
+			w.net = append(w.net, message{
+				from: i, to: to, phaseSeq: pr.phaseSeq, phase: pr.p.Phase, ballot: pr.p.Ballot,
+				next: x.nextBallot(&pr.p), value: pr.value, cas: pr.cas, epoch: pr.p.Epoch, isOffer: isOffer,
+			})
+		}
 	}
 }
 
@@ -445,10 +479,10 @@ func (x *explorer) recordResponse(w *model, m message, prev register.State, foun
 	best := t.Responded() == 0
 	switch {
 	case m.phase == register.Confirming:
-		best = best || prev.Accepted > t.MaxAccepted
+		best = best || prev.IsNewerThan(t.Epoch, t.MaxAccepted)
 		t.RecordVersion(m.to, prev)
 	case m.phase == register.Preparing && ok:
-		best = t.Yes == 0 || prev.Accepted > t.MaxAccepted
+		best = t.Yes == 0 || prev.IsNewerThan(t.Epoch, t.MaxAccepted)
 		minBallot := w.accs[m.to].minBallot
 		if x.bug == "nothing is a proof" {
 			minBallot = 0
@@ -456,6 +490,7 @@ func (x *explorer) recordResponse(w *model, m message, prev register.State, foun
 		t.RecordPromise(m.to, prev, minBallot)
 	case ok:
 		t.RecordAccept(m.to)
+		x.completeOffer(w, m.from)
 	default:
 		t.RecordReject(m.to, prev.Promised)
 	}
@@ -596,6 +631,7 @@ func (x *explorer) onQuorumFailure(w *model, i int) {
 		}
 		return
 	}
+	p.Epoch = w.accs[i].epoch
 	p.Prepare()
 	x.sendRequests(w, i)
 }
