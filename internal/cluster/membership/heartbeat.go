@@ -55,7 +55,13 @@ func (h *heartbeat) toReadiness(connectedBootID uint64) readiness {
 	if h.Serving == nil {
 		return readiness{bootID: connectedBootID, serving: true, epoch: h.Epoch}
 	}
-	return readiness{bootID: h.BootID, serving: *h.Serving, stopping: h.Stopping, epoch: h.Epoch}
+	return readiness{
+		bootID:        h.BootID,
+		serving:       *h.Serving,
+		stopping:      h.Stopping,
+		announcesStop: h.FeatureLevel > 0,
+		epoch:         h.Epoch,
+	}
 }
 
 const (

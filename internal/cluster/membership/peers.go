@@ -32,8 +32,10 @@ type peerState struct {
 type readiness struct {
 	bootID   uint64
 	serving  bool
-	stopping bool        // final; delayed earlier reports are ignored
-	epoch    unkai.Epoch // its epoch at the time of the report
+	stopping bool // final; delayed earlier reports are ignored
+	// announcesStop means that the process sets stopping when it stops serving. The first release does not.
+	announcesStop bool
+	epoch         unkai.Epoch // its epoch at the time of the report
 }
 
 const nonMemberTTL = time.Minute
@@ -62,6 +64,9 @@ func (t *peerTable) recordStatus(id unkai.NodeID, status readiness, full bool, c
 		sameProcess := p.readiness.bootID == status.bootID
 		if sameProcess && p.readiness.stopping || sameProcess && p.readiness.serving == status.serving && !status.stopping {
 			return
+		}
+		if sameProcess && p.readiness.serving && status.announcesStop && !status.stopping {
+			return // A delayed report from before the process served
 		}
 		stopped = status.stopping || sameProcess && p.readiness.serving
 		p.readiness = status
@@ -164,8 +169,8 @@ type stopMarker interface {
 }
 
 // recordHeartbeatStatus records a peer's status. A process that stops serving is about to exit, so
-// it receives no more requests. If a delayed heartbeat causes that by mistake, the next one clears
-// the mark, unless the process has reported Stopping.
+// it receives no more requests. If a delayed heartbeat of the first release causes that by mistake,
+// the next one clears the mark.
 func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
 	if h.Faults != nil {
 		l.peers.recordFaults(from, h.BootID, *h.Faults)

@@ -46,6 +46,17 @@ func TestReadinessIsPerProcess(t *testing.T) {
 	expect(4, 9, true)
 }
 
+// A request and a response travel on different connections, so a heartbeat can overtake an earlier one.
+func TestDelayedHeartbeatIsNoShutdown(t *testing.T) {
+	var s peerTable
+	for _, isServing := range []bool{true, false} {
+		h := &heartbeat{BootID: 1, Serving: &isServing, FeatureLevel: topology.MaxFeatureLevel}
+		if s.recordStatus(2, h.toReadiness(1), false, 0) || !s.isServing(2, 1, 0) {
+			t.Errorf("the node counts as stopped after a report with serving=%t", isServing)
+		}
+	}
+}
+
 // Earlier releases do not report readiness, and count as serving while they are connected.
 func TestEarlierReleaseServesWhileConnected(t *testing.T) {
 	for text, want := range map[string]readiness{
