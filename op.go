@@ -20,6 +20,9 @@ const (
 
 // String returns the name of the kind as it appears in metrics and logs.
 func (k Kind) String() string {
+	if k >= Kinds { // Redis commands that have no kind of their own
+		return "set"
+	}
 	return [...]string{"get", "touch", "set", "add", "replace", "append", "prepend", "incr", "decr", "delete"}[k]
 }
 

@@ -1,83 +1,19 @@
 package e2e
 
 import (
-	"cmp"
 	"fmt"
-	"io"
-	"math"
-	"math/rand/v2"
 	"net"
 	"path/filepath"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/anishathalye/porcupine"
-
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
+	"unkai/internal/tools/check"
 )
-
-// counterState models a key: a positive number, or 0 if absent, and an expiration time that is far away.
-type counterState struct{ n, expiry int }
-
-// mixedOp is a request of either protocol. apply returns the new state and the expected reply.
-type mixedOp struct {
-	request string // In lower case for memcached
-	apply   func(s counterState) (counterState, string)
-}
-
-// ifPresent returns next and hit if the key exists.
-func (s counterState) ifPresent(next counterState, hit, miss string) (counterState, string) {
-	if s.n == 0 {
-		return s, miss
-	}
-	return next, hit
-}
-
-func (s counterState) formatExpiry() string {
-	_, reply := s.ifPresent(s, fmt.Sprint(":", cmp.Or(s.expiry, -1)), ":-2")
-	return reply
-}
-
-func newMixedOp(r *rand.Rand, key string) mixedOp {
-	type state = counterState
-	n, at := 1+r.IntN(1e6), 4e9+r.IntN(1e6)
-	bulk := func(s state) string { return fmt.Sprintf(`$"%d"`, s.n) }
-	increment := func(s state) (state, string) {
-		return state{s.n + n, s.expiry}, fmt.Sprintf("*[ %s :%d ]", s.formatExpiry(), s.n+n)
-	}
-	ops := []mixedOp{
-		{"GET $k", func(s state) (state, string) { return s.ifPresent(s, bulk(s), "$nil") }},
-		{"EXPIRETIME $k", func(s state) (state, string) { return s, s.formatExpiry() }},
-		{"SET $k $n EXAT $t", func(state) (state, string) { return state{n, at}, "+OK" }},
-		{"SETNX $k $n", func(s state) (state, string) {
-			_, reply := s.ifPresent(s, ":0", ":1")
-			return cmp.Or(s, state{n, 0}), reply
-		}},
-		{"INCRBY $k $n", func(s state) (state, string) { return state{s.n + n, s.expiry}, fmt.Sprint(":", s.n+n) }},
-		{"GETDEL $k", func(s state) (state, string) { return s.ifPresent(state{}, bulk(s), "$nil") }},
-		{"GETEX $k EXAT $t", func(s state) (state, string) { return s.ifPresent(state{s.n, at}, bulk(s), "$nil") }},
-		{"EXPIREAT $k $t", func(s state) (state, string) { return s.ifPresent(state{s.n, at}, ":1", ":0") }},
-		{"EVAL return{redis.call('expiretime',KEYS[1]),redis.call('incrby',KEYS[1],ARGV[1])} 1 $k $n", increment},
-		{"MULTI; EXPIRETIME $k; INCRBY $k $n; EXEC", increment},
-		// The history records the reply to EXPIRETIME, which must still hold at EXEC.
-		{"WATCH $k; EXPIRETIME $k; MULTI; INCRBY $k $n; EXEC", increment},
-		{"incr $k $n", func(s state) (state, string) {
-			return s.ifPresent(state{s.n + n, s.expiry}, fmt.Sprint(s.n+n), "NOT_FOUND")
-		}},
-		{"touch $k $t", func(s state) (state, string) { return s.ifPresent(state{s.n, at}, "TOUCHED", "NOT_FOUND") }},
-		{"set $k 0 0 1\r\n7", func(state) (state, string) { return state{7, 0}, "STORED" }},
-		{"delete $k", func(s state) (state, string) { return s.ifPresent(state{}, "DELETED", "NOT_FOUND") }},
-	}
-	op := ops[r.IntN(len(ops))]
-	op.request = strings.NewReplacer("$k", key, "$n", fmt.Sprint(n), "$t", fmt.Sprint(at)).Replace(op.request)
-	return op
-}
-
-const replyNotApplied, replyInDoubt = "not applied", "in doubt"
 
 // mixedClient has one connection for each protocol.
 type mixedClient struct {
@@ -86,45 +22,26 @@ type mixedClient struct {
 	conns map[string]*redistest.Client // By port
 }
 
-func (c *mixedClient) send(request string) string {
+// send returns no replies if it cannot connect. After a failure, it pauses and reports false.
+func (c *mixedClient) send(request string) (replies []string, ok bool) {
 	port := "6379"
-	if request[0] >= 'a' {
+	if redistest.IsMemcached(request) {
 		port = "11211"
 	}
 	if c.conns[port] == nil {
-		conn, err := net.DialTimeout("tcp", net.JoinHostPort(c.host, port), waitTimeout)
-		if err != nil {
-			return replyNotApplied
-		}
-		c.conns[port] = redistest.New(c.t, conn)
-	}
-	conn := c.conns[port]
-	var replies []string
-	for line := range strings.SplitSeq(request, "; ") {
-		if port == "6379" {
-			replies = append(replies, conn.Do(strings.Fields(line)...))
-		} else {
-			_, _ = io.WriteString(conn, line+"\r\n") // The read fails too
-			replies = append(replies, conn.Receive())
-		}
-		if reply := replies[len(replies)-1]; reply[0] == '!' || strings.Contains(reply, replyInDoubt) || strings.Contains(reply, replyNotApplied) {
-			conn.Close()
-			if delete(c.conns, port); strings.Contains(reply, replyNotApplied) {
-				return replyNotApplied
-			}
-			return replyInDoubt
+		if conn, err := net.DialTimeout("tcp", net.JoinHostPort(c.host, port), waitTimeout); err == nil {
+			c.conns[port] = redistest.New(c.t, conn)
 		}
 	}
-	last := replies[len(replies)-1]
-	switch {
-	case !strings.HasPrefix(request, "WATCH"):
-		return last
-	case last == "*nil":
-		return replyNotApplied
-	case strings.HasSuffix(request, " "+strings.Trim(last, "*[:] ")+"; EXEC"):
-		replies[1] = ":-2" // The key was absent, and WATCH does not notice if it existed in between
+	if conn := c.conns[port]; conn != nil {
+		if replies = conn.Send(request); !slices.ContainsFunc(replies, check.IsFailure) {
+			return replies, true
+		}
+		conn.Close()
+		delete(c.conns, port)
 	}
-	return "*[ " + replies[1] + strings.TrimPrefix(last, "*[")
+	pause(5 * time.Millisecond)
+	return replies, false
 }
 
 func startPartitionableRedisCluster(t *testing.T, nodes int) (*cluster, *network) {
@@ -146,12 +63,10 @@ func startPartitionableRedisCluster(t *testing.T, nodes int) (*cluster, *network
 
 func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 	testenv.SkipIfQuick(t)
-	const nodes, clientsPerNode, opsPerKey = 3, 3, 60
+	const nodes, clientsPerNode, opsPerStep = 3, 3, 600
 	c, network := startPartitionableRedisCluster(t, nodes)
 
-	var mu sync.Mutex
-	histories := map[string][]porcupine.Operation{}
-	var clock, completed, doubts atomic.Int64
+	var history check.MixedHistory
 	var stopped atomic.Bool
 	var clients sync.WaitGroup
 	stop := func() {
@@ -164,31 +79,18 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 		client, r := &mixedClient{t, network.hostIP(i % nodes), map[string]*redistest.Client{}}, newRand(seed, i)
 		clients.Go(func() {
 			for !stopped.Load() {
-				// Each operation in doubt makes a key's history much harder to check.
-				key := fmt.Sprint("k", completed.Load()/opsPerKey+doubts.Load()/4)
-				op, start := newMixedOp(r, key), clock.Add(1)
-				reply := client.send(op.request)
-				end := clock.Add(1)
-				switch reply {
-				case replyNotApplied:
-					pause(5 * time.Millisecond)
-					continue
-				case replyInDoubt:
-					end = math.MaxInt64
-					doubts.Add(1)
-				default:
-					completed.Add(1)
-				}
-				mu.Lock()
-				histories[key] = append(histories[key], porcupine.Operation{Input: op, Output: reply, Call: start, Return: end})
-				mu.Unlock()
+				op := check.NewMixedOp(r, history.PickKey(0))
+				finish := history.StartOp(op)
+				replies, _ := client.send(op.Request)
+				finish(replies)
 			}
 		})
 	}
 	awaitProgress := func() {
-		want := completed.Load() + 10*opsPerKey
+		want, _ := history.Counts()
+		want += opsPerStep
 		eventually(t, "clients make progress", func() error {
-			if n := completed.Load(); n < want {
+			if n, _ := history.Counts(); n < want {
 				return fmt.Errorf("%d of %d operations", n, want)
 			}
 			return nil
@@ -208,25 +110,10 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 		c.awaitStable(nodes)
 	}
 	stop()
-	t.Logf("%d operations completed, and %d are in doubt", completed.Load(), doubts.Load())
-	checkMixedHistories(t, histories)
-}
-
-func checkMixedHistories(t *testing.T, histories map[string][]porcupine.Operation) {
-	model := porcupine.Model{
-		Init: func() any { return counterState{} },
-		Step: func(state, input, output any) (bool, any) {
-			next, reply := input.(mixedOp).apply(state.(counterState))
-			return output == reply || output == replyInDoubt, next
-		},
-	}
-	for key, history := range histories {
-		if !porcupine.CheckOperations(model, history) {
-			for _, op := range history {
-				t.Logf("%d-%d %q: %s", op.Call, op.Return, op.Input.(mixedOp).request, op.Output)
-			}
-			t.Fatalf("the history of %s is not linearizable", key)
-		}
+	completed, inDoubt := history.Counts()
+	t.Logf("%d operations completed, and %d are in doubt", completed, inDoubt)
+	if err := history.Check(); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -252,13 +139,12 @@ func TestSlidingWindowNeverAdmitsTooMany(t *testing.T) {
 		clients.Go(func() {
 			for !stopped.Load() {
 				now := window.Load()
-				switch reply := client.send(fmt.Sprintf("EVAL %s 1 k%d %d %d", slidingWindow, now%8, now, requests.Add(1))); {
-				case reply == replyNotApplied, reply == replyInDoubt:
-					pause(5 * time.Millisecond)
-				case reply == ":0":
+				switch replies, ok := client.send(fmt.Sprintf("EVAL %s 1 k%d %d %d", slidingWindow, now%8, now, requests.Add(1))); {
+				case !ok:
+				case replies[0] == ":0":
 					window.CompareAndSwap(now, now+1)
-				case reply[0] != ':':
-					t.Errorf("got %s", reply)
+				case replies[0][0] != ':':
+					t.Errorf("got %s", replies)
 					return
 				case window.Load() < now+8: // A later window may have removed this one's members otherwise
 					mu.Lock()

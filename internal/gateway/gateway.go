@@ -2,11 +2,10 @@ package gateway
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"os"
 	"strings"
@@ -65,6 +64,15 @@ type Config struct {
 	// them to run gateways on an in-memory network.
 	Bind func(address string) (listen.PausableListener, error)
 	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Network, if not nil, replaces the peer transport. The simulator uses it.
+	Network func(self unkai.NodeID) Network
+}
+
+// Network is a gateway's interface to the nodes. peer.Transport implements it.
+type Network interface {
+	watch.Network
+	SupportsReads(unkai.NodeID) bool
+	SupportsPrograms(unkai.NodeID) bool
 }
 
 // DefaultConfig returns the default settings. The caller must set Join.
@@ -112,7 +120,8 @@ type Gateway struct {
 	id              unkai.NodeID
 	startedAt       time.Time
 	clock           *clock.Clock
-	transport       *peer.Transport
+	network         Network
+	transport       *peer.Transport // nil if Config.Network is set
 	gate            *admission.Gate
 	health          *health.Monitor
 	watcher         *watch.Watcher
@@ -187,39 +196,14 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		l.Pause()
 		gw.clientListener, resumeListener = l, l.Resume
 	}
-	var id [8]byte
-	_, _ = rand.Read(id[:]) // It never fails
-	self := unkai.NodeID(binary.LittleEndian.Uint64(id[:]) | 1)
+	self := unkai.NodeID(rand.Uint64() | 1)
 	gw.id = self
 	var watcher atomic.Pointer[watch.Watcher]
-	peerCfg := peer.Config{
-		Gateway:     true,
-		Self:        self,
-		Log:         gw.cfg.Log,
-		Dial:        gw.cfg.Dial,
-		BufferBytes: gw.cfg.BufferBytes,
-		ClusterID: func() uint64 {
-			if w := watcher.Load(); w != nil {
-				return w.ClusterID()
-			}
-			return 0
-		},
-	}
-	peerCfg.OnMismatch = func(m peer.Mismatch) { watcher.Load().OnMismatch(m) } // Only the watcher starts dials
-	peerCfg.ZoneOf = func(id unkai.NodeID) string {
-		if w := watcher.Load(); w != nil && w.Topology() != nil {
-			return w.Topology().ZoneOf(id)
-		}
-		return ""
-	}
-	if err := gw.configurePeerTLS(&peerCfg); err != nil {
+	if err := gw.openNetwork(&watcher); err != nil {
 		return err
 	}
-	if gw.transport, err = peer.Open(peerCfg); err != nil {
-		return err
-	}
-	gw.health = health.New(self, gw.transport, gw.cfg.Log)
-	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: watchNetwork{gw.transport, gw.health}, Clock: gw.clock, Log: gw.cfg.Log})
+	gw.health = health.New(self, gw.network, gw.cfg.Log)
+	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: watchNetwork{gw.network, gw.health}, Clock: gw.clock, Log: gw.cfg.Log})
 	watcher.Store(gw.watcher)
 	gw.deleter = gw.newDeleter()
 	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})
@@ -248,13 +232,13 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		gw.clientListener = l
 	}
 	// A local coordinator reads directly from the replicas, which saves a hop.
-	replicas := &replica.Remotes{Network: gw.health.Sample(gw.transport), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
+	replicas := &replica.Remotes{Network: gw.health.Sample(gw.network), Timeout: gw.cfg.RequestTimeout / 4, Kind: peer.MsgReads}
 	reader := coordinator.New(coordinator.Config{
 		Self:      self,
 		Topology:  gw.watcher.View,
-		Alive:     gw.transport.SupportsReads,
+		Alive:     gw.network.SupportsReads,
 		Slow:      gw.health.IsSlow,
-		RoundTrip: gw.transport.RoundTrip,
+		RoundTrip: gw.network.RoundTrip,
 		Now:       gw.clock.Now,
 		MaxValue:  gw.cfg.MaxValue,
 		Timeout:   gw.cfg.RequestTimeout,
@@ -278,7 +262,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		Local:    reader,
 		Self:     self,
 		Topology: gw.watcher.View,
-		Network:  gw.health.Sample(gw.transport),
+		Network:  gw.health.Sample(gw.network),
 		Slow:     gw.health.IsSlow,
 		Timeout:  gw.cfg.RequestTimeout,
 		Gate:     gw.gate,
@@ -301,14 +285,50 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	return nil
 }
 
+// openNetwork opens the connections to the nodes. The caller sets watcher before the first dial.
+func (gw *Gateway) openNetwork(watcher *atomic.Pointer[watch.Watcher]) (err error) {
+	if gw.cfg.Network != nil {
+		gw.network = gw.cfg.Network(gw.id)
+		return nil
+	}
+	peerCfg := peer.Config{
+		Gateway:     true,
+		Self:        gw.id,
+		Log:         gw.cfg.Log,
+		Dial:        gw.cfg.Dial,
+		BufferBytes: gw.cfg.BufferBytes,
+		ClusterID: func() uint64 {
+			if w := watcher.Load(); w != nil {
+				return w.ClusterID()
+			}
+			return 0
+		},
+	}
+	peerCfg.OnMismatch = func(m peer.Mismatch) { watcher.Load().OnMismatch(m) } // Only the watcher starts dials
+	peerCfg.ZoneOf = func(id unkai.NodeID) string {
+		if w := watcher.Load(); w != nil && w.Topology() != nil {
+			return w.Topology().ZoneOf(id)
+		}
+		return ""
+	}
+	if err := gw.configurePeerTLS(&peerCfg); err != nil {
+		return err
+	}
+	if gw.transport, err = peer.Open(peerCfg); err != nil {
+		return err
+	}
+	gw.network = gw.transport
+	return nil
+}
+
 // watchNetwork keeps polls, flushes and listings away from slow nodes.
 type watchNetwork struct {
-	*peer.Transport
+	Network
 	health *health.Monitor
 }
 
 func (n watchNetwork) IsAlive(id unkai.NodeID) bool {
-	return n.Transport.IsAlive(id) && !n.health.CanSkip(id)
+	return n.Network.IsAlive(id) && !n.health.CanSkip(id)
 }
 
 func (gw *Gateway) bindAddress(address string) (listen.PausableListener, error) {

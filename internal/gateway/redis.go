@@ -28,13 +28,14 @@ func (gw *Gateway) serveRedis() error {
 		return nil
 	}
 	server := redis.New(gw.clients, redis.Config{
-		Settings:    gw.cfg.Redis,
-		Self:        gw.id,
-		Network:     gw.health.SkipSlow(gw.health.Sample(gw.transport)),
-		Topology:    gw.watcher.Topology,
-		ClearPrefix: gw.ClearPrefix,
-		KeyPrefix:   gw.cfg.Prefix,
-		Timeout:     gw.cfg.RequestTimeout,
+		Settings:        gw.cfg.Redis,
+		Self:            gw.id,
+		Network:         gw.health.SkipSlow(gw.network),
+		AcceptsPrograms: gw.network.SupportsPrograms,
+		Topology:        gw.watcher.Topology,
+		ClearPrefix:     gw.ClearPrefix,
+		KeyPrefix:       gw.cfg.Prefix,
+		Timeout:         gw.cfg.RequestTimeout,
 	})
 	gw.process.Go(func(context.Context) {
 		if err := gw.clients.Serve(gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns), server.NewConn); err != nil {

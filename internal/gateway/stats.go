@@ -114,7 +114,7 @@ func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 			out = append(out, cluster.Cluster...)
 		}
 	case "peers":
-		out.AddPeers(stats.Links(top.NodeIDs(), gw.transport.IsAlive, gw.transport.RoundTrip, gw.transport))
+		out.AddPeers(stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport))
 	default:
 		return nil, false
 	}

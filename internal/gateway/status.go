@@ -54,7 +54,7 @@ func (gw *Gateway) notReadyReason() string {
 }
 
 func (gw *Gateway) countReachableNodes() int {
-	return sliceutil.Count(gw.watcher.Topology().NodeIDs(), gw.transport.IsAlive)
+	return sliceutil.Count(gw.watcher.Topology().NodeIDs(), gw.network.IsAlive)
 }
 
 func (gw *Gateway) status() api.Status {
@@ -70,7 +70,7 @@ func (gw *Gateway) status() api.Status {
 	s.Clock, s.ForeignAddresses = new(gw.clock.Status()), gw.watcher.ForeignAddresses()
 	s.Problem = stats.JoinProblems(gw.watcher.Problem(), &s)
 	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
-	s.Links = stats.Links(top.NodeIDs(), gw.transport.IsAlive, gw.transport.RoundTrip, gw.transport)
+	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 	s.NodeHealth = stats.NodeHealth(gw.health.Findings())
 	s.Overload = gw.describeOverload()
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "")

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/eventual"
+	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/limits"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
@@ -34,6 +35,7 @@ import (
 type components struct {
 	Engine      store.Engine
 	Replica     *replica.Local
+	Turns       *handover.Table
 	Coordinator *coordinator.Coordinator
 	Eventual    *eventual.Coordinator // For always-writable keys
 	KeyCounter  *nsstats.Counter

@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
 	"unkai/internal/query/nsstats"
@@ -43,6 +44,13 @@ func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 // of namespaces. It needs the replica.
 func (n *instance) openCoordinators(p *components, minCounter uint64, reserve func(uint64) error) {
 	network := n.members.Network()
+	p.Turns = handover.New(handover.Config{
+		Self:     n.id,
+		Network:  network,
+		Topology: n.members.View,
+		Slow:     n.health.IsSlow,
+		Timeout:  n.cfg.RequestTimeout / 3, // Leaves the coordinator time for its round
+	})
 	p.Coordinator = coordinator.New(coordinator.Config{
 		Self:            n.id,
 		Local:           p.Replica,
@@ -51,7 +59,8 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Alive:           network.IsAlive,
 		Slow:            n.health.IsSlow,
 		Stalled:         n.health.IsStalled,
-		InHandover:      n.health.InHandover,
+		Turns:           p.Turns,
+		Programs:        n.newInterpreter(p.Frontend),
 		RoundTrip:       network.RoundTrip,
 		OnNewerTopology: n.members.NotifyNewerTopology,
 		Remote:          func(id unkai.NodeID) coordinator.Replica { return n.remotes.Get(id) },
@@ -66,6 +75,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
 	p.Replica.Lineage = p.Coordinator.Lineage // Set afterwards, because each needs the other
+	p.Replica.EnableVolatilePromises(minCounter, p.Coordinator.IsReserved)
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,
 		Topology:      n.members.Topology,

@@ -18,7 +18,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		Remote:          func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
 		Alive:           n.members.Network().IsAlive,
 		Slow:            n.health.IsSlow,
-		InHandover:      n.health.InHandover,
+		SlowDisruptions: n.health.Disruptions,
 		RoundTrip:       n.members.Network().RoundTrip,
 		Silence:         n.members.Network().Silence,
 		OnNewerTopology: n.members.NotifyNewerTopology,

@@ -1,6 +1,11 @@
 package node
 
-import "unkai"
+import (
+	"errors"
+
+	"unkai"
+	"unkai/internal/datapath/coordinator"
+)
 
 // isCoordinator reports whether this node is the first reachable replica of a bucket.
 func (s *clusterServices) isCoordinator(b unkai.Bucket) bool {
@@ -38,5 +43,14 @@ func (n *instance) expireKeys(keys [][]byte) {
 	}
 	for len(b.Results) < len(b.Ops) {
 		n.inbound.local.Dispatch(&b)
+	}
+	var redirected unkai.Batch // For example, keys with another home zone
+	for i := range b.Results {
+		if errors.Is(b.Results[i].Err, coordinator.ErrNeedsCoordinator) {
+			*redirected.Add() = b.Ops[i]
+		}
+	}
+	for len(redirected.Results) < len(redirected.Ops) {
+		n.Do(&redirected)
 	}
 }

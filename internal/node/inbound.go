@@ -19,7 +19,7 @@ type inbound struct {
 	reads           gatedHandler // Reads that gateways send directly to this replica
 	operations      gatedHandler
 	bucketRPCs      gatedHandler
-	redisTasks      gatedHandler
+	handovers       gatedHandler
 	local           *router.Dispatcher   // This node's coordinators, shared by all routers
 	operationServer *router.Server       // Serves operations
 	bucketServer    *peer.LimitedHandler // Serves bucketRPCs
@@ -78,26 +78,27 @@ func (n *instance) admitPeers(p *components) {
 
 // drainPeers moves peer traffic away from this node during a graceful shutdown:
 //
-//  1. Finish the operations that it coordinates and queue new ones, so that no two nodes
-//     coordinate the same key.
-//  2. Announce the shutdown, so that peers route to the next replica.
-//  3. Reject the queued operations, which peers then retry on that replica.
-//  4. Wait for peers to close their connections once all requests are answered.
-//
-// Each wait gets a fraction of the request timeout. The last is short because nodes of the first
-// release never close their connections.
+//  1. Finish the operations that it coordinates. New ones wait briefly, because an earlier release would
+//     run them without a handover. They are then rejected, and peers retry them on the next replica.
+//  2. Finish the rounds that other nodes have requested for repair.
+//  3. Announce the shutdown, after which peers treat this node as down.
+//  4. Wait briefly for peers to close their connections. Earlier releases do not know the transport's
+//     final frame, so they would treat a request that crosses the close as lost.
 func (n *instance) drainPeers(ctx context.Context) {
 	in := &n.inbound
-	if !in.isOpen.Load() || n.port == nil {
+	if !in.isOpen.Load() {
 		return
 	}
 	limit := n.cfg.RequestTimeout
 	runWithTimeout(ctx, limit/8, in.operationServer.Drain)
+	in.operationServer.Close()
+	runWithTimeout(ctx, limit/4, n.components.Load().Turns.Close)
 	in.isOpen.Store(false)
 	in.watchServer.AnnounceShutdown()
 	runWithTimeout(ctx, limit/4, n.members.AnnounceShutdown)
-	in.operationServer.Close()
-	runWithTimeout(ctx, limit/20, n.port.WaitForDisconnects)
+	if n.port != nil {
+		runWithTimeout(ctx, limit/20, n.port.WaitForDisconnects)
+	}
 }
 
 func runWithTimeout(ctx context.Context, d time.Duration, f func(context.Context)) {

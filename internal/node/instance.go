@@ -119,6 +119,9 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.members.EnterCluster(ctx); err != nil {
 		return err
 	}
+	if n.port != nil {
+		n.port.ReopenEarlyConns()
+	}
 	start := time.Now()
 	if err := n.openStore(ctx); err != nil {
 		return err

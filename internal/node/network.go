@@ -58,10 +58,8 @@ func (n *instance) openNetwork() error {
 	m.Network().Handle(peer.MsgReads, &in.reads)
 	m.Network().Handle(peer.MsgOperations, &in.operations)
 	m.Network().Handle(peer.MsgBucketRPC, &in.bucketRPCs)
+	m.Network().Handle(peer.MsgHandover, &in.handovers)
 	m.Network().Handle(peer.MsgWatch, in.watchServer)
-	if n.servers.redis != nil {
-		m.Network().Handle(peer.MsgRedis, &in.redisTasks)
-	}
 	return nil
 }
 

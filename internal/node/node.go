@@ -64,6 +64,9 @@ func (n *Node) Topology() *topology.Topology { return n.current.Load().members.K
 // Reachable reports whether this node considers node id reachable.
 func (n *Node) Reachable(id unkai.NodeID) bool { return n.current.Load().members.IsReachable(id) }
 
+// IsReady reports whether the node has started, is not stopping, and knows that its data is current.
+func (n *Node) IsReady() bool { return n.current.Load().isReady() }
+
 // IsSlow reports whether this node's requests avoid node id.
 func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.IsSlow(id) }
 

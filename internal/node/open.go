@@ -21,6 +21,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		return err
 	}
 	p := &components{Engine: n.store.engine}
+	p.Frontend = n.newFrontend()
 	n.openReplica(p)
 	n.openCoordinators(p, minCounter, n.dir.BallotFile().Reserve)
 	p.Throttle = n.newPacer(p)
@@ -48,8 +49,8 @@ func (n *instance) openComponents(ctx context.Context) error {
 		OnForecasts:    n.members.SetForecasts,
 	})
 	n.store.checkpoint = checkpoint{} // Frees its memory
-	p.Frontend = n.newFrontend()
 	n.components.Store(p)
+	n.inbound.handovers.open(p.Turns) // Before the first round, because a rejection counts as a permit
 	n.startTasks(p)
 	n.admitPeers(p)
 	// The first heartbeat must report that this node serves. Otherwise its peers count it as down
@@ -112,6 +113,8 @@ func (n *instance) startTasks(p *components) {
 		n.servers.eventReporter.WatchNodes,
 		p.Limiter.Run,
 		p.Router.Run,
+		p.Turns.Run,
+		p.Coordinator.RunReservations,
 		func(ctx context.Context) { n.runHealthMonitor(ctx, p) },
 	} {
 		n.process.Go(run)

@@ -48,6 +48,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 	cfg.OnConnChange = func() {
 		if p := n.components.Load(); p != nil && p.Controller != nil {
 			p.Controller.NotifyChange()
+			p.Turns.NotifyChange()
 		}
 	}
 	err := n.servers.configurePeerTLS(&cfg)

@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/backup/source"
+	"unkai/internal/core/command"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/node/status"
@@ -135,17 +136,34 @@ func (n *instance) serveClients() {
 	}
 	if s.redis != nil {
 		server := redis.New(s.frontend, redis.Config{
-			Settings:    n.cfg.Redis,
-			Self:        n.id,
-			Network:     n.health.SkipSlow(n.clientNetwork()),
-			Topology:    n.members.Topology,
-			ClearPrefix: n.ClearPrefix,
-			Timeout:     n.cfg.RequestTimeout,
-			SlowLog:     &n.components.Load().SlowLog,
+			Settings:        n.cfg.Redis,
+			Self:            n.id,
+			Network:         n.health.SkipSlow(n.members.Network()),
+			Topology:        n.members.Topology,
+			AcceptsPrograms: n.acceptsPrograms,
+			ClearPrefix:     n.ClearPrefix,
+			Timeout:         n.cfg.RequestTimeout,
+			SlowLog:         &n.components.Load().SlowLog,
 		})
-		n.inbound.redisTasks.open(server)
 		serve("Redis", s.redis, server.NewConn)
 	}
+}
+
+func (s *clusterServices) acceptsPrograms(id unkai.NodeID) bool {
+	return id == s.id || s.port == nil || s.port.SupportsPrograms(id)
+}
+
+// newInterpreter returns nil for a node without a frontend.
+func (s *clusterServices) newInterpreter(front *frontend.Server) command.Interpreter {
+	if front == nil {
+		return nil
+	}
+	return redis.NewInterpreter(front, redis.InterpreterConfig{
+		Settings: s.cfg.Redis,
+		Self:     s.id,
+		Topology: s.members.Topology,
+		Timeout:  s.cfg.RequestTimeout / 2, // The round needs the rest
+	})
 }
 
 // clientListeners returns the enabled listeners for memcached and Redis clients.

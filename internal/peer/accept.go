@@ -286,10 +286,9 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	i.remoteHost = remoteHost(hc)
 	i.quiet = i.gateway || i.remoteVersion >= pingVersion
 	t.mu.Lock()
-	if t.closed {
-		t.mu.Unlock()
-		_ = hc.Close()
-		return
+	if t.closed { // The dialer may already have sent requests, so it needs the final frame
+		i.closeWhenIdle()
+		_ = hc.SetDeadline(time.Now().Add(t.drainTimeout)) // After a failure, reads fail too
 	}
 	if i.gateway && t.gatewayConns >= t.cfg.MaxGateways {
 		t.total.RejectedConns++
@@ -301,6 +300,9 @@ func (t *Transport) serveInbound(hc *establishedConn) {
 	t.in[i] = struct{}{}
 	t.countGatewayConn(i, 1)
 	t.mu.Unlock()
+	if r := (*t.peers.Load())[i.from]; r != nil && hc.remoteHello.lane == laneSmall {
+		r.redialIfDown()
+	}
 	err := i.run(hc.Conn, i.readRequests)
 	t.mu.Lock()
 	delete(t.in, i)

@@ -77,6 +77,9 @@ func TestCloseSendsPendingResponses(t *testing.T) {
 			got++
 		}
 	}
+	if f, err := r.next(); err != nil || f.id != finalID {
+		t.Errorf("got %+v and %v, want the final frame", f, err)
+	}
 	if _, err := r.next(); err == nil {
 		t.Error("got an extra frame")
 	}

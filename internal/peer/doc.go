@@ -17,7 +17,7 @@
 //
 //   - Every call completes exactly once. The goroutine that frees its slot completes it.
 //   - The transport never retries a call. MayHaveExecuted is false only if the request was not
-//     sent or was rejected.
+//     sent, was rejected, or had no response before the listener's final frame.
 //   - Queues are bounded. A full sender fails calls with ErrBusy, and a full receiver stops reading.
 //     A stalled receiver rejects requests instead.
 //

@@ -13,7 +13,7 @@ import (
 //	length    4  of everything after the checksum
 //	checksum  4  CRC-32C of everything after it
 //	body
-//	id        8  call ID; in a heartbeat, 0 or pingID
+//	id        8  call ID; in a heartbeat, 0, pingID or finalID
 //	type      1
 //	kind      1
 //
@@ -34,8 +34,13 @@ const (
 	frameHeartbeat // Shows only that the sender is alive
 )
 
-// pingID is the ID of a heartbeat that requests a heartbeat in return.
-const pingID = 1
+const (
+	// pingID is the ID of a heartbeat that requests a heartbeat in return.
+	pingID = 1
+	// finalID marks the last frame of a listener that stops. It has executed no request to which it has not
+	// responded. Earlier releases treat the frame as a plain heartbeat.
+	finalID = 2
+)
 
 type frame struct {
 	typ  frameType

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"net"
@@ -237,9 +238,13 @@ func (fc *framedConn) writeLoop() error {
 			fc.mu.Lock()
 		}
 		fc.writerIdle = false
-		if fc.closed || fc.queuedBytes == 0 {
+		if fc.closed {
 			fc.mu.Unlock()
 			return errDrained
+		}
+		if fc.queuedBytes == 0 { // Every admitted request has its response
+			fc.mu.Unlock()
+			return cmp.Or(fc.writeAll(appendFrame(nil, frame{typ: frameHeartbeat, id: finalID})), errDrained)
 		}
 		out, large := fc.takeBatch()
 		fc.mu.Unlock()

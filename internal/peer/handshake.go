@@ -18,15 +18,16 @@ import (
 //   - 6 adds pair digests and gossip.
 //   - 7 adds attempt IDs to operations and records, sent from feature level 4 on.
 //   - 8 adds MsgRecovery, and the Lineage in the listener's hello.
-//   - 9 adds MsgRedis, and prepares and accepts without a value, sent from feature level 6 on.
+//   - 9 adds prepares and accepts without a value, sent from feature level 6 on.
 //   - 10 marks a release that supports feature level 7.
-//   - 11 marks a release that supports feature level 8.
+//   - 11 adds MsgHandover, the final frame, operations with programs and, from feature level 8 on, offers.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4
 	pingVersion       = 5
 	pairDigestVersion = 6
 	recoveryVersion   = 8
+	programsVersion   = 11
 	newestVersion     = 11
 )
 

@@ -87,7 +87,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 	}
 	err := i.admitRequest(req, f)
 	if errors.Is(err, errDrained) {
-		return nil // The caller will see the connection close
+		return nil // The final frame tells the caller that the request was not executed
 	} else if err != nil && !errors.Is(err, errStalled) {
 		return err
 	}
@@ -102,7 +102,7 @@ func (i *inbound) dispatchRequest(f frame) error {
 		req.Respond(nil)
 	case h == nil:
 		req.Reject("unsupported request type")
-	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch && f.kind != MsgRedis && f.kind != MsgHealth:
+	case i.gateway && f.kind != MsgOperations && f.kind != MsgReads && f.kind != MsgWatch && f.kind != MsgHealth:
 		req.Reject("gateways may only send client operations")
 	default:
 		h.Serve(req)
@@ -147,7 +147,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 // isDiagnostic reports whether a stalled connection serves a kind. The handlers of these kinds have
 // their own limits.
 func isDiagnostic(k Kind) bool {
-	return k == msgProbe || k == MsgHealth || k == MsgControl || k == MsgGossip
+	return k == msgProbe || k == MsgHealth || k == MsgControl || k == MsgGossip || k == MsgHandover
 }
 
 func (t *Transport) isStalled() bool { return t.cfg.IsStalled != nil && t.cfg.IsStalled() }

@@ -133,7 +133,7 @@ func (fc *framedConn) checkConn(ticks, pingAfter int64, cluster uint64, minVersi
 		return maxSleepTicks
 	}
 	nextCheck, err := fc.checkLiveness(ticks, pingAfter)
-	if err == nil && fc.localCluster != cluster && fc.remoteCluster != cluster {
+	if err == nil && fc.predates(cluster) {
 		err = ErrOtherCluster
 	}
 	if err == nil && fc.remoteVersion < minVersion {
@@ -144,4 +144,28 @@ func (fc *framedConn) checkConn(ticks, pingAfter int64, cluster uint64, minVersi
 		return 1
 	}
 	return nextCheck
+}
+
+// predates reports whether neither side belonged to the cluster during the handshake.
+func (fc *framedConn) predates(cluster uint64) bool {
+	return fc.localCluster != cluster && fc.remoteCluster != cluster
+}
+
+// ReopenEarlyConns closes the connections from before this node joined its cluster, and dials again. A node
+// calls it before it serves, because the periodic check would close them during its first requests.
+func (t *Transport) ReopenEarlyConns() {
+	cluster := t.cfg.ClusterID()
+	closeIfEarly := func(fc *framedConn) {
+		if fc.up.Load() && fc.predates(cluster) {
+			fc.closeWithError(ErrOtherCluster)
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range t.in {
+		closeIfEarly(&i.framedConn)
+	}
+	for o := range t.out {
+		closeIfEarly(&o.framedConn)
+	}
 }

@@ -12,7 +12,7 @@ import (
 type Kind uint8
 
 // Message kinds. MsgBucketRPC, MsgRecovery and all requests longer than LargeBodyLen use a separate
-// connection, so that bulk data does not delay quorum messages. Kind 4 is unused.
+// connection, so that bulk data does not delay quorum messages. Kinds 4 and 11 are retired.
 const (
 	MsgReplica    Kind = 1  // Coordinator to replica
 	MsgOperations Kind = 2  // Router to coordinator
@@ -23,8 +23,8 @@ const (
 	MsgReads      Kind = 8  // Router to replica; see Transport.SupportsReads
 	MsgGossip     Kind = 9  // Between the members of a large cluster
 	MsgRecovery   Kind = 10 // Records that a recovery reads and writes
-	MsgRedis      Kind = 11 // Redis commands on a contended key, to its coordinator
 	MsgHealth     Kind = 12 // A probe of a node that may be slow; see package health
+	MsgHandover   Kind = 13 // Between coordinators; see package handover
 )
 
 // Message size limits.
@@ -35,7 +35,7 @@ const (
 	LargeBodyLen = 256 << 10
 )
 
-// Errors of a call. After ErrUnreachable, ErrBusy and ErrTooLarge, the request was not sent. See
+// Errors of a call. After ErrUnreachable, ErrBusy and ErrTooLarge, the request was not executed. See
 // MayHaveExecuted.
 var (
 	ErrUnreachable = errors.New("no connection to that node")

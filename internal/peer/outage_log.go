@@ -36,6 +36,12 @@ func (l *outageLog) recordDown(now time.Time, reason string) bool {
 	return true
 }
 
+// recordShutdown records an outage that the node has announced. It does not count as flapping.
+func (l *outageLog) recordShutdown(now time.Time, reason string) {
+	l.downSince = now
+	l.loggedReason = reason
+}
+
 // recordUp records a successful connection. It returns the downtime and whether to log it.
 func (l *outageLog) recordUp(now time.Time) (downtime time.Duration, shouldLog bool) {
 	if l.downSince.IsZero() {

@@ -49,3 +49,17 @@ func TestOutageLogSummarizesFlapping(t *testing.T) {
 	down(301, "away", true)
 	up(302, 1, true)
 }
+
+func TestGracefulRestartsAreNotFlapping(t *testing.T) {
+	var l outageLog
+	now := time.Now()
+	for range 3 {
+		if l.recordShutdown(now, "away"); l.recordDown(now, "away") {
+			t.Error("a failed dial after a shutdown is logged")
+		}
+		l.recordUp(now)
+	}
+	if count, _ := l.takeSummary(now.Add(time.Hour)); count != 0 {
+		t.Errorf("the summary has %d outages", count)
+	}
+}

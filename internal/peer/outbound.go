@@ -23,6 +23,8 @@ type outbound struct {
 	remote       *remote
 	bulk         bool
 	remoteBootID uint64 // Set before up
+	// hasFinalFrame means that the remaining calls were not executed. Only the reader goroutine uses it.
+	hasFinalFrame bool
 
 	probeSentAt atomic.Int64 // Of the outstanding probe, on the scale of clock.now; 0 if none
 	probedAt    int64        // Tick of the last probe; only the monitor goroutine uses it
@@ -254,7 +256,7 @@ func (o *outbound) failCalls() {
 		}
 		o.freeSlot(uint32(index))
 		list := &lost
-		if c.batch == o.batch {
+		if c.batch == o.batch || o.hasFinalFrame {
 			list = &unsent
 		} else {
 			o.stats.Lost++
@@ -284,6 +286,10 @@ func (o *outbound) readResponses() error {
 		case frameHeartbeat:
 			if f.id == pingID {
 				o.handlePing()
+			}
+			if f.id == finalID {
+				o.hasFinalFrame = true
+				return errPeerStopping
 			}
 		}
 		return nil

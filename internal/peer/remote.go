@@ -74,6 +74,13 @@ func (r *remote) setAddr(addr string) {
 	r.redial.Notify()
 }
 
+// redialIfDown cuts the redial backoff short, because the node has shown that it is up.
+func (r *remote) redialIfDown() {
+	if !r.transport.IsAlive(r.id) {
+		r.redial.Notify()
+	}
+}
+
 func (r *remote) currentAddr() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -199,6 +206,8 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 		r.presumedBootID.Store(0)
 		if !predatesCluster {
 			r.logOutage(addr, err)
+		} else if errors.Is(err, ErrOtherCluster) {
+			r.redial.Notify()
 		}
 		r.transport.cfg.OnConnChange()
 	}
@@ -248,13 +257,15 @@ func (r *remote) logOutage(addr string, err error) {
 	if r.ctx.Err() != nil {
 		return
 	}
+	level, shouldLog := slog.LevelWarn, true
 	r.mu.Lock()
-	shouldLog := r.outages.recordDown(time.Now(), outageReason(err))
-	r.mu.Unlock()
-	level := slog.LevelWarn
 	if errors.Is(err, errPeerStopping) {
 		level = slog.LevelInfo
+		r.outages.recordShutdown(time.Now(), outageReason(err))
+	} else {
+		shouldLog = r.outages.recordDown(time.Now(), outageReason(err))
 	}
+	r.mu.Unlock()
 	if shouldLog {
 		r.transport.cfg.Log.Log(r.ctx, level, "no connection to a node", "node", r.id, "addr", addr, "err", err,
 			"hint", "unless the node was stopped on purpose, check its process and the network")

@@ -83,7 +83,7 @@ func (t *Transport) MinRoundTrip(id unkai.NodeID) time.Duration {
 
 // recordClientCall records the time of a call that serves a client; see maybeProbe.
 func (t *Transport) recordClientCall(kind Kind, now int64) {
-	if (kind == MsgReplica || kind == MsgOperations || kind == MsgReads || kind == MsgRedis) && t.lastClientCall.Load() < now {
+	if (kind == MsgReplica || kind == MsgOperations || kind == MsgReads) && t.lastClientCall.Load() < now {
 		t.lastClientCall.Store(now)
 	}
 }

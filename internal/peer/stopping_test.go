@@ -92,3 +92,43 @@ func TestReceivedRequestsGetResponsesDuringShutdown(t *testing.T) {
 		}
 	})
 }
+
+// A caller that missed the announcement still learns which of its requests were executed.
+func TestCloseLeavesNoCallInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		a, host := startOnHost(t, n.addHost("a"), 1, nil), n.addHost("b")
+		b := startOnHost(t, host, 2, nil)
+		a.SetAddr(2, "b")
+		if _, err := callSync(a, 2, peer.MsgReplica, "x", time.Second); err != nil {
+			t.Fatal(err)
+		}
+		host.freeze()
+		closed := make(chan error)
+		go func() { closed <- b.Close() }()
+		synctest.Wait()
+		done := make(callChan, 1)
+		a.Call(2, &peer.Call{Kind: peer.MsgReplica, Timeout: time.Minute, Done: done})
+		synctest.Wait()
+		host.thaw()
+		if err := (<-done).Err; !errors.Is(err, peer.ErrUnreachable) {
+			t.Errorf("got %v, want ErrUnreachable", err)
+		}
+		if err := <-closed; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestInboundConnectionEndsRedialBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPipeNetwork()
+		a := startOnHost(t, n.addHost("a"), 1, nil)
+		a.SetAddr(2, "b")
+		time.Sleep(time.Minute)
+		startOnHost(t, n.addHost("b"), 2, nil).SetAddr(1, "a")
+		if synctest.Wait(); !a.IsAlive(2) {
+			t.Error("the node that has just connected counts as down")
+		}
+	})
+}

@@ -212,6 +212,12 @@ func (t *Transport) SupportsRecovery(id unkai.NodeID) bool {
 	return r != nil && r.maxVersion.Load() >= recoveryVersion
 }
 
+// SupportsPrograms reports whether a node, when it was last connected, accepted operations with programs.
+func (t *Transport) SupportsPrograms(id unkai.NodeID) bool {
+	r := (*t.peers.Load())[id]
+	return r != nil && r.maxVersion.Load() >= programsVersion
+}
+
 // liveConn returns the small-lane connection to a node, or nil if it is down or the node is
 // stopping.
 func (t *Transport) liveConn(id unkai.NodeID) *outbound {

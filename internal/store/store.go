@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/command"
 )
 
 // Location identifies where a key's record is stored.
@@ -368,7 +369,7 @@ type Stats struct {
 
 // AccessTimeOf returns the last access time that op sets on its key, or NoAccess.
 func AccessTimeOf(op *unkai.Op, now int64) AccessTime {
-	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch {
+	if op.NoBump || op.Kind != unkai.Get && op.Kind != unkai.Touch && op.Kind != command.Run {
 		return NoAccess
 	}
 	return AccessTime(now / 1000)

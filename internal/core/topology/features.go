@@ -34,6 +34,8 @@ const (
 	backupMergeLevel      = 7 // DataLoss.Epoch and Recovery.CASIsReversible
 	ballotRangeLevel      = 7
 	lateWritesLevel       = 7
+	programLevel          = 8
+	volatilePromiseLevel  = 8
 )
 
 // CollectionsLevel is the feature level from which keys may hold Redis lists, sets and sorted sets.
@@ -72,3 +74,10 @@ func (f *Features) SupportsKeptValues() bool { return f.FeatureLevel() >= keptVa
 // SupportsBallotRanges reports whether every replica accepts its last proposer's ballots below the
 // piggybacked promise.
 func (f *Features) SupportsBallotRanges() bool { return f.FeatureLevel() >= ballotRangeLevel }
+
+// SupportsPrograms reports whether every node accepts operations that run Redis commands.
+func (f *Features) SupportsPrograms() bool { return f.FeatureLevel() >= programLevel }
+
+// SupportsVolatilePromises reports whether replicas may keep promises in memory. An earlier release would
+// not restore their ceiling after a rollback, and would treat an offer as a plain accept.
+func (f *Features) SupportsVolatilePromises() bool { return f.FeatureLevel() >= volatilePromiseLevel }

@@ -35,11 +35,14 @@ func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
 func costOf(op *unkai.Op) cost {
 	var reads, largeBytes int64
-	if op.Kind == unkai.Get && !op.NoValue || op.Kind == unkai.Append || op.Kind == unkai.Prepend {
+	if op.Kind == unkai.Get && !op.NoValue || op.Kind == unkai.Append || op.Kind == unkai.Prepend || op.Kind == command.Run {
 		reads = 1
 	}
 	if len(op.Value) >= largeValue {
 		largeBytes = int64(len(op.Value))
+	}
+	if op.Kind == command.Run && op.Delta > 0 {
+		largeBytes = max(largeBytes, int64(command.Allowance(op)))
 	}
 	return newCost(1, reads, largeBytes)
 }

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"sync/atomic"
+	"time"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -37,7 +38,7 @@ func (c *Coordinator) dequeueTasks(r *round) {
 // handles their responses.
 func (r *round) markInFlight() {
 	for t := r.serving; t != nil; t = t.next {
-		atomic.StoreUint32(&t.state, taskInFlight)
+		atomic.CompareAndSwapUint32(&t.state, taskApplying, taskInFlight) // An abandoned task stays abandoned
 	}
 }
 
@@ -63,6 +64,10 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 	fetched, accessed := found.Fetched, found.LastAccess
 	keepsValue := item.Exists() // item has the value of found, which may be omitted
 	n := r.countTasks()
+	var start time.Duration
+	if n > 1 {
+		start = Uptime()
+	}
 	p := &r.proposer
 	inDoubt, ballot := p.IsInDoubt(), p.Ballot
 	if p.BaseCAS, p.CAS = item.CAS, 0; !IsGeneratedCAS(r.top, item.CAS) {
@@ -85,7 +90,12 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		}
 		oldCAS, existed := item.CAS, item.Exists()
 		var effect command.Effect
-		effect, r.scratch[free] = env.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
+		if t.op.Kind == command.Run {
+			effect, r.scratch[free] = env.ApplyProgram(c.cfg.Programs, &item, t.op, t.result, r.scratch[free][:0])
+			c.limitApplyTime(r, t, start)
+		} else {
+			effect, r.scratch[free] = env.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
+		}
 		keepsValue = keepsValue && item.Exists() && effect.KeepsValue(t.op)
 		t.result.Flushed = flushed
 		t.modified = effect.Changed || inDoubt && t.modified
@@ -99,7 +109,7 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		t.result.HasKnownValue = keepsValue && t.result.Status == unkai.OK && t.knowsValueOf(found)
 		t.copyResultValue(w)
 		if effect.Changed {
-			if existed && !item.Exists() && t.op.Kind != unkai.Delete {
+			if existed && !item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced {
 				c.counters.expired.Add(1)
 			}
 			switch {
@@ -141,6 +151,8 @@ func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil
 	switch {
+	case t.op.Kind == command.Run: // The output has its own memory
+		t.result.Item.Value = v
 	case t.op.Kind != unkai.Get || t.op.NoValue || t.result.HasKnownValue || len(v) == 0:
 	case !t.chargeValue(len(v)) && !t.result.Won: // Another read would not win
 		*t.result = DeferredResult(len(v))

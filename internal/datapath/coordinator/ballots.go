@@ -74,6 +74,9 @@ func (c *Coordinator) ownsKey(s *stripe, r *round, local register.State) bool {
 	if b.Seat() != r.proposer.Seat || local.Epoch != r.route.Epoch || local.Promised != b.Heir() {
 		return false
 	}
+	if b.Counter() <= c.peerCounter(r.call.Bucket) { // Another replica may have promised more
+		return false
+	}
 	neverFailed := b.Counter() > max(s.failedCounter, c.cfg.MinCounter)
 	o := s.slotFor(r.hash)
 	if o.hash != r.hash {
@@ -85,11 +88,12 @@ func (c *Coordinator) ownsKey(s *stripe, r *round, local register.State) bool {
 	return o.ballot == b
 }
 
-// mayHaveRival reports whether another node may be coordinating the round's key: a live node that
-// precedes this one, or the proposer of the local record unless it is a replica that is down. A blind
-// write is safe either way, but a rival could leave it in doubt.
+// mayHaveRival reports whether another node may coordinate the round's key despite the handover. Nodes do
+// not wait for a slow node's permit, and earlier releases request none. Such a release may be active if it
+// precedes this node or has proposed the local record. A blind write is safe either way, but a rival could
+// leave it in doubt.
 func (c *Coordinator) mayHaveRival(r *round) bool {
-	if !r.isPrimary && !c.isCoordinator(r.key, &r.placement) || c.cfg.InHandover != nil && c.cfg.InHandover() {
+	if !r.isPrimary && !c.isCoordinator(r.key, &r.placement) || r.turn.IsContested() || c.isSlow(c.cfg.Self) {
 		return true
 	}
 	rec := &r.call.Found.Record

@@ -114,6 +114,7 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 				return rng.Uint64()
 			},
 		}))
+		c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
 		c.locals[i].Lineage = c.nodes[i].Lineage
 	}
 	return c
@@ -188,7 +189,7 @@ func cloneCall(call *replica.Call) *replica.Call {
 	q := &replica.Call{
 		Epoch: call.Epoch, Bucket: call.Bucket, Hash: call.Hash, Key: append([]byte(nil), call.Key...), Access: call.Access,
 		NoValue: call.NoValue, WantLineage: call.WantLineage, Ballot: call.Ballot, NextBallot: call.NextBallot, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
-		Reserved: call.Reserved, ValueOf: call.ValueOf,
+		Reserved: call.Reserved, ValueOf: call.ValueOf, IsNewKey: call.IsNewKey,
 	}
 	q.Item.Value = append([]byte(nil), call.Item.Value...)
 	return q

@@ -16,6 +16,7 @@ import (
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/store"
@@ -34,6 +35,7 @@ type Replica interface {
 type LocalReplica interface {
 	Replica
 	AttachValue(c *replica.Call, done func(ok bool))
+	PromiseIfAbsent(*replica.Call) bool
 }
 
 // Config configures a Coordinator.
@@ -47,10 +49,13 @@ type Config struct {
 	Remote func(unkai.NodeID) Replica
 	// Alive reports whether a node appears reachable. If nil, all nodes do.
 	Alive func(unkai.NodeID) bool
-	// Slow, Stalled and InHandover are the methods of health.Monitor. They may be nil.
-	Slow       func(unkai.NodeID) bool
-	Stalled    func(unkai.NodeID) bool
-	InHandover func() bool
+	// Slow and Stalled are the methods of health.Monitor. They may be nil.
+	Slow    func(unkai.NodeID) bool
+	Stalled func(unkai.NodeID) bool
+	// Turns keeps this node's rounds apart from those of other nodes. If it is nil, they may compete.
+	Turns *handover.Table
+	// Programs runs the operations of kind command.Run. If it is nil, they are refused.
+	Programs command.Interpreter
 	// RoundTrip returns the network round trip to a node, or 0 if it is unknown. It may be nil.
 	RoundTrip func(unkai.NodeID) time.Duration
 	// Full reports whether a node rejects every write that needs more space. Nil: unknown.
@@ -111,6 +116,8 @@ type Coordinator struct {
 	roundPool      sync.Pool
 	quorumCallPool sync.Pool
 	reserved       reservation
+	wantedBallots  chan unkai.Ballot // See IsReserved
+	peerCeiling    atomic.Uint64     // See observeRejection
 	fullCache      atomic.Pointer[fullNodes]
 	salt           uint64 // Makes the backoff jitter differ between coordinators
 
@@ -162,6 +169,7 @@ func New(cfg Config) *Coordinator {
 	}
 	c := &Coordinator{
 		cfg:            cfg,
+		wantedBallots:  make(chan unkai.Ballot, 1),
 		salt:           cfg.Rand(),
 		space:          cfg.Topology().Space(),
 		workerPool:     sync.Pool{New: func() any { return newWorker() }},

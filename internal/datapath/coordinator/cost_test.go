@@ -113,7 +113,7 @@ func TestSequentialFsyncsPerOperation(t *testing.T) {
 			op   unkai.Op
 			want int
 		}{
-			{"add of a key without a record", unkai.Op{Kind: unkai.Add}, 2},
+			{"add of a key without a record", unkai.Op{Kind: unkai.Add}, 1},
 			{"get", unkai.Op{}, 0},
 			{"set", unkai.Op{Kind: unkai.Set}, 1},
 			{"cas", unkai.Op{Kind: unkai.Set, Compare: true}, 1},

@@ -20,7 +20,8 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	bucket := c.space.Bucket(t.hash)
 	route := top.Route(bucket)
 	if len(route.Members) > 1 || route.Members[0] != c.cfg.Self {
-		return c.startQuorumRead(w, t, route)
+		isExpiration := t.op.Background && t.op.NoValue && c.isCoordinator(t.op.Key, &t.op.Placement)
+		return !isExpiration && c.startQuorumRead(w, t, route) // The sweeper's reads nearly always need a round
 	}
 	call := w.call
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, bucket, t.hash, t.op.Key, !t.needsValue()
@@ -160,12 +161,12 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 		w.batch.Values = append(w.batch.Values, v...)
 		call.Found.Record.Item.Value = w.batch.Values[start:len(w.batch.Values):len(w.batch.Values)]
 	}
-	return c.finishDirectRead(w, t, c.cfg.Topology(), call)
+	return c.finishDirectRead(w, t, c.cfg.Topology(), call) || c.redirectToCoordinator(w, t)
 }
 
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's
-// coordinator, and reports whether it did. A round here would contend with the coordinator's
-// rounds. A stalled node ignores NoRedirect, because it may be unable to adopt the current topology.
+// coordinator, and reports whether it did. A round here would take the turn from the
+// coordinator. A stalled node ignores NoRedirect, because it may be unable to adopt the current topology.
 func (c *Coordinator) redirectToCoordinator(w *worker, t *task) bool {
 	if t.op.NoRedirect && !c.isStalled(c.cfg.Self) && c.selfIndex(c.cfg.Topology().Locate(t.op).Route) >= 0 {
 		return false

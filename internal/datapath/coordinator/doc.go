@@ -11,6 +11,8 @@
 //     step for a blind write, or if the promise was piggybacked on its own last accept;
 //  4. runs phase 2 (accept) once for all the operations.
 //
+// Steps 3 and 4 wait until no other reachable node runs a round in the bucket (turn.go).
+//
 // A round that changes nothing only confirms that the local value is chosen. A plain read needs no
 // round if a quorum holds the same version (direct_read.go). Such reads go to the nearest replicas
 // (read_replicas.go), share one message per node (read_quota.go), and precede later operations on

@@ -143,7 +143,18 @@ func (e *fakeEngine) rejectWrites(err error, n int) {
 	e.mu.Unlock()
 }
 
-func (e *fakeEngine) MinBallot(unkai.Bucket) unkai.Ballot { return e.minBallot }
+func (e *fakeEngine) MinBallot(unkai.Bucket) unkai.Ballot {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.minBallot
+}
+
+func (e *fakeEngine) RaiseMinBallot(_ unkai.Bucket, at unkai.Ballot) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.minBallot = at
+	return nil
+}
 
 // Scan returns the keys of all buckets, which its callers tolerate.
 func (e *fakeEngine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {

@@ -118,6 +118,14 @@ func (r *round) isOutcomeUnknown(q *quorumCall) bool {
 	return outcome == register.OutcomeUnknown
 }
 
+// mayBeRejectedByAll reports whether an accept has failed on every replica that has responded so far. Only
+// the other responses can show that none holds the proposal. A later prepare cannot, because a key without
+// a record may have been purged.
+func (r *round) mayBeRejectedByAll() bool {
+	p := &r.proposer
+	return p.Phase == register.Accepting && p.Votes.Yes|p.Votes.Unknown == 0
+}
+
 // IsGeneratedCAS reports whether a coordinator may have generated the CAS unique. A unique that a
 // client chose does not identify a version, because the client may reuse it after later changes.
 func IsGeneratedCAS(top *topology.View, unique uint64) bool {
@@ -125,12 +133,12 @@ func IsGeneratedCAS(top *topology.View, unique uint64) bool {
 	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
 }
 
-// pickWitnesses returns the members whose promises to await while the outcome is unknown. A failed
+// pickWitnesses returns the members whose responses to await while the outcome is unknown. A failed
 // proposal is often only on the local replica. Its first promise shows whether another proposer has
 // seen the proposal, and later promises do not. After a failed trace, any live member may help.
 func (c *Coordinator) pickWitnesses(r *round) quorum.Mask {
 	switch {
-	case r.traces > 0:
+	case r.traces > 0, r.mayBeRejectedByAll():
 		return c.liveMembers(r.route)
 	case r.self >= 0:
 		return quorum.Mask(0).With(r.self)

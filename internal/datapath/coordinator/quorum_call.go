@@ -93,6 +93,11 @@ func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (dec
 	q.sent |= members
 	q.pending += members.Count()
 	q.mu.Unlock()
+	return q.sendCounted(members, fill)
+}
+
+// sendCounted is sendRequests for requests that already count as sent and pending.
+func (q *quorumCall) sendCounted(members quorum.Mask, fill func(*request)) (decided bool) {
 	for i := range q.requests {
 		if !members.Has(i) {
 			continue
@@ -144,6 +149,9 @@ func (q *quorumCall) callReplica(req *request) bool {
 func (q *quorumCall) onResponse(req *request) bool {
 	if q.tryResendWithValue(req) {
 		return false
+	}
+	if req.Status == replica.Rejected {
+		q.c.observeRejection(req.HighestBallot)
 	}
 	q.mu.Lock()
 	if invariants.Enabled && q.pending <= 0 {
@@ -213,17 +221,17 @@ func (q *quorumCall) recordError(err error) {
 
 func (q *quorumCall) isDecided() bool {
 	votes := &q.votes
+	if q.pending > 0 && q.awaited&^votes.Responded() != 0 {
+		return false
+	}
 	switch q.phase {
 	case register.Confirming:
 		// A direct read also waits for the value, as long as a member may still return it.
 		return q.pending == 0 || q.awaitsOnlyAvoided() || q.isChosen() && (votes.Yes&q.wantItem != 0 || q.wantItem&^votes.Responded() == 0)
 	case register.Preparing:
-		if q.pending > 0 && q.awaited&^votes.Responded() != 0 {
-			return false
-		}
 		return q.route.Prepare.IsMet(votes.Yes) || q.route.Prepare.IsImpossible(q.missingVotes())
 	default:
-		return q.isAccepted(votes.Yes) || q.isAcceptImpossible(q.missingVotes())
+		return q.isInFirstStage() && votes.Yes != 0 || q.isAccepted(votes.Yes) || q.isAcceptImpossible(q.missingVotes())
 	}
 }
 
@@ -245,18 +253,23 @@ func (q *quorumCall) awaitStragglers(w *worker, members quorum.Mask) (gotLate, m
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.worker = w
-	for i := range q.requests {
-		if q.late.Has(i) {
-			q.recordVote(&q.requests[i])
-			gotLate = true
-		}
-	}
+	gotLate = q.late != 0
+	q.countLateVotes()
 	members &= q.sent &^ q.votes.Responded()
-	q.late = 0
 	if mustWait = q.pending > 0 && members&^q.awaited != 0; mustWait {
 		q.awaited, q.decided = q.awaited|members, false
 	}
 	return gotLate, mustWait
+}
+
+// countLateVotes records the responses that arrived after the decision. q.mu must be held.
+func (q *quorumCall) countLateVotes() {
+	for i := range q.requests {
+		if q.late.Has(i) {
+			q.recordVote(&q.requests[i])
+		}
+	}
+	q.late = 0
 }
 
 // highestResponse returns the first response with the highest version.

@@ -8,6 +8,7 @@ import (
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
 )
 
@@ -41,6 +42,7 @@ type round struct {
 	call       replica.Call
 	sendsValue bool // See stripe.laggingKey
 	rereads    bool // The local read is repeated with the value
+	turn       handover.Turn
 	proposer   register.Proposer
 	lineage    register.Lineage // Last lineage published to other coordinators
 	quorumCall *quorumCall
@@ -61,6 +63,7 @@ type round struct {
 	// scratch holds new values. The item may alias one buffer while the next value is built in the
 	// other, so any number of appends needs only two.
 	scratch [2][]byte
+	staged  []byte // The value of a staged accept
 }
 
 // roundStep is what a round does when its leader next runs it.
@@ -143,8 +146,8 @@ func (c *Coordinator) withdrawTask(t *task) bool {
 	return false
 }
 
-// adoptRound starts a goroutine to finish a round whose leader has detached. The number of these
-// goroutines is bounded by the number of overdue replica calls.
+// adoptRound starts a goroutine to finish a round whose leader has detached, or that runs a long program.
+// The admitted operations and the overdue replica calls bound the number of these goroutines.
 func (c *Coordinator) adoptRound(r *round) {
 	w := newWorker()
 	w.c, w.roundsLed, w.nowIsStale, r.leader = c, 1, true, w
@@ -185,6 +188,7 @@ func (c *Coordinator) requeueTasks(r *round, t *task) {
 	defer s.Unlock()
 	first, last := t, t
 	for cur := t; cur != nil; last, cur = cur, cur.next {
+		cur.modified = false
 		atomic.StoreUint32(&cur.state, taskQueued)
 	}
 	last.next = r.queueHead
@@ -200,6 +204,7 @@ func (c *Coordinator) requeueTasks(r *round, t *task) {
 // finishRound completes the round's tasks. If more tasks are queued, the worker of the first one
 // leads the next round. finishRound reports whether that worker is w.
 func (c *Coordinator) finishRound(w *worker, r *round) bool {
+	r.turn.Release()
 	for t := r.serving; t != nil; {
 		next := t.next // A completed task belongs to its batch again
 		t.next = nil
@@ -253,7 +258,8 @@ func (r *round) returnToPool() {
 	r.leader, r.top, r.route, r.item, r.taskLimit = nil, nil, nil, unkai.Item{}, 0
 	r.call.Reset()
 	clear(r.attempts)
-	if max(cap(r.call.Buf), cap(r.scratch[0]), cap(r.scratch[1])) > maxPooledBytes {
+	if max(cap(r.call.Buf), cap(r.scratch[0]), cap(r.scratch[1]), cap(r.staged)) > maxPooledBytes {
+		r.staged = nil
 		r.call, r.scratch = replica.Call{}, [2][]byte{}
 	}
 	r.c.roundPool.Put(r)

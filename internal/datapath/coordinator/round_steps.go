@@ -103,7 +103,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		call.Access = store.AccessTimeOf(t.op, r.now)
 		call.NoValue = call.NoValue && (!t.needsValue() || t.op.KnownBallot != 0)
 	}
-	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, register.ClockCounter(r.now))
+	r.proposer.MinCounter = max(s.minCounter, c.cfg.MinCounter, c.peerCounter(place.Bucket), register.ClockCounter(r.now))
 	if r.isPrimary { // The primary outbids a ballot just promised to a fallback coordinator
 		r.proposer.MinCounter = max(r.proposer.MinCounter, register.ClockCounter(r.now)+2*unkai.Stride)
 	}
@@ -139,6 +139,9 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 		c.requeueTasks(r, r.serving)
 		r.step, r.rereads = stepStart, true
 		return true
+	}
+	if c.tryLeaveWorker(w, r) {
+		return false
 	}
 	if call.Status != replica.OK && (call.Status != replica.Failed || r.self < 0 || r.hasSingleReplica()) {
 		return c.failTasks(w, r, failureResult(call))
@@ -180,9 +183,17 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	if needsFull && r.needsMoreSpace(&call.Found) {
 		return c.failOrSplit(w, r, unkai.Result{Status: unkai.Failed, Err: errFull})
 	}
+	if changed && c.needsTurn(r) {
+		if isHeld, more := c.acquireTurn(w, r); !isHeld {
+			return more
+		}
+	}
 	// Skip phase 1 if this node holds a piggybacked promise, or writes blindly without a rival.
 	if changed && !needsFull && (ownsKey || r.isBlindWrite() && !c.mayHaveRival(r)) && c.hasLiveQuorum(r.route) && !c.lacksMinReplicas(r) {
 		return c.sendAccept(w, r)
+	}
+	if changed && c.tryPromiseLocally(r) {
+		return c.sendOffer(w, r)
 	}
 	p.Lineage = r.lineage // Nothing was proposed
 	if !changed {
@@ -230,6 +241,7 @@ func (c *Coordinator) onLocalAccept(w *worker, r *round) bool {
 	}
 	r.reclaimTasks()
 	if status == replica.Fenced || status == replica.Rejected || errors.Is(r.call.Err, replica.ErrValueMissing) {
+		r.maxRejected = max(r.maxRejected, r.call.HighestBallot) // A read does not show a promise in memory
 		if r.tryRestart() {
 			c.requeueTasks(r, r.serving)
 			return true
@@ -281,13 +293,23 @@ func (c *Coordinator) startQuorumCall(w *worker, r *round, members quorum.Mask, 
 	}
 	q.key = append(q.key[:0], r.key...)
 	decided := q.sendRequests(members, func(req *request) {
-		req.Epoch, req.Bucket, req.Hash, req.Key, req.NoValue, req.Access = r.route.Epoch, r.call.Bucket, r.hash, q.key, false, store.NoAccess
+		r.fillRequest(req)
 		fill(req)
 	})
 	if !decided {
 		r.markInFlight()
 	}
 	return decided
+}
+
+// fillRequest sets the fields that all phases share.
+func (r *round) fillRequest(req *request) {
+	req.Epoch = r.route.Epoch
+	req.Bucket = r.call.Bucket
+	req.Hash = r.hash
+	req.Key = req.parent.key
+	req.NoValue = false
+	req.Access = store.NoAccess
 }
 
 func (c *Coordinator) allMembers(r *round) quorum.Mask { return quorum.FirstN(len(r.route.Members)) }
@@ -299,7 +321,13 @@ func (c *Coordinator) sendConfirm(w *worker, r *round) bool {
 
 // sendPrepare runs phase 1 with a new ballot.
 func (c *Coordinator) sendPrepare(w *worker, r *round) bool {
+	if c.needsTurn(r) {
+		if isHeld, more := c.acquireTurn(w, r); !isHeld {
+			return more
+		}
+	}
 	r.proposer.Prepare()
+	r.turn.RecordBallot(r.proposer.Ballot)
 	r.preparedAt = time.Now()
 	c.counters.prepared.Add(1)
 	if !r.proposer.IsInDoubt() { // No proposal can take effect, so the tasks have modified nothing
@@ -311,17 +339,29 @@ func (c *Coordinator) sendPrepare(w *worker, r *round) bool {
 		return c.abortRound(w, r, err)
 	}
 	members, local := r.route.Prepare.Members(), r.localVersion()
+	isNewKey := c.isNewKey(r)
 	return c.startQuorumCall(w, r, members, func(req *request) {
 		req.Ballot, req.Reserved, req.ValueOf = r.proposer.Ballot, r.canUseReserve(), local
+		req.IsNewKey = isNewKey
 	})
 }
 
 // sendAccept runs phase 2 for r.item.
 func (c *Coordinator) sendAccept(w *worker, r *round) bool {
-	p := &r.proposer
-	if err := c.reserved.reserveBallot(p.Ballot); err != nil {
+	if err := c.reserved.reserveBallot(r.proposer.Ballot); err != nil {
 		return c.abortRound(w, r, err)
 	}
+	c.recordProposal(r)
+	if remaining := remainingMembers(r.route); r.route.Migrating && (r.self < 0 || !remaining.Has(r.self)) {
+		return c.startStagedAccept(w, r, remaining, false)
+	}
+	return c.startQuorumCall(w, r, c.allMembers(r), r.fillAccept)
+}
+
+// recordProposal records what later coordinators need to know of the next accept.
+func (c *Coordinator) recordProposal(r *round) {
+	p := &r.proposer
+	r.turn.RecordBallot(p.Ballot.Heir())
 	if r.lineage != p.Lineage { // Publish the lineage first: any coordinator that sees the value may request it
 		r.lineage = p.Lineage
 		s := c.stripeFor(r.hash)
@@ -329,10 +369,16 @@ func (c *Coordinator) sendAccept(w *worker, r *round) bool {
 		s.recordLineage(r.hash, p.Lineage)
 		s.Unlock()
 	}
-	return c.startQuorumCall(w, r, c.allMembers(r), func(req *request) {
-		req.Ballot, req.NextBallot, req.Item, req.Fetched, req.Accessed = p.Ballot, p.Ballot.Heir(), r.item, r.fetched, r.accessed
-		req.Reserved, req.ValueOf = r.canUseReserve(), r.valueOf
-	})
+}
+
+func (r *round) fillAccept(req *request) {
+	req.Ballot = r.proposer.Ballot
+	req.NextBallot = r.proposer.Ballot.Heir()
+	req.Item = r.item
+	req.Fetched = r.fetched
+	req.Accessed = r.accessed
+	req.Reserved = r.canUseReserve()
+	req.ValueOf = r.valueOf
 }
 
 // onQuorumResult handles the votes of a confirm, prepare or accept. With a quorum it finishes the
@@ -343,9 +389,13 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 	q.mu.Lock()
 	p.Votes = q.votes
 	q.mu.Unlock()
-	r.timings.recordRoundTrip(q)
 	r.reclaimTasks()
-	if r.isOutcomeUnknown(q) {
+	if q.isInFirstStage() && p.Votes.Yes != 0 {
+		r.markInFlight()
+		return c.sendSecondStage(w, r, q)
+	}
+	r.timings.recordRoundTrip(q)
+	if r.isOutcomeUnknown(q) || r.mayBeRejectedByAll() {
 		switch gotLate, mustWait := q.awaitStragglers(w, c.pickWitnesses(r)&^q.avoided); {
 		case mustWait:
 			r.markInFlight()

@@ -34,9 +34,9 @@ type Config struct {
 	// Remote returns the client for another node.
 	Remote func(unkai.NodeID) Peer
 	Alive  func(unkai.NodeID) bool
-	// Slow and InHandover are the methods IsSlow and InHandover of health.Monitor. They may be nil.
-	Slow       func(unkai.NodeID) bool
-	InHandover func() bool
+	// Slow and SlowDisruptions are the methods IsSlow and Disruptions of health.Monitor. They may be nil.
+	Slow            func(unkai.NodeID) bool
+	SlowDisruptions func() uint32
 	// RoundTrip and Silence are the methods of peer.Network. Nil means that the values are unknown.
 	RoundTrip func(unkai.NodeID) time.Duration
 	Silence   func(unkai.NodeID) (d time.Duration, connected bool)

@@ -49,7 +49,7 @@ func (c *Coordinator) WatchPeers(ctx context.Context) {
 			interval = watchInterval
 		}
 		// The last idle interval counts as a pause, because it can hide a failover.
-		changed := now.Sub(last) > interval+pauseThreshold || c.cfg.InHandover != nil && c.cfg.InHandover()
+		changed := now.Sub(last) > interval+pauseThreshold
 		last = now
 		c.observeOrder(top)
 		c.endTransitionIfDue()
@@ -86,7 +86,11 @@ func (c *Coordinator) hasRecentlyMissedWrites() bool {
 
 // disruptionCount changes whenever a failover may have happened.
 func (c *Coordinator) disruptionCount() uint32 {
-	return c.watch.disruptions.Load() + c.cfg.Local.MissedWrites()
+	n := c.watch.disruptions.Load() + c.cfg.Local.MissedWrites()
+	if c.cfg.SlowDisruptions != nil {
+		n += c.cfg.SlowDisruptions()
+	}
+	return n
 }
 
 // Timestamp returns the logical time to pass to OnBucketEqual.

@@ -93,6 +93,8 @@ func maxGrowth(op *unkai.Op) int64 {
 		return 0
 	case unkai.Increment, unkai.Decrement:
 		return int64(len(op.Key) + maxDigits)
+	case command.Run: // An estimate. The round checks the real size.
+		return int64(len(op.Key) + max(len(op.Value), int(min(op.Delta, unkai.MaxValueLen))))
 	case unkai.Get:
 		if !op.Vivify {
 			return 0

@@ -65,6 +65,10 @@ type Call struct {
 	// the replica has that record. Accept and Merge give its value to their item, which has none.
 	ValueOf Version
 
+	// IsNewKey means that the coordinator has no value for the key. Prepare may then keep its promise in
+	// memory, and Accept is an offer; see register.State.AcceptOffer.
+	IsNewKey bool
+
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
 	Reserved bool
 
@@ -102,6 +106,7 @@ func (c *Call) Reset() {
 	c.Reserved, c.ValueOf = false, Version{}
 	c.AllowUnsynced = false
 	c.Optional = false
+	c.IsNewKey = false
 }
 
 // DoneHandler is notified, on any goroutine, when a call completes. It must not block.

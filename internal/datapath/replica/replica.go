@@ -44,6 +44,7 @@ type Local struct {
 	counters           counters
 	hints              *Hints // Set if the records are hints
 	backgroundReads    backgroundReads
+	isReserved         func(unkai.Ballot) bool // See EnableVolatilePromises
 }
 
 // Observer is notified of accesses to single keys. Its methods must not block or keep their arguments.
@@ -61,7 +62,8 @@ const numKeyLocks = 1024
 // cache line. See the package comment for the lock order.
 type keyLock struct {
 	sync.Mutex
-	_ [56]byte
+	promises register.VolatilePromises
+	_        [24]byte
 }
 
 type counters struct{ fenced, purged atomic.Int64 }
@@ -205,12 +207,17 @@ func (r *Local) tryPrepare(c *Call) bool {
 		c.Found, c.Buf = hideLeftover(&f), buf[:start]
 	}
 	c.MinBallot = r.engine.MinBallot(c.Bucket)
-	s, ok := registerState(&c.Found, c.MinBallot).Prepare(c.Ballot)
+	s, ok := l.promises.Apply(c.Key, registerState(&c.Found, c.MinBallot)).Prepare(c.Ballot)
 	if !ok {
 		l.Unlock()
 		return r.rejectBallot(c, s.Promised)
 	}
 	c.HighestBallot = s.Promised
+	if c.IsNewKey && r.canPromiseInMemory(c, &f) {
+		l.promises.Promise(c.Key, c.Ballot)
+		l.Unlock()
+		return c.completeWith(OK, nil)
+	}
 	rec := c.Found.Record
 	rec.Promise = s.Promised
 	c.write = store.Write{Record: rec, Fetched: f.Fetched, LastAccess: f.LastAccess}
@@ -227,7 +234,7 @@ func (r *Local) tryAccept(c *Call) bool {
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	restore := err != nil && r.Corrupt.checkReplaceable(c, err)
+	restore := err != nil && r.Corrupt.checkReplaceable(c, err) && !c.IsNewKey // A corrupt record is not absent
 	if err != nil && !restore {
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("accept: %w", err))
@@ -239,11 +246,14 @@ func (r *Local) tryAccept(c *Call) bool {
 	if invariants.Enabled {
 		checkRepeatedBallot(c, &f)
 	}
-	old := registerState(&f, minBallot)
+	old := l.promises.Apply(c.Key, registerState(&f, minBallot))
 	s, ok := old.Accept(c.Ballot, c.NextBallot)
+	if c.IsNewKey {
+		s, ok = old.AcceptOffer(c.Ballot, c.NextBallot)
+	}
 	if !ok {
 		l.Unlock()
-		return r.rejectBallot(c, old.Promised)
+		return r.rejectBallot(c, max(old.Promised, c.Ballot)) // A lower ballot would not make the coordinator retry
 	}
 	c.HighestBallot = s.Promised
 	if s == old { // A duplicate request, but the first write may not be durable yet
@@ -291,6 +301,9 @@ func (r *Local) writeAndUnlock(c *Call, l *keyLock, f *store.ReadResult) bool {
 	case restore:
 		r.markRestored(c)
 	default:
+		if len(rec.CausalMeta) == 0 {
+			l.promises.Forget(c.Key, rec.Promise)
+		}
 		r.Corrupt.clearKey(c.Bucket, c.Key)
 		if r.Observer != nil && rec.Ballot != f.Record.Ballot {
 			r.Observer.OnWrite(c.Bucket, c.Hash, c.Key, rec)

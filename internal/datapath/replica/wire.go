@@ -61,6 +61,9 @@ const (
 	// flagValueOf means that Call.ValueOf follows, or that the error is ErrValueMissing. It requires
 	// feature level 6.
 	flagValueOf
+
+	// flagNewKey is Call.IsNewKey. It occurs only in requests, and requires feature level 8.
+	flagNewKey = flagTombstone
 )
 
 const (
@@ -79,6 +82,9 @@ func appendRequest(dst []byte, msg msgType, c *Call) []byte {
 	}
 	if c.Reserved && (msg == msgPrepare || msg == msgAccept) {
 		flags |= flagReserved
+	}
+	if c.IsNewKey && (msg == msgPrepare || msg == msgAccept) {
+		flags |= flagNewKey
 	}
 	if !c.ValueOf.IsZero() && msg.isWrite() {
 		flags |= flagValueOf
@@ -165,6 +171,7 @@ func readRequest(b []byte, c *Call) (msgType, error) {
 	flags := r.U8()
 	c.NoValue, c.Fetched = msg != msgAccept && flags&flagNoValue != 0, msg == msgAccept && flags&flagFetched != 0
 	c.Reserved = (msg == msgPrepare || msg == msgAccept) && flags&flagReserved != 0
+	c.IsNewKey = (msg == msgPrepare || msg == msgAccept) && flags&flagNewKey != 0
 	access := r.U32()
 	c.Key, c.Accessed = r.Key(), 0
 	c.ValueOf = Version{}

@@ -35,6 +35,9 @@ func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
 	for i := 0; readOnly && i < len(ops); i++ {
 		readOnly = command.IsReadOnly(&ops[i])
 	}
+	for i := 0; !readOnly && i < len(ops); i++ {
+		ops[i].NoRedirect = command.IsReadOnly(&ops[i]) // A later write would overtake a redirected read
+	}
 	direct := readOnly && r.canReadDirectly(ops)
 	start := time.Now() // Local time counts against the timeout
 	if r.isAllLocal(top, ops, readOnly, direct) {

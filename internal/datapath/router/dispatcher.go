@@ -92,7 +92,11 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			continue
 		}
 		mode, end := top.Mode(ns), start+1
-		for end < len(b.Ops) {
+		if mode != topology.Strong && b.Ops[start].Kind == command.Run { // The sender missed a change of mode
+			b.Results = append(b.Results, unkai.Result{Status: unkai.Failed, Err: replica.ErrModeChanging})
+			continue
+		}
+		for end < len(b.Ops) && (mode == topology.Strong || b.Ops[end].Kind != command.Run) {
 			if ns := top.Locate(&b.Ops[end]).Namespace; top.Mode(ns) != mode || ns != nil && ns.Change != nil {
 				break
 			}

@@ -282,7 +282,7 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 		node := f.pickNode(top, i)
 		if node == 0 && f.shouldAwaitTopology(i, round) {
 			delete(f.tried, i)
-			f.batch.Ops[i].NoRedirect = f.backoff > 0 // A handover may explain the first pass
+			f.batch.Ops[i].NoRedirect = f.backoff > 0 || !f.readOnly // A handover may explain the first pass
 			remaining = append(remaining, i)
 			continue
 		}

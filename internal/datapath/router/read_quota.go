@@ -178,7 +178,7 @@ func (f *fanout) storeResult(i int, res unkai.Result) {
 	if res.HasKnownValue {
 		return
 	}
-	isBounded := f.readOnly || op.Quota > 0 || f.isSingle
+	isBounded := f.readOnly || op.Quota > 0 || f.isSingle || op.Kind == command.Run
 	if isBounded || f.router.cfg.Gate.HoldValue(res.ValueBytes(), &f.heldBytes) {
 		keepValues(b, i)
 		return

@@ -132,7 +132,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.NoSize = flags&flagNoSize != 0
 	op.NoRedirect = flags&flagNoRedirect != 0
 	op.Background = flags&flagBackground != 0
-	if op.Kind >= unkai.Kinds || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
+	if op.Kind > command.Run || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
 		op.Quota > 0 && !command.IsReadOnly(op) {
 		r.Fail()
 	}

@@ -61,7 +61,8 @@ type Monitor struct {
 	hasSamples atomic.Bool  // A sampler has been in use since the last step
 	lateAfter  atomic.Int64 // The latency from which a sampled request is late
 	view       atomic.Pointer[view]
-	handover   handover
+
+	disruptions atomic.Uint32
 
 	mu        sync.Mutex
 	detector  *slowness.Detector
@@ -166,7 +167,9 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	// A forwarded operation takes up to three round trips.
 	m.lateAfter.Store(int64(time.Millisecond) * (slowness.MinDelay + 3*plan.Distance))
 	hasChanged := m.publish(top, findings, absentees)
-	m.handover.update(m.now(), hasChanged || isAvoided)
+	if hasChanged || isAvoided {
+		m.disruptions.Add(1)
+	}
 	for _, id := range plan.Probes {
 		m.sendProbe(id)
 	}

@@ -2,8 +2,6 @@ package health
 
 import (
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"unkai"
 	"unkai/internal/core/slowness"
@@ -131,24 +129,9 @@ func isReceiver(top *topology.Topology, id unkai.NodeID) bool {
 
 func (m *Monitor) isUp(id unkai.NodeID) bool { return id == m.self || m.network.IsAlive(id) }
 
-// handoverTime is how long processes may disagree after a node has become slow or has recovered.
-const handoverTime = 1500 * time.Millisecond
-
-// handover tracks that period.
-type handover struct {
-	isActive atomic.Bool
-	until    time.Duration // Only Run uses it
-}
-
-func (h *handover) update(now time.Duration, restart bool) {
-	if restart {
-		h.until = now + handoverTime
-	}
-	h.isActive.Store(now < h.until)
-}
-
-// InHandover reports whether another node may be coordinating this node's keys because of slowness.
-func (m *Monitor) InHandover() bool { return m.handover.isActive.Load() }
+// Disruptions returns a counter that rises when requests start or stop avoiding a node. It keeps rising
+// while any node avoids this one, because that node's writes do not wait for it.
+func (m *Monitor) Disruptions() uint32 { return m.disruptions.Load() }
 
 type fastNetwork struct {
 	peer.Network

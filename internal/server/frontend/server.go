@@ -27,7 +27,6 @@ type Server struct {
 	workspaces    atomic.Uint32 // The number created so far
 	replyQueues   []replyQueue
 	open          atomic.Int64
-	requests      atomic.Int64 // Started by TryGo
 	largeBatches  atomic.Int64 // Running batches with more than manyOps operations
 	total         serverCounters
 	countsAtReset CommandCounts // Guarded by mu
@@ -222,21 +221,6 @@ func (s *Server) beginRequest() bool {
 		s.active.Add(1)
 	}
 	return !s.closing
-}
-
-// TryGo runs a request in a goroutine that Shutdown waits for. It returns false during shutdown, or
-// if Config.MaxConns such requests are running.
-func (s *Server) TryGo(request func()) bool {
-	if s.requests.Add(1) > int64(s.cfg.MaxConns) || !s.beginRequest() {
-		s.requests.Add(-1)
-		return false
-	}
-	go func() {
-		defer s.active.Done()
-		defer s.requests.Add(-1)
-		request()
-	}()
-	return true
 }
 
 // LogWarning logs a message at most once per minute, for events that many clients can cause at once.

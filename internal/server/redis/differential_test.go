@@ -193,12 +193,12 @@ func TestRepliesMatchRedis(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newTestServer(t, allowNonAtomic)
 			groups := append([][]string{keyTemplates}, collectionTemplates...)
-			switch node := s; seed % 3 {
+			switch seed % 3 {
 			case 0:
 				groups = groups[:1]
 				s.setFeatureLevel(5)
 			case 1:
-				s = newForwardingServer(node, node.newNetwork(), "a", "b")
+				s.enablePrograms()
 			}
 			ours, theirs := s.dial(), redistest.Dial(t, addr)
 			g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}

@@ -23,6 +23,7 @@ import (
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/test/peertest"
 	"unkai/internal/test/redistest"
 
 	"go.uber.org/goleak"
@@ -39,6 +40,7 @@ type testServer struct {
 	t      *testing.T
 	addr   string // Empty until a client dials
 
+	programs   *Interpreter // See enablePrograms
 	wantPanics int64
 
 	// intercept, if set, runs before each operation. It may return the result.
@@ -54,7 +56,7 @@ type testServer struct {
 
 func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *testServer {
 	s := &testServer{t: t, now: time.Now().UnixMilli(), items: map[string]unkai.Item{}}
-	s.setFeatureLevel(topology.MaxFeatureLevel)
+	s.setFeatureLevel(topology.CollectionsLevel)
 	shared := frontend.Config{
 		Handler:     s,
 		Lister:      s,
@@ -68,6 +70,8 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		MaxValueLen: 1 << 20,
 	}
 	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Self: 1, Topology: s.top.Load, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
+	cfg.Network = new(peertest.Network)
+	cfg.AcceptsPrograms = func(unkai.NodeID) bool { return false }
 	for _, option := range options {
 		option(&shared, &cfg)
 	}
@@ -154,12 +158,17 @@ func (s *testServer) apply(op *unkai.Op) *unkai.Result {
 	defer s.mu.Unlock()
 	s.cas++
 	it, res := s.items[string(op.Key)], new(unkai.Result)
-	command.Env{Now: s.now, CAS: s.cas, MaxValueLen: 1 << 20}.ApplyInPlace(&it, op, res, nil)
+	env := command.Env{Now: s.now, CAS: s.cas, MaxValueLen: 1 << 20}
+	if op.Kind == command.Run {
+		env.ApplyProgram(s.programs, &it, op, res, nil)
+	} else {
+		env.ApplyInPlace(&it, op, res, nil)
+	}
 	it.Value = bytes.Clone(it.Value)
 	if s.items[string(op.Key)] = it; !it.Exists() {
 		delete(s.items, string(op.Key))
 	}
-	if op.Kind != unkai.Get || op.NoValue {
+	if op.Kind != unkai.Get && op.Kind != command.Run || op.NoValue {
 		res.Item.Value = nil
 	}
 	return res

@@ -159,9 +159,11 @@ func TestScriptDerivesKeyFromTime(t *testing.T) {
 		now.Store(8000)
 		return nil
 	})
-	for i, s := range []*testServer{node, newForwardingServer(node, node.newNetwork(), "k7")} {
+	for i := range 2 {
 		now.Store(7999)
-		s.pipe().Want("EVAL return(redis.call('incr',KEYS[1]..redis.call('time')[1])) 1 k", fmt.Sprint(":", i+1))
+		node.pipe().Want("EVAL return(redis.call('incr',KEYS[1]..redis.call('time')[1])) 1 k", fmt.Sprint(":", i+1))
+		node.enablePrograms()
+		node.server.queues.scripts.clock.last.Store(0) // The time goes back
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 
 	"unkai/internal/core/resp"
-	"unkai/internal/server/frontend"
 )
 
 const (
@@ -15,31 +14,37 @@ const (
 	valueOverhead = 64
 )
 
+// budget is the frontend's buffer budget, or a program's allowance.
+type budget interface {
+	Reserve(bytes int) bool
+	Release(bytes int)
+}
+
 // reservation is memory that counts against the buffer budget. The zero value is empty.
 type reservation struct{ bytes int }
 
 func (r reservation) charged() int { return max(r.bytes-freeBytes, 0) }
 
 // grow adds n bytes, if the budget has space.
-func (r *reservation) grow(front *frontend.Server, n int) bool {
+func (r *reservation) grow(b budget, n int) bool {
 	grown := reservation{r.bytes + n}
-	if more := grown.charged() - r.charged(); more > 0 && !front.Reserve(more) {
+	if more := grown.charged() - r.charged(); more > 0 && !b.Reserve(more) {
 		return false
 	}
 	*r = grown
 	return true
 }
 
-func (r *reservation) release(front *frontend.Server) {
+func (r *reservation) release(b budget) {
 	if n := r.charged(); n > 0 {
-		front.Release(n)
+		b.Release(n)
 	}
 	r.bytes = 0
 }
 
 // keep returns a copy of v that references no request or item, if the budget has space.
-func (r *reservation) keep(front *frontend.Server, v resp.Value) (resp.Value, bool) {
-	if !r.grow(front, sizeOf(v)) {
+func (r *reservation) keep(b budget, v resp.Value) (resp.Value, bool) {
+	if !r.grow(b, sizeOf(v)) {
 		return resp.Null, false
 	}
 	return cloneValue(v), true

@@ -15,16 +15,14 @@ import (
 
 var errTimeout = errors.New("timed out behind other commands on this key")
 
-// queues holds a queue for each key that has unfinished tasks. A connection waits for its tasks, so
-// the connection limit bounds their number.
+// queues runs the tasks that no round runs, as a read and a conditional write. It holds a queue for each key
+// that has unfinished tasks, so that the clients of one process do not conflict. A connection waits for its
+// tasks, so the connection limit bounds their number.
 type queues struct {
-	front     *frontend.Server
-	shared    frontend.Config
-	timeout   time.Duration
-	forwarder *forwarder
-	scripts   scriptRunner
-	slowLog   *activity.SlowLog
-	batches   sync.Pool // Of *roundBatches
+	*taskRunner
+	timeout time.Duration
+	slowLog *activity.SlowLog
+	batches sync.Pool // Of *roundBatches
 
 	mu    sync.Mutex
 	byKey map[string]*queue
@@ -42,9 +40,12 @@ type queue struct {
 }
 
 func newQueues(front *frontend.Server, cfg Config) *queues {
-	qs := &queues{front: front, shared: front.Config(), timeout: cfg.Timeout, slowLog: cfg.SlowLog, byKey: map[string]*queue{}}
-	qs.forwarder = &forwarder{Config: cfg, front: front, contended: map[string]contention{}}
-	qs.scripts = scriptRunner{scripts: cfg.Scripts, running: make(chan struct{}, maxRunningScripts), clock: new(microClock)}
+	qs := &queues{
+		taskRunner: newTaskRunner(front, cfg.Scripts, cfg.Topology),
+		timeout:    cfg.Timeout,
+		slowLog:    cfg.SlowLog,
+		byKey:      map[string]*queue{},
+	}
 	qs.batches.New = func() any { return new(roundBatches) }
 	return qs
 }
@@ -56,20 +57,10 @@ func (qs *queues) run(sender unkai.BatchSender, tasks []*task) {
 	start := time.Now()
 	for _, t := range tasks {
 		t.done, t.arrival, t.deadline = &done, start, start.Add(qs.timeout)
-		if !t.isForwarded || t.maxValueLen > qs.shared.MaxValueLen {
-			t.maxValueLen = qs.shared.MaxValueLen
-		}
 	}
-	var local []*queue
-	for _, q := range qs.enqueue(tasks) {
-		if qs.forwarder.findTarget(q.key) == 0 {
-			local = append(local, q)
-		} else {
-			go qs.runUntilIdle(q)
-		}
-	}
-	qs.runRound(sender, local...)
-	for _, q := range local {
+	created := qs.enqueue(tasks)
+	qs.runRound(sender, created...)
+	for _, q := range created {
 		if !qs.removeIfIdle(q) {
 			go qs.runUntilIdle(q)
 		}
@@ -104,11 +95,8 @@ func (qs *queues) enqueue(tasks []*task) (created []*queue) {
 	return created
 }
 
-// isBusy reports whether this process or the key's coordinator is likely to be running its queue.
+// isBusy reports whether this process is running a key's queue.
 func (qs *queues) isBusy(key []byte) bool {
-	if qs.forwarder.findTarget(key) != 0 {
-		return true
-	}
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	return qs.byKey[string(key)] != nil
@@ -116,14 +104,9 @@ func (qs *queues) isBusy(key []byte) bool {
 
 func (qs *queues) runUntilIdle(q *queue) {
 	for {
-		qs.takeArrived(q)
-		if n := qs.forwarder.forward(q.key, q.tasks); n > 0 {
-			q.finish(n)
-		} else {
-			start := time.Now()
-			qs.runRound(nil, q)
-			q.backOff(time.Since(start))
-		}
+		start := time.Now()
+		qs.runRound(nil, q)
+		q.backOff(time.Since(start))
 		if qs.removeIfIdle(q) {
 			return
 		}

@@ -1,14 +1,10 @@
 package redis
 
 import (
-	"math/rand/v2"
 	"time"
 
 	"unkai"
-	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
-	"unkai/internal/core/terms"
-	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
 )
 
@@ -71,66 +67,30 @@ func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 
 var noMemoryResult = unkai.Result{Status: unkai.Failed, Err: frontend.ErrNoBufferMemory}
 
-func (qs *queues) newEnv() rediscmd.Env {
-	top := qs.forwarder.Topology()
-	return rediscmd.Env{
-		Now:               qs.shared.Now(),
-		Seed:              rand.Uint64(),
-		AllowsCollections: top.FeatureLevel() >= topology.CollectionsLevel,
-		AwaitsBackup:      top.DataLoss.Epoch != 0,
-	}
-}
-
 // prepareWrite applies q's tasks to the item that was read. If they change it, it adds a write that
 // succeeds only if the key still has that version.
 func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
-	k := &rediscmd.Key{Env: qs.newEnv()}
-	var explicitTerms []byte
-	if read.Status == unkai.OK {
-		k.Load(&read.Item)
-		explicitTerms, k.Value = terms.SplitRawValue(k.Value)
-	}
-	loaded := versionOf(read)
-	if qs.applyTasks(q, k, loaded); q.applied == 0 {
+	k := qs.loadKey(&read.Item)
+	if qs.applyTasks(q, k); q.applied == 0 {
 		return
 	}
 	if !b.memory.grow(qs.front, len(k.Value)) {
 		q.failTasks(q.applied, &noMemoryResult)
 		return
 	}
-	op := b.writes.Add()
-	*op = unkai.Op{Kind: unkai.Set, Key: q.key, Value: k.Value, Flags: k.Flags, Expiry: k.Expiry}
-	switch {
-	case read.Status != unkai.OK && k.Exists:
-		op.Kind = unkai.Add
-	case read.Status != unkai.OK && k.AwaitsBackup:
-		*op = unkai.Op{Kind: unkai.Delete, Key: q.key, Compare: true} // Leaves a tombstone if the key is still absent
-	case read.Status != unkai.OK: // The tasks created the key and deleted it, so it must still be absent
-		*op = rediscmd.NewMetadataRead(q.key)
-	case !k.Exists:
-		op.Kind = unkai.Delete
-	case len(explicitTerms) > 0 && !k.Replaced:
-		op.Value, op.Kept = append(terms.AppendExplicit(nil, explicitTerms), k.Value...), true
-	}
-	if read.Status == unkai.OK {
-		op.Compare, op.CAS = true, loaded.cas
-		op.CompareExpiry, op.ReadExpiry = true, loaded.expiry
-		if k.AwaitsBackup && k.Exists && !k.Updated {
-			op.NewCAS = loaded.cas // As with a touch, a merge must not treat the value as new
-		}
-	}
+	*b.writes.Add() = k.newWrite(q.key)
 	b.writers = append(b.writers, q)
 }
 
 // applyTasks runs tasks in order. Those before the first change take effect at the read, so they are
 // finished. The others take effect at the commit, which tasks that arrived during the read can join.
-func (qs *queues) applyTasks(q *queue, k *rediscmd.Key, loaded version) {
+func (qs *queues) applyTasks(q *queue, k *loadedKey) {
 	start := time.Now()
 	var elapsed time.Duration
 	for q.applied = 0; q.applied < len(q.tasks) && elapsed <= maxApplyTime; {
 		t := q.tasks[q.applied]
 		t.waited = max(q.roundStart.Sub(t.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(t.arrival))
-		t.apply(k, loaded, qs.front, qs.scripts)
+		qs.apply(t, k, qs.front)
 		t.ran = time.Since(start) - elapsed
 		elapsed += t.ran
 		if k.Changes == 0 {
@@ -159,7 +119,6 @@ func (qs *queues) commit(b *roundBatches) {
 		case res.Status == unkai.TooLarge:
 			q.failTasks(q.applied, &unkai.Result{Status: unkai.Failed, Err: resp.ErrArgTooLarge})
 		default:
-			qs.forwarder.recordConflict(q.key)
 			for _, t := range q.tasks[:q.applied] {
 				t.conflicts++
 			}

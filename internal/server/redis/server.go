@@ -8,16 +8,19 @@
 //
 //   - A fixed reply.
 //   - An unkai.Op, if one operation has the command's effect, as for GET, SET and DEL.
-//   - A task: any other command, a script or a transaction. The key's queue reads the item, applies
-//     the waiting tasks, and commits them with one conditional write.
+//   - A task: any other command, a script or a transaction. It runs in its key's round on the
+//     coordinator (programs.go, interpreter.go).
 //
-// A command with several keys runs as one step per key, and its replies are merged. The tasks of a
-// contended key are forwarded to the queue on its coordinator.
+// A task runs in a queue of this process instead (queue.go) if it only reads, or if the coordinator
+// cannot run it. The queue reads the item, applies the waiting tasks, and commits them with one
+// conditional write.
+//
+// A command with several keys runs as one step per key, and its replies are merged.
 //
 // # Invariants
 //
 //   - A connection's steps on one key take effect in order. Its stages run one at a time.
-//   - A task takes effect at most once: the queue retries a conflict, but never a failed write.
+//   - A task takes effect at most once. It runs again only after a result that shows no effect.
 //   - A failure is the reply to the whole request. It is never an element of an array, where client
 //     libraries would treat it as a miss.
 //   - Queued commands and unsent replies count against the frontend's buffer budget.
@@ -84,6 +87,9 @@ type Config struct {
 	Self     unkai.NodeID
 	Network  peer.Network
 	Topology func() *topology.Topology
+	// AcceptsPrograms reports whether a node runs a release that knows programs. It is used until the
+	// feature level shows that all do.
+	AcceptsPrograms func(unkai.NodeID) bool
 	// ClearPrefix removes the keys with a prefix, but keeps those that start with a non-nil except.
 	// The errors are those of frontend.Config.FlushAll.
 	ClearPrefix func(ctx context.Context, prefix, except []byte) error
@@ -102,6 +108,8 @@ type Server struct {
 	shared     frontend.Config
 	queues     *queues
 	workspaces sync.Pool // Of *workspace
+	// withoutScripts maps the ID of each node that has refused a script to its boot ID.
+	withoutScripts sync.Map
 }
 
 // New returns a Server. Pass its NewConn to front.Serve.

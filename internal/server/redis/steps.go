@@ -146,7 +146,7 @@ func (c *conn) runSteps() {
 	if len(c.tasks) > 0 {
 		c.convertOpsToTasks()
 		start := c.s.front.Uptime()
-		c.RunCommand(func() { c.s.queues.run(c.Conn, c.tasks) })
+		c.RunCommand(func() { c.s.runTasks(c.Conn, c.tasks) })
 		c.countTasks(c.s.front.Uptime() - start)
 	}
 	pending := c.deliverFinished(c.steps)
@@ -168,7 +168,7 @@ func (c *conn) resetSteps() {
 	c.Batch.Reset()
 }
 
-// convertOpsToTasks moves the operations on keys that also have a task to the queue. That keeps
+// convertOpsToTasks converts the operations on keys that also have a task. That keeps
 // each key's steps in order, and commits them together.
 func (c *conn) convertOpsToTasks() {
 	ops := c.Batch.Ops

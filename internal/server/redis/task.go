@@ -58,11 +58,9 @@ type task struct {
 	isExec       bool     // The reply is the array of the calls' replies
 	watched      *version // If set, the calls run only if the key has this version
 	isEventual   bool     // The key is always-writable, so a script may only read it
-	isForwarded  bool     // The task came from another process
 	isScriptPart bool     // The first error of a call ends the task, and is its reply
-	maxValueLen  int      // Of the process that received the task
 
-	// The queue owns the remaining fields until it signals done.
+	// A queue owns the remaining fields until it signals done.
 	arrival   time.Time
 	deadline  time.Time
 	done      *sync.WaitGroup
@@ -87,8 +85,27 @@ func newTask(key []byte, c call) *task { return &task{key: key, calls: []call{c}
 
 func (t *task) mayWrite() bool { return slices.ContainsFunc(t.calls, call.mayWrite) }
 
-// canForward reports whether another node may run the task. A request does not carry isScriptPart.
-func (t *task) canForward() bool { return !t.isForwarded && (!t.isScriptPart || len(t.calls) == 1) }
+func (t *task) hasScript() bool {
+	return slices.ContainsFunc(t.calls, func(c call) bool { return c.script != nil })
+}
+
+// isHuge reports whether a copy of the task's arguments would exceed the memory of a batch of programs.
+func (t *task) isHuge() bool {
+	bytes := 0
+	count := func(args ...[]byte) {
+		for _, arg := range args {
+			bytes += len(arg) + 1
+		}
+	}
+	for _, c := range t.calls {
+		if count(c.args...); c.script != nil {
+			count(c.script.source)
+			count(c.script.keys...)
+			count(c.script.args...)
+		}
+	}
+	return bytes > maxProgramBatch
+}
 
 func (t *task) isLate() bool { return time.Until(t.deadline) < 0 }
 
@@ -112,17 +129,17 @@ func (t *task) loseReply(err error) {
 	}
 }
 
-// apply runs the task on k, which was loaded at the given version.
-func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server, runner scriptRunner) {
-	t.memory.release(front)
+// apply runs a task, and reserves its reply in b.
+func (r *taskRunner) apply(t *task, key *loadedKey, b budget) {
+	k, loaded := &key.Key, key.loaded
+	t.memory.release(b)
 	t.outcome = outcome{status: unkai.OK}
 	if t.watched != nil && (k.Changes > 0 || *t.watched != loaded) {
 		t.reply = resp.NullArray
 		return
 	}
-	k.MaxValueLen = t.maxValueLen
 	before := *k
-	if err := t.runCalls(k, front, runner); err != nil {
+	if err := r.runCalls(t, k, b); err != nil {
 		*k = before
 		t.fail(err)
 		return
@@ -132,10 +149,10 @@ func (t *task) apply(k *rediscmd.Key, loaded version, front *frontend.Server, ru
 	}
 }
 
-func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server, runner scriptRunner) (err error) {
-	defer func() { // The calls change only k, so the queue can continue
+func (r *taskRunner) runCalls(t *task, k *rediscmd.Key, b budget) (err error) {
+	defer func() { // The calls change only k, so the other tasks can continue
 		if p := recover(); p != nil {
-			front.RecordPanic("a Redis command failed after a panic", slog.Any("panic", p))
+			r.front.RecordPanic("a Redis command failed after a panic", slog.Any("panic", p))
 			err = errPanic
 		}
 	}()
@@ -146,7 +163,7 @@ func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server, runner scriptRu
 		case t.work > maxTaskWork:
 			return errTooMuchWork
 		case call.script != nil:
-			t.reply = t.runScript(runner, call.script, k, runner.clock.read(k.Now))
+			t.reply = t.runScript(r.scripts, call.script, k, r.scripts.clock.read(k.Now))
 		default:
 			t.reply = call.cmd.Run(k, call.args)
 		}
@@ -154,7 +171,7 @@ func (t *task) runCalls(k *rediscmd.Key, front *frontend.Server, runner scriptRu
 			return errRunTimeout
 		}
 		var ok bool
-		if t.reply, ok = t.memory.keep(front, t.reply); !ok {
+		if t.reply, ok = t.memory.keep(b, t.reply); !ok {
 			return frontend.ErrNoBufferMemory
 		}
 		if !t.isExec || t.isScriptPart && t.reply.IsError() {

@@ -3,28 +3,24 @@ package redis
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"slices"
 
 	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 	"unkai/internal/core/wire"
-	"unkai/internal/peer"
-	"unkai/internal/server/frontend"
 )
 
-// A peer.MsgRedis request consists of wireVersion, a key, the sender's maximum value size, and tasks.
-// The response has one outcome for each task.
-const wireVersion = 1
+// A program consists of a byte that marks scripts, the sender's maximum value size, and tasks. Its output has
+// one outcome for each task that has run.
 
 const (
-	// A request of this size does not move to the connection for bulk data.
-	maxForwardedBytes = peer.LargeBodyLen
-	// maxForwardedReplyBytes leaves space in a response for the errors that replace further replies.
-	maxForwardedReplyBytes = peer.MaxBodyLen / 2
-	maxReplyDepth          = 256
+	// maxProgramBytes is the size at which a program takes no further task.
+	maxProgramBytes = 64 << 10
+	maxReplyDepth   = 256
 )
+
+func hasScripts(program []byte) bool { return len(program) > 0 && program[0] != 0 }
 
 func appendBool(dst []byte, b bool) []byte {
 	if b {
@@ -61,30 +57,28 @@ func readArgs(r *wire.Reader) [][]byte {
 	return args
 }
 
-// encodeTasks returns a request with the first n tasks. It stops at a task that does not fit or
-// cannot be forwarded.
-func encodeTasks(key []byte, tasks []*task) (request []byte, n int) {
-	request = appendLen(wire.AppendKey([]byte{wireVersion}, key), tasks[0].maxValueLen)
-	var sent []string // The SHA-1 of each script in the request
-	for ; n < len(tasks) && tasks[n].canForward(); n++ {
+// appendProgram appends a program with the first n tasks, and at least one.
+func appendProgram(dst []byte, tasks []*task, maxValueLen int) (_ []byte, n int) {
+	start := len(dst)
+	dst = appendLen(appendBool(dst, slices.ContainsFunc(tasks, (*task).hasScript)), maxValueLen)
+	var sent []string // The SHA-1 of each script in the program
+	for ; n < len(tasks) && len(dst)-start < maxProgramBytes; n++ {
 		t := tasks[n]
-		next := appendBool(appendBool(request, t.isExec), t.watched != nil)
-		if t.watched != nil {
-			next = binary.AppendVarint(wire.AppendU64(next, t.watched.cas), t.watched.expiry)
+		dst = appendBool(dst, t.isExec)
+		dst = appendBool(dst, t.isScriptPart)
+		if dst = appendBool(dst, t.watched != nil); t.watched != nil {
+			dst = binary.AppendVarint(wire.AppendU64(dst, t.watched.cas), t.watched.expiry)
 		}
-		next = appendLen(next, len(t.calls))
+		dst = appendLen(dst, len(t.calls))
 		for _, c := range t.calls {
-			if next = appendCall(next, c, &sent); len(next) > maxForwardedBytes {
-				return request, n
-			}
+			dst = appendCall(dst, c, &sent)
 		}
-		request = next
 	}
-	return request, n
+	return dst, n
 }
 
-// appendCall encodes a script as an empty command and an index into sent. The source follows the
-// first use of an index.
+// appendCall encodes a script as an empty command and an index into sent. The SHA-1 and the source
+// follow the first use of an index.
 func appendCall(dst []byte, c call, sent *[]string) []byte {
 	s := c.script
 	if dst = appendArgs(dst, c.args); s == nil {
@@ -93,37 +87,39 @@ func appendCall(dst []byte, c call, sent *[]string) []byte {
 	if i := slices.Index(*sent, s.sha); i >= 0 {
 		dst = appendLen(dst, i)
 	} else {
-		dst = wire.AppendBytes(appendLen(dst, len(*sent)), s.source)
+		dst = wire.AppendBytes(appendLen(dst, len(*sent)), []byte(s.sha))
+		dst = wire.AppendBytes(dst, s.source)
 		*sent = append(*sent, s.sha)
 	}
 	dst = wire.AppendBytes(appendBool(dst, s.readOnly), s.keyName)
-	dst = binary.AppendVarint(dst, s.keyTime/1000)
+	dst = binary.AppendVarint(dst, s.keyTime)
 	return appendArgs(appendArgs(dst, s.keys), s.args)
 }
 
-// decodeTasks returns at least one task. The tasks alias request.
-func decodeTasks(request []byte, scripts Scripts) (tasks []*task, _ error) {
-	r := wire.NewReader(request)
-	format, key, maxValueLen := r.U8(), r.Key(), min(r.Uvarint(), unkai.MaxValueLen)
-	if format != wireVersion || len(key) == 0 || len(key) > unkai.MaxKeyLen || r.Len() == 0 || r.Len() > 2*maxForwardedBytes {
-		r.Fail()
-	}
+// decodeProgram returns at least one task. The tasks alias program.
+func decodeProgram(program []byte) (tasks []task, maxValueLen int, _ error) {
+	r := wire.NewReader(program)
+	r.U8()
+	maxValueLen = int(min(r.Uvarint(), unkai.MaxValueLen))
 	var loaded []scriptCall
 	for r.Len() > 0 {
-		t := &task{key: key, maxValueLen: int(maxValueLen), isForwarded: true, isExec: r.U8() != 0}
+		t := task{isExec: r.U8() != 0, isScriptPart: r.U8() != 0}
 		if r.U8() != 0 {
 			t.watched = &version{cas: r.U64(), expiry: r.Varint()}
 		}
 		for n := readLen(r); n > 0 && !r.Failed(); n-- {
-			t.calls = append(t.calls, readCall(r, scripts, &loaded))
+			t.calls = append(t.calls, readCall(r, &loaded))
 		}
 		tasks = append(tasks, t)
 	}
-	return tasks, r.Finish()
+	if len(tasks) == 0 || len(loaded) > 0 && !hasScripts(program) {
+		r.Fail()
+	}
+	return tasks, maxValueLen, r.Finish()
 }
 
 // readCall fails r if this release cannot run the call.
-func readCall(r *wire.Reader, scripts Scripts, loaded *[]scriptCall) (c call) {
+func readCall(r *wire.Reader, loaded *[]scriptCall) (c call) {
 	if c.args = readArgs(r); len(c.args) > 0 {
 		if c.cmd = rediscmd.Lookup(c.args[0]); c.cmd == nil || c.cmd.Class != rediscmd.Keyed || !c.cmd.AcceptsLen(len(c.args)) {
 			r.Fail()
@@ -132,10 +128,7 @@ func readCall(r *wire.Reader, scripts Scripts, loaded *[]scriptCall) (c call) {
 	}
 	i := r.Uvarint()
 	if i == uint64(len(*loaded)) {
-		source := r.Bytes()
-		if sha, _, err := scripts.Load(source); err == nil {
-			*loaded = append(*loaded, scriptCall{sha: sha, source: source})
-		}
+		*loaded = append(*loaded, scriptCall{sha: string(r.Bytes()), source: r.Bytes()})
 	}
 	if i >= uint64(len(*loaded)) {
 		r.Fail()
@@ -143,38 +136,38 @@ func readCall(r *wire.Reader, scripts Scripts, loaded *[]scriptCall) (c call) {
 	}
 	s := (*loaded)[i]
 	s.readOnly = r.U8() != 0
-	s.keyName, s.keyTime = r.Bytes(), r.Varint()*1000
+	s.keyName, s.keyTime = r.Bytes(), r.Varint()
 	s.keys, s.args = readArgs(r), readArgs(r)
 	c.script = &s
 	return c
 }
 
-func encodeOutcomes(tasks []*task) (response []byte) {
-	for _, t := range tasks {
-		if t.err == nil && len(response)+sizeOf(t.reply) > maxForwardedReplyBytes {
-			t.loseReply(frontend.ErrNoBufferMemory)
-		}
-		response = appendBool(appendBool(append(response, byte(t.status)), t.wrote), t.logged)
-		if t.err != nil {
-			response = wire.AppendBytes(response, []byte(t.err.Error()))
-		} else {
-			response = appendValue(response, t.reply)
-		}
+// taskErrors are the errors with which a task can fail in a round. An outcome holds the index.
+var taskErrors = []error{errPanic, errTooMuchWork, errRunTimeout}
+
+func appendOutcome(dst []byte, t *task) []byte {
+	dst = appendBool(append(dst, byte(t.status)), t.wrote)
+	if t.err != nil {
+		return append(dst, byte(max(slices.Index(taskErrors, t.err), 0)))
 	}
-	return response
+	return appendValue(dst, t.reply)
 }
 
-func decodeOutcomes(response []byte, tasks []*task) error {
-	r := wire.NewReader(response)
-	for _, t := range tasks {
-		t.outcome = outcome{status: unkai.Status(r.U8()), wrote: r.U8() != 0, logged: r.U8() != 0}
-		if t.status == unkai.Failed || t.status == unkai.InDoubt {
-			t.err = errors.New(string(r.Bytes()))
-		} else {
+// decodeOutcomes sets the outcomes of the first n tasks, and at least of one.
+func decodeOutcomes(output []byte, tasks []*task) (n int, _ error) {
+	r := wire.NewReader(output)
+	for ; n == 0 || n < len(tasks) && r.Len() > 0; n++ {
+		t := tasks[n]
+		t.outcome = outcome{status: unkai.Status(r.U8()), wrote: r.U8() != 0}
+		if t.status != unkai.Failed {
 			t.reply = readValue(r, 0)
+		} else if i := int(r.U8()); i < len(taskErrors) {
+			t.err = taskErrors[i]
+		} else {
+			r.Fail()
 		}
 	}
-	return r.Finish()
+	return n, r.Finish()
 }
 
 func appendValue(dst []byte, v resp.Value) []byte {

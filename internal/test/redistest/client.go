@@ -25,6 +25,9 @@ func New(t testing.TB, conn net.Conn) *Client {
 	return &Client{Conn: conn, t: t, r: bufio.NewReader(conn)}
 }
 
+// Wrap returns a client that belongs to no test. It does not support Want.
+func Wrap(conn net.Conn) *Client { return &Client{Conn: conn, r: bufio.NewReader(conn)} }
+
 // Dial connects to a server.
 func Dial(t testing.TB, addr string) *Client {
 	t.Helper()
@@ -62,15 +65,30 @@ func (c *Client) Do(args ...string) string { return c.Pipeline(args)[0] }
 // "..." is a prefix.
 func (c *Client) Want(pipeline, want string) {
 	c.t.Helper()
-	var requests [][]string
-	for request := range strings.SplitSeq(pipeline, "; ") {
-		requests = append(requests, strings.Split(request, " "))
-	}
-	replies := c.Pipeline(requests...)
+	replies := c.Pipeline(splitPipeline(pipeline)...)
 	got := replies[len(replies)-1]
 	if prefix, isPrefix := strings.CutSuffix(want, "..."); got != want && (!isPrefix || !strings.HasPrefix(got, prefix)) {
 		c.t.Errorf("%.200s:\n got %.300s\nwant %.300s", pipeline, got, want)
 	}
+}
+
+func splitPipeline(pipeline string) (requests [][]string) {
+	for request := range strings.SplitSeq(pipeline, "; ") {
+		requests = append(requests, strings.Split(request, " "))
+	}
+	return requests
+}
+
+// IsMemcached reports whether a request for Send is in lower case, and so belongs to the memcached protocol.
+func IsMemcached(request string) bool { return request[0] >= 'a' }
+
+// Send sends a pipeline as Want does, or one memcached request whose reply is a line.
+func (c *Client) Send(pipeline string) []string {
+	if !IsMemcached(pipeline) {
+		return c.Pipeline(splitPipeline(pipeline)...)
+	}
+	_, _ = io.WriteString(c, pipeline+"\r\n") // The read fails too
+	return []string{c.Receive()}
 }
 
 // Receive reads one reply.

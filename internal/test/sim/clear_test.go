@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"unkai/internal/test/sim"
 	"unkai/internal/test/testenv"
 )
 
@@ -22,9 +21,7 @@ func TestClearPrefix(t *testing.T) {
 			s = nextSeed()
 		}
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
-			if !sim.Seeded() && flag.Lookup("test.run").Value.String() == "" {
-				t.Skip("repeatable only on the seeded runtime; run .ci/run worlds, or select it with -run")
-			}
+			skipUnlessRepeatable(t)
 			cfg := randomConfig(s)
 			cfg.Clear, cfg.List, cfg.Find, cfg.Flush = true, true, true, false
 			cfg.Nodes = max(cfg.Nodes, 3)

@@ -128,6 +128,11 @@ func (sim *Simulation) runClients(d time.Duration) {
 			clients.Go(func() { sim.runCartClient(ctx, i) })
 		}
 	}
+	if len(sim.gatewayPorts) > 0 {
+		for i := range numPortClients {
+			clients.Go(func() { sim.runPortClient(ctx, i) })
+		}
+	}
 	if sim.cfg.Locks {
 		clients.Go(func() { sim.runLockClients(ctx) })
 	}
@@ -159,7 +164,7 @@ func (sim *Simulation) runClient(ctx context.Context, number int) {
 			finishers[i] = sim.result.History.StartOp(number, ops[i])
 		}
 		flushedAt := sim.lastFlush()
-		for i, res := range executeOps(n, stopped, ops) {
+		for i, res := range sim.executeChecked(h, n, stopped, ops...) {
 			finishers[i](res)
 			sim.recordResult(number, h, &ops[i], res, flushedAt)
 			if res.Status == unkai.OK && res.Item.CAS != 0 {

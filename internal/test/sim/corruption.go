@@ -82,6 +82,12 @@ func (e *Engine) SetFull(full bool) {
 	e.mu.Unlock()
 }
 
+func (e *Engine) isFull() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.full
+}
+
 func (d *Disk) hasCorruption(b unkai.Bucket) bool {
 	for _, h := range d.bucket(b).records {
 		if h.corrupt != nil {
@@ -163,6 +169,7 @@ func (sim *Simulation) corruptRecords(h *host) {
 		if len(members) < 3 || slices.Contains(members, 0) || !slices.Contains(members, n.ID()) || sim.hasCorruptionIn(b, h) {
 			continue
 		}
+		h.wasCorrupted = true
 		before := h.durableDisks()
 		key := h.engine.Corrupt(r, b, latent, sim.cfg.Memory && sim.chancePerMille(500)) // internal/store/memory stores values separately
 		if key == "" {

@@ -134,7 +134,7 @@ func (sim *Simulation) runCartClient(ctx context.Context, number int) {
 
 // runOp executes and logs one operation.
 func (c *cartClient) runOp(op unkai.Op) unkai.Result {
-	res := executeOps(c.n, c.stopped, []unkai.Op{op})[0]
+	res := c.sim.executeChecked(c.h, c.n, c.stopped, op)[0]
 	c.sim.mu.Lock()
 	c.sim.countOutcome(res)
 	c.sim.mu.Unlock()

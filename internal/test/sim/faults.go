@@ -92,7 +92,7 @@ func (sim *Simulation) scheduleRestart(h *host, maxDelay time.Duration) {
 	life := h.boot
 	sim.bus.scheduleAfter(time.Duration(sim.bus.rng.Int64N(int64(maxDelay))), &event{name: "restart", do: func() {
 		if h.boot == life && h.endpoint == nil && !h.removed {
-			if sim.chancePerMille(200) {
+			if sim.chancePerMille(200) && !sim.cfg.Ports { // Gateways need one of their seed addresses
 				h.addr += "1" // Change the port
 			}
 			sim.startHost(h)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,9 @@ type host struct {
 	backups      int           // Number of backups taken
 	manual       bool          // Waits for an operator to attach it
 	fenced       bool          // The node has exited because a recovery left it out
+	wasCorrupted bool
+	causes       hostCauses
+	ports        atomic.Pointer[ports] // Nil without Config.Ports
 
 	mu         sync.Mutex
 	node       *node.Node
@@ -64,9 +68,13 @@ func (sim *Simulation) startHost(h *host) {
 	var mu sync.Mutex
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.HTTP, cfg.Peer, cfg.Buckets = dir, "", "", h.addr, buckets
-	cfg.Log = slog.New(slog.DiscardHandler)
-	if sim.cfg.Log != nil {
-		cfg.Log = slog.New(slog.NewTextHandler(sim.cfg.Log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("host", h.number)
+	cfg.Log = sim.newLogger("host", h)
+	cfg.FeatureLevel = cmp.Or(sim.cfg.FeatureLevel, cfg.FeatureLevel)
+	if sim.cfg.Ports {
+		h.ports.Store(newPorts(h))
+		cfg.Listen = memcacheAddr
+		cfg.Redis = newRedisSettings()
+		cfg.Bind = h.ports.Load().bind
 	}
 	if h.manual {
 		cfg.Attach = node.AttachManual
@@ -118,12 +126,9 @@ func (sim *Simulation) startHost(h *host) {
 			cfg.Join = append(cfg.Join, o.addr)
 		}
 	}
-	e := &endpoint{sim: sim, host: h, addr: h.addr, bootID: uint64(h.boot), addrs: map[unkai.NodeID]string{}, up: map[unkai.NodeID]uint64{}}
+	e := sim.newEndpoint(h)
 	cfg.Network = func(self unkai.NodeID) peer.Network {
-		e.id = self
-		sim.mu.Lock()
-		sim.hostByID[self] = h
-		sim.mu.Unlock()
+		e.register(self)
 		sim.bus.submitEvent(&event{name: "boot", from: self, schedule: func(*event) {
 			h.endpoint = e
 			sim.recheckLinks()
@@ -166,6 +171,13 @@ func (sim *Simulation) startHost(h *host) {
 			sim.runOnBus(0, "exited", func() { sim.onNodeExit(h, stopped, n.Err()) })
 		}
 	})
+}
+
+func (sim *Simulation) newLogger(process string, h *host) *slog.Logger {
+	if sim.cfg.Log == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	return slog.New(slog.NewTextHandler(sim.cfg.Log, &slog.HandlerOptions{Level: slog.LevelDebug})).With(process, h.number)
 }
 
 // reserveFirstCounter creates a data directory whose ballots start at Config.FirstCounter.
@@ -232,6 +244,19 @@ func (sim *Simulation) stopCrashedNode(n *node.Node) {
 
 // crashHost stops h's node as a power loss would.
 func (sim *Simulation) crashHost(h *host) {
+	if h.endpoint == nil {
+		return
+	}
+	h.markDisturbed(time.Now())
+	if p := h.ports.Load(); p != nil {
+		p.crashed.Store(true)
+	}
+	sim.endProcess(h)
+}
+
+// endProcess ends the current boot of h.
+func (sim *Simulation) endProcess(h *host) {
+	h.causes.downAt = time.Now()
 	e := h.endpoint
 	if e == nil {
 		return
@@ -241,10 +266,8 @@ func (sim *Simulation) crashHost(h *host) {
 	e.dead = true
 	e.mu.Unlock()
 	e.failCalls(0)
-	for _, o := range sim.hosts {
-		if o.endpoint != nil {
-			o.endpoint.failCalls(e.id)
-		}
+	for _, o := range sim.liveEndpoints() {
+		o.failCalls(e.id)
 	}
 	h.mu.Lock()
 	h.node = nil

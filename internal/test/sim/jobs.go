@@ -91,6 +91,7 @@ func (sim *Simulation) onNodeRemoved(h *host, stopped chan struct{}) {
 	}
 	sim.logf("REMOVED host %d", h.number)
 	if h.endpoint != nil {
+		sim.closeGracefully(h.endpoint)
 		h.endpoint.mu.Lock()
 		h.endpoint.dead = true
 		h.endpoint.mu.Unlock()

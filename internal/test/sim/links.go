@@ -28,27 +28,23 @@ func (sim *Simulation) isConnected(a, b *endpoint) bool {
 // recheckLinks simulates failure detection. It schedules an update for each link whose real state
 // differs from what its endpoint believes.
 func (sim *Simulation) recheckLinks() {
-	for _, h := range sim.hosts {
-		e := h.endpoint
-		if e == nil || e.dead {
-			continue
-		}
+	for _, e := range sim.liveEndpoints() {
 		e.mu.Lock()
 		others := slices.Collect(maps.Keys(e.addrs))
 		e.mu.Unlock()
 		slices.Sort(others)
 		for _, id := range others {
-			if id == e.id || sim.canReach(e, id) == e.IsAlive(id) {
+			if id == e.id || sim.reachableBootID(e, id) == e.connectedBootID(id) {
 				continue
 			}
 			wait := time.Duration(50+sim.bus.rng.IntN(250)) * time.Millisecond // Time to reconnect
-			if e.IsAlive(id) {
+			if e.connectedBootID(id) != 0 {
 				o := sim.endpointOf(id)
 				if o != nil && !o.dead && sim.cfg.LargeCluster && !slices.ContainsFunc(e.pending, func(q *call) bool { return q.to == id }) {
 					continue // Detected only when a request is sent
 				}
 				wait = sim.detectionDelay()
-				if o == nil || o.dead {
+				if o == nil || o.dead || o.bootID != e.connectedBootID(id) {
 					wait = sim.messageDelay() // The peer's OS resets the connection
 				}
 			}
@@ -94,16 +90,51 @@ func (e *endpoint) shakeHands(listener *endpoint) *peer.Mismatch {
 	return new(m)
 }
 
-func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {
-	var bootID uint64
-	if sim.canReach(e, id) {
-		bootID = sim.endpointOf(id).bootID
+// reachableBootID returns the boot of a node to which e could connect, or 0.
+func (sim *Simulation) reachableBootID(e *endpoint, id unkai.NodeID) uint64 {
+	if !sim.canReach(e, id) {
+		return 0
 	}
+	return sim.endpointOf(id).bootID
+}
+
+func (sim *Simulation) updateLink(e *endpoint, id unkai.NodeID) {
+	bootID := sim.reachableBootID(e, id)
 	e.mu.Lock()
 	oldBootID := e.up[id]
 	e.up[id] = bootID
 	e.mu.Unlock()
 	if oldBootID != 0 && bootID == 0 {
 		e.failCalls(id)
+	}
+}
+
+// liveEndpoints returns the endpoints of the running nodes and gateways.
+func (sim *Simulation) liveEndpoints() (live []*endpoint) {
+	for _, h := range sim.hosts {
+		if h.endpoint != nil && !h.endpoint.dead {
+			live = append(live, h.endpoint)
+		}
+	}
+	return append(live, sim.gateways...)
+}
+
+// closeGracefully ends the connections to a node as the transport's final frame does. The responses in
+// flight still arrive, and requests that the node has not received count as not executed.
+func (sim *Simulation) closeGracefully(server *endpoint) {
+	for _, e := range sim.liveEndpoints() {
+		if !sim.isConnected(e, server) {
+			continue
+		}
+		e.MarkStopping(server.id, server.bootID)
+		for _, q := range slices.Clone(e.pending) {
+			if q.to != server.id {
+				continue
+			}
+			if q.outlivesLink = q.hasResponse; !q.isDelivered {
+				q.isRefused = true
+				e.finishCall(q, nil, peer.ErrUnreachable)
+			}
+		}
 	}
 }

@@ -30,15 +30,18 @@ type endpoint struct {
 	id       unkai.NodeID
 	addr     string
 	bootID   uint64
-	handlers [peer.MsgHealth + 1]peer.Handler
+	handlers [256]peer.Handler
+
+	isGateway bool
 
 	participant atomic.Pointer[recovery.Participant] // Supplies the handshake
 
-	mu      sync.Mutex
-	addrs   map[unkai.NodeID]string
-	up      map[unkai.NodeID]uint64 // Boot ID of each peer believed to be connected; 0 if down
-	dead    bool
-	pending []*call // In sending order
+	mu       sync.Mutex
+	addrs    map[unkai.NodeID]string
+	up       map[unkai.NodeID]uint64 // Boot ID of each peer believed to be connected; 0 if down
+	stopping map[unkai.NodeID]uint64 // See MarkStopping
+	dead     bool
+	pending  []*call // In sending order
 
 	lastInput map[unkai.NodeID]time.Time // Guarded by mu
 }
@@ -50,6 +53,32 @@ type call struct {
 	c    *peer.Call
 	seq  uint64 // Sending order
 	done bool
+
+	isDelivered bool
+	hasResponse bool
+	// See closeGracefully.
+	isRefused    bool
+	outlivesLink bool
+}
+
+func (sim *Simulation) newEndpoint(h *host) *endpoint {
+	return &endpoint{
+		sim:      sim,
+		host:     h,
+		addr:     h.addr,
+		bootID:   uint64(h.boot),
+		addrs:    map[unkai.NodeID]string{},
+		up:       map[unkai.NodeID]uint64{},
+		stopping: map[unkai.NodeID]uint64{},
+	}
+}
+
+// register records the ID that the endpoint's process has chosen. Any goroutine may call it.
+func (e *endpoint) register(self unkai.NodeID) {
+	e.id = self
+	e.sim.mu.Lock()
+	defer e.sim.mu.Unlock()
+	e.sim.hostByID[self] = e.host
 }
 
 var _ peer.Network = (*endpoint)(nil)
@@ -61,11 +90,13 @@ func (e *endpoint) Handle(k peer.Kind, h peer.Handler) { e.handlers[k] = h }
 func (e *endpoint) SetParticipant(p *recovery.Participant) { e.participant.Store(p) }
 
 // IsAlive implements peer.Network.
-func (e *endpoint) IsAlive(id unkai.NodeID) bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.up[id] != 0
-}
+func (e *endpoint) IsAlive(id unkai.NodeID) bool { return id != e.id && e.BootID(id) != 0 }
+
+// SupportsReads implements gateway.Network.
+func (e *endpoint) SupportsReads(id unkai.NodeID) bool { return e.IsAlive(id) }
+
+// SupportsPrograms implements gateway.Network.
+func (*endpoint) SupportsPrograms(unkai.NodeID) bool { return true }
 
 // BootID implements peer.Network.
 func (e *endpoint) BootID(id unkai.NodeID) uint64 {
@@ -74,7 +105,24 @@ func (e *endpoint) BootID(id unkai.NodeID) uint64 {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.up[id] == e.stopping[id] {
+		return 0
+	}
 	return e.up[id]
+}
+
+// connectedBootID is like BootID, but includes a process that is stopping.
+func (e *endpoint) connectedBootID(id unkai.NodeID) uint64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.up[id]
+}
+
+// MarkStopping keeps new calls from a process that is about to exit, as peer.Transport does.
+func (e *endpoint) MarkStopping(id unkai.NodeID, bootID uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.stopping[id] = bootID
 }
 
 // SetAddr implements peer.Network.
@@ -127,7 +175,7 @@ func (e *endpoint) Discover(ctx context.Context, addr string) (unkai.NodeID, err
 // Call implements peer.Network.
 func (e *endpoint) Call(to unkai.NodeID, c *peer.Call) {
 	e.mu.Lock()
-	down := e.dead || e.up[to] == 0
+	down := e.dead || e.up[to] == 0 || e.up[to] == e.stopping[to]
 	e.mu.Unlock()
 	if down {
 		c.Err = peer.ErrUnreachable
@@ -149,7 +197,7 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 	e.pending = append(e.pending, q)
 	e.sim.bus.scheduleAfter(q.c.Timeout, &event{name: "timeout", from: e.id, to: q.to, kind: ev.kind, do: func() { e.finishCall(q, nil, peer.ErrTimeout) }})
 	arrive := func(respond bool) func() { return func() { e.deliverRequest(q, ev, respond) } }
-	if !e.sim.chancePerMille(e.sim.network.Loss) {
+	if !e.losesMessage(q.to) {
 		ev.do = arrive(true)
 		e.sim.bus.scheduleAfter(e.sim.delayBetween(e, q.to), ev)
 	}
@@ -169,6 +217,8 @@ func (e *endpoint) sendRequest(q *call, ev *event) {
 func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 	o := e.sim.endpointOf(q.to)
 	switch {
+	case q.isRefused:
+		return
 	case o == nil || o.dead || e.shakeHands(o) != nil:
 		e.finishCall(q, nil, peer.ErrConnLost)
 		return
@@ -181,11 +231,13 @@ func (e *endpoint) deliverRequest(q *call, ev *event, respond bool) {
 		return
 	}
 	o.recordInput(e.id)
+	q.isDelivered = true
 	var to peer.Responder = discardResponder{}
 	if respond {
 		to = responder{o, q}
 	}
 	r := peer.NewRequest(e.id, ev.kind, bytes.Clone(ev.body), to)
+	r.FromGateway = e.isGateway
 	h := o.handlers[ev.kind]
 	if h == nil {
 		r.Reject("no handler for this request")
@@ -205,9 +257,10 @@ func (a responder) SendResponse(_ *peer.Request, reply []byte, rejected bool) {
 	e, body := a.server, bytes.Clone(reply)
 	e.sim.bus.submitEvent(&event{name: "RPC response", from: e.id, to: a.q.from.id, body: body, requestSeq: a.q.seq, schedule: func(ev *event) {
 		e.sim.bus.messages++
-		if e.dead || e.sim.chancePerMille(e.sim.network.Loss) {
+		if e.dead || e.losesMessage(a.q.from.id) {
 			return
 		}
+		a.q.hasResponse = true
 		ev.do = func() {
 			caller := a.q.from
 			if e.sim.cut[e.host.number][caller.host.number] || isDroppedForSize(e.host, caller.host, body) {
@@ -247,7 +300,7 @@ func (e *endpoint) finishCall(q *call, reply []byte, err error) {
 // failCalls fails the pending calls to a disconnected node, or all calls if e has crashed.
 func (e *endpoint) failCalls(to unkai.NodeID) {
 	for _, q := range e.pending {
-		if q.to == to || e.dead {
+		if q.to == to && !q.outlivesLink || e.dead {
 			e.sim.bus.scheduleAfter(0, &event{name: "connection lost", from: e.id, to: to, do: func() { e.finishCall(q, nil, peer.ErrConnLost) }})
 		}
 	}
@@ -255,11 +308,23 @@ func (e *endpoint) failCalls(to unkai.NodeID) {
 
 func (sim *Simulation) chancePerMille(perMille int) bool { return sim.bus.rng.IntN(1000) < perMille }
 
-const minMessageDelay = 50 * time.Microsecond
+// losesMessage decides whether a message to a node is lost.
+func (e *endpoint) losesMessage(to unkai.NodeID) bool {
+	isLost := e.sim.chancePerMille(e.sim.network.Loss)
+	if isLost {
+		e.sim.markMessageFault(e, to, 0)
+	}
+	return isLost
+}
+
+const (
+	minMessageDelay = 50 * time.Microsecond
+	maxJitter       = 500 * time.Microsecond
+)
 
 // messageDelay returns a random one-way latency.
 func (sim *Simulation) messageDelay() time.Duration {
-	d := time.Duration(sim.linkDelay.Load()) + minMessageDelay + time.Duration(sim.bus.rng.IntN(500_000))
+	d := time.Duration(sim.linkDelay.Load()) + minMessageDelay + time.Duration(sim.bus.rng.IntN(int(maxJitter)))
 	if sim.chancePerMille(sim.network.Slow) {
 		d += time.Duration(sim.bus.rng.IntN(1_000_000_000))
 	}
@@ -268,7 +333,11 @@ func (sim *Simulation) messageDelay() time.Duration {
 
 // delayBetween returns messageDelay plus the distance, slow faults and the remainder of the sender's stall.
 func (sim *Simulation) delayBetween(e *endpoint, to unkai.NodeID) time.Duration {
-	d := sim.messageDelay() + sim.cfg.Distances.oneWay(e.host, sim.hostOf(to)) + slowMessageDelay(e.host, sim.hostOf(to))
+	d := sim.messageDelay()
+	if d > time.Duration(sim.linkDelay.Load())+minMessageDelay+maxJitter {
+		sim.markMessageFault(e, to, d)
+	}
+	d += sim.cfg.Distances.oneWay(e.host, sim.hostOf(to)) + slowMessageDelay(e.host, sim.hostOf(to))
 	if e.host.isStalled() {
 		d += time.Until(e.host.stalledUntil)
 	}

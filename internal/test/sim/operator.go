@@ -162,7 +162,9 @@ func (sim *Simulation) callOperatorAPI(what any, do func(context.Context, api.Op
 			continue
 		}
 		sim.logf("OPERATOR at host %d: %+v", i, what)
+		sim.pendingOperatorCalls.Add(1)
 		sim.operatorCalls.Go(func() {
+			defer sim.pendingOperatorCalls.Add(-1)
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			err := do(ctx, n.Operator())

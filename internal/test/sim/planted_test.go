@@ -32,7 +32,27 @@ type edit struct {
 
 var clearRun = []string{"-test.run", "TestClearPrefix"}
 
+var (
+	plannedRun = []string{"-test.run", "^TestPlannedWorkFailsNoRequest$"}
+	portsRun   = []string{"-test.run", "^TestPortsUnderFaults$"}
+)
+
 var plantedBugs = []plantedBug{
+	{"coordinators compete during planned work", 20, []edit{{
+		"internal/datapath/coordinator/turn.go",
+		"return c.cfg.Turns != nil &&",
+		"return !PLANTED && c.cfg.Turns != nil &&",
+	}}, plannedRun},
+	{"a write overtakes a redirected read of its key", 20, []edit{{
+		"internal/datapath/router/batch.go",
+		"ops[i].NoRedirect = ",
+		"ops[i].NoRedirect = !PLANTED && ",
+	}}, plannedRun},
+	{"a Redis command in doubt runs again", 20, []edit{{
+		"internal/server/redis/programs.go",
+		"	case res.Status == unkai.NotStored,",
+		"	case PLANTED && res.Status == unkai.InDoubt, res.Status == unkai.NotStored,",
+	}}, portsRun},
 	{"a prefix delete misses the always-writable keys of unreachable nodes", 40, []edit{{
 		"internal/query/bulkdelete/deleter.go",
 		"	return d.endWithFlush(",

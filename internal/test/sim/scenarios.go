@@ -14,7 +14,7 @@ import (
 func (sim *Simulation) onBulkWrite(h *host) {
 	sim.countAction("bulk write")
 	// An in-memory node would lose its data, possibly while another replica is being restored.
-	if sim.cfg.Memory || time.Now().After(sim.faultsEnd) || !sim.chancePerMille(40) {
+	if sim.cfg.Memory || sim.cfg.PlannedWork || time.Now().After(sim.faultsEnd) || !sim.chancePerMille(40) {
 		return
 	}
 	boot := h.boot
@@ -102,7 +102,7 @@ func (sim *Simulation) currentLeader(top *topology.Topology) unkai.NodeID {
 // maybeCrashLeader sometimes crashes the leader, so that its successor finds a paused job.
 func (sim *Simulation) maybeCrashLeader(leader unkai.NodeID) {
 	e := sim.endpointOf(leader)
-	if e == nil || sim.cfg.Memory || !sim.chancePerMille(120) {
+	if e == nil || sim.cfg.Memory || sim.cfg.PlannedWork || !sim.chancePerMille(120) {
 		return
 	}
 	sim.countFault("leader crashed")

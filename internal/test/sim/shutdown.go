@@ -35,8 +35,13 @@ func (sim *Simulation) stopAndRestart(h *host, n *node.Node, stopped chan struct
 		if err != nil && n.Err() == nil {
 			sim.fail(fmt.Errorf("host %d failed to shut down: %w", h.number, err))
 		}
-		sim.crashHost(h)
-		sim.scheduleRestart(h, 10*time.Second)
+		sim.closeGracefully(h.endpoint)
+		sim.endProcess(h)
+		maxDowntime := 10 * time.Second
+		if sim.cfg.PlannedWork {
+			maxDowntime = maxPlannedPause
+		}
+		sim.scheduleRestart(h, maxDowntime)
 	})
 }
 

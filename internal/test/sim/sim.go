@@ -63,6 +63,12 @@ type Config struct {
 	Outages []Outage
 	// SlowNode, if set, replaces them too, and also requires EventualW.
 	SlowNode *SlowNode
+	// Ports adds gateways, and clients of the Redis and memcached ports. It excludes Flush.
+	Ports bool
+	// PlannedWork replaces the random faults with graceful restarts and an upgrade. It requires Ports.
+	PlannedWork bool
+	// FeatureLevel, if not 0, is the level at which the cluster starts.
+	FeatureLevel int
 	// NoFaults disables the random faults and the operator.
 	NoFaults bool
 	// Idle, if not 0, only measures an idle cluster for this duration.
@@ -119,23 +125,28 @@ func Seeded() bool { return seedGo != nil }
 
 // Simulation is one run: a cluster with its network, disks, clients and operator.
 type Simulation struct {
-	cfg            Config
-	bus            *bus
-	network        NetworkFaults
-	linkDelay      atomic.Int64 // Added to every message; endpoint.RoundTrip reads it too
-	hosts          []*host
-	cut            [][]bool // cut[from][to] drops messages in that direction
-	nodeGoroutines sync.WaitGroup
-	operatorCalls  sync.WaitGroup
-	keys           keyPool
-	result         Result
-	watcher        *stepWatcher
-	flushes        flushTracker
-	carts          cartHistory
-	clears         clearHistory
-	replicaLost    bool // A replica was lost and is not yet known to be restored
-	endedJobs      map[int]topology.Job
-	faultsEnd      time.Time // End of faults and operator actions
+	cfg                  Config
+	bus                  *bus
+	network              NetworkFaults
+	linkDelay            atomic.Int64 // Added to every message; endpoint.RoundTrip reads it too
+	hosts                []*host
+	gateways             []*endpoint
+	gatewayPorts         []*ports
+	cut                  [][]bool // cut[from][to] drops messages in that direction
+	nodeGoroutines       sync.WaitGroup
+	operatorCalls        sync.WaitGroup
+	pendingOperatorCalls atomic.Int64
+	causes               causeLog
+	mixed                check.MixedHistory
+	keys                 keyPool
+	result               Result
+	watcher              *stepWatcher
+	flushes              flushTracker
+	carts                cartHistory
+	clears               clearHistory
+	replicaLost          bool // A replica was lost and is not yet known to be restored
+	endedJobs            map[int]topology.Job
+	faultsEnd            time.Time // End of faults and operator actions
 
 	mu       sync.Mutex
 	errs     []error
@@ -183,7 +194,7 @@ func Run(cfg Config) *Result {
 	}()
 	sim.bus.run(stop, cfg.Length+cfg.Idle+maxOverrun)
 	sim.result.Trace, sim.result.Events = sim.bus.trace, sim.bus.scheduled
-	sim.result.Err = errors.Join(sim.errs...)
+	sim.result.Err = errors.Join(append(sim.errs, sim.mixed.Check())...)
 	return &sim.result
 }
 
@@ -258,9 +269,17 @@ func (sim *Simulation) runPhases() {
 	if sim.cfg.Find {
 		sim.createIndex()
 	}
+	stopGateways := func() {}
+	if sim.cfg.Ports {
+		stopGateways = sim.startGateways()
+	}
 	sim.bus.submitEvent(&event{name: "faults", schedule: func(*event) {
+		sim.watchCauses()
 		sim.startMigration()
-		if !sim.cfg.NoFaults {
+		if sim.cfg.PlannedWork {
+			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
+			sim.schedulePlannedWork()
+		} else if !sim.cfg.NoFaults {
 			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
 			sim.scheduleFaults()
 			sim.scheduleOperator(operatorIdlePause)
@@ -272,6 +291,7 @@ func (sim *Simulation) runPhases() {
 		}
 	}})
 	sim.runClients(sim.cfg.Length)
+	stopGateways()
 	if sim.cfg.MigrationFault.Required {
 		sim.awaitStepFault()
 	}

@@ -1,0 +1,52 @@
+package command
+
+import "unkai"
+
+// Run is the kind of an operation that runs a program on its key, such as a Redis command or script. Only
+// Unkai's own servers create it.
+//
+// Op.Value holds the program, and Result.Item.Value its output. Op.Delta, unless it is 0, replaces
+// DefaultAllowance. These statuses mean that the program had no effect:
+//
+//   - TooLarge: the key's value or the output needs an allowance of Result.Size bytes.
+//   - NotStored: the coordinator cannot run the program. Result.Number is its ID if it runs no scripts.
+const Run = unkai.Kinds
+
+// DefaultAllowance is the size up to which a program's value and output need no reservation by its sender.
+const DefaultAllowance = 16 << 10
+
+// Allowance returns the maximum size of a program's value, and of each reply in its output.
+func Allowance(op *unkai.Op) int {
+	return int(min(max(op.Delta, DefaultAllowance), 2*unkai.MaxValueLen))
+}
+
+// Interpreter runs programs. It may run one several times, and only one of those runs takes effect.
+type Interpreter interface {
+	// Run runs op's program on a raw item. If hasWrite is set, the result is valid only after write.
+	Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool)
+	// MayRunLong reports whether op's program can take much longer than a plain operation.
+	MayRunLong(op *unkai.Op) bool
+}
+
+// ApplyProgram is ApplyInPlace for an operation of kind Run. in may be nil.
+func (env Env) ApplyProgram(in Interpreter, it *unkai.Item, op *unkai.Op, res *unkai.Result, scratch []byte) (Effect, []byte) {
+	if in == nil {
+		*res = unkai.Result{Status: unkai.NotStored}
+		return Effect{}, scratch
+	}
+	expired := env.hasExpired(it)
+	if expired {
+		*it = unkai.Item{}
+	}
+	output, write, hasWrite := in.Run(op, *it)
+	var effect Effect
+	if hasWrite {
+		write.Limits = op.Limits
+		if effect, scratch = env.ApplyInPlace(it, &write, res, scratch); res.Err != nil {
+			output = *res
+		}
+	}
+	*res = output
+	effect.Changed = effect.Changed || expired
+	return effect, scratch
+}

@@ -1,0 +1,93 @@
+package coordinator_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
+)
+
+func addOp(key string) unkai.Op {
+	return unkai.Op{Kind: unkai.Add, Key: []byte(key), Value: []byte("v")}
+}
+
+// raiseMinBallots acts like a purge of recent tombstones on some nodes.
+func (c *cluster) raiseMinBallots(t *testing.T, key string, nodes ...int) {
+	bucket := c.tops[0].Load().LocateKey([]byte(key), new(unkai.Placement)).Bucket
+	for _, i := range nodes {
+		if err := c.locals[i].RaiseMinBallot(bucket, unkai.MakeBallot(1<<30, 2)); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// A purge overtakes a write on any set of replicas, at any moment.
+func TestPurgeLeavesNoNewKeyInDoubt(t *testing.T) {
+	for _, level := range []int{topology.CollectionsLevel, topology.MaxFeatureLevel} {
+		for _, purged := range [][]int{{0, 1, 2}, {0, 1}, {0, 2}, {1, 2}} {
+			for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 10 * time.Millisecond {
+				synctest.Test(t, func(t *testing.T) {
+					c := newCluster(t, 1, 0)
+					c.tops[0].Load().RaisedLevel = level
+					c.noTimeouts = true
+					c.extraDelay = [clusterSize]time.Duration{1: 20 * time.Millisecond, 2: 60 * time.Millisecond}
+					key := c.keyOfFirstNode()
+					time.AfterFunc(delay, func() { c.raiseMinBallots(t, key, purged...) })
+					b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
+					if c.nodes[0].Do(&b); b.Results[0].Status != unkai.OK {
+						t.Errorf("level %d, purge on %v after %v: got %+v", level, purged, delay, b.Results[0])
+					}
+					time.Sleep(time.Second)
+				})
+			}
+		}
+	}
+}
+
+func TestRestartedReplicaSoonAcceptsNewKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.noTimeouts = true
+		c.locals[2] = replica.New(c.engines[2], 3, viewOf(c.tops[2].Load))
+		c.locals[2].EnableVolatilePromises(1<<30, c.nodes[2].IsReserved)
+		for i, key := range []string{"below the ceiling", "above it"} {
+			c.mustRun(t, 0, addOp(key))
+			if got := c.engines[2].writes; (got > 0) != (i > 0) {
+				t.Errorf("after the key %q, the replica has written %d records", key, got)
+			}
+		}
+	})
+}
+
+// The caller reuses a batch after its timeout, while the offer is still in flight.
+func TestLateOfferLeavesItsBatchAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.noTimeouts = true
+		c.extraDelay[1] = 100 * time.Millisecond
+		c.cut[0][2] = true
+		impatient := coordinator.New(coordinator.Config{
+			Self:     1,
+			Local:    c.locals[0],
+			Remote:   func(to unkai.NodeID) coordinator.Replica { return &remote{c, 0, int(to) - 1} },
+			Topology: viewOf(c.tops[0].Load),
+			Now:      c.now.Load,
+			Timeout:  50 * time.Millisecond,
+		})
+		c.locals[0].EnableVolatilePromises(0, impatient.IsReserved)
+		key := c.keyOfFirstNode()
+		b := unkai.Batch{Ops: []unkai.Op{addOp(key)}}
+		if impatient.Do(&b); b.Results[0].Status != unkai.InDoubt {
+			t.Fatalf("got %+v, want a write in doubt", b.Results[0])
+		}
+		b.Results[0] = unkai.Result{}
+		c.raiseMinBallots(t, key, 0) // The local accept fails
+		if time.Sleep(time.Minute); b.Results[0].Status != unkai.Unanswered {
+			t.Errorf("the round has written the result %+v", b.Results[0])
+		}
+	})
+}

@@ -1,0 +1,214 @@
+package handover
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/peer"
+)
+
+// ticket orders the nodes that wait for a turn.
+type ticket struct {
+	clock uint64 // A Lamport clock
+	node  unkai.NodeID
+}
+
+func (a ticket) precedes(b ticket) bool {
+	return cmp.Or(cmp.Compare(a.clock, b.clock), cmp.Compare(a.node, b.node)) < 0
+}
+
+// bucket is this node's handover state for one bucket.
+type bucket struct {
+	table *Table
+	id    unkai.Bucket
+	// peerCounter is the highest ballot counter that another node has reported with a permit.
+	peerCounter atomic.Uint64
+
+	mu         sync.Mutex
+	clock      uint64
+	ownCounter uint64 // The highest ballot counter of this node's finished rounds
+	claims     []*claim
+	deferred   []inboundRequest
+	// grantee received the last permit. It may still run rounds after a migration has removed it.
+	grantee unkai.NodeID
+	// recovered is a node that this one considers slow, but that reported itself healthy in its last request.
+	recovered unkai.NodeID
+}
+
+// claim holds this node's rounds and permits in one scope.
+type claim struct {
+	bucket  *bucket
+	scope   scope
+	members []unkai.NodeID
+	permits []permit
+	running int
+	waiting []*Turn
+	ticket  ticket // Valid while rounds wait
+}
+
+// permit is another node's consent to this node's rounds.
+type permit struct {
+	from      unkai.NodeID
+	isHeld    bool
+	hasFailed bool             // The last request got no response
+	request   *outboundRequest // In flight, or nil
+}
+
+// inboundRequest is another node's request for a permit.
+type inboundRequest struct {
+	message
+	request *peer.Request
+}
+
+// effects is the work that must wait until bucket.mu is released.
+type effects struct {
+	requests []*outboundRequest
+	grants   []*peer.Request
+	resumed  []*Turn
+}
+
+// findClaim returns the claim for a scope, and creates it if necessary.
+func (b *bucket) findClaim(s scope, members []unkai.NodeID) *claim {
+	for _, c := range b.claims {
+		if c.scope == s {
+			c.members = members
+			return c
+		}
+	}
+	b.claims = slices.DeleteFunc(b.claims, func(c *claim) bool { return c.scope.overlaps(s) && !c.isBusy() })
+	c := &claim{bucket: b, scope: s, members: members}
+	b.claims = append(b.claims, c)
+	return c
+}
+
+// advance grants the permits that are free, and resumes the rounds that have their permits.
+func (b *bucket) advance(out *effects) {
+	b.deferred = slices.DeleteFunc(b.deferred, func(in inboundRequest) bool { return b.tryGrant(in, out) })
+	for _, c := range b.claims {
+		if len(c.waiting) == 0 {
+			continue
+		}
+		isReady, isContested := c.collectPermits(false, out)
+		if !isReady || c.mustYield() {
+			continue
+		}
+		for _, turn := range c.waiting {
+			c.startTurn(turn, isContested)
+		}
+		out.resumed = append(out.resumed, c.waiting...)
+		c.waiting = nil
+	}
+}
+
+// tryGrant grants a permit, unless a round in its scope runs or has an earlier ticket.
+func (b *bucket) tryGrant(in inboundRequest, out *effects) bool {
+	for _, c := range b.claims {
+		if c.scope.overlaps(in.scope) && (c.running > 0 || len(c.waiting) > 0 && c.ticket.precedes(in.ticket)) {
+			return false
+		}
+	}
+	to := in.ticket.node
+	for _, c := range b.claims {
+		if c.scope.overlaps(in.scope) {
+			c.permits = slices.DeleteFunc(c.permits, func(p permit) bool { return p.from == to })
+		}
+	}
+	b.grantee = to
+	if !in.isSlow && b.table.cfg.Slow(to) {
+		b.recovered = to
+	} else if b.recovered == to {
+		b.recovered = 0
+	}
+	out.grants = append(out.grants, in.request)
+	return true
+}
+
+// unlockAndRun releases b.mu and carries out the effects.
+func (b *bucket) unlockAndRun(out *effects) {
+	counter := b.ownCounter
+	b.mu.Unlock()
+	for _, request := range out.grants {
+		request.Respond(encodeGrant(counter))
+	}
+	for _, request := range out.requests {
+		request.send()
+	}
+	for _, turn := range out.resumed {
+		turn.waiter.OnTurn()
+	}
+}
+
+func (b *bucket) isBusy() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.claims, (*claim).isBusy)
+}
+
+func (c *claim) isBusy() bool { return c.running > 0 || len(c.waiting) > 0 }
+
+// drawTicket places the claim behind all requests that this node has seen, unless its rounds already wait.
+func (c *claim) drawTicket() {
+	if b := c.bucket; len(c.waiting) == 0 {
+		b.clock++
+		c.ticket = ticket{b.clock, b.table.cfg.Self}
+	}
+}
+
+// mustYield reports whether another node waits with an earlier ticket.
+func (c *claim) mustYield() bool {
+	return slices.ContainsFunc(c.bucket.deferred, func(in inboundRequest) bool {
+		return c.scope.overlaps(in.scope) && in.ticket.precedes(c.ticket)
+	})
+}
+
+func (c *claim) startTurn(turn *Turn, isContested bool) {
+	c.running++
+	turn.claim = c
+	turn.isContested = isContested
+}
+
+// collectPermits requests the missing permits of reachable nodes. It repeats a failed request only with
+// shouldRetry. isReady means that rounds need not wait, and isContested that such a permit is missing.
+func (c *claim) collectPermits(shouldRetry bool, out *effects) (isReady, isContested bool) {
+	b, cfg := c.bucket, &c.bucket.table.cfg
+	isReady = true
+	collect := func(id unkai.NodeID) {
+		if id == 0 || id == cfg.Self {
+			return
+		}
+		p := c.findPermit(id)
+		if p.isHeld || !cfg.Network.IsAlive(id) {
+			return
+		}
+		isContested = true
+		if p.request == nil && (shouldRetry || !p.hasFailed) {
+			p.request = c.newRequest(id)
+			out.requests = append(out.requests, p.request)
+		}
+		if !p.hasFailed && (!cfg.Slow(id) || id == b.recovered) {
+			isReady = false
+		}
+	}
+	for _, id := range c.members {
+		collect(id)
+	}
+	collect(b.grantee)
+	return isReady, isContested
+}
+
+// findPermit returns the entry for a node. A new entry replaces those of former members.
+func (c *claim) findPermit(id unkai.NodeID) *permit {
+	for i := range c.permits {
+		if c.permits[i].from == id {
+			return &c.permits[i]
+		}
+	}
+	c.permits = slices.DeleteFunc(c.permits, func(p permit) bool {
+		return p.from != c.bucket.grantee && !slices.Contains(c.members, p.from)
+	})
+	c.permits = append(c.permits, permit{from: id})
+	return &c.permits[len(c.permits)-1]
+}

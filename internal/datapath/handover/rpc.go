@@ -1,0 +1,128 @@
+package handover
+
+import (
+	"errors"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/distance"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/register"
+	"unkai/internal/core/wire"
+	"unkai/internal/peer"
+)
+
+// message is a request for a permit. Its fields have these sizes in bytes:
+//
+//	2 bucket, 8 clock, 1 flags, 8 layout, home zone with its length
+//
+// The response is an 8-byte ballot counter. Readers ignore further bytes in both.
+type message struct {
+	bucket unkai.Bucket
+	ticket ticket
+	scope  scope
+	isSlow bool // The sender considers itself slow
+}
+
+const flagSlow = 1
+
+// timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
+const timeoutRoundTrips = 8
+
+func (m message) encode() []byte {
+	flags := byte(0)
+	if m.isSlow {
+		flags = flagSlow
+	}
+	out := wire.AppendU16(nil, uint16(m.bucket))
+	out = wire.AppendU64(out, m.ticket.clock)
+	out = append(out, flags)
+	out = wire.AppendU64(out, m.scope.layout)
+	return wire.AppendBytes(out, []byte(m.scope.home))
+}
+
+func decodeMessage(from unkai.NodeID, body []byte) (m message, ok bool) {
+	r := wire.NewReader(body)
+	m.bucket = unkai.Bucket(r.U16())
+	m.ticket = ticket{r.U64(), from}
+	m.isSlow = r.U8()&flagSlow != 0
+	m.scope.layout = r.U64()
+	m.scope.home = string(r.Bytes())
+	return m, !r.Failed()
+}
+
+func encodeGrant(counter uint64) []byte { return wire.AppendU64(nil, counter) }
+
+// outboundRequest is this node's request for a permit.
+type outboundRequest struct {
+	peer.Call
+	claim *claim
+	to    unkai.NodeID
+}
+
+func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
+	cfg := &c.bucket.table.cfg
+	farthest := distance.Farthest(c.members, quorum.FirstN(len(c.members)), cfg.Network.RoundTrip)
+	r := &outboundRequest{claim: c, to: to}
+	r.Call = peer.Call{
+		Kind:    peer.MsgHandover,
+		Body:    message{c.bucket.id, c.ticket, c.scope, cfg.Slow(cfg.Self)}.encode(),
+		Timeout: cfg.Timeout + timeoutRoundTrips*farthest,
+		Done:    r,
+	}
+	return r
+}
+
+func (r *outboundRequest) send() {
+	t := r.claim.bucket.table
+	t.inFlight.Add(1)
+	t.cfg.Network.Call(r.to, &r.Call)
+}
+
+// CallDone records the response. A rejection counts as a permit, because the other process holds none: it
+// is starting, has stopped, or runs an earlier release.
+func (r *outboundRequest) CallDone(*peer.Call) {
+	c, b := r.claim, r.claim.bucket
+	b.table.inFlight.Add(-1)
+	if counter := wire.NewReader(r.Reply).U64(); r.Err == nil && counter <= register.MaxSharedCounter {
+		atomicutil.StoreMax(&b.peerCounter, counter)
+	}
+	isGranted := r.Err == nil || errors.As(r.Err, new(*peer.RemoteError))
+	var out effects
+	b.mu.Lock()
+	for i := range c.permits {
+		if c.permits[i].request == r {
+			c.permits[i] = permit{from: r.to, isHeld: isGranted, hasFailed: !isGranted}
+		}
+	}
+	b.advance(&out)
+	b.unlockAndRun(&out)
+}
+
+// Serve implements peer.Handler.
+func (t *Table) Serve(req *peer.Request) {
+	m, ok := decodeMessage(req.From, req.Body)
+	if !ok || int(m.bucket) >= len(t.buckets) {
+		req.RejectError(wire.ErrMalformed)
+		return
+	}
+	t.queueWhenConnected(inboundRequest{m, req}, time.Now().Add(t.cfg.Timeout))
+}
+
+// queueWhenConnected queues a request once this node can call its sender, or at the deadline. A node that
+// has just started connects first. Until the other direction is up, this node would treat it as down and
+// take the turn back without a request.
+func (t *Table) queueWhenConnected(in inboundRequest, deadline time.Time) {
+	if !t.cfg.Network.IsAlive(in.ticket.node) && !t.isClosed.Load() && time.Now().Before(deadline) {
+		time.AfterFunc(pollInterval, func() { t.queueWhenConnected(in, deadline) })
+		return
+	}
+	b := &t.buckets[in.bucket]
+	var out effects
+	b.mu.Lock()
+	b.clock = max(b.clock, in.ticket.clock)
+	b.deferred = append(b.deferred, in)
+	b.advance(&out)
+	b.unlockAndRun(&out)
+}

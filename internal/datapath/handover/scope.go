@@ -1,0 +1,58 @@
+package handover
+
+import (
+	"hash/fnv"
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/core/wire"
+)
+
+// scope selects the keys of a bucket that have one home zone, and so one coordinator.
+type scope struct {
+	layout uint64 // See homeLayout.digest
+	home   string
+}
+
+// overlaps reports whether a key may be in both scopes.
+func (s scope) overlaps(o scope) bool { return s.layout != o.layout || s.home == o.home }
+
+// homeLayout describes how a topology assigns keys to home zones.
+type homeLayout struct {
+	epoch  unkai.Epoch
+	digest uint64 // 0 if all keys have the same home
+	homes  []string
+}
+
+// layoutOf returns the layout of a topology. It caches the last result.
+func (t *Table) layoutOf(top *topology.View) *homeLayout {
+	if l := t.layout.Load(); l != nil && l.epoch == top.Epoch {
+		return l
+	}
+	l := &homeLayout{epoch: top.Epoch, homes: []string{top.HomeZone(nil)}}
+	var text []byte
+	for i := range top.Namespaces {
+		ns := &top.Namespaces[i]
+		home := top.HomeZone(ns)
+		text = wire.AppendBytes(wire.AppendBytes(text, []byte(ns.Prefix)), []byte(home))
+		if !slices.Contains(l.homes, home) {
+			l.homes = append(l.homes, home)
+		}
+	}
+	if len(l.homes) > 1 {
+		h := fnv.New64a()
+		_, _ = h.Write(text) // It never fails
+		l.digest = h.Sum64() | 1
+	}
+	t.layout.Store(l)
+	return l
+}
+
+// scopeOf returns the scope of the keys with a home zone.
+func (l *homeLayout) scopeOf(home string) scope {
+	if l.digest == 0 {
+		return scope{}
+	}
+	return scope{l.digest, home}
+}

@@ -1,0 +1,172 @@
+package handover
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/wait"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+)
+
+// Config configures a Table.
+type Config struct {
+	Self     unkai.NodeID
+	Network  peer.Network
+	Topology func() *topology.View
+	// Slow reports whether requests avoid a node, which may be this one.
+	Slow func(unkai.NodeID) bool
+	// Timeout limits the wait for a nearby node's permit.
+	Timeout time.Duration
+}
+
+// Table holds a node's turns for all buckets. It is the peer.Handler for peer.MsgHandover.
+type Table struct {
+	cfg      Config
+	buckets  []bucket
+	layout   atomic.Pointer[homeLayout]
+	changed  wait.Signal
+	inFlight atomic.Int64 // Requests without a response
+	isClosed atomic.Bool
+}
+
+// Waiter is a round that waits for its turn. OnTurn runs on any goroutine, and must not block.
+type Waiter interface{ OnTurn() }
+
+// Turn is one round's right to run. The zero value is not held.
+type Turn struct {
+	claim       *claim
+	waiter      Waiter
+	isContested bool
+	counter     uint64
+}
+
+// ErrClosed means that the node has handed over its keys because it is stopping.
+var ErrClosed = errors.New("this node is stopping; use another")
+
+const (
+	// pollInterval is the time between checks of a condition that sends no notification.
+	pollInterval = 5 * time.Millisecond
+	// Run keeps about maxPrefetches requests in flight, and pauses for prefetchPause after each pass.
+	maxPrefetches = 256
+	prefetchPause = 100 * time.Millisecond
+)
+
+// New returns a Table that holds no permits.
+func New(cfg Config) *Table {
+	t := &Table{cfg: cfg, buckets: make([]bucket, cfg.Topology().Buckets), changed: wait.NewSignal()}
+	for i := range t.buckets {
+		t.buckets[i].table = t
+		t.buckets[i].id = unkai.Bucket(i)
+	}
+	return t
+}
+
+// Acquire obtains the turn for a key's round, and reports whether it did so at once. Otherwise the caller
+// must not access turn until w is notified. After an error, w is not notified.
+func (t *Table) Acquire(turn *Turn, top *topology.View, place topology.Place, w Waiter) (bool, error) {
+	s := t.layoutOf(top).scopeOf(top.HomeZone(place.Namespace))
+	b := &t.buckets[place.Bucket]
+	var out effects
+	b.mu.Lock()
+	defer b.unlockAndRun(&out)
+	if t.isClosed.Load() {
+		return false, ErrClosed
+	}
+	c := b.findClaim(s, place.Route.Members)
+	c.drawTicket()
+	if isReady, isContested := c.collectPermits(true, &out); isReady && len(c.waiting) == 0 && !c.mustYield() {
+		c.startTurn(turn, isContested)
+		return true, nil
+	}
+	turn.waiter = w
+	c.waiting = append(c.waiting, turn)
+	b.advance(&out) // A node that earlier rounds wait for may have become slow
+	return false, nil
+}
+
+// IsHeld reports whether the round has its turn.
+func (turn *Turn) IsHeld() bool { return turn.claim != nil }
+
+// IsContested reports whether the turn lacks the permit of a reachable node.
+func (turn *Turn) IsContested() bool { return turn.isContested }
+
+// RecordBallot records a ballot that replicas may promise to the round.
+func (turn *Turn) RecordBallot(b unkai.Ballot) { turn.counter = max(turn.counter, b.Counter()) }
+
+// Release ends the turn, if it is held.
+func (turn *Turn) Release() {
+	c, counter := turn.claim, turn.counter
+	if c == nil {
+		return
+	}
+	*turn = Turn{}
+	b := c.bucket
+	var out effects
+	b.mu.Lock()
+	b.ownCounter = max(b.ownCounter, counter)
+	if c.running--; c.running == 0 && len(b.deferred) > 0 {
+		b.advance(&out)
+	}
+	b.unlockAndRun(&out)
+}
+
+// PeerCounter returns the highest ballot counter that earlier coordinators of a bucket have reported.
+func (t *Table) PeerCounter(b unkai.Bucket) uint64 { return t.buckets[b].peerCounter.Load() }
+
+// NotifyChange signals that the topology or a connection has changed. It does not block.
+func (t *Table) NotifyChange() { t.changed.Notify() }
+
+// Run requests the permits for this node's buckets after each change, so that their first writes need not
+// wait. It returns when ctx ends.
+func (t *Table) Run(ctx context.Context) {
+	for {
+		for i := range t.buckets {
+			for t.inFlight.Load() >= maxPrefetches {
+				if wait.Sleep(ctx, pollInterval) != nil {
+					return
+				}
+			}
+			t.prefetchPermits(&t.buckets[i])
+		}
+		if wait.Sleep(ctx, prefetchPause) != nil || !t.changed.Wait(ctx.Done(), nil) {
+			return
+		}
+	}
+}
+
+func (t *Table) prefetchPermits(b *bucket) {
+	top := t.cfg.Topology()
+	layout, route := t.layoutOf(top), top.Route(b.id)
+	for _, home := range layout.homes {
+		if len(route.Members) == 1 || top.CoordinatorInZone(home, route, t.isUsable) != t.cfg.Self {
+			continue
+		}
+		var out effects
+		b.mu.Lock()
+		c := b.findClaim(layout.scopeOf(home), route.Members)
+		c.drawTicket()
+		c.collectPermits(true, &out)
+		b.unlockAndRun(&out)
+	}
+}
+
+func (t *Table) isUsable(id unkai.NodeID) bool {
+	return (id == t.cfg.Self || t.cfg.Network.IsAlive(id)) && !t.cfg.Slow(id)
+}
+
+// Close refuses new rounds, and waits until the others have ended or ctx ends. Other nodes may then treat
+// this one as down.
+func (t *Table) Close(ctx context.Context) {
+	t.isClosed.Store(true)
+	for i := range t.buckets {
+		for t.buckets[i].isBusy() {
+			if wait.Sleep(ctx, pollInterval) != nil {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package redis
+
+import (
+	"time"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/server/frontend"
+)
+
+// InterpreterConfig connects an Interpreter to its node.
+type InterpreterConfig struct {
+	// Settings are those of the node's Redis port. A node without that port runs commands, but no scripts.
+	Settings
+	Self     unkai.NodeID
+	Topology func() *topology.Topology
+	// Timeout limits how long a program runs.
+	Timeout time.Duration
+}
+
+// Interpreter runs the programs of all Redis ports in the rounds of one coordinator. It implements
+// command.Interpreter. The sender has checked the client's permissions, as for any operation from a peer.
+type Interpreter struct {
+	InterpreterConfig
+	runner *taskRunner
+}
+
+// NewInterpreter returns an Interpreter that reports panics to front, and uses its clock and limits.
+func NewInterpreter(front *frontend.Server, cfg InterpreterConfig) *Interpreter {
+	return &Interpreter{cfg, newTaskRunner(front, cfg.Scripts, cfg.Topology)}
+}
+
+// MayRunLong implements command.Interpreter.
+func (*Interpreter) MayRunLong(op *unkai.Op) bool { return hasScripts(op.Value) || op.Delta > 0 }
+
+// Run implements command.Interpreter. The output has the outcomes of the first tasks, and at least one.
+func (in *Interpreter) Run(op *unkai.Op, item unkai.Item) (res unkai.Result, write unkai.Op, hasWrite bool) {
+	if hasScripts(op.Value) && in.Listen == "" {
+		return unkai.Result{Status: unkai.NotStored, Number: uint64(in.Self)}, write, false
+	}
+	tasks, maxValueLen, err := decodeProgram(op.Value)
+	if err != nil { // For example, a command of a later release
+		return unkai.Result{Status: unkai.NotStored}, write, false
+	}
+	memory := &allowance{limit: command.Allowance(op)}
+	if len(item.Value) > memory.limit {
+		return memory.requestMore(len(item.Value)), write, false
+	}
+	k := in.runner.loadKey(&item)
+	k.MaxValueLen = min(k.MaxValueLen, maxValueLen)
+	start := time.Now()
+	for i := range tasks {
+		if i > 0 && (len(res.Item.Value) >= memory.limit || time.Since(start) > maxApplyTime) {
+			break
+		}
+		t := &tasks[i]
+		t.key = op.Key
+		t.deadline = start.Add(in.Timeout)
+		if in.runner.apply(t, k, memory); max(memory.used, len(k.Value)) > memory.limit {
+			return memory.requestMore(max(memory.used, len(k.Value))), write, false
+		}
+		res.Item.Value = appendOutcome(res.Item.Value, t)
+		t.memory.release(memory)
+	}
+	res.Status = unkai.OK
+	if k.Changes > 0 {
+		write = k.newWrite(op.Key)
+	}
+	return res, write, k.Changes > 0
+}
+
+// allowance is the budget for the replies of one program. A failed reservation stays counted.
+type allowance struct{ limit, used int }
+
+func (a *allowance) Reserve(bytes int) bool {
+	a.used += bytes
+	return a.used <= a.limit
+}
+
+func (a *allowance) Release(bytes int) { a.used -= bytes }
+
+// maxAllowance keeps an output within one message. The sender's queue runs larger tasks.
+const maxAllowance = 8 << 20
+
+// requestMore returns the result of a program that needs more bytes. The allowance at least doubles, which
+// bounds the number of attempts.
+func (a *allowance) requestMore(bytes int) unkai.Result {
+	if bytes > maxAllowance {
+		return unkai.Result{Status: unkai.NotStored}
+	}
+	return unkai.Result{Status: unkai.TooLarge, Size: min(max(bytes+command.DefaultAllowance, 2*a.limit), maxAllowance)}
+}

@@ -1,0 +1,116 @@
+package redis
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
+	"unkai/internal/peer"
+	"unkai/internal/server/frontend"
+	"unkai/internal/server/redis/script"
+	"unkai/internal/store"
+	"unkai/internal/test/peertest"
+)
+
+const incrScript = "EVAL return(redis.call('incr',KEYS[1])) 1 k"
+
+// enablePrograms makes the server run tasks in rounds. Otherwise it uses its queues, as it does beside a
+// coordinator of an earlier release.
+func (s *testServer) enablePrograms() *testServer {
+	s.setFeatureLevel(topology.MaxFeatureLevel)
+	s.programs = NewInterpreter(s.front, InterpreterConfig{
+		Settings: Settings{Listen: ":0", Scripts: script.NewEngine()},
+		Self:     1,
+		Topology: s.top.Load,
+		Timeout:  s.server.Timeout,
+	})
+	return s
+}
+
+// expectOps checks the last reply of a pipeline, and the kinds of the operations that it causes.
+func (s *testServer) expectOps(pipeline, reply string, want ...unkai.Kind) {
+	s.t.Helper()
+	var got []unkai.Kind
+	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		got = append(got, op.Kind)
+		return nil
+	})
+	if s.pipe().Want(pipeline, reply); !slices.Equal(got, want) {
+		s.t.Errorf("%.60s: got the operations %d, want %d", pipeline, got, want)
+	}
+}
+
+func TestTasksOfOneKeyAreOneOperation(t *testing.T) {
+	s := newTestServer(t).enablePrograms()
+	s.expectOps("INCR k; EXPIRE k 10; "+incrScript+"; MULTI; INCR k; TTL k; EXEC", "*[ :3 :10 ]", command.Run)
+	s.expectOps("EVAL_RO return(redis.call('get',KEYS[1])) 1 k", `$"3"`, unkai.Get)
+}
+
+func TestNodeWithoutRedisPortRunsNoScript(t *testing.T) {
+	s := newTestServer(t).enablePrograms()
+	s.programs.Listen = ""
+	s.expectOps(incrScript+"; INCR k", ":2", command.Run, unkai.Get, unkai.Add)
+	s.expectOps(incrScript, ":3", unkai.Get, unkai.Set)
+	s.expectOps("INCR k", ":4", command.Run)
+
+	s.programs.Listen = ":0"
+	s.server.Network = peertest.New(peertest.Node{BootID: 2}, 1) // The node has restarted
+	s.expectOps(incrScript, ":5", command.Run)
+}
+
+func TestLargeProgramRunsOnceWithItsAllowance(t *testing.T) {
+	s := newTestServer(t).enablePrograms()
+	s.expectOps("SETRANGE k 99999 x", ":100000", command.Run, command.Run)
+	s.expectOps("APPEND k y", ":100001", command.Run, command.Run)
+	s.expectOps("EVAL redis.call('incr','n')return(string.rep('x',50000)) 0", `$"xxx...`, command.Run, command.Run)
+	s.expectOps("GET n", `$"1"`, unkai.Get)
+	s.expectOps("APPEND k "+strings.Repeat("z", 300_000), ":400001", unkai.Get, unkai.Set)
+}
+
+func TestProgramRunsAtMostOnce(t *testing.T) {
+	for _, c := range []struct {
+		result unkai.Result
+		reply  string
+		value  string
+	}{
+		{unkai.Result{Status: unkai.InDoubt, Err: peer.ErrConnLost}, "-INDOUBT...", "$nil"},
+		{unkai.Result{Status: unkai.OK}, "-INDOUBT...", "$nil"}, // The output is malformed
+		{unkai.Result{Status: unkai.Failed, Err: errors.New("no quorum")}, "-NOTAPPLIED...", "$nil"},
+		{unkai.Result{Status: unkai.Failed, Err: store.ErrFull}, ":1", `$"1"`},
+		{unkai.Result{Status: unkai.Failed, Err: &peer.RemoteError{}}, ":1", `$"1"`}, // From an earlier release
+	} {
+		s := newTestServer(t, func(_ *frontend.Config, cfg *Config) {
+			cfg.AcceptsPrograms = func(unkai.NodeID) bool { return true }
+		})
+		s.setIntercept(func(op *unkai.Op) *unkai.Result {
+			if op.Kind != command.Run {
+				return nil
+			}
+			return new(c.result)
+		})
+		s.pipe().Want(incrScript, c.reply)
+		s.pipe().Want("GET k", c.value)
+	}
+}
+
+func FuzzPrograms(f *testing.F) {
+	eval := call{script: &scriptCall{source: []byte("return {1, {redis.call('get', 'k')}}"), keyName: []byte("k")}}
+	exec := &task{isExec: true, watched: new(version), calls: []call{{args: bytes.Fields([]byte("incr k"))}, eval, eval}}
+	seed, _ := appendProgram(nil, []*task{exec}, 100)
+	f.Add(seed)
+	f.Fuzz(func(t *testing.T, message []byte) {
+		_, _ = decodeOutcomes(message, []*task{{}}) // It must not panic
+		res := newTestServer(t).enablePrograms().apply(&unkai.Op{Kind: command.Run, Key: []byte("k"), Value: message})
+		if res.Status != unkai.OK {
+			return
+		}
+		if _, err := decodeOutcomes(res.Item.Value, slices.Repeat([]*task{{}}, len(message))); err != nil {
+			t.Errorf("invalid output %q: %v", res.Item.Value, err)
+		}
+	})
+}

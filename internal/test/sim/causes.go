@@ -1,0 +1,168 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+)
+
+// Every error needs a cause. A request may fail or end in doubt only if one of these overlaps it:
+//
+//   - A fault disturbed the client's host or a replica of the key: a crash, a stall, a partition, a slow
+//     resource, or a lost or late message. A crash disturbs only the requests of that moment.
+//   - So many replicas of the key were down, full or corrupt that the others formed no quorum.
+//   - An in-process client's own node was starting or stopping.
+//
+// Purges, expiry, repair, wrong clocks, graceful restarts, upgrades and jobs explain nothing.
+
+const (
+	// aftermath is how long a fault counts after its end. Nodes must reconnect, and a request may queue
+	// behind one that waits for its timeout.
+	aftermath = 2 * time.Second
+	// observeInterval is the time between two observations of the lasting faults.
+	observeInterval = 100 * time.Millisecond
+	maxUnexplained  = 5
+)
+
+// causeLog records until when each possible cause held. Only the bus goroutine uses it.
+type causeLog struct {
+	noQuorumAt  [buckets]time.Time
+	topology    *topology.Topology // The newest one that was observed
+	unexplained int
+}
+
+// hostCauses is a host's part of the causeLog.
+type hostCauses struct {
+	disturbedAt time.Time
+	downAt      time.Time
+	unableAt    [buckets]time.Time // It was down, full or corrupt
+	replicaAt   [buckets]time.Time
+}
+
+// request describes a client's request for the check of causes.
+type request struct {
+	host        *host
+	key         string
+	start       time.Time
+	isInProcess bool
+}
+
+// markDisturbed records a fault that lasts until the given time. h may be nil.
+func (h *host) markDisturbed(until time.Time) {
+	if h != nil && until.After(h.causes.disturbedAt) {
+		h.causes.disturbedAt = until
+	}
+}
+
+// markMessageFault records that a message is lost or late.
+func (sim *Simulation) markMessageFault(from *endpoint, to unkai.NodeID, delay time.Duration) {
+	from.host.markDisturbed(time.Now().Add(delay))
+	sim.hostOf(to).markDisturbed(time.Now().Add(delay))
+}
+
+// watchCauses observes the lasting faults for the rest of the run.
+func (sim *Simulation) watchCauses() {
+	sim.observeCauses()
+	sim.bus.scheduleAfter(observeInterval, &event{name: "observe", do: sim.watchCauses})
+}
+
+func (sim *Simulation) observeCauses() {
+	for _, h := range sim.hosts {
+		sim.observeHost(h)
+	}
+	if top := sim.newestTopology(); top != nil {
+		sim.causes.topology = top
+	}
+	for _, h := range sim.hosts { // A node with an older topology needs that topology's replicas
+		if n, _ := h.runningNode(); n != nil {
+			sim.observeQuorums(n.Topology())
+		}
+	}
+	sim.observeQuorums(sim.causes.topology)
+}
+
+func (sim *Simulation) observeHost(h *host) {
+	now := time.Now()
+	h.markDisturbed(h.stalledUntil)
+	if f := h.slow.Load(); f != nil && now.Before(f.end) {
+		h.markDisturbed(now.Add(f.Delay))
+	}
+	if slices.ContainsFunc(sim.hosts, func(o *host) bool { return sim.cut[h.number][o.number] || sim.cut[o.number][h.number] }) {
+		h.markDisturbed(now)
+	}
+	n, _ := h.runningNode()
+	isDown := n == nil || !n.IsReady()
+	if isDown {
+		h.causes.downAt = now
+	}
+	for b := range unkai.Bucket(buckets) {
+		if isDown || h.engine.isFull() || h.wasCorrupted && h.hasCorruption(b) {
+			h.causes.unableAt[b] = now
+		}
+	}
+}
+
+func (sim *Simulation) observeQuorums(top *topology.Topology) {
+	if top == nil {
+		return
+	}
+	for b := range unkai.Bucket(buckets) {
+		route := top.Route(b)
+		var able quorum.Mask
+		for i, id := range route.Members {
+			h := sim.hostOf(id)
+			if h == nil {
+				continue
+			}
+			h.causes.replicaAt[b] = time.Now()
+			if sim.endpointOf(id) != nil && time.Since(h.causes.unableAt[b]) > aftermath {
+				able = able.With(i)
+			}
+		}
+		if !route.Write.IsMet(able) && !sim.cfg.PlannedWork { // Planned work never takes a quorum away
+			sim.causes.noQuorumAt[b] = time.Now()
+		}
+	}
+}
+
+func (sim *Simulation) hasCause(req request) bool {
+	sim.observeCauses()
+	since := req.start.Add(-aftermath)
+	b := sim.causes.topology.LocateKey([]byte(req.key), new(unkai.Placement)).Bucket
+	if sim.causes.noQuorumAt[b].After(since) || req.isInProcess && req.host.causes.downAt.After(since) {
+		return true
+	}
+	return slices.ContainsFunc(sim.hosts, func(h *host) bool {
+		return h.causes.disturbedAt.After(since) && (h == req.host || h.causes.replicaAt[b].After(since))
+	})
+}
+
+// requireCause fails the run unless an injected fault explains a request's failure.
+func (sim *Simulation) requireCause(req request, failure string) {
+	sim.runOnBus(0, "find cause", func() {
+		if sim.hasCause(req) {
+			return
+		}
+		if sim.causes.unexplained++; sim.causes.unexplained <= maxUnexplained {
+			sim.fail(fmt.Errorf("error without a cause at %s after %v: %s at host %d: %s",
+				time.Now().Format("15:04:05.000"), time.Since(req.start), req.key, req.host.number, failure))
+		}
+	})
+}
+
+// executeChecked is executeOps for a client whose errors need a cause.
+func (sim *Simulation) executeChecked(h *host, n batchDoer, stopped chan struct{}, ops ...unkai.Op) []unkai.Result {
+	start := time.Now()
+	results := executeOps(n, stopped, ops)
+	for i, res := range results {
+		if res.Err != nil {
+			req := request{host: h, key: string(ops[i].Key), start: start, isInProcess: true}
+			sim.requireCause(req, fmt.Sprintf("%v (in doubt: %t): %v", ops[i].Kind, res.Status == unkai.InDoubt, res.Err))
+		}
+	}
+	return results
+}
