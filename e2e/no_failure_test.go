@@ -1,0 +1,186 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/test/redistest"
+)
+
+// The tests in this file use default settings, and clients that never retry or reconnect.
+
+const (
+	busyClients = 64
+
+	unlockScript  = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0"
+	limiterScript = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('pexpire', KEYS[1], 2000) end return n"
+)
+
+// redisProcess is a node or gateway that can start again with the same command line.
+type redisProcess struct {
+	*member
+	redisAddr string
+	args      []string
+}
+
+func newRedisProcess(t *testing.T, args ...string) *redisProcess {
+	p := &redisProcess{member: new(member), redisAddr: freeAddr(t)}
+	p.args = append(args, "--redis", p.redisAddr, "--listen", freeAddr(t), "--http", freeAddr(t))
+	p.start(t)
+	return p
+}
+
+func (p *redisProcess) start(t *testing.T) {
+	p.process = startProcess(t, p.args[0]+" at "+p.redisAddr, binaryPath(t), p.args...)
+	p.httpAddr = p.args[len(p.args)-1]
+}
+
+func (p *redisProcess) awaitReadiness(t *testing.T) {
+	eventually(t, "the process is ready", func() error { return p.getJSON("/readyz", nil) })
+}
+
+// startDefaultCluster starts three nodes and a gateway at once. It returns as soon as the nodes report ready.
+func startDefaultCluster(t *testing.T) (nodes []*redisProcess, gateway *redisProcess) {
+	peers := []string{freeAddr(t), freeAddr(t), freeAddr(t)}
+	join := strings.Join(peers, ",")
+	for _, peer := range peers {
+		dir := filepath.Join(t.TempDir(), "data")
+		nodes = append(nodes, newRedisProcess(t, "serve", "--data", dir, "--peer", peer, "--join", join, "--expect", "3"))
+	}
+	gateway = newRedisProcess(t, "gateway", "--join", join)
+	for _, p := range nodes {
+		p.awaitReadiness(t)
+	}
+	return nodes, gateway
+}
+
+// busyLoad runs sessions, locks and rate limiters without a pause. Any unexpected reply fails the test.
+type busyLoad struct {
+	t         *testing.T
+	clients   sync.WaitGroup
+	started   int
+	isStopped atomic.Bool
+	requests  atomic.Int64
+}
+
+// addClients starts n clients as soon as a process is ready.
+func (l *busyLoad) addClients(p *redisProcess, n int) {
+	p.awaitReadiness(l.t)
+	for range n {
+		l.started++
+		c, number := redistest.Dial(l.t, p.redisAddr), l.started
+		l.clients.Go(func() { l.runClient(c, number) })
+	}
+}
+
+func (l *busyLoad) runClient(c *redistest.Client, number int) {
+	expect := func(prefix string, args ...string) bool {
+		reply := c.Do(args...)
+		l.requests.Add(1)
+		if !strings.HasPrefix(reply, prefix) {
+			l.t.Errorf("%s: %.40q: got %s, want %s", time.Now().Format(time.StampMilli), args, reply, prefix)
+			return false
+		}
+		return true
+	}
+	r := newRand(1, number)
+	for i, ok := 0, true; ok && !l.isStopped.Load(); i++ {
+		shared, unique := fmt.Sprint(r.IntN(500)), fmt.Sprint(number, ".", i)
+		switch number % 4 {
+		case 0:
+			ok = expect("+OK", "SET", "session:"+shared, unique, "EX", "3600") && expect(`$"`, "GETEX", "session:"+shared, "EX", "3600")
+		case 1:
+			ok = expect("+OK", "SET", "lock:"+unique, "token", "NX", "EX", "30") && expect(":1", "EVAL", unlockScript, "1", "lock:"+unique, "token")
+		case 2:
+			ok = expect(":1", "EVAL", limiterScript, "1", "limit:"+unique)
+		default:
+			ok = expect(":", "EVAL", limiterScript, "1", "limit:"+shared)
+		}
+	}
+}
+
+func (l *busyLoad) awaitRequests(n int64) {
+	want := l.requests.Load() + n
+	eventually(l.t, "the clients make progress", func() error {
+		if l.requests.Load() < want && !l.t.Failed() {
+			return errNotYet
+		}
+		return nil
+	})
+}
+
+func (l *busyLoad) stop() {
+	l.isStopped.Store(true)
+	l.clients.Wait()
+	l.t.Logf("%d requests", l.requests.Load())
+}
+
+func TestHealthyClusterFailsNoRequest(t *testing.T) {
+	requireFullTier(t)
+	nodes, gateway := startDefaultCluster(t)
+	load := &busyLoad{t: t}
+	defer load.stop()
+	load.addClients(gateway, busyClients)
+	duration := time.Duration(envInt("UNKAI_E2E_HEALTHY_SECONDS", 600)) * time.Second
+	for start := time.Now(); time.Since(start) < duration && !t.Failed(); {
+		load.awaitRequests(1000)
+	}
+	for _, p := range append(nodes, gateway) {
+		_, log, _ := strings.Cut(p.output.String(), `"msg":"serving"`) // Before that, it waited for the others
+		for line := range strings.Lines(log) {
+			if strings.Contains(line, `"level":"WARN"`) || strings.Contains(line, `"level":"ERROR"`) {
+				t.Errorf("%s logged %s", p.args[0], line)
+			}
+		}
+	}
+}
+
+func TestGracefulRestartsFailNoRequest(t *testing.T) {
+	requireFullTier(t)
+	nodes, gateway := startDefaultCluster(t)
+	load := &busyLoad{t: t}
+	defer load.stop()
+	load.addClients(gateway, busyClients)
+	for i := 0; i < int(envInt("UNKAI_E2E_RESTARTS", 100)) && !t.Failed(); i++ {
+		p := nodes[i%len(nodes)]
+		p.awaitRestartSafe(t)
+		p.stopGracefully(t)
+		load.awaitRequests(int64(i % 4 * 500))
+		p.start(t)
+		p.awaitReadiness(t)
+		load.awaitRequests(int64(i % 5 * 1000))
+	}
+	load.awaitRequests(5000)
+}
+
+func (p *redisProcess) awaitRestartSafe(t *testing.T) {
+	eventually(t, "a restart is safe", func() error {
+		var status api.Status
+		if err := p.getJSON("/v1/status", &status); err != nil || status.FaultTolerance.RestartSafe {
+			return err
+		}
+		return errNotYet
+	})
+}
+
+func TestNewClustersFailNoRequest(t *testing.T) {
+	requireFullTier(t)
+	for i := range envInt("UNKAI_E2E_CLUSTERS", 50) {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			nodes, gateway := startDefaultCluster(t)
+			load := &busyLoad{t: t}
+			defer load.stop()
+			for _, p := range append(slices.Clone(nodes), gateway) {
+				load.addClients(p, busyClients/4)
+			}
+			load.awaitRequests(5000)
+		})
+	}
+}
