@@ -34,6 +34,7 @@ var descriptions = map[string]struct{ label, rival string }{
 	"kvrocks":      {"Kvrocks, 1 node", ""},
 	"unkai3":       {"Unkai, 3 nodes", "valkey"},
 	"unkai3-redis": {"Unkai, 3 nodes, Redis port", "valkey"},
+	"baseline":     {"Baseline, 3 nodes, Redis port", "valkey"},
 	"valkey":       {"Valkey, 3 nodes", ""},
 }
 
@@ -60,6 +61,7 @@ type loadResults struct {
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	only := f.String("only", "unkai,memcached,kvrocks,unkai3,unkai3-redis,valkey", "comma-separated systems to measure")
 	loads := f.String("loads", "gat,touch,lock,limit", fmt.Sprint("comma-separated loads, from ", allLoads))
+	baseline := f.String("baseline", "", "also measure the Redis port of this Unkai binary")
 	f.IntVar(&b.Sessions, "sessions", 20_000, "number of sessions in memory; 0 skips this part")
 	f.Float64Var(&b.Gigabytes, "gb", 3, "gigabytes of sessions beyond memory; 0 skips this part")
 	f.IntVar(&b.Conns, "connections", 64, "number of concurrent clients")
@@ -74,6 +76,9 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 		return err
 	}
 	b.systems, err = harness.Select(*only, allSystems)
+	if *baseline != "" {
+		b.systems = append(b.systems, system.Config{Name: "baseline", Kind: system.UnkaiRedis, Nodes: 3, Path: *baseline})
+	}
 	return err
 }
 
@@ -119,20 +124,18 @@ func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where
 	if _, err := env.Fill(ctx, 0, n, setSession); err != nil {
 		return err
 	}
-	var loads []harness.Load
-	for _, l := range b.loads {
-		loads = append(loads, harness.Load{Name: where + ", " + l.title, Workload: l.newWorkload(n), Cold: cold})
-	}
-	results, err := env.Compare(ctx, b.Schedule, loads...)
-	if err != nil {
-		return err
-	}
 	var names []string
 	for _, c := range systems {
 		names = append(names, c.Name)
 	}
-	for i, l := range loads {
-		b.Loads = append(b.Loads, loadResults{l.Name, names, results[i]})
+	// Each load finishes its rounds before the next starts, because the removal of its keys outlasts a round.
+	for _, l := range b.loads {
+		name := where + ", " + l.title
+		results, err := env.Compare(ctx, b.Schedule, harness.Load{Name: name, Workload: l.newWorkload(n), Cold: cold, WarmUp: l.warmUp})
+		if err != nil {
+			return err
+		}
+		b.Loads = append(b.Loads, loadResults{name, names, results[0]})
 	}
 	return env.StopServers()
 }

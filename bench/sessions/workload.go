@@ -3,6 +3,7 @@ package main
 import (
 	"math"
 	"math/rand/v2"
+	"time"
 
 	"unkai/bench/internal/load"
 )
@@ -13,28 +14,40 @@ const (
 	// ttl outlasts every run, so a miss means that a session was lost.
 	ttl = 24 * 60 * 60
 	// shortTTL is the lifetime of a lock and the window of a rate limiter, in seconds.
-	shortTTL  = 60
+	shortTTL  = 2
 	tokenSize = 16
+	// removalTime is how long a new key takes to expire and to be purged. After a warm-up of that length,
+	// a system removes keys as fast as clients create them, and the previous system has become idle.
+	removalTime = (shortTTL + 10) * time.Second
+	// newKeys is so large that no random key repeats.
+	newKeys = 1 << 60
 )
 
 // webLoad is one kind of traffic of an application with n sessions.
 type webLoad struct {
 	name        string
 	title       string
+	warmUp      time.Duration
 	newWorkload func(n int) load.Workload
 }
 
 func (l webLoad) String() string { return l.name }
 
-// Each session has a lock and a counter. Their keys are negative, so that they differ from all sessions.
+// The keys of locks and counters are negative, so that they differ from all sessions.
 var allLoads = []webLoad{
-	{"gat", "gat", func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
-	{"touch", "get and touch", func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},
-	{"lock", "lock", func(n int) load.Workload {
-		return load.Random(load.Request{Op: load.Lock, Key: -n, Size: tokenSize, TTL: shortTTL}, n)
+	{"gat", "gat", 0, func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
+	{"touch", "get and touch", 0, func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},
+	{"set", "small overwrite", 0, func(n int) load.Workload {
+		return load.Random(load.Request{Op: load.Set, Key: -1 - n, Size: tokenSize}, n)
 	}},
-	{"limit", "rate limiter", func(n int) load.Workload {
-		return load.Random(load.Request{Op: load.Count, Key: -2 * n, TTL: shortTTL}, n)
+	{"hot", "one rate limiter", 0, func(int) load.Workload {
+		return load.Random(load.Request{Op: load.Count, Key: -1, TTL: ttl}, 1)
+	}},
+	{"lock", "lock", removalTime, func(int) load.Workload {
+		return load.Random(load.Request{Op: load.Lock, Key: -2 * newKeys, Size: tokenSize, TTL: shortTTL}, newKeys)
+	}},
+	{"limit", "rate limiter", removalTime, func(int) load.Workload {
+		return load.Random(load.Request{Op: load.Count, Key: -3 * newKeys, TTL: shortTTL}, newKeys)
 	}},
 }
 

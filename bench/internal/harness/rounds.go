@@ -56,6 +56,8 @@ type Load struct {
 	// half the duration, which loads the store's indexes but few values. The workload therefore reads
 	// values from the device, however much memory the machine has.
 	Cold load.Workload
+	// WarmUp, if not 0, is how long the workload runs before each round.
+	WarmUp time.Duration
 }
 
 // Schedule describes alternating measurements.
@@ -117,6 +119,8 @@ func (p *Schedule) measure(ctx context.Context, s *system.Server, l Load, round 
 		if err = s.DropPageCache(); err == nil {
 			_, err = s.Measure(ctx, conns, l.Cold, p.Duration/2)
 		}
+	case l.WarmUp > 0:
+		_, err = s.Measure(ctx, conns, l.Workload, l.WarmUp)
 	case round == 0:
 		_, err = s.Measure(ctx, conns, l.Workload, p.Duration/4)
 	}
