@@ -129,6 +129,15 @@ func TestOwnQueueIsNoLinkDelay(t *testing.T) {
 	}
 }
 
+// On a crowded machine, the node with the most work also waits longest for a CPU.
+func TestNodeWithMostCPUTimeIsNotSlow(t *testing.T) {
+	m := newModel(3)
+	m.machines[0].conditions = conditions{lag: 60, queue: 21}
+	m.machines[1].conditions = conditions{lag: 2, queue: 3}
+	m.machines[2].conditions = conditions{lag: 2, queue: 3}
+	m.runHealthy(t, 10_000)
+}
+
 func TestBusyNodeCanHaveSlowLink(t *testing.T) {
 	m := newModel(3)
 	m.machines[0].conditions = conditions{queue: 30, link: 200}

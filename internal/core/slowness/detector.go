@@ -144,17 +144,18 @@ func (d *Detector) samplePeer(subject *peerState) sample {
 	if !subject.isSuspect || d.cpu.isStarved() || subject.delay() <= MinDelay {
 		return sample{}
 	}
-	var others []Millis
+	var others, usages []int64
 	for _, p := range d.peers {
 		// Suspects are no random sample, so only neighbors serve for comparison.
 		if subject.isServing && p != subject && p.isNeighbor && p.isMeasured(d.now) {
 			others = append(others, p.gauge.peak)
+			usages = append(usages, p.report.Usage)
 		}
 	}
 	return sample{
 		delay:     subject.delay(),
 		reference: pickReference(others),
-		noise:     max(d.cpu.noise(), subject.report.Queue),
+		noise:     max(d.cpu.noise(), findOwnQueue(&subject.report, pickReference(usages))),
 		isStale:   !subject.isWaiting && d.now-subject.respondedAt > maxStep,
 	}
 }
@@ -251,6 +252,8 @@ func (d *Detector) ReportFor(now Millis, to unkai.NodeID) Report {
 	r := Report{
 		Disk:      d.disk.peak,
 		Queue:     d.cpu.peakQueue,
+		Wait:      d.cpu.estimateWait(),
+		Usage:     d.cpu.usage,
 		Starved:   d.cpu.isStarved(),
 		Confirmed: len(d.accusations) == maxAccusers && d.findAccusation(to) < 0,
 		Self:      d.verdict,

@@ -69,6 +69,8 @@ type Report struct {
 	Inactive  bool   // The sender is starting or stopping
 	Confirmed bool   // Enough other nodes find the sender slow, so the receiver can stop measuring it
 	Queue     Millis // How long the sender's goroutines wait for its own work
+	Wait      Millis // How long they wait for a CPU in total
+	Usage     int64  // The sender's CPU usage, in thousandths of a core
 	Version   Version
 	Notices   []Notice // Of other nodes
 }
@@ -98,6 +100,8 @@ func (r Report) AppendTo(b []byte) []byte {
 	b = wire.AppendU64(b, uint64(r.Suspect))
 	b = binary.AppendVarint(b, r.Disk)
 	b = binary.AppendVarint(b, r.Queue)
+	b = binary.AppendVarint(b, r.Wait)
+	b = binary.AppendVarint(b, r.Usage)
 	b = appendVersion(b, r.Version)
 	return wire.AppendList(b, r.Notices, appendNotice)
 }
@@ -126,8 +130,10 @@ func DecodeReport(b []byte) (r Report, err error) {
 	r.Self.Cause = readCause(in)
 	r.Receiver.Cause = readCause(in)
 	r.Suspect = unkai.NodeID(in.U64())
-	r.Disk = readMillis(in, NoDisk)
-	r.Queue = readMillis(in, 0)
+	r.Disk = readMeasurement(in, NoDisk)
+	r.Queue = readMeasurement(in, 0)
+	r.Wait = readMeasurement(in, 0)
+	r.Usage = readMeasurement(in, 0)
 	r.Version = readVersion(in)
 	r.Notices = wire.ReadList(in, minNoticeBytes, maxNotices, func() Notice { return readNotice(in) })
 	if in.Failed() {
@@ -141,7 +147,7 @@ func readNotice(in *wire.Reader) (n Notice) {
 	unpackFlags(in.U8(), n.flags())
 	n.Cause = readCause(in)
 	n.Version = readVersion(in)
-	n.TTL = min(readMillis(in, 0), noticeLifetime)
+	n.TTL = min(readMeasurement(in, 0), noticeLifetime)
 	return n
 }
 
@@ -155,7 +161,7 @@ func readCause(in *wire.Reader) Cause {
 	return c
 }
 
-func readMillis(in *wire.Reader, minimum Millis) Millis {
+func readMeasurement(in *wire.Reader, minimum int64) int64 {
 	d := in.Varint()
 	if d < minimum || d > maxLatency {
 		in.Fail()

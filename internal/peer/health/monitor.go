@@ -122,8 +122,11 @@ func (m *Monitor) Run(ctx context.Context, src Sources) {
 		runtime.Gosched() // A timer's goroutine skips the run queue, in which requests wait
 		in.Lag = max(wokenAt-due, 0).Milliseconds()
 		in.QueueTime = (m.now() - wokenAt).Milliseconds()
-		in.CPUTime = readCPUTime() - cpuTime
-		cpuTime += in.CPUTime
+		in.CPUTime = 0
+		if m.now() > wokenAt { // In virtual time, work takes no time and reports must be deterministic
+			in.CPUTime = readCPUTime() - cpuTime
+			cpuTime += in.CPUTime
+		}
 		plan := m.step(src, &in)
 		if plan.ProbeDisk || m.now() >= diskDue {
 			diskDue = m.now() + idleDiskInterval

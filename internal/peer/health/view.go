@@ -95,7 +95,7 @@ func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, a
 		if f.Stalled {
 			v.members.stalled = append(v.members.stalled, f.Node)
 		}
-		if !slices.ContainsFunc(old.findings, func(o slowness.Finding) bool { return o.Node == f.Node && o.Cause == f.Cause }) {
+		if !slices.ContainsFunc(old.findings, func(o slowness.Finding) bool { return o.Node == f.Node && o.IsSlow() }) {
 			m.log.Warn("a node is slow; requests avoid it", "node", f.Node.String(), "cause", f.Cause.String(),
 				"hint", "check that node's disk, CPU limit or network; it gets its work back automatically")
 		}
