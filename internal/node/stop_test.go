@@ -23,9 +23,15 @@ type busyClients struct {
 // startBusyClients starts clients that write their own keys and increment shared counters.
 func startBusyClients(t *testing.T, all ...*node.Node) *busyClients {
 	t.Helper()
+	return startBusyClientsOn(t, 10*len(all), func(i int) *client { return dial(t, all[i%len(all)]) })
+}
+
+// startBusyClientsOn is like startBusyClients, with n connections that connect opens.
+func startBusyClientsOn(t *testing.T, n int, connect func(i int) *client) *busyClients {
+	t.Helper()
 	b := &busyClients{quit: make(chan struct{})}
-	for i := range 10 * len(all) {
-		c := dial(t, all[i%len(all)])
+	for i := range n {
+		c := connect(i)
 		b.wg.Go(func() {
 			for k := 0; ; k++ {
 				own, shared := fmt.Sprintf("busy%d-%d", i, k%8), fmt.Sprint("busy", k%64)
