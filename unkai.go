@@ -1,5 +1,5 @@
 // Package unkai defines the types shared by all parts of Unkai, a replicated, durable key-value
-// store that speaks the memcached protocol. It depends on no other package of the module. Go
+// store that speaks the memcached and Redis protocols. It depends on no other package of the module. Go
 // programs use package unkai/client to connect to a cluster, and unkai/embed to run a node.
 //
 // The types fall into three groups:

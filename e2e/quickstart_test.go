@@ -23,6 +23,9 @@ func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	testenv.RequireProgram(t, "curl", "curl")
 	testenv.RequireProgram(t, "redis-cli", "redis-tools")
+	if err := exec.Command("/usr/bin/python3", "-c", "import redis").Run(); err != nil {
+		testenv.SkipOrFailInCI(t, "the Debian package python3-redis is missing: %v", err)
+	}
 	text, err := os.ReadFile("../docs/QUICKSTART.md")
 	if err != nil {
 		t.Fatal(err)
@@ -38,6 +41,8 @@ func TestQuickStart(t *testing.T) {
 		ports.Replace("UNKAI_PEER=127.0.0.1:11011"),
 		ports.Replace("UNKAI_HTTP=127.0.0.1:11080"),
 		"UNKAI_REQUEST_TIMEOUT=10s")
+	program := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(ports.Replace(string(text)))[1]
+	sh.runCommand(t, "hash -p /usr/bin/python3 python3; cat >client.py <<'END'\n"+program+"END")
 	for _, step := range steps {
 		check := func() error { return step.checkOutput(sh.runCommand(t, step.command)) }
 		// Status reports lag behind the cluster. Every other command gets one attempt.
@@ -89,6 +94,7 @@ func parseConsoleBlocks(page string) []consoleStep {
 var (
 	diskUsage   = regexp.MustCompile(` +\d+%`)
 	keyCounts   = regexp.MustCompile(`  (- +-|\d+ +\d+ B) +`)
+	redisColumn = regexp.MustCompile(`REDIS +`) // The test's ports have more digits
 	addressList = regexp.MustCompile(`127\.0\.0\.1:\d+(, 127\.0\.0\.1:\d+)+`)
 )
 
@@ -96,6 +102,7 @@ var (
 // have yet, and the order of nodes that are listed by their random IDs.
 func normalizeOutput(text string) string {
 	text = strings.TrimSpace(strings.ReplaceAll(text, "\r\n", "\n"))
+	text = redisColumn.ReplaceAllString(text, "REDIS ")
 	text = keyCounts.ReplaceAllString(text, "  N  N  ")
 	return addressList.ReplaceAllStringFunc(diskUsage.ReplaceAllString(text, " N%"), func(list string) string {
 		return strings.Join(slices.Sorted(strings.SplitSeq(list, ", ")), ", ")

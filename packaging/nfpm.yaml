@@ -5,7 +5,7 @@ platform: linux
 version: ${VERSION}
 maintainer: Unkai developers <unkai@localhost>
 description: |
-  A distributed, durable key-value store that speaks the memcached protocol.
+  A distributed, durable key-value store for memcached and Redis clients.
   Includes the storage node, the gateway and the administration commands.
 license: Apache-2.0
 section: database
@@ -47,6 +47,8 @@ contents:
     type: tree
   - src: monitoring/*
     dst: /usr/share/doc/unkai/monitoring/
+  - src: packaging/haproxy.cfg
+    dst: /usr/share/doc/unkai/haproxy.cfg
   - src: CHANGELOG.md
     dst: /usr/share/doc/unkai/changelog
   - src: LICENSE

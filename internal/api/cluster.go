@@ -92,6 +92,17 @@ type Node struct {
 	Limit       int64  `json:"limit"`
 	Connections int64  `json:"connections"`
 	Problem     string `json:"problem,omitempty"` // Why the node is not serving or is degraded
+
+	ClientAddresses ClientAddresses `json:"client_addresses,omitzero"`
+	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
+	RedisProblems []string `json:"redis_problems,omitempty"`
+}
+
+// ClientAddresses are the addresses at which clients reach a node. That of a disabled port is empty.
+type ClientAddresses struct {
+	Memcached string `json:"memcached,omitempty"`
+	Redis     string `json:"redis,omitempty"`
+	Sentinel  string `json:"sentinel,omitempty"`
 }
 
 // Address returns the node's host name and port, or else its peer address.

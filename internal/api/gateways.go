@@ -23,6 +23,8 @@ type GatewayReport struct {
 	ReadRate    float64 `json:"reads_per_second"`
 	WriteRate   float64 `json:"writes_per_second"`
 	FailureRate float64 `json:"failures_per_second"`
+	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
+	RedisProblems []string `json:"redis_problems,omitempty"`
 	// Problem says why the gateway does not serve its clients well, if so.
 	Problem string `json:"problem,omitempty"`
 }

@@ -77,6 +77,8 @@ type Status struct {
 	DroppedLogLines int64 `json:"-"`
 	// RejectReason is why new clients should use another node although this one is ready, or "".
 	RejectReason string `json:"-"`
+	// LacksQuorum is true while most strong keys are unavailable through this process.
+	LacksQuorum bool `json:"-"`
 	// AwaitingReplicas is true while a node is empty or is being refilled.
 	AwaitingReplicas bool `json:"-"`
 	// StoreKind and Sync are known before Store is.
@@ -98,10 +100,11 @@ type ThrottleStatus struct {
 
 // Addresses are the listen addresses of a node. An empty address means no listener.
 type Addresses struct {
-	Listen string `json:"listen"`
-	Peer   string `json:"peer"`
-	HTTP   string `json:"http"`
-	Redis  string `json:"redis"`
+	Listen   string `json:"listen"`
+	Peer     string `json:"peer"`
+	HTTP     string `json:"http"`
+	Redis    string `json:"redis"`
+	Sentinel string `json:"sentinel,omitempty"` // Only nodes have it
 }
 
 // TLSStatus describes the certificate of a process.

@@ -26,7 +26,7 @@ func newDevCommand(app *app) *cobra.Command {
 			"SIGINT, SIGTERM and Ctrl-D on a terminal also stop the cluster. The data is\n" +
 			"deleted on exit unless you pass --data.",
 		Example: "  unkai dev --nodes 3\n" +
-			"  unkai dev --redis\n" +
+			"  unkai dev --redis --sentinel\n" +
 			"  unkai dev --nodes 5 --store memory\n" +
 			"  unkai dev --nodes 3 --data ./try    # keeps the data for the next run",
 		Args: cobra.NoArgs,
@@ -37,6 +37,7 @@ func newDevCommand(app *app) *cobra.Command {
 	addEnumFlag(cmd, &cfg.Store, "store", "storage engine", node.StoreDisk, node.StoreMemory)
 	f.StringVar(&cfg.Dir, "data", "", "directory for data and logs; by default a temporary directory that is deleted on exit")
 	f.BoolVar(&cfg.Redis, "redis", false, "also serve Redis clients, on the first free ports from 6379")
+	f.BoolVar(&cfg.Sentinel, "sentinel", false, "also serve Redis Sentinel clients, on the first free ports from 26379; implies --redis")
 	f.BoolVar(&cfg.RedisNonAtomic, "redis-non-atomic", false, redisNonAtomicHelp)
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if _, err := loadSettings(f, app.env); err != nil {
@@ -45,6 +46,7 @@ func newDevCommand(app *app) *cobra.Command {
 		if cfg.Size < 1 || cfg.Size > devcluster.MaxNodes {
 			return usageError{fmt.Errorf("nodes: must be from 1 to %d, not %d", devcluster.MaxNodes, cfg.Size)}
 		}
+		cfg.Redis = cfg.Redis || cfg.Sentinel
 		signals, release := app.notifySignals()
 		defer release()
 		cfg.In, cfg.Terminal, cfg.Printf, cfg.Signals = app.in, app.terminal, app.printErr, signals

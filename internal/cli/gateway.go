@@ -21,8 +21,8 @@ func newGatewayCommand(app *app) *cobra.Command {
 		Use:   "gateway",
 		Short: "Run a local proxy that routes clients to the cluster",
 		Long: `Run a gateway on each application host. Applications connect to it as to a
-memcached on localhost, and it routes each request to the right node. It follows
-nodes as they fail, join and leave. A gateway stores no data and is not a
+memcached or Redis on localhost, and it routes each request to the right node.
+It follows nodes as they fail, join and leave. It stores no data and is not a
 cluster member. It accepts clients once it has found the cluster.
 
 Every flag can also be set by an environment variable or in the --config file,

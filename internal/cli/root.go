@@ -14,8 +14,8 @@ import (
 func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "unkai",
-		Short: "A distributed, durable key-value store that speaks the memcached protocol",
-		Long:  "Unkai is a distributed, durable key-value store that speaks the memcached\nprotocol.",
+		Short: "A distributed, durable key-value store for memcached and Redis clients",
+		Long:  "Unkai is a distributed, durable key-value store that speaks the memcached and\nRedis protocols.",
 		Example: "  # Start a node that stores its data in ./unkai-data\n" +
 			"  unkai serve\n\n" +
 			"  # In another terminal, write and read a key\n" +

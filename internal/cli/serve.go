@@ -53,6 +53,7 @@ func newServeCommand(app *app) *cobra.Command {
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
 	addRedisFlags(f, &cfg.Redis)
+	addSentinelFlags(f, &cfg.Sentinel)
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
 	f.StringVar(&cfg.Metrics, "metrics", "", metricsHelp)
 	f.StringSliceVar(&cfg.HTTPHosts, "http-hosts", nil, httpHostsHelp)
@@ -78,7 +79,7 @@ func newServeCommand(app *app) *cobra.Command {
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		hangups := app.notifyHangups()
-		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen)
+		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen, &cfg.Sentinel.Listen)
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"unkai/internal/security/certs"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
+	"unkai/internal/server/sentinel"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
@@ -63,6 +64,13 @@ func addRedisFlags(f *pflag.FlagSet, s *redis.Settings) {
 	s.Scripts = script.NewEngine()
 	f.StringVar(&s.Listen, "redis", "", "listen address for Redis clients, such as 127.0.0.1:6379; off by default")
 	f.BoolVar(&s.NonAtomic, "redis-non-atomic", false, redisNonAtomicHelp)
+}
+
+func addSentinelFlags(f *pflag.FlagSet, s *sentinel.Settings) {
+	f.StringVar(&s.Listen, "sentinel", "", "listen address for Redis Sentinel clients, such as 127.0.0.1:26379; requires --redis; off by default")
+	f.StringVar(&s.Name, "sentinel-name", sentinel.DefaultName, "master name that Sentinel clients request")
+	f.StringVar(&s.AdvertiseRedis, "advertise-redis", "", "HOST:PORT at which Sentinel clients reach this node's Redis port, if it differs from --redis")
+	f.StringVar(&s.AdvertiseSentinel, "advertise-sentinel", "", "HOST:PORT at which clients reach this node's Sentinel port, if it differs from --sentinel")
 }
 
 func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {

@@ -377,6 +377,7 @@ func (gw *Gateway) openFrontend() {
 		MaxKeyLen:       unkai.MaxKeyLen - len(gw.cfg.Prefix),
 		MaxBufferBytes:  gw.cfg.BufferBytes,
 		MaxBufferWait:   admission.MaxWait(gw.cfg.RequestTimeout),
+		NodeAddress:     func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
 		Guard:           gw.authenticator,
 		Lister:          (*prefixLister)(gw),
 		FlushPrefix:     gw.cfg.ClientFlushPrefix(gw.cfg.Prefix),

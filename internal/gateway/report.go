@@ -39,12 +39,13 @@ func (gw *Gateway) runReporter(ctx context.Context) {
 func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 	host, _ := os.Hostname() // On error, the nodes still know the IP address.
 	r := &api.GatewayReport{
-		Host:        host,
-		Listen:      gw.clientListener.Addr().String(),
-		Version:     gw.cfg.Version,
-		Uptime:      time.Since(gw.startedAt).Seconds(),
-		Connections: gw.clients.OpenConnections(),
-		Problem:     gw.describeProblem(),
+		Host:          host,
+		Listen:        gw.clientListener.Addr().String(),
+		Version:       gw.cfg.Version,
+		Uptime:        time.Since(gw.startedAt).Seconds(),
+		Connections:   gw.clients.OpenConnections(),
+		Problem:       gw.describeProblem(),
+		RedisProblems: gw.clients.ListRedisProblems(),
 	}
 	r.Reads, r.Writes, r.Failures = stats.CountOperations(gw.clients)
 	if seconds := r.Uptime - previous.Uptime; seconds > 0 {

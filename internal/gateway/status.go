@@ -72,6 +72,8 @@ func (gw *Gateway) status() api.Status {
 	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
 	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 	s.NodeHealth = stats.NodeHealth(gw.health.Findings())
+	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.transport.IsAlive)))
+	s.Warnings = gw.clients.ListWarnings()
 	s.Overload = gw.describeOverload()
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "")
 	return s

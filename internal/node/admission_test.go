@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai/internal/node"
+	"unkai/internal/test/redistest"
 )
 
 // freeAddr returns an address that is unused and will stay unused.
@@ -129,25 +130,27 @@ func TestCanceledStartReleasesAddress(t *testing.T) {
 	_ = l.Close()
 }
 
-// A node that reaches too few peers refuses new clients until they return. Existing connections
-// stay open.
+// A node that reaches too few peers refuses new clients until they return. It closes the existing
+// connections, so that pools move.
 func TestIsolatedNodeRefusesNewClients(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	first := startMember(t, node.StoreDisk, t.TempDir())
 	other := startMember(t, node.StoreDisk, dir, first.PeerAddr())
 	awaitSettled(t, 2, first, other)
-	c := dial(t, first)
-	c.fillKeys(0, 10)
+	idle := redistest.New(t, connectClient(t, first))
+	dial(t, first).fillKeys(0, 10)
 	stop(t, other)
 	awaitReadyz(t, first.HTTPAddr().String(), http.StatusServiceUnavailable, "too few nodes are reachable")
 	if !isRefused(t, first.ClientAddr().String()) {
 		t.Error("the node accepts clients")
+	}
+	if reply := idle.Receive(); reply != "!EOF" {
+		t.Errorf("an idle connection got %q, want EOF", reply)
 	}
 	other = startMember(t, node.StoreDisk, dir, first.PeerAddr())
 	awaitReadyz(t, first.HTTPAddr().String(), http.StatusOK, "ready")
 	for _, n := range []*node.Node{first, other} {
 		dial(t, n).checkKeys(10)
 	}
-	c.checkKeys(10)
 }

@@ -102,6 +102,7 @@ func (k *keyService) fillStatus(out *api.Status) {
 	reads, writes := p.Latencies.Recent()
 	out.Store = k.storeCounters(p)
 	out.Clients = stats.Clients(p.Frontend, k.cfg.MaxConns)
+	out.Warnings = p.Frontend.ListWarnings()
 	out.Rounds = &api.RoundsStatus{Shared: c.Shared, Expired: c.Expired, Retried: c.Retried, Timeouts: c.Timeouts}
 	out.Rounds.BallotsUsed = p.Coordinator.BallotsUsed()
 	out.Operations = stats.Operations(p.Router)

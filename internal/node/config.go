@@ -19,6 +19,7 @@ import (
 	"unkai/internal/server/admin"
 	"unkai/internal/server/listen"
 	"unkai/internal/server/redis"
+	"unkai/internal/server/sentinel"
 	"unkai/internal/store"
 )
 
@@ -58,6 +59,8 @@ type Addresses struct {
 	Listen, Peer, HTTP string
 	// Redis configures the Redis port, which requires Listen.
 	Redis redis.Settings
+	// Sentinel configures the Sentinel port, which requires Redis.
+	Sentinel sentinel.Settings
 	// Metrics is the address that serves only metrics and health checks, or "" for none.
 	Metrics string
 	// HTTPHosts are further host names that HTTP requests may use. See admin.Config.Hosts.
@@ -216,7 +219,7 @@ func (c *Config) Validate() error {
 		"%d is not a power of two from %d to %d", c.Buckets, ring.MinBuckets, ring.MaxBuckets)
 	errs.AddIf(c.CacheBytes < minCache, "cache", "%d bytes is below the minimum of %d", c.CacheBytes, minCache)
 	errs.AddIf(c.MemoryBytes < minMemory, "memory", "%d bytes is below the minimum of %d", c.MemoryBytes, minMemory)
-	errs = append(errs, c.ClientLimits.Validate(), c.Redis.Validate())
+	errs = append(errs, c.ClientLimits.Validate(), c.Redis.Validate(), c.Sentinel.Validate(c.Redis.Listen))
 	defaults := DefaultConfig()
 	for _, a := range []struct{ name, addr, example string }{{"listen", c.Listen, defaults.Listen}, {"peer", c.Peer, defaults.Peer}, {"http", c.HTTP, defaults.HTTP}} {
 		if a.addr == "" && (a.name == "http" || c.Network != nil || a.name == "listen" && c.OnStop != nil) {

@@ -141,7 +141,8 @@ func (n *instance) open(ctx context.Context) (err error) {
 	s := n.components.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
-		"listen", listen.FormatAddr(n.servers.listen), "peer", n.servers.peerAddress(), "http", listen.FormatAddr(n.servers.http), "metrics", listen.FormatAddr(n.servers.metrics), "redis", listen.FormatAddr(n.servers.redis), "data", n.cfg.DataDir,
+		"listen", listen.FormatAddr(n.servers.listen), "peer", n.servers.peerAddress(), "http", listen.FormatAddr(n.servers.http), "metrics", listen.FormatAddr(n.servers.metrics), "redis", listen.FormatAddr(n.servers.redis),
+		"sentinel", listen.FormatAddr(n.servers.sentinel), "data", n.cfg.DataDir,
 		"store", n.cfg.Store, "sync", n.cfg.Sync, "node", n.id.String(), "epoch", top.Epoch, "buckets", top.Buckets,
 		"items", s.Items, "tombstones", s.Tombstones, "bytes", s.Bytes, "recovered_in", time.Since(start).Round(time.Millisecond))
 	n.members.WarnAddressReused()

@@ -41,9 +41,15 @@ const (
 	availableAll
 )
 
-// listenerSwitch pauses the client listeners while the node cannot serve any key. A client whose
-// connection is refused fails over to another server, whereas many libraries report an error reply
-// as a cache miss.
+// reach is what a node can serve through its reachable peers.
+type reach struct {
+	availability
+	hasStrongKeys bool
+}
+
+// listenerSwitch pauses the client listeners and closes their connections while the node cannot serve
+// any key. Clients then fail over to another server, whereas many libraries report an error reply as a
+// cache miss.
 type listenerSwitch struct {
 	n *instance
 
@@ -52,7 +58,8 @@ type listenerSwitch struct {
 	since   time.Time
 	warned  bool // The node has logged that it refuses clients
 	resumed bool // The node has accepted clients before
-	// The inputs from which current was computed.
+	// The latest result of computeReach, and its inputs.
+	reach reach
 	epoch unkai.Epoch
 	alive []unkai.NodeID
 }
@@ -85,7 +92,7 @@ func (a *listenerSwitch) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
-	if latest := a.computeAvailability(); latest != a.current || a.since.IsZero() || !a.n.isReady() {
+	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !a.n.isReady() {
 		a.current, a.since = latest, time.Now()
 	}
 	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
@@ -110,15 +117,27 @@ func (a *listenerSwitch) updateListener() error {
 		a.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
 			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
 	}
+	if a.warned { // Each check repeats this, because a connection can be admitted just after the pause
+		for _, l := range a.n.servers.clientListeners() {
+			a.n.servers.frontend.DrainClients(l)
+		}
+	}
 	return nil
 }
 
-// computeAvailability reuses the last result if the epoch and the live nodes are unchanged. The
+// servesStrongKeys reports whether clients of strong keys should use this node. It has no debounce.
+func (a *listenerSwitch) servesStrongKeys() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.computeReach().hasStrongKeys
+}
+
+// computeReach reuses the last result if the epoch and the live nodes are unchanged. The
 // caller holds a.mu.
-func (a *listenerSwitch) computeAvailability() availability {
+func (a *listenerSwitch) computeReach() reach {
 	if !a.n.isReady() {
 		a.epoch = 0
-		return availableNone
+		return reach{}
 	}
 	top := a.n.members.Topology()
 	serves := a.n.members.ServingFunc(top)
@@ -129,17 +148,19 @@ func (a *listenerSwitch) computeAvailability() availability {
 		}
 	}
 	if top.Epoch == a.epoch && slices.Equal(alive, a.alive) {
-		return a.current
+		return a.reach
 	}
 	a.epoch, a.alive = top.Epoch, alive
-	h := top.Health(serves)
+	health := top.Health(serves)
+	unreadable := len(health.Reads.WithoutQuorum)
+	a.reach = reach{availability: availableSome, hasStrongKeys: !top.LacksMostQuorums(&health)}
 	switch {
-	case len(h.Reads.WithoutQuorum) == 0:
-		return availableAll
-	case len(h.Reads.WithoutQuorum) == top.Buckets && !top.HasEventualKeys(): // One node can serve always-writable keys
-		return availableNone
+	case unreadable == 0:
+		a.reach.availability = availableAll
+	case unreadable == top.Buckets && !top.HasEventualKeys(): // One node can serve always-writable keys
+		a.reach.availability = availableNone
 	}
-	return availableSome
+	return a.reach
 }
 
 // rejectReason returns why this cluster member refuses new clients, or "" if it accepts them.

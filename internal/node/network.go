@@ -52,6 +52,7 @@ func (n *instance) openNetwork() error {
 	n.openJobs()
 	n.registerHandlers()
 	n.openStatus()
+	n.openSentinel()
 	in := &n.inbound
 	in.watchServer = n.newWatchServer(network)
 	m.Network().Handle(peer.MsgReplica, &in.replicas)
@@ -120,27 +121,29 @@ func (n *instance) openJobs() {
 
 func (n *instance) openStatus() {
 	n.status = &status.Reporter{
-		Self:         n.id,
-		Version:      n.cfg.Version,
-		Listen:       listen.FormatAddr(n.servers.listen),
-		Redis:        listen.FormatAddr(n.servers.redis),
-		HTTP:         listen.FormatAddr(n.servers.http),
-		Store:        n.cfg.Store,
-		Sync:         n.cfg.syncPolicy(),
-		Settings:     n.cfg.settingsLines(),
-		Members:      n.members,
-		RPC:          n.rpc,
-		Jobs:         n.jobs,
-		Advisor:      &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.kept.list},
-		Port:         n.port,
-		Remotes:      n.remotes,
-		Health:       n.health,
-		Clock:        n.process.clock,
-		Certs:        n.servers.certs,
-		Address:      n.servers.peerAddress,
-		Phase:        n.process.Phase,
-		RejectReason: n.servers.rejectReason,
-		Sources:      n.statusSources,
+		Self:             n.id,
+		Version:          n.cfg.Version,
+		Listen:           listen.FormatAddr(n.servers.listen),
+		Redis:            listen.FormatAddr(n.servers.redis),
+		Sentinel:         listen.FormatAddr(n.servers.sentinel),
+		HTTP:             listen.FormatAddr(n.servers.http),
+		Store:            n.cfg.Store,
+		Sync:             n.cfg.syncPolicy(),
+		Settings:         n.cfg.settingsLines(),
+		Members:          n.members,
+		RPC:              n.rpc,
+		Jobs:             n.jobs,
+		Advisor:          &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.kept.list},
+		Port:             n.port,
+		Remotes:          n.remotes,
+		Health:           n.health,
+		Clock:            n.process.clock,
+		Certs:            n.servers.certs,
+		Address:          n.servers.peerAddress,
+		Phase:            n.process.Phase,
+		RejectReason:     n.servers.rejectReason,
+		ServesStrongKeys: n.listeners.servesStrongKeys,
+		Sources:          n.statusSources,
 	}
 	n.status.RegisterHandlers()
 	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)

@@ -82,6 +82,9 @@ func (n *Node) ClientAddr() net.Addr { return listenerAddr(n.current.Load().serv
 // RedisAddr returns the address for Redis clients, or nil if that port is disabled.
 func (n *Node) RedisAddr() net.Addr { return listenerAddr(n.current.Load().servers.redis) }
 
+// SentinelAddr returns the address for Sentinel clients, or nil if that port is disabled.
+func (n *Node) SentinelAddr() net.Addr { return listenerAddr(n.current.Load().servers.sentinel) }
+
 // HTTPAddr is the address of the admin API, or nil if it is disabled.
 func (n *Node) HTTPAddr() net.Addr { return listenerAddr(n.current.Load().servers.http) }
 

@@ -181,3 +181,24 @@ func TestSlowScriptDelaysOnlyItsKey(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryNodeReportsRedisPortsAndProblems(t *testing.T) {
+	runVirtual(t, func(t *testing.T) {
+		c, nodes := startSentinels(t)
+		n := nodes[0]
+		dialRedis(t, n).Want("PUBLISH c m; HSET h f "+strings.Repeat("v", 900<<10)+"; WAIT 1 0", ":1")
+		warnings := ""
+		for _, member := range c.nodes { // One of them coordinates the key
+			warnings += fmt.Sprint(fetchStatusAt(t, member.HTTPAddr()).Warnings)
+		}
+		if !strings.Contains(warnings, "87% of --max-value") {
+			t.Errorf("the warnings are %s", warnings)
+		}
+		list := fmt.Sprint(fetchNodes(t, nodes[1]).Nodes)
+		for _, want := range []string{fmt.Sprint(n.RedisAddr(), n.SentinelAddr()), "refused Redis PUBLISH", "87% of --max-value"} {
+			if !strings.Contains(list, want) {
+				t.Errorf("the node list lacks %q: %s", want, list)
+			}
+		}
+	})
+}

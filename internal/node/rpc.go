@@ -60,6 +60,7 @@ func (n *instance) registerHandlers() {
 
 func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controller.NodeReport, error) {
 	r := &controller.NodeReport{State: n.process.Phase(), Listen: listen.FormatAddr(n.servers.listen), HTTP: listen.FormatAddr(n.servers.http)}
+	r.ClientAddresses = n.servers.clientAddresses()
 	r.Store, r.Sync = n.cfg.Store, n.cfg.syncPolicy()
 	if top := n.members.Topology(); top != nil {
 		r.Epoch = uint32(n.members.Epoch())
@@ -85,6 +86,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	r.Items, r.Bytes, r.Used, r.Limit, r.Full = s.Items, s.Bytes, s.UsedBytes, s.LimitBytes, s.Full
 	if p.Frontend != nil {
 		r.Clients = p.Frontend.OpenConnections()
+		r.RedisProblems = p.Frontend.ListRedisProblems()
 	}
 	switch o := p.describeOverload(); {
 	case !n.members.MayServe():

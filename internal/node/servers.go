@@ -21,19 +21,30 @@ import (
 	"unkai/internal/server/listen"
 	"unkai/internal/server/memcache"
 	"unkai/internal/server/redis"
+	"unkai/internal/server/sentinel"
 )
+
+// ports holds the node's listeners. That of a disabled port is nil.
+type ports struct {
+	listen   listen.PausableListener
+	redis    listen.PausableListener
+	sentinel listen.PausableListener
+	http     listen.PausableListener
+	metrics  listen.PausableListener
+	peer     listen.PausableListener
+}
 
 // servers holds the node's listeners and its client and HTTP servers.
 type servers struct {
 	*env
-	listen, http, peer listen.PausableListener // Nil if disabled
-	metrics, redis     listen.PausableListener // Nil if disabled
-	authenticator      *auth.Authenticator
-	certs              *certs.Store // Nil if no certificates are configured
-	frontend           *frontend.Server
-	admin              *admin.RunningServer
-	metricsServer      *admin.RunningServer
-	eventReporter      *status.EventReporter // Serves /v1/events
+	ports
+	directory     *sentinel.Directory // Nil without a Sentinel port
+	authenticator *auth.Authenticator
+	certs         *certs.Store // Nil if no certificates are configured
+	frontend      *frontend.Server
+	admin         *admin.RunningServer
+	metricsServer *admin.RunningServer
+	eventReporter *status.EventReporter // Serves /v1/events
 }
 
 // bindListeners binds all ports. It runs early, so that an address in use is reported before the
@@ -50,6 +61,12 @@ func (s *servers) bindListeners() (err error) {
 			return fmt.Errorf("listen for Redis clients: %w; choose another address with --redis", err)
 		}
 		s.redis.Pause()
+	}
+	if s.cfg.Sentinel.Listen != "" {
+		if s.sentinel, err = s.bindAddress(s.cfg.Sentinel.Listen); err != nil {
+			return fmt.Errorf("listen for Sentinel clients: %w; choose another address with --sentinel", err)
+		}
+		s.sentinel.Pause()
 	}
 	if s.cfg.HTTP != "" {
 		if s.http, err = s.bindAddress(s.cfg.HTTP); err != nil {
@@ -101,6 +118,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		IdleTimeout:     n.cfg.IdleTimeout,
 		Guard:           n.servers.authenticator,
 		OnFailure:       n.recordFailure,
+		NodeAddress:     n.servers.eventReporter.NodeAddress,
 		MaxBufferBytes:  n.cfg.BufferBytes,
 		Lister:          &n.keyService,
 		IsDistant:       func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
@@ -136,16 +154,22 @@ func (n *instance) serveClients() {
 	}
 	if s.redis != nil {
 		server := redis.New(s.frontend, redis.Config{
-			Settings:        n.cfg.Redis,
-			Self:            n.id,
-			Network:         n.health.SkipSlow(n.members.Network()),
-			Topology:        n.members.Topology,
-			AcceptsPrograms: n.acceptsPrograms,
-			ClearPrefix:     n.ClearPrefix,
-			Timeout:         n.cfg.RequestTimeout,
-			SlowLog:         &n.components.Load().SlowLog,
+			Settings:         n.cfg.Redis,
+			Self:             n.id,
+			Network:          n.health.SkipSlow(n.members.Network()),
+			Topology:         n.members.Topology,
+			AcceptsPrograms:  n.acceptsPrograms,
+			ClearPrefix:      n.ClearPrefix,
+			Timeout:          n.cfg.RequestTimeout,
+			SlowLog:          &n.components.Load().SlowLog,
+			ServesStrongKeys: n.listeners.servesStrongKeys,
 		})
 		serve("Redis", s.redis, server.NewConn)
+	}
+	if s.sentinel != nil {
+		serve("Sentinel", s.sentinel, sentinel.New(s.frontend, s.directory))
+		n.process.Go(s.directory.Run)
+		n.process.Go(s.switchSentinelPort)
 	}
 }
 
@@ -174,7 +198,13 @@ func (s *servers) clientListeners() []listen.PausableListener {
 // closeClients finishes the client requests in flight and closes the connections.
 func (s *servers) closeClients(ctx context.Context) (err error) {
 	if s.frontend != nil {
+		if s.directory != nil {
+			s.directory.Announce(ctx) // The clients must find another master when they reconnect
+		}
 		return s.frontend.Shutdown(ctx)
+	}
+	if s.sentinel != nil {
+		err = s.sentinel.Close()
 	}
 	for _, l := range s.clientListeners() {
 		err = errors.Join(err, l.Close())

@@ -182,6 +182,7 @@ func (s *servers) pinPorts(a *Addresses) {
 	}
 	pin(&a.Listen, s.listen)
 	pin(&a.Redis.Listen, s.redis)
+	pin(&a.Sentinel.Listen, s.sentinel)
 	pin(&a.HTTP, s.http)
 	pin(&a.Metrics, s.metrics)
 	pin(&a.Peer, s.peer)

@@ -27,6 +27,8 @@ const (
 	// starting at the same time.
 	maxSeeds            = 4
 	maxConcurrentStarts = 16
+	// masterName is the name that Sentinel clients request.
+	masterName = "mymaster"
 )
 
 // Config describes a local cluster and connects it to the calling command.
@@ -37,6 +39,7 @@ type Config struct {
 
 	Redis          bool // whether each node has a Redis port
 	RedisNonAtomic bool
+	Sentinel       bool // whether each node also has a Sentinel port
 
 	In       io.Reader // commands, one per line
 	Terminal bool      // whether the end of In stops the cluster
@@ -62,6 +65,7 @@ type nodeProcess struct {
 	number             int // Starts at 1
 	listen, peer, http string
 	redis              string // Or "off"
+	sentinel           string // Or "off"
 	process            *child.Process
 	logPath            string
 	exitExpected       bool // Set when the node is stopped on purpose
@@ -118,10 +122,13 @@ func Run(cfg Config) (err error) {
 func (l *localCluster) startNodes(count int) error {
 	ports := portAllocator{}
 	for i := range count {
-		n := &nodeProcess{number: i + 1, redis: "off", logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
+		n := &nodeProcess{number: i + 1, redis: "off", sentinel: "off", logPath: filepath.Join(l.Dir, fmt.Sprintf("node%d.log", i+1))}
 		err := errors.Join(ports.allocate(&n.listen, 11211), ports.allocate(&n.peer, 11011), ports.allocate(&n.http, 11080))
 		if err == nil && l.Redis {
 			err = ports.allocate(&n.redis, 6379)
+		}
+		if err == nil && l.Sentinel {
+			err = ports.allocate(&n.sentinel, 26379)
 		}
 		if err != nil {
 			return err
@@ -169,6 +176,7 @@ func (l *localCluster) startNode(n *nodeProcess) error {
 		"serve", "--data", filepath.Join(l.Dir, fmt.Sprintf("node%d", n.number)), "--store", l.Store,
 		"--listen", n.listen, "--peer", n.peer, "--http", n.http, "--log-format", "text",
 		"--redis", n.redis, "--redis-non-atomic=" + strconv.FormatBool(l.RedisNonAtomic),
+		"--sentinel", n.sentinel, "--sentinel-name", masterName,
 		"--tls-cert", "", "--tls-key", "", "--tls-ca", "", // Override UNKAI_TLS_* variables meant for client commands
 	}
 	for _, other := range l.nodes[:min(len(l.nodes), maxSeeds)] {
@@ -250,7 +258,14 @@ func (l *localCluster) checkServing(ctx context.Context, n *nodeProcess) error {
 	if err == nil && r.Status != http.StatusOK {
 		err = fmt.Errorf("node %d: %s", n.number, strings.TrimSpace(string(r.Body)))
 	}
-	return err
+	if err != nil || !l.Sentinel {
+		return err
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", n.sentinel) // This port opens last
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 // stopNodes stops the nodes gracefully, one at a time, newest first. It kills a node that exceeds

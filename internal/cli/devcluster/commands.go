@@ -30,7 +30,9 @@ func (l *localCluster) printBanner() {
 	var all []string
 	for _, n := range l.nodes {
 		l.Printf("  node %d   clients %s   http %s\n", n.number, n.listen, n.http)
-		if l.Redis {
+		if l.Sentinel {
+			l.Printf("           redis   %-15s   sentinel %s (%s)\n", n.redis, n.sentinel, masterName)
+		} else if l.Redis {
 			l.Printf("           redis   %s\n", n.redis)
 		}
 		all = append(all, n.listen)

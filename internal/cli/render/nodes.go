@@ -44,6 +44,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 			notes += humanize.Printable(names.Lookup(m.ID)+": "+names.ReplaceIDs(strings.Join(nodeNotes, "; "))) + "\n"
 		}
 	}
+	notes += formatRedisProblems(n, names)
 	if notes != "" {
 		notes = "\n" + notes
 	}
@@ -54,7 +55,7 @@ func NodeList(n *api.NodeList, terminal bool) string {
 	if terminal {
 		notes = Wrap(notes, "  ")
 	}
-	return fmt.Sprintf("%s\n%s%s", b.String(), Grid(rows, 3, Columns), notes)
+	return fmt.Sprintf("%s\n%s%s%s", b.String(), Grid(rows, 3, Columns), formatClientPorts(n.Nodes), notes)
 }
 
 // formatRetired returns a note for each retired node. It shows IDs, because a replacement often has

@@ -202,8 +202,7 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 }
 
 func formatRefusal(r api.Refusal) string {
-	command := strings.ToUpper(strings.ReplaceAll(r.Command, "|", " "))
-	return fmt.Sprintf("Redis %s (%s), %s, last %s ago: %s", command, r.Reason, humanize.Plural(int(r.Count), "time"), Duration(max(1, r.SecondsAgo)), r.Remedy)
+	return fmt.Sprintf("%s, last %s ago: %s", r.Describe(), Duration(max(1, r.SecondsAgo)), r.Remedy)
 }
 
 func formatRestored(r *api.RepairStatus) string {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/api"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer/rpc"
 )
@@ -32,6 +33,9 @@ type NodeReport struct {
 	HandoffPending bool `json:"keeps,omitempty"`
 	// HintStoreClosed means that the node may hold hints that HandoffPending does not reflect.
 	HintStoreClosed bool `json:"hint_store_closed,omitempty"`
+	// The remaining fields are those of api.Node.
+	ClientAddresses api.ClientAddresses `json:"client_addresses,omitzero"`
+	RedisProblems   []string            `json:"redis_problems,omitempty"`
 }
 
 // Members is this node's view of the cluster.

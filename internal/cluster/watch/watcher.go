@@ -336,3 +336,10 @@ func (w *Watcher) cloneAddrs() map[unkai.NodeID]string {
 	defer w.mu.Unlock()
 	return maps.Clone(w.addrs)
 }
+
+// PeerAddr returns a member's address, or "".
+func (w *Watcher) PeerAddr(id unkai.NodeID) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.addrs[id]
+}

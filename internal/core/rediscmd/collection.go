@@ -209,13 +209,13 @@ func (e *Env) nextRandom(n int) int {
 	return int((x ^ x>>31) % uint64(n))
 }
 
-// pickRandom returns up to count distinct positions. A negative count allows repetitions.
-func (c *collection) pickRandom(count int64) (positions []int) {
-	for ; count < 0 && c.Len() > 0; count++ {
-		positions = append(positions, c.key.nextRandom(c.Len()))
+// pickRandom returns up to count distinct positions below n. A negative count allows repetitions.
+func (e *Env) pickRandom(n int, count int64) (positions []int) {
+	for ; count < 0 && n > 0; count++ {
+		positions = append(positions, e.nextRandom(n))
 	}
-	for i := 0; i < c.Len() && count > 0; i++ {
-		if int64(c.key.nextRandom(c.Len()-i)) < count {
+	for i := 0; i < n && count > 0; i++ {
+		if int64(e.nextRandom(n-i)) < count {
 			positions = append(positions, i)
 			count--
 		}
@@ -223,24 +223,33 @@ func (c *collection) pickRandom(count int64) (positions []int) {
 	return positions
 }
 
+// parsePicks parses the optional count of a random choice. One more argument may follow if hasOption is set.
+func parsePicks(args [][]byte, hasOption bool) (count int64, failure resp.Value) {
+	count, ok := int64(1), true
+	if len(args) > 2 {
+		count, ok = ParseInt(args[2])
+	}
+	switch {
+	case !ok:
+		return 0, NotInteger
+	case len(args) > 3 && !hasOption:
+		return 0, SyntaxError
+	case count < -maxRepeatedPicks:
+		return 0, Unsupported("value is out of range, must be at least " + strconv.Itoa(-maxRepeatedPicks))
+	}
+	return count, resp.Null
+}
+
 // runRandMember returns SRANDMEMBER or ZRANDMEMBER.
 func runRandMember(flags uint32) RunFunc {
 	return func(k *Key, args [][]byte) resp.Value {
-		count, ok := int64(1), true
-		if len(args) > 2 {
-			count, ok = ParseInt(args[2])
-		}
 		withScores := flags == sortedSetType && len(args) == 4 && Keyword(args[3]) == "withscores"
-		switch {
-		case !ok:
-			return NotInteger
-		case len(args) > 3 && !withScores:
-			return SyntaxError
-		case count < -maxRepeatedPicks:
-			return Unsupported("value is out of range, must be at least " + strconv.Itoa(-maxRepeatedPicks))
+		count, failure := parsePicks(args, withScores)
+		if failure.IsError() {
+			return failure
 		}
 		return k.withCollection(flags, func(c *collection) resp.Value {
-			picked := c.listPositions(c.pickRandom(count), withScores)
+			picked := c.listPositions(k.pickRandom(c.Len(), count), withScores)
 			if len(args) == 2 {
 				return firstOrNull(picked)
 			}

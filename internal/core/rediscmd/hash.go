@@ -197,3 +197,26 @@ func runHStrLen(k *Key, args [][]byte) resp.Value {
 func runHScan(k *Key, args [][]byte) resp.Value {
 	return scanElements(runHGetAll(k, args).Elems, 2, args)
 }
+
+func runHRandField(k *Key, args [][]byte) resp.Value {
+	withValues := len(args) == 4 && Keyword(args[3]) == "withvalues"
+	count, failure := parsePicks(args, withValues)
+	if !failure.IsError() {
+		failure = k.checkHash()
+	}
+	if failure.IsError() {
+		return failure
+	}
+	fields := slices.Collect(k.fields)
+	picked := resp.Array()
+	for _, i := range k.pickRandom(len(fields), count) {
+		picked.Elems = append(picked.Elems, resp.Bulk(fields[i].Name))
+		if withValues {
+			picked = resp.Pairs(append(picked.Elems, resp.Bulk(fields[i].Value))...)
+		}
+	}
+	if len(args) == 2 {
+		return firstOrNull(picked)
+	}
+	return picked
+}

@@ -1,6 +1,8 @@
 package rediscmd
 
 import (
+	"slices"
+
 	"unkai"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
@@ -124,4 +126,22 @@ func runRename(reply resp.Value) RunFunc {
 		}
 		return reply
 	}
+}
+
+// MemoryUsage is MEMORY USAGE without its first word, so that its key is the first argument.
+var MemoryUsage = &Command{Name: "memory|usage", Arity: -2, Permission: read, Run: runMemoryUsage}
+
+func runMemoryUsage(k *Key, args [][]byte) resp.Value {
+	for option := range slices.Chunk(args[2:], 2) {
+		switch samples, ok := ParseInt(option[len(option)-1]); {
+		case len(option) < 2 || Keyword(option[0]) != "samples" || ok && samples < 0:
+			return SyntaxError
+		case !ok:
+			return NotInteger
+		}
+	}
+	if !k.Exists {
+		return resp.Null
+	}
+	return resp.Int(int64(len(args[1]) + len(k.Value)))
 }

@@ -154,6 +154,8 @@ func parseListSearch(options [][]byte) (search listSearch, hasCount bool, failur
 		case name == "rank" && n == 0:
 			return search, false, resp.Error("ERR RANK can't be zero: use 1 to start from the first match, " +
 				"2 from the second ... or use negative to start from the end of the list")
+		case name == "rank" && n == math.MinInt64:
+			return search, false, resp.Error("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
 		case name == "rank":
 			n, search.dir = splitSign(n)
 			search.skip = n - 1

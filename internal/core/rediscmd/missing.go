@@ -1,6 +1,13 @@
 package rediscmd
 
-import "strings"
+import (
+	"strings"
+
+	"unkai/internal/core/resp"
+)
+
+// MissingInScript returns the error for a feature that only the scripts of Redis have.
+func MissingInScript(feature string) resp.Value { return Unsupported("scripts cannot use " + feature) }
 
 // Administration is the feature of the commands that monitoring tools and operators send.
 const Administration = "Redis administration"
@@ -12,7 +19,7 @@ var missingFeatures = func() map[string]string {
 		"pub/sub":           "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
 		"streams":           "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim",
 		"commands that combine keys": "copy lcs lmpop move sdiff sdiffstore sinter sintercard sinterstore smove sort sort_ro " +
-			"sunion sunionstore zdiff zdiffstore zinter zintercard zinterstore zmpop zrangestore zunion zunionstore",
+			"sunionstore zdiff zdiffstore zinter zintercard zinterstore zmpop zrangestore zunion zunionstore",
 		"bitmaps":             "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
 		"HyperLogLog":         "pfadd pfcount pfmerge",
 		"geospatial indexes":  "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
@@ -20,7 +27,8 @@ var missingFeatures = func() map[string]string {
 		"functions":           "fcall fcall_ro function",
 		"client tracking":     "client|caching client|tracking",
 		Administration: "acl bgrewriteaof bgsave client|kill client|list config|resetstat config|rewrite config|set debug failover " +
-			"lastsave latency memory module monitor psync replconf replicaof save shutdown slaveof slowlog sync",
+			"lastsave latency memory|doctor memory|malloc-stats memory|purge memory|stats " +
+			"module monitor psync replconf replicaof save shutdown slaveof slowlog sync",
 	} {
 		for name := range strings.FieldsSeq(names) {
 			byCommand[name] = feature

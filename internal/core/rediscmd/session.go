@@ -6,6 +6,16 @@ import (
 	"unkai/internal/core/resp"
 )
 
+// Version is the Redis release whose replies the port imitates. Libraries derive from it the
+// commands that they may use.
+const Version = "7.0.15"
+
+// VersionNumber is Version with one byte for each part.
+const VersionNumber = 7<<16 | 15
+
+// ReadOnlyScript is the reply to a write in a script that may only read.
+var ReadOnlyScript = resp.Error("ERR Write commands are not allowed from read-only scripts.")
+
 // Session is a client's connection. It implements the commands that are not pure functions.
 type Session interface {
 	// RunAlone calls run once the earlier requests have their replies, and adds its reply.
@@ -19,6 +29,7 @@ type Session interface {
 	HandleUnwatch(args [][]byte)
 	HandleRename(args [][]byte)
 	HandleEval(args [][]byte)
+	HandleMemoryUsage(args [][]byte)
 	HandleCommandList(args [][]byte)
 
 	// These methods run inside RunAlone.
@@ -35,6 +46,7 @@ type Session interface {
 	RunQuit(args [][]byte) resp.Value
 	RunClient(args [][]byte) resp.Value
 	RunInfo(args [][]byte) resp.Value
+	RunWait(args [][]byte) resp.Value
 	RunConfig(args [][]byte) resp.Value
 }
 

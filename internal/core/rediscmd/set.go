@@ -1,6 +1,9 @@
 package rediscmd
 
 import (
+	"bytes"
+	"slices"
+
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 )
@@ -42,11 +45,17 @@ func runSPop(k *Key, args [][]byte) resp.Value {
 		return failure
 	}
 	return k.withCollection(setType, func(c *collection) resp.Value {
-		positions := c.pickRandom(count)
+		positions := k.pickRandom(c.Len(), count)
 		reply := resp.Set(c.listPositions(positions, false).Elems...)
 		if len(args) == 2 {
 			reply = firstOrNull(reply)
 		}
 		return c.removeAt(positions, reply)
 	})
+}
+
+func mergeSets(replies []resp.Value) resp.Value {
+	members := mergeArrays(replies).Elems
+	slices.SortFunc(members, func(a, b resp.Value) int { return bytes.Compare(a.Bytes, b.Bytes) })
+	return resp.Set(slices.CompactFunc(members, func(a, b resp.Value) bool { return bytes.Equal(a.Bytes, b.Bytes) })...)
 }

@@ -91,6 +91,7 @@ var Groups = []Group{
 		{Name: "hlen", Arity: 2, Permission: read, Run: requireHash(runHLen)},
 		{Name: "hexists", Arity: 3, Permission: read, Run: requireHash(runHExists)},
 		{Name: "hstrlen", Arity: 3, Permission: read, Run: requireHash(runHStrLen)},
+		{Name: "hrandfield", Arity: -2, Permission: read, Run: runHRandField},
 		{Name: "hscan", Arity: -3, Permission: read, Run: requireHash(runHScan)},
 	}},
 	{"Lists", []*Command{
@@ -120,6 +121,7 @@ var Groups = []Group{
 		{Name: "smismember", Arity: -3, Permission: read, Run: requireType(setType, runSMIsMember)},
 		{Name: "smembers", Arity: 2, Permission: read, Run: requireType(setType, runSMembers)},
 		{Name: "srandmember", Arity: -2, Permission: read, Run: runRandMember(setType)},
+		{Name: "sunion", Arity: -2, Keys: allKeys, Permission: read, Run: requireType(setType, runSMembers), Merge: mergeSets},
 		{Name: "sscan", Arity: -3, Permission: read, Run: requireType(setType, runSScan)},
 	}},
 	{"Sorted sets", []*Command{
@@ -183,6 +185,8 @@ var Groups = []Group{
 		{Name: "info", Arity: -1, Class: Exclusive, Handle: runAlone(Session.RunInfo)},
 		{Name: "time", Arity: 1, Class: Stateless, Run: runTime},
 		{Name: "role", Arity: 1, Class: Exclusive, Handle: replyWith(resp.Array(resp.String("master"), resp.Int(0), resp.Array()))},
+		{Name: "wait", Arity: 3, Class: Exclusive, Handle: runAlone(Session.RunWait)},
+		{Name: "memory", Arity: -2, Class: Exclusive, Subcommands: []string{"usage"}, Handle: Session.HandleMemoryUsage},
 		// Libraries recognize a standalone server by this text.
 		{Name: "cluster", Arity: -2, Class: Exclusive, Handle: replyWith(resp.Error("ERR This instance has cluster support disabled"))},
 		{Name: "config", Arity: -2, Class: Exclusive, Subcommands: []string{"get"}, Handle: runAlone(Session.RunConfig)},

@@ -117,5 +117,7 @@ func (s *Reporter) fetchNode(ctx context.Context, id unkai.NodeID) api.Node {
 	}
 	n.Alive, n.Listen, n.HTTP, n.Epoch, n.Problem = true, r.Listen, r.HTTP, r.Epoch, r.State
 	n.Store, n.Sync, n.Items, n.Bytes, n.Used, n.Limit, n.Connections = r.Store, r.Sync, r.Items, r.Bytes, r.Used, r.Limit, r.Clients
+	n.ClientAddresses = r.ClientAddresses
+	n.RedisProblems = r.RedisProblems
 	return n
 }

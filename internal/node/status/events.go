@@ -94,13 +94,14 @@ func (s *EventReporter) jobEvents(j *api.Job) []api.Event {
 // FormatNode appends a node's host name or address to its ID. It returns other text unchanged.
 func (s *EventReporter) FormatNode(text string) string {
 	id, err := unkai.ParseNodeID(text)
-	if err != nil || s.nodeAddress(id) == "" {
+	if err != nil || s.NodeAddress(id) == "" {
 		return text
 	}
-	return fmt.Sprintf("%s (%s)", text, s.nodeAddress(id))
+	return fmt.Sprintf("%s (%s)", text, s.NodeAddress(id))
 }
 
-func (s *EventReporter) nodeAddress(id unkai.NodeID) string {
+// NodeAddress returns a member's host name or peer address, or "".
+func (s *EventReporter) NodeAddress(id unkai.NodeID) string {
 	return cmp.Or(s.node.Members.HostName(id), s.node.Members.PeerAddr(id))
 }
 
@@ -135,5 +136,5 @@ func (s *EventReporter) WatchNodes(ctx context.Context) {
 }
 
 func (s *EventReporter) addNodeEvent(action string, id unkai.NodeID) {
-	s.log.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.nodeAddress(id)})
+	s.log.Add(api.Event{Kind: api.EventNode, Action: action, Target: id.String(), Detail: s.NodeAddress(id)})
 }

@@ -57,7 +57,12 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
 		t.pending[1] += max(0, r.Writes-previous.Writes)
 		t.pending[2] += max(0, r.Failures-previous.Failures)
 	}
-	for _, text := range []*string{&r.Host, &r.Listen, &r.Version, &r.Problem} {
+	texts := []*string{&r.Host, &r.Listen, &r.Version, &r.Problem}
+	r.RedisProblems = slices.Clone(r.RedisProblems[:min(len(r.RedisProblems), api.MaxRedisProblems)])
+	for i := range r.RedisProblems {
+		texts = append(texts, &r.RedisProblems[i])
+	}
+	for _, text := range texts {
 		*text = strings.Clone((*text)[:min(len(*text), maxReportText)])
 	}
 	if t.reports == nil {

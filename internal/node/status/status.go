@@ -34,6 +34,7 @@ type Reporter struct {
 	Self                unkai.NodeID
 	Version             string
 	Listen, HTTP, Redis string          // addresses, or "off"
+	Sentinel            string          // likewise
 	Store, Sync         string          // storage engine and sync policy
 	Settings            []frontend.Stat // the configuration, for "stats settings"
 
@@ -47,10 +48,11 @@ type Reporter struct {
 	Clock   *clock.Clock
 	Certs   *certs.Store // nil without TLS
 
-	Address      func() string   // the address for other nodes
-	Phase        func() string   // why a starting or stopping node does not serve, or ""
-	RejectReason func() string   // why a running node rejects new clients, or ""
-	Sources      func() *Sources // nil until the store is open
+	Address          func() string // the address for other nodes
+	Phase            func() string // why a starting or stopping node does not serve, or ""
+	RejectReason     func() string // why a running node rejects new clients, or ""
+	ServesStrongKeys func() bool
+	Sources          func() *Sources // nil until the store is open
 
 	history      historyCache
 	routes       routesCache
@@ -110,7 +112,7 @@ func (s *Reporter) Status() api.Status {
 	m := s.Members
 	out := stats.NewStatus(s.Version, time.Duration(s.Clock.Monotonic())*time.Millisecond, s.notReadyReason(), s.Certs.Status())
 	out.Node, out.StoreKind, out.Sync = s.Self.String(), s.Store, s.Sync
-	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis}
+	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis, Sentinel: s.Sentinel}
 	if !out.Ready {
 		out.Damage = m.StoreFaults()[s.Self].Damage
 		if top := m.Topology(); top != nil && out.Damage != "" {
@@ -122,6 +124,7 @@ func (s *Reporter) Status() api.Status {
 	top, sources := m.Topology(), s.Sources()
 	sources.FillStatus(&out)
 	out.AwaitingReplicas = top.IsAwaitingReplicas(s.Self)
+	out.LacksQuorum = !s.ServesStrongKeys()
 	out.Recoveries = top.Recovery.Number
 	if !top.DataLoss.IsZero() {
 		out.DataLoss = new(api.NewDataLoss(top.DataLoss))
@@ -145,7 +148,7 @@ func (s *Reporter) Status() api.Status {
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
 	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(top)
-	out.Warnings = append(api.FindWarnings(top, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self)...)
+	out.Warnings = slices.Concat(api.FindWarnings(top, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
 	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))

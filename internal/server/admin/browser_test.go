@@ -54,7 +54,8 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 		list.Nodes[1].Alive, list.Nodes[1].Problem = true, "DAMAGED: "+c.damage
 	}
 	list.Nodes[2].Name, list.Retired = longName, []api.Node{{ID: "old", Name: "db9:11011"}}
-	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5}}, {Address: "10.0.1.2"}}
+	list.Nodes[0].ClientAddresses.Redis = "<i>db:6379"
+	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused <i>MSET"}}}, {Address: "10.0.1.2"}}
 	return list, nil
 }
 
@@ -236,11 +237,11 @@ func testOverview(t *testing.T, b *browser) {
 		job      *api.Job
 		wantText []string
 	}{
-		{3, "0", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▮ 10.0.0.1:11011", "▮ " + longName, "12 buckets: 2 of 3", "version 1.2.3", "version unknown"}},
+		{3, "0", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▲ 10.0.0.1:11011", "▲ " + longName, "12 buckets: 2 of 3", "version 1.2.3", "version unknown"}},
 		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
 	} {
 		b.open(t, startPageSite(t, degradedCluster{nodes: c.nodes, job: c.job}, "ops").url)
-		b.waitForText(t, append(c.wantText, "<b>c", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
+		b.waitForText(t, append(c.wantText, "<b>c", "<i>db:6379", "<i>app1: refused <i>MSET", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
 		if got := b.evaluate(t, `document.querySelectorAll('span.cell').length`); got != c.cells {
 			t.Errorf("%d nodes: got %s cells, want %s", c.nodes, got, c.cells)
 		}
@@ -253,7 +254,7 @@ func testOverview(t *testing.T, b *browser) {
 func testDisasters(t *testing.T, b *browser) {
 	b.open(t, startPageSite(t, degradedCluster{nodes: 3, damage: "<i>no store"}, "ops").url)
 	visible := b.waitForText(t, "1 of 3 nodes has damaged or corrupt data", "10.0.0.2:11011: DAMAGED: <i>no store", "A node cannot use its store")
-	if strings.Contains(visible, "Restart it") {
+	if strings.Contains(visible, "again, or replace it") {
 		t.Errorf("the page advises a restart:\n%s", visible)
 	}
 	got := b.evaluate(t, `summarizeHealth(feeds.get('/v1/nodes').data, {data_loss: {suspect_buckets: [1, 2], lost_buckets: null}, warnings: ['zone a']}).join()`)

@@ -253,6 +253,8 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !status.Ready || status.RejectReason != "":
 		s.writeError(w, httpError{api.CodeNotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
+	case status.LacksQuorum && r.URL.Query().Has("strong"):
+		s.writeError(w, httpError{api.CodeNotReady, "not ready: too few nodes are reachable to serve most strong keys; run 'unkai nodes'"})
 	case status.AwaitingReplicas && r.URL.Query().Has("replicas"):
 		s.writeError(w, httpError{api.CodeNotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
 	case status.Store != nil && status.Store.Full:

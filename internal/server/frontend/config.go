@@ -56,6 +56,8 @@ type Config struct {
 	Guard *auth.Authenticator
 	// OnFailure, if set, is called for each failed operation.
 	OnFailure func(*unkai.Op, *unkai.Result)
+	// NodeAddress, if set, returns the peer address of a node for error messages, or "".
+	NodeAddress func(unkai.NodeID) string
 	// Lister lists keys. If it is nil, listing is unavailable.
 	Lister Lister
 	// SupportsTerms reports whether the cluster stores client-supplied index terms. nil means

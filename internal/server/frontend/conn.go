@@ -66,6 +66,7 @@ type Conn struct {
 	s         *Server
 	ID        int64 // Counts from 1 in the order of acceptance
 	nc        net.Conn
+	port      string       // The address of its listener
 	idleSince atomic.Int64 // Unix nanoseconds; 0 while busy
 	draining  atomic.Bool
 	protocol  Protocol
@@ -78,7 +79,8 @@ type Conn struct {
 	HasQuietWrites bool          // The client expects no reply to some write of the batch
 	Quit           bool          // Close after the current batch
 	CloseDelay     time.Duration // How long to wait before closing after a failure
-	DrainNotice    string        // Sent before the connection closes during shutdown
+	DrainNotice    string        // Sent before the connection closes in a drain
+	AwaitsPushes   bool          // The idle timeout does not apply
 
 	small   *[]byte // Pooled read buffer; nil while buf is a large buffer
 	buf     []byte  // Unparsed input is buf[r:w]
@@ -245,7 +247,7 @@ func (c *Conn) prepareRead() bool {
 	if !c.updateReadDeadline(c.partial) {
 		return false
 	}
-	if !c.partial && c.s.cfg.IdleTimeout > 0 {
+	if !c.partial && c.s.cfg.IdleTimeout > 0 && !c.AwaitsPushes {
 		c.idleSince.Store(time.Now().UnixNano())
 	}
 	return true
@@ -302,7 +304,7 @@ func (c *Conn) updateReadDeadline(partial bool) bool {
 	if c.nc.SetReadDeadline(deadline) != nil {
 		return false
 	}
-	// startDrain may have run concurrently, and its deadline may just have been overwritten. It
+	// StartDrain may have run concurrently, and its deadline may just have been overwritten. It
 	// sets draining first, so check again.
 	return !c.draining.Load() || c.setDrainDeadline(partial)
 }

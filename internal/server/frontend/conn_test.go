@@ -80,7 +80,7 @@ func (c *fakeConn) Write(b []byte) (int, error) {
 func TestRequestDuringProcessPauseGetsReply(t *testing.T) {
 	nc := &fakeConn{reads: []string{"", "a"}}
 	c := newTestServer().Admit(nc)
-	c.startDrain()
+	c.StartDrain()
 	c.Serve(echo{c})
 	if got := nc.out.String(); got != "a" {
 		t.Errorf("got %q", got)
@@ -92,7 +92,7 @@ func TestRequestAfterEarlierReplyIsServedDuringDrain(t *testing.T) {
 	for _, first := range []string{"small", "large"} {
 		nc := &fakeConn{reads: []string{first, "b"}}
 		c := newTestServer().Admit(nc)
-		nc.afterWrite = c.startDrain
+		nc.afterWrite = c.StartDrain
 		c.Serve(echo{c})
 		if got := nc.out.String(); got != first+"b" {
 			t.Errorf("got %q, want two replies", got)

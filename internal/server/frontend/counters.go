@@ -122,6 +122,7 @@ func (t *CommandCounts) recordExpiredOrFlushed(res *unkai.Result) {
 
 // RecordFailure counts a failed operation. If a full store was the cause, it returns that error. op
 // is nil for flush_all.
+// It also applies NameNodes to res.Err.
 func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result) (full StoreFullError) {
 	if s.cfg.OnFailure != nil && op != nil {
 		s.cfg.OnFailure(op, res)
@@ -133,6 +134,7 @@ func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result
 	if res.Status == unkai.Failed && errors.As(res.Err, &full) {
 		t[StoreNoMemory]++
 	}
+	res.Err = s.NameNodes(res.Err)
 	return full
 }
 

@@ -3,6 +3,7 @@ package frontend
 import (
 	"crypto/tls"
 	"io"
+	"net"
 	"time"
 )
 
@@ -20,9 +21,23 @@ const (
 	finalReadTimeout = 10 * time.Millisecond
 )
 
-// startDrain tells the connection to close soon, because the server is shutting down.
-func (c *Conn) startDrain() {
-	c.draining.Store(true)
+// DrainClients closes the connections that ln has accepted, each between two requests. It does not wait.
+func (s *Server) DrainClients(ln net.Listener) {
+	port := ln.Addr().String()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		if c.port == port {
+			c.StartDrain()
+		}
+	}
+}
+
+// StartDrain tells the connection to close soon, so that its client moves to another server.
+func (c *Conn) StartDrain() {
+	if c.draining.Swap(true) {
+		return
+	}
 	_ = c.nc.SetReadDeadline(time.Now().Add(drainIdleTime)) // Fails only if the connection is already closed
 }
 
@@ -51,7 +66,7 @@ func (c *Conn) setDrainDeadline(partial bool) bool {
 }
 
 // setRetryDeadline sets the deadline for one more read after a read on a draining connection has
-// failed. The deadline from startDrain is too short for a partial request. A paused process can
+// failed. The deadline from StartDrain is too short for a partial request. A paused process can
 // also see a timeout although a request arrived in time, so there is always a final read.
 func (c *Conn) setRetryDeadline(partial bool) bool {
 	if partial {
@@ -110,7 +125,7 @@ func (c *Conn) announceClose() {
 	}
 }
 
-// IsDraining reports whether the server is shutting down.
+// IsDraining reports whether the connection is about to close.
 func (c *Conn) IsDraining() bool { return c.draining.Load() }
 
 // CloseAfterBatch closes the connection once the requests parsed so far have their replies.

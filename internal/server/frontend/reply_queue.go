@@ -83,6 +83,12 @@ func (c *Conn) tryQueueReply() bool {
 	return true
 }
 
+// Push sends a message that is not a reply, from any goroutine. A failure closes the connection.
+func (c *Conn) Push(message []byte) {
+	c.writeMu.Lock()
+	c.writeRemainder(message)
+}
+
 // writeRemainder finishes a partial write and unlocks writeMu. A failure closes the connection.
 func (c *Conn) writeRemainder(b []byte) {
 	defer c.writeMu.Unlock()

@@ -113,7 +113,7 @@ func TestDrainingConnectionDoesNotQueueReply(t *testing.T) {
 	defer s.open.Add(-2)
 	c, _ := newQueueingConn(t, s)
 	c.Out = append(c.Out, "1"...)
-	if c.startDrain(); c.tryQueueReply() {
+	if c.StartDrain(); c.tryQueueReply() {
 		t.Error("the reply was queued")
 	}
 }

@@ -35,6 +35,8 @@ type Server struct {
 	durations [durationStripes]durations
 	refusals  refusalCounts
 
+	largeCollection largeCollection
+
 	warnings loglimit.Limiter
 
 	mu              sync.Mutex
@@ -79,12 +81,13 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 		defer close(stop)
 		go s.closeIdleConns(stop)
 	}
+	port := ln.Addr().String()
 	backoff := wait.Backoff{Min: 5 * time.Millisecond, Max: time.Second}
 	for {
 		nc, err := ln.Accept()
 		if err == nil {
 			backoff.Reset()
-			if c := s.Admit(nc); c != nil {
+			if c := s.admitAt(port, nc); c != nil {
 				go c.Serve(newProtocol(c))
 			}
 			continue
@@ -107,7 +110,9 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 
 // Admit registers a connection, which the caller must serve. At the connection limit it closes nc
 // and returns nil. A connection accepted during shutdown is drained like the others.
-func (s *Server) Admit(nc net.Conn) *Conn {
+func (s *Server) Admit(nc net.Conn) *Conn { return s.admitAt("", nc) }
+
+func (s *Server) admitAt(port string, nc net.Conn) *Conn {
 	s.mu.Lock()
 	if len(s.conns) >= s.cfg.MaxConns && !s.evictUnauthenticated() {
 		s.mu.Unlock()
@@ -118,13 +123,14 @@ func (s *Server) Admit(nc net.Conn) *Conn {
 		return nil
 	}
 	c := newConn(s, nc)
+	c.port = port
 	s.conns[c] = struct{}{}
 	s.trackUnauthenticated(c)
 	s.total.opened.Add(1)
 	s.open.Add(1)
 	s.active.Add(1)
 	if s.closing {
-		c.startDrain()
+		c.StartDrain()
 	}
 	s.mu.Unlock()
 	return c
@@ -180,7 +186,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	for c := range s.conns {
-		c.startDrain()
+		c.StartDrain()
 	}
 	s.mu.Unlock()
 	done := make(chan struct{})

@@ -63,6 +63,30 @@ func (c *conn) RunAlone(run func() resp.Value) {
 	}
 }
 
+func (c *conn) HandleMemoryUsage(args [][]byte) {
+	if cmd := rediscmd.MemoryUsage; cmd.AcceptsLen(len(args) - 1) {
+		c.addCommand(cmd, args[1:])
+	} else {
+		c.addReply(rediscmd.WrongArity(cmd.Name))
+	}
+}
+
+// RunWait returns the number of further replicas that every acknowledged write of a strong key has
+// reached. A namespace may have a lower W than the cluster, but never less than a majority.
+func (c *conn) RunWait(args [][]byte) resp.Value {
+	if _, ok := rediscmd.ParseInt(args[1]); !ok {
+		return rediscmd.NotInteger
+	}
+	switch timeout, ok := rediscmd.ParseInt(args[2]); {
+	case !ok:
+		return resp.Error("ERR timeout is not an integer or out of range")
+	case timeout < 0:
+		return resp.Error("ERR timeout is negative")
+	}
+	n, _, w := c.s.Topology().Quorum()
+	return resp.Int(int64(max(min(n/2, w-1), 0)))
+}
+
 // HandleCommandList handles COMMAND.
 func (c *conn) HandleCommandList(args [][]byte) { c.addLargeReply(listCommands(args)) }
 

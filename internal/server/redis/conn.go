@@ -25,19 +25,14 @@ var loginLimits = resp.Limits{Args: 16, ArgLen: 4 << 10, RequestLen: 8 << 10}
 
 // conn is the protocol state of a connection. It implements frontend.Protocol.
 type conn struct {
-	*frontend.Conn
+	Handshake
 	*workspace // nil while waiting for input
 
-	s       *Server
-	parser  resp.Parser
-	version resp.Version
-	db      int
-	name    string       // From CLIENT SETNAME
-	multi   *transaction // nil outside MULTI
-	watch   *watch       // nil without WATCH
-	locks   frontend.RecentLocks
-
-	isIntroduced bool // The client has sent HELLO or CLIENT SETINFO, so it is not phpredis
+	s      *Server
+	parser resp.Parser
+	multi  *transaction // nil outside MULTI
+	watch  *watch       // nil without WATCH
+	locks  frontend.RecentLocks
 }
 
 // workspace holds the state of a batch.
@@ -161,6 +156,9 @@ func (c *conn) writeReply(v *resp.Value) {
 			c.Out = v.AppendElementPrefix(c.Out, i, c.version)
 			c.writeReply(&v.Elems[i])
 		}
+	case resp.KindError:
+		c.drainIfCutOff(v)
+		c.Out = v.Append(c.Out, c.version)
 	default:
 		c.Out = v.Append(c.Out, c.version)
 	}

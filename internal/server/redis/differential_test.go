@@ -31,7 +31,7 @@ var keyTemplates = strings.Split(
 		"HSET $key $field $int,HSET $key $field $value $field $value,HMSET $key $field $value,HMSET $key $field $value $field,"+
 		"HSETNX $key $field $value,HDEL $key $field $field,HINCRBY $key $field $int,HINCRBYFLOAT $key $field $float,"+
 		"HGET $key $field,HMGET $key $field $field $field,HGETALL $key,HKEYS $key,HVALS $key,HLEN $key,"+
-		"HEXISTS $key $field,HSTRLEN $key $field,HSCAN $key 0 MATCH $pattern", ",")
+		"HRANDFIELD $key 99,HRANDFIELD $key 99 WITHVALUES,HRANDFIELD $key 1 x,HEXISTS $key $field,HSTRLEN $key $field,HSCAN $key 0 MATCH $pattern", ",")
 
 // collectionTemplates generate the commands of each type. Random choices have only one possible result.
 var collectionTemplates = [][]string{
@@ -41,7 +41,7 @@ var collectionTemplates = [][]string{
 		"LMOVE $key $key $end $end,RPOPLPUSH $key $key,LINDEX $key $index,LINDEX $key $int,LRANGE $key $index $index,LRANGE $key $int $int,"+
 		"LRANGE $key 0 -1,LPOS $key $field,LPOS $key $field $search,LPOS $key $field $search $search", ","),
 	strings.Split("SADD $key $field,SADD $key $field $value $field,SREM $key $field $field $value,SCARD $key,SISMEMBER $key $field,"+
-		"SMISMEMBER $key $field $value $field,SMEMBERS $key,SSCAN $key 0 MATCH $pattern,SPOP $key 99,SPOP $key $bad,SPOP $key 1 1,"+
+		"SMISMEMBER $key $field $value $field,SMEMBERS $key,SUNION $key $key,SSCAN $key 0 MATCH $pattern,SPOP $key 99,SPOP $key $bad,SPOP $key 1 1,"+
 		"SRANDMEMBER $key 99,SRANDMEMBER $key 0,SRANDMEMBER $key x,SRANDMEMBER $key 1 1", ","),
 	strings.Split("ZADD $key $score $field,ZADD $key 1 $value 2 $field $score $field,ZADD $key $zadd $score $field,"+
 		"ZADD $key $zadd $zadd $score $field,ZADD $key CH $zadd $score $field $score $field,ZADD $key 1 a 2,ZINCRBY $key $score $field,"+
@@ -237,7 +237,7 @@ func compareReplies(t *testing.T, g *generator, ours, theirs *redistest.Client) 
 }
 
 func hasUnorderedReply(name string) bool {
-	return slices.Contains([]string{"KEYS", "SMEMBERS", "SSCAN", "SPOP", "SRANDMEMBER", "ZRANDMEMBER"}, name)
+	return slices.Contains([]string{"HRANDFIELD", "KEYS", "SUNION", "SMEMBERS", "SSCAN", "SPOP", "SRANDMEMBER", "ZRANDMEMBER"}, name)
 }
 
 func TestTemplatesCoverAllKeyedCommands(t *testing.T) {

@@ -15,8 +15,6 @@ var (
 	// The interpreter stops a script that gets a reply with this prefix, even inside pcall.
 	tooMuchScriptWork = resp.Error("ERR script limit exceeded: too many commands for a value of this size")
 	stopScript        = resp.Error("ERR script limit exceeded")
-
-	readOnlyScript = resp.Error("ERR Write commands are not allowed from read-only scripts.")
 )
 
 // maxRunningScripts limits the compiled scripts that are in use, and so may outlive their cache entry.
@@ -156,7 +154,7 @@ func (t *task) runScript(runner scriptRunner, s *scriptCall, k *rediscmd.Key, no
 		case cmd == nil:
 			return reply
 		case cmd.Writes() && s.readOnly:
-			return readOnlyScript
+			return rediscmd.ReadOnlyScript
 		case !bytes.Equal(args[1], s.keyName) || cmd.HasSeveralKeys(args):
 			violation, usedOtherKey = secondKey, true
 		case cmd.Writes() && t.isEventual:

@@ -15,10 +15,6 @@ import (
 	"unkai/internal/core/resp"
 )
 
-// redisVersion is the Redis release whose replies the port imitates. Libraries derive from it the
-// commands that they may use.
-const redisVersion = "7.0.15"
-
 // infoWriter formats the requested sections of INFO.
 type infoWriter struct {
 	requested [][]byte
@@ -68,9 +64,9 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	w := infoWriter{requested: args[1:]}
 
 	w.startSection("Server")
-	w.add("redis_version", redisVersion)
+	w.add("redis_version", rediscmd.Version)
 	w.add("unkai_version", c.s.shared.Version)
-	w.add("redis_mode", "standalone")
+	w.add("redis_mode", modeStandalone)
 	w.addInt("process_id", int64(os.Getpid()))
 	w.add("tcp_port", port)
 	w.addInt("uptime_in_seconds", int64(uptime.Seconds()))
@@ -84,6 +80,7 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	w.startSection("Memory")
 	w.add("used_memory", store["bytes"])
 	w.add("maxmemory", store["limit_maxbytes"])
+	w.add("maxmemory_policy", c.describeEviction())
 
 	w.startSection("Persistence")
 	w.addInt("loading", 0)
@@ -118,6 +115,14 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	return resp.Text(w.text)
 }
 
+// describeEviction returns the Redis policy that is closest to that of the selected database.
+func (c *conn) describeEviction() string {
+	if c.s.Topology().IsEvictable(c.s.addKeyPrefix([]byte(rediskey.Prefix(c.db)))) {
+		return "allkeys-lru"
+	}
+	return "noeviction"
+}
+
 // RunConfig handles CONFIG GET for the parameters that tools read when they connect.
 func (c *conn) RunConfig(args [][]byte) resp.Value {
 	if len(args) < 3 {
@@ -134,6 +139,7 @@ func (c *conn) RunConfig(args [][]byte) resp.Value {
 		{"databases", strconv.Itoa(rediskey.Databases)},
 		{"maxclients", strconv.Itoa(c.s.shared.MaxConns)},
 		{"maxmemory", cmp.Or(c.s.loadStats("")["limit_maxbytes"], "0")},
+		{"maxmemory-policy", c.describeEviction()},
 		{"proto-max-bulk-len", strconv.Itoa(c.s.shared.MaxValueLen)},
 		{"save", ""},
 		{"timeout", strconv.Itoa(int(c.s.shared.IdleTimeout.Seconds()))},

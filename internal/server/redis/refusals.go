@@ -39,6 +39,7 @@ var refusals = []refusal{
 	{notStrong, "always_writable", "move the key to a strong namespace"},
 	{eventualInMulti, "always_writable", remedyNonAtomic},
 	{notQueued, "in_transaction", "send the command outside MULTI"},
+	{rediscmd.MissingInScript(""), "missing_in_script", "change the script; docs/REDIS.md lists what scripts cannot use"},
 	{stopScript, "script_limit", "see the script limits in docs/REDIS.md"},
 	{rediscmd.Unsupported(""), "limit", "see the differences from Redis in docs/REDIS.md"},
 }

@@ -15,7 +15,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 	c := s.dial()
 	c.Want("PUBLISH a b; publish a b; s3cret; CLIENT TRACKING on; MSET a 1 b 2; MULTI; SETRANGE k 9000000 v; EXEC; "+
 		"EVAL redis.call('scan',0) 0; EVAL redis.call('get','a');return(redis.call('get','b')) 0; SETEX k 9 "+strings.Repeat("v", 2<<20)+"; "+
-		"COMMAND DOCS; GET; INCRBY k x; PING", "+PONG")
+		"EVAL pcall(string.dump) 0; COMMAND DOCS; GET; INCRBY k x; PING", "+PONG")
 	got := map[string]int64{}
 	for _, r := range s.front.Refusals() {
 		got[r.Command+" "+r.Reason] = r.Count
@@ -28,6 +28,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 		"exec too_large":                  1,
 		"scan unknown_in_script":          1,
 		"eval crossslot_atomic":           1,
+		"eval missing_in_script":          1,
 		"setex too_large":                 1,
 	}
 	if !maps.Equal(got, want) {

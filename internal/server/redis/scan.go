@@ -71,7 +71,7 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 	query.Brief = true
 	page, err := c.s.shared.Lister.ListPage(context.Background(), &query)
 	if err != nil {
-		return notApplied(err)
+		return notApplied(c.s.front.NameNodes(err))
 	}
 	var next uint64
 	if !page.Done {
@@ -83,7 +83,7 @@ func (c *conn) RunScan(args [][]byte) resp.Value {
 	}
 	names, err := c.appendMatches(nil, page.Keys, &scan)
 	if err != nil {
-		return notApplied(err)
+		return notApplied(c.s.front.NameNodes(err))
 	}
 	return resp.Array(resp.String(strconv.FormatUint(next, 10)), resp.Array(names...))
 }
@@ -105,7 +105,7 @@ func (c *conn) RunKeys(args [][]byte) resp.Value {
 		}
 		switch {
 		case err != nil:
-			return notApplied(err)
+			return notApplied(c.s.front.NameNodes(err))
 		case len(names) > maxArgs:
 			return resp.Error("ERR too many keys match; use SCAN")
 		case page.Done:
@@ -128,7 +128,7 @@ func (c *conn) RunDBSize([][]byte) resp.Value {
 		hidden, err = c.s.shared.Lister.EstimateCount(context.Background(), prefixes)
 	}
 	if err != nil {
-		return notApplied(err)
+		return notApplied(c.s.front.NameNodes(err))
 	}
 	return resp.Int(max(all.Keys-hidden.Keys, 0))
 }

@@ -93,6 +93,8 @@ type Config struct {
 	// ClearPrefix removes the keys with a prefix, but keeps those that start with a non-nil except.
 	// The errors are those of frontend.Config.FlushAll.
 	ClearPrefix func(ctx context.Context, prefix, except []byte) error
+	// ServesStrongKeys, if set, returns false while clients of strong keys should use another node.
+	ServesStrongKeys func() bool
 	// KeyPrefix is the prefix that the frontend's handler adds to every key.
 	KeyPrefix string
 	// Timeout limits how long a task waits in its queue and runs.
@@ -125,7 +127,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 
 // NewConn returns the protocol state of a new connection.
 func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
-	return &conn{Conn: fc, s: s, version: resp.RESP2}
+	return &conn{Handshake: Handshake{Conn: fc, guard: s.shared.Guard, mode: modeStandalone, version: resp.RESP2}, s: s}
 }
 
 // isEventual reports whether a stored key is always-writable.

@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
 	"unkai/internal/server/frontend"
 )
@@ -146,6 +147,9 @@ func (r *taskRunner) apply(t *task, key *loadedKey, b budget) {
 	}
 	if t.wrote = k.Changes != before.Changes; !t.wrote && !k.Exists {
 		t.status = unkai.Miss
+	}
+	if t.wrote && (!k.Exists || !rediskey.IsString(k.Flags)) {
+		r.front.RecordCollectionSize(t.key, len(before.Value), len(k.Value), k.MaxValueLen)
 	}
 }
 

@@ -107,7 +107,7 @@ func (c *Client) readReply() (string, error) {
 		return "", err
 	}
 	marker := line[:1]
-	if line = strings.TrimSuffix(line, "\r\n"); !strings.ContainsAny(marker, "$=*%~") {
+	if line = strings.TrimSuffix(line, "\r\n"); !strings.ContainsAny(marker, "$=*%~>") {
 		return line, nil
 	}
 	n, err := strconv.Atoi(line[1:])

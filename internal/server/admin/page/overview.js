@@ -70,7 +70,7 @@ function summarizeAvailability(d) {
   if (away.length && s.managers.spare < 0) return ['warn', dead, served, `The managers have no majority. Restart the nodes. ${recover}`]
   if (away.length) {
     const zones = [...new Set(d.nodes.filter(n => !n.alive && n.zone).map(n => n.zone))]
-    return ['warn', dead, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Restart it, or replace it with a new node: unkai replace ${away[0]} NEW`]
+    return ['warn', dead, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Start ${away[0]} again, or replace it with a new node: unkai replace ${away[0]} NEW`]
   }
   if (faulty.length) return ['warn', `${faulty.length} of ${pluralize(s.nodes, 'node')} ${faulty.length === 1 ? 'has' : 'have'} damaged or corrupt data`, served]
   if (slow.length) return ['warn', `${abbreviateList(slow.map(n => `${nodeName(n.node)} is slow (${n.cause})`))}`, served, 'Requests avoid a slow node until it recovers.']
@@ -83,13 +83,13 @@ function summarizeAvailability(d) {
 function describeFaultTolerance(d) {
   const s = d.survival, n = Math.min(s.writes.nodes, s.reads.nodes)
   const free = d.nodes.filter(m => m.alive && m.present && !s.needed.includes(m.id)).map(m => nodeName(m.id))
-  if (n < 0) return ['Tolerates no failure', 'Some keys are already unavailable. Do not restart any node.']
+  if (n < 0) return ['Tolerates no failure', 'Some keys are already unavailable. Keep the running nodes up.']
   if (n > 0) {
     const zones = s.writes.zones == null ? 0 : Math.min(s.writes.zones, s.reads.zones)
     return [`Tolerates ${pluralize(n, 'node failure')}`, `${zones ? `It also tolerates losing ${zones} of ${s.zones.length} zones. ` : ''}${s.restart_safe ? 'Restart nodes one at a time.' : ''}`]
   }
   if (free.length) return [free.length > 3 ? `Tolerates losing any 1 of ${pluralize(free.length, 'node')}` : `Tolerates losing only ${free.join(' or ')}`, `Losing one of the ${s.needed.length} nodes marked below makes some keys unavailable.`]
-  return [s.away.length ? 'Tolerates no further failure' : 'Tolerates no node failure', d.quorum.n === 1 ? 'Each key has one replica.' : 'If a node fails now, some keys become unavailable. Do not restart any node.']
+  return [s.away.length ? 'Tolerates no further failure' : 'Tolerates no node failure', d.quorum.n === 1 ? 'Each key has one replica.' : 'If a node fails now, some keys become unavailable. Keep the running nodes up.']
 }
 
 function activityPanel(d, jobs) {
@@ -119,8 +119,8 @@ function describeTimeLeft(d, status) {
   if (j && j.seconds_left) return [formatDuration(j.seconds_left), `until about ${formatTime(Date.now() + 1000 * j.seconds_left)}`]
   if (j) return [j.seconds_expected ? `About ${formatDuration(j.seconds_expected)} in total` : 'No estimate yet', j.state === 'paused' ? 'The job is paused.' : j.seconds_expected ? 'as planned' : '']
   if (wait) return [formatDuration(Math.max(1, wait.seconds)), 'until the job starts']
-  if (d.survival.damaged) return ['Needs an operator', 'A node cannot use its store.']
-  if (d.survival.away.length) return ['Needs an operator', 'No job is replacing the nodes that are down.']
+  if (d.survival.damaged) return ['No estimate', 'A node cannot use its store. Run unkai status for the next step.']
+  if (d.survival.away.length) return ['No estimate', 'Repair begins when the nodes that are down return or are replaced.']
   if (d.survival.corrupt) return ['No estimate', 'Corrupt records are not restored yet.']
   const r = status.repair
   return ['Nothing pending', r && d.quorum.n > 1 && (r.unreconciled ? `Repairing the replicas of ${pluralize(r.unreconciled, 'key')}.` : `All replicas verified identical ${formatDuration(r.oldest_seconds)} ago`)]
@@ -132,7 +132,7 @@ const byName = (a, b) => nodeName(a.id).localeCompare(nodeName(b.id), 'en', {num
 function nodeState(n, d) {
   if (!n.alive && !n.problem?.startsWith('SLOW')) return ['✕', 'down', 'away', 0]
   if (n.problem) return ['!', replaceNodeIDs(n.problem), 'odd', 1]
-  if (d.survival.needed.includes(n.id)) return ['▮', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
+  if (d.survival.needed.includes(n.id)) return ['▲', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
   if (n.joining) return ['◐', 'receiving data', 'odd', 3]
   return n.state === 'attached' ? ['✓', 'up', 'ok', 5] : ['◌', n.state === 'recognised' ? 'joined, no data yet' : n.state, 'odd', 4]
 }
@@ -180,11 +180,11 @@ function placementPanel(d, releases) {
   }
   const zones = Map.groupBy ? Map.groupBy(all, a => a.n.zone || '') : all.reduce((m, a) => m.set(a.n.zone || '', [...(m.get(a.n.zone || '') || []), a]), new Map())
   const order = [...zones].sort(([a], [b]) => a.localeCompare(b, 'en', {numeric: true}))
-  const kinds = [['away', '✕', 'down'], ['needed', '▮', 'must stay up'], ['odd', '', 'see below'], ['ok', '', 'safe to restart']]
+  const kinds = [['away', '✕', 'down'], ['needed', '▲', 'must stay up'], ['odd', '', 'see below'], ['ok', '', 'safe to restart']]
   const flagged = all.filter(a => a.s[3] < 5 && a.s[2] !== 'needed' || a.n.alive && (isNearlyFull(a.n) || (latest.get(a.n.id) || {}).failed))
   return [
     order.map(([zone, list]) => element('div.zone', null, element('p', {title: zone}, zone || 'no zone'), element('div.cells', null, list.sort((a, b) => byName(a.n, b.n)).map(({n, s}) =>
-      element(`span.cell.${s[2]}`, {tabindex: 0, role: 'img', title: `${nodeName(n.id)}: ${s[1]}`, 'aria-label': `${nodeName(n.id)}: ${s[1]}`}, s[2] === 'away' ? '✕' : s[2] === 'needed' ? '▮' : ''))))),
+      element(`span.cell.${s[2]}`, {tabindex: 0, role: 'img', title: `${nodeName(n.id)}: ${s[1]}`, 'aria-label': `${nodeName(n.id)}: ${s[1]}`}, s[2] === 'away' ? '✕' : s[2] === 'needed' ? '▲' : ''))))),
     element('div.legend', null, kinds.map(([kind, sign, text]) => [all.filter(a => a.s[2] === kind).length, kind, sign, text]).filter(([n]) => n).map(([n, kind, sign, text]) =>
       element('span', null, element(`i.cell.${kind}`, null, sign), `${text}: ${number(n)}`))),
     summarizeVersions(d.nodes, versionOf), replicaHistogram(d), flagged.length > 0 && element('h2', null, 'Nodes that need attention'), flagged.length > 0 && nodeTable(flagged.slice(0, 8), false), flagged.length > 8 && element('p.quiet', null, `and ${flagged.length - 8} more`),
@@ -208,6 +208,21 @@ function hotKeysPanel(hot) {
   if (!hot.keys.length) return element('p.quiet', null, 'No hot keys.')
   return table(['Key', '#Ops/s'], hot.keys.slice(0, 8).map(k =>
     [element('span', {title: `replicas: ${k.replicas.map(id => nodeName(id)).join(', ')}`}, reportedKey(k)), number(k.operations_per_second)]), false)
+}
+
+function clientPortsPanel(d) {
+  const nodes = d.nodes.filter(n => n.client_addresses).sort(byName)
+  return [
+    table(['Node', 'memcached', 'Redis', 'Sentinel'], nodes.slice(0, maxRows).map(({id, client_addresses: a}) => [nodeName(id), ...[a.memcached, a.redis, a.sentinel].map(address => userText(address || 'off'))])),
+    note(nodes.length > maxRows ? `and ${number(nodes.length - maxRows)} more` : 'Every node serves every key.'),
+  ]
+}
+
+function refusalsPanel(d) {
+  const sources = [...d.nodes.map(n => [nodeName(n.id), n]), ...(d.gateway_list || []).map(g => [`Gateway ${g.report?.host || g.address}`, g.report])]
+  const lines = sources.flatMap(([name, report]) => (report?.redis_problems || []).map(text => `${name}: ${text}`))
+  if (!lines.length) return element('p.quiet', null, 'None reported in the last hour.')
+  return [lines.slice(0, maxRows).map(line => element('p', null, userText(line))), lines.length > maxRows && note(`and ${number(lines.length - maxRows)} more`)]
 }
 
 function gatewaysPanel(d) {
@@ -310,6 +325,8 @@ async function refreshOverview(d, status) {
   render('doing', activityPanel(d, jobs.data || {}))
   render('left', texts(describeTimeLeft(d, status)))
   render('nodes', placementPanel(d, upgrade.data?.nodes || []), retiredNodesNote(d))
+  render('client-ports', clientPortsPanel(d))
+  render('refusals', refusalsPanel(d))
   render('gateways', gatewaysPanel(d))
   renderFeed('jobs', jobs, recentJobsPanel)
   renderFeed('rates', history, () => historyPanel(d, status))

@@ -81,3 +81,11 @@ func (a arguments) table(i int) *table {
 	}
 	return t
 }
+
+func (a arguments) function(i int) *function {
+	f, ok := a.at(i).(*function)
+	if !ok {
+		a.failType(i, "function")
+	}
+	return f
+}

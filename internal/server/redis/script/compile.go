@@ -16,14 +16,27 @@ type syntaxError struct {
 	message string
 }
 
+const compileError = "ERR Error compiling script (new function): "
+
 func (e syntaxError) Error() string {
-	return fmt.Sprintf("ERR Error compiling script (new function): %s:%d: %.200s", chunkName, e.line, e.message)
+	return fmt.Sprintf(compileError+"%s:%d: %.200s", chunkName, e.line, e.message)
 }
 
 // compile returns a script's program, and its estimated size in bytes.
 func compile(source []byte, b *budget) (p *program, size int, err error) {
+	body, isReadOnly, err := cutShebang(source)
+	if err != nil {
+		return nil, 0, err
+	}
 	usage := b.reserve()
 	defer usage.release()
+	if p, size, err = compileChunk(body, &usage); err == nil {
+		p.isReadOnly = isReadOnly
+	}
+	return p, size, err
+}
+
+func compileChunk(source []byte, usage *meter) (p *program, size int, err error) {
 	defer func() {
 		switch cause := recover().(type) {
 		case nil:
@@ -45,8 +58,8 @@ func compile(source []byte, b *budget) (p *program, size int, err error) {
 		panic(err)
 	}
 	parsed := usage.allocated
-	c := &compiler{meter: &usage, replies: new(replyUsage)}
-	p = &program{budget: b}
+	c := &compiler{meter: usage, replies: new(replyUsage)}
+	p = &program{budget: usage.budget}
 	p.main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
 	p.ignoresReplies = c.replies.ignoresReplies()
 	upvalueBytes := usage.allocated - parsed

@@ -90,7 +90,7 @@ func (e *replyEncoder) encodeTable(t *table, depth int) resp.Value {
 	}
 	for _, tag := range resp3Tags {
 		if len(t.entries) > 0 && t.get(e.m, tag) != nil {
-			e.m.throw("scripts cannot return the RESP3 type '" + tag + "'")
+			refuse("the RESP3 type '" + string(tag) + "'")
 		}
 	}
 	length := 0

@@ -96,15 +96,18 @@ type program struct {
 	sha            string
 	main           *function
 	ignoresReplies bool
+	isReadOnly     bool
 	budget         *budget
 }
 
 func (p *program) run(keys, args [][]byte, call func([][]byte) resp.Value) (reply resp.Value, ok bool) {
 	m := &machine{
-		meter:   p.budget.reserve(),
-		execute: call,
+		meter:      p.budget.reserve(),
+		execute:    call,
+		isReadOnly: p.isReadOnly,
 	}
 	defer m.release()
+	defer m.stopCoroutines()
 	defer func() {
 		switch cause := recover().(type) {
 		case nil:

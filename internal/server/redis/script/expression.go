@@ -79,12 +79,15 @@ func (c *compiler) compileName(name string) expression {
 		return func(m *machine) value { return m.keys }
 	case name == "ARGV":
 		return func(m *machine) value { return m.args }
+	case name == "_G":
+		c.replies.recordGlobal(name)
+		return (*machine).loadGlobalTable
 	case globals[name] != nil:
 		c.replies.recordGlobal(name)
 		return constant(globals[name])
 	}
 	return func(m *machine) value {
-		m.fail("Script attempted to access nonexistent global variable '" + name + "'")
+		m.failGlobal(name)
 		return nil
 	}
 }
@@ -116,17 +119,6 @@ func (c *compiler) describeOrigin(node ast.Expr) string {
 		return "field '?'"
 	}
 	return ""
-}
-
-func (m *machine) index(object value, origin string, key value) value {
-	switch object := object.(type) {
-	case *table:
-		return object.get(m, key)
-	case text:
-		return stringLibrary.get(m, key)
-	}
-	m.failOperand("index", origin, object)
-	return nil
 }
 
 // compileList pushes one value for each expression, except that the last may yield any number.

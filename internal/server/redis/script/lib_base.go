@@ -7,29 +7,49 @@ import (
 	"strings"
 )
 
-// globals holds every global variable except KEYS and ARGV. Scripts cannot change it.
-var globals = mergeMembers(map[string]functionBody{
-	"assert":   baseAssert,
-	"error":    baseError,
-	"ipairs":   func(m *machine, args arguments) { m.push(ipairsIterator, args.table(0), number(0)) },
-	"pairs":    func(m *machine, args arguments) { m.push(pairsIterator, args.table(0), nil) },
-	"pcall":    basePcall,
-	"rawequal": func(m *machine, args arguments) { m.push(boolean(m.isEqual(args.required(0), args.required(1)))) },
-	"rawget":   func(m *machine, args arguments) { m.push(args.table(0).get(m, args.required(1))) },
-	"select":   baseSelect,
-	"tonumber": baseTonumber,
-	"tostring": baseTostring,
-	"type":     func(m *machine, args arguments) { m.push(text(typeOf(args.required(0)))) },
-	"unpack":   baseUnpack,
+// globals holds every global variable except KEYS, ARGV and _G. Scripts cannot change it.
+var globals map[string]value
+
+// The functions in these two tables refer to the tables, so initializers would form a cycle.
+func init() {
+	globals = baseMembers
+	*stringLibrary = *newLibrary(stringFunctions, nil)
+}
+
+var baseMembers = mergeMembers(map[string]functionBody{
+	"assert":         baseAssert,
+	"collectgarbage": baseCollectgarbage,
+	"error":          baseError,
+	"gcinfo":         func(m *machine, _ arguments) { m.push(number(m.allocated >> 10)) },
+	"getmetatable":   baseGetmetatable,
+	"ipairs":         func(m *machine, args arguments) { m.push(ipairsIterator, args.table(0), number(0)) },
+	"load":           baseLoad,
+	"loadstring":     baseLoadstring,
+	"pairs":          func(m *machine, args arguments) { m.push(pairsIterator, args.table(0), nil) },
+	"pcall":          basePcall,
+	"rawequal":       func(m *machine, args arguments) { m.push(boolean(m.isRawEqual(args.required(0), args.required(1)))) },
+	"rawget":         func(m *machine, args arguments) { m.push(args.table(0).get(m, args.required(1))) },
+	"rawset":         baseRawset,
+	"select":         baseSelect,
+	"setmetatable":   baseSetmetatable,
+	"tonumber":       baseTonumber,
+	"tostring":       baseTostring,
+	"type":           func(m *machine, args arguments) { m.push(text(typeOf(args.required(0)))) },
+	"unpack":         baseUnpack,
+	"xpcall":         baseXpcall,
 }, map[string]value{
-	"_VERSION": text("Lua 5.1"),
-	"cjson":    jsonLibrary,
-	"math":     mathLibrary,
-	"next":     pairsIterator,
-	"redis":    redisLibrary,
-	"server":   redisLibrary, // Valkey's name
-	"string":   stringLibrary,
-	"table":    tableLibrary,
+	"_VERSION":  text("Lua 5.1"),
+	"bit":       bitLibrary,
+	"cjson":     jsonLibrary,
+	"cmsgpack":  msgpackLibrary,
+	"coroutine": coroutineLibrary,
+	"math":      mathLibrary,
+	"next":      pairsIterator,
+	"redis":     redisLibrary,
+	"server":    redisLibrary, // Valkey's name
+	"string":    stringLibrary,
+	"struct":    structLibrary,
+	"table":     tableLibrary,
 })
 
 var (
@@ -69,15 +89,18 @@ func baseError(m *machine, args arguments) {
 	m.throw(args.at(0))
 }
 
-func basePcall(m *machine, args arguments) {
-	callee := args.required(0)
-	succeeded := m.try(func() {
+// tryCall pushes true and the results of a call, unless the call throws an error.
+func (m *machine) tryCall(callee value, args []value) (ok bool) {
+	return m.try(func() {
 		m.push(boolean(true))
 		base := len(m.stack)
-		m.push(args.from(1)...)
+		m.push(args...)
 		m.call(callee, "", base)
 	})
-	if succeeded {
+}
+
+func basePcall(m *machine, args arguments) {
+	if m.tryCall(args.required(0), args.from(1)) {
 		return
 	}
 	cause := m.thrown
@@ -88,6 +111,35 @@ func basePcall(m *machine, args arguments) {
 		}
 	}
 	m.push(boolean(false), cause)
+}
+
+func baseXpcall(m *machine, args arguments) {
+	handler := args.required(1)
+	if m.tryCall(args.at(0), nil) {
+		return
+	}
+	var result value = text("error in error handling")
+	m.try(func() { result = m.callForValue(handler, m.thrown) })
+	m.push(boolean(false), result)
+}
+
+func baseRawset(m *machine, args arguments) {
+	args.table(0).set(m, args.required(1), args.required(2))
+	m.push(args.at(0))
+}
+
+// baseCollectgarbage frees nothing, because a run's garbage counts against its limit.
+func baseCollectgarbage(m *machine, args arguments) {
+	switch option := args.textOr(0, "collect"); option {
+	case "count":
+		m.push(number(m.allocated) / 1024)
+	case "step":
+		m.push(boolean(true))
+	case "collect", "stop", "restart", "setpause", "setstepmul":
+		m.push(number(0))
+	default:
+		args.fail(0, "invalid option '"+string(option)+"'")
+	}
 }
 
 func baseNext(m *machine, args arguments) {
@@ -145,6 +197,10 @@ func baseTonumber(m *machine, args arguments) {
 
 // baseTostring returns only the type of a table or function, because an address would reveal the heap.
 func baseTostring(m *machine, args arguments) {
+	if handler := m.findHandler(args.at(0), "__tostring"); handler != nil {
+		m.push(m.callForValue(handler, args.at(0)))
+		return
+	}
 	switch v := args.required(0).(type) {
 	case boolean:
 		m.push(text(strconv.FormatBool(bool(v))))

@@ -12,10 +12,20 @@ import (
 )
 
 var jsonLibrary = newLibrary(map[string]functionBody{
-	"decode": jsonDecode,
-	"encode": jsonEncode,
+	"decode":                  jsonDecode,
+	"decode_invalid_numbers":  refuseCall("cjson.decode_invalid_numbers"),
+	"decode_max_depth":        refuseCall("cjson.decode_max_depth"),
+	"encode":                  jsonEncode,
+	"encode_invalid_numbers":  refuseCall("cjson.encode_invalid_numbers"),
+	"encode_keep_buffer":      refuseCall("cjson.encode_keep_buffer"),
+	"encode_max_depth":        refuseCall("cjson.encode_max_depth"),
+	"encode_number_precision": refuseCall("cjson.encode_number_precision"),
+	"encode_sparse_array":     refuseCall("cjson.encode_sparse_array"),
+	"new":                     refuseCall("cjson.new"),
 }, map[string]value{
-	"null": jsonNull{},
+	"_NAME":    text("cjson"),
+	"_VERSION": text("2.1.0"),
+	"null":     jsonNull{},
 })
 
 // jsonNull is cjson.null.
@@ -28,7 +38,10 @@ func jsonDecode(m *machine, args arguments) {
 	const decoderBytes = 1024
 	m.chargeMemory(decoderBytes + 6*len(source)) // The decoder's growing buffer and the decoded strings
 	if !utf8.ValidString(source) {
-		m.fail("invalid JSON: the text is not UTF-8") // The decoder would replace the invalid bytes.
+		if json.Valid([]byte(source)) {
+			refuse("JSON that is not UTF-8") // The decoder would replace the invalid bytes.
+		}
+		m.fail("invalid JSON: the text is not UTF-8")
 	}
 	decoder := json.NewDecoder(strings.NewReader(source))
 	decoder.UseNumber()
@@ -95,7 +108,7 @@ func (e *jsonEncoder) encode(v value, depth int) {
 		s, _ := e.m.toText(v)
 		e.write(s)
 	case text:
-		e.encodeString(v)
+		e.writeQuoted(v, &jsonEscapes)
 	case *table:
 		if length := e.measureArray(v); length > 0 {
 			e.encodeArray(v, length, depth+1)
@@ -114,7 +127,7 @@ func (e *jsonEncoder) fail(v value, reason string) {
 // measureArray returns the highest key if all keys are positive integers, and otherwise 0.
 func (e *jsonEncoder) measureArray(t *table) (length int) {
 	count := 0
-	for key, _ := t.next(e.m, nil); key != nil; key, _ = t.next(e.m, key) {
+	for key := range t.all(e.m) {
 		i := arrayIndex(key)
 		if i == math.MaxInt {
 			return 0
@@ -142,13 +155,13 @@ func (e *jsonEncoder) encodeArray(t *table, length, depth int) {
 func (e *jsonEncoder) encodeObject(t *table, depth int) {
 	e.write("{")
 	var separator text
-	for key, v := t.next(e.m, nil); key != nil; key, v = t.next(e.m, key) {
+	for key, v := range t.all(e.m) {
 		name, ok := e.m.toText(key)
 		if !ok {
 			e.fail(key, "table key must be a number or string")
 		}
 		e.write(separator)
-		e.encodeString(name)
+		e.writeQuoted(name, &jsonEscapes)
 		e.write(":")
 		e.encode(v, depth)
 		separator = ","
@@ -166,17 +179,3 @@ var jsonEscapes = func() (escapes [256]text) {
 	}
 	return escapes
 }()
-
-func (e *jsonEncoder) encodeString(s text) {
-	e.write(`"`)
-	copied := 0
-	for i := range len(s) {
-		if escape := jsonEscapes[s[i]]; escape != "" {
-			e.write(s[copied:i])
-			e.write(escape)
-			copied = i + 1
-		}
-	}
-	e.write(s[copied:])
-	e.write(`"`)
-}

@@ -7,20 +7,34 @@ import (
 
 var mathLibrary = newLibrary(map[string]functionBody{
 	"abs":        wrapUnary(math.Abs),
+	"acos":       wrapUnary(math.Acos),
+	"asin":       wrapUnary(math.Asin),
+	"atan":       wrapUnary(math.Atan),
+	"atan2":      wrapBinary(math.Atan2),
 	"ceil":       wrapUnary(math.Ceil),
+	"cos":        wrapUnary(math.Cos),
+	"cosh":       wrapUnary(math.Cosh),
+	"deg":        wrapUnary(func(x float64) float64 { return x / (math.Pi / 180) }),
 	"exp":        wrapUnary(math.Exp),
 	"floor":      wrapUnary(math.Floor),
 	"fmod":       mathFmod,
+	"frexp":      mathFrexp,
+	"ldexp":      func(m *machine, args arguments) { m.push(number(math.Ldexp(float64(args.number(0)), args.integer(1)))) },
 	"log":        wrapUnary(math.Log),
 	"log10":      wrapUnary(math.Log10),
 	"max":        selectExtreme(func(a, b number) bool { return a > b }),
 	"min":        selectExtreme(func(a, b number) bool { return a < b }),
 	"mod":        mathFmod,
 	"modf":       mathModf,
-	"pow":        mathPow,
+	"pow":        wrapBinary(math.Pow),
+	"rad":        wrapUnary(func(x float64) float64 { return x * (math.Pi / 180) }),
 	"random":     mathRandom,
 	"randomseed": func(m *machine, args arguments) { m.seedRandom(uint64(args.number(0).truncate())) },
+	"sin":        wrapUnary(math.Sin),
+	"sinh":       wrapUnary(math.Sinh),
 	"sqrt":       wrapUnary(math.Sqrt),
+	"tan":        wrapUnary(math.Tan),
+	"tanh":       wrapUnary(math.Tanh),
 }, map[string]value{
 	"huge": number(math.Inf(1)),
 	"pi":   number(math.Pi),
@@ -42,8 +56,13 @@ func selectExtreme(isBetter func(a, b number) bool) functionBody {
 	}
 }
 
-func mathPow(m *machine, args arguments) {
-	m.push(number(math.Pow(float64(args.number(0)), float64(args.number(1)))))
+func wrapBinary(f func(x, y float64) float64) functionBody {
+	return func(m *machine, args arguments) { m.push(number(f(float64(args.number(0)), float64(args.number(1))))) }
+}
+
+func mathFrexp(m *machine, args arguments) {
+	fraction, exponent := math.Frexp(float64(args.number(0)))
+	m.push(number(fraction), number(exponent))
 }
 
 func mathFmod(m *machine, args arguments) {

@@ -6,23 +6,35 @@ import (
 	"strconv"
 	"strings"
 
+	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
 )
 
 var redisLibrary = newLibrary(map[string]functionBody{
+	"acl_check_cmd":      refuseCall("redis.acl_check_cmd"),
+	"breakpoint":         func(m *machine, _ arguments) { m.push(boolean(false)) },
 	"call":               redisCall,
+	"debug":              func(*machine, arguments) {}, // As in Redis without its debugger
 	"error_reply":        redisErrorReply,
 	"log":                func(*machine, arguments) {}, // Clients must not write to the server's log.
 	"pcall":              func(m *machine, args arguments) { m.pushResult(m.runCommand(args.values)) },
 	"replicate_commands": func(m *machine, _ arguments) { m.push(boolean(true)) },
+	"set_repl":           func(*machine, arguments) {}, // Every write is replicated.
 	"setresp":            redisSetresp,
 	"sha1hex":            redisSha1hex,
 	"status_reply":       func(m *machine, args arguments) { m.push(m.newTagged("ok", args.text(0))) },
 }, map[string]value{
-	"LOG_DEBUG":   number(0),
-	"LOG_VERBOSE": number(1),
-	"LOG_NOTICE":  number(2),
-	"LOG_WARNING": number(3),
+	"LOG_DEBUG":         number(0),
+	"LOG_NOTICE":        number(2),
+	"LOG_VERBOSE":       number(1),
+	"LOG_WARNING":       number(3),
+	"REDIS_VERSION":     text(rediscmd.Version),
+	"REDIS_VERSION_NUM": number(rediscmd.VersionNumber),
+	"REPL_ALL":          number(3),
+	"REPL_AOF":          number(1),
+	"REPL_NONE":         number(0),
+	"REPL_REPLICA":      number(2),
+	"REPL_SLAVE":        number(2),
 })
 
 func redisCall(m *machine, args arguments) {
@@ -44,7 +56,7 @@ func redisErrorReply(m *machine, args arguments) {
 
 func redisSetresp(m *machine, args arguments) {
 	if args.integer(0) != int(resp.RESP2) {
-		m.fail("scripts support only redis.setresp(2)")
+		refuse("redis.setresp with a version other than 2")
 	}
 }
 
@@ -71,6 +83,11 @@ func (m *machine) runCommand(args []value) resp.Value {
 			command[i] = formatArgument(arg)
 		default:
 			return resp.Error("ERR Lua redis lib command arguments must be strings or integers")
+		}
+	}
+	if m.isReadOnly {
+		if cmd := rediscmd.Lookup(command[0]); cmd != nil && cmd.Writes() {
+			return rediscmd.ReadOnlyScript
 		}
 	}
 	result := m.execute(command)

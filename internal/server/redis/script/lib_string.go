@@ -9,11 +9,15 @@ import (
 	"strings"
 )
 
-var stringLibrary = newLibrary(map[string]functionBody{
+var stringLibrary = new(table)
+
+var stringFunctions = map[string]functionBody{
 	"byte":    stringByte,
 	"char":    stringChar,
+	"dump":    refuseCall("string.dump"),
 	"find":    stringFind,
 	"format":  stringFormat,
+	"gfind":   stringGmatch,
 	"gmatch":  stringGmatch,
 	"gsub":    stringGsub,
 	"len":     func(m *machine, args arguments) { m.push(number(len(args.text(0)))) },
@@ -23,7 +27,7 @@ var stringLibrary = newLibrary(map[string]functionBody{
 	"reverse": transformBytes(slices.Reverse[[]byte]),
 	"sub":     func(m *machine, args arguments) { m.push(args.text(0).slice(args.integer(1), args.integerOr(2, -1))) },
 	"upper":   transformBytes(func(b []byte) { flipCase(b, 'a', 'z') }),
-}, nil)
+}
 
 // resolve converts a position that may count from the end to one that counts from 1.
 func (s text) resolve(position int) int {
@@ -89,7 +93,9 @@ func stringRep(m *machine, args arguments) {
 }
 
 // directivePattern matches what follows a % in a format. As in Lua, widths have at most two digits.
-var directivePattern = regexp.MustCompile(`^([-+ #0]{0,5})(\d{0,2})(\.\d{0,2})?([cdiouxXeEfgGs%])`)
+var directivePattern = regexp.MustCompile(`^([-+ #0]{0,5})(\d{0,2})(\.\d{0,2})?([cdiouxXeEfgGqs%])`)
+
+var luaEscapes = [256]text{0: `\000`, '\n': "\\\n", '\r': `\r`, '"': `\"`, '\\': `\\`}
 
 // directive is one conversion of string.format.
 type directive struct {
@@ -132,6 +138,8 @@ func (d directive) write(out *textBuilder, args arguments, i int) {
 			s = s.slice(1, parseWidth(d.precision[1:]))
 		}
 		d.writePadded(out, s)
+	case "q":
+		out.writeQuoted(args.text(i), &luaEscapes)
 	case "c":
 		d.writePadded(out, text([]byte{byte(args.integer(i))}))
 	case "d", "i":
@@ -237,7 +245,7 @@ func (p *matcher) writeReplacement(out *textBuilder, args arguments) {
 	var replacement value
 	switch source := args.at(2).(type) {
 	case *table:
-		replacement = source.get(m, p.capture(0))
+		replacement = m.index(source, "", p.capture(0))
 	case *function:
 		base := len(m.stack)
 		p.pushCaptures()

@@ -6,11 +6,15 @@ import (
 )
 
 var tableLibrary = newLibrary(map[string]functionBody{
-	"concat": tableConcat,
-	"getn":   func(m *machine, args arguments) { m.push(number(args.table(0).length())) },
-	"insert": tableInsert,
-	"remove": tableRemove,
-	"sort":   tableSort,
+	"concat":   tableConcat,
+	"foreach":  tableForeach,
+	"foreachi": tableForeachi,
+	"getn":     func(m *machine, args arguments) { m.push(number(args.table(0).length())) },
+	"insert":   tableInsert,
+	"maxn":     tableMaxn,
+	"remove":   tableRemove,
+	"setn":     func(m *machine, _ arguments) { m.fail("'setn' is obsolete") },
+	"sort":     tableSort,
 }, nil)
 
 func tableConcat(m *machine, args arguments) {
@@ -74,4 +78,36 @@ func tableSort(m *machine, args arguments) {
 		}
 		return m.isLess(elements[i], elements[j])
 	})
+}
+
+func tableMaxn(m *machine, args arguments) {
+	var highest number
+	for key := range args.table(0).all(m) {
+		if n, ok := key.(number); ok {
+			highest = max(highest, n)
+		}
+	}
+	m.push(highest)
+}
+
+func tableForeach(m *machine, args arguments) {
+	t := args.table(0)
+	visit := args.function(1)
+	for key, v := range t.all(m) {
+		if result := m.callForValue(visit, key, v); result != nil {
+			m.push(result)
+			return
+		}
+	}
+}
+
+func tableForeachi(m *machine, args arguments) {
+	t := args.table(0)
+	visit := args.function(1)
+	for i := range t.length() {
+		if result := m.callForValue(visit, number(i+1), t.array[i]); result != nil {
+			m.push(result)
+			return
+		}
+	}
 }

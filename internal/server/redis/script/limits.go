@@ -1,6 +1,10 @@
 package script
 
-import "fmt"
+import (
+	"fmt"
+
+	"unkai/internal/core/rediscmd"
+)
 
 // The limits of one script. The manual lists them.
 const (
@@ -25,12 +29,13 @@ const (
 
 // Upper estimates of memory use in bytes. They include the spare capacity of slices, maps and stacks.
 const (
-	slotBytes          = 64   // A value in an array, on the stack or in a reply
-	entryBytes         = 192  // A key and value in a table
-	objectBytes        = 96   // An empty table or a closure
-	nestingBytes       = 512  // The Go stack for one level of syntax
-	parsedTokenBytes   = 1024 // A token during parsing
-	compiledTokenBytes = 192  // A token in compiled code
+	slotBytes          = 64       // A value in an array, on the stack or in a reply
+	entryBytes         = 192      // A key and value in a table
+	objectBytes        = 96       // An empty table or a closure
+	nestingBytes       = 512      // The Go stack for one level of syntax
+	coroutineBytes     = 16 << 10 // A goroutine with a shallow stack
+	parsedTokenBytes   = 1024     // A token during parsing
+	compiledTokenBytes = 192      // A token in compiled code
 )
 
 // Costs in instructions.
@@ -61,6 +66,11 @@ var (
 	errMemory       = newLimitError(maxMemory>>20, "MiB of memory")
 	errReply        = newLimitError(maxReply>>20, "MiB of reply")
 )
+
+// refuse ends a run that needs a missing feature. If pcall could catch that, no operator would see it.
+func refuse(feature string) { panic(limitError(rediscmd.MissingInScript(feature).Bytes)) }
+
+func refuseCall(name string) functionBody { return func(*machine, arguments) { refuse(name) } }
 
 func checkNesting(depth int) {
 	if depth > maxNesting {

@@ -69,6 +69,18 @@ var excessiveScripts = []struct {
 	{"JSON cycle", "local t = {} t.t = t cjson.encode(t)", errNesting},
 	{"pattern depth", "return ('a'):find(('b?'):rep(1e5))", errNesting},
 
+	{"handler recursion", "return setmetatable({}, {__index = function(t) return t.x end}).x", errCallDepth},
+	{"handler chain", "local t = {} setmetatable(t, {__index = t}) while true do pcall(function() return t.x end) end", errInstructions},
+	{"balance", withLongString + "return s:find('%b12')", errInstructions},
+	{"highest key", "local t = {unpack({}, 1, 1e4)} while table.maxn(t) do end", errInstructions},
+	{"compilation", "while loadstring('') do end", errMemory},
+	{"coroutines", "local function f() coroutine.wrap(f)() end f()", errMemory},
+	{"loop in a coroutine", "coroutine.resume(coroutine.create(function() while true do end end))", errInstructions},
+	{"struct size", withLongString + "while struct.pack('s', s) do end", errMemory},
+	{"struct search", withLongString + "while true do pcall(struct.unpack, 's', s) end", errInstructions},
+	{"MessagePack size", "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)", errInstructions},
+	{"MessagePack depth", `cmsgpack.unpack(('\145'):rep(1e5))`, errNesting},
+
 	{"cyclic reply", "local t = {} t[1] = t return t", errNesting},
 	{"shared tables", "local t = {} for i = 1, 50 do t = {t, t} end return t", errReply},
 	{"shared strings", withLongString + "return {s, s}", errReply},
@@ -107,6 +119,8 @@ func TestChargesCoverLiveMemory(t *testing.T) {
 	for _, source := range []string{
 		fill("t[i] = tostring(i / 7)"),
 		fill("t[tostring(i / 7)] = tostring(i / 7)"),
+		fill("if i < 500 then coroutine.wrap(function() pcall(coroutine.yield) end)() end"),
+		fill("if i < 500 then t[i] = loadstring('return 1') end"),
 		fill("t = {t}"),
 		fill("t = {a = t}"),
 		fill("local u = t t = function() return u end"),
@@ -128,6 +142,7 @@ func TestChargesCoverLiveMemory(t *testing.T) {
 		var run sync.WaitGroup
 		run.Go(func() { m.callForValue(p.main) }) // A new goroutine has a small stack.
 		run.Wait()
+		m.stopCoroutines()
 		if m.commands != 1 || live > m.allocated {
 			t.Errorf("%.90s: %d bytes are live, but %d were charged", source, live, m.allocated)
 		}

@@ -13,9 +13,7 @@ const chunkName = "user_script"
 // machine is the whole mutable state of one run.
 type machine struct {
 	meter
-	frame
-	stack   []value // Arguments, local variables and results
-	deepest int     // The highest nesting whose Go stack has been charged
+	thread
 
 	throwing bool  // A luaError is unwinding the Go stack
 	thrown   value // Its Lua value
@@ -23,9 +21,20 @@ type machine struct {
 	keys          *table
 	args          *table
 	execute       func(command [][]byte) resp.Value
+	isReadOnly    bool
 	commands      int
 	largestResult int        // In bytes
 	random        *rand.Rand // Nil until first used
+	globalTable   *table     // Nil until first used
+	coroutines    []*coroutine
+}
+
+// thread is the call stack of the main function or of a coroutine.
+type thread struct {
+	frame
+	stack     []value    // Arguments, local variables and results
+	deepest   int        // The highest nesting whose Go stack has been charged
+	coroutine *coroutine // Nil for the main function
 }
 
 // frame describes the current call.
@@ -80,7 +89,7 @@ func (m *machine) popFirst(base int) value {
 func (m *machine) call(callee value, origin string, base int) {
 	f, ok := callee.(*function)
 	if !ok {
-		m.failOperand("call", origin, callee)
+		f = m.prepareCallHandler(callee, origin, base)
 	}
 	const callNesting = 3 // Covers this function and a library function
 	caller := m.frame

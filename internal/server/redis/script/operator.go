@@ -27,7 +27,13 @@ func (c *compiler) compileOperator(node ast.Expr) expression {
 		return func(m *machine) value { return boolean(!isTrue(evaluate(m))) }
 	case *ast.UnaryMinusOpExpr:
 		o := c.compileOperand(node.Expr)
-		return func(m *machine) value { return number(-m.toArithmetic(o.evaluate(m), o.origin)) }
+		return func(m *machine) value {
+			v := o.evaluate(m)
+			if n, ok := m.toNumber(v); ok {
+				return -n
+			}
+			return m.callArithmeticHandler("__unm", v, v, o.origin, v)
+		}
 	}
 	panic(syntaxError{c.line, "unsupported expression"})
 }
@@ -54,23 +60,35 @@ var arithmetic = map[string]func(a, b float64) float64{
 	"^": math.Pow,
 }
 
+var arithmeticEvents = map[string]text{"+": "__add", "-": "__sub", "*": "__mul", "/": "__div", "%": "__mod", "^": "__pow"}
+
 func (c *compiler) compileArithmetic(node *ast.ArithmeticOpExpr) expression {
 	left := c.compileOperand(node.Lhs)
 	right := c.compileOperand(node.Rhs)
 	apply := arithmetic[node.Operator]
+	event := arithmeticEvents[node.Operator]
 	return func(m *machine) value {
 		a := left.evaluate(m)
 		b := right.evaluate(m)
-		return number(apply(m.toArithmetic(a, left.origin), m.toArithmetic(b, right.origin)))
+		x, ok := m.toNumber(a)
+		if !ok {
+			return m.callArithmeticHandler(event, a, b, left.origin, a)
+		}
+		y, ok := m.toNumber(b)
+		if !ok {
+			return m.callArithmeticHandler(event, a, b, right.origin, b)
+		}
+		return number(apply(float64(x), float64(y)))
 	}
 }
 
-func (m *machine) toArithmetic(v value, origin string) float64 {
-	n, ok := m.toNumber(v)
+// callArithmeticHandler reports the invalid operand and its origin if there is no handler.
+func (m *machine) callArithmeticHandler(event text, a, b value, origin string, invalid value) value {
+	result, ok := m.callBinaryHandler(event, a, b)
 	if !ok {
-		m.failOperand("perform arithmetic on", origin, v)
+		m.failOperand("perform arithmetic on", origin, invalid)
 	}
-	return float64(n)
+	return result
 }
 
 var relations = map[string]func(m *machine, a, b value) bool{
@@ -78,11 +96,29 @@ var relations = map[string]func(m *machine, a, b value) bool{
 	"<":  (*machine).isLess,
 	"~=": func(m *machine, a, b value) bool { return !m.isEqual(a, b) },
 	">":  func(m *machine, a, b value) bool { return m.isLess(b, a) },
-	"<=": func(m *machine, a, b value) bool { return m.isLess(a, b) || m.isEqual(a, b) },
-	">=": func(m *machine, a, b value) bool { return m.isLess(b, a) || m.isEqual(a, b) },
+	"<=": (*machine).isLessOrEqual,
+	">=": func(m *machine, a, b value) bool { return m.isLessOrEqual(b, a) },
 }
 
 func (m *machine) isEqual(a, b value) bool {
+	if m.isRawEqual(a, b) {
+		return true
+	}
+	holds, _ := m.callComparison("__eq", a, b)
+	return holds
+}
+
+func (m *machine) isLessOrEqual(a, b value) bool {
+	if holds, ok := m.callComparison("__le", a, b); ok {
+		return holds
+	}
+	if holds, ok := m.callComparison("__lt", b, a); ok {
+		return !holds
+	}
+	return m.isLess(a, b) || m.isRawEqual(a, b)
+}
+
+func (m *machine) isRawEqual(a, b value) bool {
 	x, _ := a.(text)
 	if y, _ := b.(text); len(x) == len(y) {
 		m.chargeScan(x)
@@ -101,6 +137,9 @@ func (m *machine) isLess(a, b value) bool {
 			m.chargeScan(a)
 			return a < b
 		}
+	}
+	if holds, ok := m.callComparison("__lt", a, b); ok {
+		return holds
 	}
 	operands := typeOf(a) + " with " + typeOf(b)
 	if typeOf(a) == typeOf(b) {
@@ -128,7 +167,7 @@ func (c *compiler) compileConcat(node *ast.StringConcatOpExpr) expression {
 		for i, v := range m.stack[base:] {
 			s, ok := m.toText(v)
 			if !ok {
-				m.failOperand("concatenate", operands[i].origin, v)
+				return m.concatPairwise(operands, base)
 			}
 			m.chargeMemory(len(s))
 			parts[i] = string(s)
@@ -136,6 +175,29 @@ func (c *compiler) compileConcat(node *ast.StringConcatOpExpr) expression {
 		m.resize(base)
 		return text(strings.Join(parts, ""))
 	}
+}
+
+// concatPairwise pops stack[base:] and joins the values from the right, so that __concat can apply.
+func (m *machine) concatPairwise(operands []operand, base int) value {
+	right := m.popFirst(len(m.stack) - 1)
+	for i := len(operands) - 2; i >= 0; i-- {
+		left := m.popFirst(base + i)
+		a, isLeftText := m.toText(left)
+		if b, ok := m.toText(right); ok && isLeftText {
+			m.chargeMemory(len(a) + len(b))
+			right = a + b
+			continue
+		}
+		switch result, ok := m.callBinaryHandler("__concat", left, right); {
+		case ok:
+			right = result
+		case isLeftText:
+			m.failOperand("concatenate", operands[i+1].origin, right)
+		default:
+			m.failOperand("concatenate", operands[i].origin, left)
+		}
+	}
+	return right
 }
 
 func (c *compiler) compileLength(node *ast.UnaryLenOpExpr) expression {

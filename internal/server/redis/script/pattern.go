@@ -8,7 +8,6 @@ const (
 )
 
 // matcher matches a Lua pattern by backtracking. Every step counts as an instruction.
-// It supports everything except %b, %f and back references.
 type matcher struct {
 	m        *machine
 	subject  text
@@ -105,6 +104,15 @@ func (p *matcher) match(at int, pattern text, depth int) bool {
 			return p.openCapture(at, pattern[1:], depth+1)
 		case pattern[0] == ')':
 			return p.closeCapture(at, pattern[1:], depth+1)
+		case len(pattern) > 1 && pattern[0] == '%':
+			switch c := pattern[1]; {
+			case c == 'b':
+				return p.matchBalanced(at, pattern[2:], depth+1)
+			case c == 'f':
+				return p.matchFrontier(at, pattern[2:], depth+1)
+			case isDigit(c):
+				return p.matchCaptured(at, int(c)-'1', pattern[2:], depth+1)
+			}
 		}
 		class := pattern[:p.measureClass(pattern)]
 		pattern = pattern[len(class):]
@@ -142,6 +150,53 @@ func (p *matcher) matchRepeated(at int, class text, quantifier byte, rest text, 
 		}
 	}
 	return false
+}
+
+// matchBalanced matches %b, whose two delimiters start rest.
+func (p *matcher) matchBalanced(at int, rest text, depth int) bool {
+	if len(rest) < 2 {
+		p.m.fail("unbalanced pattern")
+	}
+	if at == len(p.subject) || p.subject[at] != rest[0] {
+		return false
+	}
+	open := 1
+	for at++; at < len(p.subject) && open > 0; at++ {
+		p.m.chargeInstructions(1)
+		switch p.subject[at] {
+		case rest[1]:
+			open--
+		case rest[0]:
+			open++
+		}
+	}
+	return open == 0 && p.match(at, rest[2:], depth)
+}
+
+// matchFrontier matches %f, whose set starts rest. Both ends of the subject count as a zero byte.
+func (p *matcher) matchFrontier(at int, rest text, depth int) bool {
+	if rest == "" || rest[0] != '[' {
+		p.m.fail("missing '[' after '%f' in pattern")
+	}
+	set := rest[:p.measureClass(rest)]
+	var before, after byte
+	if at > 0 {
+		before = p.subject[at-1]
+	}
+	if at < len(p.subject) {
+		after = p.subject[at]
+	}
+	return !matchesClass(before, set) && matchesClass(after, set) && p.match(at, rest[len(set):], depth)
+}
+
+// matchCaptured matches a back reference to capture i.
+func (p *matcher) matchCaptured(at, i int, rest text, depth int) bool {
+	if i < 0 || i >= len(p.captures) || p.captures[i].end == spanOpen {
+		p.m.fail("invalid capture index")
+	}
+	s, isText := p.capture(i).(text)
+	p.m.chargeScan(s)
+	return isText && strings.HasPrefix(string(p.subject[at:]), string(s)) && p.match(at+len(s), rest, depth)
 }
 
 func (p *matcher) openCapture(at int, rest text, depth int) bool {
@@ -187,9 +242,6 @@ func (p *matcher) measureClass(pattern text) int {
 		if len(pattern) == 1 {
 			p.m.fail("malformed pattern (ends with '%')")
 		}
-		if c := pattern[1]; c == 'b' || c == 'f' || isDigit(c) {
-			p.m.fail("'" + string(pattern[:2]) + "' is not supported in patterns")
-		}
 		return 2
 	case '[':
 		first := 1 // The first member may be a closing bracket.
@@ -211,10 +263,10 @@ func (p *matcher) measureClass(pattern text) int {
 
 func (p *matcher) matchByte(at int, class text) bool {
 	p.m.chargeInstructions(len(class))
-	if at >= len(p.subject) {
-		return false
-	}
-	c := p.subject[at]
+	return at < len(p.subject) && matchesClass(p.subject[at], class)
+}
+
+func matchesClass(c byte, class text) bool {
 	switch class[0] {
 	case '.':
 		return true

@@ -13,7 +13,8 @@ func (u *replyUsage) ignoresReplies() bool { return u.discarded > 0 && u.discard
 func isRedisLibrary(global string) bool { return global == "redis" || global == "server" }
 
 func (u *replyUsage) recordGlobal(name string) {
-	if isRedisLibrary(name) || name == "pcall" {
+	switch name {
+	case "redis", "server", "pcall", "xpcall", "coroutine", "_G", "load", "loadstring":
 		u.references++
 	}
 }

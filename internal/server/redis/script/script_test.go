@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"unkai/internal/core/resp"
+	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 )
 
@@ -66,7 +69,8 @@ func TestRepliesMatchRedis(t *testing.T) {
 	defer conn.Close()
 	lines := bufio.NewScanner(conn)
 	e := NewEngine()
-	for _, source := range append(readScripts(t), "local a = 1\n\nlocal b = a .. {}\nreturn b") {
+	for _, source := range append(readScripts(t), "local a = 1\n\nlocal b = a .. {}\nreturn b",
+		"#!lua", "#!js\n", "#!lua x=1\n", "#!lua flags=a\n", "#!lua flags=\nreturn 1", "#!lua flags=allow-oom,no-writes\nredis.call('get', 'k')\nredis.call('del', 'k')") {
 		if _, err := fmt.Fprintf(conn, "EVAL %q 1 k 5 b\r\nEVAL \"return {ok='END'}\" 0\r\n", source); err != nil {
 			t.Fatal(err)
 		}
@@ -78,6 +82,48 @@ func TestRepliesMatchRedis(t *testing.T) {
 			t.Errorf("%s\n got %q\nwant %q", source, got, want)
 		}
 	}
+}
+
+func TestNamesMatchRedis(t *testing.T) {
+	const source = `
+		local names = {}
+		for name, v in pairs(_G) do
+			if name ~= 'server' and name ~= '__redis__err__handler' then
+				table.insert(names, name .. ':' .. type(v))
+				for member, v in pairs(type(v) == 'table' and name:find('^%l') and v or {}) do
+					if member ~= '_COPYRIGHT' and member ~= '_DESCRIPTION' then
+						table.insert(names, name .. '.' .. member .. ':' .. type(v))
+					end
+				end
+			end
+		end
+		return {ok = table.concat(names, ' ')}`
+	reply, _ := evaluate(NewEngine(), source)
+	got := slices.Sorted(strings.FieldsSeq(string(reply.Bytes)))
+	want := slices.Sorted(strings.FieldsSeq(redistest.Dial(t, testenv.StartRedis(t)).Do("EVAL", source, "0")[1:]))
+	if !slices.Equal(got, want) || !slices.Contains(got, "table.maxn:function") {
+		t.Errorf("\n got %v\nwant %v", got, want)
+	}
+}
+
+// A script with several keys gets no real replies, so it must have no way to observe them.
+func TestIndirectCallsObserveReplies(t *testing.T) {
+	for _, global := range []string{"type", "_G", "load", "loadstring", "xpcall", "coroutine"} {
+		p, _, err := compile([]byte("redis.call('ping') return "+global), newBudget())
+		if err != nil || p.ignoresReplies != (global == "type") {
+			t.Errorf("%s: %+v, %v", global, p, err)
+		}
+	}
+}
+
+func TestCoroutinesEndWithTheRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // It fails if a goroutine remains
+		for _, end := range []string{"", "error()", "coroutine.wrap(function() string.dump() end)()"} {
+			e := NewEngine()
+			reply, _ := evaluate(e, "coroutine.create(type) coroutine.wrap(function() while true do pcall(coroutine.yield) end end)() "+end)
+			checkNoInternalError(t, e, reply)
+		}
+	})
 }
 
 func TestOutcome(t *testing.T) {
@@ -92,9 +138,9 @@ func TestOutcome(t *testing.T) {
 		{"error()", "-ERR unknown error", false},
 		{"return redis.call('echo', 0.1)", "$3\r\n0.1", true},
 		{"return redis.call('echo', ('a'):rep(2e6))", "$2000000\r\n", true},
-		{"return {double = 1}", "-ERR scripts cannot return", false},
-		{"return ('a'):find('%b()')", "-ERR user_script:1: '%b' is not supported", false},
-		{"return loadstring", "-ERR user_script:1: Script attempted to access", false},
+		{"return {double = 1}", "-UNSUPPORTED ERR scripts cannot use the RESP3", false},
+		{"return pcall(cjson.new)", "-UNSUPPORTED ERR scripts cannot use cjson.new", false},
+		{"return loadfile", "-ERR user_script:1: Script attempted to access", false},
 		{"\nreturn (", invalid + "2: syntax error near '<eof>'", false},
 		{"while true do local f = function() break end end", invalid + "1: no loop", false},
 		{"goto x", invalid, false},
@@ -110,9 +156,11 @@ func TestRunsShareNoState(t *testing.T) {
 	const source = `
 		local changed = 0
 		local own = {}
-		for _, t in ipairs{KEYS, ARGV, own, redis.call('ping'), redis, math, string, table, cjson} do
+		for _, t in ipairs{KEYS, ARGV, own, redis.call('ping'), redis, math, string, table, cjson, bit, getmetatable(''), getmetatable(_G)} do
 			if t.mark or t[#t] == 'mark' then changed = changed + 1 end
 			pcall(function() t.mark = 1 end)
+			pcall(rawset, t, 'mark', 1)
+			pcall(setmetatable, t, {__index = {mark = 1}})
 			pcall(table.insert, t, 'mark')
 		end
 		local before = math.random()
@@ -179,8 +227,9 @@ func FuzzLibrary(f *testing.F) {
 	_, run, err := e.Load([]byte(`
 		local a, b, n = ARGV[1], ARGV[2], tonumber(ARGV[3])
 		pcall(function() for _ in a:gmatch(b) do end end)
-		for _, library in ipairs{cjson, math, string, table, {tonumber, select, unpack, next}} do
+		for _, library in ipairs{bit, cmsgpack, struct, math, string, table, {cjson.encode, loadstring, tonumber, select, unpack, next, cjson.decode}} do
 			for _, f in pairs(library) do
+				if f == string.dump then f = nil end -- It would end the run
 				pcall(f, a, b, n) pcall(f, a, b, a) pcall(f, a, n, b) pcall(f, n, b) pcall(f, {a, b}, n, b)
 			end
 		end`))
@@ -188,6 +237,8 @@ func FuzzLibrary(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add("%5.2f %s %1", "^([^%d-]*)().-%s?$", 1.0)
+	f.Add(">!4bc0 i3sd", "\x01abcdefg\x00", 1.0)
+	f.Add("\x82\xa1a\xcd\x01\x00\x01\xdc\x00\x01\xc0", "(%b())%f[a]%1", 0.0)
 	f.Add(`{"a":[1,null]}`, "2", -1.0)
 	f.Fuzz(func(t *testing.T, a, b string, n float64) {
 		reply, _ := run(nil, [][]byte{[]byte(a), []byte(b), fmt.Append(nil, n)}, executeFake)

@@ -162,11 +162,7 @@ type target func(m *machine, operands []value, v value)
 func (c *compiler) compileFieldTarget(node *ast.AttrGetExpr, position int) target {
 	origin := c.describeOrigin(node.Object)
 	return func(m *machine, operands []value, v value) {
-		t, ok := operands[position].(*table)
-		if !ok {
-			m.failOperand("index", origin, operands[position])
-		}
-		t.set(m, operands[position+1], v)
+		m.assignField(operands[position], origin, operands[position+1], v)
 	}
 }
 

@@ -1,17 +1,19 @@
 package script
 
 import (
+	"iter"
 	"math"
 	"sort"
 )
 
-// table is a Lua table without a metatable. Traversal visits the array, and then the other entries
+// table is a Lua table. Traversal visits the array, and then the other entries
 // in insertion order. A removed key keeps its position, so that a traversal can continue from it.
 type table struct {
 	array     []value       // The keys from 1 to len(array)
 	entries   []entry       // Has no value for the keys from 1 to len(array)+1
 	positions map[value]int // Indexes entries by key
-	readOnly  bool          // Set for libraries, which all runs share
+	metatable *table
+	readOnly  bool // Set for libraries, which all runs share
 }
 
 type entry struct {
@@ -141,4 +143,14 @@ func (t *table) next(m *machine, key value) (nextKey, v value) {
 		}
 	}
 	return nil, nil
+}
+
+// all iterates over the keys and values in the order of next.
+func (t *table) all(m *machine) iter.Seq2[value, value] {
+	return func(yield func(key, v value) bool) {
+		key, v := t.next(m, nil)
+		for key != nil && yield(key, v) {
+			key, v = t.next(m, key)
+		}
+	}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// value is a Lua value: nil, boolean, number, text, *table, *function or jsonNull.
+// value is a Lua value: nil, boolean, number, text, *table, *function, *coroutine or jsonNull.
 type value interface{ typeName() string }
 
 type (
@@ -132,3 +132,17 @@ func (b *textBuilder) write(s text) {
 }
 
 func (b *textBuilder) text() text { return text(b.builder.String()) }
+
+func (b *textBuilder) writeQuoted(s text, escapes *[256]text) {
+	b.write(`"`)
+	copied := 0
+	for i := range len(s) {
+		if escape := escapes[s[i]]; escape != "" {
+			b.write(s[copied:i])
+			b.write(escape)
+			copied = i + 1
+		}
+	}
+	b.write(s[copied:])
+	b.write(`"`)
+}

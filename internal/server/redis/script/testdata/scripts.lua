@@ -107,3 +107,69 @@ return table.concat({{}})
 return string.find('a', '[a')
 return string.find('a', '(a')
 return string.format('%y', 1)
+
+-- Metatables
+local base = {a = 1} local t = setmetatable({}, {__index = setmetatable(base, {__index = function(_, k) return k .. '!' end})}) return {t.a, t.b, rawget(t, 'a') == nil, ('ab'):gsub('.', t)}
+local log = {} local t = setmetatable({x = 0}, {__newindex = function(t, k, v) rawset(t, k, v * 2) end}) t.x, t.y = 1, 2 setmetatable({}, {__newindex = log})[1] = 7 return {t.x, t.y, log}
+local mt = {} for _, e in ipairs{'add', 'sub', 'mul', 'div', 'mod', 'pow', 'unm', 'concat'} do mt['__' .. e] = function(a, b) return e .. type(a) .. type(b) end end local t = setmetatable({}, mt) return {t + 1, 1 - t, t * t, 'x' / t, t % 1, t ^ 1, -t, 'a' .. t .. 1 .. 2, 1 .. t}
+local mt = {__eq = function() return 1 end, __lt = function(a, b) return a[1] < b[1] end} local a, b = setmetatable({1}, mt), setmetatable({2}, mt) local l = {b, a} table.sort(l) return {a == b, a ~= b, a == {}, rawequal(a, b), a < b, a <= b, a >= b, l}
+local t = setmetatable({}, {__le = function() return false end, __len = error}) return {t <= t, #t}
+local t = setmetatable({5}, {__call = function(self, a, b) return self[1], a, b end, __tostring = function() return 'T' end}) return {tostring(t), {pcall(t, 1)}, t(1, 2)}
+return {getmetatable('').__index == string, getmetatable({}) == nil, getmetatable(1) == nil, getmetatable(setmetatable({}, {__metatable = 'no'}))}
+setmetatable(setmetatable({}, {__metatable = 1}), {})
+setmetatable({}, 1)
+setmetatable(math, {})
+getmetatable('').__index = nil
+local t = {} setmetatable(t, {__index = t}) return t.x
+local t = {} setmetatable(t, {__newindex = t}) t.x = 1
+
+-- Globals, loading and coroutines
+return {_G.KEYS, _G._G.math == math, rawget(_G, 'x') == nil, collectgarbage(), type(collectgarbage('count')), type(gcinfo())}
+return _G.x
+_G.x = 1
+return {{xpcall(function() return 1, 2 end, type)}, {xpcall(function() error({}) end, type)}, xpcall(function() redis.call('incrby', 'k', 'x') end, function(e) return e.err end)}
+local parts = {'return ', 4, '2'} return {load(function() return table.remove(parts, 1) end)(), loadstring('x x') == nil, loadstring('return KEYS[1], ...')(7)}
+local co = coroutine.create(function(a) local b, c = coroutine.yield(a + 1) return b, c end) return {{coroutine.resume(co, 1)}, coroutine.status(co), {coroutine.resume(co, 3, 4)}, coroutine.status(co), type(co), coroutine.resume(co)}
+local out = {} for v in coroutine.wrap(function() for i = 1, 3 do coroutine.yield(redis.call('echo', i)) end end) do out[#out + 1] = v end return out
+return {coroutine.running() == nil, coroutine.wrap(function() local me = coroutine.running() return coroutine.wrap(function() return coroutine.status(me) end)(), coroutine.resume(me) end)()}
+return {coroutine.resume(coroutine.create(function() error('x') end))}
+coroutine.wrap(function() error('x') end)()
+coroutine.yield()
+
+-- Less common functions
+return {table.maxn({}), table.maxn({1, [7.5] = 1, x = 9}), table.foreach({a = 1}, function(k, v) return k .. v end), table.foreachi({4, 5}, function(i, v) if i == 2 then return v end end)}
+table.setn({}, 1)
+local out = {} for f in ('acos asin atan atan2 cos cosh deg frexp ldexp rad sin sinh tan tanh'):gfind('%w+') do out[#out + 1] = ('%.10f'):format(math[f](0.3, 2)) end return {out, math.frexp(40)}
+return {('f(a(b)c) (d'):match('%b()'), ('"a" "b"'):match('%b""'), not ('(('):find('%b()'), ('x=aa bb'):match('(%a)%1 (%a)%2$'), ('THE (quick) fox'):gsub('%f[%a]%a+%f[%A]', '<%0>')}
+return ('a'):find('%b(')
+return ('a'):find('%fa')
+return ('a'):find('(a%1)')
+return {('%q'):format('a"\\\n\r\0\200'):byte(1, -1)}
+return {redis.REPL_ALL, redis.breakpoint(), redis.set_repl(redis.REPL_ALL)}
+
+-- bit, struct and cmsgpack
+return {bit.tobit(2^32 + 5), bit.tobit(2^31), bit.tobit(2.5), bit.tobit(-1.5), bit.bnot(0), bit.band(7, '6', 12), bit.bor(1, 2, 8), bit.bxor(5, 1), bit.bswap(0x12345678)}
+return {bit.lshift(1, 31), bit.lshift(1, 33), bit.rshift(-1, 4), bit.arshift(-256, 4), bit.rol(0x80000001, 1), bit.ror(1, 1), bit.tohex(-1), bit.tohex(0xabc, -2), bit.tohex(1, 99), bit.tohex(1, 0)}
+bit.band()
+return {struct.pack('>bH<i3xlI9fd', -1, 258, -2, 2^40, 2^63, 1.5, 0.1):byte(1, -1)}
+return {struct.size('!bd !2bi c3'), struct.pack('!4bi c2c0s', 1, 2, 'abc', 'de', 'f'):byte(1, -1)}
+return {struct.unpack('>bH<i3xlfd Bc0s', 'z' .. struct.pack('>bH<i3xlfd Bc0s', -1, 258, -2, 2^40, 3, 4, 2, 'ab', 'c'), 2)}
+struct.unpack('i', 'abc')
+struct.unpack('s', 'abc')
+struct.unpack('c0', 'abc')
+struct.unpack('b', 'a', 0)
+struct.pack('c4', 'abc')
+struct.pack('i33', 1)
+struct.size('!3')
+struct.size('s')
+struct.pack('z')
+struct.size('c99999999999')
+return {cmsgpack.pack(0, 127, 128, 256, 65536, 2^32, -1, -32, -33, -129, -32769, -2^31 - 1, 1.5, 0.1, 1/0, 2^63, true, false, nil, type, {}, {1, {a = 2}}, {[2] = 1}):byte(1, -1)}
+local out = {} for _, n in ipairs{15, 16, 31, 32, 256, 7000} do local s = ('a'):rep(n) local p = cmsgpack.pack(s, s:rep(10), {s:byte(1, -1)}) local a, b, c = cmsgpack.unpack(p) out[#out + 1] = {redis.sha1hex(p), #a, #b, #c} end return out
+local t = {} for i = 1, 20 do t['k' .. i] = i end return {cmsgpack.unpack(cmsgpack.pack(t)).k20, cmsgpack.unpack(cmsgpack.pack(-5, -200, 2^40, -2^40, 2.5, true, {1, {2}}))}
+local t = {} t[1] = t return #cmsgpack.pack(t)
+local p = cmsgpack.pack(1, 'ab', 3) return {{cmsgpack.unpack_one(p)}, {cmsgpack.unpack_one(p, 4)}, {cmsgpack.unpack_limit(p, 2)}}
+cmsgpack.pack()
+cmsgpack.unpack('\221\127\255\255\255')
+cmsgpack.unpack('\193')
+cmsgpack.unpack_one('a', 5)

@@ -1,0 +1,142 @@
+package script
+
+import "iter"
+
+var coroutineLibrary = newLibrary(map[string]functionBody{
+	"create":  func(m *machine, args arguments) { m.push(m.newCoroutine(args)) },
+	"resume":  coroutineResume,
+	"running": coroutineRunning,
+	"status":  func(m *machine, args arguments) { m.push(args.coroutine(0).status) },
+	"wrap":    coroutineWrap,
+	"yield":   coroutineYield,
+}, nil)
+
+// The results of coroutine.status.
+const (
+	statusSuspended text = "suspended"
+	statusRunning   text = "running"
+	statusNormal    text = "normal" // It has resumed another coroutine
+	statusDead      text = "dead"
+)
+
+// coroutine has its own Go stack, but runs only while its caller waits.
+type coroutine struct {
+	thread   thread // While it is suspended
+	status   text
+	passed   []value // The values of the latest resume, yield or return
+	hasError bool
+	resume   func() (struct{}, bool)
+	suspend  func(struct{}) bool
+	stop     func()
+}
+
+func (*coroutine) typeName() string { return "thread" }
+
+// runEnded is the panic value that unwinds a suspended coroutine.
+type runEnded struct{}
+
+func (a arguments) coroutine(i int) *coroutine {
+	co, ok := a.at(i).(*coroutine)
+	if !ok {
+		a.fail(i, "coroutine expected")
+	}
+	return co
+}
+
+func (m *machine) newCoroutine(args arguments) *coroutine {
+	body := args.function(0)
+	m.chargeMemory(coroutineBytes)
+	co := &coroutine{status: statusSuspended}
+	co.resume, co.stop = iter.Pull(func(suspend func(struct{}) bool) {
+		defer func() {
+			if cause := recover(); cause != nil && cause != (runEnded{}) {
+				panic(cause)
+			}
+		}()
+		co.suspend = suspend
+		co.hasError = !m.try(func() {
+			m.push(co.passed...)
+			m.call(body, "", 0)
+		})
+		co.passed = m.stack
+	})
+	m.coroutines = append(m.coroutines, co)
+	return co
+}
+
+// resumeCoroutine returns the values that co yields or returns, or else its error.
+func (m *machine) resumeCoroutine(co *coroutine, values []value) (results []value, ok bool) {
+	if co.status != statusSuspended {
+		return []value{"cannot resume " + co.status + " coroutine"}, false
+	}
+	m.chargeInstructions(slowInstructions)
+	caller := m.thread
+	caller.setStatus(statusNormal)
+	m.thread = co.thread
+	m.coroutine = co
+	co.status = statusRunning
+	co.passed = values
+	_, hasYielded := co.resume()
+	co.thread = m.thread
+	m.thread = caller
+	caller.setStatus(statusRunning)
+	co.status = statusDead
+	switch {
+	case hasYielded:
+		co.status = statusSuspended
+	case co.hasError:
+		return []value{m.thrown}, false
+	}
+	return co.passed, true
+}
+
+func (t *thread) setStatus(status text) {
+	if t.coroutine != nil {
+		t.coroutine.status = status
+	}
+}
+
+// stopCoroutines ends the goroutines of a run.
+func (m *machine) stopCoroutines() {
+	m.throwing = false // Otherwise pcall would catch runEnded
+	for _, co := range m.coroutines {
+		co.stop()
+	}
+}
+
+func coroutineResume(m *machine, args arguments) {
+	results, ok := m.resumeCoroutine(args.coroutine(0), args.from(1))
+	m.push(boolean(ok))
+	m.push(results...)
+}
+
+func coroutineWrap(m *machine, args arguments) {
+	co := m.newCoroutine(args)
+	m.push(&function{body: func(m *machine, args arguments) {
+		results, ok := m.resumeCoroutine(co, args.values)
+		if !ok {
+			baseError(m, arguments{m, args.callee, results})
+		}
+		m.push(results...)
+	}})
+}
+
+func coroutineYield(m *machine, args arguments) {
+	co := m.coroutine
+	if co == nil {
+		m.throw(text("attempt to yield across metamethod/C-call boundary"))
+	}
+	co.passed = args.values
+	if !co.suspend(struct{}{}) {
+		panic(runEnded{})
+	}
+	m.push(co.passed...)
+}
+
+func coroutineRunning(m *machine, _ arguments) {
+	if m.coroutine == nil {
+		m.push(nil)
+	} else {
+		m.push(m.coroutine)
+	}
+}

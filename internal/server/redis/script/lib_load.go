@@ -1,0 +1,68 @@
+package script
+
+import (
+	"errors"
+	"strings"
+)
+
+func baseLoadstring(m *machine, args arguments) { m.pushCompiled(args.text(0)) }
+
+func baseLoad(m *machine, args arguments) {
+	reader := args.function(0)
+	source := textBuilder{m: m}
+	succeeded := m.try(func() {
+		for piece := m.callForValue(reader); piece != nil && piece != text(""); piece = m.callForValue(reader) {
+			s, ok := m.toText(piece)
+			if !ok {
+				m.fail("reader function must return a string")
+			}
+			source.write(s)
+		}
+	})
+	if succeeded {
+		m.pushCompiled(source.text())
+	} else {
+		m.push(nil, m.thrown)
+	}
+}
+
+// pushCompiled pushes a function, or nil and a message. The run pays for the compilation.
+func (m *machine) pushCompiled(source text) {
+	if len(source) > maxSource {
+		panic(errSource)
+	}
+	const scannerBytes = 16 << 10
+	m.chargeMemory(scannerBytes)
+	m.chargeInstructions(len(source))
+	p, _, err := compileChunk(m.copyToBytes(source), &m.meter)
+	switch _, isInvalid := errors.AsType[syntaxError](err); {
+	case isInvalid:
+		m.push(nil, text(strings.TrimPrefix(err.Error(), compileError)))
+	case err != nil:
+		panic(err)
+	default:
+		m.push(p.main)
+	}
+}
+
+var globalsMetatable = newLibrary(map[string]functionBody{
+	"__index": func(m *machine, args arguments) { m.failGlobal(string(args.text(1))) },
+}, nil)
+
+func (m *machine) failGlobal(name string) {
+	m.fail("Script attempted to access nonexistent global variable '" + name + "'")
+}
+
+// loadGlobalTable returns _G. Each run has its own, because it holds KEYS and ARGV.
+func (m *machine) loadGlobalTable() value {
+	if m.globalTable == nil {
+		m.chargeMemory(2 * len(globals) * entryBytes)
+		t := newLibrary(nil, globals)
+		t.addEntry(text("KEYS"), m.keys)
+		t.addEntry(text("ARGV"), m.args)
+		t.addEntry(text("_G"), t)
+		t.metatable = globalsMetatable
+		m.globalTable = t
+	}
+	return m.globalTable
+}

@@ -1,0 +1,183 @@
+package sentinel
+
+import (
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+
+	"unkai"
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+	"unkai/internal/server/frontend"
+)
+
+type command struct {
+	minLen int
+	handle func(c *conn, args [][]byte)
+}
+
+var commands = map[string]command{
+	"auth":         {2, replyWith((*conn).RunAuth)},
+	"client":       {2, replyWith((*conn).RunClient)},
+	"hello":        {1, replyWith((*conn).RunHello)},
+	"info":         {1, replyWith((*conn).runInfo)},
+	"ping":         {1, replyWith((*conn).runPing)},
+	"psubscribe":   {2, (*conn).handleSubscribe},
+	"punsubscribe": {1, (*conn).handleUnsubscribe},
+	"quit":         {1, replyWith((*conn).RunQuit)},
+	"role":         {1, replyWith((*conn).runRole)},
+	"sentinel":     {2, (*conn).handleSentinel},
+	"subscribe":    {2, (*conn).handleSubscribe},
+	"unsubscribe":  {1, (*conn).handleUnsubscribe},
+}
+
+func replyWith(run func(*conn, [][]byte) resp.Value) func(*conn, [][]byte) {
+	return func(c *conn, args [][]byte) { c.addReply(run(c, args)) }
+}
+
+func (c *conn) dispatch(args [][]byte) {
+	name := rediscmd.Keyword(args[0])
+	switch cmd, ok := commands[name]; {
+	case !ok:
+		c.addReply(resp.Error(fmt.Sprintf("ERR unknown command '%.128s'; this is a Sentinel port, so configure the client for Sentinel", args[0])))
+	case len(args) < cmd.minLen:
+		c.addReply(rediscmd.WrongArity(name))
+	default:
+		cmd.handle(c, args)
+	}
+}
+
+func (c *conn) runPing(args [][]byte) resp.Value {
+	switch {
+	case len(args) > 2:
+		return rediscmd.WrongArity("ping")
+	case len(c.subscriptions) > 0 && c.Version() == resp.RESP2:
+		return resp.Array(resp.String("pong"), resp.Bulk(append(args, nil)[1]))
+	case len(args) == 2:
+		return resp.Bulk(args[1])
+	}
+	return resp.Status("PONG")
+}
+
+func (c *conn) runRole([][]byte) resp.Value {
+	return resp.Array(resp.String("sentinel"), resp.Array(resp.String(c.directory.cfg.Name)))
+}
+
+// runInfo returns both sections, whichever the client has requested.
+func (c *conn) runInfo([][]byte) resp.Value {
+	v := c.directory.refreshView()
+	status := "odown"
+	if v.hasMaster() {
+		status = "ok"
+	}
+	return resp.Text([]byte(strings.Join([]string{
+		"# Server",
+		"redis_version:" + rediscmd.Version,
+		"unkai_version:" + c.front.Config().Version,
+		"redis_mode:sentinel",
+		"run_id:" + formatRunID(c.directory.cfg.Self),
+		"",
+		"# Sentinel",
+		"sentinel_masters:1",
+		"sentinel_tilt:0",
+		fmt.Sprintf("master0:name=%s,status=%s,address=%s,slaves=0,sentinels=%d",
+			c.directory.cfg.Name, status, net.JoinHostPort(c.resolveAddress(v.master.Redis)), 1+len(v.others)),
+		"",
+	}, "\r\n")))
+}
+
+// query is a subcommand of SENTINEL.
+type query struct {
+	// unknownName is the reply to another master name. It is nil if the query takes no name.
+	unknownName *resp.Value
+	run         func(c *conn, v view) resp.Value
+}
+
+var noSuchMaster = resp.Error("ERR No such master with that name")
+
+// queries includes Valkey's synonyms.
+var queries = map[string]query{
+	"ckquorum":                 {&noSuchMaster, func(*conn, view) resp.Value { return resp.Status("OK a failover needs no quorum of sentinels") }},
+	"get-master-addr-by-name":  {&resp.NullArray, (*conn).locateMaster},
+	"get-primary-addr-by-name": {&resp.NullArray, (*conn).locateMaster},
+	"master":                   {&noSuchMaster, (*conn).describeMaster},
+	"masters":                  {nil, (*conn).listMasters},
+	"myid":                     {nil, func(c *conn, _ view) resp.Value { return resp.String(formatRunID(c.directory.cfg.Self)) }},
+	"primaries":                {nil, (*conn).listMasters},
+	"primary":                  {&noSuchMaster, (*conn).describeMaster},
+	"replicas":                 {&noSuchMaster, listReplicas},
+	"sentinels":                {&noSuchMaster, (*conn).listSentinels},
+	"slaves":                   {&noSuchMaster, listReplicas},
+}
+
+func (c *conn) handleSentinel(args [][]byte) {
+	name := rediscmd.Keyword(args[1])
+	q, ok := queries[name]
+	takesName := q.unknownName != nil
+	switch v := c.directory.refreshView(); {
+	case !ok:
+		c.RecordRefusal("sentinel|"+frontend.OtherCommand, "unknown_command", "the Sentinel port serves only discovery; see docs/CONNECTING.md")
+		c.addReply(resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", args[1])))
+	case len(args) > 3 || takesName != (len(args) == 3):
+		c.addReply(rediscmd.WrongArity("sentinel|" + name))
+	case takesName && string(args[2]) != c.directory.cfg.Name:
+		c.RecordRefusal("sentinel|"+name, "unknown_master", "set --sentinel-name to the master name that the client uses")
+		c.addReply(*q.unknownName)
+	case !v.hasMaster():
+		c.Abort() // The port is about to close, and the client must try its next sentinel
+	default:
+		c.addReply(q.run(c, v))
+	}
+}
+
+func (c *conn) locateMaster(v view) resp.Value {
+	return resp.Array(toStrings(c.resolveAddress(v.master.Redis))...)
+}
+
+func (c *conn) listMasters(v view) resp.Value { return resp.Array(c.describeMaster(v)) }
+
+func (c *conn) describeMaster(v view) resp.Value {
+	host, port := c.resolveAddress(v.master.Redis)
+	return resp.Map(toStrings(
+		"name", v.master.Name,
+		"ip", host,
+		"port", port,
+		"runid", formatRunID(v.master.node),
+		"flags", "master",
+		"role-reported", "master",
+		"config-epoch", "0",
+		"num-slaves", "0",
+		"num-other-sentinels", strconv.Itoa(len(v.others)),
+		"quorum", "1",
+	)...)
+}
+
+// listReplicas lists none, because clients reject a replica whose ROLE is master.
+func listReplicas(*conn, view) resp.Value { return resp.Array() }
+
+// listSentinels includes those that are down, because some clients replace their own list with this one.
+func (c *conn) listSentinels(v view) resp.Value {
+	var entries []resp.Value
+	for _, other := range v.others {
+		host, port := c.resolveAddress(other.Sentinel)
+		flags := "sentinel"
+		if other.isDown {
+			flags = "s_down,sentinel,disconnected"
+		}
+		id := formatRunID(other.node)
+		entries = append(entries, resp.Map(toStrings("name", id, "ip", host, "port", port, "runid", id, "flags", flags)...))
+	}
+	return resp.Array(entries...)
+}
+
+// formatRunID pads a node's ID to the length that Redis uses.
+func formatRunID(id unkai.NodeID) string { return fmt.Sprintf("%040x", uint64(id)) }
+
+func toStrings(texts ...string) []resp.Value {
+	values := make([]resp.Value, len(texts))
+	for i, text := range texts {
+		values[i] = resp.String(text)
+	}
+	return values
+}

@@ -1,0 +1,109 @@
+package sentinel
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"unkai/internal/core/rediscmd"
+	"unkai/internal/core/resp"
+)
+
+const (
+	switchChannel    = "+switch-master"
+	downChannel      = "+sdown"
+	maxSubscriptions = 64
+	maxChannelLen    = 128
+)
+
+type subscription struct {
+	name      string
+	isPattern bool
+}
+
+// handleSubscribe handles SUBSCRIBE and PSUBSCRIBE.
+func (c *conn) handleSubscribe(args [][]byte) {
+	c.publisher.Do(func() { go c.publishSwitches(c.directory.refreshView()) })
+	verb := rediscmd.Keyword(args[0])
+	for _, name := range args[1:] {
+		switch s := (subscription{string(name), verb == "psubscribe"}); {
+		case slices.Contains(c.subscriptions, s):
+		case len(c.subscriptions) == maxSubscriptions || len(name) > maxChannelLen:
+			c.closeWithError(fmt.Sprintf("ERR a connection may have %d subscriptions of up to %d bytes", maxSubscriptions, maxChannelLen))
+			return
+		default:
+			c.subscriptions = append(c.subscriptions, s)
+		}
+		c.confirmChange(verb, resp.Bulk(name))
+	}
+}
+
+// handleUnsubscribe handles UNSUBSCRIBE and PUNSUBSCRIBE.
+func (c *conn) handleUnsubscribe(args [][]byte) {
+	verb := rediscmd.Keyword(args[0])
+	isPattern := verb == "punsubscribe"
+	names := args[1:]
+	for _, s := range c.subscriptions {
+		if len(args) == 1 && s.isPattern == isPattern {
+			names = append(names, []byte(s.name))
+		}
+	}
+	if len(names) == 0 {
+		c.confirmChange(verb, resp.Null)
+	}
+	for _, name := range names {
+		c.subscriptions = slices.DeleteFunc(c.subscriptions, func(s subscription) bool { return s == subscription{string(name), isPattern} })
+		c.confirmChange(verb, resp.Bulk(name))
+	}
+}
+
+func (c *conn) confirmChange(verb string, name resp.Value) {
+	c.AwaitsPushes = len(c.subscriptions) > 0
+	c.Out = c.appendPush(c.Out, resp.String(verb), name, resp.Int(int64(len(c.subscriptions))))
+}
+
+func (c *conn) appendPush(dst []byte, elems ...resp.Value) []byte {
+	start := len(dst)
+	dst = resp.Array(elems...).Append(dst, c.Version())
+	if c.Version() == resp.RESP3 {
+		dst[start] = '>'
+	}
+	return dst
+}
+
+// publishSwitches sends a message for each master after that of v, until the connection closes.
+func (c *conn) publishSwitches(v view) {
+	for announced := v.master.Redis; v.hasMaster(); announced = v.master.Redis {
+		select {
+		case <-c.closed:
+			return
+		case <-v.changed:
+		}
+		if v = c.directory.refreshView(); v.hasMaster() && v.master.Redis != announced {
+			c.publishSwitch(announced, v.master.Redis)
+		}
+	}
+	c.StartDrain()
+}
+
+func (c *conn) publishSwitch(from, to string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	oldHost, oldPort := c.resolveAddress(from)
+	host, port := c.resolveAddress(to)
+	name := c.directory.cfg.Name
+	c.publishEvent(downChannel, "master", name, oldHost, oldPort) // node-redis does not subscribe to the other channel
+	c.publishEvent(switchChannel, name, oldHost, oldPort, host, port)
+}
+
+func (c *conn) publishEvent(channel string, fields ...string) {
+	event := strings.Join(fields, " ")
+	for _, s := range c.subscriptions {
+		switch {
+		case !s.isPattern && s.name == channel:
+			c.Push(c.appendPush(nil, toStrings("message", channel, event)...))
+		case s.isPattern && new(rediscmd.Matcher).Matches([]byte(s.name), []byte(channel)):
+			c.Push(c.appendPush(nil, toStrings("pmessage", s.name, channel, event)...))
+		}
+	}
+}
