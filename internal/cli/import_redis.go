@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -43,6 +44,9 @@ Redis has only a password, write default:PASSWORD in the --source-login file.` +
   unkai import redis rediss://old:6380 --source-login old.login`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, _ *loader.Config, args []string) (recordSource, error) {
+		if isRedisDump(args[0]) {
+			return nil, explainRedisDump(app, args[0])
+		}
 		source, err := options.describeRedis(args[0])
 		if err != nil {
 			return nil, usageError{err}
@@ -76,6 +80,28 @@ func (o *sourceOptions) describeRedis(address string) (redis.Source, error) {
 		source.Password = access.Password
 	}
 	return source, err
+}
+
+// isRedisDump reports whether path has the name or the signature of an RDB file.
+func isRedisDump(path string) bool {
+	if strings.EqualFold(filepath.Ext(path), ".rdb") && !strings.ContainsAny(path, ":@") { // A URL may hold a password
+		return true
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }()
+	start, _ := io.ReadAll(io.LimitReader(f, 6)) // An unreadable file has no signature
+	return string(start) == "REDIS0" || string(start) == "VALKEY"
+}
+
+// explainRedisDump prints the commands separately, because each line of an error gets a prefix.
+func explainRedisDump(app *app, path string) error {
+	app.printErr("Load the file into a local server, and import from there:\n"+
+		"  valkey-server --bind 127.0.0.1 --port 6390 --save '' \\\n    --dir %q --dbfilename %q &\n"+
+		"  unkai import redis 127.0.0.1:6390\n", filepath.Dir(path), filepath.Base(path))
+	return errors.New("cannot read an RDB file directly")
 }
 
 // explainRedisError adds advice. It does not wrap err, for which the CLI might print advice about Unkai.

@@ -14,6 +14,7 @@ import (
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/terms"
 	"unkai/internal/node"
+	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
 	"unkai/internal/tools/migrate/records"
 )
@@ -192,4 +193,18 @@ func TestImportRedisCheck(t *testing.T) {
 
 	sendRedis(t, old, "SELECT 2", "XADD x * a b", "PUBLISH c m", "CLIENT TRACKING off")
 	check(exitFailed, "--json=false", "PUBLISH: 1 call (pub/sub)", "CLIENT TRACKING", "stream: 1 key", `"x" in database 2`)
+}
+
+func TestImportRedisCheckAdvisesSentinel(t *testing.T) {
+	old := testenv.StartRedis(t)
+	sendRedis(t, old, "PUBLISH __sentinel__:hello m")
+	for _, step := range []struct {
+		channel string
+		code    int
+	}{{"__sentinel__:hello", exitOK}, {"__sentinel__:hello", exitOK}, {"chat", exitFailed}} {
+		redistest.Dial(t, old).Do("SUBSCRIBE", step.channel)
+		s := newTestApp()
+		s.mustRun(t, step.code, "import", "redis", old, "--check")
+		checkContains(t, "stdout", s.out.String(), "--sentinel :26379")
+	}
 }

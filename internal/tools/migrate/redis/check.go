@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
+	"unkai/internal/core/resp"
 )
 
 const (
@@ -74,6 +76,9 @@ func (r *Reader) Assess(defaultMaxValue int) (*Assessment, error) {
 	info := serverInfo(parseFields(string(reply.Bytes), "\n", ":"))
 	calls := info.countCalls()
 	a.checkCommands(calls)
+	if err := a.checkSentinel(r.conn); err != nil {
+		return nil, err
+	}
 	a.checkServer(info)
 	if err := a.sampleKeys(r, defaultMaxValue); err != nil {
 		return nil, err
@@ -105,7 +110,7 @@ func (a *Assessment) checkCommands(calls map[string]int64) {
 		command, subcommand, hasSubcommand := strings.Cut(name, "|")
 		switch cmd := rediscmd.Lookup([]byte(command)); {
 		case rediscmd.IsProbe(name):
-		case use.Feature == rediscmd.Administration:
+		case use.Feature == rediscmd.Administration, command == "pubsub": // checkSentinel sends PUBSUB
 			a.ToolCommands = append(a.ToolCommands, use)
 		case cmd == nil, hasSubcommand && !cmd.AcceptsSubcommand([]byte(subcommand)):
 			a.Commands = append(a.Commands, use)
@@ -128,6 +133,29 @@ func (a *Assessment) checkCommands(calls map[string]int64) {
 	a.Unseen = append(a.Unseen,
 		"the keys of scripts and transactions, the Lua functions of scripts, and the options of commands",
 		"commands sent to other servers, or before the last restart or CONFIG RESETSTAT")
+}
+
+// checkSentinel recognizes a source that Sentinel monitors. If Sentinel's channel is the only one, the calls
+// of PUBLISH and SUBSCRIBE are its own.
+func (a *Assessment) checkSentinel(c *conn) error {
+	isSentinelCommand := func(use CommandUse) bool { return use.Name == "PUBLISH" || use.Name == "SUBSCRIBE" }
+	if !slices.ContainsFunc(a.Commands, isSentinelCommand) {
+		return nil
+	}
+	channels, err := c.do("PUBSUB", "CHANNELS")
+	if _, isRejected := errors.AsType[ServerError](err); isRejected {
+		a.Unseen = append(a.Unseen, "whether only Sentinel uses pub/sub, because the source rejects PUBSUB CHANNELS")
+		return nil
+	}
+	if err != nil || !slices.ContainsFunc(channels.Elems, func(v resp.Value) bool { return string(v.Bytes) == "__sentinel__:hello" }) {
+		return err
+	}
+	a.Flags = append(a.Flags, NeededFlag{"--sentinel :26379", "on the nodes, because Sentinel monitors the source; set --sentinel-name to its master name"})
+	if len(channels.Elems) == 1 {
+		a.Commands = slices.DeleteFunc(a.Commands, isSentinelCommand)
+		a.Unseen = append(a.Unseen, "pub/sub on channels that have no subscriber now, because Sentinel sends the same commands")
+	}
+	return nil
 }
 
 func (a *Assessment) checkServer(info serverInfo) {
