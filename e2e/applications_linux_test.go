@@ -1,0 +1,193 @@
+package e2e
+
+import (
+	"crypto/sha1"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"unkai/internal/base/wait"
+	"unkai/internal/test/testenv"
+)
+
+// startHAProxy runs the shipped configuration with the test's addresses, and returns its own address.
+func startHAProxy(t *testing.T, h *sentinelHosts) string {
+	config, err := os.ReadFile("../packaging/haproxy.cfg")
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := freeAddr(t)
+	addresses := strings.NewReplacer("127.0.0.1:6379", addr, "10.0.0.1", h.hostIP(0), "10.0.0.2", h.hostIP(1), "10.0.0.3", h.hostIP(2))
+	startProcess(t, "haproxy", testenv.RequireProgram(t, "haproxy", "haproxy"), "-db", "-f", writeTempConfig(t, "haproxy.cfg", addresses.Replace(string(config))))
+	eventually(t, "HAProxy serves", func() error {
+		if reply := queryOnce(t, addr, "PING"); reply != "+PONG" {
+			return fmt.Errorf("PING: %s", reply)
+		}
+		return nil
+	})
+	return addr
+}
+
+// checkPage returns an error unless a GET has the wanted status.
+func checkPage(client *http.Client, address string, want int) error {
+	response, err := client.Get(address)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if _, err := io.Copy(io.Discard, response.Body); err != nil || response.StatusCode == want {
+		return err
+	}
+	return fmt.Errorf("GET %s: status %d, want %d", address, response.StatusCode, want)
+}
+
+// logInToOAuth2Proxy starts oauth2-proxy and logs in with a password, so that it contacts no provider. The
+// result returns an error if the user is no longer logged in.
+func logInToOAuth2Proxy(t *testing.T, name string, redisFlags ...string) (checkLogin func() error) {
+	addr := freeAddr(t)
+	site := "http://" + addr
+	digest := sha1.Sum([]byte("secret"))
+	startProcess(t, "oauth2-proxy with "+name, requireCondaProgram(t, "oauth2-proxy"), append(redisFlags,
+		"--session-store-type=redis", "--http-address="+addr, "--upstream=static://200", "--request-logging=false",
+		"--htpasswd-file="+writeTempConfig(t, "htpasswd", "user:{SHA}"+base64.StdEncoding.EncodeToString(digest[:])),
+		"--provider=github", "--client-id=unused", "--client-secret=unused", "--login-url="+site, "--redeem-url="+site, "--validate-url="+site,
+		"--cookie-secret=0123456789abcdef0123456789abcdef", "--cookie-secure=false")...)
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	browser := &http.Client{Jar: jar, Timeout: waitTimeout}
+	eventually(t, "oauth2-proxy requires a login", func() error { return checkPage(browser, site, http.StatusForbidden) })
+	response, err := browser.PostForm(site+"/oauth2/sign_in", url.Values{"username": {"user"}, "password": {"secret"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	return func() error { return checkPage(browser, site, http.StatusOK) }
+}
+
+// oauth2-proxy deletes its cookie after one failed read of the session.
+func TestApplicationKeepsLogin(t *testing.T) {
+	requireFullTier(t)
+	requireCondaProgram(t, "oauth2-proxy")
+	h, c := startUnkaiHosts(t)
+	gateway := freeAddr(t)
+	c.startGateway(c.members[0].peer, "--redis", gateway)
+	done := make(chan struct{})
+	var users sync.WaitGroup
+	defer users.Wait()
+	defer close(done)
+	var counts []*atomic.Int64
+	for name, flags := range map[string][]string{
+		"a gateway": {"--redis-connection-url=redis://" + gateway},
+		"HAProxy":   {"--redis-connection-url=redis://" + startHAProxy(t, h)},
+		"Sentinel": {"--redis-use-sentinel", "--redis-sentinel-master-name=mymaster",
+			"--redis-sentinel-connection-urls=redis://" + strings.Join(h.listAddrs(":26379"), ",redis://")},
+	} {
+		checkLogin := logInToOAuth2Proxy(t, name, flags...)
+		pages := new(atomic.Int64)
+		counts = append(counts, pages)
+		users.Go(func() {
+			for range wait.Ticks(done, 20*time.Millisecond) {
+				if err := checkLogin(); err != nil {
+					t.Errorf("with %s, after %d pages: %v", name, pages.Load(), err)
+					return
+				}
+				pages.Add(1)
+			}
+			t.Logf("with %s, the user loaded %d pages", name, pages.Load())
+		})
+	}
+	awaitPages := func() {
+		for _, pages := range counts {
+			want := pages.Load() + 40
+			eventually(t, "the user loads pages", func() error {
+				if pages.Load() < want && !t.Failed() {
+					return errNotYet
+				}
+				return nil
+			})
+		}
+	}
+	for i := range h.processes { // Each user's node is among them
+		awaitPages()
+		h.killHost(i, awaitPages)
+	}
+	h.restartAll(2, awaitPages)
+	awaitPages()
+}
+
+// The always-writable namespace keeps the node's port open, so only HAProxy's check can remove the node.
+func TestApplicationLeavesCutOffNodeThroughHAProxy(t *testing.T) {
+	requireFullTier(t)
+	h, c := startUnkaiHosts(t)
+	c.mustRunCLI(c.members[0], "namespace", "set", "cart:", "--r", "1", "--w", "1", "--yes")
+	addr := startHAProxy(t, h)
+	h.isolateHost(0, func() {
+		start := time.Now()
+		eventually(t, "no new connection reaches the cut-off node", func() error {
+			for range 10 {
+				if reply := queryOnce(t, addr, "GET", "k"); reply != "$nil" {
+					return fmt.Errorf("GET: %s", reply)
+				}
+			}
+			return nil
+		})
+		t.Log("HAProxy removed the node within", time.Since(start))
+	})
+}
+
+const traefikRoutes = `
+[http.routers.open]
+rule = "Path('/open')"
+service = "ping@internal"
+
+[http.routers.limited]
+rule = "Path('/limited')"
+service = "ping@internal"
+middlewares = ["limit"]
+
+[http.middlewares.limit.rateLimit]
+average = 1
+period = "1h"
+burst = 10
+redis.endpoints = [%q]
+`
+
+// Two Traefik processes on different nodes share one token bucket, while the third node fails.
+func TestApplicationLimitsRate(t *testing.T) {
+	requireFullTier(t)
+	program := requireCondaProgram(t, "traefik")
+	c, nodes := startRedisCluster(t)
+	client := &http.Client{Timeout: waitTimeout}
+	var sites []string
+	for _, node := range nodes[:2] {
+		addr := freeAddr(t)
+		routes := strings.ReplaceAll(fmt.Sprintf(traefikRoutes, node), "'", "`")
+		startProcess(t, "traefik", program, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--ping.manualRouting",
+			"--entryPoints.web.address="+addr, "--providers.file.filename="+writeTempConfig(t, "routes.toml", routes))
+		eventually(t, "Traefik serves", func() error { return checkPage(client, "http://"+addr+"/open", http.StatusOK) })
+		sites = append(sites, "http://"+addr+"/limited")
+	}
+	for i := range 20 {
+		if i == 5 {
+			c.killLastNode()
+		}
+		want := http.StatusOK
+		if i >= 10 {
+			want = http.StatusTooManyRequests
+		}
+		if err := checkPage(client, sites[i%2], want); err != nil {
+			t.Fatalf("request %d: %v", i+1, err)
+		}
+	}
+}

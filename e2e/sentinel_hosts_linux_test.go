@@ -1,0 +1,135 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// sentinelHosts is three hosts with a Redis port at 6379 and a Sentinel port at 26379.
+type sentinelHosts struct {
+	*network
+	t         *testing.T
+	processes [3][]*process
+	launch    func(host int) []*process
+	// awaitReplicas waits until any host may fail.
+	awaitReplicas func()
+}
+
+func startUnkaiHosts(t *testing.T) (*sentinelHosts, *cluster) {
+	h := &sentinelHosts{network: newNetwork(t, 3), t: t}
+	c := &cluster{t: t, useDefaultTimeout: true, flags: []string{"--redis", ":6379", "--sentinel", ":26379", "--metrics", ":11090"}}
+	for i, ip := range h.listAddrs("") {
+		c.members = append(c.members, &member{
+			process:       &process{addr: ip + ":11211", httpAddr: ip + ":11080"},
+			dir:           filepath.Join(t.TempDir(), "data"),
+			peer:          ip + ":11011",
+			commandPrefix: h.execPrefix(i),
+		})
+	}
+	h.launch = func(i int) []*process {
+		c.startNode(i, c.members[0].peer)
+		return []*process{c.members[i].process}
+	}
+	h.awaitReplicas = func() { c.awaitStable(3) }
+	h.startHosts(0, 1, 2)
+	return h, c
+}
+
+// startValkeyHosts detects a failure after one second. The default is 30 seconds.
+func startValkeyHosts(t *testing.T) *sentinelHosts {
+	program := requireCondaProgram(t, "valkey-server")
+	h := &sentinelHosts{network: newNetwork(t, 3), t: t}
+	var arguments [3][][]string
+	for i, ip := range h.listAddrs("") {
+		shared := fmt.Sprintf("bind %s\nprotected-mode no\ndir %s\n", ip, t.TempDir())
+		server := shared + "appendonly yes\nappendfsync always\nrepl-diskless-sync-delay 0\n"
+		if i > 0 {
+			server += "replicaof " + h.hostIP(0) + " 6379\n"
+		}
+		sentinel := shared + "sentinel monitor mymaster " + h.hostIP(0) + " 6379 2\n" +
+			"sentinel down-after-milliseconds mymaster 1000\nsentinel failover-timeout mymaster 3000\n"
+		arguments[i] = [][]string{{program, writeTempConfig(t, "server.conf", server)}, {program, writeTempConfig(t, "sentinel.conf", sentinel), "--sentinel"}}
+	}
+	h.launch = func(i int) (started []*process) {
+		for _, args := range arguments[i] {
+			command := append(h.execPrefix(i), args...)
+			started = append(started, startProcess(t, fmt.Sprint("valkey ", i+1), command[0], command[1:]...))
+		}
+		return started
+	}
+	h.awaitReplicas = func() {
+		eventually(t, "each sentinel knows two replicas and two sentinels", func() error {
+			for _, addr := range h.listAddrs(":26379") {
+				state := queryOnce(t, addr, "SENTINEL", "REPLICAS", "mymaster") + queryOnce(t, addr, "SENTINEL", "SENTINELS", "mymaster")
+				for _, want := range []string{`"master-link-status" $"ok"`, `"flags" $"slave"`, `"flags" $"sentinel`} {
+					if strings.Count(state, want) != 2 {
+						return fmt.Errorf("%s reports %s", addr, state)
+					}
+				}
+			}
+			return nil
+		})
+	}
+	h.startHosts(0, 1, 2)
+	return h
+}
+
+func (h *sentinelHosts) listAddrs(port string) []string {
+	return []string{h.hostIP(0) + port, h.hostIP(1) + port, h.hostIP(2) + port}
+}
+
+func (h *sentinelHosts) startHosts(hosts ...int) {
+	for _, i := range hosts {
+		h.processes[i] = h.launch(i)
+	}
+	h.awaitMaster()
+	h.awaitReplicas()
+}
+
+// awaitMaster returns the host that all sentinels name.
+func (h *sentinelHosts) awaitMaster() (master int) {
+	eventually(h.t, "the sentinels agree", func() error {
+		var replies []string
+		for _, addr := range h.listAddrs(":26379") {
+			replies = append(replies, queryOnce(h.t, addr, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"))
+		}
+		master = slices.IndexFunc(h.listAddrs(""), func(ip string) bool { return replies[0] == fmt.Sprintf(`*[ $%q $"6379" ]`, ip) })
+		if master < 0 || slices.Min(replies) != slices.Max(replies) {
+			return fmt.Errorf("they name %q", replies)
+		}
+		return nil
+	})
+	return master
+}
+
+// killHost, like the other faults, calls during while the fault lasts and then repairs it.
+func (h *sentinelHosts) killHost(i int, during func()) {
+	for _, p := range h.processes[i] {
+		p.kill(h.t)
+	}
+	during()
+	h.startHosts(i)
+}
+
+// restartAll restarts one host at a time, and ends with the given one.
+func (h *sentinelHosts) restartAll(last int, during func()) {
+	for _, i := range []int{(last + 1) % 3, (last + 2) % 3, last} {
+		for _, p := range h.processes[i] {
+			p.stopGracefully(h.t)
+		}
+		during()
+		h.startHosts(i)
+	}
+}
+
+// isolateHost cuts a host off from the others. Clients still reach it.
+func (h *sentinelHosts) isolateHost(i int, during func()) {
+	a, b := (i+1)%3, (i+2)%3
+	h.setPartition(h.t, link{i, a}, link{a, i}, link{i, b}, link{b, i})
+	during()
+	h.setPartition(h.t)
+	h.startHosts()
+}

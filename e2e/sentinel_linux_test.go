@@ -1,0 +1,149 @@
+package e2e
+
+import (
+	"bytes"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
+)
+
+// keyWriter is a client program that prints each acknowledged key, and logs each error.
+type keyWriter struct {
+	*process
+	mu      sync.Mutex
+	partial []byte
+	acks    []keyAck
+}
+
+type keyAck struct {
+	key string
+	at  time.Time
+}
+
+func (w *keyWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	lines := bytes.Split(append(w.partial, p...), []byte("\n"))
+	w.partial = lines[len(lines)-1]
+	for _, line := range lines[:len(lines)-1] {
+		w.acks = append(w.acks, keyAck{string(line), time.Now()})
+	}
+	return len(p), nil
+}
+
+func (w *keyWriter) listAcksSince(start time.Time) []keyAck {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(w.acks), func(a keyAck) bool { return a.at.Before(start) })
+}
+
+func awaitNewAcks(t *testing.T, writers []*keyWriter) {
+	start := time.Now()
+	for _, w := range writers {
+		eventually(t, w.name+" writes", func() error {
+			if w.HasExited() {
+				t.Fatalf("%s exited:\n%s", w.name, w.output)
+			}
+			if len(w.listAcksSince(start)) < 10 {
+				return errNotYet
+			}
+			return nil
+		})
+	}
+}
+
+// failoverResult describes one client during one fault.
+type failoverResult struct {
+	name   string
+	pause  time.Duration // The longest time without an acknowledged write that survived
+	lost   int
+	errors int
+}
+
+func (r failoverResult) String() string {
+	return fmt.Sprintf("%5.2f s, %3d lost, %3d errors", r.pause.Seconds(), r.lost, r.errors)
+}
+
+func (r *failoverResult) checkAcks(master *redistest.Client, start time.Time, acks []keyAck) {
+	for _, ack := range acks {
+		if master.Do("GET", ack.key) != `$"1"` {
+			r.lost++
+			continue
+		}
+		r.pause = max(r.pause, ack.at.Sub(start))
+		start = ack.at
+	}
+}
+
+// measureFailovers runs the clients through each fault. The last word of a command names its client.
+func measureFailovers(t *testing.T, h *sentinelHosts, commands [][]string) (results []failoverResult) {
+	var writers []*keyWriter
+	for _, command := range commands {
+		w := new(keyWriter)
+		cmd := exec.Command(command[0], slices.Concat(command[1:], h.listAddrs(""))...)
+		cmd.Stdout = w
+		w.process = startCommand(t, command[len(command)-1], cmd)
+		writers = append(writers, w)
+	}
+	awaitNewAcks(t, writers)
+	logged := make([]int, len(writers))
+	for _, fault := range []struct {
+		name   string
+		inject func(master int, during func())
+	}{{"kill", h.killHost}, {"rolling restart", h.restartAll}, {"partition", h.isolateHost}} {
+		start := time.Now()
+		fault.inject(h.awaitMaster(), func() {
+			time.Sleep(4 * time.Second) // The minimum length of a fault
+			awaitNewAcks(t, writers)
+		})
+		awaitNewAcks(t, writers)
+		master := redistest.Dial(t, h.listAddrs(":6379")[h.awaitMaster()])
+		for i, w := range writers {
+			r := failoverResult{name: fault.name + ", " + w.name, errors: strings.Count(w.output.String(), "\n") - logged[i]}
+			logged[i] += r.errors
+			r.checkAcks(master, start, w.listAcksSince(start))
+			results = append(results, r)
+		}
+	}
+	return results
+}
+
+func TestLibrariesFollowSentinel(t *testing.T) {
+	requireFullTier(t)
+	requireCondaProgram(t, "valkey-server")
+	useGlobalNodeModules(t)
+	node := testenv.RequireProgram(t, "node", "nodejs")
+	goWriter := filepath.Join(t.TempDir(), "writer")
+	mustRunProgram(t, "go", "build", "-C", "testdata/redis/go", "-o", goWriter, "./sentinel")
+	commands := [][]string{
+		{requireCurrentPython(t), "testdata/sentinel/writer.py", "redis-py"},
+		{node, "testdata/sentinel/writer.js", "ioredis"},
+		{node, "testdata/sentinel/writer.js", "node-redis"},
+		{goWriter, "go-redis"},
+		{testenv.RequireProgram(t, "php", "php-cli"), "testdata/sentinel/writer.php", "predis"},
+	}
+	var unkai, valkey []failoverResult
+	t.Run("unkai", func(t *testing.T) {
+		h, _ := startUnkaiHosts(t)
+		unkai = measureFailovers(t, h, commands)
+		for _, r := range unkai {
+			if t.Logf("%-28s %v", r.name, r); r.lost > 0 {
+				t.Errorf("%s: acknowledged writes are lost", r.name)
+			}
+		}
+	})
+	t.Run("valkey", func(t *testing.T) { valkey = measureFailovers(t, startValkeyHosts(t), commands) })
+	for i, r := range valkey {
+		if t.Logf("Valkey: %-28s %v", r.name, r); unkai != nil && unkai[i].pause > r.pause {
+			t.Errorf("%s: the client paused longer with Unkai", r.name)
+		}
+	}
+}
