@@ -147,3 +147,27 @@ func TestLibrariesFollowSentinel(t *testing.T) {
 		}
 	}
 }
+
+func TestSentinelsLeaveMasterWithHungDisk(t *testing.T) {
+	requireFullTier(t)
+	disk := mountLoopDisk(t)
+	c := &cluster{t: t, members: []*member{{dir: filepath.Join(disk, "data")}}}
+	data := []string{freeAddr(t), freeAddr(t)}
+	sentinels := []string{freeAddr(t), freeAddr(t)}
+	c.flags = []string{"--redis", data[0], "--sentinel", sentinels[0]}
+	c.startNode(0, "")
+	c.flags = nil
+	c.growTo(2)
+	c.flags = []string{"--redis", data[1], "--sentinel", sentinels[1]}
+	c.growTo(3)
+	awaitMasterAt(t, sentinels[1], data[0])
+	client := redistest.Dial(t, data[0])
+	mustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	if got := client.Receive(); got != "!EOF" {
+		t.Errorf("a client of the slow master got %s, want EOF", got)
+	}
+	for _, sentinel := range sentinels {
+		awaitMasterAt(t, sentinel, data[1])
+	}
+}

@@ -3,6 +3,7 @@ package e2e
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -69,6 +70,28 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 	c.Want("AUTH ops wrong", "-WRONGPASS...")
 	c.Want("AUTH ops "+password, "+OK")
 	node.stopGracefully(t)
+}
+
+// The earlier release rejects the offers of the Sentinel port.
+func TestSentinelBesideEarlierRelease(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+		c, _ := startSingleNode(t, old)
+		data, sentinel := freeAddr(t), freeAddr(t)
+		c.flags = []string{"--redis", data, "--sentinel", sentinel}
+		c.growTo(2)
+		awaitMasterAt(t, sentinel, data)
+	})
+}
+
+func awaitMasterAt(t *testing.T, sentinel, want string) {
+	eventually(t, "the master is "+want, func() error {
+		if info := queryOnce(t, sentinel, "INFO"); !strings.Contains(info, "status=ok,address="+want+",") {
+			return errors.New(info)
+		}
+		return nil
+	})
 }
 
 // The test runs the two commands that the error message prints.
