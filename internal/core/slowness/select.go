@@ -9,6 +9,9 @@ import (
 const (
 	// A process compares its suspects with numNeighbors peers, and sends its notices to them.
 	numNeighbors = 4
+	// In a cluster of up to smallCluster nodes, all are neighbors. Otherwise the two nodes of one zone could
+	// outvote a majority that is equally late.
+	smallCluster = 7
 	// maxNeighborCandidates limits the search for neighbors that are up and not slow.
 	maxNeighborCandidates = 16
 	maxSuspects           = 16
@@ -41,8 +44,12 @@ func (d *Detector) selectPeers(late []LateRequest) {
 // last choice.
 func (d *Detector) pickNeighbors() []unkai.NodeID {
 	index, _ := slices.BinarySearch(d.members, d.self)
+	wanted := numNeighbors
+	if len(d.members) <= smallCluster {
+		wanted = smallCluster
+	}
 	var healthy, slow []unkai.NodeID
-	for i := 0; i < min(len(d.members), maxNeighborCandidates) && len(healthy) < numNeighbors; i++ {
+	for i := 0; i < min(len(d.members), maxNeighborCandidates) && len(healthy) < wanted; i++ {
 		switch id := d.members[(numNeighbors*index+i)%len(d.members)]; {
 		case id == d.self || d.describe(id).BootID == 0:
 		case d.notices.lookUp(id).IsSlow():
@@ -51,7 +58,7 @@ func (d *Detector) pickNeighbors() []unkai.NodeID {
 			healthy = append(healthy, id)
 		}
 	}
-	return append(healthy, slow[:min(len(slow), numNeighbors-len(healthy))]...)
+	return append(healthy, slow[:min(len(slow), max(numNeighbors-len(healthy), 0))]...)
 }
 
 // suspectLatePeers suspects the late neighbors, and the latest of the other peers.
