@@ -51,24 +51,31 @@ func selectSeats(top *topology.Topology, include func(topology.Node) bool) (seat
 }
 
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
-// requested at start. It amends the flush if a node has missed it unexpectedly.
+// requested at start. It amends the flush if a node has missed it unexpectedly, and records
+// which nodes have confirmed it.
 func (f *flusher) protectLateWrites(ctx context.Context, top *topology.Topology, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
-	if missed == 0 {
-		return nil
-	}
+	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
 	flush := top.FlushOf(prefix)
-	if missed&^flush.Late.Seats != 0 {
+	if mustAmend := missed&^flush.Late.Seats != 0; mustAmend || top.RecordsFlushConfirmations() {
 		amended, err := f.source.ChangeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
-			_, now := f.readFlushClock()
-			after := now + max(flushMargin-time.Since(start).Milliseconds(), 0)
-			return t.AmendFlush(flush.Epoch, causal.LateWrites{Seats: missed, After: after}), nil
+			var late causal.LateWrites
+			if mustAmend {
+				_, now := f.readFlushClock()
+				late = causal.LateWrites{Seats: missed, After: now + max(flushMargin-time.Since(start).Milliseconds(), 0)}
+			}
+			return t.ConfirmFlush(flush.Epoch, confirmed, late), nil
 		})
 		if err != nil {
 			return err
 		}
-		f.awaitEpoch(ctx, amended, stragglerTimeout, missed) // RefreshTopology relies on the managers
-		flush = amended.FlushOf(prefix)
+		if mustAmend {
+			f.awaitEpoch(ctx, amended, stragglerTimeout, missed) // RefreshTopology relies on the managers
+			flush = amended.FlushOf(prefix)
+		}
+	}
+	if missed == 0 {
+		return nil
 	}
 	now, _ := f.readFlushClock()
 	left := min(flush.Late.After+flushMargin-now, 2*flushMargin+maxClockSpread)

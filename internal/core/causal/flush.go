@@ -1,6 +1,8 @@
 package causal
 
 import (
+	"slices"
+
 	"unkai"
 	"unkai/internal/core/register"
 )
@@ -20,21 +22,69 @@ type LateWrites struct {
 	After int64 `json:"after"`
 	// AnySeatFrom, if not 0, is the first epoch in which the writes of all other seats may be late too.
 	AnySeatFrom unkai.Epoch `json:"any_seat_from,omitempty"`
+	// Bounds keeps the values that earlier flushes have removed from counting as late after the time has
+	// stepped back. From feature level 8, it covers all of Seats.
+	Bounds SeatBounds `json:"bounds,omitempty"`
 }
 
 // IsZero reports whether no write is late.
 func (l LateWrites) IsZero() bool { return l.Seats == 0 && l.AnySeatFrom == 0 }
 
 func (l LateWrites) includesVersion(v *Version) bool {
-	mayBeLate := l.Seats.Has(v.ValueDot.Seat()) || l.AnySeatFrom != 0 && v.Epoch >= l.AnySeatFrom
-	return mayBeLate && v.writtenAt() > register.ClockCounter(l.After)
+	isAfter := func(millis int64) bool { return v.writtenAt() > register.ClockCounter(millis) }
+	if seat := v.ValueDot.Seat(); l.Seats.Has(seat) {
+		bound := l.Bounds.Find(seat)
+		return v.Epoch >= bound.Epoch && isAfter(max(l.After, bound.After))
+	}
+	return l.AnySeatFrom != 0 && v.Epoch >= l.AnySeatFrom && isAfter(l.After)
 }
+
+// SeatBound is a lower bound on the future writes of some seats.
+type SeatBound struct {
+	Seats SeatFilter  `json:"seats"`
+	Epoch unkai.Epoch `json:"epoch,omitempty"` // Of the last flush that the nodes have confirmed
+	After int64       `json:"after,omitempty"` // The highest LateWrites.After of the flushes since
+}
+
+// SeatBounds is a list of bounds with disjoint seats. It must not be modified.
+type SeatBounds []SeatBound
+
+// Find returns the bound of a seat, which is zero if it has none.
+func (all SeatBounds) Find(s unkai.Seat) SeatBound {
+	for _, b := range all {
+		if b.Seats.Has(s) {
+			return b
+		}
+	}
+	return SeatBound{}
+}
+
+// Update returns the list with new bounds for some seats. It ignores the Seats that boundOf returns.
+func (all SeatBounds) Update(seats SeatFilter, boundOf func(unkai.Seat) SeatBound) (out SeatBounds) {
+	for s := range unkai.Seat(seatFilterBits) {
+		b := all.Find(s)
+		if seats.Has(s) {
+			b = boundOf(s)
+		} else if b.Seats == 0 {
+			continue
+		}
+		i := slices.IndexFunc(out, func(o SeatBound) bool { return o.Epoch == b.Epoch && o.After == b.After })
+		if i < 0 {
+			i = len(out)
+			out = append(out, SeatBound{Epoch: b.Epoch, After: b.After})
+		}
+		out[i].Seats = out[i].Seats.With(s)
+	}
+	return out
+}
+
+const seatFilterBits = 64
 
 // SeatFilter is a set of seats with a fixed size. It cannot distinguish seats that are equal modulo 64.
 type SeatFilter uint64
 
 // With returns f with s added.
-func (f SeatFilter) With(s unkai.Seat) SeatFilter { return f | 1<<(s%64) }
+func (f SeatFilter) With(s unkai.Seat) SeatFilter { return f | 1<<(s%seatFilterBits) }
 
 // Has reports whether s may have been added.
 func (f SeatFilter) Has(s unkai.Seat) bool { return f.With(s) == f }

@@ -33,6 +33,7 @@ const (
 	prefixFlushLevel      = 6
 	backupMergeLevel      = 7 // DataLoss.Epoch and Recovery.CASIsReversible
 	ballotRangeLevel      = 7
+	flushBoundsLevel      = 8
 	lateWritesLevel       = 7
 	programLevel          = 8
 	volatilePromiseLevel  = 8

@@ -9,7 +9,7 @@ import (
 func TestHeadKeepsAllKeysInOrder(t *testing.T) {
 	const text = `{"epoch":1,"cluster":2,"buckets":3,"n":4,"r":5,"w":6,"nodes":[],"managers":[7],"seats":8,` +
 		`"flushed":9,"flush_at":10,"flushed_prefixes":[{"prefix":"YQ==","epoch":11}],"prefix_flush_epoch":12,` +
-		`"scheduled_flushes":[{"prefix":"Yg==","at":13}],"late":{"seats":14,"after":15},"late_epoch":16,"removed":[17],` +
+		`"scheduled_flushes":[{"prefix":"Yg==","at":13}],"late":{"seats":14,"after":15},"late_epoch":16,"write_bounds":[{"seats":2,"epoch":9}],"removed":[17],` +
 		`"job":` + emptyJobText + `,"history":[` + emptyJobText + `],"jobs":18,"throttle":19,"auto_replace":20,"level":21,` +
 		`"namespaces":[{"prefix":"Yw==","r":1,"w":1}],"regimes":22,"cache_epoch":23,"users":[{"name":"u","can":"read"}],"users_only":true,` +
 		`"indexes":[{"number":24,"prefix":"ZA==","field":"f"}],"index_numbers":25,` +

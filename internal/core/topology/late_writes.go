@@ -2,6 +2,7 @@ package topology
 
 import (
 	"bytes"
+	"math"
 	"slices"
 
 	"unkai"
@@ -13,6 +14,38 @@ import (
 func (v *View) KeepsLateWrites(prefix []byte) bool {
 	_, hasEventual := v.ModesOfPrefix(prefix)
 	return hasEventual && v.FeatureLevel() >= lateWritesLevel
+}
+
+// RecordsFlushConfirmations reports whether the topology may have WriteBounds.
+func (f *Features) RecordsFlushConfirmations() bool { return f.FeatureLevel() >= flushBoundsLevel }
+
+// ConfirmFlush is AmendFlush, and also records that the nodes of some seats know the flush. They write
+// in no earlier epoch again.
+func (t *Topology) ConfirmFlush(flushEpoch unkai.Epoch, informed causal.SeatFilter, late causal.LateWrites) Topology {
+	next := t.AmendFlush(flushEpoch, late)
+	if bounds := next.WriteBounds; t.RecordsFlushConfirmations() {
+		next.WriteBounds = bounds.Update(informed, func(s unkai.Seat) causal.SeatBound {
+			b := bounds.Find(s)
+			b.Epoch = max(b.Epoch, flushEpoch)
+			if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) { // The epoch excludes all that any flush has removed
+				b.After = 0
+			}
+			return b
+		})
+	}
+	return next
+}
+
+func (t *FlushTable) raiseWriteBounds(late *causal.LateWrites) {
+	seats := late.Seats
+	if late.AnySeatFrom != 0 {
+		seats = math.MaxUint64
+	}
+	t.WriteBounds = t.WriteBounds.Update(seats, func(s unkai.Seat) causal.SeatBound {
+		b := t.WriteBounds.Find(s)
+		b.After = max(b.After, late.After)
+		return b
+	})
 }
 
 // AmendFlush adds late writes to the flushes of an earlier epoch.
@@ -30,12 +63,17 @@ func (t *Topology) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late ca
 	}
 	amend := func(prefix []byte, epoch unkai.Epoch, to *causal.LateWrites) {
 		if epoch == flushEpoch && t.KeepsLateWrites(prefix) {
+			known := to.Seats
 			to.Seats |= late.Seats
 			to.After = max(to.After, late.After)
 			if late.AnySeatFrom != 0 {
 				// A node that missed the previous flush may still appear to be up.
 				to.Seats |= t.FlushOf(prefix).Late.Seats
 				to.AnySeatFrom = max(late.AnySeatFrom, t.findUnflushedEpoch(prefix, to.After))
+			}
+			if t.RecordsFlushConfirmations() {
+				to.Bounds = to.Bounds.Update(to.Seats&^known, t.WriteBounds.Find)
+				next.raiseWriteBounds(to)
 			}
 			next.LateWritesEpoch = next.Epoch
 		}
