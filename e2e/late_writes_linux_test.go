@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/bradfitz/gomemcache/memcache"
 )
 
 // A prefix is deleted while a node is partitioned. That node's earlier writes disappear, and its later
@@ -11,21 +13,8 @@ import (
 func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 	requireFullTier(t)
 	const nodes = 3
-	c, network := &cluster{t: t, useDefaultTimeout: true}, newNetwork(t, nodes)
-	for i := range nodes {
-		ip := network.hostIP(i)
-		c.members = append(c.members, &member{
-			process:       &process{addr: ip + ":21211", httpAddr: ip + ":21080"},
-			dir:           t.TempDir() + "/data",
-			peer:          ip + ":21011",
-			commandPrefix: network.execPrefix(i),
-		})
-		c.startNode(i, c.members[0].peer)
-	}
-	c.awaitStable(nodes)
+	c, network := newCartCluster(t, nodes)
 	first, isolated := c.members[0], c.members[2]
-	c.changeCluster(first, "namespace", "set", "cart:", "--r", "1", "--w", "2", "--yes")
-	c.awaitReady(isolated)
 	storeKeys := func(keys string) { // A rawConn also reads a strong key, which the isolated node cannot
 		for key := range strings.FieldsSeq(keys) {
 			c.mustRunCLI(isolated, "set", key, "1")
@@ -49,4 +38,40 @@ func TestWritesAfterMissedPrefixDeleteSurvive(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestLateIncrementsAddToRecreatedCounter(t *testing.T) {
+	requireFullTier(t)
+	c, network := newCartCluster(t, 3)
+	majority, isolated := c.clientOf(c.members[0]), c.clientOf(c.members[2])
+	increment := func(client *memcache.Client, key string, delta, want uint64) {
+		t.Helper()
+		if got, err := client.Increment(key, delta); err != nil || got != want {
+			t.Errorf("%s: got %d, %v, want %d", key, got, err, want)
+		}
+	}
+	var keys []string
+	for i := range 20 {
+		key := fmt.Sprintf("cart:%d:%d", i%2, i)
+		keys = append(keys, key)
+		c.check(majority.Set(&memcache.Item{Key: key, Value: []byte("0")}))
+		increment(majority, key, 100, 100)
+	}
+	c.awaitReplicasEqual()
+	network.setPartition(t, linksBetween([]int{2}, []int{0, 1})...)
+	c.mustRunCLI(c.members[0], "delete", "--prefix", "cart:0:", "--yes")
+	c.awaitExitCode(4, c.members[2], "status")
+	for i, key := range keys {
+		if i%2 == 1 {
+			c.check(majority.Delete(key))
+		}
+		c.check(majority.Set(&memcache.Item{Key: key, Value: []byte("1")}))
+		increment(isolated, key, 50, 150)
+	}
+	network.setPartition(t)
+	c.awaitStable(3)
+	c.awaitReplicasEqual()
+	for _, key := range keys {
+		increment(majority, key, 1, 52)
+	}
 }

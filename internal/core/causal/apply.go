@@ -32,6 +32,8 @@ type Env struct {
 	// Stable means that the node has every change of the key and that no node has been unreachable
 	// recently, so no increment is likely to be waiting on another node.
 	Stable bool
+	// RecordsRemovals means that the cluster's feature level allows Version.Removal.
+	RecordsRemovals bool
 	// These fields are those of command.Env.
 	RecordsDeletes   bool
 	ChangedSinceLoss bool
@@ -86,8 +88,12 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		env.stampVersion(&v, &r.Seen, Attempt(op.Attempt))
 		switch {
 		case v.Tombstone:
+			v.Removal = env.collectRemoval(&r, live)
 		case len(live) == 0:
 			v.Counter = env.newZeroCounter(&r, out.Item.Value)
+			if m := env.collectRemoval(&r, nil); m != nil && v.asCounter() != nil {
+				v.Removal = m
+			}
 		case op.Kind == unkai.Increment || op.Kind == unkai.Decrement:
 			env.applyArithmetic(&v, &winner, &r.Seen, op, &outcome.Result)
 		}

@@ -45,7 +45,11 @@ func compareEntries(a, b CounterEntry) int {
 
 // mergedWith returns a counter with the latest version of each entry in c and o.
 func (c *Counter) mergedWith(o *Counter) *Counter {
-	all := slices.Concat(c.Entries, o.Entries)
+	return &Counter{Origin: c.Origin, Base: c.Base, Entries: mergeEntries(c.Entries, o.Entries)}
+}
+
+func mergeEntries(a, b []CounterEntry) []CounterEntry {
+	all := slices.Concat(a, b)
 	slices.SortFunc(all, compareEntries)
 	out := all[:0]
 	for _, e := range all {
@@ -53,7 +57,7 @@ func (c *Counter) mergedWith(o *Counter) *Counter {
 			out = append(out, e)
 		}
 	}
-	return &Counter{Origin: c.Origin, Base: c.Base, Entries: out}
+	return out
 }
 
 // total returns the counter's value. It is negative if concurrent decrements exceeded the value.
@@ -124,22 +128,31 @@ func (f Flush) counterOf(v *Version) *Counter {
 	return &Counter{Origin: f.zeroOrigin(), Entries: c.Entries}
 }
 
+// asCounter returns the version's counter, or the one that an increment would start. It returns nil if
+// the value is not a number that fits in an int64.
+func (v *Version) asCounter() *Counter {
+	if v.Counter != nil {
+		return v.Counter
+	}
+	_, value := terms.SplitRawValue(v.Item.Value)
+	n, ok := command.ParseNumber(value)
+	if !ok || n > math.MaxInt64 {
+		return nil
+	}
+	c := &Counter{Origin: v.ValueDot, Base: int64(n)}
+	if v.Attempt != 0 { // Increments of every attempt at one set add up
+		c.Origin = Dot(mixHash(2, v.Attempt.writeID()) | hashBit)
+	}
+	return c
+}
+
+func (s *sibling) asCounter() *Counter { return cmp.Or(s.counter, s.newest.asCounter()) }
+
 // applyArithmetic attaches a counter to v, the result of an incr or decr on winner. A number that
 // does not fit in an int64 stays plain.
 func (env *Env) applyArithmetic(v *Version, winner *sibling, seen *Context, op *unkai.Op, res *unkai.Result) {
-	c := winner.counter
-	if c == nil {
-		probe := unkai.Op{Kind: unkai.Increment}
-		out, _ := command.Env{Now: env.Now, MaxValueLen: env.MaxValueLen}.Apply(winner.item, &probe, nil)
-		if out.Result.Number > math.MaxInt64 {
-			return
-		}
-		c = &Counter{Origin: winner.newest.ValueDot, Base: int64(out.Result.Number)}
-		if a := winner.newest.Attempt; a != 0 { // increments of every attempt at one set add up
-			c.Origin = Dot(mixHash(2, a.writeID()) | hashBit)
-		}
-	}
-	if op.Delta > math.MaxInt64 {
+	c := winner.asCounter()
+	if c == nil || op.Delta > math.MaxInt64 {
 		return
 	}
 	total, delta := c.total(), int64(op.Delta)
@@ -147,6 +160,9 @@ func (env *Env) applyArithmetic(v *Version, winner *sibling, seen *Context, op *
 		delta = -min(delta, max(total, 0))
 	}
 	v.Counter = env.addDelta(c, seen, delta)
+	if v.Counter != nil && winner.removal.isNeeded(seen.Watermark) {
+		v.Removal = winner.removal
+	}
 	if v.Counter != nil && total < 0 { // command.Env.Apply saw 0, so correct its result
 		v.Item.Value = formatNumber(total+delta, v.Item.Value)
 		res.Number, res.Item = uint64(max(total+delta, 0)), v.Item

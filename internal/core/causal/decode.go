@@ -15,7 +15,7 @@ func Decode(h Head, meta []byte) (Record, error) {
 	flags := in.U8()
 	var extras byte
 	if flags&metaExtras != 0 {
-		if extras = in.U8(); extras == 0 || extras&^(extraRetries|versionAttempt|versionClock) != 0 {
+		if extras = in.U8(); extras == 0 || extras&^(extraRetries|versionAttempt|versionClock|versionRemoval) != 0 {
 			in.Fail()
 		}
 	}
@@ -108,13 +108,10 @@ func (v *Version) decodeFrom(in *wire.Reader, h *Head) {
 	flags := in.U8()
 	if flags&versionTombstone != 0 {
 		v.Tombstone = true
-		if flags != versionTombstone {
+		if v.readStamp(in, flags); flags&^versionRemoval != versionTombstone {
 			in.Fail()
 		}
 		return
-	}
-	if flags >= versionClock<<1 {
-		in.Fail()
 	}
 	v.Item = unkai.Item{
 		Flags: in.U32(), Expiry: int64(in.U64()), CAS: in.U64(), Value: h.Item.Value,
@@ -143,7 +140,10 @@ func (v *Version) readStamp(in *wire.Reader, flags byte) {
 	if flags&versionClock != 0 {
 		v.Clock = in.U64()
 	}
-	if got := v.stampFlags(); got != flags&(versionAttempt|versionClock) || got != 0 && v.Tombstone {
+	if flags&versionRemoval != 0 {
+		v.Removal = readRemoval(in)
+	}
+	if got := v.stampFlags() &^ versionRemoval; got != flags&(versionAttempt|versionClock) || got != 0 && v.Tombstone {
 		in.Fail()
 	}
 }
@@ -160,17 +160,29 @@ func readRetries(in *wire.Reader) []Retry {
 }
 
 func readCounter(in *wire.Reader) *Counter {
-	c := &Counter{Origin: Dot(in.U64()), Base: int64(in.U64())}
+	return &Counter{Origin: Dot(in.U64()), Base: int64(in.U64()), Entries: readEntries(in)}
+}
+
+func readRemoval(in *wire.Reader) *Removal {
+	m := &Removal{Until: in.U64()}
+	for range in.ListLen(8, maxRemovedOrigins) {
+		m.Origins = append(m.Origins, Dot(in.U64()))
+	}
+	m.Entries = readEntries(in)
+	return m
+}
+
+func readEntries(in *wire.Reader) []CounterEntry {
 	n := int(in.U16())
 	if n > in.Len()/entrySize {
 		in.Fail()
-		return c
+		return nil
 	}
-	c.Entries = make([]CounterEntry, n)
-	for i := range c.Entries {
-		c.Entries[i] = CounterEntry{readInterval(in), int64(in.U64())}
+	entries := make([]CounterEntry, n)
+	for i := range entries {
+		entries[i] = CounterEntry{readInterval(in), int64(in.U64())}
 	}
-	return c
+	return entries
 }
 
 // isCanonical reports whether the record is sorted and satisfies its invariants.
@@ -194,16 +206,16 @@ func (r *Record) isCanonical() bool {
 		v := &r.Versions[n]
 		if r.Seen.Cancels(v.Attempt) || v.ValueDot > v.Dot || v.ValueDot == 0 || !r.Seen.Has(v.Dot) || !r.Seen.Has(v.ValueDot) ||
 			v.Tombstone == v.Item.Exists() || n > 0 && compareVersions(&r.Versions[n-1], v) >= 0 ||
-			v.Counter != nil && !v.Counter.isCanonical() {
+			v.Counter != nil && !areCanonical(v.Counter.Entries) || v.Removal != nil && !areCanonical(v.Removal.Entries) {
 			return false
 		}
 	}
 	return true
 }
 
-func (c *Counter) isCanonical() bool {
-	for n, e := range c.Entries {
-		if e.First > e.Last || n > 0 && compareEntries(c.Entries[n-1], e) >= 0 {
+func areCanonical(entries []CounterEntry) bool {
+	for n, e := range entries {
+		if e.First > e.Last || n > 0 && compareEntries(entries[n-1], e) >= 0 {
 			return false
 		}
 	}

@@ -22,7 +22,7 @@ type Head struct {
 func (r *Record) Head() Head {
 	h := Head{Ballot: r.MaxDot(), Digest: r.Digest()}
 	var buf [4]sibling
-	if all := r.appendSiblings(buf[:0], Flush{}); len(all) > 0 {
+	if all := r.groupVersions(buf[:0], Flush{}); len(all) > 0 { // A flush may hide a removed counter
 		h.Epoch, h.Item = all[0].epoch, all[0].item
 		return h
 	}
@@ -45,17 +45,18 @@ func (r *Record) Head() Head {
 //	       for a single version, the fields that are not in the head:
 //	8        value dot, unless it is the newest dot
 //	8+8      attempt, clock; each omitted if 0
-//	...      counter
+//	...      removal, counter
 //	4      or the number of versions; for each:
 //	8+8      dot, value dot
-//	4+1      epoch, flags; a tombstone ends here
+//	4+1      epoch, flags; a tombstone has only a removal after them
 //	4+8+8    client flags, expiration time, CAS unique
 //	4+...    value, unless it equals the head's
 //	8+8      attempt, clock; each omitted if 0
-//	...      counter
+//	...      removal, counter
 //
 // A counter is its origin and base (8 bytes each), a 2-byte count, and the entries. An entry is an
-// interval and an 8-byte sum.
+// interval and an 8-byte sum. A removal (feature level 8 and later) is Until (8 bytes), a 4-byte count,
+// the origins, a 2-byte count and the entries.
 const (
 	metaWatermark = 1 << iota
 	metaNewestDot
@@ -67,7 +68,7 @@ const (
 	metaExtras
 )
 
-// The extra flags hold extraRetries and, for a single version, versionAttempt and versionClock.
+// The extra flags hold extraRetries and, for a single version, versionAttempt, versionClock and versionRemoval.
 const extraRetries = 1
 
 const (
@@ -78,6 +79,7 @@ const (
 	versionInHead
 	versionAttempt
 	versionClock
+	versionRemoval
 )
 
 const (
@@ -158,7 +160,7 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(v.Dot)), uint64(v.ValueDot))
 	dst = wire.AppendU32(dst, uint32(v.Epoch))
 	if v.Tombstone {
-		return append(dst, versionTombstone)
+		return v.appendStamp(append(dst, versionTombstone|v.stampFlags()))
 	}
 	flags := wire.FlagIf(v.Item.Stale, versionStale) | wire.FlagIf(v.Item.Won, versionWon) | v.stampFlags() |
 		wire.FlagIf(v.Counter != nil, versionCounter) | wire.FlagIf(bytes.Equal(v.Item.Value, h.Item.Value), versionInHead)
@@ -175,7 +177,7 @@ func (v *Version) appendTo(dst []byte, h *Head) []byte {
 }
 
 func (v *Version) stampFlags() byte {
-	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock)
+	return wire.FlagIf(v.Attempt != 0, versionAttempt) | wire.FlagIf(v.Clock != 0, versionClock) | wire.FlagIf(v.Removal != nil, versionRemoval)
 }
 
 func (v *Version) appendStamp(dst []byte) []byte {
@@ -185,13 +187,24 @@ func (v *Version) appendStamp(dst []byte) []byte {
 	if v.Clock != 0 {
 		dst = wire.AppendU64(dst, v.Clock)
 	}
+	if m := v.Removal; m != nil {
+		dst = wire.AppendU32(wire.AppendU64(dst, m.Until), uint32(len(m.Origins)))
+		for _, origin := range m.Origins {
+			dst = wire.AppendU64(dst, uint64(origin))
+		}
+		dst = appendEntries(dst, m.Entries)
+	}
 	return dst
 }
 
 func (c *Counter) appendTo(dst []byte) []byte {
 	dst = wire.AppendU64(wire.AppendU64(dst, uint64(c.Origin)), uint64(c.Base))
-	dst = wire.AppendU16(dst, uint16(len(c.Entries)))
-	for _, e := range c.Entries {
+	return appendEntries(dst, c.Entries)
+}
+
+func appendEntries(dst []byte, entries []CounterEntry) []byte {
+	dst = wire.AppendU16(dst, uint16(len(entries)))
+	for _, e := range entries {
 		dst = wire.AppendU64(appendInterval(dst, e.Interval), uint64(e.Sum))
 	}
 	return dst

@@ -65,13 +65,14 @@ func (r Record) WithWatermark(w unkai.Watermark) Record {
 // watermark and the last flush. It reports whether the record changed. The caller
 // must delete a record that has no versions left. Replicas purge without coordination.
 func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
+	isCovered := func(v *Version) bool { return w.Covers(v.Dot) && !flush.removalOf(v).isNeeded(w) }
 	purgeable, hasLive := 0, false
 	for i := range r.Versions {
 		v := &r.Versions[i]
 		switch {
 		case !v.Tombstone && !flush.Hides(v):
 			hasLive = true
-		case w.Covers(v.Dot):
+		case isCovered(v):
 			purgeable++
 		}
 	}
@@ -95,10 +96,12 @@ func (r Record) Purge(w unkai.Watermark, flush Flush) (Record, bool) {
 	for _, v := range r.Versions {
 		dead := v.Tombstone || flush.Hides(&v)
 		switch {
-		case purgeable > 0 && dead && w.Covers(v.Dot):
+		case purgeable > 0 && dead && isCovered(&v):
 			continue
 		case shouldStrip(&v):
+			removal := flush.removalOf(&v)
 			v = v.asTombstone()
+			v.Removal = removal
 		}
 		out.Versions = append(out.Versions, v)
 	}

@@ -15,11 +15,17 @@ type sibling struct {
 	epoch     unkai.Epoch
 	item      unkai.Item
 	counter   *Counter // Merged entries; nil if the value is not a counter
+	removal   *Removal
+	absorbed  []Dot // The origins of the removed counters whose late increments it includes
 }
 
 func (s *sibling) hasVersion(v *Version, flush Flush) bool {
-	return s.newest.ValueDot == v.ValueDot ||
-		s.counter != nil && v.Counter != nil && s.counter.Origin == flush.counterOf(v).Origin
+	if s.counter != nil && v.Counter != nil {
+		if origin := flush.counterOf(v).Origin; origin == s.counter.Origin || slices.Contains(s.absorbed, origin) {
+			return true
+		}
+	}
+	return s.newest.ValueDot == v.ValueDot
 }
 
 // compare orders siblings newest first. The epoch takes precedence, so that the winner stays the
@@ -30,6 +36,12 @@ func (s sibling) compare(o sibling) int {
 
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
+	out := r.groupVersions(dst, flush)
+	return out[:len(dst)+len(absorbRemoved(out[len(dst):]))]
+}
+
+// groupVersions is appendSiblings, but keeps the continuations of removed counters apart.
+func (r *Record) groupVersions(dst []sibling, flush Flush) []sibling {
 	start := len(dst)
 next:
 	for i := range r.Versions {
@@ -43,7 +55,7 @@ next:
 				continue next
 			}
 		}
-		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: flush.counterOf(v)})
+		dst = append(dst, sibling{newest: v, oldest: v.ValueDot, writtenAt: v.writtenAt(), epoch: v.Epoch, item: v.Item, counter: flush.counterOf(v), removal: v.Removal})
 	}
 	all := dst[start:]
 	if len(all) > 1 {
@@ -61,6 +73,7 @@ next:
 // addVersion adds a version that sorts after the previous ones. The latest expiration time wins,
 // because the client that set it expects the value to last that long.
 func (s *sibling) addVersion(v *Version) {
+	s.removal = s.removal.mergedWith(v.Removal)
 	it := v.Item
 	it.Won = it.Won || s.item.Won
 	if it.Expiry != 0 && (s.item.Expiry == 0 || s.item.Expiry > it.Expiry) {

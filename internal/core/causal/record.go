@@ -30,6 +30,8 @@ type Version struct {
 	Item      unkai.Item
 	// Counter is the CRDT state of a number, or nil. Counters with the same origin add up.
 	Counter *Counter
+	// Removal is nil unless the version follows the recent delete or flush of a number.
+	Removal *Removal
 	// Attempt is the attempt that wrote the value if a retry may cancel it, or else 0.
 	Attempt Attempt
 	// Clock is the write time as a ballot counter, or 0 if ValueDot is close to that time. A

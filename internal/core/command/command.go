@@ -314,7 +314,7 @@ func (env Env) applyArithmetic(it *unkai.Item, op *unkai.Op, res *unkai.Result, 
 	if op.Compare && op.CAS != 0 && op.CAS != it.CAS {
 		return reject(unkai.Exists)
 	}
-	n, ok := parseNumber(it.Value)
+	n, ok := ParseNumber(it.Value)
 	if !ok {
 		return reject(unkai.NotNumber)
 	}
@@ -340,10 +340,10 @@ func (env Env) applyArithmetic(it *unkai.Item, op *unkai.Op, res *unkai.Result, 
 	return unkai.OK, Effect{Changed: true, Replaced: grown}
 }
 
-// parseNumber parses a value as memcached does with strtoull: white space, a sign, digits, and then
+// ParseNumber parses a value as memcached does with strtoull: white space, a sign, digits, and then
 // the end, white space or a zero byte. A minus sign is valid if the negated number wraps around to
 // a positive one.
-func parseNumber(v []byte) (uint64, bool) {
+func ParseNumber(v []byte) (uint64, bool) {
 	i := 0
 	for i < len(v) && isSpace(v[i]) {
 		i++

@@ -34,6 +34,7 @@ const (
 	backupMergeLevel      = 7 // DataLoss.Epoch and Recovery.CASIsReversible
 	ballotRangeLevel      = 7
 	flushBoundsLevel      = 8
+	removalLevel          = 8
 	lateWritesLevel       = 7
 	programLevel          = 8
 	volatilePromiseLevel  = 8
@@ -61,6 +62,9 @@ func (t *Topology) SupportsExplicitTerms() bool { return t != nil && t.FeatureLe
 
 // SupportsVersionStamps reports whether every node can read causal.Version's Attempt and Clock.
 func (f *Features) SupportsVersionStamps() bool { return f.FeatureLevel() >= stampLevel }
+
+// SupportsRemovals reports whether every node can read causal.Version's Removal.
+func (f *Features) SupportsRemovals() bool { return f.FeatureLevel() >= removalLevel }
 
 // SupportsReadQuotas reports whether every node understands unkai.Op.Quota and serves many replica
 // reads in one message.

@@ -36,6 +36,12 @@ func (t *Topology) ConfirmFlush(flushEpoch unkai.Epoch, informed causal.SeatFilt
 	return next
 }
 
+// AwaitsConfirmation reports whether a flush may still be amended. That stays true if its node has failed.
+func (v *View) AwaitsConfirmation(f causal.Flush) bool {
+	isConfirmed := slices.ContainsFunc(v.WriteBounds, func(b causal.SeatBound) bool { return b.Epoch >= f.Epoch })
+	return v.RecordsFlushConfirmations() && f.Late.AnySeatFrom == 0 && !isConfirmed
+}
+
 func (t *FlushTable) raiseWriteBounds(late *causal.LateWrites) {
 	seats := late.Seats
 	if late.AnySeatFrom != 0 {

@@ -388,8 +388,9 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	env := causal.Env{
 		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, Flush: bt.top.FlushOf(t.op.Key),
-		Stable:         t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
-		RecordsDeletes: bt.top.DataLoss.RecordsDeletes(t.bucket),
+		Stable:          t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
+		RecordsRemovals: bt.top.SupportsRemovals(),
+		RecordsDeletes:  bt.top.DataLoss.RecordsDeletes(t.bucket),
 	}
 	env.ChangedSinceLoss = t.op.UnlessDeleted && bt.top.IsChangedSinceLoss(t.op.Key, record.LastWriteEpoch())
 	if bt.top.SupportsVersionStamps() {

@@ -3,6 +3,7 @@ package sweep
 import (
 	"context"
 	"slices"
+	"time"
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
@@ -24,6 +25,8 @@ func mayHaveLateWrite(flush causal.Flush, rec *store.Record) bool {
 	return err != nil || slices.ContainsFunc(decoded.Versions, func(v causal.Version) bool { return v.Tombstone || !flush.Hides(&v) })
 }
 
+const maxAmendmentWait = time.Second
+
 // confirmFlush reports whether the pass may drop the flushed values of a record. A node can learn of a
 // flush before it learns that the flush spares its late writes, so it first asks the managers.
 func (w *sweepPass) confirmFlush(key []byte, rec *causal.Record) bool {
@@ -36,6 +39,11 @@ func (w *sweepPass) confirmFlush(key []byte, rec *causal.Record) bool {
 	}
 	if w.RefreshTopology == nil || isConfirmed() {
 		return true
+	}
+	// An amendment also decides whether the tombstones must describe the flushed counters.
+	for deadline := time.Now().Add(maxAmendmentWait); !w.refreshFailed && w.top.AwaitsConfirmation(w.top.FlushOf(key)) && time.Now().Before(deadline); {
+		time.Sleep(maxAmendmentWait / 20)
+		w.top = w.Schedule.topology()
 	}
 	if w.refreshFailed = w.refreshFailed || !w.RefreshTopology(context.Background()); w.refreshFailed {
 		return false
