@@ -36,6 +36,7 @@ func (sim *Simulation) runDisaster() {
 	d := &disaster{sim: sim, seenSteps: map[string]bool{}}
 	sim.awaitSettled("before the disaster")
 	d.writeSentinels()
+	backup := d.backUpSentinels()
 	before := sim.newestTopology()
 	sim.runOnBus(0, "disaster", d.loseNodes)
 	checked := sim.result.History
@@ -65,6 +66,7 @@ func (sim *Simulation) runDisaster() {
 			sim.fail(fmt.Errorf("%s of bucket %d is %q after the recovery, want %q; losses: %v", sentinelKey(i), b, got, want, api.NewDataLoss(loss)))
 		}
 	}
+	d.mergeDuringDeletes(backup)
 }
 
 // acknowledgeLoss tries once to acknowledge a loss of data, which would keep tombstones from being purged.

@@ -56,3 +56,18 @@ func TestAlwaysWritableWithoutFaults(t *testing.T) {
 		checkResult(t, run(t, sim.Config{Seed: s, Length: *length / 4, NoFaults: true, EventualW: w, Network: &sim.NetworkFaults{}}), s)
 	}
 }
+
+var removalRuns = flag.Int("removal-runs", 2, "number of runs of TestRemovalsDuringPartition")
+
+// Counters are exact across deletes and flushes that a node misses, and no flushed value returns after
+// the cluster time steps back.
+func TestRemovalsDuringPartition(t *testing.T) {
+	for i := range uint64(*removalRuns) {
+		s := max(*seed, 1) + i
+		cfg := sim.Config{Seed: s, Length: time.Second, Nodes: 3 + int(s%3), NoFaults: true, Removals: true, EventualW: 1 + int(s/2%2), Network: &sim.NetworkFaults{}}
+		r := run(t, cfg)
+		if checkResult(t, r, s); r.Actions["late increment"] == 0 {
+			t.Errorf("seed %d: the isolated node incremented no counter", s)
+		}
+	}
+}

@@ -69,6 +69,8 @@ type Config struct {
 	PlannedWork bool
 	// FeatureLevel, if not 0, is the level at which the cluster starts.
 	FeatureLevel int
+	// Removals runs the scenarios of runRemovals before the clients start. It requires EventualW.
+	Removals bool
 	// NoFaults disables the random faults and the operator.
 	NoFaults bool
 	// Idle, if not 0, only measures an idle cluster for this duration.
@@ -262,6 +264,9 @@ func (sim *Simulation) runPhases() {
 		sim.runOutages()
 		sim.stopAll()
 		return
+	}
+	if sim.cfg.Removals {
+		sim.runRemovals()
 	}
 	if sim.cfg.Clear {
 		sim.createClearNamespaces()

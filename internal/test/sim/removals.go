@@ -1,0 +1,156 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"unkai"
+)
+
+// detectionTime is long enough for all nodes to notice a partition or its end.
+const detectionTime = 5 * time.Second
+
+// runRemovals checks deletes and flushes of always-writable keys that one node misses. It needs a network
+// without message faults, because it expects exact values.
+func (sim *Simulation) runRemovals() {
+	rng := rand.New(rand.NewPCG(sim.cfg.Seed, 7000))
+	for _, check := range []func(*removalRun){(*removalRun).checkFlushedCounters, (*removalRun).checkDeletedCounters, (*removalRun).checkTimeStep} {
+		order := rng.Perm(sim.cfg.Nodes)
+		r := &removalRun{sim: sim, rng: rng, isolated: sim.hosts[order[0]], majority: sim.hosts[order[1]]}
+		for range 24 {
+			r.keys = append(r.keys, fmt.Appendf(nil, "%sr%d", cartPrefix, rng.Uint32()))
+		}
+		time.Sleep(detectionTime)
+		check(r)
+	}
+}
+
+type removalRun struct {
+	sim      *Simulation
+	rng      *rand.Rand
+	isolated *host
+	majority *host
+	keys     [][]byte
+}
+
+func (r *removalRun) runOnKeys(h *host, op unkai.Op) {
+	for _, op.Key = range r.keys {
+		r.sim.mustExecute(h, op)
+	}
+}
+
+func (r *removalRun) expectValues(want string) {
+	for _, key := range r.keys {
+		r.sim.expectValue(r.majority, key, want)
+	}
+}
+
+func (r *removalRun) flushAll() {
+	if n, _ := r.majority.runningNode(); n == nil {
+		r.sim.fail(errCrashed)
+	} else if err := n.Flush(0); err != nil {
+		r.sim.fail(fmt.Errorf("flush: %w", err))
+	}
+}
+
+func (r *removalRun) isolateNode() {
+	r.sim.runOnBus(0, "isolate", func() { r.sim.isolateHost(r.isolated) })
+}
+
+func (r *removalRun) healNetwork() {
+	r.sim.runOnBus(0, "heal", r.sim.healPartitions)
+	r.sim.awaitSettled("after the partition")
+	r.sim.awaitConvergence()
+	time.Sleep(detectionTime)
+}
+
+func (r *removalRun) checkFlushedCounters() { r.checkCounters(r.flushAll) }
+
+func (r *removalRun) checkDeletedCounters() {
+	r.checkCounters(func() { r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Delete}) })
+}
+
+// checkCounters expects a counter that was created again to have the isolated node's increments, and none
+// of the removed ones.
+func (r *removalRun) checkCounters(remove func()) {
+	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, 1000*r.rng.IntN(2))})
+	for range r.rng.IntN(3) {
+		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 100})
+	}
+	for _, key := range r.keys { // These tombstones move the watermarks past the counters
+		r.sim.mustExecute(r.majority, unkai.Op{Kind: unkai.Set, Key: fmt.Appendf(nil, "%s.", key), Expiry: 1})
+	}
+	time.Sleep(time.Duration(1+r.rng.IntN(120)) * time.Second)
+	r.isolateNode()
+	time.Sleep(time.Duration(r.rng.IntN(2)) * detectionTime)
+	base := r.rng.IntN(2)
+	for range 1 + r.rng.IntN(2) {
+		remove()
+		time.Sleep(time.Duration(1+r.rng.IntN(4)) * detectionTime)
+		r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Add, Value: fmt.Append(nil, base)})
+	}
+	added := make([]int, len(r.keys))
+	for i, key := range r.keys {
+		if r.sim.mustExecute(r.isolated, unkai.Op{Kind: unkai.Increment, Key: key, Delta: 50}).Status == unkai.OK { // It is a replica
+			added[i] = 50
+			r.sim.countAction("late increment")
+		}
+	}
+	r.healNetwork()
+	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Increment, Delta: 1})
+	for i, key := range r.keys {
+		r.sim.expectValue(r.majority, key, fmt.Sprint(base+added[i]+1))
+	}
+}
+
+// checkTimeStep expects flushed values to stay absent if their time lies after that of the next flush.
+func (r *removalRun) checkTimeStep() {
+	r.runOnKeys(r.majority, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
+	missesBoth := r.sim.cfg.Seed%2 == 0
+	if missesBoth {
+		r.isolateNode()
+		time.Sleep(detectionTime)
+		r.runOnKeys(r.isolated, unkai.Op{Kind: unkai.Set, Value: []byte("flushed")})
+		r.flushAll()
+	}
+	for _, h := range r.sim.hosts {
+		h.mu.Lock()
+		h.skew -= 2 * time.Minute
+		h.mu.Unlock()
+	}
+	time.Sleep(30 * time.Second)
+	if !missesBoth {
+		r.flushAll()
+		r.isolateNode()
+	}
+	r.flushAll()
+	r.expectValues("")
+	want := ""
+	if !missesBoth {
+		want = "late"
+		time.Sleep(detectionTime)
+		r.runOnKeys(r.isolated, unkai.Op{Kind: unkai.Set, Value: []byte(want)})
+	}
+	r.healNetwork()
+	r.expectValues(want)
+}
+
+// mustExecute runs one operation, and fails the simulation if it returns an error.
+func (sim *Simulation) mustExecute(h *host, op unkai.Op) unkai.Result {
+	res := unkai.Result{Status: unkai.Failed, Err: errCrashed}
+	if n, stopped := h.runningNode(); n != nil {
+		res = executeOps(n, stopped, []unkai.Op{op})[0]
+	}
+	if res.Err != nil {
+		sim.fail(fmt.Errorf("host %d: %v %s: %w", h.number, op.Kind, op.Key, res.Err))
+	}
+	return res
+}
+
+// expectValue checks that a key has one value. An absent key has the value "".
+func (sim *Simulation) expectValue(h *host, key []byte, want string) {
+	if res := sim.mustExecute(h, unkai.Op{Key: key, Siblings: true}); string(res.Item.Value) != want || len(res.Siblings) > 0 {
+		sim.fail(fmt.Errorf("host %d: %s is %q with %d siblings, want %q", h.number, key, res.Item.Value, len(res.Siblings), want))
+	}
+}
