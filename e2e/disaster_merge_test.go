@@ -3,6 +3,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -107,7 +108,6 @@ func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
 		}
 	}
 	store(c.members[2], "retained", retained, ttl)
-	c.runWhenReady(c.members[0], "repair")
 	c.stopNodes(2)
 	lost := c.loseNodes(0, 1)
 	pause(ttl * time.Second) // The items expire while no sweeper runs
@@ -125,6 +125,9 @@ func TestDisasterRetainedItemsDoNotBlockExpiry(t *testing.T) {
 		})
 	}
 	before := conn.readStat(t, "curr_items")
+	if n, err := strconv.Atoi(before); err != nil || n < retained {
+		t.Fatalf("only %s items have outlasted the recovery", before)
+	}
 	store(survivor, "new", 200, 1)
 	awaitItems(before)
 	c.mustRunCLI(survivor, "recover", "--acknowledge")

@@ -22,7 +22,8 @@ func TestBusyNodeRunsUnderSystemCallFilter(t *testing.T) {
 	gateway := startProcess(t, "gateway", python, filter, binaryPath(t), "gateway", "--join", m.peer, "--listen", addr, "--http", httpAddr, longTimeoutFlag)
 	gateway.addr, gateway.httpAddr = addr, httpAddr
 	gateway.awaitServing(t)
-	conn := connect(t, gateway)
+	connect(t, gateway).expectReply(t, "get key\r\n", "END")
+	conn := connect(t, m.process)
 	for start := time.Now(); time.Since(start) < 10*time.Second; {
 		conn.expectReply(t, "set key 0 0 0 noreply\r\n\r\n"+strings.Repeat("mg absent q\r\n", 10000), "")
 	}
