@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"cmp"
 	"flag"
 	"strconv"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"unkai/internal/datapath/sweep"
 	"unkai/internal/test/sim"
+	"unkai/internal/test/testenv"
 )
 
 var eventualRuns = flag.Int("eventual-runs", 0, "number of runs of TestAlwaysWritable; 0 makes three short ones")
@@ -62,12 +64,17 @@ var removalRuns = flag.Int("removal-runs", 2, "number of runs of TestRemovalsDur
 // Counters are exact across deletes and flushes that a node misses, and no flushed value returns after
 // the cluster time steps back.
 func TestRemovalsDuringPartition(t *testing.T) {
-	for i := range uint64(*removalRuns) {
-		s := max(*seed, 1) + i
+	testenv.SkipIfQuick(t)
+	for range *removalRuns {
+		s := cmp.Or(*seed, nextSeed())
 		cfg := sim.Config{Seed: s, Length: time.Second, Nodes: 3 + int(s%3), NoFaults: true, Removals: true, EventualW: 1 + int(s/2%2), Network: &sim.NetworkFaults{}}
 		r := run(t, cfg)
 		if checkResult(t, r, s); r.Actions["late increment"] == 0 {
-			t.Errorf("seed %d: the isolated node incremented no counter", s)
+			t.Error("the isolated node incremented no counter")
+		}
+		if t.Failed() {
+			logReproCommand(t, "-run TestRemovalsDuringPartition -seed %d", s)
+			return
 		}
 	}
 }
