@@ -69,7 +69,7 @@ func TestCountersAcrossReleases(t *testing.T) {
 			c.startNode(i, c.members[0].peer)
 		}
 		c.awaitStable(3)
-		c.changeCluster(c.members[0], "namespace", "set", "hits:", "--r", "2", "--w", "2", "--yes")
+		c.changeCluster(c.members[0], "namespace", "set", "hits:", "--r", "1", "--w", "2", "--yes")
 		const keys = 20
 		sendToAllKeys := func(program, format, want string) {
 			for i := range c.members {
@@ -85,5 +85,8 @@ func TestCountersAcrossReleases(t *testing.T) {
 		sendToAllKeys("", "add hits:%d 0 0 1\r\n0\r\n", "STORED")
 		sendToAllKeys(old, "incr hits:%d 5\r\n", "5")
 		sendToAllKeys("", "incr hits:%d 2\r\n", "7")
+		// Until the upgrade is finished, neither the tombstone nor the next counter records the removal.
+		sendToAllKeys("", "delete hits:%[1]d\r\nadd hits:%[1]d 0 0 1\r\n0\r\n", "DELETED\nSTORED")
+		sendToAllKeys(old, "incr hits:%d 3\r\n", "3")
 	})
 }

@@ -35,6 +35,12 @@ func sampleRecords(t testing.TB) map[string]causal.Record {
 	addMerged("siblings", nil, ops{set("one")}, ops{set("two")})
 	addMerged("equal siblings", nil, ops{set("one")}, ops{set("one")})
 	addMerged("a value beside a delete", ops{set("value")}, ops{del}, ops{set("two")})
+	for _, name := range []string{"a delete", "a counter", "a value beside a delete"} {
+		r := out[name]
+		r.Versions = append([]causal.Version(nil), r.Versions...)
+		r.Versions[0].Removal = &causal.Removal{Until: 9, Origins: []causal.Dot{7}, Entries: out["a counter"].Versions[0].Counter.Entries}
+		out[name+" with a removal"] = r
+	}
 	several := set("one")
 	several.Beside = []unkai.Item{{Value: []byte("two"), Flags: 1}, {Value: []byte("one")}}
 	addMerged("values stored at once", ops{set("old")}, ops{several}, nil)
@@ -84,6 +90,8 @@ func TestCausalMetaGolden(t *testing.T) {
 		{"two writes", "04 0100000400000000 000800000000"},
 		{"a touch", "14 0100000400000000 000800000000 0100000400000000"},
 		{"a counter", "24 0100000400000000 000800000000 0100000400000000 0500000000000000" +
+			"0100 0100000800000000 000800000000 0100000000000000"},
+		{"a delete with a removal", "84 80 0100000400000000 000800000000 0900000000000000 01000000 0700000000000000" +
 			"0100 0100000800000000 000800000000 0100000000000000"},
 		{"an attempt", "82 20 002a000000000000"},
 		{"a retry", "82 21 01000000 012a000000000000 0100000400000000 012a000000000000"},
