@@ -112,7 +112,7 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 				found = hints.StoreStats().Corrupt
 			}
 			if err != nil {
-				n.cfg.Log.Warn("failed to handle corrupt hints; retrying", "err", err, "hint", "check the disk and the memory")
+				n.cfg.Log.Warn("failed to handle corrupt hints; retrying", "err", err, "hint", "check the disk and the memory; if this repeats, restart the node")
 				continue
 			}
 			reported = found

@@ -47,4 +47,19 @@ func TestHasHintsUntilScanEnds(t *testing.T) {
 	if !during || hints.HasHints(0) {
 		t.Errorf("HasHints is %t during the scan and %t after it", during, hints.HasHints(0))
 	}
+
+	observer.Engine = unreadableEngine{engine}
+	var counters VerifyCounters
+	if err := hints.VerifyHints(0, &counters, func(int) error { return nil }); err != nil || counters.Corrupt.Load() != 1 {
+		t.Errorf("the scrub found %d corrupt records: %v", counters.Corrupt.Load(), err)
+	}
+	if hints.RefreshHasHints(0); !hints.HasHints(0) {
+		t.Error("an unreadable bucket counts as empty")
+	}
+}
+
+type unreadableEngine struct{ store.Engine }
+
+func (unreadableEngine) Scan(unkai.Bucket) iter.Seq2[store.Entry, error] {
+	return func(yield func(store.Entry, error) bool) { yield(store.Entry{}, store.ErrCorrupt) }
 }
