@@ -52,7 +52,7 @@ func (h *Hints) HasHints(b unkai.Bucket) bool { return h.states[b].Load() != hin
 func (h *Hints) RefreshHasHints(b unkai.Bucket) {
 	h.states[b].Store(hintsScanning) // Later writes change it again
 	h.WaitForInFlight()              // Earlier writes become visible to the scan
-	for range h.engine.Scan(b) {     // An error may hide hints
+	for range h.engine.Scan(b) {     //nolint:errcheck // An error may hide hints, so it counts as one
 		h.states[b].Store(hintsPossible)
 		return
 	}
