@@ -122,3 +122,14 @@ func TestLibrariesForRedisReplayed(t *testing.T) {
 		{"DEL forever page $tag", ":1"},
 	})
 }
+
+func TestStatusOfEveryNodeWarnsAboutLargeCollection(t *testing.T) {
+	requireFullTier(t)
+	t.Parallel()
+	c, addrs := startRedisCluster(t)
+	c.awaitReady(c.members[0])
+	redistest.Dial(t, addrs[0]).Want("HSET h f "+strings.Repeat("v", 900<<10), ":1")
+	for _, m := range c.members {
+		c.awaitCLIOutput(m, "87% of --max-value", "status")
+	}
+}

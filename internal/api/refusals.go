@@ -10,6 +10,9 @@ import (
 // MaxRedisProblems limits Node.RedisProblems and GatewayReport.RedisProblems.
 const MaxRedisProblems = 5
 
+// RefusalPrefix starts the refusals among those problems. The others are warnings.
+const RefusalPrefix = "refused "
+
 // Refusal counts the requests that a process has refused for one reason, although Redis would serve them.
 type Refusal struct {
 	// Command is in lower case, such as "mset" or "client|list". It is "other" if the name is not recorded.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -55,6 +56,7 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		if s.Job != nil || len(s.HintLoss) > 0 || s.Clock != nil && len(s.Clock.SkewedPeers) > 0 || len(s.Forecasts) > 0 || s.FaultTolerance != nil && !render.IsHealthy(s.FaultTolerance) {
 			names = fetchNames(ctx, opts.client)
 		}
+		s.Warnings = append(s.Warnings, fetchRedisWarnings(ctx, opts, &s)...)
 		s.NextStep = checkNextStep(ctx, opts, s.NextStep)
 		err = app.printf("%s", render.Status(&s, names, app.terminal, verbose))
 	}
@@ -68,6 +70,25 @@ func runStatus(ctx context.Context, app *app, opts *clientOptions, verbose bool)
 		err = checkAvailable(s.FaultTolerance)
 	}
 	return err
+}
+
+// fetchRedisWarnings returns the warnings of the other nodes, because only a key's coordinator sees its size.
+func fetchRedisWarnings(ctx context.Context, opts *clientOptions, s *api.Status) (warnings []string) {
+	if !s.Ready || s.Gateway || s.Addresses.Redis == "" || s.Addresses.Redis == off {
+		return nil
+	}
+	list, _, err := opts.client.Nodes(ctx)
+	if err != nil {
+		return []string{"failed to fetch the warnings of the other nodes: " + err.Error()}
+	}
+	for _, n := range list.Nodes {
+		for _, problem := range n.RedisProblems {
+			if n.ID != s.Node && !strings.HasPrefix(problem, api.RefusalPrefix) && len(warnings) < api.MaxRedisProblems {
+				warnings = append(warnings, problem)
+			}
+		}
+	}
+	return warnings
 }
 
 // checkAvailable returns an error that wraps errNoQuorum if some buckets lack a quorum.

@@ -57,7 +57,7 @@ func (s *Server) ListRedisProblems() []string {
 	problems := s.ListWarnings()
 	for _, r := range s.Refusals() {
 		if len(problems) < api.MaxRedisProblems && r.SecondsAgo < problemTTL.Seconds() {
-			problems = append(problems, "refused "+r.Describe()+": "+r.Remedy)
+			problems = append(problems, api.RefusalPrefix+r.Describe()+": "+r.Remedy)
 		}
 	}
 	return problems
