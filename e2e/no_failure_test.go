@@ -32,7 +32,7 @@ type redisProcess struct {
 
 func newRedisProcess(t *testing.T, args ...string) *redisProcess {
 	p := &redisProcess{member: new(member), redisAddr: freeAddr(t)}
-	p.args = append(args, "--redis", p.redisAddr, "--listen", freeAddr(t), "--http", freeAddr(t))
+	p.args = slices.Concat(args, []string{"--redis", p.redisAddr, "--listen", freeAddr(t), "--http", freeAddr(t)})
 	p.start(t)
 	return p
 }
