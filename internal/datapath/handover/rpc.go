@@ -30,6 +30,10 @@ const flagSlow = 1
 // timeoutRoundTrips allows for the request, and for rounds of three phases on two other nodes.
 const timeoutRoundTrips = 8
 
+// slowTimeoutDivisor shortens the wait for a slow node that reports itself healthy. It may have recovered, or
+// may not have noticed its fault yet.
+const slowTimeoutDivisor = 6
+
 func (m message) encode() []byte {
 	flags := byte(0)
 	if m.isSlow {
@@ -64,11 +68,15 @@ type outboundRequest struct {
 func (c *claim) newRequest(to unkai.NodeID) *outboundRequest {
 	cfg := &c.bucket.table.cfg
 	farthest := distance.Farthest(c.members, quorum.FirstN(len(c.members)), cfg.Network.RoundTrip)
+	timeout := cfg.Timeout
+	if to == c.bucket.recovered && cfg.Slow(to) {
+		timeout /= slowTimeoutDivisor
+	}
 	r := &outboundRequest{claim: c, to: to}
 	r.Call = peer.Call{
 		Kind:    peer.MsgHandover,
 		Body:    message{c.bucket.id, c.ticket, c.scope, cfg.Slow(cfg.Self)}.encode(),
-		Timeout: cfg.Timeout + timeoutRoundTrips*farthest,
+		Timeout: timeout + timeoutRoundTrips*farthest,
 		Done:    r,
 	}
 	return r
