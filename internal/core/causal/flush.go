@@ -34,7 +34,7 @@ func (l LateWrites) includesVersion(v *Version) bool {
 	isAfter := func(millis int64) bool { return v.writtenAt() > register.ClockCounter(millis) }
 	if seat := v.ValueDot.Seat(); l.Seats.Has(seat) {
 		bound := l.Bounds.Find(seat)
-		return v.Epoch >= bound.Epoch && isAfter(max(l.After, bound.After))
+		return v.Epoch >= bound.Epoch && isAfter(l.After) && (v.Epoch >= bound.MissedEpoch || isAfter(bound.After))
 	}
 	return l.AnySeatFrom != 0 && v.Epoch >= l.AnySeatFrom && isAfter(l.After)
 }
@@ -44,6 +44,8 @@ type SeatBound struct {
 	Seats SeatFilter  `json:"seats"`
 	Epoch unkai.Epoch `json:"epoch,omitempty"` // Of the last flush that the nodes have confirmed
 	After int64       `json:"after,omitempty"` // The highest LateWrites.After of the flushes since
+	// MissedEpoch is the epoch of the last of those flushes. After applies only to the writes before it.
+	MissedEpoch unkai.Epoch `json:"missed_epoch,omitempty"`
 }
 
 // SeatBounds is a list of bounds with disjoint seats. It must not be modified.
@@ -68,10 +70,12 @@ func (all SeatBounds) Update(seats SeatFilter, boundOf func(unkai.Seat) SeatBoun
 		} else if b.Seats == 0 {
 			continue
 		}
-		i := slices.IndexFunc(out, func(o SeatBound) bool { return o.Epoch == b.Epoch && o.After == b.After })
+		i := slices.IndexFunc(out, func(o SeatBound) bool {
+			return o.Epoch == b.Epoch && o.After == b.After && o.MissedEpoch == b.MissedEpoch
+		})
 		if i < 0 {
 			i = len(out)
-			out = append(out, SeatBound{Epoch: b.Epoch, After: b.After})
+			out = append(out, SeatBound{Epoch: b.Epoch, After: b.After, MissedEpoch: b.MissedEpoch})
 		}
 		out[i].Seats = out[i].Seats.With(s)
 	}

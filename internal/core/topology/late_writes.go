@@ -29,6 +29,7 @@ func (t *Topology) ConfirmFlush(flushEpoch unkai.Epoch, informed causal.SeatFilt
 			b.Epoch = max(b.Epoch, flushEpoch)
 			if flushEpoch == max(t.FlushEpoch, t.PrefixFlushEpoch) { // The epoch excludes all that any flush has removed
 				b.After = 0
+				b.MissedEpoch = 0
 			}
 			return b
 		})
@@ -42,7 +43,7 @@ func (v *View) AwaitsConfirmation(f causal.Flush) bool {
 	return v.RecordsFlushConfirmations() && f.Late.AnySeatFrom == 0 && !isConfirmed
 }
 
-func (t *FlushTable) raiseWriteBounds(late *causal.LateWrites) {
+func (t *FlushTable) raiseWriteBounds(flushEpoch unkai.Epoch, late *causal.LateWrites) {
 	seats := late.Seats
 	if late.AnySeatFrom != 0 {
 		seats = math.MaxUint64
@@ -50,6 +51,7 @@ func (t *FlushTable) raiseWriteBounds(late *causal.LateWrites) {
 	t.WriteBounds = t.WriteBounds.Update(seats, func(s unkai.Seat) causal.SeatBound {
 		b := t.WriteBounds.Find(s)
 		b.After = max(b.After, late.After)
+		b.MissedEpoch = max(b.MissedEpoch, flushEpoch)
 		return b
 	})
 }
@@ -79,7 +81,7 @@ func (t *Topology) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late ca
 			}
 			if t.RecordsFlushConfirmations() {
 				to.Bounds = to.Bounds.Update(to.Seats&^known, t.WriteBounds.Find)
-				next.raiseWriteBounds(to)
+				next.raiseWriteBounds(flushEpoch, to)
 			}
 			next.LateWritesEpoch = next.Epoch
 		}
