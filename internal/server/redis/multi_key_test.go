@@ -174,3 +174,18 @@ func TestScriptWithSeveralKeysIsChecked(t *testing.T) {
 	c.Want("EVAL "+setBoth+";return(7) 0", ":7")
 	c.Want("EVAL "+setBoth+";redis.call('zrem','a',1) 0", "-INDOUBT...")
 }
+
+func TestRenameKeepsOldKeyIfCopyExpires(t *testing.T) {
+	s := newTestServer(t, allowNonAtomic)
+	c := s.pipe()
+	c.Want("SET a v PX 20", "+OK")
+	s.setIntercept(func(op *unkai.Op) *unkai.Result {
+		if op.Kind == unkai.Delete {
+			s.apply(&unkai.Op{Kind: unkai.Touch, Key: []byte("a")})
+			s.apply(&unkai.Op{Kind: unkai.Delete, Key: []byte("b")}) // It has expired
+		}
+		return nil
+	})
+	c.Want("RENAME a b", "-INDOUBT...")
+	c.Want("GET a", `$"v"`)
+}

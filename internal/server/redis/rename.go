@@ -6,7 +6,11 @@ import (
 	"unkai/internal/core/resp"
 )
 
-const maxRenameAttempts = 64
+const (
+	maxRenameAttempts = 64
+	// minCopyTTL is the TTL, in milliseconds, that lets a copy outlive its rename.
+	minCopyTTL = 10_000
+)
 
 var (
 	oldKeyChanged = resp.Error("the old key changed during the rename")
@@ -87,7 +91,10 @@ func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	if isStored, failure := m.storeCopy(item); !isStored {
 		return false, failure
 	}
-	switch deleted := c.runOp(unkai.Op{Kind: unkai.Delete, Key: m.from, Compare: true, CAS: item.CAS}); {
+	remove := unkai.Op{Kind: unkai.Delete, Key: m.from, Compare: true, CAS: item.CAS, ReadExpiry: item.Expiry}
+	// If a client has just extended a short TTL, the copy may have expired. The old key must then stay.
+	remove.CompareExpiry = item.Expiry != 0 && item.Expiry < c.s.shared.Now()+minCopyTTL
+	switch deleted := c.runOp(remove); {
 	case deleted.Err != nil:
 		return false, describeFailure(&deleted)
 	case deleted.Status == unkai.Exists:
