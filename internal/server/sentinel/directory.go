@@ -66,7 +66,7 @@ type Config struct {
 	IsReachable func(unkai.NodeID) bool
 	BootID      func(unkai.NodeID) uint64
 	Fitness     func() Fitness
-	// OnDemoted runs when this node is no longer the master, after it has notified the other nodes.
+	// OnDemoted runs when this node is neither fit nor the master any more, after it has notified the other nodes.
 	OnDemoted func()
 	Now       func() int64
 	Log       *slog.Logger
@@ -161,7 +161,7 @@ func (d *Directory) Announce(ctx context.Context) {
 	isDemoted := d.wasMaster && d.view.master.node != d.cfg.Self && d.own == sent
 	d.wasMaster = d.wasMaster && !isDemoted
 	d.mu.Unlock()
-	if isDemoted {
+	if isDemoted && sent.Fitness != Fit { // A fit node serves every key, so its clients can stay
 		d.cfg.OnDemoted()
 	}
 }
