@@ -56,7 +56,7 @@ type Load struct {
 	// half the duration, which loads the store's indexes but few values. The workload therefore reads
 	// values from the device, however much memory the machine has.
 	Cold load.Workload
-	// WarmUp, if not 0, is how long the workload runs before each round.
+	// WarmUp, if not 0, is how long the workload runs before each round, without a pause.
 	WarmUp time.Duration
 }
 
@@ -120,7 +120,7 @@ func (p *Schedule) measure(ctx context.Context, s *system.Server, l Load, round 
 			_, err = s.Measure(ctx, conns, l.Cold, p.Duration/2)
 		}
 	case l.WarmUp > 0:
-		_, err = s.Measure(ctx, conns, l.Workload, l.WarmUp)
+		_, err = s.MeasureSteady(ctx, conns, l.Workload, l.WarmUp)
 	case round == 0:
 		_, err = s.Measure(ctx, conns, l.Workload, p.Duration/4)
 	}
@@ -135,10 +135,13 @@ func (p *Schedule) measure(ctx context.Context, s *system.Server, l Load, round 
 			profiles.Go(func() error { return bench.SaveProfile(ctx, addr, p.Duration, filepath.Join(p.profileDir, name)) })
 		}
 	}
-	if l.Workload == nil {
+	switch {
+	case l.Workload == nil:
 		r.Elapsed = p.Duration
 		r.Used, err = s.MeasureIdle(ctx, p.Duration)
-	} else {
+	case l.WarmUp > 0:
+		r, err = s.MeasureSteady(ctx, conns, l.Workload, p.Duration)
+	default:
 		r, err = s.Measure(ctx, conns, l.Workload, p.Duration)
 	}
 	return r, errors.Join(err, profiles.Wait())

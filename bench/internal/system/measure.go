@@ -61,6 +61,18 @@ func (s *Server) Run(ctx context.Context, conns int, w load.Workload, d time.Dur
 // Measure is like Run, but fails if a request fails. It then waits for background work such as
 // compactions, and adds their cost to the result.
 func (s *Server) Measure(ctx context.Context, conns int, w load.Workload, d time.Duration) (Result, error) {
+	r, err := s.MeasureSteady(ctx, conns, w, d)
+	if err != nil {
+		return r, err
+	}
+	background, err := s.WaitUntilIdle(ctx)
+	r.Used.add(background, 1)
+	return r, err
+}
+
+// MeasureSteady is Measure without the background work that follows. In a steady state, the run includes as
+// much from the time before it.
+func (s *Server) MeasureSteady(ctx context.Context, conns int, w load.Workload, d time.Duration) (Result, error) {
 	r, err := s.Run(ctx, conns, w, d)
 	if err == nil && r.Missing+r.Rejected > 0 && (!s.Kind.Evicts || r.Succeeded == 0) {
 		err = s.appendLogs(fmt.Errorf("%d keys are missing and %d requests failed %s", r.Missing, r.Rejected, r.FirstRejection))
@@ -68,9 +80,7 @@ func (s *Server) Measure(ctx context.Context, conns int, w load.Workload, d time
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", s.Name, err)
 	}
-	background, err := s.WaitUntilIdle(ctx)
-	r.Used.add(background, 1)
-	return r, err
+	return r, nil
 }
 
 // WaitUntilIdle waits until the processes use less than 5 % of a core each for a second, and

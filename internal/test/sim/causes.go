@@ -14,7 +14,7 @@ import (
 //
 //   - A fault disturbed the client's host or a replica of the key: a crash, a stall, a partition, a slow
 //     resource, or a lost or late message. A crash disturbs only the requests of that moment.
-//   - So many replicas of the key were down, full or corrupt that the others formed no quorum.
+//   - The key had no quorum without its replicas that were down, full or corrupt.
 //   - An in-process client's own node was starting or stopping.
 //
 // Purges, expiry, repair, wrong clocks, graceful restarts, upgrades and jobs explain nothing.
