@@ -34,6 +34,7 @@ func TestPurgeLeavesNoNewKeyInDoubt(t *testing.T) {
 					c := newCluster(t, 1, 0)
 					c.tops[0].Load().RaisedLevel = level
 					c.noTimeouts = true
+					c.syncDelay = 15 * time.Millisecond // A purge can follow the last promise
 					c.extraDelay = [clusterSize]time.Duration{1: 20 * time.Millisecond, 2: 60 * time.Millisecond}
 					key := c.keyOfFirstNode()
 					time.AfterFunc(delay, func() { c.raiseMinBallots(t, key, purged...) })

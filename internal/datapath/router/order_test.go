@@ -28,6 +28,25 @@ func (recoveringCoordinator) Do(b *unkai.Batch) {
 // A write fails instead of being retried after a later write of its key, so pipelined writes keep
 // their order.
 func TestRetryDoesNotReorderWrites(t *testing.T) {
+	top := newThreeNodeTopology(t)
+	space := top.Space()
+	route := top.Route(space.Bucket(space.Hash([]byte("k"))))
+	m := peertest.New(peertest.Node{}, route.Members...)
+	rt := router.New(router.Config{
+		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second,
+		Topology: func() *topology.View { return &top.View },
+	})
+	b := newBatch(1)
+	second := b.Add()
+	*second = b.Ops[0]
+	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Set
+	rt.Do(b)
+	if len(m.Traffic().Called) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
+		t.Errorf("the first set was sent to %v after the second was stored: %+v", m.Traffic().Called, b.Results)
+	}
+}
+
+func newThreeNodeTopology(t *testing.T) *topology.Topology {
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	for id := range unkai.NodeID(2) {
 		var err error
@@ -48,19 +67,35 @@ func TestRetryDoesNotReorderWrites(t *testing.T) {
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
-	space := top.Space()
-	route := top.Route(space.Bucket(space.Hash([]byte("k"))))
-	m := peertest.New(peertest.Node{}, route.Members...)
+	return &top
+}
+
+// fallbackCoordinator finds that the replicas differ, and considers another node the coordinator.
+type fallbackCoordinator struct{}
+
+func (fallbackCoordinator) Do(b *unkai.Batch) {
+	for _, op := range b.Ops[len(b.Results):] {
+		r := unkai.Result{Status: unkai.OK}
+		if op.Kind == unkai.Get && !op.NoRedirect {
+			r = unkai.Result{Status: unkai.Failed, Err: coordinator.ErrNeedsCoordinator}
+		}
+		b.Results = append(b.Results, r)
+	}
+}
+
+// A read cannot be sent again after a later write of its key, so it must not be redirected.
+func TestReadBeforeWriteIsNotRedirected(t *testing.T) {
+	top := newThreeNodeTopology(t)
 	rt := router.New(router.Config{
-		Local: recoveringCoordinator{}, Self: route.Members[0], Network: m, Timeout: time.Second,
+		Local:    fallbackCoordinator{},
+		Self:     1,
 		Topology: func() *topology.View { return &top.View },
+		Network:  new(peertest.Network),
+		Timeout:  time.Minute,
 	})
-	b := newBatch(1)
-	second := b.Add()
-	*second = b.Ops[0]
-	b.Ops[0].Kind, b.Ops[1].Kind = unkai.Set, unkai.Set
-	rt.Do(b)
-	if len(m.Traffic().Called) > 0 || b.Results[1].Status != unkai.OK || b.Results[0].Status != unkai.Failed {
-		t.Errorf("the first set was sent to %v after the second was stored: %+v", m.Traffic().Called, b.Results)
+	b := newBatch(2)
+	b.Ops[1].Kind = unkai.Delete
+	if rt.Do(b); b.Results[0].Status != unkai.OK {
+		t.Errorf("got %+v", b.Results[0])
 	}
 }

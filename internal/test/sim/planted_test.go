@@ -43,11 +43,6 @@ var plantedBugs = []plantedBug{
 		"return c.cfg.Turns != nil &&",
 		"return !PLANTED && c.cfg.Turns != nil &&",
 	}}, plannedRun},
-	{"a write overtakes a redirected read of its key", 20, []edit{{
-		"internal/datapath/router/batch.go",
-		"ops[i].NoRedirect = ",
-		"ops[i].NoRedirect = !PLANTED && ",
-	}}, plannedRun},
 	{"a Redis command in doubt runs again", 20, []edit{{
 		"internal/server/redis/programs.go",
 		"	case res.Status == unkai.NotStored,",
