@@ -2,6 +2,7 @@ package register_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"unkai"
@@ -139,19 +140,13 @@ func TestNewKeysAreLinearizable(t *testing.T) {
 		bug     string
 		scripts []string
 		limits  limits
-		isLong  bool
 	}{
-		{"no ceiling", []string{"a", "a"}, limits{events: events{restarts: 1}}, false},
-		{"no ceiling", []string{"a", "a"}, limits{hasOffers: true, events: events{restarts: 1}}, false},
-		{"the proposer accepts first", []string{"a", "a"}, limits{hasOffers: true, tries: 1}, false},
-		{"", []string{"a", "a"}, limits{hasOffers: true, timeouts: 1, events: events{restarts: 1, epochs: 1}}, false},
-		{"", []string{"a", "d"}, limits{hasOffers: true, purges: 2, duplicates: 1, events: events{restarts: 1}}, false},
-		{"", []string{"a", "a"}, limits{hasOffers: true, tries: 1, events: events{restarts: 1, epochs: 1}}, true},
-		{"", []string{"ad", "a"}, limits{hasOffers: true, purges: 2, events: events{restarts: 1, installs: 1, epochs: 1}}, true},
+		{"no ceiling", []string{"a", "a"}, limits{events: events{restarts: 1}}},
+		{"no ceiling", []string{"a", "a"}, limits{hasOffers: true, events: events{restarts: 1}}},
+		{"the proposer accepts first", []string{"a", "a"}, limits{hasOffers: true, tries: 1}},
+		{"", []string{"a", "a"}, limits{hasOffers: true, timeouts: 1, events: events{restarts: 1, epochs: 1}}},
+		{"", []string{"a", "d"}, limits{hasOffers: true, purges: 2, duplicates: 1, events: events{restarts: 1}}},
 	} {
-		if c.isLong && !testenv.IsFull() && !*exhaustive {
-			continue
-		}
 		c.limits.isVolatile = true
 		x := explore(t, "", c.limits, c.scripts...)
 		t.Logf("%v %+v: %d states", c.scripts, c.limits, len(x.seen))
@@ -160,6 +155,25 @@ func TestNewKeysAreLinearizable(t *testing.T) {
 		}
 		if c.bug != "" && explore(t, c.bug, c.limits, c.scripts...).violation == "" {
 			t.Errorf("the planted bug %q was not found", c.bug)
+		}
+	}
+}
+
+// Retries, purges, repair and epochs together have too many states for an exhaustive search.
+//
+// The walks duplicate no request. A proposer treats the rejection of an epoch or an offer as final, which
+// holds only because the transport delivers a request at most once.
+func TestNewKeyWalks(t *testing.T) {
+	testenv.SkipIfReduced(t)
+	l := limits{lostResponses: 2, timeouts: 2, purges: 3, tries: 3, isVolatile: true, hasOffers: true}
+	x := &explorer{t: t, limits: l}
+	for seed := range uint64(10 * *walks) {
+		w := &model{events: events{restarts: 2, installs: 2, epochs: unkai.Epoch(seed % 3)}}
+		for i, script := range []string{"ada", "ar", "da"} {
+			w.procs = append(w.procs, process{p: register.Proposer{Seat: unkai.Seat(i + 1)}, script: script, letter: byte('A' + 10*i)})
+		}
+		if x.walk(w, l, rand.New(rand.NewPCG(seed, 0))); x.violation != "" {
+			t.Fatalf("walk %d: %s", seed, x.violation)
 		}
 	}
 }
