@@ -3,13 +3,10 @@
 package internal_test
 
 import (
-	"bufio"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -20,11 +17,35 @@ import (
 
 const module = "unkai"
 
-// packageRules is a row of the table in docs/internals/ARCHITECTURE.md.
-type packageRules struct {
-	mayImport      []string
-	ownedLibraries []string
+// libraryImporters maps each third-party library to the package that may import it. Its
+// subpackages may import the library too.
+var libraryImporters = map[string]string{
+	"github.com/spf13/cobra":                  "internal/cli",
+	"github.com/spf13/pflag":                  "internal/cli",
+	"github.com/pelletier/go-toml/v2":         "internal/cli",
+	"github.com/coreos/go-systemd":            "internal/cli",
+	"github.com/clipperhouse/displaywidth":    "internal/cli/render",
+	"github.com/gdamore/tcell/v3":             "internal/cli/top",
+	"github.com/zeebo/xxh3":                   "internal/core/ring",
+	"github.com/klauspost/compress":           "internal/replication/transfer",
+	"golang.org/x/crypto":                     "internal/security/auth",
+	"github.com/prometheus/client_golang":     "internal/server/admin",
+	"github.com/yuin/gopher-lua":              "internal/server/redis/script",
+	"github.com/cockroachdb/pebble/v2":        "internal/store/disk",
+	"pgregory.net/rapid":                      "internal/store/storetest",
+	"github.com/HdrHistogram/hdrhistogram-go": "internal/tools/bench",
+	"github.com/anishathalye/porcupine":       "internal/tools/check",
+	"go.etcd.io/etcd":                         "bench/internal/system",
+	"go.uber.org/zap":                         "bench/internal/system",
+	"github.com/nats-io/nats.go":              "bench/internal/system",
+	"github.com/redis/rueidis":                "bench/internal/system",
+	"github.com/bradfitz/gomemcache":          "bench/internal/system",
+	"github.com/redis/go-redis/v9":            "bench/locks",
+	"github.com/go-redsync/redsync/v4":        "bench/locks",
 }
+
+// sharedPackages are pure, and any layer may import them.
+var sharedPackages = []string{"internal/base/sliceutil", "internal/core/invariants"}
 
 // sharedLibraries lists extensions of the standard library, which any package outside core may
 // import.
@@ -34,27 +55,6 @@ var sharedLibraries = []string{"golang.org/x/sync", "golang.org/x/sys", "golang.
 var impureImports = []string{
 	"bufio", "context", "crypto/rand", "crypto/tls", "crypto/x509", "database", "io", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "time", "unsafe",
 	"golang.org/x", module + "/internal/base/wait",
-}
-
-func readTable(t *testing.T) map[string]packageRules {
-	t.Helper()
-	f, err := os.Open("../docs/internals/ARCHITECTURE.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	table := map[string]packageRules{}
-	for s := bufio.NewScanner(f); s.Scan(); {
-		cells := strings.Split(s.Text(), "|")
-		if len(cells) != 6 || !strings.HasPrefix(strings.TrimSpace(cells[1]), "`") {
-			continue
-		}
-		table[backquotedWords(cells[1])[0]] = packageRules{mayImport: backquotedWords(cells[3]), ownedLibraries: backquotedWords(cells[4])}
-	}
-	if len(table) == 0 {
-		t.Fatal("docs/internals/ARCHITECTURE.md has no table of packages")
-	}
-	return table
 }
 
 func backquotedWords(cell string) (out []string) {
@@ -126,33 +126,33 @@ func importPaths(s source) (out []string) {
 
 func isUnder(path, root string) bool { return path == root || strings.HasPrefix(path, root+"/") }
 
-func TestEveryPackageIsInTheTable(t *testing.T) {
-	table, seen := readTable(t), map[string]bool{}
+// readImports returns the imports of each package, without those of its tests.
+func readImports(t *testing.T) map[string][]string {
+	t.Helper()
+	imports := map[string][]string{}
 	for _, s := range readSources(t) {
-		if s.pkg == "internal" {
-			continue // this test
-		}
-		seen[s.pkg] = true
-		if _, ok := table[s.pkg]; !ok {
-			t.Errorf("%s: package %s is not in the table of docs/internals/ARCHITECTURE.md", s.path, s.pkg)
+		if !s.test {
+			imports[s.pkg] = append(imports[s.pkg], importPaths(s)...)
 		}
 	}
-	for pkg := range table {
-		if !seen[pkg] {
-			t.Errorf("docs/internals/ARCHITECTURE.md: package %s does not exist", pkg)
-		}
+	for pkg, paths := range imports {
+		slices.Sort(paths)
+		imports[pkg] = slices.Compact(paths)
 	}
+	return imports
 }
 
-// readLayers returns the row of each folder in the diagram, counted from 1 at the top.
+// readLayers returns the row of each folder in the table of layers. Lower layers have higher
+// numbers, and the root package is the lowest.
 func readLayers(t *testing.T) map[string]int {
 	t.Helper()
-	const folderColumns = 22
-	_, diagram, _ := strings.Cut(readText(t, "docs/internals/ARCHITECTURE.md"), "```layers\n")
-	diagram, _, _ = strings.Cut(diagram, "\n```")
-	rows := map[string]int{}
-	for i, line := range strings.Split(diagram, "\n") {
-		for folder := range strings.FieldsSeq(line[:min(len(line), folderColumns)]) {
+	_, section, _ := strings.Cut(readText(t, "docs/internals/ARCHITECTURE.md"), "## Layers\n\n")
+	table, _, _ := strings.Cut(section, "\n\n")
+	lines := strings.Split(table, "\n")
+	rows := map[string]int{"~": len(lines) + 1}
+	for i, line := range lines {
+		firstCell, _, _ := strings.Cut(line, " | ")
+		for _, folder := range backquotedWords(firstCell) {
 			rows[folder] = i + 1
 		}
 	}
@@ -166,91 +166,49 @@ func folderOf(pkg string) string {
 
 func TestFoldersImportOnlyDownwards(t *testing.T) {
 	rows := readLayers(t)
-	for pkg, rules := range readTable(t) {
+	for pkg, paths := range readImports(t) {
 		from := folderOf(pkg)
-		if slices.Contains([]string{"~", "bench", "cmd", "e2e", "test"}, from) {
+		if slices.Contains([]string{"bench", "cmd", "e2e", "test"}, from) {
 			continue
 		}
 		if rows[from] == 0 {
-			t.Errorf("the diagram in docs/internals/ARCHITECTURE.md lacks the folder %s", from)
+			t.Errorf("the layers in docs/internals/ARCHITECTURE.md lack the folder %s", from)
 		}
-		for _, path := range rules.mayImport {
-			if to := folderOf(path); to != from && rows[to] <= rows[from] {
-				t.Errorf("%s imports %s, but %s is not below %s in the diagram", pkg, path, to, from)
+		for _, path := range paths {
+			imported, inModule := strings.CutPrefix(path, module+"/")
+			if !inModule || slices.Contains(sharedPackages, imported) {
+				continue
+			}
+			if to := folderOf(imported); to != from && rows[to] <= rows[from] {
+				t.Errorf("%s imports %s, but %s is not a layer below %s", pkg, imported, to, from)
 			}
 		}
 	}
 }
 
-func TestImportsMatchTheTable(t *testing.T) {
-	table := readTable(t)
-	for _, s := range readSources(t) {
-		if s.test {
-			continue
-		}
-		for _, path := range importPaths(s) {
-			to, inModule := strings.CutPrefix(path, module+"/")
-			switch {
-			case path == module, to == "internal/base/sliceutil", to == "internal/base/wait", to == "internal/core/invariants":
-			case inModule:
-				if !slices.Contains(table[s.pkg].mayImport, to) {
-					t.Errorf("%s: %s may not import %s", s.path, s.pkg, to)
+func TestEachLibraryHasOneImporter(t *testing.T) {
+	used := map[string]bool{}
+	for pkg, paths := range readImports(t) {
+		for _, path := range paths {
+			host, _, _ := strings.Cut(path, "/")
+			if !strings.Contains(host, ".") {
+				continue
+			}
+			allowed := slices.ContainsFunc(sharedLibraries, func(lib string) bool { return isUnder(path, lib) })
+			for lib, importer := range libraryImporters {
+				if isUnder(path, lib) && isUnder(pkg, importer) {
+					allowed = true
+					used[lib] = true
 				}
-			case strings.Contains(strings.Split(path, "/")[0], "."):
-				checkLibrary(t, table, s, path)
+			}
+			if !allowed {
+				t.Errorf("%s may not import %s; see libraryImporters", pkg, path)
 			}
 		}
 	}
-}
-
-// A row that allows more than its package imports would hide a new dependency.
-func TestTableHasNoUnusedImports(t *testing.T) {
-	imports := map[string][]string{}
-	for _, s := range readSources(t) {
-		if !s.test {
-			imports[s.pkg] = append(imports[s.pkg], importPaths(s)...)
-		}
-	}
-	for pkg, rules := range readTable(t) {
-		for _, allowed := range rules.mayImport {
-			if !slices.Contains(imports[pkg], module+"/"+allowed) {
-				t.Errorf("docs/internals/ARCHITECTURE.md: %s does not import %s", pkg, allowed)
-			}
-		}
-		for _, lib := range rules.ownedLibraries {
-			if !slices.ContainsFunc(imports[pkg], func(path string) bool { return isUnder(path, lib) }) {
-				t.Errorf("docs/internals/ARCHITECTURE.md: %s does not import %s", pkg, lib)
-			}
-		}
-	}
-}
-
-// checkLibrary fails the test if s imports a library that its package does not own.
-func checkLibrary(t *testing.T, table map[string]packageRules, s source, path string) {
-	t.Helper()
-	for _, lib := range sharedLibraries {
-		if isUnder(path, lib) {
-			return
-		}
-	}
-	for _, lib := range table[s.pkg].ownedLibraries {
-		if isUnder(path, lib) {
-			return
-		}
-	}
-	t.Errorf("%s: %s may not import the library %s", s.path, s.pkg, path)
-}
-
-func TestEachLibraryHasOnePackage(t *testing.T) {
-	owner := map[string]string{}
-	table := readTable(t)
-	for _, pkg := range slices.Sorted(maps.Keys(table)) {
-		for _, lib := range table[pkg].ownedLibraries {
-			if other, ok := owner[lib]; !ok {
-				owner[lib] = pkg
-			} else if !isUnder(pkg, other) {
-				t.Errorf("library %s has two owners: %s and %s", lib, other, pkg)
-			}
+	for lib, importer := range libraryImporters {
+		if !used[lib] {
+			t.Errorf("%s does not import %s; remove it from libraryImporters", importer, lib)
 		}
 	}
 }
@@ -334,12 +292,7 @@ func TestNodeHasNoLargeTypes(t *testing.T) {
 }
 
 func TestLibrariesDoNotLinkTheInterpreter(t *testing.T) {
-	imports := map[string][]string{}
-	for _, s := range readSources(t) {
-		if !s.test {
-			imports[s.pkg] = append(imports[s.pkg], importPaths(s)...)
-		}
-	}
+	imports := readImports(t)
 	for root, want := range map[string]bool{"client": false, "embed": false, "embed/embedtest": false, "cmd/unkai": true} {
 		linked := []string{root}
 		for i := 0; i < len(linked); i++ {
