@@ -10,9 +10,9 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/wire"
 	"unkai/internal/node"
-	"unkai/internal/security/certs"
 	"unkai/internal/test/testenv"
 )
 
@@ -82,7 +82,7 @@ func TestPhrasesThatEarlierReleasesMatch(t *testing.T) {
 		{api.ErrConflict.Error() + ": ", "not now: ", ""},
 		{api.ErrTopologyChanged.Error(), "not now: ", "has changed"},
 		{api.ErrCleanupPending.Error(), "not now: ", "has yet to forget"},
-		{certs.TLSRequiredMessage, "", "this port speaks TLS: ask by https://"},
+		{errcode.TLSRequiredText, "", "this port speaks TLS: ask by https://"},
 		{wire.ErrMalformed.Error(), "", "a message between nodes is not well formed"},
 	} {
 		if !strings.HasPrefix(test.text, test.prefix) || !strings.Contains(test.text, test.phrase) {

@@ -11,11 +11,11 @@ import (
 	"regexp"
 	"time"
 
-	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 	"unkai/internal/tools/restore"
 
 	"github.com/spf13/cobra"
@@ -219,7 +219,7 @@ func formatBackupProgress(r *backup.Updater, took time.Duration) string {
 // newBackupSource returns a backup source that uses the node of client and the nodes that it knows.
 func newBackupSource(ctx context.Context, client adminclient.Client, throttle int64) (*backup.Source, error) {
 	all, _, err := client.Nodes(ctx)
-	if code := api.CodeOf(err); code == api.CodePermissionDenied || code == api.CodeUnauthenticated {
+	if code := errcode.Of(err); code == errcode.PermissionDenied || code == errcode.Unauthenticated {
 		// Request the keys too. That denial names the permission that the command needs, and is audited.
 		body, denial := client.OpenBackup(ctx, &backup.Request{})
 		if denial != nil {

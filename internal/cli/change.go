@@ -14,6 +14,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/cli/render"
+	"unkai/internal/core/errcode"
 )
 
 // changeSpec defines a command that changes the cluster, and its 'unkai plan' subcommand.
@@ -216,7 +217,7 @@ func (s *jobStarter) run(ctx context.Context, req api.JobRequest) error {
 			isNoOp = p.NoOpReason != ""
 			break
 		}
-		if !s.yes || attempt == maxStartAttempts || api.CodeOf(err) != api.CodeTopologyChanged {
+		if !s.yes || attempt == maxStartAttempts || errcode.Of(err) != errcode.TopologyChanged {
 			return err
 		}
 	}
@@ -246,7 +247,7 @@ const cleanupTimeout = 30 * time.Second
 func sendAfterCleanup[T any](ctx context.Context, send func(context.Context, api.JobRequest) (T, []byte, error), req api.JobRequest) (T, error) {
 	for start := time.Now(); ; {
 		response, _, err := send(ctx, req)
-		if api.CodeOf(err) != api.CodeCleanupPending || time.Since(start) > cleanupTimeout || wait.Sleep(ctx, retryInterval) != nil {
+		if errcode.Of(err) != errcode.CleanupPending || time.Since(start) > cleanupTimeout || wait.Sleep(ctx, retryInterval) != nil {
 			return response, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 
 	"github.com/spf13/cobra"
@@ -213,7 +214,7 @@ func changeNamespace(ctx context.Context, app *app, opts *clientOptions, req *ap
 	ctx, cancel := context.WithTimeout(ctx, adminclient.NamespaceChangeTimeout)
 	defer cancel()
 	all, body, err := opts.client.ChangeNamespace(ctx, *req)
-	if err != nil && req.HasSettings() && strings.Contains(err.Error(), "json: unknown field") { // The node runs an earlier release.
+	if req.HasSettings() && errcode.IsUnknownField(err) {
 		return conflictError{topology.ErrSettingsUnsupported}
 	}
 	if err != nil {

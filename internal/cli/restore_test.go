@@ -14,6 +14,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 	"unkai/internal/gateway"
 	"unkai/internal/node"
 	"unkai/internal/tools/restore"
@@ -180,7 +181,7 @@ func TestRestoreSettings(t *testing.T) {
 	t.Run("hashes are private", func(t *testing.T) {
 		runExpecting(t, exitFailed, "backup", filepath.Join(t.TempDir(), "backup"), httpFlag(source), reader)
 		_, raw, err := clientOf(source).WithLogin(&adminclient.Login{Name: "reader", Password: "secret3"}).ExportUsers(t.Context())
-		if api.CodeOf(err) != api.CodePermissionDenied {
+		if errcode.Of(err) != errcode.PermissionDenied {
 			t.Errorf("%s %v", raw, err)
 		}
 		if text := runExpecting(t, exitOK, "user", "list", "--json", httpFlag(source), ops); strings.Contains(text, "$2a$") {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/node"
 	"unkai/internal/test/testenv"
 )
@@ -140,7 +141,7 @@ func startJob(t *testing.T, n *node.Node, kind string, names ...string) (api.Pla
 		if code == http.StatusOK {
 			return p, j
 		}
-		isTemporary := strings.Contains(text, string(api.CodeTopologyChanged)) || strings.Contains(text, string(api.CodeCleanupPending))
+		isTemporary := strings.Contains(text, string(errcode.TopologyChanged)) || strings.Contains(text, string(errcode.CleanupPending))
 		if !isTemporary || time.Now().After(until) {
 			t.Fatalf("%s %v: %d %s", kind, names, code, text)
 		}

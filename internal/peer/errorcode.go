@@ -1,8 +1,9 @@
 package peer
 
 import (
-	"errors"
 	"strings"
+
+	"unkai/internal/core/errcode"
 )
 
 // A rejection carries the code of its error as a suffix, which earlier releases treat as text.
@@ -14,24 +15,23 @@ const (
 // RejectError is like Reject, and also sends the error's code if it has one.
 func (req *Request) RejectError(err error) {
 	reason := err.Error()
-	var coded interface{ ErrorCode() string }
-	if errors.As(err, &coded) && coded.ErrorCode() != "" {
-		reason += codeOpen + coded.ErrorCode() + codeClose
+	if code := errcode.Of(err); code != "" {
+		reason += codeOpen + string(code) + codeClose
 	}
 	req.Reject(reason)
 }
 
-func decodeRejection(rejection string) (text, code string) {
+func decodeRejection(rejection string) (text string, code errcode.Code) {
 	rest, closed := strings.CutSuffix(rejection, codeClose)
 	i := strings.LastIndex(rest, codeOpen)
 	if !closed || i < 0 {
-		return rejection, ""
+		return rejection, errcode.InferFromPeer(rejection)
 	}
-	return rest[:i], rest[i+len(codeOpen):]
+	return rest[:i], errcode.Code(rest[i+len(codeOpen):])
 }
 
 // ErrorCode returns the code that the error had on the other node, or "" if it had none.
-func (e *RemoteError) ErrorCode() string {
+func (e *RemoteError) ErrorCode() errcode.Code {
 	_, code := decodeRejection(e.Text)
 	return code
 }

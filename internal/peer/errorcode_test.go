@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/errcode"
 	corewire "unkai/internal/core/wire"
 )
 
@@ -26,13 +27,13 @@ func forward(err error) *RemoteError {
 
 func TestErrorCodeSurvivesForwarding(t *testing.T) {
 	got := forward(fmt.Errorf("node 2: %w", forward(corewire.ErrMalformed)))
-	if got.ErrorCode() != "malformed_message" || !corewire.Is(got, corewire.ErrMalformed) || strings.Contains(got.Error(), codeOpen) {
+	if got.ErrorCode() != "malformed_message" || strings.Contains(got.Error(), codeOpen) {
 		t.Errorf("code %q, text %q", got.ErrorCode(), got)
 	}
-	if got := forward(errors.New("plain [text]")); got.ErrorCode() != "" || corewire.Is(got, corewire.ErrMalformed) || !strings.HasSuffix(got.Error(), "plain [text]") {
+	if got := forward(errors.New("plain [text]")); got.ErrorCode() != "" || !strings.HasSuffix(got.Error(), "plain [text]") {
 		t.Errorf("code %q, text %q", got.ErrorCode(), got)
 	}
-	if old := (&RemoteError{"a message between nodes is not well formed"}); !corewire.Is(old, corewire.ErrMalformed) {
+	if old := (&RemoteError{"a message between nodes is not well formed"}); errcode.Of(old) != errcode.MalformedMessage {
 		t.Error("the rejection from an earlier release is not recognized")
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/errcode"
 )
 
 // Location identifies where a key's record is stored.
@@ -37,7 +38,7 @@ type DiskMeter interface {
 var (
 	// ErrCorrupt means that a record's checksum or format is wrong. The caller must treat the
 	// record as unknown, not as absent.
-	ErrCorrupt = errors.New("record is corrupt")
+	ErrCorrupt = errcode.New(errcode.Corrupt, "record is corrupt")
 	// ErrConflict means that the record does not have the ballot and promise that the write
 	// expected.
 	ErrConflict = errors.New("record was changed concurrently")
@@ -45,7 +46,7 @@ var (
 	ErrInvalidRecord = errors.New("invalid record")
 	// ErrFull means that the write would grow the store beyond its limit. Reads and tombstones
 	// still work. Other writes resume once space is free.
-	ErrFull = errors.New("store is full")
+	ErrFull = errcode.New(errcode.StoreFull, "store is full")
 	// ErrBusy means that too many writes are waiting to become durable. The write was not applied.
 	ErrBusy = errors.New("store is overloaded")
 	// ErrClosed means that the engine was closed.

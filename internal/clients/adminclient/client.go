@@ -17,6 +17,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/clients/netclient"
+	"unkai/internal/core/errcode"
 	"unkai/internal/security/certs"
 )
 
@@ -83,7 +84,7 @@ func (c Client) TLSConfig(always bool) (*tls.Config, error) {
 // Response is an HTTP response with any status.
 type Response struct {
 	Status int
-	Code   api.Code // of an error; inferred where the CLI needs it and an earlier release sent none
+	Code   errcode.Code // of an error; inferred where the CLI needs it and an earlier release sent none
 	Body   []byte
 }
 
@@ -91,7 +92,7 @@ type Response struct {
 func (c Client) fetch(ctx context.Context, method, path string, body []byte) (Response, error) {
 	r, err := c.fetchOnce(ctx, method, path, body)
 	if err == nil && r.Status == http.StatusNotFound && c.isGateway(ctx) {
-		return Response{}, api.WithCode(api.CodeRouteNotFound, fmt.Errorf("%s is a gateway, but this command needs a node: pass a node's HTTP address with --http", c.Address))
+		return Response{}, errcode.Wrap(errcode.RouteNotFound, fmt.Errorf("%s is a gateway, but this command needs a node: pass a node's HTTP address with --http", c.Address))
 	}
 	return r, err
 }
@@ -116,14 +117,10 @@ func (c Client) fetchOnce(ctx context.Context, method, path string, body []byte)
 	if err != nil {
 		return Response{}, explainRequestError(c.Address, err)
 	}
-	switch {
-	case r.Code != "":
-	case r.Status == http.StatusConflict:
-		r.Code = api.InferConflictCode(string(r.Body))
-	case r.Status == http.StatusBadRequest && resp.TLS == nil && strings.Contains(string(r.Body), certs.TLSRequiredMessage):
-		r.Code = api.CodeTLSRequired
+	if r.Code == "" && r.Status != http.StatusOK {
+		r.Code = errcode.InferFromHTTP(r.Status, string(r.Body))
 	}
-	if r.Code == api.CodeTLSRequired {
+	if r.Code == errcode.TLSRequired {
 		return Response{}, c.tlsRequiredError()
 	}
 	return r, nil
@@ -193,7 +190,7 @@ func (c Client) sendWithHeader(ctx context.Context, method, path string, body []
 func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
 func readResponse(resp *http.Response) (r Response, err error) {
-	r = Response{Status: resp.StatusCode, Code: api.Code(resp.Header.Get(api.CodeHeader))}
+	r = Response{Status: resp.StatusCode, Code: errcode.Code(resp.Header.Get(api.CodeHeader))}
 	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
 	if err == nil && len(r.Body) > maxResponseSize {
 		err = fmt.Errorf("the response is longer than %d bytes", maxResponseSize)
@@ -222,7 +219,7 @@ func post[T, Request any](ctx context.Context, c Client, path string, request Re
 		return v, nil, err
 	}
 	reason := func(prefix error) error {
-		return api.WithCode(r.Code, errors.New(strings.TrimPrefix(strings.TrimSpace(string(r.Body)), prefix.Error()+": ")))
+		return errcode.New(r.Code, strings.TrimPrefix(strings.TrimSpace(string(r.Body)), prefix.Error()+": "))
 	}
 	switch r.Status {
 	case http.StatusBadRequest:

@@ -11,19 +11,20 @@ import (
 	"testing/synctest"
 
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 func TestPostPrefersCodesToPhrases(t *testing.T) {
 	for _, test := range []struct {
 		header, text string
-		want         api.Code
+		want         errcode.Code
 	}{
-		{"topology_changed", "any wording", api.CodeTopologyChanged},
-		{"cleanup_pending", "any wording", api.CodeCleanupPending},
-		{"conflict", `zone "has changed" is unknown`, api.CodeConflict},
-		{"", "not now: the cluster has changed since the plan was made", api.CodeTopologyChanged},
-		{"", "not now: a node has yet to forget what it held", api.CodeCleanupPending},
-		{"", "not now: job 3 is running", api.CodeConflict},
+		{"topology_changed", "any wording", errcode.TopologyChanged},
+		{"cleanup_pending", "any wording", errcode.CleanupPending},
+		{"conflict", `zone "has changed" is unknown`, errcode.Conflict},
+		{"", "not now: the cluster has changed since the plan was made", errcode.TopologyChanged},
+		{"", "not now: a node has yet to forget what it held", errcode.CleanupPending},
+		{"", "not now: job 3 is running", errcode.Conflict},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(api.CodeHeader, test.header)
@@ -31,8 +32,8 @@ func TestPostPrefersCodesToPhrases(t *testing.T) {
 		}))
 		_, _, err := Client{Address: node.URL}.StartJob(t.Context(), api.JobRequest{})
 		node.Close()
-		if api.CodeOf(err) != test.want || !errors.As(err, new(ConflictError)) {
-			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, api.CodeOf(err), err, test.want)
+		if errcode.Of(err) != test.want || !errors.As(err, new(ConflictError)) {
+			t.Errorf("%q, %q: code %q of %v, want %q", test.header, test.text, errcode.Of(err), err, test.want)
 		}
 	}
 }

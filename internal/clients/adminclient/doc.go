@@ -6,6 +6,6 @@
 // The deadline of the context limits a request. Without one, ReadTimeout or ChangeTimeout applies.
 // Client never retries. Failover and Poll follow a long operation while nodes fail.
 //
-// Errors tell the operator what to check, and name the flags of the CLI. api.CodeOf returns the code
+// Errors tell the operator what to check, and name the flags of the CLI. errcode.Of returns the code
 // of an error response.
 package adminclient

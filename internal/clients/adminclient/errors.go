@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/security/certs"
 )
 
@@ -44,7 +44,7 @@ func explainStatus(address string, r Response) error {
 	default:
 		err = fmt.Errorf("the node at %s returned %d %s: %s", address, r.Status, http.StatusText(r.Status), message)
 	}
-	return api.WithCode(r.Code, err)
+	return errcode.Wrap(r.Code, err)
 }
 
 // stripURL unwraps a url.Error, because its text repeats the address.

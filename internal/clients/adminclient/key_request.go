@@ -1,6 +1,7 @@
 package adminclient
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,7 +15,7 @@ import (
 	"sync/atomic"
 
 	"unkai/internal/api"
-	"unkai/internal/security/certs"
+	"unkai/internal/core/errcode"
 )
 
 // Outcomes of a failed request for a key. A write that returns any error other than ErrInDoubt has
@@ -131,7 +132,7 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 		return Response{}, nil, fmt.Errorf("%w: %w", temporary, err)
 	}
 	defer resp.Body.Close()
-	r := Response{Status: resp.StatusCode, Code: api.Code(resp.Header.Get(api.CodeHeader))}
+	r := Response{Status: resp.StatusCode, Code: errcode.Code(resp.Header.Get(api.CodeHeader))}
 	r.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxKeyResponseSize+1))
 	switch {
 	case isWrite && (r.Status == http.StatusNoContent || r.Status == http.StatusCreated):
@@ -150,12 +151,12 @@ func (c Client) requestKey(ctx context.Context, method, key string, body []byte,
 func (c Client) explainKeyStatus(r Response, isWrite bool, temporary error) error {
 	message := strings.TrimSpace(string(r.Body))
 	switch {
-	case r.Code == api.CodeKeyNotFound,
+	case r.Code == errcode.KeyNotFound,
 		strings.HasSuffix(message, "no such key") && (r.Status == http.StatusNotFound || r.Status == http.StatusPreconditionFailed):
 		return ErrKeyNotFound
 	case r.Status == http.StatusPreconditionFailed:
 		return ErrCompareFailed
-	case r.Status == http.StatusBadRequest && strings.Contains(message, certs.TLSRequiredMessage):
+	case cmp.Or(r.Code, errcode.InferFromHTTP(r.Status, message)) == errcode.TLSRequired:
 		return c.tlsRequiredError()
 	case r.Status == http.StatusBadRequest:
 		return InvalidError{errors.New(message)}

@@ -10,6 +10,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/backup"
 	"unkai/internal/base/sliceutil"
+	"unkai/internal/core/errcode"
 )
 
 const usersPath = "/v1/users"
@@ -218,7 +219,7 @@ func (c Client) OpenBackup(ctx context.Context, req *backup.Request) (io.ReadClo
 	if err != nil {
 		return nil, explainRequestError(c.Address, err)
 	}
-	err = explainStatus(c.Address, Response{resp.StatusCode, api.Code(resp.Header.Get(api.CodeHeader)), reason})
+	err = explainStatus(c.Address, Response{resp.StatusCode, errcode.Code(resp.Header.Get(api.CodeHeader)), reason})
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden: // every node would respond the same
 		err = backup.PermanentError{Err: err}

@@ -1,22 +1,16 @@
 package jobs
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 )
 
 const forceHint = "use --force to proceed anyway"
-
-// forceRequiredError rejects a harmful change that was requested without --force.
-type forceRequiredError struct{ error }
-
-// Is makes the error match api.ErrConflict.
-func (forceRequiredError) Is(target error) bool { return target == api.ErrConflict }
 
 // checkForceRequired rejects a change that is probably a mistake, unless req.Force is set.
 func checkForceRequired(t *topology.Topology, c topology.Change, req api.JobRequest, loads []topology.NodeLoad) error {
@@ -31,7 +25,7 @@ func checkForceRequired(t *topology.Topology, c topology.Change, req api.JobRequ
 	if req.Force || len(reasons) == 0 {
 		return nil
 	}
-	return forceRequiredError{errors.New(strings.Join(reasons, "\n"))}
+	return errcode.New(errcode.Conflict, strings.Join(reasons, "\n"))
 }
 
 // blockingWarnings returns the reasons why p runs only with --force.

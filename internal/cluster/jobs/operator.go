@@ -9,6 +9,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 )
 
@@ -104,7 +105,7 @@ func classifyError(err error, conflicts ...error) error {
 func classifyJobError(top *topology.Topology, err error) error {
 	switch j := top.Job; {
 	case errors.Is(err, topology.ErrJobRunning), errors.Is(err, topology.ErrMigrating) && j != nil:
-		return api.WithCode(api.CodeJobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
+		return errcode.Wrap(errcode.JobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
 	case errors.Is(err, topology.ErrDeletePending):
 		return api.ErrCleanupPending
 	}

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/wire"
+	"unkai/internal/core/errcode"
 	"unkai/internal/peer"
 )
 
 const flushTimeout = 12 * time.Second
 
 // ErrFlushDisabled is a node's rejection of a flush because of its configuration.
-var ErrFlushDisabled error = wire.Error{Code: "flush_disabled", Text: "flush_all is disabled on this node"}
+var ErrFlushDisabled = errcode.New(errcode.FlushDisabled, errcode.FlushDisabledText)
 
 // ErrNotSent means that no node accepted the flush.
 var ErrNotSent = errors.New("could not send the flush to any node")
@@ -49,7 +49,7 @@ func (f Flusher) send(req request) error {
 		if err == nil || peer.MayHaveExecuted(err) {
 			return err
 		}
-		if wire.Is(err, ErrFlushDisabled) {
+		if errcode.Of(err) == errcode.FlushDisabled {
 			err = ErrFlushDisabled
 		}
 		errs = append(errs, err)

@@ -2,7 +2,14 @@
 // little-endian. Reader checks every length against the input.
 package wire
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"unkai/internal/core/errcode"
+)
+
+// ErrMalformed means that a message is truncated, too long, or has an invalid field.
+var ErrMalformed = errcode.New(errcode.MalformedMessage, errcode.MalformedMessageText)
 
 // Reader decodes a message. After a failure all reads return zero values, so callers can check once
 // at the end. Returned slices alias the message.

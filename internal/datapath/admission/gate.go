@@ -19,17 +19,17 @@ package admission
 
 import (
 	"cmp"
-	"errors"
 	"sync/atomic"
 	"time"
 
 	"unkai"
 	"unkai/internal/base/atomicutil"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/overload"
 )
 
 // ErrOverloaded is the error of a rejected operation, and of a read for which HoldValue fails.
-var ErrOverloaded = errors.New("overloaded: too many operations at once; try again later")
+var ErrOverloaded = errcode.New(errcode.Overloaded, errcode.OverloadedText)
 
 // Config configures a Gate. The zero value is valid.
 type Config struct {

@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
 	"unkai/internal/core/topology"
@@ -79,15 +80,15 @@ type Config struct {
 
 // ErrNotReplica means that this node does not store the key's bucket. The operation was not
 // attempted.
-var ErrNotReplica = errors.New("this node is not a replica of the key")
+var ErrNotReplica = errcode.New(errcode.NotReplica, "this node is not a replica of the key")
 
 // ErrNeedsCoordinator means that the replicas of a key differ and that another node, the key's
 // coordinator, must resolve them. Only plain reads return it. Nothing was applied.
-var ErrNeedsCoordinator = errors.New("the key is being changed; the read must go to its coordinator")
+var ErrNeedsCoordinator = errcode.New(errcode.NeedsCoordinator, "the key is being changed; the read must go to its coordinator")
 
 // ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may
 // reach more. Nothing was applied, unless the status is InDoubt.
-var ErrTooFewReplicas = errors.New("too few replicas of the key are reachable")
+var ErrTooFewReplicas = errcode.New(errcode.TooFewReplicas, "too few replicas of the key are reachable")
 
 var processStart = time.Now()
 
@@ -96,7 +97,7 @@ func Uptime() time.Duration { return time.Since(processStart) }
 
 // ErrRequestExpired means that a write request is so old that its sender may have retried it on
 // another node. Nothing was applied.
-var ErrRequestExpired = errors.New("the request expired before it was applied")
+var ErrRequestExpired = errcode.New(errcode.RequestExpired, "the request expired before it was applied")
 
 // Reasons for which an operation fails.
 var (
@@ -382,20 +383,14 @@ func failureResult(call *replica.Call) unkai.Result {
 	}
 }
 
-type tooFewReplicasError struct{ error }
-
-func (e tooFewReplicasError) Unwrap() error { return e.error }
-
 // WrapTooFewReplicas makes err match ErrTooFewReplicas.
-func WrapTooFewReplicas(err error) error { return tooFewReplicasError{err} }
-
-func (e tooFewReplicasError) Is(target error) bool { return target == ErrTooFewReplicas }
+func WrapTooFewReplicas(err error) error { return errcode.Wrap(errcode.TooFewReplicas, err) }
 
 func (q *quorumCall) quorumError() error {
 	required := max(q.route.Write.Current.Required, q.minReplicas)
 	switch {
 	case q.err == nil && q.isAcceptImpossible(q.fenced):
-		return tooFewReplicasError{errFenced}
+		return WrapTooFewReplicas(errFenced)
 	case q.err == nil:
 		return errContended
 	}
@@ -403,5 +398,5 @@ func (q *quorumCall) quorumError() error {
 	if errors.Is(q.err, store.ErrFull) {
 		return err
 	}
-	return tooFewReplicasError{err}
+	return WrapTooFewReplicas(err)
 }

@@ -1,9 +1,8 @@
 package coordinator
 
 import (
-	"errors"
-
 	"unkai"
+	"unkai/internal/core/errcode"
 	"unkai/internal/datapath/replica"
 )
 
@@ -14,7 +13,7 @@ import (
 // ErrDeferred means that a value did not fit into the quotas of its batch. Result.Size is the size
 // of the value, or 0 if it is unknown. The router repeats the read with a larger quota, so clients
 // never see this error.
-var ErrDeferred = errors.New("value exceeds the read quota")
+var ErrDeferred = errcode.New(errcode.Deferred, "value exceeds the read quota")
 
 // DeferredResult returns the result of a read whose value of the given size was not returned.
 func DeferredResult(size int) unkai.Result {

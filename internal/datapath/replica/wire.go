@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"unkai"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/register"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
@@ -295,9 +296,9 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 		text := r.Rest()
 		switch {
 		case flags&flagFull != 0:
-			c.Err = remoteFullError(text)
+			c.Err = RemoteFullError(text)
 		case flags&flagCorrupt != 0:
-			c.Err = remoteCorruptError(text)
+			c.Err = errcode.New(errcode.Corrupt, string(text))
 		case flags&flagValueOf != 0:
 			c.Err = ErrValueMissing
 		default:
@@ -353,20 +354,15 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	return nil
 }
 
-type remoteCorruptError string
+// RemoteFullError is the store.ErrFull of another node.
+type RemoteFullError string
 
-func (e remoteCorruptError) Error() string { return string(e) }
+func (e RemoteFullError) Error() string { return string(e) }
 
-func (e remoteCorruptError) Is(target error) bool { return target == store.ErrCorrupt }
-
-type remoteFullError string
-
-func (e remoteFullError) Error() string { return string(e) }
-
-func (e remoteFullError) Is(target error) bool { return target == store.ErrFull }
+func (RemoteFullError) Unwrap() error { return store.ErrFull }
 
 // MemcacheText returns the error text that memcached clients expect.
-func (e remoteFullError) MemcacheText() string { return "out of memory storing object" }
+func (e RemoteFullError) MemcacheText() string { return "out of memory storing object" }
 
 func appendWatermark(dst []byte, w unkai.Watermark) []byte {
 	return wire.AppendU64(dst, uint64(unkai.MakeBallot(w.Counter, w.Seat)))

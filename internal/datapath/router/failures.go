@@ -2,13 +2,12 @@ package router
 
 import (
 	"errors"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/slowness"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/store"
 )
 
@@ -38,10 +37,7 @@ func (h *failureHistory) recordResults(results []unkai.Result) {
 	}
 }
 
-// isOverload compares texts, because the error may come from another node.
-func isOverload(err error) bool {
-	return strings.HasSuffix(err.Error(), admission.ErrOverloaded.Error())
-}
+func isOverload(err error) bool { return errcode.Of(err) == errcode.Overloaded }
 
 func (h *failureHistory) isFailing() bool {
 	now, failed := currentFailureSlot(), 0

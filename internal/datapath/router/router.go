@@ -129,7 +129,7 @@ func (r *Router) admitBatch(b *unkai.Batch) {
 
 func areRejectedRemotely(results []unkai.Result) bool {
 	for i := range results {
-		if res := &results[i]; res.Status != unkai.Failed || res.Err == nil || !isOverload(res.Err) || errors.Is(res.Err, admission.ErrOverloaded) {
+		if res := &results[i]; res.Status != unkai.Failed || res.Err == nil || !isOverload(res.Err) || res.Err == admission.ErrOverloaded { //nolint:errorlint // Only a local rejection is identical
 			return false
 		}
 	}

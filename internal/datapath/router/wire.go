@@ -6,7 +6,9 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -177,7 +179,22 @@ const (
 	flagSlowLogged
 	flagDeferred   // Only for an operation with flagQuota
 	flagKnownValue // Only for an operation with flagKnownVersion
+	flagOverloaded // Releases before 0.6.0 ignore it
 )
+
+// errorFlags lists the errors whose codes a result carries.
+var errorFlags = [...]struct {
+	flag uint64
+	err  error
+}{
+	{flagFull, store.ErrFull},
+	{flagNotReplica, coordinator.ErrNotReplica},
+	{flagNeedsCoordinator, coordinator.ErrNeedsCoordinator},
+	{flagTooFewReplicas, coordinator.ErrTooFewReplicas},
+	{flagExpired, coordinator.ErrRequestExpired},
+	{flagDeferred, coordinator.ErrDeferred},
+	{flagOverloaded, admission.ErrOverloaded},
+}
 
 // maxErrorText limits the error text in a result, in bytes.
 const maxErrorText = 200
@@ -189,9 +206,9 @@ func appendResult(dst []byte, res *unkai.Result, ts timestamp) []byte {
 		flagIf(res.Flushed, flagFlushed) | flagIf(len(res.Siblings) > 0, flagHasSiblings) | flagIf(ts != 0, flagTimestamp) | flagIf(res.Noted, flagSlowLogged) |
 		flagIf(res.HasKnownValue, flagKnownValue)
 	if res.Err != nil {
-		flags |= flagIf(errors.Is(res.Err, store.ErrFull), flagFull) | flagIf(errors.Is(res.Err, coordinator.ErrNotReplica), flagNotReplica) |
-			flagIf(errors.Is(res.Err, coordinator.ErrNeedsCoordinator), flagNeedsCoordinator) | flagIf(errors.Is(res.Err, coordinator.ErrTooFewReplicas), flagTooFewReplicas) |
-			flagIf(errors.Is(res.Err, coordinator.ErrRequestExpired), flagExpired) | flagIf(errors.Is(res.Err, coordinator.ErrDeferred), flagDeferred)
+		for _, e := range errorFlags {
+			flags |= flagIf(errors.Is(res.Err, e.err), e.flag)
+		}
 	}
 	dst = append(dst, byte(res.Status))
 	dst = binary.AppendUvarint(dst, flags)
@@ -244,10 +261,7 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	res.Status = unkai.Status(r.U8())
 	flags := r.Uvarint()
 	if flags&flagError != 0 {
-		e := remoteError{string(r.Bytes()), flags}
-		if res.Err = e; flags&flagFull != 0 {
-			res.Err = remoteFullError{e}
-		}
+		res.Err = decodeError(string(r.Bytes()), flags)
 	}
 	res.Item.Value = r.Bytes()
 	res.Item.CAS, res.Item.Flags, res.Size = r.Uvarint(), uint32(r.Uvarint()), int(r.Uvarint())
@@ -271,33 +285,15 @@ func readResult(r *wire.Reader, res *unkai.Result) (ts timestamp) {
 	return ts
 }
 
-type remoteError struct {
-	text  string
-	flags uint64
-}
-
-func (e remoteError) Error() string { return e.text }
-
-// Is matches the sentinel errors that the flags encode.
-func (e remoteError) Is(target error) bool {
-	switch target {
-	case store.ErrFull:
-		return e.flags&flagFull != 0
-	case coordinator.ErrNotReplica:
-		return e.flags&flagNotReplica != 0
-	case coordinator.ErrNeedsCoordinator:
-		return e.flags&flagNeedsCoordinator != 0
-	case coordinator.ErrTooFewReplicas:
-		return e.flags&flagTooFewReplicas != 0
-	case coordinator.ErrRequestExpired:
-		return e.flags&flagExpired != 0
-	case coordinator.ErrDeferred:
-		return e.flags&flagDeferred != 0
+func decodeError(text string, flags uint64) error {
+	err := errcode.New(errcode.InferFromPeer(text), text)
+	if flags&flagFull != 0 {
+		err = replica.RemoteFullError(text)
 	}
-	return false
+	for _, e := range errorFlags {
+		if flags&e.flag != 0 {
+			err = errcode.Wrap(errcode.Of(e.err), err)
+		}
+	}
+	return err
 }
-
-type remoteFullError struct{ remoteError }
-
-// MemcacheText returns the error text that memcached clients expect.
-func (remoteFullError) MemcacheText() string { return "out of memory storing object" }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/core/errcode"
 	"unkai/internal/store"
 )
 
@@ -33,5 +34,14 @@ func TestWireFormatIsStable(t *testing.T) {
 		if got := hex.EncodeToString(appendResult(nil, &test.res, 0)); got != test.want {
 			t.Errorf("result: got %s, want %s", got, test.want)
 		}
+	}
+}
+
+func TestOverloadIsRecognizedByFlagOrEarlierText(t *testing.T) {
+	if !isOverload(decodeError("another text", flagError|flagOverloaded)) {
+		t.Error("the flag is not recognized")
+	}
+	if !isOverload(decodeError(errcode.OverloadedText, flagError)) {
+		t.Error("the text of an earlier release is not recognized")
 	}
 }

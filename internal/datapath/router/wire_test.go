@@ -7,6 +7,7 @@ import (
 
 	"unkai"
 	"unkai/internal/core/wire"
+	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/store"
 )
@@ -83,12 +84,12 @@ func TestResultRoundTrip(t *testing.T) {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
 	}
-	for _, err := range []error{errors.New("no"), store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas} {
+	for _, err := range []error{errors.New("no"), store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas, admission.ErrOverloaded} {
 		sent := unkai.Result{Status: unkai.Failed, Err: err}
 		r := wire.NewReader(appendResult(nil, &sent, 0))
 		var got unkai.Result
 		readResult(r, &got)
-		for _, target := range []error{store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas} {
+		for _, target := range []error{store.ErrFull, coordinator.ErrNotReplica, coordinator.ErrNeedsCoordinator, coordinator.ErrTooFewReplicas, admission.ErrOverloaded} {
 			if errors.Is(got.Err, target) != errors.Is(err, target) {
 				t.Errorf("%v became %v", err, got.Err)
 			}

@@ -2,7 +2,6 @@ package listing_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -16,8 +15,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
-	"unkai/internal/core/wire"
+	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
@@ -449,7 +449,7 @@ func TestListWithOldReleaseNodes(t *testing.T) {
 	oldNodes, send := 0, w.Nodes[0].Send
 	w.Nodes[0].Send = func(ctx context.Context, to unkai.NodeID, q []byte) ([]byte, error) {
 		if bucketrpc.Kind(q[0]) >= bucketrpc.MsgListKeys && int(to) > 3-oldNodes {
-			return nil, errors.New("refused: " + wire.ErrMalformed.Error())
+			return nil, &peer.RemoteError{Text: errcode.MalformedMessageText}
 		}
 		return send(ctx, to, q)
 	}

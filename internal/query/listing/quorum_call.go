@@ -10,6 +10,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/distance"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
 	"unkai/internal/core/wire"
@@ -162,7 +163,7 @@ func (p *quorumCall) callReplica(ctx context.Context, id unkai.NodeID, values bo
 	q := append(bucketrpc.NewRequest(p.kind, p.bucket, p.route.Epoch), p.body(values)...)
 	reply, err := p.callNode(ctx, id, q)
 	if err != nil {
-		if wire.Is(err, wire.ErrMalformed) {
+		if errcode.Of(err) == errcode.MalformedMessage {
 			err = errOldRelease
 		}
 		return nil, err

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"unkai/internal/base/loglimit"
+	"unkai/internal/core/errcode"
 )
 
 // handshakeTimeout is generous because a machine may be busy, and because MaxHandshakes already
@@ -182,11 +183,7 @@ const recordHandshake = 0x16
 // httpPrefixes are the first five bytes of plaintext HTTP requests.
 var httpPrefixes = []string{"GET /", "HEAD ", "POST ", "PUT /", "DELET"}
 
-// TLSRequiredMessage is the response to plain HTTP on a TLS port. It must not change: the CLI of
-// releases up to 24ab650 looks for it.
-const TLSRequiredMessage = "this port speaks TLS: ask by https://"
-
-const tlsRequiredResponse = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\n" + TLSRequiredMessage + "\n"
+const tlsRequiredResponse = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nUnkai-Error: tls_required\r\nConnection: close\r\n\r\n" + errcode.TLSRequiredText + "\n"
 
 // peekFirstByte waits for the first byte without consuming it.
 func peekFirstByte(c net.Conn) (first byte, err error) {

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 
-	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/errcode"
 	"unkai/internal/security/auth"
 )
 
@@ -27,7 +27,7 @@ func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, require
 	case !s.cfg.Authenticator.Ready():
 		return new(s.notReadyError())
 	}
-	return &httpError{api.CodePermissionDenied, "permission denied: you may not " + required.String()}
+	return &httpError{errcode.PermissionDenied, "permission denied: you may not " + required.String()}
 }
 
 // authenticate returns the client's permissions; a nil grant allows everything. A client
@@ -41,7 +41,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 		switch err := client.Login(name, password); {
 		case errors.Is(err, auth.ErrTooManyLogins):
 			w.Header().Set("Retry-After", "1")
-			return nil, &httpError{api.CodeTooManyLogins, err.Error()}
+			return nil, &httpError{errcode.TooManyLogins, err.Error()}
 		case err != nil:
 			return nil, requestCredentials(w, err.Error())
 		}
@@ -59,7 +59,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request) (*access.G
 
 func requestCredentials(w http.ResponseWriter, text string) *httpError {
 	w.Header().Set("WWW-Authenticate", `Basic realm="unkai", charset="UTF-8"`)
-	return &httpError{api.CodeUnauthenticated, text}
+	return &httpError{errcode.Unauthenticated, text}
 }
 
 func parseCredentials(r *http.Request) (name, password string, hasCredentials bool) {

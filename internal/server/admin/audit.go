@@ -10,6 +10,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/errcode"
 )
 
 // readOnlyPosts are the POST routes that change nothing. They are audited only when denied.
@@ -34,7 +35,7 @@ func (s *Server) withAudit(next http.HandlerFunc) http.HandlerFunc {
 		event.Client = r.RemoteAddr
 		response := &auditWriter{ResponseWriter: w, status: http.StatusOK}
 		next(response, r.WithContext(context.WithValue(r.Context(), auditEventKey{}, &event)))
-		code := api.Code(w.Header().Get(api.CodeHeader))
+		code := errcode.Code(w.Header().Get(api.CodeHeader))
 		if event.Outcome == "" { // A handler sets it if it fails after sending the status.
 			event.Outcome, event.Error = outcomeOf(response.status, code), strings.TrimSpace(string(response.errorText))
 		}
@@ -61,7 +62,7 @@ func auditEventOf(r *http.Request) *api.Event {
 	return new(api.Event)
 }
 
-func outcomeOf(status int, code api.Code) string {
+func outcomeOf(status int, code errcode.Code) string {
 	switch {
 	case status < http.StatusBadRequest:
 		return api.OutcomeOK
@@ -69,7 +70,7 @@ func outcomeOf(status int, code api.Code) string {
 		return api.OutcomeDenied
 	case status < http.StatusInternalServerError:
 		return api.OutcomeRejected
-	case code == api.CodeInDoubt, code == api.CodeUnavailable: // The managers may still commit a change that timed out.
+	case code == errcode.InDoubt, code == errcode.Unavailable: // The managers may still commit a change that timed out.
 		return api.OutcomeInDoubt
 	}
 	return api.OutcomeFailed

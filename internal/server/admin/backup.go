@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"time"
 
-	"unkai/internal/api"
 	"unkai/internal/backup"
+	"unkai/internal/core/errcode"
 )
 
 // BackupSource streams the cluster's keys for a backup.
@@ -41,7 +41,7 @@ func (s *Server) handleBackup(w http.ResponseWriter, r *http.Request) {
 	s.setDeadlines(w, backupStallTimeout, backupStallTimeout)
 	req, err := backup.DecodeRequest(r.URL.Query(), http.MaxBytesReader(w, r.Body, maxDigestBytes))
 	if err != nil {
-		s.writeError(w, httpError{api.CodeBadRequest, err.Error()})
+		s.writeError(w, httpError{errcode.BadRequest, err.Error()})
 		return
 	}
 	out := &streamWriter{w: w, controller: http.NewResponseController(w)}

@@ -4,7 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) {
@@ -57,7 +59,7 @@ func (s *Server) respondEncoded(w http.ResponseWriter, encode func(any) ([]byte,
 	b, err := encode(v)
 	if err != nil {
 		s.cfg.Log.Error("failed to encode an HTTP response as JSON", "err", err, "hint", bugHint)
-		s.writeError(w, httpError{api.CodeInternal, "failed to encode the response as JSON"})
+		s.writeError(w, httpError{errcode.Internal, "failed to encode the response as JSON"})
 		return
 	}
 	s.writeJSON(w, b)

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"unkai"
-	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/server/frontend"
 )
 
@@ -67,7 +67,7 @@ func (c conditions) readAndCheck(clients *frontend.Server, op *unkai.Op) error {
 	case c.match != nil && !matchesItem(c.match, it):
 		return errIfMatch
 	case matchesItem(c.noneMatch, it):
-		return httpError{api.CodePreconditionFailed, "the key exists and matches If-None-Match"}
+		return httpError{errcode.PreconditionFailed, "the key exists and matches If-None-Match"}
 	case it.Exists():
 		op.Compare, op.CAS = true, it.CAS
 	default:
@@ -77,8 +77,8 @@ func (c conditions) readAndCheck(clients *frontend.Server, op *unkai.Op) error {
 }
 
 var (
-	errNoKey   = httpError{api.CodeKeyNotFound, "no such key"}
-	errIfMatch = httpError{api.CodePreconditionFailed, "the key's ETag does not match If-Match"}
+	errNoKey   = httpError{errcode.KeyNotFound, "no such key"}
+	errIfMatch = httpError{errcode.PreconditionFailed, "the key's ETag does not match If-Match"}
 )
 
 func formatETag(cas uint64) string { return `"` + strconv.FormatUint(cas, 10) + `"` }

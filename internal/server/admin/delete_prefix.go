@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/errcode"
 	"unkai/internal/query/bulkdelete"
 )
 
@@ -80,7 +81,7 @@ func (s *Server) serveDeletePrefix(w http.ResponseWriter, r *http.Request) error
 	case len(q.prefix) == 0 || len(q.prefix) > maxKeyLen:
 		return badRequestf("prefix: must have 1 to %d bytes", maxKeyLen)
 	case grant != nil && !grant.AllowsKey(access.Write, q.prefix):
-		return httpError{api.CodePermissionDenied, "permission denied: you may not write all keys with this prefix"}
+		return httpError{errcode.PermissionDenied, "permission denied: you may not write all keys with this prefix"}
 	case !q.dryRun:
 		return s.runDelete(w, r, deleter, q)
 	}

@@ -6,61 +6,61 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/server/frontend"
 )
 
-var statusByCode = map[api.Code]int{
-	api.CodeBadRequest:          http.StatusBadRequest,
-	api.CodeInvalidQuery:        http.StatusBadRequest,
-	api.CodeTLSRequired:         http.StatusBadRequest,
-	api.CodeUnauthenticated:     http.StatusUnauthorized,
-	api.CodePermissionDenied:    http.StatusForbidden,
-	api.CodeBrowserRequest:      http.StatusForbidden,
-	api.CodeRouteNotFound:       http.StatusNotFound,
-	api.CodeKeyNotFound:         http.StatusNotFound,
-	api.CodeMethodNotAllowed:    http.StatusMethodNotAllowed,
-	api.CodeRequestTimeout:      http.StatusRequestTimeout,
-	api.CodeConflict:            http.StatusConflict,
-	api.CodeJobRunning:          http.StatusConflict,
-	api.CodeTopologyChanged:     http.StatusConflict,
-	api.CodeCleanupPending:      http.StatusConflict,
-	api.CodeLengthRequired:      http.StatusLengthRequired,
-	api.CodePreconditionFailed:  http.StatusPreconditionFailed,
-	api.CodeValueTooLarge:       http.StatusRequestEntityTooLarge,
-	api.CodeUnsupportedEncoding: http.StatusUnsupportedMediaType,
-	api.CodeUnknownHost:         http.StatusMisdirectedRequest,
-	api.CodeTooManyLogins:       http.StatusTooManyRequests,
-	api.CodeInternal:            http.StatusInternalServerError,
-	api.CodeUpgradeRequired:     http.StatusNotImplemented,
-	api.CodeNotReady:            http.StatusServiceUnavailable,
-	api.CodeOverloaded:          http.StatusServiceUnavailable,
-	api.CodeUnavailable:         http.StatusServiceUnavailable,
-	api.CodeInDoubt:             http.StatusGatewayTimeout,
-	api.CodeStoreFull:           http.StatusInsufficientStorage,
+var statusByCode = map[errcode.Code]int{
+	errcode.BadRequest:          http.StatusBadRequest,
+	errcode.InvalidQuery:        http.StatusBadRequest,
+	errcode.TLSRequired:         http.StatusBadRequest,
+	errcode.Unauthenticated:     http.StatusUnauthorized,
+	errcode.PermissionDenied:    http.StatusForbidden,
+	errcode.BrowserRequest:      http.StatusForbidden,
+	errcode.RouteNotFound:       http.StatusNotFound,
+	errcode.KeyNotFound:         http.StatusNotFound,
+	errcode.MethodNotAllowed:    http.StatusMethodNotAllowed,
+	errcode.RequestTimeout:      http.StatusRequestTimeout,
+	errcode.Conflict:            http.StatusConflict,
+	errcode.JobRunning:          http.StatusConflict,
+	errcode.TopologyChanged:     http.StatusConflict,
+	errcode.CleanupPending:      http.StatusConflict,
+	errcode.LengthRequired:      http.StatusLengthRequired,
+	errcode.PreconditionFailed:  http.StatusPreconditionFailed,
+	errcode.ValueTooLarge:       http.StatusRequestEntityTooLarge,
+	errcode.UnsupportedEncoding: http.StatusUnsupportedMediaType,
+	errcode.UnknownHost:         http.StatusMisdirectedRequest,
+	errcode.TooManyLogins:       http.StatusTooManyRequests,
+	errcode.Internal:            http.StatusInternalServerError,
+	errcode.UpgradeRequired:     http.StatusNotImplemented,
+	errcode.NotReady:            http.StatusServiceUnavailable,
+	errcode.Overloaded:          http.StatusServiceUnavailable,
+	errcode.Unavailable:         http.StatusServiceUnavailable,
+	errcode.InDoubt:             http.StatusGatewayTimeout,
+	errcode.StoreFull:           http.StatusInsufficientStorage,
 }
 
 type httpError struct {
-	code api.Code
+	code errcode.Code
 	text string
 }
 
 func (e httpError) Error() string { return e.text }
 
 // toHTTPError returns the response for an error. An error without a known code is reported as
-// api.CodeUnavailable.
+// errcode.Unavailable.
 func toHTTPError(err error) httpError {
 	var httpErr httpError
-	switch code := api.CodeOf(err); {
+	switch code := errcode.Of(err); {
 	case errors.As(err, &httpErr):
 		return httpErr
+	case code == errcode.StoreFull, code == errcode.Overloaded: // The API uses these codes only for requests on one key
 	case statusByCode[code] != 0:
 		return httpError{code, err.Error()}
-	case errors.Is(err, api.ErrConflict):
-		return httpError{api.CodeConflict, err.Error()}
 	case errors.Is(err, unkai.ErrQuestion):
-		return httpError{api.CodeInvalidQuery, err.Error()}
+		return httpError{errcode.InvalidQuery, err.Error()}
 	}
-	return httpError{api.CodeUnavailable, err.Error()}
+	return httpError{errcode.Unavailable, err.Error()}
 }
 
 func (s *Server) writeError(w http.ResponseWriter, err error) {
@@ -91,16 +91,16 @@ func (w codeWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func defaultCode(status int) api.Code {
+func defaultCode(status int) errcode.Code {
 	switch {
 	case status == http.StatusNotFound:
-		return api.CodeRouteNotFound
+		return errcode.RouteNotFound
 	case status == http.StatusMethodNotAllowed:
-		return api.CodeMethodNotAllowed
+		return errcode.MethodNotAllowed
 	case status == http.StatusServiceUnavailable:
-		return api.CodeUnavailable
+		return errcode.Unavailable
 	case status < http.StatusInternalServerError:
-		return api.CodeBadRequest
+		return errcode.BadRequest
 	}
-	return api.CodeInternal
+	return errcode.Internal
 }

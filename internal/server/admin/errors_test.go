@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/store"
 )
 
@@ -61,12 +62,20 @@ func TestErrorsHaveCodes(t *testing.T) {
 	}
 }
 
+func TestDataPathErrorsAreUnavailable(t *testing.T) {
+	for _, code := range []errcode.Code{errcode.StoreFull, errcode.Overloaded, errcode.Corrupt} {
+		if got := toHTTPError(errcode.New(code, "failed")).code; got != errcode.Unavailable {
+			t.Errorf("%s is reported as %s", code, got)
+		}
+	}
+}
+
 func TestWrappedErrorsKeepTheirCodes(t *testing.T) {
-	for want, err := range map[api.Code]error{
+	for want, err := range map[errcode.Code]error{
 		"topology_changed": api.ErrTopologyChanged,
 		"cleanup_pending":  api.ErrCleanupPending,
 		"invalid_query":    unkai.ErrQuestion,
-		"unavailable":      api.WithCode("from_a_later_release", errors.New("new")),
+		"unavailable":      errcode.New("from_a_later_release", "new"),
 	} {
 		if httpErr := toHTTPError(fmt.Errorf("context: %w", err)); httpErr.code != want {
 			t.Errorf("%v has code %q, want %q", err, httpErr.code, want)

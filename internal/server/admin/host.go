@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"unkai/internal/api"
 	"unkai/internal/base/setting"
+	"unkai/internal/core/errcode"
 )
 
 // checkHost defends against DNS rebinding, in which a web page points its own name at 127.0.0.1
@@ -24,7 +24,7 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 		exempt := r.TLS != nil || r.URL.Path == "/healthz" || r.URL.Path == "/readyz"
 		checked := len(s.cfg.Hosts) > 0 || ok && isLoopback(localAddr)
 		if checked && !exempt && !isKnownHost(hostName(r.Host), s.hostNames) {
-			s.writeError(w, httpError{api.CodeUnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
+			s.writeError(w, httpError{errcode.UnknownHost, fmt.Sprintf("unknown host name %q; use an IP address or localhost, or allow the name with --http-hosts", r.Host)})
 			return
 		}
 		next.ServeHTTP(w, r)

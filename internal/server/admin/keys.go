@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/errcode"
 	"unkai/internal/server/frontend"
 )
 
@@ -70,7 +70,7 @@ func (s *Server) rejectRequest(w http.ResponseWriter, r *http.Request, httpErr h
 			_, _ = io.CopyN(io.Discard, r.Body, unkai.MaxValueLen)
 		}
 	}
-	if r.ContentLength <= maxKeepAliveDrain && httpErr.code != api.CodeValueTooLarge {
+	if r.ContentLength <= maxKeepAliveDrain && httpErr.code != errcode.ValueTooLarge {
 		drain()
 		s.writeError(w, httpErr)
 		return
@@ -96,11 +96,11 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	if !slices.Contains(keyMethods, r.Method) {
 		allow := strings.Join(keyMethods, ", ")
 		w.Header().Set("Allow", allow)
-		return httpError{api.CodeMethodNotAllowed, "method not allowed; use " + allow}
+		return httpError{errcode.MethodNotAllowed, "method not allowed; use " + allow}
 	}
 	defer s.keyRequests.Add(-1)
 	if s.keyRequests.Add(1) > maxKeyRequests {
-		return httpError{api.CodeOverloaded, "too many concurrent requests"}
+		return httpError{errcode.Overloaded, "too many concurrent requests"}
 	}
 	clients := s.cfg.Clients()
 	if clients == nil {
@@ -121,7 +121,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	conditionsInOp := op.Kind == unkai.Get || conds.applyTo(&op)
 	grant, httpErr := s.authenticate(w, r)
 	if httpErr == nil && grant != nil && !grant.AllowsOp(&op) {
-		httpErr = &httpError{api.CodePermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
+		httpErr = &httpError{errcode.PermissionDenied, "permission denied: you may not " + strings.Join(access.RequiredPermissions(&op).Names(), " and ") + " this key"}
 	}
 	if httpErr != nil {
 		return *httpErr
@@ -132,7 +132,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	defer session.Close()
 	if r.Method == http.MethodPut {
 		if op.Kept && !clients.SupportsTerms() {
-			return httpError{api.CodeUpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
+			return httpError{errcode.UpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}
 		}
 		// op.Value already holds the explicit index terms, if any. The body follows them.
 		length := r.ContentLength

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"unkai"
-	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/terms"
 )
 
@@ -23,7 +23,7 @@ const (
 const maxTTLSeconds = 1 << 40
 
 func badRequestf(format string, args ...any) error {
-	return httpError{api.CodeBadRequest, fmt.Sprintf(format, args...)}
+	return httpError{errcode.BadRequest, fmt.Sprintf(format, args...)}
 }
 
 // parseOperation returns the operation for a request, without reading the body. Its Expiry is
@@ -55,11 +55,11 @@ func parsePutHeaders(r *http.Request, op *unkai.Op) error {
 	h := r.Header
 	switch coding := h.Get("Content-Encoding"); {
 	case coding != "" && !strings.EqualFold(coding, "identity"):
-		return httpError{api.CodeUnsupportedEncoding, "Content-Encoding is not supported; send the value without that header"}
+		return httpError{errcode.UnsupportedEncoding, "Content-Encoding is not supported; send the value without that header"}
 	case h.Get("Content-Range") != "":
 		return badRequestf("Content-Range is not supported; send the whole value")
 	case r.ContentLength == 0 && h.Get("Content-Length") == "" && !r.ProtoAtLeast(1, 1):
-		return httpError{api.CodeLengthRequired, "Content-Length is required"}
+		return httpError{errcode.LengthRequired, "Content-Length is required"}
 	}
 	if text := h.Get(flagsHeader); text != "" {
 		flags, err := strconv.ParseUint(text, 10, 32)

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/terms"
 	"unkai/internal/server/frontend"
 	"unkai/internal/store"
@@ -99,39 +100,39 @@ func writeUpdateResponse(w http.ResponseWriter, op *unkai.Op, res *unkai.Result)
 		w.WriteHeader(code)
 		return nil
 	case unkai.TooLarge:
-		return httpError{api.CodeValueTooLarge, "the value is too large"}
+		return httpError{errcode.ValueTooLarge, "the value is too large"}
 	case unkai.Miss:
 		if op.Kind == unkai.Delete {
 			return errNoKey
 		}
 	case unkai.Exists:
-		return httpError{api.CodePreconditionFailed, "the key has another ETag now"}
+		return httpError{errcode.PreconditionFailed, "the key has another ETag now"}
 	}
 	if op.Kind == unkai.Add {
-		return httpError{api.CodePreconditionFailed, "the key exists"}
+		return httpError{errcode.PreconditionFailed, "the key exists"}
 	}
-	return httpError{api.CodePreconditionFailed, "no such key"}
+	return httpError{errcode.PreconditionFailed, "no such key"}
 }
 
 func operationError(op *unkai.Op, res *unkai.Result) error {
 	switch {
 	case op.Kind == unkai.Get:
 	case res.Status == unkai.InDoubt:
-		return httpError{api.CodeInDoubt, "in doubt: " + res.Err.Error()}
+		return httpError{errcode.InDoubt, "in doubt: " + res.Err.Error()}
 	case errors.Is(res.Err, store.ErrFull):
-		return httpError{api.CodeStoreFull, "not applied: " + res.Err.Error()}
+		return httpError{errcode.StoreFull, "not applied: " + res.Err.Error()}
 	}
-	return httpError{api.CodeUnavailable, res.Err.Error()}
+	return httpError{errcode.Unavailable, res.Err.Error()}
 }
 
 func readValueError(err error, maxValue int) error {
 	switch {
 	case errors.Is(err, frontend.ErrTooLarge):
-		return httpError{api.CodeValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
+		return httpError{errcode.ValueTooLarge, fmt.Sprintf("the value is larger than the limit of %d bytes (--max-value)", maxValue)}
 	case errors.Is(err, frontend.ErrNoBufferMemory):
-		return httpError{api.CodeOverloaded, err.Error()}
+		return httpError{errcode.Overloaded, err.Error()}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return httpError{api.CodeRequestTimeout, "timed out reading the value"}
+		return httpError{errcode.RequestTimeout, "timed out reading the value"}
 	}
 	return badRequestf("failed to read the value: %v", err)
 }

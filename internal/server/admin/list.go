@@ -11,6 +11,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 func (s *Server) handleListKeys(w http.ResponseWriter, r *http.Request) {
@@ -43,7 +44,7 @@ func (s *Server) serveKeyList(w http.ResponseWriter, r *http.Request) error {
 	}
 	var ok bool
 	if q.Prefixes, ok = grant.ReadablePrefixes(prefix); !ok {
-		return httpError{api.CodePermissionDenied, "permission denied: you may not read these keys"}
+		return httpError{errcode.PermissionDenied, "permission denied: you may not read these keys"}
 	}
 	var response any
 	if countOnly {

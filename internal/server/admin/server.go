@@ -16,6 +16,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/core/access"
+	"unkai/internal/core/errcode"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/auth"
 	"unkai/internal/server/frontend"
@@ -252,11 +253,11 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case !status.Ready || status.RejectReason != "":
-		s.writeError(w, httpError{api.CodeNotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
+		s.writeError(w, httpError{errcode.NotReady, "not ready: " + cmp.Or(status.RejectReason, status.State)})
 	case status.LacksQuorum && r.URL.Query().Has("strong"):
-		s.writeError(w, httpError{api.CodeNotReady, "not ready: too few nodes are reachable to serve most strong keys; run 'unkai nodes'"})
+		s.writeError(w, httpError{errcode.NotReady, "not ready: too few nodes are reachable to serve most strong keys; run 'unkai nodes'"})
 	case status.AwaitingReplicas && r.URL.Query().Has("replicas"):
-		s.writeError(w, httpError{api.CodeNotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
+		s.writeError(w, httpError{errcode.NotReady, "not ready: this node does not hold its replicas; run 'unkai status' for the next step"})
 	case status.Store != nil && status.Store.Full:
 		s.writeText(w, http.StatusOK, "ready; the store is full: reads and deletes work, writes that need more space are rejected\n")
 	case len(problems) > 0:
@@ -273,9 +274,9 @@ func (s *Server) handleStatus(w http.ResponseWriter, _ *http.Request) {
 // notReadyError returns the response to a request that needs a serving process.
 func (s *Server) notReadyError() httpError {
 	if status := s.cfg.Status(); !status.Ready {
-		return httpError{api.CodeNotReady, "not ready: " + status.State}
+		return httpError{errcode.NotReady, "not ready: " + status.State}
 	}
-	return httpError{api.CodeNotReady, "not ready: starting"}
+	return httpError{errcode.NotReady, "not ready: starting"}
 }
 
 // writeJSON sends encoded JSON. It escapes the control characters that encoding/json leaves raw.

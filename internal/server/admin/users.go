@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 func wantsPasswordHashes(r *http.Request) bool { return r.URL.Query().Get("password_hashes") == "1" }
@@ -11,7 +12,7 @@ func wantsPasswordHashes(r *http.Request) bool { return r.URL.Query().Get("passw
 func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 	withHashes := wantsPasswordHashes(r)
 	if withHashes && rejectWebPages(r) != nil {
-		s.writeError(w, httpError{api.CodeBrowserRequest, "web pages may not read password hashes"})
+		s.writeError(w, httpError{errcode.BrowserRequest, "web pages may not read password hashes"})
 		return
 	}
 	s.respondJSON(w, func() (any, error) {

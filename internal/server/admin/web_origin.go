@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 // pageHeader marks the requests of the status page. A link, frame, image or script tag cannot send
@@ -15,7 +15,7 @@ const pageHeader = "Unkai-Page"
 func rejectWebPages(r *http.Request) error {
 	site := r.Header.Get("Sec-Fetch-Site")
 	if r.Header.Get("Origin") != "" || site != "" && site != "none" { // "none" means that the user typed the URL.
-		return httpError{api.CodeBrowserRequest, "requests from web pages are not allowed on this route"}
+		return httpError{errcode.BrowserRequest, "requests from web pages are not allowed on this route"}
 	}
 	return nil
 }
@@ -29,7 +29,7 @@ func (s *Server) checkKeyOrigin(r *http.Request) error {
 	case err == nil || !fromOwnPage || r.Method != http.MethodGet:
 		return err
 	case r.TLS == nil && !isKnownHost(hostName(r.Host), s.hostNames): // DNS rebinding makes a foreign page same-origin.
-		return httpError{api.CodeBrowserRequest, fmt.Sprintf("web pages at %q may not read keys; use an IP address, or allow the name with --http-hosts", r.Host)}
+		return httpError{errcode.BrowserRequest, fmt.Sprintf("web pages at %q may not read keys; use an IP address, or allow the name with --http-hosts", r.Host)}
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 )
 
 func TestOnlyOwnPageReadsKeys(t *testing.T) {
@@ -37,7 +38,7 @@ func TestOnlyOwnPageReadsKeys(t *testing.T) {
 		}
 		for _, path := range paths {
 			w := sendRequest(test.s, test.method, test.origin+path, "", append([]string{"Authorization", "Bearer ops:secret"}, test.header...)...)
-			if rejected := w.Header().Get(api.CodeHeader) == string(api.CodeBrowserRequest); rejected == test.allowed || test.allowed && w.Code != 200 {
+			if rejected := w.Header().Get(api.CodeHeader) == string(errcode.BrowserRequest); rejected == test.allowed || test.allowed && w.Code != 200 {
 				t.Errorf("%s, %s: got %d %s", test.name, path, w.Code, w.Body)
 			}
 			if got := w.Header().Get("Cross-Origin-Resource-Policy"); got != "same-origin" {

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
 )
@@ -306,7 +307,7 @@ func (sim *Simulation) requestJob(running bool, request api.JobRequest) {
 
 // isTransientRejection reports whether requestJob should retry after err.
 func (sim *Simulation) isTransientRejection(err error) bool {
-	if api.CodeOf(err) == api.CodeCleanupPending { // Old copies await deletion; the CLI retries too
+	if errcode.Of(err) == errcode.CleanupPending { // Old copies await deletion; the CLI retries too
 		return true
 	}
 	// Before the first fault, a lost message can make a running node appear to be down.

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/core/errcode"
 	"unkai/internal/core/topology"
 )
 
@@ -199,7 +200,7 @@ func (sim *Simulation) startJob(in jobChoice) {
 			if in.name == "detach" && dead {
 				sim.countAction("drain while a node is down")
 			}
-		case api.CodeOf(err) == api.CodeJobRunning:
+		case errcode.Of(err) == errcode.JobRunning:
 			sim.countAction("second job rejected")
 		}
 	})

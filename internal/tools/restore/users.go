@@ -14,6 +14,7 @@ import (
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
 )
 
 func findUser(s *backup.Settings, name string) *backup.User {
@@ -39,7 +40,7 @@ func (t *Target) restoreUsers(ctx context.Context, want, have *backup.Settings) 
 		default:
 			req := api.UserRequest{Action: "add", Name: u.Name, Permissions: u.Permissions, Prefixes: u.Prefixes, PasswordHash: u.PasswordHash}
 			err := applySetting(ctx, t, fmt.Sprintf("user %q (%s)", u.Name, humanize.Printable(strings.Join(u.Permissions, ","))), t.admin.ChangeUser, req)
-			if err != nil && strings.Contains(err.Error(), `unknown field "password_hash"`) { // older releases send no error code
+			if errcode.IsUnknownField(err) {
 				err = fmt.Errorf("cannot restore user %q: the node at %s runs an older release; upgrade it, or create the user with 'unkai user add'", u.Name, t.Client.Address)
 			}
 			if err != nil {
