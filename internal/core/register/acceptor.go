@@ -71,6 +71,15 @@ func (s State) Prepare(b unkai.Ballot) (State, bool) {
 	return s, true
 }
 
+// ConfirmsPurge reports whether the acceptor has the tombstone of ballot b, or acts as if it had purged it.
+// If all acceptors confirm, none returns an earlier value to a prepare above b.
+//
+// A later value is not enough. The acceptor may never have had the tombstone, so that value, or another
+// one in flight, may be derived from the deleted one.
+func (s State) ConfirmsPurge(b unkai.Ballot) bool {
+	return s.Accepted == b || s.Accepted == 0 && s.Promised >= b
+}
+
 // NextBallot returns a ballot for seat whose counter is above both that of seen and minCounter.
 func NextBallot(seen unkai.Ballot, minCounter uint64, seat unkai.Seat) unkai.Ballot {
 	return advanceBallot(max(seen.Counter(), minCounter), unkai.Stride, seat)

@@ -94,6 +94,19 @@ func TestTombstonePurgeIsSafe(t *testing.T) {
 			w.net = []message{{from: 1, to: 2, phase: register.Accepting, ballot: 5 << 20, value: "X"}}
 			return w
 		},
+		"a later value is enough": func(*explorer) *model { // A delete and an append have each reached one acceptor
+			w := &model{events: events{otherPurges: 1}}
+			w.procs = []process{{p: register.Proposer{Seat: 1}, script: "rr", letter: 'A'}}
+			w.accs[0] = acceptor{State: register.State{Promised: 7 << 20, Accepted: 7 << 20}, value: "XZ"}
+			w.accs[1].State = register.State{Promised: 6 << 20, Accepted: 6 << 20}
+			w.done = w.done.with('X')
+			w.history = []op{
+				{process: 1, kind: opSet, letter: 'X', result: "X", outcome: 'k'},
+				{process: 1, kind: opDelete, letter: 'Y', after: w.done, outcome: '?'},
+				{process: 1, kind: opAppend, letter: 'Z', after: w.done, outcome: '?'},
+			}
+			return w
+		},
 		"nothing is a proof": func(x *explorer) *model { // A proposer does not know that its value was chosen
 			w := &model{procs: []process{
 				{p: register.Proposer{Seat: 1}, script: "a", letter: 'A'},

@@ -42,6 +42,14 @@ type acceptor struct {
 	minBallot unkai.Ballot
 	epoch     unkai.Epoch // It rejects the requests of other epochs
 	volatile  volatileState
+	confirmed confirmations
+}
+
+// confirmations holds the acceptors that have confirmed the purge of a tombstone in one epoch.
+type confirmations struct {
+	ballot unkai.Ballot
+	epoch  unkai.Epoch
+	by     quorum.Mask
 }
 
 // message is a request in flight.
@@ -126,10 +134,10 @@ func (x *explorer) hashState(w *model) uint64 {
 		}
 	}
 	text := func(s string) { num(uint64(len(s))); b = append(b, s...) }
-	num(uint64(w.events.restarts), uint64(w.events.installs))
+	num(uint64(w.events.restarts), uint64(w.events.installs), uint64(w.events.otherPurges))
 	for _, a := range w.accs {
 		num(uint64(a.epoch), uint64(a.Epoch), uint64(a.volatile.promise), a.volatile.reserved, a.volatile.ceiling)
-		num(uint64(a.Promised), uint64(a.Accepted), uint64(a.minBallot), a.cas)
+		num(uint64(a.Promised), uint64(a.Accepted), uint64(a.minBallot), a.cas, uint64(a.confirmed.by))
 		text(a.value)
 	}
 	for i := range w.procs {
@@ -231,6 +239,7 @@ func (x *explorer) run(w *model, l limits) {
 		return
 	}
 	w.normalizeState()
+	x.collectConfirmations(w, l)
 	key := x.hashState(w)
 	all, self := l.budgetMasks()
 	if x.seen[key]&self != 0 {
@@ -286,7 +295,7 @@ func (x *explorer) transitions(w *model, l limits) iter.Seq[func() (*model, limi
 			}
 		}
 		for i := range w.accs {
-			if l.purges > 0 && x.canPurge(w, i) && !step(func(l *limits) { l.purges-- }, func(w *model) { w.accs[i].purge() }) {
+			if w.accs[i].confirmed.by == allAcceptors && !step(func(l *limits) { l.purges-- }, func(w *model) { w.accs[i].purge() }) {
 				return
 			}
 		}
@@ -315,26 +324,31 @@ func (a *acceptor) purge() {
 	a.State, a.value, a.cas = register.State{}.WithMinBallot(a.minBallot), "", 0
 }
 
-// canPurge reports whether acceptor i holds a tombstone that the state of the other acceptors makes
-// redundant (docs/decisions/deletes-and-expiration.md).
-func (x *explorer) canPurge(w *model, i int) bool {
-	t := &w.accs[i]
-	if t.Accepted == 0 || t.value != "" {
-		return false
-	}
-	for _, a := range w.accs {
-		caughtUp := a.epoch == t.epoch && (!t.IsNewerThan(a.Epoch, a.Accepted) || a.Accepted == 0 && a.Promised >= t.Accepted)
-		switch x.bug {
-		case "purge alone":
-			caughtUp = true
-		case "nothing is enough":
-			caughtUp = caughtUp || a.Accepted == 0
+// collectConfirmations records which acceptors confirm the purge of another's tombstone. A confirmation stays
+// valid whatever its sender does afterwards (docs/decisions/deletes-and-expiration.md).
+func (x *explorer) collectConfirmations(w *model, l limits) {
+	for i := range w.accs {
+		t := &w.accs[i]
+		if l.purges == 0 || t.Accepted == 0 || t.value != "" {
+			t.confirmed = confirmations{}
+			continue
 		}
-		if !caughtUp {
-			return false
+		if t.confirmed.ballot != t.Accepted || t.confirmed.epoch != t.epoch && t.confirmed.by != allAcceptors {
+			t.confirmed = confirmations{ballot: t.Accepted, epoch: t.epoch}
+		}
+		for j := range w.accs {
+			if a := &w.accs[j]; a.epoch == t.epoch && x.confirmsPurge(a, t) {
+				t.confirmed.by = t.confirmed.by.With(j)
+			}
 		}
 	}
-	return true
+}
+
+func (x *explorer) confirmsPurge(a, tombstone *acceptor) bool {
+	return a.ConfirmsPurge(tombstone.Accepted) ||
+		x.bug == "purge alone" ||
+		x.bug == "nothing is enough" && a.Accepted == 0 ||
+		x.bug == "a later value is enough" && a.IsNewerThan(tombstone.Epoch, tombstone.Accepted)
 }
 
 // normalizeState removes messages and fields that can no longer have an effect, so that equivalent

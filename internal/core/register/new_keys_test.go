@@ -17,9 +17,10 @@ var modelKey = []byte("k")
 
 // events are the remaining events of an execution, apart from faults of the network.
 type events struct {
-	restarts int
-	installs int
-	epochs   unkai.Epoch // Each acceptor may advance to this epoch at any time
+	restarts    int
+	installs    int
+	otherPurges int         // Purges of other keys, which raise the minimum ballot
+	epochs      unkai.Epoch // Each acceptor may advance to this epoch at any time
 }
 
 // volatileState is a comparable form of the VolatilePromises of one key.
@@ -99,7 +100,7 @@ func (x *explorer) completeOffer(w *model, i int) {
 	x.sendTo(w, i, allAcceptors&^w.procs[i].sent, false)
 }
 
-// listEvents returns the restarts, repairs and changes of epoch that can happen next.
+// listEvents returns the restarts, repairs, purges of other keys and changes of epoch that can happen next.
 func (x *explorer) listEvents(w *model) (out []func(*model)) {
 	for i := range w.accs {
 		a, b, c := &w.accs[i], w.accs[(i+1)%3], &w.accs[(i+2)%3]
@@ -108,6 +109,13 @@ func (x *explorer) listEvents(w *model) (out []func(*model)) {
 		}
 		if a.epoch < w.events.epochs {
 			out = append(out, func(w *model) { w.accs[i].epoch++ })
+		}
+		if highest := max(b.Accepted, c.Accepted); w.events.otherPurges > 0 && a.Accepted == 0 && a.Promised < highest {
+			out = append(out, func(w *model) {
+				w.events.otherPurges--
+				w.accs[i].Promised = highest
+				w.accs[i].purge()
+			})
 		}
 		// Repair copies a chosen record. It observes stored promises, but not volatile ones.
 		next, ok := a.Accept(b.Accepted, 0)
@@ -167,9 +175,10 @@ func TestNewKeyWalks(t *testing.T) {
 	testenv.SkipIfReduced(t)
 	l := limits{lostResponses: 2, timeouts: 2, purges: 3, tries: 3, isVolatile: true, hasOffers: true}
 	x := &explorer{t: t, limits: l}
+	scripts := [][]string{{"ada", "ar", "da"}, {"adr", "sar", "dra"}}
 	for seed := range uint64(10 * *walks) {
-		w := &model{events: events{restarts: 2, installs: 2, epochs: unkai.Epoch(seed % 3)}}
-		for i, script := range []string{"ada", "ar", "da"} {
+		w := &model{events: events{restarts: 2, installs: 2, otherPurges: int(seed % 5), epochs: unkai.Epoch(seed % 3)}}
+		for i, script := range scripts[seed%2] {
 			w.procs = append(w.procs, process{p: register.Proposer{Seat: unkai.Seat(i + 1)}, script: script, letter: byte('A' + 10*i)})
 		}
 		if x.walk(w, l, rand.New(rand.NewPCG(seed, 0))); x.violation != "" {

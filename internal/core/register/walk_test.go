@@ -16,6 +16,7 @@ import (
 func (x *explorer) walk(w *model, l limits, r *rand.Rand) {
 	for x.violation == "" {
 		w.normalizeState()
+		x.collectConfirmations(w, l)
 		steps := slices.Collect(x.transitions(w, l))
 		if len(steps) == 0 {
 			x.checkHistory(w)

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -84,29 +83,10 @@ func (r *Local) decideInstall(c *Call, f *store.ReadResult, minBallot unkai.Ball
 // needsInstall reports whether the replica lacks the record in c. If the key has no record, a
 // tombstone at or below minBallot is treated as already purged.
 func needsInstall(c *Call, f *store.ReadResult, minBallot unkai.Ballot) bool {
-	return !isCovered(f, c.RecordEpoch, c.Ballot, minBallot, !c.Item.Exists())
-}
-
-// isCovered reports whether the stored state f supersedes a record with epoch e and ballot b. It
-// does if f is at least as new. If the key has no record, it covers tombstones up to minBallot,
-// because the replica rejects older ballots.
-func isCovered(f *store.ReadResult, e unkai.Epoch, b, minBallot unkai.Ballot, tombstone bool) bool {
 	if f.Record.Ballot == 0 {
-		return tombstone && b <= minBallot
+		return c.Item.Exists() || c.Ballot > minBallot
 	}
-	return !register.State{Accepted: b, Epoch: e}.IsNewerThan(f.Record.Epoch, f.Record.Ballot)
-}
-
-// CanPurge reports whether this replica's state covers another replica's tombstone, so that no
-// older value can return from here. That state may not be durable yet.
-func (r *Local) CanPurge(b unkai.Bucket, t *sweep.Tombstone) bool {
-	f, err := r.engine.Head(b, t.Hash, t.Key)
-	if errors.Is(err, store.ErrCorrupt) {
-		// Repair sees no difference if the minimum ballot is above the tombstone, so mark the key
-		// here.
-		r.CheckRecord(b, t.Hash, t.Key)
-	}
-	return err == nil && isCovered(&f, t.Epoch, t.Ballot, max(r.DurableMinBallot(b), f.Record.Promise), true)
+	return register.State{Accepted: c.Ballot, Epoch: c.RecordEpoch}.IsNewerThan(f.Record.Epoch, f.Record.Ballot)
 }
 
 // Get returns a key's record and appends its value to dst. It does not record an access. The record

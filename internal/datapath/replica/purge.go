@@ -14,6 +14,27 @@ import (
 	"unkai/internal/store"
 )
 
+// CheckPurge returns whether this replica blocks the purge of another one's tombstone, and why. The state
+// that it has checked may not be durable yet.
+func (r *Local) CheckPurge(b unkai.Bucket, t *sweep.Tombstone) sweep.BlockReason {
+	l := &r.locks[t.Hash%numKeyLocks]
+	l.Lock() // A running accept may have passed an earlier minimum ballot
+	f, err := r.engine.Head(b, t.Hash, t.Key)
+	s := registerState(&f, r.DurableMinBallot(b))
+	l.Unlock()
+	switch {
+	case errors.Is(err, store.ErrCorrupt):
+		// Repair sees no difference if the minimum ballot is above the tombstone, so mark the key here.
+		r.CheckRecord(b, t.Hash, t.Key)
+	case err != nil:
+	case s.ConfirmsPurge(t.Ballot):
+		return sweep.NotBlocked
+	case s.Accepted != 0 && s.IsNewerThan(t.Epoch, t.Ballot):
+		return sweep.BlockedByLaterRecord
+	}
+	return sweep.BlockedByStaleReplica
+}
+
 // PurgeRecords removes the records that have not changed since they were read. started is false if
 // a snapshot or a bulk install prevents purges. The caller must not hold a key lock.
 func (r *Local) PurgeRecords(b unkai.Bucket, tombstones []sweep.Tombstone) (purged int, started bool, err error) {

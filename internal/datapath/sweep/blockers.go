@@ -22,6 +22,7 @@ const (
 	BlockedByLostReplica                     // A lost replica has not been replaced yet
 	BlockedUntilSweep                        // The blocker has cleared; the next sweep checks again
 	BlockedByDataLoss                        // The merge of a backup may need the tombstone
+	BlockedByLaterRecord                     // A replica has a later record, and none has an older one
 )
 
 // PurgeBlocker identifies the reason and the node that block a purge.

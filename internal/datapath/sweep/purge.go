@@ -263,9 +263,12 @@ func (w *sweepPass) purgeTombstones(ctx context.Context) error {
 			purgeable = append(purgeable, w.tombstones[i])
 			continue
 		}
+		w.revisitAt(store.DueNow)
+		if blocker.Reason == BlockedByLaterRecord { // That record has usually replaced the tombstone by now
+			continue
+		}
 		addBlocked(w.blockers, blocker, 1, int64(w.tombstones[i].size))
 		w.numBlocked++
-		w.revisitAt(store.DueNow)
 		if blocker.Reason != BlockedByStaleReplica {
 			w.bucketBlocker = blocker
 		}

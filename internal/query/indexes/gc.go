@@ -320,7 +320,7 @@ func (m *Maintainer) findStaleEntries(ctx context.Context, active indexSet, b un
 	})
 	if len(records) > 0 {
 		for i, blocker := range m.CanPurge(ctx, b, records) {
-			if blocker.Reason != sweep.NotBlocked {
+			if blocker.Reason != sweep.NotBlocked && blocker.Reason != sweep.BlockedByLaterRecord {
 				blocked[records[i].Hash] = true
 				m.dirty.setBit(records[i].Hash)
 			}

@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"math"
 	"slices"
 
 	"unkai"
@@ -11,10 +12,19 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// A replica's response for one tombstone of MsgCanPurge.
+const (
+	purgeRefused = iota
+	purgeConfirmed
+	purgeSuperseded // The replica has a later record
+)
+
+// laterRecordLevel is the feature level for purgeSuperseded, which earlier releases read as purgeConfirmed.
+const laterRecordLevel = 8
+
 // CanPurge returns, for each local tombstone, what blocks its purge, if anything. A tombstone may
-// be purged once every other replica durably has no older record of the key and can never accept
-// one. All are blocked while the bucket is migrating or a replica does not respond for its current
-// epoch.
+// be purged once every other replica has durably confirmed it; see register.State.ConfirmsPurge. All are
+// blocked while the bucket is migrating or a replica does not respond for its current epoch.
 func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sweep.Tombstone) []sweep.PurgeBlocker {
 	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
@@ -31,10 +41,14 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 			return blockAll(sweep.BlockedByUnreachable, id) // skip the RPCs to the other replicas
 		}
 	}
-	responses := make([][]bool, len(route.Members))
+	fetch := r.fetchCanPurge
+	if r.Topology().FeatureLevel() < laterRecordLevel {
+		fetch = r.probeCanPurge
+	}
+	responses := make([][]byte, len(route.Members))
 	bucketrpc.CallReplicas(route.Members, quorum.FirstN(len(route.Members)), func(i int, id unkai.NodeID) error {
 		if id != r.Self {
-			responses[i] = r.fetchCanPurge(ctx, id, b, route.Epoch, tombstones)
+			responses[i] = fetch(ctx, id, b, route.Epoch, tombstones)
 		}
 		return nil // a failed call leaves its response short
 	})
@@ -45,10 +59,12 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 	for i, id := range route.Members {
 		for k := range blockers {
 			switch {
-			case id == r.Self || blockers[k].Reason != sweep.NotBlocked:
+			case id == r.Self || blockers[k].Reason != sweep.NotBlocked && blockers[k].Reason != sweep.BlockedByLaterRecord:
 			case k >= len(responses[i]):
 				blockers[k] = sweep.PurgeBlocker{Reason: sweep.BlockedByUnresponsive, Node: id}
-			case !responses[i][k]:
+			case responses[i][k] == purgeSuperseded:
+				blockers[k] = sweep.PurgeBlocker{Reason: sweep.BlockedByLaterRecord, Node: id}
+			case responses[i][k] != purgeConfirmed:
 				blockers[k] = sweep.PurgeBlocker{Reason: sweep.BlockedByStaleReplica, Node: id}
 			}
 		}
@@ -57,17 +73,34 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 }
 
 // fetchCanPurge asks one replica about each tombstone. The result ends early if a call fails.
-func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) (canPurge []bool) {
+func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) (responses []byte) {
 	for chunk := range slices.Chunk(tombstones, maxKeys) {
 		reply, err := r.Call(ctx, to, appendTombstones(bucketrpc.NewRequest(bucketrpc.MsgCanPurge, b, e), chunk))
 		if err != nil || len(reply) != 1+len(chunk) || bucketrpc.Status(reply[0]) != bucketrpc.StatusOK {
-			return canPurge // unreachable or in another epoch; a later sweep retries
+			return responses // unreachable or in another epoch; a later sweep retries
 		}
-		for _, allowed := range reply[1:] {
-			canPurge = append(canPurge, allowed != 0)
-		}
+		responses = append(responses, reply[1:]...)
 	}
-	return canPurge
+	return responses
+}
+
+// probeCanPurge is fetchCanPurge for a replica that may run 0.5.0, which also confirms if it has a later
+// record. Two more probes detect that: such a record covers the next ballot, but not the last epoch.
+func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) (responses []byte) {
+	var probes []sweep.Tombstone
+	for _, t := range tombstones {
+		nextBallot, lastEpoch := t, t
+		nextBallot.Ballot++
+		lastEpoch.Epoch = math.MaxUint32
+		probes = append(probes, t, nextBallot, lastEpoch)
+	}
+	for got := r.fetchCanPurge(ctx, to, b, e, probes); len(got) >= 3; got = got[3:] {
+		if got[0] == purgeConfirmed && got[1] == purgeConfirmed && got[2] != purgeConfirmed {
+			got[0] = purgeSuperseded
+		}
+		responses = append(responses, got[0])
+	}
+	return responses
 }
 
 func appendTombstones(request []byte, tombstones []sweep.Tombstone) []byte {
@@ -93,7 +126,14 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 	}
 	out := []byte{byte(bucketrpc.StatusOK)}
 	for i := range tombstones {
-		out = append(out, wire.FlagIf(r.Replica.CanPurge(b, &tombstones[i]), 1))
+		switch reason := r.Replica.CheckPurge(b, &tombstones[i]); {
+		case reason == sweep.NotBlocked:
+			out = append(out, purgeConfirmed)
+		case reason == sweep.BlockedByLaterRecord && r.Topology().FeatureLevel() >= laterRecordLevel:
+			out = append(out, purgeSuperseded)
+		default:
+			out = append(out, purgeRefused)
+		}
 	}
 	if err := r.Replica.Sync(); err != nil { // the caller relies on this state being durable
 		return nil, err

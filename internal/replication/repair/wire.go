@@ -28,7 +28,7 @@ import (
 //	MsgFetchRecords: list of entries, without those that have changed or did not fit
 //	MsgInstall:      list of 1-byte results
 //	MsgReplicate:    only the status
-//	MsgCanPurge:     per tombstone: 1 whether it may be purged
+//	MsgCanPurge:     per tombstone: 1 purgeRefused, purgeConfirmed or purgeSuperseded
 //	MsgPurge:        only the status
 //
 // Elements:
