@@ -22,6 +22,8 @@ var (
 	heading     = regexp.MustCompile(`(?m)^#+ +(.*?) *$`)
 	headingLink = regexp.MustCompile(`\]\([^)]*\)`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
+	// dottedNumber matches a whole version or IP address.
+	dottedNumber = regexp.MustCompile(`\d+(?:\.\d+)+`)
 	// docsPath matches a page in the repository or in an installed package.
 	docsPath = regexp.MustCompile(`(?:\bdocs|/usr/share/doc/unkai)/([\w/-]+\.md(?:#[\w-]+)?)`)
 )
@@ -42,6 +44,29 @@ func TestDocsPathsInSourcesExist(t *testing.T) {
 		for _, match := range docsPath.FindAllStringSubmatch(readText(t, name), -1) {
 			if err := checkLink(t, ".", "docs/"+match[1]); err != nil {
 				t.Errorf("%s: broken reference %s: %v", name, match[0], err)
+			}
+		}
+	}
+}
+
+// The manual describes the current release, so it needs no release numbers.
+func TestManualNamesNoRelease(t *testing.T) {
+	// BENCHMARKS.md must state which release it measured.
+	exempt := []string{"docs/UPGRADING.md", "docs/reference/FORMATS.md", "docs/BENCHMARKS.md"}
+	var releases []string
+	for _, h := range heading.FindAllStringSubmatch(readText(t, "CHANGELOG.md"), -1) {
+		releases = append(releases, dottedNumber.FindAllString(h[1], -1)...)
+	}
+	if len(releases) == 0 {
+		t.Fatal("CHANGELOG.md lists no release")
+	}
+	for _, name := range listFiles(t, "docs/*.md", "docs/reference/*.md") {
+		if slices.Contains(exempt, name) {
+			continue
+		}
+		for _, number := range dottedNumber.FindAllString(readText(t, name), -1) {
+			if slices.Contains(releases, number) {
+				t.Errorf("%s names release %s; move the passage to docs/UPGRADING.md or the changelog", name, number)
 			}
 		}
 	}
