@@ -64,11 +64,11 @@ func (s *settings) compareSystems(ctx context.Context, env *harness.Env) (harnes
 }
 
 func (c comparison) Print(out *harness.Markdown) {
-	out.Table("System | Written | To the device | Disk GB | Peak memory MB")
+	out.Table("System | Write amplification | The same at the device | Disk use (GB) | Peak memory (MB)")
 	for _, r := range c {
 		out.Row("%s | %.1f× | %.1f× | %.1f | %.0f", r.Version, r.Phases[0].Written, r.Phases[0].Stored, toGB(r.DiskBytes), toMB(r.PeakMemory))
 	}
-	out.Table("Load | System | Per second | CPU µs | Missing | Rejected | Unkai's rate, CPU")
+	out.Table("Load | System | Requests/s | CPU (µs) | Missing | Rejected | Unkai's relative throughput and CPU")
 	unkai := slices.IndexFunc(c, func(r systemResult) bool { return r.Name == "unkai" })
 	for i := range c[0].Phases {
 		for j, r := range c {

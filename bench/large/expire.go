@@ -125,12 +125,17 @@ func (k *keyStream) countLive(now time.Duration) (n int) {
 	return n
 }
 
+// Print shows the highest sample of each metric. The log and --json have all samples.
 func (r *expiryRun) Print(out *harness.Markdown) {
-	out.Text("%.0f keys per second; %d rejected %s", r.PerSecond, r.Rejected, r.FirstRejection)
-	out.Text("per key, on all nodes: %.0f µs of CPU, %.1f× its value written to the device", r.CPUMicros, r.Stored)
-	out.Table("Seconds | Live keys | Items / live | Disk MB | Of which reserve | Twice the live data")
+	var live, itemsPerKey, disk float64
 	for _, s := range r.Samples {
-		out.Row("%d | %d | %.2f | %.0f | %.0f | %.0f", s.Seconds, s.Live, float64(s.Items)/float64(max(s.Live, 1)),
-			toMB(s.DiskBytes), toMB(s.ReserveBytes), toMB(2*int64(s.Live)*valueLen))
+		live = max(live, toMB(int64(s.Live)*valueLen))
+		itemsPerKey = max(itemsPerKey, float64(s.Items)/float64(max(s.Live, 1)))
+		disk = max(disk, toMB(s.DiskBytes))
+	}
+	out.Table("New keys per second | CPU (µs) | Bytes written per byte of values | Live data (MB) | Items per live key | Disk use per node (MB)")
+	out.Row("%.0f | %.0f | %.1f | %.0f | %.2f | %.0f", r.PerSecond, r.CPUMicros, r.Stored, live, itemsPerKey, disk)
+	if r.Rejected > 0 {
+		out.Text("%d writes were rejected. The first error was: %s", r.Rejected, r.FirstRejection)
 	}
 }

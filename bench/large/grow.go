@@ -139,7 +139,7 @@ func restartServer(ctx context.Context, srv *system.Server) (r restart, err erro
 }
 
 func (g *growth) Print(out *harness.Markdown) {
-	out.Table("Load | Per second | CPU µs | Written to the device")
+	out.Table("Load | Requests/s | CPU (µs) | Write amplification at the device")
 	for _, p := range g.Phases {
 		out.Row("%s | %.0f | %.1f | %.1f×", p.Name, p.PerSecond, p.CPUMicros, p.Stored)
 	}

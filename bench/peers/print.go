@@ -15,7 +15,7 @@ func (r *report) Print(out *harness.Markdown) {
 	for _, m := range r.Missing {
 		out.Row("%s | MISSING | %s | get it: %s", m.Name, m.Why, m.Get)
 	}
-	out.Text("Medians. CPU is per successful operation.")
+	out.Text("Medians. CPU is per successful operation. The target is the project's goal for the ratio.")
 	out.Table("Load | System | Operations/s | p50 (ms) | p99 (ms) | CPU (µs) | Client CPU (µs) | Conflicts per success | Unkai's throughput relative to it | Target")
 	for _, ph := range phases {
 		for _, s := range r.Systems {

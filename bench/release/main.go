@@ -8,10 +8,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 
 	"unkai/bench/internal/harness"
 	"unkai/bench/internal/system"
@@ -66,7 +62,7 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (_ harness.Re
 		}
 	}
 	if b.oldPath == "" {
-		if b.oldPath, err = buildLastRelease(ctx, env.Dir); err != nil {
+		if b.oldPath, err = harness.BuildLastRelease(ctx, env.Dir); err != nil {
 			return nil, fmt.Errorf("build the last release, or pass --old: %w", err)
 		}
 	}
@@ -111,32 +107,4 @@ func (b *benchmark) Print(out *harness.Markdown) {
 	for _, r := range b.Rows {
 		out.Row("%s | %s | %s | %s", r.Name, harness.FormatNumber(r.Old.Median()), harness.FormatNumber(r.New.Median()), harness.FormatRatio(r.New, r.Old))
 	}
-}
-
-// findLastRelease returns the commit in the first heading of a changelog that has one.
-func findLastRelease(path string) (string, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-	match := regexp.MustCompile(`(?m)^## .*, commit ([0-9a-f]+)`).FindSubmatch(text)
-	if match == nil {
-		return "", fmt.Errorf("%s lists no release", path)
-	}
-	return string(match[1]), nil
-}
-
-// buildLastRelease builds the last release in dir, and returns the path of its binary.
-func buildLastRelease(ctx context.Context, dir string) (string, error) {
-	commit, err := findLastRelease("../CHANGELOG.md")
-	if err != nil {
-		return "", err
-	}
-	sources, binary := filepath.Join(dir, commit), filepath.Join(dir, "unkai-"+commit)
-	for _, args := range [][]string{{"clone", "--shared", "--no-checkout", "..", sources}, {"-C", sources, "checkout", commit}} {
-		if out, err := exec.CommandContext(ctx, "git", args...).CombinedOutput(); err != nil {
-			return "", fmt.Errorf("git: %w: %s", err, out)
-		}
-	}
-	return binary, harness.Build(ctx, sources, system.Unkai.Package, binary)
 }

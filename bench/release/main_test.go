@@ -6,12 +6,6 @@ import (
 	"testing"
 )
 
-func TestChangelogHasLastRelease(t *testing.T) {
-	if commit, err := findLastRelease("../../CHANGELOG.md"); err != nil || len(commit) < 7 {
-		t.Errorf("got %q, %v", commit, err)
-	}
-}
-
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range []string{"--only idle,etdc", "--only idle,idle", "--rounds 0", "--duration 0", "--keys 1", "--gb 0"} {
 		if new(benchmark).ParseFlags(flag.NewFlagSet("", flag.ContinueOnError), strings.Fields(args)) == nil {

@@ -7,6 +7,9 @@ import (
 	"os/exec"
 	"strings"
 	"syscall"
+	"time"
+
+	"unkai/internal/base/sample"
 )
 
 // describeDisk returns the file system type and device of dir. It rejects in-memory file systems,
@@ -43,4 +46,26 @@ func LoadAverage() string {
 		return "unknown"
 	}
 	return strings.Join(strings.Fields(string(b))[:3], " ")
+}
+
+// MeasureFsync returns the median duration of an fsync after a 4 KiB append to a file in dir.
+func MeasureFsync(dir string) (_ time.Duration, err error) {
+	f, err := os.CreateTemp(dir, "fsync-")
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+	block := make([]byte, 4096)
+	times := make([]time.Duration, 100)
+	for i := range times {
+		if _, err := f.Write(block); err != nil {
+			return 0, err
+		}
+		start := time.Now()
+		if err := f.Sync(); err != nil {
+			return 0, err
+		}
+		times[i] = time.Since(start)
+	}
+	return sample.Quantile(times, 0.5), nil
 }
