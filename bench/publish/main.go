@@ -23,7 +23,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -137,6 +136,10 @@ func sumEstimates(sections []section) (total time.Duration) {
 }
 
 func (p *publisher) publishSection(ctx context.Context, s section, dir string) error {
+	cpu, err := harness.DescribeCPU()
+	if err != nil {
+		return err
+	}
 	fsync, err := harness.MeasureFsync(dir)
 	if err != nil {
 		return fmt.Errorf("measure the fsync time: %w", err)
@@ -159,8 +162,8 @@ func (p *publisher) publishSection(ctx context.Context, s section, dir string) e
 	if err := copyCharts(charts, filepath.Join(filepath.Dir(p.page), "images")); err != nil {
 		return err
 	}
-	return replaceResults(p.page, s.name, fmt.Sprintf("Measured with %s, on %d cores. The disk's median fsync took %.2f ms.\n\n%s",
-		p.version, runtime.NumCPU(), fsync.Seconds()*1000, results))
+	return replaceResults(p.page, s.name, fmt.Sprintf("Measured with %s, on %s. The disk's median fsync took %.2f ms.\n\n%s",
+		p.version, cpu, fsync.Seconds()*1000, results))
 }
 
 // newCommand returns the command of s, which keeps its data in dir and writes its charts to charts.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -68,4 +70,17 @@ func MeasureFsync(dir string) (_ time.Duration, err error) {
 		times[i] = time.Since(start)
 	}
 	return sample.Quantile(times, 0.5), nil
+}
+
+// DescribeCPU returns the number of cores, and their model if the kernel reports one.
+func DescribeCPU() (string, error) {
+	info, err := os.ReadFile("/proc/cpuinfo")
+	if err != nil {
+		return "", err
+	}
+	text := fmt.Sprint(runtime.NumCPU(), " cores")
+	if model := regexp.MustCompile(`model name\s*: (.*)`).FindSubmatch(info); model != nil {
+		text += " of " + string(model[1])
+	}
+	return text, nil
 }
