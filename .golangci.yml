@@ -1,5 +1,5 @@
 # General Go lint rules. The rules specific to this project are in
-# internal/architecture_test.go. .ci/run also runs gofmt and go vet.
+# internal/architecture_test.go. .ci/run also runs gofmt.
 version: "2"
 
 run:
@@ -13,6 +13,7 @@ linters:
     - errcheck
     - errorlint
     - gocritic
+    - govet
     - ineffassign
     - misspell
     - revive

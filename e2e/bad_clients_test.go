@@ -193,7 +193,7 @@ func TestUnterminatedLines(t *testing.T) {
 // Clients that request large values and never read them block no other client, and the server
 // buffers a bounded amount for them.
 func TestSlowReaders(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachStore(t, func(t *testing.T, store string) {
 		p := newServerConfig(t, store).start(t)

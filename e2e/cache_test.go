@@ -41,7 +41,7 @@ func (c *cluster) expectListing(m *member, want string) {
 
 // The recipes in docs/CACHES.md clear the cache and log no user out.
 func TestFrameworksClearOnlyTheirCache(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := newCacheCluster(t, 3)
 	c.awaitReady(c.members[1])
@@ -65,7 +65,7 @@ func TestFrameworksClearOnlyTheirCache(t *testing.T) {
 }
 
 func TestFlushPrefix(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := newCacheCluster(t, 1)
 	node, backup := c.members[0], filepath.Join(t.TempDir(), "backup")
@@ -106,7 +106,7 @@ func TestFlushPrefix(t *testing.T) {
 
 // The only survivor of a disaster was down during a delete and a flush.
 func TestClearedKeysDoNotReturn(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := disasterCluster{newCacheCluster(t, 3), t}
 	first, last := c.members[0], c.members[2]
@@ -175,7 +175,7 @@ func TestClearingNeedsOnlyWritePermission(t *testing.T) {
 
 // Before the upgrade is finished, a flush deletes the keys, so that a rollback cannot reveal them.
 func TestFlushPrefixWithEarlierRelease(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachRelease(t, releases[4:5], func(t *testing.T, old string) {
 		c, node := startSingleNode(t, old)
@@ -191,7 +191,7 @@ func TestFlushPrefixWithEarlierRelease(t *testing.T) {
 
 // A node of the previous release cannot delete a key on all replicas, so another replica does.
 func TestDeletePrefixBesideEarlierRelease(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachRelease(t, releases[4:5], func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)

@@ -341,7 +341,7 @@ func TestClientGo(t *testing.T) {
 
 // Items expire in real time: not before their TTL, and they do not reappear.
 func TestItemsExpireInRealTime(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachServer(t, func(t *testing.T, p *process) {
 		conn := connect(t, p)

@@ -266,7 +266,7 @@ func TestNoRequestFailsAfterFailover(t *testing.T) {
 
 // Acknowledged writes survive when all nodes are killed and restart at new addresses.
 func TestAllNodesRestartAtNewAddresses(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(3)

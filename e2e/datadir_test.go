@@ -98,7 +98,7 @@ func TestPortInUse(t *testing.T) {
 // With a full disk, a node rejects writes that need more space, but still serves reads and deletes.
 // It recovers automatically once space is free.
 func TestDiskFull(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	disk := mountDisk(t, 256<<20)
 	s := newServerConfig(t, "disk")

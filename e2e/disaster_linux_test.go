@@ -10,7 +10,7 @@ import (
 
 // A survivor finds out during the recovery that it must copy its store, and lacks the space.
 func TestDisasterRunsOutOfSpace(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	start := func(t *testing.T) (*drill, *process) {
 		d := newDrill(t)
@@ -67,7 +67,7 @@ func TestDisasterRunsOutOfSpace(t *testing.T) {
 }
 
 func TestDisasterPartitionIsNoLoss(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c, network := disasterCluster{&cluster{t: t, flags: []string{"--buckets", "16"}}, t}, newNetwork(t, 3)
 	for i := range 3 {

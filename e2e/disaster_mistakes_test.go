@@ -100,7 +100,7 @@ func (c disasterCluster) expectKept(m *member, version string) {
 
 // Empty nodes take the addresses of the lost ones before the recovery, as in a StatefulSet.
 func TestDisasterReplacementsAlreadyRun(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3, "--peer-key", writeDisasterKey(t, "a"))
 	lost := c.loseNodes(0, 1)
 	for i := range 2 {
@@ -122,7 +122,7 @@ func writeDisasterKey(t *testing.T, letter string) string {
 
 // A node keeps a snapshot that starts beside running peers, and the store of another cluster.
 func TestDisasterUnexpectedStoresAreKept(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
 	snapshot := copyDir(t, c.members[2].dir)
@@ -162,7 +162,7 @@ func TestDisasterUnexpectedStoresAreKept(t *testing.T) {
 
 // The operator recovers without the stores, and later puts one back.
 func TestDisasterLateStoreIsKept(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
 	c.moveStores("store", "../away")
@@ -177,7 +177,7 @@ func TestDisasterLateStoreIsKept(t *testing.T) {
 }
 
 func TestDisasterWrongPeerKeyIsNoLoss(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3, "--peer-key", writeDisasterKey(t, "a"))
 	c.stopNodes(2)
 	c.launchNode(2, "", "--peer-key", writeDisasterKey(t, "b"))
@@ -190,7 +190,7 @@ func TestDisasterWrongPeerKeyIsNoLoss(t *testing.T) {
 
 // Each key gets its newest value, whether that is in the backup, on the survivor or written since.
 func TestDisasterBackupIsMerged(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	survivor, early, late := c.members[2], t.TempDir(), t.TempDir()
 	set := func(m *member, value string, keys ...string) {
@@ -242,7 +242,7 @@ func TestDisasterBackupIsMerged(t *testing.T) {
 }
 
 func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, all := range [][]int{{0}, {0, 1}} {
 		t.Run(fmt.Sprint(len(all)), func(t *testing.T) {
@@ -267,7 +267,7 @@ func TestDisasterGatewayFollowsSecondRestore(t *testing.T) {
 
 // --restored stays in the configuration, and the replicas differ when the whole cluster restarts.
 func TestDisasterRestoredIsLeftOver(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	restart := func(stop func(...int), version string) int {
 		stop(2)
@@ -292,7 +292,7 @@ func TestDisasterRestoredIsLeftOver(t *testing.T) {
 
 // A copy of a running node has a store that is older than its other files.
 func TestDisasterSingleNodeFromRunningCopy(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 1)
 	c.stopNodes(0)
 	older := copyDir(t, filepath.Join(c.members[0].dir, "store"))

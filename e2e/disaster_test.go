@@ -16,7 +16,7 @@ import (
 
 // No node gives up its store after a failed mount on all of them, not even with --restored.
 func TestDisasterStoresMissing(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
 	c.moveStores("store", "../away")
@@ -42,7 +42,7 @@ func TestDisasterStoresMissing(t *testing.T) {
 
 // A clean-up of *.log files deletes no other data, and the operator can accept what is left.
 func TestDisasterLogsDeleted(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, all := range [][]int{{0}, {0, 1, 2}} {
 		t.Run(fmt.Sprint(len(all)), func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestDisasterLogsDeleted(t *testing.T) {
 
 // A replica that has lost the end of its WAL does not outvote the only other one with those writes.
 func TestDisasterWALTruncated(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(2)
 	c.setAll(c.members[0], "new")
@@ -83,7 +83,7 @@ func TestDisasterWALTruncated(t *testing.T) {
 
 // A copy that can reach the original neither writes to it nor stops it, and gets its own identity.
 func TestDisasterStagingCopy(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	c.stopNodes(0, 1, 2)
 	staging := disasterCluster{&cluster{t: t, flags: c.flags}, t}
@@ -155,7 +155,7 @@ func TestDisasterOnlyManagerLost(t *testing.T) {
 }
 
 func TestDisasterMajorityLost(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 3)
 	survivor, gateway := c.members[2], c.startGateway(c.members[0].peer)
 	c.expectAll(gateway, "old")
@@ -196,7 +196,7 @@ func TestDisasterMajorityLost(t *testing.T) {
 
 // A backup fills the buckets that have lost all replicas, and changes no other key.
 func TestDisasterBucketsLost(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	c := newDisasterCluster(t, 5)
 	survivor, backup := c.members[4], t.TempDir()
 	c.runWhenReady(survivor, "backup", backup)
@@ -215,7 +215,7 @@ func TestDisasterBucketsLost(t *testing.T) {
 
 // A recovery requires the operate permission, also on a node that does not serve, and is audited.
 func TestDisasterWithUsersAndTLS(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	dir := createCertificates(t)
 	path := func(name string) string { return filepath.Join(dir, name) }
 	c := newDisasterCluster(t, 3, "--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", path("ca.crt"), "--tls-optional", "listen,http")

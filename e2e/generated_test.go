@@ -483,7 +483,7 @@ func generatedCommands() int {
 }
 
 func TestGenerated(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, run := range []struct {
 		name, store string
@@ -507,7 +507,7 @@ func TestGenerated(t *testing.T) {
 
 // Two memcached servers agree, so the comparison has no false positives.
 func TestGeneratedHasNoFalsePositives(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	reference, subject := startMemcached(t), startMemcached(t)
 	// Make the servers' CAS uniques differ.

@@ -14,7 +14,7 @@ import (
 // TestGoManual follows docs/GO.md in a module outside the source tree. It then passes the program's
 // data directory to "unkai serve" and back.
 func TestGoManual(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	bash := testenv.RequireProgram(t, "bash", "bash")
 	source, err := filepath.Abs("..")

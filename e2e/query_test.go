@@ -163,7 +163,7 @@ func TestQueriesUnderFaults(t *testing.T) {
 // The node that served the first pages of a key listing is killed. Other nodes continue from its
 // cursor, and each key is listed once.
 func TestListContinuesOnAnotherNode(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.growTo(3)

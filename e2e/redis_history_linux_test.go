@@ -62,7 +62,7 @@ func startPartitionableRedisCluster(t *testing.T, nodes int) (*cluster, *network
 }
 
 func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	const nodes, clientsPerNode, opsPerStep = 3, 3, 600
 	c, network := startPartitionableRedisCluster(t, nodes)
 

@@ -56,7 +56,7 @@ func expectRedisReply(t *testing.T, c *redistest.Client, request, want string) {
 }
 
 func TestRedisDataSurvivesBackupAndExport(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	source, c := startNodeWithRedisClient(t)
 	key := strings.Repeat("long\xff\n", 100)
@@ -95,7 +95,7 @@ func TestRedisRefusesConditionsOnAlwaysWritableKeys(t *testing.T) {
 }
 
 func TestRedisThroughGatewayWithPrefixAndTLS(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir, peer, addr := createCertificates(t), freeAddr(t), freeAddr(t)
 	node, direct := startNodeWithRedisClient(t, "--peer", peer)
@@ -144,7 +144,7 @@ func TestRedisGatewayObeysDisabledFlushOfNodes(t *testing.T) {
 // The Redis port of an upgraded node works while older nodes coordinate its keys. Release 0.3.0
 // rejects forwarded Redis commands, and later releases run them.
 func TestRedisBesideEarlierRelease(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachRelease(t, []string{lastLevel4Release[0], releases[len(releases)-1]}, func(t *testing.T, old string) {
 		c, first := startSingleNode(t, old)
@@ -215,7 +215,7 @@ func TestEmptyRedisDatabaseNeedsNoScanOfTheStore(t *testing.T) {
 
 // Release 0.4.0 would treat a collection as a string, so neither a client nor an import may create one.
 func TestRedisCollectionsWaitForEarlierRelease(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	forEachRelease(t, lastLevel6Release, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)

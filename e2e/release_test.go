@@ -56,9 +56,9 @@ func hasLowerFeatureLevel(program string) bool {
 }
 
 // forEachRelease runs a test with the binary of each release. Outside the full tier, it uses only
-// the last one. The quick tier builds none.
+// the last one. With -short it builds none.
 func forEachRelease(t *testing.T, releases []string, test func(t *testing.T, old string)) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	for i, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			if i < len(releases)-1 {

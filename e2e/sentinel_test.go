@@ -42,7 +42,7 @@ func queryOnce(t *testing.T, addr string, args ...string) string {
 }
 
 func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir, data, sentinel := createCertificates(t), freeAddr(t), freeAddr(t)
 	node := newServerConfig(t, "memory", "--redis", data, "--sentinel", sentinel, "--sentinel-name", "shop", "--advertise-redis", "db1.example:7000",

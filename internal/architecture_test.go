@@ -168,7 +168,7 @@ func TestFoldersImportOnlyDownwards(t *testing.T) {
 	rows := readLayers(t)
 	for pkg, paths := range readImports(t) {
 		from := folderOf(pkg)
-		if slices.Contains([]string{"bench", "cmd", "e2e", "test"}, from) {
+		if slices.Contains([]string{"bench", "cmd", "e2e", "test"}, from) || pkg == "internal/store/storetest" {
 			continue
 		}
 		if rows[from] == 0 {

@@ -16,7 +16,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/test/testenv"
 )
 
 // files is the content of a backup directory.
@@ -182,7 +181,6 @@ func frameOffsets(data []byte) []int {
 // never returns a wrong key or setting, and salvages all other parts. The next backup repairs the
 // directory.
 func TestCorruptDirectory(t *testing.T) {
-	testenv.SkipIfQuick(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	c, intact, others := newHistory(t, rng)
 	for i := range 200 {

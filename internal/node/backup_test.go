@@ -14,7 +14,7 @@ import (
 // A cluster restored from copies of its data directories returns to the state at the time of the
 // copy.
 func TestRestoreClusterFromDirectoryCopies(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dirs, copies := [3]string{}, [3]string{}
 	peers := [3]string{stableAddr(), stableAddr(), stableAddr()}

@@ -65,7 +65,7 @@ func fetchMetrics(t *testing.T, address string) string {
 }
 
 func TestWrongClockOfOneNodeIsIgnoredAndReported(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, size := range []int{2, 3} {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestGatewayUsesTheClusterTime(t *testing.T) {
 }
 
 func TestIsolatedNodeServesAlwaysWritableKeysAfterAClockJump(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	var system skewedClock
 	writable := func(c *node.Config) { c.R, c.W = 1, 1 }

@@ -227,7 +227,7 @@ func startThreeMembers(t *testing.T, kind string) (dirs []string, all []*node.No
 
 // All nodes restart at new addresses. One new address is enough for them to find each other.
 func TestAllAddressesChange(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dirs, all := startThreeMembers(t, node.StoreDisk)
 	dial(t, all[0]).fillKeys(0, 100)
@@ -247,7 +247,7 @@ func TestAllAddressesChange(t *testing.T) {
 // A node that knows no current address is found by the nodes that have its address in --join, even
 // if they found each other much earlier.
 func TestAllAddressesChangeAndOneNodeStartsLate(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		dirs, all := startThreeMembers(t, node.StoreDisk)
 		for _, n := range all {

@@ -45,7 +45,7 @@ func corruptTables(t *testing.T, dir string, stride int) (n int) {
 // After bits flip in one node's SSTables, all keys stay readable and the node restores the corrupt
 // records from its peers.
 func TestCorruptRecordsAreRestored(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	all := startCluster(t, 2, withDefaults)

@@ -50,9 +50,8 @@ var damageSample = []string{"wal,truncate,1", "store,delete,3", "sstable,flip,3"
 // Strong keys never return a wrong value or a false miss. One damaged node heals. With more, putting
 // the files back restores every key, and a recovery instead names each bucket that it could not restore.
 func TestDamagedFiles(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
-	testenv.SkipIfReduced(t)
 	fixture := newDamageFixture(t)
 	for _, file := range fileKinds {
 		for _, damage := range damageKinds {

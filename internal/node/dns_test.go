@@ -61,7 +61,7 @@ func serveDNS(c net.Conn) error {
 
 // Nodes with DNS names find each other after all IP addresses change, as when containers restart.
 func TestPeersAreResolvedAfterAddressChange(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	if runtime.GOOS != "linux" {
 		testenv.SkipOrFailInCI(t, "requires more than one loopback address")
 	}

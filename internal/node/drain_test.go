@@ -214,7 +214,7 @@ func removeWithClients(t *testing.T, p *pooledClients, kind string, leaver, via,
 
 // A job that waits only for clients can be canceled, and the node is then attached again.
 func TestCancelWhileClientsLeave(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 4, withLongDrain)
 		p := startPooledClients(t, all...)

@@ -75,7 +75,7 @@ func TestShortTTLsNeverFillStore(t *testing.T) {
 
 // Keys in all buckets expire at once in three distant zones. Purging them must not start repairs.
 func TestSweeperKeepsUpAtDistance(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	for _, prefix := range []string{"strong:", "cart:"} {
 		t.Run(prefix, func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) {
@@ -138,7 +138,7 @@ func (e *fullDisk) WriteNew(b unkai.Bucket, entries []store.Entry, skipped []int
 
 // A full node cannot expire the keys that it has rejected, so the other replicas must.
 func TestKeysExpireWhileOneNodeIsFull(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		var disks []*fullDisk
 		all := startCluster(t, 3, func(c *node.Config) {

@@ -14,7 +14,7 @@ import (
 // A job whose receiver is full names that node and gives no time estimate. It can still be
 // canceled.
 func TestJobReportsFullReceiver(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		c := dial(t, all[0])

@@ -11,7 +11,7 @@ import (
 )
 
 func TestDamagedHintsAreReportedUntilAcknowledged(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	c := newDiskCluster(t, [3]string{t.TempDir(), t.TempDir(), t.TempDir()})
 	c.startNodes(0, 1, 2)

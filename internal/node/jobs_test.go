@@ -197,7 +197,7 @@ func fetchNodeID(t *testing.T, n *node.Node) string {
 }
 
 func TestAttachWaitsForTheOperator(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		all := startCluster(t, 3, withDefaults)
 		extra := []*node.Node{startWith(t, withManualAttach, all[0].PeerAddr()), startWith(t, withManualAttach, all[0].PeerAddr())}

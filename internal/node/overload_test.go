@@ -46,7 +46,7 @@ func (c delayedCallback) WriteDone(w *store.Write) {
 }
 
 func TestRepairAndExpiryProgressUnderConstantOverload(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		var disks []*fullDisk
 		all := startCluster(t, 3, func(c *node.Config) {

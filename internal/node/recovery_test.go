@@ -136,7 +136,7 @@ func (c *virtualCluster) startRecovery(at int, lost ...int) {
 
 // The newest snapshot wins, also for keys whose tombstones it has purged, however the nodes start.
 func TestMismatchedSnapshotsAreMerged(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, restore := range map[string]func(c *virtualCluster){
 		"together":                 func(c *virtualCluster) { c.startRestored(0, 1, 2) },

@@ -45,7 +45,7 @@ func incarnationOf(t *testing.T, list api.NodeList, n *node.Node) uint32 {
 // A node that lost its store has also lost its Paxos promises. It rejoins as a new incarnation and
 // counts toward quorums once it has its buckets again.
 func TestNodeWithLostStoreRejoins(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	all, dir := startDiskCluster(t)
 	dial(t, all[0]).fillKeys(0, 200)
@@ -64,7 +64,7 @@ func TestNodeWithLostStoreRejoins(t *testing.T) {
 // A node started from an old copy of its data directory or store would serve stale data and break
 // later promises. It rejoins as a new incarnation instead.
 func TestNodeWithOldCopyRejoins(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	for _, part := range []string{".", "store"} {
 		t.Run(part, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestSingleNodeRejectsLostStore(t *testing.T) {
 
 // A data directory that retains only the node ID is not treated as a new node.
 func TestNodeWithOnlyIDFileRejoins(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	all, dir := startDiskCluster(t)
 	dial(t, all[0]).fillKeys(0, 100)

@@ -17,7 +17,7 @@ import (
 
 // Three nodes were started separately and are then configured as one cluster.
 func TestSeparatelyStartedNodesReportTheSplit(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	var dirs, join []string
 	var all []*node.Node

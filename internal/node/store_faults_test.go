@@ -55,7 +55,7 @@ func (s *unreadableStore) WriteNew(b unkai.Bucket, entries []store.Entry, skippe
 // Every node counts another node's corruption until it is gone, with or without gossip. The Merkle
 // trees stay equal, but a repair must not succeed.
 func TestAllNodesReportCorruption(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	for _, size := range []int{3, 18} {
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
 			runVirtual(t, func(t *testing.T) { testAllNodesReportCorruption(t, size) })

@@ -98,7 +98,7 @@ func TestRepeatedZoneOutageIsDetectedPromptly(t *testing.T) {
 
 // Very distant zones bootstrap with --expect and exchange large values without any warning.
 func TestDistantZonesLogNoWarnings(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedClusterAt(t, 250*time.Millisecond, 250*time.Millisecond, 250*time.Millisecond)
 		conn, value := dialAddr(t, c.gateways[zoneA].ClientAddr()), strings.Repeat("v", 1<<20)

@@ -33,7 +33,7 @@ func (s slowReadStore) Head(b unkai.Bucket, hash uint64, key []byte) (store.Read
 }
 
 func TestLongMultiGetAcrossZones(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		const size = 100
 		var readDelay atomic.Int64

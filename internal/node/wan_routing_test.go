@@ -65,7 +65,7 @@ func locateCoordinator(t *testing.T, n *node.Node, key string) string {
 }
 
 func TestHomeZoneWritesInOneRoundTrip(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Home: new("b")})
@@ -102,7 +102,7 @@ func TestHomeZoneWritesInOneRoundTrip(t *testing.T) {
 }
 
 func TestLocalNamespaceStaysInItsZone(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Prefix: "w1:", R: 1, W: 1, Local: new(true)})
@@ -149,7 +149,7 @@ func TestLocalNamespaceStaysInItsZone(t *testing.T) {
 
 // Reads of always-writable keys do not wait until a silent zone is detected.
 func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		setNamespace(t, c.nodes[0], api.NamespaceRequest{Action: "set", Prefix: "cart:", R: 1, W: 1})
@@ -187,7 +187,7 @@ func TestSilentZoneDoesNotDelayEventualReads(t *testing.T) {
 }
 
 func TestEventualWritesOverLongLinks(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	runVirtual(t, func(t *testing.T) {
 		c := startZonedCluster(t)
 		const roundTrip = 250 * time.Millisecond

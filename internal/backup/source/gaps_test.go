@@ -21,7 +21,6 @@ import (
 	"unkai/internal/backup/source"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
-	"unkai/internal/test/testenv"
 )
 
 // damage makes buckets and keys unreadable on all nodes.
@@ -170,7 +169,6 @@ func TestStreamSkipsOnlyUnreadableKeys(t *testing.T) {
 }
 
 func TestUpdateKeepsEarlierDataOfGaps(t *testing.T) {
-	testenv.SkipIfQuick(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, existing, fresh := newGapCluster(t, 16), t.TempDir(), t.TempDir()
 		check := func(path, readable, damaged string) {

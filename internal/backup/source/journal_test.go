@@ -203,7 +203,7 @@ func (w *modelCluster) repairAndPurge() {
 // Two repeatedly updated directories match the cluster, despite concurrent writes, deletes, purges,
 // expiration, stale replicas and restarts.
 func TestTwoDirectoriesMatchModel(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	for seed := range testenv.ByTier[uint64](2, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

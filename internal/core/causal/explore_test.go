@@ -179,10 +179,7 @@ type configuration struct {
 }
 
 func (cfg *configuration) explore(r rules) (failed *cluster, states int) {
-	e := explorer{actors: cfg.actors, seen: map[uint64]bool{}, limit: 1 << 20}
-	if testenv.IsReduced() {
-		e.limit = 3000
-	}
+	e := explorer{actors: cfg.actors, seen: map[uint64]bool{}, limit: testenv.Reduce(1<<20, 3000)}
 	c := newCluster(cfg.replicas, cfg.others, r, func(int) int { return 0 })
 	for i := range c.members {
 		c.members[i].counterLag = 10

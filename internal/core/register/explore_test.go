@@ -24,7 +24,7 @@ func explore(t *testing.T, bug string, l limits, scripts ...string) *explorer {
 var exhaustive = flag.Bool("exhaustive", false, "also explore the configurations that take minutes")
 
 func TestEveryInterleavingIsLinearizable(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		scripts []string
 		limits  limits
@@ -54,7 +54,7 @@ func TestEveryInterleavingIsLinearizable(t *testing.T) {
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	some := limits{lostResponses: 1, timeouts: 1, tries: 1}
 	for _, c := range []struct {
 		bug     string
@@ -81,7 +81,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 
 // Each starting state is safe with the correct purge rules and unsafe with a planted bug.
 func TestTombstonePurgeIsSafe(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	for bug, setup := range map[string]func(*explorer) *model{
 		"purge alone": func(*explorer) *model { // One acceptor missed the delete
 			w := modelAfterDelete()

@@ -143,7 +143,7 @@ func (x *explorer) restart(w *model, v *volatileState) {
 
 // Each configuration is safe as it is, and unsafe with its planted bug.
 func TestNewKeysAreLinearizable(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		bug     string
 		scripts []string
@@ -172,7 +172,7 @@ func TestNewKeysAreLinearizable(t *testing.T) {
 // The walks duplicate no request. A proposer treats the rejection of an epoch or an offer as final, which
 // holds only because the transport delivers a request at most once.
 func TestNewKeyWalks(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	l := limits{lostResponses: 2, timeouts: 2, purges: 3, tries: 3, isVolatile: true, hasOffers: true}
 	x := &explorer{t: t, limits: l}
 	scripts := [][]string{{"ada", "ar", "da"}, {"adr", "sar", "dra"}}
@@ -190,7 +190,7 @@ func TestNewKeyWalks(t *testing.T) {
 // An acceptor promises, and then gets a tombstone from repair. Another one purges that tombstone before it
 // receives the offer, so the promise must still hold.
 func TestVolatilePromiseOutlastsRepair(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	for _, bug := range []string{"", "repair ends a promise"} {
 		w := modelAfterDelete()
 		w.procs = []process{

@@ -52,7 +52,7 @@ func runRandomWalks(t *testing.T, bug string, n int, scripts ...string) *explore
 }
 
 func TestWalks(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	for _, scripts := range [][]string{{"a", "a"}, {"at", "t"}, {"t", "ta"}, {"sa", "rd"}, {"ta", "dr"}, {"a", "a", "a"}, {"at", "ta", "rs"}} {
 		doubts := 0
 		for _, bug := range []string{"ballots alone", "no memory", ""} { // The first two are safe but resolve fewer doubts
@@ -70,7 +70,7 @@ func TestWalks(t *testing.T) {
 }
 
 func TestWalksFindPlantedBugs(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		bug     string
 		scripts []string

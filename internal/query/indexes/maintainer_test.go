@@ -17,6 +17,7 @@ import (
 	"unkai/internal/query/indexes"
 	"unkai/internal/store"
 	"unkai/internal/test/nodetest"
+	"unkai/internal/test/testenv"
 )
 
 type memFile []byte
@@ -249,6 +250,7 @@ func TestGCIsUnthrottledWithManyStaleEntries(t *testing.T) {
 // The threshold for unthrottled collection depends on the number of keys, even before the entries
 // were first counted.
 func TestFirstGCOfManyKeysIsThrottled(t *testing.T) {
+	testenv.SkipIfShort(t)
 	f := newFixture(t)
 	f.changeTopology(addUserIndex)
 	f.buildIndexes()

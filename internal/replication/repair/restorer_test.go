@@ -375,7 +375,7 @@ func TestCorruptUnchosenRecordIsDiscarded(t *testing.T) {
 }
 
 func TestEpochRenewalsBackOff(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := newCorruptCluster(t, 3, 2)
 		n := h.Nodes[1]

@@ -219,7 +219,7 @@ func (s *pageSite) countResponses(prefix string, status int) (n int) {
 
 // The subtests share one browser, whose window is 390 pixels wide.
 func TestPageInABrowser(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	b := startBrowser(t)
 	t.Run("overview", func(t *testing.T) { testOverview(t, b) })
 	t.Run("disasters", func(t *testing.T) { testDisasters(t, b) })

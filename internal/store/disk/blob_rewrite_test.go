@@ -47,11 +47,11 @@ func TestCorruptValueDoesNotBlockRewrites(t *testing.T) {
 	}
 	t.Run("flipped bit", func(t *testing.T) { checkRewritesAfterDamage(t, false, flipBit) })
 	t.Run("evacuated during a scan", func(t *testing.T) {
-		testenv.SkipIfReduced(t)
+		testenv.SkipIfShort(t)
 		checkRewritesAfterDamage(t, true, flipBit)
 	})
 	t.Run("corrupt index", func(t *testing.T) {
-		testenv.SkipIfReduced(t)
+		testenv.SkipIfShort(t)
 		checkRewritesAfterDamage(t, false, func(s *blobStore, path string) error {
 			data, err := s.mem.UnsafeGetFileDataBuffer(path)
 			if err == nil {

@@ -158,7 +158,7 @@ func (s *blobStore) awaitDataSize(limit int64) {
 
 // No blob file is written until it is allowed. Compactions then move the existing values.
 func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	var allowed atomic.Bool
 	s := openBlobStore(t, allowed.Load)
 	s.setKeys(numberedKeys(0, 3000, 1))
@@ -178,7 +178,7 @@ func TestValuesAreSeparatedOnceAllowed(t *testing.T) {
 
 // Compactions do not copy separated values, and UsedBytes includes them after a restart.
 func TestSeparatedValuesAreWrittenOnce(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	s := openBlobStore(t, always)
 	s.setKeys(numberedKeys(0, 6000, 1))
 	s.compactAll()
@@ -236,7 +236,7 @@ func TestDamagedBlobFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "value block" {
-				testenv.SkipIfReduced(t)
+				testenv.SkipIfShort(t)
 			}
 			s := openBlobStore(t, always)
 			s.setKeys(numberedKeys(0, 1500, 1))
@@ -402,7 +402,7 @@ func TestExciseWithSeparatedValues(t *testing.T) {
 
 // A rewrite that runs out of space leaves no file behind, and succeeds later.
 func TestFailedBlobRewriteIsRetried(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	s := openBlobStore(t, always)
 	s.disk.mu.Lock()
 	s.disk.size = 1 << 30 // Allows blob files of several buffers

@@ -25,7 +25,7 @@ func TestNoStaleReads(t *testing.T) {
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	const keys, writers, readers = 24, 4, 4
-	rounds := uint64(iterations(400, 100))
+	rounds := uint64(testenv.ByTier(100, 400))
 	var applied, durable [keys]atomic.Uint64
 	filler := make([]byte, 1500) // A few of these fill a shard
 	var stop atomic.Bool

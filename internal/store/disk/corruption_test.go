@@ -74,7 +74,7 @@ func testCorruptRecord(t *testing.T, r store.Record) {
 
 // A record with any flipped bit can be replaced or purged, and the counts are then exact.
 func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	const bucket = 2
 	item := benchRecord(1<<16, []byte("a value of some length"))
 	item.Item.Flags, item.Item.Expiry = 5, 99

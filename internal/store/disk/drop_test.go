@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 func mustDrop(t testing.TB, e *Engine, b unkai.Bucket) {
@@ -223,7 +224,7 @@ func TestDropIsAtomicWithConcurrentWrites(t *testing.T) {
 	e := mustOpen(t, testConfig(vfs.NewMem()))
 	defer mustClose(t, e)
 	key, old, d := []byte("k"), unkai.MakeBallot(1, 1), newWaiter()
-	for range iterations(2000, 400) {
+	for range testenv.ByTier(400, 2000) {
 		e.Write(&store.Write{Bucket: 3, Hash: 7, Key: key, Record: benchRecord(old, key), Callback: d})
 		if err := d.wait(); err != nil {
 			t.Fatal(err)

@@ -161,7 +161,6 @@ func TestUsedBytesMatchesDiskUsage(t *testing.T) {
 // Another process has filled the disk completely. A small or full store can still read, delete and
 // reopen, and it accepts new data once the space is free.
 func TestStoreWorksOnCompletelyFullDisk(t *testing.T) {
-	testenv.SkipIfQuick(t)
 	for _, dataSize := range []int{4 << 20, 64 << 20} {
 		t.Run(fmt.Sprint(dataSize>>20, "MiB"), func(t *testing.T) {
 			if testing.Short() && dataSize > 4<<20 {
@@ -232,7 +231,7 @@ func TestManyDeletesOnAFullDisk(t *testing.T) {
 	defer mustClose(t, e)
 	client := newTestClient(t, e)
 	var keys []string
-	for i := range iterations(80_000, 10_000) {
+	for i := range testenv.ByTier(10_000, 80_000) {
 		keys = append(keys, fmt.Sprint("k", i))
 	}
 	var seed [32]byte
@@ -305,7 +304,7 @@ func TestCausalMetaCountsAsGrowth(t *testing.T) {
 
 // A rewrite frees deleted values in SSTables that Pebble would not compact.
 func TestRewriteFreesDeletedValues(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	e := mustOpen(t, withInlineValues(configOnDisk(newSmallDisk(vfs.NewMem(), 64<<20))))
 	defer mustClose(t, e)
 	client := newTestClient(t, e)

@@ -22,7 +22,7 @@ func forEachLayout(t *testing.T, test func(*testing.T, *blobStore)) {
 	for _, separate := range []bool{false, true} {
 		t.Run(fmt.Sprint("separate=", separate), func(t *testing.T) {
 			if !separate {
-				testenv.SkipIfReduced(t)
+				testenv.SkipIfShort(t)
 			}
 			s := openBlobStore(t, func() bool { return separate })
 			s.setKeys(numberedKeys(0, 4000, 1))
@@ -120,7 +120,7 @@ func TestBacklogOfDeletionsIsLimited(t *testing.T) {
 
 // A little garbage does not justify a pass, and neither does a restart on a full disk.
 func TestReclaimIsProportionalToGarbage(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	forEachLayout(t, func(t *testing.T, s *blobStore) {
 		expectNoCompaction := func(when string, before int64) {
 			s.awaitSamples()
@@ -142,7 +142,7 @@ func TestReclaimIsProportionalToGarbage(t *testing.T) {
 
 // A full store rewrites its blob files, and then accepts writes again.
 func TestFullStoreReclaimsSeparatedValues(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	s := openFullBlobStore(t)
 	s.deleteKeys(numberedKeys(0, 14_000, 2))
 	s.awaitFull(false)

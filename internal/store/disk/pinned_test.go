@@ -44,7 +44,7 @@ func TestIdleStoreReclaimsPinnedValues(t *testing.T) {
 
 // A full store accepts writes again, although a scan was open during the deletes.
 func TestFullStoreReclaimsPinnedValues(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	s := openFullBlobStore(t)
 	s.pinValues(func() { s.deleteKeys(numberedKeys(0, 14_000, 2)) })
 	s.awaitFull(false)

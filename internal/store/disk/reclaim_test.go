@@ -21,7 +21,7 @@ import (
 // An idle store that is full of deleted values must compact them. Pebble sees no reason to:
 // a tombstone record is an ordinary small value to it.
 func TestFullStoreReclaimsDeletedValues(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			d := newSmallDisk(vfs.NewMem(), 64<<20)

@@ -18,6 +18,7 @@ import (
 	"unkai"
 	"unkai/internal/store"
 	"unkai/internal/store/storetest"
+	"unkai/internal/test/testenv"
 )
 
 // waitForTableStats waits until Pebble has finished reading the SSTables of a newly opened store.
@@ -167,7 +168,7 @@ func (c *powerCutInjector) MaybeError(op errorfs.Op) error {
 func TestPowerCutDuringRuns(t *testing.T) {
 	for at := int64(1); ; at += faultStride(3) {
 		cut := false
-		for _, keep := range []int{50, 0, 100}[:iterations(3, 1)] {
+		for _, keep := range []int{50, 0, 100}[:testenv.ByTier(1, 3)] {
 			mem, l := vfs.NewCrashableMem(), newLedger()
 			c := &powerCutInjector{mem: mem, at: at, unsyncedPercent: keep, l: l, rng: rand.New(rand.NewPCG(uint64(at), uint64(keep)))}
 			e := mustOpen(t, testConfig(errorfs.Wrap(mem, c)))

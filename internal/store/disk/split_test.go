@@ -20,6 +20,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 // splitStore is a store with a model of the records in bucket 1.
@@ -255,7 +256,7 @@ func TestBodyChangesDuringRead(t *testing.T) {
 	}
 	defer readers.Wait()
 	defer stop.Store(true)
-	for i := range iterations(3000, 150) {
+	for i := range testenv.ByTier(150, 3000) {
 		s.set("k", 30_000, 0) // Too large for the cache
 		s.awaitWrites()
 		s.touch("k", 100)

@@ -31,15 +31,12 @@ func withInlineValues(cfg Config) Config {
 	return cfg
 }
 
-// iterations returns all in the full test tier and quick otherwise.
-func iterations(all, quick int) int { return storetest.Iterations(all, quick) }
-
-// seedCount is like iterations, but runs a third as many seeds in a reduced run.
-func seedCount(all, quick int) int { return testenv.Reduce(iterations(all, quick), (quick+2)/3) }
+// seedCount returns all in the full tier, quick otherwise, and a third of that with -short.
+func seedCount(all, quick int) int { return testenv.Reduce(testenv.ByTier(quick, all), (quick+2)/3) }
 
 // faultStride returns the step between injected faults: 1 in the full test tier and quick
-// otherwise. A reduced run takes a longer, odd step.
-func faultStride(quick int) int64 { return int64(testenv.Reduce(iterations(1, quick), 2*quick+1)) }
+// otherwise. With -short it takes a longer, odd step.
+func faultStride(quick int) int64 { return int64(testenv.Reduce(testenv.ByTier(quick, 1), 2*quick+1)) }
 
 // twoStepReuseFS implements ReuseForWrite as a rename and an open. Pebble's in-memory version takes
 // a lock twice, and deadlocks if the file system is cloned in between.
@@ -89,7 +86,7 @@ func mustClose(t testing.TB, e *Engine) {
 func TestSuite(t *testing.T) {
 	for _, policy := range []SyncPolicy{SyncAlways, SyncInterval, SyncOff} {
 		t.Run(policy.String(), func(t *testing.T) {
-			if int(policy) >= iterations(3, 1) {
+			if int(policy) >= testenv.ByTier(1, 3) {
 				t.Skip("only the WAL syncs differ; set UNKAI_FULL=1 to run it")
 			}
 			storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
@@ -106,7 +103,7 @@ func TestSuite(t *testing.T) {
 
 // TestSuiteWithCausalMeta runs the suite with records of always-writable keys.
 func TestSuiteWithCausalMeta(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	storetest.Run(t, storetest.WithCausalMeta(func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("this engine is limited only by the disk")
@@ -116,7 +113,7 @@ func TestSuiteWithCausalMeta(t *testing.T) {
 }
 
 func TestSuiteRealFiles(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	storetest.Run(t, func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("this engine is limited only by the disk")

@@ -36,7 +36,7 @@ func purgeAll(t *testing.T, e *Engine, keys [][]byte, at unkai.Ballot) {
 }
 
 func TestFreedMemoryIsReusedAcrossSizes(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	const limit = 8 << 20
 	e := openEngine(t, Config{Buckets: 1, LimitBytes: limit})
 	defer func() { _ = e.Close() }()

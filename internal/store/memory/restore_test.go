@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"unkai/internal/store"
-	"unkai/internal/store/storetest"
+	"unkai/internal/test/testenv"
 )
 
 // corruptionFixture is an engine with two keys. regions exposes the memory that stores the first.
@@ -82,7 +82,7 @@ func TestCorruptRecordCanBeReplacedOrPurged(t *testing.T) {
 	for name, r := range records {
 		for region, mem := range newCorruptionFixture(t, r).regions {
 			t.Run(name+", "+region, func(t *testing.T) {
-				step := (1 + len(mem)/200*31) * storetest.Iterations(1, 7)
+				step := (1 + len(mem)/200*31) * testenv.ByTier(7, 1)
 				for bit := 0; bit < 8*len(mem); bit += step {
 					checkReplaceAndPurge(t, r, region, bit)
 					if t.Failed() {

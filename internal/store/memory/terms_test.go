@@ -139,7 +139,7 @@ func TestTermsCountTowardMemoryLimit(t *testing.T) {
 
 // A value too long to diff inserts its terms on every write. That must not need more memory.
 func TestExistingTermIsRewrittenWhenFull(t *testing.T) {
-	testenv.SkipIfReduced(t)
+	testenv.SkipIfShort(t)
 	e := openEngine(t, Config{Buckets: 1, LimitBytes: 8 << 20})
 	defer func() { _ = e.Close() }()
 	e.SetIndexer(byValue)

@@ -10,6 +10,7 @@ import (
 
 	"unkai"
 	"unkai/internal/store"
+	"unkai/internal/test/testenv"
 )
 
 func testAbsent(t *testing.T, open OpenFunc) {
@@ -109,11 +110,11 @@ func testKeys(t *testing.T, open OpenFunc) {
 func testValues(t *testing.T, open OpenFunc) {
 	e := openEngine(t, open, Options{})
 	lens := []int{0, 1, 2, 7, 8, 9, 63, 64, 100, 1000, 4000, 4096, 5000}
-	for n := 8 << 10; n <= Iterations(1<<20, 128<<10); n *= 2 {
+	for n := 8 << 10; n <= testenv.ByTier(128<<10, 1<<20); n *= 2 {
 		lens = append(lens, n-300, n-1, n, n+1, n*3/2)
 	}
 	lens = append(lens, 1<<20+17, 3_000_001)
-	value := make([]byte, Iterations(unkai.MaxValueLen, 4<<20))
+	value := make([]byte, testenv.ByTier(4<<20, unkai.MaxValueLen))
 	rng := rand.NewChaCha8([32]byte{1})
 	if _, err := rng.Read(value); err != nil {
 		t.Fatal(err)

@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"flag"
 	"testing"
 	"time"
 
@@ -9,22 +8,22 @@ import (
 	"unkai/internal/test/sim"
 )
 
-var portRuns = flag.Int("port-runs", 2, "number of runs of TestPlannedWorkFailsNoRequest and TestPortsUnderFaults")
-
 // skipUnlessRepeatable skips a test that go test ./... would run with an unseeded scheduler.
 func skipUnlessRepeatable(t *testing.T) {
 	t.Helper()
-	if !sim.Seeded() && flag.Lookup("test.run").Value.String() == "" {
-		t.Skip("repeatable only on the seeded runtime; run .ci/run worlds, or select it with -run")
+	if !sim.Seeded() && *seed == 0 {
+		t.Skip("repeatable only on the seeded runtime; run .ci/run worlds, or pass -seed")
 	}
 }
+
+func countPortRuns() int { return countRuns(3, 20) }
 
 // runWithPorts runs simulations with client ports and gateways. They lose no messages at random, because
 // such a loss would explain most errors.
 func runWithPorts(t *testing.T, minimums eventCounts, configure func(*sim.Config)) {
 	skipUnlessRepeatable(t)
 	name := t.Name()
-	runWithCoverage(t, *portRuns, minimums, func(t *testing.T, s uint64, counts eventCounts) {
+	runWithCoverage(t, countPortRuns(), minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := randomConfig(s)
 		cfg.Ports = true
 		cfg.Flush = false
@@ -49,7 +48,7 @@ func runWithPorts(t *testing.T, minimums eventCounts, configure func(*sim.Config
 
 // No request fails during graceful restarts, jobs, repairs, upgrades, changes of home zones and purges.
 func TestPlannedWorkFailsNoRequest(t *testing.T) {
-	runWithPorts(t, eventCounts{"graceful restart": *portRuns, "key used once": 100 * *portRuns}, func(cfg *sim.Config) {
+	runWithPorts(t, eventCounts{"graceful restart": countPortRuns(), "key used once": 100 * countPortRuns()}, func(cfg *sim.Config) {
 		cfg.PlannedWork = true
 		cfg.Memory = false
 		cfg.AutoReplace = 0
@@ -67,5 +66,5 @@ func TestPlannedWorkFailsNoRequest(t *testing.T) {
 
 // Both protocols are linearizable at nodes and gateways, and an injected fault explains each error.
 func TestPortsUnderFaults(t *testing.T) {
-	runWithPorts(t, eventCounts{"request at a port": 200 * *portRuns}, func(*sim.Config) {})
+	runWithPorts(t, eventCounts{"request at a port": 200 * countPortRuns()}, func(*sim.Config) {})
 }

@@ -1,27 +1,18 @@
 package sim_test
 
 import (
-	"flag"
 	"fmt"
 	"testing"
 	"time"
-
-	"unkai/internal/test/testenv"
 )
-
-var clearRuns = flag.Int("clear-runs", 1, "number of runs of TestClearPrefix")
 
 // Flushed and deleted prefixes stay cleared through random faults and jobs, and other keys remain.
 func TestClearPrefix(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	skipUnlessRepeatable(t)
 	cleared := map[string]int{}
-	for range *clearRuns {
-		s := *seed
-		if s == 0 {
-			s = nextSeed()
-		}
+	runs := pickSeeds(1, 20)
+	for _, s := range runs {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
-			skipUnlessRepeatable(t)
 			cfg := randomConfig(s)
 			cfg.Clear, cfg.List, cfg.Find, cfg.Flush = true, true, true, false
 			cfg.Nodes = max(cfg.Nodes, 3)
@@ -39,8 +30,8 @@ func TestClearPrefix(t *testing.T) {
 		})
 	}
 	for _, action := range []string{"flush page:", "flush feed:", "delete page:", "delete feed:"} {
-		if cleared[action] < *clearRuns/4 {
-			t.Errorf("%q succeeded only %d times in %d runs", action, cleared[action], *clearRuns)
+		if cleared[action] < len(runs)/4 {
+			t.Errorf("%q succeeded only %d times in %d runs", action, cleared[action], len(runs))
 		}
 	}
 }

@@ -36,10 +36,7 @@ func runWithCoverage(t *testing.T, runs int, minimums eventCounts, runSeed func(
 	}
 	counts, done := eventCounts{}, 0
 	for ; done < runs || done < 2*runs && !t.Failed() && len(counts.findEventsBelow(minimums)) > 0; done++ {
-		s := *seed
-		if s == 0 {
-			s = nextSeed()
-		}
+		s := pickSeed(done)
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) { runSeed(t, s, counts) })
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {

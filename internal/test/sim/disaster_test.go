@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"flag"
 	"fmt"
 	"testing"
 	"time"
@@ -9,19 +8,10 @@ import (
 	"unkai/internal/test/sim"
 )
 
-var disasterRuns = flag.Int("disaster-runs", 3, "number of runs of TestRecovery")
-
 // A recovery finishes although nodes crash at each of its steps. It keeps the newest surviving
 // value of each key, names the buckets that lost one, and fences the lost nodes.
 func TestRecovery(t *testing.T) {
-	seeds := []uint64{*seed}
-	if *seed == 0 {
-		seeds = nil
-		for range *disasterRuns {
-			seeds = append(seeds, nextSeed())
-		}
-	}
-	for _, s := range seeds {
+	for _, s := range pickSeeds(3, 60) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			r := run(t, sim.Config{Seed: s, Length: 5 * time.Second, Nodes: 3 + int(s%3), Clients: 4, NoFaults: true, Disaster: true})
 			t.Logf("%d answered, actions %v", r.Completed, r.Actions)

@@ -15,7 +15,7 @@ import (
 
 // The simulated engine passes the conformance tests of the real engines.
 func TestEngine(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	open := func(t *testing.T, opts storetest.Options) store.Engine {
 		if opts.LimitBytes != 0 {
 			t.Skip("the simulated disk is never full")

@@ -1,8 +1,6 @@
 package sim_test
 
 import (
-	"cmp"
-	"flag"
 	"strconv"
 	"testing"
 	"time"
@@ -11,8 +9,6 @@ import (
 	"unkai/internal/test/sim"
 	"unkai/internal/test/testenv"
 )
-
-var eventualRuns = flag.Int("eventual-runs", 0, "number of runs of TestAlwaysWritable; 0 makes three short ones")
 
 func eventualConfig(s uint64) sim.Config {
 	cfg := randomConfig(s)
@@ -26,21 +22,11 @@ func eventualConfig(s uint64) sim.Config {
 // Under random faults, always-writable keys lose no update, deleted values never return, and
 // counters are exact.
 func TestAlwaysWritable(t *testing.T) {
-	seedList, divisor := []uint64{*seed}, time.Duration(1)
-	if *seed == 0 {
-		seedList = nil
-		if *eventualRuns == 0 {
-			*eventualRuns, divisor = 3, 4
-		}
-		for range *eventualRuns {
-			seedList = append(seedList, nextSeed())
-		}
-	}
-	for _, s := range seedList {
+	for _, s := range pickSeeds(3, 20) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			start := time.Now()
 			cfg := eventualConfig(s)
-			cfg.Length /= divisor
+			cfg.Length = pickLength(cfg.Length / 4)
 			r := run(t, cfg)
 			t.Logf("%+v: %d answered, %d not applied, %d in doubt, %d events, faults %v, actions %v, %v", cfg, r.Completed, r.NotApplied, r.InDoubt, r.Events, r.Faults, r.Actions, time.Since(start))
 			checkResult(t, r, s)
@@ -53,20 +39,17 @@ func TestAlwaysWritable(t *testing.T) {
 
 // Without faults, always-writable keys are linearizable.
 func TestAlwaysWritableWithoutFaults(t *testing.T) {
-	for _, w := range []int{1, 2} {
-		s := nextSeed()
+	for i, w := range []int{1, 2} {
+		s := pickSeed(i)
 		checkResult(t, run(t, sim.Config{Seed: s, Length: *length / 4, NoFaults: true, EventualW: w, Network: &sim.NetworkFaults{}}), s)
 	}
 }
 
-var removalRuns = flag.Int("removal-runs", 2, "number of runs of TestRemovalsDuringPartition")
-
 // Counters are exact across deletes and flushes that a node misses, and no flushed value returns after
 // the cluster time steps back.
 func TestRemovalsDuringPartition(t *testing.T) {
-	testenv.SkipIfQuick(t)
-	for range *removalRuns {
-		s := cmp.Or(*seed, nextSeed())
+	testenv.SkipIfShort(t)
+	for _, s := range pickSeeds(2, 20) {
 		cfg := sim.Config{Seed: s, Length: time.Second, Nodes: 3 + int(s%3), NoFaults: true, Removals: true, EventualW: 1 + int(s/2%2), Network: &sim.NetworkFaults{}}
 		r := run(t, cfg)
 		if checkResult(t, r, s); r.Actions["late increment"] == 0 {

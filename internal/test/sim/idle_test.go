@@ -10,7 +10,7 @@ import (
 
 // An idle node sends few messages and rarely wakes up, regardless of the cluster size.
 func TestIdleNodesStayIdle(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	const idle = 2 * time.Minute
 	for _, nodes := range []int{3, 12} {
 		r := run(t, sim.Config{Seed: 1, Nodes: nodes, MaxNodes: nodes, Idle: idle, Network: &sim.NetworkFaults{}})

@@ -16,11 +16,8 @@ func TestLargeClusterRestartsMemoryNodes(t *testing.T) { testLargeCluster(t, tru
 
 func testLargeCluster(t *testing.T, memory bool) {
 	t.Helper()
-	testenv.SkipIfQuick(t)
-	s := *seed
-	if s == 0 {
-		s = nextSeed()
-	}
+	testenv.SkipIfShort(t)
+	s := pickSeed(0)
 	const nodes = 24
 	r := run(t, sim.Config{Seed: s, Nodes: nodes, MaxNodes: nodes, Zones: 3, LargeCluster: true, Memory: memory, NoFaults: true, Length: 5 * time.Second})
 	checkResult(t, r, s)

@@ -1,12 +1,9 @@
 package sim_test
 
 import (
-	"flag"
 	"testing"
 	"time"
 )
-
-var listingRuns = flag.Int("listing-runs", 0, "number of runs of TestListingsAreLinearizable; 0 makes two short ones")
 
 // With at least listingCoverageRuns runs, the events that move, corrupt or lose index entries must
 // reach minListingCounts.
@@ -20,10 +17,9 @@ var minListingCounts = eventCounts{
 // Under random faults, a listing or query returns what concurrent reads of each key could have
 // returned.
 func TestListingsAreLinearizable(t *testing.T) {
-	runs, length, minimums := *listingRuns, *length, minListingCounts
-	if runs == 0 && *seed == 0 {
-		runs, length = 2, 30*time.Second
-	}
+	runs := countRuns(2, 20)
+	length := pickLength(30 * time.Second)
+	minimums := minListingCounts
 	if runs < listingCoverageRuns {
 		minimums = eventCounts{"list": 1, "query": 1}
 	}

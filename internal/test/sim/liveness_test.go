@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"flag"
 	"fmt"
 	"testing"
 	"time"
@@ -9,10 +8,9 @@ import (
 	"unkai/internal/test/sim"
 )
 
-var slowRuns = flag.Int("slow-runs", 0, "runs of each case of TestSlowNode; .ci/run sets it on the seeded runtime")
-
 // Clients of the healthy nodes do not notice one slow node.
 func TestSlowNode(t *testing.T) {
+	skipUnlessRepeatable(t)
 	const delay = 300 * time.Millisecond
 	hungDisk := sim.SlowFault{Kind: sim.SlowDisk, Delay: time.Hour}
 	slowDisk := sim.SlowFault{Kind: sim.SlowDisk, Delay: delay}
@@ -34,8 +32,7 @@ func TestSlowNode(t *testing.T) {
 		{"all disks", sim.SlowNode{SlowFault: sim.SlowFault{Kind: sim.SlowDisk, Delay: delay / 3}, Everywhere: true}},
 		{"distant zones", sim.SlowNode{Everywhere: true}},
 	} {
-		for i := range uint64(*slowRuns) {
-			s := *from + i
+		for _, s := range pickSeeds(1, 6) {
 			t.Run(fmt.Sprint(c.name, " ", s), func(t *testing.T) {
 				cfg := sim.Config{Seed: s, Nodes: 3 + 2*int(1-s%2), MaxNodes: 6, EventualW: 2, Network: &sim.NetworkFaults{}, SlowNode: &c.SlowNode}
 				if c.Kind == "" {

@@ -1,16 +1,14 @@
 package sim_test
 
 import (
-	"flag"
 	"testing"
 	"time"
 )
 
-var lockRuns = flag.Int("lock-runs", 1, "number of runs of TestLocksProtectUpdates")
-
 // Under random faults, pipelining clients lose no update that they make under a lock.
 func TestLocksProtectUpdates(t *testing.T) {
-	runWithCoverage(t, *lockRuns, eventCounts{"update under a lock": *lockRuns}, func(t *testing.T, s uint64, counts eventCounts) {
+	runs := countRuns(1, 10)
+	runWithCoverage(t, runs, eventCounts{"update under a lock": runs}, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := randomConfig(s)
 		cfg.Locks = true
 		cfg.Flush = false

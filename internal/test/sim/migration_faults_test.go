@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"flag"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -11,21 +10,16 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-var allSteps = flag.Bool("all-steps", false, "inject every fault at every migration step, instead of one fault per step")
-
 // A migration finishes and loses no data after any fault at any step. A second job is rejected
 // while it runs.
 func TestFaultAtMigrationStep(t *testing.T) {
-	testenv.SkipIfQuick(t)
-	s := *seed
-	if s == 0 {
-		s = nextSeed()
-	}
+	testenv.SkipIfShort(t)
+	s := pickSeed(0)
 	r := rand.New(rand.NewPCG(s, 0x57e9))
 	for at, step := range sim.MigrationSteps {
 		chosen := r.IntN(len(sim.StepFaults))
 		for i, fault := range sim.StepFaults {
-			if !*allSteps && i != chosen {
+			if !sim.Seeded() && i != chosen { // The seeded runtime injects every fault
 				continue
 			}
 			job := sim.MigrationJobs[(at+i)%len(sim.MigrationJobs)] // Every job meets every step and every fault
@@ -45,7 +39,7 @@ func TestFaultAtMigrationStep(t *testing.T) {
 		}
 	}
 	if t.Failed() {
-		logReproCommand(t, "-run TestFaultAtMigrationStep -all-steps=%v -seed %d", *allSteps, s)
+		logReproCommand(t, "-run TestFaultAtMigrationStep -seed %d", s)
 	}
 }
 

@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"flag"
 	"math/rand/v2"
 	"strconv"
 	"testing"
@@ -11,15 +10,13 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-var outageSeeds = flag.Int("outage-runs", 0, "number of runs of TestRandomOutages; 0 makes one")
-
 func withOutages(s uint64, nodes int, outages ...sim.Outage) sim.Config {
 	return sim.Config{Seed: s, Nodes: nodes, MaxNodes: nodes, EventualW: 1, Network: &sim.NetworkFaults{}, Outages: outages}
 }
 
 // Each of these outages once made always-writable keys return wrong data or fail.
 func TestOutages(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	for _, c := range []struct {
 		name   string
 		nodes  int
@@ -43,11 +40,7 @@ func TestOutages(t *testing.T) {
 }
 
 func TestRandomOutages(t *testing.T) {
-	for range max(*outageSeeds, 1) {
-		s := *seed
-		if s == 0 {
-			s = nextSeed()
-		}
+	for _, s := range pickSeeds(1, 10) {
 		t.Run(strconv.FormatUint(s, 10), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(s, 0x0a7))
 			cfg := withOutages(s, 3+r.IntN(4))

@@ -2,7 +2,6 @@ package sim_test
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-)
 
-var planted = flag.Bool("planted", false, "build nodes with planted bugs and check that the simulation finds each one; takes minutes")
+	"unkai/internal/test/testenv"
+)
 
 // plantedBug is a plausible programming error that the simulation must detect.
 type plantedBug struct {
@@ -87,7 +86,7 @@ var plantedBugs = []plantedBug{
 		"internal/datapath/replica/replica.go",
 		"if c.Epoch == route.Epoch && (r.hints != nil || r.isMember(route)) {",
 		"if (PLANTED || c.Epoch == route.Epoch) && (r.hints != nil || r.isMember(route)) {",
-	}}, []string{"-test.run", "^TestFaultAtMigrationStep$/stall_leaving$", "-all-steps"}},
+	}}, []string{"-test.run", "^TestFaultAtMigrationStep$/stall_leaving$"}},
 	{"a recovery keeps the ID of the handshake", 10, []edit{{
 		"internal/core/topology/recovery.go",
 		"{ return cmp.Or(t.Recovery.ID, t.ClusterID) }",
@@ -213,8 +212,8 @@ func outage(name string) []string { return []string{"-test.run", "^TestOutages$/
 // This is a mutation test of the simulation: each bug must make at least one run fail. The same seed
 // must pass without the bug. This control run excludes seeds that fail regardless of the bug.
 func TestSimulationFindsPlantedBugs(t *testing.T) {
-	if !*planted {
-		t.Skip("rebuilds the nodes and runs hundreds of simulations; enable it with -planted")
+	if !testenv.IsThorough() {
+		t.Skip("rebuilds the nodes and runs hundreds of simulations; run .ci/run planted")
 	}
 	binary := buildWithBugs(t)
 	for _, bug := range plantedBugs {
@@ -249,7 +248,7 @@ func runSimulation(t *testing.T, binary string, args []string, bug string) (outp
 	return string(out), err != nil
 }
 
-// This test runs without -planted, so it reports early that a source change has broken an edit.
+// This test runs in the gate, so it reports early that a source change has broken an edit.
 func TestPlantedBugEditsApply(t *testing.T) {
 	applyEdits(t, "../../..")
 }

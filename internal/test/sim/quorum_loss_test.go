@@ -11,10 +11,7 @@ import (
 // After a loss beyond the fault tolerance, giving up the lost buckets restores service and all
 // guarantees.
 func TestGiveUpLost(t *testing.T) {
-	s := *seed
-	if s == 0 {
-		s = nextSeed()
-	}
+	s := pickSeed(0)
 	for nodes := 4; nodes <= 5; nodes++ {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			r := run(t, sim.Config{

@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 
 var (
 	seed           = flag.Uint64("seed", 0, "run only this seed")
-	seeds          = flag.Int("seeds", 6, "number of runs of TestRandomFaults")
+	seeds          = flag.Int("seeds", 0, "number of seeds for each test; 0 selects it by tier")
 	from           = flag.Uint64("from", 1, "first seed; 0 picks random seeds")
 	length         = flag.Duration("length", 2*time.Minute, "duration of the fault period, in virtual time")
 	frequentFaults = flag.String("frequent", "", "comma-separated faults to inject more often")
@@ -28,13 +29,40 @@ var (
 
 var logs int // Number of log files written
 
-// nextSeed returns consecutive seeds, so that test runs repeat, or a random seed with -from 0.
-func nextSeed() uint64 {
-	if *from == 0 {
+// pickSeed returns the seed of a test's run number i. It does not depend on which other tests run.
+func pickSeed(i int) uint64 {
+	switch {
+	case *seed != 0:
+		return *seed
+	case *from == 0:
 		return rand.Uint64() >> 16
 	}
-	*from++
-	return *from - 1
+	return *from + uint64(i)
+}
+
+// countRuns returns the number of runs for this tier, unless a flag selects the seeds.
+func countRuns(usual, full int) int {
+	if *seed != 0 {
+		return 1
+	}
+	return cmp.Or(*seeds, testenv.ByTier(usual, full))
+}
+
+// pickSeeds returns one seed for each run.
+func pickSeeds(usual, full int) []uint64 {
+	list := make([]uint64, countRuns(usual, full))
+	for i := range list {
+		list[i] = pickSeed(i)
+	}
+	return list
+}
+
+// pickLength returns -length in the full tier and for seeds that a flag selects, and usual otherwise.
+func pickLength(usual time.Duration) time.Duration {
+	if *seed != 0 || *seeds != 0 {
+		return *length
+	}
+	return testenv.ByTier(usual, *length)
 }
 
 // memoryTempDir returns a temporary directory, on tmpfs if possible, because nodes fsync often.
@@ -139,14 +167,12 @@ var minCounts = eventCounts{
 // Under random faults, each key is a linearizable register, and afterwards every node serves every
 // key.
 func TestRandomFaults(t *testing.T) {
-	if testing.Short() || testenv.IsQuick() {
-		*seeds = min(*seeds, 2)
-	}
+	runs := countRuns(testenv.Reduce(6, 2), coverageRuns)
 	minimums := minCounts
-	if *seeds < coverageRuns {
+	if runs < coverageRuns {
 		minimums = nil
 	}
-	runWithCoverage(t, *seeds, minimums, func(t *testing.T, s uint64, counts eventCounts) {
+	runWithCoverage(t, runs, minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		start := time.Now()
 		cfg := randomConfig(s)
 		r := run(t, cfg)
@@ -163,10 +189,7 @@ func TestRandomFaults(t *testing.T) {
 // timers occasionally change it, so the test tries several times.
 func TestSeedIsDeterministic(t *testing.T) {
 	testenv.SkipUnderRace(t, "the Go scheduler shuffles its run queues")
-	s := *seed
-	if s == 0 {
-		s = nextSeed()
-	}
+	s := pickSeed(0)
 	cfg := randomConfig(s)
 	cfg.Length = 30 * time.Second
 	seen := map[uint64]bool{}
@@ -182,7 +205,7 @@ func TestSeedIsDeterministic(t *testing.T) {
 
 // The checks detect a disk that acknowledges writes that are not durable.
 func TestFakeSyncIsDetected(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	const maxRuns = 60
 	for s := range uint64(maxRuns) {
 		cfg := randomConfig(s + 1)

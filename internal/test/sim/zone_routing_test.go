@@ -1,7 +1,6 @@
 package sim_test
 
 import (
-	"flag"
 	"strconv"
 	"testing"
 	"time"
@@ -9,20 +8,16 @@ import (
 	"unkai/internal/test/sim"
 )
 
-var routingRuns = flag.Int("routing-runs", 0, "number of runs of TestRoutingChanges; 0 makes one or two short runs")
-
 // While home zones and local namespaces come and go under random faults, strong keys stay
 // linearizable. Always-writable keys lose no update, deleted values never return, and counters are
 // exact.
 func TestRoutingChanges(t *testing.T) {
 	minimums := eventCounts{"set home": 1, "set local": 1}
-	runWithCoverage(t, max(*routingRuns, 1), minimums, func(t *testing.T, s uint64, counts eventCounts) {
+	runWithCoverage(t, countRuns(1, 10), minimums, func(t *testing.T, s uint64, counts eventCounts) {
 		cfg := eventualConfig(s)
 		cfg.Nodes, cfg.Clients, cfg.ClientPause = max(cfg.Nodes, 3), 4, 100*time.Millisecond
 		cfg.Zones, cfg.Distances, cfg.ChangeRouting = 3, sim.ThreeSites(), true
-		if *routingRuns == 0 && *seed == 0 {
-			cfg.Length /= 2
-		}
+		cfg.Length = pickLength(cfg.Length / 2)
 		r := run(t, cfg)
 		counts.addResult(r)
 		t.Logf("%d answered, %d not applied, %d in doubt, actions %v", r.Completed, r.NotApplied, r.InDoubt, r.Actions)

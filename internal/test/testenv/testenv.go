@@ -25,30 +25,11 @@ func ByTier[T any](usual, full T) T {
 	return usual
 }
 
-// IsQuick reports whether this is the quick tier, which a plain "go test" runs. UNKAI_GATE=1 selects
-// the gate's tier instead. So does -run, so that a test that is requested by name runs whole.
-func IsQuick() bool {
-	return !IsFull() && os.Getenv("UNKAI_GATE") != "1" && flag.Lookup("test.run").Value.String() == ""
-}
-
-// SkipIfQuick skips a slow test in the quick tier.
-func SkipIfQuick(t testing.TB) {
+// SkipIfShort skips a slow test with -short, except in the full tier.
+func SkipIfShort(t testing.TB) {
 	t.Helper()
-	if IsQuick() {
-		t.Skip("slow; select it with -run, or set UNKAI_GATE=1")
-	}
-}
-
-// IsReduced reports whether tests skip their slowest cases: in the quick tier, and with -short
-// outside the full tier. The gate runs each test at its usual size, and then with -short under the
-// race detector, which is ten times slower.
-func IsReduced() bool { return IsQuick() || testing.Short() && !IsFull() }
-
-// SkipIfReduced skips a slow test in a reduced run.
-func SkipIfReduced(t *testing.T) {
-	t.Helper()
-	if IsReduced() {
-		t.Skip("slow; select it with -run or set UNKAI_GATE=1, and omit -short")
+	if testing.Short() && !IsFull() {
+		t.Skip("slow; omit -short")
 	}
 }
 
@@ -67,9 +48,9 @@ func SkipUnderRace(t *testing.T, reason string) {
 	}
 }
 
-// Reduce returns reduced in the quick tier and with -short, and usual otherwise.
+// Reduce returns reduced with -short, and usual otherwise.
 func Reduce[T any](usual, reduced T) T {
-	if IsQuick() || testing.Short() {
+	if testing.Short() {
 		return reduced
 	}
 	return usual

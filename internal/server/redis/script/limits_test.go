@@ -192,7 +192,7 @@ func TestLargeRunsWaitForTheBudget(t *testing.T) {
 // The test reruns itself in a process that the kernel limits to 384 MiB of data. Without the shared
 // budget, its 64 concurrent scripts would hold 1 GiB.
 func TestLimitsUnderMemoryCap(t *testing.T) {
-	testenv.SkipIfQuick(t)
+	testenv.SkipIfShort(t)
 	testenv.SkipAllocsUnderRace(t)
 	const capped = "UNKAI_TEST_MEMORY_CAPPED"
 	if os.Getenv(capped) == "" {
