@@ -97,7 +97,7 @@ func (s *faultyStore) serve(t *testing.T) (addrs []string) {
 	redisServer := redis.New(front, redis.Config{
 		Settings: redis.Settings{NonAtomic: true, Scripts: script.NewEngine()},
 		Self:     1,
-		Topology: func() *topology.Topology { return &top },
+		Topology: func() *topology.View { return &top.View },
 		Timeout:  waitTimeout,
 	})
 	for _, protocol := range []func(*frontend.Conn) frontend.Protocol{redisServer.NewConn, memcache.New(front)} {

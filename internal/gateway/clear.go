@@ -30,7 +30,7 @@ func (u *unprefixed) DeleteEverywhere(ctx context.Context, keys [][]byte) (int64
 func (gw *Gateway) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
 		Cluster:   (*unprefixed)(gw),
-		Topology:  gw.watcher.Topology,
+		Topology:  gw.watcher.View,
 		Flush:     gw.watcher.FlushPrefix,
 		KeyPrefix: gw.cfg.Prefix,
 	})

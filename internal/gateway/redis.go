@@ -32,7 +32,7 @@ func (gw *Gateway) serveRedis() error {
 		Self:            gw.id,
 		Network:         gw.health.SkipSlow(gw.network),
 		AcceptsPrograms: gw.network.SupportsPrograms,
-		Topology:        gw.watcher.Topology,
+		Topology:        gw.watcher.View,
 		ClearPrefix:     gw.ClearPrefix,
 		KeyPrefix:       gw.cfg.Prefix,
 		Timeout:         gw.cfg.RequestTimeout,

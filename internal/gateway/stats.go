@@ -90,7 +90,7 @@ func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 			out.AddStore(&cluster.Total)
 			out = append(out, cluster.General...)
 		}
-		out.AddProcess(gw.id, top, stats.Operations(gw.router.Load()))
+		out.AddProcess(gw.id, &top.View, stats.Operations(gw.router.Load()))
 		out.Add("unkai_nodes_away", len(top.Nodes)-gw.countReachableNodes())
 	case "settings":
 		if cluster := gw.clusterStats.get(); cluster != nil {
@@ -98,7 +98,7 @@ func (gw *Gateway) statsSection(section string) ([]frontend.Stat, bool) {
 		}
 		out.AddLimits(&gw.cfg.ClientLimits, gw.cfg.Listen)
 		out.Add("prefix", gw.cfg.Prefix)
-		out.AddEvictionSetting(top)
+		out.AddEvictionSetting(&top.View)
 		out.Add("buckets", top.Buckets)
 		out.Add("http", listen.FormatAddr(gw.httpListener))
 	case "items":

@@ -14,7 +14,7 @@ func (s *clusterServices) flushForGateway(at int64) error {
 	if s.cfg.DisableFlushAll {
 		return watch.ErrFlushDisabled
 	}
-	return s.members.Flush(at)
+	return s.members.Flusher.Flush(at)
 }
 
 // auditGatewayFlush logs a flush_all from a gateway of an earlier release. Such a gateway has no

@@ -20,7 +20,7 @@ import (
 func (k *keyService) newDeleter() *bulkdelete.Deleter {
 	return bulkdelete.New(bulkdelete.Config{
 		Cluster:  k,
-		Topology: k.cluster.members.Topology,
+		Topology: k.cluster.members.View,
 		Flush:    k.commitPrefixFlush,
 	})
 }
@@ -141,4 +141,4 @@ func markNotApplied(err error) error {
 }
 
 // Deleter returns the interface that removes keys by prefix, or nil unless the node is ready.
-func (n *Node) Deleter() *bulkdelete.Deleter { return n.current.Load().servingDeleter() }
+func (n *Node) Deleter() *bulkdelete.Deleter { return n.current.Load().keys.servingDeleter() }

@@ -27,7 +27,7 @@ const coverageInterval = 500 * time.Millisecond
 // awaitCoverage waits until intact replicas hold every acknowledged write of the damaged store. An
 // operator's recovery ends the wait through ctx.
 func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) error {
-	isAlone := len(d.cluster.members.KnownTopology().Nodes) == 1 && !d.cluster.members.IsStale()
+	isAlone := len(d.cluster.members.KnownTopology().Nodes) == 1 && !d.cluster.members.Starter.IsStale()
 	if isAlone && damage.condition != disaster.Empty && d.cfg.HTTP == "" {
 		return fmt.Errorf("%s: %s: mount or restore the right store, or accept what is left with 'unkai serve --restored'; see docs/RECOVERY.md", d.dir.StorePath(), damage.reason)
 	}
@@ -43,7 +43,7 @@ func (d *localData) awaitCoverage(ctx context.Context, damage *storeDamage) erro
 		CanVerify:   func(id unkai.NodeID) bool { return d.cluster.port == nil || d.cluster.port.SupportsRecovery(id) },
 	}
 	for attempt := 0; ; attempt++ {
-		if err := d.cluster.members.Refresh(ctx); err != nil {
+		if err := d.cluster.members.Starter.Refresh(ctx); err != nil {
 			return err
 		}
 		err := d.checkCoverage(ctx, coverage, damage)

@@ -27,7 +27,7 @@ func (n *instance) openReplica(p *components) {
 	})
 	p.Replica.OnValue = p.Gate.RecordValue
 	p.Replica.LimitBackgroundReads(p.Gate.MaxValuesInFlight())
-	n.restoreTrees(p)
+	n.data.restoreTrees(p)
 }
 
 // peekStoredSize returns the size of a key's local record, or 0. It does not wait for a slow disk.
@@ -78,7 +78,7 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 	p.Replica.EnableVolatilePromises(minCounter, p.Coordinator.IsReserved)
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,
-		Topology:      n.members.Topology,
+		Topology:      n.members.View,
 		IsCoordinator: n.isCoordinator,
 		Now:           n.process.clock.Earliest,
 	})

@@ -12,8 +12,8 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 	return eventual.New(eventual.Config{
 		Self:            n.id,
 		Local:           p.Replica,
-		OpenHintStore:   n.openHints,
-		MaxHintBytes:    n.hintLimit(),
+		OpenHintStore:   n.data.openHints,
+		MaxHintBytes:    n.data.hintLimit(),
 		Topology:        n.members.View,
 		Remote:          func(id unkai.NodeID) eventual.Peer { return n.remotes.Get(id) },
 		Alive:           n.members.Network().IsAlive,

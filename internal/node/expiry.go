@@ -51,6 +51,6 @@ func (n *instance) expireKeys(keys [][]byte) {
 		}
 	}
 	for len(redirected.Results) < len(redirected.Ops) {
-		n.Do(&redirected)
+		n.keys.Do(&redirected)
 	}
 }

@@ -8,15 +8,17 @@ import (
 
 // Tree returns the state of the local Merkle tree of a bucket.
 func (n *Node) Tree(b unkai.Bucket) replica.TreeInfo {
-	return n.current.Load().components.Load().Replica.Trees.TreeInfo(b)
+	return n.current.Load().keys.components.Load().Replica.Trees.TreeInfo(b)
 }
 
 // RepairStats returns this node's anti-entropy statistics.
-func (n *Node) RepairStats() repair.Stats { return n.current.Load().components.Load().Repairer.Stats() }
+func (n *Node) RepairStats() repair.Stats {
+	return n.current.Load().keys.components.Load().Repairer.Stats()
+}
 
 // ExchangedBytes returns the total size of repair requests and responses.
 func (n *Node) ExchangedBytes() int64 {
-	c := &n.current.Load().components.Load().Repairer.Counters
+	c := &n.current.Load().keys.components.Load().Repairer.Counters
 	return c.BytesSent.Load() + c.BytesReceived.Load()
 }
 

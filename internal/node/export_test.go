@@ -17,16 +17,16 @@ func (n *Node) ChangeTopology(ctx context.Context, f func(*topology.Topology) (t
 
 // DisableThrottle disables the throttling of background transfers. Call it before any transfer
 // starts.
-func (n *Node) DisableThrottle() { n.current.Load().components.Load().Repairer.Throttle = nil }
+func (n *Node) DisableThrottle() { n.current.Load().keys.components.Load().Repairer.Throttle = nil }
 
 // SimulateSlowReceiver records a slow response from the receiver of a transfer.
 func (n *Node) SimulateSlowReceiver() {
-	n.current.Load().components.Load().Throttle.RecordResponse(time.Minute, false)
+	n.current.Load().keys.components.Load().Throttle.RecordResponse(time.Minute, false)
 }
 
 // CountBatches starts counting the client batches that the throttle observes.
 func (n *Node) CountBatches() func() (reads, writes int64) {
-	c := &countingLatencies{Recorder: &n.current.Load().components.Load().Latencies}
+	c := &countingLatencies{Recorder: &n.current.Load().keys.components.Load().Latencies}
 	n.current.Load().inbound.local.Latencies = c
 	return func() (reads, writes int64) { return c.reads.Load(), c.writes.Load() }
 }

@@ -107,7 +107,7 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 		}
 		if found := hints.StoreStats().Corrupt; found > reported {
 			err := n.hintLoss.Record(corruptHintsReason)
-			if err == nil && !n.hasHintsOnDisk() {
+			if err == nil && !n.data.hasHintsOnDisk() {
 				err = p.Eventual.DropCorruptHints()
 				found = hints.StoreStats().Corrupt
 			}
@@ -117,10 +117,10 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 			}
 			reported = found
 		}
-		if reported > 0 && n.hasHintsOnDisk() && time.Since(n.carried.hintRestartAt) > hintRebuildInterval && n.canRestart() {
+		if reported > 0 && n.data.hasHintsOnDisk() && time.Since(n.data.carried.hintRestartAt) > hintRebuildInterval && n.canRestart() {
 			n.cfg.Log.Info("restarting to rebuild the hint store")
-			n.carried.mustRebuildHints = true
-			n.carried.hintRestartAt = time.Now()
+			n.data.carried.mustRebuildHints = true
+			n.data.carried.hintRestartAt = time.Now()
 			n.process.interrupt(ErrRestart)
 			return
 		}

@@ -92,10 +92,10 @@ func (n *instance) drainPeers(ctx context.Context) {
 	limit := n.cfg.RequestTimeout
 	runWithTimeout(ctx, limit/8, in.operationServer.Drain)
 	in.operationServer.Close()
-	runWithTimeout(ctx, limit/4, n.components.Load().Turns.Close)
+	runWithTimeout(ctx, limit/4, n.keys.components.Load().Turns.Close)
 	in.isOpen.Store(false)
 	in.watchServer.AnnounceShutdown()
-	runWithTimeout(ctx, limit/4, n.members.AnnounceShutdown)
+	runWithTimeout(ctx, limit/4, n.members.Heartbeater.AnnounceShutdown)
 	if n.port != nil {
 		runWithTimeout(ctx, limit/20, n.port.WaitForDisconnects)
 	}

@@ -28,8 +28,8 @@ import (
 type instance struct {
 	*env
 	clusterServices
-	localData
-	keyService
+	data      localData
+	keys      keyService
 	inbound   inbound
 	servers   servers
 	listeners listenerSwitch
@@ -72,8 +72,8 @@ type clusterServices struct {
 func newInstance(cfg Config, carried *carryover) *instance {
 	e := &env{cfg: cfg}
 	n := &instance{env: e, clusterServices: clusterServices{env: e}, servers: servers{env: e}}
-	n.localData = localData{env: e, cluster: &n.clusterServices, carried: carried}
-	n.keyService = keyService{env: e, cluster: &n.clusterServices}
+	n.data = localData{env: e, cluster: &n.clusterServices, carried: carried}
+	n.keys = keyService{env: e, cluster: &n.clusterServices}
 	n.process.clock = clock.New(cfg.Now, cfg.Log)
 	n.cfg.Now = n.process.clock.Now
 	n.process.Process = lifecycle.New(lifecycle.Config{Close: n.close, OnFailure: n.logFailure, Log: cfg.Log})
@@ -94,10 +94,10 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.servers.bindListeners(); err != nil {
 		return err
 	}
-	if n.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.randomID); err != nil {
+	if n.data.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.randomID); err != nil {
 		return err
 	}
-	n.id = n.dir.NodeID()
+	n.id = n.data.dir.NodeID()
 	if err := n.openJournal(); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.openNetwork(); err != nil {
 		return err
 	}
-	if err := n.inspectSnapshot(); err != nil {
+	if err := n.data.inspectSnapshot(); err != nil {
 		return err
 	}
 	n.openAuthenticator()
@@ -116,14 +116,14 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if n.recovery.Pending() != nil || n.recovery.IsRestoring() {
 		return n.runRecovery(ctx)
 	}
-	if err := n.members.EnterCluster(ctx); err != nil {
+	if err := n.members.Starter.EnterCluster(ctx); err != nil {
 		return err
 	}
 	if n.port != nil {
 		n.port.ReopenEarlyConns()
 	}
 	start := time.Now()
-	if err := n.openStore(ctx); err != nil {
+	if err := n.data.openStore(ctx); err != nil {
 		return err
 	}
 	if err := n.applyConfiguredQuorum(ctx); err != nil {
@@ -138,7 +138,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	s := n.components.Load().Engine.Stats()
+	s := n.keys.components.Load().Engine.Stats()
 	top := n.members.Topology()
 	n.cfg.Log.Info("serving",
 		"listen", listen.FormatAddr(n.servers.listen), "peer", n.servers.peerAddress(), "http", listen.FormatAddr(n.servers.http), "metrics", listen.FormatAddr(n.servers.metrics), "redis", listen.FormatAddr(n.servers.redis),

@@ -92,7 +92,7 @@ func (a *listenerSwitch) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
-	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !a.n.isReady() {
+	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !a.n.keys.isReady() {
 		a.current, a.since = latest, time.Now()
 	}
 	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
@@ -109,7 +109,7 @@ func (a *listenerSwitch) updateListener() error {
 			a.n.cfg.Log.Info("accepting clients again", "listen", listen.FormatAddr(l))
 		}
 	case !a.resumed && l.IsPaused() && time.Since(a.since) < admitStartupGrace:
-	case a.current == availableNone && stable && !a.warned && a.n.isReady():
+	case a.current == availableNone && stable && !a.warned && a.n.keys.isReady():
 		for _, l := range a.n.servers.clientListeners() {
 			l.Pause()
 		}
@@ -135,7 +135,7 @@ func (a *listenerSwitch) servesStrongKeys() bool {
 // computeReach reuses the last result if the epoch and the live nodes are unchanged. The
 // caller holds a.mu.
 func (a *listenerSwitch) computeReach() reach {
-	if !a.n.isReady() {
+	if !a.n.keys.isReady() {
 		a.epoch = 0
 		return reach{}
 	}

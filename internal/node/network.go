@@ -81,14 +81,14 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		OnStale:          func() { n.process.interrupt(ErrRestart) },
 		InitialTopology:  n.initialTopology,
 		DataDir:          n.cfg.DataDir,
-		Dir:              n.dir,
+		Dir:              n.data.dir,
 		Network:          network,
 		RPC:              n.rpc,
 		CanSkip:          n.health.CanSkip,
-		IsReady:          n.isReady,
+		IsReady:          n.keys.isReady,
 		IsServing:        n.inbound.isOpen.Load,
-		Report:           n.membershipReport,
-		RecordAlive:      n.advanceGeneration,
+		Report:           n.keys.membershipReport,
+		RecordAlive:      n.data.advanceGeneration,
 		OnTopologyChange: n.onTopologyChange,
 		OnPhase:          n.process.setPhase,
 		OnFailure:        n.process.Fail,
@@ -107,9 +107,9 @@ func (n *instance) openJobs() {
 		Upgrades:       n.members,
 		RPC:            n.rpc,
 		FetchLoads:     controller.Client{Members: n.members, RPC: n.rpc}.FetchLoads,
-		Repairer:       n.repairer,
-		KeyCounter:     n.keyCounter,
-		Indexes:        n.indexMaintainer,
+		Repairer:       n.keys.repairer,
+		KeyCounter:     n.keys.keyCounter,
+		Indexes:        n.keys.indexMaintainer,
 		NewRepairID:    n.randomID,
 		DrainTimeout:   n.cfg.DrainTimeout,
 		MinAutoReplace: n.cfg.MinAutoReplace,
@@ -133,7 +133,7 @@ func (n *instance) openStatus() {
 		Members:          n.members,
 		RPC:              n.rpc,
 		Jobs:             n.jobs,
-		Advisor:          &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.kept.list},
+		Advisor:          &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.data.kept.list},
 		Port:             n.port,
 		Remotes:          n.remotes,
 		Health:           n.health,
@@ -143,7 +143,7 @@ func (n *instance) openStatus() {
 		Phase:            n.process.Phase,
 		RejectReason:     n.servers.rejectReason,
 		ServesStrongKeys: n.listeners.servesStrongKeys,
-		Sources:          n.statusSources,
+		Sources:          n.keys.statusSources,
 	}
 	n.status.RegisterHandlers()
 	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
@@ -159,15 +159,15 @@ func (n *instance) newWatchServer(network peer.Network) *watch.Server {
 		OnReport:         n.status.RecordGatewayReport,
 		Flush:            n.flushForGateway,
 		FlushDisabled:    n.cfg.DisableFlushAll,
-		FlushPrefix:      n.members.FlushPrefix,
-		Replicas:         &n.keyService,
+		FlushPrefix:      n.members.Flusher.FlushPrefix,
+		Replicas:         &n.keys,
 		OnUnauditedFlush: n.auditGatewayFlush,
 		OnEvent:          n.process.events.Add,
 		Lister: func() watch.Lister {
 			if !n.inbound.isOpen.Load() {
 				return nil
 			}
-			return &n.keyService
+			return &n.keys
 		},
 	})
 }

@@ -31,14 +31,14 @@ func (n *Node) ID() unkai.NodeID { return n.current.Load().id }
 
 // Do executes operations for an in-process client. Each call appends at least one result to b.
 func (n *Node) Do(b *unkai.Batch) {
-	if err := n.withOpenInstance(func(in *instance) { in.Do(b) }); err != nil {
+	if err := n.withOpenInstance(func(in *instance) { in.keys.Do(b) }); err != nil {
 		b.Reject(err)
 	}
 }
 
 // ListPage lists keys as listing.Lister does.
 func (n *Node) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, err error) {
-	if err := n.withOpenInstance(func(in *instance) { page, err = in.ListPage(ctx, q) }); err != nil {
+	if err := n.withOpenInstance(func(in *instance) { page, err = in.keys.ListPage(ctx, q) }); err != nil {
 		return page, err
 	}
 	return page, err
@@ -46,7 +46,7 @@ func (n *Node) ListPage(ctx context.Context, q *unkai.List) (page unkai.Page, er
 
 // Flush implements flush_all at a time in Unix milliseconds, or immediately if at is 0.
 func (n *Node) Flush(at int64) (err error) {
-	if err := n.withOpenInstance(func(in *instance) { err = in.Flush(at) }); err != nil {
+	if err := n.withOpenInstance(func(in *instance) { err = in.keys.Flush(at) }); err != nil {
 		return frontend.NotAppliedError{Err: err}
 	}
 	return err
@@ -56,7 +56,7 @@ func (n *Node) Flush(at int64) (err error) {
 func (n *Node) Operator() api.Operator { return n.current.Load().jobs }
 
 // Recoverer returns the interface for disaster recovery.
-func (n *Node) Recoverer() api.Recoverer { return n.current.Load().recoveryOperator() }
+func (n *Node) Recoverer() api.Recoverer { return n.current.Load().keys.recoveryOperator() }
 
 // Topology returns the newest topology that the node knows.
 func (n *Node) Topology() *topology.Topology { return n.current.Load().members.KnownTopology() }
@@ -65,7 +65,7 @@ func (n *Node) Topology() *topology.Topology { return n.current.Load().members.K
 func (n *Node) Reachable(id unkai.NodeID) bool { return n.current.Load().members.IsReachable(id) }
 
 // IsReady reports whether the node has started, is not stopping, and knows that its data is current.
-func (n *Node) IsReady() bool { return n.current.Load().isReady() }
+func (n *Node) IsReady() bool { return n.current.Load().keys.isReady() }
 
 // IsSlow reports whether this node's requests avoid node id.
 func (n *Node) IsSlow(id unkai.NodeID) bool { return n.current.Load().health.IsSlow(id) }

@@ -16,14 +16,14 @@ import (
 // openComponents opens the components that use the store, starts the background tasks, and admits
 // peers.
 func (n *instance) openComponents(ctx context.Context) error {
-	minCounter, err := n.loadBallots(ctx)
+	minCounter, err := n.data.loadBallots(ctx)
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return err
 	}
-	p := &components{Engine: n.store.engine}
+	p := &components{Engine: n.data.store.engine}
 	p.Frontend = n.newFrontend()
 	n.openReplica(p)
-	n.openCoordinators(p, minCounter, n.dir.BallotFile().Reserve)
+	n.openCoordinators(p, minCounter, n.data.dir.BallotFile().Reserve)
 	p.Throttle = n.newPacer(p)
 	client := n.newBucketClient(p)
 	n.openRepair(p, client)
@@ -34,7 +34,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		Buckets:        localBuckets{p.Replica, p.Eventual, p.Indexes},
 		StoreHint:      p.Eventual.StoreHint,
 		RecordHintLoss: n.hintLoss.Record,
-		MayDrop:        n.mayDropBucket,
+		MayDrop:        n.data.mayDropBucket,
 	}
 	p.Controller = controller.New(controller.Config{
 		Self:           n.id,
@@ -46,10 +46,10 @@ func (n *instance) openComponents(ctx context.Context) error {
 		Now:            n.cfg.Now,
 		Log:            n.cfg.Log,
 		OnPoll:         n.jobs.RecordProgress,
-		OnForecasts:    n.members.SetForecasts,
+		OnForecasts:    n.members.Heartbeater.SetForecasts,
 	})
-	n.store.checkpoint = checkpoint{} // Frees its memory
-	n.components.Store(p)
+	n.data.store.checkpoint = checkpoint{} // Frees its memory
+	n.keys.components.Store(p)
 	n.inbound.handovers.open(p.Turns) // Before the first round, because a rejection counts as a permit
 	n.startTasks(p)
 	n.admitPeers(p)
@@ -64,19 +64,19 @@ func (n *instance) openQuery(p *components, client *bucketrpc.Client) {
 	p.Indexes = indexes.Open(indexes.Config{
 		Engine:          p.Engine,
 		Topology:        n.members.Topology,
-		StateFile:       n.dir.IndexesFile(),
+		StateFile:       n.data.dir.IndexesFile(),
 		WaitForThrottle: client.WaitForThrottle,
 		RelaxedSync:     n.cfg.Store == StoreDisk && n.cfg.Sync != "always",
 		SeekCost:        seekCost[n.cfg.Store],
 		CanPurge:        p.Repairer.CanPurge,
-		SavedDirtySet:   n.store.checkpoint.indexes,
+		SavedDirtySet:   n.data.store.checkpoint.indexes,
 		Log:             n.cfg.Log,
 	})
-	if n.store.discarded {
+	if n.data.store.discarded {
 		p.Indexes.OnStoreDiscarded()
 	}
 	p.Lister = &listing.Lister{Client: client, RunBatch: p.Router.Do, Now: n.cfg.Now, Indexes: p.Indexes}
-	p.Deleter = n.newDeleter()
+	p.Deleter = n.keys.newDeleter()
 }
 
 // seekCost is the number of bytes that each store can scan in the time of one point lookup.

@@ -46,7 +46,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 	}
 	cfg.IsStalled = func() bool { return isWired.Load() && n.health.IsStalled(n.id) }
 	cfg.OnConnChange = func() {
-		if p := n.components.Load(); p != nil && p.Controller != nil {
+		if p := n.keys.components.Load(); p != nil && p.Controller != nil {
 			p.Controller.NotifyChange()
 			p.Turns.NotifyChange()
 		}

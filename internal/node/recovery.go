@@ -16,19 +16,19 @@ import (
 
 // openJournal finishes a committed recovery, and rejects a node that a recovery has fenced.
 func (n *instance) openJournal() error {
-	journal, installed, err := recovery.OpenJournal(n.dir)
+	journal, installed, err := recovery.OpenJournal(n.data.dir)
 	if err != nil {
 		return err
 	}
-	n.journal = journal
-	n.hintLoss = recovery.OpenHintLoss(n.dir.HintLossFile(), n.cfg.Log)
-	n.restoredFlag = recovery.RestoredFlag{
+	n.data.journal = journal
+	n.hintLoss = recovery.OpenHintLoss(n.data.dir.HintLossFile(), n.cfg.Log)
+	n.data.restoredFlag = recovery.RestoredFlag{
 		Journal: journal,
-		Dir:     n.dir,
+		Dir:     n.data.dir,
 		Address: cmp.Or(n.servers.peerHostname(), n.servers.peerAddress()),
-		IsSet:   n.carried.hasRestoredFlag,
+		IsSet:   n.data.carried.hasRestoredFlag,
 	}
-	if !n.carried.hasRestarted && n.restoredFlag.IsLeftOver() {
+	if !n.data.carried.hasRestarted && n.data.restoredFlag.IsLeftOver() {
 		n.cfg.Restored = false
 		n.cfg.Log.Warn("ignoring --restored: the data directory is unchanged since this node last ran with it", "hint", "remove the setting")
 	}
@@ -39,23 +39,23 @@ func (n *instance) openJournal() error {
 	if journal.IsFenced() && !n.cfg.Restored {
 		return fmt.Errorf("%s: %w", n.cfg.DataDir, recovery.ErrFenced)
 	}
-	return n.kept.load(n.dir.StorePath())
+	return n.data.kept.load(n.data.dir.StorePath())
 }
 
 func (n *instance) newParticipant(network peer.Network) *recovery.Participant {
 	return recovery.New(recovery.Config{
 		Self:         n.id,
-		Dir:          n.dir,
-		Journal:      n.journal,
+		Dir:          n.data.dir,
+		Journal:      n.data.journal,
 		Members:      n.members,
 		Network:      network,
 		RPC:          n.rpc,
 		Address:      n.servers.peerAddress,
 		Join:         n.cfg.Join,
 		Restored:     n.cfg.Restored,
-		Unchanged:    n.restoredFlag.IsUnchanged(),
+		Unchanged:    n.data.restoredFlag.IsUnchanged(),
 		StoreStatus:  n.storeStatus,
-		MeasureSpace: n.measureSpace,
+		MeasureSpace: n.data.measureSpace,
 		Interrupt:    n.process.interrupt,
 		OnPhase:      n.process.setPhase,
 		NewID:        n.randomID,
@@ -79,7 +79,7 @@ func (k *keyService) recoveryOperator() *recovery.Operator {
 
 func (n *instance) storeStatus() recovery.StoreStatus {
 	s := recovery.StoreStatus{IsMemory: n.cfg.Store == StoreMemory}
-	switch damage, p := n.process.damage.Load(), n.components.Load(); {
+	switch damage, p := n.process.damage.Load(), n.keys.components.Load(); {
 	case damage != nil:
 		s.Condition, s.Reason = damage.condition, damage.reason
 		s.NeedsCopy = damage.needsCopy
@@ -87,7 +87,7 @@ func (n *instance) storeStatus() recovery.StoreStatus {
 		if s.Corrupt = topology.NewBucketSet(p.Replica.CorruptBuckets()); s.Corrupt != nil {
 			s.Reason = "the store has corrupt records"
 		}
-	case n.hasLostMemory() || n.members.KnownTopology() == nil:
+	case n.data.hasLostMemory() || n.members.KnownTopology() == nil:
 		s.Condition, s.Reason = disaster.Empty, "the node has restarted without its data"
 	default:
 		s.IsUnchecked = !s.IsMemory
@@ -123,10 +123,10 @@ func (n *instance) runRecovery(ctx context.Context) error {
 	switch {
 	case n.recovery.Pending() == nil:
 		return n.recovery.GatherSnapshots(ctx)
-	case n.hasLostMemory() && n.journal.HasInventory():
+	case n.data.hasLostMemory() && n.data.journal.HasInventory():
 		return errors.Join(n.recovery.RenewRequest(), ErrRestart)
 	}
-	return n.recovery.Run(ctx, recoveringStore{&n.localData, n.recovery.Pending().Buckets})
+	return n.recovery.Run(ctx, recoveringStore{&n.data, n.recovery.Pending().Buckets})
 }
 
 func (d *localData) logSalvage(dir string, report disk.SalvageReport) {

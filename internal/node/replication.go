@@ -24,7 +24,7 @@ func (s *clusterServices) newPacer(p *components) *throttle.Pacer {
 			return top.CountMigrating() > 0 && (top.Job == nil || !top.Job.Paused)
 		},
 		PollReceivers: func(ctx context.Context) throttle.Ratios {
-			return throttle.FetchReceiverRatios(ctx, s.rpc, s.members.Topology(), s.id, func(id unkai.NodeID) bool {
+			return throttle.FetchReceiverRatios(ctx, s.rpc, s.members.View(), s.id, func(id unkai.NodeID) bool {
 				return s.members.IsReachable(id) && !s.health.CanSkip(id)
 			})
 		},
@@ -89,7 +89,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 	p.Scrubber = &scrub.Scrubber{
 		Replica:  p.Replica,
 		Hints:    p.Eventual.Hints,
-		Position: n.dir.ScrubFile(),
+		Position: n.data.dir.ScrubFile(),
 		OnError: func(b unkai.Bucket, err error) {
 			n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 		},

@@ -24,34 +24,34 @@ var errNotOpen = errors.New("this node is starting")
 func (n *instance) registerHandlers() {
 	n.hintLoss.RegisterHandler(n.rpc)
 	controller.ReportMethod.Handle(n.rpc, n.handleReport)
-	controller.ProgressMethod.Handle(n.rpc, n.handleProgress)
+	controller.ProgressMethod.Handle(n.rpc, n.keys.handleProgress)
 	throttle.ReportMethod.Handle(n.rpc, func(unkai.NodeID, throttle.Report) (*throttle.Report, error) {
-		if p := n.components.Load(); p != nil {
+		if p := n.keys.components.Load(); p != nil {
 			return p.Throttle.Report(), nil
 		}
 		return &throttle.Report{}, nil
 	})
 	limits.AccessMethod.Handle(n.rpc, func(_ unkai.NodeID, tags []byte) ([]byte, error) {
-		if p := n.components.Load(); p != nil {
+		if p := n.keys.components.Load(); p != nil {
 			return p.Limiter.ReportAccesses(tags), nil
 		}
 		return nil, errNotOpen
 	})
 	repair.PairDigestMethod.Handle(n.rpc, func(from unkai.NodeID, digest uint64) (bool, error) {
-		if r := n.repairer(); r != nil {
+		if r := n.keys.repairer(); r != nil {
 			return r.HandlePairDigest(from, digest), nil
 		}
 		return false, errNotOpen
 	})
-	eventual.DeleteMethod.HandleBlocking(n.rpc, maxDeleteRequests, n.handleDeleteEverywhere)
+	eventual.DeleteMethod.HandleBlocking(n.rpc, maxDeleteRequests, n.keys.handleDeleteEverywhere)
 	eventual.PromiseMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (eventual.PromiseResponse, error) {
-		if p := n.components.Load(); p != nil {
+		if p := n.keys.components.Load(); p != nil {
 			return p.Eventual.HandlePromise(context.Background(), req) // Has its own timeout
 		}
 		return eventual.PromiseResponse{}, errNotOpen
 	})
 	eventual.WatermarkMethod.Handle(n.rpc, func(_ unkai.NodeID, req *eventual.WatermarkRequest) (bool, error) {
-		if p := n.components.Load(); p != nil {
+		if p := n.keys.components.Load(); p != nil {
 			return true, p.Eventual.HandleWatermark(req)
 		}
 		return false, errNotOpen
@@ -71,7 +71,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		}
 	}
 	// Read the topology again: it must be at least as new as the reported epoch.
-	p, top := n.servingComponents(), n.members.Topology()
+	p, top := n.keys.servingComponents(), n.members.Topology()
 	if p == nil {
 		r.NoStore = n.cfg.Store == StoreDisk && n.storeStatus().Condition == disaster.Empty
 		r.HandoffPending = top != nil && top.MayHaveEventualRecords() // Unknown until the store is open
@@ -96,7 +96,7 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 	case o != nil:
 		r.State = "OVERLOADED: " + o.Describe()
 	default:
-		r.State = cmp.Or(n.members.Problem(), api.DescribeBallotUsage(p.Coordinator.BallotsUsed()))
+		r.State = cmp.Or(n.members.SplitDetector.Problem(), api.DescribeBallotUsage(p.Coordinator.BallotsUsed()))
 	}
 	return r, nil
 }

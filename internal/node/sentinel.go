@@ -35,7 +35,7 @@ func (n *instance) openSentinel() {
 }
 
 func (n *instance) assessFitness() sentinel.Fitness {
-	if !n.listeners.servesStrongKeys() || n.servers.redis.IsPaused() || n.members.IsOutnumbered() {
+	if !n.listeners.servesStrongKeys() || n.servers.redis.IsPaused() || n.members.SplitDetector.IsOutnumbered() {
 		return sentinel.Unfit
 	}
 	if self, _ := n.members.Topology().Node(n.id); self.State == topology.Leaving || n.health.IsSlow(n.id) {

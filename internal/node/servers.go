@@ -104,8 +104,8 @@ func (n *instance) newFrontend() *frontend.Server {
 		return nil
 	}
 	n.servers.frontend = frontend.New(frontend.Config{
-		Handler:         &n.keyService,
-		FlushAll:        n.flushForClient,
+		Handler:         &n.keys,
+		FlushAll:        n.keys.flushForClient,
 		FlushPrefix:     n.cfg.ClientFlushPrefix(""),
 		DisableFlushAll: n.cfg.RejectsFlushAll(),
 		Audit:           n.process.events.Record,
@@ -117,11 +117,11 @@ func (n *instance) newFrontend() *frontend.Server {
 		MaxValueLen:     n.cfg.MaxValue,
 		IdleTimeout:     n.cfg.IdleTimeout,
 		Guard:           n.servers.authenticator,
-		OnFailure:       n.recordFailure,
+		OnFailure:       n.keys.recordFailure,
 		NodeAddress:     n.servers.eventReporter.NodeAddress,
 		MaxBufferBytes:  n.cfg.BufferBytes,
-		Lister:          &n.keyService,
-		IsDistant:       func(key []byte) bool { return n.components.Load().Router.IsDistant(key) },
+		Lister:          &n.keys,
+		IsDistant:       func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
 		MaxBufferWait:   admission.MaxWait(n.cfg.RequestTimeout),
 		Routes:          n.status.Routes,
 		ClusterID:       func() uint64 { return n.members.Topology().PublicID() },
@@ -142,7 +142,7 @@ func (k *keyService) recordFailure(op *unkai.Op, res *unkai.Result) {
 func (n *instance) serveClients() {
 	s := &n.servers
 	serve := func(name string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {
-		listen.SetPacer(l, n.components.Load().Gate)
+		listen.SetPacer(l, n.keys.components.Load().Gate)
 		n.process.Go(func(context.Context) {
 			if err := s.frontend.Serve(s.certs.WrapListener(l, certs.PortClients, n.cfg.MaxConns), newProtocol); err != nil {
 				n.process.Fail(fmt.Errorf("serve %s clients: %w", name, err))
@@ -157,11 +157,11 @@ func (n *instance) serveClients() {
 			Settings:         n.cfg.Redis,
 			Self:             n.id,
 			Network:          n.health.SkipSlow(n.members.Network()),
-			Topology:         n.members.Topology,
+			Topology:         n.members.View,
 			AcceptsPrograms:  n.acceptsPrograms,
-			ClearPrefix:      n.ClearPrefix,
+			ClearPrefix:      n.keys.ClearPrefix,
 			Timeout:          n.cfg.RequestTimeout,
-			SlowLog:          &n.components.Load().SlowLog,
+			SlowLog:          &n.keys.components.Load().SlowLog,
 			ServesStrongKeys: n.listeners.servesStrongKeys,
 		})
 		serve("Redis", s.redis, server.NewConn)
@@ -185,7 +185,7 @@ func (s *clusterServices) newInterpreter(front *frontend.Server) command.Interpr
 	return redis.NewInterpreter(front, redis.InterpreterConfig{
 		Settings: s.cfg.Redis,
 		Self:     s.id,
-		Topology: s.members.Topology,
+		Topology: s.members.View,
 		Timeout:  s.cfg.RequestTimeout / 2, // The round needs the rest
 	})
 }
@@ -215,8 +215,8 @@ func (s *servers) closeClients(ctx context.Context) (err error) {
 // openAuthenticator creates the authenticator. It writes a login file, so that any process that can
 // read the data directory can authenticate.
 func (n *instance) openAuthenticator() {
-	key := n.carried.loginKey
-	if err := n.dir.WriteLogin(auth.LocalUsername, key); err != nil {
+	key := n.data.carried.loginKey
+	if err := n.data.dir.WriteLogin(auth.LocalUsername, key); err != nil {
 		n.cfg.Log.Warn("failed to write the login file", "err", err,
 			"hint", "if authentication is required, run unkai commands with --login")
 		key = ""
@@ -246,13 +246,13 @@ func (n *instance) openAdmin() {
 			Status:        n.status.Status,
 			Cluster:       n.status,
 			Operator:      n.jobs,
-			Recoverer:     n.recoveryOperator(),
+			Recoverer:     n.keys.recoveryOperator(),
 			Audit:         n.process.events.Record,
 			FormatNode:    n.servers.eventReporter.FormatNode,
 			Events:        n.servers.eventReporter.Events,
-			Clients:       n.clientServer,
-			Deleter:       n.servingDeleter,
-			Backup:        n.backupSource,
+			Clients:       n.keys.clientServer,
+			Deleter:       n.keys.servingDeleter,
+			Backup:        n.keys.backupSource,
 			Authenticator: n.servers.authenticator,
 			OpenPeerPort:  n.servers.isPeerPortUnprotected(),
 			RecordBackup:  n.status.RecordBackup,

@@ -43,5 +43,5 @@ func (s *clusterServices) commitFlush(flush func(flusher) error) error {
 			return err
 		}
 	}
-	return flush(s.members)
+	return flush(s.members.Flusher)
 }

@@ -20,7 +20,7 @@ func (n *instance) close(ctx context.Context) error {
 	if n.cfg.OnStop != nil {
 		n.cfg.OnStop()
 	}
-	p := n.components.Load()
+	p := n.keys.components.Load()
 	if p != nil {
 		p.Deleter.Close()
 	}
@@ -48,16 +48,16 @@ func (n *instance) close(ctx context.Context) error {
 		p.Lister.Close()
 		p.Replica.StopBackgroundReads()
 		errs = append(errs, p.Eventual.Close())
-		n.saveCheckpoint(p)
-		err := n.closeEngine()
+		n.data.saveCheckpoint(p)
+		err := n.data.closeEngine()
 		if err == nil {
-			err = errors.Join(p.Indexes.Close(), n.restoredFlag.RecordStop())
+			err = errors.Join(p.Indexes.Close(), n.data.restoredFlag.RecordStop())
 		}
 		errs = append(errs, err)
 	}
-	errs = append(errs, n.closeEngine())
-	if n.dir != nil {
-		errs = append(errs, n.dir.Close())
+	errs = append(errs, n.data.closeEngine())
+	if n.data.dir != nil {
+		errs = append(errs, n.data.dir.Close())
 	}
 	errs = append(errs, n.servers.closeAdmin())
 	n.servers.certs.Close()

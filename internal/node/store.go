@@ -42,7 +42,7 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 	if err := d.restoredFlag.RecordStart(); err != nil {
 		return err
 	}
-	if d.cluster.members.IsStale() {
+	if d.cluster.members.Starter.IsStale() {
 		return d.cluster.members.AnnounceAddress()
 	}
 	return nil
@@ -50,7 +50,7 @@ func (d *localData) openStore(ctx context.Context) (err error) {
 
 func (d *localData) openMemoryStore(ctx context.Context) error {
 	if d.hasLostMemory() { // A restart loses a memory store's Paxos promises
-		if err := d.cluster.members.Rejoin(ctx); err != nil {
+		if err := d.cluster.members.Starter.Rejoin(ctx); err != nil {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ const coverageLifetime = 30 * time.Second
 func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 	limited, cancel := context.WithTimeout(ctx, coverageLifetime)
 	defer cancel()
-	err := d.cluster.members.Rejoin(limited)
+	err := d.cluster.members.Starter.Rejoin(limited)
 	if err != nil && limited.Err() != nil {
 		d.process.onWaiting()
 		return false, ctx.Err()
@@ -107,7 +107,7 @@ func (d *localData) tryRejoin(ctx context.Context) (bool, error) {
 }
 
 func (d *localData) openIfIntact() (*storeDamage, error) {
-	if d.cluster.members.IsStale() {
+	if d.cluster.members.Starter.IsStale() {
 		return &storeDamage{condition: disaster.Outdated, reason: "the data directory is an older copy"}, nil
 	}
 	if d.journal.Condition() != disaster.Intact {
@@ -169,7 +169,7 @@ func (d *localData) openEmptyEngine(buckets int) error {
 	// The other replicas cover only the store that this node used last. Any other may hold keys that
 	// a recovery gave up, or that the operator wants back.
 	remove := d.kept.add
-	if !d.cluster.members.IsStale() && d.journal.Condition() == disaster.Intact {
+	if !d.cluster.members.Starter.IsStale() && d.journal.Condition() == disaster.Intact {
 		if isLastUsed, err := disk.IsLastUsed(cfg); err == nil && isLastUsed {
 			remove = disk.Discard
 		}

@@ -81,7 +81,7 @@ func (s *clusterServices) applyConfiguredQuorum(ctx context.Context) error {
 }
 
 func (n *instance) onTopologyChange(*topology.Topology) {
-	if p := n.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
+	if p := n.keys.components.Load(); p != nil { // A scheduled flush can change the topology before they are open
 		p.Migrator.NotifyChange()
 		p.Turns.NotifyChange()
 		p.Indexes.NotifyChange()

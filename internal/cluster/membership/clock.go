@@ -16,7 +16,7 @@ const (
 )
 
 // recordClock measures a node's clock from its reply to a heartbeat that was sent at a monotonic time.
-func (hb *heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {
+func (hb *Heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat) {
 	if reply.Clock != nil {
 		hb.cfg.Clock.RecordReply(id, sent, reply.Clock)
 		return
@@ -32,7 +32,7 @@ func (hb *heartbeater) recordClock(id unkai.NodeID, sent int64, reply *heartbeat
 	}
 }
 
-func (hb *heartbeater) updateClock() {
+func (hb *Heartbeater) updateClock() {
 	mgr := hb.source.manager.Load()
 	hb.cfg.Clock.SetMembers(hb.cfg.Self.ID, mgr.Topology().NodeIDs())
 	if steps := hb.cfg.Clock.Steps(); hb.clockSteps.Swap(steps) != steps {
@@ -41,7 +41,7 @@ func (hb *heartbeater) updateClock() {
 }
 
 // surveyClocks sends heartbeats to this round's part of a large cluster if the clock needs a majority.
-func (hb *heartbeater) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
+func (hb *Heartbeater) surveyClocks(ctx context.Context, slots chan struct{}, others []unkai.NodeID, round int, h *heartbeat) {
 	if !hb.cfg.Clock.NeedsMajority() {
 		return
 	}

@@ -38,7 +38,7 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 				if err := json.Unmarshal(text, &reply); err != nil {
 					t.Fatal(err)
 				}
-				m.recordClock(id, own.Monotonic(), &reply)
+				m.Heartbeater.recordClock(id, own.Monotonic(), &reply)
 			}
 			expires := own.Earliest() > now-announcementAge
 			if own.Earliest() > now || own.Now() < now || own.Now() > now+announcementAge || expires != c.expires || own.Status().Verified != c.verified {
@@ -50,12 +50,12 @@ func TestHeartbeatsOfEarlierReleasesVerifyTheClock(t *testing.T) {
 
 func TestEarlierReleaseIsMeasuredWhenItsReplyOmitsItsAddress(t *testing.T) {
 	m, _ := newTestMember(t, 2)
-	m.updateClock()
+	m.Heartbeater.updateClock()
 	known := map[string]datadir.Address{unkai.NodeID(2).String(): {Peer: "two", AnnouncedAt: m.cfg.Clock.System()}}
 	if err := m.book.Merge(known); err != nil {
 		t.Fatal(err)
 	}
-	m.recordClock(2, m.cfg.Clock.Monotonic(), &heartbeat{})
+	m.Heartbeater.recordClock(2, m.cfg.Clock.Monotonic(), &heartbeat{})
 	if s := m.cfg.Clock.Status(); !s.Verified {
 		t.Errorf("status %+v", s)
 	}

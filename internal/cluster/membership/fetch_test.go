@@ -49,7 +49,7 @@ func TestFetchFallsBackToAnotherNode(t *testing.T) {
 		m.manager.Store(open(1, top))
 		m.opened.Store(m.manager.Load())
 		third = open(3, top.Flush())
-		if m.catchUpWith(t.Context(), 2, 2); m.MayServe() {
+		if m.Heartbeater.catchUpWith(t.Context(), 2, 2); m.MayServe() {
 			t.Error("the node may serve although it failed to fetch the flush")
 		}
 		calls = 0

@@ -13,22 +13,22 @@ import (
 	"unkai/internal/peer"
 )
 
-// flusher commits flushes, and waits until they are in effect.
-type flusher struct {
+// Flusher commits flushes, and waits until they are in effect.
+type Flusher struct {
 	*env
 	live       *liveness
 	source     *topologySource
-	heartbeats *heartbeater
+	heartbeats *Heartbeater
 }
 
 // Flush invalidates all items in the cluster at the given time, in milliseconds since 1970. For an
 // immediate flush, at is 0, and Flush returns once no quorum can use an earlier topology.
-func (f *flusher) Flush(at int64) error {
+func (f *Flusher) Flush(at int64) error {
 	return f.commitFlush(nil, at, func(mgr *manager.Manager) error { return mgr.Flush(at) })
 }
 
 // FlushPrefix is Flush for the keys with a prefix.
-func (f *flusher) FlushPrefix(prefix []byte, at int64) error {
+func (f *Flusher) FlushPrefix(prefix []byte, at int64) error {
 	return f.commitFlush(prefix, at, func(mgr *manager.Manager) error { return mgr.FlushPrefix(prefix, at) })
 }
 
@@ -36,7 +36,7 @@ func (f *flusher) FlushPrefix(prefix []byte, at int64) error {
 // always-writable keys alone. It is well below the one second for which many clients wait.
 const stragglerTimeout = 400 * time.Millisecond
 
-func (f *flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
+func (f *Flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Manager) error) error {
 	mgr := f.source.manager.Load()
 	if mgr == nil { // a gateway may send a flush while this node is starting
 		return errNotMember
@@ -67,7 +67,7 @@ func (f *flusher) commitFlush(prefix []byte, at int64, commit func(*manager.Mana
 // awaitEpoch waits until the nodes that respond know top or a newer topology. It returns the seats of
 // those that do within the timeout. It does not contact the nodes in skip. A slow node counts as
 // unreachable, except in a retry.
-func (f *flusher) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
+func (f *Flusher) awaitEpoch(ctx context.Context, top *topology.Topology, timeout time.Duration, skip causal.SeatFilter) (seats []unkai.Seat) {
 	h := f.heartbeats.fullHeartbeat() // receivers use every field, so only the addresses may be omitted
 	h.AddressBook = nil
 	upToDate := peer.FanOut(ctx, top.NodeIDs(), timeout, func(ctx context.Context, id unkai.NodeID) bool {

@@ -44,7 +44,7 @@ func (f *forecastCache) forLeader(leader unkai.NodeID) []api.Forecast {
 }
 
 // Forecasts returns the automatic actions that the leader has announced.
-func (hb *heartbeater) Forecasts() []api.Forecast {
+func (hb *Heartbeater) Forecasts() []api.Forecast {
 	top := hb.source.Topology()
 	if top == nil {
 		return nil
@@ -53,4 +53,4 @@ func (hb *heartbeater) Forecasts() []api.Forecast {
 }
 
 // SetForecasts records the automatic actions that this node plans as the leader.
-func (hb *heartbeater) SetForecasts(list []api.Forecast) { hb.forecasts.set(hb.cfg.Self.ID, list) }
+func (hb *Heartbeater) SetForecasts(list []api.Forecast) { hb.forecasts.set(hb.cfg.Self.ID, list) }

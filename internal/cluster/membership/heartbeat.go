@@ -72,8 +72,8 @@ const (
 	announceRounds = 10
 )
 
-// heartbeater exchanges heartbeats, and passes their contents to the other parts.
-type heartbeater struct {
+// Heartbeater exchanges heartbeats, and passes their contents to the other parts.
+type Heartbeater struct {
 	*env
 	live     *liveness
 	source   *topologySource
@@ -89,7 +89,7 @@ type heartbeater struct {
 
 // sendHeartbeats runs heartbeat rounds until ctx ends. Heartbeats spread addresses and epochs, and
 // keep connections open.
-func (hb *heartbeater) sendHeartbeats(ctx context.Context) {
+func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	slots := make(chan struct{}, peer.MaxConcurrent)
@@ -161,7 +161,7 @@ func (hb *heartbeater) sendHeartbeats(ctx context.Context) {
 
 // recordAlive writes a new timestamp to the address book and a marker to the store, so that an
 // older copy of either can be detected.
-func (hb *heartbeater) recordAlive() {
+func (hb *Heartbeater) recordAlive() {
 	var err error
 	// During quarantine, peers must see the announcement from before this start.
 	if !hb.IsQuarantined() {
@@ -191,7 +191,7 @@ func tryGo(slots chan struct{}, f func()) {
 }
 
 // callAddress sends a heartbeat to the node at addr and returns its ID.
-func (hb *heartbeater) callAddress(ctx context.Context, addr string) (unkai.NodeID, error) {
+func (hb *Heartbeater) callAddress(ctx context.Context, addr string) (unkai.NodeID, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
 	id, err := hb.network.Discover(ctx, addr)
@@ -205,7 +205,7 @@ func (hb *heartbeater) callAddress(ctx context.Context, addr string) (unkai.Node
 	return id, err
 }
 
-func (hb *heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
+func (hb *Heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *heartbeat) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
 	bootID := hb.network.BootID(id)
@@ -227,7 +227,7 @@ func (hb *heartbeater) sendHeartbeat(ctx context.Context, id unkai.NodeID, h *he
 }
 
 // exchangeHeartbeats sends a heartbeat and returns the peer's. It measures the peer's clock.
-func (hb *heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
+func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	sent := hb.cfg.Clock.Monotonic()
 	resp, err := heartbeatMethod.CallRemote(ctx, hb.cfg.RPC, id, h)
 	if err != nil {
@@ -237,7 +237,7 @@ func (hb *heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, 
 	return resp, nil
 }
 
-func (hb *heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
+func (hb *Heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat, error) {
 	if h.Clock != nil {
 		hb.cfg.Clock.RecordRequest(from, h.Clock)
 	}
@@ -260,7 +260,7 @@ func (hb *heartbeater) onHeartbeat(from unkai.NodeID, h *heartbeat) (*heartbeat,
 	return resp, nil
 }
 
-func (hb *heartbeater) fullHeartbeat() *heartbeat {
+func (hb *Heartbeater) fullHeartbeat() *heartbeat {
 	h := hb.briefHeartbeat()
 	h.AddressBook, h.Brief = hb.addrs.book.All(), false
 	hb.addrs.removeNonMembers(h.AddressBook)
@@ -268,7 +268,7 @@ func (hb *heartbeater) fullHeartbeat() *heartbeat {
 }
 
 // briefHeartbeat returns this node's heartbeat with only its own address.
-func (hb *heartbeater) briefHeartbeat() *heartbeat {
+func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 	serving := hb.cfg.IsServing() && hb.source.MayServe()
 	self := hb.cfg.Self.ID
 	own := hb.live.peers.get(self)
@@ -283,7 +283,7 @@ func (hb *heartbeater) briefHeartbeat() *heartbeat {
 
 // AnnounceShutdown notifies all reachable members that this node is stopping, and waits for their
 // responses.
-func (hb *heartbeater) AnnounceShutdown(ctx context.Context) {
+func (hb *Heartbeater) AnnounceShutdown(ctx context.Context) {
 	hb.stopping.Store(true)
 	if !hb.IsQuarantined() && !hb.addrs.book.IsStaleCopy() {
 		hb.addrs.announceSelf() // any copy from before the shutdown is now detectably older
@@ -297,7 +297,7 @@ func (hb *heartbeater) AnnounceShutdown(ctx context.Context) {
 }
 
 // applyHeartbeat processes a peer's heartbeat, which may be a request or a response.
-func (hb *heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
+func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
 	hb.live.recordHeartbeatStatus(from, h)
 	hb.admitter.rejoins.cancelSuperseded(from, h.BootID)
 	if top := hb.source.Topology(); top != nil {

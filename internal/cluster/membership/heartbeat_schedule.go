@@ -61,7 +61,7 @@ type plannedHeartbeat struct {
 	full bool
 }
 
-func (hb *heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
+func (hb *Heartbeater) planHeartbeats(others []unkai.NodeID, round int, toAll bool) (out []plannedHeartbeat) {
 	if targets := hb.gossiper.gossipTargets(); len(targets) > 0 {
 		out = append(out, plannedHeartbeat{targets[round%len(targets)], round/len(targets)%fullHeartbeatCycles == 0})
 	}

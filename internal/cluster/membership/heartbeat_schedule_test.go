@@ -61,7 +61,7 @@ func TestForecastsReachAllPeers(t *testing.T) {
 			others[i] = unkai.NodeID(i + 1)
 		}
 		for round := range max(forecastRounds, n/(peer.MaxConcurrent-1)+1) {
-			due := m.planHeartbeats(others, 7+round, true)
+			due := m.Heartbeater.planHeartbeats(others, 7+round, true)
 			for _, c := range due[:min(len(due), peer.MaxConcurrent)] {
 				reached[c.to] = true
 			}

@@ -50,7 +50,7 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 		var wg sync.WaitGroup
 		for id := unkai.NodeID(11); id <= 26; id++ {
 			wg.Go(func() {
-				top, err := m.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1})
+				top, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}, Rejoin: true, LostIncarnation: 1})
 				if err != nil {
 					t.Error(err)
 				} else if n, _ := top.Node(id); n.Incarnation != 2 {
@@ -59,8 +59,8 @@ func TestConcurrentRejoinsAreBatched(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if e := m.Topology().Epoch; e > before+2 || len(m.rejoins.waiting) > 0 {
-			t.Errorf("it took %d topologies, %d wait", e-before, len(m.rejoins.waiting))
+		if e := m.Topology().Epoch; e > before+2 || len(m.admitter.rejoins.waiting) > 0 {
+			t.Errorf("it took %d topologies, %d wait", e-before, len(m.admitter.rejoins.waiting))
 		}
 		for id := unkai.NodeID(1); id <= 40; id++ {
 			if got, lost := m.incarnation(id), id >= 11 && id <= 26; lost != (got == 2) {
@@ -75,7 +75,7 @@ func TestOutdatedRejoinIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSoleManager(t, 40)
 		rejoin := func(lost unkai.Incarnation) error {
-			_, err := m.startIncarnation(t.Context(), 7, lost, 0)
+			_, err := m.admitter.startIncarnation(t.Context(), 7, lost, 0)
 			return err
 		}
 		if err := rejoin(1); err != nil || m.incarnation(7) != 2 {
@@ -86,11 +86,11 @@ func TestOutdatedRejoinIsRejected(t *testing.T) {
 		}
 		// Another node's batch does not include it either.
 		late := &rejoinRequest{ctx: t.Context(), id: 7, lost: 1}
-		defer m.rejoins.add(late)()
+		defer m.admitter.rejoins.add(late)()
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
-		defer m.rejoins.add(&rejoinRequest{ctx: canceled, id: 9, lost: 1})()
-		if _, err := m.startIncarnation(t.Context(), 8, 1, 0); err != nil {
+		defer m.admitter.rejoins.add(&rejoinRequest{ctx: canceled, id: 9, lost: 1})()
+		if _, err := m.admitter.startIncarnation(t.Context(), 8, 1, 0); err != nil {
 			t.Fatal(err)
 		}
 		if late.fulfilled || m.incarnation(7) != 2 || m.incarnation(8) != 2 || m.incarnation(9) != 1 {
@@ -117,7 +117,7 @@ func TestRemovedNodeCannotRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSoleManager(t, 4)
 		for _, lost := range []unkai.Incarnation{0, 1} {
-			if _, err := m.startIncarnation(t.Context(), 5, lost, 0); !errors.Is(err, topology.ErrRemoved) {
+			if _, err := m.admitter.startIncarnation(t.Context(), 5, lost, 0); !errors.Is(err, topology.ErrRemoved) {
 				t.Errorf("lost %d: %v", lost, err)
 			}
 		}
@@ -130,7 +130,7 @@ func TestRejoinFulfilledByAnotherManager(t *testing.T) {
 		m := newSoleManager(t, 40)
 		late := make(chan error, 1)
 		go func() {
-			_, err := m.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true})
+			_, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true})
 			late <- err
 		}()
 		synctest.Wait() // the request waits for a batch
@@ -152,21 +152,21 @@ func TestRestartCancelsRejoin(t *testing.T) {
 		rejoin := func(bootID uint64) chan error {
 			done := make(chan error, 1)
 			go func() {
-				_, err := m.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true, LostIncarnation: 1, BootID: bootID})
+				_, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: 7, Weight: 1}, Rejoin: true, LostIncarnation: 1, BootID: bootID})
 				done <- err
 			}()
 			synctest.Wait() // the request waits for a batch
 			return done
 		}
 		late := rejoin(5)
-		if err := m.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
+		if err := m.Heartbeater.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-late; err == nil || m.incarnation(7) != 1 {
 			t.Errorf("%v, incarnation %d", err, m.incarnation(7))
 		}
 		current := rejoin(6)
-		if err := m.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
+		if err := m.Heartbeater.applyHeartbeat(7, &heartbeat{BootID: 6}); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-current; err != nil || m.incarnation(7) != 2 {

@@ -52,7 +52,7 @@ const (
 // joinCluster sends join requests to the seed nodes until one succeeds. rejoin requests a new
 // incarnation. With --expect, nodes that find no cluster bootstrap one. It fails if ctx ends or
 // this node was removed from the cluster.
-func (st *starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
+func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topology, error) {
 	st.cfg.OnPhase("joining")
 	if st.cfg.Expect > 0 {
 		if err := st.bootstrap.voter.startVoting(); err != nil {
@@ -101,7 +101,7 @@ func (st *starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 	}
 }
 
-func (st *starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*topology.Topology, error) {
+func (st *Starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*topology.Topology, error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	h, err := st.heartbeats.exchangeHeartbeats(ctx, id, st.heartbeats.fullHeartbeat())
@@ -133,7 +133,7 @@ func (st *starter) joinAt(ctx context.Context, id unkai.NodeID, rejoin bool) (*t
 	return top, nil
 }
 
-func (st *starter) sendJoinRequest(ctx context.Context, id unkai.NodeID, req joinMessage) (*topology.Topology, error) {
+func (st *Starter) sendJoinRequest(ctx context.Context, id unkai.NodeID, req joinMessage) (*topology.Topology, error) {
 	req.Node, req.BootID = st.cfg.Self, st.network.BootID(st.cfg.Self.ID)
 	resp, err := joinMethod.CallRemote(ctx, st.cfg.RPC, id, req)
 	switch {

@@ -22,7 +22,7 @@ import (
 // output.
 func TestJoinValidatesZone(t *testing.T) {
 	m := connectParts(Config{})
-	if _, err := m.admitNode(&joinMessage{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}}); err == nil || !strings.Contains(err.Error(), `invalid zone name "a\nb"`) {
+	if _, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: 1, Weight: 1, Zone: "a\nb"}}); err == nil || !strings.Contains(err.Error(), `invalid zone name "a\nb"`) {
 		t.Error(err)
 	}
 }
@@ -57,7 +57,7 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 		var wg sync.WaitGroup
 		for id := unkai.NodeID(60); id < 100; id++ {
 			wg.Go(func() {
-				top, err := m.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}})
+				top, err := m.admitter.admitNode(&joinMessage{Node: topology.Node{ID: id, Weight: 1}})
 				if id == 99 {
 					if err == nil {
 						t.Error("a removed node was admitted")
@@ -70,8 +70,8 @@ func TestConcurrentJoinsAreBatched(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if n := m.Topology(); len(n.Nodes) != 40 || n.Epoch > 3 || len(m.joins.nodes) > 0 {
-			t.Errorf("%d nodes in epoch %d, %d wait", len(n.Nodes), n.Epoch, len(m.joins.nodes))
+		if n := m.Topology(); len(n.Nodes) != 40 || n.Epoch > 3 || len(m.admitter.joins.nodes) > 0 {
+			t.Errorf("%d nodes in epoch %d, %d wait", len(n.Nodes), n.Epoch, len(m.admitter.joins.nodes))
 		}
 	})
 }

@@ -24,7 +24,7 @@ const (
 )
 
 // readFlushClock returns the bounds of the time. If they are far apart, it prefers to keep writes.
-func (f *flusher) readFlushClock() (earliest, latest int64) {
+func (f *Flusher) readFlushClock() (earliest, latest int64) {
 	r := f.cfg.Clock.Read()
 	if r.Earliest == 0 {
 		return r.Latest, r.Latest
@@ -33,7 +33,7 @@ func (f *flusher) readFlushClock() (earliest, latest int64) {
 }
 
 // predictLateWrites expects the unreachable nodes to miss a flush.
-func (f *flusher) predictLateWrites(top *topology.Topology) causal.LateWrites {
+func (f *Flusher) predictLateWrites(top *topology.Topology) causal.LateWrites {
 	_, now := f.readFlushClock()
 	return causal.LateWrites{
 		Seats: selectSeats(top, func(n topology.Node) bool { return !f.live.IsReachable(n.ID) }),
@@ -53,7 +53,7 @@ func selectSeats(top *topology.Topology, include func(topology.Node) bool) (seat
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. It amends the flush if a node has missed it unexpectedly, and records
 // which nodes have confirmed it.
-func (f *flusher) protectLateWrites(ctx context.Context, top *topology.Topology, prefix []byte, informed []unkai.Seat, start time.Time) error {
+func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.Topology, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
 	flush := top.FlushOf(prefix)

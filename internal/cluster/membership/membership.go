@@ -85,19 +85,21 @@ type env struct {
 }
 
 // Membership is this node's view of the cluster. It is safe for concurrent use. Each part has its own
-// state, and calls only the parts that are listed before it.
+// state, and calls only the parts that are listed before it. The embedded parts describe the members.
+// Each named part runs one protocol.
 type Membership struct {
 	*env
 	*liveness
 	topologySource // Not a pointer, which would slow the race detector; see docs/internals/TESTING.md
 	*locator
-	gossiper *gossiper
-	*admitter
-	*heartbeater
-	*bootstrapper
-	*flusher
-	*splitDetector
-	*starter
+
+	gossiper      *gossiper
+	admitter      *admitter
+	Heartbeater   *Heartbeater
+	bootstrapper  *bootstrapper
+	Flusher       *Flusher
+	SplitDetector *SplitDetector
+	Starter       *Starter
 
 	managerHandler *peer.LimitedHandler
 }
@@ -109,13 +111,13 @@ func connectParts(cfg Config) *Membership {
 	m.locator = &locator{env: m.env, source: &m.topologySource}
 	m.gossiper = &gossiper{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator}
 	m.admitter = &admitter{env: m.env, live: m.liveness, source: &m.topologySource}
-	m.heartbeater = &heartbeater{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter}
+	m.Heartbeater = &Heartbeater{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter}
 	m.bootstrapper = &bootstrapper{env: m.env, addrs: m.locator}
-	m.flusher = &flusher{env: m.env, live: m.liveness, source: &m.topologySource, heartbeats: m.heartbeater}
-	m.splitDetector = &splitDetector{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, heartbeats: m.heartbeater}
-	m.starter = &starter{env: m.env, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter, heartbeats: m.heartbeater, bootstrap: m.bootstrapper, flusher: m.flusher}
+	m.Flusher = &Flusher{env: m.env, live: m.liveness, source: &m.topologySource, heartbeats: m.Heartbeater}
+	m.SplitDetector = &SplitDetector{env: m.env, live: m.liveness, source: &m.topologySource, addrs: m.locator, heartbeats: m.Heartbeater}
+	m.Starter = &Starter{env: m.env, source: &m.topologySource, addrs: m.locator, gossiper: m.gossiper, admitter: m.admitter, heartbeats: m.Heartbeater, bootstrap: m.bootstrapper, flusher: m.Flusher}
 	m.newerPeer = make(chan unkai.NodeID, 1)
-	m.rejoins.proposing = make(chan struct{}, 1)
+	m.admitter.rejoins.proposing = make(chan struct{}, 1)
 	m.network.Network = cfg.Network
 	m.network.mayServe = m.MayServe
 	return m
@@ -131,10 +133,10 @@ func New(cfg Config) (*Membership, error) {
 	}
 	m := connectParts(cfg)
 	m.managerHandler = peer.NewLimitedHandler(m.serveManagers)
-	heartbeatMethod.Handle(cfg.RPC, m.onHeartbeat)
-	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.onJoin)
-	bootstrapMethod.Handle(cfg.RPC, m.onBootstrap)
-	m.voter.file = cfg.Dir.BootstrapFile()
+	heartbeatMethod.Handle(cfg.RPC, m.Heartbeater.onHeartbeat)
+	joinMethod.HandleBlocking(cfg.RPC, maxJoins, m.admitter.onJoin)
+	bootstrapMethod.Handle(cfg.RPC, m.bootstrapper.onBootstrap)
+	m.bootstrapper.voter.file = cfg.Dir.BootstrapFile()
 	m.network.Handle(peer.MsgTopology, m.managerHandler)
 	m.gossiper.init()
 	m.network.Handle(peer.MsgGossip, m.gossiper)
@@ -159,12 +161,12 @@ func (m *Membership) Network() peer.Network { return &m.network }
 func (m *Membership) Run(ctx context.Context) {
 	m.markStarted()
 	var wg sync.WaitGroup
-	wg.Go(func() { m.sendHeartbeats(ctx) })
+	wg.Go(func() { m.Heartbeater.sendHeartbeats(ctx) })
 	wg.Go(func() { m.followTopology(ctx) })
 	wg.Go(func() { m.gossiper.run(ctx) })
 	wg.Go(func() { m.gossiper.applyChanges(ctx) })
 	if len(m.cfg.Join) > 0 {
-		wg.Go(func() { m.probeJoinAddresses(ctx) })
+		wg.Go(func() { m.SplitDetector.probeJoinAddresses(ctx) })
 	}
 	wg.Wait()
 }

@@ -152,7 +152,7 @@ func TestSoleMemberPrunesAddresses(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 2*nonMemberTTL)
 		defer cancel()
-		m.sendHeartbeats(ctx)
+		m.Heartbeater.sendHeartbeats(ctx)
 		if p.addrs[0x63] != "" {
 			t.Error("the non-member's address was kept")
 		}

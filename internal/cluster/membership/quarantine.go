@@ -104,7 +104,7 @@ func (e *env) markStarted() { e.network.servingSince.Store(new(time.Now())) }
 
 // catchUpWith ends the quarantine after a peer has confirmed the data directory and reported its epoch.
 // If the fetch of that topology fails, a later heartbeat triggers another.
-func (hb *heartbeater) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
+func (hb *Heartbeater) catchUpWith(ctx context.Context, id unkai.NodeID, epoch unkai.Epoch) {
 	hb.network.requireEpoch(epoch)
 	hb.leaveQuarantine(id)
 	if top := hb.source.Topology(); top != nil && top.Epoch < epoch {
@@ -119,7 +119,7 @@ func (q *quarantine) requireEpoch(epoch unkai.Epoch) {
 
 // leaveQuarantine ends the quarantine after a peer has confirmed the data directory, or if there is
 // no peer.
-func (hb *heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
+func (hb *Heartbeater) leaveQuarantine(confirmedBy unkai.NodeID) {
 	if !hb.network.active.Load() {
 		return
 	}

@@ -15,17 +15,17 @@ import (
 // A node must not join on behalf of another, which would change that node's weight.
 func TestJoinForAnotherNodeIsRejected(t *testing.T) {
 	req := joinMessage{Node: topology.Node{ID: 2, Weight: 9}}
-	if _, err := connectParts(Config{}).onJoin(3, req); err == nil || !strings.Contains(err.Error(), "join request for another node") {
+	if _, err := connectParts(Config{}).admitter.onJoin(3, req); err == nil || !strings.Contains(err.Error(), "join request for another node") {
 		t.Error(err)
 	}
-	if _, err := connectParts(Config{}).onJoin(2, req); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
+	if _, err := connectParts(Config{}).admitter.onJoin(2, req); err == nil || !strings.Contains(err.Error(), "the contacted node is not a member yet") {
 		t.Error(err)
 	}
 }
 
 // A gateway can reach a node before the node is a member.
 func TestFlushFailsBeforeJoining(t *testing.T) {
-	if err := connectParts(Config{}).Flush(0); !errors.Is(err, errNotMember) {
+	if err := connectParts(Config{}).Flusher.Flush(0); !errors.Is(err, errNotMember) {
 		t.Error(err)
 	}
 }

@@ -61,7 +61,7 @@ func (l *locator) resolveSeed(ctx context.Context, name string) []string {
 }
 
 // joinCandidates returns the other seed nodes, preceded by a member that has contacted this node.
-func (st *starter) joinCandidates(seeds []seed) (out []unkai.NodeID) {
+func (st *Starter) joinCandidates(seeds []seed) (out []unkai.NodeID) {
 	if id := unkai.NodeID(st.heartbeats.contactedBy.Swap(0)); id != 0 {
 		out = append(out, id)
 	}

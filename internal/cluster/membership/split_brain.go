@@ -21,13 +21,13 @@ const mergeHint = "to merge the clusters, choose one to keep; save the keys of e
 	"start them again, and run 'unkai restore DIR'; " +
 	"if the clusters are meant to be separate, remove the address from --join"
 
-// splitDetector finds other clusters at the --join addresses.
-type splitDetector struct {
+// SplitDetector finds other clusters at the --join addresses.
+type SplitDetector struct {
 	*env
 	live       *liveness
 	source     *topologySource
 	addrs      *locator
-	heartbeats *heartbeater
+	heartbeats *Heartbeater
 
 	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
 }
@@ -35,7 +35,7 @@ type splitDetector struct {
 // probeJoinAddresses contacts the --join addresses at which no member is known, until ctx ends.
 // It finds addresses that belong to another cluster. With --expect it also sends heartbeats, so
 // that nodes which have lost their disks do not create another cluster.
-func (d *splitDetector) probeJoinAddresses(ctx context.Context) {
+func (d *SplitDetector) probeJoinAddresses(ctx context.Context) {
 	type probe struct {
 		id  unkai.NodeID
 		err error
@@ -79,7 +79,7 @@ func (d *splitDetector) probeJoinAddresses(ctx context.Context) {
 	}
 }
 
-func (d *splitDetector) setForeign(addresses []string) {
+func (d *SplitDetector) setForeign(addresses []string) {
 	slices.Sort(addresses)
 	addresses = slices.Compact(addresses)
 	switch before := d.ForeignAddresses(); {
@@ -93,7 +93,7 @@ func (d *splitDetector) setForeign(addresses []string) {
 }
 
 // ForeignAddresses returns the --join addresses at which a node of another cluster answers.
-func (d *splitDetector) ForeignAddresses() []string {
+func (d *SplitDetector) ForeignAddresses() []string {
 	if addresses := d.foreignAddrs.Load(); addresses != nil {
 		return *addresses
 	}
@@ -103,12 +103,12 @@ func (d *splitDetector) ForeignAddresses() []string {
 // IsOutnumbered reports whether --join leads to at least as many nodes of other clusters as this
 // cluster has members. Clients should then not be sent here. One stale address does not take a
 // larger cluster out of service.
-func (d *splitDetector) IsOutnumbered() bool {
+func (d *SplitDetector) IsOutnumbered() bool {
 	return len(d.ForeignAddresses()) >= len(d.source.Topology().Nodes)
 }
 
 // Problem describes what is wrong with this node although it serves, or returns "".
-func (d *splitDetector) Problem() string {
+func (d *SplitDetector) Problem() string {
 	addresses := d.ForeignAddresses()
 	if len(addresses) == 0 {
 		return ""

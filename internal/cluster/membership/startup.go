@@ -28,16 +28,16 @@ const (
 	checkRetryDelay = 50 * time.Millisecond
 )
 
-// starter checks the data directory, and makes this node a member with a valid incarnation.
-type starter struct {
+// Starter checks the data directory, and makes this node a member with a valid incarnation.
+type Starter struct {
 	*env
 	source     *topologySource
 	addrs      *locator
 	gossiper   *gossiper
 	admitter   *admitter
-	heartbeats *heartbeater
+	heartbeats *Heartbeater
 	bootstrap  *bootstrapper
-	flusher    *flusher
+	flusher    *Flusher
 
 	newest newestPeer
 	stale  bool // the data directory is an older copy
@@ -45,7 +45,7 @@ type starter struct {
 
 // EnterCluster makes this node a member of its previous cluster, a cluster that it joins, or a new
 // one. It returns once the topology includes this node, or the directory is known to be stale.
-func (st *starter) EnterCluster(ctx context.Context) error {
+func (st *Starter) EnterCluster(ctx context.Context) error {
 	if err := st.checkDirectory(ctx); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (st *starter) EnterCluster(ctx context.Context) error {
 
 // Refresh replaces Run on a node that waits with a damaged store. It exchanges heartbeats with all
 // peers and fetches the newest topology. It fails if the node must stop.
-func (st *starter) Refresh(ctx context.Context) error {
+func (st *Starter) Refresh(ctx context.Context) error {
 	if st.checkWithPeers(ctx) && st.IsQuarantined() {
 		if st.addrs.book.IsStaleCopy() {
 			st.cfg.OnStale()
@@ -85,7 +85,7 @@ func (p *newestPeer) record(id unkai.NodeID, epoch unkai.Epoch) {
 }
 
 // fetchNewestTopology catches up with the last check, so that a removed node never starts to serve.
-func (st *starter) fetchNewestTopology(ctx context.Context) {
+func (st *Starter) fetchNewestTopology(ctx context.Context) {
 	if st.newest.epoch > st.source.KnownTopology().Epoch {
 		st.network.requireEpoch(st.newest.epoch)
 		st.source.fetchTopology(ctx, st.newest.id)
@@ -95,11 +95,11 @@ func (st *starter) fetchNewestTopology(ctx context.Context) {
 
 // IsStale reports whether the data directory is an older copy. If so, the caller must call Rejoin,
 // drop the store's contents and then call AnnounceAddress.
-func (st *starter) IsStale() bool { return st.stale }
+func (st *Starter) IsStale() bool { return st.stale }
 
 // checkDirectory uses the peers' address books to detect a stale data directory. It starts the
 // quarantine if no peer responds. A node without a topology skips the check.
-func (st *starter) checkDirectory(ctx context.Context) error {
+func (st *Starter) checkDirectory(ctx context.Context) error {
 	if _, err := os.Stat(string(st.cfg.Dir.TopologyFile())); err != nil {
 		return st.addrs.AnnounceAddress()
 	}
@@ -120,7 +120,7 @@ func (st *starter) checkDirectory(ctx context.Context) error {
 }
 
 // onStaleDirectory stops this node because a peer knows a later state of it.
-func (hb *heartbeater) onStaleDirectory(err error) {
+func (hb *Heartbeater) onStaleDirectory(err error) {
 	if hb.IsQuarantined() {
 		hb.cfg.OnStale()
 	} else {
@@ -133,7 +133,7 @@ type peerLocator func(context.Context) (unkai.NodeID, error)
 
 // checkWithPeers fetches the peers' last record of this node, first at known addresses and then by
 // host name and --join. It reports whether any peer responded.
-func (st *starter) checkWithPeers(ctx context.Context) bool {
+func (st *Starter) checkWithPeers(ctx context.Context) bool {
 	var known, named []peerLocator
 	for _, id := range st.addrs.knownPeers() {
 		known = append(known, func(context.Context) (unkai.NodeID, error) { return id, nil })
@@ -146,7 +146,7 @@ func (st *starter) checkWithPeers(ctx context.Context) bool {
 
 // pollPeers retries each peer until it responds or checkTimeout passes, and reports whether any
 // responded.
-func (st *starter) pollPeers(ctx context.Context, nodes []peerLocator) bool {
+func (st *Starter) pollPeers(ctx context.Context, nodes []peerLocator) bool {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	var responded atomic.Bool
@@ -163,7 +163,7 @@ func (st *starter) pollPeers(ctx context.Context, nodes []peerLocator) bool {
 
 // checkWithPeer exchanges heartbeats with one peer and reports whether it responded. If full is
 // set, it also fetches the peer's whole address book. Doing that with a few peers is enough.
-func (st *starter) checkWithPeer(ctx context.Context, locate peerLocator, full bool) bool {
+func (st *Starter) checkWithPeer(ctx context.Context, locate peerLocator, full bool) bool {
 	id, err := locate(ctx)
 	if err != nil || id == st.cfg.Self.ID {
 		return false
@@ -191,7 +191,7 @@ const phaseRejoining = "waiting for the managers to start a new incarnation of t
 // rejoinStale starts a new incarnation of a node whose directory is stale. Other nodes must commit
 // the change. The local manager has lost promises, so it serves no requests until it has the
 // result.
-func (st *starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error {
+func (st *Starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error {
 	st.cfg.OnPhase(phaseRejoining)
 	for {
 		var errs []error
@@ -226,7 +226,7 @@ func (st *starter) rejoinStale(ctx context.Context, mgr *manager.Manager) error 
 
 // rejoinAt requests a new incarnation from one node. It also reports whether it fetched that node's
 // topology.
-func (st *starter) rejoinAt(ctx context.Context, mgr *manager.Manager, id unkai.NodeID) (fetched bool, err error) {
+func (st *Starter) rejoinAt(ctx context.Context, mgr *manager.Manager, id unkai.NodeID) (fetched bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ChangeTimeout)
 	defer cancel()
 	if err := mgr.FetchTopology(ctx, id); err != nil {
@@ -252,7 +252,7 @@ func (st *starter) rejoinAt(ctx context.Context, mgr *manager.Manager, id unkai.
 
 // Rejoin starts a new, empty incarnation of a node that has lost its data. Call it before the node
 // serves.
-func (st *starter) Rejoin(ctx context.Context) error {
+func (st *Starter) Rejoin(ctx context.Context) error {
 	if !st.stale {
 		return st.rejoinCurrent(ctx)
 	}
@@ -263,7 +263,7 @@ func (st *starter) Rejoin(ctx context.Context) error {
 }
 
 // rejoinCurrent implements Rejoin for a node whose manager may vote.
-func (st *starter) rejoinCurrent(ctx context.Context) error {
+func (st *Starter) rejoinCurrent(ctx context.Context) error {
 	if len(st.source.Topology().Nodes) == 1 {
 		return nil // no other node relies on its promises
 	}
@@ -291,7 +291,7 @@ func (st *starter) rejoinCurrent(ctx context.Context) error {
 
 // requestIncarnation makes one attempt to start a new incarnation of this node. In a large cluster
 // all nodes try the managers in the same order, so that one manager can batch their requests.
-func (st *starter) requestIncarnation(ctx context.Context) error {
+func (st *Starter) requestIncarnation(ctx context.Context) error {
 	self, mgr := st.cfg.Self.ID, st.source.manager.Load()
 	if top := mgr.Topology(); usesGossip(top) { // earlier releases neither batch requests nor check LostIncarnation
 		for _, id := range top.Managers {
@@ -316,7 +316,7 @@ func (st *starter) requestIncarnation(ctx context.Context) error {
 
 // openManager opens the manager with the stored topology, or one from joining or creating a
 // cluster.
-func (st *starter) openManager(ctx context.Context) error {
+func (st *Starter) openManager(ctx context.Context) error {
 	file := st.cfg.Dir.TopologyFile()
 	initial := st.cfg.InitialTopology
 	if _, err := os.Stat(string(file)); errors.Is(err, fs.ErrNotExist) {
@@ -353,7 +353,7 @@ func (st *starter) openManager(ctx context.Context) error {
 }
 
 // activateManager lets the manager vote and serve requests.
-func (st *starter) activateManager(mgr *manager.Manager) error {
+func (st *Starter) activateManager(mgr *manager.Manager) error {
 	st.source.manager.Store(mgr)
 	top := mgr.Topology()
 	if _, ok := top.Node(st.cfg.Self.ID); !ok {
@@ -369,7 +369,7 @@ func (st *starter) activateManager(mgr *manager.Manager) error {
 }
 
 // onTopologyChange is the manager's callback for every topology after the first.
-func (st *starter) onTopologyChange() {
+func (st *Starter) onTopologyChange() {
 	top := st.source.Topology()
 	if top == nil {
 		return // a scheduled flush may commit before this node has rejoined

@@ -49,11 +49,11 @@ func (m *Membership) UpgradeStatus(ctx context.Context) (api.UpgradeStatus, erro
 
 func (m *Membership) fetchRelease(ctx context.Context, id unkai.NodeID) api.NodeRelease {
 	out := api.NodeRelease{Node: id.String(), Peer: m.PeerAddr(id), Name: m.HostName(id)}
-	h := m.fullHeartbeat()
+	h := m.Heartbeater.fullHeartbeat()
 	if id != m.cfg.Self.ID {
 		h.AddressBook = nil
 		var err error
-		if h, err = m.exchangeHeartbeats(ctx, id, h); err != nil {
+		if h, err = m.Heartbeater.exchangeHeartbeats(ctx, id, h); err != nil {
 			return out
 		}
 	}

@@ -136,6 +136,6 @@ func (t *NamespaceTable) ModesOfPrefix(prefix []byte) (strong, eventual bool) {
 
 // LacksMostQuorums reports whether most strong keys are unreadable, so that their clients should use another
 // process. A stricter rule would take every node of a large cluster out of service when a few buckets fail.
-func (t *Topology) LacksMostQuorums(h *Health) bool {
-	return t.hasStrongKeys() && 2*len(h.Reads.WithoutQuorum) > t.Buckets
+func (v *View) LacksMostQuorums(h *Health) bool {
+	return v.hasStrongKeys() && 2*len(h.Reads.WithoutQuorum) > v.Buckets
 }

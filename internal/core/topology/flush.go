@@ -82,16 +82,16 @@ func (t *Topology) FlushPrefix(prefix []byte, at int64) (Topology, error) {
 
 // CheckPrefixFlush returns an error if FlushPrefix would fail, or would raise the number of flushed
 // and scheduled prefixes above limit.
-func (t *Topology) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
-	if t.FeatureLevel() < prefixFlushLevel {
+func (v *View) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
+	if v.FeatureLevel() < prefixFlushLevel {
 		return ErrPrefixFlushUnsupported
 	}
 	if !isValidFlushPrefix(prefix) {
 		return fmt.Errorf("the prefix to flush must have 1 to %d bytes", unkai.MaxKeyLen)
 	}
-	trial := t.FlushTable
-	trial.flushPrefix(t.Epoch, prefix, at)
-	if trial.countPrefixFlushes() > max(limit, t.countPrefixFlushes()) {
+	trial := v.FlushTable
+	trial.flushPrefix(v.Epoch, prefix, at)
+	if trial.countPrefixFlushes() > max(limit, v.countPrefixFlushes()) {
 		return ErrTooManyPrefixFlushes
 	}
 	return nil

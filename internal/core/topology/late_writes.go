@@ -63,24 +63,24 @@ func (t *Topology) AmendFlush(flushEpoch unkai.Epoch, late causal.LateWrites) To
 	return next
 }
 
-// AddLateWrites is AmendFlush for next, an unsealed successor of t. It raises late.AnySeatFrom to
-// exclude the values that the flushes of t have removed.
-func (t *Topology) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal.LateWrites) {
+// AddLateWrites is AmendFlush for next, an unsealed successor of v. It raises late.AnySeatFrom to
+// exclude the values that the flushes of v have removed.
+func (v *View) AddLateWrites(next *Topology, flushEpoch unkai.Epoch, late causal.LateWrites) {
 	if late.IsZero() {
 		return
 	}
 	amend := func(prefix []byte, epoch unkai.Epoch, to *causal.LateWrites) {
-		if epoch == flushEpoch && t.KeepsLateWrites(prefix) {
+		if epoch == flushEpoch && v.KeepsLateWrites(prefix) {
 			known := to.Seats
 			to.Seats |= late.Seats
 			to.After = max(to.After, late.After)
 			if late.AnySeatFrom != 0 {
 				// A node that missed the previous flush may still appear to be up.
-				to.Seats |= t.FlushOf(prefix).Late.Seats
-				to.AnySeatFrom = max(late.AnySeatFrom, t.findUnflushedEpoch(prefix, to.After))
+				to.Seats |= v.FlushOf(prefix).Late.Seats
+				to.AnySeatFrom = max(late.AnySeatFrom, v.findUnflushedEpoch(prefix, to.After))
 			}
-			if t.RecordsFlushConfirmations() {
-				to.Bounds = to.Bounds.Update(to.Seats&^known, t.WriteBounds.Find)
+			if v.RecordsFlushConfirmations() {
+				to.Bounds = to.Bounds.Update(to.Seats&^known, v.WriteBounds.Find)
 				next.raiseWriteBounds(flushEpoch, to)
 			}
 			next.LateWritesEpoch = next.Epoch

@@ -19,9 +19,9 @@ func (p *Placement) CountMigrating() (n int) {
 
 // queueMigrations turns the joining sets that a change created into queued sets. A bucket that is
 // otherwise unchanged keeps its epoch. One that gave up replicas keeps the new epoch.
-func (t *Topology) queueMigrations(before *Topology) {
-	for b := range t.ReplicaSets {
-		s, prev := &t.ReplicaSets[b], &before.ReplicaSets[b]
+func (p *Placement) queueMigrations(before *Topology) {
+	for b := range p.ReplicaSets {
+		s, prev := &p.ReplicaSets[b], &before.ReplicaSets[b]
 		if len(s.Joining) == 0 {
 			continue
 		}

@@ -352,53 +352,53 @@ func (t *NamespaceTable) QuorumOf(ns *Namespace) (r, w int) {
 	return ns.R, ns.W
 }
 
-func (t *Topology) checkNamespace(ns *Namespace) error {
+func (v *View) checkNamespace(ns *Namespace) error {
 	switch {
-	case t.FeatureLevel() < namespaceLevel:
+	case v.FeatureLevel() < namespaceLevel:
 		return ErrNamespacesUnsupported
 	case len(ns.Prefix) > unkai.MaxKeyLen:
 		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d", len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
-	case ns.ClusterQuorum && (ns.R != t.R || ns.W != t.W || t.FeatureLevel() < settingsLevel):
+	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W || v.FeatureLevel() < settingsLevel):
 		return fmt.Errorf("namespace %q cannot follow the cluster's quorums", ns.Prefix)
 	}
-	if err := t.checkQuorumAndSettings(ns.Prefix, ns.R, ns.W, ns.NamespaceSettings); err != nil || ns.Change == nil {
+	if err := v.checkQuorumAndSettings(ns.Prefix, ns.R, ns.W, ns.NamespaceSettings); err != nil || ns.Change == nil {
 		return err
 	}
-	return t.checkQuorumAndSettings(ns.Prefix, ns.Change.R, ns.Change.W, ns.Change.NamespaceSettings)
+	return v.checkQuorumAndSettings(ns.Prefix, ns.Change.R, ns.Change.W, ns.Change.NamespaceSettings)
 }
 
-func (t *Topology) checkQuorumAndSettings(prefix []byte, r, w int, s NamespaceSettings) error {
+func (v *View) checkQuorumAndSettings(prefix []byte, r, w int, s NamespaceSettings) error {
 	switch {
-	case r < 1 || r > t.N || w < 1 || w > t.N:
-		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, t.N, r, w)
-	case ModeOf(t.N, r, w) == Strong && w < t.W:
-		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d", prefix, t.W, w)
+	case r < 1 || r > v.N || w < 1 || w > v.N:
+		return fmt.Errorf("namespace %q: R and W must be from 1 to N (%d), not %d and %d", prefix, v.N, r, w)
+	case ModeOf(v.N, r, w) == Strong && w < v.W:
+		return fmt.Errorf("namespace %q: strong keys need at least the cluster's write quorum; use --w %d or more, not %d", prefix, v.W, w)
 	}
-	return t.checkSettings(prefix, s, ModeOf(t.N, r, w))
+	return v.checkSettings(prefix, s, ModeOf(v.N, r, w))
 }
 
-func (t *Topology) validateNamespaces() error {
-	if len(t.Namespaces) > MaxNamespaces {
-		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(t.Namespaces), MaxNamespaces)
+func (v *View) validateNamespaces() error {
+	if len(v.Namespaces) > MaxNamespaces {
+		return fmt.Errorf("%d namespaces exceed the maximum of %d", len(v.Namespaces), MaxNamespaces)
 	}
-	if epoch := max(t.ModeEpoch, t.RouteFenceEpoch); epoch > t.Epoch {
+	if epoch := max(v.ModeEpoch, v.RouteFenceEpoch); epoch > v.Epoch {
 		return fmt.Errorf("buckets were fenced in future epoch %d", epoch)
 	}
 	changing := 0
-	for i := range t.Namespaces {
-		ns := &t.Namespaces[i]
-		if err := t.checkNamespace(ns); err != nil {
+	for i := range v.Namespaces {
+		ns := &v.Namespaces[i]
+		if err := v.checkNamespace(ns); err != nil {
 			return err
 		}
-		if i > 0 && bytes.Compare(t.Namespaces[i-1].Prefix, ns.Prefix) >= 0 {
+		if i > 0 && bytes.Compare(v.Namespaces[i-1].Prefix, ns.Prefix) >= 0 {
 			return fmt.Errorf("namespace %q is duplicated or out of order", ns.Prefix)
 		}
 		if ns.Change == nil {
 			continue
 		}
-		if changing++; changing > 1 || ModeOf(t.N, ns.Change.R, ns.Change.W) == t.Mode(ns) || ns.Change.New && ns.Change.Removed {
+		if changing++; changing > 1 || ModeOf(v.N, ns.Change.R, ns.Change.W) == v.Mode(ns) || ns.Change.New && ns.Change.Removed {
 			return fmt.Errorf("namespace %q has an invalid pending change", ns.Prefix)
 		}
 	}

@@ -72,9 +72,9 @@ func (t *NamespaceTable) RemovalEnablesEviction(prefix []byte) bool {
 }
 
 // fenceEvictions raises RouteFenceEpoch if keys move from a cache namespace to one that is not.
-func (t *Topology) fenceEvictions(from, to *Namespace) {
+func (v *View) fenceEvictions(from, to *Namespace) {
 	if from != nil && from.Evict && (to == nil || !to.Evict) {
-		t.RouteFenceEpoch = t.Epoch
+		v.RouteFenceEpoch = v.Epoch
 	}
 }
 
@@ -100,11 +100,11 @@ func setIfPresent[T any](dst, src *T) {
 }
 
 // checkSettings validates the settings of a namespace with the given consistency mode.
-func (t *Topology) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) error {
+func (v *View) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) error {
 	switch {
 	case s == NamespaceSettings{}:
 		return nil
-	case t.FeatureLevel() < settingsLevel:
+	case v.FeatureLevel() < settingsLevel:
 		return ErrSettingsUnsupported
 	case s.MaxTTL != 0 && (s.MaxTTL < MinMaxTTL || s.MaxTTL > MaxMaxTTL):
 		return fmt.Errorf("namespace %q: the maximum TTL must be from 1 second to 3650 days, or 0 for no limit", prefix)

@@ -61,19 +61,19 @@ func (r *Recovery) RevertCAS(visible uint64) uint64 {
 const RecoveryLevel = 5
 
 // HandshakeID returns the ID that two nodes must share in order to connect.
-func (t *Topology) HandshakeID() uint64 { return cmp.Or(t.Recovery.ID, t.ClusterID) }
+func (v *View) HandshakeID() uint64 { return cmp.Or(v.Recovery.ID, v.ClusterID) }
 
 // PublicID returns the ID by which clients and backups know the cluster.
-func (t *Topology) PublicID() uint64 { return cmp.Or(t.Recovery.PublicID, t.ClusterID) }
+func (v *View) PublicID() uint64 { return cmp.Or(v.Recovery.PublicID, v.ClusterID) }
 
 // RestoreID returns the handshake ID of nodes that start from snapshots. It keeps them apart from
 // the running cluster.
-func (t *Topology) RestoreID() uint64 { return ^t.PublicID() }
+func (v *View) RestoreID() uint64 { return ^v.PublicID() }
 
 // IsAwaited reports whether the cluster was restored without the snapshot of node id.
-func (t *Topology) IsAwaited(id unkai.NodeID) bool {
-	n, ok := t.Node(id)
-	return ok && slices.Contains(t.Recovery.Awaited, n.Seat)
+func (v *View) IsAwaited(id unkai.NodeID) bool {
+	n, ok := v.Node(id)
+	return ok && slices.Contains(v.Recovery.Awaited, n.Seat)
 }
 
 // VisibleCAS returns the CAS unique that clients see for a strong item that was accepted in epoch e.

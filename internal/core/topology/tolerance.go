@@ -86,22 +86,22 @@ func (p *Plan) DescribeShortfall() string {
 // computeShortfall compares the failure domains of each bucket before and after c. Replicas that c
 // gives up are not counted. Replicas that are merely down are, because they may return with their
 // data.
-func (t *Topology) computeShortfall(c Change, after *Topology) (out Shortfall) {
-	if t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return ns.ClusterQuorum }) {
-		out.W = t.W
+func (p *Placement) computeShortfall(c Change, after *Topology) (out Shortfall) {
+	if p.DefaultNamespace() == nil || slices.ContainsFunc(p.Namespaces, func(ns Namespace) bool { return ns.ClusterQuorum }) {
+		out.W = p.W
 		if c.Kind == KindReplicas { // The change replaces the configured W, which may exceed the one in effect
-			_, _, out.W = t.Quorum()
+			_, _, out.W = p.Quorum()
 		}
 	}
-	for i := range t.Namespaces {
-		if ns := &t.Namespaces[i]; ns.W > out.W && !ns.ClusterQuorum {
+	for i := range p.Namespaces {
+		if ns := &p.Namespaces[i]; ns.W > out.W && !ns.ClusterQuorum {
 			out.W, out.Namespace = ns.W, ns
 		}
 	}
-	oldDomains := t.failureDomainsBySeat(func(n Node) bool { return !c.GiveUpLost || !slices.Contains(c.Nodes, n.ID) })
+	oldDomains := p.failureDomainsBySeat(func(n Node) bool { return !c.GiveUpLost || !slices.Contains(c.Nodes, n.ID) })
 	newDomains := after.failureDomainsBySeat(func(Node) bool { return true })
-	for b := range t.ReplicaSets {
-		_, before := oldDomains.countReplicas(slices.Concat(t.ReplicaSets[b].Replicas, t.ReplicaSets[b].Leaving))
+	for b := range p.ReplicaSets {
+		_, before := oldDomains.countReplicas(slices.Concat(p.ReplicaSets[b].Replicas, p.ReplicaSets[b].Leaving))
 		replicas, domains := newDomains.countReplicas(after.ReplicaSets[b].Replicas)
 		if domains >= min(before, out.W) {
 			continue

@@ -46,7 +46,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	for b := range top.Buckets {
 		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++
 	}
-	bucketCounts, forecasts, links := top.BucketCounts(), m.Forecasts(), s.peerLinks(top)
+	bucketCounts, forecasts, links := top.BucketCounts(), m.Heartbeater.Forecasts(), s.peerLinks(top)
 	for i, member := range top.Nodes {
 		n := &out.Nodes[i]
 		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.ManualAttach

@@ -18,11 +18,11 @@ func (s *Reporter) Stats(section string) ([]frontend.Stat, bool) {
 		out.AddStore(&store)
 		tolerance := s.addHealth(&out, top)
 		out.Add("unkai_nodes_away", len(tolerance.Unreachable))
-		out.AddProcess(s.Self, top, local.Operations)
+		out.AddProcess(s.Self, &top.View, local.Operations)
 	case "settings":
 		out.Add("maxbytes", store.Limit)
 		out = append(out, s.Settings...)
-		out.AddEvictionSetting(top)
+		out.AddEvictionSetting(&top.View)
 		out.Add("buckets", top.Buckets)
 		out.Add("http", s.HTTP)
 	case "items":

@@ -135,9 +135,9 @@ func (s *Reporter) Status() api.Status {
 	out.Zone, out.Incarnation, out.Epoch, out.Buckets = node.Zone, uint32(node.Incarnation), uint32(top.Epoch), top.Buckets
 	n, r, w := top.Quorum()
 	out.Quorum, out.ConfiguredN = &api.Quorum{N: n, R: r, W: w}, top.N
-	out.Clock, out.ForeignAddresses = new(s.Clock.Status()), m.ForeignAddresses()
-	problem := m.Problem()
-	if out.RejectReason = s.RejectReason(); out.RejectReason == "" && m.IsOutnumbered() {
+	out.Clock, out.ForeignAddresses = new(s.Clock.Status()), m.SplitDetector.ForeignAddresses()
+	problem := m.SplitDetector.Problem()
+	if out.RejectReason = s.RejectReason(); out.RejectReason == "" && m.SplitDetector.IsOutnumbered() {
 		out.RejectReason = problem
 	}
 	out.NodeHealth = stats.NodeHealth(s.Health.Findings())
@@ -146,7 +146,7 @@ func (s *Reporter) Status() api.Status {
 	}
 	out.Problem = stats.JoinProblems(problem, &out)
 	jobList := s.Jobs.DescribeJobs(top)
-	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Forecasts()
+	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Heartbeater.Forecasts()
 	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(top)
 	out.Warnings = slices.Concat(api.FindWarnings(top, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
 	out.RecoveryAdvice = s.Advisor.advise(&out)

@@ -77,7 +77,7 @@ func (lines *Lines) AddLimits(l *lifecycle.ClientLimits, listen string) {
 }
 
 // AddEvictionSetting adds the line of "stats settings" that shows whether any namespace is a cache.
-func (lines *Lines) AddEvictionSetting(top *topology.Topology) {
+func (lines *Lines) AddEvictionSetting(top *topology.View) {
 	setting := "off"
 	for i := range top.Namespaces {
 		if top.Namespaces[i].Evict {
@@ -112,7 +112,7 @@ const vnodes = 128
 
 // AddProcess adds the lines of "stats" that every node and gateway knows locally. Kai's
 // documentation and its code name some values differently, so those appear twice.
-func (lines *Lines) AddProcess(self unkai.NodeID, top *topology.Topology, o *api.OperationStats) {
+func (lines *Lines) AddProcess(self unkai.NodeID, top *topology.View, o *api.OperationStats) {
 	n, r, w := top.Quorum()
 	lines.Add("kai_node", self)
 	lines.Add("kai_quorum", fmt.Sprintf("%d:%d:%d", n, r, w))

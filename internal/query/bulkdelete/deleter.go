@@ -55,7 +55,7 @@ type Survey struct {
 // Config configures a Deleter.
 type Config struct {
 	Cluster  Cluster
-	Topology func() *topology.Topology
+	Topology func() *topology.View
 	// Flush commits a flush of a prefix at a time in Unix milliseconds, or immediately if at is 0.
 	Flush func(prefix []byte, at int64) error
 	// KeyPrefix is a gateway's --prefix. The Deleter's callers do not see it.

@@ -59,16 +59,21 @@ func (c *fakeCluster) DeleteEverywhere(_ context.Context, keys [][]byte) (int64,
 	return 1, nil
 }
 
-func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
+func newTopology(t *testing.T, level int) *topology.Topology {
 	top := topology.New(7, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	top.RaisedLevel = level
 	top.Namespaces = []topology.Namespace{{Prefix: []byte("app:cart:"), R: 1, W: 1}}
 	if err := top.Seal(); err != nil {
 		t.Fatal(err)
 	}
+	return &top
+}
+
+func (c *fakeCluster) newDeleter(t *testing.T, level int) *Deleter {
+	top := newTopology(t, level)
 	return New(Config{
 		Cluster:   c,
-		Topology:  func() *topology.Topology { return &top },
+		Topology:  func() *topology.View { return &top.View },
 		KeyPrefix: "app:",
 		Flush: func(prefix []byte, _ int64) error {
 			c.flushed = append(c.flushed, string(prefix))
@@ -143,8 +148,8 @@ func TestCloseInterruptsDelete(t *testing.T) {
 
 func TestDeleteKeepsScheduledFlush(t *testing.T) {
 	d := (&fakeCluster{isMigrating: true}).newDeleter(t, 6)
-	top := d.cfg.Topology()
-	d.cfg.Topology = func() *topology.Topology { return top }
+	top := newTopology(t, 6)
+	d.cfg.Topology = func() *topology.View { return &top.View }
 	d.cfg.Flush = func(prefix []byte, at int64) error {
 		next, err := top.FlushPrefix(prefix, at)
 		top = &next

@@ -37,7 +37,7 @@ const MaxCount = 10_000
 // Config holds the dependencies of a Counter. All fields are required.
 type Config struct {
 	Replica  *replica.Local
-	Topology func() *topology.Topology
+	Topology func() *topology.View
 	// IsCoordinator reports whether this node is the first live replica of a bucket.
 	IsCoordinator func(unkai.Bucket) bool
 	Now           func() int64 // Unix milliseconds
@@ -131,7 +131,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 		for b := range top.Buckets {
 			latest, now := c.Topology(), c.Now()
 			err := local.Scan(unkai.Bucket(b), replica.ScanOptions{Purpose: replica.ScanForModeChange}, func(e *store.Entry, _ bool) bool {
-				if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(&latest.View, e, now) {
+				if isInNamespace(top, e.Key, q.Prefix) && hasVisibleValue(latest, e, now) {
 					resp.Keys++
 				}
 				return resp.Keys < MaxCount
@@ -154,7 +154,7 @@ func (c *Counter) countKeys(ctx context.Context, q CountRequest, hintStore func(
 
 // isInNamespace reports whether a key belongs to the namespace with this prefix, or would if it
 // existed.
-func isInNamespace(top *topology.Topology, key, prefix []byte) bool {
+func isInNamespace(top *topology.View, key, prefix []byte) bool {
 	if !bytes.HasPrefix(key, prefix) {
 		return false
 	}

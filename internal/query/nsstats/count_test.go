@@ -20,8 +20,8 @@ func TestInterruptedCountReportsError(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = e.Close() })
-	currentTopology := func() *topology.Topology { return &top }
-	c := New(Config{Replica: replica.New(e, 1, func() *topology.View { return &currentTopology().View }), Topology: currentTopology, Now: func() int64 { return 1 }})
+	currentTopology := func() *topology.View { return &top.View }
+	c := New(Config{Replica: replica.New(e, 1, currentTopology), Topology: currentTopology, Now: func() int64 { return 1 }})
 	q := CountRequest{ID: 1, Prefix: []byte("cart:")}
 	if _, err := c.HandleCount(q); err != nil {
 		t.Fatal(err)

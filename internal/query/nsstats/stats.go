@@ -93,13 +93,13 @@ func (c *Counter) RecordOps(top *topology.View, ops []unkai.Op) {
 // RecordConflict counts a read that found siblings.
 func (c *Counter) RecordConflict(key []byte) {
 	top := c.Topology()
-	c.traffic.countersFor(&top.View, prefixOf(top.Namespace(key))).conflicts.Add(1)
+	c.traffic.countersFor(top, prefixOf(top.Namespace(key))).conflicts.Add(1)
 }
 
 // RecordEviction counts a key that this node has evicted.
 func (c *Counter) RecordEviction(key []byte) {
 	top := c.Topology()
-	c.traffic.countersFor(&top.View, prefixOf(top.Namespace(key))).evictions.Add(1)
+	c.traffic.countersFor(top, prefixOf(top.Namespace(key))).evictions.Add(1)
 }
 
 // Report returns this node's statistics.

@@ -43,7 +43,7 @@ func FetchReports(ctx context.Context, e *rpc.Endpoint, nodes []unkai.NodeID, is
 
 // FetchReceiverRatios returns the highest client latency ratios among the nodes that receive buckets
 // from self, or 0 if there are none.
-func FetchReceiverRatios(ctx context.Context, e *rpc.Endpoint, top *topology.Topology, self unkai.NodeID, isReachable func(unkai.NodeID) bool) (highest Ratios) {
+func FetchReceiverRatios(ctx context.Context, e *rpc.Endpoint, top *topology.View, self unkai.NodeID, isReachable func(unkai.NodeID) bool) (highest Ratios) {
 	for _, r := range FetchReports(ctx, e, receiversOf(top, self), isReachable) {
 		if r != nil {
 			highest = Ratios{max(highest.Ordinary, r.ReportedRatio), max(highest.Rebuild, r.RebuildRatio)}
@@ -52,7 +52,7 @@ func FetchReceiverRatios(ctx context.Context, e *rpc.Endpoint, top *topology.Top
 	return highest
 }
 
-func receiversOf(top *topology.Topology, from unkai.NodeID) (to []unkai.NodeID) {
+func receiversOf(top *topology.View, from unkai.NodeID) (to []unkai.NodeID) {
 	for i := range top.Buckets {
 		r := top.Route(unkai.Bucket(i))
 		if !r.Joining || !slices.Contains(r.CurrentReplicas(), from) {

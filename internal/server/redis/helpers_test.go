@@ -69,7 +69,7 @@ func newTestServer(t *testing.T, options ...func(*frontend.Config, *Config)) *te
 		MaxConns:    100,
 		MaxValueLen: 1 << 20,
 	}
-	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Self: 1, Topology: s.top.Load, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
+	cfg := Config{Settings: Settings{Scripts: script.NewEngine()}, Self: 1, Topology: s.view, ClearPrefix: s.clearPrefix, Timeout: time.Minute}
 	cfg.Network = new(peertest.Network)
 	cfg.AcceptsPrograms = func(unkai.NodeID) bool { return false }
 	for _, option := range options {
@@ -101,6 +101,8 @@ func (s *testServer) setFeatureLevel(level int) {
 	top := topology.New(1, 16, 3, 2, 2, topology.Node{ID: 1, Weight: 1})
 	s.setTopology(top.RaiseFeatureLevel(level))
 }
+
+func (s *testServer) view() *topology.View { return &s.top.Load().View }
 
 func (s *testServer) setTopology(top topology.Topology, err error) {
 	if err = cmp.Or(err, top.Seal()); err != nil {

@@ -14,7 +14,7 @@ type InterpreterConfig struct {
 	// Settings are those of the node's Redis port. A node without that port runs commands, but no scripts.
 	Settings
 	Self     unkai.NodeID
-	Topology func() *topology.Topology
+	Topology func() *topology.View
 	// Timeout limits how long a program runs.
 	Timeout time.Duration
 }

@@ -26,7 +26,7 @@ func (s *testServer) enablePrograms() *testServer {
 	s.programs = NewInterpreter(s.front, InterpreterConfig{
 		Settings: Settings{Listen: ":0", Scripts: script.NewEngine()},
 		Self:     1,
-		Topology: s.top.Load,
+		Topology: s.view,
 		Timeout:  s.server.Timeout,
 	})
 	return s

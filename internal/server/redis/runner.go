@@ -15,11 +15,11 @@ import (
 type taskRunner struct {
 	front    *frontend.Server
 	shared   frontend.Config
-	topology func() *topology.Topology
+	topology func() *topology.View
 	scripts  scriptRunner
 }
 
-func newTaskRunner(front *frontend.Server, scripts Scripts, top func() *topology.Topology) *taskRunner {
+func newTaskRunner(front *frontend.Server, scripts Scripts, top func() *topology.View) *taskRunner {
 	return &taskRunner{
 		front:    front,
 		shared:   front.Config(),

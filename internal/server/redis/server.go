@@ -86,7 +86,7 @@ type Config struct {
 	Settings
 	Self     unkai.NodeID
 	Network  peer.Network
-	Topology func() *topology.Topology
+	Topology func() *topology.View
 	// AcceptsPrograms reports whether a node runs a release that knows programs. It is used until the
 	// feature level shows that all do.
 	AcceptsPrograms func(unkai.NodeID) bool

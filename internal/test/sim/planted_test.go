@@ -89,8 +89,8 @@ var plantedBugs = []plantedBug{
 	}}, []string{"-test.run", "^TestFaultAtMigrationStep$/stall_leaving$"}},
 	{"a recovery keeps the ID of the handshake", 10, []edit{{
 		"internal/core/topology/recovery.go",
-		"{ return cmp.Or(t.Recovery.ID, t.ClusterID) }",
-		"{\n	if PLANTED {\n		return t.ClusterID\n	}\n	return cmp.Or(t.Recovery.ID, t.ClusterID)\n}",
+		"{ return cmp.Or(v.Recovery.ID, v.ClusterID) }",
+		"{\n	if PLANTED {\n		return v.ClusterID\n	}\n	return cmp.Or(v.Recovery.ID, v.ClusterID)\n}",
 	}}, recoveries},
 	{"a node does not persist that it is fenced", 10, []edit{{
 		"internal/cluster/recovery/participant.go",
