@@ -490,13 +490,11 @@ func (x *explorer) nextBallot(p *register.Proposer) unkai.Ballot {
 func (x *explorer) recordResponse(w *model, m message, prev register.State, found string, cas uint64, ok bool) {
 	pr := &w.procs[m.from]
 	t := &pr.p.Votes
-	best := t.Responded() == 0
+	best := t.Yes == 0 || prev.IsNewerThan(t.Epoch, t.MaxAccepted)
 	switch {
 	case m.phase == register.Confirming:
-		best = best || prev.IsNewerThan(t.Epoch, t.MaxAccepted)
 		t.RecordVersion(m.to, prev)
 	case m.phase == register.Preparing && ok:
-		best = t.Yes == 0 || prev.IsNewerThan(t.Epoch, t.MaxAccepted)
 		minBallot := w.accs[m.to].minBallot
 		if x.bug == "nothing is a proof" {
 			minBallot = 0

@@ -256,7 +256,7 @@ type Votes struct {
 // RecordVersion records member i's response in the Confirming phase.
 func (v *Votes) RecordVersion(i int, s State) {
 	switch {
-	case s.IsNewerThan(v.Epoch, v.MaxAccepted) || v.Yes == 0 && v.No == 0:
+	case s.IsNewerThan(v.Epoch, v.MaxAccepted) || v.Yes == 0:
 		v.No |= v.Yes
 		v.MaxAccepted, v.Epoch, v.Holder, v.Yes = s.Accepted, s.Epoch, i, quorum.Mask(0).With(i)
 	case s.Accepted == v.MaxAccepted:
