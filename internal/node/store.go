@@ -228,6 +228,7 @@ func (d *localData) diskConfig(buckets int) (disk.Config, error) {
 		MaxOpenFiles:   d.cfg.MaxStoreFiles,
 		SeparateValues: d.dir.AllowsBlobFiles,
 		ExtendRecords:  d.dir.AllowsExtendedRecords,
+		WriteDuePages:  d.dir.AllowsDuePages,
 		OnFailure:      d.process.Fail,
 		Now:            d.cfg.Now,
 		Log:            d.cfg.Log,

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -43,6 +44,8 @@ type Directory struct {
 	identity identity
 	created  bool
 	formatMu sync.Mutex // guards identity.Format, the only field that changes
+	// durableFormat lets the store check the format without waiting for the fsync of RaiseFormat.
+	durableFormat atomic.Int64
 }
 
 type identity struct {
@@ -57,6 +60,7 @@ const (
 	oldestFormat   = 1
 	blobFormat     = 4
 	extendedFormat = 6
+	duePageFormat  = 8
 	newestFormat   = 8
 )
 
@@ -187,6 +191,7 @@ func (d *Directory) loadOrCreateIdentity(kind string, random func() (uint64, err
 	case d.identity.Store != kind:
 		return fmt.Errorf("%s belongs to a node with --store %s, not %s; choose another directory with --data", d.path, d.identity.Store, kind)
 	}
+	d.durableFormat.Store(int64(d.identity.Format))
 	_, err = unkai.ParseNodeID(d.identity.Node)
 	return err
 }
@@ -199,6 +204,7 @@ func (d *Directory) saveIdentity() error {
 	if err != nil {
 		return fmt.Errorf("write the node identity: %w", err)
 	}
+	d.durableFormat.Store(int64(d.identity.Format))
 	return nil
 }
 
@@ -226,11 +232,11 @@ func (d *Directory) AllowsBlobFiles() bool { return d.hasFormat(blobFormat) }
 // store.Extension.
 func (d *Directory) AllowsExtendedRecords() bool { return d.hasFormat(extendedFormat) }
 
-func (d *Directory) hasFormat(format int) bool {
-	d.formatMu.Lock()
-	defer d.formatMu.Unlock()
-	return d.identity.Format >= format
-}
+// AllowsDuePages reports whether the format keeps out the releases that would ignore the pages of the store's
+// due index.
+func (d *Directory) AllowsDuePages() bool { return d.hasFormat(duePageFormat) }
+
+func (d *Directory) hasFormat(format int64) bool { return d.durableFormat.Load() >= format }
 
 // NodeID returns the ID of the node that owns the directory.
 func (d *Directory) NodeID() unkai.NodeID {

@@ -62,6 +62,7 @@ func newCommitter(s storage, mem *memoryTier, buckets *bucketTable) *committer {
 		writesAborted: make(chan struct{}),
 		due:           dueWriter{heads: make([]dueHead, len(buckets.gens))},
 	}
+	c.due.recent.buckets = make([]recentBucket, len(buckets.gens))
 	c.lazySync.initTimer(c.wakeCommitter)
 	return c
 }
@@ -319,10 +320,14 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 			return fmt.Errorf("writing a record: %w", err)
 		}
 	}
+	horizon := store.NeverDue
+	if cfg := c.db.cfg; cfg.WriteDuePages != nil && cfg.WriteDuePages() {
+		horizon = cfg.Now() + recentHorizon.Milliseconds()
+	}
 	for _, ref := range sorted { // A second loop keeps the batch nearly sorted
 		p := c.mem.shards[ref.shard].inFlightBuffer()
 		entry := &p.entries[ref.entry]
-		if err := c.due.moveEntry(b, entry.bucket, entry.hash, p.keyOf(entry), entry.oldDue, entry.due); err != nil {
+		if err := c.due.moveRecentEntry(b, entry, p.keyOf(entry), horizon); err != nil {
 			return err
 		}
 	}
@@ -331,7 +336,7 @@ func (c *committer) encodeGroup(b *pebble.Batch, mask uint64) error {
 			return err
 		}
 	}
-	return nil
+	return c.due.recent.writePages(b)
 }
 
 func (c *committer) recordPurge(b unkai.Bucket) {

@@ -96,6 +96,9 @@ type Config struct {
 	// ExtendRecords reports whether records may have a store.Extension, which earlier releases cannot
 	// read. It is called before each write until it returns true. The default is never.
 	ExtendRecords func() bool
+	// WriteDuePages reports whether the due index may store entries in pages, which earlier releases would
+	// ignore. It is called before each commit. The default is never.
+	WriteDuePages func() bool
 	// ReserveBytes is the free disk space below which writes that need more space are rejected. The
 	// default is 1% of the disk, but at least 256 MiB or a quarter of the disk, whichever is less.
 	ReserveBytes int64

@@ -111,6 +111,7 @@ func (e *Engine) deleteBucket(b unkai.Bucket, dropped store.Counts, corrupt bool
 	if err := e.commits.commitBatch(batch); err != nil {
 		return err
 	}
+	e.commits.due.recent.clearBucket(b)
 	e.space.garbage.Add(dropped.Bytes)
 	e.space.hasDeletes.Store(true)
 	base := *e.mem.baseCounts.Load()

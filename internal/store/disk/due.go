@@ -60,8 +60,9 @@ type dueIndex struct {
 
 // dueWriter adds index changes to the committer's batches.
 type dueWriter struct {
-	heads []dueHead     // Indexed by bucket
-	added []dueAddition // Expiration times in the batch being built
+	heads  []dueHead     // Indexed by bucket
+	added  []dueAddition // Expiration times in the batch being built
+	recent recentDue
 }
 
 type dueAddition struct {
@@ -86,6 +87,12 @@ func (h *dueHead) lowerBound(due int64) {
 	h.bound, h.added = min(h.bound, due), min(h.added, due)
 }
 
+func (h *dueHead) readBound() int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.bound
+}
+
 // beginSeek returns where a scan that wants the entries from from on must start. If mustEnd is
 // true, the scan will find the first entry and must call endSeek.
 func (h *dueHead) beginSeek(from int64) (start int64, mustEnd bool) {
@@ -104,6 +111,23 @@ func (h *dueHead) endSeek(first int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.seeking, h.bound = false, min(first, h.added)
+}
+
+// moveRecentEntry is moveEntry for a commit group. It keeps an entry in memory if it is due by the horizon.
+// The caller must also call recentDue.writePages.
+func (x *dueWriter) moveRecentEntry(batch *pebble.Batch, entry *pendingEntry, key []byte, horizon int64) error {
+	old := store.DueEntry{Due: entry.oldDue, Hash: entry.hash, Key: key}
+	next := store.DueEntry{Due: entry.due, Hash: entry.hash, Key: key}
+	if old.Due == next.Due {
+		return nil
+	}
+	if next.Due != store.NeverDue && next.Due <= horizon && x.recent.tryAddEntry(entry.bucket, next) {
+		next.Due = store.NeverDue
+	}
+	if old.Due != store.NeverDue && x.recent.tryRemoveEntry(entry.bucket, old) {
+		old.Due = store.NeverDue
+	}
+	return x.moveEntry(batch, entry.bucket, entry.hash, key, old.Due, next.Due)
 }
 
 // moveEntry adds to batch the index changes for a record whose due time changes from old to due.
@@ -158,11 +182,8 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 			return more
 		}
 		err := x.health.checkOpen()
-		if err == nil && from == store.DueNow && to >= store.DueNow {
-			err = x.iterateDue(b, store.DueNow, store.DueNow, visit)
-		}
-		if err == nil && more {
-			err = x.iterateExpiring(b, from, to, visit)
+		if err == nil {
+			err = x.mergeEntries(b, from, to, visit)
 		}
 		if err == nil || !more {
 			return
@@ -181,6 +202,38 @@ func (x *dueIndex) ScanDue(b unkai.Bucket, from, to int64) iter.Seq2[store.DueEn
 			}
 		}
 	}
+}
+
+// mergeEntries is iterateDue for the entries in Pebble and in memory.
+func (x *dueIndex) mergeEntries(b unkai.Bucket, from, to int64, visit func(store.DueEntry) bool) error {
+	recent := x.commits.due.recent.copyEntries(b, from, to)
+	more := true
+	visitRecentBefore := func(end store.DueEntry) bool {
+		for ; more && len(recent) > 0 && compareDue(recent[0].DueEntry, end) < 0; recent = recent[1:] {
+			more = visit(recent[0].DueEntry)
+		}
+		return more
+	}
+	visitStored := func(entry store.DueEntry) bool {
+		// A backfill also stores the entries that are in memory.
+		if visitRecentBefore(entry) && (len(recent) == 0 || compareDue(recent[0].DueEntry, entry) != 0) {
+			more = visit(entry)
+		}
+		return more
+	}
+	if from == store.DueNow && to >= store.DueNow {
+		if err := x.iterateDue(b, store.DueNow, store.DueNow, visitStored); err != nil {
+			return err
+		}
+	}
+	if !visitRecentBefore(store.DueEntry{Due: x.commits.due.heads[b].readBound()}) { // This often saves an iterator
+		return nil
+	}
+	err := x.iterateExpiring(b, from, to, visitStored)
+	if err == nil {
+		visitRecentBefore(store.DueEntry{Due: noDueEntry})
+	}
+	return err
 }
 
 // iterateExpiring is iterateDue for the entries with an expiration time. It maintains the bucket's

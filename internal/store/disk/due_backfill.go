@@ -73,10 +73,14 @@ func (x *dueIndex) readDueState() (dueState, bool) {
 
 // openDueIndex loads the state of the index. It discards an index that is out of date.
 func (x *dueIndex) openDueIndex() error {
+	x.commits.due.recent.freeBytes = int(x.db.sizes.memTable / recentShare)
 	s, hadIndex := x.readDueState()
 	if hadIndex && s.generation == x.commits.generation.Load() {
 		x.backfilled.Store(s.backfilled)
 		x.sweptEpoch.Store(uint32(s.sweptEpoch))
+		if err := x.loadPages(); err != nil {
+			return x.deleteCorruptDueIndex(err)
+		}
 		return nil
 	}
 	batch := x.db.NewBatch()
@@ -106,22 +110,31 @@ func (x *dueIndex) resetCorruptDueIndex(cause error) error {
 			return nil
 		}
 		x.resets, x.lastReset = x.resets+1, now
-		x.health.log.Warn("the index of expiration times is corrupt; rebuilding it", "err", cause, "hint", diskHint)
-		from, to := []byte{dueSpace}, []byte{dueSpace + 1}
-		batch, s := x.db.NewBatch(), x.currentDueState()
-		s.backfilled = 0
-		if err := batch.DeleteRange(from, to, nil); err != nil {
-			return err
-		}
-		if err := x.commitWithDueState(batch, s); err != nil {
-			return err
-		}
-		return x.db.exciseRange(from, to)
+		return x.deleteCorruptDueIndex(cause)
 	})
 	if err != nil {
 		return fmt.Errorf("resetting the due index: %w", err)
 	}
 	return nil
+}
+
+// deleteCorruptDueIndex must run in runExclusive or in Open.
+func (x *dueIndex) deleteCorruptDueIndex(cause error) error {
+	x.health.log.Warn("the index of expiration times is corrupt; rebuilding it", "err", cause, "hint", diskHint)
+	recent := &x.commits.due.recent
+	for b := range recent.buckets {
+		recent.clearBucket(unkai.Bucket(b))
+	}
+	recent.deadPages = nil
+	batch, s := x.db.NewBatch(), x.currentDueState()
+	s.backfilled = 0
+	if err := batch.DeleteRange([]byte{dueSpace}, []byte{dueSpace + 1}, nil); err != nil {
+		return err
+	}
+	if err := x.commitWithDueState(batch, s); err != nil {
+		return err
+	}
+	return x.db.exciseRange([]byte{dueSpace}, []byte{dueSpace + 1})
 }
 
 // HasDueIndex implements store.PersistentDueIndex.
@@ -202,11 +215,10 @@ func (x *dueIndex) removeOrphans(b unkai.Bucket, entries []store.DueEntry) error
 		err := x.commits.runExclusive(func() error {
 			batch := x.db.NewBatch()
 			for _, entry := range chunk {
-				at := store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}
-				raw, readErr := x.db.loadStored(lookup{Location: at}, nil, 0)
-				if state, err := decodeState(entry.Key, raw, false); readErr != nil || err != nil || state.due == entry.Due {
-					continue // The entry of an unreadable record may be valid
+				if !x.isOrphan(b, entry) {
+					continue
 				}
+				x.commits.due.recent.tryRemoveEntry(b, entry)
 				if err := batch.Delete(appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key), nil); err != nil {
 					return err
 				}
@@ -218,6 +230,15 @@ func (x *dueIndex) removeOrphans(b unkai.Bucket, entries []store.DueEntry) error
 		}
 	}
 	return nil
+}
+
+// isOrphan reports whether an entry differs from its record in Pebble. The entry of an unreadable record may
+// be valid.
+func (x *dueIndex) isOrphan(b unkai.Bucket, entry store.DueEntry) bool {
+	at := store.Location{Bucket: b, Hash: entry.Hash, Key: entry.Key, HeadOnly: true}
+	raw, readErr := x.db.loadStored(lookup{Location: at}, nil, 0)
+	state, err := decodeState(entry.Key, raw, false)
+	return readErr == nil && err == nil && state.due != entry.Due
 }
 
 // SweptEpoch implements store.PersistentDueIndex.

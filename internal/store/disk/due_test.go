@@ -53,6 +53,12 @@ func expiringRecord(expiry int64) store.Record {
 	return r
 }
 
+// withoutDuePages returns the configuration of a store that has a Pebble key for each index entry.
+func withoutDuePages(cfg Config) Config {
+	cfg.WriteDuePages = nil
+	return cfg
+}
+
 // writeExpiring writes n keys that expire one after another to a bucket.
 func writeExpiring(t *testing.T, e *Engine, b unkai.Bucket, n int) {
 	t.Helper()
@@ -139,7 +145,7 @@ func TestRemoveStaleDueKeepsValidEntries(t *testing.T) {
 
 // Pebble keeps deletion markers for a long time. Only one scan may step over each.
 func TestScanDueStartsAfterDeletedEntries(t *testing.T) {
-	e := mustOpen(t, testConfig(vfs.NewMem()))
+	e := mustOpen(t, withoutDuePages(testConfig(vfs.NewMem())))
 	defer mustClose(t, e)
 	writeExpiring(t, e, 1, 100)
 	var purges []store.PurgeRequest
@@ -158,7 +164,7 @@ func TestScanDueStartsAfterDeletedEntries(t *testing.T) {
 
 func TestCorruptDueIndexFallsBackAndIsRebuilt(t *testing.T) {
 	mem := vfs.NewMem()
-	e := mustOpen(t, testConfig(mem))
+	e := mustOpen(t, withoutDuePages(testConfig(mem)))
 	const n = 1000
 	writeExpiring(t, e, 1, n)
 	if err := e.db.Flush(); err != nil {
@@ -219,7 +225,7 @@ func checkStaleDueRemoved(t *testing.T, e *Engine, checked []store.DueEntry) {
 // A backfill sets entries that exist already, which Pebble's SingleDelete does not support. That may
 // leave stale entries, but it must never lose a valid one.
 func TestDuplicateDueEntriesLoseNothing(t *testing.T) {
-	e := mustOpen(t, testConfig(vfs.NewMem()))
+	e := mustOpen(t, withoutDuePages(testConfig(vfs.NewMem())))
 	defer mustClose(t, e)
 	rng, done := rand.New(rand.NewPCG(1, 2)), newWaiter()
 	ballots, stale := map[string]unkai.Ballot{}, 0

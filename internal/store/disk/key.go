@@ -18,6 +18,7 @@ import (
 //	2 | bucket | hash | key | hash          body of a split record
 //	3 | index, 4 B | value, 24 B | hash     index entry for a record with that hash
 //	4 | bucket | due time, 6 B | hash | key due index entry
+//	4 | 0, 8 B | page ID, 8 B               page of due index entries
 //
 // Integers in keys are big-endian, so byte order equals numeric order. The bound of an SSTable can
 // also be a marker; see markerPadding.

@@ -176,7 +176,7 @@ func TestCostPerOperation(t *testing.T) {
 			{"touch that extends the TTL", func() { s.touch("k", 3000) }, 1, 260 - 90*bodies},
 			{"move of the due entry", func() { check(t, s.e.RemoveStaleDue(1, listDue(t, s.e, 1))) }, 3, 300},
 			{"touch that shortens the TTL", func() { s.touch("k", 500) }, 3, 300},
-			{"delete", func() { s.remove("k") }, 3 + bodies, 200},
+			{"delete", func() { s.remove("k") }, 3 + bodies, 210},
 		} {
 			s.losePower()
 			written, reads := s.e.space.totalWritten.Load(), s.blobReads.Load()

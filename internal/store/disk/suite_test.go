@@ -20,7 +20,7 @@ func testConfig(fs FS) Config {
 	if fs != nil {
 		fs = twoStepReuseFS{fs}
 	}
-	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog, SeparateValues: always, ExtendRecords: always}
+	return Config{Dir: "store", FS: fs, Buckets: storetest.Buckets, CacheBytes: 8 << 20, ReserveBytes: 1, Log: discardLog, SeparateValues: always, ExtendRecords: always, WriteDuePages: always}
 }
 
 func always() bool { return true }
@@ -28,6 +28,7 @@ func always() bool { return true }
 // withInlineValues returns the configuration of a store that earlier releases can still open.
 func withInlineValues(cfg Config) Config {
 	cfg.SeparateValues, cfg.ExtendRecords = nil, nil
+	cfg.WriteDuePages = nil
 	return cfg
 }
 
