@@ -37,6 +37,7 @@ func (l webLoad) String() string { return l.name }
 var allLoads = []webLoad{
 	{"gat", "gat", 0, func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
 	{"touch", "get and touch", 0, func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},
+	{"get", "get", 0, newReads},
 	{"set", "small overwrite", 0, func(n int) load.Workload {
 		return load.Random(load.Request{Op: load.Set, Key: -1 - n, Size: tokenSize}, n)
 	}},
@@ -81,6 +82,19 @@ func newWorkload(n int, read load.Op) load.Workload {
 				r = load.Request{Op: load.Delete, Key: loggedIn}
 				loggedIn = 0
 			}
+			if !send(r) {
+				return
+			}
+		}
+	}
+}
+
+// newReads returns plain gets of n sessions.
+func newReads(n int) load.Workload {
+	return func(_ int, send func(load.Request) bool) {
+		for {
+			r := setSession(rand.IntN(n))
+			r.Op = load.Get
 			if !send(r) {
 				return
 			}
