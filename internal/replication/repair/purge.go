@@ -86,19 +86,21 @@ func (r *Repairer) fetchCanPurge(ctx context.Context, to unkai.NodeID, b unkai.B
 
 // probeCanPurge is fetchCanPurge for a replica that may run 0.5.0, which also confirms if it has a later
 // record. Two more probes detect that: such a record covers the next ballot, but not the last epoch.
-func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) (responses []byte) {
+func (r *Repairer) probeCanPurge(ctx context.Context, to unkai.NodeID, b unkai.Bucket, e unkai.Epoch, tombstones []sweep.Tombstone) []byte {
+	responses := r.fetchCanPurge(ctx, to, b, e, tombstones)
 	var probes []sweep.Tombstone
-	for _, t := range tombstones {
+	for _, t := range tombstones[:len(responses)] {
 		nextBallot, lastEpoch := t, t
 		nextBallot.Ballot++
 		lastEpoch.Epoch = math.MaxUint32
-		probes = append(probes, t, nextBallot, lastEpoch)
+		probes = append(probes, nextBallot, lastEpoch)
 	}
-	for got := r.fetchCanPurge(ctx, to, b, e, probes); len(got) >= 3; got = got[3:] {
-		if got[0] == purgeConfirmed && got[1] == purgeConfirmed && got[2] != purgeConfirmed {
-			got[0] = purgeSuperseded
+	probed := r.fetchCanPurge(ctx, to, b, e, probes)
+	responses = responses[:len(probed)/2]
+	for i := range responses {
+		if responses[i] == purgeConfirmed && probed[2*i] == purgeConfirmed && probed[2*i+1] != purgeConfirmed {
+			responses[i] = purgeSuperseded
 		}
-		responses = append(responses, got[0])
 	}
 	return responses
 }
