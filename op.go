@@ -241,8 +241,8 @@ func (r *Result) ValueBytes() int {
 type Batch struct {
 	Ops     []Op
 	Results []Result
-	// Room is a soft limit on the size of Values in bytes. Execution stops early once it is
-	// reached, but always returns at least one result. Zero means no limit.
+	// Room is a soft limit on the bytes that one call adds to Values. Execution stops early once it is
+	// reached, but always returns at least one result. Zero leaves the limit to the router.
 	Room int
 	// Values is the buffer that backs the values in Results.
 	Values []byte

@@ -97,40 +97,47 @@ func readBurst(command string, clients, depth, keys, size int) burst {
 	return b
 }
 
-// No burst kills a node or gateway that has 256 MiB. The first bursts also get no errors.
+// newSmallMember returns a member whose process will have 256 MiB.
+func newSmallMember(t *testing.T) *member {
+	group := newCgroup(t, "memory")
+	group.limitMemory(256 << 20)
+	return &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
+}
+
+// launchGatewayAs starts a gateway as the process of m, and waits until it is ready.
+func (c *cluster) launchGatewayAs(m *member, redisAddr string) {
+	addr, httpAddr := freeAddr(c.t), freeAddr(c.t)
+	m.process = startProcess(c.t, "gateway", "sh", append(m.commandPrefix[1:], binaryPath(c.t), "gateway",
+		"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddr)...)
+	m.addr, m.httpAddr = addr, httpAddr
+	m.awaitServing(c.t)
+	c.awaitReady(m)
+}
+
+// No burst kills a node or gateway that has 256 MiB, or fails a client.
 func TestBurstsWithinMemoryLimit(t *testing.T) {
 	requireFullTier(t)
 	c := &cluster{t: t, useDefaultTimeout: true}
 	redisAddrs := []string{freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t)}
-	newMember := func() *member {
-		group := newCgroup(t, "memory")
-		group.limitMemory(256 << 20)
-		return &member{dir: t.TempDir(), commandPrefix: group.commandPrefix()}
-	}
 	for i := range 3 {
-		c.members = append(c.members, newMember())
+		c.members = append(c.members, newSmallMember(t))
 		c.launchNode(i, c.members[0].peer, "--redis", redisAddrs[i], "--cache", "68MiB")
 		c.members[i].awaitLog(t, `"msg":"serving"`)
 	}
 	c.awaitStable(3)
-	gateway := newMember()
+	gateway := newSmallMember(t)
 	c.members = append(c.members, gateway)
-	startGateway := func() {
-		addr, httpAddr := freeAddr(t), freeAddr(t)
-		gateway.process = startProcess(t, "gateway", "sh", append(gateway.commandPrefix[1:], binaryPath(t), "gateway",
-			"--join", c.members[0].peer, "--listen", addr, "--http", httpAddr, "--redis", redisAddrs[3])...)
-		gateway.addr, gateway.httpAddr = addr, httpAddr
-		gateway.awaitServing(t)
-	}
-	startGateway()
-	send := func(b burst, at int) error {
+	c.launchGatewayAs(gateway, redisAddrs[3])
+	send := func(b burst, at int) {
 		addr, start := c.members[at].addr, time.Now()
 		if b.isRedis {
 			addr = redisAddrs[at]
 		}
 		failed, err := b.send(addr)
 		t.Logf("%s, %s: %d of %d clients failed in %v: %v", c.members[at].name, b.name, failed, b.clients, time.Since(start).Round(time.Millisecond), err)
-		return err
+		if err != nil {
+			t.Fail()
+		}
 	}
 	checkAlive := func() {
 		var peaks []int64
@@ -161,29 +168,25 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 		readBurst("get", 500, 50, burstKeys, medium), // The reply buffers alone exceed the budget
 	} {
 		for _, at := range []int{3, 0} {
-			if send(b, at) != nil {
-				t.Fail()
-			}
+			send(b, at)
 			checkAlive()
 		}
 	}
-	// A new gateway knows no sizes, and each request holds some values while it waits for the others.
+	// At a new gateway, each request holds some values while it waits for the others.
 	for _, clients := range []int{118, 400} {
 		gateway.kill(t)
-		startGateway()
-		c.awaitReady(gateway)
-		_ = send(readBurst("gat 0", 100, 4, burstKeys, medium), 3) // The limit on the work grows
-		_ = send(readBurst("gat 0", clients, 4, burstKeys, large), 3)
+		c.launchGatewayAs(gateway, redisAddrs[3])
+		send(readBurst("gat 0", 100, 4, burstKeys, medium), 3) // The limit on the work grows
+		send(readBurst("gat 0", clients, 4, burstKeys, large), 3)
 		checkAlive()
 	}
-	// The smaller values must not hide the large ones from the gate.
 	for _, mix := range [][]burst{
 		{readBurst("gat 0", 90, 47, burstKeys, medium), readBurst("gat 0", 250, 2, burstKeys, large)},
 		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, large)},
 		{readBurst("get", 60, 30, 5, medium), readBurst("get", 600, 1, 5, alwaysWritable)},
 	} {
 		for _, at := range []int{3, 1} {
-			wait.ForEach(mix, func(_ int, b burst) { _ = send(b, at) }) // A gat cannot wait for buffer memory
+			wait.ForEach(mix, func(_ int, b burst) { send(b, at) })
 			checkAlive()
 		}
 	}
@@ -197,7 +200,7 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 			if command := []string{"", "get", "gat 0", "MGET"}[r.IntN(4)]; command != "" {
 				b = readBurst(command, clients, depth, 1+r.IntN(burstKeys), size)
 			}
-			running.Go(func() { _ = send(b, at) }) // A mix may exceed the capacity
+			running.Go(func() { send(b, at) })
 		}
 		running.Wait()
 	}

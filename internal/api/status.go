@@ -193,6 +193,8 @@ type ClientsStatus struct {
 	NoMemory       int64 `json:"no_memory"`
 	Panics         int64 `json:"panics"`
 	BufferBytes    int64 `json:"buffer_bytes"`
+	// Evicted counts the connections that were closed to protect other clients, by cause.
+	Evicted map[string]int64 `json:"evicted,omitempty"`
 	// RedisRefusals lists the refused Redis commands, the most recent first.
 	RedisRefusals []Refusal `json:"redis_refusals,omitempty"`
 	// Counts is keyed by memcached stat names such as get_hits.

@@ -15,7 +15,8 @@ import (
 
 // printAssessment implements import redis --check.
 func printAssessment(app *app, r *redis.Reader, address string, asJSON bool) error {
-	a, err := r.Assess(int(node.DefaultConfig().MaxValue))
+	defaults := node.DefaultConfig()
+	a, err := r.Assess(defaults.MaxValue, defaults.MaxConns)
 	if err != nil {
 		return explainRedisError(address, err)
 	}

@@ -223,7 +223,7 @@ func formatSettings(title string, cmd *cobra.Command) string {
 // fullStatus returns the status of a node that exports every metric.
 func fullStatus() api.Status {
 	return api.Status{
-		Ready: true, Clock: &api.ClockStatus{}, Clients: &api.ClientsStatus{RedisRefusals: []api.Refusal{{}}}, Operations: &api.OperationStats{},
+		Ready: true, Clock: &api.ClockStatus{}, Clients: &api.ClientsStatus{RedisRefusals: []api.Refusal{{}}, Evicted: map[string]int64{"stalled": 0}}, Operations: &api.OperationStats{},
 		Store: &api.StoreStatus{Scanned: map[string]int64{"scrub": 0}}, Rounds: &api.RoundsStatus{}, Manager: &api.ManagerStatus{},
 		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, ZoneTraffic: []api.ZoneTraffic{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
 		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},

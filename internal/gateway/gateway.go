@@ -15,6 +15,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/account"
 	"unkai/internal/base/setting"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/watch"
@@ -122,6 +123,7 @@ type Gateway struct {
 	clock           *clock.Clock
 	network         Network
 	transport       *peer.Transport // nil if Config.Network is set
+	memory          *account.Account
 	gate            *admission.Gate
 	health          *health.Monitor
 	watcher         *watch.Watcher
@@ -159,6 +161,7 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 
 func newGateway(cfg Config) *Gateway {
 	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
+	gw.memory = account.New(cfg.BufferBytes)
 	gw.events, gw.unreported = audit.New(cfg.Log, gw.clock.Now), make(chan api.Event, maxUnreportedEvents)
 	gw.process = lifecycle.New(lifecycle.Config{Close: gw.close, OnFailure: gw.logFailure, Log: cfg.Log})
 	return gw
@@ -251,10 +254,11 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	gw.gate = admission.New(admission.Config{
 		IsGateway:   true,
 		Timeout:     gw.cfg.RequestTimeout,
-		BufferBytes: gw.cfg.BufferBytes,
+		Memory:      gw.memory,
 		MaxValue:    gw.cfg.MaxValue,
 		Distance:    func(key []byte) time.Duration { return gw.router.Load().Distance(key) },
-		IsEventual:  func(key []byte) bool { return gw.watcher.View().IsEventual(key) },
+		DiskLatency: gw.health.DiskLatency,
+		LacksCPU:    gw.health.LacksCPU,
 	})
 	listen.SetPacer(gw.clientListener, gw.gate)
 	listen.SetPacer(gw.redisListener, gw.gate)
@@ -292,11 +296,11 @@ func (gw *Gateway) openNetwork(watcher *atomic.Pointer[watch.Watcher]) (err erro
 		return nil
 	}
 	peerCfg := peer.Config{
-		Gateway:     true,
-		Self:        gw.id,
-		Log:         gw.cfg.Log,
-		Dial:        gw.cfg.Dial,
-		BufferBytes: gw.cfg.BufferBytes,
+		Gateway: true,
+		Self:    gw.id,
+		Log:     gw.cfg.Log,
+		Dial:    gw.cfg.Dial,
+		Memory:  gw.memory,
 		ClusterID: func() uint64 {
 			if w := watcher.Load(); w != nil {
 				return w.ClusterID()
@@ -375,7 +379,7 @@ func (gw *Gateway) openFrontend() {
 		MaxValueLen:     gw.cfg.MaxValue,
 		IdleTimeout:     gw.cfg.IdleTimeout,
 		MaxKeyLen:       unkai.MaxKeyLen - len(gw.cfg.Prefix),
-		MaxBufferBytes:  gw.cfg.BufferBytes,
+		Memory:          gw.memory,
 		MaxBufferWait:   admission.MaxWait(gw.cfg.RequestTimeout),
 		NodeAddress:     func(id unkai.NodeID) string { return gw.watcher.PeerAddr(id) },
 		Guard:           gw.authenticator,

@@ -19,23 +19,25 @@ func (n *instance) openReplica(p *components) {
 	p.Replica.Trees.Presize = n.cfg.Store == StoreDisk
 	p.Gate = admission.New(admission.Config{
 		Timeout:     n.cfg.RequestTimeout,
-		BufferBytes: n.cfg.BufferBytes,
+		Memory:      n.memory,
 		MaxValue:    n.cfg.MaxValue,
 		Distance:    func(key []byte) time.Duration { return p.Router.Distance(key) },
-		IsEventual:  func(key []byte) bool { return n.members.View().IsEventual(key) },
-		StoredSize:  func(key []byte) int { return n.peekStoredSize(p.Replica, key) },
+		DiskLatency: n.health.DiskLatency,
+		LacksCPU:    n.health.LacksCPU,
 	})
-	p.Replica.OnValue = p.Gate.RecordValue
-	p.Replica.LimitBackgroundReads(p.Gate.MaxValuesInFlight())
 	n.data.restoreTrees(p)
 }
 
-// peekStoredSize returns the size of a key's local record, or 0. It does not wait for a slow disk.
+// peekStoredSize returns the size of a key's local record, or 0. It assumes the maximum rather than
+// wait for a slow disk.
 func (n *instance) peekStoredSize(local *replica.Local, key []byte) int {
 	var placement unkai.Placement
 	place := n.members.View().LocateKey(key, &placement)
-	if !slices.Contains(place.Route.Members, n.id) || n.health.IsSlow(n.id) {
+	if !slices.Contains(place.Route.Members, n.id) {
 		return 0
+	}
+	if n.health.IsSlow(n.id) {
+		return n.cfg.MaxValue
 	}
 	return local.PeekSize(place.Bucket, placement.Hash, key)
 }
@@ -94,6 +96,7 @@ func (n *instance) openRouter(p *components) {
 		Strong:         p.Limiter.Wrap(p.Coordinator),
 		Eventual:       p.Limiter.Wrap(p.Eventual),
 		OnNamespaceOps: p.KeyCounter.RecordOps,
+		StoredSize:     func(key []byte) int { return n.peekStoredSize(p.Replica, key) },
 		Latencies:      &p.Latencies,
 		OnClientOps:    p.HotKeys.RecordOps,
 		SlowLog:        &p.SlowLog,

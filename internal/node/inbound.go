@@ -70,7 +70,7 @@ func (n *instance) admitPeers(p *components) {
 		return mux.Dispatch(request)
 	})
 	in.bucketRPCs.open(in.bucketServer)
-	in.operationServer = router.NewServer(p.Gate, in.local)
+	in.operationServer = router.NewServer(p.Gate, in.local, in.local.StoredSize)
 	in.operations.open(in.operationServer)
 	n.recovery.Records.Serve(p.Engine, n.members.Topology().Buckets, 0)
 	in.isOpen.Store(true)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/cluster/membership"
@@ -40,6 +41,7 @@ type env struct {
 	cfg      Config // cfg.Now returns the cluster time, not the system time
 	id       unkai.NodeID
 	process  processState
+	memory   *account.Account
 	hintLoss *recovery.HintLoss
 }
 
@@ -70,7 +72,7 @@ type clusterServices struct {
 }
 
 func newInstance(cfg Config, carried *carryover) *instance {
-	e := &env{cfg: cfg}
+	e := &env{cfg: cfg, memory: account.New(cfg.BufferBytes)}
 	n := &instance{env: e, clusterServices: clusterServices{env: e}, servers: servers{env: e}}
 	n.data = localData{env: e, cluster: &n.clusterServices, carried: carried}
 	n.keys = keyService{env: e, cluster: &n.clusterServices}

@@ -22,7 +22,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		Self:        n.id,
 		Log:         n.cfg.Log,
 		MaxGateways: n.cfg.MaxGateways,
-		BufferBytes: n.cfg.BufferBytes,
+		Memory:      n.memory,
 		Lineage:     func(dialer unkai.NodeID) peer.Lineage { return n.recovery.Lineage(dialer) },
 		OnMismatch:  func(m peer.Mismatch) { n.recovery.OnMismatch(m) },
 	}

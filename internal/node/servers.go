@@ -119,7 +119,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		Guard:           n.servers.authenticator,
 		OnFailure:       n.keys.recordFailure,
 		NodeAddress:     n.servers.eventReporter.NodeAddress,
-		MaxBufferBytes:  n.cfg.BufferBytes,
+		Memory:          n.memory,
 		Lister:          &n.keys,
 		IsDistant:       func(key []byte) bool { return n.keys.components.Load().Router.IsDistant(key) },
 		MaxBufferWait:   admission.MaxWait(n.cfg.RequestTimeout),

@@ -160,7 +160,8 @@ func TestOneRequestIsAlwaysAdmitted(t *testing.T) {
 		{maxOpenRequests - 1, 0, 0, 0, true}, {maxOpenRequests, 0, 0, 0, false},
 		{0, 0, maxQueuedBytes, 0, true}, {0, 0, maxQueuedBytes + 1, 0, false},
 	} {
-		i := &inbound{open: c.open, openBytes: c.openBytes}
+		i := &inbound{open: c.open}
+		i.openBytes = c.openBytes
 		i.queuedBytes = c.waiting
 		i.queueLimit = maxQueuedBytes
 		if got := i.hasCapacity(c.more); got != c.want {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/base/account"
 	"unkai/internal/base/socket"
 )
 
@@ -47,6 +48,7 @@ type framedConn struct {
 	clock      *clock           // Shared by the Transport
 	localDelay *failureDetector // Shared by the Transport
 	detector   *failureDetector // For the other node
+	memory     *account.Account // May be nil
 
 	mu            sync.Mutex
 	nc            net.Conn  // nil while dialing
@@ -58,6 +60,9 @@ type framedConn struct {
 	largeFrames   [][]byte // Too long to copy under the lock
 	queueLimit    int
 	queuedBytes   int            // In sendBuf and largeFrames
+	writingBytes  int            // Taken by the writer
+	openBytes     int            // Of the received requests without a response
+	charged       int            // See updateCharge
 	batch         uint64         // Sequence number of the batch being queued
 	writerIdle    bool           // The writer is waiting and no direct write is running
 	sender        *socket.Sender // For direct writes; nil if unsupported
@@ -92,8 +97,8 @@ type framedConn struct {
 func (fc *framedConn) init(t *Transport, detector *failureDetector) {
 	fc.clock, fc.localDelay, fc.detector, fc.wg = t.clock, &t.localDelay, detector, &t.wg
 	fc.queueLimit = maxQueuedBytes
-	if t.cfg.BufferBytes > 0 {
-		fc.queueLimit = int(min(max(t.cfg.BufferBytes/4, minQueuedBytes), maxQueuedBytes))
+	if fc.memory = t.cfg.Memory; fc.memory != nil {
+		fc.queueLimit = int(min(max(fc.memory.Size()/4, minQueuedBytes), maxQueuedBytes))
 	}
 	fc.writerCond.L, fc.readerCond.L = &fc.mu, &fc.mu
 	fc.lastWrite.Store(t.clock.currentTick())
@@ -113,6 +118,20 @@ func (fc *framedConn) queueFrame(f frame, body preparedBody) {
 		fc.sendBuf = appendFrame(fc.sendBuf, f)
 	}
 	fc.queuedBytes += frameOverhead + len(f.body)
+	fc.updateCharge()
+}
+
+// updateCharge charges the connection's queues to the account. It rounds them down to whole chunks, so
+// that small messages do not touch the shared counter. fc.mu must be held.
+func (fc *framedConn) updateCharge() {
+	bytes := fc.openBytes
+	if !fc.closed {
+		bytes += fc.queuedBytes + fc.writingBytes
+	}
+	if bytes -= bytes % writeChunkLen; bytes != fc.charged && fc.memory != nil {
+		fc.memory.Add(bytes - fc.charged)
+		fc.charged = bytes
+	}
 }
 
 // flushQueue starts writing the queued frames and reports whether it wrote them all itself. With
@@ -230,6 +249,8 @@ func (fc *framedConn) unexplainedGap(now, waitStart, pingedAt int64) int64 {
 func (fc *framedConn) writeLoop() error {
 	for {
 		fc.mu.Lock()
+		fc.writingBytes = 0
+		fc.updateCharge()
 		for fc.directWrite || fc.queuedBytes == 0 && !fc.closed && !fc.draining {
 			fc.writerIdle = !fc.directWrite
 			fc.writerCond.Wait()
@@ -246,6 +267,7 @@ func (fc *framedConn) writeLoop() error {
 			fc.mu.Unlock()
 			return cmp.Or(fc.writeAll(appendFrame(nil, frame{typ: frameHeartbeat, id: finalID})), errDrained)
 		}
+		fc.writingBytes = fc.queuedBytes
 		out, large := fc.takeBatch()
 		fc.mu.Unlock()
 
@@ -401,6 +423,7 @@ func (fc *framedConn) closeWithError(err error) {
 	defer fc.mu.Unlock()
 	if !fc.closed {
 		fc.closed, fc.cause = true, err
+		fc.updateCharge()
 		if c := fc.nc; c != nil { // Close waits for the reader, which may be waiting for this caller
 			fc.wg.Go(func() { _ = c.Close() })
 		}

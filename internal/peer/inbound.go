@@ -23,8 +23,7 @@ type inbound struct {
 	remoteHost string
 
 	// Guarded by framedConn.mu.
-	open      int // Requests without a response
-	openBytes int
+	open      int      // Requests without a response
 	finishing bool     // Drain as soon as open is 0
 	batching  *Request // The reader will flush this request's response together with others
 }
@@ -134,6 +133,7 @@ func (i *inbound) admitRequest(req *Request, f frame) (err error) {
 	}
 	i.open++
 	i.openBytes += len(f.body)
+	i.updateCharge()
 	if f.kind != msgProbe {
 		i.stats.Served++
 	}
@@ -187,6 +187,7 @@ func (i *inbound) SendResponse(req *Request, reply []byte, rejected bool) {
 	if req != i.batching {
 		i.flushQueue(i.open == 0)
 	}
+	i.updateCharge()
 	i.drainIfDone()
 	i.wakeReader()
 	i.mu.Unlock()

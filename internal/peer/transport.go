@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
 )
@@ -47,8 +48,8 @@ type Config struct {
 	// MaxIncoming limits the connections from other nodes; 0 means 1024. MaxGateways limits those
 	// from gateways; 0 allows none.
 	MaxIncoming, MaxGateways int
-	// BufferBytes, if not 0, is the memory for the values of clients. A small value shortens the queues.
-	BufferBytes int64
+	// Memory, if not nil, is charged with the queues. A small account shortens them.
+	Memory *account.Account
 	// Gateway marks this process as a gateway. It only sends requests, needs no Listener, and sends
 	// nothing on idle connections.
 	Gateway bool

@@ -1,24 +1,53 @@
 package socket
 
 import (
-	"errors"
 	"net"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
-// HasPeerClosed reports whether the other side has closed or reset c, and no input is left. It does not
-// block. It returns false for a connection that is not a socket.
-func HasPeerClosed(c net.Conn) (isClosed bool) {
+// PeerState describes the other side of a connection.
+type PeerState int
+
+// A peer that has closed its socket is HalfClosed until it receives more data.
+const (
+	Open       PeerState = iota
+	HalfClosed           // It sends nothing more, but may still read
+	Closed
+)
+
+// CheckPeer does not block, and sees a close behind unread input. A connection that is not a socket is Open.
+func CheckPeer(c net.Conn) PeerState {
+	fds := []unix.PollFd{{Events: pollHalfClosed}}
+	err := control(c, func(fd uintptr) {
+		fds[0].Fd = int32(fd)
+		_, _ = unix.Poll(fds, 0) // After an error, there are no events
+	})
+	switch {
+	case err != nil, fds[0].Revents&^pollHalfClosed != 0:
+		return Closed
+	case fds[0].Revents != 0:
+		return HalfClosed
+	}
+	return Open
+}
+
+// CountUnsent returns the bytes that the peer has yet to receive, or 0 if that is unknown.
+func CountUnsent(c net.Conn) (n int) {
+	_ = control(c, func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.TIOCOUTQ) })
+	return n
+}
+
+// control calls f if c is a socket.
+func control(c net.Conn, f func(fd uintptr)) error {
 	plain, ok := c.(syscall.Conn)
 	if !ok {
-		return false
+		return nil
 	}
 	raw, err := plain.SyscallConn()
-	if err == nil {
-		err = raw.Control(func(fd uintptr) {
-			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-			isClosed = n == 0 || errors.Is(err, syscall.ECONNRESET)
-		})
+	if err != nil {
+		return err
 	}
-	return isClosed || err != nil
+	return raw.Control(f)
 }

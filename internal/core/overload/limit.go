@@ -6,9 +6,8 @@ type Micros = int64
 
 // The range of a Limit. One unit is the work of one small operation.
 const (
-	MinUnits     = 64
-	InitialUnits = 128
-	MaxUnits     = 64 << 10
+	MinUnits = 128
+	MaxUnits = 64 << 10
 )
 
 // maxQueueing is how long admitted work may wait in the queues of connections, CPUs and disks. It is
@@ -17,13 +16,9 @@ const maxQueueing Micros = 200_000
 
 // Limit grows while admitted work is fast, and shrinks while that work queues. Use NewLimit.
 type Limit struct {
-	scale int64
-	// maxBase limits the part of base that distance does not explain. A limit at its minimum cannot tell
-	// slow disks from the queueing that other processes cause, so they would raise each other's latency.
-	maxBase Micros
-	units   int64
-	// base is the latency without queueing, which distance and the disks cause.
-	base     Micros
+	scale    int64
+	units    int64
+	maxUnits int64
 	lastMean Micros // The latency in the previous window
 
 	window window
@@ -36,11 +31,15 @@ type window struct {
 	totalTime Micros // Weighted by work
 }
 
-// NewLimit returns a limit whose minimum, initial value and queueing are multiplied by scale.
-// It accepts a fifth of the request timeout as the latency of slow disks.
-func NewLimit(scale int64, timeout Micros) Limit {
-	return Limit{scale: scale, maxBase: timeout / 5, units: scale * InitialUnits}
+// NewLimit returns a limit whose minimum and queueing are multiplied by scale.
+// It grows to at most maxUnits.
+func NewLimit(scale, maxUnits int64) Limit {
+	return Limit{scale: scale, units: scale * MinUnits, maxUnits: min(max(maxUnits, scale*MinUnits), MaxUnits)}
 }
+
+// AllowFor raises the limit to one more unit than its minimum for each millisecond of base latency. Work
+// that waits for a disk or a distant node uses no CPU time, and shares the commit.
+func (l *Limit) AllowFor(base Micros) { l.units = max(l.units, l.scale*(MinUnits+base/1000)) }
 
 // Units returns the current limit.
 func (l *Limit) Units() int64 { return l.units }
@@ -51,21 +50,20 @@ type Sample struct {
 	End        Micros
 	Units      int64
 	InFlight   int64  // The other units in flight at the start
-	Distance   Micros // The latency that round trips to other data centers explain
+	Base       Micros // The latency that the disks and the distance explain
 	HasWaiters bool
 }
 
 // Record adapts the limit to a sample.
 func (l *Limit) Record(s Sample) {
 	latency := s.End - s.Start
-	minUnits := l.scale * MinUnits
-	target := l.scale*maxQueueing + max(l.base, s.Distance*3/2)
+	target := l.scale*maxQueueing + s.Base
 	growBelow := target - l.scale*maxQueueing/2
 	if !s.HasWaiters { // Only a clearly fast lane gets headroom
-		growBelow = l.scale*maxQueueing/4 + s.Distance*3/2
+		growBelow -= l.scale * maxQueueing / 4
 	}
 	if s.InFlight+s.Units > l.units/2 && max(latency, l.lastMean) < growBelow {
-		l.units = min(l.units+s.Units, MaxUnits) // Doubles in each round trip
+		l.units = min(l.units+s.Units, l.maxUnits) // Doubles in each round trip
 	}
 	w := &l.window
 	if s.Start < w.start { // It was admitted under an earlier limit
@@ -78,22 +76,16 @@ func (l *Limit) Record(s Sample) {
 	if s.End-w.start < max(2*target, mean*3/2) {
 		return
 	}
-	switch {
-	case l.units == minUnits && min(mean, l.lastMean) > l.base: // Less work would not be faster
-		l.base += (min(mean, l.lastMean, l.maxBase+s.Distance) - l.base) / 4 // Slowly, because a pause looks the same
-	case mean > target:
-		l.units = max(l.units*target/min(mean, 4*target), minUnits)
-	case mean < l.base:
-		l.base -= (l.base - mean) / 4
+	if mean > target {
+		l.units = max(l.units*target/min(mean, 4*target), l.scale*MinUnits)
 	}
 	l.lastMean = mean
 	l.window = window{start: s.End}
 }
 
-// Relax moves an unused limit toward InitialUnits, because the next load may be of another kind.
+// Relax moves an unused limit toward MinUnits, because the next load may be of another kind.
 func (l *Limit) Relax(now Micros) {
-	l.units = max(l.units/2, l.scale*InitialUnits)
-	l.base = l.base * 7 / 8
+	l.units = max(l.units/2, l.scale*MinUnits)
 	l.lastMean = 0
 	l.window = window{start: now}
 }

@@ -2,8 +2,7 @@ package overload
 
 import "testing"
 
-// A limit at its minimum sees the queueing that the other limits cause, and learns it as its base.
-// The limits must not take turns at raising the latency in that way.
+// The limits of several senders must not raise the latency of a queue that they share.
 func TestSharedQueueStaysShort(t *testing.T) {
 	const (
 		serviceTime   Micros = 1_000
@@ -18,7 +17,7 @@ func TestSharedQueueStaysShort(t *testing.T) {
 	for senders := 2; senders <= 6; senders++ {
 		limits := make([]Limit, senders)
 		for i := range limits {
-			limits[i] = NewLimit(1, 2*clientTimeout)
+			limits[i] = NewLimit(1, MaxUnits)
 		}
 		inFlight := make([]int64, senders)
 		var queue []request

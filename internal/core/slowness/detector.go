@@ -138,6 +138,28 @@ func (d *Detector) findDiskReference() Millis {
 	return pickReference(others)
 }
 
+// EstimateDiskLatency returns the median of the recent disk latencies that this process knows. A lack of
+// CPU time also delays commits, and does not count.
+func (d *Detector) EstimateDiskLatency() Millis {
+	latencies := make([]Millis, 0, len(d.peers)+1)
+	if d.diskDelay != NoDisk {
+		latencies = append(latencies, d.disk.peak-d.cpu.estimateWait())
+	}
+	for _, p := range d.peers {
+		if p.isUp && p.report.Disk != NoDisk && d.now-p.reportedAt <= reportLifetime {
+			latencies = append(latencies, p.report.Disk-p.report.Wait)
+		}
+	}
+	median := max(pickReference(latencies), 0)
+	if d.LacksCPU() && d.diskDelay != NoDisk { // The peaks are then unreliable
+		return min(median, d.diskDelay)
+	}
+	return median
+}
+
+// LacksCPU reports whether the goroutines of this process wait long for a CPU.
+func (d *Detector) LacksCPU() bool { return d.cpu.estimateWait() > MinDelay }
+
 // samplePeer returns the evidence against a peer. Only a suspect has any, so that late probes cannot
 // cause more probes. A starved process cannot measure its peers.
 func (d *Detector) samplePeer(subject *peerState) sample {

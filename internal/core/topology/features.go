@@ -83,6 +83,10 @@ func (f *Features) SupportsBallotRanges() bool { return f.FeatureLevel() >= ball
 // SupportsPrograms reports whether every node accepts operations that run Redis commands.
 func (f *Features) SupportsPrograms() bool { return f.FeatureLevel() >= programLevel }
 
+// SupportsDeferredWrites reports whether every node accepts unkai.Op.Quota for an operation that changes
+// its item, or precedes a write of its key.
+func (f *Features) SupportsDeferredWrites() bool { return f.FeatureLevel() >= programLevel }
+
 // SupportsVolatilePromises reports whether replicas may keep promises in memory. An earlier release would
 // not restore their ceiling after a rollback, and would treat an offer as a plain accept.
 func (f *Features) SupportsVolatilePromises() bool { return f.FeatureLevel() >= volatilePromiseLevel }

@@ -6,34 +6,46 @@ import (
 	"unkai/internal/core/overload"
 )
 
-// Clients that time out reconnect, and a connection costs about as much as a request. An overloaded
-// process that accepted them all would have no time left for requests.
+// A rejection takes about a quarter of the CPU time of a write, and a new connection about half. A process
+// that lacks CPU time would spend all of it on them, so it limits both. Any other shortage limits neither.
 
 const (
+	// A lane earns one early rejection per grantsPerRejection requests, and saves up to maxRejectionCredit.
+	grantsPerRejection = 8
+	maxRejectionCredit = 256
 	// A paced listener accepts one connection per grantsPerAccept requests, but at least one per maxAcceptDelay.
 	grantsPerAccept = 64
 	maxAcceptDelay  = 100 * time.Millisecond
-	// busyMemory covers the period of a CPU quota, within which the work in flight varies widely.
-	busyMemory = 120 * time.Millisecond
 )
 
-// AcceptDelay implements listen.Pacer. Once it has started, pacing lasts while the light requests of the
-// open connections keep the lane busy.
-func (g *Gate) AcceptDelay(isBacklogged bool) time.Duration {
+// canAffordRejection reports whether to reject a request before its client gives up. l.mu must be held.
+func (l *Lane) canAffordRejection() bool {
+	if !l.gate.cfg.LacksCPU() {
+		return true
+	}
+	if l.rejectionDebt >= maxRejectionCredit*grantsPerRejection {
+		return false
+	}
+	l.rejectionDebt += grantsPerRejection
+	return true
+}
+
+// AcceptDelay implements listen.Pacer. New connections wait while the small requests of the open ones do.
+func (g *Gate) AcceptDelay() time.Duration {
 	l := &g.Clients
-	if !isBacklogged && l.waiting.Load() == 0 && cost(l.inFlight.Load()).units() <= l.maxUnits.Load()/2 {
+	if !g.cfg.LacksCPU() {
 		return 0
 	}
 	now := g.now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[light]
-	isStanding := q.tickets.Len() > overload.MinUnits && now-q.oldest().queuedAt >= standingWait
-	isBusy := q.tickets.Len() > 0 || now < l.busyUntil
-	continues := isBusy && (isBacklogged || now < q.abandonedUntil)
-	if !isStanding && !continues && now >= l.queues[heavy].abandonedUntil {
+	isLong := q.tickets.Len() > overload.MinUnits/2 && q.isLongerThan(now, trafficPeriod+2*g.baseLatency(q.oldest().distance))
+	continues := now < l.pacedUntil && now-q.waitedAt <= trafficPeriod/2
+	if !isLong && !continues {
 		return 0
 	}
+	l.pacedUntil = now + overloadMemory
 	l.pressure.markOverloaded(now)
-	return min(grantsPerAccept*standingWait/time.Duration(q.recentGrants()+1), maxAcceptDelay)
+	return min(grantsPerAccept*trafficPeriod/time.Duration(q.recentTraffic(now).grants+1), maxAcceptDelay)
 }

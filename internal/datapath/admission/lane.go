@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/base/wait"
 	"unkai/internal/core/overload"
 )
 
@@ -45,17 +44,17 @@ type Lane struct {
 	maxUnits atomic.Int64  // A copy of limit.Units
 	waiting  atomic.Int64
 
-	mu             sync.Mutex
-	limit          overload.Limit
-	isLimitUsed    bool // Since the last Tick
-	queues         [numClasses]queue
-	served         int64 // Of the queue that was served last
-	heavyUnits     int64 // In flight, of the tickets that are not light
-	bulkBytes      int64 // In flight
-	unboundedReads int64 // In flight, of the tickets
-	bulkLatency    time.Duration
-	busyUntil      time.Duration // Light requests have used half of the limit within busyMemory
-	pressure       pressure
+	mu            sync.Mutex
+	limit         overload.Limit
+	isLimitUsed   bool // Since the last Tick
+	queues        [numClasses]queue
+	served        int64 // Of the queue that was served last
+	heavyUnits    int64 // In flight, of the tickets that are not light
+	bulkBytes     int64 // In flight
+	bulkLatency   time.Duration
+	rejectionDebt int           // See canAffordRejection
+	pacedUntil    time.Duration // See Gate.AcceptDelay
+	pressure      pressure
 }
 
 func (l *Lane) init(g *Gate, limit overload.Limit) {
@@ -68,81 +67,44 @@ func (l *Lane) init(g *Gate, limit overload.Limit) {
 type Runner func(*unkai.Batch)
 
 // Run passes a slice of the pending operations to run, or rejects all of them. For a forwarded batch,
-// age is the time since it arrived. If values have become much larger since the admission, Run does nothing,
-// and the caller must repeat it.
-func (l *Lane) Run(b *unkai.Batch, age time.Duration, run Runner) {
+// age is the time since it arrived.
+func (l *Lane) Run(c *Client, b *unkai.Batch, age time.Duration, run Runner) {
 	g, all, first := l.gate, b.Ops, len(b.Results)
-	g.RecordValue(deferredBytes(b))
-	maxReads := int64(maxSliceOps)
-	if size := g.valueBytes.Load(); size > 0 {
-		maxReads = g.readBytes / size
-	}
-	slice := cutSlice(all[first:], overload.MaxUnits, maxReads, g.writeBytes)
+	slice := cutSlice(all[first:], overload.MaxUnits, g.writeBytes)
 	if slice.writeBytes() == 0 {
 		g.RecordSmallRequest()
 	}
 	var t *ticket
-	peakBytes := g.peakValueBytes.Load()
-	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || l.mayExceedUnboundedReads(all[first:], slice) || !l.tryAdmit(slice) {
-		if t = l.await(b, slice, age); t == nil {
-			b.Reject(ErrOverloaded)
+	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || !l.tryAdmit(slice) {
+		if t = l.await(c, b, slice, age); t == nil {
+			c.rejections++
+			l.Reject(b, ErrOverloaded)
 			return
 		}
 		slice = t.cost
-		peakBytes = t.peakBytes
 	}
-	if slice.reads() > 0 && l.isUnderestimated(all[first:first+int(slice.ops())], peakBytes) {
-		l.cancelAdmission(slice, t)
-		return
-	}
-	b.Ops = all[:first+max(int(slice.ops()), len(b.Held))]
+	c.rejections = 0
+	b.Ops = all[:first+int(slice.ops())]
 	run(b)
 	b.Ops = all
-	if slice.reads() > 0 {
-		g.recordResults(b.Results[first:])
-	}
 	if l.inFlight.Add(-uint64(slice)); t != nil || l.waiting.Load() > 0 {
 		l.finish(t)
 	}
 }
 
-// mayExceedUnboundedReads reports whether Gate.maxUnboundedReads can apply to a slice of ops.
-func (l *Lane) mayExceedUnboundedReads(ops []unkai.Op, slice cost) bool {
-	reads := cost(l.inFlight.Load()).reads() + slice.reads()
-	return reads*l.gate.peakValueBytes.Load() > l.gate.readBytes && l.gate.hasUnboundedRead(ops[:slice.ops()])
-}
-
-// isUnderestimated reports whether admitted unbounded reads must queue again, because values are much
-// larger than peakBytes. It looks up their sizes, which a slow disk would otherwise reveal too late.
-func (l *Lane) isUnderestimated(ops []unkai.Op, peakBytes int64) bool {
-	g := l.gate
-	if len(ops) == 1 && g.fitsAnyValues(cost(l.inFlight.Load()).reads()) { // The siblings in a multi-get may not fit
-		return false
-	}
-	for op := range g.unboundedReads(ops) {
-		if g.RecordValue(g.cfg.StoredSize(op.Key)); g.peakValueBytes.Load() > 2*peakBytes {
-			return true
-		}
-	}
-	return false
-}
-
-// cancelAdmission frees the capacity of a slice that does not run. t may be nil.
-func (l *Lane) cancelAdmission(slice cost, t *ticket) {
+// Reject fails and counts the pending operations of a batch.
+func (l *Lane) Reject(b *unkai.Batch, err error) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.inFlight.Add(-uint64(slice))
-	if t != nil {
-		l.countInFlight(t, -1)
-	}
-	l.grantTickets(l.gate.now())
+	l.pressure.recordRejection(l.gate.now(), len(b.Ops)-len(b.Results))
+	l.mu.Unlock()
+	b.Reject(err)
 }
 
 // tryAdmit admits c without a lock or a clock read, if the lane is far from its limits.
 func (l *Lane) tryAdmit(c cost) bool {
 	for {
 		used := cost(l.inFlight.Load())
-		if l.waiting.Load() > 0 || (used+c).units() > l.maxUnits.Load()/2 || !l.hasMemory(used, c) {
+		if l.waiting.Load() > 0 || (used+c).units() > l.maxUnits.Load()/2 || !l.admitsWrites(used, c) {
 			return false
 		}
 		if l.inFlight.CompareAndSwap(uint64(used), uint64(used+c)) {
@@ -151,21 +113,18 @@ func (l *Lane) tryAdmit(c cost) bool {
 	}
 }
 
-// hasMemory reports whether c may start. The last request may exceed a limit, so none starves.
-func (l *Lane) hasMemory(used, c cost) bool {
-	g := l.gate
-	return (c.reads() == 0 || used.reads()*g.valueBytes.Load() <= g.readBytes) && (c.writeBytes() == 0 || used.writeBytes() <= g.writeBytes)
+// admitsWrites reports whether c may start. The last request may exceed the limit, so none starves.
+func (l *Lane) admitsWrites(used, c cost) bool {
+	return c.writeBytes() == 0 || used.writeBytes() <= l.gate.writeBytes
 }
 
 func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 	g := l.gate
 	switch {
 	case len(b.Ops) > 1 && t.cost.writeBytes() > 0 && t.distance <= maxBulkDistance && age < maxBulkDelay && g.hasSmallRequests() &&
-		cutSlice(b.Ops, overload.MaxUnits, maxSliceOps, g.writeBytes).writeBytes() > minBulkBytes:
+		cutSlice(b.Ops, overload.MaxUnits, g.writeBytes).writeBytes() > minBulkBytes:
 		return bulk
-	case len(b.Ops) > maxLightOps, g.estimateBytes(t.cost) >= heavyValue:
-		return heavy
-	case t.isUnbounded && g.peakValueBytes.Load() >= heavyValue: // Plain reads must not queue behind it
+	case len(b.Ops) > maxLightOps, t.cost.writeBytes() >= heavyValue, len(b.Held) > 0 && b.Held[0].Size > 0:
 		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
@@ -174,41 +133,83 @@ func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 }
 
 // await waits until at most the given slice of b may start. It returns nil if the batch is rejected.
-func (l *Lane) await(b *unkai.Batch, slice cost, age time.Duration) *ticket {
+func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *ticket {
 	g, pending := l.gate, b.Ops[len(b.Results):]
-	t := &ticket{cost: slice, valueBytes: deferredBytes(b), distance: g.cfg.Distance(pending[0].Key), queuedAt: g.now()}
-	t.isUnbounded = g.hasUnboundedRead(pending[:slice.ops()])
+	t := &ticket{
+		cost:     slice,
+		distance: g.cfg.Distance(pending[0].Key),
+		queuedAt: g.now(),
+		isRetry:  c.rejections%attempts != 0,
+	}
 	t.class = l.classify(b, t, age)
+	t.mayShed = t.class == light && !c.IsStreaming
 	if l.enqueue(t, pending[:slice.ops()], b.Sender) {
 		return t
 	}
-	if l == &g.Forwarded { // The sender must get the response before its own timeout
-		wait.Receive(t.granted, g.cfg.Timeout*3/4-age)
-	} else if !wait.Receive(t.granted, g.cfg.Timeout) && (t.class != light || g.estimateBytes(slice) >= largeValue) {
-		wait.Receive(t.granted, MaxWait(g.cfg.Timeout)-g.cfg.Timeout)
+	c.IsQueued.Store(b.Sender != nil && b.Sender.ExpectsReplies())
+	defer c.IsQueued.Store(false)
+	interval := (g.cfg.Timeout + 2) / 3
+	if l == &g.Forwarded {
+		interval = g.MaxForwardedWait() - age
 	}
-	now := g.now()
-	hasLeft := now-t.queuedAt >= checkClientAfter && b.Sender != nil && b.Sender.ExpectsReplies() && b.Sender.HasClosed()
+	timer := time.NewTimer(interval)
+	defer timer.Stop()
+	for ; ; timer.Reset(interval) {
+		select {
+		case <-t.granted:
+		case <-timer.C:
+		case <-c.Done:
+			c.HasLeft = true
+		}
+		if isGranted, isRejected := l.checkTicket(c, b.Sender, t); isGranted {
+			return t
+		} else if isRejected {
+			return nil
+		}
+	}
+}
+
+// checkTicket decides whether a request that has waited starts, is rejected or waits longer.
+func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGranted, isRejected bool) {
+	now := l.gate.now()
+	hasClosed := now-t.queuedAt >= checkClientAfter && sender != nil && sender.ExpectsReplies() && sender.HasClosed()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	hasLeft = hasLeft && now < l.pressure.until // A client may close only its sending side, and still read
-	switch {
-	case t.element != nil:
-		l.queues[t.class].remove(t)
+	q := &l.queues[t.class]
+	// A client may close only its sending side, and still read.
+	c.HasLeft = c.HasLeft || hasClosed && now < l.pressure.until
+	switch isWaiting := t.element != nil; {
+	case isWaiting && (c.HasLeft || l.isLate(now, t)):
+		q.remove(t)
 		l.waiting.Add(-1)
-	case hasLeft:
+	case c.HasLeft:
 		l.inFlight.Add(-uint64(t.cost))
 		l.countInFlight(t, -1)
 	default:
-		return t
+		return !isWaiting, false
 	}
-	if hasLeft {
-		l.queues[t.class].abandonedUntil = now + abandonMemory
+	if c.HasLeft {
+		q.shedsUntil = now + overloadMemory
 	}
-	l.pressure.recordRejection(now, len(pending))
 	l.grantTickets(now)
-	return nil
+	return false, true
+}
+
+// isLate reports whether to reject a waiting request. A burst waits while the lane works through it. If
+// requests keep arriving, a small one is rejected before its client would give up and reconnect.
+func (l *Lane) isLate(now time.Duration, t *ticket) bool {
+	g, q, waited := l.gate, &l.queues[t.class], now-t.queuedAt
+	switch {
+	case l == &g.Forwarded, waited >= MaxWait(g.cfg.Timeout):
+		return true
+	case !t.mayShed:
+		return false
+	}
+	if waited >= g.cfg.Timeout {
+		return q.isOutpaced(now) || now-q.grantedAt >= g.cfg.Timeout
+	}
+	return now < q.shedsUntil && l.canAffordRejection()
 }
 
 // enqueue queues t for some operations. It reports whether they may start at once.
@@ -216,19 +217,22 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]
-	if t.class == bulk {
-		t.cost = cutSlice(ops, overload.MaxUnits, maxSliceOps, l.bulkSliceBytes())
+	base := l.gate.baseLatency(t.distance)
+	l.limit.AllowFor(base.Microseconds())
+	if t.mayShed && q.isLongerThan(t.queuedAt, l.gate.cfg.Timeout/5+2*base) && q.isOutpaced(t.queuedAt) {
+		q.shedsUntil = t.queuedAt + overloadMemory
 	}
-	if t.class == light && cost(l.inFlight.Load()).units()-l.heavyUnits >= l.limit.Units()/2 {
-		l.busyUntil = t.queuedAt + busyMemory
+	if t.class == bulk {
+		t.cost = cutSlice(ops, overload.MaxUnits, l.bulkSliceBytes())
 	}
 	t.ops = ops[:t.cost.ops()]
 	q.served = max(q.served, l.served) // An empty queue saves no credit
-	t.element = q.tickets.PushBack(t)
+	q.add(t)
 	l.waiting.Add(1)
 	if l.grantTickets(t.queuedAt); t.element == nil {
 		return true
 	}
+	q.waitedAt = t.queuedAt
 	t.granted = make(chan struct{})
 	l.pressure.recordClient(t.queuedAt, client, t.cost.units())
 	return false
@@ -251,9 +255,6 @@ func (l *Lane) countInFlight(t *ticket, sign int64) {
 	if t.class != light {
 		l.heavyUnits += sign * t.cost.units()
 	}
-	if t.isUnbounded {
-		l.unboundedReads += sign * t.cost.reads()
-	}
 	if t.class == bulk {
 		l.bulkBytes += sign * t.cost.writeBytes()
 	}
@@ -265,26 +266,21 @@ func (l *Lane) grantTickets(now time.Duration) {
 		used := cost(l.inFlight.Load())
 		t := l.pickTicket(now, used)
 		if t == nil {
-			l.pressure.lacksMemory = used.units() < l.limit.Units() && l.waiting.Load() > int64(l.queues[bulk].tickets.Len())
 			return
 		}
 		q := &l.queues[t.class]
 		if t.class == heavy && now-t.queuedAt >= sliceAfter+3*t.distance {
-			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), maxSliceOps, l.gate.writeBytes)
-		}
-		l.gate.RecordValue(t.valueBytes)
-		t.peakBytes = l.gate.peakValueBytes.Load()
-		if t.isUnbounded {
-			t.cost = cutSlice(t.ops[:t.cost.ops()], overload.MaxUnits, l.gate.maxUnboundedReads(), l.gate.writeBytes)
+			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), l.gate.writeBytes)
 		}
 		l.served = q.served
 		q.remove(t)
 		q.recordGrant(now, t)
+		l.rejectionDebt = max(l.rejectionDebt-1, 0)
 		l.inFlight.Add(uint64(t.cost))
 		l.waiting.Add(-1)
 		l.countInFlight(t, 1)
 		if t.class != bulk {
-			l.pressure.recordWait(now, now-t.queuedAt)
+			l.pressure.recordWait(now, now-t.queuedAt-l.gate.baseLatency(t.distance))
 		}
 		t.startedAt = now
 		t.inFlight = used.units()
@@ -306,10 +302,7 @@ func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 			continue
 		}
 		t := q.next(now)
-		if t.isUnbounded && l.unboundedReads >= l.gate.maxUnboundedReads() {
-			continue
-		}
-		if l.hasMemory(used, t.cost) && (c != bulk || l.admitsBulk(now-t.queuedAt)) {
+		if l.admitsWrites(used, t.cost) && (c != bulk || l.admitsBulk(now-t.queuedAt)) {
 			best = t
 		}
 	}
@@ -342,7 +335,7 @@ func (l *Lane) recordLatency(now time.Duration, t *ticket) {
 		End:        now.Microseconds(),
 		Units:      t.cost.units(),
 		InFlight:   t.inFlight,
-		Distance:   3 * t.distance.Microseconds(), // Forward, prepare and accept
+		Base:       l.gate.baseLatency(t.distance).Microseconds(),
 		HasWaiters: l.waiting.Load() > 0,
 	})
 	l.maxUnits.Store(l.limit.Units())

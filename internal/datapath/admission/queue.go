@@ -19,53 +19,94 @@ const (
 
 // ticket is a request for admission.
 type ticket struct {
-	class       class
-	ops         []unkai.Op // Valid while it is queued
-	cost        cost
-	valueBytes  int  // Of the first operation, if it is a deferred read
-	isUnbounded bool // See Gate.unboundedReads
-	distance    time.Duration
-	queuedAt    time.Duration
-	element     *list.Element // nil once it has left its queue
-	granted     chan struct{} // nil unless it waits
+	class    class
+	ops      []unkai.Op // Valid while it is queued
+	cost     cost
+	mayShed  bool // It is light, and its client is not streaming
+	isRetry  bool // The client's previous request was rejected
+	distance time.Duration
+	queuedAt time.Duration
+	element  *list.Element // nil once it has left its queue
+	granted  chan struct{} // nil unless it waits
 
 	startedAt time.Duration
 	inFlight  int64 // The other units at startedAt
-	peakBytes int64 // Gate.peakValueBytes at startedAt
 }
 
 const (
-	// A light request is late after standingWait. Many clients give up after a second.
-	standingWait = 500 * time.Millisecond
-	// abandonMemory is how long a queue serves its newest requests after a client has given up.
-	abandonMemory = 2 * time.Second
+	// trafficPeriod is the time over which a queue counts its arrivals and grants.
+	trafficPeriod = 250 * time.Millisecond
+	// attempts is how often libraries send a request. The next one of that client is a new request.
+	attempts = 3
 )
 
 // queue holds the waiting tickets of one class.
 type queue struct {
-	tickets list.List
-	served  int64 // Units, for the order among the queues
+	tickets    list.List
+	served     int64         // Units, for the order among the queues
+	waitedAt   time.Duration // When a request last found the lane full
+	emptyAt    time.Duration // When it last had no ticket
+	grantedAt  time.Duration
+	shedsUntil time.Duration // A request has recently waited too long, or a client has given up
 
-	grants         [2]int // In the current and the previous period of standingWait
-	period         time.Duration
-	abandonedUntil time.Duration
+	period   time.Duration // The number of the current trafficPeriod
+	current  traffic
+	previous traffic
 }
 
-// next returns the ticket to admit next. That is the oldest one, unless its client would probably give
-// up before the response. Serving the oldest would then make every request late.
+type traffic struct {
+	arrivals int
+	grants   int
+}
+
+// recentTraffic returns the counts of the last complete period.
+func (q *queue) recentTraffic(now time.Duration) traffic {
+	if period := now / trafficPeriod; period > q.period {
+		if q.previous = q.current; period > q.period+1 {
+			q.previous = traffic{}
+		}
+		q.period = period
+		q.current = traffic{}
+	}
+	return q.previous
+}
+
+// add queues a ticket. A retry continues a request that is already late.
+func (q *queue) add(t *ticket) {
+	q.recentTraffic(t.queuedAt)
+	q.current.arrivals++
+	if q.tickets.Len() == 0 {
+		q.emptyAt = t.queuedAt
+	}
+	if t.isRetry {
+		t.element = q.tickets.PushFront(t)
+	} else {
+		t.element = q.tickets.PushBack(t)
+	}
+}
+
+// next returns the ticket to admit next. That is the oldest one, unless the queue cannot serve them all.
+// Serving the oldest would then make every request late.
 func (q *queue) next(now time.Duration) *ticket {
-	oldest := q.oldest()
-	isStanding := oldest.class == light && now-oldest.queuedAt > standingWait && q.tickets.Len() > q.recentGrants()
-	if isStanding || now < q.abandonedUntil {
+	if now < q.shedsUntil {
 		return q.tickets.Back().Value.(*ticket)
 	}
-	return oldest
+	return q.oldest()
+}
+
+// isLongerThan reports whether the queue has lasted for d, and needs as long to serve its requests.
+func (q *queue) isLongerThan(now, d time.Duration) bool {
+	n := time.Duration(q.tickets.Len())
+	return n > 0 && now-q.emptyAt > d && n*trafficPeriod > time.Duration(q.recentTraffic(now).grants)*d
+}
+
+// isOutpaced distinguishes a lasting load from a burst, after which few requests arrive, and from a failover.
+func (q *queue) isOutpaced(now time.Duration) bool {
+	recent := q.recentTraffic(now)
+	return recent.grants > 0 && 2*recent.arrivals > recent.grants
 }
 
 func (q *queue) oldest() *ticket { return q.tickets.Front().Value.(*ticket) }
-
-// recentGrants estimates how many tickets are admitted in standingWait.
-func (q *queue) recentGrants() int { return max(q.grants[0], q.grants[1]) }
 
 func (q *queue) remove(t *ticket) {
 	q.tickets.Remove(t.element)
@@ -73,10 +114,8 @@ func (q *queue) remove(t *ticket) {
 }
 
 func (q *queue) recordGrant(now time.Duration, t *ticket) {
-	if period := now / standingWait; period != q.period {
-		q.period = period
-		q.grants = [2]int{0, q.grants[0]}
-	}
-	q.grants[0]++
+	q.recentTraffic(now)
+	q.current.grants++
+	q.grantedAt = now
 	q.served += t.cost.units()
 }

@@ -12,6 +12,7 @@ import (
 const (
 	// A lane is overloaded for overloadMemory after a rejection, or after a wait of standingWait.
 	overloadMemory = 2 * time.Second
+	standingWait   = 500 * time.Millisecond
 	// maxHosts limits the client hosts that a lane counts, and maxBusiest those that it reports.
 	maxHosts   = 1024
 	maxBusiest = 5
@@ -19,10 +20,9 @@ const (
 
 // pressure records the signs of overload in one lane. Lane.mu guards it.
 type pressure struct {
-	until       time.Duration
-	lacksMemory bool
-	rejected    int64
-	hosts       map[string]int64 // Units that have waited during this overload
+	until    time.Duration
+	rejected int64
+	hosts    map[string]int64 // Units that have waited during this overload
 }
 
 func (p *pressure) recordWait(now, wait time.Duration) {
@@ -52,18 +52,11 @@ func (p *pressure) recordClient(now time.Duration, c unkai.BatchSender, units in
 	}
 }
 
-func (l *Lane) recordDroppedValue() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pressure.recordRejection(l.gate.now(), 1)
-	l.pressure.lacksMemory = true
-}
-
 // hasStandingQueue reports whether a request has waited for standingWait. A stalled lane grants nothing,
 // so it records no waits. l.mu must be held.
 func (l *Lane) hasStandingQueue(now time.Duration) bool {
 	for _, c := range []class{light, heavy} {
-		if q := &l.queues[c]; q.tickets.Len() > 0 && now-q.oldest().queuedAt >= standingWait {
+		if q := &l.queues[c]; q.tickets.Len() > 0 && now-q.oldest().queuedAt >= standingWait+l.gate.baseLatency(q.oldest().distance) {
 			return true
 		}
 	}
@@ -82,13 +75,14 @@ type Stats struct {
 // Stats returns the current state.
 func (g *Gate) Stats() Stats {
 	s := Stats{Running: cost(g.Clients.inFlight.Load()).ops()}
+	s.LacksMemory = g.Memory.LongestWait() >= standingWait
+	s.IsOverloaded = s.LacksMemory
 	for _, l := range []*Lane{&g.Clients, &g.Forwarded} {
 		l.mu.Lock()
 		s.Waiting += l.waiting.Load()
 		s.Rejected += l.pressure.rejected
 		if now := g.now(); now < l.pressure.until || l.hasStandingQueue(now) {
 			s.IsOverloaded = true
-			s.LacksMemory = s.LacksMemory || l.pressure.lacksMemory
 		}
 		l.mu.Unlock()
 	}

@@ -194,8 +194,7 @@ func (c *Coordinator) Stats() Stats {
 	}
 }
 
-// Do runs the operations of b that have no result yet, in order. It completes at least one, and
-// stops early when the returned values fill b.Room.
+// Do runs the operations of b that have no result yet, in order.
 func (c *Coordinator) Do(b *unkai.Batch) { c.runBatch(b, nil) }
 
 // EnsureReplicated ensures that the chosen value of each key is stored on a quorum, and during a
@@ -244,8 +243,7 @@ func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 	w.startBatch(c, b, n)
 	b.Results = slices.Grow(b.Results, n)[:first+n]
 	started := 0
-	pendingReads := 0 // Pending reads without a quota, whose values are not yet counted against b.Room
-	for started < n && (started == 0 || b.Room == 0 || len(b.Values) < b.Room && pendingReads < maxReadsWithoutQuota) {
+	for started < n {
 		if started%prefetchSize == 0 {
 			c.prefetchRecords(w, b.Ops[first+started:])
 		}
@@ -257,17 +255,12 @@ func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 			t.ensure = &ensure[first+started]
 		}
 		started++
-		pendingBefore := w.pendingTasks
 		w.pendingTasks++
 		if !w.followPendingRead(t) {
 			c.startTask(w, t)
 		}
 		w.nowIsStale = true
-		if w.pendingTasks > pendingBefore && op.Kind == unkai.Get && !op.NoValue && op.Quota == 0 {
-			pendingReads++
-		}
 	}
-	b.Results = b.Results[:first+started]
 	w.flushReads()
 	if w.pendingTasks > 0 && !w.waitForTasks(started) {
 		return // Rounds may still refer to w, so it must not be reused
@@ -298,10 +291,6 @@ func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 		w.locations[i].Key = nil // A pooled worker must not retain the caller's buffer
 	}
 }
-
-// maxReadsWithoutQuota limits the concurrent reads that have no unkai.Op.Quota, in a batch with a Room
-// limit. Nothing else bounds the memory for their values.
-const maxReadsWithoutQuota = 8
 
 // startTask starts an operation as a direct read if possible, and otherwise queues it for a round.
 func (c *Coordinator) startTask(w *worker, t *task) {

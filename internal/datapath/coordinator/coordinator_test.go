@@ -591,24 +591,18 @@ func TestLargeValuesExtendTimeout(t *testing.T) {
 	}
 }
 
-func TestBatchStopsAtRoomLimit(t *testing.T) {
+func TestBatchDefersReadsBeyondItsQuotas(t *testing.T) {
 	h := newSingleNode(time.Minute)
-	value := string(make([]byte, 1000))
-	b := unkai.Batch{Room: 2500}
+	var b unkai.Batch
 	for i := range 10 {
-		h.runOps(set(strconv.Itoa(i), value))
-		b.Add().Key = []byte(strconv.Itoa(i))
+		h.runOps(set(strconv.Itoa(i), string(make([]byte, 1000))))
+		*b.Add() = unkai.Op{Key: []byte(strconv.Itoa(i)), Quota: 250}
 	}
-	h.Do(&b)
-	if len(b.Results) != 3 {
-		t.Fatalf("got %d results with space for 2.5 values, want 3", len(b.Results))
+	if h.Do(&b); len(b.Results) != 10 || len(b.Values) != 2000 {
+		t.Fatalf("got %d results and %d bytes with space for 2.5 values", len(b.Results), len(b.Values))
 	}
-	for len(b.Results) < len(b.Ops) {
-		b.Values = b.Values[:0]
-		h.Do(&b)
-	}
-	for i, r := range b.Results[8:] {
-		if r.Status != unkai.OK || r.Size != 1000 {
+	for i, r := range b.Results {
+		if errors.Is(r.Err, coordinator.ErrDeferred) != (i >= 2) || r.Size != 1000 {
 			t.Errorf("operation %d: %s", i, formatResult(r))
 		}
 	}

@@ -116,6 +116,7 @@ func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route)
 	}
 	q := c.newQuorumCall(w, route, register.Confirming)
 	q.avoided = avoided
+	q.hasQuota = t.op.Quota > 0
 	q.task, q.wantItem, t.quorumCall = t, quorum.Mask(0).With(source), q
 	w.beginDirectRead(t)
 	members := c.pickReadQuorum(route, live, source, t.hash)

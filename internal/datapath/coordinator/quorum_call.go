@@ -34,6 +34,7 @@ type quorumCall struct {
 	// For a direct read, wantItem holds the members that return the item and not just its version.
 	// The leader changes it under mu.
 	wantItem       quorum.Mask
+	hasQuota       bool          // The direct read has a quota
 	hedgeAt        time.Duration // When a direct read is overdue, since worker.waitStart
 	awaitsTransfer bool          // hedgeAt includes the time to transfer the value
 
@@ -314,12 +315,14 @@ func (q *quorumCall) returnToPool() {
 		req.Reset()
 		bufBytes += cap(req.Buf)
 	}
-	if bufBytes > maxPooledBytes {
+	// A burst of multi-gets leaves thousands of calls in the pool, for which no memory is reserved.
+	if bufBytes > maxPooledBytes || q.hasQuota && bufBytes > maxPooledBytes/8 {
 		clear(q.requests)
 	}
 	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
 	q.wantItem, q.full, q.isAppliedLocally = 0, 0, false
 	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, 0
 	q.avoided = 0
+	q.hasQuota = false
 	q.c.quorumCallPool.Put(q)
 }

@@ -56,6 +56,9 @@ func (w *worker) startFollowers(t *task, hasResult bool) {
 			if t.result.Status == unkai.OK && !t.op.NoBump {
 				next.result.Fetched, next.result.Accessed = true, uint32(store.AccessTimeOf(t.op, w.now))
 			}
+			if size := len(t.result.Item.Value); size > 0 && !next.chargeValue(size) { // Each reply copies it
+				*next.result = DeferredResult(size)
+			}
 			w.onTaskDone(next)
 		} else {
 			w.c.startTask(w, next)

@@ -103,8 +103,7 @@ func (req *request) returnToPool() {
 	requestPool.Put(req)
 }
 
-// Do runs, in order, the operations of b that have no result yet. It runs at least one, and stops
-// early once the returned values fill b.Room.
+// Do runs, in order, the operations of b that have no result yet.
 func (c *Coordinator) Do(b *unkai.Batch) {
 	running := c.running.registerBatch()
 	defer running.Add(-1)
@@ -121,49 +120,17 @@ func (c *Coordinator) Do(b *unkai.Batch) {
 	bt.self = self
 	bt.isStarting = c.cfg.IsStarting != nil && c.cfg.IsStarting()
 	c.observeOrder(bt.top)
-	limit := maxTasks
-	if b.Room > 0 {
-		limit = minTasksWithRoom
-	}
-	for first := true; len(b.Results) < len(b.Ops) && (first || b.Room == 0 || len(b.Values) < b.Room); first = false {
+	for len(b.Results) < len(b.Ops) {
 		n := len(b.Results)
-		last := min(len(b.Ops), n+limit)
+		last := min(len(b.Ops), n+maxTasks)
 		b.Results = slices.Grow(b.Results, last-n)[:last]
 		bt.runOps(b.Ops[n:last], b.Results[n:last])
-		if b.Room > 0 && last < len(b.Ops) {
-			limit = nextRunLength(bt.tasks[:last-n])
-		}
 	}
 	bt.returnToPool()
 }
 
-const (
-	// maxTasks limits the operations of a batch that run concurrently.
-	maxTasks = 256
-	// If Batch.Room limits the response size, a batch starts with minTasksWithRoom operations,
-	// because the sizes of their records are unknown. See nextRunLength.
-	minTasksWithRoom, maxTasksWithRoom = 16, 128
-	runBytes                           = 4 << 20
-)
-
-// nextRunLength returns how many operations of a batch with a limited Room to run after tasks. If
-// these needed other nodes, a longer run saves round trips. It then aims at runBytes of records.
-func nextRunLength(tasks []*task) int {
-	bytes, usedPeers := 1, false
-	for _, t := range tasks {
-		usedPeers = usedPeers || t.fetched || len(t.acked) > 0
-		if t.localReq != nil && t.local != localPending {
-			bytes += len(t.localReq.Buf)
-		}
-		for _, req := range t.fetchResponses {
-			bytes += len(req.Found.Record.Item.Value) + len(req.Found.Record.CausalMeta)
-		}
-	}
-	if !usedPeers {
-		return minTasksWithRoom
-	}
-	return min(max(runBytes*len(tasks)/bytes, minTasksWithRoom), maxTasksWithRoom)
-}
+// maxTasks limits the operations of a batch that run concurrently.
+const maxTasks = 256
 
 func (bt *batch) returnToPool() {
 	bt.abandonRequests()

@@ -89,9 +89,6 @@ func (r *Local) PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (Version
 	if err != nil || version.IsZero() {
 		return Version{}, dst
 	}
-	if r.OnValue != nil {
-		r.OnValue(f.ValueLen)
-	}
 	return version, buf
 }
 

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"sync"
 	"time"
 )
@@ -29,7 +28,6 @@ func LongReadTimeout(keys int) time.Duration {
 // backgroundReads tracks the goroutines that serve slow requests. The zero value is ready to use.
 type backgroundReads struct {
 	running sync.WaitGroup
-	limit   int
 
 	mu      sync.Mutex
 	count   int
@@ -40,7 +38,7 @@ type backgroundReads struct {
 func (b *backgroundReads) tryStart() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.stopped || b.count >= cmp.Or(b.limit, maxBackgroundReads) {
+	if b.stopped || b.count >= maxBackgroundReads {
 		return false
 	}
 	b.count++
@@ -64,7 +62,3 @@ func (r *Local) StopBackgroundReads() {
 	b.mu.Unlock()
 	b.running.Wait()
 }
-
-// LimitBackgroundReads lowers the number of these goroutines, each of which may hold a value. Call it
-// before the first request.
-func (r *Local) LimitBackgroundReads(n int) { r.backgroundReads.limit = min(n, maxBackgroundReads) }

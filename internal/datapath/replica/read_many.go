@@ -70,7 +70,7 @@ func (out *outboundReads) CallDone(*peer.Call) {
 	}
 	clear(out.calls)
 	out.Err = nil
-	if cap(out.Body)+cap(out.Reply) > maxPooledBuffer {
+	if cap(out.Body)+cap(out.Reply) > maxPooledBuffer/8 { // Each multi-get in flight adds to the pool
 		out.Call = peer.Call{}
 	}
 	outboundReadsPool.Put(out)

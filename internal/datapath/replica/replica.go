@@ -23,9 +23,6 @@ type Local struct {
 	Lineage func(hash uint64) register.Lineage
 	// Observer is optional. It must be set before the first call.
 	Observer Observer
-	// OnValue, if set, receives the size of each value that Read returns. It must be set before the
-	// first call.
-	OnValue func(bytes int)
 
 	// These parts follow the replica's writes.
 	Trees   *Trees
@@ -122,9 +119,6 @@ func (r *Local) Read(c *Call) bool {
 	}
 	if c.Causal == nil && f.CausalMetaLen > 0 {
 		*f, buf = hideLeftover(f), buf[:start]
-	}
-	if r.OnValue != nil {
-		r.OnValue(len(buf) - start)
 	}
 	if c.MaxValueLen > 0 && f.ValueLen > c.MaxValueLen {
 		f.Record.Item.Value, buf = nil, c.Buf

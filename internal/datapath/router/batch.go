@@ -11,22 +11,12 @@ import (
 	"unkai/internal/datapath/replica"
 )
 
-// routeBatch completes or defers at least one pending operation of b in a cluster of several nodes.
-func (r *Router) routeBatch(top *topology.View, b *unkai.Batch) {
-	if len(b.Held) > 0 {
-		r.resumeBatch(top, b)
-		return
-	}
-	first, values := len(b.Results), b.Values
-	r.routeOps(top, b, r.assignQuotas(top, b))
-	holdFromFirstDeferred(b, first)
-	if len(b.Results) == first { // The batch waits at the gate again, where no budget covers a grown buffer
-		b.Values = values
-	}
-}
-
 // routeOps runs at least one pending operation of b, and none from index last on.
 func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
+	if r.isSingleNode(top) {
+		r.cfg.Local.Do(b)
+		return
+	}
 	first := len(b.Results)
 	ops := b.Ops[first:last]
 	// Operations on a key must take effect in order, so a batch with a write sends its reads to the
@@ -43,7 +33,7 @@ func (r *Router) routeOps(top *topology.View, b *unkai.Batch, last int) {
 	if r.isAllLocal(top, ops, readOnly, direct) {
 		all := b.Ops
 		b.Ops = all[:last]
-		doWithinQuotas(r.cfg.Local, b)
+		r.cfg.Local.Do(b)
 		b.Ops = all
 		if !slices.ContainsFunc(b.Results[first:], shouldReroute) {
 			return

@@ -21,7 +21,9 @@ type Dispatcher struct {
 	// OnNamespaceOps, if not nil, receives completed client operations while the cluster has namespaces.
 	OnNamespaceOps func(top *topology.View, ops []unkai.Op)
 
-	Latencies interface {
+	// StoredSize returns the size of a key's local record, or 0.
+	StoredSize func(key []byte) int
+	Latencies  interface {
 		Start(mayWrite bool) latency.BatchTimer
 		End(latency.BatchTimer) time.Duration
 	}
@@ -45,8 +47,14 @@ const (
 func (d *Dispatcher) Do(b *unkai.Batch) {
 	if isBackground(b) {
 		d.Dispatch(b)
-		return
+	} else if sizes := d.findOversized(b.Ops[len(b.Results):]); sizes != nil {
+		d.doExcept(b, sizes)
+	} else {
+		d.doAndRecord(b)
 	}
+}
+
+func (d *Dispatcher) doAndRecord(b *unkai.Batch) {
 	first := len(b.Results)
 	mayWrite := false
 	for i := first; i < len(b.Ops) && !mayWrite; i++ {
@@ -77,8 +85,8 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 		d.Strong.Do(b)
 		return
 	}
-	first, deadline := len(b.Results), time.Time{}
-	for len(b.Results) < len(b.Ops) && (len(b.Results) == first || b.Room == 0 || len(b.Values) < b.Room) {
+	var deadline time.Time
+	for len(b.Results) < len(b.Ops) {
 		start := len(b.Results)
 		ns := top.Locate(&b.Ops[start]).Namespace
 		if ns != nil && ns.Change != nil && !command.IsReadOnly(&b.Ops[start]) {
@@ -102,7 +110,7 @@ func (d *Dispatcher) Dispatch(b *unkai.Batch) {
 			}
 			end++
 		}
-		part := unkai.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values, Room: b.Room}
+		part := unkai.Batch{Ops: b.Ops[:end], Results: b.Results, Values: b.Values}
 		if mode == topology.Strong {
 			d.Strong.Do(&part)
 		} else {

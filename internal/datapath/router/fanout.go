@@ -38,10 +38,6 @@ type fanout struct {
 	known         []knownValue
 	notBefore     time.Time // Retries wait until an unresponsive node can no longer start its writes
 
-	isSingle    bool  // It has one operation, so no value waits for another
-	heldBytes   int64 // Reserved at the gate; see storeResult
-	lacksMemory bool  // A reservation has failed
-
 	extended   bool          // See extendForFailover
 	firstWrite uint64        // Write ID of the batch's first operation; 0 until assigned
 	retries    map[int]uint8 // Per operation: attempts that ended in doubt
@@ -95,7 +91,6 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	}
 	// Allow twice the coordinator's extra time, because the values must reach it first.
 	f.router, f.batch, f.readOnly, f.start = router, b, readOnly, start
-	f.isSingle = last-first == 1
 	extra := replica.ExtraTimeout(valueBytes) + coordinator.LongBatchTimeout(last-first)
 	f.deadline = f.start.Add(router.cfg.Timeout + 2*extra + router.distanceAllowance(&b.Ops[first]))
 	if cap(f.completed) < last-first {
@@ -113,7 +108,6 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	for round := 0; len(pendingOps) > 0; round++ {
 		pendingOps = f.runRound(pendingOps, round)
 	}
-	router.cfg.Gate.ReleaseValues(f.heldBytes)
 	if elapsed := time.Since(f.start); elapsed >= router.cfg.SlowLog.Threshold() {
 		f.logSlowBatch(first, last, elapsed)
 	}
@@ -336,9 +330,6 @@ func (f *fanout) runRound(pendingOps []int, round int) (remaining []int) {
 		}
 		f.lastCompleted = gr
 		more, retry := gr.readResponse()
-		if f.lacksMemory {
-			gr.Reply = nil // It contains the dropped values
-		}
 		remaining = append(remaining, retry...)
 		if more {
 			gr.sendRequest()
@@ -363,7 +354,7 @@ func (gr *group) runLocally() (remaining []int) {
 		op.Attempt = f.attemptID(top, i)
 	}
 	for len(b.Results) < len(b.Ops) {
-		doWithinQuotas(f.router.cfg.Local, b)
+		f.router.cfg.Local.Do(b)
 	}
 	for k, i := range gr.ops {
 		if f.handleResult(i, gr.to, b.Results[k]) {
@@ -431,6 +422,7 @@ func (gr *group) readResponse() (more bool, retry []int) {
 		r.Fail()
 	}
 	done, remoteTime := 0, timestamp(0)
+	hasDeferred := false
 	for r.Len() > 0 && done < len(gr.ops) {
 		i := gr.ops[done]
 		var res unkai.Result
@@ -442,6 +434,7 @@ func (gr *group) readResponse() (more bool, retry []int) {
 			break
 		}
 		remoteTime = cmp.Or(ts, remoteTime)
+		hasDeferred = hasDeferred || mustRepeat(res)
 		if f.handleResult(i, gr.to, res) {
 			retry = append(retry, i)
 		}
@@ -455,7 +448,15 @@ func (gr *group) readResponse() (more bool, retry []int) {
 		gr.Err = wire.ErrMalformed
 		return false, append(retry, f.handleCallFailure(gr)...)
 	}
-	return len(gr.ops) > 0, retry
+	if !hasDeferred {
+		return len(gr.ops) > 0, retry
+	}
+	for _, i := range gr.ops { // They must not overtake the deferred operation
+		if f.handleResult(i, gr.to, coordinator.DeferredResult(0)) {
+			retry = append(retry, i)
+		}
+	}
+	return false, retry
 }
 
 // handleCallFailure handles a group whose RPC failed. It returns the operations to retry: those

@@ -117,8 +117,7 @@ func (f *fanout) hedgeSilentGroups() (answered int) {
 			continue
 		}
 		for j, i := range gr.ops {
-			f.batch.Results[i] = results[j]
-			keepValues(f.batch, i)
+			f.storeResult(i, results[j])
 		}
 		if !isBackground(f.batch) {
 			f.router.retried.Add(int64(len(gr.ops)))

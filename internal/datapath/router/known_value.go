@@ -17,6 +17,7 @@ import (
 
 // ValueSource is this node's replica; see replica.Local.PeekValue.
 type ValueSource interface {
+	PeekSize(b unkai.Bucket, hash uint64, key []byte) int
 	PeekValue(b unkai.Bucket, hash uint64, key, dst []byte) (replica.Version, []byte)
 }
 
@@ -45,8 +46,10 @@ func (f *fanout) readKnownValue(top *topology.View, i int) replica.Version {
 		return v.version
 	}
 	place := top.Locate(op)
-	hasSpace := len(f.known) < maxValuesWithoutQuota && len(b.Values) < maxReply // The values may be outdated
-	if !hasSpace || place.IsEventual || !slices.Contains(place.Route.Members, cfg.Self) || f.classifyNode(cfg.Self) != nodeHealthy {
+	if place.IsEventual || !slices.Contains(place.Route.Members, cfg.Self) || f.classifyNode(cfg.Self) != nodeHealthy {
+		return replica.Version{}
+	}
+	if op.Quota > 0 && cfg.Replica.PeekSize(place.Bucket, op.Placement.Hash, op.Key) > op.Quota {
 		return replica.Version{}
 	}
 	start := len(b.Values)

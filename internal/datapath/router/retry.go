@@ -1,6 +1,7 @@
 package router
 
 import (
+	"bytes"
 	"errors"
 
 	"unkai"
@@ -55,6 +56,11 @@ func (f *fanout) handleResult(i int, node unkai.NodeID, res unkai.Result) bool {
 			f.inDoubt = map[int]unkai.Result{}
 		}
 		f.inDoubt[i] = res
+		for j := range f.batch.Ops[:i+1] { // A deferral would leave the retry in doubt
+			if bytes.Equal(f.batch.Ops[j].Key, op.Key) {
+				f.batch.Ops[j].Quota = 0
+			}
+		}
 	case wasInDoubt && (res.Status == unkai.Failed || res.Status == unkai.InDoubt):
 		// A failed retry leaves the first attempt in doubt.
 		res = original

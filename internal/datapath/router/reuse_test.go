@@ -47,7 +47,11 @@ func TestResultsSurviveBufferReuse(t *testing.T) {
 
 // startServer returns the handler of a node whose operations run on c.
 func startServer(t testing.TB, c router.Coordinator) func(*peer.Request) {
-	s := router.NewServer(admission.New(admission.Config{}), c)
+	storedSize := func([]byte) int { return 0 }
+	if d, ok := c.(*router.Dispatcher); ok {
+		storedSize = d.StoredSize
+	}
+	s := router.NewServer(admission.New(admission.Config{}), c, storedSize)
 	t.Cleanup(s.Close)
 	return s.Serve
 }

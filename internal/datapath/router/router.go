@@ -3,11 +3,13 @@ package router
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/topology"
@@ -29,6 +31,7 @@ type Router struct {
 	retried     atomic.Int64
 	stopped     atomic.Bool
 	fanouts     sync.Pool              // *fanout
+	clients     sync.Pool              // *admission.Client, for batches without a sender
 	clocks      sync.Map               // unkai.NodeID → *remoteClock
 	lastWriteID atomic.Uint64          // See fanout.attemptID
 	nearestZone atomic.Pointer[string] // Gateways only; nil until a node has been measured
@@ -74,6 +77,7 @@ func New(cfg Config) *Router {
 		cfg.Gate = admission.New(admission.Config{Timeout: cfg.Timeout})
 	}
 	r := &Router{cfg: cfg}
+	r.clients.New = func() any { return &admission.Client{Memory: cfg.Gate.Memory.NewHolder(account.Shared, nil)} }
 	r.classify = r.classifyNode
 	r.lastWriteID.Store(cfg.Rand())
 	return r
@@ -100,57 +104,78 @@ func (r *Router) Do(b *unkai.Batch) {
 		b.Reject(errStopped)
 		return
 	}
-	// Only a batch with a Room limit returns while it holds results, to let its caller free the values.
-	for first := len(b.Results); first < len(b.Ops) && (len(b.Results) == first || len(b.Held) > 0 && b.Room == 0); {
-		if isBackground(b) { // The running writes may be waiting for these evictions, so they bypass the gate.
-			r.runBatch(b)
-			continue
-		}
-		r.admitBatch(b)
-		r.failures.recordResults(b.Results[first:])
+	first := len(b.Results)
+	if first == len(b.Ops) {
+		return
 	}
+	if isBackground(b) { // The running writes may be waiting for these evictions, so they bypass the gate.
+		resetOps(b)
+		r.routeOps(r.cfg.Topology(), b, len(b.Ops))
+		return
+	}
+	if sender, ok := b.Sender.(admission.Sender); ok {
+		r.admitBatch(sender.Admission(), b)
+	} else {
+		c := r.clients.Get().(*admission.Client)
+		r.admitBatch(c, b)
+		c.Reset()
+		r.clients.Put(c)
+	}
+	r.failures.recordResults(b.Results[first:])
 }
 
-// maxRequeues limits how often operations that another node has rejected wait in this process again.
+// maxRequeues limits how often an operation that another node has rejected waits in this process again.
 const maxRequeues = 2
 
-// admitBatch runs a slice of b when the gate admits it. Another node lets a burst wait only briefly, so
-// a slice that it rejects completely waits here instead.
-func (r *Router) admitBatch(b *unkai.Batch) {
-	first := len(b.Results)
-	for requeues := 0; ; requeues++ {
-		r.cfg.Gate.Clients.Run(b, 0, r.runBatch)
-		if requeues == maxRequeues || len(b.Held) > 0 || !areRejectedRemotely(b.Results[first:]) {
+// admitBatch runs slices of b as the gate admits them, until the first pending operation has a result.
+func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
+	gate, first, values := r.cfg.Gate, len(b.Results), b.Values
+	for requeues := 0; len(b.Results) == first; {
+		if len(b.Held) > 0 && !isDeferred(b.Held[0]) {
+			if requeues++; requeues > maxRequeues {
+				b.Reject(b.Held[0].Err)
+				return
+			}
+		}
+		n, bytes := planRepetition(b.Held, r.window(r.cfg.Topology(), b))
+		if !gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout())) {
+			gate.Clients.Reject(b, admission.ErrNoMemory)
 			return
 		}
-		b.Results = b.Results[:first]
-	}
-}
-
-func areRejectedRemotely(results []unkai.Result) bool {
-	for i := range results {
-		if res := &results[i]; res.Status != unkai.Failed || res.Err == nil || !isOverload(res.Err) || res.Err == admission.ErrOverloaded { //nolint:errorlint // Only a local rejection is identical
-			return false
+		var repeated []int
+		gate.Clients.Run(c, b, 0, func(b *unkai.Batch) {
+			resetOps(b)
+			if top := r.cfg.Topology(); n > 0 {
+				repeated = r.repeatOps(top, c, b, min(n, len(b.Ops)-first), bytes)
+			} else {
+				r.runWithinQuotas(top, c, b)
+				holdResults(b, first)
+			}
+		})
+		if repeated != nil {
+			releaseResults(b, func(i int) bool { return slices.Contains(repeated, i) })
 		}
+		if len(b.Results) == first { // A waiting batch must not keep a grown buffer
+			b.Values = values
+		}
+		c.HoldValues(len(b.Values) - len(values) + b.HeldBytes())
 	}
-	return len(results) > 0
 }
 
 func isBackground(b *unkai.Batch) bool { return len(b.Ops) > 0 && b.Ops[0].Background }
 
-// runBatch completes or defers at least one pending operation of a batch that Do has admitted.
-func (r *Router) runBatch(b *unkai.Batch) {
+// resetOps clears the router's state in the pending operations.
+func resetOps(b *unkai.Batch) {
 	for i := len(b.Results); i < len(b.Ops); i++ {
-		b.Ops[i].Placement.Epoch = 0 // The caller may have changed the key
-		b.Ops[i].NoRedirect = false
+		op := &b.Ops[i]
+		op.Placement.Epoch = 0 // The caller may have changed the key
+		op.NoRedirect = false
+		op.Quota = 0
 	}
-	top := r.cfg.Topology()
-	if len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self && len(b.Held) == 0 {
-		clearQuotas(b.Ops[len(b.Results):]) // The cluster may have shrunk since the previous call
-		r.cfg.Local.Do(b)
-	} else {
-		r.routeBatch(top, b)
-	}
+}
+
+func (r *Router) isSingleNode(top *topology.View) bool {
+	return len(top.Nodes) == 1 && top.Nodes[0].ID == r.cfg.Self
 }
 
 // Distance returns the round trip to the farthest replica of a key, without queueing.

@@ -2,11 +2,13 @@ package router
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/datapath/admission"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/peer"
@@ -15,13 +17,14 @@ import (
 // Server runs operations that other routers forward to this node. It implements peer.Handler.
 // Create one with NewServer.
 type Server struct {
-	gate    *admission.Gate
-	local   Coordinator
-	clock   localClock
-	queue   chan *peer.Request
-	workers atomic.Int64
-	stop    chan struct{}
-	running sync.WaitGroup
+	gate       *admission.Gate
+	local      Coordinator
+	storedSize func(key []byte) int
+	clock      localClock
+	queue      chan *peer.Request
+	workers    atomic.Int64
+	stop       chan struct{}
+	running    sync.WaitGroup
 
 	mu       sync.Mutex // Guards the fields below, and running.Go
 	draining bool       // No new worker starts
@@ -35,18 +38,21 @@ const (
 	workerIdleTimeout = 10 * time.Second
 	// maxIdleBuffer limits the bytes that an idle worker retains.
 	maxIdleBuffer = 32 << 10
-	// maxWaitingValues limits the bytes that a batch retains between slices. A lower limit costs round trips.
-	maxWaitingValues = 256 << 10
-	// maxReply limits the bytes of values in one response. The last value may exceed it.
-	maxReply = 1 << 20
 	// congestionPollInterval is how often a worker checks whether its sender reads again. The transport
 	// closes a connection that stays blocked.
 	congestionPollInterval = 10 * time.Millisecond
 )
 
-// NewServer returns a Server that runs operations on local.
-func NewServer(gate *admission.Gate, local Coordinator) *Server {
-	return &Server{gate: gate, local: local, clock: newLocalClock(), queue: make(chan *peer.Request), stop: make(chan struct{})}
+// NewServer returns a Server that runs operations on local. See Dispatcher.StoredSize.
+func NewServer(gate *admission.Gate, local Coordinator, storedSize func(key []byte) int) *Server {
+	return &Server{
+		gate:       gate,
+		local:      local,
+		storedSize: storedSize,
+		clock:      newLocalClock(),
+		queue:      make(chan *peer.Request),
+		stop:       make(chan struct{}),
+	}
 }
 
 // Serve implements peer.Handler.
@@ -111,11 +117,13 @@ func (s *Server) runWorker(req *peer.Request) {
 	defer s.workers.Add(-1)
 	var b unkai.Batch
 	var reply []byte
+	c := &admission.Client{Memory: s.gate.Memory.NewHolder(account.Forwarded, nil)}
 	idle := time.NewTimer(workerIdleTimeout)
 	defer idle.Stop()
 	for {
 		hasLargeValue := len(req.Body) > maxIdleBuffer // The operations refer to it
-		reply = s.handleRequest(req, &b, reply[:0])
+		reply = s.handleRequest(c, req, &b, reply[:0])
+		c.Reset()                                                            // The peer's queue now counts the reply
 		if max(cap(reply), cap(b.Values)) > maxIdleBuffer || hasLargeValue { // A reply omits deferred values
 			reply, b = nil, unkai.Batch{}
 		}
@@ -130,9 +138,8 @@ func (s *Server) runWorker(req *peer.Request) {
 	}
 }
 
-func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) []byte {
+func (s *Server) handleRequest(c *admission.Client, req *peer.Request, b *unkai.Batch, reply []byte) []byte {
 	b.Reset()
-	b.Room = maxReply
 	if err := readOps(req.Body, b, s.clock); err != nil {
 		req.RejectError(err)
 		return reply
@@ -140,44 +147,75 @@ func (s *Server) handleRequest(req *peer.Request, b *unkai.Batch, reply []byte) 
 	if hasExpiredOp(b) {
 		b.Reject(coordinator.ErrRequestExpired)
 	} else {
-		s.runSlices(req, b)
+		s.runSlices(c, req, b)
 	}
-	if reply = s.appendResults(reply, b); len(reply) > peer.MaxBodyLen {
-		shrinkResults(b)
-		reply = s.appendResults(reply[:0], b)
-	}
+	reply = s.appendResults(reply, b)
 	req.Respond(reply)
 	return reply
 }
 
-// runSlices runs b as the gate admits it. It stops after a slice with large values, because no budget
-// covers them while b waits. The sender repeats the remaining operations.
-func (s *Server) runSlices(req *peer.Request, b *unkai.Batch) {
+// runSlices runs b as the gate admits it, up to the first slice with a deferred operation. The sender
+// repeats the remaining operations.
+func (s *Server) runSlices(c *admission.Client, req *peer.Request, b *unkai.Batch) {
 	if isBackground(b) {
-		doWithinQuotas(s.local, b)
+		s.local.Do(b)
 		return
 	}
 	b.Sender = (*sender)(req)
-	isComplete := true
-	run := func(b *unkai.Batch) {
-		if !req.IsCongested() { // Otherwise responses would pile up for a sender that reads them slowly
-			doWithinQuotas(s.local, b)
-			isComplete = len(b.Results) == len(b.Ops)
-		}
-	}
 	start := coordinator.Uptime()
-	for age := time.Duration(0); ; age = coordinator.Uptime() - start {
-		if s.gate.Forwarded.Run(b, age, run); !isComplete || len(b.Results) == len(b.Ops) || len(b.Values) > maxWaitingValues {
-			return
-		}
-		for req.IsCongested() {
-			if coordinator.Uptime()-start > s.gate.Timeout() {
-				b.Reject(admission.ErrOverloaded)
-				return
+	n, ok := s.awaitMemory(c, req, b.Ops, start+s.gate.MaxForwardedWait())
+	if !ok {
+		s.gate.Forwarded.Reject(b, admission.ErrOverloaded)
+		return
+	}
+	all := b.Ops
+	b.Ops = all[:n]
+	for len(b.Results) < n && !slices.ContainsFunc(b.Results, isDeferred) {
+		s.gate.Forwarded.Run(c, b, coordinator.Uptime()-start, s.local.Do)
+	}
+	b.Ops = all
+}
+
+// awaitMemory reserves memory for the first n operations, once their sender reads its responses. These
+// would otherwise pile up in its queue.
+func (s *Server) awaitMemory(c *admission.Client, req *peer.Request, ops []unkai.Op, deadline time.Duration) (n int, ok bool) {
+	for {
+		n, bytes := measureValues(ops, func([]byte) int { return s.gate.MaxValue() })
+		if n < len(ops) || !c.TryReserve(bytes) {
+			if n, bytes = measureValues(ops, s.storedSize); !s.gate.Reserve(c, bytes, deadline-coordinator.Uptime()) {
+				return 0, false
 			}
-			time.Sleep(congestionPollInterval)
+		}
+		if !req.IsCongested() {
+			return n, true
+		}
+		for c.HoldValues(0); req.IsCongested(); time.Sleep(congestionPollInterval) {
+			if coordinator.Uptime() > deadline {
+				return 0, false
+			}
 		}
 	}
+}
+
+// measureValues returns how many operations one response covers, and the size of the values that they load.
+func measureValues(ops []unkai.Op, sizeOf func(key []byte) int) (n, bytes int) {
+	budget := int(coordinator.SumQuotas(ops))
+	for ; n < len(ops); n++ {
+		op := &ops[n]
+		if !loadsValue(op) {
+			continue
+		}
+		size := sizeOf(op.Key)
+		if op.Quota > 0 {
+			size = min(size, budget)
+			budget -= size
+		}
+		if bytes > 0 && size > 0 && bytes+size > 2*window { // The known sizes and an allowance
+			break
+		}
+		bytes += size
+	}
+	return n, bytes
 }
 
 // sender is the unkai.BatchSender of a forwarded batch.

@@ -124,7 +124,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 		op.Attempt = r.U64()
 	}
 	if flags&flagQuota != 0 {
-		op.Quota = int(min(r.Uvarint(), maxReadBudget))
+		op.Quota = int(min(r.Uvarint(), maxQuota))
 	}
 	op.Compare, op.Vivify, op.Retouch = flags&flagCompare != 0, flags&flagVivify != 0, flags&flagRetouch != 0
 	op.RecacheLast, op.Invalidate, op.DropValue = flags&flagRecacheLast != 0, flags&flagInvalidate != 0, flags&flagDropValue != 0
@@ -135,7 +135,7 @@ func readOp(r *wire.Reader, op *unkai.Op, c localClock) {
 	op.NoRedirect = flags&flagNoRedirect != 0
 	op.Background = flags&flagBackground != 0
 	if op.Kind > command.Run || len(op.Key) == 0 || len(op.Key) > unkai.MaxKeyLen || len(op.Value) > unkai.MaxValueLen || len(op.Beside) > unkai.MaxBeside ||
-		op.Quota > 0 && !command.IsReadOnly(op) {
+		op.Quota > 0 && !command.IsReadOnly(op) && !loadsValue(op) {
 		r.Fail()
 	}
 }
@@ -177,7 +177,7 @@ const (
 	flagExpired
 	flagTimestamp // The responder's timestamp follows
 	flagSlowLogged
-	flagDeferred   // Only for an operation with flagQuota
+	flagDeferred   // Only in response to a message with flagQuota
 	flagKnownValue // Only for an operation with flagKnownVersion
 	flagOverloaded // Releases before 0.6.0 ignore it
 )

@@ -61,12 +61,12 @@ func TestOpRoundTrip(t *testing.T) {
 	}
 }
 
-func TestOnlyPlainReadsHaveAQuota(t *testing.T) {
+func TestOnlyOperationsThatLoadAValueHaveAQuota(t *testing.T) {
 	for _, op := range []unkai.Op{{}, {Retouch: true}, {Kind: unkai.Set}} {
 		op.Key, op.Quota = []byte("k"), 300
 		var b unkai.Batch
 		err := readOps(appendOp([]byte{wireVersion}, &op, false, 0), &b, localClock{})
-		if valid := op.Kind == unkai.Get && !op.Retouch; valid != (err == nil) || valid && b.Ops[0].Quota != op.Quota {
+		if valid := op.Kind == unkai.Get; valid != (err == nil) || valid && b.Ops[0].Quota != op.Quota {
 			t.Errorf("%+v: got %+v, %v", op, b.Ops, err)
 		}
 	}

@@ -62,6 +62,8 @@ type Monitor struct {
 	lateAfter  atomic.Int64 // The latency from which a sampled request is late
 	view       atomic.Pointer[view]
 
+	diskLatency atomic.Int64 // In milliseconds
+	lacksCPU    atomic.Bool
 	disruptions atomic.Uint32
 
 	mu        sync.Mutex
@@ -87,6 +89,14 @@ func New(self unkai.NodeID, network peer.Network, log *slog.Logger) *Monitor {
 }
 
 func (m *Monitor) now() time.Duration { return time.Since(m.start) }
+
+// DiskLatency returns the usual time of a commit in the cluster.
+func (m *Monitor) DiskLatency() time.Duration {
+	return time.Duration(m.diskLatency.Load()) * time.Millisecond
+}
+
+// LacksCPU reports whether the goroutines of this process wait long for a CPU.
+func (m *Monitor) LacksCPU() bool { return m.lacksCPU.Load() }
 
 func (m *Monitor) wakeIfIdle() {
 	if m.isIdle.Load() {
@@ -165,6 +175,8 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	plan := m.detector.Step(*in)
 	findings, isAvoided := m.detector.Findings(), m.detector.IsAvoided()
 	absentees := m.detector.Absentees()
+	m.lacksCPU.Store(m.detector.LacksCPU())
+	m.diskLatency.Store(m.detector.EstimateDiskLatency())
 	m.mu.Unlock()
 
 	// A forwarded operation takes up to three round trips.

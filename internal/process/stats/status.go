@@ -59,6 +59,7 @@ func Clients(server *frontend.Server, maxConns int) *api.ClientsStatus {
 		NoMemory:       c.NoMemory,
 		Panics:         c.Panics,
 		BufferBytes:    c.BufferBytes,
+		Evicted:        c.Evictions,
 		RedisRefusals:  server.Refusals(),
 		Counts:         c.Commands,
 		Durations:      server.Durations(),

@@ -130,6 +130,7 @@ func (s *Server) serveKey(w http.ResponseWriter, r *http.Request, key string) er
 	s.setDeadlines(w, timeout, 2*timeout)
 	session := clients.NewSession()
 	defer session.Close()
+	session.AllowEviction(r.RemoteAddr, func() { s.setDeadlines(w, -time.Second, -time.Second) })
 	if r.Method == http.MethodPut {
 		if op.Kept && !clients.SupportsTerms() {
 			return httpError{errcode.UpgradeRequired, "not applied: " + termsHeader + " requires a finished cluster upgrade; see unkai upgrade"}

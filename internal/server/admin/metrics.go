@@ -64,7 +64,7 @@ var clientMetrics = []metric{
 	newCounter("connections_idle_closed", "Memcached and Redis connections closed by the idle timeout.", func(s *api.Status) int64 { return s.Clients.IdleClosed }),
 	newCounter("connections_failure_closed", "Memcached client connections closed to signal a failed operation, because the client would misread an error reply.", func(s *api.Status) int64 { return s.Clients.FailureCloses }),
 	newCounter("connections_panicked", "Memcached and Redis connections closed after a panic, which is a bug in Unkai.", func(s *api.Status) int64 { return s.Clients.Panics }),
-	newGauge("buffers_bytes", "Bytes of buffer memory in use for large client requests and replies.", func(s *api.Status) int64 { return s.Clients.BufferBytes }),
+	newGauge("buffers_bytes", "Bytes of buffer memory in use for large requests, values, replies and peer queues.", func(s *api.Status) int64 { return s.Clients.BufferBytes }),
 	newCounter("buffers_refused", "Client requests rejected because the buffer memory for large values was exhausted.", func(s *api.Status) int64 { return s.Clients.NoMemory }),
 	newCounter("received_bytes", "Bytes received from clients.", clientCount("bytes_read")),
 	newCounter("sent_bytes", "Bytes sent to clients.", clientCount("bytes_written")),
@@ -145,6 +145,7 @@ var (
 	infoDesc     = prometheus.NewDesc("unkai_info", "Always 1. The labels give the version, node ID, storage engine and sync policy.", []string{"version", "node", "store", "sync"}, nil)
 	commandsDesc = prometheus.NewDesc("unkai_commands_total", "Client operations, by command.", []string{"command"}, nil)
 	scannedDesc  = prometheus.NewDesc("unkai_scanned_records_total", "Records read by scans of this node's store, by purpose: rebuild, scrub, repair, migration, listing (also backups and queries), mode_change, sweep (after flush_all or a mode change) or index_cleanup.", []string{"purpose"}, nil)
+	evictedDesc  = prometheus.NewDesc("unkai_connections_evicted_total", "Client connections closed to protect other clients, by cause: stalled, closed or pipeline. The log names the client.", []string{"cause"}, nil)
 	refusalsDesc = prometheus.NewDesc("unkai_redis_refusals_total", "Redis requests that were refused although Redis would serve them, by command and reason. 'unkai status' shows the remedy.", []string{"command", "reason"}, nil)
 	resultsDesc  = prometheus.NewDesc("unkai_results_total", "Client operations on a key, by command and result.", []string{"command", "result"}, nil)
 )
@@ -186,6 +187,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- commandsDesc
 	ch <- resultsDesc
 	ch <- refusalsDesc
+	ch <- evictedDesc
 	ch <- scannedDesc
 	ch <- slowNodeDesc
 	ch <- requestDurationDesc
@@ -231,6 +233,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		for _, m := range linkMetrics {
 			ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s.Links[i]), s.Links[i].Node)
 		}
+	}
+	for cause, count := range s.Clients.Evicted {
+		send(evictedDesc, prometheus.CounterValue, count, cause)
 	}
 	for _, r := range s.Clients.RedisRefusals {
 		send(refusalsDesc, prometheus.CounterValue, r.Count, r.Command, r.Reason)

@@ -1,30 +1,28 @@
 package frontend
 
-import "unkai"
+import (
+	"net"
+	"time"
 
-// updateBudget adjusts the connection's charge to the memory that it uses beyond its small buffers.
-// If the budget cannot cover an increase, it returns false and leaves the charge unchanged.
-func (c *Conn) updateBudget() bool {
-	used := 0
+	"unkai"
+)
+
+// updateCharge charges the account with the connection's buffers, apart from the small ones.
+func (c *Conn) updateCharge() {
+	buffers, values := 0, 0
 	if c.Workspace != nil {
-		used = ChargedBytes(cap(c.Out)) + ChargedBytes(cap(c.Batch.Values)+c.Batch.HeldBytes())
+		buffers = ChargedBytes(cap(c.Out))
+		values = cap(c.Batch.Values) + c.Batch.HeldBytes()
 	}
 	if c.small == nil {
-		used += len(c.buf)
+		buffers += len(c.buf)
 	}
-	switch growth := used - c.charged; {
-	case growth > 0:
-		if !c.s.budget.tryAcquire(growth) {
-			return false
-		}
-	case growth < 0:
-		c.s.budget.release(-growth)
-	}
-	c.charged = used
-	return true
+	c.client.Memory.Add(buffers - c.charged)
+	c.charged = buffers
+	c.client.HoldValues(values)
 }
 
-// ChargedBytes returns how many bytes of an n-byte buffer count against the budget.
+// ChargedBytes returns how many bytes of an n-byte buffer count against the account.
 func ChargedBytes(n int) int { return max(n-SmallBuffer, 0) }
 
 // ensureReadSpace moves the incomplete request to the front of the read buffer, and grows the
@@ -32,16 +30,30 @@ func ChargedBytes(n int) int { return max(n-SmallBuffer, 0) }
 func (c *Conn) ensureReadSpace() {
 	c.compactInput()
 	if c.w < len(c.buf) {
+		if c.small == nil && c.w < SmallBuffer && c.s.cfg.Memory.IsScarce() { // Each request takes its turn
+			rest := c.buf[:c.w]
+			c.takeSmallBuffer()
+			copy(c.buf, rest)
+			c.updateCharge()
+		}
 		return
 	}
 	// Double the buffer as data arrives. Allocating the declared length up front would let a client
 	// reserve memory without sending anything.
 	size := 2 * len(c.buf)
-	// With scarce memory, wait once for the whole request, so that partial requests cannot fill the budget.
-	if c.Need > 0 && (c.Need < size || c.s.cfg.MaxBufferWait > 0 && c.s.budget.isScarce()) {
+	// With scarce memory, wait once for the whole request, so that partial requests cannot fill the account.
+	if c.Need > 0 && (c.Need < size || c.s.cfg.Memory.IsScarce()) {
 		size = max(c.Need, len(c.buf)+SmallBuffer)
 	}
-	if c.awaitMemory(size) {
+	if !c.freeReplyBuffers() || c.ahead.rejecter != nil {
+		return
+	}
+	start := time.Now()
+	ok := c.Reserve(size)
+	if !c.partialSince.IsZero() { // The wait does not count against the client's read deadline
+		c.partialSince = c.partialSince.Add(time.Since(start))
+	}
+	if ok {
 		c.growBuffer(size)
 	} else {
 		c.rejectForMemory()
@@ -49,22 +61,16 @@ func (c *Conn) ensureReadSpace() {
 	}
 }
 
-// awaitMemory acquires n bytes of the budget. It sends the finished replies first if it may have to wait.
-func (c *Conn) awaitMemory(n int) bool {
-	if c.s.budget.isScarce() && !c.freeReplyBuffer() {
-		return false
+// freeReplyBuffers sends the replies and frees their large buffers if memory is scarce. Connections that
+// kept them while they wait could hold the whole account. It returns false if the write fails.
+func (c *Conn) freeReplyBuffers() bool {
+	if max(cap(c.Out), cap(c.Batch.Values)) <= SmallBuffer || !c.s.cfg.Memory.IsScarce() {
+		return true
 	}
-	return c.s.budget.acquire(c.s.ctx, n)
-}
-
-// freeReplyBuffer is like Flush, but also frees a large buffer. Connections that kept theirs while they
-// wait could hold the whole budget.
-func (c *Conn) freeReplyBuffer() bool {
 	ok := c.Flush()
-	if cap(c.Out) > SmallBuffer {
-		c.Out = nil
-		c.updateBudget()
-	}
+	c.Batch.Values = nil
+	c.Out = nil
+	c.updateCharge()
 	return ok
 }
 
@@ -86,13 +92,12 @@ func (c *Conn) growBuffer(size int) {
 		c.small = nil
 	}
 	c.buf = larger
-	c.updateBudget() // Release the charge for the old buffer
+	c.updateCharge() // Release the charge for the old buffer
 }
 
-// rejectForMemory discards a request that does not fit in the budget. It closes the connection if
+// rejectForMemory discards a request that does not fit in the account. It closes the connection if
 // the client would not notice an error reply.
 func (c *Conn) rejectForMemory() {
-	c.s.total.noMemory.Add(1)
 	if c.Need > 0 {
 		c.Counts[StoreNoMemory]++
 	}
@@ -101,34 +106,21 @@ func (c *Conn) rejectForMemory() {
 	}
 }
 
-// Reserve charges n bytes that the caller holds to the buffer budget, if it has space.
-func (s *Server) Reserve(n int) bool {
-	ok := s.budget.tryAcquire(n)
+// Reserve waits for n bytes that the protocol will hold for this connection.
+func (c *Conn) Reserve(n int) bool {
+	if int(c.client.Memory.Held())+n <= SmallBuffer {
+		c.client.Memory.Add(n)
+		return true
+	}
+	ok := c.client.Memory.Acquire(n, c.s.cfg.MaxBufferWait)
 	if !ok {
-		s.total.noMemory.Add(1)
+		c.s.total.noMemory.Add(1)
 	}
 	return ok
 }
 
-// BeginMergedReply waits until a reply that collects many values may start. Such replies reserve memory
-// as they grow, so too many at once would all run out. Pass the result to EndMergedReply.
-func (c *Conn) BeginMergedReply(expectedBytes int) (share int) {
-	c.isMerging = true
-	share = min(expectedBytes, int(c.s.mergedReplies.size/2))
-	if !c.s.mergedReplies.acquire(c.s.ctx, share) {
-		return 0 // The reply may still fit
-	}
-	return share
-}
-
-// EndMergedReply lets the next such reply start.
-func (c *Conn) EndMergedReply(share int) {
-	c.isMerging = false
-	c.s.mergedReplies.release(share)
-}
-
-// Release returns reserved bytes to the buffer budget.
-func (s *Server) Release(n int) { s.budget.release(n) }
+// Release returns reserved bytes. Any goroutine may call it.
+func (c *Conn) Release(n int) { c.client.Memory.Add(-n) }
 
 // Workspace holds the buffers that a connection needs while it processes requests. Workspaces are
 // pooled, so idle connections use little memory and active ones get cache-warm buffers.
@@ -136,8 +128,9 @@ type Workspace struct {
 	Batch       unkai.Batch
 	Out         []byte // Pending replies
 	largeValues []largeValue
-	writeBufs   [][]byte // out interleaved with largeValues, during a write
-	stripe      uint32   // Index into Server.durations
+	writeBufs   [][]byte    // out interleaved with largeValues, during a write
+	writing     net.Buffers // The unsent part of writeBufs; a local variable would escape
+	stripe      uint32      // Index into Server.durations
 }
 
 // NewWorkspace returns an empty workspace.
@@ -148,10 +141,14 @@ func (s *Server) NewWorkspace() Workspace {
 // readSpace returns the part of the buffer that the next read may fill.
 func (c *Conn) readSpace() []byte {
 	if c.buf == nil {
-		c.small = c.s.buffers.Get().(*[]byte)
-		c.buf = *c.small
+		c.takeSmallBuffer()
 	}
 	return c.buf[c.w:]
+}
+
+func (c *Conn) takeSmallBuffer() {
+	c.small = c.s.buffers.Get().(*[]byte)
+	c.buf = *c.small
 }
 
 // releaseReadBuffer frees an empty small buffer while the connection waits for input.
@@ -180,7 +177,7 @@ func (c *Conn) releaseBuffers() {
 	if cap(ws.Out) > 2*flushThreshold {
 		ws.Out = nil
 	}
-	if cap(ws.Batch.Values) > 2*maxBatchValueBytes {
+	if size := cap(ws.Batch.Values); size > maxPooledValues || size > SmallBuffer && c.s.cfg.Memory.IsScarce() {
 		ws.Batch.Values, large = nil, true
 	}
 	if large { // The pooled workspace must not keep the large buffer reachable
@@ -190,5 +187,5 @@ func (c *Conn) releaseBuffers() {
 	ws.Batch.Sender = nil
 	c.protocol.ReleaseWorkspace(large)
 	c.Workspace = nil
-	c.updateBudget()
+	c.updateCharge()
 }

@@ -8,6 +8,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/account"
 	"unkai/internal/core/routes"
 	"unkai/internal/security/auth"
 )
@@ -15,7 +16,7 @@ import (
 // Handler executes operations.
 type Handler interface {
 	// Do appends the results of b.Ops[len(b.Results):] to b.Results, in order. It may stop early
-	// when b.Values exceeds b.Room, but completes at least one operation.
+	// to let the caller free the values, but completes at least one operation.
 	Do(b *unkai.Batch)
 }
 
@@ -74,15 +75,12 @@ type Config struct {
 	MaxKeyLen int
 	// IdleTimeout closes connections that send nothing for this long. 0 disables it.
 	IdleTimeout time.Duration
-	// MaxBufferBytes limits the total memory for requests and replies that exceed the connections'
-	// small buffers.
-	MaxBufferBytes int64
+	// Memory is charged with the requests and replies that exceed the connections' small buffers. If it is
+	// nil, the server creates an account.
+	Memory *account.Account
 	// MaxBufferWait is how long a request waits for that memory. With 0 it is rejected at once.
 	MaxBufferWait time.Duration
 }
-
-// DefaultMaxBufferBytes is the default for Config.MaxBufferBytes.
-const DefaultMaxBufferBytes = 512 << 20
 
 // Stat is one line of the reply to the stats command.
 type Stat struct{ Name, Value string }

@@ -8,20 +8,23 @@ import (
 	"net"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"unkai/internal/base/account"
 	"unkai/internal/base/socket"
+	"unkai/internal/datapath/admission"
 )
 
 const (
-	// SmallBuffer is the size up to which a buffer does not count against the budget.
-	SmallBuffer = 16 << 10
+	// SmallBuffer is the size up to which a buffer does not count against the account.
+	SmallBuffer = admission.FreeBytes
 	// MaxOps limits the operations in a batch, and so the time until replies are written.
 	MaxOps = 128
-	// maxBatchValueBytes is the size of returned values at which the handler may pause a batch.
-	maxBatchValueBytes = 256 << 10
+	// maxPooledValues limits the buffer for values that an unused workspace keeps.
+	maxPooledValues = 512 << 10
 	// flushThreshold is the size of pending replies, in bytes, that triggers an early write.
 	flushThreshold = 64 << 10
 	// readTimeout limits the time to receive a whole request after its first byte. writeTimeout
@@ -43,9 +46,12 @@ type Protocol interface {
 	ReleaseWorkspace(dropReferences bool)
 	// ProcessBatch consumes some complete requests, runs them and appends their replies.
 	ProcessBatch() Progress
-	// RejectRequest is called if the buffer budget has no space for the incomplete request. It
+	// RejectRequest is called if the account has no space for the incomplete request. It
 	// returns true if it has appended a reply and will discard the request.
 	RejectRequest() bool
+	// NewRejecter is called if a pipeline is too long. The connection writes the input that it drops to the
+	// result, sends what it reads from it, and closes.
+	NewRejecter() io.ReadWriter
 	// Close releases what the protocol has reserved.
 	Close()
 }
@@ -70,7 +76,10 @@ type Conn struct {
 	idleSince atomic.Int64 // Unix nanoseconds; 0 while busy
 	draining  atomic.Bool
 	protocol  Protocol
+	cancel    context.CancelFunc // Closes client.Done
+	ahead     readAhead
 	identity
+	occupant
 
 	*Workspace     // nil while waiting for input
 	Counts         CommandCounts
@@ -80,12 +89,13 @@ type Conn struct {
 	Quit           bool          // Close after the current batch
 	CloseDelay     time.Duration // How long to wait before closing after a failure
 	DrainNotice    string        // Sent before the connection closes in a drain
+	LimitNotice    string        // Sent if the connection exceeds Config.MaxConns
 	AwaitsPushes   bool          // The idle timeout does not apply
 
 	small   *[]byte // Pooled read buffer; nil while buf is a large buffer
 	buf     []byte  // Unparsed input is buf[r:w]
 	r, w    int
-	charged int // Bytes acquired from the server's budget
+	charged int // For the read and reply buffers
 
 	gatherLimit     int  // Bytes of waiting input to collect before the next batch; see pipeline.go
 	inputWasWaiting bool // The last read did not block; only for connections without a receiver
@@ -104,7 +114,6 @@ type Conn struct {
 	readDeadline, writeDeadline time.Time
 	drainDeadline               time.Time // When a draining connection closes even if it is still active
 	writeFailed                 bool
-	isMerging                   bool // It holds part of a reply, so waiting for memory could deadlock
 	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
 	failed                      bool // Closing because an operation failed; later requests get no reply
 	lostFraming                 bool // Closing because the start of the next request is unknown
@@ -121,7 +130,12 @@ type Conn struct {
 func newConn(s *Server, nc net.Conn) *Conn {
 	opened := s.total.opened.Load()
 	queue := int(opened) % len(s.replyQueues)
-	return &Conn{s: s, ID: opened + 1, nc: nc, replyQueue: &s.replyQueues[queue]}
+	ctx, cancel := context.WithCancel(context.Background())
+	c := &Conn{s: s, ID: opened + 1, nc: nc, cancel: cancel, replyQueue: &s.replyQueues[queue]}
+	c.client = admission.Client{Memory: s.cfg.Memory.NewHolder(account.Client, ctx.Done()), Done: ctx.Done()}
+	c.address = func() string { return nc.RemoteAddr().String() }
+	c.abort = c.giveUpSlot
+	return c
 }
 
 // Serve processes requests until the connection closes. It may return early and continue on another
@@ -162,8 +176,10 @@ func (c *Conn) serveRequests() (isOpen bool) {
 	case c.writeFailed:
 	case c.failed, c.lostFraming:
 		c.halfClose()
+	case c.ahead.rejecter != nil:
+		c.rejectPipeline()
 	case c.DrainNotice != "" && c.draining.Load():
-		c.announceClose()
+		c.closeWithMessage(strings.NewReader(c.DrainNotice), drainTimeout)
 	}
 	return false
 }
@@ -174,26 +190,40 @@ func (c *Conn) processInput(n int, err error) bool {
 	if !c.partial && c.s.cfg.IdleTimeout > 0 && c.idleSince.Swap(0) == closedForIdle {
 		return false
 	}
-	c.w += n
-	c.Counts[BytesRead] += int64(n)
+	c.addInput(n)
 	if err != nil {
 		return false
 	}
+	c.endInputWait(c.s)
 	c.gatherInput()
+	c.client.IsStreaming = c.w >= SmallBuffer || c.partial && c.client.IsStreaming
 	c.Workspace = c.protocol.AcquireWorkspace()
 	// Only a drain that starts before the reply is sent may close the connection at once. Afterwards
 	// the client may have sent its next request.
 	draining := c.draining.Load()
 	singleBatch := true
-	for !c.Quit && c.processBatch() {
+	for {
+		for !c.Quit && c.processBatch() {
+			singleBatch = false
+		}
+		draining = draining || len(c.Out) > 0 && c.draining.Load() // processBatch may have sent the reply
+		if !c.tryQueueReply() && !c.Flush() || c.ahead.rejecter != nil {
+			return false
+		}
+		if c.Quit || len(c.ahead.backlog) == 0 {
+			break
+		}
+		c.addInput(c.takeBacklog(c.readSpace()))
+		c.gatherInput()
 		singleBatch = false
-	}
-	draining = draining || len(c.Out) > 0 && c.draining.Load() // processBatch may have sent the reply
-	if !c.tryQueueReply() && !c.Flush() {
-		return false
 	}
 	c.PublishCounts()
 	return !c.failed && (!draining || !singleBatch || !c.isClientDone())
+}
+
+func (c *Conn) addInput(n int) {
+	c.w += n
+	c.Counts[BytesRead] += int64(n)
 }
 
 // maybeYield lets other goroutines run before the next read. A client that sends one request at a
@@ -231,7 +261,7 @@ func (c *Conn) close() {
 	c.writeMu.Lock()
 	_ = c.nc.Close() // The client can no longer be notified of an error
 	c.writeMu.Unlock()
-	c.s.budget.release(c.charged)
+	c.Release(int(c.client.Memory.Held()))
 	if c.small != nil {
 		c.s.buffers.Put(c.small)
 	}
@@ -243,6 +273,7 @@ func (c *Conn) prepareRead() bool {
 		return false
 	}
 	c.releaseBuffers()
+	c.beginInputWait(c.s, c.Counts[BytesRead])
 	c.partial, c.finalRead = c.w > c.r || c.Skip > 0, false
 	if !c.updateReadDeadline(c.partial) {
 		return false
@@ -319,7 +350,7 @@ func (c *Conn) processBatch() bool {
 	c.Need, c.handlerTime = 0, 0
 	parsedFrom := c.r
 	c.last = c.protocol.ProcessBatch()
-	if c.Quit {
+	if c.Quit = c.Quit || c.HasEnded() || c.ahead.rejecter != nil; c.Quit {
 		return false
 	}
 	if c.last.Finished { // Each request gets its own read deadline

@@ -25,6 +25,7 @@ func (echo) AcquireWorkspace() *Workspace { return new(Workspace) }
 func (echo) ReleaseWorkspace(bool)        {}
 func (echo) Close()                       {}
 func (echo) RejectRequest() bool          { return false }
+func (echo) NewRejecter() io.ReadWriter   { return new(bytes.Buffer) }
 
 func (e echo) ProcessBatch() Progress {
 	in := e.c.Input()
@@ -118,21 +119,6 @@ func TestWriteDeadlineIsRenewedAfterLargeReply(t *testing.T) {
 			t.Errorf("%d bytes", p.out.Len())
 		}
 	})
-}
-
-// Many concurrent multi-gets get a smaller Room each, so that their values fit into the budget.
-func TestLargeBatchesShareRoom(t *testing.T) {
-	s := New(Config{})
-	if room := s.beginLargeBatch(); room != maxBatchValueBytes {
-		t.Errorf("the first batch has a Room of %d bytes", room)
-	}
-	total := 0
-	for range 1024 {
-		total += s.beginLargeBatch()
-	}
-	if total > DefaultMaxBufferBytes/8 {
-		t.Errorf("1,024 batches have %d bytes of Room", total)
-	}
 }
 
 func TestObservingDoesNotAllocate(t *testing.T) {

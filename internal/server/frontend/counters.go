@@ -128,6 +128,9 @@ func (s *Server) RecordFailure(t *CommandCounts, op *unkai.Op, res *unkai.Result
 		s.cfg.OnFailure(op, res)
 	}
 	s.total.failures.Add(1)
+	if errors.Is(res.Err, ErrNoBufferMemory) {
+		s.total.noMemory.Add(1)
+	}
 	if res.Status == unkai.InDoubt {
 		s.total.inDoubt.Add(1)
 	}
@@ -147,6 +150,9 @@ func (t *CommandCounts) add(o *CommandCounts) {
 type serverCounters struct {
 	commands                                                                        CommandCounts // Of sessions and closed connections; guarded by Server.mu
 	opened, rejected, idleKicks, panics, noMemory, failures, failureCloses, inDoubt atomic.Int64
+
+	evictions [len(evictionCauses)]atomic.Int64
+	refusedAt atomic.Int64 // Server.Uptime plus 1, when a connection last exceeded the limit
 }
 
 // Stats is a snapshot of a Server's counters.
@@ -157,12 +163,13 @@ type Stats struct {
 	RejectedConnections int64
 	IdleKicks           int64
 	Panics              int64
-	NoMemory            int64 // Requests rejected because the buffer budget was exhausted
+	NoMemory            int64 // Requests rejected because the account was exhausted
 	Failures            int64 // Failed operations
 	// FailureCloses counts the connections closed to signal a failed operation.
 	FailureCloses int64
-	InDoubt       int64 // Failed operations that may have been applied
-	BufferBytes   int64 // Bytes in large buffers
+	InDoubt       int64            // Failed operations that may have been applied
+	BufferBytes   int64            // Charged to the account
+	Evictions     map[string]int64 // Connections, by cause
 }
 
 // Stats returns the server's counters. Commands counts from the last ResetStats.
@@ -174,7 +181,7 @@ func (s *Server) Stats() Stats {
 		sum.add(&c.published)
 		c.mu.Unlock()
 	}
-	conns := int64(len(s.conns))
+	conns := int64(len(s.conns) - s.evicted)
 	for i := range sum {
 		sum[i] -= s.countsAtReset[i]
 	}
@@ -184,7 +191,11 @@ func (s *Server) Stats() Stats {
 		Commands: make(map[string]int64, numCounts), OpenConnections: conns,
 		TotalConnections: t.opened.Load(), RejectedConnections: t.rejected.Load(), IdleKicks: t.idleKicks.Load(),
 		Panics: t.panics.Load(), NoMemory: t.noMemory.Load(), Failures: t.failures.Load(), FailureCloses: t.failureCloses.Load(), InDoubt: t.inDoubt.Load(),
-		BufferBytes: s.cfg.MaxBufferBytes - s.budget.available.Load(),
+		BufferBytes: s.cfg.Memory.Used(),
+		Evictions:   map[string]int64{},
+	}
+	for i, cause := range evictionCauses {
+		out.Evictions[cause] = t.evictions[i].Load()
 	}
 	for i, name := range CountNames {
 		out.Commands[name] = sum[i]

@@ -13,7 +13,7 @@
 //
 // # Invariants
 //
-//   - Memory beyond a connection's small buffers counts against Config.MaxBufferBytes. A read buffer
+//   - Memory beyond a connection's small buffers counts against Config.Memory. A read buffer
 //     grows only as data arrives.
 //   - A panic in protocol code closes one connection. A panic in the Handler ends the process.
 //
@@ -21,7 +21,7 @@
 //
 // Besides the connections, there are the callers of Serve, which accept them, and one goroutine that
 // enforces Config.IdleTimeout. Short-lived goroutines finish partial writes of queued replies, close
-// sockets, and run the operation of a Session.
+// sockets, read ahead while a write is blocked, and run the operation of a Session.
 //
 // Server.mu is acquired before Conn.mu, and Conn.writeMu before replyQueue.mu. A holder of Server.mu
 // only tries writeMu and never waits for it. writeMu stays locked while a reply is queued, and the

@@ -1,7 +1,6 @@
 package frontend
 
 import (
-	"crypto/tls"
 	"io"
 	"net"
 	"time"
@@ -44,10 +43,8 @@ func (c *Conn) StartDrain() {
 // forceClose closes the connection without blocking, from any goroutine. It bypasses TLS, whose
 // Close would send an alert and block on a client that does not read.
 func (c *Conn) forceClose() {
-	nc := c.nc
-	if t, ok := nc.(*tls.Conn); ok {
-		nc = t.NetConn()
-	}
+	c.cancel()
+	nc := c.plainConn()
 	go func() { _ = nc.Close() }() // Close waits for the reader, which may be executing a request
 }
 
@@ -111,13 +108,13 @@ func (c *Conn) isClientDone() bool {
 	return c.last.Requests == 1 && !c.last.Quiet && c.r == c.w && c.Skip == 0
 }
 
-// announceClose tells a client that the requests without a reply will never run, so that it can
-// send them to another server. It must follow all replies.
-func (c *Conn) announceClose() {
+// closeWithMessage tells a client that the requests without a reply will never run, so that it can
+// send them again. It must follow all replies.
+func (c *Conn) closeWithMessage(message io.Reader, timeout time.Duration) {
 	c.writeMu.Lock() // The previous reply may still be queued
-	err := c.nc.SetWriteDeadline(time.Now().Add(drainTimeout))
+	err := c.nc.SetWriteDeadline(time.Now().Add(timeout))
 	if err == nil {
-		_, err = io.WriteString(c.nc, c.DrainNotice)
+		_, err = io.Copy(c.nc, message)
 	}
 	c.writeMu.Unlock()
 	if err == nil {

@@ -3,26 +3,22 @@ package frontend
 import (
 	"errors"
 	"net"
-	"slices"
 	"time"
-
-	"unkai"
-	"unkai/internal/core/command"
 )
+
+// MaxReplyDelay is how long finished replies wait for the later requests of their pipeline.
+const MaxReplyDelay = 10 * time.Millisecond
 
 // Execute runs the pending operations and calls reply for each in order. A result's value is valid
 // only during that call, unless it is passed to AppendValue. Execute returns false, and sets Quit,
 // if the connection must close.
 func (c *Conn) Execute(reply func(i int)) bool {
 	c.Batch.Sender = c
-	c.Batch.Room = maxBatchValueBytes
-	if len(c.Batch.Ops) > manyOps {
-		c.Batch.Room = c.s.beginLargeBatch()
-		defer c.s.largeBatches.Add(-1)
-	}
-	repeats := 0
 	// The handler may complete only some operations per call, to bound the memory for values.
 	for first := len(c.Batch.Results); first < len(c.Batch.Ops); {
+		if c.freeReplyBuffers(); c.HasEnded() {
+			return false
+		}
 		start := c.s.Uptime()
 		c.inHandler = true
 		if c.Grant == nil {
@@ -34,15 +30,7 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		took := c.s.Uptime() - start
 		c.handlerTime += took
 		c.s.durations[c.stripe].observe(c.Batch.Ops[first:len(c.Batch.Results)], took)
-		if !c.updateBudget() {
-			if c.canRepeatReads(first) && repeats < maxReadRepeats {
-				repeats++
-				c.awaitReplyMemory(first)
-				continue
-			}
-			c.dropLargeValues(first)
-		}
-		repeats = 0
+		c.updateCharge()
 		for ; first < len(c.Batch.Results); first++ {
 			if c.s.Detail.Enabled.Load() {
 				c.s.Detail.record(&c.Batch.Ops[first], &c.Batch.Results[first])
@@ -50,20 +38,26 @@ func (c *Conn) Execute(reply func(i int)) bool {
 			if reply(first); c.failed || !c.FlushIfFull() {
 				return false
 			}
+			res := &c.Batch.Results[first] // It must not keep a buffer that is no longer charged
+			res.Item.Value = nil
+			res.Siblings = nil
 		}
-		if !c.FlushValues() {
+		// Timely replies keep a client from giving up, and reveal whether it has.
+		isDelayed := c.handlerTime >= MaxReplyDelay && (first < len(c.Batch.Ops) || c.r < c.w)
+		if !c.FlushValues() || isDelayed && !c.Flush() {
 			return false
 		}
 		c.Batch.Values = c.Batch.Values[:0]
-		mayWait := first < len(c.Batch.Ops) && c.Batch.Room < maxBatchValueBytes // Behind many other batches
-		if cap(c.Batch.Values) > SmallBuffer && (mayWait || c.s.budget.isScarce()) {
-			c.forgetValues()
-		}
-		if cap(c.Out) > SmallBuffer && first < len(c.Batch.Ops) && c.s.budget.isScarce() && !c.freeReplyBuffer() {
-			return false
-		}
 	}
 	return !c.writeFailed
+}
+
+// HasEnded reports whether a request may have been skipped, and then sets Quit. No later one may run,
+// because it could release a lock.
+func (c *Conn) HasEnded() bool {
+	hasEnded := c.writeFailed || c.failed || c.client.HasLeft
+	c.Quit = c.Quit || hasEnded
+	return hasEnded
 }
 
 // RunCommand runs a command that calls into the node. A panic in it ends the process.
@@ -73,78 +67,10 @@ func (c *Conn) RunCommand(command func()) {
 	c.inHandler = false
 }
 
-// maxReadRepeats allows for values that grow between the attempts.
-const maxReadRepeats = 2
-
-// noMemoryResult replaces the result of an operation whose value does not fit into the budget.
-func noMemoryResult(op *unkai.Op) unkai.Result {
-	if command.IsReadOnly(op) {
-		return unkai.Result{Status: unkai.Failed, Err: ErrNoBufferMemory}
-	}
-	return unkai.Result{Status: unkai.InDoubt, Err: ErrNoBufferMemory}
-}
-
-// canRepeatReads reports whether the operations that have run from index first on may run again.
-func (c *Conn) canRepeatReads(first int) bool {
-	b := &c.Batch
-	hasWon := func(res unkai.Result) bool { return res.Won }
-	if slices.ContainsFunc(b.Results[first:], hasWon) || slices.ContainsFunc(b.Held, hasWon) {
-		return false
-	}
-	return c.s.cfg.MaxBufferWait > 0 && !c.isMerging && !slices.ContainsFunc(b.Ops[first:len(b.Results)+len(b.Held)], func(op unkai.Op) bool { return !command.IsReadOnly(&op) })
-}
-
-// awaitReplyMemory discards the results from index first on, and waits for the memory that they need.
-func (c *Conn) awaitReplyMemory(first int) {
-	b := &c.Batch
-	needed := cap(b.Values) + b.HeldBytes()
-	clear(b.Results[first:])
-	b.Results = b.Results[:first]
-	b.Held = nil
-	c.forgetValues()
-	if c.awaitMemory(needed) {
-		c.charged += needed
-	}
-}
-
-// forgetValues frees the values of the results, whose replies must have been appended.
-func (c *Conn) forgetValues() {
-	for i := range c.Batch.Results {
-		c.Batch.Results[i].Item.Value = nil
-	}
-	c.Batch.Values = nil
-	c.updateBudget()
-}
-
-// dropLargeValues frees memory when the budget cannot cover the results from index first on. It
-// keeps the values that fit in one small buffer and turns the other results into errors.
-func (c *Conn) dropLargeValues(first int) {
-	c.s.total.noMemory.Add(1)
-	smallValues := make([]byte, 0, SmallBuffer)
-	for i := first; i < len(c.Batch.Results); i++ {
-		res := &c.Batch.Results[i]
-		v := res.Item.Value
-		switch {
-		case len(v) == 0:
-		case len(v) <= cap(smallValues)-len(smallValues):
-			smallValues = append(smallValues, v...)
-			res.Item.Value = smallValues[len(smallValues)-len(v):]
-		default:
-			*res = noMemoryResult(&c.Batch.Ops[i])
-		}
-	}
-	c.Batch.Values = smallValues
-	c.updateBudget()
-}
-
 // FlushIfFull calls Flush if the pending replies have reached flushThreshold, or if they exceed a
-// small buffer and the budget is exhausted.
+// small buffer and memory is scarce.
 func (c *Conn) FlushIfFull() bool {
-	return len(c.Out) < SmallBuffer || c.flushLargeOutput()
-}
-
-func (c *Conn) flushLargeOutput() bool {
-	return len(c.Out) < flushThreshold && c.updateBudget() || c.Flush()
+	return len(c.Out) < SmallBuffer || len(c.Out) < flushThreshold && !c.s.cfg.Memory.IsScarce() || c.Flush()
 }
 
 // FlushValues calls Flush if the pending replies reference a value, so that its memory can be reused.
@@ -192,7 +118,11 @@ func (c *Conn) logWriteError(err error) {
 }
 
 func (c *Conn) writeReplies() (int64, error) {
-	c.writeMu.Lock()
+	if !c.writeMu.TryLock() { // Another goroutine is sending the previous reply
+		c.beginWrite()
+		c.writeMu.Lock()
+		c.endWrite()
+	}
 	defer c.writeMu.Unlock()
 	size := len(c.Out)
 	for _, large := range c.largeValues {
@@ -205,21 +135,22 @@ func (c *Conn) writeReplies() (int64, error) {
 			return 0, err
 		}
 	}
-	if len(c.largeValues) == 0 {
-		sent := c.sender.TrySend(c.Out)
-		if sent == len(c.Out) {
-			return int64(sent), nil
-		}
-		n, err := c.nc.Write(c.Out[sent:])
-		return int64(sent + n), err
-	}
-	c.writeBufs = c.writeBufs[:0]
 	from := 0
+	if len(c.largeValues) == 0 {
+		if from = c.sender.TrySend(c.Out); from == len(c.Out) {
+			return int64(from), nil
+		}
+	}
+	sent := int64(from)
+	c.writeBufs = c.writeBufs[:0]
 	for _, large := range c.largeValues {
 		c.writeBufs = append(c.writeBufs, c.Out[from:large.offset], large.value)
 		from = large.offset
 	}
 	c.writeBufs = append(c.writeBufs, c.Out[from:])
-	pieces := net.Buffers(c.writeBufs)
-	return pieces.WriteTo(c.nc) // Usually one writev call
+	c.writing = c.writeBufs
+	c.beginWrite()
+	defer c.endWrite()
+	n, err := c.writing.WriteTo(c.nc) // Usually one writev call
+	return sent + n, err
 }

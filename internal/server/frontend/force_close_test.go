@@ -37,7 +37,7 @@ func TestForceCloseDoesNotBlockOnTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		start := time.Now()
-		(&Conn{nc: server}).forceClose()
+		newConn(newTestServer(), server).forceClose()
 		if waited := time.Since(start); waited > 0 {
 			t.Errorf("forceClose blocked for %v", waited)
 		}

@@ -42,14 +42,17 @@ func (s *Server) RecordCollectionSize(key []byte, oldSize, size, limit int) {
 }
 
 // ListWarnings describes the risks to this server's clients. It omits keys, which need the read permission.
-func (s *Server) ListWarnings() []string {
+func (s *Server) ListWarnings() (warnings []string) {
+	if at := s.total.refusedAt.Load(); at != 0 && s.Uptime()-time.Duration(at) < problemTTL {
+		warnings = append(warnings, fmt.Sprintf("clients were rejected at the limit of %d connections in the last hour; raise --max-connections", s.cfg.MaxConns))
+	}
 	l := &s.largeCollection
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.key == "" || time.Since(l.changedAt) > problemTTL {
-		return nil
+		return warnings
 	}
-	return []string{fmt.Sprintf("a Redis hash or collection has reached %d%% of --max-value; find it with 'redis-cli --memkeys', and shrink it or raise the limit", l.percent)}
+	return append(warnings, fmt.Sprintf("a Redis hash or collection has reached %d%% of --max-value; find it with 'redis-cli --memkeys', and shrink it or raise the limit", l.percent))
 }
 
 // ListRedisProblems describes the warnings and the latest refusals, for the reports about the whole cluster.

@@ -33,36 +33,34 @@ func (c *Conn) updateGatherLimit(parsed int) {
 // gatherInput appends waiting input to the read buffer, up to c.gatherLimit.
 func (c *Conn) gatherInput() {
 	for c.w-c.r < c.gatherLimit && !c.draining.Load() {
-		// Leave half of the budget to requests that cannot do without a large buffer.
 		if c.w == len(c.buf) {
-			if c.s.budget.isScarce() || !c.s.budget.tryAcquire(2*len(c.buf)) {
+			if !c.client.Memory.TakeSpare(2 * len(c.buf)) {
 				return
 			}
 			c.growBuffer(2 * len(c.buf))
 		}
-		n := c.readWaitingInput()
+		n := c.takeBacklog(c.readSpace())
+		if n == 0 && (c.receiver != nil || c.inputWasWaiting) {
+			n = c.pollInput(c.readSpace())
+		}
 		if n == 0 {
 			return
 		}
-		c.w += n
-		c.Counts[BytesRead] += int64(n)
+		c.addInput(n)
 	}
 }
 
-// readWaitingInput returns 0 if no input is waiting. It ignores errors, because the next regular
+// pollInput returns 0 if no input is waiting. It ignores errors, because the next regular
 // read fails too.
-func (c *Conn) readWaitingInput() int {
+func (c *Conn) pollInput(dst []byte) int {
 	if c.receiver != nil {
-		return c.receiver.TryRead(c.readSpace())
-	}
-	if !c.inputWasWaiting {
-		return 0
+		return c.receiver.TryRead(dst)
 	}
 	c.readDeadline = time.Now().Add(gatherWait) // prepareRead replaces it
 	if c.nc.SetReadDeadline(c.readDeadline) != nil {
 		return 0
 	}
-	n, _ := c.nc.Read(c.readSpace())
+	n, _ := c.nc.Read(dst)
 	return n
 }
 
@@ -75,17 +73,4 @@ func (c *Conn) readBlocking() (int, error) {
 	n, err := c.nc.Read(c.readSpace())
 	c.inputWasWaiting = time.Since(start) < immediateRead
 	return n, err
-}
-
-// The router requests several times a batch's Room in values at once, before they can be charged to
-// the budget. So batches with more than manyOps operations share 1/roomDivisor of the budget as Room.
-const (
-	manyOps     = 16
-	roomDivisor = 64
-)
-
-// beginLargeBatch counts a batch with many operations in s.largeBatches and returns its Room.
-func (s *Server) beginLargeBatch() int {
-	share := s.cfg.MaxBufferBytes / roomDivisor / s.largeBatches.Add(1)
-	return int(min(max(share, SmallBuffer), maxBatchValueBytes))
 }

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
 )
@@ -21,13 +23,10 @@ type Server struct {
 	ctx           context.Context
 	cancel        context.CancelFunc
 	started       time.Time
-	budget        budget
-	mergedReplies budget        // See BeginMergedReply
 	buffers       sync.Pool     // Of *[]byte
 	workspaces    atomic.Uint32 // The number created so far
 	replyQueues   []replyQueue
 	open          atomic.Int64
-	largeBatches  atomic.Int64 // Running batches with more than manyOps operations
 	total         serverCounters
 	countsAtReset CommandCounts // Guarded by mu
 
@@ -41,7 +40,9 @@ type Server struct {
 
 	mu              sync.Mutex
 	conns           map[*Conn]struct{}
-	unauthenticated loginQueue // Subset of conns, if authentication is required
+	sessions        map[*Session]struct{} // Those that can be evicted
+	unauthenticated loginQueue            // Subset of conns, if authentication is required
+	evicted         int                   // Members of conns that have lost their slots
 	closing         bool
 	active          sync.WaitGroup
 	listeners       []net.Listener
@@ -49,12 +50,14 @@ type Server struct {
 
 // New returns a Server. Call Serve to accept connections.
 func New(cfg Config) *Server {
-	cfg.MaxBufferBytes = cmp.Or(cfg.MaxBufferBytes, DefaultMaxBufferBytes)
+	if cfg.Memory == nil {
+		cfg.Memory = account.New(0)
+	}
 	cfg.MaxKeyLen = cmp.Or(cfg.MaxKeyLen, unkai.MaxKeyLen)
 	s := &Server{cfg: cfg, started: time.Now(), conns: map[*Conn]struct{}{}, replyQueues: newReplyQueues()}
+	s.sessions = map[*Session]struct{}{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.budget.init(cfg.MaxBufferBytes, cfg.MaxBufferWait)
-	s.mergedReplies.init(cfg.MaxBufferBytes/2, cfg.MaxBufferWait)
+	cfg.Memory.OnShortage(s.reclaimMemory)
 	s.buffers.New = func() any { b := make([]byte, SmallBuffer); return &b }
 	return s
 }
@@ -87,8 +90,11 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 		nc, err := ln.Accept()
 		if err == nil {
 			backoff.Reset()
-			if c := s.admitAt(port, nc); c != nil {
-				go c.Serve(newProtocol(c))
+			c, isAdmitted := s.admitAt(port, nc)
+			if protocol := newProtocol(c); isAdmitted {
+				go c.Serve(protocol)
+			} else {
+				c.refuse()
 			}
 			continue
 		}
@@ -110,19 +116,34 @@ func (s *Server) Serve(ln net.Listener, newProtocol func(*Conn) Protocol) error 
 
 // Admit registers a connection, which the caller must serve. At the connection limit it closes nc
 // and returns nil. A connection accepted during shutdown is drained like the others.
-func (s *Server) Admit(nc net.Conn) *Conn { return s.admitAt("", nc) }
-
-func (s *Server) admitAt(port string, nc net.Conn) *Conn {
-	s.mu.Lock()
-	if len(s.conns) >= s.cfg.MaxConns && !s.evictUnauthenticated() {
-		s.mu.Unlock()
-		s.total.rejected.Add(1)
-		// Omit memcached's error line, which libmemcached treats as a miss.
-		_ = nc.Close()
-		s.LogWarning(nc, "rejected a connection at the connection limit", "open", s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
+func (s *Server) Admit(nc net.Conn) *Conn {
+	c, isAdmitted := s.admitAt("", nc)
+	if !isAdmitted {
+		c.refuse()
 		return nil
 	}
-	c := newConn(s, nc)
+	return c
+}
+
+// refuse closes a connection beyond the limit. A memcached client gets no error line, which libmemcached
+// would treat as a miss.
+func (c *Conn) refuse() {
+	c.s.total.rejected.Add(1)
+	c.s.total.refusedAt.Store(int64(c.s.Uptime()) + 1)
+	if c.LimitNotice != "" && c.nc.SetWriteDeadline(time.Now().Add(drainIdleTime)) == nil {
+		_, _ = io.WriteString(c.nc, c.LimitNotice) // The client notices the close in any case
+	}
+	_ = c.nc.Close()
+	c.s.LogWarning(c.nc, "rejected a connection at the connection limit", "open", c.s.cfg.MaxConns, "hint", "raise --max-connections or use smaller connection pools")
+}
+
+func (s *Server) admitAt(port string, nc net.Conn) (c *Conn, isAdmitted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c = newConn(s, nc)
+	if len(s.conns)-s.evicted >= s.cfg.MaxConns && !s.reclaimSlot() && !s.evictUnauthenticated() {
+		return c, false
+	}
 	c.port = port
 	s.conns[c] = struct{}{}
 	s.trackUnauthenticated(c)
@@ -132,13 +153,15 @@ func (s *Server) admitAt(port string, nc net.Conn) *Conn {
 	if s.closing {
 		c.StartDrain()
 	}
-	s.mu.Unlock()
-	return c
+	return c, true
 }
 
 func (s *Server) removeConn(c *Conn) {
 	s.mu.Lock()
 	delete(s.conns, c)
+	if c.isEvicted {
+		s.evicted--
+	}
 	s.unauthenticated.remove(c)
 	s.total.commands.add(&c.Counts)
 	s.mu.Unlock()

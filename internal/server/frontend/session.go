@@ -6,21 +6,22 @@ import (
 	"time"
 
 	"unkai"
-	"unkai/internal/core/command"
+	"unkai/internal/base/account"
+	"unkai/internal/datapath/admission"
 )
 
 // Session runs one operation for a client without a Conn, as in HTTP. It shares the server's
 // limits and counters, and Shutdown waits for it. It is not safe for concurrent use.
 type Session struct {
-	s       *Server
-	batch   unkai.Batch
-	charged int // Bytes acquired from the server's budget
+	s     *Server
+	batch unkai.Batch
+	occupant
 }
 
 // Errors with which a session rejects a request.
 var (
 	ErrTooLarge       = errors.New("the value is too large")
-	ErrNoBufferMemory = errors.New("not enough buffer memory for a value of this size")
+	ErrNoBufferMemory = admission.ErrNoMemory
 	ErrShutdown       = errors.New("this server is shutting down; use another one")
 )
 
@@ -28,10 +29,36 @@ var (
 const maxInitialAlloc = 1 << 20
 
 // NewSession starts a session. The caller must close it.
-func (s *Server) NewSession() *Session { return &Session{s: s} }
+func (s *Server) NewSession() *Session {
+	sess := &Session{s: s}
+	sess.client.Memory = s.cfg.Memory.NewHolder(account.Client, s.ctx.Done())
+	return sess
+}
+
+// AllowEviction lets the server call abort until Close, if the client stalls while others wait for memory.
+func (sess *Session) AllowEviction(address string, abort func()) {
+	sess.address = func() string { return address }
+	sess.abort = abort
+	sess.s.mu.Lock()
+	defer sess.s.mu.Unlock()
+	sess.s.sessions[sess] = struct{}{}
+}
+
+// sessionSender is the admission.Sender of a session's batch.
+type sessionSender Session
+
+func (s *sessionSender) Admission() *admission.Client { return &s.client }
+func (*sessionSender) Host() string                   { return "HTTP" }
+func (*sessionSender) ExpectsReplies() bool           { return true }
+func (*sessionSender) HasClosed() bool                { return false }
 
 // Close releases the session's memory, including the value of its result.
-func (sess *Session) Close() { sess.release(sess.charged) }
+func (sess *Session) Close() {
+	sess.client.Memory.Add(-int(sess.client.Memory.Held()))
+	sess.s.mu.Lock()
+	defer sess.s.mu.Unlock()
+	delete(sess.s.sessions, sess)
+}
 
 // TransferTimeout returns the time allowed for transferring a request or reply of size bytes.
 func TransferTimeout(size int) time.Duration { return readTimeout + transferTime(size) }
@@ -51,15 +78,18 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 		if len(value) == cap(value) {
 			size := min(next, maxLen+1) // The extra byte lets the next read detect EOF or an oversized value
 			next *= 2
-			if !sess.acquire(size) {
+			if !sess.client.Memory.Acquire(ChargedBytes(size), sess.s.cfg.MaxBufferWait) {
+				sess.s.total.noMemory.Add(1)
 				return nil, sess.countRejection(StoreNoMemory, ErrNoBufferMemory)
 			}
 			larger := make([]byte, len(value), size)
 			copy(larger, value)
-			sess.release(cap(value))
+			sess.client.Memory.Add(-ChargedBytes(cap(value)))
 			value = larger
 		}
+		sess.beginInputWait(sess.s, int64(len(value)))
 		n, err := r.Read(value[len(value):cap(value)])
+		sess.endInputWait(sess.s)
 		value = value[:len(value)+n]
 		switch {
 		case len(value) > limit:
@@ -70,21 +100,6 @@ func (sess *Session) ReadValue(r io.Reader, length int64) ([]byte, error) {
 			return nil, err
 		}
 	}
-}
-
-func (sess *Session) release(n int) {
-	sess.s.budget.release(n)
-	sess.charged -= n
-}
-
-// acquire waits for n bytes of the server's budget.
-func (sess *Session) acquire(n int) bool {
-	if !sess.s.budget.acquire(sess.s.ctx, n) {
-		sess.s.total.noMemory.Add(1)
-		return false
-	}
-	sess.charged += n
-	return true
 }
 
 func (sess *Session) countRejection(counter int, err error) error {
@@ -106,9 +121,10 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 	}
 	defer s.active.Done()
 	*sess.batch.Add() = *op
+	sess.batch.Sender = (*sessionSender)(sess)
 	done, start := make(chan struct{}), s.Uptime()
 	go func() { // A handler panic must end the process even if the caller recovers; see recoverPanic
-		sess.execute()
+		s.cfg.Handler.Do(&sess.batch)
 		close(done)
 	}()
 	<-done
@@ -125,32 +141,9 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 			s.RecordFailure(t, op, res)
 		}
 	})
+	// The progress of the response is not visible, so it gets the time for a slow link in advance.
+	sess.stall.start(s.Uptime() + transferTime(res.ValueBytes())/4)
 	return *res
-}
-
-// execute runs the session's operation and charges its value to the budget. If that is exhausted, a
-// read drops its value, waits for the memory and runs again.
-func (sess *Session) execute() {
-	b := &sess.batch
-	for reserved, repeats := 0, 0; ; repeats++ {
-		sess.s.cfg.Handler.Do(b)
-		missing := max(len(b.Results[0].Item.Value)-reserved, 0)
-		if sess.s.budget.tryAcquire(missing) {
-			sess.charged += missing
-			return
-		}
-		b.Results[0] = noMemoryResult(&b.Ops[0])
-		b.Values = nil
-		if !command.IsReadOnly(&b.Ops[0]) || repeats == maxReadRepeats {
-			sess.s.total.noMemory.Add(1)
-			return
-		}
-		if !sess.acquire(missing) {
-			return
-		}
-		reserved += missing
-		b.Results = b.Results[:0]
-	}
 }
 
 // RemoveOldValue deletes key after a set was rejected with ErrTooLarge, if the key belongs to a cache

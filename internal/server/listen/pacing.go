@@ -17,17 +17,16 @@ const (
 	minLateChecks     = 4
 	maxAcceptWait     = 400 * time.Millisecond
 	waitCheckInterval = 100 * time.Millisecond
-	// The queue stays short for shortBacklogTime after the last sign of overload. It then holds what the
+	// The queue stays short for shortBacklogTime after the last sign of overload. It then holds twice what the
 	// server accepts in one waitCheckInterval, and at least minBacklog.
 	shortBacklogTime = 4 * time.Second
-	minBacklog       = 8
+	minBacklog       = 2
 )
 
 // Pacer slows down a listener while its server is overloaded.
 type Pacer interface {
-	// AcceptDelay returns the time until the next accept. isBacklogged is set while the accept queue is
-	// short because of overload.
-	AcceptDelay(isBacklogged bool) time.Duration
+	// AcceptDelay returns the time until the next accept.
+	AcceptDelay() time.Duration
 }
 
 // SetPacer paces l if it is a Listener.
@@ -42,7 +41,6 @@ type acceptQueue struct {
 	listener   *Listener
 	socket     *net.TCPListener
 	queueTime  func(*net.TCPConn) time.Duration // See readQueueTime
-	shortUntil time.Time
 	lateChecks int
 	checkedAt  time.Time
 	accepted   int // Since checkedAt
@@ -63,7 +61,7 @@ func (q *acceptQueue) accept() (net.Conn, time.Duration, error) {
 	if pacer == nil {
 		return conn, 0, nil
 	}
-	delay := (*pacer).AcceptDelay(!q.shortUntil.IsZero())
+	delay := (*pacer).AcceptDelay()
 	if err := q.recordAccept(conn, delay > 0); err != nil {
 		return nil, 0, errors.Join(err, conn.Close())
 	}
@@ -80,7 +78,7 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	if elapsed < waitCheckInterval {
 		return nil
 	}
-	backlog := max(int(time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
+	backlog := max(int(2*time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
 	q.checkedAt = time.Now()
 	q.accepted = 0
 	if q.lateChecks++; q.queueTime(conn) < maxAcceptWait {
@@ -95,7 +93,6 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 func (q *acceptQueue) setBacklog(n int, until time.Time) error {
 	q.listener.mu.Lock()
 	defer q.listener.mu.Unlock()
-	q.shortUntil = until
 	if err := q.socket.SetDeadline(until); err != nil || q.listener.paused { // Listen would resume it
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 
 type fixedPacer time.Duration
 
-func (p fixedPacer) AcceptDelay(bool) time.Duration { return time.Duration(p) }
+func (p fixedPacer) AcceptDelay() time.Duration { return time.Duration(p) }
 
 func TestAcceptQueueIsShortOnlyDuringOverload(t *testing.T) {
 	sockets, err := bindEachHost([]string{"127.0.0.1"}, 0)

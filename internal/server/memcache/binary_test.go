@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/server/frontend"
 )
 
@@ -128,7 +129,7 @@ func TestRejectedPacketsAreSkipped(t *testing.T) {
 }
 
 func TestBinaryWriteRejectedAtBufferLimit(t *testing.T) {
-	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.Memory = account.New(100_000) })
 	big := frame{op: opSet, extras: noExtras, key: "k", value: strings.Repeat("v", 200_000), opaque: 7}
 	c := h.dial(t)
 	c.send(encodeRequests(big, frame{op: opNoop}))

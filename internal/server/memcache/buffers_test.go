@@ -2,12 +2,17 @@ package memcache
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/server/frontend"
 )
 
@@ -19,7 +24,7 @@ func (h fixedValueHandler) Do(b *unkai.Batch) {
 		start := len(b.Values)
 		b.Values = append(b.Values, h.value...)
 		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Values[start:len(b.Values):len(b.Values)], CAS: 1}})
-		if b.Room > 0 && len(b.Values) >= b.Room {
+		if len(b.Values) >= maxBatchValueBytes {
 			return
 		}
 	}
@@ -87,7 +92,7 @@ func TestSmallRepliesAreOneWrite(t *testing.T) {
 }
 
 func TestWriteRejectedAtBufferLimit(t *testing.T) {
-	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.Memory = account.New(100_000) })
 	value := strings.Repeat("v", 200_000)
 	c := h.dial(t)
 	c.send("cas k 0 0 200000 1\r\n" + value + "\r\nms k 200000\r\n" + value + "\r\nmn\r\n")
@@ -103,22 +108,9 @@ func TestWriteRejectedAtBufferLimit(t *testing.T) {
 	}
 }
 
-// A read fails if its value exceeds the budget. Later reads of small values succeed.
-func TestReadFailsAtBufferLimit(t *testing.T) {
-	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
-	h.handler.items["big"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
-	h.handler.items["small"] = unkai.Item{Value: []byte("s"), CAS: 1}
-	c := h.dial(t)
-	c.send("get small\r\nmg big s\r\nget big\r\nget small\r\n")
-	c.wantThenEOF("VALUE small 0 1\r\ns\r\nEND\r\nHD s200000\r\n")
-	c = h.dial(t)
-	c.send("get small\r\n")
-	c.want("VALUE small 0 1\r\ns\r\nEND\r\n")
-}
-
 // Many connections can share a small budget if they use it one at a time.
 func TestIdleConnectionsKeepLittle(t *testing.T) {
-	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 1 << 20 })
+	h := startServer(t, func(c *frontend.Config) { c.Memory = account.New(1 << 20) })
 	h.handler.items["k"] = unkai.Item{Value: make([]byte, 200_000), CAS: 1}
 	reply := fmt.Sprintf("VALUE k 0 200000\r\n%s\r\nEND\r\n", make([]byte, 200_000))
 	for range 20 {
@@ -163,5 +155,32 @@ func TestWaitingConnectionsHoldNothing(t *testing.T) {
 	c.serve()
 	if waited != 4 {
 		t.Errorf("got %d idle reads, want 4", waited)
+	}
+}
+
+// The client reads nothing until it has sent everything.
+func TestLongPipelineNeverHangs(t *testing.T) {
+	const reply = "VALUE k 0 1\r\nv\r\nEND\r\n"
+	for requests, rest := range map[int]string{20_000: "", 100_000: "SERVER_ERROR not applied: " + frontend.ErrPipelineTooLong.Error() + "\r\n"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := frontend.New(frontend.Config{
+				Handler:  fixedValueHandler{[]byte("v")},
+				Now:      func() int64 { return testNow },
+				Log:      slog.New(slog.DiscardHandler),
+				MaxConns: 1,
+				Memory:   account.New(400_000),
+			})
+			client, server := net.Pipe()
+			go newConn(s, server).serve()
+			_, writeErr := io.WriteString(client, strings.Repeat("get k\r\n", requests)+"quit\r\n")
+			out, err := io.ReadAll(client)
+			served := strings.Count(string(out), reply)
+			if err = errors.Join(err, writeErr); err != nil || string(out[served*len(reply):]) != rest || (served == requests) != (rest == "") {
+				t.Errorf("%d of %d requests were served, and then: %q, %v", served, requests, out[served*len(reply):], err)
+			}
+			if synctest.Wait(); s.Stats().BufferBytes != 0 {
+				t.Errorf("%d bytes were not released", s.Stats().BufferBytes)
+			}
+		})
 	}
 }

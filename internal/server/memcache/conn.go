@@ -1,6 +1,9 @@
 package memcache
 
 import (
+	"io"
+	"strings"
+
 	"unkai"
 	"unkai/internal/server/frontend"
 )
@@ -119,4 +122,16 @@ func (c *conn) RejectRequest() bool {
 	c.Skip = c.Need - len(c.Input())
 	c.Consume(len(c.Input()))
 	return true
+}
+
+// NewRejecter has one error line, at which libraries end a pipeline. A binary client sees only the close.
+func (c *conn) NewRejecter() io.ReadWriter {
+	line := "SERVER_ERROR not applied: " + frontend.ErrPipelineTooLong.Error() + "\r\n"
+	if c.protocol == binaryProtocol {
+		line = ""
+	}
+	return struct {
+		io.Reader
+		io.Writer
+	}{strings.NewReader(line), io.Discard}
 }

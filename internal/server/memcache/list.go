@@ -95,14 +95,14 @@ func (c *conn) handleList(q *unkai.List, prefix []byte) {
 		size += len(page.Keys[i].Key) + len(page.Keys[i].Item.Value)
 	}
 	// The page stays in memory for as long as the client takes to read it.
-	if size = frontend.ChargedBytes(size); err == nil && !c.s.Reserve(size) {
+	if size = frontend.ChargedBytes(size); err == nil && !c.Reserve(size) {
 		err = frontend.ErrNoBufferMemory
 	}
 	if err != nil {
 		c.appendLine("SERVER_ERROR not applied: " + oneLine(err.Error()))
 		return
 	}
-	defer c.s.Release(size)
+	defer c.Release(size)
 	for i := range page.Keys {
 		entry := &page.Keys[i]
 		c.Out = base64.StdEncoding.AppendEncode(append(c.Out, "KEY "...), entry.Key)

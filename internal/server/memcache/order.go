@@ -103,17 +103,13 @@ func (c *conn) executeStages(reply func(i int)) bool {
 	return ok
 }
 
-// maxReplyDelay is how long replies wait for later stages. A client could otherwise time out before
-// the first reply of a long pipeline.
-const maxReplyDelay = 10 * time.Millisecond
-
 // flushIfDelayed sends the replies if they have waited too long since an uptime, which is 0 at first.
 // It returns the uptime for the next call.
 func (c *conn) flushIfDelayed(since time.Duration) time.Duration {
 	now := c.s.Uptime()
 	switch {
 	case since == 0:
-	case now-since < maxReplyDelay:
+	case now-since < frontend.MaxReplyDelay:
 		return since
 	default:
 		c.Flush() // The next Execute reports a failure

@@ -39,10 +39,10 @@ func serveOneConn(h frontend.Handler, nc net.Conn) {
 func TestRepliesDoNotWaitForAllStages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
-		go serveOneConn(&slowHandler{latency: maxReplyDelay}, server)
+		go serveOneConn(&slowHandler{latency: frontend.MaxReplyDelay}, server)
 		go func() { _, _ = io.WriteString(client, strings.Repeat("incr a 1\r\ndelete b\r\n", 50)+"quit\r\n") }()
 		start := time.Now()
-		if _, err := client.Read(make([]byte, 1)); err != nil || time.Since(start) > 2*maxReplyDelay {
+		if _, err := client.Read(make([]byte, 1)); err != nil || time.Since(start) > 2*frontend.MaxReplyDelay {
 			t.Errorf("the first reply took %v: %v", time.Since(start), err)
 		}
 		_, _ = io.Copy(io.Discard, client)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/server/frontend"
 )
 
@@ -42,7 +43,7 @@ func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 		minBatches, maxBatches int
 	}{
 		{"free budget", 4096, fast, 0, 1, 2},
-		{"scarce budget", 4096, fast, frontend.DefaultMaxBufferBytes/2 + 1, 25, 34},
+		{"scarce budget", 4096, fast, account.DefaultSize/2 + 1, 25, 34},
 		{"large values alone", 100_000, fast, 0, 7, 12},
 	} {
 		request := fmt.Sprintf("set k 0 0 %d\r\n%s\r\n", tc.valueLen, strings.Repeat("v", tc.valueLen))
@@ -55,7 +56,7 @@ func TestPipelineOfLargeSetsFillsBatches(t *testing.T) {
 				MaxConns:    1,
 				MaxValueLen: 1 << 20,
 			})
-			s.Reserve(tc.usedBudget)
+			s.Config().Memory.Add(tc.usedBudget)
 			client, server := net.Pipe()
 			go newConn(s, server).serve()
 			go func() { _, _ = io.WriteString(client, strings.Repeat(request, sets)) }()

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/command"
 	"unkai/internal/server/frontend"
 )
@@ -65,7 +66,7 @@ func (s *mapHandler) Do(b *unkai.Batch) {
 		}
 		out.Result.Item.Value = b.Values[start:len(b.Values):len(b.Values)]
 		b.Results = append(b.Results, out.Result)
-		if b.Room > 0 && len(b.Values) >= b.Room {
+		if len(b.Values) >= maxBatchValueBytes {
 			return
 		}
 	}
@@ -245,7 +246,7 @@ func TestLargeMultiGetReply(t *testing.T) {
 
 // An exhausted buffer budget rejects the value but keeps the connection open.
 func TestBuffersAreBounded(t *testing.T) {
-	h := startServer(t, func(c *frontend.Config) { c.MaxBufferBytes = 100_000 })
+	h := startServer(t, func(c *frontend.Config) { c.Memory = account.New(100_000) })
 	c := h.dial(t)
 	value := strings.Repeat("v", 200_000)
 	c.send(fmt.Sprintf("set k 0 0 %d\r\n%s\r\nset k 0 0 1\r\nx\r\n", len(value), value))

@@ -15,7 +15,7 @@ const (
 	// minArgLimit leaves space for keys and scripts if the maximum value size is small.
 	minArgLimit = 1 << 20
 	// manyArgs is the number of arguments from which a request's bookkeeping counts against the
-	// buffer budget, at argOverhead bytes each.
+	// account, at argOverhead bytes each.
 	manyArgs    = 1024
 	argOverhead = 128
 )
@@ -65,7 +65,7 @@ func (c *conn) ReleaseWorkspace(dropReferences bool) {
 func (c *conn) Close() { c.discardTransaction() }
 
 func (c *conn) ProcessBatch() frontend.Progress {
-	defer c.memory.release(c.s.front)
+	defer c.memory.release(c.Conn)
 	c.UpdateGrant()
 	c.updateLimits()
 	c.args = c.args[:0]
@@ -106,7 +106,7 @@ func (c *conn) parseRequest() bool {
 	switch args := c.request; {
 	case err != nil:
 		return c.handleParseError(err)
-	case len(args) >= manyArgs && !c.memory.grow(c.s.front, len(args)*argOverhead):
+	case len(args) >= manyArgs && !c.memory.grow(c.Conn, len(args)*argOverhead):
 		c.rejectValid(noMemory)
 	case len(args) > 0:
 		c.Counts[frontend.RedisCommands]++

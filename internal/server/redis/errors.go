@@ -23,6 +23,9 @@ var (
 	noMemory        = notApplied(frontend.ErrNoBufferMemory)
 )
 
+// limitNotice has the exact text of Redis, which libraries recognize.
+const limitNotice = "-ERR max number of clients reached\r\n"
+
 // The codes of failures. None is ERR, because phpredis returns the same for ERR as for a miss.
 // None is a code of Redis either, such as MASTERDOWN or TRYAGAIN. Libraries resend a whole pipeline after
 // those, including the writes that succeeded.

@@ -75,7 +75,7 @@ func (c *conn) HandleEval(args [][]byte) {
 func (c *conn) admitScript(s *scriptCall) (key []byte, failure resp.Value) {
 	if source, ok := c.sources[s.sha]; ok {
 		s.source = source
-	} else if !c.memory.grow(c.s.front, len(s.source)) {
+	} else if !c.memory.grow(c.Conn, len(s.source)) {
 		return nil, noMemory
 	}
 	c.sources[s.sha] = s.source

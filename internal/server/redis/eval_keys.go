@@ -7,7 +7,6 @@ import (
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/rediskey"
 	"unkai/internal/core/resp"
-	"unkai/internal/server/frontend"
 )
 
 // A script that ignores the replies to its commands only computes a list of commands. It may therefore
@@ -17,7 +16,7 @@ import (
 // only one key.
 func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 	var tx transaction
-	defer tx.memory.release(c.s.front)
+	defer tx.memory.release(c.Conn)
 	reply, ok := c.collectCommands(s, &tx)
 	usesOtherKey := func(args [][]byte) bool {
 		return !bytes.Equal(args[1], s.keyName) || rediscmd.Lookup(args[0]).HasSeveralKeys(args)
@@ -25,7 +24,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 	switch {
 	case !tx.spoiled && !slices.ContainsFunc(tx.requests, usesOtherKey):
 		return false
-	case tx.spoiled || !c.memory.grow(c.s.front, sizeOf(reply)):
+	case tx.spoiled || !c.memory.grow(c.Conn, sizeOf(reply)):
 		c.addReply(noMemory)
 		return true
 	case !ok:
@@ -48,7 +47,7 @@ func (c *conn) runScriptAsTransaction(s *scriptCall) bool {
 		}
 		c.addPart(p.parts[i])
 	}
-	c.runMerged(len(p.parts), frontend.SmallBuffer, addStep, func([]resp.Value) resp.Value { return reply })
+	c.runMerged(len(p.parts), addStep, func([]resp.Value) resp.Value { return reply })
 	return true
 }
 
@@ -79,7 +78,7 @@ func (c *conn) collectCommands(s *scriptCall, tx *transaction) (reply resp.Value
 		if cmd, reply := lookupInScript(args, s.keyTime); cmd == nil {
 			return reply
 		}
-		if tx.spoiled = !tx.memory.grow(c.s.front, measureRequest(args)); tx.spoiled {
+		if tx.spoiled = !tx.memory.grow(c.Conn, measureRequest(args)); tx.spoiled {
 			return stopScript
 		}
 		tx.requests = append(tx.requests, args)

@@ -77,7 +77,7 @@ func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Va
 			return nil, failure
 		case c.s.front.Uptime() > deadline:
 			return nil, notApplied(errRunTimeout)
-		case !tx.memory.grow(c.s.front, sizeOf(reply.fixed)):
+		case !tx.memory.grow(c.Conn, sizeOf(reply.fixed)):
 			return nil, noMemory
 		}
 		p.replies = append(p.replies, reply)

@@ -40,6 +40,7 @@ type Handshake struct {
 
 // NewSentinelHandshake returns the state of a new connection to the Sentinel port, which requires no login.
 func NewSentinelHandshake(fc *frontend.Conn, guard *auth.Authenticator) Handshake {
+	fc.LimitNotice = limitNotice
 	return Handshake{Conn: fc, guard: guard, mode: modeSentinel, version: resp.RESP2}
 }
 

@@ -149,7 +149,7 @@ func (s *testServer) Do(b *unkai.Batch) {
 			res = s.apply(op)
 		}
 		res.Item.Value = b.Keep(res.Item.Value)
-		if b.Results = append(b.Results, *res); b.Room > 0 && len(b.Values) >= b.Room {
+		if b.Results = append(b.Results, *res); len(b.Values) >= 128<<10 {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"weak"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/core/access"
 	"unkai/internal/core/rediscmd"
 	"unkai/internal/core/resp"
@@ -120,7 +121,7 @@ func TestWaitingTasksHoldNoCompiledScripts(t *testing.T) {
 }
 
 func TestRepliesAndSourcesCountAgainstBudget(t *testing.T) {
-	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.MaxBufferBytes = 200_000 })
+	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.Memory = account.New(200_000) })
 	c, want := s.dial(), "-"+string(noMemory.Bytes)
 	c.Do("HELLO")
 	var scripts []string

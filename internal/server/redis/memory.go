@@ -3,24 +3,32 @@ package redis
 import (
 	"bytes"
 
+	"unkai/internal/base/account"
 	"unkai/internal/core/resp"
 )
 
 const (
-	// freeBytes is the part of a reservation that does not count against the buffer budget, so that
+	// freeBytes is the part of a reservation that does not count against the account, so that
 	// small requests work while it is exhausted.
 	freeBytes = 1 << 10
 	// valueOverhead is the size of a resp.Value.
 	valueOverhead = 64
 )
 
-// budget is the frontend's buffer budget, or a program's allowance.
+// budget is a connection, an overdraft, or a program's allowance.
 type budget interface {
 	Reserve(bytes int) bool
 	Release(bytes int)
 }
 
-// reservation is memory that counts against the buffer budget. The zero value is empty.
+// overdraft is the budget for tasks that have started. They cannot wait for memory, because the tasks of
+// other connections wait for them.
+type overdraft struct{ *account.Holder }
+
+func (o overdraft) Reserve(bytes int) bool { return o.TryOverdraw(bytes) }
+func (o overdraft) Release(bytes int)      { o.Add(-bytes) }
+
+// reservation is memory that counts against the account. The zero value is empty.
 type reservation struct{ bytes int }
 
 func (r reservation) charged() int { return max(r.bytes-freeBytes, 0) }

@@ -1,8 +1,7 @@
 package redis
 
 import (
-	"bytes"
-	"math"
+	"errors"
 
 	"unkai"
 	"unkai/internal/core/rediscmd"
@@ -12,6 +11,10 @@ import (
 
 // merger collects the replies to the steps of a request with several keys.
 type merger struct {
+	steps          int
+	isArray        bool // Each reply is an array of one element, and the result joins them
+	isStreaming    bool // See mergeReply
+	memory         reservation
 	replies        []resp.Value
 	failure        resp.Value // The first error
 	mayHaveWritten bool
@@ -26,18 +29,17 @@ func (m *merger) add(reply resp.Value, mayHaveWritten bool) {
 }
 
 // runMerged runs n steps, which addStep adds one at a time, and replies with their merged replies.
-// It stops at the first failure. replyBytes estimates the size of each reply.
-func (c *conn) runMerged(n, replyBytes int, addStep func(i int), merge func([]resp.Value) resp.Value) {
+// It stops at the first failure.
+func (c *conn) runMerged(n int, addStep func(i int), merge func([]resp.Value) resp.Value) {
+	c.runWithMerger(&merger{steps: n}, addStep, merge)
+}
+
+func (c *conn) runWithMerger(m *merger, addStep func(i int), merge func([]resp.Value) resp.Value) {
 	c.runSteps()
-	before := c.memory
-	m := c.collectReplies(n, n*replyBytes, addStep)
-	if !m.mayHaveWritten && bytes.Equal(m.failure.Bytes, noMemory.Bytes) { // The values are large, so take turns
-		c.s.front.Release(c.memory.charged() - before.charged())
-		c.memory = before
-		m = c.collectReplies(n, math.MaxInt, addStep)
-	}
+	defer m.memory.release(c.Conn)
+	c.collectReplies(m, addStep)
 	switch {
-	case c.Quit: // The client is gone
+	case c.Quit, m.isStreaming: // The client is gone, or has its reply
 	case !m.failure.IsError():
 		c.addReply(merge(m.replies))
 	case m.mayHaveWritten:
@@ -45,15 +47,46 @@ func (c *conn) runMerged(n, replyBytes int, addStep func(i int), merge func([]re
 	default:
 		c.addReply(m.failure)
 	}
+	if m.memory.charged() > 0 {
+		c.runSteps() // While its memory is still reserved
+	}
 }
 
-func (c *conn) collectReplies(n, expectedBytes int, addStep func(i int)) *merger {
-	if n > 1 {
-		defer c.EndMergedReply(c.BeginMergedReply(expectedBytes))
+// mergeReply keeps the reply to a step. If memory is scarce, it sends an array as its elements arrive. A
+// failure must then close the connection, because libraries take an error in an array for a miss.
+func (c *conn) mergeReply(m *merger, reply *resp.Value, mayHaveWritten bool) {
+	isLarge := m.memory.bytes+sizeOf(*reply) > frontend.SmallBuffer
+	if m.isArray && !m.isStreaming && isLarge && !m.failure.IsError() && !reply.IsError() && c.s.shared.Memory.IsScarce() {
+		m.isStreaming = true
+		c.Out = resp.AppendHeader(c.Out, '*', int64(m.steps))
+		for i := 0; i < len(m.replies) && c.FlushIfFull(); i++ {
+			c.writeReply(&m.replies[i].Elems[0])
+		}
+		c.FlushValues()
+		m.replies = nil
+		m.memory.release(c.Conn)
 	}
-	m := &merger{replies: make([]resp.Value, 0, n)}
+	switch {
+	case c.IsAborted():
+	case m.failure.IsError():
+		m.add(resp.Null, mayHaveWritten)
+	case !m.isStreaming:
+		kept, ok := m.memory.keep(c.Conn, *reply)
+		if !ok {
+			kept = noMemory
+		}
+		m.add(kept, mayHaveWritten)
+	case reply.IsError():
+		c.CloseOnFailure(errors.New(string(reply.Bytes)))
+	default:
+		c.writeReply(&reply.Elems[0])
+	}
+}
+
+func (c *conn) collectReplies(m *merger, addStep func(i int)) {
+	m.replies = make([]resp.Value, 0, m.steps)
 	c.merger = m
-	for i := 0; i < n && !m.failure.IsError() && !c.Quit; i++ {
+	for i := 0; i < m.steps && !m.failure.IsError() && !c.Quit; i++ {
 		if addStep(i); len(c.steps) == frontend.MaxOps {
 			c.runSteps()
 		}
@@ -63,7 +96,6 @@ func (c *conn) collectReplies(n, expectedBytes int, addStep func(i int)) *merger
 	}
 	c.runSteps()
 	c.merger = nil
-	return m
 }
 
 // runMultiKey runs a command with several keys, key by key.
@@ -89,9 +121,6 @@ func (c *conn) runMultiKey(cmd *rediscmd.Command, args [][]byte) {
 			return
 		}
 	}
-	replyBytes := valueOverhead
-	if cmd.Name == "mget" { // The others return no values
-		replyBytes = frontend.SmallBuffer
-	}
-	c.runMerged(len(requests), replyBytes, func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
+	m := &merger{steps: len(requests), isArray: cmd.Name == "mget"}
+	c.runWithMerger(m, func(i int) { c.addCommand(cmd, requests[i]) }, cmd.Merge)
 }

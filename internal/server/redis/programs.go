@@ -93,8 +93,8 @@ func (s *Server) canRunInRound(tasks []*task) bool {
 
 // sendPrograms runs one operation for each of the first programs, and removes those that have finished.
 func (s *Server) sendPrograms(b *programBatch) {
-	bytes := 0
-	for i := 0; i < len(b.programs) && bytes < maxProgramBatch; i++ {
+	bytes, replyBytes := 0, 0
+	for i := 0; i < len(b.programs) && bytes < maxProgramBatch && int64(replyBytes) <= s.shared.Memory.Size()/4; i++ {
 		p, start := &b.programs[i], len(b.encoded)
 		b.encoded, p.sent = appendProgram(b.encoded, p.tasks, s.shared.MaxValueLen)
 		op := b.Add()
@@ -103,6 +103,13 @@ func (s *Server) sendPrograms(b *programBatch) {
 		op.Value = b.encoded[start:]
 		op.Delta = uint64(p.allowance)
 		bytes += len(op.Value) + max(p.allowance, freeBytes)
+		replyBytes += command.Allowance(op)
+	}
+	// A reply must not fail after its task has taken effect, so its memory is reserved first.
+	if memory, n := b.programs[0].tasks[0].budget, frontend.ChargedBytes(replyBytes); memory.Acquire(n, s.shared.MaxBufferWait) {
+		defer memory.Release(n)
+	} else {
+		b.Reject(frontend.ErrNoBufferMemory)
 	}
 	for len(b.Results) < len(b.Ops) {
 		s.shared.Handler.Do(&b.Batch)
@@ -157,9 +164,8 @@ func (s *Server) readOutput(res *unkai.Result, sent []*task) int {
 	}
 	for _, t := range sent[:n] {
 		t.logged = res.Noted
-		if t.err == nil && !t.memory.grow(s.front, sizeOf(t.reply)) {
-			t.loseReply(frontend.ErrNoBufferMemory)
-		}
+		t.memory.bytes = sizeOf(t.reply)
+		t.budget.Add(t.memory.charged())
 	}
 	return n
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/account"
 	"unkai/internal/monitor/activity"
 	"unkai/internal/server/frontend"
 )
@@ -20,6 +21,7 @@ var errTimeout = errors.New("timed out behind other commands on this key")
 // tasks, so the connection limit bounds their number.
 type queues struct {
 	*taskRunner
+	memory  overdraft // For the values of the running rounds
 	timeout time.Duration
 	slowLog *activity.SlowLog
 	batches sync.Pool // Of *roundBatches
@@ -42,6 +44,7 @@ type queue struct {
 func newQueues(front *frontend.Server, cfg Config) *queues {
 	qs := &queues{
 		taskRunner: newTaskRunner(front, cfg.Scripts, cfg.Topology),
+		memory:     overdraft{front.Config().Memory.NewHolder(account.Shared, nil)},
 		timeout:    cfg.Timeout,
 		slowLog:    cfg.SlowLog,
 		byKey:      map[string]*queue{},

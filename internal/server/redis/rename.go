@@ -77,14 +77,14 @@ type keyMove struct {
 func (m *keyMove) tryMove() (isMoved bool, failure resp.Value) {
 	c := m.conn
 	var memory reservation
-	defer memory.release(c.s.front)
+	defer memory.release(c.Conn)
 	read := c.runOp(unkai.Op{Key: m.from, Kept: true})
 	switch {
 	case read.Err != nil:
 		return false, notApplied(read.Err)
 	case read.Status != unkai.OK:
 		return false, rediscmd.NoSuchKey
-	case !memory.grow(c.s.front, len(read.Item.Value)):
+	case !memory.grow(c.Conn, len(read.Item.Value)):
 		return false, noMemory
 	}
 	item := read.Item

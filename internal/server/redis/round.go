@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// roundBytes is the size of the values that a round reads before it applies their tasks, and of
-	// the values that it prepares before it commits them.
+	// roundBytes is the size of the values that a round prepares before it commits them.
 	roundBytes = 128 << 10
 	// maxApplyTime is how long a round applies a key's tasks before it leaves the rest to the next one.
 	maxApplyTime = 20 * time.Millisecond
@@ -27,7 +26,6 @@ type roundBatches struct {
 // conflict the tasks stay queued. sender is the connection that created the queues, or nil.
 func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 	b := qs.batches.Get().(*roundBatches)
-	b.reads.Room = roundBytes
 	b.reads.Sender = sender
 	start := time.Now()
 	for _, q := range round {
@@ -40,15 +38,11 @@ func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 	}
 	for i := 0; i < len(round); {
 		qs.shared.Handler.Do(&b.reads)
-		var values reservation
-		fits := values.grow(qs.front, len(b.reads.Values))
+		qs.memory.Add(len(b.reads.Values))
 		for ; i < len(b.reads.Results); i++ {
-			switch read := &b.reads.Results[i]; {
-			case read.Err != nil:
+			if read := &b.reads.Results[i]; read.Err != nil {
 				round[i].failTasks(len(round[i].tasks), &unkai.Result{Status: unkai.Failed, Err: read.Err, Noted: read.Noted})
-			case !fits && len(read.Item.Value) > freeBytes:
-				round[i].failTasks(len(round[i].tasks), &noMemoryResult)
-			default:
+			} else {
 				qs.prepareWrite(b, round[i], read)
 			}
 			if b.memory.bytes >= roundBytes {
@@ -56,7 +50,7 @@ func (qs *queues) runRound(sender unkai.BatchSender, round ...*queue) {
 			}
 		}
 		qs.commit(b) // The new values may alias the old ones
-		values.release(qs.front)
+		qs.memory.Release(len(b.reads.Values))
 		b.reads.Values = b.reads.Values[:0]
 	}
 	b.reads.Sender = nil
@@ -74,7 +68,7 @@ func (qs *queues) prepareWrite(b *roundBatches, q *queue, read *unkai.Result) {
 	if qs.applyTasks(q, k); q.applied == 0 {
 		return
 	}
-	if !b.memory.grow(qs.front, len(k.Value)) {
+	if !b.memory.grow(qs.memory, len(k.Value)) {
 		q.failTasks(q.applied, &noMemoryResult)
 		return
 	}
@@ -90,7 +84,7 @@ func (qs *queues) applyTasks(q *queue, k *loadedKey) {
 	for q.applied = 0; q.applied < len(q.tasks) && elapsed <= maxApplyTime; {
 		t := q.tasks[q.applied]
 		t.waited = max(q.roundStart.Sub(t.arrival), 0) + min(elapsed, start.Add(elapsed).Sub(t.arrival))
-		qs.apply(t, k, qs.front)
+		qs.apply(t, k, t.budget)
 		t.ran = time.Since(start) - elapsed
 		elapsed += t.ran
 		if k.Changes == 0 {
@@ -129,7 +123,7 @@ func (qs *queues) commit(b *roundBatches) {
 	clear(b.writers)
 	b.writes.Reset()
 	b.writers = b.writers[:0]
-	b.memory.release(qs.front)
+	b.memory.release(qs.memory)
 }
 
 // failTasks finishes the first n tasks with the error of res.

@@ -44,7 +44,7 @@ func (c *conn) appendMatches(names []resp.Value, keys []unkai.Listed, scan *redi
 		if !ok || !matcher.Matches(scan.Pattern, name) || scan.Type != "" && scan.Type != rediskey.TypeName(keys[i].Item.Flags) {
 			continue
 		}
-		kept, ok := c.memory.keep(c.s.front, resp.Bulk(name))
+		kept, ok := c.memory.keep(c.Conn, resp.Bulk(name))
 		if !ok {
 			return nil, frontend.ErrNoBufferMemory
 		}

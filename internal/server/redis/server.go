@@ -23,7 +23,7 @@
 //   - A task takes effect at most once. It runs again only after a result that shows no effect.
 //   - A failure is the reply to the whole request. It is never an element of an array, where client
 //     libraries would treat it as a miss.
-//   - Queued commands and unsent replies count against the frontend's buffer budget.
+//   - Queued commands and unsent replies count against the frontend's account.
 //
 // # Goroutines and locks
 //
@@ -127,6 +127,7 @@ func New(front *frontend.Server, cfg Config) *Server {
 
 // NewConn returns the protocol state of a new connection.
 func (s *Server) NewConn(fc *frontend.Conn) frontend.Protocol {
+	fc.LimitNotice = limitNotice
 	return &conn{Handshake: Handshake{Conn: fc, guard: s.shared.Guard, mode: modeStandalone, version: resp.RESP2}, s: s}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/account"
 	"unkai/internal/core/access"
 	"unkai/internal/core/topology"
 	"unkai/internal/server/frontend"
@@ -78,12 +79,11 @@ func TestLargeValues(t *testing.T) {
 }
 
 func TestBufferBudget(t *testing.T) {
-	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.MaxBufferBytes = 200_000 })
+	s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.Memory = account.New(200_000) })
 	c, want := s.dial(), "-"+string(noMemory.Bytes)
 	c.Want("SET k "+strings.Repeat("v", 10_000), "+OK")
 	c.Want("SET k "+strings.Repeat("v", 300_000), want)
 	c.Want("DEL"+strings.Repeat(" k", 50_000), want)
-	c.Want("MGET"+strings.Repeat(" a k", 30), want)
 	c.Want("SETRANGE k 900000 v", want)
 	c.Want("MULTI; "+strings.Repeat("GET k; ", 30)+"DEL k; EXEC", want)
 	c.Want("STRLEN k", ":10000")

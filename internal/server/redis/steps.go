@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"net"
 	"strings"
 	"time"
 
@@ -29,8 +30,8 @@ func (c *conn) addReply(reply resp.Value) {
 // a reply at once, so that a pipeline does not accumulate them.
 func (c *conn) addLargeReply(reply resp.Value) {
 	var memory reservation
-	defer memory.release(c.s.front)
-	if !memory.grow(c.s.front, sizeOf(reply)) {
+	defer memory.release(c.Conn)
+	if !memory.grow(c.Conn, sizeOf(reply)) {
 		reply = noMemory
 	}
 	if c.addReply(reply); memory.charged() > 0 {
@@ -143,8 +144,14 @@ func (c *conn) appendTask(t *task) {
 // replies in order.
 func (c *conn) runSteps() {
 	defer c.resetSteps()
+	if c.HasEnded() {
+		return
+	}
 	if len(c.tasks) > 0 {
 		c.convertOpsToTasks()
+		for _, t := range c.tasks {
+			t.budget = overdraft{c.Admission().Memory}
+		}
 		start := c.s.front.Uptime()
 		c.RunCommand(func() { c.s.runTasks(c.Conn, c.tasks) })
 		c.countTasks(c.s.front.Uptime() - start)
@@ -159,7 +166,7 @@ func (c *conn) runSteps() {
 
 func (c *conn) resetSteps() {
 	for _, t := range c.tasks {
-		t.memory.release(c.s.front)
+		t.memory.release(c.Conn)
 	}
 	clear(c.steps)
 	clear(c.tasks)
@@ -240,8 +247,8 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 	}
 	if len(reply.Elems) > 0 { // Only reads return elements. Their bytes belong to the batch.
 		var memory reservation
-		defer memory.release(c.s.front)
-		if !memory.grow(c.s.front, countValues(reply)*valueOverhead) {
+		defer memory.release(c.Conn)
+		if !memory.grow(c.Conn, countValues(reply)*valueOverhead) {
 			reply = noMemory
 		}
 	}
@@ -251,19 +258,16 @@ func (c *conn) deliverResult(s *step, op *unkai.Op, res *unkai.Result) {
 func (c *conn) deliver(request [][]byte, reply *resp.Value, mayHaveWritten bool) {
 	if c.merger == nil {
 		c.respond(request, reply)
-		return
+	} else {
+		c.mergeReply(c.merger, reply, mayHaveWritten)
 	}
-	kept, ok := c.memory.keep(c.s.front, *reply)
-	if !ok {
-		kept = noMemory
-	}
-	c.merger.add(kept, mayHaveWritten)
 }
 
 // runOp runs and counts one operation while no steps are pending. The caller owns the result's value.
 func (c *conn) runOp(op unkai.Op) (res unkai.Result) {
 	defer c.Batch.Reset()
 	*c.Batch.Add() = op
+	res = unkai.Result{Status: unkai.Failed, Err: net.ErrClosed} // Unless it runs
 	c.Execute(func(int) {
 		res = c.Batch.Results[0]
 		res.Item.Value = bytes.Clone(res.Item.Value)

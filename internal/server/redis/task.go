@@ -61,6 +61,8 @@ type task struct {
 	isEventual   bool     // The key is always-writable, so a script may only read it
 	isScriptPart bool     // The first error of a call ends the task, and is its reply
 
+	budget overdraft // Of its connection
+
 	// A queue owns the remaining fields until it signals done.
 	arrival   time.Time
 	deadline  time.Time

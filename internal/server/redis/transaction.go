@@ -53,7 +53,7 @@ func (c *conn) queueRequest(args [][]byte) {
 	switch tx := c.multi; {
 	case tx.memory.bytes+size > c.parser.Limits.RequestLen:
 		c.rejectValid(rediscmd.Unsupported("the transaction is too large; split it"))
-	case !tx.memory.grow(c.s.front, size):
+	case !tx.memory.grow(c.Conn, size):
 		c.rejectValid(noMemory)
 	default:
 		request := make([][]byte, len(args))
@@ -76,7 +76,7 @@ func (c *conn) HandleDiscard([][]byte) {
 
 func (c *conn) discardTransaction() {
 	if c.multi != nil {
-		c.multi.memory.release(c.s.front)
+		c.multi.memory.release(c.Conn)
 		c.multi, c.watch = nil, nil
 	}
 }
@@ -130,7 +130,7 @@ func (c *conn) HandleExec([][]byte) {
 		return
 	}
 	c.multi, c.watch = nil, nil
-	defer tx.memory.release(c.s.front)
+	defer tx.memory.release(c.Conn)
 	c.exchange.expectsResults = len(tx.requests) > 0 && (!tx.spoiled || tx.lacksValidRequest)
 	switch p, failure := c.planExec(tx, w); {
 	case failure.IsError():
@@ -138,7 +138,7 @@ func (c *conn) HandleExec([][]byte) {
 	case p.isOneTask():
 		c.addTask(p.parts[0].task) // The usual case, which can share a stage with other requests
 	default:
-		c.runMerged(len(p.parts), frontend.SmallBuffer, func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
+		c.runMerged(len(p.parts), func(i int) { c.addPart(p.parts[i]) }, func(byPart []resp.Value) resp.Value {
 			if w != nil && byPart[0].Kind == resp.KindNullArray { // The watched key has changed
 				return byPart[0]
 			}

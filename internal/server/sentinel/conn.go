@@ -2,6 +2,7 @@ package sentinel
 
 import (
 	"errors"
+	"io"
 	"sync"
 
 	"unkai/internal/core/resp"
@@ -44,6 +45,8 @@ func (c *conn) AcquireWorkspace() *frontend.Workspace { return &c.workspace }
 func (c *conn) ReleaseWorkspace(bool) { c.workspace.Out = nil }
 
 func (c *conn) RejectRequest() bool { return false }
+
+func (c *conn) NewRejecter() io.ReadWriter { return redis.NewRejecter(c.parser) }
 
 func (c *conn) Close() { close(c.closed) }
 

@@ -59,7 +59,7 @@ type NeededFlag struct {
 }
 
 // Assess reads the source's command statistics and a sample of its keys. It replaces the calls of Read.
-func (r *Reader) Assess(defaultMaxValue int) (*Assessment, error) {
+func (r *Reader) Assess(defaultMaxValue, defaultMaxConns int) (*Assessment, error) {
 	a := &Assessment{
 		Keys:         r.total,
 		Commands:     []CommandUse{},
@@ -80,6 +80,7 @@ func (r *Reader) Assess(defaultMaxValue int) (*Assessment, error) {
 		return nil, err
 	}
 	a.checkServer(info)
+	a.checkClients(info, defaultMaxConns)
 	if err := a.sampleKeys(r, defaultMaxValue); err != nil {
 		return nil, err
 	}
@@ -156,6 +157,14 @@ func (a *Assessment) checkSentinel(c *conn) error {
 		a.Unseen = append(a.Unseen, "pub/sub on channels that have no subscriber now, because Sentinel sends the same commands")
 	}
 	return nil
+}
+
+// checkClients allows for twice the current clients, because old and new pools overlap during a deployment.
+func (a *Assessment) checkClients(info serverInfo, defaultMaxConns int) {
+	if clients, err := strconv.Atoi(info["connected_clients"]); err == nil && 2*clients > defaultMaxConns {
+		a.Flags = append(a.Flags, NeededFlag{fmt.Sprintf("--max-connections %d", (2*clients+999)/1000*1000),
+			fmt.Sprintf("the source has %d clients now, and a node or gateway accepts %d by default", clients, defaultMaxConns)})
+	}
 }
 
 func (a *Assessment) checkServer(info serverInfo) {

@@ -1,0 +1,5 @@
+package socket
+
+import "golang.org/x/sys/unix"
+
+const pollHalfClosed = unix.POLLRDHUP

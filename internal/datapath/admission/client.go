@@ -1,0 +1,82 @@
+package admission
+
+import (
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/base/account"
+)
+
+const (
+	// FreeBytes is the size of the values that a batch may hold without a charge. The limit on connections
+	// bounds their total, and small requests never wait for memory.
+	FreeBytes = 16 << 10
+	// valueCopies is how often a value is in memory while its operation runs: in a message, in the
+	// coordinator's buffer, and twice while the batch's buffer grows.
+	valueCopies = 4
+)
+
+// Client is the state of one source of batches. It is not safe for concurrent use.
+type Client struct {
+	Memory *account.Holder
+	// Done, if not nil, is closed when the server has closed the client's connection.
+	Done <-chan struct{}
+	// HasLeft is set when a lane has found the connection closed.
+	HasLeft bool
+	// IsQueued is set while a batch that expects replies waits in a lane. Any goroutine may read it.
+	IsQueued atomic.Bool
+	// IsStreaming is set while the client sends in bulk. It is then slowed down instead of rejected.
+	IsStreaming bool
+
+	values     int // The part of Memory that covers the values of the current batch
+	rejections int // In a row
+}
+
+// Sender is a sender whose state lasts from one batch to the next.
+type Sender interface {
+	unkai.BatchSender
+	Admission() *Client
+}
+
+// HoldValues replaces all reservations with a charge for the values that the client's batch now holds.
+func (c *Client) HoldValues(bytes int) {
+	charge := max(bytes-FreeBytes, 0)
+	c.Memory.Add(charge - c.values)
+	c.values = charge
+}
+
+// Reset releases the values, and prepares c for another sender.
+func (c *Client) Reset() {
+	c.HoldValues(0)
+	c.Memory.Rest()
+	*c = Client{Memory: c.Memory}
+}
+
+// TryReserve reserves memory for values of up to the given size, if there is plenty.
+func (c *Client) TryReserve(bytes int) bool {
+	charge := valueCopies * max(bytes-FreeBytes, 0)
+	if !c.Memory.TakeSpare(charge) {
+		return false
+	}
+	c.values += charge
+	return true
+}
+
+// Reserve waits for the memory to read values of a known size. The copies may exceed a small account.
+func (g *Gate) Reserve(c *Client, bytes int, timeout time.Duration) bool {
+	bytes = max(bytes-FreeBytes, 0)
+	charge := max(min(valueCopies*bytes, int(g.Memory.Size()-c.Memory.Held())), bytes)
+	if !c.Memory.Acquire(charge, timeout) {
+		return false
+	}
+	c.values += charge
+	return true
+}
+
+// Allowance returns the bytes that a number of admitted reads should reserve before they know their
+// sizes. All operations in flight share a third of the account.
+func (g *Gate) Allowance(reads int) int {
+	running := max(cost(g.Clients.inFlight.Load()).ops(), int64(reads))
+	return int(g.Memory.Size() / 3 / valueCopies * int64(reads) / running)
+}

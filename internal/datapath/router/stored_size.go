@@ -1,0 +1,85 @@
+package router
+
+import (
+	"unkai"
+	"unkai/internal/core/command"
+	"unkai/internal/datapath/coordinator"
+)
+
+// A coordinator can defer a plain read of a strong key after it has found the value. That is too late for
+// an operation that changes its item or precedes a write of its key, and for an always-writable key, whose
+// records are merged. The dispatcher therefore compares their quotas with the local records first.
+
+// findOversized returns the sizes of those operations that exceed their quotas, by index. The later
+// operations on their keys are included, so that they stay in order.
+func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
+	budget := int(coordinator.SumQuotas(ops))
+	if budget == 0 {
+		return nil
+	}
+	top := d.Topology()
+	slotOf := func(op *unkai.Op) uint8 {
+		top.Locate(op)
+		return uint8(op.Placement.Hash)
+	}
+	var writesEnd [256]uint16 // By slot; a collision costs only a lookup
+	hasWrites := false
+	for i := range ops {
+		if !command.IsReadOnly(&ops[i]) {
+			writesEnd[slotOf(&ops[i])] = uint16(i + 1)
+			hasWrites = true
+		}
+	}
+	if !hasWrites && !top.HasEventualKeys() {
+		return nil
+	}
+	var keys map[string]bool
+	var written [256]int32 // The largest value so far by slot, which a later operation may read
+	for i := range ops {
+		op, slot, size := &ops[i], slotOf(&ops[i]), 0
+		follows := keys[string(op.Key)]
+		isChecked := op.Quota > 0 && (follows || i < int(writesEnd[slot]) || top.Locate(op).IsEventual)
+		if isChecked {
+			size = max(d.StoredSize(op.Key), int(written[slot]))
+		}
+		if op.Kind != command.Run {
+			written[slot] = max(written[slot], int32(len(op.Value)))
+		}
+		if !follows && size <= budget {
+			if budget -= size; isChecked {
+				op.Quota = 0
+			}
+			continue
+		}
+		if sizes == nil {
+			sizes = map[int]int{}
+			keys = map[string]bool{}
+		}
+		sizes[i] = size
+		keys[string(op.Key)] = true
+	}
+	return sizes
+}
+
+// doExcept defers the pending operations that findOversized has returned, and runs all others.
+func (d *Dispatcher) doExcept(b *unkai.Batch, sizes map[int]int) {
+	ops := b.Ops[len(b.Results):]
+	rest := unkai.Batch{Values: b.Values}
+	for i := range ops {
+		if _, isOversized := sizes[i]; !isOversized {
+			rest.Ops = append(rest.Ops, ops[i])
+		}
+	}
+	for len(rest.Results) < len(rest.Ops) {
+		d.doAndRecord(&rest)
+	}
+	b.Values = rest.Values
+	for i := range ops {
+		if size, isOversized := sizes[i]; isOversized {
+			b.Results = append(b.Results, coordinator.DeferredResult(size))
+		} else {
+			b.Results = append(b.Results, rest.Results[0])
+			rest.Results = rest.Results[1:]
+		}
+	}
+}
