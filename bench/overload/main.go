@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
+	"strconv"
+	"strings"
 	"time"
 
 	"unkai/bench/internal/harness"
@@ -28,9 +30,6 @@ const (
 	warmUp = 2 * time.Second
 )
 
-// factors are the offered loads, relative to the capacity. The last step shows the recovery.
-var factors = []float64{0.5, 0.8, 1, 2, 5, 10, 0.5}
-
 var systems = []system.Config{
 	{Name: "unkai", Kind: system.Unkai},
 	{Name: "unkai-redis", Kind: system.UnkaiRedis},
@@ -41,21 +40,27 @@ var systems = []system.Config{
 func main() { harness.Main("overload", new(benchmark)) }
 
 type benchmark struct {
-	systems   []system.Config
-	cores     float64
-	conns     int
-	retries   int
-	size      int
-	isLimiter bool
-	duration  time.Duration
-	etcd      string
-	chart     string
+	systems    []system.Config
+	cores      float64
+	conns      int
+	retries    int
+	size       int
+	isLimiter  bool
+	onlyWrites bool
+	reconnects bool
+	factors    []float64
+	duration   time.Duration
+	etcd       string
+	chart      string
 }
 
 func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	only := f.String("only", "unkai,etcd,valkey", "systems to measure; unkai-redis uses the Redis port")
 	f.IntVar(&b.size, "size", 1000, "size of a value in bytes")
 	f.BoolVar(&b.isLimiter, "limiter", false, "increment the counters of a rate limiter, with a script in the Redis protocol")
+	f.BoolVar(&b.onlyWrites, "writes", false, "send only sets")
+	f.BoolVar(&b.reconnects, "reconnect", false, "open a connection for each request; only for the memcached protocol")
+	loads := f.String("loads", "0.5,0.8,1,1.2,2,5,10", "offered loads, relative to the capacity")
 	f.Float64Var(&b.cores, "cores", 0.1, "CPU quota of each node")
 	f.IntVar(&b.conns, "conns", 3000, "maximum number of requests in flight")
 	f.IntVar(&b.retries, "retries", 2, "retries after an error or a timeout")
@@ -68,15 +73,23 @@ func (b *benchmark) ParseFlags(f *flag.FlagSet, args []string) (err error) {
 	if b.cores < 0.01 || b.conns < minConns || b.retries < 0 || b.size < 1 || b.duration < time.Second {
 		return fmt.Errorf("expected at least 0.01 cores, %d connections, one byte and one second", minConns)
 	}
+	for text := range strings.SplitSeq(*loads+",0.5", ",") { // The last step shows the recovery
+		factor, err := strconv.ParseFloat(text, 64)
+		if err != nil || factor <= 0 {
+			return fmt.Errorf("--loads: %q is not a positive number", text)
+		}
+		b.factors = append(b.factors, factor)
+	}
 	b.systems, err = harness.Select(*only, systems)
 	return err
 }
 
 func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Report, error) {
-	r := &report{Conditions: env.Conditions}
+	r := &report{Conditions: env.Conditions, Factors: b.factors}
 	for _, config := range harness.Alternate("overload", 1, b.systems) {
 		config.Nodes = nodes
 		config.Cores = b.cores
+		config.Reconnects = b.reconnects
 		config.Timeout = clientTimeout
 		if config.Kind == system.Etcd {
 			config.Path = b.etcd
@@ -94,10 +107,13 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 	return r, r.drawChart().Save(b.chart)
 }
 
-// nextRequest returns an increment, or as many gets as sets.
+// nextRequest returns an increment, a set, or as many gets as sets.
 func (b *benchmark) nextRequest() load.Request {
 	if b.isLimiter {
 		return load.Request{Op: load.Count, Key: keys + rand.IntN(keys), TTL: counterTTL}
+	}
+	if b.onlyWrites {
+		return load.Request{Op: load.Set, Key: rand.IntN(keys), Size: b.size}
 	}
 	return load.Request{Op: [...]load.Op{load.Get, load.Set}[rand.IntN(2)], Key: rand.IntN(keys), Size: b.size}
 }
@@ -142,21 +158,23 @@ func (b *benchmark) runSteps(ctx context.Context, s *system.Server) (row, error)
 		pools[i%nodes].Put(c)
 	}
 	var steps []func() []load.Outcome
-	for _, factor := range factors {
+	for _, factor := range b.factors {
 		log.Printf("%s: offering %v times %.0f requests per second", s.Name, factor, r.Capacity)
 		arrivals := load.Arrivals{Rate: factor * r.Capacity, Duration: warmUp + b.duration, Retries: b.retries, Next: b.nextRequest}
 		steps = append(steps, arrivals.Start(ctx, pools))
 	}
 	for _, await := range steps {
-		timely := 0.0
+		timely, timeouts := 0.0, 0
 		for _, o := range await() {
 			if errors.Is(o.Err, load.ErrMiss) {
 				err = errors.New("a stored key was reported as missing")
 			}
+			timeouts += o.Timeouts
 			if o.At >= warmUp && o.Err == nil && o.Latency <= clientTimeout {
 				timely++
 			}
 		}
+		r.Timeouts = append(r.Timeouts, timeouts)
 		r.Timely = append(r.Timely, timely/b.duration.Seconds())
 	}
 	return r, errors.Join(err, ctx.Err())

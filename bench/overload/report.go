@@ -10,7 +10,8 @@ import (
 type row struct {
 	System   string
 	Capacity float64   // Requests per second of the closed-loop clients
-	Timely   []float64 // Successes per second, for each of factors
+	Timely   []float64 // Successes per second, for each of the factors
+	Timeouts []int     // Attempts without a timely reply, after which a client reconnects
 }
 
 func (r row) percentages() []float64 {
@@ -19,13 +20,14 @@ func (r row) percentages() []float64 {
 
 type report struct {
 	harness.Conditions
-	Rows []row
+	Factors []float64 // The offered loads, relative to the capacity
+	Rows    []row
 }
 
 func (r *report) Print(m *harness.Markdown) {
 	m.Text("Timely successes at each offered load, in percent of the capacity.")
 	header := "System | Capacity (requests/s)"
-	for _, factor := range factors {
+	for _, factor := range r.Factors {
 		header += fmt.Sprintf(" | %v×", factor)
 	}
 	m.Table(header + " again")
@@ -39,10 +41,10 @@ func (r *report) Print(m *harness.Markdown) {
 }
 
 func (r *report) drawChart() harness.LineChart {
-	rising := len(factors) - 1
+	rising := len(r.Factors) - 1
 	chart := harness.LineChart{Title: "Requests that succeed within a second", XLabel: "offered load ÷ capacity"}
-	relative := harness.Plot{Title: "Percent of the capacity", X: factors[:rising]}
-	absolute := harness.Plot{Title: "Per second", X: factors[:rising]}
+	relative := harness.Plot{Title: "Percent of the capacity", X: r.Factors[:rising]}
+	absolute := harness.Plot{Title: "Per second", X: r.Factors[:rising]}
 	for _, row := range r.Rows {
 		chart.Labels = append(chart.Labels, row.System)
 		relative.Lines = append(relative.Lines, row.percentages()[:rising])

@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"errors"
+	"net"
 	"sync"
 	"time"
 )
@@ -17,9 +18,10 @@ type Arrivals struct {
 
 // Outcome is the result of one arrival.
 type Outcome struct {
-	At      time.Duration // Since the load began
-	Latency time.Duration // Including retries
-	Err     error
+	At       time.Duration // Since the load began
+	Latency  time.Duration // Including retries
+	Timeouts int           // Among the attempts
+	Err      error
 }
 
 // ErrNoConnection means that all clients of a pool were busy.
@@ -86,6 +88,9 @@ func (a Arrivals) Start(ctx context.Context, pools []*Pool) (await func() []Outc
 				if out.Err = c.Send(ctx, request, &buf); out.Err == nil || errors.Is(out.Err, ErrConflict) {
 					out.Err = nil
 					break
+				}
+				if err, ok := errors.AsType[net.Error](out.Err); ok && err.Timeout() {
+					out.Timeouts++
 				}
 			}
 			out.Latency = time.Since(start) - out.At

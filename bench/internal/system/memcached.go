@@ -40,6 +40,9 @@ func connectMemcached(_ context.Context, s *Server, node int) (load.Client, erro
 	c.Timeout = s.timeout()
 	s.closers = append(s.closers, func() { _ = c.Close() })
 	return func(_ context.Context, r load.Request, key string, value []byte) (_ []byte, err error) {
+		if s.Reconnects {
+			defer func() { _ = c.Close() }() // It closes the idle connection, and the client stays usable
+		}
 		item := &memcache.Item{Key: key, Value: value, Expiration: int32(r.TTL)}
 		switch r.Op {
 		case load.Get:

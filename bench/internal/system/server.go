@@ -54,6 +54,8 @@ type Config struct {
 	Args     []string // Additional flags for the data nodes
 	// SyncDelay is added to each fsync of the servers, as on a network disk.
 	SyncDelay time.Duration
+	// Reconnects makes a memcached client open a connection for each request.
+	Reconnects bool
 }
 
 func (c Config) String() string { return c.Name }
