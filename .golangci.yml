@@ -1,5 +1,5 @@
 # General Go lint rules. The rules specific to this project are in
-# internal/architecture_test.go. .ci/run also runs gofmt.
+# internal/architecture_test.go. .ci/run also runs gofmt and go vet.
 version: "2"
 
 run:
@@ -13,7 +13,6 @@ linters:
     - errcheck
     - errorlint
     - gocritic
-    - govet
     - ineffassign
     - misspell
     - revive
