@@ -37,13 +37,13 @@ type Op struct {
 	Value []byte
 	Flags uint32
 
-	// KnownEpoch and KnownBallot, if not 0, identify a record whose value the router of a Get has read
-	// from its own replica. See Result.HasKnownValue.
-	KnownEpoch  Epoch
-	KnownBallot Ballot
-
 	// Expiry is the expiration time of the stored item. Get and Delete use it only with Retouch.
 	Expiry int64
+
+	// Delta is the operand of Increment and Decrement.
+	Delta uint64
+
+	// Conditions.
 
 	// Compare makes a write a compare-and-swap: it applies only if the item's CAS unique equals
 	// CAS. For a Get, Compare means that the client already has the value with that CAS unique.
@@ -52,32 +52,6 @@ type Op struct {
 
 	// ReadExpiry is the expiration time that the client read along with CAS. See DetectTouch.
 	ReadExpiry int64
-
-	// NewCAS, if not 0, is the CAS unique to give the resulting item (meta flag E).
-	NewCAS uint64
-
-	// Delta is the operand of Increment and Decrement.
-	Delta uint64
-
-	// Vivify creates the item if it is absent, with the expiration time VivifyExpiry. Get creates
-	// an empty item, Append and Prepend store Value, and Increment and Decrement store Initial.
-	Vivify       bool
-	VivifyExpiry int64
-	Initial      uint64
-
-	// Retouch applies Expiry during a Get (gat, mg T), an Increment or Decrement (ma T), or an
-	// invalidating Delete (md I T). A Get with Flags other than 0 skips an item with those flags.
-	// The flags of a Redis hash also skip lists, sets and sorted sets.
-	Retouch bool
-
-	// Recache, if not 0, lets a Get win the right to recache an item that expires before this time
-	// (mg R). RecacheLast makes that check use the expiration time that Retouch sets.
-	Recache     int64
-	RecacheLast bool
-
-	// Invalidate makes a Delete mark the item stale instead of removing it (md I). It also makes a
-	// compare-and-swap Set with an older CAS unique store its value as stale (ms I).
-	Invalidate bool
 
 	// DetectTouch keeps a compare-and-swap Set from undoing a touch, which does not change the CAS
 	// unique. If Expiry equals ReadExpiry, the item keeps its current expiration time. Otherwise the
@@ -92,12 +66,78 @@ type Op struct {
 	// unacknowledged loss of data.
 	UnlessDeleted bool
 
+	// Evict makes a Delete apply only if the key belongs to a cache namespace. With Compare, the
+	// item's expiration time must also equal Expiry.
+	Evict bool
+
+	// Changes to the item.
+
+	// Retouch applies Expiry during a Get (gat, mg T), an Increment or Decrement (ma T), or an
+	// invalidating Delete (md I T). A Get with Flags other than 0 skips an item with those flags.
+	// The flags of a Redis hash also skip lists, sets and sorted sets.
+	Retouch bool
+
+	// Invalidate makes a Delete mark the item stale instead of removing it (md I). It also makes a
+	// compare-and-swap Set with an older CAS unique store its value as stale (ms I).
+	Invalidate bool
+
 	// DropValue makes a Delete keep the item but clear its value (md x).
 	DropValue bool
+
+	// NewCAS, if not 0, is the CAS unique to give the resulting item (meta flag E).
+	NewCAS uint64
+
+	// Vivify creates the item if it is absent, with the expiration time VivifyExpiry. Get creates
+	// an empty item, Append and Prepend store Value, and Increment and Decrement store Initial.
+	Vivify       bool
+	VivifyExpiry int64
+	Initial      uint64
+
+	// Beside lists siblings that a Set or Add of an always-writable key stores along with Value,
+	// for example to restore a backup. They are raw values, in the order in which a Get returns
+	// them.
+	Beside []Item
+
+	// Recache, if not 0, lets a Get win the right to recache an item that expires before this time
+	// (mg R). RecacheLast makes that check use the expiration time that Retouch sets.
+	Recache     int64
+	RecacheLast bool
 
 	// Meta marks a Get from the meta protocol. Only such a Get can win the right to recache a stale
 	// item.
 	Meta bool
+
+	// The form of values and results.
+
+	// NoValue omits the value from the result of a Get.
+	NoValue bool
+
+	// NoSize, with NoValue, leaves Result.Size undefined, so that the value need not be read.
+	NoSize bool
+
+	// NoBump leaves the item's last access time unchanged (mg u).
+	NoBump bool
+
+	// Siblings makes a Get of an always-writable key return all conflicting versions.
+	Siblings bool
+
+	// Kept makes Set, Add, Replace and Get use the raw value: the index terms that a client
+	// supplied, followed by the value (see internal/core/terms). Without Kept, a client sees only
+	// the value.
+	Kept bool
+
+	// State of the data path. A caller leaves these fields zero.
+
+	// Background marks an operation that a node started itself, such as an eviction. It is not
+	// counted as client traffic. Either all operations of a batch have it, or none.
+	Background bool
+	// NoRedirect lets another replica run the round that a read needs, because the key's coordinator has not.
+	NoRedirect bool
+
+	// KnownEpoch and KnownBallot, if not 0, identify a record whose value the router of a Get has read
+	// from its own replica. See Result.HasKnownValue.
+	KnownEpoch  Epoch
+	KnownBallot Ballot
 
 	// Until is the deadline for starting a write to an always-writable key. After it, the write may
 	// already have been retried on another node. It is in nanoseconds of this process's uptime, and
@@ -108,41 +148,9 @@ type Op struct {
 	// another node. The router assigns it. It is 0 if the Set is never retried.
 	Attempt uint64
 
-	// Quota is a read's share of the memory for its batch's values, in bytes. The router assigns it,
-	// and repeats the reads whose values exceed the sum of the quotas. Zero means no limit.
+	// Quota is an operation's share of the memory for its batch's values, in bytes. The router assigns it,
+	// and repeats the operations whose values exceed the sum of the quotas. Zero means no limit.
 	Quota int
-
-	// NoValue omits the value from the result of a Get.
-	NoValue bool
-
-	// NoSize, with NoValue, leaves Result.Size undefined, so that the value need not be read.
-	NoSize bool
-
-	// Siblings makes a Get of an always-writable key return all conflicting versions.
-	Siblings bool
-
-	// Kept makes Set, Add, Replace and Get use the raw value: the index terms that a client
-	// supplied, followed by the value (see internal/core/terms). Without Kept, a client sees only
-	// the value.
-	Kept bool
-
-	// Beside lists siblings that a Set or Add of an always-writable key stores along with Value,
-	// for example to restore a backup. They are raw values, in the order in which a Get returns
-	// them.
-	Beside []Item
-
-	// NoBump leaves the item's last access time unchanged (mg u).
-	NoBump bool
-
-	// Evict makes a Delete apply only if the key belongs to a cache namespace. With Compare, the
-	// item's expiration time must also equal Expiry.
-	Evict bool
-
-	// Background marks an operation that a node started itself, such as an eviction. It is not
-	// counted as client traffic. Either all operations of a batch have it, or none.
-	Background bool
-	// NoRedirect lets another replica run the round that a read needs, because the key's coordinator has not.
-	NoRedirect bool
 
 	// Limits, if not nil, restricts what the operation may store. The coordinating node sets it, and
 	// it is not sent to other nodes.
@@ -246,8 +254,8 @@ type Batch struct {
 	Room int
 	// Values is the buffer that backs the values in Results.
 	Values []byte
-	// Held is the router's state for the operations that directly follow those in Results. They have
-	// run, but their results wait behind a read whose value did not fit into memory.
+	// Held is the router's state for the operations that directly follow those in Results. They may have
+	// run, but their results wait behind an operation whose value did not fit into memory.
 	Held []Result
 	// Last is the node that the batch most recently waited for, or 0 if there was none.
 	Last NodeID
