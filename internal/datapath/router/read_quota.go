@@ -19,10 +19,8 @@ import (
 // the later ones in unkai.Batch.Held. The next call reserves the known sizes and repeats the operations.
 
 const (
-	// window limits the values of one call, apart from the first. A single node has no round trips to
-	// save, and is faster if the values stay in the CPU's cache.
-	window           = 2 << 20
-	singleNodeWindow = 256 << 10
+	// window limits the values of one call, apart from the first.
+	window = 2 << 20
 	// maxQuota keeps the values of a batch within one message.
 	maxQuota = unkai.MaxValueLen / 2
 )
@@ -46,13 +44,6 @@ func mustRepeat(res unkai.Result) bool {
 	return res.Status == unkai.Failed && res.Err != nil && (isDeferred(res) || isOverload(res.Err))
 }
 
-func (r *Router) window(top *topology.View, b *unkai.Batch) int {
-	if r.isSingleNode(top) {
-		return cmp.Or(b.Room, singleNodeWindow)
-	}
-	return cmp.Or(b.Room, window)
-}
-
 // assignQuotas reserves an allowance for the operations that load a value and have no quota yet. It
 // starts at index next, and returns how many operations from there on may run.
 func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.Batch, next int) int {
@@ -64,12 +55,12 @@ func (r *Router) assignQuotas(top *topology.View, c *admission.Client, b *unkai.
 	}
 	share := 0
 	if reads > 0 {
-		allowance, window := r.cfg.Gate.Allowance(reads), r.window(top, b)
+		allowance := r.cfg.Gate.Allowance(reads)
 		isAlone := len(b.Results) == len(b.Ops)-1 && b.Room == 0
 		if maxValue := r.cfg.Gate.MaxValue(); isAlone && allowance >= maxValue && c.TryReserve(maxValue) {
 			return 1
 		}
-		if allowance = min(max(allowance, admission.FreeBytes), window); !c.TryReserve(allowance) {
+		if allowance = min(max(allowance, admission.FreeBytes), cmp.Or(b.Room, window)); !c.TryReserve(allowance) {
 			allowance = admission.FreeBytes
 		}
 		share = max(allowance/reads, 1)

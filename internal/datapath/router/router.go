@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"slices"
@@ -137,7 +138,7 @@ func (r *Router) admitBatch(c *admission.Client, b *unkai.Batch) {
 				return
 			}
 		}
-		n, bytes := planRepetition(b.Held, r.window(r.cfg.Topology(), b))
+		n, bytes := planRepetition(b.Held, cmp.Or(b.Room, window))
 		if !gate.Reserve(c, bytes, admission.MaxWait(gate.Timeout())) {
 			gate.Clients.Reject(b, admission.ErrNoMemory)
 			return

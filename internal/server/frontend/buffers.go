@@ -130,6 +130,7 @@ type Workspace struct {
 	largeValues []largeValue
 	writeBufs   [][]byte    // out interleaved with largeValues, during a write
 	writing     net.Buffers // The unsent part of writeBufs; a local variable would escape
+	peakValues  int         // The largest length of Batch.Values since the workspace was acquired
 	stripe      uint32      // Index into Server.durations
 }
 
@@ -177,7 +178,10 @@ func (c *Conn) releaseBuffers() {
 	if cap(ws.Out) > 2*flushThreshold {
 		ws.Out = nil
 	}
-	if size := cap(ws.Batch.Values); size > maxPooledValues || size > SmallBuffer && c.s.cfg.Memory.IsScarce() {
+	// A mostly unused buffer is dropped, or occasional large values would leave one in every workspace.
+	limit := min(max(4*ws.peakValues, flushThreshold), maxPooledValues)
+	ws.peakValues = 0
+	if size := cap(ws.Batch.Values); size > limit || size > SmallBuffer && c.s.cfg.Memory.IsScarce() {
 		ws.Batch.Values, large = nil, true
 	}
 	if large { // The pooled workspace must not keep the large buffer reachable

@@ -23,8 +23,8 @@ const (
 	SmallBuffer = admission.FreeBytes
 	// MaxOps limits the operations in a batch, and so the time until replies are written.
 	MaxOps = 128
-	// maxPooledValues limits the buffer for values that an unused workspace keeps.
-	maxPooledValues = 512 << 10
+	// maxPooledValues limits the buffer for values that an unused workspace keeps while memory is plentiful.
+	maxPooledValues = 3 << 20
 	// flushThreshold is the size of pending replies, in bytes, that triggers an early write.
 	flushThreshold = 64 << 10
 	// readTimeout limits the time to receive a whole request after its first byte. writeTimeout

@@ -30,6 +30,7 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		took := c.s.Uptime() - start
 		c.handlerTime += took
 		c.s.durations[c.stripe].observe(c.Batch.Ops[first:len(c.Batch.Results)], took)
+		c.peakValues = max(c.peakValues, len(c.Batch.Values))
 		c.updateCharge()
 		for ; first < len(c.Batch.Results); first++ {
 			if c.s.Detail.Enabled.Load() {
