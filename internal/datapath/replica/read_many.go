@@ -145,6 +145,7 @@ func (s *Server) runReads(in *inboundReads, count int) {
 		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
 		c.Buf, c.Done, c.Tag = c.Buf[:0], in, i
 		c.NoValue = c.NoValue || budget < 0 // Do not load values that the response would omit
+		c.MaxValueLen = max(budget, 1)      // Nor hold them until an fsync
 		if s.OnGatewayRead != nil {
 			s.OnGatewayRead(c)
 		}

@@ -30,12 +30,6 @@ func ChargedBytes(n int) int { return max(n-SmallBuffer, 0) }
 func (c *Conn) ensureReadSpace() {
 	c.compactInput()
 	if c.w < len(c.buf) {
-		if c.small == nil && c.w < SmallBuffer && c.s.cfg.Memory.IsScarce() { // Each request takes its turn
-			rest := c.buf[:c.w]
-			c.takeSmallBuffer()
-			copy(c.buf, rest)
-			c.updateCharge()
-		}
 		return
 	}
 	// Double the buffer as data arrives. Allocating the declared length up front would let a client
@@ -174,6 +168,9 @@ func (c *Conn) releaseBuffers() {
 		if large {
 			c.buf = nil
 		}
+	} else if rest := c.Input(); large && len(rest) < SmallBuffer && c.s.cfg.Memory.IsScarce() { // Each request takes its turn
+		c.takeSmallBuffer()
+		c.r, c.w = 0, copy(c.buf, rest)
 	}
 	if cap(ws.Out) > 2*flushThreshold {
 		ws.Out = nil

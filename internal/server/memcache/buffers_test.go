@@ -22,7 +22,9 @@ type fixedValueHandler struct{ value []byte }
 func (h fixedValueHandler) Do(b *unkai.Batch) {
 	for len(b.Results) < len(b.Ops) {
 		start := len(b.Values)
-		b.Values = append(b.Values, h.value...)
+		if b.Ops[len(b.Results)].Kind == unkai.Get {
+			b.Values = append(b.Values, h.value...)
+		}
 		b.Results = append(b.Results, unkai.Result{Status: unkai.OK, Item: unkai.Item{Value: b.Values[start:len(b.Values):len(b.Values)], CAS: 1}})
 		if len(b.Values) >= maxBatchValueBytes {
 			return
@@ -123,10 +125,16 @@ func TestIdleConnectionsKeepLittle(t *testing.T) {
 // An idle connection has released its workspace and large buffers, and the workspace references
 // none of them.
 func TestWaitingConnectionsHoldNothing(t *testing.T) {
+	t.Run("plentiful memory", func(t *testing.T) { testWaitingConnection(t, 0) })
+	t.Run("scarce memory", func(t *testing.T) { testWaitingConnection(t, account.DefaultSize/2+1) })
+}
+
+func testWaitingConnection(t *testing.T, otherBytes int) {
 	value := strings.Repeat("v", 100_000)
 	s := frontend.New(frontend.Config{Handler: fixedValueHandler{make([]byte, 600_000)}, Now: func() int64 { return testNow }, Log: slog.New(slog.DiscardHandler), MaxConns: 1, MaxValueLen: 1 << 20})
 	w := &hookedConn{scriptedConn: scriptedConn{in: [][]byte{[]byte("set k 0 0 100000\r\n" + value), []byte("\r\n"), []byte("get k\r\nget k\r\n"), []byte("mg k v\r\n")}}}
 	c := newConn(s, w)
+	s.Config().Memory.Add(otherBytes)
 	waited := 0
 	used := new(frontend.Workspace)
 	w.onWrite = func() { used = c.Workspace }
@@ -138,7 +146,7 @@ func TestWaitingConnectionsHoldNothing(t *testing.T) {
 			return // Waiting for the rest of a request
 		}
 		waited++
-		if n := s.Stats().BufferBytes; n != 0 {
+		if n := s.Stats().BufferBytes - int64(otherBytes); n != 0 {
 			t.Errorf("the idle connection holds %d bytes", n)
 		}
 		for _, op := range used.Batch.Ops[:cap(used.Batch.Ops)] {
