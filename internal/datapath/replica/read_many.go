@@ -22,6 +22,10 @@ import (
 // MaxReadsPerMessage limits the calls of one ReadMany.
 const MaxReadsPerMessage = 1024
 
+// TightBudget is the budget below which reads look up their sizes first. Their sender then lacks memory,
+// so many reads are likely to find large values at the same time.
+const TightBudget = 64 << 10
+
 // IsValueOmitted reports whether a successful read returned the size of a value without the value.
 func (c *Call) IsValueOmitted() bool { return len(c.Found.Record.Item.Value) < c.Found.ValueLen }
 
@@ -140,12 +144,13 @@ func (s *Server) runReads(in *inboundReads, count int) {
 	for i := range count {
 		c := in.call
 		if i%store.PrefetchSize == 0 && s.Replica.engine.IsDeviceBound() {
-			s.prefetchReads(*r, c)
+			s.prefetchReads(*r, c, budget)
 		}
 		_, _ = readRequest(r.Next(int(r.U16())), c) // countValidReads has checked it
 		c.Buf, c.Done, c.Tag = c.Buf[:0], in, i
-		c.NoValue = c.NoValue || budget < 0 // Do not load values that the response would omit
-		c.MaxValueLen = max(budget, 1)      // Nor hold them until an fsync
+		// Neither load nor hold values that the response would omit.
+		c.NoValue = c.NoValue || budget < 0 || budget < TightBudget && s.Replica.PeekSize(c.Bucket, c.Hash, c.Key) > budget
+		c.MaxValueLen = max(budget, 1)
 		if s.OnGatewayRead != nil {
 			s.OnGatewayRead(c)
 		}
@@ -169,11 +174,11 @@ func (s *Server) runReads(in *inboundReads, count int) {
 }
 
 // prefetchReads loads the records of the next valid reads in r. It overwrites scratch.
-func (s *Server) prefetchReads(r wire.Reader, scratch *Call) {
+func (s *Server) prefetchReads(r wire.Reader, scratch *Call, budget int) {
 	next := make([]store.Location, 0, store.PrefetchSize)
 	for r.Len() > 0 && len(next) < cap(next) {
 		_, _ = readRequest(r.Next(int(r.U16())), scratch) // countValidReads has checked it
-		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key, HeadOnly: scratch.NoValue})
+		next = append(next, store.Location{Bucket: scratch.Bucket, Hash: scratch.Hash, Key: scratch.Key, HeadOnly: scratch.NoValue || budget < TightBudget})
 	}
 	s.Replica.engine.Prefetch(next)
 }

@@ -4,6 +4,7 @@ import (
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/replica"
 )
 
 // A coordinator can defer a plain read of a strong key after it has found the value. That is too late for
@@ -30,7 +31,8 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 			hasWrites = true
 		}
 	}
-	if !hasWrites && !top.HasEventualKeys() {
+	isTight := budget < replica.TightBudget
+	if !hasWrites && !isTight && !top.HasEventualKeys() {
 		return nil
 	}
 	var keys map[string]bool
@@ -38,15 +40,15 @@ func (d *Dispatcher) findOversized(ops []unkai.Op) (sizes map[int]int) {
 	for i := range ops {
 		op, slot, size := &ops[i], slotOf(&ops[i]), 0
 		follows := keys[string(op.Key)]
-		isChecked := op.Quota > 0 && (follows || i < int(writesEnd[slot]) || top.Locate(op).IsEventual)
-		if isChecked {
+		mustComplete := op.Quota > 0 && (follows || i < int(writesEnd[slot]) || top.Locate(op).IsEventual)
+		if mustComplete || isTight && op.Quota > 0 {
 			size = max(d.StoredSize(op.Key), int(written[slot]))
 		}
 		if op.Kind != command.Run {
 			written[slot] = max(written[slot], int32(len(op.Value)))
 		}
 		if !follows && size <= budget {
-			if budget -= size; isChecked {
+			if budget -= size; mustComplete {
 				op.Quota = 0
 			}
 			continue
