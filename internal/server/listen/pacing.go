@@ -41,6 +41,7 @@ type acceptQueue struct {
 	listener   *Listener
 	socket     *net.TCPListener
 	queueTime  func(*net.TCPConn) time.Duration // See readQueueTime
+	isShort    bool
 	lateChecks int
 	checkedAt  time.Time
 	accepted   int // Since checkedAt
@@ -81,10 +82,12 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 	backlog := max(int(2*time.Duration(q.accepted)*waitCheckInterval/elapsed), minBacklog)
 	q.checkedAt = time.Now()
 	q.accepted = 0
-	if q.lateChecks++; q.queueTime(conn) < maxAcceptWait {
+	waited := q.queueTime(conn)
+	if q.lateChecks++; waited < maxAcceptWait {
 		q.lateChecks = 0
 	}
-	if !isPaced && q.lateChecks < minLateChecks {
+	isStillFull := q.isShort && waited >= waitCheckInterval
+	if !isPaced && !isStillFull && q.lateChecks < minLateChecks {
 		return nil
 	}
 	return q.setBacklog(backlog, q.checkedAt.Add(shortBacklogTime))
@@ -93,6 +96,7 @@ func (q *acceptQueue) recordAccept(conn *net.TCPConn, isPaced bool) error {
 func (q *acceptQueue) setBacklog(n int, until time.Time) error {
 	q.listener.mu.Lock()
 	defer q.listener.mu.Unlock()
+	q.isShort = !until.IsZero()
 	if err := q.socket.SetDeadline(until); err != nil || q.listener.paused { // Listen would resume it
 		return err
 	}
