@@ -39,6 +39,9 @@ func connectMemcached(_ context.Context, s *Server, node int) (load.Client, erro
 	c := memcache.New(s.Addrs[node])
 	c.Timeout = s.timeout()
 	s.closers = append(s.closers, func() { _ = c.Close() })
+	if s.Reconnects {
+		defer func() { _ = c.Close() }() // The connection of the ping
+	}
 	return func(_ context.Context, r load.Request, key string, value []byte) (_ []byte, err error) {
 		if s.Reconnects {
 			defer func() { _ = c.Close() }() // It closes the idle connection, and the client stays usable
