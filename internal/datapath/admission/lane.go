@@ -148,7 +148,7 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 	}
 	c.IsQueued.Store(b.Sender != nil && b.Sender.ExpectsReplies())
 	defer c.IsQueued.Store(false)
-	interval := (g.cfg.Timeout + 2) / 3
+	interval := (g.cfg.Timeout + 2) / 3 // Rounded up, so that the third check finds the timeout
 	if l == &g.Forwarded {
 		interval = g.MaxForwardedWait() - age
 	}

@@ -10,13 +10,14 @@
 //  2. Run it on the local coordinator if every operation belongs there.
 //  3. Otherwise group the operations by node, and send the groups concurrently.
 //  4. Repeat step 3 for the operations that must be rerouted, up to maxRounds or the timeout.
-//  5. Hold the results behind a read whose value exceeded the byte budget, and repeat that read in
-//     the next call (read_quota.go).
+//  5. Hold the results behind an operation whose value exceeded its quota. Reserve its size, and
+//     repeat it (read_quota.go).
 //
 // # Invariants
 //
 //   - An in-doubt write is retried only if it cannot apply twice (isAtMostOnce), or after the
 //     first node can no longer start it (needsDeadline; see deadline.go).
+//   - A deferred operation has had no effect.
 //   - A failed retry leaves an in-doubt write in doubt.
 //   - An operation is not retried after a later write of its key may have been applied.
 //   - A hedged read of an always-writable key counts only while its coordinator is silent (hedge.go).
