@@ -142,6 +142,8 @@ def too_many_clients():
     assert errors == ["max number of clients reached"] * (1300 - 1024), set(errors)
 
 
+# By default, each of the 800 threads polls for the interpreter's lock every 5 ms, which starves the servers.
+sys.setswitchinterval(1)
 resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
 globals()[sys.argv[1]]()
 print("ok")
