@@ -205,9 +205,16 @@ func (x *dueIndex) loadPage(id uint64, value []byte) error {
 			return fmt.Errorf("page %d is malformed", id)
 		}
 		r.chargeEntry(page, entry)
-		if !x.isOrphan(b, entry) {
+		if !x.isOrphan(b, entry) && !x.hasOwnKey(b, entry) {
 			r.insertEntry(page, b, entry)
 		}
 	}
 	return nil
+}
+
+// hasOwnKey reports whether Pebble stores an entry. A page keeps its removed entries, and an equal one may
+// have been added while the memory was used up. After an error, a second copy is safe.
+func (x *dueIndex) hasOwnKey(b unkai.Bucket, entry store.DueEntry) bool {
+	_, found, err := readKey(x.db.DB, appendDueKey(nil, b, entry.Due, entry.Hash, entry.Key), 0)
+	return found && err == nil
 }
