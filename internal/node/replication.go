@@ -71,7 +71,6 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		},
 	}
 	p.Sweeper = &sweep.Sweeper{
-		Gate:            p.Gate,
 		Replica:         p.Replica,
 		Schedule:        p.Replica.Sweeps,
 		Expire:          n.expireKeys,

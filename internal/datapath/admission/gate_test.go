@@ -88,13 +88,13 @@ func TestOverloadKeepsCapacityAndEnds(t *testing.T) {
 			if stats, busiest := s.Stats(), s.BusiestClients(); !stats.IsOverloaded || stats.Rejected == 0 || !slices.Equal(busiest, []string{"web1"}) {
 				t.Errorf("got %+v and the clients %q", stats, busiest)
 			}
-			if s.YieldTime(time.Millisecond) == 0 {
+			if !s.IsOverloaded() {
 				t.Error("background work does not yield")
 			}
 			s.offer(&wg, 500, 1, timeout)
 			after := s.offer(&wg, 500, 4, timeout)
 			wg.Wait()
-			if before.Load() != 800 || during.Load() < 1800 || after.Load() != 2000 || s.YieldTime(time.Second) > 0 {
+			if before.Load() != 800 || during.Load() < 1800 || after.Load() != 2000 || s.IsOverloaded() {
 				t.Errorf("timeout %v: %d, %d and %d requests were timely; %+v", timeout, before.Load(), during.Load(), after.Load(), s.Stats())
 			}
 		})

@@ -89,6 +89,9 @@ func (g *Gate) Stats() Stats {
 	return s
 }
 
+// IsOverloaded is the signal for background work to yield. A nil Gate is never overloaded.
+func (g *Gate) IsOverloaded() bool { return g != nil && g.Stats().IsOverloaded }
+
 // BusiestClients returns the hosts that have sent the most work during the current overload.
 func (g *Gate) BusiestClients() []string {
 	units := map[string]int64{}

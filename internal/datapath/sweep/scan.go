@@ -6,12 +6,10 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/store"
 )
-
-// scanPauseFactor is the time that runScans pauses after a bucket, relative to the time worked.
-const scanPauseFactor = 2
 
 // runScans does the work that reads whole buckets, until ctx is done.
 func (s *Sweeper) runScans(ctx context.Context) {
@@ -24,10 +22,11 @@ func (s *Sweeper) runScans(ctx context.Context) {
 			if !s.Schedule.needsScan(b) && s.Schedule.hasDueIndex(b) {
 				continue
 			}
+			pacer := pace.Pacer{IsUrgent: s.isShortOfSpace()}
 			start := time.Now()
 			report(b, s.backfillAndScan(ctx, b))
-			took := time.Since(start)
-			if worked = true; wait.Sleep(ctx, max(scanPauseFactor*took, s.Gate.YieldTime(took))) != nil {
+			worked = true
+			if wait.Sleep(ctx, pacer.PauseAfter(time.Since(start))) != nil {
 				return
 			}
 		}

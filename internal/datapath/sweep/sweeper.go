@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/causal"
-	"unkai/internal/datapath/admission"
 	"unkai/internal/store"
 )
 
@@ -45,8 +45,6 @@ type Replica interface {
 type Sweeper struct {
 	Replica  Replica
 	Schedule *Schedule
-	// Gate, if not nil, makes scans yield during an overload.
-	Gate *admission.Gate
 	// Expire reads the given non-empty keys through the coordinator, which replaces expired items
 	// with tombstones. It is called concurrently.
 	Expire func(keys [][]byte)
@@ -90,10 +88,8 @@ const (
 	sweepBatch        = 256 // Records per call of Expire, CheckPurge or Engine.PurgeAll
 	maxSweepWorkers   = 16  // Batches in flight per loop; they share fsyncs and hide round trips
 
-	// After a round, a loop pauses sweepPauseFactor times as long as it worked, but starts the next
-	// round at most maxSweepPeriod after the last. Longer rounds therefore get shorter pauses.
-	sweepPauseFactor = 4
-	maxSweepPeriod   = 5 * time.Second
+	// maxSweepPeriod is the pacer's MaxPeriod for expiry and purging, which must keep up with clients.
+	maxSweepPeriod = 5 * time.Second
 )
 
 // Run sweeps until ctx is done.
@@ -138,14 +134,12 @@ func (s *Sweeper) errorReporter(ctx context.Context) func(unkai.Bucket, error) {
 	}
 }
 
-// pauseAfter returns how long a loop pauses after a round of the given duration. A store that is
-// running out of space gets no pause.
+// pauseAfter returns the pause after a round of expiry or purging.
 func (s *Sweeper) pauseAfter(worked time.Duration) time.Duration {
-	pause := min(sweepPauseFactor*worked, maxSweepPeriod-worked)
-	if pause <= 0 || s.isShortOfSpace() {
-		return 0
-	}
-	return pause
+	return pace.Pacer{
+		IsUrgent:  s.isShortOfSpace(),
+		MaxPeriod: maxSweepPeriod,
+	}.PauseAfter(worked)
 }
 
 // isShortOfSpace reports whether the store is over 85% full.

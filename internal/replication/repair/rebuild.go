@@ -6,21 +6,18 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 )
 
-const (
-	// After a batch of rebuilds or a pass, the goroutine sleeps for 1/pauseDivisor of the time that
-	// it worked, which leaves CPU time for clients.
-	pauseDivisor = 4
-	// rebuildBatchTime is how long trees are rebuilt between pauses. A pause after every bucket
-	// would be slow on a loaded machine, where each wake-up waits for a CPU.
-	rebuildBatchTime = 50 * time.Millisecond
-)
+// rebuildBatchTime is how long trees are rebuilt between pauses. A pause after every bucket would be
+// slow on a loaded machine, where each wake-up waits for a CPU.
+const rebuildBatchTime = 50 * time.Millisecond
 
+// pauseAfter returns the pause after a batch of rebuilds or a pass. Both restore redundancy.
 func (r *Repairer) pauseAfter(worked time.Duration) time.Duration {
-	return max(worked/pauseDivisor, r.Gate.YieldTime(worked))
+	return pace.Pacer{IsUrgent: !r.Gate.IsOverloaded()}.PauseAfter(worked)
 }
 
 // runTreeRebuilder rebuilds Merkle trees as needed until the context ends. Missed writes cannot be

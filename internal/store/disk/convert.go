@@ -8,15 +8,12 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/store"
 )
 
-const (
-	convertBatchBytes = 1 << 20
-	// convertPauseFactor is the pause after a batch, relative to the time worked.
-	convertPauseFactor = 4
-)
+const convertBatchBytes = 1 << 20
 
 // converter splits the large records that were stored whole. Any write does that for its key. The
 // converter handles the buckets in which ScanHeads had to read such values, so a store that is never
@@ -55,7 +52,7 @@ func (c *converter) convertBucket(ctx context.Context, b unkai.Bucket) error {
 		if err := c.rewriteItems(batch); err != nil {
 			return err
 		}
-		if err := wait.Sleep(ctx, convertPauseFactor*time.Since(start)); err != nil || isLast {
+		if err := wait.Sleep(ctx, pace.Pacer{}.PauseAfter(time.Since(start))); err != nil || isLast {
 			return err
 		}
 		from = batch[len(batch)-1].Hash
