@@ -86,7 +86,7 @@ func TestWarnings(t *testing.T) {
 	} {
 		top := newFiveNodeTopology(t)
 		c.change(top)
-		if got := fmt.Sprint(FindWarnings(top, NewFaultTolerance(top, allExcept(), noneIsFull, nil))); !strings.HasPrefix(got, c.want) {
+		if got := fmt.Sprint(FindWarnings(&top.View, NewFaultTolerance(top, allExcept(), noneIsFull, nil))); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // FindWarnings describes the risks to a cluster that do not affect it yet.
-func FindWarnings(top *topology.Topology, ft *FaultTolerance) (out []string) {
+func FindWarnings(top *topology.View, ft *FaultTolerance) (out []string) {
 	if len(ft.CriticalZones) > 0 && ft.Unavailable == 0 {
 		out = append(out, ft.describeCriticalZones())
 	}

@@ -281,7 +281,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 	}
 	gw.process.Go(gw.runReporter)
 	gw.process.Go(func(ctx context.Context) {
-		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout, Topology: gw.watcher.Topology})
+		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout, Topology: gw.watcher.Placement})
 	})
 	gw.process.Go(gw.router.Load().Run)
 	top := gw.watcher.Topology()

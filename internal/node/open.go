@@ -89,9 +89,9 @@ func (n *instance) startTasks(p *components) {
 	}
 	restorer := &repair.Restorer{
 		Self:             n.id,
-		Topology:         n.members.Topology,
+		Topology:         n.members.Placement,
 		Replica:          p.Replica,
-		EnsureReplicated: replicateKeyFunc(p, n.members.Topology),
+		EnsureReplicated: replicateKeyFunc(p, n.members.View),
 		RenewEpochs:      n.members.RenewEpochs,
 		Log:              n.cfg.Log,
 	}

@@ -15,7 +15,7 @@ import (
 func (n *instance) runHealthMonitor(ctx context.Context, p *components) {
 	src := health.Sources{
 		RequestTimeout: n.cfg.RequestTimeout,
-		Topology:       n.members.Topology,
+		Topology:       n.members.Placement,
 		Load:           p.Router.Load,
 		IsServing:      n.members.HasReportedServing,
 	}

@@ -16,11 +16,11 @@ import (
 func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 	subject := "node " + strings.Join(api.FormatNodeIDs(c.Nodes), ", ")
 	switch {
-	case isAlreadyRemoved(t, c):
+	case isAlreadyRemoved(&t.View, c):
 		return subject + ": already removed; nothing to do"
 	case c.GiveUpLost, c.DiskLost && t.Job != nil && !t.Job.GiveUpLost, t.Job != nil && t.Job.Outcome == topology.JobCancelled:
 		return ""
-	case c.Kind == topology.KindAttach && areAllInState(t, c, topology.Attached) && !isInProgress(t, c):
+	case c.Kind == topology.KindAttach && areAllInState(&t.View, c, topology.Attached) && !isInProgress(t, c):
 		return subject + ": already attached; nothing to do"
 	case !isInProgress(t, c):
 		return ""
@@ -33,12 +33,12 @@ func describeAlreadyApplied(t *topology.Topology, c topology.Change) string {
 }
 
 // isAlreadyRemoved reports whether c detaches only nodes that were already removed.
-func isAlreadyRemoved(t *topology.Topology, c topology.Change) bool {
+func isAlreadyRemoved(t *topology.View, c topology.Change) bool {
 	return c.Kind == topology.KindDetach && len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool { return !slices.Contains(t.Removed, id) })
 }
 
 // areAllInState reports whether c lists at least one node and all of them are in state want.
-func areAllInState(t *topology.Topology, c topology.Change, want topology.NodeState) bool {
+func areAllInState(t *topology.View, c topology.Change, want topology.NodeState) bool {
 	return len(c.Nodes) > 0 && !slices.ContainsFunc(c.Nodes, func(id unkai.NodeID) bool {
 		m, ok := t.Node(id)
 		return !ok || m.State != want
@@ -54,9 +54,9 @@ func isInProgress(t *topology.Topology, c topology.Change) bool {
 	isInJob := func(id unkai.NodeID) bool { return slices.Contains(j.Nodes, id) }
 	switch c.Kind {
 	case topology.KindAttach:
-		return areAllInState(t, c, topology.Attached) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
+		return areAllInState(&t.View, c, topology.Attached) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
 	case topology.KindDetach:
-		return areAllInState(t, c, topology.Leaving) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
+		return areAllInState(&t.View, c, topology.Leaving) && (j.Kind == c.Kind || j.Kind == topology.KindReplace) && slices.ContainsFunc(c.Nodes, isInJob)
 	}
 	return j.Kind == c.Kind && slices.Equal(j.Nodes, c.Nodes) && j.Weight == c.Weight && j.Replicas == c.Replicas && (j.Zone == nil) == (c.Zone == nil) && (c.Zone == nil || *j.Zone == *c.Zone)
 }

@@ -23,7 +23,7 @@ func (o *Operator) drainWaitReasons(top *topology.Topology) (out []string) {
 }
 
 // clientWarnings returns a warning for each node that has clients and that p would remove.
-func (o *Operator) clientWarnings(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) (out []string) {
+func (o *Operator) clientWarnings(top *topology.View, p *topology.Plan, loads []topology.NodeLoad) (out []string) {
 	for i, l := range loads {
 		id := top.Nodes[i].ID
 		if l.Clients == 0 || !isRemovedByPlan(p, id) {

@@ -42,7 +42,7 @@ func (o *Operator) describePlan(top *topology.Topology, p *topology.Plan, loads 
 			to.State = "removed"
 		}
 	}
-	out.BlockingWarnings = blockingWarnings(top, p, loads)
+	out.BlockingWarnings = blockingWarnings(&top.View, p, loads)
 	out.Warnings = append(planWarnings(top, p, loads), out.BlockingWarnings...)
 	return out
 }
@@ -187,7 +187,7 @@ func (o *Operator) describeJob(top *topology.Topology, j *topology.Job) api.Job 
 	}
 	var stuck bool
 	out.WaitReasons, stuck = o.waitReasons(top)
-	o.tracker.recordSample(top, now)
+	o.tracker.recordSample(&top.JobTable, now)
 	workPerMilli, bytesPerMilli := o.tracker.recentSpeed(j, now)
 	out.Rate = bytesPerMilli * 1000
 	if out.State == api.JobRunning && !stuck && workPerMilli > 0 {
@@ -214,7 +214,7 @@ func (o *Operator) waitReasons(top *topology.Topology) (out []string, stuck bool
 	addBlocker(top.Job.Paused, "'unkai job resume': the job is paused")
 	lost := top.CountLost()
 	addReason(lost > 0, "%d buckets that have permanently lost their quorum; see 'unkai detach --give-up-lost'", lost)
-	full := FullReceivers(top, o.cfg.Nodes.IsFull)
+	full := FullReceivers(&top.Placement, o.cfg.Nodes.IsFull)
 	for _, id := range full {
 		addBlocker(true, "free space on node %s, which is full (free up space or run 'unkai job cancel')", o.formatNode(id))
 	}

@@ -16,9 +16,9 @@ const forceHint = "use --force to proceed anyway"
 func checkForceRequired(t *topology.Topology, c topology.Change, req api.JobRequest, loads []topology.NodeLoad) error {
 	p, err := t.Plan(c, loads)
 	if err != nil {
-		return classifyJobError(t, err)
+		return classifyJobError(&t.JobTable, err)
 	}
-	reasons := blockingWarnings(t, &p, loads)
+	reasons := blockingWarnings(&t.View, &p, loads)
 	if req.Epoch == 0 && len(p.NoSpace) > 0 { // without an epoch, the operator has not reviewed a plan
 		reasons = append(reasons, fmt.Sprintf("node %v has too little free space for the data it would receive; %s", p.NoSpace[0], forceHint))
 	}
@@ -29,7 +29,7 @@ func checkForceRequired(t *topology.Topology, c topology.Change, req api.JobRequ
 }
 
 // blockingWarnings returns the reasons why p runs only with --force.
-func blockingWarnings(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) []string {
+func blockingWarnings(top *topology.View, p *topology.Plan, loads []topology.NodeLoad) []string {
 	out := []string{}
 	if p.Shortfall.Buckets > 0 {
 		out = append(out, p.DescribeShortfall()+"; "+suggestAlternative(top, p, loads)+forceHint)
@@ -41,7 +41,7 @@ func blockingWarnings(top *topology.Topology, p *topology.Plan, loads []topology
 }
 
 // suggestAlternative suggests how to detach nodes without reducing the number of replicas.
-func suggestAlternative(top *topology.Topology, p *topology.Plan, loads []topology.NodeLoad) string {
+func suggestAlternative(top *topology.View, p *topology.Plan, loads []topology.NodeLoad) string {
 	if p.Kind != topology.KindDetach {
 		return ""
 	}

@@ -43,7 +43,7 @@ func (o *Operator) ChangeIndexes(ctx context.Context, req api.IndexRequest) (api
 	if err != nil {
 		return api.IndexList{}, err
 	}
-	o.awaitPropagation(ctx, top)
+	o.awaitPropagation(ctx, &top.View)
 	return o.describeIndexes(ctx, top), nil
 }
 

@@ -50,13 +50,13 @@ func (o *Operator) describeNamespaces(ctx context.Context, top *topology.Topolog
 		ago := float64(o.cfg.Now()-oldest) / 1000
 		out.CountAgeSeconds = &ago
 	}
-	out.Namespaces = DescribeNamespaces(top, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults()), totals)
+	out.Namespaces = DescribeNamespaces(&top.View, api.NewFaultTolerance(top, o.cfg.Nodes.IsReachable, o.cfg.Nodes.IsFull, o.cfg.Nodes.StoreFaults()), totals)
 	return out
 }
 
 // DescribeNamespaces describes all namespaces. The first entry covers the keys that belong to no
 // other namespace.
-func DescribeNamespaces(top *topology.Topology, tolerance *api.FaultTolerance, stats map[string]nsstats.Stats) []api.Namespace {
+func DescribeNamespaces(top *topology.View, tolerance *api.FaultTolerance, stats map[string]nsstats.Stats) []api.Namespace {
 	toleranceByPrefix := map[string]int{} // only namespaces that differ from the default
 	for _, n := range tolerance.Namespaces {
 		for _, prefix := range n.Prefixes {
@@ -89,7 +89,7 @@ func DescribeNamespaces(top *topology.Topology, tolerance *api.FaultTolerance, s
 // SetNamespace implements api.Operator.
 func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (api.NamespaceList, error) {
 	top, err := o.changeNamespace(ctx, req)
-	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(top, req.Prefix) != *req.Siblings { // After a mode change
+	if err == nil && req.Action == "set" && req.Siblings != nil && returnsSiblings(&top.View, req.Prefix) != *req.Siblings { // After a mode change
 		top, err = o.changeTopology(ctx, func(t *topology.Topology) (topology.Topology, error) {
 			next, err := t.SetSiblings([]byte(req.Prefix), *req.Siblings)
 			return next, classifyNamespaceError(err)
@@ -98,11 +98,11 @@ func (o *Operator) SetNamespace(ctx context.Context, req api.NamespaceRequest) (
 	if err != nil {
 		return api.NamespaceList{}, err
 	}
-	o.awaitPropagation(ctx, top)
+	o.awaitPropagation(ctx, &top.View)
 	return o.describeNamespaces(ctx, top), nil
 }
 
-func returnsSiblings(top *topology.Topology, prefix string) bool {
+func returnsSiblings(top *topology.View, prefix string) bool {
 	ns := top.Namespace([]byte(prefix))
 	return ns != nil && ns.Siblings
 }
@@ -146,7 +146,7 @@ const propagationTimeout = 5 * time.Second
 
 // awaitPropagation waits until all reachable members have top, so that a client sees an
 // acknowledged change on every node. It logs the members that time out.
-func (o *Operator) awaitPropagation(ctx context.Context, top *topology.Topology) {
+func (o *Operator) awaitPropagation(ctx context.Context, top *topology.View) {
 	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
 	defer cancel()
 	wait.ForEach(top.Nodes, func(_ int, m topology.Node) {

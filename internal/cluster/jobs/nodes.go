@@ -39,7 +39,7 @@ func (o *Operator) formatNode(id unkai.NodeID) string {
 }
 
 // FullReceivers returns, in topology order, the nodes that must receive buckets but are full.
-func FullReceivers(top *topology.Topology, isFull func(unkai.NodeID) bool) (out []unkai.NodeID) {
+func FullReceivers(top *topology.Placement, isFull func(unkai.NodeID) bool) (out []unkai.NodeID) {
 	for _, m := range top.Nodes {
 		if isFull(m.ID) && slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
 			return slices.Contains(s.Joining, m.Seat) && !slices.Contains(s.Replicas, m.Seat)

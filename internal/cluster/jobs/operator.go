@@ -49,7 +49,7 @@ func (o *Operator) parseJobRequest(top *topology.Topology, req api.JobRequest) (
 	if c.Nodes, err = o.resolveNodes(top, req); err != nil {
 		return c, err
 	}
-	if c.Kind == topology.KindDetach && !isAlreadyRemoved(top, c) { // skip nodes that were already removed
+	if c.Kind == topology.KindDetach && !isAlreadyRemoved(&top.View, c) { // skip nodes that were already removed
 		c.Nodes = slices.DeleteFunc(c.Nodes, func(id unkai.NodeID) bool { return slices.Contains(top.Removed, id) })
 	}
 	return c, nil
@@ -78,13 +78,13 @@ func (o *Operator) planChange(ctx context.Context, top *topology.Topology, c top
 		if reason := describeAlreadyApplied(top, c); reason != "" {
 			return newNoOpPlan(top, c, reason), nil
 		}
-		return api.Plan{}, classifyJobError(top, err)
+		return api.Plan{}, classifyJobError(&top.JobTable, err)
 	}
 	if reason := describeNoOp(top, c, loads); reason != "" {
 		return newNoOpPlan(top, c, reason), nil
 	}
 	out := o.describePlan(top, &p, loads)
-	out.Warnings = append(out.Warnings, o.clientWarnings(top, &p, loads)...)
+	out.Warnings = append(out.Warnings, o.clientWarnings(&top.View, &p, loads)...)
 	out.Warnings = append(out.Warnings, durabilityWarnings(&p, loads)...)
 	return out, nil
 }
@@ -102,8 +102,8 @@ func classifyError(err error, conflicts ...error) error {
 	return fmt.Errorf("%w: %s", kind, topology.FormatError(err))
 }
 
-func classifyJobError(top *topology.Topology, err error) error {
-	switch j := top.Job; {
+func classifyJobError(table *topology.JobTable, err error) error {
+	switch j := table.Job; {
 	case errors.Is(err, topology.ErrJobRunning), errors.Is(err, topology.ErrMigrating) && j != nil:
 		return errcode.Wrap(errcode.JobRunning, fmt.Errorf("%w: job %d (%s) is running, and jobs run one at a time; wait for it or run 'unkai job cancel'", api.ErrConflict, j.ID, j.Kind))
 	case errors.Is(err, topology.ErrDeletePending):
@@ -136,7 +136,7 @@ func (o *Operator) StartJob(ctx context.Context, req api.JobRequest) (api.Job, e
 		}
 		next, err := t.StartJob(c, t.EstimateBucketSizes(loads), o.cfg.Now(), topology.UnreachableNodes(loads)...)
 		if err != nil {
-			err = classifyJobError(t, err)
+			err = classifyJobError(&t.JobTable, err)
 		}
 		return next, err
 	})
@@ -169,7 +169,7 @@ func (o *Operator) Jobs(ctx context.Context) (api.JobList, error) {
 	}
 	jobs := o.DescribeJobs(top)
 	if jobs.Running != nil {
-		jobs.Running.Throttled = o.fetchThrottledNodes(ctx, top)
+		jobs.Running.Throttled = o.fetchThrottledNodes(ctx, &top.Placement)
 	}
 	if maintainer := o.cfg.Indexes(); maintainer != nil {
 		jobs.Indexing = slices.ContainsFunc(top.Indexes, func(x topology.Index) bool { return !maintainer.IsBuilt(x.Number) })

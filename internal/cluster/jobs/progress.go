@@ -15,7 +15,9 @@ const (
 )
 
 // RecordProgress samples the running job's progress to estimate its speed. Call it periodically.
-func (o *Operator) RecordProgress(top *topology.Topology) { o.tracker.recordSample(top, o.cfg.Now()) }
+func (o *Operator) RecordProgress(top *topology.Topology) {
+	o.tracker.recordSample(&top.JobTable, o.cfg.Now())
+}
 
 // progressTracker holds recent progress samples of the running job. The zero value is ready to use.
 type progressTracker struct {
@@ -42,10 +44,10 @@ func workUnits(j *topology.Job) (moved, planned int) {
 }
 
 // recordSample adds a sample if the job has advanced. A pause or a new job resets the samples.
-func (p *progressTracker) recordSample(top *topology.Topology, now int64) {
+func (p *progressTracker) recordSample(table *topology.JobTable, now int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	j, moved := top.Job, 0
+	j, moved := table.Job, 0
 	if j != nil {
 		moved, _ = workUnits(j)
 	}

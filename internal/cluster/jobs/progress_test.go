@@ -17,11 +17,11 @@ func TestSpeedUsesRecentSamples(t *testing.T) {
 		t.Helper()
 		for range seconds * 4 {
 			now += 250
-			p.recordSample(&top, now)
+			p.recordSample(&top.JobTable, now)
 		}
 		top.Job.Migrated.Replicas += replicas
 		top.Job.Migrated.Bytes += int64(replicas) * 100
-		p.recordSample(&top, now)
+		p.recordSample(&top.JobTable, now)
 		if len(p.samples) > maxSamples || cap(p.samples) > 4*maxSamples {
 			t.Fatalf("%d samples are kept", len(p.samples))
 		}
@@ -33,7 +33,7 @@ func TestSpeedUsesRecentSamples(t *testing.T) {
 			t.Errorf("%s: %.2f replicas a second, want %.2f", name, replicas, want)
 		}
 	}
-	p.recordSample(&top, now)
+	p.recordSample(&top.JobTable, now)
 	checkSpeed("just started", 0)
 	for range 60 {
 		advance(1, 10)
@@ -47,7 +47,7 @@ func TestSpeedUsesRecentSamples(t *testing.T) {
 		now += 20
 		top.Job.Migrated.Replicas++
 		top.Job.Migrated.Bytes += 100
-		p.recordSample(&top, now)
+		p.recordSample(&top.JobTable, now)
 	}
 	checkSpeed("many small steps", 50)
 	top.Job.Paused = true
@@ -74,7 +74,7 @@ func TestSpeedUsesRecentSamples(t *testing.T) {
 	advance(1, 0)
 	checkSpeed("another job", 0)
 	top.Job = nil
-	p.recordSample(&top, now)
+	p.recordSample(&top.JobTable, now)
 	if len(p.samples) != 0 {
 		t.Error("samples of an ended job are kept")
 	}

@@ -66,7 +66,7 @@ func (o *Operator) StartRepair(ctx context.Context, req api.RepairRequest) (api.
 	if err := local.StartRepair(msg.ID, msg.Buckets); err != nil { // a rejection by this node fails the whole repair
 		return api.RepairRun{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
-	return o.collectRepairReports(ctx, top, msg)
+	return o.collectRepairReports(ctx, &top.View, msg)
 }
 
 // RepairProgress implements api.Operator.
@@ -89,7 +89,7 @@ func (o *Operator) RepairProgress(ctx context.Context, id string) (api.RepairRun
 	if msg.ID == 0 {
 		return api.RepairRun{Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}, nil
 	}
-	return o.collectRepairReports(ctx, top, msg)
+	return o.collectRepairReports(ctx, &top.View, msg)
 }
 
 const repairTimeout = time.Second
@@ -100,7 +100,7 @@ type repairResult struct {
 	err error
 }
 
-func (o *Operator) collectRepairReports(ctx context.Context, top *topology.Topology, msg repairMessage) (api.RepairRun, error) {
+func (o *Operator) collectRepairReports(ctx context.Context, top *topology.View, msg repairMessage) (api.RepairRun, error) {
 	return o.describeRepair(top, msg.ID, peer.FanOut(ctx, top.NodeIDs(), repairTimeout, func(ctx context.Context, id unkai.NodeID) repairResult {
 		req := msg
 		if id == o.cfg.Self {
@@ -117,7 +117,7 @@ func (o *Operator) collectRepairReports(ctx context.Context, top *topology.Topol
 }
 
 // describeRepair merges the reports of all nodes, which are in topology order.
-func (o *Operator) describeRepair(top *topology.Topology, id uint64, results []repairResult) (api.RepairRun, error) {
+func (o *Operator) describeRepair(top *topology.View, id uint64, results []repairResult) (api.RepairRun, error) {
 	out := api.RepairRun{ID: fmt.Sprintf("%016x", id), Unrepaired: []api.UnrepairedBuckets{}, Unresponsive: []api.UnresponsiveNode{}}
 	var earliest *repair.Report
 	var differed, busy topology.BucketSet
@@ -173,7 +173,7 @@ func (o *Operator) describeRepair(top *topology.Topology, id uint64, results []r
 }
 
 // addBucketOutcome counts bucket b in out as equal or unrepaired, unless it is still pending.
-func (o *Operator) addBucketOutcome(top *topology.Topology, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet) {
+func (o *Operator) addBucketOutcome(top *topology.View, b unkai.Bucket, results []repairResult, out *api.RepairRun, busy *topology.BucketSet) {
 	if i := slices.IndexFunc(results, func(r repairResult) bool { return r.Report != nil && r.Corrupt.Has(b) }); i >= 0 {
 		if !results[i].Running {
 			addUnrepaired(out, b, fmt.Sprintf("node %v has corrupt records that could not be restored; run 'unkai status'", top.Nodes[i].ID))

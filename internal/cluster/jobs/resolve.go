@@ -14,11 +14,11 @@ import (
 // resolveNodes returns the nodes that a job request names.
 func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out []unkai.NodeID, err error) {
 	for i, name := range req.Nodes {
-		found := o.findMembers(top, name)
+		found := o.findMembers(&top.View, name)
 		if len(found) > 1 && o.isOneAddress(found, name) {
 			found = selectForJob(top, found, &req, i)
 		}
-		id, err := o.requireOneNode(top, name, found)
+		id, err := o.requireOneNode(&top.View, name, found)
 		if err != nil {
 			return nil, err
 		}
@@ -30,11 +30,11 @@ func (o *Operator) resolveNodes(top *topology.Topology, req api.JobRequest) (out
 // ResolveNode returns the current or former member that name denotes. If several members were seen at
 // that address, it returns the one that is unreachable.
 func (o *Operator) ResolveNode(top *topology.Topology, name string) (unkai.NodeID, error) {
-	found := o.findMembers(top, name)
+	found := o.findMembers(&top.View, name)
 	if len(found) > 1 && o.isOneAddress(found, name) {
 		found = selectOne(found, func(id unkai.NodeID) bool { return !o.cfg.Nodes.IsReachable(id) })
 	}
-	return o.requireOneNode(top, name, found)
+	return o.requireOneNode(&top.View, name, found)
 }
 
 // isOneAddress reports whether name denotes the same address for all nodes in found. A short name can
@@ -50,7 +50,7 @@ func (o *Operator) isOneAddress(found []unkai.NodeID, name string) bool {
 func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequest, i int) []unkai.NodeID {
 	isDetach := req.Kind == string(topology.KindDetach)
 	if req.Kind == string(topology.KindReplace) {
-		found = selectForReplace(top, found, i == 1)
+		found = selectForReplace(&top.View, found, i == 1)
 	}
 	// A retired node often has the address of its replacement. Only a plain detach applies to both.
 	if isDetach && !req.DiskLost {
@@ -62,7 +62,7 @@ func selectForJob(top *topology.Topology, found []unkai.NodeID, req *api.JobRequ
 
 // selectForReplace chooses between the old and the new node of a machine that has lost its disk.
 // Both have the same address, but only the new one is empty.
-func selectForReplace(top *topology.Topology, found []unkai.NodeID, wantEmpty bool) []unkai.NodeID {
+func selectForReplace(top *topology.View, found []unkai.NodeID, wantEmpty bool) []unkai.NodeID {
 	return selectOne(found, func(id unkai.NodeID) bool {
 		m, _ := top.Node(id)
 		return m.State != topology.Leaving && (m.State == topology.Recognised) == wantEmpty
@@ -80,7 +80,7 @@ func selectOne(found []unkai.NodeID, matches func(unkai.NodeID) bool) []unkai.No
 
 // findMembers returns the members that name denotes. A full ID takes precedence over an address or
 // host name, and those over an ID prefix: "db2" is also a hexadecimal number.
-func (o *Operator) findMembers(top *topology.Topology, name string) []unkai.NodeID {
+func (o *Operator) findMembers(top *topology.View, name string) []unkai.NodeID {
 	var byPrefix, byAddr []unkai.NodeID
 	for _, m := range top.Nodes {
 		switch id := m.ID.String(); {
@@ -119,7 +119,7 @@ func (o *Operator) hasAddress(id unkai.NodeID, name string) bool {
 }
 
 // requireOneNode returns the only node in found. If there is none, it searches the removed nodes.
-func (o *Operator) requireOneNode(top *topology.Topology, name string, found []unkai.NodeID) (unkai.NodeID, error) {
+func (o *Operator) requireOneNode(top *topology.View, name string, found []unkai.NodeID) (unkai.NodeID, error) {
 	switch {
 	case len(found) == 1:
 		return found[0], nil

@@ -37,7 +37,7 @@ func TestResolveNodeRejectsAmbiguousAddress(t *testing.T) {
 }
 
 func resolveOne(o *Operator, top *topology.Topology, name string) (unkai.NodeID, error) {
-	return o.requireOneNode(top, name, o.findMembers(top, name))
+	return o.requireOneNode(&top.View, name, o.findMembers(&top.View, name))
 }
 
 func TestResolveHostNames(t *testing.T) {

@@ -52,7 +52,7 @@ func (o *Operator) RegisterHandlers() {
 	})
 }
 
-func (o *Operator) fetchThrottledNodes(ctx context.Context, top *topology.Topology) (out []api.ThrottledNode) {
+func (o *Operator) fetchThrottledNodes(ctx context.Context, top *topology.Placement) (out []api.ThrottledNode) {
 	ids := top.NodeIDs()
 	full := len(FullReceivers(top, o.cfg.Nodes.IsFull)) > 0 // a full receiver rejects transfers; its disk is not slow
 	for i, r := range throttle.FetchReports(ctx, o.cfg.RPC, ids, o.cfg.Nodes.IsReachable) {

@@ -19,12 +19,12 @@ func (o *Operator) Users(context.Context) (api.Users, error) {
 	if top == nil {
 		return api.Users{}, ErrNoTopology
 	}
-	return describeUsers(top), nil
+	return describeUsers(&top.UserTable), nil
 }
 
-func describeUsers(top *topology.Topology) api.Users {
-	out := api.Users{AuthRequired: top.AuthRequired, Users: make([]api.User, 0, len(top.Users)), Hashes: map[string]string{}}
-	for _, u := range top.Users {
+func describeUsers(table *topology.UserTable) api.Users {
+	out := api.Users{AuthRequired: table.AuthRequired, Users: make([]api.User, 0, len(table.Users)), Hashes: map[string]string{}}
+	for _, u := range table.Users {
 		user := api.User{Name: u.Name, Permissions: u.Permissions.Names(), Prefixes: []string{}, HasPassword: u.PasswordHash != ""}
 		for _, p := range u.Prefixes {
 			user.Prefixes = append(user.Prefixes, string(p))
@@ -50,8 +50,8 @@ func (o *Operator) ChangeUsers(ctx context.Context, req api.UserRequest) (api.Us
 	if err != nil {
 		return api.Users{}, err
 	}
-	o.awaitPropagation(ctx, top)
-	return describeUsers(top), nil
+	o.awaitPropagation(ctx, &top.View)
+	return describeUsers(&top.UserTable), nil
 }
 
 // parseUserRequest validates req and returns the topology change that applies it. It hashes the

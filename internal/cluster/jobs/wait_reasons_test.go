@@ -67,7 +67,7 @@ func TestStuckJobHasReasonAndNoEstimate(t *testing.T) {
 		}
 	}
 	c.full[1] = true // node 1 receives nothing
-	if full := FullReceivers(&top, c.IsFull); !slices.Equal(full, []unkai.NodeID{3}) {
+	if full := FullReceivers(&top.Placement, c.IsFull); !slices.Equal(full, []unkai.NodeID{3}) {
 		t.Errorf("got full receivers %v, want node 3", full)
 	}
 }

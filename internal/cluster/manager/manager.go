@@ -120,7 +120,7 @@ func (m *Manager) loadState(initial func() (topology.Topology, error)) error {
 		return err
 	}
 	m.encoded = t.Encode()
-	m.publishUpdates(t)
+	m.publishUpdates(&t.View)
 	m.current.Store(t)
 	m.changedAt.Store(m.cfg.Now())
 	m.state, m.stateDurable = state, state.Epoch != 0
@@ -168,7 +168,7 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 	m.encoded = text
 	m.appendHistory(old, deltas)
 	m.outcome.record(t, deltas)
-	m.publishUpdates(t)
+	m.publishUpdates(&t.View)
 	m.current.Store(t)
 	m.countChange()
 	m.armFlushTimer()

@@ -54,7 +54,7 @@ type updateSource struct {
 }
 
 // publishUpdates makes t, which is about to become current, the source of updates. m.mu must be held.
-func (m *Manager) publishUpdates(t *topology.Topology) {
+func (m *Manager) publishUpdates(t *topology.View) {
 	m.published.Store(&updateSource{t.Epoch, m.encoded, m.history, !m.needsRewrite})
 }
 

@@ -123,7 +123,7 @@ func (l *locator) WarnAddressReused() {
 // pruneAddresses drops the addresses of nodes that have been non-members for nonMemberTTL, which
 // would otherwise be dialed forever. It records in since when it first saw each one. A node that is
 // about to join announces its address again.
-func (l *locator) pruneAddresses(top *topology.Topology, since map[unkai.NodeID]time.Time) {
+func (l *locator) pruneAddresses(top *topology.View, since map[unkai.NodeID]time.Time) {
 	for _, id := range l.knownPeers() {
 		at, tracked := since[id]
 		switch _, member := top.Node(id); {
@@ -140,13 +140,13 @@ func (l *locator) pruneAddresses(top *topology.Topology, since map[unkai.NodeID]
 
 func (l *locator) removeNonMembers(book map[string]datadir.Address) {
 	if top := l.source.Topology(); top != nil {
-		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool { return isNonMember(top, l.cfg.Self.ID, id) })
+		maps.DeleteFunc(book, func(id string, _ datadir.Address) bool { return isNonMember(&top.View, l.cfg.Self.ID, id) })
 	}
 }
 
 // isNonMember reports whether an address book key is invalid, or names another node that is not in
 // top.
-func isNonMember(top *topology.Topology, self unkai.NodeID, idText string) bool {
+func isNonMember(top *topology.View, self unkai.NodeID, idText string) bool {
 	id, err := unkai.ParseNodeID(idText)
 	if err != nil || id == self {
 		return err != nil

@@ -79,7 +79,7 @@ func (a *admitter) admitNode(req *joinMessage) (*topology.Topology, error) {
 		if n, ok := t.Node(node.ID); ok && n.Weight == node.Weight && n.Zone == node.Zone {
 			return topology.Topology{}, errNoChange // it joined in another node's batch, or this is a retry
 		}
-		return t.Join(node, a.joins.nonMembers(t, node.ID)...)
+		return t.Join(node, a.joins.nonMembers(&t.View, node.ID)...)
 	})
 	if errors.Is(err, errNoChange) {
 		return a.source.Topology(), nil
@@ -117,7 +117,7 @@ func (j *joinQueue) add(n topology.Node) (remove func()) {
 }
 
 // nonMembers returns the queued nodes that are not in t, other than except.
-func (j *joinQueue) nonMembers(t *topology.Topology, except unkai.NodeID) (out []topology.Node) {
+func (j *joinQueue) nonMembers(t *topology.View, except unkai.NodeID) (out []topology.Node) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, n := range j.nodes {

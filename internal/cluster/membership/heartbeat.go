@@ -114,11 +114,11 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 		}
 		hb.live.refreshOwnStatus()
 		hb.updateClock()
-		hb.live.peers.pruneNonMembers(top)
+		hb.live.peers.pruneNonMembers(&top.View)
 		if round%announceRounds == announceRounds-1 {
 			tryGo(diskSlot, hb.recordAlive)           // the disk may hang
 			if reachable > 0 || len(top.Nodes) == 1 { // an isolated node may have missed joins
-				hb.addrs.pruneAddresses(hb.source.Topology(), nonMemberSince) // reload the topology to include recent joins
+				hb.addrs.pruneAddresses(hb.source.View(), nonMemberSince) // reload the topology to include recent joins
 			}
 		}
 		full, brief := sync.OnceValue(hb.fullHeartbeat), hb.briefHeartbeat()

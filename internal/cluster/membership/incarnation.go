@@ -64,7 +64,7 @@ func (a *admitter) startIncarnation(ctx context.Context, id unkai.NodeID, lost u
 		if _, member := t.Node(id); !member {
 			return t.StartNewIncarnation(id) // returns ErrRemoved, which stops the node's retries
 		}
-		if batch = a.rejoins.validRequests(t); !slices.Contains(batch, req) {
+		if batch = a.rejoins.validRequests(&t.View); !slices.Contains(batch, req) {
 			return topology.Topology{}, errIncarnationEnded
 		}
 		var ids []unkai.NodeID
@@ -109,7 +109,7 @@ func (r *rejoinQueue) cancelSuperseded(id unkai.NodeID, bootID uint64) {
 }
 
 // validRequests returns the requests that the successor of t can fulfill.
-func (r *rejoinQueue) validRequests(t *topology.Topology) (out []*rejoinRequest) {
+func (r *rejoinQueue) validRequests(t *topology.View) (out []*rejoinRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, req := range r.waiting {

@@ -36,12 +36,12 @@ func (f *Flusher) readFlushClock() (earliest, latest int64) {
 func (f *Flusher) predictLateWrites(top *topology.Topology) causal.LateWrites {
 	_, now := f.readFlushClock()
 	return causal.LateWrites{
-		Seats: selectSeats(top, func(n topology.Node) bool { return !f.live.IsReachable(n.ID) }),
+		Seats: selectSeats(&top.View, func(n topology.Node) bool { return !f.live.IsReachable(n.ID) }),
 		After: now + flushMargin,
 	}
 }
 
-func selectSeats(top *topology.Topology, include func(topology.Node) bool) (seats causal.SeatFilter) {
+func selectSeats(top *topology.View, include func(topology.Node) bool) (seats causal.SeatFilter) {
 	for _, n := range top.Nodes {
 		if include(n) {
 			seats = seats.With(n.Seat)
@@ -53,7 +53,7 @@ func selectSeats(top *topology.Topology, include func(topology.Node) bool) (seat
 // protectLateWrites returns when every new write survives the flush of prefix in top, which was
 // requested at start. It amends the flush if a node has missed it unexpectedly, and records
 // which nodes have confirmed it.
-func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.Topology, prefix []byte, informed []unkai.Seat, start time.Time) error {
+func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.View, prefix []byte, informed []unkai.Seat, start time.Time) error {
 	missed := selectSeats(top, func(n topology.Node) bool { return !slices.Contains(informed, n.Seat) })
 	confirmed := selectSeats(top, func(n topology.Node) bool { return !missed.Has(n.Seat) })
 	flush := top.FlushOf(prefix)
@@ -70,7 +70,7 @@ func (f *Flusher) protectLateWrites(ctx context.Context, top *topology.Topology,
 			return err
 		}
 		if mustAmend {
-			f.awaitEpoch(ctx, amended, stragglerTimeout, missed) // RefreshTopology relies on the managers
+			f.awaitEpoch(ctx, &amended.View, stragglerTimeout, missed) // RefreshTopology relies on the managers
 			flush = amended.FlushOf(prefix)
 		}
 	}

@@ -82,7 +82,7 @@ func (t *peerTable) isServing(id unkai.NodeID, bootID uint64, localEpoch unkai.E
 	return bootID != 0 && p.bootID == bootID && p.serving && p.epoch <= localEpoch
 }
 
-func (t *peerTable) pruneNonMembers(top *topology.Topology) {
+func (t *peerTable) pruneNonMembers(top *topology.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.byID, func(id unkai.NodeID, p peerState) bool {

@@ -127,13 +127,13 @@ func TestNonMemberAddressesExpire(t *testing.T) {
 	}
 	since := map[unkai.NodeID]time.Time{}
 	for range 2 {
-		m.pruneAddresses(m.Topology(), since)
+		m.pruneAddresses(m.View(), since)
 	}
 	if p.addrs[0x63] != "stranger" || len(since) != 1 {
 		t.Errorf("addresses %v, tracked %v: the non-member was dropped too early", p.addrs, since)
 	}
 	since[0x63] = time.Now().Add(-nonMemberTTL - time.Second)
-	m.pruneAddresses(m.Topology(), since)
+	m.pruneAddresses(m.View(), since)
 	if p.addrs[0x63] != "" || m.book.PeerAddr(0x63) != "" || p.addrs[2] != "two" || m.book.PeerAddr(2) != "two" || len(since) > 0 {
 		t.Errorf("addresses %v, tracked %v", p.addrs, since)
 	}

@@ -20,7 +20,7 @@ type drainTracker struct{ state atomic.Uint64 } // epoch<<1, plus 1 if drained
 
 // recordTopology records a topology that includes the node. Call it before reporting that epoch to
 // another node, because the next epoch may remove this node.
-func (d *drainTracker) recordTopology(top *topology.Topology, id unkai.NodeID) {
+func (d *drainTracker) recordTopology(top *topology.Placement, id unkai.NodeID) {
 	next := uint64(top.Epoch) << 1
 	if slices.Contains(top.DrainedNodes(), id) {
 		next++
@@ -31,7 +31,7 @@ func (d *drainTracker) recordTopology(top *topology.Topology, id unkai.NodeID) {
 func (d *drainTracker) isDrained() bool { return d.state.Load()&1 == 1 }
 
 // checkMembership stops this node if it is no longer a member.
-func (s *topologySource) checkMembership(top *topology.Topology) {
+func (s *topologySource) checkMembership(top *topology.Placement) {
 	self := s.cfg.Self.ID
 	if _, ok := top.Node(self); ok {
 		s.drained.recordTopology(top, self)
@@ -51,7 +51,7 @@ func (s *topologySource) Epoch() unkai.Epoch {
 		return 0
 	}
 	if _, ok := top.Node(s.cfg.Self.ID); ok {
-		s.drained.recordTopology(top, s.cfg.Self.ID)
+		s.drained.recordTopology(&top.Placement, s.cfg.Self.ID)
 	}
 	return top.Epoch
 }

@@ -34,7 +34,7 @@ func TestRemovedNodeReportsDrained(t *testing.T) {
 		var got error
 		m := connectParts(Config{Self: topology.Node{ID: 2}, OnFailure: func(err error) { got = err }})
 		for _, top := range c.seen {
-			m.checkMembership(top)
+			m.checkMembership(&top.Placement)
 		}
 		if errors.Is(got, ErrDrained) != c.drained || !errors.Is(got, topology.ErrRemoved) {
 			t.Errorf("%s: %v", c.name, got)

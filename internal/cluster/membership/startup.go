@@ -359,13 +359,13 @@ func (st *Starter) activateManager(mgr *manager.Manager) error {
 	if _, ok := top.Node(st.cfg.Self.ID); !ok {
 		return fmt.Errorf("%s: node %v: %w", st.cfg.DataDir, st.cfg.Self.ID, topology.ErrRemoved)
 	}
-	st.source.drained.recordTopology(top, st.cfg.Self.ID)
+	st.source.drained.recordTopology(&top.Placement, st.cfg.Self.ID)
 	st.gossiper.updateConnections(top)
 	st.heartbeats.updateClock()
 	if len(top.Nodes) == 1 { // all other nodes in the address book have been removed
 		st.heartbeats.leaveQuarantine(st.cfg.Self.ID)
 	}
-	return st.source.raiseDirectoryFormat(top)
+	return st.source.raiseDirectoryFormat(&top.View)
 }
 
 // onTopologyChange is the manager's callback for every topology after the first.
@@ -374,11 +374,11 @@ func (st *Starter) onTopologyChange() {
 	if top == nil {
 		return // a scheduled flush may commit before this node has rejoined
 	}
-	if err := st.source.raiseDirectoryFormat(top); err != nil {
+	if err := st.source.raiseDirectoryFormat(&top.View); err != nil {
 		st.cfg.Log.Error("failed to mark the data directory as unreadable by earlier releases", "err", err,
 			"hint", "check the disk's health, free space and permissions; do not start an earlier release on this directory")
 	}
 	st.gossiper.stepNow.Notify()
 	st.cfg.OnTopologyChange(top)
-	st.source.checkMembership(top)
+	st.source.checkMembership(&top.Placement)
 }

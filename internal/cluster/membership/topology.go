@@ -36,6 +36,9 @@ func (s *topologySource) Topology() *topology.Topology {
 	return nil
 }
 
+// Placement returns the Placement of the current topology, which must exist.
+func (s *topologySource) Placement() *topology.Placement { return &s.Topology().Placement }
+
 // View returns the data path's view of Topology, or nil if there is no topology yet.
 func (s *topologySource) View() *topology.View {
 	if top := s.Topology(); top != nil {

@@ -29,7 +29,7 @@ func (s *topologySource) MinProtocolVersion() uint8 {
 
 // raiseDirectoryFormat stops releases below the cluster's feature level from opening the data
 // directory.
-func (s *topologySource) raiseDirectoryFormat(top *topology.Topology) error {
+func (s *topologySource) raiseDirectoryFormat(top *topology.View) error {
 	return s.cfg.Dir.RaiseFormat(top.FeatureLevel())
 }
 

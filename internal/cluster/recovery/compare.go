@@ -59,7 +59,7 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 	if top == nil {
 		return api.KeyComparison{}, errors.New("this node is not a member of a cluster yet")
 	}
-	records, err := o.readRecords(top, key.Key)
+	records, err := o.readRecords(&top.View, key.Key)
 	if err != nil {
 		return api.KeyComparison{}, err
 	}
@@ -70,7 +70,7 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 				newest = r
 			}
 		}
-		return compareStrong(top, key, newest, cfg.Now()), nil
+		return compareStrong(&top.View, key, newest, cfg.Now()), nil
 	}
 	var merged causal.Record
 	for _, record := range records {
@@ -80,11 +80,11 @@ func (o *Operator) compareKey(key api.BackupKey) (api.KeyComparison, error) {
 		}
 		merged = causal.Merge(merged, decoded)
 	}
-	return compareEventual(top, key, &merged, cfg.Now()), nil
+	return compareEventual(&top.View, key, &merged, cfg.Now()), nil
 }
 
 // readRecords reads a strong key from a read quorum, and an always-writable key from all reachable replicas.
-func (o *Operator) readRecords(top *topology.Topology, key []byte) (records []*store.Record, _ error) {
+func (o *Operator) readRecords(top *topology.View, key []byte) (records []*store.Record, _ error) {
 	hash := top.Space().Hash(key)
 	b := top.Space().Bucket(hash)
 	route := top.Route(b)
@@ -120,22 +120,22 @@ func (o *Operator) readRecords(top *topology.Topology, key []byte) (records []*s
 
 func hasExpired(it unkai.Item, now int64) bool { return it.Expiry != 0 && it.Expiry <= now }
 
-func isInLostBucket(top *topology.Topology, key []byte) bool {
+func isInLostBucket(top *topology.View, key []byte) bool {
 	return top.DataLoss.Lost.Has(top.Space().Bucket(top.Space().Hash(key)))
 }
 
 // hasReplacedUniques reports whether the latest loss was a recovery that replaced the CAS uniques.
-func hasReplacedUniques(top *topology.Topology) bool {
+func hasReplacedUniques(top *topology.View) bool {
 	return top.Recovery.CAS != 0 && top.Recovery.CASEpoch >= top.DataLoss.Epoch
 }
 
 // followsLoss reports whether a change of key in epoch e is known to have followed the loss.
-func followsLoss(top *topology.Topology, key []byte, e unkai.Epoch) bool {
+func followsLoss(top *topology.View, key []byte, e unkai.Epoch) bool {
 	return top.DataLoss.Precedes(top.Space().Bucket(top.Space().Hash(key)), e)
 }
 
 // compareAbsent returns the state of a key without a value, whose last change had epoch e.
-func compareAbsent(top *topology.Topology, key []byte, e unkai.Epoch) api.KeyComparison {
+func compareAbsent(top *topology.View, key []byte, e unkai.Epoch) api.KeyComparison {
 	if top.IsChangedSinceLoss(key, e) {
 		return api.KeyComparison{State: api.KeyDeleted}
 	}
@@ -144,7 +144,7 @@ func compareAbsent(top *topology.Topology, key []byte, e unkai.Epoch) api.KeyCom
 
 // compareStrong relies on the CAS uniques of a key rising with its writes. That does not hold for
 // uniques that clients have chosen, or across --give-up-lost.
-func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, now int64) api.KeyComparison {
+func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now int64) api.KeyComparison {
 	switch {
 	case r.Ballot == 0:
 		return compareAbsent(top, key.Key, 0)
@@ -160,7 +160,7 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 	}
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
 	isRecovered := hasReplacedUniques(top)
-	canOrder := coordinator.IsGeneratedCAS(&top.View, key.CAS) && coordinator.IsGeneratedCAS(&top.View, uint64(stored))
+	canOrder := coordinator.IsGeneratedCAS(top, key.CAS) && coordinator.IsGeneratedCAS(top, uint64(stored))
 	switch {
 	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && !top.Recovery.IsReplacement(out.CAS): // Written since the loss
 	case canOrder && (saved == stored || saved.Counter() < stored.Counter()):
@@ -174,7 +174,7 @@ func compareStrong(top *topology.Topology, key api.BackupKey, r *store.Record, n
 
 // compareEventual never reports KeyOutdated, because a write that the record has not seen may be
 // concurrent with its versions. The CAS unique of a single value identifies its write.
-func compareEventual(top *topology.Topology, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
+func compareEventual(top *topology.View, key api.BackupKey, r *causal.Record, now int64) api.KeyComparison {
 	items := slices.DeleteFunc(r.Siblings(nil, top.FlushOf(key.Key)), func(it unkai.Item) bool { return hasExpired(it, now) })
 	lastWrite := r.LastWriteEpoch()
 	isWrittenSince := followsLoss(top, key.Key, lastWrite) || hasReplacedUniques(top) && lastWrite >= top.Recovery.CASEpoch

@@ -35,7 +35,7 @@ func TestCompareStrong(t *testing.T) {
 		}
 		top.Recovery = c.recovery
 		key := api.BackupKey{Key: []byte("key"), CAS: c.backup, Digest: api.DigestItems(unkai.Item{Value: []byte("saved")})}
-		if got := compareStrong(&top, key, &store.Record{Ballot: 1, Epoch: c.epoch, Item: c.stored}, 5); got.State != c.want {
+		if got := compareStrong(&top.View, key, &store.Record{Ballot: 1, Epoch: c.epoch, Item: c.stored}, 5); got.State != c.want {
 			t.Errorf("%s: the key is %s, want %s", name, got.State, c.want)
 		}
 	}

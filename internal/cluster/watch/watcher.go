@@ -80,6 +80,9 @@ func NewWatcher(cfg WatcherConfig) *Watcher {
 // Topology returns the newest known topology, or nil if there is none yet.
 func (w *Watcher) Topology() *topology.Topology { return w.current.Load() }
 
+// Placement returns the Placement of the current topology, which must exist.
+func (w *Watcher) Placement() *topology.Placement { return &w.Topology().Placement }
+
 // View returns the data path's view of Topology, or nil if there is no topology yet.
 func (w *Watcher) View() *topology.View {
 	if top := w.Topology(); top != nil {

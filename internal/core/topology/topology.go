@@ -10,6 +10,9 @@ import (
 // Topology is one immutable version of the cluster's configuration. Its parts answer queries. Methods
 // that change it return a new Topology with the next epoch. Call Seal before routing with it or
 // encoding it.
+//
+// The parts are embedded because their fields form one flat JSON object in stored topologies. Named
+// fields would nest that object. Code that only reads one part should take that part.
 type Topology struct {
 	Placement
 	JobTable

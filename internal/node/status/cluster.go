@@ -30,7 +30,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		FeatureLevel:   top.FeatureLevel(),
 		Migrating:      top.CountMigrating(),
 		FaultTolerance: s.faultTolerance(top),
-		LiveReplicas:   countLiveReplicas(top, s.servingFunc(top, m.StoreFaults())),
+		LiveReplicas:   countLiveReplicas(&top.View, s.servingFunc(top, m.StoreFaults())),
 	}
 	out.GatewayList = s.gateways.list(s.connectedGateways())
 	out.Gateways = len(out.GatewayList)
@@ -46,7 +46,7 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	for b := range top.Buckets {
 		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++
 	}
-	bucketCounts, forecasts, links := top.BucketCounts(), m.Heartbeater.Forecasts(), s.peerLinks(top)
+	bucketCounts, forecasts, links := top.BucketCounts(), m.Heartbeater.Forecasts(), s.peerLinks(&top.View)
 	for i, member := range top.Nodes {
 		n := &out.Nodes[i]
 		n.Zone, n.Weight, n.State, n.Manual = member.Zone, member.Weight, member.State.String(), member.ManualAttach
@@ -93,7 +93,7 @@ func describeProblem(n *api.Node, ft *api.FaultTolerance) string {
 	return n.Problem
 }
 
-func countLiveReplicas(top *topology.Topology, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
+func countLiveReplicas(top *topology.View, isServing func(unkai.NodeID) bool) (out []api.LiveReplicaCount) {
 	buckets := make([]int, len(top.Nodes)+1) // Indexed by the number of live replicas
 	for b := range top.Buckets {
 		n := sliceutil.Count(top.Route(unkai.Bucket(b)).CurrentReplicas(), isServing)

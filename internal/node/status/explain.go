@@ -56,7 +56,7 @@ func (s *Reporter) Explain(ctx context.Context, key []byte) (api.Explanation, er
 	top := s.Members.Topology()
 	states := peer.FanOut(ctx, top.Route(unkai.Bucket(location.Bucket)).Members, callTimeout,
 		func(ctx context.Context, id unkai.NodeID) api.ReplicaState {
-			return s.readReplicaState(ctx, top, id, key)
+			return s.readReplicaState(ctx, &top.View, id, key)
 		})
 	return api.Explanation{Location: location, States: states, AlwaysWritable: top.IsEventual(key)}, nil
 }
@@ -70,7 +70,7 @@ type keyReader interface {
 }
 
 // readReplicaState reads a key's record from one replica. It reports failures in the Error field.
-func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology, id unkai.NodeID, key []byte) api.ReplicaState {
+func (s *Reporter) readReplicaState(ctx context.Context, top *topology.View, id unkai.NodeID, key []byte) api.ReplicaState {
 	out := api.ReplicaState{Node: id.String()}
 	var reader keyReader
 	switch sources := s.Sources(); {
@@ -110,7 +110,7 @@ func (s *Reporter) readReplicaState(ctx context.Context, top *topology.Topology,
 		return out
 	}
 	rec := &c.Found.Record
-	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && sweep.IsFlushed(&top.View, key, rec)
+	out.Tombstone, out.Flushed = rec.Tombstone, rec.Ballot != 0 && sweep.IsFlushed(top, key, rec)
 	out.Exists = rec.Ballot != 0 && !rec.Tombstone && !out.Flushed
 	out.Ballot, out.Promise, out.Epoch = rec.Ballot.String(), rec.Promise.String(), uint32(rec.Epoch)
 	out.CAS, out.Flags, out.Expiry = rec.Item.CAS, rec.Item.Flags, rec.Item.Expiry

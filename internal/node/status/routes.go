@@ -62,7 +62,7 @@ func (s *Reporter) Routes() *routes.Table {
 	if old != nil && old.Epoch == table.Epoch {
 		table.Buckets, table.Namespaces = old.Buckets, old.Namespaces
 	} else {
-		table.Buckets, table.Namespaces = listReplicas(top), listNamespaces(top)
+		table.Buckets, table.Namespaces = listReplicas(&top.View), listNamespaces(&top.View)
 	}
 	digest := fnv.New64a()
 	_, _ = fmt.Fprint(digest, table.Epoch, table.Seed, table.Nodes) // A hash never fails to write
@@ -80,7 +80,7 @@ func (s *Reporter) Routes() *routes.Table {
 	return table
 }
 
-func listReplicas(top *topology.Topology) [][]int {
+func listReplicas(top *topology.View) [][]int {
 	ids, buckets := top.NodeIDs(), make([][]int, top.Buckets)
 	for b := range buckets {
 		buckets[b] = []int{}
@@ -95,7 +95,7 @@ func listReplicas(top *topology.Topology) [][]int {
 
 // listNamespaces returns the namespaces whose keys are routed differently than they would be without
 // the namespace.
-func listNamespaces(top *topology.Topology) []routes.Namespace {
+func listNamespaces(top *topology.View) []routes.Namespace {
 	var table routes.Table
 	for i := range top.Namespaces {
 		ns := &top.Namespaces[i]

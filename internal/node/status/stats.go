@@ -33,7 +33,7 @@ func (s *Reporter) Stats(section string) ([]frontend.Stat, bool) {
 		s.addCluster(&out, top)
 		addRole(&out, local.Manager, local.Operations)
 	case "peers":
-		out.AddPeers(s.peerLinks(top))
+		out.AddPeers(s.peerLinks(&top.View))
 	default:
 		return nil, false
 	}

@@ -147,18 +147,18 @@ func (s *Reporter) Status() api.Status {
 	out.Problem = stats.JoinProblems(problem, &out)
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Heartbeater.Forecasts()
-	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(top)
-	out.Warnings = slices.Concat(api.FindWarnings(top, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
+	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(&top.View)
+	out.Warnings = slices.Concat(api.FindWarnings(&top.View, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
 	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
 	if top.HasNamespaces() {
-		out.Namespaces = jobs.DescribeNamespaces(top, out.FaultTolerance, sources.KeyCounter.Report().Stats)
+		out.Namespaces = jobs.DescribeNamespaces(&top.View, out.FaultTolerance, sources.KeyCounter.Report().Stats)
 	} else {
 		out.Eventual = nil
 	}
 	if t := &out.Throttle; out.Job != nil && t.Limit > 0 {
-		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, Rebuilding: t.Rebuilding, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(top, m.IsFull)) == 0}}
+		out.Job.Throttled = []api.ThrottledNode{{Node: out.Node, Rate: t.Limit, LatencyRatio: t.LatencyRatio, Rebuilding: t.Rebuilding, SlowDisk: t.SlowReceiver && len(jobs.FullReceivers(&top.Placement, m.IsFull)) == 0}}
 	}
 	return out
 }
@@ -182,7 +182,7 @@ func (s *Reporter) servingFunc(top *topology.Topology, faults api.ClusterFaults)
 }
 
 // peerLinks describes the connections to the other members, in order of node ID.
-func (s *Reporter) peerLinks(top *topology.Topology) []api.Link {
+func (s *Reporter) peerLinks(top *topology.View) []api.Link {
 	others := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == s.Self })
 	return stats.Links(others, s.Members.IsReachable, s.Members.Network().RoundTrip, s.Port)
 }

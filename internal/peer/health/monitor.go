@@ -41,7 +41,7 @@ type Disk interface {
 // Sources are the inputs of a running Monitor.
 type Sources struct {
 	RequestTimeout time.Duration
-	Topology       func() *topology.Topology
+	Topology       func() *topology.Placement
 	Disk           Disk                 // nil without a disk store
 	Load           func() slowness.Load // nil at a gateway
 	// IsServing reports whether a peer has finished starting and is not stopping. It is nil at a gateway.
@@ -68,7 +68,7 @@ type Monitor struct {
 
 	mu        sync.Mutex
 	detector  *slowness.Detector
-	top       *topology.Topology // Of the last step; only Run writes it
+	top       *topology.Placement // Of the last step; only Run writes it
 	isServing func(unkai.NodeID) bool
 }
 
@@ -191,7 +191,7 @@ func (m *Monitor) step(src Sources, in *slowness.Input) slowness.Plan {
 	return plan
 }
 
-func (m *Monitor) measure(src Sources, top *topology.Topology, in *slowness.Input) {
+func (m *Monitor) measure(src Sources, top *topology.Placement, in *slowness.Input) {
 	in.Now = m.now().Milliseconds()
 	in.Disk = slowness.NoDisk
 	if src.Disk != nil {

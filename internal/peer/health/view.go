@@ -38,7 +38,7 @@ type avoidance struct {
 
 // planAvoidance avoids all slow nodes. If the quorums need some of them, it avoids only the stalled ones,
 // because the others still respond in time.
-func (s *memberStates) planAvoidance(top *topology.Topology) avoidance {
+func (s *memberStates) planAvoidance(top *topology.Placement) avoidance {
 	all := s.avoidNodes(top, s.slow)
 	if !all.hasQuorums && len(s.stalled) > 0 {
 		if stalled := s.avoidNodes(top, s.stalled); stalled.hasQuorums {
@@ -48,7 +48,7 @@ func (s *memberStates) planAvoidance(top *topology.Topology) avoidance {
 	return all
 }
 
-func (s *memberStates) avoidNodes(top *topology.Topology, ids []unkai.NodeID) avoidance {
+func (s *memberStates) avoidNodes(top *topology.Placement, ids []unkai.NodeID) avoidance {
 	health := top.Health(func(id unkai.NodeID) bool {
 		_, isUp := slices.BinarySearch(s.up, id)
 		_, isAvoided := slices.BinarySearch(ids, id)
@@ -81,7 +81,7 @@ func (m *Monitor) CanSkip(id unkai.NodeID) bool {
 
 // publish replaces the view, and reports whether a handover starts. One also starts when an avoided
 // node returns, because that node still coordinates its keys.
-func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, absentees []unkai.NodeID) bool {
+func (m *Monitor) publish(top *topology.Placement, findings []slowness.Finding, absentees []unkai.NodeID) bool {
 	old := m.view.Load()
 	if len(old.findings)+len(old.members.slow)+len(findings)+len(absentees) == 0 {
 		return false
@@ -120,7 +120,7 @@ func (m *Monitor) publish(top *topology.Topology, findings []slowness.Finding, a
 	return !slices.Equal(v.avoided, old.avoided) || !slices.Equal(v.members.up, old.members.up)
 }
 
-func isReceiver(top *topology.Topology, id unkai.NodeID) bool {
+func isReceiver(top *topology.Placement, id unkai.NodeID) bool {
 	n, _ := top.Node(id)
 	return slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
 		return !slices.Contains(s.Replicas, n.Seat) && (slices.Contains(s.Joining, n.Seat) || slices.Contains(s.Queued, n.Seat))

@@ -392,7 +392,7 @@ func (m *Maintainer) buildNextBucket(ctx context.Context) (done bool, err error)
 		return true, nil
 	}
 	start := time.Now()
-	if err := m.backfillBucket(ctx, top, unkai.Bucket(b)); err != nil {
+	if err := m.backfillBucket(ctx, &top.View, unkai.Bucket(b)); err != nil {
 		return false, fmt.Errorf("bucket %d: %w", b, err)
 	}
 	m.mu.Lock()
@@ -413,7 +413,7 @@ func (m *Maintainer) buildNextBucket(ctx context.Context) (done bool, err error)
 }
 
 // backfillBucket indexes a bucket's existing records, slice by slice, throttled like a transfer.
-func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.Topology, b unkai.Bucket) error {
+func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.View, b unkai.Bucket) error {
 	for r, bytes := range m.bucketSlices(top, b) {
 		if err := m.Engine.BackfillTerms(b, r); err != nil {
 			return err
@@ -429,7 +429,7 @@ func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.Topology,
 func fullScanBytes(s *store.Stats) int64 { return s.Bytes + 100*(s.Items+s.Tombstones) }
 
 // bucketSlices yields the hash ranges in which a bucket is scanned, each with its estimated size.
-func (m *Maintainer) bucketSlices(top *topology.Topology, b unkai.Bucket) iter.Seq2[store.HashRange, int] {
+func (m *Maintainer) bucketSlices(top *topology.View, b unkai.Bucket) iter.Seq2[store.HashRange, int] {
 	return func(yield func(store.HashRange, int) bool) {
 		s := m.Engine.Stats()
 		bytes := fullScanBytes(&s) / int64(top.Buckets)

@@ -69,7 +69,7 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 			continue
 		}
 		b := unkai.Bucket(i)
-		for r, bytes := range m.bucketSlices(top, b) {
+		for r, bytes := range m.bucketSlices(&top.View, b) {
 			n, err := table.addRecords(m.Engine, active, b, r)
 			if m.scanned.Add(n); err != nil {
 				return nil, fmt.Errorf("scan bucket %d: %w", b, err)

@@ -52,7 +52,7 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	if !l.hasBuiltIndexes(&q) {
 		return []byte{byte(bucketrpc.StatusUnknown)}, nil
 	}
-	top := l.Topology()
+	top := l.View()
 	h, read, err := l.collectHashes(&q)
 	if err != nil {
 		return nil, fmt.Errorf("read an index: %w", err)
@@ -87,7 +87,7 @@ func (l *Lister) encodeCandidates(resp *queryResponse, e unkai.Epoch) []byte {
 // appendChangedBuckets appends the buckets for which a requester with the topology of epoch e must
 // not count this node. A node that has rejoined empty may have left buckets whose epochs are unchanged.
 func (l *Lister) appendChangedBuckets(dst []unkai.Bucket, e unkai.Epoch) []unkai.Bucket {
-	top := l.Topology()
+	top := l.View()
 	if top.Epoch <= e {
 		return dst
 	}
@@ -223,7 +223,7 @@ type keyLookup struct {
 // lookUpKeys adds the keys with these hashes to the response. It does at least one batch, even
 // after lookupTimeout.
 func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
-	space, top, start := l.Topology().Space(), l.Topology(), time.Now()
+	space, top, start := l.View().Space(), l.View(), time.Now()
 	for total := len(hashes); len(hashes) > 0 && !n.ended; {
 		if len(hashes) < total && time.Since(start) > lookupTimeout {
 			n.covered = hashes[0] - 1

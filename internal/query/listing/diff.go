@@ -35,7 +35,7 @@ type BucketDiff struct {
 //
 // DiffBucket may take long, and calls keepAlive repeatedly while it runs.
 func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, c BackupID, byteLimit int, keepAlive func() error) (BucketDiff, error) {
-	if l.Topology().FeatureLevel() < journalLevel {
+	if l.View().FeatureLevel() < journalLevel {
 		c = BackupID{}
 	}
 	coarse, p, err := l.fetchDigests(ctx, b, merkle.MaxDepth-extraDepth, c)

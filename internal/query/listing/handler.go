@@ -125,7 +125,7 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 		return errTooManyScans
 	}
 	defer l.activeScans.Add(-1)
-	s.top, s.covered = l.Topology(), s.hashes.Last
+	s.top, s.covered = l.View(), s.hashes.Last
 	err := read()
 	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+time.Duration(s.read)*time.Second/minScanRate))
 	defer cancel()
@@ -138,13 +138,13 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 
 // isMember reports whether this node is a member of the bucket's route in epoch e.
 func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
-	route := l.Topology().Route(b)
+	route := l.View().Route(b)
 	return route.Epoch == e && slices.Contains(route.Members, l.Self)
 }
 
 type listScan struct {
 	listRequest
-	top     *topology.Topology
+	top     *topology.View
 	flags   byte
 	out     []byte // Encoded records
 	n       int

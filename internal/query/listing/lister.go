@@ -82,7 +82,7 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	}
 	defer l.activePages.Add(-1)
 	p := pager{
-		Lister: l, query: *q, space: l.Topology().Space(),
+		Lister: l, query: *q, space: l.View().Space(),
 		limit: clampLimit(q.Limit, defaultLimit, maxLimit), bytes: clampLimit(q.Bytes, defaultBytes, maxBytes),
 	}
 	p.query.Last = cmp.Or(p.query.Last, math.MaxUint64)
@@ -138,7 +138,7 @@ type bucketResult struct {
 }
 
 func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
-	p.distanceFactor = p.DistanceFactor(p.Topology().NodeIDs())
+	p.distanceFactor = p.DistanceFactor(p.View().NodeIDs())
 	deadline, cursor, buckets := time.Now().Add(pageTimeout), p.query.First, 1
 	if p.query.Brief {
 		deadline = time.Now().Add(briefPageTimeout)

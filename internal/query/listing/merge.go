@@ -28,7 +28,7 @@ type bucketListing struct {
 }
 
 func (l *Lister) newBucketListing(query *unkai.List, q *listRequest) *bucketListing {
-	call := l.newQuorumCall(bucketrpc.MsgListKeys, l.Topology().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
+	call := l.newQuorumCall(bucketrpc.MsgListKeys, l.View().Space().Bucket(q.hashes.First), q.prefixes, func(values bool) []byte {
 		flags := byte(0)
 		if query.Values {
 			flags = countValues

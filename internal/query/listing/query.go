@@ -80,13 +80,13 @@ func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 }
 
 // resolveConditions returns the index and the term ranges for each condition.
-func (f *queryPager) resolveConditions(top *topology.Topology) ([]indexCondition, error) {
+func (f *queryPager) resolveConditions(table *topology.IndexTable) ([]indexCondition, error) {
 	out := make([]indexCondition, len(f.where))
 	for i := range f.where {
 		c := &f.where[i]
-		x := indexOf(top, c.Field, f.query.Prefixes)
+		x := indexOf(table, c.Field, f.query.Prefixes)
 		if x == nil {
-			return nil, missingIndexError(top, c.Field, f.query.Prefixes)
+			return nil, missingIndexError(table, c.Field, f.query.Prefixes)
 		}
 		out[i] = indexCondition{index: x.Number, terms: c.TermRanges()}
 	}
@@ -94,9 +94,9 @@ func (f *queryPager) resolveConditions(top *topology.Topology) ([]indexCondition
 }
 
 // indexOf returns the narrowest index on field that covers all prefixes, or nil.
-func indexOf(top *topology.Topology, field string, prefixes [][]byte) (best *topology.Index) {
-	for i := range top.Indexes {
-		x := &top.Indexes[i]
+func indexOf(table *topology.IndexTable, field string, prefixes [][]byte) (best *topology.Index) {
+	for i := range table.Indexes {
+		x := &table.Indexes[i]
 		fits := len(x.Prefix) == 0 || len(prefixes) > 0
 		for _, p := range prefixes {
 			fits = fits && bytes.HasPrefix(p, x.Prefix)
@@ -110,10 +110,10 @@ func indexOf(top *topology.Topology, field string, prefixes [][]byte) (best *top
 
 // missingIndexError returns an error that tells the user how to query a field that has no suitable
 // index.
-func missingIndexError(top *topology.Topology, field string, prefixes [][]byte) error {
+func missingIndexError(table *topology.IndexTable, field string, prefixes [][]byte) error {
 	var others []string
-	for i := range top.Indexes {
-		x := &top.Indexes[i] // Mention only indexes within the prefixes, which the client may read
+	for i := range table.Indexes {
+		x := &table.Indexes[i] // Mention only indexes within the prefixes, which the client may read
 		within := len(prefixes) == 0 || slices.ContainsFunc(prefixes, func(p []byte) bool { return bytes.HasPrefix(x.Prefix, p) })
 		if x.Field == field && within {
 			others = append(others, fmt.Sprintf("%q", x.Prefix))

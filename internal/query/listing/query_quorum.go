@@ -29,7 +29,7 @@ var errTopologyMismatch = errors.New("the nodes do not agree on the topology yet
 // a bucket has too few responses.
 func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candidateSet, error) {
 	top := f.Topology()
-	indexes, err := f.resolveConditions(top)
+	indexes, err := f.resolveConditions(&top.IndexTable)
 	if err != nil {
 		return candidateSet{}, err
 	}
@@ -38,8 +38,8 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 		limit: f.limit + 1, bytes: maxBytes / 4, except: f.query.Except,
 	}
 	msg := q.appendTo([]byte{byte(bucketrpc.MsgQuery)})
-	v := queryQuorum{top: top, responded: make([]quorum.Mask, top.Buckets), first: top.Space().Bucket(cursor), last: top.Space().Bucket(f.query.Last)}
-	v.strong, v.eventual = consistencyModes(top, f.query.Prefixes)
+	v := queryQuorum{top: &top.View, responded: make([]quorum.Mask, top.Buckets), first: top.Space().Bucket(cursor), last: top.Space().Bucket(f.query.Last)}
+	v.strong, v.eventual = consistencyModes(v.top, f.query.Prefixes)
 
 	var wg sync.WaitGroup
 	defer wg.Wait() // One of the goroutines reads this node's store
@@ -92,7 +92,7 @@ func (f *queryPager) queryNode(ctx context.Context, id unkai.NodeID, msg []byte)
 
 // queryQuorum tracks which replicas of each bucket have responded.
 type queryQuorum struct {
-	top              *topology.Topology
+	top              *topology.View
 	responded        []quorum.Mask // by bucket
 	first, last      unkai.Bucket
 	strong, eventual bool

@@ -39,7 +39,7 @@ type quorumCall struct {
 	body      func(values bool) []byte
 	kind      bucketrpc.Kind
 	bucket    unkai.Bucket
-	top       *topology.Topology
+	top       *topology.View
 	route     *topology.Route
 	strong    bool // The request may cover strong keys
 	eventual  bool // The request may cover always-writable keys
@@ -54,7 +54,7 @@ type quorumCall struct {
 }
 
 func (l *Lister) newQuorumCall(k bucketrpc.Kind, b unkai.Bucket, prefixes [][]byte, body func(values bool) []byte) *quorumCall {
-	top := l.Topology()
+	top := l.View()
 	p := &quorumCall{Lister: l, kind: k, body: body, bucket: b, top: top, route: top.Route(b)}
 	p.errs, p.replies = make([]error, len(p.route.Members)), make([][]byte, len(p.route.Members))
 	p.strong, p.eventual = consistencyModes(top, prefixes)
@@ -81,7 +81,7 @@ func withRetries(ctx context.Context, do func(context.Context) error) error {
 
 // consistencyModes reports which modes the keys with these prefixes can have. No prefixes means all
 // keys.
-func consistencyModes(top *topology.Topology, prefixes [][]byte) (strong, eventual bool) {
+func consistencyModes(top *topology.View, prefixes [][]byte) (strong, eventual bool) {
 	if len(prefixes) == 0 {
 		return top.ModesOfPrefix(nil)
 	}

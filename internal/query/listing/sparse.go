@@ -30,7 +30,7 @@ func isExcepted(key, except []byte) bool { return len(except) > 0 && bytes.HasPr
 func (p *pager) canSearch() bool {
 	q := &p.query
 	return len(q.Prefixes)+len(q.Except) > 0 && q.KeysOnly && !q.Values && !q.AllReplicas && len(q.Only) == 0 &&
-		p.Topology().FeatureLevel() >= sparseLevel
+		p.View().FeatureLevel() >= sparseLevel
 }
 
 // searchNodes is like listRanges for as many buckets as the nodes search in one request. After an error
@@ -69,7 +69,7 @@ func (q *queryRequest) findDatabases() (databases rediskey.DatabaseSet) {
 // searchBuckets serves a query without conditions. Its candidates include deleted keys, because another
 // replica may still have their items.
 func (l *Lister) searchBuckets(q *queryRequest) (queryResponse, error) {
-	top := l.Topology()
+	top := l.View()
 	space, databases := top.Space(), q.findDatabases()
 	resp := queryResponse{epoch: top.Epoch, covered: q.last}
 	search := keySearch{keyLookup: keyLookup{queryRequest: q, queryResponse: &resp}, start: time.Now()}

@@ -40,6 +40,9 @@ type Client struct {
 	windows  sendWindows
 }
 
+// View returns the part of the current topology that locates keys.
+func (c *Client) View() *topology.View { return &c.Topology().View }
+
 // IsUsable reports whether a task should wait for a member of a route, which may be this node.
 func (c *Client) IsUsable(id unkai.NodeID) bool {
 	return (id == c.Self || id != 0 && c.Reachable(id)) && (c.CanSkip == nil || !c.CanSkip(id))

@@ -78,7 +78,7 @@ func (c *Client) ReserveWindow(ctx context.Context, to unkai.NodeID, bytes int) 
 		w.byNode[to] = window
 	}
 	w.mu.Unlock()
-	senders := max(1, len(c.Topology().Nodes)-1)
+	senders := max(1, len(c.View().Nodes)-1)
 	weight := min(int64(max(bytes, min(4*bytes, fullMessageBytes)))*int64(senders), receiveWindow/2)
 	if err := window.Acquire(ctx, weight); err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ type BucketHandler func(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]b
 func (c *Client) Fence(serves func(unkai.Bucket, unkai.Epoch) bool, handle BucketHandler) Handler {
 	return func(in *wire.Reader) ([]byte, error) {
 		b, epoch := ReadBucketRef(in)
-		if in.Failed() || int(b) >= c.Topology().Buckets {
+		if in.Failed() || int(b) >= c.View().Buckets {
 			return nil, wire.ErrMalformed
 		}
 		if !serves(b, epoch) {

@@ -25,7 +25,7 @@ func (r *Repairer) RegisterHandlers(mux bucketrpc.Mux) {
 }
 
 func (r *Repairer) isReplicaInEpoch(b unkai.Bucket, e unkai.Epoch) bool {
-	route := r.Topology().Route(b)
+	route := r.View().Route(b)
 	return route.Epoch == e && slices.Contains(route.CurrentReplicas(), r.Self)
 }
 
@@ -33,7 +33,7 @@ func (r *Repairer) isReplicaInEpoch(b unkai.Bucket, e unkai.Epoch) bool {
 const rootLen = 14
 
 func (r *Repairer) handleRoots(in *wire.Reader) ([]byte, error) {
-	buckets := r.Topology().Buckets
+	buckets := r.View().Buckets
 	out := make([]byte, 0, min(in.Len()/bucketrpc.BucketRefLen, bucketrpc.MaxBuckets)*rootLen)
 	for n := 0; in.Len() > 0; n++ {
 		b, e := bucketrpc.ReadBucketRef(in)

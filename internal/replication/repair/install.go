@@ -12,7 +12,7 @@ import (
 )
 
 func (r *Repairer) handleInstall(in *wire.Reader, b unkai.Bucket, epoch unkai.Epoch) ([]byte, error) {
-	calls, err := readInstallCalls(in, r.Topology().Space(), b, epoch, maxKeys)
+	calls, err := readInstallCalls(in, r.View().Space(), b, epoch, maxKeys)
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ func (p *pairTable) findPair(id unkai.NodeID) *nodePair {
 }
 
 // syncWithTopology rebuilds the pairs if the epoch has changed. The caller must hold mu.
-func (p *pairTable) syncWithTopology(top *topology.Topology, self unkai.NodeID) {
+func (p *pairTable) syncWithTopology(top *topology.View, self unkai.NodeID) {
 	if p.epoch == top.Epoch {
 		return
 	}
@@ -74,7 +74,7 @@ func (p *pairTable) syncWithTopology(top *topology.Topology, self unkai.NodeID) 
 
 // pairDigest hashes the local roots of a pair's buckets. It returns false if a tree is not built or
 // has skipped a corrupt record.
-func (r *Repairer) pairDigest(top *topology.Topology, p *nodePair) (digest uint64, known bool) {
+func (r *Repairer) pairDigest(top *topology.View, p *nodePair) (digest uint64, known bool) {
 	h := fnv.New64a()
 	var b [14]byte
 	for _, bucket := range p.buckets {
@@ -93,7 +93,7 @@ func (r *Repairer) pairDigest(top *topology.Topology, p *nodePair) (digest uint6
 // HandlePairDigest reports whether a peer's digest of the shared buckets equals the local one. A
 // mismatch makes this node compare too, because it may be the one that missed a write.
 func (r *Repairer) HandlePairDigest(from unkai.NodeID, digest uint64) bool {
-	top := r.Topology()
+	top := r.View()
 	r.pairs.mu.Lock()
 	defer r.pairs.mu.Unlock()
 	r.pairs.syncWithTopology(top, r.Self)
@@ -111,7 +111,7 @@ func (r *Repairer) HandlePairDigest(from unkai.NodeID, digest uint64) bool {
 
 // comparePairs compares digests with the peers whose last match is missing or out of date. It skips
 // pairs whose buckets are being written to, which only a comparison of roots can verify.
-func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
+func (r *Repairer) comparePairs(ctx context.Context, top *topology.View) {
 	timestamp, now := r.currentTimestamp(), time.Now()
 	var due []*nodePair
 	var digests []uint64
@@ -148,7 +148,7 @@ func (r *Repairer) comparePairs(ctx context.Context, top *topology.Topology) {
 
 // skipMatchedBuckets returns the comparisons that the pair digests do not settle. It marks the
 // others as verified if a digest matched in this pass.
-func (r *Repairer) skipMatchedBuckets(ctx context.Context, top *topology.Topology, comparisons []comparison) []comparison {
+func (r *Repairer) skipMatchedBuckets(ctx context.Context, top *topology.View, comparisons []comparison) []comparison {
 	if r.ComparePairDigest == nil {
 		return comparisons
 	}

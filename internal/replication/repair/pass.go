@@ -40,7 +40,7 @@ type comparison struct {
 // repair. Unless catchingUp is set, most differences are writes in flight, and examining them faster
 // would only add traffic.
 func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) {
-	top := r.Topology()
+	top := r.View()
 	comparisons := r.startComparisons(top, requestedOnly)
 	if !requestedOnly {
 		comparisons = r.skipMatchedBuckets(ctx, top, comparisons)
@@ -104,7 +104,7 @@ func (r *Repairer) recordResult(c *comparison, equal bool) {
 
 // startComparisons returns a comparison for each bucket that this node leads and whose tree is
 // built or not needed.
-func (r *Repairer) startComparisons(top *topology.Topology, requestedOnly bool) []comparison {
+func (r *Repairer) startComparisons(top *topology.View, requestedOnly bool) []comparison {
 	out := make([]comparison, 0, r.maxLed)
 	for b := range top.Buckets {
 		route := top.Route(unkai.Bucket(b))

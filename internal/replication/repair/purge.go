@@ -29,7 +29,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 	blockAll := func(reason sweep.BlockReason, id unkai.NodeID) []sweep.PurgeBlocker {
 		return slices.Repeat([]sweep.PurgeBlocker{{Reason: reason, Node: id}}, len(tombstones))
 	}
-	route := r.Topology().Route(b)
+	route := r.View().Route(b)
 	if route.Migrating || !slices.Contains(route.Members, r.Self) {
 		return blockAll(sweep.BlockedByMigration, 0)
 	}
@@ -42,7 +42,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		}
 	}
 	fetch := r.fetchCanPurge
-	if r.Topology().FeatureLevel() < laterRecordLevel {
+	if r.View().FeatureLevel() < laterRecordLevel {
 		fetch = r.probeCanPurge
 	}
 	responses := make([][]byte, len(route.Members))
@@ -52,7 +52,7 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 		}
 		return nil // a failed call leaves its response short
 	})
-	if r.Topology().Route(b).Epoch != route.Epoch {
+	if r.View().Route(b).Epoch != route.Epoch {
 		return blockAll(sweep.BlockedByMigration, 0)
 	}
 	blockers := blockAll(sweep.NotBlocked, 0)
@@ -131,7 +131,7 @@ func (r *Repairer) handleCanPurge(in *wire.Reader, b unkai.Bucket, _ unkai.Epoch
 		switch reason := r.Replica.CheckPurge(b, &tombstones[i]); {
 		case reason == sweep.NotBlocked:
 			out = append(out, purgeConfirmed)
-		case reason == sweep.BlockedByLaterRecord && r.Topology().FeatureLevel() >= laterRecordLevel:
+		case reason == sweep.BlockedByLaterRecord && r.View().FeatureLevel() >= laterRecordLevel:
 			out = append(out, purgeSuperseded)
 		default:
 			out = append(out, purgeRefused)
@@ -150,7 +150,7 @@ const purgeLevel = 4
 // the given epoch. The replicas' Merkle trees then stay equal. A replica that misses the request
 // purges the tombstones in its own sweep.
 func (r *Repairer) PurgeOnPeers(ctx context.Context, b unkai.Bucket, epoch unkai.Epoch, tombstones []sweep.Tombstone) {
-	top := r.Topology()
+	top := r.View()
 	route := top.Route(b)
 	if top.FeatureLevel() < purgeLevel || route.Epoch != epoch || len(route.Members) == 1 {
 		return

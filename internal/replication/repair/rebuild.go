@@ -41,13 +41,13 @@ func (r *Repairer) runTreeRebuilder(ctx context.Context) {
 // needsTree reports whether a bucket's Merkle tree is built in the background. A sole replica has
 // nothing to compare, so backups and migrations build its tree on demand. With namespaces it does
 // need the scan, for the usage counters and to purge always-writable keys.
-func needsTree(top *topology.Topology, route *topology.Route) bool {
+func needsTree(top *topology.View, route *topology.Route) bool {
 	return len(route.Members) > 1 || top.HasNamespaces()
 }
 
 // needsRebuildFunc returns a predicate for the buckets to scan. Even a sole replica scans a store
 // with corruption, to report the affected buckets.
-func (r *Repairer) needsRebuildFunc(top *topology.Topology) func(unkai.Bucket) bool {
+func (r *Repairer) needsRebuildFunc(top *topology.View) func(unkai.Bucket) bool {
 	stats := r.Replica.StoreStats()
 	isCorrupt := stats.MissingFiles > 0 || stats.Corrupt > 0
 	return func(b unkai.Bucket) bool {
@@ -58,7 +58,7 @@ func (r *Repairer) needsRebuildFunc(top *topology.Topology) func(unkai.Bucket) b
 
 // RebuildBacklog returns the number of buckets that are waiting to be scanned.
 func (r *Repairer) RebuildBacklog() (n int64) {
-	top := r.Topology()
+	top := r.View()
 	needsRebuild := r.needsRebuildFunc(top)
 	for b := range top.Buckets {
 		if needsRebuild(unkai.Bucket(b)) {
@@ -70,7 +70,7 @@ func (r *Repairer) RebuildBacklog() (n int64) {
 
 // rebuildTrees rebuilds every local tree that needs it. It returns false if the context has ended.
 func (r *Repairer) rebuildTrees(ctx context.Context) bool {
-	top := r.Topology()
+	top := r.View()
 	needsRebuild := r.needsRebuildFunc(top)
 	worked := time.Duration(0)
 	for b := range top.Buckets {

@@ -65,7 +65,7 @@ const (
 
 func (r *Repairer) init() {
 	r.once.Do(func() {
-		r.verified = make([]verification, r.Topology().Buckets)
+		r.verified = make([]verification, r.View().Buckets)
 		r.wake, r.copyWindow = wait.NewSignal(), semaphore.NewWeighted(maxCopyBytes)
 	})
 }
@@ -87,7 +87,7 @@ func (r *Repairer) Run(ctx context.Context) {
 		start := time.Now()
 		if requested := r.requests.hasRunning(); requested && time.Since(lastFullPass) < passInterval {
 			r.runPass(ctx, true, true)
-		} else if due, catchingUp := r.advanceSchedule(r.Topology()); due || requested {
+		} else if due, catchingUp := r.advanceSchedule(r.View()); due || requested {
 			lastFullPass = start
 			r.runPass(ctx, false, catchingUp || requested)
 		}

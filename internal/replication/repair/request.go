@@ -260,7 +260,7 @@ func (r *Repairer) finishRequests() {
 	if !s.hasRunning() {
 		return
 	}
-	top, corrupt := r.Topology(), r.Replica.CorruptBuckets()
+	top, corrupt := r.View(), r.Replica.CorruptBuckets()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, req := range s.all {

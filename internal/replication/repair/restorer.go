@@ -17,7 +17,7 @@ import (
 // then call Run.
 type Restorer struct {
 	Self     unkai.NodeID
-	Topology func() *topology.Topology
+	Topology func() *topology.Placement
 	Replica  *replica.Local
 	// EnsureReplicated runs a CASPaxos round for a strong key and returns the ballot that was
 	// promised. For an always-writable key, it merges the replicas' records and returns 0.
@@ -94,12 +94,12 @@ func (r *Restorer) Step(ctx context.Context) {
 	if len(renewals) > 0 {
 		r.renewEpochsIfDue(ctx, renewals)
 	}
-	r.restoreKeys(ctx, top, ready)
+	r.restoreKeys(ctx, &top.View, ready)
 }
 
 // shouldWaitForMigration reports whether the other replicas can be expected to complete a bucket's
 // migration. It records the migration in migrations.
-func (r *Restorer) shouldWaitForMigration(top *topology.Topology, b unkai.Bucket, migrations map[unkai.Bucket]observedMigration) bool {
+func (r *Restorer) shouldWaitForMigration(top *topology.Placement, b unkai.Bucket, migrations map[unkai.Bucket]observedMigration) bool {
 	m, ok := r.migrations[b]
 	if startEpoch := top.Route(b).ChangedEpoch; !ok || m.startEpoch != startEpoch {
 		m = observedMigration{startEpoch, time.Now()}
@@ -129,7 +129,7 @@ func (r *Restorer) renewEpochsIfDue(ctx context.Context, renewals []topology.Epo
 }
 
 // restoreKeys restores keys in round-robin order for at most maxRestoreTime.
-func (r *Restorer) restoreKeys(ctx context.Context, top *topology.Topology, ready []replica.CorruptKey) {
+func (r *Restorer) restoreKeys(ctx context.Context, top *topology.View, ready []replica.CorruptKey) {
 	start := time.Now()
 	for range ready {
 		if ctx.Err() != nil || time.Since(start) > maxRestoreTime {
@@ -145,7 +145,7 @@ func (r *Restorer) restoreKeys(ctx context.Context, top *topology.Topology, read
 
 // restoreKey replicates a key, which usually overwrites the corrupt record. If the key has no value,
 // or if only other replicas accepted the value, restoreKey writes an empty record instead.
-func (r *Restorer) restoreKey(top *topology.Topology, ck replica.CorruptKey) error {
+func (r *Restorer) restoreKey(top *topology.View, ck replica.CorruptKey) error {
 	key := []byte(ck.Key)
 	promised, err := r.EnsureReplicated(key)
 	if err != nil {

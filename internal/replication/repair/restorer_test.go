@@ -153,7 +153,8 @@ func newCorruptCluster(t *testing.T, size, victim int) *corruptCluster {
 	})
 	n := h.Nodes[victim-1]
 	h.restorer = &repair.Restorer{
-		Self: n.ID, Topology: h.Topology.Load, Replica: n.Local, EnsureReplicated: n.Coordinator.EnsureKeyReplicated, Log: n.Log,
+		Topology: func() *topology.Placement { return &h.Topology.Load().Placement },
+		Self:     n.ID, Replica: n.Local, EnsureReplicated: n.Coordinator.EnsureKeyReplicated, Log: n.Log,
 		RenewEpochs: func(_ context.Context, r []topology.EpochRenewal) error {
 			h.renewCalls++
 			next, ok := h.Topology.Load().RenewEpochs(r)

@@ -33,7 +33,7 @@ type passSchedule struct {
 
 // advanceSchedule is called on each tick. It reports whether a pass is due, and whether replicas
 // are likely to differ.
-func (r *Repairer) advanceSchedule(top *topology.Topology) (due, catchingUp bool) {
+func (r *Repairer) advanceSchedule(top *topology.View) (due, catchingUp bool) {
 	s, timestamp := &r.schedule, r.currentTimestamp()
 	reachable := slices.DeleteFunc(r.listPeers(top), func(id unkai.NodeID) bool { return !r.Reachable(id) })
 	if top.Epoch != s.epoch || timestamp != s.timestamp || !slices.Equal(reachable, s.reachable) {
@@ -57,7 +57,7 @@ func (s *passSchedule) recordComparison(c *comparison) {
 }
 
 // listPeers returns the nodes that share a bucket with this node.
-func (r *Repairer) listPeers(top *topology.Topology) []unkai.NodeID {
+func (r *Repairer) listPeers(top *topology.View) []unkai.NodeID {
 	r.pairs.mu.Lock()
 	defer r.pairs.mu.Unlock()
 	r.pairs.syncWithTopology(top, r.Self)

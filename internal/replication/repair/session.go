@@ -37,7 +37,7 @@ const (
 type session struct {
 	*Repairer
 	*comparison
-	top              *topology.Topology
+	top              *topology.View
 	replicas         []unkai.NodeID // this node is at index 0
 	unthrottledBytes atomic.Int64   // exchanged since the last wait for the throttle
 	// totals counts installed records, rounds, failed installs and exchanged bytes.
@@ -46,7 +46,7 @@ type session struct {
 
 // repairBucket finds the differences in a bucket and repairs them. It returns true if there turned
 // out to be none.
-func (r *Repairer) repairBucket(ctx context.Context, top *topology.Topology, c *comparison) (bool, error) {
+func (r *Repairer) repairBucket(ctx context.Context, top *topology.View, c *comparison) (bool, error) {
 	s := &session{Repairer: r, comparison: c, top: top, replicas: slices.Concat([]unkai.NodeID{r.Self}, c.peers)}
 	defer func() {
 		c.sent, c.rounds, c.failed, c.bytes = s.totals.sent.Load(), s.totals.rounds.Load(), s.totals.failed.Load(), s.totals.bytes.Load()

@@ -46,7 +46,7 @@ type Stats struct {
 func (r *Repairer) Stats() Stats {
 	r.init()
 	s := Stats{Compared: r.stats.compared.Load(), Differed: r.stats.differed.Load()}
-	top := r.Topology()
+	top := r.View()
 	oldest := int64(math.MaxInt64)
 	for b := range r.verified {
 		if !r.isLeader(top.Route(unkai.Bucket(b))) {

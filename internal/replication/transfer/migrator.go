@@ -173,7 +173,7 @@ func (m *Migrator) IsPending(b unkai.Bucket) bool {
 	if !r.Joining || !slices.Contains(r.CurrentReplicas(), m.Self) {
 		return false
 	}
-	if id, ok := m.findNearSender(top, r); ok && id != m.Self {
+	if id, ok := m.findNearSender(&top.View, r); ok && id != m.Self {
 		return false
 	}
 	s := m.migrationOf(b, r.ChangedEpoch)

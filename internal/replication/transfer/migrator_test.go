@@ -346,10 +346,10 @@ func TestLargeBucketListsAreSplit(t *testing.T) {
 		}
 		return reply, nil
 	}}}
-	if got := m.fetchSendStatuses(t.Context(), 2, &top, list); string(got) != strings.Repeat(string(rune(sendPending)), len(list)) {
+	if got := m.fetchSendStatuses(t.Context(), 2, &top.View, list); string(got) != strings.Repeat(string(rune(sendPending)), len(list)) {
 		t.Errorf("got %d statuses, want %d that are all pending", len(got), len(list))
 	}
-	if all := m.fetchSummaries(t.Context(), 2, &top, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, 8}) {
+	if all := m.fetchSummaries(t.Context(), 2, &top.View, list, indexes); len(all) != len(list) || all[len(list)-1] != (bucketSummary{true, 7, 8}) {
 		t.Errorf("got %d summaries, want %d", len(all), len(list))
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // preferredSender returns the current replica that should send a bucket first. It returns false if
 // that is this node or there is none.
-func (m *Migrator) preferredSender(top *topology.Topology, r *topology.Route) (unkai.NodeID, bool) {
+func (m *Migrator) preferredSender(top *topology.View, r *topology.Route) (unkai.NodeID, bool) {
 	id, ok := m.findNearSender(top, r)
 	if !ok {
 		id, ok = topology.PickSender(r.CurrentReplicas(), m.isUp)
@@ -27,7 +27,7 @@ func (m *Migrator) preferredSender(top *topology.Topology, r *topology.Route) (u
 // findNearSender returns the first live current replica in the zone of a new replica, if the
 // bucket's members are far apart. Zones within one data center get no preference, because more
 // senders copy faster there.
-func (m *Migrator) findNearSender(top *topology.Topology, r *topology.Route) (unkai.NodeID, bool) {
+func (m *Migrator) findNearSender(top *topology.View, r *topology.Route) (unkai.NodeID, bool) {
 	if m.DistanceFactor(r.Members) == 1 {
 		return 0, false
 	}
@@ -43,7 +43,7 @@ func (m *Migrator) findNearSender(top *topology.Topology, r *topology.Route) (un
 
 // rankAsSender returns the order in which this node starts a bucket. At rank 0 it sends the bucket
 // without waiting for another replica.
-func (m *Migrator) rankAsSender(top *topology.Topology, r *topology.Route) int {
+func (m *Migrator) rankAsSender(top *topology.View, r *topology.Route) int {
 	position := slices.Index(r.Members, m.Self)
 	switch id, ok := m.findNearSender(top, r); {
 	case !ok:
@@ -65,7 +65,7 @@ func fetchFromEach[Request, Result any](requests map[unkai.NodeID]Request, fetch
 
 // skipPendingElsewhere returns todo without the buckets that their preferred senders are about to
 // send.
-func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.Topology, todo []transferTask) (ready []transferTask) {
+func (m *Migrator) skipPendingElsewhere(ctx context.Context, top *topology.View, todo []transferTask) (ready []transferTask) {
 	bySender := map[unkai.NodeID][]transferTask{}
 	for _, task := range todo {
 		if id, ok := m.preferredSender(top, top.Route(task.bucket)); ok {
@@ -101,7 +101,7 @@ const (
 
 // fetchSendStatuses returns another replica's sendStatus for each bucket. The result ends early if
 // a call fails.
-func (m *Migrator) fetchSendStatuses(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []transferTask) []byte {
+func (m *Migrator) fetchSendStatuses(ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask) []byte {
 	return bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgPending, 1, list, func(task transferTask) (unkai.Bucket, unkai.Epoch) {
 		return task.bucket, top.Route(task.bucket).Epoch
 	}).Rest()
@@ -131,7 +131,7 @@ func (m *Migrator) handlePending(in *wire.Reader) ([]byte, error) {
 // bucket needs none if each member of the joining set that is new or reachable durably has the same
 // root digest as this node and at least its minimum ballot. One request per node covers all
 // buckets.
-func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.Topology, todo []transferTask) (remaining []transferTask) {
+func (m *Migrator) skipUpToDate(ctx context.Context, top *topology.View, todo []transferTask) (remaining []transferTask) {
 	local := make([]replica.TreeInfo, len(todo))
 	matching := make([]quorum.Mask, len(todo))
 	required := make([]quorum.Mask, len(todo))
@@ -186,7 +186,7 @@ type bucketSummary struct {
 
 // fetchSummaries returns another member's summaries of the buckets at the given indexes of list.
 // The result ends early if a call fails.
-func (m *Migrator) fetchSummaries(ctx context.Context, to unkai.NodeID, top *topology.Topology, list []transferTask, indexes []int) (out []bucketSummary) {
+func (m *Migrator) fetchSummaries(ctx context.Context, to unkai.NodeID, top *topology.View, list []transferTask, indexes []int) (out []bucketSummary) {
 	const entryLen = 1 + 8 + 8
 	in := bucketrpc.CallBuckets(ctx, m.Client, to, bucketrpc.MsgSummary, entryLen, indexes, func(i int) (unkai.Bucket, unkai.Epoch) {
 		return list[i].bucket, top.Route(list[i].bucket).Epoch

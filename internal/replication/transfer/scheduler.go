@@ -53,7 +53,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	if top.Job != nil && top.Job.Paused {
 		return false
 	}
-	todo := m.collectTasks(top)
+	todo := m.collectTasks(&top.View)
 	if len(todo) == 0 {
 		return false
 	}
@@ -71,9 +71,9 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 	others := todo[own:]
 	if m.testTransfer == nil && len(others) > 0 { // most of these wait for their preferred sender
 		top = m.Topology()
-		ready := m.skipPendingElsewhere(ctx, top, others)
+		ready := m.skipPendingElsewhere(ctx, &top.View, others)
 		pending = len(ready) < len(others)
-		others = m.skipUpToDate(ctx, top, ready)
+		others = m.skipUpToDate(ctx, &top.View, ready)
 	}
 	m.startTransfers(ctx, others)
 	return pending
@@ -82,7 +82,7 @@ func (m *Migrator) runPass(ctx context.Context) (pending bool) {
 // collectTasks returns the migrating buckets that are not transferred, being sent or in backoff. A
 // transferred bucket is included again if a new replica is unreachable, because that replica misses
 // client writes.
-func (m *Migrator) collectTasks(top *topology.Topology) (todo []transferTask) {
+func (m *Migrator) collectTasks(top *topology.View) (todo []transferTask) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for b := range top.Buckets {
