@@ -12,7 +12,7 @@ import (
 
 	"unkai/internal/test/redistest"
 	"unkai/internal/test/testenv"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/check/checktest"
 )
 
 // mixedClient has one connection for each protocol.
@@ -34,7 +34,7 @@ func (c *mixedClient) send(request string) (replies []string, ok bool) {
 		}
 	}
 	if conn := c.conns[port]; conn != nil {
-		if replies = conn.Send(request); !slices.ContainsFunc(replies, check.IsFailure) {
+		if replies = conn.Send(request); !slices.ContainsFunc(replies, checktest.IsFailure) {
 			return replies, true
 		}
 		conn.Close()
@@ -66,7 +66,7 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 	const nodes, clientsPerNode, opsPerStep = 3, 3, 600
 	c, network := startPartitionableRedisCluster(t, nodes)
 
-	var history check.MixedHistory
+	var history checktest.MixedHistory
 	var stopped atomic.Bool
 	var clients sync.WaitGroup
 	stop := func() {
@@ -79,7 +79,7 @@ func TestMixedRedisAndMemcachedHistoriesAreLinearizable(t *testing.T) {
 		client, r := &mixedClient{t, network.hostIP(i % nodes), map[string]*redistest.Client{}}, newRand(seed, i)
 		clients.Go(func() {
 			for !stopped.Load() {
-				op := check.NewMixedOp(r, history.PickKey(0))
+				op := checktest.NewMixedOp(r, history.PickKey(0))
 				finish := history.StartOp(op)
 				replies, _ := client.send(op.Request)
 				finish(replies)

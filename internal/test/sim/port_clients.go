@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"unkai/internal/test/redistest"
-	"unkai/internal/tools/check"
+	"unkai/internal/tools/check/checktest"
 )
 
 const (
@@ -57,7 +57,7 @@ func (sim *Simulation) runPortClient(ctx context.Context, number int) {
 // useSharedKey sends a request that joins the mixed history.
 func (c portClient) useSharedKey() {
 	key := c.sim.mixed.PickKey(c.number % mixedSlots)
-	op := check.NewMixedOp(c.rand, key)
+	op := checktest.NewMixedOp(c.rand, key)
 	finish := c.sim.mixed.StartOp(op)
 	replies, _ := c.send(key, op.Request)
 	finish(replies)
@@ -98,7 +98,7 @@ func (c portClient) send(key, pipeline string) (replies []string, ok bool) {
 		replies = []string{"!" + errCrashed.Error()}
 	}
 	sim.logf("port client %d at host %d: %q: %q", c.number, p.host.number, pipeline, replies)
-	if slices.ContainsFunc(replies, check.IsFailure) {
+	if slices.ContainsFunc(replies, checktest.IsFailure) {
 		sim.requireCause(request{host: p.host, key: key, start: start}, fmt.Sprintf("%q: %q", pipeline, replies))
 		return replies, false
 	}

@@ -14,6 +14,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/tools/check"
+	"unkai/internal/tools/check/checktest"
 )
 
 // Config describes a simulation. Seed, Dir and Length are required. The other fields have usable
@@ -139,7 +140,7 @@ type Simulation struct {
 	operatorCalls        sync.WaitGroup
 	pendingOperatorCalls atomic.Int64
 	causes               causeLog
-	mixed                check.MixedHistory
+	mixed                checktest.MixedHistory
 	keys                 keyPool
 	result               Result
 	watcher              *stepWatcher

@@ -1,4 +1,6 @@
-package check
+// Package checktest checks, for tests, that Redis and memcached requests on the same keys are
+// linearizable.
+package checktest
 
 import (
 	"cmp"
