@@ -9,7 +9,7 @@ import (
 	"unkai/internal/test/testenv"
 )
 
-// Only a busy process uses huge pages, so the test of the systemd units does not reach that code.
+// systemd kills a process that makes a system call outside the filter of its unit.
 func TestBusyNodeRunsUnderSystemCallFilter(t *testing.T) {
 	requireFullTier(t)
 	testenv.RequireProgram(t, "systemd-analyze", "systemd")

@@ -91,11 +91,7 @@ func newServeCommand(app *app) *cobra.Command {
 		}
 		file := cmp.Or(configPath(f, app.env), "none")
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
-		memory := app.describeMemory(shared.sources)
-		memory.FitNode(log, &cfg)
-		stopped := make(chan struct{})
-		defer close(stopped)
-		go memory.UseHugePages(stopped)
+		app.describeMemory(shared.sources).FitNode(log, &cfg)
 		warnAboutSettings(log, &cfg)
 		start := func(ctx context.Context) (server, error) {
 			n, err := app.startNode(ctx, cfg)
