@@ -148,6 +148,12 @@ func (sim *Simulation) isolateHost(h *host) {
 	sim.recheckLinks()
 }
 
+func (sim *Simulation) cutLink(a, b *host) {
+	sim.cut[a.number][b.number] = true
+	sim.cut[b.number][a.number] = true
+	sim.recheckLinks()
+}
+
 func (sim *Simulation) partitionRandomly() {
 	side := make([]bool, len(sim.hosts))
 	for i := range side {

@@ -72,11 +72,11 @@ var plantedBugs = []plantedBug{
 		"(absent || r.route.IsChosen(q.votes.Epoch, q.highestHolders())) && !r.needsReplication(q) {",
 		"(PLANTED && q.highestHolders() > 0 || (absent || r.route.IsChosen(q.votes.Epoch, q.highestHolders())) && !r.needsReplication(q)) {",
 	}}, randomFaults},
-	{"a promise is not persisted", 400, []edit{{
+	{"a promise is not persisted", 20, []edit{{
 		"internal/datapath/replica/replica.go",
 		"	rec := c.Found.Record\n	rec.Promise = s.Promised\n",
 		"	if PLANTED {\n		l.Unlock()\n		c.Status = OK\n		return true\n	}\n	rec := c.Found.Record\n	rec.Promise = s.Promised\n",
-	}}, withFrequentFaults("crash,power cut,crash half")},
+	}}, []string{"-test.run", "^TestCompetingCoordinators$"}},
 	{"an in-doubt write is retried", 40, []edit{{
 		"internal/datapath/router/fanout.go",
 		"if mayHaveExecuted && !command.IsReadOnly(&f.batch.Ops[i]) {",

@@ -74,6 +74,9 @@ type Config struct {
 	Removals bool
 	// NoFaults disables the random faults and the operator.
 	NoFaults bool
+	// Bridge cuts the link between the first two nodes while the clients run. They then cannot take turns,
+	// so they compete for keys at the third node.
+	Bridge bool
 	// Idle, if not 0, only measures an idle cluster for this duration.
 	Idle time.Duration
 	// FrequentFaults names the faults that get 8 times their usual weight.
@@ -282,6 +285,9 @@ func (sim *Simulation) runPhases() {
 	sim.bus.submitEvent(&event{name: "faults", schedule: func(*event) {
 		sim.watchCauses()
 		sim.startMigration()
+		if sim.cfg.Bridge {
+			sim.cutLink(sim.hosts[0], sim.hosts[1])
+		}
 		if sim.cfg.PlannedWork {
 			sim.faultsEnd = time.Now().Add(sim.cfg.Length)
 			sim.schedulePlannedWork()
