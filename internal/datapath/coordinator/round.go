@@ -18,9 +18,10 @@ type round struct {
 	c    *Coordinator
 	hash uint64
 	key  []byte
-	// Guarded by the stripe's lock: the stripe's list of rounds, and the queued tasks.
+	// Guarded by the stripe's lock: the stripe's list of rounds, the queued tasks, and the wait for more.
 	next                 *round
 	queueHead, queueTail *task
+	delay                roundDelay
 
 	// Owned by the leader.
 	leader      *worker
@@ -86,14 +87,17 @@ const (
 	maxPooledBytes   = 64 << 10
 )
 
-// joinRound queues a task for its key. If the key had no round, it returns a new one, which the
-// caller must lead.
+// joinRound queues a task for its key. If that starts a round, it returns the round, which the caller
+// must lead.
 func (c *Coordinator) joinRound(s *stripe, t *task) *round {
 	s.Lock()
 	defer s.Unlock()
 	r := s.findRound(t)
 	if r != nil {
 		r.enqueueTask(t)
+		if r.delay.countArrival() {
+			return r
+		}
 		return nil
 	}
 	r = c.roundPool.Get().(*round)
@@ -201,10 +205,10 @@ func (c *Coordinator) requeueTasks(r *round, t *task) {
 	}
 }
 
-// finishRound completes the round's tasks. If more tasks are queued, the worker of the first one
-// leads the next round. finishRound reports whether that worker is w.
+// finishRound completes the round's tasks, and reports whether w leads the next round.
 func (c *Coordinator) finishRound(w *worker, r *round) bool {
 	r.turn.Release()
+	writers := r.countWriters()
 	for t := r.serving; t != nil; {
 		next := t.next // A completed task belongs to its batch again
 		t.next = nil
@@ -220,8 +224,19 @@ func (c *Coordinator) finishRound(w *worker, r *round) bool {
 		t = next
 	}
 	r.serving = nil
+	if writers >= minWritersForDelay {
+		c.delayRound(w, r, writers)
+		return false
+	}
+	return c.passRound(w, r)
+}
+
+// passRound lets the worker of the first queued task lead r, and reports whether that worker is w. It
+// removes r if no task is queued.
+func (c *Coordinator) passRound(w *worker, r *round) bool {
 	s := c.stripeFor(r.hash)
 	s.Lock()
+	r.delay = roundDelay{}
 	if r.queueHead == nil {
 		s.removeRound(r)
 		s.Unlock()
