@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"sync/atomic"
-	"time"
 
 	"unkai"
 	"unkai/internal/core/command"
@@ -64,9 +63,8 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 	fetched, accessed := found.Fetched, found.LastAccess
 	keepsValue := item.Exists() // item has the value of found, which may be omitted
 	n := r.countTasks()
-	var start time.Duration
 	if n > 1 {
-		start = Uptime()
+		r.appliedAt = Uptime()
 	}
 	p := &r.proposer
 	inDoubt, ballot := p.IsInDoubt(), p.Ballot
@@ -92,7 +90,7 @@ func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (
 		var effect command.Effect
 		if t.op.Kind == command.Run {
 			effect, r.scratch[free] = env.ApplyProgram(c.cfg.Programs, &item, t.op, t.result, r.scratch[free][:0])
-			c.limitApplyTime(r, t, start)
+			c.limitApplyTime(r, t)
 		} else {
 			effect, r.scratch[free] = env.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
 		}

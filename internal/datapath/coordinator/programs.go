@@ -27,8 +27,8 @@ func (c *Coordinator) tryLeaveWorker(w *worker, r *round) bool {
 
 // limitApplyTime requeues the tasks after the program t if the round has run programs for too long. The
 // tasks of a proposal that is in doubt must stay together.
-func (c *Coordinator) limitApplyTime(r *round, t *task, start time.Duration) {
-	if t.next == nil || r.proposer.IsInDoubt() || Uptime()-start < maxApplyTime {
+func (c *Coordinator) limitApplyTime(r *round, t *task) {
+	if t.next == nil || r.proposer.IsInDoubt() || Uptime()-r.appliedAt < maxApplyTime {
 		return
 	}
 	rest := t.next

@@ -38,7 +38,8 @@ type round struct {
 	minReplicas int   // Replicas that must accept a write, if more than a write quorum; else 0
 	now         int64 // Unix milliseconds
 	deadline    time.Time
-	preparedAt  time.Time // Start of the last prepare
+	preparedAt  time.Time     // Start of the last prepare
+	appliedAt   time.Duration // The Uptime at which several tasks were last applied
 	// call reads from the local replica, and writes to it if it is the only one.
 	call       replica.Call
 	sendsValue bool // See stripe.laggingKey
@@ -208,7 +209,7 @@ func (c *Coordinator) requeueTasks(r *round, t *task) {
 // finishRound completes the round's tasks, and reports whether w leads the next round.
 func (c *Coordinator) finishRound(w *worker, r *round) bool {
 	r.turn.Release()
-	writers := r.countWriters()
+	delay := r.planDelay()
 	for t := r.serving; t != nil; {
 		next := t.next // A completed task belongs to its batch again
 		t.next = nil
@@ -224,8 +225,7 @@ func (c *Coordinator) finishRound(w *worker, r *round) bool {
 		t = next
 	}
 	r.serving = nil
-	if writers >= minWritersForDelay {
-		c.delayRound(w, r, writers)
+	if delay > 0 && c.tryDelayRound(w, r, delay) {
 		return false
 	}
 	return c.passRound(w, r)

@@ -4,6 +4,7 @@ import "time"
 
 const (
 	minWritersForDelay = 8
+	minRoundDelay      = 100 * time.Microsecond // A faster round has no fsync or round trip to share
 	maxRoundDelay      = 2 * time.Millisecond
 )
 
@@ -11,8 +12,8 @@ const (
 // served. They would otherwise split into groups that alternate, each with its own messages and fsyncs.
 // The store's commit delay cannot prevent that, because it sees one write per round.
 type roundDelay struct {
-	awaited int // Tasks that have yet to arrive; 0 if the round does not wait
-	timer   *time.Timer
+	awaited int         // Tasks that have yet to arrive; 0 if the round does not wait
+	timer   *time.Timer // Nil while the last round still completes its tasks
 }
 
 // countArrival reports whether a new task ends the delay before its timer.
@@ -21,7 +22,7 @@ func (d *roundDelay) countArrival() bool {
 		return false
 	}
 	d.awaited--
-	return d.awaited == 0 && d.timer.Stop()
+	return d.awaited == 0 && d.timer != nil && d.timer.Stop()
 }
 
 // countWriters returns the number of tasks that have changed the item. Adjacent tasks of one batch count once.
@@ -36,16 +37,36 @@ func (r *round) countWriters() (n int) {
 	return n
 }
 
-// delayRound takes r from w until most of the writers have returned, or for maxRoundDelay.
-func (c *Coordinator) delayRound(w *worker, r *round, writers int) {
-	w.roundsLed--
-	placeholder := &worker{roundsLed: 1} // w may run another batch in the meantime
-	r.leader = placeholder
+// planDelay starts to count the writers that return, so it must precede their completion. It returns how
+// long the next round may wait for them, which is at most as long as this round took.
+func (r *round) planDelay() time.Duration {
+	writers := r.countWriters()
+	if writers < minWritersForDelay {
+		return 0
+	}
+	took := Uptime() - r.appliedAt
+	if took < minRoundDelay {
+		return 0
+	}
+	s := r.c.stripeFor(r.hash)
+	s.Lock()
+	defer s.Unlock()
+	r.delay = roundDelay{awaited: writers * 3 / 4}
+	return min(took, maxRoundDelay)
+}
+
+// tryDelayRound takes r from w, unless the awaited writers have already returned. The last of them leads
+// r, or else the timer passes it on.
+func (c *Coordinator) tryDelayRound(w *worker, r *round, delay time.Duration) bool {
 	s := c.stripeFor(r.hash)
 	s.Lock()
 	defer s.Unlock()
-	r.delay = roundDelay{
-		awaited: writers * 3 / 4,
-		timer:   time.AfterFunc(maxRoundDelay, func() { c.passRound(placeholder, r) }),
+	if r.delay.awaited == 0 {
+		return false
 	}
+	w.roundsLed--
+	placeholder := &worker{roundsLed: 1} // w may run another batch in the meantime
+	r.leader = placeholder
+	r.delay.timer = time.AfterFunc(delay, func() { c.passRound(placeholder, r) })
+	return true
 }

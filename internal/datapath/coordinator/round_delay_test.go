@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,17 +13,21 @@ import (
 )
 
 func TestHotKeyWaitsForItsWriters(t *testing.T) {
+	const ms = time.Millisecond
 	for _, tc := range []struct {
 		name      string
 		clients   int
 		pipelined int
 		returning int
+		fsync     time.Duration
 		wantDelay time.Duration
 	}{
-		{name: "few writers", clients: 7, pipelined: 1, returning: 1},
-		{name: "one pipeline", clients: 1, pipelined: 16, returning: 1},
-		{name: "most return", clients: 8, pipelined: 1, returning: 6},
-		{name: "few return", clients: 8, pipelined: 1, returning: 5, wantDelay: 2 * time.Millisecond},
+		{"few writers", 7, 1, 1, 5 * ms, 0},
+		{"one pipeline", 1, 16, 1, 5 * ms, 0},
+		{"most return", 8, 1, 6, 5 * ms, 0},
+		{"few return", 8, 1, 5, 5 * ms, 2 * ms},
+		{"fast disk", 8, 1, 5, ms, ms},
+		{"no disk", 8, 1, 5, 0, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -37,6 +42,9 @@ func TestHotKeyWaitsForItsWriters(t *testing.T) {
 				h.engine.setManualSync(true)
 				startClients(1, set("k", "0")) // The other clients queue behind this write
 				startClients(tc.clients, slices.Repeat([]unkai.Op{incr("k")}, tc.pipelined)...)
+				h.engine.syncWrites(nil)
+				synctest.Wait()
+				time.Sleep(tc.fsync)
 				h.engine.setManualSync(false)
 				h.engine.syncWrites(nil)
 				clients.Wait()
@@ -52,6 +60,48 @@ func TestHotKeyWaitsForItsWriters(t *testing.T) {
 					t.Errorf("got the count %s, want %s", got, want)
 				}
 			})
+		})
+	}
+}
+
+// The pauses make writers return before, with and after the timer. Lost messages make some of them time out.
+func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
+	for seed := range uint64(10) {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, seed, 0.05)
+			key := c.keyOfFirstNode()
+			var counts sync.Map
+			var acknowledged, inDoubt atomic.Uint64
+			var clients sync.WaitGroup
+			for client := range 40 {
+				clients.Go(func() {
+					for i := range 30 {
+						op := incr(key)
+						op.Vivify = true
+						switch res := runOps(c.nodes[0], op)[0]; res.Status {
+						case unkai.OK:
+							acknowledged.Add(1)
+							if _, isRepeated := counts.LoadOrStore(res.Number, true); isRepeated {
+								t.Errorf("seed %d: two increments returned %d", seed, res.Number)
+							}
+						case unkai.InDoubt:
+							inDoubt.Add(1)
+						default:
+						}
+						time.Sleep(time.Duration((client%2+i)%4) * time.Millisecond)
+					}
+				})
+			}
+			clients.Wait()
+			if acknowledged.Load() == 0 {
+				t.Errorf("seed %d: no increment succeeded", seed)
+			}
+			for n := range counts.Range {
+				if limit := acknowledged.Load() + inDoubt.Load(); n.(uint64) >= limit {
+					t.Errorf("seed %d: got the count %d after %d increments", seed, n, limit)
+				}
+			}
+			time.Sleep(time.Minute) // Lets the late messages arrive
 		})
 	}
 }
