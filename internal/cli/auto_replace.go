@@ -23,7 +23,8 @@ func newAutoReplaceCommand(app *app) *cobra.Command {
 			"job is cancelled and the node keeps its buckets.\n\n" +
 			"The cluster does not replace a node when several nodes are down, when any node\n" +
 			"can still reach it, when space is short, or when fewer than N nodes would\n" +
-			"remain (N is the replication factor). 'unkai status' shows the reason.\n\n" +
+			"remain, counting an empty node (N is the replication factor). 'unkai status'\n" +
+			"shows the reason.\n\n" +
 			"The setting applies to the whole cluster and takes effect immediately. You can\n" +
 			"send it to any node.",
 		Example: "  unkai auto-replace 30m\n  unkai auto-replace off",

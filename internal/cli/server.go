@@ -58,7 +58,7 @@ func (s *serverFlags) addLimitFlags(f *pflag.FlagSet, maxValueHelp string) {
 	f.DurationVar(&l.RequestTimeout, "request-timeout", l.RequestTimeout, "timeout for an operation, extended for large values and distant replicas")
 }
 
-const redisNonAtomicHelp = "allow MSET and MULTI with several keys, and apply them key by key"
+const redisNonAtomicHelp = "allow RENAME, and MSET, MULTI and scripts with several keys; they apply key by key"
 
 func addRedisFlags(f *pflag.FlagSet, s *redis.Settings) {
 	s.Scripts = script.NewEngine()

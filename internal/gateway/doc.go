@@ -1,4 +1,4 @@
-// Package gateway implements "unkai gateway", a local proxy that routes memcached and HTTP clients
+// Package gateway implements "unkai gateway", a local proxy that routes memcached, Redis and HTTP clients
 // to the cluster. A gateway stores no data and is not a cluster member.
 //
 // # Startup
