@@ -4,8 +4,8 @@ import "time"
 
 const (
 	minWritersForDelay = 8
-	minRoundDelay      = 100 * time.Microsecond // A faster round has no fsync or round trip to share
-	maxRoundDelay      = 2 * time.Millisecond
+	minRoundTime       = 100 * time.Microsecond // A faster round has no fsync or round trip to share
+	maxRoundDelay      = 5 * time.Millisecond
 )
 
 // roundDelay is the group commit of a hot key. The next round waits for the writers that the last one has
@@ -38,21 +38,21 @@ func (r *round) countWriters() (n int) {
 }
 
 // planDelay starts to count the writers that return, so it must precede their completion. It returns how
-// long the next round may wait for them, which is at most as long as this round took.
+// long the next round may wait for them. A writer needs up to two round trips to return, and this round took one.
 func (r *round) planDelay() time.Duration {
 	writers := r.countWriters()
 	if writers < minWritersForDelay {
 		return 0
 	}
 	took := Uptime() - r.appliedAt
-	if took < minRoundDelay {
+	if took < minRoundTime {
 		return 0
 	}
 	s := r.c.stripeFor(r.hash)
 	s.Lock()
 	defer s.Unlock()
 	r.delay = roundDelay{awaited: writers * 3 / 4}
-	return min(took, maxRoundDelay)
+	return min(2*took, maxRoundDelay)
 }
 
 // tryDelayRound takes r from w, unless the awaited writers have already returned. The last of them leads

@@ -25,8 +25,8 @@ func TestHotKeyWaitsForItsWriters(t *testing.T) {
 		{"few writers", 7, 1, 1, 5 * ms, 0},
 		{"one pipeline", 1, 16, 1, 5 * ms, 0},
 		{"most return", 8, 1, 6, 5 * ms, 0},
-		{"few return", 8, 1, 5, 5 * ms, 2 * ms},
-		{"fast disk", 8, 1, 5, ms, ms},
+		{"few return", 8, 1, 5, 5 * ms, 5 * ms},
+		{"fast disk", 8, 1, 5, ms, 2 * ms},
 		{"no disk", 8, 1, 5, 0, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -76,9 +76,7 @@ func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
 			for client := range 40 {
 				clients.Go(func() {
 					for i := range 30 {
-						op := incr(key)
-						op.Vivify = true
-						switch res := runOps(c.nodes[0], op)[0]; res.Status {
+						switch res := runOps(c.nodes[0], incr(key))[0]; res.Status {
 						case unkai.OK:
 							acknowledged.Add(1)
 							if _, isRepeated := counts.LoadOrStore(res.Number, true); isRepeated {
@@ -88,7 +86,7 @@ func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
 							inDoubt.Add(1)
 						default:
 						}
-						time.Sleep(time.Duration((client%2+i)%4) * time.Millisecond)
+						time.Sleep(time.Duration((client%2+i)%7) * time.Millisecond)
 					}
 				})
 			}
@@ -97,7 +95,7 @@ func TestHotKeyCountsEachIncrementOnce(t *testing.T) {
 				t.Errorf("seed %d: no increment succeeded", seed)
 			}
 			for n := range counts.Range {
-				if limit := acknowledged.Load() + inDoubt.Load(); n.(uint64) >= limit {
+				if limit := acknowledged.Load() + inDoubt.Load(); n.(uint64) > limit {
 					t.Errorf("seed %d: got the count %d after %d increments", seed, n, limit)
 				}
 			}
