@@ -81,6 +81,7 @@ type process struct {
 	owned          unkai.Ballot
 	tries          int
 	minCounter     uint64
+	mayBePurged    bool // Since the start, its acceptor has confirmed a purge or the epoch has changed
 }
 
 // op is an operation as its client sees it. Timing matters only where one operation finished before
@@ -147,6 +148,7 @@ func (x *explorer) hashState(w *model) uint64 {
 		num(p.Fingerprint()...)
 		num(uint64(len(pr.script)), uint64(pr.current), uint64(pr.letter), uint64(pr.owned), uint64(pr.tries), pr.minCounter)
 		num(pr.cas, pr.baseCAS, uint64(pr.sent), uint64(p.Epoch), uint64(p.Votes.Epoch))
+		b = strconv.AppendBool(b, pr.mayBePurged)
 		text(pr.value)
 		text(pr.result)
 		text(pr.base)
@@ -337,8 +339,11 @@ func (x *explorer) collectConfirmations(w *model, l limits) {
 			t.confirmed = confirmations{ballot: t.Accepted, epoch: t.epoch}
 		}
 		for j := range w.accs {
-			if a := &w.accs[j]; a.epoch == t.epoch && x.confirmsPurge(a, t) {
+			if a := &w.accs[j]; a.epoch == t.epoch && !t.confirmed.by.Has(j) && x.confirmsPurge(a, t) {
 				t.confirmed.by = t.confirmed.by.With(j)
+				if j < len(w.procs) && w.procs[j].current != 0 {
+					w.procs[j].mayBePurged = true
+				}
 			}
 		}
 	}
@@ -432,6 +437,7 @@ func (x *explorer) startOp(w *model, i int) {
 	pr := &w.procs[i]
 	pr.current, pr.script, pr.tries = opKind(pr.script[0]), pr.script[1:], 0
 	pr.letter++
+	pr.mayBePurged = false
 	w.history = append(w.history, op{process: i, kind: pr.current, letter: pr.letter, after: w.done, outcome: '?'})
 	local := &w.accs[i]
 	pr.p.MinCounter = pr.minCounter
@@ -582,6 +588,7 @@ func (x *explorer) onQuorum(w *model, i int) {
 	if x.bug == "ballots alone" {
 		unique = 0
 	}
+	p.Votes.RulesOutPurge = !pr.mayBePurged
 	outcome, attempt := p.Outcome(unique)
 	if outcome == register.OutcomeUnknown && x.bug != "ballots alone" && x.bug != "no memory" {
 		outcome, attempt = x.traceLineage(w, p)
@@ -643,6 +650,7 @@ func (x *explorer) onQuorumFailure(w *model, i int) {
 		}
 		return
 	}
+	pr.mayBePurged = pr.mayBePurged || p.Epoch != w.accs[i].epoch
 	p.Epoch = w.accs[i].epoch
 	p.Prepare()
 	x.sendRequests(w, i)

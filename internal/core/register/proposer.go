@@ -219,10 +219,11 @@ func (p *Proposer) Outcome(cas uint64) (Outcome, int) {
 // from a later epoch may have replaced it.
 func (p *Proposer) outcomeFromBallots() Outcome {
 	highest := p.Votes.MaxAccepted
+	mayBePurged := p.Votes.PurgedUpTo >= p.firstBallot && !p.Votes.RulesOutPurge
 	switch {
 	case p.firstBallot == 0:
 		return OutcomeNotAccepted
-	case highest < p.firstBallot && p.Votes.PurgedUpTo < p.firstBallot && p.Votes.Epoch <= p.firstEpoch:
+	case highest < p.firstBallot && !mayBePurged && p.Votes.Epoch <= p.firstEpoch:
 		return OutcomeNotChosen
 	case highest < p.firstBallot:
 		return OutcomeUnknown
@@ -251,6 +252,9 @@ type Votes struct {
 	Unchanged     quorum.Mask
 	// PurgedUpTo is the highest ballot that a member without a record may have purged.
 	PurgedUpTo unkai.Ballot
+	// RulesOutPurge means that the round is still in its first epoch, and that the replica from which it
+	// started has confirmed no purge of the key since. A purge needs every replica, so none has hidden a proposal.
+	RulesOutPurge bool
 }
 
 // RecordVersion records member i's response in the Confirming phase.

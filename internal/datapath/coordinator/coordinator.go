@@ -35,6 +35,7 @@ type Replica interface {
 // synchronously.
 type LocalReplica interface {
 	Replica
+	WatchPurges(func(hash uint64))
 	AttachValue(c *replica.Call, done func(ok bool))
 	PromiseIfAbsent(*replica.Call) bool
 }
@@ -179,6 +180,9 @@ func New(cfg Config) *Coordinator {
 	}
 	c.reserved.persist = cfg.Reserve
 	c.reserved.upTo.Store(cfg.MinCounter)
+	if cfg.Local != nil {
+		cfg.Local.WatchPurges(c.observePurge)
+	}
 	return c
 }
 

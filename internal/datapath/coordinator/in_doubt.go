@@ -119,11 +119,28 @@ func (r *round) isOutcomeUnknown(q *quorumCall) bool {
 }
 
 // mayBeRejectedByAll reports whether an accept has failed on every replica that has responded so far. Only
-// the other responses can show that none holds the proposal. A later prepare cannot, because a key without
+// the other responses can show that none holds the proposal. A later prepare may not, because a key without
 // a record may have been purged.
 func (r *round) mayBeRejectedByAll() bool {
 	p := &r.proposer
 	return p.Phase == register.Accepting && p.Votes.Yes|p.Votes.Unknown == 0
+}
+
+// observePurge records that the local replica agrees to the purge of a key.
+func (c *Coordinator) observePurge(hash uint64) {
+	s := c.stripeFor(hash)
+	s.Lock()
+	defer s.Unlock()
+	for r := s.rounds; r != nil; r = r.next {
+		if r.hash == hash {
+			r.mayBePurged.Store(true)
+		}
+	}
+}
+
+// canRuleOutPurge returns register.Votes.RulesOutPurge for the responses that have already arrived.
+func (r *round) canRuleOutPurge() bool {
+	return r.call.Status == replica.OK && r.call.Epoch == r.route.Epoch && !r.mayBePurged.Load()
 }
 
 // IsGeneratedCAS reports whether a coordinator may have generated the CAS unique. A unique that a

@@ -49,6 +49,26 @@ func TestPurgeLeavesNoNewKeyInDoubt(t *testing.T) {
 	}
 }
 
+// Purges of other keys make two replicas reject a write. The third accepts it, and then stops.
+func TestPurgeAndShutdownLeaveNoNewKeyInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 0)
+		c.noTimeouts = true
+		c.extraDelay = [clusterSize]time.Duration{1: 20 * time.Millisecond, 2: 20 * time.Millisecond}
+		key := c.keyOfFirstNode()
+		time.AfterFunc(10*time.Millisecond, func() {
+			c.raiseMinBallots(t, key, 0, 2)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.cut[0][1] = true
+		})
+		if res := runOps(c.nodes[0], addOp(key))[0]; res.Status != unkai.OK {
+			t.Errorf("got status %d: %v", res.Status, res.Err)
+		}
+		time.Sleep(time.Second)
+	})
+}
+
 func TestRestartedReplicaSoonAcceptsNewKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0)

@@ -23,6 +23,9 @@ type round struct {
 	queueHead, queueTail *task
 	delay                roundDelay
 
+	// mayBePurged means that the local replica has agreed to a purge of the key since the round read it.
+	mayBePurged atomic.Bool
+
 	// Owned by the leader.
 	leader      *worker
 	serving     *task // List of the tasks in this round, in order

@@ -108,6 +108,7 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		r.proposer.MinCounter = max(r.proposer.MinCounter, register.ClockCounter(r.now)+2*unkai.Stride)
 	}
 	s.Unlock()
+	r.mayBePurged.Store(false)
 	if c.cfg.Local.Read(call) {
 		return true
 	}
@@ -389,6 +390,7 @@ func (c *Coordinator) onQuorumResult(w *worker, r *round) bool {
 	q.mu.Lock()
 	p.Votes = q.votes
 	q.mu.Unlock()
+	p.Votes.RulesOutPurge = r.canRuleOutPurge()
 	r.reclaimTasks()
 	if q.isInFirstStage() && p.Votes.Yes != 0 {
 		r.markInFlight()

@@ -28,11 +28,23 @@ func (r *Local) CheckPurge(b unkai.Bucket, t *sweep.Tombstone) sweep.BlockReason
 		r.CheckRecord(b, t.Hash, t.Key)
 	case err != nil:
 	case s.ConfirmsPurge(t.Ballot):
+		r.AnnouncePurge(t)
 		return sweep.NotBlocked
 	case s.Accepted != 0 && s.IsNewerThan(t.Epoch, t.Ballot):
 		return sweep.BlockedByLaterRecord
 	}
 	return sweep.BlockedByStaleReplica
+}
+
+// WatchPurges sets the function that AnnouncePurge calls. It must precede the first sweep.
+func (r *Local) WatchPurges(onPurge func(hash uint64)) { r.onPurge = onPurge }
+
+// AnnouncePurge tells this node's coordinator that the replica agrees to purge a tombstone. The call must
+// follow the read of the replica's state, and precede the purge on any replica.
+func (r *Local) AnnouncePurge(t *sweep.Tombstone) {
+	if r.onPurge != nil {
+		r.onPurge(t.Hash)
+	}
 }
 
 // PurgeRecords removes the records that have not changed since they were read. started is false if

@@ -41,6 +41,7 @@ type Local struct {
 	counters           counters
 	hints              *Hints // Set if the records are hints
 	backgroundReads    backgroundReads
+	onPurge            func(hash uint64)       // See WatchPurges
 	isReserved         func(unkai.Ballot) bool // See EnableVolatilePromises
 }
 

@@ -41,6 +41,9 @@ func (r *Repairer) CanPurge(ctx context.Context, b unkai.Bucket, tombstones []sw
 			return blockAll(sweep.BlockedByUnreachable, id) // skip the RPCs to the other replicas
 		}
 	}
+	for i := range tombstones {
+		r.Replica.AnnouncePurge(&tombstones[i])
+	}
 	fetch := r.fetchCanPurge
 	if r.View().FeatureLevel() < laterRecordLevel {
 		fetch = r.probeCanPurge

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/core/wire"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/datapath/sweep"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/test/nodetest"
 )
@@ -97,6 +98,56 @@ func TestPurgeDuringPrepareRestoresNoValue(t *testing.T) {
 			t.Errorf("the append returned %v, and the key has the value %q", r.Status, got)
 		}
 	})
+}
+
+// unacknowledgedAccept is a replica whose responses to accepts are lost.
+type unacknowledgedAccept struct{ delayedPrepare }
+
+func (u unacknowledgedAccept) Accept(c *replica.Call) bool {
+	isDone := u.Local.Accept(c)
+	c.Status = replica.Unknown
+	c.Err = context.DeadlineExceeded
+	return isDone
+}
+
+// A set is chosen, deleted and purged before its coordinator learns of that. It must not run again,
+// whichever replica starts the purge.
+func TestPurgedProposalIsNotRepeated(t *testing.T) {
+	for purger := range 3 {
+		c := newCluster(t, 3, 16)
+		deleteAndPurge := sync.OnceFunc(func() {
+			c.acceptOn(t, "", strideBallot(1<<28, 2), 0, 1, 2)
+			n := c.Nodes[purger]
+			s := sweep.Sweeper{
+				Replica:      n.Local,
+				Schedule:     n.Local.Sweeps,
+				CheckPurge:   n.CanPurge,
+				PurgeOnPeers: n.PurgeOnPeers,
+				Now:          c.Now.Load,
+			}
+			if err := s.Sweep(t.Context(), c.NewCall("k").Bucket); err != nil {
+				t.Error(err)
+			}
+			c.wantTombstones(t, 0, 0, 0)
+		})
+		c.Topology.Load().RaisedLevel = topology.MaxFeatureLevel
+		self := c.View().PrimaryCoordinator(c.View().LocateKey([]byte("k"), new(unkai.Placement)))
+		setter := coordinator.New(coordinator.Config{
+			Self:  self,
+			Local: c.Nodes[self-1].Local,
+			Remote: func(id unkai.NodeID) coordinator.Replica {
+				return unacknowledgedAccept{delayedPrepare{c.Nodes[id-1].Local, deleteAndPurge}}
+			},
+			Topology: c.View,
+			Now:      c.Now.Load,
+			MaxValue: 100,
+			Timeout:  time.Minute,
+		})
+		r := nodetest.RunOps(setter, unkai.Op{Kind: unkai.Set, Key: []byte("k"), Value: []byte("v")})[0]
+		if got := c.readWithout(t, 0, 1); got != "" || r.Status != unkai.InDoubt {
+			t.Errorf("purger %d: the set returned %v, and the key has the value %q", purger, r.Status, got)
+		}
+	}
 }
 
 // Repair replaces the tombstone that a later record blocks.
