@@ -27,15 +27,15 @@ var allSystems = []system.Config{
 	{Name: "valkey", Kind: system.Valkey, Nodes: 3},
 }
 
-// descriptions holds each system's label. An Unkai setup also has the system that it is compared with.
-var descriptions = map[string]struct{ label, rival string }{
-	"unkai":        {"Unkai, 1 node", "kvrocks"},
-	"memcached":    {"memcached, not durable", ""},
-	"kvrocks":      {"Kvrocks, 1 node", ""},
-	"unkai3":       {"Unkai, 3 nodes", "valkey"},
-	"unkai3-redis": {"Unkai, 3 nodes, Redis port", "valkey"},
-	"baseline":     {"Baseline, 3 nodes, Redis port", "valkey"},
-	"valkey":       {"Valkey, 3 nodes", ""},
+// descriptions holds each system's label, and the Unkai setup that is compared with it.
+var descriptions = map[string]struct{ label, subject string }{
+	"unkai":        {"Unkai, 1 node", ""},
+	"memcached":    {"memcached, not durable", "unkai"},
+	"kvrocks":      {"Kvrocks", "unkai"},
+	"unkai3":       {"Unkai, memcached port", "unkai3-redis"},
+	"unkai3-redis": {"Unkai", ""},
+	"baseline":     {"Baseline", "unkai3-redis"},
+	"valkey":       {"Valkey", "unkai3-redis"},
 }
 
 // benchmark holds the flags, and later the results.
@@ -146,7 +146,7 @@ func (b *benchmark) buildChart() harness.Chart {
 		panel := harness.Panel{Title: l.Name}
 		for _, name := range l.Systems {
 			d := descriptions[name]
-			panel.Bars = append(panel.Bars, harness.Bar{Label: d.label, Rounds: l.Results.Rates(name), Highlight: d.rival != ""})
+			panel.Bars = append(panel.Bars, harness.Bar{Label: d.label, Rounds: l.Results.Rates(name), Highlight: d.subject == ""})
 		}
 		chart.Panels = append(chart.Panels, panel)
 	}
@@ -154,17 +154,17 @@ func (b *benchmark) buildChart() harness.Chart {
 }
 
 func (b *benchmark) Print(out *harness.Markdown) {
-	out.Text("Versions: %s.", strings.Join(b.Versions, "; "))
-	out.Text("Medians of %d rounds of %v. A get and its touch count as one request, as do a lock and its release.", b.Rounds, b.Duration)
-	out.Text("One node is compared with Kvrocks, and three nodes with Valkey.")
-	out.Table("Load | System | " + harness.MedianColumns + " | Relative throughput")
+	out.Text("Medians of %d rounds of %v. Versions: %s.", b.Rounds, b.Duration, strings.Join(b.Versions, "; "))
+	out.Table("Load | System | " + harness.MedianColumns + " | Unkai's throughput relative to it")
 	for _, l := range b.Loads {
+		title := l.Name
 		for _, name := range l.Systems {
 			d, relative := descriptions[name], ""
-			if rival := l.Results.Rates(d.rival); rival != nil {
-				relative = harness.FormatRatio(l.Results.Rates(name), rival)
+			if subject := l.Results.Rates(d.subject); subject != nil {
+				relative = harness.FormatRatio(subject, l.Results.Rates(name))
 			}
-			out.Row("%s | %s | %s | %s", l.Name, d.label, l.Results.FormatMedians(name), relative)
+			out.Row("%s | %s | %s | %s", title, d.label, l.Results.FormatMedians(name), relative)
+			title = ""
 		}
 	}
 }
