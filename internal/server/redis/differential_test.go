@@ -41,7 +41,7 @@ var collectionTemplates = [][]string{
 		"LMOVE $key $key $end $end,RPOPLPUSH $key $key,LINDEX $key $index,LINDEX $key $int,LRANGE $key $index $index,LRANGE $key $int $int,"+
 		"LRANGE $key 0 -1,LPOS $key $field,LPOS $key $field $search,LPOS $key $field $search $search", ","),
 	strings.Split("SADD $key $field,SADD $key $field $value $field,SREM $key $field $field $value,SCARD $key,SISMEMBER $key $field,"+
-		"SMISMEMBER $key $field $value $field,SMEMBERS $key,SUNION $key $key,SSCAN $key 0 MATCH $pattern,SPOP $key 99,SPOP $key $bad,SPOP $key 1 1,"+
+		"SMISMEMBER $key $field $value $field,SMEMBERS $key,SUNION $key $key,SSCAN $key 0 MATCH $pattern COUNT 999,SPOP $key 99,SPOP $key $bad,SPOP $key 1 1,"+
 		"SRANDMEMBER $key 99,SRANDMEMBER $key 0,SRANDMEMBER $key x,SRANDMEMBER $key 1 1", ","),
 	strings.Split("ZADD $key $score $field,ZADD $key 1 $value 2 $field $score $field,ZADD $key $zadd $score $field,"+
 		"ZADD $key $zadd $zadd $score $field,ZADD $key CH $zadd $score $field $score $field,ZADD $key 1 a 2,ZINCRBY $key $score $field,"+
