@@ -97,18 +97,24 @@ func (c *conn) prepareScript(args [][]byte) (*scriptCall, resp.Value) {
 	}
 	cmd := rediscmd.Lookup(args[0])
 	s := &scriptCall{keys: args[3 : 3+numKeys], args: args[3+numKeys:], readOnly: !cmd.Writes()}
+	var usesFirstKey bool
 	if !strings.HasPrefix(cmd.Name, "evalsha") {
 		var err error
 		s.source = args[1]
 		if s.sha, _, err = c.s.Scripts.Load(s.source); err != nil {
 			return nil, resp.Error(err.Error())
 		}
-		_, s.ignoresReplies = c.s.Scripts.Source(s.sha)
+		_, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha)
 	} else {
 		s.sha = strings.ToLower(string(args[1]))
-		if s.source, s.ignoresReplies = c.s.Scripts.Source(s.sha); s.source == nil {
+		if s.source, s.ignoresReplies, usesFirstKey = c.s.Scripts.Source(s.sha); s.source == nil {
 			return nil, resp.Error("NOSCRIPT No matching script. Please use EVAL.")
 		}
+	}
+	if usesFirstKey && numKeys > 0 {
+		s.keyName = append([]byte{}, s.keys[0]...)
+		s.keyTime = c.s.readMicros()
+		return s, resp.Null
 	}
 	start := c.s.front.Uptime()
 	if reply := s.findKey(c.s.queues.scripts, c.s.readMicros()); s.keyName == nil {

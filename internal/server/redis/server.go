@@ -59,7 +59,7 @@ type Scripts interface {
 	// Lookup returns nil if the script is not cached.
 	Lookup(sha []byte) Script
 	// Source returns nil if the script is not cached.
-	Source(sha string) (source []byte, ignoresReplies bool)
+	Source(sha string) (source []byte, ignoresReplies, usesFirstKey bool)
 	Flush()
 }
 

@@ -20,6 +20,7 @@ type cacheEntry struct {
 	source         []byte
 	run            Script
 	ignoresReplies bool
+	usesFirstKey   bool
 	size           int
 }
 
@@ -41,14 +42,14 @@ func (c *cache) get(sha []byte) Script {
 	return element.Value.(*cacheEntry).run
 }
 
-func (c *cache) getSource(sha string) (source []byte, ignoresReplies bool) {
+func (c *cache) getSource(sha string) (source []byte, ignoresReplies, usesFirstKey bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if element := c.bySHA[sha]; element != nil {
 		entry := element.Value.(*cacheEntry)
-		return entry.source, entry.ignoresReplies
+		return entry.source, entry.ignoresReplies, entry.usesFirstKey
 	}
-	return nil, false
+	return nil, false, false
 }
 
 func (c *cache) add(entry *cacheEntry) {

@@ -62,6 +62,7 @@ func compileChunk(source []byte, usage *meter) (p *program, size int, err error)
 	p = &program{budget: usage.budget}
 	p.main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
 	p.ignoresReplies = c.replies.ignoresReplies()
+	p.usesFirstKey = startsWithFirstKey(chunk)
 	upvalueBytes := usage.allocated - parsed
 	const emptyScriptBytes = 1024
 	return p, emptyScriptBytes + 2*len(source) + tokens*compiledTokenBytes + upvalueBytes, nil

@@ -61,6 +61,7 @@ func (e *Engine) Load(source []byte) (sha string, run Script, err error) {
 		source:         bytes.Clone(source),
 		run:            p.run,
 		ignoresReplies: p.ignoresReplies,
+		usesFirstKey:   p.usesFirstKey,
 		size:           size + len(source),
 	})
 	return sha, p.run, nil
@@ -75,8 +76,9 @@ func (e *Engine) Lookup(sha []byte) Script {
 }
 
 // Source returns the source of the cached script with the given SHA-1 in lower case, or nil. It also
-// reports whether the script's commands and result are independent of the replies to its commands.
-func (e *Engine) Source(sha string) (source []byte, ignoresReplies bool) {
+// reports whether the script's commands and result are independent of the replies to its commands, and
+// whether its first command is known to use KEYS[1].
+func (e *Engine) Source(sha string) (source []byte, ignoresReplies, usesFirstKey bool) {
 	return e.cache.getSource(sha)
 }
 
@@ -96,6 +98,7 @@ type program struct {
 	sha            string
 	main           *function
 	ignoresReplies bool
+	usesFirstKey   bool
 	isReadOnly     bool
 	budget         *budget
 }

@@ -1,0 +1,28 @@
+package script
+
+import "testing"
+
+func TestStartsWithFirstKey(t *testing.T) {
+	e := NewEngine()
+	for source, want := range map[string]bool{
+		`local n = redis.call("INCR", KEYS[1]) return n`:             true,
+		`if redis.call("get", KEYS[1]) == ARGV[1] then return 1 end`: true,
+		`if redis.call("set", KEYS[1], 1, "NX") then return 1 end`:   true,
+		``:                                      false,
+		`local n`:                               false,
+		`local n = redis.call("INCR", KEYS[2])`: false,
+		`local n = redis.call("INCR", ARGV[1])`: false,
+		`local n = redis.call("INCR", KEYS[1] .. ":n")`:               false,
+		`local n = redis.call("ECHO", KEYS[1])`:                       false,
+		`local n = redis.call(ARGV[1], KEYS[1])`:                      false,
+		`local n = redis:call("INCR", KEYS[1])`:                       false,
+		`local n = redis.pcall("INCR", KEYS[1], 1)`:                   false,
+		`if ARGV[1] and redis.call("GET", KEYS[1]) then return 1 end`: false,
+		`local KEYS = ARGV local n = redis.call("INCR", KEYS[1])`:     false,
+	} {
+		sha, _, err := e.Load([]byte(source))
+		if _, _, got := e.Source(sha); got != want || err != nil {
+			t.Errorf("%s: got %t and the error %v, want %t", source, got, err, want)
+		}
+	}
+}
