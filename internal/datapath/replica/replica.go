@@ -94,6 +94,12 @@ func (r *Local) Stats() Stats {
 // may have accepted them. The count changes before the call gets its response.
 func (r *Local) MissedWrites() uint32 { return r.missedWrites.Load() }
 
+// admitLookup repeats admitCall if a lookup has found no value. The sweeper takes no key lock, so it may
+// have purged a record that a later epoch has flushed.
+func (r *Local) admitLookup(c *Call, f *store.ReadResult) bool {
+	return f.Record.Ballot != 0 || r.admitCall(r.topology(), c)
+}
+
 // Read reads a key's record. It reports whether the call has completed; if not, c.Done is notified
 // later. The returned record is durable, unless c.AllowUnsynced is set.
 func (r *Local) Read(c *Call) bool {
@@ -117,6 +123,9 @@ func (r *Local) Read(c *Call) bool {
 			r.CheckRecord(c.Bucket, c.Hash, c.Key)
 		}
 		return c.completeWith(Failed, fmt.Errorf("read: %w", err))
+	}
+	if c.Causal == nil && !r.admitLookup(c, f) {
+		return true
 	}
 	if c.Causal == nil && f.CausalMetaLen > 0 {
 		*f, buf = hideLeftover(f), buf[:start]
@@ -197,6 +206,10 @@ func (r *Local) tryPrepare(c *Call) bool {
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("prepare: %w", err))
 	}
+	if !r.admitLookup(c, &f) {
+		l.Unlock()
+		return true
+	}
 	c.Found, c.Buf = f, buf
 	if f.CausalMetaLen > 0 {
 		c.Found, c.Buf = hideLeftover(&f), buf[:start]
@@ -233,6 +246,10 @@ func (r *Local) tryAccept(c *Call) bool {
 	if err != nil && !restore {
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("accept: %w", err))
+	}
+	if c.IsNewKey && !r.admitLookup(c, &f) {
+		l.Unlock()
+		return true
 	}
 	minBallot := r.engine.MinBallot(c.Bucket)
 	if restore {

@@ -35,7 +35,7 @@ func (r *Local) PromiseIfAbsent(c *Call) bool {
 		return false
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	if err != nil || !r.canPromiseInMemory(c, &f) {
+	if err != nil || !r.admitLookup(c, &f) || !r.canPromiseInMemory(c, &f) {
 		return false
 	}
 	_, ok := l.promises.Apply(c.Key, registerState(&f, r.engine.MinBallot(c.Bucket))).Prepare(c.Ballot)
