@@ -7,13 +7,14 @@ import (
 )
 
 // startsWithFirstKey reports whether a script begins with a command on KEYS[1], as most locks and limiters
-// do. No statement precedes that command, so no local variable hides redis or KEYS.
+// do. No statement precedes that command, so no local variable hides redis or KEYS. The command must have
+// no other argument, because that could fail or use another key first.
 func startsWithFirstKey(chunk []ast.Stmt) bool {
 	if len(chunk) == 0 {
 		return false
 	}
 	call, ok := findFirstOperand(chunk[0]).(*ast.FuncCallExpr)
-	if !ok || len(call.Args) < 2 {
+	if !ok || len(call.Args) != 2 {
 		return false
 	}
 	function, isFunction := findIndex(call.Func, "redis").(*ast.StringExpr)
@@ -23,7 +24,7 @@ func startsWithFirstKey(chunk []ast.Stmt) bool {
 		return false
 	}
 	cmd := rediscmd.Lookup([]byte(name.Value))
-	return cmd != nil && cmd.Class == rediscmd.Keyed
+	return cmd != nil && cmd.Class == rediscmd.Keyed && cmd.AcceptsLen(len(call.Args))
 }
 
 // findFirstOperand returns the expression that a common kind of statement evaluates first, or nil.

@@ -7,7 +7,9 @@ func TestStartsWithFirstKey(t *testing.T) {
 	for source, want := range map[string]bool{
 		`local n = redis.call("INCR", KEYS[1]) return n`:             true,
 		`if redis.call("get", KEYS[1]) == ARGV[1] then return 1 end`: true,
-		`if redis.call("set", KEYS[1], 1, "NX") then return 1 end`:   true,
+		`local n = redis.call("INCRBY", KEYS[1])`:                    false,
+		`local n = redis.call("INCRBY", KEYS[1], ARGV[1])`:           false,
+		`if redis.call("get", KEYS[1]) then return 1 end`:            true,
 		``:                                      false,
 		`local n`:                               false,
 		`local n = redis.call("INCR", KEYS[2])`: false,
@@ -16,7 +18,7 @@ func TestStartsWithFirstKey(t *testing.T) {
 		`local n = redis.call("ECHO", KEYS[1])`:                       false,
 		`local n = redis.call(ARGV[1], KEYS[1])`:                      false,
 		`local n = redis:call("INCR", KEYS[1])`:                       false,
-		`local n = redis.pcall("INCR", KEYS[1], 1)`:                   false,
+		`local n = redis.pcall("INCR", KEYS[1])`:                      false,
 		`if ARGV[1] and redis.call("GET", KEYS[1]) then return 1 end`: false,
 		`local KEYS = ARGV local n = redis.call("INCR", KEYS[1])`:     false,
 	} {
