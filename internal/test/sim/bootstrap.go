@@ -19,7 +19,10 @@ func (sim *Simulation) bootstrapConcurrently() {
 		}
 		sim.scheduleBootstrapFaults()
 	})
-	sim.runOnBus(faultPeriod+10*time.Second, "heal", sim.healAll)
+	sim.runOnBus(faultPeriod+10*time.Second, "heal", func() {
+		sim.observeCauses() // The first requests may precede the reconnects after a partition
+		sim.healAll()
+	})
 	sim.awaitSettled("after bootstrap")
 	clusters := map[uint64]int{}
 	for _, h := range sim.hosts[:sim.cfg.Nodes] {
