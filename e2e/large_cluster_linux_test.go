@@ -69,8 +69,9 @@ func TestLargeCluster(t *testing.T) {
 	before := c.measureUsage()
 	pause(measureDuration)
 	used := c.measureUsage().rateSince(before)
-	t.Logf("per node and second: %.2f ms of CPU, %.0f context switches, %.0f reads and writes, %.1f kB written; memory: %.1f MB (max %.1f MB); total: %.2f cores",
-		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3, used.memory/1e6, used.maxMemory/1e6, used.cpu*float64(size))
+	t.Logf("idle, per node and second: %.2f ms of CPU, %.0f context switches, %.0f reads and writes, %.1f kB written",
+		used.cpu*1e3, used.switches, used.syscalls, used.bytes/1e3)
+	t.Logf("memory per node: %.1f MB on average, and at most %.1f MB", used.memory/1e6, used.maxMemory/1e6)
 	if size < 16 {
 		return
 	}
@@ -109,7 +110,7 @@ func TestLargeCluster(t *testing.T) {
 	}
 	c.pollUntil("all other nodes detect the restarts", func() error { return c.checkLiveness(ids, true) })
 	c.pollUntil("all are attached again", func() error { return c.checkAttached(size) })
-	t.Logf("started again: all attached after %.1f s", time.Since(startTime).Seconds())
+	t.Logf("restarted: all attached after %.1f s", time.Since(startTime).Seconds())
 	c.pollUntil("all replicas are equal", c.checkReplicasEqual)
 	t.Logf("all replicas are equal after %.1f s", time.Since(startTime).Seconds())
 
@@ -117,7 +118,7 @@ func TestLargeCluster(t *testing.T) {
 	c.members = append(c.members, &member{dir: filepath.Join(t.TempDir(), "data"), peer: freeAddr(t)})
 	c.startAsync(size)
 	c.pollUntil("one more is attached", func() error { return c.checkAttached(size + 1) })
-	t.Logf("one more: attached after %.1f s", time.Since(startTime).Seconds())
+	t.Logf("one new node: attached after %.1f s", time.Since(startTime).Seconds())
 	c.awaitNoJob(c.members[0])
 	startTime = time.Now()
 	c.mustRunCLI(c.members[0], "detach", c.members[size].peer, "--yes", "--wait")

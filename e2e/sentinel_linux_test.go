@@ -69,7 +69,7 @@ type failoverResult struct {
 }
 
 func (r failoverResult) String() string {
-	return fmt.Sprintf("%5.2f s, %3d lost, %3d errors", r.pause.Seconds(), r.lost, r.errors)
+	return fmt.Sprintf("%9.1f %5d %7d", r.pause.Seconds(), r.lost, r.errors)
 }
 
 func (r *failoverResult) checkAcks(master *redistest.Client, start time.Time, acks []keyAck) {
@@ -135,15 +135,18 @@ func TestLibrariesFollowSentinel(t *testing.T) {
 		h, _ := startUnkaiHosts(t)
 		unkai = measureFailovers(t, h, commands)
 		for _, r := range unkai {
-			if t.Logf("%-28s %v", r.name, r); r.lost > 0 {
-				t.Errorf("%s: acknowledged writes are lost", r.name)
+			if r.lost > 0 {
+				t.Errorf("%s: %d acknowledged writes are lost", r.name, r.lost)
 			}
 		}
 	})
 	t.Run("valkey", func(t *testing.T) { valkey = measureFailovers(t, startValkeyHosts(t), commands) })
-	for i, r := range valkey {
-		if t.Logf("Valkey: %-28s %v", r.name, r); unkai != nil && unkai[i].pause > r.pause {
-			t.Errorf("%s: the client paused longer with Unkai", r.name)
+	t.Logf("%-28s %-25s %s", "", "Unkai", "Valkey")
+	t.Logf("%-28s %s   %[2]s", "", "pause (s)  lost  errors")
+	for i := range min(len(unkai), len(valkey)) {
+		t.Logf("%-28s %v   %v", unkai[i].name, unkai[i], valkey[i])
+		if unkai[i].pause > valkey[i].pause {
+			t.Errorf("%s: the client paused longer with Unkai", unkai[i].name)
 		}
 	}
 }

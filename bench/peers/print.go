@@ -2,37 +2,24 @@ package main
 
 import (
 	"fmt"
-	"slices"
+	"log"
+	"strings"
 
 	"unkai/bench/internal/harness"
 )
 
 func (r *report) Print(out *harness.Markdown) {
-	out.Table("System | Version | A write is | A read is")
+	var versions []string
 	for _, s := range r.Systems {
-		out.Row("%s | %s | %s | %s", s.Name, s.Version, s.Writes, s.Reads)
+		versions = append(versions, s.Version)
 	}
+	out.Text("Versions: %s.", strings.Join(versions, ", "))
 	for _, m := range r.Missing {
-		out.Row("%s | MISSING | %s | get it: %s", m.Name, m.Why, m.Get)
+		out.Text("%s is MISSING: %s. To install it, run: %s", m.Name, m.Why, m.Get)
 	}
-	out.Text("Medians. CPU is per successful operation. The target is the project's goal for the ratio.")
-	out.Table("Load | System | Operations/s | p50 (ms) | p99 (ms) | CPU (µs) | Client CPU (µs) | Conflicts per success | Unkai's throughput relative to it | Target")
+	out.Table("Load | System | " + harness.MedianColumns + " | Unkai's throughput relative to it")
 	for _, ph := range phases {
-		for _, s := range r.Systems {
-			median := func(metric func(loadResult) float64) float64 { return r.collect(s.Name, ph, metric).Median() }
-			relative, target := "", ""
-			if i := slices.IndexFunc(r.Ratios, func(x ratio) bool { return x.What == ph.name && x.Peer == s.Name }); i >= 0 {
-				relative = harness.FormatRatio(r.collect("unkai", ph, perSecond), r.collect(s.Name, ph, perSecond))
-				target = describeTarget(r.Ratios[i].Target, r.collect("unkai", ph, perSecond).Median()/median(perSecond))
-			}
-			out.Row("%s | %s | %.0f | %.1f | %.1f | %.0f | %.0f | %.1f | %s | %s", ph.name, s.Name, median(perSecond),
-				median(func(l loadResult) float64 { return l.P50 / 1000 }),
-				median(func(l loadResult) float64 { return l.P99 / 1000 }),
-				median(serverCPU),
-				median(func(l loadResult) float64 { return l.Generate }),
-				median(func(l loadResult) float64 { return float64(l.Lost) / float64(max(l.Won, 1)) }),
-				relative, target)
-		}
+		r.printPhase(out, ph)
 	}
 	for _, m := range r.Measured {
 		for _, ph := range phases {
@@ -46,25 +33,52 @@ func (r *report) Print(out *harness.Markdown) {
 	}
 }
 
+// printPhase prints a row for each system, and logs whether Unkai met its targets.
+func (r *report) printPhase(out *harness.Markdown, ph phase) {
+	title := ph.name
+	unkai := r.collect("unkai", ph, perSecond)
+	for _, s := range r.Systems {
+		formatMedian := func(metric func(loadResult) float64) string {
+			return harness.FormatNumber(r.collect(s.Name, ph, metric).Median())
+		}
+		relative := ""
+		if rates := r.collect(s.Name, ph, perSecond); s.Name != "unkai" && len(unkai) > 0 {
+			relative = harness.FormatRatio(unkai, rates)
+			if target, ok := targets[[2]string{ph.name, s.Name}]; ok {
+				log.Printf("target for %s relative to %s %s", ph.name, s.Name, describeTarget(target, unkai.Median()/rates.Median()))
+			}
+		}
+		out.Row("%s | %s | %s | %s | %s | %s | %s", title, s.Name,
+			formatMedian(perSecond),
+			formatMedian(func(l loadResult) float64 { return l.P50 / 1000 }),
+			formatMedian(func(l loadResult) float64 { return l.P99 / 1000 }),
+			formatMedian(serverCPU),
+			relative)
+		title = ""
+	}
+}
+
 // printFailovers prints how a kill -9 affected the clients of the other two nodes.
 func (r *report) printFailovers(out *harness.Markdown) {
 	out.Text("kill -9 of one node, while clients of the others send %d operations per second. Times are in ms.", killRate)
-	out.Table("System | Round | Leader killed | p99 before | p99 in the first second | p99 later | " +
-		"Gap before | Gap in the first second | Gap later | Recovered | Failed at first | Failed later")
+	out.Table("System | p99 before | p99 in the first second | Longest gap | Failed")
 	for _, s := range r.Systems {
 		for _, m := range r.roundsOf(s.Name) {
 			k := m.Kill
-			out.Row("%s | %d | %t | %.1f | %.1f | %.1f | %.1f | %.1f | %.1f | %t | %d | %d", m.System, m.Round, k.Leader,
-				k.Before, k.First, k.Later, k.GapBefore, k.GapFirst, k.GapLater, !k.GapOpen, k.FailedFirst, k.FailedLater)
+			gap := harness.FormatNumber(max(k.GapFirst, k.GapLater))
+			if k.GapOpen {
+				gap += ", until the end"
+			}
+			out.Row("%s | %s | %s | %s | %d", m.System, harness.FormatNumber(k.Before), harness.FormatNumber(k.First), gap, k.FailedFirst+k.FailedLater)
+			if k.Error != "" {
+				log.Printf("%s, round %d: first error after the kill: %s", m.System, m.Round, k.Error)
+			}
 		}
 	}
 }
 
 func describeTarget(target, ratio float64) string {
-	switch {
-	case target == 0:
-		return ""
-	case ratio >= target:
+	if ratio >= target {
 		return fmt.Sprintf("≥ %g: met", target)
 	}
 	return fmt.Sprintf("≥ %g: MISSED", target)

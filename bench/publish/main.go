@@ -95,7 +95,7 @@ func (p *publisher) prepareBinaries(ctx context.Context, env *harness.Env) error
 	p.newPath = c.Path
 	p.version = c.Version(ctx)
 	if !slices.ContainsFunc(info.Settings, func(s debug.BuildSetting) bool { return s.Key == "-pgo" }) {
-		p.version += ", without profile-guided optimization"
+		p.version += " (without profile-guided optimization)"
 	}
 	if p.oldPath != "" {
 		p.oldPath, err = filepath.Abs(p.oldPath)
@@ -162,7 +162,7 @@ func (p *publisher) publishSection(ctx context.Context, s section, dir string) e
 	if err := copyCharts(charts, filepath.Join(filepath.Dir(p.page), "images")); err != nil {
 		return err
 	}
-	return replaceResults(p.page, s.name, fmt.Sprintf("Measured with %s, on %s. The disk's median fsync took %.2f ms.\n\n%s",
+	return replaceResults(p.page, s.name, fmt.Sprintf("Measured with %s on %s. An fsync took %.2f ms.\n\n%s",
 		p.version, cpu, fsync.Seconds()*1000, results))
 }
 

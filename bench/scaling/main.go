@@ -86,17 +86,18 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 
 func (b *benchmark) Print(out *harness.Markdown) {
 	baseline := clusterName(b.Sizes[0])
-	out.Text("Medians of %d rounds of %v. Each node has %g cores and %d concurrent requests. CPU is the time of all nodes per request.",
-		b.Rounds, b.Duration, b.Cores, harness.ConnsPerNode)
-	out.Table("Load | Nodes | " + harness.MedianColumns + " | Quota used | Throughput relative to " + baseline)
+	out.Text("Medians of %d rounds of %v.", b.Rounds, b.Duration)
+	out.Table("Load | Nodes | " + harness.MedianColumns + " | Quota used (%) | Throughput relative to " + baseline)
 	for _, l := range b.Loads {
+		title := l.Name
 		for _, size := range b.Sizes {
 			name, relative := clusterName(size), ""
 			if name != baseline {
 				relative = harness.FormatRatio(l.Results.Rates(name), l.Results.Rates(baseline))
 			}
 			cores := l.Results.Rates(name).Median() * l.Results.CPU(name).Median() / 1e6
-			out.Row("%s | %d | %s | %.0f %% | %s", l.Name, size, l.Results.FormatMedians(name), 100*cores/b.Cores/float64(size), relative)
+			out.Row("%s | %d | %s | %.0f | %s", title, size, l.Results.FormatMedians(name), 100*cores/b.Cores/float64(size), relative)
+			title = ""
 		}
 	}
 }

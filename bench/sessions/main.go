@@ -103,18 +103,19 @@ func (b *benchmark) Measure(ctx context.Context, env *harness.Env) (harness.Repo
 	if err := env.CheckSpace(b.Gigabytes * float64(copies)); err != nil {
 		return nil, err
 	}
-	if err := b.measureSessions(ctx, env, "In memory", b.systems, b.Sessions, nil); err != nil {
+	if err := b.measureSessions(ctx, env, "", b.systems, b.Sessions, nil); err != nil {
 		return nil, err
 	}
 	n := b.sessionsOnDisk()
-	if err := b.measureSessions(ctx, env, "Beyond memory", diskStores, n, newWorkload(n, load.Get)); err != nil {
+	if err := b.measureSessions(ctx, env, " beyond memory", diskStores, n, newWorkload(n, load.Get)); err != nil {
 		return nil, err
 	}
 	return b, b.buildChart().Save(b.chart)
 }
 
-// measureSessions fills the systems with n sessions, and measures the loads.
-func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where string, systems []system.Config, n int, cold load.Workload) error {
+// measureSessions fills the systems with n sessions, and measures the loads. It appends suffix to
+// their names.
+func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, suffix string, systems []system.Config, n int, cold load.Workload) error {
 	if n == 0 || len(systems) == 0 {
 		return nil
 	}
@@ -130,7 +131,7 @@ func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where
 	}
 	// Each load finishes its rounds before the next starts, because the removal of its keys outlasts a round.
 	for _, l := range b.loads {
-		name := where + ", " + l.title
+		name := l.title + suffix
 		results, err := env.Compare(ctx, b.Schedule, harness.Load{Name: name, Workload: l.newWorkload(n), Cold: cold, WarmUp: l.warmUp})
 		if err != nil {
 			return err
@@ -141,7 +142,7 @@ func (b *benchmark) measureSessions(ctx context.Context, env *harness.Env, where
 }
 
 func (b *benchmark) buildChart() harness.Chart {
-	chart := harness.Chart{Title: "Session requests per second"}
+	chart := harness.Chart{Title: "Requests per second"}
 	for _, l := range b.Loads {
 		panel := harness.Panel{Title: l.Name}
 		for _, name := range l.Systems {
@@ -154,7 +155,7 @@ func (b *benchmark) buildChart() harness.Chart {
 }
 
 func (b *benchmark) Print(out *harness.Markdown) {
-	out.Text("Medians of %d rounds of %v. Versions: %s.", b.Rounds, b.Duration, strings.Join(b.Versions, "; "))
+	out.Text("Medians of %d rounds of %v, with %s.", b.Rounds, b.Duration, strings.Join(b.Versions, ", "))
 	out.Table("Load | System | " + harness.MedianColumns + " | Unkai's throughput relative to it")
 	for _, l := range b.Loads {
 		title := l.Name

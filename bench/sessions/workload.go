@@ -35,19 +35,19 @@ func (l webLoad) String() string { return l.name }
 
 // The keys of locks and counters are negative, so that they differ from all sessions.
 var allLoads = []webLoad{
-	{"gat", "gat", 0, func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
-	{"touch", "get and touch", 0, func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},
-	{"get", "get", 0, newReads},
-	{"set", "small overwrite", 0, func(n int) load.Workload {
+	{"gat", "Sessions", 0, func(n int) load.Workload { return newWorkload(n, load.GetAndTouch) }},
+	{"touch", "Get and touch", 0, func(n int) load.Workload { return newWorkload(n, load.GetThenTouch) }},
+	{"get", "Get", 0, newReads},
+	{"set", "Small overwrite", 0, func(n int) load.Workload {
 		return load.Random(load.Request{Op: load.Set, Key: -1 - n, Size: tokenSize}, n)
 	}},
-	{"hot", "one rate limiter", 0, func(int) load.Workload {
+	{"hot", "One hot limiter", 0, func(int) load.Workload {
 		return load.Random(load.Request{Op: load.Count, Key: -1, TTL: ttl}, 1)
 	}},
-	{"lock", "lock", removalTime, func(int) load.Workload {
+	{"lock", "Lock", removalTime, func(int) load.Workload {
 		return load.Random(load.Request{Op: load.Lock, Key: -2 * newKeys, Size: tokenSize, TTL: shortTTL}, newKeys)
 	}},
-	{"limit", "rate limiter", removalTime, func(int) load.Workload {
+	{"limit", "Rate limiter", removalTime, func(int) load.Workload {
 		return load.Random(load.Request{Op: load.Count, Key: -3 * newKeys, TTL: shortTTL}, newKeys)
 	}},
 }

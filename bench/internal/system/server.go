@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -152,15 +153,17 @@ func (s *Server) FindLeader(ctx context.Context) (int, error) {
 	return s.Kind.findLeader(ctx, s)
 }
 
-// Version returns the first line of the program's version output.
+var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+[\w.+-]*`)
+
+// Version returns the program's name and version number.
 func (c Config) Version(ctx context.Context) string {
+	name := strings.TrimSuffix(c.Kind.Program, "-server")
 	for _, arg := range []string{"--version", "version"} {
-		if b, err := exec.CommandContext(ctx, c.Path, arg).Output(); err == nil {
-			line, _, _ := strings.Cut(strings.TrimSpace(string(b)), "\n")
-			return line
+		if out, err := exec.CommandContext(ctx, c.Path, arg).Output(); err == nil && versionNumber.Match(out) {
+			return name + " " + string(versionNumber.Find(out))
 		}
 	}
-	return "unknown"
+	return name + " (unknown version)"
 }
 
 // NodeDir returns the data directory of a node.
