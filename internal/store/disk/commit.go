@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math/bits"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -131,6 +132,7 @@ func (c *committer) commitLoop() {
 // exclusive ops that were queued before. It returns false if there was no work or the store failed.
 func (c *committer) commitGroup() bool {
 	c.delay.awaitWriters()
+	c.yieldToWriters()
 	// A compaction can free replaced records only after this commit.
 	defer c.space.garbage.Add(c.mem.replacedBytes.Swap(0))
 	// Take the barriers and ops before the writes, so that the group includes every write that
@@ -157,6 +159,20 @@ func (c *committer) commitGroup() bool {
 		op.done <- op.run()
 	}
 	return true
+}
+
+// yieldToWriters lets runnable goroutines add to the group for as long as it grows. This is free on
+// an idle machine. On a busy one, the larger groups need fewer fsyncs.
+func (c *committer) yieldToWriters() {
+	previous := c.mem.pendingBytes.Load()
+	for range 3 {
+		runtime.Gosched()
+		current := c.mem.pendingBytes.Load()
+		if current == previous {
+			return
+		}
+		previous = current
+	}
 }
 
 // takeInFlightBarriers returns the current group's barriers, unless fail has already taken them.
