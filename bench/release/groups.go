@@ -57,7 +57,7 @@ type namedRequest struct {
 
 // fillAndCompare stores n keys for each request, and returns the results of each request.
 func (b *benchmark) fillAndCompare(ctx context.Context, n int, requests ...namedRequest) ([]harness.Results, error) {
-	var loads []harness.Load
+	var results []harness.Results
 	filled := map[int]bool{}
 	for _, r := range requests {
 		if !filled[r.Key] {
@@ -66,17 +66,18 @@ func (b *benchmark) fillAndCompare(ctx context.Context, n int, requests ...named
 			}
 			filled[r.Key] = true
 		}
-		loads = append(loads, harness.Load{Name: r.name, Workload: load.Random(r.Request, n)})
+		// The machine's speed drifts, so no other load may run between the builds' turns.
+		result, err := b.env.Compare(ctx, b.Schedule, harness.Load{Name: r.name, Workload: load.Random(r.Request, n)})
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, result...)
 	}
-	return b.env.Compare(ctx, b.Schedule, loads...)
+	return results, nil
 }
 
 func rateRelativeToPeer(r harness.Results) func(string) sample.Values {
 	return func(build string) sample.Values { return r.Rates(build).Divide(r.Rates("peer")) }
-}
-
-func cpuRelativeTo(r, base harness.Results) func(string) sample.Values {
-	return func(build string) sample.Values { return r.CPU(build).Divide(base.CPU(build)) }
 }
 
 func (b *benchmark) measureSingleNode(ctx context.Context) error {
@@ -87,7 +88,7 @@ func (b *benchmark) measureSingleNode(ctx context.Context) error {
 	b.addRow("One node, synced sets with a TTL, throughput relative to memcached", rateRelativeToPeer(r[0]))
 	b.addRow("The same without a TTL", rateRelativeToPeer(r[1]))
 	b.addRow("One node, CPU per set with a TTL (µs)", r[0].CPU)
-	b.addRow("One node, CPU of a set that extends a TTL, relative to one without", cpuRelativeTo(r[0], r[1]))
+	b.addRow("One node, CPU per set without a TTL (µs)", r[1].CPU)
 	return nil
 }
 
@@ -101,7 +102,7 @@ func (b *benchmark) measureCluster(ctx context.Context) error {
 	}
 	b.addRow("Three nodes, CPU per get (µs)", r[0].CPU)
 	b.addRow("Three nodes, CPU per set with a TTL (µs)", r[1].CPU)
-	b.addRow("Three nodes, CPU of a set that extends a TTL, relative to one without", cpuRelativeTo(r[1], r[2]))
+	b.addRow("Three nodes, CPU per set without a TTL (µs)", r[2].CPU)
 	return nil
 }
 
@@ -113,7 +114,7 @@ func (b *benchmark) measureTouch(ctx context.Context) error {
 		return err
 	}
 	for i, size := range []string{"100 B", "16 kB"} {
-		b.addRow("Three nodes, bytes written to files and sockets per touch of "+size, func(build string) sample.Values {
+		b.addRow("Three nodes, bytes written per touch of "+size, func(build string) sample.Values {
 			return sample.Collect(r[i][build], func(r system.Result) float64 { return r.PerRequest(r.Used.Written) })
 		})
 		b.addRow("Three nodes, CPU per touch of "+size+" (µs)", r[i].CPU)
