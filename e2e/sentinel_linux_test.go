@@ -141,9 +141,15 @@ func TestLibrariesFollowSentinel(t *testing.T) {
 		}
 	})
 	t.Run("valkey", func(t *testing.T) { valkey = measureFailovers(t, startValkeyHosts(t), commands) })
+	if unkai == nil || valkey == nil { // A subtest failed or was not selected
+		for _, r := range slices.Concat(unkai, valkey) {
+			t.Logf("%-28s %v", r.name, r)
+		}
+		return
+	}
 	t.Logf("%-28s %-25s %s", "", "Unkai", "Valkey")
 	t.Logf("%-28s %s   %[2]s", "", "pause (s)  lost  errors")
-	for i := range min(len(unkai), len(valkey)) {
+	for i := range unkai {
 		t.Logf("%-28s %v   %v", unkai[i].name, unkai[i], valkey[i])
 		if unkai[i].pause > valkey[i].pause {
 			t.Errorf("%s: the client paused longer with Unkai", unkai[i].name)

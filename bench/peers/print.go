@@ -15,7 +15,7 @@ func (r *report) Print(out *harness.Markdown) {
 	}
 	out.Text("Versions: %s.", strings.Join(versions, ", "))
 	for _, m := range r.Missing {
-		out.Text("%s is MISSING: %s. To install it, run: %s", m.Name, m.Why, m.Get)
+		out.Text("%s is MISSING: %s. To install it: %s", m.Name, m.Why, m.Get)
 	}
 	out.Table("Load | System | " + harness.MedianColumns + " | Unkai's throughput relative to it")
 	for _, ph := range phases {

@@ -161,8 +161,8 @@ func (c *committer) commitGroup() bool {
 	return true
 }
 
-// yieldToWriters lets runnable goroutines add to the group for as long as it grows. This is free on
-// an idle machine. On a busy one, the larger groups need fewer fsyncs.
+// yieldToWriters yields up to three times while the group grows. This is free on an idle machine.
+// On a busy one, the larger groups need fewer fsyncs.
 func (c *committer) yieldToWriters() {
 	previous := c.mem.pendingBytes.Load()
 	for range 3 {
