@@ -12,6 +12,7 @@ import (
 
 	"unkai/internal/api"
 	"unkai/internal/test/redistest"
+	"unkai/internal/test/testenv"
 )
 
 // The tests in this file use default settings, and clients that never retry or reconnect.
@@ -128,7 +129,7 @@ func TestHealthyClusterFailsNoRequest(t *testing.T) {
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	duration := time.Duration(envInt("UNKAI_E2E_HEALTHY_SECONDS", 600)) * time.Second
+	duration := time.Duration(envInt("UNKAI_E2E_HEALTHY_SECONDS", testenv.ByTier[int64](15, 600))) * time.Second
 	for start := time.Now(); time.Since(start) < duration && !t.Failed(); {
 		load.awaitRequests(1000)
 	}
@@ -148,7 +149,7 @@ func TestGracefulRestartsFailNoRequest(t *testing.T) {
 	load := &busyLoad{t: t}
 	defer load.stop()
 	load.addClients(gateway, busyClients)
-	for i := 0; i < int(envInt("UNKAI_E2E_RESTARTS", 100)) && !t.Failed(); i++ {
+	for i := 0; i < int(envInt("UNKAI_E2E_RESTARTS", testenv.ByTier[int64](3, 100))) && !t.Failed(); i++ {
 		p := nodes[i%len(nodes)]
 		p.awaitRestartSafe(t)
 		p.stopGracefully(t)
@@ -172,7 +173,7 @@ func (p *redisProcess) awaitRestartSafe(t *testing.T) {
 
 func TestNewClustersFailNoRequest(t *testing.T) {
 	requireFullTier(t)
-	for i := range envInt("UNKAI_E2E_CLUSTERS", 50) {
+	for i := range envInt("UNKAI_E2E_CLUSTERS", testenv.ByTier[int64](2, 50)) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			nodes, gateway := startDefaultCluster(t)
 			load := &busyLoad{t: t}
