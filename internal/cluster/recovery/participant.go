@@ -171,6 +171,9 @@ func (p *Participant) OnMismatch(m peer.Mismatch) {
 
 // interruptAfter stops the node with err, or with cause if err is nil.
 func (p *Participant) interruptAfter(err, cause error) {
+	if errors.Is(err, errReplaced) {
+		return // The goroutine that changed the journal interrupts the node with its own cause
+	}
 	p.isInterrupted.Store(true)
 	if err == nil {
 		err = cause
