@@ -190,6 +190,9 @@ func TestBurstsWithinMemoryLimit(t *testing.T) {
 			checkAlive()
 		}
 	}
+	// The node with its own clients falls behind, while the others acknowledge the gateway's writes.
+	wait.ForEach([]burst{setBurst(250, 17, 100_000), setBurst(224, 1, large)}, func(i int, b burst) { send(b, 2+i) })
+	checkAlive()
 	r := newRand(testSeed(t), 0)
 	for end := time.Now().Add(time.Duration(envInt("UNKAI_E2E_MIX_SECONDS", 600)) * time.Second); time.Now().Before(end); checkAlive() {
 		var running sync.WaitGroup

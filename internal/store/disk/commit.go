@@ -114,7 +114,7 @@ func (c *committer) commitLoop() {
 	for {
 		<-c.wakeup                    // Every new piece of work is followed by a notification
 		draining := c.draining.Load() // If set, no more work arrives
-		for c.commitGroup() && draining {
+		for c.commitPending() && draining {
 		}
 		if c.health.hasFailed.Load() {
 			return
@@ -128,14 +128,14 @@ func (c *committer) commitLoop() {
 	}
 }
 
-// commitGroup makes the accumulated writes durable, then completes the barriers and runs the
+// commitPending makes the accumulated writes durable, then completes the barriers and runs the
 // exclusive ops that were queued before. It returns false if there was no work or the store failed.
-func (c *committer) commitGroup() bool {
+func (c *committer) commitPending() bool {
 	c.delay.awaitWriters()
 	c.yieldToWriters()
 	// A compaction can free replaced records only after this commit.
 	defer c.space.garbage.Add(c.mem.replacedBytes.Swap(0))
-	// Take the barriers and ops before the writes, so that the group includes every write that
+	// Take the barriers and ops before the writes, so that the groups include every write that
 	// precedes them.
 	c.mu.Lock()
 	barriers, ops := c.barriers.first, c.exclusiveOps
@@ -149,10 +149,14 @@ func (c *committer) commitGroup() bool {
 	}
 	if dirtyShards != 0 || hasRuns {
 		c.space.throttleCommit(c.health.failedCh)
-		if err := c.writeGroup(dirtyShards); err != nil {
+	}
+	for ; dirtyShards != 0 || hasRuns; hasRuns = false {
+		taken, eagerWrites := c.takeShards(dirtyShards)
+		if err := c.writeGroup(taken, eagerWrites); err != nil {
 			c.health.fail(err)
 			return false
 		}
+		dirtyShards &^= taken
 	}
 	completeWrites(c.takeInFlightBarriers(), nil)
 	for _, op := range ops {
@@ -184,21 +188,30 @@ func (c *committer) takeInFlightBarriers() *store.Write {
 	return w
 }
 
-// writeGroup writes the queued runs and the pending writes of the shards in mask as one batch. It
-// completes the writes once the batch is durable.
-func (c *committer) writeGroup(mask uint64) error {
-	start, eagerWrites := time.Now(), int64(0)
-	b := c.batch
-	b.Reset()
-	c.purgedBuckets = c.purgedBuckets[:0]
-	for m := mask; m != 0; m &= m - 1 {
-		s := &c.mem.shards[bits.TrailingZeros64(m)]
+// takeShards puts the writes of shards in mask in flight, until they would fill a memtable. Pebble needs
+// several times a batch's size in memory, so a backlog must not become one batch.
+func (c *committer) takeShards(mask uint64) (taken uint64, eagerWrites int64) {
+	for space := int64(c.db.sizes.memTable); mask != 0 && space > 0; mask &= mask - 1 {
+		i := bits.TrailingZeros64(mask)
+		s := &c.mem.shards[i]
 		s.mu.Lock()
 		c.total.Add(s.startCommit())
+		space -= s.inFlightBuffer().weight
 		eagerWrites += s.eagerWrites
 		s.eagerWrites = 0
 		s.mu.Unlock()
+		taken |= 1 << i
 	}
+	return taken, eagerWrites
+}
+
+// writeGroup writes the queued runs and the in-flight writes of the shards in mask as one batch. It
+// completes the writes once the batch is durable.
+func (c *committer) writeGroup(mask uint64, eagerWrites int64) error {
+	start := time.Now()
+	b := c.batch
+	b.Reset()
+	c.purgedBuckets = c.purgedBuckets[:0]
 	// Take the runs after the shards, so that a write that replaces a run's record is never in an
 	// earlier group than the run. Put the runs first in the batch, so that the later write wins.
 	for _, r := range c.mem.runs.startCommit() {

@@ -86,6 +86,7 @@ type Config struct {
 	CacheBytes int64
 	// MemTableBytes, if positive, limits the size of each memtable. The default is 32 MiB, or less on
 	// a small disk. The write buffers that the store keeps between commits shrink in proportion.
+	// It also limits the pending writes; see maxPendingFor.
 	MemTableBytes int64
 	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
 	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.
@@ -187,7 +188,12 @@ func newEngine(cfg Config) *Engine {
 			}
 		},
 	}
-	e.space = &spaceMonitor{dir: cfg.Dir, warn: e.health.log.Warn, wakeup: wait.NewSignal()}
+	e.space = &spaceMonitor{
+		dir:        cfg.Dir,
+		warn:       e.health.log.Warn,
+		maxPending: maxPendingFor(cfg.MemTableBytes),
+		wakeup:     wait.NewSignal(),
+	}
 	e.db = &database{
 		cfg:           &e.cfg,
 		health:        e.health,

@@ -22,6 +22,7 @@ type spaceMonitor struct {
 	samplePebble func() (total, transient int64)
 	warn         func(string, ...any)
 	ballast      *pebblefs.Ballast
+	maxPending   int64 // See maxPendingFor
 
 	full         atomic.Bool  // Writes that need more space are rejected
 	rejectValues atomic.Bool  // All values are rejected, even those that do not grow
@@ -105,11 +106,11 @@ func (m *spaceMonitor) throttleCommit(done <-chan struct{}) {
 func (m *spaceMonitor) pendingLimit() int64 {
 	switch target := m.ballast.Target(); {
 	case target == 0:
-		return maxPendingBytes
+		return m.maxPending
 	case m.pressure.Load() > 0:
-		return target / 8
+		return min(m.maxPending, target/8)
 	default:
-		return min(maxPendingBytes, target/2)
+		return min(m.maxPending, target/2)
 	}
 }
 
