@@ -66,8 +66,9 @@ type group struct {
 	expiresAt time.Time // When the node can no longer start the writes that have a deadline
 	isProbe   bool      // The call is a clock probe, and the operations follow its response
 
-	hedgeAfter time.Duration // See hedgeDelay; 0 unless the call is in flight and not yet hedged
-	abandoned  bool          // A hedge has answered the operations
+	hedgeAfter   time.Duration // See hedgeDelay; 0 unless the call is in flight and not yet hedged
+	hedgesIfSlow bool          // The call is in flight, and is hedged if its node is slow
+	abandoned    bool          // A hedge has answered the operations
 }
 
 func (gr *group) CallDone(*peer.Call) { gr.fanout.completed <- gr }
@@ -245,9 +246,14 @@ func (f *fanout) sleepBackoff() {
 func (f *fanout) pickNode(top *topology.View, i int) unkai.NodeID {
 	switch op := &f.batch.Ops[i]; {
 	case f.isHedge:
-		return f.router.pickNearbyReplica(top, top.Locate(op).Route, func(id unkai.NodeID) bool {
+		usable := func(id unkai.NodeID) bool {
 			return !slices.Contains(f.tried[i], id) && f.classifyNode(id) == nodeHealthy
-		})
+		}
+		place := top.Locate(op)
+		if place.IsEventual {
+			return f.router.pickNearbyReplica(top, place.Route, usable)
+		}
+		return top.Coordinator(place, usable)
 	case f.direct && len(f.tried[i]) == 0 && !top.Locate(op).IsEventual:
 		return f.router.cfg.Self
 	default:
@@ -371,7 +377,8 @@ func (gr *group) sendRequest() {
 	gr.Timeout = max(gr.fanout.deadline.Sub(gr.sentAt), time.Millisecond)
 	top := gr.fanout.router.cfg.Topology()
 	var deadline timestamp
-	gr.expiresAt, gr.hedgeAfter = time.Time{}, gr.hedgeDelay(top)
+	gr.expiresAt = time.Time{}
+	gr.scheduleHedges(top)
 	wasProbe := gr.isProbe
 	gr.isProbe = false
 	for _, i := range gr.ops {

@@ -1,29 +1,49 @@
 package router
 
 import (
+	"errors"
 	"slices"
 	"time"
 
 	"unkai"
 	"unkai/internal/core/distance"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 )
 
 // A read of an always-writable key goes to one coordinator, which may hold the only copy of the last
 // write. If that node is silent, the router repeats the read at the nearest other replica before the
 // failure is detected. That replica fetches the key from all others, including the silent node.
 //
-// A slow response alone is no reason to hedge, because the node's last write may be just as slow to
+// A late response alone is no reason to hedge, because the node's last write may be just as slow to
 // reach the other replicas. The router hedges only while it receives nothing at all from the node,
-// and uses the result only if that is still so. A slow link therefore causes no stale read, but a
+// and uses the result only if that is still so. A congested link therefore causes no stale read, but a
 // node that stalls for the whole hedge can.
+//
+// The router also hedges the reads of any key once their node is known to be slow. New requests already
+// avoid that node, and these reads would otherwise wait for their timeout.
 
-// hedgeDelay returns the silence after which the group's reads are hedged, or 0 if they never are.
+// slowCheckInterval is how often a waiting read checks whether its node has become slow.
+const slowCheckInterval = 50 * time.Millisecond
+
+// scheduleHedges sets the conditions under which the group's call is hedged.
+func (gr *group) scheduleHedges(top *topology.View) {
+	if f := gr.fanout; f.readOnly && !f.isHedge {
+		gr.hedgeAfter = gr.hedgeDelay(top)
+		gr.hedgesIfSlow = f.router.cfg.Slow != nil
+	}
+}
+
+func (gr *group) cancelHedges() {
+	gr.hedgeAfter = 0
+	gr.hedgesIfSlow = false
+}
+
+func (gr *group) awaitsSlowNode() bool { return gr.hedgesIfSlow && gr.fanout.router.cfg.Slow(gr.to) }
+
+// hedgeDelay returns the silence after which the group's reads are hedged, or 0 if silence is no reason.
 func (gr *group) hedgeDelay(top *topology.View) time.Duration {
 	f := gr.fanout
-	if !f.readOnly || f.isHedge {
-		return 0
-	}
 	var fetchTime time.Duration
 	for _, i := range gr.ops {
 		place := top.Locate(&f.batch.Ops[i])
@@ -50,7 +70,7 @@ func (f *fanout) awaitGroup() (gr *group, answered int) {
 		var hedgeDue <-chan time.Time
 		if delay, ok := f.timeUntilHedge(); ok {
 			if delay <= 0 && len(f.completed) == 0 {
-				return nil, f.hedgeSilentGroups()
+				return nil, f.hedgeDueGroups()
 			}
 			if f.hedgeTimer == nil {
 				f.hedgeTimer = time.NewTimer(delay)
@@ -66,7 +86,7 @@ func (f *fanout) awaitGroup() (gr *group, answered int) {
 		if hedgeDue != nil {
 			f.hedgeTimer.Stop()
 		}
-		if gr.hedgeAfter = 0; !gr.abandoned {
+		if gr.cancelHedges(); !gr.abandoned {
 			return gr, 0
 		}
 	}
@@ -74,46 +94,64 @@ func (f *fanout) awaitGroup() (gr *group, answered int) {
 
 // timeUntilHedge returns the earliest time at which a group can be due for a hedge, if there is one.
 func (f *fanout) timeUntilHedge() (delay time.Duration, ok bool) {
+	delay = slowCheckInterval
 	for _, gr := range f.groups {
-		if gr.hedgeAfter == 0 {
-			continue
+		if gr.awaitsSlowNode() {
+			return 0, true
 		}
-		if left := gr.hedgeAfter - gr.silence(); !ok || left < delay {
-			delay, ok = left, true
+		if gr.hedgeAfter > 0 {
+			delay = min(delay, gr.hedgeAfter-gr.silence())
 		}
+		ok = ok || gr.hedgeAfter > 0 || gr.hedgesIfSlow
 	}
 	return delay, ok
 }
 
-// hedgeSilentGroups repeats the reads of the groups that are due or nearly due for a hedge, and
+// addReads adds the reads of gr to the hedge f.
+func (f *fanout) addReads(gr *group) {
+	original := gr.fanout
+	for _, i := range gr.ops {
+		tried := []unkai.NodeID{gr.to}
+		if !errors.Is(original.batch.Results[i].Err, coordinator.ErrNeedsCoordinator) {
+			tried = append(tried, original.tried[i]...)
+		}
+		f.tried[len(f.batch.Ops)] = tried
+		op := f.batch.Add()
+		*op = original.batch.Ops[i]
+		op.NoRedirect = true // The other replicas may not know that the coordinator is slow
+	}
+}
+
+// hedgeDueGroups repeats the reads of the groups that are due or nearly due for a hedge, and
 // returns how many groups it answered. It hedges them together, because a zone fails as a whole.
-func (f *fanout) hedgeSilentGroups() (answered int) {
+func (f *fanout) hedgeDueGroups() (answered int) {
 	var reads unkai.Batch
-	var silent []*group
-	var delays []time.Duration
-	hedge := &fanout{isHedge: true, tried: map[int][]unkai.NodeID{}}
+	var due []*group
+	var delays []time.Duration // 0 for a slow node, which need not be silent
+	hedge := &fanout{isHedge: true, batch: &reads, tried: map[int][]unkai.NodeID{}}
 	for _, gr := range f.groups {
-		if gr.hedgeAfter == 0 || gr.silence() < gr.hedgeAfter*3/4 {
+		if gr.awaitsSlowNode() {
+			gr.cancelHedges()
+		} else if gr.hedgeAfter == 0 || gr.silence() < gr.hedgeAfter*3/4 {
 			continue
 		}
-		silent, delays, gr.hedgeAfter = append(silent, gr), append(delays, gr.hedgeAfter), 0
-		for _, i := range gr.ops {
-			hedge.tried[len(reads.Ops)] = append(slices.Clone(f.tried[i]), gr.to)
-			reads.Ops = append(reads.Ops, f.batch.Ops[i])
-		}
+		due = append(due, gr)
+		delays = append(delays, gr.hedgeAfter)
+		gr.hedgeAfter = 0
+		hedge.addReads(gr)
 	}
-	if len(silent) == 0 {
+	if len(due) == 0 {
 		return 0
 	}
 	start := time.Now()
 	reads.Results = make([]unkai.Result, len(reads.Ops))
 	hedge.run(f.router, &reads, 0, len(reads.Ops), true, start)
-	for k, gr := range silent {
+	for k, gr := range due {
 		results := reads.Results[:len(gr.ops)]
 		reads.Results = reads.Results[len(gr.ops):]
 		d, connected := f.router.cfg.Network.Silence(gr.to)
 		failed := slices.ContainsFunc(results, func(res unkai.Result) bool { return res.Err != nil && !isDeferred(res) })
-		if failed || connected && d < max(delays[k], time.Since(start)) {
+		if failed || delays[k] > 0 && connected && d < max(delays[k], time.Since(start)) {
 			continue
 		}
 		for j, i := range gr.ops {
@@ -122,6 +160,7 @@ func (f *fanout) hedgeSilentGroups() (answered int) {
 		if !isBackground(f.batch) {
 			f.router.retried.Add(int64(len(gr.ops)))
 		}
+		gr.cancelHedges()
 		gr.abandoned, f.hasAbandonedCalls = true, true
 		answered++
 	}

@@ -1,0 +1,71 @@
+package router_test
+
+import (
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/router"
+	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
+)
+
+func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
+	const timeout, verdict = 2 * time.Second, 500 * time.Millisecond
+	for _, test := range []struct {
+		name       string
+		isEventual bool
+		isReplica  bool // The router runs on another replica, and not in a gateway
+		isAlone    bool // The other replicas are down
+		slowAfter  time.Duration
+		want       time.Duration
+	}{
+		{name: "at a gateway", slowAfter: verdict, want: verdict},
+		{name: "at a replica", isReplica: true, slowAfter: verdict, want: verdict},
+		{name: "always-writable", isEventual: true, slowAfter: verdict, want: verdict},
+		{name: "only the router has the verdict"},
+		{name: "no other replica", isAlone: true, slowAfter: verdict, want: timeout},
+		{name: "late but not slow", slowAfter: time.Hour, want: timeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			top, members := threeNodes(t)
+			other := &redirectingCoordinator{times: math.MaxInt, obeysNoRedirect: true}
+			if test.isEventual {
+				top, members = threeAlwaysWritable(t)
+				other.times = 0
+			}
+			network := peertest.New(peertest.Node{Serve: startServer(t, other)}, members[1:]...)
+			if test.isAlone {
+				clear(network.Nodes)
+			}
+			slow := &peertest.Node{Delay: timeout, Err: peer.ErrTimeout}
+			if test.want == timeout {
+				slow.Err = nil
+				slow.Serve = startServer(t, new(redirectingCoordinator))
+			}
+			network.Nodes[members[0]] = slow
+			start := time.Now()
+			cfg := router.Config{
+				Local:    other,
+				Self:     99,
+				Network:  network,
+				Timeout:  timeout - time.Millisecond,
+				Topology: func() *topology.View { return &top.View },
+				Slow:     func(id unkai.NodeID) bool { return id == members[0] && time.Since(start) >= test.slowAfter },
+			}
+			if test.isReplica {
+				cfg.Self = members[1]
+			}
+			b := newBatch(1)
+			router.New(cfg).Do(b)
+			if res := b.Results[0]; res.Status != unkai.OK || time.Since(start) != test.want {
+				t.Errorf("%s: got %v after %v, want a result after %v", test.name, res.Err, time.Since(start), test.want)
+			}
+			time.Sleep(timeout) // Lets an abandoned call end
+			synctest.Wait()
+		})
+	}
+}
