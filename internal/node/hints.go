@@ -43,16 +43,17 @@ func (d *localData) openHints() (store.Engine, error) {
 		return nil, err
 	}
 	cfg := disk.Config{
-		Dir:            d.dir.HintsPath(),
-		SyncedFile:     d.dir.HintsSyncedPath(),
-		Buckets:        buckets,
-		DropUnreadable: true,
-		Sync:           policy,
-		CacheBytes:     hintCacheBytes,
-		MemTableBytes:  d.cfg.MemTableBytes,
-		Log:            d.cfg.Log,
-		OnFailure:      d.process.Fail,
-		Now:            d.cfg.Now,
+		Dir:             d.dir.HintsPath(),
+		SyncedFile:      d.dir.HintsSyncedPath(),
+		Buckets:         buckets,
+		DropUnreadable:  true,
+		Sync:            policy,
+		CacheBytes:      hintCacheBytes,
+		MemTableBytes:   d.cfg.MemTableBytes,
+		MaxPendingBytes: d.cfg.BufferBytes,
+		Log:             d.cfg.Log,
+		OnFailure:       d.process.Fail,
+		Now:             d.cfg.Now,
 	}
 	if err := d.salvageHints(cfg); err != nil {
 		return nil, err

@@ -218,20 +218,21 @@ func (d *localData) diskConfig(buckets int) (disk.Config, error) {
 	}
 	generation, err := d.dir.GenerationFile().Load()
 	return disk.Config{
-		Dir:            d.dir.StorePath(),
-		SyncedFile:     d.dir.SyncedPath(),
-		MinGeneration:  generation,
-		Buckets:        buckets,
-		Sync:           policy,
-		CacheBytes:     d.cfg.CacheBytes,
-		MemTableBytes:  d.cfg.MemTableBytes,
-		MaxOpenFiles:   d.cfg.MaxStoreFiles,
-		SeparateValues: d.dir.AllowsBlobFiles,
-		ExtendRecords:  d.dir.AllowsExtendedRecords,
-		WriteDuePages:  d.dir.AllowsDuePages,
-		OnFailure:      d.process.Fail,
-		Now:            d.cfg.Now,
-		Log:            d.cfg.Log,
+		Dir:             d.dir.StorePath(),
+		SyncedFile:      d.dir.SyncedPath(),
+		MinGeneration:   generation,
+		Buckets:         buckets,
+		Sync:            policy,
+		CacheBytes:      d.cfg.CacheBytes,
+		MemTableBytes:   d.cfg.MemTableBytes,
+		MaxPendingBytes: d.cfg.BufferBytes,
+		MaxOpenFiles:    d.cfg.MaxStoreFiles,
+		SeparateValues:  d.dir.AllowsBlobFiles,
+		ExtendRecords:   d.dir.AllowsExtendedRecords,
+		WriteDuePages:   d.dir.AllowsDuePages,
+		OnFailure:       d.process.Fail,
+		Now:             d.cfg.Now,
+		Log:             d.cfg.Log,
 	}, err
 }
 

@@ -20,7 +20,7 @@
 //   - A deferred operation has had no effect.
 //   - A failed retry leaves an in-doubt write in doubt.
 //   - An operation is not retried after a later write of its key may have been applied.
-//   - A hedged read of an always-writable key counts only while its coordinator is silent or slow (hedge.go).
+//   - A hedged read of an always-writable key is used only if its coordinator is silent or slow (hedge.go).
 //
 // # Goroutines and locks
 //

@@ -16,9 +16,8 @@ import (
 // failure is detected. That replica fetches the key from all others, including the silent node.
 //
 // A late response alone is no reason to hedge, because the node's last write may be just as slow to
-// reach the other replicas. The router hedges only while it receives nothing at all from the node,
-// and uses the result only if that is still so. A congested link therefore causes no stale read, but a
-// node that stalls for the whole hedge can.
+// reach the other replicas. The router hedges while it receives nothing at all from the node, and uses
+// the result only if that is still so. A node that stalls for the whole hedge can cause a stale read.
 //
 // The router also hedges the reads of any key once their node is known to be slow. New requests already
 // avoid that node, and these reads would otherwise wait for their timeout.
@@ -41,7 +40,7 @@ func (gr *group) cancelHedges() {
 
 func (gr *group) awaitsSlowNode() bool { return gr.hedgesIfSlow && gr.fanout.router.cfg.Slow(gr.to) }
 
-// hedgeDelay returns the silence after which the group's reads are hedged, or 0 if silence is no reason.
+// hedgeDelay returns the silence after which the group's reads are hedged, or 0 if it reads a strong key.
 func (gr *group) hedgeDelay(top *topology.View) time.Duration {
 	f := gr.fanout
 	var fetchTime time.Duration
@@ -92,7 +91,7 @@ func (f *fanout) awaitGroup() (gr *group, answered int) {
 	}
 }
 
-// timeUntilHedge returns the earliest time at which a group can be due for a hedge, if there is one.
+// timeUntilHedge returns when to check again for a due hedge. ok is false if no group can become due.
 func (f *fanout) timeUntilHedge() (delay time.Duration, ok bool) {
 	delay = slowCheckInterval
 	for _, gr := range f.groups {
@@ -145,7 +144,7 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 	}
 	start := time.Now()
 	reads.Results = make([]unkai.Result, len(reads.Ops))
-	hedge.run(f.router, &reads, 0, len(reads.Ops), true, start)
+	hedge.run(f.router, &reads, 0, len(reads.Ops), true, f.start)
 	for k, gr := range due {
 		results := reads.Results[:len(gr.ops)]
 		reads.Results = reads.Results[len(gr.ops):]

@@ -14,7 +14,7 @@ import (
 )
 
 func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
-	const timeout, verdict = 2 * time.Second, 500 * time.Millisecond
+	const timeout, detectionDelay = 2 * time.Second, 500 * time.Millisecond
 	for _, test := range []struct {
 		name       string
 		isEventual bool
@@ -23,11 +23,11 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 		slowAfter  time.Duration
 		want       time.Duration
 	}{
-		{name: "at a gateway", slowAfter: verdict, want: verdict},
-		{name: "at a replica", isReplica: true, slowAfter: verdict, want: verdict},
-		{name: "always-writable", isEventual: true, slowAfter: verdict, want: verdict},
+		{name: "at a gateway", slowAfter: detectionDelay, want: detectionDelay},
+		{name: "at a replica", isReplica: true, slowAfter: detectionDelay, want: detectionDelay},
+		{name: "always-writable", isEventual: true, slowAfter: detectionDelay, want: detectionDelay},
 		{name: "only the router has the verdict"},
-		{name: "no other replica", isAlone: true, slowAfter: verdict, want: timeout},
+		{name: "no other replica", isAlone: true, slowAfter: detectionDelay, want: timeout},
 		{name: "late but not slow", slowAfter: time.Hour, want: timeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {

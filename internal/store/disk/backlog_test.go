@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"testing"
 
@@ -41,6 +42,7 @@ func TestBacklogFitsSmallMemTables(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	cfg := testConfig(fs)
 	cfg.MemTableBytes = backlogMemTable
+	cfg.MaxPendingBytes = 8 * backlogMemTable
 	e := mustOpen(t, cfg)
 	defer mustClose(t, e)
 	done := &backlogWrites{e: e, perBatch: map[int64]int{}}
@@ -76,5 +78,28 @@ func TestBacklogFitsSmallMemTables(t *testing.T) {
 	checkCounts(t, reopened)
 	if items := reopened.Stats().Items; items != int64(accepted) {
 		t.Errorf("%d of %d writes before the barrier survived a crash", items, accepted)
+	}
+}
+
+// A read of a queued record waits for that record's batch, and not for the whole backlog.
+func TestKeyBarrierCompletesWithItsBatch(t *testing.T) {
+	const writes = 4 * backlogMemTable / backlogValue
+	cfg := testConfig(vfs.NewMem())
+	cfg.MemTableBytes = backlogMemTable
+	e := mustOpen(t, cfg)
+	written := &backlogWrites{e: e, perBatch: map[int64]int{}}
+	synced := &backlogWrites{e: e, perBatch: map[int64]int{}}
+	err := e.commits.runExclusive(func() error {
+		record := benchRecord(1<<16, make([]byte, backlogValue))
+		for i := range uint64(writes) {
+			key := fmt.Append(nil, i)
+			e.Write(&store.Write{Hash: i, Key: key, Record: record, Callback: written})
+			e.Barrier(&store.Write{Hash: i, Key: key, Callback: synced})
+		}
+		return nil
+	})
+	mustClose(t, e)
+	if err != nil || len(written.perBatch) < 2 || !maps.Equal(written.perBatch, synced.perBatch) {
+		t.Errorf("the writes completed at %v, and their barriers at %v: %v", written.perBatch, synced.perBatch, err)
 	}
 }

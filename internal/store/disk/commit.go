@@ -3,6 +3,7 @@ package disk
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"math/bits"
 	"runtime"
 	"slices"
@@ -30,7 +31,7 @@ type committer struct {
 
 	mu               sync.Mutex // Guards barriers, inFlightBarriers and exclusiveOps
 	barriers         writeList
-	inFlightBarriers *store.Write // Barriers of the group being committed
+	inFlightBarriers *store.Write // Barriers that commitPending has taken
 	exclusiveOps     []exclusiveOp
 	wakeup           wait.Signal
 	lazySync         lazySyncTimer
@@ -147,10 +148,8 @@ func (c *committer) commitPending() bool {
 	if dirtyShards == 0 && !hasRuns && barriers == nil && len(ops) == 0 {
 		return false
 	}
-	if dirtyShards != 0 || hasRuns {
-		c.space.throttleCommit(c.health.failedCh)
-	}
 	for ; dirtyShards != 0 || hasRuns; hasRuns = false {
+		c.space.throttleCommit(c.health.failedCh)
 		taken, eagerWrites := c.takeShards(dirtyShards)
 		if err := c.writeGroup(taken, eagerWrites); err != nil {
 			c.health.fail(err)
@@ -179,7 +178,7 @@ func (c *committer) yieldToWriters() {
 	}
 }
 
-// takeInFlightBarriers returns the current group's barriers, unless fail has already taken them.
+// takeInFlightBarriers returns the barriers of commitPending, unless fail has already taken them.
 func (c *committer) takeInFlightBarriers() *store.Write {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -188,15 +187,16 @@ func (c *committer) takeInFlightBarriers() *store.Write {
 	return w
 }
 
-// takeShards puts the writes of shards in mask in flight, until they would fill a memtable. Pebble needs
-// several times a batch's size in memory, so a backlog must not become one batch.
+// takeShards puts the writes of shards in mask in flight, until they reach Config.MemTableBytes. Pebble
+// needs several times a batch's size in memory, so a backlog must not become one batch.
 func (c *committer) takeShards(mask uint64) (taken uint64, eagerWrites int64) {
-	for space := int64(c.db.sizes.memTable); mask != 0 && space > 0; mask &= mask - 1 {
+	remainingBytes := cmp.Or(c.db.cfg.MemTableBytes, math.MaxInt64)
+	for ; mask != 0 && remainingBytes > 0; mask &= mask - 1 {
 		i := bits.TrailingZeros64(mask)
 		s := &c.mem.shards[i]
 		s.mu.Lock()
 		c.total.Add(s.startCommit())
-		space -= s.inFlightBuffer().weight
+		remainingBytes -= s.inFlightBuffer().weight
 		eagerWrites += s.eagerWrites
 		s.eagerWrites = 0
 		s.mu.Unlock()
@@ -433,17 +433,21 @@ func (e *Engine) Barrier(w *store.Write) {
 	}
 }
 
-// tryAddKeyBarrier adds w to the group in flight, if that has the last write of its key. A
-// barrier for all keys would also wait for the next group's fsync.
+// tryAddKeyBarrier adds w to the write buffer that has the last write of its key, if there is one. A
+// barrier for all keys would also wait for later groups.
 func (c *committer) tryAddKeyBarrier(w *store.Write) bool {
 	id := keyID{mixed: mixHash(w.Bucket, w.Hash), bucket: w.Bucket}
 	s := &c.mem.shards[shardOf(id.mixed)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p, _ := s.findPending(id, w.Key); p != s.inFlightBuffer() || c.health.checkOpen() != nil {
+	p, entry := s.findPending(id, w.Key)
+	if entry == nil || c.health.checkOpen() != nil {
 		return false
 	}
-	s.inFlightBuffer().pushWrite(w)
+	p.pushWrite(w)
+	if p == s.activeBuffer() { // A write with LazySync has not woken the committer
+		c.wakeCommitter()
+	}
 	return true
 }
 

@@ -86,8 +86,11 @@ type Config struct {
 	CacheBytes int64
 	// MemTableBytes, if positive, limits the size of each memtable. The default is 32 MiB, or less on
 	// a small disk. The write buffers that the store keeps between commits shrink in proportion.
-	// It also limits the pending writes; see maxPendingFor.
+	// The committer splits a larger backlog into several groups.
 	MemTableBytes int64
+	// MaxPendingBytes, if positive, lowers the limit on the writes that wait for the disk. A replica that
+	// falls behind reaches this limit, because the other replicas acknowledge its writes.
+	MaxPendingBytes int64
 	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
 	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.
 	MaxOpenFiles int
@@ -191,7 +194,7 @@ func newEngine(cfg Config) *Engine {
 	e.space = &spaceMonitor{
 		dir:        cfg.Dir,
 		warn:       e.health.log.Warn,
-		maxPending: maxPendingFor(cfg.MemTableBytes),
+		maxPending: min(cmp.Or(cfg.MaxPendingBytes, maxPendingBytes), maxPendingBytes),
 		wakeup:     wait.NewSignal(),
 	}
 	e.db = &database{

@@ -8,7 +8,7 @@
 //
 //  1. Write locks the key's shard, checks the expected ballots and the free space, and adds the
 //     record to the shard's write buffer. Readers see it immediately, marked as unsynced.
-//  2. The committer takes the shards' buffers as one commit group, up to the size of a memtable. It
+//  2. The committer takes the shards' buffers as one commit group (takeShards). It
 //     writes them as one Pebble batch with one fsync, while the next group accumulates.
 //  3. The committer moves the records into the cache and runs the writes' callbacks.
 //

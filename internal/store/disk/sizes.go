@@ -69,13 +69,3 @@ func retainShiftFor(memTableBytes int64) (shift uint8) {
 	}
 	return shift
 }
-
-// maxPendingFor lowers maxPendingBytes for a process with little memory. A replica that falls behind
-// reaches the limit, because the other replicas acknowledge its writes. Eight memtables are about twice
-// the large writes that such processes admit.
-func maxPendingFor(memTableBytes int64) int64 {
-	if memTableBytes <= 0 {
-		return maxPendingBytes
-	}
-	return min(8*memTableBytes, maxPendingBytes)
-}

@@ -22,7 +22,7 @@ type spaceMonitor struct {
 	samplePebble func() (total, transient int64)
 	warn         func(string, ...any)
 	ballast      *pebblefs.Ballast
-	maxPending   int64 // See maxPendingFor
+	maxPending   int64 // See Config.MaxPendingBytes
 
 	full         atomic.Bool  // Writes that need more space are rejected
 	rejectValues atomic.Bool  // All values are rejected, even those that do not grow

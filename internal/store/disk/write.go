@@ -9,7 +9,7 @@ import (
 	"unkai/internal/store"
 )
 
-// Writes fail with ErrBusy once maxPendingBytes are waiting for the disk. The limit fits 10,000
+// At most maxPendingBytes wait for the disk; see pendingLimit. That fits 10,000
 // connections with 16 small writes, or a few kilobytes, each.
 const (
 	maxPendingBytes = 64 << 20
