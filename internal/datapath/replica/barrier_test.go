@@ -3,7 +3,10 @@ package replica_test
 import (
 	"testing"
 
+	"unkai"
+	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
 )
 
 func TestRepeatedAcceptSchedulesNoScan(t *testing.T) {
@@ -20,5 +23,34 @@ func TestRepeatedAcceptSchedulesNoScan(t *testing.T) {
 	before := s.Backlog().Scans
 	if c := h.accept(t, "k", "v", ballot(5), 0); c.Status != replica.OK || s.Backlog().Scans != before {
 		t.Errorf("status %d, and %d more scans", c.Status, s.Backlog().Scans-before)
+	}
+}
+
+// hungEngine reports every record as unsynced, and completes no barrier.
+type hungEngine struct{ store.Engine }
+
+func (e hungEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadResult, error) {
+	found, err := e.Engine.Head(b, hash, key)
+	found.Unsynced = true
+	return found, err
+}
+
+func (hungEngine) Barrier(*store.Write) {}
+
+// A new coordinator asks the previous one for its lineage, and blocks the key until the response.
+func TestLineageRequestDoesNotWaitForDisk(t *testing.T) {
+	h := openOver(t, hungEngine{memoryEngine(t)})
+	want := register.Lineage{Since: ballot(5), Base: ballot(4)}
+	h.Lineage = func(uint64) register.Lineage { return want }
+	version := h.call("k")
+	version.NoValue = true
+	if h.Read(version) {
+		t.Error("a read returned a version that is not durable")
+	}
+	c := h.call("k")
+	c.NoValue = true
+	c.WantLineage = true
+	if !h.Read(c) || c.Status != replica.OK || c.Lineage != want {
+		t.Errorf("got status %d and lineage %v, want %v at once", c.Status, c.Lineage, want)
 	}
 }

@@ -138,7 +138,7 @@ func (r *Local) Read(c *Call) bool {
 	if top.HasNamespaces() && c.Access != store.NoAccess && r.Observer != nil && f.Record.Item.Exists() {
 		r.Observer.OnRead(c.Hash, c.Key)
 	}
-	if !f.Unsynced || c.AllowUnsynced {
+	if !f.Unsynced || c.AllowUnsynced || c.WantLineage {
 		c.Status = OK
 		return true
 	}
