@@ -202,6 +202,28 @@ func TestHungDisk(t *testing.T) {
 	c.checkKeys(200)
 }
 
+// A disk can hang between the fsync of a commit and the update of the file "synced".
+func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
+	requireFullTier(t)
+	disk := mountLoopDisk(t)
+	c := &cluster{t: t}
+	c.growTo(3)
+	hung := c.members[2]
+	hung.stopGracefully(t)
+	mustRunProgram(t, "mv", filepath.Join(hung.dir, "synced"), disk)
+	mustRunProgram(t, "ln", "-s", filepath.Join(disk, "synced"), hung.dir)
+	c.startNode(2, "")
+	c.awaitStable(3)
+	mustRunProgram(t, "fsfreeze", "--freeze", disk)
+	defer mustRunProgram(t, "fsfreeze", "--unfreeze", disk)
+	for _, m := range c.members {
+		c.awaitSlowNode(m, "disk", true)
+	}
+	if failed, err := setBurst(100, 5, 100_000).send(hung.addr); failed > 0 { // It causes garbage collections
+		t.Errorf("%d clients of the hung node failed: %v", failed, err)
+	}
+}
+
 func TestStarvedNode(t *testing.T) {
 	requireFullTier(t)
 	group := newCgroup(t, "cpu")

@@ -40,10 +40,7 @@ type syncedState struct {
 }
 
 // The file holds the state twice. A process that is killed while it writes one copy leaves the other.
-const (
-	syncedStateSize = 6*8 + 4
-	syncedCopies    = 2
-)
+const syncedStateSize = 6*8 + 4
 
 // syncedLabel seeds the file's checksum. A later format must use another label.
 var syncedLabel = []byte("synced 1")
@@ -114,8 +111,7 @@ type positionTracker struct {
 	state     syncedState
 	isStarted bool
 	isFailing bool
-	file      vfs.File    // Nil until it could be opened
-	mapping   fileMapping // A system call would add 5% to the CPU time of a lone write
+	file      vfs.File // Nil until it could be opened
 	buf       []byte
 }
 
@@ -146,8 +142,7 @@ func (t *positionTracker) recordState() {
 	if t.policy == SyncAlways {
 		t.state.durable = t.state.acked
 	}
-	t.buf = t.state.encode(t.buf)
-	if t.isStarted && !t.mapping.tryFill(t.buf) {
+	if t.isStarted {
 		t.reportError(t.writeState())
 	}
 }
@@ -169,7 +164,8 @@ func (t *positionTracker) syncState() {
 	t.reportError(err)
 }
 
-// writeState overwrites the file in place, which needs no free space.
+// writeState overwrites the file in place, which needs no free space. A memory mapping would be cheaper,
+// but a page fault on a hung disk blocks the garbage collector, and with it the whole process.
 func (t *positionTracker) writeState() error {
 	if t.file == nil {
 		dir := t.location.dir
@@ -177,7 +173,7 @@ func (t *positionTracker) writeState() error {
 		if err != nil {
 			return err
 		}
-		t.file, t.mapping = f, mapFile(f, syncedCopies*syncedStateSize)
+		t.file = f
 	}
 	t.buf = t.state.encode(t.buf)
 	t.buf = append(t.buf, t.buf...)
@@ -196,5 +192,5 @@ func (t *positionTracker) close() error {
 	if t.file == nil {
 		return nil
 	}
-	return errors.Join(t.mapping.close(), t.file.Close())
+	return t.file.Close()
 }
