@@ -109,7 +109,7 @@ func (f *fanout) run(router *Router, b *unkai.Batch, first, last int, readOnly b
 	for round := 0; len(pendingOps) > 0; round++ {
 		pendingOps = f.runRound(pendingOps, round)
 	}
-	if elapsed := time.Since(f.start); elapsed >= router.cfg.SlowLog.Threshold() {
+	if elapsed := time.Since(f.start); elapsed >= router.cfg.SlowLog.Threshold() && !f.isHedge {
 		f.logSlowBatch(first, last, elapsed)
 	}
 }

@@ -17,7 +17,7 @@ import (
 //
 // A late response alone is no reason to hedge, because the node's last write may be just as slow to
 // reach the other replicas. The router hedges while it receives nothing at all from the node, and uses
-// the result only if that is still so. A node that stalls for the whole hedge can cause a stale read.
+// the result only if the node is still silent. A node that stalls for the whole hedge can cause a stale read.
 //
 // The router also hedges the reads of any key once their node is known to be slow. New requests already
 // avoid that node, and these reads would otherwise wait for their timeout.
@@ -159,6 +159,7 @@ func (f *fanout) hedgeDueGroups() (answered int) {
 		if !isBackground(f.batch) {
 			f.router.retried.Add(int64(len(gr.ops)))
 		}
+		f.lastCompleted = gr // The slow log names the node that caused the wait
 		gr.cancelHedges()
 		gr.abandoned, f.hasAbandonedCalls = true, true
 		answered++

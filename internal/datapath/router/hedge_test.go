@@ -26,7 +26,7 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 		{name: "at a gateway", slowAfter: detectionDelay, want: detectionDelay},
 		{name: "at a replica", isReplica: true, slowAfter: detectionDelay, want: detectionDelay},
 		{name: "always-writable", isEventual: true, slowAfter: detectionDelay, want: detectionDelay},
-		{name: "only the router has the verdict"},
+		{name: "only the router knows that it is slow"},
 		{name: "no other replica", isAlone: true, slowAfter: detectionDelay, want: timeout},
 		{name: "late but not slow", slowAfter: time.Hour, want: timeout},
 	} {
