@@ -46,11 +46,11 @@ func (b burst) send(addrs ...string) (failed int, sample error) {
 }
 
 func (b burst) exchange(conn net.Conn, client int) error {
-	request := b.request(client)
-	if _, err := request.WriteTo(conn); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		return err
 	}
-	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	request := b.request(client)
+	if _, err := request.WriteTo(conn); err != nil {
 		return err
 	}
 	for in, left := bufio.NewReaderSize(conn, 64<<10), b.replies; left > 0; {

@@ -204,7 +204,7 @@ func TestHungDisk(t *testing.T) {
 
 // A disk can hang between the fsync of a commit and the update of the file "synced".
 func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
-	requireFullTier(t)
+	requireIdleMachine(t)
 	disk := mountLoopDisk(t)
 	c := &cluster{t: t}
 	c.growTo(3)
@@ -219,7 +219,7 @@ func TestHungSyncedFileDoesNotPauseNode(t *testing.T) {
 	for _, m := range c.members {
 		c.awaitSlowNode(m, "disk", true)
 	}
-	if failed, err := setBurst(100, 5, 100_000).send(hung.addr); failed > 0 { // It causes garbage collections
+	if failed, err := setBurst(100, 5, 100_000).send(hung.addr); failed > 0 { // The burst causes garbage collections
 		t.Errorf("%d clients of the hung node failed: %v", failed, err)
 	}
 }

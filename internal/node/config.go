@@ -102,7 +102,7 @@ type Storage struct {
 	Store, Sync string
 	// CacheBytes sizes the disk store's cache. MemoryBytes limits the memory store.
 	CacheBytes, MemoryBytes int64
-	// MemTableBytes, if positive, limits the size of each memtable of the disk store.
+	// MemTableBytes, if not zero, limits the size of each memtable of the disk store.
 	MemTableBytes int64
 	// MaxStoreFiles, if positive, limits the files that the disk store keeps open.
 	MaxStoreFiles int

@@ -37,8 +37,8 @@ func (e hungEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadRes
 
 func (hungEngine) Barrier(*store.Write) {}
 
-// A new coordinator asks the previous one for its lineage, and blocks the key until the response.
-func TestLineageRequestDoesNotWaitForDisk(t *testing.T) {
+// A new coordinator requests the lineage from the previous one. The key is blocked until the response.
+func TestLineageRequestDoesNotWaitForFsync(t *testing.T) {
 	h := openOver(t, hungEngine{memoryEngine(t)})
 	want := register.Lineage{Since: ballot(5), Base: ballot(4)}
 	h.Lineage = func(uint64) register.Lineage { return want }

@@ -46,7 +46,7 @@ type Call struct {
 	// MaxValueLen, unless it is 0, makes a local Read omit a longer value of a strong key.
 	MaxValueLen int
 	// WantLineage makes Read return the lineage of the proposals of the replica's node. The lineage is
-	// in memory, so the read does not wait for the disk. The caller must ignore the record.
+	// in memory, so the read does not wait for an fsync. The caller must ignore the record.
 	WantLineage bool
 	// AllowUnsynced makes a local Read return at once, even if the record is not durable yet.
 	AllowUnsynced bool

@@ -101,7 +101,7 @@ func (r *Local) admitLookup(c *Call, f *store.ReadResult) bool {
 }
 
 // Read reads a key's record. It reports whether the call has completed; if not, c.Done is notified
-// later. The returned record is durable, unless c.AllowUnsynced is set.
+// later. The returned record is durable, unless c.AllowUnsynced or c.WantLineage is set.
 func (r *Local) Read(c *Call) bool {
 	c.Status, c.Err, c.HighestBallot, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
 	top := r.topology()

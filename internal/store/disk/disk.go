@@ -84,12 +84,12 @@ type Config struct {
 	// CacheBytes is the combined size of the record cache and the block cache. The default is 256
 	// MiB.
 	CacheBytes int64
-	// MemTableBytes, if positive, limits the size of each memtable. The default is 32 MiB, or less on
+	// MemTableBytes, if not zero, limits the size of each memtable. The default is 32 MiB, or less on
 	// a small disk. The write buffers that the store keeps between commits shrink in proportion.
-	// The committer splits a larger backlog into several groups.
+	// The committer splits a backlog above this size into several groups.
 	MemTableBytes int64
-	// MaxPendingBytes, if positive, lowers the limit on the writes that wait for the disk. A replica that
-	// falls behind reaches this limit, because the other replicas acknowledge its writes.
+	// MaxPendingBytes, if not zero, lowers the limit on the writes that wait for the disk. A replica that
+	// falls behind reaches this limit, because the other replicas form the write quorum.
 	MaxPendingBytes int64
 	// MaxOpenFiles limits the files that the store keeps open. Reads are much slower if the store has
 	// more files. The default is a quarter of the process's limit, from MinOpenFiles to MaxOpenFiles.

@@ -42,6 +42,11 @@ func TestLazyWritesShareOneFsync(t *testing.T) {
 			e.Barrier(&store.Write{Callback: d})
 			mustComplete("the barrier", d)
 		},
+		"a key's barrier": func() {
+			d := newWaiter()
+			e.Barrier(&store.Write{Hash: uint64(n), Key: fmt.Append(nil, n), Callback: d})
+			mustComplete("the barrier", d)
+		},
 		"the timer": func() {
 			e.commits.lazySync.timer.Reset(time.Millisecond)
 		},

@@ -39,7 +39,7 @@ type syncedState struct {
 	durable position // Survives a power failure
 }
 
-// The file holds the state twice. A process that is killed while it writes one copy leaves the other.
+// syncedStateSize is the size of one copy of the state. The file holds two, in case a write is torn.
 const syncedStateSize = 6*8 + 4
 
 // syncedLabel seeds the file's checksum. A later format must use another label.
@@ -164,8 +164,8 @@ func (t *positionTracker) syncState() {
 	t.reportError(err)
 }
 
-// writeState overwrites the file in place, which needs no free space. A memory mapping would be cheaper,
-// but a page fault on a hung disk blocks the garbage collector, and with it the whole process.
+// writeState overwrites the file in place, which needs no free space on most file systems. It uses no
+// memory mapping, because a page fault on a hung disk blocks the garbage collector and the whole process.
 func (t *positionTracker) writeState() error {
 	if t.file == nil {
 		dir := t.location.dir

@@ -89,13 +89,12 @@ func TestRollbackIsNotDamage(t *testing.T) {
 	}
 }
 
-// On a real file system, the synced file is mapped into memory.
 func TestLastWriteIsMissedAfterKill(t *testing.T) {
 	for _, truncate := range []bool{false, true} {
 		cfg := testConfig(nil)
 		cfg.Dir, cfg.SyncedFile = fastTempDir(t), filepath.Join(fastTempDir(t), "synced")
 		e := mustOpen(t, cfg)
-		if truncate { // The next access to the mapping faults
+		if truncate { // The next commit restores the file
 			check(t, os.Truncate(cfg.SyncedFile, 0))
 		}
 		writeEach(t, e, 3, 100)
