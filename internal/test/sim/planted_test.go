@@ -37,7 +37,7 @@ var (
 )
 
 var plantedBugs = []plantedBug{
-	{"coordinators compete during planned work", 20, []edit{{
+	{"coordinators compete during planned work", 150, []edit{{ // About one seed in 30 exposes it
 		"internal/datapath/coordinator/turn.go",
 		"return c.cfg.Turns != nil &&",
 		"return !PLANTED && c.cfg.Turns != nil &&",
