@@ -9,7 +9,7 @@ import (
 	"unkai/internal/store"
 )
 
-// At most maxPendingBytes wait for the disk; see pendingLimit. That fits 10,000
+// Writes fail with ErrBusy at pendingLimit, which is at most maxPendingBytes. That size fits 10,000
 // connections with 16 small writes, or a few kilobytes, each.
 const (
 	maxPendingBytes = 64 << 20
