@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/router"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/peer"
 	"unkai/internal/test/peertest"
 )
@@ -52,6 +53,7 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 				Local:    other,
 				Self:     99,
 				Network:  network,
+				SlowLog:  new(activity.SlowLog),
 				Timeout:  timeout - time.Millisecond,
 				Topology: func() *topology.View { return &top.View },
 				Slow:     func(id unkai.NodeID) bool { return id == members[0] && time.Since(start) >= test.slowAfter },
@@ -63,6 +65,9 @@ func TestReadDoesNotWaitForSlowCoordinator(t *testing.T) {
 			router.New(cfg).Do(b)
 			if res := b.Results[0]; res.Status != unkai.OK || time.Since(start) != test.want {
 				t.Errorf("%s: got %v after %v, want a result after %v", test.name, res.Err, time.Since(start), test.want)
+			}
+			if logged := cfg.SlowLog.Recent(); test.want > 0 && (len(logged) != 1 || logged[0].LastNode != members[0]) {
+				t.Errorf("%s: the slow log has %+v, want one entry that names the coordinator", test.name, logged)
 			}
 			time.Sleep(timeout) // Lets an abandoned call end
 			synctest.Wait()
