@@ -30,6 +30,7 @@ var releases = []string{
 	"5f1c5efc378aa82d727b368d9eb69ec2b9443a31", // 0.3.0
 	"396947e996bd9df6a7879650fda37fd657c3cea3", // 0.4.0
 	"f6c33492dbd54651677fd57479636e2bf20fbaf8", // 0.5.0
+	"6210e2c4e05346a3b0a5390a935f67ed03e559c4", // 0.6.0
 }
 
 var (
@@ -43,12 +44,14 @@ var (
 	lastLevel4Release = releases[4:5]
 	// lastLevel6Release lacks Redis collections and backup format 4.
 	lastLevel6Release = releases[5:6]
+	// lastLevel7Release lacks Sentinel discovery.
+	lastLevel7Release = releases[6:7]
 	// mixedClusterReleases are tested in one cluster with nodes of this version.
 	mixedClusterReleases = []string{releases[0], releases[len(releases)-1]}
 )
 
 // lastReleaseLevel is the feature level of the last release.
-const lastReleaseLevel = 7
+const lastReleaseLevel = 8
 
 // hasLowerFeatureLevel reports whether an upgrade from a release's binary must be finished.
 func hasLowerFeatureLevel(program string) bool {

@@ -76,7 +76,7 @@ func TestSentinelWithUsersTLSAndAdvertisedAddress(t *testing.T) {
 func TestSentinelBesideEarlierRelease(t *testing.T) {
 	requireFullTier(t)
 	t.Parallel()
-	forEachRelease(t, releases[len(releases)-1:], func(t *testing.T, old string) {
+	forEachRelease(t, lastLevel7Release, func(t *testing.T, old string) {
 		c, _ := startSingleNode(t, old)
 		data, sentinel := freeAddr(t), freeAddr(t)
 		c.flags = []string{"--redis", data, "--sentinel", sentinel}
