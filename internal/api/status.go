@@ -110,9 +110,13 @@ type Addresses struct {
 // TLSStatus describes the certificate of a process.
 type TLSStatus struct {
 	Certificate string `json:"certificate"` // The name that it was issued for
-	Expires     string `json:"expires"`     // RFC 3339
+	// Expires is the earliest expiry in the chain from the certificate to its CA, in RFC 3339.
+	Expires     string `json:"expires"`
 	ExpiresUnix int64  `json:"-"`
-	Problem     string `json:"problem,omitempty"`
+	// FirstToExpire names the certificate that expires then: "the certificate", "the intermediate
+	// certificate SUBJECT" or "the CA certificate SUBJECT".
+	FirstToExpire string `json:"first_to_expire,omitempty"`
+	Problem       string `json:"problem,omitempty"`
 }
 
 // Quorum is the effective replication factor, read quorum and write quorum.

@@ -23,7 +23,13 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *cert
 	out := api.Status{Ready: notReady == "", State: cmp.Or(notReady, "serving"), Version: version, Uptime: float64(uptime.Milliseconds()) / 1000}
 	out.DroppedLogLines = logqueue.Dropped()
 	if cert != nil {
-		out.TLS = &api.TLSStatus{Certificate: cert.Name, Expires: cert.Expires.UTC().Format(time.RFC3339), ExpiresUnix: cert.Expires.Unix(), Problem: cert.Problem}
+		out.TLS = &api.TLSStatus{
+			Certificate:   cert.Name,
+			Expires:       cert.Expires.UTC().Format(time.RFC3339),
+			ExpiresUnix:   cert.Expires.Unix(),
+			FirstToExpire: cert.FirstToExpire,
+			Problem:       cert.Problem,
+		}
 	}
 	return out
 }

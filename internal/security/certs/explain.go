@@ -26,7 +26,7 @@ func expiredError(c *x509.Certificate) error {
 var alerts = []struct{ text, explanation string }{
 	{"tls: certificate required", "the remote side requires a client certificate: pass --tls-cert and --tls-key"},
 	{"tls: unknown certificate authority", "the remote side does not trust the CA of the local certificate"},
-	{"tls: expired certificate", "the local certificate has expired"},
+	{"tls: expired certificate", "the local certificate or one of its issuers has expired"},
 	{"tls: bad certificate", "the remote side rejected the local certificate"},
 	{"tls: protocol version not supported", "the remote side uses an incompatible TLS version"},
 }
@@ -50,9 +50,13 @@ func ExplainError(err error) error {
 	case errors.As(err, &host):
 		text = fmt.Sprintf("the remote certificate is for %s, not for %s", SubjectNames(host.Certificate), host.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		text = "the remote certificate " + expiredError(invalid.Cert).Error()
+		subject := "the remote certificate"
+		if invalid.Cert.IsCA {
+			subject = fmt.Sprintf("the certificate of the CA %s", invalid.Cert.Subject)
+		}
+		text = subject + " " + expiredError(invalid.Cert).Error()
 		if time.Now().Before(invalid.Cert.NotBefore) {
-			text = fmt.Sprintf("the remote certificate is not valid before %s: check the clock", invalid.Cert.NotBefore.Format(time.DateOnly))
+			text = fmt.Sprintf("%s is not valid before %s: check the clock", subject, invalid.Cert.NotBefore.Format(time.DateOnly))
 		}
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		text = "the remote certificate does not allow this use: check its extendedKeyUsage"

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"unkai/internal/base/setting"
@@ -28,6 +29,9 @@ type bundle struct {
 	digest [sha256.Size]byte // Of all the files
 	cert   *tls.Certificate  // nil without Files.Cert
 	roots  *x509.CertPool    // nil without Files.CA
+
+	authorities   []*x509.Certificate // The contents of roots
+	firstToExpire *x509.Certificate   // Of cert's chain; nil without Files.Cert
 }
 
 func (f Files) computeDigest() ([sha256.Size]byte, error) {
@@ -72,6 +76,14 @@ func (f Files) load() (*bundle, error) {
 		for _, c := range certs {
 			loaded.roots.AddCert(c)
 		}
+		loaded.authorities = certs
+	}
+	if loaded.cert != nil {
+		own, err := x509.ParseCertificates(slices.Concat(loaded.cert.Certificate...))
+		if err != nil {
+			return nil, setting.Errorf("tls-cert", "%s: %w", f.Cert, err)
+		}
+		loaded.firstToExpire = findFirstToExpire(own, loaded.authorities)
 	}
 	return loaded, nil
 }

@@ -117,14 +117,17 @@ func (s *Store) reload() (changed bool, err error) {
 		return false, nil
 	}
 	s.current.Store(next)
-	s.log.Info("reloaded the certificate", "for", SubjectNames(next.cert.Leaf), "until", next.cert.Leaf.NotAfter.Format(time.DateOnly))
+	s.log.Info("reloaded the certificate", "for", SubjectNames(next.cert.Leaf), "until", next.firstToExpire.NotAfter.Format(time.DateOnly))
 	return true, nil
 }
 
 // validateReload rejects new certificates that are worse than the current ones.
 func (s *Store) validateReload(next *bundle) error {
-	if old, now := s.current.Load().cert.Leaf, time.Now(); old.NotAfter.After(now) && !next.cert.Leaf.NotAfter.After(now) {
-		return setting.Errorf("tls-cert", "%s %w", s.settings.Cert, expiredError(next.cert.Leaf))
+	if next.hasExpired() && !s.current.Load().hasExpired() {
+		if next.firstToExpire.Equal(next.cert.Leaf) {
+			return setting.Errorf("tls-cert", "%s %w", s.settings.Cert, expiredError(next.cert.Leaf))
+		}
+		return fmt.Errorf("%s %w", next.describeFirstToExpire(), expiredError(next.firstToExpire))
 	}
 	if s.usedForPeers.Load() {
 		if err := s.checkNodeName(next); err != nil {
@@ -137,7 +140,7 @@ func (s *Store) validateReload(next *bundle) error {
 // checkTrust rejects a reload after which other processes would refuse this one.
 func (s *Store) checkTrust(old, next *bundle) error {
 	path, leaf := s.settings.Cert, next.cert.Leaf
-	if !old.cert.Leaf.NotAfter.After(time.Now()) {
+	if old.hasExpired() {
 		return nil // the old certificate is refused already
 	}
 	if leaf.NotBefore.After(time.Now()) {
@@ -174,9 +177,13 @@ func (b *bundle) verifyOwnCert(cert *tls.Certificate, use x509.ExtKeyUsage) erro
 
 // Status describes the current certificate.
 type Status struct {
-	Name    string // The names that it was issued for
-	Expires time.Time
-	Problem string // Empty if there is none
+	Name string // The names that it was issued for
+	// Expires is the earliest expiry in its chain. FirstToExpire names that certificate.
+	Expires       time.Time
+	FirstToExpire string
+	Problem       string // Empty if there is none
+	// IsUnusable means that others reject the certificate now, or may do so after a restart.
+	IsUnusable bool
 }
 
 const expiryWarningPeriod = 7 * 24 * time.Hour
@@ -186,16 +193,24 @@ func (s *Store) Status() *Status {
 	if s == nil {
 		return nil
 	}
-	leaf := s.current.Load().cert.Leaf
-	out := &Status{Name: SubjectNames(leaf), Expires: leaf.NotAfter, Problem: *s.problem.Load()}
-	switch remaining := time.Until(leaf.NotAfter); {
-	case out.Problem != "":
-		out.Problem = "certificate reload failed: " + out.Problem
-	case remaining <= 0:
-		out.Problem = "the certificate " + expiredError(leaf).Error()
-	case remaining < expiryWarningPeriod:
-		out.Problem = "the certificate expires on " + leaf.NotAfter.Format(time.DateOnly)
+	current, reloadProblem := s.current.Load(), *s.problem.Load()
+	out := &Status{
+		Name:          SubjectNames(current.cert.Leaf),
+		Expires:       current.firstToExpire.NotAfter,
+		FirstToExpire: current.describeFirstToExpire(),
+		IsUnusable:    current.hasExpired() || reloadProblem != "",
 	}
+	var problems []string
+	switch {
+	case current.hasExpired():
+		problems = append(problems, out.FirstToExpire+" "+expiredError(current.firstToExpire).Error())
+	case time.Until(out.Expires) < expiryWarningPeriod:
+		problems = append(problems, out.FirstToExpire+" expires on "+out.Expires.Format(time.DateOnly))
+	}
+	if reloadProblem != "" {
+		problems = append(problems, "certificate reload failed: "+reloadProblem)
+	}
+	out.Problem = strings.Join(problems, "; ")
 	return out
 }
 
