@@ -169,6 +169,22 @@ groups:
           summary: "Node {{ $labels.peer }} is slow ({{ $labels.cause }})"
           description: "Requests avoid it. `unkai status` shows whether the cluster still tolerates a failure."
 
+      - alert: UnkaiNodeImpaired
+        expr: max by (job, peer, task) (unkai_node_impaired{effect!="degraded"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.peer }} does not count towards fault tolerance ({{ $labels.task }})"
+          description: "Do not restart any node. `unkai status` gives the cause."
+
+      - alert: UnkaiNodeDegraded
+        expr: max by (job, peer, task) (unkai_node_impaired{effect="degraded"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} is degraded ({{ $labels.task }})"
+          description: "The node still serves. `unkai status` gives the cause."
+
       - alert: UnkaiOverloaded
         expr: avg_over_time(unkai_overloaded[5m]) > 0.2
         for: 2m

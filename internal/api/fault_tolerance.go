@@ -26,7 +26,7 @@ type FaultTolerance struct {
 	Nodes       int      `json:"nodes"` // Including unreachable nodes
 	// Damaged describes the nodes in Unreachable that run but cannot use their stores.
 	Damaged []DamagedNode `json:"damaged,omitempty"`
-	// NodeHealth lists slow nodes. Unreachable includes the stalled ones.
+	// NodeHealth lists slow and impaired nodes. Unreachable includes those that cannot serve.
 	NodeHealth
 	// Corrupt lists the nodes with unreadable records. They count as down for the affected buckets.
 	Corrupt []CorruptNode `json:"corrupt,omitempty"`
@@ -50,10 +50,11 @@ type FaultTolerance struct {
 	HandoffPending []string `json:"owing,omitempty"`
 	// UnderReplicated describes the buckets that have lost a replica, or is nil.
 	UnderReplicated *UnderReplication `json:"holes,omitempty"`
-	// CriticalNodes lists the nodes that some bucket needs for a quorum. Any other node may be
-	// restarted.
+	// CriticalNodes lists the nodes that some bucket needs for a quorum, and those that might not
+	// return from a restart. Any other node may be restarted.
 	CriticalNodes []string `json:"needed"`
-	// RestartSafe reports whether a rolling restart is safe now.
+	// RestartSafe reports whether any one node can stop without making keys unavailable, and can then
+	// return.
 	RestartSafe bool          `json:"restart_safe"`
 	Managers    ManagerQuorum `json:"managers"`
 	Buckets     int           `json:"buckets"`
@@ -111,6 +112,19 @@ const maxListedBuckets = 16
 
 // NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes.
 func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
+	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults.CanServe(id) }
+	ft := computeFaultTolerance(top, isServing, isFull, faults)
+	members := FormatNodeIDs(top.NodeIDs())
+	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i Impairment) bool { return !slices.Contains(members, i.Node) })
+	atRisk := slices.DeleteFunc(ft.ImpairedNodes(EffectAtRisk), func(id string) bool { return slices.Contains(ft.Unreachable, id) })
+	if len(atRisk) > 0 {
+		isReliable := func(id unkai.NodeID) bool { return isServing(id) && !slices.Contains(atRisk, id.String()) }
+		ft.discountNodes(atRisk, computeFaultTolerance(top, isReliable, isFull, faults))
+	}
+	return ft
+}
+
+func computeFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
 	isCorrupt := faults.isCorruptFunc()
 	health := top.HealthWithCorruption(isAlive, isCorrupt)
 	ft := &FaultTolerance{
@@ -198,7 +212,10 @@ func (ft *FaultTolerance) IsDamaged(id string) bool {
 
 // DownNodes returns the unreachable nodes that are not known to be running.
 func (ft *FaultTolerance) DownNodes() []string {
-	return slices.DeleteFunc(slices.Clone(ft.Unreachable), func(id string) bool { return ft.IsDamaged(id) || ft.IsStalled(id) })
+	notServing := ft.ImpairedNodes(EffectDown)
+	return slices.DeleteFunc(slices.Clone(ft.Unreachable), func(id string) bool {
+		return ft.IsDamaged(id) || ft.IsStalled(id) || slices.Contains(notServing, id)
+	})
 }
 
 // ToleratedFailures returns how many nodes can fail before a bucket loses its read or write quorum,
@@ -236,7 +253,7 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	}
 	for _, r := range ft.Recoveries {
 		switch {
-		case ft.IsDamaged(r.Node): // A restart would not help
+		case ft.IsDamaged(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node): // A restart would not help
 		case r.Recovered == r.Buckets:
 			addLine(true, "recover", "node %s: makes %d buckets available again", r.Node, r.Buckets)
 		case r.Recovered > 0:
@@ -351,6 +368,8 @@ func (ft *FaultTolerance) describeRestartSafety() string {
 		return "not safe: some buckets are LOST, and no returning node can recover them"
 	case ft.RestartSafe:
 		return "safe, one node at a time"
+	case len(ft.ImpairedNodes(EffectAtRisk)) > 0:
+		return "not safe: first fix the nodes that are AT RISK, which might not return"
 	case len(ft.CriticalNodes)+len(ft.Unreachable) >= ft.Nodes:
 		return "not safe: every live node is needed for a quorum"
 	case len(ft.CriticalNodes) > 4:

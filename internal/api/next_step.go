@@ -85,6 +85,8 @@ type Situation struct {
 // ChooseNextStep returns nil if the operator has nothing to do.
 func (s *Situation) ChooseNextStep() *NextStep {
 	switch down := s.DownNodes(); {
+	case len(s.ImpairedNodes(EffectDown)) > 0:
+		return &NextStep{Text: "fix the cause on each node that is NOT SERVING; it then serves again automatically"}
 	case s.Unavailable > 0 || s.Managers.Spare < 0:
 		return NewRecoverStep(down, s.HandoffPending)
 	case len(s.Damaged) > 0:

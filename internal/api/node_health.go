@@ -25,7 +25,9 @@ func (n SlowNode) Describe() string {
 
 // NodeHealth lists the nodes that run but do not serve requests well.
 type NodeHealth struct {
-	Slow []SlowNode `json:"slow,omitempty"`
+	// Impaired lists what running nodes cannot do, most severe first.
+	Impaired []Impairment `json:"impaired,omitempty"`
+	Slow     []SlowNode   `json:"slow,omitempty"`
 	// Overloaded lists the nodes that get more requests than they can serve.
 	Overloaded []string `json:"overloaded,omitempty"`
 	// Failing lists the nodes whose clients' requests fail for another reason.
@@ -48,6 +50,9 @@ type NodeProblem struct {
 
 // ListProblems describes each entry.
 func (h *NodeHealth) ListProblems() (out []NodeProblem) {
+	for _, i := range h.Impaired {
+		out = append(out, NodeProblem{i.Node, i.Effect.Label(), i.Reason})
+	}
 	for _, n := range h.Slow {
 		out = append(out, NodeProblem{n.Node, "SLOW", n.Describe()})
 	}

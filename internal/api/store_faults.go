@@ -7,7 +7,8 @@ import (
 	"unkai/internal/core/topology"
 )
 
-// StoreFaults is what a node reports to its peers about its store. The zero value means intact.
+// StoreFaults is what a node reports to its peers about its store and its other faults. The zero value
+// means that it has none.
 type StoreFaults struct {
 	// Damage is why the node keeps its store closed and does not serve, or "".
 	Damage       string `json:"damage,omitempty"`
@@ -20,11 +21,14 @@ type StoreFaults struct {
 	BallotWarning string `json:"ballot_warning,omitempty"`
 	// HintLoss is the reason of an unacknowledged HintLoss. It affects no bucket.
 	HintLoss string `json:"hint_loss,omitempty"`
+	// Impairments lists what the node cannot do, and what it has found that a peer cannot do. Only the
+	// node's own entries have EffectDown.
+	Impairments []Impairment `json:"impairments,omitempty"`
 }
 
 // IsZero reports whether the node has nothing to report.
 func (f StoreFaults) IsZero() bool {
-	return f.Damage == "" && !f.isCorrupt() && f.BallotWarning == "" && f.HintLoss == ""
+	return f.Damage == "" && !f.isCorrupt() && f.BallotWarning == "" && f.HintLoss == "" && len(f.Impairments) == 0
 }
 
 func (f StoreFaults) isCorrupt() bool { return f.CorruptKeys > 0 || len(f.Buckets) > 0 }

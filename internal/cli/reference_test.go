@@ -228,7 +228,7 @@ func fullStatus() api.Status {
 		FaultTolerance: &api.FaultTolerance{}, Links: []api.Link{{}}, ZoneTraffic: []api.ZoneTraffic{{}}, Repair: &api.RepairStatus{PurgeBacklog: []api.PurgeBacklog{{}}},
 		Namespaces: []api.Namespace{{Prefix: "cart:"}}, Eventual: &api.EventualStats{},
 		TLS: &api.TLSStatus{}, LastBackupAt: 1,
-		NodeHealth: api.NodeHealth{Slow: []api.SlowNode{{}}},
+		NodeHealth: api.NodeHealth{Slow: []api.SlowNode{{}}, Impaired: []api.Impairment{{}}},
 	}
 }
 

@@ -24,7 +24,17 @@ func Headline(s *api.FaultTolerance, names Names) string {
 	for _, group := range []struct {
 		ids []string
 		how string
-	}{{s.DownNodes(), "down"}, {damaged, "damaged"}, {corrupt, "corrupt"}, {s.Full, "full"}, {s.Overloaded, "overloaded"}, {s.Failing, "failing requests"}} {
+	}{
+		{s.DownNodes(), "down"},
+		{damaged, "damaged"},
+		{corrupt, "corrupt"},
+		{s.Full, "full"},
+		{s.Overloaded, "overloaded"},
+		{s.Failing, "failing requests"},
+		{s.ImpairedNodes(api.EffectDown), "not serving"},
+		{s.ImpairedNodes(api.EffectAtRisk), "at risk"},
+		{s.ImpairedNodes(api.EffectDegraded), "degraded"},
+	} {
 		if len(group.ids) > 0 {
 			verb := "are"
 			if len(group.ids) == 1 {

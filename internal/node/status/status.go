@@ -148,6 +148,7 @@ func (s *Reporter) Status() api.Status {
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds, out.Forecasts = jobList.Running, &jobList.AutoReplaceSeconds, m.Heartbeater.Forecasts()
 	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(&top.View)
+	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
 	out.Warnings = slices.Concat(api.FindWarnings(&top.View, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
 	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
@@ -170,15 +171,16 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 		return isServing(id) && (nodes.Slow == nil || !nodes.IsStalled(id.String()))
 	}
 	ft := api.NewFaultTolerance(top, acknowledgesWrites, s.Members.IsFull, faults)
+	nodes.Impaired = ft.Impaired
 	ft.NodeHealth = nodes
 	ft.GatewayProblems = s.gateways.listProblems(s.connectedGateways())
 	return ft
 }
 
-// servingFunc is like Membership.ServingFunc, but is false for this node if its store is damaged.
+// servingFunc is like Membership.ServingFunc, but is false for a node that reports that it cannot serve.
 func (s *Reporter) servingFunc(top *topology.Topology, faults api.ClusterFaults) func(unkai.NodeID) bool {
 	isServing := s.Members.ServingFunc(top)
-	return func(id unkai.NodeID) bool { return isServing(id) && faults[id].Damage == "" }
+	return func(id unkai.NodeID) bool { return isServing(id) && faults.CanServe(id) }
 }
 
 // peerLinks describes the connections to the other members, in order of node ID.

@@ -190,6 +190,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- evictedDesc
 	ch <- scannedDesc
 	ch <- slowNodeDesc
+	ch <- impairedDesc
 	ch <- requestDurationDesc
 	ch <- fsyncDurationDesc
 	ch <- tlsExpiresDesc
@@ -220,6 +221,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	send(infoDesc, prometheus.GaugeValue, 1, s.Version, s.Node, s.StoreKind, s.Sync)
 	if !s.Gateway {
 		send(unusableDesc, prometheus.GaugeValue, boolToInt(s.Damage != ""))
+	}
+	for _, i := range s.NodeHealth.Impaired {
+		send(impairedDesc, prometheus.GaugeValue, 1, i.Node, i.Task, string(i.Effect))
 	}
 	if !s.Ready {
 		return

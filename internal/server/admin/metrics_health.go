@@ -8,6 +8,8 @@ import (
 
 var slowNodeDesc = prometheus.NewDesc("unkai_node_slow", "1 for each node that requests avoid, or 2 if it cannot acknowledge writes. The cause is disk, cpu or link.", []string{"peer", "cause"}, nil)
 
+var impairedDesc = prometheus.NewDesc("unkai_node_impaired", "1 for each task that a running node cannot do. The effect is down, at_risk or degraded.", []string{"peer", "task", "effect"}, nil)
+
 var healthMetrics = []metric{
 	newGauge("nodes_slow", "Cluster members that requests avoid because they are slow.", func(s *api.Status) int64 { return int64(len(s.NodeHealth.Slow)) }),
 	newGauge("overloaded", "1 while requests wait long for admission or are rejected, else 0.", func(s *api.Status) int64 { return boolToInt(s.Overload != nil) }),

@@ -23,6 +23,7 @@ func allSeries(t *testing.T) series {
 	node.Namespaces, node.Eventual, gateway.Gateway = []api.Namespace{{}}, &api.EventualStats{}, true
 	node.TLS, node.LastBackupAt = &api.TLSStatus{}, 1
 	node.NodeHealth.Slow = []api.SlowNode{{}}
+	node.NodeHealth.Impaired = []api.Impairment{{Effect: api.EffectDegraded}}
 	all := series{"up": {}} // Prometheus generates this metric.
 	label := regexp.MustCompile(`([a-z_]+)="((?:[^"\\]|\\.)*)"`)
 	for _, s := range []api.Status{node, gateway} {

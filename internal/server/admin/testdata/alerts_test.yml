@@ -377,6 +377,28 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'unkai_node_impaired{job="unkai",instance="n1",peer="c3",task="topology",effect="down"}', values: '1+0x10'}
+      - {series: 'unkai_node_impaired{job="unkai",instance="n1",peer="b2",task="repair",effect="degraded"}', values: '1+0x10'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: UnkaiNodeImpaired, exp_alerts: []}
+      - {eval_time: 4m, alertname: UnkaiNodeDegraded, exp_alerts: []}
+      - eval_time: 6m
+        alertname: UnkaiNodeImpaired
+        exp_alerts:
+          - exp_labels: {severity: critical, job: unkai, peer: c3, task: topology}
+            exp_annotations:
+              summary: "Node c3 does not count towards fault tolerance (topology)"
+              description: "Do not restart any node. `unkai status` gives the cause."
+      - eval_time: 6m
+        alertname: UnkaiNodeDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unkai, peer: b2, task: repair}
+            exp_annotations:
+              summary: "Node b2 is degraded (repair)"
+              description: "The node still serves. `unkai status` gives the cause."
+
+  - interval: 1m
+    input_series:
       - {series: 'unkai_overloaded{job="unkai",instance="n1"}', values: '0+0x5 1+0x10'}
     alert_rule_test:
       - {eval_time: 6m, alertname: UnkaiOverloaded, exp_alerts: []}

@@ -1,0 +1,124 @@
+package api
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"unkai"
+)
+
+// Impairment is something that a running node cannot do.
+type Impairment struct {
+	Node string `json:"node"`
+	// Task is a stable name for what the node cannot do, such as "topology" or "repair".
+	Task   string `json:"task"`
+	Effect Effect `json:"effect"`
+	// Reason gives the cause and, if there is one, the remedy.
+	Reason string `json:"reason"`
+}
+
+// Effect is what an Impairment means for the cluster.
+type Effect string
+
+// The effects, from most to least severe.
+const (
+	// EffectDown means that the node cannot serve. It counts as down.
+	EffectDown Effect = "down"
+	// EffectAtRisk means that the node serves now, but may not do so after a restart, a lost
+	// connection or a topology change. It counts towards availability, but not towards fault tolerance.
+	EffectAtRisk Effect = "at_risk"
+	// EffectDegraded means that the node serves, but needs an operator's attention.
+	EffectDegraded Effect = "degraded"
+)
+
+// Label returns the heading of the effect in a status.
+func (e Effect) Label() string {
+	switch e {
+	case EffectDown:
+		return "NOT SERVING"
+	case EffectAtRisk:
+		return "AT RISK"
+	}
+	return "DEGRADED"
+}
+
+func (e Effect) rank() int {
+	return slices.Index([]Effect{EffectDegraded, EffectAtRisk, EffectDown}, e)
+}
+
+// ImpairedNodes returns the nodes that have an impairment with the given effect, sorted by ID.
+func (h *NodeHealth) ImpairedNodes(effect Effect) (ids []string) {
+	for _, i := range h.Impaired {
+		if i.Effect == effect {
+			ids = append(ids, i.Node)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// ListImpairments merges the reports of all nodes, most severe first. Several nodes may report the
+// same task of one node. The report of the lowest node ID is then kept.
+func (c ClusterFaults) ListImpairments() (out []Impairment) {
+	type subject struct{ node, task string }
+	isListed := map[subject]bool{}
+	for _, id := range slices.Sorted(maps.Keys(c)) {
+		for _, i := range c[id].Impairments {
+			if key := (subject{i.Node, i.Task}); !isListed[key] {
+				isListed[key] = true
+				out = append(out, i)
+			}
+		}
+	}
+	slices.SortStableFunc(out, func(a, b Impairment) int {
+		return cmp.Or(cmp.Compare(b.Effect.rank(), a.Effect.rank()), cmp.Compare(a.Node, b.Node))
+	})
+	return out
+}
+
+// CanServe reports whether a node's own report allows it to serve.
+func (c ClusterFaults) CanServe(id unkai.NodeID) bool {
+	isDown := func(i Impairment) bool { return i.Effect == EffectDown }
+	return c[id].Damage == "" && !slices.ContainsFunc(c[id].Impairments, isDown)
+}
+
+// discountNodes lowers the fault tolerance to that of the other nodes, which reliable describes. The
+// availability stays as it is, because the nodes at risk still serve.
+func (ft *FaultTolerance) discountNodes(atRisk []string, reliable *FaultTolerance) {
+	ft.Writes.lowerTo(&reliable.Writes)
+	ft.Reads.lowerTo(&reliable.Reads)
+	if ft.GrowingWrites != nil && reliable.GrowingWrites != nil {
+		ft.GrowingWrites.lowerTo(reliable.GrowingWrites)
+	}
+	for i := range ft.Namespaces {
+		n := &ft.Namespaces[i]
+		n.Nodes = lowerTolerance(n.Nodes, reliable.Namespaces[i].Nodes)
+		n.Zones = lowerZoneTolerance(n.Zones, reliable.Namespaces[i].Zones)
+	}
+	ft.Managers.Spare = lowerTolerance(ft.Managers.Spare, reliable.Managers.Spare)
+	critical := slices.Concat(ft.CriticalNodes, reliable.CriticalNodes, atRisk)
+	slices.Sort(critical)
+	ft.CriticalNodes = slices.Compact(critical)
+	ft.RestartSafe = false
+}
+
+func (t *Tolerance) lowerTo(other *Tolerance) {
+	t.Nodes = lowerTolerance(t.Nodes, other.Nodes)
+	t.Zones = lowerZoneTolerance(t.Zones, other.Zones)
+	t.CriticalZones = mergeZones(t.CriticalZones, other.CriticalZones)
+}
+
+// lowerTolerance returns the smaller tolerance. It is negative only if current is, because a negative
+// tolerance means that keys are unavailable now.
+func lowerTolerance(current, limit int) int { return min(current, max(limit, 0)) }
+
+func lowerZoneTolerance(current, limit *int) *int {
+	switch {
+	case current == nil:
+		return nil
+	case limit == nil: // No zone has a reliable node
+		return new(lowerTolerance(*current, 0))
+	}
+	return new(lowerTolerance(*current, *limit))
+}

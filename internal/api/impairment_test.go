@@ -1,0 +1,54 @@
+package api
+
+import (
+	"slices"
+	"testing"
+
+	"unkai"
+)
+
+func TestImpairmentsLowerFaultTolerance(t *testing.T) {
+	top := newFiveNodeTopology(t)
+	for _, test := range []struct {
+		name        string
+		effect      Effect
+		nodes       []unkai.NodeID
+		tolerates   int
+		restartSafe bool
+	}{
+		{"degraded", EffectDegraded, []unkai.NodeID{1, 2}, 1, true},
+		{"one is at risk", EffectAtRisk, []unkai.NodeID{1}, 0, false},
+		{"all are at risk, but still serve", EffectAtRisk, []unkai.NodeID{1, 2, 3, 4, 5}, 0, false},
+		{"one cannot serve", EffectDown, []unkai.NodeID{1}, 0, false},
+		{"two cannot serve", EffectDown, []unkai.NodeID{1, 2}, -1, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			faults := ClusterFaults{}
+			for _, id := range test.nodes {
+				faults[id] = StoreFaults{Impairments: []Impairment{{Node: id.String(), Task: "task", Effect: test.effect, Reason: "reason"}}}
+			}
+			ft := NewFaultTolerance(top, func(unkai.NodeID) bool { return true }, func(unkai.NodeID) bool { return false }, faults)
+			if ft.ToleratedFailures() != test.tolerates || ft.RestartSafe != test.restartSafe || (ft.Unavailable > 0) != (test.tolerates < 0) {
+				t.Errorf("got %+v", ft)
+			}
+			if got := ft.ImpairedNodes(test.effect); !slices.Equal(got, FormatNodeIDs(test.nodes)) || len(ft.DownNodes()) > 0 {
+				t.Errorf("%v are impaired, and %v are down", got, ft.DownNodes())
+			}
+			if isCritical := slices.Contains(ft.CriticalNodes, test.nodes[0].String()); isCritical != (test.effect == EffectAtRisk) {
+				t.Errorf("the critical nodes are %v", ft.CriticalNodes)
+			}
+			if step := (&Situation{FaultTolerance: ft}).ChooseNextStep(); step != nil && step.Command != "" {
+				t.Errorf("the next step gives up a running node: %+v", step)
+			}
+		})
+	}
+}
+
+func TestReportsOfOneImpairmentAreMerged(t *testing.T) {
+	observed := Impairment{Node: "c", Task: "connections", Effect: EffectAtRisk}
+	own := Impairment{Node: "b", Task: "repair", Effect: EffectDegraded}
+	faults := ClusterFaults{1: {Impairments: []Impairment{own, observed}}, 2: {Impairments: []Impairment{observed}}}
+	if got := faults.ListImpairments(); !slices.Equal(got, []Impairment{observed, own}) {
+		t.Errorf("got %+v", got)
+	}
+}
