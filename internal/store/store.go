@@ -108,6 +108,9 @@ type Write struct {
 	// LazySync marks a write that no client waits for. The engine may delay it by a few
 	// milliseconds to share an fsync with other writes.
 	LazySync bool
+	// ForceSync makes a Barrier without a key fsync under every sync policy. It is for state on whose
+	// account another node deletes data.
+	ForceSync bool
 	// UseReserve lets the write use part of the space that a full store keeps for deletes. It is for
 	// consensus rounds that reads and deletes depend on.
 	UseReserve bool
@@ -186,7 +189,7 @@ type Engine interface {
 
 	// Barrier calls w.Callback once all previously applied writes are durable. If w.Key is set, it
 	// need only wait for the writes of that key, which w.Bucket and w.Hash must locate. It does not
-	// use w.Key after it returns, and ignores all other fields but w.Err.
+	// use w.Key after it returns, and ignores all other fields but w.ForceSync and w.Err.
 	Barrier(w *Write)
 
 	// Scan yields every record of a bucket, including tombstones, in an unspecified order. A key
@@ -229,7 +232,8 @@ type Engine interface {
 	// record must be treated as promised to this ballot.
 	MinBallot(b unkai.Bucket) unkai.Ballot
 
-	// RaiseMinBallot durably raises a bucket's minimum ballot to at least the given ballot.
+	// RaiseMinBallot raises a bucket's minimum ballot to at least the given ballot. It fsyncs under every
+	// sync policy.
 	RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error
 
 	// Purge removes a key's record if it still has the given ballot. In the same durable step it

@@ -99,13 +99,22 @@ func (r *Local) Get(b unkai.Bucket, hash uint64, key, dst []byte) (store.ReadRes
 	return f, dst, nil
 }
 
-// Sync waits until all writes applied so far are durable.
+// Sync waits until all writes applied so far are fsynced, whatever the sync policy. A replica calls it before
+// it reports state on whose account another node purges a tombstone or drops a bucket.
 func (r *Local) Sync() error { return r.StartSync()() }
 
 // StartSync starts a Sync and returns a function that waits for it.
 func (r *Local) StartSync() (wait func() error) {
-	done := make(chan error, 1)
-	r.engine.Barrier(&store.Write{Callback: doneChan(done)})
+	return r.startBarrier(&store.Write{ForceSync: true})
+}
+
+// AwaitWrites waits until all writes applied so far are as durable as the sync policy makes a client's write.
+func (r *Local) AwaitWrites() error { return r.startBarrier(new(store.Write))() }
+
+func (r *Local) startBarrier(w *store.Write) (wait func() error) {
+	done := make(doneChan, 1)
+	w.Callback = done
+	r.engine.Barrier(w)
 	return func() error {
 		if err := <-done; err != nil {
 			return fmt.Errorf("sync the store: %w", err)

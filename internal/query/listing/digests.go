@@ -132,5 +132,5 @@ func (l *Lister) handleKeyDigests(b unkai.Bucket, in *wire.Reader) ([]byte, erro
 	if hasJournal {
 		out = append(out, 1)
 	}
-	return out, l.Replica.Sync()
+	return out, l.Replica.AwaitWrites()
 }

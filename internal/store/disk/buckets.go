@@ -83,6 +83,9 @@ func (e *Engine) RaiseMinBallot(b unkai.Bucket, at unkai.Ballot) error {
 		if err := e.commits.commitKey(key, encodeNumbers(nil, key, max(e.buckets.minBallots[b].Load(), uint64(at)))); err != nil {
 			return err
 		}
+		if err := e.commits.forceSync(); err != nil {
+			return err
+		}
 		e.buckets.publishMinBallot(b, at) // Publish only when durable, and before a drop can run
 		return nil
 	})

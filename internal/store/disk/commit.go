@@ -29,8 +29,9 @@ type committer struct {
 	mem     *memoryTier
 	buckets *bucketTable
 
-	mu               sync.Mutex // Guards barriers, inFlightBarriers and exclusiveOps
+	mu               sync.Mutex // Guards barriers, mustForceSync, inFlightBarriers and exclusiveOps
 	barriers         writeList
+	mustForceSync    bool         // One of barriers has ForceSync set
 	inFlightBarriers *store.Write // Barriers that commitPending has taken
 	exclusiveOps     []exclusiveOp
 	wakeup           wait.Signal
@@ -141,6 +142,8 @@ func (c *committer) commitPending() bool {
 	c.mu.Lock()
 	barriers, ops := c.barriers.first, c.exclusiveOps
 	c.barriers, c.exclusiveOps, c.inFlightBarriers = writeList{}, nil, barriers
+	mustForceSync := c.mustForceSync
+	c.mustForceSync = false
 	c.mu.Unlock()
 	c.lazySync.disarmTimer()
 	dirtyShards := c.mem.dirtyShards.Swap(0)
@@ -157,11 +160,23 @@ func (c *committer) commitPending() bool {
 		}
 		dirtyShards &^= taken
 	}
+	if mustForceSync && c.forceSync() != nil {
+		return false
+	}
 	completeWrites(c.takeInFlightBarriers(), nil)
 	for _, op := range ops {
 		op.done <- op.run()
 	}
 	return true
+}
+
+// forceSync fsyncs the commits whose fsync the sync policy has skipped. An error has already failed the store.
+func (c *committer) forceSync() error {
+	c.db.guard.WALs.SyncAll()
+	if c.health.hasFailed.Load() {
+		return store.ErrFailed
+	}
+	return nil
 }
 
 // yieldToWriters yields up to three times while the group grows. This is free on an idle machine.
@@ -460,6 +475,7 @@ func (c *committer) addBarrier(w *store.Write) {
 		w.Callback.WriteDone(w)
 		return
 	}
+	c.mustForceSync = c.mustForceSync || w.ForceSync
 	c.barriers.pushWrite(w)
 	c.mu.Unlock()
 	c.wakeCommitter()
