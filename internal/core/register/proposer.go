@@ -58,6 +58,7 @@ type Proposer struct {
 	firstHolders quorum.Mask // Replicas that may have accepted firstBallot
 	failedAgain  bool        // Another proposal failed after firstBallot
 	maybeChosen  bool        // A write quorum may have accepted one of the attempts
+	mayBeSeen    bool        // Another proposer may have found firstBallot in a prepare
 	attempts     []attempt   // Oldest first
 }
 
@@ -71,6 +72,7 @@ type attempt struct {
 func (p *Proposer) StartRound(local State) {
 	p.maxSeen, p.Ballot, p.firstBallot, p.firstEpoch, p.firstHolders, p.failedAgain, p.maybeChosen = max(local.Promised, local.Accepted), 0, 0, 0, 0, false, false
 	p.BaseCAS, p.CAS, p.attempts = 0, 0, p.attempts[:0]
+	p.mayBeSeen = false
 }
 
 // ObserveBallot records b so that later ballots are higher.
@@ -127,6 +129,9 @@ func (p *Proposer) ProposeAtNextBallot(last unkai.Ballot, step uint64) {
 }
 
 func (p *Proposer) startPhase(phase Phase) {
+	if p.Phase == Preparing && p.firstHolders&^p.Votes.No&^p.Votes.Unchanged != 0 {
+		p.mayBeSeen = true
+	}
 	p.Phase, p.Votes = phase, Votes{FirstProposed: p.firstBallot}
 }
 
@@ -158,9 +163,11 @@ func (p *Proposer) Attempts() int { return len(p.attempts) }
 // IsInDoubt reports whether a failed proposal of this round may still take effect.
 func (p *Proposer) IsInDoubt() bool { return p.firstBallot != 0 }
 
-// MaybeChosen reports whether a write quorum may have accepted a failed proposal of this round. If
-// not, no reader has seen a value that still has its original ballot.
-func (p *Proposer) MaybeChosen() bool { return p.maybeChosen }
+// IsUnseen reports whether no other node can have seen the round's only failed proposal: no quorum has
+// accepted it, and its holders have since promised ballots to this proposer alone.
+func (p *Proposer) IsUnseen() bool {
+	return !p.maybeChosen && !p.mayBeSeen && !p.failedAgain && p.firstHolders&^p.Votes.Unchanged == 0
+}
 
 // Outcome is the result of a round's failed proposals.
 type Outcome uint8
@@ -227,7 +234,7 @@ func (p *Proposer) outcomeFromBallots() Outcome {
 		return OutcomeNotChosen
 	case highest < p.firstBallot:
 		return OutcomeUnknown
-	case !p.failedAgain && p.Epoch == p.firstEpoch && p.firstHolders&^p.Votes.Unchanged == 0:
+	case !p.failedAgain && !p.mayBeSeen && p.Epoch == p.firstEpoch && p.firstHolders&^p.Votes.Unchanged == 0:
 		// No replica that may hold the proposal has promised a ballot to another proposer since, so
 		// no other proposer has seen it.
 		return OutcomeNotChosen
@@ -280,7 +287,7 @@ func (v *Votes) RecordPromise(i int, prev State, minBallot unkai.Ballot) {
 	if v.Yes == 0 || prev.IsNewerThan(v.Epoch, v.MaxAccepted) {
 		v.MaxAccepted, v.Epoch, v.Holder = prev.Accepted, prev.Epoch, i
 	}
-	if prev.Accepted == v.FirstProposed && prev.Promised == v.FirstProposed.Heir() {
+	if prev.Accepted == v.FirstProposed && prev.Promised.Seat() == v.FirstProposed.Seat() {
 		v.Unchanged = v.Unchanged.With(i)
 	}
 	v.Yes = v.Yes.With(i)

@@ -61,10 +61,10 @@ func (r *round) proposalOutcome(highest *replica.Call) (register.Outcome, int) {
 		return register.OutcomeNotChosen, attempt // Reads can be repeated, whatever became of their write-back
 	case outcome != register.OutcomeSurvived || !r.top.IsFlushed(r.key, highest.Found.Record.Epoch):
 		return outcome, attempt
-	case r.proposer.MaybeChosen() && r.overwritesCacheItem(attempt):
+	case !r.proposer.IsUnseen() && r.overwritesCacheItem(attempt):
 		return outcome, attempt // If it was not chosen, clients cannot tell that from an eviction
-	case r.proposer.MaybeChosen() && !r.servesOnlyReads():
-		return register.OutcomeUnknown, attempt // If it was chosen, the flush has removed it
+	case !r.proposer.IsUnseen() && !r.servesOnlyReads():
+		return register.OutcomeUnknown, attempt // It may have taken effect before the flush
 	}
 	// No reader has seen the value, so apply the operations again after the flush. Other clients
 	// may have observed the flush before this round started.
