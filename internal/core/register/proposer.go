@@ -163,6 +163,9 @@ func (p *Proposer) Attempts() int { return len(p.attempts) }
 // IsInDoubt reports whether a failed proposal of this round may still take effect.
 func (p *Proposer) IsInDoubt() bool { return p.firstBallot != 0 }
 
+// FirstEpoch returns the epoch of the first failed proposal.
+func (p *Proposer) FirstEpoch() unkai.Epoch { return p.firstEpoch }
+
 // IsUnseen reports whether no other node can have seen the round's only failed proposal: no quorum has
 // accepted it, and its holders have since promised ballots to this proposer alone.
 func (p *Proposer) IsUnseen() bool {

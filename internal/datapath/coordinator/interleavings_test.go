@@ -3,6 +3,8 @@ package coordinator_test
 import (
 	"testing"
 	"time"
+
+	"unkai"
 )
 
 // A set reaches only its own replica, and another coordinator completes it. A client reads it. A flush and two
@@ -34,4 +36,33 @@ func TestWriteDoesNotReturnAfterFlush(t *testing.T) {
 			t.Errorf("after the flush: %s", got)
 		}
 	})
+}
+
+// A flush has completed, but the coordinator of a later write has not seen it. Another node then runs an add.
+func TestWriteAfterFlushIsNotLost(t *testing.T) {
+	for _, newOp := range []func(string) unkai.Op{incr, func(key string) unkai.Op { return set(key, "new") }} {
+		runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
+			flush := c.nextFlush()
+			c.publish(flush, 1, 2)
+			c.setScript(func(m message) fate {
+				switch {
+				case m.from == 0 && m.to != 0 && m.kind == acceptCall:
+					return fate{responseDelay: 100 * time.Millisecond}
+				case m.from == 1 && m.to == 2:
+					return fate{requestDelay: 10 * time.Millisecond}
+				}
+				return fate{}
+			})
+			written := c.start(0, newOp(key))
+			c.pass(10 * time.Millisecond)
+			c.publish(flush, 0)
+			c.now.Add(1000)
+			if res := c.run(1, unkai.Op{Kind: unkai.Add, Key: []byte(key), Value: []byte("700")}); res.Status != unkai.OK {
+				t.Fatalf("add: %s", formatResult(res))
+			}
+			if res := <-written; res.Status == unkai.OK && c.read(0, key) == "ok 700" {
+				t.Error("the write was acknowledged, but never took effect")
+			}
+		})
+	}
 }

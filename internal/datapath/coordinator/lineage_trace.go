@@ -81,6 +81,7 @@ func (c *Coordinator) onLineage(w *worker, r *round) bool {
 	}
 	rec := &t.highest.Record
 	outcome, attempt := p.TraceLineage(t.ballot, l)
+	isFlushed := r.top.IsFlushed(r.key, min(rec.Epoch, p.FirstEpoch())) // No value is derived from a flushed one
 	switch {
 	case outcome == register.OutcomeUnknown && l.Contains(t.ballot) && l.Base < t.ballot && t.hops < maxHops:
 		t.ballot = l.Base
@@ -89,7 +90,7 @@ func (c *Coordinator) onLineage(w *worker, r *round) bool {
 	case outcome == register.OutcomeNotChosen:
 		p.Propose()
 		c.applyTasks(w, r, &t.highest)
-	case outcome == register.OutcomeSurvived && (!r.top.IsFlushed(r.key, rec.Epoch) || r.overwritesCacheItem(attempt)):
+	case outcome == register.OutcomeSurvived && (!isFlushed || r.top.IsFlushed(r.key, rec.Epoch) && r.overwritesCacheItem(attempt)):
 		r.item = rec.Item
 		if rec.Tombstone {
 			r.item = unkai.Item{}
