@@ -237,9 +237,7 @@ func (p *Proposer) outcomeFromBallots() Outcome {
 		return OutcomeNotChosen
 	case highest < p.firstBallot:
 		return OutcomeUnknown
-	case !p.failedAgain && !p.mayBeSeen && p.Epoch == p.firstEpoch && p.firstHolders&^p.Votes.Unchanged == 0:
-		// No replica that may hold the proposal has promised a ballot to another proposer since, so
-		// no other proposer has seen it.
+	case p.Epoch == p.firstEpoch && p.IsUnseen():
 		return OutcomeNotChosen
 	}
 	return OutcomeUnknown

@@ -1,10 +1,12 @@
 package coordinator_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"unkai"
+	"unkai/internal/store"
 )
 
 // A set reaches only its own replica, and another coordinator completes it. A client reads it. A flush and two
@@ -65,4 +67,35 @@ func TestWriteAfterFlushIsNotLost(t *testing.T) {
 			}
 		})
 	}
+}
+
+// One replica holds a set that is in doubt. The other two accept an increment, and one response is lost.
+func TestChosenWriteIsNotAppliedAgain(t *testing.T) {
+	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
+		leftover := unkai.MakeBallot(c.engines[1].records[key].Promise.Counter()+unkai.Stride, 2)
+		c.engines[1].records[key] = store.Record{
+			Ballot:  leftover,
+			Promise: leftover.Heir(),
+			Epoch:   c.engines[1].records[key].Epoch,
+			Item:    unkai.Item{Value: []byte("50"), CAS: uint64(leftover)},
+		}
+		var hasLost atomic.Bool
+		c.setScript(func(m message) fate {
+			switch {
+			case m == message{0, 2, acceptCall} && !hasLost.Swap(true):
+				return fate{losesResponse: true, responseDelay: 50 * time.Millisecond}
+			case m == message{0, 0, prepareCall}:
+				return fate{responseDelay: 5 * time.Millisecond}
+			}
+			return fate{}
+		})
+		incremented := c.start(0, incr(key))
+		c.pass(10 * time.Millisecond)
+		if got := c.read(2, key); got != "ok 11" {
+			t.Fatalf("during the increment: %s", got)
+		}
+		if res := <-incremented; res.Status == unkai.OK && res.Number != 11 {
+			t.Errorf("a client has read 11, and the same increment returned %d", res.Number)
+		}
+	})
 }
