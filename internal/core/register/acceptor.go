@@ -55,6 +55,15 @@ func (s State) Accept(b, next unkai.Ballot) (State, bool) {
 	return State{Promised: max(b, next), Accepted: b}, true
 }
 
+// AcceptOnto is Accept on the condition that the acceptor still holds the value of ballot base, or no value
+// if base is 0. That combines both phases in one step, if the acceptor completes a prepare quorum.
+func (s State) AcceptOnto(base, b, next unkai.Ballot) (State, bool) {
+	if s.Accepted != base && s.Accepted != b {
+		return s, false
+	}
+	return s.Accept(b, next)
+}
+
 // IsReservedFor reports whether b lies between the accepted ballot and its piggybacked promise, and
 // belongs to their proposer. The promise keeps all other proposers out of that range, so this one can
 // use any ballot in it. A prepare that follows b is at least a Stride above b, and so ends the range.

@@ -71,9 +71,4 @@ func (v *VolatilePromises) find(key []byte) int {
 //
 // The proposer's acceptor must accept only after another one has. Otherwise it could outrank a chosen value
 // that it has missed.
-func (s State) AcceptOffer(b, next unkai.Ballot) (State, bool) {
-	if s.Accepted != 0 && s.Accepted != b {
-		return s, false
-	}
-	return s.Accept(b, next)
-}
+func (s State) AcceptOffer(b, next unkai.Ballot) (State, bool) { return s.AcceptOnto(0, b, next) }

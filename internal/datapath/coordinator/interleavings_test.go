@@ -99,3 +99,35 @@ func TestChosenWriteIsNotAppliedAgain(t *testing.T) {
 		}
 	})
 }
+
+// A key's only replica moves from node 0 to node 1, while node 0 has an increment in doubt. Node 0 is then a
+// second proposer.
+func TestSoleReplicaLosesNoUpdate(t *testing.T) {
+	runScripted(t, 1, nil, func(t *testing.T, c *scriptedCluster) {
+		joining := c.seal(c.tops[0].Load().Attach(2))
+		leaving := c.switchBuckets(joining)
+		key := findKey(joining, 1, 2)
+		c.publish(joining, 0, 1)
+		c.run(0, set(key, "10"))
+		var hasLost atomic.Bool
+		c.setScript(func(m message) fate {
+			switch {
+			case m == message{0, 1, acceptCall} && !hasLost.Swap(true):
+				return fate{losesRequest: true, responseDelay: 100 * time.Millisecond}
+			case m == message{0, 1, acceptCall}:
+				return fate{requestDelay: 100 * time.Millisecond}
+			case m == message{1, 1, acceptCall}:
+				return fate{requestDelay: 10 * time.Millisecond}
+			}
+			return fate{}
+		})
+		first := c.start(0, incr(key))
+		c.pass(50 * time.Millisecond)
+		c.publish(c.releaseBuckets(leaving), 0, 1)
+		c.pass(150 * time.Millisecond) // Node 0 has prepared again, and its second accept is about to arrive
+		results := []unkai.Result{c.run(1, incr(key)), <-first}
+		if results[0].Status != unkai.OK || results[0].Number == results[1].Number && results[1].Status == unkai.OK {
+			t.Errorf("two increments returned %+v", results)
+		}
+	})
+}

@@ -224,6 +224,7 @@ func (c *Coordinator) acceptLocal(w *worker, r *round) bool {
 	call := &r.call
 	call.Ballot, call.NextBallot, call.Item, call.Fetched, call.Accessed = p.Ballot, 0, r.item, r.fetched, r.accessed
 	call.ValueOf, call.Reserved = r.valueOf, r.storesValue && r.keepsValue
+	call.IsConditional, call.Base = true, call.Found.Record.Ballot
 	if call.Accessed == 0 {
 		call.Accessed = uint32(r.now / 1000) // Saves the store a clock read
 	}

@@ -70,6 +70,11 @@ type Call struct {
 	// memory, and Accept is an offer; see register.State.AcceptOffer.
 	IsNewKey bool
 
+	// IsConditional makes a local Accept require that the replica still holds the value of ballot Base; see
+	// register.State.AcceptOnto.
+	IsConditional bool
+	Base          unkai.Ballot
+
 	// Reserved lets a Prepare or an Accept use reserved space; see store.Write.
 	Reserved bool
 
@@ -108,6 +113,8 @@ func (c *Call) Reset() {
 	c.AllowUnsynced = false
 	c.Optional = false
 	c.IsNewKey = false
+	c.IsConditional = false
+	c.Base = 0
 }
 
 // DoneHandler is notified, on any goroutine, when a call completes. It must not block.

@@ -242,12 +242,13 @@ func (r *Local) tryAccept(c *Call) bool {
 		return true
 	}
 	f, err := r.engine.Head(c.Bucket, c.Hash, c.Key)
-	restore := err != nil && r.Corrupt.checkReplaceable(c, err) && !c.IsNewKey // A corrupt record is not absent
+	isConditional := c.IsConditional || c.IsNewKey
+	restore := err != nil && r.Corrupt.checkReplaceable(c, err) && !isConditional // A corrupt record meets no condition
 	if err != nil && !restore {
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("accept: %w", err))
 	}
-	if c.IsNewKey && !r.admitLookup(c, &f) {
+	if isConditional && !r.admitLookup(c, &f) {
 		l.Unlock()
 		return true
 	}
@@ -260,8 +261,8 @@ func (r *Local) tryAccept(c *Call) bool {
 	}
 	old := l.promises.Apply(c.Key, registerState(&f, minBallot))
 	s, ok := old.Accept(c.Ballot, c.NextBallot)
-	if c.IsNewKey {
-		s, ok = old.AcceptOffer(c.Ballot, c.NextBallot)
+	if isConditional {
+		s, ok = old.AcceptOnto(c.Base, c.Ballot, c.NextBallot)
 	}
 	if !ok {
 		l.Unlock()
