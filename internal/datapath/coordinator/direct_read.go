@@ -21,7 +21,7 @@ func (c *Coordinator) startDirectRead(w *worker, t *task) bool {
 	route := top.Route(bucket)
 	if len(route.Members) > 1 || route.Members[0] != c.cfg.Self {
 		isExpiration := t.op.Background && t.op.NoValue && c.isCoordinator(t.op.Key, &t.op.Placement)
-		return !isExpiration && c.startQuorumRead(w, t, route) // The sweeper's reads nearly always need a round
+		return !isExpiration && c.startQuorumRead(w, t, top, route) // The sweeper's reads nearly always need a round
 	}
 	call := w.call
 	call.Epoch, call.Bucket, call.Hash, call.Key, call.NoValue = route.Epoch, bucket, t.hash, t.op.Key, !t.needsValue()
@@ -104,7 +104,7 @@ func (w *worker) continueRead(t *task, served bool) {
 
 // startQuorumRead reads the item from the nearest replica, and only versions from the rest of a
 // quorum. It returns false if the read needs a round.
-func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route) bool {
+func (c *Coordinator) startQuorumRead(w *worker, t *task, top *topology.View, route *topology.Route) bool {
 	avoided := c.avoidedMembers(route)
 	live := c.liveMembers(route) &^ avoided
 	source := c.pickValueSource(route, live&route.Write.Current.Members)
@@ -115,6 +115,7 @@ func (c *Coordinator) startQuorumRead(w *worker, t *task, route *topology.Route)
 		return w.completeRead(t, unkai.Result{Status: unkai.Failed, Err: ErrNotReplica})
 	}
 	q := c.newQuorumCall(w, route, register.Confirming)
+	q.top = top
 	q.avoided = avoided
 	q.hasQuota = t.op.Quota > 0
 	q.task, q.wantItem, t.quorumCall = t, quorum.Mask(0).With(source), q
@@ -162,7 +163,7 @@ func (w *worker) finishQuorumRead(q *quorumCall) bool {
 		w.batch.Values = append(w.batch.Values, v...)
 		call.Found.Record.Item.Value = w.batch.Values[start:len(w.batch.Values):len(w.batch.Values)]
 	}
-	return c.finishDirectRead(w, t, c.cfg.Topology(), call) || c.redirectToCoordinator(w, t)
+	return c.finishDirectRead(w, t, q.top, call) || c.redirectToCoordinator(w, t)
 }
 
 // redirectToCoordinator fails a read with ErrNeedsCoordinator unless this node is the key's

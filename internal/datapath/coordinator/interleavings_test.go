@@ -131,3 +131,15 @@ func TestSoleReplicaLosesNoUpdate(t *testing.T) {
 		}
 	})
 }
+
+// Only the reader's node learns of a flush, between the responses of a read and its result.
+func TestReadIgnoresLaterFlush(t *testing.T) {
+	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
+		first := c.start(0, get(key))
+		time.Sleep(time.Millisecond / 2)
+		c.publish(c.nextFlush(), 0)
+		if first, second := formatResult(<-first), c.read(1, key); first != second {
+			t.Errorf("two reads returned %q and %q", first, second)
+		}
+	})
+}

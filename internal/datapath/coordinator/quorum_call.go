@@ -19,6 +19,7 @@ import (
 // ignored. It returns to the pool when it has been released and all members have responded.
 type quorumCall struct {
 	c           *Coordinator
+	top         *topology.View // For a direct read: the topology of route
 	route       *topology.Route
 	phase       register.Phase
 	minReplicas int         // See round.minReplicas
@@ -322,6 +323,7 @@ func (q *quorumCall) returnToPool() {
 	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
 	q.wantItem, q.full, q.isAppliedLocally = 0, 0, false
 	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, 0
+	q.top = nil
 	q.avoided = 0
 	q.hasQuota = false
 	q.c.quorumCallPool.Put(q)
