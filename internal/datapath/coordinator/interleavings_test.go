@@ -143,3 +143,18 @@ func TestReadIgnoresLaterFlush(t *testing.T) {
 		}
 	})
 }
+
+// A round has read a key's only replica, and is then paused. A flush completes, and a get joins the round.
+func TestLateOperationGetsNoEarlierRecord(t *testing.T) {
+	runScripted(t, 1, nil, func(t *testing.T, c *scriptedCluster) {
+		c.run(0, set("k", "text"))
+		c.setScript(func(message) fate { return fate{responseDelay: 10 * time.Millisecond} })
+		refused := c.start(0, incr("k"))
+		c.pass(time.Millisecond)
+		c.publish(c.nextFlush(), 0)
+		if c.read(0, "k") == "ok text" {
+			t.Error("a get returned the value after the flush had completed")
+		}
+		<-refused
+	})
+}

@@ -108,6 +108,9 @@ func (c *Coordinator) readLocal(w *worker, r *round) bool {
 		r.proposer.MinCounter = max(r.proposer.MinCounter, register.ClockCounter(r.now)+2*unkai.Stride)
 	}
 	s.Unlock()
+	if r.hasSingleReplica() && r.serving == nil { // The record is too old for an operation that arrives later
+		c.dequeueTasks(r)
+	}
 	r.mayBePurged.Store(false)
 	if c.cfg.Local.Read(call) {
 		return true
@@ -130,7 +133,7 @@ func (c *Coordinator) onLocalRead(w *worker, r *round) bool {
 	if call.Status == replica.Fenced && r.tryRestart() {
 		return true
 	}
-	if r.reclaimTasks(); r.serving == nil {
+	if r.reclaimTasks(); r.serving == nil && (r.self < 0 || !r.hasSingleReplica()) {
 		c.dequeueTasks(r)
 	}
 	if r.serving == nil { // All tasks have timed out
