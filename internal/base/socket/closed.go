@@ -1,6 +1,7 @@
 package socket
 
 import (
+	"errors"
 	"net"
 	"syscall"
 
@@ -33,10 +34,10 @@ func CheckPeer(c net.Conn) PeerState {
 	return Open
 }
 
-// CountUnsent returns the bytes that the peer has yet to receive, or 0 if that is unknown.
-func CountUnsent(c net.Conn) (n int) {
-	_ = control(c, func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.TIOCOUTQ) })
-	return n
+// CountUnsent returns the bytes that the peer has yet to receive. A connection that is not a socket has none.
+func CountUnsent(c net.Conn) (n int, err error) {
+	controlErr := control(c, func(fd uintptr) { n, err = countUnsent(int(fd)) })
+	return n, errors.Join(controlErr, err)
 }
 
 // control calls f if c is a socket.

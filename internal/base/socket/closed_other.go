@@ -1,7 +1,13 @@
-//go:build !linux
+//go:build !linux && !darwin
 
 package socket
 
-import "golang.org/x/sys/unix"
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
 
 const pollHalfClosed = unix.POLLHUP
+
+func countUnsent(int) (int, error) { return 0, errors.ErrUnsupported }

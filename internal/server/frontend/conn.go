@@ -8,7 +8,6 @@ import (
 	"net"
 	"runtime"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,9 +48,9 @@ type Protocol interface {
 	// RejectRequest is called if the account has no space for the incomplete request. It
 	// returns true if it has appended a reply and will discard the request.
 	RejectRequest() bool
-	// NewRejecter is called if a pipeline is too long. The connection writes the input that it drops to the
+	// NewRejecter is called if the rest of a pipeline must not run. The connection writes the input that it drops to the
 	// result, sends what it reads from it, and closes.
-	NewRejecter() io.ReadWriter
+	NewRejecter(cause error) io.ReadWriter
 	// Close releases what the protocol has reserved.
 	Close()
 }
@@ -69,15 +68,15 @@ type Progress struct {
 // Conn is a client connection. Its own goroutine owns all fields except the atomic ones and those
 // guarded by a lock.
 type Conn struct {
-	s         *Server
-	ID        int64 // Counts from 1 in the order of acceptance
-	nc        net.Conn
-	port      string       // The address of its listener
-	idleSince atomic.Int64 // Unix nanoseconds; 0 while busy
-	draining  atomic.Bool
-	protocol  Protocol
-	cancel    context.CancelFunc // Closes client.Done
-	ahead     readAhead
+	s          *Server
+	ID         int64 // Counts from 1 in the order of acceptance
+	nc         net.Conn
+	port       string       // The address of its listener
+	idleSince  atomic.Int64 // Unix nanoseconds; 0 while busy
+	drainStart atomic.Int64 // On the scale of Server.Uptime, plus 1; 0 unless the connection drains
+	protocol   Protocol
+	cancel     context.CancelFunc // Closes client.Done
+	ahead      readAhead
 	identity
 	occupant
 
@@ -91,6 +90,9 @@ type Conn struct {
 	DrainNotice    string        // Sent before the connection closes in a drain
 	LimitNotice    string        // Sent if the connection exceeds Config.MaxConns
 	AwaitsPushes   bool          // The idle timeout does not apply
+	InTransaction  bool          // The next requests depend on state that a new connection would lack
+	// ResendsUnanswered means that the library repeats only the requests without a reply after a reconnect.
+	ResendsUnanswered bool
 
 	small   *[]byte // Pooled read buffer; nil while buf is a large buffer
 	buf     []byte  // Unparsed input is buf[r:w]
@@ -112,7 +114,8 @@ type Conn struct {
 	partialSince                time.Time // When the partial request was first seen
 	partialSize                 int       // Its length, as far as known
 	readDeadline, writeDeadline time.Time
-	drainDeadline               time.Time // When a draining connection closes even if it is still active
+	hasPipelined                bool // The client has sent a request before it had the previous reply
+	hasInputLeft                bool // A drain was overdue while requests were waiting
 	writeFailed                 bool
 	inHandler                   bool // Running the handler or a deferred command; see recoverPanic
 	failed                      bool // Closing because an operation failed; later requests get no reply
@@ -172,15 +175,7 @@ func (c *Conn) serveRequests() (isOpen bool) {
 		}
 		c.maybeYield()
 	}
-	switch {
-	case c.writeFailed:
-	case c.failed, c.lostFraming:
-		c.halfClose()
-	case c.ahead.rejecter != nil:
-		c.rejectPipeline()
-	case c.DrainNotice != "" && c.draining.Load():
-		c.closeWithMessage(strings.NewReader(c.DrainNotice), drainTimeout)
-	}
+	c.sendFinalReplies()
 	return false
 }
 
@@ -198,27 +193,39 @@ func (c *Conn) processInput(n int, err error) bool {
 	c.gatherInput()
 	c.client.IsStreaming = c.w >= SmallBuffer || c.partial && c.client.IsStreaming
 	c.Workspace = c.protocol.AcquireWorkspace()
-	// Only a drain that starts before the reply is sent may close the connection at once. Afterwards
-	// the client may have sent its next request.
-	draining := c.draining.Load()
-	singleBatch := true
-	for {
-		for !c.Quit && c.processBatch() {
-			singleBatch = false
-		}
-		draining = draining || len(c.Out) > 0 && c.draining.Load() // processBatch may have sent the reply
-		if !c.tryQueueReply() && !c.Flush() || c.ahead.rejecter != nil {
-			return false
-		}
-		if c.Quit || len(c.ahead.backlog) == 0 {
-			break
-		}
+	isLast := c.runInput()
+	for !isLast && !c.Quit && len(c.ahead.backlog) > 0 {
 		c.addInput(c.takeBacklog(c.readSpace()))
 		c.gatherInput()
-		singleBatch = false
+		isLast = c.runInput()
 	}
 	c.PublishCounts()
-	return !c.failed && (!draining || !singleBatch || !c.isClientDone())
+	return !isLast && !c.failed
+}
+
+// runInput runs the buffered requests and sends their replies. It returns true if the connection must close.
+func (c *Conn) runInput() (isLast bool) {
+	hadPipelined := c.hasPipelined
+	hasPaused := c.IsDraining() && c.awaitPause()
+	for !c.Quit && c.processBatch() {
+		c.hasPipelined = true
+	}
+	c.hasPipelined = c.hasPipelined || c.last.Requests > 1
+	switch {
+	case !c.IsDraining():
+	case !c.hasPipelined: // Until the client has its reply, it sends no other request
+		hasPaused = hasPaused || len(c.Out) > 0
+	case !hadPipelined && !c.ResendsUnanswered: // awaitPause was too brief for a pipeline
+		hasPaused = false
+	}
+	isDone := hasPaused && c.isClientDone()
+	if !isDone && c.IsOverdue() {
+		c.collectInput(1) // Before the replies, which may cause new requests
+		c.hasInputLeft = c.r < c.w
+		c.Quit = true
+	}
+	isSent := c.tryQueueReply() || c.Flush()
+	return isDone || !isSent || c.ahead.rejecter != nil
 }
 
 func (c *Conn) addInput(n int) {
@@ -284,11 +291,12 @@ func (c *Conn) prepareRead() bool {
 	return true
 }
 
-// read blocks until input arrives. On a draining connection it retries once after an error.
+// read blocks until input arrives. On a draining connection it retries once after an error: the deadline
+// from StartDrain may be too short, and a paused process can see a timeout although a request arrived in time.
 func (c *Conn) read() (int, error) {
 	for {
 		n, err := c.readOnce()
-		if err == nil || n > 0 || c.Quit || c.finalRead || !c.draining.Load() || errors.Is(err, errNewGoroutine) || !c.setRetryDeadline(c.partial) {
+		if err == nil || n > 0 || c.Quit || c.finalRead || !c.IsDraining() || errors.Is(err, errNewGoroutine) || !c.setDrainDeadline(finalReadTimeout) {
 			return n, err
 		}
 		c.finalRead = true
@@ -318,8 +326,8 @@ func (c *Conn) onRead(n int) (written bool, err error) {
 // updateReadDeadline sets one deadline for the whole of a partial request, no matter how many reads
 // it takes. Between requests there is no deadline. It returns false if the connection must close.
 func (c *Conn) updateReadDeadline(partial bool) bool {
-	if c.draining.Load() {
-		return c.setDrainDeadline(partial)
+	if c.IsDraining() {
+		return c.setDrainDeadline(drainIdleTime)
 	}
 	var deadline time.Time
 	if partial {
@@ -336,8 +344,8 @@ func (c *Conn) updateReadDeadline(partial bool) bool {
 		return false
 	}
 	// StartDrain may have run concurrently, and its deadline may just have been overwritten. It
-	// sets draining first, so check again.
-	return !c.draining.Load() || c.setDrainDeadline(partial)
+	// sets drainStart first, so check again.
+	return !c.IsDraining() || c.setDrainDeadline(drainIdleTime)
 }
 
 func transferTime(size int) time.Duration {
@@ -346,6 +354,9 @@ func transferTime(size int) time.Duration {
 
 // processBatch processes one batch. It reports whether more requests may be buffered.
 func (c *Conn) processBatch() bool {
+	if c.IsOverdue() {
+		return false
+	}
 	c.Batch.Reset()
 	c.Need, c.handlerTime = 0, 0
 	parsedFrom := c.r

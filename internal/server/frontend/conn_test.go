@@ -21,11 +21,11 @@ type echo struct{ c *Conn }
 
 func newEcho(c *Conn) Protocol { return echo{c} }
 
-func (echo) AcquireWorkspace() *Workspace { return new(Workspace) }
-func (echo) ReleaseWorkspace(bool)        {}
-func (echo) Close()                       {}
-func (echo) RejectRequest() bool          { return false }
-func (echo) NewRejecter() io.ReadWriter   { return new(bytes.Buffer) }
+func (echo) AcquireWorkspace() *Workspace    { return new(Workspace) }
+func (echo) ReleaseWorkspace(bool)           {}
+func (echo) Close()                          {}
+func (echo) RejectRequest() bool             { return false }
+func (echo) NewRejecter(error) io.ReadWriter { return new(bytes.Buffer) }
 
 func (e echo) ProcessBatch() Progress {
 	in := e.c.Input()
@@ -217,5 +217,25 @@ func TestConnectionContinuesOnNewGoroutine(t *testing.T) {
 	}
 	if err := errors.Join(client.Close(), s.Shutdown(t.Context()), <-served); err != nil || s.open.Load() != manyConns {
 		t.Errorf("%d connections are open: %v", s.open.Load()-manyConns, err)
+	}
+}
+
+func TestOnlyTrickleOfInputIsStalled(t *testing.T) {
+	for bytesPerSecond, want := range map[int64]bool{100: true, 10_000: false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newTestServer()
+			c := newConn(s, &fakeConn{})
+			c.client.Memory.Add(1)
+			wasStalled := false
+			for tenths := range int64(50) {
+				c.beginInputWait(s, bytesPerSecond*tenths/10)
+				time.Sleep(time.Second / 10)
+				wasStalled = wasStalled || c.isStalled(s.Uptime())
+				c.endInputWait(s)
+			}
+			if wasStalled != want {
+				t.Errorf("at %d bytes per second, stalled is %v", bytesPerSecond, wasStalled)
+			}
+		})
 	}
 }

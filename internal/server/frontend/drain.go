@@ -1,26 +1,38 @@
 package frontend
 
 import (
-	"io"
+	"errors"
 	"net"
 	"time"
 )
 
-// If a connection closes just as the client sends a request, the client cannot know whether the
-// request was applied. The protocols have no way to announce a shutdown, so the server closes each
-// connection when the client is unlikely to be waiting: right after the reply to a single request,
-// which the client has yet to read, or after a short idle period.
+// A drain closes a connection on purpose: in a shutdown, after a Sentinel demotion, or on a node that is cut
+// off. Every request that took effect gets its reply, and no other request takes effect.
+//
+// The protocols cannot announce a close, and libraries resend what has no reply. Some resend a whole pipeline,
+// and some continue a transaction on the new connection. A drain therefore ends at the first of these moments:
+//
+//  1. The client is idle, or has paused to wait for its replies. It is not in a transaction.
+//  2. drainTimeout has passed, and the client is not in a transaction.
+//  3. transactionTimeout has passed.
+//
+// In the last two cases, the rest of the pipeline gets errors.
 const (
-	// drainIdleTime is how long a draining connection must be idle before it closes. It exceeds a
-	// round trip, even between sites.
+	// drainIdleTime is how long a client must be idle before its connection closes. It exceeds a round trip,
+	// even between sites.
 	drainIdleTime = 100 * time.Millisecond
-	// drainTimeout limits the drain of a client that never pauses or is in the middle of a request.
-	drainTimeout = time.Second
 	// finalReadTimeout limits the last check for input before a draining connection closes.
-	finalReadTimeout = 10 * time.Millisecond
+	finalReadTimeout   = 10 * time.Millisecond
+	drainTimeout       = 2 * time.Second
+	transactionTimeout = 4 * time.Second
+	// deliveryTimeout is how long a shutdown waits for clients that do not read their replies.
+	deliveryTimeout = 6 * time.Second
 )
 
-// DrainClients closes the connections that ln has accepted, each between two requests. It does not wait.
+// ErrDraining is the error of the requests that a drain leaves out.
+var ErrDraining = errors.New("the server is closing this connection; reconnect")
+
+// DrainClients drains the connections that ln has accepted. It does not wait.
 func (s *Server) DrainClients(ln net.Listener) {
 	port := ln.Addr().String()
 	s.mu.Lock()
@@ -34,110 +46,73 @@ func (s *Server) DrainClients(ln net.Listener) {
 
 // StartDrain tells the connection to close soon, so that its client moves to another server.
 func (c *Conn) StartDrain() {
-	if c.draining.Swap(true) {
-		return
-	}
-	_ = c.nc.SetReadDeadline(time.Now().Add(drainIdleTime)) // Fails only if the connection is already closed
-}
-
-// forceClose closes the connection without blocking, from any goroutine. It bypasses TLS, whose
-// Close would send an alert and block on a client that does not read.
-func (c *Conn) forceClose() {
-	c.cancel()
-	nc := c.plainConn()
-	go func() { _ = nc.Close() }() // Close waits for the reader, which may be executing a request
-}
-
-// setDrainDeadline sets the read deadline of a draining connection. It returns false once
-// drainTimeout has passed.
-func (c *Conn) setDrainDeadline(partial bool) bool {
-	now := time.Now()
-	if c.drainDeadline.IsZero() {
-		c.drainDeadline = now.Add(drainTimeout)
-	}
-	deadline := c.drainDeadline
-	if quiet := now.Add(drainIdleTime); !partial && quiet.Before(deadline) {
-		deadline = quiet
-	}
-	return now.Before(deadline) && c.nc.SetReadDeadline(deadline) == nil
-}
-
-// setRetryDeadline sets the deadline for one more read after a read on a draining connection has
-// failed. The deadline from StartDrain is too short for a partial request. A paused process can
-// also see a timeout although a request arrived in time, so there is always a final read.
-func (c *Conn) setRetryDeadline(partial bool) bool {
-	if partial {
-		return c.setDrainDeadline(partial)
-	}
-	return c.nc.SetReadDeadline(time.Now().Add(finalReadTimeout)) == nil
-}
-
-// halfClose shuts down the write side and gives the client time to read the replies in flight.
-// Closing a socket with unread input sends a TCP reset, which can destroy replies that the client
-// has not read yet.
-func (c *Conn) halfClose() {
-	if c.CloseDelay > 0 {
-		c.discardInput(c.CloseDelay)
-	}
-	c.writeMu.Lock() // The previous reply may still be queued
-	ok := c.closeWrite()
-	c.writeMu.Unlock()
-	if ok {
-		c.discardInput(drainTimeout)
-	}
-}
-
-// closeWrite shuts down the write side and reports whether it succeeded.
-func (c *Conn) closeWrite() bool {
-	closer, ok := c.nc.(interface{ CloseWrite() error })
-	return ok && closer.CloseWrite() == nil
-}
-
-// discardInput reads and drops input until the client disconnects or d has passed.
-func (c *Conn) discardInput(d time.Duration) {
-	c.r, c.w = 0, 0
-	err := c.nc.SetReadDeadline(time.Now().Add(d))
-	for err == nil {
-		_, err = c.nc.Read(c.readSpace())
-	}
-}
-
-// isClientDone reports whether the client appears to have received replies to all its requests.
-// That cannot be known for a pipelining client, which may have more in flight.
-func (c *Conn) isClientDone() bool {
-	return c.last.Requests == 1 && !c.last.Quiet && c.r == c.w && c.Skip == 0
-}
-
-// closeWithMessage tells a client that the requests without a reply will never run, so that it can
-// send them again. It must follow all replies.
-func (c *Conn) closeWithMessage(message io.Reader, timeout time.Duration) {
-	c.writeMu.Lock() // The previous reply may still be queued
-	err := c.nc.SetWriteDeadline(time.Now().Add(timeout))
-	if err == nil {
-		_, err = io.Copy(c.nc, message)
-	}
-	c.writeMu.Unlock()
-	if err == nil {
-		c.halfClose()
+	if c.drainStart.CompareAndSwap(0, int64(c.s.Uptime())+1) {
+		_ = c.nc.SetReadDeadline(time.Now().Add(drainIdleTime)) // Fails only if the connection is already closed
 	}
 }
 
 // IsDraining reports whether the connection is about to close.
-func (c *Conn) IsDraining() bool { return c.draining.Load() }
+func (c *Conn) IsDraining() bool { return c.drainStart.Load() != 0 }
 
-// CloseAfterBatch closes the connection once the requests parsed so far have their replies.
-func (c *Conn) CloseAfterBatch() { c.lostFraming, c.Quit = true, true }
+// IsOverdue reports whether a drain forbids the next request. A protocol that runs several requests one
+// at a time must check it between them.
+func (c *Conn) IsOverdue() bool { return c.IsDraining() && c.timeUntilOverdue() <= 0 }
 
-// Abort closes the connection after the replies appended so far. Later requests get no reply.
-func (c *Conn) Abort() { c.failed, c.Quit = true, true }
+// MustInterrupt reports whether a drain has no time left for the remaining steps of a request.
+func (c *Conn) MustInterrupt() bool { return c.IsDraining() && c.drainAge() >= transactionTimeout }
 
-// CloseOnFailure closes the connection to signal a failed operation.
-func (c *Conn) CloseOnFailure(err error) {
-	c.Abort()
-	c.s.total.failureCloses.Add(1)
-	c.s.LogWarning(c.nc, "closed a connection to signal a failed operation", "err", err,
-		"hint", "if this repeats, run 'unkai status' and 'unkai slow' to find the cause")
+func (c *Conn) drainAge() time.Duration { return c.s.Uptime() - time.Duration(c.drainStart.Load()-1) }
+
+func (c *Conn) timeUntilOverdue() time.Duration {
+	if c.InTransaction {
+		return transactionTimeout - c.drainAge()
+	}
+	return drainTimeout - c.drainAge()
 }
 
-// IsAborted reports whether Abort was called.
-func (c *Conn) IsAborted() bool { return c.failed }
+// setDrainDeadline sets the read deadline of a draining connection. It returns false if the connection
+// must close.
+func (c *Conn) setDrainDeadline(idleTime time.Duration) bool {
+	timeout := c.timeUntilOverdue()
+	if timeout <= 0 {
+		return false
+	}
+	if !c.partial && !c.InTransaction {
+		timeout = idleTime
+	}
+	return c.nc.SetReadDeadline(time.Now().Add(timeout)) == nil
+}
+
+// awaitPause collects input without running it. It reports whether the client then waits for its replies.
+// A library writes a pipeline at full speed, so a trickle of input consists of independent requests.
+func (c *Conn) awaitPause() bool {
+	if c.ResendsUnanswered {
+		return true
+	}
+	gap := finalReadTimeout
+	if c.hasPipelined {
+		gap = drainIdleTime
+	}
+	const attempts = 2 // During the first, the pipeline may still be arriving
+	for range attempts {
+		if !c.collectInput(maxGatherBytes) || c.IsOverdue() {
+			return false
+		}
+		before := c.w
+		time.Sleep(gap)
+		if c.collectInput(maxGatherBytes) && c.w-before < SmallBuffer {
+			return true
+		}
+	}
+	return false
+}
+
+// isClientDone reports whether the client has the replies to everything that it has begun to send.
+func (c *Conn) isClientDone() bool {
+	return !c.last.Quiet && c.r == c.w && c.Skip == 0 && !c.InTransaction
+}
+
+// cutsPipeline reports whether a drain ends amid a pipeline that the library might repeat as a whole.
+func (c *Conn) cutsPipeline() bool {
+	return c.IsOverdue() && c.hasInputLeft && !c.ResendsUnanswered
+}

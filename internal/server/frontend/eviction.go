@@ -13,8 +13,12 @@ import (
 // A connection whose client has stalled or left loses its memory and its slot when other clients need them.
 
 const (
-	// stallTime is how long a connection waits for its client before it counts as stalled.
-	stallTime = time.Second
+	// A client that holds memory is stalled if it sends less than minProgress bytes in stallTime.
+	stallTime   = time.Second
+	minProgress = 4 << 10
+	// silenceTime is how long a stalled client must transfer nothing before it loses its slot. A slow client
+	// occupies no more of a slot than an idle one.
+	silenceTime = 2 * time.Second
 	// slotSamples is how many connections the server examines before it rejects a new one.
 	slotSamples = 64
 )
@@ -32,14 +36,28 @@ func (o *occupant) isStalled(now time.Duration) bool {
 	return !o.isEvicted && o.stall.read(now) >= stallTime
 }
 
-// stallClock measures how long a connection has waited for its client.
-type stallClock struct {
-	since  atomic.Int64  // On the scale of Server.Uptime, plus 1; 0 unless the connection waits
-	waited time.Duration // For input, since the client last made progress
-	mark   int64         // The bytes read at that time
+func (o *occupant) isSilent(now time.Duration) bool {
+	return o.isStalled(now) && now-time.Duration(o.stall.lastTransfer.Load()) >= silenceTime
 }
 
-func (k *stallClock) start(since time.Duration) { k.since.Store(int64(since) + 1) }
+// stallClock measures how long a connection has waited for its client.
+type stallClock struct {
+	since        atomic.Int64  // On the scale of Server.Uptime, plus 1; 0 unless the connection waits
+	lastTransfer atomic.Int64  // On the scale of Server.Uptime; valid while the connection waits
+	waited       time.Duration // For input, since the client last made progress
+	mark         int64         // The bytes read at that time
+}
+
+func (k *stallClock) start(now time.Duration) { k.resume(now, 0) }
+
+func (k *stallClock) resume(now, waited time.Duration) {
+	k.lastTransfer.Store(int64(now))
+	k.since.Store(int64(now-waited) + 1)
+}
+
+func (k *stallClock) stop() { k.since.Store(0) }
+
+func (k *stallClock) isRunning() bool { return k.since.Load() != 0 }
 
 func (k *stallClock) read(now time.Duration) time.Duration {
 	if since := k.since.Load(); since != 0 {
@@ -51,21 +69,21 @@ func (k *stallClock) read(now time.Duration) time.Duration {
 // beginInputWait starts the clock if the connection holds memory. A trickle of input does not reset it.
 func (o *occupant) beginInputWait(s *Server, bytesRead int64) {
 	k, holdsMemory := &o.stall, o.client.Memory.Held() > 0
-	if !holdsMemory || bytesRead-k.mark >= minTransferRate {
+	if !holdsMemory || bytesRead-k.mark >= minProgress {
 		k.waited = 0
 		k.mark = bytesRead
 	}
 	if holdsMemory {
-		k.start(s.Uptime() - k.waited)
+		k.resume(s.Uptime(), k.waited)
 	} else {
 		o.client.Memory.Rest()
 	}
 }
 
 func (o *occupant) endInputWait(s *Server) {
-	if k := &o.stall; k.since.Load() != 0 {
+	if k := &o.stall; k.isRunning() {
 		k.waited = k.read(s.Uptime())
-		k.since.Store(0)
+		k.stop()
 	}
 }
 
@@ -108,7 +126,7 @@ func (s *Server) reclaimSlot() bool {
 		switch samples++; {
 		case samples > slotSamples:
 			return false
-		case c.isStalled(s.Uptime()):
+		case c.isSilent(s.Uptime()):
 			s.evict(&c.occupant, evictedStalled)
 			return true
 		case !c.isEvicted && c.hasPeerClosed(c.client.IsQueued.Load()):

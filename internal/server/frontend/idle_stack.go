@@ -26,7 +26,7 @@ type activity struct {
 
 // shouldFreeStack is called after each read has been processed.
 func (c *Conn) shouldFreeStack() bool {
-	if c.s.open.Load() <= manyConns || c.partial || c.draining.Load() {
+	if c.s.open.Load() <= manyConns || c.partial || c.IsDraining() {
 		return false
 	}
 	if now := c.s.Uptime(); now-c.activity.since > rareInterval {

@@ -31,23 +31,27 @@ func (c *Conn) updateGatherLimit(parsed int) {
 }
 
 // gatherInput appends waiting input to the read buffer, up to c.gatherLimit.
-func (c *Conn) gatherInput() {
-	for c.w-c.r < c.gatherLimit && !c.draining.Load() {
+func (c *Conn) gatherInput() { c.collectInput(c.gatherLimit) }
+
+// collectInput reads until the buffer holds limit bytes. It returns true if no more input is waiting.
+func (c *Conn) collectInput(limit int) (isExhausted bool) {
+	for c.w-c.r < limit {
 		if c.w == len(c.buf) {
 			if !c.client.Memory.TakeSpare(2 * len(c.buf)) {
-				return
+				return false
 			}
 			c.growBuffer(2 * len(c.buf))
 		}
 		n := c.takeBacklog(c.readSpace())
-		if n == 0 && (c.receiver != nil || c.inputWasWaiting) {
+		if n == 0 && (c.receiver != nil || c.inputWasWaiting || c.IsDraining()) {
 			n = c.pollInput(c.readSpace())
 		}
 		if n == 0 {
-			return
+			return true
 		}
 		c.addInput(n)
 	}
+	return false
 }
 
 // pollInput returns 0 if no input is waiting. It ignores errors, because the next regular

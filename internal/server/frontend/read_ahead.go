@@ -43,18 +43,22 @@ func (c *Conn) endWrite() {
 	if !c.ahead.timer.Stop() {
 		c.ahead.stop <- struct{}{}
 	}
-	c.stall.since.Store(0)
+	c.stall.stop()
 }
 
 // fillBacklog polls for input, because the connection's goroutine holds the socket's read lock.
 func (c *Conn) fillBacklog() {
 	a := &c.ahead
 	backoff := wait.Backoff{Min: time.Millisecond, Max: readAheadDelay}
-	unsent, fullSince := socket.CountUnsent(c.plainConn()), c.s.Uptime()
+	unsent, _ := socket.CountUnsent(c.plainConn()) // The loop handles an error
+	fullSince := c.s.Uptime()
 	for delay := time.Duration(0); !wait.Receive(a.stop, delay); {
 		delay = backoff.Next()
 		now := c.s.Uptime()
-		if n := socket.CountUnsent(c.plainConn()); n != unsent { // The kernel wakes the writer much later
+		switch n, err := socket.CountUnsent(c.plainConn()); {
+		case err != nil: // The client may be reading, so only the write timeout applies
+			c.stall.start(now)
+		case n != unsent: // The kernel wakes the writer much later
 			unsent = n
 			fullSince = now
 			c.stall.start(now)
@@ -70,6 +74,7 @@ func (c *Conn) fillBacklog() {
 		chunk := &a.backlog[len(a.backlog)-1]
 		if n := c.pollInput((*chunk)[len(*chunk):cap(*chunk)]); n > 0 {
 			*chunk = (*chunk)[:len(*chunk)+n]
+			c.stall.lastTransfer.Store(int64(now))
 			backoff.Reset()
 			delay = 0
 		}
@@ -110,14 +115,19 @@ func (c *Conn) takeBacklog(dst []byte) (n int) {
 	return n
 }
 
-// dropBacklog passes the requests that have not been parsed to the rejecter, whose writes cannot fail.
+// startRejecting passes the buffered requests to a new rejecter, whose writes cannot fail.
+func (c *Conn) startRejecting(cause error) {
+	c.ahead.rejecter = c.protocol.NewRejecter(cause)
+	_, _ = c.ahead.rejecter.Write(c.Input())
+	c.w = c.r
+}
+
+// dropBacklog passes the requests that have not been parsed to the rejecter.
 func (c *Conn) dropBacklog() {
 	a := &c.ahead
 	if a.rejecter == nil {
 		c.s.recordEviction(&c.occupant, evictedPipeline)
-		a.rejecter = c.protocol.NewRejecter()
-		_, _ = a.rejecter.Write(c.Input())
-		c.w = c.r
+		c.startRejecting(ErrPipelineTooLong)
 	}
 	for _, chunk := range a.backlog {
 		_, _ = a.rejecter.Write(chunk)
@@ -127,15 +137,17 @@ func (c *Conn) dropBacklog() {
 	c.stall.start(c.s.Uptime())
 }
 
-// rejectPipeline replies to the dropped requests. The client has started to read, so the rest of them is
-// in the sockets.
-func (c *Conn) rejectPipeline() {
+// dropPipeline passes all further input to the rejecter. It reports whether the input ended before the timeout.
+func (c *Conn) dropPipeline(timeout time.Duration) (hasEnded bool) {
 	c.dropBacklog()
-	deadline := time.Now().Add(writeTimeout)
-	for err := error(nil); err == nil && time.Now().Before(deadline); {
-		if err = c.nc.SetReadDeadline(time.Now().Add(drainIdleTime)); err == nil {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
+		err := c.nc.SetReadDeadline(time.Now().Add(drainIdleTime))
+		if err == nil {
 			_, err = io.CopyN(c.ahead.rejecter, c.nc, SmallBuffer)
 		}
+		if err != nil {
+			return true
+		}
 	}
-	c.closeWithMessage(c.ahead.rejecter, writeTimeout)
+	return false
 }

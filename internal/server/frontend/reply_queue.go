@@ -66,7 +66,7 @@ func (q *replyQueue) sendQueued() {
 // other connections. It returns false if the caller must flush the reply itself.
 func (c *Conn) tryQueueReply() bool {
 	if c.last.Requests != 1 || len(c.Out) == 0 || len(c.Out) > maxQueuedReplyLen || len(c.largeValues) > 0 ||
-		c.receiver == nil || c.sender == nil || c.writeFailed || c.Quit || c.failed || c.draining.Load() || c.s.open.Load() < 2 || !c.writeMu.TryLock() {
+		c.receiver == nil || c.sender == nil || c.writeFailed || c.Quit || c.failed || c.IsDraining() || c.s.open.Load() < 2 || !c.writeMu.TryLock() {
 		return false
 	}
 	c.queuedReply = append(c.queuedReply[:0], c.Out...)

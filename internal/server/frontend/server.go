@@ -192,9 +192,8 @@ func (s *Server) closeIdleConns(stop chan struct{}) {
 	}
 }
 
-// Shutdown stops accepting connections and closes each open one when its client appears to have no
-// request in flight. When ctx ends, it closes the remaining connections forcibly, waits up to one
-// more second for them, and returns an error.
+// Shutdown stops accepting connections and drains the open ones. When ctx ends, it closes the remaining
+// connections forcibly, waits up to one more second for them, and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.cancel()
 	s.mu.Lock()
@@ -214,10 +213,8 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Unlock()
 	done := make(chan struct{})
 	go func() { s.active.Wait(); close(done) }()
-	select {
-	case <-done:
+	if s.awaitDrains(ctx, done) {
 		return err
-	case <-ctx.Done():
 	}
 	s.mu.Lock()
 	n := len(s.conns)
@@ -237,6 +234,33 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	n = len(s.conns)
 	s.mu.Unlock()
 	return errors.Join(err, fmt.Errorf("%d connections did not close because their operations hang", n))
+}
+
+// awaitDrains reports whether done is closed before ctx ends.
+func (s *Server) awaitDrains(ctx context.Context, done <-chan struct{}) bool {
+	for delay := deliveryTimeout; ; delay = drainIdleTime {
+		select {
+		case <-done:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-time.After(delay):
+			s.closeWaitingConns()
+		}
+	}
+}
+
+// closeWaitingConns closes the connections that wait for their clients.
+func (s *Server) closeWaitingConns() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		if c.stall.isRunning() {
+			s.LogWarning(c.nc, "closed a connection whose client did not read its replies during a shutdown",
+				"hint", "check that client; it may repeat requests that have taken effect")
+			c.forceClose()
+		}
+	}
 }
 
 // forceCloseTimeout is how long Shutdown waits for forcibly closed connections to exit.

@@ -125,8 +125,8 @@ func (c *conn) RejectRequest() bool {
 }
 
 // NewRejecter has one error line, at which libraries end a pipeline. A binary client sees only the close.
-func (c *conn) NewRejecter() io.ReadWriter {
-	line := "SERVER_ERROR not applied: " + frontend.ErrPipelineTooLong.Error() + "\r\n"
+func (c *conn) NewRejecter(cause error) io.ReadWriter {
+	line := "SERVER_ERROR not applied: " + cause.Error() + "\r\n"
 	if c.protocol == binaryProtocol {
 		line = ""
 	}

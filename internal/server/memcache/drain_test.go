@@ -21,20 +21,21 @@ import (
 
 // A request sent during shutdown gets its reply, and the connection closes right after it.
 func TestRequestDuringShutdownGetsReply(t *testing.T) {
+	const polls = 5 * time.Millisecond // Each check for input waits briefly
 	for _, c := range []struct {
 		name     string
-		before   string           // Sent before Shutdown
-		after    []string         // Sent during Shutdown
-		pause    time.Duration    // Before each element of after
-		want     string           // What the client reads until EOF
-		duration [2]time.Duration // Minimum and maximum duration of Shutdown
+		before   string        // Sent before Shutdown
+		after    []string      // Sent during Shutdown
+		pause    time.Duration // Before each element of after
+		want     string        // What the client reads until EOF
+		duration time.Duration // Of Shutdown
 	}{
-		{"nothing", "", nil, 0, "", [2]time.Duration{drainIdleTime + finalReadTimeout, drainIdleTime + finalReadTimeout}},
-		{"one", "", []string{"get a\r\n"}, 50 * time.Millisecond, "END\r\n", [2]time.Duration{50 * time.Millisecond, 50 * time.Millisecond}},
-		{"the rest of one", "set a 0 0 3\r\nx", []string{"yz\r\n"}, 700 * time.Millisecond, "STORED\r\n", [2]time.Duration{700 * time.Millisecond, 700 * time.Millisecond}},
-		{"never the rest", "set a 0 0 3\r\nx", nil, 0, "", [2]time.Duration{drainIdleTime + drainTimeout, drainIdleTime + drainTimeout}},
-		{"several at once, and more", "", []string{"get a\r\nget b\r\n", "get c\r\nget d\r\n"}, 60 * time.Millisecond, "END\r\nEND\r\nEND\r\nEND\r\n", [2]time.Duration{120*time.Millisecond + drainIdleTime + finalReadTimeout, 120*time.Millisecond + drainIdleTime + finalReadTimeout}},
-		{"more than a batch, and more", "", []string{strings.Repeat("get a\r\n", frontend.MaxOps), "get b\r\n"}, 60 * time.Millisecond, strings.Repeat("END\r\n", frontend.MaxOps+1), [2]time.Duration{120 * time.Millisecond, 120 * time.Millisecond}},
+		{"nothing", "", nil, 0, "", drainIdleTime + finalReadTimeout},
+		{"one", "", []string{"get a\r\n"}, 50 * time.Millisecond, "END\r\n", 50*time.Millisecond + finalReadTimeout},
+		{"the rest of one", "set a 0 0 3\r\nx", []string{"yz\r\n"}, 700 * time.Millisecond, "STORED\r\n", 700*time.Millisecond + finalReadTimeout},
+		{"never the rest", "set a 0 0 3\r\nx", nil, 0, "", drainTimeout},
+		{"several at once, and more", "", []string{"get a\r\nget b\r\n", "get c\r\nget d\r\n"}, 60 * time.Millisecond, "END\r\nEND\r\nEND\r\nEND\r\n", 120*time.Millisecond + drainIdleTime},
+		{"more than a batch, and more", "", []string{strings.Repeat("get a\r\n", frontend.MaxOps), "get b\r\n"}, 60 * time.Millisecond, strings.Repeat("END\r\n", frontend.MaxOps+1), 120*time.Millisecond + drainIdleTime},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -64,7 +65,7 @@ func TestRequestDuringShutdownGetsReply(t *testing.T) {
 				if err := s.Shutdown(ctx); err != nil {
 					t.Error(err)
 				}
-				if elapsed := time.Since(start); elapsed < c.duration[0] || elapsed > c.duration[1] {
+				if elapsed := time.Since(start); elapsed < c.duration || elapsed > c.duration+polls {
 					t.Errorf("Shutdown took %v", elapsed)
 				}
 				if got := <-replies; got != c.want {
@@ -83,7 +84,7 @@ func TestDrainTimesOutForBusyClient(t *testing.T) {
 		defer sending.Wait()
 		sending.Go(func() {
 			for {
-				if _, err := io.WriteString(client, "get a\r\nget b\r\n"); err != nil {
+				if _, err := io.WriteString(client, "delete a noreply\r\n"); err != nil {
 					return
 				}
 				time.Sleep(drainIdleTime / 2)
@@ -94,8 +95,36 @@ func TestDrainTimesOutForBusyClient(t *testing.T) {
 		if err := s.Shutdown(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if elapsed := time.Since(start); elapsed < drainTimeout/2 || elapsed > drainTimeout+drainIdleTime {
+		if elapsed := time.Since(start); elapsed < drainTimeout/2 || elapsed > drainTimeout+2*drainIdleTime {
 			t.Errorf("Shutdown took %v", elapsed)
+		}
+	})
+}
+
+// Each request needs its own stage, and one batch would outlast the shutdown.
+func TestDrainEndsBetweenStages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		handler := &slowHandler{latency: 900 * time.Millisecond}
+		s, client := newPipeServer(t, handler)
+		var requests []byte
+		for i := range 50 {
+			requests = fmt.Appendf(requests, "replace a%d 0 0 1\r\nv\r\nadd b%[1]d 0 0 1\r\nv\r\n", i)
+		}
+		if _, err := client.Write(requests); err != nil {
+			t.Fatal(err)
+		}
+		replies := make(chan string)
+		go func() {
+			b, _ := io.ReadAll(client) // Only the data matters
+			replies <- string(b)
+		}()
+		ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+		defer cancel()
+		if err := s.Shutdown(ctx); err != nil {
+			t.Error(err)
+		}
+		if got := <-replies; got != strings.Repeat("STORED\r\n", handler.batches) {
+			t.Errorf("%d writes had the replies %q", handler.batches, got)
 		}
 	})
 }

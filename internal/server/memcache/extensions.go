@@ -27,7 +27,9 @@ func (c *conn) parseExtensions(rest []byte) func() {
 		if c.s.cfg.ClusterID != nil {
 			clusterID = c.s.cfg.ClusterID()
 		}
-		c.extended, c.DrainNotice = true, "CLOSING\r\n"
+		c.extended = true
+		c.DrainNotice = "CLOSING\r\n"
+		c.ResendsUnanswered = true
 		c.appendLine(fmt.Sprintf("OK @%d %d %d %d", c.s.cfg.Now(), clusterID, extensionsRevision, c.clusterFingerprint()))
 	}
 }

@@ -92,6 +92,11 @@ func (c *conn) executeStages(reply func(i int)) bool {
 	ok := true
 	var flushedAt time.Duration
 	for end := 0; ok && end < len(ops); {
+		if end > 0 && c.IsOverdue() {
+			c.CloseAfterBatch()
+			ok = false
+			break
+		}
 		if end > 0 {
 			flushedAt = c.flushIfDelayed(flushedAt)
 		}

@@ -424,7 +424,7 @@ const (
 	maxBatchValueBytes = 256 << 10
 	readTimeout        = time.Minute
 	drainIdleTime      = 100 * time.Millisecond
-	drainTimeout       = time.Second
+	drainTimeout       = 2 * time.Second
 	finalReadTimeout   = 10 * time.Millisecond
 	forceCloseTimeout  = time.Second
 	gatherWait         = time.Millisecond

@@ -71,11 +71,12 @@ func (c *conn) ProcessBatch() frontend.Progress {
 	c.args = c.args[:0]
 	c.exchange = exchange{}
 	p := frontend.Progress{Limit: frontend.MaxOps}
-	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < manyArgs {
+	for !c.Quit && p.Requests < frontend.MaxOps && len(c.args) < manyArgs && !c.IsOverdue() {
 		if p.NeedsInput = len(c.Input()) == 0 || !c.parseRequest(); p.NeedsInput {
 			break
 		}
 		p.Requests++
+		c.InTransaction = c.multi != nil || c.watch != nil
 	}
 	c.runSteps()
 	clear(c.sources)

@@ -36,6 +36,7 @@ type Handshake struct {
 	db           int
 	name         string // From CLIENT SETNAME
 	isIntroduced bool   // The client has sent HELLO or CLIENT SETINFO, so it is not phpredis
+	library      library
 }
 
 // NewSentinelHandshake returns the state of a new connection to the Sentinel port, which requires no login.
@@ -169,6 +170,9 @@ func (c *Handshake) RunClient(args [][]byte) resp.Value {
 		return c.setName(args[2])
 	case "setinfo": // The library's name and version, which no command shows
 		c.isIntroduced = true
+		if rediscmd.Keyword(args[2]) == "lib-name" {
+			c.setLibrary(args[3])
+		}
 		return resp.OK
 	}
 	return unknownSubcommand(args[1])

@@ -87,6 +87,10 @@ func (c *conn) collectReplies(m *merger, addStep func(i int)) {
 	m.replies = make([]resp.Value, 0, m.steps)
 	c.merger = m
 	for i := 0; i < m.steps && !m.failure.IsError() && !c.Quit; i++ {
+		if c.MustInterrupt() && i > 0 && !m.isStreaming {
+			m.failure = notApplied(frontend.ErrDraining)
+			break
+		}
 		if addStep(i); len(c.steps) == frontend.MaxOps {
 			c.runSteps()
 		}

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"unkai/internal/core/resp"
-	"unkai/internal/server/frontend"
 )
 
 // rejecter has one error reply for each request that is written to it. Libraries report an error only after
@@ -21,13 +20,13 @@ type rejecter struct {
 }
 
 // NewRejecter returns the result of frontend.Protocol.NewRejecter. It continues where a parser has stopped.
-func NewRejecter(parser resp.Parser) io.ReadWriter {
+func NewRejecter(parser resp.Parser, cause error) io.ReadWriter {
 	parser.Limits = loginLimits // It need not keep a large request
-	reply := notApplied(frontend.ErrPipelineTooLong)
+	reply := notApplied(cause)
 	return &rejecter{parser: parser, reply: reply.Append(nil, resp.RESP2)}
 }
 
-func (c *conn) NewRejecter() io.ReadWriter { return NewRejecter(c.parser) }
+func (c *conn) NewRejecter(cause error) io.ReadWriter { return NewRejecter(c.parser, cause) }
 
 func (r *rejecter) Write(b []byte) (int, error) {
 	input := slices.Concat(r.input, b)

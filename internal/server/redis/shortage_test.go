@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -216,6 +217,41 @@ func TestPipelineBesideShortage(t *testing.T) {
 			if lines, failed := bytes.Count(out, []byte("\n")), bytes.Count(out, []byte(codeNotApplied)); err != nil || lines != c.lines || failed != c.errors {
 				t.Errorf("%d replies with %d errors: %v", lines, failed, err)
 			}
+		})
+	}
+}
+
+func TestSteadyUploaderKeepsItsSlot(t *testing.T) {
+	value := strings.Repeat("v", 200_000)
+	set := fmt.Sprintf("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s\r\n", len(value), value)
+	for name, test := range map[string]struct {
+		chunk     int
+		interval  time.Duration
+		isEvicted bool
+	}{
+		"50 kB/s": {5000, 100 * time.Millisecond, false},
+		"1 kB/s":  {100, 100 * time.Millisecond, false},
+		"bursts":  {50_000, 1500 * time.Millisecond, false},
+		"stalled": {50_000, 3 * time.Second, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newTestServer(t, func(shared *frontend.Config, _ *Config) { shared.MaxConns = 1 })
+				t.Cleanup(synctest.Wait)
+				uploader := s.rawPipe()
+				for chunk := range slices.Chunk([]byte(set[:min(len(set)-1, 500*test.chunk)]), test.chunk) {
+					_, _ = uploader.Write(chunk) // The count of evictions shows a failure
+					time.Sleep(test.interval)
+					client, server := net.Pipe()
+					if c := s.front.Admit(server); c != nil {
+						go c.Serve(s.server.NewConn(c))
+					}
+					_ = client.Close()
+				}
+				if evictions := s.front.Stats().Evictions; test.isEvicted != (evictions["stalled"] > 0) {
+					t.Errorf("the evictions are %v", evictions)
+				}
+			})
 		})
 	}
 }

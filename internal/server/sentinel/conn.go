@@ -46,7 +46,7 @@ func (c *conn) ReleaseWorkspace(bool) { c.workspace.Out = nil }
 
 func (c *conn) RejectRequest() bool { return false }
 
-func (c *conn) NewRejecter() io.ReadWriter { return redis.NewRejecter(c.parser) }
+func (c *conn) NewRejecter(cause error) io.ReadWriter { return redis.NewRejecter(c.parser, cause) }
 
 func (c *conn) Close() { close(c.closed) }
 
