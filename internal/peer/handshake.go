@@ -21,6 +21,7 @@ import (
 //   - 9 adds prepares and accepts without a value, sent from feature level 6 on.
 //   - 10 marks a release that supports feature level 7.
 //   - 11 adds MsgHandover, the final frame, operations with programs and, from feature level 8 on, offers.
+//   - 12 marks a release that supports feature level 9.
 const (
 	oldestVersion     = 2
 	readsVersion      = 4
@@ -28,7 +29,7 @@ const (
 	pairDigestVersion = 6
 	recoveryVersion   = 8
 	programsVersion   = 11
-	newestVersion     = 11
+	newestVersion     = 12
 )
 
 // lane is the purpose of a connection.

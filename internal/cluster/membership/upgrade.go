@@ -16,7 +16,7 @@ import (
 
 // protocolVersions maps each feature level to the first peer protocol version that the previous
 // level lacks.
-var protocolVersions = [topology.MaxFeatureLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 7, 5: 8, 6: 9, 7: 10, 8: 11}
+var protocolVersions = [topology.MaxFeatureLevel + 1]uint8{1: 2, 2: 3, 3: 6, 4: 7, 5: 8, 6: 9, 7: 10, 8: 11, 9: 12}
 
 // MinProtocolVersion returns the lowest peer protocol version that the cluster's feature level
 // allows. 0 allows any version that this node supports.

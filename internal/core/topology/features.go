@@ -14,7 +14,7 @@ type Features struct {
 // that an operator finishes the upgrade. Until then, any node can be rolled back.
 const (
 	MinFeatureLevel = 1
-	MaxFeatureLevel = 8
+	MaxFeatureLevel = 9
 )
 
 // The level that introduced each feature.
@@ -38,6 +38,7 @@ const (
 	lateWritesLevel       = 7
 	programLevel          = 8
 	volatilePromiseLevel  = 8
+	backupPermissionLevel = 9
 )
 
 // CollectionsLevel is the feature level from which keys may hold Redis lists, sets and sorted sets.

@@ -61,7 +61,7 @@ const (
 	blobFormat     = 4
 	extendedFormat = 6
 	duePageFormat  = 8
-	newestFormat   = 8
+	newestFormat   = 9
 )
 
 // The files of a data directory.
