@@ -21,7 +21,7 @@ type UserExport struct {
 // User is an account that clients can authenticate as.
 type User struct {
 	Name        string   `json:"name"`
-	Permissions []string `json:"can"` // read, write, monitor, operate
+	Permissions []string `json:"can"` // read, write, monitor, operate, backup
 	// Prefixes limits the keys that the user may read and write. Empty means all keys.
 	Prefixes []string `json:"prefixes"`
 	// HasPassword is false if the user can authenticate only with a client certificate.

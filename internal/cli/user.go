@@ -29,7 +29,7 @@ docs/SECURITY.md for how clients log in.`,
 	)
 }
 
-const permissionsHelp = "permissions: read, write, monitor, operate\n(operate changes the cluster and its users)"
+const permissionsHelp = "permissions: read, write, monitor, operate, backup\n(operate changes the cluster and its users)"
 
 // rejectEmptyFlags rejects a flag such as --prefix "$UNSET", which would otherwise mean its default.
 func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {

@@ -51,7 +51,7 @@ func TestPermissionsMatchDocs(t *testing.T) {
 	change(api.UserRequest{Action: "require"})
 	checkTableComplete(t, n, table)
 	for _, u := range []struct{ permissions, prefixes []string }{
-		{nil, nil}, {[]string{"read"}, nil}, {[]string{"write"}, nil}, {[]string{"monitor"}, nil}, {[]string{"operate"}, nil},
+		{nil, nil}, {[]string{"read"}, nil}, {[]string{"write"}, nil}, {[]string{"monitor"}, nil}, {[]string{"operate"}, nil}, {[]string{"backup"}, nil},
 		{[]string{"read", "write"}, nil}, {[]string{"read", "write"}, []string{"cart:"}}, {[]string{"read", "write"}, []string{"stock:"}},
 	} {
 		if u.permissions != nil {
@@ -84,6 +84,10 @@ func isAllowed(required string, permissions, prefixes []string) bool {
 		return permissions != nil
 	case "monitor":
 		return has("monitor") || has("operate")
+	case "monitor or backup":
+		return has("monitor") || has("backup") || has("operate")
+	case "backup":
+		return has("backup") || has("operate")
 	case "operate":
 		return has("operate")
 	case "read, for any prefix":

@@ -17,10 +17,11 @@ const (
 	Read    Permission = 1 << iota // read values
 	Write                          // change keys
 	Monitor                        // view the cluster's state, but not keys
-	Operate                        // change the cluster and its users; implies Monitor
+	Operate                        // change the cluster and its users; implies Monitor and Backup
+	Backup                         // take backups, which hold all keys and password hashes
 )
 
-var permissionNames = [...]string{"read", "write", "monitor", "operate"}
+var permissionNames = [...]string{"read", "write", "monitor", "operate", "backup"}
 
 // Names returns the names of the permissions in the set.
 func (perm Permission) Names() []string {
@@ -74,9 +75,20 @@ var FullAccess = Grant{Permissions: Read | Write | Monitor | Operate}
 func (g *Grant) Has(perm Permission) bool {
 	granted := g.Permissions
 	if granted&Operate != 0 {
-		granted |= Monitor
+		granted |= Monitor | Backup
 	}
 	return granted&perm == perm
+}
+
+// HasAny reports whether g includes at least one permission of perm, ignoring prefixes.
+func (g *Grant) HasAny(perm Permission) bool {
+	for i := range permissionNames {
+		single := Permission(1 << i)
+		if perm&single != 0 && g.Has(single) {
+			return true
+		}
+	}
+	return false
 }
 
 // AllowsAllKeys reports whether g grants perm for every possible key.

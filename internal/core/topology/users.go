@@ -42,6 +42,8 @@ const (
 var (
 	// ErrUsersUnsupported reports that the cluster's feature level is too low for users.
 	ErrUsersUnsupported = errors.New("the earlier release does not support authentication: upgrade all nodes, run 'unkai upgrade finish' and try again")
+	// ErrBackupPermissionUnsupported reports that the cluster's feature level is too low for access.Backup.
+	ErrBackupPermissionUnsupported = errors.New("the earlier release does not support the backup permission: upgrade all nodes, run 'unkai upgrade finish' and try again")
 	// ErrNoUser reports that the user does not exist.
 	ErrNoUser = errors.New("no such user")
 	// ErrLastOperator reports that a change would leave no user who can manage users.
@@ -68,7 +70,7 @@ func (t *Topology) SetUser(u User) (Topology, error) {
 	if t.FeatureLevel() < userLevel {
 		return Topology{}, fmt.Errorf("topology: %w", ErrUsersUnsupported)
 	}
-	if err := u.validate(); err != nil {
+	if err := u.validate(t.FeatureLevel()); err != nil {
 		return Topology{}, fmt.Errorf("topology: %w", err)
 	}
 	next := t.cloneNext()
@@ -118,7 +120,7 @@ func (t *UserTable) checkOperator() error {
 
 // validate checks a requested or existing user. A name cannot contain spaces or colons, because
 // they separate it from the password in credentials.
-func (u *User) validate() error {
+func (u *User) validate(level int) error {
 	length := 0
 	for _, p := range u.Prefixes {
 		length += len(p)
@@ -132,6 +134,8 @@ func (u *User) validate() error {
 		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUsernameLen)
 	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)
+	case u.Permissions&access.Backup != 0 && level < backupPermissionLevel:
+		return ErrBackupPermissionUnsupported
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
 		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
 	case len(u.PasswordHash) > maxPasswordHashLen:
@@ -148,7 +152,7 @@ func (t *UserTable) validateUsers(level int) error {
 		return ErrUsersUnsupported
 	}
 	for i := range t.Users {
-		if err := t.Users[i].validate(); err != nil {
+		if err := t.Users[i].validate(level); err != nil {
 			return err
 		}
 		if i > 0 && t.Users[i-1].Name >= t.Users[i].Name {

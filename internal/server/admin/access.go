@@ -13,7 +13,10 @@ import (
 // noPermission marks a route that is public or whose handler checks permissions itself.
 const noPermission access.Permission = 0
 
-// checkPermission returns an error unless the client has the required permission.
+// monitorOrBackup marks a route that describes the cluster, and that a backup reads too.
+const monitorOrBackup = access.Monitor | access.Backup
+
+// checkPermission returns an error unless the client has one of the required permissions.
 func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, required access.Permission) *httpError {
 	if required == noPermission {
 		return nil
@@ -22,12 +25,20 @@ func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, require
 	switch {
 	case httpErr != nil:
 		return httpErr
-	case grant == nil || grant.Has(required) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
+	case grant == nil || grant.HasAny(required) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
 		return nil // Before the users are known, any client may see the status, but not profiles.
 	case !s.cfg.Authenticator.Ready():
 		return new(s.notReadyError())
 	}
-	return &httpError{errcode.PermissionDenied, "permission denied: you may not " + required.String()}
+	return &httpError{errcode.PermissionDenied, "permission denied: you may not " + describeAction(required)}
+}
+
+// describeAction returns a verb for the first of the permissions.
+func describeAction(required access.Permission) string {
+	if required == access.Backup {
+		return "take backups, which requires the backup or operate permission"
+	}
+	return required.Names()[0]
 }
 
 // authenticate returns the client's permissions; a nil grant allows everything. A client

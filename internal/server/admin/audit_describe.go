@@ -30,6 +30,8 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 			Target:       cmp.Or(q.Get("prefix"), api.AllKeys),
 			StartsExport: q.Get("part") == "0" && q.Get("from") == "0",
 		}
+	case "POST /v1/backup/completed":
+		return api.Event{Action: "backup completed", Target: wholeCluster}
 	case "POST /v1/users":
 		return describeUserRequest(peekJSON[api.UserRequest](r))
 	case "POST /v1/jobs":
@@ -75,7 +77,7 @@ func (s *Server) describeRequest(r *http.Request) api.Event {
 	case "POST /v1/slow":
 		return parameters{fmt.Sprint("seconds=", peekJSON[api.SlowLogRequest](r).ThresholdSeconds)}.toEvent("slow threshold", wholeCluster)
 	}
-	return api.Event{Action: r.Pattern, Target: r.URL.Path}
+	return api.Event{Action: r.Pattern, Target: wholeCluster}
 }
 
 const wholeCluster = "cluster"

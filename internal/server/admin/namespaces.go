@@ -8,12 +8,12 @@ import (
 	"unkai/internal/core/access"
 )
 
-// handleNamespaces lists the namespaces. A client without the monitor permission sees only those
-// whose keys it may read.
+// handleNamespaces lists the namespaces. A client without the monitor or backup permission sees
+// only those whose keys it may read.
 func (s *Server) handleNamespaces(w http.ResponseWriter, r *http.Request) {
 	s.respondToUser(w, r, func(grant *access.Grant) (any, error) {
 		list, err := s.cfg.Operator.Namespaces(r.Context())
-		if grant != nil && !grant.Has(access.Monitor) {
+		if grant != nil && !grant.HasAny(monitorOrBackup) {
 			list.Namespaces = slices.DeleteFunc(list.Namespaces, func(ns api.Namespace) bool { return !grant.AllowsKey(access.Read, []byte(ns.Prefix)) })
 		}
 		return list, err

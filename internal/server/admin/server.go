@@ -197,23 +197,23 @@ func (s *Server) newMux() http.Handler {
 	}
 	if s.cfg.Backup != nil {
 		routeList += backupRouteList
-		handle("POST /v1/backup", access.Operate, defaultTimeout, s.handleBackup)
-		handle("POST /v1/backup/completed", access.Operate, defaultTimeout, s.handleBackupCompleted)
+		handle("POST /v1/backup", access.Backup, defaultTimeout, s.handleBackup)
+		handle("POST /v1/backup/completed", access.Backup, defaultTimeout, s.handleBackupCompleted)
 	}
 	handle("GET /{$}", noPermission, defaultTimeout, s.newIndexHandler(routeList))
 	handle("GET /healthz", noPermission, defaultTimeout, func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, "ok\n") })
 	handle("GET /readyz", noPermission, defaultTimeout, s.handleReady)
-	handle("GET /v1/status", access.Monitor, defaultTimeout, s.handleStatus)
+	handle("GET /v1/status", monitorOrBackup, defaultTimeout, s.handleStatus)
 	handle("GET /v1/identity", noPermission, defaultTimeout, s.handleIdentity)
 	if s.cfg.Cluster != nil {
-		handle("GET /v1/nodes", access.Monitor, defaultTimeout, s.handleNodes)
+		handle("GET /v1/nodes", monitorOrBackup, defaultTimeout, s.handleNodes)
 		handle("GET /v1/locate", access.Monitor, defaultTimeout, s.handleLocate)
 		handle("GET /v1/explain", access.Operate, defaultTimeout, s.handleExplain)
 		handle("GET /v1/hot", access.Monitor, defaultTimeout, s.handleHotKeys)
 		handle("GET /v1/history", access.Monitor, defaultTimeout, s.handleHistory)
 		handle("GET /v1/slow", access.Monitor, defaultTimeout, s.handleSlowLog)
 		handle("POST /v1/slow", access.Operate, defaultTimeout, s.handleSetSlowThreshold)
-		handle("GET /v1/jobs", access.Monitor, defaultTimeout, s.handleJobs)
+		handle("GET /v1/jobs", monitorOrBackup, defaultTimeout, s.handleJobs)
 		handle("POST /v1/jobs", access.Operate, changeTimeout, s.handleStartJob)
 		handle("POST /v1/plan", access.Operate, defaultTimeout, s.handlePlanJob)
 		handle("POST /v1/job", access.Operate, changeTimeout, s.handleControlJob)
@@ -223,9 +223,9 @@ func (s *Server) newMux() http.Handler {
 		handle("POST /v1/upgrade", access.Operate, changeTimeout, s.handleFinishUpgrade)
 		handle("GET /v1/namespaces", noPermission, defaultTimeout, s.handleNamespaces)
 		handle("POST /v1/namespaces", access.Operate, countTimeout, s.handleSetNamespace)
-		handle("GET /v1/indexes", access.Monitor, defaultTimeout, s.handleIndexes)
+		handle("GET /v1/indexes", monitorOrBackup, defaultTimeout, s.handleIndexes)
 		handle("POST /v1/indexes", access.Operate, changeTimeout, s.handleChangeIndexes)
-		handle("GET /v1/users", access.Operate, defaultTimeout, s.handleUsers)
+		handle("GET /v1/users", noPermission, defaultTimeout, s.handleUsers)
 		handle("POST /v1/users", access.Operate, changeTimeout, s.handleChangeUsers)
 	}
 	if s.cfg.Clients != nil {

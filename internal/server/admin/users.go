@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"unkai/internal/api"
+	"unkai/internal/core/access"
 	"unkai/internal/core/errcode"
 )
 
@@ -11,6 +12,14 @@ func wantsPasswordHashes(r *http.Request) bool { return r.URL.Query().Get("passw
 
 func (s *Server) handleUsers(w http.ResponseWriter, r *http.Request) {
 	withHashes := wantsPasswordHashes(r)
+	required := access.Operate
+	if withHashes {
+		required = access.Backup
+	}
+	if httpErr := s.checkPermission(w, r, required); httpErr != nil {
+		s.writeError(w, *httpErr)
+		return
+	}
 	if withHashes && rejectWebPages(r) != nil {
 		s.writeError(w, httpError{errcode.BrowserRequest, "web pages may not read password hashes"})
 		return
