@@ -127,18 +127,32 @@ func (d *Directory) lockForWriting() error {
 			hasOthers = true
 		}
 	}
+	if !hasBackup && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return snapshotName.MatchString(e.Name()) }) {
+		return errors.New("the directory contains several backups; pass --keep to add one")
+	}
 	if hasOthers && !hasBackup {
 		return errors.New("the directory contains other files and no backup; choose a new or empty directory")
 	}
-	if d.lock, err = os.OpenFile(d.pathOf(lockName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+	if d.lock, err = lockDirectory(d.path); err != nil {
 		return err
 	}
-	if err := unix.Flock(int(d.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
-		return errors.New("another backup is writing to this directory; wait until it finishes")
-	} else if err != nil {
-		return fmt.Errorf("lock the directory: %w", err)
-	}
 	return d.removeFiles(temporary)
+}
+
+// lockDirectory excludes other writers until the returned file is closed.
+func lockDirectory(path string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(path, lockName), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	switch {
+	case errors.Is(err, unix.EWOULDBLOCK):
+		return nil, errors.Join(errors.New("another backup is writing to this directory; wait until it finishes"), f.Close())
+	case err != nil:
+		return nil, errors.Join(fmt.Errorf("lock the directory: %w", err), f.Close())
+	}
+	return f, nil
 }
 
 // Close releases the lock.

@@ -3,7 +3,7 @@
 //
 // A backup is divided by hash into parts. A part is a sequence of checksummed frames (Writer, Reader).
 // Source fetches parts from the nodes, Updater writes them to a Directory, and Iterator reads the keys
-// of a directory or a stream.
+// of a directory or a stream. A Series keeps snapshots of a Directory.
 //
 // # Updating a directory
 //

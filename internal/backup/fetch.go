@@ -137,6 +137,8 @@ type Source struct {
 	mu            sync.Mutex
 	failedAt      map[string]time.Time // the time of each node's last failed request
 	unreachableAt map[string]time.Time // the same, but without the errors that nodes report in a part
+
+	streamedKeys atomic.Int64
 }
 
 // Sink receives a part: first digests, then ranges with their keys.

@@ -36,6 +36,8 @@ const maxProblems = 10_000
 type Iterator struct {
 	Cluster string
 	Prefix  []byte
+	// StartedAt is when the last run started, in Unix milliseconds; 0 if unknown.
+	StartedAt int64
 	// Settings is nil for formats 1 and 2, and if no data matches the manifest.
 	Settings *Settings
 	// Interrupted reports that the last update did not finish.
@@ -156,7 +158,7 @@ func (it *Iterator) isReplaced(key []byte) bool {
 func (d *Directory) NewIterator() *Iterator {
 	m := &d.Manifest
 	it := &Iterator{
-		Cluster: m.Cluster, Prefix: m.Prefix, Settings: m.Settings, Interrupted: m.isInterrupted(), Ignored: d.ignored,
+		Cluster: m.Cluster, Prefix: m.Prefix, StartedAt: m.StartedAt, Settings: m.Settings, Interrupted: m.isInterrupted(), Ignored: d.ignored,
 		input: &directoryInput{dir: d, part: -1, remaining: m.Files}, parts: m.Parts,
 	}
 	it.corruption.Problems = slices.Clone(d.problems)

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"unkai"
 )
 
 // manifestPart is the part number of a stream's manifest: a lone header that precedes the parts.
@@ -29,21 +31,29 @@ func (s *Source) WriteStream(ctx context.Context, w io.Writer, prefix []byte, se
 		if err != nil {
 			return err
 		}
-		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, streamSink{out, &s.Gaps}); err != nil {
+		if err := s.FetchPart(ctx, Request{Part: part, Prefix: prefix}, streamSink{out, s}); err != nil {
 			return err
 		}
 		return out.Close(time.Now().UnixMilli())
 	})
 }
 
-// streamSink writes a part of a stream, and reports its gaps.
+// streamSink writes a part of a stream, counts its keys and reports its gaps.
 type streamSink struct {
 	*Writer
-	gaps *GapReport
+	source *Source
 }
 
+func (s streamSink) WriteKey(k *unkai.Listed) error {
+	s.source.streamedKeys.Add(1)
+	return s.Writer.WriteKey(k)
+}
+
+// StreamedKeys returns the number of keys that WriteStream has written.
+func (s *Source) StreamedKeys() int64 { return s.streamedKeys.Load() }
+
 func (s streamSink) WriteGap(g *Gap) error {
-	s.gaps.Add(g)
+	s.source.Gaps.Add(g)
 	return s.Writer.WriteGap(g)
 }
 
@@ -53,6 +63,7 @@ func NewStreamIterator(name string, r io.Reader) *Iterator {
 	it := &Iterator{input: in, replacedKeys: map[string]struct{}{}}
 	if it.ensureOpen() { // a manifest is trusted only if data matches it
 		it.Cluster, it.Prefix, it.Settings = in.first.Cluster, in.first.Prefix, in.first.Settings
+		it.StartedAt = in.first.StartedAt
 	}
 	return it
 }

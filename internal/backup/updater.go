@@ -28,7 +28,8 @@ type Updater struct {
 	needsSecondPass atomic.Bool // a range with digests was read
 	verified        bool        // an earlier pass has checked all files
 	slots           chan struct{}
-	hasGaps         [maxParts]bool // by part
+	hasGaps         [maxParts]bool      // by part
+	counts          [maxParts]KeyCounts // by part
 
 	mu         sync.Mutex // guards the following, and the manifest while parts are read
 	dirty      bool       // the manifest has unsaved changes
@@ -114,7 +115,7 @@ func (u *Updater) startRun() error {
 	case m.Parts < 1:
 		*m = Manifest{Cluster: u.Cluster, Parts: u.Parts, Prefix: u.Prefix, Files: make([][]manifestEntry, u.Parts)}
 	case m.Cluster != u.Cluster || m.Parts != u.Parts:
-		return &MismatchError{fmt.Sprintf("%s contains a backup of another cluster (%q)", d.path, m.Cluster)}
+		return &MismatchError{fmt.Sprintf("%s contains a backup of another cluster (%s), and this cluster is %s. A restore into a new cluster does not keep the cluster ID", d.path, m.Cluster, u.Cluster)}
 	case len(m.Prefix) == 0 && len(u.Prefix) > 0:
 		return &MismatchError{fmt.Sprintf("%s contains a backup of all keys, not of prefix %q", d.path, u.Prefix)}
 	case string(m.Prefix) != string(u.Prefix):
@@ -150,7 +151,7 @@ func (u *Updater) updateParts(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return
 			}
-			if err := u.updatePart(ctx, part); err != nil {
+			if err := u.updateAndCountPart(ctx, part); err != nil {
 				stop(err)
 				return
 			}

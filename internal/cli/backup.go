@@ -13,6 +13,7 @@ import (
 
 	"unkai/internal/backup"
 	"unkai/internal/base/humanize"
+	"unkai/internal/base/setting"
 	"unkai/internal/cli/render"
 	"unkai/internal/clients/adminclient"
 	"unkai/internal/core/errcode"
@@ -39,23 +40,34 @@ backup. If DIR is -, the backup goes to standard output as one stream.
 
 If DIR already has a backup, the command checks every file, rereads corrupt
 parts, and otherwise reads only what changed. An interrupted update leaves a
-restorable backup; run the same command to resume. To keep the previous version,
-first run 'cp -al DIR OLDER', which uses no extra space.
+restorable backup; run the same command to resume. An update replaces the
+previous version.
+
+--keep N keeps earlier versions. The command updates DIR/current, saves it as
+DIR/TIME if it is complete, and then deletes all but the last N of those. They
+share unchanged files. Backups of another cluster are never deleted.
+
+The command prints the total, changed and removed keys. If fewer than half as
+many keys remain, it warns, and --keep keeps at least the previous backup.
 
 If buckets are unavailable, the command saves all others and names the rest. DIR
 keeps its earlier data of those buckets, and of buckets that 'unkai recover' has
 reported as suspect or lost.
 
-The command requires the operate permission. A backup contains password hashes
-and is not encrypted. The exit code is 1 if the backup is incomplete.`,
-		Example: `  unkai backup /backup/unkai
+The command requires the backup or operate permission. A backup contains
+password hashes and is not encrypted. The exit code is 1 if it is incomplete.`,
+		Example: `  unkai backup /backup/unkai --keep 7
   unkai backup /backup/carts --prefix cart: --throttle 20MiB
   (set -o pipefail; umask 077; unkai backup - | zstd > unkai.zst)`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *clientOptions, args []string) error {
 		b.clientOptions, b.path, b.scope = opts, args[0], formatPrefix(cmd, b.prefix)
+		if opts.sources["keep"] != "" && b.keep < 1 {
+			return usageError{opts.sources.addSource(setting.Errorf("keep", "must be at least 1"))}
+		}
 		return runBackup(ctx, app, &b)
 	})
+	cmd.Flags().IntVar(&b.keep, "keep", 0, "keep this many complete backups in DIR, named by their times")
 	cmd.Flags().StringVar(&b.prefix, "prefix", "", "back up only keys with this prefix")
 	cmd.Flags().Var(&b.throttle, "throttle", "maximum bytes to read per second, such as 20MiB")
 	return cmd
@@ -66,6 +78,7 @@ type backupOptions struct {
 	path, prefix string
 	scope        string // the prefix and its origin, for the summary
 	throttle     byteSize
+	keep         int // 0 without --keep
 }
 
 // formatPrefix returns a summary line for --prefix. The line names the environment variable,
@@ -89,6 +102,15 @@ type backupSummary struct {
 	Bytes   int64   `json:"bytes"` // of those keys
 	Seconds float64 `json:"seconds"`
 	Prefix  string  `json:"prefix,omitempty"`
+	// These compare the directory before and after the run.
+	PreviousKeys int64 `json:"previous_keys"`
+	TotalKeys    int64 `json:"total_keys"`
+	ChangedKeys  int64 `json:"changed_keys"`
+	RemovedKeys  int64 `json:"removed_keys"`
+	LostMostKeys bool  `json:"lost_most_keys,omitempty"`
+	// SavedAs and Deleted are the snapshots that --keep created and deleted.
+	SavedAs string   `json:"saved_as,omitempty"`
+	Deleted []string `json:"deleted,omitempty"`
 	// Repaired lists the corrupt files that this run replaced.
 	Repaired []backup.Problem `json:"repaired,omitempty"`
 	// UsersWithoutHash lists the users that a restore cannot recreate.
@@ -104,6 +126,10 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 		return usageError{errors.New("standard output is a terminal: redirect it, or name a directory")}
 	case b.path == "-" && b.json:
 		return usageError{errors.New("json: cannot be used with -, because the backup goes to standard output")}
+	case b.path == "":
+		return usageError{errors.New("the name of the directory is empty")}
+	case b.path == "-" && b.keep > 0:
+		return usageError{errors.New("keep: cannot be used with -, because it needs a directory")}
 	case remotePath.MatchString(b.path):
 		return usageError{fmt.Errorf("%q is not a local directory: pipe 'unkai backup -' to an upload command, such as 'aws s3 cp - URL'. For a local directory of that name, start the path with ./", b.path)}
 	}
@@ -125,7 +151,7 @@ func runBackup(ctx context.Context, app *app, b *backupOptions) error {
 	if b.path == "-" {
 		err = writeStream(ctx, app, b, from, settings)
 	} else {
-		err = updateDirectory(ctx, app, b, from, settings)
+		err = writeDirectory(ctx, app, b, from, settings, errors.Join(checkHashes(settings), settingsErr) == nil)
 	}
 	switch {
 	case err == nil:
@@ -165,15 +191,84 @@ func writeStream(ctx context.Context, app *app, b *backupOptions, from *backup.S
 		}
 	}
 	app.printErr("%s", b.scope)
-	return from.WriteStream(ctx, app.out, []byte(b.prefix), settings)
+	if err := from.WriteStream(ctx, app.out, []byte(b.prefix), settings); err != nil {
+		return err
+	}
+	app.printErr("%s in total\n", humanize.Plural(from.StreamedKeys(), "key"))
+	return nil
 }
 
-func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings) (err error) {
-	to, err := backup.Open(b.path, true)
+// writeDirectory updates a backup directory or, with --keep, a series. It prints a summary.
+func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, settings *backup.Settings, hasAllSettings bool) (err error) {
+	var series *backup.Series
+	var to *backup.Directory
+	if b.keep == 0 {
+		to, err = backup.Open(b.path, true)
+	} else {
+		series, err = backup.OpenSeries(b.path)
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, series.Close()) }()
+		to, err = series.OpenCurrent(from.Cluster)
+	}
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
+	summary, err := updateDirectory(ctx, app, b, from, to, settings)
+	if err != nil {
+		return err
+	}
+	if series != nil && to.Manifest.Complete && hasAllSettings {
+		err = saveSnapshot(app, series, to, b.keep, summary)
+	}
+	printErr := app.printResult(b.json, summary, formatBackupSummary(summary)+b.scope+formatClusterSettings(settings))
+	if summary.LostMostKeys {
+		warnAboutLostKeys(app, summary, series != nil)
+	}
+	return errors.Join(err, printErr)
+}
+
+// saveSnapshot saves a complete backup, deletes the oldest ones, and records both in summary.
+func saveSnapshot(app *app, series *backup.Series, current *backup.Directory, keep int, summary *backupSummary) (err error) {
+	summary.SavedAs, err = series.Save(current)
+	if err != nil {
+		return err
+	}
+	if summary.LostMostKeys {
+		keep = max(keep, 2)
+	}
+	var foreign int
+	summary.Deleted, foreign, err = series.Prune(summary.SavedAs, keep)
+	if foreign > 0 {
+		app.printNote("also keeping %s of another cluster or prefix; --keep never deletes those", humanize.Plural(foreign, "backup"))
+	}
+	return err
+}
+
+func formatBackupSummary(s *backupSummary) string {
+	text := fmt.Sprintf("%s read, %s, in %s\n", humanize.Plural(s.Keys, "key"), humanize.Bytes(s.Bytes), render.Duration(s.Seconds))
+	text += fmt.Sprintf("%s in total, %d changed, %d removed\n", humanize.Plural(s.TotalKeys, "key"), s.ChangedKeys, s.RemovedKeys)
+	if s.SavedAs != "" {
+		text += "saved as " + s.SavedAs + "\n"
+	}
+	for _, path := range s.Deleted {
+		text += "deleted " + path + "\n"
+	}
+	return text
+}
+
+func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
+	advice := "This backup has replaced the previous one; --keep keeps earlier backups."
+	if keepsEarlier {
+		advice = "If that is a mistake, restore an earlier backup before later runs delete it."
+	}
+	text := fmt.Sprintf("Warning: most keys have gone: the previous backup had %d, and this one has %d. %s", s.PreviousKeys, s.TotalKeys, advice)
+	app.printErr("%s\n", render.Wrap(text, "  "))
+}
+
+func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, to *backup.Directory, settings *backup.Settings) (_ *backupSummary, err error) {
 	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: from.Concurrency()}
 	start, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
@@ -187,23 +282,26 @@ func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *back
 	}
 	app.showProgress("")
 	if mismatch := new(backup.MismatchError); errors.As(err, &mismatch) {
-		return err
+		return nil, err
 	}
 	if err != nil {
-		return fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
+		return nil, fmt.Errorf("%w\nthe backup did not finish: run the same command to resume", err)
 	}
 	_, _, keys, bytes := run.Progress()
-	summary := backupSummary{keys, bytes, time.Since(start).Seconds(), b.prefix, run.Repaired(), settings.UsersWithoutHash(), from.Gaps.Groups()}
+	counts := run.KeyCounts()
+	summary := &backupSummary{
+		Keys: keys, Bytes: bytes, Seconds: time.Since(start).Seconds(), Prefix: b.prefix,
+		PreviousKeys: counts.Previous, TotalKeys: counts.Total, ChangedKeys: counts.Changed, RemovedKeys: counts.Removed,
+		LostMostKeys: counts.HasLostMostKeys(),
+		Repaired:     run.Repaired(), UsersWithoutHash: settings.UsersWithoutHash(), Gaps: from.Gaps.Groups(),
+	}
 	for _, p := range run.Unrepaired() {
 		app.printNote("%s; its part was not updated, because it may hold the last copy of some keys", p)
 	}
 	for _, p := range summary.Repaired {
 		app.printErr("%s\n", render.Wrap("repaired "+p.String(), "  "))
 	}
-	if b.json {
-		return app.printJSON(summary)
-	}
-	return app.printf("%s read, %s, in %s\n%s%s", humanize.Plural(int(summary.Keys), "key"), humanize.Bytes(summary.Bytes), render.Duration(summary.Seconds), b.scope, formatClusterSettings(settings))
+	return summary, nil
 }
 
 func formatBackupProgress(r *backup.Updater, took time.Duration) string {

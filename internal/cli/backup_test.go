@@ -23,7 +23,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	sendMemcached(t, a.ClientAddr().String(), text.String()+"ms ZCBl 3 b F7\r\n\xff\x00\n\r\nmn", "MN")
 	dir := filepath.Join(t.TempDir(), "backup")
-	if got := sortedOutput(t, "backup", dir, from)[0]; !strings.HasPrefix(got, "1001 keys read") {
+	if got := runExpecting(t, exitOK, "backup", dir, from); !strings.HasPrefix(got, "1001 keys read") {
 		t.Error(got)
 	}
 	sendMemcached(t, a.ClientAddr().String(), "set k1 0 0 3\r\nnew\r\ndelete k2\r\nmn", "MN")

@@ -41,7 +41,8 @@ func newRestoreCommand(app *app) *cobra.Command {
 		Use:   "restore BACKUP",
 		Short: "Restore keys and settings from a backup",
 		Long: `Restore a backup into any cluster. BACKUP is a backup directory, a file written
-by 'unkai backup -', or - for standard input.
+by 'unkai backup -', or - for standard input. In a directory of
+'unkai backup --keep', the command uses the newest complete backup.
 
 The command first creates missing namespaces, indexes, users and settings, which
 requires the operate permission. It never changes an existing namespace or user.
@@ -200,17 +201,28 @@ func openBackup(app *app, path string) (*backupSource, error) {
 	case err != nil:
 		return nil, err
 	case info.IsDir():
-		d, err := backup.Open(path, false)
-		if err != nil {
-			return nil, err
-		}
-		return &backupSource{Iterator: d.NewIterator(), path: path}, nil
+		return openBackupDirectory(app, path)
 	}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	return &backupSource{Iterator: backup.NewStreamIterator(path, f), path: path, file: f}, nil
+}
+
+// openBackupDirectory opens a backup, or the newest snapshot of a series.
+func openBackupDirectory(app *app, path string) (*backupSource, error) {
+	d, err := backup.Open(path, false)
+	if err == nil {
+		return &backupSource{Iterator: d.NewIterator(), path: path}, nil
+	}
+	snapshots, listErr := backup.ListSnapshots(path)
+	if listErr != nil || len(snapshots) == 0 {
+		return nil, err
+	}
+	newest := snapshots[len(snapshots)-1].Path
+	app.printNote("using %s, the newest of %s", newest, humanize.Plural(len(snapshots), "backup"))
+	return openBackupDirectory(app, newest)
 }
 
 func printBackupNotes(app *app, c *backup.Iterator) {
@@ -314,12 +326,17 @@ func (b *backupSource) Close() error {
 
 type dryRunSummary struct {
 	Keys     int               `json:"keys"` // readable, including expired ones
+	Cluster  string            `json:"cluster,omitempty"`
+	TakenAt  time.Time         `json:"taken_at,omitzero"` // when the last run started
 	Problems []backup.Problem  `json:"problems"`
 	Gaps     []backup.GapGroup `json:"gaps,omitempty"`
 }
 
 func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool) (err error) {
-	result := dryRunSummary{Problems: []backup.Problem{}}
+	result := dryRunSummary{Cluster: from.Cluster, Problems: []backup.Problem{}}
+	if from.StartedAt != 0 {
+		result.TakenAt = time.UnixMilli(from.StartedAt).UTC()
+	}
 	var lastProgress time.Time
 	for start := time.Now(); ; result.Keys++ {
 		if _, err = from.Read(); err != nil {
@@ -343,6 +360,9 @@ func checkBackup(ctx context.Context, app *app, from *backupSource, asJSON bool)
 	if from.corruption != nil {
 		result.Problems = from.corruption.Problems
 		summary = fmt.Sprintf("%s readable, %s found\n", humanize.Plural(result.Keys, "key"), humanize.Plural(len(result.Problems), "problem"))
+	}
+	if !result.TakenAt.IsZero() {
+		summary += fmt.Sprintf("taken from cluster %s on %s UTC\n", humanize.Printable(from.Cluster), result.TakenAt.Format(time.DateTime))
 	}
 	var incomplete error
 	if s := from.Settings; s != nil && !s.ManifestLost {

@@ -1,0 +1,248 @@
+package backup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Series is a directory of backups. Each run updates the backup "current", and then saves a snapshot
+// of it: a directory of hard links, named after the time at which the run ended.
+//
+// A snapshot has its name only while it is whole and durable. Prune deletes only complete snapshots
+// of the same cluster and prefix as "current". A Series ignores entries with other names.
+type Series struct {
+	path string
+	lock *os.File
+}
+
+// Snapshot is a saved backup of a Series.
+type Snapshot struct {
+	Path     string
+	Manifest Manifest
+}
+
+const (
+	currentName = "current"
+	// scratchName holds a snapshot while it is being created or deleted.
+	scratchName = ".scratch"
+	// incompleteSuffix marks an incomplete backup of an earlier cluster, which is not a snapshot.
+	incompleteSuffix = "-incomplete"
+	// snapshotLayout has no colons, which some file systems and upload tools reject.
+	snapshotLayout = "2006-01-02T150405Z"
+)
+
+// snapshotName matches snapshotLayout, and the number that separates the snapshots of one second.
+var snapshotName = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d{6}Z(\.\d+)?$`)
+
+// OpenSeries creates the directory if necessary, and locks it.
+func OpenSeries(path string) (*Series, error) {
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("%s is not a directory", path)
+	}
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return isBackupFile(e.Name()) }) {
+		return nil, fmt.Errorf("%s contains a single backup: to keep several, move it to NEW_DIR/%s and back up to NEW_DIR", path, currentName)
+	}
+	lock, err := lockDirectory(path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	s := &Series{path: path, lock: lock}
+	if err := os.RemoveAll(s.pathOf(scratchName)); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// Close releases the lock.
+func (s *Series) Close() error { return s.lock.Close() }
+
+func (s *Series) pathOf(name string) string { return filepath.Join(s.path, name) }
+
+// OpenCurrent opens the backup that a run updates, and first saves it if it is complete and has no
+// snapshot. If it belongs to another cluster, OpenCurrent keeps it and starts an empty one.
+func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
+	d, err := Open(s.pathOf(currentName), true)
+	if err != nil {
+		return nil, err
+	}
+	m := &d.Manifest
+	isWhole := m.Complete && len(d.problems) == 0
+	if isWhole {
+		if _, err := s.Save(d); err != nil {
+			return nil, errors.Join(err, d.Close())
+		}
+	}
+	if m.Parts < 1 || m.Cluster == cluster {
+		return d, nil
+	}
+	if isWhole {
+		err = s.remove(d.path)
+	} else {
+		err = s.rename(d.path, s.findFreePath(m.StartedAt, incompleteSuffix))
+	}
+	if err := errors.Join(err, d.Close()); err != nil {
+		return nil, err
+	}
+	return Open(s.pathOf(currentName), true)
+}
+
+// Save creates a snapshot of a complete backup unless one exists, and returns its path.
+func (s *Series) Save(d *Directory) (string, error) {
+	if !d.Manifest.Complete {
+		return "", fmt.Errorf("%s is incomplete", d.path)
+	}
+	saved, err := ListSnapshots(s.path)
+	if err != nil {
+		return "", err
+	}
+	for i := range saved {
+		if m := &saved[i].Manifest; m.ID == d.Manifest.ID && m.Run == d.Manifest.Run && m.EndedAt == d.Manifest.EndedAt {
+			return saved[i].Path, nil
+		}
+	}
+	scratch := s.pathOf(scratchName)
+	path := s.findFreePath(d.Manifest.EndedAt, "")
+	err = linkBackup(d.path, scratch)
+	if err == nil {
+		err = s.rename(scratch, path)
+	}
+	if err != nil {
+		return "", errors.Join(fmt.Errorf("save %s: %w", path, err), os.RemoveAll(scratch))
+	}
+	return path, nil
+}
+
+// findFreePath returns an unused path for a time in Unix milliseconds.
+func (s *Series) findFreePath(at int64, suffix string) string {
+	base := s.pathOf(time.UnixMilli(at).UTC().Format(snapshotLayout))
+	path := base + suffix
+	for n := 2; ; n++ {
+		if _, err := os.Lstat(path); err != nil {
+			return path
+		}
+		path = fmt.Sprintf("%s.%d%s", base, n, suffix)
+	}
+}
+
+// Prune keeps the snapshot at newest and the n-1 latest others of its cluster and prefix. It returns
+// the paths that it deleted, and the number of snapshots of other clusters or prefixes.
+func (s *Series) Prune(newest string, n int) (deleted []string, foreign int, err error) {
+	all, err := ListSnapshots(s.path)
+	if err != nil {
+		return nil, 0, err
+	}
+	i := slices.IndexFunc(all, func(x Snapshot) bool { return x.Path == newest })
+	if i < 0 {
+		return nil, 0, fmt.Errorf("%s is not a complete backup, so no older backup was deleted", newest)
+	}
+	want := all[i].Manifest
+	kept := 1
+	for _, x := range slices.Backward(all) {
+		switch {
+		case x.Path == newest: // A clock that stepped back can make it look old.
+		case x.Manifest.Cluster != want.Cluster || string(x.Manifest.Prefix) != string(want.Prefix):
+			foreign++
+		case kept < n:
+			kept++
+		default:
+			if err := s.remove(x.Path); err != nil {
+				return deleted, foreign, err
+			}
+			deleted = append(deleted, x.Path)
+		}
+	}
+	return deleted, foreign, nil
+}
+
+// remove renames a backup before it deletes the files, so that a crash leaves no partial snapshot.
+func (s *Series) remove(path string) error {
+	if err := s.rename(path, s.pathOf(scratchName)); err != nil {
+		return err
+	}
+	return os.RemoveAll(s.pathOf(scratchName))
+}
+
+func (s *Series) rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return syncDir(s.path)
+}
+
+// ListSnapshots returns the complete snapshots in a directory, oldest first. It omits those whose
+// manifest is unreadable.
+func ListSnapshots(path string) ([]Snapshot, error) {
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return nil, err
+	}
+	var all []Snapshot
+	for _, e := range entries {
+		if !e.IsDir() || !snapshotName.MatchString(e.Name()) {
+			continue
+		}
+		dir := filepath.Join(path, e.Name())
+		if d, err := Open(dir, false); err == nil && d.Manifest.Complete {
+			all = append(all, Snapshot{dir, d.Manifest})
+		}
+	}
+	slices.SortFunc(all, func(a, b Snapshot) int {
+		return cmp.Or(cmp.Compare(a.Manifest.EndedAt, b.Manifest.EndedAt), strings.Compare(a.Path, b.Path))
+	})
+	return all, nil
+}
+
+// linkBackup creates a durable directory with the files of a backup. The files are never modified, so
+// the directories can share them.
+func linkBackup(from, to string) error {
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(to, 0o700); err != nil {
+		return err
+	}
+	target := &Directory{path: to}
+	for _, e := range entries {
+		if !isBackupFile(e.Name()) {
+			continue
+		}
+		source := filepath.Join(from, e.Name())
+		if link(source, target.pathOf(e.Name())) == nil {
+			continue
+		}
+		// Some file systems have no hard links.
+		if err := target.createFile(e.Name(), nil, func(w io.Writer) error { return copyFile(w, source) }); err != nil {
+			return err
+		}
+	}
+	return syncDir(to)
+}
+
+// link is a variable so that tests can replace it.
+var link = os.Link
+
+func copyFile(w io.Writer, path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(w, f)
+	return errors.Join(err, f.Close())
+}

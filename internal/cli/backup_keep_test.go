@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai/internal/node"
+)
+
+func storeNumberedKeys(t *testing.T, n *node.Node, count int) {
+	t.Helper()
+	var text strings.Builder
+	for i := range count {
+		fmt.Fprintf(&text, "set k%d 0 0 1 noreply\r\nv\r\n", i)
+	}
+	sendMemcached(t, n.ClientAddr().String(), text.String()+"mn", "MN")
+}
+
+func runBackupJSON(t *testing.T, args ...string) (s backupSummary, stderr string) {
+	t.Helper()
+	stdout, stderr := newTestApp().mustRun(t, exitOK, append([]string{"backup", "--json"}, args...)...)
+	if err := json.Unmarshal([]byte(stdout), &s); err != nil {
+		t.Fatal(err)
+	}
+	return s, stderr
+}
+
+func checkSnapshots(t *testing.T, dir string, want ...string) {
+	t.Helper()
+	got, err := filepath.Glob(filepath.Join(dir, "2*"))
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("the snapshots are %q, want %q (%v)", got, want, err)
+	}
+}
+
+func TestBackupKeepsLastBackups(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	first, _ := runBackupJSON(t, dir, "--keep=2", httpFlag(n))
+	sendMemcached(t, n.ClientAddr().String(), "set k1 0 0 1\r\nw\r\nset new 0 0 1\r\nv\r\ndelete k2\r\ndelete k3\r\ndelete k4\r\nmn", "MN")
+	second, stderr := runBackupJSON(t, dir, "--keep=2", httpFlag(n))
+	if second.TotalKeys != 98 || second.ChangedKeys != 2 || second.RemovedKeys != 3 || stderr != "" {
+		t.Errorf("%+v\n%s", second, stderr)
+	}
+	checkContains(t, "the first backup", runExpecting(t, exitOK, "restore", first.SavedAs, "--dry-run"), "100 keys", "taken from cluster")
+	third, _ := runBackupJSON(t, dir, "--keep=2", httpFlag(n))
+	if third.TotalKeys != 98 || third.ChangedKeys != 0 || third.RemovedKeys != 0 {
+		t.Errorf("%+v", third)
+	}
+	checkSnapshots(t, dir, second.SavedAs, third.SavedAs)
+	checkContains(t, "the dry run", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "98 keys", third.SavedAs)
+
+	parts, err := filepath.Glob(filepath.Join(second.SavedAs, "part-*"))
+	if err != nil || len(parts) == 0 {
+		t.Fatal(parts, err)
+	}
+	older, errOlder := os.Stat(parts[0])
+	newer, errNewer := os.Stat(filepath.Join(third.SavedAs, filepath.Base(parts[0])))
+	if errOlder != nil || errNewer != nil || !os.SameFile(older, newer) {
+		t.Errorf("the backups do not share %s: %v, %v", parts[0], errOlder, errNewer)
+	}
+	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, httpFlag(n)), "pass --keep")
+}
+
+func TestBackupAfterFlushWarnsAndKeepsPreviousBackup(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	full, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
+	sendMemcached(t, n.ClientAddr().String(), "flush_all", "OK")
+	checkContains(t, "the output", runExpecting(t, exitOK, "backup", dir, "--keep=1", httpFlag(n)),
+		"0 keys in total, 0 changed, 100 removed", "Warning: most keys have gone")
+	checkContains(t, "the earlier backup", runExpecting(t, exitOK, "restore", full.SavedAs, "--dry-run"), "100 keys")
+}
+
+// The packaged job of release 0.6.0 left the backup "current" and a copy for each day.
+func TestBackupKeepContinuesEarlierJobAndNewCluster(t *testing.T) {
+	old, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, old, 10)
+	runExpecting(t, exitOK, "backup", filepath.Join(dir, "current"), httpFlag(old))
+	runExpecting(t, exitOK, "backup", filepath.Join(dir, "Monday"), httpFlag(old))
+	last, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(old))
+	if last.PreviousKeys != 10 || last.ChangedKeys != 0 {
+		t.Errorf("%+v", last)
+	}
+
+	restored := startNode(t)
+	runBackupJSON(t, dir, "--keep=1", httpFlag(restored))
+	newest, stderr := runBackupJSON(t, dir, "--keep=1", httpFlag(restored))
+	checkContains(t, "the note", stderr, "1 backup of another cluster")
+	for path, keys := range map[string]string{last.SavedAs: "10 keys", filepath.Join(dir, "Monday"): "10 keys", newest.SavedAs: "0 keys"} {
+		checkContains(t, path, runExpecting(t, exitOK, "restore", path, "--dry-run"), keys)
+	}
+}
+
+func TestBackupKeepRejectsBadInput(t *testing.T) {
+	n, single := startNode(t), t.TempDir()
+	unused := filepath.Join(t.TempDir(), "unused")
+	checkContains(t, "the error", runExpecting(t, exitUsage, "backup", unused, "--keep=0", httpFlag(n)), "must be at least 1")
+	checkContains(t, "the error", runExpecting(t, exitUsage, "backup", "-", "--keep=2", httpFlag(n)), "needs a directory")
+	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", writeTempFile(t, "x"), "--keep=2", httpFlag(n)), "not a directory")
+	runExpecting(t, exitOK, "backup", single, httpFlag(n))
+	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", single, "--keep=2", httpFlag(n)), "contains a single backup")
+	if _, err := os.Stat(unused); err == nil {
+		t.Error("a rejected command created the directory")
+	}
+}
+
+func TestBackupPermissionAllowsOnlyBackups(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 10)
+	login := filepath.Join(dir, "backup.login")
+	runExpecting(t, exitOK, "namespace", "set", "cart:", "--max-ttl=1h", httpFlag(n))
+	runExpecting(t, exitOK, "user", "add", "backup", "--can=backup", "--save", login, httpFlag(n))
+	runExpecting(t, exitOK, "user", "add", "ops", "--can=operate", httpFlag(n))
+	runExpecting(t, exitOK, "user", "require", "--yes", httpFlag(n))
+	output := runExpecting(t, exitOK, "backup", filepath.Join(dir, "backups"), "--keep=1", "--login", login, httpFlag(n))
+	checkContains(t, "the output", output, "10 keys in total", "1 namespace", "2 users")
+	for _, args := range [][]string{{"user", "add", "root", "--can=operate"}, {"user", "list"}, {"get", "k1"}, {"set", "k1", "v"}, {"slow"}} {
+		checkContains(t, args[0], runExpecting(t, exitFailed, append(args, "--login", login, httpFlag(n))...), "permission")
+	}
+}
