@@ -101,7 +101,7 @@ func TestBulkReadsAreAudited(t *testing.T) {
 	ops, app := addLogin(t, n, "ops", "secret1", "operate"), addLogin(t, n, "app", "secret2", "read")
 	changeUser(t, n, "require", "")
 	runExpecting(t, exitOK, "export", "cart:", httpFlag(n), ops)
-	checkContains(t, "denial", runExpecting(t, exitFailed, "export", httpFlag(n), app), "you may not operate")
+	checkContains(t, "denial", runExpecting(t, exitFailed, "export", httpFlag(n), app), "you may not take backups")
 	runExpecting(t, exitOK, "keys", "user:", httpFlag(n), app)
 	runExpecting(t, exitFailed, "keys", "user:", httpFlag(n), ops)
 	sendMemcached(t, n.ClientAddr().String(), "set login 0 0 11\r\napp secret2\r\nlru_crawler metadump all\r\nlist 17\r\nprefix=a&values=1\r\nmn", "MN")
