@@ -25,6 +25,8 @@ const (
 	typeOffset  = 6
 	trailerType = 5
 	trailerSize = 11
+	// sectorSize is the least that a disk writes atomically.
+	sectorSize = 512
 )
 
 var chunkHeaderSizes = [...]int{7, 11, 19}
@@ -103,8 +105,9 @@ type LogEnd struct {
 	Intact  int  // bytes of complete records before the first unreadable chunk
 	Dropped int  // bytes after them that belong to this file; 0 if it ends cleanly
 	Closed  bool // the trailer follows the intact records
-	// Continued is true if a later record or the trailer follows an unreadable chunk. The store
-	// syncs each record before it writes the next, so that cannot be a torn write.
+	// Continued is true if the unreadable chunk cannot be a torn write. That is so if a later record
+	// follows, because the store syncs each record before it writes the next. One fsync can cover a record
+	// and the trailer, so a trailer counts only within the chunk's own sector.
 	Continued bool
 }
 
@@ -121,20 +124,23 @@ func (f Log) FindEnd() (end LogEnd) {
 	}
 	used := len(bytes.TrimRight(f.Data, "\x00"))
 	ownEnd := at // the end of what this file's writer is known to have written
+	sectorEnd := (at/sectorSize + 1) * sectorSize
 	_, recycled := f.trailerAt(at)
 	if c, ok := f.headerAt(at); ok && !recycled && (f.hasOwnNumber(at) || f.checksumMatches(at, c)) {
-		ownEnd, end.Continued = c.end, f.hasOwnTrailerAt(c.nextOffset())
+		ownEnd = c.end
+		end.Continued = c.nextOffset() < sectorEnd && f.hasOwnTrailerAt(c.nextOffset())
 	} else if !recycled && f.hasOwnNumber(at) {
 		ownEnd = max(at, used)
 	}
 	for at++; at < used; at++ {
 		if c, ok := f.chunkAt(at); ok {
-			ownEnd, end.Continued = max(ownEnd, c.end), end.Continued || c.first || f.hasOwnTrailerAt(c.nextOffset())
+			ownEnd, end.Continued = max(ownEnd, c.end), end.Continued || c.first
 			at = c.end - 1
 		} else if number, ok := f.trailerAt(at); ok {
 			recycled = recycled || number < f.Number
 			// A value can look like a trailer, so only one at the very end is evidence.
-			end.Continued = end.Continued || number == f.Number && at+trailerSize >= used
+			isOwnTrailer := number == f.Number && at+trailerSize >= used
+			end.Continued = end.Continued || isOwnTrailer && at < sectorEnd
 		}
 	}
 	if !recycled {
