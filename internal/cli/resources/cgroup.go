@@ -24,12 +24,25 @@ func ReadCgroupMemoryLimit(root fs.FS) int64 {
 	}
 	var lowest int64
 	for _, name := range listMemoryLimitFiles(read("/proc/self/cgroup"), read("/proc/self/mountinfo")) {
-		limit, err := strconv.ParseInt(strings.TrimSpace(read(name)), 10, 64) // Fails for "max"
+		limit, err := parseMemoryLimit(name, read(name))
 		if err == nil && limit > 0 && limit < unlimitedMemory && (lowest == 0 || limit < lowest) {
 			lowest = limit
 		}
 	}
 	return lowest
+}
+
+// statFile is where cgroup v1 reports the lowest limit of a group and its ancestors, including those that
+// a container cannot see.
+const statFile = "memory.stat"
+
+// parseMemoryLimit parses the content of one of the files of listMemoryLimitFiles. It fails for "max".
+func parseMemoryLimit(name, text string) (int64, error) {
+	if path.Base(name) == statFile {
+		_, text, _ = strings.Cut("\n"+text, "\nhierarchical_memory_limit ")
+		text, _, _ = strings.Cut(text, "\n")
+	}
+	return strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 }
 
 // mountPathDecoder decodes the escapes of paths in /proc/self/mountinfo.
@@ -56,7 +69,7 @@ func listMemoryLimitFiles(cgroups, mounts string) (files []string) {
 		}
 		group, names := groupV2, []string{"memory.max", "memory.high"}
 		if fileSystem[0] == "cgroup" && slices.Contains(strings.Split(fileSystem[2], ","), "memory") {
-			group, names = groupV1, []string{"memory.limit_in_bytes"}
+			group, names = groupV1, []string{"memory.limit_in_bytes", statFile}
 		} else if fileSystem[0] != "cgroup2" {
 			continue
 		}

@@ -24,6 +24,10 @@ func TestReadCgroupMemoryLimit(t *testing.T) {
 		{"v2 memory.high", "0::/a\n", mountV2, files{"a/memory.max": "900", "a/memory.high": "800"}, 800},
 		{"v2 outside the namespace", "0::/../a\n", mountV2, files{"memory.max": "900"}, 0},
 		{"v1 subtree", `4:cpu,memory:/pod\x2d1/c` + "\n0::/\n", mountV2 + mountV1, files{"memory/c/memory.limit_in_bytes": "600\n"}, 600},
+		{"v1 hidden parent", `4:memory:/pod\x2d1`, mountV1, files{
+			"memory/memory.limit_in_bytes": "9223372036854771712\n",
+			"memory/memory.stat":           "cache 1\nhierarchical_memory_limit 500\nhierarchical_memsw_limit 700\n",
+		}, 500},
 		{"v1 other subtree", `4:memory:/pod\x2d12`, mountV1, files{"memory/memory.limit_in_bytes": "600\n"}, 0},
 		{"v1 unlimited", `4:memory:/pod\x2d1`, mountV1, files{"memory/memory.limit_in_bytes": "9223372036854771712\n"}, 0},
 	} {
@@ -44,6 +48,7 @@ func FuzzReadCgroupMemoryLimit(f *testing.F) {
 		got := ReadCgroupMemoryLimit(fstest.MapFS{
 			"proc/self/cgroup": {Data: []byte(cgroups)}, "proc/self/mountinfo": {Data: []byte(mounts)},
 			"sys/fs/cgroup/memory.max": {Data: []byte(limit)}, "sys/fs/cgroup/memory/memory.limit_in_bytes": {Data: []byte(limit)},
+			"sys/fs/cgroup/memory/memory.stat": {Data: []byte("hierarchical_memory_limit " + limit)},
 		})
 		if got < 0 || got >= unlimitedMemory {
 			t.Errorf("the limit is %d", got)
