@@ -26,12 +26,20 @@ const (
 	minMemTableBytes = 1 << 20
 	maxMemTableBytes = 32 << 20  // The disk store's default
 	maxBufferBytes   = 512 << 20 // The memcached server's default
+	// A growing buffer holds a value twice, and its reply needs space too.
+	minBufferedValues = 4
 
 	// The disk store has up to memTableCount memtables. Its write buffers use as much memory as
 	// writeBufferFactor more, and its references to blob files as much as blobReferenceFactor more.
 	memTableCount       = 4
 	writeBufferFactor   = 5
 	blobReferenceFactor = 4
+
+	// The sizes of the disk store do not limit a value that exceeds them. It holds valueCopies of such a
+	// value: in commit batches, in the batches that await a flush, and in the blocks of blob files.
+	// baseMemory covers values of up to baseValueBytes.
+	valueCopies    = 8
+	baseValueBytes = 1 << 20
 )
 
 // Memory is a process's memory limit, and the sizes that the operator set explicitly.
@@ -69,6 +77,8 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 	if limit == 0 {
 		return memoryPlan{heapLimit: maxHeapLimit(cfg.CacheBytes, cgo)}
 	}
+	largeValues := max(int64(cfg.MaxValue)-baseValueBytes, 0)
+	usable -= (valueCopies + minBufferedValues) * largeValues
 	if !memory.KeepCacheSize {
 		cfg.CacheBytes = fitSize(usable/3, minStoreBytes, cfg.CacheBytes)
 	}
@@ -78,7 +88,7 @@ func fitNodeMemory(cfg *node.Config, memory Memory, cgo bool) memoryPlan {
 	if cgo {
 		offHeap, onHeap = offHeap+onHeap, 0
 	}
-	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+heapFactor*cfg.MemTableBytes)
+	plan := fitBuffers(&cfg.ClientLimits, limit, offHeap, onHeap+heapFactor*cfg.MemTableBytes+valueCopies*largeValues)
 	if cgo { // Large blocks fragment the C heap
 		plan.heapLimit = max(plan.heapLimit-mallocOverhead, plan.liveHeap)
 	}
@@ -103,8 +113,7 @@ func fitBuffers(limits *lifecycle.ClientLimits, limit, offHeap, onHeap int64) me
 		return memoryPlan{}
 	}
 	heap := usableMemory(limit) - offHeap
-	// A growing buffer holds a value twice, and its reply needs space too.
-	limits.BufferBytes = fitSize((heap-onHeap)/4, 4*int64(limits.MaxValue), maxBufferBytes)
+	limits.BufferBytes = fitSize((heap-onHeap)/4, minBufferedValues*int64(limits.MaxValue), maxBufferBytes)
 	live := onHeap + limits.BufferBytes + baseMemory
 	// A soft limit below the live heap would make the garbage collector run continuously.
 	return memoryPlan{limit: limit, offHeap: offHeap, liveHeap: live, heapLimit: max(heap, live)}

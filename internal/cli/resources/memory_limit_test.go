@@ -53,3 +53,18 @@ func TestLargeCacheLeavesSpaceForGarbage(t *testing.T) {
 		}
 	}
 }
+
+// Large values take memory from the cache. If that is not enough, the node warns at its start.
+func TestLargeValuesFitOrWarn(t *testing.T) {
+	for limit, fits := range map[int64]bool{256 << 20: false, 512 << 20: true} {
+		for _, cgo := range []bool{false, true} {
+			cfg, withSmallValues := node.DefaultConfig(), node.DefaultConfig()
+			cfg.MaxValue = 16 << 20
+			plan := fitNodeMemory(&cfg, Memory{Limit: limit}, cgo)
+			fitNodeMemory(&withSmallValues, Memory{Limit: limit}, cgo)
+			if (plan.offHeap+plan.liveHeap <= usableMemory(limit)) != fits || cfg.CacheBytes >= withSmallValues.CacheBytes {
+				t.Errorf("limit %d, cgo %t: cache %d, %+v", limit, cgo, cfg.CacheBytes, plan)
+			}
+		}
+	}
+}
