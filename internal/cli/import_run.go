@@ -20,6 +20,7 @@ import (
 
 const (
 	maxBadLines            = 100
+	maxReportedLines       = 10
 	importConnections      = 16
 	importRetryTimeout     = time.Minute
 	importProgressInterval = 300 * time.Millisecond
@@ -83,14 +84,30 @@ func (summary *importSummary) checkComplete() error {
 // broken connection or a truncated file.
 func isEndOfInput(err error) bool { return err == io.EOF } //nolint:errorlint // See above
 
+// skipInvalidLine counts and reports err if it is a line that an import skips.
+func (summary *importSummary) skipInvalidLine(app *app, err error) bool {
+	if _, ok := errors.AsType[*records.LineError](err); !ok || summary.InvalidLines >= maxBadLines {
+		return false
+	}
+	summary.InvalidLines++
+	if summary.InvalidLines <= maxReportedLines {
+		app.showProgress("")
+		app.printErr("%s\n", render.Wrap(err.Error(), "  "))
+	}
+	return true
+}
+
 // printRecords writes all records as JSON Lines.
 func printRecords(app *app, from recordSource) error {
 	w := bufio.NewWriter(app.out)
 	var line []byte
+	var summary importSummary
 	for {
 		rec, err := from.Read()
+		if summary.skipInvalidLine(app, err) {
+			continue
+		}
 		if isEndOfInput(err) {
-			var summary importSummary
 			from.CountSkipped(&summary)
 			return errors.Join(w.Flush(), summary.checkComplete())
 		}
@@ -118,12 +135,7 @@ func loadRecords(ctx context.Context, app *app, interrupted func(string, ...any)
 	for err == nil {
 		var rec *records.Record
 		rec, err = from.Read()
-		if _, ok := errors.AsType[*records.LineError](err); ok && summary.InvalidLines < maxBadLines {
-			summary.InvalidLines++
-			if summary.InvalidLines <= 10 {
-				app.showProgress("")
-				app.printErr("%s\n", render.Wrap(err.Error(), "  "))
-			}
+		if summary.skipInvalidLine(app, err) {
 			err = nil
 			continue
 		}

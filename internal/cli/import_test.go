@@ -40,6 +40,12 @@ func TestImportJSON(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	checkContains(t, "stderr", s.err.String(), path+": line 3: expected an object", "some data was not imported")
+	printed := newTestApp()
+	printed.in = more
+	if code := printed.run("import", "json", path, "-", "--print"); code != exitFailed || strings.Count(printed.out.String(), "\n") != 3 {
+		t.Errorf("--print exited with %d after:\n%s", code, printed.out.String())
+	}
+	checkContains(t, "stderr of --print", printed.err.String(), path+": line 3: expected an object", "some data was not imported")
 	if got := sendMemcached(t, at, "get a b c\r\nmg ZCBl b f v\r\nmn", "MN"); got != "VALUE a 7 1\r\n1\r\nVALUE b 0 3\r\nnew\r\nEND\r\nVA 1 f0\r\n\xff\r\nMN\r\n" {
 		t.Errorf("%q", got)
 	}
