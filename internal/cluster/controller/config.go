@@ -8,6 +8,7 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 // Managers reads and changes the topology.
@@ -51,6 +52,8 @@ type Config struct {
 	MinAutoReplace time.Duration
 	Now            func() int64 // Unix time in milliseconds
 	Log            *slog.Logger
+	// Retries receives the results of background work. It may be nil.
+	Retries *retries.Tracker
 	// OnPoll is called on every poll. OnForecasts is called only on the leader, with the actions
 	// that it will take automatically.
 	OnPoll      func(top *topology.Topology)

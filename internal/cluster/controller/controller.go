@@ -12,6 +12,7 @@ import (
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 const (
@@ -149,7 +150,9 @@ func (ctl *Controller) reconcile(ctx context.Context, top *topology.Topology) {
 	if ctl.cfg.Managers.HasPendingProposal() {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		if err := ctl.cfg.Managers.FinishProposal(ctx); err != nil {
+		err := ctl.cfg.Managers.FinishProposal(ctx)
+		ctl.cfg.Retries.Record(retries.Jobs, 0, err)
+		if err != nil {
 			ctl.cfg.Log.Warn("failed to commit a proposed topology; retrying", "err", err, "hint", managersHint)
 		}
 		return
@@ -283,8 +286,10 @@ func (ctl *Controller) changeTopology(ctx context.Context, top *topology.Topolog
 	switch {
 	case errors.Is(err, errNoChange):
 	case err != nil:
+		ctl.cfg.Retries.Record(retries.Jobs, 0, err)
 		ctl.cfg.Log.Warn("failed to change the topology; retrying", "change", action, "err", err, "hint", managersHint)
 	default:
+		ctl.cfg.Retries.Record(retries.Jobs, 0, nil)
 		level := slog.LevelDebug
 		if isNotable(top, next) {
 			level = slog.LevelInfo

@@ -18,6 +18,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/sweep"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
 )
@@ -39,6 +40,8 @@ type Config struct {
 	// CanPurge checks for each record that no other replica holds an older version.
 	CanPurge func(ctx context.Context, b unkai.Bucket, removed []sweep.Tombstone) []sweep.PurgeBlocker
 	Log      *slog.Logger
+	// Retries receives the results of background work. It may be nil.
+	Retries *retries.Tracker
 }
 
 // File is a small file that is always replaced in full.
@@ -176,6 +179,7 @@ func (m *Maintainer) Run(ctx context.Context) {
 			savedAt, err = time.Now(), m.saveState()
 		}
 		m.setLastError(err)
+		m.Retries.Record(retries.Indexes, 0, err)
 		switch {
 		case ctx.Err() != nil:
 			return

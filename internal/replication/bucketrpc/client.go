@@ -12,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 )
 
 // Client sends bucket RPCs to other nodes. The components of a node share one Client and its
@@ -34,7 +35,9 @@ type Client struct {
 	// Throttle paces copying. Nil means no limit. RebuildThrottle, if set, replaces it for copies
 	// that restore a missing replica.
 	Throttle, RebuildThrottle Throttle
-	Log                       *slog.Logger
+	// Retries receives the results of background work. It may be nil.
+	Retries *retries.Tracker
+	Log     *slog.Logger
 
 	Counters Counters
 	windows  sendWindows

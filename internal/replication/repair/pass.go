@@ -3,6 +3,7 @@ package repair
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
@@ -10,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 )
 
 type comparison struct {
@@ -80,8 +82,20 @@ func (r *Repairer) runPass(ctx context.Context, requestedOnly, catchingUp bool) 
 	r.verifyRepaired(ctx, comparisons)
 }
 
+// failure returns why the comparison could not repair the reachable replicas, or nil.
+func (c *comparison) failure() error {
+	switch {
+	case c.err != nil:
+		return fmt.Errorf("bucket %d: %w", c.bucket, c.err)
+	case c.failed > 0:
+		return fmt.Errorf("bucket %d: a replica could not store %d records, because its store is full or corrupt", c.bucket, c.failed)
+	}
+	return nil
+}
+
 // recordResult reports a comparison to OnBucketEqual, the requested repairs and the statistics.
 func (r *Repairer) recordResult(c *comparison, equal bool) {
+	r.Retries.Record(retries.Repair, int(c.bucket), c.failure())
 	if r.OnBucketEqual != nil && c.local.Built && (!c.rootsDiffer || c.provedEqual) && c.err == nil && !c.local.SkippedCorrupt {
 		r.OnBucketEqual(c.bucket, c.route.Epoch, c.timestamp, c.complete)
 	}

@@ -9,6 +9,7 @@ import (
 	"unkai/internal/base/pace"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 // rebuildBatchTime is how long trees are rebuilt between pauses. A pause after every bucket would be
@@ -80,6 +81,7 @@ func (r *Repairer) rebuildTrees(ctx context.Context) bool {
 		}
 		start := time.Now()
 		err := r.Replica.Trees.RebuildTree(ctx, bucket)
+		r.Retries.Record(retries.TreeRebuild, b, err)
 		switch {
 		case ctx.Err() != nil:
 			return false

@@ -12,6 +12,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/throttle"
 	"unkai/internal/store"
@@ -220,6 +221,7 @@ func (m *Migrator) dropUnownedBuckets(ctx context.Context, top *topology.Topolog
 		if err == nil {
 			err = m.Buckets.Drop(unkai.Bucket(b))
 		}
+		m.Retries.Record(retries.BucketDrop, b, err)
 		if err != nil {
 			m.Log.Warn("failed to drop a bucket that moved to other nodes; retrying", "bucket", b, "err", err)
 			continue

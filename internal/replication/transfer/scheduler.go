@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 // Run transfers and drops buckets until the context ends.
@@ -173,6 +174,7 @@ func (m *Migrator) attemptTransfer(ctx context.Context, b unkai.Bucket, startEpo
 		send = m.transferBucket
 	}
 	bytes, err := send(ctx, b, startEpoch)
+	m.Retries.Record(retries.Migration, int(b), err)
 	if err == nil {
 		m.markTransferred(b, bytes)
 		return

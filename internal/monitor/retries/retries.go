@@ -1,0 +1,113 @@
+// Package retries finds the errors that a background loop keeps retrying without success.
+package retries
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Task is the work of a background loop. Name is stable, because it is a label of a metric. Action
+// completes the phrase "failed to".
+type Task struct{ Name, Action string }
+
+// The tasks whose errors are retried.
+var (
+	Repair       = Task{"repair", "repair a bucket"}
+	TreeRebuild  = Task{"tree_rebuild", "rebuild a bucket's Merkle tree"}
+	Migration    = Task{"migration", "send a bucket to its new replicas"}
+	BucketDrop   = Task{"bucket_drop", "drop a bucket that has moved to other nodes"}
+	Sweep        = Task{"sweep", "remove expired keys and tombstones"}
+	Scrub        = Task{"scrub", "scrub the store"}
+	HintStore    = Task{"hint_store", "open or repair the hint store"}
+	Handoff      = Task{"handoff", "hand off hints to reachable replicas"}
+	Indexes      = Task{"indexes", "maintain the secondary indexes"}
+	Eviction     = Task{"eviction", "search for keys to evict"}
+	Jobs         = Task{"jobs", "commit a topology change"}
+	Subscription = Task{"topology", "fetch the topology"}
+	AuditEvents  = Task{"audit", "send audit events to a node"}
+	DelayedFlush = Task{"delayed_flush", "commit a scheduled flush_all"}
+)
+
+const (
+	// PersistsAfter is how long a task must keep failing before it is reported. It outlasts a restart
+	// of a peer.
+	PersistsAfter = 30 * time.Second
+	// abandonedAfter is how long a failure stays without another attempt. The loop has then given up
+	// the work, for example because the bucket has moved.
+	abandonedAfter = 2 * time.Minute
+	maxFailures    = 4096
+)
+
+// Tracker holds the failures of a node's background loops. The zero value is ready for concurrent use,
+// and a nil Tracker records nothing.
+type Tracker struct {
+	mu       sync.Mutex
+	failures map[work]failure
+}
+
+// work is a task on one subject, such as a bucket. Success on one subject says nothing about another.
+type work struct {
+	task    Task
+	subject int
+}
+
+type failure struct {
+	first, last time.Time
+	err         error
+}
+
+// Record records the result of one attempt at a task. subject is a bucket, or 0 if the task has no parts.
+// It ignores an attempt that was canceled.
+func (t *Tracker) Record(task Task, subject int, err error) {
+	if t == nil || errors.Is(err, context.Canceled) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	key, now := work{task, subject}, time.Now()
+	f, isKnown := t.failures[key]
+	switch {
+	case err == nil:
+		delete(t.failures, key)
+	case isKnown && now.Sub(f.last) < abandonedAfter:
+		t.failures[key] = failure{f.first, now, err}
+	case isKnown || len(t.failures) < maxFailures:
+		if t.failures == nil {
+			t.failures = map[work]failure{}
+		}
+		t.failures[key] = failure{now, now, err}
+	}
+}
+
+// Failure is a task that keeps failing.
+type Failure struct {
+	Task  Task
+	Since time.Time
+	Err   error // The latest error on the subject that has failed longest
+}
+
+// Describe returns a sentence whose subject is the process.
+func (f Failure) Describe() string {
+	return fmt.Sprintf("it has failed to %s for %v: %v", f.Task.Action, time.Since(f.Since).Round(time.Second), f.Err)
+}
+
+// ListPersistent returns the tasks that have failed for PersistsAfter without a success, sorted by name.
+func (t *Tracker) ListPersistent() []Failure {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.failures, func(_ work, f failure) bool { return time.Since(f.last) >= abandonedAfter })
+	oldest := map[Task]Failure{}
+	for key, f := range t.failures {
+		other, hasOther := oldest[key.task]
+		if f.last.Sub(f.first) >= PersistsAfter && (!hasOther || f.first.Before(other.Since)) {
+			oldest[key.task] = Failure{key.task, f.first, f.err}
+		}
+	}
+	return slices.SortedFunc(maps.Values(oldest), func(a, b Failure) int { return cmp.Compare(a.Task.Name, b.Task.Name) })
+}
