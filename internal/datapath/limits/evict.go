@@ -9,6 +9,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 const (
@@ -111,7 +112,9 @@ func (l *Limiter) trimNamespace(p *plan, ns *topology.Namespace) (busy bool) {
 	if !t.draining {
 		if ns.Evict && used > share/2 {
 			l.completeSearch(p, &s)
-			if err := t.sampler.loadKeys(&s); err != nil {
+			err := t.sampler.loadKeys(&s)
+			l.cfg.Retries.Record(retries.Eviction, 0, err)
+			if err != nil {
 				l.logSearchFailure(err)
 				t.backOffFor(idlePollInterval)
 			}
@@ -216,6 +219,7 @@ func (l *Limiter) freeSpace(p *plan, t *target, wanted int64, s search) (freed i
 		pickVictims = t.expiredPicker.pickVictims
 	}
 	victims, exhausted, err := pickVictims(&s, wanted)
+	l.cfg.Retries.Record(retries.Eviction, 0, err)
 	switch {
 	case err != nil:
 		l.logSearchFailure(err)

@@ -12,6 +12,7 @@ import (
 	"unkai/internal/base/wait"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 )
 
@@ -32,6 +33,8 @@ type Config struct {
 	// OnEvict is called for each key that this node has evicted.
 	OnEvict func(key []byte)
 	Log     *slog.Logger
+	// Retries receives the results of background work. It may be nil.
+	Retries *retries.Tracker
 }
 
 // Limiter enforces the namespace limits. It is safe for concurrent use.
@@ -114,7 +117,7 @@ func (l *namespaceLimits) AdmitGrowth(key []byte, bytes int) error {
 		return nil
 	}
 	if used, share := l.measure(l.top, ns); used+int64(bytes) > share {
-		return namespaceFullError{ns: ns, awaitsEviction: ns.Evict && int64(bytes) <= share}
+		return namespaceFullError{ns: ns, growth: int64(bytes), awaitsEviction: ns.Evict && int64(bytes) <= share}
 	}
 	return nil
 }
@@ -135,6 +138,7 @@ func (l *Limiter) measure(top *topology.View, ns *topology.Namespace) (used, sha
 // namespaceFullError matches store.ErrFull, so that clients get the error of a full store.
 type namespaceFullError struct {
 	ns             *topology.Namespace
+	growth         int64 // Of the rejected write
 	awaitsEviction bool
 }
 

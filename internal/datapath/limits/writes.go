@@ -7,6 +7,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/core/command"
+	"unkai/internal/core/topology"
 	"unkai/internal/store"
 )
 
@@ -37,6 +38,7 @@ func (c *limitedCoordinator) Do(b *unkai.Batch) {
 	if tight {
 		b.Ops = all[:first+countUntilKeyRepeats(all[first:])]
 	}
+	b.Ops = b.Ops[:first+c.countConcurrentWrites(p, b.Ops[first:])]
 	if len(b.Ops) < len(all) { // A later call is charged for the remaining operations.
 		growth, cacheGrowth, _ = c.attachLimits(p, b.Ops[first:])
 	}
@@ -83,6 +85,42 @@ func (l *Limiter) attachLimits(p *plan, ops []unkai.Op) (growth, cacheGrowth int
 		}
 	}
 	return growth, cacheGrowth, tight || growth > 0 && l.storeTight.Load()
+}
+
+// concurrentGrowthDivisor gives the part of a node's share that one batch may always write at once. A
+// smaller part would serialize the overwrites of a full namespace.
+const concurrentGrowthDivisor = 50
+
+// countConcurrentWrites returns how many of ops, at least one, may run before their namespaces are measured
+// again. A write counts only once it is stored, so writes that run together all claim the same free space.
+// So do those of the other replicas. A cache needs no such limit, because it evicts any excess.
+func (l *Limiter) countConcurrentWrites(p *plan, ops []unkai.Op) int {
+	var measured *topology.Namespace
+	var growth, allowed int64
+	for i := range ops {
+		op := &ops[i]
+		if op.Limits == nil || maxGrowth(op) == 0 {
+			continue
+		}
+		ns := p.top.Locate(op).Namespace
+		if ns.MaxBytes == 0 || ns.Evict {
+			continue
+		}
+		if ns != measured {
+			used, share := l.measure(p.top, ns)
+			replicas, _, _ := p.top.Quorum()
+			measured, allowed = ns, max((share-used)/int64(replicas), share/concurrentGrowthDivisor)
+		}
+		isFirst := growth == 0
+		growth += maxGrowth(op)
+		if op.Kind == command.Run { // A short script can write a value as large as its allowance
+			growth += int64(command.Allowance(op))
+		}
+		if growth > allowed && !isFirst {
+			return i
+		}
+	}
+	return len(ops)
 }
 
 // maxGrowth returns the most that op can add to the size of its namespace.
@@ -208,6 +246,7 @@ func findRejections(b *unkai.Batch, first int) (out []rejection) {
 func (l *Limiter) requestSpace(p *plan, op *unkai.Op, err error) bool {
 	t, size := &l.store, maxGrowth(op)
 	if full, ok := errors.AsType[namespaceFullError](err); ok {
+		size = max(size, full.growth) // Only the round knows how much a program writes
 		if _, share := l.measure(p.top, full.ns); size > share {
 			return false
 		}
