@@ -34,6 +34,12 @@ type Env struct {
 	Stable bool
 	// RecordsRemovals means that the cluster's feature level allows Version.Removal.
 	RecordsRemovals bool
+	// StartsAnyCounter means that the cluster's feature level allows a counter to start on an absent key
+	// with a number other than 0.
+	StartsAnyCounter bool
+	// HandedOff is the context of this node's earlier records of the key, which it has handed off. An
+	// operation for which Overwrites is true replaces their versions too. Dot must be above it.
+	HandedOff Context
 	// These fields are those of command.Env.
 	RecordsDeletes   bool
 	ChangedSinceLoss bool
@@ -90,7 +96,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 		case v.Tombstone:
 			v.Removal = env.collectRemoval(&r, live)
 		case len(live) == 0:
-			v.Counter = env.newZeroCounter(&r, out.Item.Value)
+			v.Counter = env.startCounter(&r, op, out.Item.Value)
 			if m := env.collectRemoval(&r, nil); m != nil && v.asCounter() != nil {
 				v.Removal = m
 			}
@@ -98,6 +104,9 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			env.applyArithmetic(&v, &winner, &r.Seen, op, &outcome.Result)
 		}
 		versions = []Version{v}
+		if Overwrites(op) && len(env.HandedOff.Intervals) > 0 {
+			r.Seen = r.Seen.Union(env.HandedOff)
+		}
 		if !v.Tombstone && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {
 			outcome.Record = env.recordWithSiblings(v, r.Seen, op)
 			outcome.Result.Item.CAS = outcome.Record.CAS()
@@ -107,6 +116,13 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	}
 	outcome.Record = Record{Versions: versions, Seen: r.Seen.withDot(env.Dot, env.CompleteSince)}
 	return outcome, scratch
+}
+
+// Overwrites reports whether the client means op to replace any earlier value, including one that it has
+// not read.
+func Overwrites(op *unkai.Op) bool {
+	isPlainDelete := op.Kind == unkai.Delete && !op.Invalidate && !op.DropValue && !op.Evict
+	return (op.Kind == unkai.Set || isPlainDelete) && !op.Compare
 }
 
 // stampVersion records a new value's write time and attempt. It adds a retry to seen.

@@ -25,7 +25,7 @@ func (n *node) applyOp(op unkai.Op) unkai.Result {
 	*n.counter += unkai.Stride
 	out, _ := causal.Env{
 		Now: n.now, MaxValueLen: 100, Dot: unkai.MakeBallot(*n.counter, n.seat), Epoch: n.epoch, Flush: causal.Flush{Epoch: n.flushEpoch},
-		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable,
+		Clock: n.clock, CompleteSince: n.completeSince, Stable: n.stable, StartsAnyCounter: true,
 	}.Apply(n.record, &op, nil)
 	n.record = out.Record
 	return out.Result
@@ -59,6 +59,8 @@ func mergeBothWays(t *testing.T, a, b *node) {
 
 func set(v string) unkai.Op { return unkai.Op{Kind: unkai.Set, Value: []byte(v)} }
 
+func add(v string) unkai.Op { return unkai.Op{Kind: unkai.Add, Value: []byte(v)} }
+
 func incr(n uint64) unkai.Op { return unkai.Op{Kind: unkai.Increment, Delta: n} }
 
 func decr(n uint64) unkai.Op { return unkai.Op{Kind: unkai.Decrement, Delta: n} }
@@ -73,7 +75,7 @@ var (
 // Each case lists the operations before and during a partition, and the merged result.
 func TestMergeAfterPartition(t *testing.T) {
 	type ops = []unkai.Op
-	add := func(v string) unkai.Op { return unkai.Op{Kind: unkai.Add, Value: []byte(v)} }
+	hit := unkai.Op{Kind: unkai.Increment, Vivify: true, Initial: 1, Delta: 1}
 	for _, c := range []struct {
 		name         string
 		before, a, b ops
@@ -93,6 +95,13 @@ func TestMergeAfterPartition(t *testing.T) {
 		{"both count", ops{set("10")}, ops{incr(5), incr(1)}, ops{incr(20), decr(3), incr(7)}, "40", 1},
 		{"both begin to count", nil, ops{set("0"), incr(5)}, ops{add("0"), incr(20)}, "25", 1},
 		{"and after a delete", ops{set("7"), del}, ops{set("0"), incr(5)}, ops{add("0"), incr(20)}, "25", 1},
+		{"both begin at 1", nil, ops{add("1"), incr(5)}, ops{add("1"), incr(5)}, "11", 1},
+		{"both begin with an increment", nil, ops{hit, incr(5)}, ops{hit, incr(5)}, "12", 1},
+		{"both begin with the same stock", nil, ops{add("100"), decr(5)}, ops{add("100"), decr(7)}, "88", 1},
+		{"both begin with different numbers", ops{set("7"), del}, ops{add("3"), incr(5)}, ops{add("0"), incr(20)}, "28", 1},
+		{"one only begins", nil, ops{add("1"), incr(5)}, ops{add("3")}, "8", 1},
+		{"both add numbers that are no counters", nil, ops{add("17")}, ops{add("42")}, "42", 2},
+		{"a set does not join an unseen counter", nil, ops{add("100"), decr(5)}, ops{set("100")}, "100", 2},
 		{"both decrement past zero", ops{set("10")}, ops{decr(8)}, ops{decr(8)}, "0", 1},
 		{"one sets, the other counts", ops{set("10")}, ops{incr(1)}, ops{set("5")}, "5", 2},
 		{"both count beyond 64 bits", ops{set("18446744073709551615")}, ops{incr(1)}, ops{incr(2)}, "1                   ", 2},

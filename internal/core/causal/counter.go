@@ -14,9 +14,9 @@ import (
 
 // Counter is a CRDT counter. Concurrent counters with the same origin add up.
 type Counter struct {
-	// Origin is the change that wrote Base, the plain number from which counting started. If a 0
-	// was written to an absent key, Origin is derived from the key's previous state instead, so
-	// that counters started on both sides of a partition merge.
+	// Origin is the change that wrote Base, the plain number from which counting started. If the
+	// counter has started on an absent key, Origin is derived from the key's previous state and from
+	// Base instead, so that counters started on both sides of a partition merge; see startCounter.
 	Origin Dot
 	Base   int64
 	// Entries holds the changes since Base, sorted by (Seat, First).
@@ -88,12 +88,87 @@ func saturatingAdd(a, b uint64) uint64 {
 	return a + b
 }
 
-// newZeroCounter returns the counter for a value written to an absent key, or nil if the value is
-// not "0".
-func (env *Env) newZeroCounter(r *Record, value []byte) *Counter {
-	if _, value = terms.SplitRawValue(value); string(value) != "0" {
+// startCounter returns the counter for a value that op has written to an absent key, or nil if the value
+// stays plain. A set of a number other than 0 stays plain. Its node may only have missed the key, and
+// the set must then replace the counter instead of joining it.
+func (env *Env) startCounter(r *Record, op *unkai.Op, value []byte) *Counter {
+	_, value = terms.SplitRawValue(value)
+	if string(value) == "0" {
+		return env.newZeroCounter(r)
+	}
+	if !env.StartsAnyCounter || op.Kind != unkai.Add && op.Kind != unkai.Increment && op.Kind != unkai.Decrement {
 		return nil
 	}
+	n, ok := command.ParseNumber(value)
+	if !ok || n > math.MaxInt64 || string(value) != strconv.FormatUint(n, 10) {
+		return nil
+	}
+	if op.Kind == unkai.Increment && op.Delta == n { // The first value is the first increment
+		return env.addDelta(env.newZeroCounter(r), &r.Seen, int64(n))
+	}
+	return env.newZeroCounter(r).withBase(int64(n))
+}
+
+// baseStride spreads the origins of a family. It is odd, so each base has its own origin.
+const baseStride = 0x9e3779b97f4a7c15
+
+// withBase returns the counter of the same family that starts at base. c must start at 0.
+func (c *Counter) withBase(base int64) *Counter {
+	return &Counter{Origin: (c.Origin + Dot(uint64(base)*baseStride)) | hashBit, Base: base, Entries: c.Entries}
+}
+
+// family identifies the counters that have started on the same absent key, whatever their first values.
+// Any other counter is alone in its family.
+func (c *Counter) family() Dot {
+	if c.Origin&hashBit == 0 {
+		return c.Origin
+	}
+	return (c.Origin - Dot(uint64(c.Base)*baseStride)) | hashBit
+}
+
+// hasCounted reports whether the number was incremented or decremented.
+func (c *Counter) hasCounted() bool {
+	return len(c.Entries) > 0 && c.Entries[len(c.Entries)-1].Seat != startSeat
+}
+
+// joinFamilies adds up the siblings of each family in which one has counted. The highest first value
+// counts once, because it may be a stock and not a count. Numbers that were only stored stay siblings.
+func joinFamilies(all []sibling) []sibling {
+	for i := 0; i < len(all)-1; i++ {
+		s := &all[i]
+		if s.counter == nil {
+			continue
+		}
+		family := s.counter.family()
+		isRelated := func(o sibling) bool { return o.counter != nil && o.counter.family() == family }
+		if !slices.ContainsFunc(all[i:], func(o sibling) bool { return isRelated(o) && o.counter.hasCounted() }) {
+			continue
+		}
+		for j := len(all) - 1; j > i; j-- {
+			if isRelated(all[j]) {
+				s.joinCounter(&all[j])
+				all = slices.Delete(all, j, j+1)
+			}
+		}
+	}
+	return all
+}
+
+func (s *sibling) joinCounter(o *sibling) {
+	higher, lower := s.counter, o.counter
+	if lower.Base > higher.Base {
+		higher, lower = lower, higher
+	}
+	s.counter = higher.mergedWith(lower)
+	s.absorbed = append(s.absorbed, lower.Origin)
+	s.removal = s.removal.mergedWith(o.removal)
+	s.oldest = o.oldest
+	s.item.Value = formatNumber(s.counter.total(), s.item.Value)
+	s.item.Expiry = laterExpiry(s.item.Expiry, o.item.Expiry)
+}
+
+// newZeroCounter returns the counter that starts at 0 on an absent key.
+func (env *Env) newZeroCounter(r *Record) *Counter {
 	for _, v := range slices.Backward(r.Versions) {
 		if v.Epoch >= env.Flush.Epoch {
 			return &Counter{Origin: Dot(mixHash(0, uint64(v.ValueDot)) | hashBit)}
@@ -125,7 +200,8 @@ func (f Flush) counterOf(v *Version) *Counter {
 	if start := &c.Entries[0]; start.Seat != startSeat || start.First <= register.ClockCounter(f.Late.After) {
 		return c
 	}
-	return &Counter{Origin: f.zeroOrigin(), Entries: c.Entries}
+	restarted := Counter{Origin: f.zeroOrigin(), Entries: c.Entries}
+	return restarted.withBase(c.Base)
 }
 
 // asCounter returns the version's counter, or the one that an increment would start. It returns nil if

@@ -16,7 +16,7 @@ type sibling struct {
 	item      unkai.Item
 	counter   *Counter // Merged entries; nil if the value is not a counter
 	removal   *Removal
-	absorbed  []Dot // The origins of the removed counters whose late increments it includes
+	absorbed  []Dot // The origins of the other counters whose increments it includes
 }
 
 func (s *sibling) hasVersion(v *Version, flush Flush) bool {
@@ -37,10 +37,11 @@ func (s sibling) compare(o sibling) int {
 // appendSiblings appends the live siblings, winner first. It skips flushed values.
 func (r *Record) appendSiblings(dst []sibling, flush Flush) []sibling {
 	out := r.groupVersions(dst, flush)
-	return out[:len(dst)+len(absorbRemoved(out[len(dst):]))]
+	return out[:len(dst)+len(absorbRemoved(joinFamilies(out[len(dst):])))]
 }
 
-// groupVersions is appendSiblings, but keeps the continuations of removed counters apart.
+// groupVersions is appendSiblings, but keeps the continuations of removed counters apart, and counters
+// with different first values.
 func (r *Record) groupVersions(dst []sibling, flush Flush) []sibling {
 	start := len(dst)
 next:
@@ -76,9 +77,7 @@ func (s *sibling) addVersion(v *Version) {
 	s.removal = s.removal.mergedWith(v.Removal)
 	it := v.Item
 	it.Won = it.Won || s.item.Won
-	if it.Expiry != 0 && (s.item.Expiry == 0 || s.item.Expiry > it.Expiry) {
-		it.Expiry = s.item.Expiry
-	}
+	it.Expiry = laterExpiry(it.Expiry, s.item.Expiry)
 	if s.counter != nil {
 		s.counter = s.counter.mergedWith(v.Counter)
 		if s.oldest != v.ValueDot {
@@ -86,6 +85,14 @@ func (s *sibling) addVersion(v *Version) {
 		}
 	}
 	s.newest, s.writtenAt, s.epoch, s.item = v, max(s.writtenAt, v.writtenAt()), max(s.epoch, v.Epoch), it
+}
+
+// laterExpiry returns the later of two expiration times. 0 means never.
+func laterExpiry(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return 0
+	}
+	return max(a, b)
 }
 
 // Siblings appends all live items, winner first. Each has the CAS unique that covers them all.

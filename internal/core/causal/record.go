@@ -46,8 +46,8 @@ func (v *Version) asTombstone() Version {
 	return Version{Dot: v.Dot, ValueDot: v.ValueDot, Epoch: v.Epoch, Tombstone: true}
 }
 
-// MaxVersions is the maximum number of versions in a record. Each partitioned coordinator adds at
-// most one, so the limit should never be reached. Callers must reject a merge that exceeds it.
+// MaxVersions is the maximum number of versions in a record. Callers must reject a merge that
+// exceeds it.
 const MaxVersions = 4096
 
 // Record is one node's state of a key. A record without versions is equivalent to no record.

@@ -38,6 +38,7 @@ const (
 	lateWritesLevel       = 7
 	programLevel          = 8
 	volatilePromiseLevel  = 8
+	counterStartLevel     = 9
 	backupPermissionLevel = 9
 )
 
@@ -66,6 +67,10 @@ func (f *Features) SupportsVersionStamps() bool { return f.FeatureLevel() >= sta
 
 // SupportsRemovals reports whether every node can read causal.Version's Removal.
 func (f *Features) SupportsRemovals() bool { return f.FeatureLevel() >= removalLevel }
+
+// SupportsCounterStarts reports whether every node adds up always-writable counters that have started
+// with a number other than 0.
+func (f *Features) SupportsCounterStarts() bool { return f.FeatureLevel() >= counterStartLevel }
 
 // SupportsReadQuotas reports whether every node understands unkai.Op.Quota and serves many replica
 // reads in one message.

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/core/register"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 )
 
@@ -58,7 +59,9 @@ type Config struct {
 	ReserveBallot func(unkai.Ballot) error
 	// MinCounter is the highest ballot counter that this node may have used before it restarted.
 	MinCounter uint64
-	Log        *slog.Logger
+	// Retries receives the results of background work. It may be nil.
+	Retries *retries.Tracker
+	Log     *slog.Logger
 }
 
 // Coordinator runs operations on always-writable keys. It is safe for concurrent use, but a Batch
@@ -71,6 +74,7 @@ type Coordinator struct {
 	order      orderWatch
 	hints      atomic.Pointer[replica.Hints] // Nil until OpenHints succeeds
 	hintEngine store.Engine
+	handedOff  handedOffContexts
 
 	running    batchTracker
 	watermarks []watermarkState // Per bucket
@@ -99,8 +103,8 @@ type Stats struct {
 	SiblingReads    int64 // Reads that found siblings
 }
 
-// MaxValue is the maximum value size of an always-writable key, in bytes. A record must fit in one
-// message with a sibling from each possible coordinator.
+// MaxValue is the maximum value size of an always-writable key, in bytes. A record with several such
+// siblings must fit in replica.MaxCausalBytes.
 const MaxValue = 4 << 20
 
 // New returns a Coordinator. The cluster's hash space must not change afterwards.
@@ -153,6 +157,7 @@ func (c *Coordinator) OpenHints() bool {
 		return true
 	}
 	engine, err := c.cfg.OpenHintStore()
+	c.cfg.Retries.Record(retries.HintStore, 0, err)
 	if err != nil {
 		c.cfg.Log.Warn("failed to open the hint store; retrying", "err", err,
 			"hint", "check the disk's health, free space and permissions; this node stores no hints until the store opens")
@@ -192,11 +197,11 @@ func (c *Coordinator) OnRecordsDropped(b unkai.Bucket) {
 	state.completeSince = max(state.completeSince, state.maxCounter)
 }
 
-// nextDot returns the dot for the next write to record in target, and the causal.Env.CompleteSince
-// for it. The dot exceeds every counter in record, the promised watermark, and the dots of writes
+// nextDot returns the dot for the next write to target, and the causal.Env.CompleteSince
+// for it. The dot exceeds the counter seen, the promised watermark, and the dots of writes
 // that target may lack. So do the numSiblings counters before it, which are reserved for siblings.
-func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, record *causal.Record, numSiblings int) (dot causal.Dot, since uint64) {
-	n := max(register.ClockCounter(now), record.MaxDot().Counter()+1, record.Seen.MaxCounter()+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
+func (c *Coordinator) nextDot(b unkai.Bucket, target *replica.Local, seat unkai.Seat, now int64, seen uint64, numSiblings int) (dot causal.Dot, since uint64) {
+	n := max(register.ClockCounter(now), seen+1, c.cfg.Local.PromisedWatermark(b).Counter+1)
 	state := &c.buckets[b]
 	state.mu.Lock()
 	defer state.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 )
 
@@ -49,12 +50,16 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 		return
 	}
 	var entries []store.Entry
+	var failure error
 	flush := func() {
-		wait.ForEachIndex(len(entries), handoffBatchSize, func(i int) { c.handOffHint(hints, b, &entries[i]) })
+		errs := make([]error, len(entries))
+		wait.ForEachIndex(len(entries), handoffBatchSize, func(i int) { errs[i] = c.handOffHint(hints, b, &entries[i]) })
+		failure = cmp.Or(failure, cmp.Or(errs...))
 		entries = entries[:0]
 	}
 	for e, err := range hints.EventualEntries(b) {
 		if err != nil || ctx.Err() != nil {
+			failure = cmp.Or(ctx.Err(), err)
 			break // The next handoff retries
 		}
 		entries = append(entries, e)
@@ -63,12 +68,13 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 		}
 	}
 	flush()
+	c.cfg.Retries.Record(retries.Handoff, int(b), failure)
 	hints.RefreshHasHints(b)
 }
 
 // handOffHint delivers one hint, and deletes it if W replicas confirm and it has not changed.
-// Repair reaches the other replicas.
-func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store.Entry) {
+// Repair reaches the other replicas. It is no error if too few replicas are reachable.
+func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store.Entry) error {
 	top := c.cfg.Topology()
 	route := top.Route(b)
 	_, want := top.KeyQuorum(e.Key)
@@ -91,18 +97,27 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 			done <- call
 		}
 	}
+	var failure error
 	for range sent {
 		if call := <-done; call.Status == replica.OK {
 			acks++
+		} else if call.Err != nil {
+			failure = fmt.Errorf("key %q: %w", e.Key, call.Err)
 		}
 	}
 	if acks < max(want, 1) {
-		return
+		return failure
 	}
-	c.OnRecordsDropped(b)              // Before the delete, so that no new write claims to have seen the hint
-	if hints.DeleteHint(b, e) == nil { // On failure, the next handoff retries
+	c.handedOff.remember(e)
+	c.OnRecordsDropped(b) // Before the delete, so that no new write claims to have seen the hint
+	err := hints.DeleteHint(b, e)
+	if errors.Is(err, store.ErrConflict) { // The hint has changed, and the next handoff delivers it
+		return nil
+	}
+	if err == nil {
 		c.counters.handedOff.Add(1)
 	}
+	return err
 }
 
 // DropCorruptHints deletes the corrupt records of the open hint store. The caller must have reported

@@ -233,6 +233,7 @@ func (t *task) readWinner(rec *store.Record) (unkai.Item, error) {
 		return unkai.Item{}, err
 	}
 	t.outcome.Record = record
+	t.localStore.RecordSiblings(&t.localReq.Call, &record, rec)
 	siblings := record.Siblings(nil, t.batch.top.FlushOf(t.op.Key))
 	if len(siblings) == 0 {
 		return unkai.Item{}, nil
@@ -258,6 +259,7 @@ func (t *task) applyLocally() {
 		req := bt.newRequest(t, 0)
 		t.localReq, t.local = req, localPending
 		req.args.Mutate, req.args.ReplaceCorrupt, req.Access = t.mutateFn, t.countFetched() > 0, store.AccessTimeOf(t.op, bt.now)
+		req.args.MergesHints = len(t.op.Beside) == 0 && t.hasFetchedHint()
 		if !t.localStore.Update(&req.Call) {
 			break // Applied; replicate it while the fsync is pending
 		}
@@ -325,6 +327,13 @@ func (t *task) countFetched() (n int) {
 	return n
 }
 
+// hasFetchedHint reports whether a node that is not a replica has returned a record.
+func (t *task) hasFetchedHint() bool {
+	return slices.ContainsFunc(t.fetchResponses, func(req *request) bool {
+		return req.Status == replica.OK && len(req.Found.Record.CausalMeta) > 0 && !slices.Contains(t.route.Members, req.to)
+	})
+}
+
 var errOnlyCorruptCopies = fmt.Errorf("no intact replica has the key: %w", store.ErrCorrupt)
 
 // mayBeHiddenByCorruption reports whether a key that no node has returned may still exist. Once a
@@ -388,9 +397,10 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 	}
 	env := causal.Env{
 		Now: bt.now, MaxValueLen: c.cfg.MaxValue, Epoch: t.route.Epoch, Flush: bt.top.FlushOf(t.op.Key),
-		Stable:          t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
-		RecordsRemovals: bt.top.SupportsRemovals(),
-		RecordsDeletes:  bt.top.DataLoss.RecordsDeletes(t.bucket),
+		Stable:           t.canSkipFetch() && !t.isLocal && c.watch.stable.Load(),
+		RecordsRemovals:  bt.top.SupportsRemovals(),
+		StartsAnyCounter: bt.top.SupportsCounterStarts(),
+		RecordsDeletes:   bt.top.DataLoss.RecordsDeletes(t.bucket),
 	}
 	env.ChangedSinceLoss = t.op.UnlessDeleted && bt.top.IsChangedSinceLoss(t.op.Key, record.LastWriteEpoch())
 	if bt.top.SupportsVersionStamps() {
@@ -401,7 +411,11 @@ func (t *task) mutateRecord(old causal.Record) (causal.Record, bool) {
 			t.err = coordinator.ErrRequestExpired
 			return old, false
 		}
-		env.Dot, env.CompleteSince = c.nextDot(t.bucket, t.localStore, bt.self.Seat, bt.now, &record, len(t.op.Beside))
+		if t.localStore != c.cfg.Local && causal.Overwrites(t.op) {
+			env.HandedOff = c.handedOff.lookUp(t.op.Key)
+		}
+		seen := max(record.MaxDot().Counter(), record.Seen.MaxCounter(), env.HandedOff.MaxCounter())
+		env.Dot, env.CompleteSince = c.nextDot(t.bucket, t.localStore, bt.self.Seat, bt.now, seen, len(t.op.Beside))
 		if t.outcome, t.scratch = env.Apply(record, t.op, t.scratch[:0]); t.outcome.Changed {
 			if t.err = c.cfg.ReserveBallot(env.Dot); t.err != nil {
 				return old, false

@@ -28,6 +28,8 @@ type CausalArgs struct {
 	// Mutate returns the new record, or false to keep the stored one. It runs under the key lock
 	// and must not block. If it is nil, Record is merged into the stored record.
 	Mutate func(stored causal.Record) (causal.Record, bool)
+	// MergesHints means that Mutate merges a hint of another node, so the size limit for hints applies.
+	MergesHints bool
 	// ReplaceCorrupt allows overwriting a corrupt record, because the caller has read the other
 	// replicas. WasCorrupt reports that the record was corrupt.
 	ReplaceCorrupt, WasCorrupt bool
@@ -94,6 +96,13 @@ func (r *Local) tryUpdate(c *Call) bool {
 		return r.awaitDurable(c, (*writeCallback)(c))
 	}
 	args.Record, args.metaBuf = store.EncodeCausal(&next, args.metaBuf[:0])
+	if len(next.Versions) > 1 {
+		if err := r.admitSiblings(c, &stored, &next); err != nil {
+			l.Unlock()
+			return c.completeWith(Failed, err)
+		}
+		r.RecordSiblings(c, &next, &args.Record)
+	}
 	if r.hints != nil && !r.hints.admitHint(c.Bucket) {
 		l.Unlock()
 		return c.completeWith(Failed, fmt.Errorf("store hints: %w", store.ErrFull))

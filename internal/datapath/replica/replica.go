@@ -39,6 +39,7 @@ type Local struct {
 	missedWrites       atomic.Uint32
 	scanned            scanCounters
 	counters           counters
+	crowded            crowdedKeys
 	hints              *Hints // Set if the records are hints
 	backgroundReads    backgroundReads
 	onPurge            func(hash uint64)       // See WatchPurges

@@ -12,7 +12,7 @@ import (
 // block has a line "LENGTH FLAGS EXPIRY" followed by the value. Client-supplied index terms precede
 // the value, and their length is a fourth token on the line.
 const (
-	maxSiblingsBlockLen = 16 << 20 // Bytes, including the header lines
+	maxSiblingsBlockLen = unkai.MaxValueLen // Bytes, including the header lines
 	badSiblings         = "CLIENT_ERROR bad values: each has a line before it, LENGTH FLAGS EXPIRY"
 	badTerms            = badSiblings + " TERMS" // Restore detects support for index terms by this text
 )

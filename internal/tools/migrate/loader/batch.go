@@ -17,13 +17,14 @@ type batch struct {
 
 // request is the write of one record.
 type request struct {
-	op             unkai.Op
-	size           int   // Total size of the key and values
-	expiry         int64 // of the last value to expire, in milliseconds since 1970; 0: never
-	inDoubt        bool  // An earlier attempt may have stored the record
-	valueCount     int   // 0 if the key has no siblings
-	termsDropped   bool  // the server cannot store the record's index terms
-	expiryExtended bool  // an expiration time was moved to afterGap
+	op                 unkai.Op
+	size               int   // Total size of the key and values
+	expiry             int64 // of the last value to expire, in milliseconds since 1970; 0: never
+	inDoubt            bool  // An earlier attempt may have stored the record
+	valueCount         int   // 0 if the key has no siblings
+	hasTooManySiblings bool
+	termsDropped       bool // the server cannot store the record's index terms
+	expiryExtended     bool // an expiration time was moved to afterGap
 }
 
 // The text protocol has no way to write the seconds from gapStart (the year 2100) up to afterGap
@@ -38,6 +39,7 @@ func (b *batch) addRecord(r *records.Record, overwrite bool, support serverSuppo
 	req := request{size: len(r.Key) + len(r.Value), expiry: r.Expiry}
 	if len(r.Siblings) > 0 {
 		req.valueCount = 1 + len(r.Siblings)
+		req.hasTooManySiblings = !fitsOneRequest(r)
 	}
 	explicitTerms, value := terms.SplitRawValue(r.Value)
 	req.termsDropped, req.expiryExtended = len(explicitTerms) > 0, isInExpiryGap(r.Expiry)

@@ -22,12 +22,19 @@ const (
 	supportTerms // Siblings and explicit index terms
 )
 
-const maxMultiValueBytes = 15 << 20
+// maxMultiValueBytes exceeds the largest record that a cluster stores. It leaves room for the header lines
+// in the largest request that a node accepts.
+const maxMultiValueBytes = unkai.MaxValueLen - 3<<20
+
+// fitsOneRequest reports whether a node accepts a record with all of its siblings.
+func fitsOneRequest(r *records.Record) bool {
+	return len(r.Siblings) <= unkai.MaxBeside && r.Size() <= maxMultiValueBytes
+}
 
 // supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,
 // without index terms.
 func (l *Loader) supportFor(r *records.Record) serverSupport {
-	if len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value) || len(r.Siblings) > unkai.MaxBeside || r.Size() > maxMultiValueBytes {
+	if len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value) || !fitsOneRequest(r) {
 		return supportOneValue
 	}
 	deadline := time.Now().Add(l.cfg.RetryTimeout)

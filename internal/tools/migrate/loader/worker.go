@@ -141,6 +141,8 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 	switch {
 	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1:
 		w.l.recordRejection(req.op.Key, "the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
+	case res.Status == unkai.OK && req.hasTooManySiblings:
+		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
 	case res.Status == unkai.OK, res.Status == unkai.NotStored && req.inDoubt: // an earlier attempt stored it
 		if req.valueCount > 0 && res.Status == unkai.OK && 1+len(res.Siblings) != req.valueCount {
 			w.l.withoutSiblings.Add(1)
