@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,6 +18,7 @@ import (
 // idClaim records which process uses a node ID, and on how many inbound connections.
 type idClaim struct {
 	bootID   uint64
+	address  string
 	conns    int
 	detector *failureDetector
 }
@@ -219,6 +221,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 	if err != nil {
 		return nil, err
 	}
+	remote.address = cmp.Or(remote.address, remoteHost(c))
 	local := t.newHello()
 	if t.cfg.Lineage != nil {
 		local.lineage = t.cfg.Lineage(remote.self)
@@ -233,6 +236,9 @@ func (t *Transport) serverHandshake(c net.Conn, gateway bool) (*establishedConn,
 	if persistent && !t.claimID(&remote) {
 		local.status, persistent = helloDuplicateID, false
 		t.pingNode(remote.self) // The node may have restarted, so check its old connections
+	}
+	if local.status == helloDuplicateID {
+		local.address = t.recordDuplicate(&remote)
 	}
 	_, err = c.Write(local.appendTo(nil))
 	if local.status != helloOK {
@@ -257,7 +263,7 @@ func (t *Transport) claimID(h *hello) bool {
 	defer t.mu.Unlock()
 	claim := t.claims[h.claimKey()]
 	if claim == nil {
-		claim = &idClaim{bootID: h.bootID, detector: new(failureDetector)}
+		claim = &idClaim{bootID: h.bootID, address: h.address, detector: new(failureDetector)}
 		if r := (*t.peers.Load())[h.self]; r != nil && !h.lane.isGateway() {
 			claim.detector = r.detector
 		}

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 
 	"unkai"
+	"unkai/internal/base/humanize"
 )
 
 // Protocol versions. All use the same frame format.
@@ -51,7 +53,7 @@ func (l lane) isGateway() bool { return l == laneGatewaySmall || l == laneGatewa
 // hello is the handshake message that each side sends first. Its layout is little-endian:
 //
 //	magic 4, length of the rest 2, minVersion 1, maxVersion 1, lane 1, status 1,
-//	cluster 8, self 8, want 8, bootID 8, and optionally the lineage
+//	cluster 8, self 8, want 8, bootID 8, and optionally the lineage and the address
 //
 // Later versions may append fields, which readers ignore. The first byte distinguishes this
 // protocol from others on the same port.
@@ -64,6 +66,9 @@ type hello struct {
 	want                   unkai.NodeID // The expected listener; 0 for any
 	bootID                 uint64       // Chosen at random when the process starts
 	lineage                Lineage      // Sent only by the listener
+	// address is the dialer's peer address. With helloDuplicateID, the listener sends that of the process
+	// that keeps the ID. Earlier releases send none.
+	address string
 }
 
 const (
@@ -100,13 +105,19 @@ var (
 
 func (h *hello) appendTo(b []byte) []byte {
 	b = append(b, magic[:]...)
-	lineage := h.lineage.appendTo(nil)
-	b = binary.LittleEndian.AppendUint16(b, uint16(helloBodyLen+len(lineage)))
+	tail := h.lineage.appendTo(nil)
+	if h.address != "" && len(h.address) <= math.MaxUint8 {
+		if len(tail) == 0 {
+			tail = make([]byte, lineageHeaderLen)
+		}
+		tail = append(append(tail, byte(len(h.address))), h.address...)
+	}
+	b = binary.LittleEndian.AppendUint16(b, uint16(helloBodyLen+len(tail)))
 	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), byte(h.status))
 	b = binary.LittleEndian.AppendUint64(b, h.cluster)
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.self))
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.want))
-	return append(binary.LittleEndian.AppendUint64(b, h.bootID), lineage...)
+	return append(binary.LittleEndian.AppendUint64(b, h.bootID), tail...)
 }
 
 func readHello(r io.Reader) (h hello, err error) {
@@ -123,14 +134,24 @@ func readHello(r io.Reader) (h hello, err error) {
 	if _, err := io.ReadFull(r, b); err != nil {
 		return h, fmt.Errorf("reading the handshake: %w", err)
 	}
+	lineage, rest := parseLineage(b[helloBodyLen:])
 	return hello{
 		minVersion: b[0], maxVersion: b[1], lane: lane(b[2]), status: helloStatus(b[3]),
 		cluster: binary.LittleEndian.Uint64(b[4:]),
 		self:    unkai.NodeID(binary.LittleEndian.Uint64(b[12:])),
 		want:    unkai.NodeID(binary.LittleEndian.Uint64(b[20:])),
 		bootID:  binary.LittleEndian.Uint64(b[28:]),
-		lineage: parseLineage(b[helloBodyLen:]),
+		lineage: lineage,
+		address: parseAddress(rest),
 	}, nil
+}
+
+// parseAddress reads a length (1) and that many bytes. It returns "" if they are missing.
+func parseAddress(b []byte) string {
+	if len(b) == 0 || len(b) <= int(b[0]) {
+		return ""
+	}
+	return humanize.ReplaceUnprintable(string(b[1 : 1+int(b[0])]))
 }
 
 func (t *Transport) newHello() hello {
@@ -194,6 +215,10 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 		}
 		return fmt.Errorf("%w: found %s", errWrongNode, remote.self)
 	case helloDuplicateID:
+		if local.address != "" && remote.address != "" {
+			return fmt.Errorf("%w: the processes at %s and %s; if both are running, stop the one that runs on a copy of the data directory",
+				errDuplicateID, local.address, remote.address)
+		}
 		return fmt.Errorf("%w: %s and %s", errDuplicateID, local.self, remote.self)
 	case helloSelfDial:
 		return errSelfDial
@@ -204,6 +229,7 @@ func handshakeError(status helloStatus, local, remote *hello) error {
 func (t *Transport) clientHandshake(c net.Conn, l lane, want unkai.NodeID) (local, remote hello, err error) {
 	local = t.newHello()
 	local.lane, local.want = l, want
+	local.address = t.cfg.Address
 	if _, err = c.Write(local.appendTo(nil)); err != nil {
 		return local, remote, fmt.Errorf("sending the handshake: %w", err)
 	}

@@ -57,14 +57,16 @@ func (l *Lineage) appendTo(b []byte) []byte {
 	return b
 }
 
-func parseLineage(b []byte) (l Lineage) {
-	const headerLen = 9
-	if len(b) < headerLen || len(b) < headerLen+8*int(b[8]) {
-		return l
+const lineageHeaderLen = 9
+
+// parseLineage also returns the bytes that follow the lineage.
+func parseLineage(b []byte) (l Lineage, rest []byte) {
+	if len(b) < lineageHeaderLen || len(b) < lineageHeaderLen+8*int(b[8]) {
+		return l, nil
 	}
 	l.Alias = binary.LittleEndian.Uint64(b)
 	for i := range min(int(b[8]), maxFenced) {
-		l.Fenced = append(l.Fenced, binary.LittleEndian.Uint64(b[headerLen+8*i:]))
+		l.Fenced = append(l.Fenced, binary.LittleEndian.Uint64(b[lineageHeaderLen+8*i:]))
 	}
-	return l
+	return l, b[lineageHeaderLen+8*int(b[8]):]
 }

@@ -42,7 +42,8 @@ type remote struct {
 	stoppingBootID atomic.Uint64 // See Transport.MarkStopping
 	detector       *failureDetector
 
-	unreachableCalls atomic.Int64 // Calls that failed for lack of a connection
+	unreachableCalls atomic.Int64          // Calls that failed for lack of a connection
+	lastDialError    atomic.Pointer[error] // nil if the last dial has succeeded
 
 	mu          sync.Mutex // Guards the fields below; also held while opening small or bulk
 	maintaining bool       // A maintainConn goroutine is running
@@ -174,6 +175,11 @@ func (r *remote) dialAndRun(o *outbound, holder *atomic.Pointer[outbound], l lan
 	r.trackConn(o)
 	c, err := r.transport.dial(r.ctx, addr, l, r.id)
 	start := time.Now()
+	if err == nil {
+		r.lastDialError.Store(nil)
+	} else {
+		r.lastDialError.Store(new(err))
+	}
 	// Nodes close the connections from before their cluster existed, and dial again. That is not an
 	// outage unless the next dial fails.
 	predatesCluster := err == nil && c.localHello.cluster == 0 && c.remoteHello.cluster == 0

@@ -25,6 +25,8 @@ import (
 type Config struct {
 	Listener net.Listener // The Transport closes it
 	Self     unkai.NodeID
+	// Address is where other nodes reach this one. It only identifies the process in messages.
+	Address string
 	// ClusterID returns the ID of this node's cluster, or 0 before it has joined one. Two nodes
 	// cannot connect if they have different nonzero IDs.
 	ClusterID func() uint64
@@ -95,6 +97,7 @@ type Transport struct {
 	out          map[*outbound]struct{}
 	in           map[*inbound]struct{}
 	claims       map[claimKey]*idClaim
+	duplicates   map[Duplicate]rejections
 	nodeConns    int // Inbound, including all that are still in the handshake
 	gatewayConns int
 	rejectionLog loglimit.Limiter
@@ -126,6 +129,7 @@ func Open(cfg Config) (*Transport, error) {
 		cfg: cfg, bootID: binary.LittleEndian.Uint64(bootID[:]), clock: newClock(),
 		out: map[*outbound]struct{}{}, in: map[*inbound]struct{}{}, claims: map[claimKey]*idClaim{},
 		zoneTraffic: map[string]Traffic{},
+		duplicates:  map[Duplicate]rejections{},
 	}
 	if t.serverTLS = cfg.TLS; cfg.TLS != nil && cfg.IsGateway != nil {
 		t.serverTLS = cfg.TLS.Clone()
