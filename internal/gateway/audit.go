@@ -2,10 +2,12 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 
 	"unkai/internal/api"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/security/audit"
 )
 
@@ -38,9 +40,13 @@ func (gw *Gateway) reportEvents(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case e := <-gw.unreported:
-			if e.Gateway = name; !gw.watcher.ReportEvent(ctx, &e) {
+			e.Gateway = name
+			var err error
+			if !gw.watcher.ReportEvent(ctx, &e) {
+				err = errors.New("no node has stored the last one")
 				gw.cfg.Log.Debug("no node stored an audit event", "action", e.Action)
 			}
+			gw.retries.Record(retries.AuditEvents, 0, err)
 		}
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/process/lifecycle"
@@ -117,6 +118,7 @@ func isSocketPath(addr string) bool { return strings.Contains(addr, "/") }
 
 // Gateway is a running gateway.
 type Gateway struct {
+	retries         retries.Tracker
 	cfg             Config
 	id              unkai.NodeID
 	startedAt       time.Time
@@ -206,7 +208,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	gw.health = health.New(self, gw.network, gw.cfg.Log)
-	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: watchNetwork{gw.network, gw.health}, Clock: gw.clock, Log: gw.cfg.Log})
+	gw.watcher = watch.NewWatcher(watch.WatcherConfig{Join: gw.cfg.Join, Network: watchNetwork{gw.network, gw.health}, Clock: gw.clock, Retries: &gw.retries, Log: gw.cfg.Log})
 	watcher.Store(gw.watcher)
 	gw.deleter = gw.newDeleter()
 	gw.authenticator = auth.New(auth.Config{Topology: gw.watcher.Topology, Prefix: gw.cfg.Prefix})

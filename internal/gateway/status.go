@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"cmp"
+	"strings"
 	"time"
 
 	"unkai/internal/api"
@@ -46,11 +48,20 @@ func (gw *Gateway) notReadyReason() string {
 	case gw.process.IsStopping():
 		return "stopping"
 	case gw.router.Load() == nil:
-		return "looking for the cluster"
+		return "looking for the cluster" + gw.describeConnectError()
 	case gw.countReachableNodes() == 0:
-		return "no node of the cluster can be reached"
+		return "no node of the cluster can be reached" + gw.describeConnectError()
 	}
 	return ""
+}
+
+// describeConnectError returns why the gateway reaches no node, as a suffix of a sentence, or "".
+func (gw *Gateway) describeConnectError() string {
+	err := cmp.Or(gw.watcher.LastError(), gw.transport.DialError())
+	if err == nil {
+		return ""
+	}
+	return ": " + strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
 func (gw *Gateway) countReachableNodes() int {
@@ -61,6 +72,9 @@ func (gw *Gateway) status() api.Status {
 	s := stats.NewStatus(gw.cfg.Version, time.Since(gw.startedAt), gw.notReadyReason(), gw.certs.Status())
 	s.Gateway, s.Addresses = true, api.Addresses{Listen: gw.cfg.Listen, HTTP: listen.FormatAddr(gw.httpListener), Redis: listen.FormatAddr(gw.redisListener)}
 	if !s.Ready {
+		if s.TLS != nil {
+			s.Problem = s.TLS.Problem
+		}
 		return s
 	}
 	s.Addresses.Listen = gw.ClientAddr().String() // The configured port may be 0
@@ -72,6 +86,10 @@ func (gw *Gateway) status() api.Status {
 	s.Clients, s.Operations = stats.Clients(gw.clients, gw.cfg.MaxConns), stats.Operations(gw.router.Load())
 	s.Links = stats.Links(top.NodeIDs(), gw.network.IsAlive, gw.network.RoundTrip, gw.transport)
 	s.NodeHealth = stats.NodeHealth(gw.health.Findings())
+	for _, f := range gw.retries.ListPersistent() {
+		s.NodeHealth.Impaired = append(s.NodeHealth.Impaired, api.Impairment{Node: "gateway", Task: f.Task.Name, Effect: api.EffectDegraded, Reason: f.Describe()})
+		s.Problem = strings.TrimPrefix(s.Problem+"; "+f.Describe(), "; ")
+	}
 	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.transport.IsAlive)))
 	s.Warnings = gw.clients.ListWarnings()
 	s.Overload = gw.describeOverload()

@@ -18,6 +18,7 @@ import (
 	"unkai/internal/cluster/clock"
 	"unkai/internal/cluster/manager"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 )
 
@@ -30,6 +31,8 @@ type WatcherConfig struct {
 	// Clock is set to the cluster time that the nodes report. If it is nil, the watcher keeps its
 	// own.
 	Clock *clock.Clock
+	// Retries receives the result of each fetch. It may be nil.
+	Retries *retries.Tracker
 }
 
 // Network is a gateway's peer network.
@@ -47,6 +50,7 @@ type Watcher struct {
 	ready        chan struct{}            // closed when there is a topology
 	hasTime      atomic.Bool              // the last measurement of the cluster time was precise
 	foreignAddrs atomic.Pointer[[]string] // see ForeignAddresses
+	lastError    atomic.Pointer[error]    // see LastError
 
 	mu           sync.Mutex
 	addrs        map[unkai.NodeID]string
@@ -122,6 +126,7 @@ func (w *Watcher) pollLoop(ctx context.Context, logFailures bool) {
 			err = w.pollNode(ctx, id)
 			w.releaseNode(id)
 		}
+		w.recordAttempt(id, err)
 		if err == nil {
 			backoff.Reset()
 			tries = 0
@@ -134,6 +139,27 @@ func (w *Watcher) pollLoop(ctx context.Context, logFailures bool) {
 		delay := backoff.Next()
 		_ = wait.Sleep(ctx, delay/2+rand.N(delay/2)) // add jitter, because thousands of gateways may have lost the same node
 	}
+}
+
+// recordAttempt records the result of polling a node, or of a discovery if id is 0.
+func (w *Watcher) recordAttempt(id unkai.NodeID, err error) {
+	switch {
+	case errors.Is(err, errAllPolled):
+	case err != nil:
+		w.lastError.Store(&err)
+		w.cfg.Retries.Record(retries.Subscription, 0, err)
+	case id != 0:
+		w.lastError.Store(nil)
+		w.cfg.Retries.Record(retries.Subscription, 0, nil)
+	}
+}
+
+// LastError returns why the last attempt to find the cluster or to fetch its topology has failed, or nil.
+func (w *Watcher) LastError() error {
+	if err := w.lastError.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // acquireNode reserves a connected node that is not being polled, or returns 0. It chooses at
