@@ -112,7 +112,7 @@ const maxListedBuckets = 16
 
 // NewFaultTolerance computes the fault tolerance of a topology from the state of its nodes.
 func NewFaultTolerance(top *topology.Topology, isAlive, isFull func(unkai.NodeID) bool, faults ClusterFaults) *FaultTolerance {
-	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults.CanServe(id) }
+	isServing := func(id unkai.NodeID) bool { return isAlive(id) && faults[id].CanServe() }
 	ft := computeFaultTolerance(top, isServing, isFull, faults)
 	members := FormatNodeIDs(top.NodeIDs())
 	ft.Impaired = slices.DeleteFunc(faults.ListImpairments(), func(i Impairment) bool { return !slices.Contains(members, i.Node) })

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-
-	"unkai"
 )
 
 // Impairment is something that a running node cannot do.
@@ -77,10 +75,10 @@ func (c ClusterFaults) ListImpairments() (out []Impairment) {
 	return out
 }
 
-// CanServe reports whether a node's own report allows it to serve.
-func (c ClusterFaults) CanServe(id unkai.NodeID) bool {
+// CanServe reports whether the node that has sent the report can serve.
+func (f StoreFaults) CanServe() bool {
 	isDown := func(i Impairment) bool { return i.Effect == EffectDown }
-	return c[id].Damage == "" && !slices.ContainsFunc(c[id].Impairments, isDown)
+	return f.Damage == "" && !slices.ContainsFunc(f.Impairments, isDown)
 }
 
 // discountNodes lowers the fault tolerance to that of the other nodes, which reliable describes. The

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 
 	"unkai"
+	"unkai/internal/cluster/membership"
 	"unkai/internal/core/register"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/store"
+	"unkai/internal/store/datadir"
 )
 
 // lostBallotsGap covers the ballots that this node may have sent to other replicas without storing
@@ -36,6 +40,35 @@ func (d *localData) loadBallots(ctx context.Context) (uint64, error) {
 		"hint", "no data is affected; do not delete or restore single files of a data directory")
 	counter = max(counter, register.ClockCounter(d.cfg.Now())) + lostBallotsGap
 	return counter, file.Reserve(counter)
+}
+
+// ballotReserver writes the ballot reservation. While that fails, the node reports itself as at risk,
+// and other replicas coordinate its keys.
+type ballotReserver struct {
+	file    datadir.BallotFile
+	members *membership.Membership
+
+	mu      sync.Mutex
+	highest uint64 // A retry must not overwrite a later reservation
+}
+
+func (n *instance) newBallotReserver() *ballotReserver {
+	return &ballotReserver{file: n.data.dir.BallotFile(), members: n.members}
+}
+
+func (r *ballotReserver) reserve(upTo uint64) error {
+	if err := r.write(upTo); err != nil {
+		r.members.ReportFailedWrite("ballots", err, func() error { return r.write(upTo) })
+		return coordinator.WrapTooFewReplicas(err)
+	}
+	return nil
+}
+
+func (r *ballotReserver) write(upTo uint64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.highest = max(r.highest, upTo)
+	return r.file.Reserve(r.highest)
 }
 
 // findHighestCounter returns the highest ballot counter in a store. It skips corrupt records.

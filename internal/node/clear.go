@@ -9,7 +9,6 @@ import (
 
 	"unkai"
 	"unkai/internal/cluster/controller"
-	"unkai/internal/cluster/membership"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/peer"
@@ -114,8 +113,8 @@ func (k *keyService) servingDeleter() *bulkdelete.Deleter {
 }
 
 func (k *keyService) commitPrefixFlush(prefix []byte, at int64) error {
-	if !k.cluster.members.MayServe() {
-		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
+	if err := k.cluster.members.CheckServing(); err != nil {
+		return frontend.NotAppliedError{Err: err}
 	}
 	return k.cluster.commitFlush(func(f flusher) error { return f.FlushPrefix(prefix, at) })
 }

@@ -31,6 +31,7 @@ func (n *instance) newEventual(p *components, minCounter uint64) *eventual.Coord
 		IsStarting:      n.members.HasJustStarted,
 		OnConflict:      p.KeyCounter.RecordConflict,
 		Log:             n.cfg.Log,
+		Retries:         &n.retries,
 	})
 }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/store"
 	"unkai/internal/store/disk"
 	"unkai/internal/store/memory"
@@ -112,6 +114,7 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 				err = p.Eventual.DropCorruptHints()
 				found = hints.StoreStats().Corrupt
 			}
+			n.retries.Record(retries.HintStore, 0, err)
 			if err != nil {
 				n.cfg.Log.Warn("failed to handle corrupt hints; retrying", "err", err, "hint", "check the disk and the memory; if this repeats, restart the node")
 				continue
@@ -131,5 +134,8 @@ func (n *instance) watchHints(ctx context.Context, p *components) {
 // canRestart reports whether a restart is safe, or at least cannot become safer.
 func (n *instance) canRestart() bool {
 	ft := n.status.Status().FaultTolerance
-	return ft != nil && (ft.RestartSafe || len(ft.Unreachable)+len(ft.Corrupt) == 0)
+	if ft == nil {
+		return false
+	}
+	return ft.RestartSafe || len(ft.Unreachable)+len(ft.Corrupt)+len(ft.ImpairedNodes(api.EffectAtRisk)) == 0
 }

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/membership"
 	"unkai/internal/cluster/recovery"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/node/status"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
@@ -43,6 +44,7 @@ type env struct {
 	process  processState
 	memory   *account.Account
 	hintLoss *recovery.HintLoss
+	retries  retries.Tracker
 }
 
 // localData opens, checks and replaces the stores of the data directory.
@@ -61,14 +63,15 @@ type localData struct {
 // clusterServices are the parts of a node that work without an open store. openNetwork creates them.
 type clusterServices struct {
 	*env
-	rpc      *rpc.Endpoint
-	port     *peer.Transport // Nil if Config.Network is set
-	members  *membership.Membership
-	recovery *recovery.Participant
-	health   *health.Monitor
-	remotes  *replica.Remotes
-	jobs     *jobs.Operator
-	status   *status.Reporter
+	rpc       *rpc.Endpoint
+	port      *peer.Transport // Nil if Config.Network is set
+	members   *membership.Membership
+	recovery  *recovery.Participant
+	health    *health.Monitor
+	remotes   *replica.Remotes
+	jobs      *jobs.Operator
+	status    *status.Reporter
+	selfCheck *status.SelfCheck
 }
 
 func newInstance(cfg Config, carried *carryover) *instance {
@@ -96,6 +99,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.servers.bindListeners(); err != nil {
 		return err
 	}
+	n.servers.warnLoopbackNames()
 	if n.data.dir, err = datadir.Open(n.cfg.DataDir, n.cfg.Store, n.randomID); err != nil {
 		return err
 	}
@@ -131,6 +135,7 @@ func (n *instance) open(ctx context.Context) (err error) {
 	if err := n.applyConfiguredQuorum(ctx); err != nil {
 		return err
 	}
+	n.warnIgnoredSettings()
 	if err := n.openComponents(ctx); err != nil {
 		return err
 	}

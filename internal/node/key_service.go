@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"unkai"
-	"unkai/internal/cluster/membership"
 	"unkai/internal/server/frontend"
 )
 
@@ -25,13 +24,13 @@ func (k *keyService) servingComponents() *components {
 	return k.components.Load()
 }
 
-// isReady reports whether the node is running and not quarantined.
+// isReady reports whether the node is running, is not quarantined and follows the topology.
 func (k *keyService) isReady() bool { return k.process.Phase() == "" && k.cluster.members.MayServe() }
 
 // Do executes operations for an in-process client. Each call appends at least one result to b.
 func (k *keyService) Do(b *unkai.Batch) {
-	if !k.cluster.members.MayServe() {
-		b.Reject(membership.ErrQuarantined)
+	if err := k.cluster.members.CheckServing(); err != nil {
+		b.Reject(err)
 		return
 	}
 	k.components.Load().Router.Do(b)
@@ -39,16 +38,16 @@ func (k *keyService) Do(b *unkai.Batch) {
 
 // ListPage lists keys as listing.Lister does.
 func (k *keyService) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error) {
-	if !k.cluster.members.MayServe() {
-		return unkai.Page{}, membership.ErrQuarantined
+	if err := k.cluster.members.CheckServing(); err != nil {
+		return unkai.Page{}, err
 	}
 	return k.components.Load().Lister.ListPage(ctx, q)
 }
 
 // EstimateCount estimates the number of keys as listing.Lister does.
 func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	if !k.cluster.members.MayServe() {
-		return unkai.Count{}, membership.ErrQuarantined
+	if err := k.cluster.members.CheckServing(); err != nil {
+		return unkai.Count{}, err
 	}
 	return k.components.Load().Lister.EstimateCount(ctx, prefixes)
 }
@@ -56,8 +55,8 @@ func (k *keyService) EstimateCount(ctx context.Context, prefixes [][]byte) (unka
 // Flush implements flush_all at a time in Unix milliseconds. If at is 0, the flush is immediate,
 // and Flush returns once no node can read an earlier write.
 func (k *keyService) Flush(at int64) error {
-	if !k.cluster.members.MayServe() {
-		return frontend.NotAppliedError{Err: membership.ErrQuarantined}
+	if err := k.cluster.members.CheckServing(); err != nil {
+		return frontend.NotAppliedError{Err: err}
 	}
 	return k.cluster.commitFlush(func(f flusher) error { return f.Flush(at) })
 }

@@ -22,6 +22,7 @@ func (s *clusterServices) newLimiter(p *components) *limits.Limiter {
 		FetchAccesses:  s.fetchAccesses,
 		OnEvict:        p.KeyCounter.RecordEviction,
 		Log:            s.cfg.Log,
+		Retries:        &s.retries,
 	})
 }
 

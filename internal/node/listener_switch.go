@@ -92,7 +92,9 @@ func (a *listenerSwitch) updateListener() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
-	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !a.n.keys.isReady() {
+	isBehind := a.n.members.IsBehind()
+	hasStarted := a.n.keys.isReady() || isBehind && a.n.process.Phase() == ""
+	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !hasStarted {
 		a.current, a.since = latest, time.Now()
 	}
 	l, stable := a.n.servers.listen, time.Since(a.since) >= admitDebounce
@@ -109,13 +111,15 @@ func (a *listenerSwitch) updateListener() error {
 			a.n.cfg.Log.Info("accepting clients again", "listen", listen.FormatAddr(l))
 		}
 	case !a.resumed && l.IsPaused() && time.Since(a.since) < admitStartupGrace:
-	case a.current == availableNone && stable && !a.warned && a.n.keys.isReady():
+	case a.current == availableNone && stable && !a.warned && hasStarted:
 		for _, l := range a.n.servers.clientListeners() {
 			l.Pause()
 		}
 		a.warned = true
-		a.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
-			"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
+		if !isBehind { // The self-check logs that cause
+			a.n.cfg.Log.Warn(isolatedReason, "listen", listen.FormatAddr(l),
+				"hint", "run 'unkai nodes' to see which nodes are unreachable; start them or restore the network")
+		}
 	}
 	if a.warned { // Each check repeats this, because a connection can be admitted just after the pause
 		for _, l := range a.n.servers.clientListeners() {

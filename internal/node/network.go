@@ -42,6 +42,16 @@ func (n *instance) openNetwork() error {
 		return err
 	}
 	n.members = m
+	n.selfCheck = &status.SelfCheck{
+		Self:          n.id,
+		Members:       m,
+		Port:          n.port,
+		Certs:         n.servers.certs,
+		Retries:       &n.retries,
+		CheckPeerKey:  n.servers.checkPeerKey,
+		LoopbackNames: n.servers.describeLoopbackNames(),
+		Log:           n.cfg.Log,
+	}
 	n.recovery = n.newParticipant(network)
 	if fenced, ok := network.(FencedNetwork); ok {
 		fenced.SetParticipant(n.recovery)
@@ -96,6 +106,7 @@ func (n *instance) newMembership(network peer.Network) (*membership.Membership, 
 		Rand:             n.cfg.Rand,
 		Log:              n.cfg.Log,
 		StoreFaults:      n.storeFaults,
+		Retries:          &n.retries,
 	})
 }
 
@@ -134,6 +145,7 @@ func (n *instance) openStatus() {
 		RPC:              n.rpc,
 		Jobs:             n.jobs,
 		Advisor:          &status.Advisor{Members: n.members, Recovery: n.recovery, KeptStores: n.data.kept.list},
+		SelfCheck:        n.selfCheck,
 		Port:             n.port,
 		Remotes:          n.remotes,
 		Health:           n.health,
@@ -143,6 +155,7 @@ func (n *instance) openStatus() {
 		Phase:            n.process.Phase,
 		RejectReason:     n.servers.rejectReason,
 		ServesStrongKeys: n.listeners.servesStrongKeys,
+		SettingWarnings:  n.listSettingWarnings,
 		Sources:          n.keys.statusSources,
 	}
 	n.status.RegisterHandlers()

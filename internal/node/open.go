@@ -23,7 +23,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 	p := &components{Engine: n.data.store.engine}
 	p.Frontend = n.newFrontend()
 	n.openReplica(p)
-	n.openCoordinators(p, minCounter, n.data.dir.BallotFile().Reserve)
+	n.openCoordinators(p, minCounter, n.newBallotReserver().reserve)
 	p.Throttle = n.newPacer(p)
 	client := n.newBucketClient(p)
 	n.openRepair(p, client)
@@ -45,6 +45,7 @@ func (n *instance) openComponents(ctx context.Context) error {
 		MinAutoReplace: n.cfg.MinAutoReplace,
 		Now:            n.cfg.Now,
 		Log:            n.cfg.Log,
+		Retries:        &n.retries,
 		OnPoll:         n.jobs.RecordProgress,
 		OnForecasts:    n.members.Heartbeater.SetForecasts,
 	})
@@ -70,6 +71,7 @@ func (n *instance) openQuery(p *components, client *bucketrpc.Client) {
 		SeekCost:        seekCost[n.cfg.Store],
 		CanPurge:        p.Repairer.CanPurge,
 		SavedDirtySet:   n.data.store.checkpoint.indexes,
+		Retries:         &n.retries,
 		Log:             n.cfg.Log,
 	})
 	if n.data.store.discarded {
@@ -111,6 +113,8 @@ func (n *instance) startTasks(p *components) {
 		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) },
 		p.Indexes.Run,
 		n.servers.eventReporter.WatchNodes,
+		n.selfCheck.Run,
+		func(ctx context.Context) { n.selfCheck.WatchSiblings(ctx, p.Replica) },
 		p.Limiter.Run,
 		p.Router.Run,
 		p.Turns.Run,

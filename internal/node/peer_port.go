@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"fmt"
 	"net"
 	"net/netip"
@@ -20,6 +21,7 @@ func (n *instance) openPort(isWired *atomic.Bool) error {
 		Listener:    n.servers.peer,
 		Dial:        n.cfg.Dial,
 		Self:        n.id,
+		Address:     n.servers.peerAddress(),
 		Log:         n.cfg.Log,
 		MaxGateways: n.cfg.MaxGateways,
 		Memory:      n.memory,
@@ -78,11 +80,31 @@ func (s *servers) configurePeerTLS(c *peer.Config) error {
 	if err != nil {
 		return fmt.Errorf("read the peer key: %w", err)
 	}
+	s.peerKey = text
 	if c.TLS, err = peer.SharedKeyTLS(text); err != nil {
 		return setting.Errorf("peer-key", "%s: %w", s.cfg.PeerKeyFile, err)
 	}
 	c.IsGateway, err = peer.NewGatewayKeyVerifier(text)
 	return err
+}
+
+// checkPeerKey returns an error if a restart would not load a key that the peers accept.
+func (s *servers) checkPeerKey() error {
+	if s.cfg.PeerKeyFile == "" {
+		return nil
+	}
+	if info, err := os.Stat(s.cfg.PeerKeyFile); err == nil && !info.Mode().IsRegular() {
+		return nil // A pipe can be read only once
+	}
+	text, err := os.ReadFile(s.cfg.PeerKeyFile)
+	if err != nil {
+		return fmt.Errorf("read the peer key: %w", err)
+	}
+	isRotating := s.cfg.TLS.AllowsPlaintext(certs.PortPeers)
+	if !isRotating && !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(s.peerKey)) {
+		return fmt.Errorf("the peer key in %s has changed; put the old key back, and see docs/TLS.md#add-or-rotate-the-peer-key", s.cfg.PeerKeyFile)
+	}
+	return nil
 }
 
 // peerHostname returns the HOST:PORT that peers can resolve after this node's IP address changes.

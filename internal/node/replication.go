@@ -6,6 +6,7 @@ import (
 	"unkai"
 	"unkai/internal/datapath/router"
 	"unkai/internal/datapath/sweep"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/replication/bucketrpc"
 	"unkai/internal/replication/repair"
@@ -45,6 +46,7 @@ func (s *clusterServices) newBucketClient(p *components) *bucketrpc.Client {
 		Throttle:        p.Throttle,
 		RebuildThrottle: &p.Throttle.Rebuild,
 		Log:             s.cfg.Log,
+		Retries:         &s.retries,
 		EnsureReplicated: func(keys [][]byte) error {
 			return router.EnsureReplicated(s.members.View(), p.Coordinator, p.Eventual, keys)
 		},
@@ -82,6 +84,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		RefreshTopology: n.members.RefreshTopology,
 		ShouldTakeOver:  n.isCoordinatorFull,
 		OnError: func(b unkai.Bucket, err error) {
+			n.retries.Record(retries.Sweep, int(b), err)
 			n.cfg.Log.Warn("failed to garbage-collect a bucket; retrying", "bucket", b, "err", err)
 		},
 	}
@@ -90,6 +93,7 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Hints:    p.Eventual.Hints,
 		Position: n.data.dir.ScrubFile(),
 		OnError: func(b unkai.Bucket, err error) {
+			n.retries.Record(retries.Scrub, 0, err)
 			n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 		},
 	}

@@ -9,7 +9,6 @@ import (
 	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/cluster/controller"
-	"unkai/internal/cluster/membership"
 	"unkai/internal/core/disaster"
 	"unkai/internal/datapath/eventual"
 	"unkai/internal/datapath/limits"
@@ -88,9 +87,10 @@ func (n *instance) handleReport(unkai.NodeID, controller.NodeReport) (*controlle
 		r.Clients = p.Frontend.OpenConnections()
 		r.RedisProblems = p.Frontend.ListRedisProblems()
 	}
+	notServing := n.members.CheckServing()
 	switch o := p.describeOverload(); {
-	case !n.members.MayServe():
-		r.State = membership.ErrQuarantined.Error()
+	case notServing != nil:
+		r.State = notServing.Error()
 	case s.Full:
 		r.State = "FULL: rejects writes that need more space"
 	case o != nil:

@@ -41,6 +41,7 @@ type servers struct {
 	directory     *sentinel.Directory // Nil without a Sentinel port
 	authenticator *auth.Authenticator
 	certs         *certs.Store // Nil if no certificates are configured
+	peerKey       []byte       // The content of the peer key file at startup
 	frontend      *frontend.Server
 	admin         *admin.RunningServer
 	metricsServer *admin.RunningServer

@@ -23,7 +23,7 @@ const (
 
 func summarizeStatus(s *api.Status, names Names) string {
 	switch {
-	case s.Damage != "" && s.FaultTolerance != nil:
+	case !s.Ready && s.FaultTolerance != nil:
 		return "this node is not serving\n" + Headline(s.FaultTolerance, names)
 	case !s.Ready:
 		return s.State

@@ -109,6 +109,17 @@ func (m *Manager) persistPaxosState(next paxos.State) error {
 	return err
 }
 
+// rewritePaxosState saves the acceptor state again, to find out whether this manager can vote.
+func (m *Manager) rewritePaxosState() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	text, err := json.Marshal(m.state)
+	if err != nil {
+		return err
+	}
+	return m.cfg.PaxosFile.Save(append(text, '\n'))
+}
+
 // handleVote handles a prepare or accept request for the next epoch. If the epoch is already
 // decided, it returns the changes that the caller lacks.
 func (m *Manager) handleVote(req request) (response, error) {
@@ -148,6 +159,9 @@ func (m *Manager) handleVote(req request) (response, error) {
 		return response{State: paxos.State{Promised: prev.Promised}}, nil
 	}
 	if err := m.persistPaxosState(next); err != nil {
+		if m.cfg.OnUnsavedVote != nil {
+			m.cfg.OnUnsavedVote(err, m.rewritePaxosState)
+		}
 		return response{}, fmt.Errorf("persist the promise for the next topology: %w", err)
 	}
 	if req.Action == actionAccept {

@@ -7,6 +7,7 @@ import (
 
 	"unkai/internal/core/causal"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 const (
@@ -110,9 +111,11 @@ func (m *Manager) onFlushDue() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if errors.Is(err, errNotDue) { // the clock was set back, or another node flushed first
+		m.cfg.Retries.Record(retries.DelayedFlush, 0, nil)
 		m.armFlushTimer()
 		return
 	}
+	m.cfg.Retries.Record(retries.DelayedFlush, 0, err)
 	if err != nil && !m.closed {
 		m.cfg.Log.Error("a scheduled flush_all failed; retrying", "err", err,
 			"hint", "if this repeats, run 'unkai status' to check that a majority of the managers is reachable")

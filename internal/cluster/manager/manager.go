@@ -15,6 +15,7 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/paxos"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 )
 
 // File is a file that is replaced atomically.
@@ -44,6 +45,12 @@ type Config struct {
 	PredictLateWrites func(*topology.Topology) causal.LateWrites
 	// OnTopologyChange is called after each new topology is installed, except the first.
 	OnTopologyChange func()
+	// OnUnsavedTopology and OnUnsavedVote, if set, are called when a committed topology or a vote could not
+	// be saved. They must not call the manager. retry repeats the write.
+	OnUnsavedTopology func(current unkai.Epoch, err error, retry func() error)
+	OnUnsavedVote     func(err error, retry func() error)
+	// Retries receives the failures of scheduled flushes. It may be nil.
+	Retries *retries.Tracker
 	// Rand supplies the jitter of the retry backoff. Nil means math/rand.
 	Rand func() uint64
 	// Timeout limits one Paxos phase or announcement.
@@ -158,6 +165,9 @@ func (m *Manager) installTopology(t *topology.Topology, deltas []delta, soleMana
 	if err != nil {
 		err = fmt.Errorf("write the topology of epoch %d: %w", t.Epoch, err)
 		if !errors.Is(err, ErrUncertain) {
+			if old != nil && !soleManager && m.cfg.OnUnsavedTopology != nil {
+				m.cfg.OnUnsavedTopology(old.Epoch, err, func() error { return m.installTopology(t, deltas, false) })
+			}
 			m.mu.Unlock()
 			return err
 		}

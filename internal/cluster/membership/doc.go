@@ -19,6 +19,7 @@
 //   - A node's address announcement is durable before a peer sees it.
 //   - A peer counts as serving only if its current process has reported so, and this node has
 //     reached the epoch of that report.
+//   - A node that fails to install a newer topology serves no client, and reports that in its heartbeats.
 //   - A delayed rejoin request never ends an incarnation under which the node may be serving.
 //
 // # Goroutines and locks

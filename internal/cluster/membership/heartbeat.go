@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -47,6 +48,8 @@ type heartbeat struct {
 	Clock *clock.Reading `json:"clock,omitempty"`
 	// Faults is nil in heartbeats of earlier releases.
 	Faults *api.StoreFaults `json:"faults,omitempty"`
+	// Unreachable lists the first members that a serving sender cannot reach. Earlier releases omit it.
+	Unreachable []unkai.NodeID `json:"unreachable,omitempty"`
 }
 
 // toReadiness returns the sender's readiness. Earlier releases do not report it, so their connected
@@ -115,8 +118,12 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 		hb.live.refreshOwnStatus()
 		hb.updateClock()
 		hb.live.peers.pruneNonMembers(&top.View)
+		hb.lag.expireReports(top.Epoch)
+		if len(hb.failedWrites.list()) > 0 {
+			tryGo(diskSlot, hb.failedWrites.retryAll)
+		}
 		if round%announceRounds == announceRounds-1 {
-			tryGo(diskSlot, hb.recordAlive)           // the disk may hang
+			tryGo(diskSlot, hb.probeDirectory)        // the disk may hang
 			if reachable > 0 || len(top.Nodes) == 1 { // an isolated node may have missed joins
 				hb.addrs.pruneAddresses(hb.source.View(), nonMemberSince) // reload the topology to include recent joins
 			}
@@ -155,21 +162,29 @@ func (hb *Heartbeater) sendHeartbeats(ctx context.Context) {
 			}
 			return
 		case <-tick.C:
+		case <-hb.beatNow:
 		}
+	}
+}
+
+// probeDirectory calls recordAlive, which also shows whether the data directory is writable. A node needs
+// that to start, to vote and to follow the topology.
+func (hb *Heartbeater) probeDirectory() {
+	if err := hb.recordAlive(); err != nil {
+		hb.cfg.Log.Warn("failed to record that this node is alive", "err", err, "hint", diskHint)
+		hb.ReportFailedWrite(taskDataDirectory, err, hb.recordAlive)
 	}
 }
 
 // recordAlive writes a new timestamp to the address book and a marker to the store, so that an
 // older copy of either can be detected.
-func (hb *Heartbeater) recordAlive() {
+func (hb *Heartbeater) recordAlive() error {
 	var err error
 	// During quarantine, peers must see the announcement from before this start.
 	if !hb.IsQuarantined() {
 		err = hb.addrs.AnnounceAddress()
 	}
-	if err := errors.Join(err, hb.cfg.RecordAlive()); err != nil {
-		hb.cfg.Log.Warn("failed to record that this node is alive", "err", err, "hint", diskHint)
-	}
+	return cmp.Or(err, hb.cfg.RecordAlive())
 }
 
 // refreshOwnStatus copies Config.Report into this node's entry in the peer table.
@@ -234,6 +249,9 @@ func (hb *Heartbeater) exchangeHeartbeats(ctx context.Context, id unkai.NodeID, 
 		return nil, err
 	}
 	hb.recordClock(id, sent, resp)
+	if resp.Faults != nil { // also for a flush, which is how a node often finds that it cannot save the topology
+		hb.live.peers.recordFaults(id, resp.BootID, *resp.Faults)
+	}
 	return resp, nil
 }
 
@@ -269,7 +287,7 @@ func (hb *Heartbeater) fullHeartbeat() *heartbeat {
 
 // briefHeartbeat returns this node's heartbeat with only its own address.
 func (hb *Heartbeater) briefHeartbeat() *heartbeat {
-	serving := hb.cfg.IsServing() && hb.source.MayServe()
+	serving := hb.cfg.IsServing() && hb.source.hasCaughtUp() // Faults reports a node that falls behind later
 	self := hb.cfg.Self.ID
 	own := hb.live.peers.get(self)
 	h := &heartbeat{AddressBook: hb.addrs.book.Lookup(self), Brief: true, StoreFull: own.storeFull, BootID: hb.network.BootID(self), Serving: &serving, Stopping: hb.stopping.Load(), Clients: own.clients, OldGateways: own.oldGateways}
@@ -277,6 +295,9 @@ func (hb *Heartbeater) briefHeartbeat() *heartbeat {
 	h.Faults = new(hb.live.ownFaults())
 	if top := hb.source.Topology(); top != nil {
 		h.Epoch, h.Forecasts = top.Epoch, hb.forecasts.forLeader(self)
+		if serving {
+			h.Unreachable = hb.live.listUnreachable(top)
+		}
 	}
 	return h
 }
@@ -306,6 +327,9 @@ func (hb *Heartbeater) applyHeartbeat(from unkai.NodeID, h *heartbeat) error {
 		}
 		if h.Epoch > top.Epoch {
 			hb.source.NotifyNewerTopology(from)
+			if hb.lag.recordNewerEpoch(top.Epoch) {
+				hb.beatNow.Notify()
+			}
 		}
 	}
 	return hb.addrs.book.Merge(h.AddressBook)

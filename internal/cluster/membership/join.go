@@ -76,6 +76,9 @@ func (st *Starter) joinCluster(ctx context.Context, rejoin bool) (*topology.Topo
 		switch {
 		case st.cfg.Expect == 0:
 			errs = append(errs, seedErrors(seeds, st.cfg.Self.ID)...)
+			if len(errs) > 0 {
+				st.cfg.OnPhase("joining: " + errs[0].Error())
+			}
 		case st.bootstrap.voter.hasSeenCluster():
 			st.cfg.OnPhase("joining: " + errClusterExists.Error())
 		default:

@@ -8,8 +8,10 @@ import (
 
 	"unkai"
 	"unkai/internal/api"
+	"unkai/internal/base/wait"
 	"unkai/internal/cluster/clock"
 	"unkai/internal/core/topology"
+	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/peer/rpc"
 	"unkai/internal/store/datadir"
@@ -66,8 +68,10 @@ type Config struct {
 	OnStale func()
 	// Clock is the cluster time, which heartbeats keep in agreement with the other nodes.
 	Clock *clock.Clock
-	Rand  func() uint64 // nil means math/rand
-	Log   *slog.Logger
+	// Retries receives the failures of scheduled flushes. It may be nil.
+	Retries *retries.Tracker
+	Rand    func() uint64 // nil means math/rand
+	Log     *slog.Logger
 }
 
 // Report is the status that a node sends in its heartbeats.
@@ -82,6 +86,10 @@ type Report struct {
 type env struct {
 	cfg     Config
 	network quarantine
+
+	lag          topologyLag
+	failedWrites failedWrites
+	beatNow      wait.Signal // starts a heartbeat round, so that peers learn of a new fault at once
 }
 
 // Membership is this node's view of the cluster. It is safe for concurrent use. Each part has its own
@@ -105,7 +113,7 @@ type Membership struct {
 }
 
 func connectParts(cfg Config) *Membership {
-	m := &Membership{env: &env{cfg: cfg}}
+	m := &Membership{env: &env{cfg: cfg, beatNow: wait.NewSignal()}}
 	m.liveness = &liveness{env: m.env}
 	m.topologySource = topologySource{env: m.env, live: m.liveness}
 	m.locator = &locator{env: m.env, source: &m.topologySource}
@@ -119,7 +127,7 @@ func connectParts(cfg Config) *Membership {
 	m.newerPeer = make(chan unkai.NodeID, 1)
 	m.admitter.rejoins.proposing = make(chan struct{}, 1)
 	m.network.Network = cfg.Network
-	m.network.mayServe = m.MayServe
+	m.network.checkServing = m.CheckServing
 	return m
 }
 

@@ -23,6 +23,8 @@ type peerState struct {
 	storeFull bool
 	clients   int64
 	faults    faultReport // not set for this node
+	cuts      []cut       // as of its heartbeat at cutsAt
+	cutsAt    time.Time
 	// oldGateways is set only for this node. UpgradeStatus queries other nodes directly.
 	oldGateways int
 	lastSent    [2]sentStatus // the last two statuses sent to the peer, newest first
@@ -123,8 +125,8 @@ func (l *liveness) ServingFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	}
 }
 
-// InServiceFunc is like ServingFunc, but is false for a slow node, and for this node while it starts
-// or stops.
+// InServiceFunc is like ServingFunc, but is false for a node that is slow or does not follow the topology,
+// and for this node while it starts or stops.
 func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool {
 	others := l.ServingFunc(top)
 	return func(id unkai.NodeID) bool {
@@ -134,7 +136,7 @@ func (l *liveness) InServiceFunc(top *topology.Topology) func(unkai.NodeID) bool
 		if id == l.cfg.Self.ID {
 			return l.cfg.IsReady()
 		}
-		return others(id)
+		return others(id) && l.peers.get(id).faults.CanServe()
 	}
 }
 
@@ -175,6 +177,7 @@ func (l *liveness) recordHeartbeatStatus(from unkai.NodeID, h *heartbeat) {
 	if h.Faults != nil {
 		l.peers.recordFaults(from, h.BootID, *h.Faults)
 	}
+	l.recordCuts(from, h.Unreachable)
 	l.recordPeerStatus(from, h.toReadiness(l.network.BootID(from)), h.StoreFull, h.Clients)
 }
 

@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -24,7 +25,7 @@ type quarantine struct {
 	// missedEpoch is the epoch that a peer reported while this node was starting or quarantined. The node
 	// serves no clients before it has that topology, because it could serve flushed keys alone.
 	missedEpoch  atomic.Uint32
-	mayServe     func() bool // Membership.MayServe
+	checkServing func() error // Membership.CheckServing
 	servingSince atomic.Pointer[time.Time]
 }
 
@@ -61,9 +62,15 @@ type quarantineHandler struct {
 }
 
 func (h *quarantineHandler) Serve(r *peer.Request) {
-	if h.q.active.Load() || h.kind == peer.MsgOperations && !h.q.mayServe() {
+	if h.q.active.Load() {
 		r.RejectError(ErrQuarantined)
 		return
+	}
+	if h.kind == peer.MsgOperations {
+		if err := h.q.checkServing(); err != nil {
+			r.RejectError(err)
+			return
+		}
 	}
 	h.next.Serve(r)
 }
@@ -82,8 +89,28 @@ func canConfirmDirectory(known *topology.Topology, sender unkai.NodeID, h *heart
 // is current.
 func (e *env) IsQuarantined() bool { return e.network.active.Load() }
 
-// MayServe reports whether this node has left the quarantine and has the topology that it missed.
-func (s *topologySource) MayServe() bool {
+// MayServe reports whether this node has left the quarantine and follows the topology.
+func (s *topologySource) MayServe() bool { return s.hasCaughtUp() && !s.IsBehind() }
+
+// IsBehind reports whether this node has failed to install a newer topology.
+func (s *topologySource) IsBehind() bool {
+	top := s.Topology()
+	return top != nil && s.lag.isBehind(top.Epoch)
+}
+
+// CheckServing is like MayServe, but returns the reason.
+func (s *topologySource) CheckServing() error {
+	if s.MayServe() {
+		return nil
+	}
+	if err := s.lag.describe(); err != nil {
+		return fmt.Errorf("this node is not serving: %w", err)
+	}
+	return ErrQuarantined
+}
+
+// hasCaughtUp reports whether this node has left the quarantine and has the topology that it missed.
+func (s *topologySource) hasCaughtUp() bool {
 	if s.IsQuarantined() {
 		return false
 	}

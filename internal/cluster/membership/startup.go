@@ -340,6 +340,9 @@ func (st *Starter) openManager(ctx context.Context) error {
 		Self: st.cfg.Self.ID, TopologyFile: managerFile{file}, PaxosFile: paxosFile{st.cfg.Dir.PaxosFile(), st.cfg.Log}, Call: newManagerCall(&st.network),
 		Now: st.cfg.Clock.Now, Earliest: st.cfg.Clock.Earliest, Log: st.cfg.Log, OnTopologyChange: st.onTopologyChange, Rand: st.cfg.Rand, Timeout: time.Second,
 		PredictLateWrites: st.flusher.predictLateWrites,
+		OnUnsavedTopology: st.source.onUnsavedTopology,
+		OnUnsavedVote:     func(err error, retry func() error) { st.ReportFailedWrite(taskVotes, err, retry) },
+		Retries:           st.cfg.Retries,
 	}, initial)
 	if err != nil {
 		return err
@@ -370,6 +373,9 @@ func (st *Starter) activateManager(mgr *manager.Manager) error {
 
 // onTopologyChange is the manager's callback for every topology after the first.
 func (st *Starter) onTopologyChange() {
+	if known := st.source.KnownTopology(); known != nil {
+		st.lag.expireReports(known.Epoch)
+	}
 	top := st.source.Topology()
 	if top == nil {
 		return // a scheduled flush may commit before this node has rejoined

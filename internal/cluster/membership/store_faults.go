@@ -40,8 +40,7 @@ func (t *peerTable) listFaults() map[unkai.NodeID]faultReport {
 	return out
 }
 
-// StoreFaults returns the reports of the running nodes, including this one, whose stores are not
-// intact.
+// StoreFaults returns the reports of the running nodes, including this one, that have faults.
 func (l *liveness) StoreFaults() api.ClusterFaults {
 	out := api.ClusterFaults{}
 	for id, r := range l.peers.listFaults() {
@@ -58,11 +57,12 @@ func (l *liveness) StoreFaults() api.ClusterFaults {
 // HasHeardFrom reports whether this process has received the status of a member.
 func (l *liveness) HasHeardFrom(id unkai.NodeID) bool { return l.peers.get(id).readiness.bootID != 0 }
 
-func (l *liveness) ownFaults() api.StoreFaults {
-	if l.cfg.StoreFaults == nil {
-		return api.StoreFaults{}
+func (l *liveness) ownFaults() (faults api.StoreFaults) {
+	if l.cfg.StoreFaults != nil {
+		faults = l.cfg.StoreFaults()
 	}
-	return l.cfg.StoreFaults()
+	faults.Impairments = append(l.listImpairments(), faults.Impairments...)
+	return faults
 }
 
 // faultyPeers returns the nodes to poll for their faults, sorted by ID.

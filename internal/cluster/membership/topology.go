@@ -136,9 +136,17 @@ func (s *topologySource) followTopology(ctx context.Context) {
 func (s *topologySource) fetchTopology(ctx context.Context, from unkai.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, peer.DefaultCallTimeout)
 	defer cancel()
-	if err := s.opened.Load().FetchTopology(ctx, from); err != nil {
+	mgr := s.opened.Load()
+	if err := mgr.FetchTopology(ctx, from); err != nil {
+		s.lag.recordFailedFetch(mgr.Topology().Epoch, err)
 		s.cfg.Log.Debug("failed to fetch a newer topology", "node", from.String(), "err", err)
 	}
+}
+
+// onUnsavedTopology stops serving, because a flush in the topology must take effect.
+func (s *topologySource) onUnsavedTopology(current unkai.Epoch, err error, retry func() error) {
+	s.lag.recordFailedSave(current, err)
+	s.ReportFailedWrite(taskTopology, err, retry)
 }
 
 func (s *topologySource) serveManagers(from unkai.NodeID, request []byte) ([]byte, error) {

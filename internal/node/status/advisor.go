@@ -78,6 +78,9 @@ func (a *Advisor) chooseNextStep(s *api.Status, kept []string) *api.NextStep {
 	if step == nil && len(s.HintLoss) > 0 {
 		return &api.NextStep{Text: "check the disk of each node that has lost hints, and then accept the loss", Command: api.AcknowledgeCommand}
 	}
+	if step == nil && len(s.NodeHealth.Impaired) > 0 {
+		return &api.NextStep{Text: "fix the cause on each impaired node; see docs/TROUBLESHOOTING.md#a-node-is-impaired"}
+	}
 	if step == nil && len(s.NodeHealth.Slow) > 0 {
 		return &api.NextStep{Text: "remove the cause on the slow node; if that is impossible, stop the node and replace it"}
 	}

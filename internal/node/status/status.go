@@ -8,6 +8,7 @@
 package status
 
 import (
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -38,20 +39,22 @@ type Reporter struct {
 	Store, Sync         string          // storage engine and sync policy
 	Settings            []frontend.Stat // the configuration, for "stats settings"
 
-	Members *membership.Membership
-	RPC     *rpc.Endpoint
-	Jobs    *jobs.Operator
-	Advisor *Advisor
-	Port    *peer.Transport // nil on a simulated network
-	Remotes *replica.Remotes
-	Health  *health.Monitor
-	Clock   *clock.Clock
-	Certs   *certs.Store // nil without TLS
+	Members   *membership.Membership
+	RPC       *rpc.Endpoint
+	Jobs      *jobs.Operator
+	Advisor   *Advisor
+	SelfCheck *SelfCheck
+	Port      *peer.Transport // nil on a simulated network
+	Remotes   *replica.Remotes
+	Health    *health.Monitor
+	Clock     *clock.Clock
+	Certs     *certs.Store // nil without TLS
 
 	Address          func() string // the address for other nodes
 	Phase            func() string // why a starting or stopping node does not serve, or ""
 	RejectReason     func() string // why a running node rejects new clients, or ""
 	ServesStrongKeys func() bool
+	SettingWarnings  func() []string // the settings that a member ignores
 	Sources          func() *Sources // nil until the store is open
 
 	history      historyCache
@@ -101,10 +104,18 @@ func (s *Reporter) servingSources() *Sources {
 
 // notReadyReason returns why the node does not serve, or "".
 func (s *Reporter) notReadyReason() string {
-	if reason := s.Phase(); reason != "" || s.Members.MayServe() {
-		return reason
+	reason := s.Phase()
+	if reason == "" {
+		if err := s.Members.CheckServing(); err != nil {
+			reason = err.Error()
+		}
 	}
-	return membership.ErrQuarantined.Error()
+	if s.Port != nil && s.Members.IsQuarantined() {
+		if err, ok := errors.AsType[*peer.HandshakeError](s.Port.DialError()); ok {
+			reason += ": " + certs.ExplainError(err).Error()
+		}
+	}
+	return reason
 }
 
 // Status returns the node's status for /v1/status and the metrics.
@@ -114,9 +125,16 @@ func (s *Reporter) Status() api.Status {
 	out.Node, out.StoreKind, out.Sync = s.Self.String(), s.Store, s.Sync
 	out.Addresses = api.Addresses{Listen: s.Listen, Peer: s.Address(), HTTP: s.HTTP, Redis: s.Redis, Sentinel: s.Sentinel}
 	if !out.Ready {
-		out.Damage = m.StoreFaults()[s.Self].Damage
-		if top := m.Topology(); top != nil && out.Damage != "" {
+		own := m.StoreFaults()[s.Self]
+		out.Damage, out.NodeHealth.Impaired = own.Damage, api.ClusterFaults{s.Self: own}.ListImpairments()
+		if top := m.Topology(); top != nil && !own.CanServe() {
 			out.FaultTolerance = s.faultTolerance(top)
+		}
+		if out.TLS != nil {
+			out.Problem = out.TLS.Problem
+		}
+		if text := s.SelfCheck.LoopbackNames; text != "" {
+			out.Warnings = []string{text}
 		}
 		out.RecoveryAdvice = s.Advisor.advise(&out)
 		return out
@@ -150,6 +168,7 @@ func (s *Reporter) Status() api.Status {
 	out.FaultTolerance, out.Links = s.faultTolerance(top), s.peerLinks(&top.View)
 	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
 	out.Warnings = slices.Concat(api.FindWarnings(&top.View, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
+	out.Warnings = slices.Concat(out.Warnings, s.SettingWarnings(), s.SelfCheck.listAddressWarnings())
 	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))
@@ -180,7 +199,7 @@ func (s *Reporter) faultTolerance(top *topology.Topology) *api.FaultTolerance {
 // servingFunc is like Membership.ServingFunc, but is false for a node that reports that it cannot serve.
 func (s *Reporter) servingFunc(top *topology.Topology, faults api.ClusterFaults) func(unkai.NodeID) bool {
 	isServing := s.Members.ServingFunc(top)
-	return func(id unkai.NodeID) bool { return isServing(id) && faults.CanServe(id) }
+	return func(id unkai.NodeID) bool { return isServing(id) && faults[id].CanServe() }
 }
 
 // peerLinks describes the connections to the other members, in order of node ID.

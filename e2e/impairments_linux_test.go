@@ -1,0 +1,221 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"unkai/internal/api"
+	"unkai/internal/test/certtest"
+	"unkai/internal/test/testenv"
+)
+
+const certLifetime = 365 * 24 * time.Hour
+
+// faultyHosts is three nodes on their own hosts, with TLS between them. The faults affect the last node.
+type faultyHosts struct {
+	*cluster
+	network *network
+	ca      *certtest.CA
+	tlsDir  string
+	disk    string // Of the last node
+}
+
+func startFaultyHosts(t *testing.T) *faultyHosts {
+	h := &faultyHosts{cluster: &cluster{t: t}, network: newNetwork(t, 3), ca: certtest.NewCA(t), tlsDir: t.TempDir(), disk: mountDisk(t, 256<<20)}
+	for i, dir := range []string{t.TempDir(), t.TempDir(), h.disk} {
+		ip := h.network.hostIP(i)
+		m := &member{dir: filepath.Join(dir, "data"), peer: ip + ":21011", commandPrefix: h.network.execPrefix(i)}
+		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
+		h.members = append(h.members, m)
+		h.ca.WriteRoot(h.caFile(i), certLifetime)
+		h.ca.WriteLeaf(h.certFile(i), "unkai-node", certLifetime)
+		h.startHost(i)
+	}
+	h.awaitStable(3)
+	return h
+}
+
+func (h *faultyHosts) caFile(i int) string { return filepath.Join(h.tlsDir, fmt.Sprint(i, ".ca")) }
+
+func (h *faultyHosts) certFile(i int) string { return filepath.Join(h.tlsDir, fmt.Sprint(i, ".pem")) }
+
+func (h *faultyHosts) tlsFlags(i int) []string {
+	return []string{"--tls-cert", h.certFile(i), "--tls-ca", h.caFile(i), "--tls-optional", "listen,http"}
+}
+
+func (h *faultyHosts) startHost(i int) {
+	h.launchNode(i, h.members[0].peer, h.tlsFlags(i)...)
+	h.members[i].awaitLog(h.t, `"msg":"serving"`)
+}
+
+// useUpInodes makes each new file on the last node's disk fail with ENOSPC.
+func (h *faultyHosts) useUpInodes() (heal func()) {
+	setInodes := func(n uint64) error {
+		return syscall.Mount("", h.disk, "", syscall.MS_REMOUNT, fmt.Sprint("nr_inodes=", n))
+	}
+	eventually(h.t, "no inode is free", func() error {
+		var fs syscall.Statfs_t
+		if err := syscall.Statfs(h.disk, &fs); err != nil || fs.Ffree == 0 {
+			return err
+		}
+		return errors.Join(setInodes(fs.Files-fs.Ffree), errNotYet)
+	})
+	return func() {
+		if err := setInodes(1 << 16); err != nil {
+			h.t.Fatal(err)
+		}
+	}
+}
+
+// checkRequests fails the test if a write or read through one of the nodes fails.
+func (h *faultyHosts) checkRequests(nodes ...*member) {
+	h.t.Helper()
+	for _, m := range nodes {
+		conn := connect(h.t, m.process)
+		for i := range 100 {
+			conn.expectReply(h.t, fmt.Sprintf("set k%d 0 0 1\r\nv\r\n", i), "STORED")
+			conn.expectReply(h.t, fmt.Sprintf("mg k%d\r\n", i), "HD")
+		}
+	}
+}
+
+// restartIfSafe restarts the second node if the first one's status allows it. No request may then fail.
+func (h *faultyHosts) restartIfSafe() error {
+	var s api.Status
+	if err := h.members[0].getJSON("/v1/status", &s); err != nil {
+		return err
+	}
+	if !s.FaultTolerance.RestartSafe {
+		return fmt.Errorf("a restart is not safe: %v", s.FaultTolerance.Describe())
+	}
+	h.members[1].stopGracefully(h.t)
+	h.checkRequests(h.members[0], h.members[2])
+	h.startHost(1)
+	return nil
+}
+
+type hostFault struct {
+	name   string
+	inject func(h *faultyHosts) (heal func())
+	want   string // In the output of "unkai status" at the first node
+}
+
+var missedFlush = hostFault{"no free inode, then a flush", func(h *faultyHosts) func() {
+	heal := h.useUpInodes()
+	connect(h.t, h.members[0].process).expectReply(h.t, "flush_all\r\n", "OK")
+	if h.restartIfSafe() == nil {
+		h.t.Error("a restart is safe right after the flush")
+	}
+	if code, text := h.members[2].httpGet(h.t, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(text, "no space left") {
+		h.t.Errorf("/readyz: %d %s", code, text)
+	}
+	h.checkRequests(h.members[:2]...)
+	return heal
+}, "it cannot follow the topology"}
+
+var otherHostFaults = []hostFault{
+	{"no free inode", (*faultyHosts).useUpInodes, "it cannot write to its data directory"},
+	{"the CA expires", func(h *faultyHosts) func() {
+		h.ca.WriteRoot(h.caFile(2), 10*time.Second)
+		return func() { h.ca.WriteRoot(h.caFile(2), certLifetime) }
+	}, "the CA certificate CN=test-ca"},
+	{"the certificate expires", func(h *faultyHosts) func() {
+		h.ca.WriteLeaf(h.certFile(2), "unkai-node", 10*time.Second)
+		return func() { h.ca.WriteLeaf(h.certFile(2), "unkai-node", certLifetime) }
+	}, "expired on"},
+	{"a firewall rejects new connections", func(h *faultyHosts) func() {
+		rule := strings.Fields("iptables -A INPUT -p tcp --dport 21011 --syn -j DROP")
+		h.network.mustRun(h.t, append(h.network.execPrefix(2), rule...)...)
+		return func() { h.network.setPartition(h.t) }
+	}, "it accepts no new connection"},
+	{"one link is cut", func(h *faultyHosts) func() {
+		h.network.setPartition(h.t, link{1, 2}, link{2, 1})
+		return func() { h.network.setPartition(h.t) }
+	}, "it cannot reach node"},
+	{"the process is paused", func(h *faultyHosts) func() {
+		h.members[2].sendSignal(h.t, syscall.SIGSTOP)
+		return func() { h.members[2].sendSignal(h.t, syscall.SIGCONT) }
+	}, "1 of 3 nodes is down"},
+	{"a copy of the data directory runs", func(h *faultyHosts) func() {
+		original, ip := h.members[2], h.network.hostIP(2)
+		original.stopGracefully(h.t)
+		duplicate := &member{dir: copyDir(h.t, original.dir), peer: ip + ":21012", commandPrefix: original.commandPrefix}
+		duplicate.process = &process{addr: ip + ":21212", httpAddr: ip + ":21081"}
+		h.members[2] = duplicate
+		h.startHost(2)
+		h.awaitStable(3)
+		h.members[2] = original
+		h.launchNode(2, h.members[0].peer, h.tlsFlags(2)...)
+		h.awaitCLIOutput(h.members[0], fmt.Sprintf("the one at %s serves, and the one at %s is rejected", duplicate.peer, original.peer), "status")
+		return func() {
+			original.kill(h.t)
+			h.members[2] = duplicate
+		}
+	}, "two processes use its ID"},
+}
+
+func testHostFaults(t *testing.T, faults ...hostFault) {
+	h := startFaultyHosts(t)
+	for _, fault := range faults {
+		t.Log(fault.name)
+		h.awaitCLIOutput(h.members[0], "healthy: 3 nodes, tolerates 1 node failure", "status")
+		heal := fault.inject(h)
+		h.awaitCLIOutput(h.members[0], fault.want, "status")
+		out := h.mustRunCLI(h.members[0], "status")
+		t.Log(out)
+		if strings.Contains(out, "healthy") || h.restartIfSafe() == nil {
+			t.Errorf("%s: the cluster is healthy, or a restart is safe", fault.name)
+		}
+		heal()
+		eventually(t, "a restart is safe", h.restartIfSafe)
+	}
+}
+
+func TestNodeWithoutInodesCountsAsDown(t *testing.T) {
+	t.Parallel()
+	testHostFaults(t, missedFlush)
+}
+
+// Each fault of one node reaches the status of another. Whenever that status calls a restart safe,
+// stopping a node fails no request.
+func TestRestartSafeUnderHostFaults(t *testing.T) {
+	requireFullTier(t)
+	testHostFaults(t, otherHostFaults...)
+}
+
+// Debian maps the host's own name to 127.0.1.1.
+func TestLoopbackHostNameIsReported(t *testing.T) {
+	t.Parallel()
+	unshare := testenv.RequireProgram(t, "unshare", "util-linux")
+	n := newNetwork(t, 2)
+	c := &cluster{t: t}
+	for i := range 2 {
+		hosts := filepath.Join(t.TempDir(), "hosts")
+		if err := os.WriteFile(hosts, fmt.Appendf(nil, "127.0.1.1 db%d\n%s db%d\n", i, n.hostIP(1-i), 1-i), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		prefix := slices.Concat(n.execPrefix(i), []string{unshare, "-m", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts})
+		m := &member{dir: filepath.Join(t.TempDir(), "data"), peer: fmt.Sprintf("db%d:21011", i), commandPrefix: prefix}
+		m.process = &process{addr: n.hostIP(i) + ":21211", httpAddr: n.hostIP(i) + ":21080"}
+		c.members = append(c.members, m)
+		c.launchNode(i, "db0:21011", "--redis", fmt.Sprintf("db%d:26379", i))
+	}
+	for i, m := range c.members {
+		want := fmt.Sprintf("--peer db%d:21011 resolves to the loopback address 127.0.1.1; --redis db%d:26379 resolves to", i, i)
+		m.awaitLog(t, want)
+		eventually(t, "the status names the cause", func() error {
+			if out, err := c.runCLI(m, "status"); !strings.Contains(out, want) {
+				return fmt.Errorf("%w: %s", errors.Join(err, errNotYet), out)
+			}
+			return nil
+		})
+	}
+}

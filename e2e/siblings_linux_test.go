@@ -1,0 +1,143 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"unkai/internal/api"
+)
+
+// flappingCluster is five nodes with the always-writable prefix "w:". The link of the last one flaps.
+type flappingCluster struct {
+	*cluster
+	network *network
+}
+
+const flappingNode = 4
+
+var largeValueFlags = []string{"--max-value", "4MiB", "--buckets", "16"}
+
+func startFlappingCluster(t *testing.T) *flappingCluster {
+	c := &flappingCluster{&cluster{t: t, flags: largeValueFlags}, newNetwork(t, flappingNode+1)}
+	for i := range flappingNode + 1 {
+		ip := c.network.hostIP(i)
+		m := &member{dir: filepath.Join(t.TempDir(), "data"), peer: ip + ":21011", commandPrefix: c.network.execPrefix(i)}
+		m.process = &process{addr: ip + ":21211", httpAddr: ip + ":21080"}
+		c.members = append(c.members, m)
+		c.startNode(i, c.members[0].peer)
+	}
+	c.awaitStable(len(c.members))
+	c.mustRunCLI(c.members[0], "namespace", "set", "w:", "--r", "1", "--w", "1", "--yes")
+	c.awaitStable(len(c.members))
+	return c
+}
+
+// findForeignKey returns a key of which the flapping node is no replica.
+func (c *flappingCluster) findForeignKey(prefix string) (key string, replicas []string) {
+	id := c.nodeID(c.members[flappingNode])
+	for i := 0; ; i++ {
+		var location struct{ Replicas []string }
+		key = fmt.Sprint(prefix, i)
+		if err := c.members[0].getJSON("/v1/locate?key="+key, &location); err != nil {
+			c.t.Fatal(err)
+		}
+		if !slices.Contains(location.Replicas, id) {
+			return key, location.Replicas
+		}
+	}
+}
+
+// duringPartition isolates the flapping node while f runs, and then waits until it has few hints left.
+func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *rawConn)) {
+	var links []link
+	for i := range flappingNode {
+		links = append(links, link{i, flappingNode}, link{flappingNode, i})
+	}
+	c.network.setPartition(c.t, links...)
+	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == flappingNode })
+	f(connect(c.t, c.members[flappingNode].process))
+	c.network.setPartition(c.t)
+	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == 0 && s.Eventual.Hints <= hintsLeft })
+}
+
+func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
+	c.t.Helper()
+	eventually(c.t, "the flapping node has the expected status", func() error {
+		var s api.Status
+		if err := c.members[flappingNode].getJSON("/v1/status", &s); err != nil || isDone(&s) {
+			return err
+		}
+		return fmt.Errorf("%+v, %+v", s.FaultTolerance, s.Eventual)
+	})
+}
+
+func (c *cluster) countValues(key string) int {
+	c.t.Helper()
+	var item struct{ Siblings []json.RawMessage }
+	out, err := c.runCLI(c.members[0], "get", key, "--json")
+	if err != nil || json.Unmarshal([]byte(out), &item) != nil {
+		c.t.Fatalf("get %s: %v: %.200s", key, err, out)
+	}
+	return 1 + len(item.Siblings)
+}
+
+// Writes behind a flapping link leave records that can be read, repaired, moved, backed up and restored.
+func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
+	requireFullTier(t)
+	c := startFlappingCluster(t)
+	first := c.members[0]
+	overwritten, _ := c.findForeignKey("w:set")
+	crowded, replicas := c.findForeignKey("w:add")
+	added, _ := c.findForeignKey("w:counter")
+	vivified, _ := c.findForeignKey("w:limiter")
+	count := func(conn *rawConn) {
+		conn.expectReply(t, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
+		conn.expectReply(t, "incr "+added+" 5\r\n", "6")
+		conn.expectReply(t, "ma "+vivified+" N0 J1\r\n", "HD")
+		conn.expectReply(t, "incr "+vivified+" 5\r\n", "6")
+	}
+	const fitting = 4 // Siblings of 4 MiB
+	for i := range 18 {
+		value := fmt.Sprintf("%d\r\n%s\r\n", 4<<20, strings.Repeat(string(rune('a'+i)), 4<<20))
+		c.duringPartition(min(int64(i/fitting), 1), func(isolated *rawConn) {
+			isolated.expectReply(t, "set "+overwritten+" 0 0 "+value, "STORED")
+			if i <= fitting {
+				isolated.expectReply(t, "add "+crowded+" 0 0 "+value, "STORED")
+			}
+			if i == 0 {
+				count(isolated)
+				count(connect(t, first.process))
+			}
+		})
+	}
+	conn := connect(t, first.process)
+	conn.expectReply(t, "incr "+added+" 0\r\n", "11")
+	conn.expectReply(t, "incr "+vivified+" 0\r\n", "12")
+	if n := c.countValues(overwritten); n != 1 {
+		t.Errorf("successive sets have left %d values", n)
+	}
+	c.awaitCLIOutput(first, fmt.Sprintf("key %q has %d siblings", crowded, fitting), "status")
+	t.Log(c.mustRunCLI(first, "status"))
+	c.mustRunCLI(first, "repair")
+
+	backup := filepath.Join(t.TempDir(), "backup")
+	c.mustRunCLI(first, "backup", backup)
+	restored := &cluster{t: t, flags: largeValueFlags}
+	restored.growTo(3)
+	restored.mustRunCLI(restored.members[0], "restore", backup)
+	if n := restored.countValues(crowded); n < fitting {
+		t.Errorf("the restored key has %d values", n)
+	}
+
+	leaving := replicas[slices.IndexFunc(replicas, func(id string) bool { return id != c.nodeID(first) })]
+	c.mustRunCLI(first, "detach", leaving, "--yes")
+	if n := c.countValues(crowded); n < fitting {
+		t.Errorf("after the detach, the key has %d values", n)
+	}
+	conn.expectReply(t, "set "+crowded+" 0 0 1\r\nv\r\n", "STORED")
+	c.awaitFlappingNode(func(s *api.Status) bool { return s.Eventual.Hints == 0 && len(s.FaultTolerance.Impaired) == 0 })
+}

@@ -1,0 +1,241 @@
+package membership
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/core/topology"
+)
+
+// The values of api.Impairment.Task that this package reports.
+const (
+	taskTopology      = "topology"
+	taskVotes         = "votes"
+	taskDataDirectory = "data_directory"
+	taskPeers         = "peers"
+)
+
+// failedWrites holds the writes to the data directory that have failed, until a retry succeeds. The zero
+// value is empty.
+type failedWrites struct {
+	mu     sync.Mutex
+	byTask map[string]*failedWrite
+}
+
+type failedWrite struct {
+	err   error
+	retry func() error
+}
+
+// record reports whether the task has just started to fail.
+func (f *failedWrites) record(task string, err error, retry func() error) (isNew bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.byTask == nil {
+		f.byTask = map[string]*failedWrite{}
+	}
+	isNew = f.byTask[task] == nil
+	f.byTask[task] = &failedWrite{err, retry}
+	return isNew
+}
+
+func (f *failedWrites) list() map[string]*failedWrite {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.byTask)
+}
+
+// retryAll repeats each write once.
+func (f *failedWrites) retryAll() {
+	writes := f.list()
+	for _, task := range slices.Sorted(maps.Keys(writes)) {
+		if writes[task].retry() != nil {
+			continue
+		}
+		f.mu.Lock()
+		if f.byTask[task] == writes[task] { // Otherwise a later write has failed during the retry
+			delete(f.byTask, task)
+		}
+		f.mu.Unlock()
+	}
+}
+
+// ReportFailedWrite reports this node as at risk until retry succeeds. The node calls retry about once
+// per second. task names the file.
+func (e *env) ReportFailedWrite(task string, err error, retry func() error) {
+	if e.failedWrites.record(task, err, retry) {
+		e.beatNow.Notify()
+	}
+}
+
+// maxTopologyLag is how long a node may take to install a topology that a peer has reported.
+const maxTopologyLag = 5 * time.Second
+
+// topologyLag detects that this node does not follow the topology. It does so at once if the node fails to
+// save a committed topology. For any other cause, peers must have reported a newer one for maxTopologyLag.
+// The zero value is ready for use.
+type topologyLag struct {
+	// behindAt is the epoch at which the node is stuck, or 0. Requests read it without the lock.
+	behindAt atomic.Uint32
+
+	mu          sync.Mutex
+	epoch       unkai.Epoch // This node's epoch; the fields below apply only while it is current
+	first, last time.Time   // When peers have reported a newer epoch
+	err         error       // Why the last fetch or save has failed
+	isUnsaved   bool        // A committed topology could not be saved
+}
+
+// isBehind reports whether the node is stuck at its current epoch.
+func (l *topologyLag) isBehind(current unkai.Epoch) bool {
+	at := l.behindAt.Load()
+	return at != 0 && at == uint32(current)
+}
+
+// update calls change with the state for the current epoch. It reports whether the node has just
+// fallen behind.
+func (l *topologyLag) update(current unkai.Epoch, change func()) (hasFallenBehind bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if current < l.epoch {
+		return false
+	}
+	if current > l.epoch {
+		l.epoch, l.err, l.isUnsaved = current, nil, false
+		l.first, l.last = time.Time{}, time.Time{}
+	}
+	if time.Since(l.last) > maxTopologyLag { // No reachable peer has a newer topology to fetch
+		l.first, l.last = time.Time{}, time.Time{}
+	}
+	change()
+	if !l.isUnsaved && l.last.Sub(l.first) < maxTopologyLag {
+		l.behindAt.Store(0)
+		return false
+	}
+	return l.behindAt.Swap(uint32(current)) != uint32(current)
+}
+
+func (l *topologyLag) recordNewerEpoch(current unkai.Epoch) (hasFallenBehind bool) {
+	return l.update(current, func() {
+		l.last = time.Now()
+		if l.first.IsZero() {
+			l.first = l.last
+		}
+	})
+}
+
+func (l *topologyLag) recordFailedFetch(current unkai.Epoch, err error) {
+	l.update(current, func() {
+		if !l.isUnsaved {
+			l.err = err
+		}
+	})
+}
+
+func (l *topologyLag) recordFailedSave(current unkai.Epoch, err error) {
+	l.update(current, func() { l.err, l.isUnsaved = err, true })
+}
+
+// expireReports ends a lag of which no peer reports any more.
+func (l *topologyLag) expireReports(current unkai.Epoch) { l.update(current, func() {}) }
+
+// describe returns why the node is behind, or nil.
+func (l *topologyLag) describe() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.behindAt.Load() == 0:
+		return nil
+	case l.err == nil:
+		return fmt.Errorf("it cannot follow the topology and is stuck at epoch %d; check its disk and its log", l.epoch)
+	}
+	return fmt.Errorf("it cannot follow the topology: %w", l.err)
+}
+
+// maxReportedCuts limits the unreachable members that a heartbeat lists.
+const maxReportedCuts = 8
+
+// minCutAge is how long a peer must have failed to reach a member that this node reaches. It exceeds the
+// time in which nodes reconnect after a restart or a partition.
+const minCutAge = 3 * time.Second
+
+// cut is a member that a peer cannot reach, although this node can.
+type cut struct {
+	to     unkai.NodeID
+	bootID uint64 // Of that member
+	since  time.Time
+}
+
+// listUnreachable returns the first members that this node cannot reach.
+func (l *liveness) listUnreachable(top *topology.Topology) (out []unkai.NodeID) {
+	for _, n := range top.Nodes {
+		if len(out) < maxReportedCuts && !l.IsReachable(n.ID) {
+			out = append(out, n.ID)
+		}
+	}
+	return out
+}
+
+// recordCuts compares the members that a peer cannot reach with those that this node reaches.
+func (l *liveness) recordCuts(from unkai.NodeID, unreachable []unkai.NodeID) {
+	var cuts []cut
+	now := time.Now()
+	for _, id := range unreachable[:min(len(unreachable), maxReportedCuts)] {
+		if id == l.cfg.Self.ID && l.cfg.IsServing() || l.IsReachable(id) && l.HasReportedServing(id) {
+			cuts = append(cuts, cut{id, l.network.BootID(id), now})
+		}
+	}
+	l.peers.updatePeer(from, func(p *peerState) {
+		for i := range cuts {
+			at := slices.IndexFunc(p.cuts, func(c cut) bool { return c.to == cuts[i].to && c.bootID == cuts[i].bootID })
+			if at >= 0 {
+				cuts[i].since = p.cuts[at].since
+			}
+		}
+		p.cuts, p.cutsAt = cuts, now
+	})
+}
+
+// listLastingCuts returns, for each peer that has one, a member that it has not reached for minCutAge.
+func (t *peerTable) listLastingCuts() map[unkai.NodeID]unkai.NodeID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := map[unkai.NodeID]unkai.NodeID{}
+	for id, p := range t.byID {
+		for _, c := range p.cuts {
+			if p.cutsAt.Sub(c.since) >= minCutAge && time.Since(p.cutsAt) < faultPollTime {
+				out[id] = c.to
+			}
+		}
+	}
+	return out
+}
+
+// listImpairments returns what this node cannot do, and which peers cannot reach each other.
+func (l *liveness) listImpairments() (out []api.Impairment) {
+	self := l.cfg.Self.ID.String()
+	behind := l.lag.describe()
+	if behind != nil {
+		out = append(out, api.Impairment{Node: self, Task: taskTopology, Effect: api.EffectDown, Reason: behind.Error()})
+	}
+	writes := l.failedWrites.list()
+	for _, task := range slices.Sorted(maps.Keys(writes)) {
+		if task != taskTopology { // The lag covers it
+			reason := fmt.Sprintf("it cannot write to its data directory: %v; %s", writes[task].err, diskHint)
+			out = append(out, api.Impairment{Node: self, Task: task, Effect: api.EffectAtRisk, Reason: reason})
+		}
+	}
+	cuts := l.peers.listLastingCuts()
+	for _, id := range slices.Sorted(maps.Keys(cuts)) {
+		if l.IsReachable(id) && l.IsReachable(cuts[id]) {
+			reason := fmt.Sprintf("it cannot reach node %v, which is running; check the network and the log of both", cuts[id])
+			out = append(out, api.Impairment{Node: id.String(), Task: taskPeers, Effect: api.EffectAtRisk, Reason: reason})
+		}
+	}
+	return out
+}

@@ -1,0 +1,109 @@
+package node
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"unkai/internal/core/topology"
+)
+
+// describeLoopbackNames describes the ports whose host name has resolved to a loopback address, or
+// returns "". Debian maps the machine's own name to 127.0.1.1, where no other host can connect.
+func (s *servers) describeLoopbackNames() string {
+	var found []string
+	for _, port := range []struct {
+		flag, configured string
+		listener         net.Listener
+	}{
+		{"peer", s.cfg.Peer, s.peer},
+		{"listen", s.cfg.Listen, s.listen},
+		{"redis", s.cfg.Redis.Listen, s.redis},
+		{"sentinel", s.cfg.Sentinel.Listen, s.sentinel},
+		{"http", s.cfg.HTTP, s.http},
+		{"metrics", s.cfg.Metrics, s.metrics},
+	} {
+		if port.listener == nil || !hasRemoteHostName(port.configured) {
+			continue
+		}
+		bound, err := netip.ParseAddrPort(port.listener.Addr().String())
+		if err == nil && bound.Addr().IsLoopback() {
+			found = append(found, fmt.Sprintf("--%s %s resolves to the loopback address %s", port.flag, port.configured, bound.Addr()))
+		}
+	}
+	if len(found) == 0 {
+		return ""
+	}
+	return strings.Join(found, "; ") + ", so other hosts cannot connect; " + loopbackHint
+}
+
+const loopbackHint = "map the name to this host's network address in /etc/hosts, or configure that address, and restart the node"
+
+// hasRemoteHostName reports whether an address has a host name that does not stand for loopback.
+func hasRemoteHostName(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil || host == "" {
+		return false
+	}
+	_, err = netip.ParseAddr(host)
+	host = strings.ToLower(host)
+	return err != nil && !strings.Contains(host, "localhost") && !strings.HasSuffix(host, "-loopback")
+}
+
+func (s *servers) warnLoopbackNames() {
+	if text := s.describeLoopbackNames(); text != "" {
+		s.cfg.Log.Warn("a host name resolves to a loopback address", "details", text,
+			"hint", "ignore this if all nodes and clients run on this host")
+	}
+}
+
+// ignoredSetting is a setting that applies only when a node joins, and differs from the topology.
+type ignoredSetting struct {
+	flag, configured, actual string
+	command                  string // Applies the configured value
+	isDefault                bool
+}
+
+func (e *env) listIgnoredSettings(top *topology.Topology) (out []ignoredSetting) {
+	member, isMember := top.Node(e.id)
+	if !isMember {
+		return nil
+	}
+	if zone := e.cfg.Zone; zone != member.Zone && zone != "" {
+		out = append(out, ignoredSetting{
+			flag:       "--zone",
+			configured: zone,
+			actual:     fmt.Sprintf("%q", member.Zone),
+			command:    fmt.Sprintf("unkai rezone %v %s", e.id, zone),
+		})
+	}
+	if weight := e.cfg.Weight; weight != member.Weight {
+		out = append(out, ignoredSetting{
+			flag:       "--weight",
+			configured: fmt.Sprint(weight),
+			actual:     fmt.Sprint(member.Weight),
+			command:    fmt.Sprintf("unkai weigh %v %d", e.id, weight),
+			isDefault:  weight == DefaultConfig().Weight,
+		})
+	}
+	return out
+}
+
+func (s *clusterServices) warnIgnoredSettings() {
+	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
+		s.cfg.Log.Warn("ignoring a setting that applies only when a node joins", "setting", i.flag+" "+i.configured, "actual", i.actual, "command", i.command,
+			"hint", "run the command to apply the setting, or change the setting to the actual value")
+	}
+}
+
+// listSettingWarnings returns the warnings for the status. It omits a default value, which the operator
+// may never have set.
+func (s *clusterServices) listSettingWarnings() (out []string) {
+	for _, i := range s.listIgnoredSettings(s.members.Topology()) {
+		if !i.isDefault {
+			out = append(out, fmt.Sprintf("%s %s is ignored, because this node is a member with %s; run '%s', or change the setting", i.flag, i.configured, i.actual, i.command))
+		}
+	}
+	return out
+}

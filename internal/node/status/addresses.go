@@ -1,0 +1,31 @@
+package status
+
+import (
+	"net/netip"
+)
+
+// memberCounts counts the other members by their peer addresses.
+type memberCounts struct{ onLoopback, onOtherHosts int }
+
+func (c *SelfCheck) countMembers() (counts memberCounts) {
+	for id, address := range c.Members.MemberAddrs() {
+		parsed, err := netip.ParseAddrPort(address)
+		switch {
+		case id == c.Self.String():
+		case err == nil && parsed.Addr().IsLoopback():
+			counts.onLoopback++
+		default:
+			counts.onOtherHosts++
+		}
+	}
+	return counts
+}
+
+// listAddressWarnings returns LoopbackNames while this node has no peers. Peers on other hosts make it an
+// impairment, and peers on this host show that it is intended.
+func (c *SelfCheck) listAddressWarnings() []string {
+	if c.LoopbackNames == "" || c.countMembers() != (memberCounts{}) {
+		return nil
+	}
+	return []string{c.LoopbackNames}
+}

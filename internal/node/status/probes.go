@@ -1,0 +1,107 @@
+package status
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+)
+
+const (
+	// probeInterval is the time between probes while they succeed. Otherwise each step probes.
+	probeInterval = 5 * time.Second
+	// minFailedProbes outlasts the time in which the failure detector finds a paused or stopped peer.
+	minFailedProbes = 3
+)
+
+// probeResults holds what the prober has found. The zero value is empty.
+type probeResults struct {
+	impairments atomic.Pointer[[]api.Impairment]
+}
+
+func (r *probeResults) list() []api.Impairment {
+	if found := r.impairments.Load(); found != nil {
+		return slices.Clone(*found)
+	}
+	return nil
+}
+
+// prober checks that this node could connect to its peers again. It probes one peer at a time, so its cost
+// does not grow with the cluster. It stays with a peer until a probe succeeds or the peer is down.
+type prober struct {
+	*SelfCheck
+	turn     int // Selects the next peer
+	dueAt    time.Time
+	suspect  unkai.NodeID // The peer whose last probe has failed, or 0
+	failures int
+}
+
+func (p *prober) step(ctx context.Context) {
+	if p.Port == nil || time.Now().Before(p.dueAt) {
+		return
+	}
+	var found []api.Impairment
+	report := func(node unkai.NodeID, task, reason string) {
+		found = append(found, api.Impairment{Node: node.String(), Task: task, Effect: api.EffectAtRisk, Reason: reason})
+	}
+	if err := p.CheckPeerKey(); err != nil {
+		report(p.Self, taskPeerKey, fmt.Sprintf("it could not restart: %v", err))
+	}
+	if node, reason := p.probeConnection(ctx); node != 0 {
+		report(node, taskConnections, reason)
+	}
+	p.probes.impairments.Store(&found)
+	if p.suspect == 0 && len(found) == 0 {
+		p.dueAt = time.Now().Add(probeInterval)
+	}
+}
+
+// probeConnection returns the node that keeps new connections from opening, or 0.
+func (p *prober) probeConnection(ctx context.Context) (culprit unkai.NodeID, reason string) {
+	peers := p.listServingPeers()
+	if !slices.Contains(peers, p.suspect) {
+		p.suspect, p.failures = 0, 0
+	}
+	if len(peers) == 0 {
+		return 0, ""
+	}
+	target := p.suspect
+	if target == 0 {
+		target = p.nextPeer(peers)
+	}
+	err := p.Port.ProbeHandshake(ctx, target)
+	if err == nil || ctx.Err() != nil {
+		p.suspect, p.failures = 0, 0
+		return 0, ""
+	}
+	p.suspect = target
+	p.failures++
+	if p.failures < minFailedProbes {
+		return 0, ""
+	}
+	others := slices.DeleteFunc(peers, func(id unkai.NodeID) bool { return id == target })
+	if len(others) > 0 && p.Port.ProbeHandshake(ctx, p.nextPeer(others)) == nil {
+		return target, fmt.Sprintf("it accepts no new connection from node %v: %v", p.Self, err)
+	}
+	return p.Self, fmt.Sprintf("it cannot open a new connection to node %v: %v", target, err)
+}
+
+// nextPeer returns the peers in turn. Each node starts at another one.
+func (p *prober) nextPeer(peers []unkai.NodeID) unkai.NodeID {
+	p.turn++
+	after, _ := slices.BinarySearch(peers, p.Self)
+	return peers[(after+p.turn-1)%len(peers)]
+}
+
+// listServingPeers returns the peers that count as up, sorted by ID.
+func (p *prober) listServingPeers() []unkai.NodeID {
+	top := p.Members.Topology()
+	isServing := p.Members.ServingFunc(top)
+	peers := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return id == p.Self || !isServing(id) })
+	slices.Sort(peers)
+	return peers
+}
