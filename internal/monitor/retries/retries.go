@@ -102,12 +102,18 @@ func (t *Tracker) ListPersistent() []Failure {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.failures, func(_ work, f failure) bool { return time.Since(f.last) >= abandonedAfter })
-	oldest := map[Task]Failure{}
+	var persistent []work
 	for key, f := range t.failures {
-		other, hasOther := oldest[key.task]
-		if f.last.Sub(f.first) >= PersistsAfter && (!hasOther || f.first.Before(other.Since)) {
-			oldest[key.task] = Failure{key.task, f.first, f.err}
+		if f.last.Sub(f.first) >= PersistsAfter {
+			persistent = append(persistent, key)
 		}
 	}
-	return slices.SortedFunc(maps.Values(oldest), func(a, b Failure) int { return cmp.Compare(a.Task.Name, b.Task.Name) })
+	slices.SortFunc(persistent, func(a, b work) int {
+		return cmp.Or(cmp.Compare(a.task.Name, b.task.Name), t.failures[a].first.Compare(t.failures[b].first), cmp.Compare(a.subject, b.subject))
+	})
+	var out []Failure
+	for _, key := range slices.CompactFunc(persistent, func(a, b work) bool { return a.task == b.task }) {
+		out = append(out, Failure{key.task, t.failures[key].first, t.failures[key].err})
+	}
+	return out
 }
