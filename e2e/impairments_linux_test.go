@@ -22,6 +22,7 @@ const certLifetime = 365 * 24 * time.Hour
 // faultyHosts is three nodes on their own hosts, with TLS between them. The faults affect the last node.
 type faultyHosts struct {
 	*cluster
+	test    *testing.T
 	network *network
 	ca      *certtest.CA
 	tlsDir  string
@@ -29,7 +30,14 @@ type faultyHosts struct {
 }
 
 func startFaultyHosts(t *testing.T) *faultyHosts {
-	h := &faultyHosts{cluster: &cluster{t: t}, network: newNetwork(t, 3), ca: certtest.NewCA(t), tlsDir: t.TempDir(), disk: mountDisk(t, 256<<20)}
+	h := &faultyHosts{
+		cluster: &cluster{t: t},
+		test:    t,
+		network: newNetwork(t, 3),
+		ca:      certtest.NewCA(t),
+		tlsDir:  t.TempDir(),
+		disk:    mountDisk(t, 256<<20),
+	}
 	for i, dir := range []string{t.TempDir(), t.TempDir(), h.disk} {
 		ip := h.network.hostIP(i)
 		m := &member{dir: filepath.Join(dir, "data"), peer: ip + ":21011", commandPrefix: h.network.execPrefix(i)}
@@ -147,7 +155,7 @@ var otherHostFaults = []hostFault{
 	{"a copy of the data directory runs", func(h *faultyHosts) func() {
 		original, ip := h.members[2], h.network.hostIP(2)
 		original.stopGracefully(h.t)
-		duplicate := &member{dir: copyDir(h.t, original.dir), peer: ip + ":21012", commandPrefix: original.commandPrefix}
+		duplicate := &member{dir: copyDir(h.test, original.dir), peer: ip + ":21012", commandPrefix: original.commandPrefix}
 		duplicate.process = &process{addr: ip + ":21212", httpAddr: ip + ":21081"}
 		h.members[2] = duplicate
 		h.startHost(2)
