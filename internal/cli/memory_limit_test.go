@@ -21,7 +21,7 @@ func TestServeFitsCgroupLimit(t *testing.T) {
 		{"small cache", nil, []string{"--cache", "16MiB"}, 16, 1024, false},
 		{"default cache given explicitly", map[string]string{"UNKAI_CACHE": "256MiB"}, nil, 256, 1024, true},
 		{"large memory store", nil, []string{"--store", "memory", "--memory", "1GiB"}, 256, 1024, true},
-		{"large values", nil, []string{"--max-value", "64MiB"}, 68, 1024, true},
+		{"large values", nil, []string{"--max-value", "64MiB"}, 8, 1024, true},
 		{"GOMEMLIMIT", map[string]string{"GOMEMLIMIT": "1GiB"}, nil, 68, 1024, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
