@@ -245,22 +245,17 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	if len(ft.Corrupt)+len(ft.Damaged) > 0 {
 		usable = "reachable and intact"
 	}
-	for _, op := range []struct {
-		*Tolerance
-		verb string
-	}{{&ft.Writes, "written"}, {&ft.Reads, "read"}} {
-		addLine(op.WithoutQuorum > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are %s (%s)", ft.formatBucketCount(op.WithoutQuorum), ft.Buckets, op.verb, usable, formatBucketList(op.Buckets, op.WithoutQuorum))
+	addNoQuorum := func(buckets int, verb string) {
+		addLine(buckets > 0, "NO QUORUM", "%s of %d buckets cannot be %s: too few of their replicas are %s", ft.formatBucketCount(buckets), ft.Buckets, verb, usable)
 	}
-	for _, r := range ft.Recoveries {
-		switch {
-		case ft.IsDamaged(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node): // A restart would not help
-		case r.Recovered == r.Buckets:
-			addLine(true, "recover", "node %s: makes %d buckets available again", r.Node, r.Buckets)
-		case r.Recovered > 0:
-			addLine(true, "recover", "node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Recovered, r.Buckets-r.Recovered)
-		default:
-			addLine(true, "recover", "node %s: %d buckets need it and other nodes", r.Node, r.Buckets)
-		}
+	if ft.Writes.WithoutQuorum == ft.Reads.WithoutQuorum {
+		addNoQuorum(ft.Writes.WithoutQuorum, "read or written")
+	} else {
+		addNoQuorum(ft.Writes.WithoutQuorum, "written")
+		addNoQuorum(ft.Reads.WithoutQuorum, "read")
+	}
+	for _, text := range ft.describeRecoveries() {
+		addLine(true, "recover", "%s", text)
 	}
 	down := ft.DownNodes()
 	lacksManagers := ft.Managers.Spare < 0 && len(down) > 0
@@ -288,6 +283,28 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	addLine(true, "restart", "%s", ft.describeRestartSafety())
 	addLine(true, "managers", "%s", ft.Managers.describeQuorum())
 	addLine(ft.Migrating > 0, "migrating", "%d of %d buckets are migrating to other replicas", ft.Migrating, ft.Buckets)
+	return lines
+}
+
+// describeRecoveries says what the return of each node would achieve.
+func (ft *FaultTolerance) describeRecoveries() (lines []string) {
+	var sufficient []string // The nodes that each end the outage
+	for _, r := range ft.Recoveries {
+		switch {
+		case ft.IsDamaged(r.Node), slices.Contains(ft.ImpairedNodes(EffectDown), r.Node): // A restart would not help
+		case r.Recovered == ft.Unavailable && r.Recovered > 0:
+			sufficient = append(sufficient, r.Node)
+		case r.Recovered == r.Buckets:
+			lines = append(lines, fmt.Sprintf("node %s: makes %d buckets available again", r.Node, r.Buckets))
+		case r.Recovered > 0:
+			lines = append(lines, fmt.Sprintf("node %s: makes %d buckets available again; %d more also need other nodes", r.Node, r.Recovered, r.Buckets-r.Recovered))
+		default:
+			lines = append(lines, fmt.Sprintf("node %s: %d buckets need it and other nodes", r.Node, r.Buckets))
+		}
+	}
+	if len(sufficient) > 0 {
+		lines = slices.Insert(lines, 0, fmt.Sprintf("node %s: makes all keys available again", strings.Join(sufficient, " or ")))
+	}
 	return lines
 }
 
@@ -390,10 +407,3 @@ func (m *ManagerQuorum) describeQuorum() string {
 }
 
 // formatBucketList joins bucket numbers, with an ellipsis if they are fewer than total.
-func formatBucketList(buckets []int, total int) string {
-	text := strings.Trim(fmt.Sprint(buckets), "[]")
-	if total > len(buckets) {
-		text += " …"
-	}
-	return text
-}

@@ -50,7 +50,7 @@ func TestStatus(t *testing.T) {
 			"within the last 2s", "3 records received, 4 sent, 5 keys"}, nil},
 		{"unverified", serveRoute(t, "/v1/status", 200, unverifiedStatus), 0, []string{"NOT VERIFIED: bucket 17", "for 1m40s; 6 keys differed"}, nil},
 		{"compares nothing", serveRoute(t, "/v1/status", 200, nonVerifierStatus), 0, []string{"other nodes verify this node's buckets"}, nil},
-		{"no quorum", serveRoute(t, "/v1/status", 200, noQuorumStatus), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "(1 2 3 4 5)", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
+		{"no quorum", serveRoute(t, "/v1/status", 200, noQuorumStatus), 4, []string{"NO QUORUM", "5 of 64 buckets cannot be written", "not safe"}, []string{"5 of 64 buckets are unavailable"}},
 		{"forecasts", serveRoute(t, "/v1/status", 200, forecastStatus), 0, []string{"after 30m0s", "node ab will be replaced automatically in 1m1s", "node cd cannot be attached automatically: no room"}, nil},
 		{"error", serveRoute(t, "/v1/status", 500, "oops"), 1, nil, []string{"500"}},
 		{"another server", serveRoute(t, "/v1/status", 200, "<html>"), 1, nil, []string{"is not from an Unkai node"}},

@@ -100,7 +100,7 @@ func TestAlwaysWritableByDefault(t *testing.T) {
 			t.Error("a strong key was written with one of three nodes up")
 		}
 		s, summary := awaitStatus(t, a, func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == 2 })
-		checkContains(t, summary, "strong keys of 64 of 64 buckets cannot be written", "some strong keys cannot be read or written",
+		checkContains(t, summary, "strong keys of 64 of 64 buckets cannot be read or written", "some strong keys cannot be read or written",
 			"keys without a namespace (always writable): available, tolerates 0 node failures; acknowledged writes survive 1 disk failure")
 		if q := s.Quorum; q.N != 3 || q.R != 1 || q.W != 2 || len(s.Namespaces) != 2 || s.Namespaces[0].ToleratedFailures != 0 || s.Namespaces[1].ToleratedFailures != -1 {
 			t.Errorf("%+v, %+v", q, s.Namespaces)

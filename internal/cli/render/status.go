@@ -173,7 +173,8 @@ func Status(s *api.Status, names Names, terminal, verbose bool) string {
 		problem("automatic", "node %s %s", p.Node, p.Describe())
 	}
 	if r := s.Repair; r != nil {
-		if r.OldestSeconds > maxUnverifiedSeconds {
+		isOutage := s.FaultTolerance != nil && s.FaultTolerance.Unavailable > 0 // It explains unverified buckets.
+		if r.OldestSeconds > maxUnverifiedSeconds && !isOutage {
 			problem("replicas", "%s", formatLastVerified(r))
 		} else {
 			detail("replicas", "%s", formatLastVerified(r))
