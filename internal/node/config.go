@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"strconv"
 	"time"
 
 	"unkai"
@@ -57,6 +58,8 @@ type Addresses struct {
 	// API. An empty HTTP disables that port. Listen may be empty only if Network or OnStop is set;
 	// clients then call Node.Do. Peer may be empty only if Network is set.
 	Listen, Peer, HTTP string
+	// AdvertisePeer is the address at which other nodes and gateways reach Peer, or "" to derive it.
+	AdvertisePeer string
 	// Redis configures the Redis port, which requires Listen.
 	Redis redis.Settings
 	// Sentinel configures the Sentinel port, which requires Redis.
@@ -92,6 +95,8 @@ type ClusterConfig struct {
 	// FeatureLevel selects the formats that a new cluster may use. Tests lower it to bootstrap a
 	// cluster as an earlier release does.
 	FeatureLevel int
+	// InitialUsers are the users of a new cluster. If there are any, it requires authentication.
+	InitialUsers []topology.User
 	// DrainTimeout is how long a drained node serves its remaining clients before it is removed.
 	DrainTimeout time.Duration
 }
@@ -200,6 +205,8 @@ func (c *Config) Validate() error {
 		_, _, err := net.SplitHostPort(addr)
 		errs.AddIf(err != nil, "join", "invalid address %q: must be HOST:PORT, the --peer address of a node", addr)
 	}
+	errs.AddIf(c.AdvertisePeer != "" && !isDialable(c.AdvertisePeer), "advertise-peer", "%q is not the HOST:PORT of one host, as in db1:11011", c.AdvertisePeer)
+	errs = append(errs, c.validateInitialUsers())
 	errs.AddIf(c.Expect < 0, "expect", "%d is negative", c.Expect)
 	errs.AddIf(c.Expect > 0 && len(c.Join) == 0, "expect", "requires --join with the same list of initial nodes on each node")
 	errs.AddIf(c.Expect > 0 && len(c.Join) >= 2*c.Expect, "expect",
@@ -235,6 +242,15 @@ func (c *Config) Validate() error {
 		errs = append(errs, &setting.Error{Names: []string{"n", "r", "w"}, Err: err})
 	}
 	return errors.Join(errs...)
+}
+
+func isDialable(address string) bool {
+	host, portText, err := net.SplitHostPort(address)
+	if err != nil || host == "" || net.ParseIP(host).IsUnspecified() {
+		return false
+	}
+	port, err := strconv.ParseUint(portText, 10, 16)
+	return err == nil && port != 0
 }
 
 // syncPolicy returns the sync policy in effect, or "" for a memory store.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -108,13 +109,13 @@ func (s *servers) checkPeerKey() error {
 }
 
 // peerHostname returns the HOST:PORT that peers can resolve after this node's IP address changes.
-// It returns "" unless --peer has a DNS name.
+// It returns "" unless --advertise-peer or --peer has a DNS name.
 func (s *servers) peerHostname() string {
-	host, _, err := net.SplitHostPort(s.cfg.Peer)
+	host, _, err := net.SplitHostPort(cmp.Or(s.cfg.AdvertisePeer, s.cfg.Peer))
 	if _, parseErr := netip.ParseAddr(host); s.peer == nil || err != nil || parseErr == nil || host == "" || host == "localhost" {
 		return ""
 	}
-	_, port, err := net.SplitHostPort(s.peer.Addr().String())
+	_, port, err := net.SplitHostPort(s.peerAddress())
 	if err != nil {
 		return ""
 	}
@@ -122,6 +123,9 @@ func (s *servers) peerHostname() string {
 }
 
 func (s *servers) peerAddress() string {
+	if s.cfg.AdvertisePeer != "" {
+		return s.cfg.AdvertisePeer
+	}
 	if s.peer == nil {
 		return s.cfg.Peer
 	}

@@ -34,6 +34,9 @@ func (e *env) initialTopology() (topology.Topology, error) {
 	if c.FeatureLevel > topology.MinFeatureLevel {
 		top.RaisedLevel = c.FeatureLevel
 	}
+	if err := addInitialUsers(&top, c.InitialUsers); err != nil {
+		return topology.Topology{}, err
+	}
 	return top, nil
 }
 

@@ -1,0 +1,24 @@
+package gateway
+
+import (
+	"unkai/internal/peer"
+	"unkai/internal/security/certs"
+)
+
+// Check runs the steps of Start that read the settings' files. It binds no port and contacts no node.
+// It returns nil as the status without a certificate.
+func Check(cfg Config) (*certs.Status, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	store, err := certs.Open(cfg.TLS, cfg.Log)
+	if err != nil {
+		return nil, err
+	}
+	defer store.Close()
+	gw := &Gateway{cfg: cfg, certs: store}
+	if err := gw.configurePeerTLS(new(peer.Config)); err != nil {
+		return nil, err
+	}
+	return store.Status(), nil
+}

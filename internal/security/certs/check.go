@@ -1,0 +1,16 @@
+package certs
+
+import (
+	"crypto/x509"
+
+	"unkai/internal/base/setting"
+)
+
+// CheckNodeCertificate returns an error if a node with the same CAs would reject the certificate.
+func (s *Store) CheckNodeCertificate() error {
+	current := s.current.Load()
+	if err := current.verifyOwnCert(current.cert, x509.ExtKeyUsageAny); err != nil {
+		return setting.Errorf("tls-cert", "nodes that trust %s would reject %s: %w", s.settings.CA, s.settings.Cert, err)
+	}
+	return nil
+}
