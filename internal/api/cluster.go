@@ -40,6 +40,8 @@ type NodeList struct {
 	Gateways int `json:"gateways"`
 	// GatewayList describes those gateways. Earlier releases omit it.
 	GatewayList []Gateway `json:"gateway_list,omitempty"`
+	// LastBackupAt is when the last backup of all keys completed, in Unix milliseconds; 0 if unknown.
+	LastBackupAt int64 `json:"last_backup_at,omitempty"`
 	// Unavailable counts the buckets that lack a read or write quorum.
 	Unavailable int `json:"unavailable"`
 	// LiveReplicas is a histogram of buckets by number of live replicas, in ascending order.
@@ -80,6 +82,8 @@ type Node struct {
 	Forecast *Forecast `json:"prospect,omitempty"`
 	// Link describes the connection from the responding node to this node.
 	Link *Link `json:"link,omitempty"`
+	// DownSeconds is the longest time for which a running node has been unable to reach this one.
+	DownSeconds float64 `json:"down_seconds,omitempty"`
 
 	Listen      string `json:"listen,omitempty"`
 	HTTP        string `json:"http,omitempty"`
@@ -96,6 +100,11 @@ type Node struct {
 	ClientAddresses ClientAddresses `json:"client_addresses,omitzero"`
 	// RedisProblems describes the last hour's refused commands, and a collection near the size limit.
 	RedisProblems []string `json:"redis_problems,omitempty"`
+	// Process is nil for a node before release 0.7.0.
+	Process *Process `json:"process,omitempty"`
+	// ServedRate estimates the operations per second that the node has recently run for the clients of
+	// any node or gateway. Each operation counts on one node.
+	ServedRate float64 `json:"served_per_second,omitempty"`
 }
 
 // ClientAddresses are the addresses at which clients reach a node. That of a disabled port is empty.

@@ -1,11 +1,25 @@
 package api
 
+import (
+	"time"
+
+	"unkai/internal/monitor/activity"
+)
+
 // Gateway describes a gateway that is connected to the responding node.
 type Gateway struct {
 	ID      string `json:"id"`      // Changes when the gateway restarts
 	Address string `json:"address"` // The IP address that it connects from
 	// Report is nil if the gateway runs an earlier release or has not reported recently.
 	Report *GatewayReport `json:"report,omitempty"`
+}
+
+// Name returns the gateway's host name, or else its IP address.
+func (g *Gateway) Name() string {
+	if g.Report != nil && g.Report.Host != "" {
+		return g.Report.Host
+	}
+	return g.Address
 }
 
 // GatewayReport is what a gateway periodically sends to every node.
@@ -27,4 +41,29 @@ type GatewayReport struct {
 	RedisProblems []string `json:"redis_problems,omitempty"`
 	// Problem says why the gateway does not serve its clients well, if so.
 	Problem string `json:"problem,omitempty"`
+
+	// Gateways before release 0.7.0 omit the remaining fields.
+
+	FeatureLevel int      `json:"level,omitempty"` // The highest that it supports
+	Process      *Process `json:"process,omitempty"`
+	// Latencies is what its clients have seen in the last few seconds.
+	Latencies Latencies `json:"latencies,omitzero"`
+	// Stopping marks the last report before a graceful shutdown.
+	Stopping bool `json:"stopping,omitempty"`
+}
+
+// GatewayMessage is a report, and the data that only nodes may see.
+type GatewayMessage struct {
+	GatewayReport
+	// SlowOperations holds the entries of the gateway's slow log since the previous message.
+	SlowOperations []activity.SlowOp `json:"slow,omitempty"`
+	// Diagnostics responds to GatewayReply.WantsDiagnostics.
+	Diagnostics *Diagnostics `json:"diagnostics,omitempty"`
+}
+
+// GatewayReply is a node's reply to a GatewayMessage.
+type GatewayReply struct {
+	// SlowThreshold is the threshold of the slow log, if an operator has set it on this node.
+	SlowThreshold    time.Duration `json:"slow_above,omitempty"`
+	WantsDiagnostics bool          `json:"wants_diagnostics,omitempty"`
 }

@@ -19,11 +19,14 @@ type OperationHistory struct {
 	Failures []int64 `json:"failures"`
 	// Partial marks the samples that lack a node or gateway. Their counts are lower bounds.
 	Partial []bool `json:"partial"`
+	// The highest p99 latency of any of the processes, in microseconds; 0 if unknown.
+	ReadP99  []int64 `json:"read_p99_us,omitempty"`
+	WriteP99 []int64 `json:"write_p99_us,omitempty"`
 }
 
 // NewOperationHistory returns a history of n empty samples.
 func NewOperationHistory(endedAt int64, n int) *OperationHistory {
-	return &OperationHistory{endedAt, make([]int64, n), make([]int64, n), make([]int64, n), make([]bool, n)}
+	return &OperationHistory{endedAt, make([]int64, n), make([]int64, n), make([]int64, n), make([]bool, n), make([]int64, n), make([]int64, n)}
 }
 
 // Sum adds up the nodes and h.Gateways, which must be set. An operation counts only in the process
@@ -32,7 +35,7 @@ func NewOperationHistory(endedAt int64, n int) *OperationHistory {
 func (h *History) Sum() *OperationHistory {
 	parts := []*OperationHistory{h.Gateways}
 	for _, n := range h.Nodes {
-		parts = append(parts, &OperationHistory{EndedAt: n.EndedAt, Reads: n.Reads, Writes: n.Writes, Failures: n.Failures})
+		parts = append(parts, &OperationHistory{EndedAt: n.EndedAt, Reads: n.Reads, Writes: n.Writes, Failures: n.Failures, ReadP99: n.ReadP99, WriteP99: n.WriteP99})
 	}
 	var endedAt int64
 	length := 0
@@ -51,6 +54,10 @@ func (h *History) Sum() *OperationHistory {
 				sum.Writes[i] += p.Writes[j]
 				sum.Failures[i] += p.Failures[j]
 			}
+			if j >= 0 && j < min(len(p.ReadP99), len(p.WriteP99)) {
+				sum.ReadP99[i] = max(sum.ReadP99[i], p.ReadP99[j])
+				sum.WriteP99[i] = max(sum.WriteP99[i], p.WriteP99[j])
+			}
 		}
 	}
 	return sum
@@ -64,8 +71,8 @@ type NodeHistory struct {
 	Reads    []int64 `json:"reads"`
 	Writes   []int64 `json:"writes"`
 	Failures []int64 `json:"failures"`
-	// The p99 latency, in microseconds, of the operations that the node coordinated. It is 0 if
-	// there were none or the cluster has one node.
+	// The p99 latency, in microseconds, of those operations or, if that is higher, of the operations
+	// that the node coordinated. It is 0 if there were none.
 	ReadP99  []int64 `json:"read_p99_us"`
 	WriteP99 []int64 `json:"write_p99_us"`
 }

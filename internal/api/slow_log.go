@@ -11,8 +11,9 @@ type SlowLog struct {
 
 // SlowOperation is an entry of the slow log. Timings that are unknown or negligible are omitted.
 type SlowOperation struct {
-	EndedAt int64   `json:"ended"` // Unix milliseconds
-	Node    string  `json:"node"`  // The node that logged it
+	EndedAt int64   `json:"ended"`             // Unix milliseconds
+	Node    string  `json:"node"`              // The node that logged it, or "" for a gateway
+	Gateway string  `json:"gateway,omitempty"` // The gateway that logged it
 	Kind    string  `json:"operation"`
 	Key     string  `json:"key,omitempty"`
 	Hidden  bool    `json:"hidden,omitempty"` // The client lacks permission to read the key

@@ -48,7 +48,8 @@ type Status struct {
 	Operations         *OperationStats `json:"operations,omitempty"`
 	Overload           *Overload       `json:"overload,omitempty"`
 	Latencies          *Latencies      `json:"latencies,omitempty"`
-	FaultTolerance     *FaultTolerance `json:"survival,omitempty"` // Of the whole cluster
+	ClientLatencies    Latencies       `json:"client_latencies,omitzero"` // As seen by this process's own clients
+	FaultTolerance     *FaultTolerance `json:"survival,omitempty"`        // Of the whole cluster
 	// DataLoss describes the whole cluster. It is nil unless a recovery awaits acknowledgment.
 	DataLoss *DataLoss `json:"data_loss,omitempty"`
 	// HintLoss describes all reachable nodes. An entry stays until an operator acknowledges it.
@@ -126,10 +127,22 @@ type Quorum struct {
 	W int `json:"w"`
 }
 
-// Latencies describes the operations that this node coordinated recently, including forwarded ones.
+// Latencies describes recent operations. In Status.Latencies, they are those that the node coordinated,
+// including forwarded ones.
 type Latencies struct {
 	Reads  *Latency `json:"reads"` // nil if there were none
 	Writes *Latency `json:"writes"`
+}
+
+// P99 returns the p99 latencies in seconds, or 0 where there was no operation.
+func (l *Latencies) P99() (read, write float64) {
+	if l != nil && l.Reads != nil {
+		read = l.Reads.P99
+	}
+	if l != nil && l.Writes != nil {
+		write = l.Writes.P99
+	}
+	return read, write
 }
 
 // Latency is the latency of read or write batches.

@@ -11,6 +11,8 @@ type UpgradeStatus struct {
 	FeatureLevel int           `json:"level"` // The level in use
 	NextLevel    int           `json:"next"`  // The level after finishing; equals FeatureLevel once finished
 	Nodes        []NodeRelease `json:"nodes"`
+	// OldGateways lists the connected gateways that run an earlier release.
+	OldGateways []Gateway `json:"old_gateway_list,omitempty"`
 }
 
 // NodeRelease describes the release that a node runs.

@@ -23,10 +23,12 @@ import (
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/datapath/router"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/monitor/retries"
 	"unkai/internal/peer"
 	"unkai/internal/peer/health"
 	"unkai/internal/process/lifecycle"
+	"unkai/internal/process/stats"
 	"unkai/internal/query/bulkdelete"
 	"unkai/internal/security/audit"
 	"unkai/internal/security/auth"
@@ -61,6 +63,7 @@ type Config struct {
 	Prefix string
 	lifecycle.ClientLimits
 	Version string
+	Launch  stats.Launch
 	Log     *slog.Logger
 	// Bind and Dial, if not nil, replace TCP for all ports and for connections to nodes. Tests use
 	// them to run gateways on an in-memory network.
@@ -144,6 +147,11 @@ type Gateway struct {
 	events     *audit.Log
 	unreported chan api.Event // Audit events to send to a node
 
+	slowLog             activity.SlowLog
+	slowLogReported     int // The position in slowLog of the last report
+	usage               stats.UsageMeter
+	diagnosticsRequests chan unkai.NodeID // The nodes that wait for diagnostics
+
 	clusterStats *statsCache
 	process      *lifecycle.Process
 }
@@ -163,6 +171,7 @@ func Start(ctx context.Context, cfg Config) (*Gateway, error) {
 
 func newGateway(cfg Config) *Gateway {
 	gw := &Gateway{cfg: cfg, startedAt: time.Now(), clock: clock.New(systemTime, cfg.Log), clusterStats: newStatsCache()}
+	gw.diagnosticsRequests = make(chan unkai.NodeID, maxDiagnosticsRequests)
 	gw.memory = account.New(cfg.BufferBytes)
 	gw.events, gw.unreported = audit.New(cfg.Log, gw.clock.Now), make(chan api.Event, maxUnreportedEvents)
 	gw.process = lifecycle.New(lifecycle.Config{Close: gw.close, OnFailure: gw.logFailure, Log: cfg.Log})
@@ -247,6 +256,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		Now:       gw.clock.Now,
 		MaxValue:  gw.cfg.MaxValue,
 		Timeout:   gw.cfg.RequestTimeout,
+		SlowLog:   &gw.slowLog,
 		Remote:    func(id unkai.NodeID) coordinator.Replica { return replicas.Get(id) },
 	})
 	clientListener := gw.clientListener
@@ -272,6 +282,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		Slow:     gw.health.IsSlow,
 		Timeout:  gw.cfg.RequestTimeout,
 		Gate:     gw.gate,
+		SlowLog:  &gw.slowLog,
 	}))
 	gw.process.Go(func(context.Context) {
 		if err := gw.clients.Serve(clientListener, memcache.New(gw.clients)); err != nil {
@@ -282,6 +293,7 @@ func (gw *Gateway) open(ctx context.Context) (err error) {
 		return err
 	}
 	gw.process.Go(gw.runReporter)
+	gw.process.Go(gw.serveDiagnostics)
 	gw.process.Go(func(ctx context.Context) {
 		gw.health.Run(ctx, health.Sources{RequestTimeout: gw.cfg.RequestTimeout, Topology: gw.watcher.Placement})
 	})
@@ -373,6 +385,8 @@ func (gw *Gateway) openFrontend() {
 		FlushAll:        gw.flushAll,
 		DisableFlushAll: gw.cfg.RejectsFlushAll(),
 		Audit:           gw.recordAudit,
+		OnFailure:       gw.recordFailure,
+		OnDelay:         gw.recordDelay,
 		Stats:           gw.statsSection,
 		Now:             gw.clock.Now,
 		Log:             gw.cfg.Log,
@@ -456,7 +470,9 @@ func (gw *Gateway) close(ctx context.Context) error {
 	}
 	gw.process.StopTasks()
 	if gw.router.Load() != nil { // report the last operations
-		gw.sendReport(ctx, gw.newReport(&api.GatewayReport{}))
+		last := gw.newReport(&api.GatewayReport{})
+		last.Stopping = true
+		gw.sendReport(ctx, last)
 	}
 	if gw.transport != nil {
 		errs = append(errs, gw.transport.Close())

@@ -36,6 +36,7 @@ func (gw *Gateway) serveRedis() error {
 		ClearPrefix:     gw.ClearPrefix,
 		KeyPrefix:       gw.cfg.Prefix,
 		Timeout:         gw.cfg.RequestTimeout,
+		SlowLog:         &gw.slowLog,
 	})
 	gw.process.Go(func(context.Context) {
 		if err := gw.clients.Serve(gw.certs.WrapListener(gw.redisListener, certs.PortClients, gw.cfg.MaxConns), server.NewConn); err != nil {

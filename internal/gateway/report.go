@@ -1,13 +1,18 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"time"
 
+	"unkai"
 	"unkai/internal/api"
 	"unkai/internal/base/wait"
+	"unkai/internal/core/topology"
+	"unkai/internal/monitor/activity"
 	"unkai/internal/process/stats"
+	"unkai/internal/server/admin"
 )
 
 // A gateway reports to every node, so it reports less often in a large cluster. Both intervals
@@ -38,11 +43,20 @@ func (gw *Gateway) runReporter(ctx context.Context) {
 // newReport returns the current counters, and the rates since the previous report.
 func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 	host, _ := os.Hostname() // On error, the nodes still know the IP address.
+	uptime := time.Since(gw.startedAt)
+	gw.usage.Sample(uptime)
+	process := gw.usage.Describe(gw.cfg.Version, uptime, &gw.cfg.Launch, gw.certs.Status())
+	if gw.metricsListener != nil {
+		process.Metrics = gw.metricsListener.Addr().String()
+	}
 	r := &api.GatewayReport{
+		FeatureLevel:  topology.MaxFeatureLevel,
+		Process:       &process,
+		Latencies:     stats.ClientLatencies(gw.clients),
 		Host:          host,
 		Listen:        gw.clientListener.Addr().String(),
 		Version:       gw.cfg.Version,
-		Uptime:        time.Since(gw.startedAt).Seconds(),
+		Uptime:        uptime.Seconds(),
 		Connections:   gw.clients.OpenConnections(),
 		Problem:       gw.describeProblem(),
 		RedisProblems: gw.clients.ListRedisProblems(),
@@ -56,10 +70,65 @@ func (gw *Gateway) newReport(previous *api.GatewayReport) *api.GatewayReport {
 	return r
 }
 
+// sendReport adds the new entries of the slow log to r, and acts on the nodes' replies. A node forgets
+// its threshold when it restarts, so the lowest one that any node has applies.
 func (gw *Gateway) sendReport(ctx context.Context, r *api.GatewayReport) {
-	if err := gw.watcher.SendReport(ctx, r); err != nil {
-		gw.cfg.Log.Debug("failed to send the gateway's counters to a node", "err", err)
+	message := &api.GatewayMessage{GatewayReport: *r, SlowOperations: gw.slowLog.Since(&gw.slowLogReported)}
+	var threshold time.Duration
+	hasReply := false
+	for _, result := range gw.watcher.SendReport(ctx, message) {
+		if result.Err != nil {
+			gw.cfg.Log.Debug("failed to send the gateway's counters to a node", "err", result.Err)
+			continue
+		}
+		hasReply = true
+		if d := result.Reply.SlowThreshold; d > 0 {
+			threshold = min(d, cmp.Or(threshold, d))
+		}
+		if result.Reply.WantsDiagnostics && len(gw.diagnosticsRequests) < maxDiagnosticsRequests {
+			gw.diagnosticsRequests <- result.Node
+		}
 	}
+	if hasReply {
+		gw.slowLog.SetThreshold(threshold)
+	}
+}
+
+// maxDiagnosticsRequests limits the requests that wait. A node reports a timeout for any other.
+const maxDiagnosticsRequests = 4
+
+// serveDiagnostics responds to the nodes' requests for 'unkai debug' until ctx ends.
+func (gw *Gateway) serveDiagnostics(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case id := <-gw.diagnosticsRequests:
+			d := admin.CollectDiagnostics(ctx, gw.status, gw.cfg.Launch.Settings, gw.events.Recent())
+			if err := gw.watcher.SendDiagnostics(ctx, id, d); err != nil {
+				gw.cfg.Log.Info("failed to send diagnostics to a node", "err", err)
+			}
+		}
+	}
+}
+
+// recordFailure adds a failed operation to the slow log, unless it has an entry here or on a node.
+func (gw *Gateway) recordFailure(op *unkai.Op, res *unkai.Result) {
+	if !res.Noted {
+		gw.logOperation(op, res, 0)
+	}
+}
+
+func (gw *Gateway) recordDelay(op *unkai.Op, res *unkai.Result, took time.Duration) {
+	if took >= gw.slowLog.Threshold() {
+		gw.logOperation(op, res, took)
+	}
+}
+
+// logOperation logs the whole key, because a node checks that against the viewer's permissions.
+func (gw *Gateway) logOperation(op *unkai.Op, res *unkai.Result, took time.Duration) {
+	whole := unkai.Op{Kind: op.Kind, Key: append([]byte(gw.cfg.Prefix), op.Key...)}
+	gw.slowLog.Record(&whole, res, took, activity.Timings{})
 }
 
 func (gw *Gateway) describeProblem() string {

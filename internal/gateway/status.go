@@ -92,6 +92,7 @@ func (gw *Gateway) status() api.Status {
 	}
 	s.LacksQuorum = top.LacksMostQuorums(new(top.Health(gw.transport.IsAlive)))
 	s.Warnings = gw.clients.ListWarnings()
+	s.ClientLatencies = stats.ClientLatencies(gw.clients)
 	s.Overload = gw.describeOverload()
 	s.ZoneTraffic = stats.ZoneTraffic(gw.transport, "")
 	return s

@@ -113,6 +113,7 @@ func (k *keyService) fillStatus(out *api.Status) {
 	out.Operations.SiblingReads = ev.SiblingReads
 	out.Operations.KeysTransferred = p.Migrator.TransferredRecords()
 	out.Operations.BytesTransferred = p.Migrator.TransferredBytes()
+	out.ClientLatencies = stats.ClientLatencies(p.Frontend)
 	out.Latencies = &api.Latencies{
 		Reads:  api.NewLatency(reads.Batches, reads.P99),
 		Writes: api.NewLatency(writes.Batches, writes.P99),

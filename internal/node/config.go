@@ -50,6 +50,8 @@ type Identity struct {
 	Restored bool
 	// Version is the release that the node reports.
 	Version string
+	// Launch is reported as it is.
+	Launch stats.Launch
 }
 
 // Addresses holds the addresses that a node listens on and joins through.

@@ -138,6 +138,8 @@ func (n *instance) openStatus() {
 		Redis:            listen.FormatAddr(n.servers.redis),
 		Sentinel:         listen.FormatAddr(n.servers.sentinel),
 		HTTP:             listen.FormatAddr(n.servers.http),
+		Metrics:          listen.FormatAddr(n.servers.metrics),
+		Launch:           n.cfg.Launch,
 		Store:            n.cfg.Store,
 		Sync:             n.cfg.syncPolicy(),
 		Settings:         n.cfg.settingsLines(),
@@ -158,6 +160,7 @@ func (n *instance) openStatus() {
 		SettingWarnings:  n.listSettingWarnings,
 		Sources:          n.keys.statusSources,
 	}
+	n.status.CollectDiagnostics = n.collectDiagnostics
 	n.status.RegisterHandlers()
 	n.servers.eventReporter = status.NewEventReporter(n.status, n.process.events)
 }

@@ -86,7 +86,7 @@ var seekCost = map[string]int{StoreDisk: 2 << 10, StoreMemory: 64}
 
 func (n *instance) startTasks(p *components) {
 	n.serveClients()
-	if n.servers.http != nil || n.servers.metrics != nil { // Only the metrics use the result
+	if n.servers.http != nil || n.servers.metrics != nil { // Only those ports report the result
 		n.process.Go(n.status.SyncLastBackup)
 	}
 	restorer := &repair.Restorer{
@@ -110,7 +110,7 @@ func (n *instance) startTasks(p *components) {
 		n.inbound.watchServer.Run,
 		p.Controller.Run,
 		func(ctx context.Context) { p.Eventual.Run(ctx, eventual.RPCClient{RPC: n.rpc}) },
-		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.SampleGateways) },
+		func(ctx context.Context) { p.runSampler(ctx, n.cfg.Now, n.status.EndSample) },
 		p.Indexes.Run,
 		n.servers.eventReporter.WatchNodes,
 		n.selfCheck.Run,

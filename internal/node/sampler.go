@@ -14,7 +14,7 @@ import (
 // It passes the end of each sample to onSample.
 func (p *components) runSampler(ctx context.Context, now func() int64, onSample func(endedAt int64)) {
 	var before activity.Sample
-	var cursor latency.Cursor
+	var cursor, clientCursor latency.Cursor
 	for range wait.Ticks(ctx.Done(), activity.SampleSeconds*time.Second) {
 		totals, s := p.clientTotals(), activity.Sample{}
 		for i := range totals {
@@ -22,6 +22,11 @@ func (p *components) runSampler(ctx context.Context, now func() int64, onSample 
 		}
 		reads, writes := p.Latencies.Since(&cursor)
 		s[3], s[4] = reads.P99.Microseconds(), writes.P99.Microseconds()
+		if p.Frontend != nil {
+			reads, writes = p.Frontend.Latencies.Since(&clientCursor)
+			s[3] = max(s[3], reads.P99.Microseconds())
+			s[4] = max(s[4], writes.P99.Microseconds())
+		}
 		endedAt := now()
 		p.History.Add(s, endedAt)
 		onSample(endedAt)

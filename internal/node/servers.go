@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	"unkai"
 	"unkai/internal/api"
@@ -119,6 +120,7 @@ func (n *instance) newFrontend() *frontend.Server {
 		IdleTimeout:     n.cfg.IdleTimeout,
 		Guard:           n.servers.authenticator,
 		OnFailure:       n.keys.recordFailure,
+		OnDelay:         n.keys.recordDelay,
 		NodeAddress:     n.servers.eventReporter.NodeAddress,
 		Memory:          n.memory,
 		Lister:          &n.keys,
@@ -136,6 +138,17 @@ func (k *keyService) recordFailure(op *unkai.Op, res *unkai.Result) {
 	if p := k.components.Load(); p != nil && !res.Noted {
 		p.SlowLog.Record(op, res, 0, activity.Timings{})
 	}
+}
+
+// recordDelay logs a slow operation whose time went to neither the router nor a coordinator.
+func (k *keyService) recordDelay(op *unkai.Op, res *unkai.Result, took time.Duration) {
+	if p := k.components.Load(); p != nil && took >= p.SlowLog.Threshold() {
+		p.SlowLog.Record(op, res, took, activity.Timings{})
+	}
+}
+
+func (n *instance) collectDiagnostics(ctx context.Context) *api.Diagnostics {
+	return admin.CollectDiagnostics(ctx, n.status.Status, n.cfg.Launch.Settings, n.process.events.Recent())
 }
 
 // serveClients serves the client ports that are enabled. Their listeners refuse connections until
@@ -237,6 +250,7 @@ func (n *instance) openAdmin() {
 	if l := n.servers.metrics; l != nil {
 		n.servers.metricsServer = admin.StartMetrics(n.servers.certs.WrapMetricsListener(l, admin.MaxMetricsConns), admin.Config{
 			Status:      n.status.Status,
+			Processes:   n.status,
 			Hosts:       n.cfg.HTTPHosts,
 			ListenAddrs: addrs,
 			Log:         n.cfg.Log,
@@ -246,6 +260,7 @@ func (n *instance) openAdmin() {
 		n.servers.admin = admin.Start(n.servers.certs.WrapListener(l, certs.PortHTTP, admin.MaxConns), admin.Config{
 			Status:        n.status.Status,
 			Cluster:       n.status,
+			Processes:     n.status,
 			Operator:      n.jobs,
 			Recoverer:     n.keys.recoveryOperator(),
 			Audit:         n.process.events.Record,

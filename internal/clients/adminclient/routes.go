@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -23,6 +24,12 @@ func (c Client) Status(ctx context.Context) (api.Status, []byte, error) {
 // Nodes lists the nodes of the cluster.
 func (c Client) Nodes(ctx context.Context) (api.NodeList, []byte, error) {
 	return get[api.NodeList](ctx, c, "/v1/nodes")
+}
+
+// GetJSON returns the response of any route that serves JSON.
+func (c Client) GetJSON(ctx context.Context, path string) (json.RawMessage, error) {
+	body, _, err := get[json.RawMessage](ctx, c, path)
+	return body, err
 }
 
 // CheckSettled returns an error unless size nodes are attached and no bucket is migrating.

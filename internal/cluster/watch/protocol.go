@@ -39,7 +39,7 @@ type request struct {
 	// Stats, sent with Count, requests the cluster's statistics. An earlier release counts keys instead.
 	Stats bool `json:"stats,omitempty"`
 	// Report, if set, delivers the gateway's counters. Earlier releases ignore it.
-	Report *api.GatewayReport `json:"report,omitempty"`
+	Report *api.GatewayMessage `json:"report,omitempty"`
 }
 
 type prefixFlush struct {
@@ -59,6 +59,8 @@ type response struct {
 	FlushAllowed bool `json:"flush_allowed,omitempty"`
 	// EventStored acknowledges request.Event.
 	EventStored bool `json:"event_stored,omitempty"`
+	// Reply responds to request.Report. Releases before 0.7.0 omit it.
+	Reply api.GatewayReply `json:"reply,omitzero"`
 	// StoppingBootID is set if this process of the node is stopping and must get no more requests.
 	StoppingBootID uint64 `json:"leaves,omitempty"`
 	// Clock is the node's time; earlier releases omit it. WaitedMillis is how long the request

@@ -3,7 +3,6 @@ package watch
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -17,22 +16,47 @@ import (
 // reportTimeout limits the wait for a node to acknowledge a report.
 const reportTimeout = time.Second
 
+// ReportResult is one node's response to a report.
+type ReportResult struct {
+	Node  unkai.NodeID
+	Reply api.GatewayReply
+	Err   error
+}
+
 // SendReport sends a gateway's report to every connected node. It does not retry, because the
 // counters are cumulative and the next report makes up for a lost one.
-func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayReport) error {
+func (w *Watcher) SendReport(ctx context.Context, report *api.GatewayMessage) []ReportResult {
+	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), func(id unkai.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
+	body, encodeErr := w.encodeReport(report)
+	return peer.FanOut(ctx, nodes, reportTimeout, func(ctx context.Context, id unkai.NodeID) ReportResult {
+		if encodeErr != nil {
+			return ReportResult{Node: id, Err: encodeErr}
+		}
+		var resp response
+		text, err := peer.CallSync(ctx, w.cfg.Network, id, peer.MsgWatch, body)
+		if err == nil {
+			err = json.Unmarshal(text, &resp)
+		}
+		return ReportResult{id, resp.Reply, err}
+	})
+}
+
+// SendDiagnostics sends a gateway's diagnostics to the node that requested them.
+func (w *Watcher) SendDiagnostics(ctx context.Context, to unkai.NodeID, d *api.Diagnostics) error {
+	body, err := w.encodeReport(&api.GatewayMessage{Diagnostics: d})
+	if err != nil {
+		return err
+	}
+	_, err = peer.CallSync(ctx, w.cfg.Network, to, peer.MsgWatch, body)
+	return err
+}
+
+func (w *Watcher) encodeReport(report *api.GatewayMessage) ([]byte, error) {
 	// A node of an earlier release treats the request as a poll without known addresses. It responds
 	// at once, and the known version keeps the topology out of the response.
 	known, err := manager.EncodeVersion(w.Topology())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	body, err := json.Marshal(request{KnownVersion: known, Report: report})
-	if err != nil {
-		return err
-	}
-	nodes := slices.DeleteFunc(slices.Collect(maps.Keys(w.cloneAddrs())), func(id unkai.NodeID) bool { return !w.cfg.Network.IsAlive(id) })
-	return errors.Join(peer.FanOut(ctx, nodes, reportTimeout, func(ctx context.Context, id unkai.NodeID) error {
-		_, err := peer.CallSync(ctx, w.cfg.Network, id, peer.MsgWatch, body)
-		return err
-	})...)
+	return json.Marshal(request{KnownVersion: known, Report: report})
 }

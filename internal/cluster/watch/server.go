@@ -42,7 +42,7 @@ type ServerConfig struct {
 	// Stats returns the cluster's statistics in a form that gateways decode.
 	Stats func(context.Context) ([]byte, error)
 	// OnReport receives the counters of a gateway. It must not block.
-	OnReport func(gateway unkai.NodeID, report api.GatewayReport)
+	OnReport func(gateway unkai.NodeID, report *api.GatewayMessage) api.GatewayReply
 	// BootID returns the boot ID of this process.
 	BootID func() uint64
 	// Clock is the cluster time that gateways adopt. If it is nil, replies carry no time.
@@ -151,8 +151,7 @@ func (s *Server) Serve(r *peer.Request) {
 		return
 	}
 	if req.Report != nil {
-		s.cfg.OnReport(r.From, *req.Report)
-		sendResponse(r, &response{})
+		sendResponse(r, &response{Reply: s.cfg.OnReport(r.From, req.Report)})
 		return
 	}
 	if req.List != nil {

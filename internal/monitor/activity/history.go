@@ -18,7 +18,7 @@ const (
 )
 
 // Sample holds the figures of one interval: the reads, writes and failures of this node's clients,
-// then the p99 latencies of the reads and writes that it coordinated. Latencies are in
+// then the p99 latencies of the reads and writes (see api.NodeHistory). Latencies are in
 // microseconds, or 0 if there were no operations.
 type Sample [5]int64
 

@@ -162,6 +162,15 @@ func (k *KeyTracker) Hottest() []HotKey {
 	return TopKeys(out, maxHotKeys)
 }
 
+// TotalRate estimates the recent operations per second on all keys.
+func (k *KeyTracker) TotalRate() float64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := time.Now()
+	k.rotateWindow(now)
+	return float64(k.current.operations+k.previous.operations) / max(1, now.Sub(k.previous.start).Seconds())
+}
+
 // TopKeys sorts all by descending rate and returns at most limit keys.
 func TopKeys(all []HotKey, limit int) []HotKey {
 	slices.SortFunc(all, func(a, b HotKey) int { return cmp.Or(cmp.Compare(b.Rate, a.Rate), bytes.Compare(a.Key, b.Key)) })

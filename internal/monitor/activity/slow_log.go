@@ -19,9 +19,12 @@ type SlowLog struct {
 	mu      sync.Mutex
 	entries []SlowOp // A ring buffer once it is full
 	next    int
+	added   int // All entries so far
 }
 
 const (
+	// MinSlowThreshold is the resolution of the timings.
+	MinSlowThreshold     = time.Millisecond
 	defaultSlowThreshold = 100 * time.Millisecond
 	maxSlowOps           = 64
 )
@@ -35,6 +38,8 @@ type SlowOp struct {
 	Timings
 	InDoubt bool   `json:"doubt,omitempty"`
 	Error   string `json:"error,omitempty"` // Empty on success
+	// Gateway names the gateway that logged it. A node sets it when it receives the entry.
+	Gateway string `json:"-"`
 }
 
 // Timings breaks down an operation's latency, as far as it is known. Durations are in milliseconds.
@@ -52,7 +57,10 @@ func (s *SlowLog) Threshold() time.Duration {
 	return time.Duration(cmp.Or(s.threshold.Load(), int64(defaultSlowThreshold)))
 }
 
-// SetThreshold changes the threshold until the node restarts.
+// CustomThreshold returns the argument of the last SetThreshold, or 0.
+func (s *SlowLog) CustomThreshold() time.Duration { return time.Duration(s.threshold.Load()) }
+
+// SetThreshold changes the threshold until the process restarts. 0 selects the default.
 func (s *SlowLog) SetThreshold(d time.Duration) { s.threshold.Store(int64(d)) }
 
 // Record logs a slow or failed operation and sets res.Noted.
@@ -69,8 +77,14 @@ func (s *SlowLog) Record(op *unkai.Op, res *unkai.Result, duration time.Duration
 	if res.Err != nil {
 		entry.Error = res.Err.Error()
 	}
+	s.Add(entry)
+}
+
+// Add appends an entry, which may be from another process.
+func (s *SlowLog) Add(entry SlowOp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.added++
 	if len(s.entries) < maxSlowOps {
 		s.entries = append(s.entries, entry)
 		return
@@ -86,9 +100,18 @@ func AnyLogged(results []unkai.Result) bool {
 
 // Recent returns the logged operations, newest first.
 func (s *SlowLog) Recent() []SlowOp {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	out := slices.Concat(s.entries[s.next:], s.entries[:s.next])
+	out := s.Since(new(0))
 	slices.Reverse(out)
 	return out
+}
+
+// Since returns the entries after a position, oldest first, and advances the position to the end. The
+// log starts at position 0.
+func (s *SlowLog) Since(position *int) []SlowOp {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := slices.Concat(s.entries[s.next:], s.entries[:s.next])
+	unseen := min(s.added-*position, len(all))
+	*position = s.added
+	return all[len(all)-unseen:]
 }

@@ -62,6 +62,12 @@ func (r *Recorder) End(b BatchTimer) time.Duration {
 	return latency
 }
 
+// Observe records n operations that the caller has timed. Callers that run concurrently should pass
+// different stripes.
+func (r *Recorder) Observe(stripe uint32, kind BatchKind, latency time.Duration, n int) {
+	r.stripes[stripe%uint32(len(r.stripes))].counts[kind][Slot(latency)].Add(uint32(n))
+}
+
 // InFlight returns the number of batches that have started but not ended.
 func (r *Recorder) InFlight() (n int64) {
 	for s := range r.stripes {

@@ -13,6 +13,7 @@ import (
 	"unkai/internal/cluster/jobs"
 	"unkai/internal/core/topology"
 	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
 )
 
 // Nodes implements api.ClusterInspector. It queries all members concurrently, and lists retired
@@ -32,7 +33,8 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 		FaultTolerance: s.faultTolerance(top),
 		LiveReplicas:   countLiveReplicas(&top.View, s.servingFunc(top, m.StoreFaults())),
 	}
-	out.GatewayList = s.gateways.list(s.connectedGateways())
+	out.GatewayList = s.ConnectedGateways()
+	out.LastBackupAt = s.lastBackupAt.Load()
 	out.Gateways = len(out.GatewayList)
 	out.Quorum.N, out.Quorum.R, out.Quorum.W = top.Quorum()
 	for _, id := range top.Managers {
@@ -41,7 +43,10 @@ func (s *Reporter) Nodes(ctx context.Context) (api.NodeList, error) {
 	out.ToleratedFailures, out.Unavailable = out.FaultTolerance.ToleratedFailures(), out.FaultTolerance.Unavailable
 	jobList := s.Jobs.DescribeJobs(top)
 	out.Job, out.AutoReplaceSeconds = jobList.Running, jobList.AutoReplaceSeconds
+	processes := make(chan []*processReport, 1)
+	go func() { processes <- processMethod.CallAll(ctx, s.RPC, top.NodeIDs(), nil, callTimeout, rpc.Empty{}) }()
 	out.Nodes = peer.FanOut(ctx, top.NodeIDs(), callTimeout, s.fetchNode)
+	addProcesses(out.Nodes, <-processes)
 	coordinated := map[unkai.NodeID]int{}
 	for b := range top.Buckets {
 		coordinated[top.Route(unkai.Bucket(b)).Members[0]]++

@@ -129,6 +129,7 @@ func (s *EventReporter) WatchNodes(ctx context.Context) {
 			}
 		}
 		bootIDs = current
+		s.node.outages.update(s.node.Members.Topology().NodeIDs(), s.node.Members.IsReachable)
 		if wait.Sleep(ctx, livenessInterval) != nil {
 			return
 		}

@@ -23,14 +23,14 @@ const (
 	maxGateways        = 8192
 	maxReportText      = 255
 	maxGatewayProblems = 4
-	// unreportedColumn is the column of a gateway sample that counts the gateways without a report.
-	unreportedColumn = 3
 )
 
 // gatewayTable holds the last report of each gateway, and the history of their sum. Gateways report
 // to every node, so each node's table covers the whole cluster. The zero value is ready to use.
 type gatewayTable struct {
-	history activity.History
+	history    activity.History
+	unreported activity.History // Its first column counts the gateways without a report
+	slowLog    activity.SlowLog
 
 	mu      sync.Mutex
 	reports map[unkai.NodeID]receivedReport
@@ -57,18 +57,37 @@ func (t *gatewayTable) record(id unkai.NodeID, r api.GatewayReport) {
 		t.pending[1] += max(0, r.Writes-previous.Writes)
 		t.pending[2] += max(0, r.Failures-previous.Failures)
 	}
+	read, write := r.Latencies.P99()
+	t.pending[3] = max(t.pending[3], int64(read*1e6))
+	t.pending[4] = max(t.pending[4], int64(write*1e6))
 	texts := []*string{&r.Host, &r.Listen, &r.Version, &r.Problem}
+	if p := r.Process; p != nil {
+		texts = append(texts, &p.Version, &p.CertificateExpires, &p.Metrics)
+	}
 	r.RedisProblems = slices.Clone(r.RedisProblems[:min(len(r.RedisProblems), api.MaxRedisProblems)])
 	for i := range r.RedisProblems {
 		texts = append(texts, &r.RedisProblems[i])
 	}
 	for _, text := range texts {
-		*text = strings.Clone((*text)[:min(len(*text), maxReportText)])
+		*text = limitText(*text)
 	}
 	if t.reports == nil {
 		t.reports = map[unkai.NodeID]receivedReport{}
 	}
 	t.reports[id] = receivedReport{r, time.Now()}
+}
+
+func limitText(text string) string { return strings.Clone(text[:min(len(text), maxReportText)]) }
+
+// recordSlowOperations stores the new entries of a gateway's slow log.
+func (t *gatewayTable) recordSlowOperations(id unkai.NodeID, m *api.GatewayMessage) {
+	for _, op := range m.SlowOperations {
+		op.Gateway = limitText(cmp.Or(m.Host, id.String()))
+		op.Kind = limitText(op.Kind)
+		op.Error = limitText(op.Error)
+		op.Key = slices.Clone(op.Key[:min(len(op.Key), unkai.MaxKeyLen)])
+		t.slowLog.Add(op)
+	}
 }
 
 // list describes the connected gateways, given their addresses by ID.
@@ -101,11 +120,13 @@ func (t *gatewayTable) listProblems(connected map[unkai.NodeID]string) (out []st
 func (t *gatewayTable) endSample(connected map[unkai.NodeID]string, endedAt int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	var unreported activity.Sample
 	for id := range connected {
 		if r, ok := t.reports[id]; !ok || time.Since(r.at) >= reportTTL {
-			t.pending[unreportedColumn]++
+			unreported[0]++
 		}
 	}
+	t.unreported.Add(unreported, endedAt)
 	t.history.Add(t.pending, endedAt)
 	t.pending = activity.Sample{}
 	maps.DeleteFunc(t.reports, func(_ unkai.NodeID, r receivedReport) bool { return time.Since(r.at) >= baselineTTL })
@@ -113,23 +134,43 @@ func (t *gatewayTable) endSample(connected map[unkai.NodeID]string, endedAt int6
 
 // totals returns the history of all gateways together.
 func (t *gatewayTable) totals() *api.OperationHistory {
-	all := t.history.All()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all, unreported := t.history.All(), t.unreported.All()
 	out := api.NewOperationHistory(all.EndedAt, len(all.Samples))
 	for i, s := range all.Samples {
-		out.Reads[i], out.Writes[i], out.Failures[i], out.Partial[i] = s[0], s[1], s[2], s[unreportedColumn] > 0
+		out.Reads[i], out.Writes[i], out.Failures[i], out.Partial[i] = s[0], s[1], s[2], unreported.Samples[i][0] > 0
+		out.ReadP99[i], out.WriteP99[i] = s[3], s[4]
 	}
 	return out
 }
 
-// RecordGatewayReport stores the report of a gateway.
-func (s *Reporter) RecordGatewayReport(id unkai.NodeID, r api.GatewayReport) {
-	s.gateways.record(id, r)
+// RecordGatewayReport stores the report or the diagnostics of a gateway.
+func (s *Reporter) RecordGatewayReport(id unkai.NodeID, m *api.GatewayMessage) api.GatewayReply {
+	reply := api.GatewayReply{WantsDiagnostics: s.gatewayRequests.exchange(id, m.Diagnostics)}
+	if m.Diagnostics != nil {
+		return reply
+	}
+	s.gateways.record(id, m.GatewayReport)
+	s.gateways.recordSlowOperations(id, m)
+	if m.Stopping {
+		s.gatewayTargets.remove(id)
+	}
+	if sources := s.Sources(); sources != nil {
+		reply.SlowThreshold = sources.SlowLog.CustomThreshold()
+	}
+	return reply
 }
 
-// SampleGateways ends a sample of the gateways' history at a time in Unix milliseconds.
-func (s *Reporter) SampleGateways(endedAt int64) {
+// EndSample ends a sample of the gateways' history and of the CPU usage, at a time in Unix milliseconds.
+func (s *Reporter) EndSample(endedAt int64) {
 	s.gateways.endSample(s.connectedGateways(), endedAt)
+	s.gatewayTargets.refresh(s.ConnectedGateways())
+	s.usage.Sample(s.uptime())
 }
+
+// ConnectedGateways implements api.ProcessInspector.
+func (s *Reporter) ConnectedGateways() []api.Gateway { return s.gateways.list(s.connectedGateways()) }
 
 func (s *Reporter) connectedGateways() map[unkai.NodeID]string {
 	if s.Port == nil {

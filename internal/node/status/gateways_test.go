@@ -15,7 +15,7 @@ func TestGatewayOperationsAreCountedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table gatewayTable
 		connected := map[unkai.NodeID]string{1: "10.0.0.1", 2: "10.0.0.2"}
-		table.record(1, api.GatewayReport{Uptime: 2, Reads: 5, Writes: 1})
+		table.record(1, api.GatewayReport{Uptime: 2, Reads: 5, Writes: 1, Latencies: api.Latencies{Reads: &api.Latency{P99: 0.25}}})
 		table.record(2, api.GatewayReport{Uptime: 3600, Reads: 1000}) // Only a baseline
 		table.record(1, api.GatewayReport{Uptime: 6, Reads: 9, Writes: 3, Failures: 1})
 		table.record(1, api.GatewayReport{Uptime: 4, Reads: 7, Writes: 2}) // Delayed
@@ -31,6 +31,7 @@ func TestGatewayOperationsAreCountedOnce(t *testing.T) {
 
 		h := api.History{Gateways: table.totals(), Nodes: []api.NodeHistory{{EndedAt: 3, Reads: []int64{1, 10, 100}, Writes: []int64{0, 0, 2}, Failures: []int64{0, 4, 0}}}}
 		want := &api.OperationHistory{EndedAt: 3, Reads: []int64{1, 19, 101}, Writes: []int64{0, 3, 2}, Failures: []int64{0, 5, 0}, Partial: []bool{true, false, true}}
+		want.ReadP99, want.WriteP99 = []int64{0, 250_000, 0}, []int64{0, 0, 0}
 		if got := h.Sum(); !reflect.DeepEqual(got, want) {
 			t.Errorf("got totals %+v, want %+v", got, want)
 		}

@@ -19,11 +19,7 @@ type slowLogMessage struct {
 	Operations []activity.SlowOp `json:"operations,omitempty"`
 }
 
-const (
-	// minSlowThreshold is the resolution of the slow log's timings.
-	minSlowThreshold  = time.Millisecond
-	maxSlowOperations = 64
-)
+const maxSlowOperations = 64
 
 func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMessage, error) {
 	sources := s.servingSources()
@@ -31,7 +27,7 @@ func (s *Reporter) handleSlowLog(_ unkai.NodeID, req slowLogMessage) (*slowLogMe
 		return nil, fmt.Errorf("not ready: %s", s.Phase())
 	}
 	if req.Threshold != 0 {
-		sources.SlowLog.SetThreshold(max(req.Threshold, minSlowThreshold))
+		sources.SlowLog.SetThreshold(max(req.Threshold, activity.MinSlowThreshold))
 	}
 	return &slowLogMessage{sources.SlowLog.Threshold(), sources.SlowLog.Recent()}, nil
 }
@@ -42,8 +38,8 @@ func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) 
 	if top == nil {
 		return api.SlowLog{}, jobs.ErrNoTopology
 	}
-	if threshold != 0 && threshold < minSlowThreshold {
-		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, threshold, minSlowThreshold)
+	if threshold != 0 && threshold < activity.MinSlowThreshold {
+		return api.SlowLog{}, fmt.Errorf("%w: the threshold %v is below the minimum of %v", api.ErrBadRequest, threshold, activity.MinSlowThreshold)
 	}
 	out, ids := api.SlowLog{Operations: []api.SlowOperation{}}, top.NodeIDs()
 	for i, resp := range slowLogMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, slowLogMessage{Threshold: threshold}) {
@@ -55,19 +51,23 @@ func (s *Reporter) SlowOperations(ctx context.Context, threshold time.Duration) 
 			out.ThresholdSeconds = resp.Threshold.Seconds()
 		}
 		for j := range resp.Operations {
-			out.Operations = append(out.Operations, newSlowOperation(ids[i], &resp.Operations[j]))
+			out.Operations = append(out.Operations, newSlowOperation(ids[i].String(), &resp.Operations[j]))
 		}
+	}
+	for _, op := range s.gateways.slowLog.Recent() { // Gateways report to every node.
+		out.Operations = append(out.Operations, newSlowOperation("", &op))
 	}
 	slices.SortStableFunc(out.Operations, func(a, b api.SlowOperation) int { return cmp.Compare(b.EndedAt, a.EndedAt) })
 	out.Operations = out.Operations[:min(len(out.Operations), maxSlowOperations)]
 	return out, nil
 }
 
-func newSlowOperation(node unkai.NodeID, o *activity.SlowOp) api.SlowOperation {
+func newSlowOperation(node string, o *activity.SlowOp) api.SlowOperation {
 	seconds := func(ms int64) float64 { return float64(ms) / 1000 }
 	out := api.SlowOperation{
 		EndedAt:        o.EndedAt,
-		Node:           node.String(),
+		Node:           node,
+		Gateway:        o.Gateway,
 		Kind:           o.Kind,
 		Key:            string(o.Key),
 		Seconds:        seconds(o.Duration),

@@ -8,6 +8,7 @@
 package status
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -34,8 +35,9 @@ import (
 type Reporter struct {
 	Self                unkai.NodeID
 	Version             string
-	Listen, HTTP, Redis string          // addresses, or "off"
-	Sentinel            string          // likewise
+	Listen, HTTP, Redis string // addresses, or "off"
+	Sentinel, Metrics   string // likewise
+	Launch              stats.Launch
 	Store, Sync         string          // storage engine and sync policy
 	Settings            []frontend.Stat // the configuration, for "stats settings"
 
@@ -56,11 +58,18 @@ type Reporter struct {
 	ServesStrongKeys func() bool
 	SettingWarnings  func() []string // the settings that a member ignores
 	Sources          func() *Sources // nil until the store is open
+	// CollectDiagnostics returns this node's part of a bug report.
+	CollectDiagnostics func(context.Context) *api.Diagnostics
 
-	history      historyCache
-	routes       routesCache
-	gateways     gatewayTable
-	lastBackupAt atomic.Int64 // Unix milliseconds; 0 if unknown
+	history          historyCache
+	routes           routesCache
+	gateways         gatewayTable
+	gatewayRequests  gatewayRequests
+	gatewayTargets   gatewayTargets
+	metricsAddresses metricsAddresses
+	outages          outageTable
+	usage            stats.UsageMeter
+	lastBackupAt     atomic.Int64 // Unix milliseconds; 0 if unknown
 }
 
 // Sources is what reports read from a node whose store is open.
@@ -92,6 +101,7 @@ func (s *Reporter) RegisterHandlers() {
 	slowLogMethod.Handle(s.RPC, s.handleSlowLog)
 	historyMethod.Handle(s.RPC, s.handleHistory)
 	lastBackupMethod.Handle(s.RPC, s.handleLastBackup)
+	s.registerProcessHandlers()
 }
 
 // servingSources returns the sources, or nil while the node starts or stops.
@@ -169,6 +179,9 @@ func (s *Reporter) Status() api.Status {
 	out.NodeHealth.Impaired = out.FaultTolerance.Impaired
 	out.Warnings = slices.Concat(api.FindWarnings(&top.View, out.FaultTolerance), m.StoreFaults().ListBallotWarnings(s.Self), out.Warnings)
 	out.Warnings = slices.Concat(out.Warnings, s.SettingWarnings(), s.SelfCheck.listAddressWarnings())
+	if top.FeatureLevel() < topology.MaxFeatureLevel {
+		out.Warnings = append(out.Warnings, "the upgrade is not finished, so some features and fixes are off; run 'unkai upgrade' for the next step")
+	}
 	out.RecoveryAdvice = s.Advisor.advise(&out)
 	out.IncarnationsUsed = int(top.MaxSeat)
 	out.ZoneTraffic = stats.ZoneTraffic(s.Port, top.ZoneOf(s.Self))

@@ -22,10 +22,13 @@ func (s *Server) checkPermission(w http.ResponseWriter, r *http.Request, require
 		return nil
 	}
 	grant, httpErr := s.authenticate(w, r)
+	isProfile := strings.HasPrefix(r.URL.Path, "/debug/pprof/")
 	switch {
 	case httpErr != nil:
 		return httpErr
-	case grant == nil || grant.HasAny(required) && (s.cfg.Authenticator.Ready() || !strings.HasPrefix(r.URL.Path, "/debug/pprof/")):
+	case grant == nil:
+		return nil
+	case grant.HasAny(required) && (s.cfg.Authenticator.Ready() || !isProfile):
 		return nil // Before the users are known, any client may see the status, but not profiles.
 	case !s.cfg.Authenticator.Ready():
 		return new(s.notReadyError())

@@ -17,15 +17,20 @@ const metricsRouteList = `unkai
 /metrics  Prometheus metrics
 `
 
-// StartMetrics is like Start, but the server has only metrics and health checks, and requires no
-// authentication. It uses only cfg.Status, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
+// StartMetrics is like Start, but the server has only metrics, service discovery and health checks, and
+// requires no authentication. It uses only cfg.Status, cfg.Processes, cfg.Hosts, cfg.ListenAddrs and cfg.Log.
 func StartMetrics(l net.Listener, cfg Config, onError func(error)) *RunningServer {
-	s := New(Config{Status: cfg.Status, Hosts: cfg.Hosts, ListenAddrs: cfg.ListenAddrs, Log: cfg.Log})
+	s := New(Config{Status: cfg.Status, Processes: cfg.Processes, Hosts: cfg.Hosts, ListenAddrs: cfg.ListenAddrs, Log: cfg.Log})
 	all, mux := s.http.Handler, http.NewServeMux()
 	for _, pattern := range []string{"GET /metrics", "GET /healthz", "GET /readyz"} {
 		mux.Handle(pattern, all)
 	}
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, metricsRouteList) })
+	routeList := metricsRouteList
+	if cfg.Processes != nil {
+		routeList += targetRouteList
+		mux.Handle("GET /v1/targets/", all)
+	}
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { s.writeText(w, http.StatusOK, routeList) })
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		s.writeText(w, http.StatusNotFound, "this is the --metrics port; use the --http address for keys and administration\n")
 	})

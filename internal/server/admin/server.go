@@ -48,6 +48,8 @@ type Config struct {
 	Status func() api.Status
 	// Cluster is called under the same conditions. If it is nil, the cluster routes do not exist.
 	Cluster api.ClusterInspector
+	// Processes is called under the same conditions. If it is nil, its routes do not exist.
+	Processes api.ProcessInspector
 	// Operator performs cluster operations. It is required if Cluster is set.
 	Operator api.Operator
 	// Recoverer runs recoveries. If it is nil, /v1/recover does not exist.
@@ -153,6 +155,14 @@ const clusterRouteList = `
 /v1/users      users and their permissions, JSON; POST adds, changes or removes one
 `
 
+const targetRouteList = `/v1/targets/nodes     Prometheus service discovery of the nodes
+/v1/targets/gateways  Prometheus service discovery of the gateways
+`
+
+const processRouteList = `/v1/settings   the settings of each node, JSON
+/v1/debug      diagnostics of this node, or of the node or gateway ?id=…, JSON
+` + targetRouteList
+
 func (s *Server) newMux() http.Handler {
 	metrics := promhttp.HandlerFor(newRegistry(s.cfg.Status), promhttp.HandlerOpts{
 		MaxRequestsInFlight: maxScrapes,
@@ -187,6 +197,13 @@ func (s *Server) newMux() http.Handler {
 		handle("POST /v1/recover/compare", access.Operate, changeTimeout, s.handleCompareKeys)
 		handle("POST /v1/recover/merged", access.Operate, changeTimeout, s.handleBackupMerged)
 		handle("POST /v1/recover/acknowledge", access.Operate, changeTimeout, s.handleAcknowledgeLoss)
+	}
+	if s.cfg.Processes != nil {
+		routeList += processRouteList
+		handle("GET /v1/settings", access.Monitor, defaultTimeout, s.handleSettings)
+		handle("GET /v1/targets/nodes", access.Monitor, defaultTimeout, s.handleNodeTargets)
+		handle("GET /v1/targets/gateways", access.Monitor, defaultTimeout, s.handleGatewayTargets)
+		handle("GET /v1/debug", access.Operate, changeTimeout, s.handleDiagnostics)
 	}
 	if s.cfg.Events != nil {
 		routeList += "/v1/events     recent administrative requests, node failures and jobs, JSON\n"

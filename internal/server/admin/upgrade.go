@@ -2,12 +2,20 @@ package admin
 
 import (
 	"net/http"
+	"slices"
 
 	"unkai/internal/api"
 )
 
 func (s *Server) handleUpgradeStatus(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Operator.UpgradeStatus(r.Context()) })
+	s.respondJSON(w, func() (any, error) {
+		u, err := s.cfg.Operator.UpgradeStatus(r.Context())
+		if s.cfg.Processes != nil && u.FeatureLevel < u.NextLevel {
+			isCurrent := func(g api.Gateway) bool { return g.Report != nil && g.Report.FeatureLevel >= u.NextLevel }
+			u.OldGateways = slices.DeleteFunc(s.cfg.Processes.ConnectedGateways(), isCurrent)
+		}
+		return u, err
+	})
 }
 
 func (s *Server) handleFinishUpgrade(w http.ResponseWriter, r *http.Request) {

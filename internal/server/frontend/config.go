@@ -57,6 +57,8 @@ type Config struct {
 	Guard *auth.Authenticator
 	// OnFailure, if set, is called for each failed operation.
 	OnFailure func(*unkai.Op, *unkai.Result)
+	// OnDelay, if set, receives the first operation of each batch that may belong in the slow log.
+	OnDelay func(op *unkai.Op, res *unkai.Result, took time.Duration)
 	// NodeAddress, if set, returns the peer address of a node for error messages, or "".
 	NodeAddress func(unkai.NodeID) string
 	// Lister lists keys. If it is nil, listing is unavailable.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"unkai"
+	slowlog "unkai/internal/monitor/activity"
 	"unkai/internal/monitor/latency"
 )
 
@@ -14,22 +15,35 @@ const durationStripes = 32
 // durations holds one histogram for each kind of operation.
 type durations [unkai.Kinds]latency.Histogram
 
-// observe records that each of ops took d.
-func (h *durations) observe(ops []unkai.Op, d time.Duration) {
+// observeBatch records that each of ops took d. It reports a slow batch unless a lower layer has logged it.
+func (s *Server) observeBatch(stripe uint32, ops []unkai.Op, results []unkai.Result, d time.Duration) {
 	var counts [unkai.Kinds]int
 	for i := range ops {
 		counts[ops[i].Kind]++
 	}
 	for kind, n := range counts {
 		if n > 0 {
-			h[kind].Observe(d, n)
+			s.observe(stripe, unkai.Kind(kind), d, n)
 		}
+	}
+	mayBeSlow := d >= slowlog.MinSlowThreshold && s.cfg.OnDelay != nil && len(ops) > 0
+	if mayBeSlow && !slowlog.AnyLogged(results) {
+		s.cfg.OnDelay(&ops[0], &results[0], d)
+	}
+}
+
+func (s *Server) observe(stripe uint32, kind unkai.Kind, d time.Duration, n int) {
+	s.durations[stripe][kind].Observe(d, n)
+	if kind == unkai.Get {
+		s.Latencies.Observe(stripe, latency.Reads, d, n)
+	} else {
+		s.Latencies.Observe(stripe, latency.Writes, d, n)
 	}
 }
 
 // ObserveLatency records an operation of the current batch that did not run through Execute.
 func (c *Conn) ObserveLatency(kind unkai.Kind, d time.Duration) {
-	c.s.durations[c.stripe][kind].Observe(d, 1)
+	c.s.observe(c.stripe, kind, d, 1)
 	c.handlerTime = max(c.handlerTime, d)
 }
 

@@ -29,7 +29,7 @@ func (c *Conn) Execute(reply func(i int)) bool {
 		c.inHandler = false
 		took := c.s.Uptime() - start
 		c.handlerTime += took
-		c.s.durations[c.stripe].observe(c.Batch.Ops[first:len(c.Batch.Results)], took)
+		c.s.observeBatch(c.stripe, c.Batch.Ops[first:len(c.Batch.Results)], c.Batch.Results[first:], took)
 		c.peakValues = max(c.peakValues, len(c.Batch.Values))
 		c.updateCharge()
 		for ; first < len(c.Batch.Results); first++ {

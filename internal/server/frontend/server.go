@@ -15,6 +15,7 @@ import (
 	"unkai/internal/base/account"
 	"unkai/internal/base/loglimit"
 	"unkai/internal/base/wait"
+	"unkai/internal/monitor/latency"
 )
 
 // Server holds the state that all client ports of a process share. Use New.
@@ -32,6 +33,8 @@ type Server struct {
 
 	Detail    DetailStats
 	durations [durationStripes]durations
+	// Latencies times the same operations as durations, finely enough for a p99.
+	Latencies latency.Recorder
 	refusals  refusalCounts
 
 	largeCollection largeCollection

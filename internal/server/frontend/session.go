@@ -128,7 +128,7 @@ func (sess *Session) Do(op *unkai.Op) unkai.Result {
 		close(done)
 	}()
 	<-done
-	s.durations[0][op.Kind].Observe(s.Uptime()-start, 1)
+	s.observeBatch(0, sess.batch.Ops[:1], sess.batch.Results[:1], s.Uptime()-start)
 	res := &sess.batch.Results[0]
 	if s.Detail.Enabled.Load() {
 		s.Detail.record(op, res)

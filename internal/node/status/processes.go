@@ -1,0 +1,151 @@
+package status
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/peer/rpc"
+)
+
+// Nodes before release 0.7.0 reject these methods.
+const (
+	processMethod     rpc.Method[rpc.Empty, *processReport]    = "process"
+	settingsMethod    rpc.Method[rpc.Empty, *api.NodeSettings] = "settings"
+	diagnosticsMethod rpc.Method[rpc.Empty, *api.Diagnostics]  = "diagnostics"
+)
+
+// maxDiagnostics limits the concurrent calls of diagnosticsMethod.
+const maxDiagnostics = 2
+
+type processReport struct {
+	Process api.Process `json:"process"`
+	// ServedRate is api.Node.ServedRate.
+	ServedRate float64 `json:"served"`
+	// Down holds how long this node has seen other nodes down, by ID.
+	Down map[string]time.Duration `json:"down,omitempty"`
+}
+
+func (s *Reporter) registerProcessHandlers() {
+	processMethod.Handle(s.RPC, s.handleProcess)
+	settingsMethod.Handle(s.RPC, func(unkai.NodeID, rpc.Empty) (*api.NodeSettings, error) {
+		return &api.NodeSettings{Node: s.Self.String(), Settings: s.Launch.Settings}, nil
+	})
+	diagnosticsMethod.HandleBlocking(s.RPC, maxDiagnostics, func(unkai.NodeID, rpc.Empty) (*api.Diagnostics, error) {
+		return s.CollectDiagnostics(context.Background()), nil
+	})
+}
+
+func (s *Reporter) uptime() time.Duration {
+	return time.Duration(s.Clock.Monotonic()) * time.Millisecond
+}
+
+func (s *Reporter) handleProcess(unkai.NodeID, rpc.Empty) (*processReport, error) {
+	r := &processReport{Process: s.usage.Describe(s.Version, s.uptime(), &s.Launch, s.Certs.Status()), Down: s.outages.durations()}
+	if s.Metrics != off {
+		r.Process.Metrics = s.Metrics
+	}
+	if sources := s.servingSources(); sources != nil {
+		r.ServedRate = sources.HotKeys.TotalRate()
+	}
+	return r, nil
+}
+
+// off is the address of a disabled port.
+const off = "off"
+
+// addProcesses adds each node's report to nodes, which are in the same order. A report may be nil.
+func addProcesses(nodes []api.Node, reports []*processReport) {
+	down := map[string]time.Duration{}
+	for i, r := range reports {
+		if r == nil {
+			continue
+		}
+		nodes[i].Process = &r.Process
+		nodes[i].ServedRate = r.ServedRate
+		for id, d := range r.Down {
+			down[id] = max(down[id], d) // A node that started later knows only part of an outage.
+		}
+	}
+	for i := range nodes {
+		if !nodes[i].Alive {
+			nodes[i].DownSeconds = down[nodes[i].ID].Round(time.Second).Seconds()
+		}
+	}
+}
+
+// outageTable records since when members are unreachable. The zero value is ready to use.
+type outageTable struct {
+	mu    sync.Mutex
+	since map[unkai.NodeID]time.Time
+}
+
+// update replaces the table by the members that are unreachable now.
+func (t *outageTable) update(members []unkai.NodeID, isReachable func(unkai.NodeID) bool) {
+	since := map[unkai.NodeID]time.Time{}
+	for _, id := range members {
+		if !isReachable(id) {
+			since[id] = time.Now()
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.since, func(id unkai.NodeID, _ time.Time) bool { return since[id].IsZero() })
+	maps.Copy(since, t.since)
+	t.since = since
+}
+
+func (t *outageTable) durations() map[string]time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := map[string]time.Duration{}
+	for id, at := range t.since {
+		out[id.String()] = time.Since(at)
+	}
+	return out
+}
+
+// NodeSettings implements api.ProcessInspector.
+func (s *Reporter) NodeSettings(ctx context.Context) (api.SettingsList, error) {
+	top := s.Members.Topology()
+	if top == nil {
+		return api.SettingsList{}, jobs.ErrNoTopology
+	}
+	var out api.SettingsList
+	ids := top.NodeIDs()
+	for i, resp := range settingsMethod.CallAll(ctx, s.RPC, ids, nil, callTimeout, rpc.Empty{}) {
+		if resp == nil {
+			out.Unresponsive = append(out.Unresponsive, ids[i].String())
+		} else {
+			out.Nodes = append(out.Nodes, *resp)
+		}
+	}
+	return out, nil
+}
+
+// Diagnostics implements api.ProcessInspector.
+func (s *Reporter) Diagnostics(ctx context.Context, text string) (*api.Diagnostics, error) {
+	if text == "" {
+		return s.CollectDiagnostics(ctx), nil
+	}
+	id, err := unkai.ParseNodeID(text)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", api.ErrBadRequest, err)
+	}
+	top := s.Members.Topology()
+	if top == nil {
+		return nil, jobs.ErrNoTopology
+	}
+	if _, isMember := top.Node(id); isMember {
+		return diagnosticsMethod.Call(ctx, s.RPC, id, rpc.Empty{})
+	}
+	if _, isConnected := s.connectedGateways()[id]; !isConnected {
+		return nil, fmt.Errorf("%w: %v is neither a node nor a connected gateway", api.ErrBadRequest, id)
+	}
+	return s.gatewayRequests.await(ctx, id)
+}

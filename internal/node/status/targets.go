@@ -1,0 +1,157 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"unkai"
+	"unkai/internal/api"
+	"unkai/internal/cluster/jobs"
+	"unkai/internal/peer/rpc"
+)
+
+// lostGatewayTTL is how long a gateway stays a target after it disappears without a graceful shutdown,
+// so that Prometheus can alert on it.
+const lostGatewayTTL = time.Hour
+
+// metricsAddresses caches the listen address of each member's metrics port.
+type metricsAddresses struct {
+	mu     sync.Mutex
+	byNode map[unkai.NodeID]listenAddress
+}
+
+// NodeTargets implements api.ProcessInspector. It lists nodes that are down too.
+func (s *Reporter) NodeTargets(ctx context.Context) ([]api.TargetGroup, error) {
+	top := s.Members.Topology()
+	if top == nil {
+		return nil, jobs.ErrNoTopology
+	}
+	retired := s.faultTolerance(top).HandoffPending
+	ids := slices.DeleteFunc(top.NodeIDs(), func(id unkai.NodeID) bool { return slices.Contains(retired, id.String()) })
+	listens := s.fetchMetricsAddresses(ctx, ids)
+	areOthersUp := slices.ContainsFunc(ids, func(id unkai.NodeID) bool { return id != s.Self && s.Members.IsReachable(id) })
+	groups := []api.TargetGroup{}
+	for _, id := range ids {
+		listen, isKnown := listens[id]
+		peerAddr := s.Members.PeerAddr(id)
+		if id == s.Self {
+			peerAddr = s.Address()
+		}
+		if _, port, err := net.SplitHostPort(s.Metrics); !isKnown && err == nil {
+			listen.addr = ":" + port // Nodes usually have the same settings.
+		}
+		host, _, _ := net.SplitHostPort(cmp.Or(s.Members.HostName(id), peerAddr))
+		if target := resolveTarget(listen.addr, host); target != "" {
+			labels := map[string]string{api.LabelName: id.String(), api.LabelRedundant: strconv.FormatBool(id == s.Self && areOthersUp)}
+			groups = append(groups, api.TargetGroup{Targets: []string{target}, Labels: labels})
+		}
+	}
+	return groups, nil
+}
+
+// fetchMetricsAddresses returns the last known address of each node. It sends a request only to
+// processes that have not responded before.
+func (s *Reporter) fetchMetricsAddresses(ctx context.Context, ids []unkai.NodeID) map[unkai.NodeID]listenAddress {
+	cache := &s.metricsAddresses
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	next := map[unkai.NodeID]listenAddress{}
+	var unknown []unkai.NodeID
+	var bootIDs []uint64
+	for _, id := range ids {
+		cached, isCached := cache.byNode[id]
+		if isCached {
+			next[id] = cached
+		}
+		bootID := s.Members.Network().BootID(id)
+		if s.Members.IsReachable(id) && (!isCached || cached.bootID != bootID) {
+			unknown = append(unknown, id)
+			bootIDs = append(bootIDs, bootID)
+		}
+	}
+	for i, r := range processMethod.CallAll(ctx, s.RPC, unknown, nil, callTimeout, rpc.Empty{}) {
+		if r != nil {
+			next[unknown[i]] = listenAddress{r.Process.Metrics, bootIDs[i]}
+		}
+	}
+	cache.byNode = next
+	return next
+}
+
+// resolveTarget returns the address at which Prometheus reaches a listener on host. It returns "" if
+// the port is off, or is closed to other machines although the process is on one.
+func resolveTarget(listen, host string) string {
+	listenHost, port, err := net.SplitHostPort(listen)
+	ip := net.ParseIP(listenHost)
+	switch {
+	case err != nil || host == "":
+		return ""
+	case listenHost == "" || ip.IsUnspecified():
+		return net.JoinHostPort(host, port)
+	case ip.IsLoopback() && host != "localhost" && !net.ParseIP(host).IsLoopback():
+		return ""
+	}
+	return listen
+}
+
+// GatewayTargets implements api.ProcessInspector.
+func (s *Reporter) GatewayTargets(context.Context) ([]api.TargetGroup, error) {
+	if s.Members.Topology() == nil {
+		return nil, jobs.ErrNoTopology
+	}
+	s.gatewayTargets.refresh(s.ConnectedGateways())
+	return s.gatewayTargets.list(), nil
+}
+
+// gatewayTargets holds the gateways that have reported a metrics port. The zero value is ready to use.
+type gatewayTargets struct {
+	mu        sync.Mutex
+	byAddress map[string]gatewayTarget
+}
+
+type gatewayTarget struct {
+	id, host string
+	seenAt   time.Time
+}
+
+// refresh records the connected gateways, and drops those that are lost for too long.
+func (t *gatewayTargets) refresh(connected []api.Gateway) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.byAddress, func(_ string, g gatewayTarget) bool { return time.Since(g.seenAt) > lostGatewayTTL })
+	if t.byAddress == nil {
+		t.byAddress = map[string]gatewayTarget{}
+	}
+	for _, g := range connected {
+		if g.Report == nil || g.Report.Process == nil || g.Report.Stopping {
+			continue
+		}
+		address := resolveTarget(g.Report.Process.Metrics, g.Address)
+		_, isListed := t.byAddress[address]
+		if address != "" && (isListed || len(t.byAddress) < maxGateways) {
+			t.byAddress[address] = gatewayTarget{g.ID, g.Report.Host, time.Now()}
+		}
+	}
+}
+
+func (t *gatewayTargets) remove(id unkai.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.byAddress, func(_ string, g gatewayTarget) bool { return g.id == id.String() })
+}
+
+func (t *gatewayTargets) list() []api.TargetGroup {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	groups := []api.TargetGroup{}
+	for _, address := range slices.Sorted(maps.Keys(t.byAddress)) {
+		groups = append(groups, api.TargetGroup{Targets: []string{address}, Labels: map[string]string{api.LabelName: t.byAddress[address].host}})
+	}
+	return groups
+}

@@ -1,0 +1,100 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"runtime/pprof"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"unkai/internal/api"
+	"unkai/internal/base/wait"
+)
+
+// cpuProfileTime is shorter than the timeout of a call between nodes.
+const cpuProfileTime = 2 * time.Second
+
+// CollectDiagnostics returns this process's part of a bug report. It takes cpuProfileTime.
+func CollectDiagnostics(ctx context.Context, status func() api.Status, settings []api.Setting, events []api.Event) *api.Diagnostics {
+	d := &api.Diagnostics{Settings: settings, Events: events, Profiles: map[string][]byte{}}
+	addProblem := func(part string, err error) {
+		if err != nil {
+			d.Problems = append(d.Problems, fmt.Sprintf("%s: %v", part, err))
+		}
+	}
+	var err error
+	d.Status, err = json.Marshal(status())
+	addProblem("status", err)
+	d.Metrics, err = formatMetrics(status)
+	addProblem("metrics", err)
+	if Profiles == nil { // The profiles of an embedded node belong to its program.
+		return d
+	}
+	// Level 1 groups equal stacks. Level 2 would add the arguments of calls, which can hold keys or values.
+	for _, p := range []struct {
+		name, file string
+		level      int
+	}{{"goroutine", "goroutines.txt", 1}, {"heap", "heap.pprof", 0}} {
+		var b bytes.Buffer
+		addProblem(p.file, pprof.Lookup(p.name).WriteTo(&b, p.level))
+		d.Profiles[p.file] = b.Bytes()
+	}
+	var cpu bytes.Buffer
+	if err := pprof.StartCPUProfile(&cpu); err != nil {
+		addProblem("cpu.pprof", err)
+		return d
+	}
+	addProblem("cpu.pprof", wait.Sleep(ctx, cpuProfileTime))
+	pprof.StopCPUProfile()
+	d.Profiles["cpu.pprof"] = cpu.Bytes()
+	return d
+}
+
+// formatMetrics returns the response to GET /metrics.
+func formatMetrics(status func() api.Status) (string, error) {
+	response := &bufferedResponse{header: http.Header{}, code: http.StatusOK}
+	request := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/metrics"}}
+	promhttp.HandlerFor(newRegistry(status), promhttp.HandlerOpts{}).ServeHTTP(response, request)
+	if response.code != http.StatusOK {
+		return "", errors.New(response.String())
+	}
+	return response.String(), nil
+}
+
+// bufferedResponse is an http.ResponseWriter that keeps the response in memory.
+type bufferedResponse struct {
+	bytes.Buffer
+	header http.Header
+	code   int
+}
+
+func (r *bufferedResponse) Header() http.Header { return r.header }
+
+func (r *bufferedResponse) WriteHeader(code int) { r.code = code }
+
+func (s *Server) handleDiagnostics(w http.ResponseWriter, r *http.Request) {
+	if err := rejectWebPages(r); err != nil {
+		s.writeError(w, err)
+		return
+	}
+	s.setDeadlines(w, changeTimeout, changeTimeout) // An expired read deadline would cancel the request.
+	s.respondEncoded(w, json.Marshal, func() (any, error) { return s.cfg.Processes.Diagnostics(r.Context(), r.URL.Query().Get("id")) })
+}
+
+func (s *Server) handleSettings(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.NodeSettings(r.Context()) })
+}
+
+func (s *Server) handleNodeTargets(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.NodeTargets(r.Context()) })
+}
+
+func (s *Server) handleGatewayTargets(w http.ResponseWriter, r *http.Request) {
+	s.respondJSON(w, func() (any, error) { return s.cfg.Processes.GatewayTargets(r.Context()) })
+}
