@@ -19,14 +19,14 @@ func newSlowCommand(app *app) *cobra.Command {
 	cmd := newAdminCommand(app, requestTimeout, &cobra.Command{
 		Use:   "slow",
 		Short: "List recent slow and failed operations",
-		Long: "List the recent slow and failed operations of all nodes, newest first, with a\n" +
-			"breakdown of their latency:\n\n" +
+		Long: "List the recent slow and failed operations of all nodes and gateways, newest\n" +
+			"first. Those of gateways arrive within seconds. The latency has these parts:\n\n" +
 			"  queue     waiting for earlier operations on the same key\n" +
 			"  store     reading the key from the coordinator's store, or writing and\n" +
 			"            syncing it if the coordinator is the only replica\n" +
 			"  replicas  waiting for a quorum of replicas, including their fsyncs\n\n" +
-			"--above sets the threshold for recording an operation, on all nodes. A node\n" +
-			"resets the threshold to 100ms when it restarts.",
+			"--above sets the threshold for recording an operation, on all nodes and\n" +
+			"gateways. A node resets the threshold to 100ms when it restarts.",
 		Example: "  unkai slow\n  unkai slow --above 20ms",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) (err error) {
@@ -115,5 +115,9 @@ func formatSlowCause(op *api.SlowOperation, names render.Names) string {
 	if op.Coordinator != "" {
 		parts = append(parts, "network delay to coordinator "+names.Lookup(op.Coordinator)+", which responded quickly")
 	}
-	return cmp.Or(strings.Join(parts, "; "), "cause unknown") + " (" + names.Lookup(op.Node) + ")"
+	source := names.Lookup(op.Node)
+	if op.Gateway != "" {
+		source = "gateway " + humanize.Printable(op.Gateway)
+	}
+	return cmp.Or(strings.Join(parts, "; "), "cause unknown") + " (" + source + ")"
 }

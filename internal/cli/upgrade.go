@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"unkai/internal/api"
+	"unkai/internal/base/humanize"
 	"unkai/internal/cli/render"
 )
 
@@ -91,6 +92,10 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 		}
 		t.AddRow(n.Node, n.Peer, release)
 	}
+	gateways := ""
+	if len(u.OldGateways) > 0 {
+		gateways = "\n" + formatOldGateways(u.OldGateways)
+	}
 	next := "all nodes run the same release; you can roll back until you run:\nunkai upgrade finish"
 	switch missing := u.Blockers(); {
 	case len(missing) > 0 && old > 0:
@@ -104,9 +109,22 @@ func formatUpgrade(u *api.UpgradeStatus) string {
 	if release := oldestReleases[u.FeatureLevel]; release != "" && u.FeatureLevel < u.NextLevel {
 		next = fmt.Sprintf("releases before %s cannot run in this cluster\n%s", release, next)
 	}
-	return fmt.Sprintf("%s\n%s\n", t, next)
+	return fmt.Sprintf("%s%s\n%s\n", t, gateways, next)
+}
+
+func formatOldGateways(all []api.Gateway) string {
+	t := render.NewTable()
+	t.AddRow("GATEWAY", "ADDRESS", "RELEASE")
+	for i := range all {
+		release := "earlier"
+		if r := all[i].Report; r != nil {
+			release += " " + r.Version
+		}
+		t.AddRow(humanize.Printable(all[i].Name()), all[i].Address, humanize.Printable(release))
+	}
+	return t.String()
 }
 
 // oldestReleases maps a feature level to the first release that supports it. A recovery can raise the
 // level beyond that of the release from which the upgrade started.
-var oldestReleases = map[int]string{4: "0.3.0", 5: "0.4.0", 6: "0.4.0", 7: "0.5.0"}
+var oldestReleases = map[int]string{4: "0.3.0", 5: "0.4.0", 6: "0.4.0", 7: "0.5.0", 8: "0.6.0"}

@@ -68,7 +68,7 @@ func ratesOf(prev, cur *Sample, id string) rates {
 }
 
 // columnTitles lists the node table's columns by importance. A narrow terminal drops the last ones.
-var columnTitles = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
+var columnTitles = []string{"NODE", "STATE", "ZONE", "READS/S", "WRITES/S", "SERVED/S", "P99", "USED", "BUCKETS", "RTT", "CLIENTS", "FAILED/S", "ITEMS", "FAILED/H", "OPS, LAST HOUR", "P99, LAST HOUR"}
 
 const (
 	textColumns = 3 // Number of leading columns that hold text
@@ -82,7 +82,7 @@ type nodeRow struct {
 }
 
 func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
-	s, j := cur.statuses[m.ID], cur.jobs.Running
+	j := cur.jobs.Running
 	row := nodeRow{m.ID, []string{name, render.NodeState(m, j), render.OrDash(m.Zone)}, []float64{0, float64(render.Urgency(m, j)), 0}}
 	addCell := func(known bool, text string, value float64) {
 		if !known {
@@ -92,7 +92,8 @@ func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
 	}
 	addCell(r.known, formatRate(r.reads), r.reads)
 	addCell(r.known, formatRate(r.writes), r.writes)
-	p99 := maxP99(s)
+	addCell(m.Process != nil, formatRate(m.ServedRate), m.ServedRate)
+	p99 := cur.nodeP99(m)
 	addCell(p99 > 0, render.Duration(p99), p99)
 	addCell(m.Alive && m.Limit > 0, render.SpaceUsed(m), float64(m.Used)/float64(max(1, m.Limit)))
 	addCell(true, render.NodeBuckets(m), float64(m.Present))
@@ -108,17 +109,22 @@ func newNodeRow(m *api.Node, cur *Sample, r rates, name string) nodeRow {
 	return row
 }
 
-// maxP99 returns the higher of a node's recent read and write p99 latencies, or 0 if unknown.
-func maxP99(s *api.Status) (seconds float64) {
-	if s == nil || s.Latencies == nil {
+// nodeP99 returns the highest recent p99 latency of a node's clients and of the operations that it
+// coordinated, or 0 if unknown. It falls back to the history if the node's HTTP address is unreachable.
+func (s *Sample) nodeP99(m *api.Node) (seconds float64) {
+	if status := s.statuses[m.ID]; status != nil {
+		return max(maxP99(status.Latencies), maxP99(&status.ClientLatencies))
+	}
+	h := s.historyOf(m.ID)
+	if !m.Alive || h == nil || len(h.ReadP99) == 0 || len(h.WriteP99) == 0 {
 		return 0
 	}
-	for _, l := range []*api.Latency{s.Latencies.Reads, s.Latencies.Writes} {
-		if l != nil {
-			seconds = max(seconds, l.P99)
-		}
-	}
-	return seconds
+	return float64(max(h.ReadP99[len(h.ReadP99)-1], h.WriteP99[len(h.WriteP99)-1])) / 1e6
+}
+
+func maxP99(l *api.Latencies) float64 {
+	read, write := l.P99()
+	return max(read, write)
 }
 
 func roundTrip(l *api.Link) float64 {
@@ -189,6 +195,11 @@ func buildFrame(prev, cur *Sample, v view, width, height int) frame {
 		if at >= 0 {
 			p.selectedLine = first + 1 + at - from
 		}
+		spare := maxGatewayRows
+		if height > 0 {
+			spare = min(spare, height-len(p.lines)-4)
+		}
+		p.lines = append(p.lines, formatGatewayTable(cur.nodes.GatewayList, spare, width)...)
 		if hot := formatHotKeys(cur.hot, names, false, width); hot != nil {
 			limit := 1 + snapshotHotKeys
 			if height > 0 {
@@ -225,7 +236,7 @@ func formatTotals(prev, cur *Sample) string {
 	sum, known, p99 := rates{}, 0, 0.0
 	for i := range cur.nodes.Nodes {
 		m := &cur.nodes.Nodes[i]
-		p99 = max(p99, maxP99(cur.statuses[m.ID]))
+		p99 = max(p99, cur.nodeP99(m))
 		if r := nodeRates(prev, cur, m); r.known {
 			known++
 			sum.add(r)
@@ -233,12 +244,15 @@ func formatTotals(prev, cur *Sample) string {
 	}
 	gateways, reporting := sumGateways(&cur.nodes)
 	sum.add(gateways)
+	for i := range cur.nodes.GatewayList {
+		p99 = max(p99, gatewayP99(&cur.nodes.GatewayList[i]))
+	}
 	if known+reporting == 0 {
 		return "no rates yet"
 	}
 	text := sum.String()
 	if p99 > 0 {
-		text += ", p99 " + render.Duration(p99) // The slowest node's, because percentiles cannot be averaged
+		text += ", p99 " + render.Duration(p99) // The slowest process's, because percentiles cannot be averaged
 	}
 	if all := len(cur.nodes.Nodes); known < all {
 		text += fmt.Sprintf(", from %d of %d nodes", known, all)

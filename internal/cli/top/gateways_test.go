@@ -15,6 +15,13 @@ func TestTotalsIncludeGateways(t *testing.T) {
 		"includes 1 gateway: 10000 reads/s, 20 writes/s, 28 failed/s", "excludes 1 gateway with unknown rates")
 }
 
+func TestLatencyIncludesGateways(t *testing.T) {
+	prev, cur := makeSamples(1)
+	report := &api.GatewayReport{Host: "app1", ReadRate: 4, Latencies: api.Latencies{Reads: &api.Latency{P99: 0.25}}}
+	cur.nodes.GatewayList = []api.Gateway{{Report: report}}
+	checkContains(t, "the frame", Snapshot(prev, cur), "failed/s, p99 250ms", "GATEWAY", "app1")
+}
+
 func TestRatesFallBackToHistory(t *testing.T) {
 	prev, cur := makeSamples(1)
 	clear(cur.statuses)
