@@ -179,7 +179,7 @@ func isWildcard(host string) bool {
 }
 
 // readOnlyCommands change nothing. They accept --yes like all client commands, but their help omits it.
-var readOnlyCommands = []string{"status", "health", "nodes", "top", "locate", "explain", "plan", "jobs", "list", "upgrade", "get", "keys", "find", "export"}
+var readOnlyCommands = []string{"status", "health", "nodes", "top", "locate", "explain", "debug", "plan", "jobs", "list", "upgrade", "get", "keys", "find", "export"}
 
 func hideUnusedYesFlags(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {

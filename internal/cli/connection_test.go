@@ -28,7 +28,7 @@ func walkCommands(cmd *cobra.Command, visit func(path []string, cmd *cobra.Comma
 }
 
 func TestEveryClientCommandHasTheSharedFlags(t *testing.T) {
-	notClients := []string{"serve", "gateway", "gateway key", "dev", "bench compare", "placement simulate", "version", "completion"}
+	notClients := []string{"init", "serve", "gateway", "gateway key", "dev", "bench compare", "placement simulate", "version", "completion"}
 	walkCommands(newRootCommand(&app{}), func(path []string, cmd *cobra.Command) {
 		name, flags := strings.Join(path, " "), cmd.Flags()
 		if slices.Contains(notClients, name) {

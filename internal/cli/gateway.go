@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -42,6 +43,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.String(configFlag, "", "TOML configuration file")
+	shared.check.addFlags(f)
 	f.StringSliceVar(&cfg.Join, "join", nil, "--peer addresses of cluster nodes; one reachable node is enough")
 	f.StringVar(&cfg.KeyFile, "key", "", "file with the gateway key; see 'unkai gateway key'")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "address for memcached clients, or the path of a Unix socket")
@@ -54,9 +56,22 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 	f.StringVar(&cfg.Prefix, "prefix", "", "prefix to add to every key; clients do not see it")
 	shared.addLimitFlags(f, "maximum value size; the nodes have their own limit")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal, else JSON")
+	load := func() error { return shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if shared.check.enabled {
+			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
+				cfg.Log = log
+				filesErr := resources.ReserveGatewayFiles(cfg.MaxConns, &cfg.TLS)
+				app.describeMemory(nil).FitGateway(memoryLog, &cfg.ClientLimits)
+				cert, err := gateway.Check(cfg)
+				return cert, errors.Join(filesErr, checkListenAddresses(f), err)
+			})
+		}
 		hangups := app.notifyHangups()
-		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen)
+		if err := load(); err != nil {
+			return err
+		}
+		log, err := shared.openLog(app)
 		if err != nil {
 			return err
 		}
@@ -68,6 +83,7 @@ as with 'unkai serve'. SIGHUP reloads the TLS certificates.`,
 		}
 		log.Info("starting a gateway", "version", currentBuild().String(), "pid", os.Getpid(), "join", cfg.Join)
 		app.describeMemory(nil).FitGateway(log, &cfg.ClientLimits)
+		cfg.Launch = describeLaunch(app, f)
 		start := func(ctx context.Context) (server, error) {
 			p, err := gateway.Start(ctx, cfg)
 			if err != nil {

@@ -17,8 +17,8 @@ type commandGroup struct {
 }
 
 var rootGroups = []commandGroup{
-	{"Run", []string{"serve", "gateway", "dev"}},
-	{"Monitor", []string{"status", "health", "nodes", "top", "slow", "locate", "explain"}},
+	{"Run", []string{"init", "serve", "gateway", "dev"}},
+	{"Monitor", []string{"status", "health", "nodes", "top", "slow", "locate", "explain", "debug"}},
 	{"Change the cluster", []string{
 		"attach", "detach", "replace", "auto-replace", "replicas", "weigh", "rezone", "rebalance",
 		"plan", "jobs", "job", "repair", "recover", "upgrade",

@@ -35,7 +35,7 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 	if !slices.Equal(grouped, commands) {
 		t.Errorf("rootGroups lists\n%v\nbut the commands are\n%v", grouped, commands)
 	}
-	checkContains(t, "unkai --help", helpOf(t), "\nRun:\n  serve         Run a storage node\n", "\nTools:\n")
+	checkContains(t, "unkai --help", helpOf(t), "\nRun:\n  init          Write the", "\n  serve         Run a storage node\n", "\nTools:\n")
 }
 
 func TestHelpExplainsNodesOnlyWhereTheyAreArguments(t *testing.T) {

@@ -30,6 +30,7 @@ type clientOptions struct {
 	connectionOnly bool
 	sources        settingSources
 	httpAddrs      []string // --http of a command that uses memcached ports
+	adminAddrs     []string // --http of an admin command; client uses one of them
 	alwaysTLS      bool     // Use TLS on those ports even without --tls-ca
 	// warnNoUsers reports that the server has no users, so that --login is not used.
 	warnNoUsers func()
@@ -69,6 +70,7 @@ func (o *clientOptions) bindAdmin(app *app, cmd *cobra.Command, httpHelp string,
 		if len(addresses) == 0 || addresses[0] == off {
 			return usageError{o.sources.addSource(setting.Errorf("http", "must be the address of a node, not %s", off))}
 		}
+		o.adminAddrs = addresses
 		o.client.Cluster = new(netclient.ClusterPin)
 		addresses, err := selectAddresses(cmd.Context(), app, o.client, addresses)
 		if err != nil {

@@ -44,8 +44,8 @@ func newRootCommand(a *app) *cobra.Command {
 	root.SuggestionsMinimumDistance = 2
 	root.SetVersionTemplate("{{.Version}}\n")
 	for _, newCommand := range []func(*app) *cobra.Command{
-		newServeCommand, newGatewayCommand, newDevCommand,
-		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand,
+		newInitCommand, newServeCommand, newGatewayCommand, newDevCommand,
+		newStatusCommand, newHealthCommand, newNodesCommand, newTopCommand, newSlowCommand, newLocateCommand, newExplainCommand, newDebugCommand,
 		newAutoReplaceCommand, newPlanCommand, newJobsCommand, newJobCommand, newRepairCommand, newRecoverCommand, newUpgradeCommand,
 		newGetCommand, newSetCommand, newDeleteCommand, newKeysCommand, newFindCommand, newIndexCommand, newNamespaceCommand, newUserCommand,
 		newBackupCommand, newRestoreCommand, newImportCommand, newExportFileCommand,

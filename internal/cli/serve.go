@@ -3,15 +3,20 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"runtime"
 
 	"github.com/spf13/cobra"
 
+	"unkai/internal/base/setting"
+	"unkai/internal/base/textfile"
 	"unkai/internal/cli/resources"
 	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/topology"
 	"unkai/internal/node"
+	"unkai/internal/security/auth"
 	"unkai/internal/security/certs"
 )
 
@@ -43,15 +48,19 @@ func newServeCommand(app *app) *cobra.Command {
 			"  unkai serve --peer :11011 --join db1:11011,db2:11011,db3:11011 --expect 3\n\n" +
 			"  # Read settings from the environment or from a file\n" +
 			"  UNKAI_STORE=memory UNKAI_MEMORY=8GiB unkai serve\n" +
-			"  unkai serve --config /etc/unkai.toml",
+			"  unkai serve --config /etc/unkai.toml\n\n" +
+			"  # Validate that file before a restart\n" +
+			"  unkai serve --config /etc/unkai.toml --check",
 		Args: cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
 	f.String(configFlag, "", "TOML configuration file")
+	shared.check.addFlags(f)
 	f.StringVar(&cfg.DataDir, "data", cfg.DataDir, "data directory")
 	f.StringVar(&cfg.Listen, "listen", cfg.Listen, "listen address for memcached clients")
 	f.StringVar(&cfg.Peer, "peer", cfg.Peer, "listen address for other nodes and gateways")
+	f.StringVar(&cfg.AdvertisePeer, "advertise-peer", "", "HOST:PORT at which other nodes and gateways reach this node, if it differs from --peer")
 	addRedisFlags(f, &cfg.Redis)
 	addSentinelFlags(f, &cfg.Sentinel)
 	f.StringVar(&cfg.HTTP, "http", cfg.HTTP, "listen address for the HTTP API (keys, administration, health, metrics and profiles); \"off\" disables it")
@@ -61,6 +70,7 @@ func newServeCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.Expect, "expect", 0, "if no cluster exists yet, create one when this many of the --join nodes are up, so that all nodes can use the same settings")
 	f.StringVar(&cfg.PeerKeyFile, "peer-key", "", "file with a secret shared by all nodes, which authenticates and encrypts the traffic between them")
 	addServerTLSFlags(cmd, &cfg.TLS, certs.PortClients, certs.PortHTTP, certs.PortPeers)
+	usersFile := f.String("initial-users", "", "file with NAME:PERMISSIONS:BCRYPT_HASH lines; a new cluster gets these users, and requires authentication from its start")
 	f.StringVar(&cfg.Zone, "zone", "", "failure domain of this node, such as a rack or site; the replicas of a key are spread across zones")
 	f.IntVar(&cfg.Weight, "weight", cfg.Weight, "this node's share of the data, relative to the weights of other nodes")
 	addEnumFlag(cmd, &cfg.Attach, "attach", "whether a new node receives data automatically or waits for 'unkai attach'", node.AttachAuto, node.AttachManual)
@@ -77,9 +87,29 @@ func newServeCommand(app *app) *cobra.Command {
 	f.IntVar(&cfg.W, "w", cfg.W, "write quorum: replicas that store a write before it is acknowledged")
 	f.IntVar(&cfg.Buckets, "buckets", cfg.Buckets, "number of buckets (partitions), a power of two; fixed when the data directory is created")
 	shared.addLogFlags(cmd, "log format; auto is text on a terminal and JSON otherwise")
+	validate := func() (err error) {
+		cfg.InitialUsers, err = readInitialUsers(*usersFile)
+		return errors.Join(err, cfg.Validate())
+	}
+	load := func() error {
+		return shared.load(app, f, validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen, &cfg.Sentinel.Listen)
+	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if shared.check.enabled {
+			return runCheck(app, shared, load, func(log, memoryLog *slog.Logger) (*certs.Status, error) {
+				cfg.Log = log
+				filesErr := resources.ReserveNodeFiles(&cfg)
+				app.describeMemory(shared.sources).FitNode(memoryLog, &cfg)
+				warnAboutSettings(log, &cfg)
+				cert, err := node.Check(cfg)
+				return cert, errors.Join(filesErr, checkListenAddresses(f), err)
+			})
+		}
 		hangups := app.notifyHangups()
-		log, err := shared.load(app, f, cfg.Validate, &cfg.HTTP, &cfg.Metrics, &cfg.Redis.Listen, &cfg.Sentinel.Listen)
+		if err := load(); err != nil {
+			return err
+		}
+		log, err := shared.openLog(app)
 		if err != nil {
 			return err
 		}
@@ -93,6 +123,7 @@ func newServeCommand(app *app) *cobra.Command {
 		log.Info("starting", "version", currentBuild().String(), "pid", os.Getpid(), "cpus", runtime.GOMAXPROCS(0), "config", file)
 		app.describeMemory(shared.sources).FitNode(log, &cfg)
 		warnAboutSettings(log, &cfg)
+		cfg.Launch = describeLaunch(app, f)
 		start := func(ctx context.Context) (server, error) {
 			n, err := app.startNode(ctx, cfg)
 			return n, explainDataDirError(app, cfg.DataDir, err)
@@ -103,6 +134,24 @@ func newServeCommand(app *app) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+func readInitialUsers(path string) ([]topology.User, error) {
+	if path == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(path)
+	if err == nil {
+		text, err = textfile.Decode(text)
+	}
+	if err != nil {
+		return nil, setting.Errorf("initial-users", "%w", err)
+	}
+	users, err := auth.ParseUsers(string(text))
+	if err != nil {
+		return nil, setting.Errorf("initial-users", "%s: %w", path, err)
+	}
+	return users, nil
 }
 
 func warnAboutSettings(log *slog.Logger, cfg *node.Config) {

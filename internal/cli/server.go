@@ -11,9 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"unkai/internal/api"
 	"unkai/internal/monitor/logqueue"
 	"unkai/internal/node"
 	"unkai/internal/process/lifecycle"
+	"unkai/internal/process/stats"
 	"unkai/internal/security/certs"
 	"unkai/internal/server/redis"
 	"unkai/internal/server/redis/script"
@@ -41,6 +43,7 @@ type serverFlags struct {
 	limits   *lifecycle.ClientLimits
 	maxValue byteSize // load copies it to limits
 	logs     logOptions
+	check    checkFlags
 	sources  settingSources // load sets it
 }
 
@@ -79,11 +82,14 @@ func (s *serverFlags) addLogFlags(cmd *cobra.Command, formatHelp string) {
 }
 
 // load applies the environment and the configuration file to f, clears the addresses that are "off",
-// validates the settings, and returns the server's logger.
-func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, optionalAddrs ...*string) (*slog.Logger, error) {
+// and validates the settings.
+func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, optionalAddrs ...*string) error {
+	if s.check.json && !s.check.enabled {
+		return usageError{errors.New("json: requires --check; for a log in JSON, use --log-format json")}
+	}
 	sources, err := loadSettings(f, app.env)
 	if err != nil {
-		return nil, usageError{err}
+		return usageError{err}
 	}
 	s.limits.MaxValue, s.sources = int(s.maxValue), sources
 	for _, addr := range optionalAddrs {
@@ -92,8 +98,28 @@ func (s *serverFlags) load(app *app, f *pflag.FlagSet, validate func() error, op
 		}
 	}
 	if err := validate(); err != nil {
-		return nil, usageError{sources.addSource(err)}
+		return usageError{sources.addSource(err)}
 	}
+	return nil
+}
+
+// describeLaunch returns the settings in effect, after they were fitted to the memory limit.
+func describeLaunch(app *app, f *pflag.FlagSet) stats.Launch {
+	launch := stats.Launch{MemoryLimit: app.memoryLimit()}
+	for _, name := range settingNames(f) {
+		flag := f.Lookup(name)
+		value := flag.Value.String()
+		s := api.Setting{Name: name, Value: value, IsDefault: value == flag.DefValue}
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			s.Value = strings.Join(list.GetSlice(), ",")
+		}
+		launch.Settings = append(launch.Settings, s)
+	}
+	return launch
+}
+
+// openLog returns the server's logger.
+func (s *serverFlags) openLog(app *app) (*slog.Logger, error) {
 	app.logs = logqueue.New(app.err)
 	log, err := s.logs.newLogger(app.logs, app.terminal)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
@@ -14,6 +15,7 @@ import (
 
 	"unkai/internal/base/setting"
 	"unkai/internal/base/textfile"
+	"unkai/internal/cli/provision"
 )
 
 // A setting has three spellings: the flag --max-value, the environment variable UNKAI_MAX_VALUE and
@@ -27,6 +29,12 @@ var commandLineOnly = []string{"help", "json", "yes", "wait", "verbose", ifNotEx
 
 // commandLineOnlyAnnotation marks such a flag if other commands have a setting of the same name.
 const commandLineOnlyAnnotation = "command-line-only"
+
+func markCommandLineOnly(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flags.Lookup(name).Annotations = map[string][]string{commandLineOnlyAnnotation: nil}
+	}
+}
 
 func envName(name string) string {
 	return "UNKAI_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
@@ -196,6 +204,9 @@ func readConfigFile(path string, known []string) (map[string]fileSetting, error)
 		text, err := formatTOMLValue(values[name])
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %s: %w", where, name, err))
+		}
+		if rest, ok := strings.CutPrefix(text, provision.ConfigDirPrefix); ok {
+			text = filepath.Join(filepath.Dir(path), rest)
 		}
 		file[name] = fileSetting{text: text, location: where}
 	}

@@ -15,7 +15,8 @@ import (
 
 func newStatusCommand(app *app) *cobra.Command {
 	var verbose bool
-	cmd := newAdminCommand(app, requestTimeout, &cobra.Command{
+	var restart restartCheck
+	cmd := newAdminCommand(app, 0, &cobra.Command{
 		Use:   "status",
 		Short: "Show cluster health and fault tolerance",
 		Long: "Show the cluster's health and fault tolerance, as seen by one node. A healthy\n" +
@@ -25,18 +26,31 @@ func newStatusCommand(app *app) *cobra.Command {
 			"they are restored. WARNING and DATA LOSS lines do not change the exit code.\n\n" +
 			"--verbose adds the node's own details and the full fault tolerance by node and\n" +
 			"zone.\n\n" +
+			"--restart-safe exits with 0 only if any one node can restart now without making\n" +
+			"keys unavailable. Run it before each restart. --wait waits until that is so.\n\n" +
 			"Exit codes:\n" +
 			"  0  the node is serving and all keys are available\n" +
 			"  1  the node is unreachable or not serving, or --join leads to another cluster\n" +
+			"  3  with --restart-safe: a restart is not safe\n" +
 			"  4  some keys are unavailable",
 		Example: `  unkai status
   unkai status --verbose
+  unkai status --restart-safe --wait && sudo systemctl restart unkai
   unkai status --http 127.0.0.1:11080 --json
   UNKAI_HTTP=127.0.0.1:9000 unkai status`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, opts *clientOptions, _ []string) error {
+		if err := restart.validate(); err != nil {
+			return usageError{err}
+		}
+		if restart.enabled {
+			return restart.run(ctx, app, opts)
+		}
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
 		return runStatus(ctx, app, opts, verbose)
 	})
+	restart.addFlags(cmd.Flags())
 	addVerboseFlag(cmd, &verbose)
 	return cmd
 }

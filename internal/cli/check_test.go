@@ -1,0 +1,77 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"unkai/internal/cli/provision"
+	"unkai/internal/node"
+)
+
+func initCluster(t *testing.T) (dir string) {
+	t.Helper()
+	dir = filepath.Join(t.TempDir(), "cluster")
+	runExpecting(t, exitOK, "init", dir, "--nodes=db1,db2,db3", "--gateways=app1", "--flush-prefix=cache:")
+	return dir
+}
+
+func TestCheckAcceptsFoldersOfInit(t *testing.T) {
+	dir := initCluster(t)
+	data := filepath.Join(dir, "data")
+	output := runExpecting(t, exitOK, "serve", "--check", "--config", filepath.Join(dir, "db1", "node.toml"), "--data", data)
+	checkContains(t, "the output", output, "the settings are valid", "unkai-node, localhost, db1")
+	output = runExpecting(t, exitOK, "gateway", "--check", "--config", filepath.Join(dir, "app1", "gateway.toml"))
+	checkContains(t, "the output", output, "the settings are valid", "gateway.unkai-node")
+	if _, err := os.Stat(data); err == nil {
+		t.Error("the check created the data directory")
+	}
+}
+
+func TestCheckWorksBesideRunningNode(t *testing.T) {
+	var data string
+	n := startNode(t, func(c *node.Config) { data = c.DataDir })
+	args := []string{"serve", "--check", "--data", data, "--listen", n.ClientAddr().String(), httpFlag(n)}
+	checkContains(t, "the output", runExpecting(t, exitOK, append(args, "--store=memory")...), "WARNING --store memory")
+	checkContains(t, "the error", runExpecting(t, exitUsage, args...), "belongs to a node with --store memory")
+}
+
+func TestCheckFindsProblems(t *testing.T) {
+	dir, other, expired := initCluster(t), initCluster(t), t.TempDir()
+	old := provision.Request{Dir: expired, Nodes: []string{"db1"}, Gateways: []string{"app1"}, Now: time.Now().AddDate(-2, 0, 0)}
+	if _, err := provision.Run(old); err != nil {
+		t.Fatal(err)
+	}
+	serve := func(dir string, args ...string) []string {
+		return append([]string{"serve", "--data", t.TempDir(), "--config", filepath.Join(dir, "db1", "node.toml")}, args...)
+	}
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{serve(dir, "--tls-key", filepath.Join(dir, "db2", "node.key")), "does not match"},
+		{serve(dir, "--tls-ca", filepath.Join(other, "ca.crt")), "would reject"},
+		{serve(dir, "--peer-key", filepath.Join(dir, "missing")), "read the peer key"},
+		{serve(dir, "--initial-users", filepath.Join(dir, "admin.login")), "must be NAME:PERMISSIONS"},
+		{serve(dir, "--advertise-peer", ":11011"), "advertise-peer"},
+		{serve(dir, "--cache", "1GiB"), "more memory"},
+		{serve(dir, "--redis", "127.0.0.1:11211"), "conflicts with --listen"},
+		{serve(dir, "--http", ":99999"), "cannot listen"},
+		{serve(expired), "expired"},
+		{[]string{"serve", "--config", writeTempFile(t, "lisen = \":1\"")}, "did you mean"},
+		{[]string{"gateway", "--config", filepath.Join(expired, "app1", "gateway.toml")}, "expired"},
+		{[]string{"gateway"}, "join"},
+	} {
+		app := newTestApp()
+		app.memoryLimit = 512 << 20
+		app.env = map[string]string{"GOMEMLIMIT": "off"} // Keeps the limit of the test's process
+		stdout, stderr := app.mustRun(t, exitUsage, append(c.args, "--check", "--json")...)
+		checkContains(t, "the error", stderr, c.want)
+		var report checkReport
+		if err := json.Unmarshal([]byte(stdout), &report); err != nil || report.Valid || len(report.Errors) == 0 {
+			t.Errorf("%q printed %s (%v)", c.args, stdout, err)
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"unkai/internal/base/humanize"
+	"unkai/internal/cli/bugreport"
+	"unkai/internal/cli/render"
+)
+
+func newDebugCommand(app *app) *cobra.Command {
+	var withKeys bool
+	cmd := newAdminCommand(app, 0, &cobra.Command{
+		Use:   "debug FILE",
+		Short: "Write an archive for a bug report",
+		Long: `Write a gzipped tar archive with the status, settings, events, metrics and Go
+profiles of every reachable node and gateway. The command lists the processes
+that it could not reach, and still exits with 0. It takes a few seconds.
+
+The archive holds no password, private key or value. It holds the names of keys
+only with --keys. It does hold addresses, usernames and the prefixes of
+namespaces and indexes. It lacks the logs; attach them separately.
+
+The command requires the operate permission. It never replaces a file.`,
+		Example: "  unkai debug unkai-debug.tar.gz\n  unkai debug unkai-debug.tar.gz --keys",
+		Args:    cobra.ExactArgs(1),
+	}, func(ctx context.Context, opts *clientOptions, args []string) error {
+		return runDebug(ctx, app, opts, args[0], withKeys)
+	})
+	cmd.Flags().BoolVar(&withKeys, "keys", false, "include the names of hot, slow and failed keys")
+	markCommandLineOnly(cmd.Flags(), "keys")
+	return cmd
+}
+
+func runDebug(ctx context.Context, app *app, opts *clientOptions, path string, withKeys bool) error {
+	if path == "" || path == "-" {
+		return usageError{errors.New("name a file, such as unkai-debug.tar.gz")}
+	}
+	if _, err := os.Lstat(path); err == nil {
+		return usageError{fmt.Errorf("%s exists: choose another name", path)}
+	}
+	ctx, interrupted, release := app.withSignals(ctx)
+	defer release()
+	collector := &bugreport.Collector{
+		Client:   opts.client,
+		Others:   slices.DeleteFunc(slices.Clone(opts.adminAddrs), func(a string) bool { return a == opts.client.Address }),
+		WithKeys: withKeys,
+		OnProgress: func(done, all int) {
+			app.showProgress(fmt.Sprintf("%s  %d of %d processes", render.ProgressBar(float64(done)/float64(all)), done, all))
+		},
+	}
+	summary, err := writeArchive(ctx, collector, path)
+	app.showProgress("")
+	if err != nil && ctx.Err() != nil {
+		return interrupted("interrupted: no file was written")
+	}
+	if err != nil {
+		return err
+	}
+	for _, text := range summary.Missing {
+		app.printErr("%s\n", render.Wrap("Warning: not collected: "+humanize.Printable(text), "  "))
+	}
+	return app.printResult(opts.json, summary, fmt.Sprintf("wrote %s: %s, %s\n", path, humanize.Plural(summary.Nodes, "node"), humanize.Plural(summary.Gateways, "gateway")))
+}
+
+// writeArchive gives the file its name only when it is complete.
+func writeArchive(ctx context.Context, collector *bugreport.Collector, path string) (*bugreport.Summary, error) {
+	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-") // Mode 0600
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err
+	}
+	if err != nil {
+		return nil, fmt.Errorf("create %s: %w", path, err)
+	}
+	summary, err := collector.Write(ctx, f)
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.Remove(f.Name()))
+	}
+	return summary, nil
+}

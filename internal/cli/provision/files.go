@@ -1,0 +1,132 @@
+package provision
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	publicMode  fs.FileMode = 0o644
+	privateMode fs.FileMode = 0o600
+)
+
+// pendingFile is a file to write. Its name is relative to the directory.
+type pendingFile struct {
+	name, text string
+	mode       fs.FileMode
+}
+
+// lockIfExists excludes other runs until unlock is called. For a new directory, writeFiles does that.
+func lockIfExists(dir string) (unlock func() error, err error) {
+	if dir == "" {
+		return nil, invalidf("the name of the directory is empty")
+	}
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return func() error { return nil }, nil
+	case err != nil:
+		return nil, err
+	case !info.IsDir():
+		return nil, invalidf("%s is not a directory", dir)
+	}
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	// Any other error means that the file system cannot lock a directory.
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+		return nil, errors.Join(fmt.Errorf("another 'unkai init' is writing to %s", dir), f.Close())
+	}
+	return f.Close, nil
+}
+
+// batch holds files that are written but not yet renamed.
+type batch struct {
+	created []string // Temporary files and new directories, in order of creation
+	temps   []string // By file
+}
+
+// writeFiles gives the files their names only after all of them are durable. If it fails before that,
+// it removes what it has created. With isNew, it fails if another run creates dir first.
+func writeFiles(dir string, isNew bool, files []pendingFile) error {
+	var b batch
+	if err := b.stage(dir, isNew, files); err != nil {
+		for _, path := range slices.Backward(b.created) {
+			err = errors.Join(err, os.Remove(path))
+		}
+		return err
+	}
+	folders := map[string]bool{dir: true}
+	for i, f := range files {
+		path := filepath.Join(dir, f.name)
+		if err := os.Rename(b.temps[i], path); err != nil {
+			return err
+		}
+		folders[filepath.Dir(path)] = true
+	}
+	for folder := range folders {
+		f, err := os.Open(folder)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *batch) stage(dir string, isNew bool, files []pendingFile) error {
+	if isNew {
+		if err := b.createDirectory(dir, 0o700); err != nil {
+			return err
+		}
+	}
+	for _, f := range files {
+		path := filepath.Join(dir, f.name)
+		if folder := filepath.Dir(path); !exists(folder) {
+			if err := b.createDirectory(folder, 0o755); err != nil {
+				return err
+			}
+		}
+		if err := b.createTemp(path, f); err != nil {
+			return fmt.Errorf("write %s: %w", path, err)
+		}
+	}
+	return nil
+}
+
+// createDirectory also creates missing parents.
+func (b *batch) createDirectory(path string, mode fs.FileMode) error {
+	if parent := filepath.Dir(filepath.Clean(path)); !exists(parent) {
+		if err := b.createDirectory(parent, 0o755); err != nil {
+			return err
+		}
+	}
+	if err := os.Mkdir(path, mode); err != nil {
+		return err
+	}
+	b.created = append(b.created, path)
+	return nil
+}
+
+func (b *batch) createTemp(path string, f pendingFile) error {
+	out, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-") // Mode 0600
+	if err != nil {
+		return err
+	}
+	b.created = append(b.created, out.Name())
+	b.temps = append(b.temps, out.Name())
+	_, err = out.WriteString(f.text)
+	return errors.Join(err, out.Chmod(f.mode), fsync(out), out.Close())
+}
+
+// fsync is a variable so that tests can replace it.
+var fsync = (*os.File).Sync

@@ -1,0 +1,118 @@
+package provision
+
+import (
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The DNS names that identify the certificates of nodes and gateways.
+const (
+	nodeName    = "unkai-node"
+	gatewayName = "gateway." + nodeName
+)
+
+const maxHostName = 253
+
+// hostName matches a DNS name in lower case.
+var hostName = regexp.MustCompile(`^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$`)
+
+// endsWithNumber matches a mistyped IP address, which hostName would accept.
+var endsWithNumber = regexp.MustCompile(`(^|\.)\d+$`)
+
+// reservedNames cannot be hosts, because they name another file or a role.
+var reservedNames = []string{OperatorFile, stateFile, caCertFile, caKeyFile, adminLogin, backupLogin, prometheusPath, nodeName, gatewayName}
+
+// parseHosts returns hosts in canonical form. flag names the list in errors.
+func parseHosts(flag string, hosts []string) ([]string, error) {
+	var out []string
+	for _, given := range hosts {
+		host := strings.ToLower(strings.TrimSuffix(strings.TrimSpace(given), "."))
+		ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
+		switch {
+		case err == nil && (ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != ""):
+			return nil, invalidf("%s: %q is not the address of one host", flag, given)
+		case err == nil:
+			host = ip.Unmap().String()
+		case len(host) > maxHostName || !hostName.MatchString(host) || endsWithNumber.MatchString(host):
+			return nil, invalidf("%s: %q is not a valid host: must be a DNS name or an IP address, without a port", flag, given)
+		case slices.Contains(reservedNames, host):
+			return nil, invalidf("%s: the name %q is reserved: use the host's full name or its IP address", flag, given)
+		}
+		if slices.Contains(out, host) {
+			return nil, invalidf("%s: %s is listed twice", flag, host)
+		}
+		out = append(out, host)
+	}
+	return out, nil
+}
+
+// selectHosts applies the request to the state.
+func (r *run) selectHosts() error {
+	// The state's hosts become paths, so they are validated too.
+	if _, err := parseHosts(r.pathOf(stateFile), slices.Concat(r.state.Nodes, r.state.Gateways)); err != nil {
+		return err
+	}
+	nodes, err := parseHosts("nodes", r.Nodes)
+	if err != nil {
+		return err
+	}
+	gateways, err := parseHosts("gateways", r.Gateways)
+	if err != nil {
+		return err
+	}
+	removed, err := parseHosts("remove", r.Remove)
+	if err != nil {
+		return err
+	}
+	for _, host := range removed {
+		if slices.Contains(nodes, host) || slices.Contains(gateways, host) {
+			return invalidf("remove: %s is also added", host)
+		}
+		if err := r.removeHost(host); err != nil {
+			return err
+		}
+	}
+	r.state.Nodes = appendMissing(r.state.Nodes, nodes)
+	r.state.Gateways = appendMissing(r.state.Gateways, gateways)
+	if r.FlushPrefix != nil {
+		r.state.FlushPrefix = *r.FlushPrefix
+	}
+	return r.checkHosts()
+}
+
+func (r *run) removeHost(host string) error {
+	if !slices.Contains(r.state.Nodes, host) && !slices.Contains(r.state.Gateways, host) {
+		return invalidf("remove: %s is not a host of %s", host, r.Dir)
+	}
+	isHost := func(h string) bool { return h == host }
+	r.state.Nodes = slices.DeleteFunc(r.state.Nodes, isHost)
+	r.state.Gateways = slices.DeleteFunc(r.state.Gateways, isHost)
+	r.warnf("the certificate of %s stays valid until it expires: delete %s, and erase the host's copy", host, r.pathOf(host))
+	return nil
+}
+
+func (r *run) checkHosts() error {
+	if len(r.state.Nodes) == 0 {
+		return invalidf("nodes: at least one host is required, as in --nodes db1,db2,db3")
+	}
+	for _, host := range r.state.Gateways {
+		if slices.Contains(r.state.Nodes, host) {
+			return invalidf("gateways: %s is also a node, and both use the same ports: applications on that host can connect to its node", host)
+		}
+	}
+	if len(r.state.Nodes) < 3 {
+		r.warnf("a cluster needs three nodes to tolerate a failure")
+	}
+	return nil
+}
+
+func appendMissing(list, hosts []string) []string {
+	for _, host := range hosts {
+		if !slices.Contains(list, host) {
+			list = append(list, host)
+		}
+	}
+	return list
+}

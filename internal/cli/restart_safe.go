@@ -1,0 +1,136 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"unkai/internal/api"
+	"unkai/internal/base/humanize"
+	"unkai/internal/base/wait"
+	"unkai/internal/cli/render"
+	"unkai/internal/clients/adminclient"
+	"unkai/internal/core/errcode"
+)
+
+// restartCheck is 'unkai status --restart-safe'.
+type restartCheck struct {
+	enabled, wait bool
+	timeout       time.Duration
+}
+
+type restartReport struct {
+	RestartSafe bool   `json:"restart_safe"`
+	Reason      string `json:"reason,omitempty"`
+}
+
+func (c *restartCheck) addFlags(f *pflag.FlagSet) {
+	f.BoolVar(&c.enabled, "restart-safe", false, "exit with 0 only if restarting a node is known to be safe")
+	f.BoolVar(&c.wait, "wait", false, "with --restart-safe, wait until a restart is safe")
+	f.DurationVar(&c.timeout, "timeout", 0, "with --wait, fail after this long; 0 waits forever")
+	markCommandLineOnly(f, "restart-safe", "timeout")
+}
+
+func (c *restartCheck) validate() error {
+	switch {
+	case c.wait && !c.enabled:
+		return errors.New("wait: requires --restart-safe")
+	case c.timeout < 0:
+		return errors.New("timeout: must not be negative")
+	case c.timeout > 0 && !c.wait:
+		return errors.New("timeout: requires --wait")
+	}
+	return nil
+}
+
+func (c *restartCheck) run(ctx context.Context, app *app, opts *clientOptions) error {
+	err := checkRestartSafe(ctx, opts.client)
+	if c.wait {
+		err = c.waitUntilSafe(ctx, app, opts, err)
+	}
+	if err == nil {
+		return app.printResult(opts.json, restartReport{RestartSafe: true}, "a restart is safe, one node at a time\n")
+	}
+	if opts.json {
+		return errors.Join(err, app.printJSON(restartReport{Reason: err.Error()}))
+	}
+	return err
+}
+
+// waitUntilSafe repeats a check that returned err. It moves to the next --http address if a node fails.
+func (c *restartCheck) waitUntilSafe(ctx context.Context, app *app, opts *clientOptions, err error) error {
+	start := time.Now()
+	var reportedAt time.Time
+	client := opts.client
+	for err != nil && !isPermanentError(err) {
+		waited := time.Since(start)
+		if c.timeout > 0 && waited >= c.timeout {
+			return fmt.Errorf("waited %v: %w", c.timeout, err)
+		}
+		if time.Since(reportedAt) >= waitReportInterval {
+			reportedAt = time.Now()
+			app.printErr("%s\n", render.Wrap(fmt.Sprintf("waiting: %v", err), "  "))
+		}
+		if wait.Sleep(ctx, retryInterval) != nil {
+			return ctx.Err()
+		}
+		if !isConflict(err) {
+			next := slices.Index(opts.adminAddrs, client.Address) + 1
+			client = client.At(opts.adminAddrs[next%len(opts.adminAddrs)])
+		}
+		err = checkRestartSafe(ctx, client)
+	}
+	return err
+}
+
+// isPermanentError reports whether waiting cannot help.
+func isPermanentError(err error) bool {
+	code := errcode.Of(err)
+	return isUsageError(err) || code == errcode.Unauthenticated || code == errcode.PermissionDenied
+}
+
+// checkRestartSafe returns nil only if a serving node reports that a restart is safe, and every node
+// that it counts on responds now. It returns a conflictError if the node reports otherwise.
+func checkRestartSafe(ctx context.Context, client adminclient.Client) error {
+	const unknown = "cannot tell whether a restart is safe"
+	s, _, err := client.Status(ctx)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s: %w", unknown, err)
+	case s.Gateway:
+		return usageError{fmt.Errorf("%s is a gateway: pass a node's HTTP address with --http", client.Address)}
+	case !s.Ready || s.FaultTolerance == nil:
+		return fmt.Errorf("%s: the node at %s is not serving: %s", unknown, client.Address, humanize.Printable(s.State))
+	case len(s.ForeignAddresses) > 0:
+		return fmt.Errorf("%s: --join leads to another cluster at %s", unknown, humanize.Printable(humanize.ShortList(s.ForeignAddresses)))
+	}
+	list, _, err := client.Nodes(ctx)
+	if err != nil {
+		return fmt.Errorf("%s: %w", unknown, err)
+	}
+	if reason := explainUnsafeRestart(s.FaultTolerance, &list); reason != "" {
+		return conflictError{fmt.Errorf("a restart is not safe: %s", humanize.Printable(reason))}
+	}
+	return nil
+}
+
+// explainUnsafeRestart returns "" if a restart is safe.
+func explainUnsafeRestart(ft *api.FaultTolerance, list *api.NodeList) string {
+	names := render.NamesOf(list.Nodes)
+	if !ft.RestartSafe {
+		headline := strings.TrimPrefix(render.Headline(ft, names), "healthy: ")
+		return strings.ReplaceAll(headline, "\n", "; ") + "; run 'unkai status' for details"
+	}
+	for i := range list.Nodes {
+		// A failure detector can lag behind a crash.
+		if n := &list.Nodes[i]; !n.Alive && !slices.Contains(ft.Unreachable, n.ID) {
+			return names.Lookup(n.ID) + " does not respond"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"testing"
+)
+
+func startRestartNode(t *testing.T, isSafe func(request int) bool, isPeerAlive bool) *fakeNode {
+	t.Helper()
+	return startFakeNode(t, func(route, _ string, before int) (int, string) {
+		if route == "GET /v1/nodes" {
+			return http.StatusOK, fmt.Sprintf(`{"nodes": [{"id": "a", "alive": true}, {"id": "b", "peer": "db2:11011", "alive": %v}]}`, isPeerAlive)
+		}
+		return http.StatusOK, fmt.Sprintf(`{"ready": true, "state": "serving", "survival": {"nodes": 3, "restart_safe": %v}}`, isSafe(before))
+	})
+}
+
+func TestRestartSafeFailsUnlessKnownToBeSafe(t *testing.T) {
+	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil || closed.Close() != nil {
+		t.Fatal(err)
+	}
+	always := func(int) bool { return true }
+	for _, c := range []struct {
+		address string
+		code    int
+		want    string
+	}{
+		{startRestartNode(t, always, true).address, exitOK, `"restart_safe": true`},
+		{closed.Addr().String(), exitFailed, "cannot tell"},
+		{startRestartNode(t, always, false).address, exitConflict, "does not respond"},
+		{startNode(t).HTTPAddr().String(), exitConflict, `"restart_safe": false`},
+		{serveRoute(t, "/v1/status", http.StatusOK, `{}`), exitFailed, "cannot tell"},
+		{serveRoute(t, "/v1/status", http.StatusOK, `{"ready": true, "gateway": true}`), exitUsage, "is a gateway"},
+	} {
+		checkContains(t, "the output", runExpecting(t, c.code, "status", "--restart-safe", "--json", "--http", c.address), c.want)
+	}
+}
+
+func TestRestartSafeWaits(t *testing.T) {
+	n := startRestartNode(t, func(request int) bool { return request == 2 }, true)
+	checkContains(t, "the output", runExpecting(t, exitOK, "status", "--restart-safe", "--wait", "--http", n.address), "a restart is safe")
+	checkContains(t, "the error", runExpecting(t, exitConflict, "status", "--restart-safe", "--wait", "--timeout=1ms", "--http", n.address), "waited 1ms")
+	checkContains(t, "the error", runExpecting(t, exitUsage, "status", "--wait"), "requires --restart-safe")
+}
