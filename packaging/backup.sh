@@ -1,19 +1,16 @@
 #!/bin/sh
-# Updates the backup in $BACKUP_DIR/current, and keeps one copy for each day of the week.
-# If BACKUP_REMOTE is set, also uploads a dated copy with rclone. unkai-backup.service runs this.
+# Adds a backup to $BACKUP_DIR, and keeps the last $BACKUP_KEEP.
+# If BACKUP_REMOTE is set, also uploads it with rclone. unkai-backup.service runs this.
 set -eu
 umask 077
 cd "$BACKUP_DIR"
 
-unkai backup current
+if [ -z "${UNKAI_CONFIG:-}" ] && [ -e /etc/unkai/backup.toml ]; then
+  export UNKAI_CONFIG=/etc/unkai/backup.toml
+fi
+unkai backup "$PWD" --keep "${BACKUP_KEEP:-7}"
 
-# The copies are hard links, so unchanged files use no extra space.
-day=$(LC_ALL=C date +%A)
-rm -rf new
-cp -al current new
-rm -rf "$day"
-mv new "$day"
-
+# Each upload has its own name, so that it replaces no earlier one.
 if [ -n "${BACKUP_REMOTE:-}" ]; then
-  rclone sync --checksum current "$BACKUP_REMOTE/$(date +%F)"
+  rclone copy --checksum --retries 8 --retries-sleep 15m current "$BACKUP_REMOTE/$(date -u +%FT%H%M%SZ)" || exit 75
 fi

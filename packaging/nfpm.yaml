@@ -20,6 +20,8 @@ contents:
   - src: packaging/gateway.toml
     dst: /etc/unkai-gateway.toml
     type: config|noreplace
+  - dst: /etc/unkai
+    type: dir
   - src: packaging/unkai.service
     dst: /usr/lib/systemd/system/unkai.service
   - src: packaging/unkai-gateway.service

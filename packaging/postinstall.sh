@@ -20,5 +20,5 @@ if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
 fi
 if [ ! -e /var/lib/unkai/topology ]; then
-  echo "unkai: for a cluster, set peer, join and expect in /etc/unkai.toml before the first start."
+  echo "unkai: for a cluster, see /usr/share/doc/unkai/PRODUCTION.md before the first start."
 fi

@@ -247,7 +247,7 @@ func (d *deployment) testBackupAndRestore(t *testing.T) {
 	backedUp := slices.Clone(d.keys)
 	runStep(t, "backup", d.withoutFailures(func(t *testing.T) {
 		forwardAdminPort(t)
-		run(t, `current/out/unkai user add backup --can operate --save backup.login
+		run(t, `current/out/unkai user add backup --can backup --save backup.login
 			kubectl create secret generic unkai-backup --from-file=backup.login --from-file=rclone.conf
 			kubectl create job backup-now --from cronjob/unkai-backup
 			kubectl wait job/backup-now --for condition=complete --timeout 3m`)

@@ -98,7 +98,7 @@ func TestSystemd(t *testing.T) {
 		writes.runUnderLoad(t, steady, func() {
 			run(t, inContainer(`systemctl enable --now unkai-backup.timer
 				systemctl start unkai-backup
-				unkai restore /var/lib/unkai-backup/*day --dry-run`))
+				unkai restore /var/lib/unkai-backup --dry-run`))
 		})
 	})
 	runStep(t, "invalid configuration", func(t *testing.T) {
@@ -107,5 +107,22 @@ func TestSystemd(t *testing.T) {
 			awaitOutput(t, showUnit(unit, "SubState"), "failed") // Not "auto-restart"
 			expectOutput(t, showUnit(unit, "ExecMainStatus"), "2")
 		}
+	})
+	// The files in /etc are still invalid, and the backup directory belongs to the earlier cluster.
+	runStep(t, "folders of init", func(t *testing.T) {
+		run(t, inContainer(`systemctl stop unkai unkai-gateway
+			rm -r /var/lib/unkai
+			unkai init /root/cluster --nodes 127.0.0.1 --gateways 127.0.0.2
+			cp /root/cluster/127.0.0.2/* /etc/unkai
+			cp /root/cluster/127.0.0.1/* /etc/unkai
+			systemctl start unkai unkai-gateway
+			timeout 120 unkai nodes --wait 1 --config /root/cluster/operator.toml`))
+		awaitOutput(t, inContainer("unkai health --metrics 127.0.0.2:11091"), "ready")
+		run(t, inContainer("systemctl start unkai-backup"))
+		awaitOutput(t, inContainer("journalctl -o cat -u unkai-backup"), "1 backup of another cluster")
+		run(t, inContainer(`unkai init /root/cluster
+			cp --remove-destination /root/cluster/127.0.0.1/* /etc/unkai
+			systemctl reload unkai`))
+		awaitOutput(t, inContainer("journalctl -o cat -t unkai"), "reloaded the certificate")
 	})
 }

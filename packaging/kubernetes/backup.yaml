@@ -1,4 +1,4 @@
-# Updates a backup on a volume every night, and uploads a dated copy with rclone.
+# Adds a backup to a volume every night, and uploads it under its time with rclone.
 # It needs the Secret unkai-backup; see docs/BACKUP.md#schedule-backups.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -37,7 +37,7 @@ spec:
           initContainers:
             - name: backup
               image: unkai
-              args: [backup, /backup/current, --http, "unkai-admin:11080", --login, /etc/unkai/backup.login]
+              args: [backup, /backup, --keep, "2", --http, "unkai-admin:11080", --login, /etc/unkai/backup.login]
               securityContext: &restricted
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
@@ -48,7 +48,7 @@ spec:
           containers:
             - name: upload
               image: docker.io/rclone/rclone:1
-              command: [sh, -c, 'rclone sync --checksum /backup/current "$BACKUP_REMOTE/`date +%F`"']
+              command: [sh, -c, 'rclone copy --checksum /backup/current "$BACKUP_REMOTE/`date -u +%FT%H%M%SZ`"']
               env:
                 # The name of a remote in rclone.conf, and a path in it.
                 - {name: BACKUP_REMOTE, value: "s3:my-bucket/unkai"}
