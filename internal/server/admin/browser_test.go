@@ -54,8 +54,13 @@ func (c degradedCluster) Nodes(context.Context) (api.NodeList, error) {
 		list.Nodes[1].Alive, list.Nodes[1].Problem = true, "DAMAGED: "+c.damage
 	}
 	list.Nodes[2].Name, list.Retired = longName, []api.Node{{ID: "old", Name: "db9:11011"}}
+	list.LastBackupAt = time.Now().Add(-3 * time.Hour).UnixMilli()
+	list.Nodes[0].Process = &api.Process{CPU: 0.5, Cores: 2, MemoryBytes: 300 << 20, CertificateExpires: "2020-01-01T00:00:00Z"}
+	list.Nodes[0].ServedRate = 4321
+	list.Nodes[0].RedisProblems = []string{"refused Redis <i>MSET (several keys), 3000 times: use SET"}
+	list.Nodes[1].DownSeconds = 125
 	list.Nodes[0].ClientAddresses.Redis = "<i>db:6379"
-	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused <i>MSET"}}}, {Address: "10.0.1.2"}}
+	list.Gateways, list.GatewayList = 2, []api.Gateway{{Address: "10.0.1.1", Report: &api.GatewayReport{Host: "<i>app1", Connections: 5, RedisProblems: []string{"refused Redis <i>MSET (several keys), 3 times: use SET"}}}, {Address: "10.0.1.2"}}
 	return list, nil
 }
 
@@ -92,6 +97,17 @@ func (pageOperator) Users(context.Context) (api.Users, error) {
 
 func (pageOperator) UpgradeStatus(context.Context) (api.UpgradeStatus, error) {
 	return api.UpgradeStatus{Nodes: []api.NodeRelease{{Node: "n1", Version: "1.2.3"}}}, nil
+}
+
+// pageProcesses reports two nodes that differ in one setting.
+type pageProcesses struct{ api.ProcessInspector }
+
+func (pageProcesses) NodeSettings(context.Context) (api.SettingsList, error) {
+	store := api.Setting{Name: "store", Value: "disk", IsDefault: true}
+	return api.SettingsList{Nodes: []api.NodeSettings{
+		{Node: "n1", Settings: []api.Setting{store, {Name: "cache", Value: "<i>4GiB"}}},
+		{Node: "n3", Settings: []api.Setting{store, {Name: "cache", Value: "256MiB", IsDefault: true}}},
+	}}, nil
 }
 
 const scriptValue = `<script>document.title = 'ran'</script><img src=x onerror="document.title = 'ran'">`
@@ -160,7 +176,7 @@ func newPageServer(t *testing.T, cluster api.ClusterInspector) *Server {
 		return unkai.Result{Status: unkai.Miss}
 	})})
 	return New(Config{
-		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Clients: func() *frontend.Server { return clients },
+		Status: fixedStatus(servingStatus()), Cluster: cluster, Operator: pageOperator{}, Processes: pageProcesses{}, Clients: func() *frontend.Server { return clients },
 		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Hosts: []string{"store.example", "example.com"}, Log: log,
 		Events: func(context.Context) (api.EventList, error) {
 			return api.EventList{Events: []api.Event{{Kind: api.EventAudit, Action: "user add", Target: "<i>ann", User: "<i>joe", Client: "10.0.1.1:50000", Outcome: api.OutcomeDenied, Error: "<i>no"}}}, nil
@@ -237,11 +253,11 @@ func testOverview(t *testing.T, b *browser) {
 		job      *api.Job
 		wantText []string
 	}{
-		{3, "0", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▲ 10.0.0.1:11011", "▲ " + longName, "12 buckets: 2 of 3", "version 1.2.3", "version unknown"}},
+		{3, "0", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75}, []string{"25 %", "300 MiB", "4,321", "About 1m15s in total", "1 of 3 nodes is down: 10.0.0.2:11011", "Tolerates no further failure", "✕ 10.0.0.2:11011", "▲ 10.0.0.1:11011", "▲ " + longName, "12 buckets: 2 of 3", "version 1.2.3", "version unknown"}},
 		{256, "256", &api.Job{Kind: "replace", State: api.JobRunning, ExpectedSeconds: 75, SecondsLeft: 62}, []string{"\n1m2s\n", "1 of 256 nodes is down: 10.0.0.2:11011", "any 1 of 253 nodes", "safe to restart: 253", "1.2.3 on 1 node"}},
 	} {
 		b.open(t, startPageSite(t, degradedCluster{nodes: c.nodes, job: c.job}, "ops").url)
-		b.waitForText(t, append(c.wantText, "<b>c", "<i>db:6379", "<i>app1: refused <i>MSET", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
+		b.waitForText(t, append(c.wantText, "<b>c", "<i>MSET", "3,003", "down for 2m5s", "3h0m ago", "Expired", "Retired: db9:11011", "Operations/s: at least 700", "Errors: unknown", "Connections: at least 5", "<i>app1", "10.0.1.2", "0.5 ms", "cart:7", "reported by ")...)
 		if got := b.evaluate(t, `document.querySelectorAll('span.cell').length`); got != c.cells {
 			t.Errorf("%d nodes: got %s cells, want %s", c.nodes, got, c.cells)
 		}
@@ -265,7 +281,7 @@ func testDisasters(t *testing.T, b *browser) {
 
 func testTables(t *testing.T, b *browser) {
 	b.open(t, startPageSite(t, degradedCluster{nodes: 3}, "ops").url+"/#configuration")
-	if text := b.waitForText(t, "cart:<i>", "always writable", "N=3 R=1 W=1", "unknown", "<i>user", "building, 50 %", "<i>joe"); strings.Contains(text, "0 B") {
+	if text := b.waitForText(t, "cart:<i>", "always writable", "N=3 R=1 W=1", "unknown", "<i>user", "building, 50 %", "<i>joe", "<i>db:6379", "<i>4GiB on 10.0.0.1:11011", "1 setting at the default"); strings.Contains(text, "0 B") {
 		t.Errorf("an unknown size appears as zero:\n%s", text)
 	}
 	b.click(t, "Slow log")

@@ -19,6 +19,8 @@ var (
 	domScript string
 	//go:embed page/requests.js
 	requestsScript string
+	//go:embed page/summary.js
+	summaryScript string
 	//go:embed page/overview.js
 	overviewScript string
 	//go:embed page/tables.js
@@ -33,7 +35,7 @@ var (
 // The style and script are inlined, so the policy does not have to allow any URL as a script.
 var pageHTML = strings.NewReplacer(
 	"<style>", "<style>\n"+pageStyle,
-	"<script>", "<script>\n"+domScript+requestsScript+overviewScript+tablesScript+keysScript+mainScript,
+	"<script>", "<script>\n"+domScript+requestsScript+summaryScript+overviewScript+tablesScript+keysScript+mainScript,
 ).Replace(pageMarkup)
 
 // pagePolicy is the Content-Security-Policy of the status page. It allows only the page's own

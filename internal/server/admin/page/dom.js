@@ -24,7 +24,7 @@ function protectAddresses(text) {
   }).filter(Boolean)
 }
 
-// render updates only the DOM nodes that differ, which preserves the selection and the focus.
+// render updates only the DOM nodes that differ, which preserves the selection, the focus and open details.
 function render(id, ...children) { patchChildren($(id), element('div', null, ...children)) }
 function patchChildren(old, next) {
   const to = [...next.childNodes]
@@ -34,7 +34,7 @@ function patchChildren(old, next) {
     if (!a) return old.append(b)
     if (a.nodeName !== b.nodeName) return a.replaceWith(b)
     if (a.nodeType === Node.TEXT_NODE) return a.data !== b.data && (a.data = b.data)
-    for (const k of a.getAttributeNames()) if (k !== 'style' && !b.hasAttribute(k)) a.removeAttribute(k)
+    for (const k of a.getAttributeNames()) if (k !== 'style' && k !== 'open' && !b.hasAttribute(k)) a.removeAttribute(k)
     for (const k of b.getAttributeNames()) if (k !== 'style' && a.getAttribute(k) !== b.getAttribute(k)) a.setAttribute(k, b.getAttribute(k))
     if (a.style.width !== b.style.width) a.style.width = b.style.width
     patchChildren(a, b)

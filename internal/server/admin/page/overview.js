@@ -60,17 +60,18 @@ function summarizeAvailability(d) {
   const s = d.survival, away = s.away.filter(isDown).map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
   const served = s.mixed ? 'Every strong key can be read and written.' : 'Every key can be read and written.'
   const dead = away.length && `${away.length} of ${pluralize(s.nodes, 'node')} ${away.length === 1 ? 'is' : 'are'} down: ${abbreviateList(away)}`
+  const outages = d.nodes.filter(n => n.down_seconds).slice(0, 3).map(n => `${nodeName(n.id)} has been down for ${formatDuration(n.down_seconds)}.`).join(' ')
   const recover = 'If nodes are permanently lost, run unkai recover --lost NODE,…'
   if (s.unavailable) {
     const back = (s.back || []).filter(r => isDown(r.node)).map(r => nodeName(r.node))
     const stuck = s.lost + (s.corrupt_buckets || 0)
     const next = stuck ? `${pluralize(stuck, 'bucket')} will stay unavailable even when all nodes are up. Run unkai status for the next step.` : back.length && `Restart ${abbreviateList(back)}. ${recover}`
-    return ['bad', 'Some keys cannot be read or written', `${number(s.unavailable)} of ${pluralize(s.buckets, 'bucket')} have no quorum.`, dead && dead + '.', next]
+    return ['bad', 'Some keys cannot be read or written', `${number(s.unavailable)} of ${pluralize(s.buckets, 'bucket')} have no quorum.`, dead && (outages && away.length <= 3 ? outages : `${dead}.`), next]
   }
-  if (away.length && s.managers.spare < 0) return ['warn', dead, served, `The managers have no majority. Restart the nodes. ${recover}`]
+  if (away.length && s.managers.spare < 0) return ['warn', dead, outages, served, `The managers have no majority. Restart the nodes. ${recover}`]
   if (away.length) {
     const zones = [...new Set(d.nodes.filter(n => !n.alive && n.zone).map(n => n.zone))]
-    return ['warn', dead, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Start ${away[0]} again, or replace it with a new node: unkai replace ${away[0]} NEW`]
+    return ['warn', dead, outages, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Start ${away[0]} again, or replace it with a new node: unkai replace ${away[0]} NEW`]
   }
   if (faulty.length) return ['warn', `${faulty.length} of ${pluralize(s.nodes, 'node')} ${faulty.length === 1 ? 'has' : 'have'} damaged or corrupt data`, served]
   if (slow.length) return ['warn', `${abbreviateList(slow.map(n => `${nodeName(n.node)} is slow (${n.cause})`))}`, served, 'Requests avoid a slow node until it recovers.']
@@ -92,7 +93,8 @@ function describeFaultTolerance(d) {
   return [s.away.length ? 'Tolerates no further failure' : 'Tolerates no node failure', d.quorum.n === 1 ? 'Each key has one replica.' : 'If a node fails now, some keys become unavailable. Keep the running nodes up.']
 }
 
-function activityPanel(d, jobs) {
+// activityPanel returns nothing unless a job runs or is scheduled.
+function activityPanel(d) {
   const j = d.job
   if (j) {
     const slow = (j.slowed || []).map(s => nodeName(s.node))
@@ -109,38 +111,38 @@ function activityPanel(d, jobs) {
     const p = coming[0].prospect, act = `${p.do === 'attach' ? 'attached' : 'replaced'}${p.by ? ` by ${nodeName(p.by)}` : ''}`
     return [element('p.big', null, p.why ? 'Waiting' : 'A job is scheduled'), element('p.quiet', null, `${nodeName(coming[0].id)} ${p.why ? 'is not' : 'will be'} automatically ${act}${p.why ? `: ${replaceNodeIDs(p.why)}` : ''}`)]
   }
-  const last = (jobs.ended || []).at(-1)
-  return [element('p.big', null, 'No job is running'), last && element('p.quiet', null, `Last job: ${describeJob(last)}, ${formatDateTime(last.ended)}`)]
 }
 
+// describeTimeLeft returns nothing if no work is pending.
 function describeTimeLeft(d, status) {
   const wait = d.nodes.map(n => n.prospect).find(p => p && p.seconds)
   const j = d.job
   if (j && j.seconds_left) return [formatDuration(j.seconds_left), `until about ${formatTime(Date.now() + 1000 * j.seconds_left)}`]
   if (j) return [j.seconds_expected ? `About ${formatDuration(j.seconds_expected)} in total` : 'No estimate yet', j.state === 'paused' ? 'The job is paused.' : j.seconds_expected ? 'as planned' : '']
   if (wait) return [formatDuration(Math.max(1, wait.seconds)), 'until the job starts']
-  if (d.survival.damaged) return ['No estimate', 'A node cannot use its store. Run unkai status for the next step.']
-  if (d.survival.away.length) return ['No estimate', 'Repair begins when the nodes that are down return or are replaced.']
-  if (d.survival.corrupt) return ['No estimate', 'Corrupt records are not restored yet.']
-  const r = status.repair
-  return ['Nothing pending', r && d.quorum.n > 1 && (r.unreconciled ? `Repairing the replicas of ${pluralize(r.unreconciled, 'key')}.` : `All replicas verified identical ${formatDuration(r.oldest_seconds)} ago`)]
+  if (d.survival.damaged) return ['A store needs recovery', 'A node cannot use its store. Run unkai status for the next step.']
+  if (d.survival.corrupt) return ['Restoring corrupt records', 'They are read from the other replicas.']
+  const differing = !d.survival.away.length && status.repair?.unreconciled
+  if (differing) return ['Repairing replicas', `${pluralize(differing, 'key')} differed in the last comparison.`]
 }
 
 const byName = (a, b) => nodeName(a.id).localeCompare(nodeName(b.id), 'en', {numeric: true})
 
 // nodeState returns a symbol, a label, a CSS class and a sort rank (0 is most urgent).
 function nodeState(n, d) {
-  if (!n.alive && !n.problem?.startsWith('SLOW')) return ['✕', 'down', 'away', 0]
+  if (!n.alive && !n.problem?.startsWith('SLOW')) return ['✕', n.down_seconds ? `down for ${formatDuration(n.down_seconds)}` : 'down', 'away', 0]
   if (n.problem) return ['!', replaceNodeIDs(n.problem), 'odd', 1]
   if (d.survival.needed.includes(n.id)) return ['▲', n.joining ? 'receiving data; must stay up' : 'must stay up', 'needed', 2]
   if (n.joining) return ['◐', 'receiving data', 'odd', 3]
   return n.state === 'attached' ? ['✓', 'up', 'ok', 5] : ['◌', n.state === 'recognised' ? 'joined, no data yet' : n.state, 'odd', 4]
 }
 
-// activityCells returns the table cells for a node's throughput, latency and errors.
-function activityCells(n) {
-  const l = n.alive && latest.get(n.id)
-  return (l ? [number(l.ops), l.p99 ? `${number(l.p99)} ms` : '-', number(l.failed)] : ['unknown', 'unknown', 'unknown']).map(text => element('td.n.less', null, text))
+// nodeFigures returns the cells below nodeHeadings. A node that is down has none.
+const nodeHeadings = [...processHeadings, 'Store']
+function nodeFigures(n) {
+  if (!n.alive) return figureCells(nodeHeadings, [])
+  const l = latest.get(n.id), ops = n.process ? n.served_per_second || 0 : l?.ops
+  return figureCells(nodeHeadings, [...processFigures(ops, l && l.p99 / 1000, l?.failed, n.process), formatUsage(n)])
 }
 
 const isNearlyFull = n => n.limit && n.used > .85 * n.limit
@@ -168,15 +170,15 @@ function placementPanel(d, releases) {
   const versions = new Map(releases.map(r => [r.node, r.version])), versionOf = n => n.alive && versions.get(n.id) || 'unknown'
   const all = d.nodes.map(n => ({n, s: nodeState(n, d)})).sort((a, b) => a.s[3] - b.s[3] || byName(a.n, b.n))
   const width = x => ({width: `${100 * x / d.buckets}%`})
-  const nodeTable = (list, bars) => element('div.scroll', null, element('table', null,
-    element('tr', null, element('th', null, 'Node'), element('th', {width: bars ? '30%' : ''}, bars ? `Share of ${pluralize(d.buckets, 'bucket')}` : 'Problem'), element('th.n.less', null, 'Ops/s'), element('th.n.less', null, 'p99'), element('th.n.less', null, 'Errors'), element('th.n.less', null, 'Store')),
+  const nodeTable = (list, bars) => element('div.scroll', null, element('table.list.figures', null,
+    element('tr', null, element('th', null, 'Node'), element('th', {width: bars ? '12%' : ''}, bars ? 'Buckets' : 'Problem'), nodeHeadings.map(h => element('th.n', null, h))),
     list.map(({n, s}) => element(n.alive ? 'tr' : 'tr.dead', null,
-      element('td', null, element('span.name', {title: `${n.peer}, ID ${n.id}`}, `${s[0]}\u00a0${nodeName(n.id)}`), element(s[2] === 'needed' && bars ? 'div.thin' : 'div.quiet', null, userText(n.zone), n.zone && bars && ', ', bars && [userText(s[1]), ', version ', userText(versionOf(n))])),
-      element('td', null, bars ? element('div.bar', {title: `${number(n.present)} stored${n.joining ? `, ${number(n.joining)} incoming` : ''}`}, element(n.alive ? 'div.holds' : 'div.gone', width(n.present)), element('div.comes', width(n.joining))) : element('bdi', null, s[3] < 5 && s[2] !== 'needed' ? s[1] : isNearlyFull(n) ? 'nearly full' : 'operations failed')),
-      activityCells(n), element('td.n.less', null, formatUsage(n))))))
+      element('td', null, element('span.name', {title: `${n.peer}, ID ${n.id}`}, `${s[0]}\u00a0${nodeName(n.id)}`), element(s[2] === 'needed' && bars ? 'div.thin' : 'div.quiet', null, userText(n.zone), n.zone && bars && ', ', bars && [userText(s[1]), n.alive && [', version ', userText(versionOf(n))]])),
+      element(bars ? 'td.less' : 'td', null, bars ? element('div.bar', {title: `${number(n.present)} of ${number(d.buckets)} stored${n.joining ? `, ${number(n.joining)} incoming` : ''}`}, element(n.alive ? 'div.holds' : 'div.gone', width(n.present)), element('div.comes', width(n.joining))) : element('bdi', null, s[3] < 5 && s[2] !== 'needed' ? s[1] : isNearlyFull(n) ? 'nearly full' : 'operations failed')),
+      nodeFigures(n)))))
   const legendItem = (kind, text) => element('span', null, element(`i.${kind}`), text)
   if (all.length <= maxRows) {
-    return [nodeTable(all, true), element('div.legend', null, legendItem('holds', 'stored'), d.moving > 0 && legendItem('comes', 'incoming'), all[0].s[3] === 0 && legendItem('gone', 'on a node that is down')), d.gateways > 0 && element('p.note.less', null, 'Ops/s and Errors count direct clients. Clients of gateways are listed below.'), all.length > 1 && replicaHistogram(d)]
+    return [nodeTable(all, true), (d.moving > 0 || all[0].s[3] === 0) && element('div.legend.less', null, legendItem('holds', 'stored'), d.moving > 0 && legendItem('comes', 'incoming'), all[0].s[3] === 0 && legendItem('gone', 'on a node that is down')), d.gateways > 0 && note('Ops/s includes the work for gateways. Errors counts direct clients in the last hour.'), d.answering.some(a => a.replicas < d.quorum.n) && replicaHistogram(d)]
   }
   const zones = Map.groupBy ? Map.groupBy(all, a => a.n.zone || '') : all.reduce((m, a) => m.set(a.n.zone || '', [...(m.get(a.n.zone || '') || []), a]), new Map())
   const order = [...zones].sort(([a], [b]) => a.localeCompare(b, 'en', {numeric: true}))
@@ -196,7 +198,6 @@ const retiredNodesNote = d => (d.retired || []).slice(0, 8).map(n =>
 
 function recentJobsPanel(jobs) {
   const list = (jobs.ended || []).slice(-5).reverse()
-  if (!list.length) return element('p.quiet', null, 'None yet')
   return table(['Job', 'Started', '#Duration', '#Moved', 'Result'], list.map(j =>
     [describeJob(j), formatDateTime(j.begun), formatDuration((j.ended - j.begun) / 1000 - (j.seconds_paused || 0)), bytes(j.moved.bytes), `${j.state}${j.auto ? ', automatic' : ''}`]))
 }
@@ -218,22 +219,49 @@ function clientPortsPanel(d) {
   ]
 }
 
-function refusalsPanel(d) {
-  const sources = [...d.nodes.map(n => [nodeName(n.id), n]), ...(d.gateway_list || []).map(g => [`Gateway ${g.report?.host || g.address}`, g.report])]
-  const lines = sources.flatMap(([name, report]) => (report?.redis_problems || []).map(text => `${name}: ${text}`))
-  if (!lines.length) return element('p.quiet', null, 'None reported in the last hour.')
-  return [lines.slice(0, maxRows).map(line => element('p', null, userText(line))), lines.length > maxRows && note(`and ${number(lines.length - maxRows)} more`)]
+// groupRefusals adds up the refusals that several processes report. Other texts become groups without a count.
+function groupRefusals(d) {
+  const sources = [...d.nodes.map(n => [nodeName(n.id), n]), ...(d.gateway_list || []).map(g => [gatewayName(g), g.report])]
+  const groups = new Map()
+  for (const [name, report] of sources) {
+    for (const text of report?.redis_problems || []) {
+      const [, command, reason, count, remedy] = text.match(/^refused Redis (.*?) \((.*?)\), (\d+) times?: (.*)$/s) || [text, '', text, 0, '']
+      const key = `${command} ${reason}`, group = groups.get(key) || {command, reason, remedy, count: 0, names: []}
+      group.count += Number(count)
+      group.names.push(name)
+      groups.set(key, group)
+    }
+  }
+  return [...groups.values()].sort((a, b) => Boolean(a.command) - Boolean(b.command) || b.count - a.count)
+}
+
+function refusalsPanel(groups) {
+  const maxGroups = 10
+  const sources = g => element('div.quiet', null, 'At ', userText(abbreviateList(g.names)))
+  const entry = g => !g.command ? element('div', null, element('span.thin', null, userText(g.reason)), sources(g)) : element('details', null,
+    element('summary.inline', null, element('b', null, userText(g.command)), ` ${pluralize(g.count, 'time')}: `, userText(g.reason.replaceAll('_', ' '))),
+    userText(g.remedy), sources(g))
+  return [
+    groups.slice(0, maxGroups).map(entry),
+    groups.length > maxGroups && note(`and ${number(groups.length - maxGroups)} more`),
+  ]
 }
 
 function gatewaysPanel(d) {
-  const list = d.gateway_list || [], maxGateways = 100
-  if (!list.length) return element('p.quiet', null, d.gateways ? `${pluralize(d.gateways, 'gateway')}; details unknown` : 'No gateway is connected.')
+  const list = d.gateway_list || [], maxGateways = 100, headings = [...processHeadings, 'Clients']
+  if (!list.length) return element('p.quiet', null, `${pluralize(d.gateways, 'gateway')}; details unknown`)
+  const row = g => {
+    const r = g.report, p99 = r?.process && Math.max(r.latencies?.reads?.p99_seconds || 0, r.latencies?.writes?.p99_seconds || 0)
+    const details = r ? [`${g.address}, version `, userText(r.version), `, up ${formatDuration(r.uptime_seconds)}`] : 'runs an earlier release or has not reported yet'
+    return element('tr', null,
+      element('td', null, element('span.name', {title: r ? `listens on ${escapeInvisible(r.listen)}` : ''}, userText(gatewayName(g))), element('div.quiet', null, details)),
+      figureCells(headings, r ? [...processFigures(r.reads_per_second + r.writes_per_second, p99, r.failures, r.process), number(r.connections)] : []))
+  }
   return [
-    table(['Gateway', 'Listens on', 'Version', '#Uptime', '#Connections', '#Ops/s', '#Errors'], list.slice(0, maxGateways).map(({address, report: r}) => r
-      ? [[userText(r.host), element('div.quiet', null, address)], userText(r.listen), userText(r.version), formatDuration(r.uptime_seconds), number(r.connections), number(r.reads_per_second + r.writes_per_second), number(r.failures)]
-      : [address, ...Array(6).fill('unknown')])),
+    element('div.scroll', null, element('table.list.figures', null,
+      element('tr', null, element('th', null, 'Gateway'), headings.map(h => element('th.n', null, h))), list.slice(0, maxGateways).map(row))),
+    note('Errors counts from the start of each gateway.'),
     list.length > maxGateways && note(`and ${number(list.length - maxGateways)} more`),
-    list.some(g => !g.report) && note('A gateway with unknown figures runs an earlier release or has not reported yet.'),
   ]
 }
 
@@ -255,7 +283,7 @@ function mergeSamples(d, nodeID) {
   for (let back = length; back > 0; back--) {
     const partial = total ? total.partial.at(-back) : !nodeID && (d.gateways > 0 || hour.silent?.length > 0)
     const count = key => sum(sources.map(n => n[key].at(-back) || 0)), rate = key => count(key) / hour.seconds || (partial ? null : 0)
-    const high = key => Math.max(0, ...nodes.map(n => n[key].at(-back) || 0)) / 1000 || null
+    const high = key => Math.max(0, ...[...nodes, ...sources].map(n => n[key]?.at(-back) || 0)) / 1000 || null
     all.push({at: historyFetchedAt - 1000 * hour.seconds * (back - 1), partial, reads: rate('reads'), writes: rate('writes'), failed: count('failures'), read: high('read_p99_us'), write: high('write_p99_us')})
   }
   return all
@@ -300,12 +328,12 @@ function describeConnections(d, nodeID) {
 function historyPanel(d, status) {
   const nodeID = $('node-filter').value, samples = mergeSamples(d, nodeID)
   if (!samples.length) return [element('p', null, element('b', null, 'Operations/s: unknown')), element('p.quiet', null, 'No samples yet. Nodes take one every 10 seconds.')]
-  const last = samples.at(-1), ms = v => v === null ? 'unknown' : `${number(v)}\u00a0ms`
+  const last = samples.at(-1), ms = (v, rate) => v === null ? (rate === 0 ? 'none' : 'unknown') : `${number(v)}\u00a0ms`
   const trips = (status.links || []).filter(l => l.up && l.round_trip_seconds), slowest = trips.sort((a, b) => b.round_trip_seconds - a.round_trip_seconds)[0]
   return [
     element('p', null, element('span.key', null, element('b', null, '━ reads '), element('b', null, '╍ writes')), element('b', null, `Operations/s: ${lowerBound(last.reads + last.writes, last.partial)}`)),
     samples.length > 1 && chart(samples, 'Operations per second', '/s', ['reads', 'writes'], mean),
-    element('p', {title: 'measured at the coordinator; shows the slowest node'}, element('b', null, 'p99 latency:'), ` reads ${ms(last.read)}, writes ${ms(last.write)}`),
+    element('p', {title: 'of the slowest node or gateway'}, element('b', null, 'p99 latency:'), ` reads ${ms(last.read, last.reads)}, writes ${ms(last.write, last.writes)}`),
     samples.length > 1 && samples.some(s => s.read !== null || s.write !== null) && chart(samples, 'p99 latency in milliseconds', ' ms', ['read', 'write'], worst),
     element('p', null, describeErrors(samples)),
     element('p.quiet', null, describeConnections(d, nodeID)),
@@ -314,21 +342,31 @@ function historyPanel(d, status) {
   ]
 }
 
+// renderCard hides the card around an element if there is no content.
+function renderCard(id, content) {
+  $(id).parentElement.hidden = !content
+  render(id, content)
+}
+
 async function refreshOverview(d, status) {
   // A node's version can change only across a restart, so the set of live nodes triggers a refetch.
   const liveNodes = d.nodes.filter(n => n.alive).map(n => n.id).join()
   const [jobs, hot, history, upgrade] = await Promise.all([poll('/v1/jobs', 0), poll('/v1/hot', 0), poll('/v1/history', slowInterval()), poll('/v1/upgrade', 60000, liveNodes)])
-  const texts = ([title, text]) => [element('p.big', null, title), text && element('p.quiet', null, text)]
+  const texts = ([title, text, isUrgent]) => [element(isUrgent ? 'p.big.thin' : 'p.big', null, title), text && element('p.quiet', null, text)]
+  const activity = activityPanel(d), timeLeft = describeTimeLeft(d, status), refusals = groupRefusals(d)
   updateHistory(history)
   render('node-filter', element('option', {value: ''}, 'the whole cluster'), (d.nodes.length > 1 || d.gateways > 0) && [...d.nodes].sort(byName).map(n => element('option', {value: n.id}, nodeName(n.id))))
   render('fail', texts(describeFaultTolerance(d)))
-  render('doing', activityPanel(d, jobs.data || {}))
-  render('left', texts(describeTimeLeft(d, status)))
+  render('traffic', texts(describeTraffic(d)))
+  render('backup', texts(describeLastBackup(d, status)))
+  render('certificates', texts(describeCertificates(d, status)))
+  $('activity').hidden = !activity && !timeLeft
+  render('doing', activity)
+  render('left', timeLeft && texts(timeLeft))
   render('nodes', placementPanel(d, upgrade.data?.nodes || []), retiredNodesNote(d))
-  render('client-ports', clientPortsPanel(d))
-  render('refusals', refusalsPanel(d))
-  render('gateways', gatewaysPanel(d))
-  renderFeed('jobs', jobs, recentJobsPanel)
+  renderCard('refusals', refusals.length > 0 && refusalsPanel(refusals))
+  renderCard('gateways', d.gateways > 0 && gatewaysPanel(d))
+  renderCard('jobs', jobs.error ? errorPanel(jobs.error, 'monitor') : jobs.data.ended?.length > 0 && recentJobsPanel(jobs.data))
   renderFeed('rates', history, () => historyPanel(d, status))
   renderFeed('hot', hot, hotKeysPanel)
 }

@@ -1,4 +1,4 @@
-// The tables of namespaces, indexes, users, slow operations and events.
+// The tables of settings, namespaces, indexes, users, slow operations and events.
 const unresponsiveNote = ids => ids?.length > 0 && note(`Incomplete: no response from ${abbreviateList(ids.map(id => nodeName(id)))}.`)
 const prefixLink = prefix => element('a', {href: keysLink({prefix})}, userText(prefix) || 'all keys')
 
@@ -17,6 +17,28 @@ function namespacesPanel(list) {
     ])),
     note(counted ? `Keys were counted ${formatDuration(list.counted_seconds)} ago.` : all.length > 1 ? 'The nodes have not counted all keys yet.' : 'Nodes count these keys only if a namespace exists.'),
     unresponsiveNote(list.silent),
+  ]
+}
+
+// settingsPanel lists each setting once, with the nodes that have each of its values.
+function settingsPanel(list) {
+  const nodes = list.nodes || [], settings = new Map()
+  for (const n of [...nodes].sort((a, b) => byName({id: a.node}, {id: b.node}))) {
+    for (const s of n.settings || []) {
+      const entry = settings.get(s.name) || {name: s.name, isDefault: true, values: new Map()}
+      entry.isDefault &&= s.default
+      entry.values.set(s.value, [...entry.values.get(s.value) || [], nodeName(n.node)])
+      settings.set(s.name, entry)
+    }
+  }
+  const maxValues = 6
+  const value = ([text, names]) => element('div', null, userText(text) || quiet('not set'), names.length < nodes.length && quiet(` on ${abbreviateList(names)}`))
+  const row = s => [element('span.address', null, s.name), [[...s.values].slice(0, maxValues).map(value), s.values.size > maxValues && quiet(`and ${s.values.size - maxValues} more values`)]]
+  const all = [...settings.values()], changed = all.filter(s => !s.isDefault), defaults = all.filter(s => s.isDefault)
+  return [
+    changed.length ? table(['Setting', 'Value'], changed.map(row), false) : element('p.quiet', null, 'No node reports a changed setting.'),
+    defaults.length > 0 && element('details', null, element('summary', null, `${pluralize(defaults.length, 'setting')} at the default`), table(['Setting', 'Value'], defaults.map(row), false)),
+    unresponsiveNote(list.unresponsive),
   ]
 }
 
@@ -51,9 +73,9 @@ function describeSlowOperation(op) {
 function slowLogPanel(log) {
   const all = log.operations || [], maxOperations = 100
   return [
-    all.length ? table(['Time', 'Node', 'Operation', 'Key', '#Latency', 'Details'], all.slice(0, maxOperations).map(op =>
-      [formatTimestamp(op.ended), nodeName(op.node), op.operation, reportedKey(op), op.seconds ? formatLatency(op.seconds) : 'unknown', describeSlowOperation(op)])) : element('p.quiet', null, 'None recorded.'),
-    note(`Nodes record operations that fail or take more than ${formatLatency(log.above_seconds)}.`, all.length > maxOperations && ` These are the latest ${maxOperations}; unkai slow shows more.`),
+    all.length ? table(['Time', 'At', 'Operation', 'Key', '#Latency', 'Details'], all.slice(0, maxOperations).map(op =>
+      [formatTimestamp(op.ended), op.gateway ? ['gateway ', userText(op.gateway)] : nodeName(op.node), op.operation, reportedKey(op), op.seconds ? formatLatency(op.seconds) : 'unknown', describeSlowOperation(op)])) : element('p.quiet', null, 'None recorded.'),
+    note(`Nodes and gateways record operations that fail or take more than ${formatLatency(log.above_seconds)}.`, all.length > maxOperations && ` These are the latest ${maxOperations}; unkai slow shows more.`),
     unresponsiveNote(log.silent),
   ]
 }
@@ -76,6 +98,10 @@ function eventsPanel(list) {
 const refreshTable = async (id, path, panel, permission) => renderFeed(id, await poll(path, slowInterval()), panel, permission)
 const refreshSlowLog = () => refreshTable('slow-log', '/v1/slow', slowLogPanel)
 const refreshEvents = () => refreshTable('event-log', '/v1/events', eventsPanel)
-const refreshConfiguration = () => Promise.all([
-  refreshTable('namespaces', '/v1/namespaces', namespacesPanel), refreshTable('indexes', '/v1/indexes', indexesPanel), refreshTable('users', '/v1/users', usersPanel, 'operate'),
-])
+function refreshConfiguration(d) {
+  renderCard('client-ports', d && clientPortsPanel(d))
+  return Promise.all([
+    refreshTable('settings', '/v1/settings', settingsPanel), refreshTable('namespaces', '/v1/namespaces', namespacesPanel),
+    refreshTable('indexes', '/v1/indexes', indexesPanel), refreshTable('users', '/v1/users', usersPanel, 'operate'),
+  ])
+}
