@@ -277,6 +277,10 @@ func testDisasters(t *testing.T, b *browser) {
 	if !strings.Contains(got, "DATA LOSS: a recovery left 2 suspect buckets") || !strings.Contains(got, "Warning: zone a") {
 		t.Errorf("the summary lacks the data loss or the warning: %s", got)
 	}
+	got = b.evaluate(t, `(d => summarizeHealth({...d, survival: {...d.survival, damaged: [], impaired: [{node: 'n2', effect: 'down'}]}}, {}).join())(feeds.get('/v1/nodes').data)`)
+	if !strings.Contains(got, "1 of 3 nodes cannot serve") || strings.Contains(got, "again, or replace it") {
+		t.Errorf("the summary of a node that runs but cannot serve is %s", got)
+	}
 }
 
 func testTables(t *testing.T, b *browser) {

@@ -48,15 +48,17 @@ function describeDataLoss(loss) {
 
 const faultyNodeIDs = s => [...s.damaged || [], ...s.corrupt || []].map(n => n.node)
 
-// describeStoreFaults returns a line for each of the first damaged or corrupt nodes.
+const notServingIDs = s => [...new Set((s.impaired || []).filter(i => i.effect === 'down').map(i => i.node))]
+
+// describeStoreFaults returns a line for each of the first nodes that are damaged, corrupt or cannot serve.
 function describeStoreFaults(d) {
-  const ids = faultyNodeIDs(d.survival).slice(0, 4)
+  const ids = [...faultyNodeIDs(d.survival), ...notServingIDs(d.survival)].slice(0, 4)
   return d.nodes.filter(n => ids.includes(n.id)).map(n => `${nodeName(n.id)}: ${n.problem}.`)
 }
 
 function summarizeAvailability(d) {
-  const faulty = faultyNodeIDs(d.survival), slow = d.survival.slow || []
-  const isDown = id => !faulty.includes(id) && !slow.some(n => n.node === id)
+  const faulty = faultyNodeIDs(d.survival), slow = d.survival.slow || [], notServing = notServingIDs(d.survival)
+  const isDown = id => !faulty.includes(id) && !notServing.includes(id) && !slow.some(n => n.node === id)
   const s = d.survival, away = s.away.filter(isDown).map(id => nodeName(id)), lost = d.nodes.filter(n => n.alive && n.problem)
   const served = s.mixed ? 'Every strong key can be read and written.' : 'Every key can be read and written.'
   const dead = away.length && `${away.length} of ${pluralize(s.nodes, 'node')} ${away.length === 1 ? 'is' : 'are'} down: ${abbreviateList(away)}`
@@ -74,6 +76,7 @@ function summarizeAvailability(d) {
     return ['warn', dead, outages, `${zones.length ? `In ${abbreviateList(zones)}. ` : ''}${served}`, !d.job && !d.nodes.some(n => n.prospect && !n.prospect.why) && `Start ${away[0]} again, or replace it with a new node: unkai replace ${away[0]} NEW`]
   }
   if (faulty.length) return ['warn', `${faulty.length} of ${pluralize(s.nodes, 'node')} ${faulty.length === 1 ? 'has' : 'have'} damaged or corrupt data`, served]
+  if (notServing.length) return ['warn', `${notServing.length} of ${pluralize(s.nodes, 'node')} cannot serve`, served]
   if (slow.length) return ['warn', `${abbreviateList(slow.map(n => `${nodeName(n.node)} is slow (${n.cause})`))}`, served, 'Requests avoid a slow node until it recovers.']
   if (s.full) return ['warn', `${s.full.length} of ${pluralize(s.nodes, 'node')} ${s.full.length === 1 ? 'is' : 'are'} full: ${abbreviateList(s.full.map(id => nodeName(id)))}`, 'Reads and deletes work; writes that need more space are rejected. Add nodes or free space.']
   if (s.holes) return ['warn', `${pluralize(s.holes.buckets, 'bucket')} ${s.holes.buckets === 1 ? 'has' : 'have'} lost a replica`, served, `To fix it: ${replaceNodeIDs(s.holes.remedy)}.`]
