@@ -123,8 +123,9 @@ func TestWriteDeadlineIsRenewedAfterLargeReply(t *testing.T) {
 
 func TestObservingDoesNotAllocate(t *testing.T) {
 	testenv.SkipAllocsUnderRace(t)
-	h, ops := new(durations), make([]unkai.Op, 10)
-	if n := testing.AllocsPerRun(10, func() { h.observe(ops, time.Millisecond) }); n != 0 {
+	s, ops, results := new(Server), make([]unkai.Op, 10), make([]unkai.Result, 10)
+	s.cfg.OnDelay = func(*unkai.Op, *unkai.Result, time.Duration) {}
+	if n := testing.AllocsPerRun(10, func() { s.observeBatch(0, ops, results, time.Millisecond) }); n != 0 {
 		t.Errorf("got %v allocations per batch", n)
 	}
 }
