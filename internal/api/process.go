@@ -9,7 +9,8 @@ import (
 type Process struct {
 	Version string  `json:"version"`
 	Uptime  float64 `json:"uptime_seconds"`
-	// CPU is the number of cores that the process used in the last few seconds, out of Cores.
+	// CPU is the number of cores that the process used in the last few seconds, out of Cores. Both are
+	// 0 for an embedded node.
 	CPU   float64 `json:"cpu_cores_used"`
 	Cores int     `json:"cpu_cores"`
 	// MemoryBytes is the resident memory, or 0 if it is unknown. MemoryLimit is that of the cgroup.

@@ -44,11 +44,17 @@ func (m *UsageMeter) Sample(uptime time.Duration) {
 }
 
 // Describe returns the process's resource usage. cert is nil if it has no certificate.
+// It omits the CPU and memory of a server that shares its process with a program or a simulation.
 func (m *UsageMeter) Describe(version string, uptime time.Duration, launch *Launch, cert *certs.Status) api.Process {
-	p := api.Process{Version: version, Uptime: uptime.Seconds(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: readResidentBytes(), MemoryLimit: launch.MemoryLimit}
+	p := api.Process{Version: version, Uptime: uptime.Seconds(), MemoryLimit: launch.MemoryLimit}
 	if cert != nil {
 		p.CertificateExpires = cert.Expires.UTC().Format(time.RFC3339)
 	}
+	if launch.Settings == nil {
+		return p
+	}
+	p.Cores = runtime.GOMAXPROCS(0)
+	p.MemoryBytes = readResidentBytes()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p.CPU = m.cores

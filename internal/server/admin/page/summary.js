@@ -37,7 +37,7 @@ function processFigures(ops, p99Seconds, errors, p) {
   const memory = used => p.memory_limit_bytes ? `${bytes(used)}, ${formatPercent(used / p.memory_limit_bytes)}` : bytes(used)
   return [
     known(ops, number), known(p99Seconds, s => s ? formatLatency(s) : '-'), known(errors, number),
-    known(p, () => element('span', {title: `${number(p.cpu_cores_used)} of ${pluralize(p.cpu_cores, 'core')}`}, formatPercent(p.cpu_cores_used / p.cpu_cores))),
+    known(p?.cpu_cores || null, () => element('span', {title: `${number(p.cpu_cores_used)} of ${pluralize(p.cpu_cores, 'core')}`}, formatPercent(p.cpu_cores_used / p.cpu_cores))),
     known(p?.memory_bytes, memory),
   ]
 }
