@@ -51,14 +51,15 @@ func compileChunk(source []byte, usage *meter) (p *program, size int, err error)
 		}
 	}()
 	usage.chargeMemory(2 * len(source))
-	tokens := countTokens(source)
+	rewritten, alias := rewriteSource(source)
+	tokens := countTokens(rewritten)
 	usage.chargeMemory(tokens * parsedTokenBytes)
-	chunk, err := parse.Parse(bytes.NewReader(source), chunkName)
+	chunk, err := parse.Parse(bytes.NewReader(rewritten), chunkName)
 	if err != nil {
 		panic(err)
 	}
 	parsed := usage.allocated
-	c := &compiler{meter: usage, replies: new(replyUsage)}
+	c := &compiler{meter: usage, replies: new(replyUsage), alias: alias}
 	p = &program{budget: usage.budget}
 	p.main = c.compileBody(&ast.ParList{HasVargs: true}, chunk).instantiate(nil)
 	p.ignoresReplies = c.replies.ignoresReplies()
@@ -108,22 +109,25 @@ const (
 // compiler compiles one function.
 type compiler struct {
 	*meter
-	replies  *replyUsage // Of the whole script
-	parent   *compiler   // Of the enclosing function
-	scope    []*variable // The visible local variables, indexed by slot
-	upvalues []*variable // The variables of enclosing functions that this function captures
-	slots    int         // The highest length of scope
-	depth    int         // The current nesting in the whole script
-	deepest  int
-	loops    int // Number of enclosing loops
-	line     int
-	variadic bool
+	replies     *replyUsage // Of the whole script
+	alias       gotoAlias
+	parent      *compiler   // Of the enclosing function
+	scope       []*variable // The visible local variables, indexed by slot
+	upvalues    []*variable // The variables of enclosing functions that this function captures
+	slots       int         // The highest length of scope
+	depth       int         // The current nesting in the whole script
+	deepest     int
+	loops       int // Number of enclosing loops
+	line        int
+	variadic    bool
+	usesVarargs bool // The function contains the expression ...
 }
 
 // variable is a local variable.
 type variable struct {
 	name     string
 	slot     int
+	isUsed   bool
 	captured bool // The slot holds a *cell. This is final only when compilation ends.
 }
 
@@ -185,6 +189,7 @@ func (c *compiler) closeScope(size int) { c.scope = c.scope[:size] }
 func (c *compiler) resolve(name string) (v *variable, upvalue int) {
 	for _, v := range slices.Backward(c.scope) {
 		if v.name == name {
+			v.isUsed = true
 			return v, -1
 		}
 	}
@@ -211,16 +216,28 @@ func (c *compiler) resolve(name string) (v *variable, upvalue int) {
 // prototype is a compiled function without its upvalues.
 type prototype struct {
 	parameters []*variable
-	body       statement
-	slots      int
-	nesting    int
+	// arg is the implicit local variable of a vararg function, if the body uses it. It holds a table of the
+	// further arguments, unless the body also uses "...".
+	arg      *variable
+	fillsArg bool
+	body     statement
+	slots    int
+	nesting  int
 }
 
 func (c *compiler) compileBody(parameters *ast.ParList, body []ast.Stmt) *prototype {
 	c.variadic = parameters.HasVargs
 	c.deepest = c.depth
 	p := &prototype{parameters: c.declare(parameters.Names...)}
+	var arg *variable
+	if c.variadic && c.parent != nil {
+		arg = c.declare("arg")[0]
+	}
 	p.body = c.compileBlock(body)
+	if arg != nil && arg.isUsed {
+		p.arg = arg
+		p.fillsArg = !c.usesVarargs
+	}
 	p.slots = c.slots
 	p.nesting = c.deepest - c.depth
 	return p
@@ -235,16 +252,32 @@ func (p *prototype) instantiate(upvalues []*cell) *function {
 		for i, parameter := range p.parameters {
 			parameter.bind(m, args.at(i))
 		}
+		if p.arg != nil {
+			p.arg.bind(m, p.packVarargs(m))
+		}
 		p.body(m)
 		m.remove(m.base, m.base+p.slots)
 	}
 	return &function{nesting: p.nesting, body: body}
 }
 
+func (p *prototype) packVarargs(m *machine) value {
+	if !p.fillsArg {
+		return nil
+	}
+	t := m.newTable()
+	for _, v := range m.varargs {
+		t.extend(m, v)
+	}
+	t.set(m, text("n"), number(len(m.varargs)))
+	return t
+}
+
 func (c *compiler) compileClosure(node *ast.FunctionExpr) expression {
 	inner := &compiler{
 		meter:   c.meter,
 		replies: c.replies,
+		alias:   c.alias,
 		parent:  c,
 		depth:   c.depth,
 		line:    c.line,

@@ -33,7 +33,7 @@ func (c *compiler) compileUnmetered(node ast.Expr) expression {
 	case *ast.FalseExpr:
 		return constant(boolean(false))
 	case *ast.StringExpr:
-		return constant(text(node.Value))
+		return constant(text(c.alias.restore(node.Value)))
 	case *ast.NumberExpr:
 		n, ok := parseNumber(node.Value)
 		if !ok {
@@ -86,6 +86,7 @@ func (c *compiler) compileName(name string) expression {
 		c.replies.recordGlobal(name)
 		return constant(globals[name])
 	}
+	name = c.alias.restore(name)
 	return func(m *machine) value {
 		m.failGlobal(name)
 		return nil
@@ -111,10 +112,10 @@ func (c *compiler) describeOrigin(node ast.Expr) string {
 		} else if local != nil {
 			kind = "local"
 		}
-		return fmt.Sprintf("%s '%s'", kind, node.Value)
+		return fmt.Sprintf("%s '%s'", kind, c.alias.restore(node.Value))
 	case *ast.AttrGetExpr:
 		if key, ok := node.Key.(*ast.StringExpr); ok {
-			return "field '" + key.Value + "'"
+			return "field '" + c.alias.restore(key.Value) + "'"
 		}
 		return "field '?'"
 	}
@@ -154,6 +155,7 @@ func (c *compiler) compileVarargs() expressionList {
 	if !c.variadic {
 		c.fail("cannot use '...' outside a vararg function near '...'")
 	}
+	c.usesVarargs = true
 	return func(m *machine) { m.push(m.varargs...) }
 }
 
@@ -178,13 +180,14 @@ func (c *compiler) compileCall(node *ast.FuncCallExpr) expressionList {
 // compileMethod returns an operand that also pushes the receiver as the first argument.
 func (c *compiler) compileMethod(node *ast.FuncCallExpr) operand {
 	receiver := c.compileOperand(node.Receiver)
-	name := value(text(node.Method))
+	method := c.alias.restore(node.Method)
+	name := value(text(method))
 	evaluate := func(m *machine) value {
 		self := receiver.evaluate(m)
 		m.push(self)
 		return m.index(self, receiver.origin, name)
 	}
-	return operand{evaluate, "method '" + node.Method + "'"}
+	return operand{evaluate, "method '" + method + "'"}
 }
 
 func (c *compiler) compileTable(node *ast.TableExpr) expression {

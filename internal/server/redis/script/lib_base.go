@@ -158,7 +158,7 @@ func nextElement(m *machine, args arguments) {
 }
 
 func baseSelect(m *machine, args arguments) {
-	if args.at(0) == text("#") {
+	if s, isText := args.at(0).(text); isText && strings.HasPrefix(string(s), "#") {
 		m.push(number(len(args.values) - 1))
 		return
 	}
@@ -184,11 +184,7 @@ func baseTonumber(m *machine, args arguments) {
 	default:
 		digits := string(args.text(0))
 		m.chargeInstructions(len(digits))
-		digits = strings.Trim(digits, whitespace)
-		if base == 16 {
-			digits = strings.TrimPrefix(digits, "0x")
-		}
-		if n, err := strconv.ParseUint(digits, base, 64); err == nil {
+		if n, ok := parseUnsigned(digits, base); ok {
 			result = number(n)
 		}
 	}

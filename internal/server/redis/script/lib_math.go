@@ -15,21 +15,21 @@ var mathLibrary = newLibrary(map[string]functionBody{
 	"cos":        wrapUnary(math.Cos),
 	"cosh":       wrapUnary(math.Cosh),
 	"deg":        wrapUnary(func(x float64) float64 { return x / (math.Pi / 180) }),
-	"exp":        wrapUnary(math.Exp),
+	"exp":        wrapUnary(preciseExp),
 	"floor":      wrapUnary(math.Floor),
 	"fmod":       mathFmod,
 	"frexp":      mathFrexp,
 	"ldexp":      func(m *machine, args arguments) { m.push(number(math.Ldexp(float64(args.number(0)), args.integer(1)))) },
-	"log":        wrapUnary(math.Log),
-	"log10":      wrapUnary(math.Log10),
+	"log":        wrapUnary(preciseLog),
+	"log10":      wrapUnary(preciseLog10),
 	"max":        selectExtreme(func(a, b number) bool { return a > b }),
 	"min":        selectExtreme(func(a, b number) bool { return a < b }),
 	"mod":        mathFmod,
 	"modf":       mathModf,
-	"pow":        wrapBinary(math.Pow),
+	"pow":        wrapBinary(precisePow),
 	"rad":        wrapUnary(func(x float64) float64 { return x * (math.Pi / 180) }),
 	"random":     mathRandom,
-	"randomseed": func(m *machine, args arguments) { m.seedRandom(uint64(args.number(0).truncate())) },
+	"randomseed": func(m *machine, args arguments) { m.seedRandom(uint32(args.number(0).truncate())) },
 	"sin":        wrapUnary(math.Sin),
 	"sinh":       wrapUnary(math.Sinh),
 	"sqrt":       wrapUnary(math.Sqrt),
@@ -77,16 +77,27 @@ func mathFmod(m *machine, args arguments) {
 
 func mathModf(m *machine, args arguments) {
 	whole, fraction := math.Modf(float64(args.number(0)))
+	if math.IsInf(whole, 0) {
+		fraction = math.Copysign(0, whole)
+	}
 	m.push(number(whole), number(fraction))
 }
 
-func (m *machine) seedRandom(seed uint64) { m.random = rand.New(rand.NewPCG(seed, 0)) }
+// rand48 is the generator of POSIX, so that a seed yields the same numbers as in Redis.
+type rand48 struct{ state uint64 }
+
+func (r *rand48) next() int64 {
+	r.state = (r.state*0x5DEECE66D + 0xB) % (1 << 48)
+	return int64(r.state >> 17)
+}
+
+func (m *machine) seedRandom(seed uint32) { m.random = &rand48{uint64(seed)<<16 | 0x330E} }
 
 func mathRandom(m *machine, args arguments) {
 	if m.random == nil {
-		m.seedRandom(rand.Uint64())
+		m.random = &rand48{rand.Uint64()}
 	}
-	fraction := m.random.Float64()
+	fraction := float64(m.random.next()%math.MaxInt32) / math.MaxInt32
 	low := 1.0
 	switch len(args.values) {
 	case 0:

@@ -1,11 +1,8 @@
 package script
 
 import (
-	"fmt"
 	"math"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -35,6 +32,12 @@ func (s text) resolve(position int) int {
 		return position + len(s) + 1
 	}
 	return position
+}
+
+// beforeNUL returns the part that a function of the C library sees.
+func (s text) beforeNUL() text {
+	before, _, _ := strings.Cut(string(s), "\x00")
+	return text(before)
 }
 
 // slice implements string.sub. The result shares the memory of s.
@@ -92,95 +95,6 @@ func stringRep(m *machine, args arguments) {
 	m.push(text(strings.Repeat(string(s), count)))
 }
 
-// directivePattern matches what follows a % in a format. As in Lua, widths have at most two digits.
-var directivePattern = regexp.MustCompile(`^([-+ #0]{0,5})(\d{0,2})(\.\d{0,2})?([cdiouxXeEfgGqs%])`)
-
-var luaEscapes = [256]text{0: `\000`, '\n': "\\\n", '\r': `\r`, '"': `\"`, '\\': `\\`}
-
-// directive is one conversion of string.format.
-type directive struct {
-	flags     string
-	width     string
-	precision string // Empty, or starts with a dot
-	verb      string
-}
-
-func stringFormat(m *machine, args arguments) {
-	format := string(args.text(0))
-	out := textBuilder{m: m}
-	for next := 1; ; {
-		literal, rest, found := strings.Cut(format, "%")
-		out.write(text(literal))
-		if !found {
-			m.push(out.text())
-			return
-		}
-		m.chargeInstructions(slowInstructions)
-		parts := directivePattern.FindStringSubmatch(rest[:min(len(rest), len("-+ #099.99f"))])
-		if parts == nil {
-			m.fail(fmt.Sprintf("invalid option '%%%.1s' to 'format'", rest))
-		}
-		format = rest[len(parts[0]):]
-		if d := (directive{parts[1], parts[2], parts[3], parts[4]}); d.verb == "%" {
-			out.write("%")
-		} else {
-			d.write(&out, args, next)
-			next++
-		}
-	}
-}
-
-func (d directive) write(out *textBuilder, args arguments, i int) {
-	switch d.verb {
-	case "s":
-		s := args.text(i)
-		if d.precision != "" {
-			s = s.slice(1, parseWidth(d.precision[1:]))
-		}
-		d.writePadded(out, s)
-	case "q":
-		out.writeQuoted(args.text(i), &luaEscapes)
-	case "c":
-		d.writePadded(out, text([]byte{byte(args.integer(i))}))
-	case "d", "i":
-		out.write(text(fmt.Sprintf(d.goFormat("d"), args.number(i).truncate())))
-	case "o", "u", "x", "X":
-		verb := strings.ReplaceAll(d.verb, "u", "d")
-		out.write(text(fmt.Sprintf(d.goFormat(verb), uint64(args.number(i).truncate()))))
-	default:
-		d.writeFloat(out, args.number(i))
-	}
-}
-
-func (d directive) writeFloat(out *textBuilder, n number) {
-	if !n.isFinite() {
-		d.writePadded(out, text(n.format(-1)))
-		return
-	}
-	if d.precision == "" {
-		d.precision = ".6"
-	}
-	out.m.chargeMagnitude(n)
-	out.write(text(fmt.Sprintf(d.goFormat(d.verb), float64(n))))
-}
-
-func (d directive) goFormat(verb string) string { return "%" + d.flags + d.width + d.precision + verb }
-
-// writePadded counts the width in bytes, unlike package fmt.
-func (d directive) writePadded(out *textBuilder, s text) {
-	padding := text(strings.Repeat(" ", max(parseWidth(d.width)-len(s), 0)))
-	if strings.Contains(d.flags, "-") {
-		s, padding = padding, s
-	}
-	out.write(padding)
-	out.write(s)
-}
-
-func parseWidth(digits string) int {
-	width, _ := strconv.Atoi(digits) // It fails only without digits, which means 0.
-	return width
-}
-
 // startOffset returns the offset at which string.find or string.match starts.
 func startOffset(s text, args arguments) int {
 	return min(max(s.resolve(args.integerOr(2, 1))-1, 0), len(s))
@@ -188,7 +102,10 @@ func startOffset(s text, args arguments) int {
 
 func stringFind(m *machine, args arguments) {
 	p := newMatcher(args)
-	p.plain = isTrue(args.at(3))
+	if isTrue(args.at(3)) || !strings.ContainsAny(string(p.pattern), "^$*+?.([%-") {
+		p.pattern = args.text(1)
+		p.plain = true
+	}
 	if !p.search(startOffset(p.subject, args)) {
 		m.push(nil)
 		return
@@ -222,6 +139,11 @@ func stringGmatch(m *machine, args arguments) {
 
 func stringGsub(m *machine, args arguments) {
 	p := newMatcher(args)
+	switch args.at(2).(type) {
+	case text, number, *table, *function:
+	default:
+		args.fail(2, "string/function/table expected")
+	}
 	p.simplifyLiteral()
 	limit := args.integerOr(3, math.MaxInt)
 	if p.anchored {
@@ -267,10 +189,13 @@ func (p *matcher) writeReplacement(out *textBuilder, args arguments) {
 
 func (p *matcher) expandTemplate(out *textBuilder, template text) {
 	for {
-		literal, rest, _ := strings.Cut(string(template), "%")
+		literal, rest, found := strings.Cut(string(template), "%")
 		out.write(text(literal))
 		switch {
-		case rest == "":
+		case !found:
+			return
+		case rest == "": // Lua copies the terminator of its string
+			out.write("\x00")
 			return
 		case rest[0] == '0':
 			out.write(p.subject[p.start:p.end])

@@ -1,7 +1,6 @@
 package script
 
 import (
-	"math/rand/v2"
 	"strconv"
 
 	"unkai/internal/core/resp"
@@ -23,9 +22,9 @@ type machine struct {
 	execute       func(command [][]byte) resp.Value
 	isReadOnly    bool
 	commands      int
-	largestResult int        // In bytes
-	random        *rand.Rand // Nil until first used
-	globalTable   *table     // Nil until first used
+	largestResult int     // In bytes
+	random        *rand48 // Nil until first used
+	globalTable   *table  // Nil until first used
 	coroutines    []*coroutine
 }
 

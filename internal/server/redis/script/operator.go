@@ -57,7 +57,7 @@ var arithmetic = map[string]func(a, b float64) float64{
 	"/": func(a, b float64) float64 { return a / b },
 	// The conversion prevents a fused multiply-add, whose result depends on the CPU.
 	"%": func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) },
-	"^": math.Pow,
+	"^": precisePow,
 }
 
 var arithmeticEvents = map[string]text{"+": "__add", "-": "__sub", "*": "__mul", "/": "__div", "%": "__mod", "^": "__pow"}

@@ -37,8 +37,9 @@ func newMatcher(args arguments) *matcher {
 	p := &matcher{
 		m:       args.m,
 		subject: args.text(0),
-		pattern: args.text(1),
+		pattern: args.text(1).beforeNUL(),
 	}
+	args.m.chargeScan(p.pattern)
 	p.anchored = strings.HasPrefix(string(p.pattern), "^")
 	return p
 }

@@ -61,22 +61,35 @@ func readScripts(t testing.TB) (scripts []string) {
 	return scripts
 }
 
+func encodeEval(source string) []byte {
+	return fmt.Appendf(nil, "*6\r\n$4\r\nEVAL\r\n$%d\r\n%s\r\n$1\r\n1\r\n$1\r\nk\r\n$1\r\n5\r\n$1\r\nb\r\n", len(source), source)
+}
+
 func TestRepliesMatchRedis(t *testing.T) {
 	conn, err := net.Dial("tcp", testenv.StartRedis(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	lines := bufio.NewScanner(conn)
+	replies := bufio.NewReader(conn)
 	e := NewEngine()
 	for _, source := range append(readScripts(t), "local a = 1\n\nlocal b = a .. {}\nreturn b",
+		"--[=== x\nreturn 1", "--[=\nreturn 1 --[", "--[==[ ]] \n ]==] return\f1\v+ 1", "--[[\r\n\n\r]] return nil + 1",
+		"return [[\r\n--a\r\rb]] .. '--' .. \"\\\"--\"", "return 'a\\\r\nb\\\n\rc'", "local f = (tostring) --[[ ]] (1) return f",
 		"#!lua", "#!js\n", "#!lua x=1\n", "#!lua flags=a\n", "#!lua flags=\nreturn 1", "#!lua flags=allow-oom,no-writes\nredis.call('get', 'k')\nredis.call('del', 'k')") {
-		if _, err := fmt.Fprintf(conn, "EVAL %q 1 k 5 b\r\nEVAL \"return {ok='END'}\" 0\r\n", source); err != nil {
+		if _, err := conn.Write(append(encodeEval(source), encodeEval("return {ok='END'}")...)); err != nil {
 			t.Fatal(err)
 		}
 		want := ""
-		for lines.Scan() && lines.Text() != "+END" {
-			want += lines.Text() + "\r\n"
+		for {
+			line, err := replies.ReadString('\n')
+			if err != nil {
+				t.Fatal(err)
+			}
+			if line == "+END\r\n" {
+				break
+			}
+			want += line
 		}
 		if got, _ := evaluate(e, source); got.String() != want {
 			t.Errorf("%s\n got %q\nwant %q", source, got, want)

@@ -86,7 +86,10 @@ const whitespace = " \t\n\v\f\r"
 
 // parseNumber accepts the syntax of C's strtod.
 func parseNumber(s string) (number, bool) {
-	s = strings.Trim(s, whitespace)
+	s = strings.Trim(string(text(s).beforeNUL()), whitespace)
+	if unsigned, isNegative := cutSign(s); strings.EqualFold(unsigned, "nan") {
+		return newNaN(isNegative), true
+	}
 	if strings.Contains(s, "_") {
 		return 0, false
 	}
@@ -97,8 +100,42 @@ func parseNumber(s string) (number, bool) {
 	return number(f), err == nil || errors.Is(err, strconv.ErrRange)
 }
 
+func cutSign(s string) (rest string, isNegative bool) {
+	if rest, isNegative = strings.CutPrefix(s, "-"); isNegative {
+		return rest, true
+	}
+	return strings.TrimPrefix(s, "+"), false
+}
+
+func newNaN(isNegative bool) number {
+	if isNegative {
+		return number(math.Copysign(math.NaN(), -1))
+	}
+	return number(math.NaN())
+}
+
+// parseUnsigned works like strtoul in C: a negative number wraps around, and a large one saturates.
+func parseUnsigned(s string, base int) (uint64, bool) {
+	digits, isNegative := cutSign(strings.Trim(string(text(s).beforeNUL()), whitespace))
+	digits = strings.ToLower(digits)
+	if base == 16 {
+		digits = strings.TrimPrefix(digits, "0x")
+	}
+	if digits == "" || strings.Trim(digits, "0123456789abcdefghijklmnopqrstuvwxyz"[:base]) != "" {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(digits, base, 64) // It can only be out of range
+	if isNegative && err == nil {
+		return -n, true
+	}
+	return n, true
+}
+
 // format works like %g in C.
 func (n number) format(digits int) string {
+	if math.IsNaN(float64(n)) && math.Signbit(float64(n)) {
+		return "-nan"
+	}
 	s := strconv.FormatFloat(float64(n), 'g', digits, 64)
 	if !n.isFinite() {
 		return strings.ToLower(strings.TrimPrefix(s, "+"))
@@ -114,6 +151,17 @@ func (n number) truncate() int64 {
 		return int64(n)
 	}
 	return math.MinInt64
+}
+
+// truncateUnsigned is truncate for the unsigned conversions of string.format.
+func (n number) truncateUnsigned() uint64 {
+	switch {
+	case n >= 1<<64:
+		return 0
+	case n >= 1<<63:
+		return uint64(n)
+	}
+	return uint64(n.truncate())
 }
 
 // textBuilder builds a string of unknown length within the memory limit.

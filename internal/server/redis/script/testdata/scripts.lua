@@ -173,3 +173,71 @@ cmsgpack.pack()
 cmsgpack.unpack('\221\127\255\255\255')
 cmsgpack.unpack('\193')
 cmsgpack.unpack_one('a', 5)
+
+-- Names and syntax that later versions of Lua treat differently
+local t = {goto = 1}; t.goto = t.goto + 1; return {t.goto, t['goto'], (next(t))}
+local goto = 3; local function f(goto) return goto end; return f(goto)
+local t = {}; function t:goto() return 1 end; local u = {}; function u.goto() return 2 end; return {t:goto(), t['goto'](), u['goto'](), 'goto', "goto_", [[goto]]}
+local goto_ = 1; local t = {goto = 2, goto_ = 3}; return {goto_, t.goto, t['goto_'], t['got' .. 'o']}
+return goto
+local t = {}; return t.goto.x
+local function f(...) return {arg.n, arg[1], arg[2]} end; return f('a', 'b')
+local function f(a, ...) return function() return #arg + arg.n end end; return f(1, 2, 3)()
+local arg = 5; local function f(...) return type(arg), ... end; return {f(1)}
+local function f(...) return arg.n, unpack(arg, 1, arg.n) end; return {f(1, nil, nil)}
+local function f(...) arg = 4; return arg end; return f()
+local function f(arg, ...) return type(arg) end; return f(1)
+return arg
+return {0x1p4, 0XA, 0xe+1, 1e+2, 1E2, .5e1, 5., 007, 09.5, 3 .. 4, 1 .. .5}
+return {-2^2, 2^-1 * 4, 2^3^2, - -2, #'ab' .. 'c', not 1 == 2, 1 .. 2 == '12', -'2', 7 % -3, -7 % 3}
+return '\65\0651\q\255' .. [==[]]]=]]==] .. [=[a]==]=]
+
+-- Patterns
+return {string.find('f(x)', ')')}
+return {string.find('a]b', ']')}
+return {string.find('f(x)', 'x)')}
+return {('a\0b'):find('\0b')}
+return {('a\0b'):find('\0.')}
+return {('a\0b'):find('.\0c')}
+return {('a\0b'):match('a\0c')}
+return {('a\0b'):gsub('\0', '-')}
+return {('abc'):gsub('b', '%')}
+return {('abc'):gsub('', '-')}
+return {('abc'):find('', 10)}
+return {('a)'):match(')')}
+return {('a^b'):gmatch('^b')()}
+return {('abc'):gsub('%w', '%2')}
+return {('abc'):gsub('()', '%1')}
+return {('a.b'):gsub('%.', {['.'] = 1.5})}
+return {string.gsub('abc', 'x', true)}
+return {('a-z'):find('[a%-z]+'), ('-'):find('[a-]'), (']'):find('[]]'), ('b'):find('[%a-z]'), ('g'):find('%g')}
+
+-- Conversions
+return {tonumber('0XFF', 16), tonumber(' +ff ', 16), tonumber('0xff', 36), tonumber(11, 2), tonumber('Zz', 36), type(tonumber('0x', 16))}
+return {tostring(tonumber('-1', 2)), tostring(tonumber('fffffffffffffffff', 16)), tostring(tonumber('-0x1', 16)), type(tonumber('', 8)), type(tonumber('8', 8)), type(tonumber('1_0', 16)), type(tonumber('+-1', 16))}
+return {tostring(tonumber('1\0x')), tostring(tonumber('1\0x', 16)), tostring(tonumber('+nan')), tostring(tonumber('-nan')), tostring(tonumber('-Infinity')), tostring(tonumber('0x.8')), tostring(tonumber('-0x10')), tostring(tonumber('1e')), tostring(tonumber('0b1'))}
+return {tostring(0/0 == 0/0), tostring(1e15), tostring(1e14), tostring(2^53), tostring(1e100), tostring(0.1), tostring(-1/0), tostring(1e-5)}
+return {select('#x', 1, 2), select(-1, 1, 2), select('2', 'a', 'b')}
+local out = {}; for _, f in ipairs{'%+x', '% X', '%+u', '%+o', '%#x', '%#X', '%#o', '%#08x', '%#.4x', '%-#8x', '%.0d', '%+.0d', '% .0d', '%#.0o', '%5.0x', '%08.3d', '%+05d', '%-05d', '% d', '%+ d', '%#d', '%5i', '%#5.3o'} do for _, n in ipairs{0, 255, -255, 2.9} do out[#out + 1] = f:format(n) end end; return out
+local out = {}; for _, f in ipairs{'%g', '%#g', '%.0g', '%#.0f', '%#.0e', '%+G', '% E', '%010.2f', '%-10.1e', '%+f', '%.f', '%#.3g', '%.20g', '%010g'} do for _, n in ipairs{0, 0.5, 2.5, 100000, 1e6, 1e-5, -123456789, 1/0, -1/0, 0.0001} do out[#out + 1] = f:format(n) end end; return out
+return {('%x'):format(2^63), ('%u'):format(2^63 + 2^62), ('%d'):format(2^63), ('%d'):format('10'), ('%s'):format(1e15)}
+return {('%s|'):format('a\0b'), ('%5s|'):format('a\0b'), ('%s|'):format(('a\0'):rep(50)), ('%5s|'):format(('a'):rep(100)), ('%c|'):format(0), ('%3c|'):format(0), ('%-3c|'):format(0), ('%05s'):format('a'), ('%.0s|'):format('a'), ('%c'):format(321)}
+return ('%5%'):format(1)
+return ('%y'):format(1)
+return string.format('%y')
+return ('%'):format(1)
+return ('%100d'):format(1)
+return ('%------d'):format(1)
+return {('x'):rep(-1), ('abc'):sub(-10, 10), ('abc'):sub(1.9, 2.9), ('abc'):byte(-10), ('abc'):byte(0, 1), ('abc'):byte(10)}
+return {table.concat({1, 2.5, 'a'}, 0), table.maxn({[1.5] = 1}), table.getn({1, 2}), tostring(table.remove({})), tostring(table.remove({1}, 3))}
+
+-- Mathematics
+local out = {}; for i = -300, 300 do if math.log10(tonumber('1e' .. i)) ~= i then out[#out + 1] = i end end; return out
+local out = {}; for i = -22, 22 do out[#out + 1] = ('%.17g'):format(10^i) end; return out
+local out = {}; for i = 1, 200 do out[i] = ('%.17g %.17g %.17g %.17g'):format(math.log(i * 1.37), math.exp(i / 7 - 9), 1.1^i, math.pow(i^3, 1/3)) end; return out
+local out = {}; for i = 1, 60 do out[i] = math.floor(math.log(2^i) / math.log(2)) + 100 * math.floor(math.log(10^i) / math.log(10)) end; return out
+local out = {}; for _, n in ipairs{0^0, 0^-1, (-2)^3, (-2)^-2, 2^1024, 2^-1074, 2^-1080, 1^(1/0), 0.5^(1/0), math.exp(710), math.exp(-746), math.exp(709.7), math.log(0), math.log(1), math.log(5e-324), math.log10(1/0), 1.0000001^1e9, 1e300^1e300} do out[#out + 1] = ('%.17g'):format(n) end; return out
+return {tostring(select(2, math.modf(1/0))), tostring(select(2, math.modf(-3))), tostring(math.fmod(-6, 3)), tostring(math.ceil(-0.5)), tostring(math.fmod(5, 1/0)), tostring(math.ldexp(1, 2000))}
+math.randomseed(42); return {math.random(1000), math.random(5, 1000), tostring(math.random())}
+math.randomseed(-7.5); return {math.random(1000), math.random(1000)}
+return {bit.tohex(-1, -4), bit.tobit(2^32 + 1), bit.band(1.5, 3), bit.band(2.5, 3), bit.lshift(1, 33), bit.tobit('0x10')}
