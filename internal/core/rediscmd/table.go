@@ -48,6 +48,8 @@ var Groups = []Group{
 		{Name: "getrange", Arity: 4, Permission: read, Run: runGetRange},
 		{Name: "setrange", Arity: 4, Permission: readWrite, Run: runSetRange},
 		{Name: "delifeq", Arity: 3, Permission: readWrite, Run: runDelIfEq},
+		{Name: "delex", Arity: -2, Permission: readWrite, Run: runDelEx, toOp: delExToOp, reply: replyCount},
+		{Name: "digest", Arity: 2, Permission: read, Run: runDigest},
 	}},
 	{"Counters", []*Command{
 		{Name: "incr", Arity: 2, Permission: readWrite, Run: runIncrement(1)},

@@ -241,7 +241,7 @@ func hasUnorderedReply(name string) bool {
 }
 
 func TestTemplatesCoverAllKeyedCommands(t *testing.T) {
-	covered := map[string]bool{"delifeq": true} // Only Valkey has it
+	covered := map[string]bool{"delifeq": true, "delex": true, "digest": true} // Redis 7.0 lacks them
 	for _, template := range append(slices.Concat(collectionTemplates...), keyTemplates...) {
 		covered[strings.ToLower(strings.Fields(template)[0])] = true
 	}

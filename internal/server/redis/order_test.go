@@ -37,6 +37,7 @@ func TestPipelineRunsInStages(t *testing.T) {
 		"GET a; DEL l":                       "a L",
 		"SET a 1; PEXPIRE l 0":               "A L",
 		"SET a 1; GET l; DEL l":              "Al L",
+		"HSET a f v; DELEX l IFEQ 1":         "a A l L",
 		"HSET a f v; DELIFEQ l 1":            "a A l L",
 		"SET a 1; MULTI; DEL l; EXEC":        "A l L",
 		"MULTI; SET a 1; DEL l; EXEC":        "a A l L",

@@ -1,0 +1,60 @@
+package rediscmd
+
+import (
+	"bytes"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/core/resp"
+	"unkai/internal/core/ring"
+)
+
+// digestLen is the number of hexadecimal digits in a digest.
+const digestLen = 16
+
+// formatDigest returns the XXH3 hash with seed 0, which clients also compute themselves.
+func formatDigest(value []byte) []byte {
+	return fmt.Appendf(nil, "%0*x", digestLen, ring.NewSpace(0, ring.MinBuckets).Hash(value))
+}
+
+func runDigest(k *Key, args [][]byte) resp.Value {
+	value := runGet(k, args)
+	if value.Kind != resp.KindBulk {
+		return value
+	}
+	return resp.Bulk(formatDigest(value.Bytes))
+}
+
+// runDelEx follows Redis 8.4, also in the order of its checks.
+func runDelEx(k *Key, args [][]byte) resp.Value {
+	switch {
+	case len(args) == 2:
+		return runDel(k, args)
+	case len(args) != 4:
+		return WrongArity("delex")
+	case !k.Exists:
+		return resp.Int(0)
+	case !k.isString():
+		return resp.Error("ERR Key should be of string type if conditions are specified")
+	}
+	var holds bool
+	switch condition := Keyword(args[2]); condition {
+	case "ifeq", "ifne":
+		holds = bytes.Equal(k.Value, args[3]) == (condition == "ifeq")
+	case "ifdeq", "ifdne":
+		if len(args[3]) != digestLen {
+			return resp.Error(fmt.Sprintf("ERR must be exactly %d hexadecimal characters", digestLen))
+		}
+		holds = bytes.EqualFold(formatDigest(k.Value), args[3]) == (condition == "ifdeq")
+	default:
+		return resp.Error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+	}
+	if !holds {
+		return resp.Int(0)
+	}
+	return runDel(k, args[:2])
+}
+
+func delExToOp(op *unkai.Op, args [][]byte, now func() int64) bool {
+	return len(args) == 2 && delToOp(op, args, now)
+}
