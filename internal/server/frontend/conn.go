@@ -91,7 +91,7 @@ type Conn struct {
 	LimitNotice    string        // Sent if the connection exceeds Config.MaxConns
 	AwaitsPushes   bool          // The idle timeout does not apply
 	InTransaction  bool          // The next requests depend on state that a new connection would lack
-	// ResendsUnanswered means that the library repeats only the requests without a reply after a reconnect.
+	// ResendsUnanswered means that the library repeats no request that has had its reply.
 	ResendsUnanswered bool
 
 	small   *[]byte // Pooled read buffer; nil while buf is a large buffer

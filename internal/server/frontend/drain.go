@@ -22,7 +22,9 @@ const (
 	// even between sites.
 	drainIdleTime = 100 * time.Millisecond
 	// finalReadTimeout limits the last check for input before a draining connection closes.
-	finalReadTimeout   = 10 * time.Millisecond
+	finalReadTimeout = 10 * time.Millisecond
+	// pauseTimeout is how long a trickle of input can be one pipeline. redis-rb writes each request separately.
+	pauseTimeout       = 500 * time.Millisecond
 	drainTimeout       = 2 * time.Second
 	transactionTimeout = 4 * time.Second
 	// deliveryTimeout is how long a shutdown waits for clients that do not read their replies.
@@ -84,7 +86,7 @@ func (c *Conn) setDrainDeadline(idleTime time.Duration) bool {
 }
 
 // awaitPause collects input without running it. It reports whether the client then waits for its replies.
-// A library writes a pipeline at full speed, so a trickle of input consists of independent requests.
+// A trickle that outlasts pauseTimeout consists of independent requests, so it counts as a pause too.
 func (c *Conn) awaitPause() bool {
 	if c.ResendsUnanswered {
 		return true
@@ -93,16 +95,19 @@ func (c *Conn) awaitPause() bool {
 	if c.hasPipelined {
 		gap = drainIdleTime
 	}
-	const attempts = 2 // During the first, the pipeline may still be arriving
-	for range attempts {
-		if !c.collectInput(maxGatherBytes) || c.IsOverdue() {
-			return false
-		}
+	deadline := time.Now().Add(pauseTimeout)
+	for c.collectInput(maxGatherBytes) && !c.IsOverdue() {
 		before := c.w
 		time.Sleep(gap)
-		if c.collectInput(maxGatherBytes) && c.w-before < SmallBuffer {
+		isExhausted := c.collectInput(maxGatherBytes)
+		received := c.w - before
+		if isExhausted && received == 0 {
 			return true
 		}
+		if time.Now().After(deadline) {
+			return isExhausted && received < SmallBuffer
+		}
+		gap = drainIdleTime
 	}
 	return false
 }

@@ -95,6 +95,26 @@ func TestDrainClosesBetweenPipelines(t *testing.T) {
 	}
 }
 
+// redis-rb writes the requests of a pipeline one at a time, and also repeats all of them.
+func TestDrainWaitsForSlowPipeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t)
+		c := s.pipe()
+		c.Want("PING; PING", "+PONG")
+		defer s.startShutdown()()
+		synctest.Wait()
+		go func() {
+			for range 4 {
+				_, _ = io.WriteString(c, "INCR n\r\n") // The replies show a failure
+				time.Sleep(30 * time.Millisecond)
+			}
+		}()
+		if results, _ := readReplies(bufio.NewReader(c.Conn), 5); results != 4 {
+			t.Errorf("4 requests had %d results", results)
+		}
+	})
+}
+
 // Netty closes the connection when a write fails, and Lettuce then resends the requests whose replies it has not read.
 func TestDrainDoesNotResetStreamingClient(t *testing.T) {
 	s := newTestServer(t)
