@@ -6,32 +6,49 @@ import (
 
 	"unkai"
 	"unkai/internal/core/topology"
+	"unkai/internal/server/redis"
 	"unkai/internal/server/sentinel"
 )
 
 // openSentinel creates the directory of a node that has a Sentinel port.
 func (n *instance) openSentinel() {
 	s := &n.servers
-	bootID := n.members.Network().BootID
+	cluster := sentinel.Cluster{
+		Self:        n.id,
+		RPC:         n.rpc,
+		Members:     func() []unkai.NodeID { return n.members.Topology().NodeIDs() },
+		IsReachable: n.members.IsReachable,
+		BootID:      n.members.Network().BootID,
+		Dial:        n.cfg.Dial,
+	}
+	if cluster.Dial == nil {
+		cluster.Dial = sentinel.DialTCP
+	}
 	if s.sentinel == nil {
-		sentinel.DeclineOffers(n.rpc, func() uint64 { return bootID(n.id) })
+		sentinel.AssistSentinels(cluster)
 		return
 	}
 	addresses := s.clientAddresses()
 	s.directory = sentinel.NewDirectory(sentinel.Config{
-		Self:        n.id,
-		Name:        n.cfg.Sentinel.Name,
-		Redis:       addresses.Redis,
-		Sentinel:    addresses.Sentinel,
-		RPC:         n.rpc,
-		Members:     func() []unkai.NodeID { return n.members.Topology().NodeIDs() },
-		IsReachable: n.members.IsReachable,
-		BootID:      bootID,
-		Fitness:     n.assessFitness,
-		OnDemoted:   func() { s.frontend.DrainClients(s.redis) },
-		Now:         n.cfg.Now,
-		Log:         n.cfg.Log,
+		Cluster:      cluster,
+		Name:         n.cfg.Sentinel.Name,
+		Redis:        addresses.Redis,
+		Sentinel:     addresses.Sentinel,
+		IsTranslated: n.cfg.Sentinel.AdvertiseRedis != "",
+		Fitness:      n.assessFitness,
+		OnDemoted:    func() { s.frontend.DrainClients(s.redis) },
+		Now:          n.cfg.Now,
+		Log:          n.cfg.Log,
 	})
+	n.selfCheck.CheckRedisAddress = s.directory.AddressError
+}
+
+// redisRoles returns nil for a node without a Sentinel port.
+func (s *servers) redisRoles() redis.Roles {
+	if s.directory == nil {
+		return nil
+	}
+	return s.directory
 }
 
 func (n *instance) assessFitness() sentinel.Fitness {

@@ -31,15 +31,18 @@ func expectNextReply(t *testing.T, c *redistest.Client, want string) {
 }
 
 // startSentinels returns a cluster, and the one node of each zone that has a Sentinel port.
-func startSentinels(t *testing.T) (*zonedCluster, []*node.Node) {
+func startSentinels(t *testing.T) (*zonedCluster, []*node.Node) { return startSentinelsWith(t, numZones) }
+
+func startSentinelsWith(t *testing.T, sentinels int, options ...func(*node.Config)) (*zonedCluster, []*node.Node) {
 	count := 0
-	c := startZonedClusterAt(t, time.Millisecond, time.Millisecond, time.Millisecond, enableRedis, func(cfg *node.Config) {
-		if count++; count <= numZones {
+	options = append(options, enableRedis, func(cfg *node.Config) {
+		if count++; count <= sentinels {
 			cfg.Sentinel = sentinel.Settings{Listen: cfg.Listen, Name: "m"}
 		}
 	})
+	c := startZonedClusterAt(t, time.Millisecond, time.Millisecond, time.Millisecond, options...)
 	time.Sleep(2 * time.Second)
-	return c, c.nodes[:numZones]
+	return c, c.nodes[:sentinels]
 }
 
 // findMaster returns the index of the node that all of the nodes name.
@@ -104,19 +107,14 @@ func TestSentinelsLeaveCutOffMaster(t *testing.T) {
 		}
 		expectNextReply(t, subscriber, formatSwitch(nodes[i], next))
 		for _, client := range stranded {
-			reply := client.Receive()
-			for strings.Contains(reply, "+switch-master") { // The node loses its peers one at a time
-				reply = client.Receive()
-			}
-			if reply != "!EOF" {
-				t.Errorf("a client of the old master got %s, want EOF", reply)
-			}
+			expectNextReply(t, client, "!EOF")
 		}
 		c.wan.setCut(i, false)
 		time.Sleep(10 * time.Second)
 		if nodes[findMaster(t, nodes)] != next {
 			t.Error("the return of the old master caused another switch")
 		}
+		subscriber.Want("PING", `*[ $"pong" $"" ]`) // Not even briefly
 	})
 }
 

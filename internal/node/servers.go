@@ -177,6 +177,7 @@ func (n *instance) serveClients() {
 			Timeout:          n.cfg.RequestTimeout,
 			SlowLog:          &n.keys.components.Load().SlowLog,
 			ServesStrongKeys: n.listeners.servesStrongKeys,
+			Roles:            s.redisRoles(),
 		})
 		serve("Redis", s.redis, server.NewConn)
 	}

@@ -82,7 +82,10 @@ func (e *virtualEnv) openStore(path string, buckets int) (store.Engine, error) {
 // startNode is node.Start in the environment of the test.
 func startNode(ctx context.Context, t testing.TB, cfg node.Config) (*node.Node, error) {
 	if env := envOf(t); env != nil {
-		cfg.Bind, cfg.Dial = env.network.Listen, env.network.dialerAt(cfg.Peer)
+		cfg.Bind = env.network.Listen
+		if cfg.Dial == nil {
+			cfg.Dial = env.network.dialerAt(cfg.Peer)
+		}
 		if cfg.Store == node.StoreDisk && cfg.Engine == nil {
 			var err error
 			if cfg.Engine, err = env.openStore(cfg.DataDir, cfg.Buckets); err != nil {

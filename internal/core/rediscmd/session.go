@@ -46,6 +46,7 @@ type Session interface {
 	RunQuit(args [][]byte) resp.Value
 	RunClient(args [][]byte) resp.Value
 	RunInfo(args [][]byte) resp.Value
+	RunRole(args [][]byte) resp.Value
 	RunWait(args [][]byte) resp.Value
 	RunConfig(args [][]byte) resp.Value
 }

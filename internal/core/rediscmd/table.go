@@ -186,7 +186,7 @@ var Groups = []Group{
 	{"Server", []*Command{
 		{Name: "info", Arity: -1, Class: Exclusive, Handle: runAlone(Session.RunInfo)},
 		{Name: "time", Arity: 1, Class: Stateless, Run: runTime},
-		{Name: "role", Arity: 1, Class: Exclusive, Handle: replyWith(resp.Array(resp.String("master"), resp.Int(0), resp.Array()))},
+		{Name: "role", Arity: 1, Class: Exclusive, Handle: runAlone(Session.RunRole)},
 		{Name: "wait", Arity: 3, Class: Exclusive, Handle: runAlone(Session.RunWait)},
 		{Name: "memory", Arity: -2, Class: Exclusive, Subcommands: []string{"usage"}, Handle: Session.HandleMemoryUsage},
 		// Libraries recognize a standalone server by this text.

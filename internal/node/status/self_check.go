@@ -20,12 +20,13 @@ import (
 
 // The values of api.Impairment.Task that this package reports, besides those of package retries.
 const (
-	taskCertificate = "certificate"
-	taskPeerKey     = "peer_key"
-	taskConnections = "connections"
-	taskIdentity    = "identity"
-	taskAddress     = "address"
-	taskSiblings    = "siblings"
+	taskCertificate  = "certificate"
+	taskPeerKey      = "peer_key"
+	taskConnections  = "connections"
+	taskIdentity     = "identity"
+	taskAddress      = "address"
+	taskSiblings     = "siblings"
+	taskRedisAddress = "redis_address"
 )
 
 // SelfCheck finds the impairments that the membership does not see itself. Heartbeats carry them to the
@@ -38,6 +39,8 @@ type SelfCheck struct {
 	Retries *retries.Tracker
 	// CheckPeerKey returns an error if a restart could not load the peer key.
 	CheckPeerKey func() error
+	// CheckRedisAddress returns an error if Sentinel clients cannot reach this node. It is nil without a Sentinel port.
+	CheckRedisAddress func() error
 	// LoopbackNames describes the listen addresses whose host names resolve to loopback addresses.
 	LoopbackNames string
 	Log           *slog.Logger
@@ -64,6 +67,11 @@ func (c *SelfCheck) ListImpairments() []api.Impairment {
 	}
 	if c.LoopbackNames != "" && c.countMembers().onOtherHosts > 0 {
 		add(c.Self, taskAddress, api.EffectDegraded, c.LoopbackNames)
+	}
+	if c.CheckRedisAddress != nil {
+		if err := c.CheckRedisAddress(); err != nil {
+			add(c.Self, taskRedisAddress, api.EffectDegraded, err.Error())
+		}
 	}
 	if key := c.crowded.Load(); key != nil {
 		add(c.Self, taskSiblings, api.EffectDegraded, key.Describe())

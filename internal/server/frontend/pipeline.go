@@ -78,3 +78,20 @@ func (c *Conn) readBlocking() (int, error) {
 	c.inputWasWaiting = time.Since(start) < immediateRead
 	return n, err
 }
+
+// AwaitInput extends Input during a batch, without moving it. It returns false if nothing arrives before the
+// deadline, or if the buffer is full.
+func (c *Conn) AwaitInput(deadline time.Time) bool {
+	for c.w < len(c.buf) && time.Now().Before(deadline) {
+		n := c.takeBacklog(c.readSpace())
+		if n == 0 {
+			n = c.pollInput(c.readSpace())
+		}
+		if n > 0 {
+			c.addInput(n)
+			return true
+		}
+		time.Sleep(gatherWait)
+	}
+	return false
+}

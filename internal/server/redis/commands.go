@@ -9,6 +9,9 @@ import (
 // dispatch handles one request.
 func (c *conn) dispatch(args [][]byte) {
 	switch cmd := rediscmd.Lookup(args[0]); {
+	case cmd == nil && isStackExchangeProbe(args): // Its older releases do not send their name
+		c.library = stackExchange
+		c.reject(unknownCommand(args[0]))
 	case cmd == nil && rediscmd.FindMissingFeature(rediscmd.Keyword(args[0])) != "":
 		c.rejectValid(unknownCommand(args[0]))
 	case cmd == nil:

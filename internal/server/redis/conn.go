@@ -33,6 +33,8 @@ type conn struct {
 	multi  *transaction // nil outside MULTI
 	watch  *watch       // nil without WATCH
 	locks  frontend.RecentLocks
+
+	fixedRole fixedRole
 }
 
 // workspace holds the state of a batch.
@@ -62,7 +64,12 @@ func (c *conn) ReleaseWorkspace(dropReferences bool) {
 	c.workspace = nil
 }
 
-func (c *conn) Close() { c.discardTransaction() }
+func (c *conn) Close() {
+	c.discardTransaction()
+	if c.fixedRole != notFixed {
+		c.s.Roles.ReleaseRole(c.Conn)
+	}
+}
 
 func (c *conn) ProcessBatch() frontend.Progress {
 	defer c.memory.release(c.Conn)

@@ -97,8 +97,7 @@ func (c *conn) RunInfo(args [][]byte) resp.Value {
 	w.addInt("keyspace_misses", clients.Commands["get_misses"])
 
 	w.startSection("Replication")
-	w.add("role", "master")
-	w.addInt("connected_slaves", 0)
+	c.addReplicationInfo(&w)
 
 	w.startSection("Errorstats")
 	for _, r := range c.s.front.Refusals() {
@@ -127,6 +126,9 @@ func (c *conn) describeEviction() string {
 func (c *conn) RunConfig(args [][]byte) resp.Value {
 	if len(args) < 3 {
 		return rediscmd.WrongArity("config|get")
+	}
+	if parameter := string(args[2]); parameter == "slave-read-only" || parameter == "replica-read-only" {
+		c.library = cmp.Or(c.library, stackExchange) // Its earliest releases have no other distinctive request
 	}
 	appendOnly := "yes"
 	if c.s.loadStats("settings")["store"] == "memory" {

@@ -55,7 +55,7 @@ func (c *conn) recordRefusal(request [][]byte, reply *resp.Value) {
 	if feature := rediscmd.FindMissingFeature(name); feature != "" {
 		r.remedy = "Unkai lacks " + feature + "; turn that off in the client or keep it on Redis"
 	}
-	if !rediscmd.IsProbe(name) {
+	if !rediscmd.IsProbe(name) && !isStackExchangeProbe(request) {
 		c.RecordRefusal(name, r.reason, r.remedy)
 	}
 }

@@ -59,3 +59,17 @@ func TestManualListsCommands(t *testing.T) {
 		t.Errorf("docs/REDIS.md must have these rows (%v):\n%s", err, &table)
 	}
 }
+
+func TestProbesOfStackExchangeAreNoRefusals(t *testing.T) {
+	s := newTestServer(t)
+	c := s.dial()
+	c.Want("SENTINEL MASTERS; SUBSCRIBE __Booksleeve_MasterChanged", "-ERR unknown command...")
+	c.Want("SET lock token; DELEX lock IFEQ token", ":1")
+	if refusals := s.front.Refusals(); len(refusals) > 0 {
+		t.Errorf("got %v", refusals)
+	}
+	c.Want("SENTINEL get-master-addr-by-name m; SUBSCRIBE redisson_lock__channel", "-ERR unknown command...")
+	if refusals := s.front.Refusals(); len(refusals) != 2 {
+		t.Errorf("got %v, want two", refusals)
+	}
+}

@@ -95,6 +95,8 @@ type Config struct {
 	ClearPrefix func(ctx context.Context, prefix, except []byte) error
 	// ServesStrongKeys, if set, returns false while clients of strong keys should use another node.
 	ServesStrongKeys func() bool
+	// Roles is nil without a Sentinel port.
+	Roles Roles
 	// KeyPrefix is the prefix that the frontend's handler adds to every key.
 	KeyPrefix string
 	// Timeout limits how long a task waits in its queue and runs.

@@ -81,8 +81,8 @@ func (c *conn) runInfo([][]byte) resp.Value {
 		"# Sentinel",
 		"sentinel_masters:1",
 		"sentinel_tilt:0",
-		fmt.Sprintf("master0:name=%s,status=%s,address=%s,slaves=0,sentinels=%d",
-			c.directory.cfg.Name, status, net.JoinHostPort(c.resolveAddress(v.master.Redis)), 1+len(v.others)),
+		fmt.Sprintf("master0:name=%s,status=%s,address=%s,slaves=%d,sentinels=%d",
+			c.directory.cfg.Name, status, net.JoinHostPort(c.ResolveAddress(v.master.Redis)), len(v.listReplicas()), 1+len(v.others)),
 		"",
 	}, "\r\n")))
 }
@@ -98,7 +98,9 @@ var noSuchMaster = resp.Error("ERR No such master with that name")
 
 // queries includes Valkey's synonyms.
 var queries = map[string]query{
-	"ckquorum":                 {&noSuchMaster, func(*conn, view) resp.Value { return resp.Status("OK a failover needs no quorum of sentinels") }},
+	"ckquorum": {&noSuchMaster, func(*conn, view) resp.Value {
+		return resp.Status("OK the members of the cluster can agree on a failover")
+	}},
 	"get-master-addr-by-name":  {&resp.NullArray, (*conn).locateMaster},
 	"get-primary-addr-by-name": {&resp.NullArray, (*conn).locateMaster},
 	"master":                   {&noSuchMaster, (*conn).describeMaster},
@@ -106,9 +108,9 @@ var queries = map[string]query{
 	"myid":                     {nil, func(c *conn, _ view) resp.Value { return resp.String(formatRunID(c.directory.cfg.Self)) }},
 	"primaries":                {nil, (*conn).listMasters},
 	"primary":                  {&noSuchMaster, (*conn).describeMaster},
-	"replicas":                 {&noSuchMaster, listReplicas},
+	"replicas":                 {&noSuchMaster, (*conn).listReplicas},
 	"sentinels":                {&noSuchMaster, (*conn).listSentinels},
-	"slaves":                   {&noSuchMaster, listReplicas},
+	"slaves":                   {&noSuchMaster, (*conn).listReplicas},
 }
 
 func (c *conn) handleSentinel(args [][]byte) {
@@ -122,7 +124,9 @@ func (c *conn) handleSentinel(args [][]byte) {
 	case len(args) > 3 || takesName != (len(args) == 3):
 		c.addReply(rediscmd.WrongArity("sentinel|" + name))
 	case takesName && string(args[2]) != c.directory.cfg.Name:
-		c.RecordRefusal("sentinel|"+name, "unknown_master", "set --sentinel-name to the master name that the client uses")
+		if name != "sentinels" { // StackExchange.Redis sends this with a wrong name after +sentinel
+			c.RecordRefusal("sentinel|"+name, "unknown_master", "set --sentinel-name to the master name that the client uses")
+		}
 		c.addReply(*q.unknownName)
 	case !v.hasMaster():
 		c.Abort() // The port is about to close, and the client must try its next sentinel
@@ -132,13 +136,14 @@ func (c *conn) handleSentinel(args [][]byte) {
 }
 
 func (c *conn) locateMaster(v view) resp.Value {
-	return resp.Array(toStrings(c.resolveAddress(v.master.Redis))...)
+	c.reported = v
+	return resp.Array(toStrings(c.ResolveAddress(v.master.Redis))...)
 }
 
 func (c *conn) listMasters(v view) resp.Value { return resp.Array(c.describeMaster(v)) }
 
 func (c *conn) describeMaster(v view) resp.Value {
-	host, port := c.resolveAddress(v.master.Redis)
+	host, port := c.ResolveAddress(v.master.Redis)
 	return resp.Map(toStrings(
 		"name", v.master.Name,
 		"ip", host,
@@ -147,22 +152,45 @@ func (c *conn) describeMaster(v view) resp.Value {
 		"flags", "master",
 		"role-reported", "master",
 		"config-epoch", "0",
-		"num-slaves", "0",
+		"num-slaves", strconv.Itoa(len(v.listReplicas())),
 		"num-other-sentinels", strconv.Itoa(len(v.others)),
-		"quorum", "1",
+		"quorum", strconv.Itoa(len(v.listMembers())/2+1),
 	)...)
 }
 
-// listReplicas lists none, because clients reject a replica whose ROLE is master.
-func listReplicas(*conn, view) resp.Value { return resp.Array() }
+func (c *conn) listReplicas(v view) resp.Value {
+	masterHost, masterPort := c.ResolveAddress(v.master.Redis)
+	var entries []resp.Value
+	for _, replica := range v.listReplicas() {
+		host, port := c.ResolveAddress(replica.Redis)
+		flags, link := "slave", "ok"
+		if !replica.servesClients() {
+			flags, link = "s_down,slave,disconnected", "err"
+		}
+		entries = append(entries, resp.Map(toStrings(
+			"name", net.JoinHostPort(host, port),
+			"ip", host,
+			"port", port,
+			"runid", formatRunID(replica.node),
+			"flags", flags,
+			"role-reported", "slave",
+			"master-link-status", link,
+			"master-host", masterHost,
+			"master-port", masterPort,
+			"slave-priority", "100",
+			"slave-repl-offset", "0",
+		)...))
+	}
+	return resp.Array(entries...)
+}
 
 // listSentinels includes those that are down, because some clients replace their own list with this one.
 func (c *conn) listSentinels(v view) resp.Value {
 	var entries []resp.Value
 	for _, other := range v.others {
-		host, port := c.resolveAddress(other.Sentinel)
+		host, port := c.ResolveAddress(other.Sentinel)
 		flags := "sentinel"
-		if other.isDown {
+		if !other.isUp() {
 			flags = "s_down,sentinel,disconnected"
 		}
 		id := formatRunID(other.node)

@@ -25,6 +25,7 @@ type conn struct {
 	mu sync.Mutex // Guards the fields below, and orders replies and messages
 	redis.Handshake
 	subscriptions []subscription
+	reported      view // As of the latest reply with the master's address
 }
 
 // New returns the function that front.Serve needs for a Sentinel port.
@@ -88,12 +89,4 @@ func (c *conn) addReply(v resp.Value) { c.Out = v.Append(c.Out, c.Version()) }
 func (c *conn) closeWithError(text string) {
 	c.addReply(resp.Error(text))
 	c.CloseAfterBatch()
-}
-
-// resolveAddress splits an advertised address, and fills in an empty host.
-func (c *conn) resolveAddress(addr string) (host, port string) {
-	if host, port = splitAddress(addr); host == "" {
-		host, _ = splitAddress(c.NetConn().LocalAddr().String())
-	}
-	return host, port
 }

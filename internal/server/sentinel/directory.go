@@ -6,6 +6,7 @@ import (
 	"iter"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -13,14 +14,16 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/peer/rpc"
+	"unkai/internal/server/frontend"
 )
 
 const (
 	// checkInterval is how soon subscribers learn what the failure detector knows.
 	checkInterval = 100 * time.Millisecond
 	// A node sends its offer when it changes, and repeats it after offerInterval.
-	offerInterval = time.Second
-	offerTimeout  = 500 * time.Millisecond
+	offerInterval   = time.Second
+	callTimeout     = 500 * time.Millisecond
+	witnessInterval = 200 * time.Millisecond
 )
 
 // Fitness is how well a node can serve as the master. Nodes of other releases read the values.
@@ -29,13 +32,16 @@ type Fitness int
 // The levels of fitness.
 const (
 	Unfit      Fitness = iota // Starting, stopping or without a quorum
-	LastResort                // Slow or leaving the cluster
+	LastResort                // Slow, leaving the cluster or unreachable for clients
 	Fit
 )
 
 // offer is what a process reports about itself. Without a Sentinel port, it sets only BootID.
 type offer struct {
-	node     unkai.NodeID
+	node unkai.NodeID
+	// hasLapsed means that the node has been unreachable since the offer arrived.
+	hasLapsed bool
+
 	BootID   uint64  `json:"boot_id"`
 	Name     string  `json:"name"`
 	Redis    string  `json:"redis"`
@@ -43,60 +49,80 @@ type offer struct {
 	Fitness  Fitness `json:"fitness"`
 	// Since is the cluster time at which Fitness last changed. It rises with each change.
 	Since int64 `json:"since"`
+
+	// Sequence rises with each change of the offer. Release 0.6.0 sets none of these fields.
+	Sequence uint64 `json:"sequence"`
+	// Vote is the node that it prefers, and Master is the one that it names. Each may be 0.
+	Vote   unkai.NodeID `json:"vote,omitempty"`
+	Master unkai.NodeID `json:"master,omitempty"`
+	// HasBadAddress means that other nodes cannot connect to Redis.
+	HasBadAddress bool `json:"has_bad_address"`
+}
+
+// hasRoles reports whether the node's release votes, and reports the role of a replica.
+func (o offer) hasRoles() bool { return o.Sequence > 0 }
+
+func (o offer) rank() int {
+	if o.HasBadAddress && o.Fitness != Unfit {
+		return 2*int(o.Fitness) - 1
+	}
+	return 2 * int(o.Fitness)
 }
 
 // offerMethod exchanges the offers of two nodes.
 const offerMethod rpc.Method[offer, offer] = "sentinel_offer"
 
-// compareOffers puts the best master first. Seniority keeps a returning node from causing a second switch.
+// compareOffers puts the best master first.
 func compareOffers(a, b offer) int {
-	return cmp.Or(cmp.Compare(b.Fitness, a.Fitness), cmp.Compare(a.Since, b.Since), cmp.Compare(a.node, b.node))
+	return cmp.Or(cmp.Compare(b.rank(), a.rank()), cmp.Compare(a.Since, b.Since), cmp.Compare(a.node, b.node))
 }
 
-// Config connects a Directory to its node.
-type Config struct {
-	Self unkai.NodeID
-	Name string
-	// Redis and Sentinel are the advertised addresses. An empty host means the one that the client used.
-	Redis    string
-	Sentinel string
-
+// Cluster connects a node to the other members.
+type Cluster struct {
+	Self        unkai.NodeID
 	RPC         *rpc.Endpoint
 	Members     func() []unkai.NodeID
 	IsReachable func(unkai.NodeID) bool
 	BootID      func(unkai.NodeID) uint64
-	Fitness     func() Fitness
+	// Dial connects to the Redis port of another member.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+}
+
+func (c Cluster) listReachablePeers() []unkai.NodeID {
+	return slices.DeleteFunc(c.Members(), func(id unkai.NodeID) bool { return id == c.Self || !c.IsReachable(id) })
+}
+
+// Config connects a Directory to its node.
+type Config struct {
+	Cluster
+	Name string
+	// Redis and Sentinel are the advertised addresses. An empty host means the one that the client used.
+	Redis    string
+	Sentinel string
+	// IsTranslated means that an operator has set Redis, which may therefore work only for clients.
+	IsTranslated bool
+
+	Fitness func() Fitness
 	// OnDemoted runs when this node is neither fit nor the master any more, after it has notified the other nodes.
 	OnDemoted func()
 	Now       func() int64
 	Log       *slog.Logger
 }
 
-// view is an immutable state of a Directory.
-type view struct {
-	master  offer // Zero if there is none
-	others  []otherSentinel
-	changed chan struct{} // Closed when the master changes
-}
-
-type otherSentinel struct {
-	offer
-	isDown bool
-}
-
-func (v view) hasMaster() bool { return v.master.Fitness != Unfit }
-
 // Directory tracks the nodes that have a Sentinel port, and selects the master.
 type Directory struct {
 	cfg          Config
 	needsSending wait.Signal
+	multiplexers multiplexers
+	address      addressCheck
 
-	mu        sync.Mutex
-	own       offer
-	offers    map[unkai.NodeID]offer // Of other nodes
-	hasAsked  bool                   // Until then, a starting node would name itself
-	wasMaster bool                   // OnDemoted is due when another node is the master
-	view      view
+	mu          sync.Mutex
+	own         offer
+	offers      map[unkai.NodeID]offer // Of other nodes
+	hasAsked    bool                   // Until then, a starting node would name itself
+	wasMaster   bool                   // OnDemoted is due when another node is the master
+	unconfirmed []unkai.NodeID         // The rivals about which to ask witnesses
+	view        view
 }
 
 // NewDirectory must be called before the network starts.
@@ -104,7 +130,8 @@ func NewDirectory(cfg Config) *Directory {
 	d := &Directory{
 		cfg:          cfg,
 		needsSending: wait.NewSignal(),
-		own:          offer{node: cfg.Self, Name: cfg.Name, Redis: cfg.Redis, Sentinel: cfg.Sentinel},
+		own:          offer{node: cfg.Self, Name: cfg.Name, Redis: cfg.Redis, Sentinel: cfg.Sentinel, Sequence: 1},
+		multiplexers: multiplexers{conns: map[*frontend.Conn]multiplexerConn{}},
 		offers:       map[unkai.NodeID]offer{},
 		view:         view{changed: make(chan struct{})},
 	}
@@ -117,23 +144,34 @@ func NewDirectory(cfg Config) *Directory {
 		}
 		return d.own, nil
 	})
+	multiplexerMethod.Handle(cfg.RPC, d.describeMultiplexer)
+	serveWitnessRequests(cfg.Cluster)
+	serveProbeRequests(cfg.Cluster)
 	return d
 }
 
-// DeclineOffers replaces NewDirectory on a node without a Sentinel port. Other nodes then call it only once.
-func DeclineOffers(e *rpc.Endpoint, bootID func() uint64) {
-	offerMethod.Handle(e, func(unkai.NodeID, offer) (offer, error) { return offer{BootID: bootID()}, nil })
+// AssistSentinels replaces NewDirectory on a node without a Sentinel port. The node declines offers, so that
+// each other node sends only one. It serves as a witness and probes addresses.
+func AssistSentinels(c Cluster) {
+	offerMethod.Handle(c.RPC, func(unkai.NodeID, offer) (offer, error) { return offer{BootID: c.BootID(c.Self)}, nil })
+	serveWitnessRequests(c)
+	serveProbeRequests(c)
 }
 
 // Run keeps the directory current until ctx ends.
 func (d *Directory) Run(ctx context.Context) {
-	var checks sync.WaitGroup
-	defer checks.Wait()
-	checks.Go(func() { // A call to a frozen node must not delay the checks
-		for range wait.Ticks(ctx.Done(), checkInterval) {
-			d.refreshView()
-		}
-	})
+	var loops sync.WaitGroup // A call to a frozen node must not delay the others
+	defer loops.Wait()
+	repeat := func(interval time.Duration, step func(context.Context)) {
+		loops.Go(func() {
+			for range wait.Ticks(ctx.Done(), interval) {
+				step(ctx)
+			}
+		})
+	}
+	repeat(checkInterval, func(context.Context) { d.multiplexers.drainOutdated(d.refreshView()) })
+	repeat(witnessInterval, d.askWitnesses)
+	repeat(probeInterval, d.checkAddress)
 	for d.needsSending.Wait(ctx.Done(), time.After(offerInterval)) {
 		d.Announce(ctx)
 	}
@@ -144,13 +182,13 @@ func (d *Directory) Announce(ctx context.Context) {
 	d.mu.Lock()
 	d.updateView()
 	sent := d.own
-	peers := slices.DeleteFunc(d.cfg.Members(), func(id unkai.NodeID) bool {
+	peers := slices.DeleteFunc(d.cfg.listReachablePeers(), func(id unkai.NodeID) bool {
 		o := d.offers[id]
-		return id == d.cfg.Self || !d.cfg.IsReachable(id) || o.Name != d.cfg.Name && o.BootID == d.cfg.BootID(id)
+		return o.Name != d.cfg.Name && o.BootID == d.cfg.BootID(id)
 	})
 	d.mu.Unlock()
 
-	responses := offerMethod.CallAll(ctx, d.cfg.RPC, peers, nil, offerTimeout, sent)
+	responses := offerMethod.CallAll(ctx, d.cfg.RPC, peers, nil, callTimeout, sent)
 
 	d.mu.Lock()
 	for i, o := range responses {
@@ -158,7 +196,7 @@ func (d *Directory) Announce(ctx context.Context) {
 	}
 	d.hasAsked = d.hasAsked || sent.Fitness != Unfit
 	d.updateView()
-	isDemoted := d.wasMaster && d.view.master.node != d.cfg.Self && d.own == sent
+	isDemoted := d.wasMaster && !d.view.isMaster() && d.own.Since == sent.Since
 	d.wasMaster = d.wasMaster && !isDemoted
 	d.mu.Unlock()
 	if isDemoted && sent.Fitness != Fit { // A fit node serves every key, so its clients can stay
@@ -169,7 +207,9 @@ func (d *Directory) Announce(ctx context.Context) {
 // recordOffer ignores a missing or delayed offer. The caller holds d.mu.
 func (d *Directory) recordOffer(from unkai.NodeID, o offer) {
 	known := d.offers[from]
-	if o.BootID != 0 && o.BootID == d.cfg.BootID(from) && (o.BootID != known.BootID || o.Since > known.Since) {
+	isNewer := o.BootID != known.BootID || o.Since > known.Since || o.Sequence > known.Sequence
+	isRenewal := known.hasLapsed && o.Since == known.Since && o.Sequence == known.Sequence
+	if o.BootID != 0 && o.BootID == d.cfg.BootID(from) && (isNewer || isRenewal) {
 		o.node = from
 		d.offers[from] = o
 	}
@@ -183,47 +223,101 @@ func (d *Directory) refreshView() view {
 	return d.view
 }
 
-// updateView selects the master. The caller holds d.mu.
-func (d *Directory) updateView() {
-	if fitness := d.cfg.Fitness(); fitness != d.own.Fitness {
+// updateView selects the master. Its arguments are nodes that witnesses have just found down. The caller
+// holds d.mu.
+func (d *Directory) updateView(witnessed ...unkai.NodeID) {
+	before := d.own
+	d.updateFitness()
+	next := view{others: d.listOthers(), changed: d.view.changed}
+	e := d.castVote(next.others)
+	e.witnessed = witnessed
+	master, needsWitnesses := e.decide()
+	d.unconfirmed = nil
+	if needsWitnesses {
+		d.unconfirmed = e.rivals
+	}
+	next.self = member{d.own}
+	for _, m := range next.listMembers() {
+		if m.node == master {
+			next.master = m.offer
+		}
+	}
+	d.own.Master = next.master.node
+	if d.own != before {
+		d.own.Sequence++
+		d.needsSending.Notify()
+	}
+	d.setView(next)
+}
+
+func (d *Directory) updateFitness() {
+	fitness := d.cfg.Fitness()
+	d.own.HasBadAddress = d.address.cause.Load() != nil
+	if d.own.HasBadAddress {
+		fitness = min(fitness, LastResort)
+	}
+	if fitness != d.own.Fitness {
 		d.own.BootID = d.cfg.BootID(d.cfg.Self)
 		d.own.Fitness = fitness
 		d.own.Since = max(d.cfg.Now(), d.own.Since+1)
-		d.needsSending.Notify()
 	}
-	members := d.cfg.Members()
-	maps.DeleteFunc(d.offers, func(id unkai.NodeID, _ offer) bool { return !slices.Contains(members, id) })
-	best := d.own
-	d.view.others = nil
-	for _, id := range members {
+}
+
+// listOthers returns the other nodes of the group, and drops the offers of former members.
+func (d *Directory) listOthers() (others []member) {
+	ids := d.cfg.Members()
+	maps.DeleteFunc(d.offers, func(id unkai.NodeID, _ offer) bool { return !slices.Contains(ids, id) })
+	for _, id := range ids {
 		o := d.offers[id]
 		if o.Name != d.cfg.Name {
 			continue
 		}
-		isDown := o.Fitness == Unfit || !d.cfg.IsReachable(id) || o.BootID != d.cfg.BootID(id)
-		d.view.others = append(d.view.others, otherSentinel{o, isDown})
-		if !isDown && compareOffers(o, best) < 0 {
-			best = o
+		o.hasLapsed = o.hasLapsed || !d.cfg.IsReachable(id) || o.BootID != d.cfg.BootID(id)
+		d.offers[id] = o
+		others = append(others, member{o})
+	}
+	return others
+}
+
+// castVote sets this node's vote, and returns it with those of the others.
+func (d *Directory) castVote(others []member) election {
+	e := election{current: d.view.master.node, eligible: 1}
+	for _, m := range others {
+		if m.hasRoles() {
+			e.eligible++
+		}
+		if !m.hasLapsed && m.Vote != 0 {
+			e.voters = append(e.voters, m.offer)
 		}
 	}
-	if best.Fitness == Unfit || !d.hasAsked {
-		best = offer{}
+	best := e.selectCandidate(append([]member{{d.own}}, others...))
+	d.own.Vote = 0
+	if d.hasAsked {
+		d.own.Vote = best.node
 	}
-	d.setMaster(best)
+	e.own = d.own
+	for _, m := range others {
+		if m.hasRoles() && m.hasLapsed && compareOffers(m.offer, best) < 0 {
+			e.rivals = append(e.rivals, m.node)
+		}
+	}
+	return e
 }
 
-func (d *Directory) setMaster(master offer) {
-	old := d.view.master
-	d.view.master = master
-	d.wasMaster = d.wasMaster || master.node == d.cfg.Self
-	if master.node != old.node || master.Redis != old.Redis {
-		close(d.view.changed)
-		d.view.changed = make(chan struct{})
-		d.cfg.Log.Info("the Sentinel master has changed", "from", cmp.Or(old.Redis, "none"), "to", cmp.Or(master.Redis, "none"))
+func (d *Directory) setView(next view) {
+	old := d.view
+	if !next.looksLike(old) {
+		next.changed = make(chan struct{})
+		close(old.changed)
+	}
+	d.view = next
+	d.wasMaster = d.wasMaster || next.isMaster()
+	if !next.hasSameMaster(old) {
+		d.cfg.Log.Info("the Sentinel master has changed", "from", cmp.Or(old.master.Redis, "none"), "to", cmp.Or(next.master.Redis, "none"))
 	}
 }
 
-// WatchAvailability yields whether there is a master, at once and after each change, until ctx ends.
+// WatchAvailability yields whether there is a master, at once and after each change of the view, until ctx ends.
 func (d *Directory) WatchAvailability(ctx context.Context) iter.Seq[bool] {
 	return func(yield func(bool) bool) {
 		for v := d.refreshView(); yield(v.hasMaster()); v = d.refreshView() {

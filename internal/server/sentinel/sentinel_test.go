@@ -28,6 +28,7 @@ type testPort struct {
 	demotions int
 }
 
+// secondOffer is that of release 0.6.0, so node 1 decides alone.
 var secondOffer = offer{BootID: 1, Name: "m", Redis: "[::2]:6379", Sentinel: "b:26379", Fitness: Fit, Since: 200}
 
 func newTestPort(t *testing.T) *testPort {
@@ -35,17 +36,19 @@ func newTestPort(t *testing.T) *testPort {
 	p := &testPort{front: frontend.New(frontend.Config{Log: log, MaxConns: 10})}
 	p.bootID.Store(1)
 	p.Directory = NewDirectory(Config{
-		Self:        1,
-		Name:        "m",
-		Redis:       "a:6379",
-		RPC:         rpc.NewEndpoint(1, peertest.New(peertest.Node{})),
-		Members:     func() []unkai.NodeID { return []unkai.NodeID{1, 2} },
-		IsReachable: func(unkai.NodeID) bool { return true },
-		BootID:      func(unkai.NodeID) uint64 { return p.bootID.Load() },
-		Fitness:     func() Fitness { return Fitness(p.fitness.Load()) },
-		OnDemoted:   func() { p.demotions++ },
-		Now:         func() int64 { return 100 },
-		Log:         log,
+		Cluster: Cluster{
+			Self:        1,
+			RPC:         rpc.NewEndpoint(1, peertest.New(peertest.Node{})),
+			Members:     func() []unkai.NodeID { return []unkai.NodeID{1, 2} },
+			IsReachable: func(unkai.NodeID) bool { return true },
+			BootID:      func(unkai.NodeID) uint64 { return p.bootID.Load() },
+		},
+		Name:      "m",
+		Redis:     "a:6379",
+		Fitness:   func() Fitness { return Fitness(p.fitness.Load()) },
+		OnDemoted: func() { p.demotions++ },
+		Now:       func() int64 { return 100 },
+		Log:       log,
 	})
 	p.recordOffer(2, secondOffer)
 	p.setFitness(Fit)
@@ -107,7 +110,11 @@ func TestSlowMasterIsTheLastResort(t *testing.T) {
 	c.Want("HELLO 3; PSUBSCRIBE *", `>[ $"psubscribe" $"*" :1 ]`)
 	expectSwitch := func(event string) {
 		t.Helper()
-		if got := c.Receive(); !strings.Contains(got, `$"+sdown" $"master `+event[:len("m a")]) {
+		got := c.Receive()
+		for strings.Contains(got, " @ m ") { // About a replica or a sentinel
+			got = c.Receive()
+		}
+		if !strings.Contains(got, `$"+sdown" $"master `+event[:len("m a")]) {
 			t.Errorf("got %s, want +sdown", got)
 		}
 		if got := c.Receive(); got != `>[ $"pmessage" $"*" $"+switch-master" $"`+event+`" ]` || p.demotions != 1 {
@@ -121,6 +128,88 @@ func TestSlowMasterIsTheLastResort(t *testing.T) {
 	expectSwitch("m ::2 6379 a 6379")
 	p.setFitness(Unfit)
 	p.dial(t).Want("SENTINEL MASTERS", "!EOF")
+}
+
+func TestReplicasAndTheirEvents(t *testing.T) {
+	p := newTestPort(t)
+	c := p.dial(t)
+	c.Want("PSUBSCRIBE *", `*[ $"psubscribe" $"*" :1 ]`)
+	second := secondOffer
+	second.Vote = 1
+	for _, step := range []struct {
+		fitness  Fitness
+		sentinel string
+		flags    string
+		events   []string
+	}{
+		{Fit, "b:26379", "slave", []string{`"+slave" $"slave [::2]:6379 ::2 6379 @ m a 6379"`}},
+		{LastResort, "b:26379", "s_down,slave,disconnected", []string{`"+sdown" $"slave `}},
+		{Unfit, "b:26379", "s_down,slave,disconnected", []string{`"+sdown" $"sentinel ` + formatRunID(2) + ` b 26379 @ m a 6379"`}},
+		{Fit, "b:26379", "slave", []string{`"-sdown" $"slave `, `"-sdown" $"sentinel `}},
+		{Fit, "c:26379", "slave", []string{`"+slave"`, `"+sentinel"`}},
+	} {
+		second.Sequence++
+		second.Fitness = step.fitness
+		second.Sentinel = step.sentinel
+		p.mu.Lock()
+		p.recordOffer(2, second)
+		p.mu.Unlock()
+		if got := p.dial(t).Do("SENTINEL", "REPLICAS", "m"); !strings.Contains(got, `$"ip" $"::2"`) || !strings.Contains(got, `$"flags" $"`+step.flags+`"`) {
+			t.Errorf("got %s, want the flags %s", got, step.flags)
+		}
+		for _, want := range step.events {
+			if got := c.Receive(); !strings.Contains(got, want) {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+	}
+	p.dial(t).Want("SENTINEL SENTINELS sentinel", "-ERR No such master...")
+	if refusals := p.front.Refusals(); len(refusals) > 0 {
+		t.Errorf("the reaction of StackExchange.Redis to +sentinel is reported: %v", refusals)
+	}
+}
+
+func TestDecide(t *testing.T) {
+	type ids = []unkai.NodeID
+	for name, test := range map[string]struct {
+		election
+		want           unkai.NodeID
+		needsWitnesses bool
+	}{
+		"the only sentinel":           {election{own: offer{Vote: 1}, eligible: 1}, 1, false},
+		"no candidate":                {election{current: 2, voters: []offer{{Vote: 2}, {Vote: 2}}, eligible: 3}, 0, false},
+		"two of three":                {election{current: 3, own: offer{Vote: 1}, voters: []offer{{Vote: 1}}, eligible: 3, rivals: ids{3}}, 1, false},
+		"another reaches the master":  {election{current: 3, own: offer{Vote: 1}, voters: []offer{{Vote: 3}}, eligible: 3, rivals: ids{3}}, 3, false},
+		"two of five":                 {election{current: 3, own: offer{Vote: 1}, voters: []offer{{Vote: 1}}, eligible: 5, rivals: ids{3}}, 3, true},
+		"alone":                       {election{current: 2, own: offer{Vote: 1}, eligible: 2, rivals: ids{2}}, 2, true},
+		"alone, with witnesses":       {election{current: 2, own: offer{Vote: 1}, eligible: 2, rivals: ids{2}, witnessed: ids{2}}, 1, false},
+		"outvoted":                    {election{current: 1, own: offer{Vote: 1}, voters: []offer{{Vote: 2}, {Vote: 2}}, eligible: 3}, 2, false},
+		"new master is out of reach":  {election{current: 4, own: offer{Vote: 1}, voters: []offer{{Vote: 3, Master: 3}}, eligible: 4}, 3, false},
+		"another has only a new vote": {election{current: 4, own: offer{Vote: 1}, voters: []offer{{Vote: 3, Master: 4}}, eligible: 4}, 4, false},
+	} {
+		if got, needsWitnesses := test.decide(); got != test.want || needsWitnesses != test.needsWitnesses {
+			t.Errorf("%s: got %v and %v", name, got, needsWitnesses)
+		}
+	}
+}
+
+func TestFindProbeFailure(t *testing.T) {
+	never, before, others := probeResult{Error: "e"}, probeResult{Error: "e", HasReached: true}, probeResult{Error: "e", HasReachedAny: true}
+	for name, test := range map[string]struct {
+		results      []probeResult
+		isOwnAddress bool
+		want         string
+	}{
+		"link has failed":        {[]probeResult{before, {}}, false, "e"},
+		"prober's link is down":  {[]probeResult{before, {Connected: true}}, true, ""},
+		"firewall between nodes": {[]probeResult{never, never}, true, ""},
+		"NAT":                    {[]probeResult{others, others}, false, ""},
+		"down from the start":    {[]probeResult{others, never}, true, "e"},
+	} {
+		if got := findProbeFailure(test.results, test.isOwnAddress); got != test.want {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
 }
 
 func TestDelayedOfferIsIgnored(t *testing.T) {

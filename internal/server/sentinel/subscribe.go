@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	switchChannel    = "+switch-master"
-	downChannel      = "+sdown"
 	maxSubscriptions = 64
 	maxChannelLen    = 128
 )
@@ -23,7 +21,7 @@ type subscription struct {
 
 // handleSubscribe handles SUBSCRIBE and PSUBSCRIBE.
 func (c *conn) handleSubscribe(args [][]byte) {
-	c.publisher.Do(func() { go c.publishSwitches(c.directory.refreshView()) })
+	c.publisher.Do(c.startPublisher)
 	verb := rediscmd.Keyword(args[0])
 	for _, name := range args[1:] {
 		switch s := (subscription{string(name), verb == "psubscribe"}); {
@@ -71,29 +69,17 @@ func (c *conn) appendPush(dst []byte, elems ...resp.Value) []byte {
 	return dst
 }
 
-// publishSwitches sends a message for each master after that of v, until the connection closes.
-func (c *conn) publishSwitches(v view) {
-	for announced := v.master.Redis; v.hasMaster(); announced = v.master.Redis {
-		select {
-		case <-c.closed:
-			return
-		case <-v.changed:
-		}
-		if v = c.directory.refreshView(); v.hasMaster() && v.master.Redis != announced {
-			c.publishSwitch(announced, v.master.Redis)
-		}
+// startPublisher continues from the master that the client has seen on this connection.
+//
+// Such a client, like Jedis, keeps the address from the latest message of any sentinel. A sentinel that is
+// down cannot correct its last message, so the client needs reminders. Other libraries query a sentinel
+// after each message, and ioredis would also reconnect.
+func (c *conn) startPublisher() {
+	if c.reported.hasMaster() {
+		go c.publishChanges(c.reported, true)
+	} else {
+		go c.publishChanges(c.directory.refreshView(), false)
 	}
-	c.StartDrain()
-}
-
-func (c *conn) publishSwitch(from, to string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	oldHost, oldPort := c.resolveAddress(from)
-	host, port := c.resolveAddress(to)
-	name := c.directory.cfg.Name
-	c.publishEvent(downChannel, "master", name, oldHost, oldPort) // node-redis does not subscribe to the other channel
-	c.publishEvent(switchChannel, name, oldHost, oldPort, host, port)
 }
 
 func (c *conn) publishEvent(channel string, fields ...string) {

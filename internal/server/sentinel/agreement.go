@@ -1,0 +1,131 @@
+package sentinel
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"unkai"
+	"unkai/internal/peer"
+	"unkai/internal/peer/rpc"
+)
+
+// A node that is being cut off loses its peers one at a time, and in between it prefers itself as the
+// master. Some libraries follow the announcement of any sentinel, so one vote must not cause a switch.
+
+// election is what one node knows about the votes.
+type election struct {
+	current  unkai.NodeID // The master that it has named so far, or 0
+	own      offer
+	voters   []offer // The other reachable sentinels that have a vote
+	eligible int     // All known sentinels that can vote, including this one
+	// rivals are the unreachable sentinels that would be a better master than its own vote.
+	rivals []unkai.NodeID
+	// witnessed are the rivals that most members of the cluster have failed to reach.
+	witnessed []unkai.NodeID
+}
+
+func (e *election) countVotes(id unkai.NodeID) (n int) {
+	for _, o := range e.voters {
+		if o.Vote == id {
+			n++
+		}
+	}
+	if e.own.Vote == id {
+		n++
+	}
+	return n
+}
+
+// selectCandidate returns the offer to vote for, or the zero value. It runs before own is set. A master that
+// has a majority stays among equally fit nodes, so that a returning node causes no second switch.
+func (e *election) selectCandidate(members []member) offer {
+	var best, incumbent offer
+	for _, m := range members {
+		if !m.isUp() {
+			continue
+		}
+		if compareOffers(m.offer, best) < 0 {
+			best = m.offer
+		}
+		if m.node == e.current {
+			incumbent = m.offer
+		}
+	}
+	otherVotes := e.countVotes(e.current)
+	if incumbent.rank() == best.rank() && otherVotes > 0 && 2*(otherVotes+1) > e.eligible {
+		return incumbent
+	}
+	return best
+}
+
+// decide returns the master to name, or 0. If the sentinels are too few to agree, it needs witnesses.
+func (e *election) decide() (master unkai.NodeID, needsWitnesses bool) {
+	if e.own.Vote == 0 {
+		return 0, false
+	}
+	for _, o := range append([]offer{e.own}, e.voters...) {
+		if 2*e.countVotes(o.Vote) > e.eligible {
+			return o.Vote, false
+		}
+	}
+	isUnanimous := e.countVotes(e.own.Vote) == 1+len(e.voters)
+	switch {
+	case isUnanimous && (len(e.rivals) == 0 || slices.Equal(e.rivals, e.witnessed)):
+		return e.own.Vote, false
+	case isUnanimous:
+		return e.current, e.current != e.own.Vote
+	case e.countVotes(e.current) > 0:
+		return e.current, false
+	}
+	for _, o := range e.voters { // It may have votes from nodes that this one cannot reach
+		if o.Master == o.Vote {
+			return o.Master, false
+		}
+	}
+	return e.current, false
+}
+
+// witnessMethod asks any member whether it reaches one of the given nodes.
+const witnessMethod rpc.Method[witnessRequest, witnessResponse] = "sentinel_witness"
+
+type witnessRequest struct {
+	Nodes []unkai.NodeID `json:"nodes"`
+}
+
+type witnessResponse struct {
+	ReachesAny bool `json:"reaches_any"`
+}
+
+func serveWitnessRequests(c Cluster) {
+	witnessMethod.Handle(c.RPC, func(_ unkai.NodeID, req witnessRequest) (witnessResponse, error) {
+		return witnessResponse{ReachesAny: slices.ContainsFunc(req.Nodes, c.IsReachable)}, nil
+	})
+}
+
+// askWitnesses lets the other members confirm that the rivals are down.
+func (d *Directory) askWitnesses(ctx context.Context) {
+	d.mu.Lock()
+	rivals := d.unconfirmed
+	d.mu.Unlock()
+	if len(rivals) == 0 {
+		return
+	}
+	agreements := peer.FanOut(ctx, d.cfg.listReachablePeers(), callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
+		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
+		isEarlierRelease := errors.As(err, new(*peer.RemoteError))
+		return isEarlierRelease || err == nil && !response.ReachesAny
+	})
+	supporters := 1
+	for _, agrees := range agreements {
+		if agrees {
+			supporters++
+		}
+	}
+	if 2*supporters < len(d.cfg.Members()) {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.updateView(rivals...)
+}
