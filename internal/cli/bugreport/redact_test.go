@@ -27,7 +27,8 @@ func FuzzRedactText(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key string, length uint8) {
 		text := fmt.Sprintf("key %q is bad", key)
 		got := redactText(text[:min(len(text), int(length))])
-		if !strings.HasPrefix("key "+redacted+" is bad", got) {
+		whole := "key " + redacted + " is bad"
+		if !strings.HasPrefix(whole, got) {
 			t.Errorf("%q became %q", text, got)
 		}
 	})
