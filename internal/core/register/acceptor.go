@@ -91,7 +91,7 @@ func (s State) ConfirmsPurge(b unkai.Ballot) bool {
 
 // NextBallot returns a ballot for seat whose counter is above both that of seen and minCounter.
 func NextBallot(seen unkai.Ballot, minCounter uint64, seat unkai.Seat) unkai.Ballot {
-	return advanceBallot(max(seen.Counter(), minCounter), unkai.Stride, seat)
+	return AdvanceBallot(max(seen.Counter(), minCounter), unkai.Stride, seat)
 }
 
 // MaxCounter is seven eighths of the range of ballot counters. Replicas reject higher counters, and
@@ -102,8 +102,8 @@ const MaxCounter = 7 << 45
 // that is running out of ballots then does not use up those of the others.
 const MaxSharedCounter = MaxCounter / 4 * 3
 
-// advanceBallot never wraps around. At the end of the range it returns a ballot above MaxCounter.
-func advanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
+// AdvanceBallot never wraps around. At the end of the range it returns a ballot above MaxCounter.
+func AdvanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
 	return unkai.MakeBallot(min(counter, MaxCounter)+step, seat)
 }
 

@@ -113,7 +113,7 @@ func (p *Proposer) ProposeBlind() {
 
 // ProposeAlone starts phase 2 for a key with a single acceptor. It uses up step counters.
 func (p *Proposer) ProposeAlone(step uint64) {
-	p.Ballot = advanceBallot(max(p.maxSeen.Counter(), p.MinCounter), step, p.Seat)
+	p.Ballot = AdvanceBallot(max(p.maxSeen.Counter(), p.MinCounter), step, p.Seat)
 	p.startPhase(Accepting)
 }
 
@@ -121,7 +121,7 @@ func (p *Proposer) ProposeAlone(step uint64) {
 // at ballot last. It uses the promises piggybacked on that accept. It uses up step counters, from 1
 // to unkai.Stride.
 func (p *Proposer) ProposeAtNextBallot(last unkai.Ballot, step uint64) {
-	p.Ballot = advanceBallot(last.Counter(), step, last.Seat())
+	p.Ballot = AdvanceBallot(last.Counter(), step, last.Seat())
 	if p.Lineage.Since == 0 {
 		p.Lineage = Lineage{Since: p.Ballot, Base: last, Epoch: p.Epoch}
 	}

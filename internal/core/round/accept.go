@@ -1,0 +1,96 @@
+package round
+
+import "unkai/internal/core/quorum"
+
+// accept starts phase 2.
+//
+// A coordinator whose replica is migrating away sends the accept to the remaining replicas first. If only
+// departing replicas held an attempt, no later prepare would find it, and a purge could leave it in doubt.
+func (r *Round) accept() Action {
+	if r.doubt.count == MaxAttempts {
+		return r.fail(Superseded)
+	}
+	to := r.view.AllMembers()
+	remaining := r.remainingMembers()
+	if r.view.Route.Migrating && remaining&r.view.selfMask() == 0 {
+		to = remaining
+	}
+	r.requestAccept(to)
+	return Accept
+}
+
+// remainingMembers returns the members that store the bucket after its migration, if any.
+func (r *Round) remainingMembers() quorum.Mask {
+	if r.view.Route.Joining {
+		return r.view.Route.Write.Joining.Members
+	}
+	return r.view.Route.Write.Current.Members
+}
+
+func (r *Round) requestAccept(to quorum.Mask) {
+	r.memory.recordSent(r.ballot)
+	r.request = Request{
+		To:          to,
+		Ballot:      r.ballot,
+		NextBallot:  r.ballot.Heir(),
+		ValueOf:     r.keptVersion(),
+		UsesReserve: r.canUseReserve(),
+	}
+}
+
+// onAccepts continues after an Offer, an Accept or a CompleteAccept.
+func (r *Round) onAccepts(t *Tally) Action {
+	switch {
+	case t.canCompleteAccept():
+		r.request.To = r.view.AllMembers() &^ t.sent
+		return CompleteAccept
+	case t.isAccepted(t.ok):
+		return r.onChosen(t)
+	case t.ok|t.unknown == 0 && r.mayGetResponse(t, t.sent):
+		// Only the missing responses can show that no replica holds the proposal. A later prepare may not,
+		// because a key without a record may have been purged.
+		return Await
+	}
+	return r.onAcceptFailed(t)
+}
+
+func (r *Round) onChosen(t *Tally) Action {
+	mayHold := t.sent &^ t.refused &^ t.unknown // A local accept that is pending waits only for its fsync
+	if mayHold&r.view.selfMask() == 0 {
+		r.memory.recordUnsettled(r.ballot)
+	}
+	return r.succeed()
+}
+
+func (r *Round) onAcceptFailed(t *Tally) Action {
+	r.memory.recordUnsettled(r.ballot)
+	holders := t.sent &^ t.refused
+	if holders != 0 {
+		r.observe(r.ballot.Heir()) // The holders have promised it
+	}
+	// The write-back of an unchanged record is no attempt: the operations may run again whatever becomes of it.
+	isChange := r.effect.IsChanged || r.IsInDoubt()
+	if holders != 0 && isChange {
+		r.recordAttempt(holders)
+	}
+	return r.onQuorumMissed(t)
+}
+
+// mayGetResponse reports whether it is worth waiting for the response of one of the members.
+func (r *Round) mayGetResponse(t *Tally, members quorum.Mask) bool {
+	return members&t.pending()&r.hints.Live&^t.avoided != 0
+}
+
+// requiredReplicas returns how many replicas must accept the item, or 0 if a write quorum is enough. A namespace
+// may require more for a write. Until then the round treats the write as an attempt, and proposes it again.
+func (r *Round) requiredReplicas() int {
+	if !r.effect.HasWrite {
+		return 0
+	}
+	return r.view.MinReplicas
+}
+
+// lacksMinReplicas reports whether fewer replicas appear able to accept the item than the namespace requires.
+func (r *Round) lacksMinReplicas() bool {
+	return !hasReplicas(r.view.Route, r.hints.Live&^r.hints.Stalled, r.requiredReplicas())
+}

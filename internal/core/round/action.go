@@ -1,0 +1,95 @@
+package round
+
+import (
+	"unkai"
+	"unkai/internal/core/quorum"
+)
+
+// Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
+type Action uint8
+
+// The actions. Those from Confirm to Accept start a phase: the driver takes a new Tally from Round.StartTally,
+// sends Round.Request, and records the responses until the Tally is decided.
+const (
+	// LoadView gets the node's current topology. OnView.
+	LoadView Action = iota
+	// ReadLocal reads the key from this node's replica; see MayOmitValue and NeedsDurableRead. OnLocalRecord.
+	ReadLocal
+	// Apply applies the operations to the record that Base selects, and keeps their results. OnEffect.
+	Apply
+	// AcquireTurn waits until other coordinators let this one proceed. OnTurn, or OnView after a wait.
+	AcquireTurn
+	// PromiseLocally makes this node's replica promise Request.Ballot, if it has no record. OnLocalPromise.
+	PromiseLocally
+	// Confirm reads the replicas' records. OnTally.
+	Confirm
+	// Prepare is Paxos phase 1. OnTally.
+	Prepare
+	// Offer is an Accept on the condition that the replica has no value. OnTally.
+	Offer
+	// Accept is Paxos phase 2, for the item of the last Apply or Restore. OnTally.
+	Accept
+	// CompleteAccept passes the current Tally to Round.ResumeTally, and sends the Accept to more replicas. OnTally.
+	CompleteAccept
+	// Await passes the current Tally to Round.ResumeTally, and waits for another response. OnTally.
+	Await
+	// AcceptAlone is an Accept by this node's replica, on the condition that it holds Request.Base. OnLocalAccept.
+	AcceptAlone
+	// Restore returns to the results of the attempt that Survivor selects, and to the item that Base selects.
+	// OnRestored.
+	Restore
+	// Retry is LoadView after a failure. OnView.
+	Retry
+	// BackOff is Retry after a pause. OnView.
+	BackOff
+	// Finish reports Round.Outcome to the clients, and keeps Round.Memory.
+	Finish
+)
+
+// Request describes the messages of an action. They carry the epoch of the round's view.
+type Request struct {
+	To     quorum.Mask
+	Ballot unkai.Ballot
+	// NextBallot is the promise that an accept piggybacks, or 0.
+	NextBallot unkai.Ballot
+	// Base is the ballot of the value that the replica must still hold, for AcceptAlone.
+	Base unkai.Ballot
+	// ValueOf, unless it is zero, is a version whose value need not be sent. A promise omits that value. An accept
+	// gives it to its item, or fails with ValueMissing. The driver may then repeat the accept with the value.
+	ValueOf Version
+	// WantsValue makes a Confirm return the values too.
+	WantsValue bool
+	// MayStayInMemory lets a replica without a record keep its promise in memory; see register.VolatilePromises.
+	MayStayInMemory bool
+	// UsesReserve lets a full replica use the space that it keeps for deletes.
+	UsesReserve bool
+}
+
+// Outcome is how a round has ended.
+type Outcome uint8
+
+// The outcomes.
+const (
+	// Succeeded means that the results of the last Apply or Restore are valid.
+	Succeeded Outcome = iota
+	// NotApplied means that no operation has an effect.
+	NotApplied
+	// Split is NotApplied for an item that several operations have produced. Each may succeed in its own round.
+	Split
+	// InDoubt means that the operations that changed the item in any Apply may take effect.
+	InDoubt
+)
+
+// Cause is the reason for a round's last failure.
+type Cause uint8
+
+// The causes.
+const (
+	NoCause        Cause = iota
+	LocalFailure         // The response of this node's replica gives the reason
+	NoQuorum             // The responses of the last phase give the reason
+	NoSpace              // A quorum would need a full replica
+	TooFewReplicas       // The namespace requires more replicas than are able to accept
+	OutOfBallots         // The ballot counter is used up
+	Superseded           // Another coordinator or a flush has hidden what became of an attempt
+)

@@ -1,0 +1,234 @@
+package round
+
+import (
+	"unkai"
+	"unkai/internal/core/quorum"
+)
+
+// An attempt may have been chosen without its proposer's knowledge, or another coordinator may have completed it.
+// Before the round proposes anything else, it therefore runs phase 1 and judges its attempts by the promises. An
+// attempt has either
+//
+//   - survived: the newest value is that attempt, so the round completes it and returns its results; or
+//   - vanished: no client has seen it, so the round applies the operations again.
+//
+// If the round can prove neither, its writes are in doubt. The proofs are findSurvivor, isOutranked, isBypassed
+// and isUnseen.
+
+// MaxAttempts limits the attempts of one round. A round that has this many ends in doubt instead of proposing again.
+const MaxAttempts = 8
+
+// doubt holds a round's attempts. The zero value means that there are none.
+type doubt struct {
+	attempts [MaxAttempts]attempt // Oldest first, so their ballots rise
+	count    int
+	survivor int // Index of the attempt for Restore
+
+	// These are the epochs of the view of the first attempt. A flush hides either all attempts or none, because
+	// the round forgets flushed attempts before it proposes again.
+	epoch, placementEpoch unkai.Epoch
+	// mayBeSeen means that another proposer may have found an attempt with a prepare.
+	mayBeSeen bool
+}
+
+type attempt struct {
+	ballot unkai.Ballot
+	// unique and baseUnique are the CAS uniques of the item and of its base. Each is 0 unless it is generated.
+	unique, baseUnique uint64
+	// holders are the members that may have accepted it. The mask is valid within the first attempt's placement.
+	holders quorum.Mask
+}
+
+// firstBallot returns the ballot of the first attempt, or 0.
+func (d *doubt) firstBallot() unkai.Ballot { return d.attempts[0].ballot }
+
+// IsInDoubt reports whether the round has an attempt.
+func (r *Round) IsInDoubt() bool { return r.doubt.count > 0 }
+
+// Attempts returns the number of attempts. When it rises, the driver must save the operations' results under the
+// new attempt's index. When it falls to 0, the driver may discard them.
+func (r *Round) Attempts() int { return r.doubt.count }
+
+// Survivor returns the index of the attempt for Restore.
+func (r *Round) Survivor() int { return r.doubt.survivor }
+
+// recordAttempt records the current proposal, which the holders may have accepted.
+func (r *Round) recordAttempt(holders quorum.Mask) {
+	d := &r.doubt
+	if d.count == 0 {
+		d.epoch = r.view.Route.Epoch
+		d.placementEpoch = r.view.placementEpoch
+	}
+	d.attempts[d.count] = attempt{
+		ballot:     r.ballot,
+		unique:     r.effect.unique,
+		baseUnique: r.generatedCAS(&r.base.Record),
+		holders:    holders,
+	}
+	d.count++
+}
+
+// generatedCAS returns the visible CAS unique of a record if that identifies its value, and otherwise 0.
+func (r *Round) generatedCAS(rec *Record) uint64 {
+	unique := r.view.VisibleCAS(rec)
+	if !IsGeneratedCAS(r.view.top, unique) {
+		return 0
+	}
+	return unique
+}
+
+// resolveAttempts continues a round in doubt after a prepare quorum.
+func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
+	isFlushed := r.view.IsFlushed(r.doubt.epoch)
+	survivor, hasSurvived := r.findSurvivor(t)
+	switch {
+	case hasSurvived && !isFlushed:
+		// A flushed attempt may not have been chosen, and its operations may have begun after the flush.
+		r.doubt.recordPromises(t)
+		return r.restore(survivor, t)
+	case r.isOutranked(t, mayBePurged) || r.isBypassed(t) || r.isUnseen(t):
+		r.doubt.recordPromises(t)
+		if isFlushed { // The promises have fenced the attempts' epochs, and later epochs hide them
+			r.doubt = doubt{}
+		}
+		return r.apply(forPrepare)
+	case isFlushed && r.canEvict(t):
+		return r.apply(forEviction)
+	case r.mayGetResponse(t, t.sent):
+		return Await
+	case t.fenced != 0: // Such a member may supply a proof once it is in the round's epoch
+		r.doubt.recordPromises(t)
+		return r.retry(t)
+	}
+	return r.fail(Superseded)
+}
+
+// findSurvivor returns the attempt that the newest value is.
+//
+// Safety: a ballot identifies one value. So does a generated CAS unique, which also outlasts a touch and a
+// write-back by another coordinator.
+func (r *Round) findSurvivor(t *Tally) (index int, ok bool) {
+	unique := r.generatedCAS(&t.newest)
+	for i := r.doubt.count - 1; i >= 0; i-- {
+		a := &r.doubt.attempts[i]
+		if a.ballot == t.newest.Ballot || (unique != 0 && a.unique == unique) {
+			return i, true
+		}
+	}
+	return 0, false
+}
+
+// isOutranked reports whether the attempts have vanished because the newest value is older than all of them.
+//
+// Safety: if an attempt or a value derived from it was chosen, every prepare quorum finds that value, a newer one,
+// or the minimum ballot that its purge has left. That also holds in later epochs, because minimum ballots migrate.
+//
+// Purges of other keys raise the minimum ballot too. But a purge of this key needs the agreement of every replica,
+// unless a flush has started a new epoch. So the local replica can rule it out.
+func (r *Round) isOutranked(t *Tally, mayBePurged bool) bool {
+	first := r.doubt.firstBallot()
+	isOlder := t.newest.Ballot < first && t.newest.Epoch <= r.doubt.epoch
+	rulesOutPurge := r.local.isKnown && r.local.readEpoch == r.view.Route.Epoch && !mayBePurged
+	return isOlder && (t.purgedUpTo < first || rulesOutPurge)
+}
+
+// isBypassed reports whether the attempts have vanished because the newest value is still the base of one of them.
+//
+// Safety: every attempt has a new CAS unique, so a value that is derived from one cannot have the unique of a base.
+// An attempt that is not an ancestor of the newest value was not chosen.
+func (r *Round) isBypassed(t *Tally) bool {
+	unique := r.generatedCAS(&t.newest)
+	isBase := false
+	for _, a := range r.doubt.attempts[:r.doubt.count] {
+		if a.unique == 0 {
+			return false
+		}
+		isBase = isBase || a.baseUnique == unique
+	}
+	return unique != 0 && isBase
+}
+
+// isUnseen reports whether the attempts have vanished because no other node can have learned of them.
+//
+// Safety: a node learns of a value in one of two ways. A read or a repair uses it only if a write quorum holds it,
+// and the holders are too few. A prepare leaves a promise, and the holders have promised only this round's ballots.
+func (r *Round) isUnseen(t *Tally) bool {
+	return r.mayProveUnseen(t) && r.doubt.holders(t)&^t.keepsAttemptPrivate == 0
+}
+
+// holders returns the members that may hold an attempt, given the promises in t.
+func (d *doubt) holders(t *Tally) (members quorum.Mask) {
+	for _, a := range d.attempts[:d.count] {
+		members |= a.holders
+	}
+	return members &^ t.lacksAttempts
+}
+
+// mayProveUnseen reports whether the right promises from the holders would prove isUnseen. Another placement
+// has other members and other quorums.
+func (r *Round) mayProveUnseen(t *Tally) bool {
+	isSamePlacement := r.doubt.placementEpoch == r.view.placementEpoch
+	return isSamePlacement && !r.doubt.mayBeSeen && !r.mayBeChosen(t)
+}
+
+// mayBeChosen reports whether a write quorum may hold one of the attempts.
+func (r *Round) mayBeChosen(t *Tally) bool {
+	for _, a := range r.doubt.attempts[:r.doubt.count] {
+		if r.view.Route.Write.IsMet(a.holders &^ t.lacksAttempts) {
+			return true
+		}
+	}
+	return false
+}
+
+// needsHoldersResponse reports whether a failed prepare must wait, because a missing response would end the hope
+// for isUnseen. That happens during a flush, when the other replicas reject the epoch before the holder has fsynced.
+func (r *Round) needsHoldersResponse(t *Tally) bool {
+	return r.mayProveUnseen(t) && r.mayGetResponse(t, r.doubt.holders(t))
+}
+
+// recordPromises keeps what a finished prepare has shown about the holders. Its promises replace those of other
+// proposers, so the next prepare could not show it again.
+func (d *doubt) recordPromises(t *Tally) {
+	for i := range d.count {
+		d.attempts[i].holders &^= t.lacksAttempts
+	}
+	mayHavePromised := d.holders(t) &^ t.refused
+	d.mayBeSeen = d.mayBeSeen || mayHavePromised&^t.keepsAttemptPrivate != 0
+}
+
+// restore continues with an attempt that has survived.
+func (r *Round) restore(survivor int, t *Tally) Action {
+	r.doubt.survivor = survivor
+	lacksReplicas := !hasReplicas(r.view.Route, t.holders, r.view.MinReplicas)
+	r.base.needsWriteBack = r.base.needsWriteBack || lacksReplicas
+	return Restore
+}
+
+// OnRestored continues after Restore.
+func (r *Round) OnRestored() {
+	r.expect(r.action == Restore)
+	if !r.base.needsWriteBack {
+		r.action = r.succeed()
+		return
+	}
+	// The item is now its own base, and the driver has its value.
+	r.effect = Effect{HasWrite: r.effect.HasWrite, unique: r.doubt.attempts[r.doubt.survivor].unique}
+	r.action = r.accept()
+}
+
+// canEvict reports whether a flushed attempt on a cache may count as stored and evicted at once.
+//
+// Safety: a read quorum shows that the key has no item. Clients cannot tell whether a blind write took effect
+// before the flush, or takes effect now and is evicted.
+func (r *Round) canEvict(t *Tally) bool {
+	isAbsent := t.newest.Ballot == 0 || r.view.IsFlushed(t.newest.Epoch)
+	return r.view.isEvictable && isAbsent && r.view.Route.Read.IsMet(t.ok)
+}
+
+func (r *Round) onAppliedForEviction() Action {
+	if !r.effect.IsBlindAfterReads {
+		return r.fail(Superseded)
+	}
+	return r.succeed()
+}

@@ -1,0 +1,52 @@
+package round
+
+// Operations describes the operations of a round.
+type Operations struct {
+	// Count is at most unkai.Stride, because each operation needs a counter for its CAS unique.
+	Count int
+	// Replicates means that the chosen value must also reach the local replica and the joining set.
+	Replicates bool
+}
+
+// Effect describes what the operations did to their base.
+type Effect struct {
+	// IsChanged means that the results are valid only once the new item is chosen.
+	IsChanged bool
+	// HasWrite means that an operation other than a read has changed the item. A read can remove an expired one.
+	HasWrite bool
+	// IsBlind means that the first operation has overwritten the item without depending on it.
+	IsBlind bool
+	// IsBlindAfterReads is IsBlind for the first operation that is not a read.
+	IsBlindAfterReads bool
+	// HasItem means that the key exists after the operations.
+	HasItem bool
+	// KeepsValue means that the item has the value of its base, and differs at most in metadata such as the TTL.
+	KeepsValue bool
+	// LacksValue means that the driver has not read the value that the item keeps.
+	LacksValue bool
+	// Grows means that the item needs more space than its base.
+	Grows bool
+
+	// unique is the CAS unique of the new item if the round has generated it, and otherwise 0. A generated
+	// unique identifies one value: a touch keeps it, and any other change gets a new one.
+	unique uint64
+}
+
+// RecordChange records that an operation has changed the item. before and after are the item's CAS uniques, or 0
+// if it is absent. offered is the unique that the operation got from Round.Unique.
+func (e *Effect) RecordChange(before, after, offered uint64) {
+	e.IsChanged = true
+	switch after {
+	case offered, 0:
+		e.unique = offered
+	case before:
+	default: // The client chose the unique, so it may repeat an old one
+		e.unique = 0
+	}
+}
+
+// storesValue reports whether the round writes an item, as opposed to a tombstone or an unchanged record.
+func (e *Effect) storesValue() bool { return e.IsChanged && e.HasItem }
+
+// storesNewValue reports whether the round writes a value that the base does not have.
+func (e *Effect) storesNewValue() bool { return e.storesValue() && !e.KeepsValue }

@@ -1,0 +1,37 @@
+package round
+
+// A round neither reads nor sends a value that its operations do not need. It only ever omits the value of its
+// local record:
+//
+//   - ReadLocal omits it if no operation depends on it.
+//   - A promise omits it if the replica holds the same version.
+//   - An accept refers to that version if the operations have kept the value.
+//
+// Safety: a version identifies one value, so such an accept has the effect of a complete one, or none.
+
+// MayOmitValue reports whether ReadLocal may omit a value that no operation needs. After a failure, the round uses
+// whole records. The new replicas of a migrating bucket would lack the value too.
+func (r *Round) MayOmitValue() bool {
+	isSupported := r.view.HasOneReplica() || r.view.top.SupportsKeptValues()
+	mayBeMissing := r.tries > 0 || r.hints.SendsValue || r.view.Route.Migrating
+	return isSupported && !mayBeMissing
+}
+
+// omissibleVersion returns the version whose value the next request may omit, or the zero Version. To replicate a
+// value, the replicas must prove that they can read it.
+func (r *Round) omissibleVersion() Version {
+	if !r.MayOmitValue() || r.IsInDoubt() || r.ops.Replicates || r.local.CAS == 0 {
+		return Version{}
+	}
+	return r.local.Version
+}
+
+// keptVersion returns Request.ValueOf for an accept. A write-back sends a value that the driver has, because some
+// replica lacks it.
+func (r *Round) keptVersion() Version {
+	isOmissible := r.effect.IsChanged && r.base.Version == r.omissibleVersion()
+	if r.effect.KeepsValue && (r.effect.LacksValue || isOmissible) {
+		return r.base.Version
+	}
+	return Version{}
+}

@@ -1,0 +1,63 @@
+package round
+
+// prepare starts phase 1 with a new ballot.
+func (r *Round) prepare() Action {
+	r.ballot = r.nextBallot()
+	r.memory.recordSent(r.ballot)
+	r.request = Request{
+		To:              r.view.Route.Prepare.Members(),
+		Ballot:          r.ballot,
+		ValueOf:         r.omissibleVersion(),
+		MayStayInMemory: r.isNewKey(),
+		UsesReserve:     r.canUseReserve(),
+	}
+	return Prepare
+}
+
+// onPromises continues after Prepare.
+func (r *Round) onPromises(t *Tally, mayBePurged bool) Action {
+	if !r.view.Route.Prepare.IsMet(t.ok) {
+		return r.onPrepareFailed(t)
+	}
+	r.promised = r.ballot
+	r.base = base{
+		Record:         t.newest,
+		member:         t.holder,
+		needsWriteBack: !r.isNewestSettled(t) || r.needsReplication(t),
+	}
+	if r.IsInDoubt() {
+		return r.resolveAttempts(t, mayBePurged)
+	}
+	return r.apply(forPrepare)
+}
+
+func (r *Round) onPrepareFailed(t *Tally) Action {
+	if r.needsHoldersResponse(t) {
+		return Await
+	}
+	r.doubt.recordPromises(t)
+	return r.onQuorumMissed(t)
+}
+
+// isNewestSettled reports whether the newest record of a prepare quorum may be returned as it is. An absent key
+// needs a read quorum: with N=R=W=2, one promise is a prepare quorum, and that replica may have missed an epoch.
+func (r *Round) isNewestSettled(t *Tally) bool {
+	isAbsent := t.newest.Ballot == 0 && r.view.Route.Read.IsMet(t.ok)
+	return isAbsent || t.isChosen()
+}
+
+func (r *Round) onAppliedToPromised() Action {
+	switch {
+	case r.IsInDoubt():
+		// An attempt that was not chosen can still be, until a value with a higher ballot is.
+		return r.accept()
+	case !r.effect.IsChanged && !r.base.needsWriteBack:
+		// Safety: the promises are also the responses of a read; see onVersions.
+		return r.succeed()
+	case r.lacksSpace():
+		return r.refuse(NoSpace)
+	case r.lacksMinReplicas():
+		return r.refuse(TooFewReplicas)
+	}
+	return r.accept()
+}

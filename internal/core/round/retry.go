@@ -1,0 +1,71 @@
+package round
+
+import (
+	"unkai"
+	"unkai/internal/core/register"
+)
+
+// MaxTries limits the retries of a round. The driver's deadline usually ends it earlier.
+const MaxTries = 16
+
+// maxJumpShift limits a jump to 4,096 strides, which is about a minute of register.ClockCounter.
+const maxJumpShift = 12
+
+// Tries returns the number of failures so far.
+func (r *Round) Tries() int { return r.tries }
+
+// onQuorumMissed continues after a prepare or an accept that has missed its quorum.
+func (r *Round) onQuorumMissed(t *Tally) Action {
+	hasOtherCause := t.fenced != 0 || t.maxPromised > r.ballot
+	if t.full != 0 && !hasOtherCause {
+		return r.onReplicasFull(t)
+	}
+	return r.retry(t)
+}
+
+// retry starts another try after a phase has missed its quorum, or ends the round if that cannot help.
+func (r *Round) retry(t *Tally) Action {
+	r.cause = NoQuorum
+	r.tries++
+	if r.isRetryFutile(t) || r.tries > MaxTries {
+		return r.giveUp(t)
+	}
+	isOutbid := t.IsOutbid(r.ballot)
+	// A rival that rejects an accept is in the middle of its own round, so the first retry waits for it too.
+	interruptsRival := isOutbid && t.phase == accepting
+	if r.tries == 1 && !interruptsRival {
+		return Retry
+	}
+	if isOutbid {
+		// The rival keeps advancing during the backoff. Without a jump, every retry would lose again.
+		jump := uint64(unkai.Stride) << min(2*r.tries, maxJumpShift)
+		r.observe(register.AdvanceBallot(r.maxSeen.Counter(), jump, r.seat))
+	}
+	return BackOff
+}
+
+// isRetryFutile reports whether the replicas were unreachable or full, and the round has nothing to complete.
+// Another node may then do better.
+func (r *Round) isRetryFutile(t *Tally) bool {
+	hasConflict := t.fenced != 0 || t.maxPromised >= r.ballot
+	isPartlyAccepted := t.phase == accepting && t.sent&^t.refused != 0
+	return !hasConflict && !isPartlyAccepted && !r.IsInDoubt()
+}
+
+func (r *Round) giveUp(t *Tally) Action {
+	isItemRefused := t.phase == accepting && t.failed != 0 && t.fenced == 0
+	if isItemRefused {
+		return r.refuse(NoQuorum)
+	}
+	return r.fail(NoQuorum)
+}
+
+// retryLocally starts another try after the local replica has shown that the round's epoch or record is outdated.
+func (r *Round) retryLocally() Action {
+	r.cause = LocalFailure
+	r.tries++
+	if r.tries > MaxTries {
+		return r.fail(LocalFailure)
+	}
+	return Retry
+}

@@ -1,0 +1,213 @@
+package round
+
+import (
+	"unkai"
+	"unkai/internal/core/invariants"
+)
+
+// Round is the state of one coordinator's round on one key. The zero value is a new round, whose action is LoadView.
+type Round struct {
+	action Action
+	// purpose tells the actions apart that occur at several places.
+	purpose purpose
+	// outcome is valid when action is Finish.
+	outcome Outcome
+	cause   Cause
+	// tries counts the failures so far.
+	tries int
+
+	// view and hints are those of the last OnView. The view's epoch never decreases.
+	view  View
+	hints Hints
+	// seat is this node's proposer ID. It does not change while the round is in doubt.
+	seat   unkai.Seat
+	memory Memory
+	ops    Operations
+	local  localRecord
+
+	// ballot is that of the current prepare or accept. During the first Apply, it is the ballot of a shortcut.
+	ballot unkai.Ballot
+	// maxSeen is the highest promise that the round knows of. Each prepare exceeds it.
+	maxSeen unkai.Ballot
+	// promised is the last ballot that a prepare quorum has promised, or 0.
+	promised unkai.Ballot
+
+	base    base
+	effect  Effect // Of the last Apply
+	request Request
+	doubt   doubt
+	// usesReserve means that full replicas have already rejected a request.
+	usesReserve bool
+}
+
+// purpose is the reason for an Apply, an AcquireTurn or a Confirm.
+type purpose uint8
+
+const (
+	forShortcut purpose = iota // The base is the local record, and phase 1 may be skipped
+	forPrepare                 // The base is the newest record of a prepare quorum
+	forFullRead                // See readFullReplicas
+	forEviction                // See canEvict
+)
+
+// localRecord is the result of ReadLocal.
+type localRecord struct {
+	Record
+	// isKnown is false if the read has failed, for example on a corrupt record. All other fields are then zero.
+	isKnown bool
+	// isOwned means that the round may use the piggybacked promise; see ownsKey.
+	isOwned bool
+	// readEpoch is the epoch of the view in which the round read the record.
+	readEpoch unkai.Epoch
+}
+
+// base is the record to which the operations are applied.
+type base struct {
+	Record
+	member int // The member whose response has the record, or LocalBase
+	// needsWriteBack means that even an unchanged record must be accepted again before the round may succeed.
+	needsWriteBack bool
+}
+
+// LocalBase is the Base of a round that uses the record of ReadLocal.
+const LocalBase = -1
+
+// Action returns what the driver must do next.
+func (r *Round) Action() Action { return r.action }
+
+// View returns the view of the last OnView.
+func (r *Round) View() *View { return &r.view }
+
+// Request returns the messages of the current action.
+func (r *Round) Request() *Request { return &r.request }
+
+// Base returns the member whose response an Apply or a Restore uses, or LocalBase. If that response omits its
+// value, it has the value of the local record.
+func (r *Round) Base() int { return r.base.member }
+
+// Unique returns the CAS unique for operation i of an Apply. The uniques rise, and end at the round's ballot.
+func (r *Round) Unique(i int) uint64 {
+	later := uint64(r.ops.Count - 1 - i)
+	return uint64(unkai.MakeBallot(r.ballot.Counter()-later, r.seat))
+}
+
+// Ballot returns the ballot of the last prepare or accept.
+func (r *Round) Ballot() unkai.Ballot { return r.ballot }
+
+// Promised returns the last ballot that a prepare quorum has promised, or 0. No member of that quorum has purged
+// a record at or above it.
+func (r *Round) Promised() unkai.Ballot { return r.promised }
+
+// Outcome returns how the round has ended, once its action is Finish.
+func (r *Round) Outcome() Outcome { return r.outcome }
+
+// Cause returns the reason for the round's last failure.
+func (r *Round) Cause() Cause { return r.cause }
+
+// Memory returns what the key's next round must know, once the action is Finish.
+func (r *Round) Memory() Memory { return r.memory }
+
+// MayTakeEffect reports whether a change may take effect, given that the driver has started the current action.
+// If so, a client that stops waiting for its change is in doubt.
+func (r *Round) MayTakeEffect() bool { return r.IsInDoubt() || r.isProposing() }
+
+func (r *Round) isProposing() bool {
+	switch r.action {
+	case Offer, Accept, CompleteAccept, AcceptAlone:
+		return true
+	case Await: // A round that awaits promises is in doubt
+		return true
+	}
+	return false
+}
+
+// StartTally returns the Tally for a phase that the current action starts.
+func (r *Round) StartTally() Tally {
+	t := Tally{route: r.view.Route, sent: r.request.To}
+	switch r.action {
+	case Confirm:
+		t.phase = confirming
+	case Prepare:
+		t.phase = preparing
+		t.firstAttempt = r.doubt.firstBallot()
+	default:
+		t.phase = accepting
+		t.minReplicas = r.requiredReplicas()
+	}
+	if r.view.MinReplicas == 0 { // Otherwise a write may need the slow replicas
+		t.avoided = r.hints.Avoided
+	}
+	return t
+}
+
+// ResumeTally makes the Tally of the current phase wait for the responses that a CompleteAccept or an Await needs.
+// examined is the copy of it that OnTally got. t may be decided again at once.
+func (r *Round) ResumeTally(t, examined *Tally) {
+	t.isAwaiting = r.action == Await
+	t.examined = examined.responded()
+	if r.action == CompleteAccept {
+		t.sent |= r.request.To
+	}
+}
+
+// OnTally continues after the Tally of a phase is decided. t may include later responses too.
+//
+// mayBePurged reports whether this node's replica has agreed to a purge of the key since ReadLocal began. The
+// driver must check that after it has recorded the responses.
+func (r *Round) OnTally(t *Tally, mayBePurged bool) {
+	r.expect(r.action >= Confirm && r.action <= Await)
+	r.observe(t.maxPromised)
+	switch t.phase {
+	case confirming:
+		r.action = r.onVersions(t)
+	case preparing:
+		r.action = r.onPromises(t, mayBePurged)
+	case accepting:
+		r.action = r.onAccepts(t)
+	}
+}
+
+// Abort ends the round instead of its current action, for example at a deadline. The driver must not have started
+// that action, and it must not be CompleteAccept or Await.
+func (r *Round) Abort() {
+	r.expect(r.action != CompleteAccept && r.action != Await && r.action != Finish)
+	r.action = r.fail(r.cause)
+}
+
+func (r *Round) succeed() Action {
+	r.outcome = Succeeded
+	return Finish
+}
+
+func (r *Round) fail(cause Cause) Action {
+	r.cause = cause
+	r.outcome = NotApplied
+	if r.IsInDoubt() {
+		r.outcome = InDoubt
+	}
+	return Finish
+}
+
+// refuse is fail for an item that the replicas cannot store. Any of the operations may be responsible for that.
+func (r *Round) refuse(cause Cause) Action {
+	r.fail(cause)
+	if r.outcome == NotApplied && r.effect.IsChanged && r.ops.Count > 1 {
+		r.outcome = Split
+	}
+	return Finish
+}
+
+// observe makes later prepares exceed ballot b.
+func (r *Round) observe(b unkai.Ballot) { r.maxSeen = max(r.maxSeen, b) }
+
+// highestCounter returns the counter that a new ballot must exceed.
+func (r *Round) highestCounter() uint64 {
+	return max(r.maxSeen.Counter(), r.memory.used, r.hints.PeerCounter, r.hints.ClockCounter)
+}
+
+// expect checks that an event belongs to the current action.
+func (r *Round) expect(isExpected bool) {
+	if invariants.Enabled && !isExpected {
+		invariants.Fail("an event does not belong to the round's action %d", r.action)
+	}
+}

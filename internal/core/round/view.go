@@ -1,0 +1,95 @@
+package round
+
+import (
+	"slices"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/topology"
+)
+
+// Visibility decides what clients see of one key's records under one topology.
+type Visibility struct {
+	top        *topology.View
+	flushEpoch unkai.Epoch // Records of earlier epochs are flushed
+}
+
+func newVisibility(top *topology.View, key []byte) Visibility {
+	return Visibility{top: top, flushEpoch: top.FlushEpochOf(key)}
+}
+
+// IsFlushed reports whether a flush hides a value that was accepted in an epoch.
+func (v *Visibility) IsFlushed(e unkai.Epoch) bool { return e < v.flushEpoch }
+
+// VisibleCAS returns the CAS unique that clients see for a record, or 0 if they see no item.
+func (v *Visibility) VisibleCAS(rec *Record) uint64 {
+	if v.IsFlushed(rec.Epoch) {
+		return 0
+	}
+	return v.top.VisibleCAS(rec.Epoch, rec.CAS)
+}
+
+// Topology returns the topology by which records are judged.
+func (v *Visibility) Topology() *topology.View { return v.top }
+
+// View is what one topology says about a key, as one node sees it.
+type View struct {
+	Visibility
+	Route *topology.Route
+	Self  int // This node's index in Route.Members, or -1
+	// MinReplicas is the number of replicas that must accept a write, if that is more than a write quorum; else 0.
+	MinReplicas int
+
+	seat           unkai.Seat
+	placementEpoch unkai.Epoch // Equal in two views only if at most flushes lie between them
+	isEvictable    bool        // The key belongs to a cache
+}
+
+// Load sets v to node self's view of a key, which top locates at place.
+func (v *View) Load(top *topology.View, place topology.Place, key []byte, self unkai.NodeID) {
+	node, _ := top.Node(self) // A removed node is in no route, so it needs no seat
+	v.Visibility = newVisibility(top, key)
+	v.Route = place.Route
+	v.Self = slices.Index(place.Route.Members, self)
+	v.seat = node.Seat
+	v.placementEpoch = top.PlacementEpoch(place.Bucket)
+	v.MinReplicas = top.MinWriteReplicas(place)
+	v.isEvictable = place.Namespace != nil && place.Namespace.Evict
+}
+
+// HasOneReplica reports whether the route has a single member.
+func (v *View) HasOneReplica() bool { return len(v.Route.Members) == 1 }
+
+// AllMembers returns the members of both replica sets.
+func (v *View) AllMembers() quorum.Mask { return quorum.FirstN(len(v.Route.Members)) }
+
+// selfMask returns this node's member, or no member if it is not a replica.
+func (v *View) selfMask() quorum.Mask {
+	if v.Self < 0 {
+		return 0
+	}
+	return quorum.Mask(0).With(v.Self)
+}
+
+// Hints are a node's beliefs about the other nodes. They select the cheapest path and the responses to wait for.
+// Safety does not depend on them, so any value is allowed.
+type Hints struct {
+	// ClockCounter and PeerCounter are ballot counters that other coordinators have probably stayed below.
+	// Replicas may have promised PeerCounter for any key.
+	ClockCounter, PeerCounter uint64
+
+	Live    quorum.Mask // Appear reachable
+	Avoided quorum.Mask // Are slow, and the others form the quorums
+	Stalled quorum.Mask // Commit no writes
+	Full    quorum.Mask // Reject writes that need more space
+
+	// SendsValue means that a replica probably lacks the key's value.
+	SendsValue bool
+}
+
+// IsGeneratedCAS reports whether a coordinator may have generated a CAS unique. A unique that a client chose
+// does not identify a value, because the client may reuse it after later changes.
+func IsGeneratedCAS(top *topology.View, unique uint64) bool {
+	b := unkai.Ballot(unique)
+	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
+}
