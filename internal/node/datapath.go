@@ -76,7 +76,6 @@ func (n *instance) openCoordinators(p *components, minCounter uint64, reserve fu
 		// A full memory store still accepts values that fit into its free slots.
 		Full: func(id unkai.NodeID) bool { return n.cfg.Store != StoreMemory && n.members.IsFull(id) },
 	})
-	p.Replica.Lineage = p.Coordinator.Lineage // Set afterwards, because each needs the other
 	p.Replica.EnableVolatilePromises(minCounter, p.Coordinator.IsReserved)
 	p.KeyCounter = nsstats.New(nsstats.Config{
 		Replica:       p.Replica,

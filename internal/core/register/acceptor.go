@@ -1,7 +1,6 @@
-// Package register implements the CASPaxos register (Rystsov 2018) behind each strong
-// (linearizable) key, with flexible quorums (Howard, Malkhi and Spiegelman 2016). The acceptor and
-// the proposer are pure state machines without clock, disk or network, so tests can explore every
-// interleaving of a small configuration.
+// Package register is the acceptor of the CASPaxos register (Rystsov 2018) behind each strong (linearizable) key,
+// with flexible quorums (Howard, Malkhi and Spiegelman 2016). Its rules are pure functions. Package round is the
+// proposer, and its model checker covers both.
 package register
 
 import "unkai"
@@ -89,11 +88,6 @@ func (s State) ConfirmsPurge(b unkai.Ballot) bool {
 	return s.Accepted == b || s.Accepted == 0 && s.Promised >= b
 }
 
-// NextBallot returns a ballot for seat whose counter is above both that of seen and minCounter.
-func NextBallot(seen unkai.Ballot, minCounter uint64, seat unkai.Seat) unkai.Ballot {
-	return AdvanceBallot(max(seen.Counter(), minCounter), unkai.Stride, seat)
-}
-
 // MaxCounter is seven eighths of the range of ballot counters. Replicas reject higher counters, and
 // coordinators stay below it.
 const MaxCounter = 7 << 45
@@ -102,7 +96,8 @@ const MaxCounter = 7 << 45
 // that is running out of ballots then does not use up those of the others.
 const MaxSharedCounter = MaxCounter / 4 * 3
 
-// AdvanceBallot never wraps around. At the end of the range it returns a ballot above MaxCounter.
+// AdvanceBallot returns the ballot of a seat that is step counters above counter. It never wraps around.
+// At the end of the range it returns a ballot above MaxCounter.
 func AdvanceBallot(counter, step uint64, seat unkai.Seat) unkai.Ballot {
 	return unkai.MakeBallot(min(counter, MaxCounter)+step, seat)
 }

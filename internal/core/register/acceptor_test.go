@@ -83,7 +83,7 @@ func TestMinBallotRejectsPurgedBallots(t *testing.T) {
 	if _, ok := s.Accept(unkai.MakeBallot(7, 2), 0); ok {
 		t.Error("accepted below the minimum ballot")
 	}
-	if b := register.NextBallot(s.Promised, 0, 1); b <= lowerBound {
+	if b := register.AdvanceBallot(s.Promised.Counter(), unkai.Stride, 1); b <= lowerBound {
 		t.Errorf("next ballot %v is not above the minimum ballot %v", b, lowerBound)
 	}
 }
@@ -92,7 +92,7 @@ func TestMinBallotRejectsPurgedBallots(t *testing.T) {
 func TestBallotsAreOneStrideApart(t *testing.T) {
 	for _, seen := range []unkai.Ballot{0, unkai.MakeBallot(5, 2), unkai.MakeBallot(7*unkai.Stride, 9)} {
 		for _, lowerBound := range []uint64{0, 6, 9 * unkai.Stride} {
-			b := register.NextBallot(seen, lowerBound, 3)
+			b := register.AdvanceBallot(max(seen.Counter(), lowerBound), unkai.Stride, 3)
 			if b.Seat() != 3 || b.Counter() < seen.Counter()+unkai.Stride || b.Counter() < lowerBound+unkai.Stride {
 				t.Errorf("above %v and %d: %v", seen, lowerBound, b)
 			}
@@ -110,7 +110,7 @@ func TestPiggybackedPromiseCoversRange(t *testing.T) {
 		t.Error("accepted another proposer's ballot within the range")
 	}
 	for seat := unkai.Seat(1); seat <= 2; seat++ {
-		prepared, _ := s.Prepare(register.NextBallot(second, 0, seat))
+		prepared, _ := s.Prepare(register.AdvanceBallot(second.Counter(), unkai.Stride, seat))
 		if _, ok := prepared.Accept(second, 0); ok {
 			t.Errorf("accepted a delayed ballot after a prepare by seat %d", seat)
 		}

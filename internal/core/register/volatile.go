@@ -28,22 +28,36 @@ func IsCeiling(promised unkai.Ballot) bool { return promised != 0 && promised.Se
 // RaiseCeiling promises all ballots up to a counter. After a restart, the acceptor must pass a counter that
 // it persisted before it called Promise.
 func (v *VolatilePromises) RaiseCeiling(counter uint64) {
-	v.ceiling = max(v.ceiling, unkai.MakeBallot(min(counter+1, MaxCounter), 0))
+	v.ceiling = max(v.ceiling, Ceiling(counter))
 }
 
-// Apply adds the volatile promise to a key's stored state. That promise ends when a prepare or an accept
-// stores a higher one beside a value. It outlasts a record that repair has copied, because such a record
-// promises only its own ballot.
+// Ceiling returns the promise that covers all ballots up to a counter.
+func Ceiling(counter uint64) unkai.Ballot { return unkai.MakeBallot(min(counter+1, MaxCounter), 0) }
+
+// Apply adds a key's volatile promise to its stored state.
 func (v *VolatilePromises) Apply(key []byte, s State) State {
-	if s.Accepted != 0 && s.Promised != s.Accepted {
+	if !s.needsVolatilePromise() { // Saves the search
 		return s
 	}
-	s.Promised = max(s.Promised, v.ceiling)
+	promise := v.ceiling
 	if i := v.find(key); i >= 0 {
-		s.Promised = max(s.Promised, v.entries[i].ballot)
+		promise = max(promise, v.entries[i].ballot)
+	}
+	return s.WithVolatilePromise(promise)
+}
+
+// WithVolatilePromise adds a promise from memory to a stored state.
+func (s State) WithVolatilePromise(b unkai.Ballot) State {
+	if s.needsVolatilePromise() {
+		s.Promised = max(s.Promised, b)
 	}
 	return s
 }
+
+// needsVolatilePromise reports whether a promise in memory still applies. It ends when a prepare or an accept
+// stores a higher one beside a value. It outlasts a record that repair has copied, because such a record
+// promises only its own ballot.
+func (s State) needsVolatilePromise() bool { return s.Accepted == 0 || s.Promised == s.Accepted }
 
 // Promise records a ballot that State.Prepare has allowed.
 func (v *VolatilePromises) Promise(key []byte, b unkai.Ballot) {
@@ -65,10 +79,3 @@ func (v *VolatilePromises) Forget(key []byte, stored unkai.Ballot) {
 func (v *VolatilePromises) find(key []byte) int {
 	return slices.IndexFunc(v.entries, func(e volatilePromise) bool { return e.key == string(key) })
 }
-
-// AcceptOffer combines both phases where two acceptors form a prepare quorum. The proposer's own acceptor
-// has no value and has promised b. If this one has none either, the two complete phase 1, so it may accept.
-//
-// The proposer's acceptor must accept only after another one has. Otherwise it could outrank a chosen value
-// that it has missed.
-func (s State) AcceptOffer(b, next unkai.Ballot) (State, bool) { return s.AcceptOnto(0, b, next) }

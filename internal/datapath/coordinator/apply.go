@@ -1,146 +1,164 @@
 package coordinator
 
 import (
-	"cmp"
 	"sync/atomic"
 
 	"unkai"
 	"unkai/internal/core/command"
 	"unkai/internal/core/invariants"
+	"unkai/internal/core/round"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
 
-// dequeueTasks moves queued tasks to r.serving, up to the round's limit.
-func (c *Coordinator) dequeueTasks(r *round) {
-	limit := r.taskLimit
-	limit = cmp.Or(limit, maxTasksPerRound)
-	s := c.stripeFor(r.hash)
-	s.Lock()
-	defer s.Unlock()
-	r.serving = r.queueHead
-	last := (*task)(nil)
-	for t, n := r.queueHead, 0; t != nil && n < limit; t, n = t.next, n+1 {
-		atomic.StoreUint32(&t.state, taskApplying)
-		last = t
+// application is the state of one Apply, between two tasks.
+type application struct {
+	base *store.ReadResult
+	// item, fetched and accessed are the key's state after the tasks so far.
+	proposal
+	effect round.Effect
+	// isFlushed means that the key is absent because of a flush.
+	isFlushed bool
+	// followsOnlyReads means that no task so far has done more than remove an expired item.
+	followsOnlyReads bool
+	// freeBuffer is the index of the scratch buffer that item does not alias.
+	freeBuffer int
+}
+
+// apply applies the round's tasks to its base in order. It writes their results, and sets d.proposal.
+func (c *Coordinator) apply(w *worker, d *driver) bool {
+	if d.serving == nil { // All tasks have timed out
+		return d.abort(nil)
 	}
-	if last == nil || last.next == nil {
-		r.queueHead, r.queueTail = nil, nil
-		r.taskLimit = 0
+	a := application{base: d.loadBase(), followsOnlyReads: true}
+	a.isFlushed = loadVisibleItem(&a.item, &d.state.View().Visibility, &a.base.Record)
+	a.fetched = a.base.Fetched
+	a.accessed = a.base.LastAccess
+	a.effect.KeepsValue = a.item.Exists()
+	if d.serving.next != nil {
+		d.appliedAt = Uptime()
+	}
+	count := 0
+	for t := d.serving; t != nil; t = t.next {
+		c.applyTask(w, d, &a, t, d.state.Unique(count))
+		count++
+	}
+
+	effect := &a.effect
+	effect.HasItem = a.item.Exists()
+	effect.LacksValue = len(a.base.Record.Item.Value) < a.base.ValueLen
+	effect.Grows = a.base.Record.Kind() != store.KindItem || len(a.item.Value) > a.base.ValueLen
+	w.valueBytes = max(w.valueBytes, len(a.item.Value)) // The value may be much larger than the request
+	if effect.KeepsValue {
+		w.valueBytes = max(w.valueBytes, a.base.ValueLen) // A replica may still need it
+	}
+	if effect.IsChanged && count > 1 {
+		c.counters.shared.Add(int64(count - 1))
+	}
+	d.proposal = a.proposal
+	d.state.OnEffect(effect)
+	return true
+}
+
+// loadBase returns the record that round.Round.Base selects.
+func (d *driver) loadBase() *store.ReadResult {
+	local := &d.call.Found
+	member := d.state.Base()
+	if member == round.LocalBase {
+		return local
+	}
+	call := &d.lastPhase.requests[member].Call
+	if call.IsValueOmitted() {
+		if invariants.Enabled && replica.ItemVersion(&call.Found) != replica.ItemVersion(local) {
+			invariants.Fail("a promise for key %q omits a value that the round needs", d.key)
+		}
+		call.Found.Record.Item.Value = local.Record.Item.Value
+	}
+	return &call.Found
+}
+
+// applyTask applies one task, whose new item gets the given CAS unique.
+func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, unique uint64) {
+	if invariants.Enabled && atomic.LoadUint32(&t.state) != taskApplying {
+		invariants.Fail("the round of key %q accesses a task that its batch may have abandoned", d.key)
+	}
+	top := d.state.View().Topology()
+	env := command.Env{Now: d.place.now, CAS: unique, MaxValueLen: c.cfg.MaxValue}
+	env.RecordsDeletes = top.DataLoss.RecordsDeletes(d.place.bucket)
+	if t.op.UnlessDeleted {
+		env.ChangedSinceLoss = a.effect.IsChanged || top.IsChangedSinceLoss(d.key, a.base.Record.Epoch)
+	}
+	if a.effect.KeepsValue {
+		env.UnseenBytes = a.base.ValueLen - len(a.item.Value)
+	}
+	oldCAS := a.item.CAS
+	buffer := &d.scratch[a.freeBuffer]
+	var effect command.Effect
+	if t.op.Kind == command.Run {
+		effect, *buffer = env.ApplyProgram(c.cfg.Programs, &a.item, t.op, t.result, (*buffer)[:0])
+		c.limitApplyTime(d, t)
 	} else {
-		r.queueHead, last.next = last.next, nil
+		effect, *buffer = env.ApplyInPlace(&a.item, t.op, t.result, (*buffer)[:0])
 	}
+	t.modified = effect.Changed || (t.modified && d.state.IsInDoubt())
+	a.recordKind(t, effect, t == d.serving)
+	a.completeResult(t)
+	t.copyResultValue(w)
+	if effect.Changed {
+		hasExpired := oldCAS != 0 && !a.item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced
+		if hasExpired {
+			c.counters.expired.Add(1)
+		}
+		a.effect.RecordChange(oldCAS, a.item.CAS, unique)
+		a.isFlushed = false
+		if len(*buffer) > 0 {
+			a.freeBuffer = 1 - a.freeBuffer
+		}
+	}
+	a.recordAccess(t, effect, d.place.now)
 }
 
-// markInFlight marks the tasks as waiting for replicas, which lets their batches abandon them. It
-// is safe to call after sending: the replicas have copied what they need, and this goroutine
-// handles their responses.
-func (r *round) markInFlight() {
-	for t := r.serving; t != nil; t = t.next {
-		atomic.CompareAndSwapUint32(&t.state, taskApplying, taskInFlight) // An abandoned task stays abandoned
+// recordKind adds to the round's effect what kind of operation a task has turned out to be.
+func (a *application) recordKind(t *task, effect command.Effect, isFirst bool) {
+	// A set that a limit has refused leaves the item of the base.
+	isBlind := command.IsBlindWrite(t.op) && t.result.Status == unkai.OK
+	isReadOnly := command.IsReadOnly(t.op)
+	if isFirst {
+		a.effect.IsBlind = isBlind
 	}
+	if a.followsOnlyReads {
+		a.effect.IsBlindAfterReads = isBlind
+		a.followsOnlyReads = isReadOnly && !t.result.Won
+	}
+	a.effect.HasWrite = a.effect.HasWrite || (effect.Changed && !isReadOnly)
+	a.effect.KeepsValue = a.effect.KeepsValue && a.item.Exists() && effect.KeepsValue(t.op)
 }
 
-func (r *round) countTasks() (n uint64) {
-	for t := r.serving; t != nil; t = t.next {
-		n++
+// completeResult adds what package command does not know to a task's result.
+func (a *application) completeResult(t *task) {
+	res := t.result
+	res.Flushed = a.isFlushed
+	switch {
+	case res.Created:
+	case t.hasSavedAccess:
+		res.Fetched = t.fetched
+		res.Accessed = t.accessed
+	default:
+		res.Fetched = a.fetched
+		res.Accessed = a.accessed
 	}
-	return n
+	res.HasKnownValue = a.effect.KeepsValue && res.Status == unkai.OK && t.knowsValueOf(a.base)
 }
 
-// isBlindWrite reports whether the round's first operation has overwritten the item without depending
-// on it. A set that a limit has refused leaves the local item, which may be stale.
-func (r *round) isBlindWrite() bool {
-	return r.serving != nil && command.IsBlindWrite(r.serving.op) && r.serving.result.Status == unkai.OK
-}
-
-// applyTasks applies the round's tasks to found in order, writes their results and sets r.item. It
-// reports whether the item changed. The results are valid only once r.item is chosen or, if nothing
-// changed, once found is known to be chosen.
-func (c *Coordinator) applyTasks(w *worker, r *round, found *store.ReadResult) (changed bool) {
-	var item unkai.Item
-	flushed := loadVisibleItem(&item, r.top, r.key, &found.Record)
-	fetched, accessed := found.Fetched, found.LastAccess
-	keepsValue := item.Exists() // item has the value of found, which may be omitted
-	n := r.countTasks()
-	if n > 1 {
-		r.appliedAt = Uptime()
+func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
+	if effect.Replaced {
+		a.fetched = false
+		a.accessed = 0
 	}
-	p := &r.proposer
-	inDoubt, ballot := p.IsInDoubt(), p.Ballot
-	if p.BaseCAS, p.CAS = item.CAS, 0; !IsGeneratedCAS(r.top, item.CAS) {
-		p.BaseCAS = 0
+	if at := store.AccessTimeOf(t.op, now); at != store.NoAccess && t.result.Status == unkai.OK {
+		a.fetched = true
+		a.accessed = uint32(at)
 	}
-	unique := unkai.MakeBallot(ballot.Counter()-n, ballot.Seat()) // Each task gets the next unique, up to ballot
-	free := 0                                                     // Index of the scratch buffer that item does not alias
-	for t := r.serving; t != nil; t = t.next {
-		if invariants.Enabled && atomic.LoadUint32(&t.state) != taskApplying {
-			invariants.Fail("the round of key %q accesses a task that its batch may have abandoned", r.key)
-		}
-		unique = unkai.MakeBallot(unique.Counter()+1, ballot.Seat())
-		env := command.Env{Now: r.now, CAS: uint64(unique), MaxValueLen: c.cfg.MaxValue}
-		env.RecordsDeletes = r.top.DataLoss.RecordsDeletes(r.call.Bucket)
-		if t.op.UnlessDeleted {
-			env.ChangedSinceLoss = changed || r.top.IsChangedSinceLoss(r.key, found.Record.Epoch)
-		}
-		if keepsValue {
-			env.UnseenBytes = found.ValueLen - len(item.Value)
-		}
-		oldCAS, existed := item.CAS, item.Exists()
-		var effect command.Effect
-		if t.op.Kind == command.Run {
-			effect, r.scratch[free] = env.ApplyProgram(c.cfg.Programs, &item, t.op, t.result, r.scratch[free][:0])
-			c.limitApplyTime(r, t)
-		} else {
-			effect, r.scratch[free] = env.ApplyInPlace(&item, t.op, t.result, r.scratch[free][:0])
-		}
-		keepsValue = keepsValue && item.Exists() && effect.KeepsValue(t.op)
-		t.result.Flushed = flushed
-		t.modified = effect.Changed || inDoubt && t.modified
-		switch {
-		case t.result.Created:
-		case t.hasSavedAccess:
-			t.result.Fetched, t.result.Accessed = t.fetched, t.accessed
-		default:
-			t.result.Fetched, t.result.Accessed = fetched, accessed
-		}
-		t.result.HasKnownValue = keepsValue && t.result.Status == unkai.OK && t.knowsValueOf(found)
-		t.copyResultValue(w)
-		if effect.Changed {
-			if existed && !item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced {
-				c.counters.expired.Add(1)
-			}
-			switch {
-			case item.CAS == uint64(unique) || !item.Exists():
-				p.CAS = uint64(unique)
-			case item.CAS != oldCAS: // The client chose the unique, so it may repeat an old one
-				p.CAS = 0
-			}
-			changed, flushed = true, false
-			if len(r.scratch[free]) > 0 {
-				free = 1 - free
-			}
-		}
-		if effect.Replaced {
-			fetched, accessed = false, 0
-		}
-		if a := store.AccessTimeOf(t.op, r.now); a != store.NoAccess && t.result.Status == unkai.OK {
-			fetched, accessed = true, uint32(a)
-		}
-	}
-	r.item, r.fetched, r.accessed = item, fetched, accessed
-	r.valueOf = replica.Version{}
-	if keepsValue {
-		r.omitKeptValue(found, changed)
-		w.valueBytes = max(w.valueBytes, found.ValueLen) // A replica may still need it
-	}
-	r.storesValue = changed && item.Exists()
-	r.keepsValue = keepsValue
-	w.valueBytes = max(w.valueBytes, len(item.Value)) // The value may be much larger than the request
-	if changed && n > 1 {
-		c.counters.shared.Add(int64(n - 1))
-	}
-	return changed
 }
 
 // copyResultValue copies the value of a Get out of the round's buffers, into the batch if the task

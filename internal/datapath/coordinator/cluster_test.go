@@ -115,7 +115,6 @@ func newClusterOf(t *testing.T, seed uint64, loss float64, others ...unkai.NodeI
 			},
 		}))
 		c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
-		c.locals[i].Lineage = c.nodes[i].Lineage
 	}
 	return c
 }
@@ -172,7 +171,7 @@ func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.C
 		case a := <-responses:
 			if !responseLost {
 				time.Sleep(responseDelay)
-				call.Status, call.Err, call.Found, call.HighestBallot, call.Epoch, call.MinBallot, call.Lineage = a.Status, a.Err, a.Found, a.HighestBallot, a.Epoch, a.MinBallot, a.Lineage
+				copyResponse(call, a)
 				call.Done.OnCallDone(call)
 				return
 			}
@@ -188,7 +187,7 @@ func (r *remote) sendCall(call *replica.Call, do func(*replica.Local, *replica.C
 func cloneCall(call *replica.Call) *replica.Call {
 	q := &replica.Call{
 		Epoch: call.Epoch, Bucket: call.Bucket, Hash: call.Hash, Key: append([]byte(nil), call.Key...), Access: call.Access,
-		NoValue: call.NoValue, WantLineage: call.WantLineage, Ballot: call.Ballot, NextBallot: call.NextBallot, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
+		NoValue: call.NoValue, Ballot: call.Ballot, NextBallot: call.NextBallot, Item: call.Item, Fetched: call.Fetched, Accessed: call.Accessed,
 		Reserved: call.Reserved, ValueOf: call.ValueOf, IsNewKey: call.IsNewKey,
 	}
 	q.Item.Value = append([]byte(nil), call.Item.Value...)

@@ -1,8 +1,6 @@
 package coordinator
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -13,9 +11,8 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
-	"unkai/internal/core/errcode"
-	"unkai/internal/core/quorum"
 	"unkai/internal/core/ring"
+	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
@@ -79,34 +76,10 @@ type Config struct {
 	SlowLog *activity.SlowLog
 }
 
-// ErrNotReplica means that this node does not store the key's bucket. The operation was not
-// attempted.
-var ErrNotReplica = errcode.New(errcode.NotReplica, "this node is not a replica of the key")
-
-// ErrNeedsCoordinator means that the replicas of a key differ and that another node, the key's
-// coordinator, must resolve them. Only plain reads return it. Nothing was applied.
-var ErrNeedsCoordinator = errcode.New(errcode.NeedsCoordinator, "the key is being changed; the read must go to its coordinator")
-
-// ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may
-// reach more. Nothing was applied, unless the status is InDoubt.
-var ErrTooFewReplicas = errcode.New(errcode.TooFewReplicas, "too few replicas of the key are reachable")
-
 var processStart = time.Now()
 
 // Uptime returns the time since the process started, on the monotonic clock.
 func Uptime() time.Duration { return time.Since(processStart) }
-
-// ErrRequestExpired means that a write request is so old that its sender may have retried it on
-// another node. Nothing was applied.
-var ErrRequestExpired = errcode.New(errcode.RequestExpired, "the request expired before it was applied")
-
-// Reasons for which an operation fails.
-var (
-	errTimeout        = errors.New("the replicas did not respond in time")
-	errFenced         = errors.New("the replicas have different topologies; try again")
-	errContended      = errors.New("another coordinator changed the key concurrently; try again")
-	errOutcomeUnknown = errors.New("another coordinator took over before the write was confirmed")
-)
 
 // Coordinator runs operations on strong keys. It is safe for concurrent use, but each batch belongs
 // to one goroutine.
@@ -115,7 +88,7 @@ type Coordinator struct {
 	cfg            Config
 	space          ring.Space
 	workerPool     sync.Pool
-	roundPool      sync.Pool
+	driverPool     sync.Pool
 	quorumCallPool sync.Pool
 	reserved       reservation
 	wantedBallots  chan unkai.Ballot // See IsReserved
@@ -141,20 +114,6 @@ type Stats struct {
 	Hedged   int64 // reads sent to extra replicas after a delay
 }
 
-// stripe holds the rounds of the keys that hash to it.
-type stripe struct {
-	sync.Mutex
-	numRounds  atomic.Int32 // Length of the rounds list; readable without the lock
-	rounds     *round
-	ownedKeys  *[ownedPerStripe]ownedKey
-	minCounter uint64 // Ballot counters up to this one may have been used for the stripe's keys
-	// failedCounter is the highest counter of a proposal that a quorum or the local replica may lack.
-	failedCounter uint64
-	// laggingKey is the hash of a key whose value a replica lacks. Its next round sends the value.
-	laggingKey atomic.Uint64
-	_          [8]byte
-}
-
 // New returns a coordinator. The cluster's hash space must not change afterwards.
 func New(cfg Config) *Coordinator {
 	if cfg.OnNewerTopology == nil {
@@ -175,8 +134,11 @@ func New(cfg Config) *Coordinator {
 		salt:           cfg.Rand(),
 		space:          cfg.Topology().Space(),
 		workerPool:     sync.Pool{New: func() any { return newWorker() }},
-		roundPool:      sync.Pool{New: func() any { return new(round) }},
+		driverPool:     sync.Pool{New: func() any { return new(driver) }},
 		quorumCallPool: sync.Pool{New: func() any { return new(quorumCall) }},
+	}
+	for i := range c.stripes {
+		c.stripes[i].memory = round.NewMemory(cfg.MinCounter)
 	}
 	c.reserved.persist = cfg.Reserve
 	c.reserved.upTo.Store(cfg.MinCounter)
@@ -185,9 +147,6 @@ func New(cfg Config) *Coordinator {
 	}
 	return c
 }
-
-// ReserveBallot persists that ballot b may have been used.
-func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.reserveBallot(b) }
 
 // Stats returns the current counters.
 func (c *Coordinator) Stats() Stats {
@@ -235,9 +194,9 @@ func (c *Coordinator) ensureAll(keys [][]byte, promised []unkai.Ballot) error {
 	return nil
 }
 
-// runBatch implements Do. If ensure is not nil, it also replicates each key as EnsureReplicated
-// does and stores the key's promised ballot in ensure.
-func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
+// runBatch implements Do. If promised is not nil, it also replicates each key as EnsureReplicated
+// does and stores the key's promised ballot there.
+func (c *Coordinator) runBatch(b *unkai.Batch, promised []unkai.Ballot) {
 	first := len(b.Results)
 	n := len(b.Ops) - first
 	if n <= 0 {
@@ -254,9 +213,13 @@ func (c *Coordinator) runBatch(b *unkai.Batch, ensure []unkai.Ballot) {
 		t, op := &w.tasks[started], &b.Ops[first+started]
 		result := &b.Results[first+started]
 		*result = unkai.Result{}
-		t.op, t.hash, t.worker, t.result, t.index = op, w.locations[started%prefetchSize].Hash, w, result, started
-		if ensure != nil {
-			t.ensure = &ensure[first+started]
+		t.op = op
+		t.result = result
+		t.worker = w
+		t.hash = w.locations[started%prefetchSize].Hash
+		t.index = started
+		if promised != nil {
+			t.promised = &promised[first+started]
 		}
 		started++
 		w.pendingTasks++
@@ -298,31 +261,19 @@ func (c *Coordinator) prefetchRecords(w *worker, ops []unkai.Op) {
 
 // startTask starts an operation as a direct read if possible, and otherwise queues it for a round.
 func (c *Coordinator) startTask(w *worker, t *task) {
-	s := c.stripeFor(t.hash)
-	if t.ensure == nil && command.IsReadOnly(t.op) && (s.numRounds.Load() == 0 || !s.hasRound(t)) && c.startDirectRead(w, t) {
+	isPlainRead := t.promised == nil && command.IsReadOnly(t.op)
+	if isPlainRead && !c.stripeFor(t.hash).hasDriver(t) && c.startDirectRead(w, t) {
 		return
 	}
+	c.queueTask(w, t)
+}
+
+// queueTask runs an operation in its key's next round.
+func (c *Coordinator) queueTask(w *worker, t *task) {
 	t.state = taskQueued
-	if r := c.joinRound(s, t); r != nil {
-		c.leadRound(w, r)
+	if d := c.joinRound(c.stripeFor(t.hash), t); d != nil {
+		c.leadDriver(w, d)
 	}
-}
-
-func (c *Coordinator) stripeFor(hash uint64) *stripe { return &c.stripes[hash%uint64(len(c.stripes))] }
-
-func (s *stripe) hasRound(t *task) bool {
-	s.Lock()
-	defer s.Unlock()
-	return s.findRound(t) != nil
-}
-
-func (s *stripe) findRound(t *task) *round {
-	for r := s.rounds; r != nil; r = r.next {
-		if r.hash == t.hash && bytes.Equal(r.key, t.op.Key) {
-			return r
-		}
-	}
-	return nil
 }
 
 func (c *Coordinator) remoteReplica(id unkai.NodeID) Replica {
@@ -330,66 +281,4 @@ func (c *Coordinator) remoteReplica(id unkai.NodeID) Replica {
 		return nil
 	}
 	return c.cfg.Remote(id)
-}
-
-func (c *Coordinator) isAlive(id unkai.NodeID) bool {
-	return id != 0 && (c.cfg.Alive == nil || c.cfg.Alive(id))
-}
-
-func (c *Coordinator) hasLiveQuorum(route *topology.Route) bool {
-	return route.Write.IsMet(c.liveMembers(route))
-}
-
-// liveMembers returns the members of a route that appear to be alive.
-func (c *Coordinator) liveMembers(route *topology.Route) (m quorum.Mask) {
-	for i, id := range route.Members {
-		if id == c.cfg.Self || c.isAlive(id) {
-			m = m.With(i)
-		}
-	}
-	return m
-}
-
-// loadVisibleItem sets item to that of a record, or to the zero Item if it is deleted or flushed. It
-// reports whether a flush has hidden an item.
-func loadVisibleItem(item *unkai.Item, top *topology.View, key []byte, r *store.Record) (isFlushed bool) {
-	isFlushed = top.IsFlushed(key, r.Epoch)
-	if isFlushed || r.Tombstone || r.Ballot == 0 {
-		*item = unkai.Item{}
-		return isFlushed && !r.Tombstone && r.Item.Exists()
-	}
-	*item = r.Item
-	item.CAS = top.VisibleCAS(r.Epoch, r.Item.CAS)
-	return false
-}
-
-func failureResult(call *replica.Call) unkai.Result {
-	switch call.Status {
-	case replica.Unknown:
-		return unkai.Result{Status: unkai.InDoubt, Err: call.Err}
-	case replica.Fenced:
-		return unkai.Result{Status: unkai.Failed, Err: errFenced}
-	case replica.Rejected:
-		return unkai.Result{Status: unkai.Failed, Err: errContended}
-	default:
-		return unkai.Result{Status: unkai.Failed, Err: call.Err}
-	}
-}
-
-// WrapTooFewReplicas makes err match ErrTooFewReplicas.
-func WrapTooFewReplicas(err error) error { return errcode.Wrap(errcode.TooFewReplicas, err) }
-
-func (q *quorumCall) quorumError() error {
-	required := max(q.route.Write.Current.Required, q.minReplicas)
-	switch {
-	case q.err == nil && q.isAcceptImpossible(q.fenced):
-		return WrapTooFewReplicas(errFenced)
-	case q.err == nil:
-		return errContended
-	}
-	err := fmt.Errorf("%d of %d replicas are needed: %w", required, q.route.Write.Current.Members.Count(), q.err)
-	if errors.Is(q.err, store.ErrFull) {
-		return err
-	}
-	return WrapTooFewReplicas(err)
 }

@@ -8,22 +8,25 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/handover"
+	"unkai/internal/peer"
+	"unkai/internal/test/peertest"
 )
 
 // A hot key repeatedly changes coordinators while writes are in flight. No node crashes and no
-// message is lost, so each write applies once and few are in doubt. Some may be, because after
-// several failovers no coordinator has the lineage any more.
-func TestFailoverRarelyLeavesDoubt(t *testing.T) {
-	const clients, maxInDoubt = 6, 20
-	doubts := 0
+// message is lost, so the coordinators take turns, and each write succeeds once.
+func TestFailoverLeavesNoDoubt(t *testing.T) {
+	const clients = 6
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, seed, 0)
 			c.noTimeouts = true
+			c.takeTurns()
 			key := c.keyOfFirstNode()
 			var current atomic.Int64
 			var stop atomic.Bool
-			var acknowledged, inDoubt, others atomic.Int64
+			var acknowledged atomic.Int64
 			ended := make(chan bool)
 			for client := range clients {
 				go func() {
@@ -33,16 +36,9 @@ func TestFailoverRarelyLeavesDoubt(t *testing.T) {
 							ops = append(ops, set(key+"'", strconv.Itoa(n)), unkai.Op{Kind: unkai.Touch, Key: []byte(key + "'")})
 						}
 						for i, res := range runOps(node, ops...) {
-							switch {
-							case ops[i].Kind == unkai.Touch && res.Status == unkai.Failed:
-								others.Add(1) // The touch changes nothing, so a doubt is reported as a failure
-							case res.Status != unkai.OK && res.Status != unkai.InDoubt:
+							if res.Status != unkai.OK {
 								t.Errorf("%v: status %d, %v", ops[i].Kind, res.Status, res.Err)
-							case i > 0 && res.Status == unkai.InDoubt:
-								others.Add(1)
-							case i == 0 && res.Status == unkai.InDoubt:
-								inDoubt.Add(1)
-							case i == 0:
+							} else if i == 0 {
 								acknowledged.Add(1)
 							}
 						}
@@ -59,14 +55,39 @@ func TestFailoverRarelyLeavesDoubt(t *testing.T) {
 				<-ended
 			}
 			value, err := strconv.ParseInt(string(runOps(c.nodes[0], get(key))[0].Item.Value), 10, 64)
-			if err != nil || value < acknowledged.Load() || value > acknowledged.Load()+inDoubt.Load() {
-				t.Errorf("%d acknowledged and %d in doubt, but the counter is %d: %v", acknowledged.Load(), inDoubt.Load(), value, err)
+			if err != nil || value != acknowledged.Load() {
+				t.Errorf("%d increments were acknowledged, but the counter is %d: %v", acknowledged.Load(), value, err)
 			}
-			doubts += int(inDoubt.Load() + others.Load())
 			time.Sleep(10 * time.Second) // Let delayed messages arrive
 		})
 	}
-	if t.Logf("%d in doubt", doubts); doubts > maxInDoubt {
-		t.Errorf("%d changes are in doubt, want at most %d", doubts, maxInDoubt)
+}
+
+// takeTurns gives the first three nodes new coordinators, with a handover between them.
+func (c *cluster) takeTurns() {
+	tables := make([]*handover.Table, 3)
+	for i := range tables {
+		self := unkai.NodeID(i + 1)
+		network := &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{}}
+		for j := range tables {
+			network.Nodes[unkai.NodeID(j+1)] = &peertest.Node{Delay: time.Millisecond, Serve: func(req *peer.Request) {
+				req.From = self
+				tables[j].Serve(req)
+			}}
+		}
+		view := viewOf(c.tops[i].Load)
+		isSlow := func(unkai.NodeID) bool { return false }
+		tables[i] = handover.New(handover.Config{Self: self, Network: network, Topology: view, Slow: isSlow, Timeout: time.Second / 3})
+		c.nodes[i] = coordinator.New(coordinator.Config{
+			Self:     self,
+			Local:    c.locals[i],
+			Remote:   func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
+			Turns:    tables[i],
+			Topology: view,
+			Now:      c.now.Load,
+			MaxValue: 1 << 20,
+			Timeout:  time.Second,
+		})
+		c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
 	}
 }

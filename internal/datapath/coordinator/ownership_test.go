@@ -10,7 +10,7 @@ import (
 	"unkai/internal/store"
 )
 
-func TestUncachedKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
+func TestKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 	for name, tc := range map[string]struct {
 		disturb  func(c *cluster, key string)
 		prepares bool
@@ -45,7 +45,6 @@ func TestUncachedKeySkipsPrepareOnlyAfterCompleteWrite(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, key := newSessionCluster(t)
 			tc.disturb(c, key)
-			c.nodes[0].EvictCachedKeys()
 			before := c.nodes[0].Stats()
 			c.mustRun(t, 0, touch(key, 1e9))
 			after := c.nodes[0].Stats()

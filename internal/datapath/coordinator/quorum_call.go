@@ -8,51 +8,53 @@ import (
 
 	"unkai/internal/core/invariants"
 	"unkai/internal/core/quorum"
-	"unkai/internal/core/register"
+	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
-	"unkai/internal/store"
 )
 
-// quorumCall sends one phase's request to the members of a route and counts the responses. It
-// notifies its leader once, when a quorum is reached or becomes impossible. Later responses are
-// ignored. It returns to the pool when it has been released and all members have responded.
+// quorumCall sends the requests of one phase or direct read, and records the responses in a tally. It notifies its
+// leader when the tally is decided. It returns to the pool when it has been released and all members have responded.
 type quorumCall struct {
-	c           *Coordinator
-	top         *topology.View // For a direct read: the topology of route
-	route       *topology.Route
-	phase       register.Phase
-	minReplicas int         // See round.minReplicas
-	avoided     quorum.Mask // See slow_replicas.go
-	// worker is notified of the result. Either round or, for a direct read, task is set.
-	worker   *worker
-	round    *round
-	task     *task
-	requests []request
-	key      []byte // A copy for requests that may outlive the round
-	// isAppliedLocally means that the local replica has executed the request. Only the leader uses it.
-	isAppliedLocally bool
-	// For a direct read, wantItem holds the members that return the item and not just its version.
-	// The leader changes it under mu.
-	wantItem       quorum.Mask
+	c        *Coordinator
+	requests []request // Indexed like the route's members; an entry does not change after its response
+	key      []byte    // A copy for requests that may outlive the round
+	mu       sync.Mutex
+	quorumState
+}
+
+// quorumState is the part of a quorumCall that is zero in the pool.
+type quorumState struct {
+	route  *topology.Route
+	method method
+	// Either driver or, for a direct read, task is set.
+	driver *driver
+	task   *task
+
+	// Only the leader accesses these.
+	examined       round.Tally   // The copy of tally that the round has last got
 	hasQuota       bool          // The direct read has a quota
 	hedgeAt        time.Duration // When a direct read is overdue, since worker.waitStart
 	awaitsTransfer bool          // hedgeAt includes the time to transfer the value
 
-	mu      sync.Mutex
-	votes   register.Votes
-	sent    quorum.Mask
-	pending int // Requests without a response
-	// late holds the members that responded after the decision. awaited holds the members to wait
-	// for even if the others form a quorum.
-	late, awaited quorum.Mask
-	lastResponder int  // Last member that responded before the decision
-	decided       bool // Responses no longer change votes
-	released      bool // The leader no longer needs the call
-	err           error
-	full          quorum.Mask // Members that rejected the request for lack of space
-	fenced        quorum.Mask // Members that are in a different epoch
+	// mu guards these. Only the leader adds requests, so it may read the tally's requests without mu.
+	worker        *worker // Gets the notification
+	tally         round.Tally
+	pending       int   // Requests without a response
+	lastResponder int   // Last member that responded before the decision
+	isDecided     bool  // The leader has been notified, so further responses are only recorded
+	isReleased    bool  // The leader no longer needs the call
+	err           error // The first error of a replica that is more specific than ErrTooFewReplicas
 }
+
+// method selects the method of Replica that a quorumCall uses.
+type method uint8
+
+const (
+	methodRead method = iota
+	methodPrepare
+	methodAccept
+)
 
 // request is the call to one member.
 type request struct {
@@ -68,55 +70,41 @@ func (req *request) OnCallDone(*replica.Call) {
 	}
 }
 
-func (c *Coordinator) newQuorumCall(w *worker, route *topology.Route, phase register.Phase) *quorumCall {
+func (c *Coordinator) newQuorumCall(w *worker, route *topology.Route, m method) *quorumCall {
 	q := c.quorumCallPool.Get().(*quorumCall)
-	q.c, q.worker, q.route, q.phase, q.lastResponder = c, w, route, phase, 0
+	q.c = c
+	q.worker = w
+	q.route = route
+	q.method = m
 	n := len(route.Members)
 	if cap(q.requests) < n {
 		q.requests = slices.Grow(q.requests, n-len(q.requests))
 	}
 	q.requests = q.requests[:n]
 	for i := range q.requests {
-		q.requests[i].parent, q.requests[i].member = q, i
+		q.requests[i].parent = q
+		q.requests[i].member = i
 	}
 	return q
 }
 
-// sendRequests sends a request, initialized by fill, to each of members that has not received one.
-// It reports whether the call was decided synchronously, in which case the leader gets no
-// notification.
-func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (decided bool) {
-	q.mu.Lock()
-	if q.decided { // A notification is already in flight
-		q.mu.Unlock()
-		return false
-	}
-	members &^= q.sent
-	q.sent |= members
-	q.pending += members.Count()
-	q.mu.Unlock()
-	return q.sendCounted(members, fill)
-}
-
-// sendCounted is sendRequests for requests that already count as sent and pending.
-func (q *quorumCall) sendCounted(members quorum.Mask, fill func(*request)) (decided bool) {
+// sendRequests sends a request, initialized by fill, to each of members. They must already count as sent and
+// pending. It reports whether it has decided the call, in which case the leader gets no notification.
+func (q *quorumCall) sendRequests(members quorum.Mask, fill func(*request)) (isDecided bool) {
 	for i := range q.requests {
 		if !members.Has(i) {
 			continue
 		}
 		req := &q.requests[i]
-		req.Done, req.Buf = req, req.Buf[:0]
-		req.Optional = q.avoided.Has(i)
+		req.Done = req
+		req.Buf = req.Buf[:0]
+		req.Optional = q.tally.IsAvoided(i)
 		fill(req)
-		done := q.callReplica(req)
-		if q.route.Members[i] == q.c.cfg.Self {
-			q.isAppliedLocally = !done || req.Status == replica.OK
-		}
-		if done && q.onResponse(req) {
-			decided = true
+		if q.callReplica(req) && q.onResponse(req) {
+			isDecided = true
 		}
 	}
-	return decided
+	return isDecided
 }
 
 // callReplica sends one request and reports whether it completed synchronously.
@@ -132,15 +120,17 @@ func (q *quorumCall) callReplica(req *request) bool {
 	}
 	var target Replica = q.c.cfg.Local
 	if id != q.c.cfg.Self {
-		if target = q.c.remoteReplica(id); target == nil {
-			req.Status, req.Err = replica.Failed, ErrTooFewReplicas
-			return true
-		}
+		target = q.c.remoteReplica(id)
 	}
-	switch q.phase {
-	case register.Confirming:
+	if target == nil {
+		req.Status = replica.Failed
+		req.Err = ErrTooFewReplicas
+		return true
+	}
+	switch q.method {
+	case methodRead:
 		return target.Read(&req.Call)
-	case register.Preparing:
+	case methodPrepare:
 		return target.Prepare(&req.Call)
 	default:
 		return target.Accept(&req.Call)
@@ -148,134 +138,58 @@ func (q *quorumCall) callReplica(req *request) bool {
 }
 
 // onResponse records a response and reports whether it decided the call.
-func (q *quorumCall) onResponse(req *request) bool {
-	if q.tryResendWithValue(req) {
-		return false
+func (q *quorumCall) onResponse(req *request) (decides bool) {
+	var resp round.Response
+	switch {
+	case req.Status != replica.OK:
+		if q.tryResendWithValue(req) {
+			return false
+		}
+		q.observeFailure(req)
+		resp = responseOf(&req.Call)
+	case q.method == methodPrepare:
+		resp = promiseOf(&req.Call)
+	default:
+		resp = responseOf(&req.Call)
 	}
-	if req.Status == replica.Rejected {
-		q.c.observeRejection(req.HighestBallot)
-	}
+
 	q.mu.Lock()
 	if invariants.Enabled && q.pending <= 0 {
 		invariants.Fail("a replica responded twice to one request")
 	}
 	q.pending--
-	decided := false
-	if q.decided {
-		q.late = q.late.With(req.member)
-	} else {
-		q.recordVote(req)
-		q.decided = q.isDecided()
-		decided = q.decided
+	q.tally.Record(req.member, &resp)
+	hasError := req.Status == replica.Failed || req.Status == replica.Unknown
+	if hasError && (q.err == nil || errors.Is(q.err, ErrTooFewReplicas)) {
+		q.err = req.Err
+	}
+	if !q.isDecided {
+		decides = q.tally.IsDecided()
+		q.isDecided = decides
 		q.lastResponder = req.member
 	}
-	unused := q.released && q.pending == 0
+	isUnused := q.isReleased && q.pending == 0
 	q.mu.Unlock()
-	if unused {
+	if isUnused {
 		q.returnToPool()
 	}
-	return decided
+	return decides
 }
 
-func (q *quorumCall) recordVote(req *request) {
-	votes, i := &q.votes, req.member
-	switch req.Status {
-	case replica.OK:
-		rec := &req.Found.Record
-		switch q.phase {
-		case register.Confirming:
-			votes.RecordVersion(i, register.State{Promised: req.HighestBallot, Accepted: rec.Ballot, Epoch: rec.Epoch})
-		case register.Preparing:
-			votes.RecordPromise(i, register.State{Promised: rec.Promise, Accepted: rec.Ballot, Epoch: rec.Epoch}, req.MinBallot)
-		default:
-			votes.RecordAccept(i)
-		}
-	case replica.Rejected:
-		votes.RecordReject(i, req.HighestBallot)
-	case replica.Unknown:
-		votes.RecordUnknown(i)
-		q.recordError(req.Err)
-	case replica.Fenced:
-		votes.RecordFailure(i)
-		if req.Epoch < q.route.Epoch && q.c.isStalled(q.route.Members[i]) { // It will not catch up before a retry
-			q.recordError(ErrTooFewReplicas)
-			break
-		}
-		q.fenced = q.fenced.With(i)
-		if req.Epoch > q.route.Epoch {
-			q.c.cfg.OnNewerTopology(q.route.Members[i])
-		}
-	default:
-		votes.RecordFailure(i)
-		q.recordError(req.Err)
-		if errors.Is(req.Err, store.ErrFull) {
-			q.full = q.full.With(i)
-		}
+// observeFailure learns from a request that has not succeeded.
+func (q *quorumCall) observeFailure(req *request) {
+	id := q.route.Members[req.member]
+	switch {
+	case req.Status == replica.Rejected:
+		q.c.observeRejection(req.HighestBallot)
+	case req.Status != replica.Fenced:
+	case req.Epoch > q.route.Epoch:
+		q.c.cfg.OnNewerTopology(id)
+	case req.Epoch < q.route.Epoch && q.c.isStalled(id): // It will not catch up before a retry
+		req.Status = replica.Failed
+		req.Err = ErrTooFewReplicas
 	}
 }
-
-// recordError keeps the first error that is more specific than ErrTooFewReplicas.
-func (q *quorumCall) recordError(err error) {
-	if q.err == nil || errors.Is(q.err, ErrTooFewReplicas) {
-		q.err = err
-	}
-}
-
-func (q *quorumCall) isDecided() bool {
-	votes := &q.votes
-	if q.pending > 0 && q.awaited&^votes.Responded() != 0 {
-		return false
-	}
-	switch q.phase {
-	case register.Confirming:
-		// A direct read also waits for the value, as long as a member may still return it.
-		return q.pending == 0 || q.awaitsOnlyAvoided() || q.isChosen() && (votes.Yes&q.wantItem != 0 || q.wantItem&^votes.Responded() == 0)
-	case register.Preparing:
-		return q.route.Prepare.IsMet(votes.Yes) || q.route.Prepare.IsImpossible(q.missingVotes())
-	default:
-		return q.isInFirstStage() && votes.Yes != 0 || q.isAccepted(votes.Yes) || q.isAcceptImpossible(q.missingVotes())
-	}
-}
-
-// isChosen reports whether the highest version seen is known to be chosen.
-func (q *quorumCall) isChosen() bool { return q.route.IsChosen(q.votes.Epoch, q.votes.Yes) }
-
-// reopen lets a call that ran out of responses wait for more.
-func (q *quorumCall) reopen() {
-	q.mu.Lock()
-	q.decided = false
-	q.mu.Unlock()
-}
-
-// awaitStragglers counts the late responses of a decided call and reopens it for the given members
-// that have not responded. It waits for each member only once. It reports whether there were late
-// responses and whether the caller must wait. The next notification goes to w, because the original
-// leader may have detached.
-func (q *quorumCall) awaitStragglers(w *worker, members quorum.Mask) (gotLate, mustWait bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.worker = w
-	gotLate = q.late != 0
-	q.countLateVotes()
-	members &= q.sent &^ q.votes.Responded()
-	if mustWait = q.pending > 0 && members&^q.awaited != 0; mustWait {
-		q.awaited, q.decided = q.awaited|members, false
-	}
-	return gotLate, mustWait
-}
-
-// countLateVotes records the responses that arrived after the decision. q.mu must be held.
-func (q *quorumCall) countLateVotes() {
-	for i := range q.requests {
-		if q.late.Has(i) {
-			q.recordVote(&q.requests[i])
-		}
-	}
-	q.late = 0
-}
-
-// highestResponse returns the first response with the highest version.
-func (q *quorumCall) highestResponse() *replica.Call { return &q.requests[q.votes.Holder].Call }
 
 func (c *Coordinator) selfIndex(route *topology.Route) int {
 	return slices.Index(route.Members, c.cfg.Self)
@@ -287,8 +201,8 @@ func (q *quorumCall) notifyLeader() {
 	if q.worker.postEvent(event{quorumCall: q}) {
 		return
 	}
-	if q.round != nil {
-		q.c.adoptRound(q.round)
+	if q.driver != nil {
+		q.c.adoptDriver(q.driver)
 	} else {
 		q.release() // An abandoned direct read
 	}
@@ -297,14 +211,14 @@ func (q *quorumCall) notifyLeader() {
 // release marks the call as no longer needed by its leader.
 func (q *quorumCall) release() {
 	q.mu.Lock()
-	if invariants.Enabled && (q.released || q.route == nil) {
+	if invariants.Enabled && (q.isReleased || q.route == nil) {
 		invariants.Fail("a quorum call is released twice")
 	}
-	q.released = true
-	q.decided = true
-	unused := q.pending == 0
+	q.isReleased = true
+	q.isDecided = true
+	isUnused := q.pending == 0
 	q.mu.Unlock()
-	if unused {
+	if isUnused {
 		q.returnToPool()
 	}
 }
@@ -316,15 +230,13 @@ func (q *quorumCall) returnToPool() {
 		req.Reset()
 		bufBytes += cap(req.Buf)
 	}
-	// A burst of multi-gets leaves thousands of calls in the pool, for which no memory is reserved.
-	if bufBytes > maxPooledBytes || q.hasQuota && bufBytes > maxPooledBytes/8 {
+	limit := maxPooledBytes
+	if q.hasQuota { // A burst of multi-gets leaves thousands of calls in the pool, for which no memory is reserved
+		limit /= 8
+	}
+	if bufBytes > limit {
 		clear(q.requests)
 	}
-	q.worker, q.round, q.task, q.route = nil, nil, nil, nil
-	q.wantItem, q.full, q.isAppliedLocally = 0, 0, false
-	q.minReplicas, q.votes, q.sent, q.late, q.awaited, q.decided, q.released, q.err, q.fenced = 0, register.Votes{}, 0, 0, 0, false, false, nil, 0
-	q.top = nil
-	q.avoided = 0
-	q.hasQuota = false
+	q.quorumState = quorumState{}
 	q.c.quorumCallPool.Put(q)
 }

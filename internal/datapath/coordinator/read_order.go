@@ -51,7 +51,8 @@ func (w *worker) startFollowers(t *task, hasResult bool) {
 	for !t.blocksKey && t.follower != nil && atomic.LoadUint32(&t.follower.state) == taskWaiting {
 		next := t.follower
 		next.blocksKey = false
-		if hasResult = hasResult && isSameRead(t.op, next.op); hasResult {
+		hasResult = hasResult && isSameRead(t.op, next.op)
+		if hasResult {
 			*next.result, next.state = *t.result, taskDone
 			if t.result.Status == unkai.OK && !t.op.NoBump {
 				next.result.Fetched, next.result.Accessed = true, uint32(store.AccessTimeOf(t.op, w.now))
@@ -69,6 +70,7 @@ func (w *worker) startFollowers(t *task, hasResult bool) {
 
 // isSameRead reports whether b is a plain read that has the same result as the plain read a.
 func isSameRead(a, b *unkai.Op) bool {
-	return command.IsReadOnly(b) && bytes.Equal(a.Key, b.Key) && a.Meta == b.Meta && a.NoValue == b.NoValue && a.NoSize == b.NoSize &&
-		a.NoBump == b.NoBump && a.Kept == b.Kept && a.Compare == b.Compare && a.CAS == b.CAS && (a.Quota > 0) == (b.Quota > 0)
+	hasSameOutput := a.NoValue == b.NoValue && a.NoSize == b.NoSize && a.Kept == b.Kept && (a.Quota > 0) == (b.Quota > 0)
+	hasSameEffect := a.Meta == b.Meta && a.NoBump == b.NoBump && a.Compare == b.Compare && a.CAS == b.CAS
+	return command.IsReadOnly(b) && bytes.Equal(a.Key, b.Key) && hasSameOutput && hasSameEffect
 }

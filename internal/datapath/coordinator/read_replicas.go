@@ -62,34 +62,29 @@ func (c *Coordinator) pickReadQuorum(route *topology.Route, live quorum.Mask, so
 	return members
 }
 
-// unsentMembers returns the members that a direct read may still contact.
-func (q *quorumCall) unsentMembers() quorum.Mask {
-	return quorum.FirstN(len(q.route.Members)) &^ q.sent &^ q.avoided
-}
-
 // missingValue reports whether a direct read lacks the value of the newest version that it has seen.
 // size is the size of that value, or 0 if no replica has responded.
 func (q *quorumCall) missingValue() (missing bool, size int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.votes.Yes != 0 {
-		size = q.highestResponse().Found.ValueLen
+	if member, ok := q.tally.NewestHolder(); ok {
+		size = q.requests[member].Found.ValueLen
 	}
-	return q.votes.Yes&q.wantItem == 0, size
+	return !q.tally.HasNewestValue(), size
 }
 
-// readUnsentMembers sends a direct read to the members that it has not contacted. If wantValue is
-// set, the nearest of them also returns the value. It reports whether q was decided synchronously.
-func (c *Coordinator) readUnsentMembers(q *quorumCall, wantValue bool) bool {
-	members := q.unsentMembers()
-	if wantValue {
-		if i := c.pickValueSource(q.route, members&c.liveMembers(q.route)&q.route.Write.Current.Members); i >= 0 {
-			q.mu.Lock()
-			q.wantItem = q.wantItem.With(i)
-			q.mu.Unlock()
-		}
+// planMoreReads returns the members that a direct read has not contacted. If wantValue is set, the nearest of
+// them is also in withValue.
+func (c *Coordinator) planMoreReads(q *quorumCall, wantValue bool) (members, withValue quorum.Mask) {
+	members = q.tally.Unsent()
+	if !wantValue {
+		return members, 0
 	}
-	return c.sendReads(q, members)
+	candidates := members & c.liveMembers(q.route) & q.route.Write.Current.Members
+	if i := c.pickValueSource(q.route, candidates); i >= 0 {
+		withValue = withValue.With(i)
+	}
+	return members, withValue
 }
 
 // never is a time since worker.waitStart that does not arrive.
@@ -119,13 +114,13 @@ func (w *worker) hedgeReads(started int, waited time.Duration) {
 	for i := range started {
 		t := &w.tasks[i]
 		q := t.quorumCall
-		if q == nil || q.unsentMembers() == 0 {
+		if q == nil || q.tally.Unsent() == 0 {
 			continue
 		}
 		missing, size := q.missingValue()
 		if q.hedgeAt <= waited && missing && size > 0 && !q.awaitsTransfer {
 			// Large values arrive later than their versions, also on a healthy network.
-			q.hedgeAt += replica.TransferTime(missingBytes, w.c.farthestRoundTrip(q.route, q.wantItem))
+			q.hedgeAt += replica.TransferTime(missingBytes, w.c.farthestRoundTrip(q.route, q.tally.ValueSources()))
 			q.awaitsTransfer = true
 		}
 		if q.hedgeAt > waited {
@@ -133,7 +128,8 @@ func (w *worker) hedgeReads(started int, waited time.Duration) {
 			continue
 		}
 		w.c.counters.hedged.Add(1)
-		if w.c.readUnsentMembers(q, missing) {
+		members, withValue := w.c.planMoreReads(q, missing)
+		if q.tryAddReads(members, withValue) && w.c.sendReads(q, members) {
 			w.onQuorumRead(q)
 		}
 	}

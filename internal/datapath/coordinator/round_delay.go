@@ -26,9 +26,9 @@ func (d *roundDelay) countArrival() bool {
 }
 
 // countWriters returns the number of tasks that have changed the item. Adjacent tasks of one batch count once.
-func (r *round) countWriters() (n int) {
+func (d *driver) countWriters() (n int) {
 	var last *worker
-	for t := r.serving; t != nil; t = t.next {
+	for t := d.serving; t != nil; t = t.next {
 		if t.modified && t.worker != last {
 			last = t.worker
 			n++
@@ -39,34 +39,34 @@ func (r *round) countWriters() (n int) {
 
 // planDelay starts to count the writers that return, so it must precede their completion. It returns how
 // long the next round may wait for them. A writer needs up to two round trips to return, and this round took one.
-func (r *round) planDelay() time.Duration {
-	writers := r.countWriters()
+func (d *driver) planDelay() time.Duration {
+	writers := d.countWriters()
 	if writers < minWritersForDelay {
 		return 0
 	}
-	took := Uptime() - r.appliedAt
+	took := Uptime() - d.appliedAt
 	if took < minRoundTime {
 		return 0
 	}
-	s := r.c.stripeFor(r.hash)
+	s := d.c.stripeFor(d.hash)
 	s.Lock()
 	defer s.Unlock()
-	r.delay = roundDelay{awaited: writers * 3 / 4}
+	d.delay = roundDelay{awaited: writers * 3 / 4}
 	return min(2*took, maxRoundDelay)
 }
 
-// tryDelayRound takes r from w, unless the awaited writers have already returned. The last of them leads
-// r, or else the timer passes it on.
-func (c *Coordinator) tryDelayRound(w *worker, r *round, delay time.Duration) bool {
-	s := c.stripeFor(r.hash)
+// tryDelayRound takes d from w, unless the awaited writers have already returned. The last of them leads
+// d, or else the timer passes it on.
+func (c *Coordinator) tryDelayRound(w *worker, d *driver, delay time.Duration) bool {
+	s := c.stripeFor(d.hash)
 	s.Lock()
 	defer s.Unlock()
-	if r.delay.awaited == 0 {
+	if d.delay.awaited == 0 {
 		return false
 	}
-	w.roundsLed--
-	placeholder := &worker{roundsLed: 1} // w may run another batch in the meantime
-	r.leader = placeholder
-	r.delay.timer = time.AfterFunc(delay, func() { c.passRound(placeholder, r) })
+	w.driversLed--
+	placeholder := &worker{driversLed: 1} // w may run another batch in the meantime
+	d.leader = placeholder
+	d.delay.timer = time.AfterFunc(delay, func() { c.passDriver(placeholder, d) })
 	return true
 }

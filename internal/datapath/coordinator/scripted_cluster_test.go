@@ -92,7 +92,6 @@ func (c *scriptedCluster) startNode(i int) {
 		Timeout:  time.Second,
 		Rand:     func() uint64 { return uint64(i) },
 	})
-	c.locals[i].Lineage = c.nodes[i].Lineage
 	c.locals[i].EnableVolatilePromises(0, c.nodes[i].IsReserved)
 }
 
@@ -252,5 +251,4 @@ func copyResponse(to, from *replica.Call) {
 	to.HighestBallot = from.HighestBallot
 	to.Epoch = from.Epoch
 	to.MinBallot = from.MinBallot
-	to.Lineage = from.Lineage
 }

@@ -20,8 +20,9 @@ type timings struct {
 // readPending is the value of readAt while the local read is in flight.
 const readPending = -1
 
-func (tm *timings) recordRoundTrip(q *quorumCall) {
-	tm.lastNode, tm.roundTrips = q.route.Members[q.lastResponder], tm.roundTrips+1
+func (tm *timings) recordRoundTrip(lastNode unkai.NodeID) {
+	tm.lastNode = lastNode
+	tm.roundTrips++
 }
 
 func (w *worker) onTaskDone(t *task) {

@@ -13,43 +13,6 @@ import (
 	"unkai/internal/store"
 )
 
-// task is one operation of a batch. op and result point into the batch, so a leader may access them
-// only in state taskApplying.
-type task struct {
-	op         *unkai.Op
-	result     *unkai.Result
-	worker     *worker
-	hash       uint64
-	index      int
-	state      uint32 // Atomic once another goroutine can reach the task
-	next       *task
-	quorumCall *quorumCall // Set during a direct read from several replicas
-	modified   bool        // The task changed the item in its round
-	// blocksKey is set while the task is a direct read in flight or waits for one. follower is the
-	// batch's next task on the key. Only the worker accesses them; see read_order.go.
-	blocksKey bool
-	follower  *task
-	// ensure is set for EnsureReplicated tasks. It receives the promised ballot.
-	ensure *unkai.Ballot
-
-	// Access metadata saved by a direct read that fell back to a round.
-	hasSavedAccess, fetched bool
-	accessed                uint32
-
-	timings timings // Set when the task completes
-}
-
-// Task states. On timeout, a batch may abandon a queued task, or an in-flight task, whose change is
-// then in doubt. It may not abandon a task that a leader is applying.
-const (
-	taskQueued    uint32 = iota // In a round's queue, under the stripe's lock
-	taskApplying                // A leader is reading op and writing result
-	taskInFlight                // Waiting for replicas; op and result are not accessed
-	taskWaiting                 // Not started, because a direct read of its key is in flight
-	taskDone                    // The result is final
-	taskAbandoned               // The batch has timed out
-)
-
 // worker is the state of a goroutine that runs one batch and leads rounds. Other goroutines reach
 // it only through postEvent.
 type worker struct {
@@ -57,7 +20,7 @@ type worker struct {
 	batch        *unkai.Batch
 	tasks        []task // Zero until started
 	pendingTasks int
-	roundsLed    int
+	driversLed   int
 	directReads  int           // Direct reads in flight
 	call         *replica.Call // For the next direct read of a key with a single replica
 	blockedKeys  hashFilter    // Keys that have had a direct read in flight
@@ -81,7 +44,7 @@ type worker struct {
 
 // event is a notification for a worker. Exactly one field is set.
 type event struct {
-	round      *round        // Resume or start leading this round
+	driver     *driver       // Resume or start leading this driver
 	task       *task         // Another goroutine completed this task
 	directRead *replica.Call // A key's only replica responded to a direct read
 	quorumCall *quorumCall   // This call is decided
@@ -94,7 +57,15 @@ func newWorker() *worker {
 }
 
 func (w *worker) startBatch(c *Coordinator, b *unkai.Batch, n int) {
-	w.c, w.batch, w.pendingTasks, w.roundsLed, w.directReads, w.now, w.valueBytes, w.slow, w.nowIsStale = c, b, 0, 0, 0, c.cfg.Now(), 0, false, false
+	w.c = c
+	w.batch = b
+	w.pendingTasks = 0
+	w.driversLed = 0
+	w.directReads = 0
+	w.now = c.cfg.Now()
+	w.nowIsStale = false
+	w.valueBytes = 0
+	w.slow = false
 	if cap(w.tasks) < n {
 		w.tasks = make([]task, n)
 	}
@@ -123,7 +94,10 @@ func (w *worker) releaseBatch() {
 	if !w.waitStart.IsZero() {
 		w.blockedKeys = hashFilter{}
 	}
-	w.batch, w.call.Buf, w.call.Key, w.call.Found.Record.Item.Value = nil, nil, nil, nil
+	w.batch = nil
+	w.call.Buf = nil
+	w.call.Key = nil
+	w.call.Found.Record.Item.Value = nil
 }
 
 // postEvent queues an event for w. It returns false if w has detached.
@@ -179,7 +153,8 @@ func (w *worker) waitForTasks(started int) bool {
 			return true
 		}
 		waited := time.Since(w.waitStart)
-		if deadline = min(deadline, w.nextHedge); waited < deadline {
+		deadline = min(deadline, w.nextHedge)
+		if waited < deadline {
 			w.alarm.scheduleWithin(deadline - waited)
 			<-w.wake
 			continue
@@ -192,7 +167,8 @@ func (w *worker) waitForTasks(started int) bool {
 		if waited >= timeout {
 			timeout = w.extendedTimeout(started)
 		}
-		if deadline = nextDeadline(); timeout <= waited {
+		deadline = nextDeadline()
+		if timeout <= waited {
 			timedOut, deadline, w.nextHedge = true, waited+applyGrace, never
 			w.timeOutTasks(started)
 		}
@@ -224,14 +200,14 @@ const applyGrace = 5 * time.Millisecond
 
 func (w *worker) handleEvent(e event) {
 	switch {
-	case e.quorumCall != nil && e.quorumCall.round != nil:
-		w.c.runRound(w, e.quorumCall.round)
+	case e.quorumCall != nil && e.quorumCall.driver != nil:
+		w.c.runDriver(w, e.quorumCall.driver)
 	case e.quorumCall != nil:
 		w.onQuorumRead(e.quorumCall)
-	case e.round != nil && e.round.leader == w:
-		w.c.runRound(w, e.round)
-	case e.round != nil:
-		w.c.leadRound(w, e.round)
+	case e.driver != nil && e.driver.leader == w:
+		w.c.runDriver(w, e.driver)
+	case e.driver != nil:
+		w.c.leadDriver(w, e.driver)
 	case e.task != nil:
 		w.onTaskDone(e.task)
 	default:
@@ -259,7 +235,7 @@ func (w *worker) timeOutTasks(started int) {
 			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
 		case atomic.CompareAndSwapUint32(&t.state, taskInFlight, taskAbandoned):
 			*t.result = unkai.Result{Status: unkai.Failed, Err: errTimeout}
-			if t.modified {
+			if t.mayTakeEffect {
 				t.result.Status = unkai.InDoubt
 			}
 		default:
@@ -278,10 +254,10 @@ func (w *worker) detach() {
 	w.mu.Unlock()
 	for _, e := range unhandled {
 		switch {
-		case e.round != nil:
-			w.c.adoptRound(e.round)
-		case e.quorumCall != nil && e.quorumCall.round != nil:
-			w.c.adoptRound(e.quorumCall.round)
+		case e.driver != nil:
+			w.c.adoptDriver(e.driver)
+		case e.quorumCall != nil && e.quorumCall.driver != nil:
+			w.c.adoptDriver(e.quorumCall.driver)
 		case e.quorumCall != nil:
 			e.quorumCall.release()
 		}

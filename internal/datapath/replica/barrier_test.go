@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"unkai"
-	"unkai/internal/core/register"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 )
@@ -37,11 +36,9 @@ func (e hungEngine) Head(b unkai.Bucket, hash uint64, key []byte) (store.ReadRes
 
 func (hungEngine) Barrier(*store.Write) {}
 
-// A new coordinator requests the lineage from the previous one. The key is blocked until the response.
+// A new coordinator of release 0.6.0 requests the lineage from the previous one. The key is blocked until the response.
 func TestLineageRequestDoesNotWaitForFsync(t *testing.T) {
 	h := openOver(t, hungEngine{memoryEngine(t)})
-	want := register.Lineage{Since: ballot(5), Base: ballot(4)}
-	h.Lineage = func(uint64) register.Lineage { return want }
 	version := h.call("k")
 	version.NoValue = true
 	if h.Read(version) {
@@ -50,7 +47,7 @@ func TestLineageRequestDoesNotWaitForFsync(t *testing.T) {
 	c := h.call("k")
 	c.NoValue = true
 	c.WantLineage = true
-	if !h.Read(c) || c.Status != replica.OK || c.Lineage != want {
-		t.Errorf("got status %d and lineage %v, want %v at once", c.Status, c.Lineage, want)
+	if !h.Read(c) || c.Status != replica.OK {
+		t.Errorf("got status %d, want a response at once", c.Status)
 	}
 }

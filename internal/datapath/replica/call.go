@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"unkai"
-	"unkai/internal/core/register"
 	"unkai/internal/store"
 )
 
@@ -45,8 +44,8 @@ type Call struct {
 
 	// MaxValueLen, unless it is 0, makes a local Read omit a longer value of a strong key.
 	MaxValueLen int
-	// WantLineage makes Read return the lineage of the proposals of the replica's node. The lineage is
-	// in memory, so the read does not wait for an fsync. The caller must ignore the record.
+	// WantLineage marks a Read with which releases up to 0.6.0 ask for the ancestors of this node's proposals. The
+	// response means "unknown". Its sender ignores the record, so the read does not wait for an fsync.
 	WantLineage bool
 	// AllowUnsynced makes a local Read return at once, even if the record is not durable yet.
 	AllowUnsynced bool
@@ -67,7 +66,7 @@ type Call struct {
 	ValueOf Version
 
 	// IsNewKey means that the coordinator has no value for the key. Prepare may then keep its promise in
-	// memory, and Accept is an offer; see register.State.AcceptOffer.
+	// memory, and Accept is an offer; see round.Offer.
 	IsNewKey bool
 
 	// IsConditional makes a local Accept require that the replica still holds the value of ballot Base; see
@@ -95,8 +94,6 @@ type Call struct {
 	HighestBallot unkai.Ballot     // the highest ballot promised or accepted
 	MinBallot     unkai.Ballot     // Prepare: the bucket's minimum ballot
 	Err           error
-	// Lineage is the response to WantLineage. It is zero if unknown.
-	Lineage register.Lineage
 	// Installed reports whether a successful Install changed the record.
 	Installed bool
 
@@ -115,6 +112,14 @@ func (c *Call) Reset() {
 	c.IsNewKey = false
 	c.IsConditional = false
 	c.Base = 0
+}
+
+// startOn clears the response before a replica executes the call.
+func (c *Call) startOn(r *Local) {
+	c.Status = Pending
+	c.Err = nil
+	c.HighestBallot = 0
+	c.replica = r
 }
 
 // DoneHandler is notified, on any goroutine, when a call completes. It must not block.

@@ -18,9 +18,6 @@ import (
 // Local is the replica in this process. It is safe for concurrent use, but a Call must not be
 // shared.
 type Local struct {
-	// Lineage, if set, returns what this node's coordinator remembers of its proposals for a key
-	// hash. It must be set before the first call.
-	Lineage func(hash uint64) register.Lineage
 	// Observer is optional. It must be set before the first call.
 	Observer Observer
 
@@ -104,13 +101,10 @@ func (r *Local) admitLookup(c *Call, f *store.ReadResult) bool {
 // Read reads a key's record. It reports whether the call has completed; if not, c.Done is notified
 // later. The returned record is durable, unless c.AllowUnsynced or c.WantLineage is set.
 func (r *Local) Read(c *Call) bool {
-	c.Status, c.Err, c.HighestBallot, c.replica, c.Lineage = Pending, nil, 0, r, register.Lineage{}
+	c.startOn(r)
 	top := r.topology()
 	if !r.admitCall(top, c) {
 		return true
-	}
-	if c.WantLineage && r.Lineage != nil {
-		c.Lineage = r.Lineage(c.Hash)
 	}
 	start := len(c.Buf)
 	f, buf, err := &c.Found, c.Buf, error(nil)
@@ -186,7 +180,8 @@ const conflictRetries = 8
 func (r *Local) retryOnConflict(c *Call, change func(*Local, *Call) bool) bool {
 	start := len(c.Buf)
 	for try := 0; ; try++ {
-		c.Status, c.Err, c.HighestBallot, c.replica, c.Buf = Pending, nil, 0, r, c.Buf[:start]
+		c.startOn(r)
+		c.Buf = c.Buf[:start]
 		done := change(r, c)
 		if !done || c.Status != Failed || try == conflictRetries || !errors.Is(c.Err, store.ErrConflict) {
 			return done

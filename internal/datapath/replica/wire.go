@@ -5,7 +5,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/errcode"
-	"unkai/internal/core/register"
 	"unkai/internal/core/wire"
 	"unkai/internal/store"
 )
@@ -28,7 +27,6 @@ import (
 //	OK to Fetch adds: 4 access time, 8 watermark, record (if any)
 //	OK to Read or Prepare adds:
 //	  4 access time, 4 value size, 8 ballot, 8 promise, 4 record epoch
-//	  with flagLineage: 8 since, 8 base, 4 epoch
 //	  Prepare only: 8 minimum ballot
 //	  item
 //
@@ -55,7 +53,7 @@ const (
 	flagFetched
 	flagTombstone
 	flagFull // The error is store.ErrFull
-	// flagLineage means that the lineage is requested or present. The first release never sets it.
+	// flagLineage is Call.WantLineage. A response without it means that the lineage is unknown.
 	flagLineage
 	flagReserved // see Call.Reserved; earlier releases ignore it
 	flagCorrupt  // The error is store.ErrCorrupt; earlier releases ignore it
@@ -247,10 +245,6 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	if f.Record.Tombstone {
 		flags |= flagTombstone
 	}
-	hasLineage := msg == msgRead && c.WantLineage
-	if hasLineage {
-		flags |= flagLineage
-	}
 	dst = append(dst, flags)
 	dst = wire.AppendU32(dst, f.LastAccess)
 	if msg == msgFetch {
@@ -266,11 +260,6 @@ func appendResponse(dst []byte, msg msgType, c *Call) []byte {
 	dst = wire.AppendU32(dst, uint32(f.Record.Epoch))
 	if msg == msgPrepare {
 		dst = wire.AppendU64(dst, uint64(c.MinBallot))
-	}
-	if hasLineage {
-		dst = wire.AppendU64(dst, uint64(c.Lineage.Since))
-		dst = wire.AppendU64(dst, uint64(c.Lineage.Base))
-		dst = wire.AppendU32(dst, uint32(c.Lineage.Epoch))
 	}
 	return appendItem(dst, &f.Record.Item)
 }
@@ -330,10 +319,6 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	if msg == msgPrepare {
 		minBallot = unkai.Ballot(r.U64())
 	}
-	var lineage register.Lineage
-	if msg == msgRead && flags&flagLineage != 0 {
-		lineage = register.Lineage{Since: unkai.Ballot(r.U64()), Base: unkai.Ballot(r.U64()), Epoch: unkai.Epoch(r.U32())}
-	}
 	f.Record.Item = readItem(r)
 	if r.Failed() {
 		return wire.ErrMalformed
@@ -344,7 +329,6 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 	if msg == msgPrepare {
 		c.MinBallot = minBallot
 	}
-	c.Lineage = lineage
 	start := len(c.Buf)
 	c.Buf = append(c.Buf, f.Record.Item.Value...)
 	if len(c.Buf) > start {

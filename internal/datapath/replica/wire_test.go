@@ -70,7 +70,7 @@ func TestResponseRoundTrip(t *testing.T) {
 		{Status: OK, HighestBallot: 8, Found: found},
 		{Status: OK, HighestBallot: 8, Found: tombstone},
 		{Status: OK, HighestBallot: 8},
-		{Status: OK, HighestBallot: 8, Found: found, WantLineage: true, Lineage: register.Lineage{Since: 5, Base: 4, Epoch: 3}},
+		{Status: OK, HighestBallot: 8, Found: found, WantLineage: true},
 		{Status: Rejected, HighestBallot: 88},
 		{Status: Fenced, Epoch: 12},
 		{Status: Failed, Err: errors.New("no")},
@@ -84,7 +84,7 @@ func TestResponseRoundTrip(t *testing.T) {
 			t.Errorf("%+v: %v", sent, err)
 			continue
 		}
-		if got.Status != sent.Status || got.HighestBallot != sent.HighestBallot || got.Epoch != sent.Epoch || !reflect.DeepEqual(got.Found, sent.Found) || got.Lineage != sent.Lineage {
+		if got.Status != sent.Status || got.HighestBallot != sent.HighestBallot || got.Epoch != sent.Epoch || !reflect.DeepEqual(got.Found, sent.Found) {
 			t.Errorf("sent %+v\n got %+v", sent, got)
 		}
 		if (got.Err == nil) != (sent.Err == nil) || sent.Err != nil && got.Err.Error() != sent.Err.Error() ||

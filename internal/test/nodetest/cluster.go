@@ -126,7 +126,6 @@ func (c *Cluster) addNode(t testing.TB, id unkai.NodeID, buckets int) {
 		Remote: func(to unkai.NodeID) coordinator.Replica { return link{n, c.Nodes[to-1]} },
 		Alive:  func(to unkai.NodeID) bool { return !c.Nodes[to-1].Unreachable.Load() },
 	})
-	n.Local.Lineage = n.Coordinator.Lineage
 	hintStore, err := memory.Open(memory.Config{Buckets: buckets})
 	if err != nil {
 		t.Fatal(err)

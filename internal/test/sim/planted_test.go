@@ -2,17 +2,19 @@ package sim_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 
+	"unkai/internal/test/mutation"
 	"unkai/internal/test/testenv"
 )
+
+// edit is a mutation.Edit without its field names.
+type edit struct{ file, original, replacement string }
 
 // plantedBug is a plausible programming error that the simulation must detect.
 type plantedBug struct {
@@ -20,13 +22,6 @@ type plantedBug struct {
 	maxSeeds int // One of this many seeds must expose the bug
 	edits    []edit
 	args     []string // Test flags that select the simulation
-}
-
-// edit replaces text that occurs exactly once in a source file. All bugs are compiled into one
-// binary, so the replacement must behave like the original unless PLANTED is true. PLANTED expands
-// to a check that UNKAI_PLANTED names the bug.
-type edit struct {
-	file, original, replacement string
 }
 
 var clearRun = []string{"-test.run", "TestClearPrefix"}
@@ -38,9 +33,9 @@ var (
 
 var plantedBugs = []plantedBug{
 	{"coordinators compete during planned work", 150, []edit{{ // About one seed in 30 exposes it
-		"internal/datapath/coordinator/turn.go",
-		"return c.cfg.Turns != nil &&",
-		"return !PLANTED && c.cfg.Turns != nil &&",
+		"internal/datapath/coordinator/actions.go",
+		"if c.cfg.Turns != nil &&",
+		"if !PLANTED && c.cfg.Turns != nil &&",
 	}}, plannedRun},
 	{"a Redis command in doubt runs again", 20, []edit{{
 		"internal/server/redis/programs.go",
@@ -63,14 +58,14 @@ var plantedBugs = []plantedBug{
 		"	if PLANTED || c.extended ||",
 	}}, []string{"-test.run", "^TestLocksProtectUpdates$"}},
 	{"a write is acknowledged by W-1 replicas", 20, []edit{{
-		"internal/datapath/coordinator/round_steps.go",
-		"		if q.isAccepted(p.Votes.Yes) {\n			s := c.stripeFor",
-		"		if q.isAccepted(p.Votes.Yes) || PLANTED && p.Votes.Yes.Count() >= q.route.Write.Current.Required-1 {\n			s := c.stripeFor",
+		"internal/core/round/accept.go",
+		"case t.isAccepted(t.ok):",
+		"case t.isAccepted(t.ok) || PLANTED && t.ok.Count() >= t.route.Write.Current.Required-1:",
 	}}, randomFaults},
 	{"a read returns a value that is not chosen", 40, []edit{{
-		"internal/datapath/coordinator/round_steps.go",
-		"(absent || r.route.IsChosen(q.votes.Epoch, q.highestHolders())) && !r.needsReplication(q) {",
-		"(PLANTED && q.highestHolders() > 0 || (absent || r.route.IsChosen(q.votes.Epoch, q.highestHolders())) && !r.needsReplication(q)) {",
+		"internal/core/round/prepare.go",
+		"return isAbsent || t.isChosen()",
+		"return PLANTED || isAbsent || t.isChosen()",
 	}}, randomFaults},
 	{"a promise is not persisted", 20, []edit{{
 		"internal/datapath/replica/replica.go",
@@ -215,20 +210,20 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 	if !testenv.IsThorough() {
 		t.Skip("rebuilds the nodes and runs hundreds of simulations; run .ci/run planted")
 	}
-	binary := buildWithBugs(t)
+	binary := mutation.Build(t, listBugs(), seededRuntimeOverlay(t, t.TempDir()))
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			t.Parallel()
 			for run := 1; run <= bug.maxSeeds; run++ {
 				args := append(slices.Clone(bug.args), "-seed", strconv.Itoa(1000+run))
-				out, failed := runSimulation(t, binary, args, bug.name)
+				out, failed := binary.Run(t, bug.name, args...)
 				if !failed {
 					continue
 				}
-				if controlOut, controlFailed := runSimulation(t, binary, args, ""); controlFailed {
+				if controlOut, controlFailed := binary.Run(t, "", args...); controlFailed {
 					t.Fatalf("the simulation with %q also fails without the bug:\n%s", args, controlOut)
 				}
-				t.Logf("found in run %d: %s", run, firstFailure(out))
+				t.Logf("found in run %d: %s", run, mutation.FirstFailure(out, "answered")) // That word marks the summary of a run
 				return
 			}
 			t.Errorf("not found in %d runs", bug.maxSeeds)
@@ -236,77 +231,20 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 	}
 }
 
-// runSimulation runs the test binary with the named bug enabled. An empty name enables no bug.
-func runSimulation(t *testing.T, binary string, args []string, bug string) (output string, failed bool) {
-	t.Helper()
-	cmd := exec.Command(binary, args...)
-	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir(), "UNKAI_PLANTED="+bug)
-	out, err := cmd.CombinedOutput()
-	if err != nil && !strings.Contains(string(out), "    --- FAIL: Test") {
-		t.Fatalf("the simulation with %q and bug %q did not run: %v\n%s", args, bug, err, out)
-	}
-	return string(out), err != nil
-}
-
 // This test runs in the gate, so it reports early that a source change has broken an edit.
 func TestPlantedBugEditsApply(t *testing.T) {
-	applyEdits(t, "../../..")
+	mutation.Apply(t, listBugs())
 }
 
-// applyEdits applies the edits of all bugs in memory. It returns the contents of the changed and
-// added files by path relative to root.
-func applyEdits(t *testing.T, root string) map[string]string {
-	t.Helper()
-	files := map[string]string{}
-	for _, bug := range plantedBugs {
-		for _, e := range bug.edits {
-			if files[e.file] == "" {
-				source, err := os.ReadFile(filepath.Join(root, e.file))
-				if err != nil {
-					t.Fatal(err)
-				}
-				files[e.file] = string(source)
-			}
-			if n := strings.Count(files[e.file], e.original); n != 1 {
-				t.Fatalf("cannot plant the bug %q: %s contains this text %d times, want 1:\n%s", bug.name, e.file, n, e.original)
-			}
-			replacement := strings.ReplaceAll(e.replacement, "PLANTED", fmt.Sprintf("(planted == %q)", bug.name))
-			files[e.file] = strings.Replace(files[e.file], e.original, replacement, 1)
-			dir := filepath.Dir(e.file)
-			files[filepath.Join(dir, "planted.go")] = "package " + filepath.Base(dir) + "\n\nimport \"os\"\n\nvar planted = os.Getenv(\"UNKAI_PLANTED\")\n"
+func listBugs() (bugs []mutation.Bug) {
+	for _, planted := range plantedBugs {
+		bug := mutation.Bug{Name: planted.name}
+		for _, e := range planted.edits {
+			bug.Edits = append(bug.Edits, mutation.Replace(e.file, e.original, e.replacement))
 		}
+		bugs = append(bugs, bug)
 	}
-	return files
-}
-
-// buildWithBugs compiles this package's tests with all bugs planted, and returns the binary's path.
-func buildWithBugs(t *testing.T) (binary string) {
-	t.Helper()
-	root, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	writeFile := func(name, text string) string {
-		name = filepath.Join(dir, name)
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return name
-	}
-	overlay := seededRuntimeOverlay(t, dir)
-	for file, text := range applyEdits(t, root) {
-		overlay[filepath.Join(root, file)] = writeFile(strconv.Itoa(len(overlay))+".go", text)
-	}
-	replace, err := json.Marshal(map[string]map[string]string{"Replace": overlay})
-	if err != nil {
-		t.Fatal(err)
-	}
-	binary = filepath.Join(dir, "sim.test")
-	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-overlay", writeFile("overlay.json", string(replace)), "-o", binary, ".").CombinedOutput(); err != nil {
-		t.Fatalf("build the test binary: %v\n%s", err, out)
-	}
-	return binary
+	return bugs
 }
 
 // seededRuntimeOverlay returns the build overlay that makes the Go runtime deterministic, so that a
@@ -327,14 +265,4 @@ func seededRuntimeOverlay(t *testing.T, dir string) map[string]string {
 		t.Fatal(err)
 	}
 	return overlay.Replace
-}
-
-// firstFailure returns the first failure message in a test's output. It skips the summary of a run.
-func firstFailure(out string) string {
-	for line := range strings.Lines(out) {
-		if strings.Contains(line, "_test.go:") && !strings.Contains(line, "answered") {
-			return strings.TrimSpace(line)
-		}
-	}
-	return "no failure message"
 }

@@ -1,0 +1,50 @@
+package coordinator
+
+import (
+	"errors"
+
+	"unkai/internal/core/errcode"
+	"unkai/internal/store"
+)
+
+// ErrNotReplica means that this node does not store the key's bucket. The operation was not
+// attempted.
+var ErrNotReplica = errcode.New(errcode.NotReplica, "this node is not a replica of the key")
+
+// ErrNeedsCoordinator means that the replicas of a key differ and that another node, the key's
+// coordinator, must resolve them. Only plain reads return it. Nothing was applied.
+var ErrNeedsCoordinator = errcode.New(errcode.NeedsCoordinator, "the key is being changed; the read must go to its coordinator")
+
+// ErrTooFewReplicas means that this node reached too few of the key's replicas. Another node may
+// reach more. Nothing was applied, unless the status is InDoubt.
+var ErrTooFewReplicas = errcode.New(errcode.TooFewReplicas, "too few replicas of the key are reachable")
+
+// ErrRequestExpired means that a write request is so old that its sender may have retried it on
+// another node. Nothing was applied.
+var ErrRequestExpired = errcode.New(errcode.RequestExpired, "the request expired before it was applied")
+
+// Reasons for which an operation fails.
+var (
+	errTimeout        = errors.New("the replicas did not respond in time")
+	errFenced         = errors.New("the replicas have different topologies; try again")
+	errContended      = errors.New("another coordinator changed the key concurrently; try again")
+	errOutcomeUnknown = errors.New("another coordinator took over before the write was confirmed")
+)
+
+// errOutOfBallots makes the router try the key's other coordinators, whose counters may be lower.
+var errOutOfBallots = WrapTooFewReplicas(errors.New("the ballot counter is used up; restore a backup into a new cluster"))
+
+// WrapTooFewReplicas makes err match ErrTooFewReplicas.
+func WrapTooFewReplicas(err error) error { return errcode.Wrap(errcode.TooFewReplicas, err) }
+
+// errFull rejects a value that too few replicas have space for.
+var errFull = fullError{}
+
+type fullError struct{}
+
+func (fullError) Error() string { return "too few replicas have free space: " + store.ErrFull.Error() }
+
+func (fullError) Unwrap() error { return store.ErrFull }
+
+// MemcacheText returns memcached's message for a full store.
+func (fullError) MemcacheText() string { return "out of memory storing object" }

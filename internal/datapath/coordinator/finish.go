@@ -1,0 +1,111 @@
+package coordinator
+
+import (
+	"errors"
+	"fmt"
+
+	"unkai"
+	"unkai/internal/core/round"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// failure holds the details of a round's last failure. They select the error message and the backoff.
+type failure struct {
+	abortErr   error // See driver.abort
+	replicaErr error // See quorumCall.err
+	isFenced   bool  // Too many replicas were in other epochs
+	isOutbid   bool  // A replica has promised a higher ballot
+}
+
+// finishRound gives the tasks the results that the round's outcome calls for.
+func (c *Coordinator) finishRound(w *worker, d *driver) bool {
+	outcome := d.state.Outcome()
+	switch {
+	case d.serving == nil:
+	case outcome == round.Succeeded:
+		d.reportPromise()
+	case outcome == round.Split:
+		d.taskLimit = 1
+		c.requeueTasks(d, d.serving)
+	case d.state.Cause() == round.Superseded && !d.hasModifiedTask():
+		c.requeueTasks(d, d.serving) // The writes in doubt have timed out, and the other tasks can run again
+	default:
+		d.failTasks(outcome == round.InDoubt, d.describeFailure())
+	}
+	return c.endRound(w, d)
+}
+
+func (d *driver) reportPromise() {
+	for t := d.serving; t != nil; t = t.next {
+		if t.promised != nil {
+			*t.promised = d.state.Promised()
+		}
+	}
+}
+
+func (d *driver) hasModifiedTask() bool {
+	for t := d.serving; t != nil; t = t.next {
+		if t.modified {
+			return true
+		}
+	}
+	return false
+}
+
+// failTasks gives every task an error. A task that has modified nothing is never in doubt.
+func (d *driver) failTasks(isInDoubt bool, err error) {
+	for t := d.serving; t != nil; t = t.next {
+		*t.result = unkai.Result{Status: unkai.Failed, Err: err}
+		if isInDoubt && t.modified {
+			t.result.Status = unkai.InDoubt
+		}
+	}
+}
+
+func (d *driver) describeFailure() error {
+	if d.failure.abortErr != nil {
+		return d.failure.abortErr
+	}
+	switch d.state.Cause() {
+	case round.LocalFailure:
+		return describeCallFailure(&d.call)
+	case round.NoSpace:
+		return errFull
+	case round.TooFewReplicas:
+		return d.describeMissingReplicas(ErrTooFewReplicas)
+	case round.OutOfBallots:
+		return errOutOfBallots
+	case round.Superseded:
+		return errOutcomeUnknown
+	}
+	switch {
+	case d.failure.replicaErr != nil:
+		return d.describeMissingReplicas(d.failure.replicaErr)
+	case d.failure.isFenced:
+		return WrapTooFewReplicas(errFenced)
+	}
+	return errContended
+}
+
+func (d *driver) describeMissingReplicas(cause error) error {
+	view := d.state.View()
+	replicas := view.Route.Write.Current
+	required := max(replicas.Required, view.MinReplicas)
+	err := fmt.Errorf("%d of %d replicas are needed: %w", required, replicas.Members.Count(), cause)
+	if errors.Is(cause, store.ErrFull) {
+		return err
+	}
+	return WrapTooFewReplicas(err)
+}
+
+// describeCallFailure returns the error of a call that has not succeeded.
+func describeCallFailure(call *replica.Call) error {
+	switch call.Status {
+	case replica.Fenced:
+		return errFenced
+	case replica.Rejected:
+		return errContended
+	}
+	return call.Err
+}

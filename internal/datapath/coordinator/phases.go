@@ -1,0 +1,129 @@
+package coordinator
+
+import (
+	"time"
+
+	"unkai/internal/core/round"
+	"unkai/internal/datapath/replica"
+	"unkai/internal/store"
+)
+
+// startPhase sends the requests of a Confirm, a Prepare, an Offer or an Accept.
+func (c *Coordinator) startPhase(w *worker, d *driver) bool {
+	action := d.state.Action()
+	request := d.state.Request()
+	if err := c.reserved.reserveBallot(request.Ballot); err != nil {
+		return d.abort(err)
+	}
+	m := methodAccept
+	switch action {
+	case round.Confirm:
+		m = methodRead
+	case round.Prepare:
+		m = methodPrepare
+		d.preparedAt = time.Now()
+		c.counters.prepared.Add(1)
+	default:
+		if request.To != d.state.View().AllMembers() {
+			d.stageValue()
+		}
+	}
+	d.turn.RecordBallot(max(request.Ballot, request.NextBallot))
+
+	previous := d.lastPhase // The proposal's value may be in its buffers
+	q := c.newQuorumCall(w, d.state.View().Route, m)
+	q.driver = d
+	q.key = append(q.key[:0], d.key...)
+	q.tally = d.state.StartTally()
+	q.pending = request.To.Count()
+	d.lastPhase = q
+	isDecided := q.sendRequests(request.To, d.fillRequest)
+	if previous != nil {
+		previous.release()
+	}
+	return d.await(awaitsTally, isDecided)
+}
+
+// stageValue copies the proposal's value, because its batch may time out before CompleteAccept.
+func (d *driver) stageValue() {
+	d.staged = append(d.staged[:0], d.proposal.item.Value...)
+	d.proposal.item.Value = d.staged
+}
+
+// resumePhase executes CompleteAccept and Await. The next notification goes to w, because the phase's first leader
+// may have detached.
+func (c *Coordinator) resumePhase(w *worker, d *driver) bool {
+	q := d.lastPhase
+	request := d.state.Request()
+	sendsMore := d.state.Action() == round.CompleteAccept
+	d.await(awaitsTally, false) // The local accept may block
+	q.mu.Lock()
+	q.worker = w
+	d.state.ResumeTally(&q.tally, &q.examined)
+	if sendsMore {
+		q.pending += request.To.Count()
+	}
+	isDecided := q.tally.IsDecided()
+	q.isDecided = isDecided
+	q.mu.Unlock()
+	if sendsMore && q.sendRequests(request.To, d.fillRequest) {
+		return true
+	}
+	return isDecided
+}
+
+// fillRequest initializes the call to one member for the round's current action.
+func (d *driver) fillRequest(req *request) {
+	request := d.state.Request()
+	d.addressCall(&req.Call, req.parent.key)
+	req.Access = store.NoAccess
+	req.NoValue = false
+	switch d.state.Action() {
+	case round.Confirm:
+		req.NoValue = !request.WantsValue
+	case round.Prepare:
+		req.Ballot = request.Ballot
+		req.ValueOf = replica.Version(request.ValueOf)
+		req.Reserved = request.UsesReserve
+		req.IsNewKey = request.MayStayInMemory
+	default:
+		d.fillAccept(&req.Call)
+		req.IsNewKey = d.state.Action() == round.Offer
+	}
+}
+
+// fillAccept makes a call propose the round's item.
+func (d *driver) fillAccept(call *replica.Call) {
+	request := d.state.Request()
+	call.Ballot = request.Ballot
+	call.NextBallot = request.NextBallot
+	call.Reserved = request.UsesReserve
+	call.Item = d.proposal.item
+	call.Fetched = d.proposal.fetched
+	call.Accessed = d.proposal.accessed
+	call.ValueOf = replica.Version(request.ValueOf)
+	if !call.ValueOf.IsZero() {
+		call.Item.Value = nil
+	}
+}
+
+// onTally reports the responses of a decided phase.
+func (d *driver) onTally() bool {
+	q := d.lastPhase
+	q.mu.Lock()
+	q.examined = q.tally
+	d.failure.replicaErr = q.err
+	lastResponder := q.lastResponder
+	q.mu.Unlock()
+
+	d.state.OnTally(&q.examined, d.mayBePurged.Load())
+	if action := d.state.Action(); action != round.CompleteAccept && action != round.Await {
+		d.timings.recordRoundTrip(q.route.Members[lastResponder])
+	}
+	if d.state.Cause() == round.NoQuorum {
+		d.failure.isFenced = q.examined.IsFenced()
+		d.failure.isOutbid = q.examined.IsOutbid(d.state.Ballot())
+	}
+	d.saveAttempt()
+	return true
+}

@@ -1,0 +1,83 @@
+package coordinator
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"unkai"
+	"unkai/internal/core/register"
+	"unkai/internal/core/round"
+)
+
+// lastCounter leaves space for the piggybacked promise.
+const lastCounter = register.MaxCounter - unkai.Stride
+
+// reservation persists an upper bound on the ballot counters in use, so that a restarted node never
+// repeats one.
+type reservation struct {
+	upTo    atomic.Uint64
+	mu      sync.Mutex
+	persist func(uint64) error
+}
+
+// reserveStep is the number of counters reserved at a time. A hot key rarely waits for the disk, and
+// the counters last for millions of restarts.
+const reserveStep = 1 << 16 * unkai.Stride
+
+// reserveBallot extends the reservation if it does not cover b's counter.
+func (r *reservation) reserveBallot(b unkai.Ballot) error {
+	if b.Counter() > lastCounter {
+		return errOutOfBallots
+	}
+	if b.Counter() <= r.upTo.Load() {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if b.Counter() <= r.upTo.Load() {
+		return nil
+	}
+	next := b.Counter() + reserveStep
+	if err := r.persist(next); err != nil {
+		return err
+	}
+	r.upTo.Store(next)
+	return nil
+}
+
+// ReserveBallot persists that ballot b may have been used.
+func (c *Coordinator) ReserveBallot(b unkai.Ballot) error { return c.reserved.reserveBallot(b) }
+
+// BallotsUsed returns the fraction of the ballot counters that this node has reserved. At 1, it
+// stores no more values.
+func (c *Coordinator) BallotsUsed() float64 {
+	return min(float64(c.reserved.upTo.Load())/round.MaxValueCounter, 1)
+}
+
+// IsReserved reports whether the persisted reservation covers a ballot. If not, it asks RunReservations to
+// extend it.
+func (c *Coordinator) IsReserved(b unkai.Ballot) bool {
+	if b.Counter() <= c.reserved.upTo.Load() {
+		return true
+	}
+	if b.Counter() <= register.MaxSharedCounter {
+		select {
+		case c.wantedBallots <- b:
+		default:
+		}
+	}
+	return false
+}
+
+// RunReservations extends the reservation for the ballots of other coordinators until ctx ends.
+func (c *Coordinator) RunReservations(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case b := <-c.wantedBallots:
+			_ = c.reserved.reserveBallot(b) // After a failure, the replica keeps writing its promises to the store
+		}
+	}
+}
