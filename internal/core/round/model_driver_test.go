@@ -1,0 +1,416 @@
+package round_test
+
+import (
+	"math/bits"
+
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/round"
+)
+
+// This file stands for the coordinator. It executes actions and reports events, and decides nothing.
+
+// actor is a client with its coordinator's state for the client's current operation.
+type actor struct {
+	client
+	operation // Zero unless isBusy
+}
+
+type client struct {
+	node   int
+	script [maxScript]opKind // The remaining operations, followed by zeros
+	isBusy bool
+}
+
+type operation struct {
+	position int // In the history; -1 for the copier
+	kind     opKind
+	id       value
+
+	isDirectRead bool
+	read         round.Read
+	round        round.Round
+	tally        round.Tally
+	// isDecided means that the tally is waiting for the driver.
+	isDecided   bool
+	mayBePurged bool
+
+	local     item
+	responses [maxNodes]item // By member
+	proposal  item
+	result    result
+	modified  bool
+	// saved holds the results of the first savedCount attempts.
+	saved      [round.MaxAttempts]result
+	savedCount int
+}
+
+// beliefs supplies the inputs of a round that safety must not depend on.
+type beliefs interface {
+	hints(view *round.View) round.Hints
+	mayHaveRival() bool
+}
+
+// optimist believes that all nodes are healthy and that it has no rival. It therefore takes every shortcut.
+type optimist struct{}
+
+func (optimist) hints(view *round.View) round.Hints {
+	return round.Hints{Live: view.AllMembers()}
+}
+
+func (optimist) mayHaveRival() bool { return false }
+
+// startOperation starts the next operation of a client's script.
+func (w *world) startOperation(i int) {
+	a := &w.actors[i]
+	kind := a.script[0]
+	copy(a.script[:], a.script[1:])
+	a.script[maxScript-1] = 0
+	a.isBusy = true
+	a.kind = kind
+	a.position = w.history.start(kind)
+	a.id = w.history.ops[a.position].id
+	if kind == opRead {
+		w.startDirectRead(i)
+	} else {
+		w.runRound(i)
+	}
+}
+
+// startCopy starts the round with which a node transfers the key to the joining set.
+func (w *world) startCopy(node int) {
+	w.actors[copier] = actor{client{node: node, isBusy: true}, operation{position: -1, kind: opRead}}
+	w.runRound(copier)
+}
+
+func (w *world) endOperation(i int, outcome outcome) {
+	a := &w.actors[i]
+	switch {
+	case i != copier:
+		w.history.finish(a.position, outcome, a.result)
+	case outcome == succeeded:
+		w.finishCopy(a.node)
+	}
+	w.forgetMessages(i)
+	a.isBusy = false
+	a.operation = operation{}
+}
+
+// runRound executes the actions of a round until it must wait.
+func (w *world) runRound(i int) {
+	for w.executeAction(i) {
+	}
+}
+
+// executeAction reports whether the round can continue at once.
+func (w *world) executeAction(i int) bool {
+	a := &w.actors[i]
+	r := &a.round
+	switch r.Action() {
+	case round.LoadView:
+		w.loadView(a)
+	case round.ReadLocal:
+		a.mayBePurged = false
+		return w.readLocal(i)
+	case round.Apply:
+		a.apply()
+	case round.AcquireTurn: // Coordinators always compete
+		r.OnTurn(w.beliefs.mayHaveRival())
+	case round.PromiseLocally:
+		r.OnLocalPromise(w.promiseIfAbsent(a.node, r.View().Route.Epoch, r.Request().Ballot))
+	case round.Confirm, round.Prepare, round.Offer, round.Accept:
+		w.forgetMessages(i)
+		a.tally = r.StartTally()
+		a.responses = [maxNodes]item{}
+		w.sendRequests(i)
+		return false
+	case round.CompleteAccept, round.Await:
+		return w.resumePhase(i)
+	case round.AcceptAlone:
+		w.sendRequests(i)
+		return false
+	case round.Restore:
+		a.proposal = a.loadBase()
+		a.result = a.saved[r.Survivor()]
+		r.OnRestored()
+	case round.Retry, round.BackOff:
+		return w.retry(i)
+	case round.Finish:
+		w.finishRound(i)
+		return false
+	}
+	return true
+}
+
+func (w *world) loadView(a *actor) {
+	view := w.view(a.node)
+	hints := w.beliefs.hints(view)
+	a.round.OnView(view, &hints)
+}
+
+func (w *world) readLocal(i int) bool {
+	a := &w.actors[i]
+	view := a.round.View()
+	if view.Self < 0 {
+		w.onLocalRecord(i, &message{response: round.Response{Status: round.Failed}})
+		return true
+	}
+	w.addMessage(&message{
+		actor:      i,
+		from:       a.node,
+		to:         a.node,
+		action:     round.ReadLocal,
+		epoch:      view.Route.Epoch,
+		wantsValue: a.kind.needsValue() || !a.round.MayOmitValue(),
+	})
+	return false
+}
+
+func (w *world) onLocalRecord(i int, m *message) {
+	a := &w.actors[i]
+	a.local = m.item
+	a.round.OnLocalRecord(&m.response, round.Operations{Count: 1, Replicates: i == copier}, w.nodes[a.node].memory)
+}
+
+// loadBase returns what clients see of the round's base.
+func (a *actor) loadBase() item {
+	base := a.local
+	if member := a.round.Base(); member != round.LocalBase {
+		base = a.responses[member]
+	}
+	if base.value == unread {
+		base.value = a.local.value
+	}
+	return base
+}
+
+func (a *actor) apply() {
+	base := a.loadBase()
+	after, res := a.kind.apply(base, a.id, a.round.Unique(0))
+	effect := round.Effect{
+		HasWrite:          after != base,
+		IsBlind:           a.kind == opSet,
+		IsBlindAfterReads: a.kind == opSet,
+		HasItem:           after.cas != 0,
+		KeepsValue:        base.cas != 0 && after.cas == base.cas,
+		LacksValue:        base.value == unread,
+		Grows:             base.cas == 0 || a.kind == opAppend,
+	}
+	if after != base {
+		effect.RecordChange(base.cas, after.cas, a.round.Unique(0))
+	}
+	a.modified = effect.IsChanged || (a.modified && a.round.IsInDoubt())
+	a.proposal = after
+	a.result = res
+	a.round.OnEffect(&effect)
+}
+
+// sendRequests sends the messages of a round's action, first to its own replica.
+func (w *world) sendRequests(i int) {
+	a := &w.actors[i]
+	view := a.round.View()
+	m := message{actor: i, from: a.node, action: a.round.Action(), epoch: view.Route.Epoch, request: *a.round.Request()}
+	m.request.To = 0
+	switch m.action {
+	case round.Confirm:
+		m.wantsValue = m.request.WantsValue
+	case round.Prepare:
+	default:
+		m.item = a.proposal
+	}
+	if m.action != round.Prepare && m.request.ValueOf != (round.Version{}) {
+		m.item.value = unread
+	}
+	n := &w.nodes[a.node]
+	n.reserved = max(n.reserved, m.request.Ballot.Counter())
+	w.sendToMembers(&m, view, a.round.Request().To, 0)
+}
+
+func (w *world) sendToMembers(m *message, view *round.View, members, withValue quorum.Mask) {
+	count := len(view.Route.Members)
+	wantsValue := m.wantsValue
+	for k := range count {
+		m.member = (max(view.Self, 0) + k) % count
+		if members.Has(m.member) {
+			m.to = int(view.Route.Members[m.member]) - 1
+			m.wantsValue = wantsValue || withValue.Has(m.member)
+			w.addMessage(m)
+		}
+	}
+}
+
+func (w *world) resumePhase(i int) bool {
+	a := &w.actors[i]
+	examined := a.tally
+	a.round.ResumeTally(&a.tally, &examined)
+	if a.round.Action() == round.CompleteAccept {
+		w.sendRequests(i)
+	}
+	a.isDecided = a.tally.IsDecided()
+	return w.tryReportTally(i)
+}
+
+// tryReportTally passes a decided tally to the round. The coordinator calls its own replica in its own goroutine, so
+// it cannot do that before the replica has executed the request.
+func (w *world) tryReportTally(i int) bool {
+	a := &w.actors[i]
+	if !a.isDecided || w.hasLocalRequest(i) {
+		return false
+	}
+	a.isDecided = false
+	a.round.OnTally(&a.tally, a.mayBePurged)
+	if count := a.round.Attempts(); count > a.savedCount {
+		a.saved[count-1] = a.result
+	}
+	a.savedCount = a.round.Attempts()
+	return true
+}
+
+func (w *world) hasLocalRequest(i int) bool {
+	for k := range w.count {
+		if m := &w.messages[k]; m.actor == i && m.isLocal() && !m.isResponse {
+			return true
+		}
+	}
+	return false
+}
+
+// retry leaves a round in its backoff until the scheduler wakes it.
+func (w *world) retry(i int) bool {
+	a := &w.actors[i]
+	w.forgetMessages(i)
+	a.tally = round.Tally{}
+	a.responses = [maxNodes]item{}
+	switch {
+	case a.round.Tries() > w.maxTries:
+		a.round.Abort()
+	case a.round.Action() == round.Retry:
+		w.loadView(a)
+	default:
+		return false
+	}
+	return true
+}
+
+func (w *world) finishRound(i int) {
+	a := &w.actors[i]
+	w.nodes[a.node].memory.Merge(a.round.Memory())
+	if w.hasOnlyDelays && a.round.Cause() == round.Superseded {
+		w.violation = "a write is in doubt without a fault"
+	}
+	switch {
+	case a.round.Outcome() == round.Succeeded:
+		w.endOperation(i, succeeded)
+	case a.round.Outcome() == round.InDoubt && a.modified:
+		w.endOperation(i, inDoubt)
+	default:
+		w.endOperation(i, notApplied)
+	}
+}
+
+// receive hands a response to its actor. Unless isPaused is set, the actor continues at once if it can.
+func (w *world) receive(m *message, isPaused bool) {
+	if m.actor == noActor {
+		return
+	}
+	a := &w.actors[m.actor]
+	visibility := &a.round.View().Visibility
+	if a.isDirectRead {
+		visibility = &a.read.Visibility
+	}
+	m.item.cas = visibility.VisibleCAS(&m.response.Record)
+	if m.item.cas == 0 {
+		m.item = item{}
+	}
+	switch m.action {
+	case round.ReadLocal:
+		w.onLocalRecord(m.actor, m)
+		w.runRound(m.actor)
+	case round.AcceptAlone:
+		a.round.OnLocalAccept(&m.response)
+		w.runRound(m.actor)
+	default:
+		a.responses[m.member] = m.item
+		a.tally.Record(m.member, &m.response)
+		a.isDecided = a.isDecided || a.tally.IsDecided()
+		if !isPaused {
+			w.resumeActor(m.actor, m.response.Status)
+		}
+	}
+}
+
+// resumeActor continues an actor whose tally may be decided. status is that of the last response.
+func (w *world) resumeActor(i int, status round.Status) {
+	a := &w.actors[i]
+	switch {
+	case a.isDirectRead && a.isDecided:
+		w.continueDirectRead(i, status)
+	case w.tryReportTally(i):
+		w.runRound(i)
+	}
+}
+
+// startDirectRead reads the value from the nearest replica, and versions from the next ones of a quorum.
+func (w *world) startDirectRead(i int) {
+	a := &w.actors[i]
+	view := w.view(a.node)
+	a.isDirectRead = true
+	a.read = round.NewRead(view.Topology(), view.Route, w.key)
+	a.tally = a.read.StartTally(0)
+	var members, withValue quorum.Mask
+	for k := 0; !view.Route.Write.IsMet(members); k++ {
+		members = members.With((max(view.Self, 0) + k) % len(view.Route.Members))
+		if k == 0 {
+			withValue = members
+		}
+	}
+	w.sendReads(i, members, withValue)
+}
+
+func (w *world) sendReads(i int, members, withValue quorum.Mask) {
+	a := &w.actors[i]
+	a.tally.AddReads(members, withValue)
+	view := round.View{Route: a.read.Route, Self: -1}
+	for member, id := range view.Route.Members {
+		if int(id)-1 == a.node {
+			view.Self = member
+		}
+	}
+	w.sendToMembers(&message{actor: i, from: a.node, action: round.Confirm, epoch: view.Route.Epoch}, &view, members, withValue)
+}
+
+func (w *world) continueDirectRead(i int, status round.Status) {
+	a := &w.actors[i]
+	a.isDecided = false
+	action, member := a.read.OnTally(&a.tally)
+	if len(a.read.Route.Members) == 1 && action != round.ApplyRead {
+		action = a.read.OnSoleResponse(status)
+	}
+	switch action {
+	case round.ReadMore:
+		unsent := a.tally.Unsent()
+		w.sendReads(i, unsent, quorum.Mask(0).With(bits.TrailingZeros64(uint64(unsent))))
+	case round.ApplyRead:
+		_, a.result = opRead.apply(a.responses[member], 0, 0)
+		w.endOperation(i, succeeded)
+	case round.FailRead:
+		w.endOperation(i, notApplied)
+	default:
+		w.forgetMessages(i)
+		a.operation = operation{position: a.position, kind: opRead}
+		if w.hasRound(a.node, i) { // A node runs one round per key. The coordinator would queue the read.
+			w.endOperation(i, notApplied)
+			return
+		}
+		w.runRound(i)
+	}
+}
+
+// hasRound reports whether an actor other than the given one runs a round on a node.
+func (w *world) hasRound(node, except int) bool {
+	for i := range w.actors {
+		if a := &w.actors[i]; i != except && a.isBusy && a.node == node && !a.isDirectRead {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,54 @@
+package round_test
+
+import (
+	"cmp"
+	"strings"
+	"testing"
+
+	"unkai/internal/test/mutation"
+	"unkai/internal/test/mutation/roundbugs"
+	"unkai/internal/test/testenv"
+)
+
+// Each bug of the protocol must fail the exhaustive search, which has no seed. The table only saves time: it names
+// bounds within which the search finds the bug. Those bounds have no script and no start state of their own.
+var boundsForBug = map[string]string{
+	roundbugs.SeenFlushedAttempt:                           "flush",
+	roundbugs.FlushedSurvivor:                              "flush",
+	roundbugs.LateTopology:                                 "flush",
+	roundbugs.ChosenButUnseen:                              "two deviations",
+	roundbugs.SoleProposer:                                 "one replica migrates",
+	"a restart loses a promise in memory":                  "restart and repair",
+	"a touch counts as a new value":                        "longer scripts",
+	"a missing record proves that an attempt has vanished": "purge",
+	"a later promise hides that an attempt was seen":       "flush",
+	"a replica without a record confirms any purge":        "purge with one client",
+	"a later value confirms a purge":                       "purge after failed writes",
+	"the full replicas need not be a quorum":               "full replicas",
+	"a ballot outranks an epoch":                           "flush after a failed write",
+}
+
+// lateTopology is a bug of the driver, so the model needs its own version of it.
+var lateTopology = mutation.Bug{Name: roundbugs.LateTopology, Edits: []mutation.Edit{mutation.Replace(
+	"internal/core/round/model_driver_test.go",
+	"		_, a.result = opRead.apply(a.responses[member], 0, 0)\n",
+	"		if PLANTED && w.view(a.node).IsFlushed(a.read.Route.Epoch) {\n			a.responses[member] = item{}\n		}\n"+
+		"		_, a.result = opRead.apply(a.responses[member], 0, 0)\n",
+)}}
+
+func TestSearchFindsPlantedBugs(t *testing.T) {
+	testenv.SkipIfShort(t)
+	bugs := append(roundbugs.InCore(), lateTopology)
+	binary := mutation.Build(t, bugs, nil)
+	for _, bug := range bugs {
+		t.Run(bug.Name, func(t *testing.T) {
+			t.Parallel()
+			name := strings.ReplaceAll(cmp.Or(boundsForBug[bug.Name], "all operations"), " ", "_")
+			out, hasFailed := binary.Run(t, bug.Name, "-test.run", "^TestEveryScheduleIsLinearizable$/^"+name+"$")
+			if !hasFailed {
+				t.Fatalf("not found within the bounds %q", name)
+			}
+			t.Log(mutation.FirstFailure(out, ""))
+		})
+	}
+}

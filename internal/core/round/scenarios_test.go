@@ -1,0 +1,287 @@
+package round_test
+
+import (
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+
+	"unkai"
+	"unkai/internal/core/quorum"
+	"unkai/internal/core/round"
+	"unkai/internal/core/topology"
+)
+
+// scenario is what stays the same during one search.
+type scenario struct {
+	*cluster
+	beliefs beliefs
+	// maxTries is the number of failures after which the driver aborts a round.
+	maxTries int
+	// hasReserve lets full replicas accept requests that may use their reserved space.
+	hasReserve bool
+	// learnsAtOnce excludes the deviations in which only some nodes adopt a topology.
+	learnsAtOnce bool
+	// hasOnlyDelays excludes lost and refused messages. Every round must then resolve its attempts.
+	hasOnlyDelays bool
+	// healed is the scenario for the final reads.
+	healed *scenario
+}
+
+// shape describes a cluster and the changes of its topology.
+type shape struct {
+	// replicas is N, attached the number of nodes that store data at first, and size the number of all nodes. A
+	// migration attaches the others.
+	replicas, attached, size int
+	// changes has a letter for each change: f flushes the key, p flushes another prefix, and m is a migration.
+	// jsr are the three epochs of that migration.
+	changes string
+	// readsOne selects R=1 and W=N instead of majorities.
+	readsOne bool
+	isCache  bool
+	// minReplicas, if not 0, is the W of the key's namespace.
+	minReplicas int
+	// level is the feature level, or 0 for the highest.
+	level int
+}
+
+type change byte
+
+const (
+	flushAll    change = 'f'
+	flushOther  change = 'p'
+	startJoin   change = 'j'
+	switchReads change = 's'
+	releaseOld  change = 'r'
+)
+
+// cluster is a shape with its real topologies.
+type cluster struct {
+	shape
+	key        []byte
+	topologies []epoch
+}
+
+// epoch is one topology. Its tables hold the results of the real rules for each set of nodes.
+type epoch struct {
+	change change // What has led to it
+	views  [maxNodes]round.View
+
+	isFenced, isCopied, canRelease [1 << maxNodes]bool
+}
+
+func must(top topology.Topology, err error) *topology.Topology {
+	if err == nil {
+		err = top.Seal()
+	}
+	if err != nil {
+		panic(err)
+	}
+	return &top
+}
+
+func nodeIDs(from, to int) (ids []unkai.NodeID) {
+	for i := from; i < to; i++ {
+		ids = append(ids, unkai.NodeID(i+1))
+	}
+	return ids
+}
+
+func newCluster(s shape) *cluster {
+	tops := []*topology.Topology{s.firstTopology()}
+	changes := strings.ReplaceAll(s.changes, "m", "jsr")
+	for _, c := range changes {
+		tops = append(tops, s.applyChange(tops[len(tops)-1], change(c)))
+	}
+	c := &cluster{shape: s, key: pickKey(tops)}
+	for i, top := range tops {
+		e := c.describeEpoch(top)
+		e.change = change((" " + changes)[i])
+		c.topologies = append(c.topologies, e)
+	}
+	return c
+}
+
+func (s shape) firstTopology() *topology.Topology {
+	read, write := s.replicas/2+1, s.replicas/2+1
+	if s.readsOne {
+		read, write = 1, s.replicas
+	}
+	top := must(topology.New(42, 16, s.replicas, read, write, topology.Node{ID: 1, Weight: 1}), nil)
+	for _, id := range nodeIDs(1, s.size) {
+		top = must(top.Join(topology.Node{ID: id, Weight: 1}))
+	}
+	if s.attached > 1 {
+		top = must(top.Attach(nodeIDs(1, s.attached)...))
+		top = s.applyChange(s.applyChange(top, switchReads), releaseOld)
+	}
+	level := s.level
+	if level == 0 {
+		level = topology.MaxFeatureLevel
+	}
+	next, err := top.RaiseFeatureLevel(level)
+	if s.isCache || s.minReplicas > 0 {
+		settings := topology.NamespaceSettings{Evict: s.isCache, MaxBytes: 1 << 30}
+		next.Namespaces = []topology.Namespace{{Prefix: []byte("k"), R: read, W: max(write, s.minReplicas), NamespaceSettings: settings}}
+	}
+	return must(next, err)
+}
+
+func (s shape) applyChange(top *topology.Topology, c change) *topology.Topology {
+	var all []unkai.Bucket
+	for b := range unkai.Bucket(top.Buckets) {
+		all = append(all, b)
+	}
+	switch c {
+	case flushAll:
+		return must(top.Flush(), nil)
+	case flushOther:
+		if top.CheckPrefixFlush([]byte("other"), 0, 1) != nil { // The feature level is too low
+			return must(top.ScheduleFlush(1), nil)
+		}
+		return must(top.FlushPrefix([]byte("other"), 0))
+	case startJoin:
+		return must(top.Attach(nodeIDs(s.attached, s.size)...))
+	case switchReads:
+		return must(top.AdvanceMigrations(all, nil, top.Buckets, nil), nil)
+	}
+	return must(top.AdvanceMigrations(nil, all, top.Buckets, nil), nil)
+}
+
+// pickKey returns a key that takes part in the migration, if there is one. If any key leaves the first node, it is
+// one of those.
+func pickKey(tops []*topology.Topology) []byte {
+	first, last := tops[0], tops[len(tops)-1]
+	best := []byte("k")
+	for i := range 200 {
+		key := []byte("k" + strconv.Itoa(i))
+		before := first.LocateKey(key, new(unkai.Placement))
+		after := last.LocateKey(key, new(unkai.Placement))
+		var view round.View
+		view.Load(&last.View, after, key, 1)
+		if after.Route.ChangedEpoch != before.Route.ChangedEpoch {
+			best = key
+		}
+		if view.Self < 0 {
+			return key
+		}
+	}
+	return best
+}
+
+func (c *cluster) describeEpoch(top *topology.Topology) (e epoch) {
+	place := top.LocateKey(c.key, new(unkai.Placement))
+	for i, id := range nodeIDs(0, c.size) {
+		e.views[i].Load(&top.View, place, c.key, id)
+	}
+	for nodes := range quorum.FirstN(c.size) + 1 {
+		var seats []unkai.Seat
+		for i, n := range top.Nodes {
+			if nodes.Has(i) {
+				seats = append(seats, n.Seat)
+			}
+		}
+		e.isFenced[nodes] = top.IsFenced(seats)
+		e.isCopied[nodes] = top.IsCopied(place.Bucket, seats)
+		e.canRelease[nodes] = top.CanRelease(place.Bucket, seats)
+	}
+	return e
+}
+
+// pastWrite is a write that has ended before the clients start. Its accept has reached only some nodes, and its
+// coordinator has given up unless they are a quorum.
+type pastWrite struct {
+	kind    opKind
+	node    int
+	reached quorum.Mask
+}
+
+func (p pastWrite) String() string {
+	return fmt.Sprintf("%c at %d reaching %b", p.kind, p.node, p.reached)
+}
+
+// runPastWrite runs a write with the real round.
+func (w *world) runPastWrite(p pastWrite) {
+	a := &w.actors[0]
+	a.client = client{node: p.node, script: [maxScript]opKind{p.kind}}
+	w.startOperation(0)
+	for i := w.nextMessage(); i >= 0; i = w.nextMessage() {
+		m := &w.messages[i]
+		isAccept := !m.isRead() && m.action != round.Prepare
+		isRetry := m.actor != noActor && a.round.Tries() > 0
+		if isRetry || (isAccept && !p.reached.Has(m.to)) {
+			w.take(step{refuse, i})
+		} else {
+			w.take(step{deliver, i})
+		}
+		if a.isBusy && a.round.Action() == round.BackOff {
+			a.round.Abort()
+			w.runRound(0)
+		}
+	}
+}
+
+// generateStarts returns the start states of a cluster, as the writes that lead to them. With depth 0, the key is
+// absent or is on all replicas. Depth 1 adds a first write that reached any set of replicas, and a second set or
+// delete by another node that did. At depth 2, that follows a first write that reached any set too.
+func generateStarts(replicas, depth int) [][]pastWrite {
+	all := quorum.FirstN(replicas)
+	first := pastWrite{opAppend, 0, all}
+	starts := [][]pastWrite{nil, {first}}
+	if depth == 0 {
+		return starts
+	}
+	last := replicas - 1
+	for reached := quorum.Mask(1); reached <= all; reached++ {
+		if reached != all {
+			starts = append(starts, []pastWrite{{opSet, last, reached}})
+		}
+		for first.reached = all; first.reached > 0; first.reached-- {
+			if depth > 1 || first.reached == all {
+				starts = append(starts, []pastWrite{first, {opSet, last, reached}}, []pastWrite{first, {opDelete, last, reached}})
+			}
+		}
+	}
+	return starts
+}
+
+// generateScripts yields every list of scripts over an alphabet that has the given lengths.
+func generateScripts(alphabet string, lengths ...int) iter.Seq[[]string] {
+	total, count := 0, 1
+	for _, n := range lengths {
+		total += n
+	}
+	for range total {
+		count *= len(alphabet)
+	}
+	return func(yield func([]string) bool) {
+		for number := range count {
+			letters := make([]byte, total)
+			for i, rest := 0, number; i < total; i, rest = i+1, rest/len(alphabet) {
+				letters[i] = alphabet[rest%len(alphabet)]
+			}
+			var scripts []string
+			for _, n := range lengths {
+				scripts = append(scripts, string(letters[:n]))
+				letters = letters[n:]
+			}
+			if !yield(scripts) {
+				return
+			}
+		}
+	}
+}
+
+// setClients gives the scripts to clients at the given nodes.
+func (w *world) setClients(scripts []string, nodes []int) {
+	for i := range maxClients {
+		w.actors[i].client = client{}
+	}
+	for i, script := range scripts {
+		a := &w.actors[i]
+		a.node = nodes[i]
+		for k := range script {
+			a.script[k] = opKind(script[k])
+		}
+	}
+}
