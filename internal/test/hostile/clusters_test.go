@@ -1,0 +1,99 @@
+package hostile_test
+
+import (
+	"slices"
+	"strconv"
+
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+const buckets = 16
+
+// cluster is a topology and a key. Runs share it.
+type cluster struct {
+	first *topology.Topology
+	// migration, if not nil, is a topology in which only the key's bucket has a joining set.
+	migration  *topology.Topology
+	isEventual bool
+
+	key    []byte
+	hash   uint64
+	bucket unkai.Bucket
+}
+
+// shape describes a cluster. A migration attaches the nodes that store no data at first.
+type shape struct {
+	replicas, attached, size int
+	migrates                 bool
+	// namespace, unless it is zero, is the namespace of the key.
+	namespace topology.Namespace
+}
+
+func must(top topology.Topology, err error) *topology.Topology {
+	if err == nil {
+		err = top.Seal()
+	}
+	if err != nil {
+		panic(err)
+	}
+	return &top
+}
+
+func nodeIDs(from, to int) (ids []unkai.NodeID) {
+	for i := from; i < to; i++ {
+		ids = append(ids, unkai.NodeID(i+1))
+	}
+	return ids
+}
+
+// completeMigrations moves all buckets but one to their joining sets. They hold no data.
+func completeMigrations(top *topology.Topology, except int) *topology.Topology {
+	var moved []unkai.Bucket
+	for b := range buckets {
+		if b != except {
+			moved = append(moved, unkai.Bucket(b))
+		}
+	}
+	top = must(top.AdvanceMigrations(moved, nil, buckets, nil), nil)
+	return must(top.AdvanceMigrations(nil, moved, buckets, nil), nil)
+}
+
+func newCluster(s shape) *cluster {
+	top := must(topology.New(42, buckets, s.replicas, s.replicas/2+1, s.replicas/2+1, topology.Node{ID: 1, Weight: 1}), nil)
+	for _, id := range nodeIDs(1, s.size) {
+		top = must(top.Join(topology.Node{ID: id, Weight: 1}))
+	}
+	if s.attached > 1 {
+		top = completeMigrations(must(top.Attach(nodeIDs(1, s.attached)...)), -1)
+	}
+	next, err := top.RaiseFeatureLevel(topology.MaxFeatureLevel)
+	if s.namespace.W != 0 {
+		s.namespace.Prefix = []byte("k")
+		next.Namespaces = []topology.Namespace{s.namespace}
+	}
+	c := &cluster{first: must(next, err)}
+	target := c.first
+	if s.migrates {
+		target = must(c.first.Attach(nodeIDs(s.attached, s.size)...))
+	}
+	for i := 0; c.key == nil || (s.migrates && !target.Route(c.bucket).Joining); i++ {
+		c.key = []byte("k" + strconv.Itoa(i))
+		c.hash = target.Space().Hash(c.key)
+		c.bucket = target.Space().Bucket(c.hash)
+	}
+	if s.migrates {
+		c.migration = completeMigrations(target, int(c.bucket))
+	}
+	c.isEventual = c.first.IsEventual(c.key)
+	return c
+}
+
+// newClusters returns the clusters of the shapes, and the first one several times.
+func newClusters(weightOfFirst int, shapes ...shape) []*cluster {
+	clusters := slices.Repeat([]*cluster{newCluster(shapes[0])}, weightOfFirst)
+	for _, s := range shapes[1:] {
+		clusters = append(clusters, newCluster(s))
+	}
+	return clusters
+}

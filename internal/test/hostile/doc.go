@@ -1,0 +1,8 @@
+// Package hostile tests short histories of one key under heavy faults. It runs real coordinators, replicas, replica
+// messages, handover, sweepers, repair and migration, in virtual time. Only the network, the disk's fsync and the
+// managers are stand-ins.
+//
+// The model checker in internal/core/round covers the protocol's decisions. These tests cover the code that executes
+// them, and its interplay with the background work. The simulator in internal/test/sim covers whole nodes, but its
+// histories are long and mostly calm.
+package hostile

@@ -1,0 +1,299 @@
+package hostile_test
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"unkai"
+	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
+	"unkai/internal/store"
+	"unkai/internal/test/testenv"
+)
+
+func eventualClusters() []*cluster {
+	writesOne, writesTwo := topology.Namespace{R: 1, W: 1}, topology.Namespace{R: 1, W: 2}
+	return newClusters(2,
+		shape{replicas: 3, attached: 3, size: 3, namespace: writesOne},
+		shape{replicas: 3, attached: 3, size: 3, namespace: writesTwo},
+		shape{replicas: 3, attached: 4, size: 4, namespace: writesOne},
+		shape{replicas: 3, attached: 5, size: 5, namespace: writesTwo},
+		shape{replicas: 2, attached: 3, size: 3, namespace: writesOne},
+		shape{replicas: 3, attached: 3, size: 4, migrates: true, namespace: writesOne},
+		shape{replicas: 3, attached: 3, size: 4, migrates: true, namespace: writesTwo},
+	)
+}
+
+// Each history has one of three workloads, with its own guarantee. In all of them, the replicas must converge.
+func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
+	acknowledged, changes := 0, 0
+	total := runHistories(t, testenv.ByTier(testenv.Reduce(2000, 50), 1_000_000), eventualClusters(), func(r *run) {
+		c := &cart{run: r}
+		pick(r, c.testTokens, c.testOverwrites, c.testCounter)()
+		for _, change := range c.changes {
+			changes++
+			if change.isAcknowledged {
+				acknowledged++
+			}
+		}
+	})
+	t.Logf("%d of %d changes in %d histories were acknowledged", acknowledged, changes, total)
+	if total >= 50 && acknowledged < changes/2 {
+		t.Error("the histories are too hostile")
+	}
+}
+
+// cart records the changes to an always-writable key.
+type cart struct {
+	run *run
+
+	mu      sync.Mutex
+	clock   int // Ticks when a change starts or ends
+	changes []*change
+}
+
+type change struct {
+	// ended is 0 if the change has no effect, and never if it may still take effect.
+	started, ended int
+	isAcknowledged bool
+	written        string
+	deleted        []string
+}
+
+const never = math.MaxInt
+
+// do runs an operation at a node, or at the next ones if that node leaves it to a replica, as a router does.
+func (c *cart) do(home *node, op unkai.Op) (res unkai.Result) {
+	r := c.run
+	op.Key = r.key
+	for i := range r.nodes {
+		p := r.nodes[(int(home.id)-1+i)%len(r.nodes)].process.Load()
+		res = p.do(op)[0]
+		r.logf("node %d: %v %q: %s, siblings %d", p.id, op.Kind, op.Value, formatResult(&res), len(res.Siblings))
+		if !errors.Is(res.Err, coordinator.ErrNotReplica) {
+			break
+		}
+	}
+	return res
+}
+
+func (c *cart) change(home *node, op unkai.Op, ch *change) {
+	c.mu.Lock()
+	c.clock++
+	ch.started = c.clock
+	c.changes = append(c.changes, ch)
+	c.mu.Unlock()
+
+	res := c.do(home, op)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock++
+	switch res.Status {
+	case unkai.OK:
+		ch.ended = c.clock
+		ch.isAcknowledged = true
+	case unkai.InDoubt:
+		ch.ended = never
+	}
+}
+
+func (c *cart) newValue() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock++
+	return "v" + strconv.Itoa(c.clock)
+}
+
+// read returns all siblings, and the CAS unique that covers them.
+func (c *cart) read(home *node) (values []string, res unkai.Result) {
+	res = c.do(home, unkai.Op{Siblings: true})
+	if res.Status == unkai.OK {
+		values = append(values, string(res.Item.Value))
+	}
+	for _, sibling := range res.Siblings {
+		values = append(values, string(sibling.Value))
+	}
+	return values, res
+}
+
+// runClients runs an action several times in each client, and returns the key's values once they have converged.
+func (c *cart) runClients(action func(home *node)) []string {
+	r := c.run
+	var setup sync.Once
+	r.withFaults(3, func() {
+		setup.Do(c.startBackgroundWork)
+		for range 4 {
+			time.Sleep(r.delay(pick(r, time.Millisecond, 20*time.Millisecond, 200*time.Millisecond)))
+			home := pick(r, r.nodes...)
+			action(home)
+			if r.intN(4) == 0 {
+				c.do(home, unkai.Op{Kind: unkai.Touch, Expiry: 1<<42 + int64(r.intN(1000))})
+			}
+		}
+	})
+	return c.converge()
+}
+
+func (c *cart) startBackgroundWork() {
+	r := c.run
+	r.repeat(1, 60*time.Millisecond, func() {
+		p := pick(r, r.nodes...).process.Load()
+		p.eventual.HandOffHints(p.ctx)
+	})
+	r.repeat(1, 40*time.Millisecond, func() {
+		p := r.pickReplica()
+		p.eventual.AdvanceWatermarks(p.ctx, p)
+	})
+	r.faults.Go(func() {
+		r.pause(100 * time.Millisecond)
+		r.migrate()
+		if r.intN(3) == 0 && r.pause(200*time.Millisecond) {
+			r.startEpoch()
+		}
+	})
+}
+
+// converge lets handoff and repair run, and checks that all replicas then store and return the same values.
+func (c *cart) converge() []string {
+	r := c.run
+	const maxPasses = 30
+	for pass := 0; pass == 0 || !c.hasConverged(); pass++ {
+		if pass == maxPasses {
+			r.t.Error("the replicas have not converged")
+			break
+		}
+		for _, n := range r.nodes {
+			p := n.process.Load()
+			p.eventual.HandOffHints(p.ctx)
+		}
+		r.requestRepair()
+		time.Sleep(500 * time.Millisecond)
+	}
+	replicas := r.newest.Load().Route(r.bucket).CurrentReplicas()
+	values, first := c.read(r.node(replicas[0]))
+	for _, id := range replicas {
+		others, res := c.read(r.node(id))
+		if res.Err != nil || !slices.Equal(values, others) || res.Item.CAS != first.Item.CAS {
+			r.t.Errorf("node %d returns %q and %v, but the first replica returns %q", id, others, res.Err, values)
+		}
+	}
+	return values
+}
+
+// hasConverged reports whether no hint is left, and all replicas have the same live versions.
+func (c *cart) hasConverged() bool {
+	r := c.run
+	route := r.newest.Load().Route(r.bucket)
+	var first []unkai.Ballot
+	for _, n := range r.nodes {
+		p := n.process.Load()
+		hasFormerCopy := !slices.Contains(route.Members, n.id) && p.disk.hasRecord()
+		if hasFormerCopy || p.hintDisk.hasRecord() {
+			return false
+		}
+	}
+	for i, id := range route.CurrentReplicas() {
+		stored := r.node(id).process.Load().disk.current().record
+		record, err := store.DecodeCausal(&stored)
+		r.check(err)
+		var live []unkai.Ballot
+		for _, v := range record.Versions {
+			if !v.Tombstone {
+				live = append(live, v.Dot)
+			}
+		}
+		if i == 0 {
+			first = live
+		} else if !slices.Equal(first, live) {
+			return false
+		}
+	}
+	return true
+}
+
+// testTokens checks that a write replaces only what its client has seen. Each client adds a token to the union of the
+// siblings.
+func (c *cart) testTokens() {
+	union := func(values []string) []string {
+		return slices.Compact(slices.Sorted(strings.FieldsSeq(strings.Join(values, " "))))
+	}
+	final := union(c.runClients(func(home *node) {
+		token := c.newValue()
+		values, res := c.read(home)
+		op := unkai.Op{Kind: unkai.Add, Value: []byte(strings.Join(append(union(values), token), " "))}
+		if res.Status == unkai.OK {
+			op.Kind = unkai.Set
+			op.Compare = true
+			op.CAS = res.Item.CAS
+		}
+		c.change(home, op, &change{written: token})
+	}))
+	for _, ch := range c.changes {
+		if isPresent := slices.Contains(final, ch.written); ch.isAcknowledged && !isPresent {
+			c.run.t.Errorf("the acknowledged token %s is missing from %q", ch.written, final)
+		} else if ch.ended == 0 && isPresent {
+			c.run.t.Errorf("the refused token %s is in %q", ch.written, final)
+		}
+	}
+}
+
+// testOverwrites checks that a deleted value never returns, and that only a later change removes a value.
+func (c *cart) testOverwrites() {
+	final := c.runClients(func(home *node) {
+		if c.run.intN(2) == 0 {
+			value := c.newValue()
+			c.change(home, unkai.Op{Kind: unkai.Set, Value: []byte(value)}, &change{written: value})
+		} else if values, res := c.read(home); res.Status == unkai.OK {
+			c.change(home, unkai.Op{Kind: unkai.Delete, Compare: true, CAS: res.Item.CAS}, &change{deleted: values})
+		}
+	})
+	for _, ch := range c.changes {
+		if !ch.isAcknowledged {
+			continue
+		}
+		for _, value := range ch.deleted {
+			if slices.Contains(final, value) {
+				c.run.t.Errorf("the deleted value %s is in %q", value, final)
+			}
+		}
+		mayReplace := func(other *change) bool { return other != ch && other.ended > ch.started }
+		if ch.written != "" && !slices.Contains(final, ch.written) && !slices.ContainsFunc(c.changes, mayReplace) {
+			c.run.t.Errorf("the last written value %s is missing from %q", ch.written, final)
+		}
+	}
+}
+
+// testCounter checks that increments add up. Each adds its own power of two, so the sum shows which have counted.
+func (c *cart) testCounter() {
+	var next uint64 = 1
+	final := c.runClients(func(home *node) {
+		c.mu.Lock()
+		delta := next
+		next *= 2
+		c.mu.Unlock()
+		c.do(home, unkai.Op{Kind: unkai.Add, Value: []byte("0")})
+		c.change(home, unkai.Op{Kind: unkai.Increment, Delta: delta}, &change{written: strconv.FormatUint(delta, 10)})
+	})
+	if len(final) > 1 {
+		c.run.t.Errorf("the counter has the siblings %q", final)
+	}
+	var sum uint64
+	if len(final) > 0 {
+		var err error
+		sum, err = strconv.ParseUint(strings.TrimSpace(final[0]), 10, 64)
+		c.run.check(err)
+	}
+	for _, ch := range c.changes {
+		delta, err := strconv.ParseUint(ch.written, 10, 64)
+		c.run.check(err)
+		if hasCounted := sum&delta != 0; ch.ended != never && hasCounted != ch.isAcknowledged {
+			c.run.t.Errorf("the counter is %b, but the increment by %b was acknowledged: %t", sum, delta, ch.isAcknowledged)
+		}
+	}
+}

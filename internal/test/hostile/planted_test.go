@@ -1,0 +1,66 @@
+package hostile_test
+
+import (
+	"testing"
+
+	"unkai/internal/test/mutation"
+	"unkai/internal/test/testenv"
+)
+
+func plant(name, file, original, replacement string) mutation.Bug {
+	return mutation.Bug{Name: name, Edits: []mutation.Edit{mutation.Replace("internal/"+file, original, replacement)}}
+}
+
+// These bugs are in the code around the state machines, which the model checker does not run.
+var strongBugs = []mutation.Bug{
+	plant("a read is judged by a later topology", "datapath/coordinator/direct_read.go",
+		"	return c.applyRead(w, t, &t.read, call) ||",
+		"	if PLANTED {\n		t.read = round.NewRead(c.cfg.Topology(), q.route, t.op.Key)\n	}\n	return c.applyRead(w, t, &t.read, call) ||"),
+	plant("a write that times out is reported as not applied", "datapath/coordinator/queue.go",
+		"t.mayTakeEffect = mayTakeEffect &&",
+		"t.mayTakeEffect = !PLANTED && mayTakeEffect &&"),
+	plant("a coordinator forgets its ballots", "datapath/coordinator/driver.go",
+		"	d.memory.Merge(d.state.Memory())\n",
+		"	if !PLANTED {\n		d.memory.Merge(d.state.Memory())\n	}\n"),
+	plant("an offer is sent as a plain accept", "datapath/coordinator/phases.go",
+		"req.IsNewKey = d.state",
+		"req.IsNewKey = !PLANTED && d.state"),
+	plant("a promise omits the minimum ballot", "datapath/coordinator/responses.go",
+		"	rec := &call.Found.Record\n",
+		"	rec := &call.Found.Record\n	if PLANTED {\n		call.MinBallot = 0\n	}\n"),
+	plant("a tombstone is purged without confirmations", "datapath/sweep/purge.go",
+		"		if blocker.Reason == NotBlocked {\n",
+		"		if PLANTED || blocker.Reason == NotBlocked {\n"),
+	plant("a replica ignores the epoch", "datapath/replica/replica.go",
+		"if c.Epoch == route.Epoch && (",
+		"if (PLANTED || c.Epoch == route.Epoch) && ("),
+}
+
+var eventualBugs = []mutation.Bug{
+	plant("a hint is deleted before the replicas store it", "datapath/eventual/hinted_handoff.go",
+		"	if acks < max(want, 1) {",
+		"	if !PLANTED && acks < max(want, 1) {"),
+}
+
+// Each bug must be found from two distant seeds, so that no lucky seed passes the test.
+func TestHistoriesFindPlantedBugs(t *testing.T) {
+	if !testenv.IsThorough() {
+		mutation.Apply(t, append(strongBugs, eventualBugs...))
+		t.Skip("rebuilds the data path and runs many histories; run .ci/run full planted")
+	}
+	binary := mutation.Build(t, append(strongBugs, eventualBugs...), nil)
+	for test, bugs := range map[string][]mutation.Bug{"TestStrong": strongBugs, "TestAlwaysWritable": eventualBugs} {
+		for _, bug := range bugs {
+			t.Run(bug.Name, func(t *testing.T) {
+				t.Parallel()
+				for _, seed := range []string{"1", "1000000"} {
+					out, hasFailed := binary.Run(t, bug.Name, "-test.run", test, "-seed", seed, "-histories", "50000")
+					if !hasFailed {
+						t.Fatalf("not found from seed %s", seed)
+					}
+					t.Log(mutation.FirstFailure(out, "linearizable"))
+				}
+			})
+		}
+	}
+}
