@@ -28,6 +28,9 @@ func (r *Round) onPromises(t *Tally, mayBePurged bool) Action {
 	if r.IsInDoubt() {
 		return r.resolveAttempts(t, mayBePurged)
 	}
+	// Read repair. While the local replica is behind, every operation on the key needs a prepare.
+	isBehind := t.ok&^t.holders&r.view.selfMask() != 0
+	r.base.needsWriteBack = r.base.needsWriteBack || isBehind
 	return r.apply(forPrepare)
 }
 
