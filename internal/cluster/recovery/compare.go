@@ -12,8 +12,8 @@ import (
 	"unkai/internal/core/causal"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/register"
-	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
+	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
 
@@ -160,7 +160,7 @@ func compareStrong(top *topology.View, key api.BackupKey, r *store.Record, now i
 	}
 	out := api.KeyComparison{State: api.KeyCurrent, CAS: top.VisibleCAS(r.Epoch, r.Item.CAS)}
 	isRecovered := hasReplacedUniques(top)
-	canOrder := round.IsGeneratedCAS(top, key.CAS) && round.IsGeneratedCAS(top, uint64(stored))
+	canOrder := coordinator.IsGeneratedCAS(top, key.CAS) && coordinator.IsGeneratedCAS(top, uint64(stored))
 	switch {
 	case !isRecovered && isInLostBucket(top, key.Key) || isRecovered && !top.Recovery.IsReplacement(out.CAS): // Written since the loss
 	case canOrder && (saved == stored || saved.Counter() < stored.Counter()):

@@ -12,8 +12,8 @@ import (
 //   - survived: the newest value is that attempt, so the round completes it and returns its results; or
 //   - vanished: no client has seen it, so the round applies the operations again.
 //
-// If the round can prove neither, its writes are in doubt. The proofs are findSurvivor, isOutranked, isBypassed
-// and isUnseen.
+// If the round can prove neither, its writes are in doubt. The proofs are findSurvivor, isOutranked and
+// isUnseen.
 
 // MaxAttempts limits the attempts of one round. A round that has this many ends in doubt instead of proposing again.
 const MaxAttempts = 8
@@ -33,8 +33,6 @@ type doubt struct {
 
 type attempt struct {
 	ballot unkai.Ballot
-	// unique and baseUnique are the CAS uniques of the item and of its base. Each is 0 unless it is generated.
-	unique, baseUnique uint64
 	// holders are the members that may have accepted it. The mask is valid within the first attempt's placement.
 	holders quorum.Mask
 }
@@ -59,22 +57,8 @@ func (r *Round) recordAttempt(holders quorum.Mask) {
 		d.epoch = r.view.Route.Epoch
 		d.placementEpoch = r.view.placementEpoch
 	}
-	d.attempts[d.count] = attempt{
-		ballot:     r.ballot,
-		unique:     r.effect.unique,
-		baseUnique: r.generatedCAS(&r.base.Record),
-		holders:    holders,
-	}
+	d.attempts[d.count] = attempt{ballot: r.ballot, holders: holders}
 	d.count++
-}
-
-// generatedCAS returns the visible CAS unique of a record if that identifies its value, and otherwise 0.
-func (r *Round) generatedCAS(rec *Record) uint64 {
-	unique := r.view.VisibleCAS(rec)
-	if !IsGeneratedCAS(r.view.top, unique) {
-		return 0
-	}
-	return unique
 }
 
 // resolveAttempts continues a round in doubt after a prepare quorum.
@@ -86,7 +70,7 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 		// A flushed attempt may not have been chosen, and its operations may have begun after the flush.
 		r.doubt.recordPromises(t)
 		return r.restore(survivor, t)
-	case r.isOutranked(t, mayBePurged) || r.isBypassed(t) || r.isUnseen(t):
+	case r.isOutranked(t, mayBePurged) || r.isUnseen(t):
 		r.doubt.recordPromises(t)
 		if isFlushed { // The promises have fenced the attempts' epochs, and later epochs hide them
 			r.doubt = doubt{}
@@ -105,13 +89,10 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 
 // findSurvivor returns the attempt that the newest value is.
 //
-// Safety: a ballot identifies one value. So does a generated CAS unique, which also outlasts a touch and a
-// write-back by another coordinator.
+// Safety: a ballot identifies one value.
 func (r *Round) findSurvivor(t *Tally) (index int, ok bool) {
-	unique := r.generatedCAS(&t.newest)
-	for i := r.doubt.count - 1; i >= 0; i-- {
-		a := &r.doubt.attempts[i]
-		if a.ballot == t.newest.Ballot || (unique != 0 && a.unique == unique) {
+	for i, a := range r.doubt.attempts[:r.doubt.count] {
+		if a.ballot == t.newest.Ballot {
 			return i, true
 		}
 	}
@@ -130,22 +111,6 @@ func (r *Round) isOutranked(t *Tally, mayBePurged bool) bool {
 	isOlder := t.newest.Ballot < first && t.newest.Epoch <= r.doubt.epoch
 	rulesOutPurge := r.local.isKnown && r.local.readEpoch == r.view.Route.Epoch && !mayBePurged
 	return isOlder && (t.purgedUpTo < first || rulesOutPurge)
-}
-
-// isBypassed reports whether the attempts have vanished because the newest value is still the base of one of them.
-//
-// Safety: every attempt has a new CAS unique, so a value that is derived from one cannot have the unique of a base.
-// An attempt that is not an ancestor of the newest value was not chosen.
-func (r *Round) isBypassed(t *Tally) bool {
-	unique := r.generatedCAS(&t.newest)
-	isBase := false
-	for _, a := range r.doubt.attempts[:r.doubt.count] {
-		if a.unique == 0 {
-			return false
-		}
-		isBase = isBase || a.baseUnique == unique
-	}
-	return unique != 0 && isBase
 }
 
 // isUnseen reports whether the attempts have vanished because no other node can have learned of them.
@@ -213,7 +178,7 @@ func (r *Round) OnRestored() {
 		return
 	}
 	// The item is now its own base, and the driver has its value.
-	r.effect = Effect{HasWrite: r.effect.HasWrite, unique: r.doubt.attempts[r.doubt.survivor].unique}
+	r.effect = Effect{HasWrite: r.effect.HasWrite}
 	r.action = r.accept()
 }
 

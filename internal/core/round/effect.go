@@ -26,23 +26,6 @@ type Effect struct {
 	LacksValue bool
 	// Grows means that the item needs more space than its base.
 	Grows bool
-
-	// unique is the CAS unique of the new item if the round has generated it, and otherwise 0. A generated
-	// unique identifies one value: a touch keeps it, and any other change gets a new one.
-	unique uint64
-}
-
-// RecordChange records that an operation has changed the item. before and after are the item's CAS uniques, or 0
-// if it is absent. offered is the unique that the operation got from Round.Unique.
-func (e *Effect) RecordChange(before, after, offered uint64) {
-	e.IsChanged = true
-	switch after {
-	case offered, 0:
-		e.unique = offered
-	case before:
-	default: // The client chose the unique, so it may repeat an old one
-		e.unique = 0
-	}
 }
 
 // storesValue reports whether the round writes an item, as opposed to a tombstone or an unchanged record.

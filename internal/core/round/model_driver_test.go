@@ -187,6 +187,7 @@ func (a *actor) apply() {
 	base := a.loadBase()
 	after, res := a.kind.apply(base, a.id, a.round.Unique(0))
 	effect := round.Effect{
+		IsChanged:         after != base,
 		HasWrite:          after != base,
 		IsBlind:           a.kind == opSet,
 		IsBlindAfterReads: a.kind == opSet,
@@ -194,9 +195,6 @@ func (a *actor) apply() {
 		KeepsValue:        base.cas != 0 && after.cas == base.cas,
 		LacksValue:        base.value == unread,
 		Grows:             base.cas == 0 || a.kind == opAppend,
-	}
-	if after != base {
-		effect.RecordChange(base.cas, after.cas, a.round.Unique(0))
 	}
 	a.modified = effect.IsChanged || (a.modified && a.round.IsInDoubt())
 	a.proposal = after

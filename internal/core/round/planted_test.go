@@ -19,7 +19,6 @@ var boundsForBug = map[string]string{
 	roundbugs.ChosenButUnseen:                              "two deviations",
 	roundbugs.SoleProposer:                                 "one replica migrates",
 	"a restart loses a promise in memory":                  "restart and repair",
-	"a touch counts as a new value":                        "longer scripts",
 	"a missing record proves that an attempt has vanished": "purge",
 	"a later promise hides that an attempt was seen":       "flush",
 	"a replica without a record confirms any purge":        "purge with one client",

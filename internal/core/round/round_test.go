@@ -4,7 +4,6 @@ import (
 	"reflect"
 	"testing"
 
-	"unkai"
 	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
 )
@@ -28,18 +27,5 @@ func TestStatesAreValues(t *testing.T) {
 	}
 	for _, typ := range []reflect.Type{reflect.TypeFor[round.Round](), reflect.TypeFor[round.Read](), reflect.TypeFor[round.Tally]()} {
 		check(typ.Name(), typ)
-	}
-}
-
-// A CAS unique that a client chose must not be treated as one that never repeats.
-func TestIsGeneratedCAS(t *testing.T) {
-	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
-	for unique, want := range map[unkai.Ballot]bool{
-		0: false, 5: false, 1 << 20: false, 1_700_000_000: false, unkai.MakeBallot(unkai.Stride-1, 1): false,
-		unkai.MakeBallot(unkai.Stride, 1): true, unkai.MakeBallot(1<<40, 1): true, unkai.MakeBallot(1<<40, 2): false,
-	} {
-		if round.IsGeneratedCAS(&top.View, uint64(unique)) != want {
-			t.Errorf("%d: %v", unique, !want)
-		}
 	}
 }

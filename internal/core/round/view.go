@@ -86,10 +86,3 @@ type Hints struct {
 	// SendsValue means that a replica probably lacks the key's value.
 	SendsValue bool
 }
-
-// IsGeneratedCAS reports whether a coordinator may have generated a CAS unique. A unique that a client chose
-// does not identify a value, because the client may reuse it after later changes.
-func IsGeneratedCAS(top *topology.View, unique uint64) bool {
-	b := unkai.Ballot(unique)
-	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
-}

@@ -91,7 +91,7 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	if a.effect.KeepsValue {
 		env.UnseenBytes = a.base.ValueLen - len(a.item.Value)
 	}
-	oldCAS := a.item.CAS
+	existed := a.item.Exists()
 	buffer := &d.scratch[a.freeBuffer]
 	var effect command.Effect
 	if t.op.Kind == command.Run {
@@ -105,11 +105,11 @@ func (c *Coordinator) applyTask(w *worker, d *driver, a *application, t *task, u
 	a.completeResult(t)
 	t.copyResultValue(w)
 	if effect.Changed {
-		hasExpired := oldCAS != 0 && !a.item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced
+		hasExpired := existed && !a.item.Exists() && t.op.Kind != unkai.Delete && !effect.Replaced
 		if hasExpired {
 			c.counters.expired.Add(1)
 		}
-		a.effect.RecordChange(oldCAS, a.item.CAS, unique)
+		a.effect.IsChanged = true
 		a.isFlushed = false
 		if len(*buffer) > 0 {
 			a.freeBuffer = 1 - a.freeBuffer

@@ -6,7 +6,6 @@ import (
 
 	"unkai"
 	"unkai/internal/core/command"
-	"unkai/internal/core/round"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 )
@@ -34,7 +33,7 @@ func needsDeadline(top *topology.View, op *unkai.Op) bool {
 func isAtMostOnce(top *topology.View, op *unkai.Op) bool {
 	switch op.Kind {
 	case unkai.Set, unkai.Append, unkai.Prepend, unkai.Increment, unkai.Decrement, unkai.Delete:
-		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && round.IsGeneratedCAS(top, op.CAS)
+		return op.Compare && op.NewCAS == 0 && !op.Vivify && !op.Invalidate && coordinator.IsGeneratedCAS(top, op.CAS)
 	}
 	return false
 }

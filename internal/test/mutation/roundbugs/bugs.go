@@ -17,7 +17,6 @@ const (
 	accept   = "internal/core/round/accept.go"
 	confirm  = "internal/core/round/confirm.go"
 	doubt    = "internal/core/round/doubt.go"
-	effect   = "internal/core/round/effect.go"
 	full     = "internal/core/round/full_replicas.go"
 	kept     = "internal/core/round/kept_value.go"
 	prepare  = "internal/core/round/prepare.go"
@@ -76,9 +75,6 @@ func InCore() []mutation.Bug {
 		bug("a lost response counts as a refusal", accept,
 			"holders := t.sent &^ t.refused\n",
 			"holders := t.sent &^ t.refused\n	if PLANTED {\n		holders = t.ok\n	}\n"),
-		bug("a touch counts as a new value", effect,
-			"	case before:\n",
-			"	case before:\n		if PLANTED {\n			e.unique = offered\n		}\n"),
 		bug("a missing record proves that an attempt has vanished", doubt,
 			"(t.purgedUpTo < first || rulesOutPurge)",
 			"(PLANTED || t.purgedUpTo < first || rulesOutPurge)"),

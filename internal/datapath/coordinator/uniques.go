@@ -1,0 +1,13 @@
+package coordinator
+
+import (
+	"unkai"
+	"unkai/internal/core/topology"
+)
+
+// IsGeneratedCAS reports whether a coordinator may have generated a CAS unique. A unique that a client chose
+// does not identify a value, because the client may reuse it after later changes.
+func IsGeneratedCAS(top *topology.View, unique uint64) bool {
+	b := unkai.Ballot(unique)
+	return b.Counter() >= unkai.Stride && b.Seat() != 0 && b.Seat() <= top.MaxSeat
+}
