@@ -1,15 +1,7 @@
 package round
 
-import (
-	"unkai"
-	"unkai/internal/core/register"
-)
-
 // MaxTries limits the retries of a round. The driver's deadline usually ends it earlier.
 const MaxTries = 16
-
-// maxJumpShift limits a jump to 4,096 strides, which is about a minute of register.ClockCounter.
-const maxJumpShift = 12
 
 // Tries returns the number of failures so far.
 func (r *Round) Tries() int { return r.tries }
@@ -30,16 +22,10 @@ func (r *Round) retry(t *Tally) Action {
 	if r.isRetryFutile(t) || r.tries > MaxTries {
 		return r.giveUp(t)
 	}
-	isOutbid := t.IsOutbid(r.ballot)
 	// A rival that rejects an accept is in the middle of its own round, so the first retry waits for it too.
-	interruptsRival := isOutbid && t.phase == accepting
+	interruptsRival := t.IsOutbid(r.ballot) && t.phase == accepting
 	if r.tries == 1 && !interruptsRival {
 		return Retry
-	}
-	if isOutbid {
-		// The rival keeps advancing during the backoff. Without a jump, every retry would lose again.
-		jump := uint64(unkai.Stride) << min(2*r.tries, maxJumpShift)
-		r.observe(register.AdvanceBallot(r.maxSeen.Counter(), jump, r.seat))
 	}
 	return BackOff
 }
