@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
 	"unkai/internal/datapath/handover"
 	"unkai/internal/peer"
@@ -63,9 +64,34 @@ func TestFailoverLeavesNoDoubt(t *testing.T) {
 	}
 }
 
-// takeTurns gives the first three nodes new coordinators, with a handover between them.
-func (c *cluster) takeTurns() {
-	tables := make([]*handover.Table, 3)
+// A node takes its turn back before the last coordinator's messages have reached it. The permit's counter must keep
+// it from using its old promise, because those messages would then hide what became of the proposal.
+func TestReturningTurnLeavesNoDoubt(t *testing.T) {
+	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
+		c.turns = newTurnTables(c.tops[:])
+		for i := range c.nodes {
+			c.startCoordinator(i)
+		}
+		c.run(0, incr(key))
+		c.setScript(func(m message) fate {
+			switch {
+			case m.from == 1 && m.to == 0:
+				return fate{requestDelay: 30 * time.Millisecond}
+			case m.from == 0 && m.to != 0:
+				return fate{responseDelay: 50 * time.Millisecond}
+			}
+			return fate{}
+		})
+		c.run(1, incr(key))
+		if res := c.run(0, incr(key)); res.Status != unkai.OK || res.Number != 13 {
+			t.Errorf("got %s and the number %d, want 13", formatResult(res), res.Number)
+		}
+	})
+}
+
+// newTurnTables returns the handover of nodes that are a millisecond apart.
+func newTurnTables(tops []atomic.Pointer[topology.Topology]) []*handover.Table {
+	tables := make([]*handover.Table, len(tops))
 	for i := range tables {
 		self := unkai.NodeID(i + 1)
 		network := &peertest.Network{Nodes: map[unkai.NodeID]*peertest.Node{}}
@@ -75,15 +101,26 @@ func (c *cluster) takeTurns() {
 				tables[j].Serve(req)
 			}}
 		}
-		view := viewOf(c.tops[i].Load)
-		isSlow := func(unkai.NodeID) bool { return false }
-		tables[i] = handover.New(handover.Config{Self: self, Network: network, Topology: view, Slow: isSlow, Timeout: time.Second / 3})
-		c.nodes[i] = coordinator.New(coordinator.Config{
+		tables[i] = handover.New(handover.Config{
 			Self:     self,
+			Network:  network,
+			Topology: viewOf(tops[i].Load),
+			Slow:     func(unkai.NodeID) bool { return false },
+			Timeout:  time.Second / 3,
+		})
+	}
+	return tables
+}
+
+// takeTurns gives the first three nodes new coordinators, with a handover between them.
+func (c *cluster) takeTurns() {
+	for i, turns := range newTurnTables(c.tops[:3]) {
+		c.nodes[i] = coordinator.New(coordinator.Config{
+			Self:     unkai.NodeID(i + 1),
 			Local:    c.locals[i],
 			Remote:   func(to unkai.NodeID) coordinator.Replica { return &remote{c, i, int(to) - 1} },
-			Turns:    tables[i],
-			Topology: view,
+			Turns:    turns,
+			Topology: viewOf(c.tops[i].Load),
 			Now:      c.now.Load,
 			MaxValue: 1 << 20,
 			Timeout:  time.Second,

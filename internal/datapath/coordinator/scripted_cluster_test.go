@@ -11,6 +11,7 @@ import (
 	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/coordinator"
+	"unkai/internal/datapath/handover"
 	"unkai/internal/datapath/replica"
 )
 
@@ -23,6 +24,7 @@ type scriptedCluster struct {
 	engines [3]*fakeEngine
 	nodes   [3]*coordinator.Coordinator
 	locals  [3]*replica.Local
+	turns   []*handover.Table // By default all nil, so that the coordinators compete
 	script  atomic.Pointer[func(message) fate]
 }
 
@@ -50,7 +52,7 @@ type fate struct {
 // runScripted runs a test in virtual time. Each key has n replicas, on node 0 and the attached node IDs.
 func runScripted(t *testing.T, n int, attached []unkai.NodeID, test func(*testing.T, *scriptedCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &scriptedCluster{t: t}
+		c := &scriptedCluster{t: t, turns: make([]*handover.Table, 3)}
 		c.now.Store(1_800_000_000_000)
 		c.setScript(func(message) fate { return fate{} })
 		top := c.seal(topology.New(42, 16, n, n/2+1, n/2+1, topology.Node{ID: 1, Weight: 1}), nil)
@@ -61,7 +63,9 @@ func runScripted(t *testing.T, n int, attached []unkai.NodeID, test func(*testin
 		}
 		c.publish(c.seal(top.RaiseFeatureLevel(topology.MaxFeatureLevel)), 0, 1, 2)
 		for i := range c.nodes {
-			c.startNode(i)
+			c.engines[i] = newFakeEngine()
+			c.locals[i] = replica.New(c.engines[i], unkai.NodeID(i+1), viewOf(c.tops[i].Load))
+			c.startCoordinator(i)
 		}
 		test(t, c)
 		time.Sleep(time.Minute) // Let delayed messages arrive
@@ -78,12 +82,10 @@ func runOnThreeReplicas(t *testing.T, test func(t *testing.T, c *scriptedCluster
 	})
 }
 
-func (c *scriptedCluster) startNode(i int) {
-	id := unkai.NodeID(i + 1)
-	c.engines[i] = newFakeEngine()
-	c.locals[i] = replica.New(c.engines[i], id, viewOf(c.tops[i].Load))
+func (c *scriptedCluster) startCoordinator(i int) {
 	c.nodes[i] = coordinator.New(coordinator.Config{
-		Self:     id,
+		Self:     unkai.NodeID(i + 1),
+		Turns:    c.turns[i],
 		Local:    scriptedLocal{c.locals[i], c, i},
 		Remote:   func(to unkai.NodeID) coordinator.Replica { return scriptedLink{c, i, int(to) - 1} },
 		Topology: viewOf(c.tops[i].Load),
