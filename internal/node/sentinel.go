@@ -16,7 +16,7 @@ func (n *instance) openSentinel() {
 	cluster := sentinel.Cluster{
 		Self:        n.id,
 		RPC:         n.rpc,
-		Members:     func() []unkai.NodeID { return n.members.Topology().NodeIDs() },
+		Members:     func() []unkai.NodeID { return listMembers(n.members.Topology()) },
 		IsReachable: n.members.IsReachable,
 		BootID:      n.members.Network().BootID,
 		Dial:        n.cfg.Dial,
@@ -41,6 +41,14 @@ func (n *instance) openSentinel() {
 		Log:          n.cfg.Log,
 	})
 	n.selfCheck.CheckRedisAddress = s.directory.AddressError
+}
+
+// listMembers accepts a nil topology, because peers can send requests before this node has loaded its own.
+func listMembers(top *topology.Topology) []unkai.NodeID {
+	if top == nil {
+		return nil
+	}
+	return top.NodeIDs()
 }
 
 // redisRoles returns nil for a node without a Sentinel port.

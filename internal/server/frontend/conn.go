@@ -296,7 +296,9 @@ func (c *Conn) prepareRead() bool {
 func (c *Conn) read() (int, error) {
 	for {
 		n, err := c.readOnce()
-		if err == nil || n > 0 || c.Quit || c.finalRead || !c.IsDraining() || errors.Is(err, errNewGoroutine) || !c.setDrainDeadline(finalReadTimeout) {
+		hasFailed := err != nil && n == 0 && !errors.Is(err, errNewGoroutine)
+		mayRetry := c.IsDraining() && !c.Quit && !c.finalRead
+		if !hasFailed || !mayRetry || !c.setDrainDeadline(finalReadTimeout) {
 			return n, err
 		}
 		c.finalRead = true

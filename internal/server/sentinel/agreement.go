@@ -113,8 +113,10 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 	}
 	agreements := peer.FanOut(ctx, d.cfg.listReachablePeers(), callTimeout, func(ctx context.Context, id unkai.NodeID) bool {
 		response, err := witnessMethod.Call(ctx, d.cfg.RPC, id, witnessRequest{rivals})
-		isEarlierRelease := errors.As(err, new(*peer.RemoteError))
-		return isEarlierRelease || err == nil && !response.ReachesAny
+		if err != nil {
+			return errors.As(err, new(*peer.RemoteError)) // An earlier release lacks the method, and must not block a switch
+		}
+		return !response.ReachesAny
 	})
 	supporters := 1
 	for _, agrees := range agreements {

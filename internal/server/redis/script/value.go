@@ -101,8 +101,8 @@ func parseNumber(s string) (number, bool) {
 }
 
 func cutSign(s string) (rest string, isNegative bool) {
-	if rest, isNegative = strings.CutPrefix(s, "-"); isNegative {
-		return rest, true
+	if strings.HasPrefix(s, "-") {
+		return s[1:], true
 	}
 	return strings.TrimPrefix(s, "+"), false
 }
