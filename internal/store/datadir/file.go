@@ -51,7 +51,7 @@ func (f File) Save(b []byte) error {
 		err = f.writeAndRename(b)
 	}
 	if isFull(err) {
-		return fmt.Errorf("%w: free some space on that disk", err)
+		return fmt.Errorf("%w: free some space or inodes on that disk", err)
 	}
 	if err != nil {
 		return err
