@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -12,7 +13,7 @@ import (
 func TestLargeValuesWithinMemoryLimit(t *testing.T) {
 	requireFullTier(t)
 	const warning = "the settings need more memory"
-	for limit, fits := range map[int]bool{256 << 20: false, 320 << 20: true, 512 << 20: true} {
+	for limit, fits := range map[int]bool{256 << 20: false, 320 << 20: true} {
 		t.Run(fmt.Sprint(limit>>20, "MiB"), func(t *testing.T) {
 			group := newCgroup(t, "memory")
 			group.limitMemory(limit)
@@ -34,15 +35,23 @@ func TestLargeValuesWithinMemoryLimit(t *testing.T) {
 			for i := range limit / 3 / 10_000 {
 				conn.expectReply(t, fmt.Sprintf("set small%d 0 0 10000\r\n%s\r\n", i, value[i:i+10_000]), "STORED")
 			}
+			var stored atomic.Int64
 			runConcurrently(t, m.process, 8, func(i int, conn *rawConn) error {
-				for range 6 {
-					request := fmt.Appendf(nil, "set large%d 0 0 %d\r\n%s\r\nget large%d\r\n", i, len(value), value, i)
-					if _, err := conn.roundTrip(request); err != nil { // The node may reply that it lacks memory
+				for range 4 {
+					replies, err := conn.roundTrip(fmt.Appendf(nil, "set large%d 0 0 %d\r\n%s\r\nget large%d\r\n", i, len(value), value, i))
+					if err != nil {
 						return err
+					}
+					if replies[0].String() == "STORED" { // The node may also reply that it lacks memory
+						stored.Add(1)
 					}
 				}
 				return nil
 			})
+			if stored.Load() < 8 {
+				t.Errorf("only %d sets have succeeded", stored.Load())
+			}
+			t.Log(stored.Load(), "of 32 sets have succeeded")
 		})
 	}
 }

@@ -3,10 +3,12 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"unkai/internal/api"
 )
@@ -61,7 +63,9 @@ func (c *flappingCluster) duringPartition(hintsLeft int64, f func(isolated *rawC
 	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == flappingNode })
 	f(connect(c.t, c.members[flappingNode].process))
 	c.network.setPartition(c.t)
-	c.awaitFlappingNode(func(s *api.Status) bool { return len(s.FaultTolerance.Unreachable) == 0 && s.Eventual.Hints <= hintsLeft })
+	c.awaitFlappingNode(func(s *api.Status) bool {
+		return len(s.FaultTolerance.Unreachable) == 0 && s.Eventual.Hints <= hintsLeft
+	})
 }
 
 func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
@@ -73,6 +77,20 @@ func (c *flappingCluster) awaitFlappingNode(isDone func(*api.Status) bool) {
 		}
 		return fmt.Errorf("%+v, %+v", s.FaultTolerance, s.Eventual)
 	})
+}
+
+// expectLine is expectReply without the read of a strong key, which would fail at an isolated node.
+func (conn *rawConn) expectLine(t *testing.T, request, want string) {
+	t.Helper()
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.WriteString(conn, request); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := conn.r.ReadString('\n'); strings.TrimSpace(got) != want {
+		t.Fatalf("%.40q: got %q, %v; want %q", request, got, err, want)
+	}
 }
 
 func (c *cluster) countValues(key string) int {
@@ -95,18 +113,18 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	added, _ := c.findForeignKey("w:counter")
 	vivified, _ := c.findForeignKey("w:limiter")
 	count := func(conn *rawConn) {
-		conn.expectReply(t, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
-		conn.expectReply(t, "incr "+added+" 5\r\n", "6")
-		conn.expectReply(t, "ma "+vivified+" N0 J1\r\n", "HD")
-		conn.expectReply(t, "incr "+vivified+" 5\r\n", "6")
+		conn.expectLine(t, "add "+added+" 0 0 1\r\n1\r\n", "STORED")
+		conn.expectLine(t, "incr "+added+" 5\r\n", "6")
+		conn.expectLine(t, "ma "+vivified+" N0 J1\r\n", "HD")
+		conn.expectLine(t, "incr "+vivified+" 5\r\n", "6")
 	}
 	const fitting = 4 // Siblings of 4 MiB
 	for i := range 18 {
 		value := fmt.Sprintf("%d\r\n%s\r\n", 4<<20, strings.Repeat(string(rune('a'+i)), 4<<20))
 		c.duringPartition(min(int64(i/fitting), 1), func(isolated *rawConn) {
-			isolated.expectReply(t, "set "+overwritten+" 0 0 "+value, "STORED")
+			isolated.expectLine(t, "set "+overwritten+" 0 0 "+value, "STORED")
 			if i <= fitting {
-				isolated.expectReply(t, "add "+crowded+" 0 0 "+value, "STORED")
+				isolated.expectLine(t, "add "+crowded+" 0 0 "+value, "STORED")
 			}
 			if i == 0 {
 				count(isolated)
@@ -115,8 +133,8 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 		})
 	}
 	conn := connect(t, first.process)
-	conn.expectReply(t, "incr "+added+" 0\r\n", "11")
-	conn.expectReply(t, "incr "+vivified+" 0\r\n", "12")
+	conn.expectLine(t, "incr "+added+" 0\r\n", "11")
+	conn.expectLine(t, "incr "+vivified+" 0\r\n", "12")
 	if n := c.countValues(overwritten); n != 1 {
 		t.Errorf("successive sets have left %d values", n)
 	}
@@ -138,6 +156,6 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	if n := c.countValues(crowded); n < fitting {
 		t.Errorf("after the detach, the key has %d values", n)
 	}
-	conn.expectReply(t, "set "+crowded+" 0 0 1\r\nv\r\n", "STORED")
+	conn.expectLine(t, "set "+crowded+" 0 0 1\r\nv\r\n", "STORED")
 	c.awaitFlappingNode(func(s *api.Status) bool { return s.Eventual.Hints == 0 && len(s.FaultTolerance.Impaired) == 0 })
 }
