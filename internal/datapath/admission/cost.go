@@ -28,6 +28,9 @@ func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
 func costOf(op *unkai.Op) cost {
 	bytes := len(op.Value)
+	for i := range op.Beside {
+		bytes += len(op.Beside[i].Value)
+	}
 	if op.Kind == command.Run && op.Delta > 0 {
 		bytes = max(bytes, command.Allowance(op))
 	}

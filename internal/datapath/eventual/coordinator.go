@@ -75,6 +75,7 @@ type Coordinator struct {
 	hints      atomic.Pointer[replica.Hints] // Nil until OpenHints succeeds
 	hintEngine store.Engine
 	handedOff  handedOffContexts
+	rejected   rejectedHints
 
 	running    batchTracker
 	watermarks []watermarkState // Per bucket

@@ -75,6 +75,9 @@ func (c *Coordinator) handOffBucket(ctx context.Context, hints *replica.Hints, b
 // handOffHint delivers one hint, and deletes it if W replicas confirm and it has not changed.
 // Repair reaches the other replicas. It is no error if too few replicas are reachable.
 func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store.Entry) error {
+	if c.rejected.isWaiting(e.Hash) {
+		return fmt.Errorf("key %q: %w", e.Key, replica.ErrTooManySiblings)
+	}
 	top := c.cfg.Topology()
 	route := top.Route(b)
 	_, want := top.KeyQuorum(e.Key)
@@ -106,6 +109,9 @@ func (c *Coordinator) handOffHint(hints *replica.Hints, b unkai.Bucket, e *store
 		}
 	}
 	if acks < max(want, 1) {
+		if errors.Is(failure, replica.ErrTooManySiblings) {
+			c.rejected.add(e.Hash)
+		}
 		return failure
 	}
 	c.handedOff.remember(e)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"unkai"
 	"unkai/internal/datapath/replica"
@@ -112,6 +113,11 @@ func testSiblingLimit(t *testing.T, valueSize int) {
 		t.Errorf("the replicas have %d of %d siblings", stored, written)
 	}
 	c.set(t, 0, "k", "merged")
+	c.heal(t, "k")
+	if !slices.ContainsFunc(c.nodes, (*node).HasHints) {
+		t.Error("a rejected hint was sent again at once")
+	}
+	time.Sleep(rejectedHintDelay)
 	c.heal(t, "k")
 	if got := len(c.siblings(t, coordinator, "k")); got > 1+len(others) || slices.ContainsFunc(c.nodes, (*node).HasHints) {
 		t.Errorf("after a set there are %d siblings, or hints are left", got)

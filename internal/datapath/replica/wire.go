@@ -290,6 +290,8 @@ func readResponse(b []byte, msg msgType, c *Call) error {
 			c.Err = errcode.New(errcode.Corrupt, string(text))
 		case flags&flagValueOf != 0:
 			c.Err = ErrValueMissing
+		case string(text) == ErrTooManySiblings.Error(): // No flag is left for it
+			c.Err = ErrTooManySiblings
 		default:
 			c.Err = errors.New(string(text))
 		}
