@@ -1,9 +1,11 @@
 package loader
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -139,7 +141,7 @@ func (w *worker) sendBatch(b *batch) error {
 // must be sent again.
 func (w *worker) countResult(req *request, res *unkai.Result) error {
 	switch {
-	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1:
+	case res.Status == unkai.NotStored && req.inDoubt && req.valueCount > 1 && !w.hasAllValues(req):
 		w.l.recordRejection(req.op.Key, "the key exists, but a lost response leaves its siblings unconfirmed: check it with 'unkai explain'")
 	case res.Status == unkai.OK && req.hasTooManySiblings:
 		w.l.recordRejection(req.op.Key, "only the newest value is stored, because the siblings exceed the limit of a key: read them with 'unkai export' and merge them")
@@ -168,6 +170,31 @@ func (w *worker) countResult(req *request, res *unkai.Result) error {
 		return w.classifyFailure(req, res.Err)
 	}
 	return nil
+}
+
+// confirmAttempts is how often a worker tries to read a key whose write has ended in doubt.
+const confirmAttempts = 3
+
+// hasAllValues reads a key, and reports whether it has every value of the record. A write of large siblings
+// can take effect although it times out.
+func (w *worker) hasAllValues(req *request) bool {
+	if w.client == nil {
+		return false
+	}
+	for range confirmAttempts {
+		ctx, cancel := context.WithTimeout(w.l.ctx, maxBatchTimeout)
+		read := unkai.Batch{Ops: []unkai.Op{{Kind: unkai.Get, Key: req.op.Key, Siblings: true, Kept: true, NoBump: true}}}
+		w.client.Do(ctx, &read)
+		cancel()
+		if res := &read.Results[0]; res.Err == nil {
+			stored := append(res.Siblings, res.Item)
+			isMissing := func(want unkai.Item) bool {
+				return !slices.ContainsFunc(stored, func(it unkai.Item) bool { return bytes.Equal(it.Value, want.Value) })
+			}
+			return len(stored) >= req.valueCount && !isMissing(unkai.Item{Value: req.op.Value}) && !slices.ContainsFunc(req.op.Beside, isMissing)
+		}
+	}
+	return false
 }
 
 // classifyFailure returns a fatalError, an error that calls for a retry, or nil after it has counted
