@@ -93,7 +93,7 @@ func (a *listenerSwitch) updateListener() error {
 	defer a.mu.Unlock()
 	// The debounce starts when the node is ready. Time spent joining the cluster does not count.
 	isBehind := a.n.members.IsBehind()
-	hasStarted := a.n.keys.isReady() || isBehind && a.n.process.Phase() == ""
+	hasStarted := a.n.keys.isReady() || (isBehind && a.n.process.Phase() == "")
 	if latest := a.computeReach().availability; latest != a.current || a.since.IsZero() || !hasStarted {
 		a.current, a.since = latest, time.Now()
 	}

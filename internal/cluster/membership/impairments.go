@@ -186,7 +186,11 @@ func (l *liveness) recordCuts(from unkai.NodeID, unreachable []unkai.NodeID) {
 	var cuts []cut
 	now := time.Now()
 	for _, id := range unreachable[:min(len(unreachable), maxReportedCuts)] {
-		if id == l.cfg.Self.ID && l.cfg.IsServing() || l.IsReachable(id) && l.HasReportedServing(id) {
+		isServing := l.IsReachable(id) && l.HasReportedServing(id)
+		if id == l.cfg.Self.ID {
+			isServing = l.cfg.IsServing()
+		}
+		if isServing {
 			cuts = append(cuts, cut{id, l.network.BootID(id), now})
 		}
 	}

@@ -96,7 +96,8 @@ func (env *Env) startCounter(r *Record, op *unkai.Op, value []byte) *Counter {
 	if string(value) == "0" {
 		return env.newZeroCounter(r)
 	}
-	if !env.StartsAnyCounter || op.Kind != unkai.Add && op.Kind != unkai.Increment && op.Kind != unkai.Decrement {
+	createsOnly := op.Kind == unkai.Add || op.Kind == unkai.Increment || op.Kind == unkai.Decrement
+	if !env.StartsAnyCounter || !createsOnly {
 		return nil
 	}
 	n, ok := command.ParseNumber(value)

@@ -64,7 +64,8 @@ func (r *Local) hintLimit(b unkai.Bucket) RecordSize {
 // A record that an earlier release has let grow beyond the limit may still shrink or stay as it is.
 func (r *Local) admitSiblings(c *Call, stored, next *causal.Record) error {
 	limit := maxRecordSize
-	mergesHint := c.Causal.MergesHints || c.Causal.Mutate == nil && c.Causal.Reason == MergeHandoff
+	isHandoff := c.Causal.Mutate == nil && c.Causal.Reason == MergeHandoff
+	mergesHint := isHandoff || c.Causal.MergesHints
 	// A former replica must be able to pass a whole record to its hint store, and from there to a replica
 	// that lacks the key.
 	if mergesHint && r.hints == nil && len(stored.Versions) > 0 {
@@ -106,7 +107,9 @@ func (c *crowdedKeys) add(k CrowdedKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old, isKnown := c.byKey[k.Key]
-	if isKnown && old.digest == k.digest && old.RejectsMerges || !isKnown && len(c.byKey) == maxCrowdedKeys {
+	keepsRejection := old.RejectsMerges && old.digest == k.digest
+	lacksRoom := !isKnown && len(c.byKey) == maxCrowdedKeys
+	if keepsRejection || lacksRoom {
 		return
 	}
 	if c.byKey == nil {

@@ -140,7 +140,7 @@ func (f Log) FindEnd() (end LogEnd) {
 			recycled = recycled || number < f.Number
 			// A value can look like a trailer, so only one at the very end is evidence.
 			isOwnTrailer := number == f.Number && at+trailerSize >= used
-			end.Continued = end.Continued || isOwnTrailer && at < sectorEnd
+			end.Continued = end.Continued || (isOwnTrailer && at < sectorEnd)
 		}
 	}
 	if !recycled {

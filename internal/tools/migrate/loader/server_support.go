@@ -34,7 +34,8 @@ func fitsOneRequest(r *records.Record) bool {
 // supportFor returns how a record can be stored. Earlier releases and memcached accept only one value,
 // without index terms.
 func (l *Loader) supportFor(r *records.Record) serverSupport {
-	if len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value) || !fitsOneRequest(r) {
+	isPlainValue := len(r.Siblings) == 0 && !terms.HasMagicPrefix(r.Value)
+	if isPlainValue || !fitsOneRequest(r) {
 		return supportOneValue
 	}
 	deadline := time.Now().Add(l.cfg.RetryTimeout)
