@@ -187,7 +187,7 @@ func (w *worker) hasAllValues(req *request) bool {
 		w.client.Do(ctx, &read)
 		cancel()
 		if res := &read.Results[0]; res.Err == nil {
-			stored := append(res.Siblings, res.Item)
+			stored := slices.Concat([]unkai.Item{res.Item}, res.Siblings)
 			isMissing := func(want unkai.Item) bool {
 				return !slices.ContainsFunc(stored, func(it unkai.Item) bool { return bytes.Equal(it.Value, want.Value) })
 			}
