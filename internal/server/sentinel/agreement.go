@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"unkai"
 	"unkai/internal/peer"
@@ -12,6 +13,9 @@ import (
 
 // A node that is being cut off loses its peers one at a time, and in between it prefers itself as the
 // master. Some libraries follow the announcement of any sentinel, so one vote must not cause a switch.
+
+// agreementTimeout is below the time that libraries wait for a sentinel.
+const agreementTimeout = 250 * time.Millisecond
 
 // election is what one node knows about the votes.
 type election struct {
@@ -130,4 +134,20 @@ func (d *Directory) askWitnesses(ctx context.Context) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.updateView(rivals...)
+}
+
+// awaitAgreement returns the current view. If its master is down, it first waits briefly for a switch.
+// A library that gets the address of a dead master can spend a long time on it.
+func (d *Directory) awaitAgreement() view {
+	v := d.refreshView()
+	timeout := time.After(agreementTimeout)
+	for v.master.hasLapsed {
+		select {
+		case <-v.changed:
+			v = d.refreshView()
+		case <-timeout:
+			return v
+		}
+	}
+	return v
 }

@@ -117,7 +117,7 @@ func (c *conn) handleSentinel(args [][]byte) {
 	name := rediscmd.Keyword(args[1])
 	q, ok := queries[name]
 	takesName := q.unknownName != nil
-	switch v := c.directory.refreshView(); {
+	switch v := c.directory.awaitAgreement(); {
 	case !ok:
 		c.RecordRefusal("sentinel|"+frontend.OtherCommand, "unknown_command", "the Sentinel port serves only discovery; see docs/CONNECTING.md")
 		c.addReply(resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", args[1])))
