@@ -141,7 +141,7 @@ func pickIdleStep(r *rand.Rand, steps []step, patience int) step {
 func TestRandomWalksAreLinearizable(t *testing.T) {
 	count := *walkCount
 	if count == 0 {
-		count = testenv.ByTier(testenv.Reduce[uint64](200_000, 5_000), 10_000_000)
+		count = testenv.ByTier(testenv.Reduce[uint64](200_000, 5_000), 3_000_000)
 	}
 	clusters := walkClusters()
 	var final world

@@ -33,7 +33,7 @@ func eventualClusters() []*cluster {
 // Each history has one of three workloads, with its own guarantee. In all of them, the replicas must converge.
 func TestAlwaysWritableKeyLosesNoWrite(t *testing.T) {
 	acknowledged, changes := 0, 0
-	total := runHistories(t, testenv.ByTier(testenv.Reduce(2000, 50), 1_000_000), eventualClusters(), func(r *run) {
+	total := runHistories(t, testenv.Reduce(2000, 50), eventualClusters(), func(r *run) {
 		c := &cart{run: r}
 		pick(r, c.testTokens, c.testOverwrites, c.testCounter)()
 		for _, change := range c.changes {

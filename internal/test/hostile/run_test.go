@@ -22,7 +22,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 1, "seed of the first history")
-	count     = flag.Int("histories", 0, "number of histories; 0 selects it by tier")
+	count     = flag.Int("histories", 0, "number of histories; 0 selects the number of the gate")
 )
 
 var errCrashed = errors.New("the node has crashed")

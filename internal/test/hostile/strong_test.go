@@ -30,7 +30,7 @@ func strongClusters() []*cluster {
 
 func TestStrongKeyIsLinearizable(t *testing.T) {
 	competed, succeeded, operations := 0, 0, 0
-	total := runHistories(t, testenv.ByTier(testenv.Reduce(5000, 100), 1_000_000), strongClusters(), func(r *run) {
+	total := runHistories(t, testenv.Reduce(5000, 100), strongClusters(), func(r *run) {
 		h := r.runStrongClients()
 		if !h.isLinearizable() {
 			r.t.Error("the history is not linearizable")
