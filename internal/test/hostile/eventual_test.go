@@ -143,8 +143,7 @@ func (c *cart) runClients(action func(home *node)) []string {
 func (c *cart) startBackgroundWork() {
 	r := c.run
 	r.repeat(1, 60*time.Millisecond, func() {
-		p := pick(r, r.nodes...).process.Load()
-		p.eventual.HandOffHints(p.ctx)
+		pick(r, r.nodes...).process.Load().handOffHints()
 	})
 	r.repeat(1, 40*time.Millisecond, func() {
 		p := r.pickReplica()
@@ -159,6 +158,13 @@ func (c *cart) startBackgroundWork() {
 	})
 }
 
+// handOffHints skips a node that is known to have none, because the search takes most of a history's time.
+func (p *process) handOffHints() {
+	if p.eventual.HasHints() || p.hintDisk.hasRecord() {
+		p.eventual.HandOffHints(p.ctx)
+	}
+}
+
 // converge lets handoff and repair run, and checks that all replicas then store and return the same values.
 func (c *cart) converge() []string {
 	r := c.run
@@ -169,8 +175,7 @@ func (c *cart) converge() []string {
 			break
 		}
 		for _, n := range r.nodes {
-			p := n.process.Load()
-			p.eventual.HandOffHints(p.ctx)
+			n.process.Load().handOffHints()
 		}
 		r.requestRepair()
 		time.Sleep(500 * time.Millisecond)
