@@ -55,7 +55,7 @@ func (r *Round) recordAttempt(holders quorum.Mask) {
 	d := &r.doubt
 	if d.count == 0 {
 		d.epoch = r.view.Route.Epoch
-		d.placementEpoch = r.view.placementEpoch
+		d.placementEpoch = r.view.placementEpoch()
 	}
 	d.attempts[d.count] = attempt{ballot: r.ballot, holders: holders}
 	d.count++
@@ -132,7 +132,7 @@ func (d *doubt) holders(t *Tally) (members quorum.Mask) {
 // mayProveUnseen reports whether the right promises from the holders would prove isUnseen. Another placement
 // has other members and other quorums.
 func (r *Round) mayProveUnseen(t *Tally) bool {
-	isSamePlacement := r.doubt.placementEpoch == r.view.placementEpoch
+	isSamePlacement := r.doubt.placementEpoch == r.view.placementEpoch()
 	return isSamePlacement && !r.doubt.mayBeSeen && !r.mayBeChosen(t)
 }
 

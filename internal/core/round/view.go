@@ -15,6 +15,9 @@ type Visibility struct {
 }
 
 func newVisibility(top *topology.View, key []byte) Visibility {
+	if len(top.FlushedPrefixes) == 0 { // The usual case needs no search
+		return Visibility{top: top, flushEpoch: top.FlushEpoch}
+	}
 	return Visibility{top: top, flushEpoch: top.FlushEpochOf(key)}
 }
 
@@ -40,9 +43,9 @@ type View struct {
 	// MinReplicas is the number of replicas that must accept a write, if that is more than a write quorum; else 0.
 	MinReplicas int
 
-	seat           unkai.Seat
-	placementEpoch unkai.Epoch // Equal in two views only if at most flushes lie between them
-	isEvictable    bool        // The key belongs to a cache
+	seat        unkai.Seat
+	bucket      unkai.Bucket
+	isEvictable bool // The key belongs to a cache
 }
 
 // Load sets v to node self's view of a key, which top locates at place.
@@ -52,7 +55,7 @@ func (v *View) Load(top *topology.View, place topology.Place, key []byte, self u
 	v.Route = place.Route
 	v.Self = slices.Index(place.Route.Members, self)
 	v.seat = node.Seat
-	v.placementEpoch = top.PlacementEpoch(place.Bucket)
+	v.bucket = place.Bucket
 	v.MinReplicas = top.MinWriteReplicas(place)
 	v.isEvictable = place.Namespace != nil && place.Namespace.Evict
 }
@@ -62,6 +65,9 @@ func (v *View) HasOneReplica() bool { return len(v.Route.Members) == 1 }
 
 // AllMembers returns the members of both replica sets.
 func (v *View) AllMembers() quorum.Mask { return quorum.FirstN(len(v.Route.Members)) }
+
+// placementEpoch is equal in two views only if at most flushes lie between them.
+func (v *View) placementEpoch() unkai.Epoch { return v.top.PlacementEpoch(v.bucket) }
 
 // selfMask returns this node's member, or no member if it is not a replica.
 func (v *View) selfMask() quorum.Mask {

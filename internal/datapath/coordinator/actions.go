@@ -129,7 +129,9 @@ func (c *Coordinator) readLocal(d *driver) bool {
 	call.Access = needs.access
 	call.Buf = call.Buf[:0]
 	call.Done = d
-	d.mayBePurged.Store(false)
+	if d.mayBePurged.Load() { // A store is far slower
+		d.mayBePurged.Store(false)
+	}
 	if c.cfg.Local.Read(call) {
 		return true
 	}
