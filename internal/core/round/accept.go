@@ -7,9 +7,6 @@ import "unkai/internal/core/quorum"
 // A coordinator whose replica is migrating away sends the accept to the remaining replicas first. If only
 // departing replicas held an attempt, no later prepare would find it, and a purge could leave it in doubt.
 func (r *Round) accept() Action {
-	if r.doubt.count == MaxAttempts {
-		return r.fail(Superseded)
-	}
 	to := r.view.AllMembers()
 	remaining := r.remainingMembers()
 	if r.view.Route.Migrating && remaining&r.view.selfMask() == 0 {

@@ -8,7 +8,7 @@ import (
 // Action is what the driver of a round must do next. Each comment ends with the event that reports the result.
 type Action uint8
 
-// The actions. Those from Confirm to Accept start a phase: the driver takes a new Tally from Round.StartTally,
+// The actions. Confirm, Prepare, Offer and Accept start a phase: the driver takes a new Tally from Round.StartTally,
 // sends Round.Request, and records the responses until the Tally is decided.
 const (
 	// LoadView gets the node's current topology. OnView.
@@ -45,6 +45,15 @@ const (
 	// Finish reports Round.Outcome to the clients, and keeps Round.Memory.
 	Finish
 )
+
+// waitsForTally reports whether OnTally is the action's event.
+func (a Action) waitsForTally() bool {
+	switch a {
+	case Confirm, Prepare, Offer, Accept, CompleteAccept, Await:
+		return true
+	}
+	return false
+}
 
 // Request describes the messages of an action. They carry the epoch of the round's view.
 type Request struct {

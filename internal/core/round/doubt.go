@@ -15,8 +15,8 @@ import (
 // If the round can prove neither, its writes are in doubt. The proofs are findSurvivor, isOutranked and
 // isUnseen.
 
-// MaxAttempts limits the attempts of one round. A round that has this many ends in doubt instead of proposing again.
-const MaxAttempts = 8
+// MaxAttempts is the most attempts that a round can have: one for each try, and one for the use of reserved space.
+const MaxAttempts = MaxTries + 2
 
 // doubt holds a round's attempts. The zero value means that there are none.
 type doubt struct {
@@ -68,10 +68,10 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 	switch {
 	case hasSurvived && !isFlushed:
 		// A flushed attempt may not have been chosen, and its operations may have begun after the flush.
-		r.doubt.recordPromises(t)
+		r.doubt.recordPromises(t, 0)
 		return r.restore(survivor, t)
 	case r.isOutranked(t, mayBePurged) || r.isUnseen(t):
-		r.doubt.recordPromises(t)
+		r.doubt.recordPromises(t, 0)
 		if isFlushed { // The promises have fenced the attempts' epochs, and later epochs hide them
 			r.doubt = doubt{}
 		}
@@ -81,7 +81,7 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 	case r.mayGetResponse(t, t.sent):
 		return Await
 	case t.fenced != 0: // Such a member may supply a proof once it is in the round's epoch
-		r.doubt.recordPromises(t)
+		r.doubt.recordPromises(t, t.refused)
 		return r.retry(t)
 	}
 	return r.fail(Superseded)
@@ -117,6 +117,7 @@ func (r *Round) isOutranked(t *Tally, mayBePurged bool) bool {
 //
 // Safety: a node learns of a value in one of two ways. A read or a repair uses it only if a write quorum holds it,
 // and the holders are too few. A prepare leaves a promise, and the holders have promised only this round's ballots.
+// recordPromises ensures that none of those ballots has replaced another proposer's promise unnoticed.
 func (r *Round) isUnseen(t *Tally) bool {
 	return r.mayProveUnseen(t) && r.doubt.holders(t)&^t.keepsAttemptPrivate == 0
 }
@@ -152,14 +153,16 @@ func (r *Round) needsHoldersResponse(t *Tally) bool {
 	return r.mayProveUnseen(t) && r.mayGetResponse(t, r.doubt.holders(t))
 }
 
-// recordPromises keeps what a finished prepare has shown about the holders. Its promises replace those of other
-// proposers, so the next prepare could not show it again.
-func (d *doubt) recordPromises(t *Tally) {
+// recordPromises keeps what a finished prepare has shown about the holders. The round's own ballot replaces the
+// promises of other proposers, so the next prepare could not show it again.
+//
+// untouched are the members that this ballot cannot reach. They have refused the prepare, and no accept follows it.
+func (d *doubt) recordPromises(t *Tally, untouched quorum.Mask) {
 	for i := range d.count {
 		d.attempts[i].holders &^= t.lacksAttempts
 	}
-	mayHavePromised := d.holders(t) &^ t.refused
-	d.mayBeSeen = d.mayBeSeen || mayHavePromised&^t.keepsAttemptPrivate != 0
+	unverified := d.holders(t) &^ untouched &^ t.keepsAttemptPrivate
+	d.mayBeSeen = d.mayBeSeen || unverified != 0
 }
 
 // restore continues with an attempt that has survived.

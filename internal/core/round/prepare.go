@@ -38,7 +38,7 @@ func (r *Round) onPrepareFailed(t *Tally) Action {
 	if r.needsHoldersResponse(t) {
 		return Await
 	}
-	r.doubt.recordPromises(t)
+	r.doubt.recordPromises(t, t.refused)
 	return r.onQuorumMissed(t)
 }
 

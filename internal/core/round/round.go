@@ -155,7 +155,7 @@ func (r *Round) ResumeTally(t, examined *Tally) {
 // mayBePurged reports whether this node's replica has agreed to a purge of the key since ReadLocal began. The
 // driver must check that after it has recorded the responses.
 func (r *Round) OnTally(t *Tally, mayBePurged bool) {
-	r.expect(r.action >= Confirm && r.action <= Await)
+	r.expect(r.action.waitsForTally())
 	r.observe(t.maxPromised)
 	switch t.phase {
 	case confirming:
