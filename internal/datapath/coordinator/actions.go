@@ -71,9 +71,11 @@ func (c *Coordinator) resumeAction(w *worker, d *driver) bool {
 		return true
 	case awaitsTally:
 		return d.onTally()
-	default:
-		return c.loadView(w, d)
 	}
+	if d.state.Action() == round.BackOff && d.serving == nil { // All tasks have timed out
+		return d.abort(nil)
+	}
+	return c.loadView(w, d)
 }
 
 // await makes the driver wait for an event, unless the event has already happened.
@@ -113,8 +115,7 @@ func (c *Coordinator) loadView(w *worker, d *driver) bool {
 
 // readLocal selects the round's tasks, and then reads their key.
 func (c *Coordinator) readLocal(d *driver) bool {
-	c.requeueTasks(d, d.serving)
-	needs := c.dequeueTasks(d)
+	needs := c.selectTasks(d)
 	d.awaited = awaitsLocalRead
 	view := d.state.View()
 	call := &d.call

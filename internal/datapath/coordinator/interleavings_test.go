@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"unkai"
+	"unkai/internal/core/round"
 	"unkai/internal/store"
 )
 
@@ -156,5 +157,28 @@ func TestLateOperationGetsNoEarlierRecord(t *testing.T) {
 			t.Error("a get returned the value after the flush had completed")
 		}
 		<-refused
+	})
+}
+
+// A round retries in vain, because the other replicas are late to learn of an epoch. An operation that arrives shortly
+// before it gives up must get its own retries.
+func TestLateOperationHasItsOwnRetries(t *testing.T) {
+	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
+		c.run(0, unkai.Op{Kind: unkai.Delete, Key: []byte(key)}) // The increments then start with a prepare
+		c.pass(time.Second)
+		flush := c.nextFlush()
+		c.publish(flush, 0)
+		first := c.start(0, incr(key))
+		for c.nodes[0].Stats().Retried < round.MaxTries-1 {
+			time.Sleep(time.Millisecond)
+		}
+		second := c.start(0, incr(key))
+		if res := <-first; res.Status != unkai.Failed {
+			t.Fatalf("the first increment: %s", formatResult(res))
+		}
+		c.publish(flush, 1, 2)
+		if res := <-second; res.Status != unkai.OK {
+			t.Errorf("the second increment: %s", formatResult(res))
+		}
 	})
 }

@@ -70,6 +70,29 @@ type localReadNeeds struct {
 	needsValue bool
 }
 
+func (needs *localReadNeeds) addTask(t *task, now int64) {
+	if needs.access == store.NoAccess {
+		needs.access = store.AccessTimeOf(t.op, now)
+	}
+	if t.needsValue() && t.op.KnownBallot == 0 { // See mustReadAgain for a router that has the value
+		needs.needsValue = true
+	}
+}
+
+// selectTasks returns what the round's tasks need of the local read, and marks them in flight. A retry keeps its
+// tasks, because newer ones would inherit its remaining tries.
+func (c *Coordinator) selectTasks(d *driver) localReadNeeds {
+	if d.serving == nil {
+		return c.dequeueTasks(d)
+	}
+	needs := localReadNeeds{access: store.NoAccess}
+	for t := d.serving; t != nil; t = t.next {
+		needs.addTask(t, d.place.now)
+	}
+	d.markInFlight()
+	return needs
+}
+
 // dequeueTasks moves queued tasks to the round, up to its limit. They are in flight, so that their batches can
 // abandon them if the local read hangs. It also brings the driver's memory up to date, which saves a lock.
 func (c *Coordinator) dequeueTasks(d *driver) (needs localReadNeeds) {
@@ -82,12 +105,7 @@ func (c *Coordinator) dequeueTasks(d *driver) (needs localReadNeeds) {
 	d.serving = d.queueHead
 	var last *task
 	for t := d.queueHead; t != nil && remaining > 0; t = t.next {
-		if needs.access == store.NoAccess {
-			needs.access = store.AccessTimeOf(t.op, d.place.now)
-		}
-		if t.needsValue() && t.op.KnownBallot == 0 { // See mustReadAgain for a router that has the value
-			needs.needsValue = true
-		}
+		needs.addTask(t, d.place.now)
 		t.modified = false
 		t.mayTakeEffect = false
 		atomic.StoreUint32(&t.state, taskInFlight)
