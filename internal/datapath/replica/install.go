@@ -151,7 +151,7 @@ func (r *Local) RaiseMinBallot(b unkai.Bucket, ballot unkai.Ballot) error {
 		return errDropping
 	}
 	if r.DurableMinBallot(b) >= ballot {
-		return nil
+		return r.Sync() // Under a weak sync policy, the purge that has raised it may not be fsynced
 	}
 	if err := r.engine.RaiseMinBallot(b, ballot); err != nil {
 		return fmt.Errorf("raise the bucket's minimum ballot: %w", err)

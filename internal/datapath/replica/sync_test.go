@@ -1,8 +1,10 @@
 package replica_test
 
 import (
+	"slices"
 	"testing"
 
+	"unkai"
 	"unkai/internal/core/topology"
 	"unkai/internal/datapath/replica"
 	"unkai/internal/store"
@@ -16,22 +18,26 @@ type barrierRecorder struct {
 
 func (*barrierRecorder) Stats() store.Stats { return store.Stats{} }
 
+func (*barrierRecorder) MinBallot(unkai.Bucket) unkai.Ballot { return 7 }
+
 func (e *barrierRecorder) Barrier(w *store.Write) {
 	e.forced = append(e.forced, w.ForceSync)
 	w.Callback.WriteDone(w)
 }
 
-// A listing must not cost an fsync under a weak sync policy, but the confirmation of a purge must.
-func TestOnlySyncOverridesThePolicy(t *testing.T) {
+// A listing must not cost an fsync under a weak sync policy, but the confirmation of a purge must. So must that of a
+// minimum ballot, even if an earlier purge has already raised it.
+func TestConfirmationsOverrideTheSyncPolicy(t *testing.T) {
 	top := topology.New(1, 16, 1, 1, 1, topology.Node{ID: 1, Weight: 1})
 	engine := new(barrierRecorder)
 	local := replica.New(engine, 1, func() *topology.View { return &top.View })
-	for _, await := range []func() error{local.Sync, local.AwaitWrites} {
+	raise := func() error { return local.RaiseMinBallot(0, 7) }
+	for _, await := range []func() error{local.AwaitWrites, local.Sync, raise} {
 		if err := await(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if !engine.forced[0] || engine.forced[1] {
-		t.Errorf("Sync and AwaitWrites forced an fsync: %v", engine.forced)
+	if !slices.Equal(engine.forced, []bool{false, true, true}) {
+		t.Errorf("the barriers forced an fsync: %v", engine.forced)
 	}
 }

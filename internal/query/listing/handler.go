@@ -131,7 +131,7 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 	defer cancel()
 	_ = l.WaitForThrottle(ctx, s.read) // After a timeout, later callers wait longer instead
 	if err == nil {
-		err = l.Replica.AwaitWrites() // Never report a record that a power loss could undo
+		err = l.Replica.AwaitWrites() // Like a get, a listing reports only what the sync policy has acknowledged
 	}
 	return err
 }
