@@ -1,9 +1,9 @@
 package topology
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 
 	"unkai"
 )
@@ -63,8 +63,9 @@ func (s *NodeState) UnmarshalText(b []byte) error {
 
 // Node returns the member with the given ID.
 func (t *NodeTable) Node(id unkai.NodeID) (Node, bool) {
-	i, ok := slices.BinarySearchFunc(t.Nodes, id, func(n Node, id unkai.NodeID) int { return cmp.Compare(n.ID, id) })
-	if !ok {
+	// Every round calls this. slices.BinarySearchFunc would copy each Node that it compares.
+	i := sort.Search(len(t.Nodes), func(i int) bool { return t.Nodes[i].ID >= id })
+	if i == len(t.Nodes) || t.Nodes[i].ID != id {
 		return Node{}, false
 	}
 	return t.Nodes[i], true
