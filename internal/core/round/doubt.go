@@ -68,10 +68,10 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 	switch {
 	case hasSurvived && !isFlushed:
 		// A flushed attempt may not have been chosen, and its operations may have begun after the flush.
-		r.doubt.recordPromises(t, 0)
+		r.doubt.recordPromises(t, t.ahead)
 		return r.restore(survivor, t)
 	case r.isOutranked(t, mayBePurged) || r.isUnseen(t):
-		r.doubt.recordPromises(t, 0)
+		r.doubt.recordPromises(t, t.ahead)
 		if isFlushed { // The promises have fenced the attempts' epochs, and later epochs hide them
 			r.doubt = doubt{}
 		}
@@ -156,7 +156,8 @@ func (r *Round) needsHoldersResponse(t *Tally) bool {
 // recordPromises keeps what a finished prepare has shown about the holders. The round's own ballot replaces the
 // promises of other proposers, so the next prepare could not show it again.
 //
-// untouched are the members that this ballot cannot reach. They have refused the prepare, and no accept follows it.
+// untouched are the members that this ballot cannot reach. They have refused the prepare, and either no accept
+// follows it, or they are in a later epoch.
 func (d *doubt) recordPromises(t *Tally, untouched quorum.Mask) {
 	for i := range d.count {
 		d.attempts[i].holders &^= t.lacksAttempts

@@ -35,7 +35,7 @@ func (w *world) execute(m *message) {
 	view := w.view(m.to)
 	switch {
 	case view.Route.Epoch != m.epoch || view.Self < 0:
-		m.response = round.Response{Status: round.Fenced}
+		m.response = round.Response{Status: round.Fenced, IsAhead: view.Route.Epoch > m.epoch}
 	case m.isRead():
 		w.nodes[m.to].read(m)
 	case m.action == round.Prepare:

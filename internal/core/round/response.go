@@ -38,6 +38,8 @@ const (
 // Response is one replica's response.
 type Response struct {
 	Status Status
+	// IsAhead, with Fenced, means that the replica is in a later epoch. It will refuse this one from now on.
+	IsAhead bool
 	// Record is set after a successful read or prepare.
 	Record Record
 	// Promised is the replica's promise after a read or a rejection. After a successful prepare, it is the

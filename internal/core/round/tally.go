@@ -31,6 +31,8 @@ type Tally struct {
 	ok, refused, unknown quorum.Mask
 	// These are subsets of refused. failed includes full, and excludes rejections and other epochs.
 	fenced, failed, full quorum.Mask
+	// ahead holds the fenced members that are in a later epoch.
+	ahead quorum.Mask
 
 	// maxPromised is the highest promise that a read or a rejection has reported.
 	maxPromised unkai.Ballot
@@ -64,6 +66,9 @@ func (t *Tally) Record(i int, resp *Response) {
 		t.maxPromised = max(t.maxPromised, resp.Promised)
 	case Fenced:
 		t.fenced = t.fenced.With(i)
+		if resp.IsAhead {
+			t.ahead = t.ahead.With(i)
+		}
 	case Full:
 		t.full = t.full.With(i)
 		t.failed = t.failed.With(i)

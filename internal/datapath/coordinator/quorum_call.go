@@ -147,6 +147,7 @@ func (q *quorumCall) onResponse(req *request) (decides bool) {
 		}
 		q.observeFailure(req)
 		resp = responseOf(&req.Call)
+		resp.IsAhead = req.Epoch > q.route.Epoch
 	case q.method == methodPrepare:
 		resp = promiseOf(&req.Call)
 	default:
