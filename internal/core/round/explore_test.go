@@ -30,6 +30,8 @@ type bounds struct {
 	deviations int
 	// maxTries, if not 0, replaces searchTries.
 	maxTries int
+	// beliefs is an optimist by default.
+	beliefs beliefs
 	// These are the fields of scenario.
 	hasReserve    bool
 	learnsAtOnce  bool
@@ -59,8 +61,8 @@ var searchBounds = []bounds{
 		alphabet: "adtr", fullAlphabet: allOps, nodes: []int{0, 0}, deviations: 2,
 	},
 	{
-		name: "one replica migrates", shape: oneReplica.with("m"), learnsAtOnce: true,
-		alphabet: "a", fullAlphabet: "adr", deviations: 3, maxTries: 1,
+		name: "one replica migrates", shape: oneReplica.with("m"), learnsAtOnce: true, beliefs: skewedClocks{},
+		alphabet: "a", fullAlphabet: "adr", deviations: 3, maxTries: 2,
 	},
 	{
 		name: "two replicas", shape: twoReplicas.with("f"),
@@ -81,6 +83,10 @@ var searchBounds = []bounds{
 	{
 		name: "longer scripts", shape: threeReplicas,
 		alphabet: "adtr", fullAlphabet: allOps, lengths: []int{1, 2}, nodes: []int{0, 2}, deviations: 1,
+	},
+	{
+		name: "one client", shape: threeReplicas,
+		alphabet: "adr", fullAlphabet: allOps, lengths: []int{3}, deviations: 2,
 	},
 	{
 		name: "flush", shape: threeReplicas.with("f"), events: events{sweeps: 1},
@@ -287,7 +293,7 @@ const searchTries = 3
 // explore searches all scenarios within some bounds, and fails at the first violation.
 func explore(t *testing.T, b bounds) {
 	t.Helper()
-	sc := newScenario(newCluster(b.shape), optimist{}, cmp.Or(b.maxTries, searchTries))
+	sc := newScenario(newCluster(b.shape), cmp.Or[beliefs](b.beliefs, optimist{}), cmp.Or(b.maxTries, searchTries))
 	sc.hasReserve = b.hasReserve
 	sc.learnsAtOnce = b.learnsAtOnce
 	sc.hasOnlyDelays = b.hasOnlyDelays

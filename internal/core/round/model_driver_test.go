@@ -3,6 +3,7 @@ package round_test
 import (
 	"math/bits"
 
+	"unkai"
 	"unkai/internal/core/quorum"
 	"unkai/internal/core/round"
 )
@@ -58,6 +59,18 @@ func (optimist) hints(view *round.View) round.Hints {
 }
 
 func (optimist) mayHaveRival() bool { return false }
+
+// skewedClocks is an optimist whose clock is ahead of the clocks of all nodes with lower IDs.
+type skewedClocks struct{ optimist }
+
+func (s skewedClocks) hints(view *round.View) round.Hints {
+	hints := s.optimist.hints(view)
+	if view.Self >= 0 {
+		id := view.Route.Members[view.Self]
+		hints.ClockCounter = uint64(id) * 16 * unkai.Stride
+	}
+	return hints
+}
 
 // startOperation starts the next operation of a client's script.
 func (w *world) startOperation(i int) {

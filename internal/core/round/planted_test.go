@@ -18,6 +18,7 @@ var boundsForBug = map[string]string{
 	roundbugs.LateTopology:                                 "flush",
 	roundbugs.ChosenButUnseen:                              "two deviations",
 	roundbugs.SoleProposer:                                 "one replica migrates",
+	"a proposer owns a value that was not chosen":          "one client",
 	"a restart loses a promise in memory":                  "restart and repair",
 	"a missing record proves that an attempt has vanished": "purge",
 	"a later promise hides that an attempt was seen":       "flush",

@@ -222,8 +222,8 @@ func (w *world) runPastWrite(p pastWrite) {
 }
 
 // generateStarts returns the start states of a cluster, as the writes that lead to them. With depth 0, the key is
-// absent or is on all replicas. Depth 1 adds a first write that reached any set of replicas, and a second set or
-// delete by another node that did. At depth 2, that follows a first write that reached any set too.
+// absent or is on all replicas. Depth 1 adds a write by another node that reached any set of replicas. Depth 2 adds
+// such a delete after a first write that reached any set too.
 func generateStarts(replicas, depth int) [][]pastWrite {
 	all := quorum.FirstN(replicas)
 	first := pastWrite{opAppend, 0, all}
@@ -236,10 +236,11 @@ func generateStarts(replicas, depth int) [][]pastWrite {
 		if reached != all {
 			starts = append(starts, []pastWrite{{opSet, last, reached}})
 		}
-		for first.reached = all; first.reached > 0; first.reached-- {
-			if depth > 1 || first.reached == all {
-				starts = append(starts, []pastWrite{first, {opSet, last, reached}}, []pastWrite{first, {opDelete, last, reached}})
-			}
+		for _, kind := range []opKind{opSet, opDelete, opAppend} {
+			starts = append(starts, []pastWrite{first, {kind, last, reached}})
+		}
+		for partly := quorum.Mask(1); depth > 1 && partly < all; partly++ {
+			starts = append(starts, []pastWrite{{opAppend, 0, partly}, {opDelete, last, reached}})
 		}
 	}
 	return starts
