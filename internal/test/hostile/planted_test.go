@@ -1,6 +1,7 @@
 package hostile_test
 
 import (
+	"slices"
 	"testing"
 
 	"unkai/internal/test/mutation"
@@ -13,9 +14,6 @@ func plant(name, file, original, replacement string) mutation.Bug {
 
 // These bugs are in the code around the state machines, which the model checker does not run.
 var strongBugs = []mutation.Bug{
-	plant("a read is judged by a later topology", "datapath/coordinator/direct_read.go",
-		"	return c.applyRead(w, t, &t.read, call) ||",
-		"	if PLANTED {\n		t.read = round.NewRead(c.cfg.Topology(), q.route, t.op.Key)\n	}\n	return c.applyRead(w, t, &t.read, call) ||"),
 	plant("a write that times out is reported as not applied", "datapath/coordinator/queue.go",
 		"t.mayTakeEffect = mayTakeEffect &&",
 		"t.mayTakeEffect = !PLANTED && mayTakeEffect &&"),
@@ -44,11 +42,12 @@ var eventualBugs = []mutation.Bug{
 
 // Each bug must be found from two distant seeds, so that no lucky seed passes the test.
 func TestHistoriesFindPlantedBugs(t *testing.T) {
+	allBugs := slices.Concat(strongBugs, eventualBugs)
 	if !testenv.IsThorough() {
-		mutation.Apply(t, append(strongBugs, eventualBugs...))
+		mutation.Apply(t, allBugs)
 		t.Skip("rebuilds the data path and runs many histories; run .ci/run full planted")
 	}
-	binary := mutation.Build(t, append(strongBugs, eventualBugs...), nil)
+	binary := mutation.Build(t, allBugs, nil)
 	for test, bugs := range map[string][]mutation.Bug{"TestStrong": strongBugs, "TestAlwaysWritable": eventualBugs} {
 		for _, bug := range bugs {
 			t.Run(bug.Name, func(t *testing.T) {

@@ -65,7 +65,10 @@ func runHistories(t *testing.T, usual int, clusters []*cluster, workload func(*r
 	if *count != 0 {
 		total = *count
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // Each run allocates megabytes, and keeps nothing
+	// A sync.Pool keeps its coordinator alive for one more collection. Paced collections would count those as live
+	// memory, and grow further and further apart.
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	const runsPerCollection = 50
 	engines := new(enginePool)
 	defer engines.close(t)
 	for seed := *firstSeed; seed < *firstSeed+uint64(total); seed++ {
@@ -77,6 +80,9 @@ func runHistories(t *testing.T, usual int, clusters []*cluster, workload func(*r
 				t.Logf("to repeat: -run '^%s$' -seed %d -histories 1\n%s", t.Name(), seed, strings.Join(r.log, "\n"))
 			}
 		})
+		if seed%runsPerCollection == 0 {
+			runtime.GC()
+		}
 	}
 	return total
 }
