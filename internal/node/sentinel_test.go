@@ -31,7 +31,9 @@ func expectNextReply(t *testing.T, c *redistest.Client, want string) {
 }
 
 // startSentinels returns a cluster, and the one node of each zone that has a Sentinel port.
-func startSentinels(t *testing.T) (*zonedCluster, []*node.Node) { return startSentinelsWith(t, numZones) }
+func startSentinels(t *testing.T) (*zonedCluster, []*node.Node) {
+	return startSentinelsWith(t, numZones)
+}
 
 func startSentinelsWith(t *testing.T, sentinels int, options ...func(*node.Config)) (*zonedCluster, []*node.Node) {
 	count := 0
