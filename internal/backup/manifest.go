@@ -32,6 +32,10 @@ type Manifest struct {
 	Complete  bool   `json:"complete"`     // the last run finished without gaps
 	StartedAt int64  `json:"began"`        // Unix milliseconds
 	EndedAt   int64  `json:"ended,omitempty"`
+	// Keys is the number of keys after the last run that ended, or 0 if an earlier release wrote the manifest.
+	Keys int64 `json:"keys,omitempty"`
+	// LacksSettings means that Settings is incomplete or may be outdated.
+	LacksSettings bool `json:"lacks_settings,omitempty"`
 	// NewestRuns is the run that wrote each part's newest file, in formats 1 and 2.
 	NewestRuns []int `json:"newest,omitempty"`
 
@@ -44,6 +48,14 @@ type Manifest struct {
 	PreviousChecksum string `json:"previous,omitempty"`
 	// Checksum is the SHA-256 of the manifest file with zeros in this field.
 	Checksum string `json:"checksum,omitempty"`
+}
+
+// IsWhole reports whether the last run has read all keys and all settings.
+func (m *Manifest) IsWhole() bool { return m.Complete && !m.LacksSettings }
+
+// hasSameSource reports whether two backups are of the same cluster and prefix.
+func (m *Manifest) hasSameSource(other *Manifest) bool {
+	return m.Cluster == other.Cluster && bytes.Equal(m.Prefix, other.Prefix)
 }
 
 // isInterrupted reports whether the last run is known to have stopped early.

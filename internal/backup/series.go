@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -22,12 +20,6 @@ import (
 type Series struct {
 	path string
 	lock *os.File
-}
-
-// Snapshot is a saved backup of a Series.
-type Snapshot struct {
-	Path     string
-	Manifest Manifest
 }
 
 const (
@@ -82,7 +74,7 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 		return nil, err
 	}
 	m := &d.Manifest
-	isWhole := m.Complete && len(d.problems) == 0
+	isWhole := m.IsWhole() && len(d.problems) == 0
 	if isWhole {
 		if _, err := s.Save(d); err != nil {
 			return nil, errors.Join(err, d.Close())
@@ -104,7 +96,7 @@ func (s *Series) OpenCurrent(cluster string) (*Directory, error) {
 
 // Save creates a snapshot of a complete backup unless one exists, and returns its path.
 func (s *Series) Save(d *Directory) (string, error) {
-	if !d.Manifest.Complete {
+	if !d.Manifest.IsWhole() {
 		return "", fmt.Errorf("%s is incomplete", d.path)
 	}
 	saved, err := ListSnapshots(s.path)
@@ -126,6 +118,18 @@ func (s *Series) Save(d *Directory) (string, error) {
 		return "", errors.Join(fmt.Errorf("save %s: %w", path, err), os.RemoveAll(scratch))
 	}
 	return path, nil
+}
+
+// CountSavedKeys returns the number of keys in the newest snapshot of a backup's cluster and prefix. It returns
+// 0 if that is unknown.
+func (s *Series) CountSavedKeys(d *Directory) (int64, error) {
+	saved, err := ListSnapshots(s.path)
+	for _, x := range slices.Backward(saved) {
+		if x.Manifest.hasSameSource(&d.Manifest) {
+			return x.Manifest.Keys, nil
+		}
+	}
+	return 0, err
 }
 
 // findFreePath returns an unused path for a time in Unix milliseconds.
@@ -156,7 +160,7 @@ func (s *Series) Prune(newest string, n int) (deleted []string, foreign int, err
 	for _, x := range slices.Backward(all) {
 		switch {
 		case x.Path == newest: // A clock that stepped back can make it look old.
-		case x.Manifest.Cluster != want.Cluster || string(x.Manifest.Prefix) != string(want.Prefix):
+		case !x.Manifest.hasSameSource(&want):
 			foreign++
 		case kept < n:
 			kept++
@@ -183,29 +187,6 @@ func (s *Series) rename(from, to string) error {
 		return err
 	}
 	return syncDir(s.path)
-}
-
-// ListSnapshots returns the complete snapshots in a directory, oldest first. It omits those whose
-// manifest is unreadable.
-func ListSnapshots(path string) ([]Snapshot, error) {
-	entries, err := os.ReadDir(path)
-	if err != nil {
-		return nil, err
-	}
-	var all []Snapshot
-	for _, e := range entries {
-		if !e.IsDir() || !snapshotName.MatchString(e.Name()) {
-			continue
-		}
-		dir := filepath.Join(path, e.Name())
-		if d, err := Open(dir, false); err == nil && d.Manifest.Complete {
-			all = append(all, Snapshot{dir, d.Manifest})
-		}
-	}
-	slices.SortFunc(all, func(a, b Snapshot) int {
-		return cmp.Or(cmp.Compare(a.Manifest.EndedAt, b.Manifest.EndedAt), strings.Compare(a.Path, b.Path))
-	})
-	return all, nil
 }
 
 // linkBackup creates a durable directory with the files of a backup. The files are never modified, so

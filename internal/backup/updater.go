@@ -20,6 +20,8 @@ type Updater struct {
 	Dir      *Directory
 	Prefix   []byte
 	Settings *Settings
+	// LacksSettings means that Settings is incomplete or may be outdated.
+	LacksSettings bool
 	// Workers is the number of parts that are read concurrently. More may be waiting for fsync.
 	Workers int
 
@@ -100,6 +102,7 @@ func (u *Updater) UpdateOnce(ctx context.Context) error {
 	u.verified = true
 	d.Manifest.Complete = !slices.Contains(u.hasGaps[:], true)
 	d.Manifest.Reconstructed = false
+	d.Manifest.Keys = u.KeyCounts().Total
 	d.Manifest.EndedAt = time.Now().UnixMilli()
 	if err := d.saveManifest(); err != nil || !d.Manifest.Complete {
 		return err // an unlisted file may hold keys of a gap
@@ -130,6 +133,7 @@ func (u *Updater) startRun() error {
 	}
 	m.Format, m.Settings, m.Run = max(m.Format, u.chooseFormat()), u.Settings, max(m.Run, lastRun(names))+1
 	m.Complete, m.StartedAt, m.EndedAt = false, time.Now().UnixMilli(), 0
+	m.LacksSettings = u.LacksSettings
 	u.repaired, d.problems = append(u.repaired, d.problems...), nil
 	u.parts.Store(int64(m.Parts))
 	return d.saveManifest()

@@ -216,11 +216,24 @@ func writeDirectory(ctx context.Context, app *app, b *backupOptions, from *backu
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	summary, err := updateDirectory(ctx, app, b, from, to, settings)
+	run := &backup.Updater{
+		Source: from, Dir: to, Prefix: []byte(b.prefix), Workers: from.Concurrency(),
+		Settings: settings, LacksSettings: !hasAllSettings,
+	}
+	summary, err := updateDirectory(ctx, app, run)
 	if err != nil {
 		return err
 	}
-	if series != nil && to.Manifest.Complete && hasAllSettings {
+	if series != nil {
+		// A run that saved no snapshot may already have removed keys from the directory.
+		saved, err := series.CountSavedKeys(to)
+		if err != nil {
+			return err
+		}
+		summary.PreviousKeys = cmp.Or(saved, summary.PreviousKeys)
+	}
+	summary.LostMostKeys = backup.KeyCounts{Previous: summary.PreviousKeys, Total: summary.TotalKeys}.HasLostMostKeys()
+	if series != nil && to.Manifest.IsWhole() {
 		err = saveSnapshot(app, series, to, b.keep, summary)
 	}
 	printErr := app.printResult(b.json, summary, formatBackupSummary(summary)+b.scope+formatClusterSettings(settings))
@@ -268,8 +281,7 @@ func warnAboutLostKeys(app *app, s *backupSummary, keepsEarlier bool) {
 	app.printErr("%s\n", render.Wrap(text, "  "))
 }
 
-func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *backup.Source, to *backup.Directory, settings *backup.Settings) (_ *backupSummary, err error) {
-	run := &backup.Updater{Source: from, Dir: to, Prefix: []byte(b.prefix), Settings: settings, Workers: from.Concurrency()}
+func updateDirectory(ctx context.Context, app *app, run *backup.Updater) (_ *backupSummary, err error) {
 	start, done := time.Now(), make(chan error, 1)
 	go func() { done <- run.Update(ctx) }()
 	for waiting := true; waiting; {
@@ -290,10 +302,9 @@ func updateDirectory(ctx context.Context, app *app, b *backupOptions, from *back
 	_, _, keys, bytes := run.Progress()
 	counts := run.KeyCounts()
 	summary := &backupSummary{
-		Keys: keys, Bytes: bytes, Seconds: time.Since(start).Seconds(), Prefix: b.prefix,
+		Keys: keys, Bytes: bytes, Seconds: time.Since(start).Seconds(), Prefix: string(run.Prefix),
 		PreviousKeys: counts.Previous, TotalKeys: counts.Total, ChangedKeys: counts.Changed, RemovedKeys: counts.Removed,
-		LostMostKeys: counts.HasLostMostKeys(),
-		Repaired:     run.Repaired(), UsersWithoutHash: settings.UsersWithoutHash(), Gaps: from.Gaps.Groups(),
+		Repaired: run.Repaired(), UsersWithoutHash: run.Settings.UsersWithoutHash(), Gaps: run.Gaps.Groups(),
 	}
 	for _, p := range run.Unrepaired() {
 		app.printNote("%s; its part was not updated, because it may hold the last copy of some keys", p)

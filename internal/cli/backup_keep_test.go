@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -77,6 +78,33 @@ func TestBackupAfterFlushWarnsAndKeepsPreviousBackup(t *testing.T) {
 	checkContains(t, "the earlier backup", runExpecting(t, exitOK, "restore", full.SavedAs, "--dry-run"), "100 keys")
 }
 
+// The run that empties "current" saves no snapshot, because it gets the settings only from a stalled node.
+func TestIncompleteRunIsNoSnapshotAndHidesNoLoss(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	storeNumberedKeys(t, n, 100)
+	full, _ := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
+	sendMemcached(t, n.ClientAddr().String(), "flush_all", "OK")
+	stalled := startStalledProxy(t, n.HTTPAddr().String(), 2)
+	for range 2 {
+		runExpecting(t, exitFailed, "backup", dir, "--keep=1", "--http", stalled)
+		checkSnapshots(t, dir, full.SavedAs)
+	}
+	empty, stderr := runBackupJSON(t, dir, "--keep=1", httpFlag(n))
+	checkContains(t, "the warning", stderr, "the previous backup had 100")
+	checkSnapshots(t, dir, full.SavedAs, empty.SavedAs)
+}
+
+func TestRestoreDoesNotSkipAnUnreadableSnapshot(t *testing.T) {
+	n, dir := startNode(t), t.TempDir()
+	runBackupJSON(t, dir, "--keep=2", httpFlag(n))
+	storeNumberedKeys(t, n, 10)
+	newest, _ := runBackupJSON(t, dir, "--keep=2", httpFlag(n))
+	if err := errors.Join(os.RemoveAll(newest.SavedAs), os.Mkdir(newest.SavedAs, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	checkContains(t, "the error", runExpecting(t, exitFailed, "restore", dir, "--dry-run"), newest.SavedAs, "damaged")
+}
+
 // The packaged job of release 0.6.0 left the backup "current" and a copy for each day.
 func TestBackupKeepContinuesEarlierJobAndNewCluster(t *testing.T) {
 	old, dir := startNode(t), t.TempDir()
@@ -95,6 +123,7 @@ func TestBackupKeepContinuesEarlierJobAndNewCluster(t *testing.T) {
 	for path, keys := range map[string]string{last.SavedAs: "10 keys", filepath.Join(dir, "Monday"): "10 keys", newest.SavedAs: "0 keys"} {
 		checkContains(t, path, runExpecting(t, exitOK, "restore", path, "--dry-run"), keys)
 	}
+	checkContains(t, "the error", runExpecting(t, exitFailed, "restore", dir, "--dry-run"), last.SavedAs, newest.SavedAs)
 }
 
 func TestBackupKeepRejectsBadInput(t *testing.T) {

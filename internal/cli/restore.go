@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -216,12 +217,11 @@ func openBackupDirectory(app *app, path string) (*backupSource, error) {
 	if err == nil {
 		return &backupSource{Iterator: d.NewIterator(), path: path}, nil
 	}
-	snapshots, listErr := backup.ListSnapshots(path)
-	if listErr != nil || len(snapshots) == 0 {
-		return nil, err
+	newest, count, findErr := backup.FindNewestSnapshot(path)
+	if count == 0 {
+		return nil, cmp.Or(findErr, err)
 	}
-	newest := snapshots[len(snapshots)-1].Path
-	app.printNote("using %s, the newest of %s", newest, humanize.Plural(len(snapshots), "backup"))
+	app.printNote("using %s, the newest of %s", newest, humanize.Plural(count, "backup"))
 	return openBackupDirectory(app, newest)
 }
 
