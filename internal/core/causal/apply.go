@@ -76,7 +76,10 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			live = nil // command.Env.Apply gets the old winner and finds it expired
 		}
 	}
-	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen, RecordsDeletes: env.RecordsDeletes, ChangedSinceLoss: env.ChangedSinceLoss}
+	replacesHandedOff := len(env.HandedOff.Intervals) > 0 && Overwrites(op)
+	// The key may be absent here only because this node has handed off its value.
+	recordsDeletes := env.RecordsDeletes || replacesHandedOff
+	itemEnv := command.Env{Now: env.Now, CAS: uint64(env.Dot), MaxValueLen: env.MaxValueLen, RecordsDeletes: recordsDeletes, ChangedSinceLoss: env.ChangedSinceLoss}
 	for i := 1; i < len(live); i++ {
 		itemEnv.UnseenBytes += len(live[i].item.Value)
 	}
@@ -85,7 +88,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 	switch {
 	case !outcome.Changed:
 		return outcome, scratch
-	case !out.Changed || len(live) == 0 && !out.Item.Exists() && (!env.RecordsDeletes || op.Kind != unkai.Delete):
+	case !out.Changed || len(live) == 0 && !out.Item.Exists() && (!recordsDeletes || op.Kind != unkai.Delete):
 		// The only change is the removal of expired values.
 	case len(live) > 0 && (op.Kind == unkai.Get || op.Kind == unkai.Touch):
 		versions = env.touchValues(&r.Seen, versions, live, op, out.Item)
@@ -104,7 +107,7 @@ func (env Env) Apply(r Record, op *unkai.Op, scratch []byte) (Outcome, []byte) {
 			env.applyArithmetic(&v, &winner, &r.Seen, op, &outcome.Result)
 		}
 		versions = []Version{v}
-		if Overwrites(op) && len(env.HandedOff.Intervals) > 0 {
+		if replacesHandedOff {
 			r.Seen = r.Seen.Union(env.HandedOff)
 		}
 		if !v.Tombstone && len(op.Beside) > 0 && (op.Kind == unkai.Set || op.Kind == unkai.Add) {

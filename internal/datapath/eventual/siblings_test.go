@@ -33,6 +33,7 @@ func TestSuccessiveWritesOfAStandIn(t *testing.T) {
 		"adds":              {[][]unkai.Op{{add("a")}, {add("b")}}, []string{"a", "b"}},
 		"a set after adds":  {[][]unkai.Op{{add("a")}, {add("b")}, {set("c")}}, []string{"c"}},
 		"a delete":          {[][]unkai.Op{{set("a")}, {add("b"), del}}, nil},
+		"only a delete":     {[][]unkai.Op{{set("a")}, {del}}, nil},
 		"counters":          {[][]unkai.Op{{set("0"), incr}, {set("0"), incr}}, []string{"10"}},
 		"counters from one": {[][]unkai.Op{{add("1"), incr}, {add("1"), incr}}, []string{"11"}},
 	} {
