@@ -138,7 +138,7 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 	if n := c.countValues(overwritten); n != 1 {
 		t.Errorf("successive sets have left %d values", n)
 	}
-	c.awaitCLIOutput(first, fmt.Sprintf("key %q has %d siblings", crowded, fitting), "status")
+	c.awaitCLIOutput(first, fmt.Sprintf("a key has %d siblings", fitting), "status")
 	t.Log(c.mustRunCLI(first, "status"))
 	c.mustRunCLI(first, "repair")
 

@@ -92,8 +92,8 @@ func (n *instance) openRepair(p *components, client *bucketrpc.Client) {
 		Replica:  p.Replica,
 		Hints:    p.Eventual.Hints,
 		Position: n.data.dir.ScrubFile(),
+		Retries:  &n.retries,
 		OnError: func(b unkai.Bucket, err error) {
-			n.retries.Record(retries.Scrub, 0, err)
 			n.cfg.Log.Warn("failed to scrub a bucket; retrying", "bucket", b, "err", err)
 		},
 	}

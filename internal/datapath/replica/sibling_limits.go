@@ -152,12 +152,13 @@ func (r *Local) CrowdedKeys() (out []CrowdedKey) {
 	return out
 }
 
-// Describe returns a sentence for operators.
+// Describe returns a sentence for the status. It omits the key, which some readers of the status may not see.
 func (k *CrowdedKey) Describe() string {
 	state := "which nears the limit"
 	if k.RejectsMerges {
-		state = "and more wait on other nodes"
+		state = "and more wait on other nodes and will appear once they fit"
 	}
-	return fmt.Sprintf("key %q has %d siblings of %s in total, %s; merge them with 'unkai get --siblings' and 'unkai set', or delete the key",
-		k.Key, k.Siblings, humanize.Bytes(int64(k.Bytes)), state)
+	return fmt.Sprintf("a key has %d siblings of %s in total, %s; find the key in the node's log, "+
+		"and merge them with 'unkai get --siblings' and 'unkai set'",
+		k.Siblings, humanize.Bytes(int64(k.Bytes)), state)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -62,6 +63,11 @@ type failure struct {
 	err         error
 }
 
+// isAbandoned reports whether the loop has given up the work. The scrub pauses for minutes, but never ends.
+func (f failure) isAbandoned(task Task) bool {
+	return task != Scrub && time.Since(f.last) >= abandonedAfter
+}
+
 // Record records the result of one attempt at a task. subject is a bucket, or 0 if the task has no parts.
 // It ignores an attempt that was canceled.
 func (t *Tracker) Record(task Task, subject int, err error) {
@@ -75,7 +81,7 @@ func (t *Tracker) Record(task Task, subject int, err error) {
 	switch {
 	case err == nil:
 		delete(t.failures, key)
-	case isKnown && now.Sub(f.last) < abandonedAfter:
+	case isKnown && !f.isAbandoned(task):
 		t.failures[key] = failure{f.first, now, err}
 	case isKnown || len(t.failures) < maxFailures:
 		if t.failures == nil {
@@ -92,16 +98,20 @@ type Failure struct {
 	Err   error // The latest error on the subject that has failed longest
 }
 
-// Describe returns a sentence whose subject is the process.
+var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// Describe returns a sentence whose subject is the process. It hides quoted text, because errors quote keys,
+// and users who may not read keys can read the status.
 func (f Failure) Describe() string {
-	return fmt.Sprintf("it has failed to %s for %v: %v", f.Task.Action, time.Since(f.Since).Round(time.Second), f.Err)
+	cause := quotedText.ReplaceAllLiteralString(f.Err.Error(), `"…"`)
+	return fmt.Sprintf("it has failed to %s for %v: %s", f.Task.Action, time.Since(f.Since).Round(time.Second), cause)
 }
 
 // ListPersistent returns the tasks that have failed for PersistsAfter without a success, sorted by name.
 func (t *Tracker) ListPersistent() []Failure {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.failures, func(_ work, f failure) bool { return time.Since(f.last) >= abandonedAfter })
+	maps.DeleteFunc(t.failures, func(w work, f failure) bool { return f.isAbandoned(w.task) })
 	var persistent []work
 	for key, f := range t.failures {
 		if f.last.Sub(f.first) >= PersistsAfter {

@@ -3,6 +3,8 @@ package retries
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,4 +38,25 @@ func TestOnlyRepeatedFailuresOfOneSubjectPersist(t *testing.T) {
 		time.Sleep(abandonedAfter)
 		expect("no further attempt")
 	})
+}
+
+func TestScrubFailuresPersistAcrossItsPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tracker Tracker
+		for range 2 {
+			tracker.Record(Scrub, 0, errors.New("unreadable"))
+			time.Sleep(2 * abandonedAfter)
+		}
+		if got := tracker.ListPersistent(); len(got) != 1 {
+			t.Errorf("got %v", got)
+		}
+	})
+}
+
+func TestDescriptionHidesKeys(t *testing.T) {
+	err := fmt.Errorf("key %q: corrupt", `session:"secret"`)
+	got := Failure{Handoff, time.Now(), err}.Describe()
+	if !strings.HasSuffix(got, `: key "…": corrupt`) {
+		t.Errorf("got %q", got)
+	}
 }

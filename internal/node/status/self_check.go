@@ -108,7 +108,10 @@ func (c *SelfCheck) WatchSiblings(ctx context.Context, local *replica.Local) {
 		if keys := local.CrowdedKeys(); len(keys) > 0 {
 			largest = &keys[0]
 		}
-		c.crowded.Store(largest)
+		previous := c.crowded.Swap(largest)
+		if largest != nil && (previous == nil || previous.Key != largest.Key) {
+			c.Log.Warn("a key has many siblings", "key", largest.Key, "siblings", largest.Siblings, "bytes", largest.Bytes)
+		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"unkai"
 	"unkai/internal/base/wait"
 	"unkai/internal/datapath/replica"
+	"unkai/internal/monitor/retries"
 )
 
 // Scrubber reads every record once every few days, so that corruption is detected while the other
@@ -26,6 +27,8 @@ type Scrubber struct {
 	Position PositionFile
 	// OnError is called when the scrub of a bucket fails, or its position cannot be saved.
 	OnError func(unkai.Bucket, error)
+	// Retries records the result of each bucket. It may be nil.
+	Retries *retries.Tracker
 
 	counters       replica.VerifyCounters
 	passes, bucket atomic.Int64
@@ -84,6 +87,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		s.Retries.Record(retries.Scrub, 0, err)
 		if err != nil {
 			s.OnError(unkai.Bucket(b), err)
 		}
