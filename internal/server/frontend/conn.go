@@ -206,7 +206,8 @@ func (c *Conn) processInput(n int, err error) bool {
 // runInput runs the buffered requests and sends their replies. It returns true if the connection must close.
 func (c *Conn) runInput() (isLast bool) {
 	hadPipelined := c.hasPipelined
-	hasPaused := c.IsDraining() && c.awaitPause()
+	wasDraining := c.IsDraining()
+	hasPaused := wasDraining && c.awaitPause()
 	for !c.Quit && c.processBatch() {
 		c.hasPipelined = true
 	}
@@ -214,7 +215,8 @@ func (c *Conn) runInput() (isLast bool) {
 	switch {
 	case !c.IsDraining():
 	case !c.hasPipelined: // Until the client has its reply, it sends no other request
-		hasPaused = hasPaused || len(c.Out) > 0
+		mayStartPipeline := !wasDraining && !c.ResendsUnanswered // Nothing has looked for further requests
+		hasPaused = hasPaused || (len(c.Out) > 0 && !mayStartPipeline)
 	case !hadPipelined && !c.ResendsUnanswered: // awaitPause was too brief for a pipeline
 		hasPaused = false
 	}

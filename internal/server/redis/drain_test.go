@@ -115,6 +115,25 @@ func TestDrainWaitsForSlowPipeline(t *testing.T) {
 	})
 }
 
+// The first request of a connection's first pipeline looks like that of a client without pipelines.
+func TestDrainBeginsDuringFirstPipeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t)
+		s.delayWrites(10 * time.Millisecond)
+		c := s.rawPipe()
+		go func() {
+			for range 3 {
+				_, _ = io.WriteString(c, "SET k v\r\n") // The replies show a failure
+			}
+		}()
+		synctest.Wait()
+		defer s.startShutdown()()
+		if results, _ := readReplies(bufio.NewReader(c), 4); results != 3 {
+			t.Errorf("3 requests had %d results", results)
+		}
+	})
+}
+
 // Netty closes the connection when a write fails, and Lettuce then resends the requests whose replies it has not read.
 func TestDrainDoesNotResetStreamingClient(t *testing.T) {
 	s := newTestServer(t)
