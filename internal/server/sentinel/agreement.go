@@ -42,13 +42,16 @@ func (e *election) countVotes(id unkai.NodeID) (n int) {
 }
 
 // selectCandidate returns the offer to vote for, or the zero value. It runs before own is set. A master that
-// has a majority stays among equally fit nodes, so that a returning node causes no second switch.
+// has a majority stays among equally fit nodes, so that a returning node causes no second switch. Release
+// 0.6.0 lacks that rule, so it applies only if all members can vote.
 func (e *election) selectCandidate(members []member) offer {
 	var best, incumbent offer
+	canAllVote := true
 	for _, m := range members {
 		if !m.isUp() {
 			continue
 		}
+		canAllVote = canAllVote && m.hasRoles()
 		if compareOffers(m.offer, best) < 0 {
 			best = m.offer
 		}
@@ -57,7 +60,8 @@ func (e *election) selectCandidate(members []member) offer {
 		}
 	}
 	otherVotes := e.countVotes(e.current)
-	if incumbent.rank() == best.rank() && otherVotes > 0 && 2*(otherVotes+1) > e.eligible {
+	hasMajority := otherVotes > 0 && 2*(otherVotes+1) > e.eligible
+	if canAllVote && hasMajority && incumbent.rank() == best.rank() {
 		return incumbent
 	}
 	return best

@@ -117,7 +117,7 @@ func (c *conn) handleSentinel(args [][]byte) {
 	name := rediscmd.Keyword(args[1])
 	q, ok := queries[name]
 	takesName := q.unknownName != nil
-	switch v := c.directory.awaitAgreement(); {
+	switch v := c.awaitView(); {
 	case !ok:
 		c.RecordRefusal("sentinel|"+frontend.OtherCommand, "unknown_command", "the Sentinel port serves only discovery; see docs/CONNECTING.md")
 		c.addReply(resp.Error(fmt.Sprintf("ERR unknown subcommand '%.128s'", args[1])))
@@ -133,6 +133,15 @@ func (c *conn) handleSentinel(args [][]byte) {
 	default:
 		c.addReply(q.run(c, v))
 	}
+}
+
+// awaitView waits for an agreement at most once per batch, and never delays a drain.
+func (c *conn) awaitView() view {
+	if c.hasWaited || c.IsDraining() {
+		return c.directory.refreshView()
+	}
+	c.hasWaited = true
+	return c.directory.awaitAgreement()
 }
 
 func (c *conn) locateMaster(v view) resp.Value {

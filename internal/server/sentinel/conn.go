@@ -26,6 +26,7 @@ type conn struct {
 	redis.Handshake
 	subscriptions []subscription
 	reported      view // As of the latest reply with the master's address
+	hasWaited     bool // A request of the current batch has waited for an agreement
 }
 
 // New returns the function that front.Serve needs for a Sentinel port.
@@ -55,6 +56,7 @@ func (c *conn) ProcessBatch() frontend.Progress {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.UpdateGrant()
+	c.hasWaited = false
 	p := frontend.Progress{Limit: frontend.MaxOps}
 	for !c.Quit && p.Requests < frontend.MaxOps && len(c.Out) < frontend.SmallBuffer {
 		if p.NeedsInput = len(c.Input()) == 0 || !c.parseRequest(); p.NeedsInput {

@@ -251,13 +251,13 @@ func (d *Directory) updateView(witnessed ...unkai.NodeID) {
 }
 
 func (d *Directory) updateFitness() {
+	d.own.BootID = d.cfg.BootID(d.cfg.Self)
 	fitness := d.cfg.Fitness()
 	d.own.HasBadAddress = d.address.cause.Load() != nil
 	if d.own.HasBadAddress {
 		fitness = min(fitness, LastResort)
 	}
 	if fitness != d.own.Fitness {
-		d.own.BootID = d.cfg.BootID(d.cfg.Self)
 		d.own.Fitness = fitness
 		d.own.Since = max(d.cfg.Now(), d.own.Since+1)
 	}

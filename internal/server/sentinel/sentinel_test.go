@@ -270,3 +270,41 @@ func FuzzRequests(f *testing.F) {
 		_, _ = io.WriteString(c, input) // The port may close the connection
 	})
 }
+
+// Peers keep the offer of a node's earlier process until the new one identifies itself.
+func TestUnfitProcessReplacesItsEarlierOffer(t *testing.T) {
+	p := newTestPort(t)
+	starting := NewDirectory(Config{
+		Cluster: Cluster{Self: 2, RPC: rpc.NewEndpoint(2, peertest.New(peertest.Node{})), Members: p.cfg.Members, IsReachable: p.cfg.IsReachable, BootID: p.cfg.BootID},
+		Name:    "m", Fitness: func() Fitness { return Unfit }, Log: p.cfg.Log,
+	})
+	p.bootID.Store(2)
+	p.recordOffer(2, starting.refreshView().self.offer)
+	if got := p.offers[2]; got.BootID != 2 || got.Fitness != Unfit {
+		t.Errorf("the offer is %+v", got)
+	}
+}
+
+// Release 0.6.0 always selects the oldest offer, and no vote changes that.
+func TestIncumbentYieldsWhileAnEarlierReleaseRuns(t *testing.T) {
+	oldest := offer{node: 1, Fitness: Fit, Since: 1}
+	incumbent := offer{node: 2, Fitness: Fit, Since: 2, Sequence: 1, Vote: 2}
+	e := election{current: 2, voters: []offer{incumbent}, eligible: 2}
+	if got := e.selectCandidate([]member{{oldest}, {incumbent}}); got.node != oldest.node {
+		t.Errorf("selected node %v", got.node)
+	}
+}
+
+func TestPipelineWaitsOnceForAgreement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestPort(t)
+		p.recordOffer(2, offer{BootID: 1, Name: "m", Redis: "b:6379", Fitness: Fit, Since: 50, Sequence: 1, Vote: 2})
+		p.view.master = p.offers[2]
+		p.bootID.Store(2) // No witness confirms that node 2 is down
+		start := time.Now()
+		p.dial(t).Want("SENTINEL MYID; SENTINEL MYID; SENTINEL MYID", `$"`+formatRunID(1)+`"`)
+		if took := time.Since(start); took != agreementTimeout {
+			t.Errorf("three requests took %v", took)
+		}
+	})
+}
