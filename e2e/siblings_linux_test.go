@@ -139,6 +139,7 @@ func TestFlappingLinkKeepsRecordsBounded(t *testing.T) {
 		t.Errorf("successive sets have left %d values", n)
 	}
 	c.awaitCLIOutput(first, fmt.Sprintf("a key has %d siblings", fitting), "status")
+	c.awaitCLIOutput(first, fmt.Sprintf("the key is %q", crowded), "status")
 	t.Log(c.mustRunCLI(first, "status"))
 	c.mustRunCLI(first, "repair")
 

@@ -238,6 +238,9 @@ func (ft *FaultTolerance) Describe() (lines [][2]string) {
 	for _, p := range ft.ListProblems() {
 		addLine(true, p.Label, "node %s: %s", p.Node, p.Text)
 	}
+	for _, i := range ft.Impaired {
+		addLine(i.Key != "", "KEY", "node %s: the key is %q", i.Node, i.Key)
+	}
 	for _, text := range ft.GatewayProblems {
 		addLine(true, "GATEWAY", "%s", text)
 	}

@@ -158,7 +158,6 @@ func (k *CrowdedKey) Describe() string {
 	if k.RejectsMerges {
 		state = "and more wait on other nodes and will appear once they fit"
 	}
-	return fmt.Sprintf("a key has %d siblings of %s in total, %s; find the key in the node's log, "+
-		"and merge them with 'unkai get --siblings' and 'unkai set'",
+	return fmt.Sprintf("a key has %d siblings of %s in total, %s; merge them with 'unkai get --siblings' and 'unkai set'",
 		k.Siblings, humanize.Bytes(int64(k.Bytes)), state)
 }

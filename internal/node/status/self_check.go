@@ -74,7 +74,7 @@ func (c *SelfCheck) ListImpairments() []api.Impairment {
 		}
 	}
 	if key := c.crowded.Load(); key != nil {
-		add(c.Self, taskSiblings, api.EffectDegraded, key.Describe())
+		out = append(out, api.Impairment{Node: c.Self.String(), Task: taskSiblings, Effect: api.EffectDegraded, Reason: key.Describe(), Key: key.Key})
 	}
 	for _, f := range c.Retries.ListPersistent() {
 		add(c.Self, f.Task.Name, api.EffectDegraded, f.Describe())
@@ -108,10 +108,7 @@ func (c *SelfCheck) WatchSiblings(ctx context.Context, local *replica.Local) {
 		if keys := local.CrowdedKeys(); len(keys) > 0 {
 			largest = &keys[0]
 		}
-		previous := c.crowded.Swap(largest)
-		if largest != nil && (previous == nil || previous.Key != largest.Key) {
-			c.Log.Warn("a key has many siblings", "key", largest.Key, "siblings", largest.Siblings, "bytes", largest.Bytes)
-		}
+		c.crowded.Store(largest)
 	}
 }
 

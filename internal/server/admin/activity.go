@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,6 +54,19 @@ func (s *Server) handleSlowLog(w http.ResponseWriter, r *http.Request) {
 		}
 		return report, err
 	})
+}
+
+// redactImpairments returns a copy of ft, which may be nil, without the keys that hide removes.
+func redactImpairments(ft *api.FaultTolerance, hide func(key *string, hidden *bool)) *api.FaultTolerance {
+	if ft == nil {
+		return nil
+	}
+	redacted := *ft
+	redacted.Impaired = slices.Clone(ft.Impaired)
+	for i := range redacted.Impaired {
+		hide(&redacted.Impaired[i].Key, new(bool))
+	}
+	return &redacted
 }
 
 // redactKey truncates an error text at the first quote, because errors such as those for corrupt

@@ -1,8 +1,19 @@
 package admin
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
 	"testing"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"unkai/internal/api"
+	"unkai/internal/core/access"
+	"unkai/internal/core/topology"
+	"unkai/internal/security/auth"
 )
 
 // A hidden key must not leak through the error text.
@@ -14,6 +25,44 @@ func TestRedactKey(t *testing.T) {
 	} {
 		if got := redactKey(text); got != want {
 			t.Errorf("%s: %q", text, got)
+		}
+	}
+}
+
+type impairedCluster struct {
+	fakeCluster
+	tolerance *api.FaultTolerance
+}
+
+func (c impairedCluster) Nodes(context.Context) (api.NodeList, error) {
+	return api.NodeList{FaultTolerance: c.tolerance}, nil
+}
+
+func TestOnlyReadersSeeTheKeyOfAnImpairment(t *testing.T) {
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
+	if err != nil {
+		t.Fatal(err)
+	}
+	top := &topology.Topology{UserTable: topology.UserTable{AuthRequired: true, Users: []topology.User{
+		{Name: "ops", Grant: access.FullAccess, PasswordHash: string(hash)},
+		{Name: "watcher", Grant: access.Grant{Permissions: access.Monitor}, PasswordHash: string(hash)},
+	}}}
+	status := servingStatus()
+	status.FaultTolerance.Impaired = []api.Impairment{{Node: "a", Task: "siblings", Key: "session:1"}}
+	status.NodeHealth = status.FaultTolerance.NodeHealth
+	s := New(Config{
+		Status: fixedStatus(status), Cluster: impairedCluster{tolerance: status.FaultTolerance}, Operator: fakeCluster{},
+		Authenticator: auth.New(auth.Config{Topology: func() *topology.Topology { return top }}), Log: slog.New(slog.DiscardHandler),
+	})
+	for _, path := range []string{"/v1/status", "/v1/nodes", "/readyz", "/metrics"} {
+		for _, user := range []string{"watcher", "ops"} {
+			r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+			r.SetBasicAuth(user, "secret")
+			s.http.Handler.ServeHTTP(w, r)
+			wantsKey := user == "ops" && strings.HasPrefix(path, "/v1/")
+			if w.Code != 200 || strings.Contains(w.Body.String(), "session:1") != wantsKey {
+				t.Errorf("%s for %s: %d %s", path, user, w.Code, w.Body)
+			}
 		}
 	}
 }

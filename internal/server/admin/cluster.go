@@ -10,7 +10,11 @@ import (
 )
 
 func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Cluster.Nodes(r.Context()) })
+	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
+		nodes, err := s.cfg.Cluster.Nodes(r.Context())
+		nodes.FaultTolerance = redactImpairments(nodes.FaultTolerance, hide)
+		return nodes, err
+	})
 }
 
 func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) {

@@ -284,8 +284,12 @@ func (s *Server) handleReady(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) handleStatus(w http.ResponseWriter, _ *http.Request) {
-	s.respondJSON(w, func() (any, error) { return s.cfg.Status(), nil })
+func (s *Server) handleStatus(w http.ResponseWriter, r *http.Request) {
+	s.respondRedacted(w, r, func(hide func(*string, *bool)) (any, error) {
+		status := s.cfg.Status()
+		status.FaultTolerance = redactImpairments(status.FaultTolerance, hide)
+		return status, nil
+	})
 }
 
 // notReadyError returns the response to a request that needs a serving process.
