@@ -56,14 +56,16 @@ func TestBackupKeepsLastBackups(t *testing.T) {
 	checkSnapshots(t, dir, second.SavedAs, third.SavedAs)
 	checkContains(t, "the dry run", runExpecting(t, exitOK, "restore", dir, "--dry-run"), "98 keys", third.SavedAs)
 
-	parts, err := filepath.Glob(filepath.Join(second.SavedAs, "part-*"))
+	// A run may rewrite an unchanged part, for example before the node has built its Merkle trees. So only the
+	// newest snapshot is certain to share a file.
+	parts, err := filepath.Glob(filepath.Join(dir, "current", "part-*"))
 	if err != nil || len(parts) == 0 {
 		t.Fatal(parts, err)
 	}
-	older, errOlder := os.Stat(parts[0])
-	newer, errNewer := os.Stat(filepath.Join(third.SavedAs, filepath.Base(parts[0])))
-	if errOlder != nil || errNewer != nil || !os.SameFile(older, newer) {
-		t.Errorf("the backups do not share %s: %v, %v", parts[0], errOlder, errNewer)
+	current, errCurrent := os.Stat(parts[0])
+	saved, errSaved := os.Stat(filepath.Join(third.SavedAs, filepath.Base(parts[0])))
+	if errCurrent != nil || errSaved != nil || !os.SameFile(current, saved) {
+		t.Errorf("the backups do not share %s: %v, %v", parts[0], errCurrent, errSaved)
 	}
 	checkContains(t, "the error", runExpecting(t, exitFailed, "backup", dir, httpFlag(n)), "pass --keep")
 }
