@@ -95,7 +95,7 @@ func newWalk(r *rand.Rand, clusters []*cluster) *world {
 // walk takes random steps until the clients are done. onStep precedes each one.
 func (w *world) walk(r *rand.Rand, onStep func(step)) {
 	// A deviation is likely in some walks and rare in others. So is the wait for a held message.
-	deviationOdds, patience := pick(r, 3, 6, 12), pick(r, 1, 3, 10)
+	deviationOdds, holdOdds := pick(r, 3, 6, 12), pick(r, 1, 3, 10)
 	var buf [96]step
 	for {
 		var next step
@@ -110,7 +110,7 @@ func (w *world) walk(r *rand.Rand, onStep func(step)) {
 			if len(steps) == 0 || (w.isFinished() && r.IntN(4) == 0) {
 				return
 			}
-			next = pickIdleStep(r, steps, patience)
+			next = pickIdleStep(r, steps, holdOdds)
 		}
 		onStep(next)
 		w.take(next)
@@ -118,7 +118,7 @@ func (w *world) walk(r *rand.Rand, onStep func(step)) {
 }
 
 // pickIdleStep prefers new operations to the other steps, of which there are many more.
-func pickIdleStep(r *rand.Rand, steps []step, patience int) step {
+func pickIdleStep(r *rand.Rand, steps []step, holdOdds int) step {
 	for {
 		s := pick(r, steps...)
 		odds := 3
@@ -126,9 +126,9 @@ func pickIdleStep(r *rand.Rand, steps []step, patience int) step {
 		case startOp, copyKey, sweep, sweepAll:
 			odds = 1
 		case release, wake:
-			odds = patience
+			odds = holdOdds
 		case timeOut:
-			odds = 2 * patience
+			odds = 2 * holdOdds
 		case restart, learnOnly, learnRest, fillDisks:
 			odds = 10
 		}

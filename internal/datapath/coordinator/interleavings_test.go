@@ -160,7 +160,7 @@ func TestLateOperationGetsNoEarlierRecord(t *testing.T) {
 	})
 }
 
-// A round retries in vain, because the other replicas are late to learn of an epoch. An operation that arrives shortly
+// A round keeps retrying, because the other replicas are late to learn of an epoch. An operation that arrives shortly
 // before it gives up must get its own retries.
 func TestLateOperationHasItsOwnRetries(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
