@@ -73,13 +73,16 @@ func TestWriteAfterFlushIsNotLost(t *testing.T) {
 // One replica holds a set that is in doubt. The other two accept an increment, and one response is lost.
 func TestChosenWriteIsNotAppliedAgain(t *testing.T) {
 	runOnThreeReplicas(t, func(t *testing.T, c *scriptedCluster, key string) {
-		leftover := unkai.MakeBallot(c.engines[1].records[key].Promise.Counter()+unkai.Stride, 2)
-		c.engines[1].records[key] = store.Record{
+		holder := c.engines[1]
+		holder.mu.Lock()
+		leftover := unkai.MakeBallot(holder.records[key].Promise.Counter()+unkai.Stride, 2)
+		holder.records[key] = store.Record{
 			Ballot:  leftover,
 			Promise: leftover.Heir(),
-			Epoch:   c.engines[1].records[key].Epoch,
+			Epoch:   holder.records[key].Epoch,
 			Item:    unkai.Item{Value: []byte("50"), CAS: uint64(leftover)},
 		}
+		holder.mu.Unlock()
 		var hasLost atomic.Bool
 		c.setScript(func(m message) fate {
 			switch {
