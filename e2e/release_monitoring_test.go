@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -52,6 +53,13 @@ func TestReportsDuringUpgrade(t *testing.T) {
 		oldGateway.awaitExit(t)
 		c.switchBinary(1, "")
 		c.awaitStable(2)
+		eventually(t, "the nodes have recounted their gateways", func() error { // They do so at each heartbeat
+			out, err := c.runCLI(first, "upgrade")
+			if err == nil && strings.Contains(out, "gateways of an earlier release") {
+				err = errors.New(out)
+			}
+			return err
+		})
 		c.changeCluster(first, "upgrade", "finish", "--yes")
 		c.mustRunCLI(first, addUser...)
 		if out := c.mustRunCLI(first, "status"); strings.Contains(out, "upgrade") {
