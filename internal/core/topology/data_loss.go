@@ -12,7 +12,7 @@ import (
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
-	// Epoch is the first epoch after the latest loss. It is 0 for a loss below backupMergeLevel.
+	// Epoch is the first epoch after the latest loss. It is 0 for a loss below BackupMergeLevel.
 	Epoch unkai.Epoch `json:"epoch,omitempty"`
 	// BackupMerged selects the operator's next step, and lets the sweeper expire the items that survived
 	// the loss. Earlier releases may drop it, because the sweeper retains no items while Epoch is 0.
@@ -42,7 +42,7 @@ func (v *View) IsChangedSinceLoss(key []byte, lastWrite unkai.Epoch) bool {
 // addDataLoss records a loss that takes effect in epoch e. A bucket in both lists counts as lost.
 func (v *View) addDataLoss(suspect, lost []unkai.Bucket, e unkai.Epoch) {
 	l := v.DataLoss
-	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= backupMergeLevel {
+	if len(suspect)+len(lost) > 0 && v.FeatureLevel() >= BackupMergeLevel {
 		l.Epoch = e
 	}
 	allLost := NewBucketSet(slices.Concat(l.Lost.Buckets(), lost))

@@ -49,7 +49,7 @@ func (t *Topology) EncodeDelta(base *Topology) []byte {
 		return nil
 	}
 	format, head := byte(formatDelta), t.seal.head
-	if base.FeatureLevel() >= patchLevel {
+	if base.FeatureLevel() >= PatchLevel {
 		if p := makePatch(base.seal.head, head); len(p) < len(head) && len(head) <= maxPatchedSize(base.seal.head, p) {
 			format, head = formatPatch, p
 		}

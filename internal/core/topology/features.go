@@ -2,49 +2,12 @@ package topology
 
 import "fmt"
 
-// Features reports which formats and messages all nodes understand.
+// Features reports which formats and messages all nodes understand. feature_levels.go lists the levels.
 type Features struct {
-	// RaisedLevel is the feature level, or 0 if it was never raised. Releases without this field
-	// cannot be members once it is set, so they cannot drop it.
+	// RaisedLevel is the feature level, or 0 if it was never raised. Release 0.1.0 lacks this field.
+	// It cannot be a member once the field is set, so it cannot drop it.
 	RaisedLevel int `json:"level,omitempty"`
 }
-
-// A feature level identifies the formats and messages that a release can read. A release uses its
-// new formats only after the cluster reaches its level, which requires that all nodes run it and
-// that an operator finishes the upgrade. Until then, any node can be rolled back.
-const (
-	MinFeatureLevel = 1
-	MaxFeatureLevel = 9
-)
-
-// The level that introduced each feature.
-const (
-	indexLevel            = 2
-	namespaceLevel        = 2
-	patchLevel            = 2 // Deltas that patch the head
-	replicasLevel         = 2 // Replica sets larger than N
-	userLevel             = 2
-	termsLevel            = 3 // Client-supplied index terms
-	readQuotaLevel        = 4
-	settingsLevel         = 4 // NamespaceSettings and ClusterQuorum
-	stampLevel            = 4
-	expiryComparisonLevel = 6
-	keptValueLevel        = 6
-	prefixFlushLevel      = 6
-	backupMergeLevel      = 7 // DataLoss.Epoch and Recovery.CASIsReversible
-	ballotRangeLevel      = 7
-	flushBoundsLevel      = 8
-	removalLevel          = 8
-	lateWritesLevel       = 7
-	programLevel          = 8
-	volatilePromiseLevel  = 8
-	counterStartLevel     = 9
-	backupPermissionLevel = 9
-)
-
-// CollectionsLevel is the feature level from which keys may hold Redis lists, sets and sorted sets.
-// Earlier releases would treat them as strings.
-const CollectionsLevel = 7
 
 // FeatureLevel returns the cluster's feature level.
 func (f *Features) FeatureLevel() int { return max(f.RaisedLevel, MinFeatureLevel) }
@@ -60,39 +23,39 @@ func (t *Topology) RaiseFeatureLevel(level int) (Topology, error) {
 }
 
 // SupportsExplicitTerms reports whether values may be stored with client-supplied index terms.
-func (t *Topology) SupportsExplicitTerms() bool { return t != nil && t.FeatureLevel() >= termsLevel }
+func (t *Topology) SupportsExplicitTerms() bool { return t != nil && t.FeatureLevel() >= TermsLevel }
 
 // SupportsVersionStamps reports whether every node can read causal.Version's Attempt and Clock.
-func (f *Features) SupportsVersionStamps() bool { return f.FeatureLevel() >= stampLevel }
+func (f *Features) SupportsVersionStamps() bool { return f.FeatureLevel() >= StampLevel }
 
 // SupportsRemovals reports whether every node can read causal.Version's Removal.
-func (f *Features) SupportsRemovals() bool { return f.FeatureLevel() >= removalLevel }
+func (f *Features) SupportsRemovals() bool { return f.FeatureLevel() >= RemovalLevel }
 
 // SupportsCounterStarts reports whether every node adds up always-writable counters that have started
 // with a number other than 0.
-func (f *Features) SupportsCounterStarts() bool { return f.FeatureLevel() >= counterStartLevel }
+func (f *Features) SupportsCounterStarts() bool { return f.FeatureLevel() >= CounterStartLevel }
 
 // SupportsReadQuotas reports whether every node understands unkai.Op.Quota and serves many replica
 // reads in one message.
-func (f *Features) SupportsReadQuotas() bool { return f.FeatureLevel() >= readQuotaLevel }
+func (f *Features) SupportsReadQuotas() bool { return f.FeatureLevel() >= ReadQuotaLevel }
 
 // SupportsExpiryComparison reports whether every node understands unkai.Op.CompareExpiry.
-func (f *Features) SupportsExpiryComparison() bool { return f.FeatureLevel() >= expiryComparisonLevel }
+func (f *Features) SupportsExpiryComparison() bool { return f.FeatureLevel() >= ExpiryComparisonLevel }
 
 // SupportsKeptValues reports whether a round may omit a value that the replicas already store.
-func (f *Features) SupportsKeptValues() bool { return f.FeatureLevel() >= keptValueLevel }
+func (f *Features) SupportsKeptValues() bool { return f.FeatureLevel() >= OmittedValueLevel }
 
 // SupportsBallotRanges reports whether every replica accepts its last proposer's ballots below the
 // piggybacked promise.
-func (f *Features) SupportsBallotRanges() bool { return f.FeatureLevel() >= ballotRangeLevel }
+func (f *Features) SupportsBallotRanges() bool { return f.FeatureLevel() >= BallotRangeLevel }
 
 // SupportsPrograms reports whether every node accepts operations that run Redis commands.
-func (f *Features) SupportsPrograms() bool { return f.FeatureLevel() >= programLevel }
+func (f *Features) SupportsPrograms() bool { return f.FeatureLevel() >= ProgramLevel }
 
 // SupportsDeferredWrites reports whether every node accepts unkai.Op.Quota for an operation that changes
 // its item, or precedes a write of its key.
-func (f *Features) SupportsDeferredWrites() bool { return f.FeatureLevel() >= programLevel }
+func (f *Features) SupportsDeferredWrites() bool { return f.FeatureLevel() >= ProgramLevel }
 
-// SupportsVolatilePromises reports whether replicas may keep promises in memory. An earlier release would
-// not restore their ceiling after a rollback, and would treat an offer as a plain accept.
-func (f *Features) SupportsVolatilePromises() bool { return f.FeatureLevel() >= volatilePromiseLevel }
+// SupportsVolatilePromises reports whether replicas may keep promises in memory. Releases 0.5.0 and
+// earlier would not restore their ceiling after a rollback, and would treat an offer as a plain accept.
+func (f *Features) SupportsVolatilePromises() bool { return f.FeatureLevel() >= VolatilePromiseLevel }

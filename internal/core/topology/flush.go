@@ -83,7 +83,7 @@ func (t *Topology) FlushPrefix(prefix []byte, at int64) (Topology, error) {
 // CheckPrefixFlush returns an error if FlushPrefix would fail, or would raise the number of flushed
 // and scheduled prefixes above limit.
 func (v *View) CheckPrefixFlush(prefix []byte, at int64, limit int) error {
-	if v.FeatureLevel() < prefixFlushLevel {
+	if v.FeatureLevel() < PrefixFlushLevel {
 		return ErrPrefixFlushUnsupported
 	}
 	if !isValidFlushPrefix(prefix) {

@@ -34,7 +34,7 @@ func reload(t *testing.T) func(Topology, error) *Topology {
 // A key's flush epoch is that of the last flush that covered it, whatever happens to namespaces.
 func TestFlushEpochMatchesModel(t *testing.T) {
 	names := []string{"a", "aa", "aab", "ab", "abb", "b", "ba", "c"}
-	top, want := newFlushTopology(t, prefixFlushLevel), map[string]unkai.Epoch{}
+	top, want := newFlushTopology(t, PrefixFlushLevel), map[string]unkai.Epoch{}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		prefix := names[r.IntN(len(names))]
@@ -65,7 +65,7 @@ func TestFlushEpochMatchesModel(t *testing.T) {
 
 func TestDelayedFlushesAreIndependent(t *testing.T) {
 	a, b := []byte("a"), []byte("b")
-	top := newFlushTopology(t, prefixFlushLevel)
+	top := newFlushTopology(t, PrefixFlushLevel)
 	top = reload(t)(top.FlushPrefix(a, 10))
 	top = reload(t)(top.FlushPrefix(b, 30))
 	top = reload(t)(top.FlushPrefix(a, 20)) // Replaces the first
@@ -86,10 +86,10 @@ func TestDelayedFlushesAreIndependent(t *testing.T) {
 }
 
 func TestPrefixFlushLimits(t *testing.T) {
-	if _, err := newFlushTopology(t, prefixFlushLevel-1).FlushPrefix([]byte("a"), 0); !errors.Is(err, ErrPrefixFlushUnsupported) {
+	if _, err := newFlushTopology(t, PrefixFlushLevel-1).FlushPrefix([]byte("a"), 0); !errors.Is(err, ErrPrefixFlushUnsupported) {
 		t.Errorf("below the feature level: %v", err)
 	}
-	full := newFlushTopology(t, prefixFlushLevel).cloneNext()
+	full := newFlushTopology(t, PrefixFlushLevel).cloneNext()
 	full.PrefixFlushEpoch = full.Epoch
 	for i := range MaxPrefixFlushes {
 		full.FlushedPrefixes = append(full.FlushedPrefixes, FlushedPrefix{Prefix: fmt.Appendf(nil, "%0250d", i), Epoch: full.Epoch})

@@ -35,7 +35,7 @@ func mustSeal(t *testing.T) func(Topology, error) Topology {
 
 // A coordinator with the previous topology would take the node's hint store for a replica.
 func TestNewIncarnationFencesPreviousTopology(t *testing.T) {
-	for level, wantFence := range map[int]bool{settingsLevel - 1: false, settingsLevel: true} {
+	for level, wantFence := range map[int]bool{SettingsLevel - 1: false, SettingsLevel: true} {
 		before := newThreeNodeCluster(t)
 		before = mustSeal(t)(before.RaiseFeatureLevel(level))
 		after := mustSeal(t)(before.StartNewIncarnation(3))

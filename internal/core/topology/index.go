@@ -46,7 +46,7 @@ func (t *IndexTable) findIndex(prefix []byte, field string) int {
 func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 	index := Index{Number: t.LastIndexNumber + 1, Prefix: append([]byte{}, prefix...), Field: field}
 	switch err := index.validate(); {
-	case t.FeatureLevel() < indexLevel:
+	case t.FeatureLevel() < IndexLevel:
 		return Topology{}, fmt.Errorf("topology: %w", ErrIndexesUnsupported)
 	case err != nil:
 		return Topology{}, fmt.Errorf("topology: %w", err)
@@ -85,7 +85,7 @@ func (t *IndexTable) validateIndexes(level int) error {
 	if len(t.Indexes) > MaxIndexes {
 		return fmt.Errorf("%d indexes exceed the maximum of %d", len(t.Indexes), MaxIndexes)
 	}
-	if t.LastIndexNumber > 0 && level < indexLevel {
+	if t.LastIndexNumber > 0 && level < IndexLevel {
 		return ErrIndexesUnsupported
 	}
 	last := uint32(0)

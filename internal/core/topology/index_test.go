@@ -11,7 +11,7 @@ func TestIndexes(t *testing.T) {
 	if _, err := first.AddIndex(nil, "user"); !errors.Is(err, ErrIndexesUnsupported) {
 		t.Errorf("below the level: %v", err)
 	}
-	top := mustSeal(t)(first.RaiseFeatureLevel(indexLevel))
+	top := mustSeal(t)(first.RaiseFeatureLevel(IndexLevel))
 	top = mustSeal(t)(top.AddIndex([]byte("session:"), "user"))
 	if _, err := top.AddIndex([]byte("session:"), "user"); !errors.Is(err, ErrIndexExists) {
 		t.Errorf("twice: %v", err)

@@ -13,11 +13,11 @@ import (
 // Only always-writable keys have such writes.
 func (v *View) KeepsLateWrites(prefix []byte) bool {
 	_, hasEventual := v.ModesOfPrefix(prefix)
-	return hasEventual && v.FeatureLevel() >= lateWritesLevel
+	return hasEventual && v.FeatureLevel() >= LateWritesLevel
 }
 
 // RecordsFlushConfirmations reports whether the topology may have WriteBounds.
-func (f *Features) RecordsFlushConfirmations() bool { return f.FeatureLevel() >= flushBoundsLevel }
+func (f *Features) RecordsFlushConfirmations() bool { return f.FeatureLevel() >= FlushBoundsLevel }
 
 // ConfirmFlush is AmendFlush, and also records that the nodes of some seats know the flush. They write
 // in no earlier epoch again.

@@ -25,7 +25,7 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 			return Topology{}, err
 		}
 		n.Incarnation++
-		if t.FeatureLevel() >= settingsLevel { // Nodes of lower levels would drop the field.
+		if t.FeatureLevel() >= SettingsLevel { // Nodes of lower levels would drop the field.
 			next.RouteFenceEpoch = next.Epoch
 		}
 		if n.State != Leaving {

@@ -152,7 +152,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 		prev, ns = &t.Namespaces[pos], t.Namespaces[pos]
 	} else {
 		ns.R, ns.W = t.QuorumOf(prev)
-		ns.ClusterQuorum = t.FeatureLevel() >= settingsLevel && (prev == nil || prev.ClusterQuorum)
+		ns.ClusterQuorum = t.FeatureLevel() >= SettingsLevel && (prev == nil || prev.ClusterQuorum)
 		ns.Siblings = prev != nil && prev.Siblings && u.R == 0 && u.W == 0
 	}
 	u.applyTo(&ns)
@@ -354,13 +354,13 @@ func (t *NamespaceTable) QuorumOf(ns *Namespace) (r, w int) {
 
 func (v *View) checkNamespace(ns *Namespace) error {
 	switch {
-	case v.FeatureLevel() < namespaceLevel:
+	case v.FeatureLevel() < NamespaceLevel:
 		return ErrNamespacesUnsupported
 	case len(ns.Prefix) > unkai.MaxKeyLen:
 		return fmt.Errorf("the prefix is %d bytes long, but the maximum key length is %d", len(ns.Prefix), unkai.MaxKeyLen)
 	case slices.ContainsFunc(ns.Prefix, func(c byte) bool { return c <= ' ' || c == 0x7f }):
 		return fmt.Errorf("invalid key prefix %q: must not contain spaces or control characters", ns.Prefix)
-	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W || v.FeatureLevel() < settingsLevel):
+	case ns.ClusterQuorum && (ns.R != v.R || ns.W != v.W || v.FeatureLevel() < SettingsLevel):
 		return fmt.Errorf("namespace %q cannot follow the cluster's quorums", ns.Prefix)
 	}
 	if err := v.checkQuorumAndSettings(ns.Prefix, ns.R, ns.W, ns.NamespaceSettings); err != nil || ns.Change == nil {

@@ -104,7 +104,7 @@ func (v *View) checkSettings(prefix []byte, s NamespaceSettings, mode Mode) erro
 	switch {
 	case s == NamespaceSettings{}:
 		return nil
-	case v.FeatureLevel() < settingsLevel:
+	case v.FeatureLevel() < SettingsLevel:
 		return ErrSettingsUnsupported
 	case s.MaxTTL != 0 && (s.MaxTTL < MinMaxTTL || s.MaxTTL > MaxMaxTTL):
 		return fmt.Errorf("namespace %q: the maximum TTL must be from 1 second to 3650 days, or 0 for no limit", prefix)

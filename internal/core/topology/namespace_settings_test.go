@@ -11,7 +11,7 @@ import (
 func newSettingsCluster(t *testing.T, nodes int) Topology {
 	t.Helper()
 	top := newNamespaceCluster(t, nodes)
-	next, err := top.RaiseFeatureLevel(settingsLevel)
+	next, err := top.RaiseFeatureLevel(SettingsLevel)
 	next.Nodes[0].Zone = "a"
 	return mustSeal(t)(next, err)
 }

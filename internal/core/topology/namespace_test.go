@@ -18,7 +18,7 @@ import (
 func newNamespaceCluster(t *testing.T, nodes int) Topology {
 	t.Helper()
 	top := New(1, 16, 3, 2, 2, Node{ID: 1, Weight: 1})
-	top = mustSeal(t)(top.RaiseFeatureLevel(namespaceLevel))
+	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
 	var ids []unkai.NodeID
 	for id := unkai.NodeID(2); id <= unkai.NodeID(nodes); id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
@@ -135,7 +135,7 @@ func TestAllKeysAlwaysWritable(t *testing.T) {
 	if err := top.Seal(); !errors.Is(err, ErrNamespacesUnsupported) {
 		t.Errorf("before the upgrade is finished: %v", err)
 	}
-	top = mustSeal(t)(top.RaiseFeatureLevel(namespaceLevel))
+	top = mustSeal(t)(top.RaiseFeatureLevel(NamespaceLevel))
 	for id := unkai.NodeID(2); id <= 4; id++ {
 		top = mustSeal(t)(top.Join(Node{ID: id, Weight: 1}))
 	}
@@ -189,7 +189,7 @@ func TestAllKeysAlwaysWritable(t *testing.T) {
 // A single node can change N, R and W, but not the consistency mode of its keys.
 func TestSetQuorumKeepsMode(t *testing.T) {
 	eventual := New(1, 16, 3, 1, 1, Node{ID: 1, Weight: 1})
-	eventual = mustSeal(t)(eventual.RaiseFeatureLevel(namespaceLevel))
+	eventual = mustSeal(t)(eventual.RaiseFeatureLevel(NamespaceLevel))
 	eventual = mustSetNamespace(t, eventual, "stock:", 2, 2)
 	strong := newNamespaceCluster(t, 1)
 	for _, c := range []struct {
@@ -350,7 +350,7 @@ func TestInvalidNamespacesAreRejected(t *testing.T) {
 		t.Errorf("before the upgrade is finished: %v", err)
 	}
 	all := New(1, 16, 3, 1, 3, Node{ID: 1, Weight: 1})
-	all = mustSeal(t)(all.RaiseFeatureLevel(namespaceLevel))
+	all = mustSeal(t)(all.RaiseFeatureLevel(NamespaceLevel))
 	if _, err := all.SetNamespace([]byte("stock:"), 2, 2, 1); err == nil || !strings.Contains(err.Error(), "at least the cluster's") {
 		t.Errorf("fewer accept than the cluster's W: %v", err)
 	}

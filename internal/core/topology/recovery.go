@@ -57,9 +57,6 @@ func (r *Recovery) RevertCAS(visible uint64) uint64 {
 	return uint64(unkai.MakeBallot(unkai.Ballot(r.CAS-visible).Counter(), 1))
 }
 
-// RecoveryLevel is the feature level to which a recovery raises the cluster.
-const RecoveryLevel = 5
-
 // HandshakeID returns the ID that two nodes must share in order to connect.
 func (v *View) HandshakeID() uint64 { return cmp.Or(v.Recovery.ID, v.ClusterID) }
 
@@ -118,7 +115,7 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 	next.addDataLoss(s.Suspect, s.Lost, next.Epoch)
 	if len(s.Suspect) > 0 {
 		next.Recovery.CASEpoch = next.Epoch
-		next.Recovery.CASIsReversible = t.FeatureLevel() >= backupMergeLevel
+		next.Recovery.CASIsReversible = t.FeatureLevel() >= BackupMergeLevel
 		next.Recovery.CAS = uint64(unkai.MakeBallot(s.Counter, 0)) // No proposer has seat 0.
 	}
 	if next.Job != nil {

@@ -12,7 +12,7 @@ import (
 // seen the change. R and W must therefore be majorities before and after, so that a set's quorums
 // depend only on its own size. See quorumSizes.
 func (t *Topology) setReplicationFactor(n int) (Topology, error) {
-	if t.FeatureLevel() < replicasLevel {
+	if t.FeatureLevel() < ReplicasLevel {
 		return Topology{}, errors.New("topology: the earlier release cannot change the replication factor: upgrade all nodes, run 'unkai " +
 			"upgrade finish' and try again")
 	}

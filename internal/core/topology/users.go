@@ -67,7 +67,7 @@ func (t *UserTable) findUser(name string) (int, bool) {
 
 // SetUser adds a user, or replaces the user with the same name.
 func (t *Topology) SetUser(u User) (Topology, error) {
-	if t.FeatureLevel() < userLevel {
+	if t.FeatureLevel() < UserLevel {
 		return Topology{}, fmt.Errorf("topology: %w", ErrUsersUnsupported)
 	}
 	if err := u.validate(t.FeatureLevel()); err != nil {
@@ -134,7 +134,7 @@ func (u *User) validate(level int) error {
 		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUsernameLen)
 	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)
-	case u.Permissions&access.Backup != 0 && level < backupPermissionLevel:
+	case u.Permissions&access.Backup != 0 && level < BackupPermissionLevel:
 		return ErrBackupPermissionUnsupported
 	case len(u.Prefixes) > maxPrefixes || length > maxPrefixBytes:
 		return fmt.Errorf("user %q: %d prefixes totaling %d bytes exceed the maximum of %d prefixes or %d bytes", u.Name, len(u.Prefixes), length, maxPrefixes, maxPrefixBytes)
@@ -148,7 +148,7 @@ func (t *UserTable) validateUsers(level int) error {
 	if len(t.Users) > MaxUsers {
 		return fmt.Errorf("%d users exceed the maximum of %d", len(t.Users), MaxUsers)
 	}
-	if (len(t.Users) > 0 || t.AuthRequired) && level < userLevel {
+	if (len(t.Users) > 0 || t.AuthRequired) && level < UserLevel {
 		return ErrUsersUnsupported
 	}
 	for i := range t.Users {
