@@ -11,7 +11,8 @@ import (
 // that only receives additional buckets is not awaiting replicas.
 func (t *Topology) IsAwaitingReplicas(id unkai.NodeID) bool {
 	node, ok := t.Node(id)
-	if !ok || t.Job != nil && t.Job.Kind == KindReplace && slices.Index(t.Job.Nodes, id) == 1 {
+	isReplacement := t.Job != nil && t.Job.Kind == KindReplace && slices.Index(t.Job.Nodes, id) == 1
+	if !ok || isReplacement {
 		return true
 	}
 	holdsReplica := false

@@ -34,7 +34,8 @@ func (t *Topology) cancelJob(unresponsive []unkai.NodeID, returned unkai.NodeID,
 		}
 	}
 	next.restoreReplicationFactor()
-	referenced, automatic := next.referencedSeats(), len(unresponsive) > 0 || returned != 0
+	referenced := next.referencedSeats()
+	automatic := len(unresponsive) > 0 || returned != 0
 	for _, prev := range next.Job.PrevNodes {
 		n, err := next.mutableNode(prev.ID)
 		if err != nil {
@@ -44,7 +45,8 @@ func (t *Topology) cancelJob(unresponsive []unkai.NodeID, returned unkai.NodeID,
 		if prev.State == Recognised && n.State == Recognised && !next.Job.isAttaching(n.ID) {
 			continue // The job only reweighted the node, which still awaits its share.
 		}
-		if n.State = Recognised; referenced[n.Seat] {
+		n.State = Recognised
+		if referenced[n.Seat] {
 			n.State = Attached
 		}
 		// Without ManualAttach, the node would be attached again immediately. After an automatic
@@ -55,8 +57,11 @@ func (t *Topology) cancelJob(unresponsive []unkai.NodeID, returned unkai.NodeID,
 		return Topology{}, fmt.Errorf("topology: cancelling would leave no node attached, because nodes lost their data and this job "+
 			"reattaches them; let the job finish, and resume it if it is paused: %w", ErrTooFewManagers)
 	}
-	next.Job.Outcome, next.Job.Paused, next.Job.HasDeferred = JobCancelled, false, false
-	next.Job.UnresponsiveNodes, next.Job.ReturnedNode = unresponsive, returned
+	next.Job.Outcome = JobCancelled
+	next.Job.Paused = false
+	next.Job.HasDeferred = false
+	next.Job.UnresponsiveNodes = unresponsive
+	next.Job.ReturnedNode = returned
 	return next, next.reelectManagers(t.Managers, dead)
 }
 
@@ -87,9 +92,10 @@ func (j *Job) restoreWeightAndZone(n, prev *Node) {
 
 // isAttaching reports whether the job gives node id its first buckets.
 func (j *Job) isAttaching(id unkai.NodeID) bool {
-	return j.Kind == KindAttach || j.Kind == KindReplace && j.Nodes[1] == id
+	return j.Kind == KindAttach || (j.Kind == KindReplace && j.Nodes[1] == id)
 }
 
+// maxAutoCancelTimeout is five minutes in milliseconds. See AutoCancelTimeout.
 const maxAutoCancelTimeout = 5 * 60 * 1000
 
 // AutoCancelTimeout returns how many milliseconds an automatic job waits for an unresponsive node
@@ -109,7 +115,8 @@ func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
 	if t.Job == nil {
 		return nil
 	}
-	isReceiving, isDeleting := make([]bool, t.seatTableLen()), make([]bool, t.seatTableLen())
+	isReceiving := make([]bool, t.seatTableLen())
+	isDeleting := make([]bool, t.seatTableLen())
 	onlyDeferredLeft := t.Job.HasDeferred && t.CountMigrating() == 0
 	for b := range t.ReplicaSets {
 		s := &t.ReplicaSets[b]
@@ -121,7 +128,7 @@ func (t *Topology) AwaitedNodes() (out []unkai.NodeID) {
 		}
 	}
 	for _, n := range t.Nodes {
-		if isReceiving[n.Seat] || isDeleting[n.Seat] && n.State == Attached {
+		if isReceiving[n.Seat] || (isDeleting[n.Seat] && n.State == Attached) {
 			out = append(out, n.ID)
 		}
 	}
@@ -142,7 +149,10 @@ func (t *Topology) AbandonJob(unresponsive []unkai.NodeID, dead ...unkai.NodeID)
 // if there is no such job.
 func (t *JobTable) AutoReplacedNode() unkai.NodeID {
 	j := t.Job
-	if j == nil || !j.Auto || j.Outcome != JobRunning || j.Kind != KindDetach && j.Kind != KindReplace {
+	if j == nil || !j.Auto || j.Outcome != JobRunning {
+		return 0
+	}
+	if j.Kind != KindDetach && j.Kind != KindReplace {
 		return 0
 	}
 	return j.Nodes[0]

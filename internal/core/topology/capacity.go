@@ -24,6 +24,7 @@ type NodeChange struct {
 	UsedBefore, UsedPeak, UsedAfter int64
 }
 
+// computeNodeChanges sets p.Nodes and p.NoSpace. after is the topology once all migrations have finished.
 func (p *Plan) computeNodeChanges(before, after *Topology, loads []NodeLoad, size func(unkai.Bucket) int64) {
 	p.Nodes = make([]NodeChange, len(after.Nodes))
 	bySeat := map[unkai.Seat]*NodeChange{} // Never iterated, so the result is deterministic.
@@ -40,7 +41,8 @@ func (p *Plan) computeNodeChanges(before, after *Topology, loads []NodeLoad, siz
 		for _, seat := range old {
 			if s := bySeat[seat]; s != nil {
 				s.ReplicasBefore++
-				s.BytesBefore, s.BytesPeak = s.BytesBefore+bytes, s.BytesPeak+bytes
+				s.BytesBefore += bytes
+				s.BytesPeak += bytes
 			}
 		}
 		for _, seat := range updated {
@@ -67,14 +69,17 @@ func (p *Plan) estimateSpace(loads []NodeLoad) {
 		if k < 0 {
 			continue
 		}
-		l, amplification := loads[k], spaceAmplification(loads, k)
+		l := loads[k]
+		amplification := spaceAmplification(loads, k)
 		if l.Used > 0 || l.Bytes == 0 {
 			s.UsedBefore = l.Used
 			s.UsedPeak = l.Used + int64(amplification*float64(s.BytesPeak-s.BytesBefore))
 			s.UsedAfter = max(0, l.Used+int64(amplification*float64(s.BytesAfter-s.BytesBefore)))
 		}
 		growth := max(1, amplification) * float64(s.BytesPeak-s.BytesBefore) // Incoming data may not compress as well.
-		if l.Full && s.NewReplicas > 0 || l.Limit > 0 && growth > 0 && float64(l.Used)+growth > float64(l.Limit) {
+		receivesWhileFull := l.Full && s.NewReplicas > 0
+		exceedsLimit := l.Limit > 0 && growth > 0 && float64(l.Used)+growth > float64(l.Limit)
+		if receivesWhileFull || exceedsLimit {
 			p.NoSpace = append(p.NoSpace, s.Node)
 		}
 	}
@@ -89,7 +94,8 @@ func spaceAmplification(loads []NodeLoad, index int) float64 {
 	used, bytes := int64(0), int64(0)
 	for _, l := range loads {
 		if l.Bytes >= minSampleBytes && l.Used > 0 {
-			used, bytes = used+l.Used, bytes+l.Bytes
+			used += l.Used
+			bytes += l.Bytes
 		}
 	}
 	if bytes == 0 {

@@ -244,7 +244,8 @@ func (t *Topology) SetWeightAndZone(c Change) (Topology, error) {
 	if err != nil {
 		return Topology{}, err
 	}
-	if c.Weight < 0 || c.Weight > MaxWeight || c.Weight == 0 && c.Zone == nil {
+	changesNothing := c.Weight == 0 && c.Zone == nil
+	if c.Weight < 0 || c.Weight > MaxWeight || changesNothing {
 		return Topology{}, fmt.Errorf("topology: the weight must be from 1 to %d, not %d", MaxWeight, c.Weight)
 	}
 	for _, id := range c.Nodes {

@@ -19,7 +19,8 @@ func hashHead(head []byte) uint64 {
 }
 
 // bucketDigest returns one bucket's contribution to the digest. Contributions are summed, so that
-// the digest can be updated incrementally.
+// the digest can be updated incrementally. The multiplier is 2^64 divided by the golden ratio. It
+// spreads the bucket numbers, so that equal sets contribute differently in different buckets.
 func bucketDigest(b int, setHash uint64) uint64 {
 	return wire.Mix64(setHash + uint64(b)*0x9e3779b97f4a7c15)
 }
@@ -35,7 +36,8 @@ func (s *ReplicaSet) hash() uint64 {
 	return wire.Mix64(h)
 }
 
-// hashCombine mixes n into h. It is a bijection in each argument.
+// hashCombine mixes n into h. It is a bijection in each argument, because the multiplier is odd. Digests
+// are stored and sent, so the function must never change.
 func hashCombine(h, n uint64) uint64 {
 	h = (h ^ n) * 0x9fb21c651e98df25
 	return h ^ h>>32

@@ -12,9 +12,17 @@
 // with Paxos (see internal/cluster/manager). Seal validates a topology and computes its routes, after
 // which it is safe for concurrent reads.
 //
-// Replica sets refer to nodes by seat (see unkai.Seat). A seat is active while a member has it. It is
-// retired when that node is removed or loses its data, and then counts as a replica that is
-// permanently down. A node's share is the number of bucket replicas that its weight entitles it to.
+// The package uses these terms:
+//
+//   - The epoch is a topology's version number. Each bucket also has an epoch of its own (Route.Epoch).
+//   - N is the replication factor, R the read quorum and W the write quorum.
+//   - A seat is the proposer ID of one incarnation of a node (see unkai.Seat). Replica sets refer to nodes
+//     by seat. A seat is active while a member has it. It is retired when that node is removed or loses
+//     its data, and then counts as a replica that is permanently down.
+//   - A node's share is the number of bucket replicas that its weight entitles it to.
+//   - A leaving node is drained when no replica set includes it.
+//   - A bucket is deferred if its job must start its migration later (Job.HasDeferred).
+//   - The head is the encoding of everything except the replica sets.
 //
 // A job migrates each bucket in these steps (see docs/decisions/bucket-migration.md):
 //

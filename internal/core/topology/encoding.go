@@ -121,7 +121,8 @@ var (
 	errDigestMismatch = errors.New("topology: checksum mismatch")
 )
 
-// Size limits in bytes for the head and for a topology in formatJSON.
+// Size limits in bytes for the head and for a topology in formatJSON. They bound the memory that decoding
+// a corrupt input can use.
 const (
 	maxHeadSize = 4 << 20
 	maxJSONSize = 16 << 20
@@ -175,8 +176,10 @@ func DeltaBase(delta []byte) (epoch unkai.Epoch, digest uint64, err error) {
 func readDeltaHeader(delta []byte) (r decoder, format byte, epoch unkai.Epoch, digest uint64, err error) {
 	r.Reader = wire.NewReader(delta)
 	format = r.U8()
-	epoch, digest = unkai.Epoch(r.readUvarint(math.MaxUint32)), r.U64()
-	if r.Failed() || format != formatDelta && format != formatPatch {
+	epoch = unkai.Epoch(r.readUvarint(math.MaxUint32))
+	digest = r.U64()
+	isDelta := format == formatDelta || format == formatPatch
+	if r.Failed() || !isDelta {
 		return r, 0, 0, 0, errCorrupt
 	}
 	return r, format, epoch, digest, nil
@@ -196,7 +199,8 @@ func (t *Topology) ApplyDelta(delta []byte) (*Topology, error) {
 	head := r.Bytes()
 	if format == formatPatch {
 		var ok bool
-		if head, ok = applyPatch(t.seal.head, head); !ok {
+		head, ok = applyPatch(t.seal.head, head)
+		if !ok {
 			return nil, errCorrupt
 		}
 	}
@@ -214,7 +218,8 @@ func (t *Topology) ApplyDelta(delta []byte) (*Topology, error) {
 	for i := range count {
 		gap := r.readUvarint(uint64(len(t.ReplicaSets)))
 		bucket += gap
-		if r.Failed() || bucket >= uint64(len(t.ReplicaSets)) || i > 0 && gap == 0 {
+		isDuplicate := i > 0 && gap == 0
+		if r.Failed() || bucket >= uint64(len(t.ReplicaSets)) || isDuplicate {
 			return nil, errCorrupt
 		}
 		r.readSet(next, int(bucket))

@@ -12,6 +12,7 @@ import (
 // topology must be sealed.
 func (t *NamespaceTable) HasNamespaces() bool { return t.lookup != nil }
 
+// hasStrongKeys reports whether any key can be strong. Keys without a namespace are.
 func (t *NamespaceTable) hasStrongKeys() bool {
 	return t.DefaultNamespace() == nil || slices.ContainsFunc(t.Namespaces, func(ns Namespace) bool { return t.Mode(&ns) == Strong })
 }

@@ -132,15 +132,17 @@ func (t *FlushTable) flushAll(epoch unkai.Epoch) {
 	t.FlushedPrefixes = nil
 }
 
+// flushPrefix flushes prefix in the given epoch, or schedules that if at is not 0. It replaces the lists
+// instead of modifying them, because earlier topologies share them.
 func (t *FlushTable) flushPrefix(epoch unkai.Epoch, prefix []byte, at int64) {
 	t.ScheduledFlushes = slices.DeleteFunc(slices.Clone(t.ScheduledFlushes), func(s ScheduledFlush) bool { return bytes.Equal(s.Prefix, prefix) })
 	if at != 0 {
 		t.ScheduledFlushes = append(t.ScheduledFlushes, ScheduledFlush{Prefix: prefix, At: at})
 		return
 	}
-	kept := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) })
-	pos, _ := slices.BinarySearchFunc(kept, prefix, func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) })
-	t.FlushedPrefixes = slices.Insert(kept, pos, FlushedPrefix{Prefix: prefix, Epoch: epoch})
+	others := slices.DeleteFunc(slices.Clone(t.FlushedPrefixes), func(f FlushedPrefix) bool { return bytes.HasPrefix(f.Prefix, prefix) })
+	pos, _ := slices.BinarySearchFunc(others, prefix, func(f FlushedPrefix, prefix []byte) int { return bytes.Compare(f.Prefix, prefix) })
+	t.FlushedPrefixes = slices.Insert(others, pos, FlushedPrefix{Prefix: prefix, Epoch: epoch})
 	t.PrefixFlushEpoch = epoch
 }
 
@@ -166,7 +168,7 @@ func (t *FlushTable) FlushEpochOf(key []byte) unkai.Epoch { return t.FlushOf(key
 // IsFlushed reports whether a record of key that was accepted in epoch e has been flushed. For an
 // always-writable key it ignores late writes; see FlushOf.
 func (t *FlushTable) IsFlushed(key []byte, e unkai.Epoch) bool {
-	return e < t.FlushEpoch || e < t.PrefixFlushEpoch && e < t.FlushEpochOf(key)
+	return e < t.FlushEpoch || (e < t.PrefixFlushEpoch && e < t.FlushEpochOf(key))
 }
 
 func newFlushIndex(list []FlushedPrefix) *prefixIndex {

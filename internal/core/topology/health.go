@@ -84,6 +84,7 @@ type quorumGroup struct {
 	required int
 }
 
+// appendQuorumGroups appends the groups that reads and writes of a bucket's strong keys need.
 func (p *Placement) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGroup) (_, _ []quorumGroup) {
 	r, w := p.quorumSizes(len(s.Replicas))
 	reads = append(reads, quorumGroup{s.Replicas, max(r, w)})
@@ -97,14 +98,15 @@ func (p *Placement) appendQuorumGroups(s *ReplicaSet, reads, writes []quorumGrou
 	return reads, writes
 }
 
+// healthCheck is the working state of one call of HealthWithCorruption.
 type healthCheck struct {
 	nodes []Node // By seat; the zero Node for a retired seat
 	alive []bool // By seat
 	zones []string
 	zone  []int // Index into zones by seat, or -1
 
-	criticalNodes  []bool // By seat
-	recoveries     []NodeRecovery
+	criticalNodes  []bool         // By seat
+	recoveries     []NodeRecovery // By seat
 	lostBuckets    int
 	corruptBuckets int
 	corrupt        []unkai.Seat // The live seats that count as down for the current bucket
@@ -225,6 +227,7 @@ func (p *Placement) newHealthCheck(alive func(unkai.NodeID) bool) *healthCheck {
 	return hc
 }
 
+// toleranceBuilder accumulates the lowest Tolerance of all buckets.
 type toleranceBuilder struct {
 	Tolerance
 	isCriticalZone []bool // Indexed like healthCheck.zones
@@ -288,7 +291,8 @@ func (hc *healthCheck) checkZones(tb *toleranceBuilder, g quorumGroup, spare int
 	}
 	slices.SortFunc(hc.zoneCounts, func(a, b int) int { return b - a })
 	for failedZones, n := range hc.zoneCounts {
-		if spare -= n; spare < 0 {
+		spare -= n
+		if spare < 0 {
 			tb.Zones = min(tb.Zones, failedZones)
 			return
 		}
@@ -340,7 +344,11 @@ func (hc *healthCheck) recordUnavailable(lists ...[]quorumGroup) {
 func (hc *healthCheck) canRecoverAlone(s unkai.Seat, lists [][]quorumGroup) bool {
 	for _, groups := range lists {
 		for _, g := range groups {
-			if spare := hc.countSpare(g); spare < -1 || spare == -1 && !slices.Contains(g.seats, s) {
+			spare := hc.countSpare(g)
+			if slices.Contains(g.seats, s) {
+				spare++
+			}
+			if spare < 0 {
 				return false
 			}
 		}

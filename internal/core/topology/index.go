@@ -56,7 +56,8 @@ func (t *Topology) AddIndex(prefix []byte, field string) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: the cluster already has the maximum of %d indexes", MaxIndexes)
 	}
 	next := t.cloneNext()
-	next.Indexes, next.LastIndexNumber = append(slices.Clone(t.Indexes), index), index.Number
+	next.Indexes = append(slices.Clone(t.Indexes), index)
+	next.LastIndexNumber = index.Number
 	return next, nil
 }
 
@@ -67,7 +68,8 @@ func (t *Topology) RemoveIndex(prefix []byte, field string) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: %w", ErrNoIndex)
 	}
 	next := t.cloneNext()
-	if next.Indexes = slices.Delete(slices.Clone(t.Indexes), i, i+1); len(next.Indexes) == 0 {
+	next.Indexes = slices.Delete(slices.Clone(t.Indexes), i, i+1)
+	if len(next.Indexes) == 0 {
 		next.Indexes = nil
 	}
 	return next, nil

@@ -43,8 +43,8 @@ type Job struct {
 	Outcome   JobOutcome `json:"outcome,omitempty"` // Already set while a cancelled job winds down
 	// UnresponsiveNodes are the nodes that caused AbandonJob to cancel the job.
 	UnresponsiveNodes []unkai.NodeID `json:"missed,omitempty"`
-	// ReturnedNode is the node whose return caused CancelAutoReplace to cancel the job. Releases
-	// without this field treat that as a cancellation by an operator.
+	// ReturnedNode is the node whose return caused CancelAutoReplace to cancel the job. Release
+	// 0.1.0 lacks this field and treats that as a cancellation by an operator.
 	ReturnedNode unkai.NodeID `json:"returned,omitempty"`
 	// HasDeferred is true if some buckets must start migrating later, for example because a target
 	// node has yet to delete its old copy.
@@ -66,6 +66,7 @@ const (
 	JobCancelled JobOutcome = "cancelled"
 )
 
+// maxHistory limits JobHistory, which is stored and sent with every topology.
 const maxHistory = 16
 
 // Errors of jobs.
@@ -93,7 +94,8 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 	if supersedes {
 		next.finishJob(now)
 	}
-	c.GiveUpLost, c.DiskLost = c.GiveUpLost || c.DiskLost, false
+	c.GiveUpLost = c.GiveUpLost || c.DiskLost
+	c.DiskLost = false
 	next.LastJobID++
 	next.Job = &Job{ID: next.LastJobID, Change: c, StartedAt: now, HasDeferred: next.deferredBuckets > 0}
 	if c.Kind == KindReplicas {
@@ -110,13 +112,18 @@ func (t *Topology) StartJob(c Change, size func(unkai.Bucket) int64, now int64, 
 	return next, nil
 }
 
+// finishJob moves the job to the history, without the state that only a running job needs.
 func (t *JobTable) finishJob(now int64) {
 	j := t.Job
 	if j.Outcome == JobRunning {
 		j.Outcome = JobDone
 	}
 	j.endPause(now)
-	j.EndedAt, j.Paused, j.HasDeferred, j.PrevNodes, j.RetiredSeats = now, false, false, nil, nil
+	j.EndedAt = now
+	j.Paused = false
+	j.HasDeferred = false
+	j.PrevNodes = nil
+	j.RetiredSeats = nil
 	t.JobHistory = append(t.JobHistory, *j)
 	if excess := len(t.JobHistory) - maxHistory; excess > 0 {
 		t.JobHistory = t.JobHistory[excess:]
@@ -195,7 +202,8 @@ func (t *Topology) retryDeferred(size func(unkai.Bucket) int64, dead []unkai.Nod
 	j.Planned = j.Migrated // Discard the plan for migrations that were aborted.
 	next.addPlannedSize(size)
 	next.queueMigrations(t)
-	return next, next.CountMigrating() > 0 || !j.HasDeferred && t.Job.HasDeferred
+	clearedDeferred := t.Job.HasDeferred && !j.HasDeferred
+	return next, next.CountMigrating() > 0 || clearedDeferred
 }
 
 // CountDeferred returns how many buckets the running job will queue after its current migrations
@@ -233,7 +241,9 @@ func (t *Topology) reattachNodes(dead []unkai.NodeID) (reattached bool) {
 		} else if n.ManualAttach || n.Incarnation == 1 || slices.Contains(dead, n.ID) {
 			continue
 		}
-		n.State, n.ManualAttach, reattached = Attached, false, true
+		n.State = Attached
+		n.ManualAttach = false
+		reattached = true
 	}
 	return reattached
 }
@@ -249,7 +259,8 @@ func (j *Job) ActiveMillis() int64 { return j.EndedAt - j.StartedAt - j.PausedFo
 
 func (j *Job) endPause(now int64) {
 	if j.PausedAt != 0 {
-		j.PausedFor, j.PausedAt = j.PausedFor+max(0, now-j.PausedAt), 0
+		j.PausedFor += max(0, now-j.PausedAt)
+		j.PausedAt = 0
 	}
 }
 

@@ -9,6 +9,12 @@ import (
 	"unkai/internal/core/causal"
 )
 
+// A node can miss a flush and keep accepting writes to always-writable keys in an earlier epoch. These
+// are late writes: they follow the flush in time, so the flush must not hide them. The node that
+// requests a flush therefore amends it with the seats that have missed it (causal.LateWrites), and
+// confirms it for the seats that know it (FlushTable.WriteBounds). See
+// docs/decisions/clearing-a-prefix.md.
+
 // KeepsLateWrites reports whether a flush of prefix must spare the later writes of nodes that miss it.
 // Only always-writable keys have such writes.
 func (v *View) KeepsLateWrites(prefix []byte) bool {
@@ -43,6 +49,7 @@ func (v *View) AwaitsConfirmation(f causal.Flush) bool {
 	return v.RecordsFlushConfirmations() && f.Late.AnySeatFrom == 0 && !isConfirmed
 }
 
+// raiseWriteBounds records in WriteBounds that the seats of late may have missed the flush.
 func (t *FlushTable) raiseWriteBounds(flushEpoch unkai.Epoch, late *causal.LateWrites) {
 	seats := late.Seats
 	if late.AnySeatFrom != 0 {

@@ -19,7 +19,8 @@ func (t *Topology) StartNewIncarnation(ids ...unkai.NodeID) (Topology, error) {
 		}
 		n := &next.Nodes[i]
 		if j := next.Job; j != nil && j.Outcome == JobRunning && j.Kind == KindReplace && j.Nodes[1] == id {
-			j.RetiredSeats, j.HasDeferred = append(slices.Clone(j.RetiredSeats), n.Seat), true
+			j.RetiredSeats = append(slices.Clone(j.RetiredSeats), n.Seat)
+			j.HasDeferred = true
 		}
 		if err := next.assignSeat(n); err != nil {
 			return Topology{}, err
@@ -164,7 +165,8 @@ func (t *Topology) giveUpLostReplicas(c Change, dead []unkai.NodeID) (Topology, 
 // with more survivors. Either set holds the writes that both accepted. It returns false, and
 // changes nothing, if both sets still have a quorum.
 func (p *Placement) resolveStuckMigration(s *ReplicaSet, isGivenUp func(unkai.Seat) bool) bool {
-	currentOK, leavingOK := !p.isQuorumLost(s.Replicas, isGivenUp), !p.isQuorumLost(s.Leaving, isGivenUp)
+	currentOK := !p.isQuorumLost(s.Replicas, isGivenUp)
+	leavingOK := !p.isQuorumLost(s.Leaving, isGivenUp)
 	keep, discard := s.Replicas, s.Leaving
 	switch {
 	case currentOK && leavingOK:

@@ -141,6 +141,8 @@ func (p *Placement) HasTooFewManagers() bool {
 	return len(p.Managers) < managerCount(len(p.AttachedNodes()))
 }
 
+// managerCount returns the number of managers for a number of attached nodes. It is odd, because one more
+// manager would tolerate no more failures.
 func managerCount(nodes int) int {
 	switch {
 	case nodes >= 5:

@@ -91,7 +91,8 @@ func (t *Topology) startQueued(limit int, dead []unkai.NodeID) {
 	for _, b := range t.StartableBuckets(limit, dead...) {
 		s := &t.ReplicaSets[b]
 		to := s.Queued
-		if s.Queued = nil; !t.isQuorumLost(s.Replicas, t.isRetired) { // Otherwise it could never finish; see Change.GiveUpLost.
+		s.Queued = nil
+		if !t.isQuorumLost(s.Replicas, t.isRetired) { // Otherwise it could never finish; see Change.GiveUpLost.
 			s.Joining, s.Epoch = to, t.Epoch
 		}
 	}
@@ -171,7 +172,13 @@ func (p *Placement) canBlockQuorum(set, informed []unkai.Seat) bool {
 func (p *Placement) IsFenced(informed []unkai.Seat) bool {
 	for b := range p.ReplicaSets {
 		s := &p.ReplicaSets[b]
-		if !p.canBlockQuorum(s.Replicas, informed) || len(s.Joining) > 0 && !p.canBlockQuorum(s.Joining, informed) || len(s.Leaving) > 0 && !p.canBlockQuorum(s.Leaving, informed) {
+		if !p.canBlockQuorum(s.Replicas, informed) {
+			return false
+		}
+		if len(s.Joining) > 0 && !p.canBlockQuorum(s.Joining, informed) {
+			return false
+		}
+		if len(s.Leaving) > 0 && !p.canBlockQuorum(s.Leaving, informed) {
 			return false
 		}
 	}

@@ -168,7 +168,9 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	if err != nil {
 		return Topology{}, err
 	}
-	if len(prefix) == 0 && ns.R == t.R && ns.W == t.W && ns.NamespaceSettings == (NamespaceSettings{}) && (u.Siblings == nil || !*u.Siblings) {
+	hasClusterDefaults := ns.R == t.R && ns.W == t.W && ns.NamespaceSettings == (NamespaceSettings{})
+	enablesSiblings := u.Siblings != nil && *u.Siblings
+	if len(prefix) == 0 && hasClusterDefaults && !enablesSiblings {
 		// This default namespace would have no effect.
 		if found {
 			return t.RemoveNamespace(prefix, now)
@@ -322,14 +324,16 @@ func (t *Topology) endModeChange(ns Namespace, keep bool) Topology {
 	next.Namespaces = slices.Clone(t.Namespaces)
 	pos, _ := t.findPrefix(ns.Prefix)
 	ns.Change = nil
-	if next.Namespaces[pos] = ns; !keep {
+	next.Namespaces[pos] = ns
+	if !keep {
 		next.dropNamespace(pos)
 	}
 	return next
 }
 
 func (t *NamespaceTable) dropNamespace(pos int) {
-	if t.Namespaces = slices.Delete(t.Namespaces, pos, pos+1); len(t.Namespaces) == 0 {
+	t.Namespaces = slices.Delete(t.Namespaces, pos, pos+1)
+	if len(t.Namespaces) == 0 {
 		t.Namespaces = nil
 	}
 }
@@ -398,7 +402,10 @@ func (v *View) validateNamespaces() error {
 		if ns.Change == nil {
 			continue
 		}
-		if changing++; changing > 1 || ModeOf(v.N, ns.Change.R, ns.Change.W) == v.Mode(ns) || ns.Change.New && ns.Change.Removed {
+		changing++
+		keepsMode := ModeOf(v.N, ns.Change.R, ns.Change.W) == v.Mode(ns)
+		createsAndRemoves := ns.Change.New && ns.Change.Removed
+		if changing > 1 || keepsMode || createsAndRemoves {
 			return fmt.Errorf("namespace %q has an invalid pending change", ns.Prefix)
 		}
 	}

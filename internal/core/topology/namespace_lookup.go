@@ -1,5 +1,7 @@
 package topology
 
+// namespaceLookup finds the namespace of a key. Seal builds it, and it is immutable afterwards. It points
+// into NamespaceTable.Namespaces.
 type namespaceLookup struct {
 	defaultNS   *Namespace  // The namespace with the empty prefix, or nil
 	prefixed    []Namespace // All other namespaces, sorted by prefix

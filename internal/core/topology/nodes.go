@@ -16,6 +16,7 @@ type NodeTable struct {
 	Removed []unkai.NodeID `json:"removed,omitempty"`
 }
 
+// maxRemoved limits NodeTable.Removed, which is stored and sent with every topology.
 const maxRemoved = 64
 
 // Node is a cluster member in its current incarnation.

@@ -43,7 +43,10 @@ func makePatch(base, target []byte) (out []byte) {
 		if start > 0 {
 			emit(from, length, target[emitted:start])
 		}
-		from, length, emitted, i = j, end-start, end, end
+		from = j
+		length = end - start
+		emitted = end
+		i = end
 	}
 	emit(from, length, target[emitted:])
 	return out
@@ -59,7 +62,8 @@ func applyPatch(base, patch []byte) ([]byte, bool) {
 		from := r.readUvarint(uint64(len(base)))
 		length := r.readUvarint(uint64(len(base)) - from)
 		literal := r.Bytes()
-		if r.Failed() || length == 0 && from > 0 || len(out)+int(length)+len(literal) > limit {
+		isMalformed := r.Failed() || (length == 0 && from > 0) // An empty range has offset 0.
+		if isMalformed || len(out)+int(length)+len(literal) > limit {
 			return nil, false
 		}
 		out = append(append(out, base[from:from+length]...), literal...)
@@ -67,4 +71,6 @@ func applyPatch(base, patch []byte) ([]byte, bool) {
 	return out, r.Finish() == nil
 }
 
+// maxPatchedSize limits the result of a patch, so that decoding allocates at most a small multiple of its
+// input.
 func maxPatchedSize(base, patch []byte) int { return min(2*len(base)+len(patch), maxHeadSize) }

@@ -74,7 +74,7 @@ type Plan struct {
 	// NoSpace lists the nodes that lack the free space for the buckets they would receive.
 	NoSpace []unkai.NodeID
 
-	next Topology
+	next Topology // The result of Apply, in which the migrations have started
 }
 
 // Plan predicts the effect of c. It calls Apply, as StartJob does, so the prediction matches the
@@ -128,17 +128,21 @@ type ZoneTolerance struct{ Before, During, After int }
 func (p *Plan) computeTolerance(t, final *Topology, loads []NodeLoad) {
 	dead := UnreachableNodes(loads)
 	alive := func(id unkai.NodeID) bool { return !slices.Contains(dead, id) }
-	before, during, after := t.Health(alive), p.next.Health(alive), final.Health(alive)
+	before := t.Health(alive)
+	during := p.next.Health(alive)
+	after := final.Health(alive)
 	var zones ZoneTolerance
 	p.ToleranceBefore, zones.Before = before.FaultTolerance()
 	p.ToleranceDuring, zones.During = during.FaultTolerance()
 	p.ToleranceAfter, zones.After = after.FaultTolerance()
-	p.ToleranceDuring, zones.During = min(p.ToleranceDuring, p.ToleranceAfter), min(zones.During, zones.After)
+	p.ToleranceDuring = min(p.ToleranceDuring, p.ToleranceAfter)
+	zones.During = min(zones.During, zones.After)
 	if max(len(before.Zones), len(after.Zones)) > 1 {
 		p.Zones = &zones
 	}
 }
 
+// countBlockedBuckets sets WaitingBuckets and BlockedBuckets. t is the topology before the change.
 func (p *Plan) countBlockedBuckets(t *Topology, isDead func(unkai.Seat) bool) {
 	for b := range t.ReplicaSets {
 		s := &p.next.ReplicaSets[b]
@@ -220,7 +224,8 @@ func (p *Placement) planTransfers(size func(unkai.Bucket) int64, isDead func(unk
 				transfers = append(transfers, Transfer{From: from.ID, To: to.ID})
 			}
 			a := &transfers[i].Size
-			a.Buckets, a.Replicas = a.Buckets+1, a.Replicas+1
+			a.Buckets++
+			a.Replicas++
 			if size != nil {
 				a.Bytes += size(bucket)
 			}
@@ -260,7 +265,8 @@ func (t *JobTable) estimateDuration(transfers []Transfer) (int64, EstimateBasis)
 	total, maxBytes := int64(0), int64(0)
 	for _, f := range transfers {
 		bytesBySender[f.From] += f.Size.Bytes
-		total, maxBytes = total+f.Size.Bytes, max(maxBytes, bytesBySender[f.From])
+		total += f.Size.Bytes
+		maxBytes = max(maxBytes, bytesBySender[f.From])
 	}
 	rate := t.LastTransferRate()
 	switch {

@@ -36,6 +36,8 @@ type Recovery struct {
 	CASIsReversible bool `json:"cas_reversible,omitempty"`
 }
 
+// replaceCAS returns the CAS unique that clients see in place of one from before CASEpoch. A replacement
+// has seat 0, which no proposer has, so it never equals the unique of a write.
 func (r *Recovery) replaceCAS(original uint64) uint64 {
 	if b := unkai.Ballot(original); r.CASIsReversible && b.Seat() != 0 && original < r.CAS {
 		return r.CAS - uint64(unkai.MakeBallot(b.Counter(), 0))
@@ -45,7 +47,11 @@ func (r *Recovery) replaceCAS(original uint64) uint64 {
 
 // IsReplacement reports whether a CAS unique that clients see belongs to a value from before the recovery.
 func (r *Recovery) IsReplacement(visible uint64) bool {
-	return visible != 0 && (visible == r.CAS || r.CASIsReversible && visible < r.CAS && unkai.Ballot(visible).Seat() == 0)
+	if visible == 0 {
+		return false
+	}
+	isReversible := r.CASIsReversible && visible < r.CAS && unkai.Ballot(visible).Seat() == 0
+	return visible == r.CAS || isReversible
 }
 
 // RevertCAS returns a unique with the counter of the write that created a value, if that is known.
@@ -142,8 +148,8 @@ func (t *Topology) Recover(s Survival) (*Topology, error) {
 
 // keepSurvivors gives the survivors new seats and removes the lost nodes. It returns the awaited ones.
 func (t *NodeTable) keepSurvivors(survivors []unkai.NodeID, awaitedSeats []unkai.Seat) (awaited []unkai.NodeID) {
-	t.MaxSeat += min(maxSeatGap, (math.MaxUint16-t.MaxSeat)/16)
-	var kept []Node
+	t.MaxSeat += min(maxSeatGap, (math.MaxUint16-t.MaxSeat)/16) // The gap shrinks as the seats run out.
+	var members []Node
 	for _, n := range t.Nodes {
 		switch {
 		case slices.Contains(survivors, n.ID):
@@ -154,9 +160,9 @@ func (t *NodeTable) keepSurvivors(survivors []unkai.NodeID, awaitedSeats []unkai
 			t.Removed = append(t.Removed, n.ID)
 			continue
 		}
-		kept = append(kept, n)
+		members = append(members, n)
 	}
-	t.Nodes = kept
+	t.Nodes = members
 	t.Removed = t.Removed[max(0, len(t.Removed)-maxRemoved):]
 	if len(t.AttachedNodes()) == 0 {
 		for i := range t.Nodes {

@@ -25,7 +25,9 @@ func (t *Topology) setReplicationFactor(n int) (Topology, error) {
 	}
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
-		if ns.Change != nil || !ns.ClusterQuorum && (t.Mode(ns) != ModeOf(n, ns.R, ns.W) || ns.R > n || ns.W > n) {
+		ownQuorumsFit := ns.R <= n && ns.W <= n && ModeOf(n, ns.R, ns.W) == t.Mode(ns)
+		keepsGuarantees := ns.ClusterQuorum || ownQuorumsFit
+		if ns.Change != nil || !keepsGuarantees {
 			return Topology{}, fmt.Errorf("topology: with %d replicas, R=%d and W=%d would no longer give the same guarantees for %s; first "+
 				"change them with 'unkai namespace'", n, ns.R, ns.W, ns.displayName())
 		}
@@ -58,5 +60,5 @@ func (t *Topology) restoreReplicationFactor() {
 // cancelled.
 func (t *JobTable) HasReplicasJob() bool {
 	changesN := func(j Job) bool { return j.Kind == KindReplicas && j.Outcome != JobCancelled }
-	return t.Job != nil && changesN(*t.Job) || slices.ContainsFunc(t.JobHistory, changesN)
+	return (t.Job != nil && changesN(*t.Job)) || slices.ContainsFunc(t.JobHistory, changesN)
 }

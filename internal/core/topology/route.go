@@ -12,8 +12,8 @@ import (
 // Route holds the replicas and quorum rules of one bucket under one topology.
 type Route struct {
 	// Epoch is sent with requests for the bucket. It is not the topology's epoch, so that a change
-	// to other buckets does not disturb this one. Earlier releases keep it when they retire a seat,
-	// so a node must also check that it is one of the Members.
+	// to other buckets does not disturb this one. Retiring a seat leaves it unchanged in 0.3.0 and
+	// earlier, and below SettingsLevel. A node must therefore also check that it is one of the Members.
 	Epoch unkai.Epoch
 	// ChangedEpoch is the epoch in which the replica set last changed. During a migration, only
 	// values accepted before it can be chosen without the other set.
@@ -91,7 +91,7 @@ type sealState struct {
 	sets                 []ReplicaSet
 	routes               []*Route
 	head                 []byte // Encoding of everything except the replica sets
-	setsDigest           uint64
+	setsDigest           uint64 // Sum of bucketDigest over all buckets
 }
 
 // sealFrom seals a topology that differs from prev only in the changed buckets. If prev is nil, it
@@ -108,8 +108,19 @@ func (t *Topology) sealFrom(head []byte, prev *sealState, changed []unkai.Bucket
 	t.lookup = newNamespaceLookup(t.Namespaces)
 	t.flushIndex = newFlushIndex(t.FlushedPrefixes)
 	t.digest = wire.Mix64(hashHead(head) ^ setsDigest)
-	t.prevSeal, t.seal = nil, &sealState{
-		t.Epoch, t.minRouteEpoch(), t.MaxSeat, t.N, t.R, t.W, t.Nodes, t.ReplicaSets, t.routes, head, setsDigest,
+	t.prevSeal = nil
+	t.seal = &sealState{
+		epoch:         t.Epoch,
+		minRouteEpoch: t.minRouteEpoch(),
+		maxSeat:       t.MaxSeat,
+		n:             t.N,
+		r:             t.R,
+		w:             t.W,
+		nodes:         t.Nodes,
+		sets:          t.ReplicaSets,
+		routes:        t.routes,
+		head:          head,
+		setsDigest:    setsDigest,
 	}
 	return nil
 }
@@ -155,6 +166,7 @@ func (p *Placement) canReuseRoutes(prev *sealState) bool {
 		slices.EqualFunc(p.Nodes, prev.nodes, func(a, b Node) bool { return a.ID == b.ID && a.Seat == b.Seat })
 }
 
+// routeBuilder computes routes, and gives buckets with equal replica sets the same Route.
 type routeBuilder struct {
 	*Placement
 	nodes        []unkai.NodeID // By seat

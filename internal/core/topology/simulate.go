@@ -28,7 +28,9 @@ type SimulationStep struct {
 // Simulate places the layout's buckets and applies its changes. It returns one plan for the initial
 // nodes, and one each for adding and removing nodes if the layout does so.
 func (l Layout) Simulate() ([]SimulationStep, error) {
-	if l.Nodes < 1 || l.Add < 0 || l.Remove < 0 || l.Remove >= l.Nodes+l.Add || l.Zones < 0 {
+	hasNegativeCount := l.Add < 0 || l.Remove < 0 || l.Zones < 0
+	keepsNode := l.Nodes >= 1 && l.Remove < l.Nodes+l.Add
+	if hasNegativeCount || !keepsNode {
 		return nil, errors.New("topology: at least one node must remain, and counts must not be negative")
 	}
 	if l.Nodes+l.Add > maxSimulatedNodes {
@@ -94,12 +96,14 @@ func (l Layout) Simulate() ([]SimulationStep, error) {
 	return steps, nil
 }
 
+// maxSimulatedNodes bounds the time and memory of a simulation.
 const maxSimulatedNodes = 1000
 
 // maxSimulatedWeight limits the total weight, because each unit adds virtual nodes in memory.
 const maxSimulatedWeight = 20_000
 
-// makeNode returns the layout's i-th node. The IDs are spread out like random ones.
+// makeNode returns the layout's i-th node. The IDs are spread out like random ones. Their lowest bit is
+// set, because 0 is not a valid ID.
 func (l Layout) makeNode(i int) Node {
 	n := Node{ID: unkai.NodeID(uint64(i+1)*0x9E3779B97F4A7C15 | 1), Weight: 1}
 	if len(l.Weights) > 0 {

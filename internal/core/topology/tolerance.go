@@ -106,7 +106,9 @@ func (p *Placement) computeShortfall(c Change, after *Topology) (out Shortfall) 
 		if domains >= min(before, out.W) {
 			continue
 		}
-		if out.Buckets++; out.Buckets == 1 || domains < out.FailureDomains || domains == out.FailureDomains && replicas < out.Replicas {
+		out.Buckets++
+		isWorse := domains < out.FailureDomains || (domains == out.FailureDomains && replicas < out.Replicas)
+		if out.Buckets == 1 || isWorse {
 			out.Replicas, out.FailureDomains = replicas, domains
 		}
 	}

@@ -59,7 +59,10 @@ func (s *ReplicaSet) isStable() bool { return len(s.Joining)+len(s.Leaving) == 0
 // New returns the first topology of a single-node cluster. N, R and W apply to keys that match no
 // namespace prefix.
 func New(cluster uint64, buckets, n, r, w int, first Node) Topology {
-	first.Incarnation, first.Seat, first.State, first.ManualAttach = 1, 1, Attached, false
+	first.Incarnation = 1
+	first.Seat = 1
+	first.State = Attached
+	first.ManualAttach = false
 	t := Topology{Placement: Placement{
 		View:        View{Epoch: 1, ClusterID: cluster, Buckets: buckets, NodeTable: NodeTable{Nodes: []Node{first}, MaxSeat: 1}},
 		ReplicaSets: make([]ReplicaSet, buckets),
@@ -90,9 +93,19 @@ func (t *Topology) cloneNext() Topology {
 	if t.seal != nil {
 		next.prevSeal = t.seal
 	}
-	next.routes, next.lookup, next.seal, next.deferredBuckets, next.givenUpBuckets = nil, nil, nil, 0, 0
-	next.flushIndex, next.digest = nil, 0
+	next.unseal()
+	next.deferredBuckets = 0
+	next.givenUpBuckets = 0
 	return next
+}
+
+// unseal discards everything that Seal has computed.
+func (t *Topology) unseal() {
+	t.seal = nil
+	t.routes = nil
+	t.lookup = nil
+	t.flushIndex = nil
+	t.digest = 0
 }
 
 // SetQuorum changes N, R and W. Only a single-node cluster can do so, because in a larger one the

@@ -28,6 +28,7 @@ type User struct {
 	PasswordHash string `json:"hash,omitempty"`
 }
 
+// These limits bound the size of the topology, which every node stores and receives.
 const (
 	// MaxUsers is the maximum number of users.
 	MaxUsers = 1000
@@ -94,7 +95,8 @@ func (t *Topology) RemoveUser(name string) (Topology, error) {
 		return Topology{}, fmt.Errorf("topology: %q: %w", name, ErrNoUser)
 	}
 	next := t.cloneNext()
-	if next.Users = slices.Delete(slices.Clone(t.Users), i, i+1); len(next.Users) == 0 {
+	next.Users = slices.Delete(slices.Clone(t.Users), i, i+1)
+	if len(next.Users) == 0 {
 		next.Users = nil
 	}
 	return next, next.checkOperator()
@@ -118,8 +120,17 @@ func (t *UserTable) checkOperator() error {
 	return nil
 }
 
-// validate checks a requested or existing user. A name cannot contain spaces or colons, because
+// isValidUsername reports whether a user may have the name. A name cannot contain spaces or colons, because
 // they separate it from the password in credentials.
+func isValidUsername(name string) bool {
+	if name == "" || len(name) > maxUsernameLen || !utf8.ValidString(name) {
+		return false
+	}
+	isForbidden := func(r rune) bool { return r == ':' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
+	return !strings.HasPrefix(name, "@") && !strings.ContainsFunc(name, isForbidden)
+}
+
+// validate checks a requested or existing user.
 func (u *User) validate(level int) error {
 	length := 0
 	for _, p := range u.Prefixes {
@@ -129,8 +140,7 @@ func (u *User) validate(level int) error {
 		}
 	}
 	switch {
-	case u.Name == "" || len(u.Name) > maxUsernameLen || !utf8.ValidString(u.Name) || strings.HasPrefix(u.Name, "@") ||
-		strings.ContainsFunc(u.Name, func(r rune) bool { return r == ':' || unicode.IsSpace(r) || !unicode.IsPrint(r) }):
+	case !isValidUsername(u.Name):
 		return fmt.Errorf("invalid username %q: must be 1 to %d bytes of UTF-8, with no spaces, colons or leading @", u.Name, maxUsernameLen)
 	case u.Permissions == 0:
 		return fmt.Errorf("user %q needs at least one permission", u.Name)

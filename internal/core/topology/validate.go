@@ -36,7 +36,7 @@ func (t *Topology) validate() error {
 	}
 	for i, n := range t.Nodes {
 		switch {
-		case n.ID == 0 || i > 0 && n.ID <= t.Nodes[i-1].ID:
+		case n.ID == 0 || (i > 0 && n.ID <= t.Nodes[i-1].ID):
 			return fmt.Errorf("node %v is out of order", n.ID)
 		case n.Seat == 0 || n.Seat > t.MaxSeat:
 			return fmt.Errorf("node %v has invalid proposer ID %d (%d assigned)", n.ID, n.Seat, t.MaxSeat)
@@ -45,7 +45,9 @@ func (t *Topology) validate() error {
 		}
 	}
 	for i, m := range t.Managers {
-		if _, ok := t.Node(m); !ok || i > 0 && m <= t.Managers[i-1] {
+		_, isMember := t.Node(m)
+		isInOrder := i == 0 || m > t.Managers[i-1]
+		if !isMember || !isInOrder {
 			return fmt.Errorf("manager %v is not a member or is out of order", m)
 		}
 	}
@@ -93,11 +95,14 @@ func (p *Placement) validateSet(s *ReplicaSet) error {
 	if len(s.Replicas) == 0 {
 		return fmt.Errorf("no replicas")
 	}
-	if len(s.Joining) > 0 && len(s.Leaving) > 0 || len(s.Queued) > 0 && !s.isStable() {
+	joinsAndLeaves := len(s.Joining) > 0 && len(s.Leaving) > 0
+	isQueuedWhileMigrating := len(s.Queued) > 0 && !s.isStable()
+	if joinsAndLeaves || isQueuedWhileMigrating {
 		return fmt.Errorf("conflicting migration states")
 	}
 	for k, list := range [][]unkai.Seat{s.Replicas, s.Joining, s.Leaving, s.Queued, s.PendingDelete} {
-		if k < 4 && len(list) > maxReplicas {
+		isPendingDelete := k == 4 // It can collect the members of several former sets.
+		if !isPendingDelete && len(list) > maxReplicas {
 			return fmt.Errorf("%d replicas exceed the maximum of %d", len(list), maxReplicas)
 		}
 		for i, seat := range list {

@@ -19,8 +19,8 @@ type View struct {
 	FlushTable
 	Features
 
-	routes []*Route // Indexed by bucket
-	digest uint64
+	routes []*Route // Indexed by bucket; set by Seal
+	digest uint64   // Set by Seal
 }
 
 // Space returns the cluster's hash space.
