@@ -3,7 +3,7 @@
 //
 // There are two methods. A flush is one topology change that hides all earlier records of the
 // prefix. A delete lists the keys and deletes them. It falls back to a flush if it cannot check
-// every replica of always-writable keys.
+// every replica of always-writable keys. A survey collects the state of all nodes for that check.
 //
 // The package starts no goroutines. Deleter.mu is never held during a call to another package.
 package bulkdelete
@@ -70,7 +70,7 @@ type Deleter struct {
 
 	mu      sync.Mutex // Orders the start of a delete with Close
 	running sync.WaitGroup
-	slots   chan struct{}
+	slots   chan struct{} // Holds one element per running delete
 }
 
 // Progress describes a running or finished delete.
@@ -84,9 +84,12 @@ type Progress struct {
 }
 
 const (
+	// maxRunning limits the concurrent deletes. Further ones are rejected.
 	maxRunning = 64
-	pageKeys   = 2048
-	batchKeys  = 256
+	// pageKeys is the number of keys that a delete lists at a time, and batchKeys the number that it
+	// deletes in one batch.
+	pageKeys  = 2048
+	batchKeys = 256
 	// retryTimeout is long enough for a failover.
 	retryTimeout  = 5 * time.Second
 	retryInterval = 100 * time.Millisecond
@@ -180,6 +183,7 @@ func (d *Deleter) addKeyPrefix(prefix []byte) []byte {
 	return slices.Concat([]byte(d.cfg.KeyPrefix), prefix)
 }
 
+// acquireSlot registers a delete, without waiting. After a success, the caller must call releaseSlot.
 func (d *Deleter) acquireSlot() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -200,6 +204,7 @@ func (d *Deleter) releaseSlot() {
 	d.running.Done()
 }
 
+// runDelete lists and deletes the keys. prefix includes Config.KeyPrefix, and except does not.
 func (d *Deleter) runDelete(ctx context.Context, prefix, except []byte, report func(Progress)) error {
 	if err := d.acquireSlot(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotStarted, err)
@@ -228,12 +233,14 @@ func (d *Deleter) runDelete(ctx context.Context, prefix, except []byte, report f
 	if err == nil || ctx.Err() != nil || except != nil || !d.mayEndWithFlush(prefix) {
 		return err
 	}
+	// Not all replicas could be checked. Continue with the reachable ones, and then flush.
 	if err := del.deletePages(ctx, false); err != nil {
 		return err
 	}
 	return d.endWithFlush(ctx, del, prefix)
 }
 
+// mayEndWithFlush reports whether a delete of prefix may need a flush, and the topology permits one.
 func (d *Deleter) mayEndWithFlush(prefix []byte) bool {
 	top := d.cfg.Topology()
 	_, hasEventual := top.ModesOfPrefix(prefix)

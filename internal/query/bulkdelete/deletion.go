@@ -11,7 +11,8 @@ import (
 	"unkai"
 )
 
-// deletion is one running delete.
+// deletion is one running delete. It lists the keys of a prefix page by page, and deletes each page
+// in batches. One goroutine uses it.
 type deletion struct {
 	Cluster
 	isEventual func(key []byte) bool
@@ -89,11 +90,13 @@ func (d *deletion) deletePage(ctx context.Context) error {
 	return nil
 }
 
+// deleteBatch deletes the listed keys. If all replicas were listed, it deletes the always-writable
+// keys on all of them. A retry omits the ordinary keys that are already deleted.
 func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error {
 	var ordinary, everywhere [][]byte
 	for i := range batch {
 		switch key := batch[i].Key; {
-		case d.query.Except != nil && bytes.HasPrefix(key, d.query.Except): // Earlier releases list it
+		case d.query.Except != nil && bytes.HasPrefix(key, d.query.Except): // 0.4.0 and earlier ignore Except
 		case d.query.AllReplicas && d.isEventual(key):
 			everywhere = append(everywhere, key)
 		default:
@@ -101,7 +104,8 @@ func (d *deletion) deleteBatch(ctx context.Context, batch []unkai.Listed) error 
 		}
 	}
 	return withRetries(ctx, func() (err error) {
-		if ordinary, err = d.deleteKeys(ordinary); err != nil || len(everywhere) == 0 {
+		ordinary, err = d.deleteKeys(ordinary)
+		if err != nil || len(everywhere) == 0 {
 			return err
 		}
 		n, err := d.DeleteEverywhere(ctx, everywhere)
