@@ -9,14 +9,16 @@ import (
 // dirtySet is a bitmap of the hashes whose records have lost terms, and so may have stale entries.
 // Hashes share bits, so it has false positives.
 type dirtySet struct {
-	words [1 << 18]atomic.Uint64
-	count atomic.Int64 // Records that lost terms
+	words [1 << 18]atomic.Uint64 // 2 MiB, indexed by the low 24 bits of a hash
+	count atomic.Int64           // Records that lost terms
 }
 
+// bitOf returns the word that holds the bit of a hash, and the mask of that bit.
 func (t *dirtySet) bitOf(hash uint64) (*atomic.Uint64, uint64) {
 	return &t.words[hash>>6%uint64(len(t.words))], 1 << (hash % 64)
 }
 
+// markDirty records that a record has lost a term.
 func (t *dirtySet) markDirty(hash uint64) {
 	t.count.Add(1)
 	t.setBit(hash)
@@ -44,7 +46,7 @@ func (t *dirtySet) hasHash(hash uint64) bool {
 	return word.Load()&bit != 0
 }
 
-// addAll returns the contents of a set from takeAll.
+// addAll adds the contents of a set from takeAll to t again, after a failed collection.
 func (t *dirtySet) addAll(taken *dirtySet) {
 	t.count.Add(taken.count.Load())
 	for i := range t.words {

@@ -9,6 +9,16 @@
 //  3. backfills one bucket of the indexes that are not built yet;
 //  4. garbage-collects stale entries, once all indexes are built and a collection is due.
 //
+// # Terms
+//
+//   - A term is an indexed value of a record. An entry pairs a term with the hash of a key.
+//   - An entry is stale if its record no longer has the term. Writes never remove entries.
+//   - A record is dirty if it has lost a term since the last collection (dirtySet).
+//   - A collection is one run of the garbage collector, which removes stale entries. It looks up the
+//     records of the suspects, which are the entries that may be stale.
+//   - A full collection finds the suspects without the dirty set, by reading all records.
+//   - A backfill adds the entries of the records that existed before an index.
+//
 // # Invariants
 //
 //   - A stale entry only costs a read, but a missing entry makes a query wrong. An index therefore

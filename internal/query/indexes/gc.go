@@ -14,6 +14,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file is the garbage collector for stale index entries. A collection takes the dirty set, scans
+// all entries, and looks up the records of the suspects: the entries with a dirty hash or in a
+// dropped bucket. It removes those whose record no longer has the term.
+
 const (
 	// gcInterval is how often the Maintainer checks for garbage. It collects once the dirty records
 	// number an eighth of all entries, and at least minDirty.
@@ -50,7 +54,9 @@ func (m *Maintainer) OnStoreDiscarded() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.states) > 0 {
-		m.gc.Entries, m.gc.LostSets, m.gcUnsaved = 0, allSetsLost, true
+		m.gc.Entries = 0
+		m.gc.LostSets = allSetsLost
+		m.gcUnsaved = true
 	}
 }
 
@@ -75,7 +81,9 @@ func (m *Maintainer) BeforeDrop(b unkai.Bucket) {
 	if m.gc.Dropped == nil {
 		m.gc.Dropped = map[unkai.Bucket]bool{}
 	}
-	m.gc.Dropped[b], m.droppedAt, m.gcUnsaved = true, time.Now(), true
+	m.gc.Dropped[b] = true
+	m.droppedAt = time.Now()
+	m.gcUnsaved = true
 }
 
 // Backlog returns the number of records that have lost terms and whose entries await a collection.
@@ -97,9 +105,10 @@ func (m *Maintainer) maybeCollectGarbage(ctx context.Context) error {
 		return nil
 	}
 	m.mu.Lock()
-	due := m.dirty.count.Load() >= max(minDirty, m.gc.Entries/8) || len(m.gc.Dropped) > 0 && time.Since(m.droppedAt) >= dropDelay
+	manyDirty := m.dirty.count.Load() >= max(minDirty, m.gc.Entries/8)
+	dropsDue := len(m.gc.Dropped) > 0 && time.Since(m.droppedAt) >= dropDelay
 	m.mu.Unlock()
-	if due {
+	if manyDirty || dropsDue {
 		if err := m.CollectGarbage(ctx); err != nil {
 			return err
 		}
@@ -123,12 +132,17 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 	}
 	items := m.Engine.Stats().Items
 	m.mu.Lock()
-	active, dirty, before, start := m.active, m.dirty.takeAll(), m.gc, time.Now()
-	before.Dropped, m.collecting = maps.Clone(before.Dropped), dirty.count.Load()
+	active := m.active
+	dirty := m.dirty.takeAll()
+	before := m.gc
+	start := time.Now()
+	before.Dropped = maps.Clone(before.Dropped)
+	m.collecting = dirty.count.Load()
 	m.mu.Unlock()
 	fullScan := before.LostSets > 0 && before.Collected+dirty.count.Load() >= items/before.LostSets
 	// Items stand in for entries that were not counted yet: the first time, and after many new keys.
-	m.maxDirty, m.entries = max(before.Entries, items, gcBatchSize)-dirty.count.Load(), 0
+	m.maxDirty = max(before.Entries, items, gcBatchSize) - dirty.count.Load()
+	m.entries = 0
 	space := m.Topology().Space()
 	isSuspect := func(hash uint64) bool { return dirty.hasHash(hash) || before.Dropped[space.Bucket(hash)] }
 	err := m.waitForWrites(ctx)
@@ -141,14 +155,16 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.collecting = 0; err != nil {
+	m.collecting = 0
+	if err != nil {
 		m.dirty.addAll(dirty)
 		if errors.Is(err, errChanged) {
 			return nil
 		}
 		return err
 	}
-	m.gc.Entries, m.gcUnsaved = m.entries, true
+	m.gc.Entries = m.entries
+	m.gcUnsaved = true
 	if fullScan {
 		m.gc.LostSets, m.gc.Collected = 0, 0
 	} else if m.gc.LostSets > 0 {
@@ -163,19 +179,21 @@ func (m *Maintainer) CollectGarbage(ctx context.Context) error {
 // checkSuspects counts all entries, and removes the stale ones among those with suspect hashes.
 func (m *Maintainer) checkSuspects(ctx context.Context, active indexSet, isSuspect func(hash uint64) bool) error {
 	var batch []store.Candidate
-	err := m.forEachEntry(ctx, active, func(c store.Candidate) {
-		if m.entries++; isSuspect(c.Hash) {
+	visit := func(c store.Candidate) {
+		m.entries++
+		if isSuspect(c.Hash) {
 			batch = append(batch, c)
 		}
-	}, func() error {
+	}
+	checkFullBatch := func() error {
 		if len(batch) < gcBatchSize {
 			return nil
 		}
 		full := batch
 		batch = batch[:0]
 		return m.removeStaleEntries(ctx, active, full)
-	})
-	if err != nil {
+	}
+	if err := m.forEachEntry(ctx, active, visit, checkFullBatch); err != nil {
 		return err
 	}
 	return m.removeStaleEntries(ctx, active, batch)
@@ -186,18 +204,21 @@ func (m *Maintainer) checkSuspects(ctx context.Context, active indexSet, isSuspe
 func (m *Maintainer) forEachEntry(ctx context.Context, active indexSet, visit func(store.Candidate), between func() error) error {
 	for _, x := range active {
 		first, last := store.TermBounds(x.number)
-		for from, n := (store.Candidate{Term: first}), entriesPerScan; n == entriesPerScan; {
-			n = 0
+		from := store.Candidate{Term: first}
+		for hasMore := true; hasMore; {
+			n := 0
 			for c, err := range m.Candidates(from, last) {
 				if err != nil {
 					return fmt.Errorf("read an index: %w", err)
 				}
 				visit(c)
-				if n++; n == entriesPerScan {
+				n++
+				if n == entriesPerScan {
 					from = c.Next()
 					break
 				}
 			}
+			hasMore = n == entriesPerScan
 			err := m.throttleGC(ctx, n*len(store.TermEntry{}))
 			if err == nil && between != nil {
 				err = between()
@@ -262,7 +283,8 @@ func (m *Maintainer) removeStaleEntries(ctx context.Context, active indexSet, ba
 		if err != nil {
 			return err
 		}
-		stale, batch = append(stale, found...), batch[n:]
+		stale = append(stale, found...)
+		batch = batch[n:]
 	}
 	if len(stale) == 0 {
 		return nil

@@ -53,13 +53,13 @@ type File interface {
 // Maintainer builds, drops and garbage-collects the indexes of a node.
 type Maintainer struct {
 	Config
-	changed  wait.Signal
-	throttle throttle.RateLimiter
-	corrupt  atomic.Bool // A scan found corrupt entries
+	changed  wait.Signal          // Wakes Run
+	throttle throttle.RateLimiter // Limits the backfill to the topology's throttle for jobs
+	corrupt  atomic.Bool          // A scan found corrupt entries
 
-	unreadable atomic.Int64
+	unreadable atomic.Int64 // New values that an index could not read
 
-	mu            sync.Mutex
+	mu            sync.Mutex    // Guards the fields in this group
 	states        []indexState  // Sorted by index number
 	active        indexSet      // The same indexes, with parsed paths
 	timePerBucket time.Duration // Moving average of the build time; 0 if unknown
@@ -69,8 +69,8 @@ type Maintainer struct {
 	droppedAt     time.Time // When a bucket was last dropped, or the start
 	collecting    int64     // Dirty records that the running collection has taken
 
-	dirty   *dirtySet // Nil until the first index exists
-	scanned atomic.Int64
+	dirty   *dirtySet    // Nil until the first index exists
+	scanned atomic.Int64 // Records that collections have read
 
 	// Garbage collection state, used only by the Run goroutine.
 	entries  int64 // Entries that the running collection has counted
@@ -85,7 +85,9 @@ type indexState struct {
 }
 
 const (
-	saveInterval  = 10 * time.Second
+	// saveInterval is how often a build saves its progress. A crash repeats the work since then.
+	saveInterval = 10 * time.Second
+	// retryInterval is the wait after a failed step.
 	retryInterval = 5 * time.Second
 	// sliceBytes is the approximate size of one scan.
 	sliceBytes = 4 << 20
@@ -93,11 +95,12 @@ const (
 	averageWindow = 16
 )
 
+// savedState is the content of Config.StateFile.
 type savedState struct {
 	Indexes []indexState `json:"indexes"`
 	// Running is set with RelaxedSync until a graceful shutdown clears it.
 	Running bool `json:"running,omitempty"`
-	// GC is missing if an earlier release wrote the file.
+	// GC is missing if 0.2.0 wrote the file.
 	GC gcState `json:"gc,omitzero"`
 }
 
@@ -123,7 +126,8 @@ func Open(cfg Config) *Maintainer {
 	}
 	m.installIndexer(m.states)
 	if m.dirty != nil && !m.dirty.restoreCheckpoint(cfg.SavedDirtySet) {
-		m.gc.LostSets, m.gcUnsaved = m.gc.LostSets+1, true
+		m.gc.LostSets++
+		m.gcUnsaved = true
 	}
 	return m
 }
@@ -133,7 +137,8 @@ func Open(cfg Config) *Maintainer {
 func (m *Maintainer) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.states) == 0 || !m.RelaxedSync && !m.gcUnsaved {
+	needsSave := m.RelaxedSync || m.gcUnsaved // With RelaxedSync, the save clears savedState.Running
+	if len(m.states) == 0 || !needsSave {
 		return nil
 	}
 	return m.saveStateLocked(false)
@@ -141,7 +146,8 @@ func (m *Maintainer) Close() error {
 
 // installIndexer makes the engine extract the terms of the selected indexes on each write.
 func (m *Maintainer) installIndexer(selected []indexState) {
-	if m.active = m.active.withIndexes(selected); len(m.active) == 0 {
+	m.active = m.active.withIndexes(selected)
+	if len(m.active) == 0 {
 		m.Engine.SetIndexer(nil)
 		return
 	}
@@ -176,7 +182,8 @@ func (m *Maintainer) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		done, err := m.Step(ctx)
 		if err == nil && !done && time.Since(savedAt) > saveInterval {
-			savedAt, err = time.Now(), m.saveState()
+			savedAt = time.Now()
+			err = m.saveState()
 		}
 		m.setLastError(err)
 		m.Retries.Record(retries.Indexes, 0, err)
@@ -205,7 +212,8 @@ func (m *Maintainer) waitForChange(ctx context.Context, d time.Duration) {
 func (m *Maintainer) setLastError(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.lastError = ""; err != nil {
+	m.lastError = ""
+	if err != nil {
 		m.lastError = err.Error()
 	}
 }
@@ -265,7 +273,8 @@ func (m *Maintainer) reconcileIndexes() error {
 	if err := m.dropIndexes(removed, next); err != nil { // They remain in states, so the next step retries
 		return fmt.Errorf("drop an index: %w", err)
 	}
-	if m.states = next; len(next) == 0 {
+	m.states = next
+	if len(next) == 0 {
 		m.gc = gcState{}
 	}
 	return m.saveStateLocked(true)
@@ -312,8 +321,9 @@ func (m *Maintainer) saveState() error {
 	return m.saveStateLocked(true)
 }
 
+// saveStateLocked writes the state file. running is false only at a graceful shutdown.
 func (m *Maintainer) saveStateLocked(running bool) error {
-	b, err := json.Marshal(savedState{m.states, running && m.RelaxedSync, m.gc})
+	b, err := json.Marshal(savedState{Indexes: m.states, Running: running && m.RelaxedSync, GC: m.gc})
 	if err == nil {
 		err = m.StateFile.Save(append(b, '\n'))
 	}
@@ -376,8 +386,10 @@ func (m *Maintainer) Report() Report {
 	out := Report{Epoch: top.Epoch, LastError: m.lastError}
 	for _, x := range m.states {
 		out.Indexes = append(out.Indexes, Progress{
-			Number: x.Number, FractionDone: float64(x.BuiltBuckets) / float64(top.Buckets), SecondsLeft: m.timePerBucket.Seconds() * float64(top.Buckets-x.BuiltBuckets),
-			Unreadable: m.active.unreadableCounter(x.Number).Load(),
+			Number:       x.Number,
+			FractionDone: float64(x.BuiltBuckets) / float64(top.Buckets),
+			SecondsLeft:  m.timePerBucket.Seconds() * float64(top.Buckets-x.BuiltBuckets),
+			Unreadable:   m.active.unreadableCounter(x.Number).Load(),
 		})
 	}
 	return out
@@ -429,7 +441,7 @@ func (m *Maintainer) backfillBucket(ctx context.Context, top *topology.View, b u
 	return nil
 }
 
-// fullScanBytes estimates the bytes that a scan of all records reads.
+// fullScanBytes estimates the bytes that a scan of all records reads, with 100 bytes of overhead each.
 func fullScanBytes(s *store.Stats) int64 { return s.Bytes + 100*(s.Items+s.Tombstones) }
 
 // bucketSlices yields the hash ranges in which a bucket is scanned, each with its estimated size.
@@ -443,7 +455,7 @@ func (m *Maintainer) bucketSlices(top *topology.View, b unkai.Bucket) iter.Seq2[
 		width := (last-first)/count + 1
 		for at := first; ; at += width {
 			r := store.HashRange{First: at, Last: min(last, at+width-1)}
-			if r.Last < at {
+			if r.Last < at { // The sum has overflowed
 				r.Last = last
 			}
 			if !yield(r, int(bytes/int64(count))) || r.Last == last {

@@ -21,6 +21,7 @@ import (
 // correctness.
 type checksumTable []uint16
 
+// maxChecksumSlots limits a checksumTable to 8 MiB.
 const maxChecksumSlots = 1 << 22
 
 func (s checksumTable) slotOf(hash uint64) *uint16 { return &s[hash%uint64(len(s))] }
@@ -30,8 +31,8 @@ func entryChecksum(t *store.Term, hash uint64) uint16 {
 	return uint16(e.Checksum()) | 1 // Never zero, so that a single difference cannot cancel
 }
 
-// findSuspects returns a predicate for the hashes that may have stale entries. It does not depend
-// on the dirty set.
+// findSuspects returns a predicate for the hashes that may have stale entries. The garbage collector
+// calls it after a crash has lost the dirty set, which normally records those hashes.
 func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(hash uint64) bool, error) {
 	top, stats := m.Topology(), m.Engine.Stats()
 	space := top.Space()
@@ -50,7 +51,8 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 			break
 		}
 	}
-	table := make(checksumTable, min(maxChecksumSlots, 4<<bits.Len64(uint64(max(stats.Items, 0)))))
+	slots := 4 << bits.Len64(uint64(max(stats.Items, 0))) // Four to eight per item
+	table := make(checksumTable, min(maxChecksumSlots, slots))
 	entries := int64(0)
 	err := m.forEachEntry(ctx, active, func(c store.Candidate) {
 		if hasRecords[space.Bucket(c.Hash)] {
@@ -61,7 +63,8 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 	if err != nil {
 		return nil, err
 	}
-	if entries*(int64(m.SeekCost)+stats.Bytes/max(stats.Items, 1)) <= fullScanBytes(&stats) {
+	bytesPerLookup := int64(m.SeekCost) + stats.Bytes/max(stats.Items, 1)
+	if entries*bytesPerLookup <= fullScanBytes(&stats) {
 		return func(uint64) bool { return true }, nil // So few entries are cheaper to look up
 	}
 	for i := range hasRecords {
@@ -71,7 +74,8 @@ func (m *Maintainer) findSuspects(ctx context.Context, active indexSet) (func(ha
 		b := unkai.Bucket(i)
 		for r, bytes := range m.bucketSlices(&top.View, b) {
 			n, err := table.addRecords(m.Engine, active, b, r)
-			if m.scanned.Add(n); err != nil {
+			m.scanned.Add(n)
+			if err != nil {
 				return nil, fmt.Errorf("scan bucket %d: %w", b, err)
 			}
 			if err := m.throttleGC(ctx, bytes); err != nil {

@@ -19,6 +19,8 @@ type index struct {
 	unreadable *atomic.Int64
 }
 
+// indexSet extracts the terms (indexed values) of a record for all indexes. The store calls it on
+// each write, so a set is never modified. withIndexes returns a new one.
 type indexSet []index
 
 // withIndexes returns a set for the given indexes. It reuses the counters of those that are also in
@@ -70,8 +72,8 @@ func (s indexSet) appendTerms(dst []store.Term, e store.Entry) []store.Term {
 	return dst
 }
 
-// hasByteOrderMark reports whether a value in r may contain a byte-order mark. The third release
-// did not parse such values as JSON, so they may be unindexed.
+// hasByteOrderMark reports whether a value in r may contain a byte-order mark. Builds of 0.2.0 before
+// commit 24ab650 did not parse such values as JSON, so they may be unindexed.
 func hasByteOrderMark(r store.Record) bool {
 	return bytes.Contains(r.Item.Value, terms.ByteOrderMark) || bytes.Contains(r.CausalMeta, terms.ByteOrderMark)
 }
