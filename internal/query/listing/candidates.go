@@ -16,6 +16,9 @@ import (
 	"unkai/internal/store"
 )
 
+// This file serves MsgQuery on a replica. The replica collects key hashes from its local indexes and
+// looks up their keys. These keys are only candidates: the requester reads each one and tests its value.
+
 // Indexes gives access to this node's secondary indexes.
 type Indexes interface {
 	// IsBuilt reports whether an index covers all records on this node.
@@ -25,11 +28,13 @@ type Indexes interface {
 }
 
 const (
+	// maxHashes limits the hashes that one condition yields for a response.
 	maxHashes = 1 << 16
 	// entriesPerKey is the cost of listing one key, in index entries read.
 	entriesPerKey = 8
 	// entrySize is the approximate size of an index entry, in bytes.
-	entrySize       = 64
+	entrySize = 64
+	// lookupBatchSize is the maximum number of hashes that one scan of the store looks up.
 	lookupBatchSize = 1024
 	// lookupTimeout limits the key lookups for one response, because the caller times out soon
 	// after.
@@ -162,27 +167,31 @@ func intersectSorted(a, b []uint64) []uint64 {
 type hashSet struct {
 	hashes      []uint64
 	covered     uint64
-	limit       int
-	entryBudget int // Maximum entries to read for a range condition
-	entries     int // Entries read so far
-	tooMany     bool
+	limit       int  // Maximum number of hashes; covered is lowered to keep it
+	entryBudget int  // Maximum entries to read for a range condition
+	entries     int  // Entries read so far
+	tooMany     bool // The scan exceeded entryBudget, so hashes is incomplete
 }
 
+// scanIndex adds the hashes of the entries that match c, from the hash first on.
 func (h *hashSet) scanIndex(x Indexes, c *indexCondition, first uint64) error {
 	for _, r := range c.terms {
 		from, last := store.Term{Index: c.index, Value: r.First}, store.Term{Index: c.index, Value: r.Last}
 		at := store.Candidate{Term: from}
-		if from == last { // The entries of a single term are in hash order
+		isSingleTerm := from == last
+		if isSingleTerm { // Its entries are in hash order
 			at.Hash = first
 		}
 		for e, err := range x.Candidates(at, last) {
 			if err != nil {
 				return err
 			}
-			if h.entries++; from == last && e.Hash > h.covered {
+			h.entries++
+			if isSingleTerm && e.Hash > h.covered {
 				break
 			}
-			if h.addHash(first, e.Hash); from != last && h.entries > h.entryBudget {
+			h.addHash(first, e.Hash)
+			if !isSingleTerm && h.entries > h.entryBudget {
 				h.tooMany = true
 				return nil
 			}
@@ -198,32 +207,37 @@ func (h *hashSet) addHash(first, hash uint64) {
 	if hash < first || hash > h.covered {
 		return
 	}
-	if h.hashes = append(h.hashes, hash); len(h.hashes) >= 2*h.limit {
+	h.hashes = append(h.hashes, hash)
+	if len(h.hashes) >= 2*h.limit {
 		h.sortAndTruncate()
 	}
 }
 
 func (h *hashSet) sortAndTruncate() {
 	slices.Sort(h.hashes)
-	if h.hashes = slices.Compact(h.hashes); len(h.hashes) > h.limit {
+	h.hashes = slices.Compact(h.hashes)
+	if len(h.hashes) > h.limit {
 		h.covered = h.hashes[h.limit] - 1
 		h.hashes = h.hashes[:h.limit]
 	}
 }
 
+// keyLookup adds keys to a response, within the limits of its request.
 type keyLookup struct {
 	*queryRequest
 	*queryResponse
-	size     int // Bytes of keys in the response
-	read     int // Bytes read from the store
-	lastHash uint64
-	ended    bool
+	size     int    // Bytes of keys in the response
+	read     int    // Bytes read from the store
+	lastHash uint64 // Hash of the last intact record
+	ended    bool   // The response is complete, and covered is final
 }
 
 // lookUpKeys adds the keys with these hashes to the response. It does at least one batch, even
 // after lookupTimeout.
 func (l *Lister) lookUpKeys(n *keyLookup, hashes []uint64) error {
-	space, top, start := l.View().Space(), l.View(), time.Now()
+	space := l.View().Space()
+	top := l.View()
+	start := time.Now()
 	for total := len(hashes); len(hashes) > 0 && !n.ended; {
 		if len(hashes) < total && time.Since(start) > lookupTimeout {
 			n.covered = hashes[0] - 1

@@ -12,6 +12,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file serves and reads change journals. A replica's journal lists the keys of a bucket that
+// changed since a backup's previous run. With it, an incremental backup fetches only those keys, and
+// not the whole hash ranges whose digests differ.
+
 // BackupID identifies a backup and its current and previous run.
 type BackupID = replica.BackupID
 
@@ -90,8 +94,8 @@ type ChangedKeys struct {
 	source    int // Index of the member that has the journal
 	byteLimit int
 	replicas  []*recordCursor // One per replica that returned digests; all are given the source's record
-	deltas    []byte
-	page      []byte
+	deltas    []byte          // Encoded pairs of a hash and the change of its digest
+	page      []byte          // The MsgListKeys response that Next decodes
 	// skipRanges are the remaining hash ranges that the caller lists in full. Next skips their
 	// keys.
 	skipRanges []store.HashRange
@@ -100,7 +104,12 @@ type ChangedKeys struct {
 // openChangedKeys fetches the first page of a backup's change journal. It fails if no replica can
 // supply the journal.
 func (p *quorumCall) openChangedKeys(ctx context.Context, c replica.BackupID, byteLimit int) (*ChangedKeys, error) {
-	ck := &ChangedKeys{bucketListing: bucketListing{quorumCall: p, query: &unkai.List{Values: true, Siblings: true}}, backup: c, byteLimit: max(byteLimit, minChangeBytes), source: p.pickReplica(p.journals)}
+	ck := &ChangedKeys{
+		bucketListing: bucketListing{quorumCall: p, query: &unkai.List{Values: true, Siblings: true}},
+		backup:        c,
+		byteLimit:     max(byteLimit, minChangeBytes),
+		source:        p.pickReplica(p.journals),
+	}
 	if ck.source < 0 {
 		return nil, errUnreachable
 	}
@@ -118,14 +127,16 @@ func (p *quorumCall) openChangedKeys(ctx context.Context, c replica.BackupID, by
 
 func (ck *ChangedKeys) fetchPage(ctx context.Context, hashes store.HashRange) error {
 	q := listRequest{hashes: hashes, limit: maxLimit, bytes: min(ck.byteLimit, maxBytes)}
-	p := ck.newQuorumCall(bucketrpc.MsgChanges, ck.bucket, nil, func(bool) []byte { return q.appendTo(appendBackupID(nil, ck.backup), wantValues|countValues) })
+	body := func(bool) []byte { return q.appendTo(appendBackupID(nil, ck.backup), wantValues|countValues) }
+	p := ck.newQuorumCall(bucketrpc.MsgChanges, ck.bucket, nil, body)
 	p.top, p.route = ck.top, ck.route
 	reply, err := p.callReplica(ctx, ck.route.Members[ck.source], false)
 	if err != nil {
 		return err
 	}
 	in := wire.NewReader(reply)
-	ck.deltas = in.Next(16 * in.ListLen(16, in.Len()))
+	const deltaLen = 8 + 8
+	ck.deltas = in.Next(deltaLen * in.ListLen(deltaLen, in.Len()))
 	ck.page = in.Rest()
 	if in.Failed() {
 		return wire.ErrMalformed

@@ -20,7 +20,8 @@ const (
 // lists a sample from a random hash on and extrapolates. The count is exact if the sample covers
 // all hashes.
 func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Count, error) {
-	deadline, start := time.Now().Add(countTimeout), rand.Uint64()|2
+	deadline := time.Now().Add(countTimeout)
+	start := rand.Uint64() | 2 // At least 2, because start-1 becomes q.Last, where 0 means no bound
 	q := unkai.List{First: start, Prefixes: prefixes, KeysOnly: true}
 	n, wrapped := int64(0), false // wrapped is set once the scan has passed the last hash
 	for {
@@ -33,7 +34,8 @@ func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Co
 		case p.Done && wrapped:
 			return unkai.Count{Keys: n}, nil
 		case p.Done:
-			q.First, q.Last, wrapped = 0, start-1, true
+			q.First, q.Last = 0, start-1
+			wrapped = true
 		default:
 			q.First = p.Next
 		}
@@ -45,6 +47,6 @@ func (l *Lister) EstimateCount(ctx context.Context, prefixes [][]byte) (unkai.Co
 
 // extrapolateCount estimates the total from n keys found in a fraction of the hash space.
 func extrapolateCount(n int64, fraction float64) unkai.Count {
-	margin := 2 * math.Sqrt(float64(n+1)*(1-fraction)) / fraction
+	margin := 2 * math.Sqrt(float64(n+1)*(1-fraction)) / fraction // Two standard deviations
 	return unkai.Count{Keys: int64(math.Round(float64(n) / fraction)), Within: int64(math.Ceil(margin))}
 }

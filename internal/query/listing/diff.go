@@ -11,6 +11,10 @@ import (
 	"unkai/internal/store"
 )
 
+// This file finds the changes in a bucket for an incremental backup. A slice is one of the equal parts
+// of the bucket's hash range. Replicas return coarse digests from their Merkle trees. A backup stores
+// fine digests, which divide each coarse slice further and must be computed from the records.
+
 // extraDepth is how many levels deeper a backup's digests go than the replicas' Merkle trees. A
 // slice then holds one or two keys, so a change causes few neighboring keys to be listed again.
 const extraDepth = 2
@@ -42,7 +46,11 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 	if err != nil || len(coarse.Values) == 0 {
 		return BucketDiff{Digests: coarse, ChangedRanges: coarse.ChangedSince(prev)}, err
 	}
-	r := digestScan{bucketListing: bucketListing{quorumCall: p, query: &unkai.List{Values: true, Siblings: true}}, digests: Digests{Hashes: coarse.Hashes, FenceEpoch: coarse.FenceEpoch, Values: make([]uint64, len(coarse.Values)<<extraDepth)}, bytesLeft: byteLimit}
+	r := digestScan{
+		bucketListing: bucketListing{quorumCall: p, query: &unkai.List{Values: true, Siblings: true}},
+		digests:       Digests{Hashes: coarse.Hashes, FenceEpoch: coarse.FenceEpoch, Values: make([]uint64, len(coarse.Values)<<extraDepth)},
+		bytesLeft:     byteLimit,
+	}
 	ranges := []store.HashRange{coarse.Hashes}
 	var journal *ChangedKeys
 	expected := *prev
@@ -76,15 +84,23 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 	// fine digests only where they add up to those that all replicas returned. Randomize the
 	// others, so that the next run lists those slices again.
 	for i, digest := range foldDigests(r.digests.Values, len(coarse.Values)) {
-		for k := i << extraDepth; digest != coarse.Values[i] && k < (i+1)<<extraDepth; k++ {
-			r.digests.Values[k], verified = rand.Uint64(), false
+		if digest == coarse.Values[i] {
+			continue
+		}
+		verified = false
+		for k := i << extraDepth; k < (i+1)<<extraDepth; k++ {
+			r.digests.Values[k] = rand.Uint64()
 		}
 	}
 	out := BucketDiff{Digests: r.digests, ChangedRanges: r.digests.ChangedSince(&expected)}
 	if journal != nil {
-		journal.skipRanges, out.ChangedKeys = out.ChangedRanges, journal
+		journal.skipRanges = out.ChangedRanges
+		out.ChangedKeys = journal
 	}
-	if verified && !r.incomplete && len(r.found.uncertain) <= maxDiffer && r.finalizeKeys(&r.found) == nil {
+	if !verified || r.incomplete || len(r.found.uncertain) > maxDiffer {
+		return out, nil
+	}
+	if err := r.finalizeKeys(&r.found); err == nil { // Otherwise the caller lists the ranges
 		out.Keys, out.HasKeys = r.found.keys, true
 	}
 	return out, nil
@@ -94,8 +110,8 @@ func (l *Lister) DiffBucket(ctx context.Context, b unkai.Bucket, prev *Digests, 
 type digestScan struct {
 	bucketListing // The call that fetched the coarse digests
 	digests       Digests
-	bytesLeft     int // Remaining budget for the collected keys and values
-	incomplete    bool
+	bytesLeft     int  // Remaining budget for the collected keys and values
+	incomplete    bool // The budget ran out, so found lacks keys
 	found         mergeResult
 }
 
@@ -109,11 +125,19 @@ func (r *digestScan) scanRanges(ctx context.Context, ranges []store.HashRange, k
 	}
 	last := ranges[len(ranges)-1].Last
 	for first := ranges[0].First; ; {
-		q, flags := listRequest{hashes: store.HashRange{First: first, Last: last}, only: store.ClipRanges(ranges, first, last), limit: maxLimit, bytes: maxBytes}, byte(0)
-		if r.bytesLeft > 0 {
-			q.bytes, flags = min(r.bytesLeft, maxBytes), wantValues|countValues
+		q := listRequest{
+			hashes: store.HashRange{First: first, Last: last},
+			only:   store.ClipRanges(ranges, first, last),
+			limit:  maxLimit,
+			bytes:  maxBytes,
 		}
-		r.incomplete = r.incomplete || flags == 0
+		var flags byte
+		if r.bytesLeft > 0 {
+			q.bytes = min(r.bytesLeft, maxBytes)
+			flags = wantValues | countValues
+		} else {
+			r.incomplete = true
+		}
 		p := r.newQuorumCall(bucketrpc.MsgListKeys, r.bucket, nil, func(bool) []byte { return q.appendTo(nil, flags) })
 		source := p.pickReplica(p.nextTargets(false))
 		if source < 0 {

@@ -43,9 +43,14 @@ func (l *Lister) fetchDigests(ctx context.Context, b unkai.Bucket, level int, c 
 	return out, p, err
 }
 
+// mergeDigests combines the responses to MsgKeyDigests at the coarsest level among them. Each has a
+// list of digests, and then the byte 1 if the replica has a change journal.
 func (p *quorumCall) mergeDigests() (Digests, error) {
 	space := p.top.Space()
-	out := Digests{FenceEpoch: max(p.top.LastFlushEpoch(), p.top.ModeEpoch), Hashes: store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)}}
+	out := Digests{
+		FenceEpoch: max(p.top.LastFlushEpoch(), p.top.ModeEpoch),
+		Hashes:     store.HashRange{First: space.FirstHash(p.bucket), Last: space.LastHash(p.bucket)},
+	}
 	for i, reply := range p.replies[:len(p.route.CurrentReplicas())] {
 		if !p.responded.Has(i) {
 			continue

@@ -2,6 +2,16 @@
 // buckets migrate. It also computes the digests for incremental backups. The design is described in
 // docs/decisions/listing-and-indexes.md.
 //
+// # Terms
+//
+//   - A page is one response to the client. The Lister builds it from responses of replicas.
+//   - A response covers a hash if it omits no key from the first requested hash up to that one.
+//   - A key is uncertain if the replicas' records do not decide its value. The Lister then reads it.
+//   - A candidate is a key that may match a query, according to one node.
+//   - A slice is one of the equal parts of a bucket's hash range. Each slice has a digest.
+//   - A change journal is a replica's list of the keys that changed since a backup's last run.
+//   - The distance factor enlarges requests to distant replicas (bucketrpc.Client.DistanceFactor).
+//
 // # Listing
 //
 // A listing walks the hash space in order. Its cursor is a hash, so nodes keep no state between

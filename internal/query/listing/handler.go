@@ -127,7 +127,8 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 	defer l.activeScans.Add(-1)
 	s.top, s.covered = l.View(), s.hashes.Last
 	err := read()
-	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+time.Duration(s.read)*time.Second/minScanRate))
+	slowestScan := time.Duration(s.read) * time.Second / minScanRate
+	ctx, cancel := context.WithTimeout(context.Background(), min(maxYield, minYield+slowestScan))
 	defer cancel()
 	_ = l.WaitForThrottle(ctx, s.read) // After a timeout, later callers wait longer instead
 	if err == nil {
@@ -142,15 +143,16 @@ func (l *Lister) isMember(b unkai.Bucket, e unkai.Epoch) bool {
 	return route.Epoch == e && slices.Contains(route.Members, l.Self)
 }
 
+// listScan builds a replica's response to MsgListKeys or MsgChanges.
 type listScan struct {
 	listRequest
 	top     *topology.View
 	flags   byte
 	out     []byte // Encoded records
-	n       int
-	size    int // Bytes counted against the request's limit
-	read    int // Bytes read from the store
-	covered uint64
+	n       int    // Number of records in out
+	size    int    // Bytes counted against the request's limit
+	read    int    // Bytes read from the store
+	covered uint64 // The response is complete up to this hash
 	last    uint64 // Hash of the previous record
 }
 
@@ -163,7 +165,8 @@ func (s *listScan) needsValue(e *store.HeadEntry) bool {
 // addRecord adds a record to the response. If the response is full, it stops the scan at the next
 // new hash.
 func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
-	if e.Hash != s.last && (s.n >= s.limit || s.size >= s.bytes || s.read >= maxScanned) && s.read > 0 {
+	isFull := s.n >= s.limit || s.size >= s.bytes || s.read >= maxScanned
+	if isFull && e.Hash != s.last && s.read > 0 {
 		s.covered = e.Hash - 1
 		return false
 	}

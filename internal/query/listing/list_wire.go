@@ -24,16 +24,18 @@ import (
 const (
 	wantValues  = 1 << iota // Include the values in the response
 	countValues             // Count the values against the byte limit, even if they are omitted
-	omitSizes               // The lengths of the values may be 0. Earlier releases ignore this flag.
+	omitSizes               // The lengths of the values may be 0. 0.3.0 and earlier ignore this flag.
 )
 
+// Flags of a record.
 const (
 	flagTombstone = 1 << iota
 	flagEventual  // The key is always-writable
 	flagCorrupt   // The record's content is unknown
-	flagItems
+	flagItems     // Items follow the key
 )
 
+// Flags of an item. The first two carry unkai.Item.Stale and Won.
 const (
 	itemStale = 1 << iota
 	itemWon
@@ -41,6 +43,7 @@ const (
 )
 
 const (
+	// maxPrefixes limits the prefixes that a replica accepts in one request.
 	maxPrefixes = 1024
 	// keyOverhead is the approximate size of a listed key, excluding the key and value bytes.
 	keyOverhead = 64
@@ -52,7 +55,7 @@ type listRequest struct {
 	hashes       store.HashRange
 	only         []store.HashRange // Restricts the scan to these ranges, unless empty
 	prefixes     [][]byte
-	limit, bytes int
+	limit, bytes int // Maximum number of records, and of bytes
 }
 
 func (q *listRequest) appendTo(b []byte, flags byte) []byte {
@@ -78,6 +81,7 @@ func readListRequest(in *wire.Reader) (q listRequest, flags byte, err error) {
 	return q, flags, in.Finish()
 }
 
+// record is one replica's version of a key. An always-writable key has one item per sibling.
 type record struct {
 	hash    uint64
 	version unkai.Ballot
@@ -89,8 +93,8 @@ type record struct {
 
 type item struct {
 	unkai.Item
-	size     int
-	hasValue bool
+	size     int  // Length of the value, even if that is omitted
+	hasValue bool // The response includes the value
 }
 
 func appendRecord(b []byte, r *record, values bool) []byte {
@@ -125,8 +129,12 @@ const (
 
 // decode reads the next record. The key and values alias the message, and r.items is reused.
 func (r *record) decode(in *wire.Reader) {
-	r.hash, r.version, r.epoch, r.flags = in.U64(), unkai.Ballot(in.U64()), unkai.Epoch(in.U32()), in.U8()
-	r.key, r.items = in.Key(), r.items[:0]
+	r.hash = in.U64()
+	r.version = unkai.Ballot(in.U64())
+	r.epoch = unkai.Epoch(in.U32())
+	r.flags = in.U8()
+	r.key = in.Key()
+	r.items = r.items[:0]
 	if r.flags&flagItems == 0 {
 		return
 	}
@@ -137,25 +145,32 @@ func (r *record) decode(in *wire.Reader) {
 	}
 	for range n {
 		var it item
-		it.Flags, it.Expiry, it.CAS = in.U32(), int64(in.U64()), in.U64()
-		flags, size := in.U8(), in.Uvarint()
-		it.Stale, it.Won, it.hasValue = flags&itemStale != 0, flags&itemWon != 0, flags&itemHasValue != 0
+		it.Flags = in.U32()
+		it.Expiry = int64(in.U64())
+		it.CAS = in.U64()
+		flags := in.U8()
+		size := in.Uvarint()
+		it.Stale = flags&itemStale != 0
+		it.Won = flags&itemWon != 0
+		it.hasValue = flags&itemHasValue != 0
 		if size > unkai.MaxValueLen+maxTermsLen {
 			in.Fail()
 			return
 		}
-		if it.size = int(size); it.hasValue {
+		it.size = int(size)
+		if it.hasValue {
 			it.Value = in.Next(it.size)
 		}
 		r.items = append(r.items, it)
 	}
 }
 
+// recordCursor iterates over the records in one replica's response.
 type recordCursor struct {
-	member  int
-	covered uint64
+	member  int    // Index of the replica among the route's members
+	covered uint64 // The response is complete up to this hash
 	in      *wire.Reader
-	left    int
+	left    int    // Records not yet decoded
 	current record // Valid unless ended is set
 	ended   bool
 }
@@ -174,7 +189,8 @@ func (c *recordCursor) next() error {
 	}
 	c.left--
 	prevHash := c.current.hash
-	if c.current.decode(c.in); c.in.Failed() || len(c.current.key) == 0 || c.current.hash < prevHash {
+	c.current.decode(c.in)
+	if c.in.Failed() || len(c.current.key) == 0 || c.current.hash < prevHash {
 		return wire.ErrMalformed
 	}
 	return nil

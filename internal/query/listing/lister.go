@@ -44,7 +44,8 @@ type Lister struct {
 const (
 	// maxPages limits the pages built concurrently. Each uses a few MB.
 	maxPages = 4
-	maxWait  = 2 * time.Second
+	// maxWait is how long a further page waits before it fails with ErrBusy.
+	maxWait = 2 * time.Second
 	// maxBuckets limits the buckets listed concurrently. Their responses share the budget of one
 	// page. Distant replicas raise it by the distance factor, up to maxDistantBuckets.
 	maxBuckets        = 8
@@ -54,9 +55,11 @@ const (
 	keysPerStep = 1000
 	// pageTimeout ends a page even if it is nearly empty, as it can be for a rare prefix. The
 	// client continues with the next page.
-	pageTimeout      = 3 * time.Second
+	pageTimeout = 3 * time.Second
+	// briefPageTimeout replaces pageTimeout if List.Brief is set.
 	briefPageTimeout = 200 * time.Millisecond
 
+	// The default and maximum number of keys in a page, and the same for its bytes.
 	defaultLimit = 10_000
 	maxLimit     = 100_000
 	defaultBytes = 1 << 20
@@ -76,7 +79,10 @@ func (l *Lister) ListPage(ctx context.Context, q *unkai.List) (unkai.Page, error
 	}
 	for start := time.Now(); l.activePages.Add(1) > maxPages; {
 		l.activePages.Add(-1)
-		if time.Since(start) > maxWait || wait.Sleep(ctx, retryInterval) != nil {
+		if time.Since(start) > maxWait {
+			return unkai.Page{}, ErrBusy
+		}
+		if err := wait.Sleep(ctx, retryInterval); err != nil {
 			return unkai.Page{}, ErrBusy
 		}
 	}
@@ -122,13 +128,15 @@ func clampLimit(n, fallback, limit int) int {
 	return min(n, limit)
 }
 
+// pager builds one page of a listing. It works in steps, each of which lists one or more buckets
+// concurrently.
 type pager struct {
 	*Lister
 	query          unkai.List
 	space          ring.Space
 	limit, bytes   int // Remaining budget of the page
 	out            []unkai.Listed
-	distanceFactor int
+	distanceFactor int // Multiplies the size of a step if replicas are distant; at least 1
 }
 
 type bucketResult struct {
@@ -139,11 +147,14 @@ type bucketResult struct {
 
 func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 	p.distanceFactor = p.DistanceFactor(p.View().NodeIDs())
-	deadline, cursor, buckets := time.Now().Add(pageTimeout), p.query.First, 1
+	deadline := time.Now().Add(pageTimeout)
 	if p.query.Brief {
 		deadline = time.Now().Add(briefPageTimeout)
 	}
-	for canSearch := p.canSearch(); ; {
+	cursor := p.query.First
+	buckets := 1 // Number of buckets in the next step
+	canSearch := p.canSearch()
+	for {
 		ranges := p.bucketRanges(cursor, buckets)
 		keysBefore, bytesBefore := len(p.out), p.bytes
 		next, err := p.listRanges(ctx, ranges)
@@ -153,10 +164,12 @@ func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 		isSparse := len(p.out)-keysBefore < sparseKeys
 		for isSparse && canSearch && next != 0 && !p.isFull() {
 			searched, err := p.searchNodes(ctx, next)
-			if canSearch = err == nil; !canSearch { // The listing of each bucket retries, and explains a failure
+			if err != nil { // The listing of each bucket retries, and explains a failure
+				canSearch = false
 				break
 			}
-			if next = searched; time.Now().After(deadline) {
+			next = searched
+			if time.Now().After(deadline) {
 				break
 			}
 		}
@@ -172,8 +185,11 @@ func (p *pager) buildPage(ctx context.Context) (unkai.Page, error) {
 			continue
 		}
 		// Request as many buckets as will probably fill the rest of the page.
-		keys, bytes := max(1, (len(p.out)-keysBefore)/len(ranges)), max(1, (bytesBefore-p.bytes)/len(ranges))
-		buckets = max(1, min(2*buckets*p.distanceFactor, maxBuckets*p.distanceFactor, maxDistantBuckets, p.maxStepKeys()/keys, p.bytes/bytes))
+		keysPerBucket := max(1, (len(p.out)-keysBefore)/len(ranges))
+		bytesPerBucket := max(1, (bytesBefore-p.bytes)/len(ranges))
+		needed := min(p.maxStepKeys()/keysPerBucket, p.bytes/bytesPerBucket)
+		allowed := min(2*buckets*p.distanceFactor, maxBuckets*p.distanceFactor, maxDistantBuckets)
+		buckets = max(1, min(needed, allowed))
 	}
 }
 
@@ -218,7 +234,8 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 		if len(ranges) > 1 { // Allow twice the even share, because buckets differ in size
 			req.limit, req.bytes = 2*maxKeys/len(ranges)+1, 2*p.bytes/len(ranges)+1
 		}
-		if results[i] = p.listBucket(ctx, &p.query, &req); results[i].err != nil {
+		results[i] = p.listBucket(ctx, &p.query, &req)
+		if results[i].err != nil {
 			cancel()
 		}
 	})
@@ -238,7 +255,7 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 	for i := range results {
 		for k := range results[i].keys {
 			listed := &results[i].keys[k]
-			if p.isFull() && p.out[len(p.out)-1].Hash != listed.Hash {
+			if p.endsBefore(listed.Hash) {
 				return listed.Hash, nil
 			}
 			if !isExcepted(listed.Key, p.query.Except) {
@@ -256,6 +273,10 @@ func (p *pager) listRanges(ctx context.Context, ranges []store.HashRange) (next 
 }
 
 func (p *pager) isFull() bool { return len(p.out) > 0 && (p.limit <= 0 || p.bytes <= 0) }
+
+// endsBefore reports whether a key with this hash belongs on the next page. A full page still takes
+// the keys with its last hash, because the cursor cannot separate them.
+func (p *pager) endsBefore(hash uint64) bool { return p.isFull() && p.out[len(p.out)-1].Hash != hash }
 
 func (p *pager) addKey(listed *unkai.Listed) {
 	p.out = append(p.out, *listed)

@@ -21,6 +21,8 @@ const (
 	valueBatchSize = 8
 )
 
+// bucketListing lists the keys of one bucket. It merges the replicas' responses key by key. A key is
+// certain if their records decide its value. Any other key is read as a client would read it.
 type bucketListing struct {
 	*quorumCall
 	query *unkai.List
@@ -56,7 +58,7 @@ type mergeResult struct {
 	keys      []unkai.Listed // In hash order; uncertain keys have no item yet
 	uncertain []int          // Indexes of the keys that need a quorum read
 	differ    int            // Number of keys that are uncertain because replicas differ
-	covered   uint64
+	covered   uint64         // keys is complete up to this hash
 }
 
 // listKeys returns the matching keys, and the hash up to which they are complete.
@@ -87,7 +89,8 @@ func (bl *bucketListing) mergeResponses() (m mergeResult, err error) {
 		if err != nil {
 			return m, err
 		}
-		cursors, m.covered = append(cursors, r), min(m.covered, r.covered)
+		cursors = append(cursors, r)
+		m.covered = min(m.covered, r.covered)
 	}
 	for {
 		var smallest *record
@@ -130,6 +133,13 @@ func (r *record) compare(o *record) int {
 	return bytes.Compare(r.key, o.key)
 }
 
+func (r *record) isNewerThan(o *record) bool {
+	return register.State{Accepted: r.version, Epoch: r.epoch}.IsNewerThan(o.epoch, o.version)
+}
+
+// hasValue reports whether the replica sent the value. Usually only one replica does.
+func (r *record) hasValue() bool { return len(r.items) > 0 && r.items[0].hasValue }
+
 func (c *recordCursor) isAt(listed *unkai.Listed) bool {
 	return !c.ended && c.current.hash == listed.Hash && bytes.Equal(c.current.key, listed.Key)
 }
@@ -154,8 +164,13 @@ func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Liste
 	var newest *record
 	hasItem := false // If no replica has an item, the key did not exist at the time of the request
 	for _, r := range cursors {
-		hasItem = hasItem || hasRecord(r) && r.current.flags&flagTombstone == 0
-		if hasRecord(r) && (newest == nil || (register.State{Accepted: r.current.version, Epoch: r.current.epoch}).IsNewerThan(newest.epoch, newest.version)) {
+		if !hasRecord(r) {
+			continue
+		}
+		if r.current.flags&flagTombstone == 0 {
+			hasItem = true
+		}
+		if newest == nil || r.current.isNewerThan(newest) {
 			newest = &r.current
 		}
 	}
@@ -170,7 +185,7 @@ func (bl *bucketListing) resolveKey(cursors []*recordCursor, listed *unkai.Liste
 			continue
 		}
 		same = same.With(r.member)
-		if from == nil || len(r.current.items) > 0 && r.current.items[0].hasValue {
+		if from == nil || r.current.hasValue() {
 			from = &r.current
 		}
 	}
@@ -196,7 +211,7 @@ func (bl *bucketListing) resolveEventualKey(cursors []*recordCursor, listed *unk
 		}
 		allEmpty = allEmpty && len(r.current.items) == 0
 		allEqual = allEqual && (from == nil || from.version == r.current.version)
-		if from == nil || len(r.current.items) > 0 && r.current.items[0].hasValue {
+		if from == nil || r.current.hasValue() {
 			from = &r.current
 		}
 	}
@@ -265,7 +280,10 @@ func (bl *bucketListing) readKeys(keys []unkai.Listed, indexes []int, onFailure 
 	var b unkai.Batch
 	for _, i := range indexes {
 		op := b.Add()
-		op.Key, op.NoBump, op.NoValue, op.Siblings = keys[i].Key, true, !bl.query.Values, bl.query.Siblings
+		op.Key = keys[i].Key
+		op.NoBump = true
+		op.NoValue = !bl.query.Values
+		op.Siblings = bl.query.Siblings
 		op.Kept = bl.query.Values
 	}
 	for len(b.Results) < len(b.Ops) {

@@ -37,7 +37,8 @@ func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
 	case f.isFull():
 		// Put the cursor right after the last key. The real scan position would reveal how many
 		// other keys match, including keys that the client is not permitted to read.
-		if next = f.out[len(f.out)-1].Hash + 1; next > f.query.Last {
+		next = f.out[len(f.out)-1].Hash + 1
+		if next > f.query.Last {
 			next = 0
 		}
 	}
@@ -48,7 +49,9 @@ func (f *queryPager) buildPage(ctx context.Context) (unkai.Page, error) {
 // which to continue, or 0 at the end.
 func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 	cacheKey := fmt.Sprintf("%d %q %q", f.limit, f.query.Where, f.query.Prefixes)
-	for deadline, cursor := time.Now().Add(pageTimeout), f.query.First; ; {
+	deadline := time.Now().Add(pageTimeout)
+	cursor := f.query.First
+	for {
 		if f.broadQueries.isBroad(cacheKey) {
 			return f.fillByFullScan(ctx, cursor, deadline)
 		}
@@ -73,7 +76,8 @@ func (f *queryPager) fillPage(ctx context.Context) (next uint64, err error) {
 		case next == 0:
 			next = found.covered + 1
 		}
-		if cursor = next; f.isFull() || time.Now().After(deadline) {
+		cursor = next
+		if f.isFull() || time.Now().After(deadline) {
 			return cursor, nil
 		}
 	}
@@ -135,7 +139,9 @@ func missingIndexError(table *topology.IndexTable, field string, prefixes [][]by
 // shellQuote quotes a word for a shell, and replaces unprintable characters with '?'.
 func shellQuote(word string) string {
 	plain := func(r rune) bool {
-		return r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || strings.ContainsRune("_-.:/", r)
+		isDigit := r >= '0' && r <= '9'
+		isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+		return isDigit || isLetter || strings.ContainsRune("_-.:/", r)
 	}
 	if word != "" && strings.IndexFunc(word, func(r rune) bool { return !plain(r) }) < 0 {
 		return word
@@ -154,11 +160,12 @@ func shellQuote(word string) string {
 func (f *queryPager) readCandidates(ctx context.Context, found *candidateSet) (next uint64, err error) {
 	keys := found.keys
 	for len(keys) > 0 && keys[0].hash <= found.covered {
-		if f.isFull() && f.out[len(f.out)-1].Hash != keys[0].hash {
+		if f.endsBefore(keys[0].hash) {
 			return keys[0].hash, nil
 		}
 		n, size := 0, 0
-		for n < min(len(keys), maxRead, max(f.limit, 1)) && keys[n].hash <= found.covered && (n == 0 || size < maxReadBytes) {
+		maxKeys := min(len(keys), maxRead, max(f.limit, 1))
+		for n < maxKeys && keys[n].hash <= found.covered && size < maxReadBytes {
 			size += keys[n].size
 			n++
 		}
@@ -184,9 +191,14 @@ func (f *queryPager) readBatch(keys []candidate) ([]unkai.Result, error) {
 	var b unkai.Batch
 	for i := range keys {
 		op := b.Add()
-		op.Key, op.NoBump, op.Siblings, op.Kept = keys[i].key, true, true, true
+		op.Key = keys[i].key
+		op.NoBump = true
+		op.Siblings = true
+		op.Kept = true         // Conditions also match the terms that the client supplied
 		if len(f.where) == 0 { // A sparse listing
-			op.NoValue, op.NoSize, op.Siblings = true, true, f.query.Siblings
+			op.NoValue = true
+			op.NoSize = true
+			op.Siblings = f.query.Siblings
 		}
 	}
 	for len(b.Results) < len(b.Ops) {
@@ -225,7 +237,9 @@ func (f *queryPager) addIfMatches(listed *unkai.Listed) {
 func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64, deadline time.Time) (next uint64, err error) {
 	for n := 2 * max(f.limit, 1); ; n = min(2*n, maxLimit) {
 		all := f.query
-		all.First, all.Values, all.Siblings = cursor, true, true
+		all.First = cursor
+		all.Values = true
+		all.Siblings = true
 		p := pager{Lister: f.Lister, query: all, space: f.space, limit: min(n, maxLimit), bytes: maxBytes}
 		page, err := p.buildPage(ctx)
 		if err != nil {
@@ -233,12 +247,13 @@ func (f *queryPager) fillByFullScan(ctx context.Context, cursor uint64, deadline
 		}
 		for i := range page.Keys {
 			listed := &page.Keys[i]
-			if f.isFull() && f.out[len(f.out)-1].Hash != listed.Hash {
+			if f.endsBefore(listed.Hash) {
 				return listed.Hash, nil
 			}
 			f.addIfMatches(listed)
 		}
-		if cursor = page.Next; page.Done || f.isFull() || time.Now().After(deadline) {
+		cursor = page.Next
+		if page.Done || f.isFull() || time.Now().After(deadline) {
 			return cursor, nil // 0 at the end
 		}
 	}
@@ -252,6 +267,7 @@ type broadQueryCache struct {
 }
 
 const (
+	// maxBroadQueries is the size at which the cache is emptied.
 	maxBroadQueries = 64
 	// broadQueryTTL runs from a query's last page. Entries expire because fewer keys may match
 	// later.

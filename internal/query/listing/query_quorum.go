@@ -16,6 +16,8 @@ import (
 	"unkai/internal/replication/bucketrpc"
 )
 
+// candidateSet holds the keys that may match a query, according to the indexes of a quorum of each
+// bucket's replicas.
 type candidateSet struct {
 	keys    []candidate // Sorted, without duplicates
 	covered uint64      // keys is complete up to this hash
@@ -38,7 +40,12 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 		limit: f.limit + 1, bytes: maxBytes / 4, except: f.query.Except,
 	}
 	msg := q.appendTo([]byte{byte(bucketrpc.MsgQuery)})
-	v := queryQuorum{top: &top.View, responded: make([]quorum.Mask, top.Buckets), first: top.Space().Bucket(cursor), last: top.Space().Bucket(f.query.Last)}
+	v := queryQuorum{
+		top:       &top.View,
+		responded: make([]quorum.Mask, top.Buckets),
+		first:     top.Space().Bucket(cursor),
+		last:      top.Space().Bucket(f.query.Last),
+	}
 	v.strong, v.eventual = consistencyModes(v.top, f.query.Prefixes)
 
 	var wg sync.WaitGroup
@@ -63,6 +70,7 @@ func (f *queryPager) fetchCandidates(ctx context.Context, cursor uint64) (candid
 		})
 	}
 	out := candidateSet{covered: f.query.Last}
+	// An always-writable key may be on only one replica, so such a query waits for all nodes.
 	for ; waiting > 0 && (v.eventual || v.checkQuorum() != nil); waiting-- {
 		resp := <-replies
 		if resp.err != nil {
@@ -94,8 +102,8 @@ func (f *queryPager) queryNode(ctx context.Context, id unkai.NodeID, msg []byte)
 type queryQuorum struct {
 	top              *topology.View
 	responded        []quorum.Mask // by bucket
-	first, last      unkai.Bucket
-	strong, eventual bool
+	first, last      unkai.Bucket  // The buckets that the query spans, inclusive
+	strong, eventual bool          // The consistency modes that its keys can have
 	errs             []error
 	builders         []unkai.NodeID // Nodes that are still building an index
 }

@@ -40,6 +40,7 @@ type queryRequest struct {
 	except       []byte // Only without conditions
 }
 
+// maxRanges limits the term ranges that a replica accepts for one condition.
 const maxRanges = 16
 
 func (q *queryRequest) appendTo(b []byte) []byte {
@@ -82,6 +83,7 @@ func readQueryRequest(in *wire.Reader) (q queryRequest, err error) {
 	return q, in.Finish()
 }
 
+// candidate is a key that may match. The requester reads it to find out.
 type candidate struct {
 	hash uint64
 	size int // Approximate size of the record
@@ -90,8 +92,8 @@ type candidate struct {
 
 type queryResponse struct {
 	epoch    unkai.Epoch
-	covered  uint64
-	tooMany  bool
+	covered  uint64         // keys is complete up to this hash
+	tooMany  bool           // The query is too broad for the index, and keys is empty
 	excluded []unkai.Bucket // Buckets that the response does not cover, sorted
 	keys     []candidate
 }

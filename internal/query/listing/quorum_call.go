@@ -41,12 +41,12 @@ type quorumCall struct {
 	bucket    unkai.Bucket
 	top       *topology.View
 	route     *topology.Route
-	strong    bool // The request may cover strong keys
-	eventual  bool // The request may cover always-writable keys
-	needsAll  bool // Every member must respond
-	tried     quorum.Mask
-	responded quorum.Mask
-	hasValues bool // A replica has returned the values
+	strong    bool        // The request may cover strong keys
+	eventual  bool        // The request may cover always-writable keys
+	needsAll  bool        // Every member must respond
+	tried     quorum.Mask // Members that were called
+	responded quorum.Mask // Those of them that succeeded
+	hasValues bool        // A replica has returned the values
 	// journals marks the replicas that have a change journal for the backup.
 	journals quorum.Mask
 	replies  [][]byte // By member, without the status byte
@@ -68,14 +68,19 @@ func withRetries(ctx context.Context, do func(context.Context) error) error {
 	if ctx.Value(noRetriesKey{}) != nil {
 		return do(ctx)
 	}
-	for prevErr := error(nil); ; {
+	var prevErr error
+	for {
 		err := do(ctx)
 		if err != nil && prevErr != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return prevErr // The timeout interrupted this attempt, so its error is less informative
 		}
-		if prevErr = err; err == nil || errors.Is(err, errOldRelease) || errors.Is(err, unkai.ErrQuestion) || wait.Sleep(ctx, retryInterval) != nil {
+		if err == nil || errors.Is(err, errOldRelease) || errors.Is(err, unkai.ErrQuestion) {
 			return err
 		}
+		if wait.Sleep(ctx, retryInterval) != nil {
+			return err
+		}
+		prevErr = err
 	}
 }
 

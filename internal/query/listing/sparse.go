@@ -16,6 +16,7 @@ import (
 // a query without conditions, for which each node searches many buckets in one request.
 
 const (
+	// sparseLevel is the first feature level at which nodes serve queries without conditions.
 	sparseLevel = 7
 	// A listing is sparse if a step finds fewer than sparseKeys keys.
 	sparseKeys = 8
@@ -27,10 +28,13 @@ const (
 
 func isExcepted(key, except []byte) bool { return len(except) > 0 && bytes.HasPrefix(key, except) }
 
+// canSearch reports whether the listing may continue as a query without conditions.
 func (p *pager) canSearch() bool {
 	q := &p.query
-	return len(q.Prefixes)+len(q.Except) > 0 && q.KeysOnly && !q.Values && !q.AllReplicas && len(q.Only) == 0 &&
-		p.View().FeatureLevel() >= sparseLevel
+	hasFilter := len(q.Prefixes)+len(q.Except) > 0
+	isKeysOnly := q.KeysOnly && !q.Values
+	needsBucketRequests := q.AllReplicas || len(q.Only) > 0
+	return hasFilter && isKeysOnly && !needsBucketRequests && p.View().FeatureLevel() >= sparseLevel
 }
 
 // searchNodes is like listRanges for as many buckets as the nodes search in one request. After an error
@@ -98,6 +102,7 @@ func (l *Lister) searchBuckets(q *queryRequest) (queryResponse, error) {
 	return resp, nil
 }
 
+// keySearch is a node's scan for one query without conditions.
 type keySearch struct {
 	keyLookup
 	start        time.Time
@@ -105,12 +110,17 @@ type keySearch struct {
 	scannedBytes int
 }
 
+// visit adds a matching key to the response, and reports whether the scan continues.
 func (s *keySearch) visit(e *store.Entry, corrupt bool) bool {
 	s.scannedKeys++
 	s.scannedBytes += len(e.Key) + store.MaxRecordOverhead
-	if s.scannedKeys%keysPerClockCheck == 0 && !corrupt && e.Hash > s.first && time.Since(s.start) > 2*searchTimeout { // A very large bucket
+	canStopHere := !corrupt && e.Hash > s.first
+	if s.scannedKeys%keysPerClockCheck == 0 && canStopHere && time.Since(s.start) > 2*searchTimeout { // A very large bucket
 		s.covered, s.ended = e.Hash-1, true
 		return false
 	}
-	return !hasAnyPrefix(e.Key, s.prefixes) || isExcepted(e.Key, s.except) || s.addKey(e, corrupt)
+	if !hasAnyPrefix(e.Key, s.prefixes) || isExcepted(e.Key, s.except) {
+		return true
+	}
+	return s.addKey(e, corrupt)
 }
