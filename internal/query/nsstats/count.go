@@ -48,9 +48,9 @@ type Counter struct {
 	Config
 	traffic traffic
 
-	mu      sync.Mutex
+	mu      sync.Mutex   // Guards request
 	request CountRequest // The latest request, replaced by its response when that is ready
-	wake    wait.Signal
+	wake    wait.Signal  // Notifies Run of a new request
 }
 
 // New returns a Counter. Call Run to start it.
@@ -100,6 +100,7 @@ func (q *CountRequest) isSame(o *CountRequest) bool {
 // partial result.
 const stoppingMessage = "the node is stopping"
 
+// hintsPollInterval is how often a count checks whether the hint store has opened.
 const hintsPollInterval = 100 * time.Millisecond
 
 func (c *Counter) isCurrent(q *CountRequest) bool {

@@ -46,8 +46,8 @@ func prefixOf(ns *topology.Namespace) []byte {
 
 // traffic counts operations by the prefix of their namespace.
 type traffic struct {
-	mu       sync.Mutex
-	byPrefix atomic.Pointer[map[string]*opCounters]
+	mu       sync.Mutex                             // Serializes the replacements of byPrefix
+	byPrefix atomic.Pointer[map[string]*opCounters] // A stored map is never modified
 }
 
 type opCounters struct{ operations, conflicts, evictions atomic.Int64 }
@@ -115,7 +115,9 @@ func (c *Counter) Report() Report {
 	if m := c.traffic.byPrefix.Load(); m != nil {
 		for prefix, n := range *m {
 			stats := out.Stats[prefix]
-			stats.Operations, stats.Conflicts, stats.Evictions = n.operations.Load(), n.conflicts.Load(), n.evictions.Load()
+			stats.Operations = n.operations.Load()
+			stats.Conflicts = n.conflicts.Load()
+			stats.Evictions = n.evictions.Load()
 			out.Stats[prefix] = stats
 		}
 	}
