@@ -19,6 +19,7 @@ const (
 
 // Client is the state of one source of batches. It is not safe for concurrent use.
 type Client struct {
+	// Memory is the client's part of the account.
 	Memory *account.Holder
 	// Done, if not nil, is closed when the server has closed the client's connection.
 	Done <-chan struct{}
@@ -30,10 +31,10 @@ type Client struct {
 	IsStreaming bool
 
 	values     int // The part of Memory that covers the values of the current batch
-	rejections int // In a row
+	rejections int // Batches rejected in a row
 }
 
-// Sender is a sender whose state lasts from one batch to the next.
+// Sender is a source of batches, such as a connection, whose Client lasts from one batch to the next.
 type Sender interface {
 	unkai.BatchSender
 	Admission() *Client
@@ -66,7 +67,8 @@ func (c *Client) TryReserve(bytes int) bool {
 // Reserve waits for the memory to read values of a known size. The copies may exceed a small account.
 func (g *Gate) Reserve(c *Client, bytes int, timeout time.Duration) bool {
 	bytes = max(bytes-FreeBytes, 0)
-	charge := max(min(valueCopies*bytes, int(g.Memory.Size()-c.Memory.Held())), bytes)
+	available := int(g.Memory.Size() - c.Memory.Held())
+	charge := max(min(valueCopies*bytes, available), bytes)
 	if !c.Memory.Acquire(charge, timeout) {
 		return false
 	}

@@ -6,6 +6,8 @@ import (
 	"unkai/internal/core/overload"
 )
 
+// This file limits the CPU time that an overloaded process spends on clients that it cannot serve.
+//
 // A rejection takes about a quarter of the CPU time of a write, and a new connection about half. A process
 // that lacks CPU time would spend all of it on them, so it limits both. Any other shortage limits neither.
 
@@ -41,11 +43,13 @@ func (g *Gate) AcceptDelay() time.Duration {
 	defer l.mu.Unlock()
 	q := &l.queues[light]
 	isLong := q.tickets.Len() > overload.MinUnits/2 && q.isLongerThan(now, trafficPeriod+2*g.baseLatency(q.oldest().distance))
-	continues := now < l.pacedUntil && now-q.waitedAt <= trafficPeriod/2
-	if !isLong && !continues {
+	// Once pacing has started, it continues for as long as requests find the lane full.
+	isStillFull := now < l.pacedUntil && now-q.waitedAt <= trafficPeriod/2
+	if !isLong && !isStillFull {
 		return 0
 	}
 	l.pacedUntil = now + overloadMemory
 	l.pressure.markOverloaded(now)
-	return min(grantsPerAccept*trafficPeriod/time.Duration(q.recentTraffic(now).grants+1), maxAcceptDelay)
+	grantsPerPeriod := time.Duration(q.recentTraffic(now).grants + 1)
+	return min(grantsPerAccept*trafficPeriod/grantsPerPeriod, maxAcceptDelay)
 }

@@ -16,6 +16,7 @@ const (
 // atomic instruction admits a request.
 type cost uint64
 
+// opsBits is the width of the number of operations in a cost. The higher bits hold writeBytes.
 const opsBits = 24
 
 func (c cost) ops() int64 { return int64(c & (1<<opsBits - 1)) }
@@ -26,6 +27,7 @@ func (c cost) writeBytes() int64 { return int64(c >> opsBits) }
 // units returns the work, in small operations.
 func (c cost) units() int64 { return c.ops() + c.writeBytes()/largeValue }
 
+// costOf returns the cost of one operation. A program counts with the largest value that it may write.
 func costOf(op *unkai.Op) cost {
 	bytes := len(op.Value)
 	for i := range op.Beside {

@@ -9,6 +9,17 @@
 // A lane has a queue for each class of request, and serves the queues equally by cost. A long batch
 // runs in slices, and queues again for each.
 //
+// # Terms
+//
+//   - A unit measures work. It is one operation, or 8 KiB of a large written value (cost.go).
+//   - The limit of a lane is the number of units that may be in flight. It adapts to their latency (package overload).
+//   - A slice is the leading part of a batch's pending operations that a lane admits at one time.
+//   - A ticket is a request to run a slice. The lane grants it, or rejects the batch (queue.go).
+//   - A queue sheds load by serving its newest ticket first and rejecting old ones early.
+//   - The account counts the bytes in the buffers of the process. Each Client is charged for its values.
+//
+// A point in time is a time.Duration since the start of the Gate (Gate.now).
+//
 // # Invariants
 //
 //   - An operation that a lane rejects has not started.
@@ -53,6 +64,7 @@ type Config struct {
 }
 
 const (
+	// defaultTimeout and defaultMaxValue replace the zero values in a Config.
 	defaultTimeout  = 2 * time.Second
 	defaultMaxValue = 1 << 20
 	// maxWriteBytes keeps the writes of both lanes within the send queue of a peer connection.
@@ -65,15 +77,15 @@ const (
 
 // Gate is the admission control of one process. It is safe for concurrent use.
 type Gate struct {
-	Clients   Lane
-	Forwarded Lane
+	Clients   Lane // For the process's own clients
+	Forwarded Lane // For the operations that other routers send
 	Memory    *account.Account
 
 	cfg        Config
 	start      time.Time
 	writeBytes int64        // Limits the values that a lane writes at a time
-	sawSmall   atomic.Bool  // A flag spares small requests a clock read
-	smallUntil atomic.Int64 // On the scale of now
+	sawSmall   atomic.Bool  // There was a small request since smallUntil was updated. The flag spares requests a clock read.
+	smallUntil atomic.Int64 // Until this time, the process counts as serving small requests
 }
 
 // New returns a Gate. Call Tick once per second.
@@ -137,6 +149,7 @@ func (g *Gate) RecordSmallRequest() {
 	}
 }
 
+// hasSmallRequests reports whether the process has recently served a small request.
 func (g *Gate) hasSmallRequests() bool {
 	now := g.now()
 	if g.sawSmall.Swap(false) {

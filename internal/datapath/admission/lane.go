@@ -37,22 +37,24 @@ const (
 // time, which slows the client down.
 func MaxWait(requestTimeout time.Duration) time.Duration { return 15 * requestTimeout }
 
-// Lane admits the requests from one source.
+// Lane admits the batches of either the process's own clients or other routers. Far from its limit, it
+// admits a slice with one atomic instruction (tryAdmit). Otherwise the slice gets a ticket, and its
+// goroutine waits in await. Every goroutine that queues or finishes a slice grants the tickets that then fit.
 type Lane struct {
 	gate     *Gate
-	inFlight atomic.Uint64 // A cost
-	maxUnits atomic.Int64  // A copy of limit.Units
-	waiting  atomic.Int64
+	inFlight atomic.Uint64 // The total cost of the admitted slices that have not finished
+	maxUnits atomic.Int64  // A copy of limit.Units, for tryAdmit
+	waiting  atomic.Int64  // The number of tickets in queues; changes only under mu
 
-	mu            sync.Mutex
+	mu            sync.Mutex // Guards the fields below
 	limit         overload.Limit
-	isLimitUsed   bool // Since the last Tick
+	isLimitUsed   bool // Over half of the limit was in use since the last Tick
 	queues        [numClasses]queue
-	served        int64 // Of the queue that was served last
-	heavyUnits    int64 // In flight, of the tickets that are not light
-	bulkBytes     int64 // In flight
-	bulkLatency   time.Duration
-	rejectionDebt int           // See canAffordRejection
+	served        int64         // queue.served of the queue that was served last, before that grant
+	heavyUnits    int64         // The units in flight of the tickets that are not light
+	bulkBytes     int64         // The bytes in flight of the bulk tickets
+	bulkLatency   time.Duration // Of the fastest recent bulk slices; 0 before the first
+	rejectionDebt int           // The grants that must still pay for early rejections; see canAffordRejection
 	pacedUntil    time.Duration // See Gate.AcceptDelay
 	pressure      pressure
 }
@@ -74,9 +76,11 @@ func (l *Lane) Run(c *Client, b *unkai.Batch, age time.Duration, run Runner) {
 	if slice.writeBytes() == 0 {
 		g.RecordSmallRequest()
 	}
-	var t *ticket
-	if mayBeBulk := len(all) > 1 && slice.writeBytes() > 0; mayBeBulk || !l.tryAdmit(slice) {
-		if t = l.await(c, b, slice, age); t == nil {
+	var t *ticket // nil if the slice starts without queueing
+	mayBeBulk := len(all) > 1 && slice.writeBytes() > 0
+	if mayBeBulk || !l.tryAdmit(slice) {
+		t = l.await(c, b, slice, age)
+		if t == nil {
 			c.rejections++
 			l.Reject(b, ErrOverloaded)
 			return
@@ -87,7 +91,8 @@ func (l *Lane) Run(c *Client, b *unkai.Batch, age time.Duration, run Runner) {
 	b.Ops = all[:first+int(slice.ops())]
 	run(b)
 	b.Ops = all
-	if l.inFlight.Add(-uint64(slice)); t != nil || l.waiting.Load() > 0 {
+	l.inFlight.Add(-uint64(slice))
+	if t != nil || l.waiting.Load() > 0 {
 		l.finish(t)
 	}
 }
@@ -118,13 +123,25 @@ func (l *Lane) admitsWrites(used, c cost) bool {
 	return c.writeBytes() == 0 || used.writeBytes() <= l.gate.writeBytes
 }
 
-func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
+// isBulk reports whether b is a pipeline of large writes that would delay small requests.
+func (l *Lane) isBulk(b *unkai.Batch, t *ticket, age time.Duration) bool {
 	g := l.gate
+	pipelinesLargeWrites := len(b.Ops) > 1 && t.cost.writeBytes() > 0
+	isExempt := t.distance > maxBulkDistance || age >= maxBulkDelay
+	if !pipelinesLargeWrites || isExempt || !g.hasSmallRequests() {
+		return false
+	}
+	return cutSlice(b.Ops, overload.MaxUnits, g.writeBytes).writeBytes() > minBulkBytes
+}
+
+// classify returns the queue for t, which is a slice of b.
+func (l *Lane) classify(b *unkai.Batch, t *ticket, age time.Duration) class {
 	switch {
-	case len(b.Ops) > 1 && t.cost.writeBytes() > 0 && t.distance <= maxBulkDistance && age < maxBulkDelay && g.hasSmallRequests() &&
-		cutSlice(b.Ops, overload.MaxUnits, g.writeBytes).writeBytes() > minBulkBytes:
+	case l.isBulk(b, t, age):
 		return bulk
-	case len(b.Ops) > maxLightOps, t.cost.writeBytes() >= heavyValue, len(b.Held) > 0 && b.Held[0].Size > 0:
+	case len(b.Ops) > maxLightOps, t.cost.writeBytes() >= heavyValue:
+		return heavy
+	case len(b.Held) > 0 && b.Held[0].Size > 0: // It repeats an operation whose value exceeded its quota
 		return heavy
 	case b.Sender != nil && !b.Sender.ExpectsReplies(): // It would not see a rejection
 		return heavy
@@ -161,9 +178,11 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 		case <-c.Done:
 			c.HasLeft = true
 		}
-		if isGranted, isRejected := l.checkTicket(c, b.Sender, t); isGranted {
+		isGranted, isRejected := l.checkTicket(c, b.Sender, t)
+		if isGranted {
 			return t
-		} else if isRejected {
+		}
+		if isRejected {
 			return nil
 		}
 	}
@@ -172,18 +191,22 @@ func (l *Lane) await(c *Client, b *unkai.Batch, slice cost, age time.Duration) *
 // checkTicket decides whether a request that has waited starts, is rejected or waits longer.
 func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGranted, isRejected bool) {
 	now := l.gate.now()
-	hasClosed := now-t.queuedAt >= checkClientAfter && sender != nil && sender.ExpectsReplies() && sender.HasClosed()
+	shouldCheck := now-t.queuedAt >= checkClientAfter && sender != nil && sender.ExpectsReplies()
+	hasClosed := shouldCheck && sender.HasClosed()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := &l.queues[t.class]
-	// A client may close only its sending side, and still read.
-	c.HasLeft = c.HasLeft || hasClosed && now < l.pressure.until
-	switch isWaiting := t.element != nil; {
+	// A client may close only its sending side, and still read. So that counts only during an overload.
+	if hasClosed && now < l.pressure.until {
+		c.HasLeft = true
+	}
+	isWaiting := t.element != nil
+	switch {
 	case isWaiting && (c.HasLeft || l.isLate(now, t)):
 		q.remove(t)
 		l.waiting.Add(-1)
-	case c.HasLeft:
+	case c.HasLeft: // Undo the grant
 		l.inFlight.Add(-uint64(t.cost))
 		l.countInFlight(t, -1)
 	default:
@@ -199,7 +222,8 @@ func (l *Lane) checkTicket(c *Client, sender unkai.BatchSender, t *ticket) (isGr
 // isLate reports whether to reject a waiting request. A burst waits while the lane works through it. If
 // requests keep arriving, a small one is rejected before its client would give up and reconnect.
 func (l *Lane) isLate(now time.Duration, t *ticket) bool {
-	g, q, waited := l.gate, &l.queues[t.class], now-t.queuedAt
+	g, q := l.gate, &l.queues[t.class]
+	waited := now - t.queuedAt
 	switch {
 	case l == &g.Forwarded, waited >= MaxWait(g.cfg.Timeout):
 		return true
@@ -229,7 +253,8 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool
 	q.served = max(q.served, l.served) // An empty queue saves no credit
 	q.add(t)
 	l.waiting.Add(1)
-	if l.grantTickets(t.queuedAt); t.element == nil {
+	l.grantTickets(t.queuedAt)
+	if t.element == nil {
 		return true
 	}
 	q.waitedAt = t.queuedAt
@@ -238,6 +263,7 @@ func (l *Lane) enqueue(t *ticket, ops []unkai.Op, client unkai.BatchSender) bool
 	return false
 }
 
+// bulkSliceBytes returns the size of a bulk slice. l.mu must be held.
 func (l *Lane) bulkSliceBytes() int64 {
 	bytes := minBulkBytes + l.bulkLatency.Milliseconds()*bulkBytesPerMilli
 	if l.gate.cfg.IsGateway {
@@ -246,8 +272,10 @@ func (l *Lane) bulkSliceBytes() int64 {
 	return bytes
 }
 
+// admitsBulk reports whether a bulk slice may start. l.mu must be held.
 func (l *Lane) admitsBulk(waited time.Duration) bool {
-	return l.bulkBytes < maxBulkSlices*l.bulkSliceBytes() || l == &l.gate.Forwarded && waited >= maxBulkDelay
+	isOverdue := l == &l.gate.Forwarded && waited >= maxBulkDelay
+	return l.bulkBytes < maxBulkSlices*l.bulkSliceBytes() || isOverdue
 }
 
 // countInFlight adds t to the totals of its class, or with a sign of -1 removes it.
@@ -270,7 +298,8 @@ func (l *Lane) grantTickets(now time.Duration) {
 		}
 		q := &l.queues[t.class]
 		if t.class == heavy && now-t.queuedAt >= sliceAfter+3*t.distance {
-			t.cost = cutSlice(t.ops, max(l.limit.Units()/int64(q.tickets.Len()+1), minSliceUnits), l.gate.writeBytes)
+			share := l.limit.Units() / int64(q.tickets.Len()+1)
+			t.cost = cutSlice(t.ops, max(share, minSliceUnits), l.gate.writeBytes)
 		}
 		l.served = q.served
 		q.remove(t)
@@ -294,11 +323,10 @@ func (l *Lane) grantTickets(now time.Duration) {
 func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 	for c := range numClasses {
 		q := &l.queues[c]
-		if q.tickets.Len() == 0 || best != nil && q.served >= l.queues[best.class].served {
+		if q.tickets.Len() == 0 || !l.hasRoom(c, used) {
 			continue
 		}
-		// Light requests always have half of the limit, because one heavy request can fill all of it.
-		if limit := l.limit.Units(); used.units() >= limit && (c != light || used.units()-l.heavyUnits >= limit/2) {
+		if best != nil && q.served >= l.queues[best.class].served {
 			continue
 		}
 		t := q.next(now)
@@ -307,6 +335,14 @@ func (l *Lane) pickTicket(now time.Duration, used cost) (best *ticket) {
 		}
 	}
 	return best
+}
+
+// hasRoom reports whether the limit admits another ticket of class c. Light requests always have half of
+// the limit, because one heavy request can fill all of it. l.mu must be held.
+func (l *Lane) hasRoom(c class, used cost) bool {
+	limit := l.limit.Units()
+	lightUnits := used.units() - l.heavyUnits
+	return used.units() < limit || (c == light && lightUnits < limit/2)
 }
 
 // finish records the latency of t, which may be nil, and admits the next requests.
@@ -321,9 +357,12 @@ func (l *Lane) finish(t *ticket) {
 	l.grantTickets(now)
 }
 
+// recordLatency adapts the limits to a ticket that has finished. l.mu must be held.
 func (l *Lane) recordLatency(now time.Duration, t *ticket) {
-	if latency := now - t.startedAt; t.class == bulk {
-		// An average would include the queueing that the slices are meant to prevent.
+	if t.class == bulk {
+		// Track a minimum that rises by at most 1/32 per slice. An average would include the queueing that the
+		// slices are meant to prevent.
+		latency := now - t.startedAt
 		l.bulkLatency = min(latency, cmp.Or(l.bulkLatency, latency)*33/32)
 	}
 	if t.inFlight+t.cost.units() <= l.limit.Units()/2 {
@@ -341,6 +380,7 @@ func (l *Lane) recordLatency(now time.Duration, t *ticket) {
 	l.maxUnits.Store(l.limit.Units())
 }
 
+// relax lowers the limit if the lane has not needed it since the last call.
 func (l *Lane) relax() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,20 +17,20 @@ const (
 	numClasses
 )
 
-// ticket is a request for admission.
+// ticket is a request to run one slice of a batch. Lane.mu guards it while it is in a queue.
 type ticket struct {
 	class    class
 	ops      []unkai.Op // Valid while it is queued
 	cost     cost
-	mayShed  bool // It is light, and its client is not streaming
-	isRetry  bool // The client's previous request was rejected
-	distance time.Duration
+	mayShed  bool          // It is light, and its client is not streaming
+	isRetry  bool          // The client's previous request was rejected
+	distance time.Duration // The round trip to the farthest replica of the first key
 	queuedAt time.Duration
 	element  *list.Element // nil once it has left its queue
-	granted  chan struct{} // nil unless it waits
+	granted  chan struct{} // Closed at the grant; nil if the ticket did not have to wait
 
-	startedAt time.Duration
-	inFlight  int64 // The other units at startedAt
+	startedAt time.Duration // When it was granted
+	inFlight  int64         // The other units at startedAt
 }
 
 const (
@@ -40,29 +40,31 @@ const (
 	attempts = 3
 )
 
-// queue holds the waiting tickets of one class.
+// queue holds the waiting tickets of one class. Lane.mu guards it.
 type queue struct {
-	tickets    list.List
-	served     int64         // Units, for the order among the queues
+	tickets    list.List     // Of *ticket; retries first, and then the oldest
+	served     int64         // The units granted so far. The lane prefers the queue with the lowest number.
 	waitedAt   time.Duration // When a request last found the lane full
 	emptyAt    time.Duration // When it last had no ticket
-	grantedAt  time.Duration
-	shedsUntil time.Duration // A request has recently waited too long, or a client has given up
+	grantedAt  time.Duration // When it last granted a ticket
+	shedsUntil time.Duration // It sheds load until then, because a request waited too long or a client gave up
 
 	period   time.Duration // The number of the current trafficPeriod
 	current  traffic
 	previous traffic
 }
 
+// traffic counts the tickets of one trafficPeriod.
 type traffic struct {
 	arrivals int
 	grants   int
 }
 
-// recentTraffic returns the counts of the last complete period.
+// recentTraffic starts a new period if one is due, and returns the counts of the last complete period.
 func (q *queue) recentTraffic(now time.Duration) traffic {
 	if period := now / trafficPeriod; period > q.period {
-		if q.previous = q.current; period > q.period+1 {
+		q.previous = q.current
+		if period > q.period+1 { // The last period had no traffic
 			q.previous = traffic{}
 		}
 		q.period = period
@@ -97,10 +99,15 @@ func (q *queue) next(now time.Duration) *ticket {
 // isLongerThan reports whether the queue has lasted for d, and needs as long to serve its requests.
 func (q *queue) isLongerThan(now, d time.Duration) bool {
 	n := time.Duration(q.tickets.Len())
-	return n > 0 && now-q.emptyAt > d && n*trafficPeriod > time.Duration(q.recentTraffic(now).grants)*d
+	if n == 0 || now-q.emptyAt <= d {
+		return false
+	}
+	grantsPerPeriod := time.Duration(q.recentTraffic(now).grants)
+	return n*trafficPeriod > grantsPerPeriod*d
 }
 
-// isOutpaced distinguishes a lasting load from a burst, after which few requests arrive, and from a failover.
+// isOutpaced reports whether requests arrive at over half the rate of the grants. That distinguishes a lasting
+// load from a burst, after which few requests arrive, and from a failover, during which none are granted.
 func (q *queue) isOutpaced(now time.Duration) bool {
 	recent := q.recentTraffic(now)
 	return recent.grants > 0 && 2*recent.arrivals > recent.grants

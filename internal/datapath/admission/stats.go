@@ -20,9 +20,9 @@ const (
 
 // pressure records the signs of overload in one lane. Lane.mu guards it.
 type pressure struct {
-	until    time.Duration
-	rejected int64
-	hosts    map[string]int64 // Units that have waited during this overload
+	until    time.Duration    // The lane is overloaded until this time
+	rejected int64            // Operations rejected since the start
+	hosts    map[string]int64 // Per client host: the units that have waited during this overload
 }
 
 func (p *pressure) recordWait(now, wait time.Duration) {
@@ -56,7 +56,12 @@ func (p *pressure) recordClient(now time.Duration, c unkai.BatchSender, units in
 // so it records no waits. l.mu must be held.
 func (l *Lane) hasStandingQueue(now time.Duration) bool {
 	for _, c := range []class{light, heavy} {
-		if q := &l.queues[c]; q.tickets.Len() > 0 && now-q.oldest().queuedAt >= standingWait+l.gate.baseLatency(q.oldest().distance) {
+		q := &l.queues[c]
+		if q.tickets.Len() == 0 {
+			continue
+		}
+		oldest := q.oldest()
+		if now-oldest.queuedAt >= standingWait+l.gate.baseLatency(oldest.distance) {
 			return true
 		}
 	}
@@ -102,6 +107,7 @@ func (g *Gate) BusiestClients() []string {
 		}
 		l.mu.Unlock()
 	}
-	hosts := slices.SortedFunc(maps.Keys(units), func(a, b string) int { return cmp.Or(cmp.Compare(units[b], units[a]), cmp.Compare(a, b)) })
+	busiestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(units[b], units[a]), cmp.Compare(a, b)) }
+	hosts := slices.SortedFunc(maps.Keys(units), busiestFirst)
 	return hosts[:min(len(hosts), maxBusiest)]
 }
